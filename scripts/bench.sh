@@ -27,16 +27,18 @@ Runs the benchmarks that are named, or all, and prints a table of medians for ea
 bin/benchmarks, for benchstat. Servers that are missing are installed with apt-get.
 
   --quick      short runs, to see that all works
-  --runs N     rounds in which the systems take turns (default 5)
+  --runs N     rounds, each with new processes (default 5)
   --profile    leaves CPU profiles of the last round in bin/benchmarks, for "go tool pprof"
   --docs       leaves the results in docs/benchmarks, and writes the tables of docs/benchmarks.md
 
   scripts/bench.sh --quick
   scripts/bench.sh remote --sizes 100B --callers 1,64,256 --against groupcache-tuned,rueidis
   scripts/bench.sh hitratio --trace oltp.gz --trace p3.gz --sizes 0.5%,10%
+  scripts/bench.sh getmany --baseline old.test     beside a copy of bin/bench.test from before a change
   TRACES=DIR scripts/bench.sh --docs      with hit ratios on each *.gz in DIR
 
-On a machine that does other things, figures are worth nothing.
+The systems take turns of 100 ms. So on a shared host, the ratios change much less than the times.
+Run nothing else on the machine itself.
 EOF
 }
 
@@ -101,14 +103,14 @@ measure() {
 run() {
   local traces=() trace
   case "$1" in
-    local) measure local bench.test Get ;;
-    store) measure store bench.test 'Store|Memory' ;;
+    local) measure local bench.test Get -turns ;;
+    store) measure store bench.test 'Store|Memory' -turns ;;
     ring) measure ring bench.test Ring ;;
-    remote) measure remote bench.test 'RemoteGet|RemoteGetBesideLarge' ;;
-    getmany) measure getmany bench.test RemoteGetMany ;;
-    objects) measure objects bench.test ObjectStore ;;
+    remote) measure remote bench.test 'RemoteGet|RemoteGetBesideLarge' -turns ;;
+    getmany) measure getmany bench.test RemoteGetMany -turns ;;
+    objects) measure objects bench.test ObjectStore -turns ;;
     prefix) runs=1 length=1x measure prefix bench.test RemovePrefix ;;
-    memcached) measure memcached bench.test Memcached -bin "$PWD/bin" ;;
+    memcached) measure memcached bench.test Memcached -turns -bin "$PWD/bin" ;;
     costs) runs=1 length=1x measure costs bench.test 'Connections|Members' -bin "$PWD/bin" ;;
     hitratio) # each replay has the same outcome
       for trace in ${TRACES:+"$TRACES"/*.gz}; do traces+=(-trace "$trace"); done

@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -9,10 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"testing"
-
-	"golang.org/x/sync/errgroup"
 )
 
 const p2pcache = "p2pcache"
@@ -44,9 +40,23 @@ func TestMain(m *testing.M) {
 			os.Exit(2)
 		}
 	}
-	code := m.Run()
-	stopSystems()
-	os.Exit(code)
+	os.Exit(runAll(m))
+}
+
+// runAll runs the tests and benchmarks, here or in other processes, and returns the exit code.
+func runAll(m *testing.M) int {
+	defer stopSystems()
+	switch {
+	case ownSystem != "":
+		joinTurns()
+	case *turnsFlag:
+		if err := giveTurns(participants(), os.Stdout); err != nil {
+			fmt.Fprintln(os.Stderr, "bench:", err)
+			return 1
+		}
+		return 0
+	}
+	return m.Run()
 }
 
 func against() []string {
@@ -56,48 +66,12 @@ func against() []string {
 	return strings.Split(strings.ReplaceAll(*againstFlag, " ", "-"), ",")
 }
 
-// takesPart tells whether a system is measured.
-func takesPart(name string) bool { return name == p2pcache || slices.Contains(against(), name) }
-
-// run has callers make b.N calls together, each in turn as many as batch. It calls caller once for
-// each of them, for what that caller calls.
-func run(b *testing.B, callers, batch int, caller func(n int) func() error) {
-	calls := make([]func() error, callers)
-	for n := range calls {
-		calls[n] = caller(n)
+// takesPart tells whether this process measures a system.
+func takesPart(name string) bool {
+	if ownSystem != "" {
+		return name == ownSystem
 	}
-	var taken atomic.Int64
-	var running errgroup.Group
-	b.ResetTimer()
-	for _, call := range calls {
-		running.Go(func() error {
-			for {
-				end := int(taken.Add(int64(batch)))
-				for range batch - max(0, end-b.N) {
-					if err := call(); err != nil {
-						return err
-					}
-				}
-				if end >= b.N {
-					return nil
-				}
-			}
-		})
-	}
-	err := running.Wait()
-	b.StopTimer()
-	if err != nil { // a system that fails fast would look fast
-		b.Fatal(err)
-	}
-}
-
-func TestASystemThatFailsIsNotMeasured(t *testing.T) {
-	result := testing.Benchmark(func(b *testing.B) {
-		run(b, 2, 1, func(int) func() error { return func() error { return errors.New("broken") } })
-	})
-	if result.N != 0 {
-		t.Errorf("measured %v", result)
-	}
+	return name == p2pcache || slices.Contains(against(), name)
 }
 
 // keyName returns a number in 16 digits. It is called for each new key, so it must be fast.

@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"fmt"
+	"math"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -18,7 +19,7 @@ const (
 	localKeys   = 100_000
 	valueLength = 100
 	ample       = 256 << 20 // bytes: more than localKeys take in any system
-	localBatch  = 256       // a call takes less than the counter that callers share
+	settleEvery = 256       // Sets, while a cache is filled
 )
 
 var bareCaches = []caches.Kind{
@@ -57,18 +58,44 @@ func measureHits(b *testing.B, name string, sequence []string, hold func() func(
 		}
 		for _, callers := range []int{1, 2} {
 			b.Run(fmt.Sprint("callers=", callers), func(b *testing.B) {
-				b.ReportAllocs()
-				run(b, callers, localBatch, func(n int) func() error {
-					i := n * drawn / 2
+				measureLocal(b, callers, func(n int) func() error {
+					at := &cursor{n: n * drawn / 2}
 					return func() error {
-						i++
-						get(sequence[i&(drawn-1)])
+						get(sequence[at.next()&(drawn-1)])
 						return nil
 					}
 				})
 			})
 		}
 	})
+}
+
+// cursor is where a caller is among its keys. It fills a cache line: two callers that wrote to the
+// same line would measure how long they wait for each other.
+type cursor struct {
+	n int
+	_ [56]byte
+}
+
+func (c *cursor) next() int {
+	c.n++
+	return c.n
+}
+
+// measureLocal reports the time and the allocations of calls within this process.
+func measureLocal(b *testing.B, callers int, caller func(n int) func() error) {
+	l := newLoad(callers, caller)
+	l.warmUp(b)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for range turns() {
+		l.run(b)
+	}
+	runtime.ReadMemStats(&after)
+	l.report(b, float64(l.took), "ns/op")
+	calls := float64(l.calls.Load())
+	b.ReportMetric(math.Round(float64(after.TotalAlloc-before.TotalAlloc)/calls), "B/op")
+	b.ReportMetric(math.Round(float64(after.Mallocs-before.Mallocs)/calls), "allocs/op")
 }
 
 func holdInPeer(b *testing.B, kind string, keys []string) func(string) bool {
@@ -104,7 +131,7 @@ func (c cacheOf) holds(key string) bool {
 func (c cacheOf) fill(keys []string) {
 	for i, key := range keys {
 		c.Set(strings.Clone(key), make([]byte, valueLength))
-		if i%localBatch == 0 {
+		if i%settleEvery == 0 {
 			c.Settle()
 		}
 	}
@@ -149,7 +176,7 @@ func BenchmarkStore(b *testing.B) {
 				for _, callers := range []int{1, 2} {
 					b.Run(fmt.Sprintf("load=%s/callers=%d", load, callers), func(b *testing.B) {
 						c.fill(keys)
-						run(b, callers, localBatch, func(n int) func() error {
+						measureLocal(b, callers, func(n int) func() error {
 							fresh += 1 << 32 // enough for a caller
 							return c.caller(load, n*drawn/2, fresh, sequence)
 						})
@@ -164,10 +191,8 @@ func BenchmarkStore(b *testing.B) {
 // and sets new ones with the numbers from fresh on.
 func (c cacheOf) caller(load string, i, fresh int, sequence []string) func() error {
 	value := make([]byte, valueLength)
-	next := func() string {
-		i++
-		return sequence[i&(drawn-1)]
-	}
+	at := &cursor{n: i}
+	next := func() string { return sequence[at.next()&(drawn-1)] }
 	switch load {
 	case "get":
 		return func() error {
@@ -176,7 +201,7 @@ func (c cacheOf) caller(load string, i, fresh int, sequence []string) func() err
 		}
 	case "mixed":
 		return func() error {
-			if key := next(); i%10 == 0 {
+			if key := next(); at.n%10 == 0 {
 				c.Set(key, value)
 			} else {
 				c.Get(key)
@@ -185,8 +210,7 @@ func (c cacheOf) caller(load string, i, fresh int, sequence []string) func() err
 		}
 	}
 	return func() error {
-		fresh++
-		c.Set(keyName(fresh), make([]byte, valueLength))
+		c.Set(keyName(fresh+at.next()), make([]byte, valueLength))
 		return nil
 	}
 }

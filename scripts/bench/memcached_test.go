@@ -26,9 +26,15 @@ func memcachedServers(b *testing.B) []system {
 	if *binFlag == "" {
 		b.Skip("-bin is not given")
 	}
-	all, err := startMemcached()
-	if err != nil {
-		b.Fatal(err)
+	var all []system
+	if takesPart("memcached") {
+		var err error
+		if all, err = startMemcached(); err != nil {
+			b.Fatal(err)
+		}
+	}
+	if !takesPart(p2pcache) {
+		return all
 	}
 	address, pid, err := startServer(filepath.Join(*binFlag, "p2pcache"), func(port string) []string {
 		return []string{

@@ -4,13 +4,11 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"github.com/dustin/go-humanize"
-	"golang.org/x/sync/errgroup"
 )
 
 const (
@@ -61,28 +59,14 @@ func BenchmarkRemoteGetBesideLarge(b *testing.B) {
 		b.Run("peer="+s.name, func(b *testing.B) {
 			small, large := s.fill(b, smallLength, 8192), s.fill(b, largeLength, 256)
 			b.Run(fmt.Sprint("callers=", callers), func(b *testing.B) {
-				var over atomic.Bool
-				var got atomic.Int64
-				var streaming errgroup.Group
-				for n := range streams {
-					get := s.getter(large, largeLength, streams)(n)
-					streaming.Go(func() error {
-						for !over.Load() {
-							if err := get(); err != nil {
-								return err
-							}
-							got.Add(largeLength)
-						}
-						return nil
-					})
+				stream := newLoad(streams, s.getter(large, largeLength, streams))
+				l := s.newLoad(b, callers, s.getter(small, smallLength, callers))
+				stream.warmUp(b)
+				for range turns() {
+					stream.during(b, func() { l.run(b) })
 				}
-				began := time.Now()
-				s.measure(b, callers, s.getter(small, smallLength, callers))
-				b.ReportMetric(float64(got.Load())/1e6/time.Since(began).Seconds(), "stream-MB/s")
-				over.Store(true)
-				if err := streaming.Wait(); err != nil {
-					b.Fatal(err)
-				}
+				l.report(b)
+				b.ReportMetric(float64(stream.calls.Load())*largeLength/1e6/stream.took.Seconds(), "stream-MB/s")
 			})
 		})
 	}
@@ -123,14 +107,29 @@ func check(got int, err error) func(want int) error {
 	}
 }
 
-// measure has callers make b.N calls. It reports the 99th percentile of their latency, and the
-// processor time that client and server took for each.
+// measure reports how long the calls of callers take.
 func (s system) measure(b *testing.B, callers int, caller func(n int) func() error) {
-	latencies := make([]*hdrhistogram.Histogram, callers)
-	before := s.cpuTime(b)
-	run(b, callers, 1, func(n int) func() error {
+	l := s.newLoad(b, callers, caller)
+	for range turns() {
+		l.run(b)
+	}
+	l.report(b)
+}
+
+// remoteLoad is a load whose calls go to a server, and are timed one by one.
+type remoteLoad struct {
+	load      *load
+	system    system
+	latencies []*hdrhistogram.Histogram // of each caller
+	cpuTime   time.Duration             // of client and server
+}
+
+// newLoad returns a load that has warmed up.
+func (s system) newLoad(b *testing.B, callers int, caller func(n int) func() error) *remoteLoad {
+	l := &remoteLoad{system: s}
+	l.load = newLoad(callers, func(n int) func() error {
 		call, h := caller(n), hdrhistogram.New(1, int64(time.Minute), 2)
-		latencies[n] = h
+		l.latencies = append(l.latencies, h)
 		return func() error {
 			began := time.Now()
 			if err := call(); err != nil {
@@ -139,11 +138,26 @@ func (s system) measure(b *testing.B, callers int, caller func(n int) func() err
 			return h.RecordValue(int64(time.Since(began)))
 		}
 	})
-	all := latencies[0]
-	for _, h := range latencies[1:] {
+	l.load.warmUp(b)
+	for _, h := range l.latencies {
+		h.Reset()
+	}
+	return l
+}
+
+func (l *remoteLoad) run(b *testing.B) {
+	before := l.system.cpuTime(b)
+	l.load.run(b)
+	l.cpuTime += l.system.cpuTime(b) - before
+}
+
+func (l *remoteLoad) report(b *testing.B) {
+	all := l.latencies[0]
+	for _, h := range l.latencies[1:] {
 		all.Merge(h)
 	}
-	b.ReportMetric(float64(s.cpuTime(b)-before)/float64(b.N), "cpu-ns/op")
+	l.load.report(b, float64(l.load.took), "ns/op")
+	l.load.report(b, float64(l.cpuTime), "cpu-ns/op")
 	b.ReportMetric(float64(all.ValueAtQuantile(99)), "p99-ns")
 }
 

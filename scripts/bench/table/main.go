@@ -314,7 +314,10 @@ func (t *table) span(rows [][]string, system string) string {
 }
 
 func times(ratio float64) string {
-	if ratio < 9.95 {
+	switch {
+	case ratio < 1.195: // a second digit tells who is faster
+		return fmt.Sprintf("%.2f×", ratio)
+	case ratio < 9.95:
 		return fmt.Sprintf("%.1f×", ratio)
 	}
 	return fmt.Sprintf("%.0f×", ratio)
