@@ -100,7 +100,7 @@ func giveTurns(all []*participant, results io.Writer) error {
 		}
 	}
 	for _, p := range all {
-		if text := p.output.String(); strings.Contains(text, "Benchmark") {
+		if text := p.output.String(); strings.Contains(text, "peer=") {
 			fmt.Fprint(results, strings.ReplaceAll(text, "peer="+p2pcache, "peer="+p.name))
 		}
 	}
