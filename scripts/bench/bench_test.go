@@ -16,6 +16,7 @@ const p2pcache = "p2pcache"
 var (
 	sizesFlag   = flag.String("sizes", "100B,10KiB,1MiB", "lengths of the values that other processes hold")
 	callersFlag = flag.String("callers", "1,4,16,64,256", "numbers of callers that get single values from other processes")
+	heapFlag    = flag.Uint("heap", 64, "MiB of other data in a process that gets values from another one")
 	againstFlag = flag.String("against", "", "systems to compare p2pcache with, as in rueidis,memcached (default all)")
 )
 

@@ -52,8 +52,13 @@ var (
 	started []*exec.Cmd
 )
 
+// ballast stands for the data of a program that uses a cache. Without it, the garbage collector runs
+// every few milliseconds, and least often for the client that happens to have the largest buffers.
+var ballast []byte //nolint:unused // only the garbage collector looks at it
+
 // startSystems starts the servers once in a process.
 var startSystems = sync.OnceValues(func() ([]system, error) {
+	ballast = make([]byte, *heapFlag<<20)
 	var all []system
 	for _, s := range []struct {
 		names []string
