@@ -5,11 +5,10 @@ import (
 	"flag"
 	"iter"
 	"runtime/debug"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 )
 
 // turnTime is how long a system is measured without a break. In much shorter turns, it would spend
@@ -30,74 +29,87 @@ func turns() iter.Seq[int] {
 	}
 }
 
-// load is callers that make calls without a pause.
+// load is callers that make calls without a pause, in turns. They keep their goroutines from turn
+// to turn, because new ones would have to grow their stacks.
 type load struct {
-	callers []func() error
-	calls   atomic.Int64  // made so far
-	took    time.Duration // to make them
+	b       *testing.B
+	callers []chan struct{} // tell them to begin a turn
+	over    atomic.Bool     // the turn
+	ended   chan error      // from each caller, after a turn
+	calls   atomic.Int64    // made in the turns so far
+	took    time.Duration   // to make them
 }
 
 // newLoad calls caller once for each of the callers, for what that one calls.
-func newLoad(callers int, caller func(n int) func() error) *load {
-	l := &load{}
+func newLoad(b *testing.B, callers int, caller func(n int) func() error) *load {
+	l := &load{b: b, ended: make(chan error, callers)}
+	var running sync.WaitGroup
+	b.Cleanup(running.Wait)
 	for n := range callers {
-		l.callers = append(l.callers, caller(n))
+		call, begin := caller(n), make(chan struct{}, 1)
+		l.callers = append(l.callers, begin)
+		b.Cleanup(func() { close(begin) })
+		running.Go(func() {
+			for range begin {
+				l.ended <- l.repeat(call)
+			}
+		})
 	}
 	return l
 }
 
-// during makes calls until wait has returned. Each caller makes at least one.
-func (l *load) during(b *testing.B, wait func()) {
-	var over struct {
-		_ [64]byte // no caller may write to the cache line
-		atomic.Bool
-		_ [64]byte
+// repeat makes calls until the turn is over, and at least one.
+func (l *load) repeat(call func() error) error {
+	for calls := int64(1); ; calls++ {
+		if err := call(); err != nil || l.over.Load() {
+			l.calls.Add(calls)
+			return err
+		}
 	}
-	defer over.Store(true)
-	var running errgroup.Group
+}
+
+// during makes calls until wait has returned.
+func (l *load) during(wait func()) {
+	l.over.Store(false)
+	defer l.over.Store(true) // wait may fail the benchmark
 	began := time.Now()
-	for _, call := range l.callers {
-		running.Go(func() error {
-			for calls := int64(1); ; calls++ {
-				if err := call(); err != nil || over.Load() {
-					l.calls.Add(calls)
-					return err
-				}
-			}
-		})
+	for _, begin := range l.callers {
+		begin <- struct{}{}
 	}
 	wait()
-	over.Store(true)
-	if err := running.Wait(); err != nil { // a system that fails fast would look fast
-		b.Fatal(err)
+	l.over.Store(true)
+	for range l.callers {
+		if err := <-l.ended; err != nil { // a system that fails fast would look fast
+			l.b.Fatal(err)
+		}
 	}
 	l.took += time.Since(began)
 }
 
 // run makes calls for one turn. If the garbage collector is marking at its end, the turn lasts until
 // that is done. Otherwise the next system would pay for it.
-func (l *load) run(b *testing.B) {
-	l.during(b, func() {
+func (l *load) run() {
+	l.during(func() {
 		time.Sleep(turnTime)
 		debug.SetGCPercent(debug.SetGCPercent(-1)) // switching it off waits for the marking
 	})
 }
 
 // warmUp runs a turn that does not count.
-func (l *load) warmUp(b *testing.B) {
-	l.run(b)
+func (l *load) warmUp() {
+	l.run()
 	l.calls.Store(0)
 	l.took = 0
 }
 
 // report reports a total for each call.
-func (l *load) report(b *testing.B, total float64, unit string) {
-	b.ReportMetric(total/float64(l.calls.Load()), unit)
+func (l *load) report(total float64, unit string) {
+	l.b.ReportMetric(total/float64(l.calls.Load()), unit)
 }
 
 func TestASystemThatFailsIsNotMeasured(t *testing.T) {
 	result := testing.Benchmark(func(b *testing.B) {
-		newLoad(2, func(int) func() error { return func() error { return errors.New("broken") } }).run(b)
+		newLoad(b, 2, func(int) func() error { return func() error { return errors.New("broken") } }).run()
 	})
 	if result.N != 0 {
 		t.Errorf("measured %v", result)

@@ -96,15 +96,15 @@ func (c *cursor) next() int {
 
 // measureLocal reports the time and the allocations of calls within this process.
 func measureLocal(b *testing.B, callers int, caller func(n int) func() error) {
-	l := newLoad(callers, caller)
-	l.warmUp(b)
+	l := newLoad(b, callers, caller)
+	l.warmUp()
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for range turns() {
-		l.run(b)
+		l.run()
 	}
 	runtime.ReadMemStats(&after)
-	l.report(b, float64(l.took), "ns/op")
+	l.report(float64(l.took), "ns/op")
 	calls := float64(l.calls.Load())
 	b.ReportMetric(math.Round(float64(after.TotalAlloc-before.TotalAlloc)/calls), "B/op")
 	b.ReportMetric(math.Round(float64(after.Mallocs-before.Mallocs)/calls), "allocs/op")

@@ -59,13 +59,13 @@ func BenchmarkRemoteGetBesideLarge(b *testing.B) {
 		b.Run("peer="+s.name, func(b *testing.B) {
 			small, large := s.fill(b, smallLength, 8192), s.fill(b, largeLength, 256)
 			b.Run(fmt.Sprint("callers=", callers), func(b *testing.B) {
-				stream := newLoad(streams, s.getter(large, largeLength, streams))
+				stream := newLoad(b, streams, s.getter(large, largeLength, streams))
 				l := s.newLoad(b, callers, s.getter(small, smallLength, callers))
-				stream.warmUp(b)
+				stream.warmUp()
 				for range turns() {
-					stream.during(b, func() { l.run(b) })
+					stream.during(func() { l.run() })
 				}
-				l.report(b)
+				l.report()
 				b.ReportMetric(float64(stream.calls.Load())*largeLength/1e6/stream.took.Seconds(), "stream-MB/s")
 			})
 		})
@@ -111,9 +111,9 @@ func check(got int, err error) func(want int) error {
 func (s system) measure(b *testing.B, callers int, caller func(n int) func() error) {
 	l := s.newLoad(b, callers, caller)
 	for range turns() {
-		l.run(b)
+		l.run()
 	}
-	l.report(b)
+	l.report()
 }
 
 // remoteLoad is a load whose calls go to a server, and are timed one by one.
@@ -127,7 +127,7 @@ type remoteLoad struct {
 // newLoad returns a load that has warmed up.
 func (s system) newLoad(b *testing.B, callers int, caller func(n int) func() error) *remoteLoad {
 	l := &remoteLoad{system: s}
-	l.load = newLoad(callers, func(n int) func() error {
+	l.load = newLoad(b, callers, func(n int) func() error {
 		call, h := caller(n), hdrhistogram.New(1, int64(time.Minute), 2)
 		l.latencies = append(l.latencies, h)
 		return func() error {
@@ -138,27 +138,27 @@ func (s system) newLoad(b *testing.B, callers int, caller func(n int) func() err
 			return h.RecordValue(int64(time.Since(began)))
 		}
 	})
-	l.load.warmUp(b)
+	l.load.warmUp()
 	for _, h := range l.latencies {
 		h.Reset()
 	}
 	return l
 }
 
-func (l *remoteLoad) run(b *testing.B) {
-	before := l.system.cpuTime(b)
-	l.load.run(b)
-	l.cpuTime += l.system.cpuTime(b) - before
+func (l *remoteLoad) run() {
+	before := l.system.cpuTime(l.load.b)
+	l.load.run()
+	l.cpuTime += l.system.cpuTime(l.load.b) - before
 }
 
-func (l *remoteLoad) report(b *testing.B) {
+func (l *remoteLoad) report() {
 	all := l.latencies[0]
 	for _, h := range l.latencies[1:] {
 		all.Merge(h)
 	}
-	l.load.report(b, float64(l.load.took), "ns/op")
-	l.load.report(b, float64(l.cpuTime), "cpu-ns/op")
-	b.ReportMetric(float64(all.ValueAtQuantile(99)), "p99-ns")
+	l.load.report(float64(l.load.took), "ns/op")
+	l.load.report(float64(l.cpuTime), "cpu-ns/op")
+	l.load.b.ReportMetric(float64(all.ValueAtQuantile(99)), "p99-ns")
 }
 
 func TestSystemsGetWhatTheirServersHold(t *testing.T) {
