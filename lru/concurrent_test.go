@@ -69,6 +69,12 @@ func readAnyKeys(t *testing.T, c *lru.Cache) {
 	for i := range keys {
 		keys[i] = ownKey(rand.IntN(6), rand.IntN(100))
 	}
+	var e lru.Entry
+	c.ReadMany(keys, &e, func(i int, ok bool) {
+		if ok && !strings.HasPrefix(string(e.Value), keys[i]+" ") {
+			t.Errorf("ReadMany has %q for %s", e.Value, keys[i])
+		}
+	})
 	c.Prefetch(keys)
 	for _, key := range keys {
 		if got, ok := get(c, key); ok && !strings.HasPrefix(string(got.Value), key+" ") {

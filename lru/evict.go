@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/p2pcache/p2pcache/internal/cpu"
 	"github.com/p2pcache/p2pcache/lru/internal/policy"
 )
 
@@ -313,7 +314,7 @@ func (sh *shard) readRecordLocked(r *record, ch *chunk, off uint32) {
 	r.recordRef, r.off = recordRef{ch, ch.headerAt(off)}, off
 	r.hash = sh.cache.index.hashBytes(r.keyBytes())
 	sh.cache.index.prefetch(r.hash)
-	prefetch(sh.ghosts.Address(r.hash))
+	cpu.Prefetch(sh.ghosts.Address(r.hash))
 }
 
 // readAhead is how many records are read before the slot of the first one is looked up. So their

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
-	"unsafe"
 
 	"github.com/p2pcache/p2pcache/lru/internal/policy"
 )
@@ -27,57 +26,67 @@ func (c *Cache) Get(key string) (e Entry, ok bool) {
 // Read is like Get, but fills in an Entry of the caller. It is faster: Get copies the Entry right
 // after its fields were written, and the processor must finish the writes first. If Read returns
 // false, the content of e is undefined.
+func (c *Cache) Read(key string, e *Entry) bool { return c.read(c.index.hash(key), key, e) }
+
+// read is Read for a key whose hash is known. It handles the most frequent case itself: the record
+// is the first candidate in its home bucket, has a short key and does not expire. Most of its time,
+// it waits for memory. Every instruction counts nevertheless: with fewer, the caller's next wait
+// for memory begins while this one lasts.
 //
-// Read itself handles the most frequent case: the record lies in the home bucket of its tag, has a
-// short key and does not expire. Every instruction counts here, so the only real calls are those
-// that hash and compare the key. The rest of the time, Read waits for memory. Huge pages, and
-// records that do not straddle cache lines, changed nothing.
-func (c *Cache) Read(key string, e *Entry) bool {
-	x, hash := &c.index, c.index.hash(key)
-	tag := hash >> tagShift
+// Huge pages, larger banks, and records that do not straddle cache lines gain next to nothing. A
+// hash function of our own for short keys gains 7 %, but would have to withstand chosen keys.
+func (c *Cache) read(hash uint64, key string, e *Entry) bool {
+	x, tag := &c.index, hash>>tagShift
 	b := x.bank(hash).home(tag)
-	for matches := candidatesFor(b.control.Load(), tag); matches != 0; matches = matches.rest() {
-		word := &b.slots[matches.first()]
-		s := slot(word.Load())
-		ch := x.chunks.get(s.id())
-		if s.tag() != tag || ch == nil || !x.pointedTo(ch, word, s) {
-			continue
-		}
-		start := ch.prefixAt(s.off())
-		at := s.off() + start.headerLength()
-		if !start.hasShortKey(len(key)) || string(ch.bytes(at, uint32(len(key)))) != key {
-			continue
-		}
-		if start.flags()&(flagAbsent|anyExpiry|flagLongVersion) != 0 {
-			return c.readRecord(hash, word, s, recordRef{ch, ch.headerAt(s.off())}, e)
-		}
-		e.TTL, e.Kind, e.Absent, e.Version, e.Mark = 0, start.kind(), false, 0, 0
-		if start.flags()&flagVersion != 0 {
-			e.Version = c.versionBase + ch.shortVersion(at)
-		}
-		e.Value = ch.bytes(at+uint32(len(key)), start.valueLength())
-		c.countUse(hash, word, s)
-		return true
+	control := b.control.Load()
+	matches := candidatesFor(control, tag)
+	if matches == 0 { // a table that was replaced meanwhile still has its control words
+		return control>>probeShift != 0 && c.readSlow(hash, key, e)
 	}
-	return c.readSlow(hash, key, e)
+	word := &b.slots[matches.first()]
+	s := slot(word.Load())
+	ch := x.chunks.get(s.id())
+	if s.tag() != tag || ch == nil || !x.pointedTo(ch, word, s) {
+		return c.readSlow(hash, key, e)
+	}
+	start := ch.prefixAt(s.off())
+	at := s.off() + start.headerLength()
+	if !start.hasShortKey(len(key)) || string(ch.bytes(at, uint32(len(key)))) != key {
+		return c.readSlow(hash, key, e)
+	}
+	if start.flags()&(flagAbsent|anyExpiry|flagLongVersion) != 0 {
+		return c.readRecord(hash, word, s, recordRef{ch, ch.headerAt(s.off())}, e)
+	}
+	e.TTL, e.Kind, e.Absent, e.Version, e.Mark = 0, start.kind(), false, 0, 0
+	if start.flags()&flagVersion != 0 {
+		e.Version = c.versionBase + ch.shortVersion(at)
+	}
+	e.Value = ch.bytes(at+uint32(len(key)), start.valueLength())
+	if s.uses() < policy.MaxUses || c.simulations.Samples(hash) {
+		c.countUse(hash, word, s)
+	}
+	return true
+}
+
+// ReadMany reads the keys in order. For each, it fills in e like Read, and calls each with the
+// key's index and whether there is an entry. It is faster than a Read of each key, because it waits
+// for the memory of many keys at once. No lock is held while each runs, so it may call any method.
+func (c *Cache) ReadMany(keys []string, e *Entry, each func(i int, ok bool)) {
+	var hashes [prefetchKeys]uint64
+	for i, key := range keys {
+		if i%prefetchKeys == 0 {
+			c.index.prefetchAll(keys[i:min(i+prefetchKeys, len(keys))], &hashes)
+		}
+		each(i, c.read(hashes[i%prefetchKeys], key, e))
+	}
 }
 
 // Prefetch starts to load what Read needs for many keys into the processor's cache. Without it,
-// each Read waits for memory in turn.
+// each Read waits for memory in turn. ReadMany does both, and hashes each key only once.
 func (c *Cache) Prefetch(keys []string) {
-	const atOnce = 64
-	var hashes [atOnce]uint64
-	for some := range slices.Chunk(keys, atOnce) {
-		for i, key := range some {
-			hashes[i] = c.index.hash(key)
-			prefetch(unsafe.Pointer(c.index.bank(hashes[i])))
-		}
-		for _, hash := range hashes[:len(some)] {
-			c.index.prefetch(hash)
-		}
-		for _, hash := range hashes[:len(some)] {
-			c.index.prefetchRecord(hash)
-		}
+	var hashes [prefetchKeys]uint64
+	for some := range slices.Chunk(keys, prefetchKeys) {
+		c.index.prefetchAll(some, &hashes)
 	}
 }
 
@@ -99,16 +108,10 @@ func (c *Cache) readRecord(hash uint64, word *atomic.Uint64, s slot, r recordRef
 // countUse counts a use of a key, in its slot and in the simulations.
 func (c *Cache) countUse(hash uint64, word *atomic.Uint64, s slot) {
 	if s.uses() < policy.MaxUses {
-		addUse(word, s)
+		word.CompareAndSwap(uint64(s), uint64(s+1)) // if two calls race, one use may be lost
 	}
 	c.simulations.Access(hash)
 }
-
-// addUse adds a use to a slot. If two calls race, one use may be lost. It is not inlined, so that
-// countUse can be.
-//
-//go:noinline
-func addUse(word *atomic.Uint64, s slot) { word.CompareAndSwap(uint64(s), uint64(s+1)) }
 
 // decode fills in e from a record. It returns false if the record has expired.
 func (c *Cache) decode(e *Entry, r recordRef) bool {

@@ -5,6 +5,8 @@ import (
 	"math/bits"
 	"sync/atomic"
 	"unsafe"
+
+	"github.com/p2pcache/p2pcache/internal/cpu"
 )
 
 const (
@@ -112,20 +114,37 @@ func (x *index) hashBytes(key []byte) uint64 { return maphash.Bytes(x.seed, key)
 func (x *index) bank(hash uint64) *bank { return &x.banks[hash&x.mask] }
 
 // prefetch loads the home bucket of a key into the processor's cache.
-func (x *index) prefetch(hash uint64) { prefetch(unsafe.Pointer(x.bank(hash).home(hash >> tagShift))) }
+func (x *index) prefetch(hash uint64) {
+	cpu.Prefetch(unsafe.Pointer(x.bank(hash).home(hash >> tagShift)))
+}
 
-// prefetchRecord loads the start of a record into the processor's cache, if the record's slot is in
-// its home bucket.
-func (x *index) prefetchRecord(hash uint64) {
-	tag := hash >> tagShift
-	b := x.bank(hash).home(tag)
-	matches := candidatesFor(b.control.Load(), tag)
-	if matches == 0 {
-		return
+// prefetchKeys is how many keys are prefetched at a time. The first-level cache has room for them.
+const prefetchKeys = 32
+
+// prefetchAll hashes keys, and loads their buckets and records into the processor's cache. Each
+// loop needs what the one before has loaded.
+func (x *index) prefetchAll(keys []string, hashes *[prefetchKeys]uint64) {
+	var homes [prefetchKeys]*bucket
+	for i, key := range keys {
+		hashes[i] = x.hash(key)
+		cpu.Prefetch(unsafe.Pointer(x.bank(hashes[i])))
 	}
-	s := slot(b.slots[matches.first()].Load())
-	if ch := x.chunks.get(s.id()); ch != nil && int(s.off()) < len(ch.data) {
-		prefetch(unsafe.Pointer(&ch.data[s.off()]))
+	for i, hash := range hashes[:len(keys)] {
+		homes[i] = x.bank(hash).home(hash >> tagShift)
+		cpu.Prefetch(unsafe.Pointer(homes[i]))
+	}
+	for i, b := range homes[:len(keys)] {
+		if matches := candidatesFor(b.control.Load(), hashes[i]>>tagShift); matches != 0 {
+			x.prefetchRecord(slot(b.slots[matches.first()].Load()))
+		}
+	}
+}
+
+// prefetchRecord loads the first two cache lines of a record. The slot may be outdated.
+func (x *index) prefetchRecord(s slot) {
+	if ch, off := x.chunks.get(s.id()), int(s.off()); ch != nil && off < len(ch.data) {
+		cpu.Prefetch(unsafe.Pointer(&ch.data[off]))
+		cpu.Prefetch(unsafe.Pointer(&ch.data[min(off+64, len(ch.data)-1)]))
 	}
 }
 

@@ -3,6 +3,8 @@ package lru
 import (
 	"iter"
 	"unsafe"
+
+	"github.com/p2pcache/p2pcache/internal/cpu"
 )
 
 // Scan returns an iterator over the keys and versions of all entries, in no order. Use it to find a
@@ -63,7 +65,7 @@ func (x *index) prefetchRecords(b *bucket) {
 	for i := range b.slots {
 		s := slot(b.slots[i].Load())
 		if ch := x.chunks.get(s.id()); ch != nil {
-			prefetch(unsafe.Pointer(unsafe.SliceData(ch.bytes(s.off(), 1))))
+			cpu.Prefetch(unsafe.Pointer(unsafe.SliceData(ch.bytes(s.off(), 1))))
 		}
 	}
 }

@@ -5,15 +5,20 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/cpu"
 	"github.com/p2pcache/p2pcache/lru/internal/policy"
 )
 
 // set stores a record and replaces the previous one of its key.
+//
+// It gains nothing to prefetch more: the ghosts before the lock, a second bucket, the place of the
+// next record, or the records to evict. Nor does a cache line for the fields that each store
+// changes. With half as much memory again for the index, new keys take a tenth less time.
 func (sh *shard) set(hash uint64, key string, d *draft, now int64) {
 	c := sh.cache
 	sh.lock()
 	defer sh.mu.Unlock()
-	prefetch(sh.ghosts.Address(hash))
+	cpu.Prefetch(sh.ghosts.Address(hash))
 	sh.maintainLocked(now)
 	old, known := c.index.find(hash, key)
 	into, uses := sh.placementLocked(hash, d.kind(), &old, known)

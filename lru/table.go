@@ -233,7 +233,8 @@ func (t table) moveTo(other table) {
 	}
 }
 
-// clear removes all slots, so that readers that still use t find nothing in it.
+// clear removes all slots, so that readers that still use t find nothing in it. The control words
+// must stay: Cache.read would take the keys for missing.
 func (t table) clear() {
 	for word := range t.words() {
 		word.Store(0)

@@ -10,29 +10,30 @@ import (
 // module is the prefix of the import paths of this module's packages.
 const module = "github.com/p2pcache/p2pcache/"
 
-// These are the packages of this module that membership, transport and node consist of.
+// These are the packages of this module that lru, membership, transport and node consist of.
 var (
 	inTransport = []string{
 		"transport", "transport/internal/auth", "transport/internal/endpoint", "transport/internal/limits", "transport/internal/pb",
 		"transport/internal/plainhttp", "transport/internal/service", "transport/internal/session", "transport/internal/wire",
 	}
+	inStore      = []string{"lru", "lru/internal/policy", "internal/cpu"}
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/pb"}
 	inNode       = append([]string{
 		"node", "node/internal/flight", "node/internal/gap", "node/internal/handoff", "node/internal/hlc", "node/internal/machine",
-		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "hashring", "lru", "lru/internal/policy",
-	}, slices.Concat(inTransport, inMembership)...)
+		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "hashring",
+	}, slices.Concat(inStore, inTransport, inMembership)...)
 	inPeers = append([]string{"node/internal/hlc", "hashring"}, slices.Concat(inTransport, inMembership)...)
 )
 
 // mayImport lists the packages of this module that each package may import, directly or indirectly.
 var mayImport = map[string][]string{
 	"hashring":              {},
-	"lru":                   {"lru/internal/policy"},
+	"lru":                   inStore,
 	"membership":            inMembership,
 	"transport":             inTransport,
-	"node/internal/flight":  {"lru", "lru/internal/policy", "node/internal/hlc"},
+	"node/internal/flight":  append([]string{"node/internal/hlc"}, inStore...),
 	"node/internal/gap":     append([]string{"node/internal/hlc"}, inMembership...),
-	"node/internal/handoff": append([]string{"node/internal/flight", "node/internal/peers", "lru", "lru/internal/policy"}, inPeers...),
+	"node/internal/handoff": slices.Concat([]string{"node/internal/flight", "node/internal/peers"}, inStore, inPeers),
 	"node/internal/hlc":     {},
 	"node/internal/peers":   inPeers,
 	"node/internal/task":    {},
@@ -42,6 +43,7 @@ var mayImport = map[string][]string{
 	"node/nodeprom":         inNode,
 	"node/nodeadmin":        append([]string{"node/nodeprom", "internal/access", "internal/pages"}, inNode...),
 	"internal/access":       {},
+	"internal/cpu":          {},
 	"internal/pages":        append([]string{"node/nodeprom", "internal/access"}, inNode...),
 	"cmd/p2pcache":          nil, // checked by TestTheCommandUsesNodeAlone
 }

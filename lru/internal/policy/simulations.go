@@ -160,9 +160,14 @@ func (s *Simulations) shrinkSample(bound uint64) {
 	}
 }
 
+// Samples reports whether a key is in the sample.
+func (s *Simulations) Samples(hash uint64) bool {
+	return uint64(sampleKeyOf(hash)) < s.sampleBound.Load()
+}
+
 // Access simulates an access if the key is in the sample.
 func (s *Simulations) Access(hash uint64) {
-	if uint64(sampleKeyOf(hash)) < s.sampleBound.Load() {
+	if s.Samples(hash) {
 		s.accessSampled(sampleKeyOf(hash))
 	}
 }

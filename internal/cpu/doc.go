@@ -1,0 +1,2 @@
+// Package cpu has the prefetch instruction, for which Go has no function.
+package cpu

@@ -1,0 +1,12 @@
+//go:build amd64 || arm64
+
+package cpu
+
+import "unsafe"
+
+// Prefetch starts to load the cache line that p points to, and does not wait for it. An ordinary
+// read would delay the code after it, at the latest when that locks a mutex or stores a word
+// atomically.
+//
+//go:noescape
+func Prefetch(p unsafe.Pointer)
