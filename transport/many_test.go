@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"math"
 	"reflect"
 	"runtime"
@@ -59,6 +60,34 @@ func TestAppendingToAnItemLeavesTheOthersAlone(t *testing.T) {
 				t.Errorf("item %d is %.20q, was sent as %.20q", i, got, want)
 			}
 			_ = append(resp.Items[i].Value, strings.Repeat("more", 100)...)
+		}
+	})
+}
+
+func TestEncodedItemsAreDecodedOneByOne(t *testing.T) {
+	everyWay(t, func(t *testing.T, dial dialer) {
+		keys := []string{"first", "", strings.Repeat("large", 10_000), "last"}
+		resp := must(t, dial(t, &handler{serve: echoKeys}), transport.Request{Op: transport.GetMany, Group: "g", Keys: keys, EncodedItems: true})
+		var item transport.Response
+		for _, want := range keys {
+			if err := resp.NextItem(&item); err != nil || string(item.Value) != want {
+				t.Errorf("got %.20q, %v; want %.20q", item.Value, err, want)
+			}
+			_ = append(item.Value, "must not overwrite the next item"...)
+		}
+		if err := resp.NextItem(&item); err != io.EOF {
+			t.Errorf("after the last item: %v", err)
+		}
+	})
+}
+
+func TestEncodedItemsAreCountedFirst(t *testing.T) {
+	everyWay(t, func(t *testing.T, dial dialer) {
+		c := dial(t, answer(transport.Response{Items: []transport.Response{tom, tom}}))
+		for _, keys := range [][]string{{"a"}, {"a", "b", "c"}} {
+			if _, err := c.Do(within(t), transport.Request{Op: transport.GetMany, Group: "g", Keys: keys, EncodedItems: true}); err == nil {
+				t.Errorf("two items were accepted for %q", keys)
+			}
 		}
 	})
 }

@@ -166,8 +166,9 @@ func readMany(reply *http.Response, r wire.Request) (wire.Response, error) {
 	if err != nil {
 		return wire.Response{}, fmt.Errorf("read the values: %w", err)
 	}
-	items, err := wire.ParseReplies(body, len(r.Keys), r.Items)
-	return wire.Response{Items: items}, err
+	resp := wire.Response{Value: body}
+	err = wire.ParseItems(&r, &resp)
+	return resp, err
 }
 
 // readError reads a member's error reply.

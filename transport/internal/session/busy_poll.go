@@ -10,6 +10,7 @@ const (
 	// pollFor is how long a reader polls its socket before it waits. If client and server run on
 	// one machine, most of what few callers wait for comes within this time. To wait takes as much
 	// processor time as to poll, and another 5 to 10 µs until the reader runs again.
+	// Polling for longer, with sched_yield, or while several callers wait gains next to nothing.
 	pollFor = 50 * time.Microsecond
 
 	// maxPollPause limits how many waits in a row go by without polling after nothing has come.

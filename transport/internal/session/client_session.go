@@ -16,6 +16,11 @@ import (
 // closes a session after sessionIdleTimeout.
 const pingIdle = 30 * time.Second
 
+// fewCalls is up to how many calls in flight each request is written at once. If so few shared one
+// write, client and server would work in turns instead of at the same time. A connection for each
+// of them is no faster, and takes a fifth more processor time.
+const fewCalls = 4
+
 var errGoneAway = errors.New("the member is closing")
 
 // session is the client's side of a session with a member. Requests and small replies go on its
@@ -113,8 +118,7 @@ func (s *session) do(ctx context.Context, r *wire.Request, resp *wire.Response) 
 	*resp, err = c.resp, c.err
 	s.calls.release(c)
 	if r.Op == wire.GetMany && err == nil && resp.Code == wire.OK {
-		resp.Items, err = wire.ParseReplies(resp.Value, len(r.Keys), r.Items)
-		resp.Value = nil
+		return wire.ParseItems(r, resp)
 	}
 	return err
 }
@@ -181,7 +185,7 @@ func (s *session) send(ctx context.Context, c *call, id uint64, r *wire.Request,
 	if s.out.queued = wire.AppendRequest(s.out.queued, id, r, timeout, length); length > 0 {
 		s.out.queued = wire.AppendBody(s.out.queued, r)
 	}
-	s.out.unlockAndFlush(s.calls.active.Load() > 1 || s.lastBatch.Load() > 1)
+	s.out.unlockAndFlush(s.calls.active.Load() > fewCalls || s.lastBatch.Load() > fewCalls)
 	return nil
 }
 

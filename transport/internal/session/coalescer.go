@@ -76,6 +76,16 @@ func (c *coalescer) flush(others bool) {
 	c.unlockAndFlush(others)
 }
 
+// flushAbove flushes if more than so many bytes are queued.
+func (c *coalescer) flushAbove(bytes int) {
+	c.mu.Lock()
+	if len(c.queued) <= bytes {
+		c.mu.Unlock()
+		return
+	}
+	c.unlockAndFlush(false)
+}
+
 // unlockAndFlush is flush for a caller that has locked mu.
 func (c *coalescer) unlockAndFlush(others bool) {
 	if c.writing || len(c.queued) == 0 || c.closed {

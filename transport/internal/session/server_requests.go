@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"unsafe"
 
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
 	"github.com/p2pcache/p2pcache/transport/internal/service"
@@ -195,6 +194,10 @@ func (s *serverSession) finish(ctx context.Context, id uint64, peer bool, resp *
 // have to wait.
 const maxManyInline = 256
 
+// flushManyBytes is flushBytes for replies to GetMany. Each of their bytes is more work for both
+// sides, so the client should begin with some while the server looks up the next ones.
+const flushManyBytes = 32 << 10
+
 // manyBuffers are buffers that a session's reader reuses for each GetMany.
 type manyBuffers struct {
 	keys    []string // parts of the frame, which the next frame overwrites
@@ -207,15 +210,12 @@ type manyBuffers struct {
 // starts a goroutine for the missing ones.
 func (s *serverSession) handleGetMany(in *wire.RequestFrame) bool {
 	m := &s.manyBuffers
-	lent := unsafe.String(unsafe.SliceData(in.Value), len(in.Value))
 	var err error
-	if m.keys, err = wire.AppendParsedKeys(m.keys[:0], in.Value, lent, maxManyInline); err != nil {
+	if m.keys, err = wire.AppendParsedKeys(m.keys[:0], in.Value, borrow(in.Value), maxManyInline); err != nil {
 		return s.start(in, in.ToRequest(s.receivedAt, s.internGroup(in.Group), string(in.Key)))
 	}
 	r := in.ToRequest(s.receivedAt, s.internGroup(in.Group), "")
-	r.Keys = m.keys
-	m.items = slices.Grow(m.items[:0], len(m.keys))[:len(m.keys)]
-	m.missing = s.server.Many.ServeManyCached(r, m.items, m.missing[:0])
+	s.lookUpMany(&r)
 	defer clear(m.items) // so that their values can be freed
 	if len(m.missing) > 0 || wire.ValuesLength(m.items) >= wire.MinLargeValue {
 		return s.startRest(in, r)
@@ -224,7 +224,17 @@ func (s *serverSession) handleGetMany(in *wire.RequestFrame) bool {
 	if m.replies = replies; len(replies) >= wire.MinLargeValue {
 		m.replies = nil // still in use, until it is sent
 	}
-	return s.replyValue(in.ID, in.Peer, &wire.Response{}, replies)
+	open := s.replyValue(in.ID, in.Peer, &wire.Response{}, replies)
+	s.out.flushAbove(flushManyBytes)
+	return open
+}
+
+// lookUpMany gives r the keys in manyBuffers, and has the Handler fill in the items that it can.
+func (s *serverSession) lookUpMany(r *wire.Request) {
+	m := &s.manyBuffers
+	r.Keys = m.keys
+	m.items = slices.Grow(m.items[:0], len(m.keys))[:len(m.keys)]
+	m.missing = s.server.Many.ServeManyCached(*r, m.items, m.missing[:0])
 }
 
 // startRest starts a goroutine that gets the missing keys of a GetMany from the Handler.

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	"unsafe"
 
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
@@ -49,8 +48,9 @@ type serverSession struct {
 	// receivedAt is when the current requests arrived. Only the goroutine that reads the first
 	// connection uses it.
 	receivedAt  time.Time
-	groups      map[string]string // group names, so that they are not allocated for each request
-	manyBuffers manyBuffers       // used only by the first connection's reader
+	groups      map[string]string   // group names, so that they are not allocated for each request
+	manyBuffers manyBuffers         // used only by the first connection's reader
+	gets        []wire.RequestFrame // the batch of that reader: see server_gets.go
 	large       largeReplies
 	consumer    limits.Consumer // charged for large values that the client has yet to read
 	usage       limits.Usage    // of memory, for requests and small values
@@ -151,12 +151,20 @@ func (s *serverSession) awaitNext() error {
 
 // handleFrame handles one frame, and reports whether the session may continue.
 func (s *serverSession) handleFrame(f wire.Frame) bool {
-	switch f.Kind {
-	case wire.KindRequest:
-		var in wire.RequestFrame
+	var in wire.RequestFrame
+	if f.Kind == wire.KindRequest {
 		if in.Parse(f.Message) != nil {
 			return false
 		}
+		if s.mayBatch(&in) {
+			return s.batchGet(&in)
+		}
+	}
+	if !s.answerGets() { // first, because this frame may cancel one of them
+		return false
+	}
+	switch f.Kind {
+	case wire.KindRequest:
 		return s.handleRequest(&in)
 	case wire.KindCancel, wire.KindPing:
 		number, err := wire.ParseSignal(f.Message)
@@ -175,9 +183,7 @@ func (s *serverSession) handleRequest(in *wire.RequestFrame) bool {
 		return s.reply(in.ID, in.Peer, refused)
 	}
 	if s.server.Cached != nil && in.Op == wire.Get {
-		// ServeCached must not keep the key: the next frames overwrite its bytes.
-		key := unsafe.String(unsafe.SliceData(in.Key), len(in.Key))
-		if resp, ok := s.server.Cached.ServeCached(in.ToRequest(s.receivedAt, s.internGroup(in.Group), key)); ok {
+		if resp, ok := s.server.Cached.ServeCached(in.ToRequest(s.receivedAt, s.internGroup(in.Group), borrow(in.Key))); ok {
 			return s.reply(in.ID, in.Peer, &resp)
 		}
 	}

@@ -31,6 +31,9 @@ type CachedManyHandler interface {
 	// ServeManyCached sets items[i] for each r.Keys[i] that it can answer without waiting. It
 	// appends the indices of the others to missing, and returns the result. Serve is called for
 	// those. It must not keep r's Keys and Group, because their memory is reused.
+	//
+	// Gets that arrive together from a member may be passed as one GetMany. Each of them that is
+	// missing then goes to ServeCached and Serve as usual.
 	ServeManyCached(r Request, items []Response, missing []int) []int
 }
 

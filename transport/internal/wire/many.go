@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 
@@ -95,10 +96,12 @@ func appendItemHead(b []byte, item *Response, peer bool) []byte {
 	start := len(b)
 	b = appendBytesHead(appendReplyHead(b, item, peer), replyValue, len(item.Value))
 	length := uint64(len(b) - start + len(item.Value))
-	if length >= 0x80 { // it takes more than the byte that was left for it
-		var longer [binary.MaxVarintLen64]byte
-		b = slices.Insert(b, start, longer[:protowire.SizeVarint(length)-1]...)
+	if length < 0x80 {
+		b[start-1] = byte(length)
+		return b
 	}
+	var longer [binary.MaxVarintLen64]byte // the length takes more than the byte that was left for it
+	b = slices.Insert(b, start, longer[:protowire.SizeVarint(length)-1]...)
 	protowire.AppendVarint(b[:start-1], length)
 	return b
 }
@@ -125,35 +128,65 @@ func PartsOfReplies(items []Response, peer bool) (parts net.Buffers, length, hel
 	return parts, length, held
 }
 
+// ParseItems turns the Value of resp, which is the message Replies, into what a GetMany asks for.
+func ParseItems(r *Request, resp *Response) (err error) {
+	if r.EncodedItems {
+		return checkItemCount(resp.Value, len(r.Keys))
+	}
+	resp.Items, err = ParseReplies(resp.Value, len(r.Keys), r.Items)
+	resp.Value = nil
+	return err
+}
+
 // ParseReplies parses a message Replies with want items. It reuses the memory of items if that is
 // large enough. The values are parts of b.
 func ParseReplies(b []byte, want int, items []Response) ([]Response, error) {
-	items = slices.Grow(items[:0], want)
-	for len(b) > 0 {
-		f, rest, ok := nextField(b)
-		if !ok {
-			return nil, errMalformed
-		}
-		b = rest
-		if f.tag != listItem {
-			continue
-		}
-		if len(items) == want {
-			return nil, wrongItemCount(want)
-		}
-		items = items[:len(items)+1]
-		if err := items[len(items)-1].parse(f.bytes); err != nil {
+	if err := checkItemCount(b, want); err != nil {
+		return nil, err
+	}
+	items = slices.Grow(items[:0], want)[:want]
+	encoded := Response{Value: b}
+	for i := range items {
+		if err := encoded.NextItem(&items[i]); err != nil {
 			return nil, err
 		}
-	}
-	if len(items) != want {
-		return nil, wrongItemCount(want)
 	}
 	return items, nil
 }
 
-func wrongItemCount(want int) error {
-	return fmt.Errorf("the reply has not one item for each of %d keys", want)
+// NextItem decodes the next item of the reply to a GetMany with EncodedItems, and removes it from
+// r.Value. There is one for each key. After the last one, it returns io.EOF. Any other error means
+// that the item is malformed. The item's value shares the memory of the reply.
+func (r *Response) NextItem(item *Response) error {
+	for len(r.Value) > 0 {
+		f, rest, ok := nextField(r.Value)
+		if !ok {
+			return errMalformed
+		}
+		if r.Value = rest; f.tag == listItem {
+			return item.parse(f.bytes)
+		}
+	}
+	return io.EOF
+}
+
+// checkItemCount fails unless a message Replies has want items. If one were missing, the others
+// would be taken for the values of wrong keys.
+func checkItemCount(b []byte, want int) error {
+	count := 0
+	for len(b) > 0 {
+		f, rest, ok := nextField(b)
+		if !ok {
+			return errMalformed
+		}
+		if b = rest; f.tag == listItem {
+			count++
+		}
+	}
+	if count != want {
+		return fmt.Errorf("the reply has not one item for each of %d keys", want)
+	}
+	return nil
 }
 
 // OmitExcess replaces items by Omitted once their values exceed MaxManyBytes. The client may ask

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -116,6 +117,11 @@ func (in *RequestFrame) set(f field) {
 	}
 }
 
+// IsPlainPeerGet reports whether in is a member's Get that tells a Handler only group and key.
+func (in *RequestFrame) IsPlainPeerGet() bool {
+	return in.Op == Get && in.Peer && !in.cachedOnly && in.version == 0 && in.sent == 0 && in.flags == 0 && len(in.trace) == 0
+}
+
 // ToRequest returns in as a Request without its value. The caller passes group and key, because it
 // knows whether they must be copied.
 func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
@@ -197,8 +203,12 @@ func AppendReplyTo(b []byte, id uint64, resp *Response, peer bool, value int) []
 // and members get different fields.
 func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 	b = appendNumber(b, replyCode, uint64(resp.Code))
-	b = appendBytes(b, replyText, resp.Text[:min(len(resp.Text), MaxErrorText)])
-	b = appendNumber(b, replyTTL, uint64(max(0, CeilMillis(resp.TTL))))
+	if resp.Text != "" {
+		b = appendBytes(b, replyText, resp.Text[:min(len(resp.Text), MaxErrorText)])
+	}
+	if resp.TTL > 0 {
+		b = appendVarint(b, replyTTL, uint64(CeilMillis(resp.TTL)))
+	}
 	b = appendFixed(b, replyQPS, math.Float64bits(resp.MinuteQPS))
 	b = appendNumber(b, replyFlags, uint64(resp.Flags))
 	if peer {
@@ -216,7 +226,7 @@ func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 func (r *Response) parse(b []byte) error {
 	*r = Response{}
 	for len(b) > 0 {
-		// Most items of a GetMany have these two fields and a value.
+		// Most items of a GetMany have only these fields.
 		if len(b) >= 9 {
 			switch tag(b[0]) {
 			case replyQPS:
@@ -227,6 +237,11 @@ func (r *Response) parse(b []byte) error {
 				r.Version = binary.LittleEndian.Uint64(b[1:])
 				b = b[9:]
 				continue
+			case replyValue:
+				if length, n := binary.Uvarint(b[1:]); n > 0 && length == uint64(len(b)-1-n) {
+					r.Value = slices.Clip(b[1+n:])
+					return nil
+				}
 			}
 		}
 		f, rest, ok := nextField(b)

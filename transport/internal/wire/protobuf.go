@@ -46,6 +46,10 @@ func nextField(b []byte) (f field, rest []byte, ok bool) {
 	case f.tag&wireType == varint && b[1] < 0x80:
 		f.number = uint64(b[1])
 		return f, b[2:], true
+	case f.tag&wireType == varint:
+		number, n := binary.Uvarint(b[1:])
+		f.number = number
+		return f, b[1+max(n, 0):], n > 0
 	case f.tag&wireType == delimited && b[1] < 0x80 && len(b)-2 >= int(b[1]):
 		end := 2 + int(b[1])
 		f.bytes = b[2:end:end]
@@ -87,7 +91,7 @@ func appendNumber(b []byte, t tag, n uint64) []byte {
 }
 
 func appendVarint(b []byte, t tag, n uint64) []byte {
-	return protowire.AppendVarint(append(b, byte(t)), n)
+	return binary.AppendUvarint(append(b, byte(t)), n) // unlike protowire's, it is inlined
 }
 
 // appendFixed appends a number in eight bytes, unless it is zero.
@@ -102,7 +106,7 @@ func appendBool(b []byte, t tag, set bool) []byte {
 	if !set {
 		return b
 	}
-	return append(protowire.AppendVarint(b, uint64(t)), 1)
+	return append(b, byte(t), 1)
 }
 
 // appendBytes appends a field of bytes, unless it is empty.

@@ -43,6 +43,10 @@ type Request struct {
 	// too small.
 	Items []Response
 
+	// EncodedItems leaves the items of the reply to a GetMany encoded in its Value. The caller
+	// decodes them with Response.NextItem, and needs memory for only one. It is not sent.
+	EncodedItems bool
+
 	// Value and TTL are for Set. If TTL is 0, the value gets the group's TTL.
 	Value []byte
 	TTL   time.Duration
