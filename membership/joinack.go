@@ -41,6 +41,9 @@ type Standing struct {
 // not waited for.
 func (c *Cluster) Standing() Standing { return *c.table.standing.Load() }
 
+// IsSettled returns Standing().Settled, and is faster.
+func (c *Cluster) IsSettled() bool { return c.table.standing.Load().Settled }
+
 // Settled returns a channel that is closed once Standing.Settled is set. A new round that starts
 // after that has a new channel.
 func (c *Cluster) Settled() <-chan struct{} { return c.table.settled() }

@@ -145,3 +145,19 @@ func ownedInOrder(nodes []*node.Node, group string) string {
 		}
 	}
 }
+
+func TestGetManyMovesTheClockPastTheVersionsThatItGets(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
+		pauseFor(time.Minute) // until the owner no longer peeks at the other member
+		ahead := uint64(time.Now().Add(clockAhead).UnixNano())
+		nodes[1].Clock().Observe(ahead)
+		if _, err := groups[0].GetMany(t.Context(), ownedBy(nodes[1], "scores", 2)); err != nil {
+			t.Fatal(err)
+		}
+		if now := nodes[0].Clock().Now(); now <= ahead {
+			t.Errorf("the clock is %v behind a value that it got", time.Duration(ahead-now))
+		}
+	})
+}

@@ -39,7 +39,7 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 	v := g.node.peers.View()
 	var few [fetchAttempts]*peers.Peer
 	holders := v.AppendHolders(few[:0], hash, max(fetchAttempts, g.cfg.Replicas))
-	askUntil := until.Add(-g.cfg.LoadTimeout / 2) // if the network is slow, time must be left to load here
+	reserve := g.cfg.LoadTimeout / 2 // if the network is slow, time must be left to load here
 	for i, p := range holders {
 		if p == nil {
 			g.loadHere(ctx, until, hash, key, g.kindInPlace(i), without(g.previousOwners(v, hash), holders[:i]), out)
@@ -52,7 +52,7 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 			if g.fetched(p, hash, key, &resp, err, out) {
 				return
 			}
-			if err != nil || tries == maxCrossed || !g.crossed(hash, key, &resp) || !time.Now().Before(askUntil) {
+			if err != nil || tries == maxCrossed || !g.crossed(hash, key, &resp) || time.Until(until) <= reserve {
 				break
 			}
 		}
@@ -60,7 +60,7 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 			out.Answer.From, out.Err = flight.FromPeerLoad, g.loadError(err)
 			return
 		}
-		if g.cfg.Load != nil && time.Now().After(askUntil) {
+		if g.cfg.Load != nil && time.Until(until) < reserve {
 			break
 		}
 	}
@@ -122,7 +122,7 @@ func (g *Group) fetched(p *peers.Peer, hash uint64, key string, resp *transport.
 		return false
 	case resp.Code == transport.OK:
 		g.size.note(hash, len(resp.Value))
-		out.Answer = answerOf(resp)
+		readAnswer(resp, &out.Answer)
 		// The key is hot: keep a copy.
 		if resp.MinuteQPS >= hotQPS && g.cfg.HotTTL > 0 {
 			out.Keep = g.entry(resp.Value, resp.TTL, lru.Hot)
@@ -139,9 +139,15 @@ func (g *Group) fetched(p *peers.Peer, hash uint64, key string, resp *transport.
 }
 
 // answerOf returns the answer in a peer's reply.
-func answerOf(resp *transport.Response) flight.Answer {
-	v := found(resp.Value, resp.TTL)
-	return flight.Answer{Data: v.Data, TTL: v.TTL, From: peerSource(resp), Flags: resp.Flags, Version: resp.Version}
+func answerOf(resp *transport.Response) (a flight.Answer) {
+	readAnswer(resp, &a)
+	return a
+}
+
+// readAnswer is answerOf for callers with a zero answer to fill in, which saves a copy.
+func readAnswer(resp *transport.Response, a *flight.Answer) {
+	a.Data = found(resp.Value, 0).Data
+	a.TTL, a.From, a.Flags, a.Version = resp.TTL, peerSource(resp), resp.Flags, resp.Version
 }
 
 // peerSource says whether a peer held what it has answered, or loaded it. Members of older releases

@@ -69,11 +69,7 @@ func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry,
 // serveHit answers with an entry of the store, and reports whether it could. An entry that needs
 // revalidation is a miss. For one that is due for a refresh, see hitDue.
 func (g *Group) serveHit(key string, e *lru.Entry, a *flight.Answer) bool {
-	if g.needsRevalidation(key, e.Version) {
-		return false
-	}
-	g.answerFrom(e, a)
-	return !a.Expired && (!g.isDue(a) || g.hitDue(key, a))
+	return g.answerIfCurrent(key, e, a) && (!g.isDue(a) || g.hitDue(key, a))
 }
 
 // hitDue decides about an entry that is due for a refresh. The owner of the key serves it, and
@@ -130,10 +126,16 @@ func (g *Group) lookup(key string) (a flight.Answer, ok bool) {
 // each hit.
 func (g *Group) lookupInto(key string, a *flight.Answer) bool {
 	var e lru.Entry
-	if !g.store.Read(key, &e) || g.needsRevalidation(key, e.Version) {
+	return g.store.Read(key, &e) && g.answerIfCurrent(key, &e, a)
+}
+
+// answerIfCurrent turns an entry of the store into an answer. It returns false if the entry needs
+// revalidation or has expired.
+func (g *Group) answerIfCurrent(key string, e *lru.Entry, a *flight.Answer) bool {
+	if g.needsRevalidation(key, e.Version) {
 		return false
 	}
-	g.answerFrom(&e, a)
+	g.answerFrom(e, a)
 	return !a.Expired
 }
 

@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -37,6 +39,9 @@ func (g *Group) getMany(ctx context.Context, keys []string, each func(i int, r *
 // maxFlights bounds the keys that one GetMany gets at a time.
 const maxFlights = 4 * transport.MaxKeys
 
+// prefetchKeys is for how many keys the processor is asked to load memory ahead of its use.
+const prefetchKeys = 32
+
 // getChunk gets up to maxFlights keys, as far as the reply has room for their values. A nil room
 // has room for all.
 func (g *Group) getChunk(ctx context.Context, keys []string, room *replyRoom, each func(i int, r *flight.Result)) {
@@ -63,7 +68,7 @@ type multiGet struct {
 	results []flight.Result // one for each key
 	missing []int           // indices of the keys that the store does not answer
 	local   []int           // those of them that this node owns
-	flights []flight.Flight // begun and run by this multiGet; they never move
+	flights []flight.Flight // one for each key that a peer owns, unused if it joins; they never move
 	joined  []joined        // flights of other callers
 	batches []batch         // requests to the owners of the flights' keys
 	room    *replyRoom      // in the reply to a client
@@ -148,7 +153,10 @@ func (l *multiGet) getAgain(ctx context.Context, results []int) {
 // not too many at a time.
 func (l *multiGet) load(ctx context.Context) {
 	g := l.group
-	if g.cfg.LoadMany != nil && len(l.local) > 0 {
+	if len(l.local) == 0 {
+		return
+	}
+	if g.cfg.LoadMany != nil {
 		l.loadTogether(ctx)
 		return
 	}
@@ -192,18 +200,18 @@ func (l *multiGet) takeRoom(i int) {
 // answerHits answers for the keys that the store has, and for those that are too long.
 func (l *multiGet) answerHits() {
 	g := l.group
-	g.store.Prefetch(l.keys)
-	for i, key := range l.keys {
-		r := &l.results[i]
-		switch r.Err = g.checkKey(key); {
-		case r.Err != nil:
-		case g.hit(key, &r.Answer):
+	var e lru.Entry
+	g.store.ReadMany(l.keys, &e, func(i int, held bool) {
+		switch r, key := &l.results[i], l.keys[i]; {
+		case len(key) > g.cfg.MaxKeyBytes:
+			r.Err = g.tooLong(key)
+		case held && g.serveHit(key, &e, &r.Answer):
 			g.countHit(r.From, key)
 			l.room.add(len(r.Data))
 		default:
 			l.missing = append(l.missing, i)
 		}
-	}
+	})
 }
 
 // isOver reports whether ctx has ended, or the group is closed. Then the missing keys fail.
@@ -231,51 +239,70 @@ func (l *multiGet) isFull() bool {
 }
 
 // begin begins or joins a flight for each missing key that a peer owns.
+//
+// It finds the owners of several keys before it takes a lock. So the processor can wait for the
+// memory of the ring for all of them at once.
 func (l *multiGet) begin() {
+	var hashes [prefetchKeys]uint64
+	var owners [prefetchKeys]*peers.Peer
 	g := l.group
 	l.flights = slices.Grow(l.flights, len(l.missing))
-	template := g.flights.NewFetch(l.now)
-	for _, i := range l.missing {
-		key := l.keys[i]
-		hash := g.space.Hash(key)
-		owner := l.view.Owner(hash)
-		if owner == nil {
-			l.local = append(l.local, i)
-			continue
+	stamp := g.flights.StampAt(l.now)
+	for some := range slices.Chunk(l.missing, prefetchKeys) {
+		for n, i := range some {
+			hashes[n] = g.space.Hash(l.keys[i])
+			g.flights.Prefetch(hashes[n])
 		}
-		l.flights = append(l.flights, template)
-		f := &l.flights[len(l.flights)-1]
-		if other := g.flights.Begin(f, hash, key); other != nil {
-			l.flights = l.flights[:len(l.flights)-1]
-			l.joined = append(l.joined, joined{other, i})
-			continue
+		for n := range some {
+			owners[n] = l.view.Owner(hashes[n])
 		}
-		batchTo(&l.batches, owner).add(f, i)
+		for n, i := range some {
+			l.beginKey(i, stamp, hashes[n], owners[n])
+		}
 	}
+}
+
+func (l *multiGet) beginKey(i int, stamp flight.Stamp, hash uint64, owner *peers.Peer) {
+	if owner == nil {
+		l.local = append(l.local, i)
+		return
+	}
+	l.flights = l.flights[:len(l.flights)+1] // release has cleared it
+	f := &l.flights[len(l.flights)-1]
+	if other := l.group.flights.Begin(f, stamp, hash, l.keys[i]); other != nil {
+		l.joined = append(l.joined, joined{other, i})
+		return
+	}
+	batchTo(&l.batches, owner).add(f, i)
 }
 
 // countFetched counts the keys of the batches as Gets.
 func (l *multiGet) countFetched() {
 	var sums, counted [flight.NumSources]uint64
-	l.eachFetched(func(from flight.Source, _ string) { sums[from]++ })
-	took := time.Since(l.now)
-	for from, n := range sums {
-		counted[from] = l.group.counts.misses(flight.Source(from), n, took) - n
+	for i := range l.fetched() {
+		sums[l.results[i].From]++
 	}
-	l.eachFetched(func(from flight.Source, key string) {
-		if counted[from]++; l.group.sampling.picks(counted[from]) {
-			l.group.countKey(key, l.group.sampling.weight())
+	g, took := l.group, time.Since(l.now)
+	for from, n := range sums {
+		counted[from] = g.counts.misses(flight.Source(from), n, took) - n
+	}
+	for i := range l.fetched() {
+		from := l.results[i].From
+		if counted[from]++; g.sampling.picks(counted[from]) {
+			g.countKey(l.keys[i], g.sampling.weight())
 		}
-	})
+	}
 }
 
-// eachFetched calls f for each key of the batches that was not omitted.
-func (l *multiGet) eachFetched(f func(from flight.Source, key string)) {
-	for i := range l.batches {
-		for _, item := range l.batches[i].items {
-			r := &l.results[item.result]
-			if r.Err == nil || !errors.Is(r.Err, errOmitted) {
-				f(r.From, l.keys[item.result])
+// fetched yields the index of each key of the batches that was not omitted.
+func (l *multiGet) fetched() iter.Seq[int] {
+	return func(yield func(int) bool) {
+		for i := range l.batches {
+			for _, item := range l.batches[i].items {
+				err := l.results[item.result].Err
+				if (err == nil || !errors.Is(err, errOmitted)) && !yield(item.result) {
+					return
+				}
 			}
 		}
 	}

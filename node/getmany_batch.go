@@ -18,12 +18,11 @@ import (
 // batch asks one owner for many keys. Each key has a fetch flight, which the multiGet has begun and
 // runs.
 type batch struct {
-	owner   *peers.Peer // nil: this node gets the keys in place of their owners
-	tried   int         // how many owners have not answered
-	silent  atomic.Bool // the owner has not answered a request
-	items   []batchItem
-	keys    []string             // of the items
-	replies []transport.Response // memory for the replies
+	owner  *peers.Peer // nil: this node gets the keys in place of their owners
+	tried  int         // how many owners have not answered
+	silent atomic.Bool // the owner has not answered a request
+	items  []batchItem
+	keys   []string // of the items
 }
 
 // batchItem is one key of a batch.
@@ -53,6 +52,10 @@ func (b *batch) add(f *flight.Flight, result int) {
 // startBatches runs the batches, and returns a function that waits for their end. If the caller has
 // no keys to load meanwhile, it runs the last batch itself.
 func (l *multiGet) startBatches(ctx context.Context) (wait func()) {
+	if len(l.local) == 0 && len(l.batches) == 1 {
+		l.runBatch(ctx, &l.batches[0])
+		return func() {}
+	}
 	apart := l.batches
 	if len(l.local) == 0 && len(apart) > 0 {
 		apart = apart[:len(apart)-1]
@@ -80,7 +83,6 @@ func (l *multiGet) startBatches(ctx context.Context) (wait func()) {
 func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 	defer l.abandon(b)
 	g, until := l.group, l.now.Add(l.group.cfg.LoadTimeout)
-	b.replies = slices.Grow(b.replies[:0], len(b.items))
 	task.Each((len(b.items)+transport.MaxKeys-1)/transport.MaxKeys, func(i int) {
 		if !l.ask(ctx, until, b, i*transport.MaxKeys, min((i+1)*transport.MaxKeys, len(b.items))) {
 			b.silent.Store(true)
@@ -206,22 +208,28 @@ func (l *multiGet) ask(ctx context.Context, until time.Time, b *batch, begin, en
 	var resp transport.Response
 	err := l.group.ask(ctx, b.owner, &transport.Request{
 		Op: transport.GetMany, Group: l.group.name, Keys: b.keys[begin:end], Peer: true, At: l.now, Until: until,
-		Items: b.replies[begin:begin:end], Trace: l.group.node.traceParent(ctx),
+		EncodedItems: true, Trace: l.group.node.traceParent(ctx),
 	}, &resp)
 	if err != nil || !isFinal(resp.Code) {
 		return false
 	}
-	if len(resp.Items) != len(items) {
+	if resp.Code != transport.OK {
 		return true
 	}
 	for i := range items {
-		reply, f := &resp.Items[i], items[i].flight
+		l.group.flights.Prefetch(items[i].flight.Hash())
+	}
+	var reply transport.Response
+	for i := range items {
+		if resp.NextItem(&reply) != nil {
+			return false
+		}
+		peers.ObserveReply(&l.group.node.clock, &reply)
 		var out flight.Outcome
-		if l.group.fetched(b.owner, f.Hash(), f.Key(), reply, nil, &out) {
+		if f := items[i].flight; l.group.fetched(b.owner, f.Hash(), f.Key(), &reply, nil, &out) {
 			l.landWithin(ctx, &items[i], &out)
 		}
 	}
-	clear(resp.Items) // the memory is reused, and would keep the values alive
 	return true
 }
 
@@ -260,7 +268,7 @@ func (l *multiGet) abandon(b *batch) {
 func (b *batch) reset() {
 	clear(b.items)
 	clear(b.keys)
-	b.owner, b.tried, b.items, b.keys, b.replies = nil, 0, b.items[:0], b.keys[:0], b.replies[:0]
+	b.owner, b.tried, b.items, b.keys = nil, 0, b.items[:0], b.keys[:0]
 	b.silent.Store(false)
 }
 

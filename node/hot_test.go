@@ -40,6 +40,30 @@ func TestTheOwnerOfAHotKeyServesLittleOfIt(t *testing.T) {
 	})
 }
 
+func TestGetManyKeepsCopiesOfTheHotKeysAlone(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: time.Minute})
+		const rounds, cold, hot = 20, 70, 3
+		keys := ownedBy(nodes[1], "scores", rounds*cold+hot)
+		for _, key := range keys {
+			mustGet(t, groups[1], key, key)
+		}
+		for some := range slices.Chunk(keys[hot:], cold) {
+			if found, err := groups[0].GetMany(t.Context(), slices.Concat(some, keys[:hot])); err != nil || len(found) != cold+hot {
+				t.Fatalf("found %d keys, %v", len(found), err)
+			}
+		}
+		asker, owner := groups[0].Stats(), groups[1].Stats()
+		if asker.Hot.Entries != hot || asker.Gets[node.SourceHot] == 0 {
+			t.Errorf("%d copies with %d hits, want %d copies", asker.Hot.Entries, asker.Gets[node.SourceHot], hot)
+		}
+		if fetched := asker.Gets[node.SourcePeer]; owner.Served != fetched {
+			t.Errorf("%d keys were served, but %d fetched", owner.Served, fetched)
+		}
+	})
+}
+
 var scanned = flag.Int("scan", 20_000, "how many keys TestAScanLeavesNoHotCopies reads")
 
 func TestAScanLeavesNoHotCopies(t *testing.T) {

@@ -3,6 +3,9 @@ package node
 import (
 	"sync/atomic"
 	"time"
+	"unsafe"
+
+	"github.com/p2pcache/p2pcache/internal/cpu"
 )
 
 // hotKeys estimates how often peers ask for the group's hottest keys. Its methods may be called
@@ -40,10 +43,17 @@ func (r *hotKeys) observe(hash uint64, now time.Duration) float64 {
 	for {
 		old := slot.Load()
 		s := unpackRate(old).after(uint16(now / time.Second))
-		rate := s.ask(uint16(hash >> 48))
+		s, rate := s.ask(uint16(hash >> 48))
 		if slot.CompareAndSwap(old, s.pack()) {
-			return rate
+			return float64(rate)
 		}
+	}
+}
+
+// prefetch starts to load the memory that observe needs for a key.
+func (r *hotKeys) prefetch(hash uint64) {
+	if slots := r.slots.Load(); slots != nil {
+		cpu.Prefetch(unsafe.Pointer(&slots[hash%rateSlots]))
 	}
 }
 
@@ -73,8 +83,8 @@ func (s rateSlot) after(second uint16) rateSlot {
 // lateBy is how many seconds late a query may be counted.
 const lateBy = 60
 
-// ask counts a query for the key with a tag, and returns the key's rate.
-func (s *rateSlot) ask(tag uint16) float64 {
+// ask counts a query for the key with a tag, and returns the slot and the key's rate.
+func (s rateSlot) ask(tag uint16) (rateSlot, uint16) {
 	switch {
 	case s.tag == tag:
 		s.count += min(1, ^uint16(0)-s.count)
@@ -83,9 +93,9 @@ func (s *rateSlot) ask(tag uint16) float64 {
 	default:
 		s.before -= min(1, s.before)
 		s.count -= min(1, s.count)
-		return 0
+		return s, 0
 	}
-	return float64(max(s.before, s.count))
+	return s, max(s.before, s.count)
 }
 
 func unpackRate(v uint64) rateSlot {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -38,67 +37,6 @@ func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
 		return g.size.bytesOf(g.space.Hash(r.Key))
 	}
 	return g.size.bytes()
-}
-
-// ServeCached implements transport.CachedHandler. It answers a Get if the store has the answer.
-func (h *handler) ServeCached(r transport.Request) (transport.Response, bool) {
-	n := (*Node)(h)
-	g, ok := n.groups.find(r.Group)
-	if !ok || r.Version > 0 || n.ctx.Err() != nil {
-		return transport.Response{}, false
-	}
-	n.gap.CheckPause(r.At)
-	var resp transport.Response
-	held := g.serveCached(&r, r.Key, &resp)
-	return resp, held
-}
-
-// ServeManyCached implements transport.CachedManyHandler. It answers the keys that the store holds.
-func (h *handler) ServeManyCached(r transport.Request, items []transport.Response, missing []int) []int {
-	n := (*Node)(h)
-	g, ok := n.groups.find(r.Group)
-	ok = ok && r.Version == 0 && n.ctx.Err() == nil
-	if ok {
-		n.gap.CheckPause(r.At)
-		g.store.Prefetch(r.Keys)
-	}
-	for i, key := range r.Keys {
-		if !ok || !g.serveCached(&r, key, &items[i]) {
-			missing = append(missing, i)
-		}
-	}
-	return missing
-}
-
-// serveCached answers for a key if the store has the answer. The key is valid only during the call.
-func (g *Group) serveCached(r *transport.Request, key string, resp *transport.Response) bool {
-	var a flight.Answer
-	if !g.lookupInto(key, &a) || a.Absent || r.MaxReply > 0 && len(a.Data) > r.MaxReply || a.From == flight.FromStale ||
-		!r.Peer && g.isDue(&a) || r.Peer && r.CachedOnly && g.isProvisional(key, &a) {
-		return false
-	}
-	ttl := a.TTL
-	if r.Peer && a.Mark != 0 {
-		var may bool
-		if ttl, may = g.ttlForPeer(&a); !may && r.CachedOnly {
-			return false
-		}
-	}
-	*resp = transport.Response{Value: a.Data, TTL: ttl, Flags: a.Flags, Version: a.Version, Hit: true, Source: string(sources[a.From])}
-	switch {
-	case r.Peer:
-		g.counts.served.add()
-		if !r.CachedOnly {
-			resp.MinuteQPS = g.hotKeys.observe(g.space.Hash(key), r.At.Sub(g.made))
-		}
-		if !r.CachedOnly && g.isDue(&a) {
-			key := strings.Clone(key)
-			g.refreshIfDue(g.space.Hash(key), key, &a, func() float64 { return resp.MinuteQPS })
-		}
-	case !r.CachedOnly:
-		g.countHit(a.From, key)
-	}
-	return true
 }
 
 // Serve implements transport.Handler.

@@ -13,7 +13,8 @@ func (t *Map) Put(hash uint64, key string) int {
 	}
 	f := &Flight{hash: hash, key: key}
 	t.flights[f] = len(t.flights) + 1
-	t.table.put(f)
+	t.table.removeKey(hash, key)
+	t.table.add(f)
 	return t.flights[f]
 }
 
@@ -34,4 +35,4 @@ func (t *Map) Remove(number int) bool {
 func (t *Map) Clear() { t.table.clear() }
 
 // Len returns the number of flights.
-func (t *Map) Len() int { return t.table.count }
+func (t *Map) Len() int { return int(t.table.count) }

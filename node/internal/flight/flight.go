@@ -97,13 +97,16 @@ type Config struct {
 type Table struct {
 	cfg    Config
 	shards [shards]shard
-	unused sync.Pool // of *Flight, to reuse their memory
+	unused sync.Pool // of *inline, to reuse their memory
 
 	removals removals // by prefix
 }
 
 // Init prepares a Table. Call it before any other method.
-func (t *Table) Init(cfg Config) { t.cfg = cfg }
+func (t *Table) Init(cfg Config) {
+	t.cfg = cfg
+	t.unused.New = func() any { return new(inline) }
+}
 
 const (
 	// shards is the number of locks that the keys are spread over. Only misses and writes take
@@ -119,13 +122,14 @@ const (
 type shard struct {
 	mu sync.Mutex // guards following; also held while an entry is stored
 
+	newestWrite atomic.Uint64 // no write is newer; raised while mu is held, but read without
+
 	// underway has the flights that can be joined, and whose outcome may be stored. A write of a
 	// key removes the key's flights. Because mu is held when an outcome is stored, it is stored
 	// either before the write or not at all.
 	underway [numKinds]flightMap
 
 	minVersions minVersions
-	newestWrite atomic.Uint64 // no write is newer; raised while mu is held, but read without
 	revalidated revalidated
 	reloads     reloads
 	received    received
@@ -140,33 +144,43 @@ func (t *Table) shard(hash uint64) *shard { return &t.shards[hash%shards] }
 type kind uint8
 
 const (
-	load kind = iota
-	fetch
+	fetch kind = iota // first, so that its flightMap lies next to the shard's lock
+	load
 	numKinds
 )
 
 // Flight is one load or fetch. The end of a caller's context ends only the caller's wait. If no
 // caller waits any more, the flight is cancelled.
+//
+// It fills one cache line, because a GetMany has one for each key.
 type Flight struct {
-	kind       kind
 	hash       uint64
 	key        string
-	version    uint64    // issued when it began; what it loads gets this version
-	unstorable bool      // when it began, no write may have reached this node
-	lagsUntil  time.Time // when it began, the origin lagged behind a write until then; mostly zero
-	ctx        context.Context
-	cancel     context.CancelFunc
+	version    uint64     // issued when it began; what it loads gets this version
+	lagsUntil  *time.Time // when it began, the origin lagged behind a write until then; mostly nil
+	kind       kind
+	unstorable bool // when it began, no write may have reached this node
 
-	waiters int     // guarded by the shard's mu
 	landed  bool    // it has an outcome; guarded by the shard's mu
-	batch   *batch  // the flights that it runs together with; nil if it runs alone
+	waiters int32   // guarded by the shard's mu
 	next    *Flight // in the flightMap; guarded by the shard's mu
 
-	// done is closed when the flight has ended. It is nil as long as nobody waits but the goroutine
-	// that runs the flight.
-	done    chan struct{}
-	brought *Outcome // memory for DoInline
-	outcome *Outcome // set before done is closed
+	// shared is nil as long as nobody waits but the goroutine that runs the flight. It is set once,
+	// under the shard's mu.
+	*shared
+}
+
+// shared is the part of a flight through which other goroutines wait for it.
+type shared struct {
+	ctx     context.Context
+	cancel  context.CancelFunc
+	batch   *batch        // the flights that it runs together with; nil if it runs alone
+	done    chan struct{} // closed when the flight has ended
+	outcome Outcome       // set before done is closed
+}
+
+func newShared(ctx context.Context, cancel context.CancelFunc) *shared {
+	return &shared{ctx: ctx, cancel: cancel, done: make(chan struct{})}
 }
 
 // source returns where the answers of a flight come from.
@@ -207,13 +221,11 @@ func (t *Table) start(values context.Context, hash uint64, key string, run Load)
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	own := t.alloc(load, hash, key)
-	if f = t.beginLocked(s, own, time.Now()); f != own {
-		t.recycle(own)
+	if f = t.joinLocked(s, load, hash, key); f != nil {
 		return f, false
 	}
-	f.done = make(chan struct{})
-	f.ctx, f.cancel = t.loadContext(values)
+	f = &Flight{kind: load, hash: hash, key: key, shared: newShared(t.loadContext(values))}
+	t.beginLocked(s, f, t.StampAt(time.Now()))
 	if !t.cfg.Go(func() { t.runOne(f.ctx, f, run) }) {
 		s.underway[load].remove(f)
 		f.publish(t.failed(f, ErrClosed))
@@ -231,61 +243,49 @@ func (t *Table) loadContext(values context.Context) (context.Context, context.Ca
 	return context.WithTimeout(ctx, t.cfg.Timeout)
 }
 
-// beginLocked joins the flight for the key of f, and returns it. If there is none that can be
-// joined, f becomes that flight, and the caller has to run it.
-func (t *Table) beginLocked(s *shard, f *Flight, now time.Time) *Flight {
-	if other := s.underway[f.kind].find(f.hash, f.key); other != nil && other.ctx.Err() == nil && !other.isOutdated() && other.joinLocked() {
-		if other.done == nil {
-			other.done = make(chan struct{})
-		}
-		return other
+// joinLocked joins the flight for a key, and returns it. It returns nil if there is none that can
+// be joined. Then the caller must call beginLocked.
+func (t *Table) joinLocked(s *shard, k kind, hash uint64, key string) *Flight {
+	f := s.underway[k].find(hash, key)
+	if f == nil {
+		return nil
 	}
-	if f.version == 0 { // else it is one of many that begin at once: see NewFetch
-		f.version, f.unstorable = t.cfg.Clock.NowAt(now), t.cfg.StoresNothing()
+	if f.shared == nil {
+		f.shared = newShared(t.cfg.Context, nothing)
 	}
-	if t.cfg.OriginLag > 0 {
-		f.lagsUntil = t.lagsUntilLocked(s, f.hash, f.key, time.Now())
+	if f.ctx.Err() != nil || f.isOutdated() || f.waiters == 0 && f.batch != nil && !f.batch.join() {
+		s.underway[k].remove(f)
+		return nil
 	}
-	f.waiters = 1
-	if f.ctx == nil {
-		f.ctx, f.cancel = t.cfg.Context, nothing
-	}
-	s.underway[f.kind].put(f)
+	f.waiters++
 	return f
 }
 
-// joinLocked notes one more waiter. It returns false if the flight has been cancelled.
-func (f *Flight) joinLocked() bool {
-	if f.waiters == 0 && f.batch != nil && !f.batch.join() {
-		return false
+// Stamp is the state of the node when a flight begins. Flights that begin at once can share one.
+type Stamp struct {
+	version    uint64
+	unstorable bool
+}
+
+// StampAt returns the Stamp for flights that begin now.
+func (t *Table) StampAt(now time.Time) Stamp {
+	return Stamp{t.cfg.Clock.NowAt(now), t.cfg.StoresNothing()}
+}
+
+// beginLocked makes f the flight for its key, which has none. The caller has to run it.
+func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
+	f.version, f.unstorable, f.waiters = at.version, at.unstorable, 1
+	if t.cfg.OriginLag > 0 {
+		if until := t.lagsUntilLocked(s, f.hash, f.key, time.Now()); !until.IsZero() {
+			f.lagsUntil = new(time.Time)
+			*f.lagsUntil = until
+		}
 	}
-	f.waiters++
-	return true
+	s.underway[f.kind].add(f)
 }
 
 // nothing is the cancel function of flights whose context is not their own.
 func nothing() {}
-
-// alloc returns a flight that has not begun.
-func (t *Table) alloc(k kind, hash uint64, key string) *Flight {
-	f, ok := t.unused.Get().(*Flight)
-	if !ok {
-		f = new(Flight)
-	}
-	f.kind, f.hash, f.key = k, hash, key
-	return f
-}
-
-// recycle keeps the memory of a flight for alloc, if nobody but the caller knows the flight.
-func (t *Table) recycle(f *Flight) {
-	if f.done == nil {
-		if f.brought != nil {
-			*f.brought = Outcome{}
-		}
-		*f = Flight{brought: f.brought}
-		t.unused.Put(f)
-	}
-}
 
 // runOne runs a flight that has its own goroutine.
 func (t *Table) runOne(ctx context.Context, f *Flight, run Load) {
@@ -325,7 +325,9 @@ func (t *Table) finish(f *Flight, out *Outcome) {
 	if out.Answer.Version == 0 {
 		out.Answer.Version = f.version
 	}
-	f.expireWithLag(out)
+	if f.lagsUntil != nil {
+		f.expireWithLag(out)
+	}
 	if out.Keep != nil {
 		out.Keep.Version = out.Answer.Version
 	}
@@ -339,6 +341,9 @@ func (t *Table) finish(f *Flight, out *Outcome) {
 	}
 	stored := current && t.storeOutcomeLocked(s, f, out)
 	s.mu.Unlock()
+	if f.shared == nil { // a fetch that nobody has joined
+		return
+	}
 	f.publish(out)
 	if f.batch != nil && awaited {
 		f.batch.leave() // last, because it may cancel the context, and who waits would give up
@@ -350,11 +355,8 @@ func (t *Table) finish(f *Flight, out *Outcome) {
 
 // publish hands an outcome to those who wait for the flight.
 func (f *Flight) publish(out *Outcome) {
-	if f.done != nil {
-		landed := *out // a copy, so that out need not be on the heap if nobody waits
-		f.outcome = &landed
-		close(f.done)
-	}
+	f.outcome = *out
+	close(f.done)
 	f.cancel()
 }
 

@@ -13,23 +13,21 @@ import (
 // clock.
 func (t *Table) DoInline(ctx context.Context, now time.Time, hash uint64, key string, a *Answer) (err error) {
 	again := t.cfg.MayMissWrites()
-	own := t.alloc(fetch, hash, key)
-	f := t.begin(own, now)
+	own := t.unused.Get().(*inline)
+	defer t.recycle(own)
+	f := &own.flight
+	other := t.Begin(f, t.StampAt(now), hash, key)
 	// See Do: a write may have missed the flight that was joined.
-	if f != own && again {
-		if *a, err = t.Wait(ctx, f); err != nil {
+	if other != nil && again {
+		if *a, err = t.Wait(ctx, other); err != nil {
 			return err
 		}
 		now = time.Now()
-		f = t.begin(own, now)
+		other = t.Begin(f, t.StampAt(now), hash, key)
 	}
-	if f != own {
-		t.recycle(own)
-		*a, err = t.Wait(ctx, f)
+	if other != nil {
+		*a, err = t.Wait(ctx, other)
 		return err
-	}
-	if f.brought == nil {
-		f.brought = new(Outcome)
 	}
 	ran := false
 	defer func() {
@@ -37,40 +35,46 @@ func (t *Table) DoInline(ctx context.Context, now time.Time, hash uint64, key st
 			t.Abandon(f)
 		}
 	}()
-	t.cfg.Fetch(ctx, now, now.Add(t.cfg.Timeout), hash, key, f.brought)
+	t.cfg.Fetch(ctx, now, now.Add(t.cfg.Timeout), hash, key, &own.outcome)
 	ran = true
-	err = t.Finish(ctx, f, f.brought, a)
-	t.recycle(f)
-	return err
+	return t.Finish(ctx, f, &own.outcome, a)
 }
 
-func (t *Table) begin(f *Flight, now time.Time) *Flight {
-	s := t.shard(f.hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return t.beginLocked(s, f, now)
+// inline is the memory that DoInline needs.
+type inline struct {
+	flight  Flight
+	outcome Outcome
+}
+
+// recycle keeps memory for the next DoInline, unless others know the flight.
+func (t *Table) recycle(own *inline) {
+	if !own.flight.IsShared() {
+		*own = inline{}
+		t.unused.Put(own)
+	}
 }
 
 // GetMany begins many fetch flights at once, in memory of its own, and runs them together. It locks
 // a shard for each key: 100 keys are in some 50 shards, and to lock each once would take a sort.
-// Without flights, a GetMany takes 4 to 13 % less time, but then each caller fetches the values.
+// Without flights, a GetMany takes a tenth less time, but then each caller fetches the values.
 
-// NewFetch returns a fetch flight that has no key yet. Copies of it can begin as flights for
-// different keys, which saves time for each of them.
-func (t *Table) NewFetch(now time.Time) Flight {
-	return Flight{kind: fetch, version: t.cfg.Clock.NowAt(now), unstorable: t.cfg.StoresNothing()}
-}
-
-// Begin begins a copy of such a flight for a key. The caller must then run it, and call Finish,
-// Detach or Abandon. If there is a flight for the key already, Begin joins that one, and returns
-// it.
-func (t *Table) Begin(f *Flight, hash uint64, key string) (joined *Flight) {
-	f.hash, f.key = hash, key
-	if other := t.begin(f, time.Time{}); other != f {
-		return other
+// Begin makes a zero Flight the fetch flight for a key. The caller must then run it, and call
+// Finish, Detach or Abandon. If there is a flight for the key already, Begin leaves f as it is,
+// joins that one, and returns it.
+func (t *Table) Begin(f *Flight, at Stamp, hash uint64, key string) (joined *Flight) {
+	s := t.shard(hash)
+	s.mu.Lock()
+	if joined = t.joinLocked(s, fetch, hash, key); joined == nil {
+		f.kind, f.hash, f.key = fetch, hash, key
+		t.beginLocked(s, f, at)
 	}
-	return nil
+	s.mu.Unlock()
+	return joined
 }
+
+// Prefetch starts to load the memory that Begin and Finish need for a key. A caller with many keys
+// calls it for all first: under a lock, the processor waits for one key at a time.
+func (t *Table) Prefetch(hash uint64) { t.shard(hash).underway[fetch].prefetch(hash) }
 
 // Hash returns the hash of the flight's key.
 func (f *Flight) Hash() uint64 { return f.hash }
@@ -79,7 +83,7 @@ func (f *Flight) Hash() uint64 { return f.hash }
 func (f *Flight) Key() string { return f.key }
 
 // IsShared reports whether others have joined the flight, and may still read it after its end.
-func (f *Flight) IsShared() bool { return f.done != nil }
+func (f *Flight) IsShared() bool { return f.shared != nil }
 
 // Finish ends a flight that its caller has run. If it failed because the caller's ctx has ended, it
 // goes on for others that wait.

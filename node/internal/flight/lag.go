@@ -141,16 +141,17 @@ func (t *Table) Lags(hash uint64, key string) bool {
 
 // isOutdated reports whether a flight may bring something that the origin has not had for so long
 // that nobody may get it any more.
-func (f *Flight) isOutdated() bool { return !f.lagsUntil.IsZero() && !time.Now().Before(f.lagsUntil) }
+func (f *Flight) isOutdated() bool { return f.lagsUntil != nil && !time.Now().Before(*f.lagsUntil) }
 
 // expireWithLag makes an outcome expire when the origin no longer lags behind the write before the
 // flight. What was Set, and what a load has found at another member, is not the origin's.
+// f.lagsUntil must be set.
 func (f *Flight) expireWithLag(out *Outcome) {
 	a := &out.Answer
-	if f.lagsUntil.IsZero() || out.Err != nil || hlc.IsWrite(a.Version) || f.kind == load && a.From != FromOrigin {
+	if out.Err != nil || hlc.IsWrite(a.Version) || f.kind == load && a.From != FromOrigin {
 		return
 	}
-	left := time.Until(f.lagsUntil)
+	left := time.Until(*f.lagsUntil)
 	if f.kind == load {
 		a.TTL = shorter(a.TTL, max(left, NearlyOver))
 	}

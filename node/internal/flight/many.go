@@ -106,13 +106,15 @@ func (t *Table) newBatch(values context.Context) *batch {
 // beginIn joins the load flight for a key. If there is none, it begins one as part of a batch, and
 // began is true.
 func (t *Table) beginIn(b *batch, k Key, now time.Time) (f *Flight, began bool) {
-	own := &Flight{kind: load, hash: k.Hash, key: k.Name, batch: b, ctx: b.ctx, cancel: nothing, done: make(chan struct{})}
 	s := t.shard(k.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if f = t.beginLocked(s, own, now); f != own {
+	if f = t.joinLocked(s, load, k.Hash, k.Name); f != nil {
 		return f, false
 	}
+	f = &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(b.ctx, nothing)}
+	f.batch = b
+	t.beginLocked(s, f, t.StampAt(now))
 	b.awaited.Add(1)
 	b.keys, b.flights = append(b.keys, k), append(b.flights, f)
 	return f, true

@@ -1,18 +1,33 @@
 package flight
 
-import "strings"
+import (
+	"strings"
+	"sync/atomic"
+	"unsafe"
+
+	"github.com/p2pcache/p2pcache/internal/cpu"
+)
 
 // flightMap holds at most one flight for each key. It is a hash table whose chains run through the
 // flights themselves. Most flights last no longer than a request, so to add and to remove one must
 // cost next to nothing. The shard's lock guards it.
 type flightMap struct {
 	chains []*Flight // their number is a power of two
-	count  int
+	count  int32
+
+	// For prefetch, which takes no lock: a copy of the length of chains, and of its address.
+	length atomic.Uint32
+	first  atomic.Pointer[*Flight]
 }
 
-// firstChains is how many chains there are at first. If there are more flights than chains, the
-// chains are doubled.
-const firstChains = 16
+const (
+	// firstChains is how many chains there are at first.
+	firstChains = 16
+
+	// The chains are doubled if there are fewer than chainsPerFlight for each flight. So most are
+	// empty, and a lookup rarely reads a flight that is in the cache of another processor.
+	chainsPerFlight = 4
+)
 
 // find returns the flight of a key, or nil if there is none.
 func (t *flightMap) find(hash uint64, key string) *Flight {
@@ -26,10 +41,9 @@ func (t *flightMap) find(hash uint64, key string) *Flight {
 	return f
 }
 
-// put adds a flight. It replaces the flight of the same key, if there is one.
-func (t *flightMap) put(f *Flight) {
-	t.removeKey(f.hash, f.key)
-	if t.count == len(t.chains) {
+// add adds a flight for a key that has none.
+func (t *flightMap) add(f *Flight) {
+	if int(t.count)*chainsPerFlight >= len(t.chains) {
 		t.grow()
 	}
 	t.link(f)
@@ -39,6 +53,8 @@ func (t *flightMap) put(f *Flight) {
 func (t *flightMap) grow() {
 	old := t.chains
 	t.chains = make([]*Flight, max(firstChains, 2*len(old)))
+	t.first.Store(&t.chains[0])
+	t.length.Store(uint32(len(t.chains)))
 	for _, f := range old {
 		for f != nil {
 			next := f.next
@@ -107,4 +123,12 @@ func (t *flightMap) clear() {
 // the shard, so they are left out.
 func (t *flightMap) chain(hash uint64) **Flight {
 	return &t.chains[hash/shards&uint64(len(t.chains)-1)]
+}
+
+// prefetch loads the start of a chain into the processor's cache. It needs no lock: the chains only
+// grow, and grow stores their address before their length.
+func (t *flightMap) prefetch(hash uint64) {
+	if n := uint64(t.length.Load()); n > 0 {
+		cpu.Prefetch(unsafe.Pointer(&unsafe.Slice(t.first.Load(), n)[hash/shards&(n-1)]))
+	}
 }

@@ -44,8 +44,8 @@ func (t *Table) noteReloadLocked(s *shard, f *Flight, out *Outcome) {
 	key, r := f.key, &Result{out.Answer, out.Err}
 	s.reloads[key] = r
 	lasts := reloadPause
-	if !f.lagsUntil.IsZero() {
-		lasts = min(lasts, time.Until(f.lagsUntil))
+	if f.lagsUntil != nil {
+		lasts = min(lasts, time.Until(*f.lagsUntil))
 	}
 	time.AfterFunc(lasts, func() {
 		s.mu.Lock()

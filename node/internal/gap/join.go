@@ -9,7 +9,7 @@ import (
 // IsJoining reports whether acknowledgements are missing, and the node stores nothing because of
 // that.
 func (t *Tracker) IsJoining() bool {
-	if t.members == nil {
+	if t.members == nil || t.members.IsSettled() {
 		return false
 	}
 	s := t.members.Standing()

@@ -73,6 +73,7 @@ func (s State) String() string { return [...]string{"joining", "current", "gap",
 // Members is what a Tracker needs of the cluster.
 type Members interface {
 	Standing() membership.Standing
+	IsSettled() bool
 	Settled() <-chan struct{}
 	Patience() time.Duration
 	Ask() uint64

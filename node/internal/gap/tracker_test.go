@@ -20,6 +20,7 @@ type members struct {
 }
 
 func (m *members) Standing() membership.Standing { return *m.standing.Load() }
+func (m *members) IsSettled() bool               { return m.Standing().Settled }
 func (m *members) Settled() <-chan struct{}      { return nil }
 func (m *members) Patience() time.Duration       { return time.Second }
 

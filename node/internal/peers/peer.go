@@ -131,12 +131,9 @@ func (p *state) DoInto(ctx context.Context, r *transport.Request, resp *transpor
 	return err
 }
 
-// ObserveReply has a clock observe the versions in a reply. It drops a version that is too far
-// ahead.
+// ObserveReply has a clock observe the version of a reply. It drops a version that is too far
+// ahead. The sender of a GetMany must call it for each item.
 func ObserveReply(clock *hlc.Clock, resp *transport.Response) {
-	for i := range resp.Items {
-		ObserveReply(clock, &resp.Items[i])
-	}
 	if !clock.Observe(resp.Version) {
 		resp.Version = 0
 	}
