@@ -86,8 +86,8 @@ func (l *load) during(wait func()) {
 	l.took += time.Since(began)
 }
 
-// run makes calls for one turn. If the garbage collector is marking at its end, the turn lasts until
-// that is done. Otherwise the next system would pay for it.
+// run makes calls for one turn. If the garbage collector is marking at its end, the turn lasts
+// until that is done. Otherwise the next system would pay for it.
 func (l *load) run() {
 	l.during(func() {
 		time.Sleep(turnTime)

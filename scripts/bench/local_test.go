@@ -8,7 +8,9 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/prometheus/procfs"
 
@@ -192,11 +194,31 @@ func BenchmarkStore(b *testing.B) {
 							fresh += 1 << 32 // enough for a caller
 							return c.caller(load, n*drawn/2, fresh, sequence)
 						})
+						if lossy, ok := c.Cache.(caches.Lossy); ok && load == "set-new" {
+							reportDropped(b, lossy, callers, fresh+1<<31)
+						}
 					})
 				}
 			}
 		})
 	}
+}
+
+// reportDropped reports how many Sets of new keys a cache drops. It counts them apart from the
+// timed Sets, which would be slower for it.
+func reportDropped(b *testing.B, c caches.Lossy, callers, fresh int) {
+	var dropped atomic.Int64
+	l := newLoad(b, callers, func(n int) func() error {
+		at := &cursor{n: fresh + n<<28}
+		return func() error {
+			if !c.TrySet(keyName(at.next()), make([]byte, valueLength)) {
+				dropped.Add(1)
+			}
+			return nil
+		}
+	})
+	l.during(func() { time.Sleep(5 * turnTime) })
+	l.report(100*float64(dropped.Load()), "dropped-%")
 }
 
 // caller returns what a caller calls under a load. It gets keys from the i-th of the sequence on

@@ -52,8 +52,9 @@ var (
 	started []*exec.Cmd
 )
 
-// ballast stands for the data of a program that uses a cache. Without it, the garbage collector runs
-// every few milliseconds, and least often for the client that happens to have the largest buffers.
+// ballast stands for the data of a program that uses a cache. Without it, the garbage collector
+// runs every few milliseconds, and least often for the client that happens to have the largest
+// buffers.
 var ballast []byte //nolint:unused // only the garbage collector looks at it
 
 // startSystems starts the servers once in a process.

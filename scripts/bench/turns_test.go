@@ -13,10 +13,10 @@ import (
 	"testing"
 )
 
-// The speed of a shared machine changes by a factor of two within seconds. Systems that are measured
-// one after the other cannot be compared there. So with -turns, each system runs the benchmarks in a
-// process of its own, and the processes take short turns. All meet the same disturbances, and none
-// pays for the heap of another.
+// The speed of a shared machine changes by a factor of two within seconds. Systems that are
+// measured one after the other cannot be compared there. So with -turns, each system runs the
+// benchmarks in a process of its own, and the processes take short turns. All meet the same
+// disturbances, and none pays for the heap of another.
 
 var (
 	turnsFlag    = flag.Bool("turns", false, "measure each system in a process of its own, in short turns")

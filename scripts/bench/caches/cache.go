@@ -15,6 +15,12 @@ type Cache interface {
 	Close()
 }
 
+// Lossy is a Cache that drops Sets if they come too fast.
+type Lossy interface {
+	// TrySet is Set, and returns false if it has dropped the entry.
+	TrySet(key string, value []byte) bool
+}
+
 // Limit bounds a Cache in entries or, if Entries is 0, in bytes of keys and values.
 type Limit struct {
 	Entries int

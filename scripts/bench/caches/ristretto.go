@@ -29,11 +29,14 @@ func newRistretto(limit Limit) (Cache, error) {
 }
 
 func (c ristrettoCache) Get(key string) ([]byte, bool) { return c.cache.Get(key) }
-func (c ristrettoCache) Set(key string, value []byte) {
-	c.cache.Set(key, value, c.limit.weight(key, value))
+func (c ristrettoCache) Set(key string, value []byte)  { c.TrySet(key, value) }
+func (c ristrettoCache) Settle()                       { c.cache.Wait() }
+func (c ristrettoCache) Close()                        { c.cache.Close() }
+
+// TrySet implements Lossy.
+func (c ristrettoCache) TrySet(key string, value []byte) bool {
+	return c.cache.Set(key, value, c.limit.weight(key, value))
 }
-func (c ristrettoCache) Settle() { c.cache.Wait() }
-func (c ristrettoCache) Close()  { c.cache.Close() }
 
 // Len counts: ristretto does not tell.
 func (c ristrettoCache) Len() int {
