@@ -55,7 +55,7 @@ var (
 // ballast stands for the data of a program that uses a cache. Without it, the garbage collector
 // runs every few milliseconds, and least often for the client that happens to have the largest
 // buffers.
-var ballast []byte //nolint:unused // only the garbage collector looks at it
+var ballast []byte
 
 // startSystems starts the servers once in a process.
 var startSystems = sync.OnceValues(func() ([]system, error) {
