@@ -20,6 +20,9 @@ import (
 // returns the values that were found, by key, and the joined errors of the keys that failed. A key
 // that is not found is missing from the map, and is no error. For ctx and errors, see Get.
 //
+// If an owner's values are expected to take several MiB, it may get up to four requests at once
+// instead, unless the group has a LoadMany.
+//
 // Values that came in one reply share its memory, which is up to 16 MiB. To keep one of them for
 // long, keep its Clone.
 func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, error) {
@@ -108,6 +111,9 @@ func (l *multiGet) run(ctx context.Context) {
 	again := g.node.mayMissWrites() && !l.again
 	l.view = g.node.peers.View()
 	l.begin()
+	if l.splitBatches() {
+		defer g.splitting.Store(false)
+	}
 	wait := l.startBatches(ctx)
 	l.load(ctx)
 	wait()

@@ -20,6 +20,7 @@ import (
 type batch struct {
 	owner  *peers.Peer // nil: this node gets the keys in place of their owners
 	tried  int         // how many owners have not answered
+	parts  int         // into how many requests it is split; 0: as few as possible
 	silent atomic.Bool // the owner has not answered a request
 	items  []batchItem
 	keys   []string // of the items
@@ -47,6 +48,42 @@ func batchTo(all *[]batch, owner *peers.Peer) *batch {
 func (b *batch) add(f *flight.Flight, result int) {
 	b.items = append(b.items, batchItem{f, result})
 	b.keys = append(b.keys, f.Key())
+}
+
+const (
+	// minPartBytes is how long the values must be, all together, to be worth another request.
+	minPartBytes = 1 << 20
+
+	// maxParts is how many large replies package transport receives from a peer at a time. Up to
+	// 64 parts were hardly faster.
+	maxParts = 4
+)
+
+// partsOf returns into how many requests a batch of so many keys should be split. One goroutine
+// reads a whole reply, so large values arrive sooner in several replies.
+func (g *Group) partsOf(keys int) int {
+	expected, known := g.size.bytes()
+	if !known || g.cfg.LoadMany != nil { // the owner would call it for each request
+		return 1
+	}
+	worthwhile := int(int64(keys) * int64(expected) / minPartBytes)
+	withoutQueuing := g.cfg.MaxLoads / g.loadsAtOnce()
+	return max(1, min(maxParts, worthwhile, withoutQueuing))
+}
+
+// splitBatches splits the batches with large values. If it returns true, clear the group's
+// splitting after they have ended.
+//
+// One GetMany of a group is split at a time. Concurrent ones use several connections anyway, and
+// more replies would only fill the owners' queues.
+func (l *multiGet) splitBatches() (split bool) {
+	for i := range l.batches {
+		b := &l.batches[i]
+		if parts := l.group.partsOf(len(b.items)); parts > 1 && (split || l.group.splitting.CompareAndSwap(false, true)) {
+			b.parts, split = parts, true
+		}
+	}
+	return split
 }
 
 // startBatches runs the batches, and returns a function that waits for their end. If the caller has
@@ -77,17 +114,13 @@ func (l *multiGet) startBatches(ctx context.Context) (wait func()) {
 	}
 }
 
-// runBatch asks the owner for all keys of a batch, with several requests if they are too many for
-// one. If the owner does not answer, the next owners are asked in the same way. If the owner leaves
-// keys out of its answer, it is asked for those again, and finally for each by itself.
+// runBatch asks the owner for all keys of a batch. If the owner does not answer, the next owners
+// are asked in the same way. If the owner leaves keys out of its answer, it is asked for those
+// again, and finally for each by itself.
 func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 	defer l.abandon(b)
 	g, until := l.group, l.now.Add(l.group.cfg.LoadTimeout)
-	task.Each((len(b.items)+transport.MaxKeys-1)/transport.MaxKeys, func(i int) {
-		if !l.ask(ctx, until, b, i*transport.MaxKeys, min((i+1)*transport.MaxKeys, len(b.items))) {
-			b.silent.Store(true)
-		}
-	})
+	l.askOwner(ctx, until, b)
 	if b.isDone() {
 		return
 	}
@@ -103,6 +136,17 @@ func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 	defer l.abandon(left)
 	l.getEach(ctx, left, func(f *flight.Flight, out *flight.Outcome) {
 		g.fetch(ctx, time.Time{}, until, f.Hash(), f.Key(), out)
+	})
+}
+
+// askOwner sends the requests for a batch, all at once, and waits for their replies.
+func (l *multiGet) askOwner(ctx context.Context, until time.Time, b *batch) {
+	keys, parts := len(b.items), max(1, b.parts)
+	perRequest := min(transport.MaxKeys, (keys+parts-1)/parts)
+	task.Each((keys+perRequest-1)/perRequest, func(i int) {
+		if !l.ask(ctx, until, b, i*perRequest, min((i+1)*perRequest, keys)) {
+			b.silent.Store(true)
+		}
 	})
 }
 
@@ -268,7 +312,7 @@ func (l *multiGet) abandon(b *batch) {
 func (b *batch) reset() {
 	clear(b.items)
 	clear(b.keys)
-	b.owner, b.tried, b.items, b.keys = nil, 0, b.items[:0], b.keys[:0]
+	b.owner, b.tried, b.parts, b.items, b.keys = nil, 0, 0, b.items[:0], b.keys[:0]
 	b.silent.Store(false)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -66,6 +67,70 @@ func TestKeysThatAReplyHasNoRoomForAreAskedForTogether(t *testing.T) {
 			t.Errorf("%d requests for 40 MiB, of which a reply can have 16", n)
 		}
 	})
+}
+
+// slowValues returns a Loader that takes a moment. Its values begin with their keys.
+func slowValues(length int) node.Loader {
+	return func(ctx context.Context, key string) (node.Value, error) {
+		data := make([]byte, length)
+		copy(data, key+"=")
+		return node.Value{Data: data}, sleep(ctx, 20*time.Millisecond)
+	}
+}
+
+func wantSlowValues(t *testing.T, g *node.Group, keys []string) {
+	t.Helper()
+	found, err := g.GetMany(t.Context(), keys)
+	for _, key := range keys {
+		if err != nil || !strings.HasPrefix(found[key].String(), key+"=") {
+			t.Errorf("%q came as %.20q: %v", key, found[key], err)
+		}
+	}
+}
+
+func TestGetManySplitsLargeValuesIntoSeveralRequests(t *testing.T) {
+	const keysEach = 21
+	large := slowValues(256 << 10)
+	largeTogether := func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+		values := map[string]node.Value{}
+		for _, key := range keys {
+			values[key], _ = large(ctx, key)
+		}
+		return values, ctx.Err()
+	}
+	for name, c := range map[string]struct {
+		cfg      node.GroupConfig
+		callers  int
+		requests uint64
+	}{
+		"small values":     {node.GroupConfig{Load: slowValues(100)}, 1, 1},
+		"2 MiB":            {node.GroupConfig{Load: slowValues(100 << 10)}, 1, 2},
+		"5 MiB":            {node.GroupConfig{Load: large}, 1, 4},
+		"several callers":  {node.GroupConfig{Load: large}, 3, 4 + 1 + 1},
+		"few loads":        {node.GroupConfig{Load: large, MaxLoads: 8}, 1, 1},
+		"one load for all": {node.GroupConfig{LoadMany: largeTogether}, 1, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				nodes := s.start(2)
+				g := nodetest.Group(t, nodes, "scores", c.cfg)[0]
+				forgetPreviousRings(nodes)
+				keys := ownedBy(nodes[1], "scores", 1+2*c.callers*keysEach)
+				wantSlowValues(t, g, keys[:1]) // tells the group how long values are
+				for round := range slices.Chunk(keys[1:], c.callers*keysEach) {
+					before := requests(g)
+					var all sync.WaitGroup
+					for some := range slices.Chunk(round, keysEach) {
+						all.Go(func() { wantSlowValues(t, g, some) })
+					}
+					all.Wait()
+					if n := requests(g) - before; n != c.requests {
+						t.Errorf("%d requests, want %d", n, c.requests)
+					}
+				}
+			})
+		})
+	}
 }
 
 func TestGetManyAndGetsShareTheirFlights(t *testing.T) {

@@ -37,7 +37,8 @@ type Group struct {
 	hotKeys    hotKeys
 	size       typicalSize // of the group's values
 	peekBudget peekBudget
-	multiGets  sync.Pool // of *multiGet, to reuse their memory
+	multiGets  sync.Pool   // of *multiGet, to reuse their memory
+	splitting  atomic.Bool // a GetMany is being fetched in parts: see splitBatches
 
 	counts groupCounts
 	made   time.Time // when the group was made

@@ -22,11 +22,15 @@ const (
 	// first value is always sent, even if it is longer.
 	MaxManyBytes = 16 << 20
 
-	// LongValue is the length from which on a value is not copied into the message Replies.
+	// LongValue is the length from which on a value is not copied into the message Replies. A
+	// lower one is a little faster with plain TCP, but with TLS each part takes a system call.
 	LongValue = 16 << 10
 
 	// itemBytes is the most that an item of a reply takes besides its value, in bytes.
 	itemBytes = MaxErrorText + 128
+
+	// usualItemBytes is enough for most items.
+	usualItemBytes = 48
 )
 
 // listItem is the only field of the messages Keys and Replies.
@@ -78,10 +82,9 @@ func AppendParsedKeys(keys []string, b []byte, all string, most int) ([]string, 
 
 // AppendReplies appends a message Replies.
 func AppendReplies(b []byte, items []Response, peer bool) []byte {
-	const around = 48 // for the other fields of most items
 	length := 0
 	for i := range items {
-		length += len(items[i].Value) + around
+		length += len(items[i].Value) + usualItemBytes
 	}
 	b = slices.Grow(b, length)
 	for i := range items {
@@ -110,14 +113,20 @@ func appendItemHead(b []byte, item *Response, peer bool) []byte {
 // copied. Finding the memory for all of them would keep a processor from others for too long. held
 // is the length of those that the store holds.
 func PartsOfReplies(items []Response, peer bool) (parts net.Buffers, length, held int) {
-	var b []byte
+	copied := len(items) * usualItemBytes
+	for i := range items {
+		if n := len(items[i].Value); n < LongValue {
+			copied += n
+		}
+	}
+	b := make([]byte, 0, copied)
 	for i := range items {
 		b = appendItemHead(b, &items[i], peer)
 		if len(items[i].Value) < LongValue {
 			b = append(b, items[i].Value...)
 			continue
 		}
-		if parts, b = append(parts, b, items[i].Value), nil; items[i].Hit {
+		if parts, b = append(parts, b, items[i].Value), b[len(b):]; items[i].Hit {
 			held += len(items[i].Value)
 		}
 	}
