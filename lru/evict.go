@@ -311,7 +311,8 @@ func (sh *shard) recordLocked(ch *chunk, off uint32) (r record) {
 // readRecordLocked fills in r, except for r.word. It prefetches the memory that is needed to find
 // the slot and to drop the record.
 func (sh *shard) readRecordLocked(r *record, ch *chunk, off uint32) {
-	r.recordRef, r.off = recordRef{ch, ch.headerAt(off)}, off
+	ch.prefetch(off+1024, 2)
+	r.chunk, r.header, r.off = ch, ch.headerAt(off), off
 	r.hash = sh.cache.index.hashBytes(r.keyBytes())
 	sh.cache.index.prefetch(r.hash)
 	cpu.Prefetch(sh.ghosts.Address(r.hash))

@@ -115,7 +115,7 @@ func (x *index) bank(hash uint64) *bank { return &x.banks[hash&x.mask] }
 
 // prefetch loads the home bucket of a key into the processor's cache.
 func (x *index) prefetch(hash uint64) {
-	cpu.Prefetch(unsafe.Pointer(x.bank(hash).home(hash >> tagShift)))
+	cpu.PrefetchLines(unsafe.Pointer(x.bank(hash).home(hash>>tagShift)), 2)
 }
 
 // prefetchKeys is how many keys are prefetched at a time. The first-level cache has room for them.
@@ -142,9 +142,8 @@ func (x *index) prefetchAll(keys []string, hashes *[prefetchKeys]uint64) {
 
 // prefetchRecord loads the first two cache lines of a record. The slot may be outdated.
 func (x *index) prefetchRecord(s slot) {
-	if ch, off := x.chunks.get(s.id()), int(s.off()); ch != nil && off < len(ch.data) {
-		cpu.Prefetch(unsafe.Pointer(&ch.data[off]))
-		cpu.Prefetch(unsafe.Pointer(&ch.data[min(off+64, len(ch.data)-1)]))
+	if ch := x.chunks.get(s.id()); ch != nil {
+		ch.prefetch(s.off(), 2)
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"unsafe"
+
+	"github.com/p2pcache/p2pcache/internal/cpu"
 )
 
 const (
@@ -172,6 +174,20 @@ func (l *log) needsOwnChunk(size int) bool {
 // hasSpace reports whether a record of this size fits into the active chunk.
 func (l *log) hasSpace(size int) bool {
 	return !l.needsOwnChunk(size) && l.active != nil && l.active.free() >= size
+}
+
+// prefetchEnd loads the place of the next record into the processor's cache.
+func (l *log) prefetchEnd() {
+	if l.active != nil {
+		l.active.prefetch(l.active.fill, 3)
+	}
+}
+
+// prefetch loads cache lines of ch into the processor's cache, beginning at an offset.
+func (ch *chunk) prefetch(off uint32, lines int) {
+	if int(off) < len(ch.data) {
+		cpu.PrefetchLines(unsafe.Pointer(&ch.data[off]), lines)
+	}
 }
 
 // newChunk returns a chunk for a record of this size. If the record needs no chunk of its own, the

@@ -100,7 +100,8 @@ func (c *Cache) Set(key string, e Entry) bool {
 	hash := c.index.hash(key)
 	c.index.prefetch(hash)
 	now := c.nowIfAnyTTL(e.TTL)
-	d := newDraft(key, &e, now, c.versionBase)
+	var d draft
+	d.init(key, &e, now, c.versionBase)
 	c.shard(hash).set(hash, key, &d, now)
 	c.enforceLimits(now)
 	return true

@@ -189,8 +189,10 @@ type draft struct {
 	version int64 // relative to Cache.versionBase, unless flagLongVersion is set
 }
 
-func newDraft(key string, e *Entry, now int64, base uint64) draft {
-	d := draft{key: key, value: e.Value, flags: byte(e.Kind) & flagHot, expire: expiry(e.TTL, now)}
+// init fills in a zero draft. To return one would take longer: the processor would have to finish
+// the writes of its fields before it could copy them.
+func (d *draft) init(key string, e *Entry, now int64, base uint64) {
+	d.key, d.value, d.flags, d.expire = key, e.Value, byte(e.Kind)&flagHot, expiry(e.TTL, now)
 	if e.Absent {
 		d.flags |= flagAbsent
 		d.value = nil
@@ -223,7 +225,6 @@ func newDraft(key string, e *Entry, now int64, base uint64) draft {
 		d.flags |= flagVersion | flagLongVersion // a version of 0 pads the record
 		d.length = d.size()
 	}
-	return d
 }
 
 // expiry returns the time ttl after now, or 0 if ttl is 0.

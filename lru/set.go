@@ -19,8 +19,11 @@ func (sh *shard) set(hash uint64, key string, d *draft, now int64) {
 	sh.lock()
 	defer sh.mu.Unlock()
 	cpu.Prefetch(sh.ghosts.Address(hash))
+	sh.logs[smallQueue].prefetchEnd()
 	sh.maintainLocked(now)
-	old, known := c.index.find(hash, key)
+	var old match
+	old.word, old.slot, old.recordRef = c.index.search(hash, key)
+	known := old.word != nil
 	into, uses := sh.placementLocked(hash, d.kind(), &old, known)
 	var indexBytes int64
 	if !known {
@@ -63,7 +66,9 @@ func (sh *shard) demote(hash uint64, key string, ttl time.Duration) bool {
 		} else {
 			c.anyTTL.Store(true)
 		}
-		d, generation := newDraft(key, &e, now, c.versionBase), sh.generation
+		var d draft
+		d.init(key, &e, now, c.versionBase)
+		generation := sh.generation
 		ch, reserved := sh.allocateLocked(&sh.logs[demotedQueue], d.length, 0, now)
 		if sh.generation == generation {
 			sh.storeLocked(ch, hash, &d, 0, &m, now)

@@ -10,3 +10,9 @@ import "unsafe"
 //
 //go:noescape
 func Prefetch(p unsafe.Pointer)
+
+// PrefetchLines is Prefetch for consecutive cache lines, at least one. They may reach beyond the
+// object that p points into: a prefetch never faults.
+//
+//go:noescape
+func PrefetchLines(p unsafe.Pointer, lines int)

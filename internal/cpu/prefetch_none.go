@@ -6,3 +6,6 @@ import "unsafe"
 
 // Prefetch does nothing on this processor.
 func Prefetch(unsafe.Pointer) {}
+
+// PrefetchLines does nothing on this processor.
+func PrefetchLines(unsafe.Pointer, int) {}
