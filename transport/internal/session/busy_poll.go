@@ -11,6 +11,7 @@ const (
 	// one machine, most of what few callers wait for comes within this time. To wait takes as much
 	// processor time as to poll, and another 5 to 10 µs until the reader runs again.
 	// Polling for longer, with sched_yield, or while several callers wait gains next to nothing.
+	// With 200 µs, a lone GetMany takes a tenth less time, but half as much processor time again.
 	pollFor = 50 * time.Microsecond
 
 	// maxPollPause limits how many waits in a row go by without polling after nothing has come.

@@ -69,17 +69,18 @@ func (c *Change) appendHead(b []byte) []byte {
 func ParseChange(b []byte) (*Change, error) {
 	c := &Change{}
 	for len(b) > 0 {
-		f, rest, ok := nextField(b)
+		var f field
+		rest, ok := f.cut(b)
 		if !ok {
 			return nil, fmt.Errorf("the update: %w", errMalformed)
 		}
-		c.set(f)
+		c.set(&f)
 		b = rest
 	}
 	return c, nil
 }
 
-func (c *Change) set(f field) {
+func (c *Change) set(f *field) {
 	switch f.tag {
 	case changeOp:
 		c.Op = uint8(min(f.number, 255))

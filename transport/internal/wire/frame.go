@@ -169,7 +169,8 @@ func AppendSignal(b []byte, k Kind, number uint64) []byte {
 // ParseSignal parses a message Signal.
 func ParseSignal(b []byte) (number uint64, err error) {
 	for len(b) > 0 {
-		f, rest, ok := nextField(b)
+		var f field
+		rest, ok := f.cut(b)
 		if !ok {
 			return 0, errMalformed
 		}

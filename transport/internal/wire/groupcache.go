@@ -35,7 +35,8 @@ func MarshalGet(resp Response, now time.Time) []byte {
 func ParseGroupcache(b []byte, now time.Time) (Response, error) {
 	resp := Response{Value: []byte{}}
 	for len(b) > 0 {
-		f, rest, ok := nextField(b)
+		var f field
+		rest, ok := f.cut(b)
 		if !ok {
 			return Response{}, errMalformed
 		}

@@ -62,7 +62,8 @@ func ParseKeys(b []byte) ([]string, error) { return AppendParsedKeys(nil, b, str
 // be more than most. The new keys are parts of all, which must be b as a string.
 func AppendParsedKeys(keys []string, b []byte, all string, most int) ([]string, error) {
 	for len(b) > 0 {
-		f, rest, ok := nextField(b)
+		var f field
+		rest, ok := f.cut(b)
 		switch {
 		case !ok:
 			return nil, fmt.Errorf("the keys: %w", errMalformed)
@@ -168,7 +169,8 @@ func ParseReplies(b []byte, want int, items []Response) ([]Response, error) {
 // that the item is malformed. The item's value shares the memory of the reply.
 func (r *Response) NextItem(item *Response) error {
 	for len(r.Value) > 0 {
-		f, rest, ok := nextField(r.Value)
+		var f field
+		rest, ok := f.cut(r.Value)
 		if !ok {
 			return errMalformed
 		}
@@ -184,7 +186,8 @@ func (r *Response) NextItem(item *Response) error {
 func checkItemCount(b []byte, want int) error {
 	count := 0
 	for len(b) > 0 {
-		f, rest, ok := nextField(b)
+		var f field
+		rest, ok := f.cut(b)
 		if !ok {
 			return errMalformed
 		}

@@ -76,17 +76,18 @@ type RequestFrame struct {
 func (in *RequestFrame) Parse(b []byte) error {
 	*in = RequestFrame{}
 	for len(b) > 0 {
-		f, rest, ok := nextField(b)
+		var f field
+		rest, ok := f.cut(b)
 		if !ok {
 			return errMalformed
 		}
-		in.set(f)
+		in.set(&f)
 		b = rest
 	}
 	return nil
 }
 
-func (in *RequestFrame) set(f field) {
+func (in *RequestFrame) set(f *field) {
 	switch f.tag {
 	case requestID:
 		in.ID = f.number
@@ -244,11 +245,12 @@ func (r *Response) parse(b []byte) error {
 				}
 			}
 		}
-		f, rest, ok := nextField(b)
+		var f field
+		rest, ok := f.cut(b)
 		if !ok {
 			return errMalformed
 		}
-		r.set(f)
+		r.set(&f)
 		b = rest
 	}
 	return nil
@@ -258,21 +260,22 @@ func (r *Response) parse(b []byte) error {
 // Response's value is part of b.
 func ParseReplyTo(b []byte) (resp Response, id uint64, err error) {
 	for len(b) > 0 {
-		f, rest, ok := nextField(b)
+		var f field
+		rest, ok := f.cut(b)
 		if !ok {
 			return Response{}, 0, errMalformed
 		}
 		if f.tag == replyID {
 			id = f.number
 		}
-		resp.set(f)
+		resp.set(&f)
 		b = rest
 	}
 	return resp, id, nil
 }
 
 // set sets what one field of a message Reply says.
-func (r *Response) set(f field) {
+func (r *Response) set(f *field) {
 	switch f.tag {
 	case replyCode:
 		r.Code = codeNumber(f.number)

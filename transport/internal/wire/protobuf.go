@@ -32,37 +32,37 @@ type field struct {
 	bytes  []byte // part of the message, clipped so that append does not overwrite what follows
 }
 
-// nextField splits the first field off b. It returns false if b is malformed. An error would be one
-// word too much for its results to be passed in registers.
-func nextField(b []byte) (f field, rest []byte, ok bool) {
+// cut splits the first field off b, and puts it into f, which must be zero. It returns false if b
+// is malformed. To return the field is slower, because it is too large to stay in registers.
+func (f *field) cut(b []byte) (rest []byte, ok bool) {
 	if len(b) < 2 || b[0] < 1<<3 || b[0] >= 0x80 {
-		return nextFieldSlow(b)
+		return f.cutSlow(b)
 	}
 	// Every tag of our messages is a single byte, and so are most lengths and numbers.
 	switch f.tag = tag(b[0]); {
 	case f.tag&wireType == fixed64 && len(b) >= 9:
 		f.number = binary.LittleEndian.Uint64(b[1:])
-		return f, b[9:], true
+		return b[9:], true
 	case f.tag&wireType == varint && b[1] < 0x80:
 		f.number = uint64(b[1])
-		return f, b[2:], true
+		return b[2:], true
 	case f.tag&wireType == varint:
 		number, n := binary.Uvarint(b[1:])
 		f.number = number
-		return f, b[1+max(n, 0):], n > 0
+		return b[1+max(n, 0):], n > 0
 	case f.tag&wireType == delimited && b[1] < 0x80 && len(b)-2 >= int(b[1]):
 		end := 2 + int(b[1])
 		f.bytes = b[2:end:end]
-		return f, b[end:], true
+		return b[end:], true
 	}
-	return nextFieldSlow(b)
+	return f.cutSlow(b)
 }
 
-// nextFieldSlow is nextField for fields of any size and type.
-func nextFieldSlow(b []byte) (f field, rest []byte, ok bool) {
+// cutSlow is cut for fields of any size and type.
+func (f *field) cutSlow(b []byte) (rest []byte, ok bool) {
 	id, wire, n := protowire.ConsumeTag(b)
 	if n < 0 {
-		return field{}, nil, false
+		return nil, false
 	}
 	f.tag, b = tag(id)<<3|tag(wire), b[n:]
 	switch wire {
@@ -77,9 +77,9 @@ func nextFieldSlow(b []byte) (f field, rest []byte, ok bool) {
 		n = protowire.ConsumeFieldValue(id, wire, b)
 	}
 	if n < 0 {
-		return field{}, nil, false
+		return nil, false
 	}
-	return f, b[n:], true
+	return b[n:], true
 }
 
 // appendNumber appends a number. Zero is left out, as readers assume it for a missing field.

@@ -50,7 +50,8 @@ func AppendProof(b, proof []byte) []byte {
 // ParseProof parses a message Proof.
 func ParseProof(b []byte) (proof []byte, err error) {
 	for len(b) > 0 {
-		f, rest, ok := nextField(b)
+		var f field
+		rest, ok := f.cut(b)
 		if !ok {
 			return nil, errMalformed
 		}
