@@ -311,12 +311,16 @@ func (sh *shard) recordLocked(ch *chunk, off uint32) (r record) {
 // readRecordLocked fills in r, except for r.word. It prefetches the memory that is needed to find
 // the slot and to drop the record.
 func (sh *shard) readRecordLocked(r *record, ch *chunk, off uint32) {
-	ch.prefetch(off+1024, 2)
+	ch.prefetch(off+prefetchAhead, 2)
 	r.chunk, r.header, r.off = ch, ch.headerAt(off), off
 	r.hash = sh.cache.index.hashBytes(r.keyBytes())
 	sh.cache.index.prefetch(r.hash)
 	cpu.Prefetch(sh.ghosts.Address(r.hash))
 }
+
+// prefetchAhead is how many bytes ahead of a record its chunk is prefetched. Each record tells
+// where the next one begins, so the processor would wait for one after the other.
+const prefetchAhead = 1 << 10
 
 // readAhead is how many records are read before the slot of the first one is looked up. So their
 // memory accesses overlap.

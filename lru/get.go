@@ -26,16 +26,19 @@ func (c *Cache) Get(key string) (e Entry, ok bool) {
 // Read is like Get, but fills in an Entry of the caller. It is faster: Get copies the Entry right
 // after its fields were written, and the processor must finish the writes first. If Read returns
 // false, the content of e is undefined.
-func (c *Cache) Read(key string, e *Entry) bool { return c.read(c.index.hash(key), key, e) }
+func (c *Cache) Read(key string, e *Entry) bool { return c.read(c.index.hash(key), key, e, 0) }
 
-// read is Read for a key whose hash is known. It handles the most frequent case itself: the record
-// is the first candidate in its home bucket, has a short key and does not expire. Most of its time,
-// it waits for memory. Every instruction counts nevertheless: with fewer, the caller's next wait
-// for memory begins while this one lasts.
+// read is Read for a key whose hash is known. now is the time of the cache's clock, or 0 if the
+// caller has not read it.
 //
-// Huge pages, larger banks, and records that do not straddle cache lines gain next to nothing. A
-// hash function of our own for short keys gains 7 %, but would have to withstand chosen keys.
-func (c *Cache) read(hash uint64, key string, e *Entry) bool {
+// It handles the most frequent case itself: the record is the first candidate in its home bucket,
+// and has a short key and no mark. Most of its time, it waits for memory. Every instruction counts
+// nevertheless: with fewer, the caller's next wait for memory begins while this one lasts.
+//
+// Huge pages, larger banks, emptier tables, and records that do not straddle cache lines gain next
+// to nothing. A hash function of our own for short keys gains 0 to 7 %, depending on the processor,
+// but would have to withstand chosen keys.
+func (c *Cache) read(hash uint64, key string, e *Entry, now int64) bool {
 	x, tag := &c.index, hash>>tagShift
 	b := x.bank(hash).home(tag)
 	control := b.control.Load()
@@ -54,14 +57,23 @@ func (c *Cache) read(hash uint64, key string, e *Entry) bool {
 	if !start.hasShortKey(len(key)) || string(ch.bytes(at, uint32(len(key)))) != key {
 		return c.readSlow(hash, key, e)
 	}
-	if start.flags()&(flagAbsent|anyExpiry|flagLongVersion) != 0 {
+	if start.flags()&(flagAbsent|flagLongExpiry|flagLongVersion) != 0 {
 		return c.readRecord(hash, word, s, recordRef{ch, ch.headerAt(s.off())}, e)
 	}
 	e.TTL, e.Kind, e.Absent, e.Version, e.Mark = 0, start.kind(), false, 0, 0
+	e.Value = ch.bytes(at+uint32(len(key)), start.valueLength())
 	if start.flags()&flagVersion != 0 {
 		e.Version = c.versionBase + ch.shortVersion(at)
+		at -= timeLength(false)
 	}
-	e.Value = ch.bytes(at+uint32(len(key)), start.valueLength())
+	if start.flags()&flagExpires != 0 {
+		if now == 0 {
+			now = c.now()
+		}
+		if e.TTL = time.Duration(ch.shortExpiry(at) - now); e.TTL <= 0 {
+			return false
+		}
+	}
 	if s.uses() < policy.MaxUses || c.simulations.Samples(hash) {
 		c.countUse(hash, word, s)
 	}
@@ -72,12 +84,22 @@ func (c *Cache) read(hash uint64, key string, e *Entry) bool {
 // key's index and whether there is an entry. It is faster than a Read of each key, because it waits
 // for the memory of many keys at once. No lock is held while each runs, so it may call any method.
 func (c *Cache) ReadMany(keys []string, e *Entry, each func(i int, ok bool)) {
+	c.readMany(0, keys, e, each)
+}
+
+// ReadManyAt is ReadMany for a caller that has just read the time. It saves a reading of the clock
+// for each entry with a TTL. So it may find entries that have expired since now.
+func (c *Cache) ReadManyAt(now time.Time, keys []string, e *Entry, each func(i int, ok bool)) {
+	c.readMany(max(0, int64(now.Sub(c.epoch))), keys, e, each)
+}
+
+func (c *Cache) readMany(now int64, keys []string, e *Entry, each func(i int, ok bool)) {
 	var hashes [prefetchKeys]uint64
 	for i, key := range keys {
 		if i%prefetchKeys == 0 {
 			c.index.prefetchAll(keys[i:min(i+prefetchKeys, len(keys))], &hashes)
 		}
-		each(i, c.read(hashes[i%prefetchKeys], key, e))
+		each(i, c.read(hashes[i%prefetchKeys], key, e, now))
 	}
 }
 

@@ -113,7 +113,8 @@ func (x *index) hashBytes(key []byte) uint64 { return maphash.Bytes(x.seed, key)
 
 func (x *index) bank(hash uint64) *bank { return &x.banks[hash&x.mask] }
 
-// prefetch loads the home bucket of a key into the processor's cache.
+// prefetch loads the home bucket of a key into the processor's cache, and the next bucket, which
+// has the slot if the home bucket was full.
 func (x *index) prefetch(hash uint64) {
 	cpu.PrefetchLines(unsafe.Pointer(x.bank(hash).home(hash>>tagShift)), 2)
 }

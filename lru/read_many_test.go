@@ -50,3 +50,23 @@ func TestReadManyFindsNothingThatWasRemovedMeanwhile(t *testing.T) {
 		c.Purge()
 	})
 }
+
+func TestReadManyAtCountsTTLsFromItsTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCache(t, lru.Config{})
+		set(c, "expired", lru.Entry{TTL: time.Minute})
+		set(c, "plain", lru.Entry{TTL: time.Hour})
+		set(c, "versioned", lru.Entry{TTL: time.Hour, Version: uint64(time.Now().UnixNano())})
+		<-time.After(time.Minute)
+		var e lru.Entry
+		var found []time.Duration
+		c.ReadManyAt(time.Now(), []string{"expired", "plain", "versioned"}, &e, func(_ int, ok bool) {
+			if ok {
+				found = append(found, e.TTL)
+			}
+		})
+		if want := []time.Duration{59 * time.Minute, 59 * time.Minute}; !reflect.DeepEqual(found, want) {
+			t.Errorf("found TTLs %v, want %v", found, want)
+		}
+	})
+}

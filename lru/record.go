@@ -138,10 +138,13 @@ func (s recordRef) expire() int64 {
 	case 0:
 		return 0
 	case flagExpires:
-		return int64(s.chunk.load(s.expiryEnd()-8) >> timeShift)
+		return s.chunk.shortExpiry(s.expiryEnd())
 	}
 	return int64(s.chunk.load(s.expiryEnd() - 8))
 }
+
+// shortExpiry returns the seven-byte time of expiry that ends at an offset.
+func (ch *chunk) shortExpiry(end uint32) int64 { return int64(ch.load(end-8) >> timeShift) }
 
 // mark returns the entry's Mark.
 func (s recordRef) mark() uint64 {

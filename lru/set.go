@@ -11,9 +11,9 @@ import (
 
 // set stores a record and replaces the previous one of its key.
 //
-// It gains nothing to prefetch more: the ghosts before the lock, a second bucket, the place of the
-// next record, or the records to evict. Nor does a cache line for the fields that each store
-// changes. With half as much memory again for the index, new keys take a tenth less time.
+// With two callers, new keys take 8 % less time if banks and the fields that each store changes get
+// cache lines of their own, and these are prefetched with PREFETCHW. Either alone gains nothing.
+// With half as much memory again for the index, they take a tenth less time.
 func (sh *shard) set(hash uint64, key string, d *draft, now int64) {
 	c := sh.cache
 	sh.lock()
@@ -21,7 +21,7 @@ func (sh *shard) set(hash uint64, key string, d *draft, now int64) {
 	cpu.Prefetch(sh.ghosts.Address(hash))
 	sh.logs[smallQueue].prefetchEnd()
 	sh.maintainLocked(now)
-	var old match
+	var old match // filled in place, because find would copy it
 	old.word, old.slot, old.recordRef = c.index.search(hash, key)
 	known := old.word != nil
 	into, uses := sh.placementLocked(hash, d.kind(), &old, known)

@@ -28,7 +28,8 @@ const maxCrossed = 8
 // at until.
 //
 // This and what it calls use little stack, and pass large structs by pointer. Hundreds of callers
-// wait at a time, and the processor's cache must have room for the stacks of all.
+// wait at a time, and the processor's cache must have room for the stacks of all. It gains nothing
+// to prefetch a caller's stack when it wakes, or to give the clock and counters lines of their own.
 func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, key string, out *flight.Outcome) {
 	if g.cfg.HotTTL > 0 { // another fetch may have stored a copy a moment ago
 		if g.lookupInto(key, &out.Answer) && out.Answer.From != flight.FromStale {
@@ -38,9 +39,10 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 	}
 	v := g.node.peers.View()
 	var few [fetchAttempts]*peers.Peer
-	holders := v.AppendHolders(few[:0], hash, max(fetchAttempts, g.cfg.Replicas))
+	holders := v.AppendHolders(few[:0], hash, g.cfg.Replicas)
 	reserve := g.cfg.LoadTimeout / 2 // if the network is slow, time must be left to load here
-	for i, p := range holders {
+	for i := 0; i < len(holders); i++ {
+		p := holders[i]
 		if p == nil {
 			g.loadHere(ctx, until, hash, key, g.kindInPlace(i), without(g.previousOwners(v, hash), holders[:i]), out)
 			return
@@ -60,6 +62,7 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 			out.Answer.From, out.Err = flight.FromPeerLoad, g.loadError(err)
 			return
 		}
+		holders = g.fetchFrom(v, hash) // only now: to find a second member takes longer than the owner
 		if g.cfg.Load != nil && time.Until(until) < reserve {
 			break
 		}

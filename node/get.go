@@ -32,7 +32,7 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 		if n := g.counts.gets[flight.FromLocal].add(); g.sampling.picks(n) {
 			g.sampleHit(flight.FromLocal, key)
 		}
-		return Value{Data: e.Value}, nil
+		return Value{Data: e.Value, TTL: g.freshFor(&e)}, nil
 	}
 	var a flight.Answer
 	if err := g.answer(ctx, key, held, &e, &a); err != nil {
@@ -42,11 +42,16 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 }
 
 // isFastHit reports whether an entry can be returned as it is: this node owns the key, and the
-// entry does not expire and needs no revalidation. Get handles this case by itself, because any
-// further step would add noticeably to the little time that such a hit takes.
+// entry needs neither a refresh nor revalidation. Most hits are of this kind. They skip serveHit,
+// because any further step would add noticeably to the little time that they take.
 func (g *Group) isFastHit(e *lru.Entry) bool {
-	return e.Kind == lru.Owned && !e.Absent && e.TTL == 0 && g.node.gap.Trusts(e.Version) && !g.flights.MayBeRemoved(e.Version)
+	return e.Kind == lru.Owned && !e.Absent && (e.TTL == 0 || e.Mark == 0 && g.isFarFromEnd(g.freshFor(e))) &&
+		g.node.gap.Trusts(e.Version) && !g.flights.MayBeRemoved(e.Version)
 }
+
+// freshFor returns the TTL of the value in an owned entry without a mark. It is 0 if the value does
+// not expire, or is stale.
+func (g *Group) freshFor(e *lru.Entry) time.Duration { return max(0, e.TTL-g.cfg.StaleFor) }
 
 // answer fills in what is known of a key. If held is true, e is the store's entry for it.
 func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry, a *flight.Answer) (err error) {

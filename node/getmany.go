@@ -27,15 +27,15 @@ import (
 // long, keep its Clone.
 func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, error) {
 	found := collector[Value]{values: make(map[string]Value, len(keys))}
-	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *flight.Result) { found.add(keys[i], valueOf(&r.Answer), r.Err) })
+	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *flight.Outcome) { found.add(keys[i], valueOf(&r.Answer), r.Err) })
 	return found.values, errors.Join(found.errs...)
 }
 
 // getMany is get for many keys. It calls each with the result for each key, in order. The result is
 // valid until each returns.
-func (g *Group) getMany(ctx context.Context, keys []string, each func(i int, r *flight.Result)) {
+func (g *Group) getMany(ctx context.Context, keys []string, each func(i int, r *flight.Outcome)) {
 	for at := 0; at < len(keys); at += maxFlights {
-		g.getChunk(ctx, keys[at:min(at+maxFlights, len(keys))], nil, func(i int, r *flight.Result) { each(at+i, r) })
+		g.getChunk(ctx, keys[at:min(at+maxFlights, len(keys))], nil, func(i int, r *flight.Outcome) { each(at+i, r) })
 	}
 }
 
@@ -47,7 +47,7 @@ const prefetchKeys = 32
 
 // getChunk gets up to maxFlights keys, as far as the reply has room for their values. A nil room
 // has room for all.
-func (g *Group) getChunk(ctx context.Context, keys []string, room *replyRoom, each func(i int, r *flight.Result)) {
+func (g *Group) getChunk(ctx context.Context, keys []string, room *replyRoom, each func(i int, r *flight.Outcome)) {
 	l := g.newMultiGet(keys)
 	defer l.release()
 	l.room = room
@@ -68,19 +68,20 @@ type multiGet struct {
 	view    *peers.View
 	now     time.Time
 	keys    []string
-	results []flight.Result // one for each key
-	missing []int           // indices of the keys that the store does not answer
-	local   []int           // those of them that this node owns
-	flights []flight.Flight // one for each key that a peer owns, unused if it joins; they never move
-	joined  []joined        // flights of other callers
-	batches []batch         // requests to the owners of the flights' keys
-	room    *replyRoom      // in the reply to a client
-	again   bool            // it gets keys whose flights a write may have missed: see awaitOthers
+	results []flight.Outcome // one for each key
+	missing []int            // indices of the keys that the store does not answer
+	local   []int            // those of them that this node owns
+	remote  []remoteKey      // the others
+	flights []flight.Flight  // one for each remote key, unused if it joins; they never move
+	joined  []*flight.Flight // for each remote key, the flight of another caller, or nil
+	batches []batch          // requests to the owners of the flights' keys
+	room    *replyRoom       // in the reply to a client
+	again   bool             // it gets keys whose flights a write may have missed: see awaitOthers
 }
 
-// joined is the flight of another caller for one of the keys.
-type joined struct {
-	flight *flight.Flight
+// remoteKey is a key that a peer owns.
+type remoteKey struct {
+	owner  *peers.Peer
 	result int // index of the key
 }
 
@@ -125,14 +126,18 @@ func (l *multiGet) run(ctx context.Context) {
 // these flights, which began earlier. Then it gets their keys once more: see flight.Table.Do.
 func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 	var outdated []int
-	for _, j := range l.joined {
-		r := &l.results[j.result]
-		if r.Answer, r.Err = l.group.flights.Wait(ctx, j.flight); r.Err == nil && again {
-			outdated = append(outdated, j.result)
+	for n, other := range l.joined {
+		if other == nil {
+			continue
+		}
+		i := l.remote[n].result
+		r := &l.results[i]
+		if r.Answer, r.Err = l.group.flights.Wait(ctx, other); r.Err == nil && again {
+			outdated = append(outdated, i)
 			continue
 		}
 		l.room.add(len(r.Data))
-		l.group.countMiss(r.From, l.keys[j.result], time.Since(l.now))
+		l.group.countMiss(r.From, l.keys[i], time.Since(l.now))
 	}
 	if len(outdated) > 0 {
 		l.getAgain(ctx, outdated)
@@ -186,20 +191,16 @@ func (l *multiGet) loadTogether(ctx context.Context) {
 	}
 	for n, r := range g.loadMany(ctx, keys, g.asOwner(l.view)) {
 		g.countMiss(r.From, keys[n], time.Since(l.now))
-		l.put(l.local[n], r)
+		out := &l.results[l.local[n]]
+		out.Answer, out.Err = r.Answer, r.Err
+		l.takeRoom(out)
 	}
 }
 
-// put sets a result, unless the reply has no room for it.
-func (l *multiGet) put(i int, r flight.Result) {
-	l.results[i] = r
-	l.takeRoom(i)
-}
-
 // takeRoom takes the room for a result in the reply, or omits the result if there is none.
-func (l *multiGet) takeRoom(i int) {
-	if r := &l.results[i]; !l.room.take(len(r.Data)) {
-		*r = flight.Result{Err: errOmitted}
+func (l *multiGet) takeRoom(r *flight.Outcome) {
+	if !l.room.take(len(r.Data)) {
+		*r = flight.Outcome{Err: errOmitted}
 	}
 }
 
@@ -207,7 +208,7 @@ func (l *multiGet) takeRoom(i int) {
 func (l *multiGet) answerHits() {
 	g := l.group
 	var e lru.Entry
-	g.store.ReadMany(l.keys, &e, func(i int, held bool) {
+	g.store.ReadManyAt(l.now, l.keys, &e, func(i int, held bool) {
 		switch r, key := &l.results[i], l.keys[i]; {
 		case len(key) > g.cfg.MaxKeyBytes:
 			r.Err = g.tooLong(key)
@@ -227,7 +228,7 @@ func (l *multiGet) isOver(ctx context.Context) bool {
 		return false
 	}
 	for _, i := range l.missing {
-		l.results[i] = flight.Result{Answer: flight.Answer{From: flight.FromLocal}, Err: err}
+		l.results[i] = flight.Outcome{Answer: flight.Answer{From: flight.FromLocal}, Err: err}
 		l.group.countMiss(flight.FromLocal, l.keys[i], 0)
 	}
 	return true
@@ -244,42 +245,42 @@ func (l *multiGet) isFull() bool {
 	return true
 }
 
-// begin begins or joins a flight for each missing key that a peer owns.
-//
-// It finds the owners of several keys before it takes a lock. So the processor can wait for the
-// memory of the ring for all of them at once.
+// begin begins or joins a flight for each missing key that a peer owns, and adds the flights that
+// it has begun to the batches.
 func (l *multiGet) begin() {
+	l.findOwners()
+	l.joined = slices.Grow(l.joined, len(l.flights))[:len(l.flights)]
+	l.group.flights.BeginAll(l.flights, l.group.flights.StampAt(l.now), l.joined)
+	for n, key := range l.remote {
+		if l.joined[n] == nil {
+			batchTo(&l.batches, key.owner).add(&l.flights[n], key.result)
+		}
+	}
+}
+
+// findOwners divides the missing keys into local and remote ones. It hashes several keys before it
+// finds their owners. So the processor can wait for the memory of the ring for all of them at once.
+func (l *multiGet) findOwners() {
 	var hashes [prefetchKeys]uint64
 	var owners [prefetchKeys]*peers.Peer
-	g := l.group
 	l.flights = slices.Grow(l.flights, len(l.missing))
-	stamp := g.flights.StampAt(l.now)
 	for some := range slices.Chunk(l.missing, prefetchKeys) {
 		for n, i := range some {
-			hashes[n] = g.space.Hash(l.keys[i])
-			g.flights.Prefetch(hashes[n])
+			hashes[n] = l.group.space.Hash(l.keys[i])
 		}
 		for n := range some {
 			owners[n] = l.view.Owner(hashes[n])
 		}
 		for n, i := range some {
-			l.beginKey(i, stamp, hashes[n], owners[n])
+			if owners[n] == nil {
+				l.local = append(l.local, i)
+				continue
+			}
+			l.remote = append(l.remote, remoteKey{owners[n], i})
+			l.flights = l.flights[:len(l.remote)] // release has cleared it
+			l.flights[len(l.flights)-1].SetKey(hashes[n], l.keys[i])
 		}
 	}
-}
-
-func (l *multiGet) beginKey(i int, stamp flight.Stamp, hash uint64, owner *peers.Peer) {
-	if owner == nil {
-		l.local = append(l.local, i)
-		return
-	}
-	l.flights = l.flights[:len(l.flights)+1] // release has cleared it
-	f := &l.flights[len(l.flights)-1]
-	if other := l.group.flights.Begin(f, stamp, hash, l.keys[i]); other != nil {
-		l.joined = append(l.joined, joined{other, i})
-		return
-	}
-	batchTo(&l.batches, owner).add(f, i)
 }
 
 // countFetched counts the keys of the batches as Gets.
@@ -326,12 +327,13 @@ func (l *multiGet) release() {
 	}
 	clear(l.results)
 	clear(l.flights)
+	clear(l.remote)
 	clear(l.joined)
 	for i := range l.batches {
 		l.batches[i].reset()
 	}
 	*l = multiGet{
-		group: g, results: l.results[:0], missing: l.missing[:0], local: l.local[:0],
+		group: g, results: l.results[:0], missing: l.missing[:0], local: l.local[:0], remote: l.remote[:0],
 		flights: l.flights[:0], joined: l.joined[:0], batches: l.batches[:0],
 	}
 	g.multiGets.Put(l)
@@ -352,7 +354,7 @@ func (g *Group) getManyFor(ctx context.Context, keys []string) []transport.Respo
 		if fit := room.fit(); fit > 0 && (known || g.cfg.LoadMany == nil) {
 			some = some[:min(fit, len(some))]
 		}
-		g.getChunk(ctx, some, room, func(i int, r *flight.Result) { items[at+i] = response(r.Answer, r.Err, g.cfg.ExposeErrors) })
+		g.getChunk(ctx, some, room, func(i int, r *flight.Outcome) { items[at+i] = response(r.Answer, r.Err, g.cfg.ExposeErrors) })
 		at += len(some)
 	}
 	return items

@@ -221,7 +221,8 @@ func (l *multiGet) loadBatch(ctx context.Context, until time.Time, b *batch) {
 	loading, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
 	for i, r := range g.loadMany(loading, b.keys, inPlace) {
-		l.landWithin(ctx, &b.items[i], &flight.Outcome{Answer: r.Answer, Err: g.errorHere(loading, r.Err)})
+		l.land(ctx, &b.items[i], &flight.Outcome{Answer: r.Answer, Err: g.errorHere(loading, r.Err)})
+		l.takeRoom(&l.results[b.items[i].result])
 	}
 }
 
@@ -257,30 +258,33 @@ func (l *multiGet) ask(ctx context.Context, until time.Time, b *batch, begin, en
 	if err != nil || !isFinal(resp.Code) {
 		return false
 	}
-	if resp.Code != transport.OK {
-		return true
-	}
-	for i := range items {
-		l.group.flights.Prefetch(items[i].flight.Hash())
-	}
+	return resp.Code != transport.OK || l.landReply(b.owner, items, &resp)
+}
+
+// landReply ends the flights of the items that an owner's reply answers. It returns false if the
+// reply is malformed.
+func (l *multiGet) landReply(owner *peers.Peer, items []batchItem, resp *transport.Response) bool {
+	var few [128]flight.Ending
+	answered := few[:0]
+	defer func() {
+		l.group.flights.FinishAll(answered)
+		for _, e := range answered {
+			l.takeRoom(e.Outcome)
+		}
+	}()
 	var reply transport.Response
 	for i := range items {
 		if resp.NextItem(&reply) != nil {
 			return false
 		}
 		peers.ObserveReply(&l.group.node.clock, &reply)
-		var out flight.Outcome
-		if f := items[i].flight; l.group.fetched(b.owner, f.Hash(), f.Key(), &reply, nil, &out) {
-			l.landWithin(ctx, &items[i], &out)
+		f, out := items[i].flight, &l.results[items[i].result]
+		*out = flight.Outcome{} // it may hold an expired entry of the store
+		if l.group.fetched(owner, f.Hash(), f.Key(), &reply, nil, out) {
+			answered, items[i].flight = append(answered, flight.Ending{Flight: f, Outcome: out}), nil
 		}
 	}
 	return true
-}
-
-// landWithin is land for a value that is there before the reply was known to have room for it.
-func (l *multiGet) landWithin(ctx context.Context, item *batchItem, out *flight.Outcome) {
-	l.land(ctx, item, out)
-	l.takeRoom(item.result)
 }
 
 // land ends the flight of an item with its outcome.

@@ -50,6 +50,25 @@ func TestGetManyAsksEachOwnerOnce(t *testing.T) {
 	})
 }
 
+func TestEachWayToAHitTellsTheSameTTL(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, TTL: time.Minute, StaleFor: time.Hour, HotTTL: -1})
+		keys := ownedBy(nodes[1], "scores", 1)
+		mustGet(t, groups[1], keys[0], keys[0])
+		pauseFor(10 * time.Second)
+		for i, g := range groups {
+			one, err := g.Get(t.Context(), keys[0])
+			many, errMany := g.GetMany(t.Context(), keys)
+			for _, ttl := range []time.Duration{one.TTL, many[keys[0]].TTL} {
+				if err != nil || errMany != nil || ttl.Round(time.Second) != 50*time.Second {
+					t.Errorf("node %d: a TTL of %v, want 50s: %v, %v", i, ttl, err, errMany)
+				}
+			}
+		}
+	})
+}
+
 func TestKeysThatAReplyHasNoRoomForAreAskedForTogether(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)

@@ -38,6 +38,6 @@ func (g *Group) GetItem(ctx context.Context, key string) (Item, error) {
 // like GetMany.
 func (g *Group) GetItems(ctx context.Context, keys []string) (map[string]Item, error) {
 	found := collector[Item]{values: make(map[string]Item, len(keys))}
-	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *flight.Result) { found.add(keys[i], itemOf(r.Answer), r.Err) })
+	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *flight.Outcome) { found.add(keys[i], itemOf(r.Answer), r.Err) })
 	return found.values, errors.Join(found.errs...)
 }

@@ -19,13 +19,14 @@ func (g *Group) staleOrNearEnd(a *flight.Answer) bool {
 	if a.From != flight.FromLocal {
 		return a.From == flight.FromStale
 	}
-	share := g.cfg.RefreshAhead
-	// No entry lives for longer than g.longest. To check that first saves most hits a reading of
-	// the clock.
-	if share <= 0 || float64(a.TTL) > share*float64(g.longest.Load()) {
-		return false
-	}
-	return float64(a.TTL) <= share*float64(g.wholeLife(a))
+	return !g.isFarFromEnd(a.TTL) && float64(a.TTL) <= g.cfg.RefreshAhead*float64(g.wholeLife(a))
+}
+
+// isFarFromEnd reports whether a value with this TTL is neither stale nor due, however long its
+// whole life is: no entry lives for longer than g.longest. That saves most hits a reading of the
+// clock.
+func (g *Group) isFarFromEnd(ttl time.Duration) bool {
+	return ttl > 0 && float64(ttl) > g.cfg.RefreshAhead*float64(g.longest.Load())
 }
 
 // refreshIfDue starts to load a key in the background. For a value that is not stale yet, it does

@@ -29,9 +29,9 @@ func (h *handler) ServeManyCached(r transport.Request, items []transport.Respons
 		}
 		return missing
 	}
-	before := len(missing)
+	before, now := len(missing), time.Now() // r.At is old if earlier replies had to wait
 	for from := 0; from < len(r.Keys); from += prefetchKeys {
-		missing = g.serveEntries(&r, from, items, missing)
+		missing = g.serveEntries(&r, now, from, items, missing)
 	}
 	if r.Peer {
 		g.counts.served.addMany(uint64(len(r.Keys) - (len(missing) - before)))
@@ -41,7 +41,7 @@ func (h *handler) ServeManyCached(r transport.Request, items []transport.Respons
 
 // serveEntries is ServeManyCached for up to prefetchKeys keys, the first of which has the index
 // from.
-func (g *Group) serveEntries(r *transport.Request, from int, items []transport.Response, missing []int) []int {
+func (g *Group) serveEntries(r *transport.Request, now time.Time, from int, items []transport.Response, missing []int) []int {
 	keys, age := r.Keys[from:min(from+prefetchKeys, len(r.Keys))], r.At.Sub(g.made)
 	var hashes [prefetchKeys]uint64
 	for i, key := range keys {
@@ -49,7 +49,7 @@ func (g *Group) serveEntries(r *transport.Request, from int, items []transport.R
 		g.hotKeys.prefetch(hashes[i])
 	}
 	var e lru.Entry
-	g.store.ReadMany(keys, &e, func(i int, held bool) {
+	g.store.ReadManyAt(now, keys, &e, func(i int, held bool) {
 		if !held || !g.serveEntry(r, age, hashes[i], keys[i], &e, &items[from+i]) {
 			missing = append(missing, from+i)
 		}
@@ -73,6 +73,11 @@ func (h *handler) cachedGroup(r *transport.Request) (*Group, bool) {
 func (g *Group) serveEntry(
 	r *transport.Request, age time.Duration, hash uint64, key string, e *lru.Entry, resp *transport.Response,
 ) bool {
+	if r.Peer && !r.CachedOnly && r.MaxReply == 0 && e.Mark == 0 && g.isFastHit(e) { // most Gets of members
+		resp.Value, resp.TTL, resp.Version, resp.Hit, resp.Source = e.Value, g.freshFor(e), e.Version, true, string(SourceLocal)
+		resp.MinuteQPS = g.hotKeys.observe(hash, age)
+		return true
+	}
 	var a flight.Answer
 	if !g.answerIfCurrent(key, e, &a) || a.Absent || r.MaxReply > 0 && len(a.Data) > r.MaxReply || a.From == flight.FromStale ||
 		!r.Peer && g.isDue(&a) || r.Peer && r.CachedOnly && g.isProvisional(key, &a) {

@@ -35,4 +35,4 @@ func (t *Map) Remove(number int) bool {
 func (t *Map) Clear() { t.table.clear() }
 
 // Len returns the number of flights.
-func (t *Map) Len() int { return int(t.table.count) }
+func (t *Map) Len() int { return t.table.count }

@@ -44,10 +44,10 @@ const (
 
 // Outcome is what a flight brings: an answer or an error, and what the store should do with it.
 type Outcome struct {
-	Answer Answer
-	Err    error
-	Keep   *lru.Entry // to be stored; nil: nothing
-	Drop   bool       // if nothing is stored, the store's entry is to be removed
+	Answer
+	Err  error
+	Keep *lru.Entry // to be stored; nil: nothing
+	Drop bool       // if nothing is stored, the store's entry is to be removed
 
 	Reloaded bool // the key was loaded again: see reload.go
 }
@@ -322,24 +322,11 @@ func (t *Table) run(flights []*Flight, load func(land func(i int, out Outcome)))
 // finish ends a flight. It stores the outcome, unless the key was written since the flight began,
 // and hands it to those who wait.
 func (t *Table) finish(f *Flight, out *Outcome) {
-	if out.Answer.Version == 0 {
-		out.Answer.Version = f.version
-	}
-	if f.lagsUntil != nil {
-		f.expireWithLag(out)
-	}
-	if out.Keep != nil {
-		out.Keep.Version = out.Answer.Version
-	}
+	f.complete(out)
 	s := t.shard(f.hash)
 	s.mu.Lock()
-	current := s.underway[f.kind].remove(f)
-	f.landed = true
 	awaited := f.waiters > 0
-	if current && out.Reloaded {
-		t.noteReloadLocked(s, f, out)
-	}
-	stored := current && t.storeOutcomeLocked(s, f, out)
+	stored := t.landLocked(s, f, out)
 	s.mu.Unlock()
 	if f.shared == nil { // a fetch that nobody has joined
 		return
@@ -351,6 +338,31 @@ func (t *Table) finish(f *Flight, out *Outcome) {
 	if stored && f.kind == load {
 		t.cfg.Stored(f.hash, f.key)
 	}
+}
+
+// complete gives an outcome the version and the expiry that follow from when its flight began.
+func (f *Flight) complete(out *Outcome) {
+	if out.Answer.Version == 0 {
+		out.Answer.Version = f.version
+	}
+	if f.lagsUntil != nil {
+		f.expireWithLag(out)
+	}
+	if out.Keep != nil {
+		out.Keep.Version = out.Answer.Version
+	}
+}
+
+// landLocked removes a flight that has an outcome, and reports whether the store holds that now.
+func (t *Table) landLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
+	f.landed = true
+	if !s.underway[f.kind].remove(f) {
+		return false
+	}
+	if out.Reloaded {
+		t.noteReloadLocked(s, f, out)
+	}
+	return t.storeOutcomeLocked(s, f, out)
 }
 
 // publish hands an outcome to those who wait for the flight.

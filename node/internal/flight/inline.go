@@ -16,14 +16,15 @@ func (t *Table) DoInline(ctx context.Context, now time.Time, hash uint64, key st
 	own := t.unused.Get().(*inline)
 	defer t.recycle(own)
 	f := &own.flight
-	other := t.Begin(f, t.StampAt(now), hash, key)
+	f.SetKey(hash, key)
+	other := t.begin(f, t.StampAt(now))
 	// See Do: a write may have missed the flight that was joined.
 	if other != nil && again {
 		if *a, err = t.Wait(ctx, other); err != nil {
 			return err
 		}
 		now = time.Now()
-		other = t.Begin(f, t.StampAt(now), hash, key)
+		other = t.begin(f, t.StampAt(now))
 	}
 	if other != nil {
 		*a, err = t.Wait(ctx, other)
@@ -54,33 +55,23 @@ func (t *Table) recycle(own *inline) {
 	}
 }
 
-// GetMany begins many fetch flights at once, in memory of its own, and runs them together. It locks
-// a shard for each key: 100 keys are in some 50 shards, and to lock each once would take a sort.
-// Without flights, a GetMany takes a tenth less time, but then each caller fetches the values.
-
-// Begin makes a zero Flight the fetch flight for a key. The caller must then run it, and call
-// Finish, Detach or Abandon. If there is a flight for the key already, Begin leaves f as it is,
+// begin makes f the fetch flight for its key. If there is one already, begin leaves f as it is,
 // joins that one, and returns it.
-func (t *Table) Begin(f *Flight, at Stamp, hash uint64, key string) (joined *Flight) {
-	s := t.shard(hash)
+func (t *Table) begin(f *Flight, at Stamp) (joined *Flight) {
+	s := t.shard(f.hash)
 	s.mu.Lock()
-	if joined = t.joinLocked(s, fetch, hash, key); joined == nil {
-		f.kind, f.hash, f.key = fetch, hash, key
-		t.beginLocked(s, f, at)
-	}
+	joined = t.joinOrBeginLocked(s, f, at)
 	s.mu.Unlock()
 	return joined
 }
 
-// Prefetch starts to load the memory that Begin and Finish need for a key. A caller with many keys
-// calls it for all first: under a lock, the processor waits for one key at a time.
-func (t *Table) Prefetch(hash uint64) { t.shard(hash).underway[fetch].prefetch(hash) }
-
-// Hash returns the hash of the flight's key.
-func (f *Flight) Hash() uint64 { return f.hash }
-
-// Key returns the flight's key.
-func (f *Flight) Key() string { return f.key }
+func (t *Table) joinOrBeginLocked(s *shard, f *Flight, at Stamp) (joined *Flight) {
+	if joined = t.joinLocked(s, fetch, f.hash, f.key); joined == nil {
+		f.kind = fetch
+		t.beginLocked(s, f, at)
+	}
+	return joined
+}
 
 // IsShared reports whether others have joined the flight, and may still read it after its end.
 func (f *Flight) IsShared() bool { return f.shared != nil }

@@ -2,7 +2,6 @@ package flight
 
 import (
 	"strings"
-	"sync/atomic"
 	"unsafe"
 
 	"github.com/p2pcache/p2pcache/internal/cpu"
@@ -13,11 +12,7 @@ import (
 // cost next to nothing. The shard's lock guards it.
 type flightMap struct {
 	chains []*Flight // their number is a power of two
-	count  int32
-
-	// For prefetch, which takes no lock: a copy of the length of chains, and of its address.
-	length atomic.Uint32
-	first  atomic.Pointer[*Flight]
+	count  int
 }
 
 const (
@@ -43,7 +38,7 @@ func (t *flightMap) find(hash uint64, key string) *Flight {
 
 // add adds a flight for a key that has none.
 func (t *flightMap) add(f *Flight) {
-	if int(t.count)*chainsPerFlight >= len(t.chains) {
+	if t.count*chainsPerFlight >= len(t.chains) {
 		t.grow()
 	}
 	t.link(f)
@@ -53,8 +48,6 @@ func (t *flightMap) add(f *Flight) {
 func (t *flightMap) grow() {
 	old := t.chains
 	t.chains = make([]*Flight, max(firstChains, 2*len(old)))
-	t.first.Store(&t.chains[0])
-	t.length.Store(uint32(len(t.chains)))
 	for _, f := range old {
 		for f != nil {
 			next := f.next
@@ -125,10 +118,9 @@ func (t *flightMap) chain(hash uint64) **Flight {
 	return &t.chains[hash/shards&uint64(len(t.chains)-1)]
 }
 
-// prefetch loads the start of a chain into the processor's cache. It needs no lock: the chains only
-// grow, and grow stores their address before their length.
+// prefetch loads the start of a chain into the processor's cache.
 func (t *flightMap) prefetch(hash uint64) {
-	if n := uint64(t.length.Load()); n > 0 {
-		cpu.Prefetch(unsafe.Pointer(&unsafe.Slice(t.first.Load(), n)[hash/shards&(n-1)]))
+	if len(t.chains) > 0 {
+		cpu.Prefetch(unsafe.Pointer(t.chain(hash)))
 	}
 }
