@@ -36,6 +36,7 @@ bin/benchmarks, for benchstat. Servers that are missing are installed with apt-g
   scripts/bench.sh hitratio --trace oltp.gz --trace p3.gz --sizes 0.5%,10%
   scripts/bench.sh getmany --baseline old.test     beside a copy of bin/bench.test from before a change
   scripts/bench.sh getmany --heap 0                clients hold no other data, instead of 64 MiB
+  scripts/bench.sh local getmany --ttl 1h          the values of p2pcache expire
   TRACES=DIR scripts/bench.sh --docs               with hit ratios on each *.gz in DIR
 
 The systems take turns of 100 ms. So on a shared host, the ratios change much less than the times.

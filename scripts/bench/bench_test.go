@@ -17,6 +17,7 @@ var (
 	sizesFlag   = flag.String("sizes", "100B,10KiB,1MiB", "lengths of the values that other processes hold")
 	callersFlag = flag.String("callers", "1,4,16,64,256", "numbers of callers that get single values from other processes")
 	heapFlag    = flag.Uint("heap", 64, "MiB of other data in a process that gets values from another one")
+	ttlFlag     = flag.Duration("ttl", 0, "TTL of the groups of p2pcache; the other systems have none")
 	againstFlag = flag.String("against", "", "systems to compare p2pcache with, as in rueidis,memcached (default all)")
 )
 
@@ -27,6 +28,7 @@ var others = []string{
 }
 
 func TestMain(m *testing.M) {
+	flag.Parse()
 	if kind := os.Getenv(serveVar); kind != "" {
 		if err := serve(kind, os.Getenv(joinVar)); err != nil {
 			fmt.Fprintln(os.Stderr, "bench:", err)
@@ -34,7 +36,6 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	flag.Parse()
 	for _, name := range against() {
 		if !slices.Contains(others, name) {
 			fmt.Fprintf(os.Stderr, "bench: no system is called %q: want some of %s\n", name, strings.Join(others, ", "))

@@ -63,6 +63,7 @@ func newNodePeer(config peerConfig) (peer, error) {
 	}
 	g, err := n.NewGroup(config.group, node.GroupConfig{
 		MaxBytes: max(config.cacheBytes, 4<<10),
+		TTL:      *ttlFlag,
 		HotTTL:   -1, // no copies of what the other peer holds
 		Load: func(_ context.Context, key string) (node.Value, error) {
 			data, err := config.load(key)

@@ -126,7 +126,7 @@ func startPair(kind string) (here peer, pid int, err error) {
 
 // startSelf starts this program as a server of a kind: see serve.
 func startSelf(kind, join string) (address string, pid int, err error) {
-	cmd := exec.Command(os.Args[0])
+	cmd := exec.Command(os.Args[0], "-ttl", ttlFlag.String())
 	cmd.Env = append(os.Environ(), serveVar+"="+kind, joinVar+"="+join)
 	if _, err = cmd.StdinPipe(); err != nil { // it serves until the pipe ends
 		return "", 0, err
