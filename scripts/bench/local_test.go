@@ -72,7 +72,7 @@ func measureHits(b *testing.B, name string, sequence []string, hold func() func(
 		}
 		for _, callers := range []int{1, 2} {
 			b.Run(fmt.Sprint("callers=", callers), func(b *testing.B) {
-				measureLocal(b, callers, func(n int) func() error {
+				measureLocal(b, callers, func() {}, func(n int) func() error {
 					at := &cursor{n: n * drawn / 2}
 					return func() error {
 						get(sequence[at.next()&(drawn-1)])
@@ -97,13 +97,18 @@ func (c *cursor) next() int {
 }
 
 // measureLocal reports the time and the allocations of calls within this process.
-func measureLocal(b *testing.B, callers int, caller func(n int) func() error) {
+//
+// After each turn, settle waits for the work that the cache has queued. That time does not count.
+// But ristretto's queue lasts for longer than a turn, and would take a core from the next systems.
+func measureLocal(b *testing.B, callers int, settle func(), caller func(n int) func() error) {
 	l := newLoad(b, callers, caller)
 	l.warmUp()
+	settle()
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for range turns() {
 		l.run()
+		settle()
 	}
 	runtime.ReadMemStats(&after)
 	l.report(float64(l.took), "ns/op")
@@ -190,12 +195,13 @@ func BenchmarkStore(b *testing.B) {
 				for _, callers := range []int{1, 2} {
 					b.Run(fmt.Sprintf("load=%s/callers=%d", load, callers), func(b *testing.B) {
 						c.fill(keys)
-						measureLocal(b, callers, func(n int) func() error {
+						measureLocal(b, callers, c.Settle, func(n int) func() error {
 							fresh += 1 << 32 // enough for a caller
 							return c.caller(load, n*drawn/2, fresh, sequence)
 						})
 						if lossy, ok := c.Cache.(caches.Lossy); ok && load == "set-new" {
 							reportDropped(b, lossy, callers, fresh+1<<31)
+							c.Settle()
 						}
 					})
 				}
