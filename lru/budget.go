@@ -220,7 +220,7 @@ func (c *Cache) oldest(queue int, after uint64) (oldest *shard, minSeq uint64) {
 	minSeq = math.MaxUint64
 	for i := range c.shards {
 		if seq := c.shards[i].logs[queue].oldestSeq.Load(); seq > after && seq < minSeq {
-			oldest, minSeq = &c.shards[i], seq
+			oldest, minSeq = c.shards[i], seq
 		}
 	}
 	return oldest, minSeq

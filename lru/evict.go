@@ -2,8 +2,6 @@ package lru
 
 import (
 	"iter"
-	"math/bits"
-	"sync"
 	"sync/atomic"
 
 	"github.com/p2pcache/p2pcache/internal/cpu"
@@ -369,13 +367,13 @@ func (sh *shard) recordsFromLocked(ch *chunk, off *uint32, to uint32) iter.Seq[*
 func (sh *shard) countUsesLocked(uses int) {
 	sh.usesSinceAging += uses
 	entries := max(sh.owned.Entries, policy.MinAgingEntries)
-	if sh.usesSinceAging*sh.banks() < policy.AgingPeriod*entries {
+	if sh.usesSinceAging*sh.banks < policy.AgingPeriod*entries {
 		return
 	}
 	sh.usesSinceAging = 0
 	sh.agedBanks++
 	sh.bank(sh.agedBanks).age()
-	sh.ghosts.Age(sh.ghosts.Buckets()/sh.banks() + 1)
+	sh.ghosts.Age(sh.ghosts.Buckets()/sh.banks + 1)
 }
 
 // age halves the frequencies of all slots in a bank.
@@ -385,105 +383,4 @@ func (bk *bank) age() {
 			word.Store(uint64(s.withFrequency(s.frequency() / 2)))
 		}
 	}
-}
-
-const (
-	// A cache has one shard for each shardBytes of its budget, and at most maxShards. More shards
-	// would hardly reduce lock contention, and each shard has chunks that are partly empty.
-	shardBytes = 2 << 20
-	maxShards  = 8
-)
-
-// The queues of a shard. Each is a log in shard.logs.
-const (
-	smallQueue = iota
-	mainQueue
-	hotQueue
-	demotedQueue // owned entries that are evicted before all others
-	queueCount
-)
-
-// A shard holds the keys whose hashes end in the same bits. Writers to different shards do not wait
-// for each other. Eviction considers all shards together.
-type shard struct {
-	cache  *Cache
-	number int
-
-	reported atomic.Int64 // copy of owned.Entries that other shards read; may be outdated
-
-	mu             sync.Mutex // guards the fields below
-	logs           [queueCount]log
-	ghosts         policy.Ghosts
-	cursor         evictionCursor
-	freedBytes     int // bytes of evicted victims that no admitted entry has used yet
-	owned          Usage
-	hot            Usage
-	evictions      uint64
-	expirations    uint64
-	usesSinceAging int           // since frequencies of a bank were last halved
-	agedBanks      int           // how many times a bank's frequencies were halved
-	checkedBanks   int           // how many times a bank's table was checked for being too large
-	lastSwept      sweepPosition // the last chunk that was checked for expired records
-	stores         uint32
-	generation     uint64 // changes whenever earlier results of index lookups become invalid
-}
-
-// shardsFor returns the number of shards for a budget. It is a power of two.
-func shardsFor(maxBytes int64) int {
-	n := min(max(maxBytes/shardBytes, 1), maxShards)
-	return 1 << (bits.Len64(uint64(n)) - 1)
-}
-
-func (sh *shard) init(c *Cache, number int) {
-	sh.cache, sh.number = c, number
-	for queue := range sh.logs {
-		sh.logs[queue].queue = &c.queues[queue]
-	}
-}
-
-func (c *Cache) shard(hash uint64) *shard { return &c.shards[hash&uint64(len(c.shards)-1)] }
-
-// bank returns the i-th of the index banks that belong to sh, modulo their number.
-func (sh *shard) bank(i int) *bank {
-	return &sh.cache.index.banks[(i*len(sh.cache.shards)+sh.number)&int(sh.cache.index.mask)]
-}
-
-func (sh *shard) banks() int { return len(sh.cache.index.banks) / len(sh.cache.shards) }
-
-func (sh *shard) purge() {
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	for i := range sh.banks() {
-		sh.cache.index.clear(sh.bank(i))
-	}
-	for queue := range sh.logs {
-		for ch := range sh.logs[queue].chunks() {
-			sh.dropChunkLocked(ch)
-		}
-	}
-	sh.resizeGhostsLocked(0)
-	sh.cache.hotEntries.Add(-int64(sh.hot.Entries))
-	sh.cursor, sh.freedBytes, sh.usesSinceAging, sh.agedBanks, sh.lastSwept = evictionCursor{}, 0, 0, 0, sweepPosition{}
-	sh.owned, sh.hot = Usage{}, Usage{}
-	sh.generation++
-}
-
-func (sh *shard) resizeGhostsLocked(entries int) {
-	before := sh.ghosts.Cost()
-	sh.ghosts.Resize(entries)
-	sh.cache.ghostBytes.Add(sh.ghosts.Cost() - before)
-}
-
-// lockSpins is how often lock tries to get the mutex before it blocks. That takes longer than most
-// holders keep the mutex. A goroutine that blocks would run again much later.
-const lockSpins = 4096
-
-// lock locks sh.mu.
-func (sh *shard) lock() {
-	for range lockSpins {
-		if sh.mu.TryLock() {
-			return
-		}
-	}
-	sh.mu.Lock()
 }

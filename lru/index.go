@@ -270,8 +270,11 @@ func (x *index) remove(hash uint64, word *atomic.Uint64) {
 
 // shrink makes the table of a bank smaller if its load is below the given one.
 func (x *index) shrink(bk *bank, load float64) {
-	t, slots := bk.table(), int(float64(bk.entries)/resizedLoad)+1
-	if float64(bk.entries) < load*float64(t.slots()) && bucketsFor(slots) < len(t.buckets) {
+	t := bk.table()
+	if float64(bk.entries) >= load*float64(t.slots()) {
+		return
+	}
+	if slots := int(float64(bk.entries)/resizedLoad) + 1; bucketsFor(slots) < len(t.buckets) {
 		x.resize(bk, slots)
 	}
 }

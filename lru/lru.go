@@ -5,7 +5,9 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
+	"unsafe"
 
+	"github.com/p2pcache/p2pcache/internal/cpu"
 	"github.com/p2pcache/p2pcache/lru/internal/policy"
 )
 
@@ -27,7 +29,7 @@ type Cache struct {
 
 	index       index // written under the mutex of the key's shard, read without a lock
 	simulations policy.Simulations
-	shards      []shard
+	shards      []*shard
 
 	queues       [queueCount]queue
 	hotEntries   atomic.Int64
@@ -47,7 +49,7 @@ func New(config Config) (*Cache, error) {
 		maxBytes:    config.MaxBytes,
 		evictAbove:  config.MaxBytes - config.MaxBytes/heapDivisor,
 		maxHotBytes: portion(config.MaxBytes, config.HotShare),
-		shards:      make([]shard, shardsFor(config.MaxBytes)),
+		shards:      make([]*shard, shardsFor(config.MaxBytes)),
 	}
 	maxOwned := portion(config.MaxBytes, MaxEntryShare)
 	for kind, limit := range [...]int64{Owned: maxOwned, Hot: min(maxOwned, c.maxHotBytes)} {
@@ -61,7 +63,7 @@ func New(config Config) (*Cache, error) {
 	}
 	c.queues[hotQueue].chunkBytes = chunkBytes(c.maxHotBytes, len(c.shards))
 	for i := range c.shards {
-		c.shards[i].init(c, i)
+		c.shards[i] = newShard(c, i)
 	}
 	return c, nil
 }
@@ -98,11 +100,13 @@ func (c *Cache) Set(key string, e Entry) bool {
 		return false
 	}
 	hash := c.index.hash(key)
+	sh := c.shard(hash)
+	cpu.Prefetch(unsafe.Pointer(sh))
 	c.index.prefetch(hash)
 	now := c.nowIfAnyTTL(e.TTL)
 	var d draft
 	d.init(key, &e, now, c.versionBase)
-	c.shard(hash).set(hash, key, &d, now)
+	sh.set(hash, key, &d, now)
 	c.enforceLimits(now)
 	return true
 }

@@ -11,9 +11,8 @@ import (
 
 // set stores a record and replaces the previous one of its key.
 //
-// With two callers, new keys take 8 % less time if banks and the fields that each store changes get
-// cache lines of their own, and these are prefetched with PREFETCHW. Either alone gains nothing.
-// With half as much memory again for the index, they take a tenth less time.
+// It gains nothing to prefetch with PREFETCHW. With a cache line for each bank's count of entries,
+// two callers take 4 % less time, but the banks take four times the memory.
 func (sh *shard) set(hash uint64, key string, d *draft, now int64) {
 	c := sh.cache
 	sh.lock()

@@ -13,11 +13,12 @@ const (
 	// Load factors. A table with a load above maxLoad grows, and one below minLoad shrinks at once.
 	// Periodic maintenance shrinks a table below periodicMinLoad. After a resize the load is
 	// resizedLoad. minLoad is low because a table that shrinks between removals would take back the
-	// space that the next insert counts on.
-	maxLoad         = 0.88
-	resizedLoad     = 0.78
+	// space that the next insert counts on. With loads that are 0.06 higher, an entry would take
+	// one byte less, but a Set of a new key a twentieth longer.
+	maxLoad         = 0.82
+	resizedLoad     = 0.72
 	minLoad         = 0.35
-	periodicMinLoad = 0.68
+	periodicMinLoad = 0.62
 )
 
 // A table is a hash table of slots. The tag of a slot determines its home bucket. If that is full,
