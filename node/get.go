@@ -28,7 +28,7 @@ import (
 func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 	var e lru.Entry
 	held := g.store.Read(key, &e)
-	if held && g.isFastHit(&e) {
+	if held && g.isTrustedValue(&e) && g.needsNoRefresh(&e) {
 		if n := g.counts.gets[flight.FromLocal].add(); g.sampling.picks(n) {
 			g.sampleHit(flight.FromLocal, key)
 		}
@@ -41,12 +41,17 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 	return valueOf(&a), nil
 }
 
-// isFastHit reports whether an entry can be returned as it is: this node owns the key, and the
-// entry needs neither a refresh nor revalidation. Most hits are of this kind. They skip serveHit,
-// because any further step would add noticeably to the little time that they take.
-func (g *Group) isFastHit(e *lru.Entry) bool {
-	return e.Kind == lru.Owned && !e.Absent && (e.TTL == 0 || e.Mark == 0 && g.isFarFromEnd(g.freshFor(e))) &&
-		g.node.gap.Trusts(e.Version) && !g.flights.MayBeRemoved(e.Version)
+// isTrustedValue reports whether an entry is a value that this node owns and need not revalidate.
+//
+// If it also needsNoRefresh, it is returned as it is, without serveHit. Most hits are of this kind.
+// The two functions are apart so that both are inlined: a call makes such a hit 7 % slower.
+func (g *Group) isTrustedValue(e *lru.Entry) bool {
+	return e.Kind == lru.Owned && !e.Absent && g.node.gap.Trusts(e.Version) && !g.flights.MayBeRemoved(e.Version)
+}
+
+// needsNoRefresh reports whether an owned entry is certainly neither stale nor due for a refresh.
+func (g *Group) needsNoRefresh(e *lru.Entry) bool {
+	return e.TTL == 0 || e.Mark == 0 && g.isFarFromEnd(g.freshFor(e))
 }
 
 // freshFor returns the TTL of the value in an owned entry without a mark. It is 0 if the value does

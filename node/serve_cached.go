@@ -73,7 +73,8 @@ func (h *handler) cachedGroup(r *transport.Request) (*Group, bool) {
 func (g *Group) serveEntry(
 	r *transport.Request, age time.Duration, hash uint64, key string, e *lru.Entry, resp *transport.Response,
 ) bool {
-	if r.Peer && !r.CachedOnly && r.MaxReply == 0 && e.Mark == 0 && g.isFastHit(e) { // most Gets of members
+	// Most Gets of members take this shortcut.
+	if r.Peer && !r.CachedOnly && r.MaxReply == 0 && e.Mark == 0 && g.isTrustedValue(e) && g.needsNoRefresh(e) {
 		resp.Value, resp.TTL, resp.Version, resp.Hit, resp.Source = e.Value, g.freshFor(e), e.Version, true, string(SourceLocal)
 		resp.MinuteQPS = g.hotKeys.observe(hash, age)
 		return true
