@@ -32,7 +32,7 @@ const maxCrossed = 8
 // to prefetch a caller's stack when it wakes, or to give the clock and counters lines of their own.
 func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, key string, out *flight.Outcome) {
 	if g.cfg.HotTTL > 0 { // another fetch may have stored a copy a moment ago
-		if g.lookupInto(key, &out.Answer) && out.Answer.From != flight.FromStale {
+		if g.lookupInto(key, &out.Answer) && out.From != flight.FromStale {
 			return
 		}
 		out.Answer = flight.Answer{}
@@ -59,7 +59,7 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 			}
 		}
 		if err := expired(ctx, until); err != nil {
-			out.Answer.From, out.Err = flight.FromPeerLoad, g.loadError(err)
+			out.From, out.Err = flight.FromPeerLoad, g.loadError(err)
 			return
 		}
 		holders = g.fetchFrom(v, hash) // only now: to find a second member takes longer than the owner

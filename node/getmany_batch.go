@@ -242,7 +242,7 @@ func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*flight.Fligh
 		var out flight.Outcome
 		get(left[i].flight, &out)
 		l.land(ctx, left[i], &out)
-		l.room.leave(len(out.Answer.Data))
+		l.room.leave(len(out.Data))
 	})
 }
 

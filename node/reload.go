@@ -68,7 +68,7 @@ func (g *Group) askForNewer(ctx context.Context, hash uint64, key string, versio
 	switch {
 	case ctx.Err() != nil:
 		return flight.Answer{}, ctx.Err()
-	case !final || out.Err == nil && out.Answer.Version <= version:
+	case !final || out.Err == nil && out.Version <= version:
 		return flight.Answer{}, errReloaded
 	}
 	g.flights.DropIf(hash, key, func(held lru.Entry) bool { return held.Version <= version })

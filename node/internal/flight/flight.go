@@ -342,14 +342,14 @@ func (t *Table) finish(f *Flight, out *Outcome) {
 
 // complete gives an outcome the version and the expiry that follow from when its flight began.
 func (f *Flight) complete(out *Outcome) {
-	if out.Answer.Version == 0 {
-		out.Answer.Version = f.version
+	if out.Version == 0 {
+		out.Version = f.version
 	}
 	if f.lagsUntil != nil {
 		f.expireWithLag(out)
 	}
 	if out.Keep != nil {
-		out.Keep.Version = out.Answer.Version
+		out.Keep.Version = out.Version
 	}
 }
 

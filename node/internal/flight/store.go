@@ -36,7 +36,7 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 		return false // no write may have reached this node
 	case out.Keep != nil:
 		return t.storeLocked(s, f.hash, f.key, *out.Keep)
-	case out.Drop && !t.newerLocked(f.key, out.Answer.Version):
+	case out.Drop && !t.newerLocked(f.key, out.Version):
 		t.cfg.Store.Remove(f.key)
 	}
 	return false
