@@ -11,8 +11,14 @@ const (
 	// one machine, most of what few callers wait for comes within this time. To wait takes as much
 	// processor time as to poll, and another 5 to 10 µs until the reader runs again.
 	// Polling for longer, with sched_yield, or while several callers wait gains next to nothing.
-	// With 200 µs, a lone GetMany takes a tenth less time, but half as much processor time again.
 	pollFor = 50 * time.Microsecond
+
+	// pollPerKey is how much longer a caller polls for each key of its GetMany, which the server
+	// must look up first. If the server also polled longer, that would only cost processor time.
+	pollPerKey = time.Microsecond
+
+	// maxPollFor limits polling for many keys. After a longer wait, the wake-up hardly counts.
+	maxPollFor = 150 * time.Microsecond
 
 	// maxPollPause limits how many waits in a row go by without polling after nothing has come.
 	maxPollPause = 255
@@ -24,6 +30,7 @@ const (
 type busyPoll struct {
 	able  bool // there is more than one processor: the sender may need the only one
 	on    bool // the reader wants to poll
+	keys  int  // in the GetMany whose reply the reader waits for, or 0
 	skip  int  // how many waits go by without polling from now on
 	pause int  // what skip was set to last
 
@@ -34,7 +41,7 @@ func newBusyPoll(on bool, received *atomic.Uint64) *busyPoll {
 	return &busyPoll{able: runtime.GOMAXPROCS(0) > 1, on: on, received: received}
 }
 
-// until calls read until that returns true, and reports whether it did. It gives up after pollFor,
+// until calls read until that returns true, and reports whether it did. It gives up after a while,
 // and for longer if another session receives something: that one needs the processor more.
 func (p *busyPoll) until(read func() bool) bool {
 	switch {
@@ -44,8 +51,9 @@ func (p *busyPoll) until(read func() bool) bool {
 		p.skip--
 		return false
 	}
+	limit := min(pollFor+time.Duration(p.keys)*pollPerKey, maxPollFor)
 	before, began := p.received.Load(), time.Now()
-	for time.Since(began) < pollFor {
+	for time.Since(began) < limit {
 		if read() {
 			p.pause /= 2
 			return true

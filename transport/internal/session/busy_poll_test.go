@@ -4,13 +4,15 @@ import (
 	"runtime"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/p2pcache/p2pcache/transport/internal/session"
 )
 
 func TestAReaderPollsWhileThatHelps(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
-	poll := session.NewPoll(new(atomic.Uint64))
+	poll := session.NewPoll(new(atomic.Uint64), 0)
 	// polled returns in how many of 1,000 waits the reader polls, and in how many something comes
 	// with the third attempt.
 	polled := func(comes bool) (waits, successes int) {
@@ -37,18 +39,35 @@ func TestAReaderPollsWhileThatHelps(t *testing.T) {
 	}
 }
 
+func TestAReaderPollsLongerForManyKeys(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	synctest.Test(t, func(t *testing.T) {
+		for keys, want := range map[int]time.Duration{
+			0:    50 * time.Microsecond,
+			30:   80 * time.Microsecond,
+			1024: 150 * time.Microsecond,
+		} {
+			began := time.Now()
+			session.NewPoll(new(atomic.Uint64), keys)(func() bool { <-time.After(time.Microsecond); return false })
+			if got := time.Since(began); got != want {
+				t.Errorf("polled for %v with %d keys, want %v", got, keys, want)
+			}
+		}
+	})
+}
+
 func TestAReaderGivesWayToOtherSessions(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	var received atomic.Uint64
 	attempts := 0
-	if session.NewPoll(&received)(func() bool { attempts++; received.Add(1); return false }) || attempts != 1 {
+	if session.NewPoll(&received, 0)(func() bool { attempts++; received.Add(1); return false }) || attempts != 1 {
 		t.Errorf("tried %d times while another session received something", attempts)
 	}
 }
 
 func TestAReaderDoesNotPollWithASingleProcessor(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	if session.NewPoll(new(atomic.Uint64))(func() bool { return true }) {
+	if session.NewPoll(new(atomic.Uint64), 0)(func() bool { return true }) {
 		t.Error("polled, though the sender may need the processor")
 	}
 }

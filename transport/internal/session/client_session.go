@@ -18,7 +18,8 @@ const pingIdle = 30 * time.Second
 
 // fewCalls is up to how many calls in flight each request is written at once. If so few shared one
 // write, client and server would work in turns instead of at the same time. A connection for each
-// of them is no faster, and takes a fifth more processor time.
+// of them is no faster, and takes a fifth more processor time. It is also no faster to write each
+// GetMany at once.
 const fewCalls = 4
 
 var errGoneAway = errors.New("the member is closing")
@@ -107,6 +108,7 @@ func (s *session) do(ctx context.Context, r *wire.Request, resp *wire.Response) 
 	}
 	// The Load spares other callers the cost of a failed CompareAndSwap.
 	if !s.reading.Load() && s.reading.CompareAndSwap(false, true) {
+		s.polling.keys = len(r.Keys)
 		s.readUntilReply(ctx, c)
 	}
 	if !c.wait(ctx) {

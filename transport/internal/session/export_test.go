@@ -9,7 +9,9 @@ import (
 func ReaderOf(conn io.Reader) io.Reader { return readerOf(conn, newBusyPoll(true, new(atomic.Uint64))) }
 
 // NewPoll returns busyPoll.until for a reader that wants to poll. received is what other sessions
-// have received.
-func NewPoll(received *atomic.Uint64) func(read func() bool) bool {
-	return newBusyPoll(true, received).until
+// have received. keys is the length of the GetMany that the reader waits for, or 0.
+func NewPoll(received *atomic.Uint64, keys int) func(read func() bool) bool {
+	p := newBusyPoll(true, received)
+	p.keys = keys
+	return p.until
 }
