@@ -21,7 +21,7 @@ type removal struct {
 	lags    ends      // when the lag behind this removal and earlier ones ends
 }
 
-// removals are the prefixes that were removed within the last minute.
+// removals are the prefixes that were removed within the last minute, or still wait for a scan.
 type removals struct {
 	count      atomic.Int64  // of the prefixes
 	evictedMax atomic.Uint64 // no version that was forgotten is higher
@@ -82,10 +82,11 @@ func (r *removals) add(prefix string, version uint64, now time.Time, lag time.Du
 	return true, true
 }
 
-// pruneLocked forgets the removals that this node heard of more than a minute ago.
+// pruneLocked forgets the removals that this node heard of more than a minute ago. It keeps
+// those whose scan has not ended: without them, IsRemoved would let their entries come back.
 func (r *removals) pruneLocked(now time.Time) {
 	maps.DeleteFunc(r.byPrefix, func(prefix string, old removal) bool {
-		if now.Sub(old.heard) < minVersionFor {
+		if now.Sub(old.heard) < minVersionFor || r.unscanned.has(prefix) {
 			return false
 		}
 		r.evictedMax.Store(max(r.evictedMax.Load(), old.version))

@@ -119,3 +119,33 @@ func TestRemovalsByPrefixAreForgottenAfterAMinute(t *testing.T) {
 		}
 	})
 }
+
+// The scan of a large store can take longer than removals are remembered.
+func TestARemovalByPrefixIsNotForgottenBeforeItsScan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const most = 1 << 14
+		g := newGroup(t)
+		old := g.clock.Now()
+		for _, name := range []string{"0:a", "0:b"} {
+			g.store.Set(name, lru.Entry{Value: []byte("old"), Version: old})
+		}
+		resume := make(chan struct{})
+		g.hashes = func() { <-resume } // the scan has found one of them
+		for i := range most {
+			g.InvalidatePrefix(fmt.Sprint(i, ":"), g.clock.NowWrite())
+		}
+		time.Sleep(time.Minute)
+		g.InvalidatePrefix("one more", g.clock.NowWrite())
+		if !g.IsRemoved("0:a", old) {
+			t.Error("a removed entry is served again")
+		}
+		close(resume)
+		time.Sleep(time.Second)
+		if left := g.store.Len(); left > 0 {
+			t.Errorf("%d entries are left after the scan", left)
+		}
+		if _, ok := g.InvalidatePrefix("one more", g.clock.NowWrite()); !ok {
+			t.Error("there is no room after the scan")
+		}
+	})
+}

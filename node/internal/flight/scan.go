@@ -120,6 +120,13 @@ func (t *Table) scan() bool {
 	return true
 }
 
+func (u *unscanned) has(prefix string) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	_, ok := u.versions[prefix]
+	return ok
+}
+
 func (u *unscanned) copy() map[string]uint64 {
 	u.mu.Lock()
 	defer u.mu.Unlock()
