@@ -135,15 +135,18 @@ func (c *prefixCluster) measure(b *testing.B, rounds int) (alone, removing []lat
 }
 
 // remove removes a tenant, and returns when its entries are gone from the memory of all nodes.
+// The scan for them gives way to other work, so it has no time limit. But it must not stall.
 func (c *prefixCluster) remove(b *testing.B, tenant int) {
 	left := c.entries() - c.each
 	c.state.Add(1)
 	if err := c.groups[0].RemovePrefix(context.Background(), prefixOf(tenant)); err != nil {
 		b.Error(err)
 	}
-	for began := time.Now(); c.entries() > left; time.Sleep(5 * time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			b.Fatalf("%d removed entries are still there after a minute", c.entries()-left)
+	for held, since := c.entries(), time.Now(); held > left; time.Sleep(5 * time.Millisecond) {
+		if now := c.entries(); now < held {
+			held, since = now, time.Now()
+		} else if time.Since(since) > time.Minute {
+			b.Fatalf("none of %d removed entries has gone for a minute", held-left)
 		}
 	}
 }
