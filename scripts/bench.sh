@@ -24,7 +24,8 @@ usage: scripts/bench.sh [--quick] [--runs N] [--profile] [--docs] [BENCHMARK...]
   deploys    deaths and deploys under load, beside groupcache behind memberlist
 
 Runs the benchmarks that are named, or all, and prints a table of medians for each. Results are in Go's benchmark format in
-bin/benchmarks, for benchstat. Servers that are missing are installed with apt-get.
+bin/benchmarks, for benchstat. Servers that are missing are installed with apt-get. If a benchmark fails, its earlier results
+stay, the others still run, and the exit code is 1.
 
   --quick      short runs, to see that all works
   --runs N     rounds, each with new processes (default 5)
@@ -46,7 +47,7 @@ EOF
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 out=bin/benchmarks runs=5 length=1s short='' profile='' docs=''
-chosen=() flags=()
+chosen=() flags=() failed=()
 
 read_arguments() {
   while (($# > 0)); do
@@ -91,15 +92,16 @@ build() {
 # measure NAME PROGRAM BENCHMARKS [FLAG...] runs some Go benchmarks in rounds, so that what disturbs the
 # machine for a while disturbs each system.
 measure() {
-  local name=$1 program=$2 benchmarks=$3 round
+  local name=$1 program=$2 benchmarks=$3 partial=bin/$1.partial.txt round
   shift 3
   if [ -n "$profile" ]; then set -- "$@" -test.cpuprofile "$out/$name.pprof"; fi
-  : >"$out/$name.txt"
+  : >"$partial"
   for ((round = 1; round <= runs; round++)); do
     echo "bench.sh: $name, round $round of $runs" >&2
     "bin/$program" -test.run '^$' -test.bench "^Benchmark($benchmarks)\$" -test.timeout 0 -test.benchtime "$length" ${short:+"$short"} \
-      "$@" ${flags[@]+"${flags[@]}"} >>"$out/$name.txt" || { tail -n 20 "$out/$name.txt" >&2 && return 1; }
+      "$@" ${flags[@]+"${flags[@]}"} >>"$partial" || { tail -n 20 "$partial" >&2 && return 1; }
   done
+  mv "$partial" "$out/$name.txt"
 }
 
 run() {
@@ -128,7 +130,8 @@ need redis-server redis-server
 need memcached memcached
 build
 for name in "${chosen[@]}"; do
-  run "$name"
+  if ! run "$name"; then failed+=("$name") && continue; fi
   bin/table "$out/$name.txt"
   if [ -n "$docs" ]; then bin/table -fill docs/benchmarks.md "$out/$name.txt"; fi
 done
+if ((${#failed[@]} > 0)); then echo "bench.sh: failed: ${failed[*]}" >&2 && exit 1; fi
