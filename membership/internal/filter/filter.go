@@ -5,6 +5,7 @@ package filter
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -270,6 +271,10 @@ func checkMembers(decoder *codec.Decoder, n int) error {
 // decode returns ErrMalformed, unless the error is one of reading.
 func decode(decoder *codec.Decoder, v any) error {
 	err := decoder.Decode(v)
+	var wrapper interface{ Cause() error } // the decoder's errors have no Unwrap
+	if errors.As(err, &wrapper) {
+		err = cmp.Or(wrapper.Cause(), err)
+	}
 	var netErr net.Error
 	if err == nil || errors.As(err, &netErr) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return err

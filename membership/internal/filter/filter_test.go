@@ -5,10 +5,12 @@ import (
 	"compress/lzw"
 	"errors"
 	"io"
+	"os"
 	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -195,6 +197,17 @@ func TestAStreamPassesUpToItsLimit(t *testing.T) {
 	}
 	if n, err := io.Copy(io.Discard, r); err != nil || n > 10<<10+2<<20 {
 		t.Errorf("%d bytes came through, %v", n, err)
+	}
+}
+
+// A member whose connection fails has sent nothing wrong, and must not count as a stranger.
+func TestAStreamThatFailsIsNotMalformed(t *testing.T) {
+	stream := gossiptest.Exchange(t, 3, 0)
+	for length := range len(stream) {
+		failing := io.MultiReader(bytes.NewReader(stream[:length]), iotest.ErrReader(os.ErrDeadlineExceeded))
+		if _, err := newFilter(10).Outgoing(&source{Reader: failing}); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("a timeout after %d of %d bytes: %v", length, len(stream), err)
+		}
 	}
 }
 
