@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"os/exec"
 	"path/filepath"
@@ -189,7 +190,7 @@ func BenchmarkMembers(b *testing.B) {
 			m := startMember(b, "--gossip", "127.0.0.1:0", "--gossip-profile", profile, "--join", others[0].Self().GossipAddr)
 			defer stopSystems()
 			// On a small machine, many nodes do not all answer in time at first.
-			for until := time.Now().Add(3 * time.Minute); ; time.Sleep(5 * time.Second) {
+			for until := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Second) {
 				err := exchange(b.Context(), m, others)
 				if err == nil {
 					break
@@ -198,7 +199,8 @@ func BenchmarkMembers(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
-			time.Sleep(5 * time.Second) // entries may still be handed over
+			// Entries may still be handed over, and gossip about many joins takes a while to end.
+			time.Sleep(5*time.Second + time.Duration(size)*150*time.Millisecond)
 			const idle = 10 * time.Second
 			before := usageOf(b, m.pid)
 			time.Sleep(idle)
@@ -212,6 +214,10 @@ func BenchmarkMembers(b *testing.B) {
 }
 
 // startNodes starts a cluster in this process. Call stop when it is no longer needed.
+//
+// The cluster must not live long. Each second, each member has another one connect to it, and that
+// connection stays open. After some minutes, a hundred members would take 20,000 descriptors. Yet
+// they join one by one: ten at a time kept two cores so busy that the joins failed.
 func startNodes(b *testing.B, count int, profile string) (nodes []*node.Node, stop func()) {
 	b.Helper()
 	gossip, err := node.ParseGossipProfile(profile)
@@ -242,18 +248,19 @@ func startNodes(b *testing.B, count int, profile string) (nodes []*node.Node, st
 	return nodes, stop
 }
 
-// exchange sets values all over the cluster. Then the member gets all of them, and the other nodes
-// those that the member holds.
+// exchange sets a value at each member of the cluster. Then m gets all of them, and each other node
+// gets the one that m holds. More values would only keep the machine busy: each Set goes to all.
 func exchange(ctx context.Context, m member, others []*node.Node) error {
-	if n := len(others[0].Members()); n <= len(others) {
-		return fmt.Errorf("there are %d members", n)
+	keyAt := keyOfEachMember(others[0], len(others)+1)
+	if len(keyAt) <= len(others) {
+		return fmt.Errorf("%d members are on the ring, want %d", len(keyAt), len(others)+1)
 	}
 	c, err := node.NewClient(node.ClientConfig{Server: m.listen})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	keys := keyNames(0, 50*(len(others)+1))
+	keys := slices.Collect(maps.Values(keyAt))
 	for _, key := range keys {
 		if err := c.Set(ctx, remoteGroup, key, node.Value{Data: []byte(strings.Repeat("v", smallLength))}); err != nil {
 			return err
@@ -262,12 +269,20 @@ func exchange(ctx context.Context, m member, others []*node.Node) error {
 	if found, err := c.GetMany(ctx, remoteGroup, keys); err != nil || len(found) < len(keys) {
 		return fmt.Errorf("the member found %d of %d values: %v", len(found), len(keys), err)
 	}
-	held := slices.DeleteFunc(keys, func(key string) bool { return others[0].Owners(remoteGroup, key, 1)[0].HTTPAddr != m.listen })
 	for _, n := range others {
 		g, _ := n.Group(remoteGroup)
-		if found, err := g.GetMany(ctx, held); err != nil || len(found) < len(held) {
-			return fmt.Errorf("a node found %d of the member's %d values: %v", len(found), len(held), err)
+		if _, err := g.Get(ctx, keyAt[m.listen]); err != nil {
+			return fmt.Errorf("a node gets the member's value: %w", err)
 		}
 	}
 	return nil
+}
+
+// keyOfEachMember returns a key that each member on n's ring owns, by the member's HTTP address.
+func keyOfEachMember(n *node.Node, members int) map[string]string {
+	keyAt := make(map[string]string)
+	for _, key := range keyNames(0, 50*members) {
+		keyAt[n.Owners(remoteGroup, key, 1)[0].HTTPAddr] = key
+	}
+	return keyAt
 }
