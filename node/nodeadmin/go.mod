@@ -5,8 +5,8 @@ go 1.25
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20261225224558-f7840250f41e
-	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20261225224558-f7840250f41e
+	github.com/p2pcache/p2pcache v0.0.0-20261226013613-0ca670af7ef3
+	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20261226013613-0ca670af7ef3
 	go.uber.org/goleak v1.2.0
 )
 
@@ -25,7 +25,7 @@ require (
 	github.com/hashicorp/memberlist v0.5.1 // indirect
 	github.com/matttproud/golang_protobuf_extensions v1.0.1 // indirect
 	github.com/miekg/dns v1.1.41 // indirect
-	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20261225224558-f7840250f41e // indirect
+	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20261226013613-0ca670af7ef3 // indirect
 	github.com/prometheus/client_golang v1.11.1 // indirect
 	github.com/prometheus/client_model v0.2.0 // indirect
 	github.com/prometheus/common v0.26.0 // indirect

@@ -5,7 +5,7 @@ go 1.25
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20261225224558-f7840250f41e
+	github.com/p2pcache/p2pcache v0.0.0-20261226013613-0ca670af7ef3
 	github.com/prometheus/client_golang v1.11.1
 )
 
