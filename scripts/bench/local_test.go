@@ -199,6 +199,9 @@ func BenchmarkStore(b *testing.B) {
 							fresh += 1 << 32 // enough for a caller
 							return c.caller(load, n*drawn/2, fresh, sequence)
 						})
+						if load == "get" {
+							reportHits(b, c, sequence)
+						}
 						if lossy, ok := c.Cache.(caches.Lossy); ok && load == "set-new" {
 							reportDropped(b, lossy, callers, fresh+1<<31)
 							c.Settle()
@@ -208,6 +211,18 @@ func BenchmarkStore(b *testing.B) {
 			}
 		})
 	}
+}
+
+// reportHits reports how many Gets of the sequence are hits. A full cache may have refused some of
+// the keys, and a miss takes less time than a hit.
+func reportHits(b *testing.B, c cacheOf, sequence []string) {
+	hits := 0
+	for _, key := range sequence {
+		if _, ok := c.Get(key); ok {
+			hits++
+		}
+	}
+	b.ReportMetric(100*float64(hits)/float64(len(sequence)), "hits-%")
 }
 
 // reportDropped reports how many Sets of new keys a cache drops. It counts them apart from the
