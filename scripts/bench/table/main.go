@@ -207,8 +207,8 @@ func (t *table) text(row []string, system string) string {
 	text := fmt.Sprintf("%.3g", value)
 	if strings.HasSuffix(t.unit, "%") {
 		text = fmt.Sprintf("%.2f", value)
-	} else if strings.Contains(t.unit, "sec") || strings.HasPrefix(t.unit, "B/") {
-		text = benchunit.Scale(value, benchunit.ClassOf(t.unit))
+	} else if class := benchunit.ClassOf(t.unit); class == benchunit.Binary || strings.Contains(t.unit, "sec") {
+		text = benchunit.Scale(value, class)
 	}
 	if ratio, ok := t.ratio(row, system); ok {
 		text += " (" + times(ratio) + ")"
