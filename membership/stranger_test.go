@@ -181,8 +181,8 @@ func TestPacketsThatNoMemberSendsAreDropped(t *testing.T) {
 	agree(t, all...)
 }
 
-// Some releases of memberlist would panic.
-func TestAnExchangeAboutAMemberWithTooFewVersionsIsRefused(t *testing.T) {
+// The filter leaves this check to memberlist, which panics in releases before 0.7.
+func TestAnExchangeAboutAMemberWithTooFewVersionsIsIgnored(t *testing.T) {
 	t.Parallel()
 	all := startJoined(t, "a", "b")
 	conn, err := net.Dial("tcp", all[0].Self().GossipAddr)
@@ -194,7 +194,7 @@ func TestAnExchangeAboutAMemberWithTooFewVersionsIsRefused(t *testing.T) {
 	if _, err := conn.Write(slices.Concat([]byte(gossiptest.Label), gossiptest.PushPull(t, 1, 0), member)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a counts it", func() bool { return all[0].Stats().Strangers > 0 })
+	_, _ = io.Copy(io.Discard, conn) // a closes the stream when it has handled the exchange
 	agree(t, all...)
 }
 

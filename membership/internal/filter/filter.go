@@ -3,7 +3,6 @@
 package filter
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"encoding/binary"
@@ -28,9 +27,6 @@ const (
 	// nodeBytes is what memberlist allocates for each member that a push-pull announces in its
 	// head.
 	nodeBytes = 128
-
-	// memberVersions is how many versions a member announces: of the protocol, and of the delegate.
-	memberVersions = 6
 )
 
 // Errors that callers distinguish. The text of any other error says why something was refused.
@@ -235,11 +231,11 @@ func (f *Filter) checkStreamMessage(r io.Reader, kind byte, src Source) error {
 }
 
 // checkPushPull checks the head of a push-pull, because memberlist allocates memory according to it
-// before the rest has arrived. It also checks the members that follow.
+// before the rest has arrived. Its own limits, a million members and 20 MiB, allow over 100 MiB for
+// each stream.
 func (f *Filter) checkPushPull(r io.Reader, src Source) error {
 	var head struct{ Nodes, UserStateLen int }
-	decoder := codec.NewDecoder(bufio.NewReader(r), &codec.MsgpackHandle{})
-	if err := decode(decoder, &head); err != nil {
+	if err := decode(r, &head); err != nil {
 		return err
 	}
 	// Twice the maximum, because a push-pull also contains members that were gone recently.
@@ -250,27 +246,12 @@ func (f *Filter) checkPushPull(r io.Reader, src Source) error {
 		return fmt.Errorf("its news take %d bytes", head.UserStateLen)
 	}
 	src.Reserve(head.Nodes*nodeBytes + head.UserStateLen)
-	return checkMembers(decoder, head.Nodes)
-}
-
-// checkMembers checks the versions of n members. Releases of memberlist before 0.7 panic if some of
-// them are missing, and programs may use such a release.
-func checkMembers(decoder *codec.Decoder, n int) error {
-	for range n {
-		var member struct{ Vsn []uint8 }
-		if err := decode(decoder, &member); err != nil {
-			return err
-		}
-		if len(member.Vsn) != 0 && len(member.Vsn) < memberVersions {
-			return fmt.Errorf("it tells of a member with %d versions", len(member.Vsn))
-		}
-	}
 	return nil
 }
 
 // decode returns ErrMalformed, unless the error is one of reading.
-func decode(decoder *codec.Decoder, v any) error {
-	err := decoder.Decode(v)
+func decode(r io.Reader, v any) error {
+	err := codec.NewDecoder(r, &codec.MsgpackHandle{}).Decode(v)
 	var wrapper interface{ Cause() error } // the decoder's errors have no Unwrap
 	if errors.As(err, &wrapper) {
 		err = cmp.Or(wrapper.Cause(), err)

@@ -120,13 +120,11 @@ func TestStreamsOfStrangersAreRefused(t *testing.T) {
 		stream string
 		says   string // empty if it passes
 	}{
-		"an exchange":           {open, label + string(gossiptest.Exchange(t, 20, 1<<20)) + "and so on", ""},
+		"an exchange":           {open, label + string(gossiptest.PushPull(t, 20, 1<<20)) + "and so on", ""},
 		"a ping":                {open, label + "\x00...", ""},
 		"too many members":      {open, label + string(gossiptest.PushPull(t, 21, 0)), "tells of 21 members"},
 		"fewer than no members": {open, label + string(gossiptest.PushPull(t, -1, 0)), "tells of -1 members"},
 		"too much news":         {open, label + string(gossiptest.PushPull(t, 1, 1<<22)), "news take"},
-		"a lack of versions":    {open, label + string(gossiptest.PushPull(t, 1, 0)) + "\x81\xa3Vsn\xa2\x01\x05", "a member with 2 versions"},
-		"no such member":        {open, label + string(gossiptest.PushPull(t, 1, 0)) + "\xc1", "malformed"},
 		"compressed":            {open, label + string(compressed(t, 9)), "compressed"},
 		"a message of our own":  {open, label + "\x08...", "type is 8"},
 		"no map":                {open, label + "\x06\xc1", "malformed"},
@@ -167,11 +165,11 @@ func TestAStrangersStreamIsRefusedByItsFirstBytes(t *testing.T) {
 func TestEncryptedStreamsOfMembersPass(t *testing.T) {
 	f := newFilter(10, key(1))
 	for name, message := range map[string][]byte{
-		"an exchange":       gossiptest.Exchange(t, 3, 5),
+		"an exchange":       gossiptest.PushPull(t, 3, 5),
 		"a ping":            gossiptest.Message(t, 0, map[string]any{"SeqNo": 1, "Node": "a", "SourceAddr": "abcd", "SourcePort": 7946, "SourceNode": "b"}),
 		"an answer to it":   gossiptest.Message(t, 2, map[string]any{"SeqNo": 1, "Payload": nil}),
 		"word of an error":  gossiptest.Message(t, 13, map[string]any{"Error": "too busy"}),
-		"a vast exchange":   append(gossiptest.Exchange(t, 3, 5), make([]byte, 4<<10)...),
+		"a vast exchange":   append(gossiptest.PushPull(t, 3, 5), make([]byte, 4<<10)...),
 		"an empty exchange": gossiptest.PushPull(t, 0, 0),
 	} {
 		for range 20 {
@@ -190,7 +188,7 @@ func TestEncryptedStreamsOfMembersPass(t *testing.T) {
 
 func TestAStreamPassesUpToItsLimit(t *testing.T) {
 	f := newFilter(10)
-	endless := io.MultiReader(strings.NewReader(label+string(gossiptest.Exchange(t, 20, 0))), zeros{})
+	endless := io.MultiReader(strings.NewReader(label+string(gossiptest.PushPull(t, 20, 0))), zeros{})
 	r, err := incoming(f, endless)
 	if err != nil {
 		t.Fatal(err)
@@ -202,7 +200,7 @@ func TestAStreamPassesUpToItsLimit(t *testing.T) {
 
 // A member whose connection fails has sent nothing wrong, and must not count as a stranger.
 func TestAStreamThatFailsIsNotMalformed(t *testing.T) {
-	stream := gossiptest.Exchange(t, 3, 0)
+	stream := gossiptest.PushPull(t, 3, 0)
 	for length := range len(stream) {
 		failing := io.MultiReader(bytes.NewReader(stream[:length]), iotest.ErrReader(os.ErrDeadlineExceeded))
 		if _, err := newFilter(10).Outgoing(&source{Reader: failing}); !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -213,7 +211,7 @@ func TestAStreamThatFailsIsNotMalformed(t *testing.T) {
 
 // Package membership relies on these calls to limit the number and the memory of streams.
 func TestTheSourceIsToldAboutItsProgress(t *testing.T) {
-	head := gossiptest.Exchange(t, 3, 5)
+	head := gossiptest.PushPull(t, 3, 5)
 	for name, test := range map[string]struct {
 		f      *filter.Filter
 		stream []byte
@@ -242,7 +240,7 @@ func TestStreamsThatAreNotOfMemberlist(t *testing.T) {
 			t.Errorf("an answer in %s: %v", name, err)
 		}
 	}
-	if _, err := f.Outgoing(&source{Reader: bytes.NewReader(gossiptest.Exchange(t, 3, 5))}); err != nil {
+	if _, err := f.Outgoing(&source{Reader: bytes.NewReader(gossiptest.PushPull(t, 3, 5))}); err != nil {
 		t.Errorf("an answer in gossip: %v", err)
 	}
 }
@@ -250,7 +248,7 @@ func TestStreamsThatAreNotOfMemberlist(t *testing.T) {
 func TestKeysCanChange(t *testing.T) {
 	var keys filter.Keys
 	f := filter.New("p2pcache", &keys, 10)
-	stream := gossiptest.EncryptedStream(t, key(2), gossiptest.Exchange(t, 3, 5), 0)
+	stream := gossiptest.EncryptedStream(t, key(2), gossiptest.PushPull(t, 3, 5), 0)
 	for _, step := range []struct {
 		keys   [][]byte
 		passes bool

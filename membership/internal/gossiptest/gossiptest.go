@@ -31,13 +31,6 @@ func PushPull(t testing.TB, members, stateBytes int) []byte {
 	return Message(t, 6, map[string]any{"Nodes": members, "UserStateLen": stateBytes, "Join": true})
 }
 
-// Exchange returns a push-pull up to the other state: its head, and the members.
-func Exchange(t testing.TB, members, stateBytes int) []byte {
-	t.Helper()
-	member := Message(t, 0, map[string]any{"Name": "a", "Vsn": []byte{1, 5, 2, 0, 0, 0}})[1:]
-	return append(PushPull(t, members, stateBytes), bytes.Repeat(member, members)...)
-}
-
 // Compound returns a message that contains others.
 func Compound(parts ...[]byte) []byte {
 	b := []byte{7, byte(len(parts))}
