@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -70,6 +71,35 @@ func TestNothingOldIsServedAfterARemovalByPrefix(t *testing.T) {
 	mustGet(t, groups[1], "other7", "x")
 }
 
+func TestTooManyRemovalsByPrefixWaitAndRemoveNothingElse(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		groups := nodetest.Group(t, s.start(2), "sessions", node.GroupConfig{})
+		keys := testKeys(20)
+		for _, key := range keys {
+			mustSet(t, groups[0], key, "kept")
+		}
+		remove := func(i int, within time.Duration) error {
+			ctx, cancel := context.WithTimeout(t.Context(), within)
+			defer cancel()
+			return groups[0].RemovePrefix(ctx, fmt.Sprintf("%04000d", i))
+		}
+		const most = 2100 // of this length
+		var err error
+		for i := 0; i < most && err == nil; i++ {
+			err = remove(i, time.Second)
+		}
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("without room and time: %v", err)
+		}
+		if err := remove(most, 2*time.Minute); err != nil {
+			t.Fatalf("with time to wait: %v", err)
+		}
+		for _, key := range keys {
+			mustGet(t, groups[1], key, "kept")
+		}
+	})
+}
+
 // earlier is a member of a release that does not know the operation.
 type earlier struct{ purged atomic.Int64 }
 
@@ -85,7 +115,7 @@ func (e *earlier) Serve(_ context.Context, r transport.Request) transport.Respon
 	return transport.Response{Version: r.Version}
 }
 
-func TestMembersThatDoNotKnowPrefixesPurge(t *testing.T) {
+func TestMembersThatDoNotKnowPrefixesPurgeOnlyWhatCanBeLoadedAgain(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -98,9 +128,13 @@ func TestMembersThatDoNotKnowPrefixesPurge(t *testing.T) {
 	if err := n.SetPeers("http://" + l.Addr().String()); err != nil {
 		t.Fatal(err)
 	}
-	g := nodetest.Group(t, []*node.Node{n}, "users", node.GroupConfig{})[0]
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+	sessions := nodetest.Group(t, []*node.Node{n}, "sessions", node.GroupConfig{})[0]
+	if err := sessions.RemovePrefix(ctx, "user:"); !errors.Is(err, errors.ErrUnsupported) || e.purged.Load() > 0 {
+		t.Fatalf("without an origin: %d purges, %v", e.purged.Load(), err)
+	}
+	g := nodetest.Group(t, []*node.Node{n}, "users", node.GroupConfig{Load: nothing})[0]
 	if err := g.RemovePrefix(ctx, "user:"); err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,11 @@
 package node
 
 import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 )
@@ -33,14 +38,21 @@ func (g *Group) catchUp(epoch uint64) {
 
 // removePrefixLocally forgets all keys that begin with a prefix. It returns a version that is above
 // those of all entries that this node holds, and whether this node sees the removal for the first
-// time.
-func (g *Group) removePrefixLocally(prefix string, version uint64) (uint64, bool) {
-	first, ok := g.flights.InvalidatePrefix(prefix, version)
-	if !ok {
-		return g.purgeLocally(version)
+// time. If too many prefixes were removed lately, it waits for room until ctx ends.
+func (g *Group) removePrefixLocally(ctx context.Context, prefix string, version uint64) (uint64, bool, error) {
+	for {
+		if first, ok := g.flights.InvalidatePrefix(prefix, version); ok {
+			return g.node.clock.NowWrite(), first, nil
+		}
+		pause(ctx, roomPause)
+		if err := cmp.Or(g.closed(), ctx.Err()); err != nil {
+			return 0, false, fmt.Errorf("too many prefixes were removed in the last minute: %w", err)
+		}
 	}
-	return g.node.clock.NowWrite(), first
 }
+
+// roomPause is how often a removal by prefix checks whether there is room for it.
+const roomPause = 250 * time.Millisecond
 
 // purgeLocally forgets every key. It keeps values that were Set with a newer version, because a
 // purge may arrive late. It returns the version of the purge, or a newer one if it knows of newer

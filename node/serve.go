@@ -338,7 +338,7 @@ func (g *Group) applyLocally(ctx context.Context, hash uint64, r transport.Reque
 	case transport.Remove:
 		version, first = g.invalidateLocally(hash, r.Key, r.Version)
 	case transport.RemovePrefix:
-		version, first = g.removePrefixLocally(r.Key, r.Version)
+		version, first, err = g.removePrefixLocally(ctx, r.Key, r.Version)
 	case transport.Purge:
 		version, first = g.purgeLocally(r.Version)
 	}

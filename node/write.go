@@ -50,6 +50,13 @@ func (g *Group) Remove(ctx context.Context, keys ...string) error {
 
 // RemovePrefix makes every member forget all keys that begin with a prefix. It is as final as
 // Remove. An *UnreachableError names the members that the write did not reach.
+//
+// Members remember each prefix for a minute, and have room for about 60,000 short ones. Beyond
+// that, RemovePrefix waits for room until ctx ends.
+//
+// A member of the first release cannot remove a prefix. If the group has an origin, that member
+// forgets all its keys instead. Otherwise it keeps them, and RemovePrefix fails with
+// errors.ErrUnsupported.
 func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 	if err := g.checkKey(prefix); err != nil {
 		return err
@@ -317,7 +324,11 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, r transport.Request) (u
 		// nothing, or revalidates what it holds.
 		return 0, errLeft
 	case transport.BadRequest:
-		if r.Op == transport.RemovePrefix { // the peer is of an earlier release
+		switch {
+		case r.Op != transport.RemovePrefix:
+		case g.cfg.Load == nil: // a purge would lose the only copies of other keys
+			return 0, errOldMember(p.Name)
+		default: // the peer is of the first release
 			r.Op, r.Key = transport.Purge, ""
 			return g.send(ctx, p, r)
 		}

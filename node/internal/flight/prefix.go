@@ -11,8 +11,17 @@ import (
 // version once, and not for each key. The store still holds the old entries until a scan has
 // removed them, so code that reads the store must call IsRemoved.
 
-// maxPrefixes limits the prefixes that a group remembers. One more becomes a purge.
-const maxPrefixes = 1 << 14
+const (
+	// maxPrefixBytes limits the memory for the prefixes that a group remembers. A further removal
+	// has to wait: if an older one were forgotten, a late copy could bring its keys back.
+	maxPrefixBytes = 8 << 20
+
+	// removalBytes is what a removal takes besides its prefix.
+	removalBytes = 128
+
+	// pruneEvery is how often a full table looks for removals that it may forget.
+	pruneEvery = time.Second
+)
 
 // removal is the last removal of a prefix.
 type removal struct {
@@ -31,6 +40,8 @@ type removals struct {
 	mu       sync.RWMutex // guards the fields below
 	byPrefix map[string]removal
 	lengths  map[int]int // how many of the prefixes have a length
+	bytes    int         // that byPrefix takes
+	pruned   time.Time
 }
 
 // each calls do with the last removal of each prefix of key.
@@ -61,25 +72,33 @@ func (r *removals) versionOf(key string) (last uint64) {
 func (r *removals) add(prefix string, version uint64, now time.Time, lag time.Duration) (first, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.byPrefix) >= maxPrefixes {
-		r.pruneLocked(now)
-	}
 	before, known := r.byPrefix[prefix]
 	switch {
 	case version <= before.version:
 		return false, true
-	case !known && len(r.byPrefix) >= maxPrefixes:
+	case !known && !r.makeRoomLocked(prefix, now):
 		return false, false
 	case !known:
 		if r.byPrefix == nil {
 			r.byPrefix, r.lengths = make(map[string]removal), make(map[int]int)
 		}
 		r.lengths[len(prefix)]++
+		r.bytes += removalBytes + len(prefix)
 	}
 	r.byPrefix[prefix] = removal{version, now, append(before.lags.after(now), now.Add(lag))}
 	r.count.Store(int64(len(r.byPrefix)))
 	r.unscanned.add(prefix, version)
 	return true, true
+}
+
+// makeRoomLocked reports whether there is room for one more prefix.
+func (r *removals) makeRoomLocked(prefix string, now time.Time) bool {
+	most := maxPrefixBytes - removalBytes - len(prefix)
+	if r.bytes > most && now.Sub(r.pruned) >= pruneEvery {
+		r.pruned = now
+		r.pruneLocked(now)
+	}
+	return r.bytes <= most
 }
 
 // pruneLocked forgets the removals that this node heard of more than a minute ago. It keeps
@@ -90,6 +109,7 @@ func (r *removals) pruneLocked(now time.Time) {
 			return false
 		}
 		r.evictedMax.Store(max(r.evictedMax.Load(), old.version))
+		r.bytes -= removalBytes + len(prefix)
 		if r.lengths[len(prefix)]--; r.lengths[len(prefix)] == 0 {
 			delete(r.lengths, len(prefix))
 		}

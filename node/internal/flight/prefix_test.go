@@ -96,20 +96,29 @@ func TestManyPrefixesAreRemovedAtOnce(t *testing.T) {
 	})
 }
 
-func TestRemovalsByPrefixAreForgottenAfterAMinute(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const most = 1 << 14
-		g := newGroup(t)
-		last := uint64(0)
-		for i := range most {
-			last = g.clock.NowWrite()
-			if _, ok := g.InvalidatePrefix(fmt.Sprint(i, ":"), last); !ok {
+// fillWithPrefixes removes "0:", "1:" and so on, until there is no room. It returns the version of
+// the last removal.
+func fillWithPrefixes(t *testing.T, g *group) (last uint64) {
+	t.Helper()
+	const least, most = 60_000, 70_000
+	for i := range most {
+		version := g.clock.NowWrite()
+		if _, ok := g.InvalidatePrefix(fmt.Sprint(i, ":"), version); !ok {
+			if i < least {
 				t.Fatalf("no room for removal %d", i)
 			}
+			return last
 		}
-		if _, ok := g.InvalidatePrefix("one more", g.clock.NowWrite()); ok {
-			t.Error("there is no limit")
-		}
+		last = version
+	}
+	t.Fatal("there is no limit")
+	return 0
+}
+
+func TestRemovalsByPrefixAreForgottenAfterAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		last := fillWithPrefixes(t, g)
 		time.Sleep(time.Minute)
 		if _, ok := g.InvalidatePrefix("one more", g.clock.NowWrite()); !ok {
 			t.Error("there is no room after a minute")
@@ -123,7 +132,6 @@ func TestRemovalsByPrefixAreForgottenAfterAMinute(t *testing.T) {
 // The scan of a large store can take longer than removals are remembered.
 func TestARemovalByPrefixIsNotForgottenBeforeItsScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const most = 1 << 14
 		g := newGroup(t)
 		old := g.clock.Now()
 		for _, name := range []string{"0:a", "0:b"} {
@@ -131,9 +139,7 @@ func TestARemovalByPrefixIsNotForgottenBeforeItsScan(t *testing.T) {
 		}
 		resume := make(chan struct{})
 		g.hashes = func() { <-resume } // the scan has found one of them
-		for i := range most {
-			g.InvalidatePrefix(fmt.Sprint(i, ":"), g.clock.NowWrite())
-		}
+		fillWithPrefixes(t, g)
 		time.Sleep(time.Minute)
 		g.InvalidatePrefix("one more", g.clock.NowWrite())
 		if !g.IsRemoved("0:a", old) {
