@@ -10,7 +10,7 @@ import (
 
 // GroupConfig says what a group holds, for how long, and where it comes from. Give a group the same
 // GroupConfig on all nodes. The zero value is a cache without an origin: it holds what is Set until
-// that is evicted.
+// that is evicted. A duration of more than 73 years, such as math.MaxInt64, counts as 73 years.
 type GroupConfig struct {
 	// MaxBytes is the memory in bytes that the group may use on this node, for keys, values,
 	// overhead and hot copies. If zero, 64 MiB.
@@ -145,12 +145,14 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	c.MaxBytes = cmp.Or(c.MaxBytes, DefaultMaxBytes)
 	c.RefreshAhead = cmp.Or(c.RefreshAhead, DefaultRefreshAhead)
 	c.HotTTL = cmp.Or(c.HotTTL, DefaultHotTTL)
-	c.StaleFor = min(c.StaleFor, maxLife)
 	c.Replicas = cmp.Or(c.Replicas, 1)
 	c.LoadTimeout = cmp.Or(c.LoadTimeout, DefaultLoadTimeout)
 	c.MaxLoads = cmp.Or(c.MaxLoads, DefaultMaxLoads)
 	c.MaxKeyBytes = cmp.Or(c.MaxKeyBytes, DefaultMaxKeyBytes)
 	c.MaxValueBytes = cmp.Or(c.MaxValueBytes, DefaultMaxValueBytes)
+	for _, d := range []*time.Duration{&c.TTL, &c.Jitter, &c.NegativeTTL, &c.StaleFor, &c.HotTTL, &c.LoadTimeout} {
+		*d = min(*d, maxLife)
+	}
 	return c
 }
 

@@ -2,6 +2,7 @@ package endpoint
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
@@ -16,6 +17,9 @@ func DeadlineOf(ctx context.Context, r *wire.Request) time.Time {
 	deadline, _ := ctx.Deadline()
 	return deadline
 }
+
+// maxTimeLeft is the longest time that can be rounded up to milliseconds without an overflow.
+const maxTimeLeft = math.MaxInt64 - time.Millisecond
 
 // TimeLeft returns the deadline of r, and the time until then. It counts from r.At, or from now if
 // that is zero. The time is in whole milliseconds. It is 0 if there is no deadline, and negative if
@@ -32,7 +36,7 @@ func TimeLeft(ctx context.Context, r *wire.Request) (timeout time.Duration, dead
 	if left <= 0 {
 		return -1, deadline
 	}
-	return time.Duration(wire.CeilMillis(left)) * time.Millisecond, deadline
+	return time.Duration(wire.CeilMillis(min(left, maxTimeLeft))) * time.Millisecond, deadline
 }
 
 // WithDeadline returns a context that ends at deadline. If ctx itself ends by then, it returns ctx.
