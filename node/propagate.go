@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -81,6 +82,9 @@ func (g *Group) sendOrInvalidate(ctx context.Context, p *peers.Peer, change tran
 // off, that member may still own the key, and would have no value if it only forgot the old one.
 func (g *Group) notifyFailed(ctx context.Context, r transport.Request) {
 	failed := g.node.peers.View().RecentlyFailed()
+	if len(failed) > 0 {
+		r.Value = bytes.Clone(r.Value) // it may be sent after the Set has returned
+	}
 	task.Each(len(failed), func(i int) {
 		failed[i].Notify(ctx, func(ctx context.Context) error {
 			change, v := r, g.node.peers.View()

@@ -10,10 +10,12 @@ import (
 
 // Value is what a group holds for a key. The zero Value is an empty value that does not expire.
 type Value struct {
-	// Data is shared with the cache and with other callers. Do not change it after you have passed
-	// it to a group, or got it from one. Appending is safe, because it copies. The Data of a value
-	// that was found is never nil, even if it is empty. It may keep a larger piece of memory in
-	// use, so keep a Clone if you keep it for long.
+	// Data is shared with the cache and with other callers. Do not change it after you have got it
+	// from a group, or returned it from a Loader. Appending is safe, because it copies. The Data of
+	// a value that was found is never nil, even if it is empty. It may keep a larger piece of
+	// memory in use, so keep a Clone if you keep it for long.
+	//
+	// A Set that has returned, with or without an error, does not read the Data any more.
 	Data []byte
 
 	// TTL is the remaining time to live. 0 means that the value does not expire. In Set and from a

@@ -115,6 +115,9 @@ func (p *Client) try(ctx context.Context, r wire.Request, receiver string) (*htt
 	if err != nil {
 		return nil, err
 	}
+	if body, ok := req.Body.(borrowedBody); ok {
+		defer body.Return()
+	}
 	reply, err := p.http.Do(req)
 	if err != nil {
 		return nil, unwrapURL(err)

@@ -1,7 +1,6 @@
 package plainhttp
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -55,7 +54,7 @@ func (p *Client) httpRequest(ctx context.Context, r wire.Request, receiver strin
 	body := wire.RequestBody(r)
 	if len(body) > 0 {
 		req.ContentLength = int64(len(body))
-		req.Body = io.NopCloser(bytes.NewReader(body))
+		req.Body = borrowedBody{wire.Borrow(body)}
 	}
 	if receiver != "" {
 		req.Header.Set(wire.HeaderReceiver, receiver)
@@ -66,6 +65,12 @@ func (p *Client) httpRequest(ctx context.Context, r wire.Request, receiver strin
 	p.signer.Sign(req, body)
 	return req, nil
 }
+
+// borrowedBody is the body of a request. If the reply comes early, net/http goes on reading it.
+type borrowedBody struct{ *wire.Borrowed }
+
+// Close implements io.Closer.
+func (borrowedBody) Close() error { return nil }
 
 // requestHeader returns the header fields for r, except those of the signature.
 func requestHeader(ctx context.Context, r wire.Request, token string) http.Header {

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -30,21 +31,44 @@ type largeConns struct {
 
 // largeRequest is the frame of a request with a large value.
 type largeRequest struct {
-	id          uint64
-	ctx         context.Context // the caller's
-	head, value []byte
-	written     chan<- error
+	id      uint64
+	ctx     context.Context // the caller's
+	frame   io.Reader
+	written chan<- error
+}
+
+// writeBytes is the size of the pieces in which a large request is copied and written.
+const writeBytes = 256 << 10
+
+var writeBuffers = sync.Pool{New: func() any { return new([writeBytes]byte) }}
+
+// writeTo writes the request. Only the copy reads the caller's value, and never blocks.
+func (r *largeRequest) writeTo(conn net.Conn) error {
+	buffer := writeBuffers.Get().(*[writeBytes]byte)
+	defer writeBuffers.Put(buffer)
+	for {
+		n, end := io.ReadFull(r.frame, buffer[:])
+		if _, err := conn.Write(buffer[:n]); err != nil || end != nil {
+			return err
+		}
+	}
 }
 
 // sendLargeRequest sends a request with a large value on a free connection. It returns after the
 // request was written, or when its call has ended.
 func (s *session) sendLargeRequest(ctx context.Context, c *call, id uint64, r *wire.Request, timeout time.Duration) error {
 	s.openLargeConns(0)
-	value, written := wire.RequestBody(*r), make(chan error, 1)
-	frame, queue := largeRequest{id, ctx, wire.AppendRequest(nil, id, r, timeout, len(value)), value, written}, s.large.queue
+	head, value := wire.AppendRequest(nil, id, r, timeout, wire.BodyLength(r)), wire.Borrow(wire.RequestBody(*r))
+	queue, written := s.large.queue, make(chan error, 1)
+	request := largeRequest{id, ctx, io.MultiReader(bytes.NewReader(head), value), written}
+	defer func() {
+		if queue == nil {
+			value.Return()
+		}
+	}()
 	for {
 		select {
-		case queue <- frame:
+		case queue <- request:
 			queue = nil
 		case err := <-written:
 			return err
@@ -160,8 +184,7 @@ func (s *session) writeLargeRequests(conn net.Conn) {
 		case <-s.ctx.Done():
 			return
 		case r := <-s.large.queue:
-			frame := net.Buffers{r.head, r.value}
-			_, err := frame.WriteTo(conn)
+			err := r.writeTo(conn)
 			if err != nil {
 				err = fmt.Errorf("transport: %w", err)
 				s.close(err)
