@@ -15,6 +15,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 )
 
@@ -131,7 +132,9 @@ type Config struct {
 	// not found, except for the pages of package nodeadmin if the program uses it.
 	Fallback http.Handler
 
-	// Logger receives what an operator should know. The zero value discards it.
+	// Logger receives what an operator should know. The zero value discards it. The node writes to
+	// it in the background, and drops lines if 1,024 are waiting. New and Close wait up to a second
+	// for their lines.
 	Logger zerolog.Logger
 
 	// DrainTimeout bounds the time of Leave: to hand over entries, to inform the others, and to
@@ -139,6 +142,7 @@ type Config struct {
 	DrainTimeout time.Duration
 
 	machine machine.Machine // for simulations
+	logs    *logqueue.Queue // between the node and the Logger that it was given
 }
 
 // Defaults of Config.

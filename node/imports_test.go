@@ -20,7 +20,7 @@ var (
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/pb"}
 	inNode       = append([]string{
 		"node", "node/internal/flight", "node/internal/gap", "node/internal/handoff", "node/internal/hlc", "node/internal/machine",
-		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "hashring",
+		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "node/internal/logqueue", "hashring",
 	}, slices.Concat(inStore, inTransport, inMembership)...)
 	inPeers = append([]string{"node/internal/hlc", "hashring"}, slices.Concat(inTransport, inMembership)...)
 )

@@ -17,6 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/gap"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/topkeys"
@@ -71,6 +72,9 @@ type Node struct {
 // New starts a node. The node serves, and gossips if Config.Gossip is set, until Leave or Close. If
 // New fails, it leaves nothing behind, and Config.Listener as it was.
 func New(cfg Config) (*Node, error) {
+	cfg.logs = logqueue.New(cfg.Logger)
+	cfg.Logger = cfg.logs.Logger()
+	defer cfg.logs.Flush()
 	n, err := start(cfg.withDefaults())
 	if err != nil {
 		return nil, fmt.Errorf("node: %w", err)
@@ -269,6 +273,7 @@ func (n *Node) Close() error {
 }
 
 func (n *Node) close() error {
+	defer n.cfg.logs.Flush()
 	n.seal()
 	n.cancel()
 	n.peers.Close()
