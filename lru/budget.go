@@ -165,9 +165,9 @@ func (c *Cache) evict(now int64, selective bool) int64 {
 		// one of these, it would need a new chunk, and evict the next one for that.
 		minSmallBytes = 2 * activeBytes
 	}
-	order := [...]int{demotedQueue, mainQueue, smallQueue, hotQueue}
+	order := [...]int{demotedQueue, mainQueue, smallQueue, hotQueue, protectedQueue}
 	if smallBytes > minSmallBytes {
-		order = [...]int{demotedQueue, smallQueue, mainQueue, hotQueue}
+		order = [...]int{demotedQueue, smallQueue, mainQueue, hotQueue, protectedQueue}
 	}
 	for _, queue := range order {
 		if emptied := c.evictOldest(queue, now, selective); emptied > 0 {
@@ -193,7 +193,8 @@ func (c *Cache) evictOldest(queue int, now int64, selective bool) int64 {
 	if queue == smallQueue {
 		sh.evictSmallLocked(ch, c.simulations.Best(), now, selective)
 	} else {
-		sh.evictUnusedLocked(ch, c.simulations.Best(), now, selective && queue != demotedQueue)
+		spares := queue == mainQueue || queue == hotQueue
+		sh.evictUnusedLocked(ch, c.simulations.Best(), now, selective && spares)
 	}
 	return emptied
 }

@@ -43,4 +43,11 @@
 // An entry at the end of the main queue stays for one more round for each recent use, or for one
 // round in all, depending on the policy. Hot copies have a queue of their own that works like the
 // main queue. Demoted entries are evicted before all others.
+//
+// The simulations see misses too. So the cache also changes its policy if the keys that it lacks
+// are never stored again.
+//
+// An entry of [Cache.SetProtected] first waits in another queue, which no policy evicts from. It
+// joins the small queue when a third of the budget was stored after it. Unprotected entries count
+// with a third of their size for that.
 package lru

@@ -44,7 +44,11 @@ func (c *Cache) read(hash uint64, key string, e *Entry, now int64) bool {
 	control := b.control.Load()
 	matches := candidatesFor(control, tag)
 	if matches == 0 { // a table that was replaced meanwhile still has its control words
-		return control>>probeShift != 0 && c.readSlow(hash, key, e)
+		if control>>probeShift != 0 {
+			return c.readSlow(hash, key, e)
+		}
+		c.simulations.Miss(hash)
+		return false
 	}
 	word := &b.slots[matches.first()]
 	s := slot(word.Load())
@@ -115,7 +119,11 @@ func (c *Cache) Prefetch(keys []string) {
 // readSlow is Read for records in any bucket.
 func (c *Cache) readSlow(hash uint64, key string, e *Entry) bool {
 	word, s, r := c.index.search(hash, key)
-	return word != nil && c.readRecord(hash, word, s, r, e)
+	if word == nil {
+		c.simulations.Miss(hash)
+		return false
+	}
+	return c.readRecord(hash, word, s, r, e)
 }
 
 // readRecord is Read for a record of any form that was already found.
@@ -132,7 +140,7 @@ func (c *Cache) countUse(hash uint64, word *atomic.Uint64, s slot) {
 	if s.uses() < policy.MaxUses {
 		word.CompareAndSwap(uint64(s), uint64(s+1)) // if two calls race, one use may be lost
 	}
-	c.simulations.Access(hash)
+	c.simulations.Hit(hash)
 }
 
 // decode fills in e from a record. It returns false if the record has expired.

@@ -86,7 +86,7 @@ type log struct {
 	oldest, newest *chunk
 	emptied        uint32 // how far the oldest chunk has been evicted
 	// active is the chunk to which records are appended, or nil. Only chunks with a single large
-	// record follow it.
+	// record, and chunks from other logs, follow it.
 	active *chunk
 }
 

@@ -94,8 +94,16 @@ func (c *Cache) nowIfAnyTTL(ttl time.Duration) int64 {
 // removes the previous entry of key, which is out of date.
 //
 // Set copies key and e.Value.
-func (c *Cache) Set(key string, e Entry) bool {
-	if e.TTL < 0 || !c.fits(key, &e) {
+func (c *Cache) Set(key string, e Entry) bool { return c.set(key, &e, false) }
+
+// SetProtected is Set for an entry that cannot be loaded again, such as a session or a lock. The
+// entry is not evicted before a third of MaxBytes was stored after it, whether it is used or not.
+// Each entry counts with its header and EntryOverhead. Only a Demote, or a budget that is too small
+// for that third and the entry itself, ends the protection earlier. A hot copy is not protected.
+func (c *Cache) SetProtected(key string, e Entry) bool { return c.set(key, &e, e.Kind == Owned) }
+
+func (c *Cache) set(key string, e *Entry, protected bool) bool {
+	if e.TTL < 0 || !c.fits(key, e) {
 		c.Remove(key)
 		return false
 	}
@@ -105,7 +113,11 @@ func (c *Cache) Set(key string, e Entry) bool {
 	c.index.prefetch(hash)
 	now := c.nowIfAnyTTL(e.TTL)
 	var d draft
-	d.init(key, &e, now, c.versionBase)
+	d.init(key, e, now, c.versionBase)
+	d.protected = protected
+	if d.kind() == Owned {
+		c.advanceProtection(int64(d.length)+EntryOverhead, protected)
+	}
 	sh.set(hash, key, &d, now)
 	c.enforceLimits(now)
 	return true
@@ -190,7 +202,8 @@ type Config struct {
 	MaxBytes int64
 
 	// HotShare is the share of MaxBytes, above 0 and at most 1, that entries of kind Hot may take.
-	// An owned entry evicts hot copies only if no owned entry is left. If zero, DefaultHotShare.
+	// An owned entry evicts hot copies only if no unprotected owned entry is left. If zero,
+	// DefaultHotShare.
 	HotShare float64
 }
 

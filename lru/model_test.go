@@ -38,7 +38,11 @@ func newModel(t *testing.T, maxBytes int64) *model {
 }
 
 func (m *model) set(key string, e lru.Entry) {
-	stored := m.cache.Set(key, e)
+	store := m.cache.Set
+	if len(e.Value)%3 == 1 {
+		store = m.cache.SetProtected
+	}
+	stored := store(key, e)
 	if want := e.TTL >= 0 && m.cache.Fits(key, e); stored != want {
 		m.t.Fatalf("Set(%s, %d bytes, %v, %v) = %v, want %v", key, len(e.Value), e.TTL, e.Kind, stored, want)
 	}

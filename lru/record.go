@@ -183,13 +183,14 @@ func (ch *chunk) shortVersion(key uint32) uint64 { return uint64(int64(ch.load(k
 
 // A draft is an entry that is about to be written as a record.
 type draft struct {
-	flags   byte
-	length  int // of the record
-	key     string
-	value   []byte
-	mark    uint64
-	expire  int64
-	version int64 // relative to Cache.versionBase, unless flagLongVersion is set
+	flags     byte
+	protected bool // is not a part of the record
+	length    int  // of the record
+	key       string
+	value     []byte
+	mark      uint64
+	expire    int64
+	version   int64 // relative to Cache.versionBase, unless flagLongVersion is set
 }
 
 // init fills in a zero draft. To return one would take longer: the processor would have to finish

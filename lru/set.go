@@ -24,11 +24,17 @@ func (sh *shard) set(hash uint64, key string, d *draft, now int64) {
 	old.word, old.slot, old.recordRef = c.index.search(hash, key)
 	known := old.word != nil
 	into, uses := sh.placementLocked(hash, d.kind(), &old, known)
+	if d.protected {
+		if into == &sh.logs[mainQueue] { // the entry has earned its place there
+			uses = uses.withoutUses() | slot(max(uses.uses(), c.simulations.Best().UsesToPromote()))
+		}
+		into = &sh.logs[protectedQueue]
+	}
 	var indexBytes int64
 	if !known {
 		indexBytes = c.index.insertBytes(hash)
 		if d.kind() != Hot {
-			c.simulations.Access(hash)
+			c.simulations.Store(hash)
 		}
 	}
 	generation := sh.generation
@@ -36,6 +42,9 @@ func (sh *shard) set(hash uint64, key string, d *draft, now int64) {
 	defer c.reservations.release(reserved)
 	if sh.generation != generation {
 		old, _ = c.index.find(hash, key)
+	}
+	if d.protected {
+		sh.protectLocked(ch)
 	}
 	sh.storeLocked(ch, hash, d, uses, &old, now)
 }
@@ -79,9 +88,13 @@ func (sh *shard) demote(hash uint64, key string, ttl time.Duration) bool {
 	}
 }
 
-// placementLocked returns the log for an entry, and a slot with the uses that the key already has.
+// placementLocked returns the log for an unprotected entry, and a slot with the uses that the key
+// already has.
 func (sh *shard) placementLocked(hash uint64, kind Kind, old *match, known bool) (*log, slot) {
 	if known && old.kind() == kind && old.chunk.log != &sh.logs[demotedQueue] {
+		if old.chunk.log == &sh.logs[protectedQueue] {
+			return &sh.logs[smallQueue], old.slot &^ addressMask
+		}
 		return old.chunk.log, old.slot &^ addressMask
 	}
 	if kind == Hot {

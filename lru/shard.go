@@ -21,7 +21,8 @@ const (
 	smallQueue = iota
 	mainQueue
 	hotQueue
-	demotedQueue // owned entries that are evicted before all others
+	demotedQueue   // owned entries that are evicted before all others
+	protectedQueue // owned entries that are evicted after all others: see protect.go
 	queueCount
 )
 

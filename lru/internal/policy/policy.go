@@ -43,6 +43,9 @@ func (p *Policy) Promotes(uses, frequency uint8) bool {
 	return uses >= p.promoteUses || uses > 0 && p.isPopular(frequency)
 }
 
+// UsesToPromote returns with how many uses an entry moves from the small queue to the main queue.
+func (p *Policy) UsesToPromote() uint8 { return p.promoteUses }
+
 // Readmits reports whether an entry that comes back enters the main queue at once.
 func (p *Policy) Readmits(frequency uint8, recent bool) bool {
 	return !p.ByFrequency && (recent || p.isPopular(frequency))

@@ -41,11 +41,20 @@ type Simulations struct {
 	sampleBound atomic.Uint64 // a key is in the sample if its sampleKey is lower
 	chosen      atomic.Int32  // index in policies
 
-	mu      sync.Mutex // guards the fields below; taken after shard.mu
-	maxKeys int        // capacity of each simulation; 0 if the budget is too small for them
-	states  stateTable
-	all     [len(policies)]simulation
-	hits    [len(policies)]float64 // in the sliding window
+	mu       sync.Mutex // guards the fields below; taken after shard.mu
+	maxKeys  int        // capacity of each simulation; 0 if the budget is too small for them
+	*running            // nil until the first Resize
+}
+
+// running is the memory of the simulations.
+type running struct {
+	states stateTable
+	all    [len(policies)]simulation
+	hits   [len(policies)]float64 // in the sliding window
+
+	// missed has the last keys whose misses were simulated. A caller may look for a key several
+	// times and then store it. All of that is one access.
+	missed [64]sampleKey
 }
 
 // Init prepares the simulations for a cache with a budget. Call it before any other method.
@@ -66,10 +75,8 @@ func (s *Simulations) Cost() int64 { return int64(s.maxKeys) * simulationBytesPe
 
 // reset empties the simulations and sets the bound of the sample.
 func (s *Simulations) reset(bound uint64) {
-	if s.maxKeys == 0 {
-		return
-	}
 	s.sampleBound.Store(bound)
+	s.running = new(running)
 	s.states.words = make([]uint64, s.maxKeys*statesPerKey)
 	for i := range s.all {
 		s.all[i] = simulation{Policy: policies[i], number: i, capacity: s.maxKeys}
@@ -77,37 +84,29 @@ func (s *Simulations) reset(bound uint64) {
 		s.all[i].main.keys = make([]sampleKey, s.maxKeys)
 		s.all[i].ghosts.Resize(s.maxKeys)
 	}
-	s.hits = [len(policies)]float64{}
 }
 
-// Clear removes all keys, hits and memory. The memory is allocated again on the first access,
-// because a program may have thousands of caches and use only a few of them.
+// Clear removes all keys, hits and memory. The memory is allocated again by the next Resize,
+// because a program may have thousands of caches that hold next to nothing.
 func (s *Simulations) Clear() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.states.words, s.all = nil, [len(policies)]simulation{}
-	if s.maxKeys > 0 {
-		s.sampleBound.Store(fullSampleBound)
-	}
+	s.running = nil
+	s.sampleBound.Store(0)
 	s.chosen.Store(0)
 }
 
-// allocateLocked allocates the memory of the simulations if they have none.
-func (s *Simulations) allocateLocked() {
-	if s.states.words == nil {
-		s.reset(s.sampleBound.Load())
-	}
-}
-
 // Resize adapts the sample, or the capacity of the simulations, to a cache that can hold this many
-// entries.
+// entries. The first call starts the simulations.
 func (s *Simulations) Resize(entries int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.maxKeys == 0 {
 		return
 	}
-	s.allocateLocked()
+	if s.running == nil {
+		s.reset(fullSampleBound)
+	}
 	switch capacity := s.capacityFor(entries); {
 	case capacity > s.maxKeys && s.sampleBound.Load() > minSampleBound:
 		s.shrinkSample(s.sampleBoundFor(entries))
@@ -165,22 +164,55 @@ func (s *Simulations) Samples(hash uint64) bool {
 	return uint64(sampleKeyOf(hash)) < s.sampleBound.Load()
 }
 
-// Access simulates an access if the key is in the sample.
-func (s *Simulations) Access(hash uint64) {
-	if s.Samples(hash) {
-		s.accessSampled(sampleKeyOf(hash))
+// An event is what the cache did with a key.
+type event uint8
+
+const (
+	hit event = iota
+	miss
+	store
+)
+
+// Hit tells the simulations that the cache has found a key.
+func (s *Simulations) Hit(hash uint64) { s.note(hash, hit) }
+
+// Miss tells the simulations that the cache has not found a key. That is a hit for the policies
+// that would have kept the key, even if it is never stored again.
+func (s *Simulations) Miss(hash uint64) { s.note(hash, miss) }
+
+// Store tells the simulations that the cache stores a key that it did not hold.
+func (s *Simulations) Store(hash uint64) { s.note(hash, store) }
+
+func (s *Simulations) note(hash uint64, e event) {
+	if hash>>sampleKeyBits < s.sampleBound.Load() {
+		s.noteSampled(hash, e)
 	}
 }
 
-func (s *Simulations) accessSampled(key sampleKey) {
+func (s *Simulations) noteSampled(hash uint64, e event) {
 	if !s.mu.TryLock() {
 		return
 	}
 	defer s.mu.Unlock()
-	if s.maxKeys == 0 {
+	if s.running == nil {
 		return
 	}
-	s.allocateLocked()
+	key := sampleKeyOf(hash)
+	missed := &s.missed[key%sampleKey(len(s.missed))]
+	switch {
+	case e == store && *missed == key:
+		*missed = 0
+		return
+	case e == miss && (*missed == key || !s.states.has(key)):
+		return // a key that may never be stored must not take space
+	case e == miss:
+		*missed = key
+	}
+	s.accessLocked(key)
+}
+
+// accessLocked looks a key up in all simulations, and chooses the best policy.
+func (s *Simulations) accessLocked(key sampleKey) {
 	window := float64(max(s.all[0].capacity*windowPerKey, minWindow))
 	best := int(s.chosen.Load())
 	minHits := s.hits[best] + minLead*window

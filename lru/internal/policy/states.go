@@ -47,6 +47,9 @@ func (t *stateTable) find(key sampleKey) int {
 	return i
 }
 
+// has reports whether any simulation holds a key.
+func (t *stateTable) has(key sampleKey) bool { return t.words[t.find(key)] != 0 }
+
 func (t *stateTable) get(key sampleKey, sim int) simState {
 	return simState(t.words[t.find(key)] >> (sim * stateBits))
 }
