@@ -16,6 +16,7 @@ import (
 
 var (
 	tracesFlag []string
+	aloneFlag  = flag.Bool("alone", false, "compare p2pcache only with the bound, which takes much less time")
 	sizesFlag  = flag.String("sizes", "0.5%,2%,10%,30%", "sizes of the caches, as parts of a trace's distinct keys")
 )
 
@@ -39,6 +40,9 @@ type hits map[string]struct{ entries, bytes float64 }
 // could answer: with equal numbers of entries, and, in bytes, with values of 16 B to 4 KiB in equal
 // budgets. The bound may refuse to take in what it gets.
 func BenchmarkHitRatio(b *testing.B) {
+	if *aloneFlag {
+		policies = []caches.Kind{caches.P2PCache}
+	}
 	mean := make(hits)
 	var all []hits
 	for _, t := range traces(b) {
