@@ -397,7 +397,7 @@ func (g *Group) entryToSet(hash uint64, r *transport.Request) (*lru.Entry, error
 func (g *Group) storing(key string, e *lru.Entry) func(version uint64) {
 	return func(version uint64) {
 		if e.Version = version; !g.node.sealed.Load() && g.closed() == nil {
-			g.store.Set(key, *e)
+			g.store.SetProtected(key, *e)
 		}
 	}
 }
