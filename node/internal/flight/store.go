@@ -57,6 +57,7 @@ func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool
 	}
 	if hlc.IsWrite(e.Version) { // another member got the Set
 		s.noteWriteLocked(e.Version)
+		return t.cfg.Store.SetProtected(key, e)
 	}
 	return t.cfg.Store.Set(key, e)
 }
@@ -74,7 +75,7 @@ func replaces(e, held *lru.Entry) bool {
 // TTL is sent. A TTL of 0 is the longest.
 func outlives(ttl, other time.Duration) bool {
 	const rounded = 10 * time.Millisecond
-	return other != 0 && (ttl == 0 || ttl > other+rounded)
+	return other != 0 && (ttl == 0 || ttl-rounded > other)
 }
 
 // newerLocked reports whether this node holds an owned entry of at least this version.
