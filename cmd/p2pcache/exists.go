@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net/url"
 	"strings"
 	"time"
@@ -50,7 +51,8 @@ func remainingLife(h *pages.HeldBy) string {
 	case h.TTLSeconds == 0:
 		return "forever"
 	}
-	life := time.Duration(h.TTLSeconds * float64(time.Second))
+	const mostSeconds = float64(math.MaxInt64 / time.Second) // rounding may have made it more
+	life := time.Duration(min(h.TTLSeconds, mostSeconds) * float64(time.Second))
 	if life < time.Second {
 		return life.String()
 	}

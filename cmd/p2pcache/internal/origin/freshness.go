@@ -78,7 +78,7 @@ func (e exchange) guessedLifetime(part float64) (time.Duration, bool) {
 		return 0, false
 	}
 	age := max(0, e.date().Sub(changed))
-	return min(time.Duration(part*float64(age)), maxHeuristic), true
+	return time.Duration(min(part*float64(age), float64(maxHeuristic))), true
 }
 
 // date returns when the reply was made. Without a valid Date, that is when it arrived.

@@ -18,6 +18,10 @@ const (
 
 const day = 24 * time.Hour
 
+// Longest replaces any longer duration that a user gives. It is about 100 years, so it can be added
+// to the Unix time in nanoseconds, or to itself, without an overflow.
+const Longest = 100 * 365 * day
+
 // durationUnits are the names of units in lower case. A capital M alone is not among them, because
 // others write months that way.
 var durationUnits = unitsByName(map[time.Duration]string{
@@ -50,7 +54,7 @@ var durationPart = regexp.MustCompile(`^\s*(\d+(?:\.\d*)?|\.\d+)\s*([\pLµ]*)\s*
 var errDuration = errors.New("no duration")
 
 // ParseDuration parses a duration of zero or more, such as 500ms, 10 min, 1h30 or 2 days. A number
-// without a unit is in seconds.
+// without a unit is in seconds. It returns at most Longest.
 func ParseDuration(text string) (time.Duration, error) {
 	var sum float64
 	var last time.Duration // unit of the part before
@@ -68,10 +72,7 @@ func ParseDuration(text string) (time.Duration, error) {
 		sum += n * float64(unit)
 		last = unit
 	}
-	if sum >= math.MaxInt64 {
-		return 0, errDuration
-	}
-	return time.Duration(math.Round(sum)), nil
+	return time.Duration(math.Round(min(sum, float64(Longest)))), nil
 }
 
 // unitOf returns the unit with a name, or 0 if there is none. last is the unit of the part before,

@@ -23,9 +23,17 @@ func TestDurationsAreReadAsPeopleWriteThem(t *testing.T) {
 	}
 }
 
+func TestAHugeDurationIsVeryLong(t *testing.T) {
+	for _, text := range []string{"2562047h", "9223372036", "9223372036854775807ns", "9223372036854775807", "300000w"} {
+		if got, err := units.ParseDuration(text); err != nil || got != units.Longest {
+			t.Errorf("%q: %v, error %v; want %v", text, got, err, units.Longest)
+		}
+	}
+}
+
 func TestWhatIsNoDurationIsRefused(t *testing.T) {
 	for _, text := range []string{
-		"", " ", "-5s", "+5s", "soon", "5 apples", "5M", "1M30", "1,5h", "1:30", "1s30", "30s1h", "1h1h", "1h,30m", "1e3", "..5s", "300000w", "1 30", "5s!", "\xff",
+		"", " ", "-5s", "+5s", "soon", "5 apples", "5M", "1M30", "1,5h", "1:30", "1s30", "30s1h", "1h1h", "1h,30m", "1e3", "..5s", "1 30", "5s!", "\xff",
 	} {
 		if got, err := units.ParseDuration(text); err == nil {
 			t.Errorf("%q: %v, want an error", text, got)
@@ -44,7 +52,7 @@ func FuzzParseDuration(f *testing.F) {
 			t.Errorf("%q: %v", text, got)
 		}
 		// Beyond some months, a nanosecond more or less is no matter.
-		if want, timeErr := time.ParseDuration(text); timeErr == nil && err == nil && (got-want).Abs() > want/1e15+1 {
+		if want, timeErr := time.ParseDuration(text); timeErr == nil && err == nil && (got-min(want, units.Longest)).Abs() > want/1e15+1 {
 			t.Errorf("%q: %v, want %v", text, got, want)
 		}
 	})
