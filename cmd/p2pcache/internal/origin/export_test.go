@@ -10,6 +10,18 @@ import (
 // Transport returns a transport whose connections are replaced after age.
 func Transport(age time.Duration) http.RoundTripper { return &transport{age: age} }
 
+// FilesAt returns the origin for a directory, with a clock that stands at now.
+func FilesAt(dir string, now time.Time) Origin { return files{dir, func() time.Time { return now }} }
+
+// ChangeTime is changeTime.
+var ChangeTime = changeTime
+
+// GuessedTTL is ReplyTTL with a heuristic.
+func GuessedTTL(h http.Header, heuristic float64) time.Duration {
+	now := time.Now()
+	return newExchange(h, now, now).freshness(heuristic).ttl()
+}
+
 // ReplyTTL returns the TTL of a value whose reply had the header h, and took no time.
 func ReplyTTL(h http.Header) time.Duration { return ReplyTTLAt(h, time.Now()) }
 

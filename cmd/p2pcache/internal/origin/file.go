@@ -18,6 +18,7 @@ import (
 // files is a directory with a file for each key, or one such directory for each group.
 type files struct {
 	dir string // may contain the placeholder of the group
+	now func() time.Time
 }
 
 func parseFile(dir string) (Origin, error) {
@@ -27,7 +28,7 @@ func parseFile(dir string) (Origin, error) {
 	if strings.Contains(dir, keyPlaceholder) {
 		return nil, fmt.Errorf("%s in a directory: write file:DIR alone, each key is a file in it", keyPlaceholder)
 	}
-	return files{dir}, nil
+	return files{dir, time.Now}, nil
 }
 
 // Loader returns a loader that reads only files in the group's directory. It opens the directory
@@ -55,14 +56,14 @@ func (f files) Loader(group string, maxValueBytes int) (node.Loader, error) {
 			return node.Value{}, err
 		}
 		defer root.Close()
-		return readFile(ctx, root, key, maxValueBytes, read)
+		return f.readFile(ctx, root, key, maxValueBytes, read)
 	}, nil
 }
 
 // readFile returns the content of the file named key. It finds nothing if key is not the shortest
 // form of the path, so that no two keys mean the same file. It does not read a file again that has
 // not changed.
-func readFile(ctx context.Context, root *os.Root, key string, maxValueBytes int, read *memory[fs.FileInfo]) (node.Value, error) {
+func (f files) readFile(ctx context.Context, root *os.Root, key string, maxValueBytes int, read *memory[fs.FileInfo]) (node.Value, error) {
 	name := filepath.FromSlash(key)
 	if !filepath.IsLocal(name) || filepath.Clean(name) != name || strings.ContainsRune(name, 0) {
 		return node.Value{}, node.ErrNotFound
@@ -83,11 +84,12 @@ func readFile(ctx context.Context, root *os.Root, key string, maxValueBytes int,
 		return node.Value{}, fileError(err)
 	}
 	defer file.Close()
+	opened := f.now()
 	if info, err = file.Stat(); err != nil {
 		return node.Value{}, err
 	}
 	data, err := readBounded(file, info.Size(), maxValueBytes)
-	if err == nil && time.Since(info.ModTime()) >= minAgeOfChange {
+	if err == nil && showsChanges(info, opened) {
 		read.put(ctx, key, data, info, fileInfoBytes)
 	}
 	return node.Value{Data: data}, err
@@ -96,9 +98,20 @@ func readFile(ctx context.Context, root *os.Root, key string, maxValueBytes int,
 // fileInfoBytes is about what a fs.FileInfo takes.
 const fileInfoBytes = 256
 
-// isUnchanged reports whether a file is the same as before, with the same size and time.
+// isUnchanged reports whether a file is the same as before, with the same size and times. Programs
+// such as "cp -p" set the modification time, but none can set the time of the last status change.
+// Both infos are from this process, so it does not matter what other machines say about the file.
 func isUnchanged(before, now fs.FileInfo) bool {
-	return os.SameFile(before, now) && before.Size() == now.Size() && before.ModTime().Equal(now.ModTime())
+	return os.SameFile(before, now) && before.Size() == now.Size() && before.ModTime().Equal(now.ModTime()) &&
+		changeTime(before).Equal(changeTime(now))
+}
+
+// showsChanges reports whether each change after a time makes a file's info differ from this one.
+// A change shortly after another may get the same times. A change time in whole seconds may be a
+// copy of the modification time, as in images and mounted object stores.
+func showsChanges(info fs.FileInfo, after time.Time) bool {
+	changed := changeTime(info)
+	return changed.Nanosecond() != 0 && after.Sub(changed) >= minAgeOfChange && after.Sub(info.ModTime()) >= minAgeOfChange
 }
 
 // fileError returns node.ErrNotFound if no file with this name can exist, and err otherwise.

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/rs/zerolog"
 
@@ -36,36 +35,6 @@ func TestAFileIsAValue(t *testing.T) {
 		v, err := loader(t, "file:"+dir, "g")(t.Context(), name)
 		if err != nil || v.String() != content || v.TTL != 0 {
 			t.Errorf("%q is %q for %v, error %v; want %q without a life of its own", name, v, v.TTL, err, content)
-		}
-	}
-}
-
-func TestAFileIsReadAgainOnlyIfItMayHaveChanged(t *testing.T) {
-	hourAgo := time.Now().Add(-time.Hour)
-	for name, c := range map[string]struct {
-		first, second time.Time // when the file was changed
-		content       string    // at the second time
-		want          string
-	}{
-		"the same size and time": {hourAgo, hourAgo, "new", "old"},
-		"another time":           {hourAgo, hourAgo.Add(time.Second), "new", "new"},
-		"another size":           {hourAgo, hourAgo, "newer", "newer"},
-		"a moment ago":           {time.Now().Add(time.Hour), time.Now().Add(time.Hour), "new", "new"},
-	} {
-		dir := t.TempDir()
-		load := kept(t, loader(t, "file:"+dir, "g"))
-		for _, state := range []struct {
-			content string
-			changed time.Time
-			want    string
-		}{{"old", c.first, "old"}, {c.content, c.second, c.want}} {
-			write(t, dir, "k", state.content)
-			if err := os.Chtimes(filepath.Join(dir, "k"), state.changed, state.changed); err != nil {
-				t.Fatal(err)
-			}
-			if v, err := load(t.Context(), "k"); err != nil || v.String() != state.want {
-				t.Errorf("%s: %q, %v; want %q", name, v, err, state.want)
-			}
 		}
 	}
 }

@@ -235,3 +235,10 @@ func TestAMissingKeyHasTheLifeThatTheReplyGivesIt(t *testing.T) {
 		}
 	}
 }
+
+func TestAnAncientValueHasTheLongestGuessedLife(t *testing.T) {
+	h := http.Header{"Last-Modified": {"Mon, 01 Jan 1601 00:00:00 GMT"}}
+	if got := origin.GuessedTTL(h, 1); got != 24*time.Hour {
+		t.Errorf("the TTL is %v, want 24h", got)
+	}
+}
