@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/units"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -170,9 +171,10 @@ func parseExpiry(text []byte) (e expiry, ok bool) {
 	case err != nil:
 		return e, false
 	case seconds > longestRelative:
-		e.ttl = time.Until(time.Unix(seconds, 0))
+		now := time.Now()
+		e.ttl = time.Unix(min(seconds, now.Add(units.Longest).Unix()), 0).Sub(now)
 	default:
-		e.ttl = time.Duration(seconds) * time.Second
+		e.ttl = time.Duration(max(seconds, -1)) * time.Second
 	}
 	e.past = seconds < 0 || seconds != 0 && e.ttl <= 0
 	return e, true

@@ -67,7 +67,8 @@ type conn struct {
 	borrowed       int  // bytes of the server's budget that the buffer takes
 	isKnown        bool // the client speaks this protocol
 	quiet          bool
-	over           bool // after the command that runs, the connection is to be closed
+	over           bool  // after the command that runs, the connection is to be closed
+	writeErr       error // of the write that failed; nothing is written after it
 	mustWriteUntil time.Time
 }
 
@@ -246,24 +247,23 @@ func transferTime(length int) time.Duration {
 	return min(grace+time.Duration(length)*time.Second/minRate, maxTransfer)
 }
 
-// readValue returns the data that follow a line, and whether they end as they should. The line
+// readShort reads length bytes, which are too few to count for the server's budget. The last line
 // stays valid.
-func (c *conn) readValue(length int) (value []byte, ok bool, err error) {
-	value = make([]byte, length+len("\r\n"))
-	n := copy(value, c.in[c.next:c.end])
+func (c *conn) readShort(length int) (data []byte, err error) {
+	data = make([]byte, length)
+	n := copy(data, c.in[c.next:c.end])
 	c.next += n
-	if n < len(value) {
-		err = c.within(len(value), func() error {
-			_, err := io.ReadFull(c.Conn, value[n:])
+	if n < length {
+		err = c.within(length, func() error {
+			_, err := io.ReadFull(c.Conn, data[n:])
 			return err
 		})
 	}
-	return value[:length:length], string(value[length:]) == "\r\n", err
+	return data, err
 }
 
-// skip drops the data that follow a line.
+// skip drops the next length bytes.
 func (c *conn) skip(length int) error {
-	length += len("\r\n")
 	n := min(length, c.end-c.next)
 	c.next += n
 	if n == length {

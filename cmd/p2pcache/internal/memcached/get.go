@@ -1,6 +1,7 @@
 package memcached
 
 import (
+	"cmp"
 	"errors"
 	"strconv"
 
@@ -31,20 +32,50 @@ func (c *conn) getOne(keys [][]byte, cas bool) (found int, err error) {
 	return 1, nil
 }
 
+// getMany fetches and writes the values in batches: see leavingValues.
 func (c *conn) getMany(keys [][]byte, cas bool) (found int, err error) {
+	leaving, longest := c.server.leaving, 0
+	for len(keys) > 0 && c.writeErr == nil {
+		n, reserved := leaving.reserve(len(keys), longest)
+		items, failed := c.fetch(keys[:n])
+		bytes, longestNow := measure(items)
+		leaving.charge(bytes - reserved)
+		leaving.observe(longestNow)
+		found += c.replyItems(keys[:n], items, cas)
+		leaving.giveBack(bytes)
+		keys, longest, err = keys[n:], max(longest, longestNow), cmp.Or(err, failed)
+	}
+	return found, err
+}
+
+// fetch gets the items of keys from the cache.
+func (c *conn) fetch(keys [][]byte) (map[string]node.Item, error) {
 	c.keys = c.keys[:0]
 	for _, key := range keys {
 		c.keys = append(c.keys, c.name(key))
 	}
-	items, err := c.server.cfg.Cache.GetItems(c.server.ctx, c.keys)
-	for i, key := range c.keys {
-		if item, ok := items[key]; ok {
-			c.replyItem(keys[i], &item, cas)
+	defer clear(c.keys)
+	return c.server.cfg.Cache.GetItems(c.server.ctx, c.keys)
+}
+
+// measure returns the length of all values together and that of the longest one, in bytes.
+func measure(items map[string]node.Item) (bytes, longest int) {
+	for _, item := range items {
+		bytes += len(item.Data)
+		longest = max(longest, len(item.Data))
+	}
+	return bytes, longest
+}
+
+// replyItems adds the items to the replies in the order of keys, and returns how many there were.
+func (c *conn) replyItems(keys [][]byte, items map[string]node.Item, cas bool) (found int) {
+	for _, key := range keys {
+		if item, ok := items[string(key)]; ok {
+			c.replyItem(key, &item, cas)
 			found++
 		}
 	}
-	clear(c.keys)
-	return found, err
+	return found
 }
 
 // endItems ends the reply to a get.
@@ -92,6 +123,9 @@ func (c *conn) getAndTouch(args [][]byte, cas bool) {
 	}
 	found, failed := 0, error(nil)
 	for _, key := range keys {
+		if c.writeErr != nil {
+			return
+		}
 		item, err := c.touchItem(c.name(key), expires)
 		if err != nil {
 			failed = err

@@ -171,7 +171,7 @@ func secondsLeft(item *node.Item) int64 {
 	if item.TTL == 0 {
 		return -1
 	}
-	return int64((item.TTL + time.Second - 1) / time.Second)
+	return int64((item.TTL-1)/time.Second) + 1
 }
 
 // replyMeta replies with a code such as HD, or with the item's value if the client wants it.
@@ -237,10 +237,11 @@ func (c *conn) metaSet(args [][]byte) {
 		return
 	}
 	m.update.Op = op
-	if !c.receive(length, &m.update) {
+	w := write{key: m.key, update: m.update, expires: m.expires, outdates: op != node.Add}
+	if !c.receive(length, &w) {
 		return
 	}
-	item, err := c.update(m.key, m.update, m.expires)
+	item, err := c.store(&w)
 	c.countStore(m.update.CAS != 0, err)
 	if errors.Is(err, node.ErrNotFound) && m.update.CAS == 0 {
 		err = node.ErrExists // as with replace, the condition was not met

@@ -8,13 +8,18 @@ import (
 // flush writes the replies.
 func (c *conn) flush() error {
 	if len(c.out) == 0 {
-		return nil
+		return c.writeErr
 	}
 	return c.write(nil)
 }
 
-// write writes the replies, and a value behind them.
+// write writes the replies, and a value behind them. If that fails, it closes the connection. The
+// client would take any further bytes for the rest of a value.
 func (c *conn) write(value []byte) (err error) {
+	if c.writeErr != nil {
+		c.out = c.out[:0]
+		return c.writeErr
+	}
 	length := len(c.out) + len(value)
 	c.limitWrite(length)
 	if value == nil {
@@ -27,7 +32,10 @@ func (c *conn) write(value []byte) (err error) {
 	}
 	c.add(bytesWritten, length)
 	c.out = c.out[:0]
-	c.over = c.over || err != nil
+	if err != nil {
+		c.writeErr, c.over = err, true
+		c.abort()
+	}
 	return err
 }
 

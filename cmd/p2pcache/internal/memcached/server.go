@@ -43,6 +43,11 @@ type Config struct {
 	// always enough for one of them. If zero, 256 MiB, or a twelfth of the process's memory limit.
 	MaxArriving int64
 
+	// MaxLeaving limits the memory of the values that gets of several keys have fetched and not yet
+	// written, in bytes. Each connection may hold one value more. If zero, 256 MiB, or a twelfth of
+	// the process's memory limit, but at least 16 MiB.
+	MaxLeaving int64
+
 	// TLS is the configuration for clients that speak TLS. If nil, none may.
 	TLS *tls.Config
 
@@ -55,8 +60,8 @@ type Config struct {
 // DefaultMaxConns is the default of Config.MaxConns.
 const DefaultMaxConns = 16 << 10
 
-// defaultMaxArriving returns the default of Config.MaxArriving.
-func defaultMaxArriving() int64 {
+// transitBytes returns the default memory for values on their way in one direction.
+func transitBytes() int64 {
 	const share = 12 // as for values on their way to and from other members
 	return min(256<<20, debug.SetMemoryLimit(-1)/share)
 }
@@ -66,6 +71,7 @@ type Server struct {
 	cfg      Config
 	started  time.Time
 	arriving budget
+	leaving  *leavingValues
 	counts   [countShards]counts
 	closing  atomic.Bool
 
@@ -84,10 +90,12 @@ type Server struct {
 func New(cfg Config) *Server {
 	cfg.MaxConns = cmp.Or(cfg.MaxConns, DefaultMaxConns)
 	cfg.MaxValueBytes = cmp.Or(cfg.MaxValueBytes, node.DefaultMaxValueBytes)
-	cfg.MaxArriving = max(cmp.Or(cfg.MaxArriving, defaultMaxArriving()), int64(cfg.MaxValueBytes)+2, maxLine)
+	cfg.MaxArriving = max(cmp.Or(cfg.MaxArriving, transitBytes()), int64(cfg.MaxValueBytes)+2, maxLine)
+	cfg.MaxLeaving = cmp.Or(cfg.MaxLeaving, max(transitBytes(), minLeaving))
 	cfg.Log = cfg.Log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}) // clients cause the lines
 	s := &Server{cfg: cfg, started: time.Now(), conns: make(map[*conn]struct{})}
 	s.arriving.free.Store(cfg.MaxArriving)
+	s.leaving = newLeavingValues(cfg.MaxLeaving, cfg.MaxValueBytes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -207,17 +215,3 @@ func (s *Server) interrupt() {
 		c.abort()
 	}
 }
-
-// budget limits memory in bytes.
-type budget struct{ free atomic.Int64 }
-
-// take reports whether there was enough left. If so, the caller must call giveBack.
-func (b *budget) take(bytes int) bool {
-	if b.free.Add(-int64(bytes)) >= 0 {
-		return true
-	}
-	b.giveBack(bytes)
-	return false
-}
-
-func (b *budget) giveBack(bytes int) { b.free.Add(int64(bytes)) }

@@ -68,7 +68,9 @@ func dial(t testing.TB, addr string) *client {
 // wants sends text and requires this reply.
 func (c *client) wants(text, want string) {
 	c.t.Helper()
-	io.WriteString(c, text)
+	if text != "" { // on a pipe, even an empty write waits for the reader
+		io.WriteString(c, text)
+	}
 	got := make([]byte, len(want))
 	if n, err := io.ReadFull(c.replies, got); string(got) != want {
 		c.t.Fatalf("%.200q was answered with %.200q, want %.200q (%v)", text, got[:n], want, err)

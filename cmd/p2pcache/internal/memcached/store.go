@@ -10,6 +10,17 @@ import (
 // maxFlags is the number of bits of an item's flags.
 const maxFlags = 32
 
+// write is a command that has a value.
+type write struct {
+	key     string
+	update  node.Update
+	expires expiry
+
+	// outdates means that the old value is removed if the new one is refused for its size or for
+	// lack of memory. Many clients ignore the refusal, and would go on to read the old value.
+	outdates bool
+}
+
 // storage returns what answers set, add, replace, append, prepend or cas.
 func storage(op node.UpdateOp, cas bool) func(*conn, [][]byte) {
 	return func(c *conn, args [][]byte) {
@@ -18,11 +29,11 @@ func storage(op node.UpdateOp, cas bool) func(*conn, [][]byte) {
 			c.refuseValue(length, badFormat)
 			return
 		}
-		key := c.name(args[0])
-		if !c.receive(length, &u) {
+		w := write{key: c.name(args[0]), update: u, expires: expires, outdates: op == node.Put && !cas}
+		if !c.receive(length, &w) {
 			return
 		}
-		_, err := c.update(key, u, expires)
+		_, err := c.store(&w)
 		c.countStore(cas, err)
 		c.replyStored(err, cas)
 	}
@@ -72,38 +83,76 @@ func parseLength(text []byte) int {
 // refuseValue refuses a command with a value, and skips the value if its length is known. Otherwise
 // the value would be taken for commands.
 func (c *conn) refuseValue(length int, reason string) {
-	if length >= 0 && c.skip(length) != nil {
+	if length < 0 {
+		c.reply(reason)
+		return
+	}
+	c.refuseRest(length+len(dataEnd), reason)
+}
+
+// refuseRest refuses a command of which so many bytes are unread.
+func (c *conn) refuseRest(unread int, reason string) {
+	if c.skip(unread) != nil {
 		c.over = true
 		return
 	}
 	c.reply(reason)
 }
 
-// receive reads the value of an update. If there is something wrong with it, receive replies and
+// dataEnd follows each value.
+const dataEnd = "\r\n"
+
+// receive reads the value of a write. If there is something wrong with it, receive replies and
 // returns false.
-func (c *conn) receive(length int, u *node.Update) bool {
+func (c *conn) receive(length int, w *write) bool {
 	if length > c.server.cfg.MaxValueBytes {
+		c.removeOutdated(w)
 		c.refuseValue(length, tooLarge)
 		return false
 	}
-	if length > readBytes {
-		if !c.server.arriving.take(length) {
-			c.refuseValue(length, outOfMemory)
-			return false
-		}
-		defer c.server.arriving.giveBack(length)
-	}
-	value, complete, err := c.readValue(length)
-	if err != nil {
+	data, unread, err := c.readData(length + len(dataEnd))
+	switch {
+	case errors.Is(err, errNoMemory):
+		c.removeOutdated(w)
+		c.refuseRest(unread, outOfMemory)
+	case err != nil:
 		c.over = true
-		return false
-	}
-	if !complete {
+	case string(data[length:]) != dataEnd:
 		c.reply(badChunk)
-		return false
+	default:
+		w.update.Data = data[:length:length]
+		return true
 	}
-	u.Data = value
-	return true
+	return false
+}
+
+// readData reads the data that follow a line. Its results are those of readLong.
+func (c *conn) readData(length int) (data []byte, unread int, err error) {
+	if length > readBytes+len(dataEnd) {
+		return c.readLong(length)
+	}
+	data, err = c.readShort(length)
+	return data, 0, err
+}
+
+// store makes a write whose value has arrived.
+func (c *conn) store(w *write) (node.Item, error) {
+	item, err := c.update(w.key, w.update, w.expires)
+	if errors.Is(err, node.ErrTooLarge) || errors.Is(err, node.ErrOverloaded) {
+		c.removeOutdated(w)
+	}
+	return item, err
+}
+
+// removeOutdated removes the value that a refused write was meant to replace.
+func (c *conn) removeOutdated(w *write) {
+	if !w.outdates {
+		return
+	}
+	_, err := c.change(w.key, node.Update{Op: node.Delete, CAS: w.update.CAS})
+	if ignore(err, node.ErrNotFound, node.ErrConflict) != nil {
+		c.server.cfg.Log.Warn().Err(err).Msg("a set was refused, and the old value could not be removed")
+	}
 }
 
 // update makes an update that may have expired already. Then the key is deleted instead.
