@@ -18,6 +18,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/serve"
 )
 
 func main() {
@@ -37,11 +38,18 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 	root.SetErr(errOut)
 	cmd, err := root.ExecuteC()
 	code := exitCode(err)
-	if err != nil {
+	report := func() {
 		printProblems(errOut, err)
+		if code == exitUsage {
+			fmt.Fprintf(errOut, "See '%s --help'.\n", cmd.CommandPath())
+		}
 	}
-	if code == exitUsage {
-		fmt.Fprintf(errOut, "See '%s --help'.\n", cmd.CommandPath())
+	switch {
+	case err == nil:
+	case cmd.Name() == "serve": // a supervisor can restart a node only if it ends
+		serve.TryOutput(report)
+	default:
+		report()
 	}
 	return code
 }

@@ -14,10 +14,19 @@ import (
 // OneWord is oneWord.
 var OneWord = oneWord
 
-// NewLogger returns the logger of a node.
-func NewLogger(out io.Writer, format string) zerolog.Logger {
-	return newLogger(out, format, newLogLevel(zerolog.InfoLevel), newMemberName("node1"))
+// Log is the log of a node.
+type Log = nodeLog
+
+// OpenLog returns the log of a node.
+func OpenLog(out io.Writer, format string) *Log {
+	return openLog(out, format, zerolog.InfoLevel, "node1")
 }
+
+// Close flushes the log.
+func (l *Log) Close() { l.queue.close() }
+
+// Dropped returns how many lines were dropped.
+func (l *Log) Dropped() uint64 { return l.queue.dropped.Load() }
 
 // Seeds returns the seeds in join that serve would try.
 func Seeds(log zerolog.Logger, join ...string) []string {

@@ -14,8 +14,9 @@ func TestALogCannotControlATerminal(t *testing.T) {
 	const hostile = "x\x1b[2J\u009b31m\n\t\u202ey"
 	for _, format := range []string{"console", "json"} {
 		var out bytes.Buffer
-		log := serve.NewLogger(&out, format)
+		log := serve.OpenLog(&out, format)
 		log.Info().Str("text", hostile).Strs("list", []string{hostile}).Err(errors.New(hostile)).Msg(hostile)
+		log.Close()
 		isControl := func(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '\t' || r == '\u202e' }
 		if strings.ContainsFunc(out.String(), isControl) || strings.Count(out.String(), `u202e`) != 4 {
 			t.Errorf("%s: logged %q", format, out.String())

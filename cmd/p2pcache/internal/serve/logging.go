@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"bytes"
 	"io"
 	"os"
 	"sync/atomic"
@@ -20,17 +21,38 @@ const (
 	consoleTime = "15:04:05.000"
 )
 
+// nodeLog is the log of a node. Logging never waits for the reader.
+type nodeLog struct {
+	zerolog.Logger
+	name  *memberName
+	level *logLevel
+	queue *logQueue
+}
+
+// openLog returns a log that writes to out. The caller must close its queue.
+func openLog(out io.Writer, format string, level zerolog.Level, name string) *nodeLog {
+	l, color := &nodeLog{name: newMemberName(name), level: newLogLevel(level)}, wantsColor(out)
+	l.queue = newLogQueue(out, func(dropped uint64) []byte {
+		var line bytes.Buffer
+		log := l.newLogger(&line, format, color)
+		log.Error().Uint64("dropped", dropped).Msg("log lines were dropped, because standard error did not take them")
+		return line.Bytes()
+	})
+	l.Logger = l.newLogger(l.queue, format, color)
+	return l
+}
+
 // newLogger returns a logger that writes to out and adds the node's name to each line.
-func newLogger(out io.Writer, format string, level *logLevel, name *memberName) zerolog.Logger {
+func (l *nodeLog) newLogger(out io.Writer, format string, color bool) zerolog.Logger {
 	if format == config.LogConsole {
 		out = zerolog.ConsoleWriter{
-			Out: out, NoColor: !wantsColor(out), TimeFormat: consoleTime, FieldsOrder: []string{"node"},
+			Out: out, NoColor: !color, TimeFormat: consoleTime, FieldsOrder: []string{"node"},
 			FormatPrepare: sanitizeLine,
 		}
 	} else {
 		out = sanitize.JSON(out)
 	}
-	return zerolog.New(out).Hook(stamp{name, level})
+	return zerolog.New(out).Hook(stamp{l.name, l.level})
 }
 
 // sanitizeLine makes the message and the lists of a log line safe for a terminal. zerolog quotes

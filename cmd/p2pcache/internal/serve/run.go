@@ -29,7 +29,9 @@ func Run(s config.Settings, args []string, reloads <-chan os.Signal, out, errOut
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
 
-	server, err := start(s, errOut)
+	logs := openLog(errOut, s.LogFormat, s.LogLevel, s.ProvisionalName())
+	defer logs.queue.close()
+	server, err := start(s, logs)
 	if err != nil {
 		return err
 	}
@@ -40,14 +42,17 @@ func Run(s config.Settings, args []string, reloads <-chan os.Signal, out, errOut
 		return err
 	}
 	server.pages.SetReady()
-	if _, err := fmt.Fprintln(out, server.readyLine()); err != nil {
-		server.log.Warn().Err(err).Msg("cannot say on standard output that it is ready")
-	}
+	logs.queue.flush() // a script that has read the ready line may look for addresses in the log
+	TryOutput(func() {
+		if _, err := fmt.Fprintln(out, server.readyLine()); err != nil {
+			server.log.Warn().Err(err).Msg("cannot say on standard output that it is ready")
+		}
+	})
 	reason, ended := server.reloadUntil(signals, reloads)
 	server.log.Info().Str("signal", reason).Stringer("limit", s.DrainTimeout).Msg("draining; a second signal leaves at once")
 	stop := showHandOver(errOut, server.node)
 	err = server.leave(signals)
-	stop()
+	TryOutput(stop)
 	signal.Stop(signals) // from now on a signal ends the process, in case Close takes long
 	return errors.Join(ended, err)
 }

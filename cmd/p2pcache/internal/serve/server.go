@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
 	"log"
 	"net"
 	"slices"
@@ -57,10 +56,8 @@ type server struct {
 }
 
 // start starts a node and its groups. The node serves, but has not joined other members yet.
-func start(s config.Settings, errOut io.Writer) (*server, error) {
-	name := newMemberName(s.ProvisionalName())
-	level := newLogLevel(s.LogLevel)
-	logger := newLogger(errOut, s.LogFormat, level, name)
+func start(s config.Settings, logs *nodeLog) (*server, error) {
+	name, level, logger := logs.name, logs.level, logs.Logger
 	p, err := s.Plan(logger)
 	p.WarnAboutSecrets(logger) // even if something else is wrong
 	if err != nil {
