@@ -255,6 +255,22 @@ func TestABodyWaitsForMemoryAndIsRefusedIfThatTakesTooLong(t *testing.T) {
 	})
 }
 
+func TestABodyThatIsOnlyAnnouncedKeepsNobodyWaiting(t *testing.T) {
+	head := fmt.Sprintf("PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", 4*mebibyte)
+	budgeted(t, &handler{}, 8*mebibyte, func(t *testing.T, _ *transport.Server, l *pipes) {
+		for range 3 {
+			defer sends(t, l, head+"v").Close()
+		}
+		synctest.Wait()
+		began := time.Now()
+		conn := sends(t, l, head+strings.Repeat("v", 4*mebibyte))
+		defer conn.Close()
+		if code := status(t, conn); code != http.StatusNoContent || time.Since(began) > 0 {
+			t.Errorf("%d after %v, want 204 at once", code, time.Since(began))
+		}
+	})
+}
+
 func TestRequestsOfOneSessionLeaveRoomForThoseOfOthers(t *testing.T) {
 	release := make(chan struct{})
 	h := &handler{serve: func(context.Context, transport.Request) transport.Response {

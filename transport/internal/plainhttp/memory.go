@@ -103,8 +103,9 @@ func (w consumerWriter) Write(b []byte) (written int, err error) {
 // Unwrap is for http.ResponseController.
 func (w consumerWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// trackBody makes a request's body reserve memory before it is read. If the declared length can be
-// trusted, the whole body is reserved at once.
+// trackBody makes a request's body reserve memory once its first bytes have arrived. If the
+// declared length can be trusted, the whole body is reserved at once. Bodies that each held a part
+// could block each other.
 func (p *plainRequest) trackBody(r *http.Request, body *pacedBody, sig *auth.Signature) *pacedBody {
 	if body.body == http.NoBody {
 		return body

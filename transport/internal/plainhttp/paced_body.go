@@ -8,6 +8,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
+	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
 // bodyGrace is how long a body may take before it must arrive at minRate.
@@ -36,7 +37,10 @@ func (p *pacedBody) Read(b []byte) (int, error) {
 	if p.began.IsZero() {
 		p.began = time.Now()
 	}
-	if err := p.reserveTime(len(b)); err != nil {
+	// A sender that only announces a long body must not keep others waiting for memory.
+	if free := wire.MinLargeValue - p.received.Load(); free > 0 {
+		b = b[:min(len(b), int(free))]
+	} else if err := p.reserveTime(len(b)); err != nil {
 		return 0, err
 	}
 	// A ResponseWriter without deadlines belongs to another server, which has its own limits.
