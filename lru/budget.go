@@ -16,11 +16,38 @@ const reservedDivisor = 16
 
 // bytes returns how much of the budget is in use.
 func (c *Cache) bytes() int64 {
-	n := c.index.bytes.Load() + int64(len(c.index.banks))*bankCost + c.ghostBytes.Load() + c.simulations.Cost()
+	if c.ignoreOverhead {
+		return c.payload.Load()
+	}
+	n := c.index.bytes.Load() + int64(c.index.bankCount)*bankCost + c.ghostBytes.Load() + c.simulations.Cost()
 	for queue := range c.queues {
 		n += c.queues[queue].bytes.Load()
 	}
 	return n
+}
+
+// entryBytes returns how many bytes an entry counts for. The arguments are the length of its
+// record, and the length of its key and value.
+func (c *Cache) entryBytes(record, payload int) int64 {
+	if c.ignoreOverhead {
+		return int64(payload)
+	}
+	return int64(record) + EntryOverhead
+}
+
+// countPayload counts the entryBytes of entries that were added, or removed if n is negative.
+func (c *Cache) countPayload(n int64) {
+	if c.ignoreOverhead {
+		c.payload.Add(n)
+	}
+}
+
+// evictForPayload evicts until n more bytes of keys and values are within the budget. If the
+// cache evicted only after a store, it could evict the new entry.
+func (c *Cache) evictForPayload(n, now int64) {
+	c.payload.Add(n)
+	c.enforceBudget(now)
+	c.payload.Add(-n)
 }
 
 // allocateLocked returns a chunk of a log with space for a record. It evicts until the record, and
@@ -115,6 +142,9 @@ func (c *Cache) enforceLimits(now int64) {
 // bytes first, so bytes that are stored at the same moment may be counted twice, but are never
 // missed.
 func (c *Cache) withinBudget() bool {
+	if c.ignoreOverhead {
+		return c.payload.Load() <= c.maxBytes && !c.index.chunks.full()
+	}
 	reserved := c.reservations.bytes.Load()
 	return reserved+c.bytes() <= c.evictAbove && !c.index.chunks.full()
 }

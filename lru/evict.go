@@ -101,9 +101,11 @@ func (sh *shard) copyLocked(r *record, to *chunk) {
 }
 
 // countAddedLocked counts a record that was added to the index.
-func (sh *shard) countAddedLocked(kind Kind, size int) {
-	sh.usageLocked(kind).add(size)
-	if kind == Hot {
+func (sh *shard) countAddedLocked(d *draft) {
+	bytes := sh.cache.entryBytes(d.length, d.payload())
+	sh.usageLocked(d.kind()).add(bytes)
+	sh.cache.countPayload(bytes)
+	if d.kind() == Hot {
 		sh.cache.hotEntries.Add(1)
 	}
 }
@@ -114,7 +116,9 @@ func (sh *shard) countDroppedLocked(r recordRef, off uint32, now int64) {
 	size := r.end - off
 	r.chunk.dead += size
 	r.chunk.live--
-	sh.usageLocked(r.kind()).remove(int(size))
+	bytes := sh.cache.entryBytes(int(size), int(r.end-r.key))
+	sh.usageLocked(r.kind()).remove(bytes)
+	sh.cache.countPayload(-bytes)
 	if r.kind() == Hot {
 		sh.cache.hotEntries.Add(-1)
 	}

@@ -45,6 +45,9 @@ func (sh *shard) resizeSimulationsLocked() {
 		entries += c.shards[i].reported.Load()
 	}
 	hotBytes := c.queues[hotQueue].bytes.Load()
+	if c.ignoreOverhead {
+		hotBytes = 0 // they include overhead, so they may be more than the whole budget
+	}
 	owned := max(c.bytes()-hotBytes, 1)
 	c.simulations.Resize(int(float64(entries) / float64(owned) * float64(c.maxBytes-hotBytes)))
 }

@@ -192,8 +192,9 @@ func (c *Cache) All() iter.Seq2[string, Entry] {
 }
 
 func (c *Cache) hashesByRank() (byRank [ranks][]uint64) {
-	for i := range c.index.banks {
-		c.shard(uint64(i)).addHashes(&byRank, &c.index.banks[i])
+	banks := c.index.banks()
+	for i := range banks {
+		c.shard(uint64(i)).addHashes(&byRank, &banks[i])
 	}
 	return byRank
 }

@@ -3,6 +3,7 @@ package lru
 import (
 	"hash/maphash"
 	"math/bits"
+	"sync"
 	"sync/atomic"
 	"unsafe"
 
@@ -26,12 +27,27 @@ const (
 // bits of a hash select the shard. These and the next bits select the bank. The highest bits are
 // the tag.
 type index struct {
-	seed   maphash.Seed
-	banks  []bank // bank i belongs to shard i % len(Cache.shards)
-	mask   uint64
+	seed maphash.Seed
+
+	// first is the first bank, and mask the number of banks minus 1. Until the first store, they
+	// describe noBanks. allocate writes first before mask, and readers read mask before first. So
+	// a reader stays within the banks that it has found.
+	first atomic.Pointer[bank]
+	mask  atomic.Uint64
+
 	chunks chunks
 	bytes  atomic.Int64 // of all tables
+
+	bankCount int // a power of two; bank i belongs to shard i % len(Cache.shards)
+	allocated sync.Once
 }
+
+// noBanks is the only bank of all caches that have stored nothing yet. It is never changed.
+var noBanks = func() *bank {
+	bk := new(bank)
+	bk.setTable(emptyTable)
+	return bk
+}()
 
 // A bank holds the slots of keys whose hashes end in the same bits.
 //
@@ -82,14 +98,32 @@ func (bk *bank) home(tag uint64) *bucket {
 
 func (x *index) init(maxBytes int64) {
 	n := min(max(maxBytes/bankBytes, 1), maxBanks)
-	n = 1 << (bits.Len64(uint64(n)) - 1)
+	x.bankCount = 1 << (bits.Len64(uint64(n)) - 1)
 	x.seed = maphash.MakeSeed()
-	x.banks, x.mask = make([]bank, n), uint64(n-1)
-	for i := range x.banks {
-		x.clear(&x.banks[i])
-	}
+	x.first.Store(noBanks)
 	x.chunks.init()
 	x.chunks.maxUsed = maxChunks - spareIDs
+}
+
+// allocate makes the banks, unless there are any. A program may have thousands of caches that stay
+// empty.
+func (x *index) allocate() {
+	x.allocated.Do(func() {
+		banks := make([]bank, x.bankCount)
+		for i := range banks {
+			banks[i].setTable(emptyTable)
+		}
+		x.first.Store(&banks[0])
+		x.mask.Store(uint64(len(banks) - 1))
+	})
+}
+
+// banks returns all banks. There are none before the first store.
+func (x *index) banks() []bank {
+	if first := x.first.Load(); first != noBanks {
+		return unsafe.Slice(first, x.bankCount)
+	}
+	return nil
 }
 
 // clear removes all slots of a bank and frees their memory.
@@ -111,7 +145,10 @@ func (x *index) hash(key string) uint64 { return maphash.String(x.seed, key) }
 
 func (x *index) hashBytes(key []byte) uint64 { return maphash.Bytes(x.seed, key) }
 
-func (x *index) bank(hash uint64) *bank { return &x.banks[hash&x.mask] }
+func (x *index) bank(hash uint64) *bank {
+	i := hash & x.mask.Load()
+	return (*bank)(unsafe.Add(unsafe.Pointer(x.first.Load()), i*uint64(bankCost)))
+}
 
 // prefetch loads the home bucket of a key into the processor's cache, and the next bucket, which
 // has the slot if the home bucket was full.

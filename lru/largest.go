@@ -19,8 +19,9 @@ func (c *Cache) Largest(limit int) []KeySize {
 		return nil
 	}
 	top, now := make([]KeySize, 0, limit+1), c.now()
-	for i := range c.index.banks {
-		top = c.shard(uint64(i)).addLargest(top, limit, &c.index.banks[i], now)
+	banks := c.index.banks()
+	for i := range banks {
+		top = c.shard(uint64(i)).addLargest(top, limit, &banks[i], now)
 	}
 	return top
 }

@@ -2,6 +2,7 @@ package lru
 
 import (
 	"iter"
+	"math/bits"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -85,6 +86,7 @@ type log struct {
 	// Guarded by shard.mu.
 	oldest, newest *chunk
 	emptied        uint32 // how far the oldest chunk has been evicted
+	lastChunkBytes uint32 // size of the last chunk that was made for several records
 	// active is the chunk to which records are appended, or nil. Only chunks with a single large
 	// record, and chunks from other logs, follow it.
 	active *chunk
@@ -191,12 +193,15 @@ func (ch *chunk) prefetch(off uint32, lines int) {
 }
 
 // newChunk returns a chunk for a record of this size. If the record needs no chunk of its own, the
-// chunk has space for more records.
+// chunk has space for more records. The first such chunks of a log are small, and each is twice as
+// large as the one before. So a cache with few entries takes little memory.
 func (l *log) newChunk(size int) *chunk {
-	if !l.needsOwnChunk(size) {
-		return chunkWith(make([]byte, l.chunkBytes))
+	if l.needsOwnChunk(size) {
+		return newChunkOfSize(size)
 	}
-	return newChunkOfSize(size)
+	n := min(max(2*int(l.lastChunkBytes), minChunkBytes, 1<<bits.Len(uint(size))), l.chunkBytes)
+	l.lastChunkBytes = uint32(n)
+	return chunkWith(make([]byte, n))
 }
 
 // A large allocation begins at the start of a page. There, a value would be slow to send. The

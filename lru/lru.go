@@ -23,6 +23,8 @@ type Cache struct {
 	evictAbove  int64 // the rest of maxBytes is left to the heap
 	maxHotBytes int64 // the share of maxBytes for hot copies
 
+	ignoreOverhead bool
+
 	maxEntryBytes [2]int64 // the most that key and value may take, for each Kind
 
 	anyTTL atomic.Bool // whether a record with a TTL was ever stored
@@ -34,6 +36,7 @@ type Cache struct {
 	queues       [queueCount]queue
 	hotEntries   atomic.Int64
 	ghostBytes   atomic.Int64 // of all shards
+	payload      atomic.Int64 // bytes of keys and values; counted only with ignoreOverhead
 	reservations reservations
 }
 
@@ -44,18 +47,22 @@ func New(config Config) (*Cache, error) {
 		return nil, err
 	}
 	c := &Cache{
-		epoch:       time.Now(),
-		versionBase: uint64(time.Now().UnixNano()),
-		maxBytes:    config.MaxBytes,
-		evictAbove:  config.MaxBytes - config.MaxBytes/heapDivisor,
-		maxHotBytes: portion(config.MaxBytes, config.HotShare),
-		shards:      make([]*shard, shardsFor(config.MaxBytes)),
+		epoch:          time.Now(),
+		versionBase:    uint64(time.Now().UnixNano()),
+		maxBytes:       config.MaxBytes,
+		evictAbove:     config.MaxBytes - config.MaxBytes/heapDivisor,
+		maxHotBytes:    portion(config.MaxBytes, config.HotShare),
+		ignoreOverhead: config.IgnoreOverhead,
+		shards:         make([]*shard, shardsFor(config.MaxBytes)),
 	}
 	maxOwned := portion(config.MaxBytes, MaxEntryShare)
 	for kind, limit := range [...]int64{Owned: maxOwned, Hot: min(maxOwned, c.maxHotBytes)} {
 		c.maxEntryBytes[kind] = min(limit-chunkOverhead-maxHeader, maxRecord)
 	}
-	c.reservations.init(config.MaxBytes / reservedDivisor)
+	if c.ignoreOverhead {
+		c.maxEntryBytes[Owned] = min(config.MaxBytes, maxRecord)
+	}
+	c.reservations.init(max(config.MaxBytes/reservedDivisor, 1))
 	c.index.init(config.MaxBytes)
 	c.simulations.Init(config.MaxBytes)
 	for queue := range c.queues {
@@ -107,6 +114,7 @@ func (c *Cache) set(key string, e *Entry, protected bool) bool {
 		c.Remove(key)
 		return false
 	}
+	c.index.allocate()
 	hash := c.index.hash(key)
 	sh := c.shard(hash)
 	cpu.Prefetch(unsafe.Pointer(sh))
@@ -115,8 +123,12 @@ func (c *Cache) set(key string, e *Entry, protected bool) bool {
 	var d draft
 	d.init(key, e, now, c.versionBase)
 	d.protected = protected
+	size := c.entryBytes(d.length, d.payload())
 	if d.kind() == Owned {
-		c.advanceProtection(int64(d.length)+EntryOverhead, protected)
+		c.advanceProtection(size, protected)
+	}
+	if c.ignoreOverhead {
+		c.evictForPayload(size, now)
 	}
 	sh.set(hash, key, &d, now)
 	c.enforceLimits(now)
@@ -205,6 +217,12 @@ type Config struct {
 	// An owned entry evicts hot copies only if no unprotected owned entry is left. If zero,
 	// DefaultHotShare.
 	HotShare float64
+
+	// IgnoreOverhead counts only keys and values against MaxBytes, as golang/groupcache does. So do
+	// Stats and Bytes. The cache then takes more memory than MaxBytes. An owned entry may take the
+	// whole budget, and MaxBytes may be as small as 1. The share of hot copies still includes their
+	// overhead.
+	IgnoreOverhead bool
 }
 
 func (c Config) withDefaults() Config {
@@ -218,8 +236,12 @@ func (c Config) withDefaults() Config {
 }
 
 func (c Config) validate() error {
-	if c.MaxBytes < MinMaxBytes {
-		return fmt.Errorf("lru: MaxBytes is %d, and must be at least %d", c.MaxBytes, int64(MinMaxBytes))
+	least := int64(MinMaxBytes)
+	if c.IgnoreOverhead {
+		least = 1
+	}
+	if c.MaxBytes < least {
+		return fmt.Errorf("lru: MaxBytes is %d, and must be at least %d", c.MaxBytes, least)
 	}
 	if !(c.HotShare > 0 && c.HotShare <= 1) { // this form also refuses NaN
 		return fmt.Errorf("lru: HotShare is %v, and must be above 0 and at most 1", c.HotShare)

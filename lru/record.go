@@ -245,6 +245,9 @@ func expiry(ttl time.Duration, now int64) int64 {
 
 func (d *draft) kind() Kind { return Kind(d.flags & flagHot) }
 
+// payload returns the length of key and value in bytes.
+func (d *draft) payload() int { return len(d.key) + len(d.value) }
+
 // size returns the length of the record in bytes.
 func (d *draft) size() int {
 	f := int(d.flags)

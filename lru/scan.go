@@ -19,8 +19,9 @@ func (c *Cache) Scan() iter.Seq2[string, uint64] {
 			key := r.keyBytes() // is never written again, so it can be a string
 			return yield(unsafe.String(unsafe.SliceData(key), len(key)), r.version(c.versionBase))
 		}
-		for i := range c.index.banks {
-			if !c.index.scan(&c.index.banks[i], visit) {
+		banks := c.index.banks()
+		for i := range banks {
+			if !c.index.scan(&banks[i], visit) {
 				return
 			}
 		}

@@ -116,7 +116,7 @@ func (sh *shard) storeLocked(ch *chunk, hash uint64, d *draft, s slot, old *matc
 	s |= newSlot(hash, ch.id, ch.fill)
 	d.appendTo(ch.data[:ch.fill])
 	ch.appendedLocked(size, d.expire)
-	sh.countAddedLocked(d.kind(), size)
+	sh.countAddedLocked(d)
 	if old.word == nil {
 		sh.cache.index.insert(hash, s)
 		return

@@ -68,7 +68,7 @@ func shardsFor(maxBytes int64) int {
 
 func newShard(c *Cache, number int) *shard {
 	sh := &new(alignedShard).shard
-	sh.cache, sh.number, sh.banks = c, number, len(c.index.banks)/len(c.shards)
+	sh.cache, sh.number, sh.banks = c, number, c.index.bankCount/len(c.shards)
 	for queue := range sh.logs {
 		sh.logs[queue].queue = &c.queues[queue]
 	}
@@ -79,14 +79,15 @@ func (c *Cache) shard(hash uint64) *shard { return c.shards[hash&uint64(len(c.sh
 
 // bank returns the i-th of the index banks that belong to sh, modulo their number.
 func (sh *shard) bank(i int) *bank {
-	return &sh.cache.index.banks[(i*len(sh.cache.shards)+sh.number)&int(sh.cache.index.mask)]
+	return sh.cache.index.bank(uint64(i*len(sh.cache.shards) + sh.number))
 }
 
 func (sh *shard) purge() {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	for i := range sh.banks {
-		sh.cache.index.clear(sh.bank(i))
+	banks := sh.cache.index.banks()
+	for i := sh.number; i < len(banks); i += len(sh.cache.shards) {
+		sh.cache.index.clear(&banks[i])
 	}
 	for queue := range sh.logs {
 		for ch := range sh.logs[queue].chunks() {
@@ -95,6 +96,7 @@ func (sh *shard) purge() {
 	}
 	sh.resizeGhostsLocked(0)
 	sh.cache.hotEntries.Add(-int64(sh.hot.Entries))
+	sh.cache.countPayload(-sh.owned.Bytes - sh.hot.Bytes)
 	sh.cursor, sh.freedBytes, sh.usesSinceAging, sh.agedBanks, sh.lastSwept = evictionCursor{}, 0, 0, 0, sweepPosition{}
 	sh.owned, sh.hot = Usage{}, Usage{}
 	sh.generation++

@@ -16,17 +16,17 @@ type Stats struct {
 // Usage is the number and size of some entries of a Cache.
 type Usage struct {
 	Entries int
-	Bytes   int64 // keys, values, headers, and EntryOverhead for each
+	Bytes   int64 // keys, values, headers, and EntryOverhead for each; see Config.IgnoreOverhead
 }
 
-func (u *Usage) add(record int) {
+func (u *Usage) add(bytes int64) {
 	u.Entries++
-	u.Bytes += int64(record) + EntryOverhead
+	u.Bytes += bytes
 }
 
-func (u *Usage) remove(record int) {
+func (u *Usage) remove(bytes int64) {
 	u.Entries--
-	u.Bytes -= int64(record) + EntryOverhead
+	u.Bytes -= bytes
 }
 
 func (u *Usage) join(other Usage) {
@@ -66,5 +66,6 @@ func (c *Cache) Len() int {
 }
 
 // Bytes returns how many bytes of the budget are in use. That includes entries, dead records among
-// them, unused space, the index, ghosts and simulations.
+// them, unused space, the index, ghosts and simulations. With Config.IgnoreOverhead, it is only
+// keys and values.
 func (c *Cache) Bytes() int64 { return c.bytes() }
