@@ -68,7 +68,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	store, err := lru.New(lru.Config{MaxBytes: cfg.MaxBytes})
+	store, err := lru.New(lru.Config{MaxBytes: cfg.MaxBytes, IgnoreOverhead: cfg.IgnoreOverhead})
 	if err != nil {
 		return nil, err
 	}

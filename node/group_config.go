@@ -16,6 +16,11 @@ type GroupConfig struct {
 	// overhead and hot copies. If zero, 64 MiB.
 	MaxBytes int64
 
+	// IgnoreOverhead counts only keys and values against MaxBytes, as golang/groupcache does. The
+	// group then takes more memory than MaxBytes, and one value may take all of it. If false, a
+	// value may take half.
+	IgnoreOverhead bool
+
 	// Load reads a key's value from the origin. If Load and LoadMany are nil, there is no origin,
 	// and a key that was not Set is not found.
 	Load Loader

@@ -50,7 +50,7 @@ func CheckGroup(name string, cfg GroupConfig) error {
 	cfg = cfg.withDefaults()
 	err := cfg.validate()
 	if err == nil {
-		_, err = lru.New(lru.Config{MaxBytes: cfg.MaxBytes}) // an empty cache takes little memory
+		_, err = lru.New(lru.Config{MaxBytes: cfg.MaxBytes, IgnoreOverhead: cfg.IgnoreOverhead}) // takes little memory
 	}
 	if err != nil {
 		return fmt.Errorf("node: group %q: %w", name, err)
