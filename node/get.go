@@ -29,7 +29,7 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 	var e lru.Entry
 	held := g.store.Read(key, &e)
 	if held && g.isTrustedValue(&e) && g.needsNoRefresh(&e) {
-		if n := g.counts.gets[flight.FromLocal].add(); g.sampling.picks(n) {
+		if n := g.counts.gets.add(flight.FromLocal, 1); g.sampling.picks(n) {
 			g.sampleHit(flight.FromLocal, key)
 		}
 		return Value{Data: e.Value, TTL: g.freshFor(&e)}, nil
@@ -163,7 +163,7 @@ func (g *Group) answerFrom(e *lru.Entry, a *flight.Answer) {
 
 // countHit counts a hit, and looks at some of them more closely.
 func (g *Group) countHit(from flight.Source, key string) {
-	if n := g.counts.gets[from].add(); g.sampling.picks(n) {
+	if n := g.counts.gets.add(from, 1); g.sampling.picks(n) {
 		g.sampleHit(from, key)
 	}
 }

@@ -11,7 +11,7 @@ import (
 // groupCounts has a group's counters. Each event is counted in one place. The methods may be called
 // concurrently.
 type groupCounts struct {
-	gets              [flight.NumSources]stripes   // answered on this node
+	gets              sourceStripes                // answered on this node
 	seconds           [flight.NumSources]histogram // those of FromPeerLoad are in FromPeer
 	served            stripes                      // Gets answered to peers
 	loads, loadErrors atomic.Uint64
@@ -24,7 +24,7 @@ func (c *groupCounts) misses(from flight.Source, n uint64, took time.Duration) u
 	if n == 0 {
 		return 0
 	}
-	count := c.gets[from].addMany(n)
+	count := c.gets.add(from, n)
 	if from == flight.FromPeerLoad {
 		from = flight.FromPeer
 	}
@@ -49,6 +49,24 @@ type stripes [1 << stripeBits]struct {
 }
 
 const stripeBits = 4
+
+// sourceStripes is stripes with a counter for each source. The counters of a cell share its cache
+// line.
+type sourceStripes [1 << stripeBits]struct {
+	n [flight.NumSources]atomic.Uint64
+	_ [8 - flight.NumSources]uint64 // fills the cache line
+}
+
+// add counts n for a source, and returns the new count of the caller's cell.
+func (s *sourceStripes) add(from flight.Source, n uint64) uint64 { return s[stripe()].n[from].Add(n) }
+
+func (s *sourceStripes) sum(from flight.Source) uint64 {
+	var sum uint64
+	for i := range s {
+		sum += s[i].n[from].Load()
+	}
+	return sum
+}
 
 // add counts one, and returns the new count of the caller's cell.
 func (s *stripes) add() uint64 { return s[stripe()].n.Add(1) }

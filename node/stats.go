@@ -157,7 +157,7 @@ func (g *Group) Stats() GroupStats {
 	s := GroupStats{
 		Name:              g.name,
 		Gets:              make(map[Source]uint64, len(sources)),
-		PeerLoads:         c.gets[flight.FromPeerLoad].sum(),
+		PeerLoads:         c.gets.sum(flight.FromPeerLoad),
 		Served:            c.served.sum(),
 		OriginLoads:       c.loads.Load(),
 		OriginErrors:      c.loadErrors.Load(),
@@ -172,7 +172,7 @@ func (g *Group) Stats() GroupStats {
 		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))
 	}
 	for i, name := range sources {
-		s.Gets[name] += c.gets[i].sum()
+		s.Gets[name] += c.gets.sum(flight.Source(i))
 		if flight.Source(i) != flight.FromPeerLoad {
 			s.GetSeconds[name] = c.seconds[i].snapshot()
 		}
