@@ -70,17 +70,18 @@ const (
 type keyLengths struct{ seen atomic.Pointer[seenLengths] }
 
 // seenLengths is made when a group has its first short value. If all values are long, their average
-// is enough. It takes 68 KiB.
+// is enough. It takes 4 KiB, and 64 KiB more after the next long value.
 type seenLengths struct {
 	// short has a bit for each key whose last value was short. Keys share bits. If a bit is wrong,
 	// a long value is taken for a short one, but only once: then the key is in long.
 	short [512]atomic.Uint64
 
-	// long has the keys whose last value was long, by half of their hash. It is read only if there
-	// are any, because most reads of it would wait for memory.
-	long    [1 << 14]atomic.Uint32
-	anyLong atomic.Bool
+	// long has the keys whose last value was long, by half of their hash. It is nil as long as
+	// there are none.
+	long atomic.Pointer[[longSlots]atomic.Uint32]
 }
+
+const longSlots = 1 << 14
 
 // note notes the length of a key's value.
 func (k *keyLengths) note(hash uint64, length int) {
@@ -92,14 +93,15 @@ func (k *keyLengths) note(hash uint64, length int) {
 		k.seen.CompareAndSwap(nil, &seenLengths{})
 		seen = k.seen.Load()
 	}
-	long, name := &seen.long[hash%uint64(len(seen.long))], uint32(hash>>32)
 	if length > smallSize {
-		long.Store(name)
-		seen.anyLong.Store(true)
+		if seen.long.Load() == nil {
+			seen.long.CompareAndSwap(nil, new([longSlots]atomic.Uint32))
+		}
+		seen.long.Load()[hash%longSlots].Store(uint32(hash >> 32))
 		return
 	}
-	if seen.anyLong.Load() && long.Load() == name {
-		long.Store(0)
+	if seen.isLong(hash) {
+		seen.long.Load()[hash%longSlots].Store(0)
 	}
 	// Writing the same bit again would make processors wait for each other.
 	if word, bit := seen.shortBit(hash); word.Load()&bit == 0 {
@@ -110,12 +112,17 @@ func (k *keyLengths) note(hash uint64, length int) {
 // of reports whether a key's last value was short, and whether that is known.
 func (k *keyLengths) of(hash uint64) (short, known bool) {
 	seen := k.seen.Load()
-	if seen == nil || seen.long[hash%uint64(len(seen.long))].Load() == uint32(hash>>32) {
+	if seen == nil || seen.isLong(hash) {
 		return false, true
 	}
 	word, bit := seen.shortBit(hash)
 	short = word.Load()&bit != 0
 	return short, short
+}
+
+func (s *seenLengths) isLong(hash uint64) bool {
+	long := s.long.Load()
+	return long != nil && long[hash%longSlots].Load() == uint32(hash>>32)
 }
 
 func (s *seenLengths) shortBit(hash uint64) (word *atomic.Uint64, bit uint64) {

@@ -96,8 +96,8 @@ type Config struct {
 // concurrently.
 type Table struct {
 	cfg    Config
-	shards [shards]shard
-	unused sync.Pool // of *inline, to reuse their memory
+	shards [shards]atomic.Pointer[shard] // nil until they are used: see shard
+	unused sync.Pool                     // of *inline, to reuse their memory
 
 	removals removals // by prefix
 }
@@ -136,7 +136,15 @@ type shard struct {
 	lags        lags
 }
 
-func (t *Table) shard(hash uint64) *shard { return &t.shards[hash%shards] }
+// shard returns the shard of a hash. The numbers of the shards are hashes too. A shard is made when
+// it is first used, because a node may have thousands of groups with few keys.
+func (t *Table) shard(hash uint64) *shard {
+	at := &t.shards[hash%shards]
+	if at.Load() == nil {
+		at.CompareAndSwap(nil, new(shard))
+	}
+	return at.Load()
+}
 
 // kind tells loads from the origin and fetches from peers apart. A fetch may wait for a load, here
 // or on a peer. A load waits for no flight. So nodes cannot wait for each other, however much their

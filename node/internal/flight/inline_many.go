@@ -77,7 +77,7 @@ func (b *byShard) eachLocked(t *Table, do func(s *shard, i int)) {
 		if first == 0 {
 			continue
 		}
-		s := &t.shards[n]
+		s := t.shard(uint64(n))
 		s.mu.Lock()
 		for link := first; link != 0; link = b.next[link-1] {
 			s.underway[fetch].prefetch(b.hashes[link-1])

@@ -122,7 +122,7 @@ func (r *removals) pruneLocked(now time.Time) {
 // lately. Then it does nothing. The store's entries are removed in the background.
 func (t *Table) InvalidatePrefix(prefix string, version uint64) (first, ok bool) {
 	for i := range t.shards {
-		s := &t.shards[i]
+		s := t.shard(uint64(i))
 		s.mu.Lock()
 		defer s.mu.Unlock() // after the removal is known, so that no shard stores anything before
 	}
@@ -130,7 +130,7 @@ func (t *Table) InvalidatePrefix(prefix string, version uint64) (first, ok bool)
 		return first, ok
 	}
 	for i := range t.shards {
-		s := &t.shards[i]
+		s := t.shard(uint64(i))
 		for k := range s.underway {
 			s.underway[k].removePrefix(prefix)
 		}

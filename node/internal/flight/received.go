@@ -27,7 +27,7 @@ func (t *Table) EndHandoff() {
 
 func (t *Table) eachShard(do func(*shard)) {
 	for i := range t.shards {
-		s := &t.shards[i]
+		s := t.shard(uint64(i))
 		s.mu.Lock()
 		do(s)
 		s.mu.Unlock()

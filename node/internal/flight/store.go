@@ -169,7 +169,7 @@ func (s *shard) noteWriteLocked(version uint64) {
 // nothing any more: then everything goes.
 func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bool) {
 	for i := range t.shards {
-		s := &t.shards[i]
+		s := t.shard(uint64(i))
 		s.mu.Lock()
 		defer s.mu.Unlock() // after write has returned, so that no shard stores anything before
 		for k := range s.underway {
@@ -244,7 +244,7 @@ func (t *Table) CompleteSince(hash uint64, key string) uint64 {
 
 // LastPurge returns the version of the last purge that this node knows of; 0 if there was none.
 func (t *Table) LastPurge() uint64 {
-	s := &t.shards[0]
+	s := t.shard(0)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.minVersions.all
