@@ -15,11 +15,11 @@
 //     not its type or its end, because other callers may wait for the same load. It is never nil.
 //   - A Getter that panics fails the Get with an error.
 //   - The hot cache has copies of what is asked for often, and not of one value in ten.
-//   - CacheStats.Bytes includes the overhead of the entries. A group takes at least 2 KiB.
+//   - A full group evicts by recency and frequency, and copies take at most an eighth of it.
 //   - Keys have up to 256 KiB, and values up to 1 GiB.
 //   - The ring is this project's, and needs neither Replicas nor HashFn of HTTPPoolOptions.
 //   - Stats counts what peers have asked for within a second.
-//   - Groups and pools have goroutines, which last as long as the process.
+//   - The first load and pools start goroutines, which last as long as the process.
 //   - Mounting the pool that NewHTTPPool has registered does not panic.
 //
 // # How peers are asked

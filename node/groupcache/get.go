@@ -39,22 +39,34 @@ func (g *Group) get(ctx context.Context, key string) (node.Value, error) {
 		picker = groupPicker{p, g.name}
 	}
 	if peer, ok := picker.PickPeer(key); ok {
-		v, err := g.fetched.Get(context.WithValue(ctx, peerKey{}, peer), key)
+		v, err := g.fetched.get(context.WithValue(ctx, peerKey{}, peer), key)
 		if err == nil || ctx.Err() != nil {
 			return v, err
 		}
 	}
-	return g.main.Load().Get(ctx, key)
+	return g.getFromMain(ctx, key)
+}
+
+// getFromMain has the pool's node get a value, or the Getter if the group has no pool.
+func (g *Group) getFromMain(ctx context.Context, key string) (node.Value, error) {
+	if pooled := g.pooled.Load(); pooled != nil {
+		return pooled.Get(ctx, key)
+	}
+	return g.alone.get(ctx, key)
 }
 
 // lookup returns what this process holds.
 func (g *Group) lookup(ctx context.Context, key string) (node.Value, bool) {
-	for _, store := range []*node.Group{g.main.Load(), g.fetched} {
+	fetched := g.fetched.made.Load()
+	for _, store := range []*node.Group{g.main(), fetched} {
+		if store == nil {
+			continue
+		}
 		held, ok := store.Held(key)
 		if !ok {
 			continue
 		}
-		if held.From == node.SourceHot || store == g.fetched {
+		if held.From == node.SourceHot || store == fetched {
 			g.hotHits.Add(1)
 		}
 		v, err := store.Get(ctx, key)
@@ -66,7 +78,7 @@ func (g *Group) lookup(ctx context.Context, key string) (node.Value, bool) {
 // getFromPool has the pool's node get a value. If a peer has an error for the key, the Getter is
 // asked here: it may do better, and callers know its errors.
 func (g *Group) getFromPool(ctx context.Context, p *HTTPPool, c *call, key string) (node.Value, error) {
-	v, err := g.main.Load().Get(ctx, key)
+	v, err := g.getFromMain(ctx, key)
 	var failed *getterError
 	loadedHere, owned := c.loads.Load() > 0 || errors.As(err, &failed), p.owns(g.name, key)
 	switch {
@@ -75,7 +87,7 @@ func (g *Group) getFromPool(ctx context.Context, p *HTTPPool, c *call, key strin
 		g.Stats.PeerErrors.Add(1)
 	case err != nil:
 		g.Stats.PeerErrors.Add(1)
-		return g.alone.Get(ctx, key)
+		return g.alone.get(ctx, key)
 	case !owned:
 		g.Stats.PeerLoads.Add(1)
 		g.Stats.LoadsDeduped.Add(1)

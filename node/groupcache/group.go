@@ -1,12 +1,13 @@
 package groupcache
 
 import (
+	"cmp"
 	"context"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -32,14 +33,14 @@ type Group struct {
 	name       string
 	getter     Getter
 	cacheBytes int64
-	keeps      bool // values; false if cacheBytes is 0
+	keeps      bool // values; false if cacheBytes is 0 or negative
 
-	// main holds the keys that this process owns, and loads them. It is a group of the pool's node,
-	// which also asks the peers. Before there is a pool, it is alone.
-	main atomic.Pointer[node.Group]
+	// pooled is a group of the pool's node, which also asks the peers. It is nil before there is a
+	// pool.
+	pooled atomic.Pointer[node.Group]
 
-	alone   *node.Group // loads, and asks nobody
-	fetched *node.Group // gets values from peers that a PeerPicker names
+	alone   privateGroup // loads, and asks nobody
+	fetched privateGroup // gets values from peers that a PeerPicker names
 
 	pickerOnce sync.Once
 	picker     PeerPicker // set by pickerOnce
@@ -49,9 +50,9 @@ type Group struct {
 	forPeers call         // loads for peers that are not in Stats.Loads yet
 }
 
-// NewGroup makes a group. It keeps up to cacheBytes of values, or none if that is 0. Copies from
-// peers of a program's own PeerPicker may take an eighth more. NewGroup panics if there is a group
-// of that name, or if getter is nil.
+// NewGroup makes a group. It keeps up to cacheBytes of keys and values, or none if that is 0 or
+// negative. Copies from peers of a program's own PeerPicker may take an eighth more. NewGroup
+// panics if there is a group of that name, or if getter is nil.
 //
 // Concurrent Gets of a key share one call of the Getter, in all processes of a pool.
 func NewGroup(name string, cacheBytes int64, getter Getter) *Group {
@@ -62,15 +63,38 @@ func NewGroup(name string, cacheBytes int64, getter Getter) *Group {
 		startServer.Do(*hook)
 	}
 	g := &Group{name: name, getter: getter, cacheBytes: cacheBytes, keeps: cacheBytes > 0}
-	private := must(node.New(node.Config{}))
-	g.alone = must(private.NewGroup("loaded", g.config(cacheBytes, g.loadAlone)))
-	g.fetched = must(private.NewGroup("fetched", g.config(cacheBytes/hotShare, g.fetch)))
-	g.main.Store(g.alone)
+	g.alone.config = func() node.GroupConfig { return g.config(cacheBytes, g.loadAlone) }
+	g.fetched.config = func() node.GroupConfig { return g.config(cacheBytes/hotShare, g.fetch) }
 	register(g)
 	if hook := groupHook.Load(); hook != nil {
 		(*hook)(g)
 	}
 	return g
+}
+
+// main returns the group that holds the keys that this process owns. It returns nil if there is no
+// pool and nothing was loaded yet.
+func (g *Group) main() *node.Group { return cmp.Or(g.pooled.Load(), g.alone.made.Load()) }
+
+// A privateGroup is a group of a node without peers. It is made by its first Get, because a program
+// may have thousands of groups and use few of them.
+type privateGroup struct {
+	config func() node.GroupConfig
+	once   sync.Once
+	made   atomic.Pointer[node.Group] // set by once
+}
+
+var (
+	privateNode  = sync.OnceValue(func() *node.Node { return must(node.New(node.Config{})) })
+	privateNames atomic.Int64 // numbers the groups of privateNode
+)
+
+func (p *privateGroup) get(ctx context.Context, key string) (node.Value, error) {
+	p.once.Do(func() {
+		name := strconv.FormatInt(privateNames.Add(1), 10)
+		p.made.Store(must(privateNode().NewGroup(name, p.config())))
+	})
+	return p.made.Load().Get(ctx, key)
 }
 
 // must returns v. An error means that the machine lacks something, such as memory.
@@ -96,7 +120,7 @@ const (
 // config returns a configuration with as few limits as groupcache has.
 func (g *Group) config(bytes int64, load node.Loader) node.GroupConfig {
 	cfg := node.GroupConfig{
-		MaxBytes: max(bytes, lru.MinMaxBytes), Load: load, LoadTimeout: longTime, MaxLoads: maxLoads,
+		MaxBytes: max(bytes, 1), IgnoreOverhead: true, Load: load, LoadTimeout: longTime, MaxLoads: maxLoads,
 		MaxKeyBytes: node.MaxMaxKeyBytes, MaxValueBytes: maxValueBytes, HotTTL: 365 * 24 * time.Hour,
 	}
 	if !g.keeps {
@@ -108,9 +132,13 @@ func (g *Group) config(bytes int64, load node.Loader) node.GroupConfig {
 // joinPool has the group ask the peers of a pool. It drops what it holds, because the pool's node
 // could not remove that. A group whose name a node refuses stays alone.
 func (g *Group) joinPool(p *HTTPPool) {
-	if main, err := p.node.NewGroup(g.name, g.config(g.cacheBytes, g.load)); err == nil {
-		g.main.Store(main)
-		_ = g.alone.Purge(context.Background()) // it only fails if a peer does
+	pooled, err := p.node.NewGroup(g.name, g.config(g.cacheBytes, g.load))
+	if err != nil {
+		return
+	}
+	g.pooled.Store(pooled)
+	if alone := g.alone.made.Load(); alone != nil {
+		_ = alone.Purge(context.Background()) // it only fails if a peer does
 	}
 }
 

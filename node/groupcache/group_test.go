@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"runtime"
 	"strconv"
 	"sync"
@@ -101,7 +102,7 @@ func TestAGroupStaysWithinItsSize(t *testing.T) {
 			t.Fatalf("got %d bytes, %v", len(value), err)
 		}
 	}
-	if s := g.CacheStats(groupcache.MainCache); s.Bytes > size || s.Items < 30 || s.Items+s.Evictions != 200 {
+	if s := g.CacheStats(groupcache.MainCache); s.Bytes > size || s.Items < 60 || s.Items+s.Evictions != 200 {
 		t.Errorf("%+v", s)
 	}
 }
@@ -116,5 +117,65 @@ func TestSomeOfWhatPeersReturnIsKept(t *testing.T) {
 		if hits := s.Hot.Hits; s.Hot.Items == 0 || hits == 0 || s.Stats.PeerLoads == 0 {
 			t.Errorf("%+v", s)
 		}
+	}
+}
+
+func TestAGroupCountsOnlyKeysAndValues(t *testing.T) {
+	const keyBytes, rounds = 5, 3
+	for _, test := range []struct {
+		name             string
+		cacheBytes       int64
+		keys, valueBytes int
+		kept             bool
+	}{
+		{"one value takes all", 1 << 20, 1, 1<<20 - keyBytes, true},
+		{"one byte too many", 1 << 20, 1, 1<<20 - keyBytes + 1, false},
+		{"tiny values", 800, 100, 3, true},
+		{"empty values", 20_000 * keyBytes, 20_000, 0, true},
+		{"many shards", 16 << 20, 4 << 10, 4<<10 - keyBytes, true},
+		{"a few bytes", keyBytes + 1, 1, 1, true},
+		{"no limit", math.MaxInt64, 10, 10, true},
+		{"zero", 0, 1, 0, false},
+		{"negative", -1, 1, 0, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			g := groupcache.NewGroup(t.Name(), test.cacheBytes, zeros(test.valueBytes))
+			for i := range rounds * test.keys {
+				if value, err := get(t.Context(), g, fmt.Sprintf("%05d", i%test.keys)); len(value) != test.valueBytes || err != nil {
+					t.Fatalf("got %d bytes, %v", len(value), err)
+				}
+			}
+			loads, bytes := test.keys, test.keys*(keyBytes+test.valueBytes)
+			if !test.kept {
+				loads, bytes = rounds*test.keys, 0
+			}
+			if got, s := g.Stats.LocalLoads.Get(), g.CacheStats(groupcache.MainCache); got != int64(loads) || s.Bytes != int64(bytes) {
+				t.Errorf("%d loads and %d bytes, want %d and %d", got, s.Bytes, loads, bytes)
+			}
+		})
+	}
+}
+
+// zeros is a Getter whose values have this length.
+func zeros(length int) groupcache.GetterFunc {
+	return func(_ context.Context, _ string, dest groupcache.Sink) error {
+		return dest.SetBytes(make([]byte, length))
+	}
+}
+
+func TestAnEmptyGroupTakesLittleMemory(t *testing.T) {
+	const groups, most = 500, 16 << 10 // another test may have made a pool, whose node has each group
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	before := heap()
+	for i := range groups {
+		groupcache.NewGroup(t.Name()+strconv.Itoa(i), 1<<30, zeros(1))
+	}
+	if each := (heap() - before) / groups; each > most {
+		t.Errorf("a group takes %d bytes", each)
 	}
 }

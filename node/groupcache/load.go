@@ -49,7 +49,7 @@ func (g *Group) load(ctx context.Context, key string) (node.Value, error) {
 // loadAlone is load for a group without peers. Once there is a pool, its node keeps the values.
 func (g *Group) loadAlone(ctx context.Context, key string) (node.Value, error) {
 	v, err := g.load(ctx, key)
-	if g.main.Load() != g.alone {
+	if g.pooled.Load() != nil {
 		v.TTL = notKept
 	}
 	return v, err

@@ -3,6 +3,8 @@ package groupcache
 import (
 	"strconv"
 	"sync/atomic"
+
+	"github.com/p2pcache/p2pcache/node"
 )
 
 // AtomicInt is an int64 that is changed and read atomically.
@@ -43,7 +45,7 @@ const (
 
 // CacheStats is a snapshot of one of a group's caches.
 type CacheStats struct {
-	Bytes     int64 // of keys and values, with their overhead
+	Bytes     int64 // of keys and values
 	Items     int64
 	Gets      int64 // lookups; a Get that finds nothing looks twice, like groupcache's
 	Hits      int64
@@ -56,7 +58,7 @@ func (g *Group) CacheStats(which CacheType) CacheStats {
 	if !g.keeps || which != MainCache && which != HotCache {
 		return CacheStats{}
 	}
-	main, fetched := g.main.Load().Stats(), g.fetched.Stats()
+	main, fetched := statsOf(g.main()), statsOf(g.fetched.made.Load())
 	hits, hotHits := g.Stats.CacheHits.Get(), g.hotHits.Load()
 	s := CacheStats{
 		Bytes: main.Owned.Bytes, Items: int64(main.Owned.Entries), Evictions: int64(main.Evictions),
@@ -71,9 +73,17 @@ func (g *Group) CacheStats(which CacheType) CacheStats {
 	return s
 }
 
+// statsOf returns the stats of a group, which may be nil.
+func statsOf(g *node.Group) node.GroupStats {
+	if g == nil {
+		return node.GroupStats{}
+	}
+	return g.Stats()
+}
+
 // countServed adds to Stats what peers have asked the node for since the last call.
 func (g *Group) countServed() {
-	served := int64(g.main.Load().Stats().Served)
+	served := int64(statsOf(g.pooled.Load()).Served)
 	g.Stats.countServed(served-g.served.Swap(served), g.forPeers.loads.Swap(0))
 }
 
