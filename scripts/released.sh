@@ -1,27 +1,50 @@
 #!/usr/bin/env bash
-# Puts the source of the last release and its program, p2pcache, into a folder under bin, and prints
-# the folder's name. This tree must stay compatible with both: callers were built with the one, and
-# members of the other run beside new ones during an upgrade.
+# Puts the source of a release and its program, p2pcache, into a folder under bin, and prints the
+# folder's name, which ends with the commit. This tree must stay compatible with both: callers were
+# built with the one, and members of the other run beside new ones during an upgrade.
+#
+#   scripts/released.sh              the last release
+#   scripts/released.sh --all        all releases, one a line, the oldest first
+#   scripts/released.sh --commits    only prints their commits, and builds nothing
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 export GOTOOLCHAIN=auto
 
-readonly release=dce5e7b4b4023273a89dd64cc578bb41c44b0abc # the last release's commit: each release moves it
-readonly dir=bin/released/$release
+# The releases that this tree is compatible with, the oldest first. Each release adds its commit.
+readonly releases=(
+  dce5e7b4b4023273a89dd64cc578bb41c44b0abc
+  1f4231c813c3c7dfe81e11b94f4db5bbf3ae5222
+)
 
-if ! [ -f "$dir/go.work" ]; then
-  if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
-    echo "released.sh: the last release, commit $release, is not in this clone's history: git fetch --unshallow" >&2
+# build COMMIT makes the folder of a release unless it is there.
+build() {
+  local -r commit=$1 dir=bin/released/$1
+  if [ -f "$dir/go.work" ]; then return; fi
+  if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+    echo "released.sh: the release of commit $commit is not in this clone's history: git fetch --unshallow" >&2
     exit 1
   fi
   mkdir -p bin/released
   new=$(mktemp -d bin/released/new.XXXXXX)
   trap 'rm -rf "$new"' EXIT
-  git archive "$release" | tar -x -f - -C "$new"
+  git archive "$commit" | tar -x -f - -C "$new"
   if ! [ -f "$new/go.work" ]; then (cd "$new" && GOWORK=off go work init .); fi # or it would belong to this tree's
-  (cd "$new" && go build -o p2pcache ./cmd/p2pcache)
-  rm -rf "$dir"
-  mv "$new" "$dir" # whole, or not at all
-fi
-echo "$dir"
+  (cd "$new" && GOWORK=$PWD/go.work go build -o p2pcache ./cmd/p2pcache)
+  if ! [ -f "$dir/go.work" ]; then # another process may have been faster, and uses the folder
+    rm -rf "$dir"
+    mv "$new" "$dir" # whole, or not at all
+  fi
+  rm -rf "$new"
+}
+
+case "$*" in
+  '') chosen=("${releases[${#releases[@]} - 1]}") ;;
+  --all) chosen=("${releases[@]}") ;;
+  --commits) printf '%s\n' "${releases[@]}" && exit ;;
+  *) echo "usage: scripts/released.sh [--all | --commits]" >&2 && exit 2 ;;
+esac
+for release in "${chosen[@]}"; do
+  build "$release"
+  echo "bin/released/$release"
+done

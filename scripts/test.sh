@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks and tests everything: format, vet, staticcheck and other linters, shell scripts, known vulnerabilities, what the last release
+# Checks and tests everything: format, vet, staticcheck and other linters, shell scripts, known vulnerabilities, what the releases
 # promised, all tests, most of them under the race detector, each fuzz target for a moment, the operator's page in a browser, and a
 # cluster that is broken. Installs what it needs itself.
 #
@@ -14,6 +14,7 @@ export GOTOOLCHAIN=auto
 readonly golangci=github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
 readonly govulncheck=golang.org/x/vuln/cmd/govulncheck@v1.8.0
 readonly apidiff=golang.org/x/exp/cmd/apidiff@v0.0.0-20260908205506-85c1c2202aba
+readonly module=github.com/p2pcache/p2pcache wire=transport/internal/wire
 readonly tools=$PWD/bin/tools
 readonly fuzztime=${FUZZTIME:-3s}
 
@@ -49,7 +50,7 @@ need_file() { [ -e "$1" ] || need "$1" "$2"; }
 # packages is apt-get that asks no question, and waits while another process uses the package database.
 packages() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=600 -o Acquire::Retries=3 "$@"; }
 
-# fetch gets all that is built here: the toolchain, the modules, and the tools, which go to bin/tools.
+# fetch gets all that is built here: the toolchain, the modules, the tools, which go to bin/tools, and the releases.
 fetch() {
   local dir tool
   retry go version >/dev/null
@@ -57,6 +58,8 @@ fetch() {
     if [ -f "$dir/go.mod" ]; then (cd "$dir" && retry go mod download) || echo "not all modules of $dir can be had: what is built may not take them"; fi
   done
   for tool in "$golangci" "$govulncheck" "$apidiff"; do GOBIN=$tools retry go install "$tool"; done
+  GOWORK=off retry go mod download
+  retry scripts/released.sh --all >/dev/null
 }
 
 format() {
@@ -65,10 +68,10 @@ format() {
   [ -z "$unformatted" ] || { echo "gofmt would change: $unformatted" >&2; return 1; }
 }
 
-# vulnerabilities fails for what is found, and says so where the database cannot be asked.
+# vulnerabilities PACKAGES fails for what is found, and says so if the database cannot be asked.
 vulnerabilities() {
   local out status=0
-  out=$(bin/tools/govulncheck work 2>&1) || status=$?
+  out=$(bin/tools/govulncheck "$1" 2>&1) || status=$?
   if [ "$status" = 0 ]; then tail -n 1 <<<"$out" && return; fi
   if [ "$status" != 3 ] && grep -qE 'dial|lookup|timeout|Timeout|connection|EOF|no such host|fetching vulnerabilities' <<<"$out"; then
     echo "not checked: the vulnerability database cannot be reached"
@@ -81,33 +84,57 @@ vulnerabilities() {
 # api runs apidiff without its line about each internal package.
 api() { "$tools/apidiff" "$@" 2> >(grep -v '^Ignoring internal package' >&2); }
 
-# compatibility fails if a program that was built with the last release's packages may no longer
-# build. New names and new fields are allowed. Nobody can import what is in cmd and scripts.
-#
-# Some types of transport are now aliases of those in its package wire. apidiff takes an alias for
-# another type, so these types are compared with the ones in wire.
+# compatibility fails if a program that was built with the packages of any release may not build
+# with this tree. New names and new fields are allowed.
 compatibility() {
-  local old changes wire package
-  local -r module=github.com/p2pcache/p2pcache
-  old=$(scripts/released.sh)
-  (cd "$old" && api -m -w api "$module" && api -w transport.api "$module/transport")
-  changes=$(GOWORK=off api -m -incompatible "$old/api" "$module")
-  wire=$(api -incompatible "$old/transport.api" "$module/transport/internal/wire")
-  changes=$(
-    grep -vE ': changed from (.*) to \1$' <<<"${changes//"$module/transport/internal/wire."/}" || true
-    grep -vE '^- [A-Za-z]+: removed$|^Incompatible' <<<"$wire" || true
-  )
-  changes=$(grep -vE "^- (\./|package $module/)(cmd|scripts|node/node(prom|admin))/?" <<<"$changes" || true)
-  for package in node/nodeprom node/nodeadmin; do # they are modules of their own now
-    if ! [ -d "$old/$package" ]; then continue; fi
-    (cd "$old" && api -w package.api "$module/$package")
-    changes+=$(api -incompatible "$old/package.api" "$module/$package")
+  local releases old changes status=0
+  releases=$(scripts/released.sh --all)
+  for old in $releases; do
+    root_changes "$old" >"$old/changes.txt"
+    wire_changes "$old" >>"$old/changes.txt"
+    nested_changes "$old" >>"$old/changes.txt"
+    if changes=$(grep . "$old/changes.txt"); then
+      printf 'incompatible with the release of commit %s:\n%s\n' "${old##*/}" "$changes" >&2
+      status=1
+    else
+      echo "nothing is incompatible with the release of commit ${old##*/}"
+    fi
   done
-  if [ -n "$changes" ]; then
-    printf 'incompatible with the last release, commit %s:\n%s\n' "${old##*/}" "$changes" >&2
-    return 1
+  return "$status"
+}
+
+# root_changes RELEASE prints the incompatible changes of the root module. Nobody can import what is
+# in cmd and scripts. The nested modules and the aliases of types in wire are compared separately.
+root_changes() {
+  local changes
+  # In a workspace, apidiff would take a nested module for the root.
+  (cd "$1" && GOWORK=off retry go mod download && GOWORK=off api -m -w api "$module")
+  changes=$(GOWORK=off api -m -incompatible "$1/api" "$module")
+  grep -vE ': changed from (.*) to \1$' <<<"${changes//"$module/$wire."/}" |
+    grep -vE "^- (\./|package $module/)(cmd|scripts|node/node(prom|admin))/?" || true
+}
+
+# wire_changes RELEASE prints the incompatible changes of the types that transport has as aliases.
+# apidiff does not look into a type of another package, so it compares the package wire itself.
+wire_changes() {
+  local package=transport names='[A-Za-z]+' changes
+  if [ -d "$1/$wire" ]; then # then only the names that transport had are public
+    package=$wire
+    names=$(grep -ohE '= wire\.[A-Za-z]+' "$1"/transport/*.go | cut -d. -f2 | paste -sd '|' -)
   fi
-  echo "nothing is incompatible with the last release, commit ${old##*/}"
+  (cd "$1" && api -w package.api "$module/$package")
+  changes=$(api -allow-internal -incompatible "$1/package.api" "$module/$wire")
+  grep -E "^- (\(\*)?($names)[.:)]" <<<"$changes" | grep -vE '^- [A-Za-z]+: removed$' || true
+}
+
+# nested_changes RELEASE prints the incompatible changes of the packages that are modules of their own.
+nested_changes() {
+  local package
+  for package in node/nodeprom node/nodeadmin; do
+    if ! [ -d "$1/$package" ]; then continue; fi
+    (cd "$1" && api -w package.api "$module/$package")
+    api -incompatible "$1/package.api" "$module/$package" | sed "s|^- |- ./$package.|"
+  done
 }
 
 # fuzz gives each fuzz target some time of its own; its corpus under testdata was run by the tests already.
@@ -238,7 +265,8 @@ if [ "$(uname)" = Linux ]; then begin chaos; fi
 step "simulated clusters"
 GOGC=400 scripts/simulate.sh --histories 60 --seed 2100000
 step vulnerabilities
-vulnerabilities
+vulnerabilities work
+GOWORK=off vulnerabilities ./... # the root module alone, with the versions that an embedder gets
 step "what people install and embed"
 scripts/modules.sh
 begin page
