@@ -86,11 +86,12 @@ func newRootCommand() *cobra.Command {
 			if err := errors.Join(err, o.Validate()); err != nil {
 				return usageError{err}
 			}
-			if err := o.findReleased(cmd.Context(), chosen); err != nil {
+			releases, err := o.findReleases(cmd.Context(), chosen)
+			if err != nil {
 				return err
 			}
 			network.Isolate()
-			return o.run(cmd.Context(), chosen)
+			return o.run(cmd.Context(), scenario.ForReleases(chosen, releases))
 		},
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
@@ -136,20 +137,22 @@ func list(out io.Writer) error {
 	return w.Flush()
 }
 
-// findReleased builds the node of the last release, if a scenario needs it. That may take a
+// findReleases builds the nodes of all releases, if a scenario needs them. That may take a
 // download, which is impossible in a network namespace.
-func (o *options) findReleased(ctx context.Context, chosen []scenario.Scenario) error {
+func (o *options) findReleases(ctx context.Context, chosen []scenario.Scenario) (releases []scenario.Release, err error) {
 	if !slices.ContainsFunc(chosen, func(s scenario.Scenario) bool { return s.Released }) {
-		return nil
+		return nil, nil
 	}
-	cmd := exec.CommandContext(ctx, "scripts/released.sh")
+	cmd := exec.CommandContext(ctx, "scripts/released.sh", "--all")
 	cmd.Stderr = o.Out
-	dir, err := cmd.Output()
+	dirs, err := cmd.Output()
 	if err != nil {
-		return fmt.Errorf("the last release: %w", err)
+		return nil, fmt.Errorf("the releases: %w", err)
 	}
-	o.Released = filepath.Join(strings.TrimSpace(string(dir)), "p2pcache")
-	return nil
+	for dir := range strings.FieldsSeq(string(dirs)) {
+		releases = append(releases, scenario.Release{Commit: filepath.Base(dir), Binary: filepath.Join(dir, "p2pcache")})
+	}
+	return releases, nil
 }
 
 // run runs scenarios one after another, and prints their results.

@@ -25,6 +25,9 @@ import (
 const (
 	httpPort   = 9999
 	gossipPort = 7946
+
+	// memcachedPort is not the usual one, which a memcached on this machine may have taken.
+	memcachedPort = 11311
 )
 
 // Config is the configuration of a Cluster.
@@ -36,6 +39,8 @@ type Config struct {
 	Flags   []string // of every node
 	Network *network.Network
 	TLS     *tls.Config // to connect to the nodes; if nil, they speak plain HTTP
+
+	MemcachedGroup string // is also served by memcached's protocol; if empty, no group is
 }
 
 // Cluster is a set of nodes. It is safe for concurrent use.
@@ -82,11 +87,17 @@ func (c *Cluster) Up() []*Node {
 	return slices.DeleteFunc(c.Nodes(), func(n *Node) bool { return n.State() != Up })
 }
 
-// Targets returns the nodes that are up, for a load on a group.
+// Targets returns the nodes that are up, for a load on a group. A node that serves the group by
+// two protocols is two targets.
 func (c *Cluster) Targets(group string) (targets []load.Target) {
 	for _, n := range c.Nodes() {
-		if alive, ok := n.alive(); ok {
-			targets = append(targets, load.Target{Name: n.Name, Base: n.GroupURL(group), Alive: alive})
+		alive, memcached, ok := n.alive()
+		if !ok {
+			continue
+		}
+		targets = append(targets, load.Target{Name: n.Name, Base: n.GroupURL(group), Alive: alive})
+		if group == c.cfg.MemcachedGroup {
+			targets = append(targets, load.Target{Name: n.Name + " (memcached)", Alive: alive, Memcached: memcached})
 		}
 	}
 	return targets
@@ -107,6 +118,9 @@ func (c *Cluster) command(n *Node) *exec.Cmd {
 	}
 	for _, seed := range c.seeds(n) {
 		args = append(args, "--join", seed)
+	}
+	if group := c.cfg.MemcachedGroup; group != "" {
+		args = append(args, "--memcached", n.memcachedAddr(), "--memcached-group", group, "--memcached-insecure")
 	}
 	args = slices.Concat(args, c.cfg.Flags, n.Flags)
 	binary := c.cfg.Binary

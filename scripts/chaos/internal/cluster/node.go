@@ -15,6 +15,10 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/bradfitz/gomemcache/memcache"
+
+	"github.com/p2pcache/p2pcache/scripts/chaos/internal/load"
 )
 
 // State is the state of a node.
@@ -54,6 +58,9 @@ type Node struct {
 	process *process           // the latest; nil before the first start
 	serving context.Context    // ends when the process is killed or stopped
 	cancel  context.CancelFunc // ends serving
+
+	// memcached is made anew with serving, so that it has no connections to an earlier process.
+	memcached *memcache.Client
 }
 
 // process is one process of a node.
@@ -67,6 +74,8 @@ func (n *Node) HTTPAddr() string { return addrPort(n.ip(), httpPort) }
 
 // GossipAddr returns the host:port for gossip.
 func (n *Node) GossipAddr() string { return addrPort(n.ip(), gossipPort) }
+
+func (n *Node) memcachedAddr() string { return addrPort(n.ip(), memcachedPort) }
 
 func (n *Node) ip() netip.Addr { return n.cluster.cfg.Network.IP(n.machine) }
 
@@ -94,12 +103,12 @@ func (n *Node) State() State {
 	return n.state
 }
 
-// alive returns a context that ends when the process is killed or stopped. ok is false if clients
-// do not ask the node.
-func (n *Node) alive() (ctx context.Context, ok bool) {
+// alive returns a context that ends when the process is killed or stopped, and a client for
+// memcached's protocol. ok is false if clients do not ask the node.
+func (n *Node) alive() (ctx context.Context, memcached *memcache.Client, ok bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.serving, n.state == Up
+	return n.serving, n.memcached, n.state == Up
 }
 
 // Launch starts a process for the node. ready receives nil once the node serves, or an error if it
@@ -166,6 +175,7 @@ func (n *Node) setState(s State) {
 	}
 	if s == Up {
 		n.serving, n.cancel = context.WithCancel(context.Background())
+		n.memcached = load.NewMemcached(n.serving, n.memcachedAddr())
 	}
 	n.state = s
 }

@@ -1,5 +1,5 @@
-// Package load sends a cluster Gets over plain HTTP at a constant rate, and checks every value. It
-// does not wait for earlier replies, as independent clients do not.
+// Package load sends a cluster Gets at a constant rate, by plain HTTP or memcached's protocol, and
+// checks every value. It does not wait for earlier replies, as independent clients do not.
 package load
 
 import (
@@ -14,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/bradfitz/gomemcache/memcache"
 
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/oracle"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/timeline"
@@ -35,14 +37,16 @@ const (
 	excuseGrace = time.Second
 )
 
-// errNotFound means that the reply was 404.
+// errNotFound means that the reply was 404, or a miss in memcached's protocol.
 var errNotFound = errors.New(http.StatusText(http.StatusNotFound))
 
-// Target is a node that is asked.
+// Target is a node that is asked by one protocol.
 type Target struct {
 	Name  string
 	Base  string          // URL that keys are appended to
 	Alive context.Context // ends when the node is killed or stopped; its Gets are then lost
+
+	Memcached *memcache.Client // if nil, the protocol is HTTP
 }
 
 // Config is the configuration of a Load. It reads the first Counted keys of the oracle. It reads
@@ -61,6 +65,10 @@ type Config struct {
 	Deadline time.Duration // of a Get
 	TLS      *tls.Config   // if nil, plain HTTP
 	NoOrigin bool          // the group has no origin, so keys are set and never removed
+
+	// Commands is how many commands a second, such as add, cas and incr, go to further keys. They
+	// need a group without an origin and no TTL. If zero, there are none.
+	Commands int
 }
 
 // Load is safe for concurrent use.
@@ -73,7 +81,10 @@ type Load struct {
 	excused   atomic.Int64  // Unix time in ns; Gets that began earlier may fail
 	slowAfter atomic.Int64  // ns after which "not found" is excused; 0 if it never is
 	skipped   atomic.Int64  // Gets
-	refused   atomic.Int64  // writes
+	refused   atomic.Int64  // writes and commands
+
+	answered     atomic.Int64 // commands
+	wrongReplies atomic.Int64 // to commands
 
 	slots  chan struct{} // one for each Get in flight
 	cancel context.CancelFunc
@@ -138,6 +149,9 @@ func (l *Load) Start() {
 		for w := range writers {
 			l.work.Go(func() { l.write(ctx, w) })
 		}
+	}
+	if l.cfg.Commands > 0 {
+		l.work.Go(func() { l.sendCommands(ctx) })
 	}
 }
 
@@ -225,9 +239,17 @@ func (l *Load) get(ctx context.Context, from Target, key int) (timeline.Outcome,
 	return timeline.Served, nil
 }
 
-// do sends a request for a key. Any status except 200 and 204 is an error.
+// do reads, sets or removes a key by the target's protocol.
 func (l *Load) do(ctx context.Context, method string, to Target, key int, body []byte) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, to.Base+oracle.Key(key), bytes.NewReader(body))
+	if to.Memcached != nil {
+		return l.doMemcached(to.Memcached, method, oracle.Key(key), body)
+	}
+	return l.doHTTP(ctx, method, to.Base+oracle.Key(key), body)
+}
+
+// doHTTP sends a request. Any status except 200 and 204 is an error.
+func (l *Load) doHTTP(ctx context.Context, method, url string, body []byte) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}

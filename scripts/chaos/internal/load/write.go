@@ -63,6 +63,7 @@ func (l *Load) change(to Target, key int, set bool) bool {
 	if _, err := l.do(ctx, method, to, key, body); err != nil {
 		if to.Alive.Err() == nil {
 			l.refused.Add(1)
+			l.cfg.Timeline.Complain("%s: %s of key %s: %v", to.Name, method, oracle.Key(key), err)
 		}
 		return false
 	}
@@ -72,7 +73,7 @@ func (l *Load) change(to Target, key int, set bool) bool {
 	return true
 }
 
-// Refused returns the number of writes that a node which was alive did not confirm.
+// Refused returns the number of writes and commands that a node which was alive did not confirm.
 func (l *Load) Refused() int64 { return l.refused.Load() }
 
 // Warm requests each counted key once, from all nodes in turn. These Gets are not recorded. It

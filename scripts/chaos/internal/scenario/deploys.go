@@ -17,10 +17,6 @@ const (
 	// handOverBytes is the size of all values in the scenario "handover".
 	handOverBytes = 1 << 30
 	handOverValue = 64 << 10
-
-	// releasedPeek is how long nodes of the last release search other nodes for a value without an
-	// origin. They report "not found" if the others are slower, or if the value is being replaced.
-	releasedPeek = 250 * time.Millisecond
 )
 
 // deploys returns the scenarios in which nodes leave and join in order.
@@ -31,8 +27,8 @@ func deploys() []Scenario {
 		[]Scenario{
 			{Name: "rolling-kept", About: "the same during writes, also in a group without an origin: no write refused; no value lost",
 				noOrigin: true, writes: 20, steady: longSteady, run: rollingKept},
-			{Name: "upgrade", About: "this tree's nodes replace those of the last release one by one, and the other way round, during writes, with replicas=2 and a group without an origin: errors 0; no write refused; no value lost; one ring after each step",
-				Released: true, nodes: 3, secret: true, replicas: 2, noOrigin: true, writes: 20, run: upgrade},
+			{Name: "upgrade", About: "this tree's nodes replace those of each release one by one, and the other way round, during writes, also by memcached's protocol if the release has it, with replicas=2 and a group without an origin: errors 0; no write refused; no value lost; no wrong reply to a command; one ring after each step",
+				Released: true, nodes: 3, secret: true, replicas: 2, noOrigin: true, memcached: true, writes: 20, run: upgrade},
 		},
 		withReplicas(Scenario{Name: "join", About: "one more node joins: errors 0; at most 0.02 loads per key that moved", run: join}, ""),
 		withReplicas(Scenario{Name: "scalein", About: "half of six nodes leave at once by SIGTERM: errors 0; at most 0.02 loads per key that moved",
@@ -62,31 +58,6 @@ func rollingKept(r *Run) error {
 		return err
 	}
 	r.none("values lost", r.lost())
-	r.none("writes refused", r.refused())
-	return nil
-}
-
-func upgrade(r *Run) error {
-	lost := 0
-	for _, step := range []struct{ what, binary string }{
-		{"this tree replaces the last release", r.Binary},
-		{"the last release replaces this tree", r.Released},
-	} {
-		r.fault("%s", step.what)
-		for _, n := range r.cluster.Nodes() {
-			n.Binary = step.binary
-		}
-		r.noOrigin.ExcuseNotFound(releasedPeek)
-		if err := r.restartEach(); err != nil {
-			return err
-		}
-		if step.binary == r.Binary {
-			r.noOrigin.ExcuseNotFound(0)
-		}
-		r.runLoad()
-		lost += r.lost()
-	}
-	r.none("values lost", lost)
 	r.none("writes refused", r.refused())
 	return nil
 }

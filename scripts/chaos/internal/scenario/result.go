@@ -58,6 +58,7 @@ type Note struct {
 // Result is the result of a scenario.
 type Result struct {
 	Scenario string           `json:"scenario"`
+	Release  string           `json:"release,omitempty"` // that the nodes started with
 	About    string           `json:"about"`
 	Seed     uint64           `json:"seed"`
 	Nodes    int              `json:"nodes"`
@@ -110,7 +111,7 @@ func (r Result) Line(countsOnly bool) string {
 	}
 	f := r.Faulty
 	line := fmt.Sprintf("%s %-18s errors %d of %d, wrong %d, loads %d, p50 %s, p99 %s (steady %s), longest %s",
-		verdict, r.Scenario, f.Errors, f.Gets, f.Wrong, r.Loads, Brief(f.P50), Brief(f.P99), Brief(r.Steady.P99), Brief(f.Longest))
+		verdict, strings.TrimSpace(r.Scenario+" "+r.Release), f.Errors, f.Gets, f.Wrong, r.Loads, Brief(f.P50), Brief(f.P99), Brief(r.Steady.P99), Brief(f.Longest))
 	if r.Agree > 0 {
 		line += ", agreed after " + Brief(r.Agree)
 	}

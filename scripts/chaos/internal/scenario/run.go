@@ -3,6 +3,7 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -35,6 +36,8 @@ const (
 	noOriginKeys = 1000
 	// coldKeys is the number of keys that only the scenario itself requests.
 	coldKeys = 1000
+	// commandRate is the number of commands a second, such as add, cas and incr.
+	commandRate = 100
 
 	// getTimeout is longer than the nodes' own limit of a load, so that they report the error.
 	getTimeout = 15 * time.Second
@@ -70,12 +73,12 @@ type Run struct {
 func Execute(ctx context.Context, s Scenario, set Settings) Result {
 	began := time.Now()
 	s, set = s.withDefaults(set)
-	set.Logs = filepath.Join(set.Logs, s.Name)
+	set.Logs = filepath.Join(set.Logs, s.Name, s.release.name())
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r := &Run{Settings: set, scenario: s, ctx: ctx, random: newRandom(s.Name, set.Seed), timeline: timeline.Start(set.Out)}
 	r.client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: signersAtOnce}}
-	r.result = Result{Scenario: s.Name, About: s.About, Seed: set.Seed, Nodes: set.Nodes, Logs: set.Logs}
+	r.result = Result{Scenario: s.Name, Release: s.release.name(), About: s.About, Seed: set.Seed, Nodes: set.Nodes, Logs: set.Logs}
 	err := r.setUp()
 	if err == nil {
 		err = s.run(r)
@@ -158,13 +161,13 @@ func (r *Run) newCluster() (err error) {
 	if err != nil {
 		return err
 	}
-	binary := r.Binary
-	if s.Released {
-		binary = r.Released
+	cfg := cluster.Config{
+		Binary: cmp.Or(s.release.Binary, r.Binary), Label: r.label(), Logs: r.Logs, Group: group, Flags: flags, Network: r.net, TLS: clientTLS,
 	}
-	r.cluster = cluster.New(cluster.Config{
-		Binary: binary, Label: r.label(), Logs: r.Logs, Group: group, Flags: flags, Network: r.net, TLS: clientTLS,
-	})
+	if s.memcached {
+		cfg.MemcachedGroup = noOriginGroup
+	}
+	r.cluster = cluster.New(cfg)
 	r.newLoads(values, clientTLS)
 	return nil
 }
@@ -182,6 +185,9 @@ func (r *Run) newLoads(values *oracle.Oracle, clientTLS *tls.Config) {
 		cfg.Targets = func() []load.Target { return r.cluster.Targets(noOriginGroup) }
 		cfg.Oracle, cfg.Counted, cfg.NoOrigin = oracle.New(noOriginKeys+s.written, s.size, oracle.NoTTL), noOriginKeys, true
 		cfg.Seed++
+		if s.memcached {
+			cfg.Commands = commandRate
+		}
 		r.noOrigin = load.New(cfg)
 	}
 }
@@ -293,6 +299,11 @@ func (r *Run) conclude() error {
 	}
 	r.none("errors", r.result.Faulty.Errors)
 	r.none(wrongValues, r.result.Faulty.Wrong+r.result.Steady.Wrong)
+	if r.scenario.memcached {
+		answered, wrong := r.noOrigin.Commands()
+		r.none(fmt.Sprintf("wrong replies to %d commands", answered), int(wrong))
+		r.never("no command was answered", answered == 0)
+	}
 	crashed, err := r.cluster.Crashes()
 	for _, line := range crashed {
 		r.timeline.Complain("%s", line)

@@ -16,7 +16,9 @@ import (
 type Scenario struct {
 	Name     string
 	About    string // what happens, and what must be reached
-	Released bool   // the nodes start with the program of the last release
+	Released bool   // it runs once for each release, and the nodes start with that program
+
+	release Release // set by ForReleases
 
 	prepare func(*Run) error // runs before the steady state; may be nil
 	run     func(*Run) error // breaks the cluster and checks the figures
@@ -29,6 +31,7 @@ type Scenario struct {
 	options      string   // further options of the group, each as ",NAME=VALUE"
 	noOrigin     bool     // there is a second group, which has no origin
 	noOriginIdle bool     // and which is under no load
+	memcached    bool     // half of its load uses memcached's protocol, with all kinds of commands
 	flags        []string // further flags of each node
 	weight       int      // of the first node; if zero, 1
 	secret       bool     // the nodes share a secret, and clients have a token
@@ -96,7 +99,6 @@ func Find(names ...string) (found []Scenario, err error) {
 // Settings are the options of the command. They are the same for all scenarios.
 type Settings struct {
 	Binary   string        // the program of the nodes
-	Released string        // that of the last release; only scenarios with Released need it
 	Nodes    int           // if zero, the scenario's
 	Steady   time.Duration // how long the load runs before the fault; if zero, the scenario's
 	Duration time.Duration // how long the load runs after the fault; if zero, the scenario's

@@ -123,3 +123,18 @@ func TestEveryScenarioHasAUniqueNameAndADescription(t *testing.T) {
 		t.Error("an unknown scenario was found")
 	}
 }
+
+func TestAnUpgradeRunsForEachReleaseWithTheProtocolsThatItHas(t *testing.T) {
+	chosen, err := scenario.Find("upgrade", "herd")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for _, s := range scenario.ForReleases(chosen, []scenario.Release{{Commit: "dce5e7b4b4"}, {Commit: "1f4231c813"}}) {
+		got = append(got, s.Protocols())
+	}
+	want := "upgrade dce5e7b memcached=false, upgrade 1f4231c memcached=true, herd  memcached=false"
+	if strings.Join(got, ", ") != want {
+		t.Errorf("%q, want %s", got, want)
+	}
+}

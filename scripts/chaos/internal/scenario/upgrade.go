@@ -1,0 +1,75 @@
+//go:build linux
+
+package scenario
+
+import (
+	"strings"
+	"time"
+)
+
+const (
+	// firstRelease is the commit of the only release that lacks memcached's protocol. Other nodes
+	// refuse its writes while a node of this release is a member.
+	firstRelease = "dce5e7b"
+
+	// firstReleasePeek is how long its nodes search other nodes for a value without an origin. They
+	// report "not found" if the others are slower, or if the value is being replaced.
+	firstReleasePeek = 250 * time.Millisecond
+)
+
+// Release is an earlier release of the node.
+type Release struct {
+	Commit string
+	Binary string
+}
+
+// name returns the abbreviated commit.
+func (r Release) name() string { return r.Commit[:min(len(r.Commit), len(firstRelease))] }
+
+func (r Release) isFirst() bool { return strings.HasPrefix(r.Commit, firstRelease) }
+
+// ForReleases returns the scenarios, and those that need a release once for each release.
+func ForReleases(scenarios []Scenario, releases []Release) (all []Scenario) {
+	for _, s := range scenarios {
+		if !s.Released {
+			all = append(all, s)
+			continue
+		}
+		for _, release := range releases {
+			one := s
+			one.release, one.memcached = release, s.memcached && !release.isFirst()
+			all = append(all, one)
+		}
+	}
+	return all
+}
+
+func upgrade(r *Run) error {
+	release := r.scenario.release
+	var excused time.Duration // only while nodes of the release run
+	if release.isFirst() {
+		excused = firstReleasePeek
+	}
+	lost := 0
+	for _, step := range []struct{ what, binary string }{
+		{"this tree replaces release " + release.name(), r.Binary},
+		{"release " + release.name() + " replaces this tree", release.Binary},
+	} {
+		r.fault("%s", step.what)
+		for _, n := range r.cluster.Nodes() {
+			n.Binary = step.binary
+		}
+		r.noOrigin.ExcuseNotFound(excused)
+		if err := r.restartEach(); err != nil {
+			return err
+		}
+		if step.binary == r.Binary {
+			r.noOrigin.ExcuseNotFound(0)
+		}
+		r.runLoad()
+		lost += r.lost()
+	}
+	r.none("values lost", lost)
+	r.none("writes refused", r.refused())
+	return nil
+}
