@@ -13,15 +13,23 @@ import (
 	"unicode/utf16"
 )
 
-// releasedBinary is the path of the last release's command, which is built once.
-var releasedBinary = sync.OnceValues(func() (string, error) {
-	cmd := exec.Command("scripts/released.sh")
+// firstRelease is the commit of release 0.1.0. It lacks memcached's protocol, and takes a secret
+// file as it is.
+const firstRelease = "dce5e7b"
+
+// releasedBinaries has the path of each release's command by its short commit. They are built once.
+var releasedBinaries = sync.OnceValues(func() (map[string]string, error) {
+	cmd := exec.Command("scripts/released.sh", "--all")
 	cmd.Dir = filepath.Join("..", "..")
-	dir, err := cmd.Output()
+	dirs, err := cmd.Output()
 	if broken, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = fmt.Errorf("%w: %s", err, broken.Stderr)
 	}
-	return filepath.Join(cmd.Dir, strings.TrimSpace(string(dir)), "p2pcache"), err
+	paths := map[string]string{}
+	for dir := range strings.FieldsSeq(string(dirs)) {
+		paths[filepath.Base(dir)[:len(firstRelease)]] = filepath.Join(cmd.Dir, dir, "p2pcache")
+	}
+	return paths, err
 })
 
 // utf16Text returns text in UTF-16 with a byte order mark, as Windows saves it.
@@ -33,10 +41,119 @@ func utf16Text(text string) string {
 	return string(b)
 }
 
-// TestASecretFileThatTheLastReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade follows the steps that
+// TestValuesSurviveAnUpgradeFromEachReleaseAndBack replaces one process after another. After each
+// step, every process writes a value, and every process reads all values so far.
+func TestValuesSurviveAnUpgradeFromEachReleaseAndBack(t *testing.T) {
+	releases, err := releasedBinaries()
+	if err != nil {
+		t.Fatal(err)
+	}
+	current, err := binary()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for commit, old := range releases {
+		t.Run(commit, func(t *testing.T) {
+			t.Parallel()
+			k := mixedCluster{t: t, first: commit == firstRelease, secret: file(t, "secret", "Zm9vYmFyYmF6cXV4Zm9vYmFyYmF6\n")}
+			for range 3 {
+				k.start(old)
+			}
+			k.write()
+			for _, path := range []string{current, old} {
+				for range 3 {
+					k.stopOldest()
+					k.start(path)
+					k.write()
+					k.read()
+				}
+			}
+		})
+	}
+}
+
+// mixedCluster is a cluster whose processes may be of different releases.
+type mixedCluster struct {
+	t      *testing.T
+	first  bool       // some processes may be of the first release
+	secret string     // a file
+	nodes  []*process // the oldest first
+	keys   []string   // that were written; each is its own value
+}
+
+func (k *mixedCluster) start(path string) {
+	args := []string{slowSuspicion, "--group", "notes=1MiB,hot-ttl=0,replicas=2", "--secret-file", k.secret}
+	if !k.first {
+		args = append(args, memcached)
+	}
+	if len(k.nodes) > 0 {
+		args = append(args, "--join", k.nodes[0].gossip)
+	}
+	p, out := launchBinary(k.t, path, args...)
+	p.awaitReady(out)
+	k.nodes = append(k.nodes, p)
+	awaitAgreement(k.t, waitTimeout, k.nodes...)
+}
+
+func (k *mixedCluster) stopOldest() {
+	k.nodes[0].signal(syscall.SIGTERM)
+	if code := k.nodes[0].exitCode(); code != 0 {
+		k.t.Errorf("exit %d, want 0", code)
+	}
+	k.nodes = k.nodes[1:]
+}
+
+func (k *mixedCluster) newKey() string {
+	k.keys = append(k.keys, fmt.Sprint("key", len(k.keys)))
+	return k.keys[len(k.keys)-1]
+}
+
+// write writes a new key at each process by each protocol.
+func (k *mixedCluster) write() {
+	for _, p := range k.nodes {
+		key := k.newKey()
+		if r, err := p.do(http.MethodPut, value("notes", key), key); err != nil || r.code != http.StatusNoContent {
+			k.t.Fatalf("PUT: %v, %v", r, err)
+		}
+		if k.first {
+			continue
+		}
+		key = k.newKey()
+		add := fmt.Sprintf("add %s 0 0 %d\r\n%[1]s\r\n", key, len(key))
+		if err := p.memcachedClient().ask(add+add, "STORED\r\nNOT_STORED\r\n"); err != nil {
+			k.t.Fatal(err)
+		}
+	}
+}
+
+// read reads all keys at each process by each protocol.
+func (k *mixedCluster) read() {
+	for _, p := range k.nodes {
+		for _, key := range k.keys {
+			if k.first { // it says "not found" if another member takes 250ms to answer
+				eventually(k.t, waitTimeout, key+" is found", func() bool {
+					r, err := p.do(http.MethodGet, value("notes", key), "")
+					return err != nil || r.code != http.StatusNotFound
+				})
+			}
+			p.want(value("notes", key), reply{http.StatusOK, key})
+		}
+		if k.first {
+			continue
+		}
+		client := p.memcachedClient()
+		for _, key := range k.keys {
+			if err := client.ask("get "+key+"\r\n", valueReply(key, key)); err != nil {
+				k.t.Fatal(err)
+			}
+		}
+	}
+}
+
+// TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade follows the steps that
 // the changelog gives for such files. No request may fail.
-func TestASecretFileThatTheLastReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade(t *testing.T) {
-	old, err := releasedBinary()
+func TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade(t *testing.T) {
+	releases, err := releasedBinaries()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +165,7 @@ func TestASecretFileThatTheLastReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade(t 
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			k := startReleased(t, old, content)
+			k := startReleased(t, releases[firstRelease], content)
 			_, stop := k.load(t)
 			defer stop()
 			for _, lines := range []string{content + "\n" + fresh, fresh + content, fresh} {
@@ -64,8 +181,7 @@ func TestASecretFileThatTheLastReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade(t 
 	}
 }
 
-// startReleased starts three processes of the last release with the same content in their secret
-// files.
+// startReleased starts three processes of a release with the same content in their secret files.
 func startReleased(t *testing.T, path, content string) (k secretCluster) {
 	for i := range 3 {
 		k.files = append(k.files, file(t, "secret", content))
