@@ -5,22 +5,25 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 usage() {
   cat <<'EOF_USAGE'
-usage: scripts/modules.sh [--update]
+usage: scripts/modules.sh [--update [VERSION] | --tags VERSION]
 
 Installs and embeds the commit that is checked out, as people do, but from a local copy of the repository. It fails if
 
-  - a program that embeds package node gets newer versions of what it uses already
-  - a package cannot be imported, the command cannot be installed, or an upgrade takes more than "go mod tidy"
-  - a module does not build with the versions that its go.mod requires
+  - a module does not build with the versions that its go.mod requires, or the tests in a clone run with other versions
   - a clone does not build without the repository's address
+  - the README's "go install" line, or its "go get" line and its program, do not work with the versions of Go that it names
+  - a package cannot be imported, or an upgrade from a release takes more than "go mod tidy"
+  - the command cannot be installed from the tags that scripts/release.sh makes
 
-  --update   let all modules require the commit that is checked out. Commit what this changes.
+  --update           let all modules require the commit that is checked out. Commit what this changes.
+  --update VERSION   let them require a version that has no tags yet. scripts/release.sh --tag does that.
+  --tags VERSION     print the names of the tags that a version needs, one for each module.
 EOF_USAGE
 }
 
 readonly module=github.com/p2pcache/p2pcache
 readonly nested=(node/nodeprom internal/pages node/nodeadmin cmd/p2pcache) # each may require those before it
-readonly released=dce5e7b4b4023273a89dd64cc578bb41c44b0abc                 # when all packages were one module
+readonly trial=v0.999.0                                                    # a version that no release has
 
 say() { printf 'modules: %s\n' "$*"; }
 
@@ -37,20 +40,60 @@ offer() {
   export GONOPROXY=$module GONOSUMDB=$module GOWORK=off GOTOOLCHAIN=auto GOFLAGS=-modcacherw GOBIN=$work/bin
 }
 
+# isolate TOOLCHAIN switches to that Go, and to a new module cache that is filled from the user's. Go never downloads a version
+# twice, so a version that is only tried must stay out of the user's cache. With -trimpath, the build cache still works.
+isolate() {
+  local root cache proxy
+  root=$(GOTOOLCHAIN=$1 go env GOROOT) cache=$(go env GOMODCACHE) proxy=$(go env GOPROXY)
+  export PATH=$root/bin:$PATH GOROOT=$root GOTOOLCHAIN=local GOFLAGS="$GOFLAGS -trimpath"
+  export GOMODCACHE=$work/cache GOPROXY=file://$cache/cache/download,$proxy
+}
+
+# tags VERSION prints the tags of a version. Go finds a nested module only by a tag that begins with its folder.
+tags() { printf '%s\n' "$1" "${nested[@]/%//$1}"; }
+
+# require DIR VERSION lets a nested module require that version of the modules before it.
+require() {
+  local other
+  go -C "$1" mod edit -require "$module@$2"
+  for other in "${nested[@]}"; do
+    if [ "$other" = "$1" ]; then break; fi
+    go -C "$1" mod edit -require "$module/$other@$2"
+  done
+  go -C "$1" mod tidy
+}
+
+# replace VERSION lets the workspace take that version of each module from its folder.
+replace() { sed -i -E "s/ v[^ ]+ => / $1 => /" go.work; }
+
 # update lets the nested modules require the commit that is checked out.
 update() {
-  local version dir other
+  local version dir
   version=$(go list -m -f '{{.Version}}' "$module@main")
-  for dir in "${nested[@]}"; do
-    go -C "$dir" mod edit -require "$module@$version"
-    for other in "${nested[@]}"; do
-      if [ "$other" = "$dir" ]; then break; fi
-      go -C "$dir" mod edit -require "$module/$other@$version"
-    done
-    go -C "$dir" mod tidy
-  done
-  sed -i -E "s/ v[^ ]+ => / $version => /" go.work
+  replace "$version"
+  for dir in "${nested[@]}"; do require "$dir" "$version"; done
   say "all modules require $version"
+}
+
+# offer_files TAG offers the files as they are now, committed or not, under a tag that only the copy has.
+offer_files() {
+  local commit
+  commit=$(git stash create)
+  git push --quiet "$work/repository" "${commit:-HEAD}:refs/tags/$1"
+}
+
+# update_to VERSION lets the nested modules require a version that has no tags yet. A module's checksum covers only its own files,
+# and each module is offered after its last change. So the checksums also hold if all tags are put on one later commit.
+update_to() {
+  local dir
+  isolate auto
+  replace "$1" # go.work is a file of the root module
+  offer_files "$1"
+  for dir in "${nested[@]}"; do
+    require "$dir" "$1"
+    offer_files "$dir/$1"
+  done
+  say "all modules require $1"
 }
 
 # program DIR IMPORT... begins a program that imports packages.
@@ -58,62 +101,50 @@ program() {
   local dir=$1
   shift
   mkdir "$dir"
-  (cd "$dir" && go mod init example.com/program 2>/dev/null)
-  import "$dir" "$@"
-}
-
-# import DIR IMPORT... lets a program import packages.
-import() {
-  local dir=$1
-  shift
+  go -C "$dir" mod init example.com/program
   printf 'package main\n\nimport (\n' >"$dir/main.go"
   printf '\t_ "%s"\n' "$@" >>"$dir/main.go"
   printf ')\n\nfunc main() {}\n' >>"$dir/main.go"
 }
 
-# These are the oldest versions that go with package node, or nearly so. Modules that it does not
-# use are as old.
-readonly used=(
-  github.com/golang/protobuf@v1.5.2
-  github.com/prometheus/client_golang@v1.11.1
-  github.com/rs/zerolog@v1.20.0
-  github.com/spf13/cobra@v1.1.3
-  github.com/stretchr/testify@v1.7.0
-  go.opentelemetry.io/otel@v1.0.0
-  golang.org/x/crypto@v0.14.0
-  golang.org/x/net@v0.16.0
-  golang.org/x/time@v0.1.0
-  google.golang.org/grpc@v1.40.0
-  google.golang.org/protobuf@v1.33.0
-)
-readonly imports=(
-  github.com/golang/protobuf/proto
-  github.com/prometheus/client_golang/prometheus
-  github.com/rs/zerolog
-  github.com/spf13/cobra
-  github.com/stretchr/testify/require
-  go.opentelemetry.io/otel
-  golang.org/x/crypto/ssh
-  golang.org/x/net/http2
-  golang.org/x/time/rate
-  google.golang.org/grpc
-  google.golang.org/protobuf/proto
-)
+# readme PATTERN prints what the README has for the group in the pattern. It fails unless all matches agree.
+readme() {
+  local found
+  found=$(tr '\n' ' ' <README.md | grep -oE "$1" | sed -E "s/$1/\\1/" | sort -u)
+  if [ -z "$found" ] || [[ $found == *$'\n'* ]]; then
+    say "README.md must have one answer for $1, and has: $found" >&2
+    return 1
+  fi
+  echo "$found"
+}
 
-# embed checks that a program keeps the versions of all its modules when it embeds a node.
+# read_readme takes the commands and the versions of Go from the README.
+# shellcheck disable=SC2016 # the backquotes are Markdown
+read_readme() {
+  install_line=$(readme '`(go install [^`]*)`')
+  get_line=$(readme '`(go get [^`]*)`')
+  needed_go=go$(readme 'needs Go ([0-9.]+) or newer').0
+  oldest_go=go$(readme 'older Go, from ([0-9.]+) on').0
+  awk '/^```/ { inside = $0 == "```go"; next } inside' README.md >"$work/readme.go"
+}
+
+# switch_go checks that the oldest Go that the README names downloads one that can install the command. It compiles
+# nothing.
+switch_go() {
+  local dry_run=${install_line/go install/go install -n}
+  (cd "$work" && GOTOOLCHAIN=$oldest_go+auto sh -c "$dry_run" 2>"$work/switch") ||
+    complain "$oldest_go does not download a Go that installs the command: $(tail -n 5 "$work/switch")"
+}
+
+# embed follows the README in a new module: its "go get" line, and then its program.
 embed() {
-  local dir=$work/embed changed
-  program "$dir" "${imports[@]}"
-  go -C "$dir" get "${used[@]}"
-  go -C "$dir" mod tidy
-  cp "$dir/go.mod" "$work/before"
-  import "$dir" "${imports[@]}" "$module/node"
-  go -C "$dir" get "$module@main"
-  go -C "$dir" mod tidy
-  go -C "$dir" build -o /dev/null .
-  changed=$(diff "$work/before" "$dir/go.mod" | grep '^<' || true)
-  if [ -n "$changed" ]; then
-    complain "a program that embeds package node no longer has these versions:"$'\n'"$changed"
+  local dir=$work/embed printed
+  mkdir "$dir"
+  go -C "$dir" mod init example.com/program
+  (cd "$dir" && sh -c "$get_line")
+  cp "$work/readme.go" "$dir/main.go"
+  if ! printed=$(go -C "$dir" run .) || [ "$printed" != 630 ]; then
+    complain "after \"$get_line\", the README's program does not print 630"
   fi
 }
 
@@ -130,22 +161,44 @@ import_all() {
   go -C "$work/all" build -o /dev/null . || complain "not all packages can be imported"
 }
 
-# upgrade checks that a program of the last release needs nothing but "go mod tidy".
+# upgrade COMMIT checks that a program of that release needs nothing but "go mod tidy".
 upgrade() {
-  program "$work/upgrade" "$module/node" "$module/node/nodeprom" "$module/node/protocodec"
-  go -C "$work/upgrade" get "$module@$released"
-  go -C "$work/upgrade" mod tidy
-  go -C "$work/upgrade" get "$module@main"
-  go -C "$work/upgrade" mod tidy
-  go -C "$work/upgrade" build -o /dev/null . || complain "a program that embeds commit $released cannot be upgraded"
+  local dir=$work/upgrade-$1 used=("$module/node" "$module/node/nodeprom" "$module/node/protocodec")
+  program "$dir" "${used[@]}"
+  go -C "$dir" get "${used[@]/%/@$1}"
+  go -C "$dir" mod tidy
+  go -C "$dir" get "$module@main"
+  go -C "$dir" mod tidy
+  go -C "$dir" build -o /dev/null . || complain "a program that embeds commit $1 cannot be upgraded"
 }
 
+# install runs the README's "go install" line.
 install() {
-  if go install "$module/cmd/p2pcache@main"; then
+  if (cd "$work" && sh -c "$install_line"); then
     say "$("$GOBIN/p2pcache" version)"
   else
-    complain "the command cannot be installed"
+    complain "\"$install_line\" fails"
   fi
+}
+
+# release makes a release in a copy of the repository. The command must then be installed by its version, with that version of all
+# our modules. It comes last, because @latest means this release from then on.
+release() {
+  local copy=$work/release others
+  git clone --quiet --branch main "$work/repository" "$copy"
+  git -C "$copy" config user.name nobody
+  git -C "$copy" config user.email nobody@localhost
+  git -C "$copy" config commit.gpgSign false
+  "$copy/scripts/release.sh" --tag "$trial" >&2
+  git -C "$copy" push --quiet --tags origin main
+  if ! go install "$module/cmd/p2pcache@$trial"; then
+    complain "the command cannot be installed from the tags of scripts/release.sh"
+    return
+  fi
+  others=$(go version -m "$GOBIN/p2pcache" | awk -v m="$module" -v v="$trial" '$1 ~ /^(mod|dep)$/ && index($2, m) == 1 && $3 != v')
+  if [ -n "$others" ]; then complain "the command of $trial is built from:"$'\n'"$others"; fi
+  [[ $("$GOBIN/p2pcache" version) == "p2pcache $trial "* ]] || complain "the command of $trial tells another version"
+  go -C "$copy/cmd/p2pcache" mod tidy -diff || complain "the checksums that scripts/release.sh commits are not those of its tags"
 }
 
 # lag says so if the command that people install has an older node than this commit.
@@ -175,6 +228,24 @@ build_alone() {
   done
 }
 
+# versions DIR prints the modules of others that a module and its tests are built from.
+versions() {
+  go -C "$1" list -deps -test -f '{{with .Module}}{{.Path}} {{.Version}}{{end}}' ./... | sed "\\#^$module#d" | sort -u
+}
+
+# same_versions checks that the workspace selects the versions that each module selects alone. Otherwise the tests would run with
+# other code than people get.
+same_versions() {
+  local dir
+  for dir in . "${nested[@]}"; do
+    versions "$dir" >"$work/alone"
+    GOWORK='' versions "$dir" >"$work/together"
+    if ! cmp --silent "$work/alone" "$work/together"; then
+      complain "$dir/go.mod has to require what the tests run with:"$'\n'"$(comm -13 "$work/alone" "$work/together")"
+    fi
+  done
+}
+
 # finish shows what the Go command said, but only after a failure.
 finish() {
   local status=$?
@@ -183,35 +254,47 @@ finish() {
 }
 
 check() {
+  local commits commit
+  read_readme
+  commits=$(scripts/released.sh --commits)
   say "each module builds with what it requires"
   build_alone
-  say "a clone has all of them"
+  say "the tests run with these versions"
+  same_versions
+  say "a clone has all modules"
   work_alone
-  say "a program that embeds a node keeps its versions"
+  lag
+  say "$oldest_go downloads a newer Go"
+  switch_go
+  isolate "$needed_go"
+  say "$needed_go builds the README's program"
   embed
+  say "$needed_go installs the command"
+  install
   say "each package can be imported"
   import_all
-  say "a program of the last release can be upgraded"
-  upgrade
-  say "the command can be installed"
-  install
-  lag
+  say "a program of each release can be upgraded"
+  for commit in $commits; do upgrade "$commit"; done
+  say "the command can be installed from the tags of a release"
+  release
   return "$failed"
 }
 
 main() {
-  local step=check
-  case ${1:-} in
-    '') ;;
-    --update) step=update ;;
-    -h | --help) usage && exit 0 ;;
+  local step
+  case $#:${1:-} in
+    0:) step=(check) ;;
+    1:--update) step=(update) ;;
+    2:--update) step=(update_to "$2") ;;
+    2:--tags) tags "$2" && exit 0 ;;
+    1:-h | 1:--help) usage && exit 0 ;;
     *) usage >&2 && exit 2 ;;
   esac
   work=$(mktemp -d)
   trap finish EXIT
   exec 2>"$work/log"
   offer
-  "$step"
+  "${step[@]}"
 }
 
 failed=0

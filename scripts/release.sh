@@ -4,6 +4,10 @@
 #
 #   scripts/release.sh              of the tag or commit that is checked out
 #   DIST=/tmp/dist scripts/release.sh
+#
+# "go install" and "go get" need a tag for each module. This makes them, and builds and pushes nothing:
+#
+#   scripts/release.sh --tag v0.2.0
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -11,6 +15,47 @@ export GOTOOLCHAIN=auto CGO_ENABLED=0 GOFLAGS=-mod=readonly
 readonly nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.43.4
 readonly platforms=${PLATFORMS:-linux/amd64 linux/arm64 darwin/amd64 darwin/arm64}
 readonly dist=${DIST:-dist}
+
+fail() {
+  echo "release.sh: $*" >&2
+  exit 2
+}
+
+# tag VERSION commits that the modules require each other in that version, and gives the commit the tags of all modules.
+tag() {
+  local -r number='(0|[1-9][0-9]*)'
+  local names name
+  # From v2 on, Go needs other module paths.
+  [[ $1 =~ ^v[01]\.$number\.$number(-[a-z]+(\.?$number)?)?$ ]] || fail "$1 is not a version below v2, such as v0.2.0 or v1.0.0-rc.1"
+  git diff --quiet HEAD || fail "commit your changes first"
+  mapfile -t names < <(scripts/modules.sh --tags "$1")
+  for name in "${names[@]}"; do
+    if git show-ref --quiet --verify "refs/tags/$name"; then fail "the tag $name exists: choose another version, or delete it if it was never pushed"; fi
+  done
+  if ! { scripts/modules.sh --update "$1" && git commit --quiet --all --allow-empty --message "all: release $1"; }; then
+    git checkout --quiet HEAD -- .
+    fail "nothing was committed or tagged"
+  fi
+  printf 'create refs/tags/%s HEAD\n' "${names[@]}" | git update-ref --stdin # all or none
+  echo "To publish $1: git push --atomic origin HEAD ${names[*]}"
+}
+
+# warn_of_missing_tags VERSION names the tags that a version lacks, for example because "git tag" made it.
+warn_of_missing_tags() {
+  local name
+  for name in $(scripts/modules.sh --tags "$1"); do
+    git show-ref --quiet --verify "refs/tags/$name" || echo "release.sh: Go also needs the tag $name: see scripts/release.sh --tag" >&2
+  done
+}
+
+case $#:${1:-} in
+  0:) ;;
+  2:--tag)
+    tag "$2"
+    exit
+    ;;
+  *) fail "usage: scripts/release.sh [--tag VERSION]" ;;
+esac
 
 # version is that of the tag. Commits after it sort between this tag and the next one:
 # 1.2.0+14.gabc1234.
@@ -20,6 +65,7 @@ if ! git diff --quiet HEAD; then
   case $version in *+*) version+=.dirty ;; *) version+=+dirty ;; esac
 fi
 revision=$(git describe --tags --exact-match --match 'v*' 2>/dev/null || git rev-parse HEAD)
+if [[ $revision == v* ]]; then warn_of_missing_tags "$revision"; fi
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct)
 export SOURCE_DATE_EPOCH
 
