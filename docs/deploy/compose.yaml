@@ -16,6 +16,7 @@ services:
     image: p2pcache
     command: [serve]
     environment:
+      P2PCACHE_CLUSTER: p2pcache # --cluster, with its default; change it only for a new cluster: members with different labels do not join
       P2PCACHE_LISTEN: 0.0.0.0:9999
       P2PCACHE_GOSSIP: 0.0.0.0:7946
       P2PCACHE_JOIN: cache:7946 # resolves to all members, and is asked again for as long as one is missing

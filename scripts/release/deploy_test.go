@@ -28,6 +28,10 @@ import (
 
 const root = "../.."
 
+// defaultCluster is the default of --cluster. Members that were started without the flag would not
+// join those with another label.
+const defaultCluster = "p2pcache"
+
 func read(t *testing.T, path string) []byte {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(root, path))
@@ -102,6 +106,16 @@ func TestTheComposeFileIsValid(t *testing.T) {
 		env = append(env, name)
 	}
 	checkSettings(t, env)
+	if label := project.Services["cache"].Environment["P2PCACHE_CLUSTER"]; label == nil || *label != defaultCluster {
+		t.Errorf("P2PCACHE_CLUSTER is not %q", defaultCluster)
+	}
+}
+
+func TestTheSettingsOfTheUnitNameTheCluster(t *testing.T) {
+	var file struct{ Cluster string }
+	if err := strict.Unmarshal(read(t, "docs/deploy/systemd/p2pcache.yaml"), &file); err != nil || file.Cluster != defaultCluster {
+		t.Errorf("got %q, %v; want %q", file.Cluster, err, defaultCluster)
+	}
 }
 
 // Every document is decoded into its type of the Kubernetes API; a field that is none is an error.
@@ -205,6 +219,11 @@ func checkMember(t *testing.T, pod corev1.PodSpec) {
 		env = append(env, variable.Name)
 	}
 	checkSettings(t, env)
+	for _, want := range []corev1.EnvVar{{Name: "P2PCACHE_REQUIRE_AUTH", Value: "true"}, {Name: "P2PCACHE_CLUSTER", Value: defaultCluster}} {
+		if !slices.Contains(member.Env, want) {
+			t.Errorf("%s is not %q", want.Name, want.Value)
+		}
+	}
 	if grace := *pod.TerminationGracePeriodSeconds; grace < 5+40+5 {
 		t.Errorf("%d s do not suffice for preStop and the drain", grace)
 	}

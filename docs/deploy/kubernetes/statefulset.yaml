@@ -43,6 +43,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # --cluster, with its default. Change it only for a new cluster: members with different labels do not join.
+            - name: P2PCACHE_CLUSTER
+              value: p2pcache
             - name: P2PCACHE_ADVERTISE
               valueFrom:
                 fieldRef:
@@ -61,6 +64,10 @@ spec:
               value: /run/secrets/p2pcache/secret
             - name: P2PCACHE_CLIENT_TOKEN_FILE # clients show it, as they do not know the secret
               value: /run/secrets/p2pcache/client-token
+            # A service mesh's sidecar may connect from 127.0.0.1, and every client would then count as local. Probes and metrics need
+            # no token. Commands in the pod need --secret-file, which P2PCACHE_SECRET_FILE gives them.
+            - name: P2PCACHE_REQUIRE_AUTH
+              value: "true"
             - name: P2PCACHE_DRAIN_TIMEOUT
               value: 40s
             - name: P2PCACHE_LOG_FORMAT

@@ -1,5 +1,6 @@
 # What `p2pcache serve` is told; `p2pcache serve --help` explains each. `p2pcache config check /etc/p2pcache/p2pcache.yaml` reads it
 # through without starting anything. The secret, one for all members, is in /etc/p2pcache/secret.
+cluster: p2pcache # --cluster, with its default; change it only for a new cluster: members with different labels do not join
 listen: 127.0.0.1:9999
 gossip: 127.0.0.1:7946
 # join: [cache-1.internal:7946, cache-2.internal:7946]
