@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/rs/zerolog"
+
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -19,6 +21,46 @@ func TestRequireAuthTakesASecretOrAToken(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.Close()
+	}
+}
+
+func TestTheLogWarnsOfATokenWithoutASecret(t *testing.T) {
+	for secret, want := range map[string]bool{"": true, "secret": false} {
+		var log strings.Builder
+		n, err := node.New(node.Config{Secret: []byte(secret), ClientToken: "t0ken", Logger: zerolog.New(zerolog.SyncWriter(&log))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		n.Close()
+		if got := strings.Contains(log.String(), "anybody can still pose as a member"); got != want {
+			t.Errorf("with the secret %q, the log says %q", secret, log.String())
+		}
+	}
+}
+
+// Members of earlier releases ask for pages like any client.
+func TestTheHostOfAnotherMemberMayBeAMember(t *testing.T) {
+	n, err := node.New(node.Config{Listen: "127.0.0.1:0", ClientToken: "t0ken"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	r := httptest.NewRequest("GET", "/", nil)
+	r.RemoteAddr = "127.0.0.6:4711"
+	if n.CheckClient(r) == nil || n.MayBeMember(r) {
+		t.Error("a stranger is let in")
+	}
+	other, err := node.New(node.Config{Listen: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	r.RemoteAddr = "127.0.0.1:4711"
+	if n.MayBeMember(r) {
+		t.Error("the node's own host counts")
+	}
+	if err := n.SetPeers("http://" + other.Self().HTTPAddr); err != nil || !n.MayBeMember(r) {
+		t.Errorf("the host of a member does not count: %v", err)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/pool"
 )
 
 // Config configures a node: how others reach it, and whom it trusts. The zero value is a node that
@@ -73,8 +74,8 @@ type Config struct {
 
 	// Secret protects the cluster. Keys that are derived from it encrypt gossip and sign requests
 	// between members. Clients must sign their requests too, unless they run on the same machine.
-	// If empty, nothing is protected, and the node refuses to bind any address but loopback unless
-	// Insecure is set.
+	// If empty, anybody can pose as a member, and the node refuses to bind any address but loopback
+	// unless Insecure is set.
 	Secret []byte
 
 	// AcceptSecrets are further secrets that the node accepts, while the cluster changes its
@@ -97,7 +98,8 @@ type Config struct {
 	ClientListen string
 
 	// ClientToken is a token that clients may send instead of a signature, as "Authorization:
-	// Bearer TOKEN". If empty, they must run on the same machine, or know Secret.
+	// Bearer TOKEN". If empty, they must run on the same machine, or know Secret. Without a Secret,
+	// clients on other machines must send the token, but anybody can pose as a member.
 	ClientToken string
 
 	// RequireAuth makes clients on the same machine send ClientToken, or know Secret, like those on
@@ -141,8 +143,9 @@ type Config struct {
 	// finish open requests. If zero, 30 s.
 	DrainTimeout time.Duration
 
-	machine machine.Machine // for simulations
-	logs    *logqueue.Queue // between the node and the Logger that it was given
+	machine   machine.Machine // for simulations
+	logs      *logqueue.Queue // between the node and the Logger that it was given
+	poolHosts func() []string // of the peers of package groupcache; nil if the node has no pool
 }
 
 // Defaults of Config.
@@ -211,4 +214,5 @@ func checkBasePath(path string) error {
 
 func init() {
 	machine.Use = func(config any, m machine.Machine) { config.(*Config).machine = m }
+	pool.Use = func(config any, hosts func() []string) { config.(*Config).poolHosts = hosts }
 }

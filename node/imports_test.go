@@ -15,12 +15,14 @@ var (
 	inTransport = []string{
 		"transport", "transport/internal/auth", "transport/internal/endpoint", "transport/internal/limits", "transport/internal/pb",
 		"transport/internal/plainhttp", "transport/internal/service", "transport/internal/session", "transport/internal/wire",
+		"internal/access",
 	}
 	inStore      = []string{"lru", "lru/internal/policy", "internal/cpu"}
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/pb"}
 	inNode       = append([]string{
 		"node", "node/internal/flight", "node/internal/gap", "node/internal/handoff", "node/internal/hlc", "node/internal/machine",
 		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "node/internal/logqueue", "hashring",
+		"node/internal/pool",
 	}, slices.Concat(inStore, inTransport, inMembership)...)
 	inPeers = append([]string{"node/internal/hlc", "hashring"}, slices.Concat(inTransport, inMembership)...)
 )
@@ -36,6 +38,7 @@ var mayImport = map[string][]string{
 	"node/internal/handoff": slices.Concat([]string{"node/internal/flight", "node/internal/peers"}, inStore, inPeers),
 	"node/internal/hlc":     {},
 	"node/internal/peers":   inPeers,
+	"node/internal/pool":    {},
 	"node/internal/task":    {},
 	"node/internal/topkeys": {},
 	"node":                  inNode,

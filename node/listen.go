@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"strconv"
 	"strings"
 )
@@ -26,6 +27,14 @@ func requireSecret(cfg Config, listener net.Listener) error {
 		}
 	}
 	return nil
+}
+
+// warnOfTokenAlone logs what a client token does not protect without a secret. With RequireAuth, no
+// member is served, so nobody can pose as one.
+func warnOfTokenAlone(cfg Config) {
+	if cfg.ClientToken != "" && len(cfg.Secret) == 0 && !cfg.RequireAuth {
+		cfg.Logger.Warn().Msg("there is a client token but no secret: anybody can still pose as a member, and needs no token then; set a secret")
+	}
 }
 
 // httpAddress returns the host:port at which others reach the node over HTTP. It is empty if they
@@ -157,6 +166,32 @@ func (n *Node) ClientAddr() string { return addrOf(n.clients) }
 // must be refused in any case: it has a wrong token, or a browser on this machine sent it for a web
 // site. Handlers in Config.Fallback can use IsLocal to protect private pages.
 func (n *Node) IsLocal(r *http.Request) (bool, error) { return n.server.IsLocal(r) }
+
+// CheckClient returns nil if the node serves the client that sent r without a signature, and
+// otherwise the reason to refuse it. Handlers in Config.Fallback can use it to ask for
+// Config.ClientToken.
+func (n *Node) CheckClient(r *http.Request) error { return n.server.CheckClient(r) }
+
+// MayBeMember reports whether a node without a Config.Secret takes the sender of r for a member: it
+// says that it is one, or comes from the host of one. That proves nothing. With a Secret, it
+// returns false.
+func (n *Node) MayBeMember(r *http.Request) bool { return n.server.MayBeMember(r) }
+
+// isMemberHost reports whether a connection comes from the host of another member, or of a peer of
+// the node's pool.
+func (n *Node) isMemberHost(from, to netip.Addr) bool {
+	var hosts []string
+	view := n.peers.View()
+	for _, m := range view.Members {
+		if m.Name != view.Me.Name {
+			hosts = append(hosts, hostOf(m.HTTPAddr), hostOf(m.GossipAddr))
+		}
+	}
+	if n.cfg.poolHosts != nil {
+		hosts = append(hosts, n.cfg.poolHosts()...)
+	}
+	return n.hosts.Contains(hosts, from, to)
+}
 
 // MaxKeyBytes implements transport.KeyLimiter.
 func (h *handler) MaxKeyBytes() int {

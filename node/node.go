@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/gap"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
@@ -56,6 +57,7 @@ type Node struct {
 	answers   answers   // to updates
 
 	pages operatorPages // of package nodeadmin
+	hosts access.Hosts  // of members
 
 	addressLost chan struct{} // closed when the machine no longer has the advertised address
 
@@ -131,6 +133,7 @@ func newNode(cfg Config, listener net.Listener) (*Node, error) {
 		return nil, err
 	}
 	warnOfReach(cfg, listener)
+	warnOfTokenAlone(cfg)
 	keys, err := newKeyring(cfg.Secret, cfg.AcceptSecrets)
 	if err != nil {
 		return nil, err
@@ -151,6 +154,7 @@ func newNode(cfg Config, listener net.Listener) (*Node, error) {
 		cfg.Fallback = &n.pages
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.hosts.Lookup, n.hosts.Go = net.DefaultResolver.LookupNetIP, n.goUntilClosed
 	n.handoff.Init()
 	n.decisions.asking = make(chan struct{}, 1)
 	n.initPeers()
@@ -161,6 +165,7 @@ func newNode(cfg Config, listener net.Listener) (*Node, error) {
 	n.server = transport.NewServer(transport.ServerConfig{
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
 		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: cfg.RequestContext, Logger: cfg.Logger,
+		IsMemberHost: n.isMemberHost, GuardWrites: cfg.poolHosts != nil,
 	})
 	keys.giveHTTP(n.server)
 	return n, nil

@@ -34,13 +34,17 @@ func (p *operatorPages) secretKeys() [][]byte {
 	return all
 }
 
+// goUntilClosed runs f with a context that ends when the node closes. It returns false, and runs
+// nothing, if the node is closed.
+func (n *Node) goUntilClosed(f func(context.Context)) bool { return n.tasks.Go(func() { f(n.ctx) }) }
+
 func init() {
 	operator.Of = func(node any) operator.Node {
 		n := node.(*Node)
 		return operator.Node{
 			Keys: n.pages.secretKeys, RequireAuth: n.cfg.RequireAuth, Logger: n.log,
 			ServeOthers: func(h http.Handler) { n.pages.handler.Store(&h) },
-			Go:          func(f func(context.Context)) bool { return n.tasks.Go(func() { f(n.ctx) }) },
+			Go:          n.goUntilClosed,
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"net"
 	"net/http"
+	"net/netip"
 
 	"github.com/rs/zerolog"
 
@@ -31,13 +32,22 @@ type ServerConfig struct {
 	// Key is what members sign requests with. If empty, requests need no signature.
 	Key []byte
 
-	// Token is what outside clients may show instead of a signature. If empty, there is none.
+	// Token is what outside clients may show instead of a signature. Without a Key, clients on
+	// other machines must show it, but anybody can pose as a member. If empty, there is none.
 	Token string
 
 	// RequireAuth demands the Token or a signature from clients on this machine too. If false, they
 	// need neither. With RequireAuth and no Key, only clients with the Token are served, because
 	// nobody can sign.
 	RequireAuth bool
+
+	// IsMemberHost reports whether a connection between two addresses comes from a member's host.
+	// It is called concurrently, and only if there is no Key. If nil, no connection does.
+	IsMemberHost func(from, to netip.Addr) bool
+
+	// GuardWrites makes a server without a Key take writes only from clients with the Token, and
+	// from members' hosts without a proxy in between. If false, all who may read may write.
+	GuardWrites bool
 
 	// TLS is the configuration for Start. If nil, it serves plain HTTP.
 	TLS *tls.Config
@@ -81,6 +91,7 @@ func NewServer(cfg ServerConfig) *Server {
 	cfg = cfg.withDefaults()
 	v := auth.NewVerifier(auth.NewKeyring(cfg.requiredKey(cfg.Key)))
 	v.Token, v.RequireAuth, v.Member = cfg.Token, cfg.RequireAuth, auth.EscapedName(cfg.Member)
+	v.IsMemberHost, v.GuardWrites, v.Groupcached = cfg.IsMemberHost, cfg.GuardWrites, cfg.GroupcacheCompat
 	ctx, end := context.WithCancel(context.Background())
 	s := &Server{cfg: cfg, end: end, service: service.New(cfg.Handler, v, cfg.RequestContext, cfg.Logger), conns: limits.NewConns(cfg.MaxConns)}
 	s.sessions = session.NewServer(ctx, s.service, s.conns)
@@ -160,4 +171,26 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.plain.Ser
 func (s *Server) IsLocal(r *http.Request) (bool, error) {
 	c, err := auth.Identify(r, s.cfg.Token)
 	return c.Local && s.service.Verifier.Admits(c), err
+}
+
+// CheckClient returns nil if a client may send r without a signature, and otherwise the reason to
+// refuse it.
+func (s *Server) CheckClient(r *http.Request) error {
+	v := s.service.Verifier
+	c, err := auth.Identify(r, v.Token)
+	switch {
+	case err != nil, v.AdmitsAll(), v.Admits(c):
+		return err
+	case v.Token == "":
+		return auth.ErrUnsigned
+	}
+	return auth.ErrNoToken
+}
+
+// MayBeMember reports whether a server without a Key takes the sender of r for a member: it says
+// that it is one, or comes from the host of one. That proves nothing. With a Key it returns false.
+func (s *Server) MayBeMember(r *http.Request) bool {
+	v := s.service.Verifier
+	c, err := auth.Identify(r, v.Token)
+	return err == nil && !v.Keyring.Current().Required() && v.MayBeMember(r, c)
 }

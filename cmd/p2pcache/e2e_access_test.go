@@ -99,6 +99,24 @@ func TestWhatComesThroughAProxyIsNotLocal(t *testing.T) {
 	}
 }
 
+func TestATokenIsEnforcedWithoutASecret(t *testing.T) {
+	t.Parallel()
+	const proxy = "Via: 1.1 proxy"
+	nodes := cluster(t, 2, "--client-token-file", file(t, "token", "t0ken\n"))
+	for _, p := range nodes {
+		for _, path := range append(protectedPaths, "/", "/debug/stats", "/debug/cluster", "/debug/hot") {
+			p.expect(http.StatusUnauthorized, path, proxy)
+			p.expect(http.StatusOK, path, proxy, "Authorization: Bearer t0ken")
+			p.expect(http.StatusOK, path)
+		}
+		for _, path := range openPaths {
+			p.expect(http.StatusOK, path, proxy)
+		}
+		p.expect(http.StatusOK, "/debug/stats", proxy, "Gocache-Hop: 1")
+		p.expect(http.StatusUnauthorized, "/debug/ring", proxy, "Gocache-Hop: 1") // no member asks for it
+	}
+}
+
 func TestABrowserThatTellsNoLanguageIsStillOne(t *testing.T) {
 	t.Parallel()
 	p := serve(t)

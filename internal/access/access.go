@@ -1,5 +1,6 @@
-// Package access decides who may see a node's pages: programs on the same machine, and clients that
-// prove that they know the cluster's secret.
+// Package access tells where a connection comes from: this machine, a proxy, or a member's host. It
+// also decides who may see a node's pages: programs on the same machine, and clients that prove
+// that they know the cluster's secret.
 package access
 
 import (
@@ -28,6 +29,9 @@ const (
 	// Challenge is the WWW-Authenticate header that asks for a signature (RFC 9110, section
 	// 11.6.1).
 	Challenge = scheme + ` realm="p2pcache"`
+
+	// TokenChallenge asks for the token of outside clients instead (RFC 6750, section 3).
+	TokenChallenge = `Bearer realm="p2pcache"`
 
 	// purpose makes this key different from all others that are derived from the secret. Package
 	// node derives the same key.

@@ -19,6 +19,13 @@ const maxPageBytes = 64 << 20
 // Client fetches pages of nodes. It is safe for concurrent use. It does not follow redirects and
 // uses no proxy, so that a server at a node's address cannot send the caller to other hosts.
 type Client struct {
+	// Token is the token of outside clients, which a Client without keys shows. If empty, it shows
+	// none. Set it before the first request.
+	Token string
+
+	// Member says that the client is a member. Without a secret, members need no token.
+	Member bool
+
 	http http.Client
 	keys *Keys
 }
@@ -61,7 +68,13 @@ func (c *Client) get(ctx context.Context, base, path string, query url.Values, s
 	if err != nil {
 		return Page{}, err
 	}
-	c.keys.Sign(req)
+	if c.Token != "" {
+		req.Header.Set("Authorization", "Bearer "+c.Token)
+	}
+	if c.Member {
+		req.Header.Set("Gocache-Hop", "1")
+	}
+	c.keys.Sign(req) // a signature replaces the token
 	reply, err := c.http.Do(req)
 	if err != nil {
 		return Page{}, err

@@ -33,16 +33,19 @@ type Node interface {
 	SignsReplies(member string) bool
 	Handler() http.Handler
 	IsLocal(r *http.Request) (bool, error) // whether r needs no signature
+	CheckClient(r *http.Request) error
+	MayBeMember(r *http.Request) bool
 }
 
 // maxLogLines limits how many lines are logged in a second. Everybody may read the metrics, and
 // errors there are logged.
 const maxLogLines = 10
 
-// Config says who may see which pages. With the zero value, everybody may see all pages except
-// profiles.
+// Config says who may see which pages. With the zero value, the node's clients may see all pages
+// except profiles.
 type Config struct {
-	// Keys protect all pages except health and metrics. If nil, no page is protected.
+	// Keys protect all pages except health and metrics. If nil, the pages are for those
+	// clients whom the node serves.
 	Keys *access.Keys
 
 	// Operator says that operators have an address of their own, which serves Pages.Operator. The
@@ -89,19 +92,20 @@ func New(cfg Config) *Pages {
 func (p *Pages) Show(n Node, log zerolog.Logger) {
 	log = log.Sample(&zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second})
 	s := &shownNode{node: n, members: access.NewClient(p.cfg.Keys, n.TLS), watch: startWatch(n), ownHot: ownHot(n)}
+	s.members.Member = true
 	public, operator := http.NewServeMux(), http.NewServeMux()
 	cluster := newCluster(p, s)
 	p.addHealth(public, operator)
 	for _, mux := range []*http.ServeMux{public, operator} {
 		mux.Handle("GET "+RingPath, p.guarded(serveRing(n)))
-		mux.Handle("GET "+StatsPath, p.guarded(serveJSON(func() Stats { return p.stats(n) })))
+		mux.Handle("GET "+StatsPath, p.forMembers(serveJSON(func() Stats { return p.stats(n) })))
 		mux.Handle("GET "+ClusterPath, p.guarded(cluster.serve))
-		mux.Handle("GET "+heldPath, p.guarded(serveHeld(n)))
+		mux.Handle("GET "+heldPath, p.forMembers(serveHeld(n)))
 		mux.Handle("GET "+KeyPath, p.guarded(cluster.serveKey))
 		mux.Handle("GET "+HotPath, p.guarded(cluster.serveHot))
-		mux.Handle("GET "+ownHotPath, p.guarded(serveJSON(s.ownHot)))
+		mux.Handle("GET "+ownHotPath, p.forMembers(serveJSON(s.ownHot)))
 		mux.Handle("GET "+HistoryPath, p.guarded(cluster.serveHistory))
-		mux.Handle("GET "+ownHistoryPath, p.guarded(serveJSON(s.watch.history.steps)))
+		mux.Handle("GET "+ownHistoryPath, p.forMembers(serveJSON(s.watch.history.steps)))
 		if p.cfg.Settings != nil {
 			mux.Handle("GET "+SettingsPath, p.guarded(serveJSON(p.cfg.Settings)))
 		}
@@ -157,16 +161,38 @@ func withCache(n Node, pages http.Handler) http.Handler {
 // guarded serves a page to clients that may see it.
 func (p *Pages) guarded(page http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		local, err := p.shown.Load().node.IsLocal(r)
-		if err == nil {
-			err = p.cfg.Keys.Allow(r, local)
-		}
-		if err != nil {
-			w.Header().Set("WWW-Authenticate", access.Challenge)
+		if challenge, err := p.check(r); err != nil {
+			w.Header().Set("WWW-Authenticate", challenge)
 			http.Error(w, err.Error(), http.StatusUnauthorized)
 			return
 		}
 		p.cfg.Keys.Answer(w, r, page)
+	})
+}
+
+// check returns why r may not see a page, or nil. It also returns the challenge for a refusal.
+func (p *Pages) check(r *http.Request) (challenge string, err error) {
+	n := p.shown.Load().node
+	if p.cfg.Keys == nil {
+		return access.TokenChallenge, n.CheckClient(r)
+	}
+	local, err := n.IsLocal(r)
+	if err == nil {
+		err = p.cfg.Keys.Allow(r, local)
+	}
+	return access.Challenge, err
+}
+
+// forMembers is guarded for a page that members ask each other for. Without a secret they cannot
+// sign, and they show no token.
+func (p *Pages) forMembers(page http.HandlerFunc) http.Handler {
+	guarded := p.guarded(page)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if n := p.shown.Load().node; p.cfg.Keys == nil && n.CheckClient(r) != nil && n.MayBeMember(r) {
+			page(w, r)
+			return
+		}
+		guarded.ServeHTTP(w, r)
 	})
 }
 

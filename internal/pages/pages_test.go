@@ -65,6 +65,9 @@ func (fake) IsLocal(r *http.Request) (bool, error) {
 	return strings.HasPrefix(r.RemoteAddr, "127."), nil
 }
 
+func (fake) CheckClient(*http.Request) error { return nil }
+func (fake) MayBeMember(*http.Request) bool  { return false }
+
 func (fake) Group(name string) (*node.Group, bool) { return nil, name == "scores" }
 
 func (f fake) Stats() node.Stats {

@@ -30,4 +30,13 @@
 // Programs may depend on plain HTTP requests. So the pool sends such requests, in groupcache's
 // protocol, if HTTPPool.Transport or HTTPPool.Context is set, if the URLs are https without a TLS
 // configuration in HTTPPoolOptions.Node, or if the process is not one of the peers itself.
+//
+// # Who may write
+//
+// Everybody who reaches the pool may read, as with golang/groupcache. Nodes also write to each
+// other, to remove keys and to hand over values. Without a Secret in HTTPPoolOptions.Node, the pool
+// takes a write only with the ClientToken, or from the address of a peer and not through a proxy.
+// So other programs on a peer's machine can write, and so can a proxy there that adds no field such
+// as X-Forwarded-For. Set a Secret if there are such programs, or if the peers connect from other
+// addresses than those in their URLs.
 package groupcache

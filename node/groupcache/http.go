@@ -15,6 +15,7 @@ import (
 // httpPeer asks a peer in groupcache's protocol.
 type httpPeer struct {
 	url       string // with the base path
+	token     string // for clients of the peer; if empty, none is sent
 	transport func(context.Context) http.RoundTripper
 }
 
@@ -25,6 +26,9 @@ func (p *httpPeer) Get(ctx context.Context, in *message.GetRequest, out *message
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url+string(path), nil)
 	if err != nil {
 		return err
+	}
+	if p.token != "" {
+		request.Header.Set("Authorization", "Bearer "+p.token)
 	}
 	sender := http.DefaultTransport
 	if p.transport != nil {

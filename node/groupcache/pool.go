@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	nodepool "github.com/p2pcache/p2pcache/node/internal/pool"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -82,15 +83,16 @@ func NewHTTPPoolOpts(self string, o *HTTPPoolOptions) *HTTPPool {
 	RegisterPeerPicker(func() PeerPicker { return p })
 	var reachable bool
 	p.self, reachable = p.memberAt(self)
-	p.node = must(node.New(p.nodeConfig(reachable)))
+	p.node = must(node.New(p.nodeConfig(self, reachable)))
 	registerPool(p)
 	p.nodeAsks.Store(true) // it may Join others
 	go p.countServed()
 	return p
 }
 
-// nodeConfig returns the configuration of the node. reachable says whether p.self is an address.
-func (p *HTTPPool) nodeConfig(reachable bool) node.Config {
+// nodeConfig returns the configuration of the node at the URL self. reachable says whether p.self
+// is an address.
+func (p *HTTPPool) nodeConfig(self string, reachable bool) node.Config {
 	cfg := p.opts.Node
 	cfg.GroupcacheCompat = len(cfg.Secret) == 0 // groupcache's peers cannot prove that they know it
 	if cfg.RequestContext == nil {
@@ -100,6 +102,8 @@ func (p *HTTPPool) nodeConfig(reachable bool) node.Config {
 		cfg.Advertise = p.self
 	}
 	cfg.BasePath = p.opts.BasePath
+	own := []string{hostOf(self)}
+	nodepool.Use(&cfg, func() []string { return slices.Concat(own, p.peers.Load().hosts) })
 	return cfg
 }
 
@@ -139,7 +143,7 @@ func (p *HTTPPool) owns(group, key string) bool {
 }
 
 // ServeHTTP implements http.Handler. It answers peers from memory or with the Getter, and asks
-// none.
+// none. Without a secret, it takes writes only from the addresses of the peers.
 func (p *HTTPPool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path, ok := strings.CutPrefix(r.URL.EscapedPath(), p.opts.BasePath)
 	if !ok || !isGet(r) {

@@ -2,6 +2,7 @@ package groupcache_test
 
 import (
 	"context"
+	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
 const keys = 100
@@ -42,6 +44,7 @@ func TestProcessesLoadEachKeyOnce(t *testing.T) {
 		"only at a path of its own":           {Mount: "/cache/"},
 		"behind a handler that cannot hijack": {Mount: "wrapped"},
 		"by the program's own transports":     {Mount: "/cache/", Sender: "me"},
+		"with a token":                        {Mount: "/cache/", Token: "t0ken"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			processes := startAll(t, 2, p)
@@ -183,5 +186,60 @@ func TestLargeValuesAndLongKeysReachPeers(t *testing.T) {
 			t.Errorf("got %d bytes, want %d", got, length)
 		}
 		p.get(t, long)
+	}
+}
+
+// status returns the status of the reply to a request with the given header fields.
+func (p *process) status(t *testing.T, method, path string, header http.Header) int {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), method, p.url+path, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Header = header
+	reply, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	reply.Body.Close()
+	return reply.StatusCode
+}
+
+func TestNobodyWritesThroughAProxy(t *testing.T) {
+	p := startAll(t, 1, program{Mount: "default"})[0]
+	for _, header := range []http.Header{{"Via": {"1.1 proxy"}}, {"X-Forwarded-For": {"127.0.0.1"}, "Gocache-Hop": {"1"}}} {
+		for request, want := range map[string]int{"PUT /k": 401, "DELETE /k": 401, "DELETE ": 401, "DELETE ?prefix=k": 401, "GET /k": 200} {
+			method, path, _ := strings.Cut(request, " ")
+			if got := p.status(t, method, "/_groupcache/letters"+path, header); got != want {
+				t.Errorf("%s with %v: got %d, want %d", request, header, got, want)
+			}
+		}
+	}
+	p.get(t, "k")
+}
+
+// The process knows itself by an address that is not this machine's, so the test is a stranger
+// until it is in the list. Nothing is sent to that address.
+func TestOnlyTheAddressesOfPeersWrite(t *testing.T) {
+	const self = "http://192.0.2.1:8000"
+	listeners, urls := listen(t, 1)
+	p := startAt(t, listeners[0], urls[0], program{Self: self, Mount: "default"})
+	for _, plain := range []bool{false, true} {
+		c := transport.NewClient(transport.ClientConfig{Addr: strings.TrimPrefix(p.url, "http://"), BasePath: "/_groupcache/", Plain: plain})
+		defer c.Close()
+		for _, step := range []struct {
+			peers  string
+			writes bool
+		}{
+			{"", false}, {"peer=http://127.0.0.1:1", true}, {"", false}, {"peer=http://localhost:1", true},
+		} {
+			p.page(t, "/set?"+step.peers)
+			for op, want := range map[transport.Op]bool{transport.Get: true, transport.Remove: step.writes} {
+				resp, err := c.Do(t.Context(), transport.Request{Op: op, Group: "letters", Key: "k", Peer: true})
+				if err != nil || (resp.Code != transport.Unauthorized) != want {
+					t.Errorf("plain %v, %q, op %d: got %v %q, %v", plain, step.peers, op, resp.Code, resp.Text, err)
+				}
+			}
+		}
 	}
 }

@@ -31,6 +31,7 @@ type program struct {
 	Sender string   // if set, HTTPPool.Transport adds it to requests, and others are refused
 	Gossip bool     // find the peers by Join, and not by Set
 	Seed   string   // the gossip address of a peer
+	Token  string   // the pool's ClientToken, if it is mounted at a path of its own
 }
 
 const environment = "GROUPCACHE_PROGRAM"
@@ -91,6 +92,7 @@ func (p program) run() error {
 			log.Print(err)
 		}
 	})
+	http.HandleFunc("/set", func(_ http.ResponseWriter, r *http.Request) { pool.Set(r.URL.Query()["peer"]...) })
 	http.HandleFunc("/leave", func(_ http.ResponseWriter, r *http.Request) {
 		if err := pool.Node().Leave(r.Context()); err != nil {
 			log.Print(err)
@@ -132,6 +134,7 @@ func (p program) serve() (*groupcache.HTTPPool, http.Handler) {
 	if p.Gossip {
 		options.Node = node.Config{Gossip: "127.0.0.1:0", GossipProfile: node.GossipLocal()}
 	}
+	options.Node.ClientToken = p.Token
 	pool := groupcache.NewHTTPPoolOpts(p.Self, options)
 	mux := http.NewServeMux()
 	mux.Handle("/", http.DefaultServeMux)
@@ -182,6 +185,12 @@ func listen(t *testing.T, n int) (listeners []*os.File, urls []string) {
 // start runs a program, and waits until it answers.
 func start(t *testing.T, listener *os.File, p program) *process {
 	t.Helper()
+	return startAt(t, listener, p.Self, p)
+}
+
+// startAt is start for a program that the test reaches at another URL than its peers do.
+func startAt(t *testing.T, listener *os.File, url string, p program) *process {
+	t.Helper()
 	text, err := json.Marshal(p)
 	if err != nil {
 		t.Fatal(err)
@@ -192,7 +201,7 @@ func start(t *testing.T, listener *os.File, p program) *process {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	started := &process{p.Self, cmd}
+	started := &process{url, cmd}
 	t.Cleanup(started.kill)
 	listener.Close() // connections are refused once the process is gone
 	started.state(t)

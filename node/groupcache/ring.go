@@ -12,6 +12,7 @@ import (
 type peerRing struct {
 	ring  *hashring.Ring
 	urls  map[string]string // by the name of the member
+	hosts []string          // of the URLs
 	nodes bool              // every URL can be that of a node
 }
 
@@ -21,10 +22,20 @@ func (p *HTTPPool) newPeerRing(peers []string) *peerRing {
 	for _, peer := range peers {
 		name, ok := p.memberAt(peer)
 		r.urls[name], r.nodes = peer, r.nodes && ok
+		r.hosts = append(r.hosts, hostOf(peer))
 		members = append(members, hashring.Member{Name: name, Weight: node.DefaultWeight})
 	}
 	r.ring = hashring.New(members...)
 	return r
+}
+
+// hostOf returns the IP address or name in a URL. It is empty if there is none.
+func hostOf(peer string) string {
+	u, err := url.Parse(peer)
+	if err != nil {
+		return ""
+	}
+	return u.Hostname()
 }
 
 // memberAt returns the name of the node at a URL, which is its host:port. If no node can have that
@@ -60,7 +71,7 @@ func (p *HTTPPool) pickPeer(group, key string) (ProtoGetter, bool) {
 	if name == p.self {
 		return nil, false
 	}
-	return &httpPeer{url: r.urls[name] + p.opts.BasePath, transport: p.Transport}, true
+	return &httpPeer{url: r.urls[name] + p.opts.BasePath, token: p.opts.Node.ClientToken, transport: p.Transport}, true
 }
 
 // groupPicker is the PeerPicker of one group of a pool.

@@ -23,8 +23,8 @@ import (
 // If Config.Secret is set, only health and metrics are for everybody. The rest is for programs on
 // the same machine, and for those who sign requests with the secret, as the tools do with
 // --secret-file. If Config.RequireAuth is set, programs on the same machine need
-// Config.ClientToken. Without a Secret, every client that reaches the mux can read and change what
-// is cached.
+// Config.ClientToken. Without a Secret, programs on other machines need the ClientToken. Without
+// either, every client that reaches the mux can read and change what is cached.
 //
 // Members ask each other for what they count. So the node then serves health and JSON on its own
 // address, too, unless Config.Fallback is set: then mount the handler there as well.

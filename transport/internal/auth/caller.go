@@ -10,33 +10,39 @@ import (
 	"net/url"
 	"strings"
 
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
-// caller is what a request shows of its sender.
-type caller struct {
+// Caller is what a request shows of its sender.
+type Caller struct {
 	Local bool // a program on this machine, without a proxy in between
 	token bool // it shows the token for outside clients
+
+	forwarded bool       // a proxy has passed the request on
+	from, to  netip.Addr // the ends of the connection
 }
 
 // Identify finds out who sent r. token is the server's token for outside clients, empty if there is
 // none. The error says why r must be refused: it shows a wrong token, or a browser on this machine
 // sent it for a foreign web page.
-func Identify(r *http.Request, token string) (caller, error) {
+func Identify(r *http.Request, token string) (Caller, error) {
 	shown, ok := tokenOf(r)
-	c := caller{Local: IsLoopback(r.RemoteAddr) && !isForwarded(r.Header), token: ok && isToken(shown, token)}
+	c := Caller{forwarded: access.IsForwarded(r.Header), token: ok && isToken(shown, token)}
+	c.from, c.to = access.Ends(r)
+	onMachine := access.IsLocal(c.from, c.to)
+	c.Local = onMachine && !c.forwarded
 	switch {
 	case ok && token != "" && !c.token:
-		return caller{}, errToken
-	case isForeignPage(r) && !c.token:
-		return caller{}, errForeignPage
+		return Caller{}, errToken
+	case onMachine && isForeignPage(r) && !c.token:
+		return Caller{}, errForeignPage
 	}
 	return c, nil
 }
 
-// isForeignPage reports whether a browser on this machine sent r for a web page that this server
-// did not serve. Clients on this machine need no secret, so such a page must not pass for one of
-// them.
+// isForeignPage reports whether a browser sent r for a web page that this server did not serve.
+// Clients on this machine need no secret, so such a page must not pass for one of them.
 //
 // A write is a foreign page's if its Origin is another site. A read or write is one, too, if the
 // page's site has a name that may belong to somebody else. An attacker can point such a name at
@@ -44,10 +50,10 @@ func Identify(r *http.Request, token string) (caller, error) {
 // fields excuse neither, because a page can add them.
 func isForeignPage(r *http.Request) bool {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
-		return mayBeBrowser(r) && IsLoopback(r.RemoteAddr) && !isOwnName((&url.URL{Host: r.Host}).Hostname())
+		return mayBeBrowser(r) && !isOwnName((&url.URL{Host: r.Host}).Hostname())
 	}
 	origin := wire.FirstValue(r.Header, "Origin") // only browsers send it
-	if origin == "" || !IsLoopback(r.RemoteAddr) {
+	if origin == "" {
 		return false
 	}
 	page, err := url.Parse(origin)
@@ -64,22 +70,6 @@ func mayBeBrowser(r *http.Request) bool { return len(r.Header["Accept-Language"]
 func isOwnName(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil || host == "localhost" || strings.HasSuffix(host, ".localhost")
-}
-
-// isForwarded reports whether a proxy has added one of its fields to a request. The client may then
-// be on any machine.
-func isForwarded(h http.Header) bool {
-	for name := range h {
-		switch name {
-		case "Forwarded", "Via", "X-Real-Ip", "X-Client-Ip", "X-Cluster-Client-Ip", "X-Original-Forwarded-For", "X-Original-Host",
-			"X-Envoy-External-Address", "True-Client-Ip", "Cf-Connecting-Ip", "Fastly-Client-Ip":
-			return true
-		}
-		if strings.HasPrefix(name, "X-Forwarded") { // X-Forwarded-For, -Host, -Proto and others
-			return true
-		}
-	}
-	return false
 }
 
 // IsLoopback reports whether addr, a host:port, is a loopback address.

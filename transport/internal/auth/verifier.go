@@ -11,6 +11,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"strconv"
 	"strings"
@@ -33,6 +34,9 @@ var (
 	ErrClientsOnly = errors.New("members are not served here: ask at the address for members")
 	errClock       = errors.New("the signature's time is off: set the clocks")
 	errToken       = errors.New("the token is wrong")
+	ErrNoToken     = errors.New("the request has no token: show the token of outside clients")
+	errNoMember    = errors.New("without a secret, only the addresses of members may write here, and not through a proxy: " +
+		"give all members a secret, or show the token of outside clients")
 )
 
 // Signer signs requests. The field Gocache-Auth is "<Unix time in ms> <session> <number>
@@ -127,8 +131,8 @@ func parseSignature(field string) (*Signature, error) {
 	return &Signature{stamp: stamp, at: time.UnixMilli(ms), session: parts[1], number: number, mac: sum}, nil
 }
 
-// Verifier checks signatures that were made with one of its keys. Without a key, every request
-// passes.
+// Verifier checks signatures that were made with one of its keys. Without a key, everybody who
+// claims to be a member passes. Clients then pass as well, unless there is a token.
 //
 // A signed write passes once, and only if it does not name another verifier as its receiver. A
 // signed read may pass again: an attacker who recorded it has seen its reply as well. Members of
@@ -141,6 +145,11 @@ type Verifier struct {
 	Token       string // for outside clients; if empty, none
 	RequireAuth bool   // clients on this machine need a signature or the token too
 	replays     *replays
+
+	// IsMemberHost reports whether a connection comes from a member's host. If nil, none does.
+	IsMemberHost func(from, to netip.Addr) bool
+	GuardWrites  bool // requests must pass CheckWriter as well
+	Groupcached  bool // members may run golang/groupcache, whose Gets look like those of clients
 }
 
 // NewVerifier returns a Verifier with a new name. The caller may set its other exported fields
@@ -160,9 +169,11 @@ func (v *Verifier) Check(r *http.Request) (*Signature, error) {
 		return nil, ErrClientsOnly
 	case err != nil && !v.decidesBySignature(r, err):
 		return nil, err
-	case !v.Keyring.Current().Required(), field == "" && !peer && v.Admits(sender):
+	case !v.Keyring.Current().Required():
+		return nil, v.checkUnsigned(r, sender)
+	case field == "" && !peer && v.Admits(sender):
 		return nil, nil
-	case field == "" && !peer && IsLoopback(r.RemoteAddr) && isForwarded(r.Header):
+	case field == "" && !peer && sender.forwarded && sender.from.IsLoopback():
 		return nil, errForwarded
 	case field == "":
 		return nil, ErrUnsigned
@@ -180,19 +191,46 @@ func (v *Verifier) Check(r *http.Request) (*Signature, error) {
 }
 
 // Admits reports whether a client needs no signature.
-func (v *Verifier) Admits(c caller) bool { return c.token || c.Local && !v.RequireAuth }
+func (v *Verifier) Admits(c Caller) bool { return c.token || c.Local && !v.RequireAuth }
+
+// AdmitsAll reports whether every client is served, whatever it shows.
+func (v *Verifier) AdmitsAll() bool { return v.Token == "" && !v.Keyring.Current().Required() }
+
+// checkUnsigned is Check for a server without a key.
+func (v *Verifier) checkUnsigned(r *http.Request, sender Caller) error {
+	switch {
+	case v.Token == "", v.Admits(sender), wire.FirstValue(r.Header, wire.HeaderPeer) != "":
+		return nil
+	case v.Groupcached && r.Method == http.MethodGet && v.MayBeMember(r, sender):
+		return nil
+	}
+	return ErrNoToken
+}
+
+// MayBeMember reports whether a server without a key takes the sender of r for a member: it says
+// that it is one, or comes from the host of one.
+func (v *Verifier) MayBeMember(r *http.Request, sender Caller) bool {
+	return !IsClientsOnly(r) && (wire.FirstValue(r.Header, wire.HeaderPeer) != "" || v.isAtMemberHost(sender))
+}
+
+func (v *Verifier) isAtMemberHost(c Caller) bool {
+	return v.IsMemberHost != nil && !c.forwarded && v.IsMemberHost(c.from, c.to)
+}
+
+// CheckWriter returns why a server with GuardWrites refuses a request that has passed the other
+// checks, or nil. A Get with a version counts as a write, because it replaces the member's value.
+func (v *Verifier) CheckWriter(c Caller, op wire.Op, version uint64) error {
+	reads := (op == wire.Get || op == wire.GetMany) && version == 0
+	if reads || c.token || v.Keyring.Current().Required() || v.isAtMemberHost(c) {
+		return nil
+	}
+	return errNoMember
+}
 
 // decidesBySignature reports whether a request with a wrong token may still pass by its signature.
 // Its sender may know the secret but have an old token.
 func (v *Verifier) decidesBySignature(r *http.Request, wrong error) bool {
 	return errors.Is(wrong, errToken) && wire.FirstValue(r.Header, wire.HeaderAuth) != "" && v.Keyring.Current().Required()
-}
-
-// AdmitsWithoutProof reports whether a client that upgrades a connection may send the requests of
-// outside clients without proving that it knows the key.
-func (v *Verifier) AdmitsWithoutProof(r *http.Request) bool {
-	sender, err := Identify(r, v.Token)
-	return err == nil && v.Admits(sender)
 }
 
 // isForReceiver reports whether a request is for this verifier, or names no receiver.

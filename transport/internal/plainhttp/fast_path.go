@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -101,7 +102,7 @@ func (c *fastConn) answerFast(b []byte) (bool, error) {
 		c.state = handedOver
 		return false, c.restoreDeadline()
 	}
-	req, resp, ok := c.server.answerFast(head, c.local)
+	req, resp, ok := c.server.answerFast(head, c.local && access.IsLocalConn(c))
 	if !ok {
 		c.state = inRequest
 		return false, nil
@@ -175,10 +176,10 @@ func (c *fastConn) CloseWrite() error {
 }
 
 // answerFast returns the reply to a fast request. It returns false if the request needs a
-// signature, or the Handler cannot answer at once.
+// signature or the token, or the Handler cannot answer at once.
 func (s *Server) answerFast(head fastRequest, local bool) (wire.Request, wire.Response, bool) {
 	t, err := wire.ParsePath(string(head.path), false)
-	if err != nil || !t.HasKey || !local && s.Verifier.Keyring.Current().Required() {
+	if err != nil || !t.HasKey || !local && !s.Verifier.AdmitsAll() {
 		return wire.Request{}, wire.Response{}, false
 	}
 	req := wire.Request{Op: wire.Get, Group: t.Group, Key: t.Key, MaxReply: maxFastValue, At: time.Now()}

@@ -117,6 +117,10 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, op wire.Op,
 		return wire.Request{}, wire.Refusal(wire.BadRequest, err)
 	}
 	sig, err := s.Verifier.Check(r)
+	if err == nil && s.Verifier.GuardWrites {
+		sender, _ := auth.Identify(r, s.Verifier.Token) // Check has judged the error
+		err = s.Verifier.CheckWriter(sender, op, req.Version)
+	}
 	if err != nil {
 		return wire.Request{}, s.Unauthorized(r, err)
 	}

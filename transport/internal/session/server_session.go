@@ -28,10 +28,11 @@ const (
 
 // access says which requests a session's client may send.
 type access struct {
-	member bool // all: it has proved that it knows the key, or there is no key
+	member bool // those of members: it has proved that it knows the key, or there is no key
 	// local is for those of outside clients: it runs on this machine, or has shown the token.
 	local       bool
 	clientsOnly bool // none of members
+	sender      auth.Caller
 }
 
 // serverSession is the server's side of a session.
@@ -75,7 +76,7 @@ type runningRequest struct {
 func newServerSession(c *upgradedConn) *serverSession {
 	s := &serverSession{
 		server: c.server, id: c.handshake.Session, conn: c.conn, in: c.in, polling: c.polling,
-		authenticated: make(chan struct{}), access: access{local: c.local, clientsOnly: c.clientsOnly},
+		authenticated: make(chan struct{}), access: access{local: c.server.Verifier.Admits(c.sender), clientsOnly: c.clientsOnly, sender: c.sender},
 		out:    newPausedCoalescer(c.conn, sendTimeout),
 		groups: map[string]string{}, running: map[uint64]runningRequest{}, lastRequest: time.Now(),
 	}
@@ -199,18 +200,33 @@ func (s *serverSession) handleRequest(in *wire.RequestFrame) bool {
 
 // checkAccess returns the reply that refuses a request, or nil if the request is allowed.
 func (s *serverSession) checkAccess(in *wire.RequestFrame) *wire.Response {
-	switch {
+	switch err := s.checkSender(in); {
 	case in.Peer && s.access.clientsOnly:
 		return wire.Refusal(wire.Unauthorized, auth.ErrClientsOnly)
-	case !s.access.member && (in.Peer || !s.access.local) && s.server.Verifier.Keyring.Current().Required():
-		s.server.Refused.Warn().Stringer("from", s.conn.RemoteAddr()).Err(auth.ErrUnsigned).Msg("request refused")
-		return wire.Refusal(wire.Unauthorized, auth.ErrUnsigned)
+	case err != nil:
+		s.server.Refused.Warn().Stringer("from", s.conn.RemoteAddr()).Err(err).Msg("request refused")
+		return wire.Refusal(wire.Unauthorized, err)
 	case !in.Op.IsKnown():
 		return wire.Refusal(wire.BadRequest, wire.ErrNoOp)
 	case len(in.Group) == 0:
 		return wire.Refusal(wire.BadRequest, wire.ErrNoGroup)
 	}
 	return nil
+}
+
+// checkSender returns why the session's client may not send a request, or nil. It is asked for each
+// request, because the members change while a session lasts.
+func (s *serverSession) checkSender(in *wire.RequestFrame) error {
+	v := s.server.Verifier
+	switch {
+	case !s.access.member && (in.Peer || !s.access.local) && v.Keyring.Current().Required():
+		return auth.ErrUnsigned
+	case s.key == nil && !in.Peer && !s.access.local && v.Token != "":
+		return auth.ErrNoToken
+	case !v.GuardWrites:
+		return nil
+	}
+	return v.CheckWriter(s.access.sender, in.Op, in.ToRequest(time.Time{}, "", "").Version)
 }
 
 // internGroup returns a group's name as a string.

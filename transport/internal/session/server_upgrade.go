@@ -48,9 +48,10 @@ func (ss *Server) Upgrade(w http.ResponseWriter, r *http.Request) *wire.Response
 		return nil
 	}
 	polling := newBusyPoll(true, &ss.received)
+	sender, _ := auth.Identify(r, ss.Verifier.Token) // an error leaves a sender without any right
 	c := &upgradedConn{
 		server: ss, conn: conn, polling: polling, in: wire.NewFrameReader(readerOf(conn, polling), limit, early), handshake: h,
-		local: ss.Verifier.AdmitsWithoutProof(r), clientsOnly: auth.IsClientsOnly(r),
+		sender: sender, clientsOnly: auth.IsClientsOnly(r),
 	}
 	if !ss.spawn(func() { defer ss.conns.EndUpgrade(); c.run(joined) }) {
 		ss.conns.EndUpgrade()
@@ -105,8 +106,8 @@ type upgradedConn struct {
 	polling     *busyPoll // of in
 	handshake   *auth.Handshake
 	keys        *auth.Keys // during the handshake
-	local       bool       // from this machine, or has shown the token
-	clientsOnly bool       // it came to a listener that does not serve members
+	sender      auth.Caller
+	clientsOnly bool // it came to a listener that does not serve members
 }
 
 // run serves the connection. joined is the session that it joins, or nil for a new one.

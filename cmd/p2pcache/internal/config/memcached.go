@@ -57,6 +57,9 @@ func (s Settings) HasPlainMemcached() bool {
 	return s.TLSFiles.Cert == "" || err == nil && addr != nil && addr.IP.IsLoopback() && !s.RequireAuth
 }
 
+// HasOnlyLocalMemcached reports whether memcached's clients must be programs on this machine.
+func (s Settings) HasOnlyLocalMemcached() bool { return !s.Memcached.insecure && s.HasPlainMemcached() }
+
 // MemcachedGroup returns the name of the group for memcached's clients. It is empty if there is no
 // such group.
 func (s Settings) MemcachedGroup() string {
