@@ -1,7 +1,10 @@
 package node_test
 
 import (
+	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -43,11 +46,12 @@ var mayImport = map[string][]string{
 	"node/internal/topkeys": {},
 	"node":                  inNode,
 	"node/groupcache":       append([]string{"node/groupcache/groupcachepb"}, inNode...),
-	"node/nodeprom":         inNode,
-	"node/nodeadmin":        append([]string{"node/nodeprom", "internal/access", "internal/pages"}, inNode...),
+	"node/nodeprom":         append([]string{"internal/metrics"}, inNode...),
+	"node/nodeadmin":        append([]string{"internal/metrics", "internal/pages"}, inNode...),
 	"internal/access":       {},
 	"internal/cpu":          {},
-	"internal/pages":        append([]string{"node/nodeprom", "internal/access"}, inNode...),
+	"internal/pages":        append([]string{"internal/metrics"}, inNode...),
+	"internal/metrics":      inNode,
 	"cmd/p2pcache":          nil, // checked by TestTheCommandUsesNodeAlone
 }
 
@@ -80,7 +84,7 @@ func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {
 // The command can do no more than any program that embeds a node. It shares the pages for operators
 // with package nodeadmin.
 func TestTheCommandUsesNodeAlone(t *testing.T) {
-	shared := []string{"node", "node/nodeadmin", "node/nodeprom", "internal/access", "internal/pages"}
+	shared := []string{"node", "node/nodeadmin", "node/nodeprom", "internal/access", "internal/pages", "internal/pages/command"}
 	for _, line := range goList(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "../cmd/p2pcache/...") {
 		for _, imported := range strings.Fields(line)[1:] {
 			inner, ours := strings.CutPrefix(imported, module)
@@ -88,6 +92,39 @@ func TestTheCommandUsesNodeAlone(t *testing.T) {
 				t.Errorf("%s imports %s", strings.Fields(line)[0], inner)
 			}
 		}
+	}
+}
+
+// muxProgram imports some packages, and prints whether http.DefaultServeMux is still empty.
+const muxProgram = `package main
+
+import (
+	"fmt"
+	"net/http"
+	"reflect"
+%s)
+
+func main() { fmt.Print(reflect.DeepEqual(http.DefaultServeMux, new(http.ServeMux))) }
+`
+
+// A program that serves http.DefaultServeMux would show such pages to everybody. The exception is
+// nodeprom: Prometheus' client imports expvar, and the docs warn of that.
+func TestImportsRegisterNothingOnTheDefaultMux(t *testing.T) {
+	var imports strings.Builder
+	for _, pkg := range goList(t, "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, module+"...") {
+		if !strings.Contains(pkg, "/internal/") && pkg != module+"node/nodeprom" {
+			fmt.Fprintf(&imports, "_ %q\n", pkg)
+		}
+	}
+	if !strings.Contains(imports.String(), "node/nodeadmin") {
+		t.Fatalf("the packages of other modules are missing:\n%s", &imports)
+	}
+	file := filepath.Join(t.TempDir(), "main.go")
+	if err := os.WriteFile(file, fmt.Appendf(nil, muxProgram, &imports), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command("go", "run", file).CombinedOutput(); err != nil || !strings.HasSuffix(string(out), "true") {
+		t.Errorf("is the mux empty? %s, %v; the program imports\n%s", out, err, &imports)
 	}
 }
 

@@ -202,7 +202,7 @@ func TestWithASecretStrangersSeeNoMoreThanHealthAndMetrics(t *testing.T) {
 }
 
 func TestTheOperatorsPagesAreOnTheOperatorsAddress(t *testing.T) {
-	p := show(t, pages.Config{Operator: true, CommandLine: os.Args}, fake{})
+	p := showExtended(t, pages.Config{Operator: true, CommandLine: os.Args}, fake{})
 	p.SetReady()
 	for path, want := range map[string]struct{ public, operator int }{
 		"/healthz": {200, 200}, "/readyz": {200, 200}, "/debug/ring": {200, 200}, "/debug/stats": {200, 200},

@@ -6,12 +6,14 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/pages/command"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -60,7 +62,7 @@ func TestMetricsTellOfTheProcessAndTheBuild(t *testing.T) {
 }
 
 func TestMetricsFollowPrometheusConventions(t *testing.T) {
-	families, err := pages.NewRegistry(fake{peer: "node2"}).Gather()
+	families, err := command.NewRegistry(fake{peer: "node2"}).Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,6 +72,29 @@ func TestMetricsFollowPrometheusConventions(t *testing.T) {
 	}
 	for _, p := range problems {
 		t.Errorf("%s: %s", p.Metric, p.Text)
+	}
+}
+
+func TestTheMetricsAreThoseOfPrometheusClient(t *testing.T) {
+	n := fake{peer: "\xff\"\\\n"}
+	own, client := show(t, pages.Config{}, n), showExtended(t, pages.Config{}, n)
+	if got, want := ours(t, own), ours(t, client); got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+	got := ask(own, http.MethodGet, "/metrics").Body.String()
+	if _, err := promlint.New(strings.NewReader(got)).Lint(); err != nil {
+		t.Errorf("the text cannot be parsed: %v", err)
+	}
+	for line := range strings.Lines(ask(client, http.MethodGet, "/metrics").Body.String()) {
+		if strings.Contains(line, "process_") && runtime.GOOS != "linux" || strings.HasPrefix(line, "# HELP") {
+			continue
+		}
+		if withoutValue := line[:strings.LastIndex(line, " ")+1]; !strings.Contains(got, "\n"+withoutValue) {
+			t.Errorf("%q is missing", line)
+		}
+		if strings.HasPrefix(line, "# TYPE") && !strings.Contains(got, line) {
+			t.Errorf("want %q", line)
+		}
 	}
 }
 

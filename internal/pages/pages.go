@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"io"
 	"net/http"
-	"net/http/pprof"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -52,7 +51,8 @@ type Config struct {
 	// web page and the metrics are then served there and not on the node's address.
 	Operator bool
 
-	// CommandLine is that of the process, without secrets. If nil, no profiles are served.
+	// CommandLine is that of the process, without secrets. If nil, no profiles are served, not even
+	// those of an Extension.
 	CommandLine []string
 
 	// Settings returns the settings of the node, without passwords. If nil, there is no page for
@@ -60,14 +60,25 @@ type Config struct {
 	Settings func() []Setting
 }
 
+// Extension has pages whose libraries register handlers on http.DefaultServeMux. This package must
+// not import those, because programs that embed a node import it.
+type Extension struct {
+	// Metrics returns the handler for /metrics. If nil, this package writes the metrics itself.
+	Metrics func(Node, zerolog.Logger) http.Handler
+
+	// Profiles are served to operators, by their paths.
+	Profiles map[string]http.HandlerFunc
+}
+
 // Pages is the handler for the paths outside of /_gocache/. It must exist before the node, because
 // the node is created with it. Until Show is called, every page returns 503. It is safe for
 // concurrent use.
 type Pages struct {
-	cfg     Config
-	started time.Time
-	shown   atomic.Pointer[shownNode] // nil until Show
-	unready atomic.Pointer[string]    // the reason that /readyz returns; nil if the node is ready
+	cfg       Config
+	extension Extension
+	started   time.Time
+	shown     atomic.Pointer[shownNode] // nil until Show
+	unready   atomic.Pointer[string]    // the reason that /readyz returns; nil if the node is ready
 }
 
 // shownNode is the node with everything that the pages need after Show.
@@ -87,6 +98,9 @@ func New(cfg Config) *Pages {
 	p.SetUnready("starting")
 	return p
 }
+
+// Extend adds the pages of e. It must be called before Show.
+func (p *Pages) Extend(e Extension) { p.extension = e }
 
 // Show makes the pages show n until Close. Errors while metrics are read are logged to log.
 func (p *Pages) Show(n Node, log zerolog.Logger) {
@@ -132,16 +146,19 @@ func (p *Pages) addHealth(muxes ...*http.ServeMux) {
 
 func (p *Pages) addOperators(mux *http.ServeMux, n Node, log zerolog.Logger) {
 	mux.Handle("GET /{$}", p.guarded(servePage(n)))
-	mux.Handle("GET /metrics", metricsHandler(n, log))
+	handler := metricsHandler
+	if p.extension.Metrics != nil {
+		handler = p.extension.Metrics
+	}
+	mux.Handle("GET /metrics", handler(n, log))
 }
 
-// addProfiles adds the profiles of the process, whose pages are those of package pprof.
+// addProfiles adds the profiles and the command line of the process.
 func addProfiles(mux *http.ServeMux, p *Pages) {
-	mux.Handle("GET /debug/pprof/", p.guarded(pprof.Index))
 	mux.Handle("GET /debug/pprof/cmdline", p.guarded(p.serveCommandLine))
-	mux.Handle("GET /debug/pprof/profile", p.guarded(pprof.Profile))
-	mux.Handle("GET /debug/pprof/symbol", p.guarded(pprof.Symbol))
-	mux.Handle("GET /debug/pprof/trace", p.guarded(pprof.Trace))
+	for path, profile := range p.extension.Profiles {
+		mux.Handle("GET "+path, p.guarded(profile))
+	}
 }
 
 // withCache serves the operators' pages, and also the node's values, so that the web page can look

@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/pages/command"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -97,6 +98,15 @@ func shown(t testing.TB) *pages.Pages { return show(t, pages.Config{}, fake{peer
 // show returns pages that show n until the test ends.
 func show(t testing.TB, cfg pages.Config, n pages.Node) *pages.Pages {
 	p := pages.New(cfg)
+	p.Show(n, zerolog.Nop())
+	t.Cleanup(p.Close)
+	return p
+}
+
+// showExtended is show with the pages of the command.
+func showExtended(t testing.TB, cfg pages.Config, n pages.Node) *pages.Pages {
+	p := pages.New(cfg)
+	command.Extend(p)
 	p.Show(n, zerolog.Nop())
 	t.Cleanup(p.Close)
 	return p

@@ -133,6 +133,14 @@ func TestTheKeysFollowTheNodesSecrets(t *testing.T) {
 	}
 }
 
+func TestTheImportRegistersNothingOnTheDefaultMux(t *testing.T) {
+	for _, path := range []string{"/", "/debug/vars", "/debug/pprof/", "/debug/pprof/cmdline"} {
+		if code, _ := ask(http.DefaultServeMux, path); code != http.StatusNotFound {
+			t.Errorf("%s: got %d", path, code)
+		}
+	}
+}
+
 func TestWithRequireAuthThePagesNeedTheToken(t *testing.T) {
 	h := nodeadmin.Handler(start(t, node.Config{RequireAuth: true, ClientToken: "t0ken"}))
 	if code, _ := ask(h, "/debug/ring", fromHere); code != http.StatusUnauthorized {

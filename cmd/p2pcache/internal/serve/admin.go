@@ -16,6 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/descriptors"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
+	"github.com/p2pcache/p2pcache/internal/pages/command"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -30,8 +31,10 @@ type adminServer struct {
 	done     sync.WaitGroup
 }
 
-// startAdmin opens the operators' address if there is one.
+// startAdmin adds the pages that only the command has, and opens the operators' address if there is
+// one.
 func (s *server) startAdmin() error {
+	command.Extend(s.pages)
 	if s.plan.Admin == "" {
 		return nil
 	}

@@ -1,0 +1,137 @@
+// Package metrics says which metrics a node has, without Prometheus' client. Package nodeprom hands
+// them to that client, and package pages writes them as text.
+package metrics
+
+import (
+	"strings"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// Desc describes a metric.
+type Desc struct {
+	Name, Help string
+	Labels     []string // their names
+}
+
+// Sink receives the values of metrics. labels are valid UTF-8, and in the order of Desc.Labels.
+type Sink interface {
+	Counter(d *Desc, value float64, labels ...string)
+	Gauge(d *Desc, value float64, labels ...string)
+	Histogram(d *Desc, h node.Histogram, labels ...string)
+}
+
+// All returns the metrics that Report reports. The caller must not change them.
+func All() []*Desc {
+	return []*Desc{
+		getsTotal, peerGetsTotal, servedTotal, originLoadsTotal, originErrorsTotal, peerRequestsTotal, cacheBytes, cacheEntries,
+		cacheMaxBytes, evictionsTotal, membersCount, ringHash, gossipRefusedTotal, getSeconds, originLoadSeconds,
+	}
+}
+
+// Report turns a snapshot of a node's counters into metrics.
+func Report(stats node.Stats, out Sink) {
+	m := reporter{out}
+	m.gauge(membersCount, float64(stats.Members))
+	m.gauge(ringHash, float64(stats.RingHash))
+	m.gossip(stats.GossipRefused)
+	for _, g := range stats.Groups {
+		m.group(g)
+	}
+}
+
+// reporter sends metrics to out.
+type reporter struct{ out Sink }
+
+func (m reporter) gossip(refused node.GossipRefused) {
+	m.counter(gossipRefusedTotal, refused.Strangers, "stranger")
+	m.counter(gossipRefusedTotal, refused.Invalid, "invalid")
+	m.counter(gossipRefusedTotal, refused.NameTaken, "name-taken")
+	m.counter(gossipRefusedTotal, refused.Excessive, "excessive")
+}
+
+func (m reporter) group(g node.GroupStats) {
+	for _, source := range sources {
+		m.counter(getsTotal, g.Gets[source], g.Name, string(source))
+		m.histogram(getSeconds, g.GetSeconds[source], g.Name, string(source))
+	}
+	m.counter(peerGetsTotal, g.Gets[node.SourcePeer]-g.PeerLoads, g.Name, "held")
+	m.counter(peerGetsTotal, g.PeerLoads, g.Name, "loaded")
+	m.counter(servedTotal, g.Served, g.Name)
+	m.counter(originLoadsTotal, g.OriginLoads, g.Name)
+	m.counter(originErrorsTotal, g.OriginErrors, g.Name)
+	m.histogram(originLoadSeconds, g.OriginLoadSeconds, g.Name)
+	for _, r := range g.PeerRequests {
+		m.counter(peerRequestsTotal, r.Count, g.Name, r.Peer, r.Code)
+	}
+	m.holding(g.Name, "owned", g.Owned)
+	m.holding(g.Name, "hot", g.Hot)
+	m.gauge(cacheMaxBytes, float64(g.MaxBytes), g.Name)
+	m.counter(evictionsTotal, g.Evictions, g.Name)
+}
+
+// sources are all sources of a Get. Each has its metrics from the start, so that a rate begins at
+// zero.
+var sources = [...]node.Source{
+	node.SourceLocal, node.SourceHot, node.SourcePeer, node.SourceOrigin, node.SourceStale,
+}
+
+func (m reporter) holding(group, kind string, h node.Holding) {
+	m.gauge(cacheBytes, float64(h.Bytes), group, kind)
+	m.gauge(cacheEntries, float64(h.Entries), group, kind)
+}
+
+func (m reporter) counter(d *Desc, n uint64, labels ...string) {
+	m.out.Counter(d, float64(n), valid(labels)...)
+}
+
+func (m reporter) gauge(d *Desc, v float64, labels ...string) { m.out.Gauge(d, v, valid(labels)...) }
+
+func (m reporter) histogram(d *Desc, h node.Histogram, labels ...string) {
+	m.out.Histogram(d, h, valid(labels)...)
+}
+
+// valid replaces bytes that Prometheus refuses. A peer chooses its own name, which may contain any
+// bytes.
+func valid(labels []string) []string {
+	for i, label := range labels {
+		labels[i] = strings.ToValidUTF8(label, "\uFFFD")
+	}
+	return labels
+}
+
+// The metrics. Scripts and dashboards depend on their names and labels.
+var (
+	getsTotal = desc("p2pcache_gets_total",
+		"Gets answered on this node, by where the answer came from.", "group", "source")
+	peerGetsTotal = desc("p2pcache_peer_gets_total",
+		"Gets answered by a peer, by whether it held the key or had to load it.", "group", "answer")
+	servedTotal = desc("p2pcache_served_total",
+		"Gets answered to peers.", "group")
+	originLoadsTotal = desc("p2pcache_origin_loads_total",
+		"Loads from the origin.", "group")
+	originErrorsTotal = desc("p2pcache_origin_errors_total",
+		"Loads that failed. A key that the origin does not have is no failure.", "group")
+	peerRequestsTotal = desc("p2pcache_peer_requests_total",
+		"Requests sent to peers, by peer and outcome.", "group", "peer", "code")
+	cacheBytes = desc("p2pcache_cache_bytes",
+		"Memory that entries take, with keys and overhead.", "group", "kind")
+	cacheEntries = desc("p2pcache_cache_entries",
+		"Entries held.", "group", "kind")
+	cacheMaxBytes = desc("p2pcache_cache_max_bytes",
+		"Memory that entries may take.", "group")
+	evictionsTotal = desc("p2pcache_evictions_total",
+		"Entries dropped for want of room.", "group")
+	membersCount = desc("p2pcache_members",
+		"Members that this node knows, itself included.")
+	ringHash = desc("p2pcache_ring_hash",
+		"Equal on nodes whose rings are equal.")
+	gossipRefusedTotal = desc("p2pcache_gossip_refused_total",
+		"Gossip that this node turned away, by why.", "reason")
+	getSeconds = desc("p2pcache_get_seconds",
+		"Time that Gets took, by where the answer came from. Local and hot hits are sampled.", "group", "source")
+	originLoadSeconds = desc("p2pcache_origin_load_seconds",
+		"Time that loads from the origin took.", "group")
+)
+
+func desc(name, help string, labels ...string) *Desc { return &Desc{name, help, labels} }

@@ -1,0 +1,60 @@
+// Package command has the pages that only the command p2pcache serves. Their libraries register
+// handlers on http.DefaultServeMux, which the command never serves. No package that other programs
+// can import may import this one.
+package command
+
+import (
+	"net/http"
+	"net/http/pprof"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/node/nodeprom"
+)
+
+// Extend adds the profiles to p, and has Prometheus' client serve its metrics. That client knows
+// the process on more systems than Linux. Call Extend before p.Show.
+func Extend(p *pages.Pages) {
+	p.Extend(pages.Extension{Metrics: metricsHandler, Profiles: map[string]http.HandlerFunc{
+		"/debug/pprof/": pprof.Index, "/debug/pprof/profile": pprof.Profile, "/debug/pprof/symbol": pprof.Symbol, "/debug/pprof/trace": pprof.Trace,
+	}})
+}
+
+// metricsHandler serves the metrics of n and of the process. It has a registry of its own, so that
+// two nodes in one process do not conflict.
+func metricsHandler(n pages.Node, log zerolog.Logger) http.Handler {
+	registry := NewRegistry(n)
+	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
+		ErrorLog:      errorLog{log},
+		ErrorHandling: promhttp.ContinueOnError, // one invalid label must not hide the rest
+		Registry:      registry,
+	})
+}
+
+// NewRegistry returns a registry with the metrics of n, of the process and of the build.
+func NewRegistry(n pages.Node) *prometheus.Registry {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(
+		nodeprom.NewCollector(n),
+		collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
+		buildInfo(),
+	)
+	return registry
+}
+
+func buildInfo() prometheus.Collector {
+	d, labels := pages.BuildInfo()
+	gauge := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: d.Name, Help: d.Help}, d.Labels)
+	gauge.WithLabelValues(labels...).Set(1)
+	return gauge
+}
+
+// errorLog lets promhttp log to a zerolog.Logger.
+type errorLog struct{ log zerolog.Logger }
+
+func (l errorLog) Println(v ...any) { l.log.Warn().Interface("cause", v).Msg("metrics are incomplete") }
