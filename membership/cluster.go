@@ -23,6 +23,7 @@ var ErrClosed = errors.New("membership: closed")
 //
 //   - A gossipnet.Transport carries packets and streams over a Network. Its filter drops what no
 //     member of this cluster would send, before memberlist sees it.
+//     It also drops what is meant for an earlier member at this address: see admission.go.
 //   - memberlist reports members to the delegate, which copies them into the table. memberlist
 //     holds its lock meanwhile, so the delegate must not call memberlist, wait or write a log.
 //   - publishLoop turns the table into snapshots, and notifyLoop passes them to Config.OnSnapshot.
@@ -48,6 +49,8 @@ type Cluster struct {
 	onEpoch      func(name string, epoch uint64)
 	connect      func(ctx context.Context, m Member) error
 	profile      Profile
+	id           *identity
+	processes    *processTable
 	broadcasts   *broadcasts
 	epochs       *epochs
 	keys         *keyring
@@ -100,14 +103,15 @@ func start(cfg Config) (*Cluster, error) {
 	}
 	c := newCluster(cfg, t)
 	t.Start(gossipnet.Config{
-		Filter:    filter.New(cfg.Label, &c.keys.filterKeys, cfg.MaxMembers),
-		OnRefused: c.table.logStranger,
-		IsMember:  c.table.isMemberAddr, CanTunnel: c.table.canTunnel,
+		Filter:      filter.New(cfg.Label, &c.keys.filterKeys, cfg.MaxMembers),
+		OnRefused:   c.table.logStranger,
+		EnvelopeFor: c.envelopeFor, Admit: c.admit,
+		IsMember: c.table.isMemberAddr, CanTunnel: c.table.canTunnel,
 		OnDial: c.noteTunnelDial, OnUDPChange: c.logUDPChange,
 	})
 	d := &delegate{
 		table: c.table, epochs: c.epochs, broadcasts: c.broadcasts, ackRequests: c.ackRequests, reports: c.reports, connectQueue: c.connectQueue,
-		ownAddr: c.ownAddr, allowForeign: cfg.AllowForeignHTTP,
+		ownAddr: c.ownAddr, id: c.id, processes: c.processes, allowForeign: cfg.AllowForeignHTTP,
 	}
 	c.goroutines.start(func() { c.list, err = memberlist.Create(memberlistConfig(cfg, d, t, c.keys, c.gossipLog)) })
 	if err != nil {
@@ -149,6 +153,8 @@ func newCluster(cfg Config, t *gossipnet.Transport) *Cluster {
 		connect:       cfg.Connect,
 		keys:          newKeyring(cfg.Key),
 		profile:       cfg.Profile,
+		id:            newIdentity(self.Name),
+		processes:     newProcessTable(cfg.MaxMembers),
 		table:         newTable(self, cfg.MaxMembers, log),
 		ackRequests:   newAckRequests(),
 		reports:       newReachReports(),

@@ -29,6 +29,8 @@ type delegate struct {
 	reports      *reachReports
 	connectQueue *connectQueue
 	ownAddr      *ownAddrCheck
+	id           *identity
+	processes    *processTable
 	allowForeign bool
 }
 
@@ -42,7 +44,7 @@ var (
 // NodeMeta returns the metadata of this member. memberlist panics if they exceed limit; Start has
 // made sure that they do not.
 func (d *delegate) NodeMeta(limit int) []byte {
-	meta, err := encodeMeta(d.table.selfMember())
+	meta, err := encodeMeta(d.table.selfMember(), d.id.process)
 	if err != nil || len(meta) > limit {
 		return nil
 	}
@@ -79,6 +81,7 @@ func (d *delegate) handleOwnName(n *memberlist.Node) error {
 	switch self := d.table.selfMember(); {
 	case err != nil:
 	case m.GossipAddr != self.GossipAddr:
+		d.processes.noteClaimant(n)
 		d.table.noteClaimant(m)
 	case m.Boot == self.Boot:
 		d.table.noteKnown()
@@ -126,6 +129,7 @@ func (d *delegate) putNode(n *memberlist.Node) {
 		return
 	}
 	if m, err := d.decodeNode(n); err == nil { // NotifyAlive has refused invalid ones
+		d.processes.put(n)
 		d.table.put(m)
 		if d.table.mayHaveOwnAddr(m) {
 			d.connectQueue.add(m.Name, connectRequest{boot: m.Boot})
@@ -135,7 +139,10 @@ func (d *delegate) putNode(n *memberlist.Node) {
 
 // NotifyLeave is called when a member has left or failed. memberlist does not distinguish these;
 // see handleLeaveIntent.
-func (d *delegate) NotifyLeave(n *memberlist.Node) { d.table.remove(n.Name) }
+func (d *delegate) NotifyLeave(n *memberlist.Node) {
+	d.processes.noteGone(n.Name)
+	d.table.remove(n.Name)
+}
 
 // NotifyConflict is called when a member announces a name that a member at another address has.
 func (d *delegate) NotifyConflict(holder, claimant *memberlist.Node) {
@@ -148,6 +155,8 @@ func (d *delegate) NotifyConflict(holder, claimant *memberlist.Node) {
 	if holder.Name == self.Name {
 		// announceLoop finds out which of them keeps it.
 		event.text = "another member claims this member's name"
+	} else {
+		d.processes.noteClaimant(claimant)
 	}
 	d.table.queueLog(fmt.Sprintf("conflict %q %s %s", claimant.Name, at, from), event)
 }
@@ -159,10 +168,12 @@ func nodeAddr(n *memberlist.Node) string {
 
 // LocalState returns what this member sends in a push-pull, besides the list of members.
 func (d *delegate) LocalState(joins bool) []byte {
+	cluster, _ := proto.Marshal(&pb.News{Cluster: d.id.cluster.Load()}) // cannot fail: see broadcasts.add
+	state := append(d.epochs.encode(), cluster...)
 	if joins {
-		return append(append(d.epochs.encode(), d.ownAddr.nonceMessage()...), httpLineEnd...)
+		return append(append(state, d.ownAddr.nonceMessage()...), httpLineEnd...)
 	}
-	return d.epochs.encode()
+	return state
 }
 
 // MergeRemoteState is called with the LocalState of another member.
@@ -191,6 +202,7 @@ func (d *delegate) handleNews(b []byte) error {
 	if err := options.Unmarshal(b, &news); err != nil {
 		return fmt.Errorf("decode news: %w", err)
 	}
+	d.id.mergeCluster(news.Cluster)
 	for _, intent := range news.Departures {
 		if d.table.handleLeaveIntent(string(intent.GetName()), intent.GetBoot(), intent.GetLeft()) {
 			d.broadcasts.add(leaveIntentKey(intent), &pb.News{Departures: []*pb.Departure{intent}})

@@ -12,7 +12,9 @@
 // and must act as if it owned no keys.
 //
 // memberlist forgets dead members, so it does not heal a partition. A Cluster therefore keeps
-// contacting its seeds, and members that have failed, until it is closed.
+// contacting its seeds, and members that have failed, until it is closed. Clusters merge only
+// through a seed, or if they were one before. A member of another cluster that gets the address of
+// a failed member ignores what is sent there, even with the same label, key and name.
 //
 // The members of a cluster also share epochs: named numbers that only grow. It does not matter in
 // which order, how often or how late a member receives them. See [Cluster.RaiseEpoch].

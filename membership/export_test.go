@@ -26,8 +26,8 @@ const (
 	MaxKeys          = maxKeys
 )
 
-// EncodeMeta calls encodeMeta.
-func EncodeMeta(m Member) ([]byte, error) { return encodeMeta(m) }
+// EncodeMeta calls encodeMeta, without the ID of a process.
+func EncodeMeta(m Member) ([]byte, error) { return encodeMeta(m, 0) }
 
 // DecodeMember calls decodeMember.
 func DecodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign bool) (Member, error) {
@@ -112,7 +112,7 @@ func (e Epochs) Raise(name string, number uint64) error { return e.e.raise(name,
 
 // Merge handles a message of another member.
 func (e Epochs) Merge(b []byte) error {
-	d := delegate{epochs: e.e, broadcasts: e.e.broadcasts, table: newTable(Member{}, 1, newBoundedLog(zerolog.Nop())), ackRequests: newAckRequests(), reports: newReachReports(), connectQueue: newConnectQueue(), ownAddr: newOwnAddrCheck(false)}
+	d := delegate{id: newIdentity(""), epochs: e.e, broadcasts: e.e.broadcasts, table: newTable(Member{}, 1, newBoundedLog(zerolog.Nop())), ackRequests: newAckRequests(), reports: newReachReports(), connectQueue: newConnectQueue(), ownAddr: newOwnAddrCheck(false)}
 	return d.handleNews(b)
 }
 
@@ -127,7 +127,7 @@ func (e Epochs) Broadcasts() [][]byte { return e.e.broadcasts.next(2, 1<<30) }
 
 // Memory returns how many bytes a member that knows m keeps of a message.
 func Memory(m Member, news []byte) (bytes int, err error) {
-	d := delegate{broadcasts: newBroadcasts(LAN(), func() int { return 2 }), table: newTable(Member{Name: "self"}, 2, newBoundedLog(zerolog.Nop())), ackRequests: newAckRequests(), reports: newReachReports(), connectQueue: newConnectQueue(), ownAddr: newOwnAddrCheck(false)}
+	d := delegate{id: newIdentity(""), broadcasts: newBroadcasts(LAN(), func() int { return 2 }), table: newTable(Member{Name: "self"}, 2, newBoundedLog(zerolog.Nop())), ackRequests: newAckRequests(), reports: newReachReports(), connectQueue: newConnectQueue(), ownAddr: newOwnAddrCheck(false)}
 	d.epochs = newEpochs(d.broadcasts)
 	d.table.put(m)
 	err = d.handleNews(news)

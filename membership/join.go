@@ -110,11 +110,12 @@ func (c *Cluster) joinSeed(ctx context.Context, s seed) error {
 		return err
 	}
 	others := c.withoutOwnAddrs(c.sampleAddrs(s, addrs))
+	c.addressBook.setResolved(s, others)
 	if len(others) == 0 {
 		return errSelf
 	}
 	unknown, known := c.unknownAddrs(others)
-	results := c.pushPull(ctx, unknown)
+	results := c.pushPullWith(ctx, anyMember, unknown)
 	if known {
 		return nil
 	}
@@ -157,9 +158,15 @@ func (c *Cluster) unknownAddrs(addrs []netip.AddrPort) (unknown []netip.AddrPort
 	return unknown, known
 }
 
-// pushPull exchanges the full state with the member at each of addrs. The channel receives a result
-// for each. Exchanges that have not begun when ctx ends are skipped.
+// pushPull exchanges the full state with the member of this cluster at each of addrs. The channel
+// receives a result for each. Exchanges that have not begun when ctx ends are skipped.
 func (c *Cluster) pushPull(ctx context.Context, addrs []netip.AddrPort) <-chan error {
+	return c.pushPullWith(ctx, knownMember, addrs)
+}
+
+// pushPullWith is pushPull if name is knownMember. If it is anyMember, the members may be of
+// another cluster, which then merges with this one.
+func (c *Cluster) pushPullWith(ctx context.Context, name string, addrs []netip.AddrPort) <-chan error {
 	return c.forEach(len(addrs), func(i int) error {
 		select {
 		case c.pushPullSlots <- struct{}{}:
@@ -167,7 +174,7 @@ func (c *Cluster) pushPull(ctx context.Context, addrs []netip.AddrPort) <-chan e
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		_, err := c.list.Join([]string{addrs[i].String()})
+		_, err := c.list.Join([]string{name + "/" + addrs[i].String()})
 		return c.explainJoinError(ctx, addrs[i], firstJoinError(err))
 	})
 }
@@ -225,15 +232,28 @@ func firstJoinError(err error) error {
 // ErrSpeaksHTTP is wrapped by the error of Join if an HTTP server listens at the address of a seed.
 var ErrSpeaksHTTP = gossipnet.ErrSpeaksHTTP
 
-// explainJoinError returns ErrSpeaksHTTP if err came from an HTTP server at addr, and otherwise
-// err. It has to compare texts, because memberlist does not wrap errors.
+// errHungUp says that a server has closed a stream without an answer, as members do if they refuse
+// it.
+var errHungUp = errors.New("it hung up")
+
+// explainJoinError returns an error that wraps ErrSpeaksHTTP, gossipnet.ErrOtherCluster or
+// errHungUp if that is the cause of err, and otherwise err. It has to compare texts, because
+// memberlist does not wrap errors.
 func (c *Cluster) explainJoinError(ctx context.Context, addr netip.AddrPort, err error) error {
 	if err == nil {
 		return nil
 	}
-	hungUp := strings.Contains(err.Error(), io.EOF.Error()) || strings.Contains(err.Error(), "connection reset")
+	hungUp := slices.ContainsFunc([]string{io.EOF.Error(), "connection reset", "broken pipe"}, func(text string) bool {
+		return strings.Contains(err.Error(), text)
+	})
 	if strings.Contains(err.Error(), ErrSpeaksHTTP.Error()) || hungUp && c.speaksHTTP(ctx, addr) {
 		return fmt.Errorf("%s: %w", addr, ErrSpeaksHTTP)
+	}
+	if strings.Contains(err.Error(), gossipnet.ErrOtherCluster.Error()) {
+		return fmt.Errorf("%s: %w", addr, gossipnet.ErrOtherCluster)
+	}
+	if hungUp {
+		return fmt.Errorf("%w: %w", err, errHungUp)
 	}
 	return err
 }

@@ -131,11 +131,12 @@ const (
 type eventKind int
 
 const (
-	eventRefused   eventKind = iota // another member has sent something invalid
-	eventConflict                   // two members claim one name
-	eventStranger                   // no member would send this packet or stream
-	eventNameTaken                  // another member has this one's name
-	eventUnreached                  // a member cannot be reached at its address
+	eventRefused      eventKind = iota // another member has sent something invalid
+	eventConflict                      // two members claim one name
+	eventStranger                      // no member would send this packet or stream
+	eventNameTaken                     // another member has this one's name
+	eventUnreached                     // a member cannot be reached at its address
+	eventOtherCluster                  // gossip is for a member of another cluster that had this address
 )
 
 // logEvent is something that a callback of memberlist wants to log. It must not do so itself,

@@ -72,8 +72,8 @@ const (
 )
 
 // encodeMeta encodes the fields of m that memberlist does not carry itself: all but the name and
-// the gossip address.
-func encodeMeta(m Member) ([]byte, error) {
+// the gossip address. It adds the ID of the member's process.
+func encodeMeta(m Member, process uint64) ([]byte, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&pb.Meta{
 		Version:  metaVersion,
 		HttpAddr: m.HTTPAddr,
@@ -84,6 +84,7 @@ func encodeMeta(m Member) ([]byte, error) {
 		Reach:    pb.Reach(m.Reach),
 
 		AuthVersion: m.AuthVersion,
+		Process:     process,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode metadata: %w", err)
@@ -123,6 +124,13 @@ func decodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign
 		m.Draining = true
 	}
 	return m, m.validate(allowForeign)
+}
+
+// decodeProcess returns the ID of the process in metadata that decodeMember has accepted.
+func decodeProcess(meta []byte) uint64 {
+	var decoded pb.Meta
+	_ = proto.Unmarshal(meta, &decoded)
+	return decoded.Process
 }
 
 // decodeReach returns the reach of a member. Values of later releases count as reached.

@@ -74,7 +74,7 @@ func (p Profile) applyTo(l *memberlist.Config) {
 	l.DeadNodeReclaimTime = nameReclaimTime
 	l.GossipToTheDeadTime = gossipToDeadProbes * p.ProbeInterval
 	l.TCPTimeout = gossipnet.StreamTimeout
-	l.UDPBufferSize = sentPacketBytes
+	l.UDPBufferSize = sentPacketBytes - gossipnet.EnvelopeBytes
 	l.HandoffQueueDepth = packetQueueDepth
 	// Compression allocates 64 KiB for each packet, and most packets are probes of 50 bytes.
 	l.EnableCompression = false

@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
 )
 
@@ -208,7 +209,7 @@ func (c *Cluster) ownAddrLoop() {
 func (c *Cluster) checkOwnAddr() {
 	c.ownAddr.nonce.Store(rand.Uint64() | 1)
 	defer c.ownAddr.nonce.Store(0)
-	results := c.pushPull(c.ctx, []netip.AddrPort{c.transport.Advertised()})
+	results := c.forEach(1, func(int) error { return c.pushPullOwnAddr() })
 	timer, due, state := time.NewTimer(ownAddrTimeout), time.Now().Add(ownAddrTimeout), ownAddrSilent
 	defer timer.Stop()
 	for {
@@ -232,6 +233,21 @@ func (c *Cluster) checkOwnAddr() {
 			c.ownAddr.setState(state)
 			return
 		}
+	}
+}
+
+// pushPullOwnAddr returns nil if a member answers at the address that this one advertises. It may
+// be of another cluster, which must not merge with this one. A member of an earlier release hangs
+// up on an envelope, so it is asked again without one.
+func (c *Cluster) pushPullOwnAddr() error {
+	own := []netip.AddrPort{c.transport.Advertised()}
+	switch err := <-c.pushPull(c.ctx, own); {
+	case errors.Is(err, gossipnet.ErrOtherCluster):
+		return nil
+	case errors.Is(err, errHungUp):
+		return <-c.pushPullWith(c.ctx, anyMember, own)
+	default:
+		return err
 	}
 }
 

@@ -106,8 +106,9 @@ type addressBook struct {
 
 	mu         sync.Mutex // guards the fields below
 	seeds      []seed
-	loggedWide map[seed]bool           // seeds that were logged to have too many addresses
-	failed     map[string]failedMember // by name
+	resolved   map[seed][]netip.AddrPort // last addresses of each seed, without this member's
+	loggedWide map[seed]bool             // seeds that were logged to have too many addresses
+	failed     map[string]failedMember   // by name
 }
 
 // failedMember is a member that this one takes for dead. It may be alive on the other side of a
@@ -118,7 +119,10 @@ type failedMember struct {
 }
 
 func newAddressBook() *addressBook {
-	return &addressBook{wake: make(chan struct{}, 1), loggedWide: make(map[seed]bool), failed: make(map[string]failedMember)}
+	return &addressBook{
+		wake: make(chan struct{}, 1), resolved: make(map[seed][]netip.AddrPort), loggedWide: make(map[seed]bool),
+		failed: make(map[string]failedMember),
+	}
 }
 
 // addSeeds adds all seeds, or none if that would be too many.
@@ -146,6 +150,23 @@ func (b *addressBook) sampleSeeds(n int) []seed {
 	seeds := slices.Clone(b.seeds)
 	rand.Shuffle(len(seeds), func(i, j int) { seeds[i], seeds[j] = seeds[j], seeds[i] })
 	return seeds[:min(n, len(seeds))]
+}
+
+// setResolved records the addresses of a seed. The caller must not modify them afterwards.
+func (b *addressBook) setResolved(s seed, addrs []netip.AddrPort) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.resolved[s] = addrs
+}
+
+// seedAddrs returns the known addresses of the seeds. given reports whether there are seeds.
+func (b *addressBook) seedAddrs() (addrs []netip.AddrPort, given bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, s := range b.seeds {
+		addrs = append(addrs, b.resolved[s]...)
+	}
+	return addrs, len(b.seeds) > 0
 }
 
 // shouldLogWide returns true the first time that it is called for s.

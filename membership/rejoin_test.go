@@ -25,19 +25,6 @@ func TestMembersFindALostOneThatCameBackAndKnowsNobody(t *testing.T) {
 	agree(t, append(all, again)...)
 }
 
-func TestTwoClustersMergeThroughALostMember(t *testing.T) {
-	t.Parallel()
-	all := startJoined(t, "a", "b", "c")
-	cfg := config("c")
-	cfg.Bind = all[2].Self().GossipAddr
-	closeCluster(t, all[2])
-	agree(t, all[:2]...)
-
-	c, d := start(t, cfg), start(t, config("d"))
-	join(t, d, c)
-	agree(t, all[0], all[1], c, d)
-}
-
 func TestLostMembersAreForgottenInTheEnd(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1e9, 0)

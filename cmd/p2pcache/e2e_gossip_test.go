@@ -3,8 +3,11 @@ package main_test
 import (
 	"fmt"
 	"net"
+	"os"
 	"regexp"
+	"runtime"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 )
@@ -44,6 +47,35 @@ func TestAFloodOfGossipPacketsLeavesTheLogSmall(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Both clusters have the same secret, label and names, as after copying one manifest.
+func TestClustersStayApartIfOneGetsAnAddressOfTheOther(t *testing.T) {
+	t.Parallel()
+	secret := "--secret-file=" + file(t, "secret", "a secret of the members")
+	production, staging := serve(t, secret, "--name", "node1"), serve(t, secret, "--name", "node1", slowSuspicion)
+	// No other test has this IP, so the ports stay free after the crash.
+	crashed := serve(t, secret, "--name", "node2", "--join", production.gossip, "--listen", ownIP()+":0", "--gossip", ownIP()+":0")
+	awaitAgreement(t, waitTimeout, production, crashed)
+	crashed.signal(syscall.SIGKILL)
+	<-crashed.exited
+	awaitAgreement(t, waitTimeout, production)
+
+	reuser := serve(t, secret, "--name", "node2", slowSuspicion, "--join", staging.gossip, "--listen", crashed.listen, "--gossip", crashed.gossip)
+	eventually(t, waitTimeout, "production looks for its member, and is ignored", func() bool {
+		return strings.Contains(reuser.logs.String(), "it comes from another cluster")
+	})
+	awaitAgreement(t, waitTimeout, staging, reuser)
+	awaitAgreement(t, waitTimeout, production)
+}
+
+// ownIP returns a loopback IP for this process alone, if the system has that many.
+func ownIP() string {
+	if runtime.GOOS != "linux" {
+		return "127.0.0.1"
+	}
+	pid := os.Getpid()
+	return net.IPv4(127, byte(1+pid>>16), byte(pid>>8), byte(pid)).String()
 }
 
 // sendPackets sends packets, each with another label.

@@ -1,6 +1,7 @@
 // Package gossipnet carries the gossip of a member: packets over UDP, and streams over TCP. If UDP
 // does not work between two members, it sends the packets over TCP as well: see tunnel.go. It
-// bounds the streams of strangers, and their memory: see streams.go.
+// bounds the streams of strangers, and their memory: see streams.go. It says for whom each packet
+// and stream is meant: see envelope.go.
 package gossipnet
 
 import (
@@ -56,6 +57,12 @@ type Sockets struct {
 type Config struct {
 	Filter    *filter.Filter
 	OnRefused func(from netip.Addr, why error) // called for each packet and stream that Filter refuses
+
+	// EnvelopeFor returns the envelope for a member, and false if it gets none. name may be empty.
+	EnvelopeFor func(name string, to netip.AddrPort, isStream bool) (Envelope, bool)
+
+	// Admit reports whether an envelope is for this member. Filter has accepted its content.
+	Admit func(from netip.Addr, e Envelope) bool
 
 	IsMember    func(netip.AddrPort) bool             // a member gossips there
 	CanTunnel   func(netip.AddrPort) bool             // that member accepts tunnels
@@ -141,13 +148,16 @@ func (t *Transport) receiveLoop() {
 			t.oversized.Add(1)
 			continue
 		}
-		if err := t.cfg.Filter.Packet(buf[:n]); err != nil {
-			t.cfg.OnRefused(from.Addr(), err)
+		packet, err := t.checkPacket(from.Addr(), buf[:n])
+		if err != nil {
+			if !errors.Is(err, ErrOtherCluster) {
+				t.cfg.OnRefused(from.Addr(), err)
+			}
 			continue
 		}
 		t.tunnels.receivedByUDP(netip.AddrPortFrom(from.Addr().Unmap(), from.Port()))
 		p := &memberlist.Packet{
-			Buf:       append([]byte(nil), buf[:n]...),
+			Buf:       append([]byte(nil), packet...),
 			From:      net.UDPAddrFromAddrPort(from),
 			Timestamp: time.Now(),
 		}
@@ -156,6 +166,19 @@ func (t *Transport) receiveLoop() {
 		case <-t.ctx.Done():
 		}
 	}
+}
+
+// checkPacket returns a packet without its envelope. The error is that of the filter, or
+// ErrOtherCluster.
+func (t *Transport) checkPacket(from netip.Addr, b []byte) ([]byte, error) {
+	e, packet := unwrapPacket(b)
+	if err := t.cfg.Filter.Packet(packet); err != nil {
+		return nil, err
+	}
+	if e != nil && !t.cfg.Admit(from.Unmap(), *e) {
+		return nil, ErrOtherCluster
+	}
+	return packet, nil
 }
 
 func (t *Transport) acceptLoop() {
@@ -190,11 +213,11 @@ func (t *Transport) deliver(st *stream) {
 
 // checkStream passes a stream through the filter and counts refusals.
 func (t *Transport) checkStream(st *stream) (io.Reader, error) {
-	check := t.cfg.Filter.Outgoing
+	check := t.checkAnswer
 	if st.incoming {
-		check = t.cfg.Filter.Incoming
+		check = t.checkIncoming
 	}
-	r, err := check(countedConn{st})
+	r, err := check(st)
 	switch {
 	case errors.Is(err, filter.ErrTunnel):
 		err = t.receiveTunnelled(st)
@@ -203,7 +226,7 @@ func (t *Transport) checkStream(st *stream) (io.Reader, error) {
 	}
 	var netErr net.Error
 	if err != nil && !errors.As(err, &netErr) && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) &&
-		!errors.Is(err, ErrSpeaksHTTP) { // Join reports it
+		!errors.Is(err, ErrSpeaksHTTP) && !errors.Is(err, ErrOtherCluster) { // Join and Admit report these
 		t.cfg.OnRefused(ipOf(st.RemoteAddr()), err)
 	}
 	return r, err
@@ -242,14 +265,19 @@ func (t *Transport) PacketCh() <-chan *memberlist.Packet { return t.packets }
 // StreamCh returns the channel of streams that other members have opened.
 func (t *Transport) StreamCh() <-chan net.Conn { return t.incoming }
 
-// WriteTo sends a packet. Without a key, anybody can make this member send packets anywhere, so
-// those to addresses without a member are limited.
+// WriteTo is WriteToAddress without the name of a member.
 func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
+	return t.WriteToAddress(b, memberlist.Address{Addr: addr})
+}
+
+// WriteToAddress sends a packet. Without a key, anybody can make this member send packets anywhere,
+// so those to addresses without a member are limited.
+func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
 	if err := t.ctx.Err(); err != nil {
 		// Not a *net.OpError: memberlist would take that for a failure of the other member.
 		return time.Time{}, err
 	}
-	to, err := netip.ParseAddrPort(addr)
+	to, err := netip.ParseAddrPort(a.Addr)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("send packet: %w", err)
 	}
@@ -257,34 +285,42 @@ func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	if !t.cfg.Filter.HasKeys() && !t.cfg.IsMember(to) && !t.nonMemberLimit.Allow() {
 		return time.Now(), nil // dropped, as packets may be
 	}
+	if e, ok := t.cfg.EnvelopeFor(a.Name, to, false); ok {
+		b = e.wrapPacket(b)
+	}
 	t.tunnels.send(to, b)
 	_, err = t.sockets.Packets.WriteToUDPAddrPort(b, to)
 	return time.Now(), err
 }
 
-// WriteToAddress is WriteTo. It ignores the name of the member.
-func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, error) {
-	return t.WriteTo(b, a.Addr)
+// DialTimeout is DialAddressTimeout without the name of a member.
+func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	return t.DialAddressTimeout(memberlist.Address{Addr: addr}, timeout)
 }
 
-// DialTimeout opens a stream. It is closed at Shutdown.
-func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
-	to, err := netip.ParseAddrPort(addr)
+// DialAddressTimeout opens a stream. It is closed at Shutdown.
+func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	to, err := netip.ParseAddrPort(a.Addr)
 	if err != nil {
 		return nil, fmt.Errorf("open stream: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, min(timeout, dialTimeout))
 	defer cancel()
-	conn, err := t.sockets.Dial(ctx, netip.AddrPortFrom(to.Addr().Unmap(), to.Port()))
+	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
+	conn, err := t.sockets.Dial(ctx, to)
 	if err != nil {
 		return nil, err
 	}
-	return t.streams.addOutgoing(conn, t.checkStream)
-}
-
-// DialAddressTimeout is DialTimeout. It ignores the name of the member.
-func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
-	return t.DialTimeout(a.Addr, timeout)
+	if conn, err = t.streams.addOutgoing(conn, t.checkStream); err != nil {
+		return nil, err
+	}
+	if e, ok := t.cfg.EnvelopeFor(a.Name, to, true); ok {
+		_ = conn.SetWriteDeadline(time.Now().Add(StreamTimeout))
+		if _, err := conn.Write(e.streamHead()); err != nil {
+			return nil, err // Write has closed the stream
+		}
+	}
+	return conn, nil
 }
 
 // Shutdown closes all sockets and waits for the goroutines of t. It may be called repeatedly.

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -342,7 +343,11 @@ func (t *Transport) receiveTunnelled(st *stream) error {
 		if _, err := io.ReadFull(r, packet); err != nil {
 			return err
 		}
-		if err := t.cfg.Filter.Packet(packet); err != nil {
+		packet, err := t.checkPacket(ipOf(st.RemoteAddr()), packet)
+		if errors.Is(err, ErrOtherCluster) {
+			continue // a member that has restarted admits later ones
+		}
+		if err != nil {
 			return err
 		}
 		if err := t.streams.advance(st, stageTrusted); err != nil {

@@ -99,7 +99,10 @@ type Meta struct {
 	Reach Reach `protobuf:"varint,7,opt,name=reach,proto3,enum=p2pcache.membership.Reach" json:"reach,omitempty"`
 	// What the member signs and checks over HTTP: 0 in the first release; 1 if it signs its replies
 	// and knows requests that name their receiver.
-	AuthVersion   uint32 `protobuf:"varint,8,opt,name=auth_version,json=authVersion,proto3" json:"auth_version,omitempty"`
+	AuthVersion uint32 `protobuf:"varint,8,opt,name=auth_version,json=authVersion,proto3" json:"auth_version,omitempty"`
+	// The process, as others name it in envelopes. The upper half is the FNV-1a hash of the name.
+	// It is 0 in earlier releases, which refuse envelopes.
+	Process       uint64 `protobuf:"fixed64,9,opt,name=process,proto3" json:"process,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -190,12 +193,19 @@ func (x *Meta) GetAuthVersion() uint32 {
 	return 0
 }
 
+func (x *Meta) GetProcess() uint64 {
+	if x != nil {
+		return x.Process
+	}
+	return 0
+}
+
 var File_meta_proto protoreflect.FileDescriptor
 
 const file_meta_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"meta.proto\x12\x13p2pcache.membership\"\xee\x01\n" +
+	"meta.proto\x12\x13p2pcache.membership\"\x88\x02\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1b\n" +
 	"\thttp_addr\x18\x02 \x01(\tR\bhttpAddr\x12\x12\n" +
@@ -204,7 +214,8 @@ const file_meta_proto_rawDesc = "" +
 	"\x04boot\x18\x05 \x01(\x06R\x04boot\x12\x1a\n" +
 	"\bdraining\x18\x06 \x01(\bR\bdraining\x120\n" +
 	"\x05reach\x18\a \x01(\x0e2\x1a.p2pcache.membership.ReachR\x05reach\x12!\n" +
-	"\fauth_version\x18\b \x01(\rR\vauthVersion*2\n" +
+	"\fauth_version\x18\b \x01(\rR\vauthVersion\x12\x18\n" +
+	"\aprocess\x18\t \x01(\x06R\aprocess*2\n" +
 	"\x05Reach\x12\r\n" +
 	"\tUNCHECKED\x10\x00\x12\v\n" +
 	"\aREACHED\x10\x01\x12\r\n" +

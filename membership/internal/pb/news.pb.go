@@ -34,6 +34,9 @@ type News struct {
 	Answers       []*Answer       `protobuf:"bytes,4,rep,name=answers,proto3" json:"answers,omitempty"`
 	ReachRequests []*ReachRequest `protobuf:"bytes,5,rep,name=reach_requests,json=reachRequests,proto3" json:"reach_requests,omitempty"`
 	ReachReports  []*ReachReport  `protobuf:"bytes,6,rep,name=reach_reports,json=reachReports,proto3" json:"reach_reports,omitempty"`
+	// The ID of the sender's cluster; only in the full state. The receiver keeps the smaller one of
+	// this and its own. It is 0 in earlier releases.
+	Cluster       uint64 `protobuf:"fixed64,7,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -108,6 +111,13 @@ func (x *News) GetReachReports() []*ReachReport {
 		return x.ReachReports
 	}
 	return nil
+}
+
+func (x *News) GetCluster() uint64 {
+	if x != nil {
+		return x.Cluster
+	}
+	return 0
 }
 
 // Epoch is a number that only grows.
@@ -524,7 +534,7 @@ var File_news_proto protoreflect.FileDescriptor
 const file_news_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"news.proto\x12\x13p2pcache.membership\"\xff\x02\n" +
+	"news.proto\x12\x13p2pcache.membership\"\x99\x03\n" +
 	"\x04News\x122\n" +
 	"\x06epochs\x18\x01 \x03(\v2\x1a.p2pcache.membership.EpochR\x06epochs\x12>\n" +
 	"\n" +
@@ -533,7 +543,8 @@ const file_news_proto_rawDesc = "" +
 	"\tgreetings\x18\x03 \x03(\v2\x1d.p2pcache.membership.GreetingR\tgreetings\x125\n" +
 	"\aanswers\x18\x04 \x03(\v2\x1b.p2pcache.membership.AnswerR\aanswers\x12H\n" +
 	"\x0ereach_requests\x18\x05 \x03(\v2!.p2pcache.membership.ReachRequestR\rreachRequests\x12E\n" +
-	"\rreach_reports\x18\x06 \x03(\v2 .p2pcache.membership.ReachReportR\freachReports\"3\n" +
+	"\rreach_reports\x18\x06 \x03(\v2 .p2pcache.membership.ReachReportR\freachReports\x12\x18\n" +
+	"\acluster\x18\a \x01(\x06R\acluster\"3\n" +
 	"\x05Epoch\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\"G\n" +
