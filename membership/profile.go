@@ -10,10 +10,11 @@ import (
 
 // Profile sets how often members probe each other and gossip. Shorter intervals find failures
 // sooner and cost more traffic. All members of a cluster should have the same Profile. Fields that
-// are zero have the value of LAN.
+// are zero have the value of LAN. A GossipInterval or PushPullInterval above a year counts as a
+// year.
 type Profile struct {
 	// ProbeInterval is how often a member probes another one. It takes a few intervals to find a
-	// failure.
+	// failure. ProbeInterval * SuspicionMult must be 20 days or less.
 	ProbeInterval time.Duration
 
 	// ProbeTimeout is how long a member waits for the answer to a probe before it asks others to
@@ -148,6 +149,7 @@ func (p Profile) withDefaults() Profile {
 			*numbers[name] = *n
 		}
 	}
+	p.GossipInterval, p.PushPullInterval = min(p.GossipInterval, maxInterval), min(p.PushPullInterval, maxInterval)
 	return p
 }
 
@@ -156,6 +158,16 @@ func (p Profile) withDefaults() Profile {
 const (
 	minInterval = time.Millisecond
 	maxMult     = 100
+)
+
+const (
+	// maxPatience limits SuspicionMult * ProbeInterval. memberlist multiplies that by up to 4,600,
+	// and the result must fit into a time.Duration.
+	maxPatience = 20 * 24 * time.Hour
+
+	// maxInterval is what a longer GossipInterval or PushPullInterval counts as. Multiples of it
+	// fit into a time.Duration.
+	maxInterval = 365 * 24 * time.Hour
 )
 
 func (p Profile) validate() error {
@@ -171,6 +183,9 @@ func (p Profile) validate() error {
 	}
 	if p.ProbeTimeout >= p.ProbeInterval {
 		return errors.New("probe-timeout must be below probe-interval")
+	}
+	if most := maxPatience / time.Duration(p.SuspicionMult); p.ProbeInterval > most {
+		return fmt.Errorf("probe-interval is %v, it must be %v or less with suspicion-mult %d", p.ProbeInterval, most, p.SuspicionMult)
 	}
 	return nil
 }

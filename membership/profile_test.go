@@ -1,6 +1,7 @@
 package membership_test
 
 import (
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -29,6 +30,8 @@ func TestProfilesAreParsed(t *testing.T) {
 		"lan,gossip-nodes=0":                "1 to 100",
 		"lan,suspicion-mult=101":            "1 to 100",
 		"lan,gossip-interval=-1s":           "1ms or more",
+		"lan,probe-interval=2562047h":       "160h0m0s or less",
+		"lan,probe-timeout=2562047h":        "below probe-interval",
 		"lan,probe-timeout=250ms":           "below probe-interval",
 		"lan,probe-interval=2s,suspicion=3": `"suspicion" is no field`,
 	} {
@@ -54,6 +57,25 @@ func TestMembersOfEachProfileAgree(t *testing.T) {
 			agree(t, a, b)
 		})
 	}
+}
+
+func TestTheLongestIntervalsDoNotOverflow(t *testing.T) {
+	t.Parallel()
+	simulate(t, 0, func(s *simulation) {
+		for i := range 2 {
+			cfg := s.config(i, i)
+			cfg.Profile = membership.Profile{
+				ProbeInterval: 160 * time.Hour, ProbeTimeout: 159 * time.Hour,
+				GossipInterval: math.MaxInt64, PushPullInterval: math.MaxInt64,
+			}
+			s.startAs(i, cfg)
+			s.join(i, 0)
+		}
+		s.agree(time.Second, 0, 1)
+		if got := s.members[0].Patience(); got != 480*time.Hour {
+			s.t.Errorf("patience is %v, want 480h", got)
+		}
+	})
 }
 
 func FuzzParseProfile(f *testing.F) {
