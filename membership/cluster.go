@@ -25,7 +25,7 @@ var ErrClosed = errors.New("membership: closed")
 //     member of this cluster would send, before memberlist sees it.
 //     It also drops what is meant for an earlier member at this address: see admission.go.
 //   - memberlist reports members to the delegate, which copies them into the table. memberlist
-//     holds its lock meanwhile, so the delegate must not call memberlist, wait or write a log.
+//     holds its lock meanwhile, so the delegate must not call memberlist or wait.
 //   - publishLoop turns the table into snapshots, and notifyLoop passes them to Config.OnSnapshot.
 //   - announceLoop asks the other members to acknowledge this one: see Standing. ackLoop
 //     acknowledges others.
@@ -34,6 +34,7 @@ var ErrClosed = errors.New("membership: closed")
 //     or takes it off: see Reach. connectLoop connects to others on request. ownAddrLoop finds out
 //     whether the advertised gossip address leads to this member.
 //   - epochLoop calls Config.OnEpoch.
+//   - boundedLog.writeLoop calls Config.Logger. No other goroutine does.
 //
 // Locks are taken in this order: Cluster.lifecycle, memberlist's lock, table.mu. Another order is
 // epochs.mu, the lock of the broadcast queue, table.mu; memberlist's lock is not held then. All
@@ -120,6 +121,7 @@ func start(cfg Config) (*Cluster, error) {
 		c.goroutines.wait()
 		return nil, err
 	}
+	go c.log.writeLoop() // Close waits for it, unless the logger blocks
 	c.wg.Go(c.publishLoop)
 	c.wg.Go(c.rejoinLoop)
 	c.wg.Go(c.announceLoop)
@@ -185,7 +187,7 @@ func newBootID() uint64 {
 
 // Close stops at once and tells nobody, so the others take this member for dead after a second or
 // two. It waits for all goroutines and callbacks, and closes all sockets. Further calls do nothing.
-// Use Leave for an orderly exit.
+// It waits for a Logger that blocks for a second only. Use Leave for an orderly exit.
 func (c *Cluster) Close() error {
 	c.closeOnce.Do(func() {
 		c.lifecycle.Lock()
@@ -196,6 +198,7 @@ func (c *Cluster) Close() error {
 		c.lifecycle.Unlock()
 		c.wg.Wait()
 		c.goroutines.wait()
+		c.log.close()
 	})
 	return nil
 }

@@ -110,7 +110,8 @@ type Config struct {
 	// time. It must not call Close or Leave. May be nil.
 	OnEpoch func(name string, epoch uint64)
 
-	// Logger gets log lines about members and refused gossip. If zero, nothing is logged.
+	// Logger gets log lines about members and refused gossip. If it blocks, lines are dropped and
+	// counted, and gossip goes on. If zero, nothing is logged.
 	Logger zerolog.Logger
 }
 

@@ -199,7 +199,8 @@ func (a announcement) finish(round uint64) bool {
 	settled := a.table.settle(round)
 	if taken && settled {
 		const text = "the name of this member is its own again"
-		a.log.line(zerolog.InfoLevel, text, fewLines).Str("member", a.Self().Name).Msg(text)
+		name := a.Self().Name
+		a.log.line(zerolog.InfoLevel, text, fewLines, func(e *zerolog.Event) { e.Str("member", name).Msg(text) })
 	}
 	return settled
 }

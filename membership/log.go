@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode"
 
@@ -27,12 +28,25 @@ const (
 
 	// maxLoggedError limits the text of an error in bytes. It may quote what others have sent.
 	maxLoggedError = 400
+
+	// maxQueuedLines limits the lines that wait for a slow logger. Further ones count as omitted.
+	maxQueuedLines = 1024
+
+	// maxLogFlush is how long Close waits for the logger.
+	maxLogFlush = time.Second
 )
 
 // boundedLog writes the log lines of this package. Anybody on the network can cause some, so it
 // limits the lines of each cause in a logPeriod, and then logs how many it has omitted.
+//
+// Only writeLoop calls the logger, which may block. So the other methods may be called under any
+// lock, as memberlist does, and a log that nobody reads stops neither gossip nor Close.
 type boundedLog struct {
-	log zerolog.Logger
+	log       zerolog.Logger
+	lines     chan logLine
+	closing   chan struct{} // closed when writeLoop must write the rest and end
+	ended     chan struct{} // closed when it has ended
+	abandoned atomic.Bool   // close has stopped waiting for it
 
 	mu sync.Mutex // guards the field below
 
@@ -41,22 +55,80 @@ type boundedLog struct {
 	causes map[string]*lineCount
 }
 
+// logLine is a line that waits for writeLoop. send adds the fields and the message. It runs later,
+// so it must use only values that do not change.
+type logLine struct {
+	level zerolog.Level
+	send  func(*zerolog.Event)
+}
+
 type lineCount struct {
 	level            zerolog.Level
 	written, omitted int
 }
 
 func newBoundedLog(l zerolog.Logger) *boundedLog {
-	return &boundedLog{log: l, causes: make(map[string]*lineCount)}
+	return &boundedLog{
+		log: l, lines: make(chan logLine, maxQueuedLines), closing: make(chan struct{}), ended: make(chan struct{}),
+		causes: make(map[string]*lineCount),
+	}
 }
 
-// line starts a log line. After most lines of the cause, it returns nil, which accepts fields and
-// writes nothing.
-func (l *boundedLog) line(level zerolog.Level, cause string, most int) *zerolog.Event {
-	if !l.allow(level, cause, most) {
-		return nil
+// line logs a line, unless the cause has had most lines already. See logLine for send.
+func (l *boundedLog) line(level zerolog.Level, cause string, most int, send func(*zerolog.Event)) {
+	if l.allow(level, cause, most) {
+		l.enqueue(level, cause, send)
 	}
-	return l.log.WithLevel(level)
+}
+
+// enqueue passes a line to writeLoop, or omits it if too many wait.
+func (l *boundedLog) enqueue(level zerolog.Level, cause string, send func(*zerolog.Event)) {
+	if level < max(l.log.GetLevel(), zerolog.GlobalLevel()) {
+		return
+	}
+	select {
+	case l.lines <- logLine{level, send}:
+	default:
+		l.omit(level, cause)
+	}
+}
+
+// writeLoop writes the lines, and how many were omitted in each logPeriod, until close.
+func (l *boundedLog) writeLoop() {
+	defer close(l.ended)
+	periods := time.NewTicker(logPeriod)
+	defer periods.Stop()
+	for {
+		select {
+		case line := <-l.lines:
+			l.write(line)
+		case <-periods.C:
+			l.logOmitted()
+		case <-l.closing:
+			for range len(l.lines) {
+				l.write(<-l.lines)
+			}
+			l.logOmitted()
+			return
+		}
+	}
+}
+
+func (l *boundedLog) write(line logLine) {
+	if !l.abandoned.Load() {
+		line.send(l.log.WithLevel(line.level))
+	}
+}
+
+// close waits until writeLoop has written the rest, but at most for maxLogFlush. After that,
+// writeLoop ends when the logger returns, and writes nothing more.
+func (l *boundedLog) close() {
+	close(l.closing)
+	select {
+	case <-l.ended:
+	case <-time.After(maxLogFlush):
+		l.abandoned.Store(true)
+	}
 }
 
 // allow counts a line of the cause, and reports whether it may be written.
@@ -96,7 +168,9 @@ func (l *boundedLog) logOmitted() {
 	l.mu.Unlock()
 	for _, cause := range slices.Sorted(maps.Keys(causes)) {
 		if count := causes[cause]; count.omitted > 0 {
-			l.log.WithLevel(count.level).Int("times", count.omitted).Msg(cause + ": again, and not logged each time")
+			l.write(logLine{count.level, func(e *zerolog.Event) {
+				e.Int("times", count.omitted).Msg(cause + ": again, and not logged each time")
+			}})
 		}
 	}
 }
@@ -139,8 +213,7 @@ const (
 	eventOtherCluster                  // gossip is for a member of another cluster that had this address
 )
 
-// logEvent is something that a callback of memberlist wants to log. It must not do so itself,
-// because writing a log may block.
+// logEvent is something that is counted each time, but logged only once.
 type logEvent struct {
 	kind   eventKind
 	level  zerolog.Level
@@ -230,8 +303,7 @@ func (e logEvent) cause() string {
 	return e.text
 }
 
-func (e logEvent) log(l zerolog.Logger) {
-	line := l.WithLevel(e.level)
+func (e logEvent) send(line *zerolog.Event) {
 	if e.name != "" {
 		line = line.Str("member", printable(e.name, maxNameBytes))
 	}

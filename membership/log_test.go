@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 	"unicode"
+
+	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/internal/gossiptest"
@@ -52,6 +55,30 @@ func logsUnder(t *testing.T, minutes int, packet func(i int) []byte) (lines []st
 		lines = log.lines()
 	})
 	return lines, counted
+}
+
+// blockedWriter accepts nothing until it is closed.
+type blockedWriter chan struct{}
+
+func (w blockedWriter) Write(p []byte) (int, error) {
+	<-w
+	return len(p), nil
+}
+
+// This test uses real time, because simulated time would stand still if a lock were held.
+func TestALogThatNobodyReadsStopsNeitherGossipNorClose(t *testing.T) {
+	t.Parallel()
+	cfg, blocked := steady("a"), make(blockedWriter)
+	cfg.Logger = zerolog.New(blocked) // with the debug lines of memberlist
+	a, b, c := start(t, cfg), start(t, steady("b")), start(t, steady("c"))
+	defer close(blocked)
+	join(t, b, a)
+	join(t, c, a)
+	agree(t, a, b, c)
+
+	var closed atomic.Bool
+	go func() { closed.Store(a.Close() == nil) }()
+	eventually(t, "Close returns", closed.Load)
 }
 
 // Whatever strangers send, and however long, it must not fill a disk with log lines.

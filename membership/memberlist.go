@@ -87,10 +87,11 @@ type gossipLog struct {
 	silent atomic.Bool // set at Close, after which a timer of memberlist may still log
 }
 
-// Write logs one line.
+// Write logs one line. memberlist may hold its lock.
 func (g *gossipLog) Write(line []byte) (int, error) {
 	if !g.silent.Load() {
-		g.log.line(zerolog.DebugLevel, "memberlist", manyLines).Str("gossip", printable(string(line), maxLoggedError)).Msg("memberlist")
+		text := printable(string(line), maxLoggedError)
+		g.log.line(zerolog.DebugLevel, "memberlist", manyLines, func(e *zerolog.Event) { e.Str("gossip", text).Msg("memberlist") })
 	}
 	return len(line), nil
 }

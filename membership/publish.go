@@ -27,21 +27,15 @@ const (
 const maxLeft = 256
 
 // publishLoop publishes a snapshot soon after the table has changed, until Close. On request, it
-// does so at once. It waits while this member is entering the ring. It also logs how many log lines
-// were omitted.
+// does so at once. It waits while this member is entering the ring.
 func (c *Cluster) publishLoop() {
 	var due <-chan time.Time
 	var flushes []chan struct{} // to be closed after the next snapshot
 	pause := minCoalesce
-	logPeriods := time.NewTicker(logPeriod)
-	defer logPeriods.Stop()
-	defer c.log.logOmitted()
 	for {
 		select {
 		case <-c.ctx.Done():
 			return
-		case <-logPeriods.C:
-			c.log.logOmitted()
 		case <-c.table.changed:
 			if due == nil {
 				due = time.After(pause)
@@ -88,7 +82,7 @@ func (c *Cluster) publishSnapshot() {
 		}
 	}
 	for _, e := range update.events {
-		e.log(c.log.log)
+		c.log.enqueue(e.level, e.cause(), e.send)
 	}
 }
 
@@ -236,6 +230,8 @@ func (c change) log(l *boundedLog) {
 	case !c.member.onRing(): // a member that nobody reaches may come and go again and again
 		level = zerolog.DebugLevel
 	}
-	l.line(level, string(c.kind), manyLines).Str("member", printable(c.member.Name, maxNameBytes)).Str("gossip", c.member.GossipAddr).
-		Str("http", c.member.HTTPAddr).Msg(string(c.kind))
+	l.line(level, string(c.kind), manyLines, func(e *zerolog.Event) {
+		e.Str("member", printable(c.member.Name, maxNameBytes)).Str("gossip", c.member.GossipAddr).
+			Str("http", c.member.HTTPAddr).Msg(string(c.kind))
+	})
 }

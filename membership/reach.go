@@ -182,7 +182,7 @@ func (w *reachWatcher) enterRing() {
 	w.reports.clearUnasked()
 	if w.logged {
 		const text = "others reach this member again: it is on the ring"
-		w.log.line(zerolog.InfoLevel, text, fewLines).Msg(text)
+		w.log.line(zerolog.InfoLevel, text, fewLines, func(e *zerolog.Event) { e.Msg(text) })
 	}
 	w.failures, w.retryPause, w.logged, w.enteredAt = 0, 0, false, time.Now()
 }
@@ -258,10 +258,12 @@ func (w *reachWatcher) logUnreached(result reachResult, proven bool) {
 	if result.cause == "" && w.reports.isHTTPReached() {
 		addr = self.GossipAddr
 	}
-	w.log.line(zerolog.ErrorLevel, "others cannot reach me", fewLines).Str("gossip", self.GossipAddr).
-		Int("reached_by", result.reached).Int("asked", result.asked).Str("cause", printable(cause, maxLoggedError)).
-		Msgf("others cannot reach me at %s: this member is off the ring and caches nothing until they can; "+
-			"check the address that it advertises, and firewalls", addr)
+	w.log.line(zerolog.ErrorLevel, "others cannot reach me", fewLines, func(e *zerolog.Event) {
+		e.Str("gossip", self.GossipAddr).
+			Int("reached_by", result.reached).Int("asked", result.asked).Str("cause", printable(cause, maxLoggedError)).
+			Msgf("others cannot reach me at %s: this member is off the ring and caches nothing until they can; "+
+				"check the address that it advertises, and firewalls", addr)
+	})
 }
 
 // Connected tells c that another member has connected to this one's HTTP address, as Config.Connect

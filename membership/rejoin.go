@@ -71,7 +71,7 @@ func (c *Cluster) rejoinOnce() {
 func (c *Cluster) awaitPushPulls(results <-chan error, n int) {
 	for range n {
 		if err := <-results; err != nil && !errors.Is(err, errSelf) {
-			c.log.line(zerolog.DebugLevel, "not reached", manyLines).Err(printableError(err)).Msg("not reached")
+			c.log.line(zerolog.DebugLevel, "not reached", manyLines, func(e *zerolog.Event) { e.Err(printableError(err)).Msg("not reached") })
 		}
 	}
 }

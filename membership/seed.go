@@ -112,8 +112,9 @@ func (c *Cluster) sampleAddrs(s seed, addrs []netip.AddrPort) []netip.AddrPort {
 	}
 	if c.addressBook.shouldLogWide(s) {
 		const text = "the seed has more addresses than are tried at a time: others are picked each time"
-		c.log.line(zerolog.WarnLevel, text, fewLines).Stringer("seed", s).Int("addresses", len(addrs)).
-			Int("tried", maxSeedAddrs).Msg(text)
+		c.log.line(zerolog.WarnLevel, text, fewLines, func(e *zerolog.Event) {
+			e.Stringer("seed", s).Int("addresses", len(addrs)).Int("tried", maxSeedAddrs).Msg(text)
+		})
 	}
 	rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
 	return addrs[:maxSeedAddrs]

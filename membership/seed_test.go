@@ -90,6 +90,7 @@ func TestAMemberIsFoundThoughItsNameHasTooManyAddresses(t *testing.T) {
 	asks := member("asks", netip.MustParseAddr("10.0.0.1"))
 	_ = asks.Join(t.Context(), "many.test") // it may pick other addresses first
 	eventually(t, "the member is found", func() bool { return len(asks.Snapshot().Members) == 2 })
+	eventually(t, "it is logged", func() bool { return logs.has("many.test", "tried") })
 	if said := strings.Join(logs.lines(), "\n"); strings.Count(said, `"seed":"many.test:7946","addresses":300,"tried":256`) != 1 {
 		t.Errorf("want one line that tells how many addresses are tried:\n%s", said)
 	}

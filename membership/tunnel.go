@@ -47,9 +47,10 @@ func (c *Cluster) noteTunnelDial(to netip.AddrPort, err error) {
 func (c *Cluster) logUDPChange(to netip.AddrPort, blocked bool) {
 	if !blocked {
 		const text = "UDP gets through again"
-		c.log.line(zerolog.InfoLevel, text, fewLines).Stringer("to", to).Msg(text)
+		c.log.line(zerolog.InfoLevel, text, fewLines, func(e *zerolog.Event) { e.Stringer("to", to).Msg(text) })
 		return
 	}
 	const text = "UDP does not get through to other members, and gossip goes over TCP: allow UDP to the gossip ports"
-	c.log.line(zerolog.WarnLevel, text, fewLines).Stringer("to", to).Str("gossip", c.Self().GossipAddr).Msg(text)
+	own := c.Self().GossipAddr
+	c.log.line(zerolog.WarnLevel, text, fewLines, func(e *zerolog.Event) { e.Stringer("to", to).Str("gossip", own).Msg(text) })
 }
