@@ -214,7 +214,11 @@ func TestAPageOfAnotherSiteWritesNothing(t *testing.T) {
 		"a read, whose reply it cannot see": {"", "GET", here, node, "https://evil.example", "", false},
 		"from another machine":              {"", "PUT", there, "cache.example:9999", "http://cache.example:9999", "", false},
 	} {
-		s := transport.NewServer(transport.ServerConfig{Handler: &handler{}, Key: []byte(test.key), Token: "t0ken"})
+		cfg := transport.ServerConfig{Handler: &handler{}, Key: []byte(test.key)}
+		if test.from == here { // another machine would be refused for want of the token
+			cfg.Token = "t0ken"
+		}
+		s := transport.NewServer(cfg)
 		r := httptest.NewRequest(test.method, "/_gocache/g/k", strings.NewReader(""))
 		r.RemoteAddr, r.Host = test.from, test.host
 		if test.origin != "" {

@@ -202,9 +202,9 @@ func TestAnUnwantedBodyIsNotWaitedFor(t *testing.T) {
 			"Content-Length: 5\r\n\r\n", "Content-Length: 5\r\n\r\nab", "Content-Length: 60000000\r\n\r\nab", "Expect: 100-continue\r\nContent-Length: 5\r\n\r\n",
 			"Transfer-Encoding: chunked\r\n\r\n", "Transfer-Encoding: chunked\r\n\r\n5\r\nab",
 		} {
-			cfg := transport.ServerConfig{Handler: &handler{}, Token: "t0ken"}
+			cfg := transport.ServerConfig{Handler: &handler{}}
 			if status == 401 {
-				cfg.Key = []byte("k")
+				cfg.Key, cfg.Token = []byte("k"), "t0ken"
 			}
 			inBubble(t, cfg, func(t *testing.T, _ *transport.Client, l *pipes) {
 				conn, _ := l.dial(t.Context(), "", "")

@@ -78,7 +78,8 @@ func TestAnUnsignedRequestIsRefusedUnlessALocalClientSentIt(t *testing.T) {
 	}{
 		{"127.0.0.1:5", "", true},
 		{"[::1]:5", "", true},
-		{"[::ffff:127.9.9.9]:5", "", true},
+		{"[::ffff:127.0.0.1]:5", "", true},
+		{"[::ffff:127.9.9.9]:5", "", false},
 		{"127.0.0.1:5", "1", false},
 		{"10.0.0.1:5", "", false},
 		{"10.0.0.1:5", "1", false},
