@@ -49,7 +49,7 @@ func (sh *shard) resizeSimulationsLocked() {
 		hotBytes = 0 // they include overhead, so they may be more than the whole budget
 	}
 	owned := max(c.bytes()-hotBytes, 1)
-	c.simulations.Resize(int(float64(entries) / float64(owned) * float64(c.maxBytes-hotBytes)))
+	c.simulations.Resize(int(float64(entries)/float64(owned)*float64(c.maxBytes-hotBytes)), c.protectedShare())
 }
 
 // sweep removes the expired records of one chunk. It reports whether it found a chunk that was due.

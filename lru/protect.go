@@ -64,3 +64,10 @@ func (sh *shard) protectLocked(ch *chunk) {
 		l.oldestSeq.Store(ch.seq)
 	}
 }
+
+// protectedShare returns the share of the owned entries that is protected, by their bytes.
+func (c *Cache) protectedShare() float64 {
+	protected := c.queues[protectedQueue].bytes.Load()
+	all := protected + c.queues[smallQueue].bytes.Load() + c.queues[mainQueue].bytes.Load()
+	return float64(protected) / float64(max(all, 1))
+}

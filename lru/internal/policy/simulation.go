@@ -7,6 +7,7 @@ type simulation struct {
 	Policy
 	number         int // position of its states in the words of the stateTable
 	capacity       int
+	protected      float64 // share of the capacity that protected entries take
 	small, main    keyQueue
 	ghosts         Ghosts
 	usesSinceAging int // since frequencies were last halved
@@ -53,8 +54,12 @@ func (sim *simulation) access(states *stateTable, key sampleKey) bool {
 	return false
 }
 
-// maxSmall returns how many keys the small queue may hold.
-func (sim *simulation) maxSmall() int { return max(1, int(float64(sim.capacity)*sim.SmallShare)) }
+// maxSmall returns how many keys the small queue may hold. It stands for the queue of protected
+// entries too, which comes before it in the cache.
+func (sim *simulation) maxSmall() int {
+	share := sim.protected + (1-sim.protected)*sim.SmallShare
+	return max(1, int(float64(sim.capacity)*share))
+}
 
 func (sim *simulation) evict(states *stateTable) {
 	if sim.small.n >= sim.maxSmall() || sim.main.n == 0 {

@@ -97,8 +97,9 @@ func (s *Simulations) Clear() {
 }
 
 // Resize adapts the sample, or the capacity of the simulations, to a cache that can hold this many
-// entries. The first call starts the simulations.
-func (s *Simulations) Resize(entries int) {
+// entries. protected is the share of them that no policy may evict. The first call starts the
+// simulations.
+func (s *Simulations) Resize(entries int, protected float64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.maxKeys == 0 {
@@ -112,6 +113,9 @@ func (s *Simulations) Resize(entries int) {
 		s.shrinkSample(s.sampleBoundFor(entries))
 	case capacity < s.maxKeys*3/8 && s.sampleBound.Load() < fullSampleBound:
 		s.reset(s.sampleBoundFor(entries))
+	}
+	for i := range s.all {
+		s.all[i].protected = protected
 	}
 	capacity := min(max(s.capacityFor(entries), 1), s.maxKeys)
 	if closeEnough(capacity, s.all[0].capacity) {
