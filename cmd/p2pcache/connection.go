@@ -141,6 +141,7 @@ func (c clientFlags) run(cmd *cobra.Command, args []string, ask func(context.Con
 		return err
 	}
 	s.pages = access.NewClient(keys, useTLS)
+	s.pages.Token = token
 	defer s.pages.Close()
 	return ask(cmd.Context(), s)
 }

@@ -153,6 +153,9 @@ func TestRequireAuthAsksOnTheNodesMachineToo(t *testing.T) {
 		}
 		if name != "a secret" {
 			want(t, tool(t, "get", "scores", "Tom", "--server", p.listen, "--token-file", token), 0, "630")
+			if r := tool(t, "members", "--server", p.listen, "--token-file", token); r.code != 0 {
+				t.Errorf("%s: members with the token: exit %d, %s", name, r.code, r.err)
+			}
 		}
 	}
 	nodes := cluster(t, 2, "--secret-file", secret, "--require-auth")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
-	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -70,12 +69,6 @@ func mayBeBrowser(r *http.Request) bool { return len(r.Header["Accept-Language"]
 func isOwnName(host string) bool {
 	_, err := netip.ParseAddr(host)
 	return err == nil || host == "localhost" || strings.HasSuffix(host, ".localhost")
-}
-
-// IsLoopback reports whether addr, a host:port, is a loopback address.
-func IsLoopback(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	return err == nil && net.ParseIP(host).IsLoopback()
 }
 
 // HeaderToken carries the token of an outside client, after bearer.

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -102,7 +101,7 @@ func (c *fastConn) answerFast(b []byte) (bool, error) {
 		c.state = handedOver
 		return false, c.restoreDeadline()
 	}
-	req, resp, ok := c.server.answerFast(head, c.local && access.IsLocalConn(c))
+	req, resp, ok := c.server.answerFast(head, c.local)
 	if !ok {
 		c.state = inRequest
 		return false, nil

@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/p2pcache/p2pcache/transport/internal/auth"
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -34,9 +34,8 @@ func (l serverListener) Accept() (net.Conn, error) {
 	if _, secure := conn.(interface{ ConnectionState() tls.ConnectionState }); secure {
 		return conn, nil // another kind of TLS connection: net/http asks it for its state
 	}
-	from := conn.RemoteAddr()
 	c := &fastConn{Conn: conn, server: s, counter: headerCounter{server: s}}
-	c.local = from != nil && auth.IsLoopback(from.String()) && !s.Verifier.RequireAuth
+	c.local = access.IsLocalConn(conn) && !s.Verifier.RequireAuth
 	if s.Cached == nil || s.Groupcached { // an absent Accept means protobuf then
 		c.state = handedOver
 	}
