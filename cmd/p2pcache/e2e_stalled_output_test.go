@@ -75,3 +75,18 @@ func TestANodeThatFailsEndsAlthoughItsOutputIsStalled(t *testing.T) {
 		t.Errorf("exit code %d, want 2", code)
 	}
 }
+
+func TestDroppedLogLinesAreAMetric(t *testing.T) {
+	t.Parallel()
+	const dropped = "p2pcache_log_lines_dropped_total"
+	p := serve(t)
+	if got := p.metric(dropped); got != "0" {
+		t.Fatalf("%s is %q at the start, want 0", dropped, got)
+	}
+	p.logs.close()
+	eventually(t, waitTimeout, "a line is dropped", func() bool {
+		p.signal(syscall.SIGHUP) // each reload is logged
+		got := p.metric(dropped)
+		return got != "" && got != "0"
+	})
+}

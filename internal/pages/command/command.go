@@ -17,17 +17,20 @@ import (
 )
 
 // Extend adds the profiles to p, and has Prometheus' client serve its metrics. That client knows
-// the process on more systems than Linux. Call Extend before p.Show.
-func Extend(p *pages.Pages) {
-	p.Extend(pages.Extension{Metrics: metricsHandler, Profiles: map[string]http.HandlerFunc{
+// the process on more systems than Linux. The metrics of more are served too. Call Extend before
+// p.Show.
+func Extend(p *pages.Pages, more ...prometheus.Collector) {
+	metrics := func(n pages.Node, log zerolog.Logger) http.Handler { return metricsHandler(n, log, more) }
+	p.Extend(pages.Extension{Metrics: metrics, Profiles: map[string]http.HandlerFunc{
 		"/debug/pprof/": pprof.Index, "/debug/pprof/profile": pprof.Profile, "/debug/pprof/symbol": pprof.Symbol, "/debug/pprof/trace": pprof.Trace,
 	}})
 }
 
 // metricsHandler serves the metrics of n and of the process. It has a registry of its own, so that
 // two nodes in one process do not conflict.
-func metricsHandler(n pages.Node, log zerolog.Logger) http.Handler {
+func metricsHandler(n pages.Node, log zerolog.Logger, more []prometheus.Collector) http.Handler {
 	registry := NewRegistry(n)
+	registry.MustRegister(more...)
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		ErrorLog:      errorLog{log},
 		ErrorHandling: promhttp.ContinueOnError, // one invalid label must not hide the rest
@@ -45,6 +48,14 @@ func NewRegistry(n pages.Node) *prometheus.Registry {
 		buildInfo(),
 	)
 	return registry
+}
+
+// DroppedLogLines returns the metric for the lines that the log has dropped.
+func DroppedLogLines(count func() uint64) prometheus.Collector {
+	return prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "p2pcache_log_lines_dropped_total",
+		Help: "Log lines that were dropped because standard error did not take them.",
+	}, func() float64 { return float64(count()) })
 }
 
 func buildInfo() prometheus.Collector {

@@ -34,7 +34,7 @@ type adminServer struct {
 // startAdmin adds the pages that only the command has, and opens the operators' address if there is
 // one.
 func (s *server) startAdmin() error {
-	command.Extend(s.pages)
+	command.Extend(s.pages, command.DroppedLogLines(s.logQueue.dropped.Load))
 	if s.plan.Admin == "" {
 		return nil
 	}

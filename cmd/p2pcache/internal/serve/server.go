@@ -48,6 +48,7 @@ type server struct {
 	memcached *memcached.Server      // nil unless its clients are served
 	name      *memberName            // the node's name in log lines
 	level     *logLevel
+	logQueue  *logQueue
 	log       zerolog.Logger
 
 	settings atomic.Pointer[[]pages.Setting] // as the node runs with them
@@ -69,7 +70,7 @@ func start(s config.Settings, logs *nodeLog) (*server, error) {
 	}
 	log.SetFlags(0) // the standard library logs to the same place
 	log.SetOutput(logger)
-	server := &server{plan: p, keys: keys, name: name, log: logger, level: level, tlsContent: contentOf(p.TLSFiles)}
+	server := &server{plan: p, keys: keys, name: name, log: logger, level: level, logQueue: logs.queue, tlsContent: contentOf(p.TLSFiles)}
 	server.settings.Store(new(p.Effective()))
 	server.pages = pages.New(pages.Config{
 		Keys: keys, Operator: p.Admin != "", CommandLine: commandLine(), Settings: func() []pages.Setting { return *server.settings.Load() },
