@@ -27,18 +27,25 @@ type plainRequest struct {
 func (s *Server) newPlainRequest(w http.ResponseWriter, r *http.Request) *plainRequest {
 	p := &plainRequest{server: s}
 	p.Close = func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		if p.ended {
-			return
+		if p.interrupt(w) {
+			s.LogSlow(r.RemoteAddr)
 		}
-		s.LogSlow(r.RemoteAddr)
-		// A ResponseWriter without deadlines belongs to another server, which has its own limits.
-		control := http.NewResponseController(w)
-		_ = control.SetReadDeadline(endpoint.LongAgo)
-		_ = control.SetWriteDeadline(endpoint.LongAgo)
 	}
 	return p
+}
+
+// interrupt makes the request's reads and writes fail. It returns false if the request has ended.
+func (p *plainRequest) interrupt(w http.ResponseWriter) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ended {
+		return false
+	}
+	// A ResponseWriter without deadlines belongs to another server, which has its own limits.
+	control := http.NewResponseController(w)
+	_ = control.SetReadDeadline(endpoint.LongAgo)
+	_ = control.SetWriteDeadline(endpoint.LongAgo)
+	return true
 }
 
 func (p *plainRequest) release() {
