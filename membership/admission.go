@@ -29,6 +29,8 @@ import (
 // If it cannot, the others must find it: see isRestartOf.
 //
 // Members of earlier releases know no envelopes. What they send is admitted, and they get none.
+// While one of them is alive, nobody gets any: any member may have been rolled back, and that one
+// sends to the addresses of failed members anyway.
 
 // seedlessAfter is how long after Start a member counts as one without seeds, if Join was not
 // called.
@@ -151,32 +153,29 @@ type processTable struct {
 	// recent is full, it replaces older.
 	recent, older map[string]uint64
 
-	// Two live members may claim one address. If one is of an earlier release, it may be the one
-	// that is there.
-	legacyAddrs map[string]string // addresses of live members of earlier releases, by name
-	legacyCount map[string]int    // number of these members, by address
+	legacy map[string]bool // live members of earlier releases, by name
 }
 
 func newProcessTable(maxMembers int) *processTable {
-	return &processTable{
-		limit: maxMembers + maxFailedMembers, recent: make(map[string]uint64),
-		legacyAddrs: make(map[string]string), legacyCount: make(map[string]int),
-	}
+	return &processTable{limit: maxMembers + maxFailedMembers, recent: make(map[string]uint64), legacy: make(map[string]bool)}
 }
 
-// at returns the process to which to address an envelope, or 0 if it is unknown. ok is false if a
-// member of an earlier release may be there.
+// at returns the process to which to address an envelope, or 0 if it is unknown. ok is false if
+// no envelope must be sent.
 func (p *processTable) at(addr string) (process uint64, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if len(p.legacy) > 0 {
+		return 0, false
+	}
 	process, known := p.recent[addr]
 	if !known {
 		if process, known = p.older[addr]; !known {
-			return 0, len(p.legacyAddrs) == 0
+			return 0, true
 		}
 		p.setLocked(addr, process)
 	}
-	return process, process != 0 && p.legacyCount[addr] == 0
+	return process, process != 0
 }
 
 // noteClaimant records the process of a member whose name another one has.
@@ -192,10 +191,10 @@ func (p *processTable) put(n *memberlist.Node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.setLocked(addr, process)
-	p.removeLegacyLocked(n.Name)
 	if process == 0 {
-		p.legacyAddrs[n.Name] = addr
-		p.legacyCount[addr]++
+		p.legacy[n.Name] = true
+	} else {
+		delete(p.legacy, n.Name)
 	}
 }
 
@@ -203,7 +202,7 @@ func (p *processTable) put(n *memberlist.Node) {
 func (p *processTable) noteGone(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.removeLegacyLocked(name)
+	delete(p.legacy, name)
 }
 
 func (p *processTable) setLocked(addr string, process uint64) {
@@ -211,15 +210,4 @@ func (p *processTable) setLocked(addr string, process uint64) {
 		p.older, p.recent = p.recent, make(map[string]uint64)
 	}
 	p.recent[addr] = process
-}
-
-func (p *processTable) removeLegacyLocked(name string) {
-	addr, ok := p.legacyAddrs[name]
-	if !ok {
-		return
-	}
-	delete(p.legacyAddrs, name)
-	if p.legacyCount[addr]--; p.legacyCount[addr] == 0 {
-		delete(p.legacyCount, addr)
-	}
 }
