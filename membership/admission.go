@@ -41,6 +41,7 @@ const seedlessAfter = time.Second
 const (
 	anyMember   = "\x00" // whoever is at the address: no envelope is sent
 	knownMember = "\x01" // the member that was last announced there
+	thisMember  = "\x02" // this very process, whose cluster ID may change while the stream is sent
 )
 
 // identity holds the IDs of this member.
@@ -115,6 +116,9 @@ func (c *Cluster) envelopeFor(name string, to netip.AddrPort, isStream bool) (go
 	process, ok := c.processes.at(to.String())
 	if !ok || name == anyMember {
 		return gossipnet.Envelope{}, false
+	}
+	if name == thisMember {
+		process = c.id.process
 	}
 	e := gossipnet.Envelope{Process: process, Cluster: c.id.cluster.Load()}
 	if isStream {

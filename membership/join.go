@@ -164,8 +164,8 @@ func (c *Cluster) pushPull(ctx context.Context, addrs []netip.AddrPort) <-chan e
 	return c.pushPullWith(ctx, knownMember, addrs)
 }
 
-// pushPullWith is pushPull if name is knownMember. If it is anyMember, the members may be of
-// another cluster, which then merges with this one.
+// pushPullWith is pushPull for knownMember, thisMember or anyMember. With anyMember, the members
+// may be of another cluster, which then merges with this one.
 func (c *Cluster) pushPullWith(ctx context.Context, name string, addrs []netip.AddrPort) <-chan error {
 	return c.forEach(len(addrs), func(i int) error {
 		select {

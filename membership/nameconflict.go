@@ -241,7 +241,7 @@ func (c *Cluster) checkOwnAddr() {
 // up on an envelope, so it is asked again without one.
 func (c *Cluster) pushPullOwnAddr() error {
 	own := []netip.AddrPort{c.transport.Advertised()}
-	switch err := <-c.pushPull(c.ctx, own); {
+	switch err := <-c.pushPullWith(c.ctx, thisMember, own); {
 	case errors.Is(err, gossipnet.ErrOtherCluster):
 		return nil
 	case errors.Is(err, errHungUp):
