@@ -68,11 +68,7 @@ func (s *sourceStripes) sum(from flight.Source) uint64 {
 	return sum
 }
 
-// add counts one, and returns the new count of the caller's cell.
-func (s *stripes) add() uint64 { return s[stripe()].n.Add(1) }
-
-// addMany counts n, and returns the new count of the caller's cell.
-func (s *stripes) addMany(n uint64) uint64 { return s[stripe()].n.Add(n) }
+func (s *stripes) add(n uint64) { s[stripe()].n.Add(n) }
 
 // stripe returns the cell of the calling goroutine. Goroutines that run at the same time have
 // different stacks. The addresses of the stacks, multiplied by Knuth's constant, mostly lead to

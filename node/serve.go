@@ -133,7 +133,7 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 		if *item = response(result.Answer, result.Err, r.Peer); !room.take(len(item.Value)) {
 			*item = responseTo(errOmitted, r.Peer)
 		}
-		g.counts.served.add()
+		g.counts.served.add(1)
 		item.MinuteQPS = g.hotKeys.observe(g.space.Hash(keys[n]), r.At.Sub(g.made))
 	}
 	return others
@@ -197,7 +197,7 @@ const catchUpTime = 50 * time.Millisecond
 func (g *Group) servePeer(ctx context.Context, r transport.Request) transport.Response {
 	hash := g.space.Hash(r.Key)
 	if r.Op == transport.Get && !r.CachedOnly { // ServeCached has counted what is held
-		g.counts.served.add()
+		g.counts.served.add(1)
 	}
 	switch {
 	case r.Op == transport.Get && r.CachedOnly:

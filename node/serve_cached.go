@@ -15,7 +15,7 @@ func (h *handler) ServeCached(r transport.Request) (resp transport.Response, hel
 	var e lru.Entry
 	held = ok && g.store.Read(r.Key, &e) && g.serveEntry(&r, r.At.Sub(g.made), g.space.Hash(r.Key), r.Key, &e, &resp)
 	if held && r.Peer {
-		g.counts.served.add()
+		g.counts.served.add(1)
 	}
 	return resp, held
 }
@@ -34,7 +34,7 @@ func (h *handler) ServeManyCached(r transport.Request, items []transport.Respons
 		missing = g.serveEntries(&r, now, from, items, missing)
 	}
 	if r.Peer {
-		g.counts.served.addMany(uint64(len(r.Keys) - (len(missing) - before)))
+		g.counts.served.add(uint64(len(r.Keys) - (len(missing) - before)))
 	}
 	return missing
 }
