@@ -142,7 +142,8 @@ func start(cfg Config) (*Cluster, error) {
 
 func newCluster(cfg Config, t *gossipnet.Transport) *Cluster {
 	self := cfg.member(t.Advertised())
-	self.Boot = newBootID()
+	id := newIdentity(self.Name)
+	self.Boot, self.Process = newBootID(), id.process
 	if cfg.Connect != nil {
 		self.Reach, self.Draining = Unreached, true
 	}
@@ -155,7 +156,7 @@ func newCluster(cfg Config, t *gossipnet.Transport) *Cluster {
 		connect:       cfg.Connect,
 		keys:          newKeyring(cfg.Key),
 		profile:       cfg.Profile,
-		id:            newIdentity(self.Name),
+		id:            id,
 		processes:     newProcessTable(cfg.MaxMembers),
 		table:         newTable(self, cfg.MaxMembers, log),
 		ackRequests:   newAckRequests(),

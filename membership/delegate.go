@@ -44,7 +44,7 @@ var (
 // NodeMeta returns the metadata of this member. memberlist panics if they exceed limit; Start has
 // made sure that they do not.
 func (d *delegate) NodeMeta(limit int) []byte {
-	meta, err := encodeMeta(d.table.selfMember(), d.id.process)
+	meta, err := encodeMeta(d.table.selfMember())
 	if err != nil || len(meta) > limit {
 		return nil
 	}

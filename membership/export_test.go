@@ -26,8 +26,8 @@ const (
 	MaxKeys          = maxKeys
 )
 
-// EncodeMeta calls encodeMeta, without the ID of a process.
-func EncodeMeta(m Member) ([]byte, error) { return encodeMeta(m, 0) }
+// EncodeMeta calls encodeMeta.
+func EncodeMeta(m Member) ([]byte, error) { return encodeMeta(m) }
 
 // DecodeMember calls decodeMember.
 func DecodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign bool) (Member, error) {

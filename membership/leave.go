@@ -106,7 +106,7 @@ func (c *Cluster) isNameOfAnother() bool {
 // updateMeta announces the metadata of this member if they have changed. It may block for a moment.
 // It may be called after Close.
 func (c *Cluster) updateMeta() {
-	meta, _ := encodeMeta(c.table.selfMember(), c.id.process)
+	meta, _ := encodeMeta(c.table.selfMember())
 	for range updateAttempts {
 		if bytes.Equal(c.table.announcedMeta(), meta) {
 			return

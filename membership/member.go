@@ -33,6 +33,10 @@ type Member struct {
 
 	// AuthVersion is that of the member's Config.
 	AuthVersion uint32
+
+	// Process identifies this run of the member, from Start to Close. Another cluster may have a
+	// member with the same name and address, but not with this ID. It is 0 in earlier releases.
+	Process uint64
 }
 
 // Snapshot is the membership at one moment. It is shared, so it must not be modified.
@@ -72,8 +76,8 @@ const (
 )
 
 // encodeMeta encodes the fields of m that memberlist does not carry itself: all but the name and
-// the gossip address. It adds the ID of the member's process.
-func encodeMeta(m Member, process uint64) ([]byte, error) {
+// the gossip address.
+func encodeMeta(m Member) ([]byte, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&pb.Meta{
 		Version:  metaVersion,
 		HttpAddr: m.HTTPAddr,
@@ -84,7 +88,7 @@ func encodeMeta(m Member, process uint64) ([]byte, error) {
 		Reach:    pb.Reach(m.Reach),
 
 		AuthVersion: m.AuthVersion,
-		Process:     process,
+		Process:     m.Process,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode metadata: %w", err)
@@ -119,7 +123,7 @@ func decodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign
 		return m, fmt.Errorf("weight %d is not in 1 to %d", decoded.Weight, maxWeight)
 	}
 	m.HTTPAddr, m.Zone, m.Weight = decoded.HttpAddr, decoded.Zone, int(decoded.Weight)
-	m.Boot, m.Draining, m.AuthVersion = decoded.Boot, decoded.Draining, decoded.AuthVersion
+	m.Boot, m.Draining, m.AuthVersion, m.Process = decoded.Boot, decoded.Draining, decoded.AuthVersion, decoded.Process
 	if m.Reach = decodeReach(decoded.Reach); m.Reach == Unreached {
 		m.Draining = true
 	}

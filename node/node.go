@@ -44,6 +44,7 @@ type Node struct {
 
 	server  *transport.Server
 	cluster *membership.Cluster // nil if the node does not gossip
+	process atomic.Uint64       // the ID of this run in gossip; 0 without gossip
 
 	clock   hlc.Clock
 	gap     gap.Tracker
@@ -165,7 +166,7 @@ func newNode(cfg Config, listener net.Listener) (*Node, error) {
 	n.server = transport.NewServer(transport.ServerConfig{
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
 		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: cfg.RequestContext, Logger: cfg.Logger,
-		IsMemberHost: n.isMemberHost, GuardWrites: cfg.poolHosts != nil,
+		Process: n.process.Load, IsMemberHost: n.isMemberHost, GuardWrites: cfg.poolHosts != nil,
 	})
 	keys.giveHTTP(n.server)
 	return n, nil
@@ -193,13 +194,13 @@ const authVersion = 1
 
 // newClient returns a client for a member. Only a member that is set by hand may be a server of
 // groupcache.
-func (n *Node) newClient(m peers.Member, auth uint32, static bool) *transport.Client {
+func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transport.Client {
 	cfg := transport.ClientConfig{
 		Addr: m.HTTPAddr, TLS: n.cfg.TLS, TLSNow: n.certs.source(), Dial: n.cfg.machine.Dial,
-		BasePath:         n.cfg.BasePath,
-		GroupcacheCompat: n.cfg.GroupcacheCompat && static, Unsigned: auth < authVersion && !static,
+		BasePath: n.cfg.BasePath, Process: as.ID,
+		GroupcacheCompat: n.cfg.GroupcacheCompat && static, Unsigned: as.AuthVersion < authVersion && !static,
 	}
-	if auth >= authVersion {
+	if as.AuthVersion >= authVersion {
 		cfg.Member = m.Name
 	}
 	client := transport.NewClient(cfg)
@@ -230,6 +231,7 @@ func (n *Node) gossip() error {
 		return err
 	}
 	n.cluster = cluster
+	n.process.Store(cluster.Self().Process)
 	if err := keys.giveGossip(cluster, nil); err != nil {
 		return err
 	}

@@ -1,10 +1,13 @@
 package node_test
 
 import (
+	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -42,6 +45,50 @@ func TestAStrangerAtADeadMembersAddressIsBelievedNothing(t *testing.T) {
 		}
 	}
 }
+
+// A member has died. A member of another cluster has got its address, and has the same name and
+// secret, as after copying one manifest.
+func TestAnotherClustersMemberAtADeadMembersAddressGetsAndGivesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		start := func() []*node.Node {
+			return s.start(2, func(i int, cfg *node.Config) {
+				if cfg.Name = fmt.Sprint("node", i); i == 1 {
+					packets, listener, err := s.net.Host(loopback).Listen(netip.AddrPortFrom(loopback, 80))
+					if err != nil {
+						t.Fatal(err)
+					}
+					cfg.Listener = portListener{listener, packets}
+				}
+			})
+		}
+		nodes := start()
+		production := nodetest.Group(t, nodes, "g", node.GroupConfig{Load: echo().load})[0]
+		keys := ownedBy(nodes[1], "g", 20)
+		nodes[0].Peers().Force("node0", "node1") // it does not notice the death
+		nodes[1].Close()
+		reuser := start()
+		staging := nodetest.Group(t, reuser, "g", node.GroupConfig{})
+		for _, key := range keys {
+			mustSet(t, staging[0], key, "staging")
+		}
+		for _, key := range keys {
+			mustGet(t, production, key, key)
+		}
+		nodes[0].Peers().Forget("node1", true) // members that failed lately are told of writes
+		for _, key := range keys {
+			mustSet(t, production, key, "production")
+			mustGet(t, staging[1], key, "staging")
+		}
+	})
+}
+
+// portListener frees its port of the simulated network when it is closed.
+type portListener struct {
+	net.Listener
+	packets io.Closer
+}
+
+func (l portListener) Close() error { return errors.Join(l.Listener.Close(), l.packets.Close()) }
 
 // withSecret starts three nodes with a secret. If byHand is true, they do not gossip.
 func withSecret(t *testing.T, byHand bool) []*node.Node {

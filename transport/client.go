@@ -31,6 +31,10 @@ type ClientConfig struct {
 	// field. If empty, any member may answer.
 	Member string
 
+	// Process is the ID of the member's run. If it is set, a server with another
+	// ServerConfig.Process refuses the requests. If zero, any run may answer.
+	Process uint64
+
 	// Unsigned accepts plain HTTP replies without a signature although there is a Key. Members of
 	// the first release do not sign replies. If false, the Client accepts nothing from a server
 	// that does not know the Key.
@@ -71,7 +75,7 @@ func NewClient(cfg ClientConfig) *Client {
 	ctx, end := context.WithCancelCause(context.Background())
 	e := endpoint.New(ctx, endpoint.Config{
 		Addr: cfg.Addr, Member: cfg.Member, Token: cfg.Token, Keys: auth.NewKeyring(cfg.Key), TLS: cfg.TLSNow, Dial: cfg.Dial,
-		Path: cmp.Or(cfg.BasePath, Prefix), GroupcacheCompat: cfg.GroupcacheCompat,
+		Process: cfg.Process, Path: cmp.Or(cfg.BasePath, Prefix), GroupcacheCompat: cfg.GroupcacheCompat,
 	})
 	c := &Client{endpoint: e, plain: plainhttp.NewClient(e, cfg.Unsigned), end: end}
 	if !cfg.Plain {

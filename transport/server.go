@@ -41,6 +41,10 @@ type ServerConfig struct {
 	// nobody can sign.
 	RequireAuth bool
 
+	// Process returns the ID of this run of the member. A request for another run is refused: it
+	// may come from another cluster whose member had this name and address. If nil, none is.
+	Process func() uint64
+
 	// IsMemberHost reports whether a connection between two addresses comes from a member's host.
 	// It is called concurrently, and only if there is no Key. If nil, no connection does.
 	IsMemberHost func(from, to netip.Addr) bool
@@ -91,7 +95,7 @@ func NewServer(cfg ServerConfig) *Server {
 	cfg = cfg.withDefaults()
 	v := auth.NewVerifier(auth.NewKeyring(cfg.requiredKey(cfg.Key)))
 	v.Token, v.RequireAuth, v.Member = cfg.Token, cfg.RequireAuth, auth.EscapedName(cfg.Member)
-	v.IsMemberHost, v.GuardWrites, v.Groupcached = cfg.IsMemberHost, cfg.GuardWrites, cfg.GroupcacheCompat
+	v.Process, v.IsMemberHost, v.GuardWrites, v.Groupcached = cfg.Process, cfg.IsMemberHost, cfg.GuardWrites, cfg.GroupcacheCompat
 	ctx, end := context.WithCancel(context.Background())
 	s := &Server{cfg: cfg, end: end, service: service.New(cfg.Handler, v, cfg.RequestContext, cfg.Logger), conns: limits.NewConns(cfg.MaxConns)}
 	s.sessions = session.NewServer(ctx, s.service, s.conns)

@@ -92,7 +92,7 @@ func (s *Set) failedLocked(old *View, members map[string]*Peer) []*Failed {
 	var failed []*Failed
 	for _, p := range old.Others {
 		if members[p.Name] == nil && !p.draining.Load() {
-			lost := s.newFailedLocked(p.Member, p.process, time.Now().Add(FailedFor))
+			lost := s.newFailedLocked(p.Member, p.Process, time.Now().Add(FailedFor))
 			s.explainLocked(lost)
 			failed = append(failed, lost)
 		}
@@ -110,7 +110,7 @@ func (s *Set) failedLocked(old *View, members map[string]*Peer) []*Failed {
 // newFailedLocked gives the member a new client: the old one is closed, so that nobody waits for
 // its replies. The new one closes at until, because the next change of the members, which would
 // close it, may be days away.
-func (s *Set) newFailedLocked(m Member, as process, until time.Time) *Failed {
+func (s *Set) newFailedLocked(m Member, as Process, until time.Time) *Failed {
 	p := s.newPeerLocked(m, as)
 	expiry := time.AfterFunc(time.Until(until), func() { s.cfg.Go(p.client.Close) })
 	return &Failed{Peer: p, until: until, expiry: expiry}

@@ -23,7 +23,7 @@ type Peer struct {
 type state struct {
 	set  *Set
 	name string
-	process
+	Process
 	joinedAt time.Time // when the peer came into the view
 
 	// lastOutage is the last outage after which the same process was back. It is zero if there was
@@ -43,13 +43,14 @@ type state struct {
 	recent   atomic.Pointer[groupOutcomes] // the entry of requests that was used last
 }
 
-// process is what a member gossips about its process.
-type process struct {
-	boot uint64 // differs at every start
-	auth uint32 // membership.Member.AuthVersion
+// Process is what a member gossips about its process.
+type Process struct {
+	ID          uint64 // membership.Member.Process
+	AuthVersion uint32
+	boot        uint64 // differs at every start, and each time that the member enters the ring
 }
 
-func processOf(m membership.Member) process { return process{m.Boot, m.AuthVersion} }
+func processOf(m membership.Member) Process { return Process{m.Process, m.AuthVersion, m.Boot} }
 
 // errNotAsked means that a peer was not asked, because it did not answer lately.
 var errNotAsked = errors.New("not asked, as it did not answer lately")

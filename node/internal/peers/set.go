@@ -28,7 +28,7 @@ type Config struct {
 
 	// Connect returns a client for a member. static says that the member was set by hand, so that
 	// only its address is known. Connect is called while the Set is locked.
-	Connect func(m Member, authVersion uint32, static bool) *transport.Client
+	Connect func(m Member, as Process, static bool) *transport.Client
 
 	// Patience is how long a member is silent, at least, before it counts as failed.
 	Patience func() time.Duration
@@ -224,9 +224,9 @@ func (s *Set) peerLocked(m membership.Member) *Peer {
 }
 
 // newPeerLocked connects to a process of a member.
-func (s *Set) newPeerLocked(m Member, as process) *Peer {
-	client := s.cfg.Connect(m, as.auth, s.static)
-	return &Peer{m, &state{set: s, name: m.Name, process: as, joinedAt: time.Now(), client: client}}
+func (s *Set) newPeerLocked(m Member, as Process) *Peer {
+	client := s.cfg.Connect(m, as, s.static)
+	return &Peer{m, &state{set: s, name: m.Name, Process: as, joinedAt: time.Now(), client: client}}
 }
 
 // dropPeersLocked replaces the table of peers, and closes the clients of the peers that are no
@@ -296,7 +296,7 @@ func (s *Set) ClientOf(m membership.Member) (client *transport.Client, done func
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	client = s.cfg.Connect(memberOf(m), m.AuthVersion, s.static)
+	client = s.cfg.Connect(memberOf(m), processOf(m), s.static)
 	return client, client.Close
 }
 

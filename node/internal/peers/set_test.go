@@ -38,7 +38,7 @@ func newCluster(t *testing.T, names ...string) *cluster {
 	c.Init(peers.Config{
 		Self: peers.Member{Name: "a", Weight: 1}, Context: t.Context(), Clock: new(hlc.Clock),
 		Go: func(f func()) bool { go f(); return true },
-		Connect: func(m peers.Member, _ uint32, _ bool) *transport.Client {
+		Connect: func(m peers.Member, _ peers.Process, _ bool) *transport.Client {
 			return transport.NewClient(transport.ClientConfig{
 				Addr: m.HTTPAddr, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { return c.dial(ctx) },
 			})

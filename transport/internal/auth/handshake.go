@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"io"
+	"strconv"
 	"strings"
 	"time"
 
@@ -32,6 +33,10 @@ type Handshake struct {
 	Member                   string
 	Session                  string
 	ClientNonce, ServerNonce string
+
+	// Process is the run of the member; 0: any. No proof covers it, because earlier releases do not
+	// know it.
+	Process uint64
 }
 
 // Proof returns the proof that a side knows the key. Each part ends with a line feed, which no part
@@ -75,6 +80,9 @@ func (h *Handshake) Request(path, token string) string {
 	}
 	if h.Member != "" {
 		lines = append(lines, wire.HeaderMember+": "+h.Member)
+	}
+	if h.Process != 0 {
+		lines = append(lines, wire.HeaderProcess+": "+strconv.FormatUint(h.Process, 10))
 	}
 	if h.Session != "" {
 		lines = append(lines, wire.HeaderSession+": "+h.Session)

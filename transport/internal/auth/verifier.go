@@ -146,6 +146,9 @@ type Verifier struct {
 	RequireAuth bool   // clients on this machine need a signature or the token too
 	replays     *replays
 
+	// Process returns the ID of this run of the member. If nil, requests for any run pass.
+	Process func() uint64
+
 	// IsMemberHost reports whether a connection comes from a member's host. If nil, none does.
 	IsMemberHost func(from, to netip.Addr) bool
 	GuardWrites  bool // requests must pass CheckWriter as well
@@ -325,10 +328,14 @@ func EscapedName(name string) string { return string(wire.AppendEscaped(nil, nam
 // "member ".
 func memberLine(member string) string { return "member " + member + "\n" }
 
-// IsForMember reports whether a request is for this member, or names none.
+// IsForMember reports whether a request is for this run of this member, or names none.
 func (v *Verifier) IsForMember(r *http.Request) bool {
 	member := wire.FirstValue(r.Header, wire.HeaderMember)
-	return member == "" || member == v.Member
+	if member != "" && member != v.Member {
+		return false
+	}
+	process, err := wire.ParseVersion(r.Header, wire.HeaderProcess)
+	return err == nil && (process == 0 || v.Process == nil || process == v.Process())
 }
 
 // errOtherReceiver means that a write was signed for another verifier: that of another member, or

@@ -36,13 +36,14 @@ type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error
 
 // Config says how to reach a member. Only addr and keys are required.
 type Config struct {
-	Addr   string // host:port
-	Member string // its name; if empty, any member may answer
-	Token  string // for outside clients; if empty, none is sent
-	Path   string // under which the member is served
-	Keys   *auth.Keyring
-	TLS    func() *tls.Config // for a new connection; if nil, there is no TLS
-	Dial   DialFunc           // if nil, TCP is used
+	Addr    string // host:port
+	Member  string // its name; if empty, any member may answer
+	Process uint64 // its run; if zero, any may answer
+	Token   string // for outside clients; if empty, none is sent
+	Path    string // under which the member is served
+	Keys    *auth.Keyring
+	TLS     func() *tls.Config // for a new connection; if nil, there is no TLS
+	Dial    DialFunc           // if nil, TCP is used
 
 	GroupcacheCompat bool // the member may run golang/groupcache
 }
@@ -51,6 +52,7 @@ type Config struct {
 type Endpoint struct {
 	Base     url.URL // its path is the one under which the member is served
 	Member   string  // as in Gocache-Member; if empty, any member may answer
+	Process  uint64  // as in Gocache-Process; if zero, any run may answer
 	Token    string
 	Keys     *auth.Keyring
 	TLS      func() *tls.Config // for a new connection; if nil, there is no TLS
@@ -66,7 +68,7 @@ type Endpoint struct {
 func New(ctx context.Context, cfg Config) *Endpoint {
 	e := &Endpoint{
 		Base: url.URL{Scheme: "http", Host: cfg.Addr, Path: cfg.Path}, Member: auth.EscapedName(cfg.Member), Token: cfg.Token, Keys: cfg.Keys,
-		Dial: cfg.Dial, Ctx: ctx, GroupcacheCompat: cfg.GroupcacheCompat,
+		Process: cfg.Process, Dial: cfg.Dial, Ctx: ctx, GroupcacheCompat: cfg.GroupcacheCompat,
 	}
 	if cfg.TLS != nil {
 		e.Base.Scheme = "https"

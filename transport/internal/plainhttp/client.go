@@ -168,9 +168,7 @@ func (p *Client) verifyMember(ctx context.Context, conn net.Conn) error {
 	defer p.Liveness.LimitHandshake(conn)()
 	u := p.Base
 	req := &http.Request{Method: http.MethodGet, ProtoMajor: 1, ProtoMinor: 1, URL: &u, Host: u.Host, Header: http.Header{}}
-	if p.Member != "" {
-		req.Header.Set(wire.HeaderMember, p.Member)
-	}
+	p.nameMember(req.Header)
 	p.signer.Sign(req, nil)
 	if err := req.Write(conn); err != nil {
 		return endpoint.SilentIfTimeout(err)

@@ -59,11 +59,17 @@ func (p *Client) httpRequest(ctx context.Context, r wire.Request, receiver strin
 	if receiver != "" {
 		req.Header.Set(wire.HeaderReceiver, receiver)
 	}
-	if p.Member != "" {
-		req.Header.Set(wire.HeaderMember, p.Member)
-	}
+	p.nameMember(req.Header)
 	p.signer.Sign(req, body)
 	return req, nil
+}
+
+// nameMember says whom a request is for.
+func (p *Client) nameMember(h http.Header) {
+	if p.Member != "" {
+		h.Set(wire.HeaderMember, p.Member)
+	}
+	wire.SetVersion(h, wire.HeaderProcess, p.Process)
 }
 
 // borrowedBody is the body of a request. If the reply comes early, net/http goes on reading it.

@@ -61,7 +61,7 @@ func (c *Client) upgrade(ctx context.Context, conn net.Conn, session string) (*l
 		}
 		conn = secure
 	}
-	h := auth.Handshake{Host: c.Base.Host, Member: c.Member, Session: session, ClientNonce: rand.Text()}
+	h := auth.Handshake{Host: c.Base.Host, Member: c.Member, Process: c.Process, Session: session, ClientNonce: rand.Text()}
 	if _, err := io.WriteString(conn, h.Request(c.Base.Path, c.Token)); err != nil {
 		return nil, endpoint.SilentIfTimeout(err)
 	}

@@ -24,6 +24,7 @@ const (
 	HeaderAuth    = "Gocache-Auth"    // the signature: see auth.go
 
 	HeaderMember   = "Gocache-Member"   // the member that the request is for, escaped as in a path
+	HeaderProcess  = "Gocache-Process"  // the run of that member, as a number
 	HeaderReceiver = "Gocache-Receiver" // the verifier that a write is signed for
 )
 
