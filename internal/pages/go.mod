@@ -5,9 +5,10 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20261226061632-fad6d3bbee89
-	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20261226061632-fad6d3bbee89
+	github.com/p2pcache/p2pcache v0.0.0-20261226065515-78eaf596ea8a
+	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20261226065515-78eaf596ea8a
 	github.com/prometheus/client_golang v1.24.1
+	github.com/prometheus/procfs v0.21.1
 	github.com/rs/zerolog v1.35.1
 )
 
@@ -29,7 +30,6 @@ require (
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.71.0 // indirect
-	github.com/prometheus/procfs v0.21.1 // indirect
 	github.com/sean-/seed v0.0.0-20170313163322-e2103e2c3529 // indirect
 	golang.org/x/net v0.65.0 // indirect
 	golang.org/x/sys v0.51.0 // indirect
