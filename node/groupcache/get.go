@@ -39,7 +39,7 @@ func (g *Group) get(ctx context.Context, key string) (node.Value, error) {
 		picker = groupPicker{p, g.name}
 	}
 	if peer, ok := picker.PickPeer(key); ok {
-		v, err := g.fetched.get(context.WithValue(ctx, peerKey{}, peer), key)
+		v, err := g.fetched.get(context.WithValue(ctx, peerKey{}, peer), key, g.fetchedConfig)
 		if err == nil || ctx.Err() != nil {
 			return v, err
 		}
@@ -52,7 +52,7 @@ func (g *Group) getFromMain(ctx context.Context, key string) (node.Value, error)
 	if pooled := g.pooled.Load(); pooled != nil {
 		return pooled.Get(ctx, key)
 	}
-	return g.alone.get(ctx, key)
+	return g.alone.get(ctx, key, g.aloneConfig)
 }
 
 // lookup returns what this process holds.
@@ -87,7 +87,7 @@ func (g *Group) getFromPool(ctx context.Context, p *HTTPPool, c *call, key strin
 		g.Stats.PeerErrors.Add(1)
 	case err != nil:
 		g.Stats.PeerErrors.Add(1)
-		return g.alone.get(ctx, key)
+		return g.alone.get(ctx, key, g.aloneConfig)
 	case !owned:
 		g.Stats.PeerLoads.Add(1)
 		g.Stats.LoadsDeduped.Add(1)

@@ -63,8 +63,6 @@ func NewGroup(name string, cacheBytes int64, getter Getter) *Group {
 		startServer.Do(*hook)
 	}
 	g := &Group{name: name, getter: getter, cacheBytes: cacheBytes, keeps: cacheBytes > 0}
-	g.alone.config = func() node.GroupConfig { return g.config(cacheBytes, g.loadAlone) }
-	g.fetched.config = func() node.GroupConfig { return g.config(cacheBytes/hotShare, g.fetch) }
 	register(g)
 	if hook := groupHook.Load(); hook != nil {
 		(*hook)(g)
@@ -79,9 +77,8 @@ func (g *Group) main() *node.Group { return cmp.Or(g.pooled.Load(), g.alone.made
 // A privateGroup is a group of a node without peers. It is made by its first Get, because a program
 // may have thousands of groups and use few of them.
 type privateGroup struct {
-	config func() node.GroupConfig
-	once   sync.Once
-	made   atomic.Pointer[node.Group] // set by once
+	once sync.Once
+	made atomic.Pointer[node.Group] // set by once
 }
 
 var (
@@ -89,13 +86,17 @@ var (
 	privateNames atomic.Int64 // numbers the groups of privateNode
 )
 
-func (p *privateGroup) get(ctx context.Context, key string) (node.Value, error) {
+func (p *privateGroup) get(ctx context.Context, key string, config func() node.GroupConfig) (node.Value, error) {
 	p.once.Do(func() {
 		name := strconv.FormatInt(privateNames.Add(1), 10)
-		p.made.Store(must(privateNode().NewGroup(name, p.config())))
+		p.made.Store(must(privateNode().NewGroup(name, config())))
 	})
 	return p.made.Load().Get(ctx, key)
 }
+
+func (g *Group) aloneConfig() node.GroupConfig { return g.config(g.cacheBytes, g.loadAlone) }
+
+func (g *Group) fetchedConfig() node.GroupConfig { return g.config(g.cacheBytes/hotShare, g.fetch) }
 
 // must returns v. An error means that the machine lacks something, such as memory.
 func must[T any](v T, err error) T {
