@@ -109,7 +109,7 @@ func newRootCommand() *cobra.Command {
 	flags.BoolVar(&o.json, "json", false, "print a JSON object for each scenario instead of a line")
 	flags.StringVar(&o.proof, "must-fall-short", "", "succeed only if the `FIGURE` whose name begins so is beyond its limit")
 	flags.BoolVar(&o.counts, "counts", false, "ignore durations, because the machine is busy with other things")
-	flags.IntVar(&o.tries, "tries", 1, "how often a scenario is tried if it fails while the machine is too slow; with --counts, the last try may then fail, except for wrong values and panics")
+	flags.IntVar(&o.tries, "tries", 1, "how often a scenario is tried if it fails while the machine is too slow; with --counts, the last try may then fail, except for wrong replies and panics")
 	cmd.AddCommand(newTrafficCommand())
 	return cmd
 }

@@ -25,6 +25,7 @@ import (
 const (
 	httpPort   = 9999
 	gossipPort = 7946
+	relayPort  = 9998
 
 	// memcachedPort is not the usual one, which a memcached on this machine may have taken.
 	memcachedPort = 11311
@@ -120,7 +121,7 @@ func (c *Cluster) command(n *Node) *exec.Cmd {
 		args = append(args, "--join", seed)
 	}
 	if group := c.cfg.MemcachedGroup; group != "" {
-		args = append(args, "--memcached", n.memcachedAddr(), "--memcached-group", group, "--memcached-insecure")
+		args = append(args, "--memcached", n.MemcachedAddr(), "--memcached-group", group, "--memcached-insecure")
 	}
 	args = slices.Concat(args, c.cfg.Flags, n.Flags)
 	binary := c.cfg.Binary

@@ -75,7 +75,11 @@ func (n *Node) HTTPAddr() string { return addrPort(n.ip(), httpPort) }
 // GossipAddr returns the host:port for gossip.
 func (n *Node) GossipAddr() string { return addrPort(n.ip(), gossipPort) }
 
-func (n *Node) memcachedAddr() string { return addrPort(n.ip(), memcachedPort) }
+// RelayAddr returns a host:port that is free for a relay in front of the node.
+func (n *Node) RelayAddr() string { return addrPort(n.ip(), relayPort) }
+
+// MemcachedAddr returns the host:port for memcached's protocol.
+func (n *Node) MemcachedAddr() string { return addrPort(n.ip(), memcachedPort) }
 
 func (n *Node) ip() netip.Addr { return n.cluster.cfg.Network.IP(n.machine) }
 
@@ -175,7 +179,7 @@ func (n *Node) setState(s State) {
 	}
 	if s == Up {
 		n.serving, n.cancel = context.WithCancel(context.Background())
-		n.memcached = load.NewMemcached(n.serving, n.memcachedAddr())
+		n.memcached = load.NewMemcached(n.serving, n.MemcachedAddr())
 	}
 	n.state = s
 }

@@ -55,6 +55,9 @@ var (
 // Commands returns the number of commands that were answered, and how many replies were wrong.
 func (l *Load) Commands() (answered, wrong int64) { return l.answered.Load(), l.wrongReplies.Load() }
 
+// ExcuseNewCASOnTouch says whether touch may change the cas number. At first it may not.
+func (l *Load) ExcuseNewCASOnTouch(yes bool) { l.newCASOnTouch.Store(yes) }
+
 // sendCommands sends commands until ctx ends.
 func (l *Load) sendCommands(ctx context.Context) {
 	next := l.newCommander()
@@ -206,10 +209,14 @@ func (m *model) incr(_ *Load, to Target) error {
 	return m.checkValue(strconv.AppendUint(nil, number, 10))
 }
 
-// touch forgets the cas number. A node gives the key a new one, and memcached keeps the old one.
-func (m *model) touch(_ *Load, to Target) error {
-	m.casID = 0
-	return expect(to.Memcached.Touch(m.key, touchSeconds), m.found())
+// touch keeps the cas number, unless a new one is excused at any time during the command.
+func (m *model) touch(l *Load, to Target) error {
+	excused := l.newCASOnTouch.Load()
+	err := to.Memcached.Touch(m.key, touchSeconds)
+	if excused || l.newCASOnTouch.Load() {
+		m.casID = 0
+	}
+	return expect(err, m.found())
 }
 
 func (m *model) delete(_ *Load, to Target) error {

@@ -83,8 +83,9 @@ type Load struct {
 	skipped   atomic.Int64  // Gets
 	refused   atomic.Int64  // writes and commands
 
-	answered     atomic.Int64 // commands
-	wrongReplies atomic.Int64 // to commands
+	answered      atomic.Int64 // commands
+	wrongReplies  atomic.Int64 // to commands
+	newCASOnTouch atomic.Bool  // whether touch may change the cas number
 
 	slots  chan struct{} // one for each Get in flight
 	cancel context.CancelFunc

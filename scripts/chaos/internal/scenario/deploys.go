@@ -23,16 +23,16 @@ const (
 func deploys() []Scenario {
 	return slices.Concat(
 		withReplicas(Scenario{Name: "rolling", About: "every node leaves by SIGTERM and starts again, one after another: errors 0; at most 0.02 loads per resident key in total; p99 at most 2 × steady",
-			steady: longSteady, run: rolling}, ""),
+			steady: longSteady, run: rolling}),
 		[]Scenario{
 			{Name: "rolling-kept", About: "the same during writes, also in a group without an origin: no write refused; no value lost",
 				noOrigin: true, writes: 20, steady: longSteady, run: rollingKept},
 			{Name: "upgrade", About: "this tree's nodes replace those of each release one by one, and the other way round, during writes, also by memcached's protocol if the release has it, with replicas=2 and a group without an origin: errors 0; no write refused; no value lost; no wrong reply to a command; one ring after each step",
 				Released: true, nodes: 3, secret: true, replicas: 2, noOrigin: true, memcached: true, writes: 20, run: upgrade},
 		},
-		withReplicas(Scenario{Name: "join", About: "one more node joins: errors 0; at most 0.02 loads per key that moved", run: join}, ""),
+		withReplicas(Scenario{Name: "join", About: "one more node joins: errors 0; at most 0.02 loads per key that moved", run: join}),
 		withReplicas(Scenario{Name: "scalein", About: "half of six nodes leave at once by SIGTERM: errors 0; at most 0.02 loads per key that moved",
-			nodes: 6, run: scaleIn}, ""),
+			nodes: 6, run: scaleIn}),
 		[]Scenario{
 			{Name: "handover", About: "a node that holds nearly all of 1GiB leaves, and two others take it: errors 0; p99 at most 2 × steady meanwhile; at most 0.02 loads per key; the rate in MB/s",
 				nodes: 3, memory: "2GiB", size: handOverValue, keys: handOverBytes / handOverValue, weight: 100, steady: longSteady, run: handOver},
@@ -65,18 +65,26 @@ func rollingKept(r *Run) error {
 // restartEach restarts all nodes, one after another. Before the next one leaves, all must agree.
 func (r *Run) restartEach() error {
 	for _, n := range r.cluster.Nodes() {
-		r.fault("SIGTERM %s, which then starts again", n.Name)
-		if err := n.Terminate(); err != nil {
+		if err := r.restartNode(n); err != nil {
 			return err
 		}
-		if err := r.start(n); err != nil {
-			return err
-		}
-		if err := r.awaitAgreement(); err != nil {
-			return err
-		}
-		r.sleep(time.Second)
 	}
+	return nil
+}
+
+// restartNode lets a node leave and start again, and waits until all agree.
+func (r *Run) restartNode(n *cluster.Node) error {
+	r.fault("SIGTERM %s, which then starts again", n.Name)
+	if err := n.Terminate(); err != nil {
+		return err
+	}
+	if err := r.start(n); err != nil {
+		return err
+	}
+	if err := r.awaitAgreement(); err != nil {
+		return err
+	}
+	r.sleep(time.Second)
 	return nil
 }
 

@@ -83,18 +83,23 @@ func (r Result) Passed(countsOnly bool) bool {
 
 // Names of the checks that do not depend on the machine.
 const (
-	wrongValues = "wrong values"
-	crashLines  = "panics"
+	wrongValues   = "wrong values"
+	crashLines    = "panics"
+	unorderedKeys = "keys without a valid order"
+	twoHolders    = "locks with two holders"
+	stuckLocks    = "released locks that stayed taken"
 )
+
+var alwaysBugs = []string{wrongValues, crashLines, unorderedKeys, twoHolders, stuckLocks}
 
 // starvedAfter is the delay of timers from which on a machine is too slow for most checks. Nodes
 // may then take each other for dead, so keys are loaded twice and Gets time out.
 const starvedAfter = 200 * time.Millisecond
 
 // Starved reports whether the checks may have failed only because the machine was too slow. Wrong
-// values and panics are always bugs.
+// replies and panics are always bugs.
 func (r Result) Starved() bool {
-	bug := func(c Check) bool { return !c.OK && (c.Name == wrongValues || c.Name == crashLines) }
+	bug := func(c Check) bool { return !c.OK && slices.Contains(alwaysBugs, c.Name) }
 	return r.Late > starvedAfter && r.Failure == "" && !slices.ContainsFunc(r.Checks, bug)
 }
 

@@ -55,6 +55,7 @@ type Run struct {
 	random   *rand.Rand      // chooses the faults
 
 	net      *network.Network
+	relays   []*network.Relay // one for each node, or none
 	origin   *origin.Origin
 	cluster  *cluster.Cluster
 	load     *load.Load
@@ -115,6 +116,11 @@ func (r *Run) setUp() error {
 		r.cluster.Add()
 	}
 	r.configureNodes()
+	if r.scenario.relayed {
+		if err := r.startRelays(); err != nil {
+			return err
+		}
+	}
 	nodes := r.cluster.Nodes()
 	if err := r.start(nodes[0]); err != nil {
 		return err
@@ -164,7 +170,7 @@ func (r *Run) newCluster() (err error) {
 	cfg := cluster.Config{
 		Binary: cmp.Or(s.release.Binary, r.Binary), Label: r.label(), Logs: r.Logs, Group: group, Flags: flags, Network: r.net, TLS: clientTLS,
 	}
-	if s.memcached {
+	if s.memcached || s.relayed {
 		cfg.MemcachedGroup = noOriginGroup
 	}
 	r.cluster = cluster.New(cfg)
@@ -189,6 +195,7 @@ func (r *Run) newLoads(values *oracle.Oracle, clientTLS *tls.Config) {
 			cfg.Commands = commandRate
 		}
 		r.noOrigin = load.New(cfg)
+		r.noOrigin.ExcuseNewCASOnTouch(s.release.touchChangesCAS())
 	}
 }
 
@@ -318,6 +325,9 @@ func (r *Run) conclude() error {
 func (r *Run) tearDown() (err error) {
 	if r.cluster != nil {
 		r.cluster.Close()
+	}
+	for _, relay := range r.relays {
+		relay.Close()
 	}
 	if r.origin != nil {
 		r.origin.Close()

@@ -32,6 +32,7 @@ type Scenario struct {
 	noOrigin     bool     // there is a second group, which has no origin
 	noOriginIdle bool     // and which is under no load
 	memcached    bool     // half of its load uses memcached's protocol, with all kinds of commands
+	relayed      bool     // members reach each other through relays, and serve memcached's protocol
 	flags        []string // further flags of each node
 	weight       int      // of the first node; if zero, 1
 	secret       bool     // the nodes share a secret, and clients have a token
@@ -70,13 +71,13 @@ const (
 
 // All returns all scenarios.
 func All() []Scenario {
-	return slices.Concat(crashes(), deploys(), networkFaults(), keyFaults(), clientFaults(), randomFaults())
+	return slices.Concat(crashes(), deploys(), networkFaults(), keyFaults(), concurrentWrites(), clientFaults(), randomFaults())
 }
 
 // withReplicas returns a scenario, and the same with two replicas of each key.
-func withReplicas(s Scenario, about string) []Scenario {
+func withReplicas(s Scenario) []Scenario {
 	r := s
-	r.Name, r.About, r.replicas = s.Name+"-replicas", "the same with replicas=2"+about, 2
+	r.Name, r.About, r.replicas = s.Name+"-replicas", "the same with replicas=2", 2
 	return []Scenario{s, r}
 }
 

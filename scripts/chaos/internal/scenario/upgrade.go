@@ -15,6 +15,9 @@ const (
 	// firstReleasePeek is how long its nodes search other nodes for a value without an origin. They
 	// report "not found" if the others are slower, or if the value is being replaced.
 	firstReleasePeek = 250 * time.Millisecond
+
+	// secondRelease is the commit of the only release whose touch changes the cas number.
+	secondRelease = "1f4231c"
 )
 
 // Release is an earlier release of the node.
@@ -27,6 +30,8 @@ type Release struct {
 func (r Release) name() string { return r.Commit[:min(len(r.Commit), len(firstRelease))] }
 
 func (r Release) isFirst() bool { return strings.HasPrefix(r.Commit, firstRelease) }
+
+func (r Release) touchChangesCAS() bool { return strings.HasPrefix(r.Commit, secondRelease) }
 
 // ForReleases returns the scenarios, and those that need a release once for each release.
 func ForReleases(scenarios []Scenario, releases []Release) (all []Scenario) {
@@ -60,11 +65,13 @@ func upgrade(r *Run) error {
 			n.Binary = step.binary
 		}
 		r.noOrigin.ExcuseNotFound(excused)
+		r.noOrigin.ExcuseNewCASOnTouch(release.touchChangesCAS())
 		if err := r.restartEach(); err != nil {
 			return err
 		}
 		if step.binary == r.Binary {
 			r.noOrigin.ExcuseNotFound(0)
+			r.noOrigin.ExcuseNewCASOnTouch(false)
 		}
 		r.runLoad()
 		lost += r.lost()

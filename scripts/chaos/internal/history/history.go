@@ -1,0 +1,163 @@
+package history
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+)
+
+const (
+	// LateEffect is how long after its end a call with an unknown outcome may still take effect.
+	LateEffect = 10 * time.Second
+
+	// shown is the number of calls that a violation shows before, and after, the order breaks.
+	shown = 5
+)
+
+// History is a list of calls. The zero value is empty. It is safe for concurrent use.
+type History struct {
+	mu    sync.Mutex
+	calls []Call // guarded by mu
+}
+
+// Add records a call that has ended.
+func (h *History) Add(c Call) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.calls = append(h.calls, c)
+}
+
+// Calls returns the calls so far.
+func (h *History) Calls() []Call {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.calls)
+}
+
+// Verdict is the result of a check.
+type Verdict struct {
+	Keys       int      // that were checked
+	Violations []string // a few lines for each key whose calls are not linearizable
+}
+
+// Check checks the calls on each key, which must be missing at first. It returns an error if that
+// takes longer than limit.
+func Check(calls []Call, limit time.Duration) (Verdict, error) {
+	deadline := time.Now().Add(limit)
+	var verdict Verdict
+	for _, onKey := range byKey(calls) {
+		key := onKey[0].Key
+		result, info := porcupine.Unknown, porcupine.LinearizationInfo{}
+		if left := time.Until(deadline); left > 0 { // to porcupine, 0 means no limit
+			result, info = porcupine.CheckOperationsVerbose(model, operations(onKey), left)
+		}
+		switch result {
+		case porcupine.Unknown:
+			return verdict, fmt.Errorf("history: no verdict on the %d calls on key %s after %v", len(onKey), key, limit)
+		case porcupine.Illegal:
+			verdict.Violations = append(verdict.Violations, explain(onKey, info))
+		}
+		verdict.Keys++
+	}
+	return verdict, nil
+}
+
+var model = porcupine.Model{
+	Init: func() any { return missing },
+	Step: func(value, call, _ any) (bool, any) { return call.(*Call).step(value.(string)) },
+}
+
+// byKey returns the calls on each key, followed by the removals of prefixes that may have hit it.
+// Keys are in the order of their first calls.
+func byKey(calls []Call) [][]Call {
+	keys := map[string][]Call{}
+	var removals []Call
+	for _, c := range calls {
+		switch {
+		case c.Op == RemovePrefix:
+			removals = append(removals, c)
+		case c.Op != Get || c.Outcome != Unknown:
+			keys[c.Key] = append(keys[c.Key], c)
+		}
+	}
+	for key, onKey := range keys {
+		slices.SortFunc(onKey, byBeginning)
+		first, last := onKey[0].Began, slices.MaxFunc(onKey, byEnd).Ended
+		for _, c := range removals {
+			inTime := c.Ended >= first || c.Outcome == Unknown && c.Ended+LateEffect >= first
+			if inTime && c.Began <= last && strings.HasPrefix(key, c.Key) {
+				keys[key] = append(keys[key], c)
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Values(keys), func(a, b []Call) int { return byBeginning(a[0], b[0]) })
+}
+
+func byBeginning(a, b Call) int { return cmp.Compare(a.Began, b.Began) }
+func byEnd(a, b Call) int       { return cmp.Compare(a.Ended, b.Ended) }
+
+// operations gives each call the interval in which it must take effect. That of a Get includes the
+// writes that it overlaps, so it may return any value that the key had during them.
+func operations(calls []Call) []porcupine.Operation {
+	ops := make([]porcupine.Operation, len(calls))
+	for i, c := range calls {
+		from, to := c.Began, c.latestEffect()
+		for _, w := range calls {
+			if c.Op == Get && w.mayHaveWritten() && w.Began <= c.Ended && c.Began <= w.latestEffect() {
+				from, to = min(from, w.Began), max(to, w.Ended)
+			}
+		}
+		ops[i] = porcupine.Operation{Input: &calls[i], Call: int64(from), Return: int64(to)}
+	}
+	return ops
+}
+
+// latestEffect returns the end of the call's interval. A call with an unknown outcome may take
+// effect after all others, which is the same as never.
+func (c Call) latestEffect() time.Duration {
+	if c.Outcome == Unknown {
+		return math.MaxInt64
+	}
+	return c.Ended
+}
+
+// explain shows the last changes in the longest valid order, and the first calls not in it.
+func explain(calls []Call, info porcupine.LinearizationInfo) string {
+	var longest []int
+	for _, order := range info.PartialLinearizations()[0] {
+		if len(order) > len(longest) {
+			longest = order
+		}
+	}
+	value := missing
+	var changes []Call
+	for _, i := range longest {
+		if _, next := calls[i].step(value); next != value {
+			value, changes = next, append(changes, calls[i])
+		}
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "key %s: only %d of %d calls have a valid order, whose last changes are", calls[0].Key, len(longest), len(calls))
+	for _, c := range changes[max(0, len(changes)-shown):] {
+		fmt.Fprintf(&text, "\n\t\t%v", c)
+	}
+	var rest []Call
+	for i, c := range calls {
+		if !slices.Contains(longest, i) {
+			rest = append(rest, c)
+		}
+	}
+	slices.SortFunc(rest, func(a, b Call) int { return cmp.Compare(a.latestEffect(), b.latestEffect()) })
+	fmt.Fprintf(&text, "\n\tthe key is then %.60s, and no order goes on with", cmp.Or(value, "missing"))
+	for _, c := range rest[:min(len(rest), shown)] {
+		fmt.Fprintf(&text, "\n\t\t%v", c)
+	}
+	return text.String()
+}
