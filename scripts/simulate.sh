@@ -5,8 +5,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 usage() {
   cat <<'EOF_USAGE'
-usage: scripts/simulate.sh [--for TIME] [--histories N] [--seed N]
-       scripts/simulate.sh --replay SEED [--times N]
+usage: scripts/simulate.sh [--for TIME] [--histories N] [--seed N] [--release COMMIT]
+       scripts/simulate.sh --replay SEED [--times N] [--release COMMIT]
 
 Each history is a cluster of real nodes on a simulated network, in simulated time, with random faults. A model checks each
 answer: see docs/trust.md. Each seed gives one history. Exit code 1 means that there are findings, 2 that the command line was
@@ -17,12 +17,14 @@ invalid.
   --seed N        the first seed (default: from the clock); the others follow it
   --replay SEED   run the history of one seed again and again, and count how often there is a finding
   --times N       how often to replay it (default: 10)
+  --release COMMIT
+                  run this tree's simulation with the nodes of a release: one of scripts/released.sh --commits
 
 Ctrl-C stops it and prints the findings and totals so far. All output about a seed with a finding stays in bin/simulate.
 EOF_USAGE
 }
 
-readonly kept=bin/simulate
+kept=bin/simulate
 readonly shown=20 # findings that are printed in full
 
 say() { printf 'simulate: %s\n' "$*"; }
@@ -32,21 +34,27 @@ refuse() {
   exit 2
 }
 
-for='' histories='' seed='' replay='' times=''
+for='' histories='' seed='' replay='' times='' release=''
 while (($# > 0)); do
   case $1 in
     -h | --help) usage && exit 0 ;;
     --for) pattern='[1-9][0-9]{0,6}[smh]' want='a time such as 90s, 10m or 8h' ;;
     --histories | --times) pattern='[1-9][0-9]{0,17}' want='a number from 1 on' ;;
     --seed | --replay) pattern='0|[1-9][0-9]{0,17}' want='a number from 0 on' ;;
+    --release) pattern='[0-9a-f]{7,40}' want='at least 7 digits of a commit' ;;
     *) refuse "\"$1\" is no flag" ;;
   esac
   if ! [[ ${2-} =~ ^($pattern)$ ]]; then refuse "$1 is \"${2-}\": want $want"; fi
   declare "${1#--}=$2"
   shift 2
 done
-if [[ -n $replay && -n $for$histories$seed ]]; then refuse "--replay goes with --times alone"; fi
+if [[ -n $replay && -n $for$histories$seed ]]; then refuse "--replay goes only with --times and --release"; fi
 if [[ -z $replay && -n $times ]]; then refuse "--times needs --replay"; fi
+if [[ -n $release ]]; then
+  released=$(scripts/released.sh --commits | grep "^$release") ||
+    refuse "--release is \"$release\": want one of scripts/released.sh --commits"
+  kept+=/$release
+fi
 
 if [[ -n $replay ]]; then
   what="seed $replay again and again"
@@ -65,7 +73,18 @@ trap 'if [[ -n $run ]]; then kill "$run" 2>/dev/null || true; fi; rm -rf "$work"
 mkdir -p "$kept"
 commit=$(git rev-parse --short HEAD)
 if [[ -n $(git status --porcelain) ]]; then commit+=' (modified)'; fi
-scripts/simulate/build.sh . "$work/test"
+tree=.
+if [[ -n $release ]]; then
+  tree=$work/release
+  commit="$release with the simulation of $commit"
+  mkdir "$tree"
+  git archive "$released" | tar -x -f - -C "$tree"
+  rm -rf "$tree/node/simulation"
+  cp -R node/simulation "$tree/node/"
+  checker=$(GOTOOLCHAIN=auto GOWORK=off go list -m -f '{{.Path}}@{{.Version}}' github.com/anishathalye/porcupine)
+  GOTOOLCHAIN=auto GOWORK=off go -C "$tree" get "$checker"
+fi
+scripts/simulate/build.sh "$tree" "$work/test"
 
 # totals counts the lines that histories have printed.
 totals() {
@@ -91,7 +110,7 @@ done
 
 # Of a crash, only the first goroutine is printed.
 awk '$3 { print $1 }' "$work/ran" | sort -nu | head -n "$shown" | while read -r found; do
-  printf '\n== seed %s: scripts/simulate.sh --replay %s\n' "$found" "$found"
+  printf '\n== seed %s: scripts/simulate.sh --replay %s%s\n' "$found" "$found" "${release:+ --release $release}"
   awk '/^goroutine / && n++ { print "…"; exit } { print }' "$kept/$found.txt"
 done
 if [[ -n $replay ]]; then say "seed $replay: a finding in $(grep -c ' 1$' "$work/ran") of $(wc -l <"$work/ran") runs"; fi

@@ -5,6 +5,9 @@
 // takes about a second. A model of the promises judges every answer. It knows nothing of how a node
 // keeps them.
 //
+// In the second part of a history, many callers write the same keys at once. The calls on each key
+// must be linearizable while all members answer. With -shared, only this part runs.
+//
 //	go test ./node/simulation -seed 7 -histories 100
 //	scripts/simulate.sh --for 8h
 package simulation

@@ -44,6 +44,7 @@ type simulation struct {
 	began  time.Time
 	net    *simnet.Network
 	groups []*group
+	shared []*sharedGroup // only in a history of runShared
 	secret []byte
 	pace   time.Duration // the mean time between two calls of a user
 	clocks bool          // members' clocks differ
@@ -89,6 +90,9 @@ func (s *simulation) now() time.Duration { return time.Since(s.began) }
 
 func (s *simulation) settings() string {
 	var lines []string
+	for _, g := range s.shared {
+		lines = append(lines, g.String())
+	}
 	for _, g := range s.groups {
 		lines = append(lines, g.String())
 	}

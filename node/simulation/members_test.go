@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -23,8 +24,9 @@ type member struct {
 	*node.Node
 	name    string
 	process *process
-	groups  []atomic.Pointer[node.Group] // nil while the member has closed the group
-	made    []atomic.Int64               // when it made each group last, as a Duration
+	groups  []atomic.Pointer[node.Group]             // nil while the member has closed the group
+	made    []atomic.Int64                           // when it made each group last, as a Duration
+	shared  [sharedGroups]atomic.Pointer[node.Group] // nil while the member does not have the group
 	from    time.Duration
 	until   atomic.Int64 // when it began to leave, or was killed, as a Duration; 0: it runs
 	wrong   string       // why others cannot reach it; empty: they can
@@ -109,10 +111,11 @@ type launch struct {
 	name       string
 	ip         netip.Addr
 	clockError time.Duration
-	alone      time.Duration // for how long it is used before it joins the others
-	advertise  string        // the address that it advertises, if others cannot reach it there
-	taken      string        // the name that it has been given, if that is another member's
-	wrong      string        // what is wrong with it, if it must stay off the ring
+	alone      time.Duration  // for how long it is used before it joins the others
+	advertise  string         // the address that it advertises, if others cannot reach it there
+	taken      string         // the name that it has been given, if that is another member's
+	wrong      string         // what is wrong with it, if it must stay off the ring
+	without    []*sharedGroup // the groups that it does not make
 }
 
 func (l launch) String() string {
@@ -151,6 +154,11 @@ func (s *simulation) start(how launch) *member {
 	for _, g := range s.groups {
 		if !s.makeGroup(m, g) {
 			return nil
+		}
+	}
+	for _, g := range s.shared {
+		if !slices.Contains(how.without, g) {
+			s.makeShared(m, g)
 		}
 	}
 	s.mu.Lock()

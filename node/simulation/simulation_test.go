@@ -16,9 +16,10 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("seed", 1, "the seed of the first history")
-	histories = flag.Int("histories", 0, "how many histories to run; if 0, those of the seeds that failed once")
-	dumpAt    = flag.Duration("dump", 0, "the simulated time at which all goroutines are printed")
+	firstSeed  = flag.Uint64("seed", 1, "the seed of the first history")
+	histories  = flag.Int("histories", 0, "how many histories to run; if 0, those of the seeds that failed once")
+	dumpAt     = flag.Duration("dump", 0, "the simulated time at which all goroutines are printed")
+	onlyShared = flag.Bool("shared", false, "run only the part of each history in which callers share keys")
 )
 
 // mostSeconds is how long a history may take in real time. Most take one or two seconds, and some
@@ -53,7 +54,8 @@ func TestHistories(t *testing.T) {
 	fmt.Printf("histories: %d, simulated seconds: %.0f, findings: %d\n", *histories, simulated.Seconds(), findings)
 }
 
-// runHistory runs the history of a seed in simulated time, and returns how long that was.
+// runHistory runs the history of a seed in simulated time, and returns how long that was. It has
+// two parts. Each has a cluster of its own, so that one part does not change the other.
 func runHistory(t *testing.T, seed uint64) (took time.Duration) {
 	t.Helper()
 	stuck := time.AfterFunc(mostSeconds*time.Second, func() {
@@ -61,11 +63,20 @@ func runHistory(t *testing.T, seed uint64) (took time.Duration) {
 		panic(fmt.Sprintf("the history of seed %d does not go on", seed))
 	})
 	defer stuck.Stop()
+	if !*onlyShared {
+		took = runPart(t, seed, (*simulation).run)
+	}
+	return took + runPart(t, seed, (*simulation).runShared)
+}
+
+// runPart runs a part of a history, and returns how long that was in simulated time.
+func runPart(t *testing.T, seed uint64, run func(*simulation)) (took time.Duration) {
+	t.Helper()
 	var nodes []weak.Pointer[node.Node]
 	synctest.Test(t, func(t *testing.T) {
 		s := newSimulation(t, seed)
 		s.dumpGoroutines()
-		s.run()
+		run(s)
 		took = s.now()
 		c := &s.counts
 		t.Logf("%d Gets, %d writes, %d writes refused, %d loads; all agreed %v after the last trouble", c.gets.Load(), c.writes.Load(),

@@ -23,6 +23,8 @@ type trouble struct {
 	wrong   int                           // how many of them advertised an address at which nobody reaches them
 	from    time.Duration
 	until   time.Duration
+
+	harmless bool // it explains no failure of a call on a shared key
 }
 
 // ongoing is the end of a trouble that goes on.

@@ -1,0 +1,256 @@
+package simulation_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// padding makes a value large. Members send values above 32 KiB over other connections, so small
+// ones can overtake them.
+var padding = strings.Repeat(".", 40<<10)
+
+// shorten returns data as the model has them, with a star for each padding.
+func shorten(data []byte) string { return strings.ReplaceAll(string(data), padding, "*") }
+
+// lengthen is the inverse of shorten.
+func lengthen(data []byte) []byte { return []byte(strings.ReplaceAll(string(data), "*", padding)) }
+
+func contentOf(item node.Item) content {
+	return content{found: true, data: shorten(item.Data), flags: item.Flags, ttl: item.TTL.Round(time.Hour), cas: item.CAS}
+}
+
+var updateNames = map[node.UpdateOp]string{
+	node.Put: "Put", node.Add: "Add", node.Replace: "Replace", node.Append: "Append", node.Prepend: "Prepend",
+	node.Increment: "Increment", node.Decrement: "Decrement", node.Touch: "Touch", node.Delete: "Delete",
+}
+
+// caller makes calls on shared keys, one after the other, and notes them in the keys' histories.
+type caller struct {
+	s      *simulation
+	g      *sharedGroup
+	random *rand.Rand
+
+	// These are for the next call.
+	at       *member
+	made     *node.Group
+	patience time.Duration
+}
+
+// choose has the next calls go to a member. It returns false if that does not have the group.
+func (c *caller) choose(m *member) bool {
+	c.at, c.made = m, m.shared[c.g.index].Load()
+	return c.made != nil
+}
+
+// chooseAny is choose with a random member.
+func (c *caller) chooseAny() bool {
+	having := c.s.having(c.g)
+	return len(having) > 0 && c.choose(having[c.random.IntN(len(having))])
+}
+
+// callAny makes a random call at a random member.
+func (c *caller) callAny() {
+	if !c.chooseAny() {
+		return
+	}
+	if c.patience = patience; c.random.IntN(100) == 0 {
+		c.patience = time.Duration(1+c.random.IntN(100_000)) * time.Microsecond
+	}
+	i := min(c.random.IntN(len(sharedKeys)), c.random.IntN(len(sharedKeys)))
+	key, keys := sharedKeys[i], sharedKeys[i:]
+	switch n := c.random.IntN(100); {
+	case n < 9:
+		c.get(key)
+	case n < 17:
+		c.getItem(key)
+	case n < 21:
+		c.getMany(keys)
+	case n < 25:
+		c.getItems(keys)
+	case n < 39:
+		c.set(key)
+	case n < 42:
+		c.remove("Remove", []string{key}, func(ctx context.Context) error { return c.made.Remove(ctx, key) })
+	case n < 43:
+		c.remove("Remove of many", keys, func(ctx context.Context) error { return c.made.Remove(ctx, keys...) })
+	case n < 45:
+		prefix := key[:2+c.random.IntN(2)]
+		keys = slices.DeleteFunc(slices.Clone(sharedKeys), func(key string) bool { return !strings.HasPrefix(key, prefix) })
+		c.remove("RemovePrefix", keys, func(ctx context.Context) error { return c.made.RemovePrefix(ctx, prefix) })
+	case n < 47:
+		c.remove("Purge", sharedKeys, c.made.Purge)
+	case n < 54: // a Touch must not make the Put fail
+		cas := c.getItem(key).cas
+		c.update(key, c.newUpdate(node.Touch, 0))
+		c.update(key, c.newUpdate(node.Put, cas))
+	case n < 65:
+		c.update(key, c.newUpdate(node.Put+node.UpdateOp(c.random.IntN(len(updateNames))), c.g.casOf(key)))
+	case n < 77: // these change a key without replacing it
+		c.update(key, c.newUpdate([]node.UpdateOp{node.Touch, node.Increment}[c.random.IntN(2)], 0))
+	default:
+		c.update(key, c.newUpdate(node.Put+node.UpdateOp(c.random.IntN(len(updateNames))), 0))
+	}
+}
+
+// newData returns data that no other call has: a number, a short text or a long one. See shorten.
+func (c *caller) newData() []byte {
+	return fmt.Appendf(nil, []string{"%d000", "%d000", "(%d)", "(%d*)"}[c.random.IntN(4)], c.g.counter.Add(1))
+}
+
+func (c *caller) newUpdate(op node.UpdateOp, cas uint64) node.Update {
+	u := node.Update{Op: op, CAS: cas, TTL: time.Duration(c.random.IntN(4)) * time.Hour}
+	switch op {
+	case node.Put, node.Add, node.Replace:
+		u.Data, u.Flags = c.newData(), c.random.Uint32N(10)
+	case node.Append, node.Prepend:
+		u.Data, u.TTL = c.newData(), 0
+	case node.Increment, node.Decrement:
+		u.Delta, u.Create, u.Initial = 1+c.random.Uint64N(9), c.random.IntN(2) == 0, 1000*uint64(c.g.counter.Add(1))
+	case node.Delete:
+		u.TTL = 0
+	}
+	return u
+}
+
+func describe(u node.Update) string {
+	text := updateNames[u.Op]
+	if u.Data != nil {
+		text += fmt.Sprintf(" %q", u.Data)
+	}
+	if u.Delta != 0 {
+		text += fmt.Sprintf(" by %d", u.Delta)
+	}
+	if u.Create {
+		text += fmt.Sprintf(" or create %d", u.Initial)
+	}
+	if u.TTL != 0 {
+		text += fmt.Sprintf(" TTL %.0fh", u.TTL.Hours())
+	}
+	if u.CAS != 0 {
+		text += fmt.Sprintf(" if cas %d", u.CAS)
+	}
+	return text
+}
+
+// do makes a call, and returns o with its times and its error. It checks that the call may fail, if
+// it does, and that it keeps its deadline.
+func (c *caller) do(o operation, call func(context.Context) error) operation {
+	s := c.s
+	ctx, cancel := context.WithTimeout(s.t.Context(), c.patience)
+	defer cancel()
+	o.at, o.began, o.first = c.at.name, s.now(), c.g.counter.Add(1)
+	o.err = call(ctx)
+	o.ended, o.last = s.now(), c.g.counter.Add(1)
+	switch took := o.ended - o.began; {
+	case c.at.ending.Load():
+	case took > c.patience+late:
+		s.broken("%s, seed %d: a call returned %v after its deadline: %v", c.g.name, s.seed, took-c.patience, &o)
+	case o.failed() && c.patience == patience && !s.any(o.began-notice, o.ended, func(t *trouble) bool { return !t.harmless }):
+		s.broken("%s, seed %d: a call failed, and nothing was wrong: %v", c.g.name, s.seed, &o)
+	}
+	switch {
+	case o.effect == reads:
+		s.counts.gets.Add(1)
+	case o.failed():
+		s.counts.refused.Add(1)
+	default:
+		s.counts.writes.Add(1)
+	}
+	return o
+}
+
+// read makes a call that returns the items that it has found, and returns that of the first key.
+func (c *caller) read(what string, keys []string, call func(context.Context) (map[string]node.Item, error)) content {
+	var items map[string]node.Item
+	all := c.do(operation{what: what, effect: reads}, func(ctx context.Context) (err error) {
+		items, err = call(ctx)
+		return err
+	})
+	var first content
+	for i, key := range keys {
+		o := all
+		if item, found := items[key]; found {
+			o.got, o.err = contentOf(item), nil
+		}
+		if c.g.note(key, o); i == 0 {
+			first = o.got
+		}
+	}
+	return first
+}
+
+// oneItem returns the answer for one key in the form of an answer for many.
+func oneItem(key string, item node.Item, err error) (map[string]node.Item, error) {
+	switch {
+	case errors.Is(err, node.ErrNotFound):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return map[string]node.Item{key: item}, nil
+}
+
+func (c *caller) get(key string) {
+	c.read("Get", []string{key}, func(ctx context.Context) (map[string]node.Item, error) {
+		v, err := c.made.Get(ctx, key)
+		return oneItem(key, node.Item{Data: v.Data}, err)
+	})
+}
+
+func (c *caller) getItem(key string) content {
+	return c.read("GetItem", []string{key}, func(ctx context.Context) (map[string]node.Item, error) {
+		item, err := c.made.GetItem(ctx, key)
+		return oneItem(key, item, err)
+	})
+}
+
+func (c *caller) getMany(keys []string) {
+	c.read("GetMany", keys, func(ctx context.Context) (map[string]node.Item, error) {
+		values, err := c.made.GetMany(ctx, keys)
+		items := make(map[string]node.Item)
+		for key, v := range values {
+			items[key] = node.Item{Data: v.Data}
+		}
+		return items, err
+	})
+}
+
+func (c *caller) getItems(keys []string) {
+	c.read("GetItems", keys, func(ctx context.Context) (map[string]node.Item, error) { return c.made.GetItems(ctx, keys) })
+}
+
+func (c *caller) set(key string) error {
+	data := c.newData()
+	o := c.do(operation{what: fmt.Sprintf("Set %q", data), effect: sets, update: node.Update{Data: data}}, func(ctx context.Context) error {
+		return c.made.Set(ctx, key, node.Value{Data: lengthen(data)})
+	})
+	c.g.note(key, o)
+	return o.err
+}
+
+func (c *caller) remove(what string, keys []string, call func(context.Context) error) {
+	o := c.do(operation{what: what, effect: removes}, call)
+	for _, key := range keys {
+		c.g.note(key, o)
+	}
+}
+
+func (c *caller) update(key string, u node.Update) {
+	var item node.Item
+	o := c.do(operation{what: describe(u), effect: updates, update: u}, func(ctx context.Context) (err error) {
+		u.Data = lengthen(u.Data)
+		item, err = c.made.Update(ctx, key, u)
+		return err
+	})
+	if u.Op != node.Delete && (o.err == nil || item.CAS != 0) {
+		o.got = contentOf(item)
+	}
+	c.g.note(key, o)
+}
