@@ -97,6 +97,12 @@ type Config struct {
 	// clients are served on Listen.
 	ClientListen string
 
+	// HoldClients makes requests of clients from outside the cluster wait until it is closed, or
+	// until their deadline. Close it after Join or SetPeers has returned: before that, the node takes
+	// itself for the owner of all keys. Members, Fallback and calls in this process do not wait. If
+	// nil, clients are served at once.
+	HoldClients <-chan struct{}
+
 	// ClientToken is a token that clients may send instead of a signature, as "Authorization:
 	// Bearer TOKEN". If empty, they must run on the same machine, or know Secret. Without a Secret,
 	// clients on other machines must send the token, but anybody can pose as a member.

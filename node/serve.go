@@ -42,8 +42,8 @@ func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
 // Serve implements transport.Handler.
 func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Response {
 	n := (*Node)(h)
-	if n.ctx.Err() != nil {
-		return responseTo(ErrClosed, r.Peer)
+	if err := n.awaitServing(ctx, r.Peer); err != nil {
+		return responseTo(err, r.Peer)
 	}
 	n.gap.CheckPause(time.Now())
 	if !n.clock.Observe(r.Version) {

@@ -61,7 +61,7 @@ func (g *Group) serveEntries(r *transport.Request, now time.Time, from int, item
 func (h *handler) cachedGroup(r *transport.Request) (*Group, bool) {
 	n := (*Node)(h)
 	g, ok := n.groups.find(r.Group)
-	if !ok || r.Version > 0 || n.ctx.Err() != nil {
+	if !ok || r.Version > 0 || n.ctx.Err() != nil || !r.Peer && n.holdsClients() {
 		return nil, false
 	}
 	n.gap.CheckPause(r.At)
