@@ -2,6 +2,7 @@ package memcached_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"sync"
@@ -50,8 +51,10 @@ func (c *cache) Update(_ context.Context, key string, u node.Update) (node.Item,
 		delete(c.items, key)
 		return node.Item{}, nil
 	}
-	c.cas++
-	item.CAS = c.cas
+	if u.Op != node.Touch {
+		c.cas++
+		item.CAS = c.cas
+	}
 	c.items[key] = item
 	return item, nil
 }
@@ -59,6 +62,8 @@ func (c *cache) Update(_ context.Context, key string, u node.Update) (node.Item,
 func apply(u node.Update, old node.Item, found bool) (node.Item, error) {
 	counts := u.Op == node.Increment || u.Op == node.Decrement
 	switch {
+	case u.TTL < 0:
+		return old, errors.New("the TTL is negative")
 	case found && u.Op == node.Add:
 		return old, node.ErrExists
 	case found && u.CAS != 0 && u.CAS != old.CAS:

@@ -131,7 +131,6 @@ func (c *conn) refuse(reason string) error {
 // of an origin's error.
 func (c *conn) fail(err error) {
 	var origin *node.OriginError
-	var unreachable *node.UnreachableError
 	reason := "internal error"
 	switch {
 	case errors.Is(err, node.ErrTooLarge):
@@ -144,8 +143,10 @@ func (c *conn) fail(err error) {
 		return
 	case errors.As(err, &origin):
 		reason = "the origin failed"
-	case errors.As(err, &unreachable):
-		reason = "not all members could be told: the change may have been made"
+	case errors.Is(err, errUnknownOutcome):
+		reason = errUnknownOutcome.Error()
+	case errors.Is(err, errContended):
+		reason = errContended.Error()
 	case errors.Is(err, errors.ErrUnsupported):
 		reason = "some members are of an earlier release, which cannot do this: upgrade them"
 	}

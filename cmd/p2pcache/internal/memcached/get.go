@@ -127,33 +127,53 @@ func (c *conn) getAndTouch(args [][]byte, cas bool) {
 			return
 		}
 		item, err := c.touchItem(c.name(key), expires)
-		if err != nil {
+		switch {
+		case err == nil:
+			c.replyItem(key, &item, cas)
+			found++
+		case errors.Is(err, errUnknownOutcome): // the client would take a missing key for untouched
+			c.fail(err)
+			return
+		case !errors.Is(err, node.ErrNotFound):
 			failed = err
-			continue
 		}
-		c.replyItem(key, &item, cas)
-		found++
 	}
 	c.endItems(found, len(keys)-found, failed)
 }
 
 // touchItem gets an item and changes the time when it expires. An Update does not load a missing
-// key, so that is done first.
+// key. So if the key is missing, touchItem loads it and tries once more.
 func (c *conn) touchItem(key string, expires expiry) (node.Item, error) {
 	c.add(touches, 1)
-	if !expires.past {
-		item, err := c.change(key, node.Update{Op: node.Touch, TTL: expires.ttl})
-		if !errors.Is(err, node.ErrNotFound) {
+	if expires.past {
+		return c.takeItem(key)
+	}
+	touch := node.Update{Op: node.Touch, TTL: expires.ttl}
+	if item, err := c.change(key, touch); !errors.Is(err, node.ErrNotFound) {
+		return item, err
+	}
+	if _, err := c.server.cfg.Cache.GetItem(c.server.ctx, key); err != nil {
+		return node.Item{}, err
+	}
+	return c.change(key, touch)
+}
+
+// maxTakes is how often takeItem reads a key that others keep writing.
+const maxTakes = 100
+
+var errContended = errors.New("the key is written too often: try again later")
+
+// takeItem gets an item and deletes it. The CAS number makes sure that it deletes no other item
+// than the one that it returns.
+func (c *conn) takeItem(key string) (node.Item, error) {
+	for range maxTakes {
+		item, err := c.server.cfg.Cache.GetItem(c.server.ctx, key)
+		if err == nil {
+			_, err = c.change(key, node.Update{Op: node.Delete, CAS: knownCAS(item.CAS)})
+		}
+		if !errors.Is(err, node.ErrConflict) {
 			return item, err
 		}
 	}
-	item, err := c.server.cfg.Cache.GetItem(c.server.ctx, key)
-	if err != nil {
-		return item, err
-	}
-	touched, err := c.update(key, node.Update{Op: node.Touch}, expires)
-	if err == nil && !expires.past {
-		item = touched
-	}
-	return item, err
+	return node.Item{}, errContended
 }

@@ -312,10 +312,23 @@ func (c *conn) metaCount(args [][]byte) {
 	}
 	item, err := c.change(m.key, m.update)
 	if err == nil && m.touch {
-		item, err = c.update(m.key, node.Update{Op: node.Touch}, m.expires)
+		err = c.expireCounted(&m, &item)
 	}
 	c.countHit(hitsOf(op), err)
 	c.replyOutcome(&m, &item, err)
+}
+
+// expireCounted sets the expiry time of the item that ma has just written. No update both counts
+// and sets the time. So another write may come between, and its item must stay as it is.
+func (c *conn) expireCounted(m *meta, item *node.Item) error {
+	touched, err := c.update(m.key, node.Update{Op: node.Touch, CAS: item.CAS}, m.expires)
+	if ignore(err, node.ErrConflict, node.ErrNotFound) != nil {
+		return errUnknownOutcome // after another error, the client might count again
+	}
+	if err == nil && !m.expires.past {
+		item.TTL, item.CAS = touched.TTL, touched.CAS
+	}
+	return nil
 }
 
 func (m *meta) has(letter byte) bool {

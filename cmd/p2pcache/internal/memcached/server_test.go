@@ -180,6 +180,8 @@ touch e -1 -> TOUCHED
 get e -> END
 add e 0 -1 1 | x -> STORED
 get e -> END
+add b 0 -1 1 | x -> NOT_STORED
+get b -> VALUE b 0 1 | y | END
 set e 0 1 1 noreply | x -> 
 delete e noreply -> 
 set a 0 0 | x -> ERROR | ERROR
@@ -190,7 +192,7 @@ nonsense -> ERROR
  -> ERROR
 verbosity 1 -> OK
 !version -> VERSION 1.6.18-p2pcache
-ms a 1 c T60 F5 k Oabc | x -> HD c15 ka Oabc
+!ms a 1 c T60 F5 k Oabc | x -> HD c12 ka Oabc
 mg a -> HD
 mg a v -> VA 1 | x
 mg a s v t f k Oq -> VA 1 s1 t60 f5 ka Oq | x
@@ -221,6 +223,9 @@ ma m MD T30 v t -> VA 2 t30 | 17
 ma m q -> 
 me zz -> EN
 !flush_all 10 -> CLIENT_ERROR flush_all with a delay is not supported
+append b 0 -1 1 | z -> STORED
+gat -1 b -> VALUE b 0 2 | yz | END
+get b -> END
 flush_all -> OK
 get m -> END
 `

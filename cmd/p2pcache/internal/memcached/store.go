@@ -1,8 +1,10 @@
 package memcached
 
 import (
+	"context"
 	"errors"
 	"strconv"
+	"syscall"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -157,47 +159,62 @@ func (c *conn) removeOutdated(w *write) {
 
 // update makes an update that may have expired already. Then the key is deleted instead.
 func (c *conn) update(key string, u node.Update, expires expiry) (node.Item, error) {
-	u.TTL = expires.ttl
-	if !expires.past || u.Op == node.Append || u.Op == node.Prepend {
+	switch {
+	case u.Op == node.Append || u.Op == node.Prepend: // they keep the key's expiry time
+		return c.change(key, u)
+	case !expires.past:
+		u.TTL = expires.ttl
 		return c.change(key, u)
 	}
-	remove := node.Update{Op: node.Delete, CAS: u.CAS}
+	instead := node.Update{Op: node.Delete, CAS: u.CAS}
 	if u.Op == node.Add {
-		u.TTL = 0
-		item, err := c.change(key, u)
-		if err != nil {
-			return item, err
-		}
-		remove.CAS = item.CAS
+		// An Add with a CAS number stores nothing. It only tells whether the key exists.
+		instead = node.Update{Op: node.Add, CAS: knownCAS(u.CAS)}
 	}
-	item, err := c.change(key, remove)
-	if u.Op == node.Add || u.Op == node.Put && u.CAS == 0 {
-		err = ignore(err, node.ErrNotFound, node.ErrConflict)
+	item, err := c.change(key, instead)
+	if u.CAS == 0 && (u.Op == node.Add || u.Op == node.Put) {
+		err = ignore(err, node.ErrNotFound)
 	}
 	return item, err
 }
 
-// maxChanges is how often an update is made at most if its outcome is not known.
-const maxChanges = 3
+// errUnknownOutcome means that a write took effect once or never.
+var errUnknownOutcome = errors.New("the outcome is unknown: the change may have been made")
 
-// change makes an update. memcached's clients do not expect that some other member is dead. So it
-// is no error if only that member was not told, which is so until the others have noticed its
-// death.
-func (c *conn) change(key string, u node.Update) (item node.Item, err error) {
-	repeatable := u.CAS == 0 && (u.Op == node.Put || u.Op == node.Touch || u.Op == node.Delete)
-	for range maxChanges {
-		item, err = c.server.cfg.Cache.Update(c.server.ctx, key, u)
-		if _, unreachable := errors.AsType[*node.UnreachableError](err); !unreachable {
-			return item, err
-		}
-		if item.CAS != 0 { // the update was made
-			return item, nil
-		}
-		if !repeatable {
-			break
-		}
+// change makes an update. It never repeats one whose outcome is unknown: the second one could undo
+// what another client has written since the first.
+//
+// memcached's clients do not expect that some other member is dead. So it is no error if only that
+// member was not told, which is so until the others have noticed its death.
+func (c *conn) change(key string, u node.Update) (node.Item, error) {
+	item, err := c.server.cfg.Cache.Update(c.server.ctx, key, u)
+	switch {
+	case !isUnanswered(err):
+		return item, err
+	case item.CAS != 0: // the update was made
+		return item, nil
 	}
-	return item, err
+	return item, errUnknownOutcome
+}
+
+// isUnanswered reports whether a write has failed because a member has not answered.
+func isUnanswered(err error) bool {
+	_, unreachable := errors.AsType[*node.UnreachableError](err)
+	return unreachable || errors.Is(err, context.DeadlineExceeded)
+}
+
+// purge empties the cache. As in change, it is no error if only a dead member was not told. A
+// member that is merely silent may still serve the keys that it owns.
+func (c *conn) purge() error {
+	err := c.server.cfg.Cache.Purge(c.server.ctx)
+	missed, ok := errors.AsType[*node.UnreachableError](err)
+	switch {
+	case ok && len(missed.Members) == 1 && errors.Is(missed, syscall.ECONNREFUSED): // it has only one cause
+		return nil
+	case isUnanswered(err):
+		return errUnknownOutcome
+	}
+	return err
 }
 
 // ignore returns nil if err is one of some errors.
@@ -304,7 +321,7 @@ func (c *conn) flushAll(args [][]byte) {
 		}
 	}
 	c.add(flushes, 1)
-	if err := c.server.cfg.Cache.Purge(c.server.ctx); err != nil {
+	if err := c.purge(); err != nil {
 		c.fail(err)
 		return
 	}

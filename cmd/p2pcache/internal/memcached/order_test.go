@@ -1,0 +1,110 @@
+package memcached_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/memcached"
+	"github.com/p2pcache/p2pcache/node"
+)
+
+const unknownOutcome = "SERVER_ERROR the outcome is unknown: the change may have been made\r\n"
+
+// failingCache answers all writes with the same error, and counts the updates.
+type failingCache struct {
+	*cache
+	err     error
+	updates atomic.Int64
+}
+
+func (c *failingCache) Update(context.Context, string, node.Update) (node.Item, error) {
+	c.updates.Add(1)
+	return node.Item{}, c.err
+}
+
+func (c *failingCache) Purge(context.Context) error { return c.err }
+
+func TestAWriteWhoseOutcomeIsUnknownIsNotRepeated(t *testing.T) {
+	for _, err := range []error{&node.UnreachableError{Err: errors.New("no answer")}, context.DeadlineExceeded} {
+		failing := &failingCache{cache: newCache(), err: err}
+		failing.items["a"] = node.Item{Data: []byte("1"), CAS: 7}
+		_, addr := start(t, memcached.Config{Cache: failing})
+		c := dial(t, addr)
+		for _, command := range []string{
+			"set a 0 0 1\r\nx", "set a 0 -1 1\r\nx", "add a 0 -1 1\r\nx", "touch a 5", "delete a", "incr a 1",
+			"gat 5 a b", "gats -1 a", "mg a T5", "ms a 1\r\nx", "md a", "ma a T5",
+		} {
+			if got, updates := c.ask(command), failing.updates.Swap(0); got != unknownOutcome || updates != 1 {
+				t.Errorf("%v: %q made %d updates and was answered with %q, want 1 and %q", err, command, updates, got, unknownOutcome)
+			}
+		}
+	}
+}
+
+func TestFlushAllSucceedsOnlyIfTheMemberThatWasNotToldIsDead(t *testing.T) {
+	for err, want := range map[error]string{
+		&node.UnreachableError{Members: []string{"a"}, Err: syscall.ECONNREFUSED}:      "OK\r\n",
+		&node.UnreachableError{Members: []string{"a"}, Err: context.DeadlineExceeded}:  unknownOutcome,
+		&node.UnreachableError{Members: []string{"a", "b"}, Err: syscall.ECONNREFUSED}: unknownOutcome,
+	} {
+		_, addr := start(t, memcached.Config{Cache: &failingCache{cache: newCache(), err: err}})
+		if got := dial(t, addr).ask("flush_all"); got != want {
+			t.Errorf("%v: %q, want %q", err, got, want)
+		}
+	}
+}
+
+// contendedCache makes the update of another client directly after the first call.
+type contendedCache struct {
+	*cache
+	other node.Update
+	done  atomic.Bool
+}
+
+func (c *contendedCache) interfere(ctx context.Context, key string) {
+	if !c.done.Swap(true) {
+		_, _ = c.cache.Update(ctx, key, c.other) // the test reads the result
+	}
+}
+
+func (c *contendedCache) GetItem(ctx context.Context, key string) (node.Item, error) {
+	defer c.interfere(ctx, key)
+	return c.cache.GetItem(ctx, key)
+}
+
+func (c *contendedCache) Update(ctx context.Context, key string, u node.Update) (node.Item, error) {
+	defer c.interfere(ctx, key)
+	return c.cache.Update(ctx, key, u)
+}
+
+func TestACommandDoesNotMixWithTheWriteOfAnotherClient(t *testing.T) {
+	for _, c := range []struct {
+		command string
+		other   node.UpdateOp
+		want    string // the reply, and what the key is afterwards
+	}{
+		{"gat -1 held", node.Put, "VALUE held 0 1 | 9 | END | EN"},
+		{"mg held T-1 v", node.Put, "VA 1 | 9 | EN"},
+		{"ma held T5 v", node.Put, "VA 1 | 2 | VA 1 t-1 | 9"},
+		{"ma held T-1 v", node.Put, "VA 1 | 2 | VA 1 t-1 | 9"},
+		{"ma held T5 v", node.Delete, "VA 1 | 2 | EN"},
+		{"add free 0 -1 1\r\nx", node.Add, "STORED | VA 1 t-1 | 9"},
+		{"ms free 1 ME T-1\r\nx", node.Add, "HD | VA 1 t-1 | 9"},
+	} {
+		contended := &contendedCache{cache: newCache(), other: node.Update{Op: c.other, Data: []byte("9")}}
+		contended.items["held"] = node.Item{Data: []byte("1"), CAS: 100}
+		_, addr := start(t, memcached.Config{Cache: contended})
+		key := "held"
+		if c.other == node.Add {
+			key = "free"
+		}
+		got := dial(t, addr).ask(c.command + "\r\nmg " + key + " v t")
+		if got = strings.ReplaceAll(strings.TrimSpace(got), "\r\n", " | "); got != c.want {
+			t.Errorf("%q: %q, want %q", c.command, got, c.want)
+		}
+	}
+}
