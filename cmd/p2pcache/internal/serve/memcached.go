@@ -37,7 +37,7 @@ func (s *server) startMemcached() error {
 		config.AllowPlain = s.plan.HasPlainMemcached()
 	}
 	s.memcached = memcached.New(config)
-	go s.memcached.Serve(l) // ends when closeMemcached is called
+	go s.memcached.Serve(holdListener(l, s.joined)) // ends when closeMemcached is called
 	s.log.Info().Stringer("addr", l.Addr()).Str("group", name).Msg("serving memcached's clients")
 	return nil
 }

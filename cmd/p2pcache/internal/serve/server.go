@@ -51,12 +51,16 @@ type server struct {
 	logQueue  *logQueue
 	log       zerolog.Logger
 
+	// joined is closed when the node has joined, or has found that no seed answers. Clients wait for
+	// that. A node that knows no other member would miss their keys, and give out their locks.
+	joined chan struct{}
+
 	settings atomic.Pointer[[]pages.Setting] // as the node runs with them
 
 	tlsContent [sha256.Size]byte // of the TLS files when the settings were last read
 }
 
-// start starts a node and its groups. The node serves, but has not joined other members yet.
+// start starts a node and its groups. The node serves members and probes, but no clients yet.
 func start(s config.Settings, logs *nodeLog) (*server, error) {
 	name, level, logger := logs.name, logs.level, logs.Logger
 	p, err := s.Plan(logger)
@@ -71,6 +75,7 @@ func start(s config.Settings, logs *nodeLog) (*server, error) {
 	log.SetFlags(0) // the standard library logs to the same place
 	log.SetOutput(logger)
 	server := &server{plan: p, keys: keys, name: name, log: logger, level: level, logQueue: logs.queue, tlsContent: contentOf(p.TLSFiles)}
+	server.joined = make(chan struct{})
 	server.settings.Store(new(p.Effective()))
 	server.pages = pages.New(pages.Config{
 		Keys: keys, Operator: p.Admin != "", CommandLine: commandLine(), Settings: func() []pages.Setting { return *server.settings.Load() },
@@ -98,7 +103,8 @@ func (s *server) startAll() error {
 	if err := s.startAdmin(); err != nil {
 		return err
 	}
-	if err := s.startNode(); err != nil {
+	hasGroups := make(chan struct{})
+	if err := s.startNode(hasGroups); err != nil {
 		return err
 	}
 	s.name.set(s.node.Self().Name)
@@ -108,6 +114,7 @@ func (s *server) startAll() error {
 	if err := s.makeGroups(); err != nil {
 		return err
 	}
+	close(hasGroups)
 	s.pages.Show(s.node, s.log)
 	return s.startMemcached()
 }
@@ -126,11 +133,15 @@ func (s *server) warn() {
 	}
 }
 
-func (s *server) startNode() (err error) {
+// startNode starts the node. It accepts connections once hasGroups is closed: before that, it would
+// refuse a value because its group is unknown.
+func (s *server) startNode(hasGroups <-chan struct{}) (err error) {
 	if s.listener, err = s.plan.Open("listen", s.plan.Listen); err != nil {
 		return err
 	}
-	s.node, err = node.New(s.plan.NodeConfig(s.listener, s.pages, s.log))
+	cfg := s.plan.NodeConfig(holdListener(s.listener, hasGroups), s.pages, s.log)
+	cfg.HoldClients = s.joined
+	s.node, err = node.New(cfg)
 	if err != nil {
 		s.listener.Close()
 		return s.nodeError(err)
