@@ -142,7 +142,23 @@ func TestAHerdOfMemcachedsClientsLoadsOnce(t *testing.T) {
 	}
 }
 
-func TestMemcachedsClientsDoNotNoticeADeath(t *testing.T) {
+// setDespiteDeath sets a key. It counts unknown outcomes, and accepts only the first: that of the
+// write that was under way when its owner died.
+func (c memcachedClient) setDespiteDeath(key string, unknown *int) error {
+	io.WriteString(c, "set "+key+" 0 0 1\r\nx\r\n")
+	reply, err := c.replies.ReadString('\n')
+	if strings.HasPrefix(reply, "SERVER_ERROR the outcome is unknown") {
+		if *unknown++; *unknown == 1 {
+			return nil
+		}
+	}
+	if reply != "STORED\r\n" {
+		return fmt.Errorf("the set of %s was answered with %q, %v", key, reply, err)
+	}
+	return nil
+}
+
+func TestADeathCostsMemcachedsClientsOnlyTheWritesThatWereUnderWay(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, 3, "--gossip-profile=lan", memcached, "--origin", "http://"+echoOrigin(t)+"/{key}", "--group", "pages=8MiB")
 	var clients sync.WaitGroup
@@ -151,11 +167,12 @@ func TestMemcachedsClientsDoNotNoticeADeath(t *testing.T) {
 	for i := range 8 {
 		c := nodes[i%2].memcachedClient()
 		clients.Go(func() {
+			unknown := 0
 			for n := 0; !over.Load(); n++ {
 				key := fmt.Sprintf("%d-%d", i, n%500)
 				err := c.ask("get "+key+"\r\n", valueReply(key, "of /"+key))
 				if err == nil {
-					err = c.ask("set own"+key+" 0 0 1\r\nx\r\n", "STORED\r\n")
+					err = c.setDespiteDeath("own"+key, &unknown)
 				}
 				if err != nil {
 					t.Error(err)
