@@ -106,8 +106,8 @@ func (c *Client) Close() {
 // Do sends r and returns the reply.
 //
 // An error means that no reply came. It is the cause of ctx's end, ErrClosed, or a network error. A
-// Set, Remove or Purge may then have been carried out, even twice. After Do has returned, with or
-// without an error, it does not read r's Value any more.
+// write may then have been carried out. Without r.Once, it may even be carried out twice. After Do
+// has returned, with or without an error, it does not read r's Value or Change any more.
 //
 // Do returns at most a quarter of a second after ctx's deadline or r.Until, even if ctx has no
 // timer. If the member gives no sign of life, Do fails within two seconds, and further calls fail

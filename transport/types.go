@@ -21,7 +21,7 @@ type (
 	// Response is the reply to a Request.
 	Response = wire.Response
 
-	// Change is what an Update does.
+	// Change is what an Update or an Order does.
 	Change = wire.Change
 
 	// Op is the operation that a Request asks for.
@@ -41,6 +41,7 @@ const (
 
 	RemovePrefix = wire.RemovePrefix // forget all keys of a group that begin with Key
 	Update       = wire.Update       // change a key, depending on what the cache holds of it
+	Order        = wire.Order        // a member asks another one to order a write, or to help with that
 )
 
 // The codes. Their numbers, names and HTTP statuses are part of the protocol.
@@ -85,6 +86,9 @@ type (
 
 // ErrClosed is what Do returns after the Client was closed.
 var ErrClosed = endpoint.ErrClosed
+
+// ErrNotSent is wrapped by an error of Do if a request with Once cannot have reached the member.
+var ErrNotSent = wire.ErrNotSent
 
 // Codes returns every code, in order.
 func Codes() []Code { return wire.Codes() }

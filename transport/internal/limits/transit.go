@@ -53,13 +53,15 @@ func TransitBytes() int {
 	return int(max(limit/transitShare, minTransit))
 }
 
-// Side says whether a client or a member sent a request. A client's request may wait for another
-// member. If two nodes waited for each other's memory, neither could continue. So clients leave
-// half of the budget to members, whose requests wait for no other member.
+// Side says what a request may wait for. A client's request may wait for the key's owner, and an
+// Order for the replicas. If two nodes waited for each other's memory, neither could continue. So
+// clients take half of the budget at most, and Orders a quarter. The other requests of members wait
+// for no other member.
 type Side uint8
 
 const (
 	clientSide Side = iota
+	orderSide
 	memberSide
 	numSides
 )
@@ -70,6 +72,14 @@ func SideOf(peer bool) Side {
 		return memberSide
 	}
 	return clientSide
+}
+
+// SideOfBody is SideOf for the value that a request carries.
+func SideOfBody(op wire.Op, peer bool) Side {
+	if op == wire.Order {
+		return orderSide
+	}
+	return SideOf(peer)
 }
 
 // Transit limits the memory of all values that a server receives, gets for a request, or
@@ -230,12 +240,8 @@ func (b *Transit) admitEstimates() {
 // of its side. If the length is an estimate, the budget is a quarter larger. The value may be
 // short, and must not wait because clients do not read.
 func (b *Transit) fitsLocked(r *Reservation) bool {
-	most := b.max
-	if r.Side == clientSide {
-		most = min(b.max/2, b.max-b.used[memberSide])
-	} else {
-		most -= b.used[clientSide]
-	}
+	share := [numSides]int{clientSide: b.max / 2, orderSide: b.max / 4, memberSide: b.max}[r.Side]
+	most := min(share, b.max-b.usedLocked()+b.used[r.Side])
 	if r.estimated {
 		most += most / 4
 	}
@@ -246,7 +252,11 @@ func (b *Transit) fitsLocked(r *Reservation) bool {
 func (b *Transit) Used() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.used[clientSide] + b.used[memberSide]
+	return b.usedLocked()
+}
+
+func (b *Transit) usedLocked() int {
+	return b.used[clientSide] + b.used[orderSide] + b.used[memberSide]
 }
 
 func (b *Transit) addLocked(r *Reservation) {

@@ -37,33 +37,46 @@ const (
 	UpdateOp_DECREMENT UpdateOp = 7
 	UpdateOp_TOUCH     UpdateOp = 8
 	UpdateOp_DELETE    UpdateOp = 9
+	// These are for an ORDER only.
+	UpdateOp_ORDER_SET    UpdateOp = 16 // like PUT, but also while a member would lose the flags
+	UpdateOp_ORDER_REMOVE UpdateOp = 17 // like DELETE, but also of a missing key
+	UpdateOp_ORDER_HOLD   UpdateOp = 18 // holds back the writes of keys that begin with key, until a purge names id
+	UpdateOp_ORDER_RING   UpdateOp = 19 // asks for the fingerprint of the ring; key is the sender's name
 )
 
 // Enum value maps for UpdateOp.
 var (
 	UpdateOp_name = map[int32]string{
-		0: "READ",
-		1: "PUT",
-		2: "ADD",
-		3: "REPLACE",
-		4: "APPEND",
-		5: "PREPEND",
-		6: "INCREMENT",
-		7: "DECREMENT",
-		8: "TOUCH",
-		9: "DELETE",
+		0:  "READ",
+		1:  "PUT",
+		2:  "ADD",
+		3:  "REPLACE",
+		4:  "APPEND",
+		5:  "PREPEND",
+		6:  "INCREMENT",
+		7:  "DECREMENT",
+		8:  "TOUCH",
+		9:  "DELETE",
+		16: "ORDER_SET",
+		17: "ORDER_REMOVE",
+		18: "ORDER_HOLD",
+		19: "ORDER_RING",
 	}
 	UpdateOp_value = map[string]int32{
-		"READ":      0,
-		"PUT":       1,
-		"ADD":       2,
-		"REPLACE":   3,
-		"APPEND":    4,
-		"PREPEND":   5,
-		"INCREMENT": 6,
-		"DECREMENT": 7,
-		"TOUCH":     8,
-		"DELETE":    9,
+		"READ":         0,
+		"PUT":          1,
+		"ADD":          2,
+		"REPLACE":      3,
+		"APPEND":       4,
+		"PREPEND":      5,
+		"INCREMENT":    6,
+		"DECREMENT":    7,
+		"TOUCH":        8,
+		"DELETE":       9,
+		"ORDER_SET":    16,
+		"ORDER_REMOVE": 17,
+		"ORDER_HOLD":   18,
+		"ORDER_RING":   19,
 	}
 )
 
@@ -105,6 +118,7 @@ const (
 	Op_GET_MANY      Op = 4
 	Op_REMOVE_PREFIX Op = 5 // removes all keys that begin with key
 	Op_UPDATE        Op = 6
+	Op_ORDER         Op = 7 // between members only
 )
 
 // Enum value maps for Op.
@@ -117,6 +131,7 @@ var (
 		4: "GET_MANY",
 		5: "REMOVE_PREFIX",
 		6: "UPDATE",
+		7: "ORDER",
 	}
 	Op_value = map[string]int32{
 		"GET":           0,
@@ -126,6 +141,7 @@ var (
 		"GET_MANY":      4,
 		"REMOVE_PREFIX": 5,
 		"UPDATE":        6,
+		"ORDER":         7,
 	}
 )
 
@@ -482,11 +498,13 @@ type Reply struct {
 	TtlMs         uint64                 `protobuf:"varint,3,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"` // what is left of the value's life; 0: no expiry
 	Version       uint64                 `protobuf:"fixed64,4,opt,name=version,proto3" json:"version,omitempty"`
 	MinuteQps     float64                `protobuf:"fixed64,5,opt,name=minute_qps,json=minuteQps,proto3" json:"minute_qps,omitempty"`
-	Hit           bool                   `protobuf:"varint,6,opt,name=hit,proto3" json:"hit,omitempty"`      // to clients only
-	Source        []byte                 `protobuf:"bytes,7,opt,name=source,proto3" json:"source,omitempty"` // to members only if not hit
-	Value         []byte                 `protobuf:"bytes,8,opt,name=value,proto3" json:"value,omitempty"`   // in frames, to many keys: the message Replies
-	Id            uint64                 `protobuf:"varint,9,opt,name=id,proto3" json:"id,omitempty"`        // in frames: the request's
-	Flags         uint32                 `protobuf:"varint,10,opt,name=flags,proto3" json:"flags,omitempty"` // of the value
+	Hit           bool                   `protobuf:"varint,6,opt,name=hit,proto3" json:"hit,omitempty"`          // to clients only
+	Source        []byte                 `protobuf:"bytes,7,opt,name=source,proto3" json:"source,omitempty"`     // to members only if not hit
+	Value         []byte                 `protobuf:"bytes,8,opt,name=value,proto3" json:"value,omitempty"`       // in frames, to many keys: the message Replies
+	Id            uint64                 `protobuf:"varint,9,opt,name=id,proto3" json:"id,omitempty"`            // in frames: the request's
+	Flags         uint32                 `protobuf:"varint,10,opt,name=flags,proto3" json:"flags,omitempty"`     // of the value
+	Touched       uint32                 `protobuf:"varint,11,opt,name=touched,proto3" json:"touched,omitempty"` // to members only: the version without this is the value's cas number
+	Clock         uint64                 `protobuf:"fixed64,12,opt,name=clock,proto3" json:"clock,omitempty"`    // to an ORDER that the member itself has answered: its own clock, in ns
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -591,6 +609,20 @@ func (x *Reply) GetFlags() uint32 {
 	return 0
 }
 
+func (x *Reply) GetTouched() uint32 {
+	if x != nil {
+		return x.Touched
+	}
+	return 0
+}
+
+func (x *Reply) GetClock() uint64 {
+	if x != nil {
+		return x.Clock
+	}
+	return 0
+}
+
 // Request is what a frame asks.
 type Request struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -603,10 +635,11 @@ type Request struct {
 	Peer          bool                   `protobuf:"varint,7,opt,name=peer,proto3" json:"peer,omitempty"`                            // a member asks
 	CachedOnly    bool                   `protobuf:"varint,8,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`
 	Version       uint64                 `protobuf:"fixed64,9,opt,name=version,proto3" json:"version,omitempty"`
-	Value         []byte                 `protobuf:"bytes,10,opt,name=value,proto3" json:"value,omitempty"`  // of a SET; of a GET_MANY, the message Keys; of an UPDATE, the message Update
-	Trace         []byte                 `protobuf:"bytes,11,opt,name=trace,proto3" json:"trace,omitempty"`  // traceparent of W3C Trace Context
-	Sent          uint64                 `protobuf:"fixed64,12,opt,name=sent,proto3" json:"sent,omitempty"`  // of a member's write without a version: its time, as a version
-	Flags         uint32                 `protobuf:"varint,13,opt,name=flags,proto3" json:"flags,omitempty"` // of a member's SET
+	Value         []byte                 `protobuf:"bytes,10,opt,name=value,proto3" json:"value,omitempty"`      // of a SET; of a GET_MANY, the message Keys; of an UPDATE or ORDER, the message Update
+	Trace         []byte                 `protobuf:"bytes,11,opt,name=trace,proto3" json:"trace,omitempty"`      // traceparent of W3C Trace Context
+	Sent          uint64                 `protobuf:"fixed64,12,opt,name=sent,proto3" json:"sent,omitempty"`      // of a member's write without a version: its time, as a version
+	Flags         uint32                 `protobuf:"varint,13,opt,name=flags,proto3" json:"flags,omitempty"`     // of a member's SET
+	Touched       uint32                 `protobuf:"varint,14,opt,name=touched,proto3" json:"touched,omitempty"` // of a member's SET: see Reply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -732,18 +765,27 @@ func (x *Request) GetFlags() uint32 {
 	return 0
 }
 
+func (x *Request) GetTouched() uint32 {
+	if x != nil {
+		return x.Touched
+	}
+	return 0
+}
+
 // Update is a change of a key that depends on what the cache holds of it.
 type Update struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Op            uint32                 `protobuf:"varint,1,opt,name=op,proto3" json:"op,omitempty"`                    // see UpdateOp
-	Id            uint64                 `protobuf:"fixed64,2,opt,name=id,proto3" json:"id,omitempty"`                   // chosen at random; a request that is repeated has the same
+	Id            uint64                 `protobuf:"fixed64,2,opt,name=id,proto3" json:"id,omitempty"`                   // not 0, chosen at random; a request that is repeated has the same
 	Flags         uint32                 `protobuf:"varint,3,opt,name=flags,proto3" json:"flags,omitempty"`              // of PUT, ADD and REPLACE
 	TtlMs         uint64                 `protobuf:"varint,4,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"` // of PUT, ADD, REPLACE and TOUCH, and of a number that is created; 0: the group's
 	Cas           uint64                 `protobuf:"fixed64,5,opt,name=cas,proto3" json:"cas,omitempty"`                 // if not 0: the version that the value must have
 	Delta         uint64                 `protobuf:"varint,6,opt,name=delta,proto3" json:"delta,omitempty"`              // of INCREMENT and DECREMENT
 	Create        bool                   `protobuf:"varint,7,opt,name=create,proto3" json:"create,omitempty"`            // INCREMENT and DECREMENT store initial if the key is missing
 	Initial       uint64                 `protobuf:"varint,8,opt,name=initial,proto3" json:"initial,omitempty"`
-	Data          []byte                 `protobuf:"bytes,9,opt,name=data,proto3" json:"data,omitempty"` // of PUT, ADD, REPLACE, APPEND and PREPEND
+	Data          []byte                 `protobuf:"bytes,9,opt,name=data,proto3" json:"data,omitempty"`           // of PUT, ADD, REPLACE, APPEND and PREPEND
+	Expires       uint64                 `protobuf:"fixed64,10,opt,name=expires,proto3" json:"expires,omitempty"`  // of an ORDER: the receiver refuses it if its clock is past this
+	Repeated      bool                   `protobuf:"varint,11,opt,name=repeated,proto3" json:"repeated,omitempty"` // of an ORDER: one with this id may have been sent before
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -839,6 +881,20 @@ func (x *Update) GetData() []byte {
 		return x.Data
 	}
 	return nil
+}
+
+func (x *Update) GetExpires() uint64 {
+	if x != nil {
+		return x.Expires
+	}
+	return 0
+}
+
+func (x *Update) GetRepeated() bool {
+	if x != nil {
+		return x.Repeated
+	}
+	return false
 }
 
 // Signal is what a CANCEL, PING, PONG or LARGE carries.
@@ -944,7 +1000,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\x04Keys\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\fR\x04keys\":\n" +
 	"\aReplies\x12/\n" +
-	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\xe5\x01\n" +
+	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\x95\x02\n" +
 	"\x05Reply\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\fR\x04text\x12\x15\n" +
@@ -957,7 +1013,9 @@ const file_gocache_proto_rawDesc = "" +
 	"\x05value\x18\b \x01(\fR\x05value\x12\x0e\n" +
 	"\x02id\x18\t \x01(\x04R\x02id\x12\x14\n" +
 	"\x05flags\x18\n" +
-	" \x01(\rR\x05flags\"\xac\x02\n" +
+	" \x01(\rR\x05flags\x12\x18\n" +
+	"\atouched\x18\v \x01(\rR\atouched\x12\x14\n" +
+	"\x05clock\x18\f \x01(\x06R\x05clock\"\xc6\x02\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\rR\x02op\x12\x14\n" +
@@ -974,7 +1032,8 @@ const file_gocache_proto_rawDesc = "" +
 	" \x01(\fR\x05value\x12\x14\n" +
 	"\x05trace\x18\v \x01(\fR\x05trace\x12\x12\n" +
 	"\x04sent\x18\f \x01(\x06R\x04sent\x12\x14\n" +
-	"\x05flags\x18\r \x01(\rR\x05flags\"\xc3\x01\n" +
+	"\x05flags\x18\r \x01(\rR\x05flags\x12\x18\n" +
+	"\atouched\x18\x0e \x01(\rR\atouched\"\xf9\x01\n" +
 	"\x06Update\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\x14\n" +
@@ -984,11 +1043,14 @@ const file_gocache_proto_rawDesc = "" +
 	"\x05delta\x18\x06 \x01(\x04R\x05delta\x12\x16\n" +
 	"\x06create\x18\a \x01(\bR\x06create\x12\x18\n" +
 	"\ainitial\x18\b \x01(\x04R\ainitial\x12\x12\n" +
-	"\x04data\x18\t \x01(\fR\x04data\" \n" +
+	"\x04data\x18\t \x01(\fR\x04data\x12\x18\n" +
+	"\aexpires\x18\n" +
+	" \x01(\x06R\aexpires\x12\x1a\n" +
+	"\brepeated\x18\v \x01(\bR\brepeated\" \n" +
 	"\x06Signal\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\"\x19\n" +
 	"\x05Proof\x12\x10\n" +
-	"\x03mac\x18\x01 \x01(\fR\x03mac*\x81\x01\n" +
+	"\x03mac\x18\x01 \x01(\fR\x03mac*\xc2\x01\n" +
 	"\bUpdateOp\x12\b\n" +
 	"\x04READ\x10\x00\x12\a\n" +
 	"\x03PUT\x10\x01\x12\a\n" +
@@ -1001,7 +1063,13 @@ const file_gocache_proto_rawDesc = "" +
 	"\tDECREMENT\x10\a\x12\t\n" +
 	"\x05TOUCH\x10\b\x12\n" +
 	"\n" +
-	"\x06DELETE\x10\t*Z\n" +
+	"\x06DELETE\x10\t\x12\r\n" +
+	"\tORDER_SET\x10\x10\x12\x10\n" +
+	"\fORDER_REMOVE\x10\x11\x12\x0e\n" +
+	"\n" +
+	"ORDER_HOLD\x10\x12\x12\x0e\n" +
+	"\n" +
+	"ORDER_RING\x10\x13*e\n" +
 	"\x02Op\x12\a\n" +
 	"\x03GET\x10\x00\x12\a\n" +
 	"\x03SET\x10\x01\x12\n" +
@@ -1011,7 +1079,8 @@ const file_gocache_proto_rawDesc = "" +
 	"\bGET_MANY\x10\x04\x12\x11\n" +
 	"\rREMOVE_PREFIX\x10\x05\x12\n" +
 	"\n" +
-	"\x06UPDATE\x10\x06*n\n" +
+	"\x06UPDATE\x10\x06\x12\t\n" +
+	"\x05ORDER\x10\a*n\n" +
 	"\x04Kind\x12\v\n" +
 	"\aNO_KIND\x10\x00\x12\v\n" +
 	"\aREQUEST\x10\x01\x12\t\n" +

@@ -39,6 +39,16 @@ func NewClient(e *endpoint.Endpoint, unsigned bool) *Client {
 
 // Do sends r and returns the reply.
 func (p *Client) Do(ctx context.Context, r wire.Request) (wire.Response, error) {
+	var sent atomic.Bool
+	resp, err := p.do(ctx, r, &sent)
+	if err != nil && !sent.Load() {
+		err = r.NotSent(err)
+	}
+	return resp, err
+}
+
+// do sets sent once r itself has a connection.
+func (p *Client) do(ctx context.Context, r wire.Request, sent *atomic.Bool) (wire.Response, error) {
 	if err := p.CheckReachable(); err != nil {
 		return wire.Response{}, err
 	}
@@ -50,7 +60,7 @@ func (p *Client) Do(ctx context.Context, r wire.Request) (wire.Response, error) 
 	go func() { defer close(watched); p.Liveness.WatchRequest(ctx, cancel) }()
 	defer func() { cancel(nil); <-watched }()
 
-	resp, err := p.exchange(ctx, r)
+	resp, err := p.exchange(ctx, r, sent)
 	switch {
 	case err == nil:
 		return resp, nil
@@ -65,11 +75,11 @@ func (p *Client) Do(ctx context.Context, r wire.Request) (wire.Response, error) 
 	return wire.Response{}, fmt.Errorf("transport: %w", err)
 }
 
-func (p *Client) exchange(ctx context.Context, r wire.Request) (wire.Response, error) {
+func (p *Client) exchange(ctx context.Context, r wire.Request, sent *atomic.Bool) (wire.Response, error) {
 	if p.IsGroupcache.Load() && (r.Op != wire.Get || r.CachedOnly) {
 		return wire.Response{Code: wire.Unavailable, Text: "golang/groupcache's server would take this for a Get"}, nil
 	}
-	reply, err := p.send(ctx, r)
+	reply, err := p.send(ctx, r, sent)
 	if err != nil {
 		return wire.Response{}, err
 	}
@@ -93,24 +103,28 @@ func (p *Client) exchange(ctx context.Context, r wire.Request) (wire.Response, e
 }
 
 // send returns the reply without its body. The server may close an idle connection at any time.
-// Then net/http repeats a Get on a new connection, and send repeats all other requests.
-func (p *Client) send(ctx context.Context, r wire.Request) (*http.Response, error) {
+// Then net/http repeats a Get on a new connection, and send repeats all other requests,
+// unless they have Once.
+func (p *Client) send(ctx context.Context, r wire.Request, sent *atomic.Bool) (*http.Response, error) {
 	if r.Op == wire.Get {
-		return p.try(ctx, r, "")
+		return p.try(ctx, r, "", sent)
 	}
 	kept := false
 	reply, err := p.sendToReceiver(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn: func(info httptrace.GotConnInfo) { kept = info.Reused },
-	}), r)
-	if err != nil && kept && ctx.Err() == nil {
+	}), r, sent)
+	if err != nil && kept && ctx.Err() == nil && (!r.Once || !sent.Load()) {
 		p.Pool.CloseIdleConnections()
-		reply, err = p.sendToReceiver(ctx, r)
+		reply, err = p.sendToReceiver(ctx, r, sent)
 	}
 	return reply, err
 }
 
 // try sends a request once. If receiver is not empty, the request is signed for it alone.
-func (p *Client) try(ctx context.Context, r wire.Request, receiver string) (*http.Response, error) {
+func (p *Client) try(ctx context.Context, r wire.Request, receiver string, sent *atomic.Bool) (*http.Response, error) {
+	if r.Once {
+		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }})
+	}
 	req, err := p.httpRequest(ctx, r, receiver)
 	if err != nil {
 		return nil, err
@@ -230,7 +244,7 @@ func (p *Client) receiverName(ctx context.Context) (string, error) {
 // sendToReceiver sends a request. If the member has a new verifier by now, it signs and sends the
 // request once more, for the one that the refusal names: another reply may have told the client an
 // older name since.
-func (p *Client) sendToReceiver(ctx context.Context, r wire.Request) (*http.Response, error) {
+func (p *Client) sendToReceiver(ctx context.Context, r wire.Request, sent *atomic.Bool) (*http.Response, error) {
 	var receiver string
 	if r.IsWrite() && p.Keys.Current().Required() {
 		var err error
@@ -238,12 +252,12 @@ func (p *Client) sendToReceiver(ctx context.Context, r wire.Request) (*http.Resp
 			return nil, err
 		}
 	}
-	reply, err := p.try(ctx, r, receiver)
+	reply, err := p.try(ctx, r, receiver, sent)
 	if err != nil || !r.IsWrite() || !namesOtherReceiver(reply) {
 		return reply, err
 	}
 	reply.Body.Close()
-	return p.try(ctx, r, reply.Header.Get(wire.HeaderReceiver))
+	return p.try(ctx, r, reply.Header.Get(wire.HeaderReceiver), sent)
 }
 
 // namesOtherReceiver reports whether a reply refuses a signature, and names another receiver than

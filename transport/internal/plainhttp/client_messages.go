@@ -30,7 +30,7 @@ func method(op wire.Op) (string, error) {
 		return http.MethodDelete, nil
 	case wire.GetMany:
 		return http.MethodPost, nil
-	case wire.Update:
+	case wire.Update, wire.Order:
 		return http.MethodPatch, nil
 	}
 	return "", fmt.Errorf("no such operation: %d", op)
@@ -99,6 +99,8 @@ func requestHeader(ctx context.Context, r wire.Request, token string) http.Heade
 		describeSet(h, r)
 	case wire.GetMany, wire.Update:
 		h.Set("Content-Type", wire.TypeProtobuf)
+	case wire.Order:
+		h.Set("Content-Type", wire.TypeOrder)
 	}
 	if r.IsWrite() && wire.BodyLength(&r) > maxUnaskedBody {
 		h.Set("Expect", "100-continue")
@@ -125,6 +127,7 @@ func describeSet(h http.Header, r wire.Request) {
 	}
 	if r.Peer {
 		wire.SetVersion(h, wire.HeaderFlags, uint64(r.Flags))
+		wire.SetVersion(h, wire.HeaderTouched, uint64(r.Touched))
 	}
 }
 
@@ -136,7 +139,9 @@ func readReply(reply *http.Response, r wire.Request) (wire.Response, error) {
 		return readValue(reply, r)
 	case r.Op == wire.GetMany && reply.StatusCode == http.StatusOK && reply.Header.Get("Content-Type") == wire.TypeProtobuf:
 		return readMany(reply, r)
-	case r.IsWrite() && reply.StatusCode == http.StatusNoContent:
+	case r.Op == wire.Order && reply.StatusCode == http.StatusOK && reply.Header.Get("Content-Type") == wire.TypeOrder:
+		return readOrdered(reply, r)
+	case r.IsWrite() && r.Op != wire.Order && reply.StatusCode == http.StatusNoContent:
 		v, err := wire.ParseVersion(reply.Header, wire.HeaderVersion)
 		return wire.Response{Version: v}, err
 	}
@@ -152,7 +157,7 @@ func readValue(reply *http.Response, r wire.Request) (wire.Response, error) {
 	if err != nil {
 		return wire.Response{}, err
 	}
-	flags, err := wire.ParseFlags(reply.Header)
+	flags, touched, err := wire.ParseMarks(reply.Header)
 	if err != nil {
 		return wire.Response{}, err
 	}
@@ -160,7 +165,17 @@ func readValue(reply *http.Response, r wire.Request) (wire.Response, error) {
 	if err != nil {
 		return wire.Response{}, fmt.Errorf("read the value: %w", err)
 	}
-	return wire.Response{Value: value, TTL: ttl, Flags: flags, Version: v, MinuteQPS: rate(reply.Header)}, nil
+	return wire.Response{Value: value, TTL: ttl, Flags: flags, Touched: touched, Version: v, MinuteQPS: rate(reply.Header)}, nil
+}
+
+// readOrdered reads the reply to an Order, which is a message Reply whatever its code.
+func readOrdered(reply *http.Response, r wire.Request) (wire.Response, error) {
+	body, err := wire.ReadBody(reply.Body, reply.ContentLength, wire.ReplyLimit(r)+wire.MaxReplyHead)
+	if err != nil {
+		return wire.Response{}, fmt.Errorf("read the reply: %w", err)
+	}
+	resp, _, err := wire.ParseReplyTo(body)
+	return resp, err
 }
 
 // rate returns the rate at which members ask for the key, or 0 if it is missing or invalid.

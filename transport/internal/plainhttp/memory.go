@@ -113,11 +113,11 @@ func (w consumerWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 // trackBody makes a request's body reserve memory once its first bytes have arrived. If the
 // declared length can be trusted, the whole body is reserved at once. Bodies that each held a part
 // could block each other.
-func (p *plainRequest) trackBody(r *http.Request, body *pacedBody, sig *auth.Signature) *pacedBody {
+func (p *plainRequest) trackBody(r *http.Request, side limits.Side, body *pacedBody, sig *auth.Signature) *pacedBody {
 	if body.body == http.NoBody {
 		return body
 	}
-	b := &transitBody{ctx: r.Context(), request: p, side: limits.SideOf(wire.FirstValue(r.Header, wire.HeaderPeer) != ""), paced: body}
+	b := &transitBody{ctx: r.Context(), request: p, side: side, paced: body}
 	if _, told := auth.ContentDigest(r.Header); sig == nil || told {
 		b.length = int(min(max(r.ContentLength, 0), math.MaxInt32))
 	}

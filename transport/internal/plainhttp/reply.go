@@ -22,6 +22,8 @@ const (
 // reply writes the Handler's response.
 func (s *Server) reply(w http.ResponseWriter, r *http.Request, req wire.Request, resp wire.Response) {
 	switch {
+	case req.Op == wire.Order:
+		replyOrdered(w, &resp)
 	case resp.Code != wire.OK:
 		s.refuse(w, r, &resp)
 	case req.Op == wire.Get:
@@ -114,6 +116,15 @@ func (s *Server) replyUpdate(w http.ResponseWriter, req wire.Request, resp wire.
 	w.Write(resp.Value) // if this fails, the client is gone
 }
 
+// replyOrdered sends the reply to an Order as a message Reply, because a reply with an error may
+// have a value too.
+func replyOrdered(w http.ResponseWriter, resp *wire.Response) {
+	body := wire.AppendReply(nil, resp)
+	w.Header().Set("Content-Type", wire.TypeOrder)
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	w.Write(body) // if this fails, the client is gone
+}
+
 // describeValue sets the header fields of a reply with a value. If length is negative, there is no
 // Content-Length.
 func (s *Server) describeValue(f *fields, req wire.Request, resp wire.Response, contentType string, length int) {
@@ -127,6 +138,9 @@ func (s *Server) describeValue(f *fields, req wire.Request, resp wire.Response, 
 	}
 	if resp.Flags > 0 {
 		f.setNumber(fieldFlags, uint64(resp.Flags))
+	}
+	if resp.Touched > 0 && req.Peer {
+		f.setNumber(fieldTouched, uint64(resp.Touched))
 	}
 	switch {
 	case !req.Peer && req.Op != wire.Update:
@@ -201,6 +215,7 @@ const (
 	fieldTTL
 	fieldQPS
 	fieldFlags
+	fieldTouched
 	fieldVersion
 	fieldOptions
 	fieldVary
@@ -214,7 +229,7 @@ const (
 var fieldNames = [numFields]string{
 	fieldType: "Content-Type", fieldTTL: wire.HeaderTTL, fieldQPS: wire.HeaderQPS, fieldFlags: wire.HeaderFlags, fieldVersion: wire.HeaderVersion,
 	fieldOptions: "X-Content-Type-Options", fieldVary: "Vary", fieldCacheControl: "Cache-Control", fieldCacheStatus: "Cache-Status",
-	fieldETag: "Etag", fieldLength: "Content-Length",
+	fieldTouched: wire.HeaderTouched, fieldETag: "Etag", fieldLength: "Content-Length",
 }
 
 // usualFields is enough for the field values of most replies, in bytes.

@@ -88,7 +88,7 @@ func (s *Server) recover(w http.ResponseWriter, r *http.Request) {
 }
 
 // operation returns the Op for a request's method and path. It returns false if the path does not
-// allow the method. A PATCH is allowed only with the message Update.
+// allow the method. A PATCH is allowed only with the message Update, in one of its types.
 func operation(r *http.Request, t wire.Target) (wire.Op, bool) {
 	switch method := r.Method; {
 	case t.HasKey && (method == http.MethodGet || method == http.MethodHead):
@@ -97,6 +97,8 @@ func operation(r *http.Request, t wire.Target) (wire.Op, bool) {
 		return wire.Set, true
 	case t.HasKey && method == http.MethodPatch && wire.FirstValue(r.Header, "Content-Type") == wire.TypeProtobuf:
 		return wire.Update, true
+	case t.HasKey && method == http.MethodPatch && wire.FirstValue(r.Header, "Content-Type") == wire.TypeOrder:
+		return wire.Order, true
 	case t.HasKey && method == http.MethodDelete:
 		return wire.Remove, true
 	case t.IsPrefix:
@@ -126,7 +128,7 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, op wire.Op,
 	}
 	var from *pacedBody // nil if the request must not have a body
 	if op.HasBody() {
-		from = memory.trackBody(r, newPacedBody(w, r), sig)
+		from = memory.trackBody(r, limits.SideOfBody(op, req.Peer), newPacedBody(w, r), sig)
 	}
 	var body []byte
 	var refused *wire.Response
@@ -144,7 +146,7 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, op wire.Op,
 		req.Value = body
 	case wire.GetMany:
 		req.Keys, err = wire.ParseKeys(body)
-	case wire.Update:
+	case wire.Update, wire.Order:
 		req.Change, err = wire.ParseChange(body)
 	}
 	if err != nil {
@@ -164,7 +166,7 @@ func readHeader(r *http.Request, op wire.Op, t wire.Target) (wire.Request, error
 		if req.Sent, err = wire.ParseVersion(r.Header, wire.HeaderSent); err != nil {
 			return wire.Request{}, err
 		}
-		if req.Flags, err = wire.ParseFlags(r.Header); err != nil {
+		if req.Flags, req.Touched, err = wire.ParseMarks(r.Header); err != nil {
 			return wire.Request{}, err
 		}
 	}
@@ -173,7 +175,7 @@ func readHeader(r *http.Request, op wire.Op, t wire.Target) (wire.Request, error
 		err = errCondition
 	case op == wire.Set && wire.FirstValue(r.Header, "Content-Range") != "":
 		err = errPart
-	case (op == wire.Set || op == wire.Update) && !r.ProtoAtLeast(1, 1) && wire.FirstValue(r.Header, "Content-Length") == "":
+	case (op == wire.Set || op.HasChange()) && !r.ProtoAtLeast(1, 1) && wire.FirstValue(r.Header, "Content-Length") == "":
 		// The body may be chunked, which net/http ignores for HTTP/1.0.
 		err = errNoLength
 	case op == wire.Set:
@@ -215,7 +217,7 @@ func (s *Server) bodyLimit(length int64, op wire.Op, group string) (int, *wire.R
 	switch op {
 	case wire.GetMany:
 		limit = wire.MaxKeysBytes
-	case wire.Update:
+	case wire.Update, wire.Order:
 		limit += wire.MaxChangeHead
 	}
 	if length > int64(limit) {

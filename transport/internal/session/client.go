@@ -59,15 +59,18 @@ func NewClient(e *endpoint.Endpoint) *Client { return &Client{Endpoint: e} }
 // needs plain HTTP.
 func (c *Client) Do(ctx context.Context, r *wire.Request, resp *wire.Response) error {
 	if isDone(ctx) {
-		return context.Cause(ctx)
+		return r.NotSent(context.Cause(ctx))
 	}
 	if s := c.current.Load(); s != nil && s.usable() {
-		if err := s.do(ctx, r, resp); err == nil || !s.retryable(ctx) {
+		if err := s.do(ctx, r, resp); err == nil || !s.retryable(ctx) || !mayRepeat(r, err) {
 			return err
 		}
 	}
 	return c.doOnNewSession(ctx, r, resp)
 }
+
+// mayRepeat reports whether a request that has failed may be sent again.
+func mayRepeat(r *wire.Request, err error) bool { return !r.Once || errors.Is(err, wire.ErrNotSent) }
 
 // doOnNewSession opens a session, and sends r on it.
 func (c *Client) doOnNewSession(ctx context.Context, r *wire.Request, resp *wire.Response) error {
@@ -76,7 +79,7 @@ func (c *Client) doOnNewSession(ctx context.Context, r *wire.Request, resp *wire
 	ctx, stop := endpoint.WithDeadline(ctx, endpoint.DeadlineOf(ctx, r))
 	defer stop()
 	if err := c.CheckReachable(); err != nil {
-		return err
+		return r.NotSent(err)
 	}
 	drained, err := c.tryNewSession(ctx, &late, resp)
 	for tries := 1; drained && tries < maxSessionTries; tries++ {
@@ -90,13 +93,13 @@ func (c *Client) doOnNewSession(ctx context.Context, r *wire.Request, resp *wire
 func (c *Client) tryNewSession(ctx context.Context, r *wire.Request, resp *wire.Response) (drained bool, err error) {
 	s, err := c.session(ctx)
 	if err != nil {
-		return false, err
+		return false, r.NotSent(err)
 	}
 	err = s.do(ctx, r, resp)
 	if errors.Is(err, errConnEnded) {
-		err = context.Cause(s.ctx)
+		err = r.NotSent(context.Cause(s.ctx))
 	}
-	return errors.Is(err, errGoneAway) && ctx.Err() == nil, err
+	return errors.Is(err, errGoneAway) && ctx.Err() == nil && mayRepeat(r, err), err
 }
 
 // pendingSession is a session that is being opened. All requests that need one wait for the same

@@ -58,8 +58,8 @@ func (r *largeRequest) writeTo(conn net.Conn) error {
 // request was written, or when its call has ended.
 func (s *session) sendLargeRequest(ctx context.Context, c *call, id uint64, r *wire.Request, timeout time.Duration) error {
 	s.openLargeConns(0)
-	head, value := wire.AppendRequest(nil, id, r, timeout, wire.BodyLength(r)), wire.Borrow(wire.RequestBody(*r))
-	queue, written := s.large.queue, make(chan error, 1)
+	head, data := wire.SplitBody(wire.AppendRequest(nil, id, r, timeout, wire.BodyLength(r)), r)
+	value, queue, written := wire.Borrow(data), s.large.queue, make(chan error, 1)
 	request := largeRequest{id, ctx, io.MultiReader(bytes.NewReader(head), value), written}
 	defer func() {
 		if queue == nil {
@@ -76,10 +76,13 @@ func (s *session) sendLargeRequest(ctx context.Context, c *call, id uint64, r *w
 			c.done <- struct{}{}
 			return nil
 		case <-s.large.failed:
-			return s.large.openErr()
+			return r.NotSent(s.large.openErr())
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-s.ctx.Done():
+			if queue != nil {
+				return r.NotSent(context.Cause(s.ctx))
+			}
 			return context.Cause(s.ctx)
 		}
 	}

@@ -88,11 +88,11 @@ func (s *session) close(why error) {
 func (s *session) do(ctx context.Context, r *wire.Request, resp *wire.Response) error {
 	timeout, deadline := endpoint.TimeLeft(ctx, r)
 	if timeout < 0 {
-		return context.DeadlineExceeded
+		return r.NotSent(context.DeadlineExceeded)
 	}
 	c, err := s.calls.acquire(ctx, deadline)
 	if err != nil {
-		return err
+		return r.NotSent(err)
 	}
 	if timeout > 0 {
 		c.deadline.Store(int64(deadline.Sub(s.began)))
@@ -182,7 +182,7 @@ func (s *session) send(ctx context.Context, c *call, id uint64, r *wire.Request,
 		return s.sendLargeRequest(ctx, c, id, r, timeout)
 	}
 	if err := s.out.lockWithRoom(ctx); err != nil {
-		return err
+		return r.NotSent(err)
 	}
 	if s.out.queued = wire.AppendRequest(s.out.queued, id, r, timeout, length); length > 0 {
 		s.out.queued = wire.AppendBody(s.out.queued, r)

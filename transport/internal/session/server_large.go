@@ -306,7 +306,7 @@ func (s *serverSession) receiveLargeRequest(rest io.Reader, f wire.Frame) error 
 		s.unregister(ctx, in.ID)
 		return err
 	}
-	if r.Op == wire.Set || r.Op == wire.Update {
+	if r.Op == wire.Set || r.Op.HasChange() {
 		r.Value = in.Value
 	}
 	if !s.dispatch(ctx, &in, r, value) {
@@ -334,7 +334,7 @@ func (s *serverSession) admitLarge(
 			p.began = p.began.Add(time.Since(began))
 		}
 	}()
-	wanted := limits.Reservation{Consumer: sender, Side: limits.SideOf(in.Peer)}
+	wanted := limits.Reservation{Consumer: sender, Side: limits.SideOfBody(in.Op, in.Peer)}
 	value, err := s.server.Transit.Reserve(ctx, wanted, limits.ExactSize(length))
 	if err != nil {
 		s.unregister(ctx, in.ID)

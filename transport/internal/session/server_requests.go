@@ -55,7 +55,7 @@ func (s *serverSession) dispatch(ctx context.Context, in *wire.RequestFrame, r w
 	switch in.Op {
 	case wire.GetMany:
 		r.Keys, err = wire.ParseKeys(in.Value)
-	case wire.Update:
+	case wire.Update, wire.Order:
 		r.Change, err = wire.ParseChange(r.Value)
 		r.Value = nil
 	}
@@ -95,7 +95,7 @@ func (s *serverSession) checkLength(r wire.Request, length int) *wire.Response {
 		return wire.Refusal(wire.UnknownGroup, fmt.Errorf("unknown group %q", r.Group))
 	case r.Op == wire.GetMany && length > wire.MaxKeysBytes:
 		return wire.Refusal(wire.TooLarge, fmt.Errorf("the list of keys is longer than %d bytes", wire.MaxKeysBytes))
-	case r.Op == wire.Set && length > most, r.Op == wire.Update && length > most+wire.MaxChangeHead:
+	case r.Op == wire.Set && length > most, r.Op.HasChange() && length > most+wire.MaxChangeHead:
 		return wire.Refusal(wire.TooLarge, fmt.Errorf("the value is longer than %d bytes", most))
 	}
 	return nil

@@ -192,7 +192,7 @@ func (s *serverSession) handleRequest(in *wire.RequestFrame) bool {
 		return s.handleGetMany(in)
 	}
 	r := in.ToRequest(s.receivedAt, s.internGroup(in.Group), string(in.Key))
-	if in.Op == wire.Set || in.Op == wire.Update {
+	if in.Op == wire.Set || in.Op.HasChange() {
 		r.Value = append([]byte{}, in.Value...)
 	}
 	return s.start(in, r)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Change is what an Update does. Package node explains the fields.
+// Change is what an Update or an Order does. Package node explains the fields.
 type Change struct {
 	Op      uint8         // a number of the protocol; 0: read the value, and load it if it is missing
 	ID      uint64        // chosen at random; a request that is repeated has the same
@@ -16,19 +16,28 @@ type Change struct {
 	Create  bool          // a missing number becomes Initial
 	Initial uint64
 	Data    []byte
+
+	// Expires is the reading of the receiver's clock after which it must refuse an Order. The
+	// sender computes it from Response.Clock.
+	Expires uint64
+
+	// Repeated says that an Order with this ID may have been sent before.
+	Repeated bool
 }
 
 // The fields of the message Update.
 const (
-	changeOp      = 1<<3 | varint
-	changeID      = 2<<3 | fixed64
-	changeFlags   = 3<<3 | varint
-	changeTTL     = 4<<3 | varint
-	changeCAS     = 5<<3 | fixed64
-	changeDelta   = 6<<3 | varint
-	changeCreate  = 7<<3 | varint
-	changeInitial = 8<<3 | varint
-	changeData    = 9<<3 | delimited
+	changeOp       = 1<<3 | varint
+	changeID       = 2<<3 | fixed64
+	changeFlags    = 3<<3 | varint
+	changeTTL      = 4<<3 | varint
+	changeCAS      = 5<<3 | fixed64
+	changeDelta    = 6<<3 | varint
+	changeCreate   = 7<<3 | varint
+	changeInitial  = 8<<3 | varint
+	changeData     = 9<<3 | delimited
+	changeExpires  = 10<<3 | fixed64
+	changeRepeated = 11<<3 | varint
 )
 
 // MaxChangeHead is the most that the message Update takes besides its data, in bytes.
@@ -62,6 +71,8 @@ func (c *Change) appendHead(b []byte) []byte {
 	b = appendNumber(b, changeDelta, c.Delta)
 	b = appendBool(b, changeCreate, c.Create)
 	b = appendNumber(b, changeInitial, c.Initial)
+	b = appendFixed(b, changeExpires, c.Expires)
+	b = appendBool(b, changeRepeated, c.Repeated)
 	return appendBytesHead(b, changeData, len(c.Data))
 }
 
@@ -100,5 +111,9 @@ func (c *Change) set(f *field) {
 		c.Initial = f.number
 	case changeData:
 		c.Data = f.bytes
+	case changeExpires:
+		c.Expires = f.number
+	case changeRepeated:
+		c.Repeated = f.number != 0
 	}
 }

@@ -19,6 +19,7 @@ const (
 	HeaderVersion = "Gocache-Version" // orders the writes of a key
 	HeaderSent    = "Gocache-Sent"    // when a write was sent, as a version
 	HeaderFlags   = "Gocache-Flags"   // the flags of a value; absent: 0
+	HeaderTouched = "Gocache-Touched" // how far the version is above the CAS number; absent: 0
 	HeaderQPS     = "Gocache-Qps"     // how often members ask for the key, per second
 	HeaderError   = "Gocache-Error"   // the name of a Code
 	HeaderAuth    = "Gocache-Auth"    // the signature: see auth.go
@@ -32,6 +33,9 @@ const (
 const (
 	TypeRaw      = "application/octet-stream"
 	TypeProtobuf = "application/x-protobuf"
+
+	// TypeOrder is that of an Order and of its reply. Earlier releases refuse a PATCH with it.
+	TypeOrder = "application/x-gocache-order"
 )
 
 // FirstValue returns the first line of a field. name must be in canonical form. Header.Get would
@@ -122,17 +126,25 @@ func ParseVersion(h http.Header, field string) (uint64, error) {
 	return v, nil
 }
 
-// ParseFlags parses the flags of a value. It returns 0 if there are none.
-func ParseFlags(h http.Header) (uint32, error) {
-	text := FirstValue(h, HeaderFlags)
+// ParseMarks parses the flags of a value, and how far it was touched. What is missing is 0.
+func ParseMarks(h http.Header) (flags, touched uint32, err error) {
+	if flags, err = parseUint32(h, HeaderFlags); err != nil {
+		return 0, 0, err
+	}
+	touched, err = parseUint32(h, HeaderTouched)
+	return flags, touched, err
+}
+
+func parseUint32(h http.Header, field string) (uint32, error) {
+	text := FirstValue(h, field)
 	if text == "" {
 		return 0, nil
 	}
-	flags, err := strconv.ParseUint(text, 10, 32)
+	n, err := strconv.ParseUint(text, 10, 32)
 	if err != nil {
-		return 0, fmt.Errorf("%s is %q: want a number below 2^32", HeaderFlags, text)
+		return 0, fmt.Errorf("%s is %q: want a number below 2^32", field, text)
 	}
-	return uint32(flags), nil
+	return uint32(n), nil
 }
 
 // SetVersion sets a header field to a version, unless it is 0.

@@ -25,6 +25,7 @@ const (
 	requestTrace      = 11<<3 | delimited
 	requestSent       = 12<<3 | fixed64
 	requestFlags      = 13<<3 | varint
+	requestTouched    = 14<<3 | varint
 )
 
 var errLateValue = errors.New("a frame's value does not come last, or too late")
@@ -49,6 +50,7 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 		b = appendFixed(b, requestVersion, r.Version)
 		b = appendFixed(b, requestSent, r.Sent)
 		b = appendNumber(b, requestFlags, uint64(r.Flags))
+		b = appendNumber(b, requestTouched, uint64(r.Touched))
 	}
 	if r.Trace != "" {
 		b = appendBytes(b, requestTrace, ValidTrace(r.Trace))
@@ -68,6 +70,7 @@ type RequestFrame struct {
 	version    uint64
 	sent       uint64
 	flags      uint32
+	touched    uint32
 	Value      []byte
 	trace      []byte
 }
@@ -111,6 +114,8 @@ func (in *RequestFrame) set(f *field) {
 		in.sent = f.number
 	case requestFlags:
 		in.flags = uint32(f.number)
+	case requestTouched:
+		in.touched = uint32(f.number)
 	case requestValue:
 		in.Value = f.bytes
 	case requestTrace:
@@ -134,7 +139,7 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 		r.TTL, r.CachedOnly = in.ttl, in.cachedOnly && in.Peer
 	}
 	if in.Peer {
-		r.Version, r.Sent, r.Flags = in.version, in.sent, in.flags
+		r.Version, r.Sent, r.Flags, r.Touched = in.version, in.sent, in.flags, in.touched
 	}
 	if len(in.trace) > 0 {
 		r.Trace = ValidTrace(string(in.trace))
@@ -189,6 +194,8 @@ const (
 	replyValue   = 8<<3 | delimited
 	replyID      = 9<<3 | varint // in frames only
 	replyFlags   = 10<<3 | varint
+	replyTouched = 11<<3 | varint
+	replyClock   = 12<<3 | fixed64
 )
 
 // AppendReplyTo appends the frame of a reply without its value. The caller appends the value, which
@@ -198,6 +205,14 @@ func AppendReplyTo(b []byte, id uint64, resp *Response, peer bool, value int) []
 	b = appendNumber(beginFrame(b, KindReply), replyID, id)
 	b = appendReplyHead(b, resp, peer)
 	return endFrame(appendBytesHead(b, replyValue, value), start, value)
+}
+
+// MaxReplyHead is the most that a message Reply takes besides its value, in bytes.
+const MaxReplyHead = itemBytes
+
+// AppendReply appends a message Reply for a member.
+func AppendReply(b []byte, resp *Response) []byte {
+	return append(appendBytesHead(appendReplyHead(b, resp, true), replyValue, len(resp.Value)), resp.Value...)
 }
 
 // appendReplyHead appends the fields of a message Reply except the value, which comes last. Clients
@@ -214,6 +229,8 @@ func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 	b = appendNumber(b, replyFlags, uint64(resp.Flags))
 	if peer {
 		b = appendFixed(b, replyVersion, resp.Version)
+		b = appendNumber(b, replyTouched, uint64(resp.Touched))
+		b = appendFixed(b, replyClock, resp.Clock)
 		if resp.Hit {
 			return b
 		}
@@ -293,6 +310,10 @@ func (r *Response) set(f *field) {
 		r.Source = string(f.bytes)
 	case replyFlags:
 		r.Flags = uint32(f.number)
+	case replyTouched:
+		r.Touched = uint32(f.number)
+	case replyClock:
+		r.Clock = f.number
 	case replyValue:
 		r.Value = f.bytes
 	}

@@ -42,7 +42,7 @@ func Unreserved(c byte) bool {
 func RequestPath(base string, r Request) string {
 	p := make([]byte, 0, len(base)+len(r.Group)+1+len(r.Key)+32)
 	p = AppendEscaped(append(p, base...), r.Group)
-	if r.Op == Get || r.Op == Set || r.Op == Remove || r.Op == Update {
+	if r.Op == Get || r.Op == Set || r.Op == Remove || r.Op.HasChange() {
 		p = AppendEscaped(append(p, '/'), r.Key)
 	}
 	return string(p)

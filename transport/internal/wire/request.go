@@ -22,11 +22,15 @@ const (
 	GetMany                // read the values of many keys of a group
 	RemovePrefix           // forget all keys of a group that begin with Key
 	Update                 // change a key, depending on what the cache holds of it
+	Order                  // a member asks another one to order a write, or to help with that
 	numOps
 )
 
 // IsKnown reports whether this release knows the operation.
 func (op Op) IsKnown() bool { return op < numOps }
+
+// HasChange reports whether a request for the operation carries a Change.
+func (op Op) HasChange() bool { return op == Update || op == Order }
 
 // ErrNoOp means that Op is none of the operations.
 var ErrNoOp = errors.New("no such operation")
@@ -54,8 +58,15 @@ type Request struct {
 	// Flags are those of the value in a member's Set. Clients set them with an Update.
 	Flags uint32
 
-	// Change is what an Update does. If nil, it reads the key.
+	// Touched is Response.Touched for the value in a member's Set.
+	Touched uint32
+
+	// Change is what an Update or an Order does. If nil, it reads the key.
 	Change *Change
+
+	// Once keeps a Client from sending the request again if its connection ends. If the request
+	// cannot have reached the member, the error wraps ErrNotSent. Once is not sent.
+	Once bool
 
 	// Peer says that the sender is a member. The receiver then answers the request itself. It
 	// forwards only writes, once, to members that have just joined.
@@ -78,9 +89,10 @@ type Request struct {
 	Version uint64
 
 	// Sent is when a member's write without a Version was sent, as a version. If the write arrives
-	// late, the receiver orders it by that time. If zero, it is ordered by its arrival. In a write
-	// with a Version, it asks for the version of a newer write, if the receiver knows one. In a
-	// Get, it only tells the time.
+	// late, the receiver orders it by that time. If zero, it is ordered by its arrival. Only
+	// earlier releases send such writes. In a write of a key with a Version, it asks for the
+	// version of a newer write, if the receiver knows one. In a Purge or RemovePrefix, it names the
+	// hold that ends. In a Get, it only tells the time.
 	Sent uint64
 
 	// Trace is the traceparent of W3C Trace Context for a Get or GetMany. If empty, there is none.
@@ -105,12 +117,15 @@ type Request struct {
 
 // IsWrite reports whether a request changes what members hold.
 func (r *Request) IsWrite() bool {
-	return r.Op == Set || r.Op == Remove || r.Op == Purge || r.Op == RemovePrefix || r.Op == Update
+	return r.Op == Set || r.Op == Remove || r.Op == Purge || r.Op == RemovePrefix || r.Op.HasChange()
 }
 
 // Response is the reply to a Request.
 type Response struct {
 	Code Code
+
+	// Hit tells a client that the member it asked held the value.
+	Hit bool
 
 	// Text says what went wrong, for people. It is empty if Code is OK. More than 4 KiB are cut
 	// off.
@@ -124,6 +139,10 @@ type Response struct {
 	// Flags are those of the value.
 	Flags uint32
 
+	// Touched is by how much changes of the value's TTL have raised its Version. Its CAS number is
+	// the Version without that. Clients get 0.
+	Touched uint32
+
 	// Version is that of the value, or the one that was issued for a write. Clients get 0, except
 	// for an Update.
 	Version uint64
@@ -132,8 +151,9 @@ type Response struct {
 	// is 0 if the rate is not known.
 	MinuteQPS float64
 
-	// Hit tells a client that the member it asked held the value.
-	Hit bool
+	// Clock is the reading of the member's own clock in the reply to an Order: see Change.Expires.
+	// It is 0 if the request was refused before the Handler got it.
+	Clock uint64
 
 	// Source tells a client where the value came from, such as "local" or "peer". Members do not
 	// get it.
@@ -143,6 +163,22 @@ type Response struct {
 	// exceed 16 MiB, some are Omitted.
 	Items []Response
 }
+
+// ErrNotSent means that a request with Once cannot have reached the member.
+var ErrNotSent = errors.New("not sent")
+
+// NotSent returns err for a request that has not reached the member.
+func (r *Request) NotSent(err error) error {
+	if !r.Once {
+		return err
+	}
+	return notSentError{err}
+}
+
+// notSentError wraps ErrNotSent and a cause. It has the text of the cause.
+type notSentError struct{ error }
+
+func (e notSentError) Unwrap() []error { return []error{ErrNotSent, e.error} }
 
 // Refusal returns the Response for a request that never reaches the Handler.
 func Refusal(c Code, err error) *Response { return &Response{Code: c, Text: err.Error()} }
