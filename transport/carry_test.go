@@ -66,6 +66,9 @@ func TestRequestsArriveAsTheyWereSent(t *testing.T) {
 			Op: 6, ID: math.MaxUint64, Flags: math.MaxUint32, TTL: time.Millisecond, CAS: 1, Delta: math.MaxUint64, Create: true, Initial: 2,
 		}},
 		{Op: transport.Update, Group: "g", Key: "k", Change: &transport.Change{Op: 1, ID: 1, Data: bytes.Repeat([]byte("v"), 1<<20)}},
+		{Op: transport.Set, Group: "g", Key: "k", Value: []byte("v"), Touched: math.MaxUint32, Peer: true, Version: 7},
+		{Op: transport.Order, Group: "g", Key: "", Peer: true, Change: &transport.Change{Op: 17, ID: 1, Expires: math.MaxUint64, Repeated: true}},
+		{Op: transport.Order, Group: "g", Key: "k", Peer: true, Change: &transport.Change{Op: 16, ID: 1, Data: bytes.Repeat([]byte("v"), 1<<20)}},
 		{Op: transport.Remove, Group: "g", Key: "k"},
 		{Op: transport.Remove, Group: "g", Key: "k", Peer: true},
 		{Op: transport.Remove, Group: "g", Key: "k", Peer: true, Version: 7},
@@ -112,6 +115,28 @@ func TestValuesArriveAsTheyWereSent(t *testing.T) {
 			}
 			if got := must(t, c, transport.Request{Group: "g", Key: "k"}).Value; !bytes.Equal(got, value) {
 				t.Errorf("a value of %d bytes was answered with %d, or others", size, len(got))
+			}
+		}
+	})
+}
+
+// The reply to an Order may have an item and an error: the write was made, but not all were told.
+func TestRepliesToOrdersArriveWhole(t *testing.T) {
+	replies := []transport.Response{
+		{Clock: math.MaxUint64},
+		{Value: bytes.Repeat([]byte("v"), 1<<20), Version: 9, Touched: 2, Flags: 3, TTL: time.Second, Clock: 1},
+		{Code: transport.Unreachable, Text: "cause\nnode2", Value: []byte("7"), Version: 9, Clock: 1},
+		{Code: transport.Timeout, Text: "expired", Clock: 1},
+	}
+	everyWay(t, func(t *testing.T, dial dialer) {
+		c := dial(t, &handler{serve: func(_ context.Context, r transport.Request) transport.Response { return replies[r.Change.ID] }})
+		for i, want := range replies {
+			got := must(t, c, transport.Request{Op: transport.Order, Group: "g", Key: "k", Peer: true, Change: &transport.Change{ID: uint64(i)}})
+			if !bytes.Equal(got.Value, want.Value) {
+				t.Errorf("reply %d has a value of %d bytes, want %d", i, len(got.Value), len(want.Value))
+			}
+			if got.Value, want.Value = nil, nil; !reflect.DeepEqual(got, want) {
+				t.Errorf("reply %d arrived as\n%+v, was sent as\n%+v", i, got, want)
 			}
 		}
 	})

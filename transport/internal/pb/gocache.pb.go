@@ -42,6 +42,7 @@ const (
 	UpdateOp_ORDER_REMOVE UpdateOp = 17 // like DELETE, but also of a missing key
 	UpdateOp_ORDER_HOLD   UpdateOp = 18 // holds back the writes of keys that begin with key, until a purge names id
 	UpdateOp_ORDER_RING   UpdateOp = 19 // asks for the fingerprint of the ring; key is the sender's name
+	UpdateOp_ORDER_CLOCK  UpdateOp = 20 // asks for nothing but the clock in the reply
 )
 
 // Enum value maps for UpdateOp.
@@ -61,6 +62,7 @@ var (
 		17: "ORDER_REMOVE",
 		18: "ORDER_HOLD",
 		19: "ORDER_RING",
+		20: "ORDER_CLOCK",
 	}
 	UpdateOp_value = map[string]int32{
 		"READ":         0,
@@ -77,6 +79,7 @@ var (
 		"ORDER_REMOVE": 17,
 		"ORDER_HOLD":   18,
 		"ORDER_RING":   19,
+		"ORDER_CLOCK":  20,
 	}
 )
 
@@ -1050,7 +1053,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\x06Signal\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\"\x19\n" +
 	"\x05Proof\x12\x10\n" +
-	"\x03mac\x18\x01 \x01(\fR\x03mac*\xc2\x01\n" +
+	"\x03mac\x18\x01 \x01(\fR\x03mac*\xd3\x01\n" +
 	"\bUpdateOp\x12\b\n" +
 	"\x04READ\x10\x00\x12\a\n" +
 	"\x03PUT\x10\x01\x12\a\n" +
@@ -1069,7 +1072,8 @@ const file_gocache_proto_rawDesc = "" +
 	"\n" +
 	"ORDER_HOLD\x10\x12\x12\x0e\n" +
 	"\n" +
-	"ORDER_RING\x10\x13*e\n" +
+	"ORDER_RING\x10\x13\x12\x0f\n" +
+	"\vORDER_CLOCK\x10\x14*e\n" +
 	"\x02Op\x12\a\n" +
 	"\x03GET\x10\x00\x12\a\n" +
 	"\x03SET\x10\x01\x12\n" +

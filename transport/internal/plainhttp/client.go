@@ -103,8 +103,8 @@ func (p *Client) exchange(ctx context.Context, r wire.Request, sent *atomic.Bool
 }
 
 // send returns the reply without its body. The server may close an idle connection at any time.
-// Then net/http repeats a Get on a new connection, and send repeats all other requests,
-// unless they have Once.
+// Then net/http repeats a Get on a new connection, and send repeats all other requests, unless they
+// have Once.
 func (p *Client) send(ctx context.Context, r wire.Request, sent *atomic.Bool) (*http.Response, error) {
 	if r.Op == wire.Get {
 		return p.try(ctx, r, "", sent)

@@ -15,7 +15,7 @@ import (
 // largeConnCount is how many connections for large frames a session opens once it needs one.
 const largeConnCount = 4
 
-// largeConns are a session's connections for large frames.
+// largeConns are connections of a session for large frames.
 type largeConns struct {
 	once  sync.Once
 	queue chan largeRequest // whichever connection is free takes the next one
@@ -27,6 +27,18 @@ type largeConns struct {
 	tried   int        // how many attempts have ended
 	err     error      // set if none could be opened
 	waiting []uint64   // requests whose replies wait for a connection
+}
+
+func (l *largeConns) init() { l.queue, l.failed = make(chan largeRequest), make(chan struct{}) }
+
+// largeConnsFor returns the connections for a large request. Orders have their own. A member reads
+// nothing from a connection while a request waits for memory, and the Orders that hold this memory
+// may wait for values that this session carries to replicas.
+func (s *session) largeConnsFor(op wire.Op) *largeConns {
+	if op == wire.Order {
+		return &s.orders
+	}
+	return &s.large
 }
 
 // largeRequest is the frame of a request with a large value.
@@ -57,9 +69,10 @@ func (r *largeRequest) writeTo(conn net.Conn) error {
 // sendLargeRequest sends a request with a large value on a free connection. It returns after the
 // request was written, or when its call has ended.
 func (s *session) sendLargeRequest(ctx context.Context, c *call, id uint64, r *wire.Request, timeout time.Duration) error {
-	s.openLargeConns(0)
+	conns := s.largeConnsFor(r.Op)
+	s.open(conns)
 	head, data := wire.SplitBody(wire.AppendRequest(nil, id, r, timeout, wire.BodyLength(r)), r)
-	value, queue, written := wire.Borrow(data), s.large.queue, make(chan error, 1)
+	value, queue, written := wire.Borrow(data), conns.queue, make(chan error, 1)
 	request := largeRequest{id, ctx, io.MultiReader(bytes.NewReader(head), value), written}
 	defer func() {
 		if queue == nil {
@@ -75,8 +88,8 @@ func (s *session) sendLargeRequest(ctx context.Context, c *call, id uint64, r *w
 		case <-c.done: // its deadline has passed, or the member refused it
 			c.done <- struct{}{}
 			return nil
-		case <-s.large.failed:
-			return r.NotSent(s.large.openErr())
+		case <-conns.failed:
+			return r.NotSent(conns.openErr())
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-s.ctx.Done():
@@ -95,36 +108,40 @@ func (l *largeConns) openErr() error {
 	return fmt.Errorf("transport: connect for a large value: %w", l.err)
 }
 
-// openLargeConns opens the connections for large frames, unless it has done so before. waiting is a
-// request whose reply needs one, or 0.
+// openLargeConns opens the connections for large frames, because the reply to a request needs one.
 func (s *session) openLargeConns(waiting uint64) {
 	s.large.mu.Lock()
 	failed := s.large.err != nil
-	if s.large.open == 0 && !failed && waiting != 0 {
+	if s.large.open == 0 && !failed {
 		s.large.waiting = append(s.large.waiting, waiting)
 	}
 	s.large.mu.Unlock()
 	if failed {
 		s.failWaiting([]uint64{waiting})
 	}
-	s.large.once.Do(func() {
+	s.open(&s.large)
+}
+
+// open opens connections, unless it has done so before.
+func (s *session) open(conns *largeConns) {
+	conns.once.Do(func() {
 		for range largeConnCount {
-			s.work.Go(s.runLargeConn)
+			s.work.Go(func() { s.runLargeConn(conns) })
 		}
 	})
 }
 
 // runLargeConn opens a connection for large frames, and serves it until the session ends.
-func (s *session) runLargeConn() {
+func (s *session) runLargeConn(conns *largeConns) {
 	lc, err := s.client.openConn(s.ctx, s.session)
-	waiting, failed := s.large.finishOpening(err)
+	waiting, failed := conns.finishOpening(err)
 	switch {
 	case failed:
 		s.drain() // the next request opens a new session, and tries again
-		close(s.large.failed)
+		close(conns.failed)
 		s.failWaiting(waiting)
 	case err == nil:
-		s.serveLargeConn(lc)
+		s.serveLargeConn(lc, conns.queue)
 	}
 }
 
@@ -157,7 +174,7 @@ func (s *session) failWaiting(ids []uint64) {
 }
 
 // serveLargeConn reads and writes a connection for large frames. An error ends the session.
-func (s *session) serveLargeConn(lc *laneConn) {
+func (s *session) serveLargeConn(lc *laneConn, queue <-chan largeRequest) {
 	defer context.AfterFunc(s.ctx, func() { lc.conn.Close() })()
 	defer lc.conn.Close()
 	if lc.firstFrame != nil {
@@ -166,7 +183,7 @@ func (s *session) serveLargeConn(lc *laneConn) {
 			return
 		}
 	}
-	s.work.Go(func() { s.writeLargeRequests(lc.conn) })
+	s.work.Go(func() { s.writeLargeRequests(lc.conn, queue) })
 	lc.in.Max = wire.MaxLargePrefix
 	for {
 		f, err := lc.in.Read()
@@ -181,12 +198,12 @@ func (s *session) serveLargeConn(lc *laneConn) {
 }
 
 // writeLargeRequests writes large requests to a connection until the session ends.
-func (s *session) writeLargeRequests(conn net.Conn) {
+func (s *session) writeLargeRequests(conn net.Conn, queue <-chan largeRequest) {
 	for {
 		select {
 		case <-s.ctx.Done():
 			return
-		case r := <-s.large.queue:
+		case r := <-queue:
 			err := r.writeTo(conn)
 			if err != nil {
 				err = fmt.Errorf("transport: %w", err)

@@ -30,9 +30,10 @@ var errGoneAway = errors.New("the member is closing")
 type session struct {
 	client *Client
 	*laneConn
-	out   *coalescer
-	calls calls
-	large largeConns
+	out    *coalescer
+	calls  calls
+	large  largeConns
+	orders largeConns // see largeConnsFor
 
 	unsentCancels struct {
 		sync.Mutex          // guards ids
@@ -61,7 +62,8 @@ func newSession(c *Client, first *laneConn) *session {
 	s.ctx, s.end = context.WithCancelCause(c.Ctx)
 	s.wakeReader = make(chan struct{}, 1)
 	s.startReader()
-	s.large.queue, s.large.failed = make(chan largeRequest), make(chan struct{})
+	s.large.init()
+	s.orders.init()
 	s.work.Go(func() { s.out.run(s.ctx.Done()) })
 	s.out.queued = first.firstFrame
 	s.out.flush(false)
