@@ -28,7 +28,7 @@ const (
 type crossing struct {
 	set      bool // true: a Set; false: a Remove
 	replicas int
-	given    bool // true: the old value is handed over to the first owner; false: it may peek
+	given    bool // the old value is handed over to the first owner
 
 	// serves is what the first owner returns between the two. It is empty if that varies, because
 	// another member may forward the write to the second owner at that moment.
@@ -39,9 +39,8 @@ type crossing struct {
 
 func TestAWriteIsFinalThoughAClockIsAhead(t *testing.T) {
 	for name, c := range map[string]crossing{
-		"Remove, and a peek":                    {false, 1, false, "old", aWhile},
 		"Remove, and a hand-over":               {false, 1, true, "old", aWhile},
-		"Remove with replicas":                  {false, 2, false, "old", aWhile},
+		"Remove with replicas":                  {false, 2, true, "old", aWhile},
 		"Remove where members have just met":    {false, 1, true, "", 0},
 		"Set, and a hand-over":                  {true, 1, true, "old", aWhile},
 		"Set with replicas":                     {true, 2, false, "new", aWhile},
@@ -77,6 +76,9 @@ func (c crossing) test(t *testing.T, s simulation) {
 		},
 	})
 	key := ownedInOrder(nodes, "scores")
+	if err := groups[2].Remove(t.Context(), key); err != nil { // the members agree on the ring
+		t.Fatal(err)
+	}
 	nodes[1].Peers().Disturb(nodes[1].Self().Name)
 	nodes[1].Clock().Observe(uint64(time.Now().Add(clockAhead).UnixNano()))
 	mustGet(t, groups[1], key, "old")

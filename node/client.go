@@ -46,8 +46,8 @@ type ClientConfig struct {
 	machine machine.Machine
 }
 
-// Client accesses a cluster from outside, through one of its members. It is safe for concurrent
-// use.
+// Client accesses a cluster from outside, through one of its members. It sends each write once. If
+// there is no reply, the write may have been made. It is safe for concurrent use.
 type Client struct{ transport *transport.Client }
 
 // NewClient returns a Client. It connects when it is first used. Close it when it is no longer
@@ -129,13 +129,13 @@ func (c *Client) Set(ctx context.Context, group, key string, v Value) error {
 	if v.TTL < 0 { // a request cannot express that
 		return fmt.Errorf("set: the TTL is %v: want no negative duration", v.TTL)
 	}
-	_, err := c.do(ctx, transport.Request{Op: transport.Set, Group: group, Key: key, Value: v.Data, TTL: v.TTL})
+	_, err := c.do(ctx, transport.Request{Op: transport.Set, Group: group, Key: key, Value: v.Data, TTL: v.TTL, Once: true})
 	return err
 }
 
 // Remove removes a key from the cluster, like Group.Remove.
 func (c *Client) Remove(ctx context.Context, group, key string) error {
-	_, err := c.do(ctx, transport.Request{Op: transport.Remove, Group: group, Key: key})
+	_, err := c.do(ctx, transport.Request{Op: transport.Remove, Group: group, Key: key, Once: true})
 	return err
 }
 
@@ -144,13 +144,13 @@ func (c *Client) RemovePrefix(ctx context.Context, group, prefix string) error {
 	if prefix == "" {
 		return c.Purge(ctx, group)
 	}
-	_, err := c.do(ctx, transport.Request{Op: transport.RemovePrefix, Group: group, Key: prefix})
+	_, err := c.do(ctx, transport.Request{Op: transport.RemovePrefix, Group: group, Key: prefix, Once: true})
 	return err
 }
 
 // Purge removes all keys of a group from the cluster, like Group.Purge.
 func (c *Client) Purge(ctx context.Context, group string) error {
-	_, err := c.do(ctx, transport.Request{Op: transport.Purge, Group: group})
+	_, err := c.do(ctx, transport.Request{Op: transport.Purge, Group: group, Once: true})
 	return err
 }
 

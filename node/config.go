@@ -98,9 +98,9 @@ type Config struct {
 	ClientListen string
 
 	// HoldClients makes requests of clients from outside the cluster wait until it is closed, or
-	// until their deadline. Close it after Join or SetPeers has returned: before that, the node takes
-	// itself for the owner of all keys. Members, Fallback and calls in this process do not wait. If
-	// nil, clients are served at once.
+	// until their deadline. Close it after Join or SetPeers has returned: before that, the node
+	// takes itself for the owner of all keys. Members, Fallback and calls in this process do not
+	// wait. If nil, clients are served at once.
 	HoldClients <-chan struct{}
 
 	// ClientToken is a token that clients may send instead of a signature, as "Authorization:

@@ -14,6 +14,8 @@
 //
 //   - Each key has one owner, which all members compute from the same consistent-hash ring. The
 //     owner loads the key once, however many callers on however many members ask for it.
+//   - The owner takes the writes of a key in one order. A write that returns nil has taken effect
+//     once, and one that fails once or never.
 //   - Once Set, Remove or Purge has returned nil, no Get that begins later returns an older value,
 //     on any member that could be reached.
 //   - A member that dies costs loads of the keys that it owned, and no errors. With
@@ -29,13 +31,12 @@
 // the owner; if that does not answer, the next owner; and if that does not answer either, it loads
 // the key here.
 //
-// A request of another member is answered from the store or by a load, and never forwarded. So
+// A Get of another member is answered from the store or by a load, and never forwarded. So
 // members whose rings differ for a moment cannot wait for each other.
 //
 // # Locks
 //
-// A flight shard's lock is taken before those of package lru. The lock of a gap.Tracker may be
-// taken while topology.mu is held, and that of task.Group while any other lock is. No other two
-// locks are held at a time, except intake.mu and received.mu, in this order, before the lock of a
-// flight shard. No lock is held while a Loader runs, a peer is asked, or a line is logged.
+// A flight shard's lock is taken before those of package lru, and after intake.mu of package
+// handoff or holds.mu of package order. The locks of gap.Tracker and task.Group may be taken while
+// any other lock is held. No lock is held while a Loader runs or a peer is asked.
 package node

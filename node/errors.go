@@ -1,11 +1,10 @@
 package node
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
+
+	"github.com/p2pcache/p2pcache/node/internal/order"
 )
 
 // These errors are returned by Get, Set, Remove and Purge, possibly wrapped. errors.Is and
@@ -47,15 +46,15 @@ func (e *OriginError) Error() string { return fmt.Sprintf("origin: %v", e.Err) }
 // Unwrap returns Err.
 func (e *OriginError) Unwrap() error { return e.Err }
 
-// UnreachableError means that some members did not get a Set, Remove or Purge. Their copies of keys
-// that other members own expire within GroupConfig.HotTTL. Their own entries expire with their TTL.
-// To remove them earlier, repeat the call.
+// UnreachableError means that a write did not reach all members.
 //
-// It can also mean that no member could keep a value that was Set, because members joined or left
-// at that moment. Members is empty then.
+// If it did not reach the key's owner, or the owner's answer did not arrive, the write was made
+// once or never. Otherwise it was made, but some members were not told. Their copies of keys that
+// other members own expire within GroupConfig.HotTTL. Their own entries expire with their TTL. To
+// remove them earlier, repeat the call.
 type UnreachableError struct {
-	// Members are the names of the members that did not get the write, sorted. A Client finds them
-	// only in the text.
+	// Members are the names of the members that did not answer, sorted. It may be empty, as if no
+	// member could take the write. A Client finds the names only in the text.
 	Members []string
 
 	// Err is the first failure.
@@ -63,39 +62,7 @@ type UnreachableError struct {
 }
 
 // Error returns a text that names the members.
-func (e *UnreachableError) Error() string {
-	if len(e.Members) == 0 {
-		return fmt.Sprint(e.Err)
-	}
-	return fmt.Sprintf("not told: %s: %v", strings.Join(e.Members, ", "), e.Err)
-}
+func (e *UnreachableError) Error() string { return (*order.UnreachableError)(e).Error() }
 
 // Unwrap returns Err.
 func (e *UnreachableError) Unwrap() error { return e.Err }
-
-// unreachable merges the errors of one call into one *UnreachableError. If there is an error of
-// another kind, it returns that.
-func unreachable(errs ...error) error {
-	var merged UnreachableError
-	for _, err := range errs {
-		var missed *UnreachableError
-		switch {
-		case errors.As(err, &missed):
-			if len(merged.Members) == 0 && len(missed.Members) > 0 {
-				// An error without members comes from a member that passed the write on, and its
-				// text names members again.
-				merged.Err = missed.Err
-			}
-			merged.Members = append(merged.Members, missed.Members...)
-			merged.Err = cmp.Or(merged.Err, missed.Err)
-		case err != nil:
-			return err
-		}
-	}
-	if merged.Err == nil {
-		return nil
-	}
-	slices.Sort(merged.Members)
-	merged.Members = slices.Compact(merged.Members)
-	return &merged
-}

@@ -41,7 +41,7 @@ func (g *Group) Peek(member, key string) bool {
 }
 
 // InvalidateHere has this member alone hear of a write.
-func (g *Group) InvalidateHere(key string) { g.invalidateLocally(g.space.Hash(key), key, 0) }
+func (g *Group) InvalidateHere(key string) { g.local.Remove(g.space.Hash(key), key, 0) }
 
 // KnowsWritesSince reports whether n knows all writes of a key since a time.
 func (g *Group) KnowsWritesSince(key string, since time.Time) bool {

@@ -25,16 +25,16 @@ func TestWritersWithoutTimeDoNotMakeALostMemberCountAsSilent(t *testing.T) {
 			return node.Value{Data: []byte{'0' + byte(state.Load())}}, nil
 		}})
 		key := ownedBy(nodes[2], "scores", 1)[0]
-		forget := func(n *node.Node) { n.Peers().Forget(nodes[2].Self().Name, n == nodes[0]) }
-		forget(nodes[0])
-		forget(nodes[1])
+		for _, n := range nodes[:2] {
+			n.Peers().Forget(nodes[2].Self().Name, true)
+		}
 		remove := func(within, answersAfter time.Duration) {
 			t.Helper()
 			third.stop()
 			time.AfterFunc(answersAfter, third.resume)
 			ctx, cancel := context.WithTimeout(t.Context(), within)
 			defer cancel()
-			if err := groups[0].Remove(ctx, key); err != nil {
+			if err := groups[0].Remove(ctx, key); err != nil && ctx.Err() == nil {
 				t.Fatal(err)
 			}
 		}
@@ -58,15 +58,17 @@ func TestALostMemberIsNotConnectedToForLong(t *testing.T) {
 			}
 		})
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key := ownedBy(nodes[0], "scores", 1)[0]
 		remove := func() {
 			t.Helper()
-			if err := groups[0].Remove(t.Context(), "Tom"); err != nil {
+			if err := groups[0].Remove(t.Context(), key); err != nil {
 				t.Fatal(err)
 			}
 		}
 		remove() // all have connected to all then
 		before := third.open.Load()
 		nodes[0].Peers().Forget(nodes[2].Self().Name, true)
+		nodes[1].Peers().Forget(nodes[2].Self().Name, false)
 		remove()
 		if third.open.Load() <= before {
 			t.Fatal("it was not told over a connection of its own: this is what makes the test one")

@@ -37,37 +37,60 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 		}
 		out.Answer = flight.Answer{}
 	}
-	v := g.node.peers.View()
+	v := g.members.View()
 	var few [fetchAttempts]*peers.Peer
 	holders := v.AppendHolders(few[:0], hash, g.cfg.Replicas)
-	reserve := g.cfg.LoadTimeout / 2 // if the network is slow, time must be left to load here
 	for i := 0; i < len(holders); i++ {
 		p := holders[i]
 		if p == nil {
-			g.loadHere(ctx, until, hash, key, g.kindInPlace(i), without(g.previousOwners(v, hash), holders[:i]), out)
+			g.loadHere(ctx, until, hash, key, g.kindInPlace(i), peers.Without(g.previousOwners(v, hash), holders[:i]), out)
 			return
 		}
-		for tries := 1; ; tries++ {
-			var resp transport.Response
-			err := g.askHolder(ctx, now, until, hash, key, holders[i:], &resp)
-			now = time.Time{} // from here on, the request's own time counts
-			if g.fetched(p, hash, key, &resp, err, out) {
-				return
-			}
-			if err != nil || tries == maxCrossed || !g.crossed(hash, key, &resp) || time.Until(until) <= reserve {
-				break
-			}
+		if g.fetchAt(ctx, now, until, hash, key, holders[i:], out) {
+			return
 		}
+		now = time.Time{} // from here on, the request's own time counts
 		if err := expired(ctx, until); err != nil {
 			out.From, out.Err = flight.FromPeerLoad, g.loadError(err)
 			return
 		}
+		if later := g.members.View(); later.Lacks(p) { // so it is no holder
+			v, i = later, -1
+		}
 		holders = g.fetchFrom(v, hash) // only now: to find a second member takes longer than the owner
-		if g.cfg.Load != nil && time.Until(until) < reserve {
+		if g.cfg.Load != nil && g.isLate(until) {
 			break
 		}
 	}
-	g.loadHere(ctx, until, hash, key, lru.Hot, without(g.previousOwners(v, hash), holders), out)
+	g.loadHere(ctx, until, hash, key, lru.Hot, peers.Without(g.previousOwners(v, hash), holders), out)
+}
+
+// isLate reports whether the rest of a fetch's time is needed to load the key here.
+func (g *Group) isLate(until time.Time) bool { return time.Until(until) <= g.cfg.LoadTimeout/2 }
+
+// fetchAt asks the first of some holders, and reports whether it has filled in out.
+//
+// If the reply is older than a write that this node knows of, fetchAt asks again. The next reply
+// must be as new as that write, but not as new as later ones: those overlap all Gets that wait for
+// the flight. Otherwise a key that is written all the time could never be fetched.
+func (g *Group) fetchAt(ctx context.Context, now, until time.Time, hash uint64, key string, holders []*peers.Peer, out *flight.Outcome) bool {
+	var known uint64
+	for range maxCrossed {
+		var resp transport.Response
+		err := g.askHolder(ctx, now, until, hash, key, holders, &resp)
+		if err == nil && known > 0 && resp.Version >= known && isFinal(resp.Code) && !g.flights.Lagged(hash, key, resp.Version) {
+			g.takeReply(hash, &resp, out)
+			return true
+		}
+		if g.fetched(holders[0], hash, key, &resp, err, out) {
+			return true
+		}
+		now, known = time.Time{}, g.flights.MinVersion(hash, key)
+		if err != nil || resp.Version == 0 || resp.Version >= known || g.isLate(until) {
+			break
+		}
+	}
+	return false
 }
 
 // expired returns why a fetch that its caller runs must end, or nil: ctx has ended, or the flight's
@@ -123,22 +146,50 @@ func (g *Group) fetched(p *peers.Peer, hash uint64, key string, resp *transport.
 		return false
 	case (resp.Code == transport.OK || resp.Code == transport.NotFound && resp.Version > 0) && !g.acceptOrRepair(p, hash, key, resp.Version):
 		return false
-	case resp.Code == transport.OK:
+	}
+	g.takeReply(hash, resp, out)
+	return true
+}
+
+// acceptOrRepair reports whether the version that a peer holds of a key can be the current one. If
+// not, a write may have missed the peer, and acceptOrRepair makes up for it, in the background.
+func (g *Group) acceptOrRepair(p *peers.Peer, hash uint64, key string, version uint64) bool {
+	if g.flights.Accepts(hash, key, version) {
+		return true
+	}
+	missed := transport.Request{Op: transport.Remove, Group: g.name, Key: key, Version: g.flights.MinVersion(hash, key), Peer: true}
+	p.Repair(func(ctx context.Context) {
+		// Without an origin, the peer gets the new value if any member holds it. The peer may own
+		// the key, and the value may not have been handed over to it yet.
+		if g.cfg.Load == nil {
+			if a, ok := g.newestCopy(ctx, hash, key); ok {
+				missed.Op, missed.Value, missed.Version = transport.Set, a.Data, a.Version
+				missed.TTL, missed.Flags, missed.Touched = a.TTL, a.Flags, a.Touched
+			}
+		}
+		g.broadcast.Repair(ctx, p, missed)
+	})
+	return false
+}
+
+// takeReply turns a final reply into an outcome.
+func (g *Group) takeReply(hash uint64, resp *transport.Response, out *flight.Outcome) {
+	switch resp.Code {
+	case transport.OK:
 		g.size.note(hash, len(resp.Value))
 		readAnswer(resp, &out.Answer)
 		// The key is hot: keep a copy.
 		if resp.MinuteQPS >= hotQPS && g.cfg.HotTTL > 0 {
 			out.Keep = g.entry(resp.Value, resp.TTL, lru.Hot)
-			out.Keep.Mark = uint64(resp.Flags)
+			out.Keep.Mark = flight.MarkOf(resp.Flags, resp.Touched)
 		}
-	case resp.Code == transport.NotFound:
+	case transport.NotFound:
 		g.size.noteNone()
 		out.Answer = flight.Answer{Absent: true, From: peerSource(resp), Version: resp.Version}
 	default:
 		g.size.noteNone()
 		out.Answer, out.Err = flight.Answer{From: flight.FromPeerLoad}, errorOf(*resp)
 	}
-	return true
 }
 
 // answerOf returns the answer in a peer's reply.
@@ -150,7 +201,7 @@ func answerOf(resp *transport.Response) (a flight.Answer) {
 // readAnswer is answerOf for callers with a zero answer to fill in, which saves a copy.
 func readAnswer(resp *transport.Response, a *flight.Answer) {
 	a.Data = found(resp.Value, 0).Data
-	a.TTL, a.From, a.Flags, a.Version = resp.TTL, peerSource(resp), resp.Flags, resp.Version
+	a.TTL, a.From, a.Flags, a.Touched, a.Version = resp.TTL, peerSource(resp), resp.Flags, resp.Touched, resp.Version
 }
 
 // peerSource says whether a peer held what it has answered, or loaded it. Members of older releases
@@ -160,13 +211,6 @@ func peerSource(resp *transport.Response) flight.Source {
 		return flight.FromPeerLoad
 	}
 	return flight.FromPeer
-}
-
-// crossed reports whether a reply is older than a write that this node knows of. Usually the reply
-// was sent just before the write. Writes are sent to the owner first, so the next reply has the new
-// value.
-func (g *Group) crossed(hash uint64, key string, resp *transport.Response) bool {
-	return resp.Version > 0 && resp.Version < g.flights.MinVersion(hash, key)
 }
 
 // kindInPlace returns the kind of entry for a key that this node loads because so many owners

@@ -170,7 +170,8 @@ func TestTheLastMemberRevalidatesOnlyWhileTheOthersMayBeAlive(t *testing.T) {
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 		key := ownedBy(nodes[0], "scores", 1)[0]
 		mustSet(t, groups[0], key, "v")
-		nodes[0].Peers().Forget(nodes[1].Self().Name, true)
+		nodes[1].Close()
+		nodetest.WaitAgreed(t, nodes[0])
 		nodes[0].Gap().Suspect(time.Hour)
 		if nodes[0].Gap().Trusts(0) {
 			t.Fatal("it trusts everything though the other one may have written")

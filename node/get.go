@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -86,7 +87,7 @@ func (g *Group) serveHit(key string, e *lru.Entry, a *flight.Answer) bool {
 // refreshes it in the background. Other members serve it only while it is fresh.
 func (g *Group) hitDue(key string, a *flight.Answer) bool {
 	hash := g.space.Hash(key)
-	if !g.node.peers.View().Owns(hash) {
+	if !g.members.View().Owns(hash) {
 		return a.From != flight.FromStale
 	}
 	g.refreshIfDue(hash, key, a, func() float64 { return g.hotKeys.observe(hash, time.Since(g.made)) })
@@ -106,7 +107,7 @@ func (g *Group) miss(ctx context.Context, now time.Time, hash uint64, key string
 	defer releaseSlotWhileWaiting(ctx).reacquire(ctx)
 	g.node.gap.CheckPause(now)
 	g.node.awaitJoined(ctx)
-	if v := g.node.peers.View(); v.Owns(hash) {
+	if v := g.members.View(); v.Owns(hash) {
 		*a, err = g.flights.Do(ctx, hash, key, g.load(hash, key, lru.Owned, g.previousOwners(v, hash)))
 		return err
 	}
@@ -152,7 +153,8 @@ func (g *Group) answerIfCurrent(key string, e *lru.Entry, a *flight.Answer) bool
 // answerFrom turns an entry of the store into an answer.
 func (g *Group) answerFrom(e *lru.Entry, a *flight.Answer) {
 	a.Data, a.TTL, a.Absent, a.From, a.Version = e.Value, e.TTL, e.Absent, flight.FromLocal, e.Version
-	a.Flags, a.Mark = flight.FlagsOf(e), uint64(staleOf(e))
+	a.Flags, a.Touched = flight.FlagsOf(e)
+	a.Mark = uint64(staleOf(e))
 	switch {
 	case e.Kind == lru.Hot:
 		a.From = flight.FromHot
@@ -198,12 +200,12 @@ func (g *Group) load(hash uint64, key string, kind lru.Kind, holders []*peers.Pe
 	}
 }
 
-// find looks for a key in the store and at holders. Without an origin, it starts over if the key
-// was written meanwhile. What peers held before the write is rejected then, but the key is not
-// absent.
+// find looks for a key in the store and at holders. It starts over if members have turned out to
+// lack the group: others hold the key then. Without an origin, it also does if the key was written
+// meanwhile. What peers held before the write is rejected then, but the key is not absent.
 func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
-	for range maxCrossed {
-		minVersion := g.flights.MinVersion(hash, key)
+	for crossed := 0; crossed < maxCrossed; {
+		v, minVersion := g.members.View(), g.flights.MinVersion(hash, key)
 		if a, ok := g.lookup(key); ok && a.From != flight.FromStale {
 			return flight.Outcome{Answer: a}, true
 		}
@@ -213,12 +215,16 @@ func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind
 		if a, ok := g.peekAt(ctx, hash, key, holders); ok {
 			return g.cacheOutcome(a, kind), true
 		}
+		if now := g.members.View(); now.Term() != v.Term() && slices.ContainsFunc(holders, now.Lacks) {
+			holders = g.holdersElsewhere(now, hash)
+			continue
+		}
 		if g.cfg.Load != nil {
-			return flight.Outcome{}, false
+			break
 		}
 		// Nobody could confirm anything. The newest copy that any member holds is still better than
 		// none. It may be at a member that only seems to be dead, because its gossip is lost.
-		if _, held := g.store.Get(key); held || len(holders) > 0 || len(g.node.peers.View().RecentlyFailed()) > 0 {
+		if _, held := g.store.Get(key); held || len(holders) > 0 || len(v.RecentlyFailed()) > 0 {
 			a, ok := g.newestCopy(ctx, hash, key)
 			if ok {
 				return flight.Outcome{Answer: a}, true
@@ -228,6 +234,7 @@ func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind
 		if g.flights.MinVersion(hash, key) == minVersion {
 			break
 		}
+		crossed++
 	}
 	return flight.Outcome{}, false
 }
@@ -362,7 +369,7 @@ func (g *Group) cacheOutcome(a flight.Answer, kind lru.Kind) flight.Outcome {
 		return flight.Outcome{Answer: a, Drop: true}
 	}
 	keep := g.entry(a.Data, a.TTL, kind)
-	keep.Mark = uint64(a.Flags)
+	keep.Mark = flight.MarkOf(a.Flags, a.Touched)
 	if a.Mark != 0 && kind == lru.Owned && a.TTL > 0 {
 		keep.TTL, keep.Mark = keep.TTL-g.cfg.StaleFor+g.afterTTL(staleMark(a.Mark)), a.Mark
 	}
@@ -378,7 +385,7 @@ const replicateTimeout = 5 * time.Second
 func (g *Group) replicate(hash uint64, key string) {
 	n := g.node
 	if !n.handoff.IsLeaving() {
-		if e, ok := g.store.Get(key); ok && e.Kind == lru.Owned && !n.peers.View().Holds(hash, g.cfg.Replicas) {
+		if e, ok := g.store.Get(key); ok && e.Kind == lru.Owned && !g.members.View().Holds(hash, g.cfg.Replicas) {
 			n.handoff.Misplaced(&g.handoff, hash, key)
 			return
 		}

@@ -110,7 +110,7 @@ func (l *multiGet) run(ctx context.Context) {
 	g.node.gap.CheckPause(l.now)
 	g.node.awaitJoined(ctx)
 	again := g.node.mayMissWrites() && !l.again
-	l.view = g.node.peers.View()
+	l.view = g.members.View()
 	l.begin()
 	if l.splitBatches() {
 		defer g.splitting.Store(false)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -20,6 +21,7 @@ import (
 type batch struct {
 	owner  *peers.Peer // nil: this node gets the keys in place of their owners
 	tried  int         // how many owners have not answered
+	view   *peers.View // that the owners are from, if some have not answered or lacked the group
 	parts  int         // into how many requests it is split; 0: as few as possible
 	silent atomic.Bool // the owner has not answered a request
 	items  []batchItem
@@ -157,7 +159,7 @@ func (b *batch) isDone() bool {
 
 // takeLeft moves the flights that have not ended to a new batch to the same owner.
 func (b *batch) takeLeft() *batch {
-	left := &batch{owner: b.owner, tried: b.tried}
+	left := &batch{owner: b.owner, tried: b.tried, view: b.view}
 	for i := range b.items {
 		if f := b.items[i].flight; f != nil {
 			left.add(f, b.items[i].result)
@@ -170,17 +172,21 @@ func (b *batch) takeLeft() *batch {
 // askNext gets what is left of a batch from the next owners, or here: see fetch.
 func (l *multiGet) askNext(ctx context.Context, until time.Time, b *batch) {
 	var next []batch
+	v, tried := cmp.Or(b.view, l.view), b.tried+1
+	if later := l.group.members.View(); later.Lacks(b.owner) { // so it is no owner
+		v, tried = later, 0
+	}
 	for i := range b.items {
 		f := b.items[i].flight
 		if f == nil {
 			continue
 		}
 		var owner *peers.Peer
-		if holders := l.group.fetchFrom(l.view, f.Hash()); b.tried+1 < len(holders) {
-			owner = holders[b.tried+1]
+		if holders := l.group.fetchFrom(v, f.Hash()); tried < len(holders) {
+			owner = holders[tried]
 		}
 		to := batchTo(&next, owner)
-		to.tried = b.tried + 1
+		to.tried, to.view = tried, v
 		to.add(f, b.items[i].result)
 		b.items[i].flight = nil
 	}
@@ -203,13 +209,13 @@ func (l *multiGet) loadBatch(ctx context.Context, until time.Time, b *batch) {
 	defer l.abandon(b)
 	// A load may go on after l is released, because others wait for it or because its end takes a
 	// moment. So inPlace must use neither l nor b.
-	g, v, tried := l.group, l.view, b.tried
+	g, v, tried := l.group, b.view, b.tried
 	inPlace := func(hash uint64) (lru.Kind, []*peers.Peer) {
 		kind, holders := lru.Hot, g.fetchFrom(v, hash)
 		if tried < len(holders) {
 			kind, holders = g.kindInPlace(tried), holders[:tried]
 		}
-		return kind, without(g.previousOwners(v, hash), holders)
+		return kind, peers.Without(g.previousOwners(v, hash), holders)
 	}
 	if g.cfg.LoadMany == nil {
 		l.getEach(ctx, b, func(f *flight.Flight, out *flight.Outcome) {
@@ -316,7 +322,7 @@ func (l *multiGet) abandon(b *batch) {
 func (b *batch) reset() {
 	clear(b.items)
 	clear(b.keys)
-	b.owner, b.tried, b.parts, b.items, b.keys = nil, 0, 0, b.items[:0], b.keys[:0]
+	b.owner, b.view, b.tried, b.parts, b.items, b.keys = nil, nil, 0, 0, b.items[:0], b.keys[:0]
 	b.silent.Store(false)
 }
 

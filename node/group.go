@@ -12,8 +12,11 @@ import (
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -31,14 +34,21 @@ type Group struct {
 	sampling   sampling     // of Gets
 	longest    atomic.Int64 // the longest TTL of an owned entry so far, in ns: see noteLife
 	flights    flight.Table
-	loads      *limiter // of calls of the Loader
-	copies     *limiter // of loads that are copied to replicas
+	loads      *limiter     // of calls of the Loader
+	copies     *limiter     // of loads that are copied to replicas
+	members    *peers.Group // that have the group
 	handoff    handoff.Group
 	hotKeys    hotKeys
 	size       typicalSize // of the group's values
 	peekBudget peekBudget
 	multiGets  sync.Pool   // of *multiGet, to reuse their memory
 	splitting  atomic.Bool // a GetMany is being fetched in parts: see splitBatches
+
+	// Writes go through these: see write.go.
+	agreement agreement
+	order     order.Group
+	local     order.Store
+	broadcast broadcast.Group
 
 	counts groupCounts
 	made   time.Time // when the group was made
@@ -78,8 +88,10 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	}
 	g.noteLife(cfg.TTL)
 	g.ctx, g.cancel = context.WithCancel(n.ctx)
+	g.members = n.peers.NewGroup(g.ctx, name, func() { g.peekBudget.reset(); n.handoff.ViewChanged() })
+	start := func(f func()) bool { return g.tasks.GoIn(f, n.tasks.Go) }
 	g.flights.Init(flight.Config{
-		Context: g.ctx, Go: func(f func()) bool { return g.tasks.GoIn(f, n.tasks.Go) }, Clock: &n.clock, Timeout: cfg.LoadTimeout, Store: store,
+		Context: g.ctx, Go: start, Clock: &n.clock, Timeout: cfg.LoadTimeout, Store: store,
 		Hash: g.space.Hash, Fetch: g.fetch,
 		StoresNothing: n.storesNothing, LastGapEnd: n.gap.LastGapEnd, MayMissWrites: n.mayMissWrites,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil,
@@ -87,28 +99,32 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	})
 	g.handoff = handoff.Group{
 		Name: name, Space: g.space, Store: store, Flights: &g.flights,
-		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, HotTTL: cfg.HotTTL,
+		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, HotTTL: cfg.HotTTL, Members: g.members,
 		IsCurrent: g.mayHandOver, RemainingTTL: g.ttlForNewOwner,
 	}
+	g.handoff.Init()
+	g.initWrites(start)
 	return g, nil
 }
 
 // Close frees the group's memory and its name on this node. It waits for the loads that run, and
-// refuses new ones. Then the group's methods fail with ErrClosed, and the next owners load the keys
-// that this node owns. Nothing is handed over to them. The error says how many loads ignore the end
-// of their context. Close may be called more than once, and concurrently, but not by a Loader of
-// the group.
+// refuses new ones. Then the group's methods fail with ErrClosed, and the next members that have
+// the group own its keys. Nothing is handed over to them. The error says how many loads ignore the
+// end of their context. Close may be called more than once, and concurrently, but not by a Loader
+// of the group.
 func (g *Group) Close() error {
 	g.closing.Do(func() { g.closeErr = g.close() })
 	return g.closeErr
 }
 
 func (g *Group) close() error {
+	g.agreement.close(g.node.ctx)
 	g.node.groups.remove(g)
+	g.members.Close()
 	g.store.Purge() // so that a scan for removed prefixes ends
 	running := g.tasks.Close(g.cfg.LoadTimeout + closeGrace)
 	g.cancel() // first: from now on, nothing is stored
-	g.purgeLocally(0)
+	g.local.Purge(0)
 	if running > 0 {
 		return fmt.Errorf("node: close group %q: %d loads ignore the end of their context", g.name, running)
 	}

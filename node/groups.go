@@ -13,9 +13,8 @@ import (
 )
 
 // NewGroup makes a group on this node. Groups with the same name on different nodes are one group.
-// The name has 1 to 255 bytes of UTF-8, and a node has at most one group of each name. As long as
-// this node does not have the group, its peers load the keys that this node owns themselves.
-// NewGroup fails with ErrClosed if the node is closed.
+// The name has 1 to 255 bytes of UTF-8, and a node has at most one group of each name. Only members
+// that have a group own keys of it. NewGroup fails with ErrClosed if the node is closed.
 func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	if err := checkGroupName(name); err != nil {
 		return nil, err
@@ -31,9 +30,10 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 		g.cancel()
 		return nil, fmt.Errorf("node: group %q exists already", name)
 	}
+	g.members.Open()
 	g.toldSince.Store(n.clock.Now())
 	if n.cluster != nil {
-		g.catchUp(n.cluster.Epoch(name))
+		n.catchUp(name, n.cluster.Epoch(name))
 	}
 	return g, nil
 }

@@ -96,13 +96,15 @@ func TestMoreThanIsRememberedToBeRefusedIsHandedOver(t *testing.T) {
 		const remembered = 16 << 10
 		keys := testKeys(11 * remembered / 10)
 		for _, key := range keys {
-			mustSet(t, groups[0], key, "v")
+			mustSet(t, groups[0], key, "value")
 		}
 		joined := s.start(1, func(_ int, cfg *node.Config) { cfg.Weight = 30 })[0] // it owns nearly all keys
+		refuses := nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{MaxValueBytes: 1})[0]
 		if err := joined.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
 			t.Fatal(err)
 		}
 		waitFor(t, "more is refused than is remembered", func() bool { return nodes[0].Stats().HandOver.Refused > remembered })
+		refuses.Close()
 		groups = append(groups, nodetest.Group(t, []*node.Node{joined}, "scores", cfg)...)
 		moved := ownedOf(joined, keys)
 		waitFor(t, "what moved has come", func() bool { return groups[1].Stats().Owned.Entries == moved })
@@ -118,11 +120,17 @@ func TestWhatIsRefusedIsNeverCountedAsLessThanNothing(t *testing.T) {
 				mustSet(t, g, key, strings.Repeat("v", 100_000)) // large enough to take a moment
 			}
 		}
-		joined := s.restart("", nodes[0].Self().GossipAddr)
+		joined := s.node("")
+		nodetest.Group(t, []*node.Node{joined}, "a group of its own", node.GroupConfig{MaxValueBytes: 1})
+		refuses := nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{MaxValueBytes: 1})[0]
+		if err := joined.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
+			t.Fatal(err)
+		}
 		waitFor(t, "both groups are refused, and left alone for a while", func() bool {
 			s := nodes[0].Stats().HandOver
 			return s.Refused > 30 && !s.Running
 		})
+		refuses.Close()
 		nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{})
 		for range 6000 { // for a minute, in which the other group is offered again
 			if refused := nodes[0].Stats().HandOver.Refused; refused < 0 {

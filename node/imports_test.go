@@ -24,10 +24,10 @@ var (
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/pb"}
 	inNode       = append([]string{
 		"node", "node/internal/flight", "node/internal/gap", "node/internal/handoff", "node/internal/hlc", "node/internal/machine",
-		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "node/internal/logqueue", "hashring",
+		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "node/internal/logqueue", "node/internal/order", "node/internal/broadcast", "hashring",
 		"node/internal/pool",
 	}, slices.Concat(inStore, inTransport, inMembership)...)
-	inPeers = append([]string{"node/internal/hlc", "hashring"}, slices.Concat(inTransport, inMembership)...)
+	inPeers = append([]string{"node/internal/hlc", "node/internal/task", "hashring"}, slices.Concat(inTransport, inMembership)...)
 )
 
 // mayImport lists the packages of this module that each package may import, directly or indirectly.
@@ -39,6 +39,9 @@ var mayImport = map[string][]string{
 	"node/internal/flight":  append([]string{"node/internal/hlc"}, inStore...),
 	"node/internal/gap":     append([]string{"node/internal/hlc"}, inMembership...),
 	"node/internal/handoff": slices.Concat([]string{"node/internal/flight", "node/internal/peers"}, inStore, inPeers),
+	"node/internal/order":   slices.Concat([]string{"node/internal/flight", "node/internal/hlc"}, inStore, inTransport),
+	"node/internal/broadcast": slices.Concat(
+		[]string{"node/internal/flight", "node/internal/gap", "node/internal/handoff", "node/internal/order", "node/internal/peers"}, inStore, inPeers),
 	"node/internal/hlc":     {},
 	"node/internal/peers":   inPeers,
 	"node/internal/pool":    {},

@@ -15,13 +15,14 @@ type Item struct {
 	Flags uint32        // of an Update; 0 for a value that was Set or loaded
 	TTL   time.Duration // what is left of its life; 0: it does not expire
 
-	// CAS changes with each write of the key, and is never 0. It is the same on all members.
+	// CAS changes with each write of the key, except a Touch. It is never 0, and the same on all
+	// members.
 	CAS uint64
 }
 
 // itemOf returns the Item of an answer.
 func itemOf(a flight.Answer) Item {
-	return Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, CAS: a.Version}
+	return Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, CAS: a.Version - uint64(a.Touched)}
 }
 
 // GetItem returns a key's value with its flags and its CAS number. It finds, loads and fails like

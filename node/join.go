@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership"
@@ -98,9 +99,12 @@ func (n *Node) Self() Member { return Member(n.peers.View().Me) }
 
 // Owners returns up to count members in the order in which they own a key. The first one is the
 // owner, the second one owns the key if the first one is gone, and so on. This node need not have
-// the group.
+// the group. If it has, members that it knows to lack the group are left out.
 func (n *Node) Owners(group, key string, count int) []Member {
 	v := n.peers.View()
+	if g, ok := n.groups.find(group); ok {
+		v = g.members.View()
+	}
 	owners := []Member{}
 	if v.Ring.Len() == 0 {
 		return owners
@@ -113,4 +117,47 @@ func (n *Node) Owners(group, key string, count int) []Member {
 		}
 	}
 	return owners
+}
+
+const (
+	// ringTimeout is how long a Get waits for the ring that this node has just met. Package
+	// membership holds the ring back for a bit less than that.
+	ringTimeout = 1250 * time.Millisecond
+
+	// meetTimeout is how long a Get waits until the members that this node has just met know it.
+	meetTimeout = 250 * time.Millisecond
+)
+
+// storesNothing reports whether this node must store nothing, because writes may not reach it.
+func (n *Node) storesNothing() bool { return n.sealed.Load() || n.isJoining() }
+
+// awaitJoined waits for a moment until the others know this node. It stores nothing of what it
+// begins to load before that. Usually it has just met the first other member, and the
+// acknowledgements are on their way. The moment counts from when the others were asked for them.
+func (n *Node) awaitJoined(ctx context.Context) {
+	if !n.isJoining() {
+		return
+	}
+	opened := n.cluster.Standing().Opened
+	n.awaitRing(ctx, opened.Add(ringTimeout))
+	moment, cancel := context.WithDeadline(ctx, opened.Add(meetTimeout))
+	defer cancel()
+	select {
+	case <-n.cluster.Settled():
+	case <-moment.Done():
+	}
+}
+
+// awaitRing waits until the view shows the ring that this node has met, if it has met one. Until
+// then, this node would load keys that others own.
+func (n *Node) awaitRing(ctx context.Context, limit time.Time) {
+	ctx, cancel := context.WithDeadline(ctx, limit)
+	defer cancel()
+	for changed := n.peers.Changes(); len(n.peers.View().Others) == 0 && !n.cluster.IsAlone(); changed = n.peers.Changes() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
 }

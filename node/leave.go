@@ -46,7 +46,9 @@ func (n *Node) leave(ctx context.Context) error {
 		errs = append(errs, n.cluster.Drain(ctx))
 	}
 	n.peers.DrainSelf()
-	n.awaitDecisions(ctx)
+	for _, g := range n.groups.all() {
+		g.agreement.awaitEarlier(ctx)
+	}
 	errs = append(errs, n.handOffAll(ctx))
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Leave(ctx))
@@ -78,4 +80,12 @@ func (n *Node) handOffAll(ctx context.Context) error {
 	ctx, cancel := context.WithDeadline(ctx, end.Add(-time.Until(end)/farewell))
 	defer cancel()
 	return n.handoff.Leave(ctx)
+}
+
+// seal drops everything that the node holds, and makes it store nothing from now on.
+func (n *Node) seal() {
+	n.sealed.Store(true)
+	for _, g := range n.groups.all() {
+		g.local.Purge(0)
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -28,6 +29,7 @@ func TestANodeThatHasLeftKeepsNothing(t *testing.T) {
 		if s := groups[1].Stats(); s.Owned.Entries+s.Hot.Entries > 0 {
 			t.Errorf("it holds %d entries and %d copies", s.Owned.Entries, s.Hot.Entries)
 		}
+		drain(t, nodes[1])
 		for _, key := range keys[10:] { // it takes none, and the next owner does
 			if err := groups[0].Set(t.Context(), key, node.Value{Data: []byte("new")}); err != nil {
 				t.Errorf("Set of a key of a node that has left: %v", err)
@@ -35,6 +37,15 @@ func TestANodeThatHasLeftKeepsNothing(t *testing.T) {
 			mustGet(t, groups[0], key, "new")
 		}
 	})
+}
+
+// drain takes a node off the ring, as Leave does first.
+func drain(t *testing.T, n *node.Node) {
+	t.Helper()
+	if err := n.Cluster().Drain(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	n.Peers().DrainSelf()
 }
 
 // A caller may go on until its node is closed. It must not take a key for absent meanwhile.
@@ -72,6 +83,7 @@ func TestWhatIsSetAtANodeThatLeavesIsNotLost(t *testing.T) {
 			nodes := nodetest.Start(t, 2)
 			groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 			keys := ownedBy(nodes[0], "scores", 10)
+			drain(t, nodes[0])
 			leave(nodes[0])
 			for i, key := range keys {
 				mustSet(t, groups[i%2], key, "set") // here and from afar
@@ -115,16 +127,16 @@ func TestASetThatNobodyKeepsFailsAlikeEverywhere(t *testing.T) {
 	}
 }
 
-func TestWhatIsSetUnderARingThatIsOutOfDateReachesItsOwner(t *testing.T) {
-	nodes := nodetest.Start(t, 3)
-	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-	keys := ownedBy(nodes[2], "scores", 20)
-	nodes[0].Peers().Disturb(nodes[1].Self().Name)
-	for _, key := range keys {
+func TestASetUnderARingThatIsOutOfDateWaitsForItsOwner(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
+		key := ownedBy(nodes[2], "scores", 1)[0]
+		nodes[0].Peers().Disturb(nodes[1].Self().Name)
+		time.AfterFunc(time.Second, nodes[0].Peers().Restore)
 		mustSet(t, groups[0], key, "set")
-	}
-	nodes[0].Peers().Restore()
-	for _, key := range keys {
-		waitFor(t, "the owner has it", func() bool { _, has := groups[2].Held(key); return has })
-	}
+		if _, has := groups[2].Held(key); !has {
+			t.Error("the owner does not have it")
+		}
+	})
 }

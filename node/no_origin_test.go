@@ -9,6 +9,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
 func TestWithoutAnOriginNothingIsLoadedAhead(t *testing.T) {
@@ -109,7 +110,7 @@ func TestWithoutAnOriginWhatIsSetMeanwhileIsFound(t *testing.T) {
 		synctest.Wait() // until the peer is asked
 		set := make(chan error)
 		go func() { set <- groups[0].Set(t.Context(), key, node.Value{Data: []byte("new")}) }()
-		synctest.Wait()
+		time.Sleep(300 * time.Millisecond) // the Set does not wait longer for the peer to agree
 		slow.resume()
 		if v := <-got; v != "new<nil>" {
 			t.Errorf("Get = %q while the value is replaced", v)
@@ -146,7 +147,7 @@ func TestWithoutAnOriginWhatALeavingMemberHoldsIsFound(t *testing.T) {
 			}
 		}
 		nodes[2].Peers().Disturb(nodes[2].Self().Name)
-		mustSet(t, groups[2], key, "v")
+		s.send(nodes[2].Self().HTTPAddr, transport.Request{Op: transport.Set, Key: key, Version: nodes[2].Clock().NowWrite()})
 		for _, n := range nodes[:2] { // so that the key is not handed over
 			n.Handoff().StopAccepting()
 		}
@@ -154,7 +155,7 @@ func TestWithoutAnOriginWhatALeavingMemberHoldsIsFound(t *testing.T) {
 			t.Fatal(err)
 		}
 		waitFor(t, "it is off the ring", func() bool { return len(nodes[0].Owners("scores", key, 3)) == 2 })
-		mustGet(t, groups[0], key, "v")
+		mustGet(t, groups[0], key, "sent")
 	})
 }
 

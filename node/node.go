@@ -15,10 +15,12 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/gap"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/logqueue"
+	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/topkeys"
@@ -54,8 +56,8 @@ type Node struct {
 	groups  groupTable
 	topKeys topkeys.Counter
 
-	decisions decisions // of updates
-	answers   answers   // to updates
+	order     order.Node
+	broadcast broadcast.Node
 
 	pages operatorPages // of package nodeadmin
 	hosts access.Hosts  // of members
@@ -157,11 +159,12 @@ func newNode(cfg Config, listener net.Listener) (*Node, error) {
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.hosts.Lookup, n.hosts.Go = net.DefaultResolver.LookupNetIP, n.goUntilClosed
 	n.handoff.Init()
-	n.decisions.asking = make(chan struct{}, 1)
+	n.order.Init()
+	n.broadcast = broadcast.Node{Peers: &n.peers, Gap: &n.gap, Handoff: &n.handoff, IsSealed: n.sealed.Load, IsOffRing: n.isOffRing}
 	n.initPeers()
 	n.tasks.Go(n.relaxSampling)
 	n.handoff.Start(handoff.Config{
-		Context: n.ctx, Go: n.tasks.Go, Logger: n.log, Peers: &n.peers, Groups: n.groups.handoffs,
+		Context: n.ctx, Go: n.tasks.Go, Logger: n.log, Groups: n.groups.handoffs,
 	})
 	n.server = transport.NewServer(transport.ServerConfig{
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
@@ -184,6 +187,7 @@ func (n *Node) initPeers() {
 		OnPartition: func() { n.gap.Suspect(gap.AfterOutage) },
 		OnJoin:      n.onJoin,
 		OnUp:        n.handoff.PeerAnswers,
+		Groupcache:  n.cfg.GroupcacheCompat,
 	})
 }
 
@@ -197,11 +201,11 @@ const authVersion = 1
 func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transport.Client {
 	cfg := transport.ClientConfig{
 		Addr: m.HTTPAddr, TLS: n.cfg.TLS, TLSNow: n.certs.source(), Dial: n.cfg.machine.Dial,
-		BasePath: n.cfg.BasePath, Process: as.ID,
+		BasePath:         n.cfg.BasePath,
 		GroupcacheCompat: n.cfg.GroupcacheCompat && static, Unsigned: as.AuthVersion < authVersion && !static,
 	}
 	if as.AuthVersion >= authVersion {
-		cfg.Member = m.Name
+		cfg.Member, cfg.Process = m.Name, as.ID
 	}
 	client := transport.NewClient(cfg)
 	n.keys.giveHTTP(client)
@@ -225,7 +229,7 @@ func (n *Node) gossip() error {
 	}
 	keys := n.keys // without the lock: no other goroutine has the node yet
 	config := n.cfg.membership(n.name, n.httpAddr, keys)
-	config.Connect, config.OnSnapshot, config.OnSettled, config.OnEpoch = n.connect, n.peers.Apply, n.gap.OnJoined, n.heardOfPurge
+	config.Connect, config.OnSnapshot, config.OnSettled, config.OnEpoch = n.connect, n.peers.Apply, n.gap.OnJoined, n.catchUp
 	cluster, err := membership.Start(config)
 	if err != nil {
 		return err

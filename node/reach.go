@@ -91,7 +91,7 @@ func (n *Node) onJoin() {
 func (n *Node) dropOffRing() {
 	tick := time.NewTicker(dropPoll)
 	defer tick.Stop()
-	for began := time.Now(); !n.handoff.IsDone(n.peers.View()) && time.Since(began) < dropAfter; {
+	for began := time.Now(); !n.handoff.IsDone() && time.Since(began) < dropAfter; {
 		select {
 		case <-tick.C:
 		case <-n.ctx.Done():
@@ -107,7 +107,7 @@ func (n *Node) dropOffRing() {
 			keeps = true
 			continue
 		}
-		g.purgeLocally(0)
+		g.local.Purge(0)
 	}
 	if !keeps {
 		n.droppedOffRing.Store(true)

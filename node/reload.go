@@ -48,7 +48,7 @@ func (g *Group) getDecodable(ctx context.Context, key string, decode func(Value)
 // askForNewer asks the key's owner for something newer than a version. It returns errReloaded if
 // the owner has nothing newer, or does not answer.
 func (g *Group) askForNewer(ctx context.Context, hash uint64, key string, version uint64) (flight.Answer, error) {
-	v := g.node.peers.View()
+	v := g.members.View()
 	if v.Owns(hash) {
 		return g.reload(ctx, hash, key, version, true)
 	}

@@ -46,7 +46,7 @@ func (n *Node) missedWritesUntil(now time.Time) time.Time {
 // missedWritesUntil is the same for a group, which was told of no writes before it was made.
 func (g *Group) missedWritesUntil(now time.Time) time.Time {
 	until := g.node.missedWritesUntil(now)
-	if mayHaveOthers := g.node.cluster != nil || len(g.node.peers.View().Others) > 0; mayHaveOthers && g.made.After(until) {
+	if mayHaveOthers := g.node.cluster != nil || len(g.members.View().Others) > 0; mayHaveOthers && g.made.After(until) {
 		return g.made
 	}
 	return until
@@ -148,7 +148,7 @@ func (g *Group) isNewest(ctx context.Context, hash uint64, key string, version u
 func (g *Group) isConfirmed(ctx context.Context, hash uint64, key string, version uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, g.peekTimeout())
 	defer cancel()
-	v := g.node.peers.View()
+	v := g.members.View()
 	if len(v.Others) == 0 && !g.node.isJoining() {
 		return len(v.RecentlyFailed()) == 0 // nobody else writes
 	}
@@ -212,7 +212,7 @@ func (g *Group) newestCopy(ctx context.Context, hash uint64, key string) (a flig
 	defer cancel()
 	r := peers.HeldRequest(g.name, key, g.cfg.MaxValueBytes)
 	r.Version = anyVersion
-	v := g.node.peers.View()
+	v := g.members.View()
 	members := append(v.Holders(hash, peers.MaxPreviousOwners+1), v.Leaving()...)
 	present := len(members)
 	for _, p := range v.RecentlyFailed() {
@@ -241,7 +241,7 @@ func (g *Group) newestCopy(ctx context.Context, hash uint64, key string) (a flig
 		}
 	})
 	if a.Version > known {
-		g.invalidateLocally(hash, key, a.Version)
+		g.local.Remove(hash, key, a.Version)
 	}
 	return a, !a.Absent
 }

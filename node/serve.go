@@ -9,6 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
@@ -21,8 +22,8 @@ type handler Node
 // MaxValueBytes implements transport.Handler.
 func (h *handler) MaxValueBytes(group string) (int, bool) {
 	g, ok := (*Node)(h).groups.find(group)
-	if !ok {
-		return 0, false
+	if !ok { // the group may be there by the time that clients are served
+		return DefaultMaxValueBytes, (*Node)(h).holdsClients()
 	}
 	return g.cfg.MaxValueBytes, true
 }
@@ -55,12 +56,15 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	case !ok && r.Peer && r.Group == identityGroup:
 		return n.identify()
 	case !ok && r.Peer && r.Group == ringGroup:
-		return n.tellRing()
+		return n.tellRing(n.groups.all()...)
 	case !ok:
 		return responseTo(fmt.Errorf("%w %q", ErrUnknownGroup, r.Group), r.Peer)
 	}
-	if r.Op == transport.GetMany {
+	switch r.Op {
+	case transport.GetMany:
 		return h.serveMany(ctx, g, r)
+	case transport.Order:
+		return h.serveOrder(ctx, g, &r)
 	}
 	if err := g.checkKey(r.Key); err != nil {
 		return responseTo(err, r.Peer)
@@ -69,6 +73,22 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 		return g.servePeer(ctx, r)
 	}
 	return g.serveClient(ctx, r)
+}
+
+// serveOrder answers a member that asks this node to order a write, or to help with that.
+func (h *handler) serveOrder(ctx context.Context, g *Group, r *transport.Request) transport.Response {
+	switch op, err := order.Op(r.Change.Op), g.checkKey(r.Key); {
+	case !r.Peer:
+		return transport.Response{Code: transport.BadRequest, Text: "the operation is for members: send an update"}
+	case op == order.AskRing: // the key is the sender's name
+		g.members.NoteHas(r.Key)
+		return (*Node)(h).tellRing(g)
+	case op == order.Hold:
+		return transport.Response{Version: g.order.Hold(r.Key, r.Change.ID)}
+	case err != nil:
+		return responseTo(err, true)
+	}
+	return g.order.Serve(ctx, r)
 }
 
 // serveMany answers each key of a GetMany as a Get of its own.
@@ -110,7 +130,7 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 // serveCold answers a member for those missing keys that must be loaded, with one load. It returns
 // the others.
 func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []transport.Response, missing []int, room *replyRoom) (others []int) {
-	if len(g.node.peers.View().Others) == 0 {
+	if len(g.members.View().Others) == 0 {
 		return missing // see serveGet
 	}
 	var cold []int
@@ -126,7 +146,7 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 		return others
 	}
 	g.node.awaitJoined(ctx)
-	v := g.node.peers.View()
+	v := g.members.View()
 	elsewhere := func(hash uint64) (lru.Kind, []*peers.Peer) { return lru.Owned, g.holdersElsewhere(v, hash) }
 	for n, result := range g.loadMany(ctx, keys, elsewhere) {
 		item := &items[cold[n]]
@@ -172,10 +192,10 @@ func (g *Group) getHere(ctx context.Context, key string) (a flight.Answer, err e
 	return a, err
 }
 
-// serveWrite makes a client's write. The write goes on if the client disconnects: if it stopped,
-// only some members would have it.
+// serveWrite makes a client's write. The write goes on if the client disconnects: the client may
+// have changed the origin, and nobody else would remove the old value.
 func (g *Group) serveWrite(ctx context.Context, r transport.Request) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.cfg.LoadTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(g.cfg.LoadTimeout, writePatience))
 	defer cancel()
 	switch r.Op {
 	case transport.Set:
@@ -189,69 +209,19 @@ func (g *Group) serveWrite(ctx context.Context, r transport.Request) error {
 	}
 }
 
-// catchUpTime is how long a node takes to read what has arrived while it was paused.
-const catchUpTime = 50 * time.Millisecond
-
 // servePeer answers a member from this node's store, or by a load. A Get is never forwarded and
 // never waits for a fetch, so that nodes whose rings differ cannot wait for each other.
 func (g *Group) servePeer(ctx context.Context, r transport.Request) transport.Response {
-	hash := g.space.Hash(r.Key)
-	if r.Op == transport.Get && !r.CachedOnly { // ServeCached has counted what is held
-		g.counts.served.add(1)
-	}
 	switch {
-	case r.Op == transport.Get && r.CachedOnly:
+	case r.Op == transport.Get && r.CachedOnly: // ServeCached has counted what is held
 		return g.serveHeld(r)
 	case r.Op == transport.Get:
-		return g.serveGet(ctx, hash, r)
-	}
-	if r.Version == 0 && g.node.clock.IsLate(r.Sent) && !g.node.gap.Trusts(r.Sent) {
-		// This node was paused, or cut off. Its cancellation may have arrived too, or a newer
-		// write.
-		pause(ctx, catchUpTime)
-	}
-	if err := ctx.Err(); err != nil {
-		// The sender has given up, and may have made a newer write since.
-		return responseTo(err, r.Peer)
-	}
-	switch {
+		g.counts.served.add(1)
+		return g.serveGet(ctx, g.space.Hash(r.Key), r)
 	case r.Op == transport.Update:
 		return g.serveUpdate(ctx, r)
-	case r.Op == transport.Set && g.node.sealed.Load():
-		return transport.Response{Code: transport.Unavailable, Text: "this member has left"}
-	case r.Op == transport.Set && r.Version == 0 && g.node.isOffRing():
-		return transport.Response{Code: transport.Unavailable, Text: "this member is not on the ring"}
-	case r.Op == transport.Set && r.Version > 0 && !r.CachedOnly:
-		return g.takeCopy(hash, r)
-	case r.Op == transport.Set && r.CachedOnly && !g.node.peers.View().Holds(hash, g.cfg.Replicas):
-		r = g.removalFor(&r)
 	}
-	// The sender of a late write may have given up, and a newer write may have been made since. If
-	// the sender still waits, it learns the clock's version from the reply, and tries again.
-	late := r.Version == 0 && g.node.clock.IsLate(r.Sent)
-	if late && g.isOvertaken(hash, r.Key, r.Sent) {
-		return written(g.node.clock.Now(), errSuperseded)
-	}
-	if late { // this node may not know the newer write
-		r.Version = r.Sent
-	}
-	version, first, err := g.applyLocally(ctx, hash, r)
-	switch {
-	case late && errors.Is(err, errSuperseded):
-		version = g.node.clock.Now()
-	case err != nil:
-	case first:
-		version, err = g.forward(ctx, r, version)
-	case r.Sent > 0 && r.Op != transport.Purge:
-		// The writer has the version from a member that may have seen no write yet.
-		version = max(version, g.flights.MinVersion(hash, r.Key))
-	}
-	return written(version, err)
-}
-
-// isOvertaken reports whether a write was sent a while ago, and the key was written since.
-func (g *Group) isOvertaken(hash uint64, key string, sent uint64) bool {
-	return g.node.clock.IsLate(sent) && g.flights.MinVersion(hash, key) >= sent
+	return g.broadcast.Serve(ctx, r)
 }
 
 // serveHeld answers from the store alone, and not with a value that has expired.
@@ -284,7 +254,7 @@ func (g *Group) isProvisional(key string, a *flight.Answer) bool {
 
 // serveGet answers a member's Get. On a miss, it loads the key.
 func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) transport.Response {
-	v, rate := g.node.peers.View(), g.hotKeys.observe(hash, r.At.Sub(g.made))
+	v, rate := g.members.View(), g.hotKeys.observe(hash, r.At.Sub(g.made))
 	a, ok := g.lookup(r.Key)
 	var err error
 	switch {
@@ -294,7 +264,7 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 		return transport.Response{Code: transport.Unavailable, Text: "this member knows no other one yet"}
 	case !ok:
 		g.node.awaitJoined(ctx)
-		v = g.node.peers.View()
+		v = g.members.View()
 		a, err = g.flights.Do(ctx, hash, r.Key, g.load(hash, r.Key, lru.Owned, g.holdersElsewhere(v, hash)))
 	case r.Version > 0 && a.Version <= r.Version && g.cfg.Load != nil: // the peer cannot use it
 		if newer, failed := g.reload(ctx, hash, r.Key, r.Version, true); !errors.Is(failed, errReloaded) {
@@ -306,49 +276,6 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 	a.TTL, _ = g.ttlForPeer(&a)
 	resp := response(a, err, true)
 	resp.MinuteQPS = rate
-	return resp
-}
-
-// takeCopy stores a copy that another member has sent as an entry of this node's own, unless this
-// node is leaving.
-func (g *Group) takeCopy(hash uint64, r transport.Request) transport.Response {
-	var err error
-	stored := g.node.handoff.Accept(func() {
-		_, _, err = g.setLocally(hash, &r)
-	})
-	if !stored {
-		return transport.Response{Code: transport.Unavailable, Text: "this member is leaving"}
-	}
-	if !g.node.peers.View().Holds(hash, g.cfg.Replicas) {
-		g.node.handoff.Misplaced(&g.handoff, hash, r.Key)
-	}
-	resp := response(flight.Answer{}, err, r.Peer)
-	resp.Version = r.Version
-	return resp
-}
-
-// applyLocally makes a write on this node alone. It returns the version of the write, and whether
-// this node sees the write for the first time.
-func (g *Group) applyLocally(ctx context.Context, hash uint64, r transport.Request) (version uint64, first bool, err error) {
-	switch r.Op {
-	case transport.Set:
-		if version, first, err = g.setLocally(hash, &r); err == nil {
-			err = g.placeSet(ctx, hash, r.Key)
-		}
-	case transport.Remove:
-		version, first = g.invalidateLocally(hash, r.Key, r.Version)
-	case transport.RemovePrefix:
-		version, first, err = g.removePrefixLocally(ctx, r.Key, r.Version)
-	case transport.Purge:
-		version, first = g.purgeLocally(r.Version)
-	}
-	return version, first, err
-}
-
-// written returns the reply to another member's write.
-func written(version uint64, err error) transport.Response {
-	resp := response(flight.Answer{}, err, true)
-	resp.Version = version
 	return resp
 }
 
@@ -364,5 +291,7 @@ func response(a flight.Answer, err error, expose bool) transport.Response {
 		return responseTo(err, expose)
 	}
 	hit := a.From != flight.FromPeer && a.From != flight.FromPeerLoad && a.From != flight.FromOrigin
-	return transport.Response{Value: a.Data, TTL: a.TTL, Flags: a.Flags, Version: a.Version, Hit: hit, Source: string(sources[a.From])}
+	return transport.Response{
+		Value: a.Data, TTL: a.TTL, Flags: a.Flags, Touched: a.Touched, Version: a.Version, Hit: hit, Source: string(sources[a.From]),
+	}
 }

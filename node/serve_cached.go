@@ -91,7 +91,7 @@ func (g *Group) serveEntry(
 			return false
 		}
 	}
-	resp.Value, resp.TTL, resp.Flags, resp.Version = a.Data, ttl, a.Flags, a.Version
+	resp.Value, resp.TTL, resp.Flags, resp.Touched, resp.Version = a.Data, ttl, a.Flags, a.Touched, a.Version
 	resp.Hit, resp.Source = true, string(sources[a.From])
 	switch {
 	case r.CachedOnly:

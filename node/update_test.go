@@ -425,61 +425,53 @@ func (c lossyConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-func TestAnUpdateThatComesLateDoesNotReplaceLaterWrites(t *testing.T) {
+// A member of an earlier release takes a second refusal of a late update for success.
+func TestAnOldMembersUpdateIsMadeHoweverLateItSeems(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		key, sent := ownedBy(nodes[1], "scores", 1)[0], uint64(time.Now().UnixNano())
 		time.Sleep(time.Second)
-		mustSet(t, groups[0], key, "new")
-		time.Sleep(time.Second)
-		for _, op := range []node.UpdateOp{node.Put, node.Replace, node.Delete} {
-			late := transport.Request{Op: transport.Update, Key: key, Sent: sent, Change: &transport.Change{Op: uint8(op), ID: uint64(op), Data: []byte("old")}}
-			if code := s.send(nodes[1].Self().HTTPAddr, late); code != transport.Superseded {
-				t.Errorf("operation %d got %v", op, code)
-			}
+		mustSet(t, groups[0], key, "first")
+		late := transport.Request{Op: transport.Update, Key: key, Sent: sent, Change: &transport.Change{Op: uint8(node.Put), ID: 1, Data: []byte("late")}}
+		if code := s.send(nodes[1].Self().HTTPAddr, late); code != transport.OK {
+			t.Errorf("got %v", code)
 		}
 		for _, g := range groups {
-			mustGet(t, g, key, "new")
+			mustGet(t, g, key, "late")
 		}
 	})
 }
 
-// Here the owner cannot decide, because a member sees another ring. Meanwhile, others write the
-// keys. The caller of one update has given up before. The other request may be one of which the
-// owner does not know that yet.
-func TestAnUpdateThatHadToWaitDoesNotReplaceLaterWrites(t *testing.T) {
+// Here the owner cannot order the key, because a member sees another ring.
+func TestAWriteThatWasGivenUpWhileItWaitedIsNotMade(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		keys := ownedBy(nodes[1], "scores", 2)
+		key := ownedBy(nodes[1], "scores", 1)[0]
 		nodes[3].Peers().Disturb(nodes[3].Self().Name)
-
-		var sender sync.WaitGroup
-		defer sender.Wait()
-		sender.Go(func() {
-			r := transport.Request{
-				Op: transport.Update, Key: keys[0], Sent: uint64(time.Now().UnixNano()),
-				Change: &transport.Change{Op: uint8(node.Put), ID: 1, Data: []byte("old")},
+		for _, g := range groups[:2] {
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			defer cancel()
+			if err := g.Set(ctx, key, node.Value{Data: []byte("given up")}); !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("got %v", err)
 			}
-			if code := s.send(nodes[1].Self().HTTPAddr, r); code != transport.Superseded {
-				t.Errorf("got %v", code)
-			}
-		})
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		defer cancel()
-		if _, err := groups[0].Update(ctx, keys[1], node.Update{Op: node.Append, Data: []byte("old")}); err == nil {
-			t.Error("the owner has decided")
-		}
-		for _, key := range keys {
-			mustSet(t, groups[2], key, "new")
 		}
 		nodes[3].Peers().Restore()
 		time.Sleep(time.Second)
-		for _, g := range groups {
-			for _, key := range keys {
-				mustGet(t, g, key, "new")
-			}
+		mustUpdate(t, groups[2], key, node.Update{Op: node.Add})
+	})
+}
+
+func TestAnUpdateWithoutAnIDIsRefused(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		n := s.start(1)[0]
+		nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})
+		c := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr, Dial: s.dial})
+		defer c.Close()
+		resp, err := c.Do(t.Context(), transport.Request{Op: transport.Update, Group: "scores", Key: "Tom", Change: &transport.Change{Op: uint8(node.Put)}})
+		if err != nil || resp.Code != transport.BadRequest || !strings.Contains(resp.Text, "no id") {
+			t.Errorf("got %+v, %v", resp, err)
 		}
 	})
 }
@@ -525,9 +517,11 @@ func TestAnUpdateThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
 				t.Errorf("got %v", code)
 			}
 		}
-		mustUpdate(t, groups[0], keys[1], node.Update{Op: node.Put, Data: make([]byte, 1<<20-10)})
-		for range 6 {
-			mustUpdate(t, groups[0], keys[1], node.Update{Op: node.Append, Data: []byte("+")})
+		mustUpdate(t, groups[0], keys[1], node.Update{Op: node.Put, Data: make([]byte, 200<<10)})
+		for i := range 25 {
+			s.send(nodes[1].Self().HTTPAddr, transport.Request{
+				Op: transport.Update, Key: keys[1], Change: &transport.Change{Op: uint8(node.Append), ID: uint64(2 + i), Data: []byte("+")},
+			})
 		}
 		if code := s.send(nodes[1].Self().HTTPAddr, increment); code != transport.Timeout {
 			t.Errorf("got %v for an update that may be forgotten", code)
@@ -632,7 +626,7 @@ type oldHandler struct{}
 // Serve implements transport.Handler.
 func (oldHandler) Serve(_ context.Context, r transport.Request) transport.Response {
 	switch {
-	case r.Op == transport.Update:
+	case r.Op == transport.Update, r.Op == transport.Order:
 		return transport.Response{Code: transport.BadRequest, Text: "no such operation"}
 	case r.Group != "scores":
 		return transport.Response{Code: transport.UnknownGroup}
@@ -645,19 +639,52 @@ func (oldHandler) Serve(_ context.Context, r transport.Request) transport.Respon
 // MaxValueBytes implements transport.Handler.
 func (oldHandler) MaxValueBytes(string) (int, bool) { return 1 << 20, true }
 
-// The owner tells the members that it can reach. Here that is none.
+// The owner tells the members that it can reach. The writer is none of them.
 func TestAMemberForgetsWhatItHasUpdatedThoughTheOwnerDoesNotTellIt(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
-		key := ownedBy(nodes[1], "scores", 1)[0]
-		mustSet(t, groups[1], key, "old")
-		nodes[1].Peers().Forget(nodes[0].Self().Name, false)
-		if _, err := groups[0].Update(t.Context(), key, node.Update{Op: node.Put, Data: []byte("new")}); err != nil {
-			t.Fatal(err)
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key := ownedInOrder(nodes, "scores")
+		mustSet(t, groups[0], key, "old")
+		time.Sleep(aWhile)
+		for range 50 {
+			mustGet(t, groups[2], key, "old")
 		}
-		if held, ok := groups[0].Held(key); ok {
-			t.Errorf("it still holds %+v", held)
+		if _, ok := groups[2].Held(key); !ok {
+			t.Fatal("it has no copy: the test shows nothing")
 		}
+		nodes[0].Peers().Overlook(nodes[2].Self().Name)
+		mustUpdate(t, groups[2], key, node.Update{Op: node.Put, Data: []byte("new")})
+		mustGet(t, groups[2], key, "new")
 	})
+}
+
+func TestATouchKeepsTheCASNumberOnEveryMemberAndThroughAHandOver(t *testing.T) {
+	for _, cfg := range []node.GroupConfig{{Replicas: 2}, {Load: echo().load}} {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes := s.start(3)
+			groups := nodetest.Group(t, nodes, "scores", cfg)
+			key := ownedInOrder(nodes, "scores")
+			if cfg.Load == nil {
+				mustSet(t, groups[0], key, key)
+			}
+			read, err := groups[2].GetItem(t.Context(), key)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, g := range groups {
+				if got := mustUpdate(t, g, key, node.Update{Op: node.Touch, TTL: time.Hour}); got.CAS != read.CAS {
+					t.Errorf("the CAS number %d became %d", read.CAS, got.CAS)
+				}
+			}
+			for range 50 { // until members keep copies
+				mustHold(t, groups, map[string]node.Item{key: read})
+			}
+			if err := nodes[0].Leave(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			mustHold(t, groups[1:], map[string]node.Item{key: read})
+			mustUpdate(t, groups[2], key, node.Update{Op: node.Put, CAS: read.CAS})
+		})
+	}
 }

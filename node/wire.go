@@ -12,10 +12,6 @@ import (
 // Client may return it. A Get of a Group does not: the node loads what its peers do not serve.
 var ErrUnknownGroup = errors.New("unknown group")
 
-// errSuperseded means that a member knows something as new of a key already. It is only used
-// between members.
-var errSuperseded = errors.New("something as new is known of the key")
-
 // isFinal reports whether a Get ends with a reply of this code. If not, the member could not serve
 // the Get, and another one may.
 func isFinal(c transport.Code) bool {
@@ -32,7 +28,6 @@ func responseTo(err error, expose bool) transport.Response {
 	code, text := transport.Internal, err.Error()
 	var origin *OriginError
 	var unreachable *UnreachableError
-	var refused *undecidedError
 	switch {
 	case errors.As(err, &origin):
 		code, text = transport.Origin, originText(origin, expose)
@@ -41,10 +36,6 @@ func responseTo(err error, expose bool) transport.Response {
 		}
 	case errors.As(err, &unreachable):
 		code = transport.Unreachable
-	case errors.As(err, &refused):
-		code = transport.Unavailable
-	case errors.Is(err, errSuperseded):
-		code = transport.Superseded
 	case errors.Is(err, ErrNotFound):
 		code = transport.NotFound
 	case errors.Is(err, ErrTooLarge):
@@ -65,7 +56,7 @@ func responseTo(err error, expose bool) transport.Response {
 		code = transport.Omitted
 	case errors.Is(err, context.DeadlineExceeded):
 		code = transport.Timeout
-	case errors.Is(err, ErrClosed), errors.Is(err, errLeft), errors.Is(err, context.Canceled):
+	case errors.Is(err, ErrClosed), errors.Is(err, context.Canceled):
 		code = transport.Unavailable
 	}
 	return transport.Response{Code: code, Text: text}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"runtime"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"sync"
@@ -61,15 +62,16 @@ func TestRemoveNamesTheMembersItCouldNotTell(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
-		dead := nodes[2].Self().Name
+		dead, key := nodes[2].Self().Name, ownedBy(nodes[1], "scores", 1)[0]
+		mustSet(t, groups[0], key, "v") // the members agree on the ring
 		nodes[2].Close()
 		for what, err := range map[string]error{
-			"Remove": groups[0].Remove(t.Context(), "Tom"),
+			"Remove": groups[0].Remove(t.Context(), key),
 			"Purge":  groups[0].Purge(t.Context()),
 		} {
 			var missed *node.UnreachableError
 			if !errors.As(err, &missed) || len(missed.Members) != 1 || missed.Members[0] != dead {
-				t.Errorf("%s: got %v, want an UnreachableError that names %s", what, err, dead)
+				t.Fatalf("%s: got %v, want an UnreachableError that names %s", what, err, dead)
 			}
 			// The other members forward the write, and say it in their replies as well.
 			if said := strings.Count(err.Error(), "not told"); said != 1 {
@@ -79,6 +81,39 @@ func TestRemoveNamesTheMembersItCouldNotTell(t *testing.T) {
 		nodetest.WaitAgreed(t, nodes[:2]...)
 		if err := groups[0].Remove(t.Context(), "Tom"); err != nil {
 			t.Errorf("once the dead member is gone: %v", err)
+		}
+	})
+}
+
+func TestAWriteWhoseOwnerIsDeadWaitsForTheNextOne(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
+		key := ownedInOrder(nodes, "scores")
+		mustUpdate(t, groups[2], key, count(1))
+		nodes[0].Close()
+		synctest.Wait() // its connections have ended
+		if got := mustUpdate(t, groups[2], key, count(1)); string(got.Data) != "2" {
+			t.Errorf("the second increment returns %q", got.Data)
+		}
+	})
+}
+
+// Large values on their way to an owner must leave memory for those that owners send to replicas.
+func TestManyLargeSetsAtOnceDoNotWaitForEachOthersMemory(t *testing.T) {
+	limit := debug.SetMemoryLimit(192 << 20) // so that the values in transit may take 16 MiB
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		debug.SetMemoryLimit(limit)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
+		value := strings.Repeat("v", 4<<20)
+		var all sync.WaitGroup
+		began := time.Now()
+		for i, key := range testKeys(48) {
+			all.Go(func() { mustSet(t, groups[i%3], key, value) })
+		}
+		if all.Wait(); time.Since(began) > time.Second {
+			t.Errorf("they took %v", time.Since(began))
 		}
 	})
 }

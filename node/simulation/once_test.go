@@ -12,9 +12,9 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// Crashes, pauses and partitions may lose writes, so the calls need not be linearizable then. But no
-// write takes effect twice, and none that was refused takes effect. To see that, each write adds a
-// token of its own to a value.
+// Crashes, pauses and partitions may lose writes, so the calls need not be linearizable then. But
+// no write takes effect twice, and none that was refused takes effect. To see that, each write adds
+// a token of its own to a value.
 
 // tokens are the writes of one key.
 type tokens struct {

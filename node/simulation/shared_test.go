@@ -280,8 +280,8 @@ func (s *simulation) makeShared(m *member, g *sharedGroup) {
 	m.shared[g.index].Store(made)
 }
 
-// closeShared has a member close a group between two rounds, unless it alone has the group. That may
-// lose keys, and leave copies of them. So each key is written before it is used again.
+// closeShared has a member close a group between two rounds, unless it alone has the group. That
+// may lose keys, and leave copies of them. So each key is written before it is used again.
 func (s *simulation) closeShared(random *rand.Rand, g *sharedGroup) {
 	having := s.having(g)
 	if len(having) < 2 {

@@ -24,6 +24,7 @@ type Answer struct {
 	Expired bool          // it may only be served if the key cannot be loaded
 	From    Source
 	Flags   uint32 // of a value that was written: see FlagsOf
+	Touched uint32 // see transport.Response
 	Version uint64 // orders it against writes: see store.go
 	Mark    uint64 // lru.Entry.Mark of a value that was loaded
 }

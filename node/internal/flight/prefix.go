@@ -117,6 +117,15 @@ func (r *removals) pruneLocked(now time.Time) {
 	})
 }
 
+// HasRoomFor reports whether InvalidatePrefix could remember a prefix now.
+func (t *Table) HasRoomFor(prefix string) bool {
+	r := &t.removals
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, known := r.byPrefix[prefix]
+	return known || r.makeRoomLocked(prefix, time.Now())
+}
+
 // InvalidatePrefix is Invalidate for all keys that begin with a prefix. It reports whether this
 // node hears of the removal for the first time, and returns false if too many prefixes were removed
 // lately. Then it does nothing. The store's entries are removed in the background.

@@ -8,12 +8,12 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 )
 
-// Versions order writes and what flights bring. The member that a write reaches first issues the
-// write's version, and it is sent to the others with that. What a load brings has a version that
-// was issued when the load began. For a while, each member remembers the version of the last write
-// of a key. That is the key's minimum version. The member accepts nothing older, be it from a
-// flight that began earlier, from an entry that another member hands over late, or from a member
-// that the write has missed.
+// Versions order writes and what flights bring. The owner of a key issues the version of each
+// write, and sends it to the others with that. What a load brings has a version that was issued
+// when the load began. For a while, each member remembers the version of the last write of a key.
+// That is the key's minimum version. The member accepts nothing older, be it from a flight that
+// began earlier, from an entry that another member hands over late, or from a member that the write
+// has missed.
 //
 // If a machine's clock is ahead, a value that was loaded before a write can have a newer version
 // than the write. A member that holds such a value notices it when it gets the write, and issues a
@@ -133,7 +133,8 @@ func (t *Table) Invalidate(hash uint64, key string, version uint64, write func(v
 }
 
 func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint64, write func(version uint64)) (uint64, bool) {
-	if version == 0 || t.holdsNewerLoadLocked(key, version) {
+	// What was loaded since the same write came for the first time is newer indeed.
+	if version == 0 || version != s.minVersions.of(hash) && t.holdsNewerLoadLocked(key, version) {
 		version = t.cfg.Clock.NowWrite()
 	}
 	for k := range s.underway {
@@ -199,7 +200,8 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 	defer s.mu.Unlock()
 	s.received.note(hash)
 	kept := !t.laggedLocked(s, hash, key, e.Version) && t.storeLocked(s, hash, key, e)
-	if hlc.IsWrite(e.Version) {
+	// If a newer load is in the way, the removal that follows is the first news of the write.
+	if hlc.IsWrite(e.Version) && !t.holdsNewerLoadLocked(key, e.Version) {
 		t.noteLagLocked(s, hash, e.Version, s.minVersions.of(hash), false)
 		s.minVersions.raise(hash, e.Version)
 		s.noteWriteLocked(e.Version)

@@ -29,32 +29,29 @@ func (t *Table) stateLocked(s *shard, hash uint64, key string) State {
 }
 
 // InvalidateIf is Invalidate for a write that was decided from a state of the key. If the key has
-// another state by now, it does nothing, and ok is false.
-func (t *Table) InvalidateIf(hash uint64, key string, from State, write func(version uint64)) (version uint64, ok bool) {
+// another state by now, it does nothing, and returns false.
+func (t *Table) InvalidateIf(hash uint64, key string, from State, version uint64, write func(version uint64)) (uint64, bool) {
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if t.stateLocked(s, hash, key) != from {
 		return 0, false
 	}
-	version, _ = t.invalidateLocked(s, hash, key, 0, write)
+	version, _ = t.invalidateLocked(s, hash, key, version, write)
 	return version, true
 }
 
-// StateAfter returns the state of a key right after a write with a version. holds says that the
-// write has stored a value.
-func StateAfter(version uint64, holds bool) State {
-	if !holds {
-		return State{written: version}
-	}
-	return State{held: version, written: version}
-}
+// IsAfter reports whether the last write of the key has a version.
+func (s State) IsAfter(version uint64) bool { return s.written == version }
 
-// FlagsOf returns the flags of an entry. They are in the Mark of what was written. The Mark of what
-// was loaded means something else.
-func FlagsOf(e *lru.Entry) uint32 {
+// MarkOf returns the lru.Entry.Mark of a value that was written.
+func MarkOf(flags, touched uint32) uint64 { return uint64(touched)<<32 | uint64(flags) }
+
+// FlagsOf returns what MarkOf was given for an entry. The Mark of what was loaded means something
+// else, so both are 0 for that.
+func FlagsOf(e *lru.Entry) (flags, touched uint32) {
 	if !hlc.IsWrite(e.Version) {
-		return 0
+		return 0, 0
 	}
-	return uint32(e.Mark)
+	return uint32(e.Mark), uint32(e.Mark >> 32)
 }

@@ -13,7 +13,7 @@ func TestAWriteThatWasDecidedFromAnOlderStateIsNotMade(t *testing.T) {
 		"a copy":         func(g *group) { g.PutIfNewer(hash, key, lru.Entry{Value: []byte("new"), Version: g.clock.NowWrite()}) },
 		"an eviction":    func(g *group) { g.store.Remove(key) },
 		"a purge":        func(g *group) { g.InvalidateAll(g.clock.NowWrite(), g.store.Purge) },
-		"another update": func(g *group) { g.InvalidateIf(hash, key, g.State(hash, key), func(uint64) {}) },
+		"another update": func(g *group) { g.InvalidateIf(hash, key, g.State(hash, key), 0, func(uint64) {}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := newGroup(t)
@@ -21,7 +21,7 @@ func TestAWriteThatWasDecidedFromAnOlderStateIsNotMade(t *testing.T) {
 			from := g.State(hash, key)
 			between(g)
 			held, written := g.held(), uint64(0)
-			version, ok := g.InvalidateIf(hash, key, from, func(version uint64) {
+			version, ok := g.InvalidateIf(hash, key, from, 0, func(version uint64) {
 				written = version
 				g.store.Set(key, lru.Entry{Value: []byte("updated"), Version: version})
 			})

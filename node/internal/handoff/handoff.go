@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
@@ -29,6 +30,7 @@ type Group struct {
 	Replicas  int
 	HasOrigin bool
 	HotTTL    time.Duration // how long an entry lives here after it was handed over
+	Members   *peers.Group
 
 	// IsCurrent reports whether an entry may be given to others, and revalidates it if necessary.
 	IsCurrent func(ctx context.Context, hash uint64, key string, version uint64) bool
@@ -38,6 +40,21 @@ type Group struct {
 	RemainingTTL func(*lru.Entry) (time.Duration, bool)
 
 	hints hints
+
+	// completed is the newest view whose entries this node has handed over completely.
+	completed atomic.Pointer[peers.View]
+	pending   []*peers.View // completed, and later views under which entries may have come; for run alone
+}
+
+// Init prepares a Group whose exported fields are set, and whose store is empty.
+func (g *Group) Init() {
+	g.pending = []*peers.View{g.Members.View()}
+	g.completed.Store(g.pending[0])
+}
+
+// hasMovedFrom reports whether keys may have other holders now than in v.
+func (g *Group) hasMovedFrom(v *peers.View) bool {
+	return peers.RingDiff{From: v, To: g.Members.View()}.MovesKeys()
 }
 
 // Config is what a Manager needs of its node.
@@ -45,7 +62,6 @@ type Config struct {
 	Context context.Context   // ends when the node is closed
 	Go      func(func()) bool // runs a function in a goroutine; false if the node is closed
 	Logger  zerolog.Logger
-	Peers   *peers.Set
 	Groups  func() []*Group
 }
 
@@ -55,10 +71,6 @@ type Manager struct {
 	wake   chan struct{} // holds an element after the view has changed
 	hinted chan struct{} // holds an element after a hint was added
 	up     chan struct{} // holds an element after a peer has answered again
-
-	// completed is the newest view whose entries this node has handed over completely.
-	completed atomic.Pointer[peers.View]
-	pending   []*peers.View // completed, and later views under which entries may have come; for run alone
 
 	cancel   context.CancelFunc // ends run
 	done     chan struct{}      // closed when run has ended
@@ -75,8 +87,6 @@ func (m *Manager) Init() {
 func (m *Manager) Start(cfg Config) {
 	m.cfg = cfg
 	m.done = make(chan struct{})
-	m.pending = []*peers.View{cfg.Peers.View()}
-	m.completed.Store(m.pending[0])
 	ctx, cancel := context.WithCancel(cfg.Context)
 	m.cancel = cancel
 	cfg.Go(func() {
@@ -85,15 +95,17 @@ func (m *Manager) Start(cfg Config) {
 	})
 }
 
-// ViewChanged must be called after each change of the view. It does not block.
+// ViewChanged must be called after each change of a view. It does not block.
 func (m *Manager) ViewChanged() { signal(m.wake) }
 
 // PeerAnswers must be called after a peer has answered that did not answer before. It does not
 // block.
 func (m *Manager) PeerAnswers() { signal(m.up) }
 
-// IsDone reports whether everything was handed over that a view gives to others.
-func (m *Manager) IsDone(v *peers.View) bool { return m.completed.Load() == v }
+// IsDone reports whether everything was handed over that others own now.
+func (m *Manager) IsDone() bool {
+	return !slices.ContainsFunc(m.cfg.Groups(), func(g *Group) bool { return g.hasMovedFrom(g.completed.Load()) })
+}
 
 // signal makes a channel of capacity 1 hold an element.
 func signal(c chan<- struct{}) {
@@ -128,56 +140,55 @@ func (m *Manager) run(ctx context.Context) {
 	}
 }
 
-// handOffChange hands over what the ring has given to other members since the last complete
-// hand-over. If the ring has changed several times since then, entries may have come under any of
-// the rings in between. If all is true, it looks for misplaced entries even if the ring has not
-// changed.
+// handOffChange hands over what the rings have given to other members. If all is true, it looks for
+// misplaced entries even if no ring has changed.
 func (m *Manager) handOffChange(ctx context.Context, all bool) {
-	now, done := m.cfg.Peers.View(), true
-	for _, from := range m.pending {
-		if d := (peers.RingDiff{From: from, To: now}); all || d.MovesKeys() {
-			done = m.handOff(ctx, d) && done
-		}
+	moved := slices.DeleteFunc(m.cfg.Groups(), func(g *Group) bool {
+		return !all && !slices.ContainsFunc(g.pending, g.hasMovedFrom)
+	})
+	if len(moved) == 0 {
+		return
 	}
-	if done {
-		m.pending = nil
-	}
-	m.pending = append(m.pending, now)
-	if len(m.pending) > peers.MaxPreviousRings+1 {
-		m.pending = slices.Delete(m.pending, 1, 2)
-	}
-	m.completed.Store(m.pending[0])
-}
-
-// handOff hands over the entries that a change of the ring has given to other members. Then it
-// makes these entries the first to be evicted here. It returns false if something has to be handed
-// over for the same change again. That is so if the ring changes meanwhile: then handOff stops.
-func (m *Manager) handOff(ctx context.Context, d peers.RingDiff) bool {
-	m.progress.begin(m.cfg.Groups(), false)
+	m.progress.begin(moved, false)
 	defer m.progress.end()
-	current := func() bool { return ctx.Err() == nil && !m.hasMovedFrom(d.To) }
 	pace, done := m.servingRate(), true
-	for _, g := range m.cfg.Groups() {
-		t := &transfer{manager: m, group: g, change: d, current: current, rate: pace, workers: servingWorkers}
-		g.Flights.BeginHandoff()
-		t.run(ctx)
-		t.demote()
-		g.Flights.EndHandoff()
-		done = done && !g.hints.isFull()
+	for _, g := range moved {
+		done = m.handOffGroup(ctx, g, pace, all) && done
 	}
-	if !current() {
-		return false
-	}
-	if s := m.progress.snapshot(); s.Given+s.Refused > 0 {
+	if s := m.progress.snapshot(); done && s.Given+s.Refused > 0 {
 		m.cfg.Logger.Info().Int64("entries", s.Given).Int64("bytes", s.Bytes).Int64("refused", s.Refused).Dur("took_ms", s.Took).
 			Msg("handed over what other members own now")
 	}
-	return done
 }
 
-// hasMovedFrom reports whether keys may have other holders now than in v.
-func (m *Manager) hasMovedFrom(v *peers.View) bool {
-	return peers.RingDiff{From: v, To: m.cfg.Peers.View()}.MovesKeys()
+// handOffGroup hands over what a group's ring has given to other members since the last complete
+// hand-over. If the ring has changed several times since then, entries may have come under any of
+// the rings in between. It returns false if the ring has changed meanwhile.
+func (m *Manager) handOffGroup(ctx context.Context, g *Group, pace *rate.Limiter, all bool) bool {
+	now, stopped := g.Members.View(), false
+	current := func() bool {
+		stopped = stopped || ctx.Err() != nil || g.hasMovedFrom(now) // even if the ring turns back
+		return !stopped
+	}
+	for _, from := range g.pending {
+		if d := (peers.RingDiff{From: from, To: now}); all || d.MovesKeys() {
+			t := &transfer{manager: m, group: g, change: d, current: current, rate: pace, workers: servingWorkers}
+			g.Flights.BeginHandoff()
+			t.run(ctx)
+			t.demote()
+			g.Flights.EndHandoff()
+		}
+	}
+	ended := current()
+	if ended && !g.hints.isFull() {
+		g.pending = nil
+	}
+	g.pending = append(g.pending, now)
+	if len(g.pending) > peers.MaxPreviousRings+1 {
+		g.pending = slices.Delete(g.pending, 1, 2)
+	}
+	g.completed.Store(g.pending[0])
+	return ended
 }
 
 // intake lets copies in until this node begins to leave. A copy that came before that is handed
@@ -217,7 +228,7 @@ func (m *Manager) IsLeaving() bool {
 // Replicate sends what the store holds of a key to its other holders, and reports whether any of
 // them has it. A node does so if it owns the key or is leaving.
 func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key string) (has bool) {
-	v := m.cfg.Peers.View()
+	v := g.Members.View()
 	if !v.Owns(hash) && !m.IsLeaving() {
 		return false
 	}

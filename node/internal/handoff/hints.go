@@ -152,7 +152,7 @@ func (m *Manager) hint(g *Group, p *peers.Peer, key string) {
 // them. The holders did not answer, or the member that sent the entry sees another ring. Rings that
 // differ usually agree by the time that the entry is sent.
 func (m *Manager) Misplaced(g *Group, hash uint64, key string) {
-	for _, p := range m.cfg.Peers.View().Holders(hash, g.Replicas) {
+	for _, p := range g.Members.View().Holders(hash, g.Replicas) {
 		if p != nil {
 			m.hint(g, p, key)
 		}
@@ -168,7 +168,7 @@ func (m *Manager) replayHints(ctx context.Context) {
 		for name, missed := range g.hints.take() {
 			sent = append(sent, m.replayTo(ctx, pace, g, name, missed)...)
 		}
-		v := m.cfg.Peers.View()
+		v := g.Members.View()
 		for _, s := range sent {
 			if hash := g.Space.Hash(s.key); !v.Holds(hash, g.Replicas) && !g.hints.has(s.key) {
 				g.Flights.Demote(hash, s.key, s.entry.Version, max(g.HotTTL, 0))
@@ -189,7 +189,7 @@ func (m *Manager) replayHints(ctx context.Context) {
 // replayTo sends a member the copies that it has missed, and returns those that it has now. It
 // stops if the member does not take one, or if the ring changes.
 func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, g *Group, name string, missed *missed) (sent []held) {
-	v := m.cfg.Peers.View()
+	v := g.Members.View()
 	p := v.Find(name)
 	if p == nil {
 		return nil // the ring has changed, and so its new owners get what they need
@@ -198,7 +198,7 @@ func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, g *Group, na
 	for key := range missed.keys {
 		h, wanted := g.wantedBy(v, p, key)
 		switch {
-		case m.hasMovedFrom(v) || unconfirmed == maxUnconfirmed:
+		case g.hasMovedFrom(v) || unconfirmed == maxUnconfirmed:
 		case !wanted:
 			delete(missed.keys, key)
 			continue

@@ -27,7 +27,7 @@ func (m *Manager) Leave(ctx context.Context) error {
 	pace, limit := m.leavingRate(ctx), newAdaptiveLimit(m.behind(ctx))
 	for _, g := range m.cfg.Groups() {
 		t := &transfer{
-			manager: m, group: g, change: peers.RingDiff{From: m.completed.Load(), To: m.cfg.Peers.View()}, leaving: true,
+			manager: m, group: g, change: peers.RingDiff{From: g.completed.Load(), To: g.Members.View()}, leaving: true,
 			current: func() bool { return ctx.Err() == nil }, rate: pace, workers: leaveWorkers, limit: limit,
 		}
 		t.run(ctx)

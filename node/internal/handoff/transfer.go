@@ -91,7 +91,7 @@ func (t *transfer) shouldSend(h held) bool {
 	demoted := h.entry.TTL > 0 && h.entry.TTL <= g.HotTTL
 	// If From is a later view, a transfer for the completed one has handed over all entries from
 	// before.
-	between := !t.manager.IsDone(t.change.From)
+	between := g.completed.Load() != t.change.From
 	if demoted && (between || !t.change.From.Holds(hash, g.Replicas)) {
 		return false
 	}
@@ -150,8 +150,8 @@ const maxSuccessors = 8
 // leaving too, the next one on the ring gets it.
 func (t *transfer) sendToSuccessors(ctx context.Context, h held) bool {
 	hash, replicas := t.group.Space.Hash(h.key), t.group.Replicas
-	have, given := 0, false
-	for _, p := range t.manager.cfg.Peers.View().Holders(hash, replicas+maxSuccessors) {
+	v, have, given := t.group.Members.View(), 0, false
+	for _, p := range v.Holders(hash, replicas+maxSuccessors) {
 		if have == replicas || ctx.Err() != nil {
 			break
 		}
@@ -163,6 +163,9 @@ func (t *transfer) sendToSuccessors(ctx context.Context, h held) bool {
 			have, given = have+1, true
 		}
 	}
+	if !given && ctx.Err() == nil && t.group.hasMovedFrom(v) { // they may all lack the group
+		return t.sendToSuccessors(ctx, h)
+	}
 	return given
 }
 
@@ -172,9 +175,10 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, h held) bool {
 	if !fresh {
 		return false
 	}
+	flags, touched := flight.FlagsOf(&h.entry)
 	resp, err := p.Ask(ctx, &transport.Request{
 		Op: transport.Set, Group: g.Name, Key: h.key, Value: h.entry.Value, TTL: ttl, Version: h.entry.Version, Peer: true,
-		Flags: flight.FlagsOf(&h.entry),
+		Flags: flags, Touched: touched,
 	})
 	return err == nil && (resp.Code == transport.OK || resp.Code == transport.Superseded)
 }

@@ -63,6 +63,9 @@ func (c *Clock) NowWrite() uint64 { return c.issue(time.Now(), writeBit) }
 // IsWrite reports whether a version was issued for a write.
 func IsWrite(version uint64) bool { return version&writeBit != 0 }
 
+// NextWrite returns the lowest version of a write that is above a version.
+func NextWrite(version uint64) uint64 { return (version + 1) | writeBit }
+
 func (c *Clock) issue(now time.Time, bit uint64) uint64 {
 	for {
 		last := c.last.Load()

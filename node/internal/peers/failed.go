@@ -48,6 +48,9 @@ func (v *View) RecentlyFailed() []*Failed {
 	return slices.DeleteFunc(slices.Clone(v.failed), func(p *Failed) bool { return now.After(p.until) })
 }
 
+// IsAlone reports whether no other member is to be told of writes.
+func (v *View) IsAlone() bool { return len(v.Others) == 0 && len(v.RecentlyFailed()) == 0 }
+
 // Notify calls send, which sends a write to the member, and waits until that is done or ctx ends.
 // The sending has a timeout of its own, because a writer's short deadline says nothing about the
 // member.

@@ -37,6 +37,8 @@ type state struct {
 	checking [numReasons]atomic.Bool // the checks that are running
 	draining atomic.Bool             // the peer has announced that it leaves
 
+	lackedGroup atomic.Bool // the peer has said of some group that it does not have it
+
 	repairs atomic.Int32 // how many run: see Repair
 
 	requests sync.Map                      // group name to *groupOutcomes
@@ -51,6 +53,9 @@ type Process struct {
 }
 
 func processOf(m membership.Member) Process { return Process{m.Process, m.AuthVersion, m.Boot} }
+
+// Boot returns what tells the peer's process from others with its name. It is 0 in a static list.
+func (p *state) Boot() uint64 { return p.boot }
 
 // errNotAsked means that a peer was not asked, because it did not answer lately.
 var errNotAsked = errors.New("not asked, as it did not answer lately")
@@ -112,6 +117,9 @@ func (p *state) DoInto(ctx context.Context, r *transport.Request, resp *transpor
 			p.set.onUp(p.name)
 		}
 		ObserveReply(p.set.cfg.Clock, resp)
+		if resp.Code == transport.UnknownGroup || p.lackedGroup.Load() {
+			p.set.noteGroup(p, r.Group, resp)
+		}
 		return nil
 	}
 	if errors.Is(err, context.Canceled) {

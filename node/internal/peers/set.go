@@ -39,6 +39,9 @@ type Config struct {
 	OnPartition func()             // the node was cut off from the others, and sees them again
 	OnJoin      func()             // the node has met others that were on the ring before it
 
+	// Groupcache says that members of a static list may run golang/groupcache.
+	Groupcache bool
+
 	// OnUp is called after a peer has answered that did not answer before.
 	OnUp func()
 }
@@ -47,6 +50,8 @@ type Config struct {
 type Set struct {
 	cfg  Config
 	view atomic.Pointer[View]
+
+	groups sync.Map // name to *Group
 
 	isolationLogged atomic.Bool // it was logged that most peers do not answer
 
@@ -163,7 +168,7 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 	old := s.View()
 	// If self is empty, another member has this node's name, and gets the writes instead of this
 	// node.
-	v := &View{Me: old.Me, self: -1, OffRing: self == "", Static: s.static}
+	v := &View{Me: old.Me, OffRing: self == "", Static: s.static}
 	peers := make(map[peerID]*Peer, len(all))
 	byName := make(map[string]*Peer, len(all))
 	var off []membership.Member
@@ -182,12 +187,7 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 		v.Others = append(v.Others, p)
 	}
 	v.Ring = ringOf(old.Ring, v.Members)
-	for i, m := range v.Ring.Members() {
-		v.owners = append(v.owners, byName[m.Name])
-		if m.Name == self {
-			v.self = i
-		}
-	}
+	v.findOwners(self)
 	v.keepPrevious(old)
 	v.failed = s.unreachedLocked(off, s.failedLocked(old, byName))
 	// A list that is set by hand does not say which members can be reached.

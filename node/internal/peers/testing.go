@@ -30,18 +30,13 @@ func (s *Set) Force(names ...string) {
 // withRing returns a copy of a view with a ring of the named members.
 func (v *View) withRing(names []string) *View {
 	w := *v
-	w.Ring, w.owners, w.self = hashring.New(), nil, -1
+	w.Ring = hashring.New()
 	for _, name := range names {
 		if name == v.Me.Name || v.Find(name) != nil {
 			w.Ring = w.Ring.With(hashring.Member{Name: name})
 		}
 	}
-	for i, m := range w.Ring.Members() {
-		w.owners = append(w.owners, v.Find(m.Name))
-		if m.Name == v.Me.Name {
-			w.self = i
-		}
-	}
+	w.findOwners(v.Me.Name)
 	return &w
 }
 
@@ -77,7 +72,17 @@ func (s *Set) Forget(name string, failed bool) {
 	s.view.Store(v)
 }
 
-// Restore undoes Disturb and Forget. For tests.
+// Overlook makes the node tell a member of nothing until its view changes. Its ring stays. For
+// tests.
+func (s *Set) Overlook(name string) {
+	s.mu.Lock()
+	defer s.unlock()
+	v := *s.View()
+	v.Others = slices.DeleteFunc(slices.Clone(v.Others), func(p *Peer) bool { return p.Name == name })
+	s.view.Store(&v)
+}
+
+// Restore undoes Disturb, Forget and Overlook. For tests.
 func (s *Set) Restore() {
 	s.mu.Lock()
 	defer s.unlock()

@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -44,7 +45,7 @@ type View struct {
 	OffRing bool // others cannot reach this node, or have another member of its name on the ring
 	Static  bool // the members were set by hand
 
-	Ring   *hashring.Ring // of the members that are not draining
+	Ring   *hashring.Ring // of the members that are not draining, and have the group
 	owners []*Peer        // by index on the ring
 	self   int            // this node's index on the ring; -1 if it is not on it
 
@@ -52,7 +53,26 @@ type View struct {
 
 	previousRings []*hashring.Ring // newest first
 	warmUntil     time.Time        // WarmFor after the ring's last change
+
+	// These are set in the view of a Group.
+	whole   *View           // the Set's view, from which it was made
+	lacking map[*state]bool // the peers that do not have the group
+	changes uint64          // how often the Group's lacking had changed
 }
+
+// Term is a time in which the owners of a group's keys stay the same. Terms can be compared. A term
+// never comes back, even if an equal ring does.
+type Term struct {
+	Whole   *hashring.Ring // of all members, whether they have the group or not
+	ring    *hashring.Ring
+	changes uint64
+}
+
+// Term returns the term of the view.
+func (v *View) Term() Term { return Term{cmp.Or(v.whole, v).Ring, v.Ring, v.changes} }
+
+// Lacks reports whether a peer is known not to have the group whose view this is.
+func (v *View) Lacks(p *Peer) bool { return p != nil && v.lacking[p.state] }
 
 // Owns reports whether this node owns the keys with hash. If the ring is empty, it owns all keys.
 func (v *View) Owns(hash uint64) bool {
@@ -102,7 +122,7 @@ func (v *View) AppendHolders(dst []*Peer, hash uint64, count int) []*Peer {
 func (v *View) PreviousOwners(hash uint64) []*Peer {
 	var owners []*Peer
 	add := func(p *Peer) {
-		if p != nil && len(owners) < MaxPreviousOwners && !slices.Contains(owners, p) {
+		if p != nil && !v.Lacks(p) && len(owners) < MaxPreviousOwners && !slices.Contains(owners, p) {
 			owners = append(owners, p)
 		}
 	}
@@ -151,14 +171,15 @@ func (v *View) RecentJoiners() []*Peer {
 }
 
 // HeldBefore reports whether a member was among the first count holders of the keys with hash when
-// it was last on the ring.
+// it was last on the ring. If this node knows no earlier ring with the member, this node may have
+// just joined, and taken a place before it.
 func (v *View) HeldBefore(hash uint64, name string, count int) bool {
 	for _, ring := range v.previousRings {
 		if member := ring.Index(name); member >= 0 {
 			return slices.Contains(ring.Owners(nil, hash, count), member)
 		}
 	}
-	return false
+	return slices.Contains(v.Ring.Owners(nil, hash, count+1), v.Ring.Index(name))
 }
 
 // Find returns the peer with a name, or nil.
@@ -182,6 +203,17 @@ func (v *View) Reached() int {
 		}
 	}
 	return count
+}
+
+// findOwners finds the peer for each member of the ring. self is the name of this node there.
+func (v *View) findOwners(self string) {
+	v.owners, v.self = nil, -1
+	for i, m := range v.Ring.Members() {
+		v.owners = append(v.owners, v.Find(m.Name))
+		if m.Name == self {
+			v.self = i
+		}
+	}
 }
 
 // keepPrevious adds the old view's ring to the previous rings, if v has another one.
@@ -232,4 +264,9 @@ func difference(a, b []hashring.Member) []hashring.Member {
 		in[m] = true
 	}
 	return slices.DeleteFunc(slices.Clone(a), func(m hashring.Member) bool { return in[m] })
+}
+
+// Without removes some members from a list, in place.
+func Without(all, some []*Peer) []*Peer {
+	return slices.DeleteFunc(all, func(p *Peer) bool { return slices.Contains(some, p) })
 }

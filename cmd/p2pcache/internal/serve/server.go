@@ -51,8 +51,8 @@ type server struct {
 	logQueue  *logQueue
 	log       zerolog.Logger
 
-	// joined is closed when the node has joined, or has found that no seed answers. Clients wait for
-	// that. A node that knows no other member would miss their keys, and give out their locks.
+	// joined is closed when the node has joined, or has found that no seed answers. Clients wait
+	// for that. A node that knows no other member would miss their keys, and give out their locks.
 	joined chan struct{}
 
 	settings atomic.Pointer[[]pages.Setting] // as the node runs with them

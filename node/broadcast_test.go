@@ -39,8 +39,19 @@ func removeAt(t *testing.T, s simulation, forget func(first, second *node.Node, 
 
 func TestAWriteIsPassedOnToMembersThatHaveJustCome(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		_, groups, key := removeAt(t, s, func(first, _ *node.Node, third string) { first.Peers().Forget(third, false) })
-		mustGet(t, groups[2], key, "1")
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key := ownedInOrder(nodes, "scores")
+		mustSet(t, groups[0], key, "old")
+		for range 50 {
+			mustGet(t, groups[2], key, "old")
+		}
+		if _, held := groups[2].Held(key); !held {
+			t.Fatal("it has no copy: the test shows nothing")
+		}
+		nodes[0].Peers().Overlook(nodes[2].Self().Name)
+		mustSet(t, groups[0], key, "new")
+		mustGet(t, groups[2], key, "new")
 	})
 }
 
@@ -48,7 +59,7 @@ func TestAMemberThatSeemsDeadIsToldOfWrites(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		_, groups, key := removeAt(t, s, func(first, second *node.Node, third string) {
 			first.Peers().Forget(third, true)
-			second.Peers().Forget(third, false)
+			second.Peers().Forget(third, true)
 		})
 		mustGet(t, groups[2], key, "1")
 	})
@@ -184,6 +195,7 @@ func TestAPurgeThatIsHeardOfLateLeavesWhatWasSetSince(t *testing.T) {
 				nodes := s.start(3)
 				groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 				key := ownedBy(nodes[2], "scores", 1)[0]
+				mustSet(t, groups[2], key, "old") // the members agree on the ring
 				for _, n := range nodes[:2] {
 					n.Peers().Forget(nodes[2].Self().Name, false)
 				}

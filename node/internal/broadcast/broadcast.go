@@ -1,0 +1,182 @@
+// Package broadcast tells all members of a write, and takes the writes that others tell.
+//
+// The owner of a key applies a write first: see package order. Then Tell sends it to the members
+// that the owner knows. These rules take care of the others:
+//
+//   - A member that has just joined is not known to all. So each member that gets a write for the
+//     first time forwards it, before it replies, to the members that it met lately: see forward.
+//   - A member that joins and is not known to all stores nothing, or revalidates what it stores:
+//     see package gap.
+//   - A member that seems to be dead may still serve its own callers. So it is sent writes as well:
+//     see notifyFailed.
+//   - A member that has left need not get the write: see hasLeft.
+//
+// Members of earlier releases have no order of writes. old.go has the rules for them.
+package broadcast
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/gap"
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// Node is what the groups of a member share. Its fields must be set.
+type Node struct {
+	Peers   *peers.Set
+	Gap     *gap.Tracker
+	Handoff *handoff.Manager
+
+	IsSealed  func() bool // the member has left, and stores nothing any more
+	IsOffRing func() bool // others do not see the member on the ring
+}
+
+// Group spreads the writes of one cache group. Its fields must be set, and not changed later. Its
+// methods may be called concurrently.
+type Group struct {
+	*Node
+	Context context.Context   // ends when the group is closed
+	Go      func(func()) bool // runs a function in a goroutine; false if the group is closed
+	Cache   *handoff.Group    // its name, settings and members
+	Store   *order.Store
+	Order   *order.Group
+}
+
+// askedHolders is how many members a fetch asks at least. They hear of a write before all others.
+const askedHolders = 2
+
+// Tell sends a Set or Remove that this member has applied to all others. It returns the highest
+// version that any of them knows of the key.
+//
+// First it tells the members that may hold the key, one after the other, in the order of the ring.
+// Then it makes all others forget the key, at once. The order matters: a member that has the write
+// fetches the key only from members that got it before.
+func (g *Group) Tell(ctx context.Context, applied transport.Request) (newest uint64, err error) {
+	applied.Sent = applied.Version // so that the others tell of a newer write
+	v, hash := g.view(), g.Store.Hash(applied.Key)
+	kept := applied.Op != transport.Set || g.place(ctx, hash, applied.Key) == nil
+	holders := g.tellHolders(ctx, v, hash, applied)
+	newest, err = g.tellOthers(ctx, v, holders.told, applied)
+	if !kept && holders.holding == 0 {
+		err = order.Merge(err, &order.UnreachableError{Err: errors.New("nobody keeps the key: all who held it have left")})
+	}
+	return max(newest, holders.newest), order.Merge(append(holders.errs, err)...)
+}
+
+func (g *Group) view() *peers.View { return g.Cache.Members.View() }
+
+// toldHolders is the result of a write at the holders of its key.
+type toldHolders struct {
+	told    []*peers.Peer // with this member; without those that take no value, and so still need the removal
+	holding int           // how many have the write, as holders
+	newest  uint64        // the highest version in a reply
+	errs    []error
+}
+
+// tellHolders sends a write to the holders of its key. The first of them get a value, as many as
+// the group has replicas; the others forget the key. The next member takes the place of one that
+// does not have the group.
+func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, applied transport.Request) toldHolders {
+	result := toldHolders{told: []*peers.Peer{nil}}
+	holders := v.Holders(hash, max(askedHolders, g.Cache.Replicas))
+	for i := 0; i < len(holders); i++ {
+		var version uint64
+		var err error
+		switch p := holders[i]; {
+		case p == nil && g.Handoff.IsLeaving():
+			continue
+		case p == nil:
+		case result.holding < g.Cache.Replicas:
+			version, err = g.sendOrRemove(ctx, p, applied)
+		default:
+			version, err = g.sendToOther(ctx, v, p, applied)
+		}
+		result.newest = max(result.newest, version)
+		switch {
+		case errors.Is(err, errLeft):
+			continue
+		case g.view().Lacks(holders[i]):
+			holders = v.Holders(hash, len(holders)+1)
+		case err == nil || version > 0: // it may have the write, and not have reached all joiners
+			result.holding++
+		}
+		result.told, result.errs = append(result.told, holders[i]), append(result.errs, err)
+	}
+	return result
+}
+
+// tellOthers makes all members forget a key that have not been told. These include members that
+// joined after v, and members that failed lately. It returns the highest version in a reply.
+func (g *Group) tellOthers(ctx context.Context, v *peers.View, told []*peers.Peer, applied transport.Request) (newest uint64, err error) {
+	send := func(p *peers.Peer) (uint64, error) { return g.sendToOther(ctx, v, p, applied) }
+	newest, err = sendEach(peers.Without(v.Everyone(), told), send)
+	g.notifyFailed(ctx, applied)
+	// A new member may have fetched the key from one that did not have the write yet.
+	newer, missed := sendEach(g.joinedSince(v), send)
+	return max(newest, newer), order.Merge(err, missed)
+}
+
+// joinedSince returns the members that a view does not have.
+func (g *Group) joinedSince(v *peers.View) []*peers.Peer {
+	later := g.view()
+	if later == v {
+		return nil
+	}
+	return peers.Without(slices.Clone(later.Others), v.Others)
+}
+
+// sendToOther makes a member forget a key that others hold.
+//
+// While the ring changes, a member that has held the key until a moment ago may not know that
+// another one has taken its place, and still answer for the key. If it only forgot the old value of
+// a group without an origin, it would tell that there is none. So it gets the new one as well, and
+// keeps it if it takes itself for a holder.
+func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, applied transport.Request) (uint64, error) {
+	if applied.Op == transport.Set && !g.Cache.HasOrigin && time.Now().Before(v.WarmUntil()) &&
+		v.HeldBefore(g.Store.Hash(applied.Key), p.Name, g.Cache.Replicas) {
+		applied.CachedOnly = true
+		return g.sendOrRemove(ctx, p, applied)
+	}
+	return g.send(ctx, p, removalFor(&applied))
+}
+
+// notifyFailed sends a write to the members that failed lately: see peers.Failed. A member that
+// held the key before it failed gets the value of a Set too. If this member is the one that is cut
+// off, that one may still own the key, and would have no value if it only forgot the old one.
+func (g *Group) notifyFailed(ctx context.Context, r transport.Request) {
+	v := g.view()
+	failed := v.RecentlyFailed()
+	task.Each(len(failed), func(i int) {
+		write := r
+		if r.Op == transport.Set && !v.HeldBefore(g.Store.Hash(r.Key), failed[i].Name, g.Cache.Replicas) {
+			write = removalFor(&r)
+		}
+		failed[i].Notify(ctx, func(ctx context.Context) error {
+			_, err := g.sendOrRemove(ctx, failed[i].Peer, write)
+			return err
+		})
+	})
+}
+
+// place makes sure that a value is kept that was just Set here. If this member is leaving, it may
+// have handed over its entries already, so place sends the value to its next owners. If this member
+// does not hold the key, the value is handed over in the background. errLeft means that nobody
+// keeps the value.
+func (g *Group) place(ctx context.Context, hash uint64, key string) error {
+	switch v := g.view(); {
+	case g.IsSealed() || g.Handoff.IsLeaving() && len(v.Others) > 0:
+		if !g.Handoff.Replicate(ctx, g.Cache, hash, key) {
+			return errLeft
+		}
+	case !v.Holds(hash, g.Cache.Replicas):
+		g.Handoff.Misplaced(g.Cache, hash, key)
+	}
+	return nil
+}

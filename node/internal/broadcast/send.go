@@ -1,0 +1,95 @@
+package broadcast
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// errLeft means that a member has left, or takes no values any more. A member drops everything that
+// it holds before the others hear that it has left. So a write need not reach it.
+var errLeft = &order.Refusal{Code: transport.Unavailable, Text: "this member has left"}
+
+// leftTimeout is how long a writer waits for a member to leave that has announced it and does not
+// answer.
+const leftTimeout = time.Second
+
+// removalFor returns the request to forget the key that a write replaces.
+func removalFor(write *transport.Request) transport.Request {
+	return transport.Request{Op: transport.Remove, Group: write.Group, Key: write.Key, Version: write.Version, Sent: write.Sent, Peer: true}
+}
+
+// sendEach calls send for members at once. It returns the highest version in a reply.
+func sendEach(members []*peers.Peer, send func(*peers.Peer) (uint64, error)) (newest uint64, err error) {
+	versions, errs := make([]uint64, len(members)), make([]error, len(members))
+	task.Each(len(members), func(i int) {
+		if versions[i], errs[i] = send(members[i]); errors.Is(errs[i], errLeft) {
+			errs[i] = nil
+		}
+	})
+	return slices.Max(append(versions, 0)), order.Merge(errs...)
+}
+
+// Repair sends a member a write with a version that has missed it.
+func (g *Group) Repair(ctx context.Context, p *peers.Peer, missed transport.Request) {
+	_, _ = g.sendOrRemove(ctx, p, missed) // after an error, the next member that asks the peer repairs it
+}
+
+// sendOrRemove is send for a write of one key. If the member refuses the value of a Set, it forgets
+// what is older.
+func (g *Group) sendOrRemove(ctx context.Context, p *peers.Peer, write transport.Request) (uint64, error) {
+	version, err := g.send(ctx, p, write)
+	if _, refused := errors.AsType[*order.Refusal](err); refused && !errors.Is(err, errLeft) && write.Op == transport.Set {
+		return g.send(ctx, p, removalFor(&write))
+	}
+	return version, err
+}
+
+// send makes a write at a peer, or here if p is nil. It returns the version of the write, or a
+// newer one that the member knows. It fails with an *order.UnreachableError or an *order.Refusal.
+func (g *Group) send(ctx context.Context, p *peers.Peer, r transport.Request) (uint64, error) {
+	if p == nil {
+		version, _, err := g.apply(ctx, &r)
+		return version, err
+	}
+	resp, err := p.Do(ctx, &r)
+	switch {
+	case err != nil && ctx.Err() == nil && g.hasLeft(ctx, p):
+		return 0, errLeft
+	case err != nil:
+		return 0, &order.UnreachableError{Members: []string{p.Name}, Err: err}
+	}
+	switch resp.Code {
+	case transport.OK:
+		return resp.Version, nil
+	case transport.UnknownGroup: // it holds nothing of the group
+		return 0, nil
+	case transport.Superseded, transport.TooLarge:
+		return 0, &order.Refusal{Code: resp.Code, Text: resp.Text}
+	case transport.Unreachable: // the peer made the write, but could not forward it to all
+		return resp.Version, &order.UnreachableError{Err: errors.New(resp.Text)}
+	case transport.Unavailable:
+		// It has left, or is not on the ring. It need not forget the key at once: it stores
+		// nothing, or revalidates what it holds.
+		return 0, errLeft
+	case transport.BadRequest:
+		if r.Op == transport.RemovePrefix {
+			return g.removePrefixAtFirstRelease(ctx, p, r)
+		}
+	}
+	return 0, &order.UnreachableError{Members: []string{p.Name}, Err: errors.New(resp.Code.String() + ": " + resp.Text)}
+}
+
+// hasLeft reports whether a peer that a write did not reach has left. If the peer has announced
+// that it leaves, hasLeft waits for that for a moment.
+func (g *Group) hasLeft(ctx context.Context, p *peers.Peer) bool {
+	ctx, cancel := context.WithTimeout(ctx, leftTimeout)
+	defer cancel()
+	return g.Peers.HasLeft(ctx, p)
+}

@@ -1,0 +1,118 @@
+package order
+
+import (
+	"bytes"
+	"context"
+	"sync"
+
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+const (
+	// maxAnswerBytes limits the memory for complete answers.
+	maxAnswerBytes = 4 << 20
+
+	// answerBytes is what an answer takes besides its value.
+	answerBytes = 256
+
+	// maxKeptValue is the longest value that is kept with an answer. Longer ones would push out
+	// all other answers.
+	maxKeptValue = maxAnswerBytes / 16
+)
+
+// answers has the answers to the last requests. If a reply was lost, the sender repeats its
+// request, and must get the same answer. The zero value is ready to use. Its methods may be called
+// concurrently.
+//
+// Each request has a stamp that grows with time. A request may have been answered and forgotten if
+// its stamp is not above those of all that were forgotten.
+type answers struct {
+	mu       sync.Mutex // guards following
+	byID     map[request]*answer
+	complete []request // oldest first
+	bytes    int       // that the complete ones take
+
+	// forgotten is the highest stamp of all that were forgotten. forgottenRepeat is that of those
+	// whose first request had not arrived when they were answered.
+	forgotten, forgottenRepeat uint64
+}
+
+// request identifies a request. With the hash of its key, a client's poor IDs harm no other key.
+type request struct{ id, hash uint64 }
+
+type answer struct {
+	stamp    uint64
+	repeated bool
+	done     chan struct{} // closed when resp is set
+	resp     transport.Response
+}
+
+// unknown is the answer if the first one is no longer known, or not yet.
+func unknown(err error) transport.Response {
+	return transport.Response{Code: transport.Unreachable, Text: err.Error()}
+}
+
+// once returns what serve returns for a request. It calls serve only once for each request.
+// repeated says that the request may have been sent before. A stamp of 0 is not known.
+func (a *answers) once(ctx context.Context, id request, stamp uint64, repeated bool, serve func() transport.Response) transport.Response {
+	first, known := a.begin(id, stamp, repeated)
+	switch {
+	case first == nil && repeated:
+		return unknown(errForgotten)
+	case first == nil: // if its repetition was answered, nobody waits for this reply
+		return transport.Response{Code: NotNow, Text: errForgotten.Error()}
+	case known:
+		select {
+		case <-first.done:
+			return first.resp
+		case <-ctx.Done():
+			return unknown(ctx.Err())
+		}
+	}
+	resp := transport.Response{Code: transport.Internal, Text: "internal error"} // if serve panics
+	defer func() { a.end(id, first, resp) }()
+	resp = serve()
+	return resp
+}
+
+// begin returns the answer to a request, and whether it was begun before. It returns nil if the
+// answer may have been forgotten.
+func (a *answers) begin(id request, stamp uint64, repeated bool) (first *answer, known bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if first = a.byID[id]; first != nil {
+		return first, true
+	}
+	if stamp > 0 && (stamp <= a.forgottenRepeat || repeated && stamp <= a.forgotten) {
+		return nil, false
+	}
+	if a.byID == nil {
+		a.byID = make(map[request]*answer)
+	}
+	first = &answer{stamp: stamp, repeated: repeated, done: make(chan struct{})}
+	a.byID[id] = first
+	return first, false
+}
+
+// end completes an answer. It forgets the oldest ones if they take too much memory.
+func (a *answers) end(id request, ended *answer, resp transport.Response) {
+	if len(resp.Value) > maxKeptValue {
+		resp = unknown(errForgotten)
+	}
+	resp.Value = bytes.Clone(resp.Value) // it may keep a larger piece of memory in use
+	ended.resp = resp
+	close(ended.done)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.complete = append(a.complete, id)
+	a.bytes += answerBytes + len(resp.Value)
+	for a.bytes > maxAnswerBytes {
+		oldest := a.byID[a.complete[0]]
+		if a.forgotten = max(a.forgotten, oldest.stamp); oldest.repeated {
+			a.forgottenRepeat = max(a.forgottenRepeat, oldest.stamp)
+		}
+		a.bytes -= answerBytes + len(oldest.resp.Value)
+		delete(a.byID, a.complete[0])
+		a.complete = a.complete[1:]
+	}
+}

@@ -1,0 +1,105 @@
+// Package order takes the writes of each key in one order. Set, Remove and Update all go this way:
+//
+//	Group.Write    the writer asks the key's owner, which may be itself: writer.go
+//	Group.Serve    the owner keeps the first answer for each ID: answers.go
+//	  order        it waits for the key's turn, and for removals of many keys: queue.go, holds.go
+//	  decide       it makes a new item of the old one: change.go
+//	  apply        it stores that with a new version, and frees the key: store.go
+//	  spread       it tells the other members, and then answers
+//
+// Only one member at a time has a write whose outcome the writer does not know. So a write that
+// succeeds is made once, and one that fails is made once or never.
+//
+// The package opens no connection, and does not know the ring: see Config.
+package order
+
+import (
+	"context"
+	"time"
+
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// Config is what a Group needs of its node.
+type Config struct {
+	Name    string
+	Hash    func(key string) uint64
+	Context context.Context   // ends when the group is closed
+	Go      func(func()) bool // runs a function in a goroutine; false if the group is closed
+	Node    *Node
+	Store   *Store
+	Cluster Cluster
+
+	// Newest returns the newest of what the members hold of a key that this member owns. It
+	// returns false if the key is missing.
+	Newest func(ctx context.Context, hash uint64, key string) (Item, bool)
+
+	// Tell sends a Set or Remove that this member has applied to all others. It returns the
+	// highest version that any of them knows of the key.
+	Tell func(ctx context.Context, applied transport.Request) (newest uint64, err error)
+
+	// WriteAtOld makes a write at an owner of an earlier release. It fails like Group.Write.
+	WriteAtOld func(ctx context.Context, owner Member, key string, c *transport.Change) (Item, error)
+
+	MaxValueBytes int
+}
+
+// Cluster says who orders the writes of a key. Its methods are called concurrently.
+type Cluster interface {
+	// Owner returns the owner of the keys with hash. It fails if there will be none.
+	Owner(hash uint64) (Member, error)
+
+	// Begin returns once this member may order a write of the keys with hash, and no other member
+	// may. That lasts until end is called. Begin fails with a *Refusal.
+	Begin(ctx context.Context, hash uint64, op Op) (end func(), err error)
+
+	// IsStatic reports whether the members were set by hand. Then nobody replaces one that is dead,
+	// and their lists may differ for ever.
+	IsStatic() bool
+
+	// IsAlone reports whether there is no other member to tell of a write.
+	IsAlone() bool
+}
+
+// Member is a process of a member. In the zero Member, which is this one, Do is nil.
+type Member struct {
+	Name string
+	Boot uint64 // differs for each process
+	Do   func(context.Context, *transport.Request) (transport.Response, error)
+}
+
+// Node is what the groups of a member share. Call Init before any other use.
+type Node struct {
+	clock   clock
+	owners  owners
+	orders  answers // to members
+	updates answers // to clients, and to members of earlier releases
+}
+
+// Init prepares a Node.
+func (n *Node) Init() { n.clock.start() }
+
+// Group orders the writes of one cache group. Its methods may be called concurrently.
+type Group struct {
+	cfg   Config
+	queue queue
+	holds holds
+}
+
+// Init prepares a Group. Call it before any other method.
+func (g *Group) Init(cfg Config) { g.cfg = cfg }
+
+// isOver reports whether ctx has ended, or its time is up. After a pause of the process, the clock
+// tells that before the timer of ctx does.
+func isOver(ctx context.Context) bool {
+	end, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(end)
+}
+
+// pause waits for a time, or until ctx ends.
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

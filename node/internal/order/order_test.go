@@ -1,0 +1,159 @@
+package order_test
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+const (
+	key      = "user/1"
+	patience = 10 * time.Second
+)
+
+// member has a group whose requests are calls of functions. Tests set its fields before they write.
+type member struct {
+	order.Group
+	name  string
+	store order.Store
+
+	mu     sync.Mutex // guards following
+	owner  *member    // of all keys
+	link   link       // to the owner
+	static bool
+	refuse error                                           // what Begin returns
+	tell   func(applied transport.Request) (newest uint64) // nil: nobody knows anything newer
+	told   []transport.Request
+	atOld  int // how many writes were sent as to an earlier release
+}
+
+// link carries a request. deliver hands it to the owner.
+type link func(ctx context.Context, r *transport.Request, deliver func() transport.Response) (transport.Response, error)
+
+func direct(_ context.Context, _ *transport.Request, deliver func() transport.Response) (transport.Response, error) {
+	return deliver(), nil
+}
+
+func hash(key string) uint64 { return uint64(len(key)) }
+
+func newMember(t *testing.T, name string) *member {
+	t.Helper()
+	cache, err := lru.New(lru.Config{MaxBytes: 8 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, node, start := &member{name: name, link: direct}, new(order.Node), func(f func()) bool { go f(); return true }
+	node.Init()
+	m.owner = m
+	m.store = order.Store{
+		Cache: cache, Flights: new(flight.Table), Clock: new(hlc.Clock), Hash: hash, IsClosed: func() bool { return false },
+		Entry: func(_ uint64, r *transport.Request) (*lru.Entry, error) {
+			return &lru.Entry{Value: r.Value, TTL: r.TTL, Mark: flight.MarkOf(r.Flags, r.Touched)}, nil
+		},
+	}
+	m.store.Flights.Init(flight.Config{Context: t.Context(), Go: start, Clock: m.store.Clock, Store: cache, Hash: hash})
+	m.Init(order.Config{
+		Name: "users", Hash: hash, Context: t.Context(), Go: start, Node: node, Store: &m.store, Cluster: m,
+		Newest: func(_ context.Context, _ uint64, key string) (order.Item, bool) { return m.item(key) },
+		Tell:   m.tellOthers,
+		WriteAtOld: func(context.Context, order.Member, string, *transport.Change) (order.Item, error) {
+			m.set(func() { m.atOld++ })
+			return order.Item{}, nil
+		},
+	})
+	return m
+}
+
+// pair returns a writer that knows the clock of the owner.
+func pair(t *testing.T) (writer, owner *member) {
+	t.Helper()
+	writer, owner = newMember(t, "writer"), newMember(t, "owner")
+	writer.owner = owner
+	writer.must(t, transport.Change{Op: uint8(order.Remove)})
+	return writer, owner
+}
+
+// set changes the fields of a member while writes may be running.
+func (m *member) set(change func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	change()
+}
+
+func (m *member) Owner(uint64) (order.Member, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	owner, link := m.owner, m.link
+	if owner == m {
+		return order.Member{}, nil
+	}
+	return order.Member{Name: owner.name, Do: func(ctx context.Context, r *transport.Request) (transport.Response, error) {
+		sent, change := *r, *r.Change
+		sent.Change = &change
+		return link(ctx, &sent, func() transport.Response { return owner.Serve(context.Background(), &sent) })
+	}}, nil
+}
+
+func (m *member) Begin(context.Context, uint64, order.Op) (end func(), err error) {
+	m.set(func() { err = m.refuse })
+	return func() {}, err
+}
+
+func (m *member) IsStatic() bool { return m.static }
+
+func (m *member) IsAlone() bool { return false }
+
+func (m *member) tellOthers(_ context.Context, applied transport.Request) (uint64, error) {
+	var tell func(transport.Request) uint64
+	if m.set(func() { m.told, tell = append(m.told, applied), m.tell }); tell == nil {
+		return applied.Version, nil
+	}
+	return tell(applied), nil
+}
+
+func (m *member) item(key string) (order.Item, bool) {
+	e, ok := m.store.Cache.Get(key)
+	if !ok || m.store.Flights.IsRemoved(key, e.Version) {
+		return order.Item{}, false
+	}
+	flags, touched := flight.FlagsOf(&e)
+	return order.Item{Data: e.Value, TTL: e.TTL, Version: e.Version, Flags: flags, Touched: touched}, true
+}
+
+// holds fails unless the member has a value for the key. "" stands for none.
+func (m *member) holds(t *testing.T, want string) {
+	t.Helper()
+	if item, _ := m.item(key); string(item.Data) != want {
+		t.Errorf("%s holds %q, want %q", m.name, item.Data, want)
+	}
+}
+
+func (m *member) must(t *testing.T, c transport.Change) order.Item {
+	t.Helper()
+	item, err := m.Write(t.Context(), key, &c, patience)
+	if err != nil {
+		t.Error(err)
+	}
+	return item
+}
+
+func set(value string) transport.Change {
+	return transport.Change{Op: uint8(order.Set), Data: []byte(value)}
+}
+
+func increment() transport.Change {
+	return transport.Change{Op: uint8(order.Increment), Delta: 1, Create: true, Initial: 1}
+}
+
+func isUnknown(item order.Item, err error) bool {
+	_, unreachable := errors.AsType[*order.UnreachableError](err)
+	return unreachable && item.Version == 0
+}

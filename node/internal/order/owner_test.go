@@ -1,0 +1,164 @@
+package order_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+func TestConcurrentWritesOfAKeyTakeTurnsAndDoNotWaitForEachOthersBroadcasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const writes = 100
+		writer, owner := pair(t)
+		owner.tell = func(r transport.Request) uint64 { time.Sleep(time.Second); return r.Version }
+		var returned sync.Map
+		var all sync.WaitGroup
+		began := time.Now()
+		for i := range writes {
+			all.Go(func() {
+				item := []*member{writer, owner}[i%2].must(t, increment())
+				if _, twice := returned.Swap(string(item.Data), true); twice {
+					t.Errorf("two increments return %s", item.Data)
+				}
+			})
+		}
+		all.Wait()
+		if owner.holds(t, strconv.Itoa(writes)); time.Since(began) != time.Second {
+			t.Errorf("they took %v", time.Since(began))
+		}
+	})
+}
+
+func TestATouchKeepsTheCASNumberAndGetsAHigherVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, owner := pair(t)
+		first := writer.must(t, set("v"))
+		last := first
+		for range 3 {
+			time.Sleep(time.Minute)
+			touched := writer.must(t, transport.Change{Op: uint8(order.Touch), TTL: time.Hour})
+			if touched.CAS() != first.CAS() || touched.Version <= last.Version || touched.TTL != time.Hour {
+				t.Errorf("%+v became %+v", last, touched)
+			}
+			last = touched
+		}
+		swapped := writer.must(t, transport.Change{Op: uint8(order.Put), Data: []byte("new"), CAS: first.CAS()})
+		if owner.holds(t, "new"); swapped.CAS() <= last.Version {
+			t.Errorf("%+v became %+v", last, swapped)
+		}
+	})
+}
+
+func TestADeleteOfAMissingKeyIsToldToTheOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owner := newMember(t, "owner")
+		_, err := owner.Write(t.Context(), key, &transport.Change{Op: uint8(order.Delete)}, patience)
+		if refused, ok := errors.AsType[*order.Refusal](err); !ok || refused.Code != transport.NotFound || len(owner.told) != 1 {
+			t.Errorf("%d writes are told, and the error is %v", len(owner.told), err)
+		}
+	})
+}
+
+func TestAWriteIsToldToAllThoughItsCallerHasGivenUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owner, told := newMember(t, "owner"), make(chan string)
+		owner.tell = func(r transport.Request) uint64 { time.Sleep(time.Second); told <- string(r.Value); return r.Version }
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		c := set("value")
+		if item, err := owner.Write(ctx, key, &c, patience); !errors.Is(err, context.DeadlineExceeded) || item.Version == 0 {
+			t.Errorf("got %+v, %v", item, err)
+		}
+		copy(c.Data, "XXXXX") // the caller reuses its buffer
+		if got := <-told; got != "value" {
+			t.Errorf("the others are told %q", got)
+		}
+	})
+}
+
+// Another member has loaded the key, and its clock is a minute ahead.
+func TestAVersionIsRaisedOnlyIfThatReplacesNoLaterWrite(t *testing.T) {
+	for name, test := range map[string]struct {
+		change    transport.Change
+		meanwhile func(t *testing.T, owner *member)
+		raised    bool
+		fails     bool
+		holds     string
+	}{
+		"nothing happens":     {set("v"), func(*testing.T, *member) {}, true, false, "v"},
+		"the key is written":  {set("v"), func(t *testing.T, m *member) { m.must(t, set("later")) }, false, false, "later"},
+		"the request expires": {set("v"), func(*testing.T, *member) { time.Sleep(5 * time.Second) }, false, true, "v"},
+		"it is a touch":       {transport.Change{Op: uint8(order.Touch)}, func(*testing.T, *member) {}, false, false, "old"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				writer, owner := pair(t)
+				writer.must(t, set("old"))
+				ahead := uint64(time.Now().Add(time.Minute).UnixNano())
+				owner.tell = func(transport.Request) uint64 {
+					owner.tell = nil
+					test.meanwhile(t, owner)
+					owner.store.Clock.Observe(ahead)
+					return ahead
+				}
+				item, err := writer.Write(t.Context(), key, &test.change, patience)
+				if owner.holds(t, test.holds); item.Version > ahead != test.raised || (err != nil) != test.fails {
+					t.Errorf("got %+v, %v", item, err)
+				}
+			})
+		})
+	}
+}
+
+func TestARemovalOfManyKeysComesBetweenTwoWrites(t *testing.T) {
+	for _, prefix := range []string{"", "user/"} {
+		synctest.Test(t, func(t *testing.T) {
+			writer, owner := pair(t)
+			writer.must(t, set("41"))
+			version := owner.Hold(prefix, 7) + 2
+			var held sync.WaitGroup
+			held.Go(func() { writer.must(t, increment()) })
+			time.Sleep(time.Second)
+			owner.Release(prefix, 8) // of another removal
+			synctest.Wait()
+			owner.holds(t, "41")
+
+			owner.store.Clock.Observe(version)
+			remove := func() {
+				if prefix == "" {
+					owner.store.Purge(version)
+				} else if _, _, err := owner.store.RemovePrefix(t.Context(), prefix, version); err != nil {
+					t.Error(err)
+				}
+			}
+			remove()
+			owner.Release(prefix, 7)
+			held.Wait()
+			remove() // another member forwards it
+			owner.holds(t, "1")
+		})
+	}
+}
+
+func TestAHoldSparesOtherKeysAndEndsIfItsRemoverDies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, owner := pair(t)
+		began := time.Now()
+		owner.Hold("session/", 1)
+		if writer.must(t, increment()); time.Since(began) > 0 {
+			t.Errorf("a write of another key took %v", time.Since(began))
+		}
+		owner.Hold("user/", 2)
+		if writer.must(t, increment()); time.Since(began) != 5*time.Second {
+			t.Errorf("a write that was held back took %v", time.Since(began))
+		}
+		owner.holds(t, "2")
+	})
+}

@@ -1,0 +1,222 @@
+package order_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// losing returns a link on which the first request fails with err. after says whether the owner
+// gets it before. between runs before the next request.
+func losing(after bool, err error, between func()) link {
+	first := true
+	return func(_ context.Context, _ *transport.Request, deliver func() transport.Response) (transport.Response, error) {
+		if !first {
+			return deliver(), nil
+		}
+		if first = false; after {
+			deliver()
+		}
+		between()
+		return transport.Response{}, err
+	}
+}
+
+func TestAWriteIsMadeOnceThoughItsRequestOrItsReplyIsLost(t *testing.T) {
+	for _, delivered := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			writer, owner := pair(t)
+			writer.link = losing(delivered, io.EOF, func() {})
+			if item := writer.must(t, increment()); string(item.Data) != "1" {
+				t.Errorf("the increment returns %q", item.Data)
+			}
+			owner.holds(t, "1")
+		})
+	}
+}
+
+func TestARepeatedSetDoesNotReplaceALaterWriteEvenIfTheKeyHasMoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, owner := pair(t)
+		writer.link = losing(true, io.EOF, func() {
+			owner.must(t, set("later"))
+			owner.refuse = &order.Refusal{Code: order.NotOwner}
+		})
+		writer.must(t, set("first"))
+		owner.holds(t, "later")
+	})
+}
+
+func TestARequestKeepsItsRefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, owner := pair(t)
+		next := newMember(t, "next")
+		owner.refuse = &order.Refusal{Code: order.NotOwner}
+		var again func() transport.Response
+		writer.link = func(_ context.Context, _ *transport.Request, deliver func() transport.Response) (transport.Response, error) {
+			again, writer.owner, writer.link = deliver, next, direct
+			return deliver(), nil
+		}
+		writer.must(t, increment())
+		owner.refuse = nil // the key comes back, and a copy of the request arrives
+		again()
+		owner.holds(t, "")
+		next.holds(t, "1")
+	})
+}
+
+func TestAWriteGoesToTheNextOwnerOnlyIfTheFirstCannotHaveIt(t *testing.T) {
+	for name, test := range map[string]struct {
+		err  error
+		want string // at the next owner
+	}{
+		"not sent":  {fmt.Errorf("%w: %w", transport.ErrNotSent, transport.ErrClosed), "1"},
+		"no answer": {transport.ErrClosed, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				writer, owner := pair(t)
+				next := newMember(t, "next")
+				var late func() transport.Response
+				writer.link = func(_ context.Context, _ *transport.Request, deliver func() transport.Response) (transport.Response, error) {
+					late, writer.owner, writer.link = deliver, next, direct
+					return transport.Response{}, test.err
+				}
+				c := increment()
+				item, err := writer.Write(t.Context(), key, &c, patience)
+				if next.holds(t, test.want); isUnknown(item, err) != (test.want == "") {
+					t.Errorf("got %+v, %v", item, err)
+				}
+				if err != nil { // the request arrives after all
+					late()
+				}
+				owner.holds(t, "")
+			})
+		})
+	}
+}
+
+func TestARequestThatArrivesAfterItsDeadlineIsNotApplied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, owner := pair(t)
+		time.Sleep(time.Hour)
+		var late func() transport.Response
+		writer.link = func(ctx context.Context, _ *transport.Request, deliver func() transport.Response) (transport.Response, error) {
+			late = deliver
+			<-ctx.Done()
+			return transport.Response{}, ctx.Err()
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		defer cancel()
+		c := set("given up")
+		if _, err := writer.Write(ctx, key, &c, patience); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v", err)
+		}
+		owner.must(t, set("later"))
+		late()
+		owner.holds(t, "later")
+	})
+}
+
+func TestAWriteIsMadeOverALinkThatIsSlowerThanItsFirstValidity(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, owner := pair(t)
+		writer.link = func(_ context.Context, _ *transport.Request, deliver func() transport.Response) (transport.Response, error) {
+			time.Sleep(2500 * time.Millisecond)
+			return deliver(), nil
+		}
+		writer.must(t, increment())
+		owner.holds(t, "1")
+	})
+}
+
+func TestAWriteThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, owner := pair(t)
+		other := newMember(t, "other")
+		other.owner = owner
+		writer.link = losing(true, io.EOF, func() {
+			for range 20_000 {
+				if _, err := other.Write(t.Context(), "other", &transport.Change{Op: uint8(order.Remove)}, patience); err != nil {
+					t.Fatal(err)
+				}
+			}
+		})
+		c := increment()
+		if item, err := writer.Write(t.Context(), key, &c, patience); !isUnknown(item, err) {
+			t.Errorf("got %+v, %v", item, err)
+		}
+		owner.holds(t, "1")
+		writer.must(t, increment()) // a new write is none that may be forgotten
+	})
+}
+
+func TestAnotherProcessAtTheOwnersAddressDoesNotMakeARepeatedWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, _ := pair(t)
+		restarted := newMember(t, "owner")
+		writer.link = func(ctx context.Context, r *transport.Request, deliver func() transport.Response) (transport.Response, error) {
+			if r.Change.Repeated {
+				return restarted.Serve(ctx, r), nil
+			}
+			deliver()
+			return transport.Response{}, io.EOF
+		}
+		c := increment()
+		if item, err := writer.Write(t.Context(), key, &c, patience); !isUnknown(item, err) {
+			t.Errorf("got %+v, %v", item, err)
+		}
+		restarted.holds(t, "")
+	})
+}
+
+func TestAWriterGivesUpIfNobodyOrdersTheKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, owner := pair(t)
+		owner.refuse = &order.Refusal{Code: order.NotNow, Text: "it is joining"}
+		c, began := set("v"), time.Now()
+		_, err := writer.Write(t.Context(), key, &c, patience)
+		missed, ok := errors.AsType[*order.UnreachableError](err)
+		if took := time.Since(began); !ok || !slices.Equal(missed.Members, []string{"owner"}) || took.Round(time.Second) != patience {
+			t.Errorf("after %v: %v", took, err)
+		}
+	})
+}
+
+func TestWithAStaticListTheWriterOrdersASetThatTheOwnerDoesNotTake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, owner := pair(t)
+		writer.static, owner.refuse = true, &order.Refusal{Code: order.NotOwner}
+		writer.must(t, set("1"))
+		c := increment()
+		if _, err := writer.Write(t.Context(), key, &c, patience); err == nil || len(writer.told) != 1 {
+			t.Errorf("the writer has told %d writes, and the increment returns %v", len(writer.told), err)
+		}
+		writer.holds(t, "1")
+	})
+}
+
+func TestAnOwnerThatDoesNotKnowOrdersGetsOneAndThenTheOldRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, _ := pair(t)
+		orders := 0
+		writer.link = func(context.Context, *transport.Request, func() transport.Response) (transport.Response, error) {
+			orders++
+			return transport.Response{Code: transport.BadRequest}, nil
+		}
+		for range 3 {
+			writer.must(t, set("v"))
+		}
+		if orders != 1 || writer.atOld != 3 {
+			t.Errorf("%d orders, and %d old requests", orders, writer.atOld)
+		}
+	})
+}

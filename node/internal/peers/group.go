@@ -1,0 +1,185 @@
+package peers
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// The owner of a key is the first member in the order of the ring that has the key's group.
+//
+// Every member counts as having every group until it replies that it does not have one. So members
+// need not announce their groups, and those of earlier releases take part. A member that lacks a
+// group is asked again from time to time. It also says so when it has made the group, before it
+// orders a write.
+
+// The pause between two questions to a member that lacks a group doubles from firstProbe to
+// lastProbe. That must be much shorter than WarmFor, so that a new owner gets its keys in time.
+const (
+	firstProbe = 50 * time.Millisecond
+	lastProbe  = 5 * time.Second
+)
+
+// Group is the cluster as one cache group sees it. Its methods may be called concurrently.
+type Group struct {
+	set      *Set
+	name     string
+	ctx      context.Context // ends when the group is closed
+	onChange func()
+
+	view atomic.Pointer[View] // nil as long as no member has lacked the group
+
+	mu      sync.Mutex      // guards following, and writes to view
+	lacking map[*state]bool // replaced as a whole, because views share it
+	changes uint64          // of lacking
+	probing bool
+}
+
+// NewGroup returns the members that have a group. ctx ends when the group is closed. onChange is
+// called after a member has turned out to lack the group, or to have it again.
+func (s *Set) NewGroup(ctx context.Context, name string, onChange func()) *Group {
+	return &Group{set: s, name: name, ctx: ctx, onChange: onChange}
+}
+
+// Open makes the group learn from the replies of peers, until Close.
+func (g *Group) Open() { g.set.groups.Store(g.name, g) }
+
+// Close undoes Open.
+func (g *Group) Close() { g.set.groups.CompareAndDelete(g.name, g) }
+
+// View returns what is known of the cluster now, with a ring of the members that have the group.
+func (g *Group) View() *View {
+	whole, v := g.set.View(), g.view.Load()
+	switch {
+	case v == nil:
+		return whole
+	case v.whole == whole:
+		return v
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.updateLocked()
+}
+
+// updateLocked makes the group's view from the Set's, unless it is up to date.
+func (g *Group) updateLocked() *View {
+	whole, old := g.set.View(), g.view.Load()
+	if old == nil {
+		old = whole
+	}
+	if old.whole == whole && old.changes == g.changes {
+		return old
+	}
+	v := *whole
+	v.whole, v.lacking, v.changes = whole, g.lacking, g.changes
+	var members []Member
+	self := ""
+	for i, m := range whole.Ring.Members() {
+		if i == whole.self {
+			self = m.Name
+		}
+		if !v.Lacks(whole.owners[i]) {
+			members = append(members, Member{Name: m.Name, Weight: m.Weight, Zone: m.Zone})
+		}
+	}
+	if len(members) < whole.Ring.Len() {
+		v.Ring = ringOf(old.Ring, members)
+	}
+	v.findOwners(self)
+	v.keepPrevious(old)
+	g.view.Store(&v)
+	return &v
+}
+
+// NoteHas notes that a member has said that it has the group.
+func (g *Group) NoteHas(member string) {
+	if p := g.set.View().Find(member); p != nil {
+		g.note(p.state, false)
+	}
+}
+
+// noteGroup notes what a reply tells about a peer and a group.
+func (s *Set) noteGroup(p *state, name string, resp *transport.Response) {
+	g, ok := s.groups.Load(name)
+	switch {
+	case !ok || s.cfg.Groupcache && s.View().Static: // golang/groupcache answers no probe
+	case resp.Code == transport.UnknownGroup:
+		p.lackedGroup.Store(true)
+		g.(*Group).note(p, true)
+	case resp.Code == transport.OK || resp.Code == transport.NotCached:
+		g.(*Group).note(p, false)
+	}
+}
+
+func (g *Group) note(p *state, lacks bool) {
+	if g.View().lacking[p] != lacks && g.change(p, lacks) {
+		g.onChange()
+	}
+}
+
+// change reports whether it has changed what is known of a peer.
+func (g *Group) change(p *state, lacks bool) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.lacking[p] == lacks {
+		return false
+	}
+	lacking := make(map[*state]bool)
+	for _, other := range g.set.View().Others { // without those that are gone
+		if other.state == p && lacks || other.state != p && g.lacking[other.state] {
+			lacking[other.state] = true
+		}
+	}
+	if maps.Equal(lacking, g.lacking) {
+		return false
+	}
+	g.lacking = lacking
+	g.changes++
+	g.updateLocked()
+	if lacks && !g.probing {
+		g.probing = g.set.cfg.Go(g.probe)
+	}
+	return true
+}
+
+// probe asks the members that lack the group whether they still do, until there are none.
+func (g *Group) probe() {
+	for pause := firstProbe; ; pause = min(2*pause, lastProbe) {
+		select {
+		case <-time.After(pause - rand.N(pause/4)):
+		case <-g.ctx.Done():
+			return
+		}
+		lacking := g.toProbe()
+		if len(lacking) == 0 {
+			return
+		}
+		task.Each(len(lacking), func(i int) { g.Check(g.ctx, lacking[i]) })
+	}
+}
+
+// toProbe returns the peers that lack the group. If there are none, probe must end.
+func (g *Group) toProbe() (lacking []*Peer) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, p := range g.set.View().Others {
+		if g.lacking[p.state] {
+			lacking = append(lacking, p)
+		}
+	}
+	g.probing = len(lacking) > 0
+	return lacking
+}
+
+// Check asks a peer whether it has the group. The next View shows the answer, if there is one.
+func (g *Group) Check(ctx context.Context, p *Peer) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeouts[isDown])
+	defer cancel()
+	_, _ = p.AskAnyway(ctx, HeldRequest(g.name, "", 0)) // without a reply, what is known stays
+}
