@@ -20,6 +20,7 @@ type meta struct {
 	value   bool     // the value is wanted
 	touch   bool     // there is an expiry time
 	expires expiry
+	created expiry // of ma: that of a number that it creates
 	mode    byte // of ms and ma: the first byte of the flag M, in upper case
 	update  node.Update
 }
@@ -101,9 +102,7 @@ func (m *meta) parseFlag(letter byte, token []byte) (wrong string) {
 		m.touch = true
 		m.expires, ok = parseExpiry(token)
 	case 'N':
-		var created expiry
-		created, ok = parseExpiry(token)
-		m.update.Create, m.update.TTL = true, created.ttl
+		m.created, ok = parseExpiry(token)
 	default:
 		ok = m.parseNumber(letter, token)
 	}
@@ -310,8 +309,15 @@ func (c *conn) metaCount(args [][]byte) {
 	if !m.has('D') {
 		m.update.Delta = 1
 	}
+	if m.has('N') && !m.created.past {
+		m.update.Create, m.update.TTL = true, m.created.ttl
+	}
 	item, err := c.change(m.key, m.update)
-	if err == nil && m.touch {
+	switch {
+	case errors.Is(err, node.ErrNotFound) && m.created.past && m.update.CAS == 0:
+		// The number would have expired at once, so only the reply has it.
+		item, err = node.Item{Data: strconv.AppendUint(nil, m.update.Initial, 10)}, nil
+	case err == nil && m.touch:
 		err = c.expireCounted(&m, &item)
 	}
 	c.countHit(hitsOf(op), err)

@@ -108,3 +108,10 @@ func TestACommandDoesNotMixWithTheWriteOfAnotherClient(t *testing.T) {
 		}
 	}
 }
+
+func TestANumberThatIsCreatedWithAPastTimeIsNotStored(t *testing.T) {
+	_, addr := start(t, memcached.Config{Cache: newCache()})
+	c := dial(t, addr)
+	c.wants("ma n N-1 J5 v\r\nmg n v\r\n", "VA 1\r\n5\r\nEN\r\n")
+	c.wants("set n 0 0 1\r\n7\r\nma n N-1 J5 v\r\nmg n v\r\n", "STORED\r\nVA 1\r\n8\r\nVA 1\r\n8\r\n")
+}
