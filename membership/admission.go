@@ -17,7 +17,7 @@ import (
 
 // Members keep sending to the address of one that has failed. By then, a member of another cluster
 // may have that address, with the same label, key and name. So everything that a member sends says
-// for whom it is, in a gossipnet.Envelope. Only a push-pull with a seed is for whoever is there.
+// for whom it is, in a gossipnet.Envelope. Only a push-pull with a seed is for any process.
 //
 // A member admits what is for its process, or comes from its cluster:
 //
@@ -39,7 +39,7 @@ const seedlessAfter = time.Second
 // These names in a memberlist.Address say whom a push-pull is for. No member has them, because they
 // are control characters.
 const (
-	anyMember   = "\x00" // whoever is at the address: no envelope is sent
+	anyMember   = "\x00" // any process at the address: no envelope is sent
 	knownMember = "\x01" // the member that was last announced there
 	thisMember  = "\x02" // this very process, whose cluster ID may change while the stream is sent
 )

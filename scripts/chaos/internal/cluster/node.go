@@ -59,7 +59,7 @@ type Node struct {
 	serving context.Context    // ends when the process is killed or stopped
 	cancel  context.CancelFunc // ends serving
 
-	// memcached is made anew with serving, so that it has no connections to an earlier process.
+	// memcached is new for each process, so that it has no connections to an earlier one.
 	memcached *memcache.Client
 }
 
