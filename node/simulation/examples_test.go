@@ -97,7 +97,24 @@ func TestTheModelTellsWhetherCallsAreLinearizable(t *testing.T) {
 		"a write keeps the CAS number":  {[]*operation{getCall(3, 4, "1", 7), updateCall(5, 6, increment, "2", 7)}, sameCAS},
 	} {
 		t.Run(name, func(t *testing.T) {
-			wantError(t, checkOrder(append(c.calls, setCall(1, 2, "1")), mostSteps), c.want)
+			wantError(t, checkOrder(append(c.calls, setCall(1, 2, "1")), false, mostSteps), c.want)
+		})
+	}
+}
+
+func TestAnEvictionExplainsAMissingKeyButNoOldValue(t *testing.T) {
+	add := node.Update{Op: node.Add, Data: []byte("b")}
+	for name, c := range map[string]struct {
+		calls []*operation
+		want  string
+	}{
+		"one member has evicted the key":    {[]*operation{getCall(3, 4, "", 0), getCall(5, 6, "1", 0)}, ""},
+		"the owner has evicted the key":     {[]*operation{updateCall(3, 4, add, "b", 7)}, ""},
+		"a replica serves what was before":  {[]*operation{updateCall(3, 4, add, "b", 7), getCall(5, 6, "1", 0)}, "no order"},
+		"a value is back after its removal": {[]*operation{getCall(3, 4, "", 0), removeCall(5, 6), getCall(7, 8, "1", 0)}, "no order"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			wantError(t, checkOrder(append(c.calls, setCall(1, 2, "1")), true, mostSteps), c.want)
 		})
 	}
 }
@@ -107,8 +124,8 @@ func TestACheckThatRunsOutOfStepsIsAFinding(t *testing.T) {
 	for i := range int64(8) {
 		history = append(history, setCall(1+i, 50+i, fmt.Sprint(1+i)))
 	}
-	wantError(t, checkOrder(history, mostSteps), "")
-	wantError(t, checkOrder(history, 100), "too few steps")
+	wantError(t, checkOrder(history, false, mostSteps), "")
+	wantError(t, checkOrder(history, false, 100), "too few steps")
 }
 
 func TestTheModelTellsWhetherWritesTookEffectOnce(t *testing.T) {

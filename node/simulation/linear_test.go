@@ -144,6 +144,16 @@ func (m keyModel) step(c content, o *operation) []content {
 	return next
 }
 
+// stepEvicted is step for a call that has not found the key, because a member has evicted it.
+// Others may still hold it, until it is written.
+func (m keyModel) stepEvicted(c content, o *operation) []content {
+	next := m.step(content{}, o)
+	if !o.writes() && len(next) > 0 {
+		return []content{c}
+	}
+	return next
+}
+
 // read is the step of a Get. The TTL is not compared, because a copy has a shorter one.
 func (m keyModel) read(c, got content) []content {
 	switch {
@@ -248,8 +258,8 @@ func span(o *operation, history []*operation) (first, last int64) {
 }
 
 // checkOrder returns an error if the calls of a key are not linearizable, or if the check takes
-// more steps than it has. The key is missing at first.
-func checkOrder(history []*operation, steps int) error {
+// more steps than it has. The key is missing at first. evicts says that members may evict it.
+func checkOrder(history []*operation, evicts bool, steps int) error {
 	m, err := newKeyModel(history)
 	if err != nil {
 		return err
@@ -271,8 +281,14 @@ func checkOrder(history []*operation, steps int) error {
 			}
 			o := input.(*operation)
 			reached = max(reached, o.round)
-			for _, c := range m.step(state.(content), o) {
+			held := state.(content)
+			for _, c := range m.step(held, o) {
 				next = append(next, c)
+			}
+			if evicts && held.found {
+				for _, c := range m.stepEvicted(held, o) {
+					next = append(next, c)
+				}
 			}
 			return next
 		},

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -97,6 +98,23 @@ func (c *caller) callAny() {
 	default:
 		c.update(key, c.newUpdate(node.Put+node.UpdateOp(c.random.IntN(len(updateNames))), 0))
 	}
+}
+
+// fill sets other keys, at once. They take up to twice the memory of a member.
+func (c *caller) fill() {
+	if !c.chooseAny() {
+		return
+	}
+	var calls sync.WaitGroup
+	for range c.random.IntN(2 * fullBytes / len(padding)) {
+		key := fmt.Sprintf("other/%d", c.g.counter.Add(1))
+		calls.Go(func() {
+			c.do(operation{what: "Set of " + key, effect: sets}, func(ctx context.Context) error {
+				return c.made.Set(ctx, key, node.Value{Data: []byte(padding)})
+			})
+		})
+	}
+	calls.Wait()
 }
 
 // newData returns data that no other call has: a number, a short text or a long one. See shorten.

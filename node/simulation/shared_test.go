@@ -23,6 +23,7 @@ import (
 const (
 	sharedGroups = 2
 	rounds       = 60
+	fullBytes    = 1 << 20 // MaxBytes of a full group
 )
 
 // sharedKeys are the keys of each group. Callers prefer the first ones.
@@ -34,6 +35,7 @@ type sharedGroup struct {
 	index   int
 	cfg     node.GroupConfig
 	partial bool // only some members have it
+	full    bool // other keys push the shared ones out of the members' memory
 
 	counter atomic.Int64 // numbers the beginnings and ends of calls, and makes values unique
 
@@ -56,7 +58,8 @@ func newSharedGroup(index int, random *rand.Rand) *sharedGroup {
 }
 
 func (g *sharedGroup) String() string {
-	return fmt.Sprintf("group %s: %d replicas, hot TTL %v, only on some members %v", g.name, g.cfg.Replicas, g.cfg.HotTTL, g.partial)
+	return fmt.Sprintf("group %s: %d replicas, hot TTL %v, only on some members %v, full %v",
+		g.name, g.cfg.Replicas, g.cfg.HotTTL, g.partial, g.full)
 }
 
 // runShared runs the part of a history in which callers share keys.
@@ -65,6 +68,9 @@ func (s *simulation) runShared() {
 	stopMute := s.openMuteHost()
 	for i := range sharedGroups {
 		s.shared = append(s.shared, newSharedGroup(i, random))
+	}
+	if g := s.shared[0]; s.random(304).IntN(3) == 0 {
+		g.full, g.cfg.MaxBytes = true, fullBytes
 	}
 	s.begin(s.unevenDelay([]time.Duration{0, 2, 20, 60}[random.IntN(4)] * time.Millisecond))
 	if random.IntN(4) == 0 {
@@ -152,6 +158,10 @@ func (s *simulation) playRound(random *rand.Rand, g *sharedGroup) {
 			}
 		})
 	}
+	if g.full {
+		c := caller{s: s, g: g, random: fork(random), patience: patience}
+		callers.Go(c.fill)
+	}
 	callers.Wait()
 	g.awaitFailed()
 	for _, m := range s.having(g) {
@@ -205,7 +215,7 @@ func (g *sharedGroup) casOf(key string) uint64 {
 func (s *simulation) judgeOrder() {
 	for _, g := range s.shared {
 		for _, key := range sharedKeys {
-			if err := checkOrder(g.calls[key], mostSteps); err != nil {
+			if err := checkOrder(g.calls[key], g.full, mostSteps); err != nil {
 				s.broken("%s %q, seed %d: %v", g.name, key, s.seed, err)
 				return
 			}
