@@ -36,7 +36,8 @@
 //
 // # Locks
 //
-// A flight shard's lock is taken before those of package lru, and after intake.mu of package
-// handoff or holds.mu of package order. The locks of gap.Tracker and task.Group may be taken while
-// any other lock is held. No lock is held while a Loader runs or a peer is asked.
+// Locks that are held together are taken in this order: intake.mu of package handoff or holds.mu of
+// package order, the lock of a flight shard, removals.mu and unscanned.mu of package flight, and
+// those of package lru. The lock of task.Group may be taken while any other one is held. No lock is
+// held while a Loader runs or a peer is asked.
 package node

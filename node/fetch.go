@@ -65,6 +65,11 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 	g.loadHere(ctx, until, hash, key, lru.Hot, peers.Without(g.previousOwners(v, hash), holders), out)
 }
 
+// fetchFrom returns the members that a fetch asks for the keys with hash, one after the other.
+func (g *Group) fetchFrom(v *peers.View, hash uint64) []*peers.Peer {
+	return v.Holders(hash, max(fetchAttempts, g.cfg.Replicas))
+}
+
 // isLate reports whether the rest of a fetch's time is needed to load the key here.
 func (g *Group) isLate(until time.Time) bool { return time.Until(until) <= g.cfg.LoadTimeout/2 }
 

@@ -199,11 +199,6 @@ func (l *multiGet) askNext(ctx context.Context, until time.Time, b *batch) {
 	})
 }
 
-// fetchFrom returns the members that a fetch asks for the keys with hash, one after the other.
-func (g *Group) fetchFrom(v *peers.View, hash uint64) []*peers.Peer {
-	return v.Holders(hash, max(fetchAttempts, g.cfg.Replicas))
-}
-
 // loadBatch loads the keys of a batch on this node, because their owners do not answer.
 func (l *multiGet) loadBatch(ctx context.Context, until time.Time, b *batch) {
 	defer l.abandon(b)
