@@ -63,12 +63,11 @@ func (g *Group) write(ctx context.Context, key string, c *transport.Change, pati
 
 // writeError turns an error of packages order and broadcast into one of this package.
 func (g *Group) writeError(err error) error {
-	var refused *order.Refusal
-	var missed *order.UnreachableError
-	switch {
-	case errors.As(err, &refused):
+	if refused, ok := errors.AsType[*order.Refusal](err); ok {
 		return errorOf(transport.Response{Code: refused.Code, Text: refused.Text})
-	case errors.As(err, &missed): // ErrClosed alone would say that the write was not made
+	}
+	if missed, ok := errors.AsType[*order.UnreachableError](err); ok {
+		// ErrClosed alone would say that the write was not made.
 		return &UnreachableError{Members: missed.Members, Err: cmp.Or(g.closed(), missed.Err)}
 	}
 	return err
