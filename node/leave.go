@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // farewell is how the time to leave is divided: one part in farewell is kept for the end, when the
@@ -79,7 +81,20 @@ func (n *Node) handOffAll(ctx context.Context) error {
 	end, _ := ctx.Deadline()
 	ctx, cancel := context.WithDeadline(ctx, end.Add(-time.Until(end)/farewell))
 	defer cancel()
+	n.findNewHolders(ctx)
 	return n.handoff.Leave(ctx)
+}
+
+// findHoldersWithin bounds findNewHolders, so that a silent member leaves time to hand over.
+const findHoldersWithin = time.Second
+
+// findNewHolders asks the members that lacked a group whether they have made it since. They may be
+// the only ones that can take its entries.
+func (n *Node) findNewHolders(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, findHoldersWithin)
+	defer cancel()
+	groups := n.groups.all()
+	task.Each(len(groups), func(i int) { groups[i].members.CheckLacking(ctx) })
 }
 
 // seal drops everything that the node holds, and makes it store nothing from now on.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -156,25 +157,26 @@ func (g *Group) probe() {
 		case <-g.ctx.Done():
 			return
 		}
-		lacking := g.toProbe()
-		if len(lacking) == 0 {
+		if !g.goesOnProbing() {
 			return
 		}
-		task.Each(len(lacking), func(i int) { g.Check(g.ctx, lacking[i]) })
+		g.CheckLacking(g.ctx)
 	}
 }
 
-// toProbe returns the peers that lack the group. If there are none, probe must end.
-func (g *Group) toProbe() (lacking []*Peer) {
+// goesOnProbing reports whether any peer lacks the group. If none does, probe must end.
+func (g *Group) goesOnProbing() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, p := range g.set.View().Others {
-		if g.lacking[p.state] {
-			lacking = append(lacking, p)
-		}
-	}
-	g.probing = len(lacking) > 0
-	return lacking
+	g.probing = slices.ContainsFunc(g.set.View().Others, func(p *Peer) bool { return g.lacking[p.state] })
+	return g.probing
+}
+
+// CheckLacking is Check for all peers that lack the group, as far as is known.
+func (g *Group) CheckLacking(ctx context.Context) {
+	v := g.View()
+	lacking := slices.DeleteFunc(slices.Clone(v.Others), func(p *Peer) bool { return !v.Lacks(p) })
+	task.Each(len(lacking), func(i int) { g.Check(ctx, lacking[i]) })
 }
 
 // Check asks a peer whether it has the group. The next View shows the answer, if there is one.
