@@ -225,12 +225,11 @@ func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind
 		// Nobody could confirm anything. The newest copy that any member holds is still better than
 		// none. It may be at a member that only seems to be dead, because its gossip is lost.
 		if _, held := g.store.Get(key); held || len(holders) > 0 || len(v.RecentlyFailed()) > 0 {
-			a, ok := g.newestCopy(ctx, hash, key)
-			if ok {
+			if a, ok := g.newestCopy(ctx, hash, key); ok {
 				return flight.Outcome{Answer: a}, true
 			}
-			minVersion = max(minVersion, a.Version) // this write was noted just now
 		}
+		// A member that was told of a write cannot tell whether that was a Set or a Remove.
 		if g.flights.MinVersion(hash, key) == minVersion {
 			break
 		}

@@ -21,6 +21,9 @@ import (
 // because simulated time stands still during the check.
 const mostSteps = 1_000_000
 
+// lifeOfCopy stands for any TTL that is much shorter than an hour.
+const lifeOfCopy = time.Second
+
 // content is what a key holds. The zero value is a missing key.
 type content struct {
 	found bool
@@ -39,7 +42,7 @@ func (c content) String() string {
 		text += fmt.Sprintf(" flags %d cas %d", c.flags, c.cas)
 	}
 	if c.ttl != 0 {
-		text += fmt.Sprintf(" TTL %.0fh", c.ttl.Hours())
+		text += fmt.Sprintf(" TTL %v", c.ttl)
 	}
 	return text
 }
@@ -144,14 +147,18 @@ func (m keyModel) step(c content, o *operation) []content {
 	return next
 }
 
-// stepEvicted is step for a call that has not found the key, because a member has evicted it.
-// Others may still hold it, until it is written.
+// stepEvicted is step for a call at a member that has evicted the key. Others may still hold it,
+// until it is written. An update may find a copy there, and its result then expires with that.
 func (m keyModel) stepEvicted(c content, o *operation) []content {
 	next := m.step(content{}, o)
-	if !o.writes() && len(next) > 0 {
+	switch {
+	case o.writes():
+		c.ttl = lifeOfCopy
+		return append(next, m.step(c, o)...)
+	case len(next) > 0:
 		return []content{c}
 	}
-	return next
+	return nil
 }
 
 // read is the step of a Get. The TTL is not compared, because a copy has a shorter one.

@@ -24,7 +24,11 @@ func shorten(data []byte) string { return strings.ReplaceAll(string(data), paddi
 func lengthen(data []byte) []byte { return []byte(strings.ReplaceAll(string(data), "*", padding)) }
 
 func contentOf(item node.Item) content {
-	return content{found: true, data: shorten(item.Data), flags: item.Flags, ttl: item.TTL.Round(time.Hour), cas: item.CAS}
+	c := content{found: true, data: shorten(item.Data), flags: item.Flags, ttl: item.TTL.Round(time.Hour), cas: item.CAS}
+	if item.TTL > 0 && c.ttl == 0 {
+		c.ttl = lifeOfCopy
+	}
+	return c
 }
 
 var updateNames = map[node.UpdateOp]string{

@@ -30,8 +30,8 @@ const mostSeconds = 170
 // seed does may change with the simulation, so each fault has a test of its own in package node,
 // too.
 var failedOnce = map[string][]uint64{
-	"no value older than a confirmed write": {4408},
-	"a value is found until it expires":     {9600289},
+	"no value older than a confirmed write": {4408, 1798272503039},
+	"a value is found until it expires":     {9600289, 5008},
 }
 
 // TestHistories runs random histories of clusters and checks each answer against the promises.
