@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership/simnet"
@@ -343,5 +344,39 @@ func TestAFormerOwnerFindsWhatWasSetWhileAnotherMemberJoined(t *testing.T) {
 		nodes[0].Peers().Forget("third", false)
 		mustSet(t, groups[1], key, "new")
 		mustGet(t, groups[0], key, "new")
+	})
+}
+
+func TestASlowSetGivesNoValueToAMemberThatStartsAfterItsRemoval(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, cfg := s.start(4), node.GroupConfig{Replicas: 4}
+		groups := nodetest.Group(t, nodes, "scores", cfg)
+		time.Sleep(time.Minute) // members forward no writes any more
+		if err := nodes[3].Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.WaitAgreed(t, nodes[:3]...)
+		key := ownedBy(nodes[0], "scores", 1)[0]
+		mustSet(t, groups[0], key, "first")
+		remover := 1 // it must not be the second holder, whose connection to the owner is slow
+		if nodes[0].Owners("scores", key, 2)[1].Name == nodes[1].Self().Name {
+			remover = 2
+		}
+		time.Sleep(time.Millisecond) // no other message is on its way
+		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: 400 * time.Millisecond} })
+		var set sync.WaitGroup
+		set.Go(func() { mustSet(t, groups[0], key, "removed") })
+		synctest.Wait() // only the Set's first message is slow
+		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{} })
+		if err := groups[remover].RemovePrefix(t.Context(), key); err != nil {
+			t.Fatal(err)
+		}
+		back := s.node(nodes[3].Self().Name)
+		g := nodetest.Group(t, []*node.Node{back}, "scores", cfg)[0]
+		if err := back.Join(t.Context(), nodes[2].Self().GossipAddr); err != nil {
+			t.Fatal(err)
+		}
+		set.Wait()
+		mustMiss(t, g, key)
 	})
 }

@@ -2,9 +2,11 @@ package node_test
 
 import (
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -53,6 +55,44 @@ func TestAMemberThatMakesAGroupLateTakesItsKeysOverAndLosesNone(t *testing.T) {
 		}
 		last := groups[len(groups)-1]
 		waitFor(t, "the last one has got keys without asking", func() bool { return last.Stats().Owned.Entries > 0 })
+	})
+}
+
+func TestALeavingMemberHandsOverToOneThatHasJustMadeTheGroup(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, keys := s.start(2), testKeys(20)
+		first := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})[0]
+		for _, key := range keys {
+			mustSet(t, first, key, "v")
+		}
+		time.Sleep(time.Minute) // by now, the first member seldom asks the second one
+		second := nodetest.Group(t, nodes[1:], "scores", node.GroupConfig{})[0]
+		if err := nodes[0].Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for _, key := range keys {
+			mustGet(t, second, key, "v")
+		}
+	})
+}
+
+func TestARemovalTakesEffectOnceThoughAMemberMakesTheGroupMeanwhile(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		g := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})[0]
+		mustSet(t, g, "k", "7")
+		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: 50 * time.Millisecond} })
+		var calls sync.WaitGroup
+		calls.Go(func() {
+			if err := g.RemovePrefix(t.Context(), "k"); err != nil {
+				t.Error(err)
+			}
+		})
+		time.Sleep(75 * time.Millisecond) // the other member has answered that it lacks the group
+		nodetest.Group(t, nodes[1:], "scores", node.GroupConfig{})
+		created := mustUpdate(t, g, "k", count(1))
+		calls.Wait()
+		mustGet(t, g, "k", string(created.Data))
 	})
 }
 

@@ -115,11 +115,13 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 // tellOthers makes all members forget a key that have not been told. These include members that
 // joined after v, and members that failed lately. It returns the highest version in a reply.
 func (g *Group) tellOthers(ctx context.Context, v *peers.View, told []*peers.Peer, applied transport.Request) (newest uint64, err error) {
-	send := func(p *peers.Peer) (uint64, error) { return g.sendToOther(ctx, v, p, applied) }
-	newest, err = sendEach(peers.Without(v.Everyone(), told), send)
+	newest, err = sendEach(peers.Without(v.Everyone(), told), func(p *peers.Peer) (uint64, error) {
+		return g.sendToOther(ctx, v, p, applied)
+	})
 	g.notifyFailed(ctx, applied)
-	// A new member may have fetched the key from one that did not have the write yet.
-	newer, missed := sendEach(g.joinedSince(v), send)
+	// A new member may have fetched the key from one that did not have the write yet. It must not
+	// get the value: a later write may have ended before it joined, and it would not know.
+	newer, missed := sendEach(g.joinedSince(v), func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, removalFor(&applied)) })
 	return max(newest, newer), order.Merge(err, missed)
 }
 

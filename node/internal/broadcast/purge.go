@@ -70,6 +70,9 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, e
 
 // hold has members hold back the writes of the keys with a prefix. It returns those that do. The
 // clock observes the version in each reply.
+//
+// A member that lacks the group counts too. If it makes the group meanwhile, it has nothing from
+// before the removal, and orders no write until that is over.
 func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
 	g.Order.Hold(prefix, id)
 	holding = []*peers.Peer{nil}
@@ -81,7 +84,7 @@ func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint6
 		})
 		mu.Lock()
 		defer mu.Unlock()
-		if err == nil && resp.Code == transport.OK {
+		if err == nil && (resp.Code == transport.OK || resp.Code == transport.UnknownGroup) {
 			holding = append(holding, v.Others[i])
 		}
 	})
