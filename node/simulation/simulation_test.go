@@ -30,7 +30,7 @@ const mostSeconds = 170
 // seed does may change with the simulation, so each fault has a test of its own in package node,
 // too.
 var failedOnce = map[string][]uint64{
-	"no value older than a confirmed write": {4408, 1798272503039},
+	"no value older than a confirmed write": {4408, 1798272503039, 7413},
 	"a value is found until it expires":     {9600289, 5008},
 }
 

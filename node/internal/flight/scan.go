@@ -81,6 +81,12 @@ func (t *Table) IsRemoved(key string, version uint64) bool {
 	return false
 }
 
+// WasRemoved is IsRemoved for an entry that was read from the store a while ago. It stays true
+// after the scan, for as long as the removal is remembered.
+func (t *Table) WasRemoved(key string, version uint64) bool {
+	return version < t.removals.versionOf(key)
+}
+
 // MayBeRemoved is a quick check that is false if IsRemoved is false for all keys.
 func (t *Table) MayBeRemoved(version uint64) bool {
 	s := t.removals.unscanned.snapshot.Load()

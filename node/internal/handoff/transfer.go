@@ -169,8 +169,11 @@ func (t *transfer) sendToSuccessors(ctx context.Context, h held) bool {
 	return given
 }
 
-// send sends an entry to a peer, and reports whether the peer has it now, or something newer.
+// send sends an entry to a peer, and reports whether the peer has it now, or need not have it.
 func (g *Group) send(ctx context.Context, p *peers.Peer, h held) bool {
+	if g.Flights.WasRemoved(h.key, h.entry.Version) { // a peer that joined later would not know
+		return true
+	}
 	ttl, fresh := g.remaining(h)
 	if !fresh {
 		return false
