@@ -41,6 +41,9 @@ func TestARemovalByPrefixIsAWriteOfItsKeys(t *testing.T) {
 		if g.MayBeRemoved(old) {
 			t.Error("hits still look for removals after the scan")
 		}
+		if !g.WasRemoved("kept", old) || g.WasRemoved("other", old) || g.WasRemoved("kept", version) {
+			t.Error("after the scan, not exactly the old entries with the prefix count as removed")
+		}
 		if g.Accepts(hash, "kept", old) || !g.Accepts(hash, "other", old) || g.CompleteSince(hash, "kept") != version {
 			t.Error("what others hold is not judged by the removal")
 		}
