@@ -21,7 +21,7 @@ type meta struct {
 	touch   bool     // there is an expiry time
 	expires expiry
 	created expiry // of ma: that of a number that it creates
-	mode    byte // of ms and ma: the first byte of the flag M, in upper case
+	mode    byte   // of ms and ma: the first byte of the flag M, in upper case
 	update  node.Update
 }
 
