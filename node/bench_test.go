@@ -141,9 +141,16 @@ func TestAGetFromAPeerAllocatesLittle(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if n := testing.AllocsPerRun(1000, get); n > 2 { // two, if a pool has been emptied
-		t.Errorf("%v allocations", n)
+	// The count includes gossip, and what the nodes do just after their start. So the least counts.
+	var counts []float64
+	for range 10 {
+		n := testing.AllocsPerRun(1000, get)
+		if n <= 2 { // two, if a pool has been emptied
+			return
+		}
+		counts = append(counts, n)
 	}
+	t.Errorf("%v allocations", counts)
 }
 
 // BenchmarkUpdate changes keys of this node and of another one, beside an ordinary Set.
