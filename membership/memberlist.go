@@ -85,10 +85,28 @@ func (p Profile) applyTo(l *memberlist.Config) {
 type gossipLog struct {
 	log    *boundedLog
 	silent atomic.Bool // set at Close, after which a timer of memberlist may still log
+
+	// suspected is when this member last heard that another one took it for dead, or nearly so.
+	// memberlist tells that only in its log.
+	suspected atomic.Pointer[time.Time]
+}
+
+// Suspected returns when this member last heard that another one suspected it, or took it for dead.
+// It is zero if that has never happened.
+func (c *Cluster) Suspected() time.Time {
+	if at := c.gossipLog.suspected.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
 }
 
 // Write logs one line. memberlist may hold its lock.
 func (g *gossipLog) Write(line []byte) (int, error) {
+	for _, refutation := range []string{"[WARN] memberlist: Refuting a suspect", "[WARN] memberlist: Refuting a dead"} {
+		if bytes.HasPrefix(line, []byte(refutation)) {
+			g.suspected.Store(new(time.Now()))
+		}
+	}
 	if !g.silent.Load() {
 		text := printable(string(line), maxLoggedError)
 		g.log.line(zerolog.DebugLevel, "memberlist", manyLines, func(e *zerolog.Event) { e.Str("gossip", text).Msg("memberlist") })
