@@ -288,18 +288,6 @@ func (s *Set) ChangeKeys(change func() error, give func(*transport.Client)) (ok 
 	return true, nil
 }
 
-// ClientOf returns the client for a member: the peer's, if the member is one, or a new one. Call
-// done after use.
-func (s *Set) ClientOf(m membership.Member) (client *transport.Client, done func()) {
-	if p := s.View().Find(m.Name); p != nil && p.boot == m.Boot && p.HTTPAddr == m.HTTPAddr {
-		return p.client, func() {}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	client = s.cfg.Connect(memberOf(m), processOf(m), s.static)
-	return client, client.Close
-}
-
 // AuthVersion returns the AuthVersion of a member, and false if the member is not known or was set
 // by hand.
 func (s *Set) AuthVersion(member string) (uint32, bool) {
