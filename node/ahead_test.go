@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -76,10 +77,8 @@ func (c crossing) test(t *testing.T, s simulation) {
 		},
 	})
 	key := ownedInOrder(nodes, "scores")
-	if err := groups[2].Remove(t.Context(), key); err != nil { // the members agree on the ring
-		t.Fatal(err)
-	}
 	nodes[1].Peers().Disturb(nodes[1].Self().Name)
+	synctest.Wait() // it asks the others to confirm, which would tell them its clock
 	nodes[1].Clock().Observe(uint64(time.Now().Add(clockAhead).UnixNano()))
 	mustGet(t, groups[1], key, "old")
 

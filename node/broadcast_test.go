@@ -14,7 +14,6 @@ import (
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // removeAt starts three nodes that have all got a key that the third one owns. It calls forget,
@@ -261,25 +260,6 @@ func TestANodeThatHasMetOthersAsksThemWhoeverReachesIt(t *testing.T) {
 		}
 		if n := o.calls.Load(); n > int64(len(keys)) {
 			t.Errorf("%d loads of %d keys", n, len(keys))
-		}
-	})
-}
-
-// If the owner did not answer in time, the writer keeps the value and hands it over a moment later.
-// Until then, the only value that the owner has is the old one.
-func TestAnOutdatedValueIsReplacedRatherThanForgotten(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-		key := ownedInOrder(nodes, "scores")
-		mustSet(t, groups[0], key, "old")
-		time.Sleep(5 * time.Minute) // so that the owner asks nobody for what it held before the others joined
-		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: time.Millisecond} })
-		version := nodes[2].Clock().NowWrite()
-		s.send(nodes[2].Self().HTTPAddr, transport.Request{Op: transport.Set, Key: key, Version: version})
-		s.send(nodes[1].Self().HTTPAddr, transport.Request{Op: transport.Remove, Key: key, Version: version})
-		for _, i := range []int{1, 0, 2} {
-			mustGet(t, groups[i], key, "sent")
 		}
 	})
 }

@@ -39,31 +39,6 @@ func TestAClosedGroupRefusesEverything(t *testing.T) {
 	})
 }
 
-// Others may have written the group's keys while this node had no such group. If it claimed to know
-// of no write, they would take outdated entries for confirmed.
-func TestAGroupThatIsMadeAgainDoesNotKnowEarlierWrites(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
-		time.Sleep(time.Second)
-		before := time.Now()
-		if !groups[1].KnowsWritesSince("Tom", before) {
-			t.Error("it does not know the writes that it was told of")
-		}
-		if err := groups[1].Close(); err != nil {
-			t.Fatal(err)
-		}
-		if err := groups[0].Remove(t.Context(), "Tom"); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(time.Second)
-		again := nodetest.Group(t, nodes[1:], "scores", node.GroupConfig{Load: echo().load})[0]
-		if again.KnowsWritesSince("Tom", before) {
-			t.Error("it claims to know writes that it was not told of")
-		}
-	})
-}
-
 func TestTheNextOwnersAnswerForAClosedGroup(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)

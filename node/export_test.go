@@ -2,14 +2,13 @@ package node
 
 import (
 	"context"
-	"time"
 
 	"github.com/p2pcache/p2pcache/membership"
-	"github.com/p2pcache/p2pcache/node/internal/gap"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 // Machine returns the machine that nodes run on.
@@ -21,7 +20,7 @@ func (c *ClientConfig) Machine() *machine.Machine { return &c.machine }
 // The parts of a node, which tests disturb.
 
 func (n *Node) Peers() *peers.Set            { return &n.peers }
-func (n *Node) Gap() *gap.Tracker            { return &n.gap }
+func (n *Node) Tenure() *tenure.Node         { return &n.tenure }
 func (n *Node) Clock() *hlc.Clock            { return &n.clock }
 func (n *Node) Handoff() *handoff.Manager    { return &n.handoff }
 func (n *Node) Cluster() *membership.Cluster { return n.cluster }
@@ -42,12 +41,6 @@ func (g *Group) Peek(member, key string) bool {
 
 // InvalidateHere has this member alone hear of a write.
 func (g *Group) InvalidateHere(key string) { g.local.Remove(g.space.Hash(key), key, 0) }
-
-// KnowsWritesSince reports whether n knows all writes of a key since a time.
-func (g *Group) KnowsWritesSince(key string, since time.Time) bool {
-	v := g.knowsWritesSince(g.space.Hash(key), key)
-	return v != 0 && v <= uint64(since.UnixNano())
-}
 
 // OwnAddress is ownAddress.
 var OwnAddress = ownAddress

@@ -87,7 +87,7 @@ func (g *Group) fetchAt(ctx context.Context, now, until time.Time, hash uint64, 
 			g.takeReply(hash, &resp, out)
 			return true
 		}
-		if g.fetched(holders[0], hash, key, &resp, err, out) {
+		if g.fetched(hash, key, &resp, err, out) {
 			return true
 		}
 		now, known = time.Time{}, g.flights.MinVersion(hash, key)
@@ -145,36 +145,15 @@ func (n *Node) traceParent(ctx context.Context) string {
 // fetched turns a peer's reply into an outcome. It returns false if another member should be asked:
 // the peer has no answer, or only one that is older than a write that this node knows of. Then out
 // stays as it is.
-func (g *Group) fetched(p *peers.Peer, hash uint64, key string, resp *transport.Response, err error, out *flight.Outcome) bool {
+func (g *Group) fetched(hash uint64, key string, resp *transport.Response, err error, out *flight.Outcome) bool {
 	switch {
 	case err != nil || !isFinal(resp.Code):
 		return false
-	case (resp.Code == transport.OK || resp.Code == transport.NotFound && resp.Version > 0) && !g.acceptOrRepair(p, hash, key, resp.Version):
+	case (resp.Code == transport.OK || resp.Code == transport.NotFound && resp.Version > 0) && !g.flights.Accepts(hash, key, resp.Version):
 		return false
 	}
 	g.takeReply(hash, resp, out)
 	return true
-}
-
-// acceptOrRepair reports whether the version that a peer holds of a key can be the current one. If
-// not, a write may have missed the peer, and acceptOrRepair makes up for it, in the background.
-func (g *Group) acceptOrRepair(p *peers.Peer, hash uint64, key string, version uint64) bool {
-	if g.flights.Accepts(hash, key, version) {
-		return true
-	}
-	missed := transport.Request{Op: transport.Remove, Group: g.name, Key: key, Version: g.flights.MinVersion(hash, key), Peer: true}
-	p.Repair(func(ctx context.Context) {
-		// Without an origin, the peer gets the new value if any member holds it. The peer may own
-		// the key, and the value may not have been handed over to it yet.
-		if g.cfg.Load == nil {
-			if a, ok := g.newestCopy(ctx, hash, key); ok {
-				missed.Op, missed.Value, missed.Version = transport.Set, a.Data, a.Version
-				missed.TTL, missed.Flags, missed.Touched = a.TTL, a.Flags, a.Touched
-			}
-		}
-		g.broadcast.Repair(ctx, p, missed)
-	})
-	return false
 }
 
 // takeReply turns a final reply into an outcome.
@@ -265,5 +244,5 @@ func (g *Group) askCopy(ctx context.Context, hash uint64, r *transport.Request, 
 	held := peers.HeldRequest(r.Group, r.Key, r.MaxReply)
 	held.Until = r.Until
 	resp, err := next.Ask(ctx, held)
-	return resp, err == nil && resp.Code == transport.OK && g.acceptOrRepair(next, hash, r.Key, resp.Version)
+	return resp, err == nil && resp.Code == transport.OK && g.flights.Accepts(hash, r.Key, resp.Version)
 }

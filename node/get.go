@@ -42,12 +42,12 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 	return valueOf(&a), nil
 }
 
-// isTrustedValue reports whether an entry is a value that this node owns and need not revalidate.
+// isTrustedValue reports whether an entry is a value that this node owns and does not hide.
 //
 // If it also needsNoRefresh, it is returned as it is, without serveHit. Most hits are of this kind.
 // The two functions are apart so that both are inlined: a call makes such a hit 7 % slower.
 func (g *Group) isTrustedValue(e *lru.Entry) bool {
-	return e.Kind == lru.Owned && !e.Absent && g.node.gap.Trusts(e.Version) && !g.flights.MayBeRemoved(e.Version)
+	return e.Kind == lru.Owned && !e.Absent && g.node.tenure.Trusts(e.Version) && !g.flights.MayBeRemoved(e.Version)
 }
 
 // needsNoRefresh reports whether an owned entry is certainly neither stale nor due for a refresh.
@@ -77,8 +77,8 @@ func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry,
 	return err
 }
 
-// serveHit answers with an entry of the store, and reports whether it could. An entry that needs
-// revalidation is a miss. For one that is due for a refresh, see hitDue.
+// serveHit answers with an entry of the store, and reports whether it could. A hidden entry is a
+// miss. For one that is due for a refresh, see hitDue.
 func (g *Group) serveHit(key string, e *lru.Entry, a *flight.Answer) bool {
 	return g.answerIfCurrent(key, e, a) && (!g.isDue(a) || g.hitDue(key, a))
 }
@@ -105,7 +105,7 @@ func (g *Group) miss(ctx context.Context, now time.Time, hash uint64, key string
 	}
 	// A Loader may call Get. While it waits here, other loads may use its slot.
 	defer releaseSlotWhileWaiting(ctx).reacquire(ctx)
-	g.node.gap.CheckPause(now)
+	g.node.tenure.CheckPause(now)
 	g.node.awaitJoined(ctx)
 	if v := g.members.View(); v.Owns(hash) {
 		*a, err = g.flights.Do(ctx, hash, key, g.load(hash, key, lru.Owned, g.previousOwners(v, hash)))
@@ -140,10 +140,10 @@ func (g *Group) lookupInto(key string, a *flight.Answer) bool {
 	return g.store.Read(key, &e) && g.answerIfCurrent(key, &e, a)
 }
 
-// answerIfCurrent turns an entry of the store into an answer. It returns false if the entry needs
-// revalidation or has expired.
+// answerIfCurrent turns an entry of the store into an answer. It returns false if the entry is
+// hidden or has expired.
 func (g *Group) answerIfCurrent(key string, e *lru.Entry, a *flight.Answer) bool {
-	if g.needsRevalidation(key, e.Version) {
+	if g.isHidden(key, e.Version) {
 		return false
 	}
 	g.answerFrom(e, a)
@@ -192,7 +192,10 @@ func (g *Group) load(hash uint64, key string, kind lru.Kind, holders []*peers.Pe
 			if g.node.sealed.Load() { // others hold the keys now
 				return flight.Outcome{Answer: flight.Answer{From: flight.FromOrigin}, Err: ErrClosed}
 			}
-			// An entry that could not be revalidated stays: another member may confirm it later.
+			if err := ctx.Err(); err != nil { // not all who may hold the key have answered
+				return flight.Outcome{Answer: flight.Answer{From: flight.FromOrigin}, Err: g.loadError(err)}
+			}
+			// A hidden entry stays: a log may still show that it is current.
 			return flight.Outcome{Answer: flight.Answer{Absent: true, From: flight.FromOrigin}}
 		}
 		a, err := g.askOrigin(ctx, key)
@@ -205,11 +208,9 @@ func (g *Group) load(hash uint64, key string, kind lru.Kind, holders []*peers.Pe
 // meanwhile. What peers held before the write is rejected then, but the key is not absent.
 func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
 	for crossed := 0; crossed < maxCrossed; {
+		g.awaitLogs(ctx, key, g.logPatience())
 		v, minVersion := g.members.View(), g.flights.MinVersion(hash, key)
 		if a, ok := g.lookup(key); ok && a.From != flight.FromStale {
-			return flight.Outcome{Answer: a}, true
-		}
-		if a, ok := g.revalidate(ctx, hash, key); ok {
 			return flight.Outcome{Answer: a}, true
 		}
 		if a, ok := g.peekAt(ctx, hash, key, holders); ok {
@@ -222,10 +223,9 @@ func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind
 		if g.cfg.Load != nil {
 			break
 		}
-		// Nobody could confirm anything. The newest copy that any member holds is still better than
-		// none. It may be at a member that only seems to be dead, because its gossip is lost.
-		if _, held := g.store.Get(key); held || len(holders) > 0 || len(v.RecentlyFailed()) > 0 {
-			if a, ok := g.newestCopy(ctx, hash, key); ok {
+		// The key may be at a member that only seems to be dead, because its gossip is lost.
+		if g.isWarming(v) || len(v.RecentlyFailed()) > 0 {
+			if a, ok := g.peekWidely(ctx, hash, key); ok {
 				return flight.Outcome{Answer: a}, true
 			}
 		}
@@ -236,6 +236,15 @@ func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind
 		crossed++
 	}
 	return flight.Outcome{}, false
+}
+
+// logPatience returns how long a load waits for the logs of other members. With an origin, it keeps
+// half of its time for the Loader.
+func (g *Group) logPatience() time.Duration {
+	if g.cfg.Load == nil {
+		return maxLife
+	}
+	return g.cfg.LoadTimeout / 2
 }
 
 // askOrigin gets a key from the Loader.
@@ -399,7 +408,7 @@ func (g *Group) replicate(hash uint64, key string) {
 			return
 		}
 		defer g.copies.release()
-		if e, ok := g.store.Get(key); ok && g.isCurrent(ctx, hash, key, e.Version) {
+		if e, ok := g.store.Get(key); ok && g.mayHandOver(ctx, key, e.Version) {
 			n.handoff.Replicate(ctx, &g.handoff, hash, key)
 		}
 	})

@@ -107,7 +107,7 @@ func (l *multiGet) run(ctx context.Context) {
 		return
 	}
 	defer releaseSlotWhileWaiting(ctx).reacquire(ctx)
-	g.node.gap.CheckPause(l.now)
+	g.node.tenure.CheckPause(l.now)
 	g.node.awaitJoined(ctx)
 	again := g.node.mayMissWrites() && !l.again
 	l.view = g.members.View()

@@ -259,12 +259,12 @@ func (l *multiGet) ask(ctx context.Context, until time.Time, b *batch, begin, en
 	if err != nil || !isFinal(resp.Code) {
 		return false
 	}
-	return resp.Code != transport.OK || l.landReply(b.owner, items, &resp)
+	return resp.Code != transport.OK || l.landReply(items, &resp)
 }
 
 // landReply ends the flights of the items that an owner's reply answers. It returns false if the
 // reply is malformed.
-func (l *multiGet) landReply(owner *peers.Peer, items []batchItem, resp *transport.Response) bool {
+func (l *multiGet) landReply(items []batchItem, resp *transport.Response) bool {
 	var few [128]flight.Ending
 	answered := few[:0]
 	defer func() {
@@ -281,7 +281,7 @@ func (l *multiGet) landReply(owner *peers.Peer, items []batchItem, resp *transpo
 		peers.ObserveReply(&l.group.node.clock, &reply)
 		f, out := items[i].flight, &l.results[items[i].result]
 		*out = flight.Outcome{} // it may hold an expired entry of the store
-		if l.group.fetched(owner, f.Hash(), f.Key(), &reply, nil, out) {
+		if l.group.fetched(f.Hash(), f.Key(), &reply, nil, out) {
 			answered, items[i].flight = append(answered, flight.Ending{Flight: f, Outcome: out}), nil
 		}
 	}

@@ -262,7 +262,7 @@ func TestGetManyFetchesAgainWithOneRequest(t *testing.T) {
 		wantMany(t, groups[0], keys)
 		const roundTrip = 100 * time.Millisecond
 		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: roundTrip / 2} })
-		nodes[0].Gap().Suspect(time.Hour)
+		s.wake(nodes[0], time.Hour)
 		var other sync.WaitGroup
 		other.Go(func() { wantMany(t, groups[0], keys) })
 		defer other.Wait()

@@ -18,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 // maxLife bounds TTLs to 73 years, so that sums of them do not overflow.
@@ -45,18 +46,14 @@ type Group struct {
 	splitting  atomic.Bool // a GetMany is being fetched in parts: see splitBatches
 
 	// Writes go through these: see write.go.
-	agreement agreement
+	owners    owners
+	tenure    *tenure.Group
 	order     order.Group
 	local     order.Store
 	broadcast broadcast.Group
 
 	counts groupCounts
 	made   time.Time // when the group was made
-
-	// toldSince is the version from which on the group is told of writes. Others may have written
-	// its keys while this node had no group of that name. It is 0 until the group is there for
-	// others.
-	toldSince atomic.Uint64
 
 	ctx      context.Context // ends when the group or its node closes
 	cancel   context.CancelFunc
@@ -93,7 +90,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	g.flights.Init(flight.Config{
 		Context: g.ctx, Go: start, Clock: &n.clock, Timeout: cfg.LoadTimeout, Store: store,
 		Hash: g.space.Hash, Fetch: g.fetch,
-		StoresNothing: n.storesNothing, LastGapEnd: n.gap.LastGapEnd, MayMissWrites: n.mayMissWrites,
+		StoresNothing: n.storesNothing, MayMissWrites: n.mayMissWrites,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil,
 		Stored: g.replicate, Panicked: g.logPanic, Error: flightError,
 	})
@@ -118,7 +115,9 @@ func (g *Group) Close() error {
 }
 
 func (g *Group) close() error {
-	g.agreement.close(g.node.ctx)
+	ctx, cancel := context.WithTimeout(g.node.ctx, closeGrace)
+	defer cancel()
+	g.tenure.Close(ctx)
 	g.node.groups.remove(g)
 	g.members.Close()
 	g.store.Purge() // so that a scan for removed prefixes ends

@@ -31,7 +31,7 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 		return nil, fmt.Errorf("node: group %q exists already", name)
 	}
 	g.members.Open()
-	g.toldSince.Store(n.clock.Now())
+	g.tenure.Open()
 	if n.cluster != nil {
 		n.catchUp(name, n.cluster.Epoch(name))
 	}

@@ -23,7 +23,7 @@ var (
 	inStore      = []string{"lru", "lru/internal/policy", "internal/cpu"}
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/pb"}
 	inNode       = append([]string{
-		"node", "node/internal/flight", "node/internal/gap", "node/internal/handoff", "node/internal/hlc", "node/internal/machine",
+		"node", "node/internal/flight", "node/internal/tenure", "node/internal/tenure/internal/pb", "node/internal/handoff", "node/internal/hlc", "node/internal/machine",
 		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "node/internal/logqueue", "node/internal/order", "node/internal/broadcast", "hashring",
 		"node/internal/pool",
 	}, slices.Concat(inStore, inTransport, inMembership)...)
@@ -37,11 +37,12 @@ var mayImport = map[string][]string{
 	"membership":            inMembership,
 	"transport":             inTransport,
 	"node/internal/flight":  append([]string{"node/internal/hlc"}, inStore...),
-	"node/internal/gap":     append([]string{"node/internal/hlc"}, inMembership...),
+	"node/internal/tenure":  {"node/internal/tenure/internal/pb", "node/internal/hlc", "hashring"},
 	"node/internal/handoff": slices.Concat([]string{"node/internal/flight", "node/internal/peers"}, inStore, inPeers),
 	"node/internal/order":   slices.Concat([]string{"node/internal/flight", "node/internal/hlc"}, inStore, inTransport),
 	"node/internal/broadcast": slices.Concat(
-		[]string{"node/internal/flight", "node/internal/gap", "node/internal/handoff", "node/internal/order", "node/internal/peers"}, inStore, inPeers),
+		[]string{"node/internal/flight", "node/internal/handoff", "node/internal/order", "node/internal/peers"},
+		[]string{"node/internal/tenure", "node/internal/tenure/internal/pb"}, inStore, inPeers),
 	"node/internal/hlc":     {},
 	"node/internal/peers":   inPeers,
 	"node/internal/pool":    {},

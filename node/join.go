@@ -81,7 +81,6 @@ func (n *Node) SetPeers(urls ...string) error {
 	if !n.peers.SetStatic(self, members) {
 		return fmt.Errorf("node: set peers: %w", ErrClosed)
 	}
-	n.gap.Missed() // the others may have made writes before they knew this node
 	return nil
 }
 
@@ -146,6 +145,7 @@ func (n *Node) awaitJoined(ctx context.Context) {
 	case <-n.cluster.Settled():
 	case <-moment.Done():
 	}
+	n.tenure.AwaitLogs(moment)
 }
 
 // awaitRing waits until the view shows the ring that this node has met, if it has met one. Until

@@ -48,9 +48,7 @@ func (n *Node) leave(ctx context.Context) error {
 		errs = append(errs, n.cluster.Drain(ctx))
 	}
 	n.peers.DrainSelf()
-	for _, g := range n.groups.all() {
-		g.agreement.awaitEarlier(ctx)
-	}
+	n.tenure.AwaitRunning(ctx)
 	errs = append(errs, n.handOffAll(ctx))
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Leave(ctx))

@@ -98,33 +98,17 @@ func TestWhatIsSetAtANodeThatLeavesIsNotLost(t *testing.T) {
 }
 
 func TestASetThatNobodyKeepsFailsAlikeEverywhere(t *testing.T) {
-	for name, start := range map[string]func(*testing.T, simulation) *node.Node{
-		"as all who hold the key have left": func(_ *testing.T, s simulation) *node.Node {
-			n := s.start(1)[0]
-			n.Empty()
-			return n
-		},
-		"as not all know who holds it": func(t *testing.T, s simulation) *node.Node {
-			seed := s.start(1)[0].Self().GossipAddr
-			startDeaf(t, s, "scores", seed)
-			n := s.restart("unknown", seed)
-			n.Peers().Disturb("unknown")
-			return n
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, s simulation) {
-				n, v := start(t, s), node.Value{Data: []byte("new")}
-				g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})[0]
-				client := s.client(node.ClientConfig{Server: n.Self().HTTPAddr})
-				for _, err := range []error{g.Set(t.Context(), "Tom", v), client.Set(t.Context(), "scores", "Tom", v)} {
-					if missed := (*node.UnreachableError)(nil); !errors.As(err, &missed) {
-						t.Errorf("got %v, want an UnreachableError", err)
-					}
-				}
-			})
-		})
-	}
+	simulate(t, func(t *testing.T, s simulation) {
+		n, v := s.start(1)[0], node.Value{Data: []byte("new")}
+		n.Empty()
+		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})[0]
+		client := s.client(node.ClientConfig{Server: n.Self().HTTPAddr})
+		for _, err := range []error{g.Set(t.Context(), "Tom", v), client.Set(t.Context(), "scores", "Tom", v)} {
+			if missed := (*node.UnreachableError)(nil); !errors.As(err, &missed) {
+				t.Errorf("got %v, want an UnreachableError", err)
+			}
+		}
+	})
 }
 
 func TestASetUnderARingThatIsOutOfDateWaitsForItsOwner(t *testing.T) {

@@ -48,7 +48,7 @@ func TestWithoutAnOriginWhatIsHeldIsServedIfNobodyKnowsBetter(t *testing.T) {
 		key := ownedBy(nodes[1], "scores", 1)[0]
 		mustSet(t, groups[1], key, "v")
 		first.stop()
-		nodes[1].Gap().Pause(time.Hour)
+		s.wake(nodes[1], time.Hour)
 		mustGet(t, groups[1], key, "v")
 		first.resume()
 		mustGet(t, groups[1], key, "v")
@@ -130,7 +130,7 @@ func TestAMemberThatIsLeavingConfirmsWhatItHolds(t *testing.T) {
 			t.Fatal(err)
 		}
 		waitFor(t, "it is off the ring", func() bool { return len(nodes[0].Owners("scores", "Tom", 2)) == 1 })
-		nodes[0].Gap().Pause(time.Hour)
+		s.wake(nodes[0], time.Hour)
 		mustGet(t, groups[0], "Tom", "v")
 	})
 }
@@ -207,7 +207,7 @@ func TestWithoutAnOriginWhatWasRemovedDoesNotComeBack(t *testing.T) {
 				if err := groups[0].Remove(t.Context(), key); err != nil {
 					t.Fatal(err)
 				}
-				nodes[2].Gap().Pause(time.Hour)
+				s.wake(nodes[2], time.Hour)
 				for _, n := range nodes {
 					n.Peers().Restore()
 				}

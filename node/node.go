@@ -16,13 +16,13 @@ import (
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
-	"github.com/p2pcache/p2pcache/node/internal/gap"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/topkeys"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -49,7 +49,7 @@ type Node struct {
 	process atomic.Uint64       // the ID of this run in gossip; 0 without gossip
 
 	clock   hlc.Clock
-	gap     gap.Tracker
+	tenure  tenure.Node
 	keys    keyring // of the secrets; changed while peers is locked
 	peers   peers.Set
 	handoff handoff.Manager
@@ -64,8 +64,8 @@ type Node struct {
 
 	addressLost chan struct{} // closed when the machine no longer has the advertised address
 
-	sealed         atomic.Bool // the node stores nothing any more: the others take it for gone
-	droppedOffRing atomic.Bool // the node is off the ring, and has dropped what it held
+	sealed       atomic.Bool               // the node stores nothing any more: the others take it for gone
+	offRingSince atomic.Pointer[time.Time] // nil while others can reach the node
 
 	leaving  sync.Once
 	left     chan struct{} // made by the first Leave, closed when the node has left
@@ -119,6 +119,7 @@ func startOn(cfg Config, listener net.Listener) (*Node, error) {
 	if err := n.gossip(); err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
+	n.tasks.Go(n.tenure.Run)
 	if listener != nil {
 		n.server.Start(listener)
 	}
@@ -150,7 +151,6 @@ func newNode(cfg Config, listener net.Listener) (*Node, error) {
 	}
 	n := &Node{certs: certs, cfg: cfg, name: cmp.Or(cmp.Or(cfg.Name, addr), "local"), httpAddr: addr, log: cfg.Logger, addressLost: make(chan struct{})}
 	n.clock.Error = cfg.machine.ClockError
-	n.gap.Init(&n.clock, cfg.Logger)
 	n.keys = keys
 	n.pages.keys.Store(&keys)
 	if cfg.Fallback == nil {
@@ -160,7 +160,8 @@ func newNode(cfg Config, listener net.Listener) (*Node, error) {
 	n.hosts.Lookup, n.hosts.Go = net.DefaultResolver.LookupNetIP, n.goUntilClosed
 	n.handoff.Init()
 	n.order.Init()
-	n.broadcast = broadcast.Node{Peers: &n.peers, Gap: &n.gap, Handoff: &n.handoff, IsSealed: n.sealed.Load, IsOffRing: n.isOffRing}
+	n.initTenure()
+	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, IsSealed: n.sealed.Load, IsOffRing: n.isOffRing}
 	n.initPeers()
 	n.tasks.Go(n.relaxSampling)
 	n.handoff.Start(handoff.Config{
@@ -180,14 +181,12 @@ func (n *Node) initPeers() {
 	n.peers.Init(peers.Config{
 		Self:    peers.Member{Name: n.name, HTTPAddr: n.httpAddr, Zone: n.cfg.Zone, Weight: n.cfg.Weight},
 		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log,
-		Connect:     n.newClient,
-		Patience:    func() time.Duration { return n.cluster.Patience() },
-		OnChange:    n.onViewChange,
-		OnReach:     n.onReachChange,
-		OnPartition: func() { n.gap.Suspect(gap.AfterOutage) },
-		OnJoin:      n.onJoin,
-		OnUp:        n.handoff.PeerAnswers,
-		Groupcache:  n.cfg.GroupcacheCompat,
+		Connect:    n.newClient,
+		Patience:   func() time.Duration { return n.cluster.Patience() },
+		OnChange:   n.onViewChange,
+		OnReach:    n.onReachChange,
+		OnUp:       n.handoff.PeerAnswers,
+		Groupcache: n.cfg.GroupcacheCompat,
 	})
 }
 
@@ -205,7 +204,7 @@ func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transpo
 		GroupcacheCompat: n.cfg.GroupcacheCompat && static, Unsigned: as.AuthVersion < authVersion && !static,
 	}
 	if as.AuthVersion >= authVersion {
-		cfg.Member, cfg.Process = m.Name, as.ID
+		cfg.Member, cfg.Process = m.Name, as.Gossiped
 	}
 	client := transport.NewClient(cfg)
 	n.keys.giveHTTP(client)
@@ -213,7 +212,8 @@ func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transpo
 }
 
 // onViewChange is called with each new view of the cluster.
-func (n *Node) onViewChange(ring bool) {
+func (n *Node) onViewChange(v *peers.View, ring bool) {
+	n.tenure.SetView(n.tenureView(v))
 	if ring {
 		for _, g := range n.groups.all() {
 			g.peekBudget.reset()
@@ -229,7 +229,7 @@ func (n *Node) gossip() error {
 	}
 	keys := n.keys // without the lock: no other goroutine has the node yet
 	config := n.cfg.membership(n.name, n.httpAddr, keys)
-	config.Connect, config.OnSnapshot, config.OnSettled, config.OnEpoch = n.connect, n.peers.Apply, n.gap.OnJoined, n.catchUp
+	config.Connect, config.OnSnapshot, config.OnEpoch = n.connect, n.peers.Apply, n.catchUp
 	cluster, err := membership.Start(config)
 	if err != nil {
 		return err
@@ -240,7 +240,6 @@ func (n *Node) gossip() error {
 		return err
 	}
 	n.peers.Apply(cluster.Snapshot())
-	n.watchForGaps()
 	n.watchAddress()
 	return nil
 }

@@ -3,11 +3,13 @@ package node
 import (
 	"context"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -35,17 +37,15 @@ func (g *Group) previousOwners(v *peers.View, hash uint64) []*peers.Peer {
 }
 
 // isWarming reports whether entries of the group may still be on their way to this node. That is so
-// for some time after the ring has changed or the group was made, and longer if members with as
-// much room as this one may have much to hand over.
+// for some time after the ring has changed, the group was made, or this node has missed writes. It
+// lasts longer if members with as much room as this one may have much to hand over.
 func (g *Group) isWarming(v *peers.View) bool {
-	until := v.WarmUntil()
-	if until.IsZero() {
+	until, learned := v.WarmUntil(), g.broadcast.Learned()
+	if until.IsZero() && learned.IsZero() {
 		return false
 	}
-	if made := g.made.Add(peers.WarmFor); made.After(until) {
-		until = made
-	}
-	return time.Now().Before(until.Add(time.Duration(g.node.groups.given.Load())))
+	until = later(until, later(g.made, learned).Add(peers.WarmFor))
+	return g.node.tenure.IsBehind() || time.Now().Before(until.Add(time.Duration(g.node.groups.given.Load())))
 }
 
 // peekAt asks peers, one after the other, for what they hold of a key.
@@ -68,10 +68,38 @@ func (g *Group) peekAt(ctx context.Context, hash uint64, key string, holders []*
 // date.
 func (g *Group) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (flight.Answer, bool) {
 	resp, err := g.askHeld(ctx, key, p)
-	if err != nil || resp.Code != transport.OK || !g.acceptOrRepair(p, hash, key, resp.Version) || g.flights.Lagged(hash, key, resp.Version) {
+	if err != nil || resp.Code != transport.OK || !g.flights.Accepts(hash, key, resp.Version) || g.flights.Lagged(hash, key, resp.Version) {
 		return flight.Answer{}, false
 	}
 	return answerOf(&resp), true
+}
+
+// peekWidely asks all peers at once that may hold a key of a group without an origin, and returns
+// the newest value. Members that failed lately are asked too: if only gossip fails, the owner may
+// be among them.
+func (g *Group) peekWidely(ctx context.Context, hash uint64, key string) (newest flight.Answer, found bool) {
+	v := g.members.View()
+	members := peers.Without(append(v.Holders(hash, peers.MaxPreviousOwners+1), v.Leaving()...), []*peers.Peer{nil})
+	present := len(members)
+	for _, p := range v.RecentlyFailed() {
+		members = append(members, p.Peer)
+	}
+	var mu sync.Mutex // guards the results
+	task.Each(len(members), func(i int) {
+		timeout := lonePeekTimeout
+		if i >= present {
+			timeout = peers.NotifyTimeout
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		a, ok := g.peek(ctx, hash, key, members[i])
+		mu.Lock()
+		defer mu.Unlock()
+		if ok && (!found || replaces(&a, &newest)) {
+			newest, found = a, true
+		}
+	})
+	return newest, found
 }
 
 // askHeld asks a peer for what it holds of a key, and returns the reply as it is. Without an
@@ -92,6 +120,10 @@ const (
 	// lonePeekTimeout is the same for groups without an origin. It is so long that only a peer that
 	// is paused or dead is passed over, and not a busy one.
 	lonePeekTimeout = 3 * time.Second
+
+	// heldPatience is how long a peek in such a group waits for a hidden entry. A member that takes
+	// much longer to say what it holds counts as paused.
+	heldPatience = 400 * time.Millisecond
 )
 
 // peekTimeout returns how long peers may take to say what they hold. Without an origin, a key would

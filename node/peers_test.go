@@ -88,7 +88,7 @@ func TestNodesThatAreSetByTheNamesOfTheirHostsAgreeOnTheRing(t *testing.T) {
 	}
 }
 
-func TestPeersThatAreMissingFromAListForAMomentCauseNoGap(t *testing.T) {
+func TestPeersThatAreMissingFromAListForAMomentHideNothing(t *testing.T) {
 	var nodes []*node.Node
 	var urls []string
 	for range 3 {
@@ -104,7 +104,7 @@ func TestPeersThatAreMissingFromAListForAMomentCauseNoGap(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if !nodes[0].Gap().Trusts(0) {
+	if !nodes[0].Tenure().Trusts(0) {
 		t.Error("it takes itself for cut off")
 	}
 }

@@ -62,7 +62,7 @@ func (g *Group) loadKey(ctx context.Context, key string) (loadedValue, error) {
 // previous returns what this node holds of a key for Previous, or nil.
 func (g *Group) previous(key string) *Value {
 	e, ok := g.store.Get(key)
-	if !ok || e.Absent || e.Kind != lru.Owned || hlc.IsWrite(e.Version) || g.needsRevalidation(key, e.Version) {
+	if !ok || e.Absent || e.Kind != lru.Owned || hlc.IsWrite(e.Version) || g.isHidden(key, e.Version) {
 		return nil
 	}
 	return &Value{Data: e.Value}

@@ -64,7 +64,7 @@ func (g *Group) askForNewer(ctx context.Context, hash uint64, key string, versio
 		Version: version, Trace: g.node.traceParent(ctx),
 	})
 	var out flight.Outcome
-	final := g.fetched(owner, hash, key, &resp, err, &out)
+	final := g.fetched(hash, key, &resp, err, &out)
 	switch {
 	case ctx.Err() != nil:
 		return flight.Answer{}, ctx.Err()
@@ -84,7 +84,7 @@ func (g *Group) loadForSelf(ctx context.Context, hash uint64, key string, versio
 // moment ago, it returns the result of that. The store gets the value if keep is true.
 func (g *Group) reload(ctx context.Context, hash uint64, key string, version uint64, keep bool) (flight.Answer, error) {
 	switch last, may := g.flights.Reloaded(hash, key); {
-	case last != nil && last.Err == nil && !g.needsRevalidation(key, last.Version):
+	case last != nil && last.Err == nil && !g.isHidden(key, last.Version):
 		return last.Answer, nil
 	case !may:
 		return flight.Answer{}, errReloaded

@@ -12,6 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -22,6 +23,9 @@ type handler Node
 // MaxValueBytes implements transport.Handler.
 func (h *handler) MaxValueBytes(group string) (int, bool) {
 	g, ok := (*Node)(h).groups.find(group)
+	if !ok && group == tenureGroup {
+		return tenure.MaxQuestionBytes, true
+	}
 	if !ok { // the group may be there by the time that clients are served
 		return DefaultMaxValueBytes, (*Node)(h).holdsClients()
 	}
@@ -46,7 +50,7 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	if err := n.awaitServing(ctx, r.Peer); err != nil {
 		return responseTo(err, r.Peer)
 	}
-	n.gap.CheckPause(time.Now())
+	n.tenure.CheckPause(time.Now())
 	if !n.clock.Observe(r.Version) {
 		return transport.Response{Code: transport.BadRequest, Text: "the version is of a time to come: set the clocks"}
 	}
@@ -56,7 +60,9 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	case !ok && r.Peer && r.Group == identityGroup:
 		return n.identify()
 	case !ok && r.Peer && r.Group == ringGroup:
-		return n.tellRing(n.groups.all()...)
+		return n.tellRing(ctx)
+	case !ok && r.Peer && r.Group == tenureGroup:
+		return n.confirm(ctx, &r)
 	case !ok:
 		return responseTo(fmt.Errorf("%w %q", ErrUnknownGroup, r.Group), r.Peer)
 	}
@@ -82,7 +88,7 @@ func (h *handler) serveOrder(ctx context.Context, g *Group, r *transport.Request
 		return transport.Response{Code: transport.BadRequest, Text: "the operation is for members: send an update"}
 	case op == order.AskRing: // the key is the sender's name
 		g.members.NoteHas(r.Key)
-		return (*Node)(h).tellRing(g)
+		return (*Node)(h).tellRing(ctx)
 	case op == order.Hold:
 		return transport.Response{Version: g.order.Hold(r.Key, r.Change.ID)}
 	case err != nil:
@@ -166,7 +172,7 @@ func (g *Group) serveClient(ctx context.Context, r transport.Request) transport.
 	var err error
 	switch {
 	case r.Op == transport.Get && r.CachedOnly:
-		return g.serveHeld(r)
+		return g.serveHeld(ctx, r)
 	case r.Op == transport.Get && r.Groupcache:
 		a, err = g.getHere(ctx, r.Key)
 	case r.Op == transport.Get:
@@ -214,7 +220,7 @@ func (g *Group) serveWrite(ctx context.Context, r transport.Request) error {
 func (g *Group) servePeer(ctx context.Context, r transport.Request) transport.Response {
 	switch {
 	case r.Op == transport.Get && r.CachedOnly: // ServeCached has counted what is held
-		return g.serveHeld(r)
+		return g.serveHeld(ctx, r)
 	case r.Op == transport.Get:
 		g.counts.served.add(1)
 		return g.serveGet(ctx, g.space.Hash(r.Key), r)
@@ -225,25 +231,27 @@ func (g *Group) servePeer(ctx context.Context, r transport.Request) transport.Re
 }
 
 // serveHeld answers from the store alone, and not with a value that has expired.
-func (g *Group) serveHeld(r transport.Request) transport.Response {
-	if r.Peer && r.Version == anyVersion && g.cfg.Load == nil {
-		return g.serveAnyVersion(r.Key)
+func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Response {
+	if g.cfg.Load == nil {
+		g.awaitLogs(ctx, r.Key, heldPatience)
 	}
 	a, ok := g.lookup(r.Key)
 	if !ok || a.Absent || a.From == flight.FromStale || r.Peer && g.isProvisional(r.Key, &a) {
-		return g.notCached(r.Key)
+		return notCached()
 	}
 	if r.Peer {
 		var may bool
 		if a.TTL, may = g.ttlForPeer(&a); !may {
-			return g.notCached(r.Key)
+			return notCached()
 		}
 	}
 	return response(a, nil, r.Peer)
 }
 
-func (g *Group) notCached(key string) transport.Response {
-	return transport.Response{Code: transport.NotCached, Text: "not cached", Version: g.knowsWritesSince(g.space.Hash(key), key)}
+// notCached must have no version: members of earlier releases take one for the promise that the
+// key was not written since.
+func notCached() transport.Response {
+	return transport.Response{Code: transport.NotCached, Text: "not cached"}
 }
 
 // isProvisional reports whether an answer from the store may be outdated, because the origin lags

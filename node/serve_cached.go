@@ -64,7 +64,7 @@ func (h *handler) cachedGroup(r *transport.Request) (*Group, bool) {
 	if !ok || r.Version > 0 || n.ctx.Err() != nil || !r.Peer && n.holdsClients() {
 		return nil, false
 	}
-	n.gap.CheckPause(r.At)
+	n.tenure.CheckPause(r.At)
 	return g, true
 }
 

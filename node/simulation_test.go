@@ -4,6 +4,8 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,14 +19,15 @@ import (
 // goroutines are blocked. So nothing takes long because the machine is busy, and tests can rely on
 // counts. A goroutine that never blocks stops the time.
 type simulation struct {
-	t   testing.TB
-	net *simnet.Network
+	t     testing.TB
+	net   *simnet.Network
+	jumps *sync.Map // the address of a node to how far its clock has jumped, as an *atomic.Int64
 }
 
 // simulate runs a test in a simulation.
 func simulate(t *testing.T, test func(*testing.T, simulation)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { test(t, simulation{t, simnet.New(simnet.Config{})}) })
+	synctest.Test(t, func(t *testing.T) { test(t, simulation{t, simnet.New(simnet.Config{}), new(sync.Map)}) })
 }
 
 // start starts a cluster of n nodes.
@@ -103,6 +106,16 @@ func (s simulation) over(_ int, cfg *node.Config) {
 	}
 	cfg.Listen = ""
 	cfg.Machine().Gossip, cfg.Machine().Dial = s.net.Host(loopback), s.dial
+	jumped := new(atomic.Int64)
+	s.jumps.Store(cfg.Listener.Addr().String(), jumped)
+	cfg.Machine().Stood = func() time.Duration { return -time.Duration(jumped.Load()) }
+}
+
+// wake makes a node find that it was paused for d until now.
+func (s simulation) wake(n *node.Node, d time.Duration) {
+	jumped, _ := s.jumps.Load(n.Self().HTTPAddr)
+	jumped.(*atomic.Int64).Add(int64(d))
+	n.Tenure().CheckPause(time.Now())
 }
 
 func (s simulation) dial(ctx context.Context, _, addr string) (net.Conn, error) {

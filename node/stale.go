@@ -98,7 +98,7 @@ func (g *Group) setLife(e *lru.Entry, a *flight.Answer) {
 func (g *Group) insteadOfError(key string) (a flight.Answer, ok bool) {
 	e, held := g.store.Get(key)
 	m := staleOf(&e)
-	if !held || e.Kind != lru.Owned || e.TTL-g.afterTTL(m)+m.ifError() <= 0 || g.needsRevalidation(key, e.Version) {
+	if !held || e.Kind != lru.Owned || e.TTL-g.afterTTL(m)+m.ifError() <= 0 || g.isHidden(key, e.Version) {
 		return a, false
 	}
 	g.answerFrom(&e, &a)

@@ -13,8 +13,7 @@ type Stats struct {
 	Members int
 
 	// Settled is true once all members have acknowledged this node, which takes a moment after
-	// Join. Before that, the node does not store what it loads, or revalidates it before it serves
-	// it.
+	// Join. Before that, the node may not store what it loads.
 	Settled bool
 
 	// RingHash is equal on nodes whose rings are equal. It has at most 53 bits, so that a float64
@@ -134,13 +133,17 @@ var sources = [flight.NumSources]Source{SourceLocal, SourceHot, SourcePeer, Sour
 func (n *Node) Stats() Stats {
 	v := n.peers.View()
 	s := Stats{
-		Members: v.Reached(), Settled: n.gap.HasJoined(), RingHash: v.Ring.Fingerprint(),
+		Members: v.Reached(), Settled: n.isSettled(), RingHash: v.Ring.Fingerprint(),
 		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
 	}
 	for _, g := range n.groups.all() {
 		s.Groups = append(s.Groups, g.Stats())
 	}
 	return s
+}
+
+func (n *Node) isSettled() bool {
+	return n.cluster == nil || n.cluster.IsSettled() && !n.tenure.IsJoining()
 }
 
 func (n *Node) gossipRefused() GossipRefused {

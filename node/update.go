@@ -116,7 +116,7 @@ func (g *Group) newest(ctx context.Context, hash uint64, key string) (order.Item
 			}
 		}
 		if !ok && g.cfg.Load == nil {
-			a, ok = g.newestCopy(ctx, hash, key)
+			a, ok = g.peekWidely(ctx, hash, key)
 		}
 	}
 	item := order.Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, Version: a.Version, Touched: a.Touched}

@@ -186,7 +186,7 @@ func TestAnOwnerThatStoodStillDecidesNothingFromBefore(t *testing.T) {
 			time.AfterFunc(time.Second, n.Peers().Restore)
 		}
 		increment(t, groups[:2], key, 5)
-		nodes[2].Gap().Pause(time.Hour)
+		s.wake(nodes[2], time.Hour)
 		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: 5 * time.Millisecond} })
 		var all sync.WaitGroup
 		for _, g := range groups {
@@ -217,8 +217,10 @@ func TestAMemberThatSeesAnotherRingDoesNotStopTheOthers(t *testing.T) {
 			increment(t, groups[:3], key, 30)
 			mustGet(t, groups[1], key, "30")
 		}
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second) // later, it counts as cut off
+		defer cancel()
 		var unreachable *node.UnreachableError
-		if _, err := groups[3].Update(t.Context(), keys[0], count(1)); !errors.As(err, &unreachable) {
+		if _, err := groups[3].Update(ctx, keys[0], count(1)); !errors.As(err, &unreachable) {
 			t.Errorf("the member with the other ring: got %v", err)
 		}
 	})

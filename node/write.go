@@ -12,11 +12,12 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
 // The owner of a key orders its writes: see package order. Then it tells all other members: see
-// package broadcast. agreement.go makes sure that a key has one owner at a time.
+// package broadcast. Package tenure makes sure that a key has one owner at a time.
 
 // writePatience is how long a Set or Remove waits for an owner that takes it.
 const writePatience = 10 * time.Second
@@ -96,7 +97,7 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 	}
 	// A member that this node does not know yet holds no write back. It must not become an owner
 	// before the removal is over.
-	end := g.agreement.enter(g.members.View().Term())
+	end := g.node.tenure.Begin()
 	return g.writeError(g.broadcast.RemoveAll(ctx, prefix, func(version uint64) {
 		if end(); prefix == "" {
 			g.node.spreadPurge(g.name, version)
@@ -129,14 +130,24 @@ func (n *Node) catchUp(group string, epoch uint64) {
 // initWrites prepares the parts of a group that its writes go through.
 func (g *Group) initWrites(start func(func()) bool) {
 	n := g.node
-	g.agreement.init(n, g.name, g.members)
+	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
+		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, OnMember: g.members.NoteHas,
+	})
+	g.owners = owners{node: n, members: g.members, tenure: g.tenure}
 	g.local = order.Store{
 		Cache: g.store, Flights: &g.flights, Clock: &n.clock, Hash: g.space.Hash, Entry: g.entryToSet,
 		IsClosed: func() bool { return n.sealed.Load() || g.closed() != nil },
+		Log: func(key string, version uint64, prefix bool) {
+			if n.httpAddr != "" { // else there will never be another member
+				g.tenure.Log(tenure.Write{Key: key, Version: version, Prefix: prefix})
+			}
+		},
 	}
-	g.broadcast = broadcast.Group{Node: &n.broadcast, Context: g.ctx, Go: start, Cache: &g.handoff, Store: &g.local, Order: &g.order}
+	g.broadcast = broadcast.Group{
+		Node: &n.broadcast, Context: g.ctx, Go: start, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure,
+	}
 	g.order.Init(order.Config{
-		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: start, Node: &n.order, Store: &g.local, Cluster: &g.agreement,
+		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: start, Node: &n.order, Store: &g.local, Cluster: &g.owners,
 		Newest: g.newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld, MaxValueBytes: g.cfg.MaxValueBytes,
 	})
 }

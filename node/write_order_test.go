@@ -183,7 +183,7 @@ func TestAWriteThatWasGivenUpDuringAPauseIsNotMade(t *testing.T) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		key := ownedBy(nodes[1], "scores", 1)[0]
-		nodes[1].Gap().Pause(time.Minute)
+		s.wake(nodes[1], time.Minute)
 		c := transport.NewClient(transport.ClientConfig{Addr: nodes[1].Self().HTTPAddr, Dial: s.dial})
 		defer c.Close()
 		ctx, cancel := context.WithCancel(t.Context())

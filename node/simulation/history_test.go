@@ -193,10 +193,10 @@ func (s *simulation) joinAndLeave(random *rand.Rand) {
 
 // disturb has random things go wrong until ctx ends.
 func (s *simulation) disturb(ctx context.Context, random *rand.Rand) {
-	machines, early := 20, s.random(4)
-	pause := s.plan.least + time.Duration(random.IntN(int((s.plan.most-s.plan.least)/time.Second)))*time.Second
+	machines, early, stumbles := 20, s.random(4), s.random(8)
+	mean := s.plan.least + time.Duration(random.IntN(int((s.plan.most-s.plan.least)/time.Second)))*time.Second
 	for ctx.Err() == nil && !s.t.Failed() {
-		wait := time.Duration(random.ExpFloat64() * float64(pause))
+		wait := time.Duration(random.ExpFloat64() * float64(mean))
 		if random.IntN(3) == 0 { // troubles that come together are worse
 			wait = time.Duration(random.IntN(1500)) * time.Millisecond
 		}
@@ -213,6 +213,10 @@ func (s *simulation) disturb(ctx context.Context, random *rand.Rand) {
 		if now := s.now(); early.IntN(10) == 0 && !s.troubled(now, now) {
 			machines++
 			s.startTwice(m, ipOf(machines), time.Duration(1000+early.IntN(7000))*time.Millisecond)
+			continue
+		}
+		if stumbles.IntN(4) == 0 {
+			s.stumble(ctx, fork(stumbles))
 			continue
 		}
 		switch n := random.IntN(24); {
@@ -249,7 +253,7 @@ func (s *simulation) disturb(ctx context.Context, random *rand.Rand) {
 			if random.IntN(2) == 0 { // so short that others may not notice
 				lasts = time.Duration(1000+random.IntN(3000)) * time.Millisecond
 			}
-			s.pause(m, min(lasts/3, 10*time.Second))
+			s.pause(m, pause{lasts: min(lasts/3, 10*time.Second)})
 			if random.IntN(3) == 0 && len(running) < s.plan.members { // it comes back among members that it does not know
 				machines++
 				s.start(launch{name: fmt.Sprintf("n%d", machines), ip: ipOf(machines), clockError: s.clockError(random)})

@@ -32,6 +32,7 @@ type member struct {
 	wrong   string       // why others cannot reach it; empty: they can
 	used    atomic.Bool  // it has users: mostly from when it has joined
 	met     atomic.Int64 // when it had joined, as a Duration; 0: it has not
+	pausing atomic.Bool  // it is paused
 	ending  atomic.Bool  // it leaves, or was killed
 
 	nameTaken bool // it was given the name of another member
@@ -350,16 +351,6 @@ func (s *simulation) leave(m *member) {
 		s.noteCrash(m) // it may not have handed over all that it held
 	}
 	s.stop(m)
-}
-
-// pause stops a member's process for a while.
-func (s *simulation) pause(m *member, d time.Duration) {
-	end := s.begin(&trouble{what: m.name + " is paused", members: []netip.Addr{m.process.ip}, apart: true})
-	m.process.pause()
-	time.AfterFunc(d, func() {
-		end()
-		m.process.resume()
-	})
 }
 
 // stop closes a member, and checks that it leaves no connection behind.

@@ -193,8 +193,8 @@ func (s *simulation) lag(st *state, c call) time.Duration {
 // A member that others cannot reach learns of the cluster from those that it can reach itself. Once
 // these are gone, it is alone. If clocks differ, what it writes then may be taken for newer.
 //
-// A member that was cut off from most others, or paused, has what it holds confirmed once it is
-// back. So it misses nothing for long that the others wrote meanwhile, unless all who know of the
+// A member that was paused misses nothing. One that was cut off, or whose clock stood still, gets
+// the log of the others once it is back. So it misses nothing for long, unless all who know of the
 // write are gone by then.
 func (s *simulation) missed(st *state, c call, by *member) bool {
 	alone := []*member{c.at, st.by}
@@ -211,10 +211,12 @@ func (s *simulation) missed(st *state, c call, by *member) bool {
 	}
 	cuts := s.cuts(st.told-notice, st.acked)
 	switch writer := st.by.process.ip; {
-	case len(cuts.members) == 0:
+	case len(cuts.members) == 0, s.onlyPaused(st, c):
 		return false
 	case s.clocks:
 		return true // nothing but their clocks tells which side of a partition wrote last
+	case s.allMetAgain(st, c):
+		return false
 	case cuts.few && !cuts.members[writer] && !s.any(c.began-settling, c.ended, cuts.goOn) && !s.isAlone(c.at, c.began):
 		return !s.isRemembered(c.key.group, st, cuts)
 	case max(c.at.knowsSince(c.key.group), st.by.knowsSince(c.key.group)) >= cuts.from:
@@ -224,6 +226,30 @@ func (s *simulation) missed(st *state, c call, by *member) bool {
 	}
 }
 
+// onlyPaused reports whether nothing but pauses has kept members apart from a write to a Get, and
+// each member could see its pause. The users of a paused member go on here, unlike real ones, so
+// their calls do not count.
+func (s *simulation) onlyPaused(st *state, c call) bool {
+	return !s.paused(st.by, st.told, st.acked) && !s.paused(c.at, c.began, c.ended) &&
+		!s.any(st.told-notice, c.ended, func(t *trouble) bool { return t.apart && (!t.pauses() || t.pause.frozen) }) &&
+		(!s.any(st.told, c.ended, func(t *trouble) bool { return t.pauses() && t.pause.deaf }) || !s.lostMember(st.told, c.ended))
+}
+
+// allMetAgain reports whether all members that were there for a write have met again before a Get.
+func (s *simulation) allMetAgain(st *state, c call) bool {
+	return !s.any(c.began-settling, c.ended, func(t *trouble) bool { return t.apart }) && !s.disagreed(c.began-settling, c.ended) &&
+		!s.isAlone(c.at, c.began) && !s.lostMember(st.told-notice, c.ended)
+}
+
+// lostMember reports whether a member has ended, or closed a group, at any moment of a time.
+func (s *simulation) lostMember(from, until time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	within := func(at time.Duration) bool { return at >= from && at <= until }
+	return slices.ContainsFunc(s.crashes, within) ||
+		slices.ContainsFunc(s.members, func(m *member) bool { return within(time.Duration(m.until.Load())) })
+}
+
 // isAlone reports whether a member had not joined the others at a time.
 func (s *simulation) isAlone(m *member, at time.Duration) bool {
 	met := m.met.Load()
@@ -231,7 +257,7 @@ func (s *simulation) isAlone(m *member, at time.Duration) bool {
 }
 
 // isRemembered reports whether a member that was told of a write was still there, and in reach,
-// when those that were cut off were back, and had everything confirmed that they hold.
+// when those that were cut off were back, and had got the logs.
 func (s *simulation) isRemembered(g *group, st *state, c cuts) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -4,9 +4,14 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/netip"
+	"reflect"
+	"slices"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership"
@@ -29,7 +34,11 @@ type process struct {
 	ip         netip.Addr
 	clockError time.Duration
 
+	lag atomic.Int64 // how long it takes for each packet and each read, as a Duration
+
 	mu     sync.Mutex
+	stood  time.Duration          // guarded by mu; for how long its clock has stood still in earlier pauses
+	frozen time.Time              // guarded by mu; since when its clock stands still; zero: it runs
 	dead   bool                   // guarded by mu
 	open   map[io.Closer]struct{} // guarded by mu
 	paused chan struct{}          // guarded by mu; closed when the process goes on; nil: it runs
@@ -41,11 +50,48 @@ func newProcess(n *simnet.Network, ip netip.Addr, clockError time.Duration) *pro
 
 // machine is what the process has its node run on.
 func (p *process) machine() machine.Machine {
-	return machine.Machine{
+	m := machine.Machine{
 		Gossip: p, Dial: p.dialHTTP, ClockError: p.clockError, Running: p.running,
 		Addrs: func() ([]net.Addr, error) {
 			return []net.Addr{&net.IPNet{IP: p.ip.AsSlice(), Mask: net.CIDRMask(24, 32)}}, nil
 		},
+	}
+	// The simulation also runs with the nodes of releases, whose Machine has no such field.
+	if stood := reflect.ValueOf(&m).Elem().FieldByName("Stood"); stood.IsValid() {
+		stood.Set(reflect.ValueOf(p.stoodStill))
+	}
+	return m
+}
+
+// freeze stops the clock of a paused process until it goes on, as in a virtual machine. Only the
+// node's watch for pauses reads that clock.
+func (p *process) freeze() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.paused != nil && p.frozen.IsZero() {
+		p.frozen = time.Now()
+	}
+}
+
+func (p *process) stoodStill() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.frozen.IsZero() {
+		return p.stood
+	}
+	return p.stood + time.Since(p.frozen)
+}
+
+// reset ends the connections of a process. What it has not read is lost.
+func (p *process) reset() {
+	p.mu.Lock()
+	open := slices.Collect(maps.Keys(p.open))
+	p.mu.Unlock()
+	for _, c := range open {
+		if s, ok := c.(*stream); ok {
+			s.lost.Store(true)
+			_ = s.Close()
+		}
 	}
 }
 
@@ -67,6 +113,17 @@ func (p *process) resume() {
 		close(p.paused)
 		p.paused = nil
 	}
+	if !p.frozen.IsZero() {
+		p.stood, p.frozen = p.stood+time.Since(p.frozen), time.Time{}
+	}
+}
+
+// receive waits until the process has had the time to receive something.
+func (p *process) receive() {
+	if lag := p.lag.Load(); lag > 0 {
+		time.Sleep(time.Duration(lag))
+	}
+	p.running()
 }
 
 // running waits until the process is not paused.
@@ -82,6 +139,7 @@ func (p *process) running() {
 // kill ends the process, as kill -9 does.
 func (p *process) kill() {
 	p.resume()
+	p.lag.Store(0)
 	p.mu.Lock()
 	open := p.open
 	p.dead, p.open = true, nil
@@ -157,7 +215,7 @@ func (p *process) dialHTTP(ctx context.Context, _, addr string) (net.Conn, error
 }
 
 func (p *process) own(c net.Conn) (net.Conn, error) {
-	s := &stream{c, p}
+	s := &stream{Conn: c, process: p}
 	return s, p.add(s)
 }
 
@@ -186,11 +244,14 @@ func (l *listener) Close() error {
 type stream struct {
 	net.Conn
 	process *process
+	lost    atomic.Bool
 }
 
 func (s *stream) Read(b []byte) (int, error) {
 	n, err := s.Conn.Read(b)
-	s.process.running()
+	if s.process.receive(); s.lost.Load() {
+		return 0, syscall.ECONNRESET
+	}
 	return n, err
 }
 
@@ -211,7 +272,7 @@ type packetConn struct {
 
 func (c packetConn) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
 	n, from, err := c.PacketConn.ReadFromUDPAddrPort(b)
-	c.process.running()
+	c.process.receive()
 	return n, from, err
 }
 

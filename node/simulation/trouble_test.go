@@ -18,6 +18,8 @@ type trouble struct {
 	members []netip.Addr                  // whom it concerns
 	link    func(simnet.Path) simnet.Link // what it does to the network; nil: nothing
 	apart   bool                          // its members and the others may not reach each other
+	pause   *pause                        // its member stands still; nil: it does not
+	mutual  bool                          // nor may its members reach each other
 	alone   bool                          // its member has not joined yet
 	running int                           // the fewest members that ran during it
 	wrong   int                           // how many of them advertised an address at which nobody reaches them
@@ -35,7 +37,7 @@ func (t *trouble) during(from, until time.Duration) bool { return t.from <= unti
 func (t *trouble) concerns(ip netip.Addr) bool { return slices.Contains(t.members, ip) }
 
 // pauses reports whether the members stand still meanwhile.
-func (t *trouble) pauses() bool { return t.apart && !t.alone && t.link == nil }
+func (t *trouble) pauses() bool { return t.pause != nil }
 
 // begin has a trouble begin, and returns what ends it.
 func (s *simulation) begin(t *trouble) (end func()) {
@@ -96,6 +98,7 @@ func (s *simulation) link(p simnet.Path) simnet.Link {
 func (s *simulation) calm() {
 	for _, m := range s.running() {
 		m.process.resume()
+		m.process.lag.Store(0)
 	}
 	for _, g := range s.groups {
 		g.setMood(healthy)
@@ -149,7 +152,9 @@ func (c cuts) goOn(t *trouble) bool {
 
 // between reports whether two members may not have reached each other.
 func (c cuts) between(a, b netip.Addr) bool {
-	return a != b && slices.ContainsFunc(c.all, func(t *trouble) bool { return t.concerns(a) != t.concerns(b) })
+	return a != b && slices.ContainsFunc(c.all, func(t *trouble) bool {
+		return t.concerns(a) != t.concerns(b) || t.mutual && t.concerns(a)
+	})
 }
 
 // networkTrouble is one that a network may have between some members and the others.

@@ -5,11 +5,11 @@
 //
 //   - A member that has just joined is not known to all. So each member that gets a write for the
 //     first time forwards it, before it replies, to the members that it met lately: see forward.
-//   - A member that joins and is not known to all stores nothing, or revalidates what it stores:
-//     see package gap.
+//   - A member that joins and is not known to all stores nothing.
 //   - A member that seems to be dead may still serve its own callers. So it is sent writes as well:
 //     see notifyFailed.
 //   - A member that has left need not get the write: see hasLeft.
+//   - Any other member that misses a write gets it later, from a log: see missed.go.
 //
 // Members of earlier releases have no order of writes. old.go has the rules for them.
 package broadcast
@@ -20,26 +20,26 @@ import (
 	"slices"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/gap"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
 // Node is what the groups of a member share. Its fields must be set.
 type Node struct {
 	Peers   *peers.Set
-	Gap     *gap.Tracker
+	Tenure  *tenure.Node
 	Handoff *handoff.Manager
 
 	IsSealed  func() bool // the member has left, and stores nothing any more
 	IsOffRing func() bool // others do not see the member on the ring
 }
 
-// Group spreads the writes of one cache group. Its fields must be set, and not changed later. Its
-// methods may be called concurrently.
+// Group spreads the writes of one cache group. Its exported fields must be set, and not changed
+// later. Its methods may be called concurrently.
 type Group struct {
 	*Node
 	Context context.Context   // ends when the group is closed
@@ -47,6 +47,9 @@ type Group struct {
 	Cache   *handoff.Group    // its name, settings and members
 	Store   *order.Store
 	Order   *order.Group
+	Log     *tenure.Group
+
+	learned, dropped moment
 }
 
 // askedHolders is how many members a fetch asks at least. They hear of a write before all others.

@@ -22,9 +22,8 @@ const catchUpTime = 50 * time.Millisecond
 // It takes such a write for any key.
 func (g *Group) serveUnordered(ctx context.Context, r transport.Request) transport.Response {
 	clock, hash := g.Store.Clock, g.Store.Hash(r.Key)
-	if clock.IsLate(r.Sent) && !g.Gap.Trusts(r.Sent) {
-		// This member was paused, or cut off. The cancellation of the write may have arrived too,
-		// or a newer write.
+	if clock.IsLate(r.Sent) && g.Tenure.WasJustPaused() {
+		// The cancellation of the write may have arrived too, or a newer write.
 		select {
 		case <-time.After(catchUpTime):
 		case <-ctx.Done():

@@ -9,6 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -36,11 +37,6 @@ func sendEach(members []*peers.Peer, send func(*peers.Peer) (uint64, error)) (ne
 	return slices.Max(append(versions, 0)), order.Merge(errs...)
 }
 
-// Repair sends a member a write with a version that has missed it.
-func (g *Group) Repair(ctx context.Context, p *peers.Peer, missed transport.Request) {
-	_, _ = g.sendOrRemove(ctx, p, missed) // after an error, the next member that asks the peer repairs it
-}
-
 // sendOrRemove is send for a write of one key. If the member refuses the value of a Set, it forgets
 // what is older.
 func (g *Group) sendOrRemove(ctx context.Context, p *peers.Peer, write transport.Request) (uint64, error) {
@@ -58,6 +54,14 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, r transport.Request) (u
 		version, _, err := g.apply(ctx, &r)
 		return version, err
 	}
+	version, err := g.sendToPeer(ctx, p, r)
+	if missed, ok := errors.AsType[*order.UnreachableError](err); ok && len(missed.Members) > 0 {
+		g.Log.Missed(tenure.ID(p.ID), tenure.Write{Key: r.Key, Version: r.Version, Prefix: r.Op == transport.Purge || r.Op == transport.RemovePrefix})
+	}
+	return version, err
+}
+
+func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, r transport.Request) (uint64, error) {
 	resp, err := p.Do(ctx, &r)
 	switch {
 	case err != nil && ctx.Err() == nil && g.hasLeft(ctx, p):
@@ -76,7 +80,7 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, r transport.Request) (u
 		return resp.Version, &order.UnreachableError{Err: errors.New(resp.Text)}
 	case transport.Unavailable:
 		// It has left, or is not on the ring. It need not forget the key at once: it stores
-		// nothing, or revalidates what it holds.
+		// nothing, and hides what it holds.
 		return 0, errLeft
 	case transport.BadRequest:
 		if r.Op == transport.RemovePrefix {

@@ -75,9 +75,8 @@ type Config struct {
 	// or zero if the caller does not know it.
 	Fetch func(ctx context.Context, now, until time.Time, hash uint64, key string, out *Outcome)
 
-	StoresNothing func() bool   // nothing may be stored, because no write may reach this node
-	MayMissWrites func() bool   // writes may be missing this node now
-	LastGapEnd    func() uint64 // writes may have missed what began to load before this version
+	StoresNothing func() bool // nothing may be stored, because no write may reach this node
+	MayMissWrites func() bool // writes may be missing this node now
 
 	// OriginLag is how long the origin may lag behind its writes: see lag.go. If it is zero,
 	// MissedUntil is not called. That returns until when writes may have missed this node: now if
@@ -131,7 +130,6 @@ type shard struct {
 	underway [numKinds]flightMap
 
 	minVersions minVersions
-	revalidated revalidated
 	reloads     reloads
 	received    received
 	lags        lags

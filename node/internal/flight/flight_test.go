@@ -25,15 +25,15 @@ const (
 type group struct {
 	flight.Table
 
-	clock hlc.Clock
-	store *lru.Cache
-	fetch func(context.Context) flight.Outcome
-	gap   bool // writes may be missing the node
-	panic string
-	stop  context.CancelFunc
+	clock  hlc.Clock
+	store  *lru.Cache
+	fetch  func(context.Context) flight.Outcome
+	behind bool // writes may be missing the node
+	panic  string
+	stop   context.CancelFunc
 
 	hashes func() // called before a key is hashed; or nil
-	stores func() // called before an outcome is stored; or nil
+	stores func() // called when a flight begins, and before its outcome is stored; or nil
 }
 
 func newGroup(t *testing.T) *group {
@@ -67,19 +67,18 @@ func newLagging(t *testing.T, lag time.Duration) *group {
 		Fetch: func(ctx context.Context, _, _ time.Time, _ uint64, _ string, out *flight.Outcome) {
 			*out = g.fetch(ctx)
 		},
-		StoresNothing: func() bool { return false },
-		MayMissWrites: func() bool { return g.gap },
-		LastGapEnd: func() uint64 {
+		StoresNothing: func() bool {
 			if g.stores != nil {
 				g.stores()
 			}
-			return 0
+			return false
 		},
-		MissedUntil: func(time.Time) time.Time { return time.Time{} },
-		OriginLag:   lag,
-		Stored:      func(uint64, string) {},
-		Panicked:    func(_, cause string, _ []byte) { g.panic = cause },
-		Error:       func(err error) error { return err },
+		MayMissWrites: func() bool { return g.behind },
+		MissedUntil:   func(time.Time) time.Time { return time.Time{} },
+		OriginLag:     lag,
+		Stored:        func(uint64, string) {},
+		Panicked:      func(_, cause string, _ []byte) { g.panic = cause },
+		Error:         func(err error) error { return err },
 	})
 	return g
 }
@@ -152,11 +151,11 @@ func TestALoadThatAWriteOvertakesIsNotStored(t *testing.T) {
 	}
 }
 
-// In a gap, a write may have missed a load that began before it.
-func TestInAGapCallersDoNotTrustALoadThatRunsAlready(t *testing.T) {
+// While a node is behind, a write may have missed a load that began before it.
+func TestWhileBehindCallersDoNotTrustALoadThatRunsAlready(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, runs := newGroup(t), 0
-		g.gap = true
+		g.behind = true
 		together(2, func(i int) {
 			time.Sleep(time.Duration(i) * timeout / 4)
 			if _, err := g.Do(t.Context(), hash, key, brings("v", timeout/2, &runs)); err != nil {

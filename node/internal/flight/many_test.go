@@ -49,13 +49,13 @@ func names(after time.Duration, made *calls) flight.LoadMany {
 }
 
 func TestCallersOfManyKeysShareTheirLoads(t *testing.T) {
-	for gap, want := range map[bool][]string{
+	for behind, want := range map[bool][]string{
 		false: {"abc", "d", "efg"},
 		true:  {"abc", "d", "cd", "efg"}, // a write may have missed the load of c and d
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g, made := newGroup(t), &calls{}
-			g.gap = gap
+			g.behind = behind
 			together(2, func(i int) {
 				time.Sleep(time.Duration(i) * timeout / 4)
 				keys := [][]flight.Key{many(0, 4), many(2, 7)}[i]
@@ -68,7 +68,7 @@ func TestCallersOfManyKeysShareTheirLoads(t *testing.T) {
 			slices.Sort(made.keys)
 			slices.Sort(want)
 			if !slices.Equal(made.keys, want) {
-				t.Errorf("gap %v: the loads were %q, want %q", gap, made.keys, want)
+				t.Errorf("behind %v: the loads were %q, want %q", behind, made.keys, want)
 			}
 		})
 	}

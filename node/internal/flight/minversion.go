@@ -17,9 +17,8 @@ const (
 // minVersions has the minimum version of each key: that of its last write. Keys with the same hash
 // share one, which costs a load at most. The shard's lock guards it.
 type minVersions struct {
-	all        uint64            // of all keys: the version of the last Purge
-	evictedMax uint64            // no version that was forgotten is higher
-	byKey      map[uint64]uint64 // by hash
+	all   uint64            // of all keys: the version of the last Purge
+	byKey map[uint64]uint64 // by hash
 }
 
 // of returns the minimum version of the keys with hash.
@@ -41,7 +40,7 @@ func (m *minVersions) prune() {
 	old := uint64(time.Now().Add(-minVersionFor).UnixNano())
 	for hash, version := range m.byKey {
 		if version < old {
-			m.forget(hash)
+			delete(m.byKey, hash)
 		}
 	}
 	if len(m.byKey) < maxMinVersions {
@@ -50,12 +49,7 @@ func (m *minVersions) prune() {
 	odd := false
 	for hash := range m.byKey {
 		if odd = !odd; odd {
-			m.forget(hash)
+			delete(m.byKey, hash)
 		}
 	}
-}
-
-func (m *minVersions) forget(hash uint64) {
-	m.evictedMax = max(m.evictedMax, m.byKey[hash])
-	delete(m.byKey, hash)
 }

@@ -32,8 +32,7 @@ type removal struct {
 
 // removals are the prefixes that were removed within the last minute, or still wait for a scan.
 type removals struct {
-	count      atomic.Int64  // of the prefixes
-	evictedMax atomic.Uint64 // no version that was forgotten is higher
+	count atomic.Int64 // of the prefixes
 
 	unscanned unscanned
 
@@ -108,7 +107,6 @@ func (r *removals) pruneLocked(now time.Time) {
 		if now.Sub(old.heard) < minVersionFor || r.unscanned.has(prefix) {
 			return false
 		}
-		r.evictedMax.Store(max(r.evictedMax.Load(), old.version))
 		r.bytes -= removalBytes + len(prefix)
 		if r.lengths[len(prefix)]--; r.lengths[len(prefix)] == 0 {
 			delete(r.lengths, len(prefix))

@@ -44,7 +44,7 @@ func TestARemovalByPrefixIsAWriteOfItsKeys(t *testing.T) {
 		if !g.WasRemoved("kept", old) || g.WasRemoved("other", old) || g.WasRemoved("kept", version) {
 			t.Error("after the scan, not exactly the old entries with the prefix count as removed")
 		}
-		if g.Accepts(hash, "kept", old) || !g.Accepts(hash, "other", old) || g.CompleteSince(hash, "kept") != version {
+		if g.Accepts(hash, "kept", old) || !g.Accepts(hash, "other", old) {
 			t.Error("what others hold is not judged by the removal")
 		}
 	})
@@ -99,9 +99,8 @@ func TestManyPrefixesAreRemovedAtOnce(t *testing.T) {
 	})
 }
 
-// fillWithPrefixes removes "0:", "1:" and so on, until there is no room. It returns the version of
-// the last removal.
-func fillWithPrefixes(t *testing.T, g *group) (last uint64) {
+// fillWithPrefixes removes "0:", "1:" and so on, until there is no room.
+func fillWithPrefixes(t *testing.T, g *group) {
 	t.Helper()
 	const least, most = 60_000, 70_000
 	for i := range most {
@@ -110,24 +109,22 @@ func fillWithPrefixes(t *testing.T, g *group) (last uint64) {
 			if i < least {
 				t.Fatalf("no room for removal %d", i)
 			}
-			return last
+			return
 		}
-		last = version
 	}
 	t.Fatal("there is no limit")
-	return 0
 }
 
 func TestRemovalsByPrefixAreForgottenAfterAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
-		last := fillWithPrefixes(t, g)
+		fillWithPrefixes(t, g)
 		time.Sleep(time.Minute)
 		if _, ok := g.InvalidatePrefix("one more", g.clock.NowWrite()); !ok {
 			t.Error("there is no room after a minute")
 		}
-		if !g.Accepts(hash, "7:x", g.clock.Now()) || g.CompleteSince(hash, "7:x") < last {
-			t.Error("the node believes to know writes that it has forgotten")
+		if !g.Accepts(hash, "7:x", 1) {
+			t.Error("the removal is still remembered")
 		}
 	})
 }

@@ -30,8 +30,6 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 		return false
 	case t.cfg.Context.Err() != nil:
 		return false // the group was closed, and its store is empty
-	case f.version < t.cfg.LastGapEnd():
-		return false // a write may have missed it, because it began before the end of the last gap
 	case f.unstorable || t.cfg.StoresNothing():
 		return false // no write may have reached this node
 	case out.Keep != nil:
@@ -152,6 +150,22 @@ func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint
 	return version, first
 }
 
+// Learn is Invalidate for a write from a log, which has missed this node or has come before. It
+// reports whether the write is new. Then only a value stays that was Set with that version or later.
+func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
+	s := t.shard(hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if version <= t.minVersionLocked(s, hash, key) {
+		return false
+	}
+	if held, ok := t.cfg.Store.Get(key); ok && (held.Version < version || !hlc.IsWrite(held.Version)) {
+		t.cfg.Store.Remove(key)
+	}
+	t.invalidateLocked(s, hash, key, version, func(uint64) {})
+	return true
+}
+
 // holdsNewerLoadLocked reports whether this node holds something that was loaded, not Set, and has
 // a newer version.
 func (t *Table) holdsNewerLoadLocked(key string, version uint64) bool {
@@ -228,20 +242,6 @@ func (t *Table) DropIf(hash uint64, key string, goes func(held lru.Entry) bool) 
 	if held, ok := t.cfg.Store.Get(key); ok && goes(held) {
 		t.cfg.Store.Remove(key)
 	}
-}
-
-// DropVersion removes what the store holds of a key if it has that version.
-func (t *Table) DropVersion(hash uint64, key string, version uint64) {
-	t.DropIf(hash, key, func(held lru.Entry) bool { return held.Version == version })
-}
-
-// CompleteSince returns a version from which on this node remembers all writes of a key that it
-// got.
-func (t *Table) CompleteSince(hash uint64, key string) uint64 {
-	s := t.shard(hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return max(t.minVersionLocked(s, hash, key), s.minVersions.evictedMax, t.removals.evictedMax.Load())
 }
 
 // LastPurge returns the version of the last purge that this node knows of; 0 if there was none.

@@ -32,8 +32,8 @@ type Group struct {
 	HotTTL    time.Duration // how long an entry lives here after it was handed over
 	Members   *peers.Group
 
-	// IsCurrent reports whether an entry may be given to others, and revalidates it if necessary.
-	IsCurrent func(ctx context.Context, hash uint64, key string, version uint64) bool
+	// IsCurrent reports whether an entry may be given to others. It may wait for that.
+	IsCurrent func(ctx context.Context, key string, version uint64) bool
 
 	// RemainingTTL returns the TTL with which another member may take over an entry, and false if
 	// its value has expired.

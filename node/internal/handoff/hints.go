@@ -27,8 +27,8 @@ const (
 	// replayTimeout bounds the time to send one copy.
 	replayTimeout = 5 * time.Second
 
-	// maxUnconfirmed is how many entries that nobody can confirm are tried at a time.
-	maxUnconfirmed = 8
+	// maxHidden is how many entries are tried at a time that must not be given to others now.
+	maxHidden = 8
 )
 
 // hints are the keys of a group that members should hold and have not taken: hinted handoff. The
@@ -194,16 +194,16 @@ func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, g *Group, na
 	if p == nil {
 		return nil // the ring has changed, and so its new owners get what they need
 	}
-	unconfirmed := 0
+	hidden := 0
 	for key := range missed.keys {
 		h, wanted := g.wantedBy(v, p, key)
 		switch {
-		case g.hasMovedFrom(v) || unconfirmed == maxUnconfirmed:
+		case g.hasMovedFrom(v) || hidden == maxHidden:
 		case !wanted:
 			delete(missed.keys, key)
 			continue
-		case !g.IsCurrent(ctx, g.Space.Hash(key), key, h.entry.Version):
-			unconfirmed++
+		case !g.IsCurrent(ctx, key, h.entry.Version):
+			hidden++
 			continue
 		case waitFor(ctx, pace, h) && g.sendWithin(ctx, replayTimeout, p, h):
 			delete(missed.keys, key)

@@ -113,7 +113,7 @@ func (t *transfer) send(ctx context.Context, h held) {
 
 // offer sends an entry to the members that should hold it, and reports whether they do.
 func (t *transfer) offer(ctx context.Context, h held) bool {
-	current := t.group.IsCurrent(ctx, t.group.Space.Hash(h.key), h.key, h.entry.Version)
+	current := t.group.IsCurrent(ctx, h.key, h.entry.Version)
 	switch {
 	case !t.leaving:
 		return t.sendToNewOwners(ctx, h, current)
@@ -128,8 +128,8 @@ func (t *transfer) offer(ctx context.Context, h held) bool {
 }
 
 // sendToNewOwners sends an entry to the peers that hold its key since the change of the ring. It
-// reports whether all of them have it. The others get it later. So do all if nobody could confirm
-// yet that the entry is current.
+// reports whether all of them have it. The others get it later. So do all if the entry is not known
+// to be current.
 func (t *transfer) sendToNewOwners(ctx context.Context, h held, current bool) bool {
 	all := true
 	for _, p := range t.change.NewOwners(t.group.Space.Hash(h.key), t.group.Replicas, t.group.HasOrigin) {

@@ -26,6 +26,10 @@ type Machine struct {
 	// Running returns at once if the machine runs, and else once it goes on. The node calls it
 	// before it looks how much time has passed.
 	Running func()
+
+	// Stood returns for how long the machine's clock has stood still in all, as that of a virtual
+	// machine does in a pause. The node cannot see that time pass.
+	Stood func() time.Duration
 }
 
 // Use has the node that a *node.Config describes run on m. Package node sets it.

@@ -55,6 +55,7 @@ func newMember(t *testing.T, name string) *member {
 	m.owner = m
 	m.store = order.Store{
 		Cache: cache, Flights: new(flight.Table), Clock: new(hlc.Clock), Hash: hash, IsClosed: func() bool { return false },
+		Log: func(string, uint64, bool) {},
 		Entry: func(_ uint64, r *transport.Request) (*lru.Entry, error) {
 			return &lru.Entry{Value: r.Value, TTL: r.TTL, Mark: flight.MarkOf(r.Flags, r.Touched)}, nil
 		},

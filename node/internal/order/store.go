@@ -1,6 +1,7 @@
 package order
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -24,6 +25,10 @@ type Store struct {
 
 	// IsClosed reports whether the member must store nothing any more.
 	IsClosed func() bool
+
+	// Log is called after a write was applied for the first time. prefix says that it has removed
+	// all keys that begin with key.
+	Log func(key string, version uint64, prefix bool)
 }
 
 // ErrSuperseded means that a member knows something as new of a key already.
@@ -41,7 +46,9 @@ func (s *Store) applyIf(hash uint64, from flight.State, r *transport.Request, it
 		write = s.storing(r.Key, e)
 	}
 	s.Clock.Observe(r.Version) // so that the next write has a higher one
-	item.Version, same = s.Flights.InvalidateIf(hash, r.Key, from, r.Version, write)
+	if item.Version, same = s.Flights.InvalidateIf(hash, r.Key, from, r.Version, write); same {
+		s.Log(r.Key, item.Version, false)
+	}
 	return same, nil
 }
 
@@ -63,10 +70,14 @@ func (s *Store) Set(hash uint64, r *transport.Request) (version uint64, first bo
 	}
 	if r.Version == 0 {
 		version, first = s.Flights.Invalidate(hash, r.Key, 0, s.storing(r.Key, e))
+		s.Log(r.Key, version, false)
 		return version, first, nil
 	}
 	if e.Version = r.Version; !s.Flights.PutIfNewer(hash, r.Key, *e) {
 		return 0, false, ErrSuperseded
+	}
+	if r.Sent > 0 { // else it is a copy of an earlier write
+		s.Log(r.Key, r.Version, false)
 	}
 	return r.Version, true, nil
 }
@@ -76,11 +87,24 @@ func (s *Store) Set(hash uint64, r *transport.Request) (version uint64, first bo
 // version, or a newer one if something newer was loaded. If the version is 0, this member issues
 // one.
 func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
-	return s.Flights.Invalidate(hash, key, version, func(version uint64) {
+	issued, first := s.Flights.Invalidate(hash, key, version, func(version uint64) {
 		if held, ok := s.Cache.Get(key); !ok || held.Version < version || held.Version == version && held.Kind == lru.Hot {
 			s.Cache.Remove(key)
 		}
 	})
+	if first {
+		s.Log(key, cmp.Or(version, issued), false)
+	}
+	return issued, first
+}
+
+// Learn applies a write from another member's log: see flight.Table.Learn.
+func (s *Store) Learn(key string, version uint64) bool {
+	first := s.Flights.Learn(s.Hash(key), key, version)
+	if first {
+		s.Log(key, version, false)
+	}
+	return first
 }
 
 // Purge forgets every key. It keeps values that were Set with a newer version, because a purge may
@@ -88,6 +112,9 @@ func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 // the version is 0, everything goes.
 func (s *Store) Purge(version uint64) (uint64, bool) {
 	first, overtaken := s.Flights.InvalidateAll(version, s.Cache.Purge)
+	if first {
+		s.Log("", version, true)
+	}
 	if !overtaken {
 		return version, first
 	}
@@ -103,6 +130,9 @@ func (s *Store) Purge(version uint64) (uint64, bool) {
 func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64) (uint64, bool, error) {
 	for {
 		if first, ok := s.Flights.InvalidatePrefix(prefix, version); ok {
+			if first {
+				s.Log(prefix, version, true)
+			}
 			return s.Clock.NowWrite(), first, nil
 		}
 		if err := s.AwaitRoom(ctx, prefix); err != nil {

@@ -16,12 +16,3 @@ type Latency struct{ l latency }
 func (l *Latency) Observe(took time.Duration) { l.l.observe(took) }
 func (l *Latency) HedgeAfter() time.Duration  { return l.l.hedgeDelay() }
 func (l *Latency) Hedged(count int64)         { l.l.hedged.Add(count) }
-
-// MostAtOnce is maxConcurrent for outages that are given by their beginnings and ends, in seconds.
-func MostAtOnce(spans [][2]int) int {
-	var all []outage
-	for _, s := range spans {
-		all = append(all, outage{time.Unix(int64(s[0]), 0), time.Unix(int64(s[1]), 0)})
-	}
-	return maxConcurrent(all)
-}

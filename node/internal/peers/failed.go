@@ -56,7 +56,7 @@ func (v *View) IsAlone() bool { return len(v.Others) == 0 && len(v.RecentlyFaile
 // member.
 //
 // Notify does not wait for a member that has been silent for long, and sends it only as many writes
-// as maxNotifying at a time. Such a member revalidates what it holds if it comes back.
+// as maxNotifying at a time. Such a member gets the log of the writes if it comes back.
 func (p *Failed) Notify(ctx context.Context, send func(context.Context) error) {
 	if p.timeouts.Load() >= maxTimeouts {
 		notify := func() {

@@ -101,34 +101,35 @@ func (g *Group) updateLocked() *View {
 // NoteHas notes that a member has said that it has the group.
 func (g *Group) NoteHas(member string) {
 	if p := g.set.View().Find(member); p != nil {
-		g.note(p.state, false)
+		p.hadGroups.Store(new(time.Now()))
+		g.note(p.state, false, time.Time{})
 	}
 }
 
-// noteGroup notes what a reply tells about a peer and a group.
-func (s *Set) noteGroup(p *state, name string, resp *transport.Response) {
+// noteGroup notes what a reply tells about a peer and a group. sent is the time of the request.
+func (s *Set) noteGroup(p *state, name string, resp *transport.Response, sent time.Time) {
 	g, ok := s.groups.Load(name)
 	switch {
 	case !ok || s.cfg.Groupcache && s.View().Static: // golang/groupcache answers no probe
 	case resp.Code == transport.UnknownGroup:
 		p.lackedGroup.Store(true)
-		g.(*Group).note(p, true)
-	case resp.Code == transport.OK || resp.Code == transport.NotCached:
-		g.(*Group).note(p, false)
+		g.(*Group).note(p, true, sent)
+	case (resp.Code == transport.OK || resp.Code == transport.NotCached) && g.(*Group).View().lacking[p]:
+		g.(*Group).note(p, false, sent)
 	}
 }
 
-func (g *Group) note(p *state, lacks bool) {
-	if g.View().lacking[p] != lacks && g.change(p, lacks) {
+func (g *Group) note(p *state, lacks bool, sent time.Time) {
+	if g.change(p, lacks, sent) {
 		g.onChange()
 	}
 }
 
 // change reports whether it has changed what is known of a peer.
-func (g *Group) change(p *state, lacks bool) bool {
+func (g *Group) change(p *state, lacks bool, sent time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.lacking[p] == lacks {
+	if had := p.hadGroups.Load(); g.lacking[p] == lacks || lacks && had != nil && sent.Before(*had) {
 		return false
 	}
 	lacking := make(map[*state]bool)

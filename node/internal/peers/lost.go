@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +25,41 @@ type Lost struct {
 	Addr   string    // host:port of its HTTP server
 	Since  time.Time // when it began to count as failed
 	Reason string    // such as "connection refused"
+}
+
+// maxRemembered bounds the failed members that a node remembers. Beyond that, it forgets those that
+// failed first.
+const maxRemembered = 1024
+
+// failure is when a member failed, and as which process.
+type failure struct {
+	boot         uint64
+	since        time.Time
+	addr, reason string
+}
+
+// noteFailuresLocked remembers the members of the old view that have disappeared without leaving.
+// members are those that are still there, by name.
+func (s *Set) noteFailuresLocked(old *View, members map[string]*Peer) {
+	if s.failures == nil {
+		s.failures = make(map[string]failure)
+	}
+	for _, p := range old.Others {
+		if members[p.Name] == nil && !p.draining.Load() {
+			s.failures[p.Name] = failure{p.boot, time.Now(), p.HTTPAddr, noAnswerFor(s.cfg.Patience())}
+		}
+	}
+	for name := range members {
+		delete(s.failures, name)
+	}
+	if over := len(s.failures) - maxRemembered; over > 0 {
+		byAge := slices.SortedFunc(maps.Keys(s.failures), func(a, b string) int {
+			return s.failures[a].since.Compare(s.failures[b].since)
+		})
+		for _, name := range byAge[:over] {
+			delete(s.failures, name)
+		}
+	}
 }
 
 // Lost returns the members that failed within the last LostFor, the latest first.

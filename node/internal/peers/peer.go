@@ -1,11 +1,14 @@
 package peers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
@@ -26,10 +29,6 @@ type state struct {
 	Process
 	joinedAt time.Time // when the peer came into the view
 
-	// lastOutage is the last outage after which the same process was back. It is zero if there was
-	// none. The Set's mu guards it.
-	lastOutage outage
-
 	client  *transport.Client
 	breaker breaker
 	latency latency
@@ -39,7 +38,12 @@ type state struct {
 
 	lackedGroup atomic.Bool // the peer has said of some group that it does not have it
 
-	repairs atomic.Int32 // how many run: see Repair
+	// hadGroups is when the peer last said which groups it has. A reply to an earlier request may
+	// say that it lacks one of them.
+	hadGroups atomic.Pointer[time.Time]
+
+	// IsFirstRelease is set if the peer has turned out to be of the first release.
+	IsFirstRelease atomic.Bool
 
 	requests sync.Map                      // group name to *groupOutcomes
 	recent   atomic.Pointer[groupOutcomes] // the entry of requests that was used last
@@ -47,12 +51,15 @@ type state struct {
 
 // Process is what a member gossips about its process.
 type Process struct {
-	ID          uint64 // membership.Member.Process
+	ID          uint64 // membership.Member.Process, or a hash of the name if there is none
+	Gossiped    uint64 // membership.Member.Process
 	AuthVersion uint32
 	boot        uint64 // differs at every start, and each time that the member enters the ring
 }
 
-func processOf(m membership.Member) Process { return Process{m.Process, m.AuthVersion, m.Boot} }
+func processOf(m membership.Member) Process {
+	return Process{cmp.Or(m.Process, xxhash.Sum64String(m.Name)+m.Boot), m.Process, m.AuthVersion, m.Boot}
+}
 
 // Boot returns what tells the peer's process from others with its name. It is 0 in a static list.
 func (p *state) Boot() uint64 { return p.boot }
@@ -118,7 +125,7 @@ func (p *state) DoInto(ctx context.Context, r *transport.Request, resp *transpor
 		}
 		ObserveReply(p.set.cfg.Clock, resp)
 		if resp.Code == transport.UnknownGroup || p.lackedGroup.Load() {
-			p.set.noteGroup(p, r.Group, resp)
+			p.set.noteGroup(p, r.Group, resp, at)
 		}
 		return nil
 	}
@@ -138,6 +145,21 @@ func (p *state) DoInto(ctx context.Context, r *transport.Request, resp *transpor
 		p.startCheck(isSlow, r.Group, r.Key)
 	}
 	return err
+}
+
+// Send sends a request whose outcome does not count for the peer. Unlike Do, it also reaches a peer
+// that is no longer a member.
+func (p *Peer) Send(ctx context.Context, r transport.Request) (transport.Response, error) {
+	client := p.client
+	if now := p.set.View().Find(p.Name); now == nil || now.state != p.state {
+		p.set.mu.Lock()
+		client = p.set.cfg.Connect(p.Member, p.Process, p.set.static)
+		p.set.mu.Unlock()
+		defer client.Close()
+	}
+	resp, err := client.Do(ctx, r)
+	ObserveReply(p.set.cfg.Clock, &resp)
+	return resp, err
 }
 
 // ObserveReply has a clock observe the version of a reply. It drops a version that is too far
@@ -212,29 +234,6 @@ func (p *state) check(group, key string, timeout time.Duration) error {
 // store alone. maxReply is transport.Request.MaxReply.
 func HeldRequest(group, key string, maxReply int) *transport.Request {
 	return &transport.Request{Op: transport.Get, Group: group, Key: key, Peer: true, CachedOnly: true, MaxReply: maxReply}
-}
-
-const (
-	// repairTimeout bounds one repair.
-	repairTimeout = time.Second
-
-	// maxRepairs bounds the concurrent repairs of a peer. The other keys are repaired when they are
-	// asked for again.
-	maxRepairs = 16
-)
-
-// Repair calls a function in the background that makes up for a write which has missed the peer. It
-// does nothing if many others are running.
-func (p *state) Repair(repair func(context.Context)) {
-	run := func() {
-		defer p.repairs.Add(-1)
-		ctx, cancel := context.WithTimeout(p.set.cfg.Context, repairTimeout)
-		defer cancel()
-		repair(ctx)
-	}
-	if p.repairs.Add(1) > maxRepairs || !p.set.cfg.Go(run) {
-		p.repairs.Add(-1)
-	}
 }
 
 // IsIsolated reports whether most peers do not answer. Then it is most likely this node that is cut

@@ -34,10 +34,8 @@ type Config struct {
 	Patience func() time.Duration
 
 	// The Set is locked while these are called, so they must not call it, nor block.
-	OnChange    func(ring bool)    // the view has changed; ring says whether the ring has
-	OnReach     func(offRing bool) // View.OffRing has changed
-	OnPartition func()             // the node was cut off from the others, and sees them again
-	OnJoin      func()             // the node has met others that were on the ring before it
+	OnChange func(v *View, ring bool) // the view has changed; ring says whether the ring has
+	OnReach  func(offRing bool)       // View.OffRing has changed
 
 	// Groupcache says that members of a static list may run golang/groupcache.
 	Groupcache bool
@@ -59,14 +57,12 @@ type Set struct {
 
 	peers   map[peerID]*Peer    // of the view
 	version uint64              // of the newest snapshot
-	joined  uint64              // the last snapshot's TimesJoined
 	static  bool                // SetStatic was called: snapshots do not count any more
 	members []membership.Member // of the view
 	self    string              // this node's name among members; empty if it is not one
 	closed  bool
 
-	failures    map[string]failure // the members that failed, by name
-	partitioned bool               // most members have just come back
+	failures map[string]failure // the members that failed, by name
 
 	// unreached is when each member off the ring was first seen, by name and address.
 	unreached map[string]time.Time
@@ -120,12 +116,7 @@ func (s *Set) Apply(snapshot membership.Snapshot) {
 		self = "" // a peer has the name, and owns the keys
 	}
 	s.noteLeft(snapshot.Left)
-	wasOffRing := s.View().OffRing
 	s.setViewLocked(self, snapshot.Members)
-	if snapshot.TimesJoined != s.joined && !wasOffRing { // else OnReach tells
-		s.cfg.OnJoin()
-	}
-	s.joined = snapshot.TimesJoined
 }
 
 // SetStatic sets the members by hand. self is the name of this node among them. It returns false if
@@ -179,7 +170,7 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 			v.Me, v.OffRing = memberOf(m), m.Reach == membership.Unreached && m.Draining
 			continue
 		case m.Reach == membership.Unreached:
-			off = append(off, m)
+			off, v.Unreached = append(off, m), append(v.Unreached, processOf(m).ID)
 			continue
 		}
 		p := s.peerLocked(m)
@@ -193,10 +184,8 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 	// A list that is set by hand does not say which members can be reached.
 	if !s.static {
 		s.noteFailuresLocked(old, byName)
-		s.detectPartitionLocked(v)
 	}
-	s.view.Store(v)
-	s.cfg.OnChange(old.Ring != v.Ring)
+	s.publishLocked(v)
 	if old.OffRing != v.OffRing {
 		s.cfg.OnReach(v.OffRing)
 	}
@@ -205,6 +194,14 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 		close(s.changed)
 		s.changed = nil
 	}
+}
+
+// publishLocked replaces the view.
+func (s *Set) publishLocked(v *View) {
+	old := s.View()
+	v.Serial, v.Since = old.Serial+1, time.Now()
+	s.view.Store(v)
+	s.cfg.OnChange(v, old.Ring != v.Ring)
 }
 
 // peerLocked returns the peer for a member. If there is a connection to the same process at the

@@ -22,9 +22,8 @@ const patience = time.Second
 type cluster struct {
 	peers.Set
 
-	members    []membership.Member
-	version    uint64
-	partitions int // how often the Set has found that the node was cut off
+	members []membership.Member
+	version uint64
 
 	// dial is how the Set connects to members. At first, all of them refuse connections.
 	dial func(context.Context) (net.Conn, error)
@@ -44,7 +43,7 @@ func newCluster(t *testing.T, names ...string) *cluster {
 			})
 		},
 		Patience: func() time.Duration { return patience },
-		OnChange: func(bool) {}, OnReach: func(bool) {}, OnPartition: func() { c.partitions++ }, OnJoin: func() {}, OnUp: func() {},
+		OnChange: func(*peers.View, bool) {}, OnReach: func(bool) {}, OnUp: func() {},
 	})
 	t.Cleanup(c.Close)
 	for i, name := range names {
@@ -97,38 +96,6 @@ func TestAMemberThatLeavesHasNotFailed(t *testing.T) {
 			t.Errorf("failed: %q; it has left: %v", failed, c.HasLeft(t.Context(), b))
 		}
 	})
-}
-
-func TestANodeThatWasCutOffNoticesIt(t *testing.T) {
-	for name, test := range map[string]struct {
-		steps [][]string
-		want  int
-	}{
-		"all others were away at once":          {[][]string{{"a"}, {"a", "b", "c", "d"}}, 1},
-		"they came back one by one":             {[][]string{{"a"}, {"a", "b"}, {"a", "b", "c"}, {"a", "b", "c", "d"}}, 1},
-		"most others were away at once":         {[][]string{{"a", "b"}, {"a", "b", "c", "d"}}, 1},
-		"one was away":                          {[][]string{{"a", "b", "c"}, {"a", "b", "c", "d"}}, 0},
-		"each was away, one after the other":    {[][]string{{"a", "c", "d"}, {"a", "b", "c", "d"}, {"a", "b", "d"}, {"a", "b", "c", "d"}, {"a", "b", "c"}, {"a", "b", "c", "d"}}, 0},
-		"nobody who was away is back":           {[][]string{{"a"}}, 0},
-		"with one other, there is no telling":   {[][]string{{"a", "b"}, {"a"}, {"a", "b"}}, 0},
-		"others have joined, and nobody failed": {[][]string{{"a", "b", "c", "d"}}, 0},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			c := newCluster(t, "a", "b", "c", "d")
-			time.Sleep(time.Minute)
-			if len(test.steps[0]) == 2 && test.want == 0 { // a cluster of two
-				c = newCluster(t, "a", "b")
-				time.Sleep(time.Minute)
-			}
-			for _, names := range test.steps {
-				c.see(names...)
-				time.Sleep(2 * patience)
-			}
-			if c.partitions != test.want {
-				t.Errorf("%s: found %d times to be cut off, want %d", name, c.partitions, test.want)
-			}
-		})
-	}
 }
 
 func TestTheViewOfAnOlderSnapshotIsNotUsed(t *testing.T) {

@@ -15,7 +15,7 @@ func (s *Set) Disturb(names ...string) {
 	old := s.View()
 	v := old.withRing(names)
 	v.keepPrevious(old)
-	s.view.Store(v)
+	s.publishLocked(v)
 }
 
 // Force is Disturb, and gossip no longer changes the view afterwards. For tests.
@@ -69,7 +69,7 @@ func (s *Set) Forget(name string, failed bool) {
 		v.failed = s.failedLocked(old, members)
 		s.noteFailuresLocked(old, members)
 	}
-	s.view.Store(v)
+	s.publishLocked(v)
 }
 
 // Overlook makes the node tell a member of nothing until its view changes. Its ring stays. For
@@ -79,7 +79,7 @@ func (s *Set) Overlook(name string) {
 	defer s.unlock()
 	v := *s.View()
 	v.Others = slices.DeleteFunc(slices.Clone(v.Others), func(p *Peer) bool { return p.Name == name })
-	s.view.Store(&v)
+	s.publishLocked(&v)
 }
 
 // Restore undoes Disturb, Forget and Overlook. For tests.

@@ -1,7 +1,6 @@
 package peers
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -38,9 +37,14 @@ type Member struct {
 // View is what a node knows of the cluster at one moment. It is immutable, and replaced as a whole.
 // In its lists of peers, this node is nil.
 type View struct {
+	Serial uint64    // grows with each view of the Set
+	Since  time.Time // when it was made
+
 	Me      Member
 	Members []Member // sorted by name, with this node
 	Others  []*Peer  // sorted by name, without this node and the members that nobody reaches
+
+	Unreached []uint64 // the Process.IDs of the members that nobody reaches
 
 	OffRing bool // others cannot reach this node, or have another member of its name on the ring
 	Static  bool // the members were set by hand
@@ -63,16 +67,23 @@ type View struct {
 // Term is a time in which the owners of a group's keys stay the same. Terms can be compared. A term
 // never comes back, even if an equal ring does.
 type Term struct {
-	Whole   *hashring.Ring // of all members, whether they have the group or not
 	ring    *hashring.Ring
 	changes uint64
 }
 
 // Term returns the term of the view.
-func (v *View) Term() Term { return Term{cmp.Or(v.whole, v).Ring, v.Ring, v.changes} }
+func (v *View) Term() Term { return Term{v.Ring, v.changes} }
 
 // Lacks reports whether a peer is known not to have the group whose view this is.
 func (v *View) Lacks(p *Peer) bool { return p != nil && v.lacking[p.state] }
+
+// IsOnRing reports whether a peer is on the ring, or this node if p is nil.
+func (v *View) IsOnRing(p *Peer) bool {
+	if p == nil {
+		return v.self >= 0
+	}
+	return v.Ring.Index(p.Name) >= 0
+}
 
 // Owns reports whether this node owns the keys with hash. If the ring is empty, it owns all keys.
 func (v *View) Owns(hash uint64) bool {

@@ -1,0 +1,84 @@
+package broadcast
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+// The writes that have missed a member reach it later, in the logs of package tenure. The methods
+// in this file implement tenure.Store.
+//
+// If this member's clock is ahead, a value that it loaded before such a write has a higher version
+// than the write. So a write that is new to this member drops a loaded value of any version.
+
+// moment is a time that is read and set concurrently.
+type moment struct{ at atomic.Pointer[time.Time] }
+
+func (m *moment) set() { m.at.Store(new(time.Now())) }
+
+func (m *moment) get() time.Time {
+	if at := m.at.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
+}
+
+// Learned returns when the member last learned that it has missed a write, or zero. The owner of
+// that time may still hold the value.
+func (g *Group) Learned() time.Time { return g.learned.get() }
+
+// Dropped returns when Drop was last called, or zero.
+func (g *Group) Dropped() time.Time { return g.dropped.get() }
+
+// IsEmpty implements tenure.Store.
+func (g *Group) IsEmpty() bool { return g.Store.Cache.Len() == 0 }
+
+// Learn implements tenure.Store.
+func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
+	var oldestPrefix uint64
+	for _, w := range writes {
+		first := false
+		switch {
+		case !w.Prefix:
+			first = g.Store.Learn(w.Key, w.Version)
+		case w.Key != "":
+			if _, first, _ = g.Store.RemovePrefix(ctx, w.Key, w.Version); first && (oldestPrefix == 0 || w.Version < oldestPrefix) {
+				oldestPrefix = w.Version
+			}
+		case w.Version > g.Store.Flights.LastPurge():
+			_, first = g.Store.Purge(w.Version)
+		}
+		if first {
+			g.learned.set()
+		}
+	}
+	if oldestPrefix > 0 && g.Cache.HasOrigin {
+		g.dropAll(func(key string, version uint64) bool {
+			return !hlc.IsWrite(version) && g.Store.Flights.WasRemoved(key, oldestPrefix-1)
+		})
+	}
+}
+
+// Drop implements tenure.Store. Unlike a purge, it leaves no version behind: other members may hold
+// older values that are current.
+func (g *Group) Drop(kept, lost uint64) {
+	g.learned.set()
+	g.dropped.set()
+	g.Store.Flights.InvalidateAll(0, func() {}) // so that no load under way is stored
+	g.dropAll(func(_ string, version uint64) bool {
+		return version >= kept && (version <= lost || !hlc.IsWrite(version))
+	})
+}
+
+func (g *Group) dropAll(goes func(key string, version uint64) bool) {
+	for key, version := range g.Store.Cache.Scan() {
+		if goes(key, version) {
+			g.Store.Flights.DropIf(g.Store.Hash(key), key, func(held lru.Entry) bool { return goes(key, held.Version) })
+		}
+	}
+}

@@ -1,0 +1,149 @@
+package tenure
+
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+)
+
+const (
+	// earlierTerms is how many terms before a member's first miss the log for it begins. Gossip may
+	// have told another owner earlier that the member is dead, and that owner may be gone by now.
+	earlierTerms = 3
+
+	// nameAbsentFor is how long answers name a member that was left out.
+	nameAbsentFor = time.Hour
+)
+
+// missed says which writes another member has missed. The zero value means none.
+type missed struct {
+	number   uint64 // changes with each miss
+	since    time.Time
+	replaced bool // this member has acted as the owner of its keys
+	alone    bool // the writes are from before this member met any other one
+
+	// sent is the first answer with the log for a number.
+	sent struct {
+		number uint64
+		at     time.Time
+		inView bool // so the member is told of all later writes
+	}
+}
+
+// miss notes that a member misses the writes that are logged at a time, and maybe later ones.
+func (s *state) miss(m *member, at time.Time) {
+	if m.missed.number == 0 {
+		m.missed.since = at
+		m.retry.pause = 0
+	}
+	m.missed.number = s.nextNumber()
+}
+
+// acknowledged notes that a member has applied the log that was sent with a number.
+func (s *state) acknowledged(m *member, number uint64) {
+	switch sent := m.missed.sent; {
+	case number == 0 || number != sent.number:
+	case number == m.missed.number && m.inView && !m.leftOut:
+		m.missed = missed{}
+	default:
+		m.missed = missed{number: s.nextNumber(), since: sent.at, replaced: m.missed.replaced && !sent.inView}
+	}
+}
+
+// window is the part of the logs that an answer has. The zero value is no part.
+type window struct {
+	from   time.Time
+	needed time.Time // the logs are incomplete if they have lost a write from this time on
+}
+
+// answer returns the answer to a question, without its logs. If the verdict is BUSY, it becomes a
+// confirmation as soon as no write from before the epoch is running.
+func (s *state) answer(q *pb.Message, now time.Time) (a *pb.Message, logs window, epoch uint64) {
+	m := s.members[ID(q.From)]
+	if m == nil {
+		m = &member{} // gossip alone adds members, and addresses
+	} else {
+		s.hear(m, q, now)
+		s.advance(now)
+	}
+	a = s.messageFor(m)
+	a.Witness, a.Members = s.isWitness(m), s.named(q.ViewSum != s.viewSum, now)
+	switch sameKeys := q.HasKeys && s.view.Self.OnRing && (!q.HasReceiver || !m.isOnRing()); {
+	case sameKeys, !m.inView && !q.Unreached:
+		a.Verdict, m.barrier.round = pb.Verdict_OBJECTS, 0
+	case q.Round == 0 || !q.HasKeys:
+		a.Verdict = pb.Verdict_CONFIRMS
+	default:
+		if m.barrier.round != q.Round {
+			m.barrier.round, m.barrier.epoch = q.Round, s.running.nextEpoch()
+		}
+		a.Verdict = pb.Verdict_BUSY
+	}
+	return a, s.windowFor(m, q, now), m.barrier.epoch
+}
+
+// windowFor returns the writes that the sender of a question may have missed.
+func (s *state) windowFor(m *member, q *pb.Message, now time.Time) (w window) {
+	born, missed := now.Add(-duration(q.AgeMs)), &m.missed
+	if missed.number != 0 && missed.sent.number != missed.number {
+		missed.sent.number, missed.sent.at, missed.sent.inView = missed.number, now, m.inView
+	}
+	if missed.number != 0 && !missed.alone {
+		w = window{missed.since.Add(-earlierTerms * s.Term), missed.since}
+	}
+	if (missed.alone || q.WasAlone) && (w.from.IsZero() || born.Before(w.from)) {
+		w = window{born, born}
+	}
+	return w
+}
+
+// named returns the members that an answer names. Those in the view are left out of the answer if
+// the asker has the same view.
+func (s *state) named(withView bool, now time.Time) (named []*pb.Member) {
+	for _, m := range s.members {
+		switch {
+		case m.gone:
+		case m.inView && withView, !m.inView && m.confirmation.awaited && m.Ask != nil:
+			named = append(named, &pb.Member{Id: uint64(m.ID)})
+		case !m.inView && m.leftOut && now.Sub(m.missed.since) < nameAbsentFor:
+			named = append(named, &pb.Member{Id: uint64(m.ID), MissedMs: 1 + millis(now.Sub(m.missed.since))})
+		}
+	}
+	return named
+}
+
+// running counts the writes that this member has begun and not ended, by the epoch in which they
+// began. A question begins a new epoch, so that it waits only for earlier writes.
+type running struct {
+	epoch  uint64
+	counts map[uint64]int
+}
+
+func (r *running) nextEpoch() uint64 { r.epoch++; return r.epoch }
+
+func (r *running) begin() (epoch uint64) {
+	if r.counts == nil {
+		r.counts = make(map[uint64]int)
+	}
+	r.counts[r.epoch]++
+	return r.epoch
+}
+
+// end reports whether a write was the last one of an epoch that is over.
+func (r *running) end(epoch uint64) bool {
+	if r.counts[epoch]--; r.counts[epoch] > 0 {
+		return false
+	}
+	delete(r.counts, epoch)
+	return epoch < r.epoch
+}
+
+// hasBefore reports whether a write from before an epoch is running.
+func (r *running) hasBefore(epoch uint64) bool {
+	for began := range r.counts {
+		if began < epoch {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,38 @@
+// Package tenure answers two questions for a member. May it act as the owner of a key? May it serve
+// what it holds?
+//
+// # Taking over
+//
+// A member goes on with the keys that it has owned all along. Before it orders writes of other
+// keys, it asks for confirmations:
+//
+//   - If a member leaves its ring, it asks that member alone.
+//   - If it joins, makes a group, or was paused, it asks every member that it has heard of. That is
+//     a round. Answers name further members.
+//
+// A member confirms if it claims none of the asker's keys, sends its writes to the asker, and has
+// finished its earlier writes. Two members that have each other on their rings never claim the same
+// key, whatever else the rings have. So rings need not be equal, and no message has one.
+//
+// Nobody waits for a member whose process is gone. A member is left out after two terms of silence,
+// or five terms of objections. Both count only while the asker runs.
+//
+// # Missed writes
+//
+// Each member logs the writes that it orders or is told of, and notes since when another member has
+// missed them. Each message says whether its receiver has missed writes. The receiver then asks,
+// and the answer has the log. So a pause or a partition costs the keys that were written meanwhile.
+//
+// After a pause, a member serves nothing that it holds until its round has brought all logs. It
+// also begins such a round if it is told that it was replaced: its clock may have stood still.
+//
+// A member that does not answer in that round may have taken over, and taken its log away. That
+// does not matter if a witness answers, which is a member that was told of all writes meanwhile.
+// Otherwise the asker doubts what it holds, and hides it. It drops it if the log is gone for good.
+//
+// # Files
+//
+// The rules are a state machine without a network, a clock or a lock: state.go has its data,
+// question.go the side that asks, answer.go the side that answers, and doubt.go the last paragraph
+// above. node.go runs it.
+package tenure

@@ -1,0 +1,104 @@
+package tenure
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// GroupConfig is what a Group needs of a cache group.
+type GroupConfig struct {
+	Name      string
+	LogBytes  int
+	HasOrigin bool
+	Store     Store
+
+	// OnMember is called if a member says that it has the group, before that member is confirmed.
+	OnMember func(name string)
+}
+
+// Store is what a member holds of a group. Its methods are called concurrently.
+type Store interface {
+	IsEmpty() bool
+
+	// Learn applies writes that may have missed the member. It logs those that are new to it.
+	Learn(ctx context.Context, writes []Write)
+
+	// Drop drops all values that a write with a version up to lost may have replaced. It keeps
+	// those with a version below kept.
+	Drop(kept, lost uint64)
+}
+
+// Group is the tenure of a member in one cache group. Its methods may be called concurrently.
+type Group struct {
+	cfg   GroupConfig
+	node  *Node
+	hash  uint64 // of the name
+	log   log
+	round uint64 // that its keys wait for; 0 unless it is open; guarded by Node.mu
+}
+
+// NewGroup returns a group that orders no write until Open is called.
+func (n *Node) NewGroup(cfg GroupConfig) *Group {
+	return &Group{cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), log: log{most: cfg.LogBytes, born: n.now()}}
+}
+
+// Open begins to take over the group's keys. The member must already answer requests for them.
+func (g *Group) Open() {
+	g.node.groups.Store(g.hash, g)
+	g.node.update(func(s *state, now time.Time) { g.round = s.addGroup(now) })
+}
+
+// Opened returns when the group was made.
+func (g *Group) Opened() time.Time { return g.log.born }
+
+// Close refuses further writes, and waits for those that run, or until ctx ends. The next owners
+// may begin as soon as the member says that it lacks the group.
+func (g *Group) Close(ctx context.Context) {
+	g.node.groups.CompareAndDelete(g.hash, g)
+	g.node.update(func(*state, time.Time) { g.round = 0 })
+	g.node.AwaitRunning(ctx)
+}
+
+// Log logs a write that the member has applied.
+func (g *Group) Log(w Write) { g.log.add(w, g.node.now()) }
+
+// Missed notes that a member was sent a write, and may not have got it.
+func (g *Group) Missed(id ID, w Write) {
+	now := g.node.now()
+	g.log.add(w, now) // again: the member may have got the log since the write began
+	g.node.update(func(s *state, _ time.Time) {
+		if m := s.members[id]; m != nil {
+			s.miss(m, now)
+		}
+	})
+}
+
+// Errors of Begin.
+var (
+	ErrChanged     = errors.New("the ring has changed")
+	ErrUnconfirmed = errors.New("not all members have confirmed that the key is not theirs")
+)
+
+// Begin returns once the member may order a write of the keys with hash, which it owns in the View
+// with a serial. No other member is confirmed for them until end is called. Begin fails with
+// ErrChanged if there is another View by then, and with ErrUnconfirmed if ctx ends first.
+func (g *Group) Begin(ctx context.Context, serial, hash uint64) (end func(), err error) {
+	n := g.node
+	n.CheckPause(time.Now())
+	err = ErrUnconfirmed
+	n.await(ctx, func(s *state) bool {
+		switch {
+		case s.view.Serial != serial || g.round == 0:
+			err = ErrChanged
+		case s.mayOrder(g.round, hash):
+			end, err = n.beginLocked(), nil
+		default:
+			return false
+		}
+		return true
+	})
+	return end, err
+}

@@ -1,0 +1,482 @@
+package tenure
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+)
+
+const (
+	// MaxQuestionBytes bounds a question. That is enough for 100,000 groups.
+	MaxQuestionBytes = 1 << 20
+
+	// maxLogBytes bounds the logs in one answer.
+	maxLogBytes = 32 << 20
+
+	// tickEvery is the longest time between two readings of the clock.
+	tickEvery = 100 * time.Millisecond
+
+	// askTerms bounds the time for one answer. It is long, because a large log needs time, and a
+	// question that is repeated costs a slow member more than one that is waited for.
+	askTerms = 10
+
+	// hidesAll is above all versions.
+	hidesAll = math.MaxUint64
+)
+
+// Config is what a Node needs of its member.
+type Config struct {
+	Context context.Context   // ends when the member is closed
+	Go      func(func()) bool // runs a function in a goroutine; false if the member is closed
+	Clock   *hlc.Clock
+	Logger  zerolog.Logger
+	Timing  Timing
+
+	// Suspected returns when gossip last told that another member suspects this one. If it is nil,
+	// the member does not gossip. Then no write succeeds without it, and pauses do not matter.
+	Suspected func() time.Time
+
+	// OnCurrent is called when the member may serve what it has hidden. It must not block.
+	OnCurrent func()
+
+	// Only simulations set these: see machine.Machine.
+	Running func()
+	Stood   func() time.Duration
+}
+
+// Node runs the state machine of a member. Call Init before any other method. The methods may be
+// called concurrently.
+type Node struct {
+	cfg     Config
+	started uint64        // the version from which on the member got anything
+	groups  sync.Map      // the hash of the name to *Group
+	wake    chan struct{} // holds an element if a question may be due
+
+	// These show the state to callers that must take no lock. They change while mu is held.
+	floor    atomic.Uint64 // values with a lower version are hidden
+	behind   atomic.Bool
+	joining  atomic.Bool
+	joined   atomic.Pointer[time.Time] // when joining last became false
+	lastTick atomic.Int64              // in ns since 1970; 0: pauses do not matter
+
+	mu       sync.Mutex // guards following
+	state    *state
+	changed  chan struct{} // closed when the state changes; nil if nobody waits for that
+	doubted  uint64        // the version at which the last doubt began
+	dropping int           // how many losses are being dropped
+}
+
+// Init prepares a Node that knows no other member.
+func (n *Node) Init(cfg Config) {
+	n.cfg, n.started, n.wake = cfg, cfg.Clock.Now(), make(chan struct{}, 1)
+	n.state = newState(cfg.Timing, (*localOf)(n), n.now())
+}
+
+// Run asks other members and watches the clock, until the member is closed.
+func (n *Node) Run() {
+	if n.cfg.Suspected != nil {
+		n.lastTick.Store(n.now().UnixNano())
+	}
+	interval := min(n.cfg.Timing.Pause/4, tickEvery)
+	timer := time.NewTimer(interval)
+	defer timer.Stop()
+	for {
+		select {
+		case <-n.cfg.Context.Done():
+			return
+		case <-n.wake:
+		case <-timer.C:
+		}
+		if n.cfg.Running != nil {
+			n.cfg.Running()
+		}
+		due, wait := n.step(interval)
+		for _, q := range due {
+			n.cfg.Go(func() { n.ask(q) })
+		}
+		timer.Reset(wait)
+	}
+}
+
+// step returns the questions that are due, and how long to wait for the next step.
+func (n *Node) step(longest time.Duration) (due []question, wait time.Duration) {
+	n.change(func(s *state, now time.Time) {
+		s.tick(now)
+		var next time.Time
+		if n.cfg.Suspected == nil && len(s.members) == 0 {
+			longest = time.Hour // there is nothing to watch
+		}
+		if due, next = s.questions(now); next.IsZero() {
+			next = now.Add(longest)
+		}
+		wait = min(next.Sub(now), longest)
+	})
+	return due, wait
+}
+
+func (n *Node) now() time.Time { return n.clockAt(time.Now()) }
+
+func (n *Node) clockAt(t time.Time) time.Time {
+	if n.cfg.Stood != nil {
+		return t.Add(-n.cfg.Stood())
+	}
+	return t
+}
+
+// update is change for an event after which a question may be due.
+func (n *Node) update(event func(s *state, now time.Time)) {
+	n.change(event)
+	select {
+	case n.wake <- struct{}{}:
+	default:
+	}
+}
+
+// change passes an event to the state machine. A pause comes first, so that no event from before it
+// ends the round after it.
+func (n *Node) change(event func(s *state, now time.Time)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	now := n.now()
+	if paused := n.pausedFor(now); paused > 0 {
+		n.state.paused(now.Add(-paused), now)
+		n.cfg.Logger.Warn().Dur("for_ms", paused).Msg("the process was paused: checking for missed writes")
+	}
+	event(n.state, now)
+	n.publishLocked()
+	if n.lastTick.Load() != 0 { // last: a goroutine that sees this time must see the new floor
+		n.lastTick.Store(now.UnixNano())
+	}
+}
+
+// pausedFor returns how long the process was paused before a time, or 0. It uses the time of day,
+// because the monotonic clock stands still while a machine sleeps.
+func (n *Node) pausedFor(now time.Time) time.Duration {
+	last := n.lastTick.Load()
+	if jumped := time.Duration(now.UnixNano() - last); last != 0 && jumped > n.cfg.Timing.Pause {
+		return jumped
+	}
+	return 0
+}
+
+// CheckPause hides what the member holds if the process was paused until a moment ago. Call it with
+// the time of a request before that is served, and before anything is fetched. Hits in the process
+// skip this check, which takes longer than a hit. For them, Run finds the pause a moment later.
+func (n *Node) CheckPause(now time.Time) {
+	if n.pausedFor(n.clockAt(now)) > 0 {
+		n.update(func(*state, time.Time) {})
+	}
+}
+
+// publishLocked shows the state to other goroutines, and begins to drop what is lost.
+func (n *Node) publishLocked() {
+	s, d := n.state, &n.state.doubt
+	if n.behind.Load() && !s.behind || d.loss != noLoss {
+		n.doubted = n.cfg.Clock.Now()
+	}
+	if lost, upTo := d.loss, n.doubted; lost != noLoss {
+		d.loss = noLoss
+		n.dropping++
+		n.cfg.Go(func() { n.drop(lost, upTo) })
+	}
+	floor := uint64(0)
+	switch {
+	case s.behind || s.view.Unreached:
+		floor = hidesAll
+	case !d.since.IsZero() || n.dropping > 0:
+		floor = n.doubted
+	}
+	was := n.floor.Swap(floor)
+	n.behind.Store(s.behind)
+	if n.joining.Load() && !s.joining {
+		n.joined.Store(new(time.Now()))
+	}
+	n.joining.Store(s.joining)
+	if floor < was {
+		n.cfg.OnCurrent()
+	}
+	n.broadcastLocked()
+}
+
+func (n *Node) broadcastLocked() {
+	if n.changed != nil {
+		close(n.changed)
+		n.changed = nil
+	}
+}
+
+// await waits until done returns true, or ctx ends, and returns the last result of done. It calls
+// done with the lock.
+func (n *Node) await(ctx context.Context, done func(*state) bool) bool {
+	for {
+		n.mu.Lock()
+		if done(n.state) {
+			n.mu.Unlock()
+			return true
+		}
+		if n.changed == nil {
+			n.changed = make(chan struct{})
+		}
+		changed := n.changed
+		n.mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		case <-n.cfg.Context.Done():
+			return false
+		}
+	}
+}
+
+// drop drops the values up to a version, because a log is missing.
+func (n *Node) drop(lost loss, upTo uint64) {
+	n.cfg.Logger.Warn().Msg("the log of another member is missing: dropping the values that it may have replaced")
+	for g := range n.allGroups {
+		if lost == loseAll || g.cfg.HasOrigin {
+			g.cfg.Store.Drop(0, upTo)
+		}
+	}
+	n.update(func(*state, time.Time) { n.dropping-- })
+}
+
+func (n *Node) allGroups(yield func(*Group) bool) {
+	n.groups.Range(func(_, g any) bool { return yield(g.(*Group)) })
+}
+
+func (n *Node) group(hash uint64) (*Group, bool) {
+	found, _ := n.groups.Load(hash)
+	g, ok := found.(*Group)
+	return g, ok
+}
+
+// SetView must be called after each change of the cluster, once writes go to the members of v.
+func (n *Node) SetView(v View) { n.update(func(s *state, now time.Time) { s.setView(v, now) }) }
+
+// Trusts reports whether the member may serve a value with a version.
+func (n *Node) Trusts(version uint64) bool { return version >= n.floor.Load() }
+
+// IsBehind reports whether the member hides all that it holds, until others have sent their logs.
+func (n *Node) IsBehind() bool { return n.behind.Load() }
+
+// IsJoining reports whether other members may not know this one yet.
+func (n *Node) IsJoining() bool { return n.joining.Load() }
+
+// Joined returns when IsJoining last became false, or zero.
+func (n *Node) Joined() time.Time {
+	if at := n.joined.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
+}
+
+// WasJustPaused reports whether the process was paused until a moment ago.
+func (n *Node) WasJustPaused() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.now().Sub(n.state.doubt.wokeAt) < n.cfg.Timing.Term
+}
+
+// AwaitLogs waits until IsBehind and IsJoining are false, or ctx ends.
+func (n *Node) AwaitLogs(ctx context.Context) {
+	n.await(ctx, func(s *state) bool { return !s.behind && !s.joining })
+}
+
+// MayHandOver reports whether others may get a value with a version. Unlike Trusts, it waits for
+// the logs, and is also true for a member that others cannot reach.
+func (n *Node) MayHandOver(ctx context.Context, version uint64) (may bool) {
+	if n.CheckPause(time.Now()); n.Trusts(version) {
+		return true
+	}
+	n.await(ctx, func(s *state) bool {
+		may = !s.behind && (version >= n.doubted || s.doubt.since.IsZero() && n.dropping == 0)
+		return !s.behind
+	})
+	return may
+}
+
+// Begin counts something as a running write that needs no confirmation, until end is called.
+func (n *Node) Begin() (end func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.beginLocked()
+}
+
+func (n *Node) beginLocked() (end func()) {
+	epoch := n.state.running.begin()
+	return func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if n.state.running.end(epoch) {
+			n.broadcastLocked()
+		}
+	}
+}
+
+// AwaitRunning waits until the writes have ended that run now. It returns false if ctx ends first.
+func (n *Node) AwaitRunning(ctx context.Context) bool {
+	n.mu.Lock()
+	epoch := n.state.running.nextEpoch()
+	n.mu.Unlock()
+	return n.awaitEpoch(ctx, epoch)
+}
+
+func (n *Node) awaitEpoch(ctx context.Context, epoch uint64) bool {
+	return n.await(ctx, func(s *state) bool { return !s.running.hasBefore(epoch) })
+}
+
+// ask sends a question, and applies the logs in its answer.
+func (n *Node) ask(q question) {
+	if q.message.Round != 0 {
+		for g := range n.allGroups {
+			q.message.Groups = append(q.message.Groups, g.hash)
+		}
+	}
+	a, err := n.exchange(q)
+	if err != nil {
+		n.update(func(s *state, now time.Time) { s.failed(q, err, now) })
+		return
+	}
+	complete := true
+	if len(a.Logs) > 0 {
+		n.change(func(s *state, _ time.Time) { s.reading(q) })
+		complete = n.learn(a.Logs, q.message.WasAlone)
+	}
+	n.update(func(s *state, now time.Time) {
+		if s.answered(q, a, now); !complete {
+			s.doubt.completeSince = now
+		}
+	})
+}
+
+func (n *Node) exchange(q question) (*pb.Message, error) {
+	ctx, cancel := context.WithTimeout(n.cfg.Context, askTerms*n.cfg.Timing.Term)
+	defer cancel()
+	question, _ := proto.Marshal(q.message) // cannot fail: a Message has no strings
+	answer, err := q.to.Ask(ctx, question)
+	if err != nil {
+		return nil, err
+	}
+	return parse(answer)
+}
+
+func parse(b []byte) (*pb.Message, error) {
+	m := new(pb.Message)
+	if err := proto.Unmarshal(b, m); err != nil {
+		return nil, fmt.Errorf("malformed message: %w", err)
+	}
+	return m, nil
+}
+
+// learn applies logs, and reports whether they are complete. If the member was alone, only what it
+// got alone can be old, and not what others hand over to it.
+func (n *Node) learn(logs []*pb.Log, wasAlone bool) (complete bool) {
+	complete, kept := true, uint64(0)
+	if wasAlone {
+		kept = n.started
+	}
+	for _, part := range logs {
+		g, ok := n.group(part.Group)
+		if !ok {
+			continue
+		}
+		if part.Lost != 0 {
+			complete = false
+			n.cfg.Logger.Warn().Str("group", g.cfg.Name).Msg("more writes were missed than the log has room for: dropping older values")
+			g.cfg.Store.Drop(kept, part.Lost)
+		}
+		writes := make([]Write, 0, len(part.Writes))
+		for _, w := range part.Writes {
+			if n.cfg.Clock.Observe(w.Version) {
+				writes = append(writes, Write{string(w.Key), w.Version, w.Prefix})
+			}
+		}
+		g.cfg.Store.Learn(n.cfg.Context, writes)
+	}
+	return complete
+}
+
+// Answer answers the question of another member.
+func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
+	q, err := parse(question)
+	if err != nil {
+		return nil, err
+	}
+	if q.From == 0 {
+		return nil, errors.New("the question has no sender")
+	}
+	n.noteGroups(q) // first: writes that begin in the new epoch must know them
+	var a *pb.Message
+	var logs window
+	var epoch uint64
+	n.update(func(s *state, now time.Time) { a, logs, epoch = s.answer(q, now) })
+	if a.Verdict == pb.Verdict_BUSY {
+		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Term/4)
+		defer cancel()
+		if n.awaitEpoch(ctx, epoch) {
+			a.Verdict = pb.Verdict_CONFIRMS
+		}
+	}
+	if !logs.from.IsZero() {
+		a.Logs = n.readLogs(logs)
+	}
+	return proto.Marshal(a)
+}
+
+// noteGroups tells the groups that the sender of a question has them.
+func (n *Node) noteGroups(q *pb.Message) {
+	var name string
+	n.mu.Lock()
+	if m := n.state.members[ID(q.From)]; m != nil {
+		name = m.Name
+	}
+	n.mu.Unlock()
+	for _, hash := range q.Groups {
+		if g, ok := n.group(hash); ok {
+			g.cfg.OnMember(name)
+		}
+	}
+}
+
+func (n *Node) readLogs(w window) (logs []*pb.Log) {
+	room := maxLogBytes
+	for g := range n.allGroups {
+		if part := g.log.read(w, &room); part != nil {
+			part.Group = g.hash
+			logs = append(logs, part)
+		}
+	}
+	return logs
+}
+
+// localOf implements local.
+type localOf Node
+
+func (l *localOf) holdsValues() bool {
+	return l.anyGroup(func(g *Group) bool { return !g.cfg.Store.IsEmpty() })
+}
+
+func (l *localOf) hasWritten() bool {
+	return l.anyGroup(func(g *Group) bool { return !g.log.isEmpty() })
+}
+
+func (l *localOf) suspected() time.Time { return (*Node)(l).clockAt(l.cfg.Suspected()) }
+
+func (l *localOf) anyGroup(is func(*Group) bool) bool {
+	for g := range (*Node)(l).allGroups {
+		if is(g) {
+			return true
+		}
+	}
+	return false
+}

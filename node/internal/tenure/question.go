@@ -1,0 +1,229 @@
+package tenure
+
+import (
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+)
+
+// ErrGone means that the process of a member has ended.
+var ErrGone = errors.New("the member is gone")
+
+// OldError means that a member is of an earlier release, which has no log.
+type OldError struct {
+	Confirms bool // it has the same ring, and no earlier writes under way
+}
+
+// Error implements error.
+func (*OldError) Error() string { return "the member is of an earlier release" }
+
+// A slow cluster must not cause more questions. A member has one open question for each other
+// member at most, pauses longer after each, and has a budget for all together.
+const (
+	maxAsking          = 64
+	questionsPerSecond = 50
+	spareQuestions     = 512 // and two for each member
+
+	// The pause after a question doubles from firstPause. It is a quarter of a term at most while
+	// keys wait for the answer, and idleTerms otherwise.
+	firstPause = 4 * time.Millisecond
+	idleTerms  = 5
+
+	// askAbsentFor is how long a silent member outside the view is asked. If it comes back later,
+	// gossip tells that.
+	askAbsentFor = time.Minute
+)
+
+// retry says when a member is asked next.
+type retry struct {
+	asking  bool // a question is open
+	reading bool // its answer has come, and the log in it is being applied
+	failed  bool // the last question got no answer
+	due     time.Time
+	pause   time.Duration
+}
+
+// question is a message for a member.
+type question struct {
+	to      Member
+	message *pb.Message
+}
+
+// questions returns the questions that are due, and when the next one will be. That is zero if
+// there is none. For each question, the caller must call answered or failed.
+func (s *state) questions(now time.Time) (due []question, next time.Time) {
+	for _, awaited := range []bool{true, false} { // keys wait for the first kind
+		for _, m := range s.members {
+			switch {
+			case m.confirmation.awaited != awaited || m.retry.asking || !m.needsQuestion(now):
+			case m.retry.due.After(now):
+				if next.IsZero() || m.retry.due.Before(next) {
+					next = m.retry.due
+				}
+			case s.asking == maxAsking || !s.budget.AllowN(now, 1):
+				return due, time.Time{}
+			default:
+				s.asking, m.retry.asking = s.asking+1, true
+				due = append(due, question{m.Member, s.questionFor(m, now)})
+			}
+		}
+	}
+	return due, next
+}
+
+func (m *member) needsQuestion(now time.Time) bool {
+	switch {
+	case m.Ask == nil:
+		return false
+	case m.confirmation.awaited || m.hasLog:
+		return true
+	}
+	return m.missed.number != 0 && (m.inView || !m.gone && now.Sub(m.absent) < askAbsentFor)
+}
+
+func (s *state) questionFor(m *member, now time.Time) *pb.Message {
+	q := s.messageFor(m)
+	q.HasKeys, q.HasReceiver, q.Unreached = s.view.Self.OnRing, m.isOnRing(), s.view.Unreached
+	q.ViewSum, q.AgeMs, q.WasAlone = s.viewSum, millis(now.Sub(s.holdsSince)), s.wasAlone
+	if m.confirmation.awaited || m.leftOut {
+		q.Round = m.confirmation.number
+	}
+	return q
+}
+
+// messageFor returns what both a question and an answer tell a member.
+func (s *state) messageFor(m *member) *pb.Message {
+	return &pb.Message{From: uint64(s.view.Self.ID), Missed: m.missed.number, Replaced: m.missed.replaced, Seen: m.seen}
+}
+
+// hear notes what both a question and an answer tell of their sender.
+func (s *state) hear(m *member, message *pb.Message, now time.Time) {
+	m.gone, m.absent, m.confirmation.silent = false, now, 0
+	s.acknowledged(m, message.Seen)
+	if message.Missed == 0 || message.Missed == m.seen {
+		return
+	}
+	if !m.hasLog {
+		m.hasLog, m.retry.due = true, now
+	}
+	switch {
+	case !message.Replaced:
+	case s.behind:
+		s.doubt.replaced = true
+	case !m.leftOut: // else there was a partition, and both know it
+		s.beginAbsence(now, now)
+		s.doubt.replaced = true
+		s.takeOverAgain(now)
+	}
+}
+
+// reading notes that the answer to a question has come. To apply its log may take long, and that is
+// not the member's silence.
+func (s *state) reading(q question) {
+	if m := s.members[q.to.ID]; m != nil {
+		m.retry.reading = true
+	}
+}
+
+// answered notes the answer to a question. Its logs must have been applied.
+func (s *state) answered(q question, a *pb.Message, now time.Time) {
+	m := s.endQuestion(q, false, now)
+	if m == nil {
+		return
+	}
+	s.hear(m, a, now)
+	m.seen, m.hasLog = a.Missed, false
+	if q.message.Round == m.confirmation.number {
+		s.gotLog(m, a.Witness)
+		s.hearOf(a.Members, now)
+		s.judge(m, a.Verdict)
+	} else if a.Witness { // the member does not send this log again
+		s.gotLog(m, true)
+	}
+	s.advance(now)
+}
+
+// judge notes a member's verdict in the current round.
+func (s *state) judge(m *member, verdict pb.Verdict) {
+	c := &m.confirmation
+	c.tells, c.objects = verdict != pb.Verdict_OBJECTS, verdict != pb.Verdict_CONFIRMS
+	if !c.objects {
+		m.leftOut, c.objecting = false, 0
+		s.endWait(m)
+	}
+}
+
+// hearOf adds the members that an answer names. A round does not wait for those that the sender has
+// left out. But they miss this member's writes too.
+func (s *state) hearOf(named []*pb.Member, now time.Time) {
+	for _, other := range named {
+		id := ID(other.Id)
+		if s.confirmed == s.round || s.members[id] != nil || id == s.view.Self.ID || len(s.members) >= len(s.view.Others)+2*maxAbsent {
+			continue
+		}
+		if m := s.add(id, now); other.MissedMs > 0 {
+			s.gotLog(m, false)
+			s.leaveOut(m, now.Add(-duration(other.MissedMs)))
+		}
+	}
+}
+
+// failed notes that a question has got no answer of this release.
+func (s *state) failed(q question, err error, now time.Time) {
+	old, isOld := errors.AsType[*OldError](err)
+	m := s.endQuestion(q, !isOld, now)
+	switch {
+	case m == nil:
+		return
+	case isOld:
+		s.answeredByOld(m, q, old.Confirms, now)
+	case errors.Is(err, ErrGone):
+		if m.gone, m.hasLog = true, false; m.confirmation.awaited {
+			s.leaveOut(m, now)
+		}
+	default:
+		m.hasLog = false // it says so again if it is there
+	}
+	s.advance(now)
+}
+
+func (s *state) answeredByOld(m *member, q question, confirms bool, now time.Time) {
+	m.gone, m.absent, m.confirmation.silent = false, now, 0
+	s.gotNoLog(m)
+	if q.message.Round == m.confirmation.number {
+		verdict := pb.Verdict_OBJECTS
+		if confirms {
+			verdict = pb.Verdict_CONFIRMS
+		}
+		s.judge(m, verdict)
+	}
+	if !m.leftOut && m.inView { // it has its own rules for missed writes
+		m.missed = missed{}
+	}
+}
+
+// endQuestion sets when the receiver of a question is asked again, and returns it. It returns nil
+// if the member was forgotten meanwhile.
+func (s *state) endQuestion(q question, failed bool, now time.Time) *member {
+	s.asking--
+	m := s.members[q.to.ID]
+	if m == nil {
+		return nil
+	}
+	longest := idleTerms * s.Term
+	if m.confirmation.awaited {
+		longest = s.Term / 4
+	}
+	r := &m.retry
+	r.asking, r.reading, r.failed = false, false, failed
+	r.pause = min(max(2*r.pause, firstPause), longest)
+	r.due = now.Add(r.pause - rand.N(r.pause/4))
+	return m
+}
+
+func millis(d time.Duration) uint64 { return uint64(max(d.Milliseconds(), 0)) }
+
+// duration is the inverse of millis. It bounds what another member has sent.
+func duration(ms uint64) time.Duration { return time.Duration(min(ms, 1<<40)) * time.Millisecond }

@@ -1,0 +1,165 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// Package tenure decides whether this node may act as an owner, and serve what it holds. This file
+// gives it the views, and carries its messages.
+
+// tenureGroup is the group of the requests of package tenure. Users cannot make a group of this
+// name.
+const tenureGroup = "\x00tenure"
+
+// shortestTerm keeps a member that is merely busy from being left out.
+const shortestTerm = time.Second
+
+func (n *Node) initTenure() {
+	lan, p := membership.LAN(), n.cfg.GossipProfile
+	patience := time.Duration(cmp.Or(p.SuspicionMult, lan.SuspicionMult)) * cmp.Or(p.ProbeInterval, lan.ProbeInterval)
+	cfg := tenure.Config{
+		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log, OnCurrent: n.handoff.PeerAnswers,
+		Timing:  tenure.Timing{Pause: patience, Term: max(patience, shortestTerm)},
+		Running: n.cfg.machine.Running, Stood: n.cfg.machine.Stood,
+	}
+	if n.cfg.Gossip != "" {
+		cfg.Suspected = func() time.Time { return n.cluster.Suspected() }
+	}
+	n.tenure.Init(cfg)
+}
+
+// tenureView returns a view as package tenure needs it.
+func (n *Node) tenureView(v *peers.View) tenure.View {
+	self := tenure.Member{ID: tenure.ID(n.process.Load()), Name: v.Me.Name, Weight: v.Me.Weight, OnRing: v.IsOnRing(nil)}
+	if v.Static {
+		self.ID = tenure.ID(xxhash.Sum64String(v.Me.Name))
+	}
+	view := tenure.View{Serial: v.Serial, Self: self, Unreached: v.OffRing, Static: v.Static}
+	for _, id := range v.Unreached {
+		view.Off = append(view.Off, tenure.ID(id))
+	}
+	for _, p := range v.Others {
+		view.Others = append(view.Others, tenure.Member{
+			ID: tenure.ID(p.ID), Name: p.Name, Addr: p.HTTPAddr, Weight: p.Weight, OnRing: v.IsOnRing(p),
+			Ask: func(ctx context.Context, question []byte) ([]byte, error) { return n.askToConfirm(ctx, p, question) },
+		})
+	}
+	return view
+}
+
+// askToConfirm implements tenure.Member.Ask. Each side learns the other's version of the moment, so
+// a new owner issues higher versions than the one before.
+func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte) ([]byte, error) {
+	resp, err := p.Send(ctx, transport.Request{
+		Op: transport.Order, Group: tenureGroup, Peer: true, Sent: n.clock.Now(),
+		Change: &transport.Change{Op: uint8(order.Confirm), Data: question},
+	})
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return nil, tenure.ErrGone
+	case err != nil:
+		return nil, err
+	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest:
+		return nil, n.askOldMember(ctx, p, resp.Code == transport.UnknownGroup)
+	case resp.Code != transport.OK:
+		return nil, fmt.Errorf("%s: %s", resp.Code, resp.Text)
+	}
+	p.IsFirstRelease.Store(false)
+	return resp.Value, nil
+}
+
+// confirm answers askToConfirm.
+func (n *Node) confirm(ctx context.Context, r *transport.Request) transport.Response {
+	if r.Op != transport.Order || order.Op(r.Change.Op) != order.Confirm {
+		return transport.Response{Code: transport.Unsupported, Text: "no such operation"}
+	}
+	answer, err := n.tenure.Answer(ctx, r.Change.Data)
+	if err != nil { // BadRequest would say that this member is of an earlier release
+		return transport.Response{Code: transport.Unsupported, Text: err.Error()}
+	}
+	return transport.Response{Value: answer, Version: n.clock.NowWrite()}
+}
+
+// isJoining reports whether members may not know this node, so that it stores nothing.
+func (n *Node) isJoining() bool {
+	v := n.peers.View()
+	if n.cluster == nil || v.Static {
+		return false
+	}
+	// Snapshots show no other member while this one is about to enter the ring.
+	return v.OffRing || n.tenure.IsJoining() || len(v.Others) == 0 && !n.cluster.IsSettled()
+}
+
+// isOffRing reports whether others do not see this node on the ring. A writer that takes it for an
+// owner nevertheless knows the process that had the same address before.
+func (n *Node) isOffRing() bool {
+	v := n.peers.View()
+	return n.cluster != nil && !v.Static && (v.OffRing || len(v.Others) == 0 && !n.cluster.IsAlone())
+}
+
+// mayMissWrites reports whether writes may be missing this node now.
+func (n *Node) mayMissWrites() bool { return n.tenure.IsBehind() || n.isJoining() }
+
+// missedWritesUntil returns until when writes may have missed the group, of which no log tells. It
+// is zero if none has.
+func (g *Group) missedWritesUntil(now time.Time) (until time.Time) {
+	if g.node.isJoining() {
+		return now
+	}
+	if g.node.cluster != nil || len(g.members.View().Others) > 0 {
+		until = g.made
+	}
+	return later(until, later(g.node.tenure.Joined(), g.broadcast.Dropped()))
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// isHidden reports whether an entry of the store may be older than a write.
+func (g *Group) isHidden(key string, version uint64) bool {
+	return !g.node.tenure.Trusts(version) || g.flights.IsRemoved(key, version)
+}
+
+// holds reports whether the store has something for a key, even if that is hidden.
+func (g *Group) holds(key string) bool {
+	_, ok := g.store.Get(key)
+	return ok
+}
+
+// awaitLogs waits for up to patience if the store's entry for a key is hidden until the other
+// members have sent their logs.
+func (g *Group) awaitLogs(ctx context.Context, key string, patience time.Duration) {
+	if !g.node.tenure.IsBehind() || !g.holds(key) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	g.node.tenure.AwaitLogs(ctx)
+}
+
+// mayHandOver reports whether an entry that was read from the store a while ago may be given to
+// others. It must still be there: a log may have removed it since.
+func (g *Group) mayHandOver(ctx context.Context, key string, version uint64) bool {
+	if !g.node.tenure.MayHandOver(ctx, version) || g.node.isLongOffRing() || g.flights.IsRemoved(key, version) {
+		return false
+	}
+	held, ok := g.store.Get(key)
+	return ok && held.Version == version
+}
