@@ -1,8 +1,9 @@
-// Package origin is the HTTP origin of the nodes. It counts the loads of each key, and can be slow
-// or fail.
+// Package origin is the HTTP origin of the nodes. It counts the loads of each key, and can be slow,
+// limited or fail.
 package origin
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -32,6 +33,8 @@ type Origin struct {
 
 	delay  atomic.Int64 // ns before each reply
 	status atomic.Int64 // of each reply; if zero, 200
+
+	slots atomic.Pointer[chan struct{}] // one for each load that is served; if nil, no limit
 
 	loads      []atomic.Uint64 // by key, since ResetLoads
 	running    atomic.Int64    // loads
@@ -63,6 +66,13 @@ func (o *Origin) Close() {
 // SetDelay delays each reply from now on.
 func (o *Origin) SetDelay(d time.Duration) { o.delay.Store(int64(d)) }
 
+// SetCapacity limits how many loads are served at a time from now on. It must be at least 1. Other
+// loads wait before their delay begins. A load is counted when it arrives, not when it is served.
+func (o *Origin) SetCapacity(loads int) {
+	slots := make(chan struct{}, loads)
+	o.slots.Store(&slots)
+}
+
 // SetStatus sets the status of all replies from now on. With 0, they succeed.
 func (o *Origin) SetStatus(code int) { o.status.Store(int64(code)) }
 
@@ -91,9 +101,7 @@ func (o *Origin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	value := o.cfg.Oracle.Value(key, o.cfg.Oracle.Newest(key)) // as before the delay
 	o.count(key)
 	defer o.running.Add(-1)
-	select {
-	case <-time.After(time.Duration(o.delay.Load())):
-	case <-r.Context().Done():
+	if !o.wait(r.Context()) {
 		return
 	}
 	if code := int(o.status.Load()); code != 0 {
@@ -104,6 +112,24 @@ func (o *Origin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", fmt.Sprintf("max-age=%d", int(o.cfg.TTL.Seconds())))
 	}
 	w.Write(value)
+}
+
+// wait waits for a slot, and holds it during the delay. It returns false if ctx ends first.
+func (o *Origin) wait(ctx context.Context) bool {
+	if slots := o.slots.Load(); slots != nil {
+		select {
+		case *slots <- struct{}{}:
+			defer func() { <-*slots }()
+		case <-ctx.Done():
+			return false
+		}
+	}
+	select {
+	case <-time.After(time.Duration(o.delay.Load())):
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 func (o *Origin) count(key int) {

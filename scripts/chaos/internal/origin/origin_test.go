@@ -1,11 +1,15 @@
 package origin_test
 
 import (
+	"context"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/oracle"
@@ -80,4 +84,50 @@ func TestASlowReplyHasTheValueFromBeforeItsDelay(t *testing.T) {
 	if body := <-answered; body != string(values.Value(0, 1)) {
 		t.Errorf("got %q", body)
 	}
+}
+
+// serve loads key 0 without a network, so that the clock of a test can be simulated.
+func serve(ctx context.Context, o *origin.Origin) {
+	o.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, http.MethodGet, "/g/k0", nil))
+}
+
+func TestLoadsBeyondTheCapacityAreCountedAndWait(t *testing.T) {
+	o, _, _ := start(t)
+	synctest.Test(t, func(t *testing.T) {
+		o.SetDelay(time.Second)
+		o.SetCapacity(2)
+		began, ended := time.Now(), make(chan float64)
+		for range 5 {
+			go func() {
+				serve(t.Context(), o)
+				ended <- time.Since(began).Seconds()
+			}()
+		}
+		synctest.Wait()
+		if n := o.Loads(0); n != 5 {
+			t.Errorf("%d loads are counted before the first reply, want 5", n)
+		}
+		got := []float64{<-ended, <-ended, <-ended, <-ended, <-ended}
+		if want := []float64{1, 1, 2, 2, 3}; !slices.Equal(got, want) {
+			t.Errorf("replies after %v seconds, want %v", got, want)
+		}
+	})
+}
+
+func TestAbandonedLoadsTakeNoCapacity(t *testing.T) {
+	o, _, _ := start(t)
+	synctest.Test(t, func(t *testing.T) {
+		o.SetDelay(time.Second)
+		o.SetCapacity(1)
+		ctx, abandon := context.WithCancel(t.Context())
+		for range 3 {
+			go serve(ctx, o)
+		}
+		synctest.Wait()
+		abandon()
+		began := time.Now()
+		if serve(t.Context(), o); time.Since(began) != time.Second {
+			t.Errorf("the next load took %v, want 1s", time.Since(began))
+		}
+	})
 }
