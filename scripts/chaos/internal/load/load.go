@@ -64,7 +64,13 @@ type Config struct {
 	TTL      time.Duration // of written values, in whole seconds; if zero, they do not expire
 	Deadline time.Duration // of a Get
 	TLS      *tls.Config   // if nil, plain HTTP
-	NoOrigin bool          // the group has no origin, so keys are set and never removed
+	NoOrigin bool          // the group has no origin, so only Rewrite removes keys
+
+	// Sweep makes the Gets ask for the counted keys in turn. Otherwise a few keys get most Gets.
+	Sweep bool
+	// Loads returns how often the origin has loaded a key. If it is set, the timeline records for
+	// each Get of a counted key whether it was a hit: served, and not loaded meanwhile.
+	Loads func(key int) int
 
 	// Commands is how many commands a second, such as add, cas and incr, go to further keys. They
 	// need a group without an origin and no TTL. If zero, there are none.
@@ -77,6 +83,7 @@ type Load struct {
 	client *http.Client
 
 	asked     []atomic.Bool // by key, since ResetAsked
+	removed   []atomic.Bool // by key: whether Rewrite may have left it without a value
 	confirms  atomic.Bool   // whether a confirmed write holds on all nodes
 	excused   atomic.Int64  // Unix time in ns; Gets that began earlier may fail
 	slowAfter atomic.Int64  // ns after which "not found" is excused; 0 if it never is
@@ -97,6 +104,7 @@ func New(cfg Config) *Load {
 	transport := &http.Transport{MaxIdleConnsPerHost: maxIdleConns, DisableCompression: true, IdleConnTimeout: time.Minute, TLSClientConfig: cfg.TLS}
 	l := &Load{
 		cfg: cfg, client: &http.Client{Transport: transport}, asked: make([]atomic.Bool, cfg.Oracle.Keys()), slots: make(chan struct{}, maxInFlight),
+		removed: make([]atomic.Bool, cfg.Oracle.Keys()),
 	}
 	l.confirms.Store(true)
 	return l
@@ -113,8 +121,11 @@ func (l *Load) SetOriginUp(up bool) {
 	if !up {
 		until = time.Now().Add(24 * time.Hour)
 	}
-	l.excused.Store(until.UnixNano())
+	l.ExcuseFailures(until)
 }
+
+// ExcuseFailures makes it no error if a Get fails that began before a time.
+func (l *Load) ExcuseFailures(until time.Time) { l.excused.Store(until.UnixNano()) }
 
 // ExcuseNotFound makes "not found" no error if the key is being written, or if the reply took at
 // least this long. With 0, it always is an error.
@@ -167,7 +178,7 @@ func (l *Load) Stop() {
 
 func (l *Load) send(ctx context.Context) {
 	random := rand.New(rand.NewPCG(l.cfg.Seed, 1))
-	zipf := rand.NewZipf(random, zipfExponent, 1, uint64(l.cfg.Counted-1))
+	nextKey := l.countedKeys(random)
 	tick := time.NewTicker(sendTick)
 	defer tick.Stop()
 	began, sent := time.Now(), 0
@@ -178,14 +189,29 @@ func (l *Load) send(ctx context.Context) {
 		case <-tick.C:
 		}
 		for due := int(time.Since(began).Seconds() * float64(l.cfg.Rate)); sent < due; sent++ {
-			key := int(zipf.Uint64())
+			var key int
 			if l.cfg.Written > 0 && random.IntN(100) < l.cfg.Share {
 				key = l.cfg.Counted + random.IntN(l.cfg.Written)
+			} else {
+				key = nextKey()
 			}
 			if target, ok := l.pick(random); ok {
 				l.getInBackground(target, key)
 			}
 		}
+	}
+}
+
+// countedKeys returns a function that returns the counted key for the next Get.
+func (l *Load) countedKeys(random *rand.Rand) (next func() int) {
+	if !l.cfg.Sweep {
+		zipf := rand.NewZipf(random, zipfExponent, 1, uint64(l.cfg.Counted-1))
+		return func() int { return int(zipf.Uint64()) }
+	}
+	key := -1
+	return func() int {
+		key = (key + 1) % l.cfg.Counted
+		return key
 	}
 }
 
@@ -215,8 +241,9 @@ func (l *Load) getInBackground(from Target, key int) {
 
 // Get asks a node for a key, and checks and records the reply like those of the load.
 func (l *Load) Get(ctx context.Context, from Target, key int) error {
-	began := time.Now()
+	began, ended := time.Now(), l.beginLookup(key)
 	outcome, err := l.get(ctx, from, key)
+	ended(outcome)
 	if from.Alive.Err() != nil || outcome == timeline.Failed && l.isExcused(began, key, err) {
 		outcome = timeline.Lost
 	}
@@ -227,10 +254,24 @@ func (l *Load) Get(ctx context.Context, from Target, key int) error {
 	return err
 }
 
+// beginLookup returns a function that records whether a Get that begins now was a hit.
+func (l *Load) beginLookup(key int) (ended func(timeline.Outcome)) {
+	if l.cfg.Loads == nil || key >= l.cfg.Counted {
+		return func(timeline.Outcome) {}
+	}
+	began, loads := time.Now(), l.cfg.Loads(key)
+	return func(o timeline.Outcome) {
+		l.cfg.Timeline.AddLookup(began, o == timeline.Served && l.cfg.Loads(key) == loads)
+	}
+}
+
 func (l *Load) get(ctx context.Context, from Target, key int) (timeline.Outcome, error) {
 	l.asked[key].Store(true)
-	read := l.cfg.Oracle.BeginRead(key)
+	read, removed := l.cfg.Oracle.BeginRead(key), l.removed[key].Load()
 	value, err := l.do(ctx, http.MethodGet, from, key, nil)
+	if errors.Is(err, errNotFound) && (removed || l.removed[key].Load()) {
+		return timeline.Served, nil
+	}
 	if err != nil {
 		return timeline.Failed, err
 	}

@@ -24,6 +24,9 @@ type store struct {
 	stale  atomic.Bool // writes are confirmed, but not carried out
 	broken atomic.Bool // every reply is an error
 
+	noOrigin bool         // keys that are not held are not found
+	loads    atomic.Int64 // of all keys
+
 	asked, wrote func() // called for each read and write
 
 	mu   sync.Mutex
@@ -46,7 +49,12 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 	switch {
 	case r.Method == http.MethodGet:
+		if s.held[key] == "" && s.noOrigin {
+			http.NotFound(w, r)
+			return
+		}
 		if s.held[key] == "" {
+			s.loads.Add(1)
 			s.held[key] = string(s.oracle.Value(i, s.oracle.Newest(i)))
 		}
 		io.WriteString(w, s.held[key])
@@ -69,18 +77,21 @@ type rig struct {
 	target load.Target
 }
 
-func newRig(t *testing.T) *rig {
+func newRig(t *testing.T, changes ...func(*load.Config, *store)) *rig {
 	t.Helper()
 	s := &store{oracle: oracle.New(keys+written, 50, oracle.NoTTL), held: map[string]string{}, asked: func() {}, wrote: func() {}}
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
 	line := timeline.Start(t.Output())
 	target := load.Target{Name: "store", Base: server.URL + "/", Alive: t.Context()}
-	l := load.New(load.Config{
+	cfg := load.Config{
 		Targets: func() []load.Target { return []load.Target{target} },
 		Oracle:  s.oracle, Timeline: line, Seed: 1, Rate: 200, Writes: 100, Counted: keys, Written: written, Share: 50, Deadline: time.Minute,
-	})
-	return &rig{l, s, line, target}
+	}
+	for _, change := range changes {
+		change(&cfg, s)
+	}
+	return &rig{load.New(cfg), s, line, target}
 }
 
 // churn writes and reads all written keys in turn.
@@ -219,5 +230,33 @@ func TestGetsOfAKilledNodeAreLost(t *testing.T) {
 	}
 	if s := line.Summary(0, time.Hour); s.Lost != 1 || s.Errors != 0 {
 		t.Errorf("%+v", s)
+	}
+}
+
+func TestASweepAsksForEachCountedKeyInOneRound(t *testing.T) {
+	r := newRig(t, func(cfg *load.Config, _ *store) { cfg.Sweep = true })
+	next := r.CountedKeys()
+	for i := range 2 * keys {
+		if key := next(); key != i%keys {
+			t.Fatalf("Get %d asks for key %d", i, key)
+		}
+	}
+}
+
+func TestAHitIsAGetOfACountedKeyThatIsServedWithoutALoad(t *testing.T) {
+	r := newRig(t, func(cfg *load.Config, s *store) { cfg.Loads = func(int) int { return int(s.loads.Load()) } })
+	ratio := func(key int) float64 {
+		from := r.line.Now()
+		r.Get(t.Context(), r.target, key)
+		return r.line.HitRatios(from, from+timeline.HitWindow)[0]
+	}
+	if loaded, cached := ratio(0), ratio(0); loaded != 0 || cached != 1 {
+		t.Errorf("hit ratio %v with a load and %v without, want 0 and 1", loaded, cached)
+	}
+	if ratio(keys); ratio(keys) != 0 {
+		t.Error("a Get of a written key was a hit")
+	}
+	if r.store.broken.Store(true); ratio(0) != 0 {
+		t.Error("a failed Get was a hit")
 	}
 }

@@ -49,9 +49,19 @@ func (l *Load) write(ctx context.Context, w int) {
 	}
 }
 
-// change gives a key a new value at the origin, and then sets or removes it in the cluster. It
-// reports whether the cluster has confirmed that. From then on no Get may return the old value.
+// change is like tryChange, but counts and prints a refusal. It reports whether there was no error.
 func (l *Load) change(to Target, key int, set bool) bool {
+	err := l.tryChange(to, key, set)
+	if err != nil && to.Alive.Err() == nil {
+		l.refused.Add(1)
+		l.cfg.Timeline.Complain("%s: %v", to.Name, err)
+	}
+	return err == nil
+}
+
+// tryChange gives a key a new value at the origin, and then sets or removes it in the cluster. It
+// returns nil if the cluster has confirmed that. From then on no Get may return the old value.
+func (l *Load) tryChange(to Target, key int, set bool) error {
 	ctx, cancel := context.WithTimeout(to.Alive, writeTimeout)
 	defer cancel()
 	confirms := l.confirms.Load()
@@ -61,16 +71,12 @@ func (l *Load) change(to Target, key int, set bool) bool {
 		method, body = http.MethodPut, l.cfg.Oracle.Value(key, version)
 	}
 	if _, err := l.do(ctx, method, to, key, body); err != nil {
-		if to.Alive.Err() == nil {
-			l.refused.Add(1)
-			l.cfg.Timeline.Complain("%s: %s of key %s: %v", to.Name, method, oracle.Key(key), err)
-		}
-		return false
+		return fmt.Errorf("%s of key %s: %w", method, oracle.Key(key), err)
 	}
 	if confirms && l.confirms.Load() {
 		l.cfg.Oracle.Confirm(key, version)
 	}
-	return true
+	return nil
 }
 
 // Refused returns the number of writes and commands that a node which was alive did not confirm.

@@ -48,6 +48,7 @@ type Timeline struct {
 	mu         sync.Mutex // guards the fields below, and writes to out
 	out        io.Writer
 	gets       []get
+	lookups    []lookup
 	samples    []Sample
 	complaints int
 }
