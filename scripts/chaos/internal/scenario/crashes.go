@@ -3,11 +3,15 @@
 package scenario
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/cluster"
+	"github.com/p2pcache/p2pcache/scripts/chaos/internal/oracle"
 )
 
 const (
@@ -21,13 +25,19 @@ const (
 	moveLimit = 2 * time.Second
 	// blackoutLoads is the limit of concurrent loads on each node in the scenario "blackout".
 	blackoutLoads = 16
+	// writeLimit is the time after a crash within which the dead node's keys can be written again.
+	writeLimit = 2 * time.Second
+	// writeRetry is the time between a write that failed and the next attempt.
+	writeRetry = 50 * time.Millisecond
+	// writeGiveUp is the time after a crash from which on there is no further attempt.
+	writeGiveUp = 30 * time.Second
 )
 
 // crashes returns the scenarios in which processes die or stop.
 func crashes() []Scenario {
 	return slices.Concat(
 		[]Scenario{
-			{Name: "kill9", About: "kill -9 of one node: errors 0; at most 1.05 loads per key that it owned and that was requested; rings agree within 10s", run: kill},
+			{Name: "kill9", About: "kill -9 of one node: errors 0; at most 1.05 loads per key that it owned and that was requested; writes of its keys work again within 2s; rings agree within 10s", run: kill},
 			{Name: "kill9-replicas", About: "the same with replicas=2: at most 0.01 loads per key", replicas: 2, run: kill},
 		},
 		stops(3*time.Second), stops(30*time.Second),
@@ -48,11 +58,23 @@ func kill(r *Run) error {
 	if err != nil {
 		return err
 	}
-	r.fault("kill -9 %s", victim.Name)
-	victim.Kill()
-	if err := r.settle(10 * time.Second); err != nil {
+	// A write of a counted key would save its load.
+	cold, err := r.ownedAmong(r.coldKey(0), coldKeys, victim)
+	if err != nil {
 		return err
 	}
+	r.fault("kill -9 %s", victim.Name)
+	victim.Kill()
+	var writable time.Duration
+	var writes errgroup.Group
+	writes.Go(func() (err error) {
+		writable, err = r.awaitWrites(cold)
+		return err
+	})
+	if err := errors.Join(r.settle(10*time.Second), writes.Wait()); err != nil {
+		return err
+	}
+	r.within("writes work again", writable, writeLimit)
 	limit := 1.05
 	if r.scenario.replicas > 1 {
 		limit = 0.01
@@ -60,6 +82,25 @@ func kill(r *Run) error {
 	loads, requested := r.loads(owned)
 	r.atMost(fmt.Sprintf("loads per key of %d", requested), ratio(loads, requested), limit)
 	return nil
+}
+
+// awaitWrites sets one of some keys through each node that is up, until that node confirms it. It
+// returns the time from the fault until the last node did.
+func (r *Run) awaitWrites(keys []int) (time.Duration, error) {
+	if len(keys) == 0 {
+		return 0, errors.New("the node owns no key that can be written")
+	}
+	nodes := r.cluster.Up()
+	err := r.parallel(len(nodes), len(nodes), func(i int) error {
+		url := nodes[i].GroupURL(group) + oracle.Key(keys[i%len(keys)])
+		for ; ; r.sleep(writeRetry) {
+			err := r.put(url, []byte("no Get asks for this"))
+			if err == nil || r.ctx.Err() != nil || r.timeline.Now() > r.faultAt+writeGiveUp {
+				return err
+			}
+		}
+	})
+	return r.timeline.Now() - r.faultAt, err
 }
 
 // stops returns the scenarios that stop a node for a while.

@@ -155,12 +155,17 @@ func names(nodes []*cluster.Node) string {
 }
 
 // ownedBy returns the counted keys that some nodes own now.
-func (r *Run) ownedBy(nodes ...*cluster.Node) (keys []int, err error) {
+func (r *Run) ownedBy(nodes ...*cluster.Node) ([]int, error) {
+	return r.ownedAmong(0, r.Keys, nodes...)
+}
+
+// ownedAmong is like ownedBy, for count keys from the first on.
+func (r *Run) ownedAmong(first, count int, nodes ...*cluster.Node) (keys []int, err error) {
 	owner, err := r.cluster.Owners(r.ctx)
 	if err != nil {
 		return nil, err
 	}
-	for key := range r.Keys {
+	for key := first; key < first+count; key++ {
 		if slices.Contains(nodes, owner(oracle.Key(key))) {
 			keys = append(keys, key)
 		}
@@ -204,13 +209,16 @@ func (r *Run) allServed() {
 	r.never("keys not served", err != nil)
 }
 
-// lost returns the number of keys without an origin that have lost their value. A key that was not
-// found gets a second try, because a Get may fail while nodes restart.
-func (r *Run) lost() int {
+// lost returns the number of keys without an origin that have lost their value.
+func (r *Run) lost() int { return r.lostAmong(0, noOriginKeys+r.scenario.written) }
+
+// lostAmong is like lost, for count keys from the first on. A key that was not found gets a second
+// try, because a Get may fail while nodes restart.
+func (r *Run) lostAmong(first, count int) int {
 	targets := r.cluster.Targets(noOriginGroup)
 	found := func(key int) bool { return r.noOrigin.Get(r.ctx, targets[key%len(targets)], key) == nil }
 	var missing []int
-	for key := range noOriginKeys + r.scenario.written {
+	for key := first; key < first+count; key++ {
 		if !found(key) {
 			missing = append(missing, key)
 		}
