@@ -218,6 +218,13 @@ func (n *Node) Continue() {
 	n.setState(Up)
 }
 
+// Pause stops the process by SIGSTOP until resume is called. Unlike with Stop, the node stays Up:
+// clients go on asking it, and wait for its replies.
+func (n *Node) Pause() (resume func()) {
+	n.signal(syscall.SIGSTOP)
+	return func() { n.signal(syscall.SIGCONT) }
+}
+
 // Terminate makes the node leave the cluster by SIGTERM. It returns an error if the exit code is
 // not 0.
 func (n *Node) Terminate() error {

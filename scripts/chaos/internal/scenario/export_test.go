@@ -16,3 +16,11 @@ func Plan(seed uint64, length time.Duration) string {
 func (s Scenario) Protocols() string {
 	return fmt.Sprintf("%s %s memcached=%v", s.Name, s.release.name(), s.memcached)
 }
+
+// Stops returns when a node of the scenario "starve" is stopped, and when it continues.
+func Stops(seed uint64) (stops [][2]time.Duration) {
+	for _, s := range planStops(newRandom("starve", seed)) {
+		stops = append(stops, [2]time.Duration{s.from, s.to})
+	}
+	return stops
+}

@@ -36,6 +36,8 @@ const (
 	noOriginKeys = 1000
 	// coldKeys is the number of keys that only the scenario itself requests.
 	coldKeys = 1000
+	// lightLoad is by how much the rate of a light load is divided.
+	lightLoad = 5
 	// commandRate is the number of commands a second, such as add, cas and incr.
 	commandRate = 100
 
@@ -186,11 +188,18 @@ func (r *Run) newLoads(values *oracle.Oracle, clientTLS *tls.Config) {
 		Oracle:  values, Timeline: r.timeline, Seed: r.Seed, Rate: r.Rate, Writes: s.writes, Counted: r.Keys, Written: s.written,
 		Share: s.share, TTL: s.ttl, Deadline: getTimeout, TLS: clientTLS,
 	}
+	if s.sweep {
+		cfg.Sweep, cfg.Loads = true, r.origin.Loads
+	}
 	r.load = load.New(cfg)
 	if s.noOrigin && !s.noOriginIdle {
 		cfg.Targets = func() []load.Target { return r.cluster.Targets(noOriginGroup) }
 		cfg.Oracle, cfg.Counted, cfg.NoOrigin = oracle.New(noOriginKeys+s.written, s.size, oracle.NoTTL), noOriginKeys, true
 		cfg.Seed++
+		cfg.Loads = nil
+		if s.rewritten {
+			cfg.Rate, cfg.Writes = max(1, r.Rate/lightLoad), 0
+		}
 		if s.memcached {
 			cfg.Commands = commandRate
 		}

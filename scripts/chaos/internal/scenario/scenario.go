@@ -31,6 +31,7 @@ type Scenario struct {
 	options      string   // further options of the group, each as ",NAME=VALUE"
 	noOrigin     bool     // there is a second group, which has no origin
 	noOriginIdle bool     // and which is under no load
+	rewritten    bool     // or under a light load of Gets, while the scenario itself writes
 	memcached    bool     // half of its load uses memcached's protocol, with all kinds of commands
 	relayed      bool     // members reach each other through relays, and serve memcached's protocol
 	flags        []string // further flags of each node
@@ -47,6 +48,7 @@ type Scenario struct {
 	after   time.Duration // how long it runs after the fault; if zero, defaultAfter
 	rounds  int           // how often the scenario repeats its fault
 	keys    int           // that are read and counted; if zero, those of the settings
+	sweep   bool          // they are asked for in turn, and it is recorded which Gets are hits
 	size    int           // of a value in bytes; if zero, defaultSize
 	writes  int           // a second; if zero, none
 	written int           // number of further keys that are written; if zero, defaultWritten
@@ -71,7 +73,7 @@ const (
 
 // All returns all scenarios.
 func All() []Scenario {
-	return slices.Concat(crashes(), deploys(), networkFaults(), keyFaults(), concurrentWrites(), clientFaults(), randomFaults())
+	return slices.Concat(crashes(), pauses(), deploys(), networkFaults(), keyFaults(), concurrentWrites(), clientFaults(), randomFaults())
 }
 
 // withReplicas returns a scenario, and the same with two replicas of each key.

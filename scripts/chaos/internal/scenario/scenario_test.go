@@ -32,6 +32,22 @@ func TestEveryKindOfFaultIsPlanned(t *testing.T) {
 	}
 }
 
+func TestAStarvedNodeStopsSeveralTimesForUpTo2sWithin10s(t *testing.T) {
+	for seed := range uint64(100) {
+		stops, last := scenario.Stops(seed), time.Duration(0)
+		if len(stops) < 2 {
+			t.Errorf("seed %d: only the stops %v", seed, stops)
+		}
+		for _, stop := range stops {
+			from, to := stop[0], stop[1]
+			if from <= last || to <= from || to-from > 2*time.Second || to > 10*time.Second {
+				t.Errorf("seed %d: a stop from %v to %v follows one until %v", seed, from, to, last)
+			}
+			last = to
+		}
+	}
+}
+
 func result() scenario.Result {
 	return scenario.Result{Scenario: "kill9", Checks: []scenario.Check{
 		{Name: "errors", Got: 0, Limit: 0, OK: true},
