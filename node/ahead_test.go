@@ -77,6 +77,7 @@ func (c crossing) test(t *testing.T, s simulation) {
 		},
 	})
 	key := ownedInOrder(nodes, "scores")
+	synctest.Wait() // the members confirm the new group
 	nodes[1].Peers().Disturb(nodes[1].Self().Name)
 	synctest.Wait() // it asks the others to confirm, which would tell them its clock
 	nodes[1].Clock().Observe(uint64(time.Now().Add(clockAhead).UnixNano()))

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership"
@@ -208,8 +209,9 @@ func TestAMemberThatSeesAnotherRingDoesNotStopTheOthers(t *testing.T) {
 		nodes := s.start(4)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		keys := ownedBy(nodes[0], "scores", 5)
+		synctest.Wait() // the members confirm the new group
 		nodes[3].Peers().Force(nodes[3].Self().Name)
-		for _, n := range nodes[:3] { // a new ring, on which all must agree
+		for _, n := range nodes[:3] { // their rings change as well
 			n.Peers().Disturb(nodes[0].Self().Name, nodes[1].Self().Name)
 			n.Peers().Restore()
 		}

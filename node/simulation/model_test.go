@@ -285,9 +285,9 @@ func (s *simulation) mayBeGone(st *state, c call) bool {
 		s.any(c.began-settling, c.ended, func(t *trouble) bool { return t.apart })
 }
 
-// paused reports whether a member was paused at any moment of a time.
+// paused reports whether a member was paused or slow at any moment of a time.
 func (s *simulation) paused(m *member, from, until time.Duration) bool {
-	return s.any(from, until, func(t *trouble) bool { return t.pauses() && t.concerns(m.process.ip) })
+	return s.any(from, until, func(t *trouble) bool { return (t.pauses() || t.slow) && t.concerns(m.process.ip) })
 }
 
 // reach is how many members one can reach since a time, itself included. Those that have just

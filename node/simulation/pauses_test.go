@@ -94,7 +94,9 @@ func (s *simulation) starve(ctx context.Context, m *member, lasts time.Duration,
 
 // slowDown has a member take some time for each packet and each read, so that these queue up.
 func (s *simulation) slowDown(m *member, lag, lasts time.Duration) {
-	end := s.begin(&trouble{what: fmt.Sprintf("%s takes %v for each message", m.name, lag), members: []netip.Addr{m.process.ip}, apart: true})
+	end := s.begin(&trouble{
+		what: fmt.Sprintf("%s takes %v for each message", m.name, lag), members: []netip.Addr{m.process.ip}, apart: true, slow: true,
+	})
 	m.process.lag.Add(int64(lag))
 	time.AfterFunc(lasts, func() {
 		end()

@@ -20,6 +20,7 @@ type trouble struct {
 	apart   bool                          // its members and the others may not reach each other
 	pause   *pause                        // its member stands still; nil: it does not
 	mutual  bool                          // nor may its members reach each other
+	slow    bool                          // its member takes a while for each message
 	alone   bool                          // its member has not joined yet
 	running int                           // the fewest members that ran during it
 	wrong   int                           // how many of them advertised an address at which nobody reaches them

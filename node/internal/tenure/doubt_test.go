@@ -1,0 +1,188 @@
+package tenure_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+func TestAPausedMemberServesNothingUntilItHasAllLogs(t *testing.T) {
+	c, all := newCluster(t, 3)
+	began := c.replace(all[0], all[1:]...)
+	c.wake(all[0], began)
+	c.show(all, all[1])
+	c.never("it serves, and a member does not send it writes", 2*term, isCurrent(all[0]))
+	c.show(all, all[2])
+	c.until("it serves", term/2, isCurrent(all[0]))
+	for _, m := range all[1:] {
+		if from, ok := all[0].logs[m.ID]; !ok || from.After(began) {
+			t.Errorf("the log of %s begins at %v, and the pause at %v", m.Name, from, began)
+		}
+	}
+	c.run(term)
+	c.messages = 0
+	if c.run(time.Minute); c.messages > 0 || all[0].Loss() != tenure.NoLoss {
+		t.Errorf("afterwards, there are %d messages, and the loss is %v", c.messages, all[0].Loss())
+	}
+}
+
+func TestAPauseOfAllCostsNothingThoughAMemberDies(t *testing.T) {
+	c, all := newCluster(t, 3)
+	began := c.now
+	c.now, all[2].dead = c.now.Add(time.Minute), true
+	c.wake(all[0], began)
+	c.wake(all[1], began)
+	c.until("it serves", term/2, isCurrent(all[0]))
+	if all[0].Doubts() || all[0].Loss() != tenure.NoLoss || len(all[0].logs) > 0 {
+		t.Errorf("it doubts: %v; loss: %v; logs: %v", all[0].Doubts(), all[0].Loss(), all[0].logs)
+	}
+}
+
+func TestAMemberWhoseClockStoodStillIsTold(t *testing.T) {
+	c, all := newCluster(t, 3)
+	c.replace(all[0], all[1:]...)
+	all[0].deafTo = map[tenure.ID]bool{all[1].ID: true, all[2].ID: true}
+	c.run(time.Hour) // they have given up asking
+	clear(all[0].deafTo)
+	all[0].stopped = false
+	c.show(all, all[1])
+	c.until("it hides what it holds", 3*step, all[0].IsBehind)
+	c.show(all, all[2])
+	c.until("it serves", term/2, isCurrent(all[0]))
+	if len(all[0].logs) != 2 {
+		t.Errorf("it has the logs %v", all[0].logs)
+	}
+}
+
+func TestBothSidesOfAPartitionGetTheLogsAndGoOnServing(t *testing.T) {
+	c, all := newCluster(t, 2)
+	began := c.now
+	all[0].deafTo[all[1].ID], all[1].deafTo[all[0].ID] = true, true
+	c.show(nil, all...)
+	c.run(time.Minute)
+	clear(all[0].deafTo)
+	clear(all[1].deafTo)
+	c.show(all, all...)
+	c.never("a side stops serving", term, func() bool { return all[0].IsBehind() || all[1].IsBehind() })
+	for i, m := range all {
+		if from, ok := m.logs[all[1-i].ID]; !ok || from.After(began) {
+			t.Errorf("%s has a log from %v on, and the partition began at %v", m.Name, from, began)
+		}
+	}
+}
+
+func TestAMemberThatMissesOneWriteGetsTheLog(t *testing.T) {
+	c, all := newCluster(t, 2)
+	all[0].Miss(all[1].ID, c.now)
+	c.never("it stops serving", term, all[1].IsBehind)
+	if _, ok := all[1].logs[all[0].ID]; !ok {
+		t.Error("it has no log")
+	}
+}
+
+func TestAMemberThatWasUsedAloneAndTheOthersExchangeTheirLogs(t *testing.T) {
+	c, all := newCluster(t, 2)
+	began, alone := c.now, c.start()
+	alone.Holds, alone.Wrote = true, true
+	c.run(time.Minute)
+	if c.show(c.members, c.members...); !alone.IsBehind() {
+		t.Error("it serves what it got alone")
+	}
+	c.run(term)
+	for _, m := range all {
+		if from, ok := alone.logs[m.ID]; !ok || from.After(began.Add(step)) {
+			t.Errorf("it has a log of %s from %v on, and started at %v", m.Name, from, began)
+		}
+		if _, ok := m.logs[alone.ID]; !ok {
+			t.Errorf("%s does not get its log", m.Name)
+		}
+	}
+}
+
+// doubting returns two members. The first one was paused, and gossip has told it that the second
+// one has noticed.
+func doubting(t *testing.T, fault func(*member)) (*cluster, []*member) {
+	t.Helper()
+	c, all := newCluster(t, 2)
+	began := c.replace(all[0], all[1])
+	c.under = nil // it never gets the questions
+	fault(all[1])
+	c.wake(all[0], began)
+	c.step()
+	all[0].SuspectedAt = c.now
+	c.until("the round is over", 3*term, isCurrent(all[0]))
+	return c, all
+}
+
+func TestValuesAreDroppedIfTheirLastOwnerIsGoneWithItsLog(t *testing.T) {
+	_, all := doubting(t, func(m *member) { m.dead = true })
+	if all[0].Loss() != tenure.LoseAll {
+		t.Errorf("the loss is %v", all[0].Loss())
+	}
+}
+
+func TestValuesAreHiddenUntilASilentOwnerAnswers(t *testing.T) {
+	c, all := doubting(t, func(m *member) { m.stopped = true })
+	c.never("it serves or drops what it holds", time.Minute, func() bool { return !all[0].Doubts() || all[0].Loss() != tenure.NoLoss })
+	all[1].stopped = false
+	c.until("it has no doubt", term, func() bool { return !all[0].Doubts() })
+	if all[0].Loss() != tenure.NoLoss {
+		t.Errorf("the loss is %v", all[0].Loss())
+	}
+}
+
+func TestValuesAreNotHiddenForEver(t *testing.T) {
+	c, all := doubting(t, func(m *member) { m.stopped = true })
+	c.until("it drops them", 6*time.Minute, func() bool { return all[0].Loss() == tenure.LoseAll && !all[0].Doubts() })
+}
+
+func TestAMemberOfAnEarlierReleaseCostsWhatCanBeLoaded(t *testing.T) {
+	_, all := doubting(t, func(m *member) { m.old = true })
+	if all[0].Loss() != tenure.LoseLoaded {
+		t.Errorf("the loss is %v", all[0].Loss())
+	}
+}
+
+func TestAWitnessMakesUpForALogThatIsGone(t *testing.T) {
+	c, all := newCluster(t, 3)
+	began := c.replace(all[0], all[1:]...)
+	all[1].dead = true
+	c.wake(all[0], began)
+	all[0].SuspectedAt = c.now
+	c.show(all, all[2])
+	c.until("it serves", term/2, isCurrent(all[0]))
+	if all[0].Doubts() || all[0].Loss() != tenure.NoLoss {
+		t.Errorf("it doubts: %v; loss: %v", all[0].Doubts(), all[0].Loss())
+	}
+}
+
+func TestAMemberThatJoinedDuringThePauseIsNoWitness(t *testing.T) {
+	c, all := newCluster(t, 2)
+	began, joiner := c.replace(all[0], all[1]), c.start()
+	c.show([]*member{all[1], joiner}, all[1], joiner)
+	c.until("it has joined, without a wait for the paused member", term/2, orders(joiner, 0))
+	all[1].dead, all[0].stopped = true, false
+	c.under = nil
+	c.wake(all[0], began)
+	c.show([]*member{all[0], joiner}, all[0], joiner)
+	c.until("it drops what it holds", term, func() bool { return all[0].Loss() == tenure.LoseAll })
+}
+
+func TestAmongMembersOfAnEarlierReleaseOnlyTheSmallerSideDrops(t *testing.T) {
+	for away, want := range map[int]any{1: tenure.NoLoss, 3: tenure.LoseLoaded} {
+		c, all := newCluster(t, 4)
+		for _, m := range all[1:] {
+			m.old, m.deafTo[all[0].ID] = true, true
+		}
+		c.show(all[:4-away], all[0])
+		c.run(time.Minute)
+		for _, m := range all {
+			clear(m.deafTo)
+		}
+		c.show(all, all[0])
+		if c.run(6 * term); any(all[0].Loss()) != want {
+			t.Errorf("%d of 3 others were away: the loss is %v, want %v", away, all[0].Loss(), want)
+		}
+	}
+}

@@ -1,0 +1,97 @@
+package tenure
+
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+)
+
+// State is the state machine with its methods exported. Tests set what it asks of its member.
+type State struct {
+	s *state
+
+	Holds, Wrote bool
+	SuspectedAt  time.Time
+}
+
+// Question is a question with its receiver.
+type Question struct{ q question }
+
+func (q Question) To() ID { return q.q.to.ID }
+
+// Answer is an answer. Its logs would have the writes from From on.
+type Answer struct {
+	a    *pb.Message
+	From time.Time
+}
+
+// The values of State.Loss.
+const (
+	NoLoss     = noLoss
+	LoseLoaded = loseLoaded
+	LoseAll    = loseAll
+)
+
+func NewState(timing Timing, now time.Time) *State {
+	s := new(State)
+	s.s = newState(timing, s, now)
+	return s
+}
+
+func (s *State) holdsValues() bool    { return s.Holds }
+func (s *State) hasWritten() bool     { return s.Wrote }
+func (s *State) suspected() time.Time { return s.SuspectedAt }
+
+func (s *State) SetView(v View, now time.Time) { s.s.setView(v, now) }
+func (s *State) Paused(from, now time.Time)    { s.s.paused(from, now) }
+func (s *State) AddGroup(now time.Time) uint64 { return s.s.addGroup(now) }
+func (s *State) Miss(id ID, now time.Time)     { s.s.miss(s.s.members[id], now) }
+
+func (s *State) MayOrder(round, hash uint64) bool { return s.s.mayOrder(round, hash) }
+func (s *State) IsBehind() bool                   { return s.s.behind }
+func (s *State) Doubts() bool                     { return !s.s.doubt.since.IsZero() }
+func (s *State) Loss() loss                       { return s.s.doubt.loss }
+func (s *State) Members() int                     { return len(s.s.members) }
+
+// Write begins a write.
+func (s *State) Write() (end func()) {
+	epoch := s.s.running.begin()
+	return func() { s.s.running.end(epoch) }
+}
+
+// Step lets time pass, and returns the questions that are due.
+func (s *State) Step(now time.Time) (all []Question) {
+	s.s.tick(now)
+	due, _ := s.s.questions(now)
+	for _, q := range due {
+		all = append(all, Question{q})
+	}
+	return all
+}
+
+func (s *State) Answer(q Question, now time.Time) Answer {
+	a, logs, epoch := s.s.answer(q.q.message, now)
+	if a.Verdict == pb.Verdict_BUSY && !s.s.running.hasBefore(epoch) {
+		a.Verdict = pb.Verdict_CONFIRMS
+	}
+	return Answer{a, logs.from}
+}
+
+func (s *State) Answered(q Question, a Answer, now time.Time) { s.s.answered(q.q, a.a, now) }
+func (s *State) Failed(q Question, err error, now time.Time)  { s.s.failed(q.q, err, now) }
+
+// Log is a log with its methods exported.
+type Log struct{ l log }
+
+func NewLog(most int, now time.Time) *Log { return &Log{log{most: most, born: now}} }
+
+func (l *Log) Add(w Write, now time.Time) { l.l.add(w, now) }
+func (l *Log) Bytes() int                 { return l.l.bytes }
+
+func (l *Log) Read(from, needed time.Time, room int) (writes []Write, lost uint64) {
+	part := l.l.read(window{from, needed}, &room)
+	for _, w := range part.GetWrites() {
+		writes = append(writes, Write{string(w.Key), w.Version, w.Prefix})
+	}
+	return writes, part.GetLost()
+}

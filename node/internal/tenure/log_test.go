@@ -1,0 +1,53 @@
+package tenure_test
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+var born = time.Unix(1e9, 0)
+
+func second(i int) time.Time { return born.Add(time.Duration(i) * time.Second) }
+
+// filled returns a log with a write in each second. The version of a write is its second.
+func filled(most, writes int) *tenure.Log {
+	l := tenure.NewLog(most, born)
+	for i := 1; i <= writes; i++ {
+		l.Add(tenure.Write{Key: "key" + strconv.Itoa(i), Version: uint64(i)}, second(i))
+	}
+	return l
+}
+
+func TestALogReturnsTheWritesFromATimeOn(t *testing.T) {
+	l := filled(1<<20, 5)
+	more := []tenure.Write{{Version: 6, Prefix: true}, {Key: "\x00\xff", Version: 7, Prefix: true}, {Key: strings.Repeat("k", 70_000), Version: 8}}
+	for _, w := range more {
+		l.Add(w, second(6))
+	}
+	writes, lost := l.Read(second(5), second(5), 1<<20)
+	if want := append([]tenure.Write{{Key: "key5", Version: 5}}, more...); lost != 0 || !slices.Equal(writes, want) {
+		t.Errorf("got %.100v, and the lost version %d", writes, lost)
+	}
+}
+
+func TestALogTellsWhatItHasLost(t *testing.T) {
+	const most, count = 100_000, 50_000
+	l := filled(most, count)
+	if l.Bytes() > most {
+		t.Errorf("it takes %d bytes, want at most %d", l.Bytes(), most)
+	}
+	for _, room := range []int{1 << 20, most / 2} {
+		writes, lost := l.Read(born, born, room)
+		if len(writes) == 0 || lost != writes[0].Version-1 || writes[len(writes)-1].Version != count || len(writes) > room/20 {
+			t.Errorf("room for %d bytes: %d writes after the lost version %d", room, len(writes), lost)
+		}
+	}
+	if _, lost := l.Read(born, second(count-100), 1<<20); lost != 0 {
+		t.Errorf("the version %d is lost, but it is from before the time that is needed", lost)
+	}
+}

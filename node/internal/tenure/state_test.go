@@ -1,0 +1,226 @@
+package tenure_test
+
+import (
+	"flag"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/hashring"
+)
+
+func TestAJoinerWaitsUntilAllHaveItOnTheirRings(t *testing.T) {
+	c, all := newCluster(t, 3)
+	joiner := c.start()
+	c.show(c.members, joiner, all[0], all[1])
+	c.never("the joiner orders writes, and a member does not know it", 4*term, orders(joiner, 0))
+	c.show(c.members, all[2])
+	c.until("the joiner orders writes", term/2, orders(joiner, 0))
+}
+
+func TestAJoinerWaitsForEarlierWritesOnly(t *testing.T) {
+	c, all := newCluster(t, 2)
+	end, joiner := all[0].Write(), c.start()
+	c.show(c.members, c.members...)
+	c.never("the joiner orders writes beside the old owner", term, orders(joiner, 0))
+	all[0].Write()
+	end()
+	c.until("the joiner orders writes", term/2, orders(joiner, 0))
+}
+
+// The joiners have different seeds, and gossip has not told them of each other yet.
+func TestAnswersNameFurtherMembers(t *testing.T) {
+	c, all := newCluster(t, 2)
+	first, second := c.start(), c.start()
+	c.show(append(all, first), first)
+	c.show(append(all, second), second)
+	c.show(c.members, all...)
+	c.never("two joiners order writes, and neither knows the other", term, func() bool { return first.MayOrder(0, 0) && second.MayOrder(0, 0) })
+	c.show(c.members, first, second)
+	c.until("both order writes", term/2, func() bool { return first.MayOrder(0, 0) && second.MayOrder(0, 0) })
+}
+
+func TestOnlyTheKeysOfADepartedMemberWaitForIt(t *testing.T) {
+	c, all := newCluster(t, 3)
+	own, gained := c.hashOf(all[0]), c.hashOf(all[1], all[0])
+	c.show(without(all, all[1]), all[0]) // a false suspicion
+	c.never("two members order the writes of a key, or the member's own keys wait", 4*term, func() bool {
+		return all[0].MayOrder(0, gained) || !all[0].MayOrder(0, own)
+	})
+	all[1].OnRing = false
+	c.show(all, all[1], all[0])
+	c.until("the keys of a member that leaves are taken over", term/2, orders(all[0], gained))
+}
+
+func TestHowLongAMemberIsWaitedFor(t *testing.T) {
+	for name, test := range map[string]struct {
+		fault       func(*member)
+		least, most time.Duration
+	}{
+		"dead":      {func(m *member) { m.dead = true }, 0, 3 * step},
+		"silent":    {func(m *member) { m.stopped = true }, 2 * term, 2*term + 3*step},
+		"objecting": {func(*member) {}, 5 * term, 5*term + 4*step},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, all := newCluster(t, 3)
+			test.fault(all[1])
+			c.show(without(all, all[1]), all[0])
+			if took := c.until("its keys are taken over", test.most, orders(all[0], c.hashOf(all[1], all[0]))); took < test.least {
+				t.Errorf("its keys were taken over after %v, want %v", took, test.least)
+			}
+		})
+	}
+}
+
+func TestSilenceCountsOnlyWhileTheAskerRuns(t *testing.T) {
+	c, all := newCluster(t, 2)
+	all[1].stopped = true
+	c.show(nil, all[0])
+	c.run(3 * term / 2)
+	began := c.now
+	all[0].stopped = true
+	c.run(time.Minute)
+	c.wake(all[0], began)
+	c.never("a member is left out that may have been paused as well", 2*term-step, orders(all[0], 0))
+	c.until("it is left out", 3*step, orders(all[0], 0))
+}
+
+// The answer is from before the pause, in which the other member has taken over.
+func TestAnAnswerCountsOnlyInItsRound(t *testing.T) {
+	c, all := newCluster(t, 2)
+	all[0].AddGroup(c.now)
+	c.run(2 * step)
+	c.wake(all[0], c.replace(all[0], all[1]))
+	c.never("both members order the writes of a key", 4*term, orders(all[0], 0))
+}
+
+func TestAMemberThatComesAndGoesDelaysNoOtherKey(t *testing.T) {
+	c, all := newCluster(t, 3)
+	hash, round := c.hashOf(all[0]), all[0].AddGroup(c.now)
+	for i := 0; !all[0].MayOrder(round, hash); i++ {
+		if i > int(term/step) {
+			t.Fatal("the round does not end")
+		}
+		c.show(all[:2+i%2], all[1])
+		c.step()
+	}
+}
+
+func TestANewGroupDelaysNoOtherGroup(t *testing.T) {
+	c, all := newCluster(t, 2)
+	first := all[0].AddGroup(c.now)
+	if !all[0].MayOrder(0, 0) || all[0].MayOrder(first, 0) {
+		t.Error("only the new group must wait")
+	}
+	c.until("the first group is confirmed, though others follow", term/2, func() bool {
+		all[0].AddGroup(c.now)
+		return all[0].MayOrder(first, 0)
+	})
+}
+
+// Gossip tells each member of each change at a time of its own, and sometimes tells wrong things.
+// It is right again before anybody is left out.
+func TestTwoMembersNeverOrderTheSameKey(t *testing.T) {
+	for seed := range uint64(30) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		c, _ := newCluster(t, 3)
+		for range 3 {
+			seed, joiner := c.members[random.IntN(len(c.members))], c.start()
+			c.show(append(slices.Clone(seed.view), seed), joiner)
+			for range term / step {
+				view := slices.DeleteFunc(slices.Clone(c.members), func(*member) bool { return random.IntN(4) == 0 })
+				c.show(append(without(view, seed), seed), c.members[random.IntN(len(c.members))])
+				c.step()
+				checkOwners(t, c)
+			}
+			c.show(c.members, c.members...)
+			c.run(term)
+		}
+	}
+}
+
+func checkOwners(t *testing.T, c *cluster) {
+	t.Helper()
+	owners := make(map[uint64]*member)
+	for _, m := range c.members {
+		ring := ringOf(append(slices.Clone(m.view), m))
+		for i := range 50 {
+			hash := hashring.Hash("group", strconv.Itoa(i))
+			if len(m.view) == 0 && m.Members() == 0 || ring.Owner(hash) != ring.Index(m.Name) || !m.MayOrder(0, hash) {
+				continue
+			}
+			if other := owners[hash]; other != nil {
+				t.Fatalf("%s and %s order key %d", other.Name, m.Name, i)
+			}
+			owners[hash] = m
+		}
+	}
+}
+
+func TestMembersThatAreGoneAreForgotten(t *testing.T) {
+	c, all := newCluster(t, 2)
+	all[1].dead = true
+	c.show(nil, all[0])
+	c.run(11 * time.Minute)
+	if n := all[0].Members(); n != 0 || c.messages != 1 {
+		t.Errorf("%d members are remembered, and %d questions were sent; want 0 and 1", n, c.messages)
+	}
+}
+
+func TestQuestionsBackOff(t *testing.T) {
+	c, all := newCluster(t, 2)
+	all[1].deafTo[all[0].ID] = true
+	all[0].Miss(all[1].ID, c.now)
+	c.run(time.Minute)
+	c.messages = 0
+	if c.run(time.Minute); c.messages < 10 || c.messages > 20 {
+		t.Errorf("%d questions in a minute for a member that does not answer, want one in 5 s", c.messages)
+	}
+}
+
+func TestAMemberThatIsPausedAgainAndAgainKeepsItsBudget(t *testing.T) {
+	c, all := newCluster(t, 100)
+	pauseFor := func(d time.Duration) {
+		for range d / term {
+			all[0].Paused(c.now.Add(-term), c.now)
+			c.run(term)
+		}
+	}
+	pauseFor(20 * time.Second)
+	c.messages = 0
+	if pauseFor(10 * time.Second); c.messages > 2*50*10+2 {
+		t.Errorf("%d messages in 10 s, want 50 questions a second and their answers", c.messages)
+	}
+}
+
+var sizes = flag.String("sizes", "10,100", "numbers of members for TestMessagesGrowNoFasterThanTheMembers, with commas")
+
+// TestMessagesGrowNoFasterThanTheMembers prints the questions and answers of all members together.
+func TestMessagesGrowNoFasterThanTheMembers(t *testing.T) {
+	for text := range strings.SplitSeq(*sizes, ",") {
+		size, err := strconv.Atoi(text)
+		if err != nil || size < 2 {
+			t.Fatalf("-sizes: %q is no number of members from 2", text)
+		}
+		c, all := newCluster(t, size)
+		count := func(change func()) int {
+			c.messages = 0
+			change()
+			c.run(5 * term)
+			return c.messages
+		}
+		join := count(func() { c.start(); c.show(c.members, c.members...) })
+		joiner := c.members[size]
+		if !joiner.MayOrder(0, 0) {
+			t.Errorf("%d members: the joiner is not confirmed", size)
+		}
+		crash := count(func() { joiner.dead = true; c.show(all, all...) })
+		t.Logf("%4d members: %d messages for a join, %d for a crash", size, join, crash)
+		if join > 2*size || crash > size {
+			t.Errorf("%d members: want at most %d and %d", size, 2*size, size)
+		}
+	}
+}
