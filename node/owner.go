@@ -27,7 +27,7 @@ var errNobody = &order.UnreachableError{Err: errors.New("nobody keeps the key: a
 func (o *owners) Owner(hash uint64) (order.Member, error) {
 	v := o.members.View()
 	if p := v.Owner(hash); p != nil {
-		return order.Member{Name: p.Name, Boot: p.Boot(), Do: p.Do}, nil
+		return order.Member{Name: p.Name, Boot: p.Boot(), Do: p.Do, LeftOut: !v.Static && o.node.tenure.IsLeftOut(tenure.ID(p.ID))}, nil
 	}
 	if o.node.sealed.Load() || v.Ring.Len() == 0 && v.Me.Draining && !v.OffRing {
 		return order.Member{}, errNobody

@@ -66,6 +66,9 @@ type Member struct {
 	Name string
 	Boot uint64 // differs for each process
 	Do   func(context.Context, *transport.Request) (transport.Response, error)
+
+	// LeftOut says that the others have gone on without the member, and it is not back yet.
+	LeftOut bool
 }
 
 // Node is what the groups of a member share. Call Init before any other use.

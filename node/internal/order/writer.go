@@ -101,6 +101,9 @@ func (g *Group) ask(ctx context.Context, owner Member, w *write) (Item, error) {
 	if owner.Do == nil {
 		return g.order(ctx, &job{hash: w.hash, key: w.key, change: w.change, until: w.until})
 	}
+	if owner.LeftOut {
+		return Item{}, &Refusal{NotNow, owner.Name + " was away, and has not answered since"}
+	}
 	known, err := g.meet(ctx, owner)
 	switch {
 	case err != nil:

@@ -287,6 +287,15 @@ func (n *Node) WasJustPaused() bool {
 	return n.now().Sub(n.state.doubt.wokeAt) < n.cfg.Timing.Term
 }
 
+// IsLeftOut reports whether this member has gone on without another one, which has not confirmed
+// since. That one may not know the others yet, so a write that it orders may reach nobody.
+func (n *Node) IsLeftOut(id ID) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m := n.state.members[id]
+	return m != nil && m.leftOut
+}
+
 // AwaitLogs waits until IsBehind and IsJoining are false, or ctx ends.
 func (n *Node) AwaitLogs(ctx context.Context) {
 	n.await(ctx, func(s *state) bool { return !s.behind && !s.joining })

@@ -1,0 +1,191 @@
+package simulation_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// These histories are written out. They check what the random ones allow in doubt: how many values
+// a fault costs, and that no old one is served right after it.
+
+// script is a cluster with a group that has an origin, and one that has none.
+type script struct {
+	*simulation
+	members []*member
+	keys    []string
+	state   atomic.Int64 // what the origin has for all keys
+}
+
+// play runs a script on members that hold all keys in both groups, with the value "0".
+func play(t *testing.T, size int, cfg node.GroupConfig, run func(*script)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := &script{simulation: newSimulation(t, 1)}
+		s.groups = nil
+		for i := range size {
+			s.add(launch{name: fmt.Sprint("n", i), ip: ipOf(i), clockError: time.Duration(size-i) * time.Minute}, cfg)
+		}
+		s.agree(30 * time.Second)
+		time.Sleep(time.Minute) // nobody asks previous owners any more
+		for i := range 300 {
+			s.keys = append(s.keys, fmt.Sprintf("key/%03d", i))
+			s.must(s.group(0, "kept").Set(s.t.Context(), s.keys[i], node.Value{Data: []byte("0")}))
+		}
+		s.want(0, "loaded", s.keys, "0")
+		s.state.Store(1)
+		defer func() {
+			s.calm()
+			for _, m := range s.running() {
+				s.stop(m)
+			}
+			s.closing.Wait()
+		}()
+		run(s)
+	})
+}
+
+func (s *script) add(how launch, cfg node.GroupConfig) {
+	m := s.start(how)
+	s.members = append(s.members, m)
+	_, err := m.NewGroup("kept", cfg)
+	s.must(err)
+	cfg.Load = func(context.Context, string) (node.Value, error) {
+		return node.Value{Data: fmt.Append(nil, s.state.Load())}, nil
+	}
+	_, err = m.NewGroup("loaded", cfg)
+	s.must(err)
+}
+
+func (s *script) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *script) group(member int, name string) *node.Group {
+	g, _ := s.members[member].Group(name)
+	return g
+}
+
+// want checks the values of keys at a member. An empty value stands for none.
+func (s *script) want(member int, group string, keys []string, want string) {
+	s.t.Helper()
+	for _, key := range keys {
+		v, err := s.group(member, group).Get(s.t.Context(), key)
+		if v.String() != want || err != nil && !errors.Is(err, node.ErrNotFound) {
+			s.t.Fatalf("Get(%s %q) at n%d = %q, %v; want %q", group, key, member, v, err, want)
+		}
+	}
+}
+
+// both calls a function with both groups of a member.
+func (s *script) both(member int, write func(*node.Group) error) {
+	s.t.Helper()
+	s.must(errors.Join(write(s.group(member, "kept")), write(s.group(member, "loaded"))))
+}
+
+// long is longer than members that seem dead are sent writes.
+const long = 40 * time.Second
+
+func TestAPauseCostsWhatWasWrittenMeanwhile(t *testing.T) {
+	for _, p := range []pause{{}, {deaf: true}, {frozen: true, deaf: true}} {
+		t.Run(p.String(), func(t *testing.T) {
+			play(t, 3, node.GroupConfig{}, func(s *script) {
+				p.lasts = long + 10*time.Second
+				s.pause(s.members[0], p)
+				woke := time.After(p.lasts + time.Millisecond)
+				time.Sleep(long)
+				s.both(1, func(g *node.Group) error { return g.RemovePrefix(s.t.Context(), "key/0") })
+				s.both(2, func(g *node.Group) error { return g.Remove(s.t.Context(), s.keys[100:150]...) })
+				for _, key := range s.keys[150:200] {
+					s.both(1, func(g *node.Group) error { return g.Set(s.t.Context(), key, node.Value{Data: []byte("set")}) })
+				}
+				if <-woke; p.frozen {
+					time.Sleep(10 * time.Second) // until gossip has found it, and it is told
+				}
+				s.want(0, "loaded", s.keys[:150], "1")
+				s.want(0, "kept", s.keys[:150], "")
+				s.want(0, "kept", s.keys[150:200], "set")
+				s.want(0, "kept", s.keys[200:], "0")
+				s.want(0, "loaded", s.keys[200:], "0")
+			})
+		})
+	}
+}
+
+func TestAPauseOfAllCostsNoLoad(t *testing.T) {
+	play(t, 5, node.GroupConfig{}, func(s *script) {
+		for i, m := range s.members {
+			s.pause(m, pause{lasts: 8*time.Second + time.Duration(i)*100*time.Millisecond})
+		}
+		time.Sleep(9 * time.Second)
+		for i := range s.members {
+			s.want(i, "loaded", s.keys, "0")
+			s.want(i, "kept", s.keys, "0")
+		}
+	})
+}
+
+func TestAPausedMemberServesNothingOldThoughTheOwnerOfThatTimeIsKilled(t *testing.T) {
+	for size, untouched := range map[int]string{2: "1", 3: "0"} { // the third member is a witness
+		t.Run(fmt.Sprint(size, " members"), func(t *testing.T) {
+			play(t, size, node.GroupConfig{}, func(s *script) {
+				own := slices.DeleteFunc(slices.Clone(s.keys), func(key string) bool { return s.members[0].Owners("loaded", key, 1)[0].Name != "n0" })
+				s.pause(s.members[0], pause{lasts: long + 5*time.Second})
+				woke := time.After(long + 5*time.Second + time.Millisecond)
+				time.Sleep(long)
+				s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), own[:20]...) })
+				s.kill(s.members[1])
+				<-woke
+				s.want(0, "loaded", own[:20], "1")
+				s.want(0, "kept", own[:20], "")
+				s.want(0, "loaded", own[20:], untouched)
+			})
+		})
+	}
+}
+
+func TestALogThatOverflowsDropsOlderValues(t *testing.T) {
+	play(t, 2, node.GroupConfig{MaxBytes: 1 << 20, MaxKeyBytes: 4096}, func(s *script) {
+		s.pause(s.members[0], pause{lasts: long + time.Second})
+		time.Sleep(long)
+		s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), s.keys...) })
+		for i := range 500 {
+			s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), fmt.Sprintf("%4000d", i)) })
+		}
+		time.Sleep(2 * time.Second)
+		s.want(0, "loaded", s.keys, "1")
+		s.want(0, "kept", s.keys, "")
+	})
+}
+
+func TestNoValueSurvivesThatTheOtherSideHasRemoved(t *testing.T) {
+	play(t, 4, node.GroupConfig{Replicas: 2}, func(s *script) {
+		side := func(p simnet.Path) bool { return p.From == ipOf(0) || p.From == ipOf(1) }
+		heal := s.begin(&trouble{what: "a partition", link: func(p simnet.Path) simnet.Link {
+			return simnet.Link{Cut: side(p) != side(simnet.Path{From: p.To})}
+		}})
+		time.Sleep(long)
+		s.both(0, func(g *node.Group) error { return g.Remove(s.t.Context(), s.keys[:100]...) })
+		s.both(3, func(g *node.Group) error { return g.Remove(s.t.Context(), s.keys[100:200]...) })
+		heal()
+		s.agree(time.Minute)
+		time.Sleep(time.Second)
+		for i := range s.members {
+			s.want(i, "loaded", s.keys[:200], "1")
+			s.want(i, "kept", s.keys[:200], "")
+			s.want(i, "loaded", s.keys[200:], "0")
+			s.want(i, "kept", s.keys[200:], "0")
+		}
+	})
+}
