@@ -18,6 +18,8 @@
 //     once, and one that fails once or never.
 //   - Once Set, Remove or Purge has returned nil, no Get that begins later returns an older value,
 //     on any member that could be reached.
+//   - A member that is paused or cut off drops the keys that were written meanwhile, and keeps the
+//     others.
 //   - A member that dies costs loads of the keys that it owned, and no errors. With
 //     GroupConfig.Replicas of 2 or more, it costs no loads either.
 //   - A call returns by the deadline of its context. A nil context means context.Background().
@@ -38,6 +40,7 @@
 //
 // Locks that are held together are taken in this order: intake.mu of package handoff or holds.mu of
 // package order, the lock of a flight shard, removals.mu and unscanned.mu of package flight, and
+// those of package lru. The lock of peers.Set comes before that of package tenure, and that before
 // those of package lru. The lock of task.Group may be taken while any other one is held. No lock is
 // held while a Loader runs or a peer is asked.
 package node
