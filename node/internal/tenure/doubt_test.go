@@ -100,6 +100,22 @@ func TestAMemberThatWasUsedAloneAndTheOthersExchangeTheirLogs(t *testing.T) {
 	}
 }
 
+// After a restart at another address, others ignore the new process until the old one is dead.
+func TestAJoinerGetsTheLogOfAMemberThatHearsOfItLate(t *testing.T) {
+	c, all := newCluster(t, 2)
+	joiner := c.start()
+	c.show(c.members, joiner, all[0])
+	c.until("it goes on without the member that does not know it", 6*term, orders(joiner, 0))
+	began := c.now
+	clear(joiner.logs)
+	c.run(time.Minute)
+	c.show(c.members, all[1])
+	c.run(6 * term)
+	if from, ok := joiner.logs[all[1].ID]; !ok || from.After(began) {
+		t.Errorf("it has a log from %v on, and has stored values since %v", from, began)
+	}
+}
+
 // doubting returns two members. The first one was paused, and gossip has told it that the second
 // one has noticed.
 func doubting(t *testing.T, fault func(*member)) (*cluster, []*member) {

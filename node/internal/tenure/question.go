@@ -49,6 +49,7 @@ type retry struct {
 type question struct {
 	to      Member
 	message *pb.Message
+	sent    time.Time
 }
 
 // questions returns the questions that are due, and when the next one will be. That is zero if
@@ -66,7 +67,7 @@ func (s *state) questions(now time.Time) (due []question, next time.Time) {
 				return due, time.Time{}
 			default:
 				s.asking, m.retry.asking = s.asking+1, true
-				due = append(due, question{m.Member, s.questionFor(m, now)})
+				due = append(due, question{m.Member, s.questionFor(m, now), now})
 			}
 		}
 	}
@@ -87,6 +88,9 @@ func (s *state) questionFor(m *member, now time.Time) *pb.Message {
 	q := s.messageFor(m)
 	q.HasKeys, q.HasReceiver, q.Unreached = s.view.Self.OnRing, m.isOnRing(), s.view.Unreached
 	q.ViewSum, q.AgeMs, q.WasAlone = s.viewSum, millis(now.Sub(s.holdsSince)), s.wasAlone
+	if !m.unmetSince.IsZero() {
+		q.AgeMs, q.WasAlone = millis(now.Sub(m.unmetSince))+1, true
+	}
 	if m.confirmation.awaited || m.leftOut {
 		q.Round = m.confirmation.number
 	}
@@ -134,7 +138,9 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 		return
 	}
 	s.hear(m, a, now)
-	m.seen, m.hasLog = a.Missed, false
+	if m.seen, m.hasLog = a.Missed, false; !m.unmetSince.IsZero() {
+		m.unmetSince = q.sent
+	}
 	if q.message.Round == m.confirmation.number {
 		s.gotLog(m, a.Witness)
 		s.hearOf(a.Members, now)
@@ -150,7 +156,7 @@ func (s *state) judge(m *member, verdict pb.Verdict) {
 	c := &m.confirmation
 	c.tells, c.objects = verdict != pb.Verdict_OBJECTS, verdict != pb.Verdict_CONFIRMS
 	if !c.objects {
-		m.leftOut, c.objecting = false, 0
+		m.leftOut, m.unmetSince, c.objecting = false, time.Time{}, 0
 		s.endWait(m)
 	}
 }

@@ -106,6 +106,10 @@ type member struct {
 	gone    bool      // it has left, or its address refuses connections
 	leftOut bool      // this member has gone on without its confirmation
 
+	// unmetSince is set if the member was left out while this one joined. It may not know this one,
+	// and so cannot tell which writes this one misses: all from then on.
+	unmetSince time.Time
+
 	confirmation confirmation
 	missed       missed
 	retry        retry
@@ -284,6 +288,9 @@ func (s *state) leaveOut(m *member, now time.Time) {
 	s.endWait(m)
 	s.miss(m, now)
 	m.leftOut, m.missed.replaced = true, m.missed.replaced || !m.isOnRing()
+	if s.wasAlone && m.unmetSince.IsZero() {
+		m.unmetSince = s.holdsSince
+	}
 }
 
 // tick lets time pass. Call it at least every tenth of a term.

@@ -100,7 +100,7 @@ type Message struct {
 	ViewSum uint64 `protobuf:"fixed64,10,opt,name=view_sum,json=viewSum,proto3" json:"view_sum,omitempty"`
 	// For how many milliseconds the sender may have held values.
 	AgeMs uint64 `protobuf:"varint,11,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
-	// The sender was alone until now, and needs the writes of age_ms.
+	// The receiver may not have known the sender, which needs the writes of age_ms.
 	WasAlone bool    `protobuf:"varint,12,opt,name=was_alone,json=wasAlone,proto3" json:"was_alone,omitempty"`
 	Verdict  Verdict `protobuf:"varint,13,opt,name=verdict,proto3,enum=p2pcache.tenure.Verdict" json:"verdict,omitempty"`
 	// The logs have all writes that the receiver has missed, also those of other owners.
