@@ -15,6 +15,7 @@ export GOTOOLCHAIN=auto
 readonly releases=(
   dce5e7b4b4023273a89dd64cc578bb41c44b0abc
   1f4231c813c3c7dfe81e11b94f4db5bbf3ae5222
+  ca0d2bda6d079c3523fe52ac5de5d26507b699b1
 )
 
 # build COMMIT makes the folder of a release unless it is there.
