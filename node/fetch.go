@@ -8,6 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -91,11 +92,22 @@ func (g *Group) fetchAt(ctx context.Context, now, until time.Time, hash uint64, 
 			return true
 		}
 		now, known = time.Time{}, g.flights.MinVersion(hash, key)
+		if err == nil && isFinal(resp.Code) && g.hasFailed(hash, known, holders[0]) {
+			g.takeReply(hash, &resp, out)
+			return true
+		}
 		if err != nil || resp.Version == 0 || resp.Version >= known || g.isLate(until) {
 			break
 		}
 	}
 	return false
+}
+
+// hasFailed reports whether a write that a peer lacks has failed, so that the peer is right. The
+// owner of a key gets each write that succeeds, if only from a log. But if an owner dies while it
+// tells of a write, some members may know that write and the next owner may not.
+func (g *Group) hasFailed(hash, version uint64, p *peers.Peer) bool {
+	return g.node.clock.Since(version) > flight.MinVersionFor && g.members.View().Owner(hash) == p && !g.node.tenure.IsLeftOut(tenure.ID(p.ID))
 }
 
 // expired returns why a fetch that its caller runs must end, or nil: ctx has ended, or the flight's

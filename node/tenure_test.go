@@ -14,7 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestANodeThatStoodStillServesNothingThatWasRemovedMeanwhile(t *testing.T) {
+func TestANodeThatWasPausedServesNothingThatWasRemovedMeanwhile(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, groups, key := removeAt(t, s, forgottenByAll)
 		mustGet(t, groups[2], key, "0") // it did not get the write, as intended
@@ -23,7 +23,7 @@ func TestANodeThatStoodStillServesNothingThatWasRemovedMeanwhile(t *testing.T) {
 	})
 }
 
-func TestANodeThatStoodStillHandsNothingOverThatWasRemovedMeanwhile(t *testing.T) {
+func TestANodeThatWasPausedHandsNothingOverThatWasRemovedMeanwhile(t *testing.T) {
 	for name, leaves := range map[string]bool{"to one that joins": false, "as it leaves": true} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -148,4 +148,54 @@ func startDeaf(t testing.TB, s simulation, group, seed string) (listen func()) {
 		t.Fatal(err)
 	}
 	return listen
+}
+
+func TestAWriteThatTheOwnerNeverGotDoesNotHideItsValueForEver(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
+		key := ownedBy(nodes[0], "scores", 1)[0]
+		mustSet(t, groups[0], key, "v")
+		groups[1].InvalidateHere(key)
+		mustMiss(t, groups[1], key)
+		time.Sleep(61 * time.Second)
+		mustGet(t, groups[1], key, "v")
+	})
+}
+
+func TestAListedMemberGetsTheWritesThatItHasMissed(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stopped := s.fixedPeers(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
+		keys := ownedBy(nodes[0], "scores", 2)
+		for _, key := range keys {
+			mustSet(t, groups[0], key, "v")
+		}
+		stopped.stop()
+		for _, key := range []string{"so that it counts as silent", keys[0]} {
+			if err := groups[0].Remove(t.Context(), key); err == nil {
+				t.Error("the removal has reached a member that is stopped")
+			}
+		}
+		stopped.resume()
+		time.Sleep(10 * time.Second)
+		mustMiss(t, groups[1], keys[0])
+		if _, held := groups[1].Held(keys[1]); !held {
+			t.Error("it has dropped a key that was not written")
+		}
+	})
+}
+
+func TestAJoinerGoesOnWithoutAMemberThatNeverHearsOfIt(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		seed := s.start(1)[0].Self().GossipAddr
+		startDeaf(t, s, "scores", seed)
+		n := s.restart("third", seed)
+		if time.Sleep(4 * time.Second); !n.IsJoining() {
+			t.Error("it stores values, and not all know it")
+		}
+		if time.Sleep(2 * time.Second); n.IsJoining() {
+			t.Error("it waits for ever")
+		}
+	})
 }

@@ -3,11 +3,11 @@ package flight
 import "time"
 
 const (
-	// minVersionFor is how long a node remembers that a key was written. If something from before
+	// MinVersionFor is how long a node remembers that a key was written. If something from before
 	// the write arrives later than that, it is taken for new: an entry that is handed over, a copy
 	// for a replica, or the answer of a previous owner. Previous owners are asked for half as long:
 	// see peers.View.
-	minVersionFor = time.Minute
+	MinVersionFor = time.Minute
 
 	// maxMinVersions limits the keys that each shard remembers. All shards of a group take about
 	// 8 MiB then.
@@ -37,7 +37,7 @@ func (m *minVersions) raise(hash, version uint64) {
 
 // prune forgets old versions. If too many are new, it also forgets every other one of those.
 func (m *minVersions) prune() {
-	old := uint64(time.Now().Add(-minVersionFor).UnixNano())
+	old := uint64(time.Now().Add(-MinVersionFor).UnixNano())
 	for hash, version := range m.byKey {
 		if version < old {
 			delete(m.byKey, hash)

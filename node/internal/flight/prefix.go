@@ -104,7 +104,7 @@ func (r *removals) makeRoomLocked(prefix string, now time.Time) bool {
 // those whose scan has not ended: without them, IsRemoved would let their entries come back.
 func (r *removals) pruneLocked(now time.Time) {
 	maps.DeleteFunc(r.byPrefix, func(prefix string, old removal) bool {
-		if now.Sub(old.heard) < minVersionFor || r.unscanned.has(prefix) {
+		if now.Sub(old.heard) < MinVersionFor || r.unscanned.has(prefix) {
 			return false
 		}
 		r.bytes -= removalBytes + len(prefix)

@@ -68,6 +68,9 @@ func (s *state) answer(q *pb.Message, now time.Time) (a *pb.Message, logs window
 	}
 	a = s.messageFor(m)
 	a.Witness, a.Members = s.isWitness(m), s.named(q.ViewSum != s.viewSum, now)
+	if m.inView && !s.behind {
+		a.InViewMs = millis(min(now.Sub(m.arrived), now.Sub(s.doubt.wokeAt)))
+	}
 	switch sameKeys := q.HasKeys && s.view.Self.OnRing && (!q.HasReceiver || !m.isOnRing()); {
 	case sameKeys, !m.inView && !q.Unreached:
 		a.Verdict, m.barrier.round = pb.Verdict_OBJECTS, 0

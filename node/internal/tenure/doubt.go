@@ -81,6 +81,13 @@ func (s *state) gotLog(m *member, witness bool) {
 	}
 }
 
+// wasNeverDead reports whether no member can have taken this one for dead during its pause. That is
+// so if another member has had it in its view for so long: gossip would have told that one.
+func (s *state) wasNeverDead(inView time.Duration, now time.Time) bool {
+	d := &s.doubt
+	return !d.replaced && !d.pausedAt.IsZero() && inView > now.Sub(d.pausedAt)
+}
+
 // gotNoLog notes the answer of a member of an earlier release.
 //
 // After a partition, only the smaller side drops what it holds. Otherwise each member that is

@@ -173,6 +173,19 @@ func TestAWitnessMakesUpForALogThatIsGone(t *testing.T) {
 	}
 }
 
+func TestAMemberThatWasOnlySuspectedKeepsItsValuesThoughAnotherOneDies(t *testing.T) {
+	c, all := newCluster(t, 3)
+	began := c.now
+	all[0].stopped, all[1].dead = true, true
+	c.run(2 * term)
+	c.wake(all[0], began)
+	all[0].SuspectedAt = c.now
+	c.until("it serves", term/2, isCurrent(all[0]))
+	if all[0].Doubts() || all[0].Loss() != tenure.NoLoss {
+		t.Errorf("it doubts: %v; loss: %v", all[0].Doubts(), all[0].Loss())
+	}
+}
+
 func TestAMemberThatJoinedDuringThePauseIsNoWitness(t *testing.T) {
 	c, all := newCluster(t, 2)
 	began, joiner := c.replace(all[0], all[1]), c.start()

@@ -142,7 +142,7 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 		m.unmetSince = q.sent
 	}
 	if q.message.Round == m.confirmation.number {
-		s.gotLog(m, a.Witness)
+		s.gotLog(m, a.Witness || s.wasNeverDead(duration(a.InViewMs), now))
 		s.hearOf(a.Members, now)
 		s.judge(m, a.Verdict)
 	} else if a.Witness { // the member does not send this log again

@@ -102,6 +102,7 @@ type member struct {
 	Member // nothing but the ID if it is known only from an answer
 
 	inView  bool
+	arrived time.Time // when it came into the view
 	absent  time.Time // when it left the view, or was last heard outside it
 	gone    bool      // it has left, or its address refuses connections
 	leftOut bool      // this member has gone on without its confirmation
@@ -177,7 +178,8 @@ func (s *state) arrive(next Member, now time.Time) {
 	}
 	wasOnRing := m.isOnRing()
 	if m.Member = next; !m.inView {
-		m.inView, m.gone, m.retry = true, false, retry{asking: m.retry.asking}
+		m.inView, m.arrived, m.gone = true, now, false
+		m.retry.due, m.retry.pause, m.retry.failed = now, 0, false
 		m.confirmation.silent, m.confirmation.objecting = 0, 0
 		if m.missed.number != 0 { // until now
 			s.miss(m, now)

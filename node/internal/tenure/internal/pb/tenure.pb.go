@@ -106,8 +106,10 @@ type Message struct {
 	// The logs have all writes that the receiver has missed, also those of other owners.
 	Witness bool `protobuf:"varint,14,opt,name=witness,proto3" json:"witness,omitempty"`
 	// Members that the receiver may not have heard of.
-	Members       []*Member `protobuf:"bytes,15,rep,name=members,proto3" json:"members,omitempty"`
-	Logs          []*Log    `protobuf:"bytes,16,rep,name=logs,proto3" json:"logs,omitempty"`
+	Members []*Member `protobuf:"bytes,15,rep,name=members,proto3" json:"members,omitempty"`
+	Logs    []*Log    `protobuf:"bytes,16,rep,name=logs,proto3" json:"logs,omitempty"`
+	// For how many milliseconds the sender has run without a pause, and had the receiver in its view.
+	InViewMs      uint64 `protobuf:"varint,17,opt,name=in_view_ms,json=inViewMs,proto3" json:"in_view_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -252,6 +254,13 @@ func (x *Message) GetLogs() []*Log {
 		return x.Logs
 	}
 	return nil
+}
+
+func (x *Message) GetInViewMs() uint64 {
+	if x != nil {
+		return x.InViewMs
+	}
+	return 0
 }
 
 // Member names a member. Its address is known from gossip alone.
@@ -437,7 +446,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xe9\x03\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x87\x04\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -455,7 +464,9 @@ const file_tenure_proto_rawDesc = "" +
 	"\averdict\x18\r \x01(\x0e2\x18.p2pcache.tenure.VerdictR\averdict\x12\x18\n" +
 	"\awitness\x18\x0e \x01(\bR\awitness\x121\n" +
 	"\amembers\x18\x0f \x03(\v2\x17.p2pcache.tenure.MemberR\amembers\x12(\n" +
-	"\x04logs\x18\x10 \x03(\v2\x14.p2pcache.tenure.LogR\x04logs\"5\n" +
+	"\x04logs\x18\x10 \x03(\v2\x14.p2pcache.tenure.LogR\x04logs\x12\x1c\n" +
+	"\n" +
+	"in_view_ms\x18\x11 \x01(\x04R\binViewMs\"5\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1b\n" +
 	"\tmissed_ms\x18\x02 \x01(\x04R\bmissedMs\"_\n" +
