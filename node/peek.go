@@ -10,6 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -67,6 +68,10 @@ func (g *Group) peekAt(ctx context.Context, hash uint64, key string, holders []*
 // peek asks one peer for what it holds of a key. It returns false if that is nothing, or out of
 // date.
 func (g *Group) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (flight.Answer, bool) {
+	// A member that has just come back does not know yet which of its values are old.
+	if v := g.members.View(); !v.Static && v.Find(p.Name) != nil && g.node.tenure.IsLeftOut(tenure.ID(p.ID)) {
+		return flight.Answer{}, false
+	}
 	resp, err := g.askHeld(ctx, key, p)
 	if err != nil || resp.Code != transport.OK || !g.flights.Accepts(hash, key, resp.Version) || g.flights.Lagged(hash, key, resp.Version) {
 		return flight.Answer{}, false

@@ -95,8 +95,11 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 			return g.writeError(err)
 		}
 	}
-	// A member that this node does not know yet holds no write back. It must not become an owner
-	// before the removal is over.
+	if !g.owners.IsStatic() && !g.node.tenure.AwaitLogs(ctx) { // a joiner may not know all members yet
+		return cmp.Or[error](g.closed(), &UnreachableError{Err: ctx.Err()})
+	}
+	// A member that joins later holds no write back. It must not become an owner before the removal
+	// is over.
 	end := g.node.tenure.Begin()
 	return g.writeError(g.broadcast.RemoveAll(ctx, prefix, func(version uint64) {
 		if end(); prefix == "" {

@@ -88,6 +88,14 @@ func (s *script) want(member int, group string, keys []string, want string) {
 	}
 }
 
+// ownedBy returns the keys that a member owns in both groups.
+func (s *script) ownedBy(member int) []string {
+	m := s.members[member]
+	return slices.DeleteFunc(slices.Clone(s.keys), func(key string) bool {
+		return m.Owners("loaded", key, 1)[0].Name != m.name || m.Owners("kept", key, 1)[0].Name != m.name
+	})
+}
+
 // both calls a function with both groups of a member.
 func (s *script) both(member int, write func(*node.Group) error) {
 	s.t.Helper()
@@ -140,7 +148,7 @@ func TestAPausedMemberServesNothingOldThoughTheOwnerOfThatTimeIsKilled(t *testin
 	for size, untouched := range map[int]string{2: "1", 3: "0"} { // the third member is a witness
 		t.Run(fmt.Sprint(size, " members"), func(t *testing.T) {
 			play(t, size, node.GroupConfig{}, func(s *script) {
-				own := slices.DeleteFunc(slices.Clone(s.keys), func(key string) bool { return s.members[0].Owners("loaded", key, 1)[0].Name != "n0" })
+				own := s.ownedBy(0)
 				s.pause(s.members[0], pause{lasts: long + 5*time.Second})
 				woke := time.After(long + 5*time.Second + time.Millisecond)
 				time.Sleep(long)
@@ -153,6 +161,44 @@ func TestAPausedMemberServesNothingOldThoughTheOwnerOfThatTimeIsKilled(t *testin
 			})
 		})
 	}
+}
+
+func TestTheLogOutlivesARollingRestartDuringAPause(t *testing.T) {
+	play(t, 2, node.GroupConfig{}, func(s *script) {
+		own := s.ownedBy(0)
+		s.pause(s.members[0], pause{lasts: 2 * long, deaf: true})
+		woke := time.After(2*long + time.Millisecond)
+		time.Sleep(long)
+		s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), own[:20]...) })
+		for i := 2; i < 4; i++ {
+			s.add(launch{name: fmt.Sprint("n", i), ip: ipOf(i)}, node.GroupConfig{})
+			time.Sleep(5 * time.Second)
+			s.leave(s.members[i-1])
+		}
+		<-woke
+		s.agree(time.Minute)
+		time.Sleep(5 * time.Second)
+		s.want(0, "kept", own[:20], "")
+		s.want(0, "kept", own[20:], "0")
+	})
+}
+
+// The joiner knows of no earlier write, so it would take any value that is handed over to it.
+func TestAMemberThatWasAwayGivesNothingOldToAJoiner(t *testing.T) {
+	play(t, 2, node.GroupConfig{}, func(s *script) {
+		own := s.ownedBy(0)
+		s.pause(s.members[0], pause{lasts: 2 * long, deaf: true, frozen: true})
+		woke := time.After(2*long + time.Millisecond)
+		time.Sleep(long)
+		s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), own...) })
+		s.add(launch{name: "n2", ip: ipOf(2)}, node.GroupConfig{})
+		s.begin(s.unevenDelay(50 * time.Millisecond))
+		<-woke
+		s.agree(time.Minute)
+		time.Sleep(5 * time.Second)
+		s.want(2, "kept", own, "")
+		s.want(2, "loaded", own, "1")
+	})
 }
 
 func TestALogThatOverflowsDropsOlderValues(t *testing.T) {

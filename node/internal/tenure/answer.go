@@ -56,9 +56,17 @@ type window struct {
 	needed time.Time // the logs are incomplete if they have lost a write from this time on
 }
 
-// answer returns the answer to a question, without its logs. If the verdict is BUSY, it becomes a
-// confirmation as soon as no write from before the epoch is running.
-func (s *state) answer(q *pb.Message, now time.Time) (a *pb.Message, logs window, epoch uint64) {
+// draft is an answer that still lacks its logs.
+type draft struct {
+	*pb.Message
+	logs, earlierLogs window
+
+	// If the verdict is BUSY, it becomes a confirmation once no write from before epoch is running.
+	epoch uint64
+}
+
+// answer answers a question.
+func (s *state) answer(q *pb.Message, now time.Time) draft {
 	m := s.members[ID(q.From)]
 	if m == nil {
 		m = &member{} // gossip alone adds members, and addresses
@@ -66,7 +74,7 @@ func (s *state) answer(q *pb.Message, now time.Time) (a *pb.Message, logs window
 		s.hear(m, q, now)
 		s.advance(now)
 	}
-	a = s.messageFor(m)
+	a := s.messageFor(m)
 	a.Witness, a.Members = s.isWitness(m), s.named(q.ViewSum != s.viewSum, now)
 	if m.inView && !s.behind {
 		a.InViewMs = millis(min(now.Sub(m.arrived), now.Sub(s.doubt.wokeAt)))
@@ -82,7 +90,42 @@ func (s *state) answer(q *pb.Message, now time.Time) (a *pb.Message, logs window
 		}
 		a.Verdict = pb.Verdict_BUSY
 	}
-	return a, s.windowFor(m, q, now), m.barrier.epoch
+	earlier := s.windowToPassOn(q, now)
+	m.passedOn = !s.view.Self.OnRing
+	if !earlier.from.IsZero() {
+		a.CompleteMs = millis(now.Sub(earlier.from))
+	}
+	return draft{a, s.windowFor(m, q, now), earlier, m.barrier.epoch}
+}
+
+// windowToPassOn returns the writes that a leaving member passes on to one that has joined later.
+// Otherwise no witness would be left for a member that is away during a rolling restart.
+func (s *state) windowToPassOn(q *pb.Message, now time.Time) (w window) {
+	if s.view.Self.OnRing || q.CompleteMs == 0 {
+		return w
+	}
+	oldest := now.Add(-duration(q.CompleteMs))
+	for _, m := range s.members {
+		if m.isNamedAbsent(now) && s.isWitness(m) && m.missed.since.Before(oldest) {
+			oldest = m.missed.since
+			w = window{oldest.Add(-earlierTerms * s.Term), oldest}
+		}
+	}
+	return w
+}
+
+// hasPassedOn reports whether a leaving member may go: no log is needed, or all have asked for it.
+func (s *state) hasPassedOn(now time.Time) bool {
+	needed, missing := false, false
+	for _, m := range s.members {
+		needed = needed || m.isNamedAbsent(now) && s.isWitness(m)
+		missing = missing || m.isOnRing() && !m.passedOn
+	}
+	return !needed || !missing
+}
+
+func (m *member) isNamedAbsent(now time.Time) bool {
+	return !m.inView && !m.gone && m.leftOut && now.Sub(m.missed.since) < nameAbsentFor
 }
 
 // windowFor returns the writes that the sender of a question may have missed.
@@ -108,7 +151,7 @@ func (s *state) named(withView bool, now time.Time) (named []*pb.Member) {
 		case m.gone:
 		case m.inView && withView, !m.inView && m.confirmation.awaited && m.Ask != nil:
 			named = append(named, &pb.Member{Id: uint64(m.ID)})
-		case !m.inView && m.leftOut && now.Sub(m.missed.since) < nameAbsentFor:
+		case m.isNamedAbsent(now):
 			named = append(named, &pb.Member{Id: uint64(m.ID), MissedMs: 1 + millis(now.Sub(m.missed.since))})
 		}
 	}

@@ -22,6 +22,7 @@
 // Each member logs the writes that it orders or is told of, and notes since when another member has
 // missed them. Each message says whether its receiver has missed writes. The receiver then asks,
 // and the answer has the log. So a pause or a partition costs the keys that were written meanwhile.
+// A member that leaves passes its log on to those that have joined later.
 //
 // After a pause, a member serves nothing that it holds until its round has brought all logs. It
 // also begins such a round if it is told that it was replaced: its clock may have stood still.
@@ -34,5 +35,5 @@
 //
 // The rules are a state machine without a network, a clock or a lock: state.go has its data,
 // question.go the side that asks, answer.go the side that answers, and doubt.go the last paragraph
-// above. node.go runs it.
+// above. node.go runs it, and exchange.go carries its messages.
 package tenure

@@ -46,10 +46,12 @@ type doubt struct {
 	completeSince time.Time // this member's log has all writes from then on; zero before it has joined
 }
 
-// beginAbsence notes that writes may have missed this member from one time until now.
+// beginAbsence notes that writes may have missed this member from one time until now. The times are
+// equal if it does not know since when.
 func (s *state) beginAbsence(from, now time.Time) {
 	d := &s.doubt
-	if d.witnessed || !s.behind && d.since.IsZero() { // the last absence is settled
+	// If this member is told of an absence, that may be a pause of which it had no proof.
+	if told := from.Equal(now); d.witnessed || !s.behind && d.since.IsZero() && (!told || len(d.suspects) == 0) {
 		d.suspects, d.pausedAt, d.replaced, d.witnessed = nil, time.Time{}, false, false
 	}
 	if d.wokeAt = now; d.pausedAt.IsZero() && now.Sub(from) >= longPauses*s.Pause {
@@ -127,9 +129,6 @@ func (s *state) endAbsence(now time.Time) bool {
 	}
 	if s.joining {
 		d.completeSince = now
-	}
-	if d.since.IsZero() {
-		d.suspects = nil
 	}
 	return true
 }

@@ -198,6 +198,20 @@ func TestAMemberThatJoinedDuringThePauseIsNoWitness(t *testing.T) {
 	c.until("it drops what it holds", term, func() bool { return all[0].Loss() == tenure.LoseAll })
 }
 
+// The paused member finds no proof that it was replaced, until a member comes that it does not know.
+func TestProofOfAnAbsenceMayComeLate(t *testing.T) {
+	c, all := newCluster(t, 2)
+	began, joiner := c.replace(all[0], all[1]), c.start()
+	c.show([]*member{all[1], joiner}, all[1], joiner)
+	c.run(term)
+	all[1].dead, c.under = true, nil
+	c.wake(all[0], began)
+	c.show(nil, all[0], joiner)
+	c.never("it drops what it holds without a proof", time.Minute, func() bool { return all[0].Loss() != tenure.NoLoss })
+	c.show([]*member{all[0], joiner}, all[0], joiner)
+	c.until("it drops what it holds", term, func() bool { return all[0].Loss() == tenure.LoseAll })
+}
+
 func TestAmongMembersOfAnEarlierReleaseOnlyTheSmallerSideDrops(t *testing.T) {
 	for away, want := range map[int]any{1: tenure.NoLoss, 3: tenure.LoseLoaded} {
 		c, all := newCluster(t, 4)

@@ -70,11 +70,11 @@ func (s *State) Step(now time.Time) (all []Question) {
 }
 
 func (s *State) Answer(q Question, now time.Time) Answer {
-	a, logs, epoch := s.s.answer(q.q.message, now)
-	if a.Verdict == pb.Verdict_BUSY && !s.s.running.hasBefore(epoch) {
+	a := s.s.answer(q.q.message, now)
+	if a.Verdict == pb.Verdict_BUSY && !s.s.running.hasBefore(a.epoch) {
 		a.Verdict = pb.Verdict_CONFIRMS
 	}
-	return Answer{a, logs.from}
+	return Answer{a.Message, a.logs.from}
 }
 
 func (s *State) Answered(q Question, a Answer, now time.Time) { s.s.answered(q.q, a.a, now) }

@@ -2,33 +2,19 @@ package tenure
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"math"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
-	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
 
 const (
-	// MaxQuestionBytes bounds a question. That is enough for 100,000 groups.
-	MaxQuestionBytes = 1 << 20
-
-	// maxLogBytes bounds the logs in one answer.
-	maxLogBytes = 32 << 20
-
 	// tickEvery is the longest time between two readings of the clock.
 	tickEvery = 100 * time.Millisecond
-
-	// askTerms bounds the time for one answer. It is long, because a large log needs time, and a
-	// question that is repeated costs a slow member more than one that is waited for.
-	askTerms = 10
 
 	// hidesAll is above all versions.
 	hidesAll = math.MaxUint64
@@ -66,6 +52,7 @@ type Node struct {
 	floor    atomic.Uint64 // values with a lower version are hidden
 	behind   atomic.Bool
 	joining  atomic.Bool
+	expects  atomic.Bool               // see state.expectsLog
 	joined   atomic.Pointer[time.Time] // when joining last became false
 	lastTick atomic.Int64              // in ns since 1970; 0: pauses do not matter
 
@@ -153,6 +140,7 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 		n.cfg.Logger.Warn().Dur("for_ms", paused).Msg("the process was paused: checking for missed writes")
 	}
 	event(n.state, now)
+	n.expects.Store(n.state.expectsLog(now))
 	n.publishLocked()
 	if n.lastTick.Load() != 0 { // last: a goroutine that sees this time must see the new floor
 		n.lastTick.Store(now.UnixNano())
@@ -288,28 +276,37 @@ func (n *Node) WasJustPaused() bool {
 }
 
 // IsLeftOut reports whether this member has gone on without another one, which has not confirmed
-// since. That one may not know the others yet, so a write that it orders may reach nobody.
+// or caught up since. What that one holds may be old, and a write that it orders may reach nobody.
 func (n *Node) IsLeftOut(id ID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	m := n.state.members[id]
-	return m != nil && m.leftOut
+	return m != nil && (m.leftOut || m.missed.replaced)
 }
 
-// AwaitLogs waits until IsBehind and IsJoining are false, or ctx ends.
-func (n *Node) AwaitLogs(ctx context.Context) {
-	n.await(ctx, func(s *state) bool { return !s.behind && !s.joining })
+// AwaitLogs waits until IsBehind and IsJoining are false. It returns false if ctx ends first.
+func (n *Node) AwaitLogs(ctx context.Context) bool {
+	return n.await(ctx, func(s *state) bool { return !s.behind && !s.joining })
+}
+
+// Leave waits for a term at most until the others have got what they need of the log. Call it once
+// the member is off its own ring.
+func (n *Node) Leave(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Term)
+	defer cancel()
+	n.await(ctx, func(s *state) bool { return s.hasPassedOn(n.now()) })
 }
 
 // MayHandOver reports whether others may get a value with a version. Unlike Trusts, it waits for
 // the logs, and is also true for a member that others cannot reach.
 func (n *Node) MayHandOver(ctx context.Context, version uint64) (may bool) {
-	if n.CheckPause(time.Now()); n.Trusts(version) {
+	if n.CheckPause(time.Now()); n.Trusts(version) && !n.expects.Load() {
 		return true
 	}
 	n.await(ctx, func(s *state) bool {
-		may = !s.behind && (version >= n.doubted || s.doubt.since.IsZero() && n.dropping == 0)
-		return !s.behind
+		current := !s.behind && !n.expects.Load()
+		may = current && (version >= n.doubted || s.doubt.since.IsZero() && n.dropping == 0)
+		return current
 	})
 	return may
 }
@@ -342,130 +339,6 @@ func (n *Node) AwaitRunning(ctx context.Context) bool {
 
 func (n *Node) awaitEpoch(ctx context.Context, epoch uint64) bool {
 	return n.await(ctx, func(s *state) bool { return !s.running.hasBefore(epoch) })
-}
-
-// ask sends a question, and applies the logs in its answer.
-func (n *Node) ask(q question) {
-	if q.message.Round != 0 {
-		for g := range n.allGroups {
-			q.message.Groups = append(q.message.Groups, g.hash)
-		}
-	}
-	a, err := n.exchange(q)
-	if err != nil {
-		n.update(func(s *state, now time.Time) { s.failed(q, err, now) })
-		return
-	}
-	complete := true
-	if len(a.Logs) > 0 {
-		n.change(func(s *state, _ time.Time) { s.reading(q) })
-		complete = n.learn(a.Logs, q.message.WasAlone)
-	}
-	n.update(func(s *state, now time.Time) {
-		if s.answered(q, a, now); !complete {
-			s.doubt.completeSince = now
-		}
-	})
-}
-
-func (n *Node) exchange(q question) (*pb.Message, error) {
-	ctx, cancel := context.WithTimeout(n.cfg.Context, askTerms*n.cfg.Timing.Term)
-	defer cancel()
-	question, _ := proto.Marshal(q.message) // cannot fail: a Message has no strings
-	answer, err := q.to.Ask(ctx, question)
-	if err != nil {
-		return nil, err
-	}
-	return parse(answer)
-}
-
-func parse(b []byte) (*pb.Message, error) {
-	m := new(pb.Message)
-	if err := proto.Unmarshal(b, m); err != nil {
-		return nil, fmt.Errorf("malformed message: %w", err)
-	}
-	return m, nil
-}
-
-// learn applies logs, and reports whether they are complete. If the member was alone, only what it
-// got alone can be old, and not what others hand over to it.
-func (n *Node) learn(logs []*pb.Log, wasAlone bool) (complete bool) {
-	complete, kept := true, uint64(0)
-	if wasAlone {
-		kept = n.started
-	}
-	for _, part := range logs {
-		g, ok := n.group(part.Group)
-		if !ok {
-			continue
-		}
-		if part.Lost != 0 {
-			complete = false
-			n.cfg.Logger.Warn().Str("group", g.cfg.Name).Msg("more writes were missed than the log has room for: dropping older values")
-			g.cfg.Store.Drop(kept, part.Lost)
-		}
-		writes := make([]Write, 0, len(part.Writes))
-		for _, w := range part.Writes {
-			if n.cfg.Clock.Observe(w.Version) {
-				writes = append(writes, Write{string(w.Key), w.Version, w.Prefix})
-			}
-		}
-		g.cfg.Store.Learn(n.cfg.Context, writes)
-	}
-	return complete
-}
-
-// Answer answers the question of another member.
-func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
-	q, err := parse(question)
-	if err != nil {
-		return nil, err
-	}
-	if q.From == 0 {
-		return nil, errors.New("the question has no sender")
-	}
-	n.noteGroups(q) // first: writes that begin in the new epoch must know them
-	var a *pb.Message
-	var logs window
-	var epoch uint64
-	n.update(func(s *state, now time.Time) { a, logs, epoch = s.answer(q, now) })
-	if a.Verdict == pb.Verdict_BUSY {
-		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Term/4)
-		defer cancel()
-		if n.awaitEpoch(ctx, epoch) {
-			a.Verdict = pb.Verdict_CONFIRMS
-		}
-	}
-	if !logs.from.IsZero() {
-		a.Logs = n.readLogs(logs)
-	}
-	return proto.Marshal(a)
-}
-
-// noteGroups tells the groups that the sender of a question has them.
-func (n *Node) noteGroups(q *pb.Message) {
-	var name string
-	n.mu.Lock()
-	if m := n.state.members[ID(q.From)]; m != nil {
-		name = m.Name
-	}
-	n.mu.Unlock()
-	for _, hash := range q.Groups {
-		if g, ok := n.group(hash); ok {
-			g.cfg.OnMember(name)
-		}
-	}
-}
-
-func (n *Node) readLogs(w window) (logs []*pb.Log) {
-	room := maxLogBytes
-	for g := range n.allGroups {
-		if part := g.log.read(w, &room); part != nil {
-			part.Group = g.hash
-			logs = append(logs, part)
-		}
-	}
-	return logs
 }
 
 // localOf implements local.

@@ -58,7 +58,7 @@ func (s *state) questions(now time.Time) (due []question, next time.Time) {
 	for _, awaited := range []bool{true, false} { // keys wait for the first kind
 		for _, m := range s.members {
 			switch {
-			case m.confirmation.awaited != awaited || m.retry.asking || !m.needsQuestion(now):
+			case m.confirmation.awaited != awaited || m.retry.asking || !s.needsQuestion(m, now):
 			case m.retry.due.After(now):
 				if next.IsZero() || m.retry.due.Before(next) {
 					next = m.retry.due
@@ -74,11 +74,13 @@ func (s *state) questions(now time.Time) (due []question, next time.Time) {
 	return due, next
 }
 
-func (m *member) needsQuestion(now time.Time) bool {
+func (s *state) needsQuestion(m *member, now time.Time) bool {
 	switch {
 	case m.Ask == nil:
 		return false
 	case m.confirmation.awaited || m.hasLog:
+		return true
+	case m.inView && m.unheard && now.Sub(m.arrived) > s.Term/4: // a joiner would have asked by now
 		return true
 	}
 	return m.missed.number != 0 && (m.inView || !m.gone && now.Sub(m.absent) < askAbsentFor)
@@ -88,6 +90,9 @@ func (s *state) questionFor(m *member, now time.Time) *pb.Message {
 	q := s.messageFor(m)
 	q.HasKeys, q.HasReceiver, q.Unreached = s.view.Self.OnRing, m.isOnRing(), s.view.Unreached
 	q.ViewSum, q.AgeMs, q.WasAlone = s.viewSum, millis(now.Sub(s.holdsSince)), s.wasAlone
+	if !s.doubt.completeSince.IsZero() {
+		q.CompleteMs = millis(now.Sub(s.doubt.completeSince))
+	}
 	if !m.unmetSince.IsZero() {
 		q.AgeMs, q.WasAlone = millis(now.Sub(m.unmetSince))+1, true
 	}
@@ -104,7 +109,7 @@ func (s *state) messageFor(m *member) *pb.Message {
 
 // hear notes what both a question and an answer tell of their sender.
 func (s *state) hear(m *member, message *pb.Message, now time.Time) {
-	m.gone, m.absent, m.confirmation.silent = false, now, 0
+	m.noteAlive(now)
 	s.acknowledged(m, message.Seen)
 	if message.Missed == 0 || message.Missed == m.seen {
 		return
@@ -121,6 +126,10 @@ func (s *state) hear(m *member, message *pb.Message, now time.Time) {
 		s.doubt.replaced = true
 		s.takeOverAgain(now)
 	}
+}
+
+func (m *member) noteAlive(now time.Time) {
+	m.gone, m.unheard, m.absent, m.confirmation.silent = false, false, now, 0
 }
 
 // reading notes that the answer to a question has come. To apply its log may take long, and that is
@@ -140,6 +149,9 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	s.hear(m, a, now)
 	if m.seen, m.hasLog = a.Missed, false; !m.unmetSince.IsZero() {
 		m.unmetSince = q.sent
+	}
+	if since := now.Add(-duration(a.CompleteMs)); a.CompleteMs > 0 && since.Before(s.doubt.completeSince) {
+		s.doubt.completeSince = since
 	}
 	if q.message.Round == m.confirmation.number {
 		s.gotLog(m, a.Witness || s.wasNeverDead(duration(a.InViewMs), now))
@@ -186,7 +198,7 @@ func (s *state) failed(q question, err error, now time.Time) {
 	case isOld:
 		s.answeredByOld(m, q, old.Confirms, now)
 	case errors.Is(err, ErrGone):
-		if m.gone, m.hasLog = true, false; m.confirmation.awaited {
+		if m.gone, m.unheard, m.hasLog = true, false, false; m.confirmation.awaited {
 			s.leaveOut(m, now)
 		}
 	default:
@@ -196,7 +208,7 @@ func (s *state) failed(q question, err error, now time.Time) {
 }
 
 func (s *state) answeredByOld(m *member, q question, confirms bool, now time.Time) {
-	m.gone, m.absent, m.confirmation.silent = false, now, 0
+	m.noteAlive(now)
 	s.gotNoLog(m)
 	if q.message.Round == m.confirmation.number {
 		verdict := pb.Verdict_OBJECTS

@@ -103,6 +103,7 @@ type member struct {
 
 	inView  bool
 	arrived time.Time // when it came into the view
+	unheard bool      // no message has come since
 	absent  time.Time // when it left the view, or was last heard outside it
 	gone    bool      // it has left, or its address refuses connections
 	leftOut bool      // this member has gone on without its confirmation
@@ -117,6 +118,8 @@ type member struct {
 
 	seen   uint64 // the last missed.number of its own with which it has sent its log
 	hasLog bool   // it has said that it has a newer log for this member
+
+	passedOn bool // it has asked since this member began to leave: see windowToPassOn
 
 	barrier struct{ round, epoch uint64 } // for its last question: see running
 }
@@ -178,7 +181,7 @@ func (s *state) arrive(next Member, now time.Time) {
 	}
 	wasOnRing := m.isOnRing()
 	if m.Member = next; !m.inView {
-		m.inView, m.arrived, m.gone = true, now, false
+		m.inView, m.arrived, m.unheard, m.gone = true, now, true, false
 		m.retry.due, m.retry.pause, m.retry.failed = now, 0, false
 		m.confirmation.silent, m.confirmation.objecting = 0, 0
 		if m.missed.number != 0 { // until now
@@ -364,6 +367,18 @@ func (s *state) advance(now time.Time) {
 func (s *state) anyAwaited(counts func(*confirmation) bool) bool {
 	for _, m := range s.members {
 		if m.confirmation.awaited && counts(&m.confirmation) {
+			return true
+		}
+	}
+	return false
+}
+
+// expectsLog reports whether a member has a log for this one, or has just come and may have one.
+// Until then, this member must hand over nothing: the receiver may have joined after a write that
+// this member has missed.
+func (s *state) expectsLog(now time.Time) bool {
+	for _, m := range s.members {
+		if m.hasLog || m.inView && m.unheard && now.Sub(m.arrived) < silentTerms*s.Term {
 			return true
 		}
 	}

@@ -109,7 +109,12 @@ type Message struct {
 	Members []*Member `protobuf:"bytes,15,rep,name=members,proto3" json:"members,omitempty"`
 	Logs    []*Log    `protobuf:"bytes,16,rep,name=logs,proto3" json:"logs,omitempty"`
 	// For how many milliseconds the sender has run without a pause, and had the receiver in its view.
-	InViewMs      uint64 `protobuf:"varint,17,opt,name=in_view_ms,json=inViewMs,proto3" json:"in_view_ms,omitempty"`
+	InViewMs uint64 `protobuf:"varint,17,opt,name=in_view_ms,json=inViewMs,proto3" json:"in_view_ms,omitempty"`
+	// In a question: for how many milliseconds back the sender's log has all writes. In the answer of
+	// a member that leaves: for how many the receiver's log has them with earlier_logs.
+	CompleteMs uint64 `protobuf:"varint,18,opt,name=complete_ms,json=completeMs,proto3" json:"complete_ms,omitempty"`
+	// Writes from before the receiver has joined, which members that are away will need.
+	EarlierLogs   []*Log `protobuf:"bytes,19,rep,name=earlier_logs,json=earlierLogs,proto3" json:"earlier_logs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -261,6 +266,20 @@ func (x *Message) GetInViewMs() uint64 {
 		return x.InViewMs
 	}
 	return 0
+}
+
+func (x *Message) GetCompleteMs() uint64 {
+	if x != nil {
+		return x.CompleteMs
+	}
+	return 0
+}
+
+func (x *Message) GetEarlierLogs() []*Log {
+	if x != nil {
+		return x.EarlierLogs
+	}
+	return nil
 }
 
 // Member names a member. Its address is known from gossip alone.
@@ -446,7 +465,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x87\x04\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xe1\x04\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -466,7 +485,10 @@ const file_tenure_proto_rawDesc = "" +
 	"\amembers\x18\x0f \x03(\v2\x17.p2pcache.tenure.MemberR\amembers\x12(\n" +
 	"\x04logs\x18\x10 \x03(\v2\x14.p2pcache.tenure.LogR\x04logs\x12\x1c\n" +
 	"\n" +
-	"in_view_ms\x18\x11 \x01(\x04R\binViewMs\"5\n" +
+	"in_view_ms\x18\x11 \x01(\x04R\binViewMs\x12\x1f\n" +
+	"\vcomplete_ms\x18\x12 \x01(\x04R\n" +
+	"completeMs\x127\n" +
+	"\fearlier_logs\x18\x13 \x03(\v2\x14.p2pcache.tenure.LogR\vearlierLogs\"5\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1b\n" +
 	"\tmissed_ms\x18\x02 \x01(\x04R\bmissedMs\"_\n" +
@@ -508,12 +530,13 @@ var file_tenure_proto_depIdxs = []int32{
 	0, // 0: p2pcache.tenure.Message.verdict:type_name -> p2pcache.tenure.Verdict
 	2, // 1: p2pcache.tenure.Message.members:type_name -> p2pcache.tenure.Member
 	3, // 2: p2pcache.tenure.Message.logs:type_name -> p2pcache.tenure.Log
-	4, // 3: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	3, // 3: p2pcache.tenure.Message.earlier_logs:type_name -> p2pcache.tenure.Log
+	4, // 4: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_tenure_proto_init() }

@@ -1,0 +1,152 @@
+package tenure
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+)
+
+const (
+	// MaxQuestionBytes bounds a question. That is enough for 100,000 groups.
+	MaxQuestionBytes = 1 << 20
+
+	// maxLogBytes bounds the logs in one answer.
+	maxLogBytes = 32 << 20
+
+	// askTerms bounds the time for one answer. It is long, because a large log needs time, and a
+	// question that is repeated costs a slow member more than one that is waited for.
+	askTerms = 10
+)
+
+// ask sends a question, and applies the logs in its answer.
+func (n *Node) ask(q question) {
+	if q.message.Round != 0 {
+		for g := range n.allGroups {
+			q.message.Groups = append(q.message.Groups, g.hash)
+		}
+	}
+	a, err := n.exchange(q)
+	if err != nil {
+		n.update(func(s *state, now time.Time) { s.failed(q, err, now) })
+		return
+	}
+	a.Logs = append(a.Logs, a.EarlierLogs...)
+	complete := true
+	if len(a.Logs) > 0 {
+		n.change(func(s *state, _ time.Time) { s.reading(q) })
+		complete = n.learn(a.Logs, q.message.WasAlone)
+	}
+	n.update(func(s *state, now time.Time) {
+		if s.answered(q, a, now); !complete {
+			s.doubt.completeSince = now
+		}
+	})
+}
+
+func (n *Node) exchange(q question) (*pb.Message, error) {
+	ctx, cancel := context.WithTimeout(n.cfg.Context, askTerms*n.cfg.Timing.Term)
+	defer cancel()
+	question, _ := proto.Marshal(q.message) // cannot fail: a Message has no strings
+	answer, err := q.to.Ask(ctx, question)
+	if err != nil {
+		return nil, err
+	}
+	return parse(answer)
+}
+
+func parse(b []byte) (*pb.Message, error) {
+	m := new(pb.Message)
+	if err := proto.Unmarshal(b, m); err != nil {
+		return nil, fmt.Errorf("malformed message: %w", err)
+	}
+	return m, nil
+}
+
+// learn applies logs, and reports whether they are complete. If the member was alone, only what it
+// got alone can be old, and not what others hand over to it.
+func (n *Node) learn(logs []*pb.Log, wasAlone bool) (complete bool) {
+	complete, kept := true, uint64(0)
+	if wasAlone {
+		kept = n.started
+	}
+	for _, part := range logs {
+		g, ok := n.group(part.Group)
+		if !ok {
+			continue
+		}
+		if part.Lost != 0 {
+			complete = false
+			n.cfg.Logger.Warn().Str("group", g.cfg.Name).Msg("more writes were missed than the log has room for: dropping older values")
+			g.cfg.Store.Drop(kept, part.Lost)
+		}
+		writes := make([]Write, 0, len(part.Writes))
+		for _, w := range part.Writes {
+			if n.cfg.Clock.Observe(w.Version) {
+				writes = append(writes, Write{string(w.Key), w.Version, w.Prefix})
+			}
+		}
+		g.cfg.Store.Learn(n.cfg.Context, writes)
+	}
+	return complete
+}
+
+// Answer answers the question of another member.
+func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
+	q, err := parse(question)
+	if err != nil {
+		return nil, err
+	}
+	if q.From == 0 {
+		return nil, errors.New("the question has no sender")
+	}
+	n.noteGroups(q) // first: writes that begin in the new epoch must know them
+	var a draft
+	n.update(func(s *state, now time.Time) { a = s.answer(q, now) })
+	if a.Verdict == pb.Verdict_BUSY {
+		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Term/4)
+		defer cancel()
+		if n.awaitEpoch(ctx, a.epoch) {
+			a.Verdict = pb.Verdict_CONFIRMS
+		}
+	}
+	room := maxLogBytes
+	a.Logs, a.EarlierLogs = n.readLogs(a.logs, &room), n.readLogs(a.earlierLogs, &room)
+	if slices.ContainsFunc(a.EarlierLogs, func(part *pb.Log) bool { return part.Lost != 0 }) {
+		a.EarlierLogs, a.CompleteMs = nil, 0
+	}
+	return proto.Marshal(a.Message)
+}
+
+// noteGroups tells the groups that the sender of a question has them.
+func (n *Node) noteGroups(q *pb.Message) {
+	var name string
+	n.mu.Lock()
+	if m := n.state.members[ID(q.From)]; m != nil {
+		name = m.Name
+	}
+	n.mu.Unlock()
+	for _, hash := range q.Groups {
+		if g, ok := n.group(hash); ok {
+			g.cfg.OnMember(name)
+		}
+	}
+}
+
+func (n *Node) readLogs(w window, room *int) (logs []*pb.Log) {
+	if w.from.IsZero() {
+		return nil
+	}
+	for g := range n.allGroups {
+		if part := g.log.read(w, room); part != nil {
+			part.Group = g.hash
+			logs = append(logs, part)
+		}
+	}
+	return logs
+}
