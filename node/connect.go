@@ -23,7 +23,7 @@ func (n *Node) connect(ctx context.Context, m membership.Member) error {
 	client, done := n.peers.ClientOf(m)
 	defer done()
 	resp, err := client.Do(ctx, transport.Request{
-		Op: transport.Get, Group: identityGroup, Key: m.Name, Peer: true, CachedOnly: true, Sent: n.clock.Now(),
+		Op: transport.Get, Group: identityGroup, Key: m.Name, Peer: true, CachedOnly: true, Rare: true, Sent: n.clock.Now(),
 	})
 	peers.ObserveReply(&n.clock, &resp)
 	switch {

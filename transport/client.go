@@ -58,8 +58,8 @@ type ClientConfig struct {
 	GroupcacheCompat bool
 }
 
-// Client sends requests to one member, and keeps its connections open. It is safe for concurrent
-// use.
+// Client sends requests to one member, and keeps its connections open until they have been idle for
+// minutes: see Request.Rare. It is safe for concurrent use.
 type Client struct {
 	endpoint *endpoint.Endpoint
 	sessions *session.Client // nil if all requests go in plain HTTP

@@ -50,12 +50,25 @@ type calls struct {
 	free    []*call
 	made    uint64       // slots created so far
 	waiting []chan *call // callers that wait for a slot, in order
+	use     usage
+	retired error // if not nil, no further call is handed out
+}
+
+// usage says how a session was used.
+type usage struct {
+	requests uint64
+	regular  bool // at least one of them was not Rare
 }
 
 // acquire takes a free call. If there is none, it waits for one until ctx ends or the deadline
 // passes. A zero deadline means none.
-func (cs *calls) acquire(ctx context.Context, deadline time.Time) (*call, error) {
+func (cs *calls) acquire(ctx context.Context, deadline time.Time, rare bool) (*call, error) {
 	cs.mu.Lock()
+	if err := cs.retired; err != nil {
+		cs.mu.Unlock()
+		return nil, err
+	}
+	cs.use = usage{cs.use.requests + 1, cs.use.regular || !rare}
 	if c := cs.freeLocked(); c != nil {
 		cs.mu.Unlock()
 		return c, nil
@@ -76,6 +89,27 @@ func (cs *calls) awaitSlot(ctx context.Context, deadline time.Time, slot chan *c
 		cs.abandonSlot(slot)
 		return nil, context.Cause(ctx)
 	}
+}
+
+// usage returns how the session was used so far, and whether a caller holds a call now.
+func (cs *calls) usage() (use usage, busy bool) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return cs.use, uint64(len(cs.free)) < cs.made
+}
+
+// retire makes acquire fail from now on, unless it was called since usage returned use. It reports
+// whether it has done so. end must end the session's ctx, so that a caller that is refused tries
+// another session.
+func (cs *calls) retire(use usage, end context.CancelCauseFunc) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.use != use {
+		return false
+	}
+	cs.retired = errGoneAway
+	end(cs.retired)
+	return true
 }
 
 // abandonSlot stops waiting for a call. If one was handed over in the meantime, it goes to the next

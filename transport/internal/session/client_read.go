@@ -120,11 +120,12 @@ func (s *session) readFrames() error {
 
 // monitor ends the session if the member gives no sign of life. It sends a ping if nothing arrives
 // for ProbeAfter while calls wait, or for pingIdle without calls. A busy member answers pings as
-// well, because they need neither origin nor store.
+// well, because they need neither origin nor store. monitor also ends a session that is idle.
 func (s *session) monitor() {
 	tick := time.NewTicker(endpoint.ProbeAfter / 2)
 	defer tick.Stop()
 	reads, since := s.reads.Load(), time.Now()
+	idle := idleWatch{since: since}
 	for {
 		select {
 		case <-s.ctx.Done():
@@ -135,6 +136,10 @@ func (s *session) monitor() {
 		s.sendCancels()
 		if err := s.drained(); err != nil { // its last call was abandoned
 			s.close(err)
+			return
+		}
+		if idle.isOver(s.calls.usage()) && s.calls.retire(idle.use, s.end) {
+			s.close(errGoneAway)
 			return
 		}
 		if now := s.reads.Load(); now != reads {
@@ -151,6 +156,23 @@ func (s *session) monitor() {
 			return
 		}
 	}
+}
+
+// idleWatch finds out for how long a session has had no calls.
+type idleWatch struct {
+	use   usage // at the last look
+	since time.Time
+}
+
+// isOver takes a look at a session, and reports whether it has been idle for too long.
+func (w *idleWatch) isOver(use usage, busy bool) bool {
+	if busy || use != w.use {
+		w.use, w.since = use, time.Now()
+	}
+	if use.regular {
+		return time.Since(w.since) >= maxIdle
+	}
+	return time.Since(w.since) >= maxRareIdle
 }
 
 // expireCalls ends the calls whose deadlines have passed. Their contexts need not have timers.

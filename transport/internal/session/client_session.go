@@ -16,6 +16,14 @@ import (
 // closes a session after sessionIdleTimeout.
 const pingIdle = 30 * time.Second
 
+// The client closes a session that has had no requests for maxIdle, or for maxRareIdle if all of
+// them were Rare. Each session takes two descriptors, three goroutines and a timer, and a member of
+// a large cluster would otherwise keep one with each other member.
+const (
+	maxIdle     = 5 * time.Minute
+	maxRareIdle = 5 * time.Second
+)
+
 // fewCalls is up to how many calls in flight each request is written at once. If so few shared one
 // write, client and server would work in turns instead of at the same time. A connection for each
 // of them is no faster, and takes a fifth more processor time. It is also no faster to write each
@@ -92,7 +100,7 @@ func (s *session) do(ctx context.Context, r *wire.Request, resp *wire.Response) 
 	if timeout < 0 {
 		return r.NotSent(context.DeadlineExceeded)
 	}
-	c, err := s.calls.acquire(ctx, deadline)
+	c, err := s.calls.acquire(ctx, deadline, r.Rare)
 	if err != nil {
 		return r.NotSent(err)
 	}

@@ -68,6 +68,11 @@ type Request struct {
 	// cannot have reached the member, the error wraps ErrNotSent. Once is not sent.
 	Once bool
 
+	// Rare says that no further request to the member is expected soon. A connection that has
+	// carried only such requests is closed after five idle seconds, instead of five minutes. Rare
+	// is not sent.
+	Rare bool
+
 	// Peer says that the sender is a member. The receiver then answers the request itself. It
 	// forwards only writes, once, to members that have just joined.
 	Peer bool
