@@ -14,6 +14,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/membership/internal/filter"
 	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
+	"github.com/p2pcache/p2pcache/membership/internal/lag"
 )
 
 // ErrClosed is returned by calls on a Cluster that was closed, before the call or during it.
@@ -33,6 +34,7 @@ var ErrClosed = errors.New("membership: closed")
 //   - With Config.Connect, reachLoop asks others to connect to this member, and puts it on the ring
 //     or takes it off: see Reach. connectLoop connects to others on request. ownAddrLoop finds out
 //     whether the advertised gossip address leads to this member.
+//   - While answers are late, all of these wait longer and ask less: see package lag.
 //   - epochLoop calls Config.OnEpoch.
 //   - boundedLog.writeLoop calls Config.Logger. No other goroutine does.
 //
@@ -50,6 +52,7 @@ type Cluster struct {
 	onEpoch      func(name string, epoch uint64)
 	connect      func(ctx context.Context, m Member) error
 	profile      Profile
+	lag          *lag.Meter
 	id           *identity
 	processes    *processTable
 	broadcasts   *broadcasts
@@ -105,6 +108,7 @@ func start(cfg Config) (*Cluster, error) {
 	c := newCluster(cfg, t)
 	t.Start(gossipnet.Config{
 		Filter:      filter.New(cfg.Label, &c.keys.filterKeys, cfg.MaxMembers),
+		Lag:         c.lag,
 		OnRefused:   c.table.logStranger,
 		EnvelopeFor: c.envelopeFor, Admit: c.admit,
 		IsMember: c.table.isMemberAddr, CanTunnel: c.table.canTunnel,
@@ -112,7 +116,7 @@ func start(cfg Config) (*Cluster, error) {
 	})
 	d := &delegate{
 		table: c.table, epochs: c.epochs, broadcasts: c.broadcasts, ackRequests: c.ackRequests, reports: c.reports, connectQueue: c.connectQueue,
-		ownAddr: c.ownAddr, id: c.id, processes: c.processes, allowForeign: cfg.AllowForeignHTTP,
+		ownAddr: c.ownAddr, id: c.id, processes: c.processes, lag: c.lag, allowForeign: cfg.AllowForeignHTTP,
 	}
 	c.goroutines.start(func() { c.list, err = memberlist.Create(memberlistConfig(cfg, d, t, c.keys, c.gossipLog)) })
 	if err != nil {
@@ -156,6 +160,7 @@ func newCluster(cfg Config, t *gossipnet.Transport) *Cluster {
 		connect:       cfg.Connect,
 		keys:          newKeyring(cfg.Key),
 		profile:       cfg.Profile,
+		lag:           lag.NewMeter(cfg.Profile.ProbeTimeout),
 		id:            id,
 		processes:     newProcessTable(cfg.MaxMembers),
 		table:         newTable(self, cfg.MaxMembers, log),

@@ -59,15 +59,16 @@ func (c *Cluster) connectTo(name string, r connectRequest) {
 	}
 	var err error
 	if !c.connectQueue.wasReached(name, r) {
-		ctx, cancel := context.WithTimeout(c.ctx, connectTimeout)
-		began := time.Now()
+		due := time.Now().Add(c.lag.Stretch(connectTimeout))
+		ctx, cancel := context.WithDeadline(c.ctx, due)
 		err = c.connect(ctx, m)
 		cancel()
 		if c.ctx.Err() != nil {
 			return
 		}
-		if err != nil && time.Since(began) > connectTimeout+stallLimit {
-			return // this process was paused, so the timeout says nothing
+		c.lag.Woke(due)
+		if err != nil && (time.Since(due) > stallLimit || c.lag.IsHigh()) {
+			return // this process was paused or the cluster is slow, so the failure says nothing
 		}
 		c.noteConnect(m, m.HTTPAddr, err)
 	}

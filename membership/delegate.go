@@ -9,6 +9,7 @@ import (
 	"github.com/rs/zerolog"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/p2pcache/p2pcache/membership/internal/lag"
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
 )
 
@@ -31,6 +32,7 @@ type delegate struct {
 	ownAddr      *ownAddrCheck
 	id           *identity
 	processes    *processTable
+	lag          *lag.Meter
 	allowForeign bool
 }
 
@@ -221,9 +223,13 @@ func (d *delegate) handleNews(b []byte) error {
 		d.connectQueue.add(string(r.GetName()), connectRequest{r.GetBoot(), r.GetNumber(), r.GetUnanswered()})
 	}
 	for _, r := range news.ReachReports {
-		if r.GetBoot() == d.table.selfMember().Boot {
-			d.reports.add(r)
+		if r.GetBoot() != d.table.selfMember().Boot {
+			continue
 		}
+		if took, ok := d.reports.takeTime(r); ok {
+			d.lag.Answered(took)
+		}
+		d.reports.add(r)
 	}
 	return d.epochs.merge(news.Epochs)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
+	"github.com/p2pcache/p2pcache/membership/internal/lag"
 )
 
 // Settings of memberlist that are not part of a Profile.
@@ -45,6 +46,12 @@ const (
 	// maxAwarenessMult is how many times slower, at most, a member probes others if it finds itself
 	// slow.
 	maxAwarenessMult = 8
+
+	// If a member does not answer a probe in time, indirectProbes others are asked to probe it.
+	// That takes four packets each, which can keep all members so busy that each probe is late. So
+	// only indirectProbesInLag are asked while there is a lag.
+	indirectProbes      = 3
+	indirectProbesInLag = 1
 )
 
 // memberlistConfig returns the configuration of memberlist for a member that gossips over t.
@@ -58,6 +65,8 @@ func memberlistConfig(cfg Config, d *delegate, t *gossipnet.Transport, k *keyrin
 	l.AdvertiseAddr, l.AdvertisePort = t.Advertised().Addr().String(), int(t.Advertised().Port())
 	l.ProtocolVersion = protocolVersion
 	l.Delegate, l.Events, l.Alive, l.Conflict = d, d, d, d
+	probes := probeWatcher{l, d.lag}
+	l.Ping, l.DisableTcpPingsForNode = probes, probes.onLateProbe
 	l.Logger = log.New(logWriter, "", 0)
 	// MetricLabels must stay nil: memberlist appends to it from many goroutines at once.
 	cfg.Profile.applyTo(l)
@@ -70,6 +79,7 @@ func (p Profile) applyTo(l *memberlist.Config) {
 	l.PushPullInterval = p.PushPullInterval
 	l.RetransmitMult = p.RetransmitMult
 	l.SuspicionMult, l.SuspicionMaxTimeoutMult = p.SuspicionMult, p.SuspicionMaxMult
+	l.IndirectChecks = indirectProbes
 	l.AwarenessMaxMultiplier = maxAwarenessMult
 	l.DeadNodeReclaimTime = nameReclaimTime
 	l.GossipToTheDeadTime = gossipToDeadProbes * p.ProbeInterval
@@ -78,6 +88,37 @@ func (p Profile) applyTo(l *memberlist.Config) {
 	l.HandoffQueueDepth = packetQueueDepth
 	// Compression allocates 64 KiB for each packet, and most packets are probes of 50 bytes.
 	l.EnableCompression = false
+}
+
+// probeWatcher measures the probes of memberlist, and adapts them to the lag.
+//
+// memberlist has no call that changes its configuration. But only its goroutine for probes reads
+// IndirectChecks, and that goroutine calls NotifyPingComplete and onLateProbe.
+type probeWatcher struct {
+	config *memberlist.Config
+	lag    *lag.Meter
+}
+
+// AckPayload returns what this member adds to its answer to a probe: nothing.
+func (probeWatcher) AckPayload() []byte { return nil }
+
+// NotifyPingComplete is called when a member has answered a probe in time.
+func (w probeWatcher) NotifyPingComplete(_ *memberlist.Node, took time.Duration, _ []byte) {
+	w.lag.Answered(took)
+	w.adaptNextProbe()
+}
+
+// onLateProbe is called when a member has not. It returns false to have it probed over TCP.
+func (w probeWatcher) onLateProbe(string) (skipTCP bool) {
+	w.adaptNextProbe()
+	return false
+}
+
+func (w probeWatcher) adaptNextProbe() {
+	w.config.IndirectChecks = indirectProbes
+	if w.lag.IsNoticeable() {
+		w.config.IndirectChecks = indirectProbesInLag
+	}
 }
 
 // gossipLog receives the log lines of memberlist, such as "[WARN] memberlist: text", and logs them

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/time/rate"
 )
 
 // Reach says whether other members can reach a member at the addresses that it advertises. Only
@@ -38,9 +39,9 @@ const (
 	reachTimeout   = 1500 * time.Millisecond
 
 	// A member on the ring has one other member connect to it every reachInterval. If that fails,
-	// it asks up to maxReachAsked members. It leaves the ring if too few of them reach it for
-	// maxUnreachedTime, or for four times Patience if that is longer. It does not leave sooner,
-	// because the others may be at fault.
+	// it asks minReachAsked members, and twice as many after each failure, up to maxReachAsked. It
+	// leaves the ring if too few of them reach it for maxUnreachedTime, or for four times Patience
+	// if that is longer. It does not leave sooner, because the others may be at fault.
 	reachInterval = time.Second
 	maxReachAsked = 16
 
@@ -79,6 +80,7 @@ func (m Member) onRing() bool { return m.Reach != Unreached }
 // It belongs to the goroutine of reachLoop.
 type reachWatcher struct {
 	*Cluster
+	repeats      *rate.Limiter // the budget for requests that are sent again
 	retryPause   time.Duration // before the next attempt to enter the ring
 	failures     int           // failed attempts to enter in a row
 	failingSince time.Time     // when the first of them failed
@@ -90,7 +92,7 @@ type reachWatcher struct {
 
 // reachLoop keeps this member on the ring while others can reach it, until Close.
 func (c *Cluster) reachLoop() {
-	w := reachWatcher{Cluster: c}
+	w := reachWatcher{Cluster: c, repeats: rate.NewLimiter(reachRepeatRate, reachRepeatBurst)}
 	for pause := time.Duration(0); w.sleep(pause); {
 		switch self, exempt := c.table.reachState(); {
 		case exempt:
@@ -103,24 +105,25 @@ func (c *Cluster) reachLoop() {
 	}
 }
 
-// sleep waits for d. A member off the ring wakes up early when it hears of another member. It
-// returns false if the cluster is closed.
+// sleep waits for d, which the lag extends. A member off the ring wakes up early when it hears of
+// another member. It returns false if the cluster is closed.
 func (w *reachWatcher) sleep(d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	for {
+	began := time.Now()
+	end := began.Add(d)
+	for wait := w.lag.Until(end); wait > 0; wait = w.lag.Until(end) {
+		due := time.Now().Add(wait)
 		select {
 		case <-w.ctx.Done():
 			return false
-		case <-timer.C:
-			return true
+		case <-time.After(wait):
+			w.lag.Woke(due)
 		case <-w.table.memberSeen:
 			if self, _ := w.table.reachState(); self.Reach == Unreached {
-				w.retryPause = 0
-				return true
+				w.retryPause, end = 0, began
 			}
 		}
 	}
+	return w.ctx.Err() == nil
 }
 
 // tryEnterRing enters the ring if enough others reach this member. It returns the pause before the
@@ -138,7 +141,7 @@ func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
 	if off := time.Until(w.offUntil); off > 0 {
 		return off
 	}
-	others = others[:min(len(others), minReachAsked<<min(w.failures, 8))]
+	others = toAsk(others, w.failures)
 	if ring == 0 {
 		w.connectUnasked(others)
 		if wait := w.table.untilOlderEntered(self, others); wait > 0 {
@@ -154,15 +157,27 @@ func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
 		w.enterRing()
 		return reachInterval
 	}
-	if w.failures++; w.failures == 1 {
-		w.failingSince = time.Now()
-	}
-	if time.Since(w.failingSince) >= maxUnreachedTime { // before that, the others may just be busy
-		w.logUnreached(result, ring > 0)
+	if !result.slow {
+		w.noteFailure(result, ring > 0)
 	}
 	w.pushPullOne(others)
 	w.retryPause = min(max(2*w.retryPause, minReachRetry), maxReachRetry)
 	return jitter(w.retryPause)
+}
+
+// toAsk returns as many of the candidates as are asked after some failures in a row.
+func toAsk(candidates []Member, failures int) []Member {
+	return candidates[:min(len(candidates), minReachAsked<<min(failures, 8))]
+}
+
+// noteFailure counts a failed attempt to enter the ring. proven is as for logUnreached.
+func (w *reachWatcher) noteFailure(result reachResult, proven bool) {
+	if w.failures++; w.failures == 1 {
+		w.failingSince = time.Now()
+	}
+	if time.Since(w.failingSince) >= maxUnreachedTime { // before that, the others may just be busy
+		w.logUnreached(result, proven)
+	}
 }
 
 // pushPullOne does a push-pull with one of the others. If they cannot send packets to this member,
@@ -190,25 +205,28 @@ func (w *reachWatcher) enterRing() {
 // confirmReach has another member connect to this one. If that fails, it asks more members, and
 // finally leaves the ring. It returns the pause before the next check. Only members on the ring are
 // asked: if one off the ring cannot reach this one, it may be the one to blame.
+//
+// A check that was slow proves nothing, and more checks would only add to the load.
 func (w *reachWatcher) confirmReach() time.Duration {
 	others := w.table.candidatesOnRing()
-	if len(others) == 0 || w.checkReach(others[:1], reachTimeout/2).isEnough() {
+	if len(others) == 0 {
+		return jitter(reachInterval)
+	}
+	if result := w.checkReach(others[:1], reachTimeout/2); result.isEnough() || result.slow {
 		return jitter(reachInterval)
 	}
 	limit := max(maxUnreachedTime, 4*w.Patience())
-	for since := time.Now(); ; {
-		result := w.checkReach(w.table.candidatesOnRing(), reachTimeout)
+	for since, failures := time.Now(), 0; ; failures++ {
+		result := w.checkReach(toAsk(w.table.candidatesOnRing(), failures), reachTimeout)
 		switch took := time.Since(since); {
-		case w.ctx.Err() != nil || result.asked == 0 || result.isEnough():
+		case w.ctx.Err() != nil || result.asked == 0 || result.isEnough() || result.slow:
 			return jitter(reachInterval)
-		case result.stalled: // this process was paused, and may have missed reports
-			since = time.Now()
 		// Members that do not answer at all may be dead. That is noticed sooner than this limit.
 		case took >= 4*limit, took >= limit && result.cause != "":
 			w.leaveRing(result)
 			return minReachRetry
 		}
-		if !w.sleep(minReachRetry) {
+		if !w.sleep(jitter(minReachRetry)) {
 			return 0
 		}
 	}

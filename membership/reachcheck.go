@@ -2,6 +2,7 @@ package membership
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,10 +12,19 @@ import (
 
 const (
 	// Requests to connect are repeated, because packets get lost: first after minReachPause, and
-	// then after twice as long each time, up to maxAckPause. After udpTimeout, they are also sent
-	// through a tunnel.
+	// then after twice as long each time, up to maxAckPause. A member on the ring is in no hurry,
+	// and repeats them after confirmPause. After udpTimeout, they are also sent through a tunnel.
 	minReachPause = 20 * time.Millisecond
+	confirmPause  = 200 * time.Millisecond
 	udpTimeout    = 400 * time.Millisecond
+
+	// The budget for repeated requests holds reachRepeatBurst, and gains reachRepeatRate a second.
+	// It is enough for a join whose first checks get no answer.
+	reachRepeatBurst = 256
+	reachRepeatRate  = 10
+
+	// timedChecks is how many checks back a report still tells how late answers are.
+	timedChecks = 16
 
 	// stallLimit is how late a timer may fire before this process counts as paused. Failures during
 	// a pause say nothing about the addresses.
@@ -27,46 +37,60 @@ const (
 )
 
 // checkReach asks members to connect to this one. It returns when the result is clear, or after
-// patience.
+// patience, which the lag extends.
 func (w *reachWatcher) checkReach(members []Member, patience time.Duration) reachResult {
-	number, began := w.reports.startCheck(), time.Now()
+	pause, longest, onRing := minReachPause, maxAckPause, w.Self().onRing()
+	if onRing {
+		pause, longest = confirmPause, confirmPause
+	}
+	// The others ignore a new member until they know it, so their delay says nothing about the lag.
+	number, began := w.reports.startCheck(onRing), time.Now()
 	var result reachResult
-	for pause, due := minReachPause, began; ; {
+	for due := (time.Time{}); ; {
 		silent := w.reports.tally(members, &result)
-		if len(silent) == 0 || result.isEnough() || time.Since(began) >= patience || w.ctx.Err() != nil {
+		result.slow = result.slow || w.lag.IsHigh()
+		left := w.lag.Until(began.Add(patience))
+		if len(silent) == 0 || result.isEnough() || left <= 0 || w.ctx.Err() != nil {
 			return result
 		}
-		if late := time.Since(due); late >= 0 {
-			result.stalled = result.stalled || late > stallLimit
+		if first := due.IsZero(); first || w.lag.Until(due) <= 0 {
+			rand.Shuffle(len(silent), func(i, j int) { silent[i], silent[j] = silent[j], silent[i] })
 			for _, m := range silent {
-				w.requestConnect(m, number, time.Since(began), result.stalled)
+				if first || w.repeats.Allow() {
+					w.requestConnect(m, number, time.Since(began), result.slow)
+				}
 			}
-			due, pause = time.Now().Add(pause), min(2*pause, maxAckPause)
+			due, pause = time.Now().Add(jitter(pause)), min(2*pause, longest)
 		}
-		w.awaitReport(time.Until(due))
+		if late := w.awaitReport(min(left, w.lag.Until(due))); late > stallLimit {
+			result.slow = true
+		}
 	}
 }
 
 // requestConnect asks m to connect to this member. waited is the time since the start of the check.
-func (w *reachWatcher) requestConnect(m Member, number uint64, waited time.Duration, stalled bool) {
+// If slow is set, the silence of m does not show that packets get lost.
+func (w *reachWatcher) requestConnect(m Member, number uint64, waited time.Duration, slow bool) {
 	self := w.Self()
-	if waited >= udpTimeout && !stalled {
+	if waited >= udpTimeout && !slow {
 		w.tunnelTo(m)
 	}
 	w.sendNews(m, &pb.News{ReachRequests: []*pb.ReachRequest{{
-		Name: []byte(self.Name), Boot: self.Boot, Number: number, Unanswered: waited >= connectTimeout,
+		Name: []byte(self.Name), Boot: self.Boot, Number: number, Unanswered: waited >= connectTimeout && !slow,
 	}}})
 }
 
-// awaitReport waits for d, or until a report has arrived.
-func (w *reachWatcher) awaitReport(d time.Duration) {
-	timer := time.NewTimer(d)
+// awaitReport waits for d, or until a report has arrived. It returns how much longer that took.
+func (w *reachWatcher) awaitReport(d time.Duration) (late time.Duration) {
+	due, timer := time.Now().Add(d), time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-w.ctx.Done():
 	case <-w.reports.wake:
 	case <-timer.C:
 	}
+	w.lag.Woke(due)
+	return time.Since(due)
 }
 
 // connectUnasked connects to members that are off the ring as well, and reports the result to them.
@@ -86,7 +110,7 @@ type reachResult struct {
 	reached int    // members that have connected to this one
 	asked   int    // members that count, these included
 	cause   string // why one of the others could not connect; empty if none has said so
-	stalled bool   // this process was paused
+	slow    bool   // this process was paused, or the lag was high
 }
 
 // isEnough reports whether this member counts as reached. That takes half of those asked. If it
@@ -112,19 +136,44 @@ type reachReports struct {
 	number  uint64     // of the current check
 	asked   map[string]reachReport
 	unasked map[string]reachReport
+
+	// timed has the last checks, by their number modulo its length, until their first success.
+	timed [timedChecks]timedCheck
+}
+
+type timedCheck struct {
+	number uint64
+	began  time.Time
 }
 
 func newReachReports() *reachReports {
 	return &reachReports{wake: make(chan struct{}, 1), asked: make(map[string]reachReport), unasked: make(map[string]reachReport)}
 }
 
-// startCheck forgets the reports of the previous check, and returns the number of the new one.
-func (r *reachReports) startCheck() uint64 {
+// startCheck forgets the reports of the previous check, and returns the number of the new one. If
+// timed is set, takeTime tells how long its first success has taken.
+func (r *reachReports) startCheck(timed bool) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.number++
 	clear(r.asked)
+	if timed {
+		r.timed[r.number%timedChecks] = timedCheck{r.number, time.Now()}
+	}
 	return r.number
+}
+
+// takeTime returns how long a report has taken, if it is the first success of a timed check. That
+// check may have ended. A failure does not count: its sender may have waited for a wrong address.
+func (r *reachReports) takeTime(report *pb.ReachReport) (took time.Duration, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	check := &r.timed[report.GetNumber()%timedChecks]
+	if check.number == 0 || check.number != report.GetNumber() || len(report.GetError()) > 0 {
+		return 0, false
+	}
+	check.number = 0
+	return time.Since(check.began), true
 }
 
 // tally updates result from the reports of members, and returns the members without one.

@@ -1,7 +1,8 @@
 // Package gossipnet carries the gossip of a member: packets over UDP, and streams over TCP. If UDP
 // does not work between two members, it sends the packets over TCP as well: see tunnel.go. It
 // bounds the streams of strangers, and their memory: see streams.go. It says for whom each packet
-// and stream is meant: see envelope.go.
+// and stream is meant: see envelope.go. It makes probes wait longer in a slow cluster: see
+// probe.go.
 package gossipnet
 
 import (
@@ -18,6 +19,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/p2pcache/p2pcache/membership/internal/filter"
+	"github.com/p2pcache/p2pcache/membership/internal/lag"
 )
 
 const (
@@ -56,6 +58,7 @@ type Sockets struct {
 // Config is what a Transport needs of its member. The functions may be called concurrently.
 type Config struct {
 	Filter    *filter.Filter
+	Lag       *lag.Meter
 	OnRefused func(from netip.Addr, why error) // called for each packet and stream that Filter refuses
 
 	// EnvelopeFor returns the envelope for a member, and false if it gets none. name may be empty.
@@ -304,10 +307,8 @@ func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 	if err != nil {
 		return nil, fmt.Errorf("open stream: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(t.ctx, min(timeout, dialTimeout))
-	defer cancel()
 	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
-	conn, err := t.sockets.Dial(ctx, to)
+	conn, err := t.dialStream(to, timeout)
 	if err != nil {
 		return nil, err
 	}
@@ -321,6 +322,15 @@ func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 		}
 	}
 	return conn, nil
+}
+
+func (t *Transport) dialStream(to netip.AddrPort, timeout time.Duration) (net.Conn, error) {
+	if isProbe(timeout) {
+		return t.dialProbe(to, timeout)
+	}
+	ctx, cancel := context.WithTimeout(t.ctx, dialTimeout)
+	defer cancel()
+	return t.sockets.Dial(ctx, to)
 }
 
 // Shutdown closes all sockets and waits for the goroutines of t. It may be called repeatedly.
