@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
 )
@@ -76,6 +77,12 @@ const (
 	quickAttempts  = 6
 	steadyAttempts = 20
 
+	// The budget for repeated requests holds ackRepeatBurst, and gains ackRepeatRate a second. It
+	// is enough for the quickAttempts with maxAckers members. A member keeps a request until it can
+	// answer, so a repetition matters only if a packet was lost.
+	ackRepeatBurst = 512
+	ackRepeatRate  = 20
+
 	// maxUnackedTime is how long to ask members that do not answer. They are not dead, or they
 	// would be gone, but their release may be too old to answer.
 	maxUnackedTime = 30 * time.Second
@@ -104,51 +111,90 @@ const (
 // gives up the name, but still keeps asking, because the name becomes free when the other member is
 // gone.
 func (c *Cluster) announceLoop() {
+	repeats := rate.NewLimiter(ackRepeatRate, ackRepeatBurst)
 	for {
 		select {
 		case <-c.ctx.Done():
 			return
 		case <-c.table.newRound:
 		}
-		announcement{c, time.Now(), make(map[string]bool), make(chan string, maxAnnouncePushPulls)}.run()
+		announcement{
+			Cluster: c, repeats: repeats, startedAt: time.Now(), asked: make(map[string]bool),
+			pushPulling: make(map[string]bool), pushPulled: make(chan string, maxAnnouncePushPulls),
+		}.run()
 	}
 }
 
 // announcement asks for acknowledgements until the round has settled.
 type announcement struct {
 	*Cluster
+	repeats     *rate.Limiter // the budget for requests that are sent again
 	startedAt   time.Time
+	asked       map[string]bool // members that were asked in this round, by name
 	pushPulling map[string]bool // members with which a push-pull is under way, by name
 	pushPulled  chan string     // names of those with which it has ended
 }
 
 func (a announcement) run() {
 	current := a.Standing().Times
-	for attempt, pause := 0, minAckPause; a.awaitAcks(pause); attempt++ {
+	var due time.Time // of the next attempt, without the lag
+	for attempt, pause, wait := 0, minAckPause, minAckPause; a.awaitAcks(wait); {
 		round, unacked := a.Standing().Times, a.table.unacked()
 		if round != current { // a new round has started
 			current, a.startedAt, attempt, pause = round, time.Now(), 0, minAckPause
+			clear(a.asked)
 		}
 		if a.isDone(unacked) && a.finish(round) {
 			return
 		}
-		for _, m := range unacked {
-			a.requestAck(m, round)
-			if attempt > quickAttempts {
-				a.tunnelTo(m)
-			}
+		if wait = a.lag.Until(due); attempt > 0 && wait > 0 {
+			a.askNew(unacked, round)
+			continue
 		}
+		a.askAll(unacked, round, attempt)
 		a.pushPullUnacked(unacked, attempt)
 		if attempt >= quickAttempts {
 			_ = a.yieldName(attempt >= yieldAttempts && !a.Standing().Known)
 		}
-		switch {
-		case attempt < quickAttempts:
-			pause = min(2*pause, maxAckPause)
-		case attempt >= quickAttempts+steadyAttempts:
-			pause = min(pause*5/4, a.profile.PushPullInterval)
+		pause = a.nextPause(pause, attempt)
+		wait = jitter(pause)
+		due, attempt = time.Now().Add(wait), attempt+1
+	}
+}
+
+// nextPause returns the pause after an attempt, given the one before it.
+func (a announcement) nextPause(pause time.Duration, attempt int) time.Duration {
+	switch {
+	case attempt < quickAttempts:
+		return min(2*pause, maxAckPause)
+	case attempt >= quickAttempts+steadyAttempts:
+		return min(pause*5/4, a.profile.PushPullInterval)
+	}
+	return pause
+}
+
+// askNew asks those of the members that were not asked in this round yet.
+func (a announcement) askNew(unacked []Member, round uint64) {
+	for _, m := range unacked {
+		if !a.asked[m.Name] {
+			a.asked[m.Name] = true
+			a.requestAck(m, round)
 		}
 	}
+}
+
+// askAll asks the members. It asks again only as far as the budget allows.
+func (a announcement) askAll(unacked []Member, round uint64, attempt int) {
+	for _, m := range unacked {
+		if !a.asked[m.Name] || !a.repeats.Allow() {
+			continue
+		}
+		if attempt > quickAttempts && !a.lag.IsHigh() {
+			a.tunnelTo(m)
+		}
+		a.requestAck(m, round)
+	}
+	a.askNew(unacked, round)
 }
 
 // awaitAcks waits for d, or until all members asked have answered or a new round starts. It returns
