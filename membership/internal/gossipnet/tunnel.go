@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"sync"
@@ -35,12 +36,18 @@ const (
 	// tunnelLinger is how long a tunnel remains after it was last needed.
 	tunnelLinger = 10 * time.Second
 
-	// tunnelRetry is the first pause after a tunnel could not be opened, or has failed.
+	// tunnelRetry is the first pause after a tunnel could not be opened, or has failed. The lag
+	// extends it.
 	tunnelRetry = 500 * time.Millisecond
 
 	// If packets have arrived only over TCP for udpBlockedAfter, this member assumes that UDP is
-	// blocked. It then opens a tunnel to each member to which it sends a packet.
+	// blocked. If no other member's packets arrive over UDP either, it then opens a tunnel to each
+	// member to which it sends a packet.
 	udpBlockedAfter = 3 * time.Second
+
+	// While packets of some members arrive over UDP, those that do not answer are more likely slow
+	// than cut off. So only maxTrialTunnels may wait for a first answer at a time.
+	maxTrialTunnels = 4
 
 	// tunnelQueueLength limits the packets that wait for a tunnel. Further ones are dropped.
 	tunnelQueueLength = 64
@@ -55,7 +62,8 @@ const (
 type tunnels struct {
 	transport *Transport
 
-	hasAny atomic.Bool // allows a quick check without mu
+	hasAny atomic.Bool               // allows a quick check without mu
+	udpAt  atomic.Pointer[time.Time] // when a packet last arrived over UDP; nil if none has
 
 	mu         sync.Mutex // guards the fields below, and those of the tunnels
 	open       map[netip.AddrPort]*tunnel
@@ -84,12 +92,32 @@ func (n *tunnel) isExpired(now time.Time) bool {
 }
 
 // NoUDPFrom must be called if a member has not answered over UDP. It opens a tunnel to the member,
-// or keeps it open.
+// or keeps it open. If too many others do not answer either, it does nothing.
 func (t *Transport) NoUDPFrom(member netip.AddrPort) {
 	s := &t.tunnels
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.noUDPFromLocked(member)
+	if s.open[member] != nil || s.isUDPSilent() || s.trialsLocked() < maxTrialTunnels {
+		s.noUDPFromLocked(member)
+	}
+}
+
+// isUDPSilent reports whether nothing at all has arrived over UDP for udpBlockedAfter. If the
+// lag is high, packets may just not have been read yet.
+func (s *tunnels) isUDPSilent() bool {
+	at := s.udpAt.Load()
+	return (at == nil || time.Since(*at) >= udpBlockedAfter) && !s.transport.cfg.Lag.IsHigh()
+}
+
+// trialsLocked returns the number of tunnels to members that have not answered in any way.
+func (s *tunnels) trialsLocked() (trials int) {
+	now := time.Now()
+	for _, n := range s.open {
+		if now.Before(n.noUDPFromUntil) && n.tcpOnlySince.IsZero() {
+			trials++
+		}
+	}
+	return trials
 }
 
 func (s *tunnels) noUDPFromLocked(member netip.AddrPort) *tunnel {
@@ -123,7 +151,7 @@ func (s *tunnels) send(to netip.AddrPort, packet []byte) {
 	s.mu.Lock()
 	n, blocked := s.open[to], s.udpBlocked
 	s.mu.Unlock()
-	if n == nil && blocked && s.transport.cfg.CanTunnel(to) {
+	if n == nil && blocked && s.isUDPSilent() && s.transport.cfg.CanTunnel(to) {
 		s.mu.Lock()
 		n = s.noUDPFromLocked(to)
 		s.mu.Unlock()
@@ -158,6 +186,7 @@ func (t *Transport) NeedsTunnels() bool {
 
 // receivedByUDP is called for each packet that has arrived over UDP.
 func (s *tunnels) receivedByUDP(from netip.AddrPort) {
+	s.udpAt.Store(new(time.Now()))
 	if !s.hasAny.Load() {
 		return
 	}
@@ -220,7 +249,10 @@ func (s *tunnels) keepOpen(to netip.AddrPort, n *tunnel) {
 			_ = conn.Close()
 			pause = tunnelRetry
 		}
-		if !s.transport.backOff(&pause) {
+		select {
+		case <-time.After(s.transport.cfg.Lag.Stretch(pause*3/4 + rand.N(pause/2))):
+			pause = min(2*pause, maxErrorPause)
+		case <-s.transport.ctx.Done():
 			return
 		}
 	}
