@@ -28,6 +28,11 @@ const (
 	seedsPerAttempt  = 16
 	failedPerAttempt = 8
 
+	// All members know the same failed ones, so only about rejoinersPerAttempt of them contact
+	// these at a time. A member that was only slow would otherwise get a push-pull from each other
+	// member, and be taken for dead again.
+	rejoinersPerAttempt = 8
+
 	// rejoinTimeout limits an attempt, in case a DNS server does not answer.
 	rejoinTimeout = 10 * time.Second
 )
@@ -58,9 +63,11 @@ func (c *Cluster) rejoinLoop() {
 func (c *Cluster) rejoinOnce() {
 	ctx, cancel := context.WithTimeout(c.ctx, rejoinTimeout)
 	defer cancel()
-	seeds := c.addressBook.sampleSeeds(seedsPerAttempt)
+	seeds, failed := c.addressBook.sampleSeeds(seedsPerAttempt), c.sampleFailed()
+	if rand.N(c.table.size()) >= rejoinersPerAttempt {
+		seeds, failed = slices.DeleteFunc(seeds, c.addressBook.hasFailed), nil
+	}
 	fromSeeds := c.forEach(len(seeds), func(i int) error { return c.joinSeed(ctx, seeds[i]) })
-	failed := c.sampleFailed()
 	fromFailed := c.pushPull(ctx, failed)
 	c.awaitPushPulls(fromSeeds, len(seeds))
 	c.awaitPushPulls(fromFailed, len(failed))
@@ -81,7 +88,11 @@ func (c *Cluster) sampleFailed() []netip.AddrPort {
 	failed, _ := c.unknownAddrs(c.addressBook.failedAddrs(time.Now()))
 	earlier := failed[min(failedPerAttempt/2, len(failed)):]
 	rand.Shuffle(len(earlier), func(i, j int) { earlier[i], earlier[j] = earlier[j], earlier[i] })
-	return slices.DeleteFunc(failed[:min(failedPerAttempt, len(failed))], c.isOwnAddr)
+	failed = slices.DeleteFunc(failed[:min(failedPerAttempt, len(failed))], c.isOwnAddr)
+	if len(failed) > 1 && c.lag.IsHigh() { // push-pulls are the costliest messages
+		return []netip.AddrPort{failed[rand.N(len(failed))]}
+	}
+	return failed
 }
 
 // jitter returns a random duration from 3/4 d to 5/4 d.
@@ -157,6 +168,17 @@ func (b *addressBook) setResolved(s seed, addrs []netip.AddrPort) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.resolved[s] = addrs
+}
+
+// hasFailed reports whether a seed stood for failed members alone when it was last resolved.
+func (b *addressBook) hasFailed(s seed) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	others := slices.Clone(b.resolved[s])
+	for _, m := range b.failed {
+		others = slices.DeleteFunc(others, func(addr netip.AddrPort) bool { return addr == m.addr })
+	}
+	return len(others) == 0 && len(b.resolved[s]) > 0
 }
 
 // seedAddrs returns the known addresses of the seeds. given reports whether there are seeds.
