@@ -58,7 +58,7 @@ type usage struct {
 	seconds      float64 // of a processor
 }
 
-func usageOf(b *testing.B, pid int) usage {
+func usageOf(b testing.TB, pid int) usage {
 	b.Helper()
 	p, err := procfs.NewProc(pid)
 	if err != nil {
@@ -215,10 +215,8 @@ func BenchmarkMembers(b *testing.B) {
 
 // startNodes starts a cluster in this process. Call stop when it is no longer needed.
 //
-// The cluster must not live long. Each second, each member has another one connect to it, and that
-// connection stays open. After some minutes, a hundred members would take 20,000 descriptors. Yet
-// they join one by one: ten at a time kept two cores so busy that the joins failed.
-func startNodes(b *testing.B, count int, profile string) (nodes []*node.Node, stop func()) {
+// The members join one by one: ten at a time kept two cores so busy that the joins failed.
+func startNodes(b testing.TB, count int, profile string) (nodes []*node.Node, stop func()) {
 	b.Helper()
 	gossip, err := node.ParseGossipProfile(profile)
 	if err != nil {
