@@ -21,7 +21,7 @@ var (
 		"internal/access",
 	}
 	inStore      = []string{"lru", "lru/internal/policy", "internal/cpu"}
-	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/pb"}
+	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/lag", "membership/internal/pb"}
 	inNode       = append([]string{
 		"node", "node/internal/flight", "node/internal/tenure", "node/internal/tenure/internal/pb", "node/internal/handoff", "node/internal/hlc", "node/internal/machine",
 		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "node/internal/logqueue", "node/internal/order", "node/internal/broadcast", "hashring",

@@ -64,7 +64,7 @@ func (n *Node) tenureView(v *peers.View) tenure.View {
 // a new owner issues higher versions than the one before.
 func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte) ([]byte, error) {
 	resp, err := p.Send(ctx, transport.Request{
-		Op: transport.Order, Group: tenureGroup, Peer: true, Sent: n.clock.Now(),
+		Op: transport.Order, Group: tenureGroup, Peer: true, Rare: true, Sent: n.clock.Now(),
 		Change: &transport.Change{Op: uint8(order.Confirm), Data: question},
 	})
 	switch {

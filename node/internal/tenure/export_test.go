@@ -48,6 +48,7 @@ func (s *State) AddGroup(now time.Time) uint64 { return s.s.addGroup(now) }
 func (s *State) Miss(id ID, now time.Time)     { s.s.miss(s.s.members[id], now) }
 
 func (s *State) MayOrder(round, hash uint64) bool { return s.s.mayOrder(round, hash) }
+func (s *State) IsLeftOut(id ID) bool             { return s.s.isLeftOut(id) }
 func (s *State) IsBehind() bool                   { return s.s.behind }
 func (s *State) Doubts() bool                     { return !s.s.doubt.since.IsZero() }
 func (s *State) Loss() loss                       { return s.s.doubt.loss }

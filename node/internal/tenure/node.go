@@ -280,8 +280,7 @@ func (n *Node) WasJustPaused() bool {
 func (n *Node) IsLeftOut(id ID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	m := n.state.members[id]
-	return m != nil && (m.leftOut || m.missed.replaced)
+	return n.state.isLeftOut(id)
 }
 
 // AwaitLogs waits until IsBehind and IsJoining are false. It returns false if ctx ends first.

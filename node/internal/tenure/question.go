@@ -82,6 +82,8 @@ func (s *state) needsQuestion(m *member, now time.Time) bool {
 		return true
 	case m.inView && m.unheard && now.Sub(m.arrived) > s.Term/4: // a joiner would have asked by now
 		return true
+	case s.view.Unreached && !m.leftOut: // it could not fetch the log
+		return false
 	}
 	return m.missed.number != 0 && (m.inView || !m.gone && now.Sub(m.absent) < askAbsentFor)
 }

@@ -158,7 +158,13 @@ func (s *state) setView(v View, now time.Time) {
 	}
 	for _, last := range old.Others {
 		if !present[last.ID] {
-			s.depart(s.members[last.ID], addrs[last.Addr] || slices.Contains(v.Off, last.ID), now)
+			s.depart(s.members[last.ID], slices.Contains(v.Off, last.ID), now)
+		}
+	}
+	for _, m := range s.members {
+		if !m.inView && !m.gone && addrs[m.Addr] { // another process has its address
+			m.gone = true
+			s.leaveOut(m, now)
 		}
 	}
 	switch {
@@ -371,6 +377,12 @@ func (s *state) anyAwaited(counts func(*confirmation) bool) bool {
 		}
 	}
 	return false
+}
+
+// isLeftOut is Node.IsLeftOut. Nobody can fetch the log of a member that is unreached.
+func (s *state) isLeftOut(id ID) bool {
+	m := s.members[id]
+	return m != nil && (m.leftOut || m.missed.replaced && !s.view.Unreached)
 }
 
 // expectsLog reports whether a member has a log for this one, or has just come and may have one.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 func TestAJoinerWaitsUntilAllHaveItOnTheirRings(t *testing.T) {
@@ -168,6 +169,28 @@ func TestMembersThatAreGoneAreForgotten(t *testing.T) {
 	if n := all[0].Members(); n != 0 || c.messages != 1 {
 		t.Errorf("%d members are remembered, and %d questions were sent; want 0 and 1", n, c.messages)
 	}
+}
+
+func TestNobodyWaitsForAProcessWhoseAddressAnotherOneHas(t *testing.T) {
+	c, all := newCluster(t, 2)
+	all[1].stopped = true
+	c.show(nil, all[0])
+	c.run(step)
+	next := c.start()
+	next.Addr = all[1].Addr
+	if c.show([]*member{next}, all[0]); !all[0].MayOrder(0, c.hashOf(all[1], all[0])) {
+		t.Error("the keys of the earlier process wait for it")
+	}
+}
+
+func TestAMemberThatNobodyReachesWaitsForNobodyToFetchItsLog(t *testing.T) {
+	c, all := newCluster(t, 2)
+	c.replace(all[1], all[0])
+	all[1].stopped, all[0].deafTo[all[1].ID] = false, true
+	c.show(nil, all[1])
+	all[0].OnRing = false
+	all[0].SetView(tenure.View{Self: all[0].Member, Others: []tenure.Member{all[1].Member}, Unreached: true}, c.now)
+	c.until("it sends its writes to the other member", term, func() bool { return !all[0].IsLeftOut(all[1].ID) })
 }
 
 func TestQuestionsBackOff(t *testing.T) {
