@@ -231,7 +231,7 @@ func (s *simulation) missed(st *state, c call, by *member) bool {
 // their calls do not count.
 func (s *simulation) onlyPaused(st *state, c call) bool {
 	return !s.paused(st.by, st.told, st.acked) && !s.paused(c.at, c.began, c.ended) &&
-		!s.any(st.told-notice, c.ended, func(t *trouble) bool { return t.apart && (!t.pauses() || t.pause.frozen) }) &&
+		!s.any(st.told-settling, c.ended, func(t *trouble) bool { return t.apart && (!t.pauses() || t.pause.frozen) }) &&
 		(!s.any(st.told, c.ended, func(t *trouble) bool { return t.pauses() && t.pause.deaf }) || !s.lostMember(st.told, c.ended))
 }
 

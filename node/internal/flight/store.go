@@ -151,7 +151,8 @@ func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint
 }
 
 // Learn is Invalidate for a write from a log, which has missed this node or has come before. It
-// reports whether the write is new. Then only a value stays that was Set with that version or later.
+// reports whether the write is new. Then it keeps only a value that was Set with this version or a
+// later one.
 func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
 	s := t.shard(hash)
 	s.mu.Lock()

@@ -33,7 +33,14 @@
 //
 // # Files
 //
-// The rules are a state machine without a network, a clock or a lock: state.go has its data,
-// question.go the side that asks, answer.go the side that answers, and doubt.go the last paragraph
-// above. node.go runs it, and exchange.go carries its messages.
+// The rules are a state machine without a network, a clock or a lock:
+//
+//	state.go     its data
+//	view.go      members come and go
+//	round.go     whom it waits for, and whether it may order a write
+//	question.go  the side that asks
+//	answer.go    the side that answers, and what others have missed
+//	doubt.go     logs that are missing
+//
+// node.go and group.go run it, exchange.go carries its messages, and log.go has the log.
 package tenure

@@ -198,7 +198,7 @@ func TestAMemberThatJoinedDuringThePauseIsNoWitness(t *testing.T) {
 	c.until("it drops what it holds", term, func() bool { return all[0].Loss() == tenure.LoseAll })
 }
 
-// The paused member finds no proof that it was replaced, until a member comes that it does not know.
+// The paused member has no proof that it was replaced, until a new member tells it.
 func TestProofOfAnAbsenceMayComeLate(t *testing.T) {
 	c, all := newCluster(t, 2)
 	began, joiner := c.replace(all[0], all[1]), c.start()

@@ -2,8 +2,11 @@ package tenure
 
 import (
 	"encoding/binary"
+	"slices"
 	"sync"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
@@ -19,8 +22,8 @@ type Write struct {
 func LogBytes(maxBytes int64) int { return int(min(max(maxBytes/16, 1<<20), 16<<20)) }
 
 const (
-	// chunkBytes is the size from which a chunk takes no further record.
-	chunkBytes = 16 << 10
+	// chunksPerLog is how many chunks a full log has. A log forgets one chunk at a time.
+	chunksPerLog = 8
 
 	// headBytes is what a record takes besides its key: time, version, and the key's length with a
 	// bit for Prefix.
@@ -29,45 +32,71 @@ const (
 
 // log has the last writes of a group. It forgets the oldest ones if it is full. Its methods may be
 // called concurrently.
+//
+// The newest chunk has one record for each key. So keys that are written all the time, such as
+// counters, do not fill the log.
 type log struct {
 	most int
 	born time.Time // the times of records count from it
 
-	mu     sync.Mutex // guards following
-	chunks []chunk    // the oldest first
+	mu     sync.Mutex        // guards following
+	chunks []chunk           // the oldest first
+	newest map[uint64]uint32 // the offsets of the records in the newest chunk, by the hash of the key
 	bytes  int
 	lost   chunk // without records: what was forgotten
 }
 
-// chunk has records without pointers, which the garbage collector need not look at. Records are
-// only appended, so a copy of a chunk can be read without the lock.
+// chunk has records without pointers, which the garbage collector need not look at. Only the newest
+// chunk changes.
 type chunk struct {
 	records []byte
 	last    time.Duration // the time of its last record
 	highest uint64        // the highest version
 }
 
+// record is a record of a chunk, and all that follow it.
+type record []byte
+
+func (r record) at() time.Duration { return time.Duration(binary.LittleEndian.Uint64(r)) }
+func (r record) version() uint64   { return binary.LittleEndian.Uint64(r[8:]) }
+func (r record) isPrefix() bool    { return r[16]&1 == 1 }
+func (r record) key() []byte       { return r[headBytes : headBytes+binary.LittleEndian.Uint32(r[16:])>>1] }
+
 func (l *log) add(w Write, now time.Time) {
-	length := uint32(len(w.Key)) << 1
-	if w.Prefix {
-		length |= 1
-	}
+	hash := xxhash.Sum64String(w.Key)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if n := len(l.chunks); n == 0 || len(l.chunks[n-1].records) >= chunkBytes {
-		l.chunks = append(l.chunks, chunk{})
-	}
+	r := l.recordForLocked(w, hash)
 	c := &l.chunks[len(l.chunks)-1]
-	before := cap(c.records)
 	c.last, c.highest = max(c.last, now.Sub(l.born)), max(c.highest, w.Version)
-	c.records = binary.LittleEndian.AppendUint64(c.records, uint64(c.last))
-	c.records = binary.LittleEndian.AppendUint64(c.records, w.Version)
-	c.records = append(binary.LittleEndian.AppendUint32(c.records, length), w.Key...)
-	for l.bytes += cap(c.records) - before; l.bytes > l.most && len(l.chunks) > 1; l.chunks = l.chunks[1:] {
+	binary.LittleEndian.PutUint64(r, uint64(c.last))
+	binary.LittleEndian.PutUint64(r[8:], max(r.version(), w.Version))
+	for ; l.bytes > l.most && len(l.chunks) > 1; l.chunks = l.chunks[1:] {
 		l.bytes -= cap(l.chunks[0].records)
 		l.lost.absorb(l.chunks[0])
 		l.chunks[0] = chunk{}
 	}
+}
+
+// recordForLocked returns the record for a key in the newest chunk. It adds one if there is none.
+func (l *log) recordForLocked(w Write, hash uint64) record {
+	if offset, ok := l.newest[hash]; ok {
+		if r := record(l.chunks[len(l.chunks)-1].records[offset:]); r.isPrefix() == w.Prefix && string(r.key()) == w.Key {
+			return r
+		}
+	}
+	if n := len(l.chunks); n == 0 || len(l.chunks[n-1].records) >= l.most/chunksPerLog {
+		l.chunks, l.newest = append(l.chunks, chunk{}), make(map[uint64]uint32, len(l.newest))
+	}
+	c := &l.chunks[len(l.chunks)-1]
+	offset, before, length := len(c.records), cap(c.records), uint32(len(w.Key))<<1
+	if w.Prefix {
+		length |= 1
+	}
+	c.records = binary.LittleEndian.AppendUint32(append(c.records, make([]byte, 16)...), length)
+	c.records = append(c.records, w.Key...)
+	l.newest[hash], l.bytes = uint32(offset), l.bytes+cap(c.records)-before
+	return c.records[offset:]
 }
 
 func (c *chunk) absorb(other chunk) {
@@ -90,13 +119,10 @@ func (l *log) read(w window, room *int) *pb.Log {
 		part.Lost = lost.highest
 	}
 	for _, c := range chunks {
-		for rest := c.records; len(rest) > 0; {
-			at, length := time.Duration(binary.LittleEndian.Uint64(rest)), binary.LittleEndian.Uint32(rest[16:])
-			end := headBytes + length>>1
-			if at >= from {
-				part.Writes = append(part.Writes, &pb.Write{Key: rest[headBytes:end], Version: binary.LittleEndian.Uint64(rest[8:]), Prefix: length&1 == 1})
+		for r := record(c.records); len(r) > 0; r = r[headBytes+len(r.key()):] {
+			if r.at() >= from {
+				part.Writes = append(part.Writes, &pb.Write{Key: r.key(), Version: r.version(), Prefix: r.isPrefix()})
 			}
-			rest = rest[end:]
 		}
 	}
 	if part.Lost == 0 && len(part.Writes) == 0 {
@@ -117,5 +143,9 @@ func (l *log) since(from time.Duration, room *int) (chunks []chunk, lost chunk) 
 	for _, c := range l.chunks[:i] {
 		lost.absorb(c)
 	}
-	return append(chunks, l.chunks[i:]...), lost
+	if chunks = slices.Clone(l.chunks[i:]); len(chunks) > 0 {
+		newest := &chunks[len(chunks)-1]
+		newest.records = slices.Clone(newest.records)
+	}
+	return chunks, lost
 }

@@ -51,3 +51,16 @@ func TestALogTellsWhatItHasLost(t *testing.T) {
 		t.Errorf("the version %d is lost, but it is from before the time that is needed", lost)
 	}
 }
+
+func TestKeysThatAreWrittenAllTheTimeDoNotFillALog(t *testing.T) {
+	const keys, count = 1000, 100_000
+	l := tenure.NewLog(1<<20, born)
+	for i := range count {
+		l.Add(tenure.Write{Key: "key" + strconv.Itoa(i%keys), Version: uint64(i)}, second(i))
+	}
+	l.Add(tenure.Write{Key: "key0", Version: 1}, second(count)) // it arrives late
+	writes, lost := l.Read(second(count-keys), born, 1<<20)
+	if len(writes) != keys || lost != 0 || writes[0].Version != count-keys {
+		t.Errorf("%d writes after the lost version %d; the first is %v", len(writes), lost, writes[0])
+	}
+}

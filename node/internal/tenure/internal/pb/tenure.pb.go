@@ -108,10 +108,10 @@ type Message struct {
 	// Members that the receiver may not have heard of.
 	Members []*Member `protobuf:"bytes,15,rep,name=members,proto3" json:"members,omitempty"`
 	Logs    []*Log    `protobuf:"bytes,16,rep,name=logs,proto3" json:"logs,omitempty"`
-	// For how many milliseconds the sender has run without a pause, and had the receiver in its view.
+	// For how many milliseconds the sender has had the receiver in its view, without a pause.
 	InViewMs uint64 `protobuf:"varint,17,opt,name=in_view_ms,json=inViewMs,proto3" json:"in_view_ms,omitempty"`
-	// In a question: for how many milliseconds back the sender's log has all writes. In the answer of
-	// a member that leaves: for how many the receiver's log has them with earlier_logs.
+	// In a question: for how many milliseconds back the sender's log has all writes. In the answer
+	// of a member that leaves: for how many the receiver's log has them with earlier_logs.
 	CompleteMs uint64 `protobuf:"varint,18,opt,name=complete_ms,json=completeMs,proto3" json:"complete_ms,omitempty"`
 	// Writes from before the receiver has joined, which members that are away will need.
 	EarlierLogs   []*Log `protobuf:"bytes,19,rep,name=earlier_logs,json=earlierLogs,proto3" json:"earlier_logs,omitempty"`
@@ -336,7 +336,7 @@ func (x *Member) GetMissedMs() uint64 {
 	return 0
 }
 
-// Log has the writes of a group that a member may have missed, the oldest first.
+// Log has the writes of a group that a member may have missed, in any order.
 type Log struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The xxHash of the group's name.

@@ -1,0 +1,184 @@
+package tenure
+
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/hashring"
+)
+
+const (
+	silentTerms = 2 // a member is left out after so many terms without a message
+
+	// objectingTerms is for how many terms objections count. A member that answers requests, but
+	// whose gossip is lost, would object for ever.
+	objectingTerms = 5
+)
+
+// meet takes over all keys when this member sees others for the first time.
+func (s *state) meet(now time.Time) {
+	holds := s.local.holdsValues()
+	if !holds {
+		s.holdsSince = now
+	}
+	// Nobody says whether the members of a static list are there. Gets must not wait for them.
+	s.met, s.behind, s.joining = true, holds && !s.view.Static, true
+	s.takeOverAgain(now)
+}
+
+// paused notes that the process did not run from one time until now.
+func (s *state) paused(from, now time.Time) {
+	s.ticked = now
+	for _, m := range s.members {
+		m.confirmation.silent, m.confirmation.objecting = 0, 0
+	}
+	s.beginAbsence(from, now)
+	s.takeOverAgain(now)
+	s.advance(now)
+}
+
+// takeOverAgain begins a round that all keys wait for.
+func (s *state) takeOverAgain(now time.Time) {
+	s.beginRound(now)
+	s.needed = s.round
+}
+
+// addGroup returns the round that the keys of a new group wait for. A round that is under way goes
+// on, so that many new groups do not keep it from ending.
+func (s *state) addGroup(now time.Time) (round uint64) {
+	s.again, round = true, s.round+1
+	s.advance(now)
+	return round
+}
+
+func (s *state) beginRound(now time.Time) {
+	s.round, s.again = s.round+1, false
+	for _, m := range s.members {
+		if m.inView || !m.leftOut {
+			s.await(m, now)
+		}
+	}
+}
+
+// await begins to wait for a new confirmation of a member.
+func (s *state) await(m *member, now time.Time) {
+	c := &m.confirmation
+	c.awaited, c.tells, c.number = true, false, s.nextNumber()
+	m.retry.due, m.retry.pause = now, 0
+}
+
+func (s *state) awaitDeparted(m *member, now time.Time) {
+	s.await(m, now)
+	m.confirmation.departed = true
+}
+
+// endWait ends the wait for a member.
+func (s *state) endWait(m *member) {
+	if m.confirmation.departed {
+		s.claims = nil
+	}
+	m.confirmation.awaited, m.confirmation.departed = false, false
+}
+
+// leaveOut goes on without the confirmation of a member. That counts as a miss, so this member
+// keeps asking it.
+func (s *state) leaveOut(m *member, now time.Time) {
+	s.endWait(m)
+	s.miss(m, now)
+	m.leftOut, m.missed.replaced = true, m.missed.replaced || !m.isOnRing()
+	if s.wasAlone && m.unmetSince.IsZero() {
+		m.unmetSince = s.holdsSince
+	}
+}
+
+// tick lets time pass. Call it at least every tenth of a term.
+func (s *state) tick(now time.Time) {
+	ran := min(max(now.Sub(s.ticked), 0), s.Term/4)
+	s.ticked = now
+	for _, m := range s.members {
+		c := &m.confirmation
+		if !c.awaited || m.retry.reading {
+			continue
+		}
+		// A member that this one has had no budget to ask is not silent.
+		if m.retry.asking || m.retry.failed || m.Ask == nil {
+			c.silent += ran
+		}
+		if c.objects {
+			c.objecting += ran
+		}
+		if c.silent >= silentTerms*s.Term || c.objecting >= objectingTerms*s.Term {
+			s.leaveOut(m, now)
+		}
+	}
+	s.forget(now)
+	s.advance(now)
+}
+
+// advance ends the round if nobody is awaited any more.
+func (s *state) advance(now time.Time) {
+	if s.again && s.confirmed == s.round {
+		s.beginRound(now)
+	}
+	if s.behind || s.joining {
+		if s.anyAwaited(func(c *confirmation) bool { return !c.tells }) || !s.endAbsence(now) {
+			return
+		}
+		s.behind, s.joining, s.wasAlone = false, false, s.wasAlone && (s.view.Unreached || !s.met)
+	}
+	s.checkDoubt(now)
+	if s.confirmed < s.round && !s.anyAwaited(func(*confirmation) bool { return true }) {
+		s.confirmed = s.round
+		s.advance(now)
+	}
+}
+
+func (s *state) anyAwaited(counts func(*confirmation) bool) bool {
+	for _, m := range s.members {
+		if m.confirmation.awaited && counts(&m.confirmation) {
+			return true
+		}
+	}
+	return false
+}
+
+// isLeftOut is Node.IsLeftOut. Nobody can fetch the log of a member that is unreached.
+func (s *state) isLeftOut(id ID) bool {
+	m := s.members[id]
+	return m != nil && (m.leftOut || m.missed.replaced && !s.view.Unreached)
+}
+
+// expectsLog reports whether a member has a log for this one, or has just come and may have one.
+// Until then, this member must hand over nothing: the receiver may have joined after a write that
+// this member has missed.
+func (s *state) expectsLog(now time.Time) bool {
+	for _, m := range s.members {
+		if m.hasLog || m.inView && m.unheard && now.Sub(m.arrived) < silentTerms*s.Term {
+			return true
+		}
+	}
+	return false
+}
+
+// mayOrder reports whether this member may order a write of a key that it owns by its ring. The
+// key's group waits for a round.
+func (s *state) mayOrder(round, hash uint64) bool {
+	return s.confirmed >= max(s.needed, round) && !s.isContested(hash)
+}
+
+// isContested reports whether a key belonged to a member that has left the ring, and has not
+// confirmed that yet. This is so if the key is not this member's on a ring of all such members.
+func (s *state) isContested(hash uint64) bool {
+	if s.claims == nil {
+		var departed []hashring.Member
+		for _, m := range s.members {
+			if m.confirmation.departed {
+				departed = append(departed, hashring.Member{Name: m.Name, Weight: m.Weight})
+			}
+		}
+		if len(departed) > 0 {
+			departed = append(departed, hashring.Member{Name: s.view.Self.Name, Weight: s.view.Self.Weight})
+		}
+		s.claims = hashring.New(departed...)
+	}
+	return s.claims.Len() > 0 && s.claims.Owner(hash) != s.claims.Index(s.view.Self.Name)
+}

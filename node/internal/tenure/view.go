@@ -1,0 +1,151 @@
+package tenure
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+)
+
+// ID identifies a process of a member.
+type ID uint64
+
+// Member is a member in a View.
+type Member struct {
+	ID     ID
+	Name   string
+	Addr   string
+	Weight int
+	OnRing bool // false if it is leaving
+
+	// Ask sends a question and returns the answer. It must still work after the member has left
+	// the View. It may fail with ErrGone or an *OldError.
+	Ask func(ctx context.Context, question []byte) (answer []byte, err error)
+}
+
+// View is what a member knows of the cluster at one moment.
+type View struct {
+	Serial uint64 // differs for each View
+	Self   Member
+	Others []Member // the members that get this member's writes
+	Off    []ID     // the members that have said that nobody reaches them
+
+	Unreached bool // this member gets no writes, because the others cannot reach it
+	Static    bool // the members were set by hand
+}
+
+const (
+	// maxAbsent bounds the members outside the view that are remembered.
+	maxAbsent = 1024
+
+	// goneFor is how long a member is remembered that seems to be gone. A firewall refuses
+	// connections too.
+	goneFor = 10 * time.Minute
+)
+
+// setView notes a change of the cluster.
+func (s *state) setView(v View, now time.Time) {
+	old, oldSum := s.view, s.viewSum
+	s.view, s.viewSum, s.claims = v, uint64(v.Self.ID), nil
+	s.budget.SetBurstAt(now, spareQuestions+2*len(v.Others))
+	present, addrs := make(map[ID]bool, len(v.Others)), make(map[string]bool, len(v.Others))
+	for _, next := range v.Others {
+		s.viewSum += uint64(next.ID)
+		present[next.ID], addrs[next.Addr] = true, true
+		s.arrive(next, now)
+	}
+	for _, last := range old.Others {
+		if !present[last.ID] {
+			s.depart(s.members[last.ID], slices.Contains(v.Off, last.ID), now)
+		}
+	}
+	for _, m := range s.members {
+		if !m.inView && !m.gone && addrs[m.Addr] { // another process has its address
+			m.gone = true
+			s.leaveOut(m, now)
+		}
+	}
+	switch {
+	case !s.met && len(v.Others) > 0:
+		s.meet(now)
+	case v.Unreached != old.Unreached:
+		s.behind, s.joining = true, true
+		s.takeOverAgain(now)
+	case v.Self.OnRing && !old.Self.OnRing, v.Static && s.viewSum != oldSum: // a new member may not ask
+		s.takeOverAgain(now)
+	}
+	s.advance(now)
+}
+
+// arrive notes that a member is in the view.
+func (s *state) arrive(next Member, now time.Time) {
+	m := s.members[next.ID]
+	if m == nil {
+		m = s.add(next.ID, now)
+	}
+	wasOnRing := m.isOnRing()
+	if m.Member = next; !m.inView {
+		m.inView, m.arrived, m.unheard, m.gone = true, now, true, false
+		m.retry.due, m.retry.pause, m.retry.failed = now, 0, false
+		m.confirmation.silent, m.confirmation.objecting = 0, 0
+		if m.missed.number != 0 { // until now
+			s.miss(m, now)
+		}
+	}
+	if m.confirmation.departed = m.confirmation.departed && !m.OnRing; wasOnRing && !m.OnRing {
+		s.awaitDeparted(m, now)
+	}
+}
+
+// add adds a member that this one has not heard of. A round that is under way needs its answer.
+func (s *state) add(id ID, now time.Time) *member {
+	m := &member{Member: Member{ID: id}, absent: now}
+	s.members[id] = m
+	if s.confirmed < s.round {
+		s.await(m, now)
+		s.suspect(m)
+	}
+	if s.wasAlone && !s.view.Unreached && s.local.hasWritten() {
+		m.missed = missed{number: s.nextNumber(), since: s.holdsSince, alone: true}
+	}
+	return m
+}
+
+// depart notes that a member is no longer in the view. gone says that it cannot answer any more.
+func (s *state) depart(m *member, gone bool, now time.Time) {
+	m.inView, m.absent = false, now
+	s.miss(m, now)
+	if gone || !m.OnRing { // it has left in order
+		m.gone = true
+		s.leaveOut(m, now)
+		return
+	}
+	s.awaitDeparted(m, now)
+	s.noteDeparture(now)
+}
+
+func (m *member) isOnRing() bool { return m.inView && m.OnRing }
+
+// forget forgets members that are gone for long, and the oldest of too many absent ones.
+func (s *state) forget(now time.Time) {
+	if len(s.members) == len(s.view.Others) {
+		return
+	}
+	var absent []*member
+	maps.DeleteFunc(s.members, func(_ ID, m *member) bool {
+		if m.inView || m.confirmation.awaited {
+			return false
+		}
+		if m.gone && now.Sub(m.absent) > goneFor {
+			return true
+		}
+		absent = append(absent, m)
+		return false
+	})
+	if len(absent) > maxAbsent {
+		slices.SortFunc(absent, func(a, b *member) int { return b.absent.Compare(a.absent) })
+		for _, m := range absent[maxAbsent:] {
+			delete(s.members, m.ID)
+		}
+	}
+}
