@@ -131,6 +131,22 @@ func TestAPauseCostsWhatWasWrittenMeanwhile(t *testing.T) {
 	}
 }
 
+func TestMembersThatArePausedInTurnServeNothingOld(t *testing.T) {
+	play(t, 2, node.GroupConfig{}, func(s *script) {
+		own := s.ownedBy(1)
+		s.pause(s.members[0], pause{lasts: long, deaf: true})
+		time.Sleep(long - time.Second)
+		s.pause(s.members[1], pause{lasts: long + 5*time.Second, deaf: true})
+		woke := time.After(long + 5*time.Second + time.Millisecond)
+		time.Sleep(long)
+		s.both(0, func(g *node.Group) error { return g.Remove(s.t.Context(), own[:20]...) })
+		<-woke
+		s.want(1, "loaded", own[:20], "1")
+		s.want(1, "kept", own[:20], "")
+		s.want(1, "kept", own[20:], "0")
+	})
+}
+
 func TestAPauseOfAllCostsNoLoad(t *testing.T) {
 	play(t, 5, node.GroupConfig{}, func(s *script) {
 		for i, m := range s.members {

@@ -11,8 +11,8 @@ const (
 	// have told another owner earlier that the member is dead, and that owner may be gone by now.
 	earlierTerms = 3
 
-	// nameAbsentFor is how long answers name a member that was left out.
-	nameAbsentFor = time.Hour
+	// mayReturnFor is how long a member that was left out is expected back. Answers name it.
+	mayReturnFor = time.Hour
 )
 
 // missed says which writes another member has missed. The zero value means none.
@@ -106,7 +106,7 @@ func (s *state) windowToPassOn(q *pb.Message, now time.Time) (w window) {
 	}
 	oldest := now.Add(-duration(q.CompleteMs))
 	for _, m := range s.members {
-		if m.isNamedAbsent(now) && s.isWitness(m) && m.missed.since.Before(oldest) {
+		if m.mayReturn(now) && s.isWitness(m) && m.missed.since.Before(oldest) {
 			oldest = m.missed.since
 			w = window{oldest.Add(-earlierTerms * s.Term), oldest}
 		}
@@ -118,14 +118,15 @@ func (s *state) windowToPassOn(q *pb.Message, now time.Time) (w window) {
 func (s *state) hasPassedOn(now time.Time) bool {
 	needed, missing := false, false
 	for _, m := range s.members {
-		needed = needed || m.isNamedAbsent(now) && s.isWitness(m)
+		needed = needed || m.mayReturn(now) && s.isWitness(m)
 		missing = missing || m.isOnRing() && !m.passedOn
 	}
 	return !needed || !missing
 }
 
-func (m *member) isNamedAbsent(now time.Time) bool {
-	return !m.inView && !m.gone && m.leftOut && now.Sub(m.missed.since) < nameAbsentFor
+// mayReturn reports whether a member was left out lately, and is not known to be gone.
+func (m *member) mayReturn(now time.Time) bool {
+	return !m.inView && !m.gone && m.leftOut && now.Sub(m.missed.since) < mayReturnFor
 }
 
 // windowFor returns the writes that the sender of a question may have missed.
@@ -151,7 +152,7 @@ func (s *state) named(withView bool, now time.Time) (named []*pb.Member) {
 		case m.gone:
 		case m.inView && withView, !m.inView && m.confirmation.awaited && m.Ask != nil:
 			named = append(named, &pb.Member{Id: uint64(m.ID)})
-		case m.isNamedAbsent(now):
+		case m.mayReturn(now):
 			named = append(named, &pb.Member{Id: uint64(m.ID), MissedMs: 1 + millis(now.Sub(m.missed.since))})
 		}
 	}

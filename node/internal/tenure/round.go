@@ -33,7 +33,22 @@ func (s *state) paused(from, now time.Time) {
 	}
 	s.beginAbsence(from, now)
 	s.takeOverAgain(now)
+	if now.Sub(from) >= longPauses*s.Pause {
+		s.awaitAbsent(now)
+	}
 	s.advance(now)
+}
+
+// awaitAbsent gives the members that were left out half a term to answer. They may have come back
+// during a pause of this member, and have left it out in turn. Most of them are dead, so a longer
+// wait would mostly be in vain.
+func (s *state) awaitAbsent(now time.Time) {
+	for _, m := range s.members {
+		if m.mayReturn(now) && m.Ask != nil {
+			s.await(m, now)
+			m.confirmation.silent = silentTerms*s.Term - s.Term/2
+		}
+	}
 }
 
 // takeOverAgain begins a round that all keys wait for.
