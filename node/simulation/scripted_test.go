@@ -147,6 +147,24 @@ func TestMembersThatArePausedInTurnServeNothingOld(t *testing.T) {
 	})
 }
 
+func TestAPausedMemberDelaysTheWritesOfOtherKeysOnlyAtFirst(t *testing.T) {
+	play(t, 3, node.GroupConfig{}, func(s *script) {
+		key := s.ownedBy(0)[0]
+		s.pause(s.members[2], pause{lasts: long})
+		time.Sleep(4 * time.Second)
+		var waited time.Duration
+		for range 400 {
+			began := time.Now()
+			s.must(s.group(0, "kept").Remove(s.t.Context(), key))
+			waited += time.Since(began)
+			time.Sleep(50 * time.Millisecond)
+		}
+		if waited > 2*time.Second {
+			s.t.Errorf("the writes have waited for %v in all", waited)
+		}
+	})
+}
+
 func TestAPauseOfAllCostsNoLoad(t *testing.T) {
 	play(t, 5, node.GroupConfig{}, func(s *script) {
 		for i, m := range s.members {

@@ -2,7 +2,6 @@ package peers
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -17,8 +16,8 @@ const (
 	// NotifyTimeout bounds a request to such a member.
 	NotifyTimeout = 500 * time.Millisecond
 
-	// maxTimeouts is after how many timeouts in a row writers no longer wait for such a member.
-	maxTimeouts = 3
+	// maxUnanswered is after how many unanswered writes writers no longer wait for such a member.
+	maxUnanswered = 3
 
 	// maxNotifying bounds the writes that are being sent to such a member while no writer waits.
 	// Without a bound, a node that writes much would start goroutines faster than they time out.
@@ -33,10 +32,10 @@ const (
 // its own callers. So it is sent writes too. If it cannot be reached, the writer gets no error.
 type Failed struct {
 	*Peer
-	until     time.Time
-	expiry    *time.Timer  // closes the client at until
-	timeouts  atomic.Int32 // in a row
-	notifying atomic.Int32 // how many writes are being sent to it while no writer waits
+	until      time.Time
+	expiry     *time.Timer  // closes the client at until
+	unanswered atomic.Int32 // writes in a row
+	notifying  atomic.Int32 // how many writes are being sent to it while no writer waits
 }
 
 // RecentlyFailed returns the members that failed within the last FailedFor.
@@ -58,7 +57,7 @@ func (v *View) IsAlone() bool { return len(v.Others) == 0 && len(v.RecentlyFaile
 // Notify does not wait for a member that has been silent for long, and sends it only as many writes
 // as maxNotifying at a time. Such a member gets the log of the writes if it comes back.
 func (p *Failed) Notify(ctx context.Context, send func(context.Context) error) {
-	if p.timeouts.Load() >= maxTimeouts {
+	if p.unanswered.Load() >= maxUnanswered {
 		notify := func() {
 			defer p.notifying.Add(-1)
 			p.notify(send)
@@ -81,10 +80,11 @@ func (p *Failed) Notify(ctx context.Context, send func(context.Context) error) {
 func (p *Failed) notify(send func(context.Context) error) {
 	ctx, cancel := context.WithTimeout(p.set.cfg.Context, NotifyTimeout)
 	defer cancel()
-	if errors.Is(send(ctx), context.DeadlineExceeded) {
-		p.timeouts.Add(1)
+	replies := p.breaker.replies.Load()
+	if send(ctx) != nil && p.breaker.replies.Load() == replies {
+		p.unanswered.Add(1)
 	} else {
-		p.timeouts.Store(0)
+		p.unanswered.Store(0)
 	}
 }
 
