@@ -19,6 +19,10 @@ const (
 	// maxLogBytes bounds the logs in one answer.
 	maxLogBytes = 32 << 20
 
+	// Answers above smallAnswerBytes are decoded one at a time. A decoded log takes five times its
+	// size, and all members send theirs at once.
+	smallAnswerBytes = 64 << 10
+
 	// askTerms bounds the time for one answer. It is long, because a large log needs time, and a
 	// question that is repeated costs a slow member more than one that is waited for.
 	askTerms = 10
@@ -31,16 +35,24 @@ func (n *Node) ask(q question) {
 			q.message.Groups = append(q.message.Groups, g.hash)
 		}
 	}
-	a, err := n.exchange(q)
+	answer, err := n.exchange(q)
+	if len(answer) > smallAnswerBytes {
+		n.change(func(s *state, _ time.Time) { s.reading(q) })
+		n.decoding <- struct{}{}
+		defer func() { <-n.decoding }()
+	}
+	var a *pb.Message
+	if err == nil {
+		a, err = parse(answer)
+	}
 	if err != nil {
 		n.update(func(s *state, now time.Time) { s.failed(q, err, now) })
 		return
 	}
-	a.Logs = append(a.Logs, a.EarlierLogs...)
 	complete := true
-	if len(a.Logs) > 0 {
+	if logs := append(a.Logs, a.EarlierLogs...); len(logs) > 0 {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
-		complete = n.learn(a.Logs, q.message.WasAlone)
+		complete = n.learn(logs, q.message.WasAlone)
 	}
 	n.update(func(s *state, now time.Time) {
 		if s.answered(q, a, now); !complete {
@@ -49,15 +61,11 @@ func (n *Node) ask(q question) {
 	})
 }
 
-func (n *Node) exchange(q question) (*pb.Message, error) {
+func (n *Node) exchange(q question) (answer []byte, err error) {
 	ctx, cancel := context.WithTimeout(n.cfg.Context, askTerms*n.cfg.Timing.Term)
 	defer cancel()
 	question, _ := proto.Marshal(q.message) // cannot fail: a Message has no strings
-	answer, err := q.to.Ask(ctx, question)
-	if err != nil {
-		return nil, err
-	}
-	return parse(answer)
+	return q.to.Ask(ctx, question)
 }
 
 func parse(b []byte) (*pb.Message, error) {

@@ -48,6 +48,8 @@ type Node struct {
 	groups  sync.Map      // the hash of the name to *Group
 	wake    chan struct{} // holds an element if a question may be due
 
+	decoding chan struct{} // holds an element while a large answer is decoded and applied
+
 	// These show the state to callers that must take no lock. They change while mu is held.
 	floor    atomic.Uint64 // values with a lower version are hidden
 	behind   atomic.Bool
@@ -66,6 +68,7 @@ type Node struct {
 // Init prepares a Node that knows no other member.
 func (n *Node) Init(cfg Config) {
 	n.cfg, n.started, n.wake = cfg, cfg.Clock.Now(), make(chan struct{}, 1)
+	n.decoding = make(chan struct{}, 1)
 	n.state = newState(cfg.Timing, (*localOf)(n), n.now())
 }
 
