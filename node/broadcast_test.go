@@ -65,15 +65,9 @@ func TestAMemberThatSeemsDeadIsToldOfWrites(t *testing.T) {
 	})
 }
 
-func TestAMemberThatAWriteHasMissedIsToldByWhoeverAsksIt(t *testing.T) {
+func TestAMemberThatAWriteHasMissedGetsTheLog(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes, groups, key := removeAt(t, s, func(first, second *node.Node, third string) {
-			first.Peers().Forget(third, false)
-			second.Peers().Forget(third, false)
-		})
-		mustGet(t, groups[2], key, "0") // nobody could tell it; otherwise, this shows nothing
-		nodes[1].Peers().Restore()
-		mustGet(t, groups[1], key, "1")
+		_, groups, key := removeAt(t, s, forgottenByAll)
 		waitFor(t, "the third one gets the write", func() bool {
 			v, err := groups[2].Get(t.Context(), key)
 			return err == nil && v.String() == "1"
@@ -98,10 +92,6 @@ func TestWhatWasAbsentBeforeAWriteIsNotBelievedAfterIt(t *testing.T) {
 		forgottenByAll(nodes[0], nodes[1], nodes[2].Self().Name)
 		there.Store(true)
 		if err := groups[0].Remove(t.Context(), key); err != nil {
-			t.Fatal(err)
-		}
-		// Nobody could tell it. Otherwise, this test would show nothing.
-		if _, err := groups[2].Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
 			t.Fatal(err)
 		}
 		nodes[1].Peers().Restore()

@@ -69,7 +69,7 @@ func (g *Group) peekAt(ctx context.Context, hash uint64, key string, holders []*
 // date.
 func (g *Group) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (flight.Answer, bool) {
 	// A member that has just come back does not know yet which of its values are old.
-	if v := g.members.View(); !v.Static && v.Find(p.Name) != nil && g.node.tenure.IsLeftOut(tenure.ID(p.ID)) {
+	if v := g.members.View(); !v.Static && v.IsOnRing(p) && g.node.tenure.IsLeftOut(tenure.ID(p.ID)) {
 		return flight.Answer{}, false
 	}
 	resp, err := g.askHeld(ctx, key, p)

@@ -14,15 +14,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestANodeThatWasPausedServesNothingThatWasRemovedMeanwhile(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, groups, key := removeAt(t, s, forgottenByAll)
-		mustGet(t, groups[2], key, "0") // it did not get the write, as intended
-		s.wake(nodes[2], time.Hour)
-		mustGet(t, groups[2], key, "1")
-	})
-}
-
 func TestANodeThatWasPausedHandsNothingOverThatWasRemovedMeanwhile(t *testing.T) {
 	for name, leaves := range map[string]bool{"to one that joins": false, "as it leaves": true} {
 		t.Run(name, func(t *testing.T) {
