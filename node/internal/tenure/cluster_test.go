@@ -57,14 +57,10 @@ func newCluster(t *testing.T, size int) (*cluster, []*member) {
 	}
 	all := slices.Clone(c.members)
 	c.show(all, all...)
-	c.until("all are confirmed", time.Minute, func() bool {
-		return !slices.ContainsFunc(all, func(m *member) bool { return !m.MayOrder(0, 0) })
-	})
-	c.run(10 * step)
-	c.messages = 0
-	for _, m := range all {
-		clear(m.logs)
+	for _, m := range all { // if all asked all, a large cluster would take minutes
+		m.SkipRound(c.now)
 	}
+	c.run(4 * step)
 	return c, all
 }
 

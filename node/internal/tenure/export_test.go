@@ -54,6 +54,15 @@ func (s *State) Doubts() bool                     { return !s.s.doubt.since.IsZe
 func (s *State) Loss() loss                       { return s.s.doubt.loss }
 func (s *State) Members() int                     { return len(s.s.members) }
 
+// SkipRound ends a round as if all members had confirmed.
+func (s *State) SkipRound(now time.Time) {
+	for _, m := range s.s.members {
+		m.noteAlive(now)
+		s.s.judge(m, pb.Verdict_CONFIRMS)
+	}
+	s.s.advance(now)
+}
+
 // Write begins a write.
 func (s *State) Write() (end func()) {
 	epoch := s.s.running.begin()

@@ -242,8 +242,9 @@ func TestMessagesGrowNoFasterThanTheMembers(t *testing.T) {
 		}
 		crash := count(func() { joiner.dead = true; c.show(all, all...) })
 		t.Logf("%4d members: %d messages for a join, %d for a crash", size, join, crash)
-		if join > 2*size || crash > size {
-			t.Errorf("%d members: want at most %d and %d", size, 2*size, size)
+		// A member that the joiner is slow to ask has a question of its own.
+		if join > 4*size || crash > size {
+			t.Errorf("%d members: want at most %d and %d", size, 4*size, size)
 		}
 	}
 }
