@@ -89,17 +89,5 @@ func (s *Set) Restore() {
 	s.setViewLocked(s.View().Me.Name, s.members)
 }
 
-// ExpireFailed makes the node believe that its failed members failed long ago. For tests.
-func (s *Set) ExpireFailed() {
-	s.mu.Lock()
-	defer s.unlock()
-	v := *s.View()
-	v.failed = nil
-	for _, p := range s.View().failed {
-		v.failed = append(v.failed, &Failed{Peer: p.Peer, until: time.Now().Add(-time.Second), expiry: p.expiry})
-	}
-	s.view.Store(&v)
-}
-
 // Asks reports whether requests are sent to a peer, and whether it may be paused. For tests.
 func (p *Peer) Asks() (asks, suspects bool) { return !p.breaker.open.Load(), p.checking[isSlow].Load() }
