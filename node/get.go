@@ -208,7 +208,7 @@ func (g *Group) load(hash uint64, key string, kind lru.Kind, holders []*peers.Pe
 // meanwhile. What peers held before the write is rejected then, but the key is not absent.
 func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
 	for crossed := 0; crossed < maxCrossed; {
-		g.awaitLogs(ctx, key, g.logPatience())
+		g.awaitLogs(ctx, key, g.logPatience(hash))
 		v, minVersion := g.members.View(), g.flights.MinVersion(hash, key)
 		if a, ok := g.lookup(key); ok && a.From != flight.FromStale {
 			return flight.Outcome{Answer: a}, true
@@ -239,12 +239,16 @@ func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind
 }
 
 // logPatience returns how long a load waits for the logs of other members. With an origin, it keeps
-// half of its time for the Loader.
-func (g *Group) logPatience() time.Duration {
-	if g.cfg.Load == nil {
+// time for the Loader. A load in place of the owner has none to spare: its caller has waited for
+// the owner already.
+func (g *Group) logPatience(hash uint64) time.Duration {
+	switch {
+	case g.cfg.Load == nil:
 		return maxLife
+	case g.members.View().Owns(hash):
+		return g.cfg.LoadTimeout / 3
 	}
-	return g.cfg.LoadTimeout / 2
+	return 0
 }
 
 // askOrigin gets a key from the Loader.

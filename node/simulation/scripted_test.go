@@ -165,6 +165,17 @@ func TestAPausedMemberDelaysTheWritesOfOtherKeysOnlyAtFirst(t *testing.T) {
 	})
 }
 
+// The member hides its copy of the key, and neither the owner nor its log comes.
+func TestAGetAfterAPauseKeepsTimeForTheOrigin(t *testing.T) {
+	play(t, 2, node.GroupConfig{Replicas: 2, LoadTimeout: 2 * time.Second}, func(s *script) {
+		s.pause(s.members[0], pause{lasts: 3 * time.Second})
+		s.pause(s.members[1], pause{lasts: long})
+		key := s.ownedBy(1)[0]
+		time.Sleep(3*time.Second + time.Millisecond)
+		s.want(0, "loaded", []string{key}, "1")
+	})
+}
+
 func TestAPauseOfAllCostsNoLoad(t *testing.T) {
 	play(t, 5, node.GroupConfig{}, func(s *script) {
 		for i, m := range s.members {

@@ -32,6 +32,7 @@ const mostSeconds = 170
 var failedOnce = map[string][]uint64{
 	"no value older than a confirmed write": {4408, 1798272503039, 7413},
 	"a value is found until it expires":     {9600289, 5008},
+	"no Get fails while the origin is up":   {1798284020018},
 }
 
 // TestHistories runs random histories of clusters and checks each answer against the promises.
