@@ -229,6 +229,10 @@ func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind
 				return flight.Outcome{Answer: a}, true
 			}
 		}
+		// A peer may have handed the key over to this node, and dropped it, before it was asked.
+		if a, ok := g.lookup(key); ok && a.From != flight.FromStale {
+			return flight.Outcome{Answer: a}, true
+		}
 		// A member that was told of a write cannot tell whether that was a Set or a Remove.
 		if g.flights.MinVersion(hash, key) == minVersion {
 			break

@@ -159,6 +159,22 @@ func TestWithoutAnOriginWhatALeavingMemberHoldsIsFound(t *testing.T) {
 	})
 }
 
+func TestWithoutAnOriginWhatIsHandedOverDuringAPeekIsFound(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, slow := s.fixedPeers(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key, version := ownedBy(nodes[0], "scores", 1)[0], nodes[1].Clock().NowWrite()
+		owner := nodes[0].Self().HTTPAddr
+		s.send(owner, transport.Request{Op: transport.Remove, Key: key, Version: version}) // it is told of the Set
+		slow.stop()
+		time.AfterFunc(100*time.Millisecond, func() {
+			s.send(owner, transport.Request{Op: transport.Set, Key: key, Version: version})
+			slow.resume()
+		})
+		mustGet(t, groups[0], key, "sent")
+	})
+}
+
 // A peer that has just answered again may still count as one that does not.
 func TestWithoutAnOriginAPeerIsAskedThoughItDidNotAnswerLately(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
