@@ -38,6 +38,7 @@ const (
 
 // retry says when a member is asked next.
 type retry struct {
+	asked   bool // the first question needs no budget, so that a join is quick at any size
 	asking  bool // a question is open
 	reading bool // its answer has come, and the log in it is being applied
 	failed  bool // the last question got no answer
@@ -63,10 +64,10 @@ func (s *state) questions(now time.Time) (due []question, next time.Time) {
 				if next.IsZero() || m.retry.due.Before(next) {
 					next = m.retry.due
 				}
-			case s.asking == maxAsking || !s.budget.AllowN(now, 1):
+			case s.asking == maxAsking || m.retry.asked && !s.budget.AllowN(now, 1):
 				return due, time.Time{}
 			default:
-				s.asking, m.retry.asking = s.asking+1, true
+				s.asking, m.retry.asking, m.retry.asked = s.asking+1, true, true
 				due = append(due, question{m.Member, s.questionFor(m, now), now})
 			}
 		}
