@@ -29,7 +29,7 @@
 //
 // A member that does not answer in that round may have taken over, and taken its log away. That
 // does not matter if a witness answers, which is a member that was told of all writes meanwhile.
-// Otherwise the asker doubts what it holds, and hides it. It drops it if the log is gone for good.
+// Otherwise the asker doubts what it holds, and hides it. It drops it if the log will never come.
 //
 // # Files
 //
