@@ -1,11 +1,13 @@
 package node
 
 import (
+	"errors"
 	"sync/atomic"
 	"time"
 	"unsafe"
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/order"
 )
 
 // groupCounts has a group's counters. Each event is counted in one place. The methods may be called
@@ -16,6 +18,8 @@ type groupCounts struct {
 	served            stripes                      // Gets answered to peers
 	loads, loadErrors atomic.Uint64
 	loadSeconds       histogram
+	writeErrors       atomic.Uint64
+	writeSeconds      histogram
 }
 
 // misses counts n Gets that the store did not answer, and that took the same time. It returns the
@@ -39,6 +43,14 @@ func (c *groupCounts) load(took time.Duration, failed bool) {
 		c.loadErrors.Add(1)
 	}
 	c.loadSeconds.observe(took, 1)
+}
+
+// write counts a write that has ended with err.
+func (c *groupCounts) write(took time.Duration, err error) {
+	if _, unknown := errors.AsType[*order.UnreachableError](err); unknown {
+		c.writeErrors.Add(1)
+	}
+	c.writeSeconds.observe(took, 1)
 }
 
 // stripes is a counter that many cores can add to at once. It has several cells, and goroutines on

@@ -20,6 +20,12 @@ type Stats struct {
 	// can hold it.
 	RingHash uint64
 
+	// Broadcasts is true if this node tells all members of each write, and lends no copies.
+	// BroadcastsFor names the members of earlier releases that are the reason. It is empty if the
+	// members are set by hand, and for 30 s after the last such member has gone.
+	Broadcasts    bool
+	BroadcastsFor []string
+
 	// GossipRefused counts the gossip that this node refused.
 	GossipRefused GossipRefused
 
@@ -50,6 +56,14 @@ type GroupStats struct {
 	// failed. A key that the origin does not have is no failure.
 	OriginLoads, OriginErrors uint64
 
+	// Writes is the number of Sets, Updates and removals that were called on this node, one for each
+	// key or prefix. WriteErrors is how many of them have an unknown outcome.
+	Writes, WriteErrors uint64
+
+	// Revocations is the number of copies that this node has revoked, as the owner of their keys.
+	// LeaseWaits is how often it has waited for the end of a lease, because a member did not answer.
+	Revocations, LeaseWaits uint64
+
 	// PeerRequests has the requests to peers that are members now, by peer and outcome.
 	PeerRequests []PeerRequests
 
@@ -67,6 +81,9 @@ type GroupStats struct {
 
 	// OriginLoadSeconds has the durations of the Loader's calls.
 	OriginLoadSeconds Histogram
+
+	// WriteSeconds has the durations of the Writes.
+	WriteSeconds Histogram
 }
 
 // GossipRefused counts the gossip that a node has refused since it started. It is zero on a node
@@ -170,7 +187,10 @@ func (g *Group) Stats() GroupStats {
 		MaxBytes:          g.cfg.MaxBytes,
 		GetSeconds:        make(map[Source]Histogram, len(sources)),
 		OriginLoadSeconds: c.loadSeconds.snapshot(),
+		WriteErrors:       c.writeErrors.Load(),
+		WriteSeconds:      c.writeSeconds.snapshot(),
 	}
+	s.Writes = s.WriteSeconds.Count
 	for _, r := range g.node.peers.View().Requests(g.name) {
 		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))
 	}

@@ -59,7 +59,10 @@ func (g *Group) write(ctx context.Context, key string, c *transport.Change, pati
 	if err := g.closed(); err != nil {
 		return order.Item{}, err
 	}
-	return g.order.Write(cmp.Or(ctx, context.Background()), key, c, patience)
+	started := time.Now()
+	item, err := g.order.Write(cmp.Or(ctx, context.Background()), key, c, patience)
+	g.counts.write(time.Since(started), err)
+	return item, err
 }
 
 // writeError turns an error of packages order and broadcast into one of this package.
@@ -100,12 +103,14 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 	}
 	// A member that joins later holds no write back. It must not become an owner before the removal
 	// is over.
-	end := g.node.tenure.Begin()
-	return g.writeError(g.broadcast.RemoveAll(ctx, prefix, func(version uint64) {
+	started, end := time.Now(), g.node.tenure.Begin()
+	err := g.broadcast.RemoveAll(ctx, prefix, func(version uint64) {
 		if end(); prefix == "" {
 			g.node.spreadPurge(g.name, version)
 		}
-	}))
+	})
+	g.counts.write(time.Since(started), err)
+	return g.writeError(err)
 }
 
 // Purge makes every member forget every key of the group, like RemovePrefix for all keys.
