@@ -132,6 +132,10 @@ type gossipLog struct {
 	suspected atomic.Pointer[time.Time]
 }
 
+// Lags reports whether this member's timers, or the answers of others, are so late that members may
+// be taken for dead just for that reason. Work that can wait should wait then.
+func (c *Cluster) Lags() bool { return c.lag.IsHigh() }
+
 // Suspected returns when this member last heard that another one suspected it, or took it for dead.
 // It is zero if that has never happened.
 func (c *Cluster) Suspected() time.Time {

@@ -183,6 +183,7 @@ func (n *Node) initPeers() {
 		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log,
 		Connect:    n.newClient,
 		Patience:   func() time.Duration { return n.cluster.Patience() },
+		Lags:       n.lags,
 		OnChange:   n.onViewChange,
 		OnReach:    n.onReachChange,
 		OnUp:       n.handoff.PeerAnswers,

@@ -31,7 +31,7 @@ func (n *Node) initTenure() {
 	lan, p := membership.LAN(), n.cfg.GossipProfile
 	patience := time.Duration(cmp.Or(p.SuspicionMult, lan.SuspicionMult)) * cmp.Or(p.ProbeInterval, lan.ProbeInterval)
 	cfg := tenure.Config{
-		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log, OnCurrent: n.handoff.PeerAnswers,
+		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log, Lags: n.lags, OnCurrent: n.handoff.PeerAnswers,
 		Timing:  tenure.Timing{Pause: patience, Term: max(patience, shortestTerm)},
 		Running: n.cfg.machine.Running, Stood: n.cfg.machine.Stood,
 	}
@@ -40,6 +40,9 @@ func (n *Node) initTenure() {
 	}
 	n.tenure.Init(cfg)
 }
+
+// lags reports whether this node or the others are short of processor time, as gossip measures it.
+func (n *Node) lags() bool { return n.process.Load() != 0 && n.cluster.Lags() }
 
 // tenureView returns a view as package tenure needs it.
 func (n *Node) tenureView(v *peers.View) tenure.View {

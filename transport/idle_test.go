@@ -46,7 +46,7 @@ func TestAnIdleConnectionIsClosed(t *testing.T) {
 		rare []bool // of each request
 		idle time.Duration
 	}{
-		"rare requests":   {[]bool{true, true}, 5 * time.Second},
+		"rare requests":   {[]bool{true, true}, time.Second},
 		"one regular one": {[]bool{true, false, true}, 5 * time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -56,7 +56,7 @@ func TestAnIdleConnectionIsClosed(t *testing.T) {
 					for _, rare := range test.rare {
 						must(t, c, transport.Request{Group: "g", Key: "k", Rare: rare})
 					}
-					time.Sleep(test.idle - time.Second)
+					time.Sleep(test.idle - time.Second/2)
 					before := conns.open()
 					time.Sleep(2 * time.Second)
 					if after := conns.open(); before != 1 || after != 0 {
@@ -87,7 +87,7 @@ func TestARequestThatMeetsTheEndOfAnIdleConnectionArrivesOnce(t *testing.T) {
 		conns := tallyConns(c, l)
 		for i := range requests {
 			must(t, c, transport.Request{Op: transport.Remove, Group: "g", Key: "k", Rare: true, Once: true})
-			time.Sleep(5*time.Second + time.Duration(i%3)*250*time.Millisecond)
+			time.Sleep(time.Second + time.Duration(i%3)*250*time.Millisecond)
 		}
 		if _, n := h.last(); n != requests || conns.opened.Load() < requests/3 {
 			t.Errorf("%d of %d requests have arrived, over %d connections", n, requests, conns.opened.Load())

@@ -90,15 +90,19 @@ func (s *Set) Lost() []Lost {
 
 // explainLocked finds out why a member has failed, once mu is unlocked. The failure detector only
 // knows that the member is silent. Another request tells a dead process from a dead machine.
+//
+// A cluster that lags takes many live members for dead, and these requests would add to its load.
 func (s *Set) explainLocked(p *Failed) {
-	if s.static {
+	if s.static || s.cfg.Lags() {
 		return
 	}
 	s.deferred = append(s.deferred, func() {
 		s.cfg.Go(func() {
 			ctx, cancel := context.WithTimeout(s.cfg.Context, NotifyTimeout)
 			defer cancel()
-			_, err := p.client.Do(ctx, *HeldRequest("", p.Name, 0))
+			r := HeldRequest("", p.Name, 0)
+			r.Rare = true
+			_, err := p.client.Do(ctx, *r)
 			s.noteReason(p, err)
 		})
 	})

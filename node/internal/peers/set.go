@@ -33,6 +33,9 @@ type Config struct {
 	// Patience is how long a member is silent, at least, before it counts as failed.
 	Patience func() time.Duration
 
+	// Lags reports whether this node or the others are short of processor time.
+	Lags func() bool
+
 	// The Set is locked while these are called, so they must not call it, nor block.
 	OnChange func(v *View, ring bool) // the view has changed; ring says whether the ring has
 	OnReach  func(offRing bool)       // View.OffRing has changed

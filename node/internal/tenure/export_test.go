@@ -10,8 +10,8 @@ import (
 type State struct {
 	s *state
 
-	Holds, Wrote bool
-	SuspectedAt  time.Time
+	Holds, Wrote, Lags bool
+	SuspectedAt        time.Time
 }
 
 // Question is a question with its receiver.
@@ -40,6 +40,7 @@ func NewState(timing Timing, now time.Time) *State {
 
 func (s *State) holdsValues() bool    { return s.Holds }
 func (s *State) hasWritten() bool     { return s.Wrote }
+func (s *State) lags() bool           { return s.Lags }
 func (s *State) suspected() time.Time { return s.SuspectedAt }
 
 func (s *State) SetView(v View, now time.Time) { s.s.setView(v, now) }

@@ -32,6 +32,9 @@ type Config struct {
 	// the member does not gossip. Then no write succeeds without it, and pauses do not matter.
 	Suspected func() time.Time
 
+	// Lags reports whether the member or the others are short of processor time.
+	Lags func() bool
+
 	// OnCurrent is called when the member may serve what it has hidden. It must not block.
 	OnCurrent func()
 
@@ -353,6 +356,8 @@ func (l *localOf) holdsValues() bool {
 func (l *localOf) hasWritten() bool {
 	return l.anyGroup(func(g *Group) bool { return !g.log.isEmpty() })
 }
+
+func (l *localOf) lags() bool { return l.cfg.Lags() }
 
 func (l *localOf) suspected() time.Time { return (*Node)(l).clockAt(l.cfg.Suspected()) }
 

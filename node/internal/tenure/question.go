@@ -26,6 +26,10 @@ const (
 	questionsPerSecond = 50
 	spareQuestions     = 512 // and two for each member
 
+	// maxAskingLate replaces maxAsking while the member lags. Most questions open a connection. If
+	// all members of a large cluster did that at once after a pause, the work would pause them again.
+	maxAskingLate = 2
+
 	// The pause after a question doubles from firstPause. It is a quarter of a term at most while
 	// keys wait for the answer, and idleTerms otherwise.
 	firstPause = 4 * time.Millisecond
@@ -56,6 +60,10 @@ type question struct {
 // questions returns the questions that are due, and when the next one will be. That is zero if
 // there is none. For each question, the caller must call answered or failed.
 func (s *state) questions(now time.Time) (due []question, next time.Time) {
+	most := maxAsking
+	if s.local.lags() {
+		most = maxAskingLate
+	}
 	for _, awaited := range []bool{true, false} { // keys wait for the first kind
 		for _, m := range s.members {
 			switch {
@@ -64,7 +72,7 @@ func (s *state) questions(now time.Time) (due []question, next time.Time) {
 				if next.IsZero() || m.retry.due.Before(next) {
 					next = m.retry.due
 				}
-			case s.asking == maxAsking || m.retry.asked && !s.budget.AllowN(now, 1):
+			case s.asking >= most || m.retry.asked && !s.budget.AllowN(now, 1):
 				return due, time.Time{}
 			default:
 				s.asking, m.retry.asking, m.retry.asked = s.asking+1, true, true

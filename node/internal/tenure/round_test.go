@@ -219,6 +219,18 @@ func TestAMemberThatIsPausedAgainAndAgainKeepsItsBudget(t *testing.T) {
 	}
 }
 
+func TestAMemberThatLagsAsksFewAtATime(t *testing.T) {
+	c, m := newCluster(t, 40)
+	m[0].Lags = true
+	c.wake(m[0], c.now.Add(-term))
+	c.until("it has all logs", 5*term, func() bool {
+		if len(c.under) > 2 {
+			t.Fatalf("%d questions are open", len(c.under))
+		}
+		return !m[0].IsBehind()
+	})
+}
+
 var sizes = flag.String("sizes", "10,100", "numbers of members for TestMessagesGrowNoFasterThanTheMembers, with commas")
 
 // TestMessagesGrowNoFasterThanTheMembers prints the questions and answers of all members together.

@@ -49,6 +49,7 @@ type state struct {
 type local interface {
 	holdsValues() bool
 	hasWritten() bool
+	lags() bool           // its timers or the answers of others are very late
 	suspected() time.Time // when gossip last told that another member suspects this one
 }
 

@@ -21,7 +21,7 @@ const pingIdle = 30 * time.Second
 // a large cluster would otherwise keep one with each other member.
 const (
 	maxIdle     = 5 * time.Minute
-	maxRareIdle = 5 * time.Second
+	maxRareIdle = time.Second
 )
 
 // fewCalls is up to how many calls in flight each request is written at once. If so few shared one

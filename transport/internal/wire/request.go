@@ -69,8 +69,8 @@ type Request struct {
 	Once bool
 
 	// Rare says that no further request to the member is expected soon. A connection that has
-	// carried only such requests is closed after five idle seconds, instead of five minutes. Rare
-	// is not sent.
+	// carried only such requests is closed after one idle second, instead of five minutes. Rare is
+	// not sent.
 	Rare bool
 
 	// Peer says that the sender is a member. The receiver then answers the request itself. It
