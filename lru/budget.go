@@ -20,6 +20,7 @@ func (c *Cache) bytes() int64 {
 		return c.payload.Load()
 	}
 	n := c.index.bytes.Load() + int64(c.index.bankCount)*bankCost + c.ghostBytes.Load() + c.simulations.Cost()
+	n += c.outsideBytes.Load()
 	for queue := range c.queues {
 		n += c.queues[queue].bytes.Load()
 	}
@@ -59,7 +60,7 @@ func (sh *shard) allocateLocked(into *log, size int, extra, now int64) (ch *chun
 	}
 	fresh, reserved := sh.reserveLocked(into, size, extra)
 	var hotBytes int64 // needed within the share of hot copies
-	if fresh != nil && into == &sh.logs[hotQueue] {
+	if fresh != nil && into == &sh.logs[hotQueue] && !sh.cache.hotFillsFree {
 		hotBytes = fresh.cost() + EntryOverhead
 	}
 	sh.enforceBudgetLocked(hotBytes, now)
@@ -134,7 +135,9 @@ func (sh *shard) enforceBudgetLocked(hotBytes, now int64) {
 // A store may exceed these limits, because it unlocks its shard while it evicts. Other stores may
 // then use space that it had found but not reserved.
 func (c *Cache) enforceLimits(now int64) {
-	c.enforceHotShare(0, now)
+	if !c.hotFillsFree {
+		c.enforceHotShare(0, now)
+	}
 	c.enforceBudget(now)
 }
 
@@ -198,6 +201,9 @@ func (c *Cache) evict(now int64, selective bool) int64 {
 	order := [...]int{demotedQueue, mainQueue, smallQueue, hotQueue, protectedQueue}
 	if smallBytes > minSmallBytes {
 		order = [...]int{demotedQueue, smallQueue, mainQueue, hotQueue, protectedQueue}
+	}
+	if c.hotFillsFree && !c.withinHotShare(0) {
+		order[1], order[2], order[3] = hotQueue, order[1], order[2]
 	}
 	for _, queue := range order {
 		if emptied := c.evictOldest(queue, now, selective); emptied > 0 {

@@ -64,7 +64,10 @@ func (c *Cache) read(hash uint64, key string, e *Entry, now int64) bool {
 	if start.flags()&(flagAbsent|flagLongExpiry|flagLongVersion) != 0 {
 		return c.readRecord(hash, word, s, recordRef{ch, ch.headerAt(s.off())}, e)
 	}
-	e.TTL, e.Kind, e.Absent, e.Version, e.Mark = 0, start.kind(), false, 0, 0
+	e.TTL, e.Kind, e.Absent, e.Version, e.Mark, e.Tag = 0, start.kind(), false, 0, 0, 0
+	if start.kind() == Hot {
+		e.Tag = ch.userTagAt(s.off(), start.flags())
+	}
 	e.Value = ch.bytes(at+uint32(len(key)), start.valueLength())
 	if start.flags()&flagVersion != 0 {
 		e.Version = c.versionBase + ch.shortVersion(at)
@@ -151,7 +154,7 @@ func (c *Cache) decode(e *Entry, r recordRef) bool {
 			return false
 		}
 	}
-	e.Kind, e.Absent, e.Mark = r.kind(), r.flags&flagAbsent != 0, r.mark()
+	e.Kind, e.Absent, e.Mark, e.Tag = r.kind(), r.flags&flagAbsent != 0, r.mark(), r.userTag()
 	e.Value = nil
 	if !e.Absent {
 		e.Value = r.valueBytes()

@@ -1,6 +1,7 @@
 package lru
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"sync/atomic"
@@ -24,6 +25,7 @@ type Cache struct {
 	maxHotBytes int64 // the share of maxBytes for hot copies
 
 	ignoreOverhead bool
+	hotFillsFree   bool
 
 	maxEntryBytes [2]int64 // the most that key and value may take, for each Kind
 
@@ -36,6 +38,7 @@ type Cache struct {
 	queues       [queueCount]queue
 	hotEntries   atomic.Int64
 	ghostBytes   atomic.Int64 // of all shards
+	outsideBytes atomic.Int64 // the sum of all calls of Reserve
 	payload      atomic.Int64 // bytes of keys and values; counted only with ignoreOverhead
 	reservations reservations
 }
@@ -53,11 +56,14 @@ func New(config Config) (*Cache, error) {
 		evictAbove:     config.MaxBytes - config.MaxBytes/heapDivisor,
 		maxHotBytes:    portion(config.MaxBytes, config.HotShare),
 		ignoreOverhead: config.IgnoreOverhead,
+		hotFillsFree:   config.HotFillsFree,
 		shards:         make([]*shard, shardsFor(config.MaxBytes)),
 	}
 	maxOwned := portion(config.MaxBytes, MaxEntryShare)
-	for kind, limit := range [...]int64{Owned: maxOwned, Hot: min(maxOwned, c.maxHotBytes)} {
-		c.maxEntryBytes[kind] = min(limit-chunkOverhead-maxHeader, maxRecord)
+	c.maxEntryBytes[Owned] = min(maxOwned-chunkOverhead-maxHeader, maxRecord)
+	c.maxEntryBytes[Hot] = c.maxEntryBytes[Owned]
+	if !c.hotFillsFree {
+		c.maxEntryBytes[Hot] = min(min(maxOwned, c.maxHotBytes)-chunkOverhead-maxHeader-tagLength, maxRecord)
 	}
 	if c.ignoreOverhead {
 		c.maxEntryBytes[Owned] = min(config.MaxBytes, maxRecord)
@@ -68,7 +74,9 @@ func New(config Config) (*Cache, error) {
 	for queue := range c.queues {
 		c.queues[queue].chunkBytes = chunkBytes(config.MaxBytes, len(c.shards))
 	}
-	c.queues[hotQueue].chunkBytes = chunkBytes(c.maxHotBytes, len(c.shards))
+	if !c.hotFillsFree {
+		c.queues[hotQueue].chunkBytes = chunkBytes(c.maxHotBytes, len(c.shards))
+	}
 	for i := range c.shards {
 		c.shards[i] = newShard(c, i)
 	}
@@ -181,6 +189,22 @@ func (c *Cache) Purge() {
 	c.simulations.Clear()
 }
 
+// Reserve counts bytes towards MaxBytes that the user keeps outside the cache, and evicts to make
+// room for them. A negative number gives bytes back. Purge does not. With Config.IgnoreOverhead,
+// Reserve does nothing.
+//
+// Reserve never refuses, so the user must keep the sum well below MaxBytes. It calls no code of the
+// user, who may therefore hold any lock.
+func (c *Cache) Reserve(bytes int64) {
+	if c.ignoreOverhead {
+		return
+	}
+	c.outsideBytes.Add(bytes)
+	if bytes > 0 && !c.withinBudget() {
+		c.enforceBudget(c.now())
+	}
+}
+
 // MaxBytes returns the budget in bytes.
 func (c *Cache) MaxBytes() int64 { return c.maxBytes }
 
@@ -200,7 +224,7 @@ const (
 	MaxEntryShare = 1.0 / 2
 
 	// EntryOverhead is how many bytes an entry takes in addition to its record, for its slot in the
-	// index and its ghosts. The record consists of a header of 3 to 25 bytes, the key and the
+	// index and its ghosts. The record consists of a header of 3 to 41 bytes, the key and the
 	// value.
 	EntryOverhead = 18
 )
@@ -217,6 +241,11 @@ type Config struct {
 	// An owned entry evicts hot copies only if no unprotected owned entry is left. If zero,
 	// DefaultHotShare.
 	HotShare float64
+
+	// HotFillsFree lets hot copies take all memory that owned entries do not need, and be as large
+	// as owned entries. If memory is short, copies are evicted first. Only the most useful ones
+	// stay, within HotShare. It cannot be combined with IgnoreOverhead.
+	HotFillsFree bool
 
 	// IgnoreOverhead counts only keys and values against MaxBytes, as golang/groupcache does. So do
 	// Stats and Bytes. The cache then takes more memory than MaxBytes. An owned entry may take the
@@ -242,6 +271,9 @@ func (c Config) validate() error {
 	}
 	if c.MaxBytes < least {
 		return fmt.Errorf("lru: MaxBytes is %d, and must be at least %d", c.MaxBytes, least)
+	}
+	if c.HotFillsFree && c.IgnoreOverhead {
+		return errors.New("lru: HotFillsFree cannot be combined with IgnoreOverhead")
 	}
 	if !(c.HotShare > 0 && c.HotShare <= 1) { // this form also refuses NaN
 		return fmt.Errorf("lru: HotShare is %v, and must be above 0 and at most 1", c.HotShare)
@@ -291,4 +323,8 @@ type Entry struct {
 
 	// Mark is for the user of the cache, too. It takes memory only if it is not 0.
 	Mark uint64
+
+	// Tag is for the user of the cache, too. Only a hot copy stores it, and always takes 8 bytes
+	// for it. The Tag of an owned entry is read as 0.
+	Tag uint64
 }

@@ -13,6 +13,7 @@ import (
 //
 //   - one byte of flags,
 //   - the length of the key and the length of the value, each in one byte or in four,
+//   - the tag in eight bytes, if the entry is a hot copy,
 //   - the mark in eight bytes, if there is one,
 //   - the time of expiry and the version, if there are any, each in seven bytes or in eight. A
 //     record with a mark always has a time of expiry, which is 0 if it never expires.
@@ -36,7 +37,8 @@ const anyExpiry = flagExpires | flagLongExpiry
 
 const (
 	shortLength = math.MaxUint8
-	maxHeader   = 1 + 4 + 4 + 8 + 8 + 8
+	maxHeader   = 1 + 4 + 4 + 8 + 8 + 8 // of an owned entry
+	tagLength   = 8
 	// Readers load the first 8 bytes of a record at once. If a record were shorter, they would also
 	// read bytes that another goroutine may be writing.
 	minRecord    = 8
@@ -154,6 +156,19 @@ func (s recordRef) mark() uint64 {
 	return s.chunk.load(s.expiryEnd() - 16)
 }
 
+// userTag returns the entry's Tag.
+func (s recordRef) userTag() uint64 {
+	if s.kind() != Hot {
+		return 0
+	}
+	return s.chunk.userTagAt(s.key-uint32(headerLengths[s.flags]), s.flags)
+}
+
+// userTagAt returns the Tag of the hot copy that begins at an offset and has these flags.
+func (ch *chunk) userTagAt(off uint32, flags byte) uint64 {
+	return ch.load(off + uint32(headerLengths[flags&(flagLongKey|flagLongValue)]))
+}
+
 // expiryEnd returns the offset behind the time of expiry.
 func (s recordRef) expiryEnd() uint32 {
 	if s.flags&flagVersion == 0 {
@@ -188,6 +203,7 @@ type draft struct {
 	length    int  // of the record
 	key       string
 	value     []byte
+	userTag   uint64
 	mark      uint64
 	expire    int64
 	version   int64 // relative to Cache.versionBase, unless flagLongVersion is set
@@ -197,6 +213,7 @@ type draft struct {
 // the writes of its fields before it could copy them.
 func (d *draft) init(key string, e *Entry, now int64, base uint64) {
 	d.key, d.value, d.flags, d.expire = key, e.Value, byte(e.Kind)&flagHot, expiry(e.TTL, now)
+	d.userTag = e.Tag
 	if e.Absent {
 		d.flags |= flagAbsent
 		d.value = nil
@@ -251,7 +268,7 @@ func (d *draft) payload() int { return len(d.key) + len(d.value) }
 // size returns the length of the record in bytes.
 func (d *draft) size() int {
 	f := int(d.flags)
-	n := 3 + len(d.key) + len(d.value)
+	n := 3 + tagLength*(f&flagHot) + len(d.key) + len(d.value)
 	n += 3*(f/flagLongKey&1) + 3*(f/flagLongValue&1)
 	expires, long := f/flagExpires&1, f/flagLongExpiry&1
 	n += 7*(expires|long) + long + 8*(long&^expires)
@@ -263,6 +280,9 @@ func (d *draft) appendTo(b []byte) []byte {
 	b = append(b, d.flags)
 	b = appendLength(b, len(d.key), d.flags&flagLongKey != 0)
 	b = appendLength(b, len(d.value), d.flags&flagLongValue != 0)
+	if d.kind() == Hot {
+		b = binary.LittleEndian.AppendUint64(b, d.userTag)
+	}
 	if d.flags&anyExpiry == flagLongExpiry {
 		b = binary.LittleEndian.AppendUint64(b, d.mark)
 	}

@@ -91,14 +91,14 @@ func (sh *shard) demote(hash uint64, key string, ttl time.Duration) bool {
 // placementLocked returns the log for an unprotected entry, and a slot with the uses that the key
 // already has.
 func (sh *shard) placementLocked(hash uint64, kind Kind, old *match, known bool) (*log, slot) {
+	if kind == Hot {
+		return &sh.logs[hotQueue], 0
+	}
 	if known && old.kind() == kind && old.chunk.log != &sh.logs[demotedQueue] {
 		if old.chunk.log == &sh.logs[protectedQueue] {
 			return &sh.logs[smallQueue], old.slot &^ addressMask
 		}
 		return old.chunk.log, old.slot &^ addressMask
-	}
-	if kind == Hot {
-		return &sh.logs[hotQueue], 0
 	}
 	frequency, recent := sh.ghosts.Take(hash)
 	sh.countUsesLocked(1)

@@ -66,6 +66,6 @@ func (c *Cache) Len() int {
 }
 
 // Bytes returns how many bytes of the budget are in use. That includes entries, dead records among
-// them, unused space, the index, ghosts and simulations. With Config.IgnoreOverhead, it is only
-// keys and values.
+// them, unused space, the index, ghosts, simulations and the bytes of Reserve. With
+// Config.IgnoreOverhead, it is only keys and values.
 func (c *Cache) Bytes() int64 { return c.bytes() }

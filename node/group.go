@@ -75,7 +75,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	store, err := lru.New(lru.Config{MaxBytes: cfg.MaxBytes, IgnoreOverhead: cfg.IgnoreOverhead})
+	store, err := lru.New(cfg.storeConfig())
 	if err != nil {
 		return nil, err
 	}

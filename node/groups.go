@@ -50,12 +50,19 @@ func CheckGroup(name string, cfg GroupConfig) error {
 	cfg = cfg.withDefaults()
 	err := cfg.validate()
 	if err == nil {
-		_, err = lru.New(lru.Config{MaxBytes: cfg.MaxBytes, IgnoreOverhead: cfg.IgnoreOverhead}) // takes little memory
+		_, err = lru.New(cfg.storeConfig()) // takes little memory
 	}
 	if err != nil {
 		return fmt.Errorf("node: group %q: %w", name, err)
 	}
 	return nil
+}
+
+// storeConfig returns the settings of the cache that holds a group's entries.
+func (c GroupConfig) storeConfig() lru.Config {
+	return lru.Config{
+		MaxBytes: c.MaxBytes, IgnoreOverhead: c.IgnoreOverhead, HotFillsFree: !c.IgnoreOverhead,
+	}
 }
 
 func checkGroupName(name string) error {
