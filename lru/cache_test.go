@@ -45,7 +45,8 @@ func TestGetReturnsWhatWasSetLast(t *testing.T) {
 }
 
 func same(a, b lru.Entry) bool {
-	return bytes.Equal(a.Value, b.Value) && a.TTL == b.TTL && a.Kind == b.Kind && a.Absent == b.Absent
+	return bytes.Equal(a.Value, b.Value) && a.TTL == b.TTL && a.Kind == b.Kind &&
+		a.Absent == b.Absent && a.Tag == b.Tag
 }
 
 // The first 8 bytes of a record are read at once. That must work for the shortest records and at

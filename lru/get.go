@@ -61,17 +61,20 @@ func (c *Cache) read(hash uint64, key string, e *Entry, now int64) bool {
 	if !start.hasShortKey(len(key)) || string(ch.bytes(at, uint32(len(key)))) != key {
 		return c.readSlow(hash, key, e)
 	}
-	if start.flags()&(flagAbsent|flagLongExpiry|flagLongVersion) != 0 {
+	if start.flags()&(flagAbsent|flagLongExpiry) != 0 {
 		return c.readRecord(hash, word, s, recordRef{ch, ch.headerAt(s.off())}, e)
 	}
 	e.TTL, e.Kind, e.Absent, e.Version, e.Mark, e.Tag = 0, start.kind(), false, 0, 0, 0
-	if start.kind() == Hot {
-		e.Tag = ch.userTagAt(s.off(), start.flags())
-	}
 	e.Value = ch.bytes(at+uint32(len(key)), start.valueLength())
-	if start.flags()&flagVersion != 0 {
+	switch start.flags() & anyVersion {
+	case flagVersion:
 		e.Version = c.versionBase + ch.shortVersion(at)
 		at -= timeLength(false)
+	case flagLongVersion:
+		e.Tag, e.Version = ch.load(at-taggedLength), ch.load(at-8)
+		at -= taggedLength
+	case anyVersion:
+		return c.readRecord(hash, word, s, recordRef{ch, ch.headerAt(s.off())}, e)
 	}
 	if start.flags()&flagExpires != 0 {
 		if now == 0 {
@@ -154,12 +157,12 @@ func (c *Cache) decode(e *Entry, r recordRef) bool {
 			return false
 		}
 	}
-	e.Kind, e.Absent, e.Mark, e.Tag = r.kind(), r.flags&flagAbsent != 0, r.mark(), r.userTag()
+	e.Kind, e.Absent, e.Mark = r.kind(), r.flags&flagAbsent != 0, r.mark()
 	e.Value = nil
 	if !e.Absent {
 		e.Value = r.valueBytes()
 	}
-	e.Version = r.version(c.versionBase)
+	e.Version, e.Tag = r.version(c.versionBase), r.userTag()
 	return true
 }
 

@@ -63,7 +63,7 @@ func New(config Config) (*Cache, error) {
 	c.maxEntryBytes[Owned] = min(maxOwned-chunkOverhead-maxHeader, maxRecord)
 	c.maxEntryBytes[Hot] = c.maxEntryBytes[Owned]
 	if !c.hotFillsFree {
-		c.maxEntryBytes[Hot] = min(min(maxOwned, c.maxHotBytes)-chunkOverhead-maxHeader-tagLength, maxRecord)
+		c.maxEntryBytes[Hot] = min(min(maxOwned, c.maxHotBytes)-chunkOverhead-maxHeader, maxRecord)
 	}
 	if c.ignoreOverhead {
 		c.maxEntryBytes[Owned] = min(config.MaxBytes, maxRecord)
@@ -324,7 +324,7 @@ type Entry struct {
 	// Mark is for the user of the cache, too. It takes memory only if it is not 0.
 	Mark uint64
 
-	// Tag is for the user of the cache, too. Only a hot copy stores it, and always takes 8 bytes
-	// for it. The Tag of an owned entry is read as 0.
+	// Tag is for the user of the cache, too. Only a hot copy stores it, and it takes memory only
+	// if it is not 0. The Tag of an owned entry is read as 0.
 	Tag uint64
 }

@@ -163,8 +163,8 @@ func (m *model) check() {
 func (m *model) checkStats(usage map[lru.Kind]lru.Usage) {
 	s, owned, hot := m.cache.Stats(), usage[lru.Owned], usage[lru.Hot]
 	for _, u := range [][2]lru.Usage{{s.Owned, owned}, {s.Hot, hot}} {
-		// A header has 3 to 25 bytes.
-		if u[0].Entries != u[1].Entries || u[0].Bytes < u[1].Bytes || u[0].Bytes > u[1].Bytes+22*int64(u[1].Entries) {
+		// A header has 3 to 33 bytes, because the entries have no Mark.
+		if u[0].Entries != u[1].Entries || u[0].Bytes < u[1].Bytes || u[0].Bytes > u[1].Bytes+30*int64(u[1].Entries) {
 			m.t.Fatalf("Stats = %+v, but All yields %+v", s, usage)
 		}
 	}
@@ -206,7 +206,7 @@ func (m *model) run(program []byte) {
 func decoded(op, size, ttl byte) lru.Entry {
 	e := lru.Entry{TTL: duration(ttl), Absent: op&16 != 0}
 	if op&32 != 0 {
-		e.Kind = lru.Hot
+		e.Kind, e.Tag = lru.Hot, uint64(size%2)<<(size%64)
 	}
 	if !e.Absent {
 		e.Value = bytes.Repeat([]byte{size}, int(size)*int(size)/32)

@@ -13,10 +13,10 @@ import (
 //
 //   - one byte of flags,
 //   - the length of the key and the length of the value, each in one byte or in four,
-//   - the tag in eight bytes, if the entry is a hot copy,
 //   - the mark in eight bytes, if there is one,
 //   - the time of expiry and the version, if there are any, each in seven bytes or in eight. A
-//     record with a mark always has a time of expiry, which is 0 if it never expires.
+//     record with a mark always has a time of expiry, which is 0 if it never expires. If there is a
+//     user tag, it takes eight bytes between the two, and the version takes eight too.
 //   - the key and the value.
 //
 // The flags tell which forms are used. A record does not depend on its position, so it is moved by
@@ -35,10 +35,16 @@ const (
 // anyExpiry is set if the record expires or has a mark. If only flagLongExpiry is, it has a mark.
 const anyExpiry = flagExpires | flagLongExpiry
 
+// anyVersion is set if the record has a version or a user tag, which is Entry.Tag. If only
+// flagLongVersion is, it has both.
+const anyVersion = flagVersion | flagLongVersion
+
+// taggedLength is how many bytes a user tag and the version behind it take.
+const taggedLength = 8 + 8
+
 const (
 	shortLength = math.MaxUint8
-	maxHeader   = 1 + 4 + 4 + 8 + 8 + 8 // of an owned entry
-	tagLength   = 8
+	maxHeader   = 1 + 4 + 4 + 8 + 8 + 8 // without a user tag
 	// Readers load the first 8 bytes of a record at once. If a record were shorter, they would also
 	// read bytes that another goroutine may be writing.
 	minRecord    = 8
@@ -158,21 +164,19 @@ func (s recordRef) mark() uint64 {
 
 // userTag returns the entry's Tag.
 func (s recordRef) userTag() uint64 {
-	if s.kind() != Hot {
+	if s.flags&anyVersion != flagLongVersion {
 		return 0
 	}
-	return s.chunk.userTagAt(s.key-uint32(headerLengths[s.flags]), s.flags)
-}
-
-// userTagAt returns the Tag of the hot copy that begins at an offset and has these flags.
-func (ch *chunk) userTagAt(off uint32, flags byte) uint64 {
-	return ch.load(off + uint32(headerLengths[flags&(flagLongKey|flagLongValue)]))
+	return s.chunk.load(s.key - taggedLength)
 }
 
 // expiryEnd returns the offset behind the time of expiry.
 func (s recordRef) expiryEnd() uint32 {
-	if s.flags&flagVersion == 0 {
+	switch s.flags & anyVersion {
+	case 0:
 		return s.key
+	case flagLongVersion:
+		return s.key - taggedLength
 	}
 	return s.key - timeLength(s.flags&flagLongVersion != 0)
 }
@@ -185,7 +189,7 @@ func (s recordRef) expired(now int64) bool {
 // version returns the version of the entry. base is Cache.versionBase.
 func (s recordRef) version(base uint64) uint64 {
 	switch {
-	case s.flags&flagVersion == 0:
+	case s.flags&anyVersion == 0:
 		return 0
 	case s.flags&flagLongVersion != 0:
 		return s.chunk.load(s.key - 8)
@@ -203,8 +207,8 @@ type draft struct {
 	length    int  // of the record
 	key       string
 	value     []byte
-	userTag   uint64
 	mark      uint64
+	userTag   uint64
 	expire    int64
 	version   int64 // relative to Cache.versionBase, unless flagLongVersion is set
 }
@@ -213,7 +217,6 @@ type draft struct {
 // the writes of its fields before it could copy them.
 func (d *draft) init(key string, e *Entry, now int64, base uint64) {
 	d.key, d.value, d.flags, d.expire = key, e.Value, byte(e.Kind)&flagHot, expiry(e.TTL, now)
-	d.userTag = e.Tag
 	if e.Absent {
 		d.flags |= flagAbsent
 		d.value = nil
@@ -234,7 +237,11 @@ func (d *draft) init(key string, e *Entry, now int64, base uint64) {
 	default:
 		d.flags |= flagExpires
 	}
-	if e.Version != 0 {
+	switch {
+	case e.Tag != 0 && d.kind() == Hot:
+		d.flags |= flagLongVersion
+		d.userTag, d.version = e.Tag, int64(e.Version)
+	case e.Version != 0:
 		d.flags |= flagVersion
 		d.version = int64(e.Version - base)
 		if d.version != d.version<<timeShift>>timeShift {
@@ -243,7 +250,7 @@ func (d *draft) init(key string, e *Entry, now int64, base uint64) {
 		}
 	}
 	if d.length = d.size(); d.length < minRecord {
-		d.flags |= flagVersion | flagLongVersion // a version of 0 pads the record
+		d.flags |= anyVersion // a version of 0 pads the record
 		d.length = d.size()
 	}
 }
@@ -268,11 +275,12 @@ func (d *draft) payload() int { return len(d.key) + len(d.value) }
 // size returns the length of the record in bytes.
 func (d *draft) size() int {
 	f := int(d.flags)
-	n := 3 + tagLength*(f&flagHot) + len(d.key) + len(d.value)
+	n := 3 + len(d.key) + len(d.value)
 	n += 3*(f/flagLongKey&1) + 3*(f/flagLongValue&1)
 	expires, long := f/flagExpires&1, f/flagLongExpiry&1
 	n += 7*(expires|long) + long + 8*(long&^expires)
-	return n + 7*(f/flagVersion&1) + f/flagLongVersion&1
+	version, long := f/flagVersion&1, f/flagLongVersion&1
+	return n + 7*(version|long) + long + 8*(long&^version)
 }
 
 // appendTo appends the record to b.
@@ -280,16 +288,16 @@ func (d *draft) appendTo(b []byte) []byte {
 	b = append(b, d.flags)
 	b = appendLength(b, len(d.key), d.flags&flagLongKey != 0)
 	b = appendLength(b, len(d.value), d.flags&flagLongValue != 0)
-	if d.kind() == Hot {
-		b = binary.LittleEndian.AppendUint64(b, d.userTag)
-	}
 	if d.flags&anyExpiry == flagLongExpiry {
 		b = binary.LittleEndian.AppendUint64(b, d.mark)
 	}
 	if d.flags&anyExpiry != 0 {
 		b = appendTime(b, d.expire, d.flags&flagLongExpiry != 0)
 	}
-	if d.flags&flagVersion != 0 {
+	if d.flags&anyVersion == flagLongVersion {
+		b = binary.LittleEndian.AppendUint64(b, d.userTag)
+	}
+	if d.flags&anyVersion != 0 {
 		b = appendTime(b, d.version, d.flags&flagLongVersion != 0)
 	}
 	b = append(b, d.key...)
