@@ -49,6 +49,10 @@ type Config struct {
 	// only passes it on. Members of the first release have 0.
 	AuthVersion uint32
 
+	// Protocol is the version of the protocol between members that this member speaks. This package
+	// only passes it on. It is 0 in releases that do not tell.
+	Protocol uint32
+
 	// Bind is the IP:port to gossip on, over UDP and TCP. Required. The IP must be a literal.
 	// 0.0.0.0 and [::] bind all interfaces; 0.0.0.0 binds IPv4 only, unless Advertise is an IPv6
 	// address. If the port is 0, a free one is picked.
@@ -187,6 +191,7 @@ func (c Config) member(addr netip.AddrPort) Member {
 		Weight:     c.Weight,
 
 		AuthVersion: c.AuthVersion,
+		Protocol:    c.Protocol,
 	}
 }
 

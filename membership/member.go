@@ -34,6 +34,10 @@ type Member struct {
 	// AuthVersion is that of the member's Config.
 	AuthVersion uint32
 
+	// Protocol is the version of the protocol between members that the member speaks. It is 0 in
+	// releases that do not tell.
+	Protocol uint32
+
 	// Process identifies this run of the member, from Start to Close. Another cluster may have a
 	// member with the same name and address, but not with this ID. It is 0 in earlier releases.
 	Process uint64
@@ -89,6 +93,7 @@ func encodeMeta(m Member) ([]byte, error) {
 
 		AuthVersion: m.AuthVersion,
 		Process:     m.Process,
+		Protocol:    m.Protocol,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode metadata: %w", err)
@@ -123,7 +128,8 @@ func decodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign
 		return m, fmt.Errorf("weight %d is not in 1 to %d", decoded.Weight, maxWeight)
 	}
 	m.HTTPAddr, m.Zone, m.Weight = decoded.HttpAddr, decoded.Zone, int(decoded.Weight)
-	m.Boot, m.Draining, m.AuthVersion, m.Process = decoded.Boot, decoded.Draining, decoded.AuthVersion, decoded.Process
+	m.Boot, m.Draining, m.Process = decoded.Boot, decoded.Draining, decoded.Process
+	m.AuthVersion, m.Protocol = decoded.AuthVersion, decoded.Protocol
 	if m.Reach = decodeReach(decoded.Reach); m.Reach == Unreached {
 		m.Draining = true
 	}

@@ -76,7 +76,8 @@ func isRead(r *http.Request) bool {
 
 // mac returns the MAC of a request. It covers the method, the escaped path, the fields that change
 // the request's meaning, and the body's digest. Each part ends with a line feed, which no part can
-// contain.
+// contain. Fields of later releases count only if they are there, so that members of all releases
+// agree on a request without them.
 func mac(key []byte, stamp string, r *http.Request, sum Digest) []byte {
 	h := hmac.New(sha256.New, key)
 	for _, part := range []string{
@@ -93,6 +94,12 @@ func mac(key []byte, stamp string, r *http.Request, sum Digest) []byte {
 	}
 	if flags := wire.FirstValue(r.Header, wire.HeaderFlags); flags != "" {
 		io.WriteString(h, "flags "+flags+"\n")
+	}
+	if sender := wire.FirstValue(r.Header, wire.HeaderSender); sender != "" {
+		io.WriteString(h, "sender "+sender+"\n")
+	}
+	if wants := wire.FirstValue(r.Header, wire.HeaderWants); wants != "" {
+		io.WriteString(h, "wants "+wants+"\n")
 	}
 	h.Write(sum[:])
 	return h.Sum(nil)

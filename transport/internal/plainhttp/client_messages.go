@@ -88,6 +88,9 @@ func requestHeader(ctx context.Context, r wire.Request, token string) http.Heade
 		h.Set(wire.HeaderPeer, "1")
 		wire.SetVersion(h, wire.HeaderVersion, r.Version)
 		wire.SetVersion(h, wire.HeaderSent, r.Sent)
+		if !r.IsWrite() {
+			wire.SetBorrower(h, &r)
+		}
 	} else {
 		h.Set("Accept", acceptedType(r.Op)) // a missing Accept could mean protobuf
 	}
@@ -131,9 +134,18 @@ func describeSet(h http.Header, r wire.Request) {
 	}
 }
 
-// readReply reads the reply to r, and accepts only what a member would send. Another server may
-// have the member's address by now, and must not be trusted to hold a value or to have removed one.
+// readReply reads the reply to r.
 func readReply(reply *http.Response, r wire.Request) (wire.Response, error) {
+	resp, err := readOutcome(reply, r)
+	if err == nil && r.Peer && r.Op == wire.Get {
+		resp.Loan, resp.Waited, err = wire.ParseLoan(reply.Header)
+	}
+	return resp, err
+}
+
+// readOutcome reads how r ended, and accepts only what a member would send. Another server may have
+// the member's address by now, and must not be trusted to hold a value or to have removed one.
+func readOutcome(reply *http.Response, r wire.Request) (wire.Response, error) {
 	switch {
 	case (r.Op == wire.Get || r.Op == wire.Update) && reply.StatusCode == http.StatusOK && reply.Header.Get("Content-Type") == wire.TypeRaw:
 		return readValue(reply, r)

@@ -21,6 +21,9 @@ const (
 
 // reply writes the Handler's response.
 func (s *Server) reply(w http.ResponseWriter, r *http.Request, req wire.Request, resp wire.Response) {
+	if req.Peer && req.Op == wire.Get {
+		wire.SetLoan(w.Header(), &resp) // with any code
+	}
 	switch {
 	case req.Op == wire.Order:
 		replyOrdered(w, &resp)

@@ -158,18 +158,12 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, op wire.Op,
 // readHeader reads everything of a request except its body.
 func readHeader(r *http.Request, op wire.Op, t wire.Target) (wire.Request, error) {
 	req := wire.Request{Op: op, Group: t.Group, Key: t.Key, Peer: wire.FirstValue(r.Header, wire.HeaderPeer) != "", At: time.Now()}
-	var err error
 	if req.Peer {
-		if req.Version, err = wire.ParseVersion(r.Header, wire.HeaderVersion); err != nil {
-			return wire.Request{}, err
-		}
-		if req.Sent, err = wire.ParseVersion(r.Header, wire.HeaderSent); err != nil {
-			return wire.Request{}, err
-		}
-		if req.Flags, req.Touched, err = wire.ParseMarks(r.Header); err != nil {
+		if err := readMemberFields(r.Header, &req); err != nil {
 			return wire.Request{}, err
 		}
 	}
+	var err error
 	switch {
 	case req.IsWrite() && (wire.FirstValue(r.Header, "If-None-Match") != "" || wire.FirstValue(r.Header, "If-Match") != ""):
 		err = errCondition
@@ -187,6 +181,21 @@ func readHeader(r *http.Request, op wire.Op, t wire.Target) (wire.Request, error
 		req.CachedOnly = wire.HasDirective(r.Header, "only-if-cached")
 	}
 	return req, err
+}
+
+// readMemberFields reads the header fields that only members send into req.
+func readMemberFields(h http.Header, req *wire.Request) (err error) {
+	if req.Version, err = wire.ParseVersion(h, wire.HeaderVersion); err != nil {
+		return err
+	}
+	if req.Sent, err = wire.ParseVersion(h, wire.HeaderSent); err != nil {
+		return err
+	}
+	if req.Flags, req.Touched, err = wire.ParseMarks(h); err != nil || req.IsWrite() {
+		return err
+	}
+	req.Sender, req.Wants, err = wire.ParseBorrower(h)
+	return err
 }
 
 // readRequestBody reads a value within its group's limit, or the keys of a GetMany.

@@ -23,7 +23,7 @@ func (s *serverSession) mayBatch(in *wire.RequestFrame) bool {
 // batchGet adds a Get to the batch. It answers the batch before the next read of the connection,
 // which overwrites the keys. It returns false if the session has ended.
 func (s *serverSession) batchGet(in *wire.RequestFrame) bool {
-	if len(s.gets) > 0 && !bytes.Equal(in.Group, s.gets[0].Group) && !s.answerGets() {
+	if len(s.gets) > 0 && !sameBatch(in, &s.gets[0]) && !s.answerGets() {
 		return false
 	}
 	s.gets = append(s.gets, *in)
@@ -31,6 +31,11 @@ func (s *serverSession) batchGet(in *wire.RequestFrame) bool {
 		return true
 	}
 	return s.answerGets()
+}
+
+// sameBatch reports whether two Gets can be keys of one GetMany, which has one group and one sender.
+func sameBatch(a, b *wire.RequestFrame) bool {
+	return a.Sender == b.Sender && bytes.Equal(a.Group, b.Group)
 }
 
 // answerGets answers the Gets of the batch, if there are any. It returns false if the session has
@@ -41,10 +46,13 @@ func (s *serverSession) answerGets() bool {
 		return true
 	}
 	s.gets, m.keys = gets[:0], m.keys[:0]
+	r := wire.Request{Op: wire.GetMany, Peer: true, At: s.receivedAt}
+	r.Group, r.Sender = s.internGroup(gets[0].Group), gets[0].Sender
 	for i := range gets {
 		m.keys = append(m.keys, borrow(gets[i].Key))
+		r.Wants |= gets[i].Wants
 	}
-	s.lookUpMany(&wire.Request{Op: wire.GetMany, Group: s.internGroup(gets[0].Group), Peer: true, At: s.receivedAt})
+	s.lookUpMany(&r)
 	defer clear(m.items) // so that their values can be freed
 	open := true
 	for i := 0; i < len(gets) && open; i++ {

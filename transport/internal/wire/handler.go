@@ -32,8 +32,9 @@ type CachedManyHandler interface {
 	// appends the indices of the others to missing, and returns the result. Serve is called for
 	// those. It must not keep r's Keys and Group, because their memory is reused.
 	//
-	// Gets that arrive together from a member may be passed as one GetMany. Each of them that is
-	// missing then goes to ServeCached and Serve as usual.
+	// Gets that arrive together from a member may be passed as one GetMany, if they have the
+	// same Sender. Its Wants has the bits of all of them. Each Get that is missing then goes to
+	// ServeCached and Serve as usual, with its own Wants.
 	ServeManyCached(r Request, items []Response, missing []int) []int
 }
 

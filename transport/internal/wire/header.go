@@ -27,6 +27,12 @@ const (
 	HeaderMember   = "Gocache-Member"   // the member that the request is for, escaped as in a path
 	HeaderProcess  = "Gocache-Process"  // the run of that member, as a number
 	HeaderReceiver = "Gocache-Receiver" // the verifier that a write is signed for
+
+	// These are for a member's reads. They are absent if they are 0.
+	HeaderSender = "Gocache-Sender" // Request.Sender
+	HeaderWants  = "Gocache-Wants"  // Request.Wants
+	HeaderLoan   = "Gocache-Loan"   // Response.Loan
+	HeaderWaited = "Gocache-Waited" // Response.Waited, in microseconds
 )
 
 // The content types of a value, and of messages.
@@ -152,6 +158,36 @@ func SetVersion(h http.Header, field string, v uint64) {
 	if v > 0 {
 		h.Set(field, strconv.FormatUint(v, 10))
 	}
+}
+
+// SetBorrower sets the header fields for the Sender and Wants of a member's read.
+func SetBorrower(h http.Header, r *Request) {
+	SetVersion(h, HeaderSender, r.Sender)
+	SetVersion(h, HeaderWants, r.Wants)
+}
+
+// ParseBorrower parses the Sender and Wants of a member's read. What is missing is 0.
+func ParseBorrower(h http.Header) (sender, wants uint64, err error) {
+	if sender, err = ParseVersion(h, HeaderSender); err != nil {
+		return 0, 0, err
+	}
+	wants, err = ParseVersion(h, HeaderWants)
+	return sender, wants, err
+}
+
+// SetLoan sets the header fields for the Loan and Waited of the reply to a member's Get.
+func SetLoan(h http.Header, resp *Response) {
+	SetVersion(h, HeaderLoan, resp.Loan)
+	SetVersion(h, HeaderWaited, floorMicros(resp.Waited))
+}
+
+// ParseLoan parses the Loan and Waited of the reply to a member's Get. What is missing is 0.
+func ParseLoan(h http.Header) (loan uint64, waited time.Duration, err error) {
+	if loan, err = ParseVersion(h, HeaderLoan); err != nil {
+		return 0, 0, err
+	}
+	micros, err := ParseVersion(h, HeaderWaited)
+	return loan, microsDuration(micros), err
 }
 
 // HasDirective reports whether Cache-Control has a directive.

@@ -26,6 +26,8 @@ const (
 	requestSent       = 12<<3 | fixed64
 	requestFlags      = 13<<3 | varint
 	requestTouched    = 14<<3 | varint
+	requestSender     = 15<<3 | fixed64
+	requestWants      = 16<<3 | fixed64
 )
 
 var errLateValue = errors.New("a frame's value does not come last, or too late")
@@ -51,6 +53,8 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 		b = appendFixed(b, requestSent, r.Sent)
 		b = appendNumber(b, requestFlags, uint64(r.Flags))
 		b = appendNumber(b, requestTouched, uint64(r.Touched))
+		b = appendFixed(b, requestSender, r.Sender)
+		b = appendWideFixed(b, requestWants, r.Wants)
 	}
 	if r.Trace != "" {
 		b = appendBytes(b, requestTrace, ValidTrace(r.Trace))
@@ -71,6 +75,8 @@ type RequestFrame struct {
 	sent       uint64
 	flags      uint32
 	touched    uint32
+	Sender     uint64
+	Wants      uint64
 	Value      []byte
 	trace      []byte
 }
@@ -116,6 +122,10 @@ func (in *RequestFrame) set(f *field) {
 		in.flags = uint32(f.number)
 	case requestTouched:
 		in.touched = uint32(f.number)
+	case requestSender:
+		in.Sender = f.number
+	case requestWants:
+		in.Wants = f.number
 	case requestValue:
 		in.Value = f.bytes
 	case requestTrace:
@@ -123,7 +133,8 @@ func (in *RequestFrame) set(f *field) {
 	}
 }
 
-// IsPlainPeerGet reports whether in is a member's Get that tells a Handler only group and key.
+// IsPlainPeerGet reports whether in is a member's Get that tells a Handler only group, key, Sender
+// and Wants.
 func (in *RequestFrame) IsPlainPeerGet() bool {
 	return in.Op == Get && in.Peer && !in.cachedOnly && in.version == 0 && in.sent == 0 && in.flags == 0 && len(in.trace) == 0
 }
@@ -135,6 +146,9 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 	switch in.Op {
 	case Get, GetMany:
 		r.CachedOnly = in.cachedOnly
+		if in.Peer {
+			r.Sender, r.Wants = in.Sender, in.Wants
+		}
 	case Set:
 		r.TTL, r.CachedOnly = in.ttl, in.cachedOnly && in.Peer
 	}
@@ -196,6 +210,8 @@ const (
 	replyFlags   = 10<<3 | varint
 	replyTouched = 11<<3 | varint
 	replyClock   = 12<<3 | fixed64
+	replyLoan    = 13<<3 | varint
+	replyWaited  = 14<<3 | varint
 )
 
 // AppendReplyTo appends the frame of a reply without its value. The caller appends the value, which
@@ -231,6 +247,8 @@ func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 		b = appendFixed(b, replyVersion, resp.Version)
 		b = appendNumber(b, replyTouched, uint64(resp.Touched))
 		b = appendFixed(b, replyClock, resp.Clock)
+		b = appendNumber(b, replyLoan, resp.Loan)
+		b = appendNumber(b, replyWaited, floorMicros(resp.Waited))
 		if resp.Hit {
 			return b
 		}
@@ -255,6 +273,11 @@ func (r *Response) parse(b []byte) error {
 				r.Version = binary.LittleEndian.Uint64(b[1:])
 				b = b[9:]
 				continue
+			case replyLoan:
+				if loan, n := binary.Uvarint(b[1:]); n > 0 {
+					r.Loan, b = loan, b[1+n:]
+					continue
+				}
 			case replyValue:
 				if length, n := binary.Uvarint(b[1:]); n > 0 && length == uint64(len(b)-1-n) {
 					r.Value = slices.Clip(b[1+n:])
@@ -314,6 +337,10 @@ func (r *Response) set(f *field) {
 		r.Touched = uint32(f.number)
 	case replyClock:
 		r.Clock = f.number
+	case replyLoan:
+		r.Loan = f.number
+	case replyWaited:
+		r.Waited = microsDuration(f.number)
 	case replyValue:
 		r.Value = f.bytes
 	}

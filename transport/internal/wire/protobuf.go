@@ -38,7 +38,7 @@ func (f *field) cut(b []byte) (rest []byte, ok bool) {
 	if len(b) < 2 || b[0] < 1<<3 || b[0] >= 0x80 {
 		return f.cutSlow(b)
 	}
-	// Every tag of our messages is a single byte, and so are most lengths and numbers.
+	// All tags of our messages but one are a single byte, and so are most lengths and numbers.
 	switch f.tag = tag(b[0]); {
 	case f.tag&wireType == fixed64 && len(b) >= 9:
 		f.number = binary.LittleEndian.Uint64(b[1:])
@@ -102,6 +102,15 @@ func appendFixed(b []byte, t tag, n uint64) []byte {
 	return binary.LittleEndian.AppendUint64(append(b, byte(t)), n)
 }
 
+// appendWideFixed is appendFixed for a field number above 15, whose tag takes more than a byte.
+// The other functions here write only one.
+func appendWideFixed(b []byte, t tag, n uint64) []byte {
+	if n == 0 {
+		return b
+	}
+	return binary.LittleEndian.AppendUint64(binary.AppendUvarint(b, uint64(t)), n)
+}
+
 func appendBool(b []byte, t tag, set bool) []byte {
 	if !set {
 		return b
@@ -126,3 +135,12 @@ func appendBytesHead(b []byte, t tag, n int) []byte {
 func millisDuration(ms uint64) time.Duration {
 	return time.Duration(min(ms, math.MaxInt64/uint64(time.Millisecond))) * time.Millisecond
 }
+
+// microsDuration converts microseconds to a Duration, and caps them at the longest one.
+func microsDuration(us uint64) time.Duration {
+	return time.Duration(min(us, math.MaxInt64/uint64(time.Microsecond))) * time.Microsecond
+}
+
+// floorMicros returns d in microseconds, or 0 if it is negative. It rounds down: an answer must not
+// seem to have been current for longer than it was.
+func floorMicros(d time.Duration) uint64 { return uint64(max(0, d.Microseconds())) }

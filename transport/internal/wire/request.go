@@ -100,6 +100,17 @@ type Request struct {
 	// hold that ends. In a Get, it only tells the time.
 	Sent uint64
 
+	// Sender is the ID of the member that sends a Get or GetMany. If it is not 0, it asks the
+	// receiver to answer only as the key's owner. Clients send 0.
+	//
+	// Sender and Wants are not for members of earlier releases. In frames, those ignore them. In
+	// plain HTTP, they take the signature for wrong.
+	Sender uint64
+
+	// Wants says of which keys the sender of a Get or GetMany wants to borrow a copy. It is a set
+	// of 64 bits, and the members pick a key's bit by its hash. Clients send 0.
+	Wants uint64
+
 	// Trace is the traceparent of W3C Trace Context for a Get or GetMany. If empty, there is none.
 	// It is not sent if it is longer than 128 bytes or not printable ASCII. A Handler gets it
 	// through ServerConfig.RequestContext.
@@ -159,6 +170,15 @@ type Response struct {
 	// Clock is the reading of the member's own clock in the reply to an Order: see Change.Expires.
 	// It is 0 if the request was refused before the Handler got it.
 	Clock uint64
+
+	// Loan says whether the value is lent, and whether the lease is renewed. This package only
+	// passes it on, and small numbers take fewer bytes. It is in the reply to a Get and in each item
+	// of a GetMany, with any Code. Clients get 0.
+	Loan uint64
+
+	// Waited is for how long after the request's arrival the answer was known to be current. It is
+	// in the same replies as Loan, and is rounded down to microseconds. Clients get 0.
+	Waited time.Duration
 
 	// Source tells a client where the value came from, such as "local" or "peer". Members do not
 	// get it.
