@@ -16,6 +16,7 @@ readonly releases=(
   dce5e7b4b4023273a89dd64cc578bb41c44b0abc
   1f4231c813c3c7dfe81e11b94f4db5bbf3ae5222
   ca0d2bda6d079c3523fe52ac5de5d26507b699b1
+  fb9f1bb4771d1a5b7818b4a89f26f0620a06c3dc
 )
 
 # build COMMIT makes the folder of a release unless it is there.
