@@ -52,6 +52,32 @@ func BenchmarkGetHit(b *testing.B) {
 	}
 }
 
+func BenchmarkReadByKind(b *testing.B) {
+	for _, kind := range []lru.Kind{lru.Owned, lru.Hot} {
+		c, all := newCache(b, lru.Config{HotFillsFree: true}), keys(benchKeys)
+		version := uint64(time.Now().UnixNano())
+		e := lru.Entry{Kind: kind, Value: make([]byte, 100), Version: version, Tag: 1}
+		for _, key := range all {
+			c.Set(key, e)
+		}
+		requests := zipf(all)
+		b.Run(kind.String(), func(b *testing.B) {
+			serial(b, func(i int) {
+				if !c.Read(requests[i&(len(requests)-1)], &e) {
+					b.Error("a miss")
+				}
+			})
+		})
+	}
+}
+
+func BenchmarkWantsCopyWhenFull(b *testing.B) {
+	c, all := newCache(b, lru.Config{MaxBytes: 1 << 20, HotFillsFree: true}), keys(benchKeys)
+	fill(b, c, 0, benchKeys)
+	b.ResetTimer()
+	serial(b, func(i int) { c.WantsCopy(all[i%len(all)]) })
+}
+
 func BenchmarkGetMiss(b *testing.B) {
 	c, _ := filled(b, budgetFor(benchKeys/2, 8, 100), 0)
 	requests := make([]string, benchKeys)

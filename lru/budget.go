@@ -47,7 +47,7 @@ func (c *Cache) countPayload(n int64) {
 // cache evicted only after a store, it could evict the new entry.
 func (c *Cache) evictForPayload(n, now int64) {
 	c.payload.Add(n)
-	c.enforceBudget(now)
+	c.enforceBudget(0, now)
 	c.payload.Add(-n)
 }
 
@@ -60,7 +60,7 @@ func (sh *shard) allocateLocked(into *log, size int, extra, now int64) (ch *chun
 	}
 	fresh, reserved := sh.reserveLocked(into, size, extra)
 	var hotBytes int64 // needed within the share of hot copies
-	if fresh != nil && into == &sh.logs[hotQueue] && !sh.cache.hotFillsFree {
+	if fresh != nil && into == &sh.logs[hotQueue] {
 		hotBytes = fresh.cost() + EntryOverhead
 	}
 	sh.enforceBudgetLocked(hotBytes, now)
@@ -128,17 +128,15 @@ func (sh *shard) enforceBudgetLocked(hotBytes, now int64) {
 	if hotBytes > 0 {
 		c.enforceHotShare(hotBytes, now)
 	}
-	c.enforceBudget(now)
+	c.enforceBudget(hotBytes, now)
 }
 
 // enforceLimits evicts until the cache is within its budget and hot copies are within their share.
 // A store may exceed these limits, because it unlocks its shard while it evicts. Other stores may
 // then use space that it had found but not reserved.
 func (c *Cache) enforceLimits(now int64) {
-	if !c.hotFillsFree {
-		c.enforceHotShare(0, now)
-	}
-	c.enforceBudget(now)
+	c.enforceHotShare(0, now)
+	c.enforceBudget(0, now)
 }
 
 // withinBudget reports whether used and reserved bytes are within the budget. It reads the reserved
@@ -153,10 +151,15 @@ func (c *Cache) withinBudget() bool {
 }
 
 // withinHotShare reports whether extra more bytes of hot copies are within their share. A single
-// hot copy always is.
+// hot copy always is. With hotFillsFree all are, because only evict looks at the share.
 func (c *Cache) withinHotShare(extra int64) bool {
-	entries := c.hotEntries.Load()
-	return extra == 0 && entries <= 1 || c.queues[hotQueue].bytes.Load()+entries*EntryOverhead+extra <= c.maxHotBytes
+	return c.hotFillsFree || extra == 0 && c.hotEntries.Load() <= 1 ||
+		c.hotBytes()+extra <= c.maxHotBytes
+}
+
+// hotBytes returns how much of the budget hot copies take.
+func (c *Cache) hotBytes() int64 {
+	return c.queues[hotQueue].bytes.Load() + c.hotEntries.Load()*EntryOverhead
 }
 
 // enforceHotShare evicts hot copies until extra more bytes are within their share.
@@ -170,14 +173,14 @@ func (c *Cache) enforceHotShare(extra, now int64) {
 	}
 }
 
-// enforceBudget evicts until used and reserved bytes are within the budget. The caller must not
-// hold the mutex of a shard.
-func (c *Cache) enforceBudget(now int64) {
+// enforceBudget evicts until used and reserved bytes are within the budget. hotBytes of the
+// reserved ones are for a hot copy. The caller must not hold the mutex of a shard.
+func (c *Cache) enforceBudget(hotBytes, now int64) {
 	for evicted := int64(0); !c.withinBudget(); {
 		if c.anyTTL.Load() && c.sweep(now) {
 			continue
 		}
-		emptied := c.evict(now, evicted < maxSelectiveBytes)
+		emptied := c.evict(hotBytes, now, evicted < maxSelectiveBytes)
 		if emptied == 0 {
 			return
 		}
@@ -187,7 +190,15 @@ func (c *Cache) enforceBudget(now int64) {
 
 // evict evicts the next step of a chunk. If selective is true, it spares used records. It returns
 // roughly how many bytes it went through, or 0 if the cache is empty.
-func (c *Cache) evict(now int64, selective bool) int64 {
+func (c *Cache) evict(hotBytes, now int64, selective bool) int64 {
+	if !c.full.Load() { // a store would take the cache line from all readers
+		c.full.Store(true)
+	}
+	if c.hotFillsFree && c.hotBytes()+hotBytes > c.maxHotBytes {
+		if emptied := c.evictOldest(hotQueue, now, selective); emptied > 0 {
+			return emptied
+		}
+	}
 	smallBytes, mainBytes := c.queues[smallQueue].bytes.Load(), c.queues[mainQueue].bytes.Load()
 	// The active chunks, to which records are appended, take at most this much.
 	activeBytes := int64(len(c.shards) * c.queues[smallQueue].chunkBytes)
@@ -201,9 +212,6 @@ func (c *Cache) evict(now int64, selective bool) int64 {
 	order := [...]int{demotedQueue, mainQueue, smallQueue, hotQueue, protectedQueue}
 	if smallBytes > minSmallBytes {
 		order = [...]int{demotedQueue, smallQueue, mainQueue, hotQueue, protectedQueue}
-	}
-	if c.hotFillsFree && !c.withinHotShare(0) {
-		order[1], order[2], order[3] = hotQueue, order[1], order[2]
 	}
 	for _, queue := range order {
 		if emptied := c.evictOldest(queue, now, selective); emptied > 0 {

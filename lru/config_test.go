@@ -24,6 +24,7 @@ func TestNewAcceptsGoodAndRefusesBadConfiguration(t *testing.T) {
 		{"negative budget", lru.Config{MaxBytes: -1}, 0, "lru: MaxBytes is -1"},
 		{"negative share", lru.Config{HotShare: -0.5}, 0, "lru: HotShare is -0.5"},
 		{"more than all", lru.Config{HotShare: 1.5}, 0, "lru: HotShare is 1.5"},
+		{"a conflict", lru.Config{HotFillsFree: true, IgnoreOverhead: true}, 0, "lru: HotFills"},
 		{"not a number", lru.Config{HotShare: math.NaN()}, 0, "lru: HotShare is NaN"},
 	} {
 		t.Run(test.name, func(t *testing.T) {

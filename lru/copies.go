@@ -1,7 +1,61 @@
 package lru
 
-// RemoveCopy removes the entry of key if it is a hot copy, and reports whether it did. used reports
-// whether the copy was read since its last Set.
+import (
+	"math/bits"
+	"sync/atomic"
+)
+
+const (
+	// A full cache has room again if 1/roomDivisor of its budget is free. An eviction of small
+	// entries frees much less, so the gap that it leaves does not invite copies of cold keys.
+	roomDivisor = 32
+
+	// minRecentMisses is how many misses a shard remembers even if it has space for fewer copies.
+	minRecentMisses = 16
+)
+
+// WantsCopy reports whether a hot copy of key would be worth keeping. That is true of every key
+// while there is room for copies. After that, it is true of a key that was asked for a short while
+// ago too: see the package comment.
+//
+// Call it once after each miss, before the key is fetched from its owner. It allocates nothing and
+// takes no lock.
+func (c *Cache) WantsCopy(key string) bool {
+	if c.hasRoom() {
+		return true
+	}
+	hash := c.index.hash(key)
+	misses := c.shard(hash).misses.Load()
+	return misses == nil || misses.note(hash)
+}
+
+// hasRoom reports whether another copy would probably evict nothing.
+func (c *Cache) hasRoom() bool {
+	if !c.hotFillsFree && c.hotBytes() > c.maxHotBytes-c.maxHotBytes/roomDivisor {
+		return false
+	}
+	if !c.full.Load() {
+		return true
+	}
+	if c.bytes() > c.evictAbove-c.maxBytes/roomDivisor {
+		return false
+	}
+	c.full.Store(false)
+	return true
+}
+
+// copyFits reports whether a copy is within the share of hot copies, or within the memory that
+// owned entries leave. Any other copy would evict owned entries, and then be the next to go.
+func (c *Cache) copyFits(key string, e *Entry) bool {
+	if !c.hotFillsFree {
+		return true // Fits has checked the share
+	}
+	size := int64(e.payload(key)) + maxHeader + chunkOverhead
+	return size <= c.maxHotBytes || size <= c.evictAbove-c.bytes()+c.queues[hotQueue].bytes.Load()
+}
+
+// RemoveCopy removes the entry of key if it is a hot copy. removed reports whether there was one
+// that had not expired. used reports whether the copy was read since its last Set, by any caller.
 func (c *Cache) RemoveCopy(key string) (removed, used bool) {
 	hash := c.index.hash(key)
 	sh := c.shard(hash)
@@ -13,9 +67,47 @@ func (c *Cache) RemoveCopy(key string) (removed, used bool) {
 	}
 	now := c.now()
 	sh.removeLocked(hash, &m, now)
-	return !m.expired(now), m.slot.uses() > 0 || m.slot.frequency() > 0
+	used = m.slot.uses() > 0 || m.slot.frequency() > 0
+	if misses := sh.misses.Load(); used && misses != nil {
+		misses.note(hash) // the key has proved itself, so its next miss is enough
+	}
+	return !m.expired(now), used
 }
 
-// WantsCopy reports whether a hot copy of key would be worth keeping. Call it once after each miss,
-// before the key is fetched from its owner. It allocates nothing and waits for no lock.
-func (c *Cache) WantsCopy(string) bool { return true }
+// recentMisses remembers some bits of the hashes of keys that were missed. Each key has one place,
+// where it stays until another key with that place is missed. So on average a key is remembered for
+// as many misses as there are places. It is safe for concurrent use.
+type recentMisses struct{ places []atomic.Uint32 }
+
+// note remembers a key, and reports whether it was remembered already.
+func (m *recentMisses) note(hash uint64) bool {
+	i, _ := bits.Mul32(uint32(hash>>32), uint32(len(m.places)))
+	place, mark := &m.places[i], uint32(hash)|1 // 0 is an empty place
+	return place.Load() == mark || place.Swap(mark) == mark
+}
+
+func (m *recentMisses) len() int {
+	if m == nil {
+		return 0
+	}
+	return len(m.places)
+}
+
+// resizeMissesLocked gives the recent misses a place for each copy that the shard holds, or that
+// its share could hold. Copies leave no ghosts, so the places fit into their EntryOverhead.
+func (sh *shard) resizeMissesLocked() {
+	share := int(sh.cache.hotShare * float64(sh.owned.Entries))
+	if !sh.cache.hotFillsFree {
+		share = 0 // most of these caches never hold a copy
+	}
+	n := max(sh.hot.Entries, share, minRecentMisses)
+	if old := sh.misses.Load().len(); n*4 > old*5 || n*4 < old*3 {
+		sh.replaceMissesLocked(&recentMisses{make([]atomic.Uint32, n)})
+	}
+}
+
+func (sh *shard) replaceMissesLocked(misses *recentMisses) {
+	const placeBytes = 4
+	old := sh.misses.Swap(misses)
+	sh.cache.ghostBytes.Add(placeBytes * int64(misses.len()-old.len()))
+}

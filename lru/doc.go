@@ -2,8 +2,9 @@
 // scans and loops.
 //
 // A [Cache] holds two kinds of entries within one budget. Owned entries belong to the user of the
-// cache. Hot copies are copies of entries that another member owns, and take at most a fixed share
-// of the budget. The cache itself does not know about members.
+// cache. Hot copies are copies of entries that another member owns. They take at most a fixed share
+// of the budget, or with [Config.HotFillsFree] all that owned entries leave. The cache itself does
+// not know about members. [Cache.Reserve] counts memory outside the cache towards the budget.
 //
 // # How it works
 //
@@ -50,4 +51,15 @@
 // An entry of [Cache.SetProtected] first waits in another queue, which no policy evicts from. It
 // joins the small queue when a third of the budget was stored after it. Unprotected entries count
 // with a third of their size for that.
+//
+// # Which copies are kept
+//
+// A lost copy costs a request to the owner, and a lost owned entry costs a load. So with
+// [Config.HotFillsFree], a full cache evicts copies before any owned entry, until they are within
+// their share. Among copies, those that were not used in the last round go first.
+//
+// A copy that is never read is wasted work for its owner, too. [Cache.WantsCopy] tells the user
+// which copies to ask for. While there is room, it wants all. A full cache remembers about as many
+// missed keys as it holds copies, and wants a key that is missed again before it is forgotten. So
+// how often a key must be read depends on the memory and on the other keys, and not on a rate.
 package lru

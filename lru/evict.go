@@ -14,7 +14,9 @@ func (sh *shard) evictUnusedLocked(ch *chunk, best *policy.Policy, now int64, se
 	for r := range sh.stepLocked(ch.log) {
 		s := slot(r.word.Load())
 		if selective && s.uses() > 0 && !r.expired(now) {
-			sh.countUsesLocked(1)
+			if r.kind() == Owned { // many copies must not make the frequencies of owned entries fade
+				sh.countUsesLocked(1)
+			}
 			r.word.Store(uint64(s.foldUses(best.UsesLeft(s.uses()))))
 			continue
 		}
@@ -376,14 +378,16 @@ func (sh *shard) countUsesLocked(uses int) {
 	}
 	sh.usesSinceAging = 0
 	sh.agedBanks++
-	sh.bank(sh.agedBanks).age()
+	sh.cache.index.age(sh.bank(sh.agedBanks), &sh.logs[hotQueue])
 	sh.ghosts.Age(sh.ghosts.Buckets()/sh.banks + 1)
 }
 
-// age halves the frequencies of all slots in a bank.
-func (bk *bank) age() {
+// age halves the frequencies of all slots in a bank. That of a hot copy stays above 0, because it
+// tells RemoveCopy that the copy was used. The caller holds shard.mu.
+func (x *index) age(bk *bank, hot *log) {
 	for word := range bk.table().words() {
-		if s := slot(word.Load()); s.frequency() > 0 {
+		s := slot(word.Load())
+		if s.frequency() > 1 || s.frequency() == 1 && x.chunks.get(s.id()).log != hot {
 			word.Store(uint64(s.withFrequency(s.frequency() / 2)))
 		}
 	}

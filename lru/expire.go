@@ -9,9 +9,9 @@ const (
 	// entries are evicted.
 	maxSweptChunks = 256
 
-	// After every resizeEvery stores, the ghosts, the simulations and one bank of the index get the
-	// right size. The ghosts get their memory before the first eviction. Otherwise many entries
-	// would have to be evicted at once to make space for them.
+	// After every resizeEvery stores, the ghosts, the recent misses, the simulations and one bank of
+	// the index get the right size. They get their memory before the first eviction. Otherwise many
+	// entries would have to be evicted at once to make space for them.
 	resizeEvery = 64
 
 	// After a sweep, a chunk is not swept again until 1/sweepIntervalDivisor of the time to its
@@ -26,6 +26,7 @@ func (sh *shard) maintainLocked(now int64) {
 	}
 	if sh.stores%resizeEvery == 0 {
 		sh.resizeGhostsLocked(sh.owned.Entries)
+		sh.resizeMissesLocked()
 		sh.resizeSimulationsLocked()
 		sh.checkedBanks++
 		sh.cache.index.shrink(sh.bank(sh.checkedBanks), periodicMinLoad)
@@ -48,8 +49,10 @@ func (sh *shard) resizeSimulationsLocked() {
 	if c.ignoreOverhead {
 		hotBytes = 0 // they include overhead, so they may be more than the whole budget
 	}
-	owned := max(c.bytes()-hotBytes, 1)
-	c.simulations.Resize(int(float64(entries)/float64(owned)*float64(c.maxBytes-hotBytes)), c.protectedShare())
+	outside := c.outsideBytes.Load()
+	owned := max(c.bytes()-outside-hotBytes, 1)
+	room := c.maxBytes - outside - min(hotBytes, c.maxHotBytes)
+	c.simulations.Resize(int(float64(entries)/float64(owned)*float64(room)), c.protectedShare())
 }
 
 // sweep removes the expired records of one chunk. It reports whether it found a chunk that was due.

@@ -2,3 +2,6 @@ package lru
 
 // LimitChunks makes c evict when n chunks are in use. It may use a few more while it moves records.
 func (c *Cache) LimitChunks(n int) { c.index.chunks.maxUsed = int64(n) }
+
+// KeepFirstPolicy turns the simulations of an empty cache off, so that it always uses S3-FIFO.
+func (c *Cache) KeepFirstPolicy() { c.simulations.Init(0) }

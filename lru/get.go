@@ -85,7 +85,7 @@ func (c *Cache) read(hash uint64, key string, e *Entry, now int64) bool {
 		}
 	}
 	if s.uses() < policy.MaxUses || c.simulations.Samples(hash) {
-		c.countUse(hash, word, s)
+		c.countUse(hash, word, s, e.Kind)
 	}
 	return true
 }
@@ -137,16 +137,19 @@ func (c *Cache) readRecord(hash uint64, word *atomic.Uint64, s slot, r recordRef
 	if !c.decode(e, r) {
 		return false
 	}
-	c.countUse(hash, word, s)
+	c.countUse(hash, word, s, e.Kind)
 	return true
 }
 
-// countUse counts a use of a key, in its slot and in the simulations.
-func (c *Cache) countUse(hash uint64, word *atomic.Uint64, s slot) {
+// countUse counts a use of a key, in its slot and in the simulations. These leave out hot copies,
+// because their policies apply only to owned entries.
+func (c *Cache) countUse(hash uint64, word *atomic.Uint64, s slot, kind Kind) {
 	if s.uses() < policy.MaxUses {
 		word.CompareAndSwap(uint64(s), uint64(s+1)) // if two calls race, one use may be lost
 	}
-	c.simulations.Hit(hash)
+	if kind == Owned {
+		c.simulations.Hit(hash)
+	}
 }
 
 // decode fills in e from a record. It returns false if the record has expired.

@@ -19,6 +19,10 @@ const (
 	minChunkBytes  = 512
 	maxChunkBytes  = 1 << offBits
 
+	// Copies that fill free memory may take the whole budget or a hundredth of it. So their chunks
+	// follow the size of their queue, of which each shard has about minHotChunksPerShard or more.
+	minHotChunksPerShard = 16
+
 	// chunkOverhead is how many bytes a chunk takes in addition to its data: the struct and its
 	// place in the table.
 	chunkOverhead = int64(unsafe.Sizeof(chunk{})) + 16
@@ -95,6 +99,7 @@ type log struct {
 // A queue is the state that the logs of the same kind share.
 type queue struct {
 	chunkBytes int           // size of a chunk, unless it holds a single large record
+	minChunks  int           // if not 0, new chunks are smaller while the queue has fewer
 	bytes      atomic.Int64  // of all chunks, with their overhead
 	lastSeq    atomic.Uint64 // seq of the newest chunk
 }
@@ -199,9 +204,20 @@ func (l *log) newChunk(size int) *chunk {
 	if l.needsOwnChunk(size) {
 		return newChunkOfSize(size)
 	}
-	n := min(max(2*int(l.lastChunkBytes), minChunkBytes, 1<<bits.Len(uint(size))), l.chunkBytes)
+	n := max(2*int(l.lastChunkBytes), minChunkBytes, 1<<bits.Len(uint(size)))
+	n = min(n, l.chunkLimit(size))
 	l.lastChunkBytes = uint32(n)
 	return chunkWith(make([]byte, n))
+}
+
+// chunkLimit returns how large a new chunk may be, if records of this size share it.
+func (q *queue) chunkLimit(size int) int {
+	if q.minChunks == 0 {
+		return q.chunkBytes
+	}
+	const minRecords = 4 // with fewer, much of the chunk would stay unused
+	wanted := max(q.bytes.Load()/int64(q.minChunks), minRecords*int64(size), minChunkBytes)
+	return int(min(1<<bits.Len64(uint64(wanted-1)), int64(q.chunkBytes)))
 }
 
 // A large allocation begins at the start of a page. There, a value would be slow to send. The

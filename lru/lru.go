@@ -26,10 +26,12 @@ type Cache struct {
 
 	ignoreOverhead bool
 	hotFillsFree   bool
+	hotShare       float64
 
 	maxEntryBytes [2]int64 // the most that key and value may take, for each Kind
 
 	anyTTL atomic.Bool // whether a record with a TTL was ever stored
+	full   atomic.Bool // whether memory is short: see hasRoom
 
 	index       index // written under the mutex of the key's shard, read without a lock
 	simulations policy.Simulations
@@ -37,7 +39,7 @@ type Cache struct {
 
 	queues       [queueCount]queue
 	hotEntries   atomic.Int64
-	ghostBytes   atomic.Int64 // of all shards
+	ghostBytes   atomic.Int64 // of the ghosts and the recent misses of all shards
 	outsideBytes atomic.Int64 // the sum of all calls of Reserve
 	payload      atomic.Int64 // bytes of keys and values; counted only with ignoreOverhead
 	reservations reservations
@@ -57,6 +59,7 @@ func New(config Config) (*Cache, error) {
 		maxHotBytes:    portion(config.MaxBytes, config.HotShare),
 		ignoreOverhead: config.IgnoreOverhead,
 		hotFillsFree:   config.HotFillsFree,
+		hotShare:       config.HotShare,
 		shards:         make([]*shard, shardsFor(config.MaxBytes)),
 	}
 	maxOwned := portion(config.MaxBytes, MaxEntryShare)
@@ -74,7 +77,9 @@ func New(config Config) (*Cache, error) {
 	for queue := range c.queues {
 		c.queues[queue].chunkBytes = chunkBytes(config.MaxBytes, len(c.shards))
 	}
-	if !c.hotFillsFree {
+	if c.hotFillsFree {
+		c.queues[hotQueue].minChunks = minHotChunksPerShard * len(c.shards)
+	} else {
 		c.queues[hotQueue].chunkBytes = chunkBytes(c.maxHotBytes, len(c.shards))
 	}
 	for i := range c.shards {
@@ -105,8 +110,8 @@ func (c *Cache) nowIfAnyTTL(ttl time.Duration) int64 {
 
 // Set stores e under key, replaces the previous entry, and reports whether it stored e. It refuses
 // an entry that has already expired, that would take more than MaxEntryShare of the budget, or that
-// is hot and larger than the share of hot copies. If it refuses, it evicts nothing but still
-// removes the previous entry of key, which is out of date.
+// is hot and larger than the memory that hot copies may take. If it refuses, it evicts nothing but
+// still removes the previous entry of key, which is out of date.
 //
 // Set copies key and e.Value.
 func (c *Cache) Set(key string, e Entry) bool { return c.set(key, &e, false) }
@@ -118,7 +123,7 @@ func (c *Cache) Set(key string, e Entry) bool { return c.set(key, &e, false) }
 func (c *Cache) SetProtected(key string, e Entry) bool { return c.set(key, &e, e.Kind == Owned) }
 
 func (c *Cache) set(key string, e *Entry, protected bool) bool {
-	if e.TTL < 0 || !c.fits(key, e) {
+	if e.TTL < 0 || !c.fits(key, e) || e.Kind == Hot && !c.copyFits(key, e) {
 		c.Remove(key)
 		return false
 	}
@@ -144,15 +149,12 @@ func (c *Cache) set(key string, e *Entry, protected bool) bool {
 }
 
 // Fits reports whether e is small enough to be stored under key. It does not depend on what the
-// cache holds, because Set evicts as much as needed.
+// cache holds, because Set evicts as much as needed. With Config.HotFillsFree, Set also refuses a
+// hot copy that is larger than HotShare and than the memory that owned entries leave.
 func (c *Cache) Fits(key string, e Entry) bool { return c.fits(key, &e) }
 
 func (c *Cache) fits(key string, e *Entry) bool {
-	size := len(key)
-	if !e.Absent {
-		size += len(e.Value)
-	}
-	return int64(size) <= c.maxEntryBytes[e.Kind&flagHot]
+	return int64(e.payload(key)) <= c.maxEntryBytes[e.Kind&flagHot]
 }
 
 // Remove removes the entry of key and reports whether there was one. After it has returned, no Get
@@ -187,6 +189,7 @@ func (c *Cache) Purge() {
 		c.shards[i].purge()
 	}
 	c.simulations.Clear()
+	c.full.Store(false)
 }
 
 // Reserve counts bytes towards MaxBytes that the user keeps outside the cache, and evicts to make
@@ -201,7 +204,7 @@ func (c *Cache) Reserve(bytes int64) {
 	}
 	c.outsideBytes.Add(bytes)
 	if bytes > 0 && !c.withinBudget() {
-		c.enforceBudget(c.now())
+		c.enforceBudget(0, c.now())
 	}
 }
 
@@ -218,6 +221,10 @@ const (
 	// DefaultHotShare is the share of the budget for hot copies if Config.HotShare is zero. One
 	// eighth is the ratio of groupcache's hot cache to its main cache.
 	DefaultHotShare = 1.0 / 8
+
+	// DefaultKeptHotShare replaces DefaultHotShare if Config.HotFillsFree is set. If all keys are
+	// equally popular, this share of the owned entries is 0.8 percentage points of the hit ratio.
+	DefaultKeptHotShare = 1.0 / 128
 
 	// MaxEntryShare is the largest share of the budget that one entry may take. Set refuses larger
 	// entries, because they would evict most of the cache.
@@ -239,7 +246,7 @@ type Config struct {
 
 	// HotShare is the share of MaxBytes, above 0 and at most 1, that entries of kind Hot may take.
 	// An owned entry evicts hot copies only if no unprotected owned entry is left. If zero,
-	// DefaultHotShare.
+	// DefaultHotShare, or DefaultKeptHotShare with HotFillsFree.
 	HotShare float64
 
 	// HotFillsFree lets hot copies take all memory that owned entries do not need, and be as large
@@ -258,7 +265,11 @@ func (c Config) withDefaults() Config {
 	if c.MaxBytes == 0 {
 		c.MaxBytes = DefaultMaxBytes
 	}
-	if c.HotShare == 0 {
+	switch {
+	case c.HotShare != 0:
+	case c.HotFillsFree:
+		c.HotShare = DefaultKeptHotShare
+	default:
 		c.HotShare = DefaultHotShare
 	}
 	return c
@@ -287,7 +298,7 @@ type Kind uint8
 const (
 	// Owned is the kind of an entry that the user of the cache owns.
 	Owned Kind = iota
-	// Hot is the kind of a short-lived copy of an entry that another member owns.
+	// Hot is the kind of a copy of an entry that another member owns.
 	Hot
 )
 
@@ -327,4 +338,12 @@ type Entry struct {
 	// Tag is for the user of the cache, too. Only a hot copy stores it, and it takes memory only
 	// if it is not 0. The Tag of an owned entry is read as 0.
 	Tag uint64
+}
+
+// payload returns the length of key and of the value that Set stores.
+func (e *Entry) payload(key string) int {
+	if e.Absent {
+		return len(key)
+	}
+	return len(key) + len(e.Value)
 }

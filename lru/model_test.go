@@ -27,14 +27,20 @@ type record struct {
 	deadline time.Time // zero if it never expires
 }
 
+// newModel returns a model of a cache. If the budget is odd, copies fill its free memory.
 func newModel(t *testing.T, maxBytes int64) *model {
-	return &model{
+	config := lru.Config{MaxBytes: maxBytes, HotFillsFree: maxBytes%2 == 1}
+	m := &model{
 		t:       t,
-		cache:   newCache(t, lru.Config{MaxBytes: maxBytes}),
+		cache:   newCache(t, config),
 		end:     time.Now().Add(math.MaxInt64),
 		hotMax:  maxBytes / 8,
 		entries: map[string]record{},
 	}
+	if config.HotFillsFree {
+		m.hotMax = maxBytes
+	}
+	return m
 }
 
 func (m *model) set(key string, e lru.Entry) {
@@ -42,8 +48,9 @@ func (m *model) set(key string, e lru.Entry) {
 	if len(e.Value)%3 == 1 {
 		store = m.cache.SetProtected
 	}
+	mayRefuse := m.mayRefuse(e)
 	stored := store(key, e)
-	if want := e.TTL >= 0 && m.cache.Fits(key, e); stored != want {
+	if want := e.TTL >= 0 && m.cache.Fits(key, e); stored != want && (stored || !mayRefuse) {
 		m.t.Fatalf("Set(%s, %d bytes, %v, %v) = %v, want %v", key, len(e.Value), e.TTL, e.Kind, stored, want)
 	}
 	delete(m.entries, key)
@@ -61,6 +68,12 @@ func (m *model) set(key string, e lru.Entry) {
 	if _, kept := m.entries[key]; !kept {
 		m.t.Fatalf("%s is missing right after Set", key)
 	}
+}
+
+// mayRefuse reports whether e is a copy for which owned entries may leave no room.
+func (m *model) mayRefuse(e lru.Entry) bool {
+	return e.Kind == lru.Hot && m.cache.Bytes()+int64(len(e.Value)) > m.hotMax*3/4 &&
+		m.hotMax == m.cache.MaxBytes()
 }
 
 func (m *model) get(key string) {
@@ -229,7 +242,7 @@ func duration(b byte) time.Duration {
 
 func TestTheCacheAgreesWithTheModel(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
-	for _, maxBytes := range []int64{lru.MinMaxBytes, 5000, 1 << 20} {
+	for _, maxBytes := range []int64{lru.MinMaxBytes, 5000, 5001, 20_001, 1 << 20} {
 		for range 20 {
 			program := make([]byte, 4*300)
 			for i := range program {

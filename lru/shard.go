@@ -49,6 +49,8 @@ type shard struct {
 
 	reported atomic.Int64 // copy of owned.Entries that other shards read; may be outdated
 
+	misses atomic.Pointer[recentMisses] // replaced under mu; nil until the shard has had some stores
+
 	cache  *Cache
 	number int
 	banks  int // how many banks of the index belong to it
@@ -95,6 +97,7 @@ func (sh *shard) purge() {
 		}
 	}
 	sh.resizeGhostsLocked(0)
+	sh.replaceMissesLocked(nil)
 	sh.cache.hotEntries.Add(-int64(sh.hot.Entries))
 	sh.cache.countPayload(-sh.owned.Bytes - sh.hot.Bytes)
 	sh.cursor, sh.freedBytes, sh.usesSinceAging, sh.agedBanks, sh.lastSwept = evictionCursor{}, 0, 0, 0, sweepPosition{}
