@@ -140,6 +140,7 @@ func (g *Group) initWrites(start func(func()) bool) {
 	n := g.node
 	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
 		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, OnMember: g.members.NoteHas,
+		Reserve: g.store.Reserve,
 	})
 	g.owners = owners{node: n, members: g.members, tenure: g.tenure}
 	g.local = order.Store{

@@ -14,6 +14,17 @@ import (
 // The store keeps it as a hot copy, because it must end like one: it is not served stale, not
 // handed over, and not taken for the newest value that is known.
 
+const (
+	// The lags of a group take 1/lagsDivisor of its MaxBytes, within these limits for each shard.
+	// The first minLags do not count towards MaxBytes, or they would leave nothing of a tiny one.
+	lagsDivisor = 16
+	minLags     = 16
+	maxLags     = 4096
+
+	// lagBytes is about what one write takes in byKey.
+	lagBytes = 96
+)
+
 // lags has when the origin knows the writes that this node has heard of. It counts by this
 // machine's clock, and not by the versions of the writes, because clocks differ. The shard's lock
 // guards it.
@@ -21,6 +32,7 @@ type lags struct {
 	byKey  map[uint64]ends // by hash
 	purges ends            // for all keys
 	count  int             // of the times in byKey
+	extra  int             // for how many times beyond minLags memory is reserved
 }
 
 // ends are the times at which the lag behind some writes ends, in ascending order. What is loaded
@@ -36,13 +48,17 @@ func (e ends) after(now time.Time) ends {
 	return e[i:]
 }
 
-// note notes a write of the keys with hash.
-func (l *lags) note(hash uint64, now, end time.Time) {
+// note notes a write of the keys with hash, and counts the memory towards the budget of store.
+func (l *lags) note(hash uint64, now, end time.Time, store *lru.Cache) {
 	if l.byKey == nil {
 		l.byKey = make(map[uint64]ends)
 	}
-	if l.count >= maxMinVersions {
-		l.prune(now, end)
+	if l.count >= minLags+l.extra {
+		most := int(min(max(store.MaxBytes()/lagsDivisor/shards/lagBytes, minLags), maxLags))
+		l.prune(now, end, most)
+		extra := min(max(2*l.count, minLags), most) - minLags
+		store.Reserve(int64(extra-l.extra) * lagBytes)
+		l.extra = extra
 	}
 	left := l.byKey[hash].after(now)
 	l.count += len(left) + 1 - len(l.byKey[hash])
@@ -51,19 +67,19 @@ func (l *lags) note(hash uint64, now, end time.Time) {
 
 // prune forgets the writes that the origin knows by now. If there are still too many, it forgets
 // all, and all keys count as written now.
-func (l *lags) prune(now, end time.Time) {
-	l.count = 0
-	for hash, e := range l.byKey {
-		if e = e.after(now); len(e) == 0 {
-			delete(l.byKey, hash)
-			continue
+func (l *lags) prune(now, end time.Time, most int) {
+	old := l.byKey // a map never shrinks
+	l.byKey, l.count = make(map[uint64]ends), 0
+	for hash, e := range old {
+		if e = e.after(now); len(e) > 0 {
+			l.byKey[hash] = e
+			l.count += len(e)
 		}
-		l.byKey[hash] = e
-		l.count += len(e)
 	}
-	if l.count >= maxMinVersions {
+	// If a nearly full table stayed, each further write would prune it again.
+	if l.count > most-most/8 {
 		l.purges, l.count = append(l.purges.after(now), end), 0
-		clear(l.byKey)
+		l.byKey = make(map[uint64]ends)
 	}
 }
 
@@ -79,7 +95,7 @@ func (t *Table) noteLagLocked(s *shard, hash uint64, version, newest uint64, pur
 	if purge {
 		s.lags.purges = append(s.lags.purges.after(now), end)
 	} else {
-		s.lags.note(hash, now, end)
+		s.lags.note(hash, now, end, t.cfg.Store)
 	}
 }
 

@@ -1,6 +1,9 @@
 package flight
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 const (
 	// MinVersionFor is how long a node remembers that a key was written. If something from before
@@ -9,47 +12,96 @@ const (
 	// see peers.View.
 	MinVersionFor = time.Minute
 
-	// maxMinVersions limits the keys that each shard remembers. All shards of a group take about
-	// 8 MiB then.
-	maxMinVersions = 4096
+	// The tombstones of a group take 1/tombstonesDivisor of its MaxBytes, but at least 16 KiB and
+	// at most 8 MiB. These limits are given in places of a shard.
+	tombstonesDivisor = 32
+	minPlaces         = 16
+	maxPlaces         = 8192
+
+	firstPlaces    = 4
+	tombstoneBytes = 16
 )
+
+// A tombstone has the version of the last write of the keys with a hash. If the version is 0, its
+// place is empty.
+type tombstone struct{ hash, version uint64 }
 
 // minVersions has the minimum version of each key: that of its last write. Keys with the same hash
 // share one, which costs a load at most. The shard's lock guards it.
 type minVersions struct {
-	all   uint64            // of all keys: the version of the last Purge
-	byKey map[uint64]uint64 // by hash
+	all uint64 // of all keys: the version of the last Purge
+
+	// places is a hash table with linear probing. A Go map would take twice the memory, and would
+	// not tell how much.
+	places []tombstone
+	count  int // of the tombstones; at most three quarters of the places
 }
 
 // of returns the minimum version of the keys with hash.
-func (m *minVersions) of(hash uint64) uint64 { return max(m.all, m.byKey[hash]) }
-
-// raise notes the version of a write.
-func (m *minVersions) raise(hash, version uint64) {
-	if m.byKey == nil {
-		m.byKey = make(map[uint64]uint64)
+func (m *minVersions) of(hash uint64) uint64 {
+	if m.count == 0 {
+		return m.all
 	}
-	if len(m.byKey) >= maxMinVersions {
-		m.prune()
-	}
-	m.byKey[hash] = max(m.byKey[hash], version)
+	return max(m.all, m.place(hash).version)
 }
 
-// prune forgets old versions. If too many are new, it also forgets every other one of those.
-func (m *minVersions) prune() {
-	old := uint64(time.Now().Add(-MinVersionFor).UnixNano())
-	for hash, version := range m.byKey {
-		if version < old {
-			delete(m.byKey, hash)
+// place returns the tombstone of a hash, or the empty place for it. The lowest bits of the hash
+// have already chosen the shard, so they are left out.
+func (m *minVersions) place(hash uint64) *tombstone {
+	i := int(hash / shards % uint64(len(m.places)))
+	for m.places[i].version != 0 && m.places[i].hash != hash {
+		if i++; i == len(m.places) {
+			i = 0
 		}
 	}
-	if len(m.byKey) < maxMinVersions {
+	return &m.places[i]
+}
+
+// raiseLocked notes the version of a write, and counts the memory for it towards the store's
+// budget. The first minPlaces do not count, or they would leave nothing of a tiny budget.
+func (t *Table) raiseLocked(s *shard, hash, version uint64) {
+	m := &s.minVersions
+	if version <= m.of(hash) {
 		return
 	}
-	odd := false
-	for hash := range m.byKey {
-		if odd = !odd; odd {
-			delete(m.byKey, hash)
+	if before := len(m.places); m.count >= before*3/4 {
+		most := t.cfg.Store.MaxBytes() / tombstonesDivisor / shards / tombstoneBytes
+		m.rebuild(int(min(max(most, minPlaces), maxPlaces)))
+		grown := max(len(m.places), minPlaces) - max(before, minPlaces)
+		t.cfg.Store.Reserve(int64(grown) * tombstoneBytes)
+	}
+	m.put(tombstone{hash, version})
+}
+
+// put adds or replaces a tombstone. There must be room for it.
+func (m *minVersions) put(t tombstone) {
+	place := m.place(t.hash)
+	if place.version == 0 {
+		m.count++
+	}
+	*place = t
+}
+
+// rebuild moves the tombstones that are younger than MinVersionFor to a table that they fill by
+// half. If that would have more than most places, it forgets the oldest ones early: a message is
+// more likely to be a little late than very late.
+func (m *minVersions) rebuild(most int) {
+	forgotten := uint64(time.Now().Add(-MinVersionFor).UnixNano()) // and all versions below
+	young := make([]uint64, 0, m.count)
+	for _, t := range m.places {
+		if t.version > forgotten {
+			young = append(young, t.version)
+		}
+	}
+	if surplus := len(young) - most/2; surplus > 0 {
+		slices.Sort(young)
+		forgotten = young[surplus-1]
+	}
+	old := m.places
+	m.places, m.count = make([]tombstone, min(max(2*len(young), firstPlaces), most)), 0
+	for _, t := range old {
+		if t.version > forgotten {
+			m.put(t)
 		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
 )
 
 // A removal by prefix is a write of all keys that begin with the prefix. The table notes its
@@ -18,6 +20,10 @@ const (
 
 	// removalBytes is what a removal takes besides its prefix.
 	removalBytes = 128
+
+	// Prefixes count towards a group's MaxBytes up to 1/prefixesDivisor of it. A small group may
+	// take more for a minute, because its removals should not wait sooner than those of others.
+	prefixesDivisor = 8
 
 	// pruneEvery is how often a full table looks for removals that it may forget.
 	pruneEvery = time.Second
@@ -40,6 +46,7 @@ type removals struct {
 	byPrefix map[string]removal
 	lengths  map[int]int // how many of the prefixes have a length
 	bytes    int         // that byPrefix takes
+	reserved int64       // how much of bytes counts towards the store's budget
 	pruned   time.Time
 }
 
@@ -115,6 +122,20 @@ func (r *removals) pruneLocked(now time.Time) {
 	})
 }
 
+// charge counts the memory of the prefixes towards the budget of store. Once a minute, it first
+// forgets the old ones.
+func (r *removals) charge(store *lru.Cache, now time.Time) {
+	r.mu.Lock()
+	if now.Sub(r.pruned) >= MinVersionFor {
+		r.pruned = now
+		r.pruneLocked(now)
+	}
+	grown := min(int64(r.bytes), store.MaxBytes()/prefixesDivisor) - r.reserved
+	r.reserved += grown
+	r.mu.Unlock()
+	store.Reserve(grown)
+}
+
 // HasRoomFor reports whether InvalidatePrefix could remember a prefix now.
 func (t *Table) HasRoomFor(prefix string) bool {
 	r := &t.removals
@@ -144,6 +165,7 @@ func (t *Table) InvalidatePrefix(prefix string, version uint64) (first, ok bool)
 		clear(s.reloads)
 		s.noteWriteLocked(version)
 	}
+	t.removals.charge(t.cfg.Store, time.Now())
 	t.scanInBackground()
 	return true, true
 }

@@ -141,7 +141,7 @@ func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint
 	delete(s.reloads, key)
 	t.noteLagLocked(s, hash, version, s.minVersions.of(hash), false)
 	first := version > s.minVersions.of(hash)
-	s.minVersions.raise(hash, version)
+	t.raiseLocked(s, hash, version)
 	s.noteWriteLocked(version)
 	write(version)
 	if version < max(s.minVersions.all, t.removals.versionOf(key)) { // the writer has not heard of a purge yet
@@ -218,7 +218,7 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 	// If a newer load is in the way, the removal that follows is the first news of the write.
 	if hlc.IsWrite(e.Version) && !t.holdsNewerLoadLocked(key, e.Version) {
 		t.noteLagLocked(s, hash, e.Version, s.minVersions.of(hash), false)
-		s.minVersions.raise(hash, e.Version)
+		t.raiseLocked(s, hash, e.Version)
 		s.noteWriteLocked(e.Version)
 		delete(s.reloads, key)
 	}

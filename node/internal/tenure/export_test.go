@@ -99,6 +99,8 @@ func NewLog(most int, now time.Time) *Log { return &Log{log{most: most, born: no
 func (l *Log) Add(w Write, now time.Time) { l.l.add(w, now) }
 func (l *Log) Bytes() int                 { return l.l.bytes }
 
+func (l *Log) OnReserve(reserve func(int64)) { l.l.reserve = reserve }
+
 func (l *Log) Read(from, needed time.Time, room int) (writes []Write, lost uint64) {
 	part := l.l.read(window{from, needed}, &room)
 	for _, w := range part.GetWrites() {

@@ -15,6 +15,9 @@ type GroupConfig struct {
 	HasOrigin bool
 	Store     Store
 
+	// Reserve is told by how many bytes the log has grown or shrunk. It may be nil.
+	Reserve func(bytes int64)
+
 	// OnMember is called if a member says that it has the group, before that member is confirmed.
 	OnMember func(name string)
 }
@@ -42,7 +45,10 @@ type Group struct {
 
 // NewGroup returns a group that orders no write until Open is called.
 func (n *Node) NewGroup(cfg GroupConfig) *Group {
-	return &Group{cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), log: log{most: cfg.LogBytes, born: n.now()}}
+	return &Group{
+		cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name),
+		log: log{most: cfg.LogBytes, born: n.now(), reserve: cfg.Reserve},
+	}
 }
 
 // Open begins to take over the group's keys. The member must already answer requests for them.

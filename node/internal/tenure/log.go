@@ -19,9 +19,20 @@ type Write struct {
 }
 
 // LogBytes returns the size of the log for a group with a memory budget.
-func LogBytes(maxBytes int64) int { return int(min(max(maxBytes/16, 1<<20), 16<<20)) }
+func LogBytes(maxBytes int64) int { return int(min(max(maxBytes/16, minLogBytes), 16<<20)) }
 
 const (
+	// minLogBytes is the size of the smallest log. So much does not count towards the group's
+	// budget, or it would leave nothing of a tiny one.
+	minLogBytes = 16 << 10
+
+	// reserveStep is in which steps memory is counted towards the budget, so that most writes need
+	// not do it.
+	reserveStep = 1 << 10
+
+	// offsetBytes is about what an entry of log.newest takes, with the map's empty places.
+	offsetBytes = 32
+
 	// chunksPerLog is how many chunks a full log has. A log forgets one chunk at a time.
 	chunksPerLog = 8
 
@@ -36,14 +47,17 @@ const (
 // The newest chunk has one record for each key. So keys that are written all the time, such as
 // counters, do not fill the log.
 type log struct {
-	most int
-	born time.Time // the times of records count from it
+	most    int
+	born    time.Time         // the times of records count from it
+	reserve func(bytes int64) // see GroupConfig.Reserve
 
-	mu     sync.Mutex        // guards following
-	chunks []chunk           // the oldest first
-	newest map[uint64]uint32 // the offsets of the records in the newest chunk, by the hash of the key
-	bytes  int
-	lost   chunk // without records: what was forgotten
+	mu       sync.Mutex        // guards following
+	chunks   []chunk           // the oldest first
+	newest   map[uint64]uint32 // offsets of the records in the newest chunk, by the key's hash
+	offsets  int               // how many offsets newest has room for
+	bytes    int               // of the chunks and of newest
+	reserved int               // the sum of all calls of reserve
+	lost     chunk             // without records: what was forgotten
 }
 
 // chunk has records without pointers, which the garbage collector need not look at. Only the newest
@@ -65,7 +79,17 @@ func (r record) key() []byte       { return r[headBytes : headBytes+binary.Littl
 func (l *log) add(w Write, now time.Time) {
 	hash := xxhash.Sum64String(w.Key)
 	l.mu.Lock()
-	defer l.mu.Unlock()
+	l.addLocked(w, hash, now)
+	counted := max(min(l.bytes, l.most)-minLogBytes, 0) / reserveStep * reserveStep
+	grown := counted - l.reserved
+	l.reserved = counted
+	l.mu.Unlock()
+	if grown != 0 && l.reserve != nil {
+		l.reserve(int64(grown)) // may evict, for which other writes should not wait
+	}
+}
+
+func (l *log) addLocked(w Write, hash uint64, now time.Time) {
 	r := l.recordForLocked(w, hash)
 	c := &l.chunks[len(l.chunks)-1]
 	c.last, c.highest = max(c.last, now.Sub(l.born)), max(c.highest, w.Version)
@@ -86,7 +110,8 @@ func (l *log) recordForLocked(w Write, hash uint64) record {
 		}
 	}
 	if n := len(l.chunks); n == 0 || len(l.chunks[n-1].records) >= l.most/chunksPerLog {
-		l.chunks, l.newest = append(l.chunks, chunk{}), make(map[uint64]uint32, len(l.newest))
+		l.resizeOffsetsLocked(len(l.newest))
+		l.chunks, l.newest = append(l.chunks, chunk{}), make(map[uint64]uint32, l.offsets)
 	}
 	c := &l.chunks[len(l.chunks)-1]
 	offset, before, length := len(c.records), cap(c.records), uint32(len(w.Key))<<1
@@ -96,7 +121,14 @@ func (l *log) recordForLocked(w Write, hash uint64) record {
 	c.records = binary.LittleEndian.AppendUint32(append(c.records, make([]byte, 16)...), length)
 	c.records = append(c.records, w.Key...)
 	l.newest[hash], l.bytes = uint32(offset), l.bytes+cap(c.records)-before
+	l.resizeOffsetsLocked(max(l.offsets, len(l.newest)))
 	return c.records[offset:]
+}
+
+// resizeOffsetsLocked counts the memory of a map with room for n offsets.
+func (l *log) resizeOffsetsLocked(n int) {
+	l.bytes += (n - l.offsets) * offsetBytes
+	l.offsets = n
 }
 
 func (c *chunk) absorb(other chunk) {

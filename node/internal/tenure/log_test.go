@@ -64,3 +64,18 @@ func TestKeysThatAreWrittenAllTheTimeDoNotFillALog(t *testing.T) {
 		t.Errorf("%d writes after the lost version %d; the first is %v", len(writes), lost, writes[0])
 	}
 }
+
+func TestALogReservesWhatItTakesBeyondTheSmallestSize(t *testing.T) {
+	smallest := tenure.LogBytes(0)
+	for _, most := range []int{smallest, tenure.LogBytes(1 << 20), tenure.LogBytes(16 << 20)} {
+		l, reserved := tenure.NewLog(most, born), 0
+		l.OnReserve(func(bytes int64) { reserved += int(bytes) })
+		for i := range 100_000 {
+			l.Add(tenure.Write{Key: "key" + strconv.Itoa(i), Version: uint64(i)}, second(i))
+			want := max(l.Bytes()-smallest, 0)
+			if l.Bytes() > most || reserved > want || reserved < want-1<<10 {
+				t.Fatalf("a log of %d bytes takes %d and reserves %d", most, l.Bytes(), reserved)
+			}
+		}
+	}
+}
