@@ -49,6 +49,18 @@ func TestJoinReturnsWithTheSeedsMembersInTheSnapshot(t *testing.T) {
 	}
 }
 
+func TestMembersLearnEachOthersProtocol(t *testing.T) {
+	t.Parallel()
+	cfg := config("new")
+	cfg.Protocol = 3
+	seed, old := start(t, cfg), start(t, config("old"))
+	join(t, old, seed)
+	got := old.Snapshot().Members
+	if len(got) != 2 || got[0].Protocol != 3 || got[1].Protocol != 0 {
+		t.Errorf("the members are %+v, want new with protocol 3, and old with none", got)
+	}
+}
+
 func TestAFastRestartAtTheSameAddressShowsTheNewBoot(t *testing.T) {
 	t.Parallel()
 	all := startJoined(t, "a", "b", "c")

@@ -60,6 +60,23 @@ func TestMetadataComesBackAsItWent(t *testing.T) {
 	}
 }
 
+func TestTheProtocolIsAddedToTheMetadata(t *testing.T) {
+	without, err := membership.EncodeMeta(pinned)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := pinned
+	m.Protocol = 3
+	meta, err := membership.EncodeMeta(m)
+	if want := append(without, 0x50, 3); err != nil || !bytes.Equal(meta, want) {
+		t.Errorf("metadata is %x, %v; want %x", meta, err, want)
+	}
+	got, err := membership.DecodeMember(m.Name, net.IP{10, 0, 0, 1}, 7946, meta, false)
+	if err != nil || got != m {
+		t.Errorf("got %+v, %v; want %+v", got, err, m)
+	}
+}
+
 func TestMetadataOfALaterVersionIsRead(t *testing.T) {
 	meta, err := membership.EncodeMeta(pinned)
 	if err != nil {
@@ -137,6 +154,7 @@ func FuzzDecodeMember(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add("cache-1", []byte{10, 0, 0, 1}, uint16(7946), meta, false)
+	f.Add("cache-1", []byte{10, 0, 0, 1}, uint16(7946), append(meta, 0x50, 3), false) // a protocol
 	f.Add("cache-1", make([]byte, 16), uint16(1), []byte{0x08, 1}, true)
 	f.Fuzz(func(t *testing.T, name string, ip []byte, port uint16, meta []byte, foreign bool) {
 		m, err := membership.DecodeMember(name, ip, port, meta, foreign)

@@ -32,6 +32,7 @@ func FuzzServer(f *testing.F) {
 		"PUT /_gocache/g/k" + host + "Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\n0\r\n\r\n",
 		"POST /_gocache/g" + host + "\r\n",
 		"GET /_gocache/g/k" + host + "Gocache-Hop: 1\r\nGocache-Timeout: 5\r\nGocache-Auth: 1 s 2 00\r\n\r\n",
+		"GET /_gocache/g/k" + host + "Gocache-Hop: 1\r\nGocache-Sender: 7\r\nGocache-Wants: 9\r\n\r\n",
 		"\x16\x03\x01\x00", "\r\n\r\n",
 		"GET /_gocache/" + host + "Connection: Upgrade\r\nUpgrade: gocache\r\n\r\n",
 		"CONNECT x:1" + host + "\r\n",
@@ -89,6 +90,7 @@ func FuzzFramesToAServer(f *testing.F) {
 	f.Add(appendRequest(nil, 1, transport.Request{Group: "g", Key: "k"}, 0))
 	f.Add(appendRequest(appendSignal(nil, kindCancel, 1), 1, aRequest, time.Second))
 	f.Add(appendRequest(nil, 1, aTracedRequest, time.Second))
+	f.Add(appendRequest(appendRequest(nil, 1, aBorrowingRequest, 0), 2, aBorrowingRequest, 0))
 	f.Add(appendRequest(nil, 2, transport.Request{Op: transport.GetMany, Group: "g", Keys: []string{"a"}}, 0))
 	f.Add(appendRequest(nil, 3, transport.Request{Op: transport.GetMany, Group: "g", Keys: manyOf(5, 0, "held", "miss"), Peer: true}, 0))
 	l := newPipes()
@@ -127,6 +129,7 @@ func FuzzFramesToAServer(f *testing.F) {
 // may return only a value that was sent.
 func FuzzFramesToAClient(f *testing.F) {
 	f.Add(appendReply(nil, 4096, tom, true))
+	f.Add(appendReply(nil, 4096, aLoan, true))
 	f.Add(appendSignal(appendSignal(nil, kindGoAway, 0), kindPing, 1))
 	f.Add(appendSignal(nil, kindLarge, 4096))
 	for _, text := range hostile() {

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"net"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"sync"
@@ -64,6 +65,10 @@ func goldenHandler() *handler {
 			return transport.Response{Code: transport.NotFound, Text: "not found"}
 		case "busy":
 			return transport.Response{Code: transport.Overloaded, Text: "too many loads"}
+		case "lent":
+			return aLoan
+		case "lent-absent":
+			return transport.Response{Code: transport.NotFound, Loan: 1, Waited: time.Second}
 		case "forever":
 			return transport.Response{Value: []byte("630"), Source: "origin"}
 		}
@@ -97,6 +102,8 @@ func record(t *testing.T, l *pipes, to *tape) {
 		aTracedRequest,
 		anUpdate,
 		aFlaggedRequest,
+		aBorrowingRequest,
+		{Group: "scores", Key: "lent-absent", Peer: true, Sender: 7},
 	} {
 		if _, err := c.Do(ctx, r); err != nil {
 			t.Fatal(err)
@@ -121,7 +128,7 @@ func record(t *testing.T, l *pipes, to *tape) {
 	}
 }
 
-// recordSignatures records the signatures of two writes and a read.
+// recordSignatures records the signatures of two writes, a read, and a read that borrows.
 func recordSignatures(to *tape) {
 	s := auth.NewSigner(auth.NewKeyring([]byte("secret")))
 	s.Session = "SESSION"
@@ -133,6 +140,10 @@ func recordSignatures(to *tape) {
 		s.Sign(r, []byte("body"))
 		to.add('>', []byte(method+" is signed "+r.Header.Get("Gocache-Auth")))
 	}
+	r := httptest.NewRequest("GET", "/_gocache/g/k", nil)
+	r.Header = http.Header{"Gocache-Hop": {"1"}, "Gocache-Sender": {"7"}, "Gocache-Wants": {"9"}}
+	s.Sign(r, nil)
+	to.add('>', []byte("GET that borrows is signed "+r.Header.Get("Gocache-Auth")))
 }
 
 // tape records what passes over connections. Lines that were written begin with ">", and lines that
@@ -184,6 +195,9 @@ var (
 	}}
 
 	aReply = transport.Response{Value: []byte("630"), TTL: time.Second, Version: 7, MinuteQPS: 2.5, Hit: true, Source: "local"}
+
+	aBorrowingRequest = transport.Request{Group: "scores", Key: "lent", Peer: true, Sender: 7, Wants: 1 << 63}
+	aLoan             = transport.Response{Value: []byte("630"), Version: 7, Loan: 3, Waited: time.Millisecond}
 )
 
 // TestGoldenFrames pins the bytes of frames, as TestGoldenWire does for plain HTTP.
@@ -221,6 +235,8 @@ func TestGoldenFrames(t *testing.T) {
 		{"pong", appendSignal(nil, kindPong, 1)},
 		{"go away", appendSignal(nil, kindGoAway, 0)},
 		{"large", appendSignal(nil, kindLarge, 4097)},
+		{"get that borrows", appendRequest(nil, 7, aBorrowingRequest, 0)},
+		{"reply with a loan", appendReply(nil, 7, aLoan, true)},
 	} {
 		fmt.Fprintf(&got, "%s: %q\n", line.what, line.bytes)
 	}

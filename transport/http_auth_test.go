@@ -72,6 +72,8 @@ func TestAReplyThatWasChangedIsNotBelieved(t *testing.T) {
 		"nothing":     func(*http.Response) {},
 		"the version": func(r *http.Response) { r.Header.Set("Gocache-Version", "8") },
 		"the life":    func(r *http.Response) { r.Header.Del("Gocache-Ttl") },
+		"the loan":    func(r *http.Response) { r.Header.Set("Gocache-Loan", "1") },
+		"the wait":    func(r *http.Response) { r.Header.Set("Gocache-Waited", "1") },
 		"the status":  func(r *http.Response) { r.StatusCode = http.StatusNonAuthoritativeInfo },
 		"the value":   func(r *http.Response) { r.Body = io.NopCloser(strings.NewReader("VALUE")) },
 		"the proof":   func(r *http.Response) { r.Header.Del("Gocache-Proof") },

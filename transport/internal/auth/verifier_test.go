@@ -112,6 +112,8 @@ func TestATamperedRequestIsRefused(t *testing.T) {
 		"max-age":               func(r *http.Request) { r.Header.Set("Cache-Control", "max-age=1") },
 		"a second max-age":      func(r *http.Request) { r.Header["Cache-Control"] = []string{"", "max-age=1"} },
 		"version":               func(r *http.Request) { r.Header.Set("Gocache-Version", "9") },
+		"sender":                func(r *http.Request) { r.Header.Set("Gocache-Sender", "9") },
+		"wants":                 func(r *http.Request) { r.Header.Set("Gocache-Wants", "9") },
 		"time":                  part(func(parts []string) { parts[0] += "1" }),
 		"session":               part(func(parts []string) { parts[1] += "A" }),
 		"number":                part(func(parts []string) { parts[2] += "1" }),

@@ -33,7 +33,7 @@ func (s *serverSession) batchGet(in *wire.RequestFrame) bool {
 	return s.answerGets()
 }
 
-// sameBatch reports whether two Gets can be keys of one GetMany, which has one group and one sender.
+// sameBatch reports whether two Gets can be keys of one GetMany, which has one group and sender.
 func sameBatch(a, b *wire.RequestFrame) bool {
 	return a.Sender == b.Sender && bytes.Equal(a.Group, b.Group)
 }

@@ -23,6 +23,9 @@ var (
 	}
 	aTracedRequest = wire.Request{Group: "scores", Key: "Tom", Peer: true, Trace: someTrace}
 	aReply         = wire.Response{Value: []byte("630"), TTL: time.Second, Version: 7, MinuteQPS: 2.5, Hit: true, Source: "local"}
+
+	aBorrowingRequest = wire.Request{Group: "scores", Key: "Tom", Peer: true, Sender: 7, Wants: 1 << 63}
+	aLoan             = wire.Response{Value: []byte("630"), Loan: 300, Waited: time.Millisecond}
 )
 
 // appendRequest appends the frame of a request, with its value.
@@ -77,6 +80,8 @@ func FuzzReadBody(f *testing.F) {
 func FuzzRequestMessage(f *testing.F) {
 	f.Add(appendRequest(nil, 9, aRequest, time.Second)[5:])
 	f.Add(appendRequest(nil, 9, aTracedRequest, time.Second)[5:])
+	f.Add(appendRequest(nil, 9, aBorrowingRequest, 0)[5:])
+	f.Add([]byte{0x79, 1, 0, 0, 0, 0, 0, 0, 0}) // a client names a sender
 	f.Add([]byte{0x1a, 0x03, 'a', 'b'})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var want pb.Request
@@ -84,10 +89,15 @@ func FuzzRequestMessage(f *testing.F) {
 		var in wire.RequestFrame
 		ours := in.Parse(b)
 		got := in.ToRequest(time.Time{}, string(in.Group), string(in.Key))
+		if !got.Peer || got.Op != wire.Get && got.Op != wire.GetMany {
+			want.Sender, want.Wants = 0, 0 // only a member's read has them
+		}
 		switch {
 		case theirs == nil && ours != nil:
 			t.Fatalf("refused: %v", ours)
 		case theirs == nil && (in.ID != want.Id || got.Group != string(want.Group) || got.Key != string(want.Key) || got.Peer != want.Peer || got.Trace != "" && got.Trace != string(want.Trace)):
+			t.Fatalf("read %+v for %v", got, &want)
+		case theirs == nil && (got.Sender != want.Sender || got.Wants != want.Wants):
 			t.Fatalf("read %+v for %v", got, &want)
 		case in.Timeout < 0 || got.TTL < 0:
 			t.Fatalf("timeout %v, TTL %v", in.Timeout, got.TTL)
@@ -156,6 +166,7 @@ func FuzzUpdate(f *testing.F) {
 
 func FuzzReplies(f *testing.F) {
 	f.Add(wire.AppendReplies(nil, []wire.Response{{Value: []byte("v"), TTL: time.Hour, MinuteQPS: 1}, {Code: 3}}, true))
+	f.Add(wire.AppendReplies(nil, []wire.Response{aLoan, {Loan: math.MaxUint64}, {Loan: 1}}, true))
 	f.Add([]byte{0x0a, 0x03, 0x18, 0xff, 0x01})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var want pb.Replies
@@ -168,8 +179,46 @@ func FuzzReplies(f *testing.F) {
 			if theirs == nil && !bytes.Equal(got[i].Value, want.Items[i].Value) || got[i].TTL < 0 || !(got[i].MinuteQPS >= 0) {
 				t.Fatalf("read %+v for %v", got[i], want.Items[i])
 			}
+			if theirs == nil && !isLoanOf(got[i], want.Items[i]) {
+				t.Fatalf("read %+v for %v", got[i], want.Items[i])
+			}
 		}
 	})
+}
+
+func isLoanOf(got wire.Response, want *pb.Reply) bool {
+	micros := min(want.WaitedUs, math.MaxInt64/1000)
+	return got.Loan == want.Loan && got.Waited == time.Duration(micros)*time.Microsecond
+}
+
+func TestTheLongestItemIsWithinTheLimits(t *testing.T) {
+	longest := wire.Response{
+		Code: wire.Origin, Text: strings.Repeat("x", 2*wire.MaxErrorText), Source: "origin",
+		Value: make([]byte, 4<<20), TTL: math.MaxInt64, MinuteQPS: 1,
+		Flags: math.MaxUint32, Touched: math.MaxUint32, Version: 1, Clock: 1,
+		Loan: math.MaxUint64, Waited: math.MaxInt64,
+	}
+	if head := len(wire.AppendReply(nil, &longest)) - len(longest.Value); head > wire.MaxReplyHead {
+		t.Errorf("a reply's head takes %d bytes, the limit is %d", head, wire.MaxReplyHead)
+	}
+	limit := wire.MaxReplies(wire.Request{Keys: []string{"k"}, MaxReply: len(longest.Value)})
+	if got := len(wire.AppendReplies(nil, []wire.Response{longest}, true)); got > limit {
+		t.Errorf("an item takes %d bytes, the limit is %d", got, limit)
+	}
+}
+
+func TestALoanTakesNoAllocation(t *testing.T) {
+	b := make([]byte, 0, 1<<10)
+	var in wire.RequestFrame
+	var item wire.Response
+	allocations := testing.AllocsPerRun(10, func() {
+		_ = in.Parse(wire.AppendRequest(b, 9, &aBorrowingRequest, 0, 0)[5:])
+		many := wire.Response{Value: wire.AppendReplies(b, []wire.Response{aLoan}, true)}
+		_ = many.NextItem(&item)
+	})
+	if allocations > 0 || in.Wants != aBorrowingRequest.Wants || item.Loan != aLoan.Loan {
+		t.Errorf("%v allocations for wants %d and loan %d", allocations, in.Wants, item.Loan)
+	}
 }
 
 func FuzzGroupcache(f *testing.F) {
@@ -190,7 +239,7 @@ func FuzzGroupcache(f *testing.F) {
 func BenchmarkReplies(b *testing.B) {
 	items := make([]wire.Response, 100)
 	for i := range items {
-		items[i] = wire.Response{Value: make([]byte, 100), Version: 1 << 60, MinuteQPS: 3}
+		items[i] = wire.Response{Value: make([]byte, 100), Version: 1 << 60, MinuteQPS: 3, Loan: 3}
 	}
 	message := wire.AppendReplies(nil, items, true)
 	b.Run("append", func(b *testing.B) {
@@ -230,6 +279,12 @@ func TestFramesAreThoseOfTheProtocol(t *testing.T) {
 		}},
 		{appendReply(nil, 9, aReply, true), pb.Kind_REPLY, &reply, &pb.Reply{
 			Id: 9, TtlMs: 1000, Version: 7, MinuteQps: 2.5, Value: []byte("630"),
+		}},
+		{appendRequest(nil, 9, aBorrowingRequest, 0), pb.Kind_REQUEST, &pb.Request{}, &pb.Request{
+			Id: 9, Group: []byte("scores"), Key: []byte("Tom"), Peer: true, Sender: 7, Wants: 1 << 63,
+		}},
+		{appendReply(nil, 9, aLoan, true), pb.Kind_REPLY, &pb.Reply{}, &pb.Reply{
+			Id: 9, Loan: 300, WaitedUs: 1000, Value: []byte("630"),
 		}},
 		{wire.AppendSignal(nil, wire.KindCancel, 300), pb.Kind_CANCEL, &signal, &pb.Signal{Number: 300}},
 		{wire.AppendProof(nil, []byte("mac")), pb.Kind_PROOF, &proof, &pb.Proof{Mac: []byte("mac")}},

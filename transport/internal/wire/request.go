@@ -172,8 +172,8 @@ type Response struct {
 	Clock uint64
 
 	// Loan says whether the value is lent, and whether the lease is renewed. This package only
-	// passes it on, and small numbers take fewer bytes. It is in the reply to a Get and in each item
-	// of a GetMany, with any Code. Clients get 0.
+	// passes it on, and small numbers take fewer bytes. It is in the reply to a Get and in each
+	// item of a GetMany, with any Code. Clients get 0.
 	Loan uint64
 
 	// Waited is for how long after the request's arrival the answer was known to be current. It is
