@@ -158,6 +158,7 @@ func TestARealPrometheusFillsTheDashboardAndLoadsTheAlerts(t *testing.T) {
 			asked++
 			nodes[asked%3].ask(http.MethodGet, value("pages", fmt.Sprint(asked/2)), "")
 		}
+		nodes[asked%3].ask(http.MethodPut, value("pages", "written"), "v")
 	}
 	for panel, expr := range queries {
 		var got []sample

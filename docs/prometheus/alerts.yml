@@ -59,6 +59,32 @@ groups:
           summary: '{{ $labels.instance }} gets no reply from {{ $labels.peer }} for {{ $value | humanizePercentage }} of its requests'
           description: The network between the two loses packets, or the peer is overloaded. Gets go on to the next owner.
 
+      - alert: P2pcacheWritesFail
+        expr: |
+          sum by (group) (rate(p2pcache_write_errors_total{job="p2pcache"}[5m]))
+            / (sum by (group) (rate(p2pcache_writes_total{job="p2pcache"}[5m])) > 0) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the writes of group {{ $labels.group }} have an unknown outcome'
+          description: Look at the lost members, and at the requests to peers without a reply. Each such write was made once or never.
+
+      - alert: P2pcacheWaitsForLeases
+        expr: sum by (group) (rate(p2pcache_lease_waits_total{job="p2pcache"}[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Writes of group {{ $labels.group }} keep waiting for leases to end'
+          description: A member that holds copies does not answer. Look for one that is paused, short of processor time or cut off.
+
+      - alert: P2pcacheUpgradeUnfinished
+        expr: count by (peer) (p2pcache_broadcasting_for{job="p2pcache"})
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.peer }} runs an earlier release, so the cluster broadcasts'
+          description: Upgrade that member. Until then, each write goes to all members, and no copies are lent.
+
       - alert: P2pcacheStrangers
         expr: sum by (instance) (increase(p2pcache_gossip_refused_total{job="p2pcache", reason="stranger"}[15m])) > 0
         for: 15m

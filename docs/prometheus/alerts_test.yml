@@ -46,6 +46,38 @@ tests:
               summary: b turns gossip of strangers away
               description: Its log names their address. A member whose secret or label differs looks like one, as does whoever tries the port.
   - interval: 1m
+    name: writes in trouble
+    input_series:
+      - {series: 'p2pcache_writes_total{job="p2pcache", group="g", instance="a"}', values: '0+600x70'}
+      - {series: 'p2pcache_write_errors_total{job="p2pcache", group="g", instance="a"}', values: '0+60x70'}
+      - {series: 'p2pcache_lease_waits_total{job="p2pcache", group="g", instance="a"}', values: '0+1x70'}
+      - {series: 'p2pcache_broadcasting_for{job="p2pcache", instance="a", peer="c"}', values: '1x70'}
+      - {series: 'p2pcache_broadcasting_for{job="p2pcache", instance="b", peer="c"}', values: '1x70'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: P2pcacheWritesFail
+        exp_alerts:
+          - exp_labels: {severity: critical, group: g}
+            exp_annotations:
+              summary: 10% of the writes of group g have an unknown outcome
+              description: Look at the lost members, and at the requests to peers without a reply. Each such write was made once or never.
+      - eval_time: 20m
+        alertname: P2pcacheWaitsForLeases
+        exp_alerts:
+          - exp_labels: {severity: warning, group: g}
+            exp_annotations:
+              summary: Writes of group g keep waiting for leases to end
+              description: A member that holds copies does not answer. Look for one that is paused, short of processor time or cut off.
+      - eval_time: 50m
+        alertname: P2pcacheUpgradeUnfinished
+      - eval_time: 65m
+        alertname: P2pcacheUpgradeUnfinished
+        exp_alerts:
+          - exp_labels: {severity: warning, peer: c}
+            exp_annotations:
+              summary: c runs an earlier release, so the cluster broadcasts
+              description: Upgrade that member. Until then, each write goes to all members, and no copies are lent.
+  - interval: 1m
     name: a healthy cluster raises nothing
     input_series:
       - {series: 'up{job="p2pcache", instance="a"}', values: '1x90'}
@@ -56,7 +88,14 @@ tests:
       - {series: 'p2pcache_origin_errors_total{job="p2pcache", group="g", instance="a"}', values: '0x90'}
       - {series: 'p2pcache_evictions_total{job="p2pcache", group="g", instance="a"}', values: '0+6x90'}
       - {series: 'p2pcache_cache_entries{job="p2pcache", group="g", instance="a", kind="owned"}', values: '10000x90'}
+      - {series: 'p2pcache_writes_total{job="p2pcache", group="g", instance="a"}', values: '0+600x90'}
+      - {series: 'p2pcache_write_errors_total{job="p2pcache", group="g", instance="a"}', values: '0x90'}
+      - {series: 'p2pcache_lease_waits_total{job="p2pcache", group="g", instance="a"}', values: '0x75 3x15'} # one member died
+      - {series: 'p2pcache_broadcasting{job="p2pcache", instance="a"}', values: '1x90'} # the members are set by hand
     alert_rule_test:
+      - {eval_time: 80m, alertname: P2pcacheWritesFail}
+      - {eval_time: 80m, alertname: P2pcacheWaitsForLeases}
+      - {eval_time: 80m, alertname: P2pcacheUpgradeUnfinished}
       - {eval_time: 80m, alertname: P2pcacheDown}
       - {eval_time: 80m, alertname: P2pcacheRingsDiffer}
       - {eval_time: 80m, alertname: P2pcacheMembersMissing}

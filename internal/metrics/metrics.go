@@ -26,6 +26,8 @@ func All() []*Desc {
 	return []*Desc{
 		getsTotal, peerGetsTotal, servedTotal, originLoadsTotal, originErrorsTotal, peerRequestsTotal, cacheBytes, cacheEntries,
 		cacheMaxBytes, evictionsTotal, membersCount, ringHash, gossipRefusedTotal, getSeconds, originLoadSeconds,
+		writesTotal, writeErrorsTotal, writeSeconds, revocationsTotal, leaseWaitsTotal,
+		broadcasting, broadcastingFor,
 	}
 }
 
@@ -35,8 +37,10 @@ func Report(stats node.Stats, out Sink) {
 	m.gauge(membersCount, float64(stats.Members))
 	m.gauge(ringHash, float64(stats.RingHash))
 	m.gossip(stats.GossipRefused)
+	m.broadcasts(stats.Broadcasts, stats.BroadcastsFor)
 	for _, g := range stats.Groups {
 		m.group(g)
+		m.writes(g)
 	}
 }
 
@@ -48,6 +52,17 @@ func (m reporter) gossip(refused node.GossipRefused) {
 	m.counter(gossipRefusedTotal, refused.Invalid, "invalid")
 	m.counter(gossipRefusedTotal, refused.NameTaken, "name-taken")
 	m.counter(gossipRefusedTotal, refused.Excessive, "excessive")
+}
+
+func (m reporter) broadcasts(on bool, peers []string) {
+	if on {
+		m.gauge(broadcasting, 1)
+	} else {
+		m.gauge(broadcasting, 0)
+	}
+	for _, peer := range peers {
+		m.gauge(broadcastingFor, 1, peer)
+	}
 }
 
 func (m reporter) group(g node.GroupStats) {
@@ -68,6 +83,14 @@ func (m reporter) group(g node.GroupStats) {
 	m.holding(g.Name, "hot", g.Hot)
 	m.gauge(cacheMaxBytes, float64(g.MaxBytes), g.Name)
 	m.counter(evictionsTotal, g.Evictions, g.Name)
+}
+
+func (m reporter) writes(g node.GroupStats) {
+	m.counter(writesTotal, g.Writes, g.Name)
+	m.counter(writeErrorsTotal, g.WriteErrors, g.Name)
+	m.histogram(writeSeconds, g.WriteSeconds, g.Name)
+	m.counter(revocationsTotal, g.Revocations, g.Name)
+	m.counter(leaseWaitsTotal, g.LeaseWaits, g.Name)
 }
 
 // sources are all sources of a Get. Each has its metrics from the start, so that a rate begins at
@@ -132,6 +155,20 @@ var (
 		"Time that Gets took, by where the answer came from. Local and hot hits are sampled.", "group", "source")
 	originLoadSeconds = desc("p2pcache_origin_load_seconds",
 		"Time that loads from the origin took.", "group")
+	writesTotal = desc("p2pcache_writes_total",
+		"Sets, updates and removals called on this node, one for each key or prefix.", "group")
+	writeErrorsTotal = desc("p2pcache_write_errors_total",
+		"Writes whose outcome is unknown.", "group")
+	writeSeconds = desc("p2pcache_write_seconds",
+		"Time that writes took.", "group")
+	revocationsTotal = desc("p2pcache_revocations_total",
+		"Copies that this node revoked, as the owner of their keys.", "group")
+	leaseWaitsTotal = desc("p2pcache_lease_waits_total",
+		"Waits for the end of a lease, because a member did not answer.", "group")
+	broadcasting = desc("p2pcache_broadcasting",
+		"1 if this node tells all members of each write, and lends no copies.")
+	broadcastingFor = desc("p2pcache_broadcasting_for",
+		"1 for each member of an earlier release that makes this node broadcast.", "peer")
 )
 
 func desc(name, help string, labels ...string) *Desc { return &Desc{name, help, labels} }

@@ -75,6 +75,7 @@ func (f fake) Stats() node.Stats {
 	return node.Stats{
 		Members: 2, RingHash: 1<<53 - 1,
 		GossipRefused: node.GossipRefused{Strangers: 5, Invalid: 1, NameTaken: 2, Excessive: 3},
+		Broadcasts:    true, BroadcastsFor: []string{f.peer},
 		Groups: []node.GroupStats{{
 			Name:   "scores",
 			Gets:   map[node.Source]uint64{node.SourceLocal: 5, node.SourcePeer: 3},
@@ -88,6 +89,11 @@ func (f fake) Stats() node.Stats {
 				Buckets: []node.Bucket{{UpTo: 10 * time.Microsecond, Count: 2}, {UpTo: time.Millisecond, Count: 3}},
 			}},
 			OriginLoadSeconds: node.Histogram{Count: 2, Sum: 3 * time.Second, Buckets: []node.Bucket{{UpTo: time.Second, Count: 1}}},
+
+			Writes: 9, WriteErrors: 2, Revocations: 11, LeaseWaits: 3,
+			WriteSeconds: node.Histogram{
+				Count: 9, Sum: 4 * time.Second, Buckets: []node.Bucket{{UpTo: time.Second, Count: 8}},
+			},
 		}},
 	}
 }
