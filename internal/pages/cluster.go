@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"sync"
 	"time"
 
@@ -47,6 +48,9 @@ type Cluster struct {
 	Arcs []int `json:"arcs"`
 
 	Members []MemberStats `json:"members"`
+
+	// The cluster broadcasts if any member that answers does. The names are sorted.
+	Broadcasting
 
 	// Lost is that of Ring.
 	Lost []LostMember `json:"lost,omitempty"`
@@ -128,8 +132,22 @@ func (c *cluster) collect() *Cluster {
 			m.Stats, m.Error = nil, err.Error()
 		}
 	})
+	doc.Broadcasting = broadcastingOf(doc.Members)
 	doc.UnixMilli = time.Now().UnixMilli()
 	return doc
+}
+
+// broadcastingOf unites what the members say. They differ while news of a member is on its way.
+func broadcastingOf(members []MemberStats) (all Broadcasting) {
+	for _, m := range members {
+		if m.Stats != nil && m.Stats.Broadcasts {
+			all.Broadcasts = true
+			all.BroadcastsFor = append(all.BroadcastsFor, m.Stats.BroadcastsFor...)
+		}
+	}
+	slices.Sort(all.BroadcastsFor)
+	all.BroadcastsFor = slices.Compact(all.BroadcastsFor)
+	return all
 }
 
 // countShares computes the members' shares of the ring, once for each ring.

@@ -16,7 +16,7 @@ const (
 	// ownHistoryPath is the path of the page with the steps of a single member.
 	ownHistoryPath = "/debug/history/own"
 
-	// A node remembers historySteps steps of historyStep, which take about 40 KB.
+	// A node remembers historySteps steps of historyStep, which take about 70 KB.
 	historyStep  = 5 * time.Second
 	historySteps = 120
 )
@@ -42,12 +42,21 @@ type Step struct {
 	OriginLoads  uint64 `json:"origin_loads"`
 	OriginErrors uint64 `json:"origin_errors"`
 
-	GetSeconds []uint64 `json:"get_seconds"` // Gets in each bucket
+	Writes      uint64 `json:"writes"`
+	WriteErrors uint64 `json:"write_errors"`
+	Revocations uint64 `json:"revocations"`
+	LeaseWaits  uint64 `json:"lease_waits"`
+
+	GetSeconds   []uint64 `json:"get_seconds"`   // Gets in each bucket
+	WriteSeconds []uint64 `json:"write_seconds"` // writes in each bucket
 }
 
-// counters returns all counters of a step but GetSeconds.
-func (s *Step) counters() [8]*uint64 {
-	return [...]*uint64{&s.Local, &s.Hot, &s.Stale, &s.Peer, &s.PeerLoads, &s.Origin, &s.OriginLoads, &s.OriginErrors}
+// counters returns all counters of a step but its buckets.
+func (s *Step) counters() [12]*uint64 {
+	return [...]*uint64{
+		&s.Local, &s.Hot, &s.Stale, &s.Peer, &s.PeerLoads, &s.Origin,
+		&s.OriginLoads, &s.OriginErrors, &s.Writes, &s.WriteErrors, &s.Revocations, &s.LeaseWaits,
+	}
 }
 
 // add adds what another step has counted.
@@ -56,7 +65,8 @@ func (s *Step) add(other Step) {
 	for i := range to {
 		*to[i] += *from[i]
 	}
-	s.GetSeconds = Histogram{Buckets: s.GetSeconds}.Plus(Histogram{Buckets: other.GetSeconds}).Buckets
+	s.GetSeconds = plus(s.GetSeconds, other.GetSeconds)
+	s.WriteSeconds = plus(s.WriteSeconds, other.WriteSeconds)
 }
 
 // since returns what was counted since before. A counter goes down if a group was closed, and has
@@ -66,8 +76,17 @@ func (s Step) since(before Step) Step {
 	for i := range now {
 		*now[i] -= min(*now[i], *was[i])
 	}
-	s.GetSeconds = Histogram{Buckets: s.GetSeconds}.Minus(Histogram{Buckets: before.GetSeconds}).Buckets
+	s.GetSeconds = minus(s.GetSeconds, before.GetSeconds)
+	s.WriteSeconds = minus(s.WriteSeconds, before.WriteSeconds)
 	return s
+}
+
+func plus(a, b []uint64) []uint64 {
+	return Histogram{Buckets: a}.Plus(Histogram{Buckets: b}).Buckets
+}
+
+func minus(a, b []uint64) []uint64 {
+	return Histogram{Buckets: a}.Minus(Histogram{Buckets: b}).Buckets
 }
 
 // countersOf returns what the groups of a node have counted since they were made.
@@ -77,6 +96,9 @@ func countersOf(s node.Stats) (total Step) {
 			Local: g.Gets[node.SourceLocal], Hot: g.Gets[node.SourceHot], Stale: g.Gets[node.SourceStale],
 			Peer: g.Gets[node.SourcePeer], PeerLoads: g.PeerLoads, Origin: g.Gets[node.SourceOrigin],
 			OriginLoads: g.OriginLoads, OriginErrors: g.OriginErrors,
+			Writes: g.Writes, WriteErrors: g.WriteErrors,
+			Revocations: g.Revocations, LeaseWaits: g.LeaseWaits,
+			WriteSeconds: histogram(g.WriteSeconds).Buckets,
 		}
 		for _, h := range g.GetSeconds {
 			one.add(Step{GetSeconds: histogram(h).Buckets})

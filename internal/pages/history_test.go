@@ -3,6 +3,7 @@ package pages_test
 import (
 	"encoding/json"
 	"net/http"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,6 +24,9 @@ func (b busy) Stats() node.Stats {
 	s.Groups[0].Gets = map[node.Source]uint64{node.SourceLocal: gets - gets/10, node.SourceOrigin: gets / 10}
 	s.Groups[0].OriginLoads = gets / 10
 	s.Groups[0].GetSeconds = map[node.Source]node.Histogram{node.SourceLocal: {Count: gets, Buckets: []node.Bucket{{UpTo: time.Millisecond, Count: gets / 2}}}}
+	g := &s.Groups[0]
+	g.Writes, g.WriteErrors, g.Revocations, g.LeaseWaits = gets/2, gets/50, gets/5, gets/25
+	g.WriteSeconds = node.Histogram{Count: gets / 2, Buckets: []node.Bucket{{Count: gets / 10}}}
 	return s
 }
 
@@ -44,6 +48,10 @@ func TestANodeRemembersTenMinutes(t *testing.T) {
 				if s.Local != 45 || s.Origin != 5 || s.OriginLoads != 5 || s.GetSeconds[0] != 25 || s.GetSeconds[1] != 25 {
 					t.Fatalf("%+v; want 50 Gets, five of them with a load", s)
 				}
+				got := append([]uint64{s.Writes, s.WriteErrors, s.Revocations, s.LeaseWaits}, s.WriteSeconds...)
+				if want := []uint64{25, 1, 10, 2, 5, 20}; !slices.Equal(got, want) {
+					t.Fatalf("%+v; want %v of writes", s, want)
+				}
 			}
 		}
 	})
@@ -60,13 +68,14 @@ func TestTheHistoryIsThatOfAllMembersTogether(t *testing.T) {
 			}
 		}
 	}
-	patiently(t, "all Gets are in the history", func() bool {
+	patiently(t, "all Gets and writes are in the history", func() bool {
 		var doc pages.History
 		read(t, shows[1], pages.HistoryPath, &doc)
-		var gets uint64
+		var gets, writes uint64
 		for _, s := range doc.Steps {
 			gets += s.Local + s.Hot + s.Peer
+			writes += s.Writes
 		}
-		return gets == 150 && len(doc.Bounds) > 0
+		return gets == 150 && writes == 3 && len(doc.Bounds) > 0
 	})
 }

@@ -29,7 +29,16 @@ type Stats struct {
 
 	HandOver *HandOver `json:"hand_over,omitempty"` // absent if no hand-over is running
 
+	Broadcasting
+
 	Groups []GroupStats `json:"groups"` // sorted by name
+}
+
+// Broadcasting says whether each write goes to all members, and because of whom. Its fields are
+// those of node.Stats.
+type Broadcasting struct {
+	Broadcasts    bool     `json:"broadcasts"`
+	BroadcastsFor []string `json:"broadcasts_for,omitempty"`
 }
 
 // HandOver is the progress of a node that gives entries to their new owners.
@@ -55,6 +64,13 @@ type GroupStats struct {
 	Evictions    uint64                    `json:"evictions"`
 	GetSeconds   map[node.Source]Histogram `json:"get_seconds"`
 	LoadSeconds  Histogram                 `json:"load_seconds"`
+
+	// Members of earlier releases do not count these.
+	Writes       uint64    `json:"writes"`
+	WriteErrors  uint64    `json:"write_errors"` // writes whose outcome is unknown
+	WriteSeconds Histogram `json:"write_seconds"`
+	Revocations  uint64    `json:"revocations"`
+	LeaseWaits   uint64    `json:"lease_waits"`
 }
 
 // Hits returns how many of the Gets were answered from what some member held, and how many Gets
@@ -141,6 +157,7 @@ func (p *Pages) stats(n Node) Stats {
 	}
 	s.MemoryBytes, s.Goroutines = process()
 	now := n.Stats()
+	s.Broadcasts, s.BroadcastsFor = now.Broadcasts, now.BroadcastsFor
 	if h := now.HandOver; h.Running {
 		s.HandOver = &HandOver{Leaving: h.Leaving, Entries: h.Entries, Seen: h.Seen, Given: h.Given, Bytes: h.Bytes}
 	}
@@ -158,6 +175,8 @@ func groupStats(g node.GroupStats) GroupStats {
 		Name: g.Name, MaxBytes: g.MaxBytes, Owned: Holding(g.Owned), Hot: Holding(g.Hot),
 		Gets: g.Gets, PeerLoads: g.PeerLoads, Served: g.Served, OriginLoads: g.OriginLoads, OriginErrors: g.OriginErrors, Evictions: g.Evictions,
 		GetSeconds: make(map[node.Source]Histogram, len(g.GetSeconds)), LoadSeconds: histogram(g.OriginLoadSeconds),
+		Writes: g.Writes, WriteErrors: g.WriteErrors, WriteSeconds: histogram(g.WriteSeconds),
+		Revocations: g.Revocations, LeaseWaits: g.LeaseWaits,
 	}
 	for source, h := range g.GetSeconds {
 		s.GetSeconds[source] = histogram(h)

@@ -26,7 +26,7 @@ export async function startNode(binary, name, args) {
   return {name, listen, gossip, child, exited, logs: () => logs};
 }
 
-// callers get keys through the nodes until stopped, popular ones often.
+// callers get keys through the nodes until stopped, popular ones often. Now and then they write.
 export function startCallers(nodes, group) {
   let stopped = false;
   const call = async node => {
@@ -34,6 +34,10 @@ export function startCallers(nodes, group) {
       const rank = Math.floor(Math.pow(Math.random(), -1.1)) % 3000;
       try {
         await (await fetch(`http://${node.listen}/_gocache/${group}/user%3A${rank}`)).arrayBuffer();
+        if (Math.random() < 0.1) {
+          const url = `http://${node.listen}/_gocache/${group}/visit%3A${rank}`;
+          await (await fetch(url, {method: 'PUT', body: 'now'})).arrayBuffer();
+        }
       } catch { // killed: a caller would go to another node
         await new Promise(resolve => setTimeout(resolve, 100));
       }

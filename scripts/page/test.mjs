@@ -97,6 +97,43 @@ async function sourcesAddUp() {
   assert.ok(Math.abs(parts[0][0] + parts[1][0] - 100) < 0.2, `${parts[0][0]} % hits, ${parts[1][0]} % others`);
 }
 
+async function showsWrites() {
+  await until(() => ['writes', 'writeP50'].every(id => parseFloat(document.getElementById(id).textContent) > 0));
+  await until(() => document.getElementById('broadcasts').hidden);
+}
+
+// showsWritesInTrouble adds to what the node answers: members of an earlier release, writes with an
+// unknown outcome, revocations and lease waits.
+async function showsWritesInTrouble() {
+  await page.evaluate(names => {
+    const real = window.fetch;
+    window.stopPretending = () => { window.fetch = real; };
+    window.fetch = async (path, options) => {
+      const reply = await real(path, options);
+      if (path !== '/debug/cluster') return reply;
+      const doc = await reply.json();
+      for (const g of doc.members.flatMap(m => m.stats ? m.stats.groups : [])) {
+        Object.assign(g, {write_errors: g.writes, revocations: 3 * g.writes, lease_waits: g.writes});
+      }
+      return Response.json({...doc, broadcasts: true, broadcasts_for: names});
+    };
+  }, [hostile, unruly]);
+  await until(() => !document.getElementById('broadcasts').hidden);
+  assert.ok((await text('#broadcasts')).endsWith(`need that: ${hostile}, bell\\x07\\x0a\\u202eline.`));
+  await until(() => document.querySelector('#unknownNow.failing') && document.querySelector('#leaseWaitsNow.failing'));
+  await until(() => /Writes fail: .* unknown outcome/.test(document.getElementById('problems').textContent));
+  assert.equal(await page.evaluate(() => window.harmed), undefined);
+  for (const width of [320, 1360]) {
+    await look('light', width);
+    await shoot('broadcasts-' + width);
+    await noFindings(`broadcasts, ${width} px`);
+  }
+  await page.evaluate(() => window.stopPretending());
+  await until(() => document.getElementById('broadcasts').hidden);
+  await page.reload(); // to forget the counts that were made up
+  await showsTheCluster();
+}
+
 // byKeyboard walks to the key with /, types, and looks it up with Enter.
 async function byKeyboard(key) {
   await page.evaluate(() => document.activeElement.blur());
@@ -238,6 +275,8 @@ try {
   const problems = await openPage();
   await showsTheCluster();
   await sourcesAddUp();
+  await showsWrites();
+  await showsWritesInTrouble();
   await looksKeysUp();
   await looksAnUnrulyKeyUp();
   await getsAndRemoves();

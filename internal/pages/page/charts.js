@@ -113,9 +113,27 @@ function showCharts() {
     layers.push({className: `fill ${source.name}`, bottom, top: [...below]});
   });
   chart('getsChart', layers, max => count(max) + '/s', true);
-  const time = q => series(c => c.buckets.length ? quantile(q, c.buckets, past.bounds) : null);
-  chart('latencyChart', [{className: 'line second', top: time(0.5)}, {className: 'line', top: time(0.99)}], seconds);
-  chart('originChart', [{className: 'line load', top: series((c, s) => c.loads / s)}, {className: 'fill failed', bottom: series(() => 0), top: series((c, s) => c.errors / s)}], max => count(max) + '/s');
+  timeChart('latencyChart', 'buckets');
+  rateChart('originChart', 'load', 'loads', 'errors');
+  rateChart('writesChart', 'write', 'writes', 'unknown');
+  timeChart('writeTimeChart', 'writeBuckets');
+  rateChart('revocationsChart', 'write', 'revocations', 'leaseWaits');
+}
+
+// timeChart draws the median and the 99th percentile of the buckets in a field of Counters.
+function timeChart(id, field) {
+  const time = q => series(c => c[field].length ? quantile(q, c[field], past.bounds) : null);
+  const median = {className: 'line second', top: time(0.5)};
+  chart(id, [median, {className: 'line', top: time(0.99)}], seconds);
+}
+
+// rateChart draws the rates of two fields of Counters: one as a line, and the bad one in red.
+function rateChart(id, className, field, bad) {
+  const rates = name => series((c, s) => c[name] / s);
+  chart(id, [
+    {className: 'line ' + className, top: rates(field)},
+    {className: 'fill failed', bottom: series(() => 0), top: rates(bad)},
+  ], max => count(max) + '/s');
 }
 
 // lately adds up what was counted in the last half minute.
@@ -138,6 +156,17 @@ function showNumbers() {
   $('failedNow').classList.toggle('failing', counted.errors > 0);
   $('when').textContent = when;
   showSources(counted);
+  showWrites(counted, elapsed);
+}
+
+function showWrites(counted, elapsed) {
+  for (const field of ['writes', 'unknown', 'revocations', 'leaseWaits']) {
+    $(field).textContent = rate(counted[field], elapsed);
+  }
+  $('unknownNow').classList.toggle('failing', counted.unknown > 0);
+  $('leaseWaitsNow').classList.toggle('failing', counted.leaseWaits > 0);
+  $('writeP99').textContent = seconds(quantile(0.99, counted.writeBuckets, past.bounds));
+  $('writeP50').textContent = seconds(quantile(0.5, counted.writeBuckets, past.bounds));
 }
 
 // The pointer on one chart chooses a moment for all of them.

@@ -25,18 +25,35 @@ function setHealth(state, text, problems) {
   $('problems').replaceChildren(...problems.slice(0, more > 1 ? most : most + 1).map(item), ...(more > 1 ? [make('li', '', `and ${more} more`)] : []));
 }
 
-// failingShare is from which share of failed loads on the origin is a problem.
+// failingShare is the share of loads or writes that may fail before that is a problem.
 const failingShare = 0.05;
 
 function showHealth(doc, silent, now) {
-  const problems = problemsOf(doc, silent, now), {loads, errors} = lately();
+  const problems = problemsOf(doc, silent, now), {loads, errors, writes, unknown} = lately();
   if (errors > failingShare * loads) problems.push({state: 'warn', name: 'The origin', text: `fails: ${percent(errors / loads)} of the loads in the last 30 s`});
+  if (unknown > failingShare * writes) {
+    const text = `fail: ${percent(unknown / writes)} in the last 30 s have an unknown outcome`;
+    problems.push({state: 'warn', name: 'Writes', text});
+  }
   const all = doc.members.length + (doc.lost || []).length;
   const serving = doc.members.filter(m => !m.draining && !silent.has(m.name)).length;
   const state = problems.some(p => p.state === 'bad') ? 'bad' : problems.length ? 'warn' : 'good';
   const text = serving < all ? `${serving} of ${all} members serve` : all === 1 ? 'The only member serves' : `All ${all} members serve`;
   setHealth(state, text, problems);
   document.title = (state === 'good' ? '' : `${serving}/${all} · `) + plain(doc.self) + ' · p2pcache';
+}
+
+// showBroadcasts says whether each write goes to all members, and why. That is normal during an
+// upgrade, so it is not among the problems.
+function showBroadcasts(doc) {
+  const names = (doc.broadcasts_for || []).toSorted(byName), most = 5;
+  const more = names.length > most ? ` and ${names.length - most} more` : '';
+  const why = names.length
+    ? `Members of an earlier release need that: ${names.slice(0, most).join(', ')}${more}.`
+    : 'The members are set by hand, or one of an earlier release has just gone.';
+  const text = plain('Each write goes to all members, and no copies are lent. ' + why);
+  $('broadcasts').hidden = !doc.broadcasts;
+  if ($('broadcasts').textContent !== text) $('broadcasts').textContent = text; // keeps a selection
 }
 
 // showGone greys out the page once its node does not answer.

@@ -76,27 +76,40 @@ const sources = [
   {name: 'stale', text: 'stale', hit: true}, {name: 'loaded', text: 'peer loaded it', hit: false}, {name: 'origin', text: 'loaded here', hit: false},
 ];
 
+// tallies are the fields of Counters that are numbers and only grow.
+const tallies = ['loads', 'errors', 'evictions', 'writes', 'unknown', 'revocations', 'leaseWaits'];
+
+// writesOf reads what a group or a step says of writes. Earlier releases say nothing.
+const writesOf = (doc, buckets) => ({
+  writes: doc.writes || 0, unknown: doc.write_errors || 0, writeBuckets: buckets || [],
+  revocations: doc.revocations || 0, leaseWaits: doc.lease_waits || 0,
+});
+
 // Counters are what one or several groups have counted, on one or several members.
 class Counters {
   gets = sources.map(() => 0); loads = 0; errors = 0; evictions = 0; buckets = []; held = 0; budget = 0;
+  writes = 0; unknown = 0; writeBuckets = []; revocations = 0; leaseWaits = 0;
 
   static ofGroup(g) {
     const c = new Counters(), gets = g.gets || {}, loaded = g.peer_loads || 0;
     c.gets = [gets.local || 0, (gets.peer || 0) - loaded, gets.hot || 0, gets.stale || 0, loaded, gets.origin || 0];
     for (const h of Object.values(g.get_seconds || {})) addAll(c.buckets, h.buckets, 1);
+    Object.assign(c, writesOf(g, g.write_seconds?.buckets));
     return Object.assign(c, {loads: g.origin_loads, errors: g.origin_errors, evictions: g.evictions, held: g.owned.bytes + g.hot.bytes, budget: g.max_bytes});
   }
 
   static ofStep(s) {
     const c = new Counters();
     c.gets = [s.local, s.peer - s.peer_loads, s.hot, s.stale, s.peer_loads, s.origin];
+    Object.assign(c, writesOf(s, s.write_seconds));
     return Object.assign(c, {loads: s.origin_loads, errors: s.origin_errors, buckets: s.get_seconds || []});
   }
 
   add(other) {
     addAll(this.gets, other.gets, 1);
     addAll(this.buckets, other.buckets, 1);
-    for (const field of ['loads', 'errors', 'evictions', 'held', 'budget']) this[field] += other[field];
+    addAll(this.writeBuckets, other.writeBuckets, 1);
+    for (const field of [...tallies, 'held', 'budget']) this[field] += other[field];
     return this;
   }
 
@@ -105,7 +118,8 @@ class Counters {
     const d = new Counters().add(this);
     addAll(d.gets, before.gets, -1);
     addAll(d.buckets, before.buckets, -1);
-    for (const field of ['loads', 'errors', 'evictions']) d[field] = Math.max(0, d[field] - before[field]);
+    addAll(d.writeBuckets, before.writeBuckets, -1);
+    for (const field of tallies) d[field] = Math.max(0, d[field] - before[field]);
     return d;
   }
 

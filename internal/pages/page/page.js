@@ -112,6 +112,7 @@ async function askNumbers() {
   showCharts();
   showCluster();
   showSelf(doc);
+  showBroadcasts(doc);
   showEvents(doc.events);
   return numbersEvery(doc.members.length) - (Date.now() - asked);
 }

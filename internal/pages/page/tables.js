@@ -47,6 +47,7 @@ function showMembers(doc, silent, counted, elapsed, now) {
     cell(row, 'num', ratio(c));
     cell(row, 'num more', c ? rate(c.loads, elapsed) : '–');
     cell(row, 'num more', c ? seconds(quantile(0.99, c.buckets, past.bounds)) : '–');
+    cell(row, 'num more', c && c.writeBuckets.length ? rate(c.writes, elapsed) : '–');
     cell(row, 'more', c && c.budget ? bar(c.held / c.budget, bytes(c.held)) : '–');
     cell(row, 'num most', m.stats ? bytes(m.stats.memory_bytes) : '–');
     row.addEventListener('mouseenter', () => showRing(m.name));
@@ -57,7 +58,7 @@ function showMembers(doc, silent, counted, elapsed, now) {
     const row = make('tr', 'lost');
     cell(row, '', named(m.name, m.addr));
     cell(row, '', pill('bad', 'lost'));
-    cell(row, 'why', `${duration((now - Date.parse(m.since)) / 1000)} ago: ${plain(m.reason)}`).colSpan = 7;
+    cell(row, 'why', `${duration((now - Date.parse(m.since)) / 1000)} ago: ${plain(m.reason)}`).colSpan = 8;
     rows.push({name: m.name, row});
   }
   fill('members', rows.sort((a, b) => byName(a.name, b.name)).map(r => r.row));
@@ -73,10 +74,12 @@ function showGroups(counted, elapsed) {
     cell(row, 'num some', rate(c.loads, elapsed));
     cell(row, 'num' + (c.errors > 0 ? ' failing' : ''), rate(c.errors, elapsed));
     cell(row, 'num more', rate(c.evictions, elapsed));
+    cell(row, 'num most', rate(c.writes, elapsed));
+    cell(row, 'num most', rate(c.revocations, elapsed));
     cell(row, 'more', bar(c.budget ? c.held / c.budget : 0, `${bytes(c.held)} of ${bytes(c.budget)}`));
     return row;
   });
-  fill('groups', rows.length ? rows : [nothing(7, 'There are no groups yet.')]);
+  fill('groups', rows.length ? rows : [nothing(9, 'There are no groups yet.')]);
 }
 
 function nothing(columns, text) {

@@ -1,0 +1,75 @@
+package pages_test
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+func TestStatsTellOfWrites(t *testing.T) {
+	body := ask(shown(t), http.MethodGet, pages.StatsPath).Body.String()
+	for _, want := range []string{
+		`"broadcasts":true,"broadcasts_for":["node2"]`,
+		`"writes":9,"write_errors":2,"write_seconds":{"sum":4,"buckets":[8,1]}`,
+		`"revocations":11,"lease_waits":3`,
+	} {
+		if !strings.Contains(body, want) {
+			t.Errorf("no %s in %s", want, body)
+		}
+	}
+}
+
+// broadcaster is a node that broadcasts for some members, or not at all if there are none.
+type broadcaster struct {
+	pages.Node
+	peers []string
+}
+
+func (b broadcaster) Stats() node.Stats {
+	s := b.Node.Stats()
+	s.Broadcasts, s.BroadcastsFor = len(b.peers) > 0, b.peers
+	return s
+}
+
+func TestANodeThatLendsSaysThatItDoesNotBroadcast(t *testing.T) {
+	got := ours(t, show(t, pages.Config{}, broadcaster{Node: fake{}}))
+	if !strings.Contains(got, "\np2pcache_broadcasting 0\n") || strings.Contains(got, "broadcasting_for") {
+		t.Errorf("want p2pcache_broadcasting 0 and no peer in\n%s", got)
+	}
+}
+
+func TestAClusterBroadcastsIfAnyMemberDoes(t *testing.T) {
+	for _, test := range []struct {
+		peers [3][]string // of each member
+		want  []string
+	}{
+		{},
+		{[3][]string{nil, {"b", "c"}, {"a", "b"}}, []string{"a", "b", "c"}},
+	} {
+		shows := make([]*pages.Pages, 3)
+		nodes := nodetest.Start(t, 3, func(i int, c *node.Config) {
+			shows[i] = pages.New(pages.Config{})
+			c.Fallback = shows[i]
+		})
+		for i, p := range shows {
+			p.Show(broadcaster{nodes[i], test.peers[i]}, zerolog.Nop())
+			t.Cleanup(p.Close)
+		}
+		var doc pages.Cluster
+		patiently(t, "all members answer", func() bool {
+			doc = pages.Cluster{}
+			read(t, shows[0], pages.ClusterPath, &doc)
+			return !slices.ContainsFunc(doc.Members, func(m pages.MemberStats) bool { return m.Stats == nil })
+		})
+		if doc.Broadcasts != (test.want != nil) || !slices.Equal(doc.BroadcastsFor, test.want) {
+			t.Errorf("members broadcast for %q: got %+v", test.peers, doc.Broadcasting)
+		}
+	}
+}
