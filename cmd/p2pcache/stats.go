@@ -11,13 +11,15 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/figure"
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/summary"
 	"github.com/p2pcache/p2pcache/internal/pages"
 )
 
 const statsHelp = `Print what the members of the cluster have counted since each of them began: Gets and the part of them that needed no load,
-Gets served to peers, loads from the origin and those that failed, times of Gets, and what is held. Lost members follow, with the
-time and the reason.
+Gets served to peers, loads from the origin and those that failed, times of Gets, and what is held. The third table has writes,
+those with an unknown outcome, their times, revoked copies, and waits for the end of a lease. A notice says if each write goes
+to all members, and why. Lost members follow, with the time and the reason.
 
 With --json, all counters of all members and groups, histograms included, as the page at / reads them.`
 
@@ -72,7 +74,41 @@ func (s *session) printStats(doc *pages.Cluster, group string) error {
 	if err := s.printTable("MEMBER\tSHARE\tP50\tP99\tENTRIES\tHELD\tMEMORY", held); err != nil {
 		return err
 	}
+	if err := s.printWrites(members); err != nil {
+		return err
+	}
+	s.printBroadcasting(doc.Broadcasting)
 	return s.printLost(doc.Lost)
+}
+
+func (s *session) printWrites(members []summary.Line) error {
+	rows := make([][]string, len(members))
+	for i, l := range members {
+		rows[i] = []string{
+			l.Member, number(l.Writes), number(l.WriteErrors),
+			figure.Time(l.WriteP50), figure.Time(l.WriteP99),
+			number(l.Revocations), number(l.LeaseWaits),
+		}
+	}
+	fmt.Fprintln(s.cmd.OutOrStdout())
+	return s.printTable("MEMBER\tWRITES\tUNKNOWN\tP50\tP99\tREVOKED\tLEASE-WAITS", rows)
+}
+
+// printBroadcasting prints why each write goes to all members, if it does.
+func (s *session) printBroadcasting(b pages.Broadcasting) {
+	if !b.Broadcasts {
+		return
+	}
+	out := s.cmd.OutOrStdout()
+	fmt.Fprintln(out, "\nEach write goes to all members, and no copies are lent.")
+	if len(b.BroadcastsFor) == 0 {
+		fmt.Fprintln(out, "The members are set by hand, or one of an earlier release has just gone.")
+		return
+	}
+	fmt.Fprintln(out, "Members of an earlier release need that:")
+	for _, name := range b.BroadcastsFor {
+		fmt.Fprintln(out, " ", sanitize.Line(name))
+	}
 }
 
 // number formats a count in full, and a rate with three digits.

@@ -39,7 +39,10 @@ func hostileNode(t *testing.T) (url string) {
 			doc = pages.Ring{Self: hostile, Members: []pages.Member{member}, Owners: []pages.Member{member}}
 		case pages.ClusterPath:
 			asked++
-			doc = pages.Cluster{Self: hostile, UnixMilli: asked, Members: []pages.MemberStats{{Member: member, Stats: stats, Error: hostile}}}
+			doc = pages.Cluster{
+				Self: hostile, UnixMilli: asked, Members: []pages.MemberStats{{Member: member, Stats: stats, Error: hostile}},
+				Broadcasting: pages.Broadcasting{Broadcasts: true, BroadcastsFor: []string{hostile}},
+			}
 		case pages.StatsPath:
 			doc = stats
 		case pages.KeyPath:

@@ -106,7 +106,18 @@ func (c *conn) stats(args [][]byte) {
 	c.stat("bytes", uint64(group.Owned.Bytes+group.Hot.Bytes))
 	c.stat("curr_items", uint64(group.Owned.Entries+group.Hot.Entries))
 	c.stat("evictions", group.Evictions)
+	c.statsOfWrites(group)
 	c.reply("END")
+}
+
+// statsOfWrites tells of the group's writes on this member, by any protocol. memcached has no
+// such names, and its clients accept any.
+func (c *conn) statsOfWrites(group node.GroupStats) {
+	c.stat("writes", group.Writes)
+	c.stat("write_errors", group.WriteErrors)
+	c.stat("write_time_us", uint64(group.WriteSeconds.Sum.Microseconds()))
+	c.stat("revocations", group.Revocations)
+	c.stat("lease_waits", group.LeaseWaits)
 }
 
 // statsOf answers stats with an argument. memcached's slabs do not exist here, so there is nothing

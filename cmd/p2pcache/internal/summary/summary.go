@@ -30,6 +30,12 @@ type Line struct {
 	Errors    float64 `json:"errors"`
 	Evictions float64 `json:"evictions"`
 
+	// These are totals or rates, too. WriteErrors are the writes whose outcome is unknown.
+	Writes      float64 `json:"writes"`
+	WriteErrors float64 `json:"write_errors"`
+	Revocations float64 `json:"revocations"`
+	LeaseWaits  float64 `json:"lease_waits"`
+
 	// HitRatio is the part of the Gets that needed no load, from 0 to 1. It is negative if there
 	// were no Gets.
 	HitRatio float64 `json:"hit_ratio"`
@@ -37,6 +43,10 @@ type Line struct {
 	// Durations of Gets, or 0 if there were none.
 	P50 time.Duration `json:"p50_ns"`
 	P99 time.Duration `json:"p99_ns"`
+
+	// Durations of writes, or 0 if there were none.
+	WriteP50 time.Duration `json:"write_p50_ns"`
+	WriteP99 time.Duration `json:"write_p99_ns"`
 
 	Entries  int    `json:"entries"`
 	Bytes    int64  `json:"bytes"`
@@ -50,6 +60,13 @@ type sum struct {
 	times                                        pages.Histogram
 	entries                                      int
 	bytes, maxBytes                              int64
+	writes                                       writeSum
+}
+
+// writeSum is the part of a sum that is about writes.
+type writeSum struct {
+	count, errors, revocations, leaseWaits uint64
+	times                                  pages.Histogram
 }
 
 // Of returns a line for each member and one for the whole cluster. They cover one group, or all
@@ -113,6 +130,7 @@ func sumOf(s pages.Stats, group string) (total sum) {
 		one := sum{
 			served: g.Served, loads: g.OriginLoads, errors: g.OriginErrors, evictions: g.Evictions,
 			entries: g.Owned.Entries + g.Hot.Entries, bytes: g.Owned.Bytes + g.Hot.Bytes, maxBytes: g.MaxBytes,
+			writes: writeSum{g.Writes, g.WriteErrors, g.Revocations, g.LeaseWaits, g.WriteSeconds},
 		}
 		one.hits, one.gets = g.Hits()
 		for _, source := range []node.Source{node.SourceLocal, node.SourceHot, node.SourcePeer, node.SourceOrigin, node.SourceStale} {
@@ -127,6 +145,7 @@ func (s sum) plus(o sum) sum {
 	return sum{
 		s.gets + o.gets, s.hits + o.hits, s.served + o.served, s.loads + o.loads, s.errors + o.errors, s.evictions + o.evictions,
 		s.times.Plus(o.times), s.entries + o.entries, s.bytes + o.bytes, s.maxBytes + o.maxBytes,
+		s.writes.plus(o.writes),
 	}
 }
 
@@ -135,7 +154,23 @@ func (s sum) minus(o sum) sum {
 	return sum{
 		difference(s.gets, o.gets), difference(s.hits, o.hits), difference(s.served, o.served), difference(s.loads, o.loads),
 		difference(s.errors, o.errors), difference(s.evictions, o.evictions),
-		s.times.Minus(o.times), s.entries, s.bytes, s.maxBytes,
+		s.times.Minus(o.times), s.entries, s.bytes, s.maxBytes, s.writes.minus(o.writes),
+	}
+}
+
+func (w writeSum) plus(o writeSum) writeSum {
+	return writeSum{
+		w.count + o.count, w.errors + o.errors,
+		w.revocations + o.revocations, w.leaseWaits + o.leaseWaits,
+		w.times.Plus(o.times),
+	}
+}
+
+func (w writeSum) minus(o writeSum) writeSum {
+	return writeSum{
+		difference(w.count, o.count), difference(w.errors, o.errors),
+		difference(w.revocations, o.revocations), difference(w.leaseWaits, o.leaseWaits),
+		w.times.Minus(o.times),
 	}
 }
 
@@ -159,6 +194,11 @@ func (l *Line) fill(s sum, bounds []float64) {
 	}
 	l.P50, l.P99 = quantile(s.times, 0.5, bounds), quantile(s.times, 0.99, bounds)
 	l.Entries, l.Bytes, l.MaxBytes = s.entries, s.bytes, s.maxBytes
+
+	w := s.writes
+	l.Writes, l.WriteErrors = float64(w.count)/per, float64(w.errors)/per
+	l.Revocations, l.LeaseWaits = float64(w.revocations)/per, float64(w.leaseWaits)/per
+	l.WriteP50, l.WriteP99 = quantile(w.times, 0.5, bounds), quantile(w.times, 0.99, bounds)
 }
 
 func quantile(h pages.Histogram, q float64, bounds []float64) time.Duration {

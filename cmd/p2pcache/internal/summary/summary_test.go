@@ -17,6 +17,9 @@ func counted(uptime float64, gets uint64) *pages.Stats {
 			Served: gets, OriginLoads: gets / 10,
 			Owned: pages.Holding{Entries: 3, Bytes: 30}, Hot: pages.Holding{Entries: 1, Bytes: 10}, MaxBytes: 100,
 			GetSeconds: map[node.Source]pages.Histogram{node.SourceLocal: {Buckets: []uint64{0, gets, 0}}},
+
+			Writes: gets / 2, WriteErrors: gets / 100, Revocations: gets / 5, LeaseWaits: gets / 50,
+			WriteSeconds: pages.Histogram{Buckets: []uint64{gets / 2, 0, 0}},
 		}
 	}
 	return &pages.Stats{
@@ -45,6 +48,23 @@ func TestSinceEachMemberBegan(t *testing.T) {
 	}
 	if _, one := summary.Of(cluster(0, member("one", counted(1, 100))), nil, "b"); one.Gets != 100 {
 		t.Errorf("one group: %v Gets, want 100", one.Gets)
+	}
+}
+
+func TestWritesAsTotalsAndAsRates(t *testing.T) {
+	before := cluster(1000, member("one", counted(10, 100)), member("two", counted(10, 100)))
+	now := cluster(3000, member("one", counted(12, 200)), member("two", counted(12, 400)))
+	for since, want := range map[*pages.Cluster][4]float64{
+		nil:    {600, 12, 240, 24},
+		before: {200, 4, 80, 8},
+	} {
+		_, all := summary.Of(now, since, "")
+		if got := [4]float64{all.Writes, all.WriteErrors, all.Revocations, all.LeaseWaits}; got != want {
+			t.Errorf("in %v s: got %v, want %v", all.Seconds, got, want)
+		}
+		if all.WriteP50 != 500*time.Microsecond || all.WriteP99 != 990*time.Microsecond {
+			t.Errorf("in %v s: p50 %v, p99 %v", all.Seconds, all.WriteP50, all.WriteP99)
+		}
 	}
 }
 

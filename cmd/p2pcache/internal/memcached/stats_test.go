@@ -1,0 +1,36 @@
+package memcached_test
+
+import (
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/memcached"
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// written is a cache that has counted some writes.
+type written struct{ *cache }
+
+func (written) Stats() node.GroupStats {
+	return node.GroupStats{
+		Writes: 9, WriteErrors: 2, Revocations: 11, LeaseWaits: 3,
+		WriteSeconds: node.Histogram{Count: 9, Sum: 4 * time.Millisecond},
+	}
+}
+
+func TestStatsTellsOfWrites(t *testing.T) {
+	p, stop := startPiped(memcached.Config{Cache: written{newCache()}})
+	defer stop()
+	c := p.dial(t)
+	defer c.Close()
+	if _, err := io.WriteString(c, "stats\r\nquit\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	const want = "STAT writes 9\r\nSTAT write_errors 2\r\nSTAT write_time_us 4000\r\n" +
+		"STAT revocations 11\r\nSTAT lease_waits 3\r\nEND\r\n"
+	if got, err := io.ReadAll(c.replies); err != nil || !strings.HasSuffix(string(got), want) {
+		t.Errorf("got %q, %v; want at the end %q", got, err, want)
+	}
+}

@@ -1,0 +1,74 @@
+package main_test
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/pages"
+)
+
+// statsOf returns what the command stats prints of a cluster.
+func statsOf(t *testing.T, doc pages.Cluster, flags ...string) string {
+	t.Helper()
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if err := json.NewEncoder(w).Encode(doc); err != nil {
+			t.Error(err)
+		}
+	}))
+	defer s.Close()
+	r := p2p("", append([]string{"stats", "--server", s.URL}, flags...)...)
+	if r.code != 0 {
+		t.Fatalf("exit %d, %s", r.code, r.err)
+	}
+	return r.out
+}
+
+func TestStatsHasATableOfWrites(t *testing.T) {
+	stats := &pages.Stats{BucketSeconds: []float64{0.001}, Groups: []pages.GroupStats{{
+		Name: "notes", Writes: 1200, WriteErrors: 2, Revocations: 30, LeaseWaits: 4,
+		WriteSeconds: pages.Histogram{Buckets: []uint64{1200, 0}},
+	}}}
+	doc := pages.Cluster{Members: []pages.MemberStats{
+		{Member: pages.Member{Name: "a"}, Stats: stats},
+		{Member: pages.Member{Name: "b"}, Stats: stats},
+	}}
+	const want = `
+
+MEMBER  WRITES  UNKNOWN  P50    P99    REVOKED  LEASE-WAITS
+a       1,200   2        500µs  990µs  30       4
+b       1,200   2        500µs  990µs  30       4
+all     2,400   4        500µs  990µs  60       8
+`
+	if got := statsOf(t, doc); !strings.HasSuffix(got, want) {
+		t.Errorf("got\n%s\nwant at the end:%s", got, want)
+	}
+}
+
+func TestStatsSaysWhyAClusterBroadcasts(t *testing.T) {
+	const notice = "\n\nEach write goes to all members, and no copies are lent.\n"
+	doc := pages.Cluster{Broadcasting: pages.Broadcasting{Broadcasts: true}}
+	if got := statsOf(t, doc); !strings.Contains(got, notice+"The members are set by hand") {
+		t.Errorf("without names: got\n%s", got)
+	}
+	doc.BroadcastsFor = []string{"old-1", "old-2"}
+	const names = "Members of an earlier release need that:\n  old-1\n  old-2\n"
+	if got := statsOf(t, doc); !strings.HasSuffix(got, notice+names) {
+		t.Errorf("with names: got\n%s", got)
+	}
+	const fields = `"broadcasts":true,"broadcasts_for":["old-1","old-2"]`
+	if got := statsOf(t, doc, "--json"); !strings.Contains(got, fields) {
+		t.Errorf("no %s in %s", fields, got)
+	}
+}
+
+func TestStatsCountsTheWritesOfANode(t *testing.T) {
+	startNode(t)
+	want(t, p2p("", "put", "notes", "k", "v"), 0, "")
+	want(t, p2p("", "rm", "notes", "k"), 0, "")
+	if r := p2p("", "stats"); !strings.Contains(r.out, "LEASE-WAITS\nalone   2       0 ") {
+		t.Errorf("exit %d, %s%s; want two writes", r.code, r.out, r.err)
+	}
+}
