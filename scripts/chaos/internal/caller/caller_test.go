@@ -63,7 +63,7 @@ func violations(t *testing.T, cfg caller.Config) []string {
 			t.Error(c)
 		}
 	}
-	verdict, err := history.Check(calls, time.Minute)
+	verdict, err := history.Check(calls, history.AllCalls, time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}

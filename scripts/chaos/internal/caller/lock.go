@@ -18,13 +18,17 @@ import (
 
 const (
 	contenders = 3 // for each lock
-	touchers   = 3 // for each lock
+	bystanders = 3 // for each lock; they touch it or read it
+	perLock    = contenders + bystanders
 	manyLocks  = 3 // in every second round
 
 	// roundTime is how long contenders try to take the locks of a round.
 	roundTime = 400 * time.Millisecond
 	// lockPause is the longest pause between two attempts or touches.
 	lockPause = 10 * time.Millisecond
+	// readPause is the longest pause between two Gets. It is so short that each member reads a lock
+	// more often than it is written, and so gets copies of it.
+	readPause = time.Millisecond
 )
 
 var (
@@ -32,7 +36,7 @@ var (
 	releases = []command{httpPurge, flushAll, httpDelete, httpPrefix, deleteKey, metaDelete, touchPast}
 )
 
-// Locks takes and releases locks in all ways, while other callers touch them.
+// Locks takes and releases locks in all ways, while other callers touch or read them.
 type Locks struct {
 	callers []*caller
 	rounds  int
@@ -53,13 +57,15 @@ type LockFigures struct {
 type lock struct {
 	key     string
 	alone   bool         // the round has no other lock
+	read    bool         // bystanders read it, instead of touching it
 	holders atomic.Int32 // callers that have taken it, and have not begun to release it
 	failed  atomic.Bool  // a call had an unknown outcome
 }
 
 // NewLocks returns a workload that sends nothing yet.
 func NewLocks(cfg Config) *Locks {
-	l := &Locks{callers: newCallers(cfg, manyLocks*(contenders+touchers)), figures: LockFigures{Releases: map[string]int{}}}
+	l := &Locks{callers: newCallers(cfg, manyLocks*perLock)}
+	l.figures.Releases = map[string]int{}
 	for _, cmd := range releases {
 		if l.callers[0].canSend(cmd) {
 			l.figures.Releases[cmd.name] = 0
@@ -98,7 +104,8 @@ func (l *Locks) Round(ctx context.Context) {
 	for i := range locks {
 		k := &locks[i]
 		k.key, k.alone = fmt.Sprintf("lock%d-%d", l.rounds, i), len(locks) == 1
-		running.Go(func() { l.use(ctx, k, l.callers[i*(contenders+touchers):][:contenders+touchers]) })
+		k.read = l.rounds%4 >= 2 // so it occurs with each number of locks
+		running.Go(func() { l.use(ctx, k, l.callers[i*perLock:][:perLock]) })
 	}
 	running.Wait()
 	if locks[0].alone && locks[0].failed.Load() { // a late purge would release the next locks
@@ -109,12 +116,12 @@ func (l *Locks) Round(ctx context.Context) {
 	}
 }
 
-// use lets callers contend for a lock and touch it. In the end, it must be free.
+// use lets callers contend for a lock, and others touch or read it. In the end, it must be free.
 func (l *Locks) use(ctx context.Context, k *lock, callers []*caller) {
 	round, endRound := context.WithTimeout(ctx, roundTime)
 	defer endRound()
-	touches, endTouches := context.WithCancel(ctx)
-	var contending, touching sync.WaitGroup
+	contest, endContest := context.WithCancel(ctx)
+	var contending, standingBy sync.WaitGroup
 	for _, c := range callers[:contenders] {
 		contending.Go(func() {
 			for ; round.Err() == nil && !k.failed.Load(); c.pause(round, lockPause) {
@@ -125,17 +132,24 @@ func (l *Locks) use(ctx context.Context, k *lock, callers []*caller) {
 		})
 	}
 	for _, c := range callers[contenders:] {
-		touching.Go(func() {
-			for ; touches.Err() == nil; c.pause(touches, lockPause) {
-				c.send(touch, k.key)
-			}
-		})
+		standingBy.Go(func() { k.standBy(contest, c) })
 	}
 	contending.Wait()
-	endTouches()
-	touching.Wait()
+	endContest()
+	standingBy.Wait()
 	if !k.failed.Load() && k.send(callers[0], add) == history.NotStored {
 		l.count(&l.figures.Stuck)
+	}
+}
+
+// standBy touches or reads the lock until ctx ends.
+func (k *lock) standBy(ctx context.Context, c *caller) {
+	commands, pause := []command{touch}, lockPause
+	if k.read {
+		commands, pause = reads, readPause
+	}
+	for ; ctx.Err() == nil; c.pause(ctx, pause) {
+		c.send(c.pick(commands), k.key)
 	}
 }
 
@@ -145,9 +159,14 @@ func (l *Locks) hold(ctx context.Context, k *lock, c *caller) {
 	if k.holders.Add(1) > 1 {
 		l.count(&l.figures.TwoHolders)
 	}
-	c.pause(ctx, lockPause)
-	// Unlike gets, gats is exact while the release of the previous holder has not returned.
+	if k.read {
+		// A miss can take so long that all copies are gone by then. A new value shows old ones.
+		c.pause(ctx, lockPause)
+		k.send(c, replace)
+	}
+	// With replicas, gets may be old until the previous holder's release has returned. gats is not.
 	outcome := k.send(c, gats)
+	c.pause(ctx, lockPause) // gats has revoked the copies, and the release should meet new ones
 	k.holders.Add(-1)
 	if outcome == history.OK {
 		k.send(c, l.nextRelease(k, c))

@@ -47,22 +47,34 @@ type Verdict struct {
 	Violations []string // a few lines for each key whose calls are not linearizable
 }
 
+// Rule says what a Get may return while it overlaps a write.
+type Rule uint8
+
+const (
+	// AllCalls holds Gets to the same order as all other calls. Once a Get has returned the new
+	// value, no later one may return the old value.
+	AllCalls Rule = iota
+	// ExceptOverlappingGets lets Gets return the old and the new value in any order until the write
+	// has returned. A group with several replicas promises no more.
+	ExceptOverlappingGets
+)
+
 // Check checks the calls on each key, which must be missing at first. It returns an error if that
 // takes longer than limit.
-func Check(calls []Call, limit time.Duration) (Verdict, error) {
+func Check(calls []Call, rule Rule, limit time.Duration) (Verdict, error) {
 	deadline := time.Now().Add(limit)
 	var verdict Verdict
 	for _, onKey := range byKey(calls) {
-		key := onKey[0].Key
+		key, ops := onKey[0].Key, withoutImpliedGets(operations(onKey, rule))
 		result, info := porcupine.Unknown, porcupine.LinearizationInfo{}
 		if left := time.Until(deadline); left > 0 { // to porcupine, 0 means no limit
-			result, info = porcupine.CheckOperationsVerbose(model, operations(onKey), left)
+			result, info = porcupine.CheckOperationsVerbose(model, ops, left)
 		}
 		switch result {
 		case porcupine.Unknown:
 			return verdict, fmt.Errorf("history: no verdict on the %d calls on key %s after %v", len(onKey), key, limit)
 		case porcupine.Illegal:
-			verdict.Violations = append(verdict.Violations, explain(onKey, info))
+			verdict.Violations = append(verdict.Violations, explain(key, ops, info))
 		}
 		verdict.Keys++
 	}
@@ -103,20 +115,50 @@ func byKey(calls []Call) [][]Call {
 func byBeginning(a, b Call) int { return cmp.Compare(a.Began, b.Began) }
 func byEnd(a, b Call) int       { return cmp.Compare(a.Ended, b.Ended) }
 
-// operations gives each call the interval in which it must take effect. That of a Get includes the
-// writes that it overlaps, so it may return any value that the key had during them.
-func operations(calls []Call) []porcupine.Operation {
+// operations gives each call the interval in which it must take effect.
+func operations(calls []Call, rule Rule) []porcupine.Operation {
 	ops := make([]porcupine.Operation, len(calls))
 	for i, c := range calls {
 		from, to := c.Began, c.latestEffect()
-		for _, w := range calls {
-			if c.Op == Get && w.mayHaveWritten() && w.Began <= c.Ended && c.Began <= w.latestEffect() {
-				from, to = min(from, w.Began), max(to, w.Ended)
-			}
+		if c.Op == Get && rule == ExceptOverlappingGets {
+			from, to = withOverlappedWrites(c, calls)
 		}
 		ops[i] = porcupine.Operation{Input: &calls[i], Call: int64(from), Return: int64(to)}
 	}
 	return ops
+}
+
+// withoutImpliedGets leaves out each Get whose interval contains that of another with the same
+// reply. It could take effect together with that one, so the verdict stays the same. Otherwise the
+// check would try each subset of the many Gets that overlap a slow write.
+func withoutImpliedGets(ops []porcupine.Operation) (needed []porcupine.Operation) {
+	for _, op := range ops {
+		impliesOp := func(other porcupine.Operation) bool { return implies(other, op) }
+		impliedByOp := func(other porcupine.Operation) bool { return implies(op, other) }
+		if !slices.ContainsFunc(needed, impliesOp) {
+			needed = append(slices.DeleteFunc(needed, impliedByOp), op)
+		}
+	}
+	return needed
+}
+
+// implies reports whether both are Gets, and outer is valid in every order in which inner is.
+func implies(inner, outer porcupine.Operation) bool {
+	a, b := inner.Input.(*Call), outer.Input.(*Call)
+	return a.Op == Get && b.Op == Get && a.Outcome == b.Outcome && a.Got == b.Got &&
+		outer.Call <= inner.Call && inner.Return <= outer.Return
+}
+
+// withOverlappedWrites returns the interval of a Get together with the writes that it overlaps. So
+// the Get may return any value that the key had during them.
+func withOverlappedWrites(get Call, calls []Call) (from, to time.Duration) {
+	from, to = get.Began, get.Ended
+	for _, w := range calls {
+		if w.mayHaveWritten() && w.Began <= get.Ended && get.Began <= w.latestEffect() {
+			from, to = min(from, w.Began), max(to, w.Ended)
+		}
+	}
+	return from, to
 }
 
 // latestEffect returns the end of the call's interval. A call with an unknown outcome may take
@@ -129,7 +171,11 @@ func (c Call) latestEffect() time.Duration {
 }
 
 // explain shows the last changes in the longest valid order, and the first calls not in it.
-func explain(calls []Call, info porcupine.LinearizationInfo) string {
+func explain(key string, ops []porcupine.Operation, info porcupine.LinearizationInfo) string {
+	var calls []Call
+	for _, op := range ops {
+		calls = append(calls, *op.Input.(*Call))
+	}
 	var longest []int
 	for _, order := range info.PartialLinearizations()[0] {
 		if len(order) > len(longest) {
@@ -144,7 +190,8 @@ func explain(calls []Call, info porcupine.LinearizationInfo) string {
 		}
 	}
 	var text strings.Builder
-	fmt.Fprintf(&text, "key %s: only %d of %d calls have a valid order, whose last changes are", calls[0].Key, len(longest), len(calls))
+	fmt.Fprintf(&text, "key %s: only %d of %d calls have a valid order, whose last changes are",
+		key, len(longest), len(calls))
 	for _, c := range changes[max(0, len(changes)-shown):] {
 		fmt.Fprintf(&text, "\n\t\t%v", c)
 	}

@@ -31,9 +31,19 @@ func TestOnlyHistoriesThatKeepThePromisesAreValid(t *testing.T) {
 		valid bool
 		calls []call // after the key was set to 1
 	}{
-		"old value after a write":       {false, []call{during(2, 3, set2), during(4, 5, got("1"))}},
-		"new, then old during a write":  {true, []call{during(2, 9, set2), during(3, 4, got("2")), during(5, 6, got("1"))}},
-		"the same with gat":             {false, []call{during(2, 9, set2), during(3, 4, gat("2")), during(5, 6, gat("1"))}},
+		"old value after a write": {false, []call{during(2, 3, set2), during(4, 5, got("1"))}},
+		"old, then new during a write": {true, []call{
+			during(2, 9, set2), during(3, 4, got("1")), during(5, 6, got("2")),
+		}},
+		"new and old at the same time": {true, []call{
+			during(2, 9, set2), during(3, 5, got("2")), during(4, 6, got("1")),
+		}},
+		"new, then old by gat": {false, []call{
+			during(2, 9, set2), during(3, 4, gat("2")), during(5, 6, gat("1")),
+		}},
+		"old within a long old Get": {false, []call{
+			during(2, 9, got("1")), during(3, 4, set2), during(5, 6, got("1")),
+		}},
 		"miss during a write":           {false, []call{during(2, 9, set2), during(3, 4, miss)}},
 		"replaced value during a write": {false, []call{during(2, 3, set2), during(4, 9, call{Op: history.Touch}), during(5, 6, got("1"))}},
 		"two increments, one number":    {false, []call{during(2, 5, incr), during(3, 4, incr)}},
@@ -48,10 +58,48 @@ func TestOnlyHistoriesThatKeepThePromisesAreValid(t *testing.T) {
 		"conflict after a touch":        {false, []call{during(2, 3, call{Op: history.Touch}), during(4, 5, call{Op: history.CompareAndSwap, Seen: "1", Outcome: history.Conflict})}},
 		"swap after a write":            {false, []call{during(2, 3, set2), during(4, 5, call{Op: history.CompareAndSwap, Seen: "1", Value: "3"})}},
 	} {
-		verdict, err := history.Check(append(test.calls, during(0, 1, call{Op: history.Set, Value: "1"})), time.Minute)
-		if err != nil || verdict.Keys != 1 || (len(verdict.Violations) == 0) != test.valid {
-			t.Errorf("%s: %+v, %v; want valid=%v", name, verdict, err, test.valid)
-		}
+		t.Run(name, func(t *testing.T) {
+			wantValid(t, test.calls, history.AllCalls, test.valid)
+			wantValid(t, test.calls, history.ExceptOverlappingGets, test.valid)
+		})
+	}
+}
+
+func TestAnOldValueAfterANewOneIsValidOnlyIfOverlappingGetsAreExcepted(t *testing.T) {
+	set2, old := call{Op: history.Set, Value: "2"}, during(5, 6, call{Op: history.Get, Got: "1"})
+	lostSet2 := call{Op: history.Set, Value: "2", Outcome: history.Unknown}
+	got2 := during(3, 4, call{Op: history.Get, Got: "2"})
+	miss := during(3, 4, call{Op: history.Get, Outcome: history.NotFound})
+	for name, calls := range map[string][]call{
+		"during a Set":          {during(2, 9, set2), got2, old},
+		"after an unknown Set":  {during(2, 3, lostSet2), got2, old},
+		"during a removal":      {during(2, 9, call{Op: history.Remove}), miss, old},
+		"during a RemovePrefix": {during(2, 9, call{Op: history.RemovePrefix}), miss, old},
+	} {
+		t.Run(name, func(t *testing.T) {
+			wantValid(t, calls, history.AllCalls, false)
+			wantValid(t, calls, history.ExceptOverlappingGets, true)
+		})
+	}
+}
+
+func TestManyGetsDuringOneWriteAreCheckedInTime(t *testing.T) {
+	calls := []call{during(2, 200, call{Op: history.Set, Value: "2"})}
+	for at := time.Duration(3); at < 200; at += 2 {
+		calls = append(calls, during(at, at+1, call{Op: history.Get, Got: "1"}))
+	}
+	wantValid(t, calls, history.ExceptOverlappingGets, true)
+	calls = append(calls, during(201, 202, call{Op: history.Get, Got: "1"}))
+	wantValid(t, calls, history.ExceptOverlappingGets, false)
+}
+
+// wantValid checks calls that were made after the key was set to 1.
+func wantValid(t *testing.T, calls []call, rule history.Rule, want bool) {
+	t.Helper()
+	first := during(0, 1, call{Op: history.Set, Value: "1"})
+	verdict, err := history.Check(append(calls, first), rule, time.Minute)
+	if err != nil || verdict.Keys != 1 || (len(verdict.Violations) == 0) != want {
+		t.Errorf("rule %d: %+v, %v; want valid=%v", rule, verdict, err, want)
 	}
 }
 
@@ -59,7 +107,7 @@ func TestAViolationShowsTheValueAndTheCallThatContradictsIt(t *testing.T) {
 	verdict, _ := history.Check([]call{
 		during(0, 1, call{Op: history.Set, Command: "set", Node: "a", Value: "1"}),
 		during(2, 3, call{Op: history.Get, Command: "GET", Node: "b", Outcome: history.NotFound}),
-	}, time.Minute)
+	}, history.AllCalls, time.Minute)
 	want := `key k: only 1 of 2 calls have a valid order, whose last changes are
 		0.0000-1.0000s a: set k 1: ok
 	the key is then 1, and no order goes on with
@@ -76,7 +124,7 @@ func TestACheckThatRunsOutOfTimeIsAnError(t *testing.T) {
 	}
 	calls = append(calls, during(-2, -1, call{Op: history.Set, Value: "1"}))
 	for _, limit := range []time.Duration{0, 10 * time.Millisecond} {
-		if verdict, err := history.Check(calls, limit); err == nil {
+		if verdict, err := history.Check(calls, history.AllCalls, limit); err == nil {
 			t.Errorf("limit %v: %+v, want an error", limit, verdict)
 		}
 	}

@@ -4,6 +4,7 @@ package scenario
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -18,7 +19,9 @@ import (
 
 const (
 	// minCalls is the least number of answered calls with each delay. A slow machine takes longer.
-	minCalls = 300
+	minCalls = caller.CycleCalls
+	// minRestartCalls is the least number of answered calls during the restarts.
+	minRestartCalls = 30
 	// minReleases is how often each way to release a lock is used at least with each delay.
 	minReleases = 2
 	// checkTimeout limits the check of a history, which usually takes less than a second.
@@ -35,10 +38,22 @@ func concurrentWrites() []Scenario {
 	base := Scenario{nodes: 3, noOrigin: true, noOriginIdle: true, quiet: true, relayed: true, after: 5 * time.Second}
 	order, lock := base, base
 	order.Name, order.run = "order", mixCalls
-	order.About = "nine callers send all kinds of commands to three keys, by HTTP and memcached's protocol, with 0, 2 and 20 ms between members, and then through a rolling restart: the calls on each key are linearizable; no write refused before the restart"
+	order.About = "nine callers send all kinds of commands to three keys, and in turn mostly Gets" +
+		" to one, by HTTP and memcached's protocol, with 0, 2 and 20 ms between " +
+		"members, and then through a rolling restart: the calls on each key are " +
+		"linearizable, Gets of copies included; no write refused before the restart"
 	lock.Name, lock.run = "lock", takeLocks
-	lock.About = "callers take locks and release them in all ways while others touch them, with 0, 2 and 20 ms between members: never two holders; a released lock can be taken; the calls on each lock are linearizable; no write refused"
-	return slices.Concat(withReplicas(order), withReplicas(lock))
+	lock.About = "callers take locks and release them in all ways while others touch or read " +
+		"them, with 0, 2 and 20 ms between members: never two holders; a released lock " +
+		"can be taken; the calls on each lock are linearizable, Gets of copies " +
+		"included; no write refused"
+	all := slices.Concat(withReplicas(order), withReplicas(lock))
+	for i := range all {
+		if all[i].replicas > 1 {
+			all[i].About += ", where Gets may see the old and the new value until a write returns"
+		}
+	}
+	return all
 }
 
 // startRelays makes the members reach each node through a relay. Clients and gossip do not use it.
@@ -91,6 +106,9 @@ func mixCalls(r *Run) error {
 	err := r.mixWithEachDelay(cfg.History)
 	calm := len(cfg.History.Calls())
 	if err == nil {
+		err = r.checkCopiesServed() // before the restarts reset the counters
+	}
+	if err == nil {
 		err = r.restartWithEachDelay()
 	}
 	stop()
@@ -102,7 +120,7 @@ func mixCalls(r *Run) error {
 	r.checkAnswered(calls[:calm])
 	r.note("calls during restarts", float64(len(calls)-calm))
 	r.note("of these with an unknown outcome", float64(len(calls)-calm-answered(calls[calm:])))
-	r.never("too few calls answered during restarts", answered(calls[calm:]) < minCalls/10)
+	r.never("too few calls answered during restarts", answered(calls[calm:]) < minRestartCalls)
 	return r.checkOrder(calls)
 }
 
@@ -148,7 +166,7 @@ func takeLocks(r *Run) error {
 	r.none(twoHolders, figures.TwoHolders)
 	r.none(stuckLocks, figures.Stuck)
 	r.checkAnswered(calls)
-	return r.checkOrder(calls)
+	return errors.Join(r.checkCopiesServed(), r.checkOrder(calls))
 }
 
 func answered(calls []history.Call) (count int) {
@@ -178,10 +196,32 @@ func (r *Run) checkAnswered(calls []history.Call) {
 	r.none("Gets failed", gets)
 }
 
+// checkCopiesServed checks that copies have answered Gets. Otherwise a valid history would say
+// nothing about them. With replicas, few members are left that need a copy, so there is no limit.
+func (r *Run) checkCopiesServed() error {
+	served := 0.0
+	for _, n := range r.cluster.Up() {
+		m, err := n.Metrics(r.ctx)
+		if err != nil {
+			return err
+		}
+		served += m.Sum("p2pcache_gets_total", "group", noOriginGroup, "source", "hot")
+	}
+	r.note("Gets answered by copies", served)
+	if r.scenario.replicas == 1 {
+		r.never("no copy answered a Get", served == 0)
+	}
+	return nil
+}
+
 // checkOrder checks that the calls on each key are linearizable. A check that does not end in time
 // is an error, which no slow machine excuses.
 func (r *Run) checkOrder(calls []history.Call) error {
-	verdict, err := history.Check(calls, checkTimeout)
+	rule := history.AllCalls
+	if r.scenario.replicas > 1 {
+		rule = history.ExceptOverlappingGets
+	}
+	verdict, err := history.Check(calls, rule, checkTimeout)
 	for _, violation := range verdict.Violations[:min(len(verdict.Violations), shownViolations)] {
 		r.timeline.Event("%s", violation)
 	}
