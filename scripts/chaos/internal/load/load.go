@@ -24,7 +24,7 @@ import (
 const (
 	// zipfExponent is the exponent of the distribution of keys.
 	zipfExponent = 1.1
-	// sendTick is how often the Gets that are due are sent.
+	// sendTick is how often the requests that are due are sent.
 	sendTick = time.Millisecond
 	// maxInFlight limits the Gets in flight. Those that are due beyond it are skipped. It is enough
 	// for a cluster that answers nothing for three seconds at the usual rate.
@@ -179,6 +179,21 @@ func (l *Load) Stop() {
 func (l *Load) send(ctx context.Context) {
 	random := rand.New(rand.NewPCG(l.cfg.Seed, 1))
 	nextKey := l.countedKeys(random)
+	atRate(ctx, l.cfg.Rate, func() {
+		var key int
+		if l.cfg.Written > 0 && random.IntN(100) < l.cfg.Share {
+			key = l.cfg.Counted + random.IntN(l.cfg.Written)
+		} else {
+			key = nextKey()
+		}
+		if target, ok := l.pick(random); ok {
+			l.getInBackground(target, key)
+		}
+	})
+}
+
+// atRate calls send rate times a second until ctx ends. If it is late, it catches up.
+func atRate(ctx context.Context, rate int, send func()) {
 	tick := time.NewTicker(sendTick)
 	defer tick.Stop()
 	began, sent := time.Now(), 0
@@ -188,16 +203,8 @@ func (l *Load) send(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		for due := int(time.Since(began).Seconds() * float64(l.cfg.Rate)); sent < due; sent++ {
-			var key int
-			if l.cfg.Written > 0 && random.IntN(100) < l.cfg.Share {
-				key = l.cfg.Counted + random.IntN(l.cfg.Written)
-			} else {
-				key = nextKey()
-			}
-			if target, ok := l.pick(random); ok {
-				l.getInBackground(target, key)
-			}
+		for due := int(time.Since(began).Seconds() * float64(rate)); sent < due; sent++ {
+			send()
 		}
 	}
 }

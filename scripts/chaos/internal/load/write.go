@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/oracle"
+	"github.com/p2pcache/p2pcache/scripts/chaos/internal/timeline"
 )
 
 const (
@@ -47,6 +49,31 @@ func (l *Load) write(ctx context.Context, w int) {
 			pausedUntil[key] = time.Now().Add(unconfirmedPause)
 		}
 	}
+}
+
+// SetAtRate sets some keys in turn, rate times a second, until ctx ends and all writes have ended.
+// It does not wait for earlier replies, or a stall would count as a single slow write. The timeline
+// records the writes in place of Gets. Nobody may read the keys, because their writes may overlap.
+func (l *Load) SetAtRate(ctx context.Context, rate int, keys []int) {
+	random := rand.New(rand.NewPCG(l.cfg.Seed, 0))
+	var writes sync.WaitGroup
+	defer writes.Wait()
+	sent := 0
+	atRate(ctx, rate, func() {
+		key := keys[sent%len(keys)]
+		sent++
+		if to, ok := l.pick(random); ok {
+			writes.Go(func() { l.recordSet(to, key) })
+		}
+	})
+}
+
+func (l *Load) recordSet(to Target, key int) {
+	began, outcome := time.Now(), timeline.Failed
+	if l.change(to, key, true) {
+		outcome = timeline.Served
+	}
+	l.cfg.Timeline.AddGet(began, outcome)
 }
 
 // change is like tryChange, but counts and prints a refusal. It reports whether there was no error.

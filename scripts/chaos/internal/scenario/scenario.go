@@ -73,7 +73,10 @@ const (
 
 // All returns all scenarios.
 func All() []Scenario {
-	return slices.Concat(crashes(), pauses(), deploys(), networkFaults(), keyFaults(), concurrentWrites(), clientFaults(), randomFaults())
+	return slices.Concat(
+		crashes(), pauses(), sickMembers(), deploys(), networkFaults(), keyFaults(),
+		concurrentWrites(), clientFaults(), randomFaults(),
+	)
 }
 
 // withReplicas returns a scenario, and the same with two replicas of each key.
