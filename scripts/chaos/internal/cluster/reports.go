@@ -15,13 +15,11 @@ import (
 	"strings"
 	"time"
 
-	dto "github.com/prometheus/client_model/go"
-	"github.com/prometheus/common/expfmt"
-	"github.com/prometheus/common/model"
 	"github.com/prometheus/procfs"
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/timeline"
+	"github.com/p2pcache/p2pcache/scripts/internal/metrics"
 )
 
 const (
@@ -136,36 +134,13 @@ func (c *Cluster) Owners(ctx context.Context) (owner func(key string) *Node, err
 	return func(key string) *Node { return nodes[ring.Members()[ring.Owner(namespace.Hash(key))].Name] }, nil
 }
 
-// Metrics are the metrics of a node, by name.
-type Metrics map[string]*dto.MetricFamily
-
 // Metrics reads the node's metrics.
-func (n *Node) Metrics(ctx context.Context) (Metrics, error) {
+func (n *Node) Metrics(ctx context.Context) (metrics.Page, error) {
 	page, err := n.page(ctx, "/metrics")
 	if err != nil {
 		return nil, err
 	}
-	parser := expfmt.NewTextParser(model.UTF8Validation)
-	return parser.TextToMetricFamilies(bytes.NewReader(page))
-}
-
-// Sum adds up the series of a counter or gauge that have all of some labels. Labels are names and
-// values in turn.
-func (m Metrics) Sum(name string, labels ...string) (sum float64) {
-	for _, series := range m[name].GetMetric() {
-		have := map[string]string{}
-		for _, l := range series.GetLabel() {
-			have[l.GetName()] = l.GetValue()
-		}
-		matches := true
-		for i := 0; i < len(labels); i += 2 {
-			matches = matches && have[labels[i]] == labels[i+1]
-		}
-		if matches {
-			sum += series.GetCounter().GetValue() + series.GetGauge().GetValue()
-		}
-	}
-	return sum
+	return metrics.Parse(bytes.NewReader(page))
 }
 
 // Sample reads the figures that are recorded over time.
