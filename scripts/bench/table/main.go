@@ -107,6 +107,7 @@ const baseline = "p2pcache"
 // table has the results of one benchmark in one unit.
 type table struct {
 	benchmark, unit string
+	commit          string   // that was measured; empty if the results do not say
 	keys            []string // of the rows, as in size and callers
 	rows            [][]string
 	systems         []string
@@ -149,7 +150,10 @@ func read(file string) ([]*table, error) {
 			i := slices.IndexFunc(tables, func(t *table) bool { return t.benchmark == benchmark && t.unit == v.Unit })
 			if i < 0 {
 				i = len(tables)
-				tables = append(tables, &table{benchmark: benchmark, unit: v.Unit, keys: keys, values: make(map[string][]float64)})
+				tables = append(tables, &table{
+					benchmark: benchmark, unit: v.Unit, commit: result.GetConfig("commit"),
+					keys: keys, values: make(map[string][]float64),
+				})
 			}
 			tables[i].add(row, system, v.Value)
 		}
@@ -205,9 +209,10 @@ func (t *table) text(row []string, system string) string {
 		return "–"
 	}
 	text := fmt.Sprintf("%.3g", value)
+	class, hasExponent := benchunit.ClassOf(t.unit), strings.Contains(text, "e+")
 	if strings.HasSuffix(t.unit, "%") {
 		text = fmt.Sprintf("%.2f", value)
-	} else if class := benchunit.ClassOf(t.unit); class == benchunit.Binary || strings.Contains(t.unit, "sec") {
+	} else if class == benchunit.Binary || strings.Contains(t.unit, "sec") || hasExponent {
 		text = benchunit.Scale(value, class)
 	}
 	if ratio, ok := t.ratio(row, system); ok {
@@ -238,7 +243,11 @@ func markdown(tables []*table) string {
 // write writes the tables of one benchmark as one, with the units of a row below each other.
 func write(b *strings.Builder, title string, keys []string, units []*table) {
 	systems := units[0].systems
-	fmt.Fprintf(b, "**%s**\n\n| %s |\n|%s\n", title, strings.Join(slices.Concat(keys, systems), " | "),
+	title = "**" + title + "**"
+	if commit := units[0].commit; commit != "" {
+		title += " at commit " + commit
+	}
+	fmt.Fprintf(b, "%s\n\n| %s |\n|%s\n", title, strings.Join(slices.Concat(keys, systems), " | "),
 		strings.Repeat("---|", len(keys))+strings.Repeat("---:|", len(systems)))
 	for _, row := range units[0].rows {
 		for _, t := range units {

@@ -18,6 +18,8 @@ BenchmarkGet/size=100B/peer=rueidis/callers=4-2      100  50.0 ns/op
 BenchmarkHits/trace=a/peer=p2pcache-2                  1  45.678 hits-%
 BenchmarkMembers/members=3/peer=p2pcache-2             1  31457280 B
 BenchmarkStream/callers=2/peer=p2pcache-2              1  1610612736 stream-B/s
+commit: 1f4231c
+BenchmarkWrites/members=3/peer=p2pcache-2              1  57000 sets/s
 PASS
 `
 
@@ -34,6 +36,7 @@ func TestTables(t *testing.T) {
 	for _, want := range []string{
 		"| size | callers | p2pcache | rueidis |\n|---|---|---:|---:|\n| 100B | 1 | 40.00n | 80.00n (2.0×) |\n| 100B | 4 | 10.00n | 40.00n (4.0×) |\n",
 		"| a | 45.68 |\n", "| Get 100B | 2.0–4.0× |\n", "| 3 | 30.00Mi |\n", "| 2 | 1.500Gi |\n",
+		"**Get, sec/op**\n", "**Writes, sets/s** at commit 1f4231c\n", "| 3 | 57.00k |\n",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is missing in\n%s", want, text)
