@@ -5,11 +5,11 @@ set -euo pipefail
 # go.mod asks for a patched toolchain, which arrives as a module where the installed one is older.
 export GOTOOLCHAIN=auto
 
-readonly all=(local store ring remote getmany objects memcached prefix costs hitratio deploys)
+readonly all=(local store ring remote getmany objects memcached writes near prefix costs hitratio deploys)
 
 usage() {
   cat <<'EOF'
-usage: scripts/bench.sh [--quick] [--runs N] [--profile] [--docs] [BENCHMARK...] [FLAG...]
+usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--profile] [--docs] [BENCHMARK...] [FLAG...]
 
   local      gets of what the process holds itself
   store      rates, memory and garbage collection of the bare caches
@@ -19,6 +19,8 @@ usage: scripts/bench.sh [--quick] [--runs N] [--profile] [--docs] [BENCHMARK...]
   objects    50 to 500 values of 1 to 500 KiB at once, as from a cache before an object store
   prefix     gets of other keys while RemovePrefix runs in a group of 5 million
   memcached  the same client at memcached, and at p2pcache by memcached's protocol
+  writes     sets of keys that nobody has read, in clusters of 3 to 24 members, beside as many memcached servers
+  near       four programs that embed a node, beside four with the client-side cache of rueidis
   costs      memory of each connection; files, memory and processor time of each member
   hitratio   hit ratios on traces of keys
   deploys    deaths and deploys under load, beside groupcache behind memberlist
@@ -28,7 +30,8 @@ bin/benchmarks, for benchstat. Servers that are missing are installed with apt-g
 stay, the others still run, and the exit code is 1.
 
   --quick      short runs, to see that all works
-  --runs N     rounds, each with new processes (default 5)
+  --runs N     rounds, each with new processes (default 5; 1 for writes and near)
+  --length T   how long each system is measured for a figure, in each round (default 1s; 5s for writes, 3s for near)
   --profile    leaves CPU profiles of the last round in bin/benchmarks, for "go tool pprof"
   --docs       leaves the results in docs/benchmarks, and writes the tables of docs/benchmarks.md
 
@@ -38,6 +41,8 @@ stay, the others still run, and the exit code is 1.
   scripts/bench.sh getmany --baseline old.test     beside a copy of bin/bench.test from before a change
   scripts/bench.sh getmany --heap 0                clients hold no other data, instead of 64 MiB
   scripts/bench.sh local getmany --ttl 1h          the values of p2pcache expire
+  scripts/bench.sh writes --members 3,6 --replicated 3 --callers 64 --early 1s --later 5s --length 2s
+  scripts/bench.sh near --writes 0,50 --keys 100000 --callers 4
   TRACES=DIR scripts/bench.sh --docs               with hit ratios on each *.gz in DIR
 
 The systems take turns of 100 ms. So on a shared host, the ratios change much less than the times.
@@ -46,7 +51,7 @@ EOF
 }
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-out=bin/benchmarks runs=5 length=1s short='' profile='' docs=''
+out=bin/benchmarks runs='' length='' short='' profile='' docs=''
 chosen=() flags=() failed=()
 
 read_arguments() {
@@ -56,6 +61,8 @@ read_arguments() {
       --quick) runs=1 length=100ms short=-test.short ;;
       --runs) runs=$2 && shift ;;
       --runs=*) runs=${1#*=} ;;
+      --length) length=$2 && shift ;;
+      --length=*) length=${1#*=} ;;
       --profile) profile=1 ;;
       --docs) docs=1 out=docs/benchmarks ;;
       --*=*) flags+=("$1") ;;
@@ -92,10 +99,10 @@ build() {
 # measure NAME PROGRAM BENCHMARKS [FLAG...] runs some Go benchmarks in rounds, so that what disturbs the
 # machine for a while disturbs each system.
 measure() {
-  local name=$1 program=$2 benchmarks=$3 partial=bin/$1.partial.txt round
+  local name=$1 program=$2 benchmarks=$3 partial=bin/$1.partial.txt round runs=${runs:-5} length=${length:-1s}
   shift 3
   if [ -n "$profile" ]; then set -- "$@" -test.cpuprofile "$out/$name.pprof"; fi
-  : >"$partial"
+  echo "commit: $commit" >"$partial"
   for ((round = 1; round <= runs; round++)); do
     echo "bench.sh: $name, round $round of $runs" >&2
     "bin/$program" -test.run '^$' -test.bench "^Benchmark($benchmarks)\$" -test.timeout 0 -test.benchtime "$length" ${short:+"$short"} \
@@ -115,6 +122,8 @@ run() {
     objects) measure objects bench.test ObjectStore -turns ;;
     prefix) runs=1 length=1x measure prefix bench.test RemovePrefix ;;
     memcached) measure memcached bench.test Memcached -turns -bin "$PWD/bin" ;;
+    writes) runs=${runs:-1} length=${length:-5s} measure writes bench.test Writes -callers 16 -bin "$PWD/bin" ;;
+    near) runs=${runs:-1} length=${length:-3s} measure near bench.test Near -callers 1,8 ;;
     costs) runs=1 length=1x measure costs bench.test 'Connections|Members' -bin "$PWD/bin" ;;
     hitratio) # each replay has the same outcome
       for trace in ${TRACES:+"$TRACES"/*.gz}; do traces+=(-trace "$trace"); done
@@ -126,6 +135,9 @@ run() {
 
 read_arguments "$@"
 mkdir -p "$out"
+# The results in docs do not count as changes, because an earlier run may have written them.
+commit=$(git rev-parse --short HEAD 2>/dev/null || echo unknown)
+if [ -n "$(git status --porcelain -- . ':!docs' 2>/dev/null)" ]; then commit+=' with changes'; fi
 need redis-server redis-server
 need memcached memcached
 build

@@ -15,7 +15,7 @@ const p2pcache = "p2pcache"
 
 var (
 	sizesFlag   = flag.String("sizes", "100B,10KiB,1MiB", "lengths of the values that other processes hold")
-	callersFlag = flag.String("callers", "1,4,16,64,256", "numbers of callers that get single values from other processes")
+	callersFlag = flag.String("callers", "1,4,16,64,256", "numbers of concurrent callers")
 	heapFlag    = flag.Uint("heap", 64, "MiB of other data in a process that gets values from another one")
 	ttlFlag     = flag.Duration("ttl", 0, "TTL of the groups of p2pcache; the other systems have none")
 	againstFlag = flag.String("against", "", "systems to compare p2pcache with, as in rueidis,memcached (default all)")
@@ -108,12 +108,15 @@ func draw(keys []string) []string {
 	return sequence
 }
 
-func callerCounts(b *testing.B) []int {
+func callerCounts(b *testing.B) []int { return countsOf(b, "callers", *callersFlag, 1) }
+
+// countsOf returns the numbers in the value of a flag, such as "1,4,16".
+func countsOf(b *testing.B, name, list string, least int) []int {
 	var counts []int
-	for text := range strings.SplitSeq(*callersFlag, ",") {
+	for text := range strings.SplitSeq(list, ",") {
 		n, err := strconv.Atoi(text)
-		if err != nil || n < 1 {
-			b.Fatalf("-callers %s: %q is no number of callers", *callersFlag, text)
+		if err != nil || n < least {
+			b.Fatalf("-%s %s: %q is no number from %d on", name, list, text, least)
 		}
 		counts = append(counts, n)
 	}

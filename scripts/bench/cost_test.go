@@ -31,11 +31,18 @@ var readyLine = regexp.MustCompile(`^ready .*listen=(\S+) gossip=(\S+)`)
 // startMember starts a member of a cluster that has a small group.
 func startMember(b *testing.B, args ...string) member {
 	b.Helper()
+	return startMemberWith(b, "16MiB", args...)
+}
+
+// startMemberWith is startMember for a group with another size and options.
+func startMemberWith(b *testing.B, options string, args ...string) member {
+	b.Helper()
 	if *binFlag == "" {
 		b.Skip("-bin is not given")
 	}
 	cmd := exec.Command(filepath.Join(*binFlag, p2pcache), append([]string{
-		"serve", "--listen", "127.0.0.1:0", "--log-level", "error", "--group", remoteGroup + "=16MiB",
+		"serve", "--listen", "127.0.0.1:0", "--log-level", "error",
+		"--group", remoteGroup + "=" + options,
 	}, args...)...)
 	out, err := cmd.StdoutPipe()
 	if err == nil {
@@ -125,12 +132,17 @@ func startAlone(b *testing.B, flag string) (address string, pid int) {
 		m := startMember(b, "--gossip", "off")
 		return m.listen, m.pid
 	}
+	address = freeAddress(b)
+	return address, startMember(b, "--gossip", "off", flag, address).pid
+}
+
+func freeAddress(b *testing.B) string {
+	b.Helper()
 	port, err := freePort()
 	if err != nil {
 		b.Fatal(err)
 	}
-	address = "127.0.0.1:" + port
-	return address, startMember(b, "--gossip", "off", flag, address).pid
+	return "127.0.0.1:" + port
 }
 
 func startFirst(b *testing.B, start func() ([]system, error)) (address string, pid int) {

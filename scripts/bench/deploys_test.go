@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-var binFlag = flag.String("bin", "", "folder of the programs chaos, p2pcache and groupcached, for BenchmarkDeploys and BenchmarkMemcached")
+var binFlag = flag.String("bin", "", "folder of the programs chaos, p2pcache and groupcached")
 
 // BenchmarkDeploys breaks clusters of five processes under load, p2pcache's and groupcache's behind
 // memberlist, and reports what clients and the origin notice from the fault on.

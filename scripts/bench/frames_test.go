@@ -54,11 +54,11 @@ func serveFrames() error {
 }
 
 func startFrames() ([]system, error) {
-	address, pid, err := startSelf(frames, "")
+	server, err := startSelf(frames, "")
 	if err != nil {
 		return nil, err
 	}
-	c := transport.NewClient(transport.ClientConfig{Addr: address})
+	c := transport.NewClient(transport.ClientConfig{Addr: server.address})
 	do := func(ctx context.Context, r transport.Request) (transport.Response, error) {
 		r.Group, r.Peer = remoteGroup, true
 		resp, err := c.Do(ctx, r)
@@ -68,7 +68,7 @@ func startFrames() ([]system, error) {
 		return resp, err
 	}
 	return []system{{
-		name: frames, pid: pid,
+		name: frames, pid: server.pid,
 		get: func(ctx context.Context, key string) (int, error) {
 			resp, err := do(ctx, transport.Request{Op: transport.Get, Key: key})
 			return len(resp.Value), err

@@ -102,9 +102,22 @@ func (l *load) warmUp() {
 	l.took = 0
 }
 
+// rate returns the calls a second.
+func (l *load) rate() float64 { return float64(l.calls.Load()) / l.took.Seconds() }
+
 // report reports a total for each call.
 func (l *load) report(total float64, unit string) {
 	l.b.ReportMetric(total/float64(l.calls.Load()), unit)
+}
+
+// reportFor reports figures, by unit, that were measured together with those of another system.
+func reportFor(b *testing.B, system string, figures map[string]float64) {
+	b.Run("peer="+system, func(b *testing.B) {
+		for unit, figure := range figures {
+			b.ReportMetric(figure, unit)
+		}
+		b.ReportMetric(0, "ns/op") // of no interest
+	})
 }
 
 func TestASystemThatFailsIsNotMeasured(t *testing.T) {

@@ -211,10 +211,15 @@ const (
 )
 
 // serve is a peer that holds all values until standard input ends. It writes its address once it
-// knows the other peer.
+// knows the other peer. The kinds that are no peers have functions of their own.
 func serve(kind, join string) error {
-	if kind == frames {
+	switch kind {
+	case frames:
 		return serveFrames()
+	case nodeProgram:
+		return serveProgram(newNodeCache, join)
+	case rueidisProgram:
+		return serveProgram(newRueidisCache, join)
 	}
 	p, err := newPeer(kind, peerConfig{group: remoteGroup, cacheBytes: 2 << 30, load: valueOf})
 	if err != nil {

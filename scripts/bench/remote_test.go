@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -76,13 +77,19 @@ func BenchmarkRemoteGetBesideLarge(b *testing.B) {
 // could wait for the other's request and be spared its own.
 func (s system) getter(keys []string, length, callers int) func(n int) func() error {
 	return func(n int) func() error {
-		return func() error {
-			key := keys[n]
-			if n += callers; n >= len(keys) {
-				n %= callers
-			}
-			return check(s.get(context.Background(), key))(length)
+		next := inTurn(keys, n, callers)
+		return func() error { return check(s.get(context.Background(), next()))(length) }
+	}
+}
+
+// inTurn returns a function that returns the next key of caller n. No other caller gets that key.
+func inTurn(keys []string, n, callers int) (next func() string) {
+	return func() string {
+		key := keys[n]
+		if n += callers; n >= len(keys) {
+			n %= callers
 		}
+		return key
 	}
 }
 
@@ -146,9 +153,9 @@ func (s system) newLoad(b *testing.B, callers int, caller func(n int) func() err
 }
 
 func (l *remoteLoad) run() {
-	before := l.system.cpuTime(l.load.b)
+	before := cpuTime(l.load.b, os.Getpid(), l.system.pid)
 	l.load.run()
-	l.cpuTime += l.system.cpuTime(l.load.b) - before
+	l.cpuTime += cpuTime(l.load.b, os.Getpid(), l.system.pid) - before
 }
 
 func (l *remoteLoad) report() {

@@ -115,33 +115,45 @@ func startPair(kind string) (here peer, pid int, err error) {
 	if here, err = newPeer(kind, peerConfig{group: remoteGroup, load: valueOf}); err != nil {
 		return nil, 0, err
 	}
-	address, pid, err := startSelf(kind, here.address())
+	there, err := startSelf(kind, here.address())
 	if err != nil {
 		return nil, 0, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	return here, pid, here.join(ctx, address)
+	return here, there.pid, here.join(ctx, there.address)
+}
+
+// child is this program in another process.
+type child struct {
+	address string // its first line of output
+	pid     int
+
+	io.Reader      // its further output
+	io.WriteCloser // its input; it serves until that ends
 }
 
 // startSelf starts this program as a server of a kind: see serve.
-func startSelf(kind, join string) (address string, pid int, err error) {
-	cmd := exec.Command(os.Args[0], "-ttl", ttlFlag.String())
+func startSelf(kind, join string) (child, error) {
+	cmd := exec.Command(os.Args[0], "-ttl", ttlFlag.String(), "-heap", fmt.Sprint(*heapFlag))
 	cmd.Env = append(os.Environ(), serveVar+"="+kind, joinVar+"="+join)
-	if _, err = cmd.StdinPipe(); err != nil { // it serves until the pipe ends
-		return "", 0, err
+	in, err := cmd.StdinPipe()
+	if err != nil {
+		return child{}, err
 	}
 	out, err := cmd.StdoutPipe()
 	if err != nil {
-		return "", 0, err
+		return child{}, err
 	}
 	if err := start(cmd); err != nil {
-		return "", 0, err
+		return child{}, err
 	}
-	if address, err = bufio.NewReader(out).ReadString('\n'); err != nil {
-		return "", 0, fmt.Errorf("the server ended early: %w", err)
+	lines := bufio.NewReader(out)
+	address, err := lines.ReadString('\n')
+	if err != nil {
+		return child{}, fmt.Errorf("the server ended early: %w", err)
 	}
-	return strings.TrimSpace(address), cmd.Process.Pid, nil
+	return child{strings.TrimSpace(address), cmd.Process.Pid, lines, in}, nil
 }
 
 func startNode() ([]system, error) {
@@ -171,10 +183,14 @@ func startGroupcache() ([]system, error) {
 	}, nil
 }
 
-func startRedis() ([]system, error) {
-	address, pid, err := startServer("redis-server", func(port string) []string {
+func startRedisServer() (address string, pid int, err error) {
+	return startServer("redis-server", func(port string) []string {
 		return []string{"--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--loglevel", "warning"}
 	})
+}
+
+func startRedis() ([]system, error) {
+	address, pid, err := startRedisServer()
 	if err != nil {
 		return nil, err
 	}
@@ -239,8 +255,7 @@ func startMemcached() ([]system, error) {
 
 // memcachedProtocol is a server that memcached's clients use.
 func memcachedProtocol(name, address string, pid int) system {
-	c := memcache.New(address)
-	c.MaxIdleConns, c.Timeout = 1024, 10*time.Second // more connections than there are callers
+	c := newMemcachedClient(address)
 	return system{
 		name: name, address: address, pid: pid,
 		store: func(_ context.Context, key string, value []byte) error {
@@ -262,6 +277,13 @@ func memcachedProtocol(name, address string, pid int) system {
 			return sum, err
 		},
 	}
+}
+
+// newMemcachedClient returns a client that spreads the keys over some servers by their hashes.
+func newMemcachedClient(addresses ...string) *memcache.Client {
+	c := memcache.New(addresses...)
+	c.MaxIdleConns, c.Timeout = 1024, 10*time.Second // more connections than there are callers
+	return c
 }
 
 // startServer starts a program that listens on a free port of loopback, and waits until it does.
@@ -358,10 +380,10 @@ func (s system) fillWith(t testing.TB, count int, lengthAt func(i int) int) []st
 	return keys
 }
 
-// cpuTime is the processor time that this process and the server have taken, in steps of 10 ms.
-func (s system) cpuTime(b *testing.B) time.Duration {
+// cpuTime is the processor time that some processes have taken, each in steps of 10 ms.
+func cpuTime(b *testing.B, pids ...int) time.Duration {
 	sum := 0.0
-	for _, pid := range []int{os.Getpid(), s.pid} {
+	for _, pid := range pids {
 		p, err := procfs.NewProc(pid)
 		if err != nil {
 			b.Fatal(err)
