@@ -44,6 +44,12 @@ func (c *Cache) hasRoom() bool {
 	return true
 }
 
+// IsShort reports whether the owned entries do not fit: the cache is full, and hot copies have
+// little more than the share that they keep. It takes no lock.
+func (c *Cache) IsShort() bool {
+	return c.full.Load() && c.hotBytes() <= 2*c.maxHotBytes && c.bytes() > c.evictAbove-c.maxBytes/roomDivisor
+}
+
 // copyFits reports whether a copy is within the share of hot copies, or within the memory that
 // owned entries leave. Any other copy would evict owned entries, and then be the next to go.
 func (c *Cache) copyFits(key string, e *Entry) bool {

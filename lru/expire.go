@@ -9,9 +9,9 @@ const (
 	// entries are evicted.
 	maxSweptChunks = 256
 
-	// After every resizeEvery stores, the ghosts, the recent misses, the simulations and one bank of
-	// the index get the right size. They get their memory before the first eviction. Otherwise many
-	// entries would have to be evicted at once to make space for them.
+	// After every resizeEvery stores, the ghosts, the recent misses, the simulations and one bank
+	// of the index get the right size. They get their memory before the first eviction. Otherwise
+	// many entries would have to be evicted at once to make space for them.
 	resizeEvery = 64
 
 	// After a sweep, a chunk is not swept again until 1/sweepIntervalDivisor of the time to its

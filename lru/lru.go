@@ -223,8 +223,8 @@ const (
 	DefaultHotShare = 1.0 / 8
 
 	// DefaultKeptHotShare replaces DefaultHotShare if Config.HotFillsFree is set. If all keys are
-	// equally popular, this share of the owned entries is 0.8 percentage points of the hit ratio.
-	DefaultKeptHotShare = 1.0 / 128
+	// equally popular, this share of the owned entries is 0.4 percentage points of the hit ratio.
+	DefaultKeptHotShare = 1.0 / 256
 
 	// MaxEntryShare is the largest share of the budget that one entry may take. Set refuses larger
 	// entries, because they would evict most of the cache.
