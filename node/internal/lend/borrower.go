@@ -1,0 +1,233 @@
+package lend
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
+)
+
+const (
+	// maxOpenBytes bounds the revocations that a borrower has not answered. If there are more, it
+	// must drop all its copies.
+	maxOpenBytes = 128 << 10
+
+	// keyBytes is what a pb.Key takes besides its key.
+	keyBytes = 96
+
+	// barredLeases is for how many leases a borrower gets nothing after it was slow to answer. So a
+	// sick member delays the writes of its copies once, and not again for each key.
+	barredLeases = 20
+)
+
+// Receipt tells a borrower that a value is lent. It has the epoch, and a bit that says whether the
+// lease is renewed. 0 means that the value is not lent.
+type Receipt uint64
+
+func (r Receipt) epoch() uint64 { return uint64(r >> 1) }
+func (r Receipt) renews() bool  { return r&1 == 1 }
+
+// borrower is what an owner knows of a member that may have copies of its keys.
+type borrower struct {
+	Member
+	node *Node
+	slot int
+
+	mu        sync.Mutex // guards following
+	epoch     uint64     // a new one revokes all copies
+	hasCopies bool       // something was lent in the epoch
+	dismissed bool       // it gets nothing any more
+
+	until       time.Duration // when its lease ends
+	barredUntil time.Duration
+
+	open      []*pb.Key // the revocations of the epoch that it has not answered
+	openBytes int
+	group     string // of the last revocation
+
+	issued, answered uint64        // the numbers of the last such revocations
+	sending          bool          // sendOpen is running
+	progress         chan struct{} // closed when answered grows; nil if nobody waits for that
+}
+
+// grant returns the Receipt for a loan, or 0 if the borrower gets none. A reply to a Get has no
+// room for revocations, so it renews the lease only if none is open.
+func (b *borrower) grant() Receipt {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	now := b.node.now()
+	if !b.mayBorrowLocked(now) {
+		return 0
+	}
+	if b.hasCopies = true; len(b.open) > 0 {
+		return Receipt(b.epoch << 1)
+	}
+	b.until = now + b.node.cfg.Lease
+	return Receipt(b.epoch<<1 | 1)
+}
+
+func (b *borrower) mayBorrowLocked(now time.Duration) bool {
+	return !b.dismissed && now >= b.barredUntil && b.node.cfg.IsCurrent()
+}
+
+// renew answers a heartbeat.
+func (b *borrower) renew() *pb.Message {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	reply, now := b.messageLocked(), b.node.now()
+	if reply.Renewed = b.mayBorrowLocked(now); reply.Renewed {
+		b.until = now + b.node.cfg.Lease
+		b.startSendingLocked(now) // the reply may be lost, so it answers no revocation
+	}
+	return reply
+}
+
+func (b *borrower) messageLocked() *pb.Message {
+	return &pb.Message{Kind: pb.Kind_REVOKE, Epoch: b.epoch, Revoked: slices.Clone(b.open), Last: b.issued}
+}
+
+// ticket is a revocation that an owner can wait for.
+type ticket struct {
+	borrower *borrower
+	number   uint64
+	until    time.Duration // the end of the last lease that was granted without it
+}
+
+// revoke revokes a copy. It reports whether the borrower may have had one. A borrower without a
+// lease gets no request: it must ask for a lease first, and learns it then.
+func (b *borrower) revoke(group string, key *pb.Key) (t ticket, revoked bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if revoked = b.hasCopies; revoked {
+		b.issued++
+		b.open = append(b.open, key)
+		if b.openBytes += keyBytes + len(key.Key); b.openBytes > maxOpenBytes {
+			b.beginEpochLocked()
+		}
+	}
+	b.group = group
+	b.startSendingLocked(b.node.now())
+	return ticket{b, b.issued, b.until}, revoked
+}
+
+// beginEpochLocked revokes all copies. That counts as one revocation, which replaces the open ones.
+func (b *borrower) beginEpochLocked() {
+	b.issued++
+	b.epoch, b.hasCopies, b.open, b.openBytes = b.node.epochs.Add(1), false, nil, 0
+}
+
+func (b *borrower) startSendingLocked(now time.Duration) {
+	if !b.sending && b.answered < b.issued && now < b.until {
+		b.sending = b.node.cfg.Go(b.sendOpen)
+	}
+}
+
+// sendOpen sends the open revocations until all are answered, or the lease has ended. Those that
+// come during a request share the next one.
+func (b *borrower) sendOpen() {
+	n := b.node
+	for request, group := b.nextRequest(); request != nil; request, group = b.nextRequest() {
+		sent := n.now()
+		ctx, cancel := context.WithTimeout(n.cfg.Context, n.cfg.Lease)
+		_, err := n.send(ctx, b.Member, group, request)
+		cancel()
+		if err != nil || n.now()-sent > n.cfg.Lease/2 {
+			b.bar()
+		}
+		if err == nil {
+			b.noteAnswer(request.Last)
+		} else if !n.sleep(n.cfg.Lease / 10) {
+			return
+		}
+	}
+}
+
+// nextRequest returns what sendOpen sends next. If that is nil, sendOpen must end.
+func (b *borrower) nextRequest() (request *pb.Message, group string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.sending = b.answered < b.issued && b.node.now() < b.until; !b.sending {
+		return nil, ""
+	}
+	return b.messageLocked(), b.group
+}
+
+func (b *borrower) bar() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.barredUntil = b.node.now() + barredLeases*b.node.cfg.Lease; b.hasCopies {
+		b.beginEpochLocked()
+	}
+}
+
+func (b *borrower) noteAnswer(last uint64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.answeredLocked(last)
+}
+
+func (b *borrower) answeredLocked(last uint64) {
+	b.answered = max(b.answered, last)
+	for uint64(len(b.open)) > b.issued-b.answered {
+		b.openBytes -= keyBytes + len(b.open[0].Key)
+		b.open[0], b.open = nil, b.open[1:]
+	}
+	if b.progress != nil {
+		close(b.progress)
+		b.progress = nil
+	}
+}
+
+// release notes that the borrower will never serve a copy again.
+func (b *borrower) release() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.dismissed, b.hasCopies, b.until = true, false, 0
+	b.answeredLocked(b.issued)
+}
+
+// dismiss notes that the borrower is no member any more. It reports whether it still has a lease.
+//
+// Its last epoch begins here. If the member comes back, it is a new borrower, and would ignore that
+// one's messages after a higher epoch from this one.
+func (b *borrower) dismiss() (leased bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.dismissed = true; b.hasCopies {
+		b.beginEpochLocked()
+	}
+	return b.node.now() < b.until
+}
+
+// await waits until the revoked copy cannot be served any more. lapsed says that it has had to wait
+// for the end of the lease. ok is false if ctx has ended first.
+func (t ticket) await(ctx context.Context) (lapsed, ok bool) {
+	for waited := false; ; waited = true {
+		progress, left := t.borrower.progressOf(t.number), t.until-t.borrower.node.now()
+		if progress == nil || left <= 0 {
+			return waited && progress != nil, true
+		}
+		select {
+		case <-progress:
+		case <-time.After(left):
+		case <-ctx.Done():
+			return false, false
+		}
+	}
+}
+
+// progressOf returns a channel that is closed with the next answer, or nil if the revocation with a
+// number has been answered.
+func (b *borrower) progressOf(number uint64) <-chan struct{} {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.answered >= number {
+		return nil
+	}
+	if b.progress == nil {
+		b.progress = make(chan struct{})
+	}
+	return b.progress
+}

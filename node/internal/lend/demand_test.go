@@ -1,0 +1,56 @@
+package lend_test
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+)
+
+// borrowedShare reads and writes a key in a random order. It returns the share of the fetches that
+// have borrowed it.
+func borrowedShare(owner, b *member, reads, writes int) float64 {
+	random := rand.New(rand.NewPCG(1, 2))
+	var fetches, borrowed float64
+	for range 5000 {
+		switch {
+		case random.IntN(reads+writes) < writes:
+			owner.write("k")
+		case b.serves("k"):
+		case b.IsWorthBorrowing("k"):
+			b.borrow(owner, "k")
+			borrowed++
+			fallthrough
+		default:
+			fetches++
+		}
+	}
+	return borrowed / fetches
+}
+
+func TestAKeyIsBorrowedIfItIsReadMoreOftenThanWritten(t *testing.T) {
+	for _, test := range []struct {
+		reads, writes int
+		least, most   float64
+	}{{1, 10, 0.02, 0.15}, {1, 2, 0.02, 0.25}, {2, 1, 0.75, 1}, {10, 1, 1, 1}} {
+		inPair(t, func(_ *cluster, owner, b *member) {
+			got := borrowedShare(owner, b, test.reads, test.writes)
+			if t.Logf("%+v: %.2f", test, got); got < test.least || got > test.most {
+				t.Errorf("%+v: %.2f of the fetches borrow the key", test, got)
+			}
+		})
+	}
+}
+
+func TestAKeyIsBorrowedAgainSoonAfterItsWritesHaveEnded(t *testing.T) {
+	inPair(t, func(_ *cluster, owner, b *member) {
+		borrowedShare(owner, b, 1, 10)
+		time.Sleep(lend.ScoreFor + time.Second)
+		for range 100 {
+			if !b.IsWorthBorrowing("k") {
+				t.Fatal("the key still counts as written too often")
+			}
+		}
+	})
+}

@@ -1,0 +1,238 @@
+package lend
+
+import (
+	"context"
+	"hash/maphash"
+	"math/bits"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
+)
+
+const (
+	// slots is how many borrowers the directory tells apart. In a larger cluster, several share a
+	// slot, and get each other's revocations if they have a lease.
+	slots = 64
+
+	// entryBytes is what a key takes in the directory, with the unused room of a map.
+	entryBytes = 32
+
+	directoryShards = 16
+)
+
+// slotSet has a bit for each slot.
+type slotSet uint64
+
+// directory has the borrowers of each key. It may name too many, but never too few. So it keeps a
+// key that the store has evicted.
+type directory struct {
+	shards   [directoryShards]shard
+	bytes    atomic.Int64
+	everyone atomic.Uint64 // the slotSet of all that ever have borrowed
+	emptying atomic.Bool   // all copies are being revoked, because the directory is full
+	recalls  atomic.Uint64 // numbers the calls of RevokeAll
+}
+
+// shard is a part of a directory. Its maps are by the hashes of keys.
+type shard struct {
+	mu       sync.Mutex // guards following
+	current  page
+	recalled []page         // RevokeAll is revoking their copies
+	changing map[uint64]int // keys that must not be lent now
+}
+
+type page struct {
+	borrowers map[uint64]slotSet
+	most      int    // the most keys that it has had: a map does not shrink
+	recall    uint64 // which call of RevokeAll has taken it
+}
+
+func (g *Group) shardOf(key string) (*shard, uint64) {
+	hash := maphash.String(g.seed, key)
+	return &g.directory.shards[hash%directoryShards], hash
+}
+
+// Lend lends a key to a member, and returns the Receipt for the reply. It is 0 if the key is not
+// lent. The caller has read the value before. stillOwns must check again that the member is the
+// key's owner, and holds that value: a write that came before the call has revoked nothing.
+func (g *Group) Lend(to ID, key string, stillOwns func() bool) Receipt {
+	b := g.node.members.Load().borrowers[to]
+	if b == nil {
+		return 0
+	}
+	// The receipt comes first. A revocation of this loan then belongs to its epoch or a later one.
+	if receipt := b.grant(); receipt != 0 && g.note(key, 1<<b.slot) && g.open.Load() && stillOwns() {
+		return receipt
+	}
+	return 0
+}
+
+// note notes a borrower of a key. It returns false if the key must not be lent.
+func (g *Group) note(key string, slot slotSet) bool {
+	d := &g.directory
+	if d.bytes.Load() >= g.cfg.DirectoryBytes() {
+		g.empty()
+		return false
+	}
+	if slotSet(d.everyone.Load())&slot == 0 {
+		d.everyone.Or(uint64(slot))
+	}
+	s, hash := g.shardOf(key)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.changing[hash] > 0 {
+		return false
+	}
+	p := &s.current
+	if p.borrowers == nil {
+		p.borrowers = make(map[uint64]slotSet)
+	}
+	if p.borrowers[hash] |= slot; len(p.borrowers) > p.most {
+		p.most++
+		g.account(entryBytes)
+	}
+	return true
+}
+
+// empty begins to empty a directory that is full. Most of its keys are those that the borrowers
+// have evicted long ago, and the others are soon lent again.
+func (g *Group) empty() {
+	if d := &g.directory; d.emptying.CompareAndSwap(false, true) {
+		g.node.cfg.Go(func() {
+			defer d.emptying.Store(false)
+			g.RevokeAll()()
+		})
+	}
+}
+
+func (g *Group) account(bytes int64) {
+	g.directory.bytes.Add(bytes)
+	g.cfg.Reserve(bytes)
+}
+
+func (s *shard) borrowersLocked(hash uint64) slotSet {
+	all := s.current.borrowers[hash]
+	for _, p := range s.recalled {
+		all |= p.borrowers[hash]
+	}
+	return all
+}
+
+// IsLent reports whether a member may have a copy of a key.
+func (g *Group) IsLent(key string) bool {
+	if g.directory.bytes.Load() == 0 {
+		return false
+	}
+	s, hash := g.shardOf(key)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.borrowersLocked(hash) != 0
+}
+
+// Revoke calls change once no member serves a copy of a key any more. That takes a lease at most.
+// The key is not lent until change has returned. If ctx ends first, Revoke returns false, and does
+// not call change.
+func (g *Group) Revoke(ctx context.Context, key string, change func()) (revoked bool) {
+	s, hash := g.shardOf(key)
+	borrowers := s.beginChange(hash)
+	defer func() { s.endChange(hash, revoked) }()
+	if borrowers != 0 && !g.await(ctx, g.revoke(borrowers, &pb.Key{Group: g.hash, Key: []byte(key)})) {
+		return false
+	}
+	change()
+	return true
+}
+
+// RevokeIfLent is Revoke for a key that has changed already, or that the store has lost.
+func (g *Group) RevokeIfLent(ctx context.Context, key string) bool {
+	return !g.IsLent(key) || g.Revoke(ctx, key, func() {})
+}
+
+func (s *shard) beginChange(hash uint64) (borrowers slotSet) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.changing == nil {
+		s.changing = make(map[uint64]int)
+	}
+	s.changing[hash]++
+	return s.borrowersLocked(hash)
+}
+
+// endChange forgets the borrowers of a key. Until now, a concurrent change had to find them.
+func (s *shard) endChange(hash uint64, revoked bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if revoked {
+		delete(s.current.borrowers, hash)
+	}
+	if s.changing[hash]--; s.changing[hash] == 0 {
+		delete(s.changing, hash)
+	}
+}
+
+// RevokeAll begins to revoke the copies of all keys. It does not block. The caller must call wait,
+// which returns once no member serves a copy from before.
+func (g *Group) RevokeAll() (wait func()) {
+	d := &g.directory
+	if d.bytes.Load() == 0 {
+		return func() {}
+	}
+	recall := d.recalls.Add(1)
+	d.eachShard(func(s *shard) {
+		if s.current.most > 0 {
+			s.current.recall = recall
+			s.recalled, s.current = append(s.recalled, s.current), page{}
+		}
+	})
+	tickets := g.revoke(slotSet(d.everyone.Load()), &pb.Key{Group: g.hash, All: true})
+	return func() {
+		g.await(g.node.cfg.Context, tickets)
+		d.eachShard(func(s *shard) {
+			if i := slices.IndexFunc(s.recalled, func(p page) bool { return p.recall == recall }); i >= 0 {
+				g.account(-entryBytes * int64(s.recalled[i].most))
+				s.recalled = slices.Delete(s.recalled, i, i+1)
+			}
+		})
+	}
+}
+
+func (d *directory) eachShard(do func(*shard)) {
+	for i := range d.shards {
+		s := &d.shards[i]
+		s.mu.Lock()
+		do(s)
+		s.mu.Unlock()
+	}
+}
+
+// revoke sends a revocation to the borrowers in some slots.
+func (g *Group) revoke(set slotSet, key *pb.Key) (tickets []ticket) {
+	all := g.node.members.Load()
+	for ; set != 0; set &= set - 1 {
+		for _, b := range all.bySlot[bits.TrailingZeros64(uint64(set))] {
+			t, revoked := b.revoke(g.cfg.Name, key)
+			if tickets = append(tickets, t); revoked {
+				g.revocations.Add(1)
+			}
+		}
+	}
+	return tickets
+}
+
+// await waits for revocations. It returns false if ctx ends first.
+func (g *Group) await(ctx context.Context, tickets []ticket) bool {
+	waited := false
+	for _, t := range tickets {
+		lapsed, ok := t.await(ctx)
+		if !ok {
+			return false
+		}
+		waited = waited || lapsed
+	}
+	if waited {
+		g.leaseWaits.Add(1)
+	}
+	return true
+}

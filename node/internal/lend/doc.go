@@ -1,0 +1,35 @@
+// Package lend lets members serve copies of keys that others own, and never an old one.
+//
+// # The rules
+//
+//   - An owner notes a borrower in its directory, and then checks that it still holds the value
+//     that it lends.
+//   - A borrower serves its copies of one owner only while it has a lease from that owner. There is
+//     one lease for each pair of members. A reply that lends renews it, and so does a heartbeat.
+//   - Before the owner changes a key, it revokes the copies. It waits until each borrower has
+//     answered, or until the last lease has ended that was granted without the revocation.
+//   - A reply that a revocation has overtaken lends nothing.
+//   - No lease is renewed without all revocations that the borrower has not answered.
+//
+// The borrower counts a lease from when it asked, and the owner from when it answered. So the lease
+// ends first at the borrower, and only the rates of the two clocks must agree.
+//
+// Nothing here is unbounded. An owner that would have to remember too much revokes all copies:
+// those of a group if its directory is full, and those of a borrower that does not answer.
+//
+// # Files
+//
+// The owner's side:
+//
+//	directory.go  who has copies of which keys
+//	borrower.go   the lease and the revocations of one member
+//
+// The borrower's side:
+//
+//	loan.go       from whom a copy is, and whether it may be served
+//	lender.go     the lease from one member
+//	demand.go     which keys are written too often to be worth a copy
+//
+// node.go and group.go connect them. The package opens no connection, and knows neither the ring
+// nor the store.
+package lend

@@ -1,0 +1,16 @@
+package lend
+
+// Bounds that tests must reach.
+const (
+	BarredLeases = barredLeases
+	IdleLeases   = idleLeases
+	ReportLeases = reportLeases
+	MaxOpenBytes = maxOpenBytes
+	MaxHitBytes  = maxHitBytes
+	EntryBytes   = entryBytes
+	Slots        = slots
+	ScoreFor     = scoreFor
+)
+
+// UseUpLoans has the numbers of the group's loans begin again.
+func (g *Group) UseUpLoans() { g.lastLoan = maxLoan }

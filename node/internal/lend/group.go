@@ -1,0 +1,78 @@
+package lend
+
+import (
+	"hash/maphash"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+)
+
+// GroupConfig is what a Group needs of a cache group. Its functions are called concurrently.
+type GroupConfig struct {
+	Name string
+
+	// DirectoryBytes returns how much memory the directory may take now. Reserve is told how its
+	// size changes.
+	DirectoryBytes func() int64
+	Reserve        func(bytes int64)
+
+	// DropCopy drops the copy of a key, and keeps a fetch that is under way from storing one. It
+	// reports whether there was a copy, and whether that was ever served.
+	DropCopy func(key string) (held, served bool)
+
+	// CountHit counts a use of a key that this member owns: a borrower has served its copy.
+	CountHit func(key string)
+}
+
+// Group lends and borrows the keys of one cache group. Its methods may be called concurrently.
+type Group struct {
+	cfg  GroupConfig
+	node *Node
+	hash uint64 // of the name
+	open atomic.Bool
+
+	// seed is random, because chosen keys with the same hash could keep each other from being
+	// revoked.
+	seed maphash.Seed
+
+	directory               directory
+	revocations, leaseWaits atomic.Uint64
+
+	loans  atomic.Pointer[loans]
+	demand demand
+
+	mu       sync.Mutex // held while loans is replaced; guards following
+	lastLoan uint32
+}
+
+// NewGroup returns a group that neither lends nor borrows until Open is called.
+func (n *Node) NewGroup(cfg GroupConfig) *Group {
+	g := &Group{cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), seed: maphash.MakeSeed()}
+	g.loans.Store(new(loans))
+	return g
+}
+
+// Open makes the group lend and borrow, until Close.
+func (g *Group) Open() {
+	g.node.groups.Store(g.hash, g)
+	g.open.Store(true)
+}
+
+// Close drops the group's copies, and revokes those that it has lent. That takes a lease at most.
+func (g *Group) Close() {
+	g.mu.Lock()
+	g.open.Store(false)
+	for _, loan := range g.loans.Swap(new(loans)).byNumber {
+		loan.ended.Store(true)
+	}
+	g.mu.Unlock()
+	g.node.groups.CompareAndDelete(g.hash, g)
+	g.RevokeAll()()
+}
+
+// Stats returns how many copies this member has revoked, and how often it has waited for the end of
+// a lease.
+func (g *Group) Stats() (revocations, leaseWaits uint64) {
+	return g.revocations.Load(), g.leaseWaits.Load()
+}

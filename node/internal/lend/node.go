@@ -1,0 +1,220 @@
+package lend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+// MaxMessageBytes bounds a request.
+const MaxMessageBytes = 1 << 20
+
+// ID identifies a process of a member. It is never 0.
+type ID uint64
+
+// Member is another member.
+type Member struct {
+	ID ID
+
+	// Send sends a request and returns the reply. It counts the request for a group. It must still
+	// work after the member is gone from SetMembers.
+	Send func(ctx context.Context, group string, request []byte) (reply []byte, err error)
+}
+
+// Config is what a Node needs of its member.
+type Config struct {
+	Context context.Context   // ends when the member is closed
+	Go      func(func()) bool // runs a function in a goroutine; false if the member is closed
+	Lease   time.Duration     // must be the same on all members
+
+	// IsCurrent reports whether the member may grant leases: it has missed no write.
+	IsCurrent func() bool
+
+	// Stood is set only by simulations: see machine.Machine.
+	Stood func() time.Duration
+}
+
+// Node has the leases of a member. Call Init before any other method. The methods may be called
+// concurrently.
+type Node struct {
+	cfg     Config
+	started time.Time // all times in this package count from it
+	groups  sync.Map  // the hash of the name to *Group
+	members atomic.Pointer[members]
+	epochs  atomic.Uint64 // the last one that a borrower has got
+
+	mu sync.Mutex // held while members is replaced
+}
+
+// members are the other members at one moment. They are never changed.
+type members struct {
+	self      ID
+	lenders   map[ID]*lender
+	borrowers map[ID]*borrower
+
+	// bySlot also has borrowers that are no members any more, but may still have a lease.
+	bySlot [slots][]*borrower
+}
+
+// Init prepares a Node that knows no other member.
+func (n *Node) Init(cfg Config) {
+	n.cfg, n.started = cfg, time.Now()
+	n.members.Store(new(members))
+}
+
+func (n *Node) now() time.Duration { return time.Since(n.started) - n.stood() }
+
+func (n *Node) at(t time.Time) time.Duration { return t.Sub(n.started) - n.stood() }
+
+func (n *Node) stood() time.Duration {
+	if n.cfg.Stood == nil {
+		return 0
+	}
+	return n.cfg.Stood()
+}
+
+// sleep waits for a time. It returns false if the member is closed meanwhile.
+func (n *Node) sleep(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-n.cfg.Context.Done():
+		return false
+	}
+}
+
+// SetMembers says to whom this member lends, and from whom it borrows. Its copies from all others
+// are gone when SetMembers returns.
+func (n *Node) SetMembers(self ID, others []Member) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	old := n.members.Load()
+	next := &members{self: self, lenders: make(map[ID]*lender, len(others)), borrowers: make(map[ID]*borrower, len(others))}
+	for _, m := range others {
+		next.lenders[m.ID], next.borrowers[m.ID] = old.lenders[m.ID], old.borrowers[m.ID]
+	}
+	for slot, all := range &old.bySlot {
+		for _, b := range all {
+			if next.borrowers[b.ID] == b || b.dismiss() {
+				next.bySlot[slot] = append(next.bySlot[slot], b)
+			}
+		}
+	}
+	for id, l := range old.lenders {
+		if next.lenders[id] == nil {
+			l.close()
+		}
+	}
+	for _, m := range others {
+		if next.lenders[m.ID] == nil {
+			next.add(n, m)
+		}
+	}
+	n.members.Store(next)
+}
+
+// add adds a member. It gets the slot that the fewest others have.
+func (all *members) add(n *Node, m Member) {
+	slot := 0
+	for i := range all.bySlot {
+		if len(all.bySlot[i]) < len(all.bySlot[slot]) {
+			slot = i
+		}
+	}
+	b := &borrower{Member: m, node: n, slot: slot, epoch: n.epochs.Add(1)}
+	all.lenders[m.ID], all.borrowers[m.ID] = &lender{Member: m, node: n}, b
+	all.bySlot[slot] = append(all.bySlot[slot], b)
+}
+
+// EndLeases ends the leases that this member has. Call it after a pause: the monotonic clock stands
+// still while a machine sleeps.
+func (n *Node) EndLeases() {
+	for _, l := range n.members.Load().lenders {
+		l.endLease()
+	}
+}
+
+// Leave gives back all copies for good, so that no write waits for this member once it has left.
+func (n *Node) Leave(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Lease)
+	defer cancel()
+	var leased []*lender
+	for _, l := range n.members.Load().lenders {
+		// The lease ends later at the owner.
+		if until := l.close(); until != 0 && n.now() < until+n.cfg.Lease {
+			leased = append(leased, l)
+		}
+	}
+	task.Each(len(leased), func(i int) {
+		_, _ = n.send(ctx, leased[i].Member, "", &pb.Message{Kind: pb.Kind_RETURN}) // else the lease ends by itself
+	})
+}
+
+// send sends a request to a member. It counts for a group.
+func (n *Node) send(ctx context.Context, to Member, group string, request *pb.Message) (*pb.Message, error) {
+	request.From = uint64(n.members.Load().self)
+	b, _ := proto.Marshal(request) // cannot fail: a Message has no strings
+	b, err := to.Send(ctx, group, b)
+	if err != nil {
+		return nil, err
+	}
+	return parse(b)
+}
+
+func parse(b []byte) (*pb.Message, error) {
+	m := new(pb.Message)
+	if err := proto.Unmarshal(b, m); err != nil {
+		return nil, fmt.Errorf("malformed message: %w", err)
+	}
+	return m, nil
+}
+
+// Serve answers the request of another member.
+func (n *Node) Serve(request []byte) (reply []byte, err error) {
+	r, err := parse(request)
+	if err != nil {
+		return nil, err
+	}
+	all := n.members.Load()
+	l, b := all.lenders[ID(r.From)], all.borrowers[ID(r.From)]
+	switch {
+	case !slices.Contains([]pb.Kind{pb.Kind_REVOKE, pb.Kind_RENEW, pb.Kind_RETURN}, r.Kind):
+		return nil, errors.New("no such message")
+	case l == nil: // this member has no copies from the sender, and grants it no lease
+	case r.Kind == pb.Kind_REVOKE:
+		l.revoke(r, 0)
+	case r.Kind == pb.Kind_RETURN:
+		b.release()
+	default:
+		n.countHits(r.Hits)
+		return proto.Marshal(b.renew())
+	}
+	return nil, nil
+}
+
+func (n *Node) countHits(hits []*pb.Key) {
+	for _, hit := range hits {
+		if g, ok := n.group(hit.Group); ok {
+			g.cfg.CountHit(string(hit.Key))
+		}
+	}
+}
+
+func (n *Node) group(hash uint64) (*Group, bool) {
+	found, _ := n.groups.Load(hash)
+	g, ok := found.(*Group)
+	return g, ok
+}
+
+func (n *Node) allGroups(yield func(*Group) bool) {
+	n.groups.Range(func(_, g any) bool { return yield(g.(*Group)) })
+}
