@@ -57,7 +57,7 @@ func TestAWriteIsFinalThoughAClockIsAhead(t *testing.T) {
 func (c crossing) test(t *testing.T, s simulation) {
 	var second atomic.Value // the write to the second owner, until it is sent
 	var between func()
-	nodes := nodetest.Start(t, 3, s.over, func(_ int, cfg *node.Config) {
+	nodes := nodetest.Start(t, 3, s.over, broadcasting, func(_ int, cfg *node.Config) {
 		cfg.Machine().Gossip = s.net.Host(loopback)
 		cfg.Machine().Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := s.dial(ctx, network, addr)

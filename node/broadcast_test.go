@@ -39,7 +39,7 @@ func removeAt(t *testing.T, s simulation, forget func(first, second *node.Node, 
 
 func TestAWriteIsPassedOnToMembersThatHaveJustCome(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
+		nodes := s.start(3, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		key := ownedInOrder(nodes, "scores")
 		mustSet(t, groups[0], key, "old")
@@ -77,7 +77,7 @@ func TestAMemberThatAWriteHasMissedGetsTheLog(t *testing.T) {
 
 func TestWhatWasAbsentBeforeAWriteIsNotBelievedAfterIt(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
+		nodes := s.start(3, broadcasting)
 		var there atomic.Bool
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{NegativeTTL: time.Hour, Load: func(context.Context, string) (node.Value, error) {
 			if !there.Load() {
@@ -257,7 +257,7 @@ func TestANodeThatHasMetOthersAsksThemWhoeverReachesIt(t *testing.T) {
 // The key is written so often that each reply of its owner is outdated when it arrives.
 func TestAGetOverASlowNetworkIsAnsweredThoughTheKeyIsWrittenAllTheTime(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
+		nodes := s.start(2, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, LoadTimeout: 4 * time.Second, HotTTL: -1})
 		key := ownedBy(nodes[1], "scores", 1)[0]
 		mustGet(t, groups[0], key, key)

@@ -111,9 +111,9 @@ func TestTheOriginsTextReachesPeers(t *testing.T) {
 	}
 }
 
-func TestOnlyHotKeysAreCopied(t *testing.T) {
+func TestOnlyHotKeysAreCopiedWithoutALease(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
+		nodes := s.start(2, broadcasting)
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})
 		for _, key := range ownedBy(nodes[0], "scores", 2000) {
@@ -154,6 +154,7 @@ func TestNodesWhoseRingsDifferNeitherHangNorForwardTwice(t *testing.T) {
 		nodes[0].Peers().Force(nodes[1].Self().Name)
 		nodes[1].Peers().Force(nodes[0].Self().Name)
 		keys := testKeys(100)
+		began := time.Now()
 		var all sync.WaitGroup
 		for _, g := range groups {
 			for range 8 {
@@ -164,13 +165,15 @@ func TestNodesWhoseRingsDifferNeitherHangNorForwardTwice(t *testing.T) {
 				})
 			}
 		}
-		all.Wait()
+		if all.Wait(); time.Since(began) > 2*time.Second {
+			t.Errorf("the Gets have taken %v: they waited for the rings to agree again and again", time.Since(began))
+		}
 		if n := o.calls.Load(); n > int64(2*len(keys)) {
 			t.Errorf("%d loads of %d keys on 2 nodes that each load for the other", n, len(keys))
 		}
 
-		// If the keys are got one by one, it is known which requests are made: node 0 asks node 1,
-		// which peeks at node 0, and then loads.
+		// If the keys are got one by one, it is known which requests are made: node 1 refuses, is
+		// asked again in place of the owner, peeks at node 0, and then loads.
 		asked, peeked, loads := sent(groups[0]), sent(groups[1]), o.calls.Load()
 		for i := range keys {
 			key := "other:" + strconv.Itoa(i)
@@ -184,6 +187,7 @@ func TestNodesWhoseRingsDifferNeitherHangNorForwardTwice(t *testing.T) {
 			t.Errorf("node 1 peeked %d times for %d keys", n, want)
 		}
 		asked["ok"] += want
+		asked["not-cached"] += want
 		peeked["not-cached"] += want
 		if now := [2]map[string]uint64{sent(groups[0]), sent(groups[1])}; !maps.Equal(now[0], asked) || !maps.Equal(now[1], peeked) {
 			t.Errorf("more was sent than that: %v, want %v and %v", now, asked, peeked)

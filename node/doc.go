@@ -16,17 +16,23 @@
 //     owner loads the key once, however many callers on however many members ask for it.
 //   - The owner takes the writes of a key in one order. A write that returns nil has taken effect
 //     once, and one that fails once or never.
+//   - While all members answer, all calls on a key are linearizable, Gets from copies included.
+//     With GroupConfig.Replicas above 1, a Get that overlaps a write may return either value.
 //   - Once Set, Remove or Purge has returned nil, no Get that begins later returns an older value,
-//     on any member that could be reached.
+//     on any member that can reach the key's owner.
+//   - A write costs one request to the owner, and one for each replica and each copy of its key.
 //   - A member that is paused or cut off drops the keys that were written meanwhile, and keeps the
 //     others.
 //   - A member that dies costs loads of the keys that it owned, and no errors. With
 //     GroupConfig.Replicas of 2 or more, it costs no loads either.
 //   - A call returns by the deadline of its context. A nil context means context.Background().
 //
+// On a static list, and while a member is of an earlier release, each write goes to all members
+// instead. A Get that overlaps a write may then return either value.
+//
 // # How a Get works
 //
-// Group.Get looks in the group's store, which holds the keys that this node owns, and copies of hot
+// Group.Get looks in the group's store, which holds the keys that this node owns, and copies of
 // keys of others. If the key is not there, and this node owns it, the Get joins the key's load:
 // there is one at a time. The load asks members that may still hold the key after a change of the
 // ring, and then the Loader. If another member owns the key, the Get joins the key's fetch: it asks
@@ -36,11 +42,17 @@
 // A Get of another member is answered from the store or by a load, and never forwarded. So
 // members whose rings differ for a moment cannot wait for each other.
 //
+// # Why a copy is never old
+//
+// The owner notes who has a copy, and revokes it before the key changes. A copy is served only
+// while its member has a lease from the owner, which lasts half a second. So a member that does not
+// answer a revocation delays the write until its lease has ended, and serves the copy no longer.
+//
 // # Locks
 //
-// Locks that are held together are taken in this order: intake.mu of package handoff or holds.mu of
-// package order, the lock of a flight shard, removals.mu and unscanned.mu of package flight, and
-// those of package lru. The lock of peers.Set comes before that of package tenure, and that before
-// those of package lru. The lock of task.Group may be taken while any other one is held. No lock is
-// held while a Loader runs or a peer is asked.
+// Locks that are held together are taken in this order: intake.mu of package handoff, holds.mu of
+// package order or lender.mu of package lend; the lock of a flight shard, removals.mu and
+// unscanned.mu of package flight; and those of package lru. Before all of these come the lock of
+// peers.Set, then lastRing.mu, and then the lock of package tenure. The lock of task.Group may be
+// taken while any other one is held. No lock is held while a Loader runs or a peer is asked.
 package node

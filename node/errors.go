@@ -46,12 +46,11 @@ func (e *OriginError) Error() string { return fmt.Sprintf("origin: %v", e.Err) }
 // Unwrap returns Err.
 func (e *OriginError) Unwrap() error { return e.Err }
 
-// UnreachableError means that a write did not reach all members.
+// UnreachableError means that the outcome of a write is unknown, because a member did not answer.
 //
-// If it did not reach the key's owner, or the owner's answer did not arrive, the write was made
-// once or never. Otherwise it was made, but some members were not told. Their copies of keys that
-// other members own expire within GroupConfig.HotTTL. Their own entries expire with their TTL. To
-// remove them earlier, repeat the call.
+// If that was the key's owner, the write was made once or never. Otherwise it was made, but a
+// member that holds the key was not told, such as a replica. That one may serve the old value until
+// it hears from the owner again. To be sure that the old value is gone, repeat the call.
 type UnreachableError struct {
 	// Members are the names of the members that did not answer, sorted. It may be empty, as if no
 	// member could take the write. A Client finds the names only in the text.

@@ -14,7 +14,7 @@ import (
 func TestWritersWithoutTimeDoNotMakeALostMemberCountAsSilent(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		third := stoppable(s.listen())
-		nodes := s.start(3, func(i int, cfg *node.Config) {
+		nodes := s.start(3, broadcasting, func(i int, cfg *node.Config) {
 			if i == 2 {
 				cfg.Listener = third
 			}
@@ -52,7 +52,7 @@ func TestWritersWithoutTimeDoNotMakeALostMemberCountAsSilent(t *testing.T) {
 func TestALostMemberIsNotConnectedToForLong(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		third := &countingListener{Listener: s.listen()}
-		nodes := s.start(3, func(i int, cfg *node.Config) {
+		nodes := s.start(3, broadcasting, func(i int, cfg *node.Config) {
 			if i == 2 {
 				cfg.Listener = third
 			}

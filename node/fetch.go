@@ -32,11 +32,8 @@ const maxCrossed = 8
 // wait at a time, and the processor's cache must have room for the stacks of all. It gains nothing
 // to prefetch a caller's stack when it wakes, or to give the clock and counters lines of their own.
 func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, key string, out *flight.Outcome) {
-	if g.cfg.HotTTL > 0 { // another fetch may have stored a copy a moment ago
-		if g.lookupInto(key, &out.Answer) && out.From != flight.FromStale {
-			return
-		}
-		out.Answer = flight.Answer{}
+	if g.findCopy(ctx, key, &out.Answer) {
+		return
 	}
 	v := g.members.View()
 	var few [fetchAttempts]*peers.Peer
@@ -47,7 +44,8 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 			g.loadHere(ctx, until, hash, key, g.kindInPlace(i), peers.Without(g.previousOwners(v, hash), holders[:i]), out)
 			return
 		}
-		if g.fetchAt(ctx, now, until, hash, key, holders[i:], out) {
+		result := g.fetchAt(ctx, now, until, hash, key, holders[i:], i > 0, out)
+		if result == answered {
 			return
 		}
 		now = time.Time{} // from here on, the request's own time counts
@@ -55,7 +53,7 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 			out.From, out.Err = flight.FromPeerLoad, g.loadError(err)
 			return
 		}
-		if later := g.members.View(); later.Lacks(p) { // so it is no holder
+		if later := g.members.View(); later.Lacks(p) || result == refused { // so it is no holder
 			v, i = later, -1
 		}
 		holders = g.fetchFrom(v, hash) // only now: to find a second member takes longer than the owner
@@ -74,33 +72,75 @@ func (g *Group) fetchFrom(v *peers.View, hash uint64) []*peers.Peer {
 // isLate reports whether the rest of a fetch's time is needed to load the key here.
 func (g *Group) isLate(until time.Time) bool { return time.Until(until) <= g.cfg.LoadTimeout/2 }
 
-// fetchAt asks the first of some holders, and reports whether it has filled in out.
+// awaitSameRing is called after a member has refused a Get, because it does not own the key by its
+// ring. Rings agree within moments after a join or a leave. So awaitSameRing waits for a moment,
+// and returns true if the owner should be asked again. It returns false if the rings have differed
+// for long. Then the member must answer in place of the owner.
+func (g *Group) awaitSameRing(ctx context.Context, began time.Time, refusal *transport.Response) bool {
+	patience, waited := min(g.node.tenure.Term(), g.cfg.LoadTimeout/4), time.Since(began)
+	if waited > patience || min(refusal.Waited, time.Since(g.members.View().Since)) > patience {
+		return false
+	}
+	select {
+	case <-g.node.peers.Changes():
+	case <-time.After(time.Millisecond + waited/2):
+	case <-ctx.Done():
+	}
+	return true
+}
+
+// fetchResult is how the request of a fetch to one member has ended.
+type fetchResult int
+
+const (
+	answered   fetchResult = iota
+	unanswered             // the next member should be asked
+	refused                // the fetch should begin again
+)
+
+// fetchAt asks the first of some holders, and fills in out if that has answered. inPlace says that
+// the holder is to answer even if it does not own the key.
 //
 // If the reply is older than a write that this node knows of, fetchAt asks again. The next reply
 // must be as new as that write, but not as new as later ones: those overlap all Gets that wait for
 // the flight. Otherwise a key that is written all the time could never be fetched.
-func (g *Group) fetchAt(ctx context.Context, now, until time.Time, hash uint64, key string, holders []*peers.Peer, out *flight.Outcome) bool {
+func (g *Group) fetchAt(
+	ctx context.Context, now, until time.Time, hash uint64, key string, holders []*peers.Peer, inPlace bool, out *flight.Outcome,
+) fetchResult {
 	var known uint64
 	for range maxCrossed {
+		r := transport.Request{
+			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: g.cfg.MaxValueBytes, At: now, Until: until,
+			Trace: g.node.traceParent(ctx), Wants: g.wants(g.members.View(), hash, key),
+		}
 		var resp transport.Response
-		err := g.askHolder(ctx, now, until, hash, key, holders, &resp)
-		if err == nil && known > 0 && resp.Version >= known && isFinal(resp.Code) && !g.flights.Lagged(hash, key, resp.Version) {
+		b := g.borrowFrom(holders[0], inPlace, &r)
+		err := g.askHolder(ctx, hash, &r, holders, &resp)
+		switch {
+		case err != nil:
+			return unanswered
+		case resp.Code == notOwner && r.Sender != 0:
+			if now, inPlace = (time.Time{}), true; g.awaitSameRing(ctx, until.Add(-g.cfg.LoadTimeout), &resp) {
+				return refused
+			}
+			continue
+		case !isFinal(resp.Code):
+			return unanswered
+		}
+		accepted := known > 0 && resp.Version >= known && !g.flights.Lagged(hash, key, resp.Version) || g.accepts(hash, key, &resp)
+		if !accepted {
+			now, known = time.Time{}, g.flights.MinVersion(hash, key)
+		}
+		if accepted || g.hasFailed(hash, known, holders[0]) {
 			g.takeReply(hash, &resp, out)
-			return true
+			g.takeLoan(&b, key, &resp, out)
+			return answered
 		}
-		if g.fetched(hash, key, &resp, err, out) {
-			return true
-		}
-		now, known = time.Time{}, g.flights.MinVersion(hash, key)
-		if err == nil && isFinal(resp.Code) && g.hasFailed(hash, known, holders[0]) {
-			g.takeReply(hash, &resp, out)
-			return true
-		}
-		if err != nil || resp.Version == 0 || resp.Version >= known || g.isLate(until) {
+		if resp.Version == 0 || resp.Version >= known || g.isLate(until) {
 			break
 		}
 	}
-	return false
+	return unanswered
 }
 
 // hasFailed reports whether a write that a peer lacks has failed, so that the peer is right. The
@@ -124,13 +164,7 @@ func expired(ctx context.Context, until time.Time) error {
 
 // askHolder asks the first of a key's holders. If the second one is a replica, that may be asked
 // for its copy too.
-func (g *Group) askHolder(
-	ctx context.Context, now, until time.Time, hash uint64, key string, holders []*peers.Peer, resp *transport.Response,
-) error {
-	r := &transport.Request{
-		Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: g.cfg.MaxValueBytes, At: now, Until: until,
-		Trace: g.node.traceParent(ctx),
-	}
+func (g *Group) askHolder(ctx context.Context, hash uint64, r *transport.Request, holders []*peers.Peer, resp *transport.Response) error {
 	if g.cfg.Replicas > 1 && len(holders) > 1 && holders[1] != nil {
 		return g.askHedged(ctx, hash, r, holders[0], holders[1], resp)
 	}
@@ -158,14 +192,17 @@ func (n *Node) traceParent(ctx context.Context) string {
 // the peer has no answer, or only one that is older than a write that this node knows of. Then out
 // stays as it is.
 func (g *Group) fetched(hash uint64, key string, resp *transport.Response, err error, out *flight.Outcome) bool {
-	switch {
-	case err != nil || !isFinal(resp.Code):
-		return false
-	case (resp.Code == transport.OK || resp.Code == transport.NotFound && resp.Version > 0) && !g.flights.Accepts(hash, key, resp.Version):
+	if err != nil || !isFinal(resp.Code) || !g.accepts(hash, key, resp) {
 		return false
 	}
 	g.takeReply(hash, resp, out)
 	return true
+}
+
+// accepts reports whether a final reply is no older than the writes that this node knows of.
+func (g *Group) accepts(hash uint64, key string, resp *transport.Response) bool {
+	hasVersion := resp.Code == transport.OK || resp.Code == transport.NotFound && resp.Version > 0
+	return !hasVersion || g.flights.Accepts(hash, key, resp.Version)
 }
 
 // takeReply turns a final reply into an outcome.
@@ -174,11 +211,6 @@ func (g *Group) takeReply(hash uint64, resp *transport.Response, out *flight.Out
 	case transport.OK:
 		g.size.note(hash, len(resp.Value))
 		readAnswer(resp, &out.Answer)
-		// The key is hot: keep a copy.
-		if resp.MinuteQPS >= hotQPS && g.cfg.HotTTL > 0 {
-			out.Keep = g.entry(resp.Value, resp.TTL, lru.Hot)
-			out.Keep.Mark = flight.MarkOf(resp.Flags, resp.Touched)
-		}
 	case transport.NotFound:
 		g.size.noteNone()
 		out.Answer = flight.Answer{Absent: true, From: peerSource(resp), Version: resp.Version}

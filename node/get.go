@@ -9,6 +9,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
@@ -47,7 +48,8 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 // If it also needsNoRefresh, it is returned as it is, without serveHit. Most hits are of this kind.
 // The two functions are apart so that both are inlined: a call makes such a hit 7 % slower.
 func (g *Group) isTrustedValue(e *lru.Entry) bool {
-	return e.Kind == lru.Owned && !e.Absent && g.node.tenure.Trusts(e.Version) && !g.flights.MayBeRemoved(e.Version)
+	return e.Kind == lru.Owned && !e.Absent && g.node.tenure.Trusts(e.Version) && !g.flights.MayBeRemoved(e.Version) &&
+		!g.handoff.MayHaveStrays()
 }
 
 // needsNoRefresh reports whether an owned entry is certainly neither stale nor due for a refresh.
@@ -78,9 +80,9 @@ func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry,
 }
 
 // serveHit answers with an entry of the store, and reports whether it could. A hidden entry is a
-// miss. For one that is due for a refresh, see hitDue.
+// miss, and so is a stray. For one that is due for a refresh, see hitDue.
 func (g *Group) serveHit(key string, e *lru.Entry, a *flight.Answer) bool {
-	return g.answerIfCurrent(key, e, a) && (!g.isDue(a) || g.hitDue(key, a))
+	return g.answerIfCurrent(key, e, a) && !g.isStray(key, e) && (!g.isDue(a) || g.hitDue(key, a))
 }
 
 // hitDue decides about an entry that is due for a refresh. The owner of the key serves it, and
@@ -141,9 +143,9 @@ func (g *Group) lookupInto(key string, a *flight.Answer) bool {
 }
 
 // answerIfCurrent turns an entry of the store into an answer. It returns false if the entry is
-// hidden or has expired.
+// hidden, has expired, or is a copy without a lease.
 func (g *Group) answerIfCurrent(key string, e *lru.Entry, a *flight.Answer) bool {
-	if g.isHidden(key, e.Version) {
+	if isCopy(e) && !g.mayServeCopy(key, e) || g.isHidden(key, e.Version) {
 		return false
 	}
 	g.answerFrom(e, a)
@@ -156,6 +158,8 @@ func (g *Group) answerFrom(e *lru.Entry, a *flight.Answer) {
 	a.Flags, a.Touched = flight.FlagsOf(e)
 	a.Mark = uint64(staleOf(e))
 	switch {
+	case isCopy(e):
+		a.From, a.TTL = flight.FromHot, lend.Tag(e.Tag).Life(e.TTL)
 	case e.Kind == lru.Hot:
 		a.From = flight.FromHot
 	case !e.Absent && e.TTL > 0:
@@ -175,10 +179,11 @@ func (g *Group) countHit(from flight.Source, key string) {
 // than the hit.
 func (g *Group) sampleHit(from flight.Source, key string) {
 	started := time.Now()
-	g.store.Get(key)
+	e, _ := g.store.Get(key)
 	took, weight := time.Since(started), g.sampling.weight()
 	g.counts.seconds[from].observe(took, weight)
 	g.countKey(key, weight)
+	g.loans.ReportHit(lend.Tag(e.Tag), key)
 }
 
 // load returns what a load flight runs. It looks for the key in the store and at holders, which are
@@ -203,15 +208,33 @@ func (g *Group) load(hash uint64, key string, kind lru.Kind, holders []*peers.Pe
 	}
 }
 
-// find looks for a key in the store and at holders. It starts over if members have turned out to
+// find looks for a key in the store and at holders. If the key is missing, its copies must not be
+// served any more either, so find revokes them.
+func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
+	if v := g.members.View(); v.Holds(hash, g.cfg.Replicas) {
+		g.tenure.AwaitTakeover(ctx, v.Serial, hash)
+	}
+	g.expectStray(hash)
+	out, ok := g.search(ctx, hash, key, kind, holders)
+	if !ok {
+		g.loans.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
+	}
+	return out, ok
+}
+
+// search is find without the waits for other members. It starts over if members have turned out to
 // lack the group: others hold the key then. Without an origin, it also does if the key was written
 // meanwhile. What peers held before the write is rejected then, but the key is not absent.
-func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
+func (g *Group) search(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
 	for crossed := 0; crossed < maxCrossed; {
 		g.awaitLogs(ctx, key, g.logPatience(hash))
 		v, minVersion := g.members.View(), g.flights.MinVersion(hash, key)
+		alone := g.isWarming(v) && g.isOnlyHolder(v, hash) // first: the last stray may be on its way
 		if a, ok := g.lookup(key); ok && a.From != flight.FromStale {
 			return flight.Outcome{Answer: a}, true
+		}
+		if alone {
+			break
 		}
 		if a, ok := g.peekAt(ctx, hash, key, holders); ok {
 			return g.cacheOutcome(a, kind), true
@@ -376,7 +399,7 @@ func (g *Group) cacheOutcome(a flight.Answer, kind lru.Kind) flight.Outcome {
 	case kind == lru.Hot && g.cfg.HotTTL < 0:
 		return flight.Outcome{Answer: a}
 	case a.Absent && life > 0 && kind == lru.Hot:
-		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: min(life, g.cfg.HotTTL), Kind: kind}}
+		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: min(life, g.inPlaceFor()), Kind: kind}}
 	case a.Absent && life > 0:
 		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: life, Kind: kind}}
 	case life < 0 && !a.Absent && kind == lru.Owned && staleMark(a.Mark)&forPrevious != 0:

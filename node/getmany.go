@@ -109,7 +109,7 @@ func (l *multiGet) run(ctx context.Context) {
 	defer releaseSlotWhileWaiting(ctx).reacquire(ctx)
 	g.node.tenure.CheckPause(l.now)
 	g.node.awaitJoined(ctx)
-	again := g.node.mayMissWrites() && !l.again
+	again := g.node.mayMissWrites()
 	l.view = g.members.View()
 	l.begin()
 	if l.splitBatches() {
@@ -122,8 +122,8 @@ func (l *multiGet) run(ctx context.Context) {
 	l.awaitOthers(ctx, again)
 }
 
-// awaitOthers waits for the flights of other callers. If again is true, a write may have missed
-// these flights, which began earlier. Then it gets their keys once more: see flight.Table.Do.
+// awaitOthers waits for the flights of other callers. If a write may have missed one of them, it
+// gets that key once more: see flight.Table.DoInline. again says that this is so for all.
 func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 	var outdated []int
 	for n, other := range l.joined {
@@ -132,7 +132,7 @@ func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 		}
 		i := l.remote[n].result
 		r := &l.results[i]
-		if r.Answer, r.Err = l.group.flights.Wait(ctx, other); r.Err == nil && again {
+		if r.Answer, r.Err = l.group.flights.Wait(ctx, other); r.Err == nil && !l.again && (again || !r.Covers(l.now)) {
 			outdated = append(outdated, i)
 			continue
 		}

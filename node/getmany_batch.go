@@ -251,25 +251,29 @@ func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*flight.Fligh
 // should be asked.
 func (l *multiGet) ask(ctx context.Context, until time.Time, b *batch, begin, end int) bool {
 	items := b.items[begin:end]
-	var resp transport.Response
-	err := l.group.ask(ctx, b.owner, &transport.Request{
+	r := transport.Request{
 		Op: transport.GetMany, Group: l.group.name, Keys: b.keys[begin:end], Peer: true, At: l.now, Until: until,
 		EncodedItems: true, Trace: l.group.node.traceParent(ctx),
-	}, &resp)
-	if err != nil || !isFinal(resp.Code) {
+	}
+	for _, item := range items {
+		r.Wants |= l.group.wants(l.view, item.flight.Hash(), item.flight.Key())
+	}
+	var resp transport.Response
+	borrowed := l.group.borrowFrom(b.owner, b.tried > 0, &r)
+	if err := l.group.ask(ctx, b.owner, &r, &resp); err != nil || !isFinal(resp.Code) {
 		return false
 	}
-	return resp.Code != transport.OK || l.landReply(items, &resp)
+	return resp.Code != transport.OK || l.landReply(items, &borrowed, &resp)
 }
 
 // landReply ends the flights of the items that an owner's reply answers. It returns false if the
 // reply is malformed.
-func (l *multiGet) landReply(items []batchItem, resp *transport.Response) bool {
+func (l *multiGet) landReply(items []batchItem, borrowed *borrowing, resp *transport.Response) bool {
 	var few [128]flight.Ending
-	answered := few[:0]
+	endings := few[:0]
 	defer func() {
-		l.group.flights.FinishAll(answered)
-		for _, e := range answered {
+		l.group.flights.FinishAll(endings)
+		for _, e := range endings {
 			l.takeRoom(e.Outcome)
 		}
 	}()
@@ -282,7 +286,8 @@ func (l *multiGet) landReply(items []batchItem, resp *transport.Response) bool {
 		f, out := items[i].flight, &l.results[items[i].result]
 		*out = flight.Outcome{} // it may hold an expired entry of the store
 		if l.group.fetched(f.Hash(), f.Key(), &reply, nil, out) {
-			answered, items[i].flight = append(answered, flight.Ending{Flight: f, Outcome: out}), nil
+			l.group.takeLoan(borrowed, f.Key(), &reply, out)
+			endings, items[i].flight = append(endings, flight.Ending{Flight: f, Outcome: out}), nil
 		}
 	}
 	return true

@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -38,6 +39,9 @@ type Group struct {
 	loads      *limiter     // of calls of the Loader
 	copies     *limiter     // of loads that are copied to replicas
 	members    *peers.Group // that have the group
+	lastRing   lastRing
+	lostMember atomic.Pointer[time.Time] // when a member last left the ring
+	loans      *lend.Group
 	handoff    handoff.Group
 	hotKeys    hotKeys
 	size       typicalSize // of the group's values
@@ -83,23 +87,26 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 		name: name, node: n, cfg: cfg, space: hashring.NewNamespace(name), store: store,
 		loads: newLimiter(cfg.MaxLoads, cfg.LoadTimeout/10), copies: newLimiter(cfg.MaxLoads, 0), made: time.Now(),
 	}
+	g.hotKeys.store = store
 	g.noteLife(cfg.TTL)
 	g.ctx, g.cancel = context.WithCancel(n.ctx)
-	g.members = n.peers.NewGroup(g.ctx, name, func() { g.peekBudget.reset(); n.handoff.ViewChanged() })
+	g.members = n.peers.NewGroup(g.ctx, name, func() { g.noteView(); n.handoff.ViewChanged() })
+	g.lastRing.ring, g.lastRing.lends = g.members.View().Ring, g.members.View().Lends()
 	start := func(f func()) bool { return g.tasks.GoIn(f, n.tasks.Go) }
 	g.flights.Init(flight.Config{
 		Context: g.ctx, Go: start, Clock: &n.clock, Timeout: cfg.LoadTimeout, Store: store,
 		Hash: g.space.Hash, Fetch: g.fetch,
 		StoresNothing: n.storesNothing, MayMissWrites: n.mayMissWrites,
-		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil,
+		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsUntold: g.isUntold,
 		Stored: g.replicate, Panicked: g.logPanic, Error: flightError,
 	})
 	g.handoff = handoff.Group{
 		Name: name, Space: g.space, Store: store, Flights: &g.flights,
-		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, HotTTL: cfg.HotTTL, Members: g.members,
-		IsCurrent: g.mayHandOver, RemainingTTL: g.ttlForNewOwner,
+		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, HotTTL: g.unleasedFor(), Members: g.members,
+		IsCurrent: g.mayHandOver, RemainingTTL: g.ttlForNewOwner, ExpectStray: g.expectStray, IsOutlived: g.isOutlived,
 	}
 	g.handoff.Init()
+	g.initLending()
 	g.initWrites(start)
 	return g, nil
 }
@@ -118,6 +125,7 @@ func (g *Group) close() error {
 	ctx, cancel := context.WithTimeout(g.node.ctx, closeGrace)
 	defer cancel()
 	g.tenure.Close(ctx)
+	g.loans.Close()
 	g.node.groups.remove(g)
 	g.members.Close()
 	g.store.Purge() // so that a scan for removed prefixes ends
@@ -160,12 +168,12 @@ func (g *Group) checkValue(v Value) error {
 }
 
 // entry returns what the store keeps of a value. An owned entry lives for StaleFor longer than its
-// value, and a hot copy for at most HotTTL.
+// value. One that this node keeps only for its own callers lives briefly.
 func (g *Group) entry(value []byte, ttl time.Duration, kind lru.Kind) *lru.Entry {
 	e := &lru.Entry{Value: value, TTL: min(ttl, maxLife), Kind: kind}
 	switch {
-	case kind == lru.Hot && (ttl == 0 || ttl > g.cfg.HotTTL):
-		e.TTL = g.cfg.HotTTL
+	case kind == lru.Hot:
+		e.TTL = shorter(e.TTL, g.inPlaceFor())
 	case kind == lru.Owned && ttl > 0:
 		g.noteLife(e.TTL)
 		e.TTL += g.cfg.StaleFor

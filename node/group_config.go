@@ -67,8 +67,10 @@ type GroupConfig struct {
 	// values are not refreshed ahead; at most 0.5.
 	RefreshAhead float64
 
-	// HotTTL is the time to live of the copies that a node keeps of hot keys that its peers own. If
-	// zero, 5 s; if negative, no copies are kept.
+	// HotTTL limits the life of the copies that a node keeps of keys that its peers own. If
+	// negative, no copies are kept. If zero, a copy lives as long as its value, because a write
+	// revokes it. On a static list, and beside members of earlier releases, only keys that are
+	// asked for ten times a second are copied, and zero means DefaultHotTTL.
 	HotTTL time.Duration
 
 	// Replicas is the number of members that hold each key: its owner, and the members that come
@@ -149,7 +151,6 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	c.MaxLoadKeys = cmp.Or(c.MaxLoadKeys, DefaultMaxLoadKeys)
 	c.MaxBytes = cmp.Or(c.MaxBytes, DefaultMaxBytes)
 	c.RefreshAhead = cmp.Or(c.RefreshAhead, DefaultRefreshAhead)
-	c.HotTTL = cmp.Or(c.HotTTL, DefaultHotTTL)
 	c.Replicas = cmp.Or(c.Replicas, 1)
 	c.LoadTimeout = cmp.Or(c.LoadTimeout, DefaultLoadTimeout)
 	c.MaxLoads = cmp.Or(c.MaxLoads, DefaultMaxLoads)

@@ -31,6 +31,9 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 		return nil, fmt.Errorf("node: group %q exists already", name)
 	}
 	g.members.Open()
+	g.loans.Open()
+	g.noteView() // it may have changed before the node had the group
+	n.handoff.ViewChanged()
 	g.tenure.Open()
 	if n.cluster != nil {
 		n.catchUp(name, n.cluster.Epoch(name))

@@ -42,7 +42,7 @@ func TestTheOwnerOfAHotKeyServesLittleOfIt(t *testing.T) {
 
 func TestGetManyKeepsCopiesOfTheHotKeysAlone(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
+		nodes := s.start(2, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: time.Minute})
 		const rounds, cold, hot = 20, 70, 3
 		keys := ownedBy(nodes[1], "scores", rounds*cold+hot)
@@ -64,19 +64,20 @@ func TestGetManyKeepsCopiesOfTheHotKeysAlone(t *testing.T) {
 	})
 }
 
-var scanned = flag.Int("scan", 20_000, "how many keys TestAScanLeavesNoHotCopies reads")
+var scanned = flag.Int("scan", 20_000, "how many keys TestAScanLeavesFewCopiesInAFullCache reads")
 
-func TestAScanLeavesNoHotCopies(t *testing.T) {
+func TestAScanLeavesFewCopiesInAFullCache(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
-		for some := range slices.Chunk(testKeys(*scanned), 5000) {
+		const maxBytes = 256 << 10
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, MaxBytes: maxBytes})
+		for some := range slices.Chunk(testKeys(*scanned), 500) {
 			if found, err := groups[0].GetMany(t.Context(), some); err != nil || len(found) != len(some) {
 				t.Fatalf("found %d of %d: %v", len(found), len(some), err)
 			}
 		}
-		if n := groups[0].Stats().Hot.Entries; n != 0 {
-			t.Errorf("a scan of %d keys left %d hot copies", *scanned, n)
+		if held := groups[0].Stats(); held.Hot.Bytes > maxBytes/64 || held.Owned.Bytes < maxBytes/2 {
+			t.Errorf("a scan of %d keys left copies of %d bytes, and own keys of %d", *scanned, held.Hot.Bytes, held.Owned.Bytes)
 		}
 	})
 }

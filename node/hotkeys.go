@@ -1,11 +1,13 @@
 package node
 
 import (
+	"math/bits"
 	"sync/atomic"
 	"time"
 	"unsafe"
 
 	"github.com/p2pcache/p2pcache/internal/cpu"
+	"github.com/p2pcache/p2pcache/lru"
 )
 
 // hotKeys estimates how often peers ask for the group's hottest keys. Its methods may be called
@@ -15,19 +17,22 @@ import (
 // slot, its count goes down by one, and at zero the other key gets the slot. So a scan of many keys
 // neither displaces a hot key nor looks like one.
 //
-// The slots take 32 KiB. They are made when the first peer asks, because a node may have thousands
-// of groups.
+// The slots count towards MaxBytes. They are made when the first peer asks, because a node may have
+// thousands of groups.
 type hotKeys struct {
-	slots atomic.Pointer[[rateSlots]atomic.Uint64]
+	store *lru.Cache
+	slots atomic.Pointer[[]atomic.Uint64] // their number is a power of two
 }
 
 const (
-	// rateSlots is how many keys' rates are known at a time. If a rare key shares a slot with a
-	// frequent one, its rate is not known.
-	rateSlots = 4096
+	// A group has a slot for each bytesPerSlot of MaxBytes, within these limits. If a rare key
+	// shares a slot with a frequent one, its rate is not known.
+	bytesPerSlot = 1 << 10
+	minRateSlots = 64
+	maxRateSlots = 4096
 
 	// hotQPS is the rate from which on a key is hot, in queries per second of all peers together.
-	// Peers then keep copies of it.
+	// Its value is refreshed ahead then. Peers that get no copies on lease keep one for a moment.
 	hotQPS = 10
 )
 
@@ -36,10 +41,9 @@ const (
 func (r *hotKeys) observe(hash uint64, now time.Duration) float64 {
 	slots := r.slots.Load()
 	if slots == nil {
-		r.slots.CompareAndSwap(nil, new([rateSlots]atomic.Uint64))
-		slots = r.slots.Load()
+		slots = r.makeSlots()
 	}
-	slot := &slots[hash%rateSlots]
+	slot := slotOf(*slots, hash)
 	for {
 		old := slot.Load()
 		s := unpackRate(old).after(uint16(now / time.Second))
@@ -50,10 +54,23 @@ func (r *hotKeys) observe(hash uint64, now time.Duration) float64 {
 	}
 }
 
+func (r *hotKeys) makeSlots() *[]atomic.Uint64 {
+	wanted := min(max(r.store.MaxBytes()/bytesPerSlot, minRateSlots), maxRateSlots)
+	slots := make([]atomic.Uint64, 1<<(bits.Len64(uint64(wanted))-1))
+	if r.slots.CompareAndSwap(nil, &slots) {
+		r.store.Reserve(8 * int64(len(slots)))
+	}
+	return r.slots.Load()
+}
+
+func slotOf(slots []atomic.Uint64, hash uint64) *atomic.Uint64 {
+	return &slots[hash&uint64(len(slots)-1)]
+}
+
 // prefetch starts to load the memory that observe needs for a key.
 func (r *hotKeys) prefetch(hash uint64) {
 	if slots := r.slots.Load(); slots != nil {
-		cpu.Prefetch(unsafe.Pointer(&slots[hash%rateSlots]))
+		cpu.Prefetch(unsafe.Pointer(slotOf(*slots, hash)))
 	}
 }
 

@@ -25,7 +25,7 @@ var (
 	inNode       = append([]string{
 		"node", "node/internal/flight", "node/internal/tenure", "node/internal/tenure/internal/pb", "node/internal/handoff", "node/internal/hlc", "node/internal/machine",
 		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "node/internal/logqueue", "node/internal/order", "node/internal/broadcast", "hashring",
-		"node/internal/pool",
+		"node/internal/pool", "node/internal/lend", "node/internal/lend/internal/pb",
 	}, slices.Concat(inStore, inTransport, inMembership)...)
 	inPeers = append([]string{"node/internal/hlc", "node/internal/task", "hashring"}, slices.Concat(inTransport, inMembership)...)
 )
@@ -42,7 +42,8 @@ var mayImport = map[string][]string{
 	"node/internal/order":   slices.Concat([]string{"node/internal/flight", "node/internal/hlc"}, inStore, inTransport),
 	"node/internal/broadcast": slices.Concat(
 		[]string{"node/internal/flight", "node/internal/handoff", "node/internal/order", "node/internal/peers"},
-		[]string{"node/internal/tenure", "node/internal/tenure/internal/pb"}, inStore, inPeers),
+		[]string{"node/internal/tenure", "node/internal/tenure/internal/pb", "node/internal/lend", "node/internal/lend/internal/pb"}, inStore, inPeers),
+	"node/internal/lend":    {"node/internal/lend/internal/pb", "node/internal/task"},
 	"node/internal/hlc":     {},
 	"node/internal/peers":   inPeers,
 	"node/internal/pool":    {},

@@ -50,6 +50,7 @@ func (n *Node) leave(ctx context.Context) error {
 	n.peers.DrainSelf()
 	n.tenure.AwaitRunning(ctx)
 	errs = append(errs, n.handOffAll(ctx))
+	n.lend.Leave(ctx)
 	n.tenure.Leave(ctx)
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Leave(ctx))

@@ -18,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -50,6 +51,7 @@ type Node struct {
 
 	clock   hlc.Clock
 	tenure  tenure.Node
+	lend    lend.Node
 	keys    keyring // of the secrets; changed while peers is locked
 	peers   peers.Set
 	handoff handoff.Manager
@@ -165,7 +167,7 @@ func newNode(cfg Config, listener net.Listener) (*Node, error) {
 	n.initPeers()
 	n.tasks.Go(n.relaxSampling)
 	n.handoff.Start(handoff.Config{
-		Context: n.ctx, Go: n.tasks.Go, Logger: n.log, Groups: n.groups.handoffs,
+		Context: n.ctx, Go: n.tasks.Go, Logger: n.log, Groups: n.groups.handoffs, CheckStrays: n.tenure.CheckStrays,
 	})
 	n.server = transport.NewServer(transport.ServerConfig{
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
@@ -213,13 +215,12 @@ func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transpo
 }
 
 // onViewChange is called with each new view of the cluster.
-func (n *Node) onViewChange(v *peers.View, ring bool) {
-	n.tenure.SetView(n.tenureView(v))
-	if ring {
-		for _, g := range n.groups.all() {
-			g.peekBudget.reset()
-		}
+func (n *Node) onViewChange(v *peers.View) {
+	n.lend.SetMembers(lend.ID(n.process.Load()), lendMembers(v))
+	for _, g := range n.groups.all() {
+		g.noteView()
 	}
+	n.tenure.SetView(n.tenureView(v))
 	n.handoff.ViewChanged()
 }
 
@@ -247,8 +248,12 @@ func (n *Node) gossip() error {
 
 // membership returns the configuration for package membership.
 func (c Config) membership(name, httpAddr string, keys keyring) membership.Config {
+	protocol := uint32(peers.Protocol)
+	if c.machine.SeemsOld {
+		protocol = 0
+	}
 	return membership.Config{
-		Name: name, HTTPAddr: httpAddr, Zone: c.Zone, Weight: c.Weight, AuthVersion: authVersion,
+		Name: name, HTTPAddr: httpAddr, Zone: c.Zone, Weight: c.Weight, AuthVersion: authVersion, Protocol: protocol,
 		Bind: c.Gossip, Advertise: c.gossipIP(httpAddr),
 		Label: c.Cluster, Key: keys.use().gossip, Profile: c.GossipProfile,
 		MaxMembers: c.MaxMembers, AllowForeignHTTP: c.AllowForeignHTTP,

@@ -40,6 +40,16 @@ func (g *Group) refreshIfDue(hash uint64, key string, a *flight.Answer, rate fun
 	g.flights.Start(hash, key, g.refresh(key))
 }
 
+// refreshForPeer starts to refresh a value that is due, if it is hot. rate is that of rateFor.
+func (g *Group) refreshForPeer(hash uint64, key string, a *flight.Answer, rate float64) {
+	g.refreshIfDue(hash, key, a, func() float64 {
+		if rate > 0 {
+			return rate
+		}
+		return g.hotKeys.observe(hash, time.Since(g.made))
+	})
+}
+
 // hotAhead returns from how many queries per second on a value is refreshed ahead. That is hotQPS.
 // If the time for the refresh is shorter than a second, it is less in proportion, because queries
 // are counted by the second.

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 
@@ -40,6 +41,8 @@ func (g *Group) getDecodable(ctx context.Context, key string, decode func(Value)
 			return fmt.Errorf("%w; loading it again: %w", cause, err)
 		case decode(valueOf(&a)) == nil:
 			return nil
+		default:
+			bad = a
 		}
 	}
 	return cause
@@ -53,7 +56,7 @@ func (g *Group) askForNewer(ctx context.Context, hash uint64, key string, versio
 		return g.reload(ctx, hash, key, version, true)
 	}
 	// If this node has loaded the key for itself, the owner's value could not be decoded.
-	if last, _ := g.flights.Reloaded(hash, key); last != nil {
+	if last, _ := g.flights.Reloaded(hash, reloadKey(key, version)); last != nil {
 		return flight.Answer{}, errReloaded
 	}
 	owner := v.Owner(hash)
@@ -80,26 +83,38 @@ func (g *Group) loadForSelf(ctx context.Context, hash uint64, key string, versio
 	return g.reload(ctx, hash, key, version, false)
 }
 
+// reloadKey returns the key of the flight in which a node loads another member's key for itself.
+// The node may not hear of writes. So callers share a load only if the owner gave them the same
+// version.
+func reloadKey(key string, version uint64) string {
+	return string(binary.BigEndian.AppendUint64([]byte(key), version))
+}
+
 // reload loads a key again, because its value of a version could not be decoded. If that was done a
 // moment ago, it returns the result of that. The store gets the value if keep is true.
 func (g *Group) reload(ctx context.Context, hash uint64, key string, version uint64, keep bool) (flight.Answer, error) {
-	switch last, may := g.flights.Reloaded(hash, key); {
+	shared := key
+	if !keep && !g.members.View().Owns(hash) {
+		shared = reloadKey(key, version)
+	}
+	switch last, may := g.flights.Reloaded(hash, shared); {
 	case last != nil && last.Err == nil && !g.isHidden(key, last.Version):
 		return last.Answer, nil
 	case !may:
 		return flight.Answer{}, errReloaded
 	}
-	return g.flights.Do(ctx, hash, key, g.reloadRun(hash, key, version, keep))
+	defer g.loans.RevokeIfLent(ctx, key)
+	return g.flights.Do(ctx, hash, shared, g.reloadRun(hash, key, shared, version, keep))
 }
 
 // reloadRun returns what the load flight for reload runs. If the origin fails or does not have the
 // key, the entry in the store stays, because others may be able to decode it.
-func (g *Group) reloadRun(hash uint64, key string, version uint64, keep bool) func(context.Context) flight.Outcome {
+func (g *Group) reloadRun(hash uint64, key, shared string, version uint64, keep bool) func(context.Context) flight.Outcome {
 	return func(ctx context.Context) flight.Outcome {
 		if a, ok := g.lookup(key); keep && ok && a.Version > version {
 			return flight.Outcome{Answer: a}
 		}
-		if last, _ := g.flights.Reloaded(hash, key); last != nil { // by a flight that just ended
+		if last, _ := g.flights.Reloaded(hash, shared); last != nil { // by a flight that just ended
 			return flight.Outcome{Answer: last.Answer, Err: last.Err}
 		}
 		v, err := g.callLoader(ctx, key, nil) // the previous value cannot be used

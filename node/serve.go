@@ -9,6 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -23,13 +24,15 @@ type handler Node
 // MaxValueBytes implements transport.Handler.
 func (h *handler) MaxValueBytes(group string) (int, bool) {
 	g, ok := (*Node)(h).groups.find(group)
-	if !ok && group == tenureGroup {
+	switch {
+	case ok:
+		return g.cfg.MaxValueBytes, true
+	case group == tenureGroup:
 		return tenure.MaxQuestionBytes, true
+	case group == lendGroup:
+		return lend.MaxMessageBytes, true
 	}
-	if !ok { // the group may be there by the time that clients are served
-		return DefaultMaxValueBytes, (*Node)(h).holdsClients()
-	}
-	return g.cfg.MaxValueBytes, true
+	return DefaultMaxValueBytes, (*Node)(h).holdsClients() // the group may be there by the time that clients are served
 }
 
 // ValueBytes implements transport.SizedHandler.
@@ -63,6 +66,8 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 		return n.tellRing(ctx)
 	case !ok && r.Peer && r.Group == tenureGroup:
 		return n.confirm(ctx, &r)
+	case !ok && r.Peer && r.Group == lendGroup:
+		return n.serveLend(&r)
 	case !ok:
 		return responseTo(fmt.Errorf("%w %q", ErrUnknownGroup, r.Group), r.Peer)
 	}
@@ -90,7 +95,7 @@ func (h *handler) serveOrder(ctx context.Context, g *Group, r *transport.Request
 		g.members.NoteHas(r.Key)
 		return (*Node)(h).tellRing(ctx)
 	case op == order.Hold:
-		return transport.Response{Version: g.order.Hold(r.Key, r.Change.ID)}
+		return g.broadcast.ServeHold(r)
 	case err != nil:
 		return responseTo(err, true)
 	}
@@ -139,10 +144,11 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 	if len(g.members.View().Others) == 0 {
 		return missing // see serveGet
 	}
+	g.node.awaitJoined(ctx)
 	var cold []int
 	var keys []string
 	for _, i := range missing {
-		if _, held := g.lookup(r.Keys[i]); held || g.checkKey(r.Keys[i]) != nil {
+		if _, held := g.lookup(r.Keys[i]); held || g.checkKey(r.Keys[i]) != nil || g.mustRefuse(r, g.space.Hash(r.Keys[i])) {
 			others = append(others, i)
 			continue
 		}
@@ -151,16 +157,17 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 	if len(cold) == 0 {
 		return others
 	}
-	g.node.awaitJoined(ctx)
 	v := g.members.View()
 	elsewhere := func(hash uint64) (lru.Kind, []*peers.Peer) { return lru.Owned, g.holdersElsewhere(v, hash) }
 	for n, result := range g.loadMany(ctx, keys, elsewhere) {
-		item := &items[cold[n]]
-		if *item = response(result.Answer, result.Err, r.Peer); !room.take(len(item.Value)) {
+		item, hash := &items[cold[n]], g.space.Hash(keys[n])
+		if room.take(len(result.Data)) {
+			*item = g.replyToPeer(r, hash, keys[n], &result.Answer, result.Err)
+		} else {
 			*item = responseTo(errOmitted, r.Peer)
 		}
 		g.counts.served.add(1)
-		item.MinuteQPS = g.hotKeys.observe(g.space.Hash(keys[n]), r.At.Sub(g.made))
+		item.MinuteQPS = g.rateFor(hash, r.At.Sub(g.made))
 	}
 	return others
 }
@@ -262,16 +269,20 @@ func (g *Group) isProvisional(key string, a *flight.Answer) bool {
 
 // serveGet answers a member's Get. On a miss, it loads the key.
 func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) transport.Response {
-	v, rate := g.members.View(), g.hotKeys.observe(hash, r.At.Sub(g.made))
+	v, rate := g.members.View(), g.rateFor(hash, r.At.Sub(g.made))
 	a, ok := g.lookup(r.Key)
+	if !ok && len(v.Others) > 0 {
+		g.node.awaitJoined(ctx)
+	}
 	var err error
 	switch {
+	case g.mustRefuse(&r, hash):
+		return transport.Response{Code: notOwner, Text: g.node.name + " does not own the key", Waited: time.Since(g.members.View().Since)}
 	case !ok && len(v.Others) == 0 && !g.holds(r.Key):
 		// The peer has met this node before this node has met any other. One of the others may hold
 		// the key.
 		return transport.Response{Code: transport.Unavailable, Text: "this member knows no other one yet"}
 	case !ok:
-		g.node.awaitJoined(ctx)
 		v = g.members.View()
 		a, err = g.flights.Do(ctx, hash, r.Key, g.load(hash, r.Key, lru.Owned, g.holdersElsewhere(v, hash)))
 	case r.Version > 0 && a.Version <= r.Version && g.cfg.Load != nil: // the peer cannot use it
@@ -279,11 +290,39 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 			a, err = newer, failed
 		}
 	case g.isDue(&a):
-		g.refreshIfDue(hash, r.Key, &a, func() float64 { return rate })
+		g.refreshForPeer(hash, r.Key, &a, rate)
 	}
-	a.TTL, _ = g.ttlForPeer(&a)
-	resp := response(a, err, true)
+	resp := g.replyToPeer(&r, hash, r.Key, &a, err)
 	resp.MinuteQPS = rate
+	return resp
+}
+
+// rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster
+// that lends: a peer would keep a hot key without a lease, and miss its writes.
+func (g *Group) rateFor(hash uint64, age time.Duration) float64 {
+	if v := g.node.peers.View(); v.Lends() && len(v.Others) > 0 {
+		return 0
+	}
+	return g.hotKeys.observe(hash, age)
+}
+
+// mustRefuse reports whether a Get is for the key's owner alone, and that is another member.
+func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
+	v := g.members.View()
+	return r.Sender != 0 && v.Lends() && !v.Owns(hash)
+}
+
+// replyToPeer returns the reply to a member's Get that has ended with a and err.
+func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, a *flight.Answer, err error) transport.Response {
+	lendable := !g.isDue(a)
+	a.TTL, _ = g.ttlForPeer(a)
+	resp := response(*a, err, true)
+	if a.Until.After(r.At) && !r.At.IsZero() && g.actsAsOwner(hash) {
+		resp.Waited = a.Until.Sub(r.At)
+	}
+	if lendable {
+		g.lendValue(r, hash, key, &resp)
+	}
 	return resp
 }
 

@@ -76,12 +76,14 @@ func (g *Group) serveEntry(
 	// Most Gets of members take this shortcut.
 	if r.Peer && !r.CachedOnly && r.MaxReply == 0 && e.Mark == 0 && g.isTrustedValue(e) && g.needsNoRefresh(e) {
 		resp.Value, resp.TTL, resp.Version, resp.Hit, resp.Source = e.Value, g.freshFor(e), e.Version, true, string(SourceLocal)
-		resp.MinuteQPS = g.hotKeys.observe(hash, age)
+		resp.MinuteQPS = g.rateFor(hash, age)
+		g.lendValue(r, hash, key, resp)
 		return true
 	}
 	var a flight.Answer
 	if !g.answerIfCurrent(key, e, &a) || a.Absent || r.MaxReply > 0 && len(a.Data) > r.MaxReply || a.From == flight.FromStale ||
-		!r.Peer && g.isDue(&a) || r.Peer && r.CachedOnly && g.isProvisional(key, &a) {
+		!r.Peer && g.isDue(&a) || r.Peer && r.CachedOnly && g.isProvisional(key, &a) ||
+		(!r.Peer || r.Sender != 0) && g.isStray(key, e) {
 		return false
 	}
 	ttl := a.TTL
@@ -96,9 +98,11 @@ func (g *Group) serveEntry(
 	switch {
 	case r.CachedOnly:
 	case r.Peer:
-		resp.MinuteQPS = g.hotKeys.observe(hash, age)
+		resp.MinuteQPS = g.rateFor(hash, age)
 		if g.isDue(&a) {
-			g.refreshIfDue(hash, strings.Clone(key), &a, func() float64 { return resp.MinuteQPS })
+			g.refreshForPeer(hash, strings.Clone(key), &a, resp.MinuteQPS)
+		} else {
+			g.lendValue(r, hash, key, resp)
 		}
 	default:
 		g.countHit(a.From, key)

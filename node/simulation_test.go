@@ -36,6 +36,10 @@ func (s simulation) start(n int, edit ...func(int, *node.Config)) []*node.Node {
 	return nodetest.Start(s.t, n, append(edit, s.over)...)
 }
 
+// broadcasting has nodes take each other for members of an earlier release. They lend nothing, and
+// tell each other of all writes.
+func broadcasting(_ int, cfg *node.Config) { cfg.Machine().SeemsOld = true }
+
 // loaded starts nodes with a group that has loaded some keys from an origin. It also returns the
 // group's configuration, for further nodes.
 func (s simulation) loaded(n int, o *origin, keys []string) ([]*node.Node, []*node.Group, node.GroupConfig) {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
@@ -56,12 +57,13 @@ type GroupStats struct {
 	// failed. A key that the origin does not have is no failure.
 	OriginLoads, OriginErrors uint64
 
-	// Writes is the number of Sets, Updates and removals that were called on this node, one for each
-	// key or prefix. WriteErrors is how many of them have an unknown outcome.
+	// Writes is the number of Sets, Updates and removals that were called on this node, one for
+	// each key or prefix. WriteErrors is how many of them have an unknown outcome.
 	Writes, WriteErrors uint64
 
 	// Revocations is the number of copies that this node has revoked, as the owner of their keys.
-	// LeaseWaits is how often it has waited for the end of a lease, because a member did not answer.
+	// LeaseWaits is how often it has waited for the end of a lease, because a member did not
+	// answer.
 	Revocations, LeaseWaits uint64
 
 	// PeerRequests has the requests to peers that are members now, by peer and outcome.
@@ -151,6 +153,7 @@ func (n *Node) Stats() Stats {
 	v := n.peers.View()
 	s := Stats{
 		Members: v.Reached(), Settled: n.isSettled(), RingHash: v.Ring.Fingerprint(),
+		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
 		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
 	}
 	for _, g := range n.groups.all() {
@@ -191,6 +194,7 @@ func (g *Group) Stats() GroupStats {
 		WriteSeconds:      c.writeSeconds.snapshot(),
 	}
 	s.Writes = s.WriteSeconds.Count
+	s.Revocations, s.LeaseWaits = g.loans.Stats()
 	for _, r := range g.node.peers.View().Requests(g.name) {
 		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))
 	}

@@ -31,7 +31,7 @@ func (n *Node) initTenure() {
 	lan, p := membership.LAN(), n.cfg.GossipProfile
 	patience := time.Duration(cmp.Or(p.SuspicionMult, lan.SuspicionMult)) * cmp.Or(p.ProbeInterval, lan.ProbeInterval)
 	cfg := tenure.Config{
-		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log, Lags: n.lags, OnCurrent: n.handoff.PeerAnswers,
+		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log, Lags: n.lags, OnCurrent: n.handoff.PeerAnswers, OnPause: n.lend.EndLeases,
 		Timing:  tenure.Timing{Pause: patience, Term: max(patience, shortestTerm)},
 		Running: n.cfg.machine.Running, Stood: n.cfg.machine.Stood,
 	}
@@ -39,6 +39,7 @@ func (n *Node) initTenure() {
 		cfg.Suspected = func() time.Time { return n.cluster.Suspected() }
 	}
 	n.tenure.Init(cfg)
+	n.initLending(cfg.Timing.Lease())
 }
 
 // lags reports whether this node or the others are short of processor time, as gossip measures it.
@@ -50,7 +51,7 @@ func (n *Node) tenureView(v *peers.View) tenure.View {
 	if v.Static {
 		self.ID = tenure.ID(xxhash.Sum64String(v.Me.Name))
 	}
-	view := tenure.View{Serial: v.Serial, Self: self, Unreached: v.OffRing, Static: v.Static}
+	view := tenure.View{Serial: v.Serial, Self: self, Unreached: v.OffRing, Static: v.Static, Lends: v.Lends()}
 	for _, id := range v.Unreached {
 		view.Off = append(view.Off, tenure.ID(id))
 	}
@@ -64,11 +65,12 @@ func (n *Node) tenureView(v *peers.View) tenure.View {
 }
 
 // askToConfirm implements tenure.Member.Ask. Each side learns the other's version of the moment, so
-// a new owner issues higher versions than the one before.
+// a new owner issues higher versions than the one before. It also learns the other's clock, which
+// its writes need.
 func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte) ([]byte, error) {
 	resp, err := p.Send(ctx, transport.Request{
-		Op: transport.Order, Group: tenureGroup, Peer: true, Rare: true, Sent: n.clock.Now(),
-		Change: &transport.Change{Op: uint8(order.Confirm), Data: question},
+		Op: transport.Order, Group: tenureGroup, Key: n.name, Peer: true, Rare: true, Sent: n.clock.Now(),
+		Change: &transport.Change{Op: uint8(order.Confirm), Data: question, Expires: n.order.Clock()},
 	})
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):
@@ -81,6 +83,7 @@ func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte)
 		return nil, fmt.Errorf("%s: %s", resp.Code, resp.Text)
 	}
 	p.IsFirstRelease.Store(false)
+	n.order.NoteClock(order.Member{Name: p.Name, Boot: p.Boot()}, resp.Clock)
 	return resp.Value, nil
 }
 
@@ -89,11 +92,14 @@ func (n *Node) confirm(ctx context.Context, r *transport.Request) transport.Resp
 	if r.Op != transport.Order || order.Op(r.Change.Op) != order.Confirm {
 		return transport.Response{Code: transport.Unsupported, Text: "no such operation"}
 	}
+	if p := n.peers.View().Find(r.Key); p != nil {
+		n.order.NoteClock(order.Member{Name: p.Name, Boot: p.Boot()}, r.Change.Expires)
+	}
 	answer, err := n.tenure.Answer(ctx, r.Change.Data)
 	if err != nil { // BadRequest would say that this member is of an earlier release
 		return transport.Response{Code: transport.Unsupported, Text: err.Error()}
 	}
-	return transport.Response{Value: answer, Version: n.clock.NowWrite()}
+	return transport.Response{Value: answer, Version: n.clock.NowWrite(), Clock: n.order.Clock()}
 }
 
 // isJoining reports whether members may not know this node, so that it stores nothing.
@@ -125,6 +131,9 @@ func (g *Group) missedWritesUntil(now time.Time) (until time.Time) {
 	if g.node.cluster != nil || len(g.members.View().Others) > 0 {
 		until = g.made
 	}
+	if g.members.View().Lends() && !until.IsZero() { // the writes of keys that it has gained
+		until = later(until, later(g.node.tenure.TookOver(now), g.lostMemberAt()))
+	}
 	return later(until, later(g.node.tenure.Joined(), g.broadcast.Dropped()))
 }
 
@@ -137,7 +146,7 @@ func later(a, b time.Time) time.Time {
 
 // isHidden reports whether an entry of the store may be older than a write.
 func (g *Group) isHidden(key string, version uint64) bool {
-	return !g.node.tenure.Trusts(version) || g.flights.IsRemoved(key, version)
+	return !g.node.tenure.Trusts(version) || g.flights.IsRemoved(key, version) || g.isOutlived(key, version)
 }
 
 // holds reports whether the store has something for a key, even if that is hidden.

@@ -143,7 +143,7 @@ func startDeaf(t testing.TB, s simulation, group, seed string) (listen func()) {
 
 func TestAWriteThatTheOwnerNeverGotDoesNotHideItsValueForEver(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
+		nodes := s.start(2, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 		key := ownedBy(nodes[0], "scores", 1)[0]
 		mustSet(t, groups[0], key, "v")

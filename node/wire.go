@@ -12,6 +12,10 @@ import (
 // Client may return it. A Get of a Group does not: the node loads what its peers do not serve.
 var ErrUnknownGroup = errors.New("unknown group")
 
+// notOwner is the code with which a member refuses a Get that only the key's owner may answer. In
+// such a reply, Waited is how long ago the member's view has changed.
+const notOwner = transport.NotCached
+
 // isFinal reports whether a Get ends with a reply of this code. If not, the member could not serve
 // the Get, and another one may.
 func isFinal(c transport.Code) bool {

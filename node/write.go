@@ -16,8 +16,9 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// The owner of a key orders its writes: see package order. Then it tells all other members: see
-// package broadcast. Package tenure makes sure that a key has one owner at a time.
+// The owner of a key orders its writes: see package order. Before a write, it revokes the key's
+// copies: see package lend. Afterwards it tells the replicas: see package broadcast. Package tenure
+// makes sure that a key has one owner at a time.
 
 // writePatience is how long a Set or Remove waits for an owner that takes it.
 const writePatience = 10 * time.Second
@@ -139,8 +140,8 @@ func (n *Node) catchUp(group string, epoch uint64) {
 func (g *Group) initWrites(start func(func()) bool) {
 	n := g.node
 	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
-		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, OnMember: g.members.NoteHas,
-		Reserve: g.store.Reserve,
+		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Reserve: g.store.Reserve,
+		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
 	})
 	g.owners = owners{node: n, members: g.members, tenure: g.tenure}
 	g.local = order.Store{
@@ -153,12 +154,23 @@ func (g *Group) initWrites(start func(func()) bool) {
 		},
 	}
 	g.broadcast = broadcast.Group{
-		Node: &n.broadcast, Context: g.ctx, Go: start, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure,
+		Node: &n.broadcast, Context: g.ctx, Go: start, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans,
 	}
 	g.order.Init(order.Config{
 		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: start, Node: &n.order, Store: &g.local, Cluster: &g.owners,
+		Revoke: g.loans.Revoke, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
 		Newest: g.newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld, MaxValueBytes: g.cfg.MaxValueBytes,
 	})
+}
+
+// wrote forgets a key that this node has written through its owner. The owner may be unable to
+// reach this node, and only a copy on lease is safe then.
+func (g *Group) wrote(hash uint64, key string, version uint64) {
+	v := g.members.View()
+	mayHold := v.Broadcasts() || g.handoff.MayHaveStrays() || v.Holds(hash, g.cfg.Replicas)
+	if mayHold && version > g.flights.MinVersion(hash, key) {
+		g.local.Remove(hash, key, version)
+	}
 }
 
 // entryToSet returns what the store keeps of the value of a Set.

@@ -76,7 +76,7 @@ func TestAMemberKnowsTheOthersVersionsWhenItIsOnTheRing(t *testing.T) {
 // after another write.
 func TestAWriteThatComesLateDoesNotOvertakeLaterOnes(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
+		nodes := s.start(2, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		sent := uint64(time.Now().UnixNano())
 		time.Sleep(time.Second)

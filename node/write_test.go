@@ -60,7 +60,7 @@ func TestSetRemoveAndPurgeReachEveryCopy(t *testing.T) {
 
 func TestRemoveNamesTheMembersItCouldNotTell(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
+		nodes := s.start(3, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
 		dead, key := nodes[2].Self().Name, ownedBy(nodes[1], "scores", 1)[0]
 		mustSet(t, groups[0], key, "v") // the members agree on the ring

@@ -53,7 +53,7 @@ func TestTheModelTellsWhetherCallsAreLinearizable(t *testing.T) {
 		"a Get finds the last value": {[]*operation{setCall(3, 4, "b"), getCall(5, 6, "b", 0)}, ""},
 		"a Get finds an old value":   {[]*operation{setCall(3, 4, "b"), getCall(5, 6, "1", 0)}, noOrder},
 		"Gets during a write find the new value and then the old one": {
-			[]*operation{setCall(3, 9, "b"), getCall(4, 5, "b", 0), getCall(6, 7, "1", 0)}, "",
+			[]*operation{setCall(3, 9, "b"), getCall(4, 5, "b", 0), getCall(6, 7, "1", 0)}, noOrder,
 		},
 		"a Get during a write finds nothing": {[]*operation{setCall(3, 9, "b"), getCall(4, 5, "", 0)}, noOrder},
 		"a Get during a write finds an older value": {
@@ -97,9 +97,15 @@ func TestTheModelTellsWhetherCallsAreLinearizable(t *testing.T) {
 		"a write keeps the CAS number":  {[]*operation{getCall(3, 4, "1", 7), updateCall(5, 6, increment, "2", 7)}, sameCAS},
 	} {
 		t.Run(name, func(t *testing.T) {
-			wantError(t, checkOrder(append(c.calls, setCall(1, 2, "1")), false, mostSteps), c.want)
+			wantError(t, checkOrder(append(c.calls, setCall(1, 2, "1")), leeway{}, mostSteps), c.want)
 		})
 	}
+}
+
+func TestReplicasExplainAnOldValueOnlyDuringAWrite(t *testing.T) {
+	history := []*operation{setCall(1, 2, "1"), setCall(3, 9, "b"), getCall(4, 5, "b", 0), getCall(6, 7, "1", 0)}
+	wantError(t, checkOrder(history, leeway{replicated: true}, mostSteps), "")
+	wantError(t, checkOrder(append(history, getCall(10, 11, "1", 0)), leeway{replicated: true}, mostSteps), "no order")
 }
 
 func TestAnEvictionExplainsAMissingKeyButNoOldValue(t *testing.T) {
@@ -114,7 +120,7 @@ func TestAnEvictionExplainsAMissingKeyButNoOldValue(t *testing.T) {
 		"a value is back after its removal": {[]*operation{getCall(3, 4, "", 0), removeCall(5, 6), getCall(7, 8, "1", 0)}, "no order"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			wantError(t, checkOrder(append(c.calls, setCall(1, 2, "1")), true, mostSteps), c.want)
+			wantError(t, checkOrder(append(c.calls, setCall(1, 2, "1")), leeway{evicts: true}, mostSteps), c.want)
 		})
 	}
 }
@@ -124,8 +130,8 @@ func TestACheckThatRunsOutOfStepsIsAFinding(t *testing.T) {
 	for i := range int64(8) {
 		history = append(history, setCall(1+i, 50+i, fmt.Sprint(1+i)))
 	}
-	wantError(t, checkOrder(history, false, mostSteps), "")
-	wantError(t, checkOrder(history, false, 100), "too few steps")
+	wantError(t, checkOrder(history, leeway{}, mostSteps), "")
+	wantError(t, checkOrder(history, leeway{}, 100), "too few steps")
 }
 
 func TestTheModelTellsWhetherWritesTookEffectOnce(t *testing.T) {

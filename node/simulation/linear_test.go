@@ -249,11 +249,19 @@ func apply(c content, u *node.Update) content {
 	return c
 }
 
-// span returns between which numbers a call must take effect. A Get that overlaps writes is exempt
-// from the order: it may return what the key held at any moment of these writes.
-func span(o *operation, history []*operation) (first, last int64) {
+// leeway is what a group may do beyond a single copy of each key.
+type leeway struct {
+	evicts bool // members may evict the key
+
+	// replicated exempts a Get that overlaps writes from the order. It may return what the key held
+	// at any moment of these writes.
+	replicated bool
+}
+
+// span returns between which numbers a call must take effect.
+func (l leeway) span(o *operation, history []*operation) (first, last int64) {
 	first, last = o.first, o.last
-	if o.effect != reads {
+	if o.effect != reads || !l.replicated {
 		return first, last
 	}
 	for _, w := range history {
@@ -265,8 +273,8 @@ func span(o *operation, history []*operation) (first, last int64) {
 }
 
 // checkOrder returns an error if the calls of a key are not linearizable, or if the check takes
-// more steps than it has. The key is missing at first. evicts says that members may evict it.
-func checkOrder(history []*operation, evicts bool, steps int) error {
+// more steps than it has. The key is missing at first.
+func checkOrder(history []*operation, may leeway, steps int) error {
 	m, err := newKeyModel(history)
 	if err != nil {
 		return err
@@ -274,7 +282,7 @@ func checkOrder(history []*operation, evicts bool, steps int) error {
 	var calls []porcupine.Operation
 	for _, o := range history {
 		if o.effect != reads || o.err == nil {
-			first, last := span(o, history)
+			first, last := may.span(o, history)
 			calls = append(calls, porcupine.Operation{Input: o, Call: first, Return: last})
 		}
 	}
@@ -292,7 +300,7 @@ func checkOrder(history []*operation, evicts bool, steps int) error {
 			for _, c := range m.step(held, o) {
 				next = append(next, c)
 			}
-			if evicts && held.found {
+			if may.evicts && held.found {
 				for _, c := range m.stepEvicted(held, o) {
 					next = append(next, c)
 				}

@@ -130,6 +130,14 @@ func (l launch) String() string {
 	return what
 }
 
+// drawOld draws whether the next member seems to be of an earlier release. As such members come and
+// go, the cluster switches between lending and broadcasting.
+func (s *simulation) drawOld() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mixed && s.random(uint64(1000+len(s.members))).IntN(3) == 0
+}
+
 // start starts a member and has it join the others.
 func (s *simulation) start(how launch) *member {
 	name, ip := how.name, how.ip
@@ -145,6 +153,9 @@ func (s *simulation) start(how launch) *member {
 		Name: cmp.Or(how.taken, name), Listener: l, Gossip: netip.AddrPortFrom(ip, gossipPort).String(), Advertise: how.advertise,
 		Secret: s.secret, Insecure: true, DrainTimeout: 10 * time.Second,
 		Logger: zerolog.New(memberLog{s, name}).Level(zerolog.WarnLevel),
+	}
+	if m.process.seemsOld = s.drawOld(); m.process.seemsOld {
+		s.timeline.add(s, "%s seems to be of an earlier release", name)
 	}
 	useMachine(&cfg, m.process.machine())
 	if m.Node, err = node.New(cfg); err != nil {

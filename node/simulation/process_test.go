@@ -33,6 +33,7 @@ type process struct {
 	host       membership.Network
 	ip         netip.Addr
 	clockError time.Duration
+	seemsOld   bool // its node passes for one of an earlier release, so the cluster broadcasts
 
 	lag atomic.Int64 // how long it takes for each packet and each read, as a Duration
 
@@ -56,9 +57,11 @@ func (p *process) machine() machine.Machine {
 			return []net.Addr{&net.IPNet{IP: p.ip.AsSlice(), Mask: net.CIDRMask(24, 32)}}, nil
 		},
 	}
-	// The simulation also runs with the nodes of releases, whose Machine has no such field.
-	if stood := reflect.ValueOf(&m).Elem().FieldByName("Stood"); stood.IsValid() {
-		stood.Set(reflect.ValueOf(p.stoodStill))
+	// The simulation also runs with the nodes of releases, whose Machine has no such fields.
+	for name, value := range map[string]any{"Stood": p.stoodStill, "SeemsOld": p.seemsOld} {
+		if field := reflect.ValueOf(&m).Elem().FieldByName(name); field.IsValid() {
+			field.Set(reflect.ValueOf(value))
+		}
 	}
 	return m
 }

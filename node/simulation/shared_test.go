@@ -50,8 +50,8 @@ func newSharedGroup(index int, random *rand.Rand) *sharedGroup {
 	return &sharedGroup{
 		name: fmt.Sprintf("shared%d", index), index: index, partial: index > 0 && random.IntN(3) > 0,
 		cfg: node.GroupConfig{
-			Replicas: 1 + random.IntN(3), LoadTimeout: loadTimeout,
-			HotTTL: []time.Duration{0, time.Second, -1}[random.IntN(3)],
+			Replicas: []int{1, 1, 2, 3}[random.IntN(4)], LoadTimeout: loadTimeout,
+			HotTTL: []time.Duration{0, 0, time.Second, -1}[random.IntN(4)],
 		},
 		calls: make(map[string][]*operation), lastCAS: make(map[string]uint64),
 	}
@@ -215,7 +215,7 @@ func (g *sharedGroup) casOf(key string) uint64 {
 func (s *simulation) judgeOrder() {
 	for _, g := range s.shared {
 		for _, key := range sharedKeys {
-			if err := checkOrder(g.calls[key], g.full, mostSteps); err != nil {
+			if err := checkOrder(g.calls[key], leeway{evicts: g.full, replicated: g.cfg.Replicas > 1 || s.mixed}, mostSteps); err != nil {
 				s.broken("%s %q, seed %d: %v", g.name, key, s.seed, err)
 				return
 			}

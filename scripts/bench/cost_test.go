@@ -259,7 +259,7 @@ func startNodes(b testing.TB, count int, profile string) (nodes []*node.Node, st
 }
 
 // exchange sets a value at each member of the cluster. Then m gets all of them, and each other node
-// gets the one that m holds. More values would only keep the machine busy: each Set goes to all.
+// gets the one that m holds. That opens all connections.
 func exchange(ctx context.Context, m member, others []*node.Node) error {
 	keyAt := keyOfEachMember(others[0], len(others)+1)
 	if len(keyAt) <= len(others) {

@@ -1,7 +1,11 @@
-// Package broadcast tells all members of a write, and takes the writes that others tell.
+// Package broadcast tells other members of a write, and takes the writes that others tell.
 //
-// The owner of a key applies a write first: see package order. Then Tell sends it to the members
-// that the owner knows. These rules take care of the others:
+// The owner of a key revokes its copies and applies a write first: see package order. Then Tell
+// sends the write to the members that may have an entry of the key: see audience.go. Only a removal
+// of many keys goes to all members: see purge.go.
+//
+// So does each write while the cluster has members of earlier releases, or a static list. These
+// rules then take care of the members that the owner does not know:
 //
 //   - A member that has just joined is not known to all. So each member that gets a write for the
 //     first time forwards it, before it replies, to the members that it met lately: see forward.
@@ -21,6 +25,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -48,25 +53,24 @@ type Group struct {
 	Store   *order.Store
 	Order   *order.Group
 	Log     *tenure.Group
+	Loans   *lend.Group
 
 	learned, dropped moment
+	otherRing        moment // when a remover last had another ring
 }
 
-// askedHolders is how many members a fetch asks at least. They hear of a write before all others.
-const askedHolders = 2
-
-// Tell sends a Set or Remove that this member has applied to all others. It returns the highest
-// version that any of them knows of the key.
+// Tell sends a Set or Remove that this member has applied to the others that need it. It returns
+// the highest version that any of them knows of the key.
 //
 // First it tells the members that may hold the key, one after the other, in the order of the ring.
-// Then it makes all others forget the key, at once. The order matters: a member that has the write
+// Then it makes the others forget the key, at once. The order matters: a member that has the write
 // fetches the key only from members that got it before.
 func (g *Group) Tell(ctx context.Context, applied transport.Request) (newest uint64, err error) {
 	applied.Sent = applied.Version // so that the others tell of a newer write
 	v, hash := g.view(), g.Store.Hash(applied.Key)
 	kept := applied.Op != transport.Set || g.place(ctx, hash, applied.Key) == nil
 	holders := g.tellHolders(ctx, v, hash, applied)
-	newest, err = g.tellOthers(ctx, v, holders.told, applied)
+	newest, err = g.tellOthers(ctx, v, peers.Without(g.others(v, hash), holders.told), applied)
 	if !kept && holders.holding == 0 {
 		err = order.Merge(err, &order.UnreachableError{Err: errors.New("nobody keeps the key: all who held it have left")})
 	}
@@ -88,7 +92,7 @@ type toldHolders struct {
 // does not have the group.
 func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, applied transport.Request) toldHolders {
 	result := toldHolders{told: []*peers.Peer{nil}}
-	holders := v.Holders(hash, max(askedHolders, g.Cache.Replicas))
+	holders := v.Holders(hash, g.firstToTell(v, hash))
 	for i := 0; i < len(holders); i++ {
 		var version uint64
 		var err error
@@ -115,13 +119,13 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 	return result
 }
 
-// tellOthers makes all members forget a key that have not been told. These include members that
-// joined after v, and members that failed lately. It returns the highest version in a reply.
-func (g *Group) tellOthers(ctx context.Context, v *peers.View, told []*peers.Peer, applied transport.Request) (newest uint64, err error) {
-	newest, err = sendEach(peers.Without(v.Everyone(), told), func(p *peers.Peer) (uint64, error) {
-		return g.sendToOther(ctx, v, p, applied)
-	})
-	g.notifyFailed(ctx, applied)
+// tellOthers makes members forget a key, and those that failed lately too. In a broadcast, so do
+// members that joined after v. It returns the highest version in a reply.
+func (g *Group) tellOthers(ctx context.Context, v *peers.View, others []*peers.Peer, applied transport.Request) (newest uint64, err error) {
+	newest, err = sendEach(others, func(p *peers.Peer) (uint64, error) { return g.sendToOther(ctx, v, p, applied) })
+	if g.notifyFailed(ctx, applied); !g.view().Broadcasts() {
+		return newest, err
+	}
 	// A new member may have fetched the key from one that did not have the write yet. It must not
 	// get the value: a later write may have ended before it joined, and it would not know.
 	newer, missed := sendEach(g.joinedSince(v), func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, removalFor(&applied)) })
@@ -158,6 +162,9 @@ func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, a
 func (g *Group) notifyFailed(ctx context.Context, r transport.Request) {
 	v := g.view()
 	failed := v.RecentlyFailed()
+	if isOfOneKey(&r) {
+		failed = g.failedToTell(v, g.Store.Hash(r.Key))
+	}
 	task.Each(len(failed), func(i int) {
 		write := r
 		if r.Op == transport.Set && !v.HeldBefore(g.Store.Hash(r.Key), failed[i].Name, g.Cache.Replicas) {

@@ -36,11 +36,14 @@ func (g *Group) Learned() time.Time { return g.learned.get() }
 func (g *Group) Dropped() time.Time { return g.dropped.get() }
 
 // IsEmpty implements tenure.Store.
-func (g *Group) IsEmpty() bool { return g.Store.Cache.Len() == 0 }
+func (g *Group) IsEmpty() bool {
+	return !g.Store.Flights.IsLoading(func(uint64) bool { return true }) && g.Store.Cache.Len() == 0
+}
 
 // Learn implements tenure.Store.
 func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 	var oldestPrefix uint64
+	lent := false
 	for _, w := range writes {
 		first := false
 		switch {
@@ -55,12 +58,16 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 		}
 		if first {
 			g.learned.set()
+			lent = lent || w.Prefix || g.Loans.IsLent(w.Key)
 		}
 	}
 	if oldestPrefix > 0 && g.Cache.HasOrigin {
 		g.dropAll(func(key string, version uint64) bool {
 			return !hlc.IsWrite(version) && g.Store.Flights.WasRemoved(key, oldestPrefix-1)
 		})
+	}
+	if lent {
+		g.Loans.RevokeAll()()
 	}
 }
 
@@ -73,6 +80,7 @@ func (g *Group) Drop(kept, lost uint64) {
 	g.dropAll(func(_ string, version uint64) bool {
 		return version >= kept && (version <= lost || !hlc.IsWrite(version))
 	})
+	g.Loans.RevokeAll()()
 }
 
 func (g *Group) dropAll(goes func(key string, version uint64) bool) {

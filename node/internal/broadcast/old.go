@@ -60,13 +60,13 @@ func (g *Group) serveUnordered(ctx context.Context, r transport.Request) transpo
 // made again with that.
 func (g *Group) forwardUnordered(ctx context.Context, r transport.Request, version uint64) (uint64, error) {
 	r.Version = version
-	newest, err := g.forward(ctx, r, version)
-	if newest == version || r.Op != transport.Set && r.Op != transport.Remove {
+	newest, err := g.forward(ctx, r, version, true)
+	if newest == version || !isOfOneKey(&r) {
 		return newest, err
 	}
 	r.Version = newest
 	_, err = g.sendOrRemove(ctx, nil, r)
-	_, missed := g.forward(ctx, r, newest)
+	_, missed := g.forward(ctx, r, newest, true)
 	return newest, order.Merge(err, missed)
 }
 

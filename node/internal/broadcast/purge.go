@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -68,6 +69,22 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, e
 	return r.Version, order.Merge(err, missed)
 }
 
+// ServeHold answers a member that asks this one to hold back writes.
+func (g *Group) ServeHold(r *transport.Request) transport.Response {
+	if r.Change.CAS != g.Peers.View().Ring.Fingerprint() {
+		g.otherRing.set()
+	}
+	return transport.Response{Version: g.Order.Hold(r.Key, r.Change.ID)}
+}
+
+// revokeUnreached is called after a removal of many keys. If the remover has another ring, it may
+// not know a member that has copies from this one. Then all copies are revoked.
+func (g *Group) revokeUnreached() {
+	if time.Since(g.otherRing.get()) < order.MaxHold {
+		g.Loans.RevokeAll()()
+	}
+}
+
 // hold has members hold back the writes of the keys with a prefix. It returns those that do. The
 // clock observes the version in each reply.
 //
@@ -80,7 +97,7 @@ func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint6
 	task.Each(len(v.Others), func(i int) {
 		resp, err := v.Others[i].Do(ctx, &transport.Request{
 			Op: transport.Order, Group: g.Cache.Name, Key: prefix, Peer: true, Once: true,
-			Change: &transport.Change{Op: uint8(order.Hold), ID: id},
+			Change: &transport.Change{Op: uint8(order.Hold), ID: id, CAS: g.Peers.View().Ring.Fingerprint()},
 		})
 		mu.Lock()
 		defer mu.Unlock()

@@ -19,34 +19,63 @@ func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Respon
 	case r.Version == 0:
 		return g.serveUnordered(ctx, r)
 	case r.Op == transport.Set && !r.CachedOnly:
-		return g.takeCopy(&r)
+		return g.takeCopy(ctx, &r)
 	case r.Op == transport.Set && !g.view().Holds(g.Store.Hash(r.Key), g.Cache.Replicas):
 		r = removalFor(&r)
 	}
+	held := g.holds(&r)
 	version, first, err := g.apply(ctx, &r)
 	switch {
 	case err != nil:
 	case first:
-		version, err = g.forward(ctx, r, version)
-	case r.Sent > 0 && (r.Op == transport.Set || r.Op == transport.Remove):
+		version, err = g.forward(ctx, r, version, held)
+	case r.Sent > 0 && isOfOneKey(&r):
 		// The version may be from a member that has seen no write yet.
 		version = max(version, g.Store.Flights.MinVersion(g.Store.Hash(r.Key), r.Key))
 	}
 	return reply(version, err)
 }
 
-// takeCopy stores a copy that another member has sent as an entry of this member's own, unless this
-// member is leaving.
-func (g *Group) takeCopy(r *transport.Request) transport.Response {
-	hash := g.Store.Hash(r.Key)
+// holds reports whether the store has an entry for the key of a write.
+func (g *Group) holds(r *transport.Request) bool {
+	_, ok := g.Store.Cache.Get(r.Key)
+	return ok
+}
+
+// takeCopy stores a value that another member has sent as an entry of this member's own, unless
+// this member is leaving. It is a replica's copy of a write, or was handed over if it has no time.
+func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Response {
+	v, hash, isWrite := g.view(), g.Store.Hash(r.Key), r.Sent > 0
+	if !isWrite && v.Holds(hash, g.Cache.Replicas) {
+		// Until then, the owner may take writes without knowing this member. It tells the sender,
+		// which still has the entry, and so passes them on.
+		g.Log.AwaitTakeover(ctx, v.Serial, hash)
+	}
+	g.Cache.ExpectStray(hash)
+	before := g.Store.Flights.State(hash, r.Key)
 	var err error
 	if !g.Handoff.Accept(func() { _, _, err = g.Store.Set(hash, r) }) {
 		return transport.Response{Code: transport.Unavailable, Text: "this member is leaving"}
 	}
-	if !g.view().Holds(hash, g.Cache.Replicas) {
+	if v = g.view(); !v.Holds(hash, g.Cache.Replicas) {
 		g.Handoff.Misplaced(g.Cache, hash, r.Key)
 	}
+	if err == nil && g.Store.Flights.State(hash, r.Key) != before {
+		err = g.revoke(ctx, r.Key)
+	}
+	if err == nil && isWrite && v.Lends() {
+		_, err = g.forward(ctx, removalFor(r), r.Version, true)
+	}
 	return reply(r.Version, err)
+}
+
+// revoke revokes the copies of a key that another member has written. This member may have lent the
+// key while both took themselves for its owner.
+func (g *Group) revoke(ctx context.Context, key string) error {
+	if !g.Loans.RevokeIfLent(ctx, key) {
+		return ctx.Err()
+	}
+	return nil
 }
 
 // apply makes a write on this member alone. It returns the version of the write, or a newer one,
@@ -66,23 +95,30 @@ func (g *Group) apply(ctx context.Context, r *transport.Request) (version uint64
 		defer g.Order.Release("", r.Sent)
 		version, first = g.Store.Purge(r.Version)
 	}
+	switch {
+	case err != nil:
+	case isOfOneKey(r):
+		err = g.revoke(ctx, r.Key)
+	default:
+		g.revokeUnreached()
+	}
 	return version, first, err
 }
 
-// forward sends a write that this member has applied to the members that it has met lately. Holders
-// of the key get the value of a Set too. If they only forgot the old value, they would have none
-// until the owner sends it, or for ever if the owner does not know them yet. forward returns the
-// highest of version and those in the replies.
-func (g *Group) forward(ctx context.Context, r transport.Request, version uint64) (uint64, error) {
+// forward sends a write that this member has applied to members that its owner may not know: see
+// passOnTo. In a broadcast, holders of the key get the value of a Set too. If they only forgot the
+// old value, they would have none until the owner sends it, or for ever if the owner does not know
+// them yet. forward returns the highest of version and those in the replies.
+func (g *Group) forward(ctx context.Context, r transport.Request, version uint64, held bool) (uint64, error) {
 	v := g.view()
-	joiners := v.RecentJoiners()
-	if len(joiners) == 0 {
+	unknown := g.passOnTo(v, &r, held)
+	if len(unknown) == 0 {
 		return version, nil
 	}
 	r.At, r.Sent, r.CachedOnly = time.Time{}, 0, false // they are about the peer's request
 	holders := v.Holders(g.Store.Hash(r.Key), g.Cache.Replicas)
-	newest, err := sendEach(joiners, func(p *peers.Peer) (uint64, error) {
-		if r.Op == transport.Set && !slices.Contains(holders, p) {
+	newest, err := sendEach(unknown, func(p *peers.Peer) (uint64, error) {
+		if r.Op == transport.Set && (v.Lends() || !slices.Contains(holders, p)) {
 			return g.send(ctx, p, removalFor(&r))
 		}
 		return g.sendOrRemove(ctx, p, r)

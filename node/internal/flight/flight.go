@@ -27,7 +27,15 @@ type Answer struct {
 	Touched uint32 // see transport.Response
 	Version uint64 // orders it against writes: see store.go
 	Mark    uint64 // lru.Entry.Mark of a value that was loaded
+
+	// Until is when the answer was last known to be current. If it is zero, each write detaches the
+	// flight, so the answer is current for all who could join.
+	Until time.Time
 }
+
+// Covers reports whether the answer of a fetch is current for a caller that has joined the fetch.
+// If not, a write may have returned after the owner read the key, and before that caller arrived.
+func (a *Answer) Covers(arrived time.Time) bool { return a.Until.IsZero() || arrived.Before(a.Until) }
 
 // Source is where an Answer came from.
 type Source uint8
@@ -83,6 +91,7 @@ type Config struct {
 	// they still may, and zero if none has.
 	OriginLag   time.Duration
 	MissedUntil func(now time.Time) time.Time
+	IsUntold    func(hash uint64) bool // this node hears nothing of the writes of these keys
 
 	// Stored is called after the value of a load was stored, Panicked after a flight has panicked.
 	Stored   func(hash uint64, key string)
@@ -268,6 +277,29 @@ func (t *Table) joinLocked(s *shard, k kind, hash uint64, key string) *Flight {
 	return f
 }
 
+// IsLoading reports whether a key is being loaded for whose hash is returns true.
+func (t *Table) IsLoading(is func(hash uint64) bool) bool {
+	for i := range t.shards {
+		if s := t.shards[i].Load(); s != nil && s.isLoading(is) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *shard) isLoading(is func(hash uint64) bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.underway[load].chains {
+		for ; f != nil; f = f.next {
+			if is(f.hash) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // Stamp is the state of the node when a flight begins. Flights that begin at once can share one.
 type Stamp struct {
 	version    uint64
@@ -283,7 +315,12 @@ func (t *Table) StampAt(now time.Time) Stamp {
 func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 	f.version, f.unstorable, f.waiters = at.version, at.unstorable, 1
 	if t.cfg.OriginLag > 0 {
-		if until := t.lagsUntilLocked(s, f.hash, f.key, time.Now()); !until.IsZero() {
+		now := time.Now()
+		until := t.lagsUntilLocked(s, f.hash, f.key, now)
+		if until.IsZero() && f.kind == load && t.cfg.IsUntold(f.hash) {
+			until = now.Add(t.cfg.OriginLag)
+		}
+		if !until.IsZero() {
 			f.lagsUntil = new(time.Time)
 			*f.lagsUntil = until
 		}
@@ -363,7 +400,13 @@ func (f *Flight) complete(out *Outcome) {
 // landLocked removes a flight that has an outcome, and reports whether the store holds that now.
 func (t *Table) landLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
 	f.landed = true
-	if !s.underway[f.kind].remove(f) {
+	attached := s.underway[f.kind].remove(f)
+	if f.kind == load {
+		if out.Until = time.Unix(0, 0); attached {
+			out.Until = time.Now()
+		}
+	}
+	if !attached {
 		return false
 	}
 	if out.Reloaded {

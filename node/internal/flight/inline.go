@@ -18,9 +18,10 @@ func (t *Table) DoInline(ctx context.Context, now time.Time, hash uint64, key st
 	f := &own.flight
 	f.SetKey(hash, key)
 	other := t.begin(f, t.StampAt(now))
-	// See Do: a write may have missed the flight that was joined.
-	if other != nil && again {
-		if *a, err = t.Wait(ctx, other); err != nil {
+	// A write may have missed the flight that was joined: see Do and Answer.Covers. The next one
+	// begins after this caller has arrived.
+	if other != nil {
+		if *a, err = t.Wait(ctx, other); err != nil || !again && a.Covers(now) {
 			return err
 		}
 		now = time.Now()

@@ -235,6 +235,17 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 	return true
 }
 
+// DropCopy removes the copy of a key that its owner has revoked. The fetch that is under way goes
+// on for those who wait for it, but nobody can join it any more, and what it brings is not stored.
+// DropCopy reports whether there was a copy, and whether that was ever read.
+func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
+	s := t.shard(hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.underway[fetch].removeKey(hash, key)
+	return t.cfg.Store.RemoveCopy(key)
+}
+
 // DropIf removes the store's entry of a key if goes returns true for it.
 func (t *Table) DropIf(hash uint64, key string, goes func(held lru.Entry) bool) {
 	s := t.shard(hash)

@@ -29,7 +29,7 @@ type Group struct {
 	Flights   *flight.Table
 	Replicas  int
 	HasOrigin bool
-	HotTTL    time.Duration // how long an entry lives here after it was handed over
+	HotTTL    time.Duration // see lingersFor
 	Members   *peers.Group
 
 	// IsCurrent reports whether an entry may be given to others. It may wait for that.
@@ -39,7 +39,13 @@ type Group struct {
 	// its value has expired.
 	RemainingTTL func(*lru.Entry) (time.Duration, bool)
 
-	hints hints
+	// ExpectStray is called for an entry that may be a stray. IsOutlived reports whether a stray is
+	// too old to be of use.
+	ExpectStray func(hash uint64)
+	IsOutlived  func(key string, version uint64) bool
+
+	strays strays
+	hints  hints
 
 	// completed is the newest view whose entries this node has handed over completely.
 	completed atomic.Pointer[peers.View]
@@ -63,14 +69,18 @@ type Config struct {
 	Go      func(func()) bool // runs a function in a goroutine; false if the node is closed
 	Logger  zerolog.Logger
 	Groups  func() []*Group
+
+	// CheckStrays must call hasStrays: see tenure.Node.CheckStrays.
+	CheckStrays func(hasStrays func() bool)
 }
 
 // Manager hands over a node's entries. Its methods may be called concurrently.
 type Manager struct {
-	cfg    Config
-	wake   chan struct{} // holds an element after the view has changed
-	hinted chan struct{} // holds an element after a hint was added
-	up     chan struct{} // holds an element after a peer has answered again
+	cfg     Config
+	wake    chan struct{} // holds an element after the view has changed
+	hinted  chan struct{} // holds an element after a hint was added
+	up      chan struct{} // holds an element after a peer has answered again
+	strayed chan struct{} // holds an element after StrayExpected
 
 	cancel   context.CancelFunc // ends run
 	done     chan struct{}      // closed when run has ended
@@ -81,6 +91,7 @@ type Manager struct {
 // Init prepares a Manager. Call it before any other method.
 func (m *Manager) Init() {
 	m.wake, m.hinted, m.up = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
+	m.strayed = make(chan struct{}, 1)
 }
 
 // Start starts to hand over entries after each change of the ring.
@@ -117,13 +128,20 @@ func signal(c chan<- struct{}) {
 
 // run hands over entries until ctx ends.
 func (m *Manager) run(ctx context.Context) {
-	var replay <-chan time.Time
+	var replay, sweep <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-m.wake:
 			m.handOffChange(ctx, false)
+			sweep = m.sweep(ctx)
+		case <-m.strayed:
+			if sweep == nil {
+				sweep = time.After(hintPause)
+			}
+		case <-sweep:
+			sweep = m.sweep(ctx)
 		case <-m.hinted:
 			if replay == nil {
 				replay = time.After(hintPause)

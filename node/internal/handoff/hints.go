@@ -152,6 +152,7 @@ func (m *Manager) hint(g *Group, p *peers.Peer, key string) {
 // them. The holders did not answer, or the member that sent the entry sees another ring. Rings that
 // differ usually agree by the time that the entry is sent.
 func (m *Manager) Misplaced(g *Group, hash uint64, key string) {
+	g.ExpectStray(hash)
 	for _, p := range g.Members.View().Holders(hash, g.Replicas) {
 		if p != nil {
 			m.hint(g, p, key)
@@ -171,7 +172,7 @@ func (m *Manager) replayHints(ctx context.Context) {
 		v := g.Members.View()
 		for _, s := range sent {
 			if hash := g.Space.Hash(s.key); !v.Holds(hash, g.Replicas) && !g.hints.has(s.key) {
-				g.Flights.Demote(hash, s.key, s.entry.Version, max(g.HotTTL, 0))
+				g.Flights.Demote(hash, s.key, s.entry.Version, g.lingersFor())
 			}
 		}
 		g.Flights.EndHandoff()

@@ -88,7 +88,7 @@ func (t *transfer) shouldSend(h held) bool {
 	hash, g := t.group.Space.Hash(h.key), t.group
 	// The entry may have been handed over and demoted before: it lives no longer than such an entry
 	// does.
-	demoted := h.entry.TTL > 0 && h.entry.TTL <= g.HotTTL
+	demoted := h.entry.TTL > 0 && h.entry.TTL <= g.lingersFor()
 	// If From is a later view, a transfer for the completed one has handed over all entries from
 	// before.
 	between := g.completed.Load() != t.change.From
@@ -222,7 +222,7 @@ func (t *transfer) demote() {
 			return
 		}
 		if _, gone := slices.BinarySearch(t.moved, t.idOf(key, e)); gone {
-			g.Flights.Demote(g.Space.Hash(key), key, e.Version, max(g.HotTTL, 0))
+			g.Flights.Demote(g.Space.Hash(key), key, e.Version, g.lingersFor())
 		}
 	}
 }

@@ -30,6 +30,9 @@ type Machine struct {
 	// Stood returns for how long the machine's clock has stood still in all, as that of a virtual
 	// machine does in a pause. The node cannot see that time pass.
 	Stood func() time.Duration
+
+	// SeemsOld has the node gossip that it is of an earlier release, so that all broadcast.
+	SeemsOld bool
 }
 
 // Use has the node that a *node.Config describes run on m. Package node sets it.

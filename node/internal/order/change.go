@@ -34,6 +34,7 @@ const (
 	AskRing                 // no write: a member of an earlier release needs the ring
 	AskClock                // no write: a writer needs a reading of the owner's clock
 	Confirm                 // no write: a question of package tenure
+	Lend                    // no write: a request of package lend
 )
 
 // IsUpdate reports whether op is one of the updates.

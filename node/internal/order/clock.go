@@ -36,6 +36,17 @@ func (c *clock) left(until uint64) (left time.Duration, ok bool) {
 	return time.Duration(until - now), until >= c.first && until <= now+uint64(maxValidity)
 }
 
+// Clock returns a reading of this member's clock, for NoteClock at another member.
+func (n *Node) Clock() uint64 { return n.clock.now() }
+
+// NoteClock notes a reading of a member's clock that has just arrived, unless it is 0. The first
+// write to that member then need not ask for one.
+func (n *Node) NoteClock(m Member, reading uint64) {
+	if reading != 0 {
+		n.owners.put(m, ownerState{offset: reading - n.clock.now()})
+	}
+}
+
 // owners is what a member has learned from the replies of others. The zero value knows nothing. Its
 // methods may be called concurrently.
 type owners struct {

@@ -4,8 +4,8 @@
 //	Group.Serve    the owner keeps the first answer for each ID: answers.go
 //	  order        it waits for the key's turn, and for removals of many keys: queue.go, holds.go
 //	  decide       it makes a new item of the old one: change.go
-//	  apply        it stores that with a new version, and frees the key: store.go
-//	  spread       it tells the other members, and then answers
+//	  apply        it revokes the copies, stores the item with a new version, and frees the key
+//	  spread       it tells the members that have an entry of the key, and then answers
 //
 // Only one member at a time has a write whose outcome the writer does not know. So a write that
 // succeeds is made once, and one that fails is made once or never.
@@ -34,8 +34,18 @@ type Config struct {
 	// returns false if the key is missing.
 	Newest func(ctx context.Context, hash uint64, key string) (Item, bool)
 
-	// Tell sends a Set or Remove that this member has applied to all others. It returns the
-	// highest version that any of them knows of the key.
+	// Revoke calls change once no member serves a copy of a key any more. It returns false if ctx
+	// ends first.
+	Revoke func(ctx context.Context, key string, change func()) bool
+
+	// Wrote is called after another member has made a write for this one.
+	Wrote func(hash uint64, key string, version uint64)
+
+	// MustTell reports whether Tell has anything to do for the keys with hash.
+	MustTell func(hash uint64) bool
+
+	// Tell sends a Set or Remove that this member has applied to the others that need it. It
+	// returns the highest version that any of them knows of the key.
 	Tell func(ctx context.Context, applied transport.Request) (newest uint64, err error)
 
 	// WriteAtOld makes a write at an owner of an earlier release. It fails like Group.Write.

@@ -64,7 +64,9 @@ func newMember(t *testing.T, name string) *member {
 	m.Init(order.Config{
 		Name: "users", Hash: hash, Context: t.Context(), Go: start, Node: node, Store: &m.store, Cluster: m,
 		Newest: func(_ context.Context, _ uint64, key string) (order.Item, bool) { return m.item(key) },
-		Tell:   m.tellOthers,
+		Tell:   m.tellOthers, MustTell: func(uint64) bool { return !m.IsAlone() },
+		Revoke: func(_ context.Context, _ string, change func()) bool { change(); return true },
+		Wrote:  func(hash uint64, key string, version uint64) { m.store.Remove(hash, key, version) },
 		WriteAtOld: func(context.Context, order.Member, string, *transport.Change) (order.Item, error) {
 			m.set(func() { m.atOld++ })
 			return order.Item{}, nil

@@ -134,6 +134,16 @@ func (g *Group) applyInTurn(ctx context.Context, j *job) (Item, error) {
 // apply stores an item and sets its version, if the key still has a state. It reports whether the
 // key has. If writes is false, it only checks that.
 func (g *Group) apply(ctx context.Context, j *job, from flight.State, item *Item, writes bool) (same bool, err error) {
+	if !writes {
+		return g.applyRevoked(ctx, j, from, item, false)
+	}
+	if !g.cfg.Revoke(ctx, j.key, func() { same, err = g.applyRevoked(ctx, j, from, item, true) }) {
+		return false, &Refusal{NotNow, "a member that has a copy of the key does not answer"}
+	}
+	return same, err
+}
+
+func (g *Group) applyRevoked(ctx context.Context, j *job, from flight.State, item *Item, writes bool) (same bool, err error) {
 	if !g.holds.enter(ctx, j.key) {
 		return false, &Refusal{NotNow, "a removal of many keys is under way"}
 	}
@@ -161,7 +171,7 @@ func (g *Group) request(j *job, item *Item) *transport.Request {
 // spreadWithin is spread for a caller that returns when ctx ends. spread goes on then.
 func (g *Group) spreadWithin(ctx context.Context, j *job, item Item) (Item, error) {
 	switch {
-	case g.cfg.Cluster.IsAlone():
+	case !g.cfg.MustTell(j.hash):
 		j.end()
 		return item, nil
 	case j.remote: // the answer is kept for a request that repeats this one

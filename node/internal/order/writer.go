@@ -124,8 +124,8 @@ func (g *Group) ask(ctx context.Context, owner Member, w *write) (Item, error) {
 		w.validity = min(2*w.validity, maxValidity/2)
 	}
 	item, err := Outcome(w.change, &resp)
-	if item.Version > g.cfg.Store.Flights.MinVersion(w.hash, w.key) { // the owner cannot reach this member
-		g.cfg.Store.Remove(w.hash, w.key, item.Version)
+	if item.Version != 0 {
+		g.cfg.Wrote(w.hash, w.key, item.Version)
 	}
 	return item, err
 }

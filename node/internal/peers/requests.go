@@ -36,6 +36,18 @@ func (p *state) counts(group string) outcomes {
 	return c.(*groupOutcomes).outcomes
 }
 
+// Count counts a request of Send for a group, unless that is empty.
+func (p *state) Count(group string, resp *transport.Response, err error) {
+	if group == "" {
+		return
+	}
+	if counts := p.counts(group); err != nil {
+		counts[len(counts)-1].Add(1)
+	} else {
+		counts[resp.Code].Add(1)
+	}
+}
+
 // Requests returns the outcomes of this node's requests for a group to the current members.
 func (v *View) Requests(group string) []Requests {
 	var list []Requests

@@ -37,8 +37,8 @@ type Config struct {
 	Lags func() bool
 
 	// The Set is locked while these are called, so they must not call it, nor block.
-	OnChange func(v *View, ring bool) // the view has changed; ring says whether the ring has
-	OnReach  func(offRing bool)       // View.OffRing has changed
+	OnChange func(v *View)      // the view has changed
+	OnReach  func(offRing bool) // View.OffRing has changed
 
 	// Groupcache says that members of a static list may run golang/groupcache.
 	Groupcache bool
@@ -168,6 +168,9 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 	var off []membership.Member
 	for _, m := range all {
 		v.Members = append(v.Members, memberOf(m))
+		if m.Protocol < Protocol && m.Reach != membership.Unreached && !s.static {
+			v.Old = append(v.Old, m.Name)
+		}
 		switch {
 		case m.Name == self:
 			v.Me, v.OffRing = memberOf(m), m.Reach == membership.Unreached && m.Draining
@@ -178,7 +181,10 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 		}
 		p := s.peerLocked(m)
 		peers[peerID{m.Name, m.HTTPAddr, m.Boot}], byName[m.Name] = p, p
-		v.Others = append(v.Others, p)
+		v.add(p)
+	}
+	if v.broadcastUntil = old.broadcastUntil; !old.Lends() {
+		v.broadcastUntil = time.Now().Add(BroadcastFor)
 	}
 	v.Ring = ringOf(old.Ring, v.Members)
 	v.findOwners(self)
@@ -204,7 +210,7 @@ func (s *Set) publishLocked(v *View) {
 	old := s.View()
 	v.Serial, v.Since = old.Serial+1, time.Now()
 	s.view.Store(v)
-	s.cfg.OnChange(v, old.Ring != v.Ring)
+	s.cfg.OnChange(v)
 }
 
 // peerLocked returns the peer for a member. If there is a connection to the same process at the

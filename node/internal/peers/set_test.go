@@ -43,7 +43,7 @@ func newCluster(t *testing.T, names ...string) *cluster {
 			})
 		},
 		Patience: func() time.Duration { return patience },
-		OnChange: func(*peers.View, bool) {}, OnReach: func(bool) {}, OnUp: func() {}, Lags: func() bool { return false },
+		OnChange: func(*peers.View) {}, OnReach: func(bool) {}, OnUp: func() {}, Lags: func() bool { return false },
 	})
 	t.Cleanup(c.Close)
 	for i, name := range names {

@@ -23,6 +23,14 @@ const MaxPreviousRings = 4
 // joinWindow is how long a member counts as a recent joiner. Gossip takes much less time than that.
 const joinWindow = 5 * time.Second
 
+// Protocol is what members of this release gossip. Earlier ones gossip 0: they lend no copies, and
+// must be told of each write.
+const Protocol = 1
+
+// BroadcastFor is how long all members are still told of each write after the last member of an
+// earlier release has gone. It may only seem dead, and the others must first clear their strays.
+const BroadcastFor = 30 * time.Second
+
 // Member is a member of the cluster. For the fields, see Member in package node.
 type Member struct {
 	Name       string
@@ -53,7 +61,11 @@ type View struct {
 	owners []*Peer        // by index on the ring
 	self   int            // this node's index on the ring; -1 if it is not on it
 
-	failed []*Failed // they get writes too
+	Old []string // the names of the members that are of an earlier release
+
+	broadcastUntil time.Time // BroadcastFor after the last view that did not lend
+	leaving        []*Peer
+	failed         []*Failed // they get writes too
 
 	previousRings []*hashring.Ring // newest first
 	warmUntil     time.Time        // WarmFor after the ring's last change
@@ -73,6 +85,15 @@ type Term struct {
 
 // Term returns the term of the view.
 func (v *View) Term() Term { return Term{v.Ring, v.changes} }
+
+// Lends reports whether members lend each other copies. A static list does not tell which release
+// its members run, and the lists of two members may differ for ever.
+func (v *View) Lends() bool { return !v.Static && len(v.Old) == 0 }
+
+// Broadcasts reports whether all members must be told of each write.
+func (v *View) Broadcasts() bool {
+	return !v.Lends() || !v.broadcastUntil.IsZero() && time.Now().Before(v.broadcastUntil)
+}
 
 // Lacks reports whether a peer is known not to have the group whose view this is.
 func (v *View) Lacks(p *Peer) bool { return p != nil && v.lacking[p.state] }
@@ -161,14 +182,7 @@ func (v *View) WarmUntil() time.Time { return v.warmUntil }
 
 // Leaving returns the peers that are about to leave. They are off the ring, and hold their entries
 // until they have handed them over.
-func (v *View) Leaving() (leaving []*Peer) {
-	for _, p := range v.Others {
-		if p.Draining {
-			leaving = append(leaving, p)
-		}
-	}
-	return leaving
-}
+func (v *View) Leaving() []*Peer { return slices.Clip(v.leaving) }
 
 // RecentJoiners returns the members that this node has met lately.
 func (v *View) RecentJoiners() []*Peer {
@@ -214,6 +228,14 @@ func (v *View) Reached() int {
 		}
 	}
 	return count
+}
+
+// add adds a peer to the Others.
+func (v *View) add(p *Peer) {
+	v.Others = append(v.Others, p)
+	if p.Draining {
+		v.leaving = append(v.leaving, p)
+	}
 }
 
 // findOwners finds the peer for each member of the ring. self is the name of this node there.

@@ -75,7 +75,8 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		s.advance(now)
 	}
 	a := s.messageFor(m)
-	a.Witness, a.Members = s.isWitness(m), s.named(q.ViewSum != s.viewSum, now)
+	a.Vouches = s.mayVouch(m, now)
+	a.Witness = a.Vouches && !s.view.Lends && s.lentAt.Before(m.missed.since)
 	if m.inView && !s.behind {
 		a.InViewMs = millis(min(now.Sub(m.arrived), now.Sub(s.doubt.wokeAt)))
 	}
@@ -90,38 +91,55 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		}
 		a.Verdict = pb.Verdict_BUSY
 	}
-	earlier := s.windowToPassOn(q, now)
-	m.passedOn = !s.view.Self.OnRing
-	if !earlier.from.IsZero() {
+	earlier, complete := s.windowToPassOn(q, now)
+	m.passedOn, a.PassesLog = !s.view.Self.OnRing, !s.view.Self.OnRing && s.view.Lends && !s.view.Unreached
+	if complete {
 		a.CompleteMs = millis(now.Sub(earlier.from))
+	}
+	a.Members = s.named(q.ViewSum != s.viewSum, now)
+	if s.view.Lends {
+		a.Members = append(a.Members, s.namedLogs(awaySince(m, q, now), !earlier.from.IsZero())...)
 	}
 	return draft{a, s.windowFor(m, q, now), earlier, m.barrier.epoch}
 }
 
-// windowToPassOn returns the writes that a leaving member passes on to one that has joined later.
-// Otherwise no witness would be left for a member that is away during a rolling restart.
-func (s *state) windowToPassOn(q *pb.Message, now time.Time) (w window) {
+// windowToPassOn returns the writes that a leaving member passes on, for members that are away.
+// Otherwise their logs would be lost in a rolling restart. If all members are told of all writes,
+// only one that has joined later needs them. complete says that the asker can vouch with them for
+// all that time.
+func (s *state) windowToPassOn(q *pb.Message, now time.Time) (w window, complete bool) {
 	if s.view.Self.OnRing || q.CompleteMs == 0 {
-		return w
+		return w, false
 	}
-	oldest := now.Add(-duration(q.CompleteMs))
+	oldest := now
+	if !s.view.Lends {
+		oldest = now.Add(-duration(q.CompleteMs))
+	}
 	for _, m := range s.members {
-		if m.mayReturn(now) && s.isWitness(m) && m.missed.since.Before(oldest) {
+		if s.wouldMissLog(m, now) && m.missed.since.Before(oldest) {
 			oldest = m.missed.since
-			w = window{oldest.Add(-earlierTerms * s.Term), oldest}
+			w, complete = window{oldest.Add(-earlierTerms * s.Term), oldest}, s.mayVouch(m, now)
 		}
 	}
-	return w
+	return w, complete
+}
+
+// wouldMissLog reports whether a member that is away would miss this member's log.
+func (s *state) wouldMissLog(m *member, now time.Time) bool {
+	if s.view.Lends {
+		return !m.inView && m.awaitsLogs(now)
+	}
+	return m.mayReturn(now) && s.mayVouch(m, now)
+}
+
+// awaitsLogs reports whether a member has missed writes lately, and may still ask for them.
+func (m *member) awaitsLogs(now time.Time) bool {
+	return !m.gone && m.missed.number != 0 && now.Sub(m.missed.since) < mayReturnFor
 }
 
 // hasPassedOn reports whether a leaving member may go: no log is needed, or all have asked for it.
 func (s *state) hasPassedOn(now time.Time) bool {
-	needed, missing := false, false
-	for _, m := range s.members {
-		needed = needed || m.mayReturn(now) && s.isWitness(m)
-		missing = missing || m.isOnRing() && !m.passedOn
-	}
-	return !needed || !missing
+	return !s.any(func(m *member) bool { return s.wouldMissLog(m, now) }) || !s.any(func(m *member) bool { return m.isOnRing() && !m.passedOn })
 }
 
 // mayReturn reports whether a member was left out lately, and is not known to be gone.
@@ -141,6 +159,9 @@ func (s *state) windowFor(m *member, q *pb.Message, now time.Time) (w window) {
 	if (missed.alone || q.WasAlone) && (w.from.IsZero() || born.Before(w.from)) {
 		w = window{born, born}
 	}
+	if from := now.Add(-duration(q.StraysMs)); q.StraysMs > 0 && w.from.IsZero() {
+		w = window{from, now.Add(s.Term)} // no loss counts: that would cost all values, for a few strays
+	}
 	return w
 }
 
@@ -153,7 +174,28 @@ func (s *state) named(withView bool, now time.Time) (named []*pb.Member) {
 		case m.inView && withView, !m.inView && m.confirmation.awaited && m.Ask != nil:
 			named = append(named, &pb.Member{Id: uint64(m.ID)})
 		case m.mayReturn(now):
-			named = append(named, &pb.Member{Id: uint64(m.ID), MissedMs: 1 + millis(now.Sub(m.missed.since))})
+			away := 1 + millis(now.Sub(m.missed.since))
+			named = append(named, &pb.Member{Id: uint64(m.ID), MissedMs: away, Name: []byte(m.Name), Weight: uint32(m.Weight)})
+		}
+	}
+	return named
+}
+
+// awaySince returns since when the sender of a question was away. That is now if it was not.
+func awaySince(m *member, q *pb.Message, now time.Time) time.Time {
+	since := now.Add(-duration(q.PausedMs))
+	if m.missed.number != 0 && m.missed.since.Before(since) {
+		return m.missed.since
+	}
+	return since
+}
+
+// namedLogs says what has become of the logs of the members that have ended since a time. If this
+// member passes its log on, it also names all those whose logs are in it.
+func (s *state) namedLogs(since time.Time, passing bool) (named []*pb.Member) {
+	for _, m := range s.members {
+		if !m.inView && m.absent.After(since) || passing && m.logPassed {
+			named = append(named, &pb.Member{Id: uint64(m.ID), LogPassed: m.logPassed, LogLost: !m.logPassed})
 		}
 	}
 	return named

@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	term = time.Second
-	step = 50 * time.Millisecond // a question takes one step, and its answer another one
+	term  = time.Second
+	lease = term / 2
+	step  = 50 * time.Millisecond // a question takes one step, and its answer another one
 )
 
 // cluster runs state machines in steps. It has no network, no clock and no goroutine.
@@ -24,6 +25,7 @@ type cluster struct {
 	members  []*member // the index is the ID less 1
 	under    []*exchange
 	messages int
+	lends    bool // for the views from now on
 }
 
 // member is a state machine, and what the test has made of its process.
@@ -51,7 +53,17 @@ type exchange struct {
 // newCluster returns members that have confirmed each other.
 func newCluster(t *testing.T, size int) (*cluster, []*member) {
 	t.Helper()
-	c := &cluster{t: t, now: time.Unix(1e9, 0)}
+	return (&cluster{t: t}).begin(size)
+}
+
+// newLendingCluster is newCluster for members that lend copies.
+func newLendingCluster(t *testing.T, size int) (*cluster, []*member) {
+	t.Helper()
+	return (&cluster{t: t, lends: true}).begin(size)
+}
+
+func (c *cluster) begin(size int) (*cluster, []*member) {
+	c.now = time.Unix(1e9, 0)
 	for range size {
 		c.start()
 	}
@@ -84,7 +96,7 @@ func (c *cluster) start() *member {
 func (c *cluster) show(view []*member, to ...*member) {
 	for _, m := range to {
 		m.view = without(view, m)
-		v := tenure.View{Self: m.Member}
+		v := tenure.View{Self: m.Member, Lends: c.lends}
 		for _, other := range m.view {
 			v.Others = append(v.Others, other.Member)
 		}
@@ -172,6 +184,35 @@ func (c *cluster) replace(m *member, others ...*member) (began time.Time) {
 	c.show(others, others...)
 	c.run(3 * term)
 	return began
+}
+
+// join starts a member, and has it join some others.
+func (c *cluster) join(others ...*member) *member {
+	c.t.Helper()
+	joiner := c.start()
+	all := append(slices.Clone(others), joiner)
+	c.show(all, all...)
+	c.until("it has joined", term, orders(joiner, 0))
+	return joiner
+}
+
+// crash ends the process of a member, and has the others go on without it.
+func (c *cluster) crash(m *member, others ...*member) {
+	m.dead = true
+	c.show(others, others...)
+	c.run(term)
+}
+
+// leave has a member leave some others in order.
+func (c *cluster) leave(m *member, others ...*member) {
+	c.t.Helper()
+	m.OnRing = false
+	all := append(slices.Clone(others), m)
+	c.show(all, all...)
+	c.run(4 * step)
+	c.until("it has passed its log on", term, func() bool { return m.HasPassedOn(c.now) })
+	m.dead = true
+	c.show(others, others...)
 }
 
 // wake has a member go on that sees that it was paused.

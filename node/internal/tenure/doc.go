@@ -11,24 +11,26 @@
 //     a round. Answers name further members.
 //
 // A member confirms if it claims none of the asker's keys, sends its writes to the asker, and has
-// finished its earlier writes. Two members that have each other on their rings never claim the same
-// key, whatever else the rings have. So rings need not be equal, and no message has one.
+// finished its earlier writes and revocations. Two members that have each other on their rings
+// never claim the same key, whatever else the rings have. So rings need not be equal, and no
+// message has one.
 //
-// Nobody waits for a member whose process is gone. A member is left out after two terms of silence,
-// or five terms of objections. Both count only while the asker runs.
+// Nobody waits for a member whose process is gone, but for the end of the leases that it has
+// granted. A member is left out after two terms of silence, or five terms of objections. Both count
+// only while the asker runs.
 //
 // # Missed writes
 //
 // Each member logs the writes that it orders or is told of, and notes since when another member has
 // missed them. Each message says whether its receiver has missed writes. The receiver then asks,
 // and the answer has the log. So a pause or a partition costs the keys that were written meanwhile.
-// A member that leaves passes its log on to those that have joined later.
+// A member that leaves passes its log on, if another one is away.
 //
 // After a pause, a member serves nothing that it holds until its round has brought all logs. It
 // also begins such a round if it is told that it was replaced: its clock may have stood still.
 //
 // A member that does not answer in that round may have taken over, and taken its log away. That
-// does not matter if a witness answers, which is a member that was told of all writes meanwhile.
+// does not matter if another member vouches that a second log has the same writes: see doubt.go.
 // Otherwise the asker doubts what it holds, and hides it. It drops it if the log will never come.
 //
 // # Files
@@ -41,6 +43,7 @@
 //	question.go  the side that asks
 //	answer.go    the side that answers, and what others have missed
 //	doubt.go     logs that are missing
+//	strays.go    who needs writes besides the holders of their keys
 //
 // node.go and group.go run it, exchange.go carries its messages, and log.go has the log.
 package tenure

@@ -1,10 +1,23 @@
 package tenure
 
-import "time"
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+)
 
 // After an absence, a member that does not answer may have ordered writes that nobody else knows.
 // This member doubts what it holds only if somebody has noticed the absence. If all were paused
 // together, nobody has, and a member that has died meanwhile costs no more than its own keys.
+//
+// Two members log each write of an absent member's keys: see Audience. So one log may be missing,
+// if a member vouches that no other one is. If all members are told of all writes, any number may
+// be missing: a member that vouches is a witness then.
+//
+// That does not cover a member that has joined meanwhile, or just before. It takes keys from the
+// absent member for good, so it alone logs them.
 
 const (
 	// longPauses times Timing.Pause is the shortest pause in which a write can succeed without
@@ -30,14 +43,25 @@ const (
 	loseAll
 )
 
+// suspect is the kind of a member whose log is missing.
+type suspect uint8
+
+const (
+	noSuspect suspect = iota
+	loggedTwice
+	oldRelease // it has no log
+	newcomer   // no other log has its writes
+)
+
 // doubt is what a member knows about the logs for its last absence.
 type doubt struct {
-	suspects map[ID]bool // whose logs are missing; true for a member of an earlier release
+	suspects map[ID]suspect // whose logs are missing
 
 	pausedAt  time.Time // when a long pause began; zero if there was none
 	wokeAt    time.Time
 	replaced  bool // a member has said that it took over this member's keys
 	witnessed bool
+	vouched   bool
 
 	since       time.Time // when it began to hide values; zero if it hides none
 	loss        loss      // the caller resets it
@@ -54,24 +78,30 @@ func (s *state) beginAbsence(from, now time.Time) {
 	if told := from.Equal(now); d.witnessed || !s.behind && d.since.IsZero() && (!told || len(d.suspects) == 0) {
 		d.suspects, d.pausedAt, d.replaced, d.witnessed = nil, time.Time{}, false, false
 	}
+	d.vouched = false
 	if d.wokeAt = now; d.pausedAt.IsZero() && now.Sub(from) >= longPauses*s.Pause {
 		d.pausedAt = from
 	}
 	if d.suspects == nil {
-		d.suspects = make(map[ID]bool)
+		d.suspects = make(map[ID]suspect)
 	}
 	s.behind = true
 	for _, m := range s.members {
 		if !m.leftOut {
-			s.suspect(m)
+			s.needLog(m, m.inView && m.strays.mine)
 		}
 	}
 }
 
-// suspect notes that the log of a member is needed, if this member is back from an absence.
-func (s *state) suspect(m *member) {
-	if s.behind && s.doubt.suspects != nil {
-		s.doubt.suspects[m.ID] = false
+// needLog notes that the log of a member is needed, if this member is back from an absence. isNew
+// says that this member may still hold keys that it has lost to that one.
+func (s *state) needLog(m *member, isNew bool) {
+	switch suspects := s.doubt.suspects; {
+	case !s.behind || suspects == nil || suspects[m.ID] == newcomer:
+	case isNew && s.view.Lends:
+		suspects[m.ID] = newcomer
+	default:
+		suspects[m.ID] = loggedTwice
 	}
 }
 
@@ -82,6 +112,44 @@ func (s *state) gotLog(m *member, witness bool) {
 		d.witnessed, d.outnumbered = true, false
 	}
 }
+
+// hearOfLogs notes what an answer says of the logs of members that have ended.
+func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
+	d := &s.doubt
+	from.logPassed, d.vouched = a.PassesLog, d.vouched || a.Vouches
+	for _, other := range a.Members {
+		id := ID(other.Id)
+		if (other.LogPassed || other.LogLost) && s.isNews(id) {
+			s.members[id] = &member{Member: Member{ID: id}, absent: now, gone: true, leftOut: true}
+		}
+		switch m := s.members[id]; {
+		case m == nil:
+		case other.LogPassed:
+			if m.logPassed = m.logPassed || a.PassesLog; a.Vouches {
+				s.gotLog(m, false)
+			}
+		case other.LogLost && !m.inView && m.leftOut && d.suspects[id] == noSuspect:
+			s.needLog(m, true)
+		}
+	}
+}
+
+// mayLack reports whether this member can do without the logs of the suspects for which lacks is
+// true.
+func (d *doubt) mayLack(lacks func(ID) bool) bool {
+	count := 0
+	for id, kind := range d.suspects {
+		if !lacks(id) {
+			continue
+		}
+		if count++; kind == newcomer {
+			return false
+		}
+	}
+	return count == 0 || d.witnessed || d.vouched && count == 1
+}
+
+func (d *doubt) mayLackAll() bool { return d.mayLack(func(ID) bool { return true }) }
 
 // wasNeverDead reports whether no member can have taken this one for dead during its pause. That is
 // so if another member has had it in its view for so long: gossip would have told that one.
@@ -97,7 +165,7 @@ func (s *state) wasNeverDead(inView time.Duration, now time.Time) bool {
 func (s *state) gotNoLog(m *member) {
 	d := &s.doubt
 	if _, ok := d.suspects[m.ID]; ok {
-		d.suspects[m.ID] = true
+		d.suspects[m.ID] = oldRelease
 	}
 	if d.outnumbered && m.inView || s.wasAlone && s.behind {
 		d.loss, d.outnumbered = max(d.loss, loseLoaded), false
@@ -121,7 +189,8 @@ func (s *state) endAbsence(now time.Time) bool {
 	d := &s.doubt
 	noticed := d.replaced || !d.pausedAt.IsZero() && s.local.suspected().After(d.pausedAt)
 	switch {
-	case len(d.suspects) == 0 || d.witnessed:
+	case d.mayLackAll():
+		clear(d.suspects)
 	case noticed:
 		d.since = now
 	case !d.pausedAt.IsZero() && now.Sub(d.wokeAt) < s.Term/4: // gossip from the pause may still be unread
@@ -139,30 +208,29 @@ func (s *state) checkDoubt(now time.Time) {
 	if d.since.IsZero() {
 		return
 	}
-	if d.witnessed {
-		clear(d.suspects)
+	isGone := func(id ID) bool {
+		m := s.members[id]
+		return d.suspects[id] != oldRelease && (m == nil || m.gone || now.Sub(d.since) > doubtFor)
 	}
-	silent, lost := false, noLoss
-	for id, old := range d.suspects {
-		switch m := s.members[id]; {
-		case old:
-			lost = max(lost, loseLoaded)
-		case m == nil || m.gone || now.Sub(d.since) > doubtFor:
-			lost = loseAll
-		default:
-			silent = true
-		}
-	}
-	if silent && lost != loseAll {
-		return
+	lost := noLoss
+	switch {
+	case d.mayLackAll():
+	case !d.mayLack(isGone):
+		lost = loseAll
+	case slices.ContainsFunc(slices.Collect(maps.Keys(d.suspects)), func(id ID) bool { return d.suspects[id] != oldRelease && !isGone(id) }):
+		return // a silent member may still answer
+	default:
+		lost = loseLoaded
 	}
 	if d.suspects, d.since = nil, (time.Time{}); lost != noLoss {
 		d.loss, d.completeSince = max(d.loss, lost), now
 	}
 }
 
-// isWitness reports whether this member knows all writes that another one has missed.
-func (s *state) isWitness(m *member) bool {
+// mayVouch reports whether this member was there all the while that another one has missed writes,
+// and these were logged twice.
+func (s *state) mayVouch(m *member, now time.Time) bool {
 	d := &s.doubt
-	return m.missed.number != 0 && !m.missed.alone && !s.behind && !s.joining && d.since.IsZero() && !d.completeSince.After(m.missed.since)
+	wasThere := !m.missed.alone && !s.behind && !s.joining && d.since.IsZero() && !d.completeSince.After(m.missed.since)
+	return m.missed.number != 0 && wasThere && (!s.view.Lends || now.Sub(m.missed.since) < mayReturnFor)
 }

@@ -126,7 +126,7 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 	room := maxLogBytes
 	a.Logs, a.EarlierLogs = n.readLogs(a.logs, &room), n.readLogs(a.earlierLogs, &room)
 	if slices.ContainsFunc(a.EarlierLogs, func(part *pb.Log) bool { return part.Lost != 0 }) {
-		a.EarlierLogs, a.CompleteMs = nil, 0
+		a.EarlierLogs, a.CompleteMs, a.PassesLog = nil, 0, false
 	}
 	return proto.Marshal(a.Message)
 }

@@ -8,7 +8,8 @@ import (
 
 // State is the state machine with its methods exported. Tests set what it asks of its member.
 type State struct {
-	s *state
+	s        *state
+	audience *Audience
 
 	Holds, Wrote, Lags bool
 	SuspectedAt        time.Time
@@ -25,6 +26,9 @@ type Answer struct {
 	From time.Time
 }
 
+func (a Answer) Witness() bool { return a.a.Witness }
+func (a Answer) Vouches() bool { return a.a.Vouches }
+
 // The values of State.Loss.
 const (
 	NoLoss     = noLoss
@@ -33,7 +37,7 @@ const (
 )
 
 func NewState(timing Timing, now time.Time) *State {
-	s := new(State)
+	s := &State{audience: new(Audience)}
 	s.s = newState(timing, s, now)
 	return s
 }
@@ -54,6 +58,22 @@ func (s *State) IsBehind() bool                   { return s.s.behind }
 func (s *State) Doubts() bool                     { return !s.s.doubt.since.IsZero() }
 func (s *State) Loss() loss                       { return s.s.doubt.loss }
 func (s *State) Members() int                     { return len(s.s.members) }
+
+func (s *State) MayLoad(round, hash uint64) bool { return s.s.mayLoad(round, hash) }
+func (s *State) HasPassedOn(now time.Time) bool  { return s.s.hasPassedOn(now) }
+
+func (s *State) AnnounceStrays(id ID, now time.Time) { s.s.announceStrays(s.s.members[id], now) }
+
+// LookForStrays begins a sweep. foundNone ends it.
+func (s *State) LookForStrays() (foundNone func()) {
+	marked := s.s.straysMarked
+	return func() { s.s.noStrays(marked) }
+}
+
+func (s *State) Audience(now time.Time) *Audience {
+	s.audience = s.s.audience(s.audience, now)
+	return s.audience
+}
 
 // SkipRound ends a round as if all members had confirmed.
 func (s *State) SkipRound(now time.Time) {

@@ -3,6 +3,7 @@ package tenure
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -24,6 +25,7 @@ type GroupConfig struct {
 
 // Store is what a member holds of a group. Its methods are called concurrently.
 type Store interface {
+	// IsEmpty reports whether the member holds nothing, and is loading nothing.
 	IsEmpty() bool
 
 	// Learn applies writes that may have missed the member. It logs those that are new to it.
@@ -41,6 +43,8 @@ type Group struct {
 	hash  uint64 // of the name
 	log   log
 	round uint64 // that its keys wait for; 0 unless it is open; guarded by Node.mu
+
+	opened atomic.Bool
 }
 
 // NewGroup returns a group that orders no write until Open is called.
@@ -55,6 +59,7 @@ func (n *Node) NewGroup(cfg GroupConfig) *Group {
 func (g *Group) Open() {
 	g.node.groups.Store(g.hash, g)
 	g.node.update(func(s *state, now time.Time) { g.round = s.addGroup(now) })
+	g.node.change(func(*state, time.Time) { g.opened.Store(true) }) // only now does Node.settled count the round
 }
 
 // Opened returns when the group was made.
@@ -80,6 +85,36 @@ func (g *Group) Missed(id ID, w Write) {
 			s.miss(m, now)
 		}
 	})
+}
+
+// MayLend reports whether the member may order the writes of the keys with hash now, which it owns
+// in the View with a serial.
+func (g *Group) MayLend(serial, hash uint64) bool {
+	n := g.node
+	if g.opened.Load() && n.settled.Load() == serial {
+		return true
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.state.view.Serial == serial && g.round != 0 && n.state.mayOrder(g.round, hash)
+}
+
+// AwaitTakeover waits until no member that answers acts as the owner of the keys with hash any
+// more, which this member holds in the View with a serial. It waits for a term at most, or until
+// ctx ends.
+func (g *Group) AwaitTakeover(ctx context.Context, serial, hash uint64) {
+	n := g.node
+	if g.opened.Load() && n.settled.Load() >= serial {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Term)
+	defer cancel()
+	n.await(ctx, func(s *state) bool { return s.view.Serial >= serial && g.opened.Load() && s.mayLoad(g.round, hash) })
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if s := n.state; s.view.Lends && !s.mayOrder(g.round, hash) {
+		s.loadUnconfirmed(n.now())
+	}
 }
 
 // Errors of Begin.

@@ -1,6 +1,7 @@
 package tenure
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"sync"
@@ -35,8 +36,9 @@ type Config struct {
 	// Lags reports whether the member or the others are short of processor time.
 	Lags func() bool
 
-	// OnCurrent is called when the member may serve what it has hidden. It must not block.
-	OnCurrent func()
+	// OnCurrent is called when the member may serve what it has hidden, and OnPause after a pause
+	// of its process. They must not block.
+	OnCurrent, OnPause func()
 
 	// Only simulations set these: see machine.Machine.
 	Running func()
@@ -54,12 +56,15 @@ type Node struct {
 	decoding chan struct{} // holds an element while a large answer is decoded and applied
 
 	// These show the state to callers that must take no lock. They change while mu is held.
-	floor    atomic.Uint64 // values with a lower version are hidden
-	behind   atomic.Bool
-	joining  atomic.Bool
-	expects  atomic.Bool               // see state.expectsLog
-	joined   atomic.Pointer[time.Time] // when joining last became false
-	lastTick atomic.Int64              // in ns since 1970; 0: pauses do not matter
+	floor     atomic.Uint64 // values with a lower version are hidden
+	behind    atomic.Bool
+	joining   atomic.Bool
+	expects   atomic.Bool               // see state.expectsLog
+	joined    atomic.Pointer[time.Time] // when joining last became false
+	audience  atomic.Pointer[Audience]
+	settledAt atomic.Pointer[time.Time] // when settled last left 0
+	settled   atomic.Uint64             // the serial of the view, if state.isSettled; else 0
+	lastTick  atomic.Int64              // in ns since 1970; 0: pauses do not matter
 
 	mu       sync.Mutex // guards following
 	state    *state
@@ -73,6 +78,7 @@ func (n *Node) Init(cfg Config) {
 	n.cfg, n.started, n.wake = cfg, cfg.Clock.Now(), make(chan struct{}, 1)
 	n.decoding = make(chan struct{}, 1)
 	n.state = newState(cfg.Timing, (*localOf)(n), n.now())
+	n.audience.Store(new(Audience))
 }
 
 // Run asks other members and watches the clock, until the member is closed.
@@ -113,6 +119,11 @@ func (n *Node) step(longest time.Duration) (due []question, wait time.Duration) 
 			next = now.Add(longest)
 		}
 		wait = min(next.Sub(now), longest)
+		for _, m := range s.members {
+			if m.isFenced() {
+				wait = min(wait, m.fence.until.Sub(now))
+			}
+		}
 	})
 	return due, wait
 }
@@ -143,10 +154,12 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 	now := n.now()
 	if paused := n.pausedFor(now); paused > 0 {
 		n.state.paused(now.Add(-paused), now)
+		n.cfg.OnPause()
 		n.cfg.Logger.Warn().Dur("for_ms", paused).Msg("the process was paused: checking for missed writes")
 	}
 	event(n.state, now)
 	n.expects.Store(n.state.expectsLog(now))
+	n.audience.Store(n.state.audience(n.audience.Load(), now))
 	n.publishLocked()
 	if n.lastTick.Load() != 0 { // last: a goroutine that sees this time must see the new floor
 		n.lastTick.Store(now.UnixNano())
@@ -196,10 +209,21 @@ func (n *Node) publishLocked() {
 		n.joined.Store(new(time.Now()))
 	}
 	n.joining.Store(s.joining)
+	n.publishSettledLocked()
 	if floor < was {
 		n.cfg.OnCurrent()
 	}
 	n.broadcastLocked()
+}
+
+func (n *Node) publishSettledLocked() {
+	serial := uint64(0)
+	if n.state.isSettled() {
+		serial = n.state.view.Serial
+	}
+	if n.settled.Swap(serial) == 0 && serial != 0 {
+		n.settledAt.Store(new(time.Now()))
+	}
 }
 
 func (n *Node) broadcastLocked() {
@@ -279,6 +303,61 @@ func (n *Node) WasJustPaused() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.now().Sub(n.state.doubt.wokeAt) < n.cfg.Timing.Term
+}
+
+// Term returns Timing.Term.
+func (n *Node) Term() time.Duration { return n.cfg.Timing.Term }
+
+// TookOver returns when the member last took over keys: now if it is still doing so, and zero if it
+// never has.
+func (n *Node) TookOver(now time.Time) time.Time {
+	if at := n.settledAt.Load(); at == nil || n.settled.Load() != 0 {
+		return *cmp.Or(at, new(time.Time))
+	}
+	return now
+}
+
+// MayBeStrays reports whether another member may have an entry of a key that this one holds.
+func (n *Node) MayBeStrays() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.state.any(func(m *member) bool { return !m.gone && (m.strays.theirs || m.leftOut || m.missed.number != 0) })
+}
+
+// Audience returns who needs a write besides the holders of its key.
+func (n *Node) Audience() *Audience { return n.audience.Load() }
+
+// AnnounceStrays must be called before this member stores an entry of a key that another member
+// holds in its place.
+func (n *Node) AnnounceStrays(holder ID) {
+	n.mu.Lock()
+	m := n.state.members[holder]
+	known := m == nil || m.strays.mine
+	n.state.straysMarked++
+	n.mu.Unlock()
+	if !known {
+		n.update(func(s *state, now time.Time) { s.announceStrays(m, now) })
+	}
+}
+
+// Unheard returns for how long a member has not answered since AnnounceStrays, or 0.
+func (n *Node) Unheard(holder ID) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if m := n.state.members[holder]; m != nil && !m.strays.since.IsZero() {
+		return n.now().Sub(m.strays.since)
+	}
+	return 0
+}
+
+// CheckStrays calls hasStrays. If that returns false, others stop sending their writes.
+func (n *Node) CheckStrays(hasStrays func() bool) {
+	n.mu.Lock()
+	marked := n.state.straysMarked
+	n.mu.Unlock()
+	if !hasStrays() {
+		n.update(func(s *state, _ time.Time) { s.noStrays(marked) })
+	}
 }
 
 // IsLeftOut reports whether this member has gone on without another one, which has not confirmed

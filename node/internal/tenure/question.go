@@ -27,7 +27,8 @@ const (
 	spareQuestions     = 512 // and two for each member
 
 	// maxAskingLate replaces maxAsking while the member lags. Most questions open a connection. If
-	// all members of a large cluster did that at once after a pause, the work would pause them again.
+	// all members of a large cluster did that at once after a pause, the work would pause them
+	// again.
 	maxAskingLate = 2
 
 	// The pause after a question doubles from firstPause. It is a quarter of a term at most while
@@ -87,7 +88,7 @@ func (s *state) needsQuestion(m *member, now time.Time) bool {
 	switch {
 	case m.Ask == nil:
 		return false
-	case m.confirmation.awaited || m.hasLog:
+	case m.confirmation.awaited || m.hasLog || m.inView && m.strays.untold:
 		return true
 	case m.inView && m.unheard && now.Sub(m.arrived) > s.Term/4: // a joiner would have asked by now
 		return true
@@ -107,6 +108,12 @@ func (s *state) questionFor(m *member, now time.Time) *pb.Message {
 	if !m.unmetSince.IsZero() {
 		q.AgeMs, q.WasAlone = millis(now.Sub(m.unmetSince))+1, true
 	}
+	if s.behind && !s.doubt.pausedAt.IsZero() {
+		q.PausedMs = millis(now.Sub(s.doubt.pausedAt))
+	}
+	if !m.strays.since.IsZero() {
+		q.StraysMs = millis(now.Sub(m.strays.since) + s.Term) // with the time that the question takes
+	}
 	if m.confirmation.awaited || m.leftOut {
 		q.Round = m.confirmation.number
 	}
@@ -115,13 +122,19 @@ func (s *state) questionFor(m *member, now time.Time) *pb.Message {
 
 // messageFor returns what both a question and an answer tell a member.
 func (s *state) messageFor(m *member) *pb.Message {
-	return &pb.Message{From: uint64(s.view.Self.ID), Missed: m.missed.number, Replaced: m.missed.replaced, Seen: m.seen}
+	return &pb.Message{
+		From: uint64(s.view.Self.ID), Missed: m.missed.number, Replaced: m.missed.replaced, Seen: m.seen,
+		HasStrays: m.strays.mine, StraysNumber: m.strays.number,
+	}
 }
 
 // hear notes what both a question and an answer tell of their sender.
 func (s *state) hear(m *member, message *pb.Message, now time.Time) {
 	m.noteAlive(now)
 	s.acknowledged(m, message.Seen)
+	if message.StraysNumber > m.strays.theirNumber {
+		m.strays.theirs, m.strays.theirNumber = message.HasStrays, message.StraysNumber
+	}
 	if message.Missed == 0 || message.Missed == m.seen {
 		return
 	}
@@ -161,6 +174,9 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	if m.seen, m.hasLog = a.Missed, false; !m.unmetSince.IsZero() {
 		m.unmetSince = q.sent
 	}
+	if q.message.StraysNumber == m.strays.number {
+		m.strays.untold, m.strays.since = false, time.Time{}
+	}
 	if since := now.Add(-duration(a.CompleteMs)); a.CompleteMs > 0 && since.Before(s.doubt.completeSince) {
 		s.doubt.completeSince = since
 	}
@@ -171,6 +187,7 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	} else if a.Witness { // the member does not send this log again
 		s.gotLog(m, true)
 	}
+	s.hearOfLogs(m, a, now)
 	s.advance(now)
 }
 
@@ -189,14 +206,20 @@ func (s *state) judge(m *member, verdict pb.Verdict) {
 func (s *state) hearOf(named []*pb.Member, now time.Time) {
 	for _, other := range named {
 		id := ID(other.Id)
-		if s.confirmed == s.round || s.members[id] != nil || id == s.view.Self.ID || len(s.members) >= len(s.view.Others)+2*maxAbsent {
+		if s.confirmed == s.round || !s.isNews(id) || other.MissedMs == 0 && (other.LogPassed || other.LogLost) {
 			continue
 		}
 		if m := s.add(id, now); other.MissedMs > 0 {
+			m.Name, m.Weight = string(other.Name), int(other.Weight)
 			s.gotLog(m, false)
 			s.leaveOut(m, now.Add(-duration(other.MissedMs)))
 		}
 	}
+}
+
+// isNews reports whether this member has not heard of another one, and has room to remember it.
+func (s *state) isNews(id ID) bool {
+	return s.members[id] == nil && id != s.view.Self.ID && len(s.members) < len(s.view.Others)+2*maxAbsent
 }
 
 // failed notes that a question has got no answer of this release.
@@ -209,7 +232,8 @@ func (s *state) failed(q question, err error, now time.Time) {
 	case isOld:
 		s.answeredByOld(m, q, old.Confirms, now)
 	case errors.Is(err, ErrGone):
-		if m.gone, m.unheard, m.hasLog = true, false, false; m.confirmation.awaited {
+		s.noteGone(m, now)
+		if m.unheard, m.hasLog = false, false; m.confirmation.awaited {
 			s.leaveOut(m, now)
 		}
 	default:
@@ -221,6 +245,7 @@ func (s *state) failed(q question, err error, now time.Time) {
 func (s *state) answeredByOld(m *member, q question, confirms bool, now time.Time) {
 	m.noteAlive(now)
 	s.gotNoLog(m)
+	m.strays.untold = false
 	if q.message.Round == m.confirmation.number {
 		verdict := pb.Verdict_OBJECTS
 		if confirms {

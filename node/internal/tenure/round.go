@@ -110,6 +110,9 @@ func (s *state) tick(now time.Time) {
 	ran := min(max(now.Sub(s.ticked), 0), s.Term/4)
 	s.ticked = now
 	for _, m := range s.members {
+		if m.isFenced() && !now.Before(m.fence.until) {
+			m.fence, s.claims = fence{}, nil
+		}
 		c := &m.confirmation
 		if !c.awaited || m.retry.reading {
 			continue
@@ -129,27 +132,29 @@ func (s *state) tick(now time.Time) {
 	s.advance(now)
 }
 
+func (m *member) isFenced() bool { return !m.fence.until.IsZero() }
+
 // advance ends the round if nobody is awaited any more.
 func (s *state) advance(now time.Time) {
 	if s.again && s.confirmed == s.round {
 		s.beginRound(now)
 	}
 	if s.behind || s.joining {
-		if s.anyAwaited(func(c *confirmation) bool { return !c.tells }) || !s.endAbsence(now) {
+		if s.any(func(m *member) bool { return m.confirmation.awaited && !m.confirmation.tells }) || !s.endAbsence(now) {
 			return
 		}
 		s.behind, s.joining, s.wasAlone = false, false, s.wasAlone && (s.view.Unreached || !s.met)
 	}
 	s.checkDoubt(now)
-	if s.confirmed < s.round && !s.anyAwaited(func(*confirmation) bool { return true }) {
+	if s.confirmed < s.round && !s.any(func(m *member) bool { return m.confirmation.awaited || m.fence.inRound }) {
 		s.confirmed = s.round
 		s.advance(now)
 	}
 }
 
-func (s *state) anyAwaited(counts func(*confirmation) bool) bool {
+func (s *state) any(is func(*member) bool) bool {
 	for _, m := range s.members {
-		if m.confirmation.awaited && counts(&m.confirmation) {
+		if is(m) {
 			return true
 		}
 	}
@@ -180,13 +185,32 @@ func (s *state) mayOrder(round, hash uint64) bool {
 	return s.confirmed >= max(s.needed, round) && !s.isContested(hash)
 }
 
+// isSettled reports whether mayOrder is true for all keys.
+func (s *state) isSettled() bool {
+	return s.confirmed == s.round && !s.again && !s.any((*member).contests)
+}
+
+// mayLoad reports whether this member may look for a key that it holds by its ring, or take it from
+// another member. That waits like a write, but not for members that fail to answer: Gets go on
+// during faults.
+func (s *state) mayLoad(round, hash uint64) bool {
+	inRound := s.confirmed < max(s.needed, round)
+	return !s.view.Lends || !inRound && !s.isContested(hash) || !s.any(func(m *member) bool {
+		c := &m.confirmation
+		answers := (m.inView || m.Ask == nil) && !m.retry.failed && c.silent+c.objecting < s.Term
+		return c.awaited && answers && (inRound || c.departed)
+	})
+}
+
+func (m *member) contests() bool { return m.confirmation.departed || m.isFenced() }
+
 // isContested reports whether a key belonged to a member that has left the ring, and has not
 // confirmed that yet. This is so if the key is not this member's on a ring of all such members.
 func (s *state) isContested(hash uint64) bool {
 	if s.claims == nil {
 		var departed []hashring.Member
 		for _, m := range s.members {
-			if m.confirmation.departed {
+			if m.contests() && m.Name != s.view.Self.Name {
 				departed = append(departed, hashring.Member{Name: m.Name, Weight: m.Weight})
 			}
 		}

@@ -15,6 +15,10 @@ type Timing struct {
 	Term  time.Duration // the unit of all waits; at least Pause
 }
 
+// Lease returns for how long others may serve the copies of a member after its last word. It is
+// short because writes wait for that long after the member has crashed.
+func (t Timing) Lease() time.Duration { return t.Term / 2 }
+
 // state is the state machine of one member. Its methods take the time as an argument.
 type state struct {
 	Timing
@@ -38,6 +42,9 @@ type state struct {
 	wasAlone   bool      // the others have never sent this member their writes
 	holdsSince time.Time // it holds no value from before
 
+	lentAt       time.Time // when View.Lends was last true
+	straysMarked uint64    // counts the calls of mayHaveStrays
+
 	doubt   doubt
 	asking  int            // questions without an answer
 	budget  *rate.Limiter  // of questions
@@ -47,7 +54,7 @@ type state struct {
 
 // local tells the state machine about the stores and the gossip of its member.
 type local interface {
-	holdsValues() bool
+	holdsValues() bool // or is loading some
 	hasWritten() bool
 	lags() bool           // its timers or the answers of others are very late
 	suspected() time.Time // when gossip last told that another member suspects this one
@@ -71,11 +78,14 @@ type member struct {
 	confirmation confirmation
 	missed       missed
 	retry        retry
+	strays       strays
+	fence        fence
 
 	seen   uint64 // the last missed.number of its own with which it has sent its log
 	hasLog bool   // it has said that it has a newer log for this member
 
-	passedOn bool // it has asked since this member began to leave: see windowToPassOn
+	passedOn  bool // it has asked since this member began to leave: see windowToPassOn
+	logPassed bool // it has left, and this member has its log
 
 	barrier struct{ round, epoch uint64 } // for its last question: see running
 }
@@ -89,6 +99,13 @@ type confirmation struct {
 	objects  bool   // its last answer was no confirmation
 
 	silent, objecting time.Duration // for how long this member has waited, while it was running
+}
+
+// fence is the wait for the end of the leases that a member has granted before it crashed. The zero
+// value is no wait.
+type fence struct {
+	until   time.Time
+	inRound bool // the round waits, and not only the member's keys
 }
 
 func newState(timing Timing, l local, now time.Time) *state {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -32,6 +33,7 @@ type View struct {
 
 	Unreached bool // this member gets no writes, because the others cannot reach it
 	Static    bool // the members were set by hand
+	Lends     bool // members lend copies, and a write goes only to those that need it
 }
 
 const (
@@ -49,10 +51,16 @@ func (s *state) setView(v View, now time.Time) {
 	s.view, s.viewSum, s.claims = v, uint64(v.Self.ID), nil
 	s.budget.SetBurstAt(now, spareQuestions+2*len(v.Others))
 	present, addrs := make(map[ID]bool, len(v.Others)), make(map[string]bool, len(v.Others))
+	if old.Lends {
+		s.lentAt = now
+	}
+	holds := sync.OnceValue(s.mayHoldValues)
 	for _, next := range v.Others {
 		s.viewSum += uint64(next.ID)
 		present[next.ID], addrs[next.Addr] = true, true
-		s.arrive(next, now)
+		if m, arrived := s.arrive(next, now); arrived && holds() {
+			s.mayHaveStrays(m)
+		}
 	}
 	for _, last := range old.Others {
 		if !present[last.ID] {
@@ -61,7 +69,7 @@ func (s *state) setView(v View, now time.Time) {
 	}
 	for _, m := range s.members {
 		if !m.inView && !m.gone && addrs[m.Addr] { // another process has its address
-			m.gone = true
+			s.noteGone(m, now)
 			s.leaveOut(m, now)
 		}
 	}
@@ -77,14 +85,15 @@ func (s *state) setView(v View, now time.Time) {
 	s.advance(now)
 }
 
-// arrive notes that a member is in the view.
-func (s *state) arrive(next Member, now time.Time) {
-	m := s.members[next.ID]
-	if m == nil {
+func (s *state) mayHoldValues() bool { return len(s.running.counts) > 0 || s.local.holdsValues() }
+
+// arrive notes that a member is in the view, and reports whether it was not before.
+func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
+	if m = s.members[next.ID]; m == nil {
 		m = s.add(next.ID, now)
 	}
 	wasOnRing := m.isOnRing()
-	if m.Member = next; !m.inView {
+	if m.Member, arrived = next, !m.inView; arrived {
 		m.inView, m.arrived, m.unheard, m.gone = true, now, true, false
 		m.retry.due, m.retry.pause, m.retry.failed = now, 0, false
 		m.confirmation.silent, m.confirmation.objecting = 0, 0
@@ -95,6 +104,7 @@ func (s *state) arrive(next Member, now time.Time) {
 	if m.confirmation.departed = m.confirmation.departed && !m.OnRing; wasOnRing && !m.OnRing {
 		s.awaitDeparted(m, now)
 	}
+	return m, arrived
 }
 
 // add adds a member that this one has not heard of. A round that is under way needs its answer.
@@ -103,7 +113,7 @@ func (s *state) add(id ID, now time.Time) *member {
 	s.members[id] = m
 	if s.confirmed < s.round {
 		s.await(m, now)
-		s.suspect(m)
+		s.needLog(m, true)
 	}
 	if s.wasAlone && !s.view.Unreached && s.local.hasWritten() {
 		m.missed = missed{number: s.nextNumber(), since: s.holdsSince, alone: true}
@@ -116,12 +126,23 @@ func (s *state) depart(m *member, gone bool, now time.Time) {
 	m.inView, m.absent = false, now
 	s.miss(m, now)
 	if gone || !m.OnRing { // it has left in order
-		m.gone = true
+		s.noteGone(m, now)
 		s.leaveOut(m, now)
 		return
 	}
+	s.announceStrays(m, now) // it may be alive, and go on as the owner
 	s.awaitDeparted(m, now)
 	s.noteDeparture(now)
+}
+
+// noteGone notes that a member cannot answer any more. Unless it has left in order, others may
+// still serve copies that it has lent. A member that is left out for its silence needs no such
+// wait.
+func (s *state) noteGone(m *member, now time.Time) {
+	if !m.gone && s.view.Lends && (m.OnRing || m.confirmation.awaited) {
+		m.fence, s.claims = fence{now.Add(s.Lease()), s.confirmed < s.round}, nil
+	}
+	m.gone = true
 }
 
 func (m *member) isOnRing() bool { return m.inView && m.OnRing }
@@ -132,11 +153,12 @@ func (s *state) forget(now time.Time) {
 		return
 	}
 	var absent []*member
+	named := s.view.Lends && s.any(func(m *member) bool { return m.awaitsLogs(now) }) // see namedLogs
 	maps.DeleteFunc(s.members, func(_ ID, m *member) bool {
 		if m.inView || m.confirmation.awaited {
 			return false
 		}
-		if m.gone && now.Sub(m.absent) > goneFor {
+		if m.gone && !named && now.Sub(m.absent) > goneFor {
 			return true
 		}
 		absent = append(absent, m)

@@ -38,11 +38,13 @@ const (
 	UpdateOp_TOUCH     UpdateOp = 8
 	UpdateOp_DELETE    UpdateOp = 9
 	// These are for an ORDER only.
-	UpdateOp_ORDER_SET    UpdateOp = 16 // like PUT, but also while a member would lose the flags
-	UpdateOp_ORDER_REMOVE UpdateOp = 17 // like DELETE, but also of a missing key
-	UpdateOp_ORDER_HOLD   UpdateOp = 18 // holds back the writes of keys that begin with key, until a purge names id
-	UpdateOp_ORDER_RING   UpdateOp = 19 // asks for the fingerprint of the ring; key is the sender's name
-	UpdateOp_ORDER_CLOCK  UpdateOp = 20 // asks for nothing but the clock in the reply
+	UpdateOp_ORDER_SET     UpdateOp = 16 // like PUT, but also while a member would lose the flags
+	UpdateOp_ORDER_REMOVE  UpdateOp = 17 // like DELETE, but also of a missing key
+	UpdateOp_ORDER_HOLD    UpdateOp = 18 // holds back the writes of keys that begin with key, until a purge names id
+	UpdateOp_ORDER_RING    UpdateOp = 19 // asks for the fingerprint of the ring; key is the sender's name
+	UpdateOp_ORDER_CLOCK   UpdateOp = 20 // asks for nothing but the clock in the reply
+	UpdateOp_ORDER_CONFIRM UpdateOp = 21 // data and the value in the reply are messages of tenure.proto
+	UpdateOp_ORDER_LEND    UpdateOp = 22 // the same for lend.proto
 )
 
 // Enum value maps for UpdateOp.
@@ -63,23 +65,27 @@ var (
 		18: "ORDER_HOLD",
 		19: "ORDER_RING",
 		20: "ORDER_CLOCK",
+		21: "ORDER_CONFIRM",
+		22: "ORDER_LEND",
 	}
 	UpdateOp_value = map[string]int32{
-		"READ":         0,
-		"PUT":          1,
-		"ADD":          2,
-		"REPLACE":      3,
-		"APPEND":       4,
-		"PREPEND":      5,
-		"INCREMENT":    6,
-		"DECREMENT":    7,
-		"TOUCH":        8,
-		"DELETE":       9,
-		"ORDER_SET":    16,
-		"ORDER_REMOVE": 17,
-		"ORDER_HOLD":   18,
-		"ORDER_RING":   19,
-		"ORDER_CLOCK":  20,
+		"READ":          0,
+		"PUT":           1,
+		"ADD":           2,
+		"REPLACE":       3,
+		"APPEND":        4,
+		"PREPEND":       5,
+		"INCREMENT":     6,
+		"DECREMENT":     7,
+		"TOUCH":         8,
+		"DELETE":        9,
+		"ORDER_SET":     16,
+		"ORDER_REMOVE":  17,
+		"ORDER_HOLD":    18,
+		"ORDER_RING":    19,
+		"ORDER_CLOCK":   20,
+		"ORDER_CONFIRM": 21,
+		"ORDER_LEND":    22,
 	}
 )
 
@@ -1089,7 +1095,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\x06Signal\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\"\x19\n" +
 	"\x05Proof\x12\x10\n" +
-	"\x03mac\x18\x01 \x01(\fR\x03mac*\xd3\x01\n" +
+	"\x03mac\x18\x01 \x01(\fR\x03mac*\xf6\x01\n" +
 	"\bUpdateOp\x12\b\n" +
 	"\x04READ\x10\x00\x12\a\n" +
 	"\x03PUT\x10\x01\x12\a\n" +
@@ -1109,7 +1115,10 @@ const file_gocache_proto_rawDesc = "" +
 	"ORDER_HOLD\x10\x12\x12\x0e\n" +
 	"\n" +
 	"ORDER_RING\x10\x13\x12\x0f\n" +
-	"\vORDER_CLOCK\x10\x14*e\n" +
+	"\vORDER_CLOCK\x10\x14\x12\x11\n" +
+	"\rORDER_CONFIRM\x10\x15\x12\x0e\n" +
+	"\n" +
+	"ORDER_LEND\x10\x16*e\n" +
 	"\x02Op\x12\a\n" +
 	"\x03GET\x10\x00\x12\a\n" +
 	"\x03SET\x10\x01\x12\n" +

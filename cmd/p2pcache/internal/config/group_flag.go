@@ -28,7 +28,7 @@ const GroupHelp = `  ttl            how long a value lives that brings no life o
   jitter         most by which a life is shortened at random, so that not all end together (default 0)
   negative-ttl   how long it is remembered that the origin has no such key (default 0)
   stale-for      how long an expired value is still served while it is loaded again, or the origin fails (default 0)
-  hot-ttl        how long a copy of another node's popular key is kept; 0: none is (default 5s)
+  hot-ttl        longest life of a copy of another node's key; 0: none is kept (default: that of its value; 5s with --peers)
   refresh-ahead  last part of a popular value's life in which it is loaded again, before it expires; 0: never (default 0.1)
   replicas       how many nodes hold each key (default 1)
   load-timeout   longest that a load may take (default 10s)

@@ -86,6 +86,10 @@ type Message struct {
 	Replaced bool `protobuf:"varint,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
 	// The last value of missed with which the sender has got the receiver's log.
 	Seen uint64 `protobuf:"fixed64,4,opt,name=seen,proto3" json:"seen,omitempty"`
+	// The sender may hold entries of the receiver's keys, and needs all its writes. This counts
+	// unless the receiver has got a higher strays_number.
+	HasStrays    bool   `protobuf:"varint,20,opt,name=has_strays,json=hasStrays,proto3" json:"has_strays,omitempty"`
+	StraysNumber uint64 `protobuf:"fixed64,21,opt,name=strays_number,json=straysNumber,proto3" json:"strays_number,omitempty"`
 	// Not 0 if the sender needs a confirmation. A repeated question has the same number.
 	Round uint64 `protobuf:"fixed64,5,opt,name=round,proto3" json:"round,omitempty"`
 	// The sender is on its own ring.
@@ -101,7 +105,11 @@ type Message struct {
 	// For how many milliseconds the sender may have held values.
 	AgeMs uint64 `protobuf:"varint,11,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
 	// The receiver may not have known the sender, which needs the writes of age_ms.
-	WasAlone bool    `protobuf:"varint,12,opt,name=was_alone,json=wasAlone,proto3" json:"was_alone,omitempty"`
+	WasAlone bool `protobuf:"varint,12,opt,name=was_alone,json=wasAlone,proto3" json:"was_alone,omitempty"`
+	// The sender needs the writes of so many milliseconds, as far as the receiver still has them.
+	StraysMs uint64 `protobuf:"varint,22,opt,name=strays_ms,json=straysMs,proto3" json:"strays_ms,omitempty"`
+	// How many milliseconds ago the pause began from which the sender is back.
+	PausedMs uint64  `protobuf:"varint,25,opt,name=paused_ms,json=pausedMs,proto3" json:"paused_ms,omitempty"`
 	Verdict  Verdict `protobuf:"varint,13,opt,name=verdict,proto3,enum=p2pcache.tenure.Verdict" json:"verdict,omitempty"`
 	// The logs have all writes that the receiver has missed, also those of other owners.
 	Witness bool `protobuf:"varint,14,opt,name=witness,proto3" json:"witness,omitempty"`
@@ -114,7 +122,12 @@ type Message struct {
 	// of a member that leaves: for how many the receiver's log has them with earlier_logs.
 	CompleteMs uint64 `protobuf:"varint,18,opt,name=complete_ms,json=completeMs,proto3" json:"complete_ms,omitempty"`
 	// Writes from before the receiver has joined, which members that are away will need.
-	EarlierLogs   []*Log `protobuf:"bytes,19,rep,name=earlier_logs,json=earlierLogs,proto3" json:"earlier_logs,omitempty"`
+	EarlierLogs []*Log `protobuf:"bytes,19,rep,name=earlier_logs,json=earlierLogs,proto3" json:"earlier_logs,omitempty"`
+	// The sender has been a member all the while that the receiver has missed writes, and names those
+	// that have ended meanwhile. It has only the writes that it was told of.
+	Vouches bool `protobuf:"varint,23,opt,name=vouches,proto3" json:"vouches,omitempty"`
+	// The sender leaves, and earlier_logs has all that members that are away need of its log.
+	PassesLog     bool `protobuf:"varint,24,opt,name=passes_log,json=passesLog,proto3" json:"passes_log,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -177,6 +190,20 @@ func (x *Message) GetSeen() uint64 {
 	return 0
 }
 
+func (x *Message) GetHasStrays() bool {
+	if x != nil {
+		return x.HasStrays
+	}
+	return false
+}
+
+func (x *Message) GetStraysNumber() uint64 {
+	if x != nil {
+		return x.StraysNumber
+	}
+	return 0
+}
+
 func (x *Message) GetRound() uint64 {
 	if x != nil {
 		return x.Round
@@ -233,6 +260,20 @@ func (x *Message) GetWasAlone() bool {
 	return false
 }
 
+func (x *Message) GetStraysMs() uint64 {
+	if x != nil {
+		return x.StraysMs
+	}
+	return 0
+}
+
+func (x *Message) GetPausedMs() uint64 {
+	if x != nil {
+		return x.PausedMs
+	}
+	return 0
+}
+
 func (x *Message) GetVerdict() Verdict {
 	if x != nil {
 		return x.Verdict
@@ -282,12 +323,33 @@ func (x *Message) GetEarlierLogs() []*Log {
 	return nil
 }
 
+func (x *Message) GetVouches() bool {
+	if x != nil {
+		return x.Vouches
+	}
+	return false
+}
+
+func (x *Message) GetPassesLog() bool {
+	if x != nil {
+		return x.PassesLog
+	}
+	return false
+}
+
 // Member names a member. Its address is known from gossip alone.
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Not 0 if the sender has left the member out: for how many milliseconds it has missed writes.
-	MissedMs      uint64 `protobuf:"varint,2,opt,name=missed_ms,json=missedMs,proto3" json:"missed_ms,omitempty"`
+	MissedMs uint64 `protobuf:"varint,2,opt,name=missed_ms,json=missedMs,proto3" json:"missed_ms,omitempty"`
+	// Its name and its weight, if missed_ms is not 0.
+	Name   []byte `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Weight uint32 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`
+	// It has left, and the sender has its log.
+	LogPassed bool `protobuf:"varint,5,opt,name=log_passed,json=logPassed,proto3" json:"log_passed,omitempty"`
+	// It has disappeared with its log while the receiver was away.
+	LogLost       bool `protobuf:"varint,6,opt,name=log_lost,json=logLost,proto3" json:"log_lost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -334,6 +396,34 @@ func (x *Member) GetMissedMs() uint64 {
 		return x.MissedMs
 	}
 	return 0
+}
+
+func (x *Member) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Member) GetWeight() uint32 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
+func (x *Member) GetLogPassed() bool {
+	if x != nil {
+		return x.LogPassed
+	}
+	return false
+}
+
+func (x *Member) GetLogLost() bool {
+	if x != nil {
+		return x.LogLost
+	}
+	return false
 }
 
 // Log has the writes of a group that a member may have missed, in any order.
@@ -465,12 +555,15 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xe1\x04\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x98\x06\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
 	"\breplaced\x18\x03 \x01(\bR\breplaced\x12\x12\n" +
-	"\x04seen\x18\x04 \x01(\x06R\x04seen\x12\x14\n" +
+	"\x04seen\x18\x04 \x01(\x06R\x04seen\x12\x1d\n" +
+	"\n" +
+	"has_strays\x18\x14 \x01(\bR\thasStrays\x12#\n" +
+	"\rstrays_number\x18\x15 \x01(\x06R\fstraysNumber\x12\x14\n" +
 	"\x05round\x18\x05 \x01(\x06R\x05round\x12\x19\n" +
 	"\bhas_keys\x18\x06 \x01(\bR\ahasKeys\x12!\n" +
 	"\fhas_receiver\x18\a \x01(\bR\vhasReceiver\x12\x1c\n" +
@@ -479,7 +572,9 @@ const file_tenure_proto_rawDesc = "" +
 	"\bview_sum\x18\n" +
 	" \x01(\x06R\aviewSum\x12\x15\n" +
 	"\x06age_ms\x18\v \x01(\x04R\x05ageMs\x12\x1b\n" +
-	"\twas_alone\x18\f \x01(\bR\bwasAlone\x122\n" +
+	"\twas_alone\x18\f \x01(\bR\bwasAlone\x12\x1b\n" +
+	"\tstrays_ms\x18\x16 \x01(\x04R\bstraysMs\x12\x1b\n" +
+	"\tpaused_ms\x18\x19 \x01(\x04R\bpausedMs\x122\n" +
 	"\averdict\x18\r \x01(\x0e2\x18.p2pcache.tenure.VerdictR\averdict\x12\x18\n" +
 	"\awitness\x18\x0e \x01(\bR\awitness\x121\n" +
 	"\amembers\x18\x0f \x03(\v2\x17.p2pcache.tenure.MemberR\amembers\x12(\n" +
@@ -488,10 +583,18 @@ const file_tenure_proto_rawDesc = "" +
 	"in_view_ms\x18\x11 \x01(\x04R\binViewMs\x12\x1f\n" +
 	"\vcomplete_ms\x18\x12 \x01(\x04R\n" +
 	"completeMs\x127\n" +
-	"\fearlier_logs\x18\x13 \x03(\v2\x14.p2pcache.tenure.LogR\vearlierLogs\"5\n" +
+	"\fearlier_logs\x18\x13 \x03(\v2\x14.p2pcache.tenure.LogR\vearlierLogs\x12\x18\n" +
+	"\avouches\x18\x17 \x01(\bR\avouches\x12\x1d\n" +
+	"\n" +
+	"passes_log\x18\x18 \x01(\bR\tpassesLog\"\x9b\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1b\n" +
-	"\tmissed_ms\x18\x02 \x01(\x04R\bmissedMs\"_\n" +
+	"\tmissed_ms\x18\x02 \x01(\x04R\bmissedMs\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\fR\x04name\x12\x16\n" +
+	"\x06weight\x18\x04 \x01(\rR\x06weight\x12\x1d\n" +
+	"\n" +
+	"log_passed\x18\x05 \x01(\bR\tlogPassed\x12\x19\n" +
+	"\blog_lost\x18\x06 \x01(\bR\alogLost\"_\n" +
 	"\x03Log\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x06R\x05group\x12\x12\n" +
 	"\x04lost\x18\x02 \x01(\x06R\x04lost\x12.\n" +

@@ -1,0 +1,116 @@
+package handoff
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+)
+
+// A stray is an entry of a key that this node does not hold by its ring, and is no copy on lease.
+// As long as there may be one, each hit must look at the ring, and other members must send their
+// writes here. So a sweep finds out when the last one is gone.
+
+// sweepRest times the duration of a sweep passes before the next one, and at least hintPause.
+const sweepRest = 9
+
+// strays says whether a group may have strays.
+type strays struct {
+	some atomic.Bool // changes while mu is held
+
+	mu    sync.Mutex // guards marks
+	marks uint64     // counts the calls of MarkStrays
+}
+
+// MayHaveStrays reports whether the store may have a stray.
+func (g *Group) MayHaveStrays() bool { return g.strays.some.Load() }
+
+// MarkStrays must be called before the store has a stray, and after each change of the ring.
+func (g *Group) MarkStrays() {
+	g.strays.mu.Lock()
+	defer g.strays.mu.Unlock()
+	g.strays.marks++
+	g.strays.some.Store(true)
+}
+
+// check calls find, and notes the result unless strays were marked meanwhile. It reports whether
+// there may be some.
+func (s *strays) check(find func() bool) bool {
+	s.mu.Lock()
+	before := s.marks
+	s.mu.Unlock()
+	found := s.some.Load() && find()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.some.Store(found || s.marks != before)
+	return s.some.Load()
+}
+
+// StrayExpected has a sweep follow soon. It does not block.
+func (m *Manager) StrayExpected() { signal(m.strayed) }
+
+// sweep looks for strays in all groups. It returns when to sweep again, or nil if there are none.
+func (m *Manager) sweep(ctx context.Context) (again <-chan time.Time) {
+	began, found := time.Now(), false
+	m.cfg.CheckStrays(func() bool {
+		for _, g := range m.cfg.Groups() {
+			found = g.strays.check(func() bool { return m.sweepGroup(ctx, g) }) || found
+		}
+		return found
+	})
+	if !found {
+		return nil
+	}
+	return time.After(max(hintPause, sweepRest*time.Since(began)))
+}
+
+// sweepGroup reports whether a group still has strays, or may get one from a load.
+func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found bool) {
+	v := g.Members.View()
+	if !v.Lends() || g.hasMovedFrom(g.completed.Load()) {
+		return v.Lends()
+	}
+	isStray := func(hash uint64) bool { return !v.Holds(hash, g.Replicas) }
+	found = g.Flights.IsLoading(isStray) // first: a load that ends meanwhile is in the store then
+	for key := range g.Store.Scan() {
+		if ctx.Err() != nil {
+			return true
+		}
+		if hash := g.Space.Hash(key); isStray(hash) && m.clearStray(g, hash, key) {
+			found = true
+		}
+	}
+	return found
+}
+
+// clearStray drops the entry of a key that others hold, if it is of no use to them. Otherwise it
+// has the entry sent to them. It reports whether a stray is left.
+func (m *Manager) clearStray(g *Group, hash uint64, key string) (left bool) {
+	e, ok := g.Store.Get(key)
+	if !ok || e.Tag != 0 {
+		return false
+	}
+	_, fresh := g.remaining(held{key, e, time.Now()})
+	switch {
+	case g.IsOutlived(key, e.Version), e.Kind == lru.Owned && (e.Absent || !fresh):
+		g.Flights.DropIf(hash, key, func(now lru.Entry) bool { return now.Version == e.Version })
+		return false
+	case e.Kind == lru.Owned:
+		m.Misplaced(g, hash, strings.Clone(key))
+	default: // it is only for this node's callers, and expires
+		g.ExpectStray(hash)
+	}
+	return true
+}
+
+// lingersFor returns how long an entry lives here after it was handed over. If members lend copies,
+// it goes at once: it could not be served, and would need the writes of its key.
+func (g *Group) lingersFor() time.Duration {
+	if g.Members.View().Lends() {
+		return 0
+	}
+	return g.HotTTL
+}
