@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -35,6 +36,8 @@ type state struct {
 
 	checking [numReasons]atomic.Bool // the checks that are running
 	draining atomic.Bool             // the peer has announced that it leaves
+
+	refusing atomic.Pointer[time.Time] // since when: see Refusing
 
 	lackedGroup atomic.Bool // the peer has said of some group that it does not have it
 
@@ -118,7 +121,7 @@ func (p *state) DoInto(ctx context.Context, r *transport.Request, resp *transpor
 	}
 	replies := p.breaker.replies.Load()
 	err := p.client.Exchange(ctx, r, resp)
-	if err == nil {
+	if p.noteRefusal(err); err == nil {
 		p.counts(r.Group)[resp.Code].Add(1)
 		if p.breaker.succeeded() {
 			p.set.onUp(p.name)
@@ -158,8 +161,27 @@ func (p *Peer) Send(ctx context.Context, r transport.Request) (transport.Respons
 		defer client.Close()
 	}
 	resp, err := client.Do(ctx, r)
+	p.noteRefusal(err)
 	ObserveReply(p.set.cfg.Clock, &resp)
 	return resp, err
+}
+
+// Refusing returns how long ago the peer's address first refused a connection after its last reply,
+// or 0. If its process has ended, it did so before that.
+func (p *state) Refusing() time.Duration {
+	if since := p.refusing.Load(); since != nil {
+		return time.Since(*since)
+	}
+	return 0
+}
+
+func (p *state) noteRefusal(err error) {
+	switch refusing := p.refusing.Load() != nil; {
+	case err == nil && refusing:
+		p.refusing.Store(nil)
+	case err != nil && !refusing && errors.Is(err, syscall.ECONNREFUSED):
+		p.refusing.Store(new(time.Now()))
+	}
 }
 
 // ObserveReply has a clock observe the version of a reply. It drops a version that is too far

@@ -18,6 +18,15 @@ func TestTheKeysOfAMemberThatCrashedWaitForItsLeases(t *testing.T) {
 	c.until("its keys are taken over", 3*step, orders(all[0], gained))
 }
 
+func TestTheLeasesOfAMemberCountFromItsFirstRefusal(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	all[1].Refusing = func() time.Duration { return lease }
+	c.show(all, all[0])
+	all[1].dead = true
+	c.show(nil, all[0])
+	c.until("its keys are taken over", 4*step, orders(all[0], c.hashOf(all[1])))
+}
+
 func TestARoundWaitsForTheLeasesOfAMemberThatCrashed(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].dead = true

@@ -197,7 +197,10 @@ func (s *state) mayLoad(round, hash uint64) bool {
 	inRound := s.confirmed < max(s.needed, round)
 	return !s.view.Lends || !inRound && !s.isContested(hash) || !s.any(func(m *member) bool {
 		c := &m.confirmation
-		answers := (m.inView || m.Ask == nil) && !m.retry.failed && c.silent+c.objecting < s.Term
+		answers := m.inView && !m.retry.failed && c.silent+c.objecting < s.Term
+		if m.Ask == nil { // only an answer has named it: it is dead, unless gossip brings it soon
+			answers = c.silent < s.Term/4
+		}
 		return c.awaited && answers && (inRound || c.departed)
 	})
 }

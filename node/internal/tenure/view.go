@@ -22,6 +22,9 @@ type Member struct {
 	// Ask sends a question and returns the answer. It must still work after the member has left
 	// the View. It may fail with ErrGone or an *OldError.
 	Ask func(ctx context.Context, question []byte) (answer []byte, err error)
+
+	// Refusing returns for how long its address has refused connections. It may be nil.
+	Refusing func() time.Duration
 }
 
 // View is what a member knows of the cluster at one moment.
@@ -140,7 +143,11 @@ func (s *state) depart(m *member, gone bool, now time.Time) {
 // wait.
 func (s *state) noteGone(m *member, now time.Time) {
 	if !m.gone && s.view.Lends && (m.OnRing || m.confirmation.awaited) {
-		m.fence, s.claims = fence{now.Add(s.Lease()), s.confirmed < s.round}, nil
+		left := s.Lease()
+		if m.Refusing != nil { // gossip takes longer than a lease to notice a crash
+			left -= m.Refusing()
+		}
+		m.fence, s.claims = fence{now.Add(left), s.confirmed < s.round}, nil
 	}
 	m.gone = true
 }
