@@ -309,7 +309,7 @@ func TestAnOwnerEvictsOtherKeysThanThoseThatBorrowersRead(t *testing.T) {
 		mustBorrow(t, groups[1], unread, unread)
 		for some := range slices.Chunk(keys[2:], 50) {
 			wantMany(t, groups[0], some)
-			for range 3 { // so these push out what is not read again and again
+			for range 3 { // so these evict the keys that are read less
 				wantMany(t, groups[0], some[:25])
 			}
 			mustGet(t, groups[1], read, read)

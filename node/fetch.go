@@ -64,6 +64,22 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 	g.loadHere(ctx, until, hash, key, lru.Hot, peers.Without(g.previousOwners(v, hash), holders), out)
 }
 
+// findCopy is the first step of a fetch. Another fetch may have stored a copy a moment ago, or the
+// lease of a copy may only need to be renewed.
+func (g *Group) findCopy(ctx context.Context, key string, a *flight.Answer) bool {
+	if !g.loans.Renew(ctx, key) {
+		return false
+	}
+	var e lru.Entry
+	read := time.Now()
+	if !g.store.Read(key, &e) || !g.answerIfCurrent(key, &e, a) || a.From == flight.FromStale || g.handoff.IsStray(key, &e) {
+		*a = flight.Answer{}
+		return false
+	}
+	a.Until = read
+	return true
+}
+
 // fetchFrom returns the members that a fetch asks for the keys with hash, one after the other.
 func (g *Group) fetchFrom(v *peers.View, hash uint64) []*peers.Peer {
 	return v.Holders(hash, max(fetchAttempts, g.cfg.Replicas))
@@ -111,10 +127,10 @@ func (g *Group) fetchAt(
 	for range maxCrossed {
 		r := transport.Request{
 			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: g.cfg.MaxValueBytes, At: now, Until: until,
-			Trace: g.node.traceParent(ctx), Wants: g.wants(g.members.View(), hash, key),
+			Trace: g.node.traceParent(ctx), Wants: g.loans.Wants(g.members.View(), hash, key),
 		}
 		var resp transport.Response
-		b := g.borrowFrom(holders[0], inPlace, &r)
+		b := g.loans.Borrow(holders[0], inPlace, &r)
 		err := g.askHolder(ctx, hash, &r, holders, &resp)
 		switch {
 		case err != nil:
@@ -133,7 +149,7 @@ func (g *Group) fetchAt(
 		}
 		if accepted || g.hasFailed(hash, known, holders[0]) {
 			g.takeReply(hash, &resp, out)
-			g.takeLoan(&b, key, &resp, out)
+			g.loans.Take(&b, key, &resp, out)
 			return answered
 		}
 		if resp.Version == 0 || resp.Version >= known || g.isLate(until) {

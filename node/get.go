@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -82,7 +83,7 @@ func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry,
 // serveHit answers with an entry of the store, and reports whether it could. A hidden entry is a
 // miss, and so is a stray. For one that is due for a refresh, see hitDue.
 func (g *Group) serveHit(key string, e *lru.Entry, a *flight.Answer) bool {
-	return g.answerIfCurrent(key, e, a) && !g.isStray(key, e) && (!g.isDue(a) || g.hitDue(key, a))
+	return g.answerIfCurrent(key, e, a) && !g.handoff.IsStray(key, e) && (!g.isDue(a) || g.hitDue(key, a))
 }
 
 // hitDue decides about an entry that is due for a refresh. The owner of the key serves it, and
@@ -145,7 +146,7 @@ func (g *Group) lookupInto(key string, a *flight.Answer) bool {
 // answerIfCurrent turns an entry of the store into an answer. It returns false if the entry is
 // hidden, has expired, or is a copy without a lease.
 func (g *Group) answerIfCurrent(key string, e *lru.Entry, a *flight.Answer) bool {
-	if isCopy(e) && !g.mayServeCopy(key, e) || g.isHidden(key, e.Version) {
+	if copies.IsCopy(e) && !g.loans.IsCurrent(key, e) || g.isHidden(key, e.Version) {
 		return false
 	}
 	g.answerFrom(e, a)
@@ -158,8 +159,8 @@ func (g *Group) answerFrom(e *lru.Entry, a *flight.Answer) {
 	a.Flags, a.Touched = flight.FlagsOf(e)
 	a.Mark = uint64(staleOf(e))
 	switch {
-	case isCopy(e):
-		a.From, a.TTL = flight.FromHot, lend.Tag(e.Tag).Life(e.TTL)
+	case copies.IsCopy(e):
+		a.From, a.TTL = flight.FromHot, copies.LifeOf(e)
 	case e.Kind == lru.Hot:
 		a.From = flight.FromHot
 	case !e.Absent && e.TTL > 0:
@@ -214,7 +215,7 @@ func (g *Group) find(ctx context.Context, hash uint64, key string, kind lru.Kind
 	if v := g.members.View(); v.Holds(hash, g.cfg.Replicas) {
 		g.tenure.AwaitTakeover(ctx, v.Serial, hash)
 	}
-	g.expectStray(hash)
+	g.node.handoff.ExpectStray(&g.handoff, hash)
 	out, ok := g.search(ctx, hash, key, kind, holders)
 	if !ok {
 		g.loans.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
@@ -399,7 +400,7 @@ func (g *Group) cacheOutcome(a flight.Answer, kind lru.Kind) flight.Outcome {
 	case kind == lru.Hot && g.cfg.HotTTL < 0:
 		return flight.Outcome{Answer: a}
 	case a.Absent && life > 0 && kind == lru.Hot:
-		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: min(life, g.inPlaceFor()), Kind: kind}}
+		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: min(life, g.handoff.InPlaceFor()), Kind: kind}}
 	case a.Absent && life > 0:
 		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: life, Kind: kind}}
 	case life < 0 && !a.Absent && kind == lru.Owned && staleMark(a.Mark)&forPrevious != 0:
@@ -435,10 +436,10 @@ func (g *Group) replicate(hash uint64, key string) {
 	n.tasks.Go(func() {
 		ctx, cancel := context.WithTimeout(n.ctx, replicateTimeout)
 		defer cancel()
-		if g.copies.acquire(ctx) != nil {
+		if g.replicating.acquire(ctx) != nil {
 			return
 		}
-		defer g.copies.release()
+		defer g.replicating.release()
 		if e, ok := g.store.Get(key); ok && g.mayHandOver(ctx, key, e.Version) {
 			n.handoff.Replicate(ctx, &g.handoff, hash, key)
 		}

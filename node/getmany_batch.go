@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -256,10 +257,10 @@ func (l *multiGet) ask(ctx context.Context, until time.Time, b *batch, begin, en
 		EncodedItems: true, Trace: l.group.node.traceParent(ctx),
 	}
 	for _, item := range items {
-		r.Wants |= l.group.wants(l.view, item.flight.Hash(), item.flight.Key())
+		r.Wants |= l.group.loans.Wants(l.view, item.flight.Hash(), item.flight.Key())
 	}
 	var resp transport.Response
-	borrowed := l.group.borrowFrom(b.owner, b.tried > 0, &r)
+	borrowed := l.group.loans.Borrow(b.owner, b.tried > 0, &r)
 	if err := l.group.ask(ctx, b.owner, &r, &resp); err != nil || !isFinal(resp.Code) {
 		return false
 	}
@@ -268,7 +269,7 @@ func (l *multiGet) ask(ctx context.Context, until time.Time, b *batch, begin, en
 
 // landReply ends the flights of the items that an owner's reply answers. It returns false if the
 // reply is malformed.
-func (l *multiGet) landReply(items []batchItem, borrowed *borrowing, resp *transport.Response) bool {
+func (l *multiGet) landReply(items []batchItem, borrowed *copies.Borrowing, resp *transport.Response) bool {
 	var few [128]flight.Ending
 	endings := few[:0]
 	defer func() {
@@ -286,7 +287,7 @@ func (l *multiGet) landReply(items []batchItem, borrowed *borrowing, resp *trans
 		f, out := items[i].flight, &l.results[items[i].result]
 		*out = flight.Outcome{} // it may hold an expired entry of the store
 		if l.group.fetched(f.Hash(), f.Key(), &reply, nil, out) {
-			l.group.takeLoan(borrowed, f.Key(), &reply, out)
+			l.group.loans.Take(borrowed, f.Key(), &reply, out)
 			endings, items[i].flight = append(endings, flight.Ending{Flight: f, Outcome: out}), nil
 		}
 	}

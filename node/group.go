@@ -13,9 +13,9 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -28,26 +28,26 @@ const maxLife = math.MaxInt64 / 4
 // Group is a named set of keys with one Loader, spread over the cluster's nodes. It is safe for
 // concurrent use.
 type Group struct {
-	name       string
-	node       *Node
-	cfg        GroupConfig
-	space      hashring.Namespace // hashes the group's keys
-	store      *lru.Cache
-	sampling   sampling     // of Gets
-	longest    atomic.Int64 // the longest TTL of an owned entry so far, in ns: see noteLife
-	flights    flight.Table
-	loads      *limiter     // of calls of the Loader
-	copies     *limiter     // of loads that are copied to replicas
-	members    *peers.Group // that have the group
-	lastRing   lastRing
-	lostMember atomic.Pointer[time.Time] // when a member last left the ring
-	loans      *lend.Group
-	handoff    handoff.Group
-	hotKeys    hotKeys
-	size       typicalSize // of the group's values
-	peekBudget peekBudget
-	multiGets  sync.Pool   // of *multiGet, to reuse their memory
-	splitting  atomic.Bool // a GetMany is being fetched in parts: see splitBatches
+	name        string
+	node        *Node
+	cfg         GroupConfig
+	space       hashring.Namespace // hashes the group's keys
+	store       *lru.Cache
+	sampling    sampling     // of Gets
+	longest     atomic.Int64 // the longest TTL of an owned entry so far, in ns: see noteLife
+	flights     flight.Table
+	loads       *limiter     // of calls of the Loader
+	replicating *limiter     // of loads that are copied to replicas
+	members     *peers.Group // that have the group
+	lastRing    lastRing
+	lostMember  atomic.Pointer[time.Time] // when a member last left the ring
+	loans       copies.Group
+	handoff     handoff.Group
+	hotKeys     hotKeys
+	size        typicalSize // of the group's values
+	peekBudget  peekBudget
+	multiGets   sync.Pool   // of *multiGet, to reuse their memory
+	splitting   atomic.Bool // a GetMany is being fetched in parts: see splitBatches
 
 	// Writes go through these: see write.go.
 	owners    owners
@@ -85,7 +85,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	}
 	g := &Group{
 		name: name, node: n, cfg: cfg, space: hashring.NewNamespace(name), store: store,
-		loads: newLimiter(cfg.MaxLoads, cfg.LoadTimeout/10), copies: newLimiter(cfg.MaxLoads, 0), made: time.Now(),
+		loads: newLimiter(cfg.MaxLoads, cfg.LoadTimeout/10), replicating: newLimiter(cfg.MaxLoads, 0), made: time.Now(),
 	}
 	g.hotKeys.store = store
 	g.noteLife(cfg.TTL)
@@ -97,16 +97,16 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 		Context: g.ctx, Go: start, Clock: &n.clock, Timeout: cfg.LoadTimeout, Store: store,
 		Hash: g.space.Hash, Fetch: g.fetch,
 		StoresNothing: n.storesNothing, MayMissWrites: n.mayMissWrites,
-		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsUntold: g.isUntold,
+		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.handoff.IsElsewhere,
 		Stored: g.replicate, Panicked: g.logPanic, Error: flightError,
 	})
 	g.handoff = handoff.Group{
 		Name: name, Space: g.space, Store: store, Flights: &g.flights,
-		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, HotTTL: g.unleasedFor(), Members: g.members,
-		IsCurrent: g.mayHandOver, RemainingTTL: g.ttlForNewOwner, ExpectStray: g.expectStray, IsOutlived: g.isOutlived,
+		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, HotTTL: g.cfg.unleasedTTL(), Members: g.members,
+		IsCurrent: g.mayHandOver, RemainingTTL: g.ttlForNewOwner,
+		Tenure: &n.tenure, Clock: &n.clock, StoresNothing: n.storesNothing,
 	}
 	g.handoff.Init()
-	g.initLending()
 	g.initWrites(start)
 	return g, nil
 }
@@ -173,7 +173,7 @@ func (g *Group) entry(value []byte, ttl time.Duration, kind lru.Kind) *lru.Entry
 	e := &lru.Entry{Value: value, TTL: min(ttl, maxLife), Kind: kind}
 	switch {
 	case kind == lru.Hot:
-		e.TTL = shorter(e.TTL, g.inPlaceFor())
+		e.TTL = flight.Shorter(e.TTL, g.handoff.InPlaceFor())
 	case kind == lru.Owned && ttl > 0:
 		g.noteLife(e.TTL)
 		e.TTL += g.cfg.StaleFor

@@ -162,6 +162,10 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	return c
 }
 
+// unleasedTTL returns the longest TTL of an entry that a node keeps of another member's key without
+// a lease. It is 0 if the node keeps none.
+func (c GroupConfig) unleasedTTL() time.Duration { return max(0, cmp.Or(c.HotTTL, DefaultHotTTL)) }
+
 func (c GroupConfig) validate() error {
 	var errs []error
 	positive := func(name string, v int64) {

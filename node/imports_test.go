@@ -25,9 +25,11 @@ var (
 	inNode       = append([]string{
 		"node", "node/internal/flight", "node/internal/tenure", "node/internal/tenure/internal/pb", "node/internal/handoff", "node/internal/hlc", "node/internal/machine",
 		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "node/internal/logqueue", "node/internal/order", "node/internal/broadcast", "hashring",
-		"node/internal/pool", "node/internal/lend", "node/internal/lend/internal/pb",
+		"node/internal/pool", "node/internal/copies", "node/internal/lend", "node/internal/lend/internal/pb",
 	}, slices.Concat(inStore, inTransport, inMembership)...)
-	inPeers = append([]string{"node/internal/hlc", "node/internal/task", "hashring"}, slices.Concat(inTransport, inMembership)...)
+	inTenure = []string{"node/internal/tenure", "node/internal/tenure/internal/pb"}
+	inLend   = []string{"node/internal/lend", "node/internal/lend/internal/pb"}
+	inPeers  = append([]string{"node/internal/hlc", "node/internal/task", "hashring"}, slices.Concat(inTransport, inMembership)...)
 )
 
 // mayImport lists the packages of this module that each package may import, directly or indirectly.
@@ -38,11 +40,13 @@ var mayImport = map[string][]string{
 	"transport":             inTransport,
 	"node/internal/flight":  append([]string{"node/internal/hlc"}, inStore...),
 	"node/internal/tenure":  {"node/internal/tenure/internal/pb", "node/internal/hlc", "hashring"},
-	"node/internal/handoff": slices.Concat([]string{"node/internal/flight", "node/internal/peers"}, inStore, inPeers),
-	"node/internal/order":   slices.Concat([]string{"node/internal/flight", "node/internal/hlc"}, inStore, inTransport),
+	"node/internal/handoff": slices.Concat([]string{"node/internal/flight", "node/internal/peers"}, inTenure, inStore, inPeers),
+	"node/internal/copies": slices.Concat(
+		[]string{"node/internal/flight", "node/internal/order", "node/internal/peers"}, inTenure, inLend, inStore, inPeers),
+	"node/internal/order": slices.Concat([]string{"node/internal/flight", "node/internal/hlc"}, inStore, inTransport),
 	"node/internal/broadcast": slices.Concat(
 		[]string{"node/internal/flight", "node/internal/handoff", "node/internal/order", "node/internal/peers"},
-		[]string{"node/internal/tenure", "node/internal/tenure/internal/pb", "node/internal/lend", "node/internal/lend/internal/pb"}, inStore, inPeers),
+		inTenure, inLend, inStore, inPeers),
 	"node/internal/lend":    {"node/internal/lend/internal/pb", "node/internal/task"},
 	"node/internal/hlc":     {},
 	"node/internal/peers":   inPeers,

@@ -16,6 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
@@ -216,7 +217,7 @@ func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transpo
 
 // onViewChange is called with each new view of the cluster.
 func (n *Node) onViewChange(v *peers.View) {
-	n.lend.SetMembers(lend.ID(n.process.Load()), lendMembers(v))
+	n.lend.SetMembers(lend.ID(n.process.Load()), copies.Members(v))
 	for _, g := range n.groups.all() {
 		g.noteView()
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
@@ -29,7 +30,7 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 		return g.cfg.MaxValueBytes, true
 	case group == tenureGroup:
 		return tenure.MaxQuestionBytes, true
-	case group == lendGroup:
+	case group == copies.RequestGroup:
 		return lend.MaxMessageBytes, true
 	}
 	return DefaultMaxValueBytes, (*Node)(h).holdsClients() // the group may be there by the time that clients are served
@@ -66,8 +67,8 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 		return n.tellRing(ctx)
 	case !ok && r.Peer && r.Group == tenureGroup:
 		return n.confirm(ctx, &r)
-	case !ok && r.Peer && r.Group == lendGroup:
-		return n.serveLend(&r)
+	case !ok && r.Peer && r.Group == copies.RequestGroup:
+		return copies.Serve(&n.lend, &r)
 	case !ok:
 		return responseTo(fmt.Errorf("%w %q", ErrUnknownGroup, r.Group), r.Peer)
 	}
@@ -317,11 +318,11 @@ func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, a *fl
 	lendable := !g.isDue(a)
 	a.TTL, _ = g.ttlForPeer(a)
 	resp := response(*a, err, true)
-	if a.Until.After(r.At) && !r.At.IsZero() && g.actsAsOwner(hash) {
+	if a.Until.After(r.At) && !r.At.IsZero() && g.loans.ActsAsOwner(hash) {
 		resp.Waited = a.Until.Sub(r.At)
 	}
 	if lendable {
-		g.lendValue(r, hash, key, &resp)
+		g.loans.LendValue(r, hash, key, &resp)
 	}
 	return resp
 }

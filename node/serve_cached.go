@@ -77,13 +77,13 @@ func (g *Group) serveEntry(
 	if r.Peer && !r.CachedOnly && r.MaxReply == 0 && e.Mark == 0 && g.isTrustedValue(e) && g.needsNoRefresh(e) {
 		resp.Value, resp.TTL, resp.Version, resp.Hit, resp.Source = e.Value, g.freshFor(e), e.Version, true, string(SourceLocal)
 		resp.MinuteQPS = g.rateFor(hash, age)
-		g.lendValue(r, hash, key, resp)
+		g.loans.LendValue(r, hash, key, resp)
 		return true
 	}
 	var a flight.Answer
 	if !g.answerIfCurrent(key, e, &a) || a.Absent || r.MaxReply > 0 && len(a.Data) > r.MaxReply || a.From == flight.FromStale ||
 		!r.Peer && g.isDue(&a) || r.Peer && r.CachedOnly && g.isProvisional(key, &a) ||
-		(!r.Peer || r.Sender != 0) && g.isStray(key, e) {
+		(!r.Peer || r.Sender != 0) && g.handoff.IsStray(key, e) {
 		return false
 	}
 	ttl := a.TTL
@@ -102,7 +102,7 @@ func (g *Group) serveEntry(
 		if g.isDue(&a) {
 			g.refreshForPeer(hash, strings.Clone(key), &a, resp.MinuteQPS)
 		} else {
-			g.lendValue(r, hash, key, resp)
+			g.loans.LendValue(r, hash, key, resp)
 		}
 	default:
 		g.countHit(a.From, key)

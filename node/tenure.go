@@ -11,6 +11,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -39,7 +40,10 @@ func (n *Node) initTenure() {
 		cfg.Suspected = func() time.Time { return n.cluster.Suspected() }
 	}
 	n.tenure.Init(cfg)
-	n.initLending(cfg.Timing.Lease())
+	n.lend.Init(lend.Config{
+		Context: n.ctx, Go: n.tasks.Go, Lease: cfg.Timing.Lease(), Stood: n.cfg.machine.Stood,
+		IsCurrent: func() bool { return !n.tenure.IsBehind() && !n.sealed.Load() },
+	})
 }
 
 // lags reports whether this node or the others are short of processor time, as gossip measures it.
@@ -147,7 +151,7 @@ func later(a, b time.Time) time.Time {
 
 // isHidden reports whether an entry of the store may be older than a write.
 func (g *Group) isHidden(key string, version uint64) bool {
-	return !g.node.tenure.Trusts(version) || g.flights.IsRemoved(key, version) || g.isOutlived(key, version)
+	return !g.node.tenure.Trusts(version) || g.flights.IsRemoved(key, version) || g.handoff.IsOutlived(key, version)
 }
 
 // holds reports whether the store has something for a key, even if that is hidden.

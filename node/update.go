@@ -107,7 +107,7 @@ func (g *Group) newest(ctx context.Context, hash uint64, key string) (order.Item
 	// The key may still be on its way from the previous owner. In a cluster that lends nothing,
 	// this node may have what is left after it had handed the key over itself. That expires soon,
 	// and the update must not shorten the life of the key to that.
-	if v := g.members.View(); g.isWarming(v) && (!ok || !a.Absent && a.TTL > 0 && a.TTL <= g.unleasedFor() && !v.Lends()) && !g.isOnlyHolder(v, hash) {
+	if v := g.members.View(); g.isWarming(v) && (!ok || !a.Absent && a.TTL > 0 && a.TTL <= g.cfg.unleasedTTL() && !v.Lends()) && !g.isOnlyHolder(v, hash) {
 		peeking, cancel := context.WithTimeout(ctx, lonePeekTimeout)
 		defer cancel()
 		for _, p := range v.PreviousOwners(hash) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -143,6 +144,15 @@ func (g *Group) initWrites(start func(func()) bool) {
 		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Reserve: g.store.Reserve,
 		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
 	})
+	refreshAhead := max(g.cfg.RefreshAhead, 0)
+	if g.cfg.Load == nil {
+		refreshAhead = 0
+	}
+	g.loans.Init(&n.lend, copies.Config{
+		Name: g.name, Space: g.space, Store: g.store, Flights: &g.flights, Members: g.members, Order: &g.order, Tenure: g.tenure,
+		Clock: &n.clock, Self: n.process.Load, IsHidden: g.isHidden,
+		Replicas: g.cfg.Replicas, HotTTL: g.cfg.HotTTL, UnleasedTTL: g.cfg.unleasedTTL(), HotQPS: hotQPS, RefreshAhead: refreshAhead,
+	})
 	g.owners = owners{node: n, members: g.members, tenure: g.tenure}
 	g.local = order.Store{
 		Cache: g.store, Flights: &g.flights, Clock: &n.clock, Hash: g.space.Hash, Entry: g.entryToSet,
@@ -154,7 +164,7 @@ func (g *Group) initWrites(start func(func()) bool) {
 		},
 	}
 	g.broadcast = broadcast.Group{
-		Node: &n.broadcast, Context: g.ctx, Go: start, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans,
+		Node: &n.broadcast, Context: g.ctx, Go: start, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
 	}
 	g.order.Init(order.Config{
 		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: start, Node: &n.order, Store: &g.local, Cluster: &g.owners,

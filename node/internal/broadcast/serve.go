@@ -51,7 +51,7 @@ func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Re
 		// which still has the entry, and so passes them on.
 		g.Log.AwaitTakeover(ctx, v.Serial, hash)
 	}
-	g.Cache.ExpectStray(hash)
+	g.Handoff.ExpectStray(g.Cache, hash)
 	before := g.Store.Flights.State(hash, r.Key)
 	var err error
 	if !g.Handoff.Accept(func() { _, _, err = g.Store.Set(hash, r) }) {

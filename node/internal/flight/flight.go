@@ -16,51 +16,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 )
 
-// Answer is what is known of a key, and where it came from.
-type Answer struct {
-	Data    []byte
-	TTL     time.Duration // the remaining time to live; 0: it does not expire
-	Absent  bool          // the origin does not have the key, or nobody has Set it
-	Expired bool          // it may only be served if the key cannot be loaded
-	From    Source
-	Flags   uint32 // of a value that was written: see FlagsOf
-	Touched uint32 // see transport.Response
-	Version uint64 // orders it against writes: see store.go
-	Mark    uint64 // lru.Entry.Mark of a value that was loaded
-
-	// Until is when the answer was last known to be current. If it is zero, each write detaches the
-	// flight, so the answer is current for all who could join.
-	Until time.Time
-}
-
-// Covers reports whether the answer of a fetch is current for a caller that has joined the fetch.
-// If not, a write may have returned after the owner read the key, and before that caller arrived.
-func (a *Answer) Covers(arrived time.Time) bool { return a.Until.IsZero() || arrived.Before(a.Until) }
-
-// Source is where an Answer came from.
-type Source uint8
-
-// The sources of an Answer.
-const (
-	FromLocal Source = iota
-	FromHot
-	FromPeer
-	FromOrigin
-	FromStale
-	FromPeerLoad // a peer that did not hold the key: it loaded the key, or failed to
-	NumSources
-)
-
-// Outcome is what a flight brings: an answer or an error, and what the store should do with it.
-type Outcome struct {
-	Answer
-	Err  error
-	Keep *lru.Entry // to be stored; nil: nothing
-	Drop bool       // if nothing is stored, the store's entry is to be removed
-
-	Reloaded bool // the key was loaded again: see reload.go
-}
-
 // Load is what a load flight runs.
 type Load func(context.Context) Outcome
 
@@ -91,7 +46,7 @@ type Config struct {
 	// they still may, and zero if none has.
 	OriginLag   time.Duration
 	MissedUntil func(now time.Time) time.Time
-	IsUntold    func(hash uint64) bool // this node hears nothing of the writes of these keys
+	IsElsewhere func(hash uint64) bool // others hold these keys, and do not tell their writes
 
 	// Stored is called after the value of a load was stored, Panicked after a flight has panicked.
 	Stored   func(hash uint64, key string)
@@ -317,7 +272,7 @@ func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 	if t.cfg.OriginLag > 0 {
 		now := time.Now()
 		until := t.lagsUntilLocked(s, f.hash, f.key, now)
-		if until.IsZero() && f.kind == load && t.cfg.IsUntold(f.hash) {
+		if until.IsZero() && f.kind == load && t.cfg.IsElsewhere(f.hash) {
 			until = now.Add(t.cfg.OriginLag)
 		}
 		if !until.IsZero() {

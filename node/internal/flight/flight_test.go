@@ -76,7 +76,7 @@ func newLagging(t *testing.T, lag time.Duration) *group {
 		MayMissWrites: func() bool { return g.behind },
 		MissedUntil:   func(time.Time) time.Time { return time.Time{} },
 		OriginLag:     lag,
-		IsUntold:      func(uint64) bool { return false },
+		IsElsewhere:   func(uint64) bool { return false },
 		Stored:        func(uint64, string) {},
 		Panicked:      func(_, cause string, _ []byte) { g.panic = cause },
 		Error:         func(err error) error { return err },

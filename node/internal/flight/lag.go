@@ -169,14 +169,14 @@ func (f *Flight) expireWithLag(out *Outcome) {
 	}
 	left := time.Until(*f.lagsUntil)
 	if f.kind == load {
-		a.TTL = shorter(a.TTL, max(left, NearlyOver))
+		a.TTL = Shorter(a.TTL, max(left, NearlyOver))
 	}
 	if out.Keep == nil {
 		return
 	}
-	out.Keep.Kind, out.Keep.TTL = lru.Hot, shorter(out.Keep.TTL, left)
+	out.Keep.Kind, out.Keep.TTL = lru.Hot, Shorter(out.Keep.TTL, left)
 	if !a.Absent {
-		out.Keep.TTL = shorter(out.Keep.TTL, a.TTL) // without the time for which it would be served stale
+		out.Keep.TTL = Shorter(out.Keep.TTL, a.TTL) // without the time for which it would be served stale
 	}
 	if left <= 0 || out.Drop { // as a hot copy, it would be served
 		out.Keep = nil
@@ -186,8 +186,8 @@ func (f *Flight) expireWithLag(out *Outcome) {
 // NearlyOver is the TTL of an answer that nobody may keep.
 const NearlyOver = time.Millisecond
 
-// shorter returns the shorter one of a TTL, of which 0 is the longest, and a limit.
-func shorter(ttl, limit time.Duration) time.Duration {
+// Shorter returns the shorter one of a TTL, of which 0 is the longest, and a limit.
+func Shorter(ttl, limit time.Duration) time.Duration {
 	if ttl == 0 {
 		return limit
 	}

@@ -18,7 +18,9 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 // Group is what a hand-off needs of a cache group.
@@ -29,7 +31,7 @@ type Group struct {
 	Flights   *flight.Table
 	Replicas  int
 	HasOrigin bool
-	HotTTL    time.Duration // see lingersFor
+	HotTTL    time.Duration // the longest life of an entry of another member's key that has no lease
 	Members   *peers.Group
 
 	// IsCurrent reports whether an entry may be given to others. It may wait for that.
@@ -39,10 +41,9 @@ type Group struct {
 	// its value has expired.
 	RemainingTTL func(*lru.Entry) (time.Duration, bool)
 
-	// ExpectStray is called for an entry that may be a stray. IsOutlived reports whether a stray is
-	// too old to be of use.
-	ExpectStray func(hash uint64)
-	IsOutlived  func(key string, version uint64) bool
+	Tenure        *tenure.Node
+	Clock         *hlc.Clock
+	StoresNothing func() bool
 
 	strays strays
 	hints  hints
@@ -80,7 +81,7 @@ type Manager struct {
 	wake    chan struct{} // holds an element after the view has changed
 	hinted  chan struct{} // holds an element after a hint was added
 	up      chan struct{} // holds an element after a peer has answered again
-	strayed chan struct{} // holds an element after StrayExpected
+	strayed chan struct{} // holds an element after ExpectStray
 
 	cancel   context.CancelFunc // ends run
 	done     chan struct{}      // closed when run has ended

@@ -152,7 +152,7 @@ func (m *Manager) hint(g *Group, p *peers.Peer, key string) {
 // them. The holders did not answer, or the member that sent the entry sees another ring. Rings that
 // differ usually agree by the time that the entry is sent.
 func (m *Manager) Misplaced(g *Group, hash uint64, key string) {
-	g.ExpectStray(hash)
+	m.ExpectStray(g, hash)
 	for _, p := range g.Members.View().Holders(hash, g.Replicas) {
 		if p != nil {
 			m.hint(g, p, key)

@@ -8,11 +8,20 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// A stray is an entry of a key that this node does not hold by its ring, and is no copy on lease.
+// A stray is an entry of a key that this node does not hold by its ring, and has no lease for. The
+// node has owned the key before, or has loaded it because the owner did not answer. It serves a
+// stray only to callers that cannot reach the owner.
+//
 // As long as there may be one, each hit must look at the ring, and other members must send their
-// writes here. So a sweep finds out when the last one is gone.
+// writes here: see tenure.Audience. So a sweep finds out when the last one is gone.
+
+// maxInPlace bounds for how long a value is served that was loaded in place of its owner.
+const maxInPlace = 5 * time.Second
 
 // sweepRest times the duration of a sweep passes before the next one, and at least hintPause.
 const sweepRest = 9
@@ -49,8 +58,52 @@ func (s *strays) check(find func() bool) bool {
 	return s.some.Load()
 }
 
-// StrayExpected has a sweep follow soon. It does not block.
-func (m *Manager) StrayExpected() { signal(m.strayed) }
+// IsElsewhere reports whether others hold the keys with hash, and tell this node of their writes
+// only if it asks for that.
+func (g *Group) IsElsewhere(hash uint64) bool {
+	v := g.Members.View()
+	return v.Lends() && !v.Holds(hash, g.Replicas)
+}
+
+// IsStray reports whether the store's entry of a key is a stray. If the cluster lends nothing, each
+// write reaches each member, and no entry is.
+func (g *Group) IsStray(key string, e *lru.Entry) bool {
+	return g.MayHaveStrays() && e.Tag == 0 && g.IsElsewhere(g.Space.Hash(key))
+}
+
+// ExpectStray must be called before an entry is stored that may be a stray.
+func (m *Manager) ExpectStray(g *Group, hash uint64) {
+	if !g.IsElsewhere(hash) || g.StoresNothing() {
+		return
+	}
+	g.MarkStrays()
+	for _, p := range g.Members.View().Holders(hash, g.Replicas) {
+		if p != nil {
+			g.Tenure.AnnounceStrays(tenure.ID(p.ID))
+		}
+	}
+	signal(m.strayed)
+}
+
+// InPlaceFor returns for how long a value may be served that was loaded in place of its owner.
+func (g *Group) InPlaceFor() time.Duration {
+	if !g.Members.View().Lends() {
+		return g.HotTTL
+	}
+	return flight.Shorter(g.HotTTL, maxInPlace)
+}
+
+// IsOutlived reports whether a value that was loaded in place of the owner is too old. The owner
+// has not answered, so it may have taken writes without telling this node. If it is dead, it leaves
+// the ring before the time is over, and the value is not loaded again.
+func (g *Group) IsOutlived(key string, version uint64) bool {
+	if !g.MayHaveStrays() || !g.HasOrigin || hlc.IsWrite(version) {
+		return false
+	}
+	hash, most := g.Space.Hash(key), g.InPlaceFor()
+	owner := g.Members.View().Owner(hash)
+	return owner != nil && g.IsElsewhere(hash) && g.Clock.Since(version) > most && g.Tenure.Unheard(tenure.ID(owner.ID)) > most
+}
 
 // sweep looks for strays in all groups. It returns when to sweep again, or nil if there are none.
 func (m *Manager) sweep(ctx context.Context) (again <-chan time.Time) {
@@ -101,7 +154,7 @@ func (m *Manager) clearStray(g *Group, hash uint64, key string) (left bool) {
 	case e.Kind == lru.Owned:
 		m.Misplaced(g, hash, strings.Clone(key))
 	default: // it is only for this node's callers, and expires
-		g.ExpectStray(hash)
+		m.ExpectStray(g, hash)
 	}
 	return true
 }

@@ -143,7 +143,8 @@ func (n *Node) EndLeases() {
 	}
 }
 
-// Leave gives back all copies for good, so that no write waits for this member once it has left.
+// Leave drops all copies and takes no more, so that no write waits for this member once it has
+// left.
 func (n *Node) Leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Lease)
 	defer cancel()

@@ -16,8 +16,8 @@ import (
 // if a member vouches that no other one is. If all members are told of all writes, any number may
 // be missing: a member that vouches is a witness then.
 //
-// That does not cover a member that has joined meanwhile, or just before. It takes keys from the
-// absent member for good, so it alone logs them.
+// That does not cover a member that has joined meanwhile, or just before. Its keys do not go back
+// to the absent member, so it alone logs them.
 
 const (
 	// longPauses times Timing.Pause is the shortest pause in which a write can succeed without

@@ -88,7 +88,7 @@ func (s *state) needsQuestion(m *member, now time.Time) bool {
 	switch {
 	case m.Ask == nil:
 		return false
-	case m.confirmation.awaited || m.hasLog || m.inView && m.strays.untold:
+	case m.confirmation.awaited || m.hasLog || m.inView && m.strays.pending:
 		return true
 	case m.inView && m.unheard && now.Sub(m.arrived) > s.Term/4: // a joiner would have asked by now
 		return true
@@ -175,7 +175,7 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 		m.unmetSince = q.sent
 	}
 	if q.message.StraysNumber == m.strays.number {
-		m.strays.untold, m.strays.since = false, time.Time{}
+		m.strays.pending, m.strays.since = false, time.Time{}
 	}
 	if since := now.Add(-duration(a.CompleteMs)); a.CompleteMs > 0 && since.Before(s.doubt.completeSince) {
 		s.doubt.completeSince = since
@@ -245,7 +245,7 @@ func (s *state) failed(q question, err error, now time.Time) {
 func (s *state) answeredByOld(m *member, q question, confirms bool, now time.Time) {
 	m.noteAlive(now)
 	s.gotNoLog(m)
-	m.strays.untold = false
+	m.strays.pending = false
 	if q.message.Round == m.confirmation.number {
 		verdict := pb.Verdict_OBJECTS
 		if confirms {

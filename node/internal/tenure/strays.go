@@ -16,9 +16,9 @@ import (
 
 // strays is what this member and another one have told each other.
 type strays struct {
-	mine   bool   // this member may have strays of the other one's keys
-	number uint64 // grows with each change of mine, because messages overtake each other
-	untold bool   // a question must tell the change
+	mine    bool   // this member may have strays of the other one's keys
+	number  uint64 // grows with each change of mine, because messages overtake each other
+	pending bool   // a question must tell the change
 
 	// since is when an entry may have begun to miss writes. It is zero once the member has
 	// answered.
@@ -41,7 +41,7 @@ func (s *state) mayHaveStrays(m *member) {
 func (s *state) announceStrays(m *member, now time.Time) {
 	was := m.strays.mine
 	if s.mayHaveStrays(m); m.strays.mine && !was {
-		m.strays.untold, m.strays.since = true, now
+		m.strays.pending, m.strays.since = true, now
 		m.retry.due, m.retry.pause = now, 0
 	}
 }
@@ -51,7 +51,7 @@ func (s *state) announceStrays(m *member, now time.Time) {
 func (s *state) loadUnconfirmed(now time.Time) {
 	for _, m := range s.members {
 		if m.inView && m.confirmation.awaited && m.strays.since.IsZero() {
-			m.strays.number, m.strays.untold, m.strays.since = s.nextNumber(), true, now
+			m.strays.number, m.strays.pending, m.strays.since = s.nextNumber(), true, now
 		}
 	}
 }
@@ -61,7 +61,7 @@ func (s *state) loadUnconfirmed(now time.Time) {
 func (s *state) noStrays(marked uint64) {
 	for _, m := range s.members {
 		if m.strays.mine && m.inView && marked == s.straysMarked {
-			m.strays.mine, m.strays.number, m.strays.untold = false, s.nextNumber(), true
+			m.strays.mine, m.strays.number, m.strays.pending = false, s.nextNumber(), true
 		}
 	}
 }

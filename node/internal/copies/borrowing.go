@@ -1,0 +1,140 @@
+package copies
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// maxLife bounds the TTL in a reply, so that sums do not overflow.
+const maxLife = math.MaxInt64 / 4
+
+// Wants returns the bit that asks for a copy of a key, or 0 if a copy would be of no use.
+func (g *Group) Wants(v *peers.View, hash uint64, key string) uint64 {
+	if g.cfg.HotTTL < 0 || !v.Lends() || g.cfg.Replicas > 1 && v.Holds(hash, g.cfg.Replicas) ||
+		!g.cfg.Store.WantsCopy(key) || !g.IsWorthBorrowing(key) {
+		return 0
+	}
+	return wantBit(hash)
+}
+
+// Borrowing is what a fetch must know of its request when the reply comes.
+type Borrowing struct {
+	asked time.Time  // no later than the request was sent; zero if the cluster lends nothing
+	loan  *lend.Loan // nil unless a copy is wanted
+}
+
+// Borrow prepares a request for keys that a peer owns. If inPlace is true, the owner has not
+// answered, and the peer is another member.
+func (g *Group) Borrow(p *peers.Peer, inPlace bool, r *transport.Request) (b Borrowing) {
+	if !g.cfg.Members.View().Lends() {
+		r.Wants, b.loan = 0, g.unleased()
+		return b
+	}
+	if b.asked = r.At; b.asked.IsZero() {
+		b.asked = time.Now()
+	}
+	if inPlace {
+		r.Wants = 0
+		return b
+	}
+	if r.Sender = g.cfg.Self(); r.Wants != 0 {
+		b.loan = g.From(lend.ID(p.ID))
+	}
+	if b.loan == nil {
+		r.Wants = 0
+	}
+	return b
+}
+
+// unleased returns the loan for copies without a lease, or nil if the group keeps none.
+func (g *Group) unleased() *lend.Loan {
+	if g.cfg.HotTTL < 0 {
+		return nil
+	}
+	loan := g.Unleased()
+	if g.cfg.Members.View().Lends() { // it has just begun to, and may have ended the last such loan already
+		g.EndUnleased()
+	}
+	return loan
+}
+
+// Take completes the outcome of a fetch: who may share it, and whether the store keeps a copy.
+func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *flight.Outcome) {
+	if b.asked.IsZero() { // each write reaches this member, and detaches the fetch
+		if resp.Code == transport.OK && resp.MinuteQPS >= g.cfg.HotQPS && b.loan != nil {
+			out.Keep = entryOf(resp, b.loan, flight.Shorter(resp.TTL, g.cfg.UnleasedTTL))
+		}
+		return
+	}
+	out.Until = b.asked.Add(resp.Waited)
+	if b.loan == nil || resp.Code != transport.OK {
+		return
+	}
+	lent, covered := b.loan.Take(lend.Receipt(resp.Loan), b.asked)
+	if ttl, ok := g.leasedFor(resp); lent && ok {
+		out.Keep = entryOf(resp, b.loan, ttl)
+	}
+	if covered.After(out.Until) && !g.cfg.Order.IsHeld(key) {
+		out.Until = covered
+	}
+}
+
+// leasedFor returns the TTL of a copy on lease. The copy ends when its value is due for a refresh,
+// so that the owner sees how often the key is asked for then.
+func (g *Group) leasedFor(resp *transport.Response) (ttl time.Duration, ok bool) {
+	ttl = min(resp.TTL, maxLife)
+	if ttl > 0 && g.cfg.RefreshAhead > 0 {
+		wholeLife := g.cfg.Clock.Since(resp.Version) + ttl
+		if ttl -= time.Duration(g.cfg.RefreshAhead * float64(wholeLife)); ttl <= 0 {
+			return 0, false
+		}
+	}
+	if g.cfg.HotTTL > 0 {
+		ttl = flight.Shorter(ttl, g.cfg.HotTTL)
+	}
+	return ttl, true
+}
+
+// entryOf returns the entry for a copy of the value in a reply.
+func entryOf(resp *transport.Response, loan *lend.Loan, ttl time.Duration) *lru.Entry {
+	return &lru.Entry{
+		Value: resp.Value, TTL: ttl, Kind: lru.Hot, Mark: flight.MarkOf(resp.Flags, resp.Touched), Tag: uint64(loan.Tag(ttl, resp.TTL)),
+	}
+}
+
+// IsCopy reports whether an entry of the store is a copy.
+func IsCopy(e *lru.Entry) bool { return e.Tag != 0 }
+
+// LifeOf returns what is left of the life of the value in a copy.
+func LifeOf(e *lru.Entry) time.Duration { return lend.Tag(e.Tag).Life(e.TTL) }
+
+// IsCurrent reports whether a copy may be served. It reads the copy into e again.
+//
+// A removal of many keys revokes nothing. It reaches each member itself, and the owner may have it
+// first. So no copy is served from when the removal is announced.
+func (g *Group) IsCurrent(key string, e *lru.Entry) bool {
+	return !g.cfg.Order.IsHeld(key) && g.MayServe(lend.Tag(e.Tag), func() lend.Tag {
+		if !g.cfg.Store.Read(key, e) {
+			return 0
+		}
+		return lend.Tag(e.Tag)
+	})
+}
+
+// Renew reports whether the store has an entry of a key. If that is a copy whose lease has ended,
+// Renew waits a moment for the next lease.
+func (g *Group) Renew(ctx context.Context, key string) bool {
+	var e lru.Entry
+	if g.cfg.HotTTL < 0 || !g.cfg.Store.Read(key, &e) {
+		return false
+	}
+	g.AwaitLease(ctx, lend.Tag(e.Tag))
+	return true
+}

@@ -1,0 +1,42 @@
+package copies
+
+import (
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// The directory of a group may take one part in roomyShare of its memory. If the keys that the
+// member owns do not fit, the directory would evict them, so it gets one part in shortShare.
+const (
+	roomyShare = 8
+	shortShare = 512
+
+	minDirectoryBytes = 1 << 10
+)
+
+func (g *Group) directoryBytes() int64 {
+	share := int64(roomyShare)
+	if g.cfg.Store.IsShort() {
+		share = shortShare
+	}
+	return max(g.cfg.Store.MaxBytes()/share, minDirectoryBytes)
+}
+
+// ActsAsOwner reports whether all writes of the keys with hash go through this member now.
+func (g *Group) ActsAsOwner(hash uint64) bool {
+	v := g.cfg.Members.View()
+	return v.Owns(hash) && g.cfg.Tenure.MayLend(v.Serial, hash)
+}
+
+// LendValue lends the value in the reply to a member, if that member wants it.
+func (g *Group) LendValue(r *transport.Request, hash uint64, key string, resp *transport.Response) {
+	if r.Wants&wantBit(hash) == 0 || resp.Code != transport.OK {
+		return
+	}
+	resp.Loan = uint64(g.Lend(lend.ID(r.Sender), key, func() bool {
+		var e lru.Entry
+		return g.ActsAsOwner(hash) && g.cfg.Store.Read(key, &e) && e.Kind == lru.Owned && e.Version == resp.Version &&
+			!g.cfg.IsHidden(key, e.Version)
+	}))
+}
