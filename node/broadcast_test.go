@@ -182,10 +182,13 @@ func TestAPurgeThatIsHeardOfLateLeavesWhatWasSetSince(t *testing.T) {
 	for name, ahead := range map[string]time.Duration{"": 0, "though a clock is ahead": time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
-				nodes := s.start(3)
+				// If a clock is ahead, only the replies to a broadcast tell the third node in time.
+				nodes := s.start(3, func(_ int, cfg *node.Config) { cfg.Machine().SeemsOld = ahead > 0 })
 				groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 				key := ownedBy(nodes[2], "scores", 1)[0]
-				mustSet(t, groups[2], key, "old") // the members agree on the ring
+				mustSet(t, groups[2], key, "old")
+				synctest.Wait()                                   // the members confirm the new group
+				s.delayRequestsTo(nodes[2], 100*time.Millisecond) // so that their logs come late too
 				for _, n := range nodes[:2] {
 					n.Peers().Forget(nodes[2].Self().Name, false)
 				}
@@ -193,6 +196,7 @@ func TestAPurgeThatIsHeardOfLateLeavesWhatWasSetSince(t *testing.T) {
 				if err := groups[0].Purge(t.Context()); err != nil {
 					t.Fatal(err)
 				}
+				time.Sleep(time.Microsecond)
 				mustSet(t, groups[2], key, "new")
 				time.Sleep(2 * time.Second) // the third node learns of the purge by gossip
 				mustGet(t, groups[2], key, "new")

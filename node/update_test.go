@@ -451,9 +451,9 @@ func TestAnOldMembersUpdateIsMadeHoweverLateItSeems(t *testing.T) {
 func TestAWriteThatWasGivenUpWhileItWaitedIsNotMade(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4)
+		nodes[3].Peers().Disturb(nodes[3].Self().Name) // first, or it would confirm the group
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		key := ownedBy(nodes[1], "scores", 1)[0]
-		nodes[3].Peers().Disturb(nodes[3].Self().Name)
 		for _, g := range groups[:2] {
 			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 			defer cancel()

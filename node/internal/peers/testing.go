@@ -66,6 +66,7 @@ func (s *Set) Forget(name string, failed bool) {
 	v.Others = slices.DeleteFunc(slices.Clone(old.Others), func(p *Peer) bool { return p.Name == name })
 	v.previousRings, v.warmUntil = nil, time.Time{}
 	if failed {
+		v.previousRings = []*hashring.Ring{old.Ring} // tells which keys it has held
 		v.failed = s.failedLocked(old, members)
 		s.noteFailuresLocked(old, members)
 	}
