@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20261226143254-2bb7e8e71213
+	github.com/p2pcache/p2pcache v0.0.0-20261226145249-fc6dd958f9ff
 	github.com/prometheus/client_golang v1.24.1
 )
 
