@@ -64,9 +64,13 @@ func (g *Group) withStrays(v *peers.View) (members []*peers.Peer) {
 }
 
 // failedToTell returns the members that failed lately, and may have an entry of the keys with hash.
+// If this member is alone on its ring, each of them may be alone on its own, and hold any key.
 func (g *Group) failedToTell(v *peers.View, hash uint64) []*peers.Failed {
+	if v.Broadcasts() || len(v.Others) == 0 {
+		return v.RecentlyFailed()
+	}
 	return slices.DeleteFunc(v.RecentlyFailed(), func(p *peers.Failed) bool {
-		return !v.Broadcasts() && !v.HeldBefore(hash, p.Name, g.Cache.Replicas)
+		return !v.HeldBefore(hash, p.Name, g.Cache.Replicas)
 	})
 }
 
@@ -74,17 +78,20 @@ func (g *Group) failedToTell(v *peers.View, hash uint64) []*peers.Failed {
 // says whether it had an entry of the key.
 //
 // A replica that is new has pushed another member out, and only these two may know that. A member
-// with a stray may just be handing it to a holder that the owner does not know.
-func (g *Group) passOnTo(v *peers.View, r *transport.Request, held bool) []*peers.Peer {
-	switch hash := g.Store.Hash(r.Key); {
-	case !v.Lends() || !isOfOneKey(r):
+// that hands entries over may have sent the old value to a holder that the owner does not know.
+func (g *Group) passOnTo(v *peers.View, r *transport.Request, held bool) (members []*peers.Peer) {
+	if !v.Lends() || !isOfOneKey(r) {
 		return v.RecentJoiners()
-	case v.Holds(hash, g.Cache.Replicas):
-		return g.withStrays(v)
-	case held:
-		return v.Holders(hash, g.Cache.Replicas)
 	}
-	return nil
+	hash := g.Store.Hash(r.Key)
+	isHolder := v.Holds(hash, g.Cache.Replicas)
+	if held && !isHolder || g.Cache.IsHandingOver() {
+		members = peers.Without(v.Holders(hash, g.Cache.Replicas), []*peers.Peer{nil})
+	}
+	if isHolder {
+		members = append(members, peers.Without(g.withStrays(v), members)...)
+	}
+	return members
 }
 
 func isOfOneKey(r *transport.Request) bool { return r.Op == transport.Set || r.Op == transport.Remove }

@@ -48,6 +48,8 @@ type Group struct {
 	strays strays
 	hints  hints
 
+	offered atomic.Pointer[time.Time] // when an entry was last checked before it was handed over
+
 	// completed is the newest view whose entries this node has handed over completely.
 	completed atomic.Pointer[peers.View]
 	pending   []*peers.View // completed, and later views under which entries may have come; for run alone
@@ -57,6 +59,23 @@ type Group struct {
 func (g *Group) Init() {
 	g.pending = []*peers.View{g.Members.View()}
 	g.completed.Store(g.pending[0])
+}
+
+// ringsAgreeWithin is how long the owner of a key may not know a member that has got its entry.
+const ringsAgreeWithin = 5 * time.Second
+
+// mayOffer reports whether an entry that was read a while ago may be handed over. A write that
+// comes later finds IsHandingOver true.
+func (g *Group) mayOffer(ctx context.Context, h held) bool {
+	g.offered.Store(new(time.Now()))
+	return g.IsCurrent(ctx, h.key, h.entry.Version)
+}
+
+// IsHandingOver reports whether the holders of a key may have got an entry from this node that the
+// key's owner knows nothing of.
+func (g *Group) IsHandingOver() bool {
+	at := g.offered.Load()
+	return at != nil && time.Since(*at) < ringsAgreeWithin
 }
 
 // hasMovedFrom reports whether keys may have other holders now than in v.

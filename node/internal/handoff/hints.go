@@ -203,7 +203,7 @@ func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, g *Group, na
 		case !wanted:
 			delete(missed.keys, key)
 			continue
-		case !g.IsCurrent(ctx, key, h.entry.Version):
+		case !g.mayOffer(ctx, h):
 			hidden++
 			continue
 		case waitFor(ctx, pace, h) && g.sendWithin(ctx, replayTimeout, p, h):

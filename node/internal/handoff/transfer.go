@@ -113,7 +113,7 @@ func (t *transfer) send(ctx context.Context, h held) {
 
 // offer sends an entry to the members that should hold it, and reports whether they do.
 func (t *transfer) offer(ctx context.Context, h held) bool {
-	current := t.group.IsCurrent(ctx, h.key, h.entry.Version)
+	current := t.group.mayOffer(ctx, h)
 	switch {
 	case !t.leaving:
 		return t.sendToNewOwners(ctx, h, current)
