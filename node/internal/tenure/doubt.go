@@ -116,7 +116,8 @@ func (s *state) gotLog(m *member, witness bool) {
 // hearOfLogs notes what an answer says of the logs of members that have ended.
 func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
 	d := &s.doubt
-	from.logPassed, d.vouched = a.PassesLog, d.vouched || a.Vouches
+	// A member that broadcasts does not say that it passes its log on. It says how far that goes.
+	from.logPassed, d.vouched = a.PassesLog || a.CompleteMs > 0, d.vouched || a.Vouches
 	for _, other := range a.Members {
 		id := ID(other.Id)
 		if (other.LogPassed || other.LogLost) && s.isNews(id) {
