@@ -228,9 +228,11 @@ func (s *simulation) missed(st *state, c call, by *member) bool {
 
 // onlyPaused reports whether nothing but pauses has kept members apart from a write to a Get, and
 // each member could see its pause. The users of a paused member go on here, unlike real ones, so
-// their calls do not count.
+// their calls do not count. A member that was still off the ring when all on it were paused serves
+// alone, like one side of a partition.
 func (s *simulation) onlyPaused(st *state, c call) bool {
 	return !s.paused(st.by, st.told, st.acked) && !s.paused(c.at, c.began, c.ended) &&
+		!s.any(st.told, st.acked, func(t *trouble) bool { return t.concerns(c.at.process.ip) && slices.Contains(t.unknown, st.by) }) &&
 		!s.any(st.told-settling, c.ended, func(t *trouble) bool { return t.apart && (!t.pauses() || t.pause.frozen) }) &&
 		(!s.any(st.told, c.ended, func(t *trouble) bool { return t.pauses() && t.pause.deaf }) || !s.lostMember(st.told, c.ended))
 }

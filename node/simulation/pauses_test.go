@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 // pause is a time in which a member's process stands still.
@@ -35,6 +36,10 @@ func (s *simulation) pause(m *member, p pause) {
 		return
 	}
 	t := &trouble{what: m.name + " " + p.String(), members: []netip.Addr{m.process.ip}, apart: true, pause: &p}
+	onRing := slices.DeleteFunc(m.Members(), func(other node.Member) bool { return other.Draining })
+	t.unknown = slices.DeleteFunc(s.running(), func(other *member) bool {
+		return slices.ContainsFunc(onRing, func(known node.Member) bool { return known.Name == other.name })
+	})
 	if p.deaf {
 		t.link = func(path simnet.Path) simnet.Link { return simnet.Link{Cut: path.To == m.process.ip} }
 	}

@@ -25,12 +25,19 @@ type script struct {
 	state   atomic.Int64 // what the origin has for all keys
 }
 
-// play runs a script on members that hold all keys in both groups, with the value "0".
+// play runs a script on members that hold all keys in both groups, with the value "0". It does so
+// twice: with members of this release, and with some that seem to be of an earlier one.
 func play(t *testing.T, size int, cfg node.GroupConfig, run func(*script)) {
+	t.Helper()
+	t.Run("current", func(t *testing.T) { playOnce(t, size, false, cfg, run) })
+	t.Run("mixed", func(t *testing.T) { playOnce(t, size, true, cfg, run) })
+}
+
+func playOnce(t *testing.T, size int, mixed bool, cfg node.GroupConfig, run func(*script)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{simulation: newSimulation(t, 1)}
-		s.groups = nil
+		s.groups, s.mixed = nil, mixed
 		for i := range size {
 			s.add(launch{name: fmt.Sprint("n", i), ip: ipOf(i), clockError: time.Duration(size-i) * time.Minute}, cfg)
 		}
@@ -228,6 +235,28 @@ func TestTheLogOutlivesARollingRestartDuringAPause(t *testing.T) {
 	})
 }
 
+// The replica sees the owner leave, and sends its entries to the next replica. The owner's last
+// removals reach it only then.
+func TestAReplicaPassesAWriteOnToWhomItHasHandedTheKey(t *testing.T) {
+	play(t, 3, node.GroupConfig{Replicas: 2}, func(s *script) {
+		own := slices.DeleteFunc(s.ownedBy(0), func(key string) bool {
+			return s.members[0].Owners("kept", key, 2)[1].Name != "n1"
+		})
+		s.begin(&trouble{what: "slow requests from n0 to n1", link: func(p simnet.Path) simnet.Link {
+			if p.From == ipOf(0) && p.To == ipOf(1) && p.Port == httpPort {
+				return simnet.Link{Delay: 200 * time.Millisecond}
+			}
+			return simnet.Link{}
+		}})
+		removed := make(chan error)
+		go func() { removed <- s.group(0, "kept").Remove(s.t.Context(), own[:10]...) }()
+		time.Sleep(10 * time.Millisecond)
+		s.leave(s.members[0])
+		s.must(<-removed)
+		s.want(2, "kept", own[:10], "")
+	})
+}
+
 // The joiner knows of no earlier write, so it would take any value that is handed over to it.
 func TestAMemberThatWasAwayGivesNothingOldToAJoiner(t *testing.T) {
 	play(t, 2, node.GroupConfig{}, func(s *script) {
@@ -278,5 +307,28 @@ func TestNoValueSurvivesThatTheOtherSideHasRemoved(t *testing.T) {
 			s.want(i, "loaded", s.keys[200:], "0")
 			s.want(i, "kept", s.keys[200:], "0")
 		}
+	})
+}
+
+func TestAMemberWhoseClockStoodStillSeesItsOwnWrite(t *testing.T) {
+	play(t, 2, node.GroupConfig{}, func(s *script) {
+		key := s.ownedBy(1)[:1]
+		for range 3 {
+			s.want(0, "loaded", key, "0")
+		}
+		s.pause(s.members[0], pause{lasts: 700 * time.Millisecond, frozen: true})
+		s.must(s.group(0, "loaded").Remove(s.t.Context(), key...))
+		s.want(0, "loaded", key, "1")
+	})
+}
+
+func TestMembersThatAreAloneOnTheirRingsTellEachOtherOfWrites(t *testing.T) {
+	play(t, 2, node.GroupConfig{}, func(s *script) {
+		key := s.ownedBy(0)[:1]
+		s.begin(&trouble{what: "no gossip", link: func(p simnet.Path) simnet.Link { return simnet.Link{Cut: p.Port != httpPort} }})
+		time.Sleep(10 * time.Second)
+		s.must(s.group(1, "loaded").Set(s.t.Context(), key[0], node.Value{Data: []byte("0")}))
+		s.must(s.group(0, "loaded").Remove(s.t.Context(), key...))
+		s.want(1, "loaded", key, "1")
 	})
 }
