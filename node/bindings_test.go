@@ -118,32 +118,3 @@ func TestANodeWarnsOfWhatMayNotArrive(t *testing.T) {
 		}
 	}
 }
-
-func TestTheOnlyAddressOfAMachineIsItsOwn(t *testing.T) {
-	for addrs, want := range map[string]string{
-		"127.0.0.1/8 10.0.0.1/24 fd00::1/64 fe80::1/64": "10.0.0.1",
-		"127.0.0.1/8 10.0.0.1/24 203.0.113.1/24":        "10.0.0.1",
-		"127.0.0.1/8 203.0.113.1/24 fe80::1/64":         "203.0.113.1",
-		"127.0.0.1/8 100.64.0.1/10 169.254.0.1/16":      "100.64.0.1",
-		"127.0.0.1/8 ::1/128 2001:db8::1/64 fe80::1/64": "2001:db8::1",
-		"10.0.0.1/24 172.16.0.1/16":                     "10.0.0.1, 172.16.0.1: set Advertise",
-		"203.0.113.1/24 2001:db8::1/64":                 "203.0.113.1, 2001:db8::1: set Advertise",
-		"127.0.0.1/8 fe80::1/64":                        "no address that others could reach: set Advertise",
-	} {
-		var all []net.Addr
-		for text := range strings.FieldsSeq(addrs) {
-			ip, ipnet, err := net.ParseCIDR(text)
-			if err != nil {
-				t.Fatal(err)
-			}
-			all = append(all, &net.IPNet{IP: ip, Mask: ipnet.Mask})
-		}
-		got, err := node.OwnAddress(all)
-		if err != nil {
-			got = err.Error()
-		}
-		if got != want && (err == nil || !strings.Contains(got, want)) {
-			t.Errorf("of %s: got %s, want %s", addrs, got, want)
-		}
-	}
-}

@@ -13,7 +13,10 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -60,16 +63,16 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	if err := checkBasePath(cfg.BasePath); err != nil {
 		return nil, fmt.Errorf("node: client: BasePath: %w", err)
 	}
-	keys, err := newKeyring(cfg.Secret, cfg.AcceptSecrets)
+	keys, err := secrets.NewKeyring(cfg.Secret, cfg.AcceptSecrets)
 	if err != nil {
 		return nil, fmt.Errorf("node: client: %w", err)
 	}
-	certs, err := loadTLS(cfg.TLSFiles, zerolog.Nop())
+	certs, err := secrets.LoadCertificates(secrets.Files(cfg.TLSFiles), zerolog.Nop())
 	if err != nil {
 		return nil, fmt.Errorf("node: client: %w", err)
 	}
-	client := transport.NewClient(transport.ClientConfig{Addr: addr, TLS: tlsConfig, TLSNow: certs.source(), Token: cfg.Token, Dial: cfg.machine.Dial, BasePath: cfg.BasePath})
-	keys.giveHTTP(client)
+	client := transport.NewClient(transport.ClientConfig{Addr: addr, TLS: tlsConfig, TLSNow: certs.Source(), Token: cfg.Token, Dial: cfg.machine.Dial, BasePath: cfg.BasePath})
+	keys.GiveHTTP(client)
 	return &Client{client}, nil
 }
 
@@ -101,7 +104,18 @@ func (c *Client) Get(ctx context.Context, group, key string) (Value, error) {
 	if err != nil {
 		return Value{}, err
 	}
-	return found(resp.Value, resp.TTL), nil
+	return Value{Data: flight.Share(resp.Value), TTL: resp.TTL}, nil
+}
+
+// GetItem returns a key's value with its flags and its CAS number. It fails like Get.
+func (c *Client) GetItem(ctx context.Context, group, key string) (Item, error) {
+	resp, err := c.do(ctx, transport.Request{Op: transport.Update, Group: group, Key: key})
+	if err != nil {
+		return Item{}, err
+	}
+	var a flight.Answer
+	readAnswer(&resp, &a)
+	return itemOf(a), nil
 }
 
 // GetMany gets many keys at once, like Group.GetMany. It sends one request for every 1,024 keys.
@@ -114,7 +128,7 @@ func (c *Client) GetMany(ctx context.Context, group string, keys []string) (map[
 			break
 		}
 		for i, item := range resp.Items {
-			v, err := found(item.Value, item.TTL), errorOf(item)
+			v, err := Value{Data: flight.Share(item.Value), TTL: item.TTL}, errorOf(item)
 			if item.Code == transport.Omitted { // the reply had no room for it
 				v, err = c.Get(ctx, group, some[i])
 			}
@@ -131,6 +145,21 @@ func (c *Client) Set(ctx context.Context, group, key string, v Value) error {
 	}
 	_, err := c.do(ctx, transport.Request{Op: transport.Set, Group: group, Key: key, Value: v.Data, TTL: v.TTL, Once: true})
 	return err
+}
+
+// Update changes a key, like Group.Update.
+func (c *Client) Update(ctx context.Context, group, key string, u Update) (Item, error) {
+	if u.TTL < 0 { // a request cannot express that
+		return Item{}, fmt.Errorf("update: the TTL is %v: want no negative duration", u.TTL)
+	}
+	change := u.change()
+	change.ID = order.NewID()
+	resp, err := c.do(ctx, transport.Request{Op: transport.Update, Group: group, Key: key, Change: change, Once: true})
+	if err != nil {
+		return Item{}, err
+	}
+	item, err := order.Outcome(change, &resp)
+	return itemAfter(item), err
 }
 
 // Remove removes a key from the cluster, like Group.Remove.
@@ -169,13 +198,13 @@ func (c *Client) Close() { c.transport.Close() }
 // under way. It fails if a secret is empty, or if there are more than MaxSecrets, and changes
 // nothing then. It is safe for concurrent use.
 func (c *Client) SetSecrets(use []byte, accept ...[]byte) error {
-	ring, err := newKeyring(use, accept)
+	ring, err := secrets.NewKeyring(use, accept)
 	if err == nil && len(ring) == 0 {
 		err = errors.New("a secret is empty")
 	}
 	if err != nil {
 		return fmt.Errorf("node: client: set secrets: %w", err)
 	}
-	ring.giveHTTP(c.transport)
+	ring.GiveHTTP(c.transport)
 	return nil
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -15,9 +16,12 @@ import (
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/advertise"
 	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/pool"
+	"github.com/p2pcache/p2pcache/node/internal/secrets"
 )
 
 // Config configures a node: how others reach it, and whom it trusts. The zero value is a node that
@@ -222,3 +226,129 @@ func init() {
 	machine.Use = func(config any, m machine.Machine) { config.(*Config).machine = m }
 	pool.Use = func(config any, hosts func() []string) { config.(*Config).poolHosts = hosts }
 }
+
+// Check returns an error if New would refuse c. c may be meant for another machine, so Check opens
+// no port and looks up no name. It does not find ports that are in use, or problems with the IPs of
+// host names and of the machine itself.
+func (c Config) Check() error {
+	if err := c.withDefaults().check(); err != nil {
+		return fmt.Errorf("node: %w", err)
+	}
+	return nil
+}
+
+func (c Config) check() error {
+	if err := c.validate(); err != nil {
+		return err
+	}
+	addr, err := c.expectedAddress()
+	if err != nil {
+		return err
+	}
+	keys, err := secrets.NewKeyring(c.Secret, c.AcceptSecrets)
+	if err != nil {
+		return err
+	}
+	if _, err := c.TLSFiles.Config(); err != nil {
+		return fmt.Errorf("TLS: %w", err)
+	}
+	if c.Gossip == "" {
+		return nil
+	}
+	return c.membership(cmp.Or(c.Name, addr), addr, keys).Check()
+}
+
+// expectedAddress returns the HTTP address that the node will advertise. If that depends on the
+// machine, it returns one of the same form.
+func (c Config) expectedAddress() (addr string, err error) {
+	at := c.addresses()
+	if c.Listen != "" {
+		if at.Bound, err = advertise.WouldBind(c.Listen); err != nil {
+			return "", err
+		}
+	}
+	if err := c.requireSecret(at.Bound); err != nil {
+		return "", err
+	}
+	return advertise.Guess(at)
+}
+
+func (c Config) addresses() advertise.Config {
+	return advertise.Config{
+		Listen: c.Listen, Bound: addrOf(c.Listener), Gossip: c.Gossip, Advertise: c.Advertise, AllowForeignHTTP: c.AllowForeignHTTP,
+	}
+}
+
+// addrOf returns the address of a listener, or "" if it is nil.
+func addrOf(l net.Listener) string {
+	if l == nil {
+		return ""
+	}
+	return l.Addr().String()
+}
+
+// requireSecret returns an error if other machines can reach the address that a listener has bound,
+// or another one of the node, and neither a secret nor Insecure is set.
+func (c Config) requireSecret(bound string) error {
+	for _, addr := range []string{bound, c.Gossip, c.ClientListen} {
+		if len(c.Secret) == 0 && !c.Insecure && advertise.IsExposed(addr) {
+			return fmt.Errorf("%s can be reached from other machines and nothing protects it: set Config.Secret, or Config.Insecure", addr)
+		}
+	}
+	return nil
+}
+
+// authVersion is what members gossip about how they authenticate over HTTP. Members of this release
+// sign their replies, and accept requests that name the member that they are for. Members of the
+// first release gossip 0.
+const authVersion = 1
+
+// membership returns the configuration for package membership.
+func (c Config) membership(name, httpAddr string, keys secrets.Keyring) membership.Config {
+	protocol := uint32(peers.Protocol)
+	if c.machine.SeemsOld {
+		protocol = 0
+	}
+	return membership.Config{
+		Name: name, HTTPAddr: httpAddr, Zone: c.Zone, Weight: c.Weight, AuthVersion: authVersion, Protocol: protocol,
+		Bind: c.Gossip, Advertise: advertise.GossipIP(c.addresses(), httpAddr),
+		Label: c.Cluster, Key: keys.Use().Gossip, Profile: c.GossipProfile,
+		MaxMembers: c.MaxMembers, AllowForeignHTTP: c.AllowForeignHTTP,
+		Logger: c.Logger, Network: c.machine.Gossip,
+	}
+}
+
+// TLSFiles names PEM files with which nodes authenticate each other. They are read again after they
+// have changed. If their new content is invalid, for example because they are just being written,
+// the old content stays in use. The zero value means no TLS.
+type TLSFiles struct {
+	// Cert is a certificate with its chain, and Key its private key. A node needs both. A client
+	// may have neither.
+	Cert, Key string
+
+	// CA has the certificate authorities that are accepted. If empty, those are the ones that this
+	// machine trusts, and clients need no certificate.
+	CA string
+}
+
+// Config reads the files, and returns a configuration for servers and clients. It is nil for the
+// zero value.
+func (f TLSFiles) Config() (*tls.Config, error) { return secrets.Files(f).Config() }
+
+// GossipProfile sets how often the members of a cluster check each other, and how fast they spread
+// news. All members should have the same.
+type GossipProfile = membership.Profile
+
+// GossipLAN is for members in one data centre. They notice a dead member within two seconds.
+func GossipLAN() GossipProfile { return membership.LAN() }
+
+// GossipWAN is for members that are up to some 300 ms apart. They notice a dead member within some
+// fifteen seconds.
+func GossipWAN() GossipProfile { return membership.WAN() }
+
+// GossipLocal is for members on one machine. They notice a dead member within a second.
+func GossipLocal() GossipProfile { return membership.Local() }
+
+// ParseGossipProfile parses the name of a profile (lan, wan or local) and, after commas, the
+// settings to change, as in "wan,probe-interval=2s,gossip-nodes=5".
+func ParseGossipProfile(text string) (GossipProfile, error) { return membership.ParseProfile(text) }

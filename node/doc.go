@@ -27,8 +27,9 @@
 //     GroupConfig.Replicas of 2 or more, it costs no loads either.
 //   - A call returns by the deadline of its context. A nil context means context.Background().
 //
-// On a static list, and while a member is of an earlier release, each write goes to all members
-// instead. A Get that overlaps a write may then return either value.
+// On a static list, each write goes to all members instead. A Get that overlaps a write may then
+// return either value. That is also so during an upgrade from a release without copies on lease.
+// CHANGELOG.md names the releases by their commits, and says what else differs then.
 //
 // # How a Get works
 //

@@ -1,8 +1,7 @@
 package node
 
 import (
-	"context"
-
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
@@ -33,14 +32,9 @@ func (n *Node) Empty() { n.seal() }
 
 // Peek asks a member for what it holds of a key, and reports whether it holds anything.
 func (g *Group) Peek(member, key string) bool {
-	ctx, cancel := context.WithTimeout(g.node.ctx, peekTimeout)
-	defer cancel()
-	_, ok := g.peek(ctx, g.space.Hash(key), key, g.node.peers.View().Find(member))
-	return ok
+	out, ok := g.finder.Find(g.ctx, g.space.Hash(key), key, lru.Owned, []*peers.Peer{g.node.peers.View().Find(member)})
+	return ok && out.Keep != nil
 }
 
 // InvalidateHere has this member alone hear of a write.
 func (g *Group) InvalidateHere(key string) { g.local.Remove(g.space.Hash(key), key, 0) }
-
-// OwnAddress is ownAddress.
-var OwnAddress = ownAddress

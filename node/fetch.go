@@ -7,18 +7,33 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// fetchAttempts is how many members a fetch asks at least: the key's owner, and the member that
-// owns the key once the owner is gone. All nodes that cannot reach the owner ask the same next one,
-// so it loads the key once.
+// fetchAttempts is how many members a fetch asks at least: the key's owner, and the key's second
+// holder. All nodes that cannot reach the owner ask the same second one, so it loads the key once.
+// It also owns the key if the owner dies, unless zones have made it skip a member of the same zone.
 const fetchAttempts = 2
 
-// maxCrossed is how often a node asks for a key in vain because writes keep overtaking the replies.
-const maxCrossed = 8
+// maxRefetches is how often a node asks for a key in vain because writes keep overtaking the replies.
+const maxRefetches = 8
+
+// notOwner is the code with which a member refuses a Get that only the key's owner may answer. In
+// such a reply, Waited is how long ago the member's view has changed.
+const notOwner = transport.NotCached
+
+// isFinal reports whether a Get ends with a reply of this code. If not, the member could not serve
+// the Get, and another one may.
+func isFinal(c transport.Code) bool {
+	switch c {
+	case transport.OK, transport.NotFound, transport.TooLarge, transport.Origin, transport.Timeout, transport.Overloaded:
+		return true
+	}
+	return false
+}
 
 // fetch is what a fetch flight runs. It asks the key's owner. If that does not answer, it asks the
 // next owner on the ring, and finally this node loads the key itself. Any answer is final, even if
@@ -40,8 +55,8 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 	holders := v.AppendHolders(few[:0], hash, g.cfg.Replicas)
 	for i := 0; i < len(holders); i++ {
 		p := holders[i]
-		if p == nil {
-			g.loadHere(ctx, until, hash, key, g.kindInPlace(i), peers.Without(g.previousOwners(v, hash), holders[:i]), out)
+		if p == nil { // this node
+			g.loadHere(ctx, until, hash, key, g.inPlace(v, hash, holders, i), out)
 			return
 		}
 		result := g.fetchAt(ctx, now, until, hash, key, holders[i:], i > 0, out)
@@ -61,7 +76,7 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 			break
 		}
 	}
-	g.loadHere(ctx, until, hash, key, lru.Hot, peers.Without(g.previousOwners(v, hash), holders), out)
+	g.loadHere(ctx, until, hash, key, g.inPlace(v, hash, holders, len(holders)), out)
 }
 
 // findCopy is the first step of a fetch. Another fetch may have stored a copy a moment ago, or the
@@ -72,7 +87,7 @@ func (g *Group) findCopy(ctx context.Context, key string, a *flight.Answer) bool
 	}
 	var e lru.Entry
 	read := time.Now()
-	if !g.store.Read(key, &e) || !g.answerIfCurrent(key, &e, a) || a.From == flight.FromStale || g.handoff.IsStray(key, &e) {
+	if !g.store.Read(key, &e) || !g.store.Answer(key, &e, a) || a.From == flight.FromStale || g.handoff.IsStray(key, &e) {
 		*a = flight.Answer{}
 		return false
 	}
@@ -124,7 +139,7 @@ func (g *Group) fetchAt(
 	ctx context.Context, now, until time.Time, hash uint64, key string, holders []*peers.Peer, inPlace bool, out *flight.Outcome,
 ) fetchResult {
 	var known uint64
-	for range maxCrossed {
+	for range maxRefetches {
 		r := transport.Request{
 			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: g.cfg.MaxValueBytes, At: now, Until: until,
 			Trace: g.node.traceParent(ctx), Wants: g.loans.Wants(g.members.View(), hash, key),
@@ -225,26 +240,20 @@ func (g *Group) accepts(hash uint64, key string, resp *transport.Response) bool 
 func (g *Group) takeReply(hash uint64, resp *transport.Response, out *flight.Outcome) {
 	switch resp.Code {
 	case transport.OK:
-		g.size.note(hash, len(resp.Value))
+		g.sizes.Note(hash, len(resp.Value))
 		readAnswer(resp, &out.Answer)
 	case transport.NotFound:
-		g.size.noteNone()
+		g.sizes.NoteNone()
 		out.Answer = flight.Answer{Absent: true, From: peerSource(resp), Version: resp.Version}
 	default:
-		g.size.noteNone()
+		g.sizes.NoteNone()
 		out.Answer, out.Err = flight.Answer{From: flight.FromPeerLoad}, errorOf(*resp)
 	}
 }
 
-// answerOf returns the answer in a peer's reply.
-func answerOf(resp *transport.Response) (a flight.Answer) {
-	readAnswer(resp, &a)
-	return a
-}
-
-// readAnswer is answerOf for callers with a zero answer to fill in, which saves a copy.
+// readAnswer fills in a zero answer with that in a member's reply.
 func readAnswer(resp *transport.Response, a *flight.Answer) {
-	a.Data = found(resp.Value, 0).Data
+	a.Data = flight.Share(resp.Value)
 	a.TTL, a.From, a.Flags, a.Touched, a.Version = resp.TTL, peerSource(resp), resp.Flags, resp.Touched, resp.Version
 }
 
@@ -257,33 +266,31 @@ func peerSource(resp *transport.Response) flight.Source {
 	return flight.FromPeer
 }
 
-// kindInPlace returns the kind of entry for a key that this node loads because so many owners
-// before it on the ring did not answer. It owns the key next. But if most peers do not answer, this
-// node is probably the one that is cut off, and keeps only a hot copy.
-func (g *Group) kindInPlace(owners int) lru.Kind {
-	if owners > 0 && g.node.peers.IsIsolated() {
-		return lru.Hot
+// inPlace returns how this node loads a key because so many of its holders have not answered. If it
+// is the next holder, it keeps the key as its own. Otherwise it loads the key only for its own
+// callers, and keeps the value briefly. So it does if most peers do not answer, because then it is
+// probably the one that is cut off.
+func (g *Group) inPlace(v *peers.View, hash uint64, holders []*peers.Peer, silent int) load.Plan {
+	p := g.asOwner(v, hash)
+	if silent >= len(holders) || silent > 0 && g.node.peers.IsIsolated() {
+		p.Kind = lru.Hot
 	}
-	return lru.Owned
+	p.Holders = peers.Without(p.Holders, holders[:min(silent, len(holders))])
+	return p
 }
 
 // loadHere joins the load flight for a key from within a fetch flight, because no owner answered.
-// kind is lru.Owned if this node owns the key next. If it is lru.Hot, this node loads the key only
-// for its own callers, and keeps the value as briefly as a copy of a peer's.
-func (g *Group) loadHere(
-	ctx context.Context, until time.Time, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, out *flight.Outcome,
-) {
+func (g *Group) loadHere(ctx context.Context, until time.Time, hash uint64, key string, p load.Plan, out *flight.Outcome) {
 	ctx, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	out.Answer, out.Err = g.flights.Do(ctx, hash, key, g.load(hash, key, kind, holders))
+	out.Answer, out.Err = g.loader.One(ctx, hash, key, p)
 	out.Err = g.errorHere(ctx, out.Err)
 }
 
 // errorHere returns the error of a load within a fetch. Those who wait for the fetch must not take
 // the end of ctx for that of their own context.
 func (g *Group) errorHere(ctx context.Context, err error) error {
-	var origin *OriginError
-	if ctx.Err() != nil && errors.Is(err, ctx.Err()) && !errors.As(err, &origin) {
+	if _, ofOrigin := errors.AsType[*OriginError](err); ctx.Err() != nil && errors.Is(err, ctx.Err()) && !ofOrigin {
 		return g.loadError(err)
 	}
 	return err

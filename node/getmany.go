@@ -4,13 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
@@ -31,6 +33,14 @@ func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, e
 	return found.values, errors.Join(found.errs...)
 }
 
+// GetItems returns many keys' values with their flags and CAS numbers. It finds, loads and fails
+// like GetMany.
+func (g *Group) GetItems(ctx context.Context, keys []string) (map[string]Item, error) {
+	found := collector[Item]{values: make(map[string]Item, len(keys))}
+	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *flight.Outcome) { found.add(keys[i], itemOf(r.Answer), r.Err) })
+	return found.values, errors.Join(found.errs...)
+}
+
 // getMany is get for many keys. It calls each with the result for each key, in order. The result is
 // valid until each returns.
 func (g *Group) getMany(ctx context.Context, keys []string, each func(i int, r *flight.Outcome)) {
@@ -47,7 +57,7 @@ const prefetchKeys = 32
 
 // getChunk gets up to maxFlights keys, as far as the reply has room for their values. A nil room
 // has room for all.
-func (g *Group) getChunk(ctx context.Context, keys []string, room *replyRoom, each func(i int, r *flight.Outcome)) {
+func (g *Group) getChunk(ctx context.Context, keys []string, room *meter.Room, each func(i int, r *flight.Outcome)) {
 	l := g.newMultiGet(keys)
 	defer l.release()
 	l.room = room
@@ -75,7 +85,7 @@ type multiGet struct {
 	flights []flight.Flight  // one for each remote key, unused if it joins; they never move
 	joined  []*flight.Flight // for each remote key, the flight of another caller, or nil
 	batches []batch          // requests to the owners of the flights' keys
-	room    *replyRoom       // in the reply to a client
+	room    *meter.Room      // in the reply to a client
 	again   bool             // it gets keys whose flights a write may have missed: see awaitOthers
 }
 
@@ -106,7 +116,7 @@ func (l *multiGet) run(ctx context.Context) {
 	if l.answerHits(); len(l.missing) == 0 || l.isOver(ctx) || l.isFull() {
 		return
 	}
-	defer releaseSlotWhileWaiting(ctx).reacquire(ctx)
+	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	g.node.tenure.CheckPause(l.now)
 	g.node.awaitJoined(ctx)
 	again := g.node.mayMissWrites()
@@ -136,8 +146,8 @@ func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 			outdated = append(outdated, i)
 			continue
 		}
-		l.room.add(len(r.Data))
-		l.group.countMiss(r.From, l.keys[i], time.Since(l.now))
+		l.room.Add(len(r.Data))
+		l.group.meter.Miss(r.From, l.keys[i], time.Since(l.now))
 	}
 	if len(outdated) > 0 {
 		l.getAgain(ctx, outdated)
@@ -173,24 +183,24 @@ func (l *multiGet) load(ctx context.Context) {
 	}
 	task.EachUpTo(g.loadsAtOnce(), len(l.local), func(i int) {
 		r, key := &l.results[l.local[i]], l.keys[l.local[i]]
-		if !l.room.enter() {
+		if !l.room.Enter() {
 			r.Err = errOmitted
 			return
 		}
-		defer func() { l.room.leave(len(r.Data)) }()
+		defer func() { l.room.Leave(len(r.Data)) }()
 		r.Err = g.miss(ctx, time.Now(), g.space.Hash(key), key, &r.Answer)
-		g.countMiss(r.From, key, time.Since(l.now))
+		g.meter.Miss(r.From, key, time.Since(l.now))
 	})
 }
 
 func (l *multiGet) loadTogether(ctx context.Context) {
 	g := l.group
-	keys := make([]string, len(l.local))
+	keys, v := make([]string, len(l.local)), l.view // the load may go on after l is released
 	for n, i := range l.local {
 		keys[n] = l.keys[i]
 	}
-	for n, r := range g.loadMany(ctx, keys, g.asOwner(l.view)) {
-		g.countMiss(r.From, keys[n], time.Since(l.now))
+	for n, r := range g.loader.Many(ctx, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
+		g.meter.Miss(r.From, keys[n], time.Since(l.now))
 		out := &l.results[l.local[n]]
 		out.Answer, out.Err = r.Answer, r.Err
 		l.takeRoom(out)
@@ -199,7 +209,7 @@ func (l *multiGet) loadTogether(ctx context.Context) {
 
 // takeRoom takes the room for a result in the reply, or omits the result if there is none.
 func (l *multiGet) takeRoom(r *flight.Outcome) {
-	if !l.room.take(len(r.Data)) {
+	if !l.room.Take(len(r.Data)) {
 		*r = flight.Outcome{Err: errOmitted}
 	}
 }
@@ -211,10 +221,10 @@ func (l *multiGet) answerHits() {
 	g.store.ReadManyAt(l.now, l.keys, &e, func(i int, held bool) {
 		switch r, key := &l.results[i], l.keys[i]; {
 		case len(key) > g.cfg.MaxKeyBytes:
-			r.Err = g.tooLong(key)
+			r.Err = g.checkKey(key)
 		case held && g.serveHit(key, &e, &r.Answer):
 			g.countHit(r.From, key)
-			l.room.add(len(r.Data))
+			l.room.Add(len(r.Data))
 		default:
 			l.missing = append(l.missing, i)
 		}
@@ -229,14 +239,14 @@ func (l *multiGet) isOver(ctx context.Context) bool {
 	}
 	for _, i := range l.missing {
 		l.results[i] = flight.Outcome{Answer: flight.Answer{From: flight.FromLocal}, Err: err}
-		l.group.countMiss(flight.FromLocal, l.keys[i], 0)
+		l.group.meter.Miss(flight.FromLocal, l.keys[i], 0)
 	}
 	return true
 }
 
 // isFull reports whether the reply is full. Then the missing keys are omitted.
 func (l *multiGet) isFull() bool {
-	if l.room == nil || l.room.fit() > 0 {
+	if l.room == nil || l.room.Fit() > 0 {
 		return false
 	}
 	for _, i := range l.missing {
@@ -285,19 +295,18 @@ func (l *multiGet) findOwners() {
 
 // countFetched counts the keys of the batches as Gets.
 func (l *multiGet) countFetched() {
-	var sums, counted [flight.NumSources]uint64
+	var sums, numbers [flight.NumSources]uint64
 	for i := range l.fetched() {
 		sums[l.results[i].From]++
 	}
 	g, took := l.group, time.Since(l.now)
 	for from, n := range sums {
-		counted[from] = g.counts.misses(flight.Source(from), n, took) - n
+		numbers[from] = g.meter.Misses(flight.Source(from), n, took)
 	}
 	for i := range l.fetched() {
 		from := l.results[i].From
-		if counted[from]++; g.sampling.picks(counted[from]) {
-			g.countKey(l.keys[i], g.sampling.weight())
-		}
+		g.meter.SampleKey(numbers[from], l.keys[i])
+		numbers[from]++
 	}
 }
 
@@ -337,40 +346,4 @@ func (l *multiGet) release() {
 		flights: l.flights[:0], joined: l.joined[:0], batches: l.batches[:0],
 	}
 	g.multiGets.Put(l)
-}
-
-// loadsAtOnce is how many loads one GetMany starts at a time. If there were more, they would have
-// to queue.
-func (g *Group) loadsAtOnce() int { return min(task.MaxParallel, g.cfg.MaxLoads) }
-
-// getManyFor answers a client's GetMany. It gets no more values at a time than the reply has room
-// for, and omits the others. The client then asks for those one by one.
-func (g *Group) getManyFor(ctx context.Context, keys []string) []transport.Response {
-	items, room := make([]transport.Response, len(keys)), newReplyRoom(&g.size)
-	for at := 0; at < len(keys); {
-		some := keys[at:]
-		// With a guess, the first keys would be loaded apart from the others.
-		_, known := g.size.bytes()
-		if fit := room.fit(); fit > 0 && (known || g.cfg.LoadMany == nil) {
-			some = some[:min(fit, len(some))]
-		}
-		g.getChunk(ctx, some, room, func(i int, r *flight.Outcome) { items[at+i] = response(r.Answer, r.Err, g.cfg.ExposeErrors) })
-		at += len(some)
-	}
-	return items
-}
-
-// collector gathers the results of a GetMany or GetItems.
-type collector[T any] struct {
-	values map[string]T
-	errs   []error
-}
-
-func (f *collector[T]) add(key string, v T, err error) {
-	switch {
-	case err == nil:
-		f.values[key] = v
-	case !errors.Is(err, ErrNotFound):
-		f.errs = append(f.errs, fmt.Errorf("key %q: %w", key, err))
-	}
 }

@@ -3,15 +3,13 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
@@ -65,7 +63,7 @@ const (
 // partsOf returns into how many requests a batch of so many keys should be split. One goroutine
 // reads a whole reply, so large values arrive sooner in several replies.
 func (g *Group) partsOf(keys int) int {
-	expected, known := g.size.bytes()
+	expected, known := g.sizes.Bytes()
 	if !known || g.cfg.LoadMany != nil { // the owner would call it for each request
 		return 1
 	}
@@ -204,26 +202,19 @@ func (l *multiGet) askNext(ctx context.Context, until time.Time, b *batch) {
 func (l *multiGet) loadBatch(ctx context.Context, until time.Time, b *batch) {
 	defer l.abandon(b)
 	// A load may go on after l is released, because others wait for it or because its end takes a
-	// moment. So inPlace must use neither l nor b.
+	// moment. So plan must use neither l nor b.
 	g, v, tried := l.group, b.view, b.tried
-	inPlace := func(hash uint64) (lru.Kind, []*peers.Peer) {
-		kind, holders := lru.Hot, g.fetchFrom(v, hash)
-		if tried < len(holders) {
-			kind, holders = g.kindInPlace(tried), holders[:tried]
-		}
-		return kind, peers.Without(g.previousOwners(v, hash), holders)
-	}
+	plan := func(hash uint64) load.Plan { return g.inPlace(v, hash, g.fetchFrom(v, hash), tried) }
 	if g.cfg.LoadMany == nil {
 		l.getEach(ctx, b, func(f *flight.Flight, out *flight.Outcome) {
-			kind, holders := inPlace(f.Hash())
-			g.loadHere(ctx, until, f.Hash(), f.Key(), kind, holders, out)
+			g.loadHere(ctx, until, f.Hash(), f.Key(), plan(f.Hash()), out)
 		})
 		return
 	}
 	loading, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	for i, r := range g.loadMany(loading, b.keys, inPlace) {
-		l.land(ctx, &b.items[i], &flight.Outcome{Answer: r.Answer, Err: g.errorHere(loading, r.Err)})
+	for i, r := range g.loader.Many(loading, b.keys, plan) {
+		l.finish(ctx, &b.items[i], &flight.Outcome{Answer: r.Answer, Err: g.errorHere(loading, r.Err)})
 		l.takeRoom(&l.results[b.items[i].result])
 	}
 }
@@ -237,14 +228,14 @@ func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*flight.Fligh
 		}
 	}
 	task.Each(len(left), func(i int) {
-		if !l.room.enter() {
+		if !l.room.Enter() {
 			l.omit(left[i])
 			return
 		}
 		var out flight.Outcome
 		get(left[i].flight, &out)
-		l.land(ctx, left[i], &out)
-		l.room.leave(len(out.Data))
+		l.finish(ctx, left[i], &out)
+		l.room.Leave(len(out.Data))
 	})
 }
 
@@ -264,12 +255,12 @@ func (l *multiGet) ask(ctx context.Context, until time.Time, b *batch, begin, en
 	if err := l.group.ask(ctx, b.owner, &r, &resp); err != nil || !isFinal(resp.Code) {
 		return false
 	}
-	return resp.Code != transport.OK || l.landReply(items, &borrowed, &resp)
+	return resp.Code != transport.OK || l.finishFromReply(items, &borrowed, &resp)
 }
 
-// landReply ends the flights of the items that an owner's reply answers. It returns false if the
+// finishFromReply ends the flights of the items that an owner's reply answers. It returns false if the
 // reply is malformed.
-func (l *multiGet) landReply(items []batchItem, borrowed *copies.Borrowing, resp *transport.Response) bool {
+func (l *multiGet) finishFromReply(items []batchItem, borrowed *copies.Borrowing, resp *transport.Response) bool {
 	var few [128]flight.Ending
 	endings := few[:0]
 	defer func() {
@@ -294,8 +285,8 @@ func (l *multiGet) landReply(items []batchItem, borrowed *copies.Borrowing, resp
 	return true
 }
 
-// land ends the flight of an item with its outcome.
-func (l *multiGet) land(ctx context.Context, item *batchItem, out *flight.Outcome) {
+// finish ends the flight of an item with its outcome.
+func (l *multiGet) finish(ctx context.Context, item *batchItem, out *flight.Outcome) {
 	f := item.flight
 	item.flight = nil
 	r := &l.results[item.result]
@@ -326,123 +317,3 @@ func (b *batch) reset() {
 	b.owner, b.view, b.tried, b.parts, b.items, b.keys = nil, nil, 0, 0, b.items[:0], b.keys[:0]
 	b.silent.Store(false)
 }
-
-// errOmitted says that a reply has no room for a value.
-var errOmitted = errors.New("the reply has no room for the value: ask for this key by itself")
-
-// replyRoom keeps the values in the reply to a GetMany within transport.MaxManyBytes. Call enter
-// before you get a value for the reply, so that no more values are in memory than fit. A nil
-// *replyRoom has room for everything. The methods may be called concurrently.
-type replyRoom struct {
-	size *typicalSize
-
-	mu     sync.Mutex // guards following
-	ended  sync.Cond  // of mu; a value has arrived, or there is none
-	left   int        // bytes that are left for more values
-	coming int        // values that are being got
-	there  int        // values and errors that are in the reply
-	bytes  int        // of the values in the reply
-}
-
-// newReplyRoom returns the room in an empty reply. size predicts the lengths of values.
-func newReplyRoom(size *typicalSize) *replyRoom {
-	r := &replyRoom{size: size, left: transport.MaxManyBytes}
-	r.ended.L = &r.mu
-	return r
-}
-
-// enter waits until the reply has room for one more value of the expected length. It returns false
-// if it is full. If it returns true, call leave when the value has arrived. An empty reply has room
-// for a value of any length.
-func (r *replyRoom) enter() bool {
-	if r == nil {
-		return true
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for {
-		fit := r.fitLocked()
-		switch {
-		case r.coming < fit, r.coming == 0 && r.bytes == 0:
-			r.coming++
-			return true
-		case fit == 0:
-			return false
-		}
-		r.ended.Wait()
-	}
-}
-
-// leave notes the length of a value that was got after enter. It is 0 if there is none.
-func (r *replyRoom) leave(length int) {
-	if r == nil {
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.coming--
-	r.addLocked(length)
-	r.ended.Broadcast()
-}
-
-// add notes a value that was put into the reply without enter.
-func (r *replyRoom) add(length int) {
-	if r == nil {
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.addLocked(length)
-}
-
-// take is add for a value that may have no room. Then it returns false.
-func (r *replyRoom) take(length int) bool {
-	if r == nil {
-		return true
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if length > r.left && r.bytes > 0 {
-		return false
-	}
-	r.addLocked(length)
-	return true
-}
-
-func (r *replyRoom) addLocked(length int) {
-	r.left -= length
-	r.bytes += length
-	r.there++
-}
-
-// fit returns how many more values are expected to fit. In an empty reply, that is at least one.
-func (r *replyRoom) fit() int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.bytes == 0 {
-		return max(1, r.fitLocked())
-	}
-	return r.fitLocked()
-}
-
-// fitLocked predicts the length of further values from those that the group had lately and, if
-// there are enough, from those in this reply.
-func (r *replyRoom) fitLocked() int {
-	expected, _ := r.size.bytes()
-	left := max(0, r.left)
-	fit := left / max(1, expected)
-	if r.there < enoughValues {
-		return fit
-	}
-	return min(left/max(1, r.bytes/r.there), max(fit, roomGrowth*r.there))
-}
-
-const (
-	// enoughValues is how many values must be in a reply before they predict the length of further
-	// ones.
-	enoughValues = 8
-
-	// roomGrowth bounds how many values are got at once if only the values in the reply say that
-	// they are short: so many times as there are in the reply.
-	roomGrowth = 4
-)

@@ -4,60 +4,64 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/copies"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
+	"github.com/p2pcache/p2pcache/node/internal/peek"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// maxLife bounds TTLs to 73 years, so that sums of them do not overflow.
-const maxLife = math.MaxInt64 / 4
-
 // Group is a named set of keys with one Loader, spread over the cluster's nodes. It is safe for
 // concurrent use.
 type Group struct {
-	name        string
-	node        *Node
-	cfg         GroupConfig
-	space       hashring.Namespace // hashes the group's keys
-	store       *lru.Cache
-	sampling    sampling     // of Gets
-	longest     atomic.Int64 // the longest TTL of an owned entry so far, in ns: see noteLife
-	flights     flight.Table
-	loads       *limiter     // of calls of the Loader
-	replicating *limiter     // of loads that are copied to replicas
-	members     *peers.Group // that have the group
-	lastRing    lastRing
-	lostMember  atomic.Pointer[time.Time] // when a member last left the ring
-	loans       copies.Group
-	handoff     handoff.Group
-	hotKeys     hotKeys
-	size        typicalSize // of the group's values
-	peekBudget  peekBudget
-	multiGets   sync.Pool   // of *multiGet, to reuse their memory
-	splitting   atomic.Bool // a GetMany is being fetched in parts: see splitBatches
+	name    string
+	node    *Node
+	cfg     GroupConfig
+	made    time.Time
+	space   hashring.Namespace // hashes the group's keys
+	members *peers.Group       // that have the group
 
-	// Writes go through these: see write.go.
-	owners    owners
+	// A Get goes through these: see get.go.
+	store   store.Store
+	expiry  expiry.Policy
+	flights flight.Table
+	loans   copies.Group
+	finder  peek.Finder
+	loader  load.Loader
+
+	multiGets sync.Pool   // of *multiGet, to reuse their memory
+	splitting atomic.Bool // a GetMany is being fetched in parts: see splitBatches
+
+	// A write goes through these: see write.go.
 	tenure    *tenure.Group
 	order     order.Group
 	local     order.Store
 	broadcast broadcast.Group
+	handoff   handoff.Group
 
-	counts groupCounts
-	made   time.Time // when the group was made
+	lastRing struct { // that the group has acted on: see noteView
+		mu    sync.Mutex // guards following
+		ring  *hashring.Ring
+		lends bool
+	}
+
+	meter meter.Group
+	rates meter.Rates
+	sizes meter.Sizes
 
 	ctx      context.Context // ends when the group or its node closes
 	cancel   context.CancelFunc
@@ -66,50 +70,8 @@ type Group struct {
 	closeErr error
 }
 
-// flightError returns the error of a flight that failed by itself, for the callers of Get.
-func flightError(err error) error {
-	if errors.Is(err, flight.ErrClosed) {
-		return ErrClosed
-	}
-	return &OriginError{Err: err}
-}
-
-func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
-	cfg = cfg.withDefaults()
-	if err := cfg.validate(); err != nil {
-		return nil, err
-	}
-	store, err := lru.New(cfg.storeConfig())
-	if err != nil {
-		return nil, err
-	}
-	g := &Group{
-		name: name, node: n, cfg: cfg, space: hashring.NewNamespace(name), store: store,
-		loads: newLimiter(cfg.MaxLoads, cfg.LoadTimeout/10), replicating: newLimiter(cfg.MaxLoads, 0), made: time.Now(),
-	}
-	g.hotKeys.store = store
-	g.noteLife(cfg.TTL)
-	g.ctx, g.cancel = context.WithCancel(n.ctx)
-	g.members = n.peers.NewGroup(g.ctx, name, func() { g.noteView(); n.handoff.ViewChanged() })
-	g.lastRing.ring, g.lastRing.lends = g.members.View().Ring, g.members.View().Lends()
-	start := func(f func()) bool { return g.tasks.GoIn(f, n.tasks.Go) }
-	g.flights.Init(flight.Config{
-		Context: g.ctx, Go: start, Clock: &n.clock, Timeout: cfg.LoadTimeout, Store: store,
-		Hash: g.space.Hash, Fetch: g.fetch,
-		StoresNothing: n.storesNothing, MayMissWrites: n.mayMissWrites,
-		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.handoff.IsElsewhere,
-		Stored: g.replicate, Panicked: g.logPanic, Error: flightError,
-	})
-	g.handoff = handoff.Group{
-		Name: name, Space: g.space, Store: store, Flights: &g.flights,
-		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, HotTTL: g.cfg.unleasedTTL(), Members: g.members,
-		IsCurrent: g.mayHandOver, RemainingTTL: g.ttlForNewOwner,
-		Tenure: &n.tenure, Clock: &n.clock, StoresNothing: n.storesNothing,
-	}
-	g.handoff.Init()
-	g.initWrites(start)
-	return g, nil
-}
+// Name returns the group's name.
+func (g *Group) Name() string { return g.name }
 
 // Close frees the group's memory and its name on this node. It waits for the loads that run, and
 // refuses new ones. Then the group's methods fail with ErrClosed, and the next members that have
@@ -146,59 +108,30 @@ func (g *Group) closed() error {
 	return nil
 }
 
-// Name returns the group's name.
-func (g *Group) Name() string { return g.name }
-
-func (g *Group) checkKey(key string) error {
-	if len(key) <= g.cfg.MaxKeyBytes {
-		return nil
+// loadError turns a load's error into one for the callers of Get. It is ErrClosed if the node was
+// closed, ErrOverloaded if the load, or one that the Loader waited for, got no slot, and else an
+// *OriginError.
+func (g *Group) loadError(err error) error {
+	switch {
+	case g.closed() != nil:
+		return ErrClosed
+	case errors.Is(err, ErrOverloaded):
+		return ErrOverloaded
 	}
-	return g.tooLong(key)
+	return &OriginError{Err: opaque(err)}
 }
 
-func (g *Group) tooLong(key string) error {
-	return fmt.Errorf("%w: a key of %d bytes, at most %d are allowed", ErrTooLarge, len(key), g.cfg.MaxKeyBytes)
+// spawn runs f in a goroutine of the group. It returns false if the group or its node is closed.
+func (g *Group) spawn(f func()) bool { return g.tasks.GoIn(f, g.node.tasks.Go) }
+
+func (g *Group) checkKey(key string) error {
+	return origin.CheckSize("key", len(key), g.cfg.MaxKeyBytes)
 }
 
 func (g *Group) checkValue(v Value) error {
-	if len(v.Data) > g.cfg.MaxValueBytes {
-		return fmt.Errorf("%w: a value of %d bytes, at most %d are allowed", ErrTooLarge, len(v.Data), g.cfg.MaxValueBytes)
-	}
-	return nil
+	return origin.CheckSize("value", len(v.Data), g.cfg.MaxValueBytes)
 }
 
-// entry returns what the store keeps of a value. An owned entry lives for StaleFor longer than its
-// value. One that this node keeps only for its own callers lives briefly.
-func (g *Group) entry(value []byte, ttl time.Duration, kind lru.Kind) *lru.Entry {
-	e := &lru.Entry{Value: value, TTL: min(ttl, maxLife), Kind: kind}
-	switch {
-	case kind == lru.Hot:
-		e.TTL = flight.Shorter(e.TTL, g.handoff.InPlaceFor())
-	case kind == lru.Owned && ttl > 0:
-		g.noteLife(e.TTL)
-		e.TTL += g.cfg.StaleFor
-	}
-	return e
-}
-
-// life returns the TTL of a value that was loaded or Set with ttl. If ttl is 0, that is the
-// group's.
-func (g *Group) life(ttl time.Duration) time.Duration {
-	if ttl == 0 {
-		return g.cfg.TTL
-	}
-	return ttl
-}
-
-// jittered shortens a TTL at random, by up to Jitter and by at most half.
-func (g *Group) jittered(ttl time.Duration) time.Duration {
-	most := min(g.cfg.Jitter, ttl/2)
-	if most <= 0 {
-		return ttl
-	}
-	return ttl - rand.N(most)
-}
-
-func (g *Group) logPanic(key string, cause string, stack []byte) {
-	g.node.log.Error().Str("group", g.name).Str("key", key).Str("panic", cause).Bytes("stack", stack).Msg("loader panicked")
-}
+// loadsAtOnce is how many loads one GetMany starts at a time. If there were more, they would have
+// to queue.
+func (g *Group) loadsAtOnce() int { return min(task.MaxParallel, g.cfg.MaxLoads) }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 )
 
 // GroupConfig says what a group holds, for how long, and where it comes from. Give a group the same
@@ -100,25 +102,6 @@ type GroupConfig struct {
 	ExposeErrors bool
 }
 
-// A Loader reads a key's value from the origin. It returns ErrNotFound, possibly wrapped, for a key
-// that the origin does not have. It must return soon after ctx ends, and must not change the
-// Value's Data later. If the Value's TTL is 0, the value gets the group's TTL. If it is negative,
-// the value is returned to the callers and not kept. A TTL that comes with ErrNotFound is that of
-// the missing key, instead of the group's NegativeTTL. If the origin can tell whether a value has
-// changed, see Previous. If it says for how long a value may be served after its TTL, see SetStale.
-//
-// With ctx, a Loader may Get other keys, also of its own group. But two Loaders that Get each
-// other's keys deadlock until LoadTimeout.
-//
-// A Loader is called concurrently. While a call for a key runs, the node calls it again for the
-// same key only if the key was written meanwhile, if LoadTimeout has passed, or if all callers have
-// stopped waiting.
-//
-// The values of ctx are those of the context of the Get that began the load, such as its trace. If
-// that Get came as a request from another process, they are those that Config.RequestContext
-// returns. The deadline and the cancellation of the Get do not affect ctx.
-type Loader func(ctx context.Context, key string) (Value, error)
-
 // Defaults of GroupConfig.
 const (
 	DefaultMaxBytes      = 64 << 20
@@ -157,7 +140,7 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	c.MaxKeyBytes = cmp.Or(c.MaxKeyBytes, DefaultMaxKeyBytes)
 	c.MaxValueBytes = cmp.Or(c.MaxValueBytes, DefaultMaxValueBytes)
 	for _, d := range []*time.Duration{&c.TTL, &c.Jitter, &c.NegativeTTL, &c.StaleFor, &c.HotTTL, &c.LoadTimeout} {
-		*d = min(*d, maxLife)
+		*d = min(*d, expiry.MaxLife)
 	}
 	return c
 }

@@ -1,15 +1,25 @@
 package node
 
 import (
+	"context"
 	"fmt"
-	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
+	"time"
 	"unicode/utf8"
 
+	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
+	"github.com/p2pcache/p2pcache/node/internal/peek"
+	"github.com/p2pcache/p2pcache/node/internal/store"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 // NewGroup makes a group on this node. Groups with the same name on different nodes are one group.
@@ -78,51 +88,112 @@ func checkGroupName(name string) error {
 // maxGroupName is the length of the longest group name, in bytes.
 const maxGroupName = 255
 
-// groupTable holds a node's groups. Its methods may be called concurrently.
-type groupTable struct {
-	byName sync.Map     // name to *Group
-	given  atomic.Int64 // in ns, the sum of handoff.TimeFor of all groups
+// newGroup connects the parts of a group. They refer to each other, so each is a field of the
+// group, and none is used before all are prepared.
+func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
+	cfg = cfg.withDefaults()
+	if err := cfg.validate(); err != nil {
+		return nil, err
+	}
+	cache, err := lru.New(cfg.storeConfig())
+	if err != nil {
+		return nil, err
+	}
+	g := &Group{name: name, node: n, cfg: cfg, space: hashring.NewNamespace(name), made: time.Now()}
+	g.ctx, g.cancel = context.WithCancel(n.ctx)
+	g.members = n.peers.NewGroup(g.ctx, name, func() { g.noteView(); n.handoff.ViewChanged() })
+	g.lastRing.ring, g.lastRing.lends = g.members.View().Ring, g.members.View().Lends()
+	g.meter.Init(name, &n.topKeys)
+	g.rates = meter.Rates{Store: cache, Since: g.made}
+	g.initStore(cache)
+	g.initWrites()
+	g.initLoads()
+	return g, nil
 }
 
-// add adds a group, and returns false if there is one with its name.
-func (t *groupTable) add(g *Group) bool {
-	if _, exists := t.byName.LoadOrStore(g.name, g); exists {
-		return false
+// initStore prepares the parts that keep the group's entries.
+func (g *Group) initStore(cache *lru.Cache) {
+	n, cfg := g.node, &g.cfg
+	g.expiry = expiry.Policy{
+		TTL: cfg.TTL, Jitter: cfg.Jitter, StaleFor: cfg.StaleFor, RefreshAhead: cfg.RefreshAhead, Clock: &n.clock,
+		InPlaceFor: g.handoff.InPlaceFor, KeepsNoHot: cfg.HotTTL < 0,
 	}
-	t.given.Add(int64(handoff.TimeFor(g.cfg.MaxBytes)))
-	return true
+	g.store = store.Store{
+		Cache: cache, Expiry: &g.expiry, Tenure: &n.tenure, Flights: &g.flights, Handoff: &g.handoff, Loans: &g.loans,
+		IsLongOffRing: n.isLongOffRing,
+	}
+	g.handoff = handoff.Group{
+		Name: g.name, Space: g.space, Store: cache, Flights: &g.flights,
+		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, HotTTL: cfg.unleasedTTL(), Members: g.members,
+		IsCurrent: g.store.MayHandOver, RemainingTTL: g.store.TTLForNewOwner,
+		Tenure: &n.tenure, Clock: &n.clock, StoresNothing: n.storesNothing,
+	}
+	g.handoff.Init()
+	g.flights.Init(flight.Config{
+		Context: g.ctx, Go: g.spawn, Clock: &n.clock, Timeout: cfg.LoadTimeout, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
+		StoresNothing: n.storesNothing, MayMissWrites: n.mayMissWrites,
+		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.handoff.IsElsewhere,
+		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError,
+		Panicked: func(key, cause string, stack []byte) {
+			n.log.Error().Str("group", g.name).Str("key", key).Str("panic", cause).Bytes("stack", stack).Msg("loader panicked")
+		},
+	})
 }
 
-// remove removes a group.
-func (t *groupTable) remove(g *Group) {
-	if t.byName.CompareAndDelete(g.name, g) {
-		t.given.Add(-int64(handoff.TimeFor(g.cfg.MaxBytes)))
+// initWrites prepares the parts of a group that its writes go through.
+func (g *Group) initWrites() {
+	n := g.node
+	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
+		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Reserve: g.store.Reserve,
+		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
+	})
+	refreshAhead := max(g.cfg.RefreshAhead, 0)
+	if g.cfg.Load == nil {
+		refreshAhead = 0
 	}
+	g.loans.Init(&n.lend, copies.Config{
+		Name: g.name, Space: g.space, Store: g.store.Cache, Flights: &g.flights, Members: g.members, Order: &g.order, Tenure: g.tenure,
+		Clock: &n.clock, Self: n.process.Load, IsHidden: g.store.IsHidden,
+		Replicas: g.cfg.Replicas, HotTTL: g.cfg.HotTTL, UnleasedTTL: g.cfg.unleasedTTL(), HotQPS: meter.HotQPS, RefreshAhead: refreshAhead,
+	})
+	g.local = order.Store{
+		Cache: g.store.Cache, Flights: &g.flights, Clock: &n.clock, Hash: g.space.Hash, Entry: g.entryToSet,
+		IsClosed: func() bool { return n.sealed.Load() || g.closed() != nil },
+		Log: func(key string, version uint64, prefix bool) {
+			if n.httpAddr != "" { // else there will never be another member
+				g.tenure.Log(tenure.Write{Key: key, Version: version, Prefix: prefix})
+			}
+		},
+	}
+	g.broadcast = broadcast.Group{
+		Node: &n.broadcast, Context: g.ctx, Go: g.spawn, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
+	}
+	g.order.Init(order.Config{
+		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.spawn, Node: &n.order, Store: &g.local, Cluster: &owners{n, g.members, g.tenure},
+		Revoke: g.loans.Revoke, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
+		Newest: g.finder.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld, MaxValueBytes: g.cfg.MaxValueBytes,
+	})
 }
 
-func (t *groupTable) find(name string) (*Group, bool) {
-	g, ok := t.byName.Load(name)
-	if !ok {
-		return nil, false
+// initLoads prepares the parts of a group that get the keys that it lacks.
+func (g *Group) initLoads() {
+	n, cfg := g.node, &g.cfg
+	g.finder = peek.Finder{
+		Name: g.name, Replicas: cfg.Replicas, MaxValueBytes: cfg.MaxValueBytes, LoadTimeout: cfg.LoadTimeout, HasOrigin: cfg.Load != nil,
+		Made: g.made, Store: &g.store, Members: g.members, Tenure: g.tenure, Learned: g.broadcast.Learned,
+		ExpectStray: func(hash uint64) { n.handoff.ExpectStray(&g.handoff, hash) },
+		HandoffTime: func() time.Duration { return time.Duration(n.groups.handoffTime.Load()) },
 	}
-	return g.(*Group), true
-}
-
-// all returns the groups, sorted by name.
-func (t *groupTable) all() []*Group {
-	var all []*Group
-	for _, g := range t.byName.Range {
-		all = append(all, g.(*Group))
+	g.loader = load.Loader{
+		Flights: &g.flights, Store: &g.store, Expiry: &g.expiry, MaxLoadKeys: cfg.MaxLoadKeys, Hash: g.space.Hash,
+		Find: g.finder.Find, Revoke: g.loans.RevokeIfLent, Unsure: g.unsure,
 	}
-	slices.SortFunc(all, func(a, b *Group) int { return strings.Compare(a.name, b.name) })
-	return all
-}
-
-// handoffs returns the groups as package handoff sees them.
-func (t *groupTable) handoffs() []*handoff.Group {
-	var all []*handoff.Group
-	for _, g := range t.all() {
-		all = append(all, &g.handoff)
+	if cfg.Load == nil {
+		return
 	}
-	return all
+	g.loader.Origin = origin.New(origin.Config{
+		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
+		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes, LoadTimeout: cfg.LoadTimeout, NegativeTTL: cfg.NegativeTTL,
+		Expiry: &g.expiry, Meter: &g.meter, Sizes: &g.sizes, Hash: g.space.Hash, Error: g.loadError,
+	})
 }

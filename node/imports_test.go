@@ -2,8 +2,16 @@ package node_test
 
 import (
 	"fmt"
+	"go/ast"
+	"go/importer"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io"
+	"maps"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,46 +30,45 @@ var (
 	}
 	inStore      = []string{"lru", "lru/internal/policy", "internal/cpu"}
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/lag", "membership/internal/pb"}
-	inNode       = append([]string{
-		"node", "node/internal/flight", "node/internal/tenure", "node/internal/tenure/internal/pb", "node/internal/handoff", "node/internal/hlc", "node/internal/machine",
-		"node/internal/operator", "node/internal/peers", "node/internal/task", "node/internal/topkeys", "node/internal/logqueue", "node/internal/order", "node/internal/broadcast", "hashring",
-		"node/internal/pool", "node/internal/copies", "node/internal/lend", "node/internal/lend/internal/pb",
-	}, slices.Concat(inStore, inTransport, inMembership)...)
-	inTenure = []string{"node/internal/tenure", "node/internal/tenure/internal/pb"}
-	inLend   = []string{"node/internal/lend", "node/internal/lend/internal/pb"}
-	inPeers  = append([]string{"node/internal/hlc", "node/internal/task", "hashring"}, slices.Concat(inTransport, inMembership)...)
+	inNode       = slices.Concat([]string{"node", "node/internal/", "hashring"}, inStore, inTransport, inMembership)
 )
 
 // mayImport lists the packages of this module that each package may import, directly or indirectly.
+// A name that ends with a slash stands for all packages below it.
 var mayImport = map[string][]string{
-	"hashring":              {},
-	"lru":                   inStore,
-	"membership":            inMembership,
-	"transport":             inTransport,
-	"node/internal/flight":  append([]string{"node/internal/hlc"}, inStore...),
-	"node/internal/tenure":  {"node/internal/tenure/internal/pb", "node/internal/hlc", "hashring"},
-	"node/internal/handoff": slices.Concat([]string{"node/internal/flight", "node/internal/peers"}, inTenure, inStore, inPeers),
-	"node/internal/copies": slices.Concat(
-		[]string{"node/internal/flight", "node/internal/order", "node/internal/peers"}, inTenure, inLend, inStore, inPeers),
-	"node/internal/order": slices.Concat([]string{"node/internal/flight", "node/internal/hlc"}, inStore, inTransport),
-	"node/internal/broadcast": slices.Concat(
-		[]string{"node/internal/flight", "node/internal/handoff", "node/internal/order", "node/internal/peers"},
-		inTenure, inLend, inStore, inPeers),
-	"node/internal/lend":    {"node/internal/lend/internal/pb", "node/internal/task"},
-	"node/internal/hlc":     {},
-	"node/internal/peers":   inPeers,
-	"node/internal/pool":    {},
-	"node/internal/task":    {},
-	"node/internal/topkeys": {},
-	"node":                  inNode,
-	"node/groupcache":       append([]string{"node/groupcache/groupcachepb"}, inNode...),
-	"node/nodeprom":         append([]string{"internal/metrics"}, inNode...),
-	"node/nodeadmin":        append([]string{"internal/metrics", "internal/pages"}, inNode...),
-	"internal/access":       {},
-	"internal/cpu":          {},
-	"internal/pages":        append([]string{"internal/metrics"}, inNode...),
-	"internal/metrics":      inNode,
-	"cmd/p2pcache":          nil, // checked by TestTheCommandUsesNodeAlone
+	"hashring":         {},
+	"lru":              inStore,
+	"membership":       inMembership,
+	"transport":        inTransport,
+	"node":             inNode,
+	"node/groupcache":  append([]string{"node/groupcache/groupcachepb"}, inNode...),
+	"node/nodeprom":    append([]string{"internal/metrics"}, inNode...),
+	"node/nodeadmin":   append([]string{"internal/metrics", "internal/pages"}, inNode...),
+	"internal/access":  {},
+	"internal/cpu":     {},
+	"internal/pages":   append([]string{"internal/metrics"}, inNode...),
+	"internal/metrics": inNode,
+	"cmd/p2pcache":     nil, // checked by TestTheCommandUsesNodeAlone
+}
+
+// innerImports lists the packages of this module that each package in node/internal imports itself.
+var innerImports = map[string]string{
+	"advertise": "task",
+	"broadcast": "handoff hlc lend lru order peers task tenure transport",
+	"copies":    "flight hashring hlc lend lru order peers tenure transport",
+	"expiry":    "flight hlc lru",
+	"flight":    "cpu hlc lru",
+	"handoff":   "flight hashring hlc lru peers tenure transport",
+	"lend":      "pb task",
+	"load":      "expiry flight lru meter origin peers task",
+	"machine":   "membership",
+	"meter":     "cpu flight lru",
+	"order":     "flight hlc lru transport",
+	"origin":    "expiry flight meter",
+	"peek":      "expiry flight lru order peers store task tenure transport",
+	"peers":     "hashring hlc membership task transport",
+	"store":     "copies expiry flight handoff hlc lru tenure",
+	"tenure":    "hashring hlc pb",
 }
 
 // mustNotKnow lists prefixes of other packages that a package must not import, directly or
@@ -78,7 +85,10 @@ func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {
 	for pkg, allowed := range mayImport {
 		for _, dep := range goList(t, "-deps", "../"+pkg) {
 			inner, ours := strings.CutPrefix(dep, module)
-			if pkg != "cmd/p2pcache" && ours && inner != pkg && !slices.Contains(allowed, inner) {
+			covers := func(name string) bool {
+				return name == inner || strings.HasSuffix(name, "/") && strings.HasPrefix(inner, name)
+			}
+			if pkg != "cmd/p2pcache" && ours && inner != pkg && !slices.ContainsFunc(allowed, covers) {
 				t.Errorf("%s reaches %s", pkg, inner)
 			}
 			for _, prefix := range mustNotKnow[pkg] {
@@ -88,6 +98,81 @@ func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
+	for _, line := range goList(t, "-f", `{{.Name}} {{join .Imports " "}}`, "./internal/...") {
+		fields := strings.Fields(line)
+		for _, imported := range fields[1:] {
+			if strings.HasPrefix(imported, module) && !slices.Contains(strings.Fields(innerImports[fields[0]]), path.Base(imported)) {
+				t.Errorf("node/internal/%s imports %s", fields[0], imported)
+			}
+		}
+	}
+}
+
+// If a limit is reached, give the new code a package of its own.
+func TestThePackageStaysSmall(t *testing.T) {
+	files, info, pkg := checkTypes(t)
+	uses := make(map[string]map[string]bool) // from each file to those that it uses
+	for name, object := range info.Uses {
+		if from := files.File(name.Pos()).Name(); object.Pkg() == pkg {
+			if uses[from] == nil {
+				uses[from] = make(map[string]bool)
+			}
+			uses[from][files.File(object.Pos()).Name()] = true
+		}
+	}
+	names, cycle := goList(t, "-f", `{{join .GoFiles "\n"}}`, "."), largestCycle(uses)
+	methods := pkg.Scope().Lookup("Group").Type().(*types.Named).NumMethods()
+	t.Logf("%d files; Group has %d methods; the largest cycle has %d files: %v", len(names), methods, len(cycle), cycle)
+	if len(names) > 30 || methods > 90 || len(cycle) > 12 {
+		t.Error("want at most 30 files, 90 methods, and 12 files in a cycle")
+	}
+}
+
+// checkTypes checks the types of package node.
+func checkTypes(t *testing.T) (*token.FileSet, *types.Info, *types.Package) {
+	t.Helper()
+	files, compiled := token.NewFileSet(), make(map[string]string)
+	for _, line := range goList(t, "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}", ".") {
+		pkg, file, _ := strings.Cut(line, " ")
+		compiled[pkg] = file
+	}
+	var parsed []*ast.File
+	for _, name := range goList(t, "-f", `{{join .GoFiles "\n"}}`, ".") {
+		file, err := parser.ParseFile(files, name, nil, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		parsed = append(parsed, file)
+	}
+	open := func(pkg string) (io.ReadCloser, error) { return os.Open(compiled[pkg]) }
+	info := &types.Info{Uses: make(map[*ast.Ident]types.Object)}
+	pkg, err := (&types.Config{Importer: importer.ForCompiler(files, "gc", open)}).Check("node", files, parsed, info)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files, info, pkg
+}
+
+// largestCycle returns the largest set of files that all use each other, directly or not. It adds
+// the indirect uses to uses.
+func largestCycle(uses map[string]map[string]bool) (largest []string) {
+	for via := range uses {
+		for from := range uses {
+			if uses[from][via] {
+				maps.Copy(uses[from], uses[via])
+			}
+		}
+	}
+	for file := range uses {
+		cycle := slices.DeleteFunc(slices.Sorted(maps.Keys(uses[file])), func(other string) bool { return !uses[other][file] })
+		if len(cycle) > len(largest) {
+			largest = cycle
+		}
+	}
+	return largest
 }
 
 // The command can do no more than any program that embeds a node. It shares the pages for operators

@@ -10,9 +10,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// farewell is how the time to leave is divided: one part in farewell is kept for the end, when the
-// node tells the others and waits for requests, even if entries are left to be handed over.
-const farewell = 10
+// One part in finalShare of the time to leave is kept for the end, when the node tells the others
+// and waits for requests, even if entries are left to be handed over.
+const finalShare = 10
 
 // Leave takes the node out of the cluster so that the others hardly notice. The node announces that
 // it leaves, hands over its entries to their next owners, leaves, waits for requests to end, and
@@ -79,7 +79,7 @@ func (n *Node) handOffAll(ctx context.Context) error {
 	}
 	defer n.seal()
 	end, _ := ctx.Deadline()
-	ctx, cancel := context.WithDeadline(ctx, end.Add(-time.Until(end)/farewell))
+	ctx, cancel := context.WithDeadline(ctx, end.Add(-time.Until(end)/finalShare))
 	defer cancel()
 	n.findNewHolders(ctx)
 	return n.handoff.Leave(ctx)
@@ -95,12 +95,4 @@ func (n *Node) findNewHolders(ctx context.Context) {
 	defer cancel()
 	groups := n.groups.all()
 	task.Each(len(groups), func(i int) { groups[i].members.CheckLacking(ctx) })
-}
-
-// seal drops everything that the node holds, and makes it store nothing from now on.
-func (n *Node) seal() {
-	n.sealed.Store(true)
-	for _, g := range n.groups.all() {
-		g.local.Purge(0)
-	}
 }

@@ -3,8 +3,10 @@ package node
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -92,4 +94,66 @@ func (o *owners) awaitTenure(ctx context.Context, v *peers.View, hash uint64, op
 		return o.node.tenure.Begin(), nil
 	}
 	return end, err
+}
+
+// noteView acts on a change of the group's view. This node must not confirm another owner between
+// the change and the end of noteView.
+func (g *Group) noteView() {
+	last := &g.lastRing
+	last.mu.Lock()
+	defer last.mu.Unlock()
+	v := g.members.View()
+	if v.Ring == last.ring && v.Lends() == last.lends {
+		return
+	}
+	g.handoff.MarkStrays()
+	gained := membersNotIn(last.ring, v.Ring)
+	if len(gained) > 0 || !v.IsOnRing(nil) {
+		// The directory does not know which keys have moved, so all copies are revoked. That counts
+		// as a running write, so this node confirms no other owner before it is over.
+		end, wait := g.node.tenure.Begin(), g.loans.RevokeAll()
+		if !g.node.tasks.Go(func() { wait(); end() }) {
+			end()
+		}
+	}
+	for _, m := range gained {
+		if p := v.Find(m.Name); p != nil && !g.broadcast.IsEmpty() {
+			g.node.tenure.AnnounceStrays(tenure.ID(p.ID)) // it may have been a member before, without the group
+		}
+	}
+	g.finder.RingChanged(len(membersNotIn(v.Ring, last.ring)) > 0)
+	if last.ring, last.lends = v.Ring, v.Lends(); last.lends {
+		g.loans.EndUnleased()
+	}
+}
+
+// membersNotIn returns the members of a ring that another ring lacks.
+func membersNotIn(other, ring *hashring.Ring) []hashring.Member {
+	others := other.Members()
+	return slices.DeleteFunc(slices.Clone(ring.Members()), func(m hashring.Member) bool {
+		i := other.Index(m.Name)
+		return i >= 0 && others[i] == m
+	})
+}
+
+// missedWritesUntil returns until when writes may have missed the group, of which no log tells. It
+// is zero if none has.
+func (g *Group) missedWritesUntil(now time.Time) (until time.Time) {
+	if g.node.isJoining() {
+		return now
+	}
+	if g.node.cluster != nil || len(g.members.View().Others) > 0 {
+		until = g.made
+	}
+	if g.members.View().Lends() && !until.IsZero() { // the writes of keys that it has gained
+		until = later(until, later(g.node.tenure.TookOver(now), g.finder.LostMemberAt()))
+	}
+	return later(until, later(g.node.tenure.Joined(), g.broadcast.Dropped()))
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
 }

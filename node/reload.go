@@ -9,6 +9,8 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -31,12 +33,12 @@ func (g *Group) getDecodable(ctx context.Context, key string, decode func(Value)
 	if cause == nil || g.cfg.Load == nil {
 		return cause
 	}
-	defer releaseSlotWhileWaiting(ctx).reacquire(ctx)
+	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	hash := g.space.Hash(key)
-	for _, load := range []func(context.Context, uint64, string, uint64) (flight.Answer, error){g.askForNewer, g.loadForSelf} {
-		a, err := load(ctx, hash, key, bad.Version)
+	for _, next := range []func(context.Context, uint64, string, uint64) (flight.Answer, error){g.askForNewer, g.loadForSelf} {
+		a, err := next(ctx, hash, key, bad.Version)
 		switch {
-		case errors.Is(err, errReloaded) || err == nil && a.Absent:
+		case errors.Is(err, load.ErrReloaded) || err == nil && a.Absent:
 		case err != nil:
 			return fmt.Errorf("%w; loading it again: %w", cause, err)
 		case decode(valueOf(&a)) == nil:
@@ -48,7 +50,7 @@ func (g *Group) getDecodable(ctx context.Context, key string, decode func(Value)
 	return cause
 }
 
-// askForNewer asks the key's owner for something newer than a version. It returns errReloaded if
+// askForNewer asks the key's owner for something newer than a version. It returns load.ErrReloaded if
 // the owner has nothing newer, or does not answer.
 func (g *Group) askForNewer(ctx context.Context, hash uint64, key string, version uint64) (flight.Answer, error) {
 	v := g.members.View()
@@ -57,7 +59,7 @@ func (g *Group) askForNewer(ctx context.Context, hash uint64, key string, versio
 	}
 	// If this node has loaded the key for itself, the owner's value could not be decoded.
 	if last, _ := g.flights.Reloaded(hash, reloadKey(key, version)); last != nil {
-		return flight.Answer{}, errReloaded
+		return flight.Answer{}, load.ErrReloaded
 	}
 	owner := v.Owner(hash)
 	asking, cancel := context.WithTimeout(ctx, g.cfg.LoadTimeout)
@@ -72,7 +74,7 @@ func (g *Group) askForNewer(ctx context.Context, hash uint64, key string, versio
 	case ctx.Err() != nil:
 		return flight.Answer{}, ctx.Err()
 	case !final || out.Err == nil && out.Version <= version:
-		return flight.Answer{}, errReloaded
+		return flight.Answer{}, load.ErrReloaded
 	}
 	g.flights.DropIf(hash, key, func(held lru.Entry) bool { return held.Version <= version })
 	return out.Answer, out.Err
@@ -90,47 +92,11 @@ func reloadKey(key string, version uint64) string {
 	return string(binary.BigEndian.AppendUint64([]byte(key), version))
 }
 
-// reload loads a key again, because its value of a version could not be decoded. If that was done a
-// moment ago, it returns the result of that. The store gets the value if keep is true.
+// reload is load.Loader.Reload.
 func (g *Group) reload(ctx context.Context, hash uint64, key string, version uint64, keep bool) (flight.Answer, error) {
-	shared := key
+	name := key
 	if !keep && !g.members.View().Owns(hash) {
-		shared = reloadKey(key, version)
+		name = reloadKey(key, version)
 	}
-	switch last, may := g.flights.Reloaded(hash, shared); {
-	case last != nil && last.Err == nil && !g.isHidden(key, last.Version):
-		return last.Answer, nil
-	case !may:
-		return flight.Answer{}, errReloaded
-	}
-	defer g.loans.RevokeIfLent(ctx, key)
-	return g.flights.Do(ctx, hash, shared, g.reloadRun(hash, key, shared, version, keep))
+	return g.loader.Reload(ctx, hash, key, name, version, keep)
 }
-
-// reloadRun returns what the load flight for reload runs. If the origin fails or does not have the
-// key, the entry in the store stays, because others may be able to decode it.
-func (g *Group) reloadRun(hash uint64, key, shared string, version uint64, keep bool) func(context.Context) flight.Outcome {
-	return func(ctx context.Context) flight.Outcome {
-		if a, ok := g.lookup(key); keep && ok && a.Version > version {
-			return flight.Outcome{Answer: a}
-		}
-		if last, _ := g.flights.Reloaded(hash, shared); last != nil { // by a flight that just ended
-			return flight.Outcome{Answer: last.Answer, Err: last.Err}
-		}
-		v, err := g.callLoader(ctx, key, nil) // the previous value cannot be used
-		a, err := g.loaded(key, v, err)
-		out := flight.Outcome{Answer: a, Err: err}
-		if err == nil && !a.Absent {
-			out = g.cacheOutcome(a, lru.Owned)
-		}
-		if !keep {
-			out.Keep, out.Drop = nil, false
-		}
-		out.Reloaded = true
-		return out
-	}
-}
-
-// errReloaded says that a key was loaded again a moment ago, and that the caller cannot use the
-// result.
-var errReloaded = errors.New("loaded again a moment ago")

@@ -1,18 +1,19 @@
 package node
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
-	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
-	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -36,6 +37,15 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 	return DefaultMaxValueBytes, (*Node)(h).holdsClients() // the group may be there by the time that clients are served
 }
 
+// MaxKeyBytes implements transport.KeyLimiter.
+func (h *handler) MaxKeyBytes() int {
+	longest := 0
+	for _, g := range (*Node)(h).groups.all() {
+		longest = max(longest, g.cfg.MaxKeyBytes)
+	}
+	return longest
+}
+
 // ValueBytes implements transport.SizedHandler.
 func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
 	g, ok := (*Node)(h).groups.find(r.Group)
@@ -43,9 +53,9 @@ func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
 	case !ok:
 		return 0, true
 	case r.Op == transport.Get:
-		return g.size.bytesOf(g.space.Hash(r.Key))
+		return g.sizes.BytesOf(g.space.Hash(r.Key))
 	}
-	return g.size.bytes()
+	return g.sizes.Bytes()
 }
 
 // Serve implements transport.Handler.
@@ -87,6 +97,33 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	return g.serveClient(ctx, r)
 }
 
+// holdsClients reports whether requests of clients must wait: see Config.HoldClients.
+func (n *Node) holdsClients() bool {
+	if n.cfg.HoldClients == nil {
+		return false
+	}
+	select {
+	case <-n.cfg.HoldClients:
+		return false
+	default:
+		return true
+	}
+}
+
+// awaitServing returns nil as soon as the node may serve a request from the network. Members never
+// wait: nodes that join each other at the same time would wait for each other.
+func (n *Node) awaitServing(ctx context.Context, peer bool) error {
+	if peer || !n.holdsClients() {
+		return n.errIfClosed()
+	}
+	select {
+	case <-n.cfg.HoldClients:
+	case <-n.ctx.Done():
+	case <-ctx.Done():
+	}
+	return cmp.Or(n.errIfClosed(), ctx.Err()) // a client that has given up must not have its write made
+}
+
 // serveOrder answers a member that asks this node to order a write, or to help with that.
 func (h *handler) serveOrder(ctx context.Context, g *Group, r *transport.Request) transport.Response {
 	switch op, err := order.Op(r.Change.Op), g.checkKey(r.Key); {
@@ -109,10 +146,10 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 		return transport.Response{Items: g.getManyFor(ctx, r.Keys)}
 	}
 	items := make([]transport.Response, len(r.Keys))
-	missing, room := h.ServeManyCached(r, items, nil), newReplyRoom(&g.size)
+	missing, room := h.ServeManyCached(r, items, nil), meter.NewRoom(&g.sizes, transport.MaxManyBytes)
 	for i := range items {
 		if items[i].Hit {
-			room.add(len(items[i].Value))
+			room.Add(len(items[i].Value))
 		}
 	}
 	if r.Peer && !r.CachedOnly && g.cfg.LoadMany != nil {
@@ -120,14 +157,14 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 	}
 	get := r
 	get.Op, get.Keys = transport.Get, nil
-	late := g.loads.nearDeadline(ctx)
+	late := origin.NearDeadline(ctx, g.cfg.LoadTimeout)
 	task.EachUpTo(g.loadsAtOnce(), len(missing), func(i int) {
 		item := &items[missing[i]]
-		if !room.enter() {
+		if !room.Enter() {
 			*item = responseTo(errOmitted, r.Peer)
 			return
 		}
-		defer func() { room.leave(len(item.Value)) }()
+		defer func() { room.Leave(len(item.Value)) }()
 		if late() {
 			*item = responseTo(ErrOverloaded, r.Peer)
 			return
@@ -139,38 +176,21 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 	return transport.Response{Items: items}
 }
 
-// serveCold answers a member for those missing keys that must be loaded, with one load. It returns
-// the others.
-func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []transport.Response, missing []int, room *replyRoom) (others []int) {
-	if len(g.members.View().Others) == 0 {
-		return missing // see serveGet
-	}
-	g.node.awaitJoined(ctx)
-	var cold []int
-	var keys []string
-	for _, i := range missing {
-		if _, held := g.lookup(r.Keys[i]); held || g.checkKey(r.Keys[i]) != nil || g.mustRefuse(r, g.space.Hash(r.Keys[i])) {
-			others = append(others, i)
-			continue
+// getManyFor answers a client's GetMany. It gets no more values at a time than the reply has room
+// for, and omits the others. The client then asks for those one by one.
+func (g *Group) getManyFor(ctx context.Context, keys []string) []transport.Response {
+	items, room := make([]transport.Response, len(keys)), meter.NewRoom(&g.sizes, transport.MaxManyBytes)
+	for at := 0; at < len(keys); {
+		some := keys[at:]
+		// With a guess, the first keys would be loaded apart from the others.
+		_, known := g.sizes.Bytes()
+		if fit := room.Fit(); fit > 0 && (known || g.cfg.LoadMany == nil) {
+			some = some[:min(fit, len(some))]
 		}
-		cold, keys = append(cold, i), append(keys, r.Keys[i])
+		g.getChunk(ctx, some, room, func(i int, r *flight.Outcome) { items[at+i] = response(r.Answer, r.Err, g.cfg.ExposeErrors) })
+		at += len(some)
 	}
-	if len(cold) == 0 {
-		return others
-	}
-	v := g.members.View()
-	elsewhere := func(hash uint64) (lru.Kind, []*peers.Peer) { return lru.Owned, g.holdersElsewhere(v, hash) }
-	for n, result := range g.loadMany(ctx, keys, elsewhere) {
-		item, hash := &items[cold[n]], g.space.Hash(keys[n])
-		if room.take(len(result.Data)) {
-			*item = g.replyToPeer(r, hash, keys[n], &result.Answer, result.Err)
-		} else {
-			*item = responseTo(errOmitted, r.Peer)
-		}
-		g.counts.served.add(1)
-		item.MinuteQPS = g.rateFor(hash, r.At.Sub(g.made))
-	}
-	return others
+	return items
 }
 
 // serveClient answers a client from outside the cluster. The client gets the text of an origin's
@@ -196,13 +216,13 @@ func (g *Group) serveClient(ctx context.Context, r transport.Request) transport.
 // getHere loads a key on this node, even if a peer owns it. A peer that runs golang/groupcache has
 // another ring. If this node asked a member in turn, the two could wait for each other.
 func (g *Group) getHere(ctx context.Context, key string) (a flight.Answer, err error) {
-	if g.hit(key, &a) { // it may be stale, or due for a refresh
+	if e, held := g.store.Get(key); held && g.serveHit(key, &e, &a) { // it may be stale, or due for a refresh
 		g.countHit(a.From, key)
 		return a, nil
 	}
 	started, hash := time.Now(), g.space.Hash(key)
-	a, err = g.flights.Do(ctx, hash, key, g.load(hash, key, lru.Owned, nil))
-	g.countMiss(a.From, key, time.Since(started))
+	a, err = g.loader.One(ctx, hash, key, load.Plan{Kind: lru.Owned})
+	g.meter.Miss(a.From, key, time.Since(started))
 	return a, err
 }
 
@@ -223,6 +243,41 @@ func (g *Group) serveWrite(ctx context.Context, r transport.Request) error {
 	}
 }
 
+// serveUpdate answers a request for an update, of a client or of a member of an earlier release.
+// The update goes on if a client disconnects, so that it can ask for the answer again.
+func (g *Group) serveUpdate(ctx context.Context, r transport.Request) transport.Response {
+	c := r.Change
+	switch {
+	case c.Op == 0 && !r.Peer:
+		item, err := g.GetItem(ctx, r.Key)
+		return g.updated(c, item, err)
+	case !order.Op(c.Op).IsUpdate():
+		return transport.Response{Code: transport.BadRequest, Text: "no such operation"}
+	case c.ID == 0:
+		return transport.Response{Code: transport.BadRequest, Text: "the update has no id: give each update a random number that is not 0"}
+	}
+	if c.TTL = g.expiry.Life(c.TTL); r.Peer {
+		return g.broadcast.ServeOldUpdate(ctx, &r)
+	}
+	return g.order.ServeUpdate(ctx, &r, func() transport.Response {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.cfg.LoadTimeout)
+		defer cancel()
+		item, err := g.write(ctx, r.Key, c, g.cfg.LoadTimeout)
+		return g.updated(c, itemAfter(item), g.writeError(err))
+	})
+}
+
+// updated returns the reply to a client's request for an update. There is an item in spite of an
+// error if only some members were not told.
+func (g *Group) updated(c *transport.Change, item Item, err error) transport.Response {
+	resp := order.Reply(c, order.Item{Data: item.Data, Flags: item.Flags, TTL: item.TTL, Version: item.CAS}, nil)
+	if err != nil {
+		failed := responseTo(err, g.cfg.ExposeErrors)
+		resp.Code, resp.Text = failed.Code, failed.Text
+	}
+	return resp
+}
+
 // servePeer answers a member from this node's store, or by a load. A Get is never forwarded and
 // never waits for a fetch, so that nodes whose rings differ cannot wait for each other.
 func (g *Group) servePeer(ctx context.Context, r transport.Request) transport.Response {
@@ -230,116 +285,10 @@ func (g *Group) servePeer(ctx context.Context, r transport.Request) transport.Re
 	case r.Op == transport.Get && r.CachedOnly: // ServeCached has counted what is held
 		return g.serveHeld(ctx, r)
 	case r.Op == transport.Get:
-		g.counts.served.add(1)
+		g.meter.Serve(1)
 		return g.serveGet(ctx, g.space.Hash(r.Key), r)
 	case r.Op == transport.Update:
 		return g.serveUpdate(ctx, r)
 	}
 	return g.broadcast.Serve(ctx, r)
-}
-
-// serveHeld answers from the store alone, and not with a value that has expired.
-func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Response {
-	if g.cfg.Load == nil {
-		g.awaitLogs(ctx, r.Key, heldPatience)
-	}
-	a, ok := g.lookup(r.Key)
-	if !ok || a.Absent || a.From == flight.FromStale || r.Peer && g.isProvisional(r.Key, &a) {
-		return notCached()
-	}
-	if r.Peer {
-		var may bool
-		if a.TTL, may = g.ttlForPeer(&a); !may {
-			return notCached()
-		}
-	}
-	return response(a, nil, r.Peer)
-}
-
-// notCached must have no version: members of earlier releases take one for the promise that the
-// key was not written since.
-func notCached() transport.Response {
-	return transport.Response{Code: transport.NotCached, Text: "not cached"}
-}
-
-// isProvisional reports whether an answer from the store may be outdated, because the origin lags
-// behind a write. A member that peeks must not get it, as it would take it for confirmed.
-func (g *Group) isProvisional(key string, a *flight.Answer) bool {
-	return g.cfg.OriginLag > 0 && a.From == flight.FromHot && !hlc.IsWrite(a.Version) && g.flights.Lags(g.space.Hash(key), key)
-}
-
-// serveGet answers a member's Get. On a miss, it loads the key.
-func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) transport.Response {
-	v, rate := g.members.View(), g.rateFor(hash, r.At.Sub(g.made))
-	a, ok := g.lookup(r.Key)
-	if !ok && len(v.Others) > 0 {
-		g.node.awaitJoined(ctx)
-	}
-	var err error
-	switch {
-	case g.mustRefuse(&r, hash):
-		return transport.Response{Code: notOwner, Text: g.node.name + " does not own the key", Waited: time.Since(g.members.View().Since)}
-	case !ok && len(v.Others) == 0 && !g.holds(r.Key):
-		// The peer has met this node before this node has met any other. One of the others may hold
-		// the key.
-		return transport.Response{Code: transport.Unavailable, Text: "this member knows no other one yet"}
-	case !ok:
-		v = g.members.View()
-		a, err = g.flights.Do(ctx, hash, r.Key, g.load(hash, r.Key, lru.Owned, g.holdersElsewhere(v, hash)))
-	case r.Version > 0 && a.Version <= r.Version && g.cfg.Load != nil: // the peer cannot use it
-		if newer, failed := g.reload(ctx, hash, r.Key, r.Version, true); !errors.Is(failed, errReloaded) {
-			a, err = newer, failed
-		}
-	case g.isDue(&a):
-		g.refreshForPeer(hash, r.Key, &a, rate)
-	}
-	resp := g.replyToPeer(&r, hash, r.Key, &a, err)
-	resp.MinuteQPS = rate
-	return resp
-}
-
-// rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster
-// that lends: a peer would keep a hot key without a lease, and miss its writes.
-func (g *Group) rateFor(hash uint64, age time.Duration) float64 {
-	if v := g.node.peers.View(); v.Lends() && len(v.Others) > 0 {
-		return 0
-	}
-	return g.hotKeys.observe(hash, age)
-}
-
-// mustRefuse reports whether a Get is for the key's owner alone, and that is another member.
-func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
-	v := g.members.View()
-	return r.Sender != 0 && v.Lends() && !v.Owns(hash)
-}
-
-// replyToPeer returns the reply to a member's Get that has ended with a and err.
-func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, a *flight.Answer, err error) transport.Response {
-	lendable := !g.isDue(a)
-	a.TTL, _ = g.ttlForPeer(a)
-	resp := response(*a, err, true)
-	if a.Until.After(r.At) && !r.At.IsZero() && g.loans.ActsAsOwner(hash) {
-		resp.Waited = a.Until.Sub(r.At)
-	}
-	if lendable {
-		g.loans.LendValue(r, hash, key, &resp)
-	}
-	return resp
-}
-
-// response returns the reply to a request that ended with a and err. expose says whether the reply
-// has the text of an origin's error.
-func response(a flight.Answer, err error, expose bool) transport.Response {
-	if err == nil && a.Absent {
-		resp := responseTo(ErrNotFound, expose)
-		resp.Version, resp.Source = a.Version, string(sources[a.From])
-		return resp
-	}
-	if err != nil {
-		return responseTo(err, expose)
-	}
-	hit := a.From != flight.FromPeer && a.From != flight.FromPeerLoad && a.From != flight.FromOrigin
-	return transport.Response{
-		Value: a.Data, TTL: a.TTL, Flags: a.Flags, Touched: a.Touched, Version: a.Version, Hit: hit, Source: string(sources[a.From]),
-	}
 }

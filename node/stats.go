@@ -1,10 +1,13 @@
 package node
 
 import (
+	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
 // Stats is a snapshot of a node's counters and state.
@@ -126,27 +129,34 @@ type Holding struct {
 	Bytes   int64 // including keys and overhead
 }
 
+// Histogram counts durations in cumulative buckets.
+type Histogram struct {
+	Count   uint64
+	Sum     time.Duration
+	Buckets []Bucket // ascending; durations above the last bound are only in Count
+}
+
+// Bucket has the number of durations up to and including a bound.
+type Bucket struct {
+	UpTo  time.Duration
+	Count uint64
+}
+
+func histogramOf(h *meter.Histogram) Histogram {
+	count, sum, upTo := h.Snapshot()
+	buckets := make([]Bucket, len(upTo))
+	for i, n := range upTo {
+		buckets[i] = Bucket{UpTo: meter.Bounds[i], Count: n}
+	}
+	return Histogram{Count: count, Sum: sum, Buckets: buckets}
+}
+
 // PeerRequests is the number of requests to one peer with the same outcome.
 type PeerRequests struct {
 	Peer  string // the member's name
 	Code  string // such as "ok" or "not-found"; "no-reply" if there was no reply
 	Count uint64
 }
-
-// Source says where the answer to a Get came from.
-type Source string
-
-// The sources of an answer.
-const (
-	SourceLocal  Source = "local"  // this node's store, as the key's owner
-	SourceHot    Source = "hot"    // this node's copy of a hot key that a peer owns
-	SourcePeer   Source = "peer"   // another node
-	SourceOrigin Source = "origin" // the Loader, called by this node
-	SourceStale  Source = "stale"  // this node's store, after the value's TTL and within StaleFor
-)
-
-// sources has the Source of each flight.Source.
-var sources = [flight.NumSources]Source{SourceLocal, SourceHot, SourcePeer, SourceOrigin, SourceStale, SourcePeer}
 
 // Stats returns a snapshot of the counters of n and its groups. It is safe for concurrent use.
 func (n *Node) Stats() Stats {
@@ -176,33 +186,88 @@ func (n *Node) gossipRefused() GossipRefused {
 
 // Stats returns a snapshot of the counters of g on this node.
 func (g *Group) Stats() GroupStats {
-	c, held := &g.counts, g.store.Stats()
+	c, held := &g.meter, g.store.Stats()
 	s := GroupStats{
 		Name:              g.name,
 		Gets:              make(map[Source]uint64, len(sources)),
-		PeerLoads:         c.gets.sum(flight.FromPeerLoad),
-		Served:            c.served.sum(),
-		OriginLoads:       c.loads.Load(),
-		OriginErrors:      c.loadErrors.Load(),
+		PeerLoads:         c.Gets(flight.FromPeerLoad),
+		Served:            c.Served(),
+		OriginErrors:      c.LoadErrors.Load(),
 		Owned:             Holding(held.Owned),
 		Hot:               Holding(held.Hot),
 		Evictions:         held.Evictions,
 		MaxBytes:          g.cfg.MaxBytes,
 		GetSeconds:        make(map[Source]Histogram, len(sources)),
-		OriginLoadSeconds: c.loadSeconds.snapshot(),
-		WriteErrors:       c.writeErrors.Load(),
-		WriteSeconds:      c.writeSeconds.snapshot(),
+		OriginLoadSeconds: histogramOf(&c.LoadSeconds),
+		WriteErrors:       c.WriteErrors.Load(),
+		WriteSeconds:      histogramOf(&c.WriteSeconds),
 	}
-	s.Writes = s.WriteSeconds.Count
+	s.OriginLoads, s.Writes = s.OriginLoadSeconds.Count, s.WriteSeconds.Count
 	s.Revocations, s.LeaseWaits = g.loans.Stats()
 	for _, r := range g.node.peers.View().Requests(g.name) {
 		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))
 	}
 	for i, name := range sources {
-		s.Gets[name] += c.gets.sum(flight.Source(i))
+		s.Gets[name] += c.Gets(flight.Source(i))
 		if flight.Source(i) != flight.FromPeerLoad {
-			s.GetSeconds[name] = c.seconds[i].snapshot()
+			s.GetSeconds[name] = histogramOf(&c.GetSeconds[i])
 		}
 	}
 	return s
+}
+
+// KeyGets is how often a key was requested.
+type KeyGets struct {
+	Group, Key string
+	Gets       uint64
+}
+
+// KeySize is how long the value of a key is.
+type KeySize struct {
+	Group, Key string
+	Bytes      int
+}
+
+// MostRequested returns the keys with the most Gets on this node within the last minutes, the first
+// one with the most, and no more than limit. It also returns for how long they were counted, which
+// is up to ten minutes. Gets that peers sent are not included: the peers count them.
+//
+// The numbers are estimates: if a group has more than some hundred Gets in a second, only some of
+// them are looked at.
+func (n *Node) MostRequested(limit int) (keys []KeyGets, counted time.Duration) {
+	top, counted := n.topKeys.Top(limit)
+	for _, k := range top {
+		keys = append(keys, KeyGets{Group: k.Group, Key: k.Key.Key, Gets: k.Gets})
+	}
+	return keys, counted
+}
+
+// Largest returns the keys with the longest values that this node holds, the longest first, and no
+// more than limit. It looks at everything that the node holds, so it takes a while: some
+// milliseconds for a hundred thousand entries.
+func (n *Node) Largest(limit int) []KeySize {
+	var keys []KeySize
+	for _, g := range n.groups.all() {
+		for _, k := range g.store.Largest(limit) {
+			keys = append(keys, KeySize{Group: g.name, Key: k.Key, Bytes: k.Bytes})
+		}
+	}
+	slices.SortFunc(keys, func(a, b KeySize) int {
+		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), strings.Compare(a.Group, b.Group), strings.Compare(a.Key, b.Key))
+	})
+	return keys[:min(len(keys), limit)]
+}
+
+// relaxSampling lets all groups look at more of their Gets if there were few, until the node closes.
+func (n *Node) relaxSampling() {
+	for tick := time.Tick(meter.RelaxEvery); ; {
+		select {
+		case <-n.ctx.Done():
+			return
+		case <-tick:
+		}
+		for _, g := range n.groups.all() {
+			g.meter.Relax()
+		}
+	}
 }

@@ -59,13 +59,13 @@ func (t Typed[T]) Get(ctx context.Context, key string) (T, error) {
 	}
 	decoded, err := t.decode(key, v)
 	if err != nil && t.Group.cfg.Load != nil {
-		return t.getAnew(ctx, key)
+		return t.getAgain(ctx, key)
 	}
 	return decoded, err
 }
 
-// getAnew gets a key whose value could not be decoded.
-func (t Typed[T]) getAnew(ctx context.Context, key string) (decoded T, err error) {
+// getAgain gets a key whose value could not be decoded.
+func (t Typed[T]) getAgain(ctx context.Context, key string) (decoded T, err error) {
 	err = t.Group.getDecodable(ctx, key, func(v Value) (err error) {
 		decoded, err = t.decode(key, v)
 		return err
@@ -99,12 +99,12 @@ func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, err
 			bad = append(bad, key)
 		}
 	}
-	return found, errors.Join(append(errs, t.getManyAnew(ctx, bad, found))...)
+	return found, errors.Join(append(errs, t.getManyAgain(ctx, bad, found))...)
 }
 
-func (t Typed[T]) getManyAnew(ctx context.Context, keys []string, found map[string]T) error {
+func (t Typed[T]) getManyAgain(ctx context.Context, keys []string, found map[string]T) error {
 	values, errs := make([]T, len(keys)), make([]error, len(keys))
-	task.EachUpTo(t.Group.loadsAtOnce(), len(keys), func(i int) { values[i], errs[i] = t.getAnew(ctx, keys[i]) })
+	task.EachUpTo(t.Group.loadsAtOnce(), len(keys), func(i int) { values[i], errs[i] = t.getAgain(ctx, keys[i]) })
 	for i, key := range keys {
 		switch {
 		case errs[i] == nil:

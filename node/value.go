@@ -2,7 +2,8 @@ package node
 
 import (
 	"bytes"
-	"slices"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
@@ -23,19 +24,6 @@ type Value struct {
 	TTL time.Duration
 }
 
-// found returns the Value of data that came from an origin or from another member. Several callers
-// may get the data. So it has no spare capacity, to which they would all append. The data of the
-// store has none anyway.
-func found(data []byte, ttl time.Duration) Value {
-	if data == nil {
-		data = []byte{}
-	}
-	return Value{Data: slices.Clip(data), TTL: ttl}
-}
-
-// valueOf returns the Value of an answer.
-func valueOf(a *flight.Answer) Value { return Value{Data: a.Data, TTL: a.TTL} }
-
 // Clone returns a Value with a copy of the Data, which the caller may change and keep.
 func (v Value) Clone() Value {
 	return Value{Data: bytes.Clone(v.Data), TTL: v.TTL}
@@ -43,3 +31,52 @@ func (v Value) Clone() Value {
 
 // String returns the Data as a string.
 func (v Value) String() string { return string(v.Data) }
+
+// valueOf returns the Value of an answer.
+func valueOf(a *flight.Answer) Value { return Value{Data: a.Data, TTL: a.TTL} }
+
+// Item is a value with its flags and its CAS number, as memcached's clients know them.
+type Item struct {
+	Data  []byte        // see Value.Data
+	Flags uint32        // of an Update; 0 for a value that was Set or loaded
+	TTL   time.Duration // what is left of its life; 0: it does not expire
+
+	// CAS changes with each write of the key, except a Touch. It is never 0, and the same on all
+	// members.
+	CAS uint64
+}
+
+// itemOf returns the Item of an answer.
+func itemOf(a flight.Answer) Item {
+	return Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, CAS: a.Version - uint64(a.Touched)}
+}
+
+// collector gathers the results of a GetMany or GetItems.
+type collector[T any] struct {
+	values map[string]T
+	errs   []error
+}
+
+func (f *collector[T]) add(key string, v T, err error) {
+	switch {
+	case err == nil:
+		f.values[key] = v
+	case !errors.Is(err, ErrNotFound):
+		f.errs = append(f.errs, fmt.Errorf("key %q: %w", key, err))
+	}
+}
+
+// Source says where the answer to a Get came from.
+type Source string
+
+// The sources of an answer.
+const (
+	SourceLocal  Source = "local"  // this node's store, as the key's owner
+	SourceHot    Source = "hot"    // this node's copy of a hot key that a peer owns
+	SourcePeer   Source = "peer"   // another node
+	SourceOrigin Source = "origin" // the Loader, called by this node
+	SourceStale  Source = "stale"  // this node's store, after the value's TTL and within StaleFor
+)
+
+// sources has the Source of each flight.Source.
+var sources = [flight.NumSources]Source{SourceLocal, SourceHot, SourcePeer, SourceOrigin, SourceStale, SourcePeer}

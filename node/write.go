@@ -8,12 +8,9 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/broadcast"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -37,7 +34,7 @@ func (g *Group) Set(ctx context.Context, key string, v Value) error {
 	if v.TTL < 0 {
 		return fmt.Errorf("set: the TTL is %v: want no negative duration", v.TTL)
 	}
-	_, err := g.write(ctx, key, &transport.Change{Op: uint8(order.Set), Data: v.Data, TTL: g.life(v.TTL)}, writePatience)
+	_, err := g.write(ctx, key, &transport.Change{Op: uint8(order.Set), Data: v.Data, TTL: g.expiry.Life(v.TTL)}, writePatience)
 	return g.writeError(err)
 }
 
@@ -63,8 +60,14 @@ func (g *Group) write(ctx context.Context, key string, c *transport.Change, pati
 	}
 	started := time.Now()
 	item, err := g.order.Write(cmp.Or(ctx, context.Background()), key, c, patience)
-	g.counts.write(time.Since(started), err)
+	g.countWrite(started, err)
 	return item, err
+}
+
+// countWrite counts a write that has ended with err.
+func (g *Group) countWrite(started time.Time, err error) {
+	_, unknown := errors.AsType[*order.UnreachableError](err)
+	g.meter.Write(time.Since(started), unknown)
 }
 
 // writeError turns an error of packages order and broadcast into one of this package.
@@ -86,7 +89,7 @@ func (g *Group) writeError(err error) error {
 // Members remember each prefix for a minute, and have room for about 60,000 short ones. Beyond
 // that, RemovePrefix waits for room until ctx ends.
 //
-// A member of the first release cannot remove a prefix. If the group has an origin, that member
+// A member of commit dce5e7b cannot remove a prefix. If the group has an origin, that member
 // forgets all its keys instead. Otherwise it keeps them, and RemovePrefix fails with
 // errors.ErrUnsupported.
 func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
@@ -100,7 +103,7 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 			return g.writeError(err)
 		}
 	}
-	if !g.owners.IsStatic() && !g.node.tenure.AwaitLogs(ctx) { // a joiner may not know all members yet
+	if !g.members.View().Static && !g.node.tenure.AwaitLogs(ctx) { // a joiner may not know all members yet
 		return cmp.Or[error](g.closed(), &UnreachableError{Err: ctx.Err()})
 	}
 	// A member that joins later holds no write back. It must not become an owner before the removal
@@ -111,7 +114,7 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 			g.node.spreadPurge(g.name, version)
 		}
 	})
-	g.counts.write(time.Since(started), err)
+	g.countWrite(started, err)
 	return g.writeError(err)
 }
 
@@ -137,42 +140,6 @@ func (n *Node) catchUp(group string, epoch uint64) {
 	}
 }
 
-// initWrites prepares the parts of a group that its writes go through.
-func (g *Group) initWrites(start func(func()) bool) {
-	n := g.node
-	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
-		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Reserve: g.store.Reserve,
-		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
-	})
-	refreshAhead := max(g.cfg.RefreshAhead, 0)
-	if g.cfg.Load == nil {
-		refreshAhead = 0
-	}
-	g.loans.Init(&n.lend, copies.Config{
-		Name: g.name, Space: g.space, Store: g.store, Flights: &g.flights, Members: g.members, Order: &g.order, Tenure: g.tenure,
-		Clock: &n.clock, Self: n.process.Load, IsHidden: g.isHidden,
-		Replicas: g.cfg.Replicas, HotTTL: g.cfg.HotTTL, UnleasedTTL: g.cfg.unleasedTTL(), HotQPS: hotQPS, RefreshAhead: refreshAhead,
-	})
-	g.owners = owners{node: n, members: g.members, tenure: g.tenure}
-	g.local = order.Store{
-		Cache: g.store, Flights: &g.flights, Clock: &n.clock, Hash: g.space.Hash, Entry: g.entryToSet,
-		IsClosed: func() bool { return n.sealed.Load() || g.closed() != nil },
-		Log: func(key string, version uint64, prefix bool) {
-			if n.httpAddr != "" { // else there will never be another member
-				g.tenure.Log(tenure.Write{Key: key, Version: version, Prefix: prefix})
-			}
-		},
-	}
-	g.broadcast = broadcast.Group{
-		Node: &n.broadcast, Context: g.ctx, Go: start, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
-	}
-	g.order.Init(order.Config{
-		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: start, Node: &n.order, Store: &g.local, Cluster: &g.owners,
-		Revoke: g.loans.Revoke, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
-		Newest: g.newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld, MaxValueBytes: g.cfg.MaxValueBytes,
-	})
-}
-
 // wrote forgets a key that this node has written through its owner. The owner may be unable to
 // reach this node. Even a lease may seem to hold then, if this node's clock has stood still.
 func (g *Group) wrote(hash uint64, key string, version uint64) {
@@ -189,8 +156,8 @@ func (g *Group) entryToSet(hash uint64, r *transport.Request) (*lru.Entry, error
 	if err := g.checkValue(Value{Data: r.Value}); err != nil {
 		return nil, &order.Refusal{Code: transport.TooLarge, Text: err.Error()}
 	}
-	g.size.note(hash, len(r.Value))
-	e := g.entry(r.Value, r.TTL, lru.Owned)
+	g.sizes.Note(hash, len(r.Value))
+	e := g.expiry.Entry(r.Value, r.TTL, lru.Owned)
 	if e.Mark = flight.MarkOf(r.Flags, r.Touched); !g.store.Fits(r.Key, *e) {
 		text := fmt.Sprintf("%v: a value of %d bytes does not fit in MaxBytes, which is %d", ErrTooLarge, len(r.Value), g.cfg.MaxBytes)
 		return nil, &order.Refusal{Code: transport.TooLarge, Text: text}

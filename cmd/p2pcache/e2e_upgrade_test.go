@@ -13,7 +13,7 @@ import (
 	"unicode/utf16"
 )
 
-// firstRelease is the commit of release 0.1.0. It lacks memcached's protocol, and takes a secret
+// firstRelease is the oldest release. It lacks memcached's protocol, and takes a secret
 // file as it is.
 const firstRelease = "dce5e7b"
 

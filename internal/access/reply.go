@@ -16,7 +16,7 @@ import (
 const headerProof = "P2pcache-Proof"
 
 var errUnproven = errors.New("the server there does not prove that it knows the secret: it is no node of this cluster, " +
-	"or one of the first release")
+	"or one of commit dce5e7b")
 
 // replyMAC covers the signature of the request, and the status and body of the reply.
 func replyMAC(key []byte, r *http.Request, status int, body []byte) []byte {

@@ -1,6 +1,6 @@
 package task
 
-import "sync"
+import "golang.org/x/sync/errgroup"
 
 // MaxParallel is how many calls of Each run at a time.
 const MaxParallel = 64
@@ -18,14 +18,10 @@ func EachUpTo(most, n int, do func(i int)) {
 		do(0)
 		return
 	}
-	var all sync.WaitGroup
-	slots := make(chan struct{}, most)
+	var all errgroup.Group
+	all.SetLimit(most)
 	for i := range n {
-		slots <- struct{}{}
-		all.Go(func() {
-			defer func() { <-slots }()
-			do(i)
-		})
+		all.Go(func() error { do(i); return nil })
 	}
-	all.Wait()
+	_ = all.Wait() // no call fails
 }

@@ -21,7 +21,7 @@ const maxSecretBytes = 64 << 10
 type Secrets struct {
 	All [][]byte
 
-	// recoded reports whether the file is in UTF-16 or begins with a byte order mark. Release 0.1.0
+	// recoded reports whether the file is in UTF-16 or begins with a byte order mark. Commit dce5e7b
 	// reads another secret from such a file.
 	recoded bool
 }
@@ -88,7 +88,7 @@ func readSecretFile(path string) (Secrets, error) {
 	return Secrets{All: all, recoded: !bytes.Equal(firstLine(text), all[0])}, nil
 }
 
-// firstLine returns the secret that release 0.1.0 reads from text.
+// firstLine returns the secret that commit dce5e7b reads from text.
 func firstLine(text []byte) []byte {
 	line, _, _ := bytes.Cut(bytes.TrimSpace(text), []byte("\n"))
 	return bytes.TrimSpace(line)

@@ -30,7 +30,7 @@ func (p Plan) WarnAboutSecrets(log zerolog.Logger) {
 	}
 	if p.Secrets.recoded {
 		log.Warn().Str("file", p.secretFile).
-			Msg("the file has a byte order mark or is in UTF-16: members of release 0.1.0 read another " +
+			Msg("the file has a byte order mark or is in UTF-16: members of commit dce5e7b read another " +
 				"secret from it and refuse this one; save it as plain UTF-8")
 	}
 }

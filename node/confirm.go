@@ -1,0 +1,180 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// This file carries the requests between members that are about no key: who is at an address, and
+// the questions of package tenure. Each kind has a group of its own, which users cannot make.
+const (
+	identityGroup = "\x00member" // the key is the name that the sender expects
+	tenureGroup   = "\x00tenure"
+	ringGroup     = "\x00ring" // for members of earlier releases; the first one does not know it
+)
+
+// connect connects to a member's HTTP address. It returns nil if that very member answers.
+//
+// Both sides learn the other's version of the moment. A member must know it before it is on the
+// ring. Otherwise, if its machine's clock is behind, it would issue versions for new values that
+// are older than those of earlier writes, and others would have it forget these values.
+func (n *Node) connect(ctx context.Context, m membership.Member) error {
+	client, done := n.peers.ClientOf(m)
+	defer done()
+	resp, err := client.Do(ctx, transport.Request{
+		Op: transport.Get, Group: identityGroup, Key: m.Name, Peer: true, CachedOnly: true, Rare: true, Sent: n.clock.Now(),
+	})
+	peers.ObserveReply(&n.clock, &resp)
+	switch {
+	case err != nil:
+		return err
+	case resp.Code == transport.OK && string(resp.Value) == m.Name:
+		return nil
+	case resp.Code == transport.OK:
+		return fmt.Errorf("the member %q answers there", resp.Value)
+	case resp.Code == transport.UnknownGroup:
+		return errors.New("another member answers there")
+	}
+	return errorOf(resp)
+}
+
+// identify answers another member that asks which member is at this address.
+func (n *Node) identify() transport.Response {
+	if n.cluster != nil {
+		n.cluster.Connected()
+	}
+	return transport.Response{Value: []byte(n.name), Version: n.clock.Now(), Hit: true}
+}
+
+// tenureView returns a view as package tenure needs it.
+func (n *Node) tenureView(v *peers.View) tenure.View {
+	self := tenure.Member{ID: tenure.ID(n.process.Load()), Name: v.Me.Name, Weight: v.Me.Weight, OnRing: v.IsOnRing(nil)}
+	if v.Static {
+		self.ID = tenure.ID(xxhash.Sum64String(v.Me.Name))
+	}
+	view := tenure.View{Serial: v.Serial, Self: self, Unreached: v.OffRing, Static: v.Static, Lends: v.Lends()}
+	for _, id := range v.Unreached {
+		view.Off = append(view.Off, tenure.ID(id))
+	}
+	for _, p := range v.Others {
+		view.Others = append(view.Others, tenure.Member{
+			ID: tenure.ID(p.ID), Name: p.Name, Addr: p.HTTPAddr, Weight: p.Weight, OnRing: v.IsOnRing(p),
+			Ask:      func(ctx context.Context, question []byte) ([]byte, error) { return n.askToConfirm(ctx, p, question) },
+			Refusing: p.Refusing,
+		})
+	}
+	return view
+}
+
+// askToConfirm implements tenure.Member.Ask. Each side learns the other's version of the moment, so
+// a new owner issues higher versions than the one before. It also learns the other's clock, which
+// its writes need.
+func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte) ([]byte, error) {
+	resp, err := p.Send(ctx, transport.Request{
+		Op: transport.Order, Group: tenureGroup, Key: n.name, Peer: true, Rare: true, Sent: n.clock.Now(),
+		Change: &transport.Change{Op: uint8(order.Confirm), Data: question, Expires: n.order.Clock()},
+	})
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return nil, tenure.ErrGone
+	case err != nil:
+		return nil, err
+	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest:
+		return nil, n.askOldMember(ctx, p, resp.Code == transport.UnknownGroup)
+	case resp.Code != transport.OK:
+		return nil, fmt.Errorf("%s: %s", resp.Code, resp.Text)
+	}
+	p.IsFirstRelease.Store(false)
+	n.order.NoteClock(order.Member{Name: p.Name, Boot: p.Boot()}, resp.Clock)
+	return resp.Value, nil
+}
+
+// confirm answers askToConfirm.
+func (n *Node) confirm(ctx context.Context, r *transport.Request) transport.Response {
+	if r.Op != transport.Order || order.Op(r.Change.Op) != order.Confirm {
+		return transport.Response{Code: transport.Unsupported, Text: "no such operation"}
+	}
+	if p := n.peers.View().Find(r.Key); p != nil {
+		n.order.NoteClock(order.Member{Name: p.Name, Boot: p.Boot()}, r.Change.Expires)
+	}
+	answer, err := n.tenure.Answer(ctx, r.Change.Data)
+	if err != nil { // BadRequest would say that this member is of an earlier release
+		return transport.Response{Code: transport.Unsupported, Text: err.Error()}
+	}
+	return transport.Response{Value: answer, Version: n.clock.NowWrite(), Clock: n.order.Clock()}
+}
+
+// Members of earlier releases confirm nothing. They tell their ring, and order writes once all
+// members have told the same one. The first release does not even do that.
+
+// tellRingWithin is how long a request for the ring waits for earlier writes. Its sender waits for
+// twice as long.
+const tellRingWithin = 250 * time.Millisecond
+
+// askOldMember asks a member of an earlier release for its ring. It returns a *tenure.OldError if
+// the member answers. ordersWrites says that the member knows the operation Order. Such a member
+// must be asked for each group: that tells it that this node has the group.
+func (n *Node) askOldMember(ctx context.Context, p *peers.Peer, ordersWrites bool) error {
+	v := n.peers.View()
+	resp, err := p.Send(ctx, transport.Request{Op: transport.Get, Group: ringGroup, Peer: true})
+	if err != nil {
+		return err
+	}
+	if p.IsFirstRelease.Store(resp.Code == transport.UnknownGroup); resp.Code == transport.UnknownGroup {
+		return &tenure.OldError{Confirms: v.Static || n.cluster.IsSettled()}
+	}
+	if resp.Code != transport.OK && resp.Code != transport.Unavailable {
+		return fmt.Errorf("%s: %s", resp.Code, resp.Text)
+	}
+	same := string(resp.Value) == fingerprintOf(v)
+	for _, g := range n.groups.all() {
+		if !same || !ordersWrites {
+			break
+		}
+		resp, err := p.Send(ctx, transport.Request{
+			Op: transport.Order, Group: g.name, Key: v.Me.Name, Peer: true, Change: &transport.Change{Op: uint8(order.AskRing)},
+		})
+		same = err == nil && (resp.Code == transport.UnknownGroup || string(resp.Value) == fingerprintOf(v))
+	}
+	return &tenure.OldError{Confirms: same}
+}
+
+func fingerprintOf(v *peers.View) string { return strconv.FormatUint(v.Ring.Fingerprint(), 16) }
+
+// tellRing answers a member of an earlier release that asks for this node's ring.
+func (n *Node) tellRing(ctx context.Context) transport.Response {
+	v := n.peers.View()
+	ctx, cancel := context.WithTimeout(ctx, tellRingWithin)
+	defer cancel()
+	if !n.tenure.AwaitRunning(ctx) {
+		return transport.Response{Code: transport.Unavailable, Text: "writes from before the change of the ring are under way"}
+	}
+	return transport.Response{Value: []byte(fingerprintOf(v)), Version: n.clock.NowWrite(), Hit: true}
+}
+
+// checkFirstRelease fails if a member is of the first release, which would lose the flags of an
+// update. On a static list, only a new question tells that such a member was upgraded.
+func (n *Node) checkFirstRelease(ctx context.Context, v *peers.View) error {
+	for _, p := range v.Others {
+		if v.Static && p.IsFirstRelease.Load() {
+			_ = n.askOldMember(ctx, p, false) // without an answer, what is known stays
+		}
+		if p.IsFirstRelease.Load() || !v.Static && p.AuthVersion < authVersion {
+			return broadcast.ErrFirstRelease(p.Name)
+		}
+	}
+	return nil
+}

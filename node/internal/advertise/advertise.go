@@ -1,0 +1,191 @@
+// Package advertise finds the address at which other members reach a node:
+//
+//	advertise.go  which address that is
+//	bindings.go   whether what others send there arrives
+//	machine.go    whether the machine still has it, and which name on a list means this node
+package advertise
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+)
+
+// Config has the addresses of a node. Except for Bound, the fields are those of node.Config.
+type Config struct {
+	Listen, Gossip, Advertise string
+	AllowForeignHTTP          bool
+
+	Bound string // the address of the node's listener; empty if it has none
+}
+
+// HTTPAddr returns the host:port at which others reach the node over HTTP. It is empty if they
+// cannot.
+func HTTPAddr(cfg Config) (string, error) {
+	if _, _, err := net.SplitHostPort(cfg.Advertise); err == nil {
+		return cfg.Advertise, CheckHostPort(cfg.Advertise)
+	}
+	if cfg.Bound == "" {
+		if cfg.Gossip != "" || cfg.Advertise != "" {
+			return "", errors.New("the node opens no port: set Listen, or Advertise to the host:port of the server that Handler is mounted in")
+		}
+		return "", nil
+	}
+	host, port, err := net.SplitHostPort(cfg.Bound)
+	if err != nil {
+		return "", fmt.Errorf("listener at %s: %w: set Advertise to a host:port", cfg.Bound, err)
+	}
+	if host, err = advertisedHost(cfg, host); err != nil {
+		return "", err
+	}
+	return net.JoinHostPort(host, port), checkReach(cfg, host)
+}
+
+// CheckHostPort returns an error if addr cannot be the host:port of a member.
+func CheckHostPort(addr string) error {
+	host, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return err
+	}
+	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+		return fmt.Errorf("%q names no host: want host:port", addr)
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+		return fmt.Errorf("%q has no port: want host:port, with a port of 1 to 65535", addr)
+	}
+	return nil
+}
+
+// advertisedHost returns the IP at which others reach the node. That is Config.Advertise if it is
+// set, else the IP that the node binds, else this machine's.
+func advertisedHost(cfg Config, bound string) (string, error) {
+	if cfg.Advertise != "" {
+		if ip := net.ParseIP(cfg.Advertise); ip == nil || ip.IsUnspecified() {
+			return "", fmt.Errorf("config: Advertise is %q: want an IP or a host:port", cfg.Advertise)
+		}
+		return cfg.Advertise, nil
+	}
+	for _, candidate := range []string{bound, Host(cfg.Gossip)} {
+		if ip := net.ParseIP(candidate); ip != nil && !ip.IsUnspecified() {
+			return candidate, nil
+		}
+	}
+	addrs, err := net.InterfaceAddrs()
+	if err != nil {
+		return "", fmt.Errorf("find this machine's address: %w: set Advertise", err)
+	}
+	return ownAddress(addrs)
+}
+
+// ownAddress returns the address at which others reach a machine: its only private IPv4 address or,
+// if it has none, its only other address. If there are several, it returns an error, because a
+// guess may be wrong.
+func ownAddress(addrs []net.Addr) (string, error) {
+	var private, others []string
+	for _, a := range addrs {
+		ipnet, ok := a.(*net.IPNet)
+		switch {
+		case !ok || !ipnet.IP.IsGlobalUnicast(): // loopback or link-local
+		case ipnet.IP.IsPrivate() && ipnet.IP.To4() != nil:
+			private = append(private, ipnet.IP.String())
+		default:
+			others = append(others, ipnet.IP.String())
+		}
+	}
+	found := private
+	if len(private) == 0 {
+		found = others
+	}
+	switch len(found) {
+	case 0:
+		return "", errors.New("this machine has no address that others could reach: set Advertise to the one that leads here")
+	case 1:
+		return found[0], nil
+	}
+	return "", fmt.Errorf("this machine has the addresses %s: set Advertise to the one that others reach it by", strings.Join(found, ", "))
+}
+
+// GossipIP returns the IP at which others reach the node's gossip. It is the IP of the HTTP address
+// if Advertise is set, or if the node gossips on all addresses of the machine. If empty, it is the
+// IP on which the node gossips.
+func GossipIP(c Config, httpAddr string) string {
+	if c.Advertise == "" && !isEvery(Host(c.Gossip)) {
+		return ""
+	}
+	if host := Host(httpAddr); net.ParseIP(host) != nil {
+		return host
+	}
+	return ""
+}
+
+// WouldBind returns the address that a listener on Config.Listen would have. It opens no port and
+// looks up no name, so the result is empty for the name of another host than localhost.
+func WouldBind(listen string) (bound string, err error) {
+	host, number, err := splitListen(listen)
+	ip := net.ParseIP(host)
+	switch {
+	case err != nil:
+		return "", err
+	case host == "":
+		ip = net.IPv6unspecified
+	case host == "localhost":
+		ip = net.IPv4(127, 0, 0, 1)
+	case ip == nil:
+		return "", nil
+	}
+	return net.JoinHostPort(ip.String(), number), nil
+}
+
+func splitListen(listen string) (host, number string, err error) {
+	host, service, err := net.SplitHostPort(listen)
+	if err != nil {
+		return "", "", err
+	}
+	n, err := net.LookupPort("tcp", service)
+	return host, strconv.Itoa(max(n, 1)), err // 0 picks a free port
+}
+
+// Guess is HTTPAddr for a node on any machine, with a Bound from WouldBind. If the address depends
+// on the machine, Guess returns one of the same form.
+func Guess(cfg Config) (string, error) {
+	isName := cfg.Listen != "" && cfg.Bound == ""
+	if cfg.Advertise == "" && (isName || isEvery(Host(cfg.Bound))) && (cfg.Gossip == "" || isEvery(Host(cfg.Gossip))) {
+		cfg.Advertise = someIP
+	}
+	if _, _, err := net.SplitHostPort(cfg.Advertise); err == nil || !isName {
+		return HTTPAddr(cfg)
+	}
+	_, number, _ := splitListen(cfg.Listen) // WouldBind has checked it
+	host, err := advertisedHost(cfg, "")
+	return net.JoinHostPort(host, number), err
+}
+
+// someIP stands for the address of an unknown machine. RFC 5737 reserves it for examples.
+const someIP = "192.0.2.1"
+
+func isEvery(host string) bool {
+	ip := net.ParseIP(host)
+	return ip != nil && ip.IsUnspecified()
+}
+
+// IsExposed reports whether other machines can reach a host:port that the node binds. It returns
+// false for a host name, and for an address that is empty or malformed.
+func IsExposed(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	ip := net.ParseIP(host)
+	return err == nil && (host == "" || ip != nil && !ip.IsLoopback())
+}
+
+// Host returns the host of a host:port, or "" if it is none.
+func Host(addr string) string {
+	host, _, _ := net.SplitHostPort(addr)
+	return host
+}
+
+// port returns the port of a host:port, or "" if it is none.
+func port(addr string) string {
+	_, number, _ := net.SplitHostPort(addr)
+	return number
+}

@@ -1,0 +1,115 @@
+package advertise
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/rs/zerolog"
+)
+
+// checkReach returns an error if other members could not reach the node at the IP that it
+// advertises. For example, members that advertise a loopback address to each other would send each
+// other's requests to themselves. An Advertise with a port is not checked, because something else
+// forwards it to the node.
+func checkReach(cfg Config, advertised string) error {
+	ip, err := netip.ParseAddr(advertised)
+	if err != nil {
+		return nil // it has a zone, and is refused for that later
+	}
+	listen, gossip := bindingsOf(cfg)
+	switch {
+	case cfg.Advertise != "":
+		if err := listen.check(ip); err != nil {
+			return err
+		}
+		return gossip.check(ip)
+	case !gossip.ip.IsValid():
+		return nil
+	case listen.ip.IsLoopback() && !gossip.ip.IsLoopback() && (!gossip.ip.IsUnspecified() || listen.name != ""):
+		return listen.unreachable(gossip.ip)
+	// Debian resolves a machine's own name to 127.0.1.1.
+	case listen.name != "" && listen.ip.IsLoopback() && listen.ip != gossip.ip && !cfg.AllowForeignHTTP:
+		return listen.unreachable(gossip.ip)
+	case gossip.ip.IsLoopback() && !ip.IsLoopback() && !cfg.AllowForeignHTTP:
+		return gossip.unreachable(ip)
+	}
+	return nil
+}
+
+// Warn logs settings that are right only in some environments. One is a node that gossips on
+// every address and serves HTTP on loopback only. The other is a node that advertises an IP of this
+// machine that it does not bind.
+func Warn(cfg Config, log zerolog.Logger) {
+	listen, gossip := bindingsOf(cfg)
+	if cfg.Advertise == "" && listen.ip.IsLoopback() && gossip.ip.IsValid() && gossip.ip.IsUnspecified() {
+		log.Warn().Str("listen", listen.addr).Str("gossip", gossip.addr).
+			Msg("only members on this machine can join, as others cannot reach the HTTP port: listen on every address to let them in")
+	}
+	advertised, err := netip.ParseAddr(cfg.Advertise)
+	if err != nil {
+		return // it is not set, or has a port
+	}
+	for _, b := range []binding{listen, gossip} {
+		if !b.binds(advertised.Unmap()) && (advertised.IsLoopback() || slices.Contains(interfaceIPs(nil), advertised.Unmap())) {
+			log.Warn().Str("advertise", cfg.Advertise).Str("bound", b.addr).
+				Msgf("unless something forwards it, what others send does not arrive: %s", b.instead(advertised.Unmap()))
+		}
+	}
+}
+
+// binding is an address that a node binds.
+type binding struct {
+	field string // the field of Config
+	name  string // the host, if it was given by name
+	addr  string
+	ip    netip.Addr // invalid: nothing is bound, or addr is malformed and refused later
+}
+
+func bindingsOf(cfg Config) (listen, gossip binding) {
+	listen, gossip = bindingOf("Listen", cfg.Bound), bindingOf("Gossip", cfg.Gossip)
+	if host := Host(cfg.Listen); host != "" && net.ParseIP(host) == nil {
+		listen.name = host
+	}
+	return listen, gossip
+}
+
+func bindingOf(field, addr string) binding {
+	at, _ := netip.ParseAddrPort(addr)
+	return binding{field: field, addr: addr, ip: at.Addr().Unmap()}
+}
+
+// check returns an error if requests to the advertised IP cannot arrive at b. Another IP may be
+// translated to the one that b binds, as many clouds do, but none is translated to loopback.
+func (b binding) check(advertised netip.Addr) error {
+	if b.ip.IsLoopback() && !advertised.IsLoopback() {
+		return b.unreachable(advertised)
+	}
+	return nil
+}
+
+// binds reports whether b receives requests to the advertised IP. It is true if nothing is bound.
+// 0.0.0.0 does not include IPv6, except for gossip.
+func (b binding) binds(advertised netip.Addr) bool {
+	return !b.ip.IsValid() || b.ip == advertised ||
+		b.ip.IsUnspecified() && (b.ip.Is6() || advertised.Is4() || b.field == "Gossip")
+}
+
+// unreachable returns an error that says that b binds only loopback, and what to bind instead.
+func (b binding) unreachable(wanted netip.Addr) error {
+	if b.name != "" {
+		return fmt.Errorf("%s is %s here, which other machines cannot reach: use the IP or 0.0.0.0 in %s", b.name, b.ip, b.field)
+	}
+	return fmt.Errorf("%s is %s, which other machines cannot reach: %s", b.field, b.addr, b.instead(wanted))
+}
+
+// instead says what to bind so that others reach the IP wanted.
+func (b binding) instead(wanted netip.Addr) string {
+	every := "0.0.0.0"
+	if wanted.Is6() {
+		every = "::"
+	}
+	at := port(b.addr)
+	return fmt.Sprintf("set %s to %s or %s", b.field, net.JoinHostPort(wanted.String(), at), net.JoinHostPort(every, at))
+}

@@ -1,0 +1,4 @@
+package advertise
+
+// OwnAddress is ownAddress.
+var OwnAddress = ownAddress

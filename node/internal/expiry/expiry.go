@@ -1,0 +1,175 @@
+// Package expiry says how long a value lives, and what it is at a moment:
+//
+//	fresh    it is served
+//	due      it is served, and refreshed in the background if it is hot
+//	stale    its TTL is over; it is served, and refreshed in the background
+//	expired  it may only replace the error of a load, or be revalidated
+//
+// The store knows one TTL for each entry. That includes the time after the value's own TTL.
+package expiry
+
+import (
+	"math"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+)
+
+// MaxLife bounds TTLs to 73 years, so that sums of them do not overflow.
+const MaxLife = math.MaxInt64 / 4
+
+// Policy has the times of a cache group. The first four fields are those of node.GroupConfig. Set
+// the fields before the first use. The methods may be called concurrently.
+type Policy struct {
+	TTL, Jitter, StaleFor time.Duration
+	RefreshAhead          float64
+
+	Clock *hlc.Clock
+
+	// InPlaceFor returns how long an entry of the kind lru.Hot lives at most. It is of a key that
+	// was loaded in place of its owner. If KeepsNoHot is set, there are no such entries.
+	InPlaceFor func() time.Duration
+	KeepsNoHot bool
+
+	longest atomic.Int64 // the longest TTL of an owned entry so far, in ns
+}
+
+// Life returns the TTL of a value that was loaded or Set with ttl. If ttl is 0, that is the
+// group's.
+func (p *Policy) Life(ttl time.Duration) time.Duration {
+	if ttl == 0 {
+		return p.TTL
+	}
+	return ttl
+}
+
+// Jittered shortens a TTL at random, by up to Jitter and by at most half.
+func (p *Policy) Jittered(ttl time.Duration) time.Duration {
+	most := min(p.Jitter, ttl/2)
+	if most <= 0 {
+		return ttl
+	}
+	return ttl - rand.N(most)
+}
+
+// Entry returns what the store keeps of a value. An owned entry lives for StaleFor longer than its
+// value. One that this node keeps only for its own callers lives briefly.
+func (p *Policy) Entry(value []byte, ttl time.Duration, kind lru.Kind) *lru.Entry {
+	e := &lru.Entry{Value: value, TTL: min(ttl, MaxLife), Kind: kind}
+	switch {
+	case kind == lru.Hot:
+		e.TTL = flight.Shorter(e.TTL, p.InPlaceFor())
+	case kind == lru.Owned && ttl > 0:
+		p.noteLife(max(e.TTL, p.TTL)) // a value that was handed over has lived before
+		e.TTL += p.StaleFor
+	}
+	return e
+}
+
+// noteLife raises p.longest to the TTL of an entry that this node owns.
+func (p *Policy) noteLife(life time.Duration) {
+	for {
+		longest := p.longest.Load()
+		if int64(life) <= longest || p.longest.CompareAndSwap(longest, int64(life)) {
+			return
+		}
+	}
+}
+
+// Outcome decides what the store keeps of an answer. A value with a negative TTL is returned
+// but not kept.
+func (p *Policy) Outcome(a flight.Answer, kind lru.Kind) flight.Outcome {
+	life := a.TTL
+	if a.TTL < 0 {
+		a.TTL = flight.NearlyOver
+	}
+	switch {
+	case kind == lru.Hot && p.KeepsNoHot:
+		return flight.Outcome{Answer: a}
+	case a.Absent && life > 0 && kind == lru.Hot:
+		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: min(life, p.InPlaceFor()), Kind: kind}}
+	case a.Absent && life > 0:
+		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: life, Kind: kind}}
+	case life < 0 && !a.Absent && kind == lru.Owned && Mark(a.Mark)&ForPrevious != 0:
+		m := NeverStale | ForPrevious
+		return flight.Outcome{Answer: a, Keep: &lru.Entry{Value: a.Data, TTL: p.afterTTL(m), Kind: kind, Mark: uint64(m)}, Drop: true}
+	case a.Absent || life < 0:
+		return flight.Outcome{Answer: a, Drop: true}
+	}
+	keep := p.Entry(a.Data, a.TTL, kind)
+	keep.Mark = flight.MarkOf(a.Flags, a.Touched)
+	if a.Mark != 0 && kind == lru.Owned && a.TTL > 0 {
+		keep.TTL, keep.Mark = keep.TTL-p.StaleFor+p.afterTTL(Mark(a.Mark)), a.Mark
+	}
+	return flight.Outcome{Answer: a, Keep: keep}
+}
+
+// NeedsNoRefresh reports whether an owned entry is certainly neither stale nor due for a refresh.
+func (p *Policy) NeedsNoRefresh(e *lru.Entry) bool {
+	return e.TTL == 0 || e.Mark == 0 && p.isFarFromEnd(p.FreshFor(e))
+}
+
+// FreshFor returns the TTL of the value in an owned entry without a mark. It is 0 if the value does
+// not expire, or is stale.
+func (p *Policy) FreshFor(e *lru.Entry) time.Duration { return max(0, e.TTL-p.StaleFor) }
+
+// IsDue reports whether an answer from the store is due for a refresh in the background: it is
+// stale, or no more than RefreshAhead of its life is left. In the second case, it is refreshed only
+// if it is hot.
+func (p *Policy) IsDue(a *flight.Answer) bool {
+	return a.TTL > 0 && !a.Absent && p.staleOrNearEnd(a)
+}
+
+func (p *Policy) staleOrNearEnd(a *flight.Answer) bool {
+	if a.From != flight.FromLocal {
+		return a.From == flight.FromStale
+	}
+	return !p.isFarFromEnd(a.TTL) && float64(a.TTL) <= p.RefreshAhead*float64(p.wholeLife(a))
+}
+
+// isFarFromEnd reports whether a value with this TTL is neither stale nor due, however long its
+// whole life is: no entry lives for longer than p.longest. That saves most hits a reading of the
+// clock.
+func (p *Policy) isFarFromEnd(ttl time.Duration) bool {
+	return ttl > 0 && float64(ttl) > p.RefreshAhead*float64(p.longest.Load())
+}
+
+// AheadFrom returns from how many queries per second on a value is refreshed ahead. That is hot.
+// If the time for the refresh is shorter than a second, it is less in proportion, because queries
+// are counted by the second.
+func (p *Policy) AheadFrom(a *flight.Answer, hot float64) float64 {
+	end := p.RefreshAhead * p.wholeLife(a).Seconds()
+	return min(hot, max(2, hot*end))
+}
+
+// wholeLife returns the TTL that a value had when it was loaded, which is when its version was
+// issued. If a clock is ahead, the result can be as little as half of that.
+func (p *Policy) wholeLife(a *flight.Answer) time.Duration {
+	return p.Clock.Since(a.Version) + a.TTL
+}
+
+// SetLife fills in what is left of the life of an owned entry that expires. An answer that is
+// Expired may only replace an error.
+func (p *Policy) SetLife(e *lru.Entry, a *flight.Answer) {
+	m := Mark(a.Mark)
+	a.TTL = e.TTL - p.afterTTL(m)
+	if a.TTL <= 0 {
+		a.Expired = a.TTL+p.whileRefreshed(m) <= 0
+		a.TTL, a.From = flight.NearlyOver, flight.FromStale
+	}
+}
+
+// TTLForPeer returns the TTL with which another member may get an answer. That member may store the
+// value as an owner, and then serves it for the group's StaleFor after the TTL. If that would be
+// too long for this value, the TTL is shorter, and if nothing is left, ok is false.
+func (p *Policy) TTLForPeer(a *flight.Answer) (ttl time.Duration, ok bool) {
+	if a.TTL == 0 || a.Mark == 0 {
+		return a.TTL, true
+	}
+	ttl = a.TTL - max(0, p.StaleFor-p.whileRefreshed(Mark(a.Mark)))
+	return max(ttl, flight.NearlyOver), ttl > 0
+}

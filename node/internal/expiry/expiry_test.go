@@ -1,0 +1,111 @@
+package expiry_test
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+)
+
+const second = time.Second
+
+func newPolicy() *expiry.Policy {
+	return &expiry.Policy{
+		TTL: 100 * second, StaleFor: 10 * second, RefreshAhead: 0.1, Clock: new(hlc.Clock),
+		InPlaceFor: func() time.Duration { return 5 * second },
+	}
+}
+
+// load returns the entry for a value that was just loaded.
+func load(p *expiry.Policy, ttl time.Duration, m expiry.Mark) lru.Entry {
+	e := *p.Outcome(flight.Answer{Data: []byte("v"), TTL: ttl, Mark: uint64(m)}, lru.Owned).Keep
+	e.Version = p.Clock.Now()
+	return e
+}
+
+// stateAfter waits for a time, and returns what an entry is then.
+func stateAfter(p *expiry.Policy, e lru.Entry, d time.Duration) string {
+	time.Sleep(d)
+	a := flight.Answer{Version: e.Version, Mark: e.Mark}
+	if e.TTL -= d; e.TTL <= 0 {
+		return "gone"
+	}
+	switch p.SetLife(&e, &a); {
+	case a.Expired:
+		return "expired"
+	case a.From == flight.FromStale:
+		return "stale"
+	case p.IsDue(&a) && !p.NeedsNoRefresh(&e):
+		return "due"
+	}
+	return "fresh"
+}
+
+func TestAValueGoesThroughItsStates(t *testing.T) {
+	longer := expiry.NewMark(20*second, 50*second)
+	for _, c := range []struct {
+		mark  expiry.Mark
+		after time.Duration
+		want  string
+	}{
+		{0, 89, "fresh"}, {0, 91, "due"}, {0, 101, "stale"}, {0, 110, "gone"},
+		{expiry.NeverStale, 99, "due"}, {expiry.NeverStale, 100, "gone"},
+		{longer, 119, "stale"}, {longer, 121, "expired"}, {longer, 150, "gone"},
+		{expiry.NewMark(-1, 0), 109, "stale"},
+		{expiry.ForPrevious, 109, "stale"}, {expiry.ForPrevious, 80_000, "expired"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPolicy()
+			if got := stateAfter(p, load(p, p.Life(0), c.mark), c.after*second); got != c.want {
+				t.Errorf("mark %x, after %d s: %s, want %s", c.mark, c.after, got, c.want)
+			}
+		})
+	}
+}
+
+func TestWhatIsKeptOfAnAnswer(t *testing.T) {
+	for want, c := range map[string]struct {
+		a    flight.Answer
+		kind lru.Kind
+	}{
+		"kept for 1m10s":   {flight.Answer{TTL: time.Minute}, lru.Owned},
+		"kept for 0s":      {flight.Answer{}, lru.Owned},
+		"kept for 5s":      {flight.Answer{}, lru.Hot},
+		"kept for 2s":      {flight.Answer{Absent: true, TTL: 2 * second}, lru.Owned},
+		"dropped":          {flight.Answer{TTL: -1}, lru.Owned},
+		"kept for 24h0m0s": {flight.Answer{TTL: -1, Mark: uint64(expiry.ForPrevious)}, lru.Owned},
+	} {
+		out, got := newPolicy().Outcome(c.a, c.kind), "dropped"
+		if out.Keep != nil {
+			got = fmt.Sprint("kept for ", out.Keep.TTL)
+		}
+		if got != want || out.TTL < 0 {
+			t.Errorf("%+v: %s, served with the TTL %v; want %s", c, got, out.TTL, want)
+		}
+	}
+}
+
+func TestJitterTakesHalfOfATTLAtMost(t *testing.T) {
+	p, shortest := expiry.Policy{Jitter: time.Hour}, time.Minute
+	for range 1000 {
+		shortest = min(shortest, p.Jittered(time.Minute))
+	}
+	if shortest < 30*second || shortest > 35*second || p.Jittered(0) != 0 {
+		t.Errorf("a minute becomes %v", shortest)
+	}
+}
+
+func TestAPeerServesAValueNoLongerThanItsMarkAllows(t *testing.T) {
+	p := newPolicy()
+	if ttl, ok := p.TTLForPeer(&flight.Answer{TTL: 30 * second, Mark: uint64(expiry.NeverStale)}); ttl != 20*second || !ok {
+		t.Errorf("the peer gets %v, %v", ttl, ok)
+	}
+	if _, ok := p.TTLForPeer(&flight.Answer{TTL: 9 * second, Mark: uint64(expiry.NeverStale)}); ok {
+		t.Error("the peer would serve the value stale")
+	}
+}

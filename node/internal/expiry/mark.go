@@ -1,0 +1,76 @@
+package expiry
+
+import (
+	"math"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+)
+
+// Mark says for how long a loaded value may be served after its TTL. The store keeps it in
+// lru.Entry.Mark. Each half is a number of seconds plus 1, and 0 stands for the group's setting.
+type Mark uint64
+
+const (
+	// NeverStale is the Mark of a value that is not served after its TTL.
+	NeverStale Mark = 1<<32 | 1
+
+	// ForPrevious is the bit for a value that is kept for previousFor, to be revalidated.
+	ForPrevious Mark = 1 << 63
+
+	previousFor = 24 * time.Hour
+)
+
+// NewMark returns the Mark for the fields of a node.Stale.
+func NewMark(whileRefreshed, ifError time.Duration) Mark {
+	return Mark(secondsPlusOne(whileRefreshed)<<32 | secondsPlusOne(max(ifError, 0)))
+}
+
+// secondsPlusOne returns 0 if d is negative.
+func secondsPlusOne(d time.Duration) uint64 {
+	if d < 0 {
+		return 0
+	}
+	return uint64(min(d/time.Second, math.MaxInt32-1)) + 1 // 31 bits
+}
+
+// MarkOf returns the mark of an entry. What was written has none: see flight.FlagsOf.
+func MarkOf(e *lru.Entry) Mark {
+	if hlc.IsWrite(e.Version) {
+		return 0
+	}
+	return Mark(e.Mark)
+}
+
+// whileRefreshed returns for how long an entry with this mark is served stale.
+func (p *Policy) whileRefreshed(m Mark) time.Duration {
+	seconds := (m &^ ForPrevious) >> 32
+	if seconds == 0 {
+		return p.StaleFor
+	}
+	return time.Duration(seconds-1) * time.Second
+}
+
+// ifError returns for how long an entry with this mark may replace the error of a load.
+func (m Mark) ifError() time.Duration { return max(0, time.Duration(uint32(m))-1) * time.Second }
+
+// afterTTL returns for how long the store keeps an owned entry with this mark after its value has
+// expired. The TTL of the entry includes that.
+func (p *Policy) afterTTL(m Mark) time.Duration {
+	after := max(p.whileRefreshed(m), m.ifError())
+	if m&ForPrevious != 0 {
+		after = max(after, previousFor)
+	}
+	return after
+}
+
+// MayReplaceError reports whether an entry may be served because a load has failed. failed is what
+// the Loader has set for that load.
+func (p *Policy) MayReplaceError(e *lru.Entry, failed Mark) bool {
+	if failed &^= ForPrevious; failed != 0 && failed.ifError() == 0 {
+		return false
+	}
+	m := MarkOf(e)
+	return e.Kind == lru.Owned && e.TTL-p.afterTTL(m)+m.ifError() > 0
+}

@@ -1,0 +1,53 @@
+package handoff
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/p2pcache/p2pcache/lru"
+)
+
+const (
+	// replicateTimeout bounds the time to copy one loaded entry to the other replicas.
+	replicateTimeout = 5 * time.Second
+
+	// waitingPerCopy is how many copies may wait for each one that is being sent.
+	waitingPerCopy = 10
+)
+
+// Replicator returns the function to call after a load has stored a key. It copies the entry to the
+// other replicas in the background, at most so many entries at a time. If this node is leaving, it
+// copies to the next owners. If too many copies are waiting, it gives up: a copy only saves a load.
+// If the key's holders did not answer, they get the value later.
+func (m *Manager) Replicator(g *Group, most int) func(hash uint64, key string) {
+	sending, begun := semaphore.NewWeighted(int64(most)), semaphore.NewWeighted(int64(min(most, math.MaxInt32))*(1+waitingPerCopy))
+	return func(hash uint64, key string) {
+		if !m.IsLeaving() {
+			if e, ok := g.Store.Get(key); ok && e.Kind == lru.Owned && !g.Members.View().Holds(hash, g.Replicas) {
+				m.Misplaced(g, hash, key)
+				return
+			}
+			if g.Replicas == 1 {
+				return
+			}
+		}
+		if !begun.TryAcquire(1) {
+			return
+		}
+		m.cfg.Go(func() {
+			defer begun.Release(1)
+			ctx, cancel := context.WithTimeout(m.cfg.Context, replicateTimeout)
+			defer cancel()
+			if sending.Acquire(ctx, 1) != nil {
+				return
+			}
+			defer sending.Release(1)
+			if e, ok := g.Store.Get(key); ok && g.IsCurrent(ctx, key, e.Version) {
+				m.Replicate(ctx, g, hash, key)
+			}
+		})
+	}
+}

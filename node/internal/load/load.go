@@ -1,0 +1,120 @@
+// Package load gets a key that a member should hold and does not: from peers that have held it, or
+// else from the origin. Package flight makes concurrent callers share a load, and stores its
+// outcome.
+//
+//	load.go     loads for callers that wait
+//	refresh.go  loads of keys that the store has
+package load
+
+import (
+	"context"
+	"sync"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+// Store is what loads read of a member's entries: see package store.
+type Store interface {
+	Get(key string) (lru.Entry, bool)
+	Lookup(key string) (flight.Answer, bool)
+	IsHidden(key string, version uint64) bool
+	Previous(key string) (data []byte, ok bool)
+	InsteadOfError(key string, failed expiry.Mark) (flight.Answer, bool)
+}
+
+// Loader runs the loads of one cache group. Set the fields before the first use. The methods may be
+// called concurrently.
+type Loader struct {
+	Flights     *flight.Table
+	Store       Store
+	Expiry      *expiry.Policy
+	Origin      *origin.Origin // nil if the group has none
+	MaxLoadKeys int
+	Hash        func(key string) uint64
+
+	// Find looks for a key in the store and at peers: see package peek.
+	Find func(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool)
+
+	// Revoke revokes the copies of a key.
+	Revoke func(ctx context.Context, key string) bool
+
+	// Unsure returns an error if a key that Find has not found with ctx may exist all the same.
+	Unsure func(ctx context.Context) error
+}
+
+// Plan says how a key is loaded.
+type Plan struct {
+	Kind    lru.Kind      // of the entry that is kept
+	Holders []*peers.Peer // that may hold the key
+}
+
+// One joins or starts the load flight for a key, and waits for it.
+func (l *Loader) One(ctx context.Context, hash uint64, key string, p Plan) (flight.Answer, error) {
+	return l.Flights.Do(ctx, hash, key, func(ctx context.Context) flight.Outcome {
+		if out, ok := l.Find(ctx, hash, key, p.Kind, p.Holders); ok {
+			return out
+		}
+		if l.Origin == nil { // a hidden entry stays: a log may still show that it is current
+			err := l.Unsure(ctx)
+			return flight.Outcome{Answer: flight.Answer{Absent: err == nil, From: flight.FromOrigin}, Err: err}
+		}
+		a, err := l.askOrigin(ctx, hash, key)
+		return l.outcome(key, a, err, p.Kind)
+	})
+}
+
+// askOrigin gets a key from the origin, which may revalidate what the store has.
+func (l *Loader) askOrigin(ctx context.Context, hash uint64, key string) (flight.Answer, error) {
+	minVersion := l.Flights.MinVersion(hash, key) // first: a write may come before the value is read
+	var previous *origin.Previous
+	if data, ok := l.Store.Previous(key); ok {
+		previous = &origin.Previous{Data: data, IsCurrent: func() bool { return l.Flights.MinVersion(hash, key) == minVersion }}
+	}
+	return l.Origin.Load(ctx, key, previous)
+}
+
+// outcome decides what the store keeps of the origin's answer. An expired value may replace an
+// error.
+func (l *Loader) outcome(key string, a flight.Answer, err error, kind lru.Kind) flight.Outcome {
+	if err == nil {
+		return l.Expiry.Outcome(a, kind)
+	}
+	if old, ok := l.Store.InsteadOfError(key, expiry.Mark(a.Mark)); ok {
+		return flight.Outcome{Answer: old}
+	}
+	return flight.Outcome{Answer: a, Err: err}
+}
+
+// Many is One for many keys. The flights that it starts share a call of the origin.
+func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64) Plan) []flight.Result {
+	keys := make([]flight.Key, len(names))
+	for i, name := range names {
+		keys[i] = flight.Key{Hash: l.Hash(name), Name: name}
+	}
+	return l.Flights.DoMany(ctx, keys, l.MaxLoadKeys, func(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
+		var mu sync.Mutex // guards cold and names
+		var cold []int
+		var names []string
+		kinds := make([]lru.Kind, len(keys))
+		task.Each(len(keys), func(i int) {
+			p := plan(keys[i].Hash)
+			if out, ok := l.Find(ctx, keys[i].Hash, keys[i].Name, p.Kind, p.Holders); ok {
+				finish(i, out)
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			cold, names, kinds[i] = append(cold, i), append(names, keys[i].Name), p.Kind
+		})
+		if len(cold) > 0 {
+			l.Origin.LoadMany(ctx, names, func(n int, a flight.Answer, err error) {
+				finish(cold[n], l.outcome(names[n], a, err, kinds[cold[n]]))
+			})
+		}
+	})
+}

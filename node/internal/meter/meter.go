@@ -1,0 +1,190 @@
+// Package meter counts what happens in a cache group, cheaply enough for the path of a hit:
+//
+//	meter.go      Gets, loads and writes, and which Gets are samples
+//	histogram.go  durations
+//	topkeys.go    the keys that are requested most
+//	rates.go      how often peers ask for a key
+//	sizes.go      how long values are
+//	room.go       how many more of them fit into a reply
+package meter
+
+import (
+	"math/bits"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+)
+
+// Group has the counters of one cache group. Call Init before any other method. The methods may be
+// called concurrently.
+type Group struct {
+	sampling sampling
+	gets     sourceStripes // answered on this node
+	served   stripes       // Gets answered to peers
+
+	name string
+	top  *TopKeys
+
+	// GetSeconds has the durations of Gets by source. Those of FromPeerLoad are in FromPeer.
+	GetSeconds [flight.NumSources]Histogram
+
+	LoadSeconds, WriteSeconds Histogram
+	LoadErrors, WriteErrors   atomic.Uint64
+}
+
+// Init prepares the counters of a group, whose keys are counted in top.
+func (g *Group) Init(name string, top *TopKeys) { g.name, g.top = name, top }
+
+// Hit counts a hit. If it returns true, the caller must time the hit and call SampleHit.
+func (g *Group) Hit(from flight.Source) (sample bool) { return g.sampling.picks(g.gets.add(from, 1)) }
+
+// SampleHit counts the duration and the key of a hit, for all the hits that it stands for.
+func (g *Group) SampleHit(from flight.Source, key string, took time.Duration) {
+	weight := g.sampling.weight()
+	g.GetSeconds[from].observe(took, weight)
+	g.top.Add(Key{g.name, key}, weight)
+}
+
+// Miss counts a Get that the store did not answer.
+func (g *Group) Miss(from flight.Source, key string, took time.Duration) {
+	g.SampleKey(g.Misses(from, 1, took), key)
+}
+
+// Misses counts n Gets that the store did not answer, and that took the same time. It returns the
+// number of the first one. Call SampleKey for each.
+func (g *Group) Misses(from flight.Source, n uint64, took time.Duration) (first uint64) {
+	if n == 0 {
+		return 0
+	}
+	last := g.gets.add(from, n)
+	if from == flight.FromPeerLoad {
+		from = flight.FromPeer
+	}
+	g.GetSeconds[from].observe(took, n)
+	return last - n + 1
+}
+
+// SampleKey counts the key of the Get with a number, if that Get is a sample.
+func (g *Group) SampleKey(number uint64, key string) {
+	if g.sampling.picks(number) {
+		g.top.Add(Key{g.name, key}, g.sampling.weight())
+	}
+}
+
+// Gets returns the number of Gets that were answered from a source.
+func (g *Group) Gets(from flight.Source) uint64 { return g.gets.sum(from) }
+
+// Serve counts Gets that were answered to peers.
+func (g *Group) Serve(gets int) { g.served[stripe()].n.Add(uint64(gets)) }
+
+// Served returns the sum of all calls of Serve.
+func (g *Group) Served() uint64 { return g.served.sum() }
+
+// Load counts a call of the Loader.
+func (g *Group) Load(took time.Duration, failed bool) {
+	if failed {
+		g.LoadErrors.Add(1)
+	}
+	g.LoadSeconds.observe(took, 1)
+}
+
+// Write counts a write. unknown says that its outcome is unknown.
+func (g *Group) Write(took time.Duration, unknown bool) {
+	if unknown {
+		g.WriteErrors.Add(1)
+	}
+	g.WriteSeconds.observe(took, 1)
+}
+
+// stripes is a counter that many cores can add to at once. It has several cells, and goroutines on
+// different cores mostly use different ones.
+type stripes [1 << stripeBits]struct {
+	n atomic.Uint64
+	_ [56]byte // fills the cache line
+}
+
+func (s *stripes) sum() uint64 {
+	var sum uint64
+	for i := range s {
+		sum += s[i].n.Load()
+	}
+	return sum
+}
+
+const stripeBits = 4
+
+// sourceStripes is stripes with a counter for each source. The counters of a cell share its cache
+// line.
+type sourceStripes [1 << stripeBits]struct {
+	n [flight.NumSources]atomic.Uint64
+	_ [8 - flight.NumSources]uint64 // fills the cache line
+}
+
+// add counts n for a source, and returns the new count of the caller's cell.
+func (s *sourceStripes) add(from flight.Source, n uint64) uint64 { return s[stripe()].n[from].Add(n) }
+
+func (s *sourceStripes) sum(from flight.Source) uint64 {
+	var sum uint64
+	for i := range s {
+		sum += s[i].n[from].Load()
+	}
+	return sum
+}
+
+// stripe returns the cell of the calling goroutine. Goroutines that run at the same time have
+// different stacks. The addresses of the stacks, multiplied by Knuth's constant, mostly lead to
+// different cells. If a stack is moved, its goroutine uses another cell from then on, which does no
+// harm. The address is never dereferenced.
+func stripe() uint64 {
+	var onStack byte
+	const stackBits = 11 // no stack is smaller than 2 KiB
+	return uint64(uintptr(unsafe.Pointer(&onStack))>>stackBits) * 0x9E3779B97F4A7C15 >> (64 - stripeBits)
+}
+
+const (
+	// samplesAtOnce is how many Gets of a group are looked at within a second before the share of
+	// those that are is halved. To look at one takes as long as some ten hits.
+	samplesAtOnce = 256
+
+	// maxSampleWeight is the most Gets that one sample stands for. Each cell of a counter counts by
+	// itself, so a larger one would miss much of what a short burst asks for.
+	maxSampleWeight = 1 << 14
+
+	// RelaxEvery is how often Group.Relax must be called.
+	RelaxEvery = time.Second
+)
+
+// sampling decides which Gets of a group are looked at more closely: hits are timed, and their keys
+// are counted. While there are few Gets, that is each of them. The methods may be called
+// concurrently.
+type sampling struct {
+	// mask has the high bits that are zero in the scattered numbers of the Gets to look at.
+	mask atomic.Uint64
+	seen atomic.Uint64 // samples since the last call of Relax
+}
+
+// picks reports whether to look at the n-th Get that a cell of a counter has counted.
+//
+// It scatters the numbers with Knuth's constant. If it took every eighth Get, say, and a program
+// always gets the same 100 keys with GetMany, only every fourth of them would ever be looked at.
+func (s *sampling) picks(n uint64) bool { return n*0x9E3779B97F4A7C15&s.mask.Load() == 0 }
+
+// weight returns how many Gets a sample stands for. It must be called once for each sample.
+func (s *sampling) weight() uint64 {
+	mask := s.mask.Load()
+	weight := uint64(1) << bits.OnesCount64(mask)
+	if s.seen.Add(1)%samplesAtOnce == 0 && weight < maxSampleWeight {
+		s.mask.CompareAndSwap(mask, mask>>1|1<<63)
+	}
+	return weight
+}
+
+// Relax doubles the share of the Gets that are looked at, if that was few lately.
+func (g *Group) Relax() {
+	s := &g.sampling
+	if mask := s.mask.Load(); s.seen.Swap(0) < samplesAtOnce/4 {
+		s.mask.CompareAndSwap(mask, mask<<1)
+	}
+}

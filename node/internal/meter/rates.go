@@ -1,0 +1,125 @@
+package meter
+
+import (
+	"math/bits"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"github.com/p2pcache/p2pcache/internal/cpu"
+	"github.com/p2pcache/p2pcache/lru"
+)
+
+// Rates estimates how often peers ask for the group's hottest keys. Its methods may be called
+// concurrently.
+//
+// Each slot counts the queries for one key in the current second. If another key meets it in its
+// slot, its count goes down by one, and at zero the other key gets the slot. So a scan of many keys
+// neither displaces a hot key nor looks like one.
+//
+// The slots count towards MaxBytes. They are made when the first peer asks, because a node may have
+// thousands of groups.
+type Rates struct {
+	Store *lru.Cache // of the group
+	Since time.Time  // any fixed moment before the first query
+
+	slots atomic.Pointer[[]atomic.Uint64] // their number is a power of two
+}
+
+const (
+	// A group has a slot for each bytesPerSlot of MaxBytes, within these limits. If a rare key
+	// shares a slot with a frequent one, its rate is not known.
+	bytesPerSlot = 1 << 10
+	minRateSlots = 64
+	maxRateSlots = 4096
+
+	// HotQPS is the rate from which on a key is hot, in queries per second of all peers together.
+	// Its value is refreshed ahead then. Peers that get no copies on lease keep one for a moment.
+	HotQPS = 10
+)
+
+// Observe counts a query, and returns the key's rate in queries per second.
+func (r *Rates) Observe(hash uint64, at time.Time) float64 {
+	slots := r.slots.Load()
+	if slots == nil {
+		slots = r.makeSlots()
+	}
+	slot, second := slotOf(*slots, hash), uint16(at.Sub(r.Since)/time.Second)
+	for {
+		old := slot.Load()
+		s := unpackRate(old).after(second)
+		s, rate := s.ask(uint16(hash >> 48))
+		if slot.CompareAndSwap(old, s.pack()) {
+			return float64(rate)
+		}
+	}
+}
+
+func (r *Rates) makeSlots() *[]atomic.Uint64 {
+	wanted := min(max(r.Store.MaxBytes()/bytesPerSlot, minRateSlots), maxRateSlots)
+	slots := make([]atomic.Uint64, 1<<(bits.Len64(uint64(wanted))-1))
+	if r.slots.CompareAndSwap(nil, &slots) {
+		r.Store.Reserve(8 * int64(len(slots)))
+	}
+	return r.slots.Load()
+}
+
+func slotOf(slots []atomic.Uint64, hash uint64) *atomic.Uint64 {
+	return &slots[hash&uint64(len(slots)-1)]
+}
+
+// Prefetch starts to load the memory that Observe needs for a key.
+func (r *Rates) Prefetch(hash uint64) {
+	if slots := r.slots.Load(); slots != nil {
+		cpu.Prefetch(unsafe.Pointer(slotOf(*slots, hash)))
+	}
+}
+
+// rateSlot is the content of a slot.
+type rateSlot struct {
+	tag           uint16 // a part of the key's hash
+	second        uint16 // the current one; it wraps around
+	before, count uint16 // counts of the second before and of the current one
+}
+
+// after returns the slot as of a second. If that is a bit before the slot's own second, a query was
+// kept waiting, and counts as one of the slot's second.
+func (s rateSlot) after(second uint16) rateSlot {
+	if s.second-second <= lateBy {
+		return s
+	}
+	switch second - s.second {
+	case 1:
+		s.before, s.count = s.count, 0
+	default:
+		s.before, s.count = 0, 0
+	}
+	s.second = second
+	return s
+}
+
+// lateBy is how many seconds late a query may be counted.
+const lateBy = 60
+
+// ask counts a query for the key with a tag, and returns the slot and the key's rate.
+func (s rateSlot) ask(tag uint16) (rateSlot, uint16) {
+	switch {
+	case s.tag == tag:
+		s.count += min(1, ^uint16(0)-s.count)
+	case s.before == 0 && s.count == 0:
+		s.tag, s.count = tag, 1
+	default:
+		s.before -= min(1, s.before)
+		s.count -= min(1, s.count)
+		return s, 0
+	}
+	return s, max(s.before, s.count)
+}
+
+func unpackRate(v uint64) rateSlot {
+	return rateSlot{tag: uint16(v >> 48), second: uint16(v >> 32), before: uint16(v >> 16), count: uint16(v)}
+}
+
+func (s rateSlot) pack() uint64 {
+	return uint64(s.tag)<<48 | uint64(s.second)<<32 | uint64(s.before)<<16 | uint64(s.count)
+}

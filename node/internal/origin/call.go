@@ -1,0 +1,100 @@
+package origin
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+)
+
+// Call is a running call of a Loader. Its methods may be called concurrently, and do nothing if it
+// is nil.
+//
+// The Loader may Get other keys. Their loads need slots too, on this node or on another one, whose
+// loads may in turn wait for this node's. So a Call gives up its slot while its Loader waits for a
+// Get. Otherwise all slots could be taken by loads that wait for each other.
+type Call struct {
+	slots    *limiter
+	previous *Previous     // or nil
+	mark     atomic.Uint64 // an expiry.Mark
+
+	mu   sync.Mutex // guards following
+	held bool       // the Call has its slot now
+	gets int        // how many Gets the Loader waits for
+}
+
+// callKey is the key of the *Call in a Loader's context.
+type callKey struct{}
+
+// CallOf returns the Call that has made a context, or nil if no Loader has got the context.
+func CallOf(ctx context.Context) *Call {
+	c, _ := ctx.Value(callKey{}).(*Call)
+	return c
+}
+
+// Previous returns the last value that the Loader has returned for the key, if there is one.
+func (c *Call) Previous() (data []byte, ok bool) {
+	if c == nil || c.previous == nil {
+		return nil, false
+	}
+	return c.previous.Data, true
+}
+
+// SetStale sets for how long the value may be served after its TTL.
+func (c *Call) SetStale(m expiry.Mark) {
+	if c != nil {
+		c.mark.And(uint64(expiry.ForPrevious))
+		c.mark.Or(uint64(m))
+	}
+}
+
+// KeepForPrevious has the value kept after its TTL, to be revalidated.
+func (c *Call) KeepForPrevious() {
+	if c != nil {
+		c.mark.Or(uint64(expiry.ForPrevious))
+	}
+}
+
+// Suspend frees the slot until Resume is called, and returns c. A Get calls it before it waits.
+func (c *Call) Suspend() *Call {
+	if c == nil {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.gets++; c.held {
+		c.held = false
+		c.slots.release()
+	}
+	return c
+}
+
+// Resume is called when a Get has ended. After the Loader's last one, it waits for a slot. If
+// ctx ends first, the load goes on without one.
+func (c *Call) Resume(ctx context.Context) {
+	if c == nil || !c.getEnded() {
+		return
+	}
+	select {
+	case c.slots.taken <- struct{}{}:
+	case <-ctx.Done():
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	// Meanwhile the Loader has begun another Get, or the load has its slot back.
+	if c.held || c.gets > 0 {
+		c.slots.release()
+		return
+	}
+	c.held = true
+}
+
+// getEnded notes that a Get has ended, and reports whether it was the last one.
+func (c *Call) getEnded() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.gets--
+	return c.gets == 0
+}

@@ -1,0 +1,170 @@
+// Package origin calls a group's Loader, and turns what it returns into an answer:
+//
+//	origin.go   the calls, and their errors
+//	limiter.go  how many run at once, and how many wait
+//	call.go     what a Loader finds in its context
+package origin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
+)
+
+// These are the errors of the same names in package node.
+var (
+	ErrNotFound   = errors.New("not found")
+	ErrOverloaded = errors.New("overloaded")
+	ErrTooLarge   = errors.New("too large")
+	ErrUnchanged  = errors.New("unchanged")
+)
+
+// Value is node.Value.
+type Value struct {
+	Data []byte
+	TTL  time.Duration
+}
+
+// Config is what an Origin needs of its cache group. The first fields are those of
+// node.GroupConfig.
+type Config struct {
+	Load                     func(ctx context.Context, key string) (Value, error)
+	LoadMany                 func(ctx context.Context, keys []string) (map[string]Value, error)
+	MaxLoads, MaxValueBytes  int
+	LoadTimeout, NegativeTTL time.Duration
+
+	Expiry *expiry.Policy
+	Meter  *meter.Group
+	Sizes  *meter.Sizes
+	Hash   func(key string) uint64
+
+	// Error turns the error of a Loader, or ErrOverloaded, into one for the callers of Get.
+	Error func(error) error
+}
+
+// Origin calls the Loader of one cache group. Its methods may be called concurrently.
+type Origin struct {
+	cfg   Config
+	slots *limiter
+}
+
+// New returns an Origin.
+func New(cfg Config) *Origin {
+	return &Origin{cfg: cfg, slots: newLimiter(cfg.MaxLoads, cfg.LoadTimeout/10)}
+}
+
+// Previous is the last value that the Loader has returned for a key.
+type Previous struct {
+	Data      []byte
+	IsCurrent func() bool // reports whether the key was not written since Data were read
+}
+
+// Load calls the Loader for a key, and resolves ErrUnchanged. previous may be nil. If the key was
+// written while the Loader ran, its answer may be about what was there before, so it is asked
+// again.
+func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (flight.Answer, error) {
+	var v Value
+	mark, err := o.call(ctx, previous, func(ctx context.Context) (err error) {
+		v, err = o.cfg.Load(ctx, key)
+		return err
+	})
+	if previous != nil && errors.Is(err, ErrUnchanged) {
+		if !previous.IsCurrent() {
+			return o.Load(ctx, key, nil)
+		}
+		v.Data, err = previous.Data, nil
+	}
+	return o.answer(key, v, mark, err)
+}
+
+// LoadMany calls the Loader for many keys once, and then each with the answer for each key.
+func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a flight.Answer, err error)) {
+	var values map[string]Value
+	mark, failed := o.call(ctx, nil, func(ctx context.Context) (err error) {
+		values, err = o.cfg.LoadMany(ctx, keys)
+		return err
+	})
+	for i, key := range keys {
+		v, err := Pick(values, key, failed)
+		a, err := o.answer(key, v, mark, err)
+		each(i, a, err)
+	}
+}
+
+// Pick returns what a LoadMany has returned for one of its keys.
+func Pick[V any](values map[string]V, key string, err error) (V, error) {
+	v, ok := values[key]
+	if err == nil && !ok {
+		err = ErrNotFound
+	}
+	return v, err
+}
+
+// call runs load, which calls a Loader, once it has a slot for that. It counts the call even if the
+// Loader panics. It returns what the Loader has set with its context.
+func (o *Origin) call(ctx context.Context, previous *Previous, load func(context.Context) error) (_ expiry.Mark, err error) {
+	if err := o.slots.acquire(ctx); err != nil {
+		return 0, err
+	}
+	c := &Call{slots: o.slots, previous: previous, held: true}
+	// This is counted like a Get that never ends. So a Get that the Loader started, and that still
+	// runs when the Loader has returned, does not take the slot back.
+	defer c.Suspend()
+	started := time.Now()
+	err = flight.ErrGoexit
+	defer func() {
+		answered := err == nil || errors.Is(err, ErrNotFound) || previous != nil && errors.Is(err, ErrUnchanged)
+		o.cfg.Meter.Load(time.Since(started), !answered)
+	}()
+	err = load(context.WithValue(ctx, callKey{}, c))
+	return expiry.Mark(c.mark.Load()), err
+}
+
+// answer turns what a Loader has returned for a key into an answer.
+func (o *Origin) answer(key string, v Value, mark expiry.Mark, err error) (flight.Answer, error) {
+	a := flight.Answer{From: flight.FromOrigin, Mark: uint64(mark)}
+	tooLarge := CheckSize("value", len(v.Data), o.cfg.MaxValueBytes)
+	if errors.Is(cmp.Or(err, tooLarge), ErrTooLarge) {
+		a.Mark = uint64(expiry.NeverStale) // the origin has answered, so no old value may replace the error
+	}
+	switch {
+	case errors.Is(err, ErrOverloaded):
+		return a, o.cfg.Error(err)
+	case errors.Is(err, ErrNotFound):
+		o.cfg.Sizes.NoteNone()
+		a.Absent, a.TTL = true, cmp.Or(v.TTL, o.cfg.NegativeTTL)
+		return a, nil
+	case err != nil:
+		o.cfg.Sizes.NoteNone()
+		return a, o.cfg.Error(err)
+	}
+	if o.cfg.Sizes.Note(o.cfg.Hash(key), len(v.Data)); tooLarge != nil {
+		return a, tooLarge
+	}
+	a.Data, a.TTL = flight.Share(v.Data), o.cfg.Expiry.Jittered(o.cfg.Expiry.Life(v.TTL))
+	return a, nil
+}
+
+// CheckSize returns ErrTooLarge, wrapped, if a key or a value has more bytes than the most.
+func CheckSize(what string, bytes, most int) error {
+	if bytes <= most {
+		return nil
+	}
+	return fmt.Errorf("%w: a %s of %d bytes, at most %d are allowed", ErrTooLarge, what, bytes, most)
+}
+
+// IsBusy reports whether a load would have to wait for a slot.
+func (o *Origin) IsBusy() bool { return len(o.slots.taken) == cap(o.slots.taken) }
+
+// NearDeadline returns a func that reports whether ctx ends too soon to wait for a slot.
+func NearDeadline(ctx context.Context, loadTimeout time.Duration) func() bool {
+	end, ok := ctx.Deadline()
+	early := min(loadTimeout, time.Until(end)) / 10
+	return func() bool { return ok && time.Until(end) <= early }
+}

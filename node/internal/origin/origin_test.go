@@ -1,0 +1,82 @@
+package origin_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
+)
+
+// newOrigin returns an Origin with one slot, and its counters.
+func newOrigin(cfg origin.Config) (*origin.Origin, *meter.Group) {
+	cfg.MaxLoads, cfg.MaxValueBytes, cfg.LoadTimeout, cfg.NegativeTTL = 1, 5, 10*time.Second, time.Second
+	cfg.Expiry, cfg.Meter, cfg.Sizes = &expiry.Policy{TTL: time.Minute}, new(meter.Group), new(meter.Sizes)
+	cfg.Hash, cfg.Error = xxhash.Sum64String, func(err error) error { return fmt.Errorf("origin: %w", err) }
+	return origin.New(cfg), cfg.Meter
+}
+
+func describe(a flight.Answer, err error) string {
+	switch {
+	case err != nil:
+		return err.Error()
+	case a.Absent:
+		return fmt.Sprint("absent for ", a.TTL)
+	}
+	return fmt.Sprintf("%q for %v", a.Data, a.TTL)
+}
+
+func TestWhatALoaderReturnsBecomesAnAnswer(t *testing.T) {
+	for want, c := range map[string]struct {
+		v      origin.Value
+		err    error
+		failed uint64
+	}{
+		`"" for 1m0s`:       {},
+		`"v" for 2s`:        {v: origin.Value{Data: []byte("v"), TTL: 2 * time.Second}},
+		"absent for 1s":     {err: fmt.Errorf("user: %w", origin.ErrNotFound)},
+		"absent for 3s":     {v: origin.Value{TTL: 3 * time.Second}, err: origin.ErrNotFound},
+		"origin: EOF":       {err: io.EOF, failed: 1},
+		"origin: unchanged": {err: origin.ErrUnchanged, failed: 1},
+		"too large: a value of 6 bytes, at most 5 are allowed": {v: origin.Value{Data: []byte("123456")}},
+	} {
+		o, counts := newOrigin(origin.Config{Load: func(context.Context, string) (origin.Value, error) { return c.v, c.err }})
+		if got := describe(o.Load(t.Context(), "k", nil)); got != want || counts.LoadErrors.Load() != c.failed {
+			t.Errorf("%s, with %d errors; want %s", got, counts.LoadErrors.Load(), want)
+		}
+	}
+}
+
+func TestAnUnchangedValueIsKeptUnlessItsKeyWasWritten(t *testing.T) {
+	o, _ := newOrigin(origin.Config{Load: func(ctx context.Context, _ string) (origin.Value, error) {
+		if _, ok := origin.CallOf(ctx).Previous(); ok {
+			return origin.Value{}, origin.ErrUnchanged
+		}
+		return origin.Value{Data: []byte("new")}, nil
+	}})
+	for current, want := range map[bool]string{true: `"old" for 1m0s`, false: `"new" for 1m0s`} {
+		previous := &origin.Previous{Data: []byte("old"), IsCurrent: func() bool { return current }}
+		if got := describe(o.Load(t.Context(), "k", previous)); got != want {
+			t.Errorf("%s, want %s", got, want)
+		}
+	}
+}
+
+func TestKeysThatLoadManyLeavesOutAreAbsent(t *testing.T) {
+	o, counts := newOrigin(origin.Config{LoadMany: func(context.Context, []string) (map[string]origin.Value, error) {
+		return map[string]origin.Value{"b": {Data: []byte("2")}}, nil
+	}})
+	got := make([]string, 2)
+	o.LoadMany(t.Context(), []string{"a", "b"}, func(i int, a flight.Answer, err error) { got[i] = describe(a, err) })
+	if calls, _, _ := counts.LoadSeconds.Snapshot(); calls != 1 || !slices.Equal(got, []string{"absent for 1s", `"2" for 1m0s`}) {
+		t.Errorf("%d calls gave %q", calls, got)
+	}
+}

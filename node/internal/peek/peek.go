@@ -1,0 +1,163 @@
+package peek
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// HoldersElsewhere returns the peers that may hold the keys with hash, for a peer that asks this
+// node for one. If another node owns them, the rings differ, and that node is asked. This node
+// never forwards a request, so it only peeks there. Otherwise they are the previous owners.
+func (f *Finder) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
+	if owner := v.Owner(hash); owner != nil {
+		return []*peers.Peer{owner}
+	}
+	return f.PreviousOwners(v, hash)
+}
+
+// PreviousOwners returns the peers that may hold the keys with hash from before the last changes of
+// the ring. It returns none if their entries should have arrived here by now. It also returns none
+// after many peeks in vain, unless the group has no origin.
+func (f *Finder) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
+	if !f.isWarming(v) || f.HasOrigin && !f.budget.worthwhile() {
+		return nil
+	}
+	return v.PreviousOwners(hash)
+}
+
+// isWarming reports whether entries of the group may still be on their way to this node. That is so
+// for some time after the ring has changed, the group was made, or this node has missed writes. It
+// lasts longer if members with as much room as this one may have much to hand over.
+func (f *Finder) isWarming(v *peers.View) bool {
+	until, learned := v.WarmUntil(), f.Learned()
+	if until.IsZero() && learned.IsZero() {
+		return false
+	}
+	since := slices.MaxFunc([]time.Time{until.Add(-peers.WarmFor), f.Made, learned}, time.Time.Compare)
+	return f.Store.Tenure.IsBehind() || time.Since(since) < peers.WarmFor+f.HandoffTime()
+}
+
+// peekAt asks peers, one after the other, for what they hold of a key.
+func (f *Finder) peekAt(ctx context.Context, hash uint64, key string, holders []*peers.Peer) (flight.Answer, bool) {
+	ctx, cancel := context.WithTimeout(ctx, f.peekTimeout())
+	defer cancel()
+	for _, p := range holders {
+		if a, ok := f.peek(ctx, hash, key, p); ok {
+			f.budget.note(true)
+			return a, true
+		}
+	}
+	if len(holders) > 0 {
+		f.budget.note(false)
+	}
+	return flight.Answer{}, false
+}
+
+// peek asks one peer for what it holds of a key. It returns false if that is nothing, or out of
+// date.
+func (f *Finder) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (flight.Answer, bool) {
+	// A member that has just come back does not know yet which of its values are old.
+	if v := f.Members.View(); !v.Static && v.IsOnRing(p) && f.Store.Tenure.IsLeftOut(tenure.ID(p.ID)) {
+		return flight.Answer{}, false
+	}
+	resp, err := f.askHeld(ctx, key, p)
+	if err != nil || resp.Code != transport.OK || !f.Store.Flights.Accepts(hash, key, resp.Version) || f.Store.Flights.Lagged(hash, key, resp.Version) {
+		return flight.Answer{}, false
+	}
+	return flight.Answer{
+		Data: flight.Share(resp.Value), TTL: resp.TTL, From: flight.FromPeer, Flags: resp.Flags, Touched: resp.Touched, Version: resp.Version,
+	}, true
+}
+
+// peekWidely asks all peers at once that may hold a key of a group without an origin, and returns
+// the newest value. Members that failed lately are asked too: if only gossip fails, the owner may
+// be among them.
+func (f *Finder) peekWidely(ctx context.Context, hash uint64, key string) (newest flight.Answer, found bool) {
+	v := f.Members.View()
+	members := peers.Without(append(v.Holders(hash, peers.MaxPreviousOwners+1), v.Leaving()...), []*peers.Peer{nil})
+	present := len(members)
+	for _, p := range v.RecentlyFailed() {
+		members = append(members, p.Peer)
+	}
+	var mu sync.Mutex // guards the results
+	task.Each(len(members), func(i int) {
+		timeout := lonePeekTimeout
+		if i >= present {
+			timeout = peers.NotifyTimeout
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		a, ok := f.peek(ctx, hash, key, members[i])
+		mu.Lock()
+		defer mu.Unlock()
+		if ok && (!found || replaces(&a, &newest)) {
+			newest, found = a, true
+		}
+	})
+	return newest, found
+}
+
+// askHeld asks a peer for what it holds of a key, and returns the reply as it is. Without an
+// origin, even a peer that is slow to answer is asked: nobody else may have the key.
+func (f *Finder) askHeld(ctx context.Context, key string, p *peers.Peer) (transport.Response, error) {
+	r := peers.HeldRequest(f.Name, key, f.MaxValueBytes)
+	if !f.HasOrigin {
+		return p.AskAnyway(ctx, r)
+	}
+	return p.Ask(ctx, r)
+}
+
+const (
+	// peekTimeout bounds the peeks of one load. They are only worth it if they are faster than the
+	// origin.
+	peekTimeout = 250 * time.Millisecond
+
+	// lonePeekTimeout is the same for groups without an origin. It is so long that only a peer that
+	// is paused or dead is passed over, and not a busy one.
+	lonePeekTimeout = 3 * time.Second
+)
+
+// peekTimeout returns how long peers may take to say what they hold. Without an origin, a key would
+// be taken for absent if a busy peer that holds it is not waited for.
+func (f *Finder) peekTimeout() time.Duration {
+	if !f.HasOrigin {
+		return lonePeekTimeout
+	}
+	return peekTimeout
+}
+
+const (
+	// After maxPeekMisses loads in a row that peeked in vain, only one load in peekEvery still
+	// peeks.
+	maxPeekMisses = 64
+	peekEvery     = 16
+)
+
+// budget decides whether a load should peek. That is not worth it if most keys that are asked
+// for were never held by anyone.
+type budget struct{ misses atomic.Int64 }
+
+// worthwhile reports whether the next load should peek.
+func (p *budget) worthwhile() bool {
+	return p.misses.Load() < maxPeekMisses || rand.N(peekEvery) == 0
+}
+
+// note counts a load that has peeked.
+func (p *budget) note(found bool) {
+	switch {
+	case !found:
+		p.misses.Add(1)
+	case p.misses.Load() != 0:
+		p.misses.Store(0)
+	}
+}

@@ -1,0 +1,148 @@
+package secrets
+
+import (
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"unicode"
+
+	utf "golang.org/x/text/encoding/unicode"
+)
+
+// Parse is ParseSecrets of package node.
+func Parse(text []byte) ([][]byte, error) {
+	text, err := decodeText(text)
+	if err != nil {
+		return nil, err
+	}
+	var secrets [][]byte
+	var numbers []int // of their lines
+	number := 0
+	for line := range bytes.Lines(text) {
+		number++
+		if line = bytes.TrimSpace(line); len(line) > 0 {
+			secrets, numbers = append(secrets, line), append(numbers, number)
+		}
+	}
+	for i, secret := range secrets {
+		if mistake := mistakeIn(string(secret), len(secrets) == 1); mistake != "" {
+			return nil, fmt.Errorf("line %d %s", numbers[i], mistake)
+		}
+	}
+	if len(secrets) == 0 {
+		return nil, errors.New("empty: want a text that all members share, such as from: openssl rand -base64 32")
+	}
+	return secrets, nil
+}
+
+var (
+	// secretName matches the beginning of a line such as CLUSTER_SECRET=x or export token=x. Random
+	// text does not contain these words.
+	secretName = regexp.MustCompile(`^(export\s+)?[\w.-]*(?i:secret|token|password|p2pcache)[\w.-]*\s*=`)
+
+	// otherName matches the beginning of a line such as CLUSTER_KEY=x, key=x or export X=x. The
+	// character after the first "=" is not another "=", because base64 may end with that.
+	otherName = regexp.MustCompile(`^(export\s+\w+|[A-Z]{3,}|[A-Z][A-Z0-9]*(_[A-Z0-9]+)+|key|pass|passwd|pwd|auth|value|cluster|psk)\s*=\s*[^=\s]`)
+)
+
+// mistakeIn says what in a line is no part of the secret, and what to do. It is empty if the line
+// is right. alone says that the file has only this line.
+func mistakeIn(line string, alone bool) string {
+	switch {
+	case isComment(line, alone):
+		return "is a comment, which would be taken for a secret: take it out"
+	case isQuoted(line):
+		return "is in quotes, which would be taken for a part of the secret: take them out"
+	case secretName.MatchString(line), otherName.MatchString(line):
+		return "is NAME=value, which would be taken for the secret as a whole: write the value alone"
+	}
+	return ""
+}
+
+func isQuoted(line string) bool {
+	const quotes = "\"'`"
+	return len(line) > 1 && line[0] == line[len(line)-1] && strings.IndexByte(quotes, line[0]) >= 0 ||
+		strings.HasPrefix(line, "“") && strings.HasSuffix(line, "”")
+}
+
+// isComment tells a comment from a secret that begins like one. Base64 may begin with "//", and the
+// passwords of password managers may begin with any sign.
+func isComment(line string, alone bool) bool {
+	mark := ""
+	for _, m := range []string{"#", "//", ";"} {
+		if strings.HasPrefix(line, m) {
+			mark = m
+		}
+	}
+	rest := strings.TrimPrefix(line, mark)
+	switch {
+	case mark == "":
+		return false
+	case rest == "", strings.ContainsFunc(rest, unicode.IsSpace):
+		return true
+	case mark == "//":
+		return !isBase64(line)
+	}
+	// In a file with other lines, this is probably a secret that was commented out.
+	return !alone && !strings.ContainsFunc(rest, isSign)
+}
+
+// isBase64 reports whether line is the base64 of 16, 32 or a similar number of bytes, with or
+// without padding. If "//" was put before a secret, the line is two characters longer than that.
+func isBase64(line string) bool {
+	_, padded := base64.StdEncoding.DecodeString(line)
+	_, bare := base64.RawStdEncoding.DecodeString(line)
+	return padded == nil || bare == nil && len(line)%4 == 3
+}
+
+// isSign reports whether r occurs in no base64, hexadecimal number, UUID or name.
+func isSign(r rune) bool {
+	return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("+/-_.=", r)
+}
+
+// decodeText returns the text of a file as UTF-8, without byte order marks. Editors on Windows
+// write them, and they may be in the middle if files were joined.
+func decodeText(raw []byte) (text []byte, err error) {
+	switch {
+	case bytes.HasPrefix(raw, []byte{0xff, 0xfe}), isASCIIIn16(raw, 0):
+		raw, err = fromUTF16(raw, utf.LittleEndian)
+	case bytes.HasPrefix(raw, []byte{0xfe, 0xff}), isASCIIIn16(raw, 1):
+		raw, err = fromUTF16(raw, utf.BigEndian)
+	}
+	if bytes.IndexByte(raw, 0) >= 0 {
+		return nil, errors.New("it has NUL bytes: want text, saved as UTF-8")
+	}
+	return bytes.ReplaceAll(raw, []byte("\uFEFF"), nil), err
+}
+
+func fromUTF16(raw []byte, order utf.Endianness) ([]byte, error) {
+	text, err := utf.UTF16(order, utf.IgnoreBOM).NewDecoder().Bytes(raw)
+	switch {
+	case len(raw)%2 != 0:
+		return nil, errors.New("it is UTF-16 and ends within a character: save it again, as UTF-8")
+	case err != nil || bytes.ContainsRune(text, unicode.ReplacementChar):
+		return nil, errors.New("it begins as UTF-16 and is not: save it again, as UTF-8")
+	}
+	return text, nil
+}
+
+// isASCIIIn16 reports whether raw is ASCII text in UTF-16 without a byte order mark. at is 0 if the
+// letters are at even offsets, and 1 if they are at odd ones. All other bytes are 0.
+func isASCIIIn16(raw []byte, at int) bool {
+	if len(raw) < surelyUTF16 || len(raw)%2 != 0 {
+		return false
+	}
+	for i := 0; i < len(raw); i += 2 {
+		if raw[i+at] == 0 || raw[i+at] > 127 || raw[i+1-at] != 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// surelyUTF16 is how many bytes a text without a byte order mark must have to be taken for UTF-16.
+// In a shorter one, there may be a NUL byte by accident.
+const surelyUTF16 = 8

@@ -1,0 +1,71 @@
+package store_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/store"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+func newStore(t *testing.T) (*store.Store, *hlc.Clock) {
+	t.Helper()
+	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
+	clock, flights := new(hlc.Clock), new(flight.Table)
+	// Without goroutines, the entries of a removed prefix stay in the cache.
+	flights.Init(flight.Config{Context: t.Context(), Go: func(func()) bool { return true }, Clock: clock, Store: cache, Hash: xxhash.Sum64String})
+	policy := &expiry.Policy{StaleFor: time.Minute, Clock: clock}
+	return &store.Store{Cache: cache, Expiry: policy, Flights: flights, Tenure: new(tenure.Node), Handoff: new(handoff.Group)}, clock
+}
+
+// uses returns for what the store offers its entry of a key.
+func uses(s *store.Store, key string) string {
+	e, _ := s.Get(key)
+	_, served := s.Lookup(key)
+	_, fresh := s.Fresh(key)
+	_, handedOver := s.TTLForNewOwner(&e)
+	_, revalidated := s.Previous(key)
+	return fmt.Sprintf("served %v, fresh %v, handed over %v, revalidated %v", served, fresh, handedOver, revalidated)
+}
+
+func TestAStaleValueIsServedButNotHandedOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, clock := newStore(t)
+		e := s.Expiry.Entry([]byte("v"), time.Second, lru.Owned)
+		e.Version = clock.Now()
+		s.Flights.PutIfNewer(1, "a", *e)
+		if got := uses(s, "a"); strings.Contains(got, "false") {
+			t.Errorf("fresh: %s", got)
+		}
+		time.Sleep(2 * time.Second)
+		if got := uses(s, "a"); got != "served true, fresh false, handed over false, revalidated true" {
+			t.Errorf("stale: %s", got)
+		}
+	})
+}
+
+func TestTheEntriesOfARemovedPrefixAreHidden(t *testing.T) {
+	s, clock := newStore(t)
+	for _, key := range []string{"a/1", "b/1"} {
+		s.Flights.PutIfNewer(xxhash.Sum64String(key), key, lru.Entry{Kind: lru.Owned, Version: clock.Now()})
+	}
+	s.Flights.InvalidatePrefix("a/", clock.NowWrite())
+	e, held := s.Get("a/1")
+	_, served := s.Lookup("a/1")
+	if _, revalidated := s.Previous("a/1"); !held || served || revalidated || s.IsTrustedValue(&e) {
+		t.Errorf("held %v: %s", held, uses(s, "a/1"))
+	}
+	if got := uses(s, "b/1"); strings.Contains(got, "false") {
+		t.Errorf("another prefix: %s", got)
+	}
+}

@@ -1,0 +1,198 @@
+package node
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/netip"
+
+	"github.com/p2pcache/p2pcache/node/internal/advertise"
+	"github.com/p2pcache/p2pcache/node/internal/operator"
+	"github.com/p2pcache/p2pcache/node/internal/secrets"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// MaxSecrets is the largest number of secrets that a node accepts at the same time, with the one in
+// use.
+const MaxSecrets = secrets.Max
+
+// ParseSecrets returns the secrets in the text of a file, as the command reads --secret-file. There
+// is one on each line, and the white space around it is removed. The text may be UTF-16 or have
+// byte order marks.
+//
+// ParseSecrets fails if there is no secret. It also fails for content that is probably not meant as
+// part of a secret: NUL bytes, comments, quotes around a secret, and NAME=secret. The error never
+// contains a secret.
+func ParseSecrets(text []byte) ([][]byte, error) { return secrets.Parse(text) }
+
+// initSecurity derives the keys, and reads the files for TLS.
+func (n *Node) initSecurity() error {
+	cfg := &n.cfg
+	// With RequireAuth, no member is served, so nobody can pose as one.
+	if cfg.ClientToken != "" && len(cfg.Secret) == 0 && !cfg.RequireAuth {
+		n.log.Warn().Msg("there is a client token but no secret: anybody can still pose as a member, and needs no token then; set a secret")
+	}
+	keys, err := secrets.NewKeyring(cfg.Secret, cfg.AcceptSecrets)
+	if err != nil {
+		return err
+	}
+	n.keys.Store(&keys)
+	if n.certs, err = secrets.LoadCertificates(secrets.Files(cfg.TLSFiles), n.log); n.certs != nil {
+		cfg.TLS = n.certs.Serve(false)
+	}
+	return err
+}
+
+// SetSecrets replaces Config.Secret and Config.AcceptSecrets while the node runs. With it, a
+// cluster changes its secret in three steps, and no request fails. Finish each step on every member
+// before you begin the next one:
+//
+//  1. Keep using the old secret, and accept the new one too.
+//  2. Use the new secret, and accept the old one too.
+//  3. Use the new secret alone.
+//
+// SetSecrets fails if a secret is empty, if there are more than MaxSecrets, or if the node was
+// started without one, and with ErrClosed if the node is closed. It changes nothing then. It is
+// safe for concurrent use.
+func (n *Node) SetSecrets(use []byte, accept ...[]byte) error {
+	ring, err := secrets.NewKeyring(use, accept)
+	if err == nil {
+		err = n.setKeys(ring)
+	}
+	if err != nil {
+		return fmt.Errorf("node: set secrets: %w", err)
+	}
+	return nil
+}
+
+func (n *Node) setKeys(ring secrets.Keyring) error {
+	change := func() error {
+		old := *n.keys.Load()
+		if len(ring) == 0 || len(old) == 0 {
+			return errNoSecret
+		}
+		if n.cluster != nil {
+			if err := ring.GiveGossip(n.cluster, old); err != nil {
+				return err
+			}
+		}
+		n.keys.Store(&ring)
+		ring.GiveHTTP(n.server)
+		return nil
+	}
+	open, err := n.peers.ChangeKeys(change, func(c *transport.Client) { ring.GiveHTTP(c) })
+	if !open {
+		return ErrClosed
+	}
+	return err
+}
+
+// errNoSecret says that a running node cannot start or stop to encrypt gossip: the others would not
+// understand it.
+var errNoSecret = errors.New("a running node can neither be given its first secret nor lose its last")
+
+// TLS returns the configuration for a new connection to a member of the cluster. It is nil if
+// members speak plain HTTP. Call it for each connection, because it changes with the files.
+func (n *Node) TLS() *tls.Config {
+	if n.certs != nil {
+		return n.certs.Now()
+	}
+	return n.cfg.TLS
+}
+
+// ReloadTLS reads the files of Config.TLSFiles now, instead of when the next connection is made. If
+// their content is invalid, it returns an error, and the old content stays in use. If TLSFiles is
+// not set, it does nothing. It is safe for concurrent use.
+func (n *Node) ReloadTLS() error {
+	if n.certs == nil {
+		return nil
+	}
+	if err := n.certs.Reload(); err != nil {
+		return fmt.Errorf("node: TLS: %w", err)
+	}
+	return nil
+}
+
+// clientTLS returns the TLS configuration for Config.ClientListen, where clients need no
+// certificate. It is nil for plain HTTP.
+func (n *Node) clientTLS() *tls.Config {
+	switch {
+	case n.certs != nil:
+		return n.certs.Serve(true)
+	case n.cfg.TLS == nil:
+		return nil
+	}
+	config := n.cfg.TLS.Clone()
+	config.ClientAuth = tls.NoClientCert
+	return config
+}
+
+// SignsReplies reports whether a member signs its replies, which proves that it knows the cluster's
+// secret. All members do except those of commit dce5e7b. A member that is set by hand counts as
+// one that does, because nothing else is known of it. So does an unknown name.
+func (n *Node) SignsReplies(member string) bool {
+	version, known := n.peers.AuthVersion(member)
+	return !known || version >= authVersion
+}
+
+// IsLocal reports whether a program on this machine sent r, without a proxy in between. If
+// Config.RequireAuth is set, r must also have Config.ClientToken. IsLocal returns an error if r
+// must be refused in any case: it has a wrong token, or a browser on this machine sent it for a web
+// site. Handlers in Config.Fallback can use IsLocal to protect private pages.
+func (n *Node) IsLocal(r *http.Request) (bool, error) { return n.server.IsLocal(r) }
+
+// CheckClient returns nil if the node serves the client that sent r without a signature, and
+// otherwise the reason to refuse it. Handlers in Config.Fallback can use it to ask for
+// Config.ClientToken.
+func (n *Node) CheckClient(r *http.Request) error { return n.server.CheckClient(r) }
+
+// MayBeMember reports whether a node without a Config.Secret takes the sender of r for a member: it
+// says that it is one, or comes from the host of one. That proves nothing. With a Secret, it
+// returns false.
+func (n *Node) MayBeMember(r *http.Request) bool { return n.server.MayBeMember(r) }
+
+// isMemberHost reports whether a connection comes from the host of another member, or of a peer of
+// the node's pool.
+func (n *Node) isMemberHost(from, to netip.Addr) bool {
+	var hosts []string
+	view := n.peers.View()
+	for _, m := range view.Members {
+		if m.Name != view.Me.Name {
+			hosts = append(hosts, advertise.Host(m.HTTPAddr), advertise.Host(m.GossipAddr))
+		}
+	}
+	if n.cfg.poolHosts != nil {
+		hosts = append(hosts, n.cfg.poolHosts()...)
+	}
+	return n.hosts.Contains(hosts, from, to)
+}
+
+// servePages serves the pages of package nodeadmin on the address of a node without a
+// Config.Fallback. If the program has no such pages, their paths are not found.
+func (n *Node) servePages(w http.ResponseWriter, r *http.Request) {
+	if h := n.pages.Load(); h != nil {
+		(*h).ServeHTTP(w, r)
+		return
+	}
+	http.NotFound(w, r)
+}
+
+// pageKeys implements operator.Node.Keys.
+func (n *Node) pageKeys() (all [][]byte) {
+	for _, k := range *n.keys.Load() {
+		all = append(all, k.Pages)
+	}
+	return all
+}
+
+func init() {
+	operator.Of = func(node any) operator.Node {
+		n := node.(*Node)
+		return operator.Node{
+			Keys: n.pageKeys, RequireAuth: n.cfg.RequireAuth, Logger: n.log,
+			ServeOthers: func(h http.Handler) { n.pages.Store(&h) },
+			Go:          n.goUntilClosed,
+		}
+	}
+}

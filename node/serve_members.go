@@ -1,0 +1,275 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// This file answers the Gets of members. Package transport first tries ServeCached, on the
+// goroutine that has read the request. That answers clients too. If it cannot, serveGet follows.
+
+// ServeCached implements transport.CachedHandler. It answers a Get if the store has the answer.
+func (h *handler) ServeCached(r transport.Request) (resp transport.Response, held bool) {
+	g, ok := h.cachedGroup(&r)
+	var e lru.Entry
+	held = ok && g.store.Read(r.Key, &e) && g.serveEntry(&r, g.space.Hash(r.Key), r.Key, &e, &resp)
+	if held && r.Peer {
+		g.meter.Serve(1)
+	}
+	return resp, held
+}
+
+// ServeManyCached implements transport.CachedManyHandler. It answers the keys that the store holds.
+func (h *handler) ServeManyCached(r transport.Request, items []transport.Response, missing []int) []int {
+	g, ok := h.cachedGroup(&r)
+	if !ok {
+		for i := range r.Keys {
+			missing = append(missing, i)
+		}
+		return missing
+	}
+	before, now := len(missing), time.Now() // r.At is old if earlier replies had to wait
+	for from := 0; from < len(r.Keys); from += prefetchKeys {
+		missing = g.serveEntries(&r, now, from, items, missing)
+	}
+	if r.Peer {
+		g.meter.Serve(len(r.Keys) - (len(missing) - before))
+	}
+	return missing
+}
+
+// serveEntries is ServeManyCached for up to prefetchKeys keys, the first of which has the index
+// from.
+func (g *Group) serveEntries(r *transport.Request, now time.Time, from int, items []transport.Response, missing []int) []int {
+	keys := r.Keys[from:min(from+prefetchKeys, len(r.Keys))]
+	var hashes [prefetchKeys]uint64
+	for i, key := range keys {
+		hashes[i] = g.space.Hash(key)
+		g.rates.Prefetch(hashes[i])
+	}
+	var e lru.Entry
+	g.store.ReadManyAt(now, keys, &e, func(i int, held bool) {
+		if !held || !g.serveEntry(r, hashes[i], keys[i], &e, &items[from+i]) {
+			missing = append(missing, from+i)
+		}
+	})
+	return missing
+}
+
+// cachedGroup returns the group of a request, and whether its store may answer the request.
+func (h *handler) cachedGroup(r *transport.Request) (*Group, bool) {
+	n := (*Node)(h)
+	g, ok := n.groups.find(r.Group)
+	if !ok || r.Version > 0 || n.ctx.Err() != nil || !r.Peer && n.holdsClients() {
+		return nil, false
+	}
+	n.tenure.CheckPause(r.At)
+	return g, true
+}
+
+// serveEntry answers for a key with the store's entry, and reports whether it could. The key is
+// valid only during the call. resp must be zero.
+func (g *Group) serveEntry(r *transport.Request, hash uint64, key string, e *lru.Entry, resp *transport.Response) bool {
+	// Most Gets of members take this shortcut.
+	if r.Peer && !r.CachedOnly && r.MaxReply == 0 && e.Mark == 0 && g.store.IsTrustedValue(e) && g.expiry.NeedsNoRefresh(e) {
+		resp.Value, resp.TTL, resp.Version, resp.Hit, resp.Source = e.Value, g.expiry.FreshFor(e), e.Version, true, string(SourceLocal)
+		resp.MinuteQPS = g.rateFor(hash, r.At)
+		g.loans.LendValue(r, hash, key, resp)
+		return true
+	}
+	var a flight.Answer
+	if !g.store.Answer(key, e, &a) || a.Absent || r.MaxReply > 0 && len(a.Data) > r.MaxReply || a.From == flight.FromStale ||
+		!r.Peer && g.expiry.IsDue(&a) || r.Peer && r.CachedOnly && g.isProvisional(key, &a) ||
+		(!r.Peer || r.Sender != 0) && g.handoff.IsStray(key, e) {
+		return false
+	}
+	ttl := a.TTL
+	if r.Peer && a.Mark != 0 {
+		var may bool
+		if ttl, may = g.expiry.TTLForPeer(&a); !may && r.CachedOnly {
+			return false
+		}
+	}
+	resp.Value, resp.TTL, resp.Flags, resp.Touched, resp.Version = a.Data, ttl, a.Flags, a.Touched, a.Version
+	resp.Hit, resp.Source = true, string(sources[a.From])
+	switch {
+	case r.CachedOnly:
+	case r.Peer:
+		resp.MinuteQPS = g.rateFor(hash, r.At)
+		if g.expiry.IsDue(&a) {
+			g.refreshForPeer(hash, strings.Clone(key), &a, resp.MinuteQPS)
+		} else {
+			g.loans.LendValue(r, hash, key, resp)
+		}
+	default:
+		g.countHit(a.From, key)
+	}
+	return true
+}
+
+// serveGet answers a member's Get. On a miss, it loads the key.
+func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) transport.Response {
+	v, rate := g.members.View(), g.rateFor(hash, r.At)
+	a, ok := g.store.Lookup(r.Key)
+	if !ok && len(v.Others) > 0 {
+		g.node.awaitJoined(ctx)
+	}
+	var err error
+	switch {
+	case g.mustRefuse(&r, hash):
+		return transport.Response{Code: notOwner, Text: g.node.name + " does not own the key", Waited: time.Since(g.members.View().Since)}
+	case !ok && len(v.Others) == 0 && !g.store.Has(r.Key):
+		// The peer has met this node before this node has met any other. One of the others may hold
+		// the key.
+		return transport.Response{Code: transport.Unavailable, Text: "this member knows no other one yet"}
+	case !ok:
+		a, err = g.loader.One(ctx, hash, r.Key, g.forPeer(g.members.View(), hash))
+	case r.Version > 0 && a.Version <= r.Version && g.cfg.Load != nil: // the peer cannot use it
+		if newer, failed := g.reload(ctx, hash, r.Key, r.Version, true); !errors.Is(failed, load.ErrReloaded) {
+			a, err = newer, failed
+		}
+	case g.expiry.IsDue(&a):
+		g.refreshForPeer(hash, r.Key, &a, rate)
+	}
+	resp := g.replyToPeer(&r, hash, r.Key, &a, err)
+	resp.MinuteQPS = rate
+	return resp
+}
+
+// forPeer returns how this node loads a key that a peer has asked it for.
+func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
+	return load.Plan{Kind: lru.Owned, Holders: g.finder.HoldersElsewhere(v, hash)}
+}
+
+// serveCold answers a member for those missing keys that must be loaded, with one load. It returns
+// the others.
+func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []transport.Response, missing []int, room *meter.Room) (others []int) {
+	if len(g.members.View().Others) == 0 {
+		return missing // see serveGet
+	}
+	g.node.awaitJoined(ctx)
+	var cold []int
+	var keys []string
+	for _, i := range missing {
+		if _, held := g.store.Lookup(r.Keys[i]); held || g.checkKey(r.Keys[i]) != nil || g.mustRefuse(r, g.space.Hash(r.Keys[i])) {
+			others = append(others, i)
+			continue
+		}
+		cold, keys = append(cold, i), append(keys, r.Keys[i])
+	}
+	if len(cold) == 0 {
+		return others
+	}
+	v := g.members.View()
+	for n, result := range g.loader.Many(ctx, keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) }) {
+		item, hash := &items[cold[n]], g.space.Hash(keys[n])
+		if room.Take(len(result.Data)) {
+			*item = g.replyToPeer(r, hash, keys[n], &result.Answer, result.Err)
+		} else {
+			*item = responseTo(errOmitted, r.Peer)
+		}
+		g.meter.Serve(1)
+		item.MinuteQPS = g.rateFor(hash, r.At)
+	}
+	return others
+}
+
+// rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster
+// that lends: a peer would keep a hot key without a lease, and miss its writes.
+func (g *Group) rateFor(hash uint64, at time.Time) float64 {
+	if v := g.node.peers.View(); v.Lends() && len(v.Others) > 0 {
+		return 0
+	}
+	return g.rates.Observe(hash, at)
+}
+
+// refreshForPeer starts to refresh a value that is due, if it is hot. rate is that of rateFor.
+func (g *Group) refreshForPeer(hash uint64, key string, a *flight.Answer, rate float64) {
+	g.loader.Refresh(hash, key, a, func() float64 {
+		if rate > 0 {
+			return rate
+		}
+		return g.rates.Observe(hash, time.Now())
+	})
+}
+
+// mustRefuse reports whether a Get is for the key's owner alone, and that is another member.
+func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
+	v := g.members.View()
+	return r.Sender != 0 && v.Lends() && !v.Owns(hash)
+}
+
+// replyToPeer returns the reply to a member's Get that has ended with a and err.
+func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, a *flight.Answer, err error) transport.Response {
+	lendable := !g.expiry.IsDue(a)
+	a.TTL, _ = g.expiry.TTLForPeer(a)
+	resp := response(*a, err, true)
+	if a.Until.After(r.At) && !r.At.IsZero() && g.loans.ActsAsOwner(hash) {
+		resp.Waited = a.Until.Sub(r.At)
+	}
+	if lendable {
+		g.loans.LendValue(r, hash, key, &resp)
+	}
+	return resp
+}
+
+// response returns the reply to a request that ended with a and err. expose says whether the reply
+// has the text of an origin's error.
+func response(a flight.Answer, err error, expose bool) transport.Response {
+	if err == nil && a.Absent {
+		resp := responseTo(ErrNotFound, expose)
+		resp.Version, resp.Source = a.Version, string(sources[a.From])
+		return resp
+	}
+	if err != nil {
+		return responseTo(err, expose)
+	}
+	hit := a.From != flight.FromPeer && a.From != flight.FromPeerLoad && a.From != flight.FromOrigin
+	return transport.Response{
+		Value: a.Data, TTL: a.TTL, Flags: a.Flags, Touched: a.Touched, Version: a.Version, Hit: hit, Source: string(sources[a.From]),
+	}
+}
+
+// heldPatience is how long a peek in a group without an origin waits for a hidden entry. A member
+// that takes much longer to say what it holds counts as paused.
+const heldPatience = 400 * time.Millisecond
+
+// serveHeld answers from the store alone, and not with a value that has expired.
+func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Response {
+	if g.cfg.Load == nil {
+		g.store.AwaitLogs(ctx, r.Key, heldPatience)
+	}
+	a, ok := g.store.Lookup(r.Key)
+	if !ok || a.Absent || a.From == flight.FromStale || r.Peer && g.isProvisional(r.Key, &a) {
+		return notCached()
+	}
+	if r.Peer {
+		var may bool
+		if a.TTL, may = g.expiry.TTLForPeer(&a); !may {
+			return notCached()
+		}
+	}
+	return response(a, nil, r.Peer)
+}
+
+// notCached must have no version: members of earlier releases take one for the promise that the
+// key was not written since.
+func notCached() transport.Response {
+	return transport.Response{Code: transport.NotCached, Text: "not cached"}
+}
+
+// isProvisional reports whether an answer from the store may be outdated, because the origin lags
+// behind a write. A member that peeks must not get it, as it would take it for confirmed.
+func (g *Group) isProvisional(key string, a *flight.Answer) bool {
+	return g.cfg.OriginLag > 0 && a.From == flight.FromHot && !hlc.IsWrite(a.Version) && g.flights.Lags(g.space.Hash(key), key)
+}

@@ -1,0 +1,131 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+)
+
+// A node's standing says whether the other members know it, and so whether their writes reach it.
+
+// isJoining reports whether members may not know this node, so that it stores nothing.
+func (n *Node) isJoining() bool {
+	v := n.peers.View()
+	if n.cluster == nil || v.Static {
+		return false
+	}
+	// Snapshots show no other member while this one is about to enter the ring.
+	return v.OffRing || n.tenure.IsJoining() || len(v.Others) == 0 && !n.cluster.IsSettled()
+}
+
+// isOffRing reports whether others do not see this node on the ring. A writer that takes it for an
+// owner nevertheless knows the process that had the same address before.
+func (n *Node) isOffRing() bool {
+	v := n.peers.View()
+	return n.cluster != nil && !v.Static && (v.OffRing || len(v.Others) == 0 && !n.cluster.IsAlone())
+}
+
+// mayMissWrites reports whether writes may be missing this node now.
+func (n *Node) mayMissWrites() bool { return n.tenure.IsBehind() || n.isJoining() }
+
+// storesNothing reports whether this node must store nothing, because writes may not reach it.
+func (n *Node) storesNothing() bool { return n.sealed.Load() || n.isJoining() }
+
+// lags reports whether this node or the others are short of processor time, as gossip measures it.
+func (n *Node) lags() bool { return n.process.Load() != 0 && n.cluster.Lags() }
+
+const (
+	// ringTimeout is how long a Get waits for the ring that this node has just met. Package
+	// membership holds the ring back for a bit less than that.
+	ringTimeout = 1250 * time.Millisecond
+
+	// meetTimeout is how long a Get waits until the members that this node has just met know it.
+	meetTimeout = 250 * time.Millisecond
+)
+
+// awaitJoined waits for a moment until the others know this node. It stores nothing of what it
+// begins to load before that. Usually it has just met the first other member, and the
+// acknowledgements are on their way. The moment counts from when the others were asked for them.
+func (n *Node) awaitJoined(ctx context.Context) {
+	if !n.isJoining() {
+		return
+	}
+	opened := n.cluster.Standing().Opened
+	n.awaitRing(ctx, opened.Add(ringTimeout))
+	moment, cancel := context.WithDeadline(ctx, opened.Add(meetTimeout))
+	defer cancel()
+	select {
+	case <-n.cluster.Settled():
+	case <-moment.Done():
+	}
+	n.tenure.AwaitLogs(moment)
+}
+
+// awaitRing waits until the view shows the ring that this node has met, if it has met one. Until
+// then, this node would load keys that others own.
+func (n *Node) awaitRing(ctx context.Context, limit time.Time) {
+	ctx, cancel := context.WithDeadline(ctx, limit)
+	defer cancel()
+	for changed := n.peers.Changes(); len(n.peers.View().Others) == 0 && !n.cluster.IsAlone(); changed = n.peers.Changes() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Members connect to each other to find out whether they can reach the addresses that they
+// advertise: see package membership. A member that others cannot reach is off the ring, and must
+// not harm the others. It still reads and writes through the members on the ring. But it stores
+// nothing, and hides what it holds, because writes may not reach it. It hands that over, and then
+// drops it. If a group has no origin, it keeps what nobody has taken: that may be the only copy.
+
+const (
+	// dropAfter bounds the time in which a member off the ring hands over what it holds. The others
+	// send it writes for longer than that: for peers.FailedFor.
+	dropAfter = peers.FailedFor / 2
+
+	// dropPoll is how often the member checks whether it has handed over everything.
+	dropPoll = 100 * time.Millisecond
+)
+
+// onReachChange is called when this node has left the ring, or is back on it.
+func (n *Node) onReachChange(offRing bool) {
+	if !offRing {
+		n.offRingSince.Store(nil)
+		return
+	}
+	n.offRingSince.Store(new(time.Now()))
+	n.tasks.Go(n.dropOffRing)
+}
+
+// isLongOffRing reports whether the time is over in which a member off the ring hands over what it
+// holds.
+func (n *Node) isLongOffRing() bool {
+	since := n.offRingSince.Load()
+	return since != nil && time.Since(*since) > dropAfter
+}
+
+// dropOffRing drops what this node holds once it is handed over, unless the node is back on the
+// ring by then.
+func (n *Node) dropOffRing() {
+	tick := time.NewTicker(dropPoll)
+	defer tick.Stop()
+	for began := time.Now(); !n.handoff.IsDone() && time.Since(began) < dropAfter; {
+		select {
+		case <-tick.C:
+		case <-n.ctx.Done():
+			return
+		}
+	}
+	if !n.peers.View().OffRing {
+		return
+	}
+	for _, g := range n.groups.all() {
+		if g.cfg.Load != nil { // else entries that others have taken are demoted, and expire soon
+			g.local.Purge(0)
+		}
+	}
+}

@@ -1,0 +1,242 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/advertise"
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/logqueue"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// New starts a node. The node serves, and gossips if Config.Gossip is set, until Leave or Close. If
+// New fails, it leaves nothing behind, and Config.Listener as it was.
+func New(cfg Config) (*Node, error) {
+	cfg.logs = logqueue.New(cfg.Logger)
+	cfg.Logger = cfg.logs.Logger()
+	defer cfg.logs.Flush()
+	n, err := start(cfg.withDefaults())
+	if err != nil {
+		return nil, fmt.Errorf("node: %w", err)
+	}
+	return n, nil
+}
+
+func start(cfg Config) (*Node, error) {
+	if err := cfg.validate(); err != nil {
+		return nil, err
+	}
+	if cfg.Listen == "" {
+		return startOn(cfg, cfg.Listener)
+	}
+	listener, err := net.Listen("tcp", cfg.Listen)
+	if err != nil {
+		return nil, err
+	}
+	n, err := startOn(cfg, listener)
+	if err != nil {
+		listener.Close()
+	}
+	return n, err
+}
+
+// startOn starts a node that serves a listener, if there is one. The server closes the listener
+// that it serves. So it gets the listener last, when nothing can fail any more. Peers that connect
+// earlier wait for a moment.
+func startOn(cfg Config, listener net.Listener) (*Node, error) {
+	cfg.Listener = listener
+	n, err := newNode(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := n.listenForClients(); err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	if err := n.gossip(); err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	n.tasks.Go(n.tenure.Run)
+	if listener != nil {
+		n.server.Start(listener)
+	}
+	return n, nil
+}
+
+// newNode returns a node that knows no other member yet.
+func newNode(cfg Config) (*Node, error) {
+	at := cfg.addresses()
+	if err := cfg.requireSecret(at.Bound); err != nil {
+		return nil, err
+	}
+	addr, err := advertise.HTTPAddr(at)
+	if err != nil {
+		return nil, err
+	}
+	advertise.Warn(at, cfg.Logger)
+	n := &Node{cfg: cfg, name: cmp.Or(cfg.Name, addr, "local"), httpAddr: addr, log: cfg.Logger, addressLost: make(chan struct{})}
+	if err := n.initSecurity(); err != nil {
+		return nil, err
+	}
+	n.clock.Error = cfg.machine.ClockError
+	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.hosts.Lookup, n.hosts.Go = net.DefaultResolver.LookupNetIP, n.goUntilClosed
+	n.handoff.Init()
+	n.order.Init()
+	n.initTenure()
+	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, IsSealed: n.sealed.Load, IsOffRing: n.isOffRing}
+	n.initPeers()
+	n.tasks.Go(n.relaxSampling)
+	n.handoff.Start(handoff.Config{
+		Context: n.ctx, Go: n.tasks.Go, Logger: n.log, Groups: n.groups.handoffs, CheckStrays: n.tenure.CheckStrays,
+	})
+	if cfg.Fallback == nil {
+		cfg.Fallback = http.HandlerFunc(n.servePages)
+	}
+	n.server = transport.NewServer(transport.ServerConfig{
+		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: n.cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
+		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: cfg.RequestContext, Logger: cfg.Logger,
+		Process: n.process.Load, IsMemberHost: n.isMemberHost, GuardWrites: cfg.poolHosts != nil,
+	})
+	n.keys.Load().GiveHTTP(n.server)
+	return n, nil
+}
+
+// shortestTerm keeps a member that is merely busy from being left out.
+const shortestTerm = time.Second
+
+func (n *Node) initTenure() {
+	lan, p := membership.LAN(), n.cfg.GossipProfile
+	patience := time.Duration(cmp.Or(p.SuspicionMult, lan.SuspicionMult)) * cmp.Or(p.ProbeInterval, lan.ProbeInterval)
+	cfg := tenure.Config{
+		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log, Lags: n.lags, OnCurrent: n.handoff.PeerAnswers, OnPause: n.lend.EndLeases,
+		Timing:  tenure.Timing{Pause: patience, Term: max(patience, shortestTerm)},
+		Running: n.cfg.machine.Running, Stood: n.cfg.machine.Stood,
+	}
+	if n.cfg.Gossip != "" {
+		cfg.Suspected = func() time.Time { return n.cluster.Suspected() }
+	}
+	n.tenure.Init(cfg)
+	n.lend.Init(lend.Config{
+		Context: n.ctx, Go: n.tasks.Go, Lease: cfg.Timing.Lease(), Stood: n.cfg.machine.Stood,
+		IsCurrent: func() bool { return !n.tenure.IsBehind() && !n.sealed.Load() },
+	})
+}
+
+// initPeers prepares the set of peers. This node knows no other member yet.
+func (n *Node) initPeers() {
+	n.peers.Init(peers.Config{
+		Self:    peers.Member{Name: n.name, HTTPAddr: n.httpAddr, Zone: n.cfg.Zone, Weight: n.cfg.Weight},
+		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log,
+		Connect:    n.newClient,
+		Patience:   func() time.Duration { return n.cluster.Patience() },
+		Lags:       n.lags,
+		OnChange:   n.onViewChange,
+		OnReach:    n.onReachChange,
+		OnUp:       n.handoff.PeerAnswers,
+		Groupcache: n.cfg.GroupcacheCompat,
+	})
+}
+
+// newClient returns a client for a member. Only a member that is set by hand may be a server of
+// groupcache.
+func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transport.Client {
+	cfg := transport.ClientConfig{
+		Addr: m.HTTPAddr, TLS: n.cfg.TLS, TLSNow: n.certs.Source(), Dial: n.cfg.machine.Dial,
+		BasePath:         n.cfg.BasePath,
+		GroupcacheCompat: n.cfg.GroupcacheCompat && static, Unsigned: as.AuthVersion < authVersion && !static,
+	}
+	if as.AuthVersion >= authVersion {
+		cfg.Member, cfg.Process = m.Name, as.Gossiped
+	}
+	client := transport.NewClient(cfg)
+	n.keys.Load().GiveHTTP(client)
+	return client
+}
+
+// onViewChange is called with each new view of the cluster.
+func (n *Node) onViewChange(v *peers.View) {
+	n.lend.SetMembers(lend.ID(n.process.Load()), copies.Members(v))
+	for _, g := range n.groups.all() {
+		g.noteView()
+	}
+	n.tenure.SetView(n.tenureView(v))
+	n.handoff.ViewChanged()
+}
+
+// listenForClients opens the port for clients from outside the cluster, if Config.ClientListen is
+// set.
+func (n *Node) listenForClients() error {
+	if n.cfg.ClientListen == "" {
+		return nil
+	}
+	listener, err := net.Listen("tcp", n.cfg.ClientListen)
+	if err != nil {
+		return err
+	}
+	// This is checked once more, because a host name has an IP only now.
+	if err := n.cfg.requireSecret(addrOf(listener)); err != nil {
+		listener.Close()
+		return err
+	}
+	n.clients = listener
+	n.server.StartClients(n.clients, n.clientTLS())
+	return nil
+}
+
+// ClientAddr returns the host:port on which the node serves only clients from outside the cluster.
+// It is empty if there is none: see Config.ClientListen.
+func (n *Node) ClientAddr() string { return addrOf(n.clients) }
+
+// gossip starts a cluster of this node alone, which Join makes larger.
+func (n *Node) gossip() error {
+	if n.cfg.Gossip == "" {
+		return nil
+	}
+	keys := *n.keys.Load()
+	config := n.cfg.membership(n.name, n.httpAddr, keys)
+	config.Connect, config.OnSnapshot, config.OnEpoch = n.connect, n.peers.Apply, n.catchUp
+	cluster, err := membership.Start(config)
+	if err != nil {
+		return err
+	}
+	n.cluster = cluster
+	n.process.Store(cluster.Self().Process)
+	if err := keys.GiveGossip(cluster, nil); err != nil {
+		return err
+	}
+	n.peers.Apply(cluster.Snapshot())
+	n.watchAddress()
+	return nil
+}
+
+// AddressLost returns a channel that is closed when the machine has a new IP address in place of
+// the one that the node advertises, as after sleep or in another network. The other members can no
+// longer reach the node then, and it caches nothing. Start a new one in its place.
+func (n *Node) AddressLost() <-chan struct{} { return n.addressLost }
+
+// watchAddress closes addressLost when the advertised address is replaced.
+func (n *Node) watchAddress() {
+	w := advertise.Watch(n.httpAddr, n.cfg.machine.Addrs)
+	if w == nil {
+		return
+	}
+	n.tasks.Go(func() {
+		if was, is, replaced := w.Wait(n.ctx); replaced {
+			n.log.Error().Stringer("was", was).Stringer("is", is).
+				Msg("the address of this machine has changed, and others look for this node at the old one: it must be restarted")
+			close(n.addressLost)
+		}
+	})
+}
