@@ -1,15 +1,19 @@
 package origin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/descriptors"
 	"github.com/p2pcache/p2pcache/node"
@@ -44,13 +48,14 @@ func (f files) Loader(group string, maxValueBytes int) (node.Loader, error) {
 		return nil, err
 	}
 	root.Close()
-	slots := newSemaphore(descriptors.Origin() / 2) // each load opens the directory and a file
+	// Each load opens the directory and a file. Origin returns 0 if there is no limit.
+	slots := semaphore.NewWeighted(cmp.Or(int64(descriptors.Origin()/2), math.MaxInt64))
 	read := newMemory[fs.FileInfo](DefaultRevalidateBytes)
 	return func(ctx context.Context, key string) (node.Value, error) {
-		if err := slots.acquire(ctx); err != nil {
+		if err := slots.Acquire(ctx, 1); err != nil {
 			return node.Value{}, err
 		}
-		defer slots.release()
+		defer slots.Release(1)
 		root, err := os.OpenRoot(dir)
 		if err != nil {
 			return node.Value{}, err
