@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/membership/internal/filter"
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
@@ -110,7 +111,7 @@ type connectRequest struct {
 // connectQueue holds the members to which this one must connect.
 type connectQueue struct {
 	wake  chan struct{}
-	limit filter.Limit // for requests, which anybody may have sent if there is no key
+	limit *rate.Limiter // for requests, which anybody may have sent if there is no key
 
 	mu      sync.Mutex // guards the fields below
 	pending map[string]connectRequest
@@ -126,7 +127,7 @@ func newConnectQueue() *connectQueue {
 	return &connectQueue{
 		wake: make(chan struct{}, 1), pending: make(map[string]connectRequest),
 		running: make(map[string]bool), reached: make(map[string]connectRequest),
-		faults: make(map[string]fault),
+		faults: make(map[string]fault), limit: filter.NewLimiter(),
 	}
 }
 

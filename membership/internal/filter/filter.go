@@ -10,11 +10,10 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"sync"
-	"time"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/memberlist"
+	"golang.org/x/time/rate"
 )
 
 const (
@@ -48,14 +47,14 @@ var (
 type Filter struct {
 	label      string
 	keys       *Keys
-	maxMembers int   // in a push-pull
-	pingLimit  Limit // for indirect pings, which anybody can ask for if there is no key
+	maxMembers int           // in a push-pull
+	pingLimit  *rate.Limiter // for indirect pings, which anybody can ask for if there is no key
 }
 
 // New returns the filter of a cluster with that label and up to maxMembers members. The keys may
 // change later.
 func New(label string, keys *Keys, maxMembers int) *Filter {
-	return &Filter{label: label, keys: keys, maxMembers: maxMembers}
+	return &Filter{label: label, keys: keys, maxMembers: maxMembers, pingLimit: NewLimiter()}
 }
 
 // HasKeys reports whether gossip is encrypted. If not, strangers can imitate members.
@@ -281,28 +280,11 @@ func IsHTTP(b byte) bool { return b == 'H' || b == tlsAlertRecord }
 
 const tlsAlertRecord = 21 // a record type
 
-// unauthenticatedRate is how many events a second a Limit allows. Members rarely need any of them.
+// unauthenticatedRate is the events a second, and the burst, that NewLimiter allows. Members rarely
+// need any of them.
 const unauthenticatedRate = 256
 
-// Limit limits how often a member without a key does something because a packet asks for it.
+// NewLimiter limits how often a member without a key does something because a packet asks for it.
 // Without that, a stranger could make the member flood any host, or start a goroutine for each of a
-// hundred messages in a packet. The zero value is ready to use. Allow may be called concurrently.
-type Limit struct {
-	mu          sync.Mutex // guards the fields below
-	secondStart time.Time  // start of the current second
-	count       int
-}
-
-// Allow reports whether an event may happen now, and counts it if so.
-func (l *Limit) Allow() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if now := time.Now(); now.Sub(l.secondStart) >= time.Second {
-		l.secondStart, l.count = now, 0
-	}
-	if l.count == unauthenticatedRate {
-		return false
-	}
-	l.count++
-	return true
-}
+// hundred messages in a packet.
+func NewLimiter() *rate.Limiter { return rate.NewLimiter(unauthenticatedRate, unauthenticatedRate) }

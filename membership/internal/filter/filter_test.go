@@ -262,7 +262,7 @@ func TestKeysCanChange(t *testing.T) {
 
 func TestALimitAllowsAFixedNumberEachSecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var l filter.Limit
+		l := filter.NewLimiter()
 		for range 3 {
 			allowed := 0
 			for range 1000 {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/membership/internal/filter"
 	"github.com/p2pcache/p2pcache/membership/internal/lag"
@@ -87,7 +88,7 @@ type Transport struct {
 	incoming       chan net.Conn
 	streams        *streamSet
 	tunnels        tunnels
-	nonMemberLimit filter.Limit // for packets to addresses without a member
+	nonMemberLimit *rate.Limiter // for packets to addresses without a member
 
 	oversized atomic.Uint64 // packets that were too large
 
@@ -102,12 +103,13 @@ var _ memberlist.NodeAwareTransport = (*Transport)(nil)
 // them at the advertised one. The caller must call Shutdown.
 func New(sockets Sockets, bound, advertised netip.AddrPort) *Transport {
 	t := &Transport{
-		sockets:    sockets,
-		bound:      bound,
-		advertised: advertised,
-		packets:    make(chan *memberlist.Packet),
-		incoming:   make(chan net.Conn),
-		streams:    newStreamSet(),
+		sockets:        sockets,
+		bound:          bound,
+		advertised:     advertised,
+		packets:        make(chan *memberlist.Packet),
+		incoming:       make(chan net.Conn),
+		streams:        newStreamSet(),
+		nonMemberLimit: filter.NewLimiter(),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.tunnels.transport, t.tunnels.open = t, make(map[netip.AddrPort]*tunnel)
