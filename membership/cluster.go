@@ -67,7 +67,6 @@ type Cluster struct {
 	transport    *gossipnet.Transport
 	gossipLog    *gossipLog
 	list         *memberlist.Memberlist
-	goroutines   gossipGoroutines // memberlist's
 
 	snapshot      atomic.Pointer[Snapshot]
 	published     chan struct{}      // has an element if notifyLoop must run
@@ -118,11 +117,10 @@ func start(cfg Config) (*Cluster, error) {
 		table: c.table, epochs: c.epochs, broadcasts: c.broadcasts, ackRequests: c.ackRequests, reports: c.reports, connectQueue: c.connectQueue,
 		ownAddr: c.ownAddr, id: c.id, processes: c.processes, lag: c.lag, allowForeign: cfg.AllowForeignHTTP,
 	}
-	c.goroutines.start(func() { c.list, err = memberlist.Create(memberlistConfig(cfg, d, t, c.keys, c.gossipLog)) })
+	c.list, err = memberlist.Create(memberlistConfig(cfg, d, t, c.keys, c.gossipLog))
 	if err != nil {
 		c.cancel()
 		_ = t.Shutdown()
-		c.goroutines.wait()
 		return nil, err
 	}
 	go c.log.writeLoop() // Close waits for it, unless the logger blocks
@@ -171,7 +169,6 @@ func newCluster(cfg Config, t *gossipnet.Transport) *Cluster {
 		addressBook:   newAddressBook(),
 		transport:     t,
 		gossipLog:     &gossipLog{log: log},
-		goroutines:    newGossipGoroutines(cfg.Profile),
 		published:     make(chan struct{}, 1),
 		flushRequests: make(chan chan struct{}),
 		pushPullSlots: make(chan struct{}, maxPushPulls),
@@ -192,8 +189,11 @@ func newBootID() uint64 {
 }
 
 // Close stops at once and tells nobody, so the others take this member for dead after a second or
-// two. It waits for all goroutines and callbacks, and closes all sockets. Further calls do nothing.
-// It waits for a Logger that blocks for a second only. Use Leave for an orderly exit.
+// two. It waits for its goroutines and all callbacks, and closes all sockets. Further calls do
+// nothing. It waits for a Logger that blocks for a second only. Use Leave for an orderly exit.
+//
+// memberlist does not wait for its own goroutines. Those of a probe end up to eight times
+// Profile.ProbeInterval later. A test that uses testing/synctest must let that time pass.
 func (c *Cluster) Close() error {
 	c.closeOnce.Do(func() {
 		c.lifecycle.Lock()
@@ -203,7 +203,6 @@ func (c *Cluster) Close() error {
 		_ = c.list.Shutdown() // always nil
 		c.lifecycle.Unlock()
 		c.wg.Wait()
-		c.goroutines.wait()
 		c.log.close()
 	})
 	return nil

@@ -1,9 +1,7 @@
 package membership_test
 
 import (
-	"context"
 	"errors"
-	"runtime/pprof"
 	"strings"
 	"sync"
 	"testing"
@@ -12,8 +10,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/membership"
 )
-
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestAMemberAloneSeesItself(t *testing.T) {
 	t.Parallel()
@@ -168,34 +164,6 @@ func TestCloseMayRunBesideEverything(t *testing.T) {
 	}
 }
 
-func TestCloseWaitsForTheGoroutinesOfMemberlist(t *testing.T) {
-	t.Parallel()
-	all := startJoined(t, "a", "b")
-	if !all[0].HasGossipGoroutines() || !all[1].HasGossipGoroutines() {
-		t.Fatal("no goroutine of memberlist is found while it runs")
-	}
-	closeCluster(t, all[0])
-	if all[0].HasGossipGoroutines() {
-		t.Error("some run after Close")
-	}
-	if !all[1].HasGossipGoroutines() {
-		t.Error("those of another cluster were not told apart")
-	}
-}
-
-func TestStartKeepsTheProfilerLabelsOfItsCaller(t *testing.T) {
-	pprof.Do(context.Background(), pprof.Labels("caller", "test"), func(context.Context) {
-		start(t, config("a"))
-		var profile strings.Builder
-		if err := pprof.Lookup("goroutine").WriteTo(&profile, 1); err != nil {
-			t.Fatal(err)
-		}
-		if !strings.Contains(profile.String(), `"caller":"test"`) {
-			t.Error("the label is gone")
-		}
-	})
-}
-
 func TestCloseLeavesNoGoroutineAndNoDescriptor(t *testing.T) {
 	ignore := goleak.IgnoreCurrent()
 	before := descriptors(t)
@@ -204,10 +172,5 @@ func TestCloseLeavesNoGoroutineAndNoDescriptor(t *testing.T) {
 	closeCluster(t, all[1]) // while c and d probe a, and b does too
 	closeCluster(t, all[2])
 	closeCluster(t, all[3])
-	if after := descriptors(t); after > before {
-		t.Errorf("%d descriptors are open, %d were before", after, before)
-	}
-	if err := goleak.Find(ignore); err != nil {
-		t.Error(err)
-	}
+	expectNoLeaks(t, ignore, before)
 }

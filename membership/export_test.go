@@ -84,9 +84,6 @@ func (c *Cluster) WithoutOwnAddrs(addrs ...netip.AddrPort) []netip.AddrPort {
 	return c.withoutOwnAddrs(addrs)
 }
 
-// HasGossipGoroutines reports whether goroutines of c's memberlist are running.
-func (c *Cluster) HasGossipGoroutines() bool { return c.goroutines.isRunning() }
-
 // Tunnels returns the number of tunnels that c has to other members.
 func (c *Cluster) Tunnels() int { return c.transport.Tunnels() }
 

@@ -15,9 +15,43 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"go.uber.org/goleak"
 
 	"github.com/p2pcache/p2pcache/membership"
 )
+
+func TestMain(m *testing.M) {
+	code := m.Run()
+	if err := findLeaks(); code == 0 && err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		code = 1
+	}
+	os.Exit(code)
+}
+
+// longestProbe is how long a goroutine of memberlist may outlast Close: eight probe intervals of
+// the slowest profile.
+var longestProbe = 8 * membership.WAN().ProbeInterval
+
+// findLeaks is goleak.Find, but gives the probes of memberlist time to end.
+func findLeaks(options ...goleak.Option) error {
+	for end := time.Now().Add(longestProbe); ; {
+		if err := goleak.Find(options...); err == nil || time.Now().After(end) {
+			return err
+		}
+	}
+}
+
+// expectNoLeaks fails the test if it has left goroutines, or more descriptors than before.
+func expectNoLeaks(t *testing.T, ignore goleak.Option, before int) {
+	t.Helper()
+	if err := findLeaks(ignore); err != nil {
+		t.Error(err)
+	}
+	if after := descriptors(t); after > before {
+		t.Errorf("%d descriptors are open, %d were before", after, before)
+	}
+}
 
 // patience is far longer than anything here takes, even on a busy machine.
 const patience = 2 * time.Minute

@@ -87,12 +87,7 @@ func TestMembersThatStartAgainLeaveNothing(t *testing.T) {
 			for _, c := range all {
 				closeCluster(t, c)
 			}
-			if after := descriptors(t); after > before {
-				t.Errorf("%d descriptors are open, %d were before", after, before)
-			}
-			if err := goleak.Find(ignore); err != nil {
-				t.Error(err)
-			}
+			expectNoLeaks(t, ignore, before)
 		})
 	}
 }

@@ -42,7 +42,10 @@ func TestScale(t *testing.T) {
 		if err != nil || n < 10 {
 			t.Fatalf("-sizes: %q is no number of members from 10", text)
 		}
-		synctest.Test(t, func(t *testing.T) { measureScale(t, n) })
+		synctest.Test(t, func(t *testing.T) {
+			t.Cleanup(func() { time.Sleep(longestProbe) }) // runs after the members are closed
+			measureScale(t, n)
+		})
 	}
 }
 

@@ -32,6 +32,7 @@ func simulate(t *testing.T, loss float64, f func(*simulation)) {
 			for _, c := range s.members {
 				closeCluster(t, c)
 			}
+			time.Sleep(longestProbe) // simulated time stops when this function returns
 		}()
 		f(s)
 	})

@@ -146,12 +146,7 @@ func TestStartOnAPortInUseSaysWhich(t *testing.T) {
 			if !errors.Is(err, syscall.EADDRINUSE) || !strings.Contains(err.Error(), addr) {
 				t.Errorf("error is %v, want one that names %s", err, addr)
 			}
-			if after := descriptors(t); after != before {
-				t.Errorf("%d descriptors are open, %d were before", after, before)
-			}
-			if err := goleak.Find(ignore); err != nil {
-				t.Error(err)
-			}
+			expectNoLeaks(t, ignore, before)
 		})
 	}
 }
