@@ -82,8 +82,8 @@ func (c *Cluster) admit(from netip.Addr, e gossipnet.Envelope) bool {
 	}
 	// A member that has met nobody may have restarted, and be about to join these very senders.
 	if c.table.hasMetOthers() {
-		c.table.queueLog("other cluster "+from.String(), logEvent{
-			kind: eventOtherCluster, level: zerolog.InfoLevel, addr: from.String(),
+		c.log.event("other cluster "+from.String(), logEvent{
+			level: zerolog.InfoLevel, addr: from.String(),
 			text: "gossip for an earlier member at this address is ignored: it comes from another cluster",
 		})
 	}

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/membership/internal/filter"
 	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
-	"github.com/p2pcache/p2pcache/membership/internal/lag"
 )
 
 // ErrClosed is returned by calls on a Cluster that was closed, before the call or during it.
@@ -46,27 +46,17 @@ var ErrClosed = errors.New("membership: closed")
 // Cluster is this member's view of the cluster, and its part in it. Start returns one. Its methods
 // may be called concurrently.
 type Cluster struct {
-	log          *boundedLog
-	onSnapshot   func(Snapshot)
-	onSettled    func(Standing)
-	onEpoch      func(name string, epoch uint64)
-	connect      func(ctx context.Context, m Member) error
-	profile      Profile
-	lag          *lag.Meter
-	id           *identity
-	processes    *processTable
-	broadcasts   *broadcasts
-	epochs       *epochs
-	keys         *keyring
-	table        *table
-	ackRequests  *ackRequests
-	reports      *reachReports
-	connectQueue *connectQueue
-	ownAddr      *ownAddrCheck
-	addressBook  *addressBook
-	transport    *gossipnet.Transport
-	gossipLog    *gossipLog
-	list         *memberlist.Memberlist
+	*state
+	onSnapshot  func(Snapshot)
+	onSettled   func(Standing)
+	onEpoch     func(name string, epoch uint64)
+	connect     func(ctx context.Context, m Member) error
+	profile     Profile
+	keys        *keyring
+	addressBook *addressBook
+	transport   *gossipnet.Transport
+	gossipLog   *gossipLog
+	list        *memberlist.Memberlist
 
 	snapshot      atomic.Pointer[Snapshot]
 	published     chan struct{}      // has an element if notifyLoop must run
@@ -108,15 +98,12 @@ func start(cfg Config) (*Cluster, error) {
 	t.Start(gossipnet.Config{
 		Filter:      filter.New(cfg.Label, &c.keys.filterKeys, cfg.MaxMembers),
 		Lag:         c.lag,
-		OnRefused:   c.table.logStranger,
+		OnRefused:   c.noteStranger,
 		EnvelopeFor: c.envelopeFor, Admit: c.admit,
 		IsMember: c.table.isMemberAddr, CanTunnel: c.table.canTunnel,
 		OnDial: c.noteTunnelDial, OnUDPChange: c.logUDPChange,
 	})
-	d := &delegate{
-		table: c.table, epochs: c.epochs, broadcasts: c.broadcasts, ackRequests: c.ackRequests, reports: c.reports, connectQueue: c.connectQueue,
-		ownAddr: c.ownAddr, id: c.id, processes: c.processes, lag: c.lag, allowForeign: cfg.AllowForeignHTTP,
-	}
+	d := &delegate{state: c.state, allowForeign: cfg.AllowForeignHTTP}
 	c.list, err = memberlist.Create(memberlistConfig(cfg, d, t, c.keys, c.gossipLog))
 	if err != nil {
 		c.cancel()
@@ -149,33 +136,23 @@ func newCluster(cfg Config, t *gossipnet.Transport) *Cluster {
 	if cfg.Connect != nil {
 		self.Reach, self.Draining = Unreached, true
 	}
-	log := newBoundedLog(cfg.Logger)
+	s := newState(cfg, self, id)
 	c := &Cluster{
-		log:           log,
+		state:         s,
 		onSnapshot:    cfg.OnSnapshot,
 		onSettled:     cfg.OnSettled,
 		onEpoch:       cfg.OnEpoch,
 		connect:       cfg.Connect,
 		keys:          newKeyring(cfg.Key),
 		profile:       cfg.Profile,
-		lag:           lag.NewMeter(cfg.Profile.ProbeTimeout),
-		id:            id,
-		processes:     newProcessTable(cfg.MaxMembers),
-		table:         newTable(self, cfg.MaxMembers, log),
-		ackRequests:   newAckRequests(),
-		reports:       newReachReports(),
-		connectQueue:  newConnectQueue(),
-		ownAddr:       newOwnAddrCheck(cfg.Connect != nil),
 		addressBook:   newAddressBook(),
 		transport:     t,
-		gossipLog:     &gossipLog{log: log},
+		gossipLog:     &gossipLog{log: s.log},
 		published:     make(chan struct{}, 1),
 		flushRequests: make(chan chan struct{}),
 		pushPullSlots: make(chan struct{}, maxPushPulls),
 		lifecycle:     make(chanMutex, 1),
 	}
-	c.broadcasts = newBroadcasts(c.profile, c.table.size)
-	c.epochs = newEpochs(c.broadcasts)
 	c.snapshot.Store(&Snapshot{Version: 1, Members: []Member{c.Self()}})
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
@@ -268,7 +245,15 @@ type Stats struct {
 
 // Stats returns the current counts. It may be called after Close.
 func (c *Cluster) Stats() Stats {
-	s := c.table.counts()
-	s.Dropped = c.transport.Dropped()
-	return s
+	return Stats{Refused: c.refused.Load(), Conflicts: c.conflicts.Load(), Strangers: c.strangers.Load(), Dropped: c.transport.Dropped()}
+}
+
+// noteStranger counts a packet or stream that the filter has refused. Those that repeat an earlier
+// one are logged only as a number.
+func (c *Cluster) noteStranger(from netip.Addr, why error) {
+	c.strangers.Add(1)
+	e := logEvent{level: zerolog.WarnLevel, text: "stranger refused", addr: from.String(), err: why}
+	if repeated := c.log.once("stranger "+e.addr+why.Error(), e.level, e.text, e.send); repeated {
+		c.log.omit(e.level, e.text)
+	}
 }

@@ -95,8 +95,8 @@ func (c *Cluster) noteConnect(m Member, addr string, err error) {
 		return
 	}
 	host, _, _ := net.SplitHostPort(addr) // decodeMember has checked it
-	c.table.queueLog(fmt.Sprintf("out of reach %q %s", m.Name, host), logEvent{
-		kind: eventUnreached, level: zerolog.WarnLevel, name: m.Name, addr: m.GossipAddr, err: err,
+	c.log.event(fmt.Sprintf("out of reach %q %s", m.Name, host), logEvent{
+		level: zerolog.WarnLevel, cause: "cannot reach a member", name: m.Name, addr: m.GossipAddr, err: err,
 		text: "cannot reach a member at " + addr + ", which it advertises: it is off the ring while most others cannot either",
 	})
 }

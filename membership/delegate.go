@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"sync/atomic"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/rs/zerolog"
@@ -23,6 +24,14 @@ import (
 // a single forged member could keep clusters apart. NotifyAlive refuses members one by one.
 // memberlist neither probes nor gossips about members that were refused.
 type delegate struct {
+	*state
+	allowForeign bool
+}
+
+// state is what the delegate records, and the goroutines of a Cluster act on. It has no way to call
+// memberlist.
+type state struct {
+	log          *boundedLog
 	table        *table
 	epochs       *epochs
 	broadcasts   *broadcasts
@@ -33,15 +42,26 @@ type delegate struct {
 	id           *identity
 	processes    *processTable
 	lag          *lag.Meter
-	allowForeign bool
+
+	refused, conflicts, strangers atomic.Uint64 // see Stats
 }
 
-var (
-	_ memberlist.Delegate         = (*delegate)(nil)
-	_ memberlist.EventDelegate    = (*delegate)(nil)
-	_ memberlist.AliveDelegate    = (*delegate)(nil)
-	_ memberlist.ConflictDelegate = (*delegate)(nil)
-)
+func newState(cfg Config, self Member, id *identity) *state {
+	s := &state{
+		log:          newBoundedLog(cfg.Logger),
+		table:        newTable(self, cfg.MaxMembers),
+		ackRequests:  newAckRequests(),
+		reports:      newReachReports(),
+		connectQueue: newConnectQueue(),
+		ownAddr:      newOwnAddrCheck(cfg.Connect != nil),
+		id:           id,
+		processes:    newProcessTable(cfg.MaxMembers),
+		lag:          lag.NewMeter(cfg.Profile.ProbeTimeout),
+	}
+	s.broadcasts = newBroadcasts(cfg.Profile, s.table.size)
+	s.epochs = newEpochs(s.broadcasts)
+	return s
+}
 
 // NodeMeta returns the metadata of this member. memberlist panics if they exceed limit; Start has
 // made sure that they do not.
@@ -68,9 +88,10 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 		err = errors.New("there are too many members already")
 	}
 	if err != nil {
+		d.refused.Add(1)
 		name := m.Name[:min(len(m.Name), maxNameBytes)]
-		d.table.queueLog(fmt.Sprintf("refused %q %x", name, m.Boot), logEvent{
-			kind: eventRefused, level: zerolog.WarnLevel, text: "member refused", name: name, addr: m.GossipAddr, err: err,
+		d.log.event(fmt.Sprintf("refused %q %x", name, m.Boot), logEvent{
+			level: zerolog.WarnLevel, text: "member refused", name: name, addr: m.GossipAddr, err: err,
 		})
 	}
 	return err
@@ -151,7 +172,7 @@ func (d *delegate) NotifyConflict(holder, claimant *memberlist.Node) {
 	self := d.table.selfMember()
 	at, from := nodeAddr(holder), nodeAddr(claimant)
 	event := logEvent{
-		kind: eventConflict, level: zerolog.WarnLevel, name: claimant.Name, addr: from, holder: at,
+		level: zerolog.WarnLevel, name: claimant.Name, addr: from, holder: at,
 		text: "another member claims a name that is taken; it is refused until the name's holder is gone",
 	}
 	if holder.Name == self.Name {
@@ -160,7 +181,8 @@ func (d *delegate) NotifyConflict(holder, claimant *memberlist.Node) {
 	} else {
 		d.processes.noteClaimant(claimant)
 	}
-	d.table.queueLog(fmt.Sprintf("conflict %q %s %s", claimant.Name, at, from), event)
+	d.conflicts.Add(1)
+	d.log.event(fmt.Sprintf("conflict %q %s %s", claimant.Name, at, from), event)
 }
 
 func nodeAddr(n *memberlist.Node) string {
@@ -191,7 +213,8 @@ func (d *delegate) NotifyMsg(b []byte) { d.receive(b) }
 
 func (d *delegate) receive(b []byte) {
 	if err := d.handleNews(b); err != nil {
-		d.table.queueLog("news", logEvent{kind: eventRefused, level: zerolog.WarnLevel, text: "news refused", err: err})
+		d.refused.Add(1)
+		d.log.event("news", logEvent{level: zerolog.WarnLevel, text: "news refused", err: err})
 	}
 }
 

@@ -8,8 +8,6 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
 )
 
@@ -90,7 +88,7 @@ func (c *Cluster) Tunnels() int { return c.transport.Tunnels() }
 // Taker returns a function that takes an update from a table of n members, and returns how many
 // members it has.
 func Taker(n int) func() int {
-	t := newTable(Member{Name: "self"}, n, newBoundedLog(zerolog.Nop()))
+	t := newTable(Member{Name: "self"}, n)
 	for i := range n - 1 {
 		name := fmt.Sprint("member-", i)
 		t.put(Member{Name: name, GossipAddr: name})
@@ -98,34 +96,37 @@ func Taker(n int) func() int {
 	return func() int { return len(t.takeUpdate().members) }
 }
 
+// newDelegate returns the delegate of a member without a network.
+func newDelegate(maxMembers int) *delegate {
+	return &delegate{state: newState(Config{MaxMembers: maxMembers}.withDefaults(), Member{Name: "self"}, newIdentity("self"))}
+}
+
 // Epochs are the epochs of a member without a cluster.
-type Epochs struct{ e *epochs }
+type Epochs struct{ d *delegate }
 
 // NewEpochs returns an empty Epochs.
-func NewEpochs() Epochs { return Epochs{newEpochs(newBroadcasts(LAN(), func() int { return 1 }))} }
+func NewEpochs() Epochs { return Epochs{newDelegate(1)} }
 
 // Raise raises an epoch.
-func (e Epochs) Raise(name string, number uint64) error { return e.e.raise(name, number) }
+func (e Epochs) Raise(name string, number uint64) error { return e.d.epochs.raise(name, number) }
 
 // Merge handles a message of another member.
 func (e Epochs) Merge(b []byte) error {
-	d := delegate{id: newIdentity(""), epochs: e.e, broadcasts: e.e.broadcasts, table: newTable(Member{}, 1, newBoundedLog(zerolog.Nop())), ackRequests: newAckRequests(), reports: newReachReports(), connectQueue: newConnectQueue(), ownAddr: newOwnAddrCheck(false)}
-	return d.handleNews(b)
+	return e.d.handleNews(b)
 }
 
 // Encode returns what a member sends in a push-pull.
-func (e Epochs) Encode() []byte { return e.e.encode() }
+func (e Epochs) Encode() []byte { return e.d.epochs.encode() }
 
 // Numbers returns all epochs.
-func (e Epochs) Numbers() map[string]uint64 { return maps.Clone(e.e.numbers) }
+func (e Epochs) Numbers() map[string]uint64 { return maps.Clone(e.d.epochs.numbers) }
 
 // Broadcasts returns the queued broadcasts.
-func (e Epochs) Broadcasts() [][]byte { return e.e.broadcasts.next(2, 1<<30) }
+func (e Epochs) Broadcasts() [][]byte { return e.d.epochs.broadcasts.next(2, 1<<30) }
 
 // Memory returns how many bytes a member that knows m keeps of a message.
 func Memory(m Member, news []byte) (bytes int, err error) {
-	d := delegate{id: newIdentity(""), broadcasts: newBroadcasts(LAN(), func() int { return 2 }), table: newTable(Member{Name: "self"}, 2, newBoundedLog(zerolog.Nop())), ackRequests: newAckRequests(), reports: newReachReports(), connectQueue: newConnectQueue(), ownAddr: newOwnAddrCheck(false)}
-	d.epochs = newEpochs(d.broadcasts)
+	d := newDelegate(2)
 	d.table.put(m)
 	err = d.handleNews(news)
 	for _, passed := range d.broadcasts.next(0, math.MaxInt) {
@@ -142,7 +143,7 @@ type Table struct{ t *table }
 
 // NewTable returns the table of a member alone.
 func NewTable(self string, maxMembers int) Table {
-	return Table{newTable(Member{Name: self}, maxMembers, newBoundedLog(zerolog.Nop()))}
+	return Table{newTable(Member{Name: self}, maxMembers)}
 }
 
 // Put adds m, if there is room. If m has no gossip address, it gets its name as address.

@@ -1,10 +1,10 @@
 package membership
 
 import (
+	"cmp"
 	"errors"
 	"hash/maphash"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -32,6 +32,9 @@ const (
 	// maxQueuedLines limits the lines that wait for a slow logger. Further ones count as omitted.
 	maxQueuedLines = 1024
 
+	// maxLoggedKeys limits the keys of once, because strangers can cause new ones.
+	maxLoggedKeys = 4096
+
 	// maxLogFlush is how long Close waits for the logger.
 	maxLogFlush = time.Second
 )
@@ -47,8 +50,10 @@ type boundedLog struct {
 	closing   chan struct{} // closed when writeLoop must write the rest and end
 	ended     chan struct{} // closed when it has ended
 	abandoned atomic.Bool   // close has stopped waiting for it
+	seed      maphash.Seed
 
-	mu sync.Mutex // guards the field below
+	mu         sync.Mutex      // guards the fields below
+	loggedKeys map[uint64]bool // hashes of the keys of once, which may be long
 
 	// causes counts lines since the last logOmitted. The keys are texts of this package, never a
 	// stranger's, so there are few.
@@ -70,27 +75,52 @@ type lineCount struct {
 func newBoundedLog(l zerolog.Logger) *boundedLog {
 	return &boundedLog{
 		log: l, lines: make(chan logLine, maxQueuedLines), closing: make(chan struct{}), ended: make(chan struct{}),
-		causes: make(map[string]*lineCount),
+		seed: maphash.MakeSeed(), loggedKeys: make(map[uint64]bool), causes: make(map[string]*lineCount),
 	}
 }
 
 // line logs a line, unless the cause has had most lines already. See logLine for send.
 func (l *boundedLog) line(level zerolog.Level, cause string, most int, send func(*zerolog.Event)) {
-	if l.allow(level, cause, most) {
-		l.enqueue(level, cause, send)
-	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.lineLocked(level, cause, most, send)
 }
 
-// enqueue passes a line to writeLoop, or omits it if too many wait.
-func (l *boundedLog) enqueue(level zerolog.Level, cause string, send func(*zerolog.Event)) {
-	if level < max(l.log.GetLevel(), zerolog.GlobalLevel()) {
-		return
+// once is line with fewLines for the first line with a key. If that line is omitted, the next one
+// counts as the first. once reports whether the key was logged before.
+func (l *boundedLog) once(key string, level zerolog.Level, cause string, send func(*zerolog.Event)) (repeated bool) {
+	hash := maphash.String(l.seed, key)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.loggedKeys[hash] {
+		return true
 	}
-	select {
-	case l.lines <- logLine{level, send}:
-	default:
-		l.omit(level, cause)
+	if l.lineLocked(level, cause, fewLines, send) {
+		if len(l.loggedKeys) >= maxLoggedKeys {
+			clear(l.loggedKeys)
+		}
+		l.loggedKeys[hash] = true
 	}
+	return false
+}
+
+// lineLocked passes a line to writeLoop, or omits it if too many wait. It returns false if the
+// cause has had most lines already.
+func (l *boundedLog) lineLocked(level zerolog.Level, cause string, most int, send func(*zerolog.Event)) bool {
+	count := l.countLocked(level, cause)
+	if count.written >= most {
+		count.omitted++
+		return false
+	}
+	count.written++
+	if level >= max(l.log.GetLevel(), zerolog.GlobalLevel()) {
+		select {
+		case l.lines <- logLine{level, send}:
+		default:
+			count.omitted++
+		}
+	}
+	return true
 }
 
 // writeLoop writes the lines, and how many were omitted in each logPeriod, until close.
@@ -129,19 +159,6 @@ func (l *boundedLog) close() {
 	case <-time.After(maxLogFlush):
 		l.abandoned.Store(true)
 	}
-}
-
-// allow counts a line of the cause, and reports whether it may be written.
-func (l *boundedLog) allow(level zerolog.Level, cause string, most int) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	count := l.countLocked(level, cause)
-	if count.written >= most {
-		count.omitted++
-		return false
-	}
-	count.written++
-	return true
 }
 
 // omit counts a line that is not written.
@@ -196,111 +213,20 @@ func printableError(err error) error {
 	return errors.New(printable(err.Error(), maxLoggedError))
 }
 
-// Limits of the memory that strangers can fill.
-const (
-	maxQueuedEvents = 64   // events that wait to be logged
-	maxLoggedKeys   = 4096 // keys of events that were logged
-)
-
-type eventKind int
-
-const (
-	eventRefused      eventKind = iota // another member has sent something invalid
-	eventConflict                      // two members claim one name
-	eventStranger                      // no member would send this packet or stream
-	eventNameTaken                     // another member has this one's name
-	eventUnreached                     // a member cannot be reached at its address
-	eventOtherCluster                  // gossip is for a member of another cluster that had this address
-)
-
-// logEvent is something that is counted each time, but logged only once.
+// logEvent is something that may happen again and again, but is logged only once.
 type logEvent struct {
-	kind   eventKind
 	level  zerolog.Level
 	text   string
+	cause  string // by which lines are counted, if text has a part that varies
 	name   string // of the member concerned, if any
 	addr   string // its gossip address, or the IP of a stranger
 	holder string // for a conflict: gossip address of the member that has the name
 	err    error  // reason for a refusal
 }
 
-// queueLog counts e, and queues it to be logged by publishLoop. Only the first event with a key is
-// logged.
-func (t *table) queueLog(key string, e logEvent) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	switch e.kind {
-	case eventRefused:
-		t.stats.Refused++
-	case eventConflict:
-		t.stats.Conflicts++
-	case eventStranger:
-		t.stats.Strangers++
-	}
-	if t.logQueue.add(key, e) {
-		signal(t.changed)
-	}
-}
-
-// logStranger logs a packet or stream that the filter has refused.
-func (t *table) logStranger(from netip.Addr, why error) {
-	t.queueLog("stranger "+from.String()+why.Error(), logEvent{
-		kind: eventStranger, level: zerolog.WarnLevel, text: "stranger refused", addr: from.String(), err: why,
-	})
-}
-
-func (t *table) counts() Stats {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.stats
-}
-
-// logQueue holds events until publishLoop logs them. Guarded by table.mu.
-type logQueue struct {
-	log        *boundedLog // limits the events and counts those omitted
-	events     []logEvent
-	seed       maphash.Seed
-	loggedKeys map[uint64]struct{} // hashes, because keys may be long
-}
-
-func newLogQueue(log *boundedLog) *logQueue {
-	return &logQueue{log: log, seed: maphash.MakeSeed(), loggedKeys: make(map[uint64]struct{})}
-}
-
-// add reports whether e was queued. It is not if its key was logged before, or if there are too
-// many events. Repeated events of strangers are counted as omitted lines.
-func (q *logQueue) add(key string, e logEvent) bool {
-	hash := maphash.String(q.seed, key)
-	_, seen := q.loggedKeys[hash]
-	switch {
-	case seen && e.kind != eventStranger:
-		return false
-	case seen, len(q.events) >= maxQueuedEvents:
-		q.log.omit(e.level, e.cause())
-		return false
-	case !q.log.allow(e.level, e.cause(), fewLines):
-		return false // the key is not recorded, so it may be logged later
-	}
-	if len(q.loggedKeys) >= maxLoggedKeys {
-		clear(q.loggedKeys)
-	}
-	q.loggedKeys[hash] = struct{}{}
-	q.events = append(q.events, e)
-	return true
-}
-
-func (q *logQueue) takeAll() []logEvent {
-	events := q.events
-	q.events = nil
-	return events
-}
-
-// cause returns the text by which boundedLog counts the event.
-func (e logEvent) cause() string {
-	if e.kind == eventUnreached { // text contains an address
-		return "cannot reach a member"
-	}
-	return e.text
+// event logs e, unless an event with that key was logged before.
+func (l *boundedLog) event(key string, e logEvent) {
+	l.once(key, e.level, cmp.Or(e.cause, e.text), e.send)
 }
 
 func (e logEvent) send(line *zerolog.Event) {

@@ -63,8 +63,8 @@ func (c *Cluster) yieldName(insisted bool) *NameTakenError {
 				"same name answers: this member owns nothing; give it an address and a name of its own"
 		}
 		c.table.setNameTaken()
-		c.table.queueLog("taken "+claimant.GossipAddr, logEvent{
-			kind: eventNameTaken, level: zerolog.ErrorLevel, name: claimant.Name, addr: c.Self().GossipAddr, holder: claimant.GossipAddr,
+		c.log.event("taken "+claimant.GossipAddr, logEvent{
+			level: zerolog.ErrorLevel, name: claimant.Name, addr: c.Self().GossipAddr, holder: claimant.GossipAddr,
 			text: text,
 		})
 	}

@@ -81,9 +81,6 @@ func (c *Cluster) publishSnapshot() {
 			ch.log(c.log)
 		}
 	}
-	for _, e := range update.events {
-		c.log.enqueue(e.level, e.cause(), e.send)
-	}
 }
 
 // appendLeft appends the members that left to those that left before, up to maxLeft.

@@ -115,11 +115,10 @@ type addressBook struct {
 	// wake has an element after a seed or a failed member was added.
 	wake chan struct{}
 
-	mu         sync.Mutex // guards the fields below
-	seeds      []seed
-	resolved   map[seed][]netip.AddrPort // last addresses of each seed, without this member's
-	loggedWide map[seed]bool             // seeds that were logged to have too many addresses
-	failed     map[string]failedMember   // by name
+	mu       sync.Mutex // guards the fields below
+	seeds    []seed
+	resolved map[seed][]netip.AddrPort // last addresses of each seed, without this member's
+	failed   map[string]failedMember   // by name
 }
 
 // failedMember is a member that this one takes for dead. It may be alive on the other side of a
@@ -130,10 +129,7 @@ type failedMember struct {
 }
 
 func newAddressBook() *addressBook {
-	return &addressBook{
-		wake: make(chan struct{}, 1), resolved: make(map[seed][]netip.AddrPort), loggedWide: make(map[seed]bool),
-		failed: make(map[string]failedMember),
-	}
+	return &addressBook{wake: make(chan struct{}, 1), resolved: make(map[seed][]netip.AddrPort), failed: make(map[string]failedMember)}
 }
 
 // addSeeds adds all seeds, or none if that would be too many.
@@ -189,15 +185,6 @@ func (b *addressBook) seedAddrs() (addrs []netip.AddrPort, given bool) {
 		addrs = append(addrs, b.resolved[s]...)
 	}
 	return addrs, len(b.seeds) > 0
-}
-
-// shouldLogWide returns true the first time that it is called for s.
-func (b *addressBook) shouldLogWide(s seed) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	known := b.loggedWide[s]
-	b.loggedWide[s] = true
-	return !known
 }
 
 // update adds members that have failed, and removes those that are back or have left.

@@ -110,12 +110,10 @@ func (c *Cluster) sampleAddrs(s seed, addrs []netip.AddrPort) []netip.AddrPort {
 	if len(addrs) <= maxSeedAddrs {
 		return addrs
 	}
-	if c.addressBook.shouldLogWide(s) {
-		const text = "the seed has more addresses than are tried at a time: others are picked each time"
-		c.log.line(zerolog.WarnLevel, text, fewLines, func(e *zerolog.Event) {
-			e.Stringer("seed", s).Int("addresses", len(addrs)).Int("tried", maxSeedAddrs).Msg(text)
-		})
-	}
+	const text = "the seed has more addresses than are tried at a time: others are picked each time"
+	c.log.once("seed "+s.String(), zerolog.WarnLevel, text, func(e *zerolog.Event) {
+		e.Stringer("seed", s).Int("addresses", len(addrs)).Int("tried", maxSeedAddrs).Msg(text)
+	})
 	rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
 	return addrs[:maxSeedAddrs]
 }

@@ -49,9 +49,6 @@ type table struct {
 	// leftBoots has the boot IDs of members that have left, by name, until memberlist removes them.
 	leftBoots map[string]uint64
 
-	logQueue *logQueue
-	stats    Stats
-
 	acks      joinAcks
 	claimant  Member // last other member announced under this one's name, while that is a conflict
 	nameTaken bool   // the claimant has the name
@@ -59,7 +56,7 @@ type table struct {
 	timesJoined uint64 // see Snapshot.TimesJoined
 }
 
-func newTable(self Member, maxMembers int, log *boundedLog) *table {
+func newTable(self Member, maxMembers int) *table {
 	t := &table{
 		changed:    make(chan struct{}, 1),
 		newRound:   make(chan struct{}, 1),
@@ -71,7 +68,6 @@ func newTable(self Member, maxMembers int, log *boundedLog) *table {
 		gone:       make(map[string]Member),
 		addrs:      make(map[string]addrOwners),
 		leftBoots:  make(map[string]uint64),
-		logQueue:   newLogQueue(log),
 		acks:       newJoinAcks(),
 	}
 	t.updateStandingLocked()
@@ -160,13 +156,12 @@ func (t *table) countOnRingLocked(m Member, n int) {
 type tableUpdate struct {
 	members   []Member          // sorted by name
 	gone      map[string]Member // since the last takeUpdate, by name
-	events    []logEvent
 	nameTaken bool
 
 	timesJoined uint64
 }
 
-// takeUpdate returns the current members, and the log events and members gone since the last call.
+// takeUpdate returns the current members, and the members gone since the last call.
 func (t *table) takeUpdate() tableUpdate {
 	t.mu.Lock()
 	members := make([]Member, 0, len(t.others)+1)
@@ -180,7 +175,7 @@ func (t *table) takeUpdate() tableUpdate {
 			members = append(members, m)
 		}
 	}
-	update := tableUpdate{members: members, gone: t.gone, events: t.logQueue.takeAll(), nameTaken: t.nameTaken, timesJoined: t.timesJoined}
+	update := tableUpdate{members: members, gone: t.gone, nameTaken: t.nameTaken, timesJoined: t.timesJoined}
 	t.gone = make(map[string]Member)
 	t.mu.Unlock()
 
