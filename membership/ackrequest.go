@@ -15,12 +15,7 @@ const maxAckRequests = 256
 
 // ackLoop acknowledges members that have asked for it, until Close.
 func (c *Cluster) ackLoop() {
-	for {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-c.ackRequests.wake:
-		}
+	for c.await(c.ackRequests.wake) {
 		self := c.Self()
 		for _, m := range c.ackRequests.takeAnswerable() {
 			news := &pb.News{Answers: []*pb.Answer{{

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/memberlist"
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
@@ -183,22 +182,21 @@ func (p *processTable) at(addr string) (process uint64, ok bool) {
 }
 
 // noteClaimant records the process of a member whose name another one has.
-func (p *processTable) noteClaimant(n *memberlist.Node) {
+func (p *processTable) noteClaimant(m Member) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.setLocked(nodeAddr(n), decodeProcess(n.Meta))
+	p.setLocked(m.GossipAddr, m.Process)
 }
 
 // put records the process of a live member.
-func (p *processTable) put(n *memberlist.Node) {
-	addr, process := nodeAddr(n), decodeProcess(n.Meta)
+func (p *processTable) put(m Member) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.setLocked(addr, process)
-	if process == 0 {
-		p.legacy[n.Name] = true
+	p.setLocked(m.GossipAddr, m.Process)
+	if m.Process == 0 {
+		p.legacy[m.Name] = true
 	} else {
-		delete(p.legacy, n.Name)
+		delete(p.legacy, m.Name)
 	}
 }
 

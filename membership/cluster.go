@@ -197,6 +197,24 @@ func (c *Cluster) whileOpen(f func()) error {
 	return nil
 }
 
+// await waits for an element of wake. It returns false if c is closed first.
+func (c *Cluster) await(wake <-chan struct{}) bool {
+	select {
+	case <-wake:
+		return true
+	case <-c.ctx.Done():
+		return false
+	}
+}
+
+// callError adds the name of an exported method to its error, unless that is nil or ErrClosed.
+func callError(call string, err error) error {
+	if err == nil || errors.Is(err, ErrClosed) {
+		return err
+	}
+	return fmt.Errorf("membership: %s: %w", call, err)
+}
+
 // chanMutex is a mutex made of a channel. Some calls to memberlist wait for a timer while it is
 // held. In tests with simulated time, time stands still while a goroutine waits for a sync.Mutex,
 // so that timer would never fire.

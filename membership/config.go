@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -126,15 +127,9 @@ type endpoint struct {
 }
 
 func (c Config) withDefaults() Config {
-	if c.Weight == 0 {
-		c.Weight = DefaultWeight
-	}
-	if c.Label == "" {
-		c.Label = DefaultLabel
-	}
-	if c.MaxMembers == 0 {
-		c.MaxMembers = DefaultMaxMembers
-	}
+	c.Weight = cmp.Or(c.Weight, DefaultWeight)
+	c.Label = cmp.Or(c.Label, DefaultLabel)
+	c.MaxMembers = cmp.Or(c.MaxMembers, DefaultMaxMembers)
 	if c.Network == nil {
 		c.Network = IPNetwork{}
 	}
@@ -165,20 +160,13 @@ func (c Config) validate() (endpoint, error) {
 			return endpoint{}, err
 		}
 	}
-	if err := c.validateLimits(); err != nil {
-		return endpoint{}, err
-	}
-	return at, c.member(netip.AddrPortFrom(at.advertise, at.bind.Port())).validate(c.AllowForeignHTTP)
-}
-
-func (c Config) validateLimits() error {
 	if c.MaxMembers < 1 || c.MaxMembers > maxMaxMembers {
-		return fmt.Errorf("max members is %d, it must be 1 to %d", c.MaxMembers, maxMaxMembers)
+		return endpoint{}, fmt.Errorf("max members is %d, it must be 1 to %d", c.MaxMembers, maxMaxMembers)
 	}
 	if err := c.Profile.validate(); err != nil {
-		return fmt.Errorf("profile: %w", err)
+		return endpoint{}, fmt.Errorf("profile: %w", err)
 	}
-	return nil
+	return at, c.member(netip.AddrPortFrom(at.advertise, at.bind.Port())).validate(c.AllowForeignHTTP)
 }
 
 // member returns the Member that c describes, if it gossips at addr.

@@ -34,12 +34,7 @@ var errNotReceived = errors.New("what is sent there does not arrive")
 
 // connectLoop connects to members that ask for it, until Close.
 func (c *Cluster) connectLoop() {
-	for {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-c.connectQueue.wake:
-		}
+	for c.await(c.connectQueue.wake) {
 		for name, r, ok := c.connectQueue.next(); ok; name, r, ok = c.connectQueue.next() {
 			if c.whileOpen(func() { c.wg.Go(func() { c.connectTo(name, r) }) }) != nil {
 				return

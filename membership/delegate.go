@@ -104,7 +104,7 @@ func (d *delegate) handleOwnName(n *memberlist.Node) error {
 	switch self := d.table.selfMember(); {
 	case err != nil:
 	case m.GossipAddr != self.GossipAddr:
-		d.processes.noteClaimant(n)
+		d.processes.noteClaimant(m)
 		d.table.noteClaimant(m)
 	case m.Boot == self.Boot:
 		d.table.noteKnown()
@@ -152,7 +152,7 @@ func (d *delegate) putNode(n *memberlist.Node) {
 		return
 	}
 	if m, err := d.decodeNode(n); err == nil { // NotifyAlive has refused invalid ones
-		d.processes.put(n)
+		d.processes.put(m)
 		d.table.put(m)
 		if d.table.mayHaveOwnAddr(m) {
 			d.connectQueue.add(m.Name, connectRequest{boot: m.Boot})
@@ -178,8 +178,8 @@ func (d *delegate) NotifyConflict(holder, claimant *memberlist.Node) {
 	if holder.Name == self.Name {
 		// announceLoop finds out which of them keeps it.
 		event.text = "another member claims this member's name"
-	} else {
-		d.processes.noteClaimant(claimant)
+	} else if m, err := d.decodeNode(claimant); err == nil { // NotifyAlive has refused invalid ones
+		d.processes.noteClaimant(m)
 	}
 	d.conflicts.Add(1)
 	d.log.event(fmt.Sprintf("conflict %q %s %s", claimant.Name, at, from), event)
@@ -205,7 +205,7 @@ func (d *delegate) MergeRemoteState(b []byte, _ bool) { d.receive(b) }
 
 // GetBroadcasts returns messages for a packet that has limit bytes left.
 func (d *delegate) GetBroadcasts(overhead, limit int) [][]byte {
-	return d.broadcasts.next(overhead, limit)
+	return d.broadcasts.queue.GetBroadcasts(overhead, limit)
 }
 
 // NotifyMsg is called with a broadcast of another member.
@@ -230,7 +230,7 @@ func (d *delegate) handleNews(b []byte) error {
 	d.id.mergeCluster(news.Cluster)
 	for _, intent := range news.Departures {
 		if d.table.handleLeaveIntent(string(intent.GetName()), intent.GetBoot(), intent.GetLeft()) {
-			d.broadcasts.add(leaveIntentKey(intent), &pb.News{Departures: []*pb.Departure{intent}})
+			d.broadcasts.addLeaveIntent(intent)
 		}
 	}
 	for _, request := range news.Greetings {
@@ -278,13 +278,10 @@ func (q *broadcasts) add(key string, news *pb.News) <-chan struct{} {
 	return item.sent
 }
 
-// next returns messages that fit into limit bytes, if each takes overhead bytes more than its
-// length.
-func (q *broadcasts) next(overhead, limit int) [][]byte {
-	return q.queue.GetBroadcasts(overhead, limit)
+// addLeaveIntent is add for the message that a member is about to leave, or has left.
+func (q *broadcasts) addLeaveIntent(d *pb.Departure) <-chan struct{} {
+	return q.add("departure "+string(d.GetName()), &pb.News{Departures: []*pb.Departure{d}})
 }
-
-func leaveIntentKey(d *pb.Departure) string { return "departure " + string(d.GetName()) }
 
 // broadcast is a queued message.
 type broadcast struct {

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -29,10 +30,7 @@ func (c *Cluster) RaiseEpoch(name string, epoch uint64) error {
 	if closed := c.whileOpen(func() { err = c.epochs.raise(name, epoch) }); closed != nil {
 		return closed
 	}
-	if err != nil {
-		return fmt.Errorf("membership: raise epoch %q: %w", name, err)
-	}
-	return nil
+	return callError(fmt.Sprintf("raise epoch %q", name), err)
 }
 
 // Epoch returns the value of the epoch called name that this member has heard of. It is 0 if there
@@ -41,12 +39,7 @@ func (c *Cluster) Epoch(name string) uint64 { return c.epochs.number(name) }
 
 // epochLoop calls OnEpoch for each epoch that has grown, until Close.
 func (c *Cluster) epochLoop() {
-	for {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-c.epochs.wake:
-		}
+	for c.await(c.epochs.wake) {
 		grown := c.epochs.takeGrown()
 		for _, name := range slices.Sorted(maps.Keys(grown)) {
 			if c.ctx.Err() != nil {
@@ -137,9 +130,7 @@ func (e *epochs) encode() []byte {
 func (e *epochs) merge(others []*pb.Epoch) error {
 	var first error
 	for _, epoch := range others {
-		if err := e.raise(string(epoch.GetName()), epoch.GetNumber()); err != nil && first == nil {
-			first = err
-		}
+		first = cmp.Or(first, e.raise(string(epoch.GetName()), epoch.GetNumber()))
 	}
 	return first
 }

@@ -122,14 +122,14 @@ func (e Epochs) Encode() []byte { return e.d.epochs.encode() }
 func (e Epochs) Numbers() map[string]uint64 { return maps.Clone(e.d.epochs.numbers) }
 
 // Broadcasts returns the queued broadcasts.
-func (e Epochs) Broadcasts() [][]byte { return e.d.epochs.broadcasts.next(2, 1<<30) }
+func (e Epochs) Broadcasts() [][]byte { return e.d.epochs.broadcasts.queue.GetBroadcasts(2, 1<<30) }
 
 // Memory returns how many bytes a member that knows m keeps of a message.
 func Memory(m Member, news []byte) (bytes int, err error) {
 	d := newDelegate(2)
 	d.table.put(m)
 	err = d.handleNews(news)
-	for _, passed := range d.broadcasts.next(0, math.MaxInt) {
+	for _, passed := range d.broadcasts.queue.GetBroadcasts(0, math.MaxInt) {
 		bytes += len(passed)
 	}
 	for name := range d.ackRequests.pending {

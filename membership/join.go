@@ -41,11 +41,7 @@ const (
 // Other errors are ErrClosed, the error of ctx, the reason why no seed was reached, such as
 // ErrSpeaksHTTP, and a *NameTakenError if another live member has this member's name.
 func (c *Cluster) Join(ctx context.Context, seeds ...string) error {
-	err := c.join(ctx, seeds)
-	if err == nil || errors.Is(err, ErrClosed) {
-		return err
-	}
-	return fmt.Errorf("membership: join: %w", err)
+	return callError("join", c.join(ctx, seeds))
 }
 
 func (c *Cluster) join(ctx context.Context, texts []string) error {
@@ -160,7 +156,7 @@ func (c *Cluster) unknownAddrs(addrs []netip.AddrPort) (unknown []netip.AddrPort
 
 // pushPull exchanges the full state with the member of this cluster at each of addrs. The channel
 // receives a result for each. Exchanges that have not begun when ctx ends are skipped.
-func (c *Cluster) pushPull(ctx context.Context, addrs []netip.AddrPort) <-chan error {
+func (c *Cluster) pushPull(ctx context.Context, addrs ...netip.AddrPort) <-chan error {
 	return c.pushPullWith(ctx, knownMember, addrs)
 }
 

@@ -2,7 +2,6 @@ package membership
 
 import (
 	"math/rand/v2"
-	"net/netip"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -112,12 +111,7 @@ const (
 // gone.
 func (c *Cluster) announceLoop() {
 	repeats := rate.NewLimiter(ackRepeatRate, ackRepeatBurst)
-	for {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-c.table.newRound:
-		}
+	for c.await(c.table.newRound) {
 		announcement{
 			Cluster: c, repeats: repeats, startedAt: time.Now(), asked: make(map[string]bool),
 			pushPulling: make(map[string]bool), pushPulled: make(chan string, maxAnnouncePushPulls),
@@ -260,15 +254,14 @@ func (a announcement) pushPullUnacked(unacked []Member, attempt int) {
 	rand.Shuffle(len(unacked), func(i, j int) { unacked[i], unacked[j] = unacked[j], unacked[i] })
 	left := a.pushPullCount(attempt)
 	for _, m := range unacked {
-		addr, err := netip.ParseAddrPort(m.GossipAddr)
-		if err != nil || a.pushPulling[m.Name] {
+		if a.pushPulling[m.Name] {
 			continue
 		}
 		if left--; left < 0 || len(a.pushPulling) == maxAnnouncePushPulls {
 			return
 		}
 		a.pushPulling[m.Name] = true
-		results := a.pushPull(a.ctx, []netip.AddrPort{addr})
+		results := a.pushPull(a.ctx, m.addr())
 		// If the cluster is closed, the announcement ends soon, so the error does not matter.
 		_ = a.whileOpen(func() { a.wg.Go(func() { a.awaitPushPulls(results, 1); a.pushPulled <- m.Name }) })
 	}

@@ -23,32 +23,29 @@ const maxKeys = 8
 //
 // Errors are ErrClosed, that the key has a wrong length, that there are too many keys, and that c
 // was started without a key.
-func (c *Cluster) AddKey(key []byte) error { return c.changeKeys("add key", key, (*keyring).add) }
+func (c *Cluster) AddKey(key []byte) error { return c.changeKeys("add key", key, (*keyring).addLocked) }
 
 // UseKey makes c encrypt with key, which must have been added. c still accepts the key used before.
-func (c *Cluster) UseKey(key []byte) error { return c.changeKeys("use key", key, (*keyring).use) }
+func (c *Cluster) UseKey(key []byte) error { return c.changeKeys("use key", key, (*keyring).useLocked) }
 
 // RemoveKey makes c refuse gossip that is encrypted with key. It must not be the key in use.
 // Removing an unknown key is not an error.
 func (c *Cluster) RemoveKey(key []byte) error {
-	return c.changeKeys("remove key", key, (*keyring).remove)
+	return c.changeKeys("remove key", key, (*keyring).removeLocked)
 }
 
 func (c *Cluster) changeKeys(call string, key []byte, f func(*keyring, []byte) error) error {
 	if c.ctx.Err() != nil {
 		return ErrClosed
 	}
-	if err := f(c.keys, key); err != nil {
-		return fmt.Errorf("membership: %s: %w", call, err)
-	}
-	return nil
+	return callError(call, c.keys.change(f, key))
 }
 
 // keyring holds the keys of gossip. The first one encrypts.
 //
 // memberlist's RemoveKey has a race: it moves the remaining keys in place, while other goroutines
-// iterate over them. It moves none if the removed key is the last one, so remove brings the key
-// there first.
+// iterate over them. It moves none if the removed key is the last one, so removeLocked brings the
+// key there first.
 type keyring struct {
 	mu         sync.Mutex          // guards changes of ring
 	ring       *memberlist.Keyring // nil if gossip is not encrypted
@@ -64,51 +61,43 @@ func newKeyring(key []byte) *keyring {
 	// Config.validate has checked the length of the key, so there is no error.
 	ring, _ := memberlist.NewKeyring(nil, slices.Clone(key))
 	k := &keyring{ring: ring}
-	k.updateFilterLocked()
+	k.filterKeys.Set(ring.GetKeys())
 	return k
 }
 
 // isEnabled reports whether gossip is encrypted.
 func (k *keyring) isEnabled() bool { return k.ring != nil }
 
-var errNoEncryption = errors.New("gossip is not encrypted: start with a key")
-
-func (k *keyring) add(key []byte) error {
-	if k.ring == nil {
-		return errNoEncryption
-	}
-	if err := checkKey(key); err != nil {
-		return err
+// change calls f with the lock held, and then gives the filter the new keys.
+func (k *keyring) change(f func(*keyring, []byte) error, key []byte) error {
+	if !k.isEnabled() {
+		return errors.New("gossip is not encrypted: start with a key")
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	defer k.updateFilterLocked()
+	err := f(k, key)
+	k.filterKeys.Set(k.ring.GetKeys())
+	return err
+}
+
+func (k *keyring) addLocked(key []byte) error {
+	if err := checkKey(key); err != nil {
+		return err
+	}
 	if k.indexLocked(key) < 0 && len(k.ring.GetKeys()) >= maxKeys {
 		return fmt.Errorf("there are %d keys already", maxKeys)
 	}
 	return k.ring.AddKey(slices.Clone(key))
 }
 
-func (k *keyring) use(key []byte) error {
-	if k.ring == nil {
-		return errNoEncryption
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	defer k.updateFilterLocked()
+func (k *keyring) useLocked(key []byte) error {
 	if k.indexLocked(key) < 0 {
 		return errors.New("the key was not added")
 	}
 	return k.ring.UseKey(slices.Clone(key))
 }
 
-func (k *keyring) remove(key []byte) error {
-	if k.ring == nil {
-		return errNoEncryption
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	defer k.updateFilterLocked()
+func (k *keyring) removeLocked(key []byte) error {
 	inUse := k.ring.GetPrimaryKey()
 	if bytes.Equal(inUse, key) {
 		return errors.New("the key is in use: use another first")
@@ -133,9 +122,6 @@ func (k *keyring) remove(key []byte) error {
 func (k *keyring) indexLocked(key []byte) int {
 	return slices.IndexFunc(k.ring.GetKeys(), func(have []byte) bool { return bytes.Equal(have, key) })
 }
-
-// updateFilterLocked must be called when ring has changed.
-func (k *keyring) updateFilterLocked() { k.filterKeys.Set(k.ring.GetKeys()) }
 
 func checkKey(key []byte) error {
 	if memberlist.ValidateKey(key) != nil {

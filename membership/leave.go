@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
@@ -25,7 +24,7 @@ const (
 // Errors are ErrClosed and that of ctx. In the latter case, the message still spreads while c is
 // open.
 func (c *Cluster) Drain(ctx context.Context) error {
-	return leaveError("drain", c.drain(ctx))
+	return callError("drain", c.drain(ctx))
 }
 
 func (c *Cluster) drain(ctx context.Context) error {
@@ -49,11 +48,8 @@ func (c *Cluster) drain(ctx context.Context) error {
 // If ctx ends before that, it returns its error, but has closed c all the same. If c was closed
 // before, it returns ErrClosed. Without other members, it does not wait.
 func (c *Cluster) Leave(ctx context.Context) error {
-	err := c.leave(ctx)
-	if closeErr := c.Close(); err == nil {
-		err = closeErr
-	}
-	return leaveError("leave", err)
+	defer c.Close() // always nil
+	return callError("leave", c.leave(ctx))
 }
 
 func (c *Cluster) leave(ctx context.Context) error {
@@ -78,13 +74,6 @@ func (c *Cluster) leave(ctx context.Context) error {
 		return err
 	}
 	return c.awaitSent(ctx, sent)
-}
-
-func leaveError(call string, err error) error {
-	if err == nil || errors.Is(err, ErrClosed) {
-		return err
-	}
-	return fmt.Errorf("membership: %s: %w", call, err)
 }
 
 // halfTime returns a context that ends after half of the time that ctx has left.
@@ -118,13 +107,8 @@ func (c *Cluster) updateMeta() {
 // sendLeaveIntent tells the others that this member is about to leave, or has left. The caller must
 // hold lifecycle.
 func (c *Cluster) sendLeaveIntent(left bool) <-chan struct{} {
-	d := leaveIntent(c.Self(), left)
-	return c.broadcasts.add(leaveIntentKey(d), &pb.News{Departures: []*pb.Departure{d}})
-}
-
-// leaveIntent returns the message that m is about to leave, or has left.
-func leaveIntent(m Member, left bool) *pb.Departure {
-	return &pb.Departure{Name: []byte(m.Name), Boot: m.Boot, Left: left}
+	self := c.Self()
+	return c.broadcasts.addLeaveIntent(&pb.Departure{Name: []byte(self.Name), Boot: self.Boot, Left: left})
 }
 
 // awaitSent waits until sent is closed, or no other member is left.

@@ -43,6 +43,12 @@ type Member struct {
 	Process uint64
 }
 
+// addr returns GossipAddr. It can be parsed, because each Member in a Cluster has passed validate.
+func (m Member) addr() netip.AddrPort {
+	addr, _ := netip.ParseAddrPort(m.GossipAddr)
+	return addr
+}
+
 // Snapshot is the membership at one moment. It is shared, so it must not be modified.
 type Snapshot struct {
 	// Version is 1 for the first snapshot of a Cluster, and grows by one with each snapshot.
@@ -124,9 +130,6 @@ func decodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign
 	if decoded.Version < 1 {
 		return m, errors.New("metadata has no version")
 	}
-	if decoded.Weight > maxWeight {
-		return m, fmt.Errorf("weight %d is not in 1 to %d", decoded.Weight, maxWeight)
-	}
 	m.HTTPAddr, m.Zone, m.Weight = decoded.HttpAddr, decoded.Zone, int(decoded.Weight)
 	m.Boot, m.Draining, m.Process = decoded.Boot, decoded.Draining, decoded.Process
 	m.AuthVersion, m.Protocol = decoded.AuthVersion, decoded.Protocol
@@ -134,13 +137,6 @@ func decodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign
 		m.Draining = true
 	}
 	return m, m.validate(allowForeign)
-}
-
-// decodeProcess returns the ID of the process in metadata that decodeMember has accepted.
-func decodeProcess(meta []byte) uint64 {
-	var decoded pb.Meta
-	_ = proto.Unmarshal(meta, &decoded)
-	return decoded.Process
 }
 
 // decodeReach returns the reach of a member. Values of later releases count as reached.

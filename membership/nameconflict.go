@@ -87,24 +87,12 @@ func (c *Cluster) isNewerThan(claimant Member) bool {
 // isAlive contacts claimant. It is alive if a member answers at its address, unless a member with
 // another name is known to be there.
 func (c *Cluster) isAlive(claimant Member) bool {
-	addr, err := netip.ParseAddrPort(claimant.GossipAddr)
-	if err != nil || <-c.pushPull(c.ctx, []netip.AddrPort{addr}) != nil {
+	if <-c.pushPull(c.ctx, claimant.addr()) != nil {
 		return false
 	}
 	now, open, _ := c.table.nameConflict()
-	return open && now.GossipAddr == claimant.GossipAddr && !slices.Contains(c.otherMemberAddrs(), addr)
-}
-
-// otherMemberAddrs returns the gossip addresses of members with other names.
-func (c *Cluster) otherMemberAddrs() []netip.AddrPort {
-	self := c.Self()
-	var addrs []netip.AddrPort
-	for _, m := range c.Snapshot().Members {
-		if addr, err := netip.ParseAddrPort(m.GossipAddr); err == nil && m.Name != self.Name {
-			addrs = append(addrs, addr)
-		}
-	}
-	return addrs
+	isOther := func(m Member) bool { return m.GossipAddr == claimant.GossipAddr && m.Name != claimant.Name }
+	return open && now.GossipAddr == claimant.GossipAddr && !slices.ContainsFunc(c.Snapshot().Members, isOther)
 }
 
 // noteClaimant records that m was announced under this member's name. A new round of
@@ -193,15 +181,10 @@ func newOwnAddrCheck(checks bool) *ownAddrCheck {
 // ownAddrLoop checks the address when needed, until Close or until the address is known to be this
 // member's.
 func (c *Cluster) ownAddrLoop() {
-	for c.ownAddr.state.Load() != ownAddrConfirmed {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-c.ownAddr.wake:
-			c.checkOwnAddr()
-			if m := c.ownAddr.claimant.Load(); m != nil && c.ownAddr.state.Load() == ownAddrTaken {
-				c.table.noteClaimant(*m)
-			}
+	for c.ownAddr.state.Load() != ownAddrConfirmed && c.await(c.ownAddr.wake) {
+		c.checkOwnAddr()
+		if m := c.ownAddr.claimant.Load(); m != nil && c.ownAddr.state.Load() == ownAddrTaken {
+			c.table.noteClaimant(*m)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -137,17 +138,11 @@ func (p *Profile) numbers() map[string]*int {
 
 func (p Profile) withDefaults() Profile {
 	lan := LAN()
-	given := p.durations()
-	for name, d := range lan.durations() {
-		if *given[name] == 0 {
-			*given[name] = *d
-		}
+	for name, d := range p.durations() {
+		*d = cmp.Or(*d, *lan.durations()[name])
 	}
-	numbers := p.numbers()
-	for name, n := range lan.numbers() {
-		if *numbers[name] == 0 {
-			*numbers[name] = *n
-		}
+	for name, n := range p.numbers() {
+		*n = cmp.Or(*n, *lan.numbers()[name])
 	}
 	p.GossipInterval, p.PushPullInterval = min(p.GossipInterval, maxInterval), min(p.PushPullInterval, maxInterval)
 	return p

@@ -114,16 +114,11 @@ func (c *Cluster) flush(ctx context.Context) error {
 // until Close.
 func (c *Cluster) notifyLoop() {
 	var seen uint64
-	for {
+	for open := true; open; open = c.await(c.published) {
 		if s := c.Snapshot(); s.Version > seen {
 			seen = s.Version
 			c.onSnapshot(s)
 			c.ackRequests.setSeen(s.Members)
-		}
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-c.published:
 		}
 	}
 }

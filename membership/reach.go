@@ -3,7 +3,6 @@ package membership
 import (
 	"cmp"
 	"math/rand/v2"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -160,7 +159,9 @@ func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
 	if !result.slow {
 		w.noteFailure(result, ring > 0)
 	}
-	w.pushPullOne(others)
+	// If the others cannot send packets to this member, only a push-pull tells it who is on the
+	// ring. The next attempt uses what it has learned.
+	w.pushPull(w.ctx, others[rand.N(len(others))].addr())
 	w.retryPause = min(max(2*w.retryPause, minReachRetry), maxReachRetry)
 	return jitter(w.retryPause)
 }
@@ -177,14 +178,6 @@ func (w *reachWatcher) noteFailure(result reachResult, proven bool) {
 	}
 	if time.Since(w.failingSince) >= maxUnreachedTime { // before that, the others may just be busy
 		w.logUnreached(result, proven)
-	}
-}
-
-// pushPullOne does a push-pull with one of the others. If they cannot send packets to this member,
-// it has no other way to hear who is on the ring.
-func (w *reachWatcher) pushPullOne(others []Member) {
-	if addr, err := netip.ParseAddrPort(others[rand.N(len(others))].GossipAddr); err == nil {
-		w.pushPull(w.ctx, []netip.AddrPort{addr}) // the next attempt uses what it has learned
 	}
 }
 
@@ -251,14 +244,10 @@ func (w *reachWatcher) pushPullIfNoUDP() {
 	if !w.transport.NeedsTunnels() {
 		return
 	}
-	var addrs []netip.AddrPort
 	others, _ := w.table.reachCandidates()
 	for _, m := range others {
-		if addr, err := netip.ParseAddrPort(m.GossipAddr); err == nil {
-			addrs = append(addrs, addr)
-		}
+		w.pushPull(w.ctx, m.addr()) // those that are not reached hear of it later
 	}
-	w.pushPull(w.ctx, addrs) // those that are not reached hear of it later
 }
 
 // logUnreached logs that others cannot reach this member. It does so once, until they reach it

@@ -68,7 +68,7 @@ func (c *Cluster) rejoinOnce() {
 		seeds, failed = slices.DeleteFunc(seeds, c.addressBook.hasFailed), nil
 	}
 	fromSeeds := c.forEach(len(seeds), func(i int) error { return c.joinSeed(ctx, seeds[i]) })
-	fromFailed := c.pushPull(ctx, failed)
+	fromFailed := c.pushPull(ctx, failed...)
 	c.awaitPushPulls(fromSeeds, len(seeds))
 	c.awaitPushPulls(fromFailed, len(failed))
 }
@@ -192,12 +192,10 @@ func (b *addressBook) update(diff []change, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, ch := range diff {
-		if ch.kind != memberFailed {
+		if ch.kind == memberFailed {
+			b.addFailedLocked(ch.member.Name, failedMember{ch.member.addr(), now})
+		} else {
 			delete(b.failed, ch.member.Name)
-			continue
-		}
-		if addr, err := netip.ParseAddrPort(ch.member.GossipAddr); err == nil {
-			b.addFailedLocked(ch.member.Name, failedMember{addr, now})
 		}
 	}
 }
