@@ -6,6 +6,8 @@ import (
 	"maps"
 	"math"
 	"net/netip"
+	"reflect"
+	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
@@ -82,8 +84,15 @@ func (c *Cluster) WithoutOwnAddrs(addrs ...netip.AddrPort) []netip.AddrPort {
 	return c.withoutOwnAddrs(addrs)
 }
 
-// Tunnels returns the number of tunnels that c has to other members.
-func (c *Cluster) Tunnels() int { return c.transport.Tunnels() }
+// Tunnels returns the number of tunnels that c has to other members. It reads them by reflection,
+// because the test files of package gossipnet cannot export anything to this package.
+func (c *Cluster) Tunnels() int {
+	tunnels := reflect.ValueOf(c.transport).Elem().FieldByName("tunnels")
+	mu := (*sync.Mutex)(tunnels.FieldByName("mu").Addr().UnsafePointer())
+	mu.Lock()
+	defer mu.Unlock()
+	return tunnels.FieldByName("open").Len()
+}
 
 // Taker returns a function that takes an update from a table of n members, and returns how many
 // members it has.

@@ -31,7 +31,6 @@ type stream struct {
 	out, in       *pipe
 	local, remote netip.AddrPort
 	read, write   deadline
-	once          sync.Once
 }
 
 func newStream(out, in *pipe, local, remote netip.AddrPort) *stream {
@@ -46,10 +45,8 @@ func (s *stream) Write(b []byte) (int, error) { return s.out.write(b, &s.write) 
 
 // Close implements net.Conn. Data sent before still arrives.
 func (s *stream) Close() error {
-	s.once.Do(func() {
-		s.in.closeRead()
-		s.out.closeWrite()
-	})
+	s.in.closeRead()
+	s.out.closeWrite()
 	return nil
 }
 

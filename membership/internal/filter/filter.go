@@ -127,10 +127,13 @@ func (f *Filter) stream(src Source, incoming bool) (io.Reader, error) {
 	if incoming && kind == tunnelMessage {
 		return nil, ErrTunnel
 	}
-	if kind == encryptedMessage {
+	switch {
+	case kind == encryptedMessage:
 		err = f.checkEncrypted(head, &seen, src)
-	} else {
-		err = f.checkUnencrypted(head, kind, src)
+	case f.HasKeys():
+		err = errUnencrypted
+	default:
+		err = f.checkStreamMessage(head, kind, src)
 	}
 	if err != nil {
 		return nil, err
@@ -169,14 +172,6 @@ func (f *Filter) readStreamHead(r io.Reader, incoming bool) (byte, error) {
 		return 0, wrongLabel(string(label))
 	}
 	return readByte(r)
-}
-
-// checkUnencrypted checks a message of the given type that is not encrypted.
-func (f *Filter) checkUnencrypted(r io.Reader, kind byte, src Source) error {
-	if f.HasKeys() {
-		return errUnencrypted
-	}
-	return f.checkStreamMessage(r, kind, src)
 }
 
 // checkEncrypted checks an encrypted message: a length of four bytes, and the ciphertext. r also

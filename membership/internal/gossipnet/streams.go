@@ -92,26 +92,7 @@ type stream struct {
 	memory     int           // held by the stream, until it is trusted
 }
 
-// addIncoming adds a connection that another member has opened. If the set is closed, it closes the
-// connection and returns nil.
-func (s *streamSet) addIncoming(conn net.Conn, check func(*stream) (io.Reader, error)) *stream {
-	st := &stream{Conn: conn, set: s, check: check, incoming: true}
-	if !s.add(st) {
-		return nil
-	}
-	return st
-}
-
-// addOutgoing adds a connection that this member has opened. If the set is closed, it closes the
-// connection and returns net.ErrClosed.
-func (s *streamSet) addOutgoing(conn net.Conn, check func(*stream) (io.Reader, error)) (net.Conn, error) {
-	st := &stream{Conn: conn, set: s, check: check}
-	if !s.add(st) {
-		return nil, net.ErrClosed
-	}
-	return st, nil
-}
-
+// add adds a stream. If the set is closed, it closes the connection and returns false.
 func (s *streamSet) add(st *stream) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

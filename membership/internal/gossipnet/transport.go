@@ -6,6 +6,7 @@
 package gossipnet
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -161,15 +162,15 @@ func (t *Transport) receiveLoop() {
 			continue
 		}
 		t.tunnels.receivedByUDP(netip.AddrPortFrom(from.Addr().Unmap(), from.Port()))
-		p := &memberlist.Packet{
-			Buf:       append([]byte(nil), packet...),
-			From:      net.UDPAddrFromAddrPort(from),
-			Timestamp: time.Now(),
-		}
-		select {
-		case t.packets <- p:
-		case <-t.ctx.Done():
-		}
+		t.deliverPacket(from, bytes.Clone(packet))
+	}
+}
+
+// deliverPacket passes a packet to memberlist, which keeps b. At Shutdown, it drops the packet.
+func (t *Transport) deliverPacket(from netip.AddrPort, b []byte) {
+	select {
+	case t.packets <- &memberlist.Packet{Buf: b, From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}:
+	case <-t.ctx.Done():
 	}
 }
 
@@ -197,7 +198,8 @@ func (t *Transport) acceptLoop() {
 			continue
 		}
 		pause = minErrorPause
-		if st := t.streams.addIncoming(conn, t.checkStream); st != nil {
+		st := &stream{Conn: conn, set: t.streams, check: t.checkStream, incoming: true}
+		if t.streams.add(st) {
 			t.wg.Go(func() { t.deliver(st) })
 		}
 	}
@@ -310,18 +312,34 @@ func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Durati
 		return nil, fmt.Errorf("open stream: %w", err)
 	}
 	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
+	conn, err := t.openStream(to, timeout)
+	if err != nil {
+		return nil, err
+	}
+	if e, ok := t.cfg.EnvelopeFor(a.Name, to, true); ok {
+		return withHead(conn, e.streamHead())
+	}
+	return conn, nil
+}
+
+// openStream opens a stream whose answer goes through the filter.
+func (t *Transport) openStream(to netip.AddrPort, timeout time.Duration) (net.Conn, error) {
 	conn, err := t.dialStream(to, timeout)
 	if err != nil {
 		return nil, err
 	}
-	if conn, err = t.streams.addOutgoing(conn, t.checkStream); err != nil {
-		return nil, err
+	st := &stream{Conn: conn, set: t.streams, check: t.checkStream}
+	if !t.streams.add(st) {
+		return nil, net.ErrClosed
 	}
-	if e, ok := t.cfg.EnvelopeFor(a.Name, to, true); ok {
-		_ = conn.SetWriteDeadline(time.Now().Add(StreamTimeout))
-		if _, err := conn.Write(e.streamHead()); err != nil {
-			return nil, err // Write has closed the stream
-		}
+	return st, nil
+}
+
+// withHead writes the first bytes of a stream, and returns the stream.
+func withHead(conn net.Conn, head []byte) (net.Conn, error) {
+	_ = conn.SetWriteDeadline(time.Now().Add(StreamTimeout))
+	if _, err := conn.Write(head); err != nil {
+		return nil, err // Write has closed the stream
 	}
 	return conn, nil
 }

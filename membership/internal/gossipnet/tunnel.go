@@ -3,7 +3,6 @@ package gossipnet
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -14,8 +13,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/hashicorp/memberlist"
 
 	"github.com/p2pcache/p2pcache/membership/internal/filter"
 )
@@ -164,13 +161,6 @@ func (s *tunnels) send(to netip.AddrPort, packet []byte) {
 	}
 }
 
-// Tunnels returns the number of tunnels to other members.
-func (t *Transport) Tunnels() int {
-	t.tunnels.mu.Lock()
-	defer t.tunnels.mu.Unlock()
-	return len(t.tunnels.open)
-}
-
 // NeedsTunnels reports whether packets of some member arrive only over TCP.
 func (t *Transport) NeedsTunnels() bool {
 	s := &t.tunnels
@@ -274,24 +264,12 @@ func (s *tunnels) closeIfExpired(to netip.AddrPort, n *tunnel) bool {
 // dial opens the stream of a tunnel and writes its head.
 func (s *tunnels) dial(to netip.AddrPort) (net.Conn, error) {
 	t := s.transport
-	ctx, cancel := context.WithTimeout(t.ctx, dialTimeout)
-	defer cancel()
-	raw, err := t.sockets.Dial(ctx, to)
-	if err != nil {
-		return nil, err
-	}
-	conn, err := t.streams.addOutgoing(raw, t.checkStream)
+	conn, err := t.openStream(to, StreamTimeout)
 	if err != nil {
 		return nil, err
 	}
 	self := t.advertised.String()
-	head := append(append(t.cfg.Filter.TunnelHead(), byte(len(self))), self...)
-	_ = conn.SetWriteDeadline(time.Now().Add(StreamTimeout))
-	if _, err := conn.Write(head); err != nil {
-		_ = conn.Close()
-		return nil, err
-	}
-	return conn, nil
+	return withHead(conn, append(append(t.cfg.Filter.TunnelHead(), byte(len(self))), self...))
 }
 
 // sendPackets sends queued packets until the stream fails or the tunnel has expired.
@@ -386,10 +364,6 @@ func (t *Transport) receiveTunnelled(st *stream) error {
 			return err
 		}
 		t.tunnels.receivedByTunnel(from, head[0] == 1)
-		select {
-		case t.packets <- &memberlist.Packet{Buf: packet, From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}:
-		case <-t.ctx.Done():
-			return t.ctx.Err()
-		}
+		t.deliverPacket(from, packet) // Shutdown closes the stream, which ends this loop
 	}
 }
