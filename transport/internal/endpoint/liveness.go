@@ -18,8 +18,8 @@ const (
 	// ProbeAfter is how long a member may be quiet before it is probed.
 	ProbeAfter = 500 * time.Millisecond
 
-	// ProbeTimeout is how long a member may take to answer a probe. Tests may allow more. A busy
-	// member answers in time as well, because a probe needs neither origin nor store.
+	// ProbeTimeout is how long a member may take to answer a probe. A busy member answers in time
+	// as well, because a probe needs neither origin nor store.
 	ProbeTimeout = time.Second
 
 	// silentFor is how long a member that did not answer a probe gets no requests, unless it is
@@ -33,7 +33,7 @@ var ErrSilent = errors.New("transport: the member gives no sign of life")
 // Liveness finds out whether a member is alive. It has its own connections, because all others may
 // be waiting for replies.
 type Liveness struct {
-	http     *http.Transport
+	Pool     *http.Transport
 	url      url.URL
 	start    time.Time
 	aliveAt  atomic.Int64  // when the member was last heard of, in ns since start
@@ -45,7 +45,7 @@ type Liveness struct {
 func newLiveness(e *Endpoint) *Liveness {
 	pool := e.NewPool()
 	pool.MaxConnsPerHost, pool.MaxIdleConnsPerHost = maxTries, 1
-	return &Liveness{http: pool, url: e.Base, start: time.Now(), probing: make(chan struct{}, 1), Timeout: ProbeTimeout}
+	return &Liveness{Pool: pool, url: e.Base, start: time.Now(), probing: make(chan struct{}, 1), Timeout: ProbeTimeout}
 }
 
 func (l *Liveness) now() int64 { return int64(time.Since(l.start)) }
@@ -121,16 +121,10 @@ func (l *Liveness) probe(ctx context.Context) bool {
 
 func (l *Liveness) sendProbe(ctx context.Context) (*http.Response, error) {
 	req := &http.Request{Method: http.MethodHead, URL: &l.url, Host: l.url.Host, Header: http.Header{}}
-	return l.http.RoundTrip(req.WithContext(ctx))
+	return l.Pool.RoundTrip(req.WithContext(ctx))
 }
 
 func closeReply(reply *http.Response) { reply.Body.Close() }
-
-// SetTimeout sets how long a member may take to answer a probe. It must be called before the first
-// request.
-func (l *Liveness) SetTimeout(d time.Duration) {
-	l.Timeout, l.http.TLSHandshakeTimeout = d, d
-}
 
 // LimitHandshake ends conn if the member does not answer on it as soon as a live member would. The
 // caller must call stop after the handshake.
