@@ -2,6 +2,7 @@ package membership_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -238,6 +239,9 @@ func logged(cfg membership.Config) (membership.Config, *logBuffer) {
 func descriptors(t testing.TB) int {
 	t.Helper()
 	open, err := os.ReadDir("/proc/self/fd")
+	if errors.Is(err, os.ErrNotExist) {
+		t.Skip("this system has no /proc/self/fd to count open files in")
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

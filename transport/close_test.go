@@ -2,6 +2,7 @@ package transport_test
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -18,6 +19,9 @@ import (
 func descriptors(t *testing.T) int {
 	t.Helper()
 	entries, err := os.ReadDir("/proc/self/fd")
+	if errors.Is(err, os.ErrNotExist) {
+		t.Skip("this system has no /proc/self/fd to count open files in")
+	}
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -165,9 +165,8 @@ func limited(t *testing.T, files int) (addr string, stop func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	limit := fmt.Sprintf("ulimit -n %d && exec \"$0\" -test.run '^TestServe$'", files)
-	cmd := exec.CommandContext(t.Context(), "sh", "-c", limit, self)
-	cmd.Env = append(os.Environ(), "TRANSPORT_SERVE=1")
+	cmd := exec.CommandContext(t.Context(), self, "-test.run", "^TestServe$")
+	cmd.Env = append(os.Environ(), fmt.Sprint("TRANSPORT_SERVE_FILES=", files))
 	in, errIn := cmd.StdinPipe()
 	out, errOut := cmd.StdoutPipe()
 	if errIn != nil || errOut != nil {
@@ -188,8 +187,17 @@ func limited(t *testing.T, files int) (addr string, stop func()) {
 
 // TestServe is what limited runs in the other process. It serves until its standard input ends.
 func TestServe(t *testing.T) {
-	if os.Getenv("TRANSPORT_SERVE") == "" {
+	limit := os.Getenv("TRANSPORT_SERVE_FILES")
+	if limit == "" {
 		return // not started by limited
+	}
+	var files syscall.Rlimit
+	if _, err := fmt.Sscan(limit, &files.Cur); err != nil {
+		t.Fatal(err)
+	}
+	files.Max = files.Cur
+	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
+		t.Fatal(err)
 	}
 	fmt.Println(serve(t, transport.ServerConfig{Handler: answer(tom), Fallback: http.NotFoundHandler()}))
 	io.Copy(io.Discard, os.Stdin)
