@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -92,21 +93,50 @@ func share(b *testing.B, callers int, call func() error) {
 	running.Wait()
 }
 
-// BenchmarkFastGet gets a value on the fast path, with one request after another on one connection.
+// BenchmarkFastGet gets a value in plain HTTP, with one request after another on each connection:
+// on the fast path, and through net/http. The time includes that of the clients.
 func BenchmarkFastGet(b *testing.B) {
-	conn, err := net.Dial("tcp", serve(b, transport.ServerConfig{Handler: &held{}}))
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer conn.Close()
-	in := bufio.NewReader(conn)
-	b.ReportAllocs()
-	for b.Loop() {
-		io.WriteString(conn, fastGet)
-		reply, err := http.ReadResponse(in, nil)
-		if err != nil || reply.StatusCode != http.StatusOK {
-			b.Fatal(reply, err)
+	for _, callers := range []int{1, 16} {
+		for _, way := range []struct{ name, request string }{
+			{"fast", fastGet},
+			// The fast path does not know this spelling. For net/http, it is the same request.
+			{"nethttp", strings.Replace(fastGet, "User-Agent", "USER-AGENT", 1)},
+		} {
+			b.Run(fmt.Sprintf("%d/%s", callers, way.name), func(b *testing.B) {
+				addr := serve(b, transport.ServerConfig{Handler: atOnce{fixed{Value: make([]byte, 100), TTL: time.Minute}}})
+				idle := make(chan *bufio.ReadWriter, callers)
+				for range callers {
+					conn, err := net.Dial("tcp", addr)
+					if err != nil {
+						b.Fatal(err)
+					}
+					defer conn.Close()
+					idle <- bufio.NewReadWriter(bufio.NewReader(conn), bufio.NewWriter(conn))
+				}
+				b.ReportAllocs()
+				share(b, callers, func() error {
+					conn := <-idle
+					defer func() { idle <- conn }()
+					return roundTrip(conn, way.request)
+				})
+			})
 		}
-		io.Copy(io.Discard, reply.Body)
 	}
+}
+
+// roundTrip sends a request and reads its reply, which must have the status 200.
+func roundTrip(conn *bufio.ReadWriter, request string) error {
+	conn.WriteString(request)
+	if err := conn.Flush(); err != nil {
+		return err
+	}
+	reply, err := http.ReadResponse(conn.Reader, nil)
+	if err != nil {
+		return err
+	}
+	if reply.StatusCode != http.StatusOK {
+		return fmt.Errorf("the status is %s", reply.Status)
+	}
+	_, err = io.Copy(io.Discard, reply.Body)
+	return err
 }

@@ -14,7 +14,9 @@ import (
 
 // The fast path answers the simplest GETs of values in memory without net/http. net/http would
 // spend half of its time for a small reply on things that such a request does not need: a goroutine
-// that waits for the connection's end, a context, and maps of header fields.
+// that waits for the connection's end, a context, and maps of header fields. With the
+// fast path, the same processor time serves about twice as many Gets: see BenchmarkFastGet in
+// package transport. Below a third more, a second parser would not be worth its upkeep.
 //
 // A plain connection takes the fast path only while net/http has handled everything that it was
 // given, and waits for a request. All other requests go to net/http unchanged. As soon as it is no
