@@ -221,7 +221,7 @@ func checkIP(ip netip.Addr) error {
 	case ip.IsUnspecified(), ip.IsMulticast():
 		return errors.New("is not the address of one host")
 	case ip.Zone() != "":
-		return errors.New("has a zone, which means something else on other hosts")
+		return errors.New("has an IPv6 zone, which is valid on one host only")
 	}
 	return nil
 }

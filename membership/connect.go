@@ -30,7 +30,7 @@ const (
 	maxFaults = 1024
 )
 
-var errNotReceived = errors.New("what is sent there does not arrive")
+var errNotReceived = errors.New("packets sent there do not arrive")
 
 // connectLoop connects to members that ask for it, until Close.
 func (c *Cluster) connectLoop() {
@@ -92,7 +92,7 @@ func (c *Cluster) noteConnect(m Member, addr string, err error) {
 	host, _, _ := net.SplitHostPort(addr) // decodeMember has checked it
 	c.log.event(fmt.Sprintf("out of reach %q %s", m.Name, host), logEvent{
 		level: zerolog.WarnLevel, cause: "cannot reach a member", name: m.Name, addr: m.GossipAddr, err: err,
-		text: "cannot reach a member at " + addr + ", which it advertises: it is off the ring while most others cannot either",
+		text: "cannot reach a member at " + addr + ", which it advertises: if most members cannot reach it, it stays off the ring",
 	})
 }
 

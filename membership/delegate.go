@@ -173,7 +173,7 @@ func (d *delegate) NotifyConflict(holder, claimant *memberlist.Node) {
 	at, from := nodeAddr(holder), nodeAddr(claimant)
 	event := logEvent{
 		level: zerolog.WarnLevel, name: claimant.Name, addr: from, holder: at,
-		text: "another member claims a name that is taken; it is refused until the name's holder is gone",
+		text: "another member claims a name that is taken; it is refused until the member with that name is gone",
 	}
 	if holder.Name == self.Name {
 		// announceLoop finds out which of them keeps it.
@@ -214,7 +214,7 @@ func (d *delegate) NotifyMsg(b []byte) { d.receive(b) }
 func (d *delegate) receive(b []byte) {
 	if err := d.handleNews(b); err != nil {
 		d.refused.Add(1)
-		d.log.event("news", logEvent{level: zerolog.WarnLevel, text: "news refused", err: err})
+		d.log.event("news", logEvent{level: zerolog.WarnLevel, text: "gossip message refused", err: err})
 	}
 }
 
@@ -225,7 +225,7 @@ func (d *delegate) handleNews(b []byte) error {
 	// Otherwise, unknown fields of any length would be queued and passed on.
 	options := proto.UnmarshalOptions{DiscardUnknown: true}
 	if err := options.Unmarshal(b, &news); err != nil {
-		return fmt.Errorf("decode news: %w", err)
+		return fmt.Errorf("decode message: %w", err)
 	}
 	d.id.mergeCluster(news.Cluster)
 	for _, intent := range news.Departures {

@@ -119,7 +119,7 @@ func (c *Cluster) joinSeed(ctx context.Context, s seed) error {
 }
 
 // errSelf says that a seed stands for this member alone.
-var errSelf = errors.New("is this very member")
+var errSelf = errors.New("the seed is this member")
 
 // withoutOwnAddrs returns those addresses of a seed that do not lead to this member. A name such as
 // localhost often has an IPv4 and an IPv6 address. If one of them is this member's, the other one
@@ -212,7 +212,7 @@ func firstSuccess(ctx context.Context, results <-chan error, n int) error {
 		}
 	}
 	if failed > 1 {
-		return fmt.Errorf("none of %d answered, one because: %w", failed, first)
+		return fmt.Errorf("none of %d addresses answered, for example: %w", failed, first)
 	}
 	return first
 }
@@ -230,7 +230,7 @@ var ErrSpeaksHTTP = gossipnet.ErrSpeaksHTTP
 
 // errHungUp says that a server has closed a stream without an answer, as members do if they refuse
 // it.
-var errHungUp = errors.New("it hung up")
+var errHungUp = errors.New("it closed the connection")
 
 // explainJoinError returns an error that wraps ErrSpeaksHTTP, gossipnet.ErrOtherCluster or
 // errHungUp if that is the cause of err, and otherwise err. It has to compare texts, because

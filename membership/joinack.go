@@ -238,7 +238,7 @@ func (a announcement) finish(round uint64) bool {
 	}
 	settled := a.table.settle(round)
 	if taken && settled {
-		const text = "the name of this member is its own again"
+		const text = "this member has its name again: the other member with that name is gone"
 		name := a.Self().Name
 		a.log.line(zerolog.InfoLevel, text, fewLines, func(e *zerolog.Event) { e.Str("member", name).Msg(text) })
 	}

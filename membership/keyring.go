@@ -100,7 +100,7 @@ func (k *keyring) useLocked(key []byte) error {
 func (k *keyring) removeLocked(key []byte) error {
 	inUse := k.ring.GetPrimaryKey()
 	if bytes.Equal(inUse, key) {
-		return errors.New("the key is in use: use another first")
+		return errors.New("the key is in use: switch to another key first")
 	}
 	if k.indexLocked(key) < 0 {
 		return nil

@@ -201,7 +201,7 @@ func checkHTTPAddr(addr string, gossip netip.Addr, allowForeign bool) error {
 		return fmt.Errorf("http address %q is on loopback, which other machines cannot reach: it must be on the gossip address %s", addr, gossip)
 	}
 	if !allowForeign {
-		return fmt.Errorf("http address %q is not on the gossip address %s; allow foreign HTTP addresses if that is meant", addr, gossip)
+		return fmt.Errorf("http address %q is not on the gossip address %s; allow foreign HTTP addresses if that is intended", addr, gossip)
 	}
 	if err != nil {
 		return checkHostName(host)

@@ -57,7 +57,7 @@ func (c *Cluster) yieldName(insisted bool) *NameTakenError {
 	}
 	err := &NameTakenError{Name: claimant.Name, Holder: claimant.GossipAddr}
 	if !taken {
-		text := "the name of this member is taken: it owns nothing until the name's holder is gone"
+		text := "the name of this member is taken: it owns no keys until the other member with that name is gone"
 		if claimant.GossipAddr == c.Self().GossipAddr {
 			text = "others cannot reach me at " + claimant.HTTPAddr + ", where another member of the " +
 				"same name answers: this member owns nothing; give it an address and a name of its own"

@@ -114,10 +114,10 @@ func (p *Profile) set(text string) (err error) {
 	} else if n := p.numbers()[name]; n != nil {
 		*n, err = strconv.Atoi(value)
 	} else {
-		return fmt.Errorf("%q is no field", name)
+		return fmt.Errorf("%q is not a field", name)
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %q is no value", name, value)
+		return fmt.Errorf("%s: %q is not a valid value", name, value)
 	}
 	return nil
 }

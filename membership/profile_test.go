@@ -23,17 +23,17 @@ func TestProfilesAreParsed(t *testing.T) {
 	for text, says := range map[string]string{
 		"":                                  "must begin with lan, wan or local",
 		"man":                               "must begin with",
-		"lan,":                              `"" is no field`,
-		"lan,probe-interval":                `"" is no value`,
-		"lan,probe-interval=2":              `"2" is no value`,
-		"lan,gossip-nodes=2s":               `"2s" is no value`,
+		"lan,":                              `"" is not a field`,
+		"lan,probe-interval":                `"" is not a valid value`,
+		"lan,probe-interval=2":              `"2" is not a valid value`,
+		"lan,gossip-nodes=2s":               `"2s" is not a valid value`,
 		"lan,gossip-nodes=0":                "1 to 100",
 		"lan,suspicion-mult=101":            "1 to 100",
 		"lan,gossip-interval=-1s":           "1ms or more",
 		"lan,probe-interval=2562047h":       "160h0m0s or less",
 		"lan,probe-timeout=2562047h":        "below probe-interval",
 		"lan,probe-timeout=250ms":           "below probe-interval",
-		"lan,probe-interval=2s,suspicion=3": `"suspicion" is no field`,
+		"lan,probe-interval=2s,suspicion=3": `"suspicion" is not a field`,
 	} {
 		if _, err := membership.ParseProfile(text); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%q: %v, want it to say %q", text, err, says)

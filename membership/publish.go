@@ -128,7 +128,7 @@ type changeKind string
 
 const (
 	memberJoined    changeKind = "member joined"
-	memberRestarted changeKind = "member started again"
+	memberRestarted changeKind = "member restarted"
 	memberDraining  changeKind = "member is draining"
 	memberUpdated   changeKind = "member updated"
 	memberLeft      changeKind = "member left"

@@ -135,7 +135,7 @@ func TestChangesAreToldApart(t *testing.T) {
 	}
 	want := []string{
 		"member joined: 0", "member died: a", "member is draining: d", "member joined: j", "member left: l",
-		"member left: q", "member started again: r", "member updated: u", "member joined: z",
+		"member left: q", "member restarted: r", "member updated: u", "member joined: z",
 	}
 	if got := membership.Changes(before, after, gone); !slices.Equal(got, want) {
 		t.Errorf("changes are\n%q, want\n%q", got, want)

@@ -110,7 +110,7 @@ func (c *Cluster) sampleAddrs(s seed, addrs []netip.AddrPort) []netip.AddrPort {
 	if len(addrs) <= maxSeedAddrs {
 		return addrs
 	}
-	const text = "the seed has more addresses than are tried at a time: others are picked each time"
+	const text = "the seed has too many addresses: each attempt tries a random sample"
 	c.log.once("seed "+s.String(), zerolog.WarnLevel, text, func(e *zerolog.Event) {
 		e.Stringer("seed", s).Int("addresses", len(addrs)).Int("tried", maxSeedAddrs).Msg(text)
 	})

@@ -234,10 +234,10 @@ func (f *Filter) checkPushPull(r io.Reader, src Source) error {
 	}
 	// Twice the maximum, because a push-pull also contains members that were gone recently.
 	if head.Nodes < 0 || head.Nodes > 2*f.maxMembers {
-		return fmt.Errorf("it tells of %d members", head.Nodes)
+		return fmt.Errorf("it announces %d members", head.Nodes)
 	}
 	if head.UserStateLen < 0 || head.UserStateLen > maxNewsBytes {
-		return fmt.Errorf("its news take %d bytes", head.UserStateLen)
+		return fmt.Errorf("it announces %d bytes of state", head.UserStateLen)
 	}
 	src.Reserve(head.Nodes*nodeBytes + head.UserStateLen)
 	return nil

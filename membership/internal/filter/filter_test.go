@@ -122,9 +122,9 @@ func TestStreamsOfStrangersAreRefused(t *testing.T) {
 	}{
 		"an exchange":           {open, label + string(gossiptest.PushPull(t, 20, 1<<20)) + "and so on", ""},
 		"a ping":                {open, label + "\x00...", ""},
-		"too many members":      {open, label + string(gossiptest.PushPull(t, 21, 0)), "tells of 21 members"},
-		"fewer than no members": {open, label + string(gossiptest.PushPull(t, -1, 0)), "tells of -1 members"},
-		"too much news":         {open, label + string(gossiptest.PushPull(t, 1, 1<<22)), "news take"},
+		"too many members":      {open, label + string(gossiptest.PushPull(t, 21, 0)), "announces 21 members"},
+		"fewer than no members": {open, label + string(gossiptest.PushPull(t, -1, 0)), "announces -1 members"},
+		"too much news":         {open, label + string(gossiptest.PushPull(t, 1, 1<<22)), "bytes of state"},
 		"compressed":            {open, label + string(compressed(t, 9)), "compressed"},
 		"a message of our own":  {open, label + "\x08...", "type is 8"},
 		"no map":                {open, label + "\x06\xc1", "malformed"},

@@ -34,9 +34,9 @@ const crcBytes = 5
 
 var (
 	errEmpty      = errors.New("it is empty")
-	errCompressed = errors.New("it is compressed, which no member does: it might be vast when it is not")
+	errCompressed = errors.New("it is compressed, and members do not compress")
 
-	errTooManyPings = errors.New("it asks for a ping of another member, and too many have")
+	errTooManyPings = errors.New("there are too many requests to ping other members")
 )
 
 // checkMessages calls check for each message in a packet that has no label and is not encrypted. It

@@ -27,16 +27,16 @@ const authWindow = 5 * time.Minute
 // Why requests are refused.
 var (
 	ErrUnsigned    = errors.New("the request is not signed: use the cluster's secret")
-	errForwarded   = errors.New("a proxy handed the request on: have it show the token of outside clients")
-	errForeignPage = errors.New("this is not for other web sites: open it by this machine's address or as localhost; a proxy on this machine " +
-		"must set Host to either, or show the token of outside clients")
+	errForwarded   = errors.New("the request came through a proxy: send the token of outside clients")
+	errForeignPage = errors.New("requests from other web sites are refused: use this machine's address or localhost; a proxy on this machine " +
+		"must set Host to either, or send the token of outside clients")
 	ErrBadAuth     = errors.New("the signature is wrong: the secrets differ")
-	ErrClientsOnly = errors.New("members are not served here: ask at the address for members")
+	ErrClientsOnly = errors.New("this address is for clients only: members must use the address for members")
 	errClock       = errors.New("the signature's time is off: set the clocks")
 	errToken       = errors.New("the token is wrong")
-	ErrNoToken     = errors.New("the request has no token: show the token of outside clients")
+	ErrNoToken     = errors.New("the request has no token: send the token of outside clients")
 	errNoMember    = errors.New("without a secret, only the addresses of members may write here, and not through a proxy: " +
-		"give all members a secret, or show the token of outside clients")
+		"give all members a secret, or send the token of outside clients")
 )
 
 // Signer signs requests. The field Gocache-Auth is "<Unix time in ms> <session> <number>
@@ -326,7 +326,7 @@ func (k *Keys) Required() bool { return len(k.Use) > 0 }
 
 // ErrOtherMember means that the request is for another member. That member may have had this
 // address before.
-var ErrOtherMember = errors.New("this is another member than the one that the request is for")
+var ErrOtherMember = errors.New("the request is for a different member")
 
 // EscapedName returns a member's name as Gocache-Member has it.
 func EscapedName(name string) string { return string(wire.AppendEscaped(nil, name)) }

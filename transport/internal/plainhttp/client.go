@@ -201,7 +201,7 @@ func (p *Client) verifyMember(ctx context.Context, conn net.Conn) error {
 	case !proven:
 		return auth.ErrUnproven
 	case resp.Code == wire.Unauthorized:
-		return fmt.Errorf("the member refuses this one: %s", resp.Text)
+		return fmt.Errorf("the member refuses this client: %s", resp.Text)
 	}
 	p.receiver.learn(reply)
 	return nil

@@ -213,7 +213,7 @@ func readMany(reply *http.Response, r wire.Request) (wire.Response, error) {
 func readError(reply *http.Response) (wire.Response, error) {
 	code, ok := wire.CodeOf(reply.Header.Get(wire.HeaderError))
 	if !ok || code == wire.OK {
-		return wire.Response{}, fmt.Errorf("unexpected reply, which is not a member's: %.100q", reply.Status)
+		return wire.Response{}, fmt.Errorf("the reply does not come from a member: %.100q", reply.Status)
 	}
 	text, err := io.ReadAll(io.LimitReader(reply.Body, wire.MaxErrorText+1))
 	if err != nil {

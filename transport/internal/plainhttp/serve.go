@@ -16,10 +16,10 @@ import (
 var (
 	errUnwantedBody = errors.New("only a PUT, a POST or a PATCH has a body")
 	// errCondition refuses conditions, because ignoring one could write what its sender forbade.
-	errCondition = errors.New("a write has no conditions here")
-	errPart      = errors.New("a PUT stores a whole value, and no part of one")
-	errNoLength  = errors.New("a PUT of HTTP/1.0 tells its length")
-	errNoFrames  = errors.New("upgrade to " + wire.UpgradeName + " with a version of the frames that is known here: " + wire.FramesVersion)
+	errCondition = errors.New("conditional headers are not supported on writes")
+	errPart      = errors.New("a PUT must have the whole value, not a range")
+	errNoLength  = errors.New("a PUT in HTTP/1.0 needs a Content-Length")
+	errNoFrames  = errors.New("upgrade to " + wire.UpgradeName + " with a supported version of frames: " + wire.FramesVersion)
 )
 
 // serveRequest answers a request under Prefix. escaped is the path without Prefix.

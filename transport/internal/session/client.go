@@ -34,7 +34,7 @@ const (
 )
 
 // ErrNoUpgrade means that the server answered, but does not speak frames.
-var ErrNoUpgrade = errors.New("transport: the member does not speak frames")
+var ErrNoUpgrade = errors.New("transport: the member does not support frames")
 
 // Client sends requests to one member in frames. It keeps a session, and opens the next one
 // after it has ended.

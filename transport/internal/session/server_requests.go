@@ -16,7 +16,7 @@ var (
 	errUnwantedValue   = errors.New("only a Set, a GetMany or an Update has a value")
 	errTooManyRequests = fmt.Errorf("more than %d requests are under way", maxInFlight)
 	errTooManyLarge    = errors.New("too many large values wait to be sent")
-	errBusy            = errors.New("too many requests are under way here")
+	errBusy            = errors.New("the server has too many requests in progress")
 	errDuplicateID     = errors.New("a request with that id is under way")
 )
 

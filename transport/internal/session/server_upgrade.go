@@ -15,8 +15,8 @@ import (
 
 var (
 	errNoNonce   = fmt.Errorf("%s: want 1 to %d bytes", wire.HeaderNonce, auth.MaxNonce)
-	errNoSession = errors.New("there is no such session: begin a new one")
-	errFull      = errors.New("there are too many sessions: ask in plain HTTP")
+	errNoSession = errors.New("there is no such session: start a new one")
+	errFull      = errors.New("there are too many sessions: use plain HTTP")
 )
 
 // Upgrade upgrades a connection to frames. It is the first connection of a new session, or joins an
@@ -43,7 +43,7 @@ func (ss *Server) Upgrade(w http.ResponseWriter, r *http.Request) *wire.Response
 	}
 	conn, early, err := hijack(w)
 	if err != nil {
-		ss.Refused.Warn().Err(err).Msg("members ask in plain HTTP, which is slow: give the middleware's http.ResponseWriter an Unwrap method")
+		ss.Refused.Warn().Err(err).Msg("members fall back to plain HTTP, which is slow: give the middleware's http.ResponseWriter an Unwrap method")
 		ss.conns.EndUpgrade()
 		return nil
 	}

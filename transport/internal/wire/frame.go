@@ -96,7 +96,7 @@ func (r *FrameReader) Read() (Frame, error) {
 	head := r.buf[r.next:]
 	length := binary.BigEndian.Uint32(head)
 	if length == 0 || length > math.MaxInt32 {
-		return Frame{}, fmt.Errorf("a frame of %d bytes", length)
+		return Frame{}, fmt.Errorf("invalid frame length %d", length)
 	}
 	k, total := Kind(head[4]), int(length)-1
 	inside := min(total, r.Max-frameHeadBytes)
@@ -112,7 +112,7 @@ func (r *FrameReader) Read() (Frame, error) {
 func (r *FrameReader) ReadSmall() (Frame, error) {
 	f, err := r.Read()
 	if err == nil && f.Rest > 0 {
-		return Frame{}, fmt.Errorf("a frame of %d bytes where %d are allowed", len(f.Message)+f.Rest+frameHeadBytes, r.Max)
+		return Frame{}, fmt.Errorf("the frame is %d bytes long, the limit is %d", len(f.Message)+f.Rest+frameHeadBytes, r.Max)
 	}
 	return f, err
 }

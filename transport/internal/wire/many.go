@@ -196,7 +196,7 @@ func checkItemCount(b []byte, want int) error {
 		}
 	}
 	if count != want {
-		return fmt.Errorf("the reply has not one item for each of %d keys", want)
+		return fmt.Errorf("the reply does not have one item for each of %d keys", want)
 	}
 	return nil
 }
@@ -209,7 +209,7 @@ func OmitExcess(items []Response) []Response {
 		total += len(items[i].Value)
 		if total > MaxManyBytes && i > 0 {
 			total -= len(items[i].Value)
-			items[i] = Response{Code: Omitted, Text: "the reply would grow too long: ask for this key by itself"}
+			items[i] = Response{Code: Omitted, Text: "the reply would be too long: get this key separately"}
 		}
 	}
 	return items

@@ -30,7 +30,7 @@ const (
 	requestWants      = 16<<3 | fixed64
 )
 
-var errLateValue = errors.New("a frame's value does not come last, or too late")
+var errLateValue = errors.New("the value of a frame is not its last field, or starts too far into it")
 
 // MaxErrorText limits the text of an error, in bytes.
 const MaxErrorText = 4 << 10
