@@ -2,6 +2,7 @@ package transport_test
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -235,4 +236,126 @@ func TestAClientsCloseEndsItsIdleConnections(t *testing.T) {
 	must(t, c, transport.Request{Group: "g"})
 	c.Close()
 	eventually(t, "the connection is closed on both sides", func() bool { return descriptors(t) <= before })
+}
+
+// watchedConn shows each write to a function before it makes it.
+type watchedConn struct {
+	net.Conn
+	write func(b []byte, write func([]byte) (int, error)) (int, error)
+}
+
+func (c watchedConn) Write(b []byte) (int, error) { return c.write(b, c.Conn.Write) }
+
+// The caller gives up while the connection writes the beginning of its value, and then reuses the
+// value's memory.
+func TestAValueIsNotReadAfterDoHasReturned(t *testing.T) {
+	value := append(bytes.Repeat([]byte("g"), 4<<20), "the end"...)
+	ctx, giveUp := context.WithCancel(within(t))
+	reused, ended := make(chan struct{}), make(chan struct{})
+	end := sync.OnceFunc(func() { close(ended) })
+	watch := func(b []byte, write func([]byte) (int, error)) (int, error) {
+		if !bytes.Contains(b, []byte("gggg")) && !bytes.Contains(b, []byte("XXXX")) {
+			return write(b)
+		}
+		giveUp()
+		<-reused
+		if bytes.Contains(b, []byte("XXXX")) {
+			t.Error("bytes are sent that the caller wrote after Do had returned")
+		}
+		n, err := write(b)
+		if err != nil || t.Failed() || bytes.HasSuffix(b, []byte("the end")) {
+			end()
+		}
+		return n, err
+	}
+	c := transport.NewClient(transport.ClientConfig{
+		Addr: serve(t, transport.ServerConfig{Handler: &handler{}}),
+		Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+			return watchedConn{conn, watch}, err
+		},
+	})
+	defer c.Close()
+	c.WaitFor(patience)
+	if _, err := c.Do(ctx, transport.Request{Op: transport.Set, Group: "g", Key: "k", Value: value}); err == nil {
+		t.Fatal("the Set has not failed")
+	}
+	copy(value, bytes.Repeat([]byte("X"), len(value)))
+	close(reused)
+	<-ended
+}
+
+// cutter makes the connections of a client, and can end them all.
+type cutter struct {
+	mu    sync.Mutex // guards conns
+	conns []net.Conn
+}
+
+func (c *cutter) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+	if err == nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.conns = append(c.conns, conn)
+	}
+	return conn, err
+}
+
+func (c *cutter) cut() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, conn := range c.conns {
+		conn.Close()
+	}
+}
+
+func TestOnceKeepsAWriteFromBeingSentAgain(t *testing.T) {
+	for name, test := range map[string]struct {
+		plain, once bool
+		size        int
+		arrivals    int
+	}{
+		"frames":            {false, false, 1, 2},
+		"frames/once":       {false, true, 1, 1},
+		"frames/once/large": {false, true, 1 << 20, 1},
+		"plain":             {true, false, 1, 2},
+		"plain/once":        {true, true, 1, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var conns cutter
+			var first sync.Once
+			h := &handler{serve: func(_ context.Context, r transport.Request) transport.Response {
+				if r.Op == transport.Set {
+					first.Do(conns.cut) // the reply is lost
+				}
+				return transport.Response{}
+			}}
+			c := transport.NewClient(transport.ClientConfig{Addr: serve(t, transport.ServerConfig{Handler: h}), Plain: test.plain, Dial: conns.dial})
+			c.WaitFor(patience)
+			defer c.Close()
+			must(t, c, transport.Request{Group: "g", Key: "k"}) // only a connection that was used before is suspect
+
+			_, err := c.Do(within(t), transport.Request{Op: transport.Set, Group: "g", Key: "k", Value: make([]byte, test.size), Once: test.once})
+			if (err != nil) != test.once || errors.Is(err, transport.ErrNotSent) {
+				t.Errorf("Do: %v; want an error only with Once, and never ErrNotSent", err)
+			}
+			if _, n := h.last(); n-1 != test.arrivals {
+				t.Errorf("the Set arrived %d times, want %d", n-1, test.arrivals)
+			}
+		})
+	}
+}
+
+func TestARequestWithoutAConnectionWasNotSent(t *testing.T) {
+	errNoRoute := errors.New("no route")
+	for _, plain := range []bool{false, true} {
+		c := transport.NewClient(transport.ClientConfig{Addr: "127.0.0.1:1", Plain: plain, Dial: func(context.Context, string, string) (net.Conn, error) {
+			return nil, errNoRoute
+		}})
+		_, err := c.Do(within(t), transport.Request{Op: transport.Remove, Group: "g", Key: "k", Once: true})
+		if !errors.Is(err, transport.ErrNotSent) || !errors.Is(err, errNoRoute) {
+			t.Errorf("plain %v: %v; want ErrNotSent and its cause", plain, err)
+		}
+		c.Close()
+	}
 }
