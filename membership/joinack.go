@@ -57,7 +57,7 @@ func (c *Cluster) Ask() (times uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.startRoundLocked()
-	return t.acks.round
+	return t.acks.Times
 }
 
 // Patience returns how long a member can be silent, at least, before others take it for dead.
@@ -287,11 +287,9 @@ const maxAckers = 64
 // This takes place in rounds. A new round starts when this member meets others, when another member
 // is announced under its name, when it enters or leaves the ring, and by Ask. Guarded by table.mu.
 type joinAcks struct {
-	round     uint64           // number of the current round; see Standing.Times
-	startedAt time.Time        // when the round started
-	settled   chan struct{}    // closed once all ackers have answered
-	known     bool             // at least one other member knows this one
-	ackers    map[string]acker // members that are asked, by name
+	Standing                  // of the current round, without Since
+	settled  chan struct{}    // closed once Settled is set
+	ackers   map[string]acker // members that are asked, by name
 }
 
 // acker is another member that is asked for an acknowledgement.
@@ -302,29 +300,18 @@ type acker struct {
 
 // newJoinAcks returns the state of a member alone, which is settled.
 func newJoinAcks() joinAcks {
-	a := joinAcks{settled: make(chan struct{}), known: true, ackers: make(map[string]acker)}
+	a := joinAcks{Standing: Standing{Known: true, Settled: true}, settled: make(chan struct{}), ackers: make(map[string]acker)}
 	close(a.settled)
 	return a
-}
-
-func (a *joinAcks) isSettled() bool {
-	select {
-	case <-a.settled:
-		return true
-	default:
-		return false
-	}
 }
 
 // startRoundLocked forgets all acknowledgements and makes announceLoop ask for new ones.
 func (t *table) startRoundLocked() {
 	a := &t.acks
-	if a.isSettled() {
+	if a.Settled {
 		a.settled = make(chan struct{})
 	}
-	a.round++
-	a.startedAt = time.Now()
-	a.known = false
+	a.Standing = Standing{Times: a.Times + 1, Opened: time.Now()}
 	clear(a.ackers)
 	t.updateStandingLocked()
 	signal(t.newRound)
@@ -370,7 +357,7 @@ func (t *table) handleAck(ack *pb.Answer) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	name := string(ack.GetName())
-	if _, asked := t.acks.ackers[name]; !asked || ack.GetKnows() != t.self.Boot || ack.GetNumber() != t.acks.round {
+	if _, asked := t.acks.ackers[name]; !asked || ack.GetKnows() != t.self.Boot || ack.GetNumber() != t.acks.Times {
 		return
 	}
 	knownFor := time.Duration(min(ack.GetForMs(), maxKnownForMs)) * time.Millisecond
@@ -387,8 +374,8 @@ func (t *table) noteKnown() {
 }
 
 func (t *table) noteKnownLocked() {
-	if !t.acks.known {
-		t.acks.known = true
+	if !t.acks.Known {
+		t.acks.Known = true
 		t.updateStandingLocked()
 	}
 }
@@ -415,16 +402,17 @@ func (t *table) knownSince() time.Time {
 func (t *table) settle(round uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.acks.round != round {
+	if t.acks.Times != round {
 		return false
 	}
 	if t.nameTaken {
 		signal(t.changed)
 	}
 	t.claimant, t.nameTaken = Member{}, false
-	// Those that wait for settled read the standing next, so it must be current.
-	t.setStandingLocked(true)
-	if !t.acks.isSettled() {
+	if !t.acks.Settled {
+		t.acks.Settled = true
+		// Those that wait for settled read the standing next, so it must be current.
+		t.updateStandingLocked()
 		close(t.acks.settled)
 	}
 	return true
@@ -438,9 +426,4 @@ func (t *table) settled() <-chan struct{} {
 }
 
 // updateStandingLocked updates what Cluster.Standing returns.
-func (t *table) updateStandingLocked() { t.setStandingLocked(t.acks.isSettled()) }
-
-func (t *table) setStandingLocked(settled bool) {
-	a := &t.acks
-	t.standing.Store(&Standing{Times: a.round, Opened: a.startedAt, Known: a.known, Settled: settled})
-}
+func (t *table) updateStandingLocked() { t.standing.Store(new(t.acks.Standing)) }
