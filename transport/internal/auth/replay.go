@@ -42,7 +42,7 @@ const (
 
 var (
 	errReplay     = errors.New("the request was seen before")
-	errManyWrites = errors.New("there are too many signed writes to accept one this old: sign it again, and check the clocks")
+	errManyWrites = errors.New("there are too many signed writes, so only the latest are accepted: sign it again, and check the clocks")
 )
 
 // replays remembers which signed writes were seen, in bounded memory.
