@@ -78,7 +78,7 @@ func (c crossing) test(t *testing.T, s simulation) {
 	})
 	key := ownedInOrder(nodes, "scores")
 	synctest.Wait() // the members confirm the new group
-	nodes[1].Peers().Disturb(nodes[1].Self().Name)
+	seeRing(nodes[1], nodes[1])
 	synctest.Wait() // it asks the others to confirm, which would tell them its clock
 	nodes[1].Clock().Observe(uint64(time.Now().Add(clockAhead).UnixNano()))
 	mustGet(t, groups[1], key, "old")
@@ -103,7 +103,7 @@ func (c crossing) test(t *testing.T, s simulation) {
 	if second.Load() != (write{}) {
 		t.Fatal("nothing came between: the test shows nothing")
 	}
-	nodes[1].Peers().Restore()
+	seeAll(nodes[1])
 	for _, g := range groups {
 		mustGet(t, g, key, "new")
 	}

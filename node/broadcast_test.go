@@ -18,7 +18,7 @@ import (
 
 // removeAt starts three nodes that have all got a key that the third one owns. It calls forget,
 // changes the value at the origin, and removes the key through the first node.
-func removeAt(t *testing.T, s simulation, forget func(first, second *node.Node, third string)) ([]*node.Node, []*node.Group, string) {
+func removeAt(t *testing.T, s simulation, forget func(first, second, third *node.Node)) ([]*node.Node, []*node.Group, string) {
 	t.Helper()
 	nodes := s.start(3)
 	var state atomic.Int64
@@ -29,7 +29,7 @@ func removeAt(t *testing.T, s simulation, forget func(first, second *node.Node, 
 	for _, g := range groups {
 		mustGet(t, g, key, "0")
 	}
-	forget(nodes[0], nodes[1], nodes[2].Self().Name)
+	forget(nodes[0], nodes[1], nodes[2])
 	state.Store(1)
 	if err := groups[0].Remove(t.Context(), key); err != nil {
 		t.Fatal(err)
@@ -49,7 +49,7 @@ func TestAWriteIsPassedOnToMembersThatHaveJustCome(t *testing.T) {
 		if _, held := groups[2].Held(key); !held {
 			t.Fatal("it has no copy: the test shows nothing")
 		}
-		nodes[0].Peers().Overlook(nodes[2].Self().Name)
+		seeGone(nodes[0], nodes[2])
 		mustSet(t, groups[0], key, "new")
 		mustGet(t, groups[2], key, "new")
 	})
@@ -57,9 +57,9 @@ func TestAWriteIsPassedOnToMembersThatHaveJustCome(t *testing.T) {
 
 func TestAMemberThatSeemsDeadIsToldOfWrites(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		_, groups, key := removeAt(t, s, func(first, second *node.Node, third string) {
-			first.Peers().Forget(third, true)
-			second.Peers().Forget(third, true)
+		_, groups, key := removeAt(t, s, func(first, second, third *node.Node) {
+			seeFailed(first, third)
+			seeFailed(second, third)
 		})
 		mustGet(t, groups[2], key, "1")
 	})
@@ -89,12 +89,12 @@ func TestWhatWasAbsentBeforeAWriteIsNotBelievedAfterIt(t *testing.T) {
 		if _, err := groups[2].Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
 			t.Fatal(err)
 		}
-		forgottenByAll(nodes[0], nodes[1], nodes[2].Self().Name)
+		forgottenByAll(nodes[0], nodes[1], nodes[2])
 		there.Store(true)
 		if err := groups[0].Remove(t.Context(), key); err != nil {
 			t.Fatal(err)
 		}
-		nodes[1].Peers().Restore()
+		seeAll(nodes[1])
 		mustGet(t, groups[1], key, "there")
 	})
 }
@@ -107,7 +107,7 @@ func TestAMemberThatAPurgeHasMissedHearsOfItByGossip(t *testing.T) {
 		key := ownedBy(nodes[2], "scores", 1)[0]
 		mustGet(t, groups[2], key, "1")
 		for _, n := range nodes[:2] {
-			n.Peers().Forget(nodes[2].Self().Name, false)
+			seeGone(n, nodes[2])
 		}
 		if err := groups[0].Purge(t.Context()); err != nil {
 			t.Fatal(err)
@@ -190,7 +190,7 @@ func TestAPurgeThatIsHeardOfLateLeavesWhatWasSetSince(t *testing.T) {
 				synctest.Wait()                                   // the members confirm the new group
 				s.delayRequestsTo(nodes[2], 100*time.Millisecond) // so that their logs come late too
 				for _, n := range nodes[:2] {
-					n.Peers().Forget(nodes[2].Self().Name, false)
+					seeGone(n, nodes[2])
 				}
 				nodes[0].Clock().Observe(uint64(time.Now().Add(ahead).UnixNano()))
 				if err := groups[0].Purge(t.Context()); err != nil {
@@ -209,10 +209,14 @@ func TestAPurgeIsFinalThoughAClockIsAhead(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-		nodes[2].Clock().Observe(uint64(time.Now().Add(clockAhead).UnixNano()))
+		synctest.Wait() // the members confirm the new group, which tells them each other's clocks
+		ahead := uint64(time.Now().Add(clockAhead).UnixNano())
+		nodes[2].Clock().Observe(ahead)
 		key := ownedBy(nodes[2], "scores", 1)[0]
 		mustSet(t, groups[2], key, "old")
-		nodes[0].Clock().Forget()
+		if nodes[0].Clock().Now() > ahead {
+			t.Fatal("the first node has seen the clock that is ahead: the test shows nothing")
+		}
 		if err := groups[0].Purge(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -315,7 +319,7 @@ func TestAFormerOwnerFindsWhatWasSetWhileAnotherMemberJoined(t *testing.T) {
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 		waitFor(t, "all know each other", func() bool { return len(nodes[0].Members()) == 3 && len(nodes[1].Members()) == 3 })
 		key := ownedInOrder([]*node.Node{nodes[2], nodes[0], nodes[1]}, "scores")
-		nodes[0].Peers().Forget("third", false)
+		seeGone(nodes[0], nodes[2])
 		mustSet(t, groups[1], key, "new")
 		mustGet(t, groups[0], key, "new")
 	})

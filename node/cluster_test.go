@@ -151,8 +151,8 @@ func TestNodesWhoseRingsDifferNeitherHangNorForwardTwice(t *testing.T) {
 		}}
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
 		// Each node takes the other one for the owner of all keys.
-		nodes[0].Peers().Force(nodes[1].Self().Name)
-		nodes[1].Peers().Force(nodes[0].Self().Name)
+		seeRing(nodes[0], nodes[1])
+		seeRing(nodes[1], nodes[0])
 		keys := testKeys(100)
 		began := time.Now()
 		var all sync.WaitGroup

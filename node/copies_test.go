@@ -366,7 +366,7 @@ func TestARemovalByPrefixRevokesTheCopiesOfAMemberThatTheRemoverDoesNotKnow(t *t
 		mustSet(t, groups[0], key, "v")
 		mustBorrow(t, groups[1], key, "v")
 		s.delayRequestsTo(nodes[1], 50*time.Millisecond) // so that the remover's log comes too late
-		nodes[2].Peers().Forget(nodes[1].Self().Name, false)
+		seeGone(nodes[2], nodes[1])
 		if err := groups[2].RemovePrefix(t.Context(), key); err != nil {
 			t.Fatal(err)
 		}

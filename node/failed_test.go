@@ -26,7 +26,7 @@ func TestWritersWithoutTimeDoNotMakeALostMemberCountAsSilent(t *testing.T) {
 		}})
 		key := ownedBy(nodes[2], "scores", 1)[0]
 		for _, n := range nodes[:2] {
-			n.Peers().Forget(nodes[2].Self().Name, true)
+			seeFailed(n, nodes[2])
 		}
 		remove := func(within, answersAfter time.Duration) {
 			t.Helper()
@@ -66,15 +66,15 @@ func TestALostMemberIsNotConnectedToForLong(t *testing.T) {
 			}
 		}
 		remove() // all have connected to all then
-		before := third.open.Load()
-		nodes[0].Peers().Forget(nodes[2].Self().Name, true)
-		nodes[1].Peers().Forget(nodes[2].Self().Name, false)
+		seeFailed(nodes[0], nodes[2])
+		seeGone(nodes[1], nodes[2])
 		remove()
-		if third.open.Load() <= before {
-			t.Fatal("it was not told over a connection of its own: this is what makes the test one")
+		time.Sleep(time.Second) // the connections from before are closed
+		if third.open.Load() == 0 {
+			t.Fatal("no connection to the failed member is open: the test shows nothing")
 		}
 		time.Sleep(31 * time.Second)
-		if n := third.open.Load() - before; n > 0 {
+		if n := third.open.Load(); n > 0 {
 			t.Errorf("%d connections to a member are open that was lost long ago", n)
 		}
 	})

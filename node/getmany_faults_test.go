@@ -22,7 +22,7 @@ func TestGetManyOfTheSameKeysAndOfNone(t *testing.T) {
 		nodes := s.start(3)
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		forgetPreviousRings(nodes)
+		endWarming()
 		keys := testKeys(20)
 		for _, g := range groups {
 			if found, err := g.GetMany(t.Context(), nil); err != nil || found == nil || len(found) != 0 {
@@ -51,7 +51,7 @@ func TestGetManyOfTenThousandKeys(t *testing.T) {
 		nodes := s.start(3)
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		forgetPreviousRings(nodes)
+		endWarming()
 		keys := testKeys(10_000)
 		for _, g := range groups {
 			found, err := g.GetMany(t.Context(), keys)

@@ -20,7 +20,7 @@ func TestGetManyAsksEachOwnerOnce(t *testing.T) {
 		nodes := s.start(4)
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		forgetPreviousRings(nodes)
+		endWarming()
 		keys := testKeys(500)
 		for range 2 { // the store is empty at first, and then has the keys
 			before := requests(groups[0])
@@ -133,7 +133,7 @@ func TestGetManySplitsLargeValuesIntoSeveralRequests(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				nodes := s.start(2)
 				g := nodetest.Group(t, nodes, "scores", c.cfg)[0]
-				forgetPreviousRings(nodes)
+				endWarming()
 				keys := ownedBy(nodes[1], "scores", 1+2*c.callers*keysEach)
 				wantSlowValues(t, g, keys[:1]) // tells the group how long values are
 				for round := range slices.Chunk(keys[1:], c.callers*keysEach) {
@@ -159,7 +159,7 @@ func TestGetManyAndGetsShareTheirFlights(t *testing.T) {
 			return node.Value{Data: []byte(key)}, sleep(ctx, 20*time.Millisecond)
 		}}
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		forgetPreviousRings(nodes)
+		endWarming()
 		keys := testKeys(100)
 		var all sync.WaitGroup
 		for _, g := range groups {
@@ -251,13 +251,6 @@ func TestGetManyOfValuesThatFillMoreThanAReply(t *testing.T) {
 			t.Errorf("%s loads of %d keys", strconv.FormatInt(n, 10), len(keys))
 		}
 	})
-}
-
-// forgetPreviousRings makes nodes load keys without peeking at other members.
-func forgetPreviousRings(nodes []*node.Node) {
-	for _, n := range nodes {
-		n.Peers().ForgetPrevious()
-	}
 }
 
 // requests returns the number of requests that were sent to peers.

@@ -34,6 +34,17 @@ func wantLoads(t testing.TB, o *origin, before int64, most int, g *node.Group, k
 	}
 }
 
+// wantOwnedHeld checks that a node holds those of the keys that it owns. A Get would not show that,
+// because it also asks the previous owners.
+func wantOwnedHeld(t testing.TB, n *node.Node, g *node.Group, keys []string) {
+	t.Helper()
+	for _, key := range keys {
+		if _, held := g.Held(key); !held && n.Owners(g.Name(), key, 1)[0].Name == n.Self().Name {
+			t.Fatalf("%s owns %q, and does not hold it", n.Self().Name, key)
+		}
+	}
+}
+
 func TestWhatMovesToAJoiningNodeIsHandedOver(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
@@ -52,7 +63,7 @@ func TestWhatMovesToAJoiningNodeIsHandedOver(t *testing.T) {
 		moved := ownedOf(joined, keys)
 		waitFor(t, "what moved has come", func() bool { return g.Stats().Owned.Entries == moved })
 		waitFor(t, "what moved has gone", func() bool { return held(append(groups, g)) == len(keys) })
-		joined.Peers().ForgetPrevious()
+		wantOwnedHeld(t, joined, g, keys)
 		wantLoads(t, o, before, 0, g, keys)
 		for _, key := range keys {
 			if v, err := g.Get(t.Context(), key); err != nil || v.TTL <= time.Hour-time.Minute || v.TTL > time.Hour {
@@ -80,7 +91,7 @@ func TestWhatAGroupThatIsMadeLateShouldHoldIsFoundAndHandedOver(t *testing.T) {
 				mustGet(t, groups[2], key, key)
 			}
 			waitFor(t, "all is where it should be", func() bool { return held(groups) == replicas*len(keys) })
-			joined.Peers().ForgetPrevious()
+			wantOwnedHeld(t, joined, groups[2], keys)
 			for _, key := range keys {
 				mustGet(t, groups[2], key, key)
 			}

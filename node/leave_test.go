@@ -33,8 +33,8 @@ func TestNodesThatLeaveAtOnceLeaveEverythingToThoseWhoStay(t *testing.T) {
 		}
 		leaving.Wait()
 		nodetest.WaitAgreed(t, nodes[:3]...)
-		for _, n := range nodes[:3] {
-			n.Peers().ForgetPrevious()
+		for i, n := range nodes[:3] {
+			wantOwnedHeld(t, n, groups[i], keys)
 		}
 		wantLoads(t, o, before, 0, groups[1], keys)
 	})

@@ -116,8 +116,8 @@ func TestASetUnderARingThatIsOutOfDateWaitsForItsOwner(t *testing.T) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 		key := ownedBy(nodes[2], "scores", 1)[0]
-		nodes[0].Peers().Disturb(nodes[1].Self().Name)
-		time.AfterFunc(time.Second, nodes[0].Peers().Restore)
+		seeRing(nodes[0], nodes[1])
+		time.AfterFunc(time.Second, func() { seeAll(nodes[0]) })
 		mustSet(t, groups[0], key, "set")
 		if _, has := groups[2].Held(key); !has {
 			t.Error("the owner does not have it")

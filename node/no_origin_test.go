@@ -65,8 +65,7 @@ func TestWithoutAnOriginASlowPeerIsWaitedFor(t *testing.T) {
 		for _, key := range keys {
 			mustSet(t, groups[1], key, key)
 		}
-		self, peer := nodes[0].Self().Name, nodes[1].Self().Name
-		nodes[0].Peers().Disturb(self)
+		seeRing(nodes[0], nodes[0])
 		pauseSlow := func() {
 			slow.stop()
 			time.AfterFunc(time.Second, slow.resume)
@@ -74,8 +73,8 @@ func TestWithoutAnOriginASlowPeerIsWaitedFor(t *testing.T) {
 		pauseSlow()
 		mustGet(t, groups[0], keys[0], keys[0])
 		pauseSlow()
-		loaded[0].Peek(peer, "Tom")
-		if _, suspects := nodes[0].Peers().View().Find(peer).Asks(); !suspects {
+		loaded[0].Peek(nodes[1].Self().Name, "Tom")
+		if !passesOver(nodes[0], nodes[1]) {
 			t.Fatal("a peer that gave no reply in time is not suspected of being stopped")
 		}
 		mustGet(t, groups[0], keys[1], keys[1])
@@ -89,7 +88,7 @@ func TestWithoutAnOriginWhatTheOnlyOtherMemberHoldsIsFoundThoughItSeemsDead(t *t
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 		key := ownedBy(nodes[1], "scores", 1)[0]
 		mustSet(t, groups[0], key, "v")
-		nodes[0].Peers().Forget(nodes[1].Self().Name, true)
+		seeFailed(nodes[0], nodes[1])
 		mustGet(t, groups[0], key, "v")
 	})
 }
@@ -100,7 +99,7 @@ func TestWithoutAnOriginWhatIsSetMeanwhileIsFound(t *testing.T) {
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 		key := ownedBy(nodes[1], "scores", 1)[0]
 		mustSet(t, groups[1], key, "old")
-		nodes[0].Peers().Disturb(nodes[0].Self().Name)
+		seeRing(nodes[0], nodes[0])
 		slow.stop()
 		got := make(chan string)
 		go func() {
@@ -146,7 +145,7 @@ func TestWithoutAnOriginWhatALeavingMemberHoldsIsFound(t *testing.T) {
 				key = k
 			}
 		}
-		nodes[2].Peers().Disturb(nodes[2].Self().Name)
+		seeRing(nodes[2], nodes[2])
 		s.send(nodes[2].Self().HTTPAddr, transport.Request{Op: transport.Set, Key: key, Version: nodes[2].Clock().NowWrite()})
 		for _, n := range nodes[:2] { // so that the key is not handed over
 			n.Handoff().StopAccepting()
@@ -184,7 +183,7 @@ func TestWithoutAnOriginAPeerIsAskedThoughItDidNotAnswerLately(t *testing.T) {
 		mustSet(t, groups[1], key, key)
 		hasKey := func(many bool) bool {
 			owner.stop()
-			for asks := true; asks; asks, _ = nodes[0].Peers().View().Others[0].Asks() {
+			for !countsAsDown(nodes[0], nodes[1]) {
 				if v, err := groups[0].Get(t.Context(), key); err == nil {
 					t.Fatalf("a peer that is stopped has answered %q", v.Data)
 				}
@@ -219,14 +218,13 @@ func TestWithoutAnOriginWhatWasRemovedDoesNotComeBack(t *testing.T) {
 				groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{LoadTimeout: time.Second})
 				key := ownedBy(nodes[2], "scores", 1)[0]
 				mustSet(t, groups[2], key, "v")
-				forgottenByAll(nodes[0], nodes[1], nodes[2].Self().Name)
+				forgottenByAll(nodes[0], nodes[1], nodes[2])
 				if err := groups[0].Remove(t.Context(), key); err != nil {
 					t.Fatal(err)
 				}
 				s.wake(nodes[2], time.Hour)
-				for _, n := range nodes {
-					n.Peers().Restore()
-				}
+				seeAll(nodes[0])
+				seeAll(nodes[1])
 				hear(t, groups[2], key)
 				for _, n := range nodes[:2] {
 					n.Close()

@@ -101,7 +101,7 @@ func TestSetAndRemoveReachAllThoughStaticListsDiffer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, _ := s.fixedPeers(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-		nodes[0].Peers().Disturb(nodes[1].Self().Name)
+		seeRing(nodes[0], nodes[1])
 		began := time.Now()
 		for _, key := range testKeys(30) {
 			mustSet(t, groups[0], key, "v")
@@ -109,7 +109,7 @@ func TestSetAndRemoveReachAllThoughStaticListsDiffer(t *testing.T) {
 		if time.Since(began) > time.Second {
 			t.Errorf("the Sets took %v", time.Since(began))
 		}
-		nodes[0].Peers().Restore()
+		seeRing(nodes[0], nodes...)
 		for _, key := range testKeys(30) {
 			mustGet(t, groups[2], key, "v")
 			if err := groups[0].Remove(t.Context(), key); err != nil {

@@ -19,7 +19,7 @@ func TestWithoutAnOriginWhatAPreviousOwnerHoldsIsFound(t *testing.T) {
 		for _, key := range keys {
 			mustSet(t, groups[0], key, key)
 		}
-		nodes[1].Peers().Disturb(nodes[1].Self().Name)
+		seeRing(nodes[1], nodes[1])
 		for _, key := range testKeys(200) {
 			if _, err := groups[1].Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
 				t.Fatalf("got %v for a key that nobody has, want ErrNotFound", err)
@@ -40,7 +40,7 @@ func TestPreviousOwnersAreAskedAsLongAsTheyMayHandOver(t *testing.T) {
 			groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, MaxBytes: size})
 			key := ownedBy(nodes[0], "scores", 1)[0]
 			mustGet(t, groups[0], key, key)
-			nodes[1].Peers().Disturb(nodes[1].Self().Name)
+			seeRing(nodes[1], nodes[1])
 			pauseFor(2 * time.Minute)
 			mustGet(t, groups[1], key, key)
 			if n := o.calls.Load(); (n == 1) != asked {

@@ -1,6 +1,8 @@
 package node_test
 
 import (
+	"context"
+	"errors"
 	"net"
 	"slices"
 	"sync"
@@ -8,7 +10,9 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
 func TestAStoppedPeerCostsOneAttemptAndItsKeysOneLoad(t *testing.T) {
@@ -175,13 +179,13 @@ func TestAPeerThatIsSlowIsStillAsked(t *testing.T) {
 			t.Fatal("it answers while it is stopped")
 		}
 		peer.resume()
-		waitFor(t, "it has been checked", func() bool { _, suspects := nodes[0].Peers().View().Find(name).Asks(); return !suspects })
-		if asks, _ := nodes[0].Peers().View().Find(name).Asks(); !asks || !peek() {
+		waitFor(t, "it has been checked", func() bool { return !passesOver(nodes[0], nodes[1]) })
+		if countsAsDown(nodes[0], nodes[1]) || !peek() {
 			t.Error("a peer that was slow once is not asked any more")
 		}
 		peer.stop()
 		peek()
-		waitFor(t, "a peer that does not answer is asked no more", func() bool { asks, _ := nodes[0].Peers().View().Find(name).Asks(); return !asks })
+		waitFor(t, "a peer that does not answer is asked no more", func() bool { return countsAsDown(nodes[0], nodes[1]) })
 	})
 }
 
@@ -277,4 +281,22 @@ func (c *stoppedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	c.s.wait() // the stop may have come while Read waited
 	return n, err
+}
+
+// passesOver reports whether a node sends a peer no peeks, because it may be paused or is down.
+func passesOver(n, peer *node.Node) bool { return refuses(n.Peers().View().Find(peer.Self().Name).Ask) }
+
+// countsAsDown reports whether a node does not even send a peer the requests that only this peer
+// can answer.
+func countsAsDown(n, peer *node.Node) bool {
+	return refuses(n.Peers().View().Find(peer.Self().Name).AskAnyway)
+}
+
+// refuses reports whether ask refuses a request. The request is cancelled, so its outcome does not
+// count for the peer.
+func refuses(ask func(context.Context, *transport.Request) (transport.Response, error)) bool {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	_, err := ask(ctx, peers.HeldRequest("scores", "Tom", 0))
+	return err != nil && !errors.Is(err, context.Canceled)
 }

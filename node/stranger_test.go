@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -64,7 +65,7 @@ func TestAnotherClustersMemberAtADeadMembersAddressGetsAndGivesNothing(t *testin
 		nodes := start()
 		production := nodetest.Group(t, nodes, "g", node.GroupConfig{Load: echo().load})[0]
 		keys := ownedBy(nodes[1], "g", 20)
-		nodes[0].Peers().Force("node0", "node1") // it does not notice the death
+		seeAll(nodes[0]) // it does not notice the death
 		nodes[1].Close()
 		reuser := start()
 		staging := nodetest.Group(t, reuser, "g", node.GroupConfig{})
@@ -74,7 +75,8 @@ func TestAnotherClustersMemberAtADeadMembersAddressGetsAndGivesNothing(t *testin
 		for _, key := range keys {
 			mustGet(t, production, key, key)
 		}
-		nodes[0].Peers().Forget("node1", true) // members that failed lately are told of writes
+		seeEdited(nodes[0], func(s *membership.Snapshot) { s.Members = s.Members[:1] })
+		// The dead member now counts as failed. Such members are told of writes.
 		for _, key := range keys {
 			mustSet(t, production, key, "production")
 			mustGet(t, staging[1], key, "staging")

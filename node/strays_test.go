@@ -73,7 +73,7 @@ func TestWhatIsLoadedInPlaceOfAnOwnerThatLivesOnExpires(t *testing.T) {
 		}})
 		key := ownedBy(nodes[0], "scores", 1)[0]
 		synctest.Wait()
-		nodes[1].Peers().Force(nodes[0].Self().Name, nodes[1].Self().Name) // whatever its checks find
+		seeAll(nodes[1]) // its view stays, whatever its checks find
 		stoppers[0].stop()
 		mustGet(t, groups[1], key, "old")
 		state.Store("new")

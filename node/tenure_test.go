@@ -29,7 +29,7 @@ func TestANodeThatWasPausedHandsNothingOverThatWasRemovedMeanwhile(t *testing.T)
 					mustGet(t, groups[2], key, "0")
 				}
 				removed, kept := keys[:100], keys[100:]
-				forgottenByAll(nodes[0], nodes[1], nodes[2].Self().Name)
+				forgottenByAll(nodes[0], nodes[1], nodes[2])
 				if err := groups[0].Remove(t.Context(), removed...); err != nil {
 					t.Fatal(err)
 				}
@@ -43,9 +43,10 @@ func TestANodeThatWasPausedHandsNothingOverThatWasRemovedMeanwhile(t *testing.T)
 				} else {
 					fourth := s.restart("fourth", nodes[0].Self().GossipAddr)
 					newOwners, served = []*node.Node{fourth}, nodetest.Group(t, []*node.Node{fourth}, "scores", cfg)
+					seeAll(nodes[0])
+					seeAll(nodes[1])
 				}
 				for i, owner := range newOwners {
-					owner.Peers().ForgetPrevious()
 					for _, key := range kept {
 						if owner.Owners("scores", key, 1)[0].Name == owner.Self().Name {
 							waitFor(t, "what was kept is handed over", func() bool { _, held := served[i].Held(key); return held })
@@ -65,10 +66,10 @@ func TestANodeThatWasPausedHandsNothingOverThatWasRemovedMeanwhile(t *testing.T)
 
 // forgottenByAll makes two nodes forget a third one, so that it gets no writes. It first waits, so
 // that this is later than all that happened before.
-func forgottenByAll(first, second *node.Node, third string) {
+func forgottenByAll(first, second, third *node.Node) {
 	time.Sleep(time.Millisecond)
-	first.Peers().Forget(third, false)
-	second.Peers().Forget(third, false)
+	seeGone(first, third)
+	seeGone(second, third)
 }
 
 // Seeds may be down when a node starts. It then serves alone, until it finds them.

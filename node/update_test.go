@@ -130,8 +130,8 @@ func TestOnlyOneMemberDecidesThoughTheirRingsDiffer(t *testing.T) {
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		increment(t, groups, "Tom", 3)
 		for i, n := range nodes {
-			n.Peers().Disturb(n.Self().Name)
-			time.AfterFunc(time.Second+time.Duration(i)*100*time.Millisecond, n.Peers().Restore)
+			seeRing(n, n)
+			time.AfterFunc(time.Second+time.Duration(i)*100*time.Millisecond, func() { seeAll(n) })
 		}
 		began := time.Now()
 		increment(t, groups, "Tom", 300)
@@ -165,7 +165,7 @@ func TestANewOwnerWaitsForTheLastDecisionOfTheOldOne(t *testing.T) {
 		first.Go(func() { mustUpdate(t, groups[0], key, count(1)) })
 		time.Sleep(10 * time.Millisecond)
 		for _, n := range nodes {
-			n.Peers().Disturb(nodes[next].Self().Name)
+			seeRing(n, nodes[next])
 		}
 		if got := mustUpdate(t, groups[next], key, count(1)); string(got.Data) != "7" {
 			t.Errorf("after 6 increments, the next one returned %s", got.Data)
@@ -183,8 +183,8 @@ func TestAnOwnerThatStoodStillDecidesNothingFromBefore(t *testing.T) {
 		key := ownedBy(nodes[2], "scores", 1)[0]
 		increment(t, groups, key, 5)
 		for _, n := range nodes[:2] {
-			n.Peers().Forget(nodes[2].Self().Name, false)
-			time.AfterFunc(time.Second, n.Peers().Restore)
+			seeGone(n, nodes[2])
+			time.AfterFunc(time.Second, func() { seeAll(n) })
 		}
 		increment(t, groups[:2], key, 5)
 		s.wake(nodes[2], time.Hour)
@@ -210,10 +210,10 @@ func TestAMemberThatSeesAnotherRingDoesNotStopTheOthers(t *testing.T) {
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		keys := ownedBy(nodes[0], "scores", 5)
 		synctest.Wait() // the members confirm the new group
-		nodes[3].Peers().Force(nodes[3].Self().Name)
+		seeRing(nodes[3], nodes[3])
 		for _, n := range nodes[:3] { // their rings change as well
-			n.Peers().Disturb(nodes[0].Self().Name, nodes[1].Self().Name)
-			n.Peers().Restore()
+			seeRing(n, nodes[0], nodes[1])
+			seeAll(n)
 		}
 		for _, key := range keys {
 			increment(t, groups[:3], key, 30)
@@ -451,7 +451,7 @@ func TestAnOldMembersUpdateIsMadeHoweverLateItSeems(t *testing.T) {
 func TestAWriteThatWasGivenUpWhileItWaitedIsNotMade(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4)
-		nodes[3].Peers().Disturb(nodes[3].Self().Name) // first, or it would confirm the group
+		seeRing(nodes[3], nodes[3]) // first, or it would confirm the group
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		key := ownedBy(nodes[1], "scores", 1)[0]
 		for _, g := range groups[:2] {
@@ -461,7 +461,7 @@ func TestAWriteThatWasGivenUpWhileItWaitedIsNotMade(t *testing.T) {
 				t.Errorf("got %v", err)
 			}
 		}
-		nodes[3].Peers().Restore()
+		seeAll(nodes[3])
 		time.Sleep(time.Second)
 		mustUpdate(t, groups[2], key, node.Update{Op: node.Add})
 	})
@@ -657,7 +657,7 @@ func TestAMemberForgetsWhatItHasUpdatedThoughTheOwnerDoesNotTellIt(t *testing.T)
 		if _, ok := groups[2].Held(key); !ok {
 			t.Fatal("it has no copy: the test shows nothing")
 		}
-		nodes[0].Peers().Overlook(nodes[2].Self().Name)
+		seeGone(nodes[0], nodes[2])
 		mustUpdate(t, groups[2], key, node.Update{Op: node.Put, Data: []byte("new")})
 		mustGet(t, groups[2], key, "new")
 	})

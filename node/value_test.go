@@ -66,7 +66,7 @@ func TestWhatIsFoundHasNoRoomBehindItAndIsNeverNil(t *testing.T) {
 				}
 			}
 			if round == 10 { // from now on, previous owners are asked
-				nodes[1].Peers().Disturb(nodes[1].Self().Name)
+				seeRing(nodes[1], nodes[1])
 			}
 		}
 	})

@@ -34,7 +34,6 @@ func TestASetIsNewerThanAllBeforeItThoughTheOwnersClockIsBehind(t *testing.T) {
 				if err := behind.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
 					t.Fatal(err)
 				}
-				behind.Clock().Forget() // as if the others were of an earlier release
 				for _, key := range keys {
 					mustSet(t, groups[test.writer], key, "new")
 				}

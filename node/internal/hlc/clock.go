@@ -38,13 +38,6 @@ type Clock struct {
 	ahead atomic.Pointer[reading] // the last version that was observed far ahead of the time; or nil
 }
 
-// Forget makes the clock forget all versions. Only tests do that, to get a clock that has heard
-// nothing.
-func (c *Clock) Forget() {
-	c.last.Store(0)
-	c.ahead.Store(nil)
-}
-
 // reading is an observed version, and when it was observed.
 type reading struct {
 	version uint64
