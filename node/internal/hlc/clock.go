@@ -21,8 +21,8 @@ const (
 	// always differ by a bit.
 	noticedAhead = 50 * time.Millisecond
 
-	// promptly is how long a write may be on its way without being late.
-	promptly = 10 * time.Millisecond
+	// lateAfter is how long a write may be on its way without being late.
+	lateAfter = 10 * time.Millisecond
 
 	// writeBit is set in the versions of writes, and not in those of loads.
 	writeBit = 1
@@ -90,7 +90,7 @@ func (c *Clock) Since(version uint64) time.Duration {
 
 // IsLate reports whether a write was sent a while ago. Its sender tells the version of that moment;
 // 0 means that it does not tell.
-func (c *Clock) IsLate(sent uint64) bool { return sent > 0 && c.Since(sent) > promptly }
+func (c *Clock) IsLate(sent uint64) bool { return sent > 0 && c.Since(sent) > lateAfter }
 
 // Observe notes another machine's version: all versions that are issued later are higher. It
 // returns false, and notes nothing, if the version is more than a day ahead.

@@ -194,7 +194,9 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 	if !s.static {
 		s.noteFailuresLocked(old, byName)
 	}
-	s.publishLocked(v)
+	v.Serial, v.Since = old.Serial+1, time.Now()
+	s.view.Store(v)
+	s.cfg.OnChange(v)
 	if old.OffRing != v.OffRing {
 		s.cfg.OnReach(v.OffRing)
 	}
@@ -203,14 +205,6 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 		close(s.changed)
 		s.changed = nil
 	}
-}
-
-// publishLocked replaces the view.
-func (s *Set) publishLocked(v *View) {
-	old := s.View()
-	v.Serial, v.Since = old.Serial+1, time.Now()
-	s.view.Store(v)
-	s.cfg.OnChange(v)
 }
 
 // peerLocked returns the peer for a member. If there is a connection to the same process at the
@@ -233,6 +227,18 @@ func (s *Set) peerLocked(m membership.Member) *Peer {
 func (s *Set) newPeerLocked(m Member, as Process) *Peer {
 	client := s.cfg.Connect(m, as, s.static)
 	return &Peer{m, &state{set: s, name: m.Name, Process: as, joinedAt: time.Now(), client: client}}
+}
+
+// ClientOf returns the client for a member: the peer's, if the member is one, or a new one. Call
+// done after use.
+func (s *Set) ClientOf(m membership.Member) (client *transport.Client, done func()) {
+	if p := s.View().Find(m.Name); p != nil && p.boot == m.Boot && p.HTTPAddr == m.HTTPAddr {
+		return p.client, func() {}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	client = s.cfg.Connect(memberOf(m), processOf(m), s.static)
+	return client, client.Close
 }
 
 // dropPeersLocked replaces the table of peers, and closes the clients of the peers that are no

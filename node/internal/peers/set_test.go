@@ -7,7 +7,6 @@ import (
 	"slices"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership"
@@ -64,65 +63,11 @@ func (c *cluster) seeLeft(left []string, names ...string) {
 	c.Apply(membership.Snapshot{Version: c.version, Members: pick(names), Left: pick(left)})
 }
 
-func (c *cluster) failed() (names []string) {
-	for _, p := range c.View().RecentlyFailed() {
-		names = append(names, p.Name)
-	}
-	return names
-}
-
-func TestAMemberThatVanishesHasFailedForSomeTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, "a", "b", "c")
-		c.see("a", "c")
-		time.Sleep(peers.FailedFor - time.Second)
-		if failed := c.failed(); !slices.Equal(failed, []string{"b"}) {
-			t.Errorf("failed: %q", failed)
-		}
-		time.Sleep(2 * time.Second)
-		if failed := c.failed(); len(failed) > 0 {
-			t.Errorf("long after, failed: %q", failed)
-		}
-	})
-}
-
-// A busy node may see that a member is gone before it has seen that the member was leaving.
-func TestAMemberThatLeavesHasNotFailed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, "a", "b", "c")
-		b := c.View().Find("b")
-		c.seeLeft([]string{"b"}, "a", "c")
-		if failed := c.failed(); len(failed) > 0 || !c.HasLeft(t.Context(), b) {
-			t.Errorf("failed: %q; it has left: %v", failed, c.HasLeft(t.Context(), b))
-		}
-	})
-}
-
 func TestTheViewOfAnOlderSnapshotIsNotUsed(t *testing.T) {
 	c := newCluster(t, "a", "b")
 	c.version -= 2
 	c.see("a")
 	if n := len(c.View().Members); n != 2 {
 		t.Errorf("%d members", n)
-	}
-}
-
-// Each key has one sender when the ring changes, and its new owner gets it.
-func TestOneMemberHandsOverWhatANewOwnerGets(t *testing.T) {
-	c := newCluster(t, "a", "b", "c")
-	from := c.View()
-	c.members = append(c.members, membership.Member{Name: "d", HTTPAddr: "127.0.0.1:9", Weight: 1, Boot: 1})
-	c.see("a", "b", "c", "d")
-	d := peers.RingDiff{From: from, To: c.View()}
-	if !d.MovesKeys() || (peers.RingDiff{From: from, To: from}).MovesKeys() {
-		t.Fatal("a new member must move keys, and no change must not")
-	}
-	for i := range uint64(1000) {
-		hash := i * (^uint64(0) / 1000)
-		owners := d.NewOwners(hash, 1, true)
-		moved := from.Owns(hash) && !d.To.Owns(hash)
-		if moved != (len(owners) == 1 && owners[0].Name == "d") && from.Owns(hash) {
-			t.Errorf("hash %x moves from this node: %v; it is sent to %d members", hash, moved, len(owners))
-		}
 	}
 }

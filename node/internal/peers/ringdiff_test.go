@@ -1,0 +1,28 @@
+package peers_test
+
+import (
+	"testing"
+
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+)
+
+// Each key has one sender when the ring changes, and its new owner gets it.
+func TestOneMemberHandsOverWhatANewOwnerGets(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	from := c.View()
+	c.members = append(c.members, membership.Member{Name: "d", HTTPAddr: "127.0.0.1:9", Weight: 1, Boot: 1})
+	c.see("a", "b", "c", "d")
+	d := peers.RingDiff{From: from, To: c.View()}
+	if !d.MovesKeys() || (peers.RingDiff{From: from, To: from}).MovesKeys() {
+		t.Fatal("a new member must move keys, and no change must not")
+	}
+	for i := range uint64(1000) {
+		hash := i * (^uint64(0) / 1000)
+		owners := d.NewOwners(hash, 1, true)
+		moved := from.Owns(hash) && !d.To.Owns(hash)
+		if moved != (len(owners) == 1 && owners[0].Name == "d") && from.Owns(hash) {
+			t.Errorf("hash %x moves from this node: %v; it is sent to %d members", hash, moved, len(owners))
+		}
+	}
+}
