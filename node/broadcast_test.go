@@ -89,12 +89,9 @@ func TestWhatWasAbsentBeforeAWriteIsNotBelievedAfterIt(t *testing.T) {
 		if _, err := groups[2].Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
 			t.Fatal(err)
 		}
-		forgottenByAll(nodes[0], nodes[1], nodes[2])
+		time.Sleep(time.Millisecond)
 		there.Store(true)
-		if err := groups[0].Remove(t.Context(), key); err != nil {
-			t.Fatal(err)
-		}
-		seeAll(nodes[1])
+		groups[1].InvalidateHere(key) // the owner misses this write
 		mustGet(t, groups[1], key, "there")
 	})
 }

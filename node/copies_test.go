@@ -377,6 +377,7 @@ func TestARemovalByPrefixRevokesTheCopiesOfAMemberThatTheRemoverDoesNotKnow(t *t
 // All keys are equally popular, which is the worst case for copies. The hit ratio is then the share
 // of the keys that their owners hold, and that varies less than a count of hits.
 func TestCopiesHardlyLowerTheHitRatioOfAFullCluster(t *testing.T) {
+	skipIfShort(t)
 	const keys, calls = 24_000, 500
 	hitRatio := func(hotTTL time.Duration) (percent float64) {
 		simulate(t, func(t *testing.T, s simulation) {

@@ -14,6 +14,7 @@ var goBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
 
 // TestProgramsInTheDocsRun runs each Go program in the Markdown files.
 func TestProgramsInTheDocsRun(t *testing.T) {
+	skipIfShort(t)
 	files, err := filepath.Glob("../docs/*.md")
 	if err != nil {
 		t.Fatal(err)

@@ -52,6 +52,7 @@ func TestTheMemoryOfAGroupGrowsWithItsUse(t *testing.T) {
 }
 
 func TestAGroupKeepsToMaxBytesAfterManyWrites(t *testing.T) {
+	skipIfShort(t)
 	const fixed = 128 << 10 // the shards, and the smallest tables and log
 	listening := node.Config{Listen: "127.0.0.1:0"}
 	for _, test := range []struct {

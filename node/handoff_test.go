@@ -100,6 +100,7 @@ func TestWhatAGroupThatIsMadeLateShouldHoldIsFoundAndHandedOver(t *testing.T) {
 }
 
 func TestMoreThanIsRememberedToBeRefusedIsHandedOver(t *testing.T) {
+	skipIfShort(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(1)
 		cfg := node.GroupConfig{HotTTL: 100 * time.Millisecond}

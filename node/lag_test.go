@@ -75,7 +75,11 @@ func check(t *testing.T, key string, v node.Value, found bool, least int64) {
 }
 
 func TestNothingOldIsLeftOnceTheOriginHasCaughtUp(t *testing.T) {
-	const keys, removals, lag = 20, 500, 50 * time.Millisecond
+	const keys, lag = 20, 50 * time.Millisecond
+	removals := 500
+	if testing.Short() {
+		removals = 50
+	}
 	simulate(t, func(t *testing.T, s simulation) {
 		l := &laggingTable{rows: make(map[string]*row), lag: lag}
 		for _, key := range testKeys(keys) {

@@ -110,7 +110,7 @@ func countDescriptors(t testing.TB) int {
 	t.Helper()
 	open, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
-		t.Fatal(err)
+		t.Skipf("this system does not list the open files of a process: %v", err)
 	}
 	return len(open)
 }

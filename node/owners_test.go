@@ -36,6 +36,7 @@ func TestOnlyMembersThatHaveAGroupOwnItsKeys(t *testing.T) {
 }
 
 func TestAMemberThatMakesAGroupLateTakesItsKeysOverAndLosesNone(t *testing.T) {
+	skipIfShort(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(8), testKeys(60)
 		cfg := node.GroupConfig{HotTTL: 100 * time.Millisecond}

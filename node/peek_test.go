@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -13,14 +14,23 @@ import (
 // vain.
 func TestWithoutAnOriginWhatAPreviousOwnerHoldsIsFound(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
+		nodes := s.start(5)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-		keys := ownedBy(nodes[0], "scores", 40)
+		keys := ownedBy(nodes[0], "scores", 200)
 		for _, key := range keys {
 			mustSet(t, groups[0], key, key)
 		}
-		seeRing(nodes[1], nodes[1])
-		for _, key := range testKeys(200) {
+		// The previous owner becomes the last holder, so that only the previous ring leads to it.
+		previous := nodes[0].Self().Name
+		seeHeavy(nodes[1], nodes[1:]...)
+		isElsewhere := func(key string) bool {
+			owners := nodes[1].Owners("scores", key, len(nodes))
+			return owners[0].Name != nodes[1].Self().Name || owners[len(nodes)-1].Name != previous
+		}
+		if keys = slices.DeleteFunc(keys, isElsewhere); len(keys) == 0 {
+			t.Fatal("no key has moved: the test shows nothing")
+		}
+		for _, key := range slices.DeleteFunc(testKeys(1000), isElsewhere) {
 			if _, err := groups[1].Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
 				t.Fatalf("got %v for a key that nobody has, want ErrNotFound", err)
 			}

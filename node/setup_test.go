@@ -78,6 +78,14 @@ func wantGet(t testing.TB, g *node.Group, key, want string) bool {
 	return true
 }
 
+// skipIfShort skips a test that takes seconds of processor time, if the flag -short is set.
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("takes too long for -short")
+	}
+}
+
 func second[T any](_ T, err error) error { return err }
 
 // echo returns an origin in which the value of each key is the key.

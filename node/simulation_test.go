@@ -167,7 +167,7 @@ func seeAll(n *node.Node) { seeEdited(n, func(*membership.Snapshot) {}) }
 func seeRing(n *node.Node, ring ...*node.Node) {
 	drain := func(members []membership.Member) []membership.Member {
 		for i, m := range members {
-			members[i].Draining = !slices.ContainsFunc(ring, func(on *node.Node) bool { return on.Self().Name == m.Name })
+			members[i].Draining = !isAmong(m, ring)
 		}
 		return members
 	}
@@ -180,6 +180,22 @@ func seeRing(n *node.Node, ring ...*node.Node) {
 		members = append(members, membership.Member{Name: m.Name, HTTPAddr: m.HTTPAddr, Weight: m.Weight})
 	}
 	n.Peers().SetStatic(n.Self().Name, drain(members))
+}
+
+// seeHeavy makes a node see some members with the largest weight, so that they own nearly all keys.
+// Use it only for reads: the order of writes assumes that the weight of a process never changes.
+func seeHeavy(n *node.Node, heavy ...*node.Node) {
+	seeEdited(n, func(s *membership.Snapshot) {
+		for i, m := range s.Members {
+			if isAmong(m, heavy) {
+				s.Members[i].Weight = node.MaxWeight
+			}
+		}
+	})
+}
+
+func isAmong(m membership.Member, nodes []*node.Node) bool {
+	return slices.ContainsFunc(nodes, func(n *node.Node) bool { return n.Self().Name == m.Name })
 }
 
 // seeFailed makes a node take a member for failed.
