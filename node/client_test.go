@@ -12,40 +12,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestASecretProtectsTheCluster(t *testing.T) {
-	withSecret := func(secret string) func(int, *node.Config) {
-		return func(_ int, cfg *node.Config) { cfg.Secret = []byte(secret) }
-	}
-	nodes := nodetest.Start(t, 2, withSecret("open sesame"))
-	o := echo()
-	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})
-	for _, key := range testKeys(20) {
-		mustGet(t, groups[0], key, key)
-		mustGet(t, groups[1], key, key)
-	}
-	if n := o.calls.Load(); n != 20 {
-		t.Errorf("%d loads of 20 keys: the members do not accept each other's requests", n)
-	}
-	stranger := nodetest.Start(t, 1, withSecret("something else"))[0]
-	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-	defer cancel()
-	if err := stranger.Join(ctx, nodes[0].Self().GossipAddr); err == nil {
-		t.Error("a node with another secret joined")
-	}
-	waitFor(t, "the stranger, who goes on trying, is counted", func() bool { return nodes[0].Stats().GossipRefused.Strangers > 0 })
-	// Clients on loopback need no secret.
-	for secret, ok := range map[string]bool{"open sesame": true, "wrong": false, "": true} {
-		client, err := node.NewClient(node.ClientConfig{Server: nodes[0].Self().HTTPAddr, Secret: []byte(secret)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := client.Get(t.Context(), "scores", "Tom"); (err == nil) != ok {
-			t.Errorf("a client with the secret %q: %v", secret, err)
-		}
-		client.Close()
-	}
-}
-
 func TestAClientSeesTheErrorsOfTheCluster(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	o := &origin{answer: func(_ context.Context, key string) (node.Value, error) {

@@ -1,11 +1,9 @@
 package node_test
 
 import (
-	"context"
-	"errors"
-	"maps"
-	"strconv"
-	"sync"
+	"fmt"
+	"net"
+	"slices"
 	"testing"
 	"time"
 
@@ -13,206 +11,170 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestAKeyIsLoadedOnceInTheWholeCluster(t *testing.T) {
+func TestOwnersAreTheSameOnEveryNodeAndTheSecondTakesOver(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
-		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {
-			return node.Value{Data: []byte(key)}, sleep(ctx, 50*time.Millisecond)
-		}}
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})
-		var all sync.WaitGroup
-		for _, g := range groups {
-			for range 64 {
-				all.Go(func() { wantGet(t, g, "Tom", "Tom") })
+		for _, key := range testKeys(100) {
+			want := nodes[0].Owners("scores", key, 3)
+			for _, n := range nodes[1:] {
+				if got := n.Owners("scores", key, 5); fmt.Sprint(got) != fmt.Sprint(want) {
+					t.Fatalf("owners of %q: %v here, %v there", key, got, want)
+				}
 			}
 		}
-		all.Wait()
-		if n := o.calls.Load(); n != 1 {
-			t.Errorf("%d loads, want 1", n)
+		next := map[string]string{}
+		for _, key := range ownedBy(nodes[2], "scores", 100) {
+			next[key] = nodes[0].Owners("scores", key, 2)[1].Name
 		}
-		var gets uint64
-		for _, g := range groups {
-			for _, n := range g.Stats().Gets {
-				gets += n
-			}
+		if err := nodes[2].Leave(t.Context()); err != nil {
+			t.Fatal(err)
 		}
-		if gets != 3*64 {
-			t.Errorf("%d Gets were counted, want each of %d once", gets, 3*64)
-		}
-	})
-}
-
-func TestGetManyReturnsWhatIsFoundAndTheErrorsOfTheRest(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
-		boom := errors.New("boom")
-		o := &origin{answer: func(_ context.Context, key string) (node.Value, error) {
-			switch key {
-			case "absent":
-				return node.Value{}, node.ErrNotFound
-			case "broken":
-				return node.Value{}, boom
-			}
-			return node.Value{Data: []byte(key)}, nil
-		}}
-		for _, g := range nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load}) {
-			found, err := g.GetMany(t.Context(), append(testKeys(300), "absent", "broken"))
-			var failed *node.OriginError
-			if !errors.As(err, &failed) {
-				t.Errorf("got %v, want the origin's error", err)
-			}
-			if len(found) != 300 || found["user:000299"].String() != "user:000299" {
-				t.Errorf("found %d values, want 300", len(found))
+		nodetest.WaitAgreed(t, nodes[:2]...)
+		for key, name := range next {
+			if got := nodes[0].Owners("scores", key, 1)[0].Name; got != name {
+				t.Errorf("%q went to %s, was announced for %s", key, got, name)
 			}
 		}
 	})
 }
 
-func TestErrorsAreTheSameOnEveryNodeAndAreNotLoadedAgain(t *testing.T) {
-	nodes := nodetest.Start(t, 3)
-	for name, test := range map[string]struct {
-		answer func(ctx context.Context) (node.Value, error)
-		is     error
-		origin bool
-	}{
-		"not found": {func(context.Context) (node.Value, error) { return node.Value{}, node.ErrNotFound }, node.ErrNotFound, false},
-		"origin":    {func(context.Context) (node.Value, error) { return node.Value{}, errors.New("boom") }, nil, true},
-		"too slow":  {func(ctx context.Context) (node.Value, error) { return node.Value{}, sleep(ctx, time.Hour) }, context.DeadlineExceeded, true},
-		"too large": {func(context.Context) (node.Value, error) { return node.Value{Data: make([]byte, 2000)}, nil }, node.ErrTooLarge, false},
-		"panic":     {func(context.Context) (node.Value, error) { panic("boom") }, nil, true},
+func TestAMemberThatDiesIsLostWithinThreeSeconds(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		dead, left := nodes[1].Self(), nodes[2]
+		if err := left.Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		nodes[1].Close()
+		time.Sleep(3 * time.Second)
+		lost := nodes[0].Lost()
+		if len(lost) != 1 || lost[0].Name != dead.Name || lost[0].Addr != dead.HTTPAddr || time.Since(lost[0].Since) > 3*time.Second {
+			t.Fatalf("lost: %+v; want %s alone", lost, dead.Name)
+		}
+		if lost[0].Reason != "connection refused" {
+			t.Errorf("lost for the reason %q", lost[0].Reason)
+		}
+		time.Sleep(time.Minute)
+		if len(nodes[0].Lost()) != 1 {
+			t.Error("a minute later, it is no longer listed")
+		}
+		s.restart(dead.Name, nodes[0].Self().GossipAddr)
+		if lost := nodes[0].Lost(); len(lost) > 0 {
+			t.Errorf("once it is back, lost: %+v", lost)
+		}
+	})
+}
+
+func TestAMemberThatIsLeftOutByHandIsNotLost(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		n, other := s.node(""), s.node("")
+		for _, peers := range [][]string{{other.Self().HTTPAddr}, nil} {
+			if err := n.SetPeers(peers...); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if lost := n.Lost(); len(lost) > 0 {
+			t.Errorf("lost: %+v", lost)
+		}
+	})
+}
+
+func TestPeersSetByHand(t *testing.T) {
+	var nodes []*node.Node
+	var urls []string
+	for range 3 {
+		n, err := node.New(node.Config{Listen: "127.0.0.1:0", Name: "ignored", Weight: 3})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Close()
+		nodes, urls = append(nodes, n), append(urls, "http://"+n.Self().HTTPAddr)
+	}
+	for i, n := range nodes {
+		list := urls
+		if i == 1 {
+			list = []string{urls[2], urls[0]} // without itself
+		}
+		if err := n.SetPeers(list...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	nodetest.WaitAgreed(t, nodes...)
+	o := echo()
+	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})
+	for _, g := range groups {
+		for _, key := range testKeys(100) {
+			mustGet(t, g, key, key)
+		}
+	}
+	if n := o.calls.Load(); n != 100 {
+		t.Errorf("%d loads of 100 keys", n)
+	}
+	if err := nodes[0].Join(t.Context(), "127.0.0.1:7946"); err == nil {
+		t.Error("a node that does not gossip joined")
+	}
+	for _, bad := range []string{"", "http://", "ftp://h:1", "http://h", "http://h:1/path", "h:1?x=y", "http://a b:1", ":80", "h:0", "h:99999", "h:1#f", "https://h:1", "http://u@h:1"} {
+		if err := nodes[0].SetPeers(bad); err == nil {
+			t.Errorf("SetPeers(%q) was accepted", bad)
+		}
+	}
+	if err := nodes[0].Leave(t.Context()); err != nil {
+		t.Error(err)
+	}
+	for _, key := range testKeys(100) {
+		mustGet(t, groups[1], key, key)
+	}
+}
+
+func TestNodesThatAreSetByTheNamesOfTheirHostsAgreeOnTheRing(t *testing.T) {
+	for name, cfg := range map[string]node.Config{
+		"on one address":   {Listen: "localhost:0"},
+		"on all addresses": {Listen: ":0", Advertise: "192.0.2.1", Insecure: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o := &origin{answer: func(ctx context.Context, _ string) (node.Value, error) { return test.answer(ctx) }}
-			cfg := node.GroupConfig{Load: o.load, LoadTimeout: time.Hour, MaxValueBytes: 1000}
-			if name == "too slow" {
-				cfg.LoadTimeout = 300 * time.Millisecond
+			var nodes []*node.Node
+			var urls []string
+			for range 2 {
+				n, err := node.New(cfg)
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer n.Close()
+				_, port, err := net.SplitHostPort(n.Self().HTTPAddr)
+				if err != nil {
+					t.Fatal(err)
+				}
+				nodes, urls = append(nodes, n), append(urls, "http://localhost:"+port)
 			}
-			for i, g := range nodetest.Group(t, nodes, name, cfg) {
-				_, err := g.Get(t.Context(), "Tom")
-				var failed *node.OriginError
-				if err == nil || test.is != nil && !errors.Is(err, test.is) || errors.As(err, &failed) != test.origin {
-					t.Errorf("node %d: got %#v", i, err)
+			for _, n := range nodes {
+				if err := n.SetPeers(urls...); err != nil {
+					t.Fatal(err)
 				}
-				if n := o.calls.Load(); n > int64(i+1) {
-					t.Errorf("%d Gets made %d loads", i+1, n)
-				}
+			}
+			if a, b := nodes[0].Members(), nodes[1].Members(); len(a) != 2 || !slices.Equal(a, b) || nodes[0].Self() == nodes[1].Self() {
+				t.Errorf("one knows %+v, the other one %+v", a, b)
 			}
 		})
 	}
 }
 
-func TestTheOriginsTextReachesPeers(t *testing.T) {
-	nodes := nodetest.Start(t, 2)
-	o := &origin{answer: func(context.Context, string) (node.Value, error) { return node.Value{}, errors.New("table is gone") }}
-	for _, g := range nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load}) {
-		if _, err := g.Get(t.Context(), "Tom"); err == nil || err.Error() != "origin: table is gone" {
-			t.Errorf("got %v", err)
+func TestPeersThatAreMissingFromAListForAMomentHideNothing(t *testing.T) {
+	var nodes []*node.Node
+	var urls []string
+	for range 3 {
+		n, err := node.New(node.Config{Listen: "127.0.0.1:0"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Close()
+		nodes, urls = append(nodes, n), append(urls, n.Self().HTTPAddr)
+	}
+	for _, list := range [][]string{urls, nil, urls} {
+		if err := nodes[0].SetPeers(list...); err != nil {
+			t.Fatal(err)
 		}
 	}
-}
-
-func TestOnlyHotKeysAreCopiedWithoutALease(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2, broadcasting)
-		o := echo()
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})
-		for _, key := range ownedBy(nodes[0], "scores", 2000) {
-			mustGet(t, groups[1], key, key)
-		}
-		if s := groups[1].Stats(); s.Hot.Entries != 0 {
-			t.Errorf("a scan left %d hot copies", s.Hot.Entries)
-		}
-		hot := ownedBy(nodes[0], "scores", 1)[0]
-		for range 1000 {
-			mustGet(t, groups[1], hot, hot)
-		}
-		if s := groups[1].Stats(); s.Hot.Entries != 1 || s.Gets[node.SourceHot] < 900 {
-			t.Errorf("of 1000 Gets of one key, %d found a copy; %d copies are held", s.Gets[node.SourceHot], s.Hot.Entries)
-		}
-	})
-}
-
-func TestAMemberWithoutTheGroupIsPassedOver(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
-		o := echo()
-		groups := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{Load: o.load})
-		for _, key := range testKeys(50) {
-			mustGet(t, groups[0], key, key)
-		}
-	})
-}
-
-func TestNodesWhoseRingsDifferNeitherHangNorForwardTwice(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {
-			return node.Value{Data: []byte(key)}, sleep(ctx, time.Millisecond)
-		}}
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		// Each node takes the other one for the owner of all keys.
-		seeRing(nodes[0], nodes[1])
-		seeRing(nodes[1], nodes[0])
-		keys := testKeys(100)
-		began := time.Now()
-		var all sync.WaitGroup
-		for _, g := range groups {
-			for range 8 {
-				all.Go(func() {
-					for _, key := range keys {
-						wantGet(t, g, key, key)
-					}
-				})
-			}
-		}
-		if all.Wait(); time.Since(began) > 2*time.Second {
-			t.Errorf("the Gets have taken %v: they waited for the rings to agree again and again", time.Since(began))
-		}
-		if n := o.calls.Load(); n > int64(2*len(keys)) {
-			t.Errorf("%d loads of %d keys on 2 nodes that each load for the other", n, len(keys))
-		}
-
-		// If the keys are got one by one, it is known which requests are made: node 1 refuses, is
-		// asked again in place of the owner, peeks at node 0, and then loads.
-		asked, peeked, loads := sent(groups[0]), sent(groups[1]), o.calls.Load()
-		for i := range keys {
-			key := "other:" + strconv.Itoa(i)
-			mustGet(t, groups[0], key, key)
-		}
-		want := uint64(len(keys))
-		if n := sent(groups[0])["ok"] - asked["ok"]; n != want {
-			t.Errorf("node 0 asked %d times for %d keys", n, want)
-		}
-		if n := sent(groups[1])["not-cached"] - peeked["not-cached"]; n != want {
-			t.Errorf("node 1 peeked %d times for %d keys", n, want)
-		}
-		asked["ok"] += want
-		asked["not-cached"] += want
-		peeked["not-cached"] += want
-		if now := [2]map[string]uint64{sent(groups[0]), sent(groups[1])}; !maps.Equal(now[0], asked) || !maps.Equal(now[1], peeked) {
-			t.Errorf("more was sent than that: %v, want %v and %v", now, asked, peeked)
-		}
-		if n := o.calls.Load() - loads; n != int64(want) {
-			t.Errorf("%d loads of %d keys", n, want)
-		}
-	})
-}
-
-// sent counts the requests to peers by their outcome.
-func sent(g *node.Group) map[string]uint64 {
-	counts := map[string]uint64{}
-	for _, r := range g.Stats().PeerRequests {
-		counts[r.Code] += r.Count
-	}
-	return counts
-}
-
-func TestClustersInOneProcessShareNothing(t *testing.T) {
-	for i, nodes := range [][]*node.Node{nodetest.Start(t, 2), nodetest.Start(t, 2)} {
-		want := strconv.Itoa(i)
-		load := func(context.Context, string) (node.Value, error) { return node.Value{Data: []byte(want)}, nil }
-		for _, g := range nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: load}) {
-			mustGet(t, g, "Tom", want)
-		}
+	if !nodes[0].Tenure().Trusts(0) {
+		t.Error("it takes itself for cut off")
 	}
 }

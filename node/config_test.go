@@ -1,11 +1,18 @@
 package node_test
 
 import (
+	"context"
+	"math"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 func TestConfigThatCannotWorkIsRefused(t *testing.T) {
@@ -51,50 +58,6 @@ func TestConfigThatCannotWorkIsRefused(t *testing.T) {
 	}
 }
 
-func TestAListenerOutlivesANewThatFails(t *testing.T) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer listener.Close()
-	taken := listener.Addr().String()
-	for name, cfg := range map[string]node.Config{
-		"two listeners":       {Listen: "127.0.0.1:0"},
-		"a bad config":        {Weight: -1},
-		"no host to be found": {Advertise: "localhost"},
-		"an open port":        {Gossip: "0.0.0.0:0"},
-		"bad certificates":    {TLSFiles: node.TLSFiles{Cert: "none.pem", Key: "none.pem", CA: "none.pem"}},
-		"a taken client port": {ClientListen: taken},
-		"a taken gossip port": {Gossip: taken},
-		"a name too long":     {Gossip: "127.0.0.1:0", Name: strings.Repeat("n", 600)},
-	} {
-		t.Run(name, func(t *testing.T) {
-			cfg.Listener = listener
-			if n, err := node.New(cfg); err == nil {
-				n.Close()
-				t.Fatal("was accepted")
-			}
-			client, err := net.Dial("tcp", taken)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer client.Close()
-			served, err := listener.Accept()
-			if err != nil {
-				t.Fatal(err)
-			}
-			served.Close()
-		})
-	}
-	descriptors := countDescriptors(t)
-	for range 10 { // New must also close the listener that it opens itself
-		if _, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: taken}); err == nil {
-			t.Fatal("was accepted")
-		}
-	}
-	waitFor(t, "what New opened is closed", func() bool { return countDescriptors(t) <= descriptors })
-}
-
 // Packages hashring and membership limit the weight independently. The limits must be the same.
 func TestTheLargestWeightIsGossiped(t *testing.T) {
 	n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Weight: node.MaxWeight})
@@ -107,36 +70,170 @@ func TestTheLargestWeightIsGossiped(t *testing.T) {
 	}
 }
 
-func TestGroupConfigThatCannotWorkIsRefused(t *testing.T) {
-	n, err := node.New(node.Config{})
+func TestMembersMeetUnderTheirBasePath(t *testing.T) {
+	const path = "/cache/v1/"
+	var nodes []*node.Node
+	for range 2 {
+		mux := http.NewServeMux() // which knows no other path
+		server := httptest.NewServer(mux)
+		defer server.Close()
+		n, err := node.New(node.Config{Advertise: server.Listener.Addr().String(), Gossip: "127.0.0.1:0", BasePath: path})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Close()
+		mux.Handle(path, n.Handler())
+		nodes = append(nodes, n)
+	}
+	if err := nodes[1].Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
+		t.Fatal(err)
+	}
+	nodetest.WaitAgreed(t, nodes...)
+	reachEachOther(t, nodes)
+	c, err := node.NewClient(node.ClientConfig{Server: nodes[0].Self().HTTPAddr, BasePath: path})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer n.Close()
-	for name, cfg := range map[string]node.GroupConfig{
-		"MaxBytes": {MaxBytes: -1}, "TTL": {TTL: -1}, "Jitter": {Jitter: -1}, "NegativeTTL": {NegativeTTL: -1}, "StaleFor": {StaleFor: -1},
-		"Replicas": {Replicas: 17}, "LoadTimeout": {LoadTimeout: -1}, "MaxLoads": {MaxLoads: -1}, "MaxKeyBytes": {MaxKeyBytes: -1},
-		"MaxValueBytes": {MaxValueBytes: -1},
+	defer c.Close()
+	if v, err := c.Get(t.Context(), "scores", "Tom"); err != nil || string(v.Data) != "Tom" {
+		t.Errorf("a client got %q, %v", v.Data, err)
+	}
+}
+
+func TestABasePathIsWrittenAsItIsSent(t *testing.T) {
+	for path, ok := range map[string]bool{
+		"/": true, "/cache/": true, "cache/": false, "/cache": false, "//": false, "/a b/": false, "/a%2Fb/": false, "/a?b/": false, "/#/": false,
 	} {
-		if _, err := n.NewGroup("scores", cfg); err == nil || !strings.Contains(err.Error(), name) {
-			t.Errorf("a bad %s: %v", name, err)
+		if err := (node.Config{BasePath: path}).Check(); (err == nil) != ok {
+			t.Errorf("%q: %v", path, err)
+		}
+		if _, err := node.NewClient(node.ClientConfig{Server: "127.0.0.1:1", BasePath: path}); (err == nil) != ok {
+			t.Errorf("a client with %q: %v", path, err)
 		}
 	}
-	for _, name := range []string{"", "\xff", strings.Repeat("g", 256)} {
-		if _, err := n.NewGroup(name, node.GroupConfig{}); err == nil {
-			t.Errorf("a group named %q was accepted", name)
+}
+
+// TestCheckRefusesWhatNewRefuses compares the two. They differ in that New opens ports, and Check
+// does not.
+func TestCheckRefusesWhatNewRefuses(t *testing.T) {
+	long, secret := strings.Repeat("n", 256), []byte(plain)
+	for name, cfg := range map[string]node.Config{
+		"nothing":                  {},
+		"loopback":                 {Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"},
+		"localhost":                {Listen: "localhost:0", Gossip: "127.0.0.1:0"},
+		"every address":            {Listen: "0.0.0.0:0", Gossip: "0.0.0.0:0", Advertise: elsewhere, Secret: secret},
+		"a proxy":                  {Listen: "127.0.0.1:0", Advertise: elsewhere + ":80"},
+		"open":                     {Listen: ":0", Advertise: elsewhere},
+		"open for clients":         {Listen: "127.0.0.1:0", ClientListen: ":0"},
+		"no port":                  {Listen: "127.0.0.1"},
+		"a port that is none":      {Listen: "127.0.0.1:70000"},
+		"HTTP on loopback":         {Listen: "127.0.0.1:0", Gossip: "0.0.0.0:0", Advertise: elsewhere, Secret: secret},
+		"gossip by name":           {Listen: "127.0.0.1:0", Gossip: "localhost:0"},
+		"gossip without HTTP":      {Gossip: "127.0.0.1:0"},
+		"gossip on another IP":     {Listen: "127.0.0.1:0", Gossip: "127.0.0.2:0"},
+		"a long name":              {Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Name: long},
+		"a long name, no gossip":   {Listen: "127.0.0.1:0", Name: long},
+		"a name of two lines":      {Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Name: "a\nb"},
+		"a long label":             {Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Cluster: long},
+		"a long zone":              {Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Zone: long[:65]},
+		"a heavy weight":           {Weight: 101},
+		"many members":             {Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", MaxMembers: node.MaxMembers + 1},
+		"a secret that is empty":   {Secret: secret, AcceptSecrets: [][]byte{nil}},
+		"no certificate":           {TLSFiles: node.TLSFiles{CA: "/absent"}},
+		"certificates that are no": {TLSFiles: node.TLSFiles{Cert: "/absent", Key: "/absent"}},
+		"an address to advertise":  {Listen: "127.0.0.1:0", Advertise: "here"},
+		"no host to advertise":     {Listen: "127.0.0.1:0", Advertise: ":80"},
+		"all to advertise":         {Listen: "127.0.0.1:0", Advertise: "0.0.0.0"},
+	} {
+		checked := cfg.Check()
+		n, started := node.New(cfg)
+		if started == nil {
+			n.Close()
+		}
+		if (checked == nil) != (started == nil) {
+			t.Errorf("%s: Check: %v; New: %v", name, checked, started)
 		}
 	}
-	if _, err := n.NewGroup("scores", node.GroupConfig{}); err != nil {
-		t.Error(err)
+}
+
+func TestCheckLeavesOutWhatDependsOnTheMachine(t *testing.T) {
+	for _, cfg := range []node.Config{
+		{Listen: "0.0.0.0:9999", Gossip: "0.0.0.0:7946", Insecure: true},
+		{Listen: "[::]:9999", Gossip: "0.0.0.0:7946", Insecure: true},
+		{Listen: "node1.invalid:9999", Gossip: "0.0.0.0:7946", Insecure: true},
+		{Listen: "node1.invalid:9999", Gossip: elsewhere + ":7946", Insecure: true},
+		{Listen: elsewhere + ":9999", Gossip: elsewhere + ":7946", Insecure: true},
+	} {
+		if err := cfg.Check(); err != nil {
+			t.Errorf("%s, gossip %s: %v", cfg.Listen, cfg.Gossip, err)
+		}
 	}
-	if _, err := n.NewGroup("scores", node.GroupConfig{}); err == nil {
-		t.Error("a second group of one name was accepted")
+	if err := (node.Config{Listen: "node1.invalid:9999", Advertise: "here"}).Check(); err == nil {
+		t.Error("an address to advertise that is none: no error")
 	}
-	if g, ok := n.Group("scores"); !ok || g.Name() != "scores" {
-		t.Error("the group is not found by its name")
+}
+
+const longest = time.Duration(math.MaxInt64)
+
+// The fields are found by reflection, so that a new duration is tested too.
+func TestTheLongestDurationMeansVeryLongInEachSetting(t *testing.T) {
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[node.GroupConfig]()) {
+		if field.Type != reflect.TypeFor[time.Duration]() || field.Name == "OriginLag" { // that has a limit
+			continue
+		}
+		t.Run(field.Name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				o := echo()
+				cfg := node.GroupConfig{Load: o.load, TTL: time.Hour}
+				reflect.ValueOf(&cfg).Elem().FieldByIndex(field.Index).SetInt(int64(longest))
+				useEveryCall(t.Context(), t, o, nodetest.Group(t, s.start(3), "scores", cfg), 0)
+			})
+		})
 	}
-	if g, ok := n.Group("other"); ok || g != nil {
-		t.Error("a group was found that was never made")
+}
+
+func TestTheLongestDurationMeansVeryLongInCalls(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3, func(_ int, cfg *node.Config) { cfg.DrainTimeout = longest })
+		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {
+			node.SetStale(ctx, node.Stale{WhileRefreshed: longest, IfError: longest})
+			return node.Value{Data: []byte(key), TTL: longest}, nil
+		}}
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})
+		ctx, cancel := context.WithTimeout(t.Context(), longest)
+		defer cancel()
+		useEveryCall(ctx, t, o, groups[:2], longest)
+		before := held(groups)
+		if err := nodes[2].Leave(ctx); err != nil || held(groups[:2]) != before {
+			t.Errorf("%d of %d entries are left after a member has left: %v", held(groups[:2]), before, err)
+		}
+	})
+}
+
+// useEveryCall checks that each key is loaded once, and that writes with a TTL are found.
+func useEveryCall(ctx context.Context, t *testing.T, o *origin, groups []*node.Group, ttl time.Duration) {
+	t.Helper()
+	keys := testKeys(30)
+	for _, g := range groups {
+		if _, err := g.GetMany(ctx, keys[:10]); err != nil {
+			t.Fatal(err)
+		}
+		for _, key := range keys {
+			if v, err := g.Get(ctx, key); err != nil || v.TTL < time.Minute {
+				t.Fatalf("Get(%q) has a TTL of %v: %v", key, v.TTL, err)
+			}
+		}
+	}
+	for _, key := range keys {
+		if err := groups[0].Set(ctx, key, node.Value{Data: []byte("set"), TTL: ttl}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := groups[0].Update(ctx, key, node.Update{Op: node.Touch, TTL: ttl}); err != nil {
+			t.Fatal(err)
+		}
+		mustGet(t, groups[1], key, "set")
+	}
+	if loads := int(o.calls.Load()); loads != len(keys) {
+		t.Errorf("%d loads of %d keys", loads, len(keys))
 	}
 }

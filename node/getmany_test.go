@@ -4,51 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
-
-func TestGetManyAsksEachOwnerOnce(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(4)
-		o := echo()
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		endWarming()
-		keys := testKeys(500)
-		for range 2 { // the store is empty at first, and then has the keys
-			before := requests(groups[0])
-			found, err := groups[0].GetMany(t.Context(), keys)
-			if err != nil || len(found) != len(keys) {
-				t.Fatalf("found %d of %d: %v", len(found), len(keys), err)
-			}
-			for _, key := range keys {
-				if found[key].String() != key {
-					t.Fatalf("%q came as %q", key, found[key])
-				}
-			}
-			if n := requests(groups[0]) - before; n != 3 {
-				t.Errorf("%d requests to the 3 other owners", n)
-			}
-		}
-		if n := o.calls.Load(); n != int64(len(keys)) {
-			t.Errorf("%d loads of %d keys", n, len(keys))
-		}
-		var gets uint64
-		for _, n := range groups[0].Stats().Gets {
-			gets += n
-		}
-		if gets != 2*uint64(len(keys)) {
-			t.Errorf("%d Gets were counted, want each of %d once", gets, 2*len(keys))
-		}
-	})
-}
 
 func TestEachWayToAHitTellsTheSameTTL(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
@@ -67,89 +33,6 @@ func TestEachWayToAHitTellsTheSameTTL(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestKeysThatAReplyHasNoRoomForAreAskedForTogether(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-		keys, value := ownedBy(nodes[1], "scores", 40), strings.Repeat("v", 1<<20-1)
-		for _, key := range keys {
-			mustSet(t, groups[1], key, value)
-		}
-		before := requests(groups[0])
-		found, err := groups[0].GetMany(t.Context(), keys)
-		if err != nil || len(found) != len(keys) {
-			t.Fatalf("found %d of %d: %v", len(found), len(keys), err)
-		}
-		if n := requests(groups[0]) - before; n != 3 {
-			t.Errorf("%d requests for 40 MiB, of which a reply can have 16", n)
-		}
-	})
-}
-
-// slowValues returns a Loader that takes a moment. Its values begin with their keys.
-func slowValues(length int) node.Loader {
-	return func(ctx context.Context, key string) (node.Value, error) {
-		data := make([]byte, length)
-		copy(data, key+"=")
-		return node.Value{Data: data}, sleep(ctx, 20*time.Millisecond)
-	}
-}
-
-func wantSlowValues(t *testing.T, g *node.Group, keys []string) {
-	t.Helper()
-	found, err := g.GetMany(t.Context(), keys)
-	for _, key := range keys {
-		if err != nil || !strings.HasPrefix(found[key].String(), key+"=") {
-			t.Errorf("%q came as %.20q: %v", key, found[key], err)
-		}
-	}
-}
-
-func TestGetManySplitsLargeValuesIntoSeveralRequests(t *testing.T) {
-	const keysEach = 21
-	large := slowValues(256 << 10)
-	largeTogether := func(ctx context.Context, keys []string) (map[string]node.Value, error) {
-		values := map[string]node.Value{}
-		for _, key := range keys {
-			values[key], _ = large(ctx, key)
-		}
-		return values, ctx.Err()
-	}
-	for name, c := range map[string]struct {
-		cfg      node.GroupConfig
-		callers  int
-		requests uint64
-	}{
-		"small values":     {node.GroupConfig{Load: slowValues(100)}, 1, 1},
-		"2 MiB":            {node.GroupConfig{Load: slowValues(100 << 10)}, 1, 2},
-		"5 MiB":            {node.GroupConfig{Load: large}, 1, 4},
-		"several callers":  {node.GroupConfig{Load: large}, 3, 4 + 1 + 1},
-		"few loads":        {node.GroupConfig{Load: large, MaxLoads: 8}, 1, 1},
-		"one load for all": {node.GroupConfig{LoadMany: largeTogether}, 1, 1},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, s simulation) {
-				nodes := s.start(2)
-				g := nodetest.Group(t, nodes, "scores", c.cfg)[0]
-				endWarming()
-				keys := ownedBy(nodes[1], "scores", 1+2*c.callers*keysEach)
-				wantSlowValues(t, g, keys[:1]) // tells the group how long values are
-				for round := range slices.Chunk(keys[1:], c.callers*keysEach) {
-					before := requests(g)
-					var all sync.WaitGroup
-					for some := range slices.Chunk(round, keysEach) {
-						all.Go(func() { wantSlowValues(t, g, some) })
-					}
-					all.Wait()
-					if n := requests(g) - before; n != c.requests {
-						t.Errorf("%d requests, want %d", n, c.requests)
-					}
-				}
-			})
-		})
-	}
 }
 
 func TestGetManyAndGetsShareTheirFlights(t *testing.T) {
@@ -219,15 +102,70 @@ func TestGetManyOfMoreThanMayBeLoadedAtOnce(t *testing.T) {
 	})
 }
 
-func TestGetManyGoesOnWithoutAnOwnerThatIsGone(t *testing.T) {
+func TestGetManyMovesTheClockPastTheVersionsThatItGets(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
+		pauseFor(time.Minute) // until the owner no longer peeks at the other member
+		ahead := uint64(time.Now().Add(clockAhead).UnixNano())
+		nodes[1].Clock().Observe(ahead)
+		if _, err := groups[0].GetMany(t.Context(), ownedBy(nodes[1], "scores", 2)); err != nil {
+			t.Fatal(err)
+		}
+		if now := nodes[0].Clock().Now(); now <= ahead {
+			t.Errorf("the clock is %v behind a value that it got", time.Duration(ahead-now))
+		}
+	})
+}
+
+func TestGetManyReturnsWhatIsFoundAndTheErrorsOfTheRest(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		boom := errors.New("boom")
+		o := &origin{answer: func(_ context.Context, key string) (node.Value, error) {
+			switch key {
+			case "absent":
+				return node.Value{}, node.ErrNotFound
+			case "broken":
+				return node.Value{}, boom
+			}
+			return node.Value{Data: []byte(key)}, nil
+		}}
+		for _, g := range nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load}) {
+			found, err := g.GetMany(t.Context(), append(testKeys(300), "absent", "broken"))
+			var failed *node.OriginError
+			if !errors.As(err, &failed) {
+				t.Errorf("got %v, want the origin's error", err)
+			}
+			if len(found) != 300 || found["user:000299"].String() != "user:000299" {
+				t.Errorf("found %d values, want 300", len(found))
+			}
+		}
+	})
+}
+
+func TestGetManyOfTheSameKeysAndOfNone(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := echo()
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})
-		nodes[2].Close()
-		keys := testKeys(300)
-		if found, err := groups[0].GetMany(t.Context(), keys); err != nil || len(found) != len(keys) {
-			t.Errorf("found %d of %d: %v", len(found), len(keys), err)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
+		endWarming()
+		keys := testKeys(20)
+		for _, g := range groups {
+			if found, err := g.GetMany(t.Context(), nil); err != nil || found == nil || len(found) != 0 {
+				t.Errorf("of no keys came %v, %v", found, err)
+			}
+			for range 3 { // later calls reuse memory of the first one
+				found, err := g.GetMany(t.Context(), slices.Concat(keys, keys, keys[:7]))
+				if err != nil || len(found) != len(keys) {
+					t.Errorf("found %d of %d: %v", len(found), len(keys), err)
+				}
+				for key, v := range found {
+					if v.String() != key {
+						t.Errorf("%q came as %q", key, v)
+					}
+				}
+			}
 		}
 		if n := o.calls.Load(); n != int64(len(keys)) {
 			t.Errorf("%d loads of %d keys", n, len(keys))
@@ -235,28 +173,129 @@ func TestGetManyGoesOnWithoutAnOwnerThatIsGone(t *testing.T) {
 	})
 }
 
-func TestGetManyOfValuesThatFillMoreThanAReply(t *testing.T) {
+func TestGetManyOfTenThousandKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		o := &origin{answer: func(_ context.Context, key string) (node.Value, error) {
-			return node.Value{Data: make([]byte, 1<<20)}, nil
-		}}
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, MaxBytes: 256 << 20, HotTTL: -1})
-		keys := ownedBy(nodes[1], "scores", 24)
-		found, err := groups[0].GetMany(t.Context(), keys)
-		if err != nil || len(found) != len(keys) {
-			t.Errorf("found %d of %d: %v", len(found), len(keys), err)
+		nodes := s.start(3)
+		o := echo()
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
+		endWarming()
+		keys := testKeys(10_000)
+		for _, g := range groups {
+			found, err := g.GetMany(t.Context(), keys)
+			if err != nil || len(found) != len(keys) {
+				t.Fatalf("found %d of %d: %v", len(found), len(keys), err)
+			}
+			for key, v := range found {
+				if v.String() != key {
+					t.Fatalf("%q came as %q", key, v)
+				}
+			}
 		}
 		if n := o.calls.Load(); n != int64(len(keys)) {
-			t.Errorf("%s loads of %d keys", strconv.FormatInt(n, 10), len(keys))
+			t.Errorf("%d loads of %d keys", n, len(keys))
 		}
 	})
 }
 
-// requests returns the number of requests that were sent to peers.
-func requests(g *node.Group) (sum uint64) {
-	for _, n := range sent(g) {
-		sum += n
-	}
-	return sum
+func TestWhatFailsInGetManyFailsAlone(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{
+			HotTTL: -1, MaxKeyBytes: 100, MaxValueBytes: 1000,
+			Load: func(_ context.Context, key string) (node.Value, error) {
+				switch {
+				case strings.HasPrefix(key, "panics"):
+					panic(key)
+				case strings.HasPrefix(key, "large"):
+					return node.Value{Data: make([]byte, 1001)}, nil
+				case strings.HasPrefix(key, "absent"):
+					return node.Value{}, node.ErrNotFound
+				}
+				return node.Value{Data: []byte(key)}, nil
+			},
+		})
+		keys := testKeys(100)
+		all := slices.Clone(keys)
+		for i := range 10 {
+			all = append(all, fmt.Sprint("panics", i), fmt.Sprint("large", i), fmt.Sprint("absent", i), strings.Repeat("k", 101+i))
+		}
+		for i, g := range groups {
+			found, err := g.GetMany(t.Context(), all)
+			if got := slices.Sorted(maps.Keys(found)); !slices.Equal(got, slices.Sorted(slices.Values(keys))) {
+				t.Errorf("node %d: found %d of %d", i, len(got), len(keys))
+			}
+			joined, ok := err.(interface{ Unwrap() []error })
+			if !ok {
+				t.Fatalf("node %d: %v", i, err)
+			}
+			var origin, large int
+			for _, err := range joined.Unwrap() {
+				var failed *node.OriginError
+				switch {
+				case errors.As(err, &failed):
+					origin++
+				case errors.Is(err, node.ErrTooLarge):
+					large++
+				}
+			}
+			if origin != 10 || large != 20 || len(joined.Unwrap()) != 30 {
+				t.Errorf("node %d: of %d errors %d are the origin's and %d of what is too large: %v", i, len(joined.Unwrap()), origin, large, err)
+			}
+		}
+	})
+}
+
+func TestGetManyAfterARemoveReturnsNothingOld(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		keys := testKeys(40)
+		states := make(map[string]*atomic.Int64, len(keys))
+		for _, key := range keys {
+			states[key] = new(atomic.Int64)
+		}
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: func(ctx context.Context, key string) (node.Value, error) {
+			data := []byte(fmt.Sprint(states[key].Load()))
+			return node.Value{Data: data}, sleep(ctx, time.Millisecond)
+		}})
+		var stop atomic.Bool
+		var readers sync.WaitGroup
+		removed := make(map[string]*atomic.Int64, len(keys))
+		for _, key := range keys {
+			removed[key] = new(atomic.Int64)
+		}
+		for _, g := range groups {
+			for range 2 {
+				readers.Go(func() {
+					for !stop.Load() {
+						least := make(map[string]int64, len(keys))
+						for key, state := range removed {
+							least[key] = state.Load()
+						}
+						found, err := g.GetMany(t.Context(), keys)
+						if err != nil || len(found) != len(keys) {
+							t.Errorf("found %d of %d: %v", len(found), len(keys), err)
+						}
+						for key, v := range found {
+							var got int64
+							if _, err := fmt.Sscan(v.String(), &got); err != nil || got < least[key] {
+								t.Errorf("%q is %q, and was removed since %d", key, v, least[key])
+							}
+						}
+						pauseFor(time.Millisecond)
+					}
+				})
+			}
+		}
+		for i := range 300 {
+			key := keys[i%7]
+			now := states[key].Add(1)
+			if err := groups[i%3].Remove(t.Context(), key); err != nil {
+				t.Fatal(err)
+			}
+			removed[key].Store(now)
+			pauseFor(time.Millisecond)
+		}
+		stop.Store(true)
+		readers.Wait()
+	})
 }

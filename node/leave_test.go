@@ -3,6 +3,7 @@ package node_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"sync"
 	"testing"
 	"time"
@@ -123,4 +124,213 @@ func BenchmarkLeave(b *testing.B) {
 			b.Fatalf("%d of %d entries were handed over", n, entries)
 		}
 	}
+}
+
+func TestANodeThatHasLeftKeepsNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		keys := append(ownedBy(nodes[0], "scores", 10), ownedBy(nodes[1], "scores", 10)...)
+		for _, key := range keys {
+			if err := groups[0].Set(t.Context(), key, node.Value{Data: []byte(key)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		nodes[1].Empty()
+		for _, key := range keys[:10] {
+			for range 50 { // often enough for copies to be kept
+				mustGet(t, groups[1], key, key)
+			}
+		}
+		if s := groups[1].Stats(); s.Owned.Entries+s.Hot.Entries > 0 {
+			t.Errorf("it holds %d entries and %d copies", s.Owned.Entries, s.Hot.Entries)
+		}
+		drain(t, nodes[1])
+		for _, key := range keys[10:] { // it takes none, and the next owner does
+			if err := groups[0].Set(t.Context(), key, node.Value{Data: []byte("new")}); err != nil {
+				t.Errorf("Set of a key of a node that has left: %v", err)
+			}
+			mustGet(t, groups[0], key, "new")
+		}
+	})
+}
+
+// drain takes a node off the ring, as Leave does first.
+func drain(t *testing.T, n *node.Node) {
+	t.Helper()
+	if err := n.Cluster().Drain(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	n.Peers().DrainSelf()
+}
+
+// A caller may go on until its node is closed. It must not take a key for absent meanwhile.
+func TestAGetAtANodeThatLeavesFindsTheKeyOrFails(t *testing.T) {
+	nodes := nodetest.Start(t, 3)
+	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
+	keys := testKeys(20)
+	for _, key := range keys {
+		mustSet(t, groups[0], key, key)
+	}
+	var callers sync.WaitGroup
+	for _, key := range keys {
+		callers.Go(func() {
+			for {
+				v, err := groups[2].Get(t.Context(), key)
+				if errors.Is(err, node.ErrClosed) {
+					return
+				}
+				if err != nil || v.String() != key {
+					t.Errorf("%s: got %q, %v", key, v, err)
+					return
+				}
+			}
+		})
+	}
+	if err := nodes[2].Leave(t.Context()); err != nil {
+		t.Error(err)
+	}
+	callers.Wait()
+}
+
+func TestWhatIsSetAtANodeThatLeavesIsNotLost(t *testing.T) {
+	for name, leave := range map[string]func(*node.Node){"as it hands over": func(n *node.Node) { n.Handoff().StopAccepting() }, "once it has": (*node.Node).Empty} {
+		t.Run(name, func(t *testing.T) {
+			nodes := nodetest.Start(t, 2)
+			groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
+			keys := ownedBy(nodes[0], "scores", 10)
+			drain(t, nodes[0])
+			leave(nodes[0])
+			for i, key := range keys {
+				mustSet(t, groups[i%2], key, "set") // here and from afar
+			}
+			for _, key := range keys {
+				if _, has := groups[1].Held(key); !has {
+					t.Errorf("%q is kept by the one that leaves alone", key)
+				}
+			}
+		})
+	}
+}
+
+func TestASetThatNobodyKeepsFailsAlikeEverywhere(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		n, v := s.start(1)[0], node.Value{Data: []byte("new")}
+		n.Empty()
+		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})[0]
+		client := s.client(node.ClientConfig{Server: n.Self().HTTPAddr})
+		for _, err := range []error{g.Set(t.Context(), "Tom", v), client.Set(t.Context(), "scores", "Tom", v)} {
+			if missed := (*node.UnreachableError)(nil); !errors.As(err, &missed) {
+				t.Errorf("got %v, want an UnreachableError", err)
+			}
+		}
+	})
+}
+
+func TestALeavingNodeHandsOverWhatItOwns(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		o := echo()
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1, TTL: time.Hour, StaleFor: time.Hour})
+		keys := testKeys(500)
+		for _, key := range keys {
+			mustGet(t, groups[0], key, key)
+		}
+		if err := nodes[2].Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.WaitAgreed(t, nodes[:2]...)
+		for _, key := range keys {
+			mustGet(t, groups[1], key, key)
+			if v, _ := groups[1].Get(t.Context(), key); v.TTL <= 0 || v.TTL > time.Hour {
+				t.Fatalf("%q came over with a TTL of %v, of one hour", key, v.TTL)
+			}
+		}
+		if n := o.calls.Load(); n != int64(len(keys)) {
+			t.Errorf("%d loads of %d keys, want each loaded once, before the node left", n, len(keys))
+		}
+	})
+}
+
+func TestARollOfRestartsUnderLoadIsHardlyNoticedByTheOrigin(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(4)
+		o := echo()
+		cfg := node.GroupConfig{Load: o.load, HotTTL: -1}
+		groups := nodetest.Group(t, nodes, "scores", cfg)
+		keys := testKeys(400)
+		for _, key := range keys {
+			mustGet(t, groups[0], key, key)
+		}
+		stop := make(chan struct{})
+		var readers sync.WaitGroup
+		for _, g := range groups[:2] {
+			readers.Go(func() {
+				for i := 0; ; i++ {
+					select {
+					case <-stop:
+						return
+					default:
+						if !wantGet(t, g, keys[i%len(keys)], keys[i%len(keys)]) {
+							return
+						}
+						time.Sleep(time.Millisecond)
+					}
+				}
+			})
+		}
+		before := o.calls.Load()
+		for i := 2; i < 4; i++ {
+			name := nodes[i].Self().Name
+			if err := nodes[i].Leave(t.Context()); err != nil {
+				t.Error(err)
+			}
+			n := s.node(name)
+			nodetest.Group(t, []*node.Node{n}, "scores", cfg)
+			if err := n.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
+				t.Fatal(err)
+			}
+			nodes[i] = n
+			nodetest.WaitAgreed(t, nodes...)
+		}
+		close(stop)
+		readers.Wait()
+		for _, key := range keys {
+			mustGet(t, groups[0], key, key)
+		}
+		n := o.calls.Load() - before
+		t.Logf("%d loads of %d resident keys over the roll", n, len(keys))
+		if n > int64(len(keys)/10) {
+			t.Errorf("%d loads of %d resident keys over the roll: half of them changed hands twice, and hardly one should be loaded", n, len(keys))
+		}
+	})
+}
+
+func TestALeaveIsSharedByItsCallers(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
+		keys := ownedBy(nodes[1], "scores", 1000)
+		for _, key := range keys {
+			mustGet(t, groups[1], key, key)
+		}
+		var all sync.WaitGroup
+		for range 3 {
+			all.Go(func() {
+				if err := nodes[1].Leave(t.Context()); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		impatient, cancel := context.WithCancel(t.Context())
+		cancel()
+		waitFor(t, "the node leaves", func() bool { return nodes[1].Self().Draining })
+		if err := nodes[1].Leave(impatient); err != nil && !errors.Is(err, context.Canceled) {
+			t.Errorf("a caller without time got %v", err)
+		}
+		all.Wait()
+		if n := groups[0].Stats().Owned.Entries; n != len(keys) {
+			t.Errorf("%d of %d entries were handed over", n, len(keys))
+		}
+	})
 }

@@ -3,7 +3,10 @@ package node_test
 import (
 	"context"
 	"errors"
+	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -89,4 +92,193 @@ func TestATypedGroupLoadsOneKeyOrMany(t *testing.T) {
 	if _, err := node.NewTypedGroup(n, "two origins", cfg, node.JSON[score](), node.TypedOrigin[score]{Load: one}); err == nil {
 		t.Error("a group with two origins was made")
 	}
+}
+
+func TestWhatCannotBeDecodedIsLoadedAgainOnceForAllNodes(t *testing.T) {
+	for name, replicas := range map[string]int{"": 1, "with replicas": 2} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				nodes := s.start(3)
+				o, codec := echo(), release("1")
+				groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.of(codec), Replicas: replicas})
+				for _, first := range groups {
+					before := o.calls.Load()
+					keys := ownedBy(nodes[1], "scores", 1)
+					mustSet(t, groups[0], keys[0], "damaged")
+					for range 100 {
+						mustGet(t, groups[2], keys[0], "damaged") // until the node has a hot copy
+					}
+					for range 3 {
+						wantTyped(t, node.NewTyped(first, codec), keys[0], keys[0])
+						for _, g := range groups {
+							wantTyped(t, node.NewTyped(g, codec), keys[0], keys[0])
+						}
+						time.Sleep(2 * time.Second)
+					}
+					if n := o.calls.Load() - before; n != 1 {
+						t.Errorf("%d loads of a damaged value, want 1", n)
+					}
+				}
+			})
+		})
+	}
+}
+
+// release returns a codec that can decode only values of its own release.
+func release(name string) node.Codec[string] {
+	return node.Codec[string]{
+		Marshal: func(v string) ([]byte, error) { return []byte(name + ":" + v), nil },
+		Unmarshal: func(data []byte) (string, error) {
+			v, ok := strings.CutPrefix(string(data), name+":")
+			if !ok {
+				return "", errors.New("of another release")
+			}
+			return v, nil
+		},
+	}
+}
+
+func (o *origin) of(release node.Codec[string]) node.Loader {
+	return func(ctx context.Context, key string) (node.Value, error) {
+		v, err := o.load(ctx, key)
+		if err != nil {
+			return node.Value{}, err
+		}
+		v.Data, err = release.Marshal(v.String())
+		return v, err
+	}
+}
+
+func wantTyped(t *testing.T, g node.Typed[string], key, want string) {
+	t.Helper()
+	if v, err := g.Get(t.Context(), key); err != nil || v != want {
+		t.Errorf("Get(%q) = %q, %v; want %q", key, v, err, want)
+	}
+	if found, err := g.GetMany(t.Context(), []string{key}); err != nil || found[key] != want {
+		t.Errorf("GetMany(%q) = %q, %v; want %q", key, found, err, want)
+	}
+}
+
+func TestWhatTheOriginHasWrongIsLoadedOnceASecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := echo()
+		g := node.NewTyped(single(t, node.GroupConfig{Load: o.load}), release("1"))
+		for range 1000 { // ten seconds
+			if _, err := g.Get(t.Context(), "Tom"); err == nil || !strings.Contains(err.Error(), `"Tom"`) {
+				t.Fatalf("got %v, want an error that names the key", err)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		if n := o.calls.Load(); n < 10 || n > 12 {
+			t.Errorf("%d loads in ten seconds", n)
+		}
+	})
+}
+
+func TestWithoutAnOriginWhatCannotBeDecodedIsAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := node.NewTyped(single(t, node.GroupConfig{}), release("1"))
+		mustSet(t, g.Group, "Tom", "damaged")
+		for range 2 {
+			if _, err := g.Get(t.Context(), "Tom"); err == nil || !strings.Contains(err.Error(), `"Tom"`) {
+				t.Errorf("got %v, want an error that names the key", err)
+			}
+			if found, err := g.GetMany(t.Context(), []string{"Tom"}); len(found) > 0 || err == nil || !strings.Contains(err.Error(), `"Tom"`) {
+				t.Errorf("got %v, %v, want an error that names the key", found, err)
+			}
+			mustGet(t, g.Group, "Tom", "damaged")
+		}
+	})
+}
+
+func TestReleasesWithOtherCodecsServeSideBySide(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(4)
+		o := echo()
+		var groups []node.Typed[string]
+		for i, n := range nodes {
+			codec := release([]string{"old", "new"}[i%2])
+			g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: o.of(codec)})[0]
+			groups = append(groups, node.NewTyped(g, codec))
+		}
+		var keys []string
+		for _, n := range nodes {
+			keys = append(keys, ownedBy(n, "scores", 1)...)
+		}
+		const seconds = 10
+		var all sync.WaitGroup
+		for _, g := range groups {
+			for range 4 {
+				all.Go(func() {
+					for range seconds * 50 {
+						for _, key := range keys {
+							wantTyped(t, g, key, key)
+						}
+						time.Sleep(20 * time.Millisecond)
+					}
+				})
+			}
+		}
+		all.Wait()
+		if n, most := o.calls.Load(), int64(len(nodes)*len(keys)*(seconds+1)); n > most {
+			t.Errorf("%d loads, want at most %d: one a second by each node", n, most)
+		}
+	})
+}
+
+func TestAWriteIsFinalThoughReleasesHaveOtherCodecs(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		o := echo()
+		var state string
+		o.answer = func(context.Context, string) (node.Value, error) { return node.Value{Data: []byte(state)}, nil }
+		var groups []node.Typed[string]
+		for i, n := range nodes {
+			codec := release([]string{"old", "new"}[i])
+			groups = append(groups, node.NewTyped(nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: o.of(codec)})[0], codec))
+		}
+		key := ownedBy(nodes[0], "scores", 1)[0]
+		for i := range 20 {
+			state = strings.Repeat("x", i)
+			var err error
+			if writer := groups[i/2%2]; i%2 == 0 {
+				err = writer.Remove(t.Context(), key)
+			} else {
+				err = writer.Set(t.Context(), key, state, 0)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, g := range groups {
+				wantTyped(t, g, key, state)
+			}
+		}
+	})
+}
+
+func TestWhatIsSetWhileADamagedValueIsLoadedAgainStays(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		codec := release("1")
+		o := &origin{answer: func(ctx context.Context, _ string) (node.Value, error) {
+			return node.Value{Data: []byte("old")}, sleep(ctx, time.Second)
+		}}
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.of(codec)})
+		for i, g := range groups {
+			key := ownedBy(nodes[0], "scores", 2)[i]
+			mustSet(t, g, key, "damaged")
+			var all sync.WaitGroup
+			all.Go(func() {
+				if v, err := node.NewTyped(g, codec).Get(t.Context(), key); err != nil || v != "old" {
+					t.Errorf("Get = %q, %v; want what the origin had then", v, err)
+				}
+			})
+			time.Sleep(500 * time.Millisecond)
+			mustSet(t, g, key, "1:new")
+			all.Wait()
+			for _, g := range groups {
+				wantTyped(t, node.NewTyped(g, codec), key, "new")
+			}
+		}
+	})
 }

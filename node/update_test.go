@@ -1,11 +1,9 @@
 package node_test
 
 import (
-	"context"
 	"errors"
 	"maps"
 	"net"
-	"net/netip"
 	"reflect"
 	"slices"
 	"strconv"
@@ -13,10 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -48,25 +44,6 @@ func TestOfManyAddsOneSucceeds(t *testing.T) {
 			}
 		}
 	})
-}
-
-// increment adds 1 to a counter from all groups at once, so many times.
-func increment(t *testing.T, groups []*node.Group, key string, times int) {
-	t.Helper()
-	var all sync.WaitGroup
-	for i := range times {
-		all.Go(func() {
-			if _, err := groups[i%len(groups)].Update(t.Context(), key, count(1)); err != nil {
-				t.Error(err)
-			}
-		})
-	}
-	all.Wait()
-}
-
-// count is an increment that creates the counter.
-func count(by uint64) node.Update {
-	return node.Update{Op: node.Increment, Delta: by, Create: true, Initial: by}
 }
 
 func TestNoIncrementIsLost(t *testing.T) {
@@ -121,111 +98,6 @@ func isOpen(c <-chan struct{}) bool {
 	default:
 		return true
 	}
-}
-
-// Here each member takes itself for the owner of all keys for a while.
-func TestOnlyOneMemberDecidesThoughTheirRingsDiffer(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		increment(t, groups, "Tom", 3)
-		for i, n := range nodes {
-			seeRing(n, n)
-			time.AfterFunc(time.Second+time.Duration(i)*100*time.Millisecond, func() { seeAll(n) })
-		}
-		began := time.Now()
-		increment(t, groups, "Tom", 300)
-		if took := time.Since(began); took < time.Second {
-			t.Errorf("some member decided after %v, while each saw another ring", took)
-		}
-		for _, g := range groups {
-			mustGet(t, g, "Tom", "303")
-		}
-	})
-}
-
-// Here the ring changes while the result of an increment is on its way to the next owner, which
-// holds the number from before.
-func TestANewOwnerWaitsForTheLastDecisionOfTheOldOne(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
-		key := ownedBy(nodes[0], "scores", 1)[0]
-		next := slices.IndexFunc(nodes, func(n *node.Node) bool { return n.Self().Name == nodes[0].Owners("scores", key, 2)[1].Name })
-		increment(t, groups, key, 5)
-
-		to := netip.MustParseAddrPort(nodes[next].Self().HTTPAddr).Port()
-		s.net.Shape(func(p simnet.Path) simnet.Link {
-			if p.Port == to {
-				return simnet.Link{Delay: 200 * time.Millisecond}
-			}
-			return simnet.Link{}
-		})
-		var first sync.WaitGroup
-		first.Go(func() { mustUpdate(t, groups[0], key, count(1)) })
-		time.Sleep(10 * time.Millisecond)
-		for _, n := range nodes {
-			seeRing(n, nodes[next])
-		}
-		if got := mustUpdate(t, groups[next], key, count(1)); string(got.Data) != "7" {
-			t.Errorf("after 6 increments, the next one returned %s", got.Data)
-		}
-		first.Wait()
-	})
-}
-
-// Here the owner stands still, and the others go on without it. When it continues, it still takes
-// itself for the owner.
-func TestAnOwnerThatStoodStillDecidesNothingFromBefore(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
-		key := ownedBy(nodes[2], "scores", 1)[0]
-		increment(t, groups, key, 5)
-		for _, n := range nodes[:2] {
-			seeGone(n, nodes[2])
-			time.AfterFunc(time.Second, func() { seeAll(n) })
-		}
-		increment(t, groups[:2], key, 5)
-		s.wake(nodes[2], time.Hour)
-		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: 5 * time.Millisecond} })
-		var all sync.WaitGroup
-		for _, g := range groups {
-			all.Go(func() {
-				for range 100 {
-					mustUpdate(t, g, key, count(1))
-				}
-			})
-		}
-		all.Wait()
-		for _, g := range groups {
-			mustGet(t, g, key, "310")
-		}
-	})
-}
-
-func TestAMemberThatSeesAnotherRingDoesNotStopTheOthers(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(4)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		keys := ownedBy(nodes[0], "scores", 5)
-		synctest.Wait() // the members confirm the new group
-		seeRing(nodes[3], nodes[3])
-		for _, n := range nodes[:3] { // their rings change as well
-			seeRing(n, nodes[0], nodes[1])
-			seeAll(n)
-		}
-		for _, key := range keys {
-			increment(t, groups[:3], key, 30)
-			mustGet(t, groups[1], key, "30")
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second) // later, it counts as cut off
-		defer cancel()
-		var unreachable *node.UnreachableError
-		if _, err := groups[3].Update(ctx, keys[0], count(1)); !errors.As(err, &unreachable) {
-			t.Errorf("the member with the other ring: got %v", err)
-		}
-	})
 }
 
 func TestAnUpdateTellsItsResultThoughAMemberIsDead(t *testing.T) {
@@ -314,15 +186,6 @@ func TestUpdatesAreThoseOfMemcached(t *testing.T) {
 			}
 		}
 	})
-}
-
-func mustUpdate(t testing.TB, g *node.Group, key string, u node.Update) node.Item {
-	t.Helper()
-	item, err := g.Update(t.Context(), key, u)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return item
 }
 
 // mustHold fails unless all groups return these items. Their TTLs do not count: hot copies live
@@ -429,57 +292,6 @@ func (c lossyConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// A member of an earlier release takes a second refusal of a late update for success.
-func TestAnOldMembersUpdateIsMadeHoweverLateItSeems(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		key, sent := ownedBy(nodes[1], "scores", 1)[0], uint64(time.Now().UnixNano())
-		time.Sleep(time.Second)
-		mustSet(t, groups[0], key, "first")
-		late := transport.Request{Op: transport.Update, Key: key, Sent: sent, Change: &transport.Change{Op: uint8(node.Put), ID: 1, Data: []byte("late")}}
-		if code := s.send(nodes[1].Self().HTTPAddr, late); code != transport.OK {
-			t.Errorf("got %v", code)
-		}
-		for _, g := range groups {
-			mustGet(t, g, key, "late")
-		}
-	})
-}
-
-// Here the owner cannot order the key, because a member sees another ring.
-func TestAWriteThatWasGivenUpWhileItWaitedIsNotMade(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(4)
-		seeRing(nodes[3], nodes[3]) // first, or it would confirm the group
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		key := ownedBy(nodes[1], "scores", 1)[0]
-		for _, g := range groups[:2] {
-			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-			defer cancel()
-			if err := g.Set(ctx, key, node.Value{Data: []byte("given up")}); !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("got %v", err)
-			}
-		}
-		seeAll(nodes[3])
-		time.Sleep(time.Second)
-		mustUpdate(t, groups[2], key, node.Update{Op: node.Add})
-	})
-}
-
-func TestAnUpdateWithoutAnIDIsRefused(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		n := s.start(1)[0]
-		nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})
-		c := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr, Dial: s.dial})
-		defer c.Close()
-		resp, err := c.Do(t.Context(), transport.Request{Op: transport.Update, Group: "scores", Key: "Tom", Change: &transport.Change{Op: uint8(node.Put)}})
-		if err != nil || resp.Code != transport.BadRequest || !strings.Contains(resp.Text, "no id") {
-			t.Errorf("got %+v, %v", resp, err)
-		}
-	})
-}
-
 // Here each request takes so long that others have written the key since.
 func TestManyMembersPutTheSameKeyOverASlowNetwork(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
@@ -570,78 +382,6 @@ func TestNoSetIsUndoneByAnUpdate(t *testing.T) {
 		}
 	})
 }
-
-// TestUpdatesFailWhileAMemberWouldLoseTheFlags lets a member of an earlier release join. Such a
-// member knows neither updates nor the question for its ring.
-func TestUpdatesFailWhileAMemberWouldLoseTheFlags(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		keys := testKeys(30)
-		for _, key := range keys {
-			increment(t, groups, key, 2)
-		}
-		leave := s.oldMember(nodes[0].Self().GossipAddr)
-		waitFor(t, "the old member is known", func() bool { return len(nodes[0].Members()) == 3 && len(nodes[1].Members()) == 3 })
-		for _, g := range groups {
-			for _, key := range keys {
-				_, err := g.Update(t.Context(), key, count(1))
-				if !errors.Is(err, errors.ErrUnsupported) || !strings.Contains(err.Error(), "earlier release") {
-					t.Fatalf("with an old member: %v", err)
-				}
-			}
-			mustSet(t, g, "Tom", "630")
-			mustGet(t, g, "Tom", "630")
-		}
-		leave()
-		waitFor(t, "the old member has left", func() bool { return len(nodes[0].Members()) == 2 && len(nodes[1].Members()) == 2 })
-		for _, key := range keys {
-			increment(t, groups, key, 2)
-		}
-	})
-}
-
-// oldMember starts a member that answers requests as earlier releases do, and lets it join.
-func (s simulation) oldMember(seed string) (leave func()) {
-	s.t.Helper()
-	l := s.listen()
-	server := transport.NewServer(transport.ServerConfig{Handler: oldHandler{}, Member: "old"})
-	server.Start(l)
-	s.t.Cleanup(func() { server.Close() })
-	old, err := membership.Start(membership.Config{Name: "old", HTTPAddr: l.Addr().String(), Bind: "127.0.0.1:0", Network: s.net.Host(loopback)})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { old.Close() })
-	if err := old.Join(s.t.Context(), seed); err != nil {
-		s.t.Fatal(err)
-	}
-	return func() {
-		if err := old.Leave(s.t.Context()); err != nil {
-			s.t.Error(err)
-		}
-		old.Close()
-	}
-}
-
-// oldHandler holds nothing, and refuses what the first release did not know.
-type oldHandler struct{}
-
-// Serve implements transport.Handler.
-func (oldHandler) Serve(_ context.Context, r transport.Request) transport.Response {
-	switch {
-	case r.Op == transport.Update, r.Op == transport.Order:
-		return transport.Response{Code: transport.BadRequest, Text: "no such operation"}
-	case r.Group != "scores":
-		return transport.Response{Code: transport.UnknownGroup}
-	case r.Op == transport.Get:
-		return transport.Response{Code: transport.NotCached}
-	}
-	return transport.Response{Version: max(r.Version, r.Sent, 1)}
-}
-
-// MaxValueBytes implements transport.Handler.
-func (oldHandler) MaxValueBytes(string) (int, bool) { return 1 << 20, true }
 
 // The owner tells the members that it can reach. The writer is none of them.
 func TestAMemberForgetsWhatItHasUpdatedThoughTheOwnerDoesNotTellIt(t *testing.T) {

@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"math"
 	"math/rand/v2"
 	"runtime"
@@ -311,4 +312,62 @@ func TestAGetThatCrossesASetIsAnswered(t *testing.T) {
 		}
 		all.Wait()
 	})
+}
+
+func TestASetThatDoesNotFitLeavesWhatWasThere(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 1 << 20})
+		if err := groups[0].Set(t.Context(), "Tom", node.Value{Data: []byte("630")}); err != nil {
+			t.Fatal(err)
+		}
+		for _, g := range groups {
+			if err := g.Set(t.Context(), "Tom", node.Value{Data: make([]byte, 1<<20)}); !errors.Is(err, node.ErrTooLarge) {
+				t.Errorf("got %v, want ErrTooLarge", err)
+			}
+			mustGet(t, g, "Tom", "630")
+		}
+	})
+}
+
+// allRequests returns the number of requests that all members have sent for a group.
+func allRequests(groups []*node.Group) (sum uint64) {
+	for _, g := range groups {
+		sum += requests(g)
+	}
+	return sum
+}
+
+var costSizes = flag.String("members", "3,12", "numbers of members for TestAWriteCostsTheSameInAnyCluster, with commas")
+
+func TestAWriteCostsTheSameInAnyCluster(t *testing.T) {
+	for size := range strings.SplitSeq(*costSizes, ",") {
+		members, err := strconv.Atoi(size)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Run(size, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				nodes, keys := s.start(members), testKeys(3000)
+				for _, replicas := range []int{1, 2} {
+					groups := nodetest.Group(t, nodes, "replicas"+strconv.Itoa(replicas), node.GroupConfig{Replicas: replicas})
+					for i, key := range keys {
+						mustSet(t, groups[i%members], key, "v")
+					}
+					each := float64(allRequests(groups)) / float64(len(keys))
+					t.Logf("%d members with %d replicas, just started: %.3f requests a write", members, replicas, each)
+					if each > float64(replicas)+0.05 {
+						t.Errorf("%.2f requests a write with %d replicas", each, replicas)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestASetThatDoesNotFitIsAnError(t *testing.T) {
+	g := single(t, node.GroupConfig{MaxBytes: 2 << 10})
+	if err := g.Set(t.Context(), "Tom", node.Value{Data: make([]byte, 2<<10)}); !errors.Is(err, node.ErrTooLarge) {
+		t.Errorf("got %v, want ErrTooLarge", err)
+	}
 }

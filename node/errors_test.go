@@ -1,0 +1,79 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+func TestErrorsAreTheSameOnEveryNodeAndAreNotLoadedAgain(t *testing.T) {
+	nodes := nodetest.Start(t, 3)
+	for name, test := range map[string]struct {
+		answer func(ctx context.Context) (node.Value, error)
+		is     error
+		origin bool
+	}{
+		"not found": {func(context.Context) (node.Value, error) { return node.Value{}, node.ErrNotFound }, node.ErrNotFound, false},
+		"origin":    {func(context.Context) (node.Value, error) { return node.Value{}, errors.New("boom") }, nil, true},
+		"too slow":  {func(ctx context.Context) (node.Value, error) { return node.Value{}, sleep(ctx, time.Hour) }, context.DeadlineExceeded, true},
+		"too large": {func(context.Context) (node.Value, error) { return node.Value{Data: make([]byte, 2000)}, nil }, node.ErrTooLarge, false},
+		"panic":     {func(context.Context) (node.Value, error) { panic("boom") }, nil, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := &origin{answer: func(ctx context.Context, _ string) (node.Value, error) { return test.answer(ctx) }}
+			cfg := node.GroupConfig{Load: o.load, LoadTimeout: time.Hour, MaxValueBytes: 1000}
+			if name == "too slow" {
+				cfg.LoadTimeout = 300 * time.Millisecond
+			}
+			for i, g := range nodetest.Group(t, nodes, name, cfg) {
+				_, err := g.Get(t.Context(), "Tom")
+				var failed *node.OriginError
+				if err == nil || test.is != nil && !errors.Is(err, test.is) || errors.As(err, &failed) != test.origin {
+					t.Errorf("node %d: got %#v", i, err)
+				}
+				if n := o.calls.Load(); n > int64(i+1) {
+					t.Errorf("%d Gets made %d loads", i+1, n)
+				}
+			}
+		})
+	}
+}
+
+func TestTheOriginsTextReachesPeers(t *testing.T) {
+	nodes := nodetest.Start(t, 2)
+	o := &origin{answer: func(context.Context, string) (node.Value, error) { return node.Value{}, errors.New("table is gone") }}
+	for _, g := range nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load}) {
+		if _, err := g.Get(t.Context(), "Tom"); err == nil || err.Error() != "origin: table is gone" {
+			t.Errorf("got %v", err)
+		}
+	}
+}
+
+func TestThisPackagesErrorsOfALoaderAreTheOrigins(t *testing.T) {
+	nodes := nodetest.Start(t, 2)
+	for name, err := range map[string]error{
+		"too large": node.ErrTooLarge, "closed": node.ErrClosed, "unknown group": node.ErrUnknownGroup, "cancelled": context.Canceled,
+		"unreachable": &node.UnreachableError{Members: []string{"x"}, Err: io.EOF}, "origin": &node.OriginError{Err: io.EOF}, "empty": &node.OriginError{},
+	} {
+		load := func(context.Context, string) (node.Value, error) {
+			return node.Value{}, fmt.Errorf("of another cluster: %w", err)
+		}
+		for _, g := range nodetest.Group(t, nodes, name, node.GroupConfig{Load: load}) {
+			_, got := g.Get(t.Context(), "Tom")
+			var origin *node.OriginError
+			var unreachable *node.UnreachableError
+			if !errors.As(got, &origin) || errors.As(got, &unreachable) || errors.Is(got, node.ErrTooLarge) || errors.Is(got, node.ErrClosed) {
+				t.Errorf("%s: got %#v", name, got)
+			}
+			if want := "origin: of another cluster: " + err.Error(); got.Error() != want {
+				t.Errorf("%s: got %q, want %q", name, got, want)
+			}
+		}
+	}
+}

@@ -1,0 +1,144 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// TestAWriteThatComesLateDoesNotOvertakeLaterOnes sends writes that the network has delayed until
+// after another write.
+func TestAWriteThatComesLateDoesNotOvertakeLaterOnes(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2, broadcasting)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		sent := uint64(time.Now().UnixNano())
+		time.Sleep(time.Second)
+		mustSet(t, groups[0], "Tom", "new")
+		time.Sleep(time.Second)
+		for _, test := range []struct {
+			op   transport.Op
+			key  string
+			sent uint64
+			want transport.Code
+		}{
+			{transport.Set, "Tom", sent, transport.Superseded},
+			{transport.Remove, "Tom", sent, transport.Superseded},
+			{transport.Set, "Ann", sent, transport.OK},
+			{transport.Remove, "Bob", sent, transport.OK},
+		} {
+			r := transport.Request{Op: test.op, Key: test.key, Sent: test.sent}
+			if code := s.send(nodes[1].Self().HTTPAddr, r); code != test.want {
+				t.Errorf("%v %s: got %v, want %v", test.op, test.key, code, test.want)
+			}
+		}
+		for _, g := range groups {
+			mustGet(t, g, "Tom", "new")
+		}
+		r := transport.Request{Op: transport.Set, Key: "Tom", Sent: uint64(time.Now().UnixNano())}
+		if code := s.send(nodes[1].Self().HTTPAddr, r); code != transport.OK {
+			t.Errorf("a write that comes in time: got %v", code)
+		}
+	})
+}
+
+// A member takes the key's owner for dead while a write is on its way there, and removes the key.
+func TestAWriteThatComesLateDoesNotOvertakeOneThatTheOwnerHasMissed(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key := ownedBy(nodes[1], "scores", 1)[0]
+		sent := nodes[0].Clock().NowWrite()
+		time.Sleep(time.Second)
+		groups[0].InvalidateHere(key)
+		if code := s.send(nodes[1].Self().HTTPAddr, transport.Request{Op: transport.Set, Key: key, Sent: sent}); code != transport.OK {
+			t.Errorf("the late write: got %v", code)
+		}
+		if v, err := groups[0].Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
+			t.Errorf("Get(%q) = %q, %v after it was removed", key, v, err)
+		}
+	})
+}
+
+func TestAMemberOffTheRingTakesNoSetOfOthers(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(1)
+		nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		listener := s.listen()
+		cfg := node.Config{Name: "stray", Listener: listener, Gossip: "127.0.0.1:0", Advertise: "10.9.9.9:80", Insecure: true}
+		s.over(0, &cfg)
+		stray, err := node.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stray.Close()
+		nodetest.Group(t, []*node.Node{stray}, "scores", node.GroupConfig{})
+		if err := stray.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		if code := s.send(listener.Addr().String(), transport.Request{Op: transport.Set, Key: "Tom"}); code != transport.Unavailable {
+			t.Errorf("it answers %v", code)
+		}
+	})
+}
+
+// A paused node gets a write, and then its cancellation, once it goes on.
+func TestAWriteThatWasGivenUpDuringAPauseIsNotMade(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key := ownedBy(nodes[1], "scores", 1)[0]
+		s.wake(nodes[1], time.Minute)
+		c := transport.NewClient(transport.ClientConfig{Addr: nodes[1].Self().HTTPAddr, Dial: s.dial})
+		defer c.Close()
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Millisecond, cancel)
+		sent := uint64(time.Now().Add(-time.Second).UnixNano())
+		r := transport.Request{Op: transport.Set, Group: "scores", Key: key, Value: []byte("late"), Sent: sent, Peer: true}
+		if _, err := c.Do(ctx, r); !errors.Is(err, context.Canceled) {
+			t.Errorf("Do: %v", err)
+		}
+		time.Sleep(time.Second)
+		if held, ok := groups[1].Held(key); ok {
+			t.Errorf("it holds %+v", held)
+		}
+	})
+}
+
+// A member of an earlier release takes a second refusal of a late update for success.
+func TestAnOldMembersUpdateIsMadeHoweverLateItSeems(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key, sent := ownedBy(nodes[1], "scores", 1)[0], uint64(time.Now().UnixNano())
+		time.Sleep(time.Second)
+		mustSet(t, groups[0], key, "first")
+		late := transport.Request{Op: transport.Update, Key: key, Sent: sent, Change: &transport.Change{Op: uint8(node.Put), ID: 1, Data: []byte("late")}}
+		if code := s.send(nodes[1].Self().HTTPAddr, late); code != transport.OK {
+			t.Errorf("got %v", code)
+		}
+		for _, g := range groups {
+			mustGet(t, g, key, "late")
+		}
+	})
+}
+
+func TestAnUpdateWithoutAnIDIsRefused(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		n := s.start(1)[0]
+		nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})
+		c := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr, Dial: s.dial})
+		defer c.Close()
+		resp, err := c.Do(t.Context(), transport.Request{Op: transport.Update, Group: "scores", Key: "Tom", Change: &transport.Change{Op: uint8(node.Put)}})
+		if err != nil || resp.Code != transport.BadRequest || !strings.Contains(resp.Text, "no id") {
+			t.Errorf("got %+v, %v", resp, err)
+		}
+	})
+}

@@ -1,0 +1,235 @@
+package node_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+func TestHeldClientsWaitUntilTheyAreLetIn(t *testing.T) {
+	t.Parallel()
+	hold := make(chan struct{})
+	n, err := node.New(node.Config{Listen: "127.0.0.1:0", ClientListen: "127.0.0.1:0", HoldClients: hold})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	g, err := n.NewGroup("locks", node.GroupConfig{MaxBytes: 1 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := g.Set(t.Context(), "a", node.Value{Data: []byte("first")}); err != nil {
+		t.Fatal(err)
+	}
+	for _, addr := range []string{n.Self().HTTPAddr, n.ClientAddr()} {
+		wantClientsHeld(t, addr)
+	}
+	close(hold)
+	reply, err := http.Get("http://" + n.ClientAddr() + "/_gocache/locks/a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reply.Body.Close()
+	if got, err := io.ReadAll(reply.Body); string(got) != "first" {
+		t.Errorf("got %q, %v; want the first value", got, err)
+	}
+}
+
+// wantClientsHeld requires that requests in frames and in plain HTTP wait until their deadlines.
+func wantClientsHeld(t *testing.T, addr string) {
+	t.Helper()
+	const patience = 50 * time.Millisecond
+	client, err := node.NewClient(node.ClientConfig{Server: addr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	for name, call := range map[string]func(context.Context) error{
+		"Get":     func(ctx context.Context) error { _, err := client.Get(ctx, "locks", "a"); return err },
+		"GetMany": func(ctx context.Context) error { _, err := client.GetMany(ctx, "locks", []string{"a"}); return err },
+		"Set":     func(ctx context.Context) error { return client.Set(ctx, "locks", "b", node.Value{}) },
+		"plain GET": func(ctx context.Context) error {
+			r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/_gocache/locks/a", nil)
+			reply, err := http.DefaultClient.Do(r)
+			if err == nil {
+				reply.Body.Close()
+			}
+			return err
+		},
+	} {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		if err := call(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%s at %s: %v, want that it waits", name, addr, err)
+		}
+		cancel()
+	}
+}
+
+func TestAClientThatWantsOnlyWhatIsHeldCausesNoLoads(t *testing.T) {
+	n := nodetest.Start(t, 1)[0]
+	o := echo()
+	g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: o.load})[0]
+	mustGet(t, g, "Tom", "Tom")
+	const keys = "\x0a\x03Tom\x0a\x03Ann" // the message Keys
+	for _, c := range []struct{ method, path, body string }{
+		{http.MethodGet, "scores/Ann", ""},
+		{http.MethodPost, "scores", keys},
+	} {
+		url := "http://" + n.Self().HTTPAddr + "/_gocache/" + c.path
+		r, err := http.NewRequestWithContext(t.Context(), c.method, url, strings.NewReader(c.body))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Header.Set("Cache-Control", "only-if-cached")
+		resp, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if loads := o.calls.Load(); loads != 1 {
+			t.Errorf("%s: %d keys were loaded", c.method, loads-1)
+		}
+	}
+}
+
+func TestAGetManyLoadsNoMoreThanItsReplyHasRoomFor(t *testing.T) {
+	for what, test := range map[string]struct {
+		peer   bool
+		owners []int
+	}{
+		"a member asks the owner": {true, []int{0}},
+		"a client asks the owner": {false, []int{0}},
+		"a client asks another":   {false, []int{1}},
+		"a client asks for all":   {false, []int{0, 1}},
+	} {
+		t.Run(what, func(t *testing.T) {
+			nodes := nodetest.Start(t, 2)
+			o := &origin{answer: func(context.Context, string) (node.Value, error) {
+				return node.Value{Data: bytes.Repeat([]byte("v"), 1<<20)}, nil
+			}}
+			nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: o.load, MaxBytes: 1 << 30})
+			var keys []string
+			for _, owner := range test.owners {
+				keys = append(keys, ownedBy(nodes[owner], "pages", transport.MaxKeys/len(test.owners))...)
+			}
+			got := byCode(askMany(t, nodes[0], test.peer, keys))
+			if loads := o.calls.Load(); loads > mostLoads*int64(len(test.owners)) {
+				t.Errorf("%d values were loaded for a reply that has room for 16", loads)
+			}
+			if got[transport.OK] < 12 || got[transport.OK]+got[transport.Omitted] != len(keys) {
+				t.Errorf("the reply has %v", got)
+			}
+		})
+	}
+}
+
+// mostLoads is how many values of 1 MiB may be loaded for a reply of 16 MiB: those that fit, and
+// some that were already being loaded.
+const mostLoads = 24
+
+// askMany sends a GetMany to a node, as a peer or as a client.
+func askMany(t *testing.T, n *node.Node, peer bool, keys []string) []transport.Response {
+	t.Helper()
+	c := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr})
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	resp, err := c.Do(ctx, transport.Request{Op: transport.GetMany, Group: "pages", Keys: keys, Peer: peer})
+	if err != nil || resp.Code != transport.OK || len(resp.Items) != len(keys) {
+		t.Fatalf("%v %s, %d items: %v", resp.Code, resp.Text, len(resp.Items), err)
+	}
+	return resp.Items
+}
+
+// byCode counts items by their code.
+func byCode(items []transport.Response) map[transport.Code]int {
+	counts := make(map[transport.Code]int)
+	for i := range items {
+		counts[items[i].Code]++
+	}
+	return counts
+}
+
+func TestAGetManyOfSmallValuesIsAnsweredAsAWholeAfterLargeOnes(t *testing.T) {
+	nodes := nodetest.Start(t, 2)
+	nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
+		if key[0] == 'l' {
+			return node.Value{Data: make([]byte, 4<<20)}, nil
+		}
+		return node.Value{Data: []byte(key)}, nil
+	}})
+	for _, peer := range []bool{true, false} {
+		askMany(t, nodes[0], peer, []string{"large 1", "large 2", "large 3"})
+		keys := testKeys(transport.MaxKeys)
+		items := askMany(t, nodes[0], peer, keys)
+		for i := range items {
+			if string(items[i].Value) != keys[i] {
+				t.Fatalf("peer %v: %q is %v %q", peer, keys[i], items[i].Code, items[i].Value)
+			}
+		}
+	}
+}
+
+func TestAGetManyOfAbsentKeysIsAnsweredAsAWhole(t *testing.T) {
+	nodes := nodetest.Start(t, 2)
+	nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: nothing})
+	for _, peer := range []bool{true, false} {
+		if got := byCode(askMany(t, nodes[0], peer, testKeys(transport.MaxKeys))); got[transport.NotFound] != transport.MaxKeys {
+			t.Errorf("peer %v: the reply has %v", peer, got)
+		}
+	}
+}
+
+func TestAClientGetsAllOfManyLargeValues(t *testing.T) {
+	nodes := nodetest.Start(t, 2)
+	o := &origin{answer: func(context.Context, string) (node.Value, error) {
+		return node.Value{Data: make([]byte, 1<<20)}, nil
+	}}
+	nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: o.load, MaxBytes: 1 << 30})
+	c, err := node.NewClient(node.ClientConfig{Server: nodes[0].Self().HTTPAddr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	found, err := c.GetMany(t.Context(), "pages", testKeys(50))
+	if err != nil || len(found) != 50 || o.calls.Load() != 50 {
+		t.Errorf("found %d of 50 by %d loads: %v", len(found), o.calls.Load(), err)
+	}
+}
+
+func TestPathsOutsideTheProtocolAreTheFallbacks(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, err := node.New(node.Config{Listener: l, Fallback: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(http.StatusTeapot)
+	})})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	for path, want := range map[string]int{
+		"/": http.StatusTeapot, "/healthz": http.StatusTeapot, "/_gocache/scores/Tom": http.StatusNotFound, "/_gocache/": http.StatusBadRequest,
+	} {
+		resp, err := http.Get("http://" + n.Self().HTTPAddr + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if resp.StatusCode != want {
+			t.Errorf("%s: %d, want %d", path, resp.StatusCode, want)
+		}
+	}
+	http.DefaultClient.CloseIdleConnections()
+}

@@ -1,0 +1,119 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+func TestGetsThatAPeerAnsweredByALoadAreCountedApart(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		o := &origin{answer: func(_ context.Context, key string) (node.Value, error) {
+			if key[len(key)-1] == '1' {
+				return node.Value{}, errors.New("boom")
+			}
+			return node.Value{Data: []byte(key)}, nil
+		}}
+		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})[0]
+		keys := ownedBy(nodes[1], "scores", 100)
+		for range 3 {
+			for _, key := range keys[:50] {
+				_, _ = g.Get(t.Context(), key)
+			}
+			_, _ = g.GetMany(t.Context(), keys[50:])
+		}
+		failing := 0
+		for _, key := range keys {
+			if key[len(key)-1] == '1' {
+				failing++
+			}
+		}
+		stats := g.Stats()
+		if gets, loads := stats.Gets[node.SourcePeer], int(stats.PeerLoads); gets != 300 || loads != 100+2*failing {
+			t.Errorf("%d of %d Gets from a peer needed a load; want %d of 300", loads, gets, 100+2*failing)
+		}
+		if timed := stats.GetSeconds[node.SourcePeer].Count; timed != 300 {
+			t.Errorf("%d of 300 Gets from a peer were timed", timed)
+		}
+	})
+}
+
+func TestTheMostRequestedKeysAreKnownWhereverTheirValuesComeFrom(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: -1})[0]
+		here, there := ownedBy(nodes[0], "scores", 50), ownedBy(nodes[1], "scores", 50)
+		for range 1000 {
+			mustGet(t, g, here[0], here[0])
+			if _, err := g.GetMany(t.Context(), there[:2]); err != nil {
+				t.Fatal(err)
+			}
+			mustGet(t, g, there[0], there[0])
+		}
+		for i := range here { // others are requested once
+			mustGet(t, g, here[i], here[i])
+			mustGet(t, g, there[i], there[i])
+		}
+		top, _ := nodes[0].MostRequested(3)
+		if len(top) != 3 || top[0].Key != there[0] {
+			t.Fatalf("most requested: %+v; want %s, then %s and %s", top, there[0], here[0], there[1])
+		}
+		for i, want := range []uint64{2000, 1000, 1000} {
+			if got := top[i].Gets; top[i].Group != "scores" || got < want/2 || got > want*2 {
+				t.Errorf("%+v; want about %d Gets in scores", top[i], want)
+			}
+		}
+		if theirs, _ := nodes[1].MostRequested(3); len(theirs) > 0 {
+			t.Errorf("the peer counts %+v, although nobody has asked it", theirs)
+		}
+	})
+}
+
+func TestKeysThatAreAlwaysRequestedTogetherAreCountedAlike(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		const keys, times = 8, 5000
+		nodes := s.start(2)
+		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: -1})[0]
+		there := ownedBy(nodes[1], "scores", keys)
+		for range times {
+			if _, err := g.GetMany(t.Context(), there); err != nil {
+				t.Fatal(err)
+			}
+		}
+		top, _ := nodes[0].MostRequested(2 * keys)
+		if len(top) != keys {
+			t.Errorf("%d keys were counted, want %d", len(top), keys)
+		}
+		for _, k := range top {
+			if k.Gets < times/2 || k.Gets > times*2 {
+				t.Errorf("%s was requested %d times instead of %d", k.Key, k.Gets, times)
+			}
+		}
+	})
+}
+
+func TestTheLargestValuesOfAllGroupsAreKnown(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		n := s.node("")
+		for i, name := range []string{"a", "b"} {
+			g, err := n.NewGroup(name, node.GroupConfig{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for size := range 20 {
+				mustSet(t, g, testKeys(20)[size], string(make([]byte, 2*size+i)))
+			}
+		}
+		got := n.Largest(3)
+		want := []node.KeySize{{"b", "user:000019", 39}, {"a", "user:000019", 38}, {"b", "user:000018", 37}}
+		for i := range want {
+			if len(got) != len(want) || got[i] != want[i] {
+				t.Fatalf("largest: %+v, want %+v", got, want)
+			}
+		}
+	})
+}
