@@ -145,10 +145,11 @@ func TestAValueHasAllReplicasThoughAnOwnerLacksTheGroup(t *testing.T) {
 	})
 }
 
-// The former owner has not heard of the new one yet, when somebody who has writes the key.
+// The former owner has not heard of the new one yet, when somebody who has writes the key. The
+// members broadcast, because otherwise a former owner without strays is not told of the write.
 func TestAFormerOwnerFindsWhatWasSetWhileAnotherMemberJoined(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
+		nodes := s.start(2, broadcasting)
 		nodes = append(nodes, s.restart("third", nodes[1].Self().GossipAddr))
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 		waitFor(t, "all know each other", func() bool { return len(nodes[0].Members()) == 3 && len(nodes[1].Members()) == 3 })
