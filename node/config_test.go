@@ -116,7 +116,7 @@ func TestABasePathIsWrittenAsItIsSent(t *testing.T) {
 // TestCheckRefusesWhatNewRefuses compares the two. They differ in that New opens ports, and Check
 // does not.
 func TestCheckRefusesWhatNewRefuses(t *testing.T) {
-	long, secret := strings.Repeat("n", 256), []byte(plain)
+	long, secret := strings.Repeat("n", 256), []byte("a secret of sixteen bytes or more")
 	for name, cfg := range map[string]node.Config{
 		"nothing":                  {},
 		"loopback":                 {Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"},

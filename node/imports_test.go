@@ -204,6 +204,7 @@ func main() { fmt.Print(reflect.DeepEqual(http.DefaultServeMux, new(http.ServeMu
 // A program that serves http.DefaultServeMux would show such pages to everybody. The exception is
 // nodeprom: Prometheus' client imports expvar, and the docs warn of that.
 func TestImportsRegisterNothingOnTheDefaultMux(t *testing.T) {
+	skipIfShort(t)
 	var imports strings.Builder
 	for _, pkg := range goList(t, "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, module+"...") {
 		if !strings.Contains(pkg, "/internal/") && pkg != module+"node/nodeprom" {
@@ -224,6 +225,7 @@ func TestImportsRegisterNothingOnTheDefaultMux(t *testing.T) {
 
 // No type of memberlist or protobuf may be part of the exported API.
 func TestForeignTypesStayInTheirPackages(t *testing.T) {
+	skipIfShort(t)
 	for pkg := range mayImport {
 		out, err := exec.Command("go", "doc", "-all", "../"+pkg).CombinedOutput()
 		if err != nil {

@@ -33,7 +33,10 @@ type simulation struct {
 // simulate runs a test in a simulation.
 func simulate(t *testing.T, test func(*testing.T, simulation)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { test(t, simulation{t, simnet.New(simnet.Config{}), new(sync.Map)}) })
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(8 * node.GossipLAN().ProbeInterval) }) // see Node.Close
+		test(t, simulation{t, simnet.New(simnet.Config{}), new(sync.Map)})
+	})
 }
 
 // start starts a cluster of n nodes.

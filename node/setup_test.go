@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"os"
 	"strconv"
 	"strings"
@@ -221,7 +222,18 @@ func wantOwnedHeld(t testing.TB, n *node.Node, g *node.Group, keys []string) {
 	}
 }
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+// TestMain fails if a goroutine is left. Those of gossip get time to end: see Node.Close.
+func TestMain(m *testing.M) {
+	code, end := m.Run(), time.Now().Add(8*node.GossipLAN().ProbeInterval)
+	leaks := goleak.Find()
+	for leaks != nil && time.Now().Before(end) {
+		leaks = goleak.Find()
+	}
+	if leaks != nil {
+		log.Fatal(leaks)
+	}
+	os.Exit(code)
+}
 
 func countDescriptors(t testing.TB) int {
 	t.Helper()

@@ -3,10 +3,13 @@ package nodeadmin_test
 import (
 	"fmt"
 	"io"
+	"log"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"go.uber.org/goleak"
 
@@ -15,7 +18,18 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodeadmin"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+// TestMain fails if a goroutine is left. Those of gossip get time to end: see Node.Close.
+func TestMain(m *testing.M) {
+	code, end := m.Run(), time.Now().Add(8*node.GossipLAN().ProbeInterval)
+	leaks := goleak.Find()
+	for leaks != nil && time.Now().Before(end) {
+		leaks = goleak.Find()
+	}
+	if leaks != nil {
+		log.Fatal(leaks)
+	}
+	os.Exit(code)
+}
 
 func Example() {
 	n, err := node.New(node.Config{})

@@ -68,6 +68,7 @@ type simulation struct {
 }
 
 func newSimulation(t testing.TB, seed uint64) *simulation {
+	t.Cleanup(func() { time.Sleep(8 * node.GossipLAN().ProbeInterval) }) // see Node.Close
 	s := &simulation{t: t, seed: seed, began: time.Now(), net: simnet.New(simnet.Config{})}
 	s.links.Store(&[]func(simnet.Path) simnet.Link{})
 	s.net.Shape(s.link)
