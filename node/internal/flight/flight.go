@@ -1,113 +1,11 @@
-// Package flight runs the loads and fetches of a cache group, which are called flights. For each
-// key, one load from the origin and one fetch from a peer run at a time, however many callers wait
-// for them. What they bring is stored, unless the key was written meanwhile: see store.go.
 package flight
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime/debug"
-	"sync"
-	"sync/atomic"
 	"time"
-
-	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/hlc"
 )
-
-// Load is what a load flight runs.
-type Load func(context.Context) Outcome
-
-// Errors of flights. Callers get what Config.Error makes of them.
-var (
-	ErrClosed = errors.New("the node is closed")
-	ErrGoexit = errors.New("the loader called runtime.Goexit")
-)
-
-// Config is what flights need of their node and group.
-type Config struct {
-	Context context.Context   // ends when the group is closed
-	Go      func(func()) bool // runs a function in a goroutine; false if the group is closed
-	Clock   *hlc.Clock
-	Timeout time.Duration // of a flight
-	Store   *lru.Cache
-	Hash    func(key string) uint64
-
-	// Fetch is what fetch flights run. It fills in out, and ends at until. now is the current time,
-	// or zero if the caller does not know it.
-	Fetch func(ctx context.Context, now, until time.Time, hash uint64, key string, out *Outcome)
-
-	StoresNothing func() bool // nothing may be stored, because no write may reach this node
-	MayMissWrites func() bool // writes may be missing this node now
-
-	// OriginLag is how long the origin may lag behind its writes: see lag.go. If it is zero,
-	// MissedUntil is not called. That returns until when writes may have missed this node: now if
-	// they still may, and zero if none has.
-	OriginLag   time.Duration
-	MissedUntil func(now time.Time) time.Time
-	IsElsewhere func(hash uint64) bool // others hold these keys, and do not tell their writes
-
-	// Stored is called after the value of a load was stored, Panicked after a flight has panicked.
-	Stored   func(hash uint64, key string)
-	Panicked func(key string, cause string, stack []byte)
-
-	// Error turns an error of the flight itself into one for those who wait for it.
-	Error func(error) error
-}
-
-// Table has the flights of a group, and the versions of its last writes. Its methods may be called
-// concurrently.
-type Table struct {
-	cfg    Config
-	shards [shards]atomic.Pointer[shard] // nil until they are used: see shard
-	unused sync.Pool                     // of *inline, to reuse their memory
-
-	removals removals // by prefix
-}
-
-// Init prepares a Table. Call it before any other method.
-func (t *Table) Init(cfg Config) {
-	t.cfg = cfg
-	t.unused.New = func() any { return new(inline) }
-}
-
-const (
-	// shards is the number of locks that the keys are spread over. Only misses and writes take
-	// them.
-	shards = 64
-
-	// abandonGrace is how long a Loader whose time is up may take to return its own error. Then its
-	// callers stop waiting.
-	abandonGrace = 5 * time.Millisecond
-)
-
-// shard has the flights and versions of some of the keys.
-type shard struct {
-	mu sync.Mutex // guards following; also held while an entry is stored
-
-	newestWrite atomic.Uint64 // no write is newer; raised while mu is held, but read without
-
-	// underway has the flights that can be joined, and whose outcome may be stored. A write of a
-	// key removes the key's flights. Because mu is held when an outcome is stored, it is stored
-	// either before the write or not at all.
-	underway [numKinds]flightMap
-
-	minVersions minVersions
-	reloads     reloads
-	received    received
-	lags        lags
-}
-
-// shard returns the shard of a hash. The numbers of the shards are hashes too. A shard is made when
-// it is first used, because a node may have thousands of groups with few keys.
-func (t *Table) shard(hash uint64) *shard {
-	at := &t.shards[hash%shards]
-	if at.Load() == nil {
-		at.CompareAndSwap(nil, new(shard))
-	}
-	return at.Load()
-}
 
 // kind tells loads from the origin and fetches from peers apart. A fetch may wait for a load, here
 // or on a peer. A load waits for no flight. So nodes cannot wait for each other, however much their
@@ -154,6 +52,9 @@ func newShared(ctx context.Context, cancel context.CancelFunc) *shared {
 	return &shared{ctx: ctx, cancel: cancel, done: make(chan struct{})}
 }
 
+// nothing is the cancel function of flights whose context is not their own.
+func nothing() {}
+
 // source returns where the answers of a flight come from.
 func (f *Flight) source() Source {
 	if f.kind == load {
@@ -166,6 +67,9 @@ func (f *Flight) source() Source {
 func (t *Table) failed(f *Flight, err error) *Outcome {
 	return &Outcome{Answer: Answer{From: f.source()}, Err: t.cfg.Error(err)}
 }
+
+// Load is what a load flight runs.
+type Load func(context.Context) Outcome
 
 // Do joins the load flight for a key, or starts it with run, and waits for its outcome or the end
 // of ctx. The flight's context has the values of the ctx that started it.
@@ -214,6 +118,91 @@ func (t *Table) loadContext(values context.Context) (context.Context, context.Ca
 	return context.WithTimeout(ctx, t.cfg.Timeout)
 }
 
+// valuesContext is a flight's context with the values of the context of the caller that began the
+// flight, such as its trace. The caller's deadline and cancellation do not affect it.
+type valuesContext struct {
+	context.Context
+	values context.Context
+}
+
+// Value implements context.Context. The flight's own values come first, because package context
+// finds out through them what cancels it.
+func (c valuesContext) Value(key any) any {
+	if v := c.Context.Value(key); v != nil {
+		return v
+	}
+	return c.values.Value(key)
+}
+
+// DoInline is Do for a fetch flight. If the ctx of the caller that runs it ends while others wait,
+// the flight starts again for them. The caller passes the current time, to save a reading of the
+// clock.
+func (t *Table) DoInline(ctx context.Context, now time.Time, hash uint64, key string, a *Answer) (err error) {
+	again := t.cfg.MayMissWrites()
+	own := t.unused.Get().(*inline)
+	defer t.recycle(own)
+	f := &own.flight
+	f.SetKey(hash, key)
+	other := t.begin(f, t.StampAt(now))
+	// A write may have missed the flight that was joined: see Do and Answer.Covers. The next one
+	// begins after this caller has arrived.
+	if other != nil {
+		if *a, err = t.Wait(ctx, other); err != nil || !again && a.Covers(now) {
+			return err
+		}
+		now = time.Now()
+		other = t.begin(f, t.StampAt(now))
+	}
+	if other != nil {
+		*a, err = t.Wait(ctx, other)
+		return err
+	}
+	ran := false
+	defer func() {
+		if !ran { // the fetch panicked: the panic goes on, but nobody may be left waiting
+			t.Abandon(f)
+		}
+	}()
+	t.cfg.Fetch(ctx, now, now.Add(t.cfg.Timeout), hash, key, &own.outcome)
+	ran = true
+	return t.Finish(ctx, f, &own.outcome, a)
+}
+
+// inline is the memory that DoInline needs.
+type inline struct {
+	flight  Flight
+	outcome Outcome
+}
+
+// recycle keeps memory for the next DoInline, unless others know the flight.
+func (t *Table) recycle(own *inline) {
+	if !own.flight.IsShared() {
+		*own = inline{}
+		t.unused.Put(own)
+	}
+}
+
+// begin makes f the fetch flight for its key. If there is one already, begin leaves f as it is,
+// joins that one, and returns it.
+func (t *Table) begin(f *Flight, at Stamp) (joined *Flight) {
+	s := t.shard(f.hash)
+	s.mu.Lock()
+	joined = t.joinOrBeginLocked(s, f, at)
+	s.mu.Unlock()
+	return joined
+}
+
+func (t *Table) joinOrBeginLocked(s *shard, f *Flight, at Stamp) (joined *Flight) {
+	if joined = t.joinLocked(s, fetch, f.hash, f.key); joined == nil {
+		f.kind = fetch
+		t.beginLocked(s, f, at)
+	}
+	return joined
+}
+
+// IsShared reports whether others have joined the flight, and may still read it after its end.
+func (f *Flight) IsShared() bool { return f.shared != nil }
+
 // joinLocked joins the flight for a key, and returns it. It returns nil if there is none that can
 // be joined. Then the caller must call beginLocked.
 func (t *Table) joinLocked(s *shard, k kind, hash uint64, key string) *Flight {
@@ -230,29 +219,6 @@ func (t *Table) joinLocked(s *shard, k kind, hash uint64, key string) *Flight {
 	}
 	f.waiters++
 	return f
-}
-
-// IsLoading reports whether a key is being loaded for whose hash is returns true.
-func (t *Table) IsLoading(is func(hash uint64) bool) bool {
-	for i := range t.shards {
-		if s := t.shards[i].Load(); s != nil && s.isLoading(is) {
-			return true
-		}
-	}
-	return false
-}
-
-func (s *shard) isLoading(is func(hash uint64) bool) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, f := range s.underway[load].chains {
-		for ; f != nil; f = f.next {
-			if is(f.hash) {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 // Stamp is the state of the node when a flight begins. Flights that begin at once can share one.
@@ -282,9 +248,6 @@ func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 	}
 	s.underway[f.kind].add(f)
 }
-
-// nothing is the cancel function of flights whose context is not their own.
-func nothing() {}
 
 // runOne runs a flight that has its own goroutine.
 func (t *Table) runOne(ctx context.Context, f *Flight, run Load) {
@@ -316,6 +279,57 @@ func (t *Table) run(flights []*Flight, load func(land func(i int, out Outcome)))
 		landed[i] = true
 		t.finish(flights[i], &out)
 	})
+}
+
+// Finish ends a flight that its caller has run. If it failed because the caller's ctx has ended, it
+// goes on for others that wait.
+func (t *Table) Finish(ctx context.Context, f *Flight, out *Outcome, a *Answer) error {
+	left := out.Err != nil && ctx.Err() != nil
+	if !left || !t.detach(f) {
+		t.finish(f, out)
+	}
+	if left {
+		*a = Answer{From: FromPeerLoad}
+		return ctx.Err()
+	}
+	*a = out.Answer
+	return out.Err
+}
+
+// Detach ends the caller's part in a flight that it has not run. The flight goes on for others that
+// wait.
+func (t *Table) Detach(f *Flight) {
+	if !t.detach(f) {
+		t.finish(f, t.failed(f, ErrClosed)) // nobody waits, or the node is closed
+	}
+}
+
+// Abandon ends a flight whose caller has panicked.
+func (t *Table) Abandon(f *Flight) { t.finish(f, t.failed(f, ErrGoexit)) }
+
+// detach starts a flight again, on its own goroutine, when the caller that ran it leaves. It
+// returns false if nobody else waits for it, or the node is closed.
+func (t *Table) detach(f *Flight) bool {
+	s := t.shard(f.hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f.waiters--; f.waiters == 0 {
+		s.underway[f.kind].remove(f) // so that the next caller starts a new one
+		return false
+	}
+	now := time.Now()
+	until := now.Add(t.cfg.Timeout)
+	ctx, cancel := context.WithDeadline(t.cfg.Context, until)
+	f.cancel = cancel
+	run := func(ctx context.Context) (out Outcome) {
+		t.cfg.Fetch(ctx, now, until, f.hash, f.key, &out)
+		return out
+	}
+	if t.cfg.Go(func() { t.runOne(ctx, f, run) }) {
+		return true
+	}
+	cancel()
+	return false
 }
 
 // finish ends a flight. It stores the outcome, unless the key was written since the flight began,
@@ -441,20 +455,4 @@ func (t *Table) leave(f *Flight) {
 		s.underway[f.kind].remove(f)
 		f.cancel()
 	}
-}
-
-// valuesContext is a flight's context with the values of the context of the caller that began the
-// flight, such as its trace. The caller's deadline and cancellation do not affect it.
-type valuesContext struct {
-	context.Context
-	values context.Context
-}
-
-// Value implements context.Context. The flight's own values come first, because package context
-// finds out through them what cancels it.
-func (c valuesContext) Value(key any) any {
-	if v := c.Context.Value(key); v != nil {
-		return v
-	}
-	return c.values.Value(key)
 }

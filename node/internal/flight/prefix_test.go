@@ -2,11 +2,13 @@ package flight_test
 
 import (
 	"fmt"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 )
 
 func TestARemovalByPrefixIsAWriteOfItsKeys(t *testing.T) {
@@ -153,5 +155,24 @@ func TestARemovalByPrefixIsNotForgottenBeforeItsScan(t *testing.T) {
 		if _, ok := g.InvalidatePrefix("one more", g.clock.NowWrite()); !ok {
 			t.Error("there is no room after the scan")
 		}
+	})
+}
+
+func TestRemovedPrefixesCountTowardsTheBudgetForAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		empty := g.store.Bytes()
+		for i := range 5000 {
+			g.InvalidatePrefix(strconv.Itoa(i), g.clock.NowWrite())
+		}
+		if reserved := g.store.Bytes() - empty; reserved != g.store.MaxBytes()/8 {
+			t.Errorf("%d bytes are reserved, want an eighth of the budget", reserved)
+		}
+		time.Sleep(flight.MinVersionFor + time.Second)
+		g.InvalidatePrefix("last", g.clock.NowWrite())
+		if reserved := g.store.Bytes() - empty; reserved > 1<<10 {
+			t.Errorf("%d bytes are still reserved", reserved)
+		}
+		time.Sleep(time.Second) // the scan ends
 	})
 }

@@ -263,3 +263,139 @@ func (t *Table) LastPurge() uint64 {
 	defer s.mu.Unlock()
 	return s.minVersions.all
 }
+
+// State identifies what a node knows of a key. It changes with each write of the key, and with
+// each change of the entry that the store holds.
+type State struct {
+	held    uint64 // the version of the entry in the store; 0 if there is none
+	written uint64 // the version of the last write
+}
+
+// State returns the state of a key.
+func (t *Table) State(hash uint64, key string) State {
+	s := t.shard(hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return t.stateLocked(s, hash, key)
+}
+
+func (t *Table) stateLocked(s *shard, hash uint64, key string) State {
+	state := State{written: t.minVersionLocked(s, hash, key)}
+	if held, ok := t.cfg.Store.Get(key); ok {
+		state.held = held.Version
+	}
+	return state
+}
+
+// InvalidateIf is Invalidate for a write that was decided from a state of the key. If the key has
+// another state by now, it does nothing, and returns false.
+func (t *Table) InvalidateIf(hash uint64, key string, from State, version uint64, write func(version uint64)) (uint64, bool) {
+	s := t.shard(hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t.stateLocked(s, hash, key) != from {
+		return 0, false
+	}
+	version, _ = t.invalidateLocked(s, hash, key, version, write)
+	return version, true
+}
+
+// IsAfter reports whether the last write of the key has a version.
+func (s State) IsAfter(version uint64) bool { return s.written == version }
+
+// MarkOf returns the lru.Entry.Mark of a value that was written.
+func MarkOf(flags, touched uint32) uint64 { return uint64(touched)<<32 | uint64(flags) }
+
+// FlagsOf returns what MarkOf was given for an entry. The Mark of what was loaded means something
+// else, so both are 0 for that.
+func FlagsOf(e *lru.Entry) (flags, touched uint32) {
+	if !hlc.IsWrite(e.Version) {
+		return 0, 0
+	}
+	return uint32(e.Mark), uint32(e.Mark >> 32)
+}
+
+// received has the keys of which copies have come while this node hands over its own. Two members
+// whose rings differ may give a key to each other. Then neither may drop it. The shard's lock
+// guards it.
+type received struct {
+	keys map[uint64]struct{} // by hash; nil unless this node is handing over
+}
+
+func (r *received) note(hash uint64) {
+	if r.keys != nil {
+		r.keys[hash] = struct{}{}
+	}
+}
+
+// BeginHandoff begins to remember which copies come. Call EndHandoff after the last Demote.
+func (t *Table) BeginHandoff() {
+	t.eachShard(func(s *shard) { s.received.keys = make(map[uint64]struct{}) })
+}
+
+// EndHandoff forgets which copies have come.
+func (t *Table) EndHandoff() {
+	t.eachShard(func(s *shard) { s.received.keys = nil })
+}
+
+// Demote makes an entry that other members hold now the first to be evicted here, and shortens its
+// life to ttl. It does nothing if a copy of the key has come since BeginHandoff.
+func (t *Table) Demote(hash uint64, key string, version uint64, ttl time.Duration) {
+	s := t.shard(hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, back := s.received.keys[hash]; back {
+		return
+	}
+	if held, ok := t.cfg.Store.Get(key); ok && held.Version == version {
+		t.cfg.Store.Demote(key, ttl)
+	}
+}
+
+const (
+	// reloadPause is how long a node waits before it loads a key again a second time. Until then,
+	// it answers with the result of the first time. A write of the key ends the wait.
+	reloadPause = time.Second
+
+	// maxReloads limits the results that a shard remembers. While there are as many, no other keys
+	// are loaded again.
+	maxReloads = 64
+)
+
+// reloads has the results of loading keys again, because a reader could not decode their values.
+// They stay for reloadPause. A write of a key removes its result, and a flight that began before
+// the write leaves none. The shard's lock guards it.
+type reloads map[string]*Result
+
+// Reloaded returns the result of loading a key again a moment ago. It is nil if that was not done,
+// or if the key was written since. may reports whether the key may be loaded again now.
+func (t *Table) Reloaded(hash uint64, key string) (last *Result, may bool) {
+	s := t.shard(hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	last = s.reloads[key]
+	return last, last == nil && len(s.reloads) < maxReloads
+}
+
+// noteReloadLocked remembers the outcome of a flight that has loaded a key again.
+func (t *Table) noteReloadLocked(s *shard, f *Flight, out *Outcome) {
+	if f.unstorable || t.cfg.StoresNothing() {
+		return // no write may have reached this node
+	}
+	if s.reloads == nil {
+		s.reloads = make(reloads)
+	}
+	key, r := f.key, &Result{out.Answer, out.Err}
+	s.reloads[key] = r
+	lasts := reloadPause
+	if f.lagsUntil != nil {
+		lasts = min(lasts, time.Until(*f.lagsUntil))
+	}
+	time.AfterFunc(lasts, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.reloads[key] == r {
+			delete(s.reloads, key)
+		}
+	})
+}

@@ -2,9 +2,45 @@ package flight_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 )
+
+// Members whose rings differ may give a key to each other. If both then dropped it, it would be
+// gone.
+func TestWhatComesBackDuringAHandoffIsNotDemoted(t *testing.T) {
+	g := newGroup(t)
+	version := g.clock.NowWrite()
+	g.PutIfNewer(hash, key, lru.Entry{Value: []byte("v"), Version: version})
+	g.BeginHandoff()
+	g.PutIfNewer(hash, key, lru.Entry{Value: []byte("v"), Version: version})
+	g.Demote(hash, key, version, time.Second)
+	if e, _ := g.store.Get(key); e.TTL != 0 {
+		t.Errorf("the entry was demoted: it lives for %v", e.TTL)
+	}
+	g.EndHandoff()
+	g.Demote(hash, key, version, time.Second)
+	if e, _ := g.store.Get(key); e.TTL == 0 {
+		t.Error("the entry was not demoted later")
+	}
+}
+
+// Two members may issue the same version for concurrent writes.
+func TestTwoValuesOfOneVersionEndAlikeInAnyOrder(t *testing.T) {
+	for _, order := range [][]string{{"a", "b"}, {"b", "a"}} {
+		g := newGroup(t)
+		version := g.clock.NowWrite()
+		for _, value := range order {
+			if !g.PutIfNewer(hash, key, lru.Entry{Value: []byte(value), Version: version}) {
+				t.Errorf("in order %q: %s was refused", order, value)
+			}
+		}
+		if e, _ := g.store.Get(key); string(e.Value) != "b" {
+			t.Errorf("in order %q: %q stays, want b", order, e.Value)
+		}
+	}
+}
 
 func TestAWriteThatWasDecidedFromAnOlderStateIsNotMade(t *testing.T) {
 	for name, between := range map[string]func(*group){

@@ -10,6 +10,47 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 )
 
+// FuzzMap compares a flightMap with a Go map. Each byte is one operation. There are fewer
+// hashes than keys, so that some keys share a hash.
+func FuzzMap(f *testing.F) {
+	f.Add([]byte{1, 2, 3, 1 | 64, 2 | 128, 255, 7})
+	many := make([]byte, 0, 256)
+	for i := range 64 {
+		many = append(many, byte(i))
+	}
+	f.Add(many)
+	f.Fuzz(func(t *testing.T, steps []byte) {
+		var table flight.Map
+		model := make(map[string]int)
+		last := make(map[string]int)
+		for _, step := range steps {
+			key := strconv.Itoa(int(step & 63))
+			hash := uint64(step&63) % 40 << 6
+			switch step >> 6 {
+			case 0, 1:
+				model[key] = table.Put(hash, key)
+				last[key] = model[key]
+			case 2:
+				if got, want := table.Remove(last[key]), model[key] != 0; got != want {
+					t.Fatalf("the flight of %s was removed: %v, want %v", key, got, want)
+				}
+				delete(model, key)
+			default:
+				if step == 255 {
+					table.Clear()
+					clear(model)
+				}
+			}
+			if got := table.Find(hash, key); got != model[key] {
+				t.Fatalf("%s has flight %d, want %d", key, got, model[key])
+			}
+			if table.Len() != len(model) {
+				t.Fatalf("%d flights, want %d", table.Len(), len(model))
+			}
+		}
+	})
+}
+
 // A tombstone is a write of the keys with a hash.
 type tombstone struct{ hash, version uint64 }
 
@@ -77,23 +118,4 @@ func TestALateWriteDoesNotLowerATombstone(t *testing.T) {
 	if n := g.remembered(writes); n != len(writes) {
 		t.Errorf("%d of %d writes are remembered", n, len(writes))
 	}
-}
-
-func TestRemovedPrefixesCountTowardsTheBudgetForAMinute(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g := newGroup(t)
-		empty := g.store.Bytes()
-		for i := range 5000 {
-			g.InvalidatePrefix(strconv.Itoa(i), g.clock.NowWrite())
-		}
-		if reserved := g.store.Bytes() - empty; reserved != g.store.MaxBytes()/8 {
-			t.Errorf("%d bytes are reserved, want an eighth of the budget", reserved)
-		}
-		time.Sleep(flight.MinVersionFor + time.Second)
-		g.InvalidatePrefix("last", g.clock.NowWrite())
-		if reserved := g.store.Bytes() - empty; reserved > 1<<10 {
-			t.Errorf("%d bytes are still reserved", reserved)
-		}
-		time.Sleep(time.Second) // the scan ends
-	})
 }

@@ -1,0 +1,420 @@
+// Package flight runs the loads and fetches of a cache group, which are called flights. For each
+// key, one load from the origin and one fetch from a peer run at a time, however many callers wait
+// for them. What they bring is stored, unless the key was written meanwhile.
+//
+// A Get that misses takes its steps in the first two of these files:
+//
+//	flight.go  one flight from its start to its end: Do for a load, DoInline for a fetch
+//	store.go   what may be stored, and what a write does to the store and to flights
+//	table.go   the types, and the shards with their hash tables of flights and of tombstones
+//	many.go    the flights of a GetMany
+//	prefix.go  removals by prefix, and the scan that applies them to the store
+//	lag.go     origins that lag behind their writes
+package flight
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"github.com/p2pcache/p2pcache/internal/cpu"
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+)
+
+// Answer is what is known of a key, and where it came from.
+type Answer struct {
+	Data    []byte
+	TTL     time.Duration // the remaining time to live; 0: it does not expire
+	Absent  bool          // the origin does not have the key, or nobody has Set it
+	Expired bool          // it may only be served if the key cannot be loaded
+	From    Source
+	Flags   uint32 // of a value that was written: see FlagsOf
+	Touched uint32 // see transport.Response
+	Version uint64 // orders it against writes: see store.go
+	Mark    uint64 // lru.Entry.Mark of a value that was loaded
+
+	// Until is when the answer was last known to be current. If it is zero, each write detaches the
+	// flight, so the answer is current for all who could join.
+	Until time.Time
+}
+
+// Covers reports whether the answer of a fetch is current for a caller that has joined the fetch.
+// If not, a write may have returned after the owner read the key, and before that caller arrived.
+func (a *Answer) Covers(arrived time.Time) bool { return a.Until.IsZero() || arrived.Before(a.Until) }
+
+// Source is where an Answer came from.
+type Source uint8
+
+// The sources of an Answer.
+const (
+	FromLocal Source = iota
+	FromHot
+	FromPeer
+	FromOrigin
+	FromStale
+	FromPeerLoad // a peer that did not hold the key: it loaded the key, or failed to
+	NumSources
+)
+
+// Outcome is what a flight brings: an answer or an error, and what the store should do with it.
+type Outcome struct {
+	Answer
+	Err  error
+	Keep *lru.Entry // to be stored; nil: nothing
+	Drop bool       // if nothing is stored, the store's entry is to be removed
+
+	Reloaded bool // the key was loaded again: see Table.Reloaded
+}
+
+// Result is the outcome of a Get.
+type Result struct {
+	Answer
+	Err error
+}
+
+// Errors of flights. Callers get what Config.Error makes of them.
+var (
+	ErrClosed = errors.New("the node is closed")
+	ErrGoexit = errors.New("the loader called runtime.Goexit")
+)
+
+// Config is what flights need of their node and group.
+type Config struct {
+	Context context.Context   // ends when the group is closed
+	Go      func(func()) bool // runs a function in a goroutine; false if the group is closed
+	Clock   *hlc.Clock
+	Timeout time.Duration // of a flight
+	Store   *lru.Cache
+	Hash    func(key string) uint64
+
+	// Fetch is what fetch flights run. It fills in out, and ends at until. now is the current time,
+	// or zero if the caller does not know it.
+	Fetch func(ctx context.Context, now, until time.Time, hash uint64, key string, out *Outcome)
+
+	StoresNothing func() bool // nothing may be stored, because no write may reach this node
+	MayMissWrites func() bool // writes may be missing this node now
+
+	// OriginLag is how long the origin may lag behind its writes: see lag.go. If it is zero,
+	// MissedUntil is not called. That returns until when writes may have missed this node: now if
+	// they still may, and zero if none has.
+	OriginLag   time.Duration
+	MissedUntil func(now time.Time) time.Time
+	IsElsewhere func(hash uint64) bool // others hold these keys, and do not tell their writes
+
+	// Stored is called after the value of a load was stored, Panicked after a flight has panicked.
+	Stored   func(hash uint64, key string)
+	Panicked func(key string, cause string, stack []byte)
+
+	// Error turns an error of the flight itself into one for those who wait for it.
+	Error func(error) error
+}
+
+// Table has the flights of a group, and the versions of its last writes. Its methods may be called
+// concurrently.
+type Table struct {
+	cfg    Config
+	shards [shards]atomic.Pointer[shard] // nil until they are used: see shard
+	unused sync.Pool                     // of *inline, to reuse their memory
+
+	removals removals // by prefix
+}
+
+// Init prepares a Table. Call it before any other method.
+func (t *Table) Init(cfg Config) {
+	t.cfg = cfg
+	t.unused.New = func() any { return new(inline) }
+}
+
+const (
+	// shards is the number of locks that the keys are spread over. Only misses and writes take
+	// them.
+	shards = 64
+
+	// abandonGrace is how long a Loader whose time is up may take to return its own error. Then its
+	// callers stop waiting.
+	abandonGrace = 5 * time.Millisecond
+)
+
+// shard has the flights and versions of some of the keys.
+type shard struct {
+	mu sync.Mutex // guards following; also held while an entry is stored
+
+	newestWrite atomic.Uint64 // no write is newer; raised while mu is held, but read without
+
+	// underway has the flights that can be joined, and whose outcome may be stored. A write of a
+	// key removes the key's flights. Because mu is held when an outcome is stored, it is stored
+	// either before the write or not at all.
+	underway [numKinds]flightMap
+
+	minVersions minVersions
+	reloads     reloads
+	received    received
+	lags        lags
+}
+
+// shard returns the shard of a hash. The numbers of the shards are hashes too. A shard is made when
+// it is first used, because a node may have thousands of groups with few keys.
+func (t *Table) shard(hash uint64) *shard {
+	at := &t.shards[hash%shards]
+	if at.Load() == nil {
+		at.CompareAndSwap(nil, new(shard))
+	}
+	return at.Load()
+}
+
+func (t *Table) eachShard(do func(*shard)) {
+	for i := range t.shards {
+		s := t.shard(uint64(i))
+		s.mu.Lock()
+		do(s)
+		s.mu.Unlock()
+	}
+}
+
+// IsLoading reports whether a key is being loaded for whose hash is returns true.
+func (t *Table) IsLoading(is func(hash uint64) bool) bool {
+	for i := range t.shards {
+		if s := t.shards[i].Load(); s != nil && s.isLoading(is) {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *shard) isLoading(is func(hash uint64) bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.underway[load].chains {
+		for ; f != nil; f = f.next {
+			if is(f.hash) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// flightMap holds at most one flight for each key. It is a hash table whose chains run through the
+// flights themselves. Most flights last no longer than a request, so to add and to remove one must
+// cost next to nothing. The shard's lock guards it.
+type flightMap struct {
+	chains []*Flight // their number is a power of two
+	count  int
+}
+
+const (
+	// firstChains is how many chains there are at first.
+	firstChains = 16
+
+	// The chains are doubled if there are fewer than chainsPerFlight for each flight. So most are
+	// empty, and a lookup rarely reads a flight that is in the cache of another processor.
+	chainsPerFlight = 4
+)
+
+// find returns the flight of a key, or nil if there is none.
+func (t *flightMap) find(hash uint64, key string) *Flight {
+	if t.count == 0 {
+		return nil
+	}
+	f := *t.chain(hash)
+	for f != nil && (f.hash != hash || f.key != key) {
+		f = f.next
+	}
+	return f
+}
+
+// add adds a flight for a key that has none.
+func (t *flightMap) add(f *Flight) {
+	if t.count*chainsPerFlight >= len(t.chains) {
+		t.grow()
+	}
+	t.link(f)
+	t.count++
+}
+
+func (t *flightMap) grow() {
+	old := t.chains
+	t.chains = make([]*Flight, max(firstChains, 2*len(old)))
+	for _, f := range old {
+		for f != nil {
+			next := f.next
+			t.link(f)
+			f = next
+		}
+	}
+}
+
+func (t *flightMap) link(f *Flight) {
+	first := t.chain(f.hash)
+	f.next, *first = *first, f
+}
+
+// remove removes a flight, and reports whether it was still there.
+func (t *flightMap) remove(f *Flight) bool {
+	if t.count == 0 {
+		return false
+	}
+	for at := t.chain(f.hash); *at != nil; at = &(*at).next {
+		if *at == f {
+			*at, f.next = f.next, nil
+			t.count--
+			return true
+		}
+	}
+	return false
+}
+
+// removeKey removes the flight of a key, if there is one.
+func (t *flightMap) removeKey(hash uint64, key string) {
+	if f := t.find(hash, key); f != nil {
+		t.remove(f)
+	}
+}
+
+// removePrefix removes the flights of all keys that begin with a prefix.
+func (t *flightMap) removePrefix(prefix string) {
+	for i := range t.chains {
+		for at := &t.chains[i]; *at != nil; {
+			f := *at
+			if !strings.HasPrefix(f.key, prefix) {
+				at = &f.next
+				continue
+			}
+			*at, f.next = f.next, nil
+			t.count--
+		}
+	}
+}
+
+// clear removes all flights.
+func (t *flightMap) clear() {
+	for _, f := range t.chains {
+		for f != nil {
+			next := f.next
+			f.next = nil
+			f = next
+		}
+	}
+	clear(t.chains)
+	t.count = 0
+}
+
+// chain returns the chain of the keys with hash. The lowest bits of the hash have already chosen
+// the shard, so they are left out.
+func (t *flightMap) chain(hash uint64) **Flight {
+	return &t.chains[hash/shards&uint64(len(t.chains)-1)]
+}
+
+// prefetch loads the start of a chain into the processor's cache.
+func (t *flightMap) prefetch(hash uint64) {
+	if len(t.chains) > 0 {
+		cpu.Prefetch(unsafe.Pointer(t.chain(hash)))
+	}
+}
+
+const (
+	// MinVersionFor is how long a node remembers that a key was written. If something from before
+	// the write arrives later than that, it is taken for new: an entry that is handed over, a copy
+	// for a replica, or the answer of a previous owner. Previous owners are asked for half as long:
+	// see peers.View.
+	MinVersionFor = time.Minute
+
+	// The tombstones of a group take 1/tombstonesDivisor of its MaxBytes, but at least 16 KiB and
+	// at most 8 MiB. These limits are given in places of a shard.
+	tombstonesDivisor = 32
+	minPlaces         = 16
+	maxPlaces         = 8192
+
+	firstPlaces    = 4
+	tombstoneBytes = 16
+)
+
+// A tombstone has the version of the last write of the keys with a hash. If the version is 0, its
+// place is empty.
+type tombstone struct{ hash, version uint64 }
+
+// minVersions has the minimum version of each key: that of its last write. Keys with the same hash
+// share one, which costs a load at most. The shard's lock guards it.
+type minVersions struct {
+	all uint64 // of all keys: the version of the last Purge
+
+	// places is a hash table with linear probing. A Go map would take twice the memory, and would
+	// not tell how much.
+	places []tombstone
+	count  int // of the tombstones; at most three quarters of the places
+}
+
+// of returns the minimum version of the keys with hash.
+func (m *minVersions) of(hash uint64) uint64 {
+	if m.count == 0 {
+		return m.all
+	}
+	return max(m.all, m.place(hash).version)
+}
+
+// place returns the tombstone of a hash, or the empty place for it. The lowest bits of the hash
+// have already chosen the shard, so they are left out.
+func (m *minVersions) place(hash uint64) *tombstone {
+	i := int(hash / shards % uint64(len(m.places)))
+	for m.places[i].version != 0 && m.places[i].hash != hash {
+		if i++; i == len(m.places) {
+			i = 0
+		}
+	}
+	return &m.places[i]
+}
+
+// raiseLocked notes the version of a write, and counts the memory for it towards the store's
+// budget. The first minPlaces do not count, or they would leave nothing of a tiny budget.
+func (t *Table) raiseLocked(s *shard, hash, version uint64) {
+	m := &s.minVersions
+	if version <= m.of(hash) {
+		return
+	}
+	if before := len(m.places); m.count >= before*3/4 {
+		most := t.cfg.Store.MaxBytes() / tombstonesDivisor / shards / tombstoneBytes
+		m.rebuild(int(min(max(most, minPlaces), maxPlaces)))
+		grown := max(len(m.places), minPlaces) - max(before, minPlaces)
+		t.cfg.Store.Reserve(int64(grown) * tombstoneBytes)
+	}
+	m.put(tombstone{hash, version})
+}
+
+// put adds or replaces a tombstone. There must be room for it.
+func (m *minVersions) put(t tombstone) {
+	place := m.place(t.hash)
+	if place.version == 0 {
+		m.count++
+	}
+	*place = t
+}
+
+// rebuild moves the tombstones that are younger than MinVersionFor to a table that they fill by
+// half. If that would have more than most places, it forgets the oldest ones early: a message is
+// more likely to be a little late than very late.
+func (m *minVersions) rebuild(most int) {
+	forgotten := uint64(time.Now().Add(-MinVersionFor).UnixNano()) // and all versions below
+	young := make([]uint64, 0, m.count)
+	for _, t := range m.places {
+		if t.version > forgotten {
+			young = append(young, t.version)
+		}
+	}
+	if surplus := len(young) - most/2; surplus > 0 {
+		slices.Sort(young)
+		forgotten = young[surplus-1]
+	}
+	old := m.places
+	m.places, m.count = make([]tombstone, min(max(2*len(young), firstPlaces), most)), 0
+	for _, t := range old {
+		if t.version > forgotten {
+			m.put(t)
+		}
+	}
+}
