@@ -32,7 +32,7 @@ func (t *Map) Remove(number int) bool {
 }
 
 // Clear removes all flights.
-func (t *Map) Clear() { t.table.clear() }
+func (t *Map) Clear() { t.table.removePrefix("") }
 
 // Len returns the number of flights.
 func (t *Map) Len() int { return t.table.count }

@@ -30,7 +30,7 @@ type Flight struct {
 	kind       kind
 	unstorable bool // when it began, no write may have reached this node
 
-	landed  bool    // it has an outcome; guarded by the shard's mu
+	ended   bool    // it has an outcome; guarded by the shard's mu
 	waiters int32   // guarded by the shard's mu
 	next    *Flight // in the flightMap; guarded by the shard's mu
 
@@ -134,9 +134,9 @@ func (c valuesContext) Value(key any) any {
 	return c.values.Value(key)
 }
 
-// DoInline is Do for a fetch flight. If the ctx of the caller that runs it ends while others wait,
-// the flight starts again for them. The caller passes the current time, to save a reading of the
-// clock.
+// DoInline is Do for a fetch flight. The caller that begins the flight runs it, because another
+// goroutine and a timer would cost as much as a request to a peer. If that caller's ctx ends while
+// others wait, the flight starts again for them. now saves a reading of the clock.
 func (t *Table) DoInline(ctx context.Context, now time.Time, hash uint64, key string, a *Answer) (err error) {
 	again := t.cfg.MayMissWrites()
 	own := t.unused.Get().(*inline)
@@ -187,9 +187,8 @@ func (t *Table) recycle(own *inline) {
 func (t *Table) begin(f *Flight, at Stamp) (joined *Flight) {
 	s := t.shard(f.hash)
 	s.mu.Lock()
-	joined = t.joinOrBeginLocked(s, f, at)
-	s.mu.Unlock()
-	return joined
+	defer s.mu.Unlock()
+	return t.joinOrBeginLocked(s, f, at)
 }
 
 func (t *Table) joinOrBeginLocked(s *shard, f *Flight, at Stamp) (joined *Flight) {
@@ -237,13 +236,10 @@ func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 	f.version, f.unstorable, f.waiters = at.version, at.unstorable, 1
 	if t.cfg.OriginLag > 0 {
 		now := time.Now()
-		until := t.lagsUntilLocked(s, f.hash, f.key, now)
-		if until.IsZero() && f.kind == load && t.cfg.IsElsewhere(f.hash) {
-			until = now.Add(t.cfg.OriginLag)
-		}
-		if !until.IsZero() {
-			f.lagsUntil = new(time.Time)
-			*f.lagsUntil = until
+		if until := t.lagsUntilLocked(s, f.hash, f.key, now); !until.IsZero() {
+			f.lagsUntil = new(until)
+		} else if f.kind == load && t.cfg.IsElsewhere(f.hash) {
+			f.lagsUntil = new(now.Add(t.cfg.OriginLag))
 		}
 	}
 	s.underway[f.kind].add(f)
@@ -251,16 +247,16 @@ func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 
 // runOne runs a flight that has its own goroutine.
 func (t *Table) runOne(ctx context.Context, f *Flight, run Load) {
-	t.run([]*Flight{f}, func(land func(int, Outcome)) { land(0, run(ctx)) })
+	t.run([]*Flight{f}, func(finish func(int, Outcome)) { finish(0, run(ctx)) })
 }
 
-// run runs flights that share a goroutine. load calls land with the outcome of each. If the Loader
-// panics or calls runtime.Goexit, run ends those that are left.
-func (t *Table) run(flights []*Flight, load func(land func(i int, out Outcome))) {
-	landed := make([]bool, len(flights))
+// run runs flights that share a goroutine. load calls finish with the outcome of each. If the
+// Loader panics or calls runtime.Goexit, run ends those that are left.
+func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome))) {
+	ended := make([]bool, len(flights))
 	fail := func(err error) {
 		for i, f := range flights {
-			if !landed[i] {
+			if !ended[i] {
 				t.finish(f, t.failed(f, err))
 			}
 		}
@@ -276,7 +272,7 @@ func (t *Table) run(flights []*Flight, load func(land func(i int, out Outcome)))
 		t.cfg.Panicked(flights[0].key, text, stack)
 	}()
 	load(func(i int, out Outcome) {
-		landed[i] = true
+		ended[i] = true
 		t.finish(flights[i], &out)
 	})
 }
@@ -339,7 +335,7 @@ func (t *Table) finish(f *Flight, out *Outcome) {
 	s := t.shard(f.hash)
 	s.mu.Lock()
 	awaited := f.waiters > 0
-	stored := t.landLocked(s, f, out)
+	stored := t.endLocked(s, f, out)
 	s.mu.Unlock()
 	if f.shared == nil { // a fetch that nobody has joined
 		return
@@ -366,9 +362,9 @@ func (f *Flight) complete(out *Outcome) {
 	}
 }
 
-// landLocked removes a flight that has an outcome, and reports whether the store holds that now.
-func (t *Table) landLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
-	f.landed = true
+// endLocked removes a flight that has an outcome, and reports whether the store holds that now.
+func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
+	f.ended = true
 	attached := s.underway[f.kind].remove(f)
 	if f.kind == load {
 		if out.Until = time.Unix(0, 0); attached {
@@ -395,13 +391,12 @@ func (f *Flight) publish(out *Outcome) {
 func (t *Table) Wait(ctx context.Context, f *Flight) (Answer, error) {
 	select {
 	case <-f.done:
-		return f.outcome.Answer, f.outcome.Err
 	case <-ctx.Done():
 	case <-f.ctx.Done():
 		return t.awaitGrace(ctx, f)
 	}
 	select {
-	case <-f.done: // it has ended as well: GetMany waits for its flights one by one
+	case <-f.done: // even if ctx has ended too: GetMany waits for its flights one by one
 		return f.outcome.Answer, f.outcome.Err
 	default:
 		t.leave(f)
@@ -420,13 +415,12 @@ func (t *Table) awaitGrace(ctx context.Context, f *Flight) (Answer, error) {
 	defer grace.Stop()
 	select {
 	case <-f.done:
-		return f.outcome.Answer, f.outcome.Err
+	case <-grace.C:
 	case <-ctx.Done():
 		return Answer{From: f.source()}, ctx.Err()
-	case <-grace.C:
 	}
 	select {
-	case <-f.done: // it has ended as well: that cancels its context
+	case <-f.done: // even if the grace is over too: the end of a flight cancels its context
 		return f.outcome.Answer, f.outcome.Err
 	default:
 	}
@@ -448,7 +442,7 @@ func (t *Table) leave(f *Flight) {
 	defer s.mu.Unlock()
 	f.waiters--
 	switch {
-	case f.waiters > 0, f.landed:
+	case f.waiters > 0, f.ended:
 	case f.batch != nil: // others may wait for its other keys, and this one can still be joined
 		f.batch.leave()
 	default:

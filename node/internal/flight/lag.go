@@ -100,11 +100,8 @@ func (t *Table) noteLagLocked(s *shard, hash uint64, version, newest uint64, pur
 }
 
 // lagsUntilLocked returns when what is loaded now of a key may be outdated for too long. It is zero
-// if the origin knows all writes.
+// if the origin knows all writes. Config.OriginLag must not be 0.
 func (t *Table) lagsUntilLocked(s *shard, hash uint64, key string, now time.Time) time.Time {
-	if t.cfg.OriginLag == 0 {
-		return time.Time{}
-	}
 	missed := ends{t.cfg.MissedUntil(now).Add(t.cfg.OriginLag)}
 	return first(now, missed, ends{t.lagsLocked(s, hash, key, now)})
 }

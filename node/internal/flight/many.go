@@ -17,9 +17,9 @@ type Key struct {
 	Name string
 }
 
-// LoadMany is what the load flights of many keys run together. It must call land with the outcome
-// of each key once, as soon as that is known.
-type LoadMany func(ctx context.Context, keys []Key, land func(i int, out Outcome))
+// LoadMany is what the load flights of many keys run together. It must call finish with the
+// outcome of each key once, as soon as that is known.
+type LoadMany func(ctx context.Context, keys []Key, finish func(i int, out Outcome))
 
 // batch is load flights that run together.
 type batch struct {
@@ -124,12 +124,9 @@ func (t *Table) beginIn(b *batch, k Key, now time.Time) (f *Flight, began bool) 
 func (t *Table) startBatch(b *batch, run LoadMany) {
 	start := func() {
 		defer b.cancel()
-		t.run(b.flights, func(land func(int, Outcome)) { run(b.ctx, b.keys, land) })
+		t.run(b.flights, func(finish func(int, Outcome)) { run(b.ctx, b.keys, finish) })
 	}
-	switch {
-	case len(b.flights) == 0:
-		b.cancel()
-	case !t.cfg.Go(start):
+	if len(b.flights) == 0 || !t.cfg.Go(start) {
 		for _, f := range b.flights {
 			t.finish(f, t.failed(f, ErrClosed))
 		}
@@ -181,7 +178,7 @@ func (t *Table) FinishAll(all []Ending) {
 			e.Flight.complete(e.Outcome)
 			sorted.add(i, e.Flight.hash)
 		}
-		sorted.eachLocked(t, func(s *shard, i int) { t.landLocked(s, some[i].Flight, some[i].Outcome) })
+		sorted.eachLocked(t, func(s *shard, i int) { t.endLocked(s, some[i].Flight, some[i].Outcome) })
 		for _, e := range some {
 			if e.Flight.IsShared() {
 				e.Flight.publish(e.Outcome)

@@ -36,7 +36,7 @@ func (c *calls) note(keys string) {
 
 // names returns a LoadMany whose values are the keys, and which notes its calls.
 func names(after time.Duration, made *calls) flight.LoadMany {
-	return func(ctx context.Context, keys []flight.Key, land func(int, flight.Outcome)) {
+	return func(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
 		all := ""
 		for _, k := range keys {
 			all += k.Name
@@ -44,7 +44,7 @@ func names(after time.Duration, made *calls) flight.LoadMany {
 		made.note(all)
 		time.Sleep(after)
 		for i, k := range keys {
-			land(i, flight.Outcome{Answer: flight.Answer{Data: []byte(k.Name)}, Err: ctx.Err()})
+			finish(i, flight.Outcome{Answer: flight.Answer{Data: []byte(k.Name)}, Err: ctx.Err()})
 		}
 	}
 }
@@ -92,13 +92,13 @@ func TestManyKeysAreLoadedOnlyWhileSomebodyWaitsForTheRest(t *testing.T) {
 		g, began := newGroup(t), time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), timeout/4)
 		defer cancel()
-		g.DoMany(ctx, many(0, 2), 2, func(ctx context.Context, _ []flight.Key, land func(int, flight.Outcome)) {
-			land(0, flight.Outcome{})
+		g.DoMany(ctx, many(0, 2), 2, func(ctx context.Context, _ []flight.Key, finish func(int, flight.Outcome)) {
+			finish(0, flight.Outcome{})
 			<-ctx.Done()
 			if took := time.Since(began); took != timeout/4 {
 				t.Errorf("the load was cancelled after %v, want %v", took, timeout/4)
 			}
-			land(1, flight.Outcome{Err: ctx.Err()})
+			finish(1, flight.Outcome{Err: ctx.Err()})
 		})
 		synctest.Wait()
 	})
@@ -109,9 +109,9 @@ func TestTheLastOfManyKeysIsWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.stores = func() { time.Sleep(timeout / 10) }
-		for _, r := range g.DoMany(t.Context(), many(0, 2), 2, func(_ context.Context, keys []flight.Key, land func(int, flight.Outcome)) {
+		for _, r := range g.DoMany(t.Context(), many(0, 2), 2, func(_ context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
 			for i := range keys {
-				land(i, flight.Outcome{Keep: &lru.Entry{}})
+				finish(i, flight.Outcome{Keep: &lru.Entry{}})
 			}
 		}) {
 			if r.Err != nil {

@@ -160,10 +160,7 @@ func (t *Table) InvalidatePrefix(prefix string, version uint64) (first, ok bool)
 	}
 	for i := range t.shards {
 		s := t.shard(uint64(i))
-		for k := range s.underway {
-			s.underway[k].removePrefix(prefix)
-		}
-		clear(s.reloads)
+		s.removeFlightsLocked(prefix)
 		s.noteWriteLocked(version)
 	}
 	t.removals.charge(t.cfg.Store, time.Now())

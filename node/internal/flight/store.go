@@ -34,7 +34,8 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 		return false // no write may have reached this node
 	case out.Keep != nil:
 		return t.storeLocked(s, f.hash, f.key, *out.Keep)
-	case out.Drop && !t.newerLocked(f.key, out.Version):
+	}
+	if held, ok := t.cfg.Store.Get(f.key); !ok || held.Kind != lru.Owned || held.Version < out.Version {
 		t.cfg.Store.Remove(f.key)
 	}
 	return false
@@ -74,12 +75,6 @@ func replaces(e, held *lru.Entry) bool {
 func outlives(ttl, other time.Duration) bool {
 	const rounded = 10 * time.Millisecond
 	return other != 0 && (ttl == 0 || ttl-rounded > other)
-}
-
-// newerLocked reports whether this node holds an owned entry of at least this version.
-func (t *Table) newerLocked(key string, version uint64) bool {
-	held, ok := t.cfg.Store.Get(key)
-	return ok && held.Kind == lru.Owned && held.Version >= version
 }
 
 // Accepts reports whether something of a version can be the current state of a key: it was not
@@ -174,6 +169,14 @@ func (t *Table) holdsNewerLoadLocked(key string, version uint64) bool {
 	return ok && held.Version > version && !hlc.IsWrite(held.Version)
 }
 
+// removeFlightsLocked removes the flights of the keys with a prefix, and all results of reloads.
+func (s *shard) removeFlightsLocked(prefix string) {
+	for k := range s.underway {
+		s.underway[k].removePrefix(prefix)
+	}
+	clear(s.reloads)
+}
+
 // noteWriteLocked raises newestWrite to the version of a write.
 func (s *shard) noteWriteLocked(version uint64) {
 	s.newestWrite.Store(max(s.newestWrite.Load(), version))
@@ -188,10 +191,7 @@ func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bo
 		s := t.shard(uint64(i))
 		s.mu.Lock()
 		defer s.mu.Unlock() // after write has returned, so that no shard stores anything before
-		for k := range s.underway {
-			s.underway[k].clear()
-		}
-		clear(s.reloads)
+		s.removeFlightsLocked("")
 		first = first || version > s.minVersions.all
 		highest := s.newestWrite.Load()
 		overtaken = overtaken || highest > version || highest == version && s.minVersions.all < version
@@ -213,7 +213,9 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.received.note(hash)
+	if s.received != nil {
+		s.received[hash] = struct{}{}
+	}
 	kept := !t.laggedLocked(s, hash, key, e.Version) && t.storeLocked(s, hash, key, e)
 	// If a newer load is in the way, the removal that follows is the first news of the write.
 	if hlc.IsWrite(e.Version) && !t.holdsNewerLoadLocked(key, e.Version) {
@@ -315,27 +317,14 @@ func FlagsOf(e *lru.Entry) (flags, touched uint32) {
 	return uint32(e.Mark), uint32(e.Mark >> 32)
 }
 
-// received has the keys of which copies have come while this node hands over its own. Two members
-// whose rings differ may give a key to each other. Then neither may drop it. The shard's lock
-// guards it.
-type received struct {
-	keys map[uint64]struct{} // by hash; nil unless this node is handing over
-}
-
-func (r *received) note(hash uint64) {
-	if r.keys != nil {
-		r.keys[hash] = struct{}{}
-	}
-}
-
 // BeginHandoff begins to remember which copies come. Call EndHandoff after the last Demote.
 func (t *Table) BeginHandoff() {
-	t.eachShard(func(s *shard) { s.received.keys = make(map[uint64]struct{}) })
+	t.eachShard(func(s *shard) { s.received = make(map[uint64]struct{}) })
 }
 
 // EndHandoff forgets which copies have come.
 func (t *Table) EndHandoff() {
-	t.eachShard(func(s *shard) { s.received.keys = nil })
+	t.eachShard(func(s *shard) { s.received = nil })
 }
 
 // Demote makes an entry that other members hold now the first to be evicted here, and shortens its
@@ -344,7 +333,7 @@ func (t *Table) Demote(hash uint64, key string, version uint64, ttl time.Duratio
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, back := s.received.keys[hash]; back {
+	if _, back := s.received[hash]; back {
 		return
 	}
 	if held, ok := t.cfg.Store.Get(key); ok && held.Version == version {

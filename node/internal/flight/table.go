@@ -154,8 +154,12 @@ type shard struct {
 
 	minVersions minVersions
 	reloads     reloads
-	received    received
 	lags        lags
+
+	// received has the hashes of the keys of which copies have come while this node hands over its
+	// own. It is nil at other times. Two members whose rings differ may give a key to each other.
+	// Then neither may drop it.
+	received map[uint64]struct{}
 }
 
 // shard returns the shard of a hash. The numbers of the shards are hashes too. A shard is made when
@@ -290,19 +294,6 @@ func (t *flightMap) removePrefix(prefix string) {
 			t.count--
 		}
 	}
-}
-
-// clear removes all flights.
-func (t *flightMap) clear() {
-	for _, f := range t.chains {
-		for f != nil {
-			next := f.next
-			f.next = nil
-			f = next
-		}
-	}
-	clear(t.chains)
-	t.count = 0
 }
 
 // chain returns the chain of the keys with hash. The lowest bits of the hash have already chosen
