@@ -229,3 +229,162 @@ func TestAmongMembersOfAnEarlierReleaseOnlyTheSmallerSideDrops(t *testing.T) {
 		}
 	}
 }
+
+// comesBack wakes a member that the others have replaced, and reports whether it keeps its values.
+func (c *cluster) comesBack(m *member, began time.Time, others ...*member) (keeps bool) {
+	c.t.Helper()
+	c.under = nil // it never gets the questions
+	c.wake(m, began)
+	all := append(others, m)
+	c.show(all, all...)
+	c.until("the round is over", 3*term, isCurrent(m))
+	c.run(term)
+	return !m.Doubts() && m.Loss() == tenure.NoLoss
+}
+
+func TestOneLogMayBeMissingButNotTwo(t *testing.T) {
+	for crashes, want := range []bool{true, true, false} {
+		c, all := newLendingCluster(t, 5)
+		began := c.replace(all[0], all[1:]...)
+		for i := 1; i <= crashes; i++ {
+			c.crash(all[i], all[i+1:]...)
+		}
+		if got := c.comesBack(all[0], began, all[crashes+1:]...); got != want {
+			t.Errorf("after %d crashes, it keeps its values: %v", crashes, got)
+		}
+	}
+}
+
+func TestNoLogMayBeMissingIfNobodyVouches(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began := c.replace(all[0], all[1])
+	joiner := c.join(all[1])
+	if c.crash(all[1], joiner); c.comesBack(all[0], began, joiner) {
+		t.Error("it keeps its values")
+	}
+}
+
+func TestValuesAreHiddenUntilOneOfTwoSilentMembersAnswers(t *testing.T) {
+	c, all := newLendingCluster(t, 4)
+	began := c.replace(all[0], all[1:]...)
+	all[1].stopped, all[2].stopped = true, true
+	if c.comesBack(all[0], began, all[1:]...) || all[0].Loss() != tenure.NoLoss {
+		t.Fatalf("it doubts: %v; loss: %v", all[0].Doubts(), all[0].Loss())
+	}
+	all[1].stopped = false
+	if c.until("it has no doubt", term, not(all[0].Doubts)); all[0].Loss() != tenure.NoLoss {
+		t.Errorf("the loss is %v", all[0].Loss())
+	}
+}
+
+func TestTheLogsOfMembersThatLeftInOrderAreNotMissing(t *testing.T) {
+	c, all := newLendingCluster(t, 5)
+	began := c.replace(all[0], all[1:]...)
+	c.leave(all[1], all[2:]...)
+	c.leave(all[2], all[3:]...)
+	if c.crash(all[3], all[4]); !c.comesBack(all[0], began, all[4]) {
+		t.Error("two leaves and a crash cost its values")
+	}
+}
+
+func TestARollingRestartDuringAPauseCostsNothing(t *testing.T) {
+	c, all := newLendingCluster(t, 4)
+	began, running := c.replace(all[0], all[1:]...), all[1:]
+	for _, old := range all[1:] {
+		running = without(running, old)
+		c.leave(old, running...)
+		running = append(running, c.join(running...))
+	}
+	if !c.comesBack(all[0], began, running...) {
+		t.Error("it drops its values")
+	}
+}
+
+func TestTheLogOfAMemberThatJoinedAndDiedDuringThePauseIsMissing(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	began := c.replace(all[0], all[1:]...)
+	c.crash(c.join(all[1:]...), all[1:]...)
+	if c.crash(all[1], all[2]); c.comesBack(all[0], began, all[2]) {
+		t.Error("two logs are missing, and it keeps its values")
+	}
+}
+
+func TestAMemberThatHasLentDuringAnAbsenceIsNoWitness(t *testing.T) {
+	for _, test := range []struct{ before, during, after, witness bool }{
+		{witness: true},
+		{before: true, witness: true},
+		{before: true, during: true, after: true},
+		{during: true},
+		{after: true},
+	} {
+		c, all := (&cluster{t: t, lends: test.before}).begin(2)
+		c.lends = test.during
+		c.show(all, all...)
+		began := c.replace(all[0], all[1])
+		c.lends, c.under = test.after, nil
+		c.show(all, all[1])
+		c.wake(all[0], began)
+		a := all[1].Answer(all[0].Step(c.now)[0], c.now)
+		if !a.Vouches() || a.Witness() != test.witness {
+			t.Errorf("%+v: it vouches: %v; it is a witness: %v", test, a.Vouches(), a.Witness())
+		}
+	}
+}
+
+// The joiner takes keys that the absent member has owned, and comes before it on the ring.
+func TestAJoinerThatAloneHasLoggedAKeyOfAnAbsentMemberIsNotExcused(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	began := c.replace(all[0], all[1:]...)
+	joiner := c.join(all[1:]...)
+	if c.crash(joiner, all[1:]...); c.comesBack(all[0], began, all[1:]...) {
+		t.Error("it keeps a value that the joiner may have replaced")
+	}
+}
+
+// The member is paused before it has handed its entries to the joiner.
+func TestStraysDoNotSurviveTheOnlyLogOfTheirKeys(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	all[0].Holds = true
+	joiner := c.join(all...)
+	began := c.replace(all[0], all[1], all[2], joiner)
+	if c.crash(joiner, all[1:]...); c.comesBack(all[0], began, all[1:]...) {
+		t.Error("it keeps a stray that the joiner may have replaced, and owns the key again")
+	}
+}
+
+func TestNobodyVouchesForATimeWithoutSecondLogs(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	began := c.replace(all[0], all[1:]...)
+	c.run(61 * time.Minute)
+	if c.crash(all[1], all[2]); c.comesBack(all[0], began, all[2]) {
+		t.Error("it keeps a value whose last write only a dead member has logged")
+	}
+}
+
+func TestLogsThatWereLostLongAgoAreStillMissing(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began := c.replace(all[0], all[1])
+	first := c.join(all[1])
+	second := c.join(all[1], first)
+	second.dead = true
+	c.crash(first, all[1])
+	if c.run(11 * time.Minute); c.comesBack(all[0], began, all[1]) {
+		t.Error("two logs are missing, and it keeps its values")
+	}
+}
+
+// Gossip never takes the paused member for dead, but a joiner goes on without it.
+func TestAJoinerThatLeftOutAMemberInItsViewIsNotExcused(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began := c.now
+	all[0].stopped = true
+	joiner := c.start()
+	c.show(c.members, all[1], joiner)
+	c.until("it has joined", 3*term, orders(joiner, 0))
+	joiner.dead = true
+	c.show(all, all[1])
+	c.run(term)
+	if all[0].SuspectedAt = c.now.Add(step); c.comesBack(all[0], began, all[1]) {
+		t.Error("it keeps a value that the joiner may have replaced")
+	}
+}

@@ -114,7 +114,9 @@ func (s *State) Failed(q Question, err error, now time.Time)  { s.s.failed(q.q, 
 // Log is a log with its methods exported.
 type Log struct{ l log }
 
-func NewLog(most int, now time.Time) *Log { return &Log{log{most: most, born: now}} }
+func NewLog(most int, now time.Time) *Log {
+	return &Log{log{most: most, born: now, reserve: func(int64) {}}}
+}
 
 func (l *Log) Add(w Write, now time.Time) { l.l.add(w, now) }
 func (l *Log) Bytes() int                 { return l.l.bytes }

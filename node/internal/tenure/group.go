@@ -16,7 +16,7 @@ type GroupConfig struct {
 	HasOrigin bool
 	Store     Store
 
-	// Reserve is told by how many bytes the log has grown or shrunk. It may be nil.
+	// Reserve is told by how many bytes the log has grown or shrunk.
 	Reserve func(bytes int64)
 
 	// OnMember is called if a member says that it has the group, before that member is confirmed.

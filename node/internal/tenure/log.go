@@ -84,7 +84,7 @@ func (l *log) add(w Write, now time.Time) {
 	grown := counted - l.reserved
 	l.reserved = counted
 	l.mu.Unlock()
-	if grown != 0 && l.reserve != nil {
+	if grown != 0 {
 		l.reserve(int64(grown)) // may evict, for which other writes should not wait
 	}
 }

@@ -79,6 +79,7 @@ func (n *Node) Init(cfg Config) {
 	n.decoding = make(chan struct{}, 1)
 	n.state = newState(cfg.Timing, (*localOf)(n), n.now())
 	n.audience.Store(new(Audience))
+	n.joined.Store(new(time.Time))
 }
 
 // Run asks other members and watches the clock, until the member is closed.
@@ -291,12 +292,7 @@ func (n *Node) IsBehind() bool { return n.behind.Load() }
 func (n *Node) IsJoining() bool { return n.joining.Load() }
 
 // Joined returns when IsJoining last became false, or zero.
-func (n *Node) Joined() time.Time {
-	if at := n.joined.Load(); at != nil {
-		return *at
-	}
-	return time.Time{}
-}
+func (n *Node) Joined() time.Time { return *n.joined.Load() }
 
 // WasJustPaused reports whether the process was paused until a moment ago.
 func (n *Node) WasJustPaused() bool {

@@ -171,12 +171,9 @@ func (s *state) isLeftOut(id ID) bool {
 // Until then, this member must hand over nothing: the receiver may have joined after a write that
 // this member has missed.
 func (s *state) expectsLog(now time.Time) bool {
-	for _, m := range s.members {
-		if m.hasLog || m.inView && m.unheard && now.Sub(m.arrived) < silentTerms*s.Term {
-			return true
-		}
-	}
-	return false
+	return s.any(func(m *member) bool {
+		return m.hasLog || m.inView && m.unheard && now.Sub(m.arrived) < silentTerms*s.Term
+	})
 }
 
 // mayOrder reports whether this member may order a write of a key that it owns by its ring. The

@@ -260,3 +260,55 @@ func TestMessagesGrowNoFasterThanTheMembers(t *testing.T) {
 		}
 	}
 }
+
+func loads(m *member, hash uint64) func() bool { return func() bool { return m.MayLoad(0, hash) } }
+
+func TestAJoinerLoadsOnceAllHaveConfirmed(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	end, joiner := all[0].Write(), c.start()
+	c.show(c.members, c.members...)
+	c.never("it loads beside the old owner", term/2, loads(joiner, 0))
+	end()
+	c.until("it loads", term/2, loads(joiner, 0))
+}
+
+func TestHowLongALoadWaitsForTheLastOwner(t *testing.T) {
+	for name, test := range map[string]struct {
+		fault       func(owner, asker *member)
+		least, most time.Duration
+	}{
+		"it confirms":     {func(_, _ *member) {}, 2 * step, 3 * step},
+		"it is dead":      {func(m, _ *member) { m.dead = true }, 2 * step, 3 * step},
+		"it is deaf":      {func(m, to *member) { m.deafTo[to.ID] = true }, 2 * step, 3 * step},
+		"it is silent":    {func(m, _ *member) { m.stopped = true }, term, term + 2*step},
+		"a write goes on": {func(m, _ *member) { m.Write() }, 3 * term / 4, term + 4*step},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, all := newLendingCluster(t, 2)
+			test.fault(all[1], all[0])
+			all[1].OnRing = false
+			if c.show(all, all...); !all[0].MayLoad(0, c.hashOf(all[0])) {
+				t.Error("its own keys wait")
+			}
+			took := c.until("it loads", test.most, loads(all[0], c.hashOf(all[1])))
+			if took < test.least {
+				t.Errorf("it loads after %v, want %v", took, test.least)
+			}
+		})
+	}
+}
+
+func TestNoLoadWaitsForAMemberThatGossipTakesForDead(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	all[1].stopped = true
+	c.show(nil, all[0])
+	c.never("a load waits", 3*term, not(loads(all[0], c.hashOf(all[1]))))
+}
+
+func TestNoLoadWaitsIfAllAreToldOfAllWrites(t *testing.T) {
+	c, _ := newCluster(t, 2)
+	joiner := c.start()
+	if c.show(c.members, c.members...); !joiner.MayLoad(0, 0) {
+		t.Error("a load waits")
+	}
+}
