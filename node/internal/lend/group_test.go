@@ -1,6 +1,364 @@
 package lend_test
 
-import "testing"
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
+)
+
+const (
+	lease          = time.Second
+	moment         = time.Millisecond
+	lost           = 1000 * time.Hour // as the delay of a message
+	directoryBytes = 1 << 20
+)
+
+// cluster has members that call each other without a network. It runs in simulated time.
+type cluster struct {
+	t       *testing.T
+	members []*member
+
+	mu     sync.Mutex // guards following
+	delays func(request) (there, back time.Duration)
+	sent   map[pb.Kind]int
+}
+
+// request is a request of package lend on its way.
+type request struct {
+	from, to *member
+	*pb.Message
+}
+
+// member is a Node with one group, and a tiny store. A value is the number of its key's writes.
+type member struct {
+	lend.Node
+	*lend.Group
+
+	cluster  *cluster
+	id       lend.ID
+	behind   atomic.Bool
+	reserved atomic.Int64
+
+	mu      sync.Mutex // guards following
+	values  map[string]int
+	copies  map[string]*entry
+	fetches map[string]*fetch // those that can be joined, and whose reply may be stored
+	hits    []string          // that borrowers have reported
+}
+
+// entry is a copy.
+type entry struct {
+	value  int
+	tag    lend.Tag
+	served bool
+}
+
+// inCluster runs a test with members that know each other. The first one is the usual owner.
+func inCluster(t *testing.T, size int, test func(c *cluster, owner *member, others []*member)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t: t, sent: make(map[pb.Kind]int)}
+		for range size {
+			c.start()
+		}
+		for _, m := range c.members {
+			m.know(c.members...)
+		}
+		time.Sleep(moment)
+		test(c, c.members[0], c.members[1:])
+	})
+}
+
+// inPair is inCluster for an owner and one borrower.
+func inPair(t *testing.T, test func(c *cluster, owner, b *member)) {
+	t.Helper()
+	inCluster(t, 2, func(c *cluster, owner *member, others []*member) { test(c, owner, others[0]) })
+}
+
+func (c *cluster) start() *member {
+	m := &member{
+		cluster: c, id: lend.ID(len(c.members) + 1),
+		values: make(map[string]int), copies: make(map[string]*entry),
+		fetches: make(map[string]*fetch),
+	}
+	var tasks sync.WaitGroup
+	c.t.Cleanup(tasks.Wait)
+	m.Init(lend.Config{
+		Context: c.t.Context(), Lease: lease, IsCurrent: func() bool { return !m.behind.Load() },
+		Go: func(f func()) bool { tasks.Go(f); return true },
+	})
+	m.Group = m.open("group", directoryBytes)
+	c.members = append(c.members, m)
+	return m
+}
+
+// open opens a group that uses the member's store.
+func (m *member) open(name string, directoryBytes int64) *lend.Group {
+	g := m.NewGroup(lend.GroupConfig{
+		Name: name, DirectoryBytes: func() int64 { return directoryBytes }, DropCopy: m.dropCopy,
+		Reserve: func(bytes int64) { m.reserved.Add(bytes) },
+		CountHit: func(key string) {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			m.hits = append(m.hits, key)
+		},
+	})
+	g.Open()
+	return g
+}
+
+// know sets the members that a member knows.
+func (m *member) know(all ...*member) {
+	var others []lend.Member
+	for _, to := range all {
+		send := func(ctx context.Context, _ string, b []byte) ([]byte, error) {
+			return m.cluster.send(ctx, m, to, b)
+		}
+		if to != m {
+			others = append(others, lend.Member{ID: to.id, Send: send})
+		}
+	}
+	m.SetMembers(m.id, others)
+}
+
+// delay sets how long requests and their replies take from now on. With nil, they take no time.
+func (c *cluster) delay(delays func(request) (there, back time.Duration)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.delays = delays
+}
+
+// delayKind delays the requests of one kind, and their replies.
+func (c *cluster) delayKind(kind pb.Kind, there, back time.Duration) {
+	c.delay(func(r request) (time.Duration, time.Duration) {
+		if r.Kind != kind {
+			return 0, 0
+		}
+		return there, back
+	})
+}
+
+// cut loses all requests.
+func (c *cluster) cut() { c.delay(func(request) (there, back time.Duration) { return lost, 0 }) }
+
+// send carries a request. One that is late still arrives, though its sender has given up.
+func (c *cluster) send(ctx context.Context, from, to *member, b []byte) ([]byte, error) {
+	r := request{from, to, new(pb.Message)}
+	if err := proto.Unmarshal(b, r.Message); err != nil || len(b) > lend.MaxMessageBytes {
+		c.t.Errorf("a request of %d bytes: %v", len(b), err)
+	}
+	var there, back time.Duration
+	c.mu.Lock()
+	if c.sent[r.Kind]++; c.delays != nil {
+		there, back = c.delays(r)
+	}
+	c.mu.Unlock()
+	replied := make(chan []byte, 1)
+	go func() {
+		if !c.sleep(there) {
+			return
+		}
+		reply, err := to.Serve(b)
+		if err != nil {
+			c.t.Errorf("Serve: %v", err)
+		}
+		if c.sleep(back) {
+			replied <- reply
+		}
+	}()
+	select {
+	case reply := <-replied:
+		return reply, nil
+	case <-ctx.Done():
+		return nil, errors.New("no reply")
+	}
+}
+
+// sleep returns false if the test ends first.
+func (c *cluster) sleep(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-c.t.Context().Done():
+		return false
+	}
+}
+
+// requests returns how many requests of a kind were sent since the last call.
+func (c *cluster) requests(kind pb.Kind) int {
+	synctest.Wait()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	defer delete(c.sent, kind)
+	return c.sent[kind]
+}
+
+func (m *member) value(key string) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.values[key]
+}
+
+func (m *member) change(key string) (value int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.values[key]++
+	return m.values[key]
+}
+
+// write writes a key that the member owns, and returns how long that took.
+func (m *member) write(key string) time.Duration {
+	return timed(func() { m.Revoke(m.cluster.t.Context(), key, func() { m.change(key) }) })
+}
+
+func timed(f func()) time.Duration {
+	began := time.Now()
+	f()
+	return time.Since(began)
+}
+
+func (m *member) dropCopy(key string) (held, served bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	e := m.copies[key]
+	delete(m.copies, key)
+	delete(m.fetches, key)
+	return e != nil, e != nil && e.served
+}
+
+// copyOf returns the store's copy of a key. Its tag is 0 if there is none.
+func (m *member) copyOf(key string) entry {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if e := m.copies[key]; e != nil {
+		e.served = true
+		return *e
+	}
+	return entry{}
+}
+
+// hit returns the value of a copy, if that may be served.
+func (m *member) hit(key string) (value int, ok bool) {
+	e := m.copyOf(key)
+	ok = e.tag != 0 && m.MayServe(e.tag, func() lend.Tag { e = m.copyOf(key); return e.tag })
+	return e.value, ok
+}
+
+func (m *member) serves(key string) bool {
+	_, ok := m.hit(key)
+	return ok
+}
+
+// servesSoon is serves for a copy that may have to wait for a heartbeat.
+func (m *member) servesSoon(key string) bool {
+	m.AwaitLease(m.cluster.t.Context(), m.copyOf(key).tag)
+	return m.serves(key)
+}
+
+// keepsServing reads a copy for a while, and reports whether each read was a hit.
+func (m *member) keepsServing(key string, d time.Duration) (always bool) {
+	always = true
+	for range d / (lease / 10) {
+		always = m.serves(key) && always
+		time.Sleep(lease / 10)
+	}
+	return always
+}
+
+func (m *member) reportedHits() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.hits)
+}
+
+// fetch is a Get at the owner. Tests take its steps one by one: ask, answer and finish.
+type fetch struct {
+	by, owner *member
+	key       string
+	loan      *lend.Loan
+	asked     time.Time
+
+	value   int
+	receipt lend.Receipt
+
+	lent     bool
+	covered  time.Time
+	finished chan struct{}
+}
+
+func (m *member) ask(owner *member, key string) *fetch {
+	f, _ := m.askOrJoin(owner, key, false)
+	return f
+}
+
+// askOrJoin begins a fetch, or else returns the one that is under way if the caller would join it.
+func (m *member) askOrJoin(owner *member, key string, join bool) (f *fetch, joined bool) {
+	m.mu.Lock()
+	if f = m.fetches[key]; f != nil && join {
+		m.mu.Unlock()
+		return f, true
+	}
+	f = &fetch{by: m, owner: owner, key: key, asked: time.Now(), finished: make(chan struct{})}
+	m.fetches[key] = f
+	m.mu.Unlock()
+	f.loan = m.From(owner.id)
+	return f, false
+}
+
+func (f *fetch) answer() *fetch {
+	if f.value = f.owner.value(f.key); f.loan != nil {
+		stillOwns := func() bool { return f.owner.value(f.key) == f.value }
+		f.receipt = f.owner.Lend(f.by.id, f.key, stillOwns)
+	}
+	return f
+}
+
+func (f *fetch) take() *fetch {
+	if f.loan != nil {
+		f.lent, f.covered = f.loan.Take(f.receipt, f.asked)
+	}
+	return f
+}
+
+func (f *fetch) store() *fetch {
+	m := f.by
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.fetches[f.key] == f {
+		if delete(m.fetches, f.key); f.lent {
+			m.copies[f.key] = &entry{value: f.value, tag: f.loan.Tag(0, 0)}
+		}
+	}
+	close(f.finished)
+	return f
+}
+
+func (f *fetch) finish() *fetch { return f.take().store() }
+
+// borrows fetches a key, and reports whether it was lent.
+func (m *member) borrows(owner *member, key string) bool {
+	return m.ask(owner, key).answer().finish().lent
+}
+
+// borrow fetches keys that must be lent.
+func (m *member) borrow(owner *member, keys ...string) {
+	m.cluster.t.Helper()
+	for _, key := range keys {
+		if !m.borrows(owner, key) {
+			m.cluster.t.Fatalf("%.20q is not lent to member %d", key, m.id)
+		}
+	}
+}
 
 func TestAClosedGroupHasRevokedAllAndLendsNothing(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {

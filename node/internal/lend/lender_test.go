@@ -16,7 +16,7 @@ func TestALeaseCountsFromWhenTheKeyWasAskedFor(t *testing.T) {
 		c.cut()
 		f := b.ask(owner, "k").answer()
 		time.Sleep(lease - moment)
-		if f.land(); !b.serves("k") {
+		if f.finish(); !b.serves("k") {
 			t.Error("the copy is not served")
 		}
 		if time.Sleep(moment); b.serves("k") {
@@ -122,7 +122,7 @@ func TestAReplyFromBeforeAllCopiesWereRevokedLendsNothing(t *testing.T) {
 		owner.know()
 		owner.know(b)
 		b.borrow(owner, "other")
-		if late.land().lent || b.serves("k") {
+		if late.finish().lent || b.serves("k") {
 			t.Error("the reply of an earlier epoch lends")
 		}
 	})

@@ -17,7 +17,7 @@ func TestAReplyThatARevocationHasOvertakenLeavesNoCopy(t *testing.T) {
 			inPair(t, func(_ *cluster, owner, b *member) {
 				f := b.ask(owner, "k").answer()
 				revoke(owner)
-				if f.land(); b.serves("k") {
+				if f.finish(); b.serves("k") {
 					t.Error("the copy is served")
 				}
 			})
@@ -30,7 +30,7 @@ func TestALateCallerSharesAReplyThatLends(t *testing.T) {
 		f := b.ask(owner, "k").answer()
 		time.Sleep(moment)
 		arrived := time.Now()
-		if time.Sleep(moment); !arrived.Before(f.land().covered) {
+		if time.Sleep(moment); !arrived.Before(f.finish().covered) {
 			t.Error("the caller must fetch the key again")
 		}
 	})
@@ -76,7 +76,7 @@ func TestAReplyThatRenewsNoLeaseCoversNoLateCaller(t *testing.T) {
 		owner.behind.Store(true)
 		refused := b.ask(owner, "other").answer()
 		time.Sleep(moment)
-		for _, f := range []*fetch{open.land(), refused.land()} {
+		for _, f := range []*fetch{open.finish(), refused.finish()} {
 			if f.covered.After(f.asked) {
 				t.Errorf("the reply for %q covers %v", f.key, f.covered.Sub(f.asked))
 			}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -188,7 +187,7 @@ func (n *Node) Serve(request []byte) (reply []byte, err error) {
 	all := n.members.Load()
 	l, b := all.lenders[ID(r.From)], all.borrowers[ID(r.From)]
 	switch {
-	case !slices.Contains([]pb.Kind{pb.Kind_REVOKE, pb.Kind_RENEW, pb.Kind_RETURN}, r.Kind):
+	case r.Kind != pb.Kind_REVOKE && r.Kind != pb.Kind_RENEW && r.Kind != pb.Kind_RETURN:
 		return nil, errors.New("no such message")
 	case l == nil: // this member has no copies from the sender, and grants it no lease
 	case r.Kind == pb.Kind_REVOKE:

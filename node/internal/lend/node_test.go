@@ -140,7 +140,7 @@ func TestAReplyThatWasAskedForBeforeAPauseRenewsNoLease(t *testing.T) {
 		c.cut()
 		f := b.ask(owner, "k").answer()
 		b.EndLeases()
-		if time.Sleep(moment); f.land().covered.After(f.asked) || b.serves("k") {
+		if time.Sleep(moment); f.finish().covered.After(f.asked) || b.serves("k") {
 			t.Error("the reply covers late callers, or its copy is served")
 		}
 	})
@@ -222,7 +222,7 @@ func (m *member) get(owner *member, key string) (value int, hit bool) {
 	}
 	f, joined := m.askOrJoin(owner, key, true)
 	if joined {
-		if <-f.landed; arrived.Before(f.covered) {
+		if <-f.finished; arrived.Before(f.covered) {
 			return f.value, false
 		}
 		f = m.ask(owner, key)
