@@ -1,7 +1,6 @@
 package order
 
 import (
-	"math/rand/v2"
 	"sync"
 	"time"
 )
@@ -19,8 +18,6 @@ type clock struct {
 	started time.Time
 	first   uint64 // random, so that a reading of another process is far off
 }
-
-func (c *clock) start() { c.started, c.first = time.Now(), 1<<60+rand.Uint64N(1<<62) }
 
 func (c *clock) at(t time.Time) uint64 { return c.first + uint64(t.Sub(c.started)) }
 

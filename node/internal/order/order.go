@@ -15,6 +15,7 @@ package order
 
 import (
 	"context"
+	"math/rand/v2"
 	"time"
 
 	"github.com/p2pcache/p2pcache/transport"
@@ -90,7 +91,7 @@ type Node struct {
 }
 
 // Init prepares a Node.
-func (n *Node) Init() { n.clock.start() }
+func (n *Node) Init() { n.clock = clock{time.Now(), 1<<60 + rand.Uint64N(1<<62)} }
 
 // Group orders the writes of one cache group. Its methods may be called concurrently.
 type Group struct {
