@@ -134,11 +134,10 @@ func (g *Group) tellOthers(ctx context.Context, v *peers.View, others []*peers.P
 
 // joinedSince returns the members that a view does not have.
 func (g *Group) joinedSince(v *peers.View) []*peers.Peer {
-	later := g.view()
-	if later == v {
-		return nil
+	if later := g.view(); later != v {
+		return peers.Without(slices.Clone(later.Others), v.Others)
 	}
-	return peers.Without(slices.Clone(later.Others), v.Others)
+	return nil
 }
 
 // sendToOther makes a member forget a key that others hold.

@@ -56,7 +56,7 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, r transport.Request) (u
 	}
 	version, err := g.sendToPeer(ctx, p, r)
 	if missed, ok := errors.AsType[*order.UnreachableError](err); ok && len(missed.Members) > 0 {
-		g.Log.Missed(tenure.ID(p.ID), tenure.Write{Key: r.Key, Version: r.Version, Prefix: r.Op == transport.Purge || r.Op == transport.RemovePrefix})
+		g.Log.Missed(tenure.ID(p.ID), tenure.Write{Key: r.Key, Version: r.Version, Prefix: !isOfOneKey(&r)})
 	}
 	return version, err
 }

@@ -23,7 +23,7 @@ func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Respon
 	case r.Op == transport.Set && !g.view().Holds(g.Store.Hash(r.Key), g.Cache.Replicas):
 		r = removalFor(&r)
 	}
-	held := g.holds(&r)
+	_, held := g.Store.Cache.Get(r.Key)
 	version, first, err := g.apply(ctx, &r)
 	switch {
 	case err != nil:
@@ -34,12 +34,6 @@ func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Respon
 		version = max(version, g.Store.Flights.MinVersion(g.Store.Hash(r.Key), r.Key))
 	}
 	return reply(version, err)
-}
-
-// holds reports whether the store has an entry for the key of a write.
-func (g *Group) holds(r *transport.Request) bool {
-	_, ok := g.Store.Cache.Get(r.Key)
-	return ok
 }
 
 // takeCopy stores a value that another member has sent as an entry of this member's own, unless
