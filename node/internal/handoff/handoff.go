@@ -59,6 +59,7 @@ type Group struct {
 func (g *Group) Init() {
 	g.pending = []*peers.View{g.Members.View()}
 	g.completed.Store(g.pending[0])
+	g.hints.byPeer = make(map[string]*missed)
 }
 
 // ringsAgreeWithin is how long the owner of a key may not know a member that has got its entry.
@@ -104,8 +105,10 @@ type Manager struct {
 
 	cancel   context.CancelFunc // ends run
 	done     chan struct{}      // closed when run has ended
-	intake   intake
 	progress progress
+
+	mu      sync.RWMutex // guards leaving; read-locked while a copy is stored
+	leaving bool
 }
 
 // Init prepares a Manager. Call it before any other method.
@@ -193,7 +196,7 @@ func (m *Manager) handOffChange(ctx context.Context, all bool) {
 	for _, g := range moved {
 		done = m.handOffGroup(ctx, g, pace, all) && done
 	}
-	if s := m.progress.snapshot(); done && s.Given+s.Refused > 0 {
+	if s := m.Progress(); done && s.Given+s.Refused > 0 {
 		m.cfg.Logger.Info().Int64("entries", s.Given).Int64("bytes", s.Bytes).Int64("refused", s.Refused).Dur("took_ms", s.Took).
 			Msg("handed over what other members own now")
 	}
@@ -229,19 +232,13 @@ func (m *Manager) handOffGroup(ctx context.Context, g *Group, pace *rate.Limiter
 	return ended
 }
 
-// intake lets copies in until this node begins to leave. A copy that came before that is handed
-// over, and a later one is refused. So no copy is lost that a peer believes to be here.
-type intake struct {
-	mu     sync.RWMutex
-	closed bool // guarded by mu
-}
-
 // Accept calls store, which stores a copy that a peer has sent. It returns false, and does not call
-// it, if this node is leaving.
+// it, if this node is leaving. A copy that came before that is handed over. So no copy is lost that
+// a peer believes to be here.
 func (m *Manager) Accept(store func()) bool {
-	m.intake.mu.RLock()
-	defer m.intake.mu.RUnlock()
-	if m.intake.closed {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if m.leaving {
 		return false
 	}
 	store()
@@ -251,16 +248,16 @@ func (m *Manager) Accept(store func()) bool {
 // StopAccepting makes Accept return false from now on. It waits for the copies that are being
 // stored.
 func (m *Manager) StopAccepting() {
-	m.intake.mu.Lock()
-	defer m.intake.mu.Unlock()
-	m.intake.closed = true
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.leaving = true
 }
 
 // IsLeaving reports whether StopAccepting was called.
 func (m *Manager) IsLeaving() bool {
-	m.intake.mu.RLock()
-	defer m.intake.mu.RUnlock()
-	return m.intake.closed
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.leaving
 }
 
 // Replicate sends what the store holds of a key to its other holders, and reports whether any of
@@ -271,11 +268,9 @@ func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key stri
 		return false
 	}
 	for _, p := range v.Holders(hash, g.Replicas) {
-		e, ok := g.Store.Get(key)
-		if !ok || e.Kind != lru.Owned || e.Absent {
+		switch e, ok := g.Store.Get(key); {
+		case !ok || e.Kind != lru.Owned || e.Absent:
 			return has
-		}
-		switch {
 		case p == nil:
 		case g.send(ctx, p, held{key, e, time.Now()}):
 			has = true

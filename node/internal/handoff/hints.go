@@ -47,19 +47,10 @@ type missed struct {
 	pause time.Duration // from the last time to due
 }
 
-// add notes that a member should get a copy of a key.
-func (h *hints) add(name, key string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.addLocked(name, key)
-}
-
+// addLocked notes that a member should get a copy of a key.
 func (h *hints) addLocked(name, key string) *missed {
 	m := h.byPeer[name]
 	if m == nil {
-		if h.byPeer == nil {
-			h.byPeer = make(map[string]*missed)
-		}
 		m = &missed{keys: make(map[string]struct{}), due: time.Now().Add(hintPause), pause: hintPause}
 		h.byPeer[name] = m
 	}
@@ -144,7 +135,9 @@ func (h *hints) state() (some, again bool) {
 
 // hint notes that a peer should get a copy of a key, and has not taken it.
 func (m *Manager) hint(g *Group, p *peers.Peer, key string) {
-	g.hints.add(p.Name, key)
+	g.hints.mu.Lock()
+	defer g.hints.mu.Unlock()
+	g.hints.addLocked(p.Name, key)
 	signal(m.hinted)
 }
 
@@ -206,7 +199,7 @@ func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, g *Group, na
 		case !g.mayOffer(ctx, h):
 			hidden++
 			continue
-		case waitFor(ctx, pace, h) && g.sendWithin(ctx, replayTimeout, p, h):
+		case waitFor(ctx, pace, h) && g.replay(ctx, p, h):
 			delete(missed.keys, key)
 			sent = append(sent, h)
 			continue
@@ -217,8 +210,8 @@ func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, g *Group, na
 	return sent
 }
 
-func (g *Group) sendWithin(ctx context.Context, timeout time.Duration, p *peers.Peer, h held) bool {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func (g *Group) replay(ctx context.Context, p *peers.Peer, h held) bool {
+	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
 	return g.send(ctx, p, h)
 }

@@ -32,7 +32,7 @@ func (m *Manager) Leave(ctx context.Context) error {
 		}
 		t.run(ctx)
 	}
-	s := m.progress.snapshot()
+	s := m.Progress()
 	left := s.Refused
 	if ctx.Err() != nil { // else, what was not seen was removed or replaced meanwhile
 		left += max(s.Entries-s.Seen, 0)
@@ -56,10 +56,11 @@ const lateShare = 0.7
 // it would need more than lateShare of the time until ctx ends.
 func (m *Manager) behind(ctx context.Context) func() bool {
 	end, _ := ctx.Deadline()
-	began, p := time.Now(), &m.progress
+	began := time.Now()
 	most := time.Until(end).Seconds() * lateShare
 	return func() bool {
-		return float64(p.seen.Load()) < float64(p.entries.Load())*time.Since(began).Seconds()/most
+		p := m.Progress()
+		return float64(p.Seen) < float64(p.Entries)*time.Since(began).Seconds()/most
 	}
 }
 
@@ -76,7 +77,7 @@ func (m *Manager) logProgress(stop <-chan struct{}) {
 			return
 		case <-tick.C:
 		}
-		s := m.progress.snapshot()
+		s := m.Progress()
 		m.cfg.Logger.Info().Int64("entries", s.Seen).Int64("of", s.Entries).Int64("given", s.Given).Int64("bytes", s.Bytes).
 			Int64("refused", s.Refused).Msg("handing over")
 	}

@@ -1,7 +1,7 @@
 package handoff
 
 import (
-	"sync/atomic"
+	"sync"
 	"time"
 )
 
@@ -14,44 +14,38 @@ type Progress struct {
 	Took             time.Duration
 }
 
-// Progress returns the progress of the last hand-over.
-func (m *Manager) Progress() Progress { return m.progress.snapshot() }
-
-// progress holds the counts of a Progress.
+// progress is the Progress of the last hand-over.
 type progress struct {
-	running, leaving atomic.Bool
-	entries, seen    atomic.Int64
-	given, refused   atomic.Int64
-	bytes            atomic.Int64
-	started, took    atomic.Int64 // ns; started is since the Unix epoch
+	mu sync.Mutex // guards following
+	Progress
+	started time.Time
+}
+
+// Progress returns the progress of the last hand-over.
+func (m *Manager) Progress() Progress {
+	p := &m.progress
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.Running {
+		p.Took = time.Since(p.started)
+	}
+	return p.Progress
+}
+
+func (p *progress) update(change func(*progress)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	change(p)
 }
 
 func (p *progress) begin(groups []*Group, leaving bool) {
-	var entries int64
+	first := Progress{Running: true, Leaving: leaving}
 	for _, g := range groups {
-		entries += int64(g.Store.Stats().Owned.Entries)
+		first.Entries += int64(g.Store.Stats().Owned.Entries)
 	}
-	p.entries.Store(entries)
-	for _, c := range []*atomic.Int64{&p.seen, &p.given, &p.refused, &p.bytes, &p.took} {
-		c.Store(0)
-	}
-	p.started.Store(time.Now().UnixNano())
-	p.leaving.Store(leaving)
-	p.running.Store(true)
+	p.update(func(p *progress) { p.Progress, p.started = first, time.Now() })
 }
 
 func (p *progress) end() {
-	p.took.Store(time.Now().UnixNano() - p.started.Load())
-	p.running.Store(false)
-}
-
-func (p *progress) snapshot() Progress {
-	s := Progress{
-		Running: p.running.Load(), Leaving: p.leaving.Load(), Entries: p.entries.Load(), Seen: p.seen.Load(),
-		Given: p.given.Load(), Refused: p.refused.Load(), Bytes: p.bytes.Load(), Took: time.Duration(p.took.Load()),
-	}
-	if s.Running {
-		s.Took = time.Since(time.Unix(0, p.started.Load()))
-	}
-	return s
+	p.update(func(p *progress) { p.Running, p.Took = false, time.Since(p.started) })
 }

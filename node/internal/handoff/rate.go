@@ -134,11 +134,6 @@ func (l *adaptiveLimit) leave(took time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.offered--
-	l.adaptLocked(took)
-	l.free.Broadcast()
-}
-
-func (l *adaptiveLimit) adaptLocked(took time.Duration) {
 	if fading := time.Duration(float64(l.fastest) * offerFade); l.fastest == 0 || took < fading {
 		l.fastest = took
 	} else {
@@ -149,4 +144,5 @@ func (l *adaptiveLimit) adaptLocked(took time.Duration) {
 	} else {
 		l.limit = min(l.limit+1/l.limit, leaveWorkers)
 	}
+	l.free.Broadcast()
 }

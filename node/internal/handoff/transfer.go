@@ -62,7 +62,7 @@ func (t *transfer) run(ctx context.Context) {
 		if !t.current() {
 			break
 		}
-		t.manager.progress.seen.Add(1)
+		t.manager.progress.update(func(p *progress) { p.Seen++ })
 		if e.Kind != lru.Owned || e.Absent {
 			continue
 		}
@@ -102,12 +102,9 @@ func (t *transfer) shouldSend(h held) bool {
 func (t *transfer) send(ctx context.Context, h held) {
 	if waitFor(ctx, t.rate, h) && t.offer(ctx, h) {
 		t.markMoved(h)
-		t.manager.progress.given.Add(1)
-		t.manager.progress.bytes.Add(int64(h.size()))
-		return
-	}
-	if _, fresh := t.group.remaining(h); fresh {
-		t.manager.progress.refused.Add(1)
+		t.manager.progress.update(func(p *progress) { p.Given, p.Bytes = p.Given+1, p.Bytes+int64(h.size()) })
+	} else if _, fresh := t.group.remaining(h); fresh {
+		t.manager.progress.update(func(p *progress) { p.Refused++ })
 	}
 }
 
