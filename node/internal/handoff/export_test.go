@@ -15,3 +15,13 @@ func (l AdaptiveLimit) Limit() int                    { return int(l.l.limit) }
 func HandOverPace(bytes float64) (serving, leaving float64) {
 	return rateFor(bytes, shareTime), rateFor(bytes, leaveTime)
 }
+
+// MaxHints is the bound that tests must reach.
+const MaxHints = maxHints
+
+// Hints returns how many hints a group has.
+func (g *Group) Hints() int {
+	g.hints.mu.Lock()
+	defer g.hints.mu.Unlock()
+	return g.hints.count
+}

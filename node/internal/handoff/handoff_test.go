@@ -1,0 +1,327 @@
+package handoff_test
+
+import (
+	"bytes"
+	"context"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+const (
+	hotTTL = 10 * time.Minute
+
+	// moment is enough for a hand-over of a few keys, and too short for a hint to be due.
+	moment = 100 * time.Millisecond
+)
+
+var (
+	loopback = netip.MustParseAddr("127.0.0.1")
+	space    = hashring.NewNamespace("g")
+	refusal  = transport.Response{Code: transport.Unavailable}
+)
+
+// peer is another member. It notes the requests that it gets.
+type peer struct {
+	membership.Member
+
+	mu    sync.Mutex // guards following
+	got   []request
+	reply transport.Response
+	delay time.Duration
+}
+
+type request struct {
+	transport.Request
+	at time.Time
+}
+
+func (p *peer) MaxValueBytes(string) (int, bool) { return 1 << 20, true }
+
+func (p *peer) Serve(ctx context.Context, r transport.Request) transport.Response {
+	p.mu.Lock()
+	if r.Op != transport.Get { // else it is a probe
+		r.Key, r.Value = strings.Clone(r.Key), bytes.Clone(r.Value)
+		p.got = append(p.got, request{r, time.Now()})
+	}
+	reply, delay := p.reply, p.delay
+	p.mu.Unlock()
+	select {
+	case <-time.After(delay):
+	case <-ctx.Done():
+	}
+	return reply
+}
+
+// answers sets how the peer answers from now on.
+func (p *peer) answers(reply transport.Response, delay time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.reply, p.delay = reply, delay
+}
+
+// requests returns the requests since the last call.
+func (p *peer) requests() (got []request) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	got, p.got = p.got, nil
+	return got
+}
+
+// listen starts a member with a name of one letter.
+func listen(t *testing.T, host membership.Network, name rune) *peer {
+	_, l, err := host.Listen(netip.AddrPortFrom(loopback, uint16(name)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &peer{Member: membership.Member{
+		Name: string(name), HTTPAddr: l.Addr().String(), Weight: 1, Boot: 1, Process: uint64(name), Protocol: peers.Protocol,
+	}}
+	server := transport.NewServer(transport.ServerConfig{Handler: p})
+	server.Start(l)
+	t.Cleanup(func() { server.Close() })
+	return p
+}
+
+// connect returns peers.Config.Connect for a network in memory.
+func connect(host membership.Network) func(peers.Member, peers.Process, bool) *transport.Client {
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
+		return host.Dial(ctx, netip.MustParseAddrPort(addr))
+	}
+	return func(m peers.Member, _ peers.Process, _ bool) *transport.Client {
+		return transport.NewClient(transport.ClientConfig{Addr: m.HTTPAddr, Dial: dial})
+	}
+}
+
+// keysOf returns keys whose first holders on a ring are the given ones. Each letter is a member.
+func keysOf(ring, holders string, count int) (keys []string) {
+	var members []hashring.Member
+	for _, name := range ring {
+		members = append(members, hashring.Member{Name: string(name), Weight: 1})
+	}
+	r := hashring.New(members...)
+	for i := 0; len(keys) < count; i++ {
+		key, first := strconv.Itoa(i), ""
+		for _, owner := range r.Owners(nil, space.Hash(key), len(holders)) {
+			first += r.Members()[owner].Name
+		}
+		if first == holders {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+func keyOf(ring, holders string) string { return keysOf(ring, holders, 1)[0] }
+
+// pass lets time pass, and waits until all goroutines are idle.
+func pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// keys returns the keys of the requests since the last call, sorted.
+func (p *peer) keys() (keys []string) {
+	for _, r := range p.requests() {
+		keys = append(keys, r.Key)
+	}
+	slices.Sort(keys)
+	return keys
+}
+
+// member is the member "a", with one group.
+type member struct {
+	handoff.Manager
+	t       *testing.T
+	group   handoff.Group
+	set     peers.Set
+	peers   map[rune]*peer
+	version uint64 // of the last snapshot
+
+	static    bool        // the members are set by hand, so they lend no copies
+	hides     atomic.Bool // no entry is known to be current
+	hadStrays atomic.Bool // what the last sweep has told package tenure
+}
+
+// asMember runs a test with a member that is alone. Its group has an origin and one replica.
+func asMember(t *testing.T, test func(t *testing.T, m *member)) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &member{t: t, peers: make(map[rune]*peer)}
+		host := simnet.New(simnet.Config{}).Host(loopback)
+		for _, name := range "abcd" {
+			m.peers[name] = listen(t, host, name)
+		}
+		m.start(host)
+		test(t, m)
+	})
+}
+
+func (m *member) start(host membership.Network) {
+	ctx, g := m.t.Context(), &m.group
+	no, nothing := func() bool { return false }, func() {}
+	spawn := func(f func()) bool { go f(); return true }
+	store, err := lru.New(lru.Config{MaxBytes: 64 << 20})
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	*g = handoff.Group{
+		Name: "g", Space: space, Store: store, Replicas: 1, HasOrigin: true, HotTTL: hotTTL,
+		Flights: new(flight.Table), Tenure: new(tenure.Node), Clock: new(hlc.Clock), StoresNothing: no,
+		IsCurrent:    func(context.Context, string, uint64) bool { return !m.hides.Load() },
+		RemainingTTL: func(e *lru.Entry) (time.Duration, bool) { return e.TTL, true },
+	}
+	g.Flights.Init(flight.Config{
+		Context: ctx, Go: spawn, Clock: g.Clock, Timeout: time.Minute, Store: store, Hash: space.Hash,
+		StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {},
+	})
+	g.Tenure.Init(tenure.Config{
+		Context: ctx, Go: spawn, Clock: g.Clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
+		Lags: no, OnCurrent: nothing, OnPause: nothing,
+	})
+	m.Init()
+	m.set.Init(peers.Config{
+		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Go: spawn, Clock: g.Clock, Connect: connect(host),
+		Patience: func() time.Duration { return time.Second }, Lags: no,
+		OnChange: m.noteView, OnReach: func(bool) {}, OnUp: nothing,
+	})
+	m.t.Cleanup(m.set.Close)
+	g.Members = m.set.NewGroup(ctx, g.Name, nothing)
+	g.Init()
+	m.Start(handoff.Config{
+		Context: ctx, Go: spawn, Groups: func() []*handoff.Group { return []*handoff.Group{g} },
+		CheckStrays: func(hasStrays func() bool) { m.hadStrays.Store(hasStrays()) },
+	})
+}
+
+func (m *member) noteView(v *peers.View) {
+	view := tenure.View{Serial: v.Serial, Self: tenure.Member{ID: 'a', Name: "a"}, Lends: v.Lends()}
+	for _, p := range v.Others {
+		view.Others = append(view.Others, tenure.Member{ID: tenure.ID(p.ID), Name: p.Name, Addr: p.HTTPAddr, OnRing: true})
+	}
+	m.group.Tenure.SetView(view)
+	m.group.MarkStrays()
+	m.ViewChanged()
+}
+
+// sees gives the member a ring, and a moment to act on it. Each letter is a member.
+func (m *member) sees(ring string) {
+	var members []membership.Member
+	for _, name := range ring {
+		members = append(members, m.peers[name].Member)
+	}
+	if m.version++; m.static {
+		m.set.SetStatic("a", members)
+	} else {
+		m.set.Apply(membership.Snapshot{Version: m.version, Members: members})
+	}
+	pass(moment)
+}
+
+// loads stores loaded values that do not expire.
+func (m *member) loads(keys ...string) {
+	for _, key := range keys {
+		m.group.Store.Set(key, lru.Entry{Value: []byte("v"), Version: m.group.Clock.Now()})
+	}
+}
+
+func (m *member) holds(key string) bool {
+	_, ok := m.group.Store.Get(key)
+	return ok
+}
+
+// hasSent checks which keys a peer has got since the last check.
+func (m *member) hasSent(to rune, want ...string) {
+	m.t.Helper()
+	if got, want := m.peers[to].keys(), slices.Sorted(slices.Values(want)); !slices.Equal(got, want) {
+		m.t.Errorf("%c has got the keys %q, want %q", to, got, want)
+	}
+}
+
+func TestEachNewOwnerGetsItsKeysAndNoOthers(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		own, ofB, ofC := keysOf("abc", "a", 5), keysOf("abc", "b", 5), keysOf("abc", "c", 5)
+		m.loads(slices.Concat(own, ofB, ofC)...)
+		m.sees("abc")
+		m.hasSent('b', ofB...)
+		m.hasSent('c', ofC...)
+		if p := m.Progress(); p.Running || p.Entries != 15 || p.Seen != 15 || p.Given != 10 || p.Refused != 0 {
+			t.Errorf("the progress is %+v", p)
+		}
+		if held := slices.Sorted(maps.Keys(maps.Collect(m.group.Store.Scan()))); !slices.Equal(held, slices.Sorted(slices.Values(own))) {
+			t.Errorf("the member still holds %q, want %q", held, own)
+		}
+	})
+}
+
+func TestAHandOverIsDoneOnceTheNewOwnerHasAnswered(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.loads(keyOf("ab", "b"))
+		m.peers['b'].answers(transport.Response{}, 2*moment)
+		if m.sees("ab"); m.IsDone() {
+			t.Error("done before the answer")
+		}
+		if pass(2 * moment); !m.IsDone() {
+			t.Error("not done after the answer")
+		}
+	})
+}
+
+func TestAMemberIsHandingOverForFiveSecondsAfterItsLastOffer(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.loads(keyOf("abc", "ca"))
+		if m.sees("ab"); m.group.IsHandingOver() {
+			t.Error("handing over, though no key has moved")
+		}
+		m.sees("abc")
+		if pass(4 * time.Second); !m.group.IsHandingOver() {
+			t.Error("not handing over 4 s after an offer")
+		}
+		if pass(time.Second); m.group.IsHandingOver() {
+			t.Error("still handing over after 5 s")
+		}
+	})
+}
+
+func TestALeavingMemberAcceptsNoCopy(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		stored := 0
+		before := m.Accept(func() { stored++ })
+		m.StopAccepting()
+		if after := m.Accept(func() { stored++ }); !before || after || stored != 1 || !m.IsLeaving() {
+			t.Errorf("accepted before: %v, after: %v; %d were stored", before, after, stored)
+		}
+	})
+}
+
+func TestOnlyTheOwnerReplicatesAKey(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.group.Replicas = 2
+		m.sees("abc")
+		own, other := keyOf("abc", "ab"), keyOf("abc", "ba")
+		m.loads(own, other)
+		if !m.Replicate(t.Context(), &m.group, space.Hash(own), own) || m.Replicate(t.Context(), &m.group, space.Hash(other), other) {
+			t.Error("Replicate must succeed for the member's own key alone")
+		}
+		m.hasSent('b', own)
+		m.hasSent('c')
+	})
+}

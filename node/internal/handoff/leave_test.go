@@ -1,0 +1,104 @@
+package handoff_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// leaves has the member leave within a time.
+func (m *member) leaves(within time.Duration) error {
+	ctx, cancel := context.WithTimeout(m.t.Context(), within)
+	defer cancel()
+	m.Stop()
+	m.StopAccepting()
+	m.set.DrainSelf()
+	return m.Leave(ctx)
+}
+
+func TestALeavingMemberGivesEachKeyToItsNextOwner(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.sees("abc")
+		toB, toC := keysOf("abc", "ab", 3), keysOf("abc", "ac", 3)
+		m.loads(slices.Concat(toB, toC)...)
+		if err := m.leaves(time.Minute); err != nil {
+			t.Error(err)
+		}
+		m.hasSent('b', toB...)
+		m.hasSent('c', toC...)
+		if p := m.Progress(); !p.Leaving || p.Running || p.Given != 6 {
+			t.Errorf("the progress is %+v", p)
+		}
+	})
+}
+
+func TestTheNextSuccessorGetsWhatOneRefuses(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.sees("abcd")
+		key := keyOf("abcd", "abcd")
+		m.loads(key)
+		m.peers['b'].answers(refusal, 0)
+		if err := m.leaves(time.Minute); err != nil || m.Progress().Given != 1 {
+			t.Errorf("error %v, progress %+v", err, m.Progress())
+		}
+		m.hasSent('b', key)
+		m.hasSent('c', key)
+		m.hasSent('d')
+	})
+}
+
+func TestALeaveEndsThoughAllSuccessorsRefuse(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.sees("abc")
+		m.loads(keyOf("abc", "a"))
+		m.peers['b'].answers(refusal, 0)
+		m.peers['c'].answers(refusal, 0)
+		if err, p := m.leaves(time.Minute), m.Progress(); err != nil || p.Given != 0 || p.Refused != 1 {
+			t.Errorf("error %v, progress %+v", err, p)
+		}
+	})
+}
+
+func TestAReplicaGetsALeaversKeyOnlyIfItIsTheFirstHolder(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.group.Replicas = 3
+		m.sees("abcd")
+		key := keyOf("abcd", "abcd")
+		m.loads(key)
+		if err := m.leaves(time.Minute); err != nil {
+			t.Error(err)
+		}
+		m.hasSent('b', key)
+		m.hasSent('c')
+		m.hasSent('d', key)
+	})
+}
+
+func TestALeavingMemberSendsNothingThatMayBeOld(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.sees("ab")
+		m.loads(keyOf("ab", "a"))
+		m.hides.Store(true)
+		if err := m.leaves(time.Minute); err != nil {
+			t.Error(err)
+		}
+		m.hasSent('b')
+	})
+}
+
+func TestALeaveThatRunsOutOfTimeSaysWhatIsLeft(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.sees("ab")
+		m.loads(keysOf("ab", "a", 100)...)
+		m.peers['b'].answers(transport.Response{}, time.Hour)
+		err := m.leaves(moment)
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "100 of 100 entries") {
+			t.Errorf("the error is %v", err)
+		}
+	})
+}

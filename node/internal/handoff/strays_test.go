@@ -1,0 +1,116 @@
+package handoff_test
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+)
+
+// withKeyOfB runs a test with a member that has no strays, and a key that b owns.
+func withKeyOfB(t *testing.T, test func(t *testing.T, m *member, key string)) {
+	asMember(t, func(t *testing.T, m *member) {
+		if m.sees("ab"); m.group.MayHaveStrays() {
+			t.Fatal("an empty group may have strays")
+		}
+		test(t, m, keyOf("ab", "b"))
+	})
+}
+
+// stores stores an entry that may be a stray.
+func (m *member) stores(key string, e lru.Entry) {
+	e.Version = m.group.Clock.Now()
+	m.ExpectStray(&m.group, space.Hash(key))
+	m.group.Store.Set(key, e)
+}
+
+// hasStrays checks what the group knows of strays, and what it has told package tenure.
+func (m *member) hasStrays(want bool) {
+	m.t.Helper()
+	if may, told := m.group.MayHaveStrays(), m.hadStrays.Load(); may != want || told != want {
+		m.t.Errorf("the group may have strays: %v, and has told: %v; want %v", may, told, want)
+	}
+}
+
+func TestASweepSendsAStrayToItsHolder(t *testing.T) {
+	withKeyOfB(t, func(t *testing.T, m *member, key string) {
+		m.stores(key, lru.Entry{Value: []byte("v")})
+		pass(time.Second + moment)
+		m.hasStrays(true)
+		if pass(3 * time.Second); m.holds(key) {
+			t.Error("the stray is still held")
+		}
+		m.hasSent('b', key)
+		m.hasStrays(false)
+	})
+}
+
+func TestASweepDropsAStrayThatSaysThatItsKeyIsMissing(t *testing.T) {
+	withKeyOfB(t, func(t *testing.T, m *member, key string) {
+		m.stores(key, lru.Entry{Absent: true})
+		if pass(3 * time.Second); m.holds(key) {
+			t.Error("the stray is still held")
+		}
+		m.hasSent('b')
+		m.hasStrays(false)
+	})
+}
+
+func TestACopyIsAStrayOnlyIfItHasNoLease(t *testing.T) {
+	for _, tag := range []uint64{0, 1} {
+		withKeyOfB(t, func(t *testing.T, m *member, key string) {
+			e := lru.Entry{Value: []byte("v"), Kind: lru.Hot, Tag: tag}
+			m.stores(key, e)
+			if got := m.group.IsStray(key, &e); got != (tag == 0) {
+				t.Errorf("a copy with tag %d is a stray: %v", tag, got)
+			}
+			if pass(3 * time.Second); !m.holds(key) {
+				t.Errorf("a copy with tag %d was dropped", tag)
+			}
+			m.hasSent('b')
+			m.hasStrays(tag == 0)
+		})
+	}
+}
+
+func TestALoadOfAnotherMembersKeyCountsAsAStray(t *testing.T) {
+	withKeyOfB(t, func(t *testing.T, m *member, key string) {
+		m.ExpectStray(&m.group, space.Hash(key))
+		m.group.Flights.Start(space.Hash(key), key, func(context.Context) flight.Outcome {
+			time.Sleep(4 * time.Second)
+			return flight.Outcome{}
+		})
+		pass(3 * time.Second)
+		m.hasStrays(true)
+		pass(3 * time.Second)
+		m.hasStrays(false)
+	})
+}
+
+func TestWhatWasLoadedInPlaceOfASilentOwnerLivesForFiveSeconds(t *testing.T) {
+	withKeyOfB(t, func(t *testing.T, m *member, key string) {
+		m.stores(key, lru.Entry{Value: []byte("v"), Kind: lru.Hot})
+		if pass(4 * time.Second); !m.holds(key) {
+			t.Error("the value has gone after 4 s")
+		}
+		if pass(3 * time.Second); m.holds(key) {
+			t.Error("the value is still held after 7 s")
+		}
+		m.hasStrays(false)
+	})
+}
+
+func TestIfNothingIsLentThereAreNoStrays(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.static = true
+		m.sees("ab")
+		m.stores(keyOf("ab", "b"), lru.Entry{Value: []byte("v")})
+		if m.group.MayHaveStrays() {
+			t.Error("the group may have strays")
+		}
+		pass(time.Minute)
+		m.hasSent('b')
+	})
+}

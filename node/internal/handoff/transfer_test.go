@@ -1,0 +1,104 @@
+package handoff_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+func TestAnEntryKeepsItsVersionItsFlagsAndItsExpiry(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		version := m.group.Clock.NowWrite()
+		m.group.Store.Set(keyOf("ab", "b"), lru.Entry{Value: []byte("v"), TTL: time.Hour, Version: version, Mark: flight.MarkOf(3, 4)})
+		pass(time.Minute)
+		m.sees("ab")
+		got := m.peers['b'].requests()
+		if len(got) != 1 {
+			t.Fatalf("%d requests, want 1", len(got))
+		}
+		r := got[0]
+		if string(r.Value) != "v" || r.Version != version || r.Flags != 3 || r.Touched != 4 || r.TTL.Round(time.Second) != 59*time.Minute {
+			t.Errorf("the new owner has got %+v", r)
+		}
+	})
+}
+
+func TestCopiesAndMissingKeysAreNotHandedOver(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		keys := keysOf("ab", "b", 3)
+		m.loads(keys[0])
+		m.group.Store.Set(keys[1], lru.Entry{Value: []byte("v"), Kind: lru.Hot, Version: m.group.Clock.Now()})
+		m.group.Store.Set(keys[2], lru.Entry{Absent: true, Version: m.group.Clock.Now()})
+		m.sees("ab")
+		m.hasSent('b', keys[0])
+	})
+}
+
+func TestAKeyThatWasRemovedByItsPrefixIsNotHandedOver(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		key := keyOf("ab", "b")
+		m.loads(key)
+		m.group.Flights.InvalidatePrefix(key, m.group.Clock.NowWrite()) // the scan begins later
+		m.sees("ab")
+		m.hasSent('b')
+	})
+}
+
+func TestIfNothingIsLentAnEntryLivesOnForHotTTLAfterItsHandOver(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.static = true
+		own, moved := keyOf("ab", "a"), keyOf("ab", "b")
+		m.loads(own, moved)
+		m.sees("ab")
+		if pass(hotTTL - time.Second); !m.holds(moved) {
+			t.Error("the entry has gone before HotTTL")
+		}
+		if pass(time.Second); m.holds(moved) || !m.holds(own) {
+			t.Errorf("after HotTTL, the moved key is held: %v, the member's own: %v", m.holds(moved), m.holds(own))
+		}
+	})
+}
+
+func TestTheFirstHolderSendsToANewReplicaAndKeepsTheEntry(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.group.Replicas = 2
+		m.sees("ab")
+		first, second := keyOf("abc", "ac"), keyOf("abc", "ca")
+		other := keyOf("abc", "cb") // b was the first holder, so b sends it
+		m.loads(first, second, other)
+		m.sees("abc")
+		m.hasSent('b')
+		m.hasSent('c', first, second)
+		if !m.holds(first) || !m.holds(second) || m.holds(other) {
+			t.Errorf("held: %v, %v, %v; want the first two", m.holds(first), m.holds(second), m.holds(other))
+		}
+	})
+}
+
+func TestWithoutAnOriginAMemberSendsEachKeyThatItLoses(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.group.Replicas, m.group.HasOrigin = 2, false
+		m.sees("ab")
+		key := keyOf("abc", "cb")
+		m.loads(key)
+		m.sees("abc")
+		m.hasSent('c', key)
+	})
+}
+
+func TestNothingIsDemotedIfTheRingTurnsBackDuringAHandOver(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		taken, slow := keyOf("abc", "b"), keyOf("abc", "c")
+		m.loads(taken, slow)
+		m.peers['c'].answers(transport.Response{}, time.Second)
+		m.sees("abc")
+		m.hasSent('b', taken)
+		m.sees("a")
+		if pass(time.Minute); !m.holds(taken) || !m.holds(slow) {
+			t.Errorf("held: %v, %v; want both", m.holds(taken), m.holds(slow))
+		}
+	})
+}
