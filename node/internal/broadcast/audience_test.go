@@ -1,0 +1,158 @@
+package broadcast_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+)
+
+// hearsOfStrays has another member say that it may have strays of this member's keys.
+func (m *member) hearsOfStrays(of rune) {
+	m.tenures[of].AnnounceStrays('a')
+	pass(time.Second)
+}
+
+func (m *member) mustTell(key string, want bool) {
+	m.t.Helper()
+	if got := m.MustTell(space.Hash(key)); got != want {
+		m.t.Errorf("MustTell returns %v", got)
+	}
+}
+
+func TestWithOneReplicaNobodyIsTold(t *testing.T) {
+	asMember(t, 1, func(t *testing.T, m *member) {
+		key := keyOf(everyone, "a")
+		m.mustTell(key, false)
+		m.tells(m.set(key))
+		m.hasSent("")
+	})
+}
+
+func TestOnlyTheReplicasAreTold(t *testing.T) {
+	asMember(t, 3, func(t *testing.T, m *member) {
+		key := keyOf(everyone, "adb")
+		m.mustTell(key, true)
+		m.tells(m.set(key))
+		m.hasSent("b:set d:set")
+	})
+}
+
+func TestAMemberIsToldUntilItsStraysAreGone(t *testing.T) {
+	asMember(t, 1, func(t *testing.T, m *member) {
+		key := keyOf(everyone, "a")
+		m.hearsOfStrays('c')
+		m.mustTell(key, true)
+		m.tells(m.set(key))
+		m.hasSent("c:remove")
+		m.tenures['c'].CheckStrays(no)
+		pass(time.Second)
+		m.mustTell(key, false)
+	})
+}
+
+func TestALeavingMemberIsTold(t *testing.T) {
+	asMember(t, 1, func(t *testing.T, m *member) {
+		key := keyOf(everyone, "a")
+		m.peers['d'].Draining = true
+		m.sees(everyone)
+		m.mustTell(key, true)
+		m.tells(m.set(key))
+		m.hasSent("d:remove")
+	})
+}
+
+func TestAMemberThatFailedIsToldOnlyOfItsKeysAndOnlyForAWhile(t *testing.T) {
+	asMember(t, 1, func(t *testing.T, m *member) {
+		m.sees("abcd")
+		m.tells(m.set(keyOf(everyone, "a")))
+		m.hasSent("")
+		key := keyOf(everyone, "eab")
+		m.mustTell(key, true)
+		m.tells(m.set(key))
+		m.hasSent("e:set")
+		pass(peers.FailedFor)
+		m.tells(m.set(key))
+		m.hasSent("b:remove") // for the second log
+	})
+}
+
+func TestASecondMemberLogsTheKeysOfAMemberThatIsAway(t *testing.T) {
+	asMember(t, 1, func(t *testing.T, m *member) {
+		m.sees("abcd")
+		pass(peers.FailedFor + settled)
+		key := keyOf(everyone, "eac")
+		m.mustTell(key, true)
+		m.tells(m.set(key))
+		m.hasSent("c:remove")
+	})
+}
+
+func TestAllAreToldUntilAWhileAfterTheLastOldMember(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		key := keyOf(everyone, "ac")
+		m.seesOldMember()
+		m.tells(m.set(key))
+		m.hasSent("b:remove c:set d:remove e:remove")
+		m.peers['e'].Protocol = peers.Protocol
+		m.sees(everyone)
+		m.tells(m.set(key))
+		m.hasSent("b:remove c:set d:remove e:remove")
+		pass(peers.BroadcastFor)
+		m.tells(m.set(key))
+		m.hasSent("c:set")
+	})
+}
+
+func TestAMemberThatHadAStrayPassesTheWriteOnToTheHolders(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		key := keyOf(everyone, "bd")
+		m.serves(m.remove(key))
+		m.hasSent("")
+		m.loads(key)
+		m.serves(m.remove(key))
+		m.hasSent("b:remove d:remove")
+	})
+}
+
+func TestAReplicaPassesAWriteOnToMembersWithStrays(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		m.hearsOfStrays('c')
+		m.serves(m.set(keyOf(everyone, "ba")))
+		m.hasSent("c:remove")
+		m.serves(m.remove(keyOf(everyone, "bd")))
+		m.hasSent("")
+	})
+}
+
+func TestAMemberThatHandsOverPassesAWriteOnToTheHolders(t *testing.T) {
+	asMember(t, 1, func(t *testing.T, m *member) {
+		key := keyOf(everyone, "b")
+		m.loads(key)
+		m.Handoff.Start(handoff.Config{
+			Context: t.Context(), Go: spawn, Groups: func() []*handoff.Group { return []*handoff.Group{m.Cache} },
+			CheckStrays: m.Tenure.CheckStrays,
+		})
+		m.Handoff.ViewChanged()
+		pass(time.Second)
+		if m.hasSent("b:set"); m.holds(key) {
+			t.Fatal("the entry is still held")
+		}
+		m.serves(m.remove(key))
+		m.hasSent("b:remove")
+	})
+}
+
+func TestInABroadcastAWriteIsPassedOnToRecentJoiners(t *testing.T) {
+	asMember(t, 1, func(t *testing.T, m *member) {
+		key := keyOf(everyone, "b")
+		m.peers['d'].Boot++
+		m.seesOldMember()
+		m.serves(m.remove(key))
+		m.hasSent("d:remove")
+		pass(settled)
+		m.serves(m.remove(key))
+		m.hasSent("")
+	})
+}

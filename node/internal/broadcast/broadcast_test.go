@@ -1,0 +1,337 @@
+package broadcast_test
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+const (
+	everyone = "abcde"
+
+	// settled is how long it takes until no member counts as new, and all have confirmed.
+	settled = 10 * time.Second
+)
+
+var (
+	loopback = netip.MustParseAddr("127.0.0.1")
+	space    = hashring.NewNamespace("g")
+)
+
+// peer is another member. It notes the requests that it gets.
+type peer struct {
+	membership.Member
+
+	mu    sync.Mutex // guards following
+	got   []request
+	reply transport.Response
+	delay time.Duration
+}
+
+type request struct {
+	transport.Request
+	at time.Time
+}
+
+func (p *peer) MaxValueBytes(string) (int, bool) { return 1 << 20, true }
+
+func (p *peer) Serve(ctx context.Context, r transport.Request) transport.Response {
+	p.mu.Lock()
+	if r.Op != transport.Get { // else it is a probe
+		r.Key, r.Value = strings.Clone(r.Key), bytes.Clone(r.Value)
+		p.got = append(p.got, request{r, time.Now()})
+	}
+	reply, delay := p.reply, p.delay
+	p.mu.Unlock()
+	select {
+	case <-time.After(delay):
+	case <-ctx.Done():
+	}
+	return reply
+}
+
+// answers sets how the peer answers from now on.
+func (p *peer) answers(reply transport.Response, delay time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.reply, p.delay = reply, delay
+}
+
+// requests returns the requests since the last call.
+func (p *peer) requests() (got []request) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	got, p.got = p.got, nil
+	return got
+}
+
+// listen starts a member with a name of one letter.
+func listen(t *testing.T, host membership.Network, name rune) *peer {
+	_, l, err := host.Listen(netip.AddrPortFrom(loopback, uint16(name)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &peer{Member: membership.Member{
+		Name: string(name), HTTPAddr: l.Addr().String(), Weight: 1, Boot: 1, Process: uint64(name), Protocol: peers.Protocol,
+	}}
+	server := transport.NewServer(transport.ServerConfig{Handler: p})
+	server.Start(l)
+	t.Cleanup(func() { server.Close() })
+	return p
+}
+
+// connect returns peers.Config.Connect for a network in memory.
+func connect(host membership.Network) func(peers.Member, peers.Process, bool) *transport.Client {
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
+		return host.Dial(ctx, netip.MustParseAddrPort(addr))
+	}
+	return func(m peers.Member, _ peers.Process, _ bool) *transport.Client {
+		return transport.NewClient(transport.ClientConfig{Addr: m.HTTPAddr, Dial: dial})
+	}
+}
+
+// keysOf returns keys whose first holders on a ring are the given ones. Each letter is a member.
+func keysOf(ring, holders string, count int) (keys []string) {
+	var members []hashring.Member
+	for _, name := range ring {
+		members = append(members, hashring.Member{Name: string(name), Weight: 1})
+	}
+	r := hashring.New(members...)
+	for i := 0; len(keys) < count; i++ {
+		key, first := strconv.Itoa(i), ""
+		for _, owner := range r.Owners(nil, space.Hash(key), len(holders)) {
+			first += r.Members()[owner].Name
+		}
+		if first == holders {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+func keyOf(ring, holders string) string { return keysOf(ring, holders, 1)[0] }
+
+// pass lets time pass, and waits until all goroutines are idle.
+func pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// member is the member "a", with one group. The other members run only package tenure.
+type member struct {
+	broadcast.Group
+	t       *testing.T
+	clock   hlc.Clock
+	peers   map[rune]*peer
+	tenures map[rune]*tenure.Node
+	version uint64 // of the last snapshot
+}
+
+// asMember runs a test with a member of a cluster of five. Its group has an origin.
+func asMember(t *testing.T, replicas int, test func(t *testing.T, m *member)) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &member{t: t, peers: make(map[rune]*peer), tenures: make(map[rune]*tenure.Node)}
+		host := simnet.New(simnet.Config{}).Host(loopback)
+		for _, name := range everyone {
+			m.peers[name], m.tenures[name] = listen(t, host, name), new(tenure.Node)
+			m.tenures[name].Init(tenure.Config{
+				Context: t.Context(), Go: spawn, Clock: &m.clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
+				Lags: no, OnCurrent: nothing, OnPause: nothing,
+			})
+			go m.tenures[name].Run()
+		}
+		m.initNode(host)
+		m.initGroup(replicas)
+		m.sees(everyone)
+		pass(settled)
+		test(t, m)
+	})
+}
+
+func no() bool            { return false }
+func nothing()            {}
+func spawn(f func()) bool { go f(); return true }
+
+func (m *member) initNode(host membership.Network) {
+	m.Node = &broadcast.Node{Peers: new(peers.Set), Tenure: m.tenures['a'], Handoff: new(handoff.Manager), IsSealed: no, IsOffRing: no}
+	m.Handoff.Init()
+	m.Peers.Init(peers.Config{
+		Self: peers.Member{Name: "a", Weight: 1}, Context: m.t.Context(), Go: spawn, Clock: &m.clock, Connect: connect(host),
+		Patience: func() time.Duration { return time.Second }, Lags: no,
+		OnChange: m.noteView, OnReach: func(bool) {}, OnUp: nothing,
+	})
+	m.t.Cleanup(m.Peers.Close)
+}
+
+func (m *member) initGroup(replicas int) {
+	store, err := lru.New(lru.Config{MaxBytes: 1 << 20})
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	flights, leases := new(flight.Table), new(lend.Node)
+	m.Context, m.Go, m.Order = m.t.Context(), spawn, new(order.Group)
+	flights.Init(flight.Config{Context: m.Context, Go: spawn, Clock: &m.clock, Store: store, Hash: space.Hash})
+	leases.Init(lend.Config{Context: m.Context, Go: spawn})
+	m.Loans = leases.NewGroup(lend.GroupConfig{Name: "g"})
+	m.Log = m.Tenure.NewGroup(tenure.GroupConfig{
+		Name: "g", LogBytes: tenure.LogBytes(0), Store: &m.Group, Reserve: store.Reserve, OnMember: func(string) {},
+	})
+	m.Store = &order.Store{
+		Cache: store, Flights: flights, Clock: &m.clock, Hash: space.Hash, IsClosed: no, Log: func(string, uint64, bool) {},
+		Entry: func(_ uint64, set *transport.Request) (*lru.Entry, error) { return &lru.Entry{Value: set.Value}, nil },
+	}
+	m.Order.Init(order.Config{Store: m.Store})
+	m.Cache = &handoff.Group{
+		Name: "g", Space: space, Store: store, Flights: flights, Replicas: replicas, HasOrigin: true,
+		Members: m.Peers.NewGroup(m.Context, "g", nothing), Tenure: m.Tenure, Clock: &m.clock, StoresNothing: no,
+		IsCurrent: func(context.Context, string, uint64) bool { return true },
+	}
+	m.Cache.Init()
+	m.Cache.Members.Open()
+	m.Log.Open()
+}
+
+// noteView gives all members of a view that same view.
+func (m *member) noteView(v *peers.View) {
+	var all []tenure.Member
+	for _, known := range v.Members {
+		name := rune(known.Name[0])
+		all = append(all, tenure.Member{
+			ID: tenure.ID(name), Name: known.Name, Addr: known.HTTPAddr, Weight: 1, OnRing: !known.Draining, Ask: m.tenures[name].Answer,
+		})
+	}
+	for i, self := range all {
+		others := slices.Concat(all[:i], all[i+1:])
+		m.tenures[rune(self.ID)].SetView(tenure.View{Serial: v.Serial, Self: self, Others: others, Lends: v.Lends()})
+	}
+}
+
+// sees gives the member a view. Each letter is a member. Those that are missing have failed.
+func (m *member) sees(names string) {
+	var members []membership.Member
+	for _, name := range names {
+		members = append(members, m.peers[name].Member)
+	}
+	m.version++
+	m.Peers.Apply(membership.Snapshot{Version: m.version, Members: members})
+	pass(time.Second)
+}
+
+// seesOldMember makes e a member of an earlier release, so that the cluster broadcasts.
+func (m *member) seesOldMember() {
+	m.peers['e'].Protocol = 0
+	m.sees(everyone)
+}
+
+// set returns a Set as its owner sends it.
+func (m *member) set(key string) transport.Request {
+	version := m.clock.NowWrite()
+	return transport.Request{Op: transport.Set, Group: "g", Key: key, Value: []byte("v"), Version: version, Sent: version, Peer: true}
+}
+
+// remove returns a Remove as its owner sends it.
+func (m *member) remove(key string) transport.Request {
+	r := m.set(key)
+	r.Op, r.Value = transport.Remove, nil
+	return r
+}
+
+// tells has the member tell the others of a write.
+func (m *member) tells(r transport.Request) {
+	m.t.Helper()
+	if _, err := m.Tell(m.t.Context(), r); err != nil {
+		m.t.Error(err)
+	}
+}
+
+// serves has the member take another one's write.
+func (m *member) serves(r transport.Request) {
+	m.t.Helper()
+	if resp := m.Serve(m.t.Context(), r); resp.Code != transport.OK {
+		m.t.Errorf("the reply is %v: %s", resp.Code, resp.Text)
+	}
+}
+
+// loads stores a loaded value.
+func (m *member) loads(key string) {
+	m.Store.Cache.Set(key, lru.Entry{Value: []byte("old"), Version: m.clock.Now()})
+}
+
+func (m *member) holds(key string) bool {
+	_, ok := m.Store.Cache.Get(key)
+	return ok
+}
+
+// hasSent checks the requests since the last check, such as "b:set c:remove".
+func (m *member) hasSent(want string) {
+	m.t.Helper()
+	ops := map[transport.Op]string{
+		transport.Set: "set", transport.Remove: "remove", transport.Purge: "purge", transport.RemovePrefix: "prefix", transport.Order: "hold",
+	}
+	var sent []string
+	for _, name := range everyone {
+		for _, r := range m.peers[name].requests() {
+			sent = append(sent, string(name)+":"+ops[r.Op])
+		}
+	}
+	if got := strings.Join(sent, " "); got != want {
+		m.t.Errorf("sent %q, want %q", got, want)
+	}
+}
+
+func TestHoldersAreToldInTheOrderOfTheRingAndBeforeAllOthers(t *testing.T) {
+	asMember(t, 3, func(t *testing.T, m *member) {
+		const delay = 10 * time.Millisecond
+		m.seesOldMember()
+		for _, p := range m.peers {
+			p.answers(transport.Response{}, delay)
+		}
+		began := time.Now()
+		m.tells(m.set(keyOf(everyone, "adb")))
+		for name, turn := range map[rune]time.Duration{'d': 0, 'b': 1, 'c': 2, 'e': 2} {
+			if got := m.peers[name].requests(); len(got) != 1 || got[0].at.Sub(began)/delay != turn {
+				t.Errorf("%c has got %+v, want one request in turn %d", name, got, turn)
+			}
+		}
+	})
+}
+
+func TestTheNextMemberTakesThePlaceOfAReplicaThatLacksTheGroup(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		m.peers['b'].answers(transport.Response{Code: transport.UnknownGroup}, 0)
+		m.tells(m.set(keyOf(everyone, "abc")))
+		m.hasSent("b:set c:set")
+	})
+}
+
+func TestTellReturnsTheNewestVersionInAReply(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		r, newer := m.remove(keyOf(everyone, "ab")), m.clock.NowWrite()
+		m.peers['b'].answers(transport.Response{Version: newer}, 0)
+		if newest, err := m.Tell(t.Context(), r); newest != newer || err != nil {
+			t.Errorf("version %d, error %v; want %d", newest, err, newer)
+		}
+	})
+}

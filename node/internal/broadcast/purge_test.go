@@ -1,0 +1,13 @@
+package broadcast_test
+
+import "testing"
+
+func TestAllMembersHoldBackWritesBeforeARemovalOfManyKeys(t *testing.T) {
+	asMember(t, 1, func(t *testing.T, m *member) {
+		m.loads("k")
+		if err := m.RemoveAll(t.Context(), "", func(uint64) {}); err != nil || m.holds("k") || m.Order.IsHeld("k") {
+			t.Errorf("error %v; the key is held: %v, and its writes: %v", err, m.holds("k"), m.Order.IsHeld("k"))
+		}
+		m.hasSent("b:hold b:purge c:hold c:purge d:hold d:purge e:hold e:purge")
+	})
+}

@@ -1,0 +1,57 @@
+package broadcast_test
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+func TestAReplicaThatRefusesAValueForgetsTheOldOne(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		m.peers['b'].answers(transport.Response{Code: transport.TooLarge}, 0)
+		_, _ = m.Tell(t.Context(), m.set(keyOf(everyone, "ab"))) // b refuses the removal too
+		m.hasSent("b:set b:remove")
+	})
+}
+
+func TestAReplicaThatLeavesGetsARemovalAndCausesNoError(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		m.peers['b'].answers(transport.Response{Code: transport.Unavailable}, 0)
+		m.tells(m.set(keyOf(everyone, "ab")))
+		m.hasSent("b:set b:remove")
+	})
+}
+
+func TestAMemberThatMissesAWriteIsNamedAndNoted(t *testing.T) {
+	asMember(t, 3, func(t *testing.T, m *member) {
+		m.peers['c'].answers(transport.Response{Code: transport.Internal}, 0)
+		var learned atomic.Pointer[[]tenure.Write]
+		m.tenures['c'].NewGroup(tenure.GroupConfig{Name: "g", Store: learner{&learned}, OnMember: func(string) {}}).Open()
+		pass(settled)
+		r := m.set(keyOf(everyone, "acb"))
+		_, err := m.Tell(t.Context(), r)
+		if missed, ok := errors.AsType[*order.UnreachableError](err); !ok || !slices.Equal(missed.Members, []string{"c"}) {
+			t.Errorf("the error is %v", err)
+		}
+		m.hasSent("b:set c:set")
+		pass(settled)
+		if got := learned.Load(); got == nil || !slices.Equal(*got, []tenure.Write{{Key: r.Key, Version: r.Version}}) {
+			t.Errorf("c has learned %v from the log", got)
+		}
+	})
+}
+
+// learner is a tenure.Store that notes the last log that it gets.
+type learner struct {
+	last *atomic.Pointer[[]tenure.Write]
+}
+
+func (learner) IsEmpty() bool                                    { return true }
+func (learner) Drop(_, _ uint64)                                 {}
+func (l learner) Learn(_ context.Context, writes []tenure.Write) { l.last.Store(&writes) }

@@ -1,0 +1,45 @@
+package broadcast_test
+
+import (
+	"testing"
+
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+func TestAWriteIsPassedOnOnlyTheFirstTime(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		m.hearsOfStrays('c')
+		r := m.remove(keyOf(everyone, "ba"))
+		m.serves(r)
+		m.serves(r)
+		m.hasSent("c:remove")
+	})
+}
+
+func TestAValueForAFormerHolderIsKeptOnlyByAHolder(t *testing.T) {
+	asMember(t, 1, func(t *testing.T, m *member) {
+		for _, owner := range []string{"a", "b"} {
+			key := keyOf(everyone, owner)
+			m.loads(key)
+			r := m.set(key)
+			r.CachedOnly = true
+			if m.serves(r); m.holds(key) != (owner == "a") {
+				t.Errorf("a key of %s is held: %v", owner, m.holds(key))
+			}
+		}
+	})
+}
+
+func TestALeavingMemberTakesRemovalsButNoValues(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		key := keyOf(everyone, "ba")
+		m.loads(key)
+		m.Handoff.StopAccepting()
+		if resp := m.Serve(t.Context(), m.set(key)); resp.Code != transport.Unavailable {
+			t.Errorf("the reply to a Set is %v", resp.Code)
+		}
+		if m.serves(m.remove(key)); m.holds(key) {
+			t.Error("the key is still held")
+		}
+	})
+}
