@@ -18,7 +18,8 @@ import (
 // It also owns the key if the owner dies, unless zones have made it skip a member of the same zone.
 const fetchAttempts = 2
 
-// maxRefetches is how often a node asks for a key in vain because writes keep overtaking the replies.
+// maxRefetches is how often a node asks for a key in vain because writes keep overtaking the
+// replies.
 const maxRefetches = 8
 
 // notOwner is the code with which a member refuses a Get that only the key's owner may answer. In

@@ -17,7 +17,7 @@ import (
 //
 //	Get       answers from the store, if it can
 //	miss      asks the ring who owns the key
-//	  load    this node does: it asks peers that may hold the key, and then the Loader: package load
+//	  load    this node does: it asks peers that may hold the key, then the Loader: package load
 //	  fetch   a peer does: it asks the owner, else the next owner, else it loads the key: fetch.go
 //
 // Concurrent misses of a key share one load and one fetch: see package flight. GetMany does the

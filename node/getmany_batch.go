@@ -258,8 +258,8 @@ func (l *multiGet) ask(ctx context.Context, until time.Time, b *batch, begin, en
 	return resp.Code != transport.OK || l.finishFromReply(items, &borrowed, &resp)
 }
 
-// finishFromReply ends the flights of the items that an owner's reply answers. It returns false if the
-// reply is malformed.
+// finishFromReply ends the flights of the items that an owner's reply answers. It returns false if
+// the reply is malformed.
 func (l *multiGet) finishFromReply(items []batchItem, borrowed *copies.Borrowing, resp *transport.Response) bool {
 	var few [128]flight.Ending
 	endings := few[:0]

@@ -86,8 +86,8 @@ func (n *Node) Handler() http.Handler { return n.server }
 // Close may be called more than once, and concurrently, but not by a Loader or a handler of the
 // node.
 //
-// A goroutine of the gossip library may end up to eight probe intervals later. A test that looks for
-// leaks, or uses testing/synctest, must let that time pass.
+// A goroutine of the gossip library may end up to eight probe intervals later. A test that looks
+// for leaks, or uses testing/synctest, must let that time pass.
 func (n *Node) Close() error {
 	n.closing.Do(func() { n.closeErr = n.close() })
 	return n.closeErr

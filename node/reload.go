@@ -50,8 +50,8 @@ func (g *Group) getDecodable(ctx context.Context, key string, decode func(Value)
 	return cause
 }
 
-// askForNewer asks the key's owner for something newer than a version. It returns load.ErrReloaded if
-// the owner has nothing newer, or does not answer.
+// askForNewer asks the key's owner for something newer than a version. It returns load.ErrReloaded
+// if the owner has nothing newer, or does not answer.
 func (g *Group) askForNewer(ctx context.Context, hash uint64, key string, version uint64) (flight.Answer, error) {
 	v := g.members.View()
 	if v.Owns(hash) {

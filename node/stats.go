@@ -258,7 +258,8 @@ func (n *Node) Largest(limit int) []KeySize {
 	return keys[:min(len(keys), limit)]
 }
 
-// relaxSampling lets all groups look at more of their Gets if there were few, until the node closes.
+// relaxSampling lets all groups look at more of their Gets if there were few, until the node
+// closes.
 func (n *Node) relaxSampling() {
 	for tick := time.Tick(meter.RelaxEvery); ; {
 		select {

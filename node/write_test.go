@@ -75,8 +75,8 @@ func TestRemoveNamesTheMembersItCouldNotTell(t *testing.T) {
 				t.Fatalf("%s: got %v, want an UnreachableError that names %s", what, err, dead)
 			}
 			// The other members forward the write, and say it in their replies as well.
-			if said := strings.Count(err.Error(), "not told"); said != 1 {
-				t.Errorf("%s: %q says %d times who was not told, want once", what, err, said)
+			if said := strings.Count(err.Error(), "could not reach"); said != 1 {
+				t.Errorf("%s: %q says %d times whom it could not reach, want once", what, err, said)
 			}
 		}
 		nodetest.WaitAgreed(t, nodes[:2]...)

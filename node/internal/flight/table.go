@@ -48,6 +48,15 @@ type Answer struct {
 // If not, a write may have returned after the owner read the key, and before that caller arrived.
 func (a *Answer) Covers(arrived time.Time) bool { return a.Until.IsZero() || arrived.Before(a.Until) }
 
+// Share returns data that came from an origin or from another member, as an Answer has them. They
+// are not nil, and have no spare capacity, to which several callers would append.
+func Share(data []byte) []byte {
+	if data == nil {
+		return []byte{}
+	}
+	return slices.Clip(data)
+}
+
 // Source is where an Answer came from.
 type Source uint8
 

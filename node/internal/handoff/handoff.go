@@ -259,24 +259,3 @@ func (m *Manager) IsLeaving() bool {
 	defer m.mu.RUnlock()
 	return m.leaving
 }
-
-// Replicate sends what the store holds of a key to its other holders, and reports whether any of
-// them has it. A node does so if it owns the key or is leaving.
-func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key string) (has bool) {
-	v := g.Members.View()
-	if !v.Owns(hash) && !m.IsLeaving() {
-		return false
-	}
-	for _, p := range v.Holders(hash, g.Replicas) {
-		switch e, ok := g.Store.Get(key); {
-		case !ok || e.Kind != lru.Owned || e.Absent:
-			return has
-		case p == nil:
-		case g.send(ctx, p, held{key, e, time.Now()}):
-			has = true
-		default:
-			m.hint(g, p, key)
-		}
-	}
-	return has
-}

@@ -26,7 +26,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// group is a Loader on a member without peers. Its origin returns the key and the number of the call.
+// group is a Loader on a member without peers. Its origin returns the key and the number of the
+// call.
 type group struct {
 	load.Loader
 	cache  *lru.Cache

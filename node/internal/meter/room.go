@@ -16,7 +16,8 @@ type Room struct {
 	bytes  int        // of the values in the reply
 }
 
-// NewRoom returns the room in an empty reply for so many bytes. size predicts the lengths of values.
+// NewRoom returns the room in an empty reply for so many bytes. size predicts the lengths of
+// values.
 func NewRoom(size *Sizes, bytes int) *Room {
 	r := &Room{size: size, left: bytes}
 	r.ended.L = &r.mu

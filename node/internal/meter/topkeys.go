@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// TopSlots is how many keys are counted at a time. A key with more than one in TopSlots of all Gets
-	// always has a slot.
+	// TopSlots is how many keys are counted at a time. A key with more than one in TopSlots of all
+	// Gets always has a slot.
 	TopSlots = 256
 
 	// TopWindow is how often counting begins again. What was counted in the window before still

@@ -40,7 +40,7 @@ func (e *UnreachableError) Error() string {
 	if len(e.Members) == 0 {
 		return fmt.Sprint(e.Err)
 	}
-	return fmt.Sprintf("not told: %s: %v", strings.Join(e.Members, ", "), e.Err)
+	return fmt.Sprintf("could not reach %s: %v", strings.Join(e.Members, ", "), e.Err)
 }
 
 // Unwrap returns Err.

@@ -21,8 +21,8 @@ const maxSecretBytes = 64 << 10
 type Secrets struct {
 	All [][]byte
 
-	// recoded reports whether the file is in UTF-16 or begins with a byte order mark. Commit dce5e7b
-	// reads another secret from such a file.
+	// recoded reports whether the file is in UTF-16 or begins with a byte order mark. Commit
+	// dce5e7b reads another secret from such a file.
 	recoded bool
 }
 
