@@ -51,9 +51,13 @@
 //
 // # Locks
 //
-// Locks that are held together are taken in this order: intake.mu of package handoff, holds.mu of
-// package order or lender.mu of package lend; the lock of a flight shard, removals.mu and
-// unscanned.mu of package flight; and those of package lru. Before all of these come the lock of
-// peers.Set, then lastRing.mu, and then the lock of package tenure. The lock of task.Group may be
-// taken while any other one is held. No lock is held while a Loader runs or a peer is asked.
+// Locks that are held together are taken in this order:
+//
+//  1. peers.Set.mu, Group.lastRing.mu, and tenure.Node.mu.
+//  2. handoff.Manager.mu, holds.mu of package order, or lender.mu of package lend.
+//  3. The lock of a shard of package flight, and then those in its prefix.go.
+//  4. The locks of package lru.
+//
+// The lock of task.Group may be taken while any other one is held. No lock is held while a Loader
+// runs or a peer is asked.
 package node
