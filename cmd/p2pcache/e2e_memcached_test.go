@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/certstest"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // memcached serves memcached's clients of a process on a free port.
@@ -59,20 +60,35 @@ func valueReply(key, value string) string {
 	return fmt.Sprintf("VALUE %s 0 %d\r\n%s\r\nEND\r\n", key, len(value), value)
 }
 
-// memcachedPrograms are clients that check a server, and Debian's packages for them. They are in
-// scripts/memcached.
+// python is Debian's own interpreter. Another one in PATH would not find Debian's packages.
+const python = "/usr/bin/python3"
+
+// memcachedPrograms are clients that check a server. They are in scripts/memcached.
 var memcachedPrograms = map[string]struct {
-	packages string
+	packages string   // Debian's packages for the client
+	probe    []string // a command that succeeds if the client is installed
 	command  []string
 }{
-	"pymemcache": {"python3-pymemcache", []string{"/usr/bin/python3", "pymemcache_test.py"}},
-	"pylibmc":    {"python3-pylibmc", []string{"/usr/bin/python3", "pylibmc_test.py"}},
-	"django":     {"python3-django", []string{"/usr/bin/python3", "django_test.py"}},
-	"php":        {"php-cli and php-memcached", []string{"php", "memcached_test.php"}},
-	"symfony":    {"php-symfony-cache", []string{"php", "symfony_test.php"}},
-	"spring":     {"default-jdk-headless and libspymemcached-java", []string{"java", "-cp", "/usr/share/java/*", "Spymemcached.java"}},
-	"dalli":      {"ruby and ruby-dalli", []string{"ruby", "dalli_test.rb"}},
-	"gomemcache": {"none", []string{"go", "run", "./gomemcache"}},
+	"pymemcache": {"python3-pymemcache", []string{python, "-c", "import pymemcache"}, []string{python, "pymemcache_test.py"}},
+	"pylibmc":    {"python3-pylibmc", []string{python, "-c", "import pylibmc"}, []string{python, "pylibmc_test.py"}},
+	"django": {
+		"python3-django, python3-pymemcache and python3-pylibmc",
+		[]string{python, "-c", "import django, pymemcache, pylibmc"},
+		[]string{python, "django_test.py"},
+	},
+	"php": {"php-cli and php-memcached", []string{"php", "-r", "new Memcached;"}, []string{"php", "memcached_test.php"}},
+	"symfony": {
+		"php-symfony-cache and php-memcached",
+		[]string{"php", "-r", "require 'Symfony/Component/Cache/autoload.php'; new Memcached;"},
+		[]string{"php", "symfony_test.php"},
+	},
+	"spring": {
+		"default-jdk-headless and libspymemcached-java",
+		[]string{"javap", "-cp", "/usr/share/java/*", "net.spy.memcached.MemcachedClient"},
+		[]string{"java", "-cp", "/usr/share/java/*", "Spymemcached.java"},
+	},
+	"dalli":      {"ruby and ruby-dalli", []string{"ruby", "-e", "require 'dalli'"}, []string{"ruby", "dalli_test.rb"}},
+	"gomemcache": {"golang", []string{"go", "version"}, []string{"go", "run", "./gomemcache"}},
 }
 
 func TestMemcachedsClientsWork(t *testing.T) {
@@ -80,11 +96,14 @@ func TestMemcachedsClientsWork(t *testing.T) {
 	for name, client := range memcachedPrograms {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
+			if err := exec.CommandContext(t.Context(), client.probe[0], client.probe[1:]...).Run(); err != nil {
+				testenv.Missing(t, fmt.Sprintf("%s from Debian (%v)", client.packages, err))
+			}
 			nodes := cluster(t, 2, memcached, "--group", "pages=64MiB")
 			cmd := exec.CommandContext(t.Context(), client.command[0], append(client.command[1:], nodes[1].memcachedAddr())...)
 			cmd.Dir = filepath.Join("..", "..", "scripts", "memcached")
 			if out, err := cmd.CombinedOutput(); err != nil {
-				t.Errorf("%v (Debian's packages: %s)\n%s", err, client.packages, out)
+				t.Errorf("%v\n%s", err, out)
 			}
 		})
 	}
@@ -108,12 +127,13 @@ func TestTheManualConfiguresMemcachedsClientsAsTheyAreTested(t *testing.T) {
 }
 
 func TestMemcapablePasses(t *testing.T) {
+	memccapable := testenv.Program(t, "memccapable", "libmemcached-tools")
 	t.Parallel()
 	p := serve(t, memcached, "--group", "pages=64MiB")
 	host, port, _ := net.SplitHostPort(p.memcachedAddr())
-	out, err := exec.CommandContext(t.Context(), "memccapable", "-a", "-h", host, "-p", port).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), memccapable, "-a", "-h", host, "-p", port).CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "All tests passed") {
-		t.Errorf("%v (Debian's package: libmemcached-tools)\n%s", err, out)
+		t.Errorf("%v\n%s", err, out)
 	}
 }
 

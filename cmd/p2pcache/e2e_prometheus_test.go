@@ -14,21 +14,13 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
-)
 
-// program returns the path of a program from Debian's package prometheus.
-func program(t testing.TB, name string) string {
-	t.Helper()
-	path, err := exec.LookPath(name)
-	if err != nil {
-		t.Fatalf("%s is missing: install Debian's package prometheus", name)
-	}
-	return path
-}
+	"github.com/p2pcache/p2pcache/internal/testenv"
+)
 
 func TestPromtoolFindsTheMetricsAndTheRulesClean(t *testing.T) {
 	t.Parallel()
-	promtool := program(t, "promtool")
+	promtool := testenv.Program(t, "promtool", "prometheus")
 	p := serve(t)
 	p.want(value("scores", "Tom"), reply{http.StatusOK, "630"})
 	check := exec.Command(promtool, "check", "metrics")
@@ -57,7 +49,7 @@ type prometheus struct {
 // in docs.
 func startPrometheus(t testing.TB, nodes []*process) prometheus {
 	t.Helper()
-	path := program(t, "prometheus")
+	path := testenv.Program(t, "prometheus", "prometheus")
 	rules, err := filepath.Abs(filepath.Join("..", "..", "docs", "prometheus", "alerts.yml"))
 	if err != nil {
 		t.Fatal(err)

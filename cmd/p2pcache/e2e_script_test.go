@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // script is a running scripts/cluster.sh. It has a process group of its own, as if it was started
@@ -28,9 +30,18 @@ type script struct {
 	out              *output
 }
 
+// needShell ends the test if scripts/cluster.sh cannot run on this machine.
+func needShell(t testing.TB) {
+	t.Helper()
+	testenv.Program(t, "bash", "bash")
+	testenv.Program(t, "grep", "grep")
+	testenv.Program(t, "sleep", "coreutils")
+}
+
 // startScript starts scripts/cluster.sh with ports of its own.
 func startScript(t testing.TB, args ...string) *script {
 	t.Helper()
+	needShell(t)
 	path, err := filepath.Abs("../../scripts/cluster.sh")
 	if err != nil {
 		t.Fatal(err)
@@ -237,6 +248,7 @@ func TestTheClusterScriptStopsAtOnceOnASecondCtrlC(t *testing.T) {
 }
 
 func TestTheClusterScriptRefusesAPortInUse(t *testing.T) {
+	needShell(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -267,6 +279,7 @@ func TestTheClusterScriptSaysWhichNodeEndedAsItStarted(t *testing.T) {
 }
 
 func TestTheClusterScriptRefusesArgumentsThatMakeNoSense(t *testing.T) {
+	needShell(t)
 	for _, c := range []struct {
 		env, arg, want string
 	}{

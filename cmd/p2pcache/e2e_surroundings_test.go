@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 func TestAProcessWarnsIfItsGroupsDoNotFitIntoItsMemory(t *testing.T) {
@@ -72,13 +74,7 @@ backend nodes
 
 // HAProxy asks with OPTIONS unless it is told another method, and by HTTP/1.0 without a Host.
 func TestHAProxySendsClientsToANodeThatIsReady(t *testing.T) {
-	path, err := exec.LookPath("haproxy")
-	if err != nil && runtime.GOOS != "linux" {
-		t.Skip("there is no HAProxy here")
-	}
-	if err != nil {
-		t.Fatal("haproxy is missing: install the package haproxy")
-	}
+	path := testenv.Program(t, "haproxy", "haproxy")
 	t.Parallel()
 	p := serve(t)
 	for _, check := range []string{"/readyz", "GET /readyz"} {

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"unicode/utf16"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // firstRelease is the oldest release. It lacks memcached's protocol, and takes a secret
@@ -32,6 +34,25 @@ var releasedBinaries = sync.OnceValues(func() (map[string]string, error) {
 	return paths, err
 })
 
+// needReleases returns releasedBinaries. It ends the test if this is no clone with their commits.
+func needReleases(t *testing.T) map[string]string {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("-short: this test builds each release")
+	}
+	testenv.Program(t, "bash", "bash")
+	testenv.Program(t, "tar", "tar")
+	git := testenv.Program(t, "git", "git")
+	if exec.Command(git, "cat-file", "-e", firstRelease+"^{commit}").Run() != nil {
+		testenv.Missing(t, "a clone with the whole history (git fetch --unshallow)")
+	}
+	releases, err := releasedBinaries()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return releases
+}
+
 // utf16Text returns text in UTF-16 with a byte order mark, as Windows saves it.
 func utf16Text(text string) string {
 	var b []byte
@@ -44,10 +65,7 @@ func utf16Text(text string) string {
 // TestValuesSurviveAnUpgradeFromEachReleaseAndBack replaces one process after another. After each
 // step, every process writes a value, and every process reads all values so far.
 func TestValuesSurviveAnUpgradeFromEachReleaseAndBack(t *testing.T) {
-	releases, err := releasedBinaries()
-	if err != nil {
-		t.Fatal(err)
-	}
+	releases := needReleases(t)
 	current, err := binary()
 	if err != nil {
 		t.Fatal(err)
@@ -153,10 +171,7 @@ func (k *mixedCluster) read() {
 // TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade follows the steps that
 // the changelog gives for such files. No request may fail.
 func TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade(t *testing.T) {
-	releases, err := releasedBinaries()
-	if err != nil {
-		t.Fatal(err)
-	}
+	releases := needReleases(t)
 	const fresh = "cmVwbGFjZWQgYmVmb3JlIGFuIHVwZ3JhZGU=\n"
 	for name, content := range map[string]string{
 		"a byte order mark": "\ufeffZm9vYmFyYmF6cXV4Zm9vYmFyYmF6\r\n",

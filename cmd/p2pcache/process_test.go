@@ -17,6 +17,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 const (
@@ -120,7 +122,8 @@ func launch(t testing.TB, args ...string) (p *process, ready *bufio.Reader) {
 // launchUnder is like launchBinary, but first runs a line of sh, for example to set a limit.
 func launchUnder(t testing.TB, path, line string, args ...string) (p *process, ready *bufio.Reader) {
 	t.Helper()
-	return run(t, exec.Command("sh", append([]string{"-c", line + "\nexec \"$0\" \"$@\"", path}, serveArgs(args)...)...))
+	sh := testenv.Program(t, "sh", "dash")
+	return run(t, exec.Command(sh, append([]string{"-c", line + "\nexec \"$0\" \"$@\"", path}, serveArgs(args)...)...))
 }
 
 // launchBinary is like launch, for another build of the command.

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 func build(t *testing.T, dir, name string) string {
@@ -68,6 +70,7 @@ func startShop(t *testing.T, binary string, ports []string, args ...string) {
 // TestTheShopIsOneCacheThatTheToolsKnow runs the shop's replicas as processes, and looks at them
 // with the real command.
 func TestTheShopIsOneCacheThatTheToolsKnow(t *testing.T) {
+	testenv.Program(t, "curl", "curl")
 	shop, tool := build(t, ".", "shop"), build(t, "../..", "cmd/p2pcache")
 	p := ports(t, 9)
 	db := filepath.Join(t.TempDir(), "shop.db")
@@ -95,6 +98,7 @@ func TestTheShopIsOneCacheThatTheToolsKnow(t *testing.T) {
 }
 
 func TestThePythonClientReadsFromALiveCluster(t *testing.T) {
+	testenv.Program(t, "python3", "python3")
 	binary := build(t, "../..", "cmd/p2pcache")
 	first := start(t, binary, "serve", "--listen", "127.0.0.1:0", "--gossip", "127.0.0.1:0")
 	second := start(t, binary, "serve", "--listen", "127.0.0.1:0", "--gossip", "127.0.0.1:0", "--join", field(first, "gossip"))
@@ -117,6 +121,7 @@ func TestThePythonClientReadsFromALiveCluster(t *testing.T) {
 
 // Against a member with a secret: unsigned, as this machine may, and with a proof.
 func TestThePythonClientReadsFrames(t *testing.T) {
+	testenv.Program(t, "python3", "python3")
 	dir := t.TempDir()
 	right, wrong := filepath.Join(dir, "secret"), filepath.Join(dir, "wrong")
 	for path, text := range map[string]string{right: "0123456789abcdef\n", wrong: "fedcba9876543210\n", filepath.Join(dir, "large"): strings.Repeat("x", 100<<10)} {

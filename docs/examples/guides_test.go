@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 func guide(t *testing.T, name string) string {
@@ -35,6 +37,11 @@ func command(t *testing.T, dir string, words ...string) string {
 
 // The guide is followed to the letter, but for the ports: they are free ones here.
 func TestTheGuideToEmbeddingCanBeFollowed(t *testing.T) {
+	testenv.Program(t, "sh", "dash")
+	testenv.Program(t, "curl", "curl")
+	if exec.Command(testenv.Program(t, "git", "git"), "rev-parse", "HEAD").Run() != nil {
+		testenv.Missing(t, "a clone of the repository")
+	}
 	p := ports(t, 6)
 	withFreePorts := strings.NewReplacer("8080", p[0], "8081", p[1], "8082", p[2], "7946", p[3], "7947", p[4], "7948", p[5]).Replace
 	text := withFreePorts(guide(t, "embedding.md"))

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // database is a PostgreSQL server that listens on a socket in its own directory.
@@ -20,6 +22,7 @@ type database struct {
 
 func startDatabase(t *testing.T) database {
 	t.Helper()
+	testenv.Program(t, "psql", "postgresql-client")
 	bin := filepath.Dir(serverProgram(t))
 	dir, err := os.MkdirTemp("", "postgres") // others may not enter t.TempDir, and the path of a socket must be short
 	if err != nil {
@@ -64,7 +67,7 @@ func serverProgram(t *testing.T) string {
 	}
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
 	if len(found) == 0 {
-		t.Fatal("initdb is missing: install PostgreSQL")
+		testenv.Missing(t, "initdb (Debian's package postgresql)")
 	}
 	return found[len(found)-1]
 }

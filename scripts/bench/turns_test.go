@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // The speed of a shared machine changes by a factor of two within seconds. Systems that are
@@ -133,8 +135,10 @@ func (p *participant) start() (err error) {
 
 // scripted returns a participant that runs a shell script in a directory. The command "turn" ends
 // its turn.
-func scripted(dir, name, script string) *participant {
-	cmd := exec.Command("sh", "-c", "turn() { echo >&3; read -r _; }; "+script)
+func scripted(t *testing.T, dir, name, script string) *participant {
+	t.Helper()
+	testenv.Program(t, "cat", "coreutils")
+	cmd := exec.Command(testenv.Program(t, "sh", "dash"), "-c", "turn() { echo >&3; read -r _; }; "+script)
 	cmd.Dir = dir
 	return &participant{name: name, cmd: cmd}
 }
@@ -143,9 +147,9 @@ func TestProcessesTakeTurns(t *testing.T) {
 	dir := t.TempDir()
 	var results strings.Builder
 	err := giveTurns([]*participant{
-		scripted(dir, p2pcache, "for i in 1 2 3; do printf a >>log; turn; done; echo Benchmark/peer=p2pcache $(cat log)"),
-		scripted(dir, "idle", "echo PASS"),
-		scripted(dir, "baseline", "for i in 1 2; do printf b >>log; turn; done; echo Benchmark/peer=p2pcache"),
+		scripted(t, dir, p2pcache, "for i in 1 2 3; do printf a >>log; turn; done; echo Benchmark/peer=p2pcache $(cat log)"),
+		scripted(t, dir, "idle", "echo PASS"),
+		scripted(t, dir, "baseline", "for i in 1 2; do printf b >>log; turn; done; echo Benchmark/peer=p2pcache"),
 	}, &results)
 	if want := "Benchmark/peer=p2pcache ababa\nBenchmark/peer=baseline\n"; err != nil || results.String() != want {
 		t.Errorf("got %q, %v; want %q", &results, err, want)
@@ -153,7 +157,7 @@ func TestProcessesTakeTurns(t *testing.T) {
 }
 
 func TestAProcessThatFailsEndsTheTurns(t *testing.T) {
-	err := giveTurns([]*participant{scripted(t.TempDir(), "otter", "turn; echo broken; exit 1")}, io.Discard)
+	err := giveTurns([]*participant{scripted(t, t.TempDir(), "otter", "turn; echo broken; exit 1")}, io.Discard)
 	if err == nil || !strings.Contains(err.Error(), "otter") || !strings.Contains(err.Error(), "broken") {
 		t.Errorf("the error names not both the system and the cause: %v", err)
 	}

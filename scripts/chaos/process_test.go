@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // build builds the node and the driver.
@@ -47,6 +49,10 @@ func running(t *testing.T, binary string) (pids []string) {
 func TestADriverThatIsStoppedLeavesNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts clusters")
+	}
+	testenv.Program(t, "nft", "nftables")
+	if exec.Command("unshare", "--net", "ip", "link").Run() != nil && exec.Command("unshare", "--net", "--map-root-user", "ip", "link").Run() != nil {
+		testenv.Missing(t, "unshare and ip, and either root or unprivileged user namespaces")
 	}
 	dir := build(t)
 	node := filepath.Join(dir, "p2pcache")

@@ -24,6 +24,8 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/util/yaml"
 	strict "sigs.k8s.io/yaml"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 const root = "../.."
@@ -231,13 +233,10 @@ func checkMember(t *testing.T, pod corev1.PodSpec) {
 
 // The unit is read by systemd's own tools.
 func TestTheUnitIsValidAndHardened(t *testing.T) {
-	tool, err := exec.LookPath("systemd-analyze")
-	if err != nil && runtime.GOOS != "linux" {
-		t.Skip("there is no systemd here")
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux has systemd")
 	}
-	if err != nil {
-		t.Fatal("systemd-analyze is missing: install the package systemd")
-	}
+	tool := testenv.Program(t, "systemd-analyze", "systemd")
 	dir := t.TempDir()
 	unit := bytes.ReplaceAll(read(t, "docs/deploy/systemd/p2pcache.service"), []byte("/usr/bin/p2pcache"), []byte("/bin/true"))
 	path := filepath.Join(dir, "p2pcache.service")

@@ -7,6 +7,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 const control = `Package: p2pcache
@@ -87,6 +89,7 @@ func TestThePackageRestartsOnUpgradeAndLeavesNothingOnPurge(t *testing.T) {
 	if _, err := exec.LookPath("dpkg-deb"); err != nil && runtime.GOOS != "linux" {
 		t.Skip("there is no dpkg here")
 	}
+	testenv.Program(t, "dpkg-deb", "dpkg")
 	d, path := newDebian(t), buildPackage(t)
 	if calls := d.dpkg("--install", path); calls != "daemon-reload" || len(d.secret()) < 40 {
 		t.Errorf("install: systemctl %s, a secret of %d bytes; want that it does not start, and a secret", calls, len(d.secret()))

@@ -17,6 +17,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/certstest"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/memcached"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 const waitTimeout = 10 * time.Second
@@ -117,9 +118,9 @@ func (c *client) ask(command string) (reply string) {
 func startOriginal(t *testing.T) *client {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "socket")
-	cmd := exec.CommandContext(t.Context(), "memcached", "-s", socket, "-u", "root")
+	cmd := exec.CommandContext(t.Context(), testenv.Program(t, "memcached", "memcached"), "-s", socket, "-u", "root")
 	if err := cmd.Start(); err != nil {
-		t.Fatalf("%v: install Debian's package memcached", err)
+		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = cmd.Wait() })
 	tick := time.NewTicker(10 * time.Millisecond)

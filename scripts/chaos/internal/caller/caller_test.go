@@ -10,6 +10,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/caller"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/history"
 )
@@ -35,9 +36,9 @@ func onMemcached(t *testing.T, servers int) caller.Config {
 	cfg := caller.Config{History: &history.History{}, Now: func() time.Duration { return time.Since(began) }, Seed: 1}
 	for range servers {
 		socket := filepath.Join(t.TempDir(), "s")
-		cmd := exec.CommandContext(t.Context(), "memcached", "-s", socket, "-u", "root", "-t", "1", "-I", "2m", "-m", "512")
+		cmd := exec.CommandContext(t.Context(), testenv.Program(t, "memcached", "memcached"), "-s", socket, "-u", "root", "-t", "1", "-I", "2m", "-m", "512")
 		if err := cmd.Start(); err != nil {
-			t.Fatalf("install the package memcached: %v", err)
+			t.Fatal(err)
 		}
 		t.Cleanup(func() { cmd.Wait() })
 		await(t, "answer", func() bool { return memcache.New(socket).Ping() == nil })

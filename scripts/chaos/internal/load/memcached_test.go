@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/load"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/oracle"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/timeline"
@@ -17,9 +18,9 @@ import (
 func startMemcached(t *testing.T) load.Target {
 	t.Helper()
 	socket := filepath.Join(t.TempDir(), "s")
-	cmd := exec.CommandContext(t.Context(), "memcached", "-s", socket, "-u", "root") // only root needs -u
+	cmd := exec.CommandContext(t.Context(), testenv.Program(t, "memcached", "memcached"), "-s", socket, "-u", "root") // only root needs -u
 	if err := cmd.Start(); err != nil {
-		t.Fatalf("install the package memcached: %v", err)
+		t.Fatal(err)
 	}
 	t.Cleanup(func() { cmd.Wait() })
 	client := load.NewMemcached(t.Context(), socket)

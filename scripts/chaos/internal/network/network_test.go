@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/network"
 )
 
@@ -36,7 +37,7 @@ func TestNodesHaveAddressesOfTheirOwn(t *testing.T) {
 func TestCtrlCDoesNotReachWhatIsStarted(t *testing.T) {
 	n := network.NewLoopback()
 	defer n.Close()
-	cmd := exec.Command("sleep", "60")
+	cmd := exec.Command(testenv.Program(t, "sleep", "coreutils"), "60")
 	if err := n.Start(0, cmd); err != nil {
 		t.Fatal(err)
 	}
@@ -52,8 +53,9 @@ func TestCtrlCDoesNotReachWhatIsStarted(t *testing.T) {
 func machines(t *testing.T) (n *network.Network, port int, connect func(time.Duration) error) {
 	t.Helper()
 	if !network.Isolated() {
-		t.Fatal("this test needs root, or unprivileged user namespaces")
+		testenv.Missing(t, "unshare and ip, and either root or unprivileged user namespaces")
 	}
+	testenv.Program(t, "nft", "nftables")
 	n, err := network.NewNamespaces()
 	if err != nil {
 		t.Fatal(err)

@@ -1,0 +1,33 @@
+// Package testenv skips tests that need more than Go, if the machine lacks it.
+//
+// If the environment variable REQUIRE_TEST_TOOLS is set, such tests fail instead. scripts/test.sh
+// sets it, so that the full check never passes because a program was missing.
+package testenv
+
+import (
+	"os"
+	"os/exec"
+	"testing"
+)
+
+const requireVar = "REQUIRE_TEST_TOOLS"
+
+// Missing ends a test because the machine lacks something. The argument names it, and says how to
+// get it.
+func Missing(t testing.TB, what string) {
+	t.Helper()
+	if os.Getenv(requireVar) != "" {
+		t.Fatalf("this test needs %s; it is not skipped, because %s is set", what, requireVar)
+	}
+	t.Skipf("this test needs %s", what)
+}
+
+// Program returns the path of a program. It calls Missing if the program is not in PATH.
+func Program(t testing.TB, name, debianPackage string) string {
+	t.Helper()
+	path, err := exec.LookPath(name)
+	if err != nil {
+		Missing(t, name+" (Debian's package "+debianPackage+")")
+	}
+	return path
+}
