@@ -17,8 +17,13 @@ const (
 	memberKeys = 5500
 )
 
-// skews are exponents of Zipf's law. With 0, all keys are equally popular.
-var skews = []float64{0, 0.7, 1, 1.2}
+// skews returns exponents of Zipf's law. With 0, all keys are equally popular.
+func skews() []float64 {
+	if testing.Short() {
+		return []float64{1}
+	}
+	return []float64{0, 0.7, 1, 1.2}
+}
 
 // A cluster has a cache for each member. Key i belongs to member i%members, and is the i-th most
 // popular. Any member reads any key.
@@ -109,7 +114,7 @@ func (c *cluster) bestLocalPercent(t tally) float64 {
 
 func TestEveryKeyIsCopiedAtItsFirstMissIfAllFit(t *testing.T) {
 	const count = memberKeys * 2 / 3
-	for _, skew := range skews {
+	for _, skew := range skews() {
 		c := newCluster(t, count, skew, true)
 		first, later := c.run(300_000), c.run(100_000)
 		t.Logf("skew %.1f: %.1f %% local", skew, later.localPercent())
@@ -124,7 +129,7 @@ func TestEveryKeyIsCopiedAtItsFirstMissIfAllFit(t *testing.T) {
 
 func TestCopiesCompeteByUseIfOnlyOwnedKeysFit(t *testing.T) {
 	const count = memberKeys * members / 2
-	for _, skew := range skews {
+	for _, skew := range skews() {
 		c := newCluster(t, count, skew, true)
 		got := c.settled()
 		best := c.bestLocalPercent(got)
@@ -143,7 +148,7 @@ func TestCopiesCompeteByUseIfOnlyOwnedKeysFit(t *testing.T) {
 
 func TestCopiesCostLessThanAPointOfHitsIfOwnedKeysDoNotFit(t *testing.T) {
 	for _, excess := range []float64{1.1, 4} {
-		for _, skew := range skews {
+		for _, skew := range skews() {
 			t.Run(fmt.Sprintf("%v times the room, skew %v", excess, skew), func(t *testing.T) {
 				count := int(excess * memberKeys * members)
 				c := newCluster(t, count, skew, true)

@@ -39,6 +39,9 @@ var failedOnce = map[string][]uint64{
 func TestHistories(t *testing.T) {
 	if *histories == 0 {
 		for promise, seeds := range failedOnce {
+			if testing.Short() {
+				seeds = seeds[:1]
+			}
 			for _, seed := range seeds {
 				t.Run(fmt.Sprintf("%s/seed=%d", promise, seed), func(t *testing.T) { runHistory(t, seed) })
 			}
