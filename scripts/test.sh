@@ -1,12 +1,35 @@
 #!/usr/bin/env bash
-# Checks and tests everything: format, vet, staticcheck and other linters, shell scripts, known vulnerabilities, what the releases
-# promised, all tests, most of them under the race detector, each fuzz target for a moment, the operator's page in a browser, and a
-# cluster that is broken. Installs what it needs itself.
-#
-#   scripts/test.sh                 all of it
-#   FUZZTIME=10m scripts/test.sh    with more time for each fuzz target (default 3s; 0s: none)
+# Checks and tests the repository. See usage below.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+usage() {
+  echo "usage: scripts/test.sh [--quick]
+
+Without --quick, this is the full check: format, linters, shell scripts, known vulnerabilities,
+compatibility with the releases, simulated clusters, faults in a real cluster, the docs, the
+operator's page in a browser, each fuzz target, and all tests, most of them under the race detector.
+As root on Debian, it installs the programs that it needs. A test fails if its program is missing.
+
+  --quick   check the format, lint the workspace, and run its tests with -short, without the race
+            detector. This needs only Go. A test is skipped if its program is missing.
+
+FUZZTIME is the time for each fuzz target in the full check (default 3s; 0s: no fuzzing)."
+}
+
+mode=full
+for argument; do
+  case $argument in
+    --quick) mode=quick ;;
+    -h | --help) usage && exit 0 ;;
+    *) echo "test.sh: unknown argument '$argument': see scripts/test.sh --help" >&2 && exit 2 ;;
+  esac
+done
+
+# The quick check runs no program but Go's, so it does without dirname, git and grep.
+case ${BASH_SOURCE[0]} in
+  */*) cd "${BASH_SOURCE[0]%/*}/.." ;;
+  *) cd .. ;;
+esac
 
 # go.mod asks for a patched toolchain, which arrives as a module; "local" would silently stay with an older one.
 export GOTOOLCHAIN=auto
@@ -62,10 +85,22 @@ fetch() {
   retry scripts/released.sh --all >/dev/null
 }
 
+# format checks all Go files but those in bin, which has the sources of the releases.
 format() {
-  local unformatted
-  unformatted=$(git ls-files -z --cached --others --exclude-standard '*.go' | xargs -0 gofmt -l)
+  local dir dirs=() unformatted
+  for dir in */; do
+    if [ "$dir" != bin/ ]; then dirs+=("$dir"); fi
+  done
+  unformatted=$("$(go env GOROOT)/bin/gofmt" -l "${dirs[@]}")
   [ -z "$unformatted" ] || { echo "gofmt would change: $unformatted" >&2; return 1; }
+}
+
+# lint runs vet, staticcheck and other linters on the modules of the workspace.
+lint() {
+  local dir modules packages=()
+  modules=$(go list -m -f '{{.Dir}}')
+  while IFS= read -r dir; do packages+=("$dir/..."); done <<<"$modules"
+  "$tools/golangci-lint" run --allow-parallel-runners "${packages[@]}"
 }
 
 # vulnerabilities PACKAGES fails for what is found, and says so if the database cannot be asked.
@@ -206,22 +241,48 @@ readonly large=(
   TestManySignersLockOutNobody
   TestTheMemoryOfSessionsIsBounded
 )
+large_pattern="^($(IFS='|' && echo "${large[*]}"))\$"
+readonly large_pattern
 
 # tests runs the tests of the workspace, which the linter has vetted. The race detector makes
 # computations ten times slower, and finds nothing in tests with one goroutine. What goes on at a time
 # in a simulated history also does in the tests of node.
 tests() {
   local -r computes='/(hashring|lru|simulation)$' longest='/(node|membership|transport)$'
-  local these others
-  these="^($(IFS='|' && echo "${large[*]}"))\$"
+  local others
   go list work | grep -E "$computes" | xargs go test -vet=off -timeout "$limit"
   go list work | grep -E "$computes" | xargs go test -vet=off -race -run Concurrent -timeout "$limit"
-  go test -vet=off -run "$these" -timeout "$limit" ./node ./membership ./transport ./transport/internal/auth
+  go test -vet=off -run "$large_pattern" -timeout "$limit" ./node ./membership ./transport ./transport/internal/auth
   others=$(go list work | grep -vE "$computes")
   # Those with the longest tests come first: at the end, few tests run, and leave processors idle.
   { grep -E "$longest" <<<"$others" && grep -vE "$longest" <<<"$others"; } |
-    xargs go test -vet=off -race -skip "$these" -p 4 -timeout "$limit" # mostly, some of them wait
+    xargs go test -vet=off -race -skip "$large_pattern" -p 4 -timeout "$limit" # mostly, some of them wait
 }
+
+# quick is the check for everyday work. It must need only Go, and at most four minutes on two cores.
+quick() {
+  step format
+  format
+  step "lint: vet, staticcheck and others"
+  # "go install" asks the network even if the linter is up to date.
+  if [ "v$("$tools/golangci-lint" version --short 2>/dev/null)" != "${golangci##*@}" ]; then
+    GOBIN=$tools go install "$golangci"
+  fi
+  lint
+  step "tests, with -short"
+  # The slowest packages come first. Many tests wait for processes, so several run at a time.
+  go test -vet=off -short -skip "$large_pattern" -p 4 -parallel 8 -timeout "$limit" \
+    ./cmd/p2pcache ./node ./membership ./transport work
+  step passed
+}
+
+if [ "$mode" = quick ]; then
+  quick
+  exit
+fi
+
+# A test that lacks a program fails, instead of being skipped: see internal/testenv.
+export REQUIRE_TEST_TOOLS=1
 
 need gcc gcc # the race detector links with it
 need curl curl
@@ -258,7 +319,7 @@ go mod tidy -diff
 step format
 format
 step "lint: vet, staticcheck and others"
-go list -m -f '{{.Dir}}/...' | xargs bin/tools/golangci-lint run --allow-parallel-runners
+lint
 (cd scripts && go mod tidy -diff && ../bin/tools/golangci-lint run --allow-parallel-runners ./...)
 step scripts
 shellcheck scripts/*.sh scripts/*/*.sh .ci/run
