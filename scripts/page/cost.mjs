@@ -1,6 +1,7 @@
 // Measures what an open page costs a node that has 99 peers.
 //
-//   node cost.mjs BINARY
+//   npm --prefix scripts/page ci && go build -o bin/p2pcache ./cmd/p2pcache
+//   node scripts/page/cost.mjs bin/p2pcache
 //
 // The peers are stand-ins in this process. They answer with what a real member counts.
 import {createServer} from 'node:http';

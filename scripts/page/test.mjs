@@ -1,9 +1,10 @@
 // Drives the operator's page in a real browser, against a real cluster of three of which one is
 // killed and one drains.
 //
-//   node test.mjs BINARY SCREENSHOTS
+//   npm --prefix scripts/page ci && go build -o bin/p2pcache ./cmd/p2pcache
+//   node scripts/page/test.mjs bin/p2pcache bin/page
 //
-// BINARY is p2pcache, SCREENSHOTS the directory that the screenshots are kept in.
+// The first argument is the command. The second is the directory for the screenshots.
 import {mkdirSync, readFileSync} from 'node:fs';
 import {createRequire} from 'node:module';
 import {join} from 'node:path';
