@@ -10,6 +10,8 @@ import (
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 	"github.com/dustin/go-humanize"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 const (
@@ -169,6 +171,8 @@ func (l *remoteLoad) report() {
 }
 
 func TestSystemsGetWhatTheirServersHold(t *testing.T) {
+	testenv.Program(t, "redis-server", "redis-server")
+	testenv.Program(t, "memcached", "memcached")
 	for _, s := range systems(t) {
 		keys := s.fill(t, 1000, 8)
 		if got, err := s.getMany(t.Context(), keys); err != nil || got != 1000*len(keys) {
