@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20261226145249-fc6dd958f9ff
+	github.com/p2pcache/p2pcache v0.0.0-20261226155731-57d8eacd3158
 	github.com/prometheus/client_golang v1.24.1
 )
 
@@ -31,7 +31,9 @@ require (
 	github.com/rs/zerolog v1.35.1 // indirect
 	github.com/sean-/seed v0.0.0-20170313163322-e2103e2c3529 // indirect
 	golang.org/x/net v0.65.0 // indirect
+	golang.org/x/sync v0.25.0 // indirect
 	golang.org/x/sys v0.51.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 	golang.org/x/time v0.16.0 // indirect
 	google.golang.org/protobuf v1.36.12 // indirect
 )
