@@ -20,18 +20,18 @@ import (
 // Group has the counters of one cache group. Call Init before any other method. The methods may be
 // called concurrently.
 type Group struct {
-	sampling sampling
-	gets     sourceStripes // answered on this node
-	served   stripes       // Gets answered to peers
-
-	name string
-	top  *TopKeys
+	name     string
+	top      *TopKeys
+	sampling sampling // each hit reads it, so it must not share a cache line with gets
 
 	// GetSeconds has the durations of Gets by source. Those of FromPeerLoad are in FromPeer.
 	GetSeconds [flight.NumSources]Histogram
 
 	LoadSeconds, WriteSeconds Histogram
 	LoadErrors, WriteErrors   atomic.Uint64
+
+	gets   sourceStripes // answered on this node
+	served stripes       // Gets answered to peers
 }
 
 // Init prepares the counters of a group, whose keys are counted in top.
