@@ -107,10 +107,10 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 		}
 		result.newest = max(result.newest, version)
 		switch {
+		case errors.Is(err, errNoGroup): // the view may not show that: it ignores replies that may be old
+			holders, err = v.Holders(hash, len(holders)+1), nil
 		case errors.Is(err, errLeft):
 			continue
-		case g.view().Lacks(holders[i]):
-			holders = v.Holders(hash, len(holders)+1)
 		case err == nil || version > 0: // it may have the write, and not have reached all joiners
 			result.holding++
 		}

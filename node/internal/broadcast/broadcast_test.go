@@ -326,6 +326,16 @@ func TestTheNextMemberTakesThePlaceOfAReplicaThatLacksTheGroup(t *testing.T) {
 	})
 }
 
+// The replica tells of its other groups meanwhile, so the view ignores its reply.
+func TestTheNextMemberTakesThePlaceOfAReplicaThatHasJustMadeOtherGroups(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		m.peers['b'].answers(transport.Response{Code: transport.UnknownGroup}, 10*time.Millisecond)
+		time.AfterFunc(5*time.Millisecond, func() { m.Peers.NewGroup(t.Context(), "other", nothing).NoteHas("b") })
+		m.tells(m.set(keyOf(everyone, "abc")))
+		m.hasSent("b:set c:set")
+	})
+}
+
 func TestTellReturnsTheNewestVersionInAReply(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		r, newer := m.remove(keyOf(everyone, "ab")), m.clock.NowWrite()

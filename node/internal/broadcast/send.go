@@ -3,6 +3,7 @@ package broadcast
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -16,6 +17,9 @@ import (
 // errLeft means that a member has left, or takes no values any more. A member drops everything that
 // it holds before the others hear that it has left. So a write need not reach it.
 var errLeft = &order.Refusal{Code: transport.Unavailable, Text: "this member has left"}
+
+// errNoGroup means that a member does not have the group, and so needs the write just as little.
+var errNoGroup = fmt.Errorf("%w, or lacks the group", errLeft)
 
 // leftTimeout is how long a writer waits for a member to leave that has announced it and does not
 // answer.
@@ -72,8 +76,8 @@ func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, r transport.Reque
 	switch resp.Code {
 	case transport.OK:
 		return resp.Version, nil
-	case transport.UnknownGroup: // it holds nothing of the group
-		return 0, nil
+	case transport.UnknownGroup:
+		return 0, errNoGroup
 	case transport.Superseded, transport.TooLarge:
 		return 0, &order.Refusal{Code: resp.Code, Text: resp.Text}
 	case transport.Unreachable: // the peer made the write, but could not forward it to all
