@@ -293,11 +293,12 @@ func (s *simulation) paused(m *member, from, until time.Duration) bool {
 }
 
 // reach is how many members one can reach since a time, itself included. Those that have just
-// started may hold nothing yet.
+// started may hold nothing yet, and those that a trouble has put off the ring hold nothing.
 func (s *simulation) reach(from *member, since time.Duration) int {
 	cuts, reach := s.cuts(since-notice, s.now()), 0
 	for _, m := range s.healthy() {
-		if !cuts.between(from.process.ip, m.process.ip) && m.from < since-notice {
+		offRing := m.Self().Unreached && s.troubled(since-settling, since)
+		if !cuts.between(from.process.ip, m.process.ip) && m.from < since-notice && !offRing {
 			reach++
 		}
 	}
