@@ -20,12 +20,12 @@ func TestALoanArrivesWithAnyCode(t *testing.T) {
 	}
 	everyWay(t, func(t *testing.T, dial dialer) {
 		for _, resp := range replies {
-			resp.Loan, resp.Waited = math.MaxUint64, time.Second
+			resp.Loan, resp.Waited, resp.Causes = math.MaxUint64, time.Second, "0123abcd"
 			c := dial(t, forEachKey(resp))
 			for _, got := range getAndGetMany(t, c, transport.Request{Peer: true}) {
-				if got.Code != resp.Code || got.Loan != resp.Loan || got.Waited != resp.Waited {
-					t.Errorf("%v with %d bytes arrived as %v, loan %d, waited %v",
-						resp.Code, len(resp.Value), got.Code, got.Loan, got.Waited)
+				if got.Code != resp.Code || got.Loan != resp.Loan || got.Waited != resp.Waited || got.Causes != resp.Causes {
+					t.Errorf("%v with %d bytes arrived as %v, loan %d, waited %v, causes %q",
+						resp.Code, len(resp.Value), got.Code, got.Loan, got.Waited, got.Causes)
 				}
 			}
 		}

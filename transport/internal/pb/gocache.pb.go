@@ -516,6 +516,7 @@ type Reply struct {
 	Clock         uint64                 `protobuf:"fixed64,12,opt,name=clock,proto3" json:"clock,omitempty"`                      // to an ORDER that the member itself has answered: its own clock, in ns
 	Loan          uint64                 `protobuf:"varint,13,opt,name=loan,proto3" json:"loan,omitempty"`                         // to a member's GET: whether the value is lent, and the lease renewed
 	WaitedUs      uint64                 `protobuf:"varint,14,opt,name=waited_us,json=waitedUs,proto3" json:"waited_us,omitempty"` // to a member's GET: how long after its arrival the answer was current
+	Causes        []byte                 `protobuf:"bytes,15,opt,name=causes,proto3" json:"causes,omitempty"`                      // to a member's GET: which of a program's own errors the origin has failed with
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -648,6 +649,13 @@ func (x *Reply) GetWaitedUs() uint64 {
 	return 0
 }
 
+func (x *Reply) GetCauses() []byte {
+	if x != nil {
+		return x.Causes
+	}
+	return nil
+}
+
 // Request is what a frame asks.
 type Request struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -667,6 +675,7 @@ type Request struct {
 	Touched       uint32                 `protobuf:"varint,14,opt,name=touched,proto3" json:"touched,omitempty"` // of a member's SET: see Reply
 	Sender        uint64                 `protobuf:"fixed64,15,opt,name=sender,proto3" json:"sender,omitempty"`  // of a member's GET or GET_MANY: its ID; if not 0, only an owner answers
 	Wants         uint64                 `protobuf:"fixed64,16,opt,name=wants,proto3" json:"wants,omitempty"`    // of a member's GET or GET_MANY: a bit for each key that it wants to borrow
+	Nested        bool                   `protobuf:"varint,17,opt,name=nested,proto3" json:"nested,omitempty"`   // of a member's GET or GET_MANY: a load waits for the answer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -811,6 +820,13 @@ func (x *Request) GetWants() uint64 {
 		return x.Wants
 	}
 	return 0
+}
+
+func (x *Request) GetNested() bool {
+	if x != nil {
+		return x.Nested
+	}
+	return false
 }
 
 // Update is a change of a key that depends on what the cache holds of it.
@@ -1041,7 +1057,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\x04Keys\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\fR\x04keys\":\n" +
 	"\aReplies\x12/\n" +
-	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\xc6\x02\n" +
+	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\xde\x02\n" +
 	"\x05Reply\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\fR\x04text\x12\x15\n" +
@@ -1058,7 +1074,8 @@ const file_gocache_proto_rawDesc = "" +
 	"\atouched\x18\v \x01(\rR\atouched\x12\x14\n" +
 	"\x05clock\x18\f \x01(\x06R\x05clock\x12\x12\n" +
 	"\x04loan\x18\r \x01(\x04R\x04loan\x12\x1b\n" +
-	"\twaited_us\x18\x0e \x01(\x04R\bwaitedUs\"\xf4\x02\n" +
+	"\twaited_us\x18\x0e \x01(\x04R\bwaitedUs\x12\x16\n" +
+	"\x06causes\x18\x0f \x01(\fR\x06causes\"\x8c\x03\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\rR\x02op\x12\x14\n" +
@@ -1078,7 +1095,8 @@ const file_gocache_proto_rawDesc = "" +
 	"\x05flags\x18\r \x01(\rR\x05flags\x12\x18\n" +
 	"\atouched\x18\x0e \x01(\rR\atouched\x12\x16\n" +
 	"\x06sender\x18\x0f \x01(\x06R\x06sender\x12\x14\n" +
-	"\x05wants\x18\x10 \x01(\x06R\x05wants\"\xf9\x01\n" +
+	"\x05wants\x18\x10 \x01(\x06R\x05wants\x12\x16\n" +
+	"\x06nested\x18\x11 \x01(\bR\x06nested\"\xf9\x01\n" +
 	"\x06Update\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\x14\n" +

@@ -89,7 +89,7 @@ func requestHeader(ctx context.Context, r wire.Request, token string) http.Heade
 		wire.SetVersion(h, wire.HeaderVersion, r.Version)
 		wire.SetVersion(h, wire.HeaderSent, r.Sent)
 		if !r.IsWrite() {
-			wire.SetBorrower(h, &r)
+			wire.SetRead(h, &r)
 		}
 	} else {
 		h.Set("Accept", acceptedType(r.Op)) // a missing Accept could mean protobuf
@@ -138,7 +138,7 @@ func describeSet(h http.Header, r wire.Request) {
 func readReply(reply *http.Response, r wire.Request) (wire.Response, error) {
 	resp, err := readOutcome(reply, r)
 	if err == nil && r.Peer && r.Op == wire.Get {
-		resp.Loan, resp.Waited, err = wire.ParseLoan(reply.Header)
+		err = wire.ParseReadReply(reply.Header, &resp)
 	}
 	return resp, err
 }

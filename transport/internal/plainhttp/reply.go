@@ -22,7 +22,7 @@ const (
 // reply writes the Handler's response.
 func (s *Server) reply(w http.ResponseWriter, r *http.Request, req wire.Request, resp wire.Response) {
 	if req.Peer && req.Op == wire.Get {
-		wire.SetLoan(w.Header(), &resp) // with any code
+		wire.SetReadReply(w.Header(), &resp) // with any code
 	}
 	switch {
 	case req.Op == wire.Order:

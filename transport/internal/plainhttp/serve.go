@@ -194,8 +194,7 @@ func readMemberFields(h http.Header, req *wire.Request) (err error) {
 	if req.Flags, req.Touched, err = wire.ParseMarks(h); err != nil || req.IsWrite() {
 		return err
 	}
-	req.Sender, req.Wants, err = wire.ParseBorrower(h)
-	return err
+	return wire.ParseRead(h, req)
 }
 
 // readRequestBody reads a value within its group's limit, or the keys of a GetMany.

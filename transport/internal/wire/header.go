@@ -31,6 +31,8 @@ const (
 	// These are for a member's reads. They are absent if they are 0.
 	HeaderSender = "Gocache-Sender" // Request.Sender
 	HeaderWants  = "Gocache-Wants"  // Request.Wants
+	HeaderNested = "Gocache-Nested" // Request.Nested, as "1"
+	HeaderCauses = "Gocache-Causes" // Response.Causes
 	HeaderLoan   = "Gocache-Loan"   // Response.Loan
 	HeaderWaited = "Gocache-Waited" // Response.Waited, in microseconds
 )
@@ -160,34 +162,43 @@ func SetVersion(h http.Header, field string, v uint64) {
 	}
 }
 
-// SetBorrower sets the header fields for the Sender and Wants of a member's read.
-func SetBorrower(h http.Header, r *Request) {
+// SetRead sets the header fields for the Sender, Wants and Nested of a member's read.
+func SetRead(h http.Header, r *Request) {
 	SetVersion(h, HeaderSender, r.Sender)
 	SetVersion(h, HeaderWants, r.Wants)
-}
-
-// ParseBorrower parses the Sender and Wants of a member's read. What is missing is 0.
-func ParseBorrower(h http.Header) (sender, wants uint64, err error) {
-	if sender, err = ParseVersion(h, HeaderSender); err != nil {
-		return 0, 0, err
+	if r.Nested {
+		h.Set(HeaderNested, "1")
 	}
-	wants, err = ParseVersion(h, HeaderWants)
-	return sender, wants, err
 }
 
-// SetLoan sets the header fields for the Loan and Waited of the reply to a member's Get.
-func SetLoan(h http.Header, resp *Response) {
+// ParseRead parses what SetRead sets. What is missing is zero.
+func ParseRead(h http.Header, r *Request) (err error) {
+	if r.Sender, err = ParseVersion(h, HeaderSender); err != nil {
+		return err
+	}
+	r.Nested = FirstValue(h, HeaderNested) == "1"
+	r.Wants, err = ParseVersion(h, HeaderWants)
+	return err
+}
+
+// SetReadReply sets the header fields for the Loan, Waited and Causes of the reply to a member's
+// Get.
+func SetReadReply(h http.Header, resp *Response) {
 	SetVersion(h, HeaderLoan, resp.Loan)
 	SetVersion(h, HeaderWaited, floorMicros(resp.Waited))
+	if resp.Causes != "" {
+		h.Set(HeaderCauses, cutCauses(resp.Causes))
+	}
 }
 
-// ParseLoan parses the Loan and Waited of the reply to a member's Get. What is missing is 0.
-func ParseLoan(h http.Header) (loan uint64, waited time.Duration, err error) {
-	if loan, err = ParseVersion(h, HeaderLoan); err != nil {
-		return 0, 0, err
+// ParseReadReply parses what SetReadReply sets. What is missing is zero.
+func ParseReadReply(h http.Header, resp *Response) (err error) {
+	if resp.Loan, err = ParseVersion(h, HeaderLoan); err != nil {
+		return err
 	}
 	micros, err := ParseVersion(h, HeaderWaited)
-	return loan, microsDuration(micros), err
+	resp.Waited, resp.Causes = microsDuration(micros), cutCauses(FirstValue(h, HeaderCauses))
+	return err
 }
 
 // HasDirective reports whether Cache-Control has a directive.

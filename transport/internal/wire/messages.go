@@ -28,12 +28,18 @@ const (
 	requestTouched    = 14<<3 | varint
 	requestSender     = 15<<3 | fixed64
 	requestWants      = 16<<3 | fixed64
+	requestNested     = 17<<3 | varint
 )
 
 var errLateValue = errors.New("the value of a frame is not its last field, or starts too far into it")
 
 // MaxErrorText limits the text of an error, in bytes.
 const MaxErrorText = 4 << 10
+
+// MaxCauses limits Response.Causes, in bytes.
+const MaxCauses = 64
+
+func cutCauses[T string | []byte](causes T) T { return causes[:min(len(causes), MaxCauses)] }
 
 // AppendRequest appends the frame of a request without its value. The caller appends the value,
 // which has the given length. timeout is the time left until the deadline, or 0 if there is none.
@@ -55,6 +61,9 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 		b = appendNumber(b, requestTouched, uint64(r.Touched))
 		b = appendFixed(b, requestSender, r.Sender)
 		b = appendWideFixed(b, requestWants, r.Wants)
+		if r.Nested {
+			b = append(protowire.AppendVarint(b, uint64(requestNested)), 1)
+		}
 	}
 	if r.Trace != "" {
 		b = appendBytes(b, requestTrace, ValidTrace(r.Trace))
@@ -77,6 +86,7 @@ type RequestFrame struct {
 	touched    uint32
 	Sender     uint64
 	Wants      uint64
+	nested     bool
 	Value      []byte
 	trace      []byte
 }
@@ -126,6 +136,8 @@ func (in *RequestFrame) set(f *field) {
 		in.Sender = f.number
 	case requestWants:
 		in.Wants = f.number
+	case requestNested:
+		in.nested = f.number != 0
 	case requestValue:
 		in.Value = f.bytes
 	case requestTrace:
@@ -147,7 +159,7 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 	case Get, GetMany:
 		r.CachedOnly = in.cachedOnly
 		if in.Peer {
-			r.Sender, r.Wants = in.Sender, in.Wants
+			r.Sender, r.Wants, r.Nested = in.Sender, in.Wants, in.nested
 		}
 	case Set:
 		r.TTL, r.CachedOnly = in.ttl, in.cachedOnly && in.Peer
@@ -212,6 +224,7 @@ const (
 	replyClock   = 12<<3 | fixed64
 	replyLoan    = 13<<3 | varint
 	replyWaited  = 14<<3 | varint
+	replyCauses  = 15<<3 | delimited
 )
 
 // AppendReplyTo appends the frame of a reply without its value. The caller appends the value, which
@@ -252,7 +265,7 @@ func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 		if resp.Hit {
 			return b
 		}
-		return appendBytes(b, replySource, resp.Source)
+		return appendBytes(appendBytes(b, replySource, resp.Source), replyCauses, cutCauses(resp.Causes))
 	}
 	b = appendBool(b, replyHit, resp.Hit)
 	return appendBytes(b, replySource, resp.Source)
@@ -341,6 +354,8 @@ func (r *Response) set(f *field) {
 		r.Loan = f.number
 	case replyWaited:
 		r.Waited = microsDuration(f.number)
+	case replyCauses:
+		r.Causes = string(cutCauses(f.bytes))
 	case replyValue:
 		r.Value = f.bytes
 	}

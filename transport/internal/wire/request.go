@@ -111,6 +111,9 @@ type Request struct {
 	// of 64 bits, and the members pick a key's bit by its hash. Clients send 0.
 	Wants uint64
 
+	// Nested says that a load of the member that sends a Get or GetMany waits for the answer.
+	Nested bool
+
 	// Trace is the traceparent of W3C Trace Context for a Get or GetMany. If empty, there is none.
 	// It is not sent if it is longer than 128 bytes or not printable ASCII. A Handler gets it
 	// through ServerConfig.RequestContext.
@@ -179,6 +182,11 @@ type Response struct {
 	// Waited is for how long after the request's arrival the answer was known to be current. It is
 	// in the same replies as Loan, and is rounded down to microseconds. Clients get 0.
 	Waited time.Duration
+
+	// Causes tells a member which of a program's own errors the origin has failed with. This
+	// package only passes it on, in the same replies as Loan. It is printable ASCII. More than
+	// MaxCauses bytes are cut off.
+	Causes string
 
 	// Source tells a client where the value came from, such as "local" or "peer". Members do not
 	// get it.
