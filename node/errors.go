@@ -4,6 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -13,8 +16,8 @@ import (
 
 // These errors are returned by Get, Set, Remove and Purge, possibly wrapped. errors.Is and
 // errors.As find them, and the error types of this package, on every node, no matter on which node
-// the error occurred. The Loader's own errors are found only on the node that called the Loader.
-// Other nodes get their text.
+// the error occurred. The Loader's own errors are found only on the node that called the Loader,
+// unless they are in GroupConfig.Errors. Other nodes get their text.
 var (
 	// ErrNotFound means that the origin does not have the key, or that it was not Set in a group
 	// without an origin.
@@ -23,9 +26,13 @@ var (
 	// ErrClosed means that the node or the group was closed.
 	ErrClosed = errors.New("node closed")
 
-	// ErrOverloaded means that as many loads run and wait as GroupConfig.MaxLoads allows. Try again
-	// later.
+	// ErrOverloaded means that the origin is asked for more than it serves: see
+	// GroupConfig.MaxLoads. Try again later.
 	ErrOverloaded = origin.ErrOverloaded
+
+	// ErrCycle means that a Loader Gets a key that needs the Loader's own key. The text of the
+	// error names the keys.
+	ErrCycle = flight.ErrCycle
 
 	// ErrTooLarge means that a key or a value is longer than its limit.
 	ErrTooLarge = origin.ErrTooLarge
@@ -56,7 +63,7 @@ var ErrUnchanged = origin.ErrUnchanged
 // than GroupConfig.LoadTimeout. In the last case, it wraps context.DeadlineExceeded.
 type OriginError struct {
 	// Err is the Loader's error. On other nodes than the one that called the Loader, it is an error
-	// with the same text.
+	// with the same text, which wraps those of GroupConfig.Errors that the Loader's has wrapped.
 	Err error
 }
 
@@ -87,8 +94,8 @@ func (e *UnreachableError) Error() string { return (*order.UnreachableError)(e).
 // Unwrap returns Err.
 func (e *UnreachableError) Unwrap() error { return e.Err }
 
-// errOmitted says that a reply has no room for a value.
-var errOmitted = errors.New("the reply has no room for the value: ask for this key by itself")
+// errOmitted says that a reply has no room or no time for a value.
+var errOmitted = errors.New("the reply has no room or no time for the value: ask for this key again")
 
 // flightError returns the error of a flight that failed by itself, for the callers of Get.
 func flightError(err error) error {
@@ -98,21 +105,47 @@ func flightError(err error) error {
 	return &OriginError{Err: err}
 }
 
-// opaque returns an error with the same text as err if that wraps an error of this package, and
-// else err. A Loader may return such an error, for example from a Get in another cluster. Other
-// nodes get only its text, and errors.Is must find the same on all nodes.
-func opaque(err error) error {
+// opaque returns err, unless that wraps an error of this package. A Loader may return such an
+// error, for example from a Get in another cluster. But errors.Is must find the same on all nodes.
+// So then opaque returns what other nodes get: the text, and those of the known errors that err
+// wraps.
+func opaque(err error, known []error) error {
 	var unreachable *UnreachableError
 	var failed *OriginError
-	if errors.As(err, &unreachable) || errors.As(err, &failed) {
-		return errors.New(err.Error())
-	}
-	for _, ours := range []error{ErrTooLarge, ErrClosed, ErrUnknownGroup, context.Canceled} {
-		if errors.Is(err, ours) {
-			return errors.New(err.Error())
-		}
+	is := func(other error) bool { return errors.Is(err, other) }
+	if errors.As(err, &unreachable) || errors.As(err, &failed) ||
+		slices.ContainsFunc([]error{ErrTooLarge, ErrClosed, ErrUnknownGroup, context.Canceled}, is) {
+		return &wireError{err.Error(), errorsOf(causesOf(err, known), known)}
 	}
 	return err
+}
+
+// causesOf returns transport.Response.Causes for those of the known errors that err wraps.
+func causesOf(err error, known []error) (causes string) {
+	for _, cause := range known {
+		if errors.Is(err, cause) {
+			causes += idOf(cause)
+		}
+	}
+	return causes
+}
+
+// errorsOf is the inverse of causesOf.
+func errorsOf(causes string, known []error) (wrapped []error) {
+	for ; len(causes) >= idBytes; causes = causes[idBytes:] {
+		if i := slices.IndexFunc(known, func(err error) bool { return idOf(err) == causes[:idBytes] }); i >= 0 {
+			wrapped = append(wrapped, known[i])
+		}
+	}
+	return wrapped
+}
+
+const idBytes = 8
+
+// idOf identifies an error by its text. Its place in a list may differ between releases of a
+// program.
+func idOf(err error) string {
+	return fmt.Sprintf("%0*x", idBytes, uint32(xxhash.Sum64String(err.Error())))
 }
 
 // responseTo returns the reply for an error. The text of an origin's error may hold secrets. It is
@@ -163,23 +196,24 @@ func originText(err *OriginError, expose bool) string {
 }
 
 // errorOf returns the error that a reply stands for. In it, errors.Is and errors.As find the same
-// exported errors as in the one that responseTo was given.
-func errorOf(r transport.Response) error {
+// exported errors as in the one that responseTo was given, and those of the known errors that
+// the reply names.
+func errorOf(r transport.Response, known ...error) error {
 	switch r.Code {
 	case transport.OK:
 		return nil
 	case transport.NotFound, transport.NotCached:
 		return ErrNotFound
 	case transport.TooLarge:
-		return &wireError{ErrTooLarge, r.Text}
+		return &wireError{r.Text, []error{ErrTooLarge}}
 	case transport.Overloaded:
 		return ErrOverloaded
 	case transport.UnknownGroup:
-		return &wireError{ErrUnknownGroup, r.Text}
+		return &wireError{r.Text, []error{ErrUnknownGroup}}
 	case transport.Origin:
-		return &OriginError{Err: errors.New(r.Text)}
+		return &OriginError{Err: &wireError{r.Text, errorsOf(r.Causes, known)}}
 	case transport.Timeout:
-		return &OriginError{Err: &wireError{context.DeadlineExceeded, r.Text}}
+		return &OriginError{Err: &wireError{r.Text, append(errorsOf(r.Causes, known), context.DeadlineExceeded)}}
 	case transport.Unavailable:
 		return ErrClosed
 	case transport.Unreachable:
@@ -191,16 +225,16 @@ func errorOf(r transport.Response) error {
 	case transport.NotNumber:
 		return ErrNotNumber
 	case transport.Unsupported:
-		return &wireError{errors.ErrUnsupported, r.Text}
+		return &wireError{r.Text, []error{errors.ErrUnsupported}}
 	}
 	return fmt.Errorf("%s: %s", r.Code, r.Text)
 }
 
-// wireError wraps an error, and has the text that a member has sent for it.
+// wireError wraps errors, and has the text that a member has sent for them.
 type wireError struct {
-	is   error
 	text string
+	is   []error
 }
 
-func (e *wireError) Error() string { return e.text }
-func (e *wireError) Unwrap() error { return e.is }
+func (e *wireError) Error() string   { return e.text }
+func (e *wireError) Unwrap() []error { return e.is }

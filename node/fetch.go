@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -143,7 +144,7 @@ func (g *Group) fetchAt(
 	for range maxRefetches {
 		r := transport.Request{
 			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: g.cfg.MaxValueBytes, At: now, Until: until,
-			Trace: g.node.traceParent(ctx), Wants: g.loans.Wants(g.members.View(), hash, key),
+			Trace: g.node.traceParent(ctx), Wants: g.loans.Wants(g.members.View(), hash, key), Nested: flight.RunOf(ctx) != nil,
 		}
 		var resp transport.Response
 		b := g.loans.Borrow(holders[0], inPlace, &r)
@@ -189,10 +190,12 @@ func expired(ctx context.Context, until time.Time) error {
 		return err
 	}
 	if time.Now().After(until) {
-		return context.DeadlineExceeded
+		return errOwnerLate
 	}
 	return nil
 }
+
+var errOwnerLate = fmt.Errorf("%w: the origin is slow, or loaders on several members wait for each other in a cycle", context.DeadlineExceeded)
 
 // askHolder asks the first of a key's holders. If the second one is a replica, that may be asked
 // for its copy too.
@@ -248,7 +251,7 @@ func (g *Group) takeReply(hash uint64, resp *transport.Response, out *flight.Out
 		out.Answer = flight.Answer{Absent: true, From: peerSource(resp), Version: resp.Version}
 	default:
 		g.sizes.NoteNone()
-		out.Answer, out.Err = flight.Answer{From: flight.FromPeerLoad}, errorOf(*resp)
+		out.Answer, out.Err = flight.Answer{From: flight.FromPeerLoad}, errorOf(*resp, g.cfg.Errors...)
 	}
 }
 

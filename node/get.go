@@ -25,7 +25,7 @@ import (
 
 // Get returns a key's value from this node's store, from the key's owner, or from the origin. It
 // fails with ErrNotFound, ErrTooLarge, ErrOverloaded, ErrClosed, an *OriginError, or the error of
-// ctx if ctx ends first. A load that other callers wait for goes on when ctx ends.
+// ctx if ctx ends first. A load that has begun goes on then, for later Gets.
 func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 	var e lru.Entry
 	held := g.store.Read(key, &e)
@@ -64,7 +64,7 @@ func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry,
 	if err := g.checkKey(key); err != nil {
 		return err
 	}
-	if held && g.serveHit(key, e, a) {
+	if held && g.serveHit(ctx, key, e, a) {
 		g.countHit(a.From, key)
 	} else {
 		started := time.Now()
@@ -77,21 +77,38 @@ func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry,
 	return err
 }
 
-// serveHit answers with an entry of the store, and reports whether it could. A hidden entry is a
-// miss, and so is a stray. For one that is due for a refresh, see hitDue.
-func (g *Group) serveHit(key string, e *lru.Entry, a *flight.Answer) bool {
-	return g.store.Answer(key, e, a) && !g.handoff.IsStray(key, e) && (!g.expiry.IsDue(a) || g.hitDue(key, a))
+// serveHit answers with an entry of the store, and reports whether it could. It starts a refresh if
+// one is needed.
+func (g *Group) serveHit(ctx context.Context, key string, e *lru.Entry, a *flight.Answer) bool {
+	hit, refresh := g.checkHit(key, e, a)
+	if refresh {
+		g.loader.Refresh(cmp.Or(ctx, context.Background()), key)
+	}
+	return hit
 }
 
-// hitDue decides about an entry that is due for a refresh. The owner of the key serves it, and
-// refreshes it in the background. Other members serve it only while it is fresh.
-func (g *Group) hitDue(key string, a *flight.Answer) bool {
+// checkHit is serveHit for a caller that starts the refresh. A hidden entry is a miss, and so is a
+// stray. Only the owner of a key refreshes it, or serves it stale.
+func (g *Group) checkHit(key string, e *lru.Entry, a *flight.Answer) (hit, refresh bool) {
+	if hit = g.store.Answer(key, e, a) && !g.handoff.IsStray(key, e); !hit || !g.expiry.IsDue(a) {
+		return hit, false
+	}
 	hash := g.space.Hash(key)
 	if !g.members.View().Owns(hash) {
-		return a.From != flight.FromStale
+		return a.From != flight.FromStale, false
 	}
-	g.loader.Refresh(hash, key, a, func() float64 { return g.rates.Observe(hash, time.Now()) })
-	return true
+	return true, g.needsRefresh(hash, key, a, 0)
+}
+
+// needsRefresh reports whether a value that is due should be refreshed now. rate is 0 unless the
+// Get was counted already.
+func (g *Group) needsRefresh(hash uint64, key string, a *flight.Answer, rate float64) bool {
+	return g.loader.NeedsRefresh(hash, key, a, func() float64 {
+		if rate > 0 {
+			return rate
+		}
+		return g.rates.Observe(hash, time.Now())
+	})
 }
 
 // miss gets a key that the store does not answer for. If this node owns the key, it joins the key's

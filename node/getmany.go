@@ -23,7 +23,8 @@ import (
 // that is not found is missing from the map, and is no error. For ctx and errors, see Get.
 //
 // If an owner's values are expected to take several MiB, it may get up to four requests at once
-// instead, unless the group has a LoadMany.
+// instead, unless the group has a LoadMany. GetMany starts no more loads at a time than each owner
+// runs. Each load has its own LoadTimeout, so only ctx limits the time of all.
 //
 // Values that came in one reply share its memory, which is up to 16 MiB. To keep one of them for
 // long, keep its Clone.
@@ -86,7 +87,7 @@ type multiGet struct {
 	joined  []*flight.Flight // for each remote key, the flight of another caller, or nil
 	batches []batch          // requests to the owners of the flights' keys
 	room    *meter.Room      // in the reply to a client
-	again   bool             // it gets keys whose flights a write may have missed: see awaitOthers
+	mode    flight.Mode      // of its flights
 }
 
 // remoteKey is a key that a peer owns.
@@ -113,14 +114,14 @@ func (g *Group) newMultiGet(keys []string) *multiGet {
 // this multiGet, so otherwise both could wait for each other.
 func (l *multiGet) run(ctx context.Context) {
 	g := l.group
-	if l.answerHits(); len(l.missing) == 0 || l.isOver(ctx) || l.isFull() {
+	if l.answerHits(ctx); len(l.missing) == 0 || l.isOver(ctx) || l.isFull() {
 		return
 	}
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	g.node.tenure.CheckPause(l.now)
 	g.node.awaitJoined(ctx)
 	again := g.node.mayMissWrites()
-	l.view = g.members.View()
+	l.view, l.mode = g.members.View(), l.mode|flight.InBatch|flight.ModeOf(ctx)
 	l.begin()
 	if l.splitBatches() {
 		defer g.splitting.Store(false)
@@ -132,8 +133,9 @@ func (l *multiGet) run(ctx context.Context) {
 	l.awaitOthers(ctx, again)
 }
 
-// awaitOthers waits for the flights of other callers. If a write may have missed one of them, it
-// gets that key once more: see flight.Table.DoInline. again says that this is so for all.
+// awaitOthers waits for the flights of other callers. If a write may have missed one of them, or
+// it waits for other keys, it gets that key once more: see flight.Table.DoInline. again says that a
+// write may have missed all.
 func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 	var outdated []int
 	for n, other := range l.joined {
@@ -142,7 +144,7 @@ func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 		}
 		i := l.remote[n].result
 		r := &l.results[i]
-		if r.Answer, r.Err = l.group.flights.Wait(ctx, other); r.Err == nil && !l.again && (again || !r.Covers(l.now)) {
+		if r.Answer, r.Err = l.group.flights.Wait(ctx, other, l.now); r.Err == nil && l.mode&flight.Again == 0 && (again || !r.Covers(l.now)) {
 			outdated = append(outdated, i)
 			continue
 		}
@@ -163,7 +165,7 @@ func (l *multiGet) getAgain(ctx context.Context, results []int) {
 	}
 	second := l.group.newMultiGet(keys)
 	defer second.release()
-	second.again, second.room = true, l.room
+	second.mode, second.room = flight.Again, l.room
 	second.run(ctx)
 	for n, i := range results {
 		l.results[i] = second.results[n]
@@ -214,21 +216,33 @@ func (l *multiGet) takeRoom(r *flight.Outcome) {
 	}
 }
 
-// answerHits answers for the keys that the store has, and for those that are too long.
-func (l *multiGet) answerHits() {
+// answerHits answers for the keys that the store has, and for those that are too long. It starts
+// one refresh for all that need it.
+func (l *multiGet) answerHits(ctx context.Context) {
 	g := l.group
 	var e lru.Entry
-	g.store.ReadManyAt(l.now, l.keys, &e, func(i int, held bool) {
-		switch r, key := &l.results[i], l.keys[i]; {
-		case len(key) > g.cfg.MaxKeyBytes:
+	var due []string
+	g.store.ReadManyAt(l.now, l.keys, &e, func(i int, hit bool) {
+		r, key, refresh := &l.results[i], l.keys[i], false
+		if len(key) > g.cfg.MaxKeyBytes {
 			r.Err = g.checkKey(key)
-		case held && g.serveHit(key, &e, &r.Answer):
-			g.countHit(r.From, key)
-			l.room.Add(len(r.Data))
-		default:
+			return
+		}
+		if hit {
+			hit, refresh = g.checkHit(key, &e, &r.Answer)
+		}
+		if !hit {
 			l.missing = append(l.missing, i)
+			return
+		}
+		g.countHit(r.From, key)
+		if l.room.Add(len(r.Data)); refresh {
+			due = append(due, key)
 		}
 	})
+	if len(due) > 0 {
+		g.loader.Refresh(ctx, due...)
+	}
 }
 
 // isOver reports whether ctx has ended, or the group is closed. Then the missing keys fail.
@@ -288,7 +302,7 @@ func (l *multiGet) findOwners() {
 			}
 			l.remote = append(l.remote, remoteKey{owners[n], i})
 			l.flights = l.flights[:len(l.remote)] // release has cleared it
-			l.flights[len(l.flights)-1].SetKey(hashes[n], l.keys[i])
+			l.flights[len(l.flights)-1].SetKey(hashes[n], l.keys[i], l.mode)
 		}
 	}
 }

@@ -23,6 +23,7 @@ type batch struct {
 	view   *peers.View // that the owners are from, if some have not answered or lacked the group
 	parts  int         // into how many requests it is split; 0: as few as possible
 	silent atomic.Bool // the owner has not answered a request
+	late   atomic.Bool // it has not because the time was up
 	items  []batchItem
 	keys   []string // of the items
 }
@@ -68,9 +69,11 @@ func (g *Group) partsOf(keys int) int {
 		return 1
 	}
 	worthwhile := int(int64(keys) * int64(expected) / minPartBytes)
-	withoutQueuing := g.cfg.MaxLoads / g.loadsAtOnce()
-	return max(1, min(maxParts, worthwhile, withoutQueuing))
+	return max(1, min(maxParts, worthwhile, g.requestsAtOnce()))
 }
+
+// requestsAtOnce returns how many requests an owner can load keys for without a queue.
+func (g *Group) requestsAtOnce() int { return g.cfg.MaxLoads / g.loadsAtOnce() }
 
 // splitBatches splits the batches with large values. If it returns true, clear the group's
 // splitting after they have ended.
@@ -120,33 +123,39 @@ func (l *multiGet) startBatches(ctx context.Context) (wait func()) {
 // again, and finally for each by itself.
 func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 	defer l.abandon(b)
-	g, until := l.group, l.now.Add(l.group.cfg.LoadTimeout)
-	l.askOwner(ctx, until, b)
-	if b.isDone() {
-		return
+	g := l.group
+	switch l.askOwner(ctx, b); {
+	case b.isDone():
+	case b.late.Load() || ctx.Err() != nil:
+		l.getEach(ctx, b, func(_ *flight.Flight, out *flight.Outcome) {
+			out.From, out.Err = flight.FromPeerLoad, g.loadError(cmp.Or(ctx.Err(), errOwnerLate))
+		})
+	case b.silent.Load():
+		l.askNext(ctx, b)
+	default:
+		left := b.takeLeft()
+		if 1 < len(left.items) && len(left.items) < len(b.items) {
+			l.runBatch(ctx, left)
+			return
+		}
+		defer l.abandon(left)
+		l.getEach(ctx, left, func(f *flight.Flight, out *flight.Outcome) {
+			g.fetch(ctx, time.Time{}, time.Now().Add(g.cfg.LoadTimeout), f.Hash(), f.Key(), out)
+		})
 	}
-	if b.silent.Load() && expired(ctx, until) == nil {
-		l.askNext(ctx, until, b)
-		return
-	}
-	left := b.takeLeft()
-	if 1 < len(left.items) && len(left.items) < len(b.items) {
-		l.runBatch(ctx, left)
-		return
-	}
-	defer l.abandon(left)
-	l.getEach(ctx, left, func(f *flight.Flight, out *flight.Outcome) {
-		g.fetch(ctx, time.Time{}, until, f.Hash(), f.Key(), out)
-	})
 }
 
-// askOwner sends the requests for a batch, all at once, and waits for their replies.
-func (l *multiGet) askOwner(ctx context.Context, until time.Time, b *batch) {
+// askOwner sends the requests for a batch, and waits for their replies. Each has twice the time of
+// a load, because the owner's loads take turns: see serveMany.
+func (l *multiGet) askOwner(ctx context.Context, b *batch) {
 	keys, parts := len(b.items), max(1, b.parts)
 	perRequest := min(transport.MaxKeys, (keys+parts-1)/parts)
-	task.Each((keys+perRequest-1)/perRequest, func(i int) {
-		if !l.ask(ctx, until, b, i*perRequest, min((i+1)*perRequest, keys)) {
+	task.EachUpTo(l.group.requestsAtOnce(), (keys+perRequest-1)/perRequest, func(i int) {
+		now := time.Now()
+		until := now.Add(2 * l.group.cfg.LoadTimeout)
+		if b.silent.Load() || !l.ask(ctx, now, until, b, i*perRequest, min((i+1)*perRequest, keys)) {
 			b.silent.Store(true)
+			b.late.CompareAndSwap(false, !time.Now().Before(until))
 		}
 	})
 }
@@ -169,7 +178,7 @@ func (b *batch) takeLeft() *batch {
 }
 
 // askNext gets what is left of a batch from the next owners, or here: see fetch.
-func (l *multiGet) askNext(ctx context.Context, until time.Time, b *batch) {
+func (l *multiGet) askNext(ctx context.Context, b *batch) {
 	var next []batch
 	v, tried := cmp.Or(b.view, l.view), b.tried+1
 	if later := l.group.members.View(); later.Lacks(b.owner) { // so it is no owner
@@ -191,7 +200,7 @@ func (l *multiGet) askNext(ctx context.Context, until time.Time, b *batch) {
 	}
 	task.Each(len(next), func(i int) {
 		if next[i].owner == nil {
-			l.loadBatch(ctx, until, &next[i])
+			l.loadBatch(ctx, &next[i])
 		} else {
 			l.runBatch(ctx, &next[i])
 		}
@@ -199,7 +208,7 @@ func (l *multiGet) askNext(ctx context.Context, until time.Time, b *batch) {
 }
 
 // loadBatch loads the keys of a batch on this node, because their owners do not answer.
-func (l *multiGet) loadBatch(ctx context.Context, until time.Time, b *batch) {
+func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 	defer l.abandon(b)
 	// A load may go on after l is released, because others wait for it or because its end takes a
 	// moment. So plan must use neither l nor b.
@@ -207,14 +216,12 @@ func (l *multiGet) loadBatch(ctx context.Context, until time.Time, b *batch) {
 	plan := func(hash uint64) load.Plan { return g.inPlace(v, hash, g.fetchFrom(v, hash), tried) }
 	if g.cfg.LoadMany == nil {
 		l.getEach(ctx, b, func(f *flight.Flight, out *flight.Outcome) {
-			g.loadHere(ctx, until, f.Hash(), f.Key(), plan(f.Hash()), out)
+			g.loadHere(ctx, time.Now().Add(g.cfg.LoadTimeout), f.Hash(), f.Key(), plan(f.Hash()), out)
 		})
 		return
 	}
-	loading, cancel := context.WithDeadline(ctx, until)
-	defer cancel()
-	for i, r := range g.loader.Many(loading, b.keys, plan) {
-		l.finish(ctx, &b.items[i], &flight.Outcome{Answer: r.Answer, Err: g.errorHere(loading, r.Err)})
+	for i, r := range g.loader.Many(ctx, b.keys, plan) {
+		l.finish(ctx, &b.items[i], &flight.Outcome{Answer: r.Answer, Err: r.Err})
 		l.takeRoom(&l.results[b.items[i].result])
 	}
 }
@@ -227,9 +234,9 @@ func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*flight.Fligh
 			left = append(left, &b.items[i])
 		}
 	}
-	task.Each(len(left), func(i int) {
+	task.EachUpTo(l.group.loadsAtOnce(), len(left), func(i int) {
 		if !l.room.Enter() {
-			l.omit(left[i])
+			l.omit(ctx, left[i])
 			return
 		}
 		var out flight.Outcome
@@ -241,11 +248,11 @@ func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*flight.Fligh
 
 // ask asks the owner for the items of a batch from begin to end. It returns false if another member
 // should be asked.
-func (l *multiGet) ask(ctx context.Context, until time.Time, b *batch, begin, end int) bool {
+func (l *multiGet) ask(ctx context.Context, now, until time.Time, b *batch, begin, end int) bool {
 	items := b.items[begin:end]
 	r := transport.Request{
-		Op: transport.GetMany, Group: l.group.name, Keys: b.keys[begin:end], Peer: true, At: l.now, Until: until,
-		EncodedItems: true, Trace: l.group.node.traceParent(ctx),
+		Op: transport.GetMany, Group: l.group.name, Keys: b.keys[begin:end], Peer: true, At: now, Until: until,
+		EncodedItems: true, Trace: l.group.node.traceParent(ctx), Nested: l.mode&flight.IsNested != 0,
 	}
 	for _, item := range items {
 		r.Wants |= l.group.loans.Wants(l.view, item.flight.Hash(), item.flight.Key())
@@ -294,11 +301,11 @@ func (l *multiGet) finish(ctx context.Context, item *batchItem, out *flight.Outc
 }
 
 // omit leaves out an item that the reply has no room for. Its flight goes on for other callers.
-func (l *multiGet) omit(item *batchItem) {
+func (l *multiGet) omit(ctx context.Context, item *batchItem) {
 	f := item.flight
 	item.flight = nil
 	l.results[item.result].Err = errOmitted
-	l.group.flights.Detach(f)
+	l.group.flights.Detach(ctx, f)
 }
 
 // abandon ends the flights that are left, as after a panic.
@@ -316,4 +323,5 @@ func (b *batch) reset() {
 	clear(b.keys)
 	b.owner, b.view, b.tried, b.parts, b.items, b.keys = nil, nil, 0, 0, b.items[:0], b.keys[:0]
 	b.silent.Store(false)
+	b.late.Store(false)
 }

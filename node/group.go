@@ -73,11 +73,11 @@ type Group struct {
 // Name returns the group's name.
 func (g *Group) Name() string { return g.name }
 
-// Close frees the group's memory and its name on this node. It waits for the loads that run, and
-// refuses new ones. Then the group's methods fail with ErrClosed, and the next members that have
-// the group own its keys. Nothing is handed over to them. The error says how many loads ignore the
-// end of their context. Close may be called more than once, and concurrently, but not by a Loader
-// of the group.
+// Close frees the group's memory and its name on this node. It waits for the loads that callers
+// wait for, cancels the others, and refuses new ones. Then the group's methods fail with ErrClosed,
+// and the next members that have the group own its keys. Nothing is handed over to them. The error
+// says how many loads ignore the end of their context. Close may be called more than once, and
+// concurrently, but not by a Loader of the group.
 func (g *Group) Close() error {
 	g.closing.Do(func() { g.closeErr = g.close() })
 	return g.closeErr
@@ -90,6 +90,9 @@ func (g *Group) close() error {
 	g.loans.Close()
 	g.node.groups.remove(g)
 	g.members.Close()
+	if g.loader.Origin != nil {
+		g.loader.Origin.Close()
+	}
 	g.store.Purge() // so that a scan for removed prefixes ends
 	running := g.tasks.Close(g.cfg.LoadTimeout + closeGrace)
 	g.cancel() // first: from now on, nothing is stored
@@ -118,7 +121,7 @@ func (g *Group) loadError(err error) error {
 	case errors.Is(err, ErrOverloaded):
 		return ErrOverloaded
 	}
-	return &OriginError{Err: opaque(err)}
+	return &OriginError{Err: opaque(err, g.cfg.Errors)}
 }
 
 // spawn runs f in a goroutine of the group. It returns false if the group or its node is closed.
@@ -132,6 +135,5 @@ func (g *Group) checkValue(v Value) error {
 	return origin.CheckSize("value", len(v.Data), g.cfg.MaxValueBytes)
 }
 
-// loadsAtOnce is how many loads one GetMany starts at a time. If there were more, they would have
-// to queue.
-func (g *Group) loadsAtOnce() int { return min(task.MaxParallel, g.cfg.MaxLoads) }
+// loadsAtOnce is how many loads one GetMany starts at a time.
+func (g *Group) loadsAtOnce() int { return origin.AtOnce(g.cfg.MaxLoads) }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -30,9 +31,12 @@ type GroupConfig struct {
 	// LoadMany reads the values of many keys from the origin. Keys that the origin does not have
 	// are missing from its result. Each owner calls it once for all keys that one GetMany needs
 	// from the origin. If only LoadMany is set, a Get calls it with one key. If only Load is set, a
-	// GetMany calls that for each key. An error is the result for all keys of the call. What is
-	// said of a Loader holds for LoadMany as well: one call counts as one load, and its ctx ends
-	// early only if nobody waits for any of its keys.
+	// GetMany calls that for each key. The keys of a GetMany that must be refreshed share a call
+	// too. What is said of a Loader holds for LoadMany as well, and one call counts as one load.
+	//
+	// An error fails all keys of the call, unless it is a KeyErrors or wraps ErrNotFound. Then the
+	// values beside it count. If more keys are missing than the error wraps ErrNotFound times, they
+	// are loaded again one by one, because LoadMany may have stopped at the first.
 	LoadMany func(ctx context.Context, keys []string) (map[string]Value, error)
 
 	// MaxLoadKeys is the most keys of one call of LoadMany. If there are more, it is called several
@@ -79,12 +83,18 @@ type GroupConfig struct {
 	// next on the ring. If zero, 1; at most MaxReplicas.
 	Replicas int
 
-	// LoadTimeout limits the time of a load, and so of a Get. If zero, 10 s.
+	// LoadTimeout limits the time of a load, and so of a Get. A GetMany may take longer if its
+	// loads take turns. If zero, 10 s.
 	LoadTimeout time.Duration
 
 	// MaxLoads is how many loads run at once on this node. A load whose Loader waits for a Get does
-	// not count. Ten times as many may wait for their turn. Beyond that, a Get that must load fails
-	// with ErrOverloaded. So does one that has waited for nine tenths of LoadTimeout. If zero, 256.
+	// not count. Set it to what the origin answers in good time, divided by the number of members.
+	// If zero, 256.
+	//
+	// Ten times as many loads may wait for their turn, while callers wait for them. Beyond that, a
+	// Get that must load fails with ErrOverloaded. So does one that has waited for nine tenths of
+	// LoadTimeout. If callers keep giving up in the queue, the newest load is next, and those that
+	// have waited for 100 ms fail. Refreshes never wait, and give their slots to other loads.
 	MaxLoads int
 
 	// MaxKeyBytes is the length of the longest key, in bytes. If zero, 4 KiB; at most
@@ -95,6 +105,11 @@ type GroupConfig struct {
 	// within this limit but too large for MaxBytes, a Get returns it without keeping it, and a Set
 	// fails.
 	MaxValueBytes int
+
+	// Errors are errors of the Loader that errors.Is finds on every member, and not only on the one
+	// that called the Loader. Members know them by their texts, which must differ. One load can
+	// pass on eight of them. If nil, other members get only the text of the Loader's error.
+	Errors []error
 
 	// ExposeErrors also sends the text of the Loader's errors to clients outside the cluster, and
 	// not only to members. Such a text may be confidential. If false, clients learn only that the
@@ -129,8 +144,9 @@ const (
 
 func (c GroupConfig) withDefaults() GroupConfig {
 	if c.Load == nil && c.LoadMany != nil {
-		c.Load = loadOne(c.LoadMany)
+		c.Load = manyLoader(c.LoadMany).loadOne
 	}
+	c.Errors = append(slices.Clone(c.Errors), ErrCycle)
 	c.MaxLoadKeys = cmp.Or(c.MaxLoadKeys, DefaultMaxLoadKeys)
 	c.MaxBytes = cmp.Or(c.MaxBytes, DefaultMaxBytes)
 	c.RefreshAhead = cmp.Or(c.RefreshAhead, DefaultRefreshAhead)
@@ -167,6 +183,12 @@ func (c GroupConfig) validate() error {
 	} {
 		if d < 0 {
 			errs = append(errs, fmt.Errorf("config: %s is %v: want no negative duration", name, d))
+		}
+	}
+	for i, err := range c.Errors {
+		isOther := func(other error) bool { return other != nil && other.Error() == err.Error() && !errors.Is(other, err) }
+		if err == nil || slices.ContainsFunc(c.Errors[:i], isOther) {
+			errs = append(errs, fmt.Errorf("config: Errors has %v: want errors that are not nil, and whose texts differ", err))
 		}
 	}
 	if c.MaxKeyBytes > MaxMaxKeyBytes {

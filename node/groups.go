@@ -130,7 +130,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	}
 	g.handoff.Init()
 	g.flights.Init(flight.Config{
-		Context: g.ctx, Go: g.spawn, Clock: &n.clock, Timeout: cfg.LoadTimeout, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
+		Name: g.name, Context: g.ctx, Go: g.spawn, Clock: &n.clock, Timeout: cfg.LoadTimeout, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		StoresNothing: n.storesNothing, MayMissWrites: n.mayMissWrites,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.handoff.IsElsewhere,
 		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError,
@@ -185,8 +185,11 @@ func (g *Group) initLoads() {
 		HandoffTime: func() time.Duration { return time.Duration(n.groups.handoffTime.Load()) },
 	}
 	g.loader = load.Loader{
-		Flights: &g.flights, Store: &g.store, Expiry: &g.expiry, MaxLoadKeys: cfg.MaxLoadKeys, Hash: g.space.Hash,
+		Flights: &g.flights, Store: &g.store, Expiry: &g.expiry, MaxLoads: cfg.MaxLoads, Hash: g.space.Hash,
 		Find: g.finder.Find, Revoke: g.loans.RevokeIfLent, Unsure: g.unsure,
+	}
+	if cfg.LoadMany != nil {
+		g.loader.MaxLoadKeys = cfg.MaxLoadKeys
 	}
 	if cfg.Load == nil {
 		return

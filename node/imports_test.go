@@ -64,7 +64,7 @@ var innerImports = map[string]string{
 	"machine":   "membership",
 	"meter":     "cpu flight lru",
 	"order":     "flight hlc lru transport",
-	"origin":    "expiry flight meter",
+	"origin":    "expiry flight meter task",
 	"peek":      "expiry flight lru order peers store task tenure transport",
 	"peers":     "hashring hlc membership task transport",
 	"store":     "copies expiry flight handoff hlc lru tenure",

@@ -1,7 +1,12 @@
 package node
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -15,24 +20,38 @@ import (
 // the missing key, instead of the group's NegativeTTL. If the origin can tell whether a value has
 // changed, see Previous. If it says for how long a value may be served after its TTL, see SetStale.
 //
-// With ctx, a Loader may Get other keys, also of its own group. But two Loaders that Get each
-// other's keys deadlock until LoadTimeout.
+// With ctx, a Loader may Get other keys, also of its own group. If these need its own key in turn,
+// the Get fails with ErrCycle. If the cycle spans several members, the loads fail after
+// LoadTimeout.
+//
+// A load goes on if all its callers stop waiting, and its value is kept. Its ctx ends after
+// LoadTimeout, or earlier if nobody waits for it and another load needs its slot: see MaxLoads.
 //
 // A Loader is called concurrently. While a call for a key runs, the node calls it again for the
-// same key only if the key was written meanwhile, if LoadTimeout has passed, or if all callers have
-// stopped waiting.
+// same key only if the key was written meanwhile, if the ctx of the call has ended, or if a Loader
+// Gets a key of a LoadMany that waits for a Get itself.
 //
-// The values of ctx are those of the context of the Get that began the load, such as its trace. If
-// that Get came as a request from another process, they are those that Config.RequestContext
-// returns. The deadline and the cancellation of the Get do not affect ctx.
+// The values of ctx are those of the context of the Get that caused the load or the refresh, such
+// as its trace. If that Get came as a request from another process, they are those that
+// Config.RequestContext returns. The deadline and the cancellation of the Get do not affect ctx.
 type Loader func(ctx context.Context, key string) (Value, error)
 
-// loadOne returns a Loader that calls a LoadMany with one key.
-func loadOne(many func(context.Context, []string) (map[string]Value, error)) Loader {
-	return func(ctx context.Context, key string) (Value, error) {
-		values, err := many(ctx, []string{key})
-		return origin.Pick(values, key, err)
+// KeyErrors is an error with which a GroupConfig.LoadMany fails single keys. The values that it
+// returns for the other keys count, and a key without a value or an error is absent. The error of a
+// key means what it means from a Loader. KeyErrors may be wrapped.
+type KeyErrors map[string]error
+
+// Error returns the first few keys with their errors.
+func (e KeyErrors) Error() string {
+	const most = 3
+	var texts []string
+	for _, key := range slices.Sorted(maps.Keys(e))[:min(len(e), most)] {
+		texts = append(texts, fmt.Sprintf("key %q: %v", key, e[key]))
 	}
+	if len(e) > most {
+		texts = append(texts, fmt.Sprintf("and %d more", len(e)-most))
+	}
+	return cmp.Or(strings.Join(texts, "; "), "no key has failed")
 }
 
 // Previous returns the last value that a Loader has returned for the key that is being loaded. ctx
@@ -80,11 +99,13 @@ func (load Loader) forOrigin(ctx context.Context, key string) (origin.Value, err
 // manyLoader is the type of GroupConfig.LoadMany.
 type manyLoader func(ctx context.Context, keys []string) (map[string]Value, error)
 
-func (load manyLoader) forOrigin(ctx context.Context, keys []string) (map[string]origin.Value, error) {
-	found, err := load(ctx, keys)
-	values := make(map[string]origin.Value, len(found))
-	for key, v := range found {
-		values[key] = origin.Value(v)
-	}
-	return values, err
+func (load manyLoader) forOrigin(ctx context.Context, keys []string) []origin.Result {
+	values, err := load(ctx, slices.Clone(keys)) // it may sort them
+	return origin.Split[KeyErrors](keys, values, err)
+}
+
+// loadOne is the Loader of a group that has only a LoadMany.
+func (load manyLoader) loadOne(ctx context.Context, key string) (Value, error) {
+	r := load.forOrigin(ctx, []string{key})[0]
+	return Value(r.Value), r.Err
 }

@@ -266,41 +266,6 @@ func TestAnErrorFailsOnlyTheKeysOfItsCall(t *testing.T) {
 	}
 }
 
-func TestLoadManyIsCancelledOnlyIfNobodyWaitsForAnyKey(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		o := &table{takes: time.Second}
-		var ended []error
-		g := single(t, node.GroupConfig{LoadMany: func(ctx context.Context, keys []string) (map[string]node.Value, error) {
-			found, err := o.loadMany(ctx, keys)
-			ended = append(ended, err)
-			return found, err
-		}})
-		// leave asks for ten keys, and gives up after a moment.
-		leave := func() {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
-			defer cancel()
-			if found, err := g.GetMany(ctx, testKeys(10)); len(found) != 0 || !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("got %d, %v", len(found), err)
-			}
-		}
-		leave()
-		synctest.Wait()
-		if len(ended) != 1 || !errors.Is(ended[0], context.Canceled) {
-			t.Errorf("the load that nobody waits for has ended with %v", ended)
-		}
-		var all sync.WaitGroup
-		all.Go(leave)
-		synctest.Wait()
-		all.Go(func() { wantGet(t, g, "user:000003", "user:000003") })
-		time.Sleep(time.Millisecond)
-		wantMany(t, g, testKeys(10)) // these can still be joined
-		all.Wait()
-		if len(ended) != 2 || ended[1] != nil {
-			t.Errorf("the load of which one key is waited for has ended with %v", ended[1:])
-		}
-	})
-}
-
 func TestCallersLeaveALoadManyThatIgnoresItsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})

@@ -157,34 +157,6 @@ func TestALoaderThatPanicsOrGoexitsIsAnErrorAndTheKeyLivesOn(t *testing.T) {
 	}
 }
 
-func TestTheLastCallerToLeaveCancelsTheLoad(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cancelled := make(chan struct{})
-		g := single(t, node.GroupConfig{Load: func(ctx context.Context, key string) (node.Value, error) {
-			<-ctx.Done()
-			close(cancelled)
-			return node.Value{}, ctx.Err()
-		}})
-		var all sync.WaitGroup
-		for i := range 3 {
-			all.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i+1)*time.Second)
-				defer cancel()
-				g.Get(ctx, "Tom")
-				select {
-				case <-cancelled:
-					if i < 2 {
-						t.Error("the load was cancelled while callers waited")
-					}
-				default:
-				}
-			})
-		}
-		all.Wait()
-		<-cancelled
-	})
-}
-
 func TestALoaderThatIgnoresItsContextHoldsNobodyBeyondLoadTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stuck := make(chan struct{})

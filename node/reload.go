@@ -66,7 +66,7 @@ func (g *Group) askForNewer(ctx context.Context, hash uint64, key string, versio
 	defer cancel()
 	resp, err := owner.Ask(asking, &transport.Request{
 		Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: g.cfg.MaxValueBytes,
-		Version: version, Trace: g.node.traceParent(ctx),
+		Version: version, Trace: g.node.traceParent(ctx), Nested: flight.RunOf(ctx) != nil,
 	})
 	var out flight.Outcome
 	final := g.fetched(hash, key, &resp, err, &out)

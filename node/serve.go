@@ -13,8 +13,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
-	"github.com/p2pcache/p2pcache/node/internal/origin"
-	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -82,10 +80,15 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	case !ok:
 		return responseTo(fmt.Errorf("%w %q", ErrUnknownGroup, r.Group), r.Peer)
 	}
-	switch r.Op {
-	case transport.GetMany:
-		return h.serveMany(ctx, g, r)
-	case transport.Order:
+	if r.Nested {
+		ctx = flight.Nested(ctx)
+	}
+	switch {
+	case r.Op == transport.GetMany && !r.Peer && !r.CachedOnly:
+		return transport.Response{Items: g.getManyFor(ctx, r.Keys)}
+	case r.Op == transport.GetMany:
+		return transport.Response{Items: h.serveMany(ctx, g, r)}
+	case r.Op == transport.Order:
 		return h.serveOrder(ctx, g, &r)
 	}
 	if err := g.checkKey(r.Key); err != nil {
@@ -140,42 +143,6 @@ func (h *handler) serveOrder(ctx context.Context, g *Group, r *transport.Request
 	return g.order.Serve(ctx, r)
 }
 
-// serveMany answers each key of a GetMany as a Get of its own.
-func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) transport.Response {
-	if !r.Peer && !r.CachedOnly {
-		return transport.Response{Items: g.getManyFor(ctx, r.Keys)}
-	}
-	items := make([]transport.Response, len(r.Keys))
-	missing, room := h.ServeManyCached(r, items, nil), meter.NewRoom(&g.sizes, transport.MaxManyBytes)
-	for i := range items {
-		if items[i].Hit {
-			room.Add(len(items[i].Value))
-		}
-	}
-	if r.Peer && !r.CachedOnly && g.cfg.LoadMany != nil {
-		missing = g.serveCold(ctx, &r, items, missing, room)
-	}
-	get := r
-	get.Op, get.Keys = transport.Get, nil
-	late := origin.NearDeadline(ctx, g.cfg.LoadTimeout)
-	task.EachUpTo(g.loadsAtOnce(), len(missing), func(i int) {
-		item := &items[missing[i]]
-		if !room.Enter() {
-			*item = responseTo(errOmitted, r.Peer)
-			return
-		}
-		defer func() { room.Leave(len(item.Value)) }()
-		if late() {
-			*item = responseTo(ErrOverloaded, r.Peer)
-			return
-		}
-		one := get
-		one.Key = r.Keys[missing[i]]
-		*item = h.Serve(ctx, one)
-	})
-	return transport.Response{Items: items}
-}
-
 // getManyFor answers a client's GetMany. It gets no more values at a time than the reply has room
 // for, and omits the others. The client then asks for those one by one.
 func (g *Group) getManyFor(ctx context.Context, keys []string) []transport.Response {
@@ -216,7 +183,7 @@ func (g *Group) serveClient(ctx context.Context, r transport.Request) transport.
 // getHere loads a key on this node, even if a peer owns it. A peer that runs golang/groupcache has
 // another ring. If this node asked a member in turn, the two could wait for each other.
 func (g *Group) getHere(ctx context.Context, key string) (a flight.Answer, err error) {
-	if e, held := g.store.Get(key); held && g.serveHit(key, &e, &a) { // it may be stale, or due for a refresh
+	if e, held := g.store.Get(key); held && g.serveHit(ctx, key, &e, &a) { // it may be stale, or due for a refresh
 		g.countHit(a.From, key)
 		return a, nil
 	}

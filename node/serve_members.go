@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 	"errors"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -12,6 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -100,19 +101,21 @@ func (g *Group) serveEntry(r *transport.Request, hash uint64, key string, e *lru
 			return false
 		}
 	}
+	due, rate := g.expiry.IsDue(&a), 0.0
+	if r.Peer && !r.CachedOnly {
+		// A refresh needs the request's context, which only Serve has.
+		if rate = g.rateFor(hash, r.At); due && g.needsRefresh(hash, key, &a, rate) {
+			return false
+		}
+	}
 	resp.Value, resp.TTL, resp.Flags, resp.Touched, resp.Version = a.Data, ttl, a.Flags, a.Touched, a.Version
-	resp.Hit, resp.Source = true, string(sources[a.From])
+	resp.Hit, resp.Source, resp.MinuteQPS = true, string(sources[a.From]), rate
 	switch {
 	case r.CachedOnly:
-	case r.Peer:
-		resp.MinuteQPS = g.rateFor(hash, r.At)
-		if g.expiry.IsDue(&a) {
-			g.refreshForPeer(hash, strings.Clone(key), &a, resp.MinuteQPS)
-		} else {
-			g.loans.LendValue(r, hash, key, resp)
-		}
-	default:
+	case !r.Peer:
 		g.countHit(a.From, key)
+	case !due:
+		g.loans.LendValue(r, hash, key, resp)
 	}
 	return true
 }
@@ -138,8 +141,8 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 		if newer, failed := g.reload(ctx, hash, r.Key, r.Version, true); !errors.Is(failed, load.ErrReloaded) {
 			a, err = newer, failed
 		}
-	case g.expiry.IsDue(&a):
-		g.refreshForPeer(hash, r.Key, &a, rate)
+	case g.expiry.IsDue(&a) && g.needsRefresh(hash, r.Key, &a, rate):
+		g.loader.Refresh(ctx, r.Key)
 	}
 	resp := g.replyToPeer(&r, hash, r.Key, &a, err)
 	resp.MinuteQPS = rate
@@ -151,26 +154,71 @@ func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
 	return load.Plan{Kind: lru.Owned, Holders: g.finder.HoldersElsewhere(v, hash)}
 }
 
-// serveCold answers a member for those missing keys that must be loaded, with one load. It returns
-// the others.
-func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []transport.Response, missing []int, room *meter.Room) (others []int) {
-	if len(g.members.View().Others) == 0 {
-		return missing // see serveGet
-	}
-	g.node.awaitJoined(ctx)
-	var cold []int
-	var keys []string
-	for _, i := range missing {
-		if _, held := g.store.Lookup(r.Keys[i]); held || g.checkKey(r.Keys[i]) != nil || g.mustRefuse(r, g.space.Hash(r.Keys[i])) {
-			others = append(others, i)
-			continue
+// serveMany answers each key of a member's GetMany as a Get of its own. It begins loads only in the
+// first third of the request's time, so that each has all of its own. It omits the other keys, and
+// the member asks for them again.
+func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) []transport.Response {
+	items := make([]transport.Response, len(r.Keys))
+	missing, room := h.ServeManyCached(r, items, nil), meter.NewRoom(&g.sizes, transport.MaxManyBytes)
+	for i := range items {
+		if items[i].Hit {
+			room.Add(len(items[i].Value))
 		}
-		cold, keys = append(cold, i), append(keys, r.Keys[i])
 	}
-	if len(cold) == 0 {
-		return others
+	began := time.Now()
+	end, limited := ctx.Deadline()
+	isLate := func() bool { return limited && time.Since(began) > end.Sub(began)/3 }
+	if r.Peer && !r.CachedOnly && g.cfg.LoadMany != nil && len(g.members.View().Others) > 0 { // see serveGet
+		var cold []int
+		cold, missing = g.sortMissing(ctx, &r, missing)
+		for some := range slices.Chunk(cold, g.loader.KeysAtOnce()) {
+			if isLate() {
+				missing = append(missing, some...)
+			} else {
+				g.serveCold(ctx, &r, items, some, room)
+			}
+		}
 	}
-	v := g.members.View()
+	task.EachUpTo(g.loadsAtOnce(), len(missing), func(i int) {
+		item, get := &items[missing[i]], r
+		if isLate() || !room.Enter() {
+			*item = responseTo(errOmitted, r.Peer)
+			return
+		}
+		defer func() { room.Leave(len(item.Value)) }()
+		get.Op, get.Keys, get.Key = transport.Get, nil, r.Keys[missing[i]]
+		*item = h.Serve(ctx, get)
+	})
+	return items
+}
+
+// sortMissing divides the missing keys of a member's GetMany into those that must be loaded, and
+// the others. It starts one refresh for all that need it.
+func (g *Group) sortMissing(ctx context.Context, r *transport.Request, missing []int) (cold, others []int) {
+	g.node.awaitJoined(ctx)
+	var due []string
+	for _, i := range missing {
+		key, hash := r.Keys[i], g.space.Hash(r.Keys[i])
+		a, held := g.store.Lookup(key)
+		switch refused := g.checkKey(key) != nil || g.mustRefuse(r, hash); {
+		case !refused && !held:
+			cold = append(cold, i)
+			continue
+		case !refused && g.expiry.IsDue(&a) && g.needsRefresh(hash, key, &a, 0):
+			due = append(due, key)
+		}
+		others = append(others, i)
+	}
+	g.loader.Refresh(ctx, due...)
+	return cold, others
+}
+
+// serveCold answers some keys of a member's GetMany with what LoadMany returns.
+func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []transport.Response, cold []int, room *meter.Room) {
+	keys, v := make([]string, len(cold)), g.members.View()
+	for n, i := range cold {
+		keys[n] = r.Keys[i]
+	}
 	for n, result := range g.loader.Many(ctx, keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) }) {
 		item, hash := &items[cold[n]], g.space.Hash(keys[n])
 		if room.Take(len(result.Data)) {
@@ -181,7 +229,6 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 		g.meter.Serve(1)
 		item.MinuteQPS = g.rateFor(hash, r.At)
 	}
-	return others
 }
 
 // rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster
@@ -191,16 +238,6 @@ func (g *Group) rateFor(hash uint64, at time.Time) float64 {
 		return 0
 	}
 	return g.rates.Observe(hash, at)
-}
-
-// refreshForPeer starts to refresh a value that is due, if it is hot. rate is that of rateFor.
-func (g *Group) refreshForPeer(hash uint64, key string, a *flight.Answer, rate float64) {
-	g.loader.Refresh(hash, key, a, func() float64 {
-		if rate > 0 {
-			return rate
-		}
-		return g.rates.Observe(hash, time.Now())
-	})
 }
 
 // mustRefuse reports whether a Get is for the key's owner alone, and that is another member.
@@ -214,6 +251,7 @@ func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, a *fl
 	lendable := !g.expiry.IsDue(a)
 	a.TTL, _ = g.expiry.TTLForPeer(a)
 	resp := response(*a, err, true)
+	resp.Causes = causesOf(err, g.cfg.Errors)
 	if a.Until.After(r.At) && !r.At.IsZero() && g.loans.ActsAsOwner(hash) {
 		resp.Waited = a.Until.Sub(r.At)
 	}

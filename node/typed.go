@@ -149,10 +149,7 @@ func TypedLoader[T any](codec Codec[T], load func(ctx context.Context, key strin
 // typedLoadMany is TypedLoader for many keys.
 func typedLoadMany[T any](codec Codec[T], load func(context.Context, []string) (map[string]T, time.Duration, error)) func(context.Context, []string) (map[string]Value, error) {
 	return func(ctx context.Context, keys []string) (map[string]Value, error) {
-		found, life, err := load(ctx, keys)
-		if err != nil {
-			return nil, err
-		}
+		found, life, failed := load(ctx, keys) // the values may count all the same
 		values := make(map[string]Value, len(found))
 		for key, v := range found {
 			data, err := codec.Marshal(v)
@@ -161,7 +158,7 @@ func typedLoadMany[T any](codec Codec[T], load func(context.Context, []string) (
 			}
 			values[key] = Value{Data: data, TTL: life}
 		}
-		return values, nil
+		return values, failed
 	}
 }
 

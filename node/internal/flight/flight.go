@@ -2,6 +2,7 @@ package flight
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime/debug"
 	"time"
@@ -19,7 +20,7 @@ const (
 )
 
 // Flight is one load or fetch. The end of a caller's context ends only the caller's wait. If no
-// caller waits any more, the flight is cancelled.
+// caller waits any more, a fetch is cancelled. A load goes on unless it is dropped: see Run.
 //
 // It fills one cache line, because a GetMany has one for each key.
 type Flight struct {
@@ -29,9 +30,10 @@ type Flight struct {
 	lagsUntil  *time.Time // when it began, the origin lagged behind a write until then; mostly nil
 	kind       kind
 	unstorable bool // when it began, no write may have reached this node
+	mode       Mode // of the caller that has begun a fetch
 
 	ended   bool    // it has an outcome; guarded by the shard's mu
-	waiters int32   // guarded by the shard's mu
+	waiters int32   // of a fetch; guarded by the shard's mu
 	next    *Flight // in the flightMap; guarded by the shard's mu
 
 	// shared is nil as long as nobody waits but the goroutine that runs the flight. It is set once,
@@ -43,7 +45,7 @@ type Flight struct {
 type shared struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
-	batch   *batch        // the flights that it runs together with; nil if it runs alone
+	run     *Run          // nil for a fetch
 	done    chan struct{} // closed when the flight has ended
 	outcome Outcome       // set before done is closed
 }
@@ -71,67 +73,151 @@ func (t *Table) failed(f *Flight, err error) *Outcome {
 // Load is what a load flight runs.
 type Load func(context.Context) Outcome
 
-// Do joins the load flight for a key, or starts it with run, and waits for its outcome or the end
-// of ctx. The flight's context has the values of the ctx that started it.
+// Do joins the load flight for a key, or starts it with load, and waits for its outcome or the end
+// of ctx.
 //
 // While writes may be missing this node, none invalidates a flight, so one that began earlier may
 // bring something older than a write. Then Do waits for it, and joins the next one.
-func (t *Table) Do(ctx context.Context, hash uint64, key string, run Load) (Answer, error) {
+func (t *Table) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
 	again := t.cfg.MayMissWrites()
-	f, began := t.start(ctx, hash, key, run)
-	a, err := t.Wait(ctx, f)
-	if err == nil && again && !began {
-		f, _ = t.start(ctx, hash, key, run)
-		a, err = t.Wait(ctx, f)
+	for {
+		w := t.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
+		switch a, err := t.awaitLoad(ctx, w); {
+		case errors.Is(err, ErrAlone):
+		case err == nil && again && w.joined:
+			again = false
+		default:
+			return a, err
+		}
 	}
-	return a, err
 }
 
-// Start starts the load flight for a key, unless there is one, and does not wait for it.
-func (t *Table) Start(hash uint64, key string, run Load) { t.start(t.cfg.Context, hash, key, run) }
+func (load Load) ofMany(ctx context.Context, _ []Key, finish func(int, Outcome)) {
+	finish(0, load(ctx))
+}
 
-// start joins the load flight for a key. If there is none, it starts one on a goroutine of its own,
-// with the values of a context, and began is true.
-func (t *Table) start(values context.Context, hash uint64, key string, run Load) (f *Flight, began bool) {
-	s := t.shard(hash)
+// wait is a caller's part in a load flight.
+type wait struct {
+	*Flight
+	joined bool // another caller has begun it
+}
+
+// start begins a load flight for each key that has none, in Runs of at most so many keys. If wanted
+// is true, the caller joins all flights, and must call awaitLoad for each.
+func (t *Table) start(values context.Context, keys []Key, most int, wanted bool, run LoadMany) []wait {
+	waits, now := make([]wait, len(keys)), time.Now()
+	var r *Run
+	for i, k := range keys {
+		s := t.shard(k.Hash)
+		s.mu.Lock()
+		f := s.joinLoadLocked(k, wanted)
+		if waits[i].joined = f != nil; f == nil {
+			if r == nil {
+				r = t.newRun(values, min(most, len(keys)) > 1)
+			}
+			f = &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, nothing)}
+			f.run, r.keys, r.flights = r, append(r.keys, k), append(r.flights, f)
+			if t.beginLocked(s, f, t.StampAt(now)); wanted {
+				r.join()
+			}
+		}
+		s.mu.Unlock()
+		if waits[i].Flight = f; r != nil && (len(r.keys) == most || i == len(keys)-1) {
+			t.startRun(r, run)
+			r = nil
+		}
+	}
+	return waits
+}
+
+// joinLoadLocked returns the load flight for a key, and joins it if wanted is true. It returns nil
+// if there is none that can be joined.
+func (s *shard) joinLoadLocked(k Key, wanted bool) *Flight {
+	f := s.underway[load].find(k.Hash, k.Name)
+	if f != nil && (f.ctx.Err() != nil || f.isOutdated() || wanted && !f.run.join()) {
+		s.underway[load].remove(f)
+		return nil
+	}
+	return f
+}
+
+// startRun runs the flights of a Run on a goroutine of its own.
+func (t *Table) startRun(r *Run, run LoadMany) {
+	start := func() {
+		defer r.cancel()
+		t.run(r.flights, func(finish func(int, Outcome)) { run(r, r.keys, finish) })
+	}
+	if !t.cfg.Go(start) {
+		for _, f := range r.flights {
+			t.finish(f, t.failed(f, ErrClosed))
+		}
+		r.cancel()
+	}
+}
+
+// awaitLoad waits for the outcome of a load, or for the end of ctx. A nested Get may fail with
+// ErrCycle. It fails with ErrAlone if it must begin another flight.
+func (t *Table) awaitLoad(ctx context.Context, w wait) (Answer, error) {
+	defer w.run.leave()
+	var nesting <-chan struct{}
+	switch caller := RunOf(ctx); {
+	case caller == nil:
+	case w.joined && w.run.nesting != nil:
+		nesting = w.run.nesting
+	default:
+		defer caller.stopWaiting(w.Flight)
+		if err := caller.waitFor(w.Flight); err != nil {
+			return Answer{From: FromOrigin}, err
+		}
+	}
+	select {
+	case <-w.done:
+	case <-ctx.Done():
+	case <-nesting:
+	case <-w.ctx.Done():
+		return t.awaitGrace(ctx, w.Flight)
+	}
+	if w.isDone() { // even if ctx has ended too: GetMany waits for its flights one by one
+		return w.outcome.Answer, w.outcome.Err
+	}
+	if ctx.Err() != nil {
+		return Answer{From: FromOrigin}, ctx.Err()
+	}
+	s := t.shard(w.hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if f = t.joinLocked(s, load, hash, key); f != nil {
-		return f, false
-	}
-	f = &Flight{kind: load, hash: hash, key: key, shared: newShared(t.loadContext(values))}
-	t.beginLocked(s, f, t.StampAt(time.Now()))
-	if !t.cfg.Go(func() { t.runOne(f.ctx, f, run) }) {
-		s.underway[load].remove(f)
-		f.publish(t.failed(f, ErrClosed))
-		return f, false
-	}
-	return f, true
+	s.underway[load].remove(w.Flight)
+	return Answer{From: FromOrigin}, ErrAlone
 }
 
-// loadContext returns the context of a load, which has the values of another context.
-func (t *Table) loadContext(values context.Context) (context.Context, context.CancelFunc) {
-	ctx := t.cfg.Context
-	if values != ctx {
-		ctx = valuesContext{ctx, values}
+// Mode says which fetches a caller may join, and whom its own fetch may keep waiting.
+type Mode uint8
+
+const (
+	// InBatch marks a fetch that ends only when the owner has many keys. Others wait for it only
+	// for batchPatience, because their key may be there long before.
+	InBatch Mode = 1 << iota
+
+	// Again marks a caller that has waited for a fetch in vain. It joins no batch.
+	Again
+
+	// IsNested marks a caller that a load waits for. It joins only the single fetches of its like.
+	IsNested
+)
+
+// batchPatience is longer than a batch takes whose keys the owner holds.
+const batchPatience = 25 * time.Millisecond
+
+// ModeOf returns the Mode of a Get with a context.
+func ModeOf(ctx context.Context) Mode {
+	if RunOf(ctx) != nil {
+		return IsNested
 	}
-	return context.WithTimeout(ctx, t.cfg.Timeout)
+	return 0
 }
 
-// valuesContext is a flight's context with the values of the context of the caller that began the
-// flight, such as its trace. The caller's deadline and cancellation do not affect it.
-type valuesContext struct {
-	context.Context
-	values context.Context
-}
-
-// Value implements context.Context. The flight's own values come first, because package context
-// finds out through them what cancels it.
-func (c valuesContext) Value(key any) any {
-	if v := c.Context.Value(key); v != nil {
-		return v
-	}
-	return c.values.Value(key)
+func (m Mode) mayJoin(other Mode) bool {
+	return (other&InBatch == 0 || m&(Again|IsNested) == 0) && m&IsNested <= other&IsNested
 }
 
 // DoInline is Do for a fetch flight. The caller that begins the flight runs it, because another
@@ -142,19 +228,19 @@ func (t *Table) DoInline(ctx context.Context, now time.Time, hash uint64, key st
 	own := t.unused.Get().(*inline)
 	defer t.recycle(own)
 	f := &own.flight
-	f.SetKey(hash, key)
+	f.SetKey(hash, key, ModeOf(ctx))
 	other := t.begin(f, t.StampAt(now))
 	// A write may have missed the flight that was joined: see Do and Answer.Covers. The next one
 	// begins after this caller has arrived.
 	if other != nil {
-		if *a, err = t.Wait(ctx, other); err != nil || !again && a.Covers(now) {
+		if *a, err = t.Wait(ctx, other, now); err != nil || !again && a.Covers(now) {
 			return err
 		}
-		now = time.Now()
+		now, f.mode = time.Now(), f.mode|Again
 		other = t.begin(f, t.StampAt(now))
 	}
 	if other != nil {
-		*a, err = t.Wait(ctx, other)
+		*a, err = t.Wait(ctx, other, now)
 		return err
 	}
 	ran := false
@@ -192,33 +278,23 @@ func (t *Table) begin(f *Flight, at Stamp) (joined *Flight) {
 }
 
 func (t *Table) joinOrBeginLocked(s *shard, f *Flight, at Stamp) (joined *Flight) {
-	if joined = t.joinLocked(s, fetch, f.hash, f.key); joined == nil {
-		f.kind = fetch
-		t.beginLocked(s, f, at)
+	if other := s.underway[fetch].find(f.hash, f.key); other != nil {
+		if other.shared == nil {
+			other.shared = newShared(t.cfg.Context, nothing)
+		}
+		if other.ctx.Err() == nil && !other.isOutdated() && f.mode.mayJoin(other.mode) {
+			other.waiters++
+			return other
+		}
+		s.underway[fetch].remove(other)
 	}
-	return joined
+	f.kind, f.waiters = fetch, 1
+	t.beginLocked(s, f, at)
+	return nil
 }
 
 // IsShared reports whether others have joined the flight, and may still read it after its end.
 func (f *Flight) IsShared() bool { return f.shared != nil }
-
-// joinLocked joins the flight for a key, and returns it. It returns nil if there is none that can
-// be joined. Then the caller must call beginLocked.
-func (t *Table) joinLocked(s *shard, k kind, hash uint64, key string) *Flight {
-	f := s.underway[k].find(hash, key)
-	if f == nil {
-		return nil
-	}
-	if f.shared == nil {
-		f.shared = newShared(t.cfg.Context, nothing)
-	}
-	if f.ctx.Err() != nil || f.isOutdated() || f.waiters == 0 && f.batch != nil && !f.batch.join() {
-		s.underway[k].remove(f)
-		return nil
-	}
-	f.waiters++
-	return f
-}
 
 // Stamp is the state of the node when a flight begins. Flights that begin at once can share one.
 type Stamp struct {
@@ -233,7 +309,7 @@ func (t *Table) StampAt(now time.Time) Stamp {
 
 // beginLocked makes f the flight for its key, which has none. The caller has to run it.
 func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
-	f.version, f.unstorable, f.waiters = at.version, at.unstorable, 1
+	f.version, f.unstorable = at.version, at.unstorable
 	if t.cfg.OriginLag > 0 {
 		now := time.Now()
 		if until := t.lagsUntilLocked(s, f.hash, f.key, now); !until.IsZero() {
@@ -243,11 +319,6 @@ func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 		}
 	}
 	s.underway[f.kind].add(f)
-}
-
-// runOne runs a flight that has its own goroutine.
-func (t *Table) runOne(ctx context.Context, f *Flight, run Load) {
-	t.run([]*Flight{f}, func(finish func(int, Outcome)) { finish(0, run(ctx)) })
 }
 
 // run runs flights that share a goroutine. load calls finish with the outcome of each. If the
@@ -281,7 +352,7 @@ func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome)
 // goes on for others that wait.
 func (t *Table) Finish(ctx context.Context, f *Flight, out *Outcome, a *Answer) error {
 	left := out.Err != nil && ctx.Err() != nil
-	if !left || !t.detach(f) {
+	if !left || !t.detach(ctx, f) {
 		t.finish(f, out)
 	}
 	if left {
@@ -294,8 +365,8 @@ func (t *Table) Finish(ctx context.Context, f *Flight, out *Outcome, a *Answer) 
 
 // Detach ends the caller's part in a flight that it has not run. The flight goes on for others that
 // wait.
-func (t *Table) Detach(f *Flight) {
-	if !t.detach(f) {
+func (t *Table) Detach(ctx context.Context, f *Flight) {
+	if !t.detach(ctx, f) {
 		t.finish(f, t.failed(f, ErrClosed)) // nobody waits, or the node is closed
 	}
 }
@@ -304,8 +375,9 @@ func (t *Table) Detach(f *Flight) {
 func (t *Table) Abandon(f *Flight) { t.finish(f, t.failed(f, ErrGoexit)) }
 
 // detach starts a flight again, on its own goroutine, when the caller that ran it leaves. It
-// returns false if nobody else waits for it, or the node is closed.
-func (t *Table) detach(f *Flight) bool {
+// keeps the values of that caller's context. It returns false if nobody else waits for the flight,
+// or the node is closed.
+func (t *Table) detach(values context.Context, f *Flight) bool {
 	s := t.shard(f.hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -315,13 +387,17 @@ func (t *Table) detach(f *Flight) bool {
 	}
 	now := time.Now()
 	until := now.Add(t.cfg.Timeout)
-	ctx, cancel := context.WithDeadline(t.cfg.Context, until)
-	f.cancel = cancel
-	run := func(ctx context.Context) (out Outcome) {
-		t.cfg.Fetch(ctx, now, until, f.hash, f.key, &out)
-		return out
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(values), until)
+	if f.cancel = cancel; f.mode&IsNested != 0 {
+		ctx = Nested(ctx) // the caller's load no longer waits for it
 	}
-	if t.cfg.Go(func() { t.runOne(ctx, f, run) }) {
+	fetch := func(finish func(int, Outcome)) {
+		defer context.AfterFunc(t.cfg.Context, cancel)()
+		var out Outcome
+		t.cfg.Fetch(ctx, now, until, f.hash, f.key, &out)
+		finish(0, out)
+	}
+	if t.cfg.Go(func() { t.run([]*Flight{f}, fetch) }) {
 		return true
 	}
 	cancel()
@@ -334,16 +410,12 @@ func (t *Table) finish(f *Flight, out *Outcome) {
 	f.complete(out)
 	s := t.shard(f.hash)
 	s.mu.Lock()
-	awaited := f.waiters > 0
 	stored := t.endLocked(s, f, out)
 	s.mu.Unlock()
 	if f.shared == nil { // a fetch that nobody has joined
 		return
 	}
 	f.publish(out)
-	if f.batch != nil && awaited {
-		f.batch.leave() // last, because it may cancel the context, and who waits would give up
-	}
 	if stored && f.kind == load {
 		t.cfg.Stored(f.hash, f.key)
 	}
@@ -387,66 +459,69 @@ func (f *Flight) publish(out *Outcome) {
 	f.cancel()
 }
 
-// Wait waits for the outcome of a flight that the caller has joined, or for the end of ctx.
-func (t *Table) Wait(ctx context.Context, f *Flight) (Answer, error) {
+func (f *Flight) isDone() bool {
+	select {
+	case <-f.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// Wait waits for the outcome of a fetch that the caller has joined at a time, or for the end of
+// ctx. If a batch takes too long, Wait returns an answer that covers no caller.
+func (t *Table) Wait(ctx context.Context, f *Flight, joined time.Time) (Answer, error) {
+	var impatient <-chan time.Time
+	if f.mode&InBatch != 0 && !f.isDone() {
+		impatient = time.After(batchPatience - time.Since(joined))
+	}
 	select {
 	case <-f.done:
 	case <-ctx.Done():
+	case <-impatient:
 	case <-f.ctx.Done():
 		return t.awaitGrace(ctx, f)
 	}
-	select {
-	case <-f.done: // even if ctx has ended too: GetMany waits for its flights one by one
+	if f.isDone() { // even if ctx has ended too: GetMany waits for its flights one by one
 		return f.outcome.Answer, f.outcome.Err
-	default:
-		t.leave(f)
-		return Answer{From: f.source()}, ctx.Err()
 	}
+	t.leave(f)
+	return Answer{From: FromPeerLoad, Until: time.Unix(0, 0)}, ctx.Err()
 }
 
-// awaitGrace is Wait for a flight whose time is up. It does not wait for a Loader that ignores the
-// end of its context.
-func (t *Table) awaitGrace(ctx context.Context, f *Flight) (Answer, error) {
-	patience := abandonGrace
-	if f.batch != nil && f.batch.abandoned.Load() {
-		patience = 0
-	}
-	grace := time.NewTimer(patience)
-	defer grace.Stop()
-	select {
-	case <-f.done:
-	case <-grace.C:
-	case <-ctx.Done():
-		return Answer{From: f.source()}, ctx.Err()
-	}
-	select {
-	case <-f.done: // even if the grace is over too: the end of a flight cancels its context
-		return f.outcome.Answer, f.outcome.Err
-	default:
-	}
-	if f.batch != nil {
-		f.batch.abandoned.Store(true)
-	}
-	cause := context.DeadlineExceeded
-	if t.cfg.Context.Err() != nil {
-		cause = ErrClosed
-	}
-	return Answer{From: f.source()}, t.cfg.Error(cause)
-}
-
-// leave ends the wait of a caller whose own context has ended. The last one to leave cancels the
-// flight.
+// leave ends a caller's wait for a fetch. The last one to leave cancels it.
 func (t *Table) leave(f *Flight) {
 	s := t.shard(f.hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f.waiters--
-	switch {
-	case f.waiters > 0, f.ended:
-	case f.batch != nil: // others may wait for its other keys, and this one can still be joined
-		f.batch.leave()
-	default:
-		s.underway[f.kind].remove(f)
+	if f.waiters--; f.waiters == 0 && !f.ended {
+		s.underway[fetch].remove(f)
 		f.cancel()
 	}
+}
+
+// awaitGrace waits for a flight whose time is up. It does not wait for a Loader that ignores the
+// end of its context.
+func (t *Table) awaitGrace(ctx context.Context, f *Flight) (Answer, error) {
+	patience := abandonGrace
+	if f.run != nil && f.run.timedOut.Load() {
+		patience = 0
+	}
+	select {
+	case <-f.done:
+	case <-time.After(patience):
+	case <-ctx.Done():
+	}
+	switch {
+	case f.isDone(): // the end of a Run cancels its context
+		return f.outcome.Answer, f.outcome.Err
+	case ctx.Err() != nil:
+		return Answer{From: f.source()}, ctx.Err()
+	case f.run != nil:
+		f.run.timedOut.Store(true)
+	}
+	if t.cfg.Context.Err() != nil {
+		return Answer{From: f.source()}, t.cfg.Error(ErrClosed)
+	}
+	return Answer{From: f.source()}, t.cfg.Error(f.run.ExplainTimeout(context.DeadlineExceeded))
 }

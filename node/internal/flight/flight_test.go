@@ -169,30 +169,6 @@ func TestWhileBehindCallersDoNotTrustALoadThatRunsAlready(t *testing.T) {
 	})
 }
 
-func TestALoadEndsWithTheLastCaller(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g, runs := newGroup(t), 0
-		ended := make(chan error, 1)
-		load := func(ctx context.Context) flight.Outcome {
-			runs++
-			<-ctx.Done()
-			ended <- ctx.Err()
-			return flight.Outcome{Err: ctx.Err()}
-		}
-		began := time.Now()
-		together(2, func(i int) {
-			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i+1)*timeout/4)
-			defer cancel()
-			if _, err := g.Do(ctx, hash, key, load); !errors.Is(err, context.DeadlineExceeded) {
-				t.Error(err)
-			}
-		})
-		if err := <-ended; !errors.Is(err, context.Canceled) || time.Since(began) != timeout/2 || runs != 1 {
-			t.Errorf("%d loads ended after %v: %v", runs, time.Since(began), err)
-		}
-	})
-}
-
 func TestALoaderThatDoesNotReturnAnOutcomeEndsTheLoad(t *testing.T) {
 	for want, load := range map[string]flight.Load{
 		"the loader panicked: no": func(context.Context) flight.Outcome { panic("no") },

@@ -3,13 +3,10 @@ package flight
 import (
 	"context"
 	"slices"
-	"sync/atomic"
-	"time"
 )
 
 // Many keys can be loaded by one call of the origin. Each of them has a load flight like any other,
-// so callers join, leave and outdate them one by one. Only the context is common to all: it is
-// cancelled when nobody waits for any of them.
+// so callers join, leave and outdate them one by one. Only the Run is common to all.
 
 // Key is a key and its hash.
 type Key struct {
@@ -21,117 +18,37 @@ type Key struct {
 // outcome of each key once, as soon as that is known.
 type LoadMany func(ctx context.Context, keys []Key, finish func(i int, out Outcome))
 
-// batch is load flights that run together.
-type batch struct {
-	keys    []Key
-	flights []*Flight
-	awaited atomic.Int64 // how many flights somebody waits for; once it is 0, ctx has ended
-	ctx     context.Context
-	cancel  context.CancelFunc
-
-	// abandoned is set when the callers of one flight have stopped waiting for a Loader that
-	// ignores the end of its context.
-	abandoned atomic.Bool
-}
-
-// join notes that somebody waits for one more of the flights. It returns false if the batch has
-// been cancelled.
-func (b *batch) join() bool {
-	for n := b.awaited.Load(); n > 0; n = b.awaited.Load() {
-		if b.awaited.CompareAndSwap(n, n+1) {
-			return true
-		}
-	}
-	return false
-}
-
-// leave notes that nobody waits for one of the flights any more.
-func (b *batch) leave() {
-	if b.awaited.Add(-1) == 0 {
-		b.cancel()
-	}
-}
-
 // DoMany is Do for many keys. Each call of run gets at most so many of those that have no flight
 // yet. All calls start before DoMany waits for any flight. So two callers that need each other's
 // keys do not wait for each other.
 func (t *Table) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) []Result {
-	again := t.cfg.MayMissWrites()
-	flights, joined := t.startMany(ctx, keys, most, run)
-	results := make([]Result, len(keys))
-	for i, f := range flights {
-		results[i].Answer, results[i].Err = t.Wait(ctx, f)
+	again, results := t.cfg.MayMissWrites(), make([]Result, len(keys))
+	var joined []int
+	var second []Key
+	for i, w := range t.start(ctx, keys, most, true, run) {
+		// See Do: a write may have missed the flights that were joined.
+		if results[i].Answer, results[i].Err = t.awaitLoad(ctx, w); again && w.joined && results[i].Err == nil {
+			joined, second = append(joined, i), append(second, keys[i])
+		}
 	}
-	if !again {
-		return results
-	}
-	// See Do: a write may have missed the flights that were joined.
-	joined = slices.DeleteFunc(joined, func(i int) bool { return results[i].Err != nil })
-	second := make([]Key, len(joined))
-	for n, i := range joined {
-		second[n] = keys[i]
-	}
-	flights, _ = t.startMany(ctx, second, most, run)
-	for n, i := range joined {
-		results[i].Answer, results[i].Err = t.Wait(ctx, flights[n])
+	for n, w := range t.start(ctx, second, most, true, run) {
+		results[joined[n]].Answer, results[joined[n]].Err = t.awaitLoad(ctx, w)
 	}
 	return results
 }
 
-// startMany joins or starts a load flight for each key. joined are the indices of those that it did
-// not start.
-func (t *Table) startMany(values context.Context, keys []Key, most int, run LoadMany) (flights []*Flight, joined []int) {
-	flights = make([]*Flight, len(keys))
-	now, b := time.Now(), t.newBatch(values)
-	for i, k := range keys {
-		var began bool
-		if flights[i], began = t.beginIn(b, k, now); !began {
-			joined = append(joined, i)
-		}
-		if len(b.flights) == most {
-			t.startBatch(b, run)
-			b = t.newBatch(values)
-		}
-	}
-	t.startBatch(b, run)
-	return flights, joined
+// Start begins the load flights of DoMany, with the values of a context, and waits for none.
+func (t *Table) Start(values context.Context, keys []Key, most int, run LoadMany) {
+	t.start(values, keys, most, false, run)
 }
 
-func (t *Table) newBatch(values context.Context) *batch {
-	b := &batch{}
-	b.ctx, b.cancel = t.loadContext(values)
-	return b
-}
-
-// beginIn joins the load flight for a key. If there is none, it begins one as part of a batch, and
-// began is true.
-func (t *Table) beginIn(b *batch, k Key, now time.Time) (f *Flight, began bool) {
-	s := t.shard(k.Hash)
+// HasLoad reports whether a key has a load flight.
+func (t *Table) HasLoad(hash uint64, key string) bool {
+	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if f = t.joinLocked(s, load, k.Hash, k.Name); f != nil {
-		return f, false
-	}
-	f = &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(b.ctx, nothing)}
-	f.batch = b
-	t.beginLocked(s, f, t.StampAt(now))
-	b.awaited.Add(1)
-	b.keys, b.flights = append(b.keys, k), append(b.flights, f)
-	return f, true
-}
-
-// startBatch runs a batch on a goroutine of its own.
-func (t *Table) startBatch(b *batch, run LoadMany) {
-	start := func() {
-		defer b.cancel()
-		t.run(b.flights, func(finish func(int, Outcome)) { run(b.ctx, b.keys, finish) })
-	}
-	if len(b.flights) == 0 || !t.cfg.Go(start) {
-		for _, f := range b.flights {
-			t.finish(f, t.failed(f, ErrClosed))
-		}
-		b.cancel()
-	}
+	f := s.underway[load].find(hash, key)
+	return f != nil && f.ctx.Err() == nil
 }
 
 // A GetMany begins many fetch flights at once, in memory of its own, and runs them together. It
@@ -141,8 +58,8 @@ func (t *Table) startBatch(b *batch, run LoadMany) {
 // With 16 shards, a GetMany takes only 2 % less time. Without flights it would take up to a tenth
 // less, but each caller would fetch the values itself.
 
-// SetKey gives a zero Flight its key, for BeginAll.
-func (f *Flight) SetKey(hash uint64, key string) { f.hash, f.key = hash, key }
+// SetKey gives a zero Flight its key, and the Mode of its caller.
+func (f *Flight) SetKey(hash uint64, key string, mode Mode) { f.hash, f.key, f.mode = hash, key, mode }
 
 // Hash returns the hash of the flight's key.
 func (f *Flight) Hash() uint64 { return f.hash }

@@ -87,23 +87,6 @@ func TestAClosedNodeLoadsNoneOfManyKeys(t *testing.T) {
 	})
 }
 
-func TestManyKeysAreLoadedOnlyWhileSomebodyWaitsForTheRest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g, began := newGroup(t), time.Now()
-		ctx, cancel := context.WithTimeout(t.Context(), timeout/4)
-		defer cancel()
-		g.DoMany(ctx, many(0, 2), 2, func(ctx context.Context, _ []flight.Key, finish func(int, flight.Outcome)) {
-			finish(0, flight.Outcome{})
-			<-ctx.Done()
-			if took := time.Since(began); took != timeout/4 {
-				t.Errorf("the load was cancelled after %v, want %v", took, timeout/4)
-			}
-			finish(1, flight.Outcome{Err: ctx.Err()})
-		})
-		synctest.Wait()
-	})
-}
-
 // On a busy machine, a while can pass between the load of the last key and the end of its flight.
 func TestTheLastOfManyKeysIsWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -125,7 +108,7 @@ func TestTheLastOfManyKeysIsWaitedFor(t *testing.T) {
 func (g *group) beginAll(numbers []int) (own []flight.Flight, joined []*flight.Flight) {
 	own, joined = make([]flight.Flight, len(numbers)), make([]*flight.Flight, len(numbers))
 	for i, n := range numbers {
-		own[i].SetKey(uint64(n), strconv.Itoa(n))
+		own[i].SetKey(uint64(n), strconv.Itoa(n), flight.InBatch)
 	}
 	g.BeginAll(own, flight.Stamp{}, joined)
 	return own, joined
@@ -164,7 +147,7 @@ func TestManyKeysHaveOneFetchEach(t *testing.T) {
 				t.Fatalf("%d fetches of %d keys", n, count)
 			}
 			for i, other := range joinedSecond {
-				if a, err := g.Wait(t.Context(), other); err != nil || string(a.Data) != second[i].Key() {
+				if a, err := g.Wait(t.Context(), other, time.Now()); err != nil || string(a.Data) != second[i].Key() {
 					t.Fatalf("key %s of %d came as %q, %v", second[i].Key(), count, a.Data, err)
 				}
 			}

@@ -19,7 +19,8 @@ func TestARemovalByPrefixIsAWriteOfItsKeys(t *testing.T) {
 			g.store.Set(name, lru.Entry{Value: []byte("old"), Version: old, Kind: lru.Owned})
 		}
 		runs := 0
-		g.Start(hash, key, brings("loaded before", time.Second/2, &runs))
+		go g.Do(t.Context(), hash, key, brings("loaded before", time.Second/2, &runs))
+		synctest.Wait()
 		synctest.Wait()
 		version := g.clock.NowWrite()
 		if first, ok := g.InvalidatePrefix(key, version); !first || !ok {

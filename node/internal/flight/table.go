@@ -6,6 +6,7 @@
 //
 //	flight.go  one flight from its start to its end: Do for a load, DoInline for a fetch
 //	store.go   what may be stored, and what a write does to the store and to flights
+//	run.go     who waits for a load, and for what its Loader waits
 //	table.go   the types, and the shards with their hash tables of flights and of tombstones
 //	many.go    the flights of a GetMany
 //	prefix.go  removals by prefix, and the scan that applies them to the store
@@ -95,6 +96,7 @@ var (
 
 // Config is what flights need of their node and group.
 type Config struct {
+	Name    string            // of the group
 	Context context.Context   // ends when the group is closed
 	Go      func(func()) bool // runs a function in a goroutine; false if the group is closed
 	Clock   *hlc.Clock

@@ -78,7 +78,7 @@ func TestACopyIsAStrayOnlyIfItHasNoLease(t *testing.T) {
 func TestALoadOfAnotherMembersKeyCountsAsAStray(t *testing.T) {
 	withKeyOfB(t, func(t *testing.T, m *member, key string) {
 		m.ExpectStray(&m.group, space.Hash(key))
-		m.group.Flights.Start(space.Hash(key), key, func(context.Context) flight.Outcome {
+		go m.group.Flights.Do(t.Context(), space.Hash(key), key, func(context.Context) flight.Outcome {
 			time.Sleep(4 * time.Second)
 			return flight.Outcome{}
 		})

@@ -8,7 +8,9 @@ package load
 
 import (
 	"context"
-	"sync"
+	"errors"
+	"math"
+	"slices"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -34,7 +36,8 @@ type Loader struct {
 	Store       Store
 	Expiry      *expiry.Policy
 	Origin      *origin.Origin // nil if the group has none
-	MaxLoadKeys int
+	MaxLoads    int
+	MaxLoadKeys int // 0 if the origin loads one key at a time
 	Hash        func(key string) uint64
 
 	// Find looks for a key in the store and at peers: see package peek.
@@ -84,37 +87,71 @@ func (l *Loader) outcome(key string, a flight.Answer, err error, kind lru.Kind) 
 	if err == nil {
 		return l.Expiry.Outcome(a, kind)
 	}
-	if old, ok := l.Store.InsteadOfError(key, expiry.Mark(a.Mark)); ok {
+	if old, ok := l.Store.InsteadOfError(key, expiry.Mark(a.Mark)); ok && !errors.Is(err, flight.ErrAlone) {
 		return flight.Outcome{Answer: old}
 	}
 	return flight.Outcome{Answer: a, Err: err}
 }
 
-// Many is One for many keys. The flights that it starts share a call of the origin.
-func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64) Plan) []flight.Result {
+// KeysAtOnce returns for how many keys Many starts flights at a time.
+func (l *Loader) KeysAtOnce() int {
+	return min(l.MaxLoadKeys, math.MaxInt32/task.MaxParallel) * origin.AtOnce(l.MaxLoads)
+}
+
+// Many is One for many keys. The flights that it starts share calls of the origin.
+func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64) Plan) (results []flight.Result) {
+	keys := l.keysOf(names)
+	for some := range slices.Chunk(keys, l.KeysAtOnce()) {
+		results = append(results, l.Flights.DoMany(ctx, some, l.MaxLoadKeys, l.findOrLoad(plan))...)
+	}
+	var alone []int
+	for i := range results {
+		if errors.Is(results[i].Err, flight.ErrAlone) {
+			alone = append(alone, i)
+		}
+	}
+	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(alone), func(n int) {
+		r, k := &results[alone[n]], keys[alone[n]]
+		r.Answer, r.Err = l.One(ctx, k.Hash, k.Name, plan(k.Hash))
+	})
+	return results
+}
+
+func (l *Loader) keysOf(names []string) []flight.Key {
 	keys := make([]flight.Key, len(names))
 	for i, name := range names {
 		keys[i] = flight.Key{Hash: l.Hash(name), Name: name}
 	}
-	return l.Flights.DoMany(ctx, keys, l.MaxLoadKeys, func(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
-		var mu sync.Mutex // guards cold and names
-		var cold []int
-		var names []string
-		kinds := make([]lru.Kind, len(keys))
+	return keys
+}
+
+// findOrLoad returns what the flights of Many run.
+func (l *Loader) findOrLoad(plan func(hash uint64) Plan) flight.LoadMany {
+	return func(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
+		kinds, found := make([]lru.Kind, len(keys)), make([]bool, len(keys))
 		task.Each(len(keys), func(i int) {
 			p := plan(keys[i].Hash)
-			if out, ok := l.Find(ctx, keys[i].Hash, keys[i].Name, p.Kind, p.Holders); ok {
+			out, ok := l.Find(ctx, keys[i].Hash, keys[i].Name, p.Kind, p.Holders)
+			if kinds[i], found[i] = p.Kind, ok; ok {
 				finish(i, out)
-				return
 			}
-			mu.Lock()
-			defer mu.Unlock()
-			cold, names, kinds[i] = append(cold, i), append(names, keys[i].Name), p.Kind
 		})
-		if len(cold) > 0 {
-			l.Origin.LoadMany(ctx, names, func(n int, a flight.Answer, err error) {
-				finish(cold[n], l.outcome(names[n], a, err, kinds[cold[n]]))
-			})
+		l.askOriginForRest(ctx, keys, found, func(i int, a flight.Answer, err error) {
+			finish(i, l.outcome(keys[i].Name, a, err, kinds[i]))
+		})
+	}
+}
+
+// askOriginForRest gets the keys that are not done with one call, and calls each for them.
+func (l *Loader) askOriginForRest(ctx context.Context, keys []flight.Key, done []bool, each func(i int, a flight.Answer, err error)) {
+	var rest []int
+	var names []string
+	for i, k := range keys {
+		if !done[i] {
+			rest, names = append(rest, i), append(names, k.Name)
 		}
-	})
+	}
+	if len(rest) > 0 {
+		l.Origin.LoadMany(ctx, names, func(n int, a flight.Answer, err error) { each(rest[n], a, err) })
+	}
 }

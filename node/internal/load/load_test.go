@@ -46,11 +46,11 @@ func newGroup(t *testing.T) *group {
 		Hash: xxhash.Sum64String, StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {}, Error: same,
 	})
 	g.Loader = load.Loader{
-		Flights: flights, Expiry: policy, MaxLoadKeys: 10, Hash: xxhash.Sum64String, Find: g.find,
+		Flights: flights, Expiry: policy, MaxLoads: 10, MaxLoadKeys: 10, Hash: xxhash.Sum64String, Find: g.find,
 		Store:  &store.Store{Cache: cache, Expiry: policy, Flights: flights, Tenure: new(tenure.Node), Handoff: new(handoff.Group)},
 		Revoke: func(context.Context, string) bool { return true },
 		Origin: origin.New(origin.Config{
-			Load: g.loadOne, LoadMany: g.loadMany, MaxLoads: 10, MaxValueBytes: 100, LoadTimeout: 10 * time.Second,
+			Load: g.loadOne, LoadMany: g.loadResults, MaxLoads: 10, MaxValueBytes: 100, LoadTimeout: 10 * time.Second,
 			Expiry: policy, Meter: new(meter.Group), Sizes: new(meter.Sizes), Hash: xxhash.Sum64String, Error: same,
 		}),
 	}
@@ -67,6 +67,11 @@ func (g *group) find(_ context.Context, _ uint64, key string, kind lru.Kind, _ [
 func (g *group) loadOne(ctx context.Context, key string) (origin.Value, error) {
 	values, err := g.loadMany(ctx, []string{key})
 	return values[key], err
+}
+
+func (g *group) loadResults(ctx context.Context, keys []string) []origin.Result {
+	values, err := g.loadMany(ctx, keys)
+	return origin.Split[map[string]error](keys, values, err)
 }
 
 func (g *group) loadMany(ctx context.Context, keys []string) (map[string]origin.Value, error) {

@@ -10,33 +10,64 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
-// Refresh starts to load a key in the background, whose answer from the store is due. For a value
-// that is not stale yet, it does so only if the key is asked for so often that many callers would
-// otherwise wait when the value expires. It does nothing if loads are queued, or if there is no
-// origin. rate returns the queries per second for the key.
-func (l *Loader) Refresh(hash uint64, key string, a *flight.Answer, rate func() float64) {
-	if l.Origin == nil || l.Origin.IsBusy() || a.From != flight.FromStale && rate() < l.Expiry.AheadFrom(a, meter.HotQPS) {
-		return
-	}
-	l.Flights.Start(hash, key, l.refresh(hash, key))
+// NeedsRefresh reports whether a key should be loaded in the background, whose answer from the
+// store is due. A value that is not stale yet should only if the key is asked for so often that
+// many callers would otherwise wait when the value expires. No key should if the origin is busy, or
+// if there is none. rate returns the queries per second for the key.
+func (l *Loader) NeedsRefresh(hash uint64, key string, a *flight.Answer, rate func() float64) bool {
+	return l.Origin != nil && (a.From == flight.FromStale || rate() >= l.Expiry.AheadFrom(a, meter.HotQPS)) &&
+		!l.Flights.HasLoad(hash, key) && l.Origin.HasSpareSlot()
 }
 
-// refresh returns what the load flight for a refresh runs. If the origin fails, the flight goes on
-// for a while, which keeps another refresh from starting. It ends before the entry in the store
-// does, so that a caller who then finds none starts a new load.
-func (l *Loader) refresh(hash uint64, key string) flight.Load {
-	return func(ctx context.Context) flight.Outcome {
-		if a, ok := l.Store.Lookup(key); ok && !l.Expiry.IsDue(&a) {
-			return flight.Outcome{Answer: a}
+// Refresh starts to load keys in the background, with the values of the context of a Get. They
+// share calls of the origin. The keys of different Gets do not, because the values may matter.
+func (l *Loader) Refresh(values context.Context, keys ...string) {
+	l.Flights.Start(values, l.keysOf(keys), max(l.MaxLoadKeys, 1), l.refresh)
+}
+
+// refresh is what the flights of Refresh run.
+func (l *Loader) refresh(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
+	fresh := make([]bool, len(keys))
+	for i, k := range keys {
+		if a, ok := l.Store.Lookup(k.Name); ok && !l.Expiry.IsDue(&a) {
+			fresh[i] = true
+			finish(i, flight.Outcome{Answer: a})
 		}
-		a, err := l.askOrigin(ctx, hash, key)
-		if held, ok := l.Store.Get(key); err != nil && ok && held.TTL > 0 {
-			select {
-			case <-time.After(min(refreshPause, held.TTL/2)):
-			case <-ctx.Done():
-			}
+	}
+	failed := make(map[int]flight.Result)
+	answer := func(i int, a flight.Answer, err error) {
+		if err != nil && !errors.Is(err, flight.ErrAlone) {
+			failed[i] = flight.Result{Answer: a, Err: err}
+		} else if finish(i, l.outcome(keys[i].Name, a, err, lru.Owned)); err != nil {
+			l.Refresh(ctx, keys[i].Name)
 		}
-		return l.outcome(key, a, err, lru.Owned)
+	}
+	if len(keys) > 1 {
+		l.askOriginForRest(ctx, keys, fresh, answer)
+	} else if !fresh[0] { // a single value can be revalidated
+		a, err := l.askOrigin(ctx, keys[0].Hash, keys[0].Name)
+		answer(0, a, err)
+	}
+	l.pauseAfter(ctx, keys, failed)
+	for i, r := range failed {
+		finish(i, l.outcome(keys[i].Name, r.Answer, r.Err, lru.Owned))
+	}
+}
+
+// pauseAfter lets the flights of failed refreshes go on for a while, which keeps others from
+// starting. It ends before their entries in the store do, so that a caller who then finds none
+// starts a new load.
+func (l *Loader) pauseAfter(ctx context.Context, keys []flight.Key, failed map[int]flight.Result) {
+	pause := refreshPause
+	for i := range failed {
+		held, _ := l.Store.Get(keys[i].Name)
+		pause = min(pause, held.TTL/2)
+	}
+	if len(failed) > 0 {
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
 	}
 }
 

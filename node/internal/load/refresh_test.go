@@ -1,6 +1,7 @@
 package load_test
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,7 +12,9 @@ import (
 // refresh refreshes the key "a", and returns what the store has afterwards.
 func (g *group) refresh(rate float64) string {
 	a, _ := g.Store.Lookup("a")
-	g.Refresh(g.Hash("a"), "a", &a, func() float64 { return rate })
+	if g.NeedsRefresh(g.Hash("a"), "a", &a, func() float64 { return rate }) {
+		g.Refresh(context.Background(), "a")
+	}
 	time.Sleep(10 * time.Millisecond)
 	a, _ = g.Store.Lookup("a")
 	return string(a.Data)

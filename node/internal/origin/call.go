@@ -2,10 +2,10 @@ package origin
 
 import (
 	"context"
-	"sync"
 	"sync/atomic"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 )
 
 // Call is a running call of a Loader. Its methods may be called concurrently, and do nothing if it
@@ -16,12 +16,17 @@ import (
 // Get. Otherwise all slots could be taken by loads that wait for each other.
 type Call struct {
 	slots    *limiter
+	run      *flight.Run
 	previous *Previous     // or nil
 	mark     atomic.Uint64 // an expiry.Mark
 
-	mu   sync.Mutex // guards following
-	held bool       // the Call has its slot now
-	gets int        // how many Gets the Loader waits for
+	// The limiter's lock guards these.
+	waits      bool  // it is in the queue, and has not run yet
+	held       bool  // it has a slot
+	cancelled  bool  // it was dropped, so that another Call gets its slot
+	background bool  // nobody has waited for it when it asked for a slot
+	gets       int   // how many Gets the Loader waits for
+	unwanted   place // in a list of the limiter
 }
 
 // callKey is the key of the *Call in a Loader's context.
@@ -58,43 +63,17 @@ func (c *Call) KeepForPrevious() {
 
 // Suspend frees the slot until Resume is called, and returns c. A Get calls it before it waits.
 func (c *Call) Suspend() *Call {
-	if c == nil {
-		return nil
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.gets++; c.held {
-		c.held = false
-		c.slots.release()
+	if c != nil {
+		c.run.NoteGet()
+		c.slots.suspend(c)
 	}
 	return c
 }
 
-// Resume is called when a Get has ended. After the Loader's last one, it waits for a slot. If
-// ctx ends first, the load goes on without one.
+// Resume is called when a Get has ended. After the Loader's last one, it waits for a slot. If ctx
+// ends first, the Loader goes on without one.
 func (c *Call) Resume(ctx context.Context) {
-	if c == nil || !c.getEnded() {
-		return
+	if c != nil {
+		c.slots.resume(ctx, c)
 	}
-	select {
-	case c.slots.taken <- struct{}{}:
-	case <-ctx.Done():
-		return
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	// Meanwhile the Loader has begun another Get, or the load has its slot back.
-	if c.held || c.gets > 0 {
-		c.slots.release()
-		return
-	}
-	c.held = true
-}
-
-// getEnded notes that a Get has ended, and reports whether it was the last one.
-func (c *Call) getEnded() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.gets--
-	return c.gets == 0
 }

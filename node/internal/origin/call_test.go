@@ -17,12 +17,12 @@ func TestALoaderThatWaitsForAGetHasNoSlot(t *testing.T) {
 		call := origin.CallOf(ctx)
 		for _, step := range []func(){func() { call.Suspend() }, func() { call.Suspend() }, func() { call.Resume(ctx) }, func() { call.Resume(ctx) }} {
 			step()
-			busy = append(busy, o.IsBusy())
+			busy = append(busy, !o.HasSpareSlot())
 		}
 		return origin.Value{}, nil
 	}})
-	if _, err := o.Load(t.Context(), "k", nil); err != nil || o.IsBusy() || !slices.Equal(busy, []bool{false, false, false, true}) {
-		t.Errorf("the slot was taken: %v, and is now: %v; error %v", busy, o.IsBusy(), err)
+	if _, err := o.Load(t.Context(), "k", nil); err != nil || !o.HasSpareSlot() || !slices.Equal(busy, []bool{false, false, false, true}) {
+		t.Errorf("the slot was taken: %v, and is now: %v; error %v", busy, !o.HasSpareSlot(), err)
 	}
 }
 

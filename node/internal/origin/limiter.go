@@ -1,54 +1,280 @@
 package origin
 
 import (
+	"cmp"
+	"container/list"
 	"context"
-	"sync/atomic"
+	"math"
+	"sync"
 	"time"
 )
 
-// waitersPerSlot is how many loads may wait for each one that runs.
-const waitersPerSlot = 10
+const (
+	// waitersPerSlot is how many calls may wait for each one that runs.
+	waitersPerSlot = 10
 
-// limiter bounds how many loads run at once, and how many wait for their turn. Its methods may be
+	// In overload, a call is refused after it has waited for shortWait while newer ones came.
+	shortWait = 100 * time.Millisecond
+)
+
+// limiter bounds how many calls run at once, and how many wait for a slot. Its methods may be
 // called concurrently.
+//
+// A call that nobody waits for is unwanted: a refresh, or a load whose callers have left. It does
+// not wait for a slot, and keeps its slot only while no other call waits.
+//
+// Calls get their slots in the order of their arrival, unless many are lost in the queue: see
+// strain. Then the newest one is next, because its callers have the most time left. If that goes
+// on, the origin is overloaded, and old calls are refused early. This is CoDel with adaptive LIFO
+// (Maurer, "Fail at Scale", ACM Queue 13:8).
 type limiter struct {
-	taken      chan struct{}
-	early      time.Duration // how long before its deadline a load stops waiting
-	waiting    atomic.Int64
-	maxWaiting int64
+	slots int
+	early time.Duration // how long before its deadline a call stops waiting
+
+	mu         sync.Mutex // guards following, and the state of each Call
+	running    int        // calls that have a slot
+	cancelling int        // those of them that were dropped, and have not returned yet
+	closed     bool
+	strain     strain
+
+	// These are lists of *waiter, the oldest first. Calls in resuming have run before.
+	waiting, resuming list.List
+
+	// These are lists of the *Call that have a slot, and may be unwanted. The newest is last.
+	refreshes, abandoned list.List
 }
 
-// newLimiter returns a limiter for n loads at once.
-func newLimiter(n int, early time.Duration) *limiter {
-	return &limiter{taken: make(chan struct{}, n), early: early, maxWaiting: int64(n) * waitersPerSlot}
+// waiter is a wait for a slot.
+type waiter struct {
+	place
+	since time.Time
+	ready chan bool // gets true with a slot, and false if the wait is refused
 }
 
-// acquire takes a slot, and waits for one if necessary. It returns ErrOverloaded if too many loads
-// wait already, or if there is no slot until shortly before ctx ends. The rest of the time is
+// place is where something is in a list. The zero value is nowhere.
+type place struct {
+	in *list.List
+	at *list.Element
+}
+
+func (p *place) enter(l *list.List, v any) { p.leave(); p.in, p.at = l, l.PushBack(v) }
+
+// leave reports whether p was in a list.
+func (p *place) leave() bool {
+	if p.in == nil {
+		return false
+	}
+	p.in.Remove(p.at)
+	*p = place{}
+	return true
+}
+
+// hasSpare reports whether an unwanted call would get a slot. A quarter of the slots is kept for
+// Gets, because a Loader may ignore the end of its context.
+func (l *limiter) hasSpare() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.hasSpareLocked()
+}
+
+func (l *limiter) hasSpareLocked() bool { return l.running < l.slots-l.slots/4 && !l.closed }
+
+// acquire takes a slot for a call, and waits for one if necessary. It returns ErrOverloaded if the
+// call is refused, or if there is no slot until shortly before ctx ends. The rest of the time is
 // needed to report that to other nodes that wait for the load. They would otherwise conclude that
 // the origin is slow.
-func (l *limiter) acquire(ctx context.Context) error {
-	select {
-	case l.taken <- struct{}{}:
-		return nil
-	default:
-	}
-	if l.waiting.Add(1) > l.maxWaiting {
-		l.waiting.Add(-1)
-		return ErrOverloaded
-	}
-	defer l.waiting.Add(-1)
+func (l *limiter) acquire(ctx context.Context, c *Call) error {
+	c.run.OnUnwanted(func() { l.noteUnwanted(c) }) // first: the callers may leave at any moment
 	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, end.Add(-l.early))
 		defer cancel()
 	}
-	select {
-	case l.taken <- struct{}{}:
-		return nil
-	case <-ctx.Done():
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c.background = !c.run.IsWanted()
+	if c.background && !l.hasSpareLocked() && c.run.Drop() {
 		return ErrOverloaded
+	}
+	if !l.awaitSlotLocked(ctx, &l.waiting, c) {
+		return ErrOverloaded
+	}
+	l.holdLocked(c)
+	return nil
+}
+
+// awaitSlotLocked waits in a queue, and reports whether it has got a slot. It unlocks mu meanwhile.
+func (l *limiter) awaitSlotLocked(ctx context.Context, queue *list.List, c *Call) (got bool) {
+	w := &waiter{since: time.Now(), ready: make(chan bool, 1)}
+	w.enter(queue, w)
+	if l.dispatchLocked(); w.in == nil {
+		return <-w.ready
+	}
+	c.waits = queue == &l.waiting
+	l.mu.Unlock()
+	select {
+	case got = <-w.ready:
+	case <-ctx.Done():
+	}
+	l.mu.Lock()
+	if c.waits = false; w.leave() {
+		l.strain.lose(l.slots)
+	}
+	if got = got || len(w.ready) > 0 && <-w.ready; got && c.run.IsDropped() {
+		l.running--
+		l.dispatchLocked()
+		return false
+	}
+	return got
+}
+
+// holdLocked gives a call the slot that it has waited for.
+func (l *limiter) holdLocked(c *Call) {
+	if c.held = true; !c.run.IsWanted() {
+		l.markUnwantedLocked(c)
 	}
 }
 
-func (l *limiter) release() { <-l.taken }
+// noteUnwanted is called after the last caller of a call has left.
+func (l *limiter) noteUnwanted(c *Call) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case c.held:
+		l.markUnwantedLocked(c)
+	case c.waits, l.closed:
+		c.run.Drop()
+	}
+}
+
+func (l *limiter) markUnwantedLocked(c *Call) {
+	switch {
+	case c.cancelled:
+	case c.background:
+		c.unwanted.enter(&l.refreshes, c)
+	default:
+		c.unwanted.enter(&l.abandoned, c)
+	}
+	l.preemptLocked()
+}
+
+// suspend frees the slot of a call whose Loader begins to wait for a Get, or has returned.
+func (l *limiter) suspend(c *Call) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.gets++; !c.held {
+		return
+	}
+	if c.unwanted.leave(); c.cancelled {
+		l.cancelling--
+	}
+	c.held, c.cancelled, l.running = false, false, l.running-1
+	l.dispatchLocked()
+}
+
+// resume undoes suspend. After the Loader's last Get, it waits for a slot, or until ctx ends.
+func (l *limiter) resume(ctx context.Context, c *Call) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.gets--; c.gets > 0 || !l.awaitSlotLocked(ctx, &l.resuming, c) {
+		return
+	}
+	// Meanwhile the Loader may have begun another Get, or got its slot back.
+	if c.held || c.gets > 0 {
+		l.running--
+		l.dispatchLocked()
+		return
+	}
+	l.holdLocked(c)
+}
+
+// dispatchLocked gives the free slots to calls that wait, and refuses those that will get none.
+func (l *limiter) dispatchLocked() {
+	answer := func(at *list.Element, got bool) {
+		w := at.Value.(*waiter)
+		w.leave()
+		w.ready <- got
+	}
+	for ; l.running < l.slots && l.resuming.Len()+l.waiting.Len() > 0; l.running++ {
+		next := l.waiting.Front()
+		if l.strain.isHigh() {
+			next = l.waiting.Back()
+		}
+		answer(cmp.Or(l.resuming.Front(), next), true)
+		l.strain.admit()
+	}
+	for l.waiting.Len() > 1 {
+		oldest := l.waiting.Front()
+		isLate := l.strain.isOverload(l.slots) && time.Since(oldest.Value.(*waiter).since) > shortWait
+		if !isLate && (l.waiting.Len()-1)/waitersPerSlot < l.slots {
+			break
+		}
+		answer(oldest, false)
+		l.strain.lose(l.slots)
+	}
+	l.preemptLocked()
+}
+
+// preemptLocked drops an unwanted call for each call that waits: first refreshes, and then the
+// loads that were abandoned last. In overload, a quarter of the slots stays with abandoned loads.
+// If the origin is slower than all callers are patient, no load would end otherwise.
+func (l *limiter) preemptLocked() {
+	for l.closed || l.cancelling < l.resuming.Len()+l.waiting.Len() {
+		next := l.refreshes.Back()
+		if next == nil && (l.closed || !l.strain.isHigh() || l.abandoned.Len() > l.slots/4) {
+			next = l.abandoned.Back()
+		}
+		if next == nil {
+			return
+		}
+		c := next.Value.(*Call)
+		if c.unwanted.leave(); c.run.Drop() { // else it has a caller again
+			c.cancelled, l.cancelling = true, l.cancelling+1
+		}
+	}
+}
+
+func (l *limiter) close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed = true
+	l.preemptLocked()
+}
+
+const (
+	// lossWeight is how many calls must get a slot to make up for one that is lost.
+	lossWeight = 4
+
+	// overloadAfter is for how long calls must keep getting lost until that is overload. A single
+	// batch whose caller leaves loses all its calls at once.
+	overloadAfter = 300 * time.Millisecond
+
+	// strainEnds is how long after the last loss the strain is over.
+	strainEnds = time.Second
+)
+
+// strain tells overload from a queue that is merely long, as in a warm-up. In overload, calls are
+// lost in the queue: their callers leave, their time is up, or they are refused.
+type strain struct {
+	level               int // the losses that admissions have not made up for, times lossWeight
+	firstLoss, lastLoss time.Time
+}
+
+func (s *strain) lose(slots int) {
+	if !s.isHigh() {
+		s.level, s.firstLoss = 0, time.Now()
+	}
+	s.level, s.lastLoss = min(s.level+lossWeight, 2*overloadLevel(slots)), time.Now()
+}
+
+func (s *strain) admit() { s.level = max(s.level-1, 0) }
+
+// isHigh reports whether more than one call was lost lately for each lossWeight that got a slot.
+func (s *strain) isHigh() bool { return s.level > 0 && time.Since(s.lastLoss) < strainEnds }
+
+func (s *strain) isOverload(slots int) bool {
+	return s.isHigh() && s.level >= overloadLevel(slots) && s.lastLoss.Sub(s.firstLoss) >= overloadAfter
+}
+
+// overloadLevel is above the slots, so that calls that all end at once do not end the overload.
+func overloadLevel(slots int) int { return min(slots, math.MaxInt32) + 2*lossWeight }

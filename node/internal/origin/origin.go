@@ -1,7 +1,8 @@
 // Package origin calls a group's Loader, and turns what it returns into an answer:
 //
 //	origin.go   the calls, and their errors
-//	limiter.go  how many run at once, and how many wait
+//	split.go    what the error of a LoadMany means for each of its keys
+//	limiter.go  how many calls run at once, which one is next, and which ones are refused
 //	call.go     what a Loader finds in its context
 package origin
 
@@ -15,6 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // These are the errors of the same names in package node.
@@ -35,7 +37,7 @@ type Value struct {
 // node.GroupConfig.
 type Config struct {
 	Load                     func(ctx context.Context, key string) (Value, error)
-	LoadMany                 func(ctx context.Context, keys []string) (map[string]Value, error)
+	LoadMany                 func(ctx context.Context, keys []string) []Result // see Split
 	MaxLoads, MaxValueBytes  int
 	LoadTimeout, NegativeTTL time.Duration
 
@@ -56,8 +58,14 @@ type Origin struct {
 
 // New returns an Origin.
 func New(cfg Config) *Origin {
-	return &Origin{cfg: cfg, slots: newLimiter(cfg.MaxLoads, cfg.LoadTimeout/10)}
+	return &Origin{cfg: cfg, slots: &limiter{slots: cfg.MaxLoads, early: cfg.LoadTimeout / 10}}
 }
+
+// Close cancels the calls that nobody waits for, now and from now on.
+func (o *Origin) Close() { o.slots.close() }
+
+// AtOnce returns how many calls one GetMany makes at a time. If there were more, they would queue.
+func AtOnce(maxLoads int) int { return min(task.MaxParallel, maxLoads) }
 
 // Previous is the last value that the Loader has returned for a key.
 type Previous struct {
@@ -80,54 +88,53 @@ func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (flig
 		}
 		v.Data, err = previous.Data, nil
 	}
-	return o.answer(key, v, mark, err)
+	return o.answer(ctx, key, v, mark, err)
 }
 
-// LoadMany calls the Loader for many keys once, and then each with the answer for each key.
+// LoadMany calls the Loader for many keys once, and then each with the answer for each key. The
+// error for a key may be flight.ErrAlone.
 func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a flight.Answer, err error)) {
-	var values map[string]Value
-	mark, failed := o.call(ctx, nil, func(ctx context.Context) (err error) {
-		values, err = o.cfg.LoadMany(ctx, keys)
-		return err
+	var results []Result
+	mark, refused := o.call(ctx, nil, func(ctx context.Context) error {
+		results = o.cfg.LoadMany(ctx, keys)
+		return firstFailure(results)
 	})
 	for i, key := range keys {
-		v, err := Pick(values, key, failed)
-		a, err := o.answer(key, v, mark, err)
+		r := Result{Err: refused}
+		if results != nil {
+			r = results[i]
+		}
+		if r.Unsure {
+			each(i, flight.Answer{From: flight.FromOrigin}, flight.ErrAlone)
+			continue
+		}
+		a, err := o.answer(ctx, key, r.Value, mark, r.Err)
 		each(i, a, err)
 	}
-}
-
-// Pick returns what a LoadMany has returned for one of its keys.
-func Pick[V any](values map[string]V, key string, err error) (V, error) {
-	v, ok := values[key]
-	if err == nil && !ok {
-		err = ErrNotFound
-	}
-	return v, err
 }
 
 // call runs load, which calls a Loader, once it has a slot for that. It counts the call even if the
 // Loader panics. It returns what the Loader has set with its context.
 func (o *Origin) call(ctx context.Context, previous *Previous, load func(context.Context) error) (_ expiry.Mark, err error) {
-	if err := o.slots.acquire(ctx); err != nil {
+	c := &Call{slots: o.slots, run: flight.RunOf(ctx), previous: previous}
+	if err := o.slots.acquire(ctx, c); err != nil {
 		return 0, err
 	}
-	c := &Call{slots: o.slots, previous: previous, held: true}
 	// This is counted like a Get that never ends. So a Get that the Loader started, and that still
 	// runs when the Loader has returned, does not take the slot back.
-	defer c.Suspend()
+	defer o.slots.suspend(c)
 	started := time.Now()
 	err = flight.ErrGoexit
 	defer func() {
 		answered := err == nil || errors.Is(err, ErrNotFound) || previous != nil && errors.Is(err, ErrUnchanged)
-		o.cfg.Meter.Load(time.Since(started), !answered)
+		o.cfg.Meter.Load(time.Since(started), !answered && !c.run.IsDropped())
 	}()
 	err = load(context.WithValue(ctx, callKey{}, c))
 	return expiry.Mark(c.mark.Load()), err
 }
 
 // answer turns what a Loader has returned for a key into an answer.
-func (o *Origin) answer(key string, v Value, mark expiry.Mark, err error) (flight.Answer, error) {
+func (o *Origin) answer(ctx context.Context, key string, v Value, mark expiry.Mark, err error) (flight.Answer, error) {
 	a := flight.Answer{From: flight.FromOrigin, Mark: uint64(mark)}
 	tooLarge := CheckSize("value", len(v.Data), o.cfg.MaxValueBytes)
 	if errors.Is(cmp.Or(err, tooLarge), ErrTooLarge) {
@@ -142,7 +149,7 @@ func (o *Origin) answer(key string, v Value, mark expiry.Mark, err error) (fligh
 		return a, nil
 	case err != nil:
 		o.cfg.Sizes.NoteNone()
-		return a, o.cfg.Error(err)
+		return a, o.cfg.Error(flight.RunOf(ctx).ExplainTimeout(err))
 	}
 	if o.cfg.Sizes.Note(o.cfg.Hash(key), len(v.Data)); tooLarge != nil {
 		return a, tooLarge
@@ -159,12 +166,5 @@ func CheckSize(what string, bytes, most int) error {
 	return fmt.Errorf("%w: a %s of %d bytes, at most %d are allowed", ErrTooLarge, what, bytes, most)
 }
 
-// IsBusy reports whether a load would have to wait for a slot.
-func (o *Origin) IsBusy() bool { return len(o.slots.taken) == cap(o.slots.taken) }
-
-// NearDeadline returns a func that reports whether ctx ends too soon to wait for a slot.
-func NearDeadline(ctx context.Context, loadTimeout time.Duration) func() bool {
-	end, ok := ctx.Deadline()
-	early := min(loadTimeout, time.Until(end)) / 10
-	return func() bool { return ok && time.Until(end) <= early }
-}
+// HasSpareSlot reports whether a call that nobody waits for would get a slot.
+func (o *Origin) HasSpareSlot() bool { return o.slots.hasSpare() }

@@ -71,8 +71,8 @@ func TestAnUnchangedValueIsKeptUnlessItsKeyWasWritten(t *testing.T) {
 }
 
 func TestKeysThatLoadManyLeavesOutAreAbsent(t *testing.T) {
-	o, counts := newOrigin(origin.Config{LoadMany: func(context.Context, []string) (map[string]origin.Value, error) {
-		return map[string]origin.Value{"b": {Data: []byte("2")}}, nil
+	o, counts := newOrigin(origin.Config{LoadMany: func(_ context.Context, keys []string) []origin.Result {
+		return origin.Split[keyErrors](keys, map[string]origin.Value{"b": {Data: []byte("2")}}, nil)
 	}})
 	got := make([]string, 2)
 	o.LoadMany(t.Context(), []string{"a", "b"}, func(i int, a flight.Answer, err error) { got[i] = describe(a, err) })

@@ -1,0 +1,195 @@
+package flight
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+)
+
+// Run is one call of a Load or a LoadMany, and the context of that call. The context has the values
+// of the context of the caller that began the Run, such as its trace. It ends after Config.Timeout,
+// and not with that caller's.
+//
+// A nil *Run is always wanted. The methods may be called concurrently.
+type Run struct {
+	context.Context
+	values context.Context
+	cancel context.CancelFunc
+
+	group   string
+	keys    []Key
+	flights []*Flight
+
+	waiters  atomic.Int64 // of all its flights; negative once it is dropped
+	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
+	nests    atomic.Bool  // its Loader has waited for a Get
+
+	// nesting is closed when nests is set. It is nil if the Run is for one key.
+	nesting chan struct{}
+
+	mu         sync.Mutex // guards following
+	onUnwanted []func()
+	waitsFor   []*Flight // the loads on this node that its Loader waits for
+}
+
+// runKey is the key of the innermost *Run in a context.
+type runKey struct{}
+
+// RunOf returns the Run whose Loader has got a context, or nil.
+func RunOf(ctx context.Context) *Run {
+	r, _ := ctx.Value(runKey{}).(*Run)
+	return r
+}
+
+// Nested returns a context for a Get that a load on another member waits for.
+func Nested(ctx context.Context) context.Context { return context.WithValue(ctx, runKey{}, new(Run)) }
+
+func (t *Table) newRun(values context.Context, many bool) *Run {
+	r := &Run{values: values, group: t.cfg.Name}
+	if r.Context, r.cancel = context.WithTimeout(t.cfg.Context, t.cfg.Timeout); many {
+		r.nesting = make(chan struct{})
+	}
+	return r
+}
+
+// Value implements context.Context. The Run's own values come first, because package context finds
+// out through them what cancels it.
+func (r *Run) Value(key any) any {
+	if key == (runKey{}) {
+		return r
+	}
+	if v := r.Context.Value(key); v != nil {
+		return v
+	}
+	return r.values.Value(key)
+}
+
+// join counts one more caller that waits for a flight. It returns false if the Run was dropped.
+func (r *Run) join() bool {
+	for n := r.waiters.Load(); n >= 0; n = r.waiters.Load() {
+		if r.waiters.CompareAndSwap(n, n+1) {
+			return true
+		}
+	}
+	return false
+}
+
+// leave undoes join.
+func (r *Run) leave() {
+	if r.waiters.Add(-1) != 0 || r.Err() != nil {
+		return
+	}
+	r.mu.Lock()
+	notify := r.onUnwanted
+	r.mu.Unlock()
+	for _, f := range notify {
+		f()
+	}
+}
+
+// IsWanted reports whether any caller waits for the Run.
+func (r *Run) IsWanted() bool { return r == nil || r.waiters.Load() > 0 }
+
+// OnUnwanted has f called each time that the last caller stops waiting. No lock is held then.
+func (r *Run) OnUnwanted(f func()) {
+	if r != nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.onUnwanted = append(r.onUnwanted, f)
+	}
+}
+
+// Drop cancels the Run unless it is wanted, and reports whether it is dropped now. Later callers
+// begin a new one. If none does, a value that the Loader returns all the same is stored.
+func (r *Run) Drop() bool {
+	if r != nil && r.waiters.CompareAndSwap(0, -1) {
+		r.cancel()
+	}
+	return r.IsDropped()
+}
+
+// IsDropped reports whether Drop has cancelled the Run.
+func (r *Run) IsDropped() bool { return r != nil && r.waiters.Load() < 0 }
+
+// A Loader may Get other keys. Such a Get is nested. Two rules keep it from waiting for itself:
+//
+//   - It does not wait for a LoadMany that waits for a Get too, because that may be for the sake of
+//     other keys. It loads its key by itself instead. Nor does it wait for the fetch of a caller
+//     that would wait for such a LoadMany: see Mode.
+//   - All other waits are true dependencies. If they form a cycle on one node, the Get fails.
+
+// ErrCycle is the error of that name in package node.
+var ErrCycle = errors.New("a loader waits for its own key")
+
+// ErrAlone means that a key must be loaded by itself, and not with the others of a LoadMany. It is
+// the result of a caller that must not wait for that call, and may be an outcome too. Do starts
+// over then, and DoMany returns it.
+var ErrAlone = errors.New("the key must be loaded by itself")
+
+// NoteGet must be called before the Run's Loader waits for a Get.
+func (r *Run) NoteGet() {
+	if r != nil && !r.nests.Swap(true) && r.nesting != nil {
+		close(r.nesting)
+	}
+}
+
+// ExplainTimeout adds a possible cause to the error of a Run whose time is up.
+func (r *Run) ExplainTimeout(err error) error {
+	if r == nil || !r.nests.Load() || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errMayCycle) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", err, errMayCycle)
+}
+
+var errMayCycle = errors.New("the loader gets other keys, whose loaders may wait for it in a cycle")
+
+// waitFor notes that the Run's Loader waits for a flight, until stopWaiting. It fails with ErrCycle
+// if that flight waits for the Run. If two Loaders close a cycle at once, at least one finds it,
+// because each looks only after it has noted its own wait.
+func (r *Run) waitFor(f *Flight) error {
+	r.mu.Lock()
+	r.waitsFor = append(r.waitsFor, f)
+	r.mu.Unlock()
+	path := r.pathFrom(f, make(map[*Run]bool))
+	if path == nil {
+		return nil
+	}
+	var names []string
+	for _, step := range append(path, path[0]) {
+		names = append(names, fmt.Sprintf("%s %q", step.run.group, step.key))
+	}
+	slices.Reverse(names)
+	return fmt.Errorf("%w: %s", ErrCycle, strings.Join(names, " needs "))
+}
+
+// pathFrom returns the flights by which f waits for r, or nil. The flight of r comes first, and f
+// last.
+func (r *Run) pathFrom(f *Flight, seen map[*Run]bool) []*Flight {
+	switch {
+	case f.isDone() || seen[f.run]:
+		return nil
+	case f.run == r:
+		return []*Flight{f}
+	}
+	seen[f.run] = true
+	f.run.mu.Lock()
+	next := slices.Clone(f.run.waitsFor)
+	f.run.mu.Unlock()
+	for _, other := range next {
+		if path := r.pathFrom(other, seen); path != nil {
+			return append(path, f)
+		}
+	}
+	return nil
+}
+
+func (r *Run) stopWaiting(f *Flight) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	i := slices.Index(r.waitsFor, f)
+	r.waitsFor = slices.Delete(r.waitsFor, i, i+1)
+}
