@@ -115,7 +115,8 @@ func opaque(err error, known []error) error {
 	is := func(other error) bool { return errors.Is(err, other) }
 	if errors.As(err, &unreachable) || errors.As(err, &failed) ||
 		slices.ContainsFunc([]error{ErrTooLarge, ErrClosed, ErrUnknownGroup, context.Canceled}, is) {
-		return &wireError{err.Error(), errorsOf(causesOf(err, known), known)}
+		kept := slices.DeleteFunc(append(slices.Clone(known), context.DeadlineExceeded), func(other error) bool { return !is(other) })
+		return &wireError{err.Error(), kept}
 	}
 	return err
 }

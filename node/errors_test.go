@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"testing"
 	"time"
 
@@ -75,5 +76,43 @@ func TestThisPackagesErrorsOfALoaderAreTheOrigins(t *testing.T) {
 				t.Errorf("%s: got %q, want %q", name, got, want)
 			}
 		}
+	}
+}
+
+func TestAProgramsOwnErrorsAreFoundOnEveryMember(t *testing.T) {
+	forbidden, suspended, unlisted := errors.New("forbidden"), errors.New("suspended"), errors.New("unlisted")
+	for name, failure := range map[string]error{
+		"wrapped":             fmt.Errorf("%w and %w, not suspended", forbidden, unlisted),
+		"from a nested Get":   &node.OriginError{Err: forbidden},
+		"beside the deadline": errors.Join(forbidden, context.DeadlineExceeded),
+	} {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes := s.start(2)
+			key := ownedBy(nodes[0], "scores", 1)[0]
+			var groups []*node.Group
+			for i, known := range [][]error{{forbidden, suspended}, {suspended, io.EOF, forbidden}} { // as during a deploy
+				groups = append(groups, nodetest.Group(t, nodes[i:i+1], "scores", node.GroupConfig{
+					Errors: known, Load: func(context.Context, string) (node.Value, error) { return node.Value{}, failure },
+				})...)
+			}
+			for i, g := range groups {
+				for _, err := range []error{second(g.Get(t.Context(), key)), second(g.GetMany(t.Context(), []string{key}))} {
+					if !errors.Is(err, forbidden) || errors.Is(err, suspended) || i == 1 && errors.Is(err, unlisted) {
+						t.Errorf("%s, on node %d: %v", name, i, err)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestErrorsThatMembersCannotTellApartAreRefused(t *testing.T) {
+	for _, known := range [][]error{{nil}, {io.EOF, nil}, {io.EOF, errors.New("EOF")}} {
+		if err := node.CheckGroup("scores", node.GroupConfig{Errors: known}); err == nil || !strings.Contains(err.Error(), "Errors has") {
+			t.Errorf("%v: %v", known, err)
+		}
+	}
+	if err := node.CheckGroup("scores", node.GroupConfig{Errors: []error{io.EOF, node.ErrCycle, io.EOF}}); err != nil {
+		t.Error(err)
 	}
 }

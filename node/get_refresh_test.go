@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 // BenchmarkManyKeysExpireAtOnce reads 10,000 keys that were loaded at the same time, before they
@@ -349,4 +351,43 @@ func TestARefreshThatFailsPauses(t *testing.T) {
 			t.Errorf("%d loads in 10 s from an origin that fails, want one a second", n)
 		}
 	})
+}
+
+func TestRefreshesHaveTheContextOfTheirGetAndShareItsCalls(t *testing.T) {
+	for name, wait := range map[string]time.Duration{"stale": 2 * time.Minute, "ahead": 55 * time.Second} {
+		simulate(t, func(t *testing.T, s simulation) {
+			var calls atomic.Int64
+			groups := nodetest.Group(t, s.start(3, tracing), "scores", node.GroupConfig{
+				TTL: time.Minute, StaleFor: time.Hour, HotTTL: -1,
+				LoadMany: func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+					calls.Add(1)
+					values := make(map[string]node.Value)
+					for _, key := range keys {
+						values[key] = node.Value{Data: fmt.Append(nil, ctx.Value(traceKey{}))}
+					}
+					return values, sleep(ctx, time.Millisecond)
+				},
+			})
+			keys := testKeys(36)
+			time.Sleep(time.Minute)
+			groups[0].GetMany(traced(t.Context(), "first"), keys)
+			time.Sleep(wait)
+			for range 20 { // so that the keys are hot
+				groups[0].GetMany(traced(t.Context(), "many"), keys[6:])
+				for _, key := range keys[:6] {
+					groups[0].Get(traced(t.Context(), key), key)
+				}
+			}
+			time.Sleep(time.Second)
+			for _, key := range keys[:6] {
+				mustGet(t, groups[1], key, key)
+			}
+			for _, key := range keys[6:] {
+				mustGet(t, groups[1], key, "many")
+			}
+			if calls.Load() != 3+3+6 {
+				t.Errorf("%s: %d calls, want 3 when cold, 3 for the GetMany, and 6 for the Gets", name, calls.Load())
+			}
+		})
+	}
 }

@@ -3,6 +3,8 @@ package node_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -297,4 +299,46 @@ func TestAClientsGetManyCausesOneCallForEachOwner(t *testing.T) {
 		}
 		o.want(t, 3, keys)
 	})
+}
+
+func TestAnErrorOfLoadManyFailsOnlyWhatItNames(t *testing.T) {
+	errLocked := errors.New("the row is locked")
+	for name, fail := range map[string]func(values map[string]node.Value, absent []string) (map[string]node.Value, error){
+		"KeyErrors": func(values map[string]node.Value, _ []string) (map[string]node.Value, error) {
+			return values, fmt.Errorf("query: %w", node.KeyErrors{"locked": errLocked})
+		},
+		"ErrNotFound beside the values": func(values map[string]node.Value, _ []string) (map[string]node.Value, error) {
+			return values, node.ErrNotFound
+		},
+		"ErrNotFound instead of them": func(values map[string]node.Value, absent []string) (map[string]node.Value, error) {
+			if len(absent) > 0 {
+				return nil, fmt.Errorf("%s: %w", absent[0], node.ErrNotFound)
+			}
+			return values, nil
+		},
+	} {
+		simulate(t, func(t *testing.T, s simulation) {
+			g := nodetest.Group(t, s.start(3), "scores", node.GroupConfig{
+				NegativeTTL: time.Hour, Errors: []error{errLocked},
+				LoadMany: func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+					values, _ := new(table).loadMany(ctx, keys)
+					return fail(values, slices.DeleteFunc(keys, func(key string) bool { return values[key].Data != nil }))
+				},
+			})[0]
+			keys := append(testKeys(30), "locked", "absent 1", "absent 2", "absent 3", "absent 4", "absent 5")
+			found, err := g.GetMany(t.Context(), keys)
+			if locked := name == "KeyErrors"; errors.Is(err, errLocked) != locked || !locked && (err != nil || len(found) != 31) || len(found) < 30 {
+				t.Errorf("%s: %d values, error %v", name, len(found), err)
+			}
+			wantMany(t, g, keys[:30])
+			mustMiss(t, g, "absent 1")
+		})
+	}
+}
+
+func TestKeyErrorsNameAFewKeys(t *testing.T) {
+	err := node.KeyErrors{"d": io.EOF, "c": io.EOF, "b\n": io.EOF, "a": io.EOF, "e": io.EOF}
+	if want := `key "a": EOF; key "b\n": EOF; key "c": EOF; and 2 more`; err.Error() != want {
+		t.Errorf("%s, want %s", err, want)
+	}
 }

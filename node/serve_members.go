@@ -250,6 +250,9 @@ func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
 func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, a *flight.Answer, err error) transport.Response {
 	lendable := !g.expiry.IsDue(a)
 	a.TTL, _ = g.expiry.TTLForPeer(a)
+	if err == context.DeadlineExceeded { //nolint:errorlint // the request's own, and not a Loader's
+		err = errOwnerLate
+	}
 	resp := response(*a, err, true)
 	resp.Causes = causesOf(err, g.cfg.Errors)
 	if a.Until.After(r.At) && !r.At.IsZero() && g.loans.ActsAsOwner(hash) {

@@ -137,15 +137,15 @@ func (r *Run) NoteGet() {
 	}
 }
 
-// ExplainTimeout adds a possible cause to the error of a Run whose time is up.
+// ExplainTimeout adds a possible cause to the error of a Run whose time is up. The error of a nested
+// Get may have it already.
 func (r *Run) ExplainTimeout(err error) error {
-	if r == nil || !r.nests.Load() || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, errMayCycle) {
+	const cause = "loaders on several members may wait for each other in a cycle"
+	if r == nil || !r.nests.Load() || !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "in a cycle") {
 		return err
 	}
-	return fmt.Errorf("%w: %w", err, errMayCycle)
+	return fmt.Errorf("%w: %s", err, cause)
 }
-
-var errMayCycle = errors.New("the loader gets other keys, whose loaders may wait for it in a cycle")
 
 // waitFor notes that the Run's Loader waits for a flight, until stopWaiting. It fails with ErrCycle
 // if that flight waits for the Run. If two Loaders close a cycle at once, at least one finds it,

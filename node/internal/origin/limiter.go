@@ -23,7 +23,7 @@ const (
 // A call that nobody waits for is unwanted: a refresh, or a load whose callers have left. It does
 // not wait for a slot, and keeps its slot only while no other call waits.
 //
-// Calls get their slots in the order of their arrival, unless many are lost in the queue: see
+// Calls get their slots in the order of their arrival, unless many are lost: see
 // strain. Then the newest one is next, because its callers have the most time left. If that goes
 // on, the origin is overloaded, and old calls are refused early. This is CoDel with adaptive LIFO
 // (Maurer, "Fail at Scale", ACM Queue 13:8).
@@ -221,15 +221,18 @@ func (l *limiter) dispatchLocked() {
 func (l *limiter) preemptLocked() {
 	for l.closed || l.cancelling < l.resuming.Len()+l.waiting.Len() {
 		next := l.refreshes.Back()
-		if next == nil && (l.closed || !l.strain.isHigh() || l.abandoned.Len() > l.slots/4) {
+		if next == nil && (l.closed || !l.strain.isOverload(l.slots) || l.abandoned.Len() > l.slots/4) {
 			next = l.abandoned.Back()
 		}
 		if next == nil {
 			return
 		}
 		c := next.Value.(*Call)
-		if c.unwanted.leave(); c.run.Drop() { // else it has a caller again
-			c.cancelled, l.cancelling = true, l.cancelling+1
+		if c.unwanted.leave(); !c.run.Drop() {
+			continue // it has a caller again
+		}
+		if c.cancelled, l.cancelling = true, l.cancelling+1; !c.background {
+			l.strain.lose(l.slots) // it may have got its slot just before its callers left
 		}
 	}
 }
@@ -254,7 +257,7 @@ const (
 )
 
 // strain tells overload from a queue that is merely long, as in a warm-up. In overload, calls are
-// lost in the queue: their callers leave, their time is up, or they are refused.
+// lost: they are dropped or refused, or their time in the queue is up.
 type strain struct {
 	level               int // the losses that admissions have not made up for, times lossWeight
 	firstLoss, lastLoss time.Time

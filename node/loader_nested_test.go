@@ -1,0 +1,158 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+// tree makes a group on each node in which the Loader of a key gets its parent first. The key 0 has
+// none. Each value is its key.
+func tree(t *testing.T, nodes []*node.Node, kind string) (groups []*node.Group) {
+	for i, n := range nodes {
+		loadMany := func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+			values, parents := make(map[string]node.Value), []string{}
+			for _, key := range keys {
+				if id, _ := strconv.Atoi(key); id > 0 {
+					parents = append(parents, strconv.Itoa((id-1)/3))
+				}
+				values[key] = node.Value{Data: []byte(key)}
+			}
+			time.Sleep(time.Millisecond)
+			if kind == "LoadMany with GetMany" {
+				return values, second(groups[i].GetMany(ctx, parents))
+			}
+			for _, parent := range parents {
+				if _, err := groups[i].Get(ctx, parent); err != nil {
+					return nil, err
+				}
+			}
+			return values, nil
+		}
+		cfg := node.GroupConfig{MaxLoads: 16, LoadMany: loadMany}
+		if kind == "Load" {
+			cfg = node.GroupConfig{MaxLoads: 16, Load: func(ctx context.Context, key string) (node.Value, error) {
+				values, err := loadMany(ctx, []string{key})
+				return values[key], err
+			}}
+		}
+		groups = append(groups, nodetest.Group(t, []*node.Node{n}, "scores", cfg)...)
+	}
+	return groups
+}
+
+func TestGetManyOfKeysWhoseLoadersGetEachOther(t *testing.T) {
+	var keys []string
+	for i := range 120 {
+		keys = append(keys, strconv.Itoa(119-i))
+	}
+	for _, kind := range []string{"Load", "LoadMany", "LoadMany with GetMany"} {
+		for _, size := range []int{1, 3} {
+			t.Run(fmt.Sprint(kind, " on ", size), func(t *testing.T) {
+				simulate(t, func(t *testing.T, s simulation) {
+					groups := tree(t, s.start(size), kind)
+					time.Sleep(time.Minute)
+					var all sync.WaitGroup
+					began := time.Now()
+					for _, g := range groups {
+						all.Go(func() { wantMany(t, g, keys) })
+						all.Go(func() { wantGet(t, g, "4", "4") })
+					}
+					if all.Wait(); time.Since(began) > time.Second {
+						t.Errorf("it took %v", time.Since(began))
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestAKeyDoesNotWaitForTheOthersOfItsBatch(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		keys := ownedBy(nodes[1], "scores", 3)
+		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {
+			if key == keys[0] {
+				time.Sleep(5 * time.Second)
+			}
+			return node.Value{Data: []byte(key)}, nil
+		}}
+		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})[0]
+		time.Sleep(time.Minute)
+		var all sync.WaitGroup
+		all.Go(func() { wantMany(t, g, keys) })
+		synctest.Wait()
+		began := time.Now()
+		wantGet(t, g, keys[1], keys[1])
+		if wantMany(t, g, keys[2:]); time.Since(began) > 100*time.Millisecond {
+			t.Errorf("it took %v", time.Since(began))
+		}
+		if all.Wait(); o.calls.Load() != 3 {
+			t.Errorf("%d loads of 3 keys", o.calls.Load())
+		}
+	})
+}
+
+// cycle makes a group on each node in which the Loaders of two keys get each other's.
+func cycle(t *testing.T, nodes []*node.Node, a, b string) (groups []*node.Group) {
+	for i, n := range nodes {
+		groups = append(groups, nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{
+			LoadMany: func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+				return nil, second(groups[i].Get(ctx, map[string]string{a: b, b: a}[keys[0]]))
+			},
+		})...)
+	}
+	return groups
+}
+
+func TestACycleOnOneMemberFailsAtOnceAndNamesItsKeys(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		keys := ownedBy(nodes[1], "scores", 2)
+		for _, g := range cycle(t, nodes, keys[0], keys[1]) {
+			began := time.Now()
+			for _, err := range []error{second(g.Get(t.Context(), keys[0])), second(g.GetMany(t.Context(), keys))} {
+				_, path, _ := strings.Cut(fmt.Sprint(err), node.ErrCycle.Error())
+				if !errors.Is(err, node.ErrCycle) || !strings.Contains(path, keys[0]) || !strings.Contains(path, keys[1]) {
+					t.Error(err)
+				}
+			}
+			if time.Since(began) > time.Second {
+				t.Errorf("it took %v", time.Since(began))
+			}
+		}
+	})
+}
+
+func TestACycleThroughTwoGroupsIsFound(t *testing.T) {
+	n := nodetest.Start(t, 1)
+	var users, teams *node.Group
+	users = nodetest.Group(t, n, "users", node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) { return teams.Get(ctx, "red") }})[0]
+	teams = nodetest.Group(t, n, "teams", node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) { return users.Get(ctx, "Tom") }})[0]
+	const want = `teams "red" needs users "Tom" needs teams "red"`
+	if _, err := users.Get(t.Context(), "Tom"); !errors.Is(err, node.ErrCycle) || !strings.Contains(err.Error(), want) {
+		t.Errorf("%v, want %s", err, want)
+	}
+}
+
+func TestTheTimeoutOfACycleAcrossMembersSaysThatItMayBeOne(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		a, b := ownedBy(nodes[0], "scores", 1)[0], ownedBy(nodes[1], "scores", 1)[0]
+		for i, g := range cycle(t, nodes, a, b) {
+			time.Sleep(time.Minute)
+			if _, err := g.Get(t.Context(), a); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "cycle") {
+				t.Errorf("node %d: %v", i, err)
+			}
+		}
+	})
+}
