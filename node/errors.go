@@ -107,8 +107,7 @@ func flightError(err error) error {
 
 // opaque returns err, unless that wraps an error of this package. A Loader may return such an
 // error, for example from a Get in another cluster. But errors.Is must find the same on all nodes.
-// So then opaque returns what other nodes get: the text, and those of the known errors that err
-// wraps.
+// So then opaque returns what other nodes get: the text, a timeout, and the known errors.
 func opaque(err error, known []error) error {
 	var unreachable *UnreachableError
 	var failed *OriginError

@@ -189,7 +189,7 @@ func expired(ctx context.Context, until time.Time) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if time.Now().After(until) {
+	if !time.Now().Before(until) {
 		return errOwnerLate
 	}
 	return nil

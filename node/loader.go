@@ -28,7 +28,7 @@ import (
 // LoadTimeout, or earlier if nobody waits for it and another load needs its slot: see MaxLoads.
 //
 // A Loader is called concurrently. While a call for a key runs, the node calls it again for the
-// same key only if the key was written meanwhile, if the ctx of the call has ended, or if a Loader
+// same key only if the key was written meanwhile, if LoadTimeout has passed, or if a Loader
 // Gets a key of a LoadMany that waits for a Get itself.
 //
 // The values of ctx are those of the context of the Get that caused the load or the refresh, such

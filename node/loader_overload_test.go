@@ -205,3 +205,19 @@ func TestRefreshesGiveWayToGets(t *testing.T) {
 		}
 	})
 }
+
+// Each load loses its slot to the next one, and is asked for again before it returns.
+func TestTheValueOfALoaderThatIgnoresItsContextIsKept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := single(t, node.GroupConfig{MaxLoads: 1, Load: func(context.Context, string) (node.Value, error) {
+			time.Sleep(time.Second)
+			return node.Value{}, nil
+		}})
+		for i := range 25 {
+			getWithin(t, g, strconv.Itoa(i%2), 99*time.Millisecond)
+		}
+		if time.Sleep(time.Second); g.Stats().Owned.Entries != 2 || g.Stats().OriginLoads != 2 {
+			t.Errorf("%d loads have brought %d of 2 values", g.Stats().OriginLoads, g.Stats().Owned.Entries)
+		}
+	})
+}

@@ -13,6 +13,7 @@
 //   - While a peer is down, the next one loads its keys once for all processes.
 //   - A Get ends when its context does. The Getter's context has the values of the caller's, but
 //     not its type or its end, because other callers may wait for the same load. It is never nil.
+//     It ends if all callers have left, and the load has taken ten seconds.
 //   - A Getter that panics fails the Get with an error.
 //   - The hot cache has copies of what is asked for often, and not of one value in ten.
 //   - A full group evicts by recency and frequency, and copies take at most an eighth of it.

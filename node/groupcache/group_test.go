@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node/groupcache"
 )
@@ -58,6 +59,25 @@ func TestAGetEndsWithItsContext(t *testing.T) {
 	}))
 	if _, err := get(ctx, g, "k"); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestAGetterGoesOnWithoutItsCallersForTenSeconds(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it waits for ten seconds")
+	}
+	t.Parallel()
+	ctx, leave := context.WithCancel(t.Context())
+	began, ended := time.Now(), make(chan time.Duration)
+	g := groupcache.NewGroup(t.Name(), 1<<20, groupcache.GetterFunc(func(ctx context.Context, _ string, _ groupcache.Sink) error {
+		leave()
+		<-ctx.Done()
+		ended <- time.Since(began)
+		return ctx.Err()
+	}))
+	get(ctx, g, "k")
+	if took := <-ended; took < 10*time.Second || took > time.Minute {
+		t.Errorf("its context has ended after %v", took)
 	}
 }
 

@@ -99,7 +99,8 @@ func (load Load) ofMany(ctx context.Context, _ []Key, finish func(int, Outcome))
 // wait is a caller's part in a load flight.
 type wait struct {
 	*Flight
-	joined bool // another caller has begun it
+	joined  bool // another caller has begun it
+	dropped bool // its Run was dropped before, and has not returned yet
 }
 
 // start begins a load flight for each key that has none, in Runs of at most so many keys. If wanted
@@ -110,8 +111,10 @@ func (t *Table) start(values context.Context, keys []Key, most int, wanted bool,
 	for i, k := range keys {
 		s := t.shard(k.Hash)
 		s.mu.Lock()
-		f := s.joinLoadLocked(k, wanted)
-		if waits[i].joined = f != nil; f == nil {
+		f := s.findLoadLocked(k)
+		if f != nil {
+			waits[i] = wait{joined: true, dropped: wanted && !f.run.join()}
+		} else {
 			if r == nil {
 				r = t.newRun(values, min(most, len(keys)) > 1)
 			}
@@ -130,11 +133,10 @@ func (t *Table) start(values context.Context, keys []Key, most int, wanted bool,
 	return waits
 }
 
-// joinLoadLocked returns the load flight for a key, and joins it if wanted is true. It returns nil
-// if there is none that can be joined.
-func (s *shard) joinLoadLocked(k Key, wanted bool) *Flight {
+// findLoadLocked returns the load flight for a key, or nil if there is none that can be joined.
+func (s *shard) findLoadLocked(k Key) *Flight {
 	f := s.underway[load].find(k.Hash, k.Name)
-	if f != nil && (f.ctx.Err() != nil || f.isOutdated() || wanted && !f.run.join()) {
+	if f != nil && (f.run.timeLeft() <= 0 || f.isOutdated()) {
 		s.underway[load].remove(f)
 		return nil
 	}
@@ -158,6 +160,9 @@ func (t *Table) startRun(r *Run, run LoadMany) {
 // awaitLoad waits for the outcome of a load, or for the end of ctx. A nested Get may fail with
 // ErrCycle. It fails with ErrAlone if it must begin another flight.
 func (t *Table) awaitLoad(ctx context.Context, w wait) (Answer, error) {
+	if w.dropped {
+		return awaitDropped(ctx, w.Flight)
+	}
 	defer w.run.leave()
 	var nesting <-chan struct{}
 	switch caller := RunOf(ctx); {
@@ -187,6 +192,21 @@ func (t *Table) awaitLoad(ctx context.Context, w wait) (Answer, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.underway[load].remove(w.Flight)
+	return Answer{From: FromOrigin}, ErrAlone
+}
+
+// awaitDropped waits for a load that was cancelled. Its Loader may bring a value all the same, and
+// would do so in vain again and again if each caller began another load.
+func awaitDropped(ctx context.Context, f *Flight) (Answer, error) {
+	select {
+	case <-f.done:
+		if f.outcome.Err == nil {
+			return f.outcome.Answer, nil
+		}
+	case <-time.After(f.run.timeLeft()):
+	case <-ctx.Done():
+		return Answer{From: FromOrigin}, ctx.Err()
+	}
 	return Answer{From: FromOrigin}, ErrAlone
 }
 

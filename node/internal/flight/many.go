@@ -47,8 +47,7 @@ func (t *Table) HasLoad(hash uint64, key string) bool {
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f := s.underway[load].find(hash, key)
-	return f != nil && f.ctx.Err() == nil
+	return s.findLoadLocked(Key{hash, key}) != nil
 }
 
 // A GetMany begins many fetch flights at once, in memory of its own, and runs them together. It

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // Run is one call of a Load or a LoadMany, and the context of that call. The context has the values
@@ -68,6 +69,11 @@ func (r *Run) Value(key any) any {
 	return r.values.Value(key)
 }
 
+func (r *Run) timeLeft() time.Duration {
+	end, _ := r.Deadline()
+	return time.Until(end)
+}
+
 // join counts one more caller that waits for a flight. It returns false if the Run was dropped.
 func (r *Run) join() bool {
 	for n := r.waiters.Load(); n >= 0; n = r.waiters.Load() {
@@ -103,8 +109,8 @@ func (r *Run) OnUnwanted(f func()) {
 	}
 }
 
-// Drop cancels the Run unless it is wanted, and reports whether it is dropped now. Later callers
-// begin a new one. If none does, a value that the Loader returns all the same is stored.
+// Drop cancels the Run unless it is wanted, and reports whether it is dropped now. If the Loader
+// returns a value all the same, that counts. Otherwise later callers begin a new Run.
 func (r *Run) Drop() bool {
 	if r != nil && r.waiters.CompareAndSwap(0, -1) {
 		r.cancel()
@@ -137,8 +143,8 @@ func (r *Run) NoteGet() {
 	}
 }
 
-// ExplainTimeout adds a possible cause to the error of a Run whose time is up. The error of a nested
-// Get may have it already.
+// ExplainTimeout adds a possible cause to the error of a Run whose time is up. The error of a
+// nested Get may have it already.
 func (r *Run) ExplainTimeout(err error) error {
 	const cause = "loaders on several members may wait for each other in a cycle"
 	if r == nil || !r.nests.Load() || !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "in a cycle") {
