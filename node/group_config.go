@@ -188,7 +188,7 @@ func (c GroupConfig) validate() error {
 	for i, err := range c.Errors {
 		isOther := func(other error) bool { return other != nil && other.Error() == err.Error() && !errors.Is(other, err) }
 		if err == nil || slices.ContainsFunc(c.Errors[:i], isOther) {
-			errs = append(errs, fmt.Errorf("config: Errors has %v: want errors that are not nil, and whose texts differ", err))
+			errs = append(errs, fmt.Errorf("config: Errors[%d] is nil, or has the text of another one: want errors whose texts differ", i))
 		}
 	}
 	if c.MaxKeyBytes > MaxMaxKeyBytes {
