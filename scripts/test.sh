@@ -310,6 +310,12 @@ need_file /usr/share/doc/php-memcached php-memcached
 need_file /usr/share/php/Symfony/Component/Cache php-symfony-cache
 need_file /usr/share/java/spymemcached.jar libspymemcached-java
 need_file /usr/share/doc/ruby-dalli ruby-dalli
+need_file /usr/share/doc/libsasl2-modules libsasl2-modules # PHP logs in with it
+need perl perl # memcached-tool
+need node nodejs
+retry npm --prefix scripts/memcached ci --silent --no-progress
+# Debian 12 has no package of the exporter.
+GOBIN=$tools retry go install github.com/prometheus/memcached_exporter/cmd/memcached_exporter@v0.18.0
 
 step "what it takes"
 fetch

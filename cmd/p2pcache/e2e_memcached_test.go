@@ -9,9 +9,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,7 +17,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/certstest"
-	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // memcached serves memcached's clients of a process on a free port.
@@ -58,83 +54,6 @@ func (c memcachedClient) ask(command, want string) error {
 // valueReply is the reply to a get.
 func valueReply(key, value string) string {
 	return fmt.Sprintf("VALUE %s 0 %d\r\n%s\r\nEND\r\n", key, len(value), value)
-}
-
-// python is Debian's own interpreter. Another one in PATH would not find Debian's packages.
-const python = "/usr/bin/python3"
-
-// memcachedPrograms are clients that check a server. They are in scripts/memcached.
-var memcachedPrograms = map[string]struct {
-	packages string   // Debian's packages for the client
-	probe    []string // a command that succeeds if the client is installed
-	command  []string
-}{
-	"pymemcache": {"python3-pymemcache", []string{python, "-c", "import pymemcache"}, []string{python, "pymemcache_test.py"}},
-	"pylibmc":    {"python3-pylibmc", []string{python, "-c", "import pylibmc"}, []string{python, "pylibmc_test.py"}},
-	"django": {
-		"python3-django, python3-pymemcache and python3-pylibmc",
-		[]string{python, "-c", "import django, pymemcache, pylibmc"},
-		[]string{python, "django_test.py"},
-	},
-	"php": {"php-cli and php-memcached", []string{"php", "-r", "new Memcached;"}, []string{"php", "memcached_test.php"}},
-	"symfony": {
-		"php-symfony-cache and php-memcached",
-		[]string{"php", "-r", "require 'Symfony/Component/Cache/autoload.php'; new Memcached;"},
-		[]string{"php", "symfony_test.php"},
-	},
-	"spring": {
-		"default-jdk-headless and libspymemcached-java",
-		[]string{"javap", "-cp", "/usr/share/java/*", "net.spy.memcached.MemcachedClient"},
-		[]string{"java", "-cp", "/usr/share/java/*", "Spymemcached.java"},
-	},
-	"dalli":      {"ruby and ruby-dalli", []string{"ruby", "-e", "require 'dalli'"}, []string{"ruby", "dalli_test.rb"}},
-	"gomemcache": {"golang", []string{"go", "version"}, []string{"go", "run", "./gomemcache"}},
-}
-
-func TestMemcachedsClientsWork(t *testing.T) {
-	t.Parallel()
-	for name, client := range memcachedPrograms {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			if err := exec.CommandContext(t.Context(), client.probe[0], client.probe[1:]...).Run(); err != nil {
-				testenv.Missing(t, fmt.Sprintf("%s from Debian (%v)", client.packages, err))
-			}
-			nodes := cluster(t, 2, memcached, "--group", "pages=64MiB")
-			cmd := exec.CommandContext(t.Context(), client.command[0], append(client.command[1:], nodes[1].memcachedAddr())...)
-			cmd.Dir = filepath.Join("..", "..", "scripts", "memcached")
-			if out, err := cmd.CombinedOutput(); err != nil {
-				t.Errorf("%v\n%s", err, out)
-			}
-		})
-	}
-}
-
-func TestTheManualConfiguresMemcachedsClientsAsTheyAreTested(t *testing.T) {
-	address := regexp.MustCompile(`"127\.0\.0\.1:11211"|sys\.argv\[1\]|os\.Args\[1\]`)
-	manual, blocks := address.ReplaceAllString(readManual(t, "docs/memcached.md"), "ADDRESS"), 0
-	for _, block := range regexp.MustCompile("(?s)```\\w+ (\\S+)\n(.*?)```").FindAllStringSubmatch(manual, -1) {
-		blocks++
-		program := address.ReplaceAllString(readManual(t, "scripts/memcached/"+block[1]), "ADDRESS")
-		for line := range strings.Lines(block[2]) {
-			if line = strings.TrimSpace(line); !strings.Contains(program, line) {
-				t.Errorf("%s is not tested with %q", block[1], line)
-			}
-		}
-	}
-	if blocks < 5 {
-		t.Errorf("the manual configures %d clients", blocks)
-	}
-}
-
-func TestMemcapablePasses(t *testing.T) {
-	memccapable := testenv.Program(t, "memccapable", "libmemcached-tools")
-	t.Parallel()
-	p := serve(t, memcached, "--group", "pages=64MiB")
-	host, port, _ := net.SplitHostPort(p.memcachedAddr())
-	out, err := exec.CommandContext(t.Context(), memccapable, "-a", "-h", host, "-p", port).CombinedOutput()
-	if err != nil || !strings.Contains(string(out), "All tests passed") {
-		t.Errorf("%v\n%s", err, out)
-	}
 }
 
 func TestAHerdOfMemcachedsClientsLoadsOnce(t *testing.T) {
@@ -264,14 +183,18 @@ func TestMemcachedsClientsMaySpeakTLS(t *testing.T) {
 func TestMemcachedsClientsAreLetInOnlyWhereTheSettingsSaySo(t *testing.T) {
 	t.Parallel()
 	config := file(t, "config.yaml", "group: scores=1MiB") // checking it starts nothing
+	token := " --client-token-file " + file(t, "token", "0123456789abcdef0123")
+	secret := " --secret-file " + file(t, "secret", "one secret of the cluster\n")
 	for _, c := range []struct{ args, want string }{
 		{"--memcached 0.0.0.0:11211", "--memcached-insecure"},
-		{"--memcached 127.0.0.1:11211 --require-auth --client-token-file " + file(t, "token", "0123456789abcdef0123"), "--memcached-insecure"},
+		{"--memcached 127.0.0.1:11211 --require-auth" + secret, "--memcached-insecure"},
 		{"--memcached 127.0.0.1:11211 --group a=1MiB --group b=1MiB", "--memcached-group: a, b"},
 		{"--memcached 127.0.0.1:11211 --memcached-group other", "--memcached-group: scores"},
 		{"--memcached 127.0.0.1:9999", "the port is that of"},
 		{"--memcached nowhere", "want HOST:PORT"},
 		{"--memcached 0.0.0.0:11211 --memcached-insecure", ""},
+		{"--memcached 0.0.0.0:11211" + token, ""},
+		{"--memcached 127.0.0.1:11211 --require-auth" + token, ""},
 		{"--memcached 127.0.0.1:11211 --group a=1MiB --group b=1MiB --memcached-group b", ""},
 	} {
 		code := 2

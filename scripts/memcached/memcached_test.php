@@ -1,5 +1,7 @@
 <?php
-// Checks p2pcache with PHP's extension memcached, which Laravel and Symfony use. Argument: the HOST:PORT of --memcached.
+// Checks p2pcache with PHP's extension memcached, which Laravel and Symfony use.
+// Arguments: text or binary, and the HOST:PORT of --memcached.
+// It logs in with MEMCACHE_USERNAME and MEMCACHE_PASSWORD, if they are set.
 
 function check(bool $holds, string $what): void {
     if (!$holds) {
@@ -8,10 +10,16 @@ function check(bool $holds, string $what): void {
     }
 }
 
-[$host, $port] = explode(':', $argv[1]);
+[$host, $port] = explode(':', $argv[2]);
 $cache = new Memcached();
 $cache->addServer($host, (int) $port);
-$cache->flush();
+if ($argv[1] === 'binary') {
+    $cache->setOption(Memcached::OPT_BINARY_PROTOCOL, true);
+}
+if (getenv('MEMCACHE_USERNAME')) {
+    $cache->setSaslAuthData(getenv('MEMCACHE_USERNAME'), getenv('MEMCACHE_PASSWORD'));
+}
+check($cache->flush(), 'flush: ' . $cache->getResultMessage());
 
 check($cache->set('key', ['a' => [1, 2.5, null]]) && $cache->get('key') === ['a' => [1, 2.5, null]], 'set and get');
 check($cache->get('missing') === false && $cache->getResultCode() === Memcached::RES_NOTFOUND, 'a missing key');
@@ -30,3 +38,7 @@ for ($end = time() + 10; $cache->get('short') !== false; usleep(50000)) {
     check(time() < $end, 'expiry');
 }
 check(is_array($cache->getStats()), 'stats');
+check(preg_match('/^1\.\d+\.\d+$/', $cache->getVersion()[$argv[2]]) === 1, 'version');
+// libmemcached lists keys only in the text protocol.
+check($argv[1] === 'binary' ? $cache->getAllKeys() === false : is_array($cache->getAllKeys()), 'getAllKeys');
+check($cache->get('new') === 1, 'a get after getAllKeys');

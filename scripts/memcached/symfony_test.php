@@ -5,7 +5,7 @@ use Symfony\Component\Cache\Adapter\MemcachedAdapter;
 
 require 'Symfony/Component/Cache/autoload.php';
 
-$cache = new MemcachedAdapter(MemcachedAdapter::createConnection("memcached://$argv[1]?binary_protocol=0"), 'app', 60);
+$cache = new MemcachedAdapter(MemcachedAdapter::createConnection("memcached://$argv[1]"), 'app', 60);
 
 $calls = 0;
 $compute = function () use (&$calls): array {
@@ -14,7 +14,8 @@ $compute = function () use (&$calls): array {
 };
 foreach ([1, 2] as $_) {
     if ($cache->get('key', $compute) !== ['a' => [1, 'ü']]) {
-        exit('another value came back');
+        fwrite(STDERR, "another value came back\n");
+        exit(1);
     }
 }
 if ($calls !== 1 || $cache->hasItem('missing') || !$cache->deleteItem('key') || $cache->hasItem('key')) {
