@@ -108,7 +108,7 @@ func TestAProgramsOwnErrorsAreFoundOnEveryMember(t *testing.T) {
 
 func TestErrorsThatMembersCannotTellApartAreRefused(t *testing.T) {
 	for _, known := range [][]error{{nil}, {io.EOF, nil}, {io.EOF, errors.New("EOF")}} {
-		if err := node.CheckGroup("scores", node.GroupConfig{Errors: known}); err == nil || !strings.Contains(err.Error(), "Errors has") {
+		if err := node.CheckGroup("scores", node.GroupConfig{Errors: known}); err == nil || !strings.Contains(err.Error(), "Errors[") {
 			t.Errorf("%v: %v", known, err)
 		}
 	}
