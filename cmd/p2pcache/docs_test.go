@@ -58,7 +58,7 @@ func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
 func TestTheManualsNameFlagsThatThereAre(t *testing.T) {
 	t.Parallel()
 	const flag = `(?:^|[^-\w])--([a-z][a-z-]+)`
-	var known []string
+	known := []string{"quick"} // of scripts/test.sh
 	for _, command := range allMatches(`(?m)^  (\w+) +[A-Z]`, p2p("", "--help").out) {
 		known = append(known, allMatches(flag, p2p("", command, "--help").out)...)
 	}
