@@ -19,8 +19,9 @@ import (
 )
 
 // GetMany gets many keys at once, with one request to each of their owners for every 1,024 keys. It
-// returns the values that were found, by key, and the joined errors of the keys that failed. A key
-// that is not found is missing from the map, and is no error. For ctx and errors, see Get.
+// returns the values that were found, by key, and the joined errors of the keys that failed. Each
+// of these has a method Key() string. A key that is not found is missing from the map, and is no
+// error. For ctx and errors, see Get.
 //
 // If an owner's values are expected to take several MiB, it may get up to four requests at once
 // instead, unless the group has a LoadMany. GetMany starts no more loads at a time than each owner

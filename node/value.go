@@ -62,9 +62,19 @@ func (f *collector[T]) add(key string, v T, err error) {
 	case err == nil:
 		f.values[key] = v
 	case !errors.Is(err, ErrNotFound):
-		f.errs = append(f.errs, fmt.Errorf("key %q: %w", key, err))
+		f.errs = append(f.errs, &keyError{key, err})
 	}
 }
+
+// keyError is the error of one key of many.
+type keyError struct {
+	key string
+	err error
+}
+
+func (e *keyError) Error() string { return fmt.Sprintf("key %q: %v", e.key, e.err) }
+func (e *keyError) Unwrap() error { return e.err }
+func (e *keyError) Key() string   { return e.key }
 
 // Source says where the answer to a Get came from.
 type Source string

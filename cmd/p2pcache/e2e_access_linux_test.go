@@ -44,8 +44,8 @@ func TestTheSidecarOfAMeshIsNotLocal(t *testing.T) {
 				}
 			}
 		}
-		for from, want := range map[string]string{local: "MN", sidecar: ""} {
-			if got := firstLine(t, from, p.memcachedAddr(), "mn\r\n"); got != want {
+		for from, want := range map[string]string{local: "MN", sidecar: "CLIENT_ERROR"} {
+			if got := firstLine(t, from, p.memcachedAddr(), "mn\r\n"); !strings.HasPrefix(got, want) {
 				t.Errorf("%s, memcached's client from %s: got %q", flag, from, got)
 			}
 		}

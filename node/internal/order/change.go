@@ -1,6 +1,7 @@
 package order
 
 import (
+	"bytes"
 	"math"
 	"slices"
 	"strconv"
@@ -106,7 +107,7 @@ func decide(c *transport.Change, old Item, found bool) (Item, error) {
 	case op == Touch:
 		item = touched(old, c.TTL)
 	case counts:
-		n, err := strconv.ParseUint(string(old.Data), 10, 64)
+		n, err := strconv.ParseUint(string(bytes.TrimSpace(old.Data)), 10, 64) // memcached pads numbers
 		if err != nil {
 			return Item{}, errNotNumber
 		}

@@ -1,11 +1,13 @@
 package config
 
 import (
+	"net"
 	"strings"
 
 	"github.com/spf13/pflag"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -19,7 +21,7 @@ type memcachedSettings struct {
 func (m *memcachedSettings) addFlags(flags *pflag.FlagSet) {
 	AddText(flags, &m.Addr, "memcached", "`HOST:PORT` for memcached's clients, such as 127.0.0.1:11211 (default: none)")
 	AddText(flags, &m.group, "memcached-group", "`NAME` of the group that they get (default: the only one)")
-	AddSwitch(flags, &m.insecure, "memcached-insecure", "serve memcached's clients on other machines, who cannot show a secret or a token")
+	AddSwitch(flags, &m.insecure, "memcached-insecure", "serve memcached's clients on other machines even if they show no token")
 }
 
 // checkMemcached refuses an address that cannot be bound, or that lets in clients whom nobody has
@@ -33,13 +35,13 @@ func (s Settings) checkMemcached() error {
 	switch {
 	case err != nil:
 		return mistake.Errorf("%s %q: want HOST:PORT, such as 127.0.0.1:11211: %w", s.source("memcached"), m.Addr, err)
-	case m.insecure || s.TLSFiles.CA != "" && !s.HasPlainMemcached():
+	case s.isMemcachedOpen() || s.clientTokenFile != "":
 	case s.RequireAuth:
-		return mistake.Errorf("%s with %s: memcached's clients cannot show a token: add --memcached-insecure to let them in without one",
-			s.source("memcached"), s.source("require-auth"))
+		return mistake.Errorf("%s with %s: memcached's clients cannot show the secret: add --client-token-file FILE, "+
+			"or --memcached-insecure to let them in without a token", s.source("memcached"), s.source("require-auth"))
 	case addr != nil && !addr.IP.IsLoopback():
-		return mistake.Errorf("%s %s can be reached from other machines, and memcached's clients cannot show a token: ask them for a "+
-			"certificate with --tls-ca FILE, or say --memcached-insecure if the network is trusted", s.source("memcached"), m.Addr)
+		return mistake.Errorf("%s %s can be reached from other machines: ask clients for a token with --client-token-file FILE or for "+
+			"a certificate with --tls-ca FILE, or say --memcached-insecure if the network is trusted", s.source("memcached"), m.Addr)
 	}
 	if len(s.groups) == 0 {
 		return mistake.Errorf("%s: there is no group to serve: add --group NAME=SIZE", s.source("memcached"))
@@ -57,8 +59,19 @@ func (s Settings) HasPlainMemcached() bool {
 	return s.TLSFiles.Cert == "" || err == nil && addr != nil && addr.IP.IsLoopback() && !s.RequireAuth
 }
 
-// HasOnlyLocalMemcached reports whether memcached's clients must be programs on this machine.
-func (s Settings) HasOnlyLocalMemcached() bool { return !s.Memcached.insecure && s.HasPlainMemcached() }
+// isMemcachedOpen reports whether every client that can connect is served. With an authority, only
+// those with a certificate can.
+func (s Settings) isMemcachedOpen() bool {
+	return s.Memcached.insecure || s.TLSFiles.CA != "" && !s.HasPlainMemcached()
+}
+
+// MemcachedNeedsToken returns what tells whether a client of memcached must show the client token.
+// To bind loopback is not enough: the sidecar of a service mesh connects there for clients on other
+// machines.
+func (s Settings) MemcachedNeedsToken() func(net.Conn) bool {
+	isOpen := s.isMemcachedOpen()
+	return func(c net.Conn) bool { return !isOpen && (s.RequireAuth || !access.IsLocalConn(c)) }
+}
 
 // MemcachedGroup returns the name of the group for memcached's clients. It is empty if there is no
 // such group.

@@ -1,187 +1,220 @@
 package memcached
 
 import (
-	"bytes"
-	"context"
 	"errors"
-	"math"
 	"strconv"
-	"time"
 
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/units"
 	"github.com/p2pcache/p2pcache/node"
 )
-
-// Replies to commands that are wrong.
-const (
-	unknownCommand = "ERROR"
-	badFormat      = "CLIENT_ERROR bad command line format"
-	badChunk       = "CLIENT_ERROR bad data chunk"
-	badTime        = "CLIENT_ERROR invalid exptime argument"
-	badDelta       = "CLIENT_ERROR invalid numeric delta argument"
-	badNumber      = "CLIENT_ERROR cannot increment or decrement non-numeric value"
-	tooLarge       = "SERVER_ERROR object too large for cache"
-	outOfMemory    = "SERVER_ERROR out of memory storing object"
-)
-
-// version begins with the release of memcached whose commands there are. Some clients look at it to
-// choose their commands.
-const version = "1.6.18-p2pcache"
 
 // maxKey is the length of the longest key, in bytes.
 const maxKey = 250
 
-// command answers a command with the given arguments.
+// A verb is what a command does to the cache.
+type verb uint8
+
+const (
+	verbNone verb = iota // the command only has a reply
+	verbGet
+	verbGetAndTouch
+	verbStore
+	verbTouch
+	verbDelete
+	verbCount
+	verbFlush
+)
+
+// command is what a client asks for one key, in any protocol. A codec decodes it and submits it.
+// The server runs it, and then calls reply. It refers to no memory of the connection's buffer.
 type command struct {
-	run       func(c *conn, args [][]byte)
-	leastArgs int
+	verb    verb
+	key     string
+	update  node.Update // without its TTL, which follows from expires or created
+	expires expiry      // of verbFlush: when the cache is to be emptied
+	touches bool        // verbCount also sets expires
+	creates bool        // a missing key is created, and lives until created
+	created expiry
+	recache expiry // of a get: someone is to renew an item that expires before this
+
+	// outdates means that the old value is removed if the new one is refused for its size or for
+	// lack of memory. Many clients ignore the refusal, and would go on to read the old value.
+	outdates bool
+
+	reply func(*conn, *command)
+	style
+
+	item    node.Item
+	renewal renewal
+	err     error // if the codec sets it, the command is refused
 }
 
-var commands = map[string]command{
-	"get":  {func(c *conn, args [][]byte) { c.get(args, false) }, 1},
-	"gets": {func(c *conn, args [][]byte) { c.get(args, true) }, 1},
-	"gat":  {func(c *conn, args [][]byte) { c.getAndTouch(args, false) }, 2},
-	"gats": {func(c *conn, args [][]byte) { c.getAndTouch(args, true) }, 2},
-
-	"set":     {storage(node.Put, false), 4},
-	"add":     {storage(node.Add, false), 4},
-	"replace": {storage(node.Replace, false), 4},
-	"append":  {storage(node.Append, false), 4},
-	"prepend": {storage(node.Prepend, false), 4},
-	"cas":     {storage(node.Put, true), 5},
-
-	"touch":  {(*conn).touch, 2},
-	"delete": {(*conn).delete, 1},
-	"incr":   {func(c *conn, args [][]byte) { c.arithmetic(node.Increment, args) }, 2},
-	"decr":   {func(c *conn, args [][]byte) { c.arithmetic(node.Decrement, args) }, 2},
-
-	"flush_all": {(*conn).flushAll, 0},
-	"verbosity": {(*conn).verbosity, 1},
-	"version":   {func(c *conn, _ [][]byte) { c.reply("VERSION " + version) }, 0},
-	"stats":     {(*conn).stats, 0},
-	"quit":      {func(c *conn, _ [][]byte) { c.over = true }, 0},
-
-	"mg": {(*conn).metaGet, 1},
-	"ms": {(*conn).metaSet, 1},
-	"md": {(*conn).metaDelete, 1},
-	"ma": {(*conn).metaCount, 1},
-	"mn": {func(c *conn, _ [][]byte) { c.reply("MN") }, 0},
-	"me": {(*conn).metaDebug, 1},
+// style is what a codec needs to remember for its reply.
+type style struct {
+	quiet   bool   // the usual outcome is not told
+	withCAS bool   // text: of gets and gats
+	isLast  bool   // text: the key is the last one of its get
+	flags   string // meta: as the client has sent them
+	opcode  opcode // binary
+	opaque  uint32 // binary
 }
 
-// run answers a line.
-func (c *conn) run(line []byte) {
-	fields := c.split(line)
-	if len(fields) == 0 {
-		c.reply(unknownCommand)
-		return
+// run runs a command. Several may run at a time.
+func (s *Server) run(cmd *command) {
+	if cmd.err == nil {
+		cmd.item, cmd.err = s.outcome(cmd)
 	}
-	cmd, known := commands[string(fields[0])]
-	switch args := fields[1:]; {
-	case !known && isHTTP(line):
-		_ = c.refuse("this port speaks memcached's protocol, and not HTTP")
-	case !known || len(args) < cmd.leastArgs:
-		c.reply(unknownCommand)
-	default:
-		cmd.run(c, args)
+	if cmd.outdates && (errors.Is(cmd.err, node.ErrTooLarge) || errors.Is(cmd.err, node.ErrOverloaded) || errors.Is(cmd.err, errNoMemory)) {
+		s.removeOutdated(cmd)
+	}
+	if cmd.verb == verbGet || cmd.verb == verbGetAndTouch {
+		s.assignRenewal(cmd)
 	}
 }
 
-// split returns the fields of a line, which are valid until the next line is read.
-func (c *conn) split(line []byte) [][]byte {
-	c.fields = c.fields[:0]
-	for len(line) > 0 {
-		end := bytes.IndexByte(line, ' ')
-		if end < 0 {
-			end = len(line)
+func (s *Server) outcome(cmd *command) (node.Item, error) {
+	switch cmd.verb {
+	case verbGet:
+		return s.cfg.Cache.GetItem(s.ctx, cmd.key)
+	case verbGetAndTouch:
+		return s.getAndTouch(cmd.key, cmd.expires)
+	case verbStore:
+		return s.store(cmd)
+	case verbTouch:
+		return s.update(cmd.key, node.Update{Op: node.Touch}, cmd.expires)
+	case verbDelete:
+		return s.change(cmd.key, node.Update{Op: node.Delete, CAS: cmd.update.CAS})
+	case verbCount:
+		return s.count(cmd)
+	case verbFlush:
+		return node.Item{}, s.flushAll(cmd.expires)
+	}
+	return node.Item{}, nil
+}
+
+// getAndTouch gets an item and changes the time when it expires. An Update does not load a missing
+// key. So if the key is missing, getAndTouch loads it and tries once more.
+func (s *Server) getAndTouch(key string, expires expiry) (node.Item, error) {
+	if expires.past {
+		return s.take(key)
+	}
+	touch := node.Update{Op: node.Touch, TTL: expires.ttl}
+	if item, err := s.change(key, touch); !isMissing(err) {
+		return item, err
+	}
+	if _, err := s.cfg.Cache.GetItem(s.ctx, key); err != nil {
+		return node.Item{}, err
+	}
+	return s.change(key, touch)
+}
+
+// maxAttempts is how often a command of several steps begins anew because others write its key.
+const maxAttempts = 100
+
+// take gets an item and deletes it. The CAS number makes sure that it deletes no other item than
+// the one that it returns.
+func (s *Server) take(key string) (node.Item, error) {
+	for range maxAttempts {
+		item, err := s.cfg.Cache.GetItem(s.ctx, key)
+		if err == nil {
+			_, err = s.change(key, node.Update{Op: node.Delete, CAS: knownCAS(item.CAS)})
 		}
-		if end > 0 {
-			c.fields = append(c.fields, line[:end])
+		if !errors.Is(err, node.ErrConflict) {
+			return item, err
 		}
-		line = line[min(end+1, len(line)):]
 	}
-	return c.fields
+	return node.Item{}, errContended
 }
 
-// takeNoReply removes the last argument if it is noreply. Then no reply is sent.
-func (c *conn) takeNoReply(args [][]byte) [][]byte {
-	if last := len(args) - 1; last >= 0 && string(args[last]) == "noreply" {
-		c.quiet = true
-		return args[:last]
+// store stores a value. If an append is to create its key, it adds the value instead.
+func (s *Server) store(cmd *command) (node.Item, error) {
+	for range maxAttempts {
+		item, err := s.update(cmd.key, cmd.update, cmd.expires)
+		if !isMissing(err) || !cmd.creates || cmd.update.CAS != 0 {
+			return item, err
+		}
+		add := node.Update{Op: node.Add, Data: cmd.update.Data, Flags: cmd.update.Flags}
+		if item, err = s.update(cmd.key, add, cmd.created); !errors.Is(err, node.ErrExists) {
+			return item, err
+		}
 	}
-	return args
+	return node.Item{}, errContended
 }
 
-// isHTTP reports whether a line is that of an HTTP request. A web site can make browsers send one
-// to this machine, with commands in its body. So the connection must end before these are read.
-func isHTTP(line []byte) bool { return bytes.Contains(line, []byte(" HTTP/")) }
-
-var errRefused = errors.New("the client speaks another protocol")
-
-// refuse tells the client and the log what is wrong, and ends the connection.
-func (c *conn) refuse(reason string) error {
-	c.server.cfg.Log.Warn().Stringer("client", c.RemoteAddr()).Msg("a client of memcached was refused: " + reason)
-	c.quiet, c.over = false, true
-	c.reply("CLIENT_ERROR " + reason)
-	_ = c.flush() // the connection ends in any case
-	return errRefused
+// removeOutdated removes the value that a refused write was meant to replace.
+func (s *Server) removeOutdated(cmd *command) {
+	_, err := s.change(cmd.key, node.Update{Op: node.Delete, CAS: cmd.update.CAS})
+	if ignore(err, node.ErrNotFound, node.ErrConflict) != nil {
+		s.cfg.Log.Warn().Err(err).Msg("a set was refused, and the old value could not be removed")
+	}
 }
 
-// fail replies with an error of the cache. Clients have shown no token, so they do not get the text
-// of an origin's error.
-func (c *conn) fail(err error) {
-	var origin *node.OriginError
-	reason := "internal error"
+// count increments or decrements a number.
+func (s *Server) count(cmd *command) (node.Item, error) {
+	u := cmd.update
+	if cmd.creates && !cmd.created.past {
+		u.Create, u.TTL = true, cmd.created.ttl
+	}
+	item, err := s.change(cmd.key, u)
 	switch {
-	case errors.Is(err, node.ErrTooLarge):
-		c.reply(tooLarge)
-		return
-	case errors.Is(err, node.ErrOverloaded):
-		reason = "overloaded: try again later"
-	case errors.Is(err, node.ErrClosed), errors.Is(err, context.Canceled):
-		c.over = true // the client may ask another member
-		return
-	case errors.As(err, &origin):
-		reason = "the origin failed"
-	case errors.Is(err, errUnknownOutcome):
-		reason = errUnknownOutcome.Error()
-	case errors.Is(err, errContended):
-		reason = errContended.Error()
-	case errors.Is(err, errors.ErrUnsupported):
-		reason = "some members are of an earlier release, which cannot do this: upgrade them"
+	case isMissing(err) && cmd.created.past && u.CAS == 0:
+		// The number would have expired at once, so only the reply has it.
+		return node.Item{Data: strconv.AppendUint(nil, u.Initial, 10)}, nil
+	case err == nil && cmd.touches:
+		return s.expireCounted(cmd, item)
 	}
-	c.reply("SERVER_ERROR " + reason)
+	return item, err
 }
 
-// expiry is when a value expires.
-type expiry struct {
-	ttl  time.Duration // if zero, the group's
-	past bool          // the value has expired already
+// expireCounted sets the expiry time of the item that count has just written. No update both counts
+// and sets the time. So another write may come between, and its item must stay as it is.
+func (s *Server) expireCounted(cmd *command, item node.Item) (node.Item, error) {
+	touched, err := s.update(cmd.key, node.Update{Op: node.Touch, CAS: item.CAS}, cmd.expires)
+	if ignore(err, node.ErrConflict, node.ErrNotFound) != nil {
+		return item, errUnknownOutcome // after another error, the client might count again
+	}
+	if err == nil && !cmd.expires.past {
+		item.TTL, item.CAS = touched.TTL, touched.CAS
+	}
+	return item, nil
 }
 
-// longestRelative is the longest expiry time in seconds that counts from now. Longer ones are Unix
-// times.
-const longestRelative = 60 * 60 * 24 * 30
-
-func parseExpiry(text []byte) (e expiry, ok bool) {
-	seconds, err := strconv.ParseInt(string(text), 10, 64)
-	if seconds > math.MaxUint32-longestRelative && seconds <= math.MaxUint32 {
-		seconds -= 1 << 32 // libmemcached sends negative numbers as unsigned ones
-	}
+// update makes an update that may have expired already. Then the key is deleted instead.
+func (s *Server) update(key string, u node.Update, expires expiry) (node.Item, error) {
 	switch {
-	case err != nil:
-		return e, false
-	case seconds > longestRelative:
-		now := time.Now()
-		e.ttl = time.Unix(min(seconds, now.Add(units.Longest).Unix()), 0).Sub(now)
-	default:
-		e.ttl = time.Duration(max(seconds, -1)) * time.Second
+	case u.Op == node.Append || u.Op == node.Prepend: // they keep the key's expiry time
+		return s.change(key, u)
+	case !expires.past:
+		u.TTL = expires.ttl
+		return s.change(key, u)
 	}
-	e.past = seconds < 0 || seconds != 0 && e.ttl <= 0
-	return e, true
+	instead := node.Update{Op: node.Delete, CAS: u.CAS}
+	if u.Op == node.Add {
+		// An Add with a CAS number stores nothing. It only tells whether the key exists.
+		instead = node.Update{Op: node.Add, CAS: knownCAS(u.CAS)}
+	}
+	item, err := s.change(key, instead)
+	if u.CAS == 0 && (u.Op == node.Add || u.Op == node.Put) {
+		err = ignore(err, node.ErrNotFound)
+	}
+	return item, err
 }
 
-func parseUint(text []byte, bits int) (uint64, bool) {
-	n, err := strconv.ParseUint(string(text), 10, bits)
-	return n, err == nil
+// change makes an update. It never repeats one whose outcome is unknown: the second one could undo
+// what another client has written since the first.
+//
+// memcached's clients do not expect that some other member is dead. So it is no error if only that
+// member was not told, which is so until the others have noticed its death.
+func (s *Server) change(key string, u node.Update) (node.Item, error) {
+	item, err := s.cfg.Cache.Update(s.ctx, key, u)
+	switch {
+	case !isUnanswered(err):
+		return item, err
+	case item.CAS != 0: // the update was made
+		return item, nil
+	}
+	return item, errUnknownOutcome
 }
+
+// knownCAS returns a CAS number that an update can have. No item has the number 0, and an update
+// takes it for none. So it becomes another one that no item has.
+func knownCAS(cas uint64) uint64 { return max(cas, 1) }

@@ -2,7 +2,6 @@ package memcached
 
 import (
 	"bytes"
-	"errors"
 	"io"
 	"net"
 	"strings"
@@ -43,10 +42,14 @@ type workspace struct {
 	keys   []string
 	names  *strings.Builder // the memory of keys as strings
 	vector [2][]byte        // for net.Buffers
+
+	decoded command // the one that a codec fills in
+	queue   queue
+	items   itemsReply
 }
 
 var workspaces = sync.Pool{New: func() any {
-	return &workspace{in: make([]byte, readBytes), names: new(strings.Builder)}
+	return &workspace{in: make([]byte, readBytes), names: new(strings.Builder), queue: queue{written: make(map[string]struct{})}}
 }}
 
 // conn is the connection of a client. Only its own goroutine may use it, except for the methods
@@ -62,45 +65,73 @@ type conn struct {
 	// is something to do.
 	waitingSince atomic.Int64
 
-	*workspace          // nil while the connection is idle
-	next, end      int  // in[next:end] has arrived, and is yet to be answered
-	borrowed       int  // bytes of the server's budget that the buffer takes
-	isKnown        bool // the client speaks this protocol
-	quiet          bool
-	over           bool  // after the command that runs, the connection is to be closed
+	openedAt  int64       // Unix time in ns
+	isAllowed atomic.Bool // the client has shown the token, or needs none
+	authTimer *time.Timer // ends the connection unless it is allowed in time; may be nil
+
+	decode func(*conn) error // reads and submits one command; nil until the client has sent a byte
+
+	*workspace           // nil while the connection is idle
+	next, end      int   // in[next:end] has arrived, and is yet to be decoded
+	borrowed       int   // bytes of the server's budget that the buffer takes
+	over           bool  // no more commands are run or answered
 	writeErr       error // of the write that failed; nothing is written after it
 	mustWriteUntil time.Time
 }
 
 func newConn(s *Server, accepted net.Conn, counts *counts) *conn {
-	c := &conn{Conn: accepted, plain: accepted, server: s, counts: counts}
+	c := &conn{Conn: accepted, plain: accepted, server: s, counts: counts, openedAt: time.Now().UnixNano()}
 	c.socket = newSocket(c)
-	c.waitingSince.Store(time.Now().UnixNano())
+	c.waitingSince.Store(c.openedAt)
+	if s.cfg.NeedsToken != nil && s.cfg.NeedsToken(accepted) {
+		c.authTimer = time.AfterFunc(authTimeout, c.abort)
+	} else {
+		c.allow()
+	}
 	return c
 }
 
 // serve answers commands until the client or the server ends the connection.
 func (c *conn) serve() {
-	defer c.release()
-	for !c.over {
-		line, err := c.readLine()
-		if err != nil {
-			return
-		}
-		c.quiet = false
-		c.run(line)
-		c.over = c.over || c.server.closing.Load()
+	for !c.over && c.awaitCommand() == nil && c.decode(c) == nil && !c.server.closing.Load() {
 	}
-	_ = c.flush() // the connection ends in any case
+	if c.authTimer != nil {
+		c.authTimer.Stop()
+	}
+	if c.workspace != nil {
+		_ = c.catchUp() // the connection ends in any case
+		c.release()
+	}
+}
+
+// quit ends the connection after all earlier commands.
+func (c *conn) quit() {
+	c.runQueued()
+	c.over = true
+}
+
+// awaitCommand returns when at least one byte of the next command is in the buffer.
+func (c *conn) awaitCommand() error {
+	if c.workspace != nil {
+		c.readAhead()
+	}
+	if c.next < c.end {
+		return nil
+	}
+	return c.await()
+}
+
+// readAhead refills a buffer that was full, without waiting. So a run of commands does not end with
+// the buffer.
+func (c *conn) readAhead() {
+	if c.socket != nil && len(c.queue.commands) > 0 && c.end == len(c.in) && c.next > len(c.in)/2 {
+		c.compact()
+		c.end += c.readNow()
+	}
 }
 
 // readLine returns the next line without its end. It is valid until the next call.
 func (c *conn) readLine() ([]byte, error) {
-	if c.next == c.end {
-		if err := c.await(); err != nil {
-			return nil, err
-		}
-	}
 	if line, ok := c.cutLine(0); ok {
 		return line, nil
 	}
@@ -141,21 +172,42 @@ func (c *conn) readLongLine() (line []byte, err error) {
 
 // makeRoom makes room in the buffer behind what is unread.
 func (c *conn) makeRoom() error {
-	if c.next > 0 {
-		c.end = copy(c.in, c.in[c.next:c.end])
-		c.next = 0
-	}
-	if c.end < len(c.in) {
+	if c.compact(); c.end < len(c.in) {
 		return nil
 	}
 	return c.grow()
 }
 
-// await waits for the next command, without a limit of time. Before that, it writes the replies to
-// those that have arrived.
+// compact moves what is unread to the front of the buffer.
+func (c *conn) compact() {
+	if c.next > 0 {
+		c.end = copy(c.in, c.in[c.next:c.end])
+		c.next = 0
+	}
+}
+
+// readInPlace returns the next length bytes, which must fit into the buffer. They are valid until
+// more is read.
+func (c *conn) readInPlace(length int) (data []byte, err error) {
+	if missing := length - (c.end - c.next); missing > 0 {
+		c.compact()
+		err = c.within(length, func() error {
+			n, err := io.ReadAtLeast(c.Conn, c.in[c.end:], missing)
+			c.end += n
+			return err
+		})
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.next += length
+	return c.in[c.next-length : c.next], nil
+}
+
+// await waits for the next command, without a limit of time.
 func (c *conn) await() error {
 	if c.workspace != nil {
-		if err := c.flush(); err != nil {
+		if err := c.catchUp(); err != nil {
 			return err
 		}
 		c.release()
@@ -168,10 +220,10 @@ func (c *conn) await() error {
 	if err := c.readFirst(); err != nil {
 		return err
 	}
-	if c.isKnown {
+	if c.decode != nil {
 		return nil
 	}
-	return c.checkProtocol()
+	return c.chooseProtocol()
 }
 
 // readFirst reads the beginning of a command into a new workspace.
@@ -209,18 +261,18 @@ func (c *conn) release() {
 	if cap(w.out) > maxKept {
 		w.out = nil
 	}
+	w.out, w.decoded, w.items = w.out[:0], command{}, itemsReply{}
 	c.workspace, c.next, c.end = nil, 0, 0
 	workspaces.Put(w)
 }
 
-var errLineTooLong = errors.New("the line is too long")
+var errLineTooLong = invalid("line too long")
 
 // grow doubles the buffer for a long line.
 func (c *conn) grow() error {
 	more := len(c.in)
 	if len(c.in) >= maxLine || !c.server.arriving.take(more) {
-		c.reply("CLIENT_ERROR line too long")
-		_ = c.flush() // the connection ends in any case
+		c.say(errLineTooLong.line())
 		return errLineTooLong
 	}
 	c.borrowed += more
@@ -228,10 +280,9 @@ func (c *conn) grow() error {
 	return nil
 }
 
-// within runs read, which may take as long as length bytes may need. Before that, it writes the
-// replies to earlier commands, because the client may wait for them.
+// within runs read, which may take as long as length bytes may need.
 func (c *conn) within(length int, read func() error) error {
-	if err := c.flush(); err != nil {
+	if err := c.catchUp(); err != nil {
 		return err
 	}
 	if err := c.SetReadDeadline(time.Now().Add(transferTime(length))); err != nil {
@@ -247,21 +298,6 @@ func transferTime(length int) time.Duration {
 	return min(grace+time.Duration(length)*time.Second/minRate, maxTransfer)
 }
 
-// readShort reads length bytes, which are too few to count for the server's budget. The last line
-// stays valid.
-func (c *conn) readShort(length int) (data []byte, err error) {
-	data = make([]byte, length)
-	n := copy(data, c.in[c.next:c.end])
-	c.next += n
-	if n < length {
-		err = c.within(length, func() error {
-			_, err := io.ReadFull(c.Conn, data[n:])
-			return err
-		})
-	}
-	return data, err
-}
-
 // skip drops the next length bytes.
 func (c *conn) skip(length int) error {
 	n := min(length, c.end-c.next)
@@ -275,7 +311,7 @@ func (c *conn) skip(length int) error {
 	})
 }
 
-// name returns a key as a string. Many of them share an allocation.
+// name returns a key, or other short text, as a string. Many of them share an allocation.
 func (c *conn) name(key []byte) string {
 	if c.names.Cap()-c.names.Len() < len(key) {
 		c.names = new(strings.Builder)

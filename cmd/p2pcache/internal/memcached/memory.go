@@ -1,12 +1,6 @@
 package memcached
 
-import (
-	"errors"
-	"io"
-	"sync"
-	"sync/atomic"
-	"time"
-)
+import "sync/atomic"
 
 // budget limits memory in bytes. Nobody waits for it, so clients cannot block each other.
 type budget struct{ free atomic.Int64 }
@@ -33,71 +27,6 @@ func (b *budget) extend(held, more int) bool {
 func (b *budget) charge(bytes int) { b.free.Add(-int64(bytes)) }
 
 func (b *budget) giveBack(bytes int) { b.free.Add(int64(bytes)) }
-
-// partBytes is the length of the parts that a long value arrives in.
-const partBytes = 32 << 10
-
-var partBuffers = sync.Pool{New: func() any { return new([partBytes]byte) }}
-
-// arrivingValue is the part of a long value that has arrived.
-type arrivingValue struct {
-	parts  []*[partBytes]byte
-	length int // in bytes
-}
-
-func (v *arrivingValue) release() {
-	for _, part := range v.parts {
-		partBuffers.Put(part)
-	}
-}
-
-func (v *arrivingValue) join() []byte {
-	whole := make([]byte, v.length)
-	for i, part := range v.parts {
-		copy(whole[i*partBytes:], part[:])
-	}
-	return whole
-}
-
-var errNoMemory = errors.New("too many values are arriving")
-
-// readLong reads length bytes. It grants memory and time only for bytes that have arrived, because
-// a client can announce any length. With errNoMemory, it returns how many bytes it has not read.
-func (c *conn) readLong(length int) (data []byte, unread int, err error) {
-	if err := c.flush(); err != nil { // the client may wait for the replies to earlier commands
-		return nil, 0, err
-	}
-	var v arrivingValue
-	defer v.release()
-	for began := time.Now(); v.length < length; {
-		part := partBuffers.Get().(*[partBytes]byte)
-		v.parts = append(v.parts, part)
-		n := min(partBytes, length-v.length)
-		if err := c.readPart(part[:n], began.Add(transferTime(v.length+n))); err != nil {
-			c.server.arriving.giveBack(v.length)
-			return nil, 0, err
-		}
-		if !c.server.arriving.extend(v.length, n) {
-			return nil, length - v.length - n, errNoMemory
-		}
-		v.length += n
-	}
-	defer c.server.arriving.giveBack(v.length)
-	return v.join(), 0, nil
-}
-
-// readPart fills part before the deadline.
-func (c *conn) readPart(part []byte, deadline time.Time) error {
-	n := copy(part, c.in[c.next:c.end])
-	c.next += n
-	if err := c.SetReadDeadline(deadline); err != nil {
-		return err
-	}
-	if _, err := io.ReadFull(c.Conn, part[n:]); err != nil {
-		return err
-	}
-	return c.SetReadDeadline(time.Time{})
-}
 
 const (
 	// minLeaving is the smallest budget for the values of gets, in bytes.

@@ -6,32 +6,17 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// meta is a parsed meta command, such as "mg key v t Oabc".
-type meta struct {
-	name    []byte   // the key as the client has sent it
-	key     string   // the key itself
-	flags   [][]byte // in the client's order, which is that of the reply as well
-	binary  bool     // the key is sent in base64
-	quiet   bool     // only unexpected outcomes are told
-	value   bool     // the value is wanted
-	touch   bool     // there is an expiry time
-	expires expiry
-	created expiry // of ma: that of a number that it creates
-	mode    byte   // of ms and ma: the first byte of the flag M, in upper case
-	update  node.Update
-}
-
-// Flags that meta commands support. What else memcached has concerns items that are stale or won by
-// one client, or when an item was last used. The cache itself takes care of these: it loads a
-// missing key once, and refreshes keys that are in demand.
+// The flags of each meta command. Of memcached's, E and x are missing: a client cannot choose a CAS
+// number, and an item cannot be without a value.
 const (
-	getFlags    = "bcfkOqstuvTPL"
-	setFlags    = "bcCFkOqTMPL"
-	deleteFlags = "bCkOqPL"
+	getFlags    = "bcfhklNOqRstuvTPL"
+	setFlags    = "bcCFIkMNOqsTPL"
+	deleteFlags = "bCIkOqTPL"
 	countFlags  = "bcCDJkMNOqtTvPL"
 	debugFlags  = "b"
 
@@ -41,114 +26,248 @@ const (
 // maxOpaque is the length of the longest value of the flag O, in bytes.
 const maxOpaque = 32
 
-// parseMeta parses a key and flags. If they are wrong, it returns a reply that says so.
-func (c *conn) parseMeta(name []byte, flags [][]byte, allowed string) (m meta, wrong string) {
-	m = meta{name: name, flags: flags}
+var errBadToken = invalid("bad token in command line format")
+
+// beginMeta is begin for a meta command, such as "mg key v t Oabc". It also returns the value of
+// the flag M in upper case, or 0.
+func (c *conn) beginMeta(v verb, key []byte, flags [][]byte, allowed string) (cmd *command, mode rune) {
+	cmd = c.begin((*conn).replyMeta)
+	cmd.verb = v
+	if cmd.err = checkFlags(flags, allowed); cmd.err != nil {
+		return cmd, 0
+	}
+	var kept [128]byte
+	echoed := kept[:0]
+	for _, flag := range flags {
+		switch {
+		case flag[0] == 'M' && (len(flag) != len("MS") || flag[1] == 0):
+			cmd.err = invalid("incorrect length for M token")
+		case flag[0] == 'M':
+			mode = unicode.ToUpper(rune(flag[1]))
+		case !parseFlag(cmd, flag[0], flag[1:]):
+			cmd.err = errBadToken
+		case flag[0] == 'O':
+			echoed = append(append(echoed, flag...), ' ')
+		default:
+			echoed = append(echoed, flag[0], ' ')
+		}
+	}
+	if cmd.flags = c.name(echoed); cmd.err == nil {
+		cmd.key, cmd.err = c.parseKey(key, cmd.has('b'))
+	}
+	return cmd, mode
+}
+
+func checkFlags(flags [][]byte, allowed string) error {
 	seen := uint64(0)
 	for _, flag := range flags {
 		letter := flag[0]
 		bit := uint64(1) << (letter % 64)
 		switch {
-		case !strings.ContainsRune(memcachedFlags, rune(letter)):
-			return m, "CLIENT_ERROR invalid flag"
-		case !strings.ContainsRune(allowed, rune(letter)):
-			return m, "CLIENT_ERROR flag " + string(letter) + " is not supported by this command"
+		case strings.IndexByte(memcachedFlags, letter) < 0:
+			return invalid("invalid flag")
+		case strings.IndexByte(allowed, letter) < 0:
+			return invalid("flag " + string(letter) + " is not supported by this command")
 		case seen&bit != 0:
-			return m, "CLIENT_ERROR duplicate flag"
+			return invalid("duplicate flag")
 		}
 		seen |= bit
-		if wrong := m.parseFlag(letter, flag[1:]); wrong != "" {
-			return m, wrong
-		}
 	}
-	return m, m.parseKey(c)
+	return nil
 }
 
-func (m *meta) parseKey(c *conn) (wrong string) {
-	if len(m.name) > maxKey {
-		return badFormat
+func (c *conn) parseKey(text []byte, inBase64 bool) (string, error) {
+	if len(text) > maxKey {
+		return "", errBadFormat
 	}
-	if !m.binary {
-		m.key = c.name(m.name)
-		return ""
+	if !inBase64 {
+		return c.name(text), nil
 	}
-	key, err := base64.StdEncoding.DecodeString(string(m.name))
+	key, err := base64.StdEncoding.DecodeString(string(text))
 	if err != nil || len(key) == 0 {
-		return "CLIENT_ERROR error decoding key"
+		return "", invalid("error decoding key")
 	}
-	m.key = string(key)
-	return ""
+	return string(key), nil
 }
 
-const badToken = "CLIENT_ERROR bad token in command line format"
-
-func (m *meta) parseFlag(letter byte, token []byte) (wrong string) {
-	ok := true
+func parseFlag(cmd *command, letter byte, token []byte) (ok bool) {
 	switch letter {
-	case 'b':
-		m.binary = true
 	case 'q':
-		m.quiet = true
-	case 'v':
-		m.value = true
+		cmd.quiet, ok = true, true
 	case 'O':
 		ok = len(token) <= maxOpaque
-	case 'M':
-		if len(token) != 1 {
-			return "CLIENT_ERROR incorrect length for M token"
-		}
-		m.mode = token[0]
 	case 'T':
-		m.touch = true
-		m.expires, ok = parseExpiry(token)
+		cmd.touches = true
+		cmd.expires, ok = parseExpiry(token)
 	case 'N':
-		m.created, ok = parseExpiry(token)
-	default:
-		ok = m.parseNumber(letter, token)
-	}
-	if !ok {
-		return badToken
-	}
-	return ""
-}
-
-func (m *meta) parseNumber(letter byte, token []byte) (ok bool) {
-	switch letter {
+		cmd.creates = true
+		cmd.created, ok = parseExpiry(token)
+	case 'R':
+		cmd.recache, ok = parseExpiry(token)
 	case 'C':
-		m.update.CAS, ok = parseUint(token, 64)
-		m.update.CAS = knownCAS(m.update.CAS)
+		cmd.update.CAS, ok = parseUint(token, 64)
+		cmd.update.CAS = knownCAS(cmd.update.CAS)
 	case 'D':
-		m.update.Delta, ok = parseUint(token, 64)
+		cmd.update.Delta, ok = parseUint(token, 64)
 	case 'J':
-		m.update.Initial, ok = parseUint(token, 64)
+		cmd.update.Initial, ok = parseUint(token, 64)
 	case 'F':
 		var flags uint64
 		flags, ok = parseUint(token, maxFlags)
-		m.update.Flags = uint32(flags)
-	default: // it has no number
-		return true
+		cmd.update.Flags = uint32(flags)
+	default: // it has no token
+		ok = true
 	}
 	return ok
 }
 
-// replyFlags adds what the client wants to know to a reply. Without an item, that is only what the
-// client has sent.
-func (c *conn) replyFlags(m *meta, item *node.Item) {
-	for _, flag := range m.flags {
+// has reports whether a meta command has a flag.
+func (s *style) has(letter byte) bool {
+	for flag := range s.eachFlag {
+		if flag[0] == letter {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *style) eachFlag(yield func(flag string) bool) {
+	for flag, rest, ok := strings.Cut(s.flags, " "); ok && yield(flag); {
+		flag, rest, ok = strings.Cut(rest, " ")
+	}
+}
+
+func (c *conn) metaGet(args [][]byte) {
+	cmd, _ := c.beginMeta(verbGet, args[0], args[1:], getFlags)
+	if cmd.touches {
+		cmd.verb = verbGetAndTouch
+	}
+	c.submit(cmd)
+}
+
+// storeModes are the values of the flag M of ms.
+var storeModes = map[rune]node.UpdateOp{
+	0: node.Put, 'S': node.Put, 'E': node.Add, 'R': node.Replace, 'A': node.Append, 'P': node.Prepend,
+}
+
+func (c *conn) metaSet(args [][]byte) {
+	length := -1
+	if len(args) > 1 {
+		length = parseLength(args[1])
+	}
+	if length < 0 {
+		c.say(errBadFormat.line())
+		return
+	}
+	cmd, mode := c.beginMeta(verbStore, args[0], args[2:], setFlags)
+	op, ok := storeModes[mode]
+	if cmd.err == nil && !ok {
+		cmd.err = invalid("invalid mode for ms M token")
+	}
+	cmd.update.Op, cmd.outdates = op, op != node.Add
+	cmd.creates = cmd.creates && (op == node.Append || op == node.Prepend)
+	c.submitWithValue(cmd, length, lineEnd)
+}
+
+// metaDelete decodes md. With the flag I, memcached keeps the item as a stale one. A cache may drop
+// any item, so it is deleted all the same.
+func (c *conn) metaDelete(args [][]byte) {
+	cmd, _ := c.beginMeta(verbDelete, args[0], args[1:], deleteFlags)
+	c.submit(cmd)
+}
+
+// countModes are the values of the flag M of ma.
+var countModes = map[rune]node.UpdateOp{
+	0: node.Increment, 'I': node.Increment, '+': node.Increment, 'D': node.Decrement, '-': node.Decrement,
+}
+
+func (c *conn) metaCount(args [][]byte) {
+	cmd, mode := c.beginMeta(verbCount, args[0], args[1:], countFlags)
+	op, ok := countModes[mode]
+	if cmd.err == nil && !ok {
+		cmd.err = invalid("invalid mode for ma M token")
+	}
+	if cmd.update.Op = op; !cmd.has('D') {
+		cmd.update.Delta = 1
+	}
+	c.submit(cmd)
+}
+
+// metaDebug decodes me. Like mg, it loads a missing key.
+func (c *conn) metaDebug(args [][]byte) {
+	cmd, _ := c.beginMeta(verbGet, args[0], args[1:], debugFlags)
+	cmd.reply = (*conn).replyDebug
+	c.submit(cmd)
+}
+
+func (c *conn) replyDebug(cmd *command) {
+	if cmd.err != nil {
+		c.replyMeta(cmd)
+		return
+	}
+	c.out = appendKey(append(c.out, "ME "...), cmd)
+	c.addLine(" exp=" + strconv.FormatInt(secondsLeft(&cmd.item), 10) +
+		" cas=" + strconv.FormatUint(cmd.item.CAS, 10) + " size=" + strconv.Itoa(len(cmd.item.Data)))
+}
+
+// replyMeta replies to a meta command. The flag q hides a miss of mg, and a success of the others.
+func (c *conn) replyMeta(cmd *command) {
+	isGet := cmd.verb == verbGet || cmd.verb == verbGetAndTouch
+	switch err := cmd.err; {
+	case cmd.quiet && (isGet && isMissing(err) || !isGet && err == nil):
+	case err == nil && cmd.has('v'):
+		c.out = strconv.AppendInt(append(c.out, "VA "...), int64(len(cmd.item.Data)), 10)
+		c.addFlags(cmd)
+		c.addDataBlock(cmd.item.Data)
+	case err == nil:
+		c.addCode("HD", cmd)
+	case isGet && isMissing(err):
+		c.addCode("EN", cmd)
+	case errors.Is(err, node.ErrConflict):
+		c.addCode("EX", cmd)
+	case isNotStored(cmd):
+		c.addCode("NS", cmd)
+	case isMissing(err):
+		c.addCode("NF", cmd)
+	default:
+		c.addLine(failureOf(err).line())
+	}
+}
+
+func (c *conn) addCode(code string, cmd *command) {
+	c.out = append(c.out, code...)
+	c.addFlags(cmd)
+	c.addLine("")
+}
+
+var renewalFlags = [...]string{won: " W", lost: " Z"}
+
+// addFlags adds what the client wants to know to a reply, in the order in which it has asked.
+// Without an item, that is only what the client has sent.
+func (c *conn) addFlags(cmd *command) {
+	for flag := range cmd.eachFlag {
 		switch letter := flag[0]; letter {
 		case 'O':
 			c.out = append(append(c.out, ' '), flag...)
 		case 'k':
-			c.out = append(append(c.out, " k"...), m.name...)
-			if m.binary {
+			if c.out = appendKey(append(c.out, " k"...), cmd); cmd.has('b') {
 				c.out = append(c.out, " b"...)
 			}
-		case 'c', 'f', 's', 't':
-			if item != nil {
-				c.out = appendFlag(append(c.out, ' ', letter), letter, item)
+		case 'c', 'f', 'h', 'l', 's', 't':
+			if cmd.err == nil {
+				c.out = appendFlag(append(c.out, ' ', letter), letter, &cmd.item)
 			}
 		}
 	}
+	c.out = append(c.out, renewalFlags[cmd.renewal]...)
+}
+
+// appendKey appends a key in the form in which the client has sent it.
+func appendKey(out []byte, cmd *command) []byte {
+	if cmd.has('b') {
+		return base64.StdEncoding.AppendEncode(out, []byte(cmd.key))
+	}
+	return append(out, cmd.key...)
 }
 
 // appendFlag appends what a flag wants to know of an item.
@@ -160,8 +279,10 @@ func appendFlag(out []byte, flag byte, item *node.Item) []byte {
 		return strconv.AppendUint(out, uint64(item.Flags), 10)
 	case 's':
 		return strconv.AppendInt(out, int64(len(item.Data)), 10)
+	case 't':
+		return strconv.AppendInt(out, secondsLeft(item), 10)
 	}
-	return strconv.AppendInt(out, secondsLeft(item), 10)
+	return append(out, '0') // h and l: no member knows of all reads, so each one counts as the first
 }
 
 // secondsLeft returns the rest of an item's life in seconds, rounded up, and -1 if it does not
@@ -171,196 +292,4 @@ func secondsLeft(item *node.Item) int64 {
 		return -1
 	}
 	return int64((item.TTL-1)/time.Second) + 1
-}
-
-// replyMeta replies with a code such as HD, or with the item's value if the client wants it.
-func (c *conn) replyMeta(m *meta, code string, item *node.Item) {
-	if item == nil || !m.value {
-		c.out = append(c.out, code...)
-		c.replyFlags(m, item)
-		c.endLine()
-		return
-	}
-	c.out = strconv.AppendInt(append(c.out, "VA "...), int64(len(item.Data)), 10)
-	c.replyFlags(m, item)
-	c.replyData(item.Data)
-}
-
-// metaGet answers mg.
-func (c *conn) metaGet(args [][]byte) {
-	m, wrong := c.parseMeta(args[0], args[1:], getFlags)
-	if wrong != "" {
-		c.reply(wrong)
-		return
-	}
-	var item node.Item
-	var err error
-	if m.touch {
-		item, err = c.touchItem(m.key, m.expires)
-	} else {
-		item, err = c.server.cfg.Cache.GetItem(c.server.ctx, m.key)
-	}
-	c.countHit(getHits, err)
-	switch {
-	case err == nil:
-		c.replyMeta(&m, "HD", &item)
-	case !errors.Is(err, node.ErrNotFound):
-		c.fail(err)
-	case !m.quiet:
-		c.replyMeta(&m, "EN", nil)
-	}
-}
-
-// storeModes are the values of the flag M of ms.
-var storeModes = map[byte]node.UpdateOp{
-	0: node.Put, 'S': node.Put, 'E': node.Add, 'R': node.Replace, 'A': node.Append, 'P': node.Prepend,
-}
-
-// metaSet answers ms.
-func (c *conn) metaSet(args [][]byte) {
-	length := -1
-	if len(args) > 1 {
-		length = parseLength(args[1])
-	}
-	if length < 0 {
-		c.reply(badFormat)
-		return
-	}
-	m, wrong := c.parseMeta(args[0], args[2:], setFlags)
-	op, ok := storeModes[upper(m.mode)]
-	if wrong == "" && !ok {
-		wrong = "CLIENT_ERROR invalid mode for ms M token"
-	}
-	if wrong != "" {
-		c.refuseValue(length, wrong)
-		return
-	}
-	m.update.Op = op
-	w := write{key: m.key, update: m.update, expires: m.expires, outdates: op != node.Add}
-	if !c.receive(length, &w) {
-		return
-	}
-	item, err := c.store(&w)
-	c.countStore(m.update.CAS != 0, err)
-	if errors.Is(err, node.ErrNotFound) && m.update.CAS == 0 {
-		err = node.ErrExists // as with replace, the condition was not met
-	}
-	c.replyOutcome(&m, &item, err)
-}
-
-// upper returns a letter in upper case.
-func upper(letter byte) byte {
-	if 'a' <= letter && letter <= 'z' {
-		return letter - 'a' + 'A'
-	}
-	return letter
-}
-
-// replyOutcome replies to a meta command that changes a key.
-func (c *conn) replyOutcome(m *meta, item *node.Item, err error) {
-	switch {
-	case err == nil:
-		if !m.quiet {
-			c.replyMeta(m, "HD", item)
-		}
-	case errors.Is(err, node.ErrConflict):
-		c.replyMeta(m, "EX", nil)
-	case errors.Is(err, node.ErrExists):
-		c.replyMeta(m, "NS", nil)
-	case errors.Is(err, node.ErrNotFound):
-		c.replyMeta(m, "NF", nil)
-	case errors.Is(err, node.ErrNotNumber):
-		c.reply(badNumber)
-	default:
-		c.fail(err)
-	}
-}
-
-// metaDelete answers md.
-func (c *conn) metaDelete(args [][]byte) {
-	m, wrong := c.parseMeta(args[0], args[1:], deleteFlags)
-	if wrong != "" {
-		c.reply(wrong)
-		return
-	}
-	m.update.Op = node.Delete
-	_, err := c.change(m.key, m.update)
-	c.countHit(deleteHits, err)
-	c.replyOutcome(&m, nil, err)
-}
-
-// countModes are the values of the flag M of ma.
-var countModes = map[byte]node.UpdateOp{
-	0: node.Increment, 'I': node.Increment, '+': node.Increment, 'D': node.Decrement, '-': node.Decrement,
-}
-
-// metaCount answers ma.
-func (c *conn) metaCount(args [][]byte) {
-	m, wrong := c.parseMeta(args[0], args[1:], countFlags)
-	op, ok := countModes[upper(m.mode)]
-	if wrong == "" && !ok {
-		wrong = "CLIENT_ERROR invalid mode for ma M token"
-	}
-	if wrong != "" {
-		c.reply(wrong)
-		return
-	}
-	m.update.Op = op
-	if !m.has('D') {
-		m.update.Delta = 1
-	}
-	if m.has('N') && !m.created.past {
-		m.update.Create, m.update.TTL = true, m.created.ttl
-	}
-	item, err := c.change(m.key, m.update)
-	switch {
-	case errors.Is(err, node.ErrNotFound) && m.created.past && m.update.CAS == 0:
-		// The number would have expired at once, so only the reply has it.
-		item, err = node.Item{Data: strconv.AppendUint(nil, m.update.Initial, 10)}, nil
-	case err == nil && m.touch:
-		err = c.expireCounted(&m, &item)
-	}
-	c.countHit(hitsOf(op), err)
-	c.replyOutcome(&m, &item, err)
-}
-
-// expireCounted sets the expiry time of the item that ma has just written. No update both counts
-// and sets the time. So another write may come between, and its item must stay as it is.
-func (c *conn) expireCounted(m *meta, item *node.Item) error {
-	touched, err := c.update(m.key, node.Update{Op: node.Touch, CAS: item.CAS}, m.expires)
-	if ignore(err, node.ErrConflict, node.ErrNotFound) != nil {
-		return errUnknownOutcome // after another error, the client might count again
-	}
-	if err == nil && !m.expires.past {
-		item.TTL, item.CAS = touched.TTL, touched.CAS
-	}
-	return nil
-}
-
-func (m *meta) has(letter byte) bool {
-	for _, flag := range m.flags {
-		if flag[0] == letter {
-			return true
-		}
-	}
-	return false
-}
-
-// metaDebug answers me. Like mg, it loads a missing key.
-func (c *conn) metaDebug(args [][]byte) {
-	m, wrong := c.parseMeta(args[0], args[1:], debugFlags)
-	if wrong != "" {
-		c.reply(wrong)
-		return
-	}
-	item, err := c.server.cfg.Cache.GetItem(c.server.ctx, m.key)
-	switch {
-	case errors.Is(err, node.ErrNotFound):
-		c.reply("EN")
-	case err != nil:
-		c.fail(err)
-	default:
-		c.reply("ME " + string(m.name) + " exp=" + strconv.FormatInt(secondsLeft(&item), 10) +
-			" cas=" + strconv.FormatUint(item.CAS, 10) + " size=" + strconv.Itoa(len(item.Data)))
-	}
 }

@@ -163,15 +163,15 @@ func TestShutdownWaitsForTheCommandThatRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, stop := startPiped(memcached.Config{Cache: slowCache{newCache()}})
 		busy, idle := p.dial(t), p.dial(t)
-		go io.WriteString(busy, "get a\r\nget a\r\n")
+		go io.WriteString(busy, "mg a R1\r\nget a\r\n")
 		synctest.Wait()
 		began := time.Now()
 		go stop()
 		if _, err := idle.Read(make([]byte, 1)); err != io.EOF || time.Since(began) > 0 {
 			t.Errorf("after %v, an idle connection got %v, want that it is closed at once", time.Since(began), err)
 		}
-		if got, err := io.ReadAll(busy); string(got) != "END\r\n" || err != nil {
-			t.Errorf("the running command was answered with %q, %v, want %q", got, err, "END\r\n")
+		if got, err := io.ReadAll(busy); string(got) != "EN\r\n" || err != nil {
+			t.Errorf("the running command was answered with %q, %v, want %q", got, err, "EN\r\n")
 		}
 	})
 }

@@ -3,32 +3,48 @@ package memcached
 import (
 	"bytes"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 )
 
-// The first byte of a client tells which protocol it speaks.
-const (
-	binaryProtocol = 0x80
-	tlsHandshake   = 0x16
-)
+// tlsHandshake is the first byte of a client that speaks TLS.
+const tlsHandshake = 0x16
 
-// checkProtocol refuses clients that speak another protocol, and begins TLS if the client does.
-func (c *conn) checkProtocol() error {
-	first, cfg := c.in[c.next], &c.server.cfg
+// chooseProtocol chooses the codec by the client's first byte, and begins TLS if the client does.
+func (c *conn) chooseProtocol() error {
+	first, cfg, isPlain := c.in[c.next], &c.server.cfg, c.Conn == c.plain
 	switch {
-	case first == binaryProtocol:
-		return c.refuse("the binary protocol and SASL are not supported: set the client to the text protocol or to meta commands")
-	case c.Conn != c.plain: // TLS has begun
-	case first == tlsHandshake && cfg.TLS == nil:
+	case isPlain && first == tlsHandshake && cfg.TLS == nil:
 		return c.refuse("this port does not speak TLS: start the node with --tls-cert and --tls-key")
-	case first == tlsHandshake:
+	case isPlain && first == tlsHandshake:
 		return c.startTLS()
-	case cfg.TLS != nil && !cfg.AllowPlain:
+	case isPlain && cfg.TLS != nil && !cfg.AllowPlain:
 		return c.refuse("this port speaks TLS")
+	case !c.isAllowed.Load() && cfg.Token == "":
+		return c.refuse("only local clients are served: start the node with --client-token-file or --memcached-insecure")
+	case first == requestMagic:
+		c.decode = (*conn).decodeBinary
+	case !c.isAllowed.Load():
+		return c.refuse("unauthenticated: use the binary protocol and SASL, with the client token as the password")
+	default:
+		c.decode = (*conn).decodeText
 	}
-	c.isKnown = true
 	return nil
+}
+
+var errRefused = errors.New("the client is refused")
+
+// refuse tells the client and the log what is wrong, and ends the connection.
+func (c *conn) refuse(reason string) error {
+	c.logRefusal(reason)
+	c.say(invalid(reason).line())
+	c.quit()
+	return errRefused
+}
+
+func (c *conn) logRefusal(reason string) {
+	c.server.cfg.Log.Warn().Stringer("client", c.RemoteAddr()).Msg("a client of memcached was refused: " + reason)
 }
 
 // startTLS makes the handshake, which has begun to arrive, and waits for the first command.

@@ -5,6 +5,16 @@ import (
 	"time"
 )
 
+// catchUp runs the commands that have arrived, and writes all replies. It comes before any wait for
+// the client, because the client may wait for these.
+func (c *conn) catchUp() error {
+	c.runQueued()
+	if err := c.flush(); err != nil || !c.over {
+		return err
+	}
+	return net.ErrClosed
+}
+
 // flush writes the replies.
 func (c *conn) flush() error {
 	if len(c.out) == 0 {
@@ -62,27 +72,23 @@ func (c *conn) limitWrite(length int) {
 	_ = c.SetWriteDeadline(c.mustWriteUntil) // if it fails, so does the write
 }
 
-// reply adds a line to the replies, unless the client wants none.
-func (c *conn) reply(line string) {
-	if c.quiet {
-		return
-	}
-	c.out = append(c.out, line...)
-	c.endLine()
+// lineEnd ends each line of the text protocol, and each value.
+const lineEnd = "\r\n"
+
+// addLine adds a line, or the rest of one, to the replies.
+func (c *conn) addLine(line string) { c.out = append(append(c.out, line...), lineEnd...) }
+
+// addDataBlock ends a line of the replies, and adds data in a line of their own.
+func (c *conn) addDataBlock(data []byte) {
+	c.addLine("")
+	c.addData(data)
+	c.addLine("")
 }
 
-func (c *conn) endLine() { c.out = append(c.out, '\r', '\n') }
-
-// replyData ends a line of the replies, and adds data to them.
-func (c *conn) replyData(data []byte) {
-	c.endLine()
+func (c *conn) addData(data []byte) {
 	if len(data) < copiedBytes {
 		c.out = append(c.out, data...)
 	} else {
 		_ = c.write(data) // an error ends the connection
-	}
-	c.endLine()
-	if len(c.out) >= flushBytes {
-		_ = c.flush()
 	}
 }

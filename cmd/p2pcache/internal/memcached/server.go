@@ -1,5 +1,9 @@
-// Package memcached serves a group of keys to memcached's clients. It speaks memcached's text
-// protocol with its meta commands, as described in protocol.txt of memcached 1.6.
+// Package memcached serves a group of keys to memcached's clients. It speaks the protocols of
+// memcached 1.6.
+//
+// Three codecs (text.go, meta.go and binary.go) decode what a client sends into commands
+// (command.go). A connection runs these in order, some of them together (pipeline.go), and hands
+// each outcome back to its codec for the reply.
 package memcached
 
 import (
@@ -7,6 +11,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"math"
 	"net"
 	"runtime/debug"
 	"sync"
@@ -54,6 +59,13 @@ type Config struct {
 	// AllowPlain also serves clients that do not speak TLS, although TLS is set.
 	AllowPlain bool
 
+	// Token is the password with which clients authenticate by SASL. If empty, there is no SASL.
+	Token string
+
+	// NeedsToken reports whether a client must authenticate before anything else. If nil, none
+	// must.
+	NeedsToken func(net.Conn) bool
+
 	Log zerolog.Logger
 }
 
@@ -73,6 +85,7 @@ type Server struct {
 	arriving budget
 	leaving  *leavingValues
 	counts   [countShards]counts
+	delayed  delayedFlush
 	closing  atomic.Bool
 
 	ctx     context.Context // of all commands; ends when Shutdown stops waiting for them
@@ -83,7 +96,8 @@ type Server struct {
 	listeners []net.Listener
 	conns     map[*conn]struct{}
 	accepted  uint64
-	refused   uint64 // connections that were closed because there were too many
+	refused   uint64          // connections that were closed because there were too many
+	atReset   node.GroupStats // the group's when stats were last reset
 }
 
 // New returns a server for cfg.
@@ -162,13 +176,18 @@ func (s *Server) add(accepted net.Conn) {
 	})
 }
 
-// evictLocked closes the connection that has been idle for the longest. It returns false if none is
-// idle.
+// evictLocked closes a connection that has not authenticated, or else the one that has been idle
+// for the longest. So clients without the token cannot push out the others. It returns false if
+// there is no such connection.
 func (s *Server) evictLocked() bool {
 	var oldest *conn
-	since := int64(0)
+	since := int64(math.MaxInt64)
 	for c := range s.conns {
-		if at := c.waitingSince.Load(); at != 0 && (oldest == nil || at < since) {
+		at := c.waitingSince.Load()
+		if !c.isAllowed.Load() {
+			at = c.openedAt - math.MaxInt64 // before all others, and the oldest first
+		}
+		if at != 0 && at < since {
 			oldest, since = c, at
 		}
 	}
@@ -188,8 +207,9 @@ func (s *Server) remove(c *conn) {
 	delete(s.conns, c)
 }
 
-// Shutdown accepts no more connections, and closes each connection as soon as the command that it
-// runs is answered. When ctx ends, it interrupts the commands that still run.
+// Shutdown accepts no more connections, and closes each connection as soon as the commands that it
+// runs are answered. It makes a delayed flush at once. When ctx ends, it interrupts the commands
+// that still run.
 func (s *Server) Shutdown(ctx context.Context) {
 	s.mu.Lock()
 	s.closing.Store(true)
@@ -203,6 +223,7 @@ func (s *Server) Shutdown(ctx context.Context) {
 	stop := context.AfterFunc(ctx, s.interrupt)
 	defer stop()
 	s.running.Wait()
+	s.endDelayedFlush()
 	s.cancel()
 }
 

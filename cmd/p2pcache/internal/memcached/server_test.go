@@ -192,7 +192,6 @@ get -> ERROR
 nonsense -> ERROR
  -> ERROR
 verbosity 1 -> OK
-!version -> VERSION 1.6.18-p2pcache
 !ms a 1 c T60 F5 k Oabc | x -> HD c12 ka Oabc
 mg a -> HD
 mg a v -> VA 1 | x
@@ -201,7 +200,8 @@ mg a s v t f k Oq -> VA 1 s1 t60 f5 ka Oq | x
 mg zz -> EN
 mg zz q -> 
 mg zz k Oa -> EN kzz Oa
-!mg a N30 -> CLIENT_ERROR flag N is not supported by this command
+mg a N30 v -> VA 1 | x
+!mg a E1 -> CLIENT_ERROR flag E is not supported by this command
 mg a ! -> CLIENT_ERROR invalid flag
 mg a v v -> CLIENT_ERROR duplicate flag
 ms a 1 q | y -> 
@@ -223,7 +223,18 @@ ma m D5 v t -> VA 2 t-1 | 18
 ma m MD T30 v t -> VA 2 t30 | 17
 ma m q -> 
 me zz -> EN
-!flush_all 10 -> CLIENT_ERROR flush_all with a delay is not supported
+ma past N-1 J7 v -> VA 1 | 7
+mg past -> EN
+mg new N30 v -> VA 0 W | 
+mg new N30 v -> VA 0 Z | 
+ms new 1 T10 | x -> HD
+mg new R5 v -> VA 1 | x
+mg new R30 v -> VA 1 W | x
+mg new R30 v -> VA 1 Z | x
+!ms tail 1 MA N30 | x -> HD
+!mg tail v -> VA 1 | x
+flush_all 1000 -> OK
+flush_all x -> CLIENT_ERROR invalid exptime argument
 append b 0 -1 1 | z -> STORED
 gat -1 b -> VALUE b 0 2 | yz | END
 get b -> END
@@ -293,7 +304,7 @@ func TestTenThousandPipelinedCommandsAreAnsweredInOrder(t *testing.T) {
 func TestOtherProtocolsAreRefusedInALine(t *testing.T) {
 	_, addr := start(t, memcached.Config{})
 	for begin, want := range map[string]string{
-		"\x80\x0b\x00\x00": "binary protocol", "\x16\x03\x01": "TLS", "POST / HTTP/1.1\r\n": "not HTTP",
+		"\x16\x03\x01": "TLS", "POST / HTTP/1.1\r\n": "not HTTP",
 	} {
 		c := dial(t, addr)
 		io.WriteString(c, begin)

@@ -12,3 +12,5 @@ func newSocket(*conn) *socket { return nil }
 func (c *conn) readNext() error { return errors.ErrUnsupported }
 
 func (c *conn) writeNow() int { return 0 }
+
+func (c *conn) readNow() int { return 0 }

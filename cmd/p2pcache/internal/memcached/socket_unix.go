@@ -55,6 +55,18 @@ func (c *conn) tryRead(fd uintptr) bool {
 	return true
 }
 
+// readNow reads into the rest of the buffer without waiting, and returns how many bytes it has
+// read. The next read that waits returns any error.
+func (c *conn) readNow() (n int) {
+	_ = c.socket.raw.Read(func(fd uintptr) bool {
+		if read, err := readSocket(fd, c.in[c.end:]); err == nil {
+			n = read
+		}
+		return true
+	})
+	return n
+}
+
 // writeNow writes as much of the replies as the socket takes at once, and returns how many bytes
 // that was.
 func (c *conn) writeNow() int {

@@ -2,6 +2,7 @@ package memcached
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"runtime"
 	"strconv"
@@ -11,7 +12,11 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// A counter counts something that the command stats tells.
+// version is the release of memcached whose commands there are. Some clients look at it to choose
+// their commands, and some crash on anything but three numbers.
+const version = "1.6.18"
+
+// A counter counts something that the command stats tells. That of misses follows that of hits.
 type counter uint8
 
 const (
@@ -53,98 +58,146 @@ type counts struct {
 
 func (c *counts) add(which counter, n int) { c.values[which].Add(uint64(n)) }
 
-// countHit counts a command that needs a key, as a hit, or as a miss, whose counter is the next
-// one.
+// countCommand counts a command that has run.
+func (c *counts) countCommand(cmd *command) {
+	switch cmd.verb {
+	case verbGetAndTouch:
+		c.add(touches, 1)
+		c.countHit(getHits, cmd.err)
+	case verbGet:
+		c.countHit(getHits, cmd.err)
+	case verbStore:
+		c.countStore(cmd)
+	case verbTouch:
+		c.add(touches, 1)
+		c.countHit(touchHits, cmd.err)
+	case verbDelete:
+		c.countHit(deleteHits, cmd.err)
+	case verbCount:
+		if cmd.update.Op == node.Increment {
+			c.countHit(incrHits, cmd.err)
+		} else {
+			c.countHit(decrHits, cmd.err)
+		}
+	case verbFlush:
+		c.add(flushes, 1)
+	}
+}
+
+func (c *counts) countStore(cmd *command) {
+	c.add(stores, 1)
+	switch {
+	case cmd.update.CAS == 0:
+	case errors.Is(cmd.err, node.ErrConflict):
+		c.add(casConflicts, 1)
+	default:
+		c.countHit(casHits, cmd.err)
+	}
+}
+
+// countHit counts a command that needs a key. One that fails counts as a miss.
 func (c *counts) countHit(hits counter, err error) {
-	if isMissing(err) {
+	if err != nil {
 		hits++
 	}
 	c.add(hits, 1)
 }
 
-// Count returns how often something was counted since the server was made.
-func (s *Server) count(which counter) (sum uint64) {
+// total returns how often something was counted since the last reset.
+func (s *Server) total(which counter) (sum uint64) {
 	for i := range s.counts {
 		sum += s.counts[i].values[which].Load()
 	}
 	return sum
 }
 
-func hitsOf(op node.UpdateOp) counter {
-	if op == node.Increment {
-		return incrHits
+// stat is one figure in the reply to stats.
+type stat struct{ name, value string }
+
+func newStat(name string, value any) stat { return stat{name, fmt.Sprint(value)} }
+
+// stats answers stats, whose subject may be empty. It returns false if it knows no such subject.
+func (s *Server) stats(subject string) (stats []stat, ok bool) {
+	switch subject {
+	case "":
+		return s.generalStats(), true
+	case "settings":
+		return s.settings(), true
+	case "reset":
+		s.resetStats()
+		return nil, true
+	case "items", "slabs", "sizes", "conns", "cachedump": // slabs do not exist, and keys are not listed
+		return nil, true
 	}
-	return decrHits
+	return nil, false
 }
 
-// stats answers stats. What it tells of items is what this member holds, and not the cluster.
-func (c *conn) stats(args [][]byte) {
-	if len(args) > 0 {
-		c.statsOf(string(args[0]))
-		return
-	}
-	s, group := c.server, c.server.cfg.Cache.Stats()
+// generalStats tells of what this member holds, and not of the cluster.
+func (s *Server) generalStats() []stat {
+	group, now := s.cfg.Cache.Stats(), time.Now()
 	s.mu.Lock()
-	open, accepted, refused := len(s.conns), s.accepted, s.refused
+	open, accepted, refused, before := len(s.conns), s.accepted, s.refused, s.atReset
 	s.mu.Unlock()
-	now := time.Now()
-	c.stat("pid", uint64(os.Getpid()))
-	c.stat("uptime", uint64(now.Sub(s.started)/time.Second))
-	c.stat("time", uint64(now.Unix()))
-	c.reply("STAT version " + version)
-	c.stat("pointer_size", strconv.IntSize)
-	c.stat("max_connections", uint64(s.cfg.MaxConns))
-	c.stat("curr_connections", uint64(open))
-	c.stat("total_connections", accepted)
-	c.stat("rejected_connections", refused)
-	c.stat("cmd_get", s.count(getHits)+s.count(getMisses))
+	stats := []stat{
+		newStat("pid", os.Getpid()),
+		newStat("uptime", int64(now.Sub(s.started)/time.Second)),
+		newStat("time", now.Unix()),
+		newStat("version", version),
+		newStat("pointer_size", strconv.IntSize),
+		newStat("max_connections", s.cfg.MaxConns),
+		newStat("curr_connections", open),
+		newStat("total_connections", accepted),
+		newStat("rejected_connections", refused),
+		newStat("cmd_get", s.total(getHits)+s.total(getMisses)),
+	}
 	for which, name := range counterNames {
-		c.stat(name, s.count(counter(which)))
+		stats = append(stats, newStat(name, s.total(counter(which))))
 	}
-	c.stat("limit_maxbytes", uint64(group.MaxBytes))
-	c.stat("threads", uint64(runtime.GOMAXPROCS(0)))
-	c.stat("bytes", uint64(group.Owned.Bytes+group.Hot.Bytes))
-	c.stat("curr_items", uint64(group.Owned.Entries+group.Hot.Entries))
-	c.stat("evictions", group.Evictions)
-	c.statsOfWrites(group)
-	c.reply("END")
+	return append(stats,
+		newStat("limit_maxbytes", group.MaxBytes),
+		newStat("threads", runtime.GOMAXPROCS(0)),
+		newStat("bytes", group.Owned.Bytes+group.Hot.Bytes),
+		newStat("curr_items", group.Owned.Entries+group.Hot.Entries),
+		newStat("evictions", group.Evictions-before.Evictions),
+
+		// These count the group's writes by any protocol. memcached has no such names, and its
+		// clients accept any.
+		newStat("writes", group.Writes-before.Writes),
+		newStat("write_errors", group.WriteErrors-before.WriteErrors),
+		newStat("write_time_us", (group.WriteSeconds.Sum-before.WriteSeconds.Sum).Microseconds()),
+		newStat("revocations", group.Revocations-before.Revocations),
+		newStat("lease_waits", group.LeaseWaits-before.LeaseWaits),
+	)
 }
 
-// statsOfWrites tells of the group's writes on this member, by any protocol. memcached has no
-// such names, and its clients accept any.
-func (c *conn) statsOfWrites(group node.GroupStats) {
-	c.stat("writes", group.Writes)
-	c.stat("write_errors", group.WriteErrors)
-	c.stat("write_time_us", uint64(group.WriteSeconds.Sum.Microseconds()))
-	c.stat("revocations", group.Revocations)
-	c.stat("lease_waits", group.LeaseWaits)
-}
-
-// statsOf answers stats with an argument. memcached's slabs do not exist here, so there is nothing
-// to tell of them.
-func (c *conn) statsOf(what string) {
-	switch what {
-	case "items", "slabs", "sizes", "conns", "settings":
-		c.reply("END")
-	default:
-		c.reply(unknownCommand)
-	}
-}
-
-func (c *conn) stat(name string, value uint64) {
-	c.reply("STAT " + name + " " + strconv.FormatUint(value, 10))
-}
-
-// countStore counts a storage command.
-func (c *counts) countStore(cas bool, err error) {
-	c.add(stores, 1)
-	switch {
-	case !cas:
-	case errors.Is(err, node.ErrConflict):
-		c.add(casConflicts, 1)
-	default:
-		c.countHit(casHits, err)
+// settings returns those of memcached's settings that have a meaning here.
+func (s *Server) settings() []stat {
+	yesOrNo := map[bool]string{true: "yes", false: "no"}
+	return []stat{
+		newStat("maxbytes", s.cfg.Cache.Stats().MaxBytes),
+		newStat("maxconns", s.cfg.MaxConns),
+		newStat("evictions", "on"),
+		newStat("num_threads", runtime.GOMAXPROCS(0)),
+		newStat("cas_enabled", "yes"),
+		newStat("binding_protocol", "auto-negotiate"),
+		newStat("auth_enabled_sasl", yesOrNo[s.cfg.Token != ""]),
+		newStat("item_size_max", s.cfg.MaxValueBytes),
+		newStat("lru_crawler", "no"),
+		newStat("flush_enabled", "yes"),
+		newStat("dump_enabled", "no"),
+		newStat("ssl_enabled", yesOrNo[s.cfg.TLS != nil]),
 	}
 }
 
-func isMissing(err error) bool { return errors.Is(err, node.ErrNotFound) }
+// resetStats makes the counters of stats begin at 0. The node's metrics stay as they are.
+func (s *Server) resetStats() {
+	for i := range s.counts {
+		for which := range numCounters {
+			s.counts[i].values[which].Store(0)
+		}
+	}
+	group := s.cfg.Cache.Stats()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.accepted, s.refused, s.atReset = 0, 0, group
+}

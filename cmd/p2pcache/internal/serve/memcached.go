@@ -3,14 +3,10 @@ package serve
 import (
 	"context"
 	"crypto/tls"
-	"net"
 	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/descriptors"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/memcached"
-	"github.com/p2pcache/p2pcache/internal/access"
 )
 
 // startMemcached serves memcached's clients if the settings say so.
@@ -22,13 +18,11 @@ func (s *server) startMemcached() error {
 	if err != nil {
 		return err
 	}
-	if s.plan.HasOnlyLocalMemcached() {
-		l = localListener{l, s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})} // clients cause the lines
-	}
 	name := s.plan.MemcachedGroup()
 	group, _ := s.node.Group(name) // the plan has checked that it exists
 	config := memcached.Config{
 		Cache: group, MaxConns: descriptors.Memcached(), MaxValueBytes: s.plan.GroupConfig(name).MaxValueBytes, Log: s.log,
+		Token: s.plan.Token, NeedsToken: s.plan.MemcachedNeedsToken(),
 	}
 	if s.node.TLS() != nil {
 		config.TLS = &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
@@ -40,26 +34,6 @@ func (s *server) startMemcached() error {
 	go s.memcached.Serve(holdListener(l, s.joined)) // ends when closeMemcached is called
 	s.log.Info().Stringer("addr", l.Addr()).Str("group", name).Msg("serving memcached's clients")
 	return nil
-}
-
-// localListener closes the connections that are not local. To bind loopback is not enough: the
-// sidecar of a service mesh connects there for clients on other machines.
-type localListener struct {
-	net.Listener
-	log zerolog.Logger
-}
-
-// Accept implements net.Listener.
-func (l localListener) Accept() (net.Conn, error) {
-	for {
-		conn, err := l.Listener.Accept()
-		if err != nil || access.IsLocalConn(conn) {
-			return conn, err
-		}
-		l.log.Warn().Stringer("from", conn.RemoteAddr()).
-			Msg("a client of memcached is refused: it is not local and cannot show a token; --memcached-insecure lets it in")
-		conn.Close()
-	}
 }
 
 // memcachedCloseTimeout limits how long commands of memcached's clients may run on when the process

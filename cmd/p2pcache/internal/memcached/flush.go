@@ -1,0 +1,75 @@
+package memcached
+
+import (
+	"errors"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// delayedFlush is the flush that a client has asked for with a delay. As in memcached, there is
+// one at most, and any later flush replaces it.
+type delayedFlush struct {
+	mu      sync.Mutex
+	timer   *time.Timer    // guarded by mu; nil if there has been none
+	running sync.WaitGroup // the timers that have neither been stopped nor run to their end
+}
+
+// replace cancels the flush that waits, and reports whether there was one. Unless flush is nil, it
+// is called after the delay.
+func (d *delayedFlush) replace(delay time.Duration, flush func()) (cancelled bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if cancelled = d.timer != nil && d.timer.Stop(); cancelled {
+		d.running.Done()
+	}
+	if flush != nil {
+		d.running.Add(1)
+		d.timer = time.AfterFunc(delay, func() {
+			defer d.running.Done()
+			flush()
+		})
+	}
+	return cancelled
+}
+
+// flushAll empties the cache, now or at a later time.
+func (s *Server) flushAll(at expiry) error {
+	if at.ttl > 0 {
+		s.delayed.replace(at.ttl, s.purgeUnasked)
+		return nil
+	}
+	s.delayed.replace(0, nil)
+	return s.purge()
+}
+
+// endDelayedFlush makes a flush that waits at once, because no other member knows of it.
+func (s *Server) endDelayedFlush() {
+	if s.delayed.replace(0, nil) {
+		s.purgeUnasked()
+	}
+	s.delayed.running.Wait()
+}
+
+// purgeUnasked empties the cache while no client waits for the outcome.
+func (s *Server) purgeUnasked() {
+	if err := s.purge(); err != nil {
+		s.cfg.Log.Warn().Err(err).Msg("a flush_all with a delay has failed")
+	}
+}
+
+// purge empties the cache. As in change, it is no error if only a dead member was not told. A
+// member that is merely silent may still serve the keys that it owns.
+func (s *Server) purge() error {
+	err := s.cfg.Cache.Purge(s.ctx)
+	missed, ok := errors.AsType[*node.UnreachableError](err)
+	switch {
+	case ok && len(missed.Members) == 1 && errors.Is(missed, syscall.ECONNREFUSED): // it has only one cause
+		return nil
+	case isUnanswered(err):
+		return errUnknownOutcome
+	}
+	return err
+}

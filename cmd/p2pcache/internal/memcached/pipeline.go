@@ -1,0 +1,176 @@
+package memcached
+
+import (
+	"cmp"
+	"errors"
+	"sync"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// A client may send commands without waiting for their replies. Then a run of gets, or of sets of
+// different keys, waits in a queue and goes to the owners together. Every other command waits until
+// all earlier ones have ended, so that a lock is not released before the data is stored. Replies
+// are in the order of the commands.
+
+// maxQueued is how many commands run together.
+const maxQueued = 256
+
+// queue has the commands that have arrived and are yet to run. All have the same verb.
+type queue struct {
+	commands []command
+	written  map[string]struct{} // the keys of sets
+	bytes    int                 // of their values, which are taken from the server's budget
+}
+
+// begin returns an empty command for a codec to fill in. It is valid until submit is called.
+func (c *conn) begin(reply func(*conn, *command)) *command {
+	c.decoded = command{reply: reply}
+	return &c.decoded
+}
+
+// submit runs a command and replies to it, either now or with the rest of its run.
+func (c *conn) submit(cmd *command) {
+	if !c.queue.fits(cmd) {
+		c.runQueued()
+	}
+	if c.over || c.enqueue(cmd) {
+		return
+	}
+	if c.runQueued(); !c.over {
+		c.server.run(cmd)
+		c.finish(cmd)
+	}
+}
+
+// fits reports whether a command may run together with those in the queue.
+func (q *queue) fits(cmd *command) bool {
+	if len(q.commands) == 0 {
+		return true
+	}
+	_, repeated := q.written[cmd.key]
+	return len(q.commands) < maxQueued && q.commands[0].verb == cmd.verb && !repeated
+}
+
+// enqueue adds a command to the queue. It returns false if the command must run by itself.
+func (c *conn) enqueue(cmd *command) bool {
+	q := &c.queue
+	switch {
+	case cmd.err != nil || cmd.creates || cmd.recache.ttl > 0:
+		return false
+	case cmd.verb == verbGet:
+	case cmd.verb == verbStore && cmd.update.Op == node.Put && cmd.update.CAS == 0 && !cmd.expires.past:
+		if len(q.commands) == 0 && c.next == c.end || !c.server.arriving.take(len(cmd.update.Data)) {
+			return false
+		}
+		q.bytes += len(cmd.update.Data)
+		q.written[cmd.key] = struct{}{}
+	default:
+		return false
+	}
+	q.commands = append(q.commands, *cmd)
+	return true
+}
+
+// runQueued runs the commands in the queue, and replies to them.
+func (c *conn) runQueued() {
+	q := &c.queue
+	switch {
+	case len(q.commands) == 0:
+		return
+	case q.commands[0].verb == verbGet:
+		c.runGets(q.commands)
+	default:
+		c.runSets(q.commands)
+		c.server.arriving.giveBack(q.bytes)
+		clear(q.written)
+	}
+	clear(q.commands)
+	q.commands, q.bytes = q.commands[:0], 0
+}
+
+func (c *conn) runSets(sets []command) {
+	var running sync.WaitGroup
+	for i := 1; i < len(sets); i++ {
+		running.Go(func() { c.server.run(&sets[i]) })
+	}
+	c.server.run(&sets[0])
+	running.Wait()
+	for i := range sets {
+		c.finish(&sets[i])
+	}
+}
+
+// runGets fetches and writes the values in batches: see leavingValues.
+func (c *conn) runGets(gets []command) {
+	if len(gets) == 1 {
+		c.server.run(&gets[0])
+		c.finish(&gets[0])
+		return
+	}
+	leaving, longest := c.server.leaving, 0
+	for len(gets) > 0 && !c.over {
+		n, reserved := leaving.reserve(len(gets), longest)
+		bytes, longestNow := c.fetch(gets[:n])
+		leaving.charge(bytes - reserved)
+		leaving.observe(longestNow)
+		for i := range n {
+			c.finish(&gets[i])
+			gets[i].item = node.Item{}
+		}
+		leaving.giveBack(bytes)
+		gets, longest = gets[n:], max(longest, longestNow)
+	}
+}
+
+// fetch runs gets together. It returns the length of all values and that of the longest one.
+func (c *conn) fetch(gets []command) (bytes, longest int) {
+	c.keys = c.keys[:0]
+	for i := range gets {
+		c.keys = append(c.keys, gets[i].key)
+	}
+	defer clear(c.keys)
+	items, err := c.server.cfg.Cache.GetItems(c.server.ctx, c.keys)
+	ofKeys, ofAll := splitByKey(err)
+	for i := range gets {
+		get, found := &gets[i], false
+		if get.item, found = items[get.key]; !found {
+			get.err = cmp.Or(ofKeys[get.key], ofAll, node.ErrNotFound)
+		}
+		bytes, longest = bytes+len(get.item.Data), max(longest, len(get.item.Data))
+	}
+	return bytes, longest
+}
+
+// splitByKey splits an error of GetItems. An error that names no key may be that of any.
+func splitByKey(err error) (ofKeys map[string]error, ofAll error) {
+	var joined interface{ Unwrap() []error }
+	if err == nil || !errors.As(err, &joined) {
+		return nil, err
+	}
+	ofKeys = make(map[string]error)
+	for _, err := range joined.Unwrap() {
+		var named interface{ Key() string }
+		if errors.As(err, &named) {
+			ofKeys[named.Key()] = err
+		} else {
+			ofAll = err
+		}
+	}
+	return ofKeys, ofAll
+}
+
+// finish counts a command that has run, and replies to it. If one command gets no reply, no later
+// one does: the client would take that reply for the missing one.
+func (c *conn) finish(cmd *command) {
+	c.countCommand(cmd)
+	if cmd.err != nil && isStopping(cmd.err) {
+		c.over = true // the client may ask another member
+	}
+	if !c.over {
+		cmd.reply(c, cmd)
+	}
+	if len(c.out) >= flushBytes {
+		_ = c.flush() // an error ends the connection
+	}
+}

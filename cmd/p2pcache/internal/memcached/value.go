@@ -1,0 +1,120 @@
+package memcached
+
+import (
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// submitWithValue reads the value of a command and the end that follows it, and submits the
+// command. It skips the value of a command that is refused, which would otherwise be taken for
+// commands.
+func (c *conn) submitWithValue(cmd *command, length int, end string) {
+	var data []byte
+	var err error
+	unread := length + len(end)
+	switch {
+	case cmd.err != nil:
+	case length > c.server.cfg.MaxValueBytes:
+		cmd.err = node.ErrTooLarge
+	case length > readBytes:
+		data, unread, err = c.readLong(unread)
+	default:
+		data, err = c.readShort(unread)
+		unread = 0
+	}
+	if errors.Is(err, errNoMemory) {
+		cmd.err, err = err, nil
+	}
+	switch {
+	case err != nil || c.skip(unread) != nil:
+		c.quit()
+		return
+	case cmd.err != nil:
+	case string(data[length:]) != end:
+		cmd.err = errBadChunk
+	default:
+		cmd.update.Data = data[:length:length]
+	}
+	c.submit(cmd)
+}
+
+// readShort reads length bytes, which are too few to count for the server's budget.
+func (c *conn) readShort(length int) (data []byte, err error) {
+	data = make([]byte, length)
+	n := copy(data, c.in[c.next:c.end])
+	c.next += n
+	if n < length {
+		err = c.within(length, func() error {
+			_, err := io.ReadFull(c.Conn, data[n:])
+			return err
+		})
+	}
+	return data, err
+}
+
+// partBytes is the length of the parts that a long value arrives in.
+const partBytes = 32 << 10
+
+var partBuffers = sync.Pool{New: func() any { return new([partBytes]byte) }}
+
+// arrivingValue is the part of a long value that has arrived.
+type arrivingValue struct {
+	parts  []*[partBytes]byte
+	length int // in bytes
+}
+
+func (v *arrivingValue) release() {
+	for _, part := range v.parts {
+		partBuffers.Put(part)
+	}
+}
+
+func (v *arrivingValue) join() []byte {
+	whole := make([]byte, v.length)
+	for i, part := range v.parts {
+		copy(whole[i*partBytes:], part[:])
+	}
+	return whole
+}
+
+// readLong reads length bytes. It grants memory and time only for bytes that have arrived, because
+// a client can announce any length. With errNoMemory, it returns how many bytes it has not read.
+func (c *conn) readLong(length int) (data []byte, unread int, err error) {
+	if err := c.catchUp(); err != nil {
+		return nil, 0, err
+	}
+	var v arrivingValue
+	defer v.release()
+	for began := time.Now(); v.length < length; {
+		part := partBuffers.Get().(*[partBytes]byte)
+		v.parts = append(v.parts, part)
+		n := min(partBytes, length-v.length)
+		if err := c.readPart(part[:n], began.Add(transferTime(v.length+n))); err != nil {
+			c.server.arriving.giveBack(v.length)
+			return nil, 0, err
+		}
+		if !c.server.arriving.extend(v.length, n) {
+			return nil, length - v.length - n, errNoMemory
+		}
+		v.length += n
+	}
+	defer c.server.arriving.giveBack(v.length)
+	return v.join(), 0, nil
+}
+
+// readPart fills part before the deadline.
+func (c *conn) readPart(part []byte, deadline time.Time) error {
+	n := copy(part, c.in[c.next:c.end])
+	c.next += n
+	if err := c.SetReadDeadline(deadline); err != nil {
+		return err
+	}
+	if _, err := io.ReadFull(c.Conn, part[n:]); err != nil {
+		return err
+	}
+	return c.SetReadDeadline(time.Time{})
+}
