@@ -105,6 +105,7 @@ func newRootCommand() *cobra.Command {
 	flags.IntVar(&o.Rounds, "rounds", 0, "how often a scenario repeats its fault (default: the scenario's own)")
 	flags.IntVar(&o.Keys, "keys", 10000, "number of keys whose loads are counted")
 	flags.IntVar(&o.Rate, "rate", 500, "Gets a second")
+	flags.IntVar(&o.MaxLoads, "max-loads", 0, "max-loads of each node in the scenario overload (default: the scenario's own)")
 	flags.BoolVar(&o.keep, "keep", false, "keep the nodes' logs even if all figures are within their limits")
 	flags.BoolVar(&o.json, "json", false, "print a JSON object for each scenario instead of a line")
 	flags.StringVar(&o.proof, "must-fall-short", "", "succeed only if the `FIGURE` whose name begins so is beyond its limit")

@@ -40,6 +40,9 @@ const (
 // errNotFound means that the reply was 404, or a miss in memcached's protocol.
 var errNotFound = errors.New(http.StatusText(http.StatusNotFound))
 
+// errOverloaded means that a node has refused a request by HTTP because it is overloaded.
+var errOverloaded = errors.New("refused")
+
 // Target is a node that is asked by one protocol.
 type Target struct {
 	Name  string
@@ -65,6 +68,7 @@ type Config struct {
 	Deadline time.Duration // of a Get
 	TLS      *tls.Config   // if nil, plain HTTP
 	NoOrigin bool          // the group has no origin, so only Rewrite removes keys
+	Overload bool          // it is no error if a Get is refused as overloaded, or misses its deadline
 
 	// Sweep makes the Gets ask for the counted keys in turn. Otherwise a few keys get most Gets.
 	Sweep bool
@@ -250,6 +254,9 @@ func (l *Load) getInBackground(from Target, key int) {
 func (l *Load) Get(ctx context.Context, from Target, key int) error {
 	began, ended := time.Now(), l.beginLookup(key)
 	outcome, err := l.get(ctx, from, key)
+	if l.cfg.Overload {
+		outcome = inOverload(outcome, err, time.Since(began) > l.cfg.Deadline)
+	}
 	ended(outcome)
 	if from.Alive.Err() != nil || outcome == timeline.Failed && l.isExcused(began, key, err) {
 		outcome = timeline.Lost
@@ -261,6 +268,17 @@ func (l *Load) Get(ctx context.Context, from Target, key int) error {
 	return err
 }
 
+// inOverload returns the outcome of a Get while the origin is overloaded on purpose.
+func inOverload(o timeline.Outcome, err error, isLate bool) timeline.Outcome {
+	switch {
+	case errors.Is(err, errOverloaded):
+		return timeline.Refused
+	case errors.Is(err, context.DeadlineExceeded), o == timeline.Served && isLate:
+		return timeline.TimedOut
+	}
+	return o
+}
+
 // beginLookup returns a function that records whether a Get that begins now was a hit.
 func (l *Load) beginLookup(key int) (ended func(timeline.Outcome)) {
 	if l.cfg.Loads == nil || key >= l.cfg.Counted {
@@ -268,7 +286,7 @@ func (l *Load) beginLookup(key int) (ended func(timeline.Outcome)) {
 	}
 	began, loads := time.Now(), l.cfg.Loads(key)
 	return func(o timeline.Outcome) {
-		l.cfg.Timeline.AddLookup(began, o == timeline.Served && l.cfg.Loads(key) == loads)
+		l.cfg.Timeline.AddLookup(began, o == timeline.Served, l.cfg.Loads(key) != loads)
 	}
 }
 
@@ -316,6 +334,8 @@ func (l *Load) doHTTP(ctx context.Context, method, url string, body []byte) ([]b
 		return nil, err
 	case reply.StatusCode == http.StatusNotFound:
 		return nil, errNotFound
+	case reply.Header.Get("Gocache-Error") == "overloaded":
+		return nil, fmt.Errorf("%w: %s: %s", errOverloaded, reply.Status, bytes.TrimSpace(value))
 	case reply.StatusCode != http.StatusOK && reply.StatusCode != http.StatusNoContent:
 		return nil, fmt.Errorf("%s: %s", reply.Status, bytes.TrimSpace(value))
 	}

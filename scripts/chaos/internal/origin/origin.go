@@ -35,6 +35,7 @@ type Origin struct {
 	status atomic.Int64 // of each reply; if zero, 200
 
 	slots atomic.Pointer[chan struct{}] // one for each load that is served; if nil, no limit
+	cores atomic.Pointer[processor]     // if nil, loads need no work
 
 	loads      []atomic.Uint64 // by key, since ResetLoads
 	running    atomic.Int64    // loads
@@ -60,6 +61,9 @@ func (o *Origin) URL() string { return "http://" + o.cfg.Addr + "/{group}/{key}"
 // Close stops the server and closes all connections.
 func (o *Origin) Close() {
 	o.server.Close()
+	if p := o.cores.Load(); p != nil {
+		p.abort()
+	}
 	o.work.Wait()
 }
 
@@ -71,6 +75,13 @@ func (o *Origin) SetDelay(d time.Duration) { o.delay.Store(int64(d)) }
 func (o *Origin) SetCapacity(loads int) {
 	slots := make(chan struct{}, loads)
 	o.slots.Store(&slots)
+}
+
+// ShareCores makes each load from now on need some work, and shares some cores equally among all
+// loads that run. A load runs to its end even if its client has gone, as a query does in a database
+// that notices this only when it sends the result. ShareCores may be called only once.
+func (o *Origin) ShareCores(cores int, work time.Duration) {
+	o.cores.Store(&processor{cores: cores, work: work})
 }
 
 // SetStatus sets the status of all replies from now on. With 0, they succeed.
@@ -101,6 +112,9 @@ func (o *Origin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	value := o.cfg.Oracle.Value(key, o.cfg.Oracle.Newest(key)) // as before the delay
 	o.count(key)
 	defer o.running.Add(-1)
+	if p := o.cores.Load(); p != nil {
+		p.run()
+	}
 	if !o.wait(r.Context()) {
 		return
 	}

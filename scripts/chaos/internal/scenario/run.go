@@ -186,7 +186,7 @@ func (r *Run) newLoads(values *oracle.Oracle, clientTLS *tls.Config) {
 	cfg := load.Config{
 		Targets: func() []load.Target { return r.cluster.Targets(group) },
 		Oracle:  values, Timeline: r.timeline, Seed: r.Seed, Rate: r.Rate, Writes: s.writes, Counted: r.Keys, Written: s.written,
-		Share: s.share, TTL: s.ttl, Deadline: getTimeout, TLS: clientTLS,
+		Share: s.share, TTL: s.ttl, Deadline: cmp.Or(s.patience, getTimeout), Overload: s.patience > 0, TLS: clientTLS,
 	}
 	if s.sweep {
 		cfg.Sweep, cfg.Loads = true, r.origin.Loads

@@ -29,6 +29,7 @@ type Scenario struct {
 	replicas     int      // if zero, 1
 	memory       string   // of the group; if empty, defaultMemory
 	options      string   // further options of the group, each as ",NAME=VALUE"
+	originLoads  int      // the sum of max-loads of all nodes; if zero, the option is not set
 	noOrigin     bool     // there is a second group, which has no origin
 	noOriginIdle bool     // and which is under no load
 	rewritten    bool     // or under a light load of Gets, while the scenario itself writes
@@ -48,6 +49,7 @@ type Scenario struct {
 	after   time.Duration // how long it runs after the fault; if zero, defaultAfter
 	rounds  int           // how often the scenario repeats its fault
 	keys    int           // that are read and counted; if zero, those of the settings
+	rate    int           // Gets a second; if zero, those of the settings
 	sweep   bool          // they are asked for in turn, and it is recorded which Gets are hits
 	size    int           // of a value in bytes; if zero, defaultSize
 	writes  int           // a second; if zero, none
@@ -55,6 +57,9 @@ type Scenario struct {
 	share   int           // percentage of Gets that ask for written keys; if zero, defaultShare
 	ttl     time.Duration // of written keys, in whole seconds; if zero, they do not expire
 	maxStop time.Duration // longest SIGSTOP; a value that the node was reading may be older by this
+
+	// patience is how long callers wait. If it is set, a Get may time out or be refused.
+	patience time.Duration
 }
 
 const (
@@ -74,7 +79,7 @@ const (
 // All returns all scenarios.
 func All() []Scenario {
 	return slices.Concat(
-		crashes(), pauses(), sickMembers(), deploys(), networkFaults(), keyFaults(),
+		crashes(), pauses(), overloads(), sickMembers(), deploys(), networkFaults(), keyFaults(),
 		concurrentWrites(), clientFaults(), randomFaults(),
 	)
 }
@@ -112,6 +117,7 @@ type Settings struct {
 	Seed     uint64        // of all random choices
 	Keys     int           // that are read and counted
 	Rate     int           // Gets a second
+	MaxLoads int           // of each node, in scenarios with originLoads; if zero, the scenario's
 	Logs     string        // directory
 	Out      io.Writer     // for messages about the progress
 }
@@ -130,6 +136,9 @@ func (s Settings) Validate() error {
 	if s.Keys < 1 || s.Rate < 1 || s.Rounds < 0 {
 		return fmt.Errorf("%d keys, %d Gets a second and %d rounds: want at least 1, 1 and 0", s.Keys, s.Rate, s.Rounds)
 	}
+	if s.MaxLoads < 0 {
+		return fmt.Errorf("%d loads at a time: want none below 0", s.MaxLoads)
+	}
 	if s.Duration < 0 || s.Steady < 0 {
 		return fmt.Errorf("durations of %v and %v: want none below 0", s.Steady, s.Duration)
 	}
@@ -146,6 +155,11 @@ func (s Scenario) withDefaults(set Settings) (Scenario, Settings) {
 	set.Duration = cmp.Or(set.Duration, s.after, defaultAfter)
 	set.Rounds = cmp.Or(set.Rounds, s.rounds)
 	set.Keys = cmp.Or(s.keys, set.Keys)
+	set.Rate = cmp.Or(s.rate, set.Rate)
+	if s.originLoads > 0 {
+		set.MaxLoads = cmp.Or(set.MaxLoads, s.originLoads/set.Nodes, 1)
+		s.options += fmt.Sprintf(",max-loads=%d", set.MaxLoads)
+	}
 	s.replicas = cmp.Or(s.replicas, 1)
 	s.memory = cmp.Or(s.memory, defaultMemory)
 	s.size = cmp.Or(s.size, defaultSize)

@@ -112,6 +112,7 @@ func TestSettingsThatMakeNoSenseAreErrors(t *testing.T) {
 		"0 keys":            func(s *scenario.Settings) { s.Keys = 0 },
 		"0 Gets":            func(s *scenario.Settings) { s.Rate = 0 },
 		"-1 rounds":         func(s *scenario.Settings) { s.Rounds = -1 },
+		"-1 loads":          func(s *scenario.Settings) { s.MaxLoads = -1 },
 		"-1s":               func(s *scenario.Settings) { s.Duration = -time.Second },
 		"-2s":               func(s *scenario.Settings) { s.Steady = -2 * time.Second },
 		"/nowhere":          func(s *scenario.Settings) { s.Binary = "/nowhere" },

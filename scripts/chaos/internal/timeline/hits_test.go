@@ -14,11 +14,31 @@ func TestALookupCountsInTheWindowInWhichItBegan(t *testing.T) {
 		line, start := timeline.Start(t.Output()), time.Now()
 		time.Sleep(time.Hour)
 		for ms, hit := range map[time.Duration]bool{999: false, 1000: true, 1999: true, 2000: true, 2500: false, 4000: true, 5200: false} {
-			line.AddLookup(start.Add(ms*time.Millisecond), hit)
+			line.AddLookup(start.Add(ms*time.Millisecond), true, !hit)
 		}
 		got := line.HitRatios(time.Second, 5500*time.Millisecond)
 		if want := []float64{1, 0.5, 0, 1}; !slices.Equal(got, want) {
 			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
+
+func TestAnAnswerCountsInTheWindowInWhichItEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		line, early := timeline.Start(t.Output()), time.Now()
+		time.Sleep(time.Second)
+		began := time.Now()
+		line.AddLookup(early, true, false)
+		line.AddLookup(began, true, false)
+		time.Sleep(time.Second)
+		line.AddLookup(began, true, false)
+		line.AddLookup(began, true, true)
+		line.AddLookup(began, false, true)
+		time.Sleep(time.Second)
+		line.AddLookup(began, true, true)
+		all, loaded := line.Answers(time.Second, 2)
+		if !slices.Equal(all, []int{1, 2}) || !slices.Equal(loaded, []int{0, 1}) {
+			t.Errorf("got %v and %v, want [1 2] and [0 1]", all, loaded)
 		}
 	})
 }

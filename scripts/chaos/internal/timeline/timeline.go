@@ -19,6 +19,10 @@ const (
 	Wrong          // the value cannot be true
 	Failed
 	Lost // excused: the node was killed or stopped meanwhile, or the origin was down
+
+	// These are no errors if the origin is overloaded on purpose.
+	Refused  // the node has replied that it is overloaded
+	TimedOut // the caller has stopped waiting
 )
 
 // get is one Get. Its start is relative to the timeline's.
@@ -108,7 +112,7 @@ func (t *Timeline) Samples(since time.Duration) []Sample {
 	return slices.Clone(t.samples[i:])
 }
 
-// Summary counts Gets by outcome. Its durations are those of the Gets that were served.
+// Summary counts Gets by outcome. P50, P99 and Longest are of the Gets that were served.
 type Summary struct {
 	Gets    int           `json:"gets"`
 	Errors  int           `json:"errors"`
@@ -117,6 +121,11 @@ type Summary struct {
 	P50     time.Duration `json:"p50"`
 	P99     time.Duration `json:"p99"`
 	Longest time.Duration `json:"longest"`
+
+	TimedOut   int           `json:"timedOut,omitempty"`
+	Refused    int           `json:"refused,omitempty"`
+	RefusedP50 time.Duration `json:"refusedP50,omitempty"`
+	RefusedP99 time.Duration `json:"refusedP99,omitempty"`
 }
 
 // Summary returns the summary of the Gets that began at from or later, and before to.
@@ -124,7 +133,7 @@ func (t *Timeline) Summary(from, to time.Duration) Summary {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var s Summary
-	var served []time.Duration
+	var served, refused []time.Duration
 	for _, g := range t.gets {
 		if g.start < from || g.start >= to {
 			continue
@@ -139,10 +148,16 @@ func (t *Timeline) Summary(from, to time.Duration) Summary {
 			s.Errors++
 		case Lost:
 			s.Lost++
+		case Refused:
+			refused = append(refused, g.took)
+		case TimedOut:
+			s.TimedOut++
 		}
 	}
 	slices.Sort(served)
 	s.P50, s.P99, s.Longest = quantile(served, 0.5), quantile(served, 0.99), quantile(served, 1)
+	slices.Sort(refused)
+	s.Refused, s.RefusedP50, s.RefusedP99 = len(refused), quantile(refused, 0.5), quantile(refused, 0.99)
 	return s
 }
 
