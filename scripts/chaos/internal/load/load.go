@@ -273,7 +273,7 @@ func inOverload(o timeline.Outcome, err error, isLate bool) timeline.Outcome {
 	switch {
 	case errors.Is(err, errOverloaded):
 		return timeline.Refused
-	case errors.Is(err, context.DeadlineExceeded), o == timeline.Served && isLate:
+	case errors.Is(err, context.DeadlineExceeded), isLate && o != timeline.Wrong:
 		return timeline.TimedOut
 	}
 	return o

@@ -53,15 +53,14 @@ func overload(r *Run) error {
 	r.awaitRefill(purged)
 	ratios := r.finalHitRatios(purged)
 	r.checkAnswers(purged, ratios)
-	r.within("hit ratio back", timeline.Recovery(ratios, recoveredRatio), refillLimit)
-	r.never("hit ratio still low", !isRefilled(ratios))
+	r.checkHitRatios(ratios, refillLimit)
 	r.note("loads per key", ratio(r.allLoads(), r.Keys))
 	r.note("most loads at a time", float64(r.origin.MaxRunning()))
 	gets := r.sinceFault()
 	r.note("Gets that timed out", float64(gets.TimedOut))
 	r.note("Gets refused", float64(gets.Refused))
 	r.note("ms until a refusal at p50", gets.RefusedP50.Seconds()*1000)
-	r.note("at p99", gets.RefusedP99.Seconds()*1000)
+	r.note("ms until a refusal at p99", gets.RefusedP99.Seconds()*1000)
 	return nil
 }
 

@@ -146,11 +146,16 @@ func (r *Run) sleepUntil(at time.Duration) { r.sleep(at - r.timeline.Now()) }
 func (r *Run) checkRecovery(ended time.Duration) {
 	// In a shorter time, a hit ratio that never comes back would be within the limit.
 	r.sleepUntil(ended + max(r.Duration, recoveryLimit+timeline.HitWindow))
-	ratios, name := r.finalHitRatios(ended), "hit ratio back"
+	r.checkHitRatios(r.finalHitRatios(ended), recoveryLimit)
+}
+
+// checkHitRatios checks how long it took until the hit ratio stayed high.
+func (r *Run) checkHitRatios(ratios []float64, limit time.Duration) {
+	name := "hit ratio back"
 	if len(ratios) == 0 || ratios[len(ratios)-1] < recoveredRatio {
 		name += " (not yet)"
 	}
-	r.within(name, timeline.Recovery(ratios, recoveredRatio), recoveryLimit)
+	r.within(name, timeline.Recovery(ratios, recoveredRatio), limit)
 }
 
 // finalHitRatios stops the load, and prints and returns the hit ratios since the end of a fault.
