@@ -25,9 +25,10 @@ const (
 	// patience is how long callers wait.
 	patience = time.Second
 
-	// goodLoads is how many loads at a time the origin answers in good time, which is 240ms. The
-	// nodes divide them among themselves, as the doc comment of GroupConfig.MaxLoads advises.
-	goodLoads = 24
+	// goodLoads is how many loads at a time the origin answers in good time, which is 120ms. The
+	// nodes divide them among themselves, as the doc comment of GroupConfig.MaxLoads advises. The
+	// first window lacks up to as many answers, because these loads still run at its end.
+	goodLoads = 12
 
 	// refillLimit is twice the time that the origin needs to load each key once.
 	refillLimit = 2 * sweptKeys * overloadWork / overloadCores
