@@ -15,7 +15,7 @@ type processor struct {
 	jobs     []job      // the oldest first, which is also the order in which they end
 	progress time.Duration
 	updated  time.Time   // when progress was brought up to date
-	timer    *time.Timer // fires when the oldest job ends; nil before the first job
+	timer    *time.Timer // fires when the oldest job ends; nil if there is none
 }
 
 // job is a load that runs.
@@ -54,6 +54,7 @@ func (p *processor) advanceLocked() {
 func (p *processor) scheduleLocked() {
 	if p.timer != nil {
 		p.timer.Stop()
+		p.timer = nil
 	}
 	if len(p.jobs) == 0 {
 		return
