@@ -1,8 +1,10 @@
 package simulation_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -16,13 +18,15 @@ import (
 // patience is the deadline of callers who expect an answer whatever happens to other members.
 const patience = 15 * time.Second
 
-// call is one call of a user.
+// call is one call of a user, or of a Loader.
 type call struct {
 	key      *key
 	at       *member
 	began    time.Duration
 	ended    time.Duration
 	patience time.Duration
+	nested   bool   // a Loader makes it, with its own context
+	gaveUp   bool   // its context had ended when it returned
 	waits    string // what Gets waited for shortly before its deadline: see watch
 }
 
@@ -84,6 +88,12 @@ func (s *simulation) get(random *rand.Rand, at *member, k *key) {
 	}
 	ctx, cancel := context.WithTimeout(s.t.Context(), c.patience)
 	defer cancel()
+	s.callGet(ctx, c)
+}
+
+// callGet makes a call with Get, and judges the answer.
+func (s *simulation) callGet(ctx context.Context, c call) {
+	at, k := c.at, c.key
 	g := at.groups[k.group.index].Load()
 	if g == nil {
 		return
@@ -91,7 +101,7 @@ func (s *simulation) get(random *rand.Rand, at *member, k *key) {
 	waits := watch()
 	c.began = s.now()
 	v, err := g.Get(ctx, k.name)
-	c.ended, c.waits = s.now(), waits()
+	c.ended, c.waits, c.gaveUp = s.now(), waits(), ctx.Err() != nil
 	k.addGet(c)
 	if at.hasLeft(k.group, g) {
 		return
@@ -107,38 +117,106 @@ func (m *member) hasLeft(g *group, made *node.Group) bool {
 }
 
 func (s *simulation) getMany(at *member, g *group) {
-	c := call{at: at, patience: patience}
-	ctx, cancel := context.WithTimeout(s.t.Context(), c.patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
 	defer cancel()
+	s.callGetMany(ctx, call{at: at, patience: patience}, g.keys)
+}
+
+// callGetMany makes a call with GetMany, for keys of one group, and judges the answer for each.
+func (s *simulation) callGetMany(ctx context.Context, c call, keys []*key) {
+	g := keys[0].group
 	var names []string
-	for _, k := range g.keys {
+	for _, k := range keys {
 		names = append(names, k.name)
 	}
-	made := at.groups[g.index].Load()
+	made := c.at.groups[g.index].Load()
 	if made == nil {
 		return
 	}
 	c.began = s.now()
 	values, err := made.GetMany(ctx, names)
-	c.ended = s.now()
-	for _, k := range g.keys {
+	c.ended, c.gaveUp = s.now(), ctx.Err() != nil
+	for _, k := range keys {
 		k.addGet(c)
 	}
-	if at.hasLeft(g, made) {
+	if c.at.hasLeft(g, made) {
 		return
 	}
 	s.counts.gets.Add(int64(len(names)))
-	for _, k := range g.keys {
+	for _, k := range keys {
 		c.key = k
-		v, found := values[k.name]
-		switch {
-		case found:
+		if v, found := values[k.name]; found {
 			s.judge(c, v, nil)
-		case err == nil:
-			s.judge(c, v, node.ErrNotFound)
-		default: // some of those that are missing failed, and maybe not this one
-			s.judge(c, v, err)
+		} else {
+			s.judge(c, v, errorFor(k.name, err))
 		}
+	}
+}
+
+// errorFor returns why a key is missing from the result of a GetMany that has returned err.
+func errorFor(name string, err error) error {
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		return cmp.Or(err, node.ErrNotFound)
+	}
+	for _, one := range joined.Unwrap() {
+		if strings.HasPrefix(one.Error(), fmt.Sprintf("key %q", name)) {
+			return one
+		}
+	}
+	return node.ErrNotFound
+}
+
+// startCold has many callers get keys that nobody holds, while nothing is wrong with the cluster.
+// Most histories have too much trouble for the model to judge loads strictly otherwise.
+func (s *simulation) startCold(random *rand.Rand) {
+	groups := slices.DeleteFunc(slices.Clone(s.groups), func(g *group) bool { return !g.origin })
+	if len(groups) == 0 {
+		return
+	}
+	time.Sleep(settling + time.Second)
+	for _, mood := range []int32{healthy, slow, partial} {
+		if s.t.Failed() || mood == partial && isRelease {
+			return
+		}
+		var lag time.Duration
+		for _, g := range groups {
+			s.purge(random, g)
+			g.setMood(mood)
+			lag = max(lag, g.cfg.OriginLag)
+		}
+		time.Sleep(lag + slack + time.Millisecond) // the purge explains no second load then
+		var callers sync.WaitGroup
+		for _, g := range groups {
+			for range users {
+				own := fork(random)
+				callers.Go(func() { s.getCold(own, g, mood == slow) })
+			}
+		}
+		callers.Wait()
+		time.Sleep(time.Second) // the loads that nobody waits for end
+		for _, g := range groups {
+			g.setMood(healthy)
+		}
+	}
+}
+
+// getCold is one caller of startCold. An impatient one mostly leaves before a slow load ends.
+func (s *simulation) getCold(random *rand.Rand, g *group, impatient bool) {
+	running := s.usable()
+	for i := range 8 {
+		c := call{key: g.keys[random.IntN(keysOfGroup)], at: running[random.IntN(len(running))], patience: patience}
+		if impatient && (i < 4 || random.IntN(4) > 0) {
+			c.patience = time.Duration(1+random.IntN(150)) * time.Millisecond
+		}
+		time.Sleep(time.Duration(random.IntN(3000)) * time.Microsecond)
+		ctx, cancel := context.WithTimeout(s.t.Context(), c.patience)
+		if random.IntN(2) == 0 {
+			s.callGetMany(ctx, c, g.keys)
+		} else {
+			s.callGet(ctx, c)
+		}
+		cancel()
 	}
 }
 

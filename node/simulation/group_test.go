@@ -2,7 +2,6 @@ package simulation_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -33,12 +32,16 @@ type group struct {
 	many   bool        // the origin loads many keys at once
 	prefix bool        // keys are removed by their prefix
 	stale  *node.Stale // what the loader says, instead of cfg.StaleFor; or nil
+	needs  *group      // whose keys its Loader gets: itself or an earlier one; or nil
+	listed bool        // the origin's errors are in GroupConfig.Errors
+	slots  slots
 	keys   []*key
 	mood   atomic.Int32 // of the origin
 
-	mu     sync.Mutex
-	random *rand.Rand // guarded by mu
-	spells []spell    // guarded by mu; the times in which the origin was not healthy
+	mu      sync.Mutex
+	random  *rand.Rand // guarded by mu
+	loading *rand.Rand // guarded by mu; see drawBelow
+	spells  []spell    // guarded by mu; the times in which the origin was not healthy
 }
 
 // The moods of an origin.
@@ -48,6 +51,7 @@ const (
 	failing
 	panicking
 	lagging // it reads from a replica that is too far behind
+	partial // some keys fail, and absent ones are reported by errors
 	moods
 )
 
@@ -57,7 +61,7 @@ type spell struct {
 	from, until time.Duration // until is 0 while it goes on
 }
 
-var moodNames = [moods]string{"healthy", "slow", "failing", "panicking", "lagging"}
+var moodNames = [moods]string{"healthy", "slow", "failing", "panicking", "lagging", "failing in part"}
 
 func newGroup(s *simulation, index int, random *rand.Rand) *group {
 	g := &group{s: s, name: "g" + strconv.Itoa(index), index: index, random: random, origin: random.IntN(3) > 0}
@@ -83,6 +87,9 @@ func newGroup(s *simulation, index int, random *rand.Rand) *group {
 		g.cfg.StaleFor = time.Minute // so long that the model notices if it counts
 		g.stale = &[]node.Stale{{}, {WhileRefreshed: time.Second}, {IfError: 2 * time.Second}}[own]
 	}
+	if g.loading = s.random(uint64(300 + index)); g.origin && !isRelease {
+		g.drawLoader(g.loading)
+	}
 	for i := range keysOfGroup {
 		k := &key{name: fmt.Sprintf("key/%d", i), group: g, writing: make(chan struct{}, 1), lagged: make(map[int]time.Duration)}
 		if g.origin {
@@ -91,6 +98,20 @@ func newGroup(s *simulation, index int, random *rand.Rand) *group {
 		g.keys = append(g.keys, k)
 	}
 	return g
+}
+
+// drawLoader draws what the Loader gets, how many loads run at once, and if its errors are listed.
+func (g *group) drawLoader(random *rand.Rand) {
+	if random.IntN(2) == 0 {
+		g.needs = g
+		if i := random.IntN(g.index + 1); i < g.index {
+			g.needs = g.s.groups[i]
+		}
+	}
+	g.cfg.MaxLoads = []int{1, 2, 4, node.DefaultMaxLoads, node.DefaultMaxLoads, node.DefaultMaxLoads}[random.IntN(6)]
+	if g.listed = random.IntN(3) > 0; g.listed {
+		listErrors(&g.cfg, errOrigin, errRow)
+	}
 }
 
 // configOf is the group's configuration on a member.
@@ -108,8 +129,12 @@ func (g *group) configOf(m *member) node.GroupConfig {
 }
 
 func (g *group) String() string {
+	loader := fmt.Sprintf(", %d loads at once, errors listed %v", g.cfg.MaxLoads, g.listed)
+	if g.needs != nil {
+		loader += ", its Loader gets keys of " + g.needs.name
+	}
 	return fmt.Sprintf("group %s: origin %v, for many keys %v, removal by prefix %v, it lags by %v, %d replicas, TTL %v and %v stale, negative TTL %v, hot TTL %v",
-		g.name, g.origin, g.many, g.prefix, g.cfg.OriginLag, g.cfg.Replicas, g.cfg.TTL, g.staleFor(), g.cfg.NegativeTTL, g.cfg.HotTTL)
+		g.name, g.origin, g.many, g.prefix, g.cfg.OriginLag, g.cfg.Replicas, g.cfg.TTL, g.staleFor(), g.cfg.NegativeTTL, g.cfg.HotTTL) + loader
 }
 
 // staleFor is for how long a value may be served after its TTL.
@@ -139,10 +164,15 @@ func (g *group) setMood(mood int32) {
 
 // failed reports whether loads may have failed at any moment of a time.
 func (g *group) failed(from, until time.Duration) bool {
+	return g.was(failing, from, until) || g.was(panicking, from, until)
+}
+
+// was reports whether the origin was in a mood at any moment of a time.
+func (g *group) was(mood int32, from, until time.Duration) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.ContainsFunc(g.spells, func(s spell) bool {
-		return (s.mood == failing || s.mood == panicking) && s.from <= until && (s.until == 0 || s.until >= from)
+		return s.mood == mood && s.from <= until && (s.until == 0 || s.until >= from)
 	})
 }
 
@@ -161,61 +191,16 @@ func (g *group) below(n int) int {
 	return g.random.IntN(n)
 }
 
-// load is the group's Loader on a member.
-func (g *group) load(ctx context.Context, m *member, name string) (node.Value, error) {
-	found, err := g.loadMany(ctx, m, []string{name})
-	v, ok := found[name]
-	if err == nil && !ok {
-		err = fmt.Errorf("no row: %w", node.ErrNotFound)
-	}
-	if previous, held := node.Previous(ctx); held && err == nil && previous.String() == v.String() {
-		return node.Value{}, node.ErrUnchanged
-	}
-	return v, err
+// drawBelow is below for the choices of nested loads and of loads that fail in part.
+func (g *group) drawBelow(n int) int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.loading.IntN(n)
 }
 
-// loadMany is the group's LoadMany on a member. It reads the states first, and then takes its time.
-func (g *group) loadMany(ctx context.Context, m *member, names []string) (map[string]node.Value, error) {
-	if g.stale != nil {
-		node.SetStale(ctx, *g.stale)
-	}
-	g.s.counts.loads.Add(int64(len(names)))
-	loads := make([]load, len(names))
-	for i, name := range names {
-		loads[i] = load{at: m, began: g.s.now()}
-		defer func() { g.key(name).addLoad(&loads[i], g.s.now()) }()
-	}
-	delay, mood := time.Duration(g.below(4000))*time.Microsecond, g.mood.Load()
-	switch {
-	case mood == slow:
-		delay += time.Duration(g.below(300)) * time.Millisecond
-	case mood == failing && g.below(2) == 0:
-		return nil, errors.New("the origin fails")
-	case mood == panicking && g.below(2) == 0:
-		panic("the origin panics")
-	}
-	values := make(map[string]node.Value)
-	for i, name := range names {
-		k := g.key(name)
-		found := k.state()
-		switch {
-		case mood == lagging: // by more than it should
-			found = k.stateOf(time.Duration(g.below(2000))*time.Millisecond, loads[i].began)
-		case g.cfg.OriginLag > 0:
-			found = k.stateBefore(time.Duration(g.below(int(g.cfg.OriginLag))), loads[i].began)
-		}
-		k.note("a load at %s finds state %d", m.name, found.number)
-		if loads[i].absent = found.absent; !found.absent {
-			values[name] = k.value(found.number)
-		}
-	}
-	select {
-	case <-time.After(delay):
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	for i := range loads {
-		loads[i].ok = true
-	}
-	return values, nil
+// isDamaged reports whether a key fails while the origin fails in part. Each spell has its own keys.
+func (g *group) isDamaged(k *key) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return (slices.Index(g.keys, k)+len(g.spells))%3 == 0
 }

@@ -132,6 +132,7 @@ func (s *simulation) run() {
 	s.agree(2 * time.Minute)
 	s.healed = s.now() - calm
 	s.getAll()
+	s.startCold(s.random(500))
 	stopWatching()
 	s.judgeLoads()
 	for _, m := range s.running() {
@@ -196,7 +197,7 @@ func (s *simulation) joinAndLeave(random *rand.Rand) {
 
 // disturb has random things go wrong until ctx ends.
 func (s *simulation) disturb(ctx context.Context, random *rand.Rand) {
-	machines, early, stumbles := 20, s.random(4), s.random(8)
+	machines, early, stumbles, inPart := 20, s.random(4), s.random(8), s.random(501)
 	mean := s.plan.least + time.Duration(random.IntN(int((s.plan.most-s.plan.least)/time.Second)))*time.Second
 	for ctx.Err() == nil && !s.t.Failed() {
 		wait := time.Duration(random.ExpFloat64() * float64(mean))
@@ -263,7 +264,11 @@ func (s *simulation) disturb(ctx context.Context, random *rand.Rand) {
 			}
 		default:
 			g := s.groups[random.IntN(len(s.groups))]
-			g.setMood(1 + int32(random.IntN(int(moods)-1)))
+			mood := slow + int32(random.IntN(int(lagging)))
+			if inPart.IntN(4) == 0 && !isRelease {
+				mood = partial
+			}
+			g.setMood(mood)
 			time.AfterFunc(lasts/2, func() { g.setMood(healthy) })
 		}
 	}

@@ -60,6 +60,9 @@ type load struct {
 	at           *member
 	began, ended time.Duration
 	ok, absent   bool
+	nests        bool // the call of the Loader got other keys
+	damaged      bool // the key failed with errRow
+	cancelled    bool // its context ended early, although the member kept the group
 }
 
 // state is the newest one. That of a key that nobody wrote is absent.

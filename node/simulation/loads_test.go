@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node"
 )
 
 // slack is how long after a write, or before the end of a value's life, it may be loaded again.
@@ -14,23 +16,57 @@ const slack = time.Second
 // judgeLoads checks that each key was loaded once, but for what explains more loads: its value's
 // end, a write, an origin that failed, and changes of the cluster. A member that others cannot
 // reach explains only its own loads, and those of members that it asked.
+//
+// Callers that leave explain nothing. A load goes on without them, unless its slot is needed.
 func (s *simulation) judgeLoads() {
 	for _, g := range s.groups {
 		for _, k := range g.keys {
-			slices.SortFunc(k.loads, func(a, b *load) int { return int(a.began - b.began) })
-			var last *load
-			for _, l := range k.loads {
-				if last != nil && l.at.wrong == "" && !k.explained(last, l) {
-					s.broken("%s %q was loaded at %s from %.4f to %.4f and again at %s from %.4f, and nothing explains it\n%s", g.name, k.name,
-						last.at.name, last.began.Seconds(), last.ended.Seconds(), l.at.name, l.began.Seconds(), k.callsBefore(last, l))
-					return
-				}
-				if l.ok && l.at.wrong == "" {
-					last = l
-				}
+			if err := k.wrongLoad(); err != nil {
+				s.broken("%s %q %v", g.name, k.name, err)
+				return
 			}
 		}
 	}
+}
+
+// wrongLoad says which load of a key breaks a promise.
+func (k *key) wrongLoad() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	slices.SortFunc(k.loads, func(a, b *load) int { return int(a.began - b.began) })
+	var last *load
+	for _, l := range k.loads {
+		if l.cancelled && !isRelease && !k.group.neededSlot(l) {
+			return fmt.Errorf("was loaded at %s from %.4f until its context ended at %.4f, and no load needed its slot\n%s",
+				l.at.name, l.began.Seconds(), l.ended.Seconds(), k.callsBefore(l, l))
+		}
+		if l.at.wrong != "" {
+			continue
+		}
+		if last != nil && !k.explained(last, l) {
+			return fmt.Errorf("was loaded at %s from %.4f to %.4f and again at %s from %.4f, and nothing explains it\n%s",
+				last.at.name, last.began.Seconds(), last.ended.Seconds(), l.at.name, l.began.Seconds(), k.callsBefore(last, l))
+		}
+		if l.ok {
+			last = l
+		}
+	}
+	return nil
+}
+
+// neededSlot reports whether all slots of a member were taken when a load was cancelled. A Loader
+// on a paused member may notice that late.
+func (g *group) neededSlot(l *load) bool {
+	return g.slots.taken(l.at, l.ended) >= g.cfg.MaxLoads ||
+		l.nests && g.cfg.MaxLoads < node.DefaultMaxLoads && g.s.paused(l.at, l.began, l.ended)
+}
+
+// isBypassed reports whether a Loader got the key while a LoadMany that waits for a Get loaded it.
+// The key is loaded again then: see Loader.
+func (k *key) isBypassed(l *load) bool {
+	return k.group.many && l.nests && slices.ContainsFunc(k.gets, func(c call) bool {
+		return c.nested && c.began <= l.ended && c.ended+slack >= l.began
+	})
 }
 
 // callsBefore lists the writes in the minute before two loads, and the Gets around them.
@@ -52,6 +88,9 @@ func (k *key) callsBefore(last, again *load) string {
 // explained reports whether there was a reason to load a key again.
 func (k *key) explained(last, again *load) bool {
 	g := k.group
+	if k.isBypassed(last) || again.began == last.began && k.isBypassed(again) {
+		return true
+	}
 	// A member that may have missed writes takes all keys for just written. If the origin lags,
 	// what it loads then does not live for long. And members tell by versions whether others have
 	// loaded something while the origin lagged. A clock that others have set ahead goes slowly, so

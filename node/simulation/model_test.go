@@ -1,6 +1,8 @@
 package simulation_test
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -27,6 +29,9 @@ const (
 	// late is how much later than its deadline a call may return. Simulated time stands still while
 	// anybody works, so a call that ends with its context is on time.
 	late = time.Millisecond
+
+	// prompt is how long nested loads may take in all, if nothing is wrong and no origin is slow.
+	prompt = loadTimeout / 5
 )
 
 // judge checks the answer to a Get.
@@ -74,12 +79,18 @@ func (s *simulation) wrong(c call, v node.Value, err error) error {
 	if over := c.ended - c.began - c.patience; over > late && !paused {
 		return fmt.Errorf("it returned %v after its deadline", over)
 	}
+	if errors.Is(err, errCycle) {
+		return errors.New("no key needs itself")
+	}
+	if (c.nested || c.key.group.needs != nil) && c.ended-c.began > prompt && s.isCalm(c) && !c.key.group.wasSlow(c) {
+		return errors.New("nothing kept the nested loads from ending soon")
+	}
 	notFound := errors.Is(err, node.ErrNotFound)
 	if err != nil && !notFound {
 		if paused {
 			return nil
 		}
-		return s.wrongError(c)
+		return s.wrongError(c, err)
 	}
 	number := 0
 	if !notFound {
@@ -90,16 +101,67 @@ func (s *simulation) wrong(c call, v node.Value, err error) error {
 	return s.wrongState(c, number, notFound)
 }
 
-// wrongError says whether a Get may fail.
-func (s *simulation) wrongError(c call) error {
-	g := c.key.group
+// wrongError says whether a Get may fail with an error.
+func (s *simulation) wrongError(c call, err error) error {
+	g, timedOut := c.key.group, errors.Is(err, context.DeadlineExceeded)
+	for _, own := range []error{errOrigin, errRow} {
+		if is := errors.Is(err, own); g.listed && is != strings.Contains(err.Error(), own.Error()) {
+			return fmt.Errorf("errors.Is(err, %q) = %v, and the error is in GroupConfig.Errors", own, is)
+		}
+	}
 	switch {
-	case c.patience < patience, g.failed(c.began-2*loadTimeout, c.ended):
+	case c.patience < patience && (timedOut || c.gaveUp):
+		return nil
+	case errors.Is(err, node.ErrOverloaded):
+		if !g.mayBeOverloaded(s.earliestLoad(c), c.ended) {
+			return errors.New("no member had as many loads as MaxLoads allows")
+		}
+		return nil
+	case strings.Contains(err.Error(), errRow.Error()):
+		if !strings.Contains(err.Error(), c.key.name+": "+errRow.Error()) || !c.key.wasDamaged(s.earliestLoad(c), c.ended) {
+			return errors.New("no load has failed for this key")
+		}
+		return nil
+	case g.failed(c.began-2*loadTimeout, c.ended):
 		return nil
 	case !g.origin && s.troubled(c.began-settling, c.ended):
 		return nil
+	case g.needs != nil && timedOut && !s.isCalm(c):
+		return nil // each nested Get may wait for members that do not answer, within one LoadTimeout
 	}
 	return errors.New("nothing kept the member from answering")
+}
+
+// isCalm reports whether nothing was wrong with the cluster during a call, or shortly before it.
+func (s *simulation) isCalm(c call) bool {
+	return c.at.wrong == "" && !s.troubled(c.began-settling, c.ended) && !s.disagreed(c.began-settling, c.ended)
+}
+
+// earliestLoad is when a load has ended at the earliest whose error a call gets. A call may join a
+// fetch that is under way, or a failed refresh, which pauses for up to a second.
+func (s *simulation) earliestLoad(c call) time.Duration {
+	if s.isCalm(c) {
+		return c.began - slack - shortWait
+	}
+	return c.began - 2*loadTimeout
+}
+
+// wasSlow reports whether a group's origin was slow during a call, or one that its Loader needs.
+func (g *group) wasSlow(c call) bool {
+	return g.was(slow, c.began-slack, c.ended) || g.needs != nil && g.needs != g && g.needs.wasSlow(c)
+}
+
+// mayBeOverloaded reports whether a member may have refused a load within a time: see
+// GroupConfig.MaxLoads. A group has too few keys to fill the queue, so the load must have waited.
+func (g *group) mayBeOverloaded(from, until time.Duration) bool {
+	return g.origin && g.slots.wereFull(cmp.Or(g.cfg.MaxLoads, node.DefaultMaxLoads), from, until)
+}
+
+// wasDamaged reports whether a load has failed for this very key within a time.
+func (k *key) wasDamaged(from, until time.Duration) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.ContainsFunc(k.loads, func(l *load) bool { return l.damaged && l.ended >= from && l.ended <= until })
 }
 
 // wrongState says whether a Get may find a state, or none.
