@@ -107,6 +107,7 @@ func (g *group) drawLoader(random *rand.Rand) {
 		if i := random.IntN(g.index + 1); i < g.index {
 			g.needs = g.s.groups[i]
 		}
+		g.many = g.many || random.IntN(2) == 0 // only batches can wait for each other without a cycle
 	}
 	g.cfg.MaxLoads = []int{1, 2, 4, node.DefaultMaxLoads, node.DefaultMaxLoads, node.DefaultMaxLoads}[random.IntN(6)]
 	if g.listed = random.IntN(3) > 0; g.listed {
