@@ -174,7 +174,17 @@ func (s *simulation) startCold(random *rand.Rand) {
 	if len(groups) == 0 {
 		return
 	}
-	time.Sleep(settling + time.Second)
+	// A member finds out that another one answers again only if it has a request for that one.
+	for range 3 {
+		time.Sleep(settling/3 + time.Second)
+		for _, g := range groups {
+			s.purge(random, g)
+			for _, m := range s.running() {
+				s.getMany(m, g)
+			}
+		}
+	}
+	time.Sleep(time.Second)
 	for _, mood := range []int32{healthy, slow, partial} {
 		if s.t.Failed() || mood == partial && isRelease {
 			return

@@ -199,7 +199,7 @@ func (g *group) drawBelow(n int) int {
 	return g.loading.IntN(n)
 }
 
-// isDamaged reports whether a key fails while the origin fails in part. Each spell has its own keys.
+// isDamaged reports whether a key fails while the origin fails in part.
 func (g *group) isDamaged(k *key) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
