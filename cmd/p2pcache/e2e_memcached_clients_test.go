@@ -142,7 +142,7 @@ func TestMemcachedsClientsLogInWithTheToken(t *testing.T) {
 	for name, refusal := range map[string]struct{ wrongPassword, noPassword string }{
 		"dalli":      {"Error authenticating", "Response error 32"},
 		"memjs":      {"authentication failed", "authentication failed"},
-		"php-binary": {"flush: AUTHENTICATION FAILURE", "flush: "},
+		"php-binary": {"AUTHENTICATION FAILURE", "AUTHENTICATION FAILURE"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -159,7 +159,7 @@ func TestMemcachedsClientsLogInWithTheToken(t *testing.T) {
 				}
 			}
 
-			// Each program begins with a flush, which would remove this key.
+			// A program that is let in flushes the group, which would remove this key.
 			want(t, tool(t, "put", "pages", "kept", "text", "--server", p.listen, "--token-file", tokenFile), 0, "")
 			wantRefusal(refusal.wrongPassword, login("wrong")...)
 			wantRefusal(refusal.noPassword)
@@ -211,7 +211,9 @@ func TestMemcachedToolFinishes(t *testing.T) {
 	if err := p.memcachedClient().ask("set a 0 0 1\r\nx\r\n", "STORED\r\n"); err != nil {
 		t.Fatal(err)
 	}
-	for mode, want := range map[string]string{"stats": "cmd_set", "display": "Item_Size", "settings": "maxbytes", "dump": "Dumping"} {
+	for mode, want := range map[string]string{
+		"stats": "cmd_set", "settings": "maxbytes", "display": "Item_Size", "sizes": "Count", "dump": "Dumping", "keys": "Dumping",
+	} {
 		if out, err := runClient(t, nil, perl, script, p.memcachedAddr(), mode); err != nil || !strings.Contains(out, want) {
 			t.Errorf("%s: %v, want output with %q\n%s", mode, err, want, out)
 		}

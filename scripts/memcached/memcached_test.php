@@ -19,7 +19,9 @@ if ($argv[1] === 'binary') {
 if (getenv('MEMCACHE_USERNAME')) {
     $cache->setSaslAuthData(getenv('MEMCACHE_USERNAME'), getenv('MEMCACHE_PASSWORD'));
 }
-check($cache->flush(), 'flush: ' . $cache->getResultMessage());
+// A set comes first, because libmemcached reports a refused login for neither a flush nor a get.
+check($cache->set('first', 1), 'the first set: ' . $cache->getResultMessage());
+check($cache->flush() && $cache->get('first') === false, 'flush');
 
 check($cache->set('key', ['a' => [1, 2.5, null]]) && $cache->get('key') === ['a' => [1, 2.5, null]], 'set and get');
 check($cache->get('missing') === false && $cache->getResultCode() === Memcached::RES_NOTFOUND, 'a missing key');
