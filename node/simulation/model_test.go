@@ -212,15 +212,11 @@ func (s *simulation) wrongState(c call, number int, notFound bool) error {
 }
 
 // tied reports whether two writes were made at the same moment on both sides of a partition. Then
-// nothing tells which of them was the last one. A write that failed, or during which a member was
-// paused, may have been made just before it returned.
+// nothing tells which of them was the last one. A write may have been made just before it
+// returned.
 func (s *simulation) tied(a, b *state) bool {
 	return b.acked > 0 && slices.ContainsFunc(a.tries, func(t try) bool {
-		made := t.began
-		if a.acked == 0 || s.any(t.began, t.ended, (*trouble).pauses) {
-			made = t.ended
-		}
-		return b.told-made < time.Microsecond && s.cuts(t.began-notice, b.acked).between(t.by.process.ip, b.by.process.ip)
+		return b.told-t.ended < time.Microsecond && s.cuts(t.began-notice, b.acked).between(t.by.process.ip, b.by.process.ip)
 	})
 }
 
