@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strconv"
 	"strings"
@@ -151,6 +152,31 @@ func TestLoadsEndInOverloadThoughEachTakesLongerThanCallersWait(t *testing.T) {
 		g := single(t, node.GroupConfig{MaxLoads: 20, Load: slow(2 * time.Second).load})
 		if overload(t, g, 100, 10); g.Stats().Owned.Entries < 15 {
 			t.Errorf("%d values were loaded", g.Stats().Owned.Entries)
+		}
+	})
+}
+
+// The origin goes on with a load that is cancelled, and has no room for more than MaxLoads of them.
+func TestInOverloadCancelledLoadsDoNotPileUpAtTheOrigin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := slow(3 * time.Second)
+		overload(t, single(t, node.GroupConfig{MaxLoads: 100, Load: o.load}), 100, 12)
+		if calls := o.calls.Load(); calls > 500 {
+			t.Errorf("%d loads have begun in 12 s, want little more than 400", calls)
+		}
+	})
+}
+
+func TestLoadsThatHangDoNotKeepTheSlotsFromOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := single(t, node.GroupConfig{MaxLoads: 20, Load: func(ctx context.Context, key string) (node.Value, error) {
+			if crc32.ChecksumIEEE([]byte(key))%10 < 3 {
+				return node.Value{}, sleep(ctx, time.Hour)
+			}
+			return node.Value{}, sleep(ctx, 10*time.Millisecond)
+		}})
+		if answers, _ := overload(t, g, 100, 9); slices.Min(answers[4:]) < 20 {
+			t.Errorf("answers in each second: %v", answers)
 		}
 	})
 }

@@ -158,10 +158,25 @@ func (l *limiter) markUnwantedLocked(c *Call) {
 	l.preemptLocked()
 }
 
-// suspend frees the slot of a call whose Loader begins to wait for a Get, or has returned.
+// release frees the slot of a call whose Loader has returned. That counts like a Get that never
+// ends. So a Get that the Loader has started, and that still runs, does not take the slot back.
+func (l *limiter) release(c *Call) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if c.run.IsWanted() {
+		l.strain.endInTime(l.slots)
+	}
+	l.suspendLocked(c)
+}
+
+// suspend frees the slot of a call whose Loader begins to wait for a Get.
 func (l *limiter) suspend(c *Call) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.suspendLocked(c)
+}
+
+func (l *limiter) suspendLocked(c *Call) {
 	if c.gets++; !c.held {
 		return
 	}
@@ -216,12 +231,11 @@ func (l *limiter) dispatchLocked() {
 }
 
 // preemptLocked drops an unwanted call for each call that waits: first refreshes, and then the
-// loads that were abandoned last. In overload, a quarter of the slots stays with abandoned loads.
-// If the origin is slower than all callers are patient, no load would end otherwise.
+// loads that were abandoned last.
 func (l *limiter) preemptLocked() {
 	for l.closed || l.cancelling < l.resuming.Len()+l.waiting.Len() {
 		next := l.refreshes.Back()
-		if next == nil && (l.closed || !l.strain.isOverload(l.slots) || l.abandoned.Len() > l.slots/4) {
+		if next == nil && (l.closed || l.strain.mayCancel(l.slots)) {
 			next = l.abandoned.Back()
 		}
 		if next == nil {
@@ -232,7 +246,7 @@ func (l *limiter) preemptLocked() {
 			continue // it has a caller again
 		}
 		if c.cancelled, l.cancelling = true, l.cancelling+1; !c.background {
-			l.strain.lose(l.slots) // it may have got its slot just before its callers left
+			l.strain.cancel(l.slots)
 		}
 	}
 }
@@ -254,6 +268,9 @@ const (
 
 	// strainEnds is how long after the last loss the strain is over.
 	strainEnds = time.Second
+
+	// probeEvery is how often an abandoned load is cancelled in overload without any credit.
+	probeEvery = 500 * time.Millisecond
 )
 
 // strain tells overload from a queue that is merely long, as in a warm-up. In overload, calls are
@@ -261,16 +278,34 @@ const (
 type strain struct {
 	level               int // the losses that admissions have not made up for, times lossWeight
 	firstLoss, lastLoss time.Time
+
+	credit     int // how many abandoned loads may be cancelled in overload
+	lastCancel time.Time
 }
 
 func (s *strain) lose(slots int) {
 	if !s.isHigh() {
-		s.level, s.firstLoss = 0, time.Now()
+		*s = strain{firstLoss: time.Now()}
 	}
 	s.level, s.lastLoss = min(s.level+lossWeight, 2*overloadLevel(slots)), time.Now()
 }
 
 func (s *strain) admit() { s.level = max(s.level-1, 0) }
+
+// mayCancel reports whether an abandoned load may lose its slot. An origin may go on with a load
+// that is cancelled. If it is too slow for all callers, each new load slows it further, and none
+// ends. So in overload, only loads that end in time earn the credit to cancel others.
+func (s *strain) mayCancel(slots int) bool {
+	return !s.isOverload(slots) || s.credit > 0 || time.Since(s.lastCancel) >= probeEvery
+}
+
+func (s *strain) endInTime(slots int) { s.credit = min(s.credit+2, slots) }
+
+// cancel counts an abandoned load as lost: it may have got its slot just before its callers left.
+func (s *strain) cancel(slots int) {
+	s.lose(slots)
+	s.credit, s.lastCancel = max(s.credit-1, 0), time.Now()
+}
 
 // isHigh reports whether more than one call was lost lately for each lossWeight that got a slot.
 func (s *strain) isHigh() bool { return s.level > 0 && time.Since(s.lastLoss) < strainEnds }

@@ -120,9 +120,7 @@ func (o *Origin) call(ctx context.Context, previous *Previous, load func(context
 	if err := o.slots.acquire(ctx, c); err != nil {
 		return 0, err
 	}
-	// This is counted like a Get that never ends. So a Get that the Loader started, and that still
-	// runs when the Loader has returned, does not take the slot back.
-	defer o.slots.suspend(c)
+	defer o.slots.release(c)
 	started := time.Now()
 	err = flight.ErrGoexit
 	defer func() {
