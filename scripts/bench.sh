@@ -5,7 +5,7 @@ set -euo pipefail
 # go.mod asks for a patched toolchain, which arrives as a module where the installed one is older.
 export GOTOOLCHAIN=auto
 
-readonly all=(local store ring remote getmany objects memcached writes near prefix costs hitratio deploys)
+readonly all=(local store ring remote getmany objects memcached pipeline writes near prefix costs hitratio deploys)
 
 usage() {
   cat <<'EOF'
@@ -19,6 +19,7 @@ usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--profile] [--docs] [
   objects    50 to 500 values of 1 to 500 KiB at once, as from a cache before an object store
   prefix     gets of other keys while RemovePrefix runs in a group of 5 million
   memcached  the same client at memcached, and at p2pcache by memcached's protocol
+  pipeline   2,000 sets with noreply, and 2,000 gets, on one connection to one of 3 members, beside memcached
   writes     sets of keys that nobody has read, in clusters of 3 to 24 members, beside as many memcached servers
   near       four programs that embed a node, beside four with the client-side cache of rueidis
   costs      memory of each connection; files, memory and processor time of each member
@@ -122,6 +123,7 @@ run() {
     objects) measure objects bench.test ObjectStore -turns ;;
     prefix) runs=1 length=1x measure prefix bench.test RemovePrefix ;;
     memcached) measure memcached bench.test Memcached -turns -bin "$PWD/bin" ;;
+    pipeline) measure pipeline bench.test Pipeline -bin "$PWD/bin" ;;
     writes) runs=${runs:-1} length=${length:-5s} measure writes bench.test Writes -callers 16 -bin "$PWD/bin" ;;
     near) runs=${runs:-1} length=${length:-3s} measure near bench.test Near -callers 1,8 ;;
     costs) runs=1 length=1x measure costs bench.test 'Connections|Members' -bin "$PWD/bin" ;;

@@ -77,10 +77,11 @@ func compareWrites(b *testing.B, ours *cluster, theirs *shards, early, later tim
 
 // shards are servers that speak memcached's protocol, and callers that set keys in all of them.
 type shards struct {
-	pids    []int
-	client  *memcache.Client
-	sets    *load
-	cpuTime time.Duration // of all servers, in the turns so far
+	addresses []string
+	pids      []int
+	client    *memcache.Client
+	sets      *load
+	cpuTime   time.Duration // of all servers, in the turns so far
 }
 
 func newShards(b *testing.B, addresses []string, pids []int, callers int) *shards {
@@ -92,7 +93,7 @@ func newShards(b *testing.B, addresses []string, pids []int, callers int) *shard
 		next := inTurn(keys, n, callers)
 		return func() error { return client.Set(&memcache.Item{Key: next(), Value: value}) }
 	})
-	return &shards{pids: pids, client: client, sets: sets}
+	return &shards{addresses: addresses, pids: pids, client: client, sets: sets}
 }
 
 func startMemcachedShards(b *testing.B, servers, callers int) *shards {
