@@ -1,5 +1,5 @@
-// Package caller sends commands by HTTP and by memcached's protocol, and records them in a history.
-// It has two workloads: random commands on a few keys, and locks.
+// Package caller sends commands by HTTP and by memcached's protocols, and records them in a
+// history. It has three workloads: random commands on a few keys, locks, and sessions.
 package caller
 
 import (
@@ -31,6 +31,7 @@ type Server struct {
 	Name      string
 	Memcached string // host:port, or the path of a socket
 	Group     string // URL of the group, without a final slash; if empty, HTTP is not used
+	Binary    bool   // it speaks memcached's binary protocol, too
 }
 
 // Config is the configuration of a workload.
@@ -45,8 +46,13 @@ type Config struct {
 type command struct {
 	name   string
 	op     history.Op
-	line   string // in memcached's protocol, with the placeholders of request; empty for HTTP
+	line   string // of memcached's text protocol, with the placeholders of request
 	method string // of HTTP
+
+	binary bool // it belongs to memcached's binary protocol, like the fields below
+	opcode byte
+	quiet  bool   // the usual reply is left out
+	expiry uint32 // in seconds
 }
 
 var (
@@ -77,7 +83,17 @@ var (
 	httpPurge  = command{name: "purge", op: history.RemovePrefix, method: http.MethodDelete}
 )
 
-func (c command) removesAll() bool { return c == flushAll || c == httpPurge }
+func (c command) removesAll() bool { return c.op == history.RemovePrefix && c != httpPrefix }
+
+// compares reports whether the command needs a cas number.
+func (c command) compares() bool {
+	return c.op == history.CompareAndSwap || c.op == history.CompareAndDelete
+}
+
+// storesValue reports whether the command gives a key a whole new value.
+func (c command) storesValue() bool {
+	return c.op == history.Set || c.op == history.Add || c.op == history.Replace || c.op == history.CompareAndSwap
+}
 
 // version is a value and its cas number.
 type version struct {
@@ -89,17 +105,21 @@ type version struct {
 type caller struct {
 	cfg    Config
 	server Server
+	at     int // the index of server in cfg.Servers
 	random *rand.Rand
 	client *http.Client
-	conn   *connection        // nil until the next command needs one
 	read   map[string]version // by key: the latest that came with a cas number
+
+	// A connection keeps the protocol of its first command. Each is nil until a command needs it.
+	text, binary *connection
 }
 
 // newCallers returns callers that are spread evenly over the servers.
 func newCallers(cfg Config, count int) (callers []*caller) {
 	for i := range count {
 		callers = append(callers, &caller{
-			cfg: cfg, server: cfg.Servers[i%len(cfg.Servers)], random: rand.New(rand.NewPCG(cfg.Seed, uint64(i))),
+			cfg: cfg, server: cfg.Servers[i%len(cfg.Servers)], at: i % len(cfg.Servers),
+			random: rand.New(rand.NewPCG(cfg.Seed, uint64(i))),
 			client: &http.Client{Transport: &http.Transport{}, Timeout: timeout}, read: map[string]version{},
 		})
 	}
@@ -111,12 +131,29 @@ func (c *caller) close() {
 	c.client.CloseIdleConnections()
 }
 
-func (c *caller) canSend(cmd command) bool { return cmd.line != "" || c.server.Group != "" }
+// moveTo makes the caller use the i-th server. After the last one comes the first.
+func (c *caller) moveTo(i int) {
+	c.disconnect()
+	c.at = i % len(c.cfg.Servers)
+	c.server = c.cfg.Servers[c.at]
+}
 
-// pick returns a random command that the server understands.
+func (c *caller) canSend(cmd command) bool {
+	if cmd.binary {
+		return c.server.Binary
+	}
+	return cmd.method == "" || c.server.Group != ""
+}
+
+// pick returns a random command that the server understands. Every second time, a binary form
+// takes the place of a text command.
 func (c *caller) pick(commands []command) command {
 	for {
-		if cmd := commands[c.random.IntN(len(commands))]; c.canSend(cmd) {
+		cmd := commands[c.random.IntN(len(commands))]
+		if forms := binaryForms[cmd]; c.server.Binary && len(forms) > 0 && c.random.IntN(2) == 0 {
+			return forms[c.random.IntN(len(forms))]
+		}
+		if c.canSend(cmd) {
 			return cmd
 		}
 	}
@@ -130,11 +167,15 @@ func (c *caller) pause(ctx context.Context, most time.Duration) {
 	}
 }
 
-// send sends a command, and records it unless the server refused the connection.
-func (c *caller) send(cmd command, key string) history.Call {
-	call := c.newCall(cmd, key)
+// send sends a command with random arguments.
+func (c *caller) send(cmd command, key string) history.Call { return c.do(cmd, c.newCall(cmd, key)) }
+
+// do makes a call, and records it unless the server refused the connection.
+func (c *caller) do(cmd command, call history.Call) history.Call {
 	exchange := c.exchangeMemcached
-	if cmd.line == "" {
+	if cmd.binary {
+		exchange = c.exchangeBinary
+	} else if cmd.method != "" {
 		exchange = c.exchangeHTTP
 	}
 	call.Began = c.cfg.Now()
@@ -143,10 +184,16 @@ func (c *caller) send(cmd command, key string) history.Call {
 	if call.Err != nil {
 		call.Outcome = history.Unknown
 	}
-	if failed, ok := errors.AsType[*net.OpError](call.Err); !ok || failed.Op != "dial" {
+	if wasSent(call) {
 		c.cfg.History.Add(call)
 	}
 	return call
+}
+
+// wasSent reports whether the call may have reached the server.
+func wasSent(call history.Call) bool {
+	failed, ok := errors.AsType[*net.OpError](call.Err)
+	return !ok || failed.Op != "dial"
 }
 
 // newCall chooses the arguments of a command. The numbers are so large that no value of a key
@@ -164,7 +211,7 @@ func (c *caller) newCall(cmd command, key string) history.Call {
 	case history.Increment, history.Decrement:
 		call.Delta = 1 + c.random.Uint64N(1e12)
 	}
-	if cmd == cas || cmd == metaDelete {
+	if cmd.compares() {
 		call.Seen = c.read[key].value
 	}
 	if cmd.removesAll() {

@@ -42,7 +42,7 @@ func onMemcached(t *testing.T, servers int) caller.Config {
 		}
 		t.Cleanup(func() { cmd.Wait() })
 		await(t, "answer", func() bool { return memcache.New(socket).Ping() == nil })
-		cfg.Servers = append(cfg.Servers, caller.Server{Name: "memcached", Memcached: socket})
+		cfg.Servers = append(cfg.Servers, caller.Server{Name: "memcached", Memcached: socket, Binary: true})
 	}
 	return cfg
 }

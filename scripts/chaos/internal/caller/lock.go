@@ -33,7 +33,10 @@ const (
 
 var (
 	takes    = []command{add, metaAdd, httpAdd}
-	releases = []command{httpPurge, flushAll, httpDelete, httpPrefix, deleteKey, metaDelete, touchPast}
+	releases = []command{
+		httpPurge, flushAll, httpDelete, httpPrefix, deleteKey, metaDelete, touchPast,
+		binaryFlush, binaryDelete, quietDelete, binaryCASDelete,
+	}
 )
 
 // Locks takes and releases locks in all ways, while other callers touch or read them.

@@ -65,7 +65,7 @@ func (c *caller) choose(n int64) (cmd command, key string) {
 	} else {
 		cmd, key = c.pick(mostlyReads), fmt.Sprintf("read%d", n/CycleCalls)
 	}
-	if _, ok := c.read[key]; !ok && (cmd == cas || cmd == metaDelete) {
+	if _, ok := c.read[key]; !ok && cmd.compares() {
 		cmd = gets
 	}
 	return cmd, key

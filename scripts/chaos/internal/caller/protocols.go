@@ -16,10 +16,11 @@ import (
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/history"
 )
 
-// connection speaks memcached's protocol. gomemcache has no meta commands.
+// connection speaks one of memcached's protocols. gomemcache has no meta commands.
 type connection struct {
 	net.Conn
 	replies *bufio.Reader
+	opaque  uint32 // of the last binary request
 }
 
 // outcomes are the replies of memcached's protocol that have no value.
@@ -31,33 +32,41 @@ var outcomes = map[string]history.Outcome{
 	"CLIENT_ERROR cannot increment or decrement non-numeric value": history.NotNumber,
 }
 
-func (c *caller) connect() error {
-	if c.conn != nil {
-		return nil
-	}
+func dial(address string) (*connection, error) {
 	network := "tcp"
-	if strings.HasPrefix(c.server.Memcached, "/") {
+	if strings.HasPrefix(address, "/") {
 		network = "unix"
 	}
-	conn, err := net.DialTimeout(network, c.server.Memcached, timeout)
-	if err == nil {
-		c.conn = &connection{conn, bufio.NewReader(conn)}
+	conn, err := net.DialTimeout(network, address, timeout)
+	if err != nil {
+		return nil, err
+	}
+	return &connection{Conn: conn, replies: bufio.NewReader(conn)}, nil
+}
+
+// connect opens one of the caller's connections, unless it is open.
+func (c *caller) connect(conn **connection) (err error) {
+	if *conn == nil {
+		*conn, err = dial(c.server.Memcached)
 	}
 	return err
 }
 
+// disconnect closes both connections. If a server has ended one, the other would fail next.
 func (c *caller) disconnect() {
-	if c.conn != nil {
-		c.conn.Close()
-		c.conn = nil
+	for _, conn := range []*connection{c.text, c.binary} {
+		if conn != nil {
+			conn.Close()
+		}
 	}
+	c.text, c.binary = nil, nil
 }
 
 func (c *caller) exchangeMemcached(cmd command, call history.Call) (history.Outcome, string, error) {
-	if err := c.connect(); err != nil {
+	if err := c.connect(&c.text); err != nil {
 		return history.Unknown, "", err
 	}
-	outcome, got, err := c.conn.exchange(request(cmd, call, c.read[call.Key].cas))
+	outcome, got, err := c.text.exchange(request(cmd, call, c.read[call.Key].cas))
 	if err != nil {
 		c.disconnect()
 	} else if got.cas != 0 {
