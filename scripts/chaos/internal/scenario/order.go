@@ -39,11 +39,11 @@ func concurrentWrites() []Scenario {
 	order, lock := base, base
 	order.Name, order.run = "order", mixCalls
 	order.About = "nine callers send all kinds of commands to three keys, and in turn mostly Gets" +
-		" to one, by HTTP and memcached's protocol, with 0, 2 and 20 ms between " +
+		" to one, by HTTP and memcached's text and binary protocols, with 0, 2 and 20 ms between " +
 		"members, and then through a rolling restart: the calls on each key are " +
 		"linearizable, Gets of copies included; no write refused before the restart"
 	lock.Name, lock.run = "lock", takeLocks
-	lock.About = "callers take locks and release them in all ways while others touch or read " +
+	lock.About = "callers take locks and release them in all ways and protocols while others touch or read " +
 		"them, with 0, 2 and 20 ms between members: never two holders; a released lock " +
 		"can be taken; the calls on each lock are linearizable, Gets of copies " +
 		"included; no write refused"
@@ -53,7 +53,7 @@ func concurrentWrites() []Scenario {
 			all[i].About += ", where Gets may see the old and the new value until a write returns"
 		}
 	}
-	return all
+	return append(all, sessions())
 }
 
 // startRelays makes the members reach each node through a relay. Clients and gossip do not use it.
@@ -76,12 +76,23 @@ func (r *Run) setDelay(d time.Duration) {
 	}
 }
 
+// callerConfig also checks that the nodes speak binary. If they do not, the scenario fails, but it
+// goes on with the other protocols. So it still shows the faults of an earlier release.
 func (r *Run) callerConfig() caller.Config {
 	cfg := caller.Config{History: &history.History{}, Now: r.timeline.Now, Seed: r.Seed}
+	textOnly := 0
 	for _, n := range r.cluster.Nodes() {
 		url := strings.TrimSuffix(n.GroupURL(noOriginGroup), "/")
-		cfg.Servers = append(cfg.Servers, caller.Server{Name: n.Name, Memcached: n.MemcachedAddr(), Group: url})
+		err := caller.ProbeBinary(n.MemcachedAddr())
+		if err != nil {
+			r.timeline.Complain("%s does not speak binary: %v", n.Name, err)
+			textOnly++
+		}
+		cfg.Servers = append(cfg.Servers, caller.Server{
+			Name: n.Name, Memcached: n.MemcachedAddr(), Group: url, Binary: err == nil,
+		})
 	}
+	r.none("nodes without the binary protocol", textOnly)
 	return cfg
 }
 
