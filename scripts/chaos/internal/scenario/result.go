@@ -88,9 +88,11 @@ const (
 	unorderedKeys = "keys without a valid order"
 	twoHolders    = "locks with two holders"
 	stuckLocks    = "released locks that stayed taken"
+	lostSessions  = "sessions lost"
+	lostLocks     = "locks lost"
 )
 
-var alwaysBugs = []string{wrongValues, crashLines, unorderedKeys, twoHolders, stuckLocks}
+var alwaysBugs = []string{wrongValues, crashLines, unorderedKeys, twoHolders, stuckLocks, lostSessions, lostLocks}
 
 // starvedAfter is the delay of timers from which on a machine is too slow for most checks. Nodes
 // may then take each other for dead, so keys are loaded twice and Gets time out.

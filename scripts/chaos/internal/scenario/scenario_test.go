@@ -86,7 +86,8 @@ func TestASlowMachineExcusesNeitherWrongValuesNorPanics(t *testing.T) {
 		return scenario.Result{Late: late, Checks: []scenario.Check{{Name: name, Got: 1}}}
 	}
 	for name, want := range map[string]bool{"errors": true, "loads per key of 7": true, "wrong values": false, "panics": false,
-		"keys without a valid order": false, "locks with two holders": false, "released locks that stayed taken": false} {
+		"keys without a valid order": false, "locks with two holders": false, "released locks that stayed taken": false,
+		"sessions lost": false, "locks lost": false} {
 		if got := failed(name, time.Second).Starved(); got != want {
 			t.Errorf("%s beyond their limit: excused %v, want %v", name, got, want)
 		}

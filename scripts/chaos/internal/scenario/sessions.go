@@ -74,9 +74,9 @@ func (r *Run) checkSessions(f caller.SessionFigures) {
 	for _, fault := range f.Faults[:min(len(f.Faults), shownViolations)] {
 		r.timeline.Event("%s", fault)
 	}
-	r.none("sessions lost", f.Lost)
+	r.none(lostSessions, f.Lost)
 	r.none(twoHolders, f.TwoHolders)
-	r.none("locks lost", f.LostLocks)
+	r.none(lostLocks, f.LostLocks)
 	r.none(stuckLocks, f.Stuck)
 	r.never("no lock was contended", f.Contended == 0)
 	r.note("sessions", float64(f.Sessions))
