@@ -153,6 +153,11 @@ type Config struct {
 	// finish open requests. If zero, 30 s.
 	DrainTimeout time.Duration
 
+	// BeforeClose is called by Leave after the node has handed over its entries and left. Calls
+	// still work then, through the other members. Shut down the program's own servers in it, so that
+	// their requests end before the node closes. It must return when ctx ends. It may be nil.
+	BeforeClose func(ctx context.Context)
+
 	machine   machine.Machine // for simulations
 	logs      *logqueue.Queue // between the node and the Logger that it was given
 	poolHosts func() []string // of the peers of package groupcache; nil if the node has no pool

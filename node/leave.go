@@ -55,6 +55,9 @@ func (n *Node) leave(ctx context.Context) error {
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Leave(ctx))
 	}
+	if n.cfg.BeforeClose != nil {
+		n.cfg.BeforeClose(ctx)
+	}
 	errs = append(errs, n.server.Shutdown(ctx))
 	closed := n.ctx.Err() != nil // Close was called before Leave was done
 	errs = append(errs, n.Close())

@@ -334,3 +334,20 @@ func TestALeaveIsSharedByItsCallers(t *testing.T) {
 		}
 	})
 }
+
+func TestCallsStillWorkInBeforeClose(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		var groups []*node.Group
+		wrote := errors.New("BeforeClose was not called")
+		nodes := s.start(3, func(i int, cfg *node.Config) {
+			if i == 0 {
+				cfg.BeforeClose = func(ctx context.Context) { wrote = groups[0].Set(ctx, "last", node.Value{Data: []byte("word")}) }
+			}
+		})
+		groups = nodetest.Group(t, nodes, "sessions", node.GroupConfig{})
+		if err := errors.Join(nodes[0].Leave(t.Context()), wrote); err != nil {
+			t.Fatal(err)
+		}
+		wantGet(t, groups[1], "last", "word")
+	})
+}
