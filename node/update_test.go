@@ -158,6 +158,7 @@ func TestUpdatesAreThoseOfMemcached(t *testing.T) {
 			{"12", node.Update{Op: node.Decrement, Delta: 3}, "9", 7, time.Second, nil},
 			{"12", node.Update{Op: node.Decrement, Delta: 13}, "0", 7, time.Second, nil},
 			{"old", node.Update{Op: node.Increment, Delta: 3}, "", 0, 0, node.ErrNotNumber},
+			{"7  ", node.Update{Op: node.Increment, Delta: 3}, "10", 7, time.Second, nil},
 			{"-1", node.Update{Op: node.Increment, Delta: 3}, "", 0, 0, node.ErrNotNumber},
 			{"", node.Update{Op: node.Increment, Delta: 3}, "", 0, 0, node.ErrNotFound},
 			{"", node.Update{Op: node.Decrement, Delta: 3, Create: true, Initial: 5, TTL: time.Hour}, "5", 0, time.Hour, nil},

@@ -96,6 +96,7 @@ var (
 	errNotFound   = &failure{statusNotFound, "Not found"}
 	errExists     = &failure{statusExists, "Data exists for key."}
 	errNotStored  = &failure{statusNotStored, "Not stored."}
+	errNonNumeric = &failure{statusNotNumber, "Non-numeric server-side value for incr or decr"}
 	errBadRequest = invalid("Invalid arguments")
 )
 
@@ -270,6 +271,8 @@ func binaryFailure(cmd *command) *failure {
 		return errNotStored
 	case isMissing(err):
 		return errNotFound
+	case errors.Is(err, node.ErrNotNumber):
+		return errNonNumeric
 	}
 	return failureOf(cmd.err)
 }

@@ -15,6 +15,15 @@ type cache struct {
 	mu    sync.Mutex
 	items map[string]node.Item
 	cas   uint64
+
+	// writes counts by key, and is the source of CAS numbers unless it is nil.
+	writes map[string]uint64
+}
+
+// newCacheWithCASByKey returns a cache whose CAS numbers do not depend on the order of the writes
+// of different keys.
+func newCacheWithCASByKey() *cache {
+	return &cache{items: make(map[string]node.Item), writes: make(map[string]uint64)}
 }
 
 func newCache() *cache { return &cache{items: make(map[string]node.Item)} }
@@ -53,7 +62,10 @@ func (c *cache) Update(_ context.Context, key string, u node.Update) (node.Item,
 	}
 	if u.Op != node.Touch {
 		c.cas++
-		item.CAS = c.cas
+		if item.CAS = c.cas; c.writes != nil {
+			c.writes[key]++
+			item.CAS = c.writes[key] + 1
+		}
 	}
 	c.items[key] = item
 	return item, nil

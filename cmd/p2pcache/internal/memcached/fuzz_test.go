@@ -21,22 +21,42 @@ func FuzzConversation(f *testing.F) {
 		if strings.Contains(sent, "stats") { // tells the time and the memory
 			return
 		}
-		whole := converse(t, strings.NewReader(sent))
-		if pieces := converse(t, iotest.OneByteReader(strings.NewReader(sent))); pieces != whole {
-			t.Errorf("at once: %q\nin pieces: %q", whole, pieces)
+		compare(t, sent+"\r\nquit\r\n")
+	})
+}
+
+// FuzzBinaryConversation is FuzzConversation for the binary protocol.
+func FuzzBinaryConversation(f *testing.F) {
+	all := ""
+	for _, request := range binaryConversation {
+		request.value = request.value[:min(len(request.value), 100)]
+		f.Add(request.String()[1:])
+		all += request.String()
+	}
+	f.Add(all[1:])
+	f.Add(login("\x00a\x00the token").String()[1:])
+	f.Fuzz(func(t *testing.T, sent string) {
+		if sent = "\x80" + sent; !strings.Contains(sent, "\x80\x10\x00\x00") { // stat without a subject
+			compare(t, sent)
 		}
 	})
+}
+
+func compare(t *testing.T, sent string) {
+	whole := converse(t, strings.NewReader(sent))
+	if pieces := converse(t, iotest.OneByteReader(strings.NewReader(sent))); pieces != whole {
+		t.Errorf("at once: %q\nin pieces: %q", whole, pieces)
+	}
 }
 
 // converse sends what it reads to a new server, and returns all replies.
 func converse(t *testing.T, sent io.Reader) (replies string) {
 	synctest.Test(t, func(t *testing.T) {
-		p, stop := startPiped(memcached.Config{MaxValueBytes: 1 << 16})
+		p, stop := startPiped(memcached.Config{Cache: newCacheWithCASByKey(), MaxValueBytes: 1 << 16, Token: "the token"})
 		defer stop()
 		c := p.dial(t)
 		go func() {
 			_, _ = io.Copy(c, sent) // fails if the server has ended the connection
-			_, _ = io.WriteString(c, "\r\nquit\r\n")
 			synctest.Wait()
 			c.Close() // a value may be longer than all that was sent
 		}()

@@ -133,8 +133,9 @@ func (c *conn) fetch(gets []command) (bytes, longest int) {
 	items, err := c.server.cfg.Cache.GetItems(c.server.ctx, c.keys)
 	ofKeys, ofAll := splitByKey(err)
 	for i := range gets {
-		get, found := &gets[i], false
-		if get.item, found = items[get.key]; !found {
+		get := &gets[i]
+		item, found := items[get.key]
+		if get.item = item; !found {
 			get.err = cmp.Or(ofKeys[get.key], ofAll, node.ErrNotFound)
 		}
 		bytes, longest = bytes+len(get.item.Data), max(longest, len(get.item.Data))

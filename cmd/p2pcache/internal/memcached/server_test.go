@@ -129,6 +129,7 @@ func startOriginal(t *testing.T) *client {
 		conn, err := net.Dial("unix", socket)
 		if err == nil {
 			t.Cleanup(func() { conn.Close() })
+			conn.SetDeadline(time.Now().Add(waitTimeout))
 			return &client{t, conn, bufio.NewReader(conn)}
 		}
 		if time.Now().After(deadline) {

@@ -34,3 +34,17 @@ func TestStatsTellsOfWrites(t *testing.T) {
 		t.Errorf("got %q, %v; want at the end %q", got, err, want)
 	}
 }
+
+func TestStatsHasTheSubjectsThatToolsAskFor(t *testing.T) {
+	_, addr := start(t, memcached.Config{})
+	c := dial(t, addr)
+	for _, step := range [][2]string{
+		{"get a b", "END"}, {"stats", "STAT get_misses 2\r\n"}, {"stats reset", "RESET"}, {"stats", "STAT get_misses 0\r\n"},
+		{"stats settings", "STAT maxbytes 67108864\r\n"}, {"stats items", "END"}, {"stats slabs", "END"},
+		{"stats cachedump 1 0", "END"}, {"lru_crawler metadump all", "END"}, {"stats nonsense", "ERROR"},
+	} {
+		if got := c.ask(step[0]); !strings.Contains(got, step[1]) {
+			t.Errorf("%q was answered with %q, want %q in it", step[0], got, step[1])
+		}
+	}
+}

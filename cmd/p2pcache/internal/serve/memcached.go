@@ -40,11 +40,11 @@ func (s *server) startMemcached() error {
 // ends.
 const memcachedCloseTimeout = time.Second
 
-func (s *server) closeMemcached() {
+func (s *server) closeMemcached(ctx context.Context) {
 	if s.memcached == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), memcachedCloseTimeout)
+	ctx, cancel := context.WithTimeout(ctx, memcachedCloseTimeout)
 	defer cancel()
 	s.memcached.Shutdown(ctx)
 }

@@ -140,7 +140,7 @@ func (s *server) startNode(hasGroups <-chan struct{}) (err error) {
 		return err
 	}
 	cfg := s.plan.NodeConfig(holdListener(s.listener, hasGroups), s.pages, s.log)
-	cfg.HoldClients = s.joined
+	cfg.HoldClients, cfg.BeforeClose = s.joined, s.closeMemcached
 	s.node, err = node.New(cfg)
 	if err != nil {
 		s.listener.Close()
@@ -185,7 +185,7 @@ func (s *server) inUse(err error) error {
 
 // close stops everything that was started, without handing over entries.
 func (s *server) close() {
-	s.closeMemcached() // first, because its clients need the node
+	s.closeMemcached(context.Background()) // first, because its clients need the node
 	if s.node != nil {
 		s.node.Close() // an error only names loads that still run, and the process is about to end
 	}

@@ -1,0 +1,97 @@
+package memcached_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/memcached"
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// distant is a cache whose calls take a second. A write of the value "slow" takes three.
+type distant struct{ *cache }
+
+func (c distant) GetItem(ctx context.Context, key string) (node.Item, error) {
+	time.Sleep(time.Second)
+	return c.cache.GetItem(ctx, key)
+}
+
+func (c distant) GetItems(ctx context.Context, keys []string) (map[string]node.Item, error) {
+	time.Sleep(time.Second)
+	return c.cache.GetItems(ctx, keys)
+}
+
+func (c distant) Update(ctx context.Context, key string, u node.Update) (node.Item, error) {
+	if time.Sleep(time.Second); string(u.Data) == "slow" {
+		time.Sleep(2 * time.Second)
+	}
+	return c.cache.Update(ctx, key, u)
+}
+
+func TestOnlyRunsOfGetsOrOfSetsOfDifferentKeysRunTogether(t *testing.T) {
+	var sets, gets, values strings.Builder
+	for i := range 200 {
+		fmt.Fprintf(&sets, "set k%d 0 0 3\r\n%03d\r\n", i, i)
+		fmt.Fprintf(&gets, "get k%d\r\n", i)
+		fmt.Fprintf(&values, "VALUE k%d 0 3\r\n%03d\r\nEND\r\n", i, i)
+	}
+	for name, c := range map[string]struct {
+		sent, want string
+		seconds    time.Duration
+	}{
+		"sets, then gets": {sets.String() + gets.String(), strings.Repeat("STORED\r\n", 200) + values.String(), 2},
+		"one key twice":   {"set a 0 0 4\r\nslow\r\nset a 0 0 1\r\nx\r\nmg a v\r\n", "STORED\r\nSTORED\r\nVA 1\r\nx\r\n", 5},
+		"replies in order": {
+			"ms a 4 Oa\r\nslow\r\nms b 1 Ob\r\nx\r\nnonsense\r\n", "HD Oa\r\nHD Ob\r\nERROR\r\n", 3,
+		},
+		"a lock is released after the data is stored": {"set data 0 0 4 noreply\r\nslow\r\ndelete lock\r\n", "NOT_FOUND\r\n", 4},
+		"adds": {"add a 0 0 1\r\nx\r\nadd b 0 0 1\r\nx\r\n", "STORED\r\nSTORED\r\n", 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p, stop := startPiped(memcached.Config{Cache: distant{newCache()}, MaxValueBytes: 100})
+			defer stop()
+			client, began := p.dial(t), time.Now()
+			go io.WriteString(client, c.sent)
+			if client.wants("", c.want); time.Since(began) != c.seconds*time.Second {
+				t.Errorf("%s: took %v, want %d s", name, time.Since(began), c.seconds)
+			}
+		})
+	}
+}
+
+func TestSetsAreMadeThoughTheClientLeavesAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cache := newCache()
+		p, stop := startPiped(memcached.Config{Cache: distant{cache}})
+		defer stop()
+		c := p.dial(t)
+		io.WriteString(c, "set a 0 0 1 noreply\r\nx\r\nset b 0 0 1 noreply\r\nx\r\nset c 0 0 5\r\nha")
+		c.Close()
+		time.Sleep(time.Minute)
+		if got, _ := cache.GetItems(t.Context(), []string{"a", "b", "c"}); len(got) != 2 {
+			t.Errorf("%v, want a and b", got)
+		}
+	})
+}
+
+func TestAKeyThatFailsInARunIsNotTakenForMissing(t *testing.T) {
+	n, err := node.New(node.Config{Name: "alone", Listen: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	g, err := n.NewGroup("g", node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
+		return node.Value{Data: []byte(key)}, map[string]error{"bad": errors.New("broken"), "none": node.ErrNotFound}[key]
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, addr := start(t, memcached.Config{Cache: g, MaxValueBytes: 100})
+	dial(t, addr).wants("mg bad v\r\nmg none v\r\nmg ok v\r\n", "SERVER_ERROR the origin failed\r\nEN\r\nVA 2\r\nok\r\n")
+}
