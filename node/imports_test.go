@@ -26,7 +26,7 @@ var (
 	inTransport = []string{
 		"transport", "transport/internal/auth", "transport/internal/endpoint", "transport/internal/limits", "transport/internal/pb",
 		"transport/internal/plainhttp", "transport/internal/service", "transport/internal/session", "transport/internal/wire",
-		"internal/access",
+		"internal/access", "internal/workers",
 	}
 	inStore      = []string{"lru", "lru/internal/policy", "internal/cpu"}
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/lag", "membership/internal/pb"}
@@ -46,6 +46,7 @@ var mayImport = map[string][]string{
 	"node/nodeadmin":   append([]string{"internal/metrics", "internal/pages"}, inNode...),
 	"internal/access":  {},
 	"internal/cpu":     {},
+	"internal/workers": {},
 	"internal/pages":   append([]string{"internal/metrics"}, inNode...),
 	"internal/metrics": inNode,
 	"cmd/p2pcache":     nil, // checked by TestTheCommandUsesNodeAlone

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/workers"
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
 	"github.com/p2pcache/p2pcache/transport/internal/service"
 )
@@ -20,12 +21,16 @@ const minIdle = 5 * time.Second
 // keyChangeGrace is how long a client may take to leave a session whose key is no longer accepted.
 const keyChangeGrace = 5 * time.Second
 
+// idleWorkers is how many goroutines wait for requests. Most requests never block, so few do all.
+const idleWorkers = 4
+
 // Server serves requests in frames. Its connections were upgraded from plain HTTP.
 type Server struct {
 	*service.Service
 	conns    *limits.Conns
 	ctx      context.Context // ends with the server
 	work     sync.WaitGroup  // goroutines of upgraded connections
+	workers  workers.Pool    // answer the requests
 	received atomic.Uint64   // see busyPoll
 
 	mu       sync.Mutex // guards the fields below
@@ -36,7 +41,7 @@ type Server struct {
 
 // NewServer returns a Server for as many sessions as conns allows. ctx ends with it.
 func NewServer(ctx context.Context, s *service.Service, conns *limits.Conns) *Server {
-	return &Server{Service: s, conns: conns, ctx: ctx, byID: map[string]*serverSession{}}
+	return &Server{Service: s, conns: conns, ctx: ctx, workers: workers.Pool{MaxIdle: idleWorkers}, byID: map[string]*serverSession{}}
 }
 
 // spawn runs f in a goroutine that close waits for. It returns false if the server is closed.
@@ -162,6 +167,7 @@ func (ss *Server) Close() {
 	ss.closed = true // no goroutine starts after this
 	ss.mu.Unlock()
 	ss.work.Wait()
+	ss.workers.Close()
 }
 
 // closeWith closes conn when ctx ends. The returned func cancels that.

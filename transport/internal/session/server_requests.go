@@ -74,7 +74,7 @@ func (s *serverSession) spawn(ctx context.Context, id uint64, length int, answer
 	s.answering.Add(1)
 	s.usage.Add(length)
 	ended := func() { s.answering.Add(-1); s.usage.Add(-length) }
-	if !s.server.spawn(func() { defer ended(); answer() }) {
+	if !s.server.workers.Go(func() { defer ended(); answer() }) {
 		ended()
 		s.unregister(ctx, id)
 	}
@@ -149,7 +149,11 @@ func (s *serverSession) cancel(id uint64) {
 func (s *serverSession) answer(ctx context.Context, id uint64, r wire.Request) {
 	// If a request was delayed by the network, its cancellation may follow directly. Let the reader
 	// handle that first. A write that nobody waits for must not be carried out after later writes.
-	if runtime.Gosched(); ctx.Err() != nil {
+	// An Order expires instead.
+	if r.Op != wire.Order {
+		runtime.Gosched()
+	}
+	if ctx.Err() != nil {
 		s.unregister(ctx, id)
 		return
 	}

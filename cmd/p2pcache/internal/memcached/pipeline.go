@@ -91,8 +91,9 @@ func (c *conn) runQueued() {
 
 func (c *conn) runSets(sets []command) {
 	var running sync.WaitGroup
+	running.Add(len(sets) - 1)
 	for i := 1; i < len(sets); i++ {
-		running.Go(func() { c.server.run(&sets[i]) })
+		c.server.workers.Go(func() { defer running.Done(); c.server.run(&sets[i]) }) // closed after all connections
 	}
 	c.server.run(&sets[0])
 	running.Wait()

@@ -20,6 +20,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/workers"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -86,6 +87,7 @@ type Server struct {
 	leaving  *leavingValues
 	counts   [countShards]counts
 	delayed  delayedFlush
+	workers  workers.Pool // for sets that run together
 	closing  atomic.Bool
 
 	ctx     context.Context // of all commands; ends when Shutdown stops waiting for them
@@ -108,6 +110,7 @@ func New(cfg Config) *Server {
 	cfg.MaxLeaving = cmp.Or(cfg.MaxLeaving, max(transitBytes(), minLeaving))
 	cfg.Log = cfg.Log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}) // clients cause the lines
 	s := &Server{cfg: cfg, started: time.Now(), conns: make(map[*conn]struct{})}
+	s.workers.MaxIdle = maxQueued
 	s.arriving.free.Store(cfg.MaxArriving)
 	s.leaving = newLeavingValues(cfg.MaxLeaving, cfg.MaxValueBytes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -223,6 +226,7 @@ func (s *Server) Shutdown(ctx context.Context) {
 	stop := context.AfterFunc(ctx, s.interrupt)
 	defer stop()
 	s.running.Wait()
+	s.workers.Close()
 	s.endDelayedFlush()
 	s.cancel()
 }
