@@ -167,6 +167,16 @@ func TestInOverloadCancelledLoadsDoNotPileUpAtTheOrigin(t *testing.T) {
 	})
 }
 
+func TestInOverloadFewerLoadsRunAfterLoadsHaveTimedOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := slow(time.Hour)
+		g := single(t, node.GroupConfig{MaxLoads: 100, LoadTimeout: 3 * time.Second, Load: o.load})
+		if overload(t, g, 100, 12); o.calls.Load() > 250 {
+			t.Errorf("%d loads have begun in 12 s, want far fewer than 400", o.calls.Load())
+		}
+	})
+}
+
 func TestLoadsThatHangDoNotKeepTheSlotsFromOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := single(t, node.GroupConfig{MaxLoads: 20, Load: func(ctx context.Context, key string) (node.Value, error) {

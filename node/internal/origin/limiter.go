@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"container/list"
 	"context"
+	"errors"
 	"math"
 	"sync"
 	"time"
@@ -160,11 +161,14 @@ func (l *limiter) markUnwantedLocked(c *Call) {
 
 // release frees the slot of a call whose Loader has returned. That counts like a Get that never
 // ends. So a Get that the Loader has started, and that still runs, does not take the slot back.
-func (l *limiter) release(c *Call) {
+func (l *limiter) release(ctx context.Context, c *Call) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c.run.IsWanted() {
-		l.strain.endInTime(l.slots)
+	switch err := ctx.Err(); {
+	case err == nil:
+		l.strain.end(l.slots, c.run.IsWanted())
+	case errors.Is(err, context.DeadlineExceeded):
+		l.strain.timeOut(l.slots)
 	}
 	l.suspendLocked(c)
 }
@@ -210,7 +214,7 @@ func (l *limiter) dispatchLocked() {
 		w.leave()
 		w.ready <- got
 	}
-	for ; l.running < l.slots && l.resuming.Len()+l.waiting.Len() > 0; l.running++ {
+	for ; l.running < l.strain.usable(l.slots) && l.resuming.Len()+l.waiting.Len() > 0; l.running++ {
 		next := l.waiting.Front()
 		if l.strain.isHigh() {
 			next = l.waiting.Back()
@@ -271,6 +275,9 @@ const (
 
 	// probeEvery is how often an abandoned load is cancelled in overload without any credit.
 	probeEvery = 500 * time.Millisecond
+
+	// minUsable is how many slots are never withheld.
+	minUsable = 16
 )
 
 // strain tells overload from a queue that is merely long, as in a warm-up. In overload, calls are
@@ -281,6 +288,7 @@ type strain struct {
 
 	credit     int // how many abandoned loads may be cancelled in overload
 	lastCancel time.Time
+	withheld   int // slots that are not used in overload, because loads have timed out
 }
 
 func (s *strain) lose(slots int) {
@@ -299,7 +307,24 @@ func (s *strain) mayCancel(slots int) bool {
 	return !s.isOverload(slots) || s.credit > 0 || time.Since(s.lastCancel) >= probeEvery
 }
 
-func (s *strain) endInTime(slots int) { s.credit = min(s.credit+2, slots) }
+// end counts a load that the origin has answered.
+func (s *strain) end(slots int, inTime bool) {
+	if s.withheld = max(s.withheld-1, 0); inTime {
+		s.credit = min(s.credit+2, slots)
+	}
+}
+
+// timeOut counts a load that has timed out. The origin may go on with that one too, so its slot is
+// withheld until another load is answered.
+func (s *strain) timeOut(slots int) { s.withheld = min(s.withheld+1, max(slots-minUsable, 0)) }
+
+// usable returns how many slots may be taken now.
+func (s *strain) usable(slots int) int {
+	if s.withheld > 0 && s.isOverload(slots) {
+		return slots - s.withheld
+	}
+	return slots
+}
 
 // cancel counts an abandoned load as lost: it may have got its slot just before its callers left.
 func (s *strain) cancel(slots int) {

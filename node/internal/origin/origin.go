@@ -120,7 +120,7 @@ func (o *Origin) call(ctx context.Context, previous *Previous, load func(context
 	if err := o.slots.acquire(ctx, c); err != nil {
 		return 0, err
 	}
-	defer o.slots.release(c)
+	defer o.slots.release(ctx, c)
 	started := time.Now()
 	err = flight.ErrGoexit
 	defer func() {
