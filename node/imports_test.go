@@ -179,7 +179,7 @@ func largestCycle(uses map[string]map[string]bool) (largest []string) {
 // The command can do no more than any program that embeds a node. It shares the pages for operators
 // with package nodeadmin.
 func TestTheCommandUsesNodeAlone(t *testing.T) {
-	shared := []string{"node", "node/nodeadmin", "node/nodeprom", "internal/access", "internal/pages", "internal/pages/command"}
+	shared := []string{"node", "node/nodeadmin", "node/nodeprom", "node/objects", "internal/access", "internal/pages", "internal/pages/command", "internal/workers"}
 	for _, line := range goList(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "../cmd/p2pcache/...") {
 		for _, imported := range strings.Fields(line)[1:] {
 			inner, ours := strings.CutPrefix(imported, module)
