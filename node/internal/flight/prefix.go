@@ -178,6 +178,10 @@ const (
 	// second time with a newer version, and one scan is enough for both.
 	scanDelay = 20 * time.Millisecond
 
+	// afterScan is for how long IsRemoved still knows a removal after its scan. A Get may have read
+	// an entry just before the scan dropped it, and have waited for a processor since.
+	afterScan = 2 * time.Second
+
 	// maxSnapshot is for how many removals hits take no lock.
 	maxSnapshot = 64
 )
@@ -259,7 +263,7 @@ func (t *Table) scanInBackground() {
 	if !u.scanning {
 		u.scanning = t.cfg.Go(func() {
 			for t.rest(scanDelay) {
-				if before := u.copy(); !t.scan() || u.scanned(before) {
+				if before := u.copy(); !t.scan() || !t.rest(afterScan) || u.scanned(before) {
 					return
 				}
 			}

@@ -32,7 +32,7 @@ func TestARemovalByPrefixIsAWriteOfItsKeys(t *testing.T) {
 		if first, _ := g.InvalidatePrefix(key, version); first {
 			t.Error("the same removal is new again")
 		}
-		time.Sleep(time.Second)
+		time.Sleep(5 * time.Second)
 		if g.PutIfNewer(hash, "kept", lru.Entry{Value: []byte("late"), Version: old, Kind: lru.Owned}) {
 			t.Error("a late copy from before was stored")
 		}
@@ -67,7 +67,7 @@ func TestALateRemovalByPrefixIsScannedForAsWell(t *testing.T) {
 			g.InvalidatePrefix("a:", late)
 		}
 		g.InvalidatePrefix("b:", g.clock.NowWrite())
-		time.Sleep(time.Second)
+		time.Sleep(5 * time.Second)
 		for _, name := range []string{"a:1", "b:1"} {
 			if _, held := g.store.Get(name); held {
 				t.Errorf("%s is still there", name)
@@ -95,7 +95,7 @@ func TestManyPrefixesAreRemovedAtOnce(t *testing.T) {
 		if g.IsRemoved("other", old) {
 			t.Error("a key without such a prefix is removed as well")
 		}
-		time.Sleep(time.Second)
+		time.Sleep(5 * time.Second)
 		if left := g.store.Len(); left > 0 || g.MayBeRemoved(old) {
 			t.Errorf("%d entries are left after the scan", left)
 		}
@@ -149,7 +149,7 @@ func TestARemovalByPrefixIsNotForgottenBeforeItsScan(t *testing.T) {
 			t.Error("a removed entry is served again")
 		}
 		close(resume)
-		time.Sleep(time.Second)
+		time.Sleep(5 * time.Second)
 		if left := g.store.Len(); left > 0 {
 			t.Errorf("%d entries are left after the scan", left)
 		}
