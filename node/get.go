@@ -167,6 +167,9 @@ func (g *Group) sampleHit(from flight.Source, key string) {
 // Held returns what this node's own store has for a key, and false if it has nothing. It asks no
 // other member, and counts as no Get.
 func (g *Group) Held(key string) (Held, bool) {
+	if g.cfg.Gateway != nil {
+		key = g.cfg.Gateway.HeldAs(key)
+	}
 	a, ok := g.store.Lookup(key)
 	if !ok {
 		return Held{}, false

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"time"
 
@@ -116,6 +117,29 @@ type GroupConfig struct {
 	// not only to members. Such a text may be confidential. If false, clients learn only that the
 	// origin failed.
 	ExposeErrors bool
+
+	// Gateway answers clients outside the cluster in place of the group. If nil, they get and write
+	// the group's own keys.
+	Gateway *Gateway
+}
+
+// Gateway is what clients outside the cluster see of a group whose keys are parts of something
+// larger, as in package objects. All fields must be set. The functions are called concurrently.
+type Gateway struct {
+	// Get and Remove answer a client's request. Its removals by prefix and its purges go to the
+	// group.
+	Get    func(ctx context.Context, key string) (Value, error)
+	Remove func(ctx context.Context, key string) error
+
+	// ServeHTTP answers a GET or HEAD in plain HTTP, of a client that is allowed to read. If it
+	// returns an error, it must have written nothing. Requests whose replies are signed go to Get.
+	ServeHTTP func(w http.ResponseWriter, r *http.Request, key string) error
+
+	// HeldAs returns the group's key that Group.Held looks up for a client's key.
+	HeldAs func(key string) string
+
+	// ReadOnly is the reason with which a client's Set or Update is refused.
+	ReadOnly string
 }
 
 // Defaults of GroupConfig.
@@ -191,6 +215,9 @@ func (c GroupConfig) validate() error {
 		if err == nil || slices.ContainsFunc(c.Errors[:i], isOther) {
 			errs = append(errs, fmt.Errorf("config: Errors[%d] is nil, or has the text of another one: want errors whose texts differ", i))
 		}
+	}
+	if w := c.Gateway; w != nil && (w.Get == nil || w.Remove == nil || w.ServeHTTP == nil || w.HeldAs == nil) {
+		errs = append(errs, errors.New("config: Gateway lacks a function: want all of them"))
 	}
 	if c.MaxKeyBytes > MaxMaxKeyBytes {
 		errs = append(errs, fmt.Errorf("config: MaxKeyBytes is %d: want at most %d", c.MaxKeyBytes, MaxMaxKeyBytes))

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -84,6 +86,8 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 		ctx = flight.Nested(ctx)
 	}
 	switch {
+	case g.cfg.Gateway != nil && !r.Peer && !r.CachedOnly && r.Op != transport.Purge && r.Op != transport.RemovePrefix:
+		return serveGateway(ctx, &g.cfg, r)
 	case r.Op == transport.GetMany && !r.Peer && !r.CachedOnly:
 		return transport.Response{Items: g.getManyFor(ctx, r.Keys)}
 	case r.Op == transport.GetMany:
@@ -141,6 +145,36 @@ func (h *handler) serveOrder(ctx context.Context, g *Group, r *transport.Request
 		return responseTo(err, true)
 	}
 	return g.order.Serve(ctx, r)
+}
+
+// ServeStream implements transport.StreamHandler.
+func (h *handler) ServeStream(w http.ResponseWriter, r *http.Request, group, key string) (resp transport.Response, served bool) {
+	g, ok := (*Node)(h).groups.find(group)
+	if !ok || g.cfg.Gateway == nil {
+		return resp, false
+	}
+	err := (*Node)(h).awaitServing(r.Context(), false)
+	if err == nil {
+		err = g.cfg.Gateway.ServeHTTP(w, r, key)
+	}
+	return response(flight.Answer{}, err, g.cfg.ExposeErrors), true
+}
+
+// serveGateway answers a client's request for one key of a group that has a Gateway. A GetMany is
+// told to ask for each key by itself.
+func serveGateway(ctx context.Context, cfg *GroupConfig, r transport.Request) transport.Response {
+	switch r.Op {
+	case transport.GetMany:
+		return transport.Response{Items: slices.Repeat([]transport.Response{responseTo(errOmitted, false)}, len(r.Keys))}
+	case transport.Get:
+		v, err := cfg.Gateway.Get(ctx, r.Key)
+		return response(flight.Answer{Data: v.Data, TTL: v.TTL, From: flight.FromPeer}, err, cfg.ExposeErrors)
+	case transport.Remove:
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writePatience) // see serveWrite
+		defer cancel()
+		return response(flight.Answer{}, cfg.Gateway.Remove(ctx, r.Key), cfg.ExposeErrors)
+	}
+	return transport.Response{Code: transport.Unsupported, Text: cfg.Gateway.ReadOnly}
 }
 
 // getManyFor answers a client's GetMany. It gets no more values at a time than the reply has room

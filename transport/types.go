@@ -80,6 +80,9 @@ type (
 	// SizedHandler is a Handler that knows roughly how long its values are.
 	SizedHandler = wire.SizedHandler
 
+	// StreamHandler is a Handler that writes some replies in plain HTTP itself.
+	StreamHandler = wire.StreamHandler
+
 	// KeyLimiter is a Handler that limits the length of keys.
 	KeyLimiter = wire.KeyLimiter
 )

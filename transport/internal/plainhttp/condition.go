@@ -24,6 +24,12 @@ func conditional(r *http.Request) bool {
 
 // replyCondition replies with the part of the value that the request's conditions and range select.
 func replyCondition(w http.ResponseWriter, r *http.Request, body []byte) {
+	normalizeConditions(r)
+	http.ServeContent(&conditionWriter{ResponseWriter: w, request: r, length: len(body)}, r, "", time.Time{}, bytes.NewReader(body))
+}
+
+// normalizeConditions rewrites a request's conditions and range for http.ServeContent.
+func normalizeConditions(r *http.Request) {
 	joinLines(r.Header, "If-None-Match")
 	joinLines(r.Header, "If-Match")
 	if spec, ok := byteRange(r); ok {
@@ -31,7 +37,6 @@ func replyCondition(w http.ResponseWriter, r *http.Request, body []byte) {
 	} else {
 		r.Header.Del("Range")
 	}
-	http.ServeContent(&conditionWriter{ResponseWriter: w, request: r, length: len(body)}, r, "", time.Time{}, bytes.NewReader(body))
 }
 
 // joinLines joins the lines of a list field, because net/http reads only the first.

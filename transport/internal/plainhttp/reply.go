@@ -27,6 +27,9 @@ func (s *Server) reply(w http.ResponseWriter, r *http.Request, req wire.Request,
 	switch {
 	case req.Op == wire.Order:
 		replyOrdered(w, &resp)
+	case resp.Code == wire.Unsupported && req.Op == wire.Set:
+		w.Header().Set("Allow", "GET, HEAD, DELETE")
+		writeError(w, r, http.StatusMethodNotAllowed, &resp)
 	case resp.Code != wire.OK:
 		s.refuse(w, r, &resp)
 	case req.Op == wire.Get:

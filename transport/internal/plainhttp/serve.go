@@ -60,6 +60,9 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 		return
 	}
 	req.Groupcache = op == wire.Get && s.isGroupcache(r)
+	if s.serveStream(w, r, &req) {
+		return
+	}
 	if s.Cached != nil && op == wire.Get {
 		if resp, ok := s.Cached.ServeCached(req); ok {
 			s.reply(w, r, req, resp)
@@ -71,6 +74,21 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 	resp := memory.call(ctx, req)
 	giveReplyTime(w)
 	s.reply(memory.trackWriter(w), r, req, resp)
+}
+
+// serveStream offers a request to a wire.StreamHandler, and reports whether that has taken it.
+func (s *Server) serveStream(w http.ResponseWriter, r *http.Request, req *wire.Request) bool {
+	streams, ok := s.Handler.(wire.StreamHandler)
+	if !ok || req.Op != wire.Get || req.Peer || req.CachedOnly || req.Groupcache ||
+		wire.FirstValue(r.Header, wire.HeaderAuth) != "" || acceptsProtobuf(r.Header["Accept"]) {
+		return false
+	}
+	normalizeConditions(r)
+	resp, served := streams.ServeStream(w, r.WithContext(s.Context(r)), req.Group, req.Key)
+	if served && resp.Code != wire.OK {
+		s.refuse(w, r, &resp)
+	}
+	return served
 }
 
 // refuseEarly refuses a request whose body may not have been read.

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"context"
+	"net/http"
 )
 
 // Handler answers Requests. Its methods are called concurrently.
@@ -46,6 +47,16 @@ type SizedHandler interface {
 	// ValueBytes returns the expected length of a value that r asks for, in bytes. known is false
 	// if that is only an estimate. It is called often.
 	ValueBytes(r *Request) (bytes int, known bool)
+}
+
+// StreamHandler is a Handler that writes some replies in plain HTTP itself.
+type StreamHandler interface {
+	Handler
+
+	// ServeStream is offered each GET or HEAD of an outside client that wants the bare value, and
+	// needs no signature for it. If served is false, the request is answered as usual. Otherwise
+	// ServeStream has written the reply, or returns a Response whose Code is not OK.
+	ServeStream(w http.ResponseWriter, r *http.Request, group, key string) (resp Response, served bool)
 }
 
 // KeyLimiter is a Handler that limits the length of keys.

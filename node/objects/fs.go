@@ -1,0 +1,68 @@
+package objects
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"path"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// FS returns the group as a file system, in which an object's key is its path. Files have the
+// methods of an Object, and their Sys is the Info. Objects cannot be listed, so the root is an empty
+// directory, and there is no other.
+func (g *Group) FS() fs.FS { return fileSystem{g} }
+
+type fileSystem struct{ group *Group }
+
+func (f fileSystem) Open(name string) (fs.File, error) {
+	if name == "." {
+		return root{}, nil
+	}
+	if !fs.ValidPath(name) {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
+	}
+	o, err := f.group.Open(context.Background(), name) // LoadTimeout bounds each wait
+	if errors.Is(err, node.ErrNotFound) {
+		err = fs.ErrNotExist
+	}
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: err}
+	}
+	return file{o}, nil
+}
+
+type file struct{ *Object }
+
+func (f file) Stat() (fs.FileInfo, error) { return fileInfo{path.Base(f.key), 0o444, f.info}, nil }
+
+type root struct{}
+
+func (root) Stat() (fs.FileInfo, error) { return fileInfo{name: ".", mode: fs.ModeDir | 0o555}, nil }
+func (root) Read([]byte) (int, error) {
+	return 0, &fs.PathError{Op: "read", Path: ".", Err: fs.ErrInvalid}
+}
+func (root) Close() error { return nil }
+
+func (root) ReadDir(n int) ([]fs.DirEntry, error) {
+	if n > 0 {
+		return nil, io.EOF
+	}
+	return nil, nil
+}
+
+type fileInfo struct {
+	name string
+	mode fs.FileMode
+	info Info
+}
+
+func (i fileInfo) Name() string       { return i.name }
+func (i fileInfo) Size() int64        { return i.info.Size }
+func (i fileInfo) Mode() fs.FileMode  { return i.mode }
+func (i fileInfo) ModTime() time.Time { return i.info.ModTime }
+func (i fileInfo) IsDir() bool        { return i.mode.IsDir() }
+func (i fileInfo) Sys() any           { return i.info }

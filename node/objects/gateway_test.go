@@ -1,0 +1,142 @@
+package objects_test
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/node/objects"
+)
+
+type reply struct {
+	*http.Response
+	body []byte
+	err  error // of the body
+}
+
+func ask(t *testing.T, n *node.Node, method, key string, header ...string) reply {
+	t.Helper()
+	r, _ := http.NewRequestWithContext(t.Context(), method, "http://"+n.Self().HTTPAddr+"/_gocache/files/"+key, nil)
+	r.Close = true
+	r.Header.Set("Accept-Encoding", "identity")
+	for i := 0; i < len(header); i += 2 {
+		r.Header.Set(header[i], header[i+1])
+	}
+	resp, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	return reply{resp, body, err}
+}
+
+func TestRepliesHaveTheOriginsFieldsButNoCookieAndNoRights(t *testing.T) {
+	var b bucket
+	n := nodetest.Start(t, 1)[0]
+	groupOn(t, b.config(), n)
+	data := b.put("a/b.html", "1", content(1, 5*chunk), "Content-Type", "text/html", "Content-Encoding", "br", "Etag", `"x"`,
+		"Cache-Control", "max-age=60", "Age", "7", "Set-Cookie", "a=b", "Content-Security-Policy", "default-src *")
+	got := ask(t, n, http.MethodGet, "a/b.html")
+	for name, want := range map[string]string{
+		"Content-Type": "text/html", "Content-Encoding": "br", "Etag": `"x"`, "Cache-Control": "max-age=60", "Age": "7", "Set-Cookie": "",
+		"Content-Security-Policy": "sandbox", "X-Content-Type-Options": "nosniff", "Content-Length": "5000", "Accept-Ranges": "bytes",
+	} {
+		if value := strings.Join(got.Header[name], ", "); value != want || !bytes.Equal(got.body, data) {
+			t.Errorf("%s: %q, want %q; %d bytes", name, value, want, len(got.body))
+		}
+	}
+}
+
+func TestRangesHeadAndConditionsLoadOnlyWhatTheyNeed(t *testing.T) {
+	var b bucket
+	n := nodetest.Start(t, 1)[0]
+	groupOn(t, b.config(), n)
+	data := b.put("a", "1", content(1, 100*chunk))
+	head := ask(t, n, http.MethodHead, "a")
+	b.wantAsked(t, 1, 0)
+	for _, c := range []struct {
+		field, value   string
+		status, loaded int
+		body           []byte
+	}{
+		{"If-None-Match", head.Header.Get("Etag"), 304, 0, nil},
+		{"If-Match", `"other"`, 412, 0, nil},
+		{"Range", "bytes=50010-50109", 206, chunk, data[50010:50110]},
+		{"Range", "bytes=10000-14999", 206, 5 * chunk, data[10000:15000]},
+		{"Range", "bytes=-1", 206, chunk, data[len(data)-1:]},
+	} {
+
+		if got := ask(t, n, http.MethodGet, "a", c.field, c.value); got.StatusCode != c.status || !bytes.Equal(got.body, c.body) || got.err != nil {
+			t.Errorf("%s: %s: status %d with %d bytes, %v", c.field, c.value, got.StatusCode, len(got.body), got.err)
+		}
+		b.wantAsked(t, 0, c.loaded)
+	}
+	if got := ask(t, n, http.MethodGet, "a", "Range", "bytes=0-1,70000-70001"); !bytes.Contains(got.body, data[70000:70002]) || head.ContentLength != 100*chunk {
+		t.Errorf("two ranges: %q; HEAD: %d bytes", got.body, head.ContentLength)
+	}
+	for key, want := range map[string]int{"a": 416, "none": 404} {
+		if got := ask(t, n, http.MethodGet, key, "Range", "bytes=100000-"); got.StatusCode != want {
+			t.Errorf("%s: status %d, want %d", key, got.StatusCode, want)
+		}
+	}
+}
+
+func TestAReplyIsOfOneVersionOrIsCut(t *testing.T) {
+	var b bucket
+	n := nodetest.Start(t, 1)[0]
+	groupOn(t, b.config(), n)
+	b.put("a", "1", content(1, 100*chunk))
+	ask(t, n, http.MethodHead, "a")
+	second := b.put("a", "2", content(2, 100*chunk))
+	if got := ask(t, n, http.MethodGet, "a", "Range", "bytes=0-9999"); !bytes.Equal(got.body, second[:10000]) {
+		t.Errorf("before the reply has begun: status %d with %d bytes", got.StatusCode, len(got.body))
+	}
+	third := b.put("a", "3", content(3, 100*chunk))
+	if got := ask(t, n, http.MethodGet, "a"); !bytes.Equal(got.body, second[:10000]) || !errors.Is(got.err, io.ErrUnexpectedEOF) {
+		t.Errorf("afterwards: %d bytes, %v", len(got.body), got.err)
+	}
+	if got := ask(t, n, http.MethodGet, "a"); !bytes.Equal(got.body, third) {
+		t.Errorf("the next reply: status %d with %d bytes", got.StatusCode, len(got.body))
+	}
+}
+
+func TestAClientReadsAndRemovesObjectsButCannotWrite(t *testing.T) {
+	var b bucket
+	cfg, ctx, nodes := b.config(), t.Context(), nodetest.Start(t, 2)
+	cfg.ChunkBytes = 1 << 20
+	groupOn(t, cfg, nodes...)
+	c, err := node.NewClient(node.ClientConfig{Server: nodes[0].Self().HTTPAddr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	large := b.put("large", "1", content(1, objects.MaxWholeBytes+1))
+	for seed := range byte(2) {
+		small := b.put("small", "1", content(seed, 3<<20))
+		removed := c.Remove(ctx, "files", "small")
+		if got, err := c.GetMany(ctx, "files", []string{"small", "large", "none"}); removed != nil || !bytes.Equal(got["small"].Data, small) || !objects.NeedsOpen(err) {
+			t.Errorf("%d values: %v, %v", len(got), removed, err)
+		}
+	}
+	o, err := objects.OpenThrough(ctx, c, "files", "large")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer o.Close()
+	if got, err := io.ReadAll(o); err != nil || !bytes.Equal(got, large) {
+		t.Errorf("%d bytes, %v", len(got), err)
+	}
+	_, updated := c.Update(ctx, "files", "small", node.Update{Op: node.Put})
+	if set := c.Set(ctx, "files", "small\x00", node.Value{}); !errors.Is(set, errors.ErrUnsupported) || !errors.Is(updated, errors.ErrUnsupported) {
+		t.Errorf("Set: %v; Update: %v", set, updated)
+	}
+	if got := ask(t, nodes[0], http.MethodPut, "small"); got.StatusCode != http.StatusMethodNotAllowed || !strings.Contains(string(got.body), "only from its origin") {
+		t.Errorf("PUT: status %d: %s", got.StatusCode, got.body)
+	}
+}

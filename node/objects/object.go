@@ -1,0 +1,288 @@
+package objects
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// maxAhead is how many chunks a reader gets before it needs them.
+const maxAhead = 3
+
+// Object reads one version of an object. It is an io.ReaderAt, io.ReadSeekCloser and io.WriterTo.
+// It holds up to four chunks, and reads ahead if it is read in order. ReadAt may be called
+// concurrently.
+//
+// Reads fail with ErrChanged if they need a chunk of a version that the origin no longer has.
+// Otherwise they fail like node.Group.Get.
+type Object struct {
+	key  string
+	get  getter
+	info Info
+
+	ttl, age time.Duration // of the Info; both are 0 if it does not expire
+
+	ctx     context.Context // ends with Close
+	cancel  context.CancelCauseFunc
+	running sync.WaitGroup // the fetches
+
+	mu       sync.Mutex // guards following
+	record   *record    // may be replaced by one of the same content
+	position int64      // of Read
+	window   []*fetch   // the chunks that are held, the oldest first
+	inOrder  span       // the bytes that were last read without a gap
+	ahead    int        // how many chunks are read ahead
+}
+
+// getter gets a part by its key.
+type getter func(ctx context.Context, key string) (node.Value, error)
+
+// span is the bytes from one offset up to another.
+type span struct{ from, to int64 }
+
+// fetch is a chunk that is held, or on its way.
+type fetch struct {
+	chunk
+	done chan struct{} // closed when data and err are set
+	data []byte
+	err  error
+}
+
+func open(ctx context.Context, get getter, key string) (*Object, error) {
+	ctx = cmp.Or(ctx, context.Background())
+	v, err := get(ctx, infoKey(key))
+	if err != nil {
+		return nil, err
+	}
+	r, err := decodeRecord(v.Data)
+	if err != nil {
+		return nil, err
+	}
+	o := &Object{key: key, get: get, info: r.Info, ttl: v.TTL, age: max(0, r.life-v.TTL), record: r, ahead: 1}
+	o.ctx, o.cancel = context.WithCancelCause(ctx)
+	return o, nil
+}
+
+// Info describes the version that the Object reads.
+func (o *Object) Info() Info { return o.info }
+
+// Close frees the chunks. Reads then fail with fs.ErrClosed. It always returns nil.
+func (o *Object) Close() error {
+	o.mu.Lock()
+	o.cancel(fs.ErrClosed)
+	o.window = nil
+	o.mu.Unlock()
+	o.running.Wait()
+	return nil
+}
+
+// Seek implements io.Seeker.
+func (o *Object) Seek(offset int64, whence int) (int64, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	base, ok := map[int]int64{io.SeekStart: 0, io.SeekCurrent: o.position, io.SeekEnd: o.info.Size}[whence]
+	if !ok || base+offset < 0 {
+		return 0, fmt.Errorf("objects: seek: %w", fs.ErrInvalid)
+	}
+	o.position = base + offset
+	return o.position, nil
+}
+
+// advance moves the position of Read, and returns it.
+func (o *Object) advance(n int64) int64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.position += n
+	return o.position
+}
+
+// Read implements io.Reader.
+func (o *Object) Read(p []byte) (int, error) {
+	n, err := o.ReadAt(p, o.advance(0))
+	if o.advance(int64(n)); n > 0 && err == io.EOF {
+		err = nil
+	}
+	return n, err
+}
+
+// ReadAt implements io.ReaderAt.
+func (o *Object) ReadAt(p []byte, offset int64) (n int, err error) {
+	if offset < 0 {
+		return 0, fmt.Errorf("objects: read at %d: %w", offset, fs.ErrInvalid)
+	}
+	want := o.within(offset, int64(len(p)))
+	err = o.each(want, o.horizon(want), func(data []byte) error {
+		n += copy(p[n:], data)
+		return nil
+	})
+	if err == nil && n < len(p) {
+		err = io.EOF
+	}
+	return n, err
+}
+
+// WriteTo implements io.WriterTo. It copies no chunk.
+func (o *Object) WriteTo(w io.Writer) (int64, error) { return o.writeNext(w, o.info.Size) }
+
+// writeNext writes up to length bytes from the position of Read on. It gets no chunk behind them.
+func (o *Object) writeNext(w io.Writer, length int64) (written int64, err error) {
+	want := o.within(o.advance(0), length)
+	// If the first chunk cannot be had, a reply must not have begun with the head.
+	if behindHead := max(want.from, o.headBytes()); behindHead < want.to {
+		if _, err := o.bytesAt(behindHead, want.to); err != nil {
+			return 0, err
+		}
+	}
+	err = o.each(want, want.to, func(data []byte) error {
+		n, err := w.Write(data)
+		written += int64(n)
+		return err
+	})
+	o.advance(written)
+	return written, err
+}
+
+func (o *Object) headBytes() int64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return int64(len(o.record.head))
+}
+
+// within returns those of some bytes that the object has.
+func (o *Object) within(offset, length int64) span {
+	offset = min(offset, o.info.Size)
+	return span{offset, offset + min(length, o.info.Size-offset)}
+}
+
+// horizon notes a read, and returns up to which offset chunks may be got for it. That is beyond its
+// end only if a chunk's worth was read in order before it.
+func (o *Object) horizon(read span) int64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if read.from != o.inOrder.to {
+		o.inOrder.from = read.from
+	}
+	if o.inOrder.to = read.to; read.from-o.inOrder.from < o.record.chunkBytes {
+		return read.to
+	}
+	return o.info.Size
+}
+
+// each calls use with the bytes of a span, in order.
+func (o *Object) each(s span, horizon int64, use func([]byte) error) error {
+	for err := context.Cause(o.ctx); ; {
+		if err != nil || s.from == s.to {
+			return err
+		}
+		var data []byte
+		if data, err = o.bytesAt(s.from, horizon); err == nil {
+			data = data[:min(int64(len(data)), s.to-s.from)]
+			s.from += int64(len(data))
+			err = use(data)
+		}
+	}
+}
+
+// maxRenewals is how often a reader turns to a newer Info for one chunk.
+const maxRenewals = 2
+
+// bytesAt returns the bytes from an offset to the end of their chunk.
+func (o *Object) bytesAt(offset, horizon int64) ([]byte, error) {
+	for renewals := 0; ; renewals++ {
+		f := o.fetchAt(offset, horizon)
+		if <-f.done; f.err == nil {
+			return f.data[offset-f.offset:], nil
+		}
+		if err := o.recover(f); err != nil || renewals == maxRenewals {
+			return nil, cmp.Or(context.Cause(o.ctx), err, f.err)
+		}
+	}
+}
+
+// recover looks at the current Info after a fetch has failed. It returns nil if the same content
+// has other chunks now, as after a delivered one was lost.
+func (o *Object) recover(failed *fetch) error {
+	var current *record
+	v, err := o.get(o.ctx, infoKey(o.key))
+	if err == nil {
+		current, err = decodeRecord(v.Data)
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.window = nil // a later read tries again
+	switch {
+	case errors.Is(err, node.ErrNotFound):
+		return ErrChanged
+	case err != nil:
+		return failed.err
+	case current.Version != o.info.Version || current.Size != o.info.Size || current.sum != o.record.sum && current.Version == "":
+		return ErrChanged
+	case current.source() == failed.source || !current.hasContentOf(o.record):
+		return failed.err
+	}
+	o.record = current
+	return nil
+}
+
+// fetchAt returns the fetch that has an offset, and starts those of the next chunks before the
+// horizon. A reader that has to wait gets more chunks ahead, and a slow one fewer.
+func (o *Object) fetchAt(offset, horizon int64) *fetch {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if head := o.record.head; offset < int64(len(head)) {
+		return endedFetch(head, nil)
+	}
+	if err := context.Cause(o.ctx); err != nil {
+		return endedFetch(nil, err)
+	}
+	f := o.startLocked(o.record.chunkAt(offset))
+	if offset == f.offset {
+		o.window = slices.DeleteFunc(o.window, func(held *fetch) bool { return held.end() == offset })
+		select {
+		case <-f.done:
+			o.ahead = max(o.ahead-1, 1)
+		default:
+			o.ahead = min(o.ahead+1, maxAhead)
+		}
+	}
+	for i, next := 0, f; i < o.ahead && next.end() < horizon; i++ {
+		next = o.startLocked(o.record.chunkAt(next.end()))
+	}
+	return f
+}
+
+func (f *fetch) end() int64 { return f.offset + int64(f.length) }
+
+func endedFetch(data []byte, err error) *fetch {
+	f := &fetch{done: make(chan struct{}), data: data, err: err}
+	close(f.done)
+	return f
+}
+
+// startLocked returns the fetch of a chunk, and starts it unless it is held.
+func (o *Object) startLocked(c chunk) *fetch {
+	if i := slices.IndexFunc(o.window, func(f *fetch) bool { return f.chunk == c }); i >= 0 {
+		return o.window[i]
+	}
+	if len(o.window) > maxAhead {
+		o.window = slices.Delete(o.window, 0, 1)
+	}
+	f := &fetch{chunk: c, done: make(chan struct{})}
+	o.window = append(o.window, f)
+	o.running.Go(func() {
+		defer close(f.done)
+		v, err := o.get(o.ctx, c.key(o.key))
+		if f.data, f.err = v.Data, err; err == nil && len(v.Data) != c.length {
+			f.err = errNoRecord
+		}
+	})
+	return f
+}

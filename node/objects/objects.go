@@ -1,0 +1,179 @@
+// Package objects caches values of any size, such as files and the objects of a bucket.
+//
+// An object is an Info and chunks. Each of them is a key of one node.Group, so the chunks spread
+// over all members, and each is loaded once. A chunk's key names the object's version. So a reader
+// never gets chunks of two versions, and a new version needs no removal.
+//
+//	objects.go  the group
+//	parts.go    the keys of an Info and of its chunks, and the format of an Info
+//	load.go     how the owner of a part loads it
+//	object.go   the reader
+//	gateway.go  what clients outside the cluster get
+//	fs.go       the group as a file system
+package objects
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// Info describes one version of an object.
+type Info struct {
+	Size int64 // in bytes
+
+	// Version changes whenever the content does, like an ETag. It has at most MaxVersionBytes. All
+	// chunks that one Object returns are of this version. If it is empty, chunks are loaded again
+	// after each Stat.
+	Version string
+
+	ModTime time.Time
+	Header  http.Header // such as Content-Type
+}
+
+// Config says where the objects of a group come from. Give a group the same Config on all nodes.
+type Config struct {
+	// GroupConfig must have no Load, LoadMany or Gateway. Its TTL is that of an Info. Chunks do not
+	// expire. Each call of Stat or Read is one load. MaxValueBytes does not limit an object.
+	node.GroupConfig
+
+	// ChunkBytes is the length of a chunk. If zero, 2 MiB; at most 64 MiB.
+	ChunkBytes int
+
+	// Stat returns the Info of an object's current version. It returns node.ErrNotFound or
+	// fs.ErrNotExist, possibly wrapped, if there is no such object. With ctx, it may call Previous,
+	// SetTTL, SetHead, Deliver and node.SetStale.
+	Stat func(ctx context.Context, key string) (Info, error)
+
+	// Read fills p with the bytes of a version, from an offset on. It returns ErrChanged, possibly
+	// wrapped, if the origin no longer has that version.
+	Read func(ctx context.Context, key, version string, p []byte, offset int64) error
+}
+
+// Defaults and limits of Config and Info.
+const (
+	DefaultChunkBytes = 2 << 20
+	MaxChunkBytes     = 64 << 20
+	MaxVersionBytes   = 1 << 10
+)
+
+// ErrChanged means that the origin no longer has the version of an Object. The next Open sees that.
+var ErrChanged = errors.New("the object has changed")
+
+func (c Config) withDefaults() Config {
+	c.ChunkBytes = cmp.Or(c.ChunkBytes, DefaultChunkBytes)
+	c.MaxBytes = cmp.Or(c.MaxBytes, node.DefaultMaxBytes)
+	c.MaxKeyBytes = cmp.Or(c.MaxKeyBytes, node.DefaultMaxKeyBytes)
+	c.Replicas = cmp.Or(c.Replicas, 1)
+	c.LoadTimeout = cmp.Or(c.LoadTimeout, node.DefaultLoadTimeout)
+	return c
+}
+
+func (c Config) validate(name string) error {
+	var err error
+	switch {
+	case c.Stat == nil || c.Read == nil:
+		err = errors.New("it needs both Stat and Read")
+	case c.Load != nil || c.LoadMany != nil || c.Gateway != nil:
+		err = errors.New("it must have no Load, LoadMany or Gateway")
+	case c.ChunkBytes < 0 || c.ChunkBytes > MaxChunkBytes:
+		err = fmt.Errorf("ChunkBytes is %d: want 1 to %d", c.ChunkBytes, MaxChunkBytes)
+	default:
+		return node.CheckGroup(name, c.GroupConfig)
+	}
+	return fmt.Errorf("objects: group %q: config: %w", name, err)
+}
+
+// Group is a named set of objects, spread over the cluster's nodes. It is safe for concurrent use.
+type Group struct {
+	cfg   Config
+	node  *node.Node
+	parts *node.Group
+	made  chan struct{} // closed when parts is set; members may ask for a key before that
+}
+
+// NewGroup makes a group of objects on a node. It fails like node.Node.NewGroup. Clients of the node
+// get the objects at the group's usual paths, and cannot write them.
+func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
+	cfg = cfg.withDefaults()
+	if err := cfg.validate(name); err != nil {
+		return nil, err
+	}
+	g := &Group{cfg: cfg, node: n, made: make(chan struct{})}
+	defer close(g.made)
+	parts := cfg.GroupConfig
+	parts.Load, parts.Gateway, parts.TTL = g.load, g.gateway(), 0
+	parts.MaxKeyBytes = min(cfg.MaxKeyBytes+maxSuffix, node.MaxMaxKeyBytes)
+	parts.MaxValueBytes = MaxChunkBytes
+	parts.Errors = append(slices.Clone(cfg.Errors), ErrChanged, errDoesNotFit)
+	if g.parts, err = n.NewGroup(name, parts); err != nil {
+		return nil, err
+	}
+	return g, nil
+}
+
+// Parts returns the group that holds the Infos and chunks. Use it for Stats, Purge, RemovePrefix,
+// Resize and Close. The keys of an object's parts begin with the object's key.
+func (g *Group) Parts() *node.Group {
+	<-g.made
+	return g.parts
+}
+
+// Open returns the current version of an object. It loads no chunk. It fails like node.Group.Get.
+// The Object's reads fail after ctx has ended. The caller must close the Object.
+func (g *Group) Open(ctx context.Context, key string) (*Object, error) {
+	if err := g.checkKey(key); err != nil {
+		return nil, err
+	}
+	return open(ctx, g.getPart, key)
+}
+
+// overloadPause is the time before a part is asked for again that a member had no room for.
+const overloadPause = 100 * time.Millisecond
+
+// getPart gets an Info or a chunk. It waits out an overload for a chunk, because a reader that fails
+// loses all that it has read.
+func (g *Group) getPart(ctx context.Context, key string) (node.Value, error) {
+	for began := time.Now(); ; {
+		v, err := g.Parts().Get(ctx, key)
+		switch {
+		case errors.Is(err, errDoesNotFit): // clients are not told the text of an origin's error
+			return v, fmt.Errorf("%w: %w", node.ErrTooLarge, errDoesNotFit)
+		case !errors.Is(err, node.ErrOverloaded) || isInfoKey(key) || time.Since(began) > g.cfg.LoadTimeout:
+			return v, err
+		}
+		select {
+		case <-time.After(overloadPause):
+		case <-ctx.Done():
+			return v, err
+		}
+	}
+}
+
+// Remove makes every member forget the objects with all their chunks. An Open that begins after
+// Remove has returned nil gets nothing that was loaded before. Each key is a call of
+// node.Group.RemovePrefix, which goes to all members, and waits and fails as it says.
+func (g *Group) Remove(ctx context.Context, keys ...string) error {
+	var errs []error
+	for _, key := range keys {
+		err := g.checkKey(key)
+		if err == nil {
+			err = g.Parts().RemovePrefix(ctx, infoKey(key))
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+func (g *Group) checkKey(key string) error {
+	if len(key) > g.cfg.MaxKeyBytes {
+		return fmt.Errorf("%w: a key of %d bytes, at most %d are allowed", node.ErrTooLarge, len(key), g.cfg.MaxKeyBytes)
+	}
+	return nil
+}
