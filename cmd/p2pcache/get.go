@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 
 	"github.com/spf13/cobra"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/terminal"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 const getHelp = `Print the value of a key: its bytes and nothing else, if they go to a file or a pipe. For several keys, a line's end follows
@@ -20,10 +22,12 @@ On a terminal, a line's end follows, and what could control the terminal is show
 byte that is not UTF-8 as \xff. To see the bytes themselves, append "| cat".
 
 With --json, a key or value that is not UTF-8 is in base64 as key_base64 or value_base64; ttl_seconds is 0 where the value
-does not expire. Where there is no such key, the exit code is 4.`
+does not expire. Where there is no such key, the exit code is 4.
+
+An object of a group with chunk may have any size. Above 8MiB, it goes only to a file or a pipe, and --timeout is for each chunk.`
 
 func newGetCommand() *cobra.Command {
-	cmd := newClientCommand("get", "GROUP KEY...", "Print the values of keys", get)
+	cmd := newCommandWithSession("get", "GROUP KEY...", "Print the values of keys", get)
 	cmd.SuggestFor = []string{"mget"}
 	cmd.Long = getHelp
 	cmd.Example = "  p2pcache get scores Tom\n  p2pcache get scores Tom --server 10.0.0.1:9999 --json"
@@ -35,47 +39,117 @@ func get(ctx context.Context, s *session) error {
 		return getMany(ctx, s)
 	}
 	group, key := s.args[0], s.args[1]
-	v, err := s.client.Get(ctx, group, key)
+	v, err := timedClient{s}.Get(ctx, group, key)
+	switch {
+	case objects.NeedsOpen(err):
+		err = s.printObject(key, "")
+	case err == nil:
+		return s.printValue(key, v, "")
+	}
 	if err != nil {
 		return fmt.Errorf("get %s %.80q: %w", group, key, err)
 	}
-	if s.json {
-		return s.printJSON(answerOf(group, key, v))
-	}
-	out := s.cmd.OutOrStdout()
-	if terminal.IsTerminal(out) {
+	return nil
+}
+
+// printValue prints a value. end follows it if the output is neither JSON nor a terminal.
+func (s *session) printValue(key string, v node.Value, end string) (err error) {
+	switch out := s.cmd.OutOrStdout(); {
+	case s.json:
+		err = s.printJSON(answerOf(s.args[0], key, v))
+	case terminal.IsTerminal(out):
 		_, err = fmt.Fprintln(out, sanitize.Text(v.String()))
+	default:
+		_, err = fmt.Fprintf(out, "%s%s", v.Data, end)
+	}
+	return err
+}
+
+// printObject is printValue for a large object. It streams.
+func (s *session) printObject(key, end string) error {
+	out := s.cmd.OutOrStdout()
+	if s.json || terminal.IsTerminal(out) {
+		return errors.New("the object is too large for JSON or a terminal: send the output to a file or a pipe, without --json")
+	}
+	if err := s.copyObject(s.cmd.Context(), out, key); err != nil {
 		return err
 	}
-	_, err = out.Write(v.Data)
+	_, err := io.WriteString(out, end)
 	return err
+}
+
+// copyObject copies an object of any size. The time limit of the command is that of each chunk.
+func (s *session) copyObject(ctx context.Context, to io.Writer, key string) error {
+	o, err := objects.OpenThrough(ctx, timedClient{s}, s.args[0], key)
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	if n, err := o.WriteTo(to); err != nil {
+		return fmt.Errorf("after %d of %d bytes: %w", n, o.Info().Size, err)
+	}
+	return nil
+}
+
+// timedClient gives each Get the time limit of the command.
+type timedClient struct{ *session }
+
+func (c timedClient) Get(ctx context.Context, group, key string) (v node.Value, err error) {
+	err = c.withTimeout(ctx, func(ctx context.Context, s *session) error {
+		v, err = s.client.Get(ctx, group, key)
+		return err
+	})
+	return v, err
 }
 
 // getMany prints the values of several keys in their order. With --json, each is an object on a
 // line.
 func getMany(ctx context.Context, s *session) error {
 	group, keys := s.args[0], s.args[1:]
-	values, err := s.client.GetMany(ctx, group, keys)
-	if err != nil && len(values) == 0 {
+	var values map[string]node.Value
+	err := s.withTimeout(ctx, func(ctx context.Context, s *session) (err error) {
+		values, err = s.client.GetMany(ctx, group, keys)
+		return err
+	})
+	large, err := largeObjects(err)
+	if err != nil && len(values)+len(large) == 0 {
 		return fmt.Errorf("get %s: %w", group, err)
 	}
 	errs := []error{err}
-	out := s.cmd.OutOrStdout()
 	for _, key := range keys {
-		v, found := values[key]
-		switch {
-		case !found && err == nil:
-			errs = append(errs, fmt.Errorf("get %s %.80q: %w", group, key, node.ErrNotFound))
-		case !found:
-		case s.json:
-			errs = append(errs, s.printJSON(answerOf(group, key, v)))
-		case terminal.IsTerminal(out):
-			fmt.Fprintln(out, sanitize.Text(v.String()))
-		default:
-			fmt.Fprintf(out, "%s\n", v.Data)
+		var failed error
+		switch v, found := values[key]; {
+		case found:
+			failed = s.printValue(key, v, "\n")
+		case large[key]:
+			failed = s.printObject(key, "\n")
+		case err == nil:
+			failed = node.ErrNotFound
+		}
+		if failed != nil {
+			errs = append(errs, fmt.Errorf("get %s %.80q: %w", group, key, failed))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// largeObjects returns the keys that a GetMany has left out because they are large objects, and the
+// rest of its error.
+func largeObjects(err error) (keys map[string]bool, rest error) {
+	var joined interface{ Unwrap() []error }
+	if !objects.NeedsOpen(err) || !errors.As(err, &joined) {
+		return nil, err
+	}
+	keys = map[string]bool{}
+	for _, err := range joined.Unwrap() {
+		var named interface{ Key() string }
+		if objects.NeedsOpen(err) && errors.As(err, &named) {
+			keys[named.Key()] = true
+		} else {
+			rest = errors.Join(rest, err)
+		}
+	}
+	return keys, rest
 }
 
 // answer is the JSON output of get.

@@ -18,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/terminal"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 const warmHelp = `Get keys so that they are cached before somebody asks: those of FILE, or of standard input for "-", one on each line.
@@ -111,9 +112,12 @@ func readUntil(ctx context.Context, in io.Reader) io.ReadCloser {
 
 // warm gets one key, with the time limit of the command.
 func (s *session) warm(ctx context.Context, key string) error {
-	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	timed, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	_, err := s.client.Get(ctx, s.args[0], key)
+	_, err := s.client.Get(timed, s.args[0], key)
+	if objects.NeedsOpen(err) {
+		err = s.copyObject(ctx, io.Discard, key)
+	}
 	if errors.Is(err, node.ErrNotFound) {
 		return keylist.ErrAbsent
 	}

@@ -189,7 +189,7 @@ func setFileOption(g *groupSetting, key, text string) error {
 	if !slices.Contains(names, key) {
 		return unknownName("option", key, names)
 	}
-	return errorAt(setGroupOption(&g.Config, key, text), text)
+	return errorAt(g.setOption(key, text), text)
 }
 
 // origin reads an origin, which is a mapping or only a spec.

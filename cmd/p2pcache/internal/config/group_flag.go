@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"strings"
@@ -9,19 +10,21 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 // groupSetting is one group, which --group writes as NAME=SIZE[,OPTION=VALUE]...
 type groupSetting struct {
 	Name   string
 	Config node.GroupConfig // Load is not set
+	Chunk  int              // the length of a chunk in a group of objects; otherwise 0
 	origin *origin.Config   // nil if the group uses the origin of --origin
 	source string           // where it was given; empty for --group
 	texts  []pages.Setting  // the options as they were given; without a source for --group
 }
 
 // groupOptions lists the options that may follow the size, for messages and help.
-const groupOptions = "ttl, jitter, negative-ttl, stale-for, hot-ttl, replicas, load-timeout, max-loads, max-key, max-value, refresh-ahead, expose-errors"
+const groupOptions = "ttl, jitter, negative-ttl, stale-for, hot-ttl, replicas, load-timeout, max-loads, max-key, max-value, refresh-ahead, expose-errors, chunk"
 
 // GroupHelp explains the options.
 const GroupHelp = `  ttl            how long a value lives that brings no life of its own; 0: until it is evicted (default 0)
@@ -35,7 +38,8 @@ const GroupHelp = `  ttl            how long a value lives that brings no life o
   max-loads      most loads at a time; ten times as many wait, and more are refused (default 256)
   max-key        longest key (default 4KiB)
   max-value      largest value (default 64MiB)
-  expose-errors  tell outside clients what the origin said when it failed (default false)`
+  expose-errors  tell outside clients what the origin said when it failed (default false)
+  chunk          makes it a group of objects of any size, which are loaded in chunks of this size, such as 2MiB (default: none)`
 
 func parseGroup(text string) (groupSetting, error) {
 	name, options, ok := strings.Cut(text, "=")
@@ -60,15 +64,15 @@ func (g *groupSetting) set(text string) error {
 			return fmt.Errorf("%s of group %s: given twice", key, g.Name)
 		}
 		given[key] = true
-		if err := setGroupOption(&g.Config, key, value); err != nil {
+		if err := g.setOption(key, value); err != nil {
 			return fmt.Errorf("%s %q of group %s: %w", key, value, g.Name, err)
 		}
 	}
 	return nil
 }
 
-func setGroupOption(c *node.GroupConfig, key, value string) (err error) {
-	switch key {
+func (g *groupSetting) setOption(key, value string) (err error) {
+	switch c := &g.Config; key {
 	case "size":
 		c.MaxBytes, err = parseSize(math.MaxInt64)(value)
 	case "ttl":
@@ -95,10 +99,23 @@ func setGroupOption(c *node.GroupConfig, key, value string) (err error) {
 		c.RefreshAhead, err = parseRefreshAhead(value)
 	case "expose-errors":
 		c.ExposeErrors, err = parseBool(value)
+	case "chunk":
+		g.Chunk, err = parseChunk(value)
 	default:
 		err = unknownName("option", key, splitList(groupOptions))
 	}
 	return err
+}
+
+// minChunk is the shortest chunk. A size without a unit, such as 2, is a mistake.
+const minChunk = 1 << 10
+
+func parseChunk(text string) (int, error) {
+	n, err := parseSize(objects.MaxChunkBytes)(text)
+	if err == nil && n < minChunk {
+		err = errors.New("want a size from 1KiB on, such as 2MiB")
+	}
+	return int(n), err
 }
 
 // parseHotTTL parses a duration. For 0 it returns -1, because 0 in node.GroupConfig means the

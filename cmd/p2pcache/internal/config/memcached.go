@@ -2,6 +2,7 @@ package config
 
 import (
 	"net"
+	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -48,6 +49,9 @@ func (s Settings) checkMemcached() error {
 	}
 	if s.MemcachedGroup() == "" {
 		return mistake.Errorf("%s: choose one of the groups with --memcached-group: %s", s.source("memcached"), strings.Join(s.groupNames(), ", "))
+	}
+	if slices.ContainsFunc(s.groups, func(g groupSetting) bool { return g.Name == s.MemcachedGroup() && g.Chunk > 0 }) {
+		return mistake.Errorf("%s: group %s holds objects, which memcached's clients cannot get: choose one without chunk", s.source("memcached"), s.MemcachedGroup())
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/rs/zerolog"
@@ -34,21 +35,21 @@ func (s Settings) originOf(g groupSetting) origin.Config {
 	return config
 }
 
-// loader returns the loader of a group, or nil if it has none.
-func (o *origins) loader(g groupSetting) (node.Loader, error) {
-	from, place, err := o.origin(g)
-	if from == nil || err != nil {
-		return nil, err
+// connect sets a group's Load or Objects, unless it has no origin.
+func (o *origins) connect(g *PlannedGroup) error {
+	from, place, err := o.origin(g.groupSetting)
+	switch {
+	case from == nil || err != nil:
+		return err
+	case g.Chunk > 0:
+		g.Objects, err = from.Objects(g.Name)
+	default:
+		g.Load, err = from.Loader(g.Name, cmp.Or(g.Config.MaxValueBytes, node.DefaultMaxValueBytes))
 	}
-	limit := g.Config.MaxValueBytes
-	if limit == 0 {
-		limit = node.DefaultMaxValueBytes
-	}
-	load, err := from.Loader(g.Name, limit)
 	if err != nil {
-		return nil, mistake.Errorf("%s: %w", place, err)
+		return mistake.Errorf("%s: %w", place, err)
 	}
-	return load, nil
+	return nil
 }
 
 // origin returns the origin of a group, and where it was given. It returns nil and no error if the

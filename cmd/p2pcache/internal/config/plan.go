@@ -25,8 +25,9 @@ type Plan struct {
 // PlannedGroup is a group and its loader.
 type PlannedGroup struct {
 	groupSetting
-	Load node.Loader // nil if the group has no origin
-	From origin.Config
+	Load    node.Loader    // nil if the group has no origin, or is one of objects
+	Objects origin.Objects // nil unless it is a group of objects
+	From    origin.Config
 }
 
 // Plan validates the settings as a whole and returns all problems at once. It opens only the files
@@ -145,9 +146,9 @@ func (s Settings) planGroups(log zerolog.Logger) ([]PlannedGroup, error) {
 	for i, g := range s.groups {
 		groups[i].groupSetting = g
 		groups[i].From = s.originOf(g)
-		var err error
-		if groups[i].Load, err = origins.loader(g); err != nil {
-			errs = append(errs, err)
+		errs = append(errs, origins.connect(&groups[i]))
+		if 2*int64(g.Chunk) >= g.Config.MaxBytes && g.Chunk > 0 {
+			errs = append(errs, mistake.Errorf("%s: no chunk would be kept: want a chunk below half of the size", g.Where()))
 		}
 		if err := node.CheckGroup(g.Name, g.Config); err != nil {
 			errs = append(errs, mistake.Errorf("%s: %w", g.Where(), err))

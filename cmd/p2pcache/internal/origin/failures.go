@@ -8,6 +8,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 const (
@@ -30,22 +31,56 @@ func (l loggingOrigin) Loader(group string, maxValueBytes int) (node.Loader, err
 	if load == nil || err != nil {
 		return nil, err
 	}
-	log := l.log.Sample(&zerolog.BurstSampler{Burst: maxFailureLogs, Period: time.Second})
+	log := l.logFor(group)
 	return func(ctx context.Context, key string) (node.Value, error) {
 		v, err := load(ctx, key)
-		if failed(ctx, err) {
-			log.Warn().Str("group", group).Str("key", key[:min(len(key), maxLoggedKey)]).Err(err).Msg("the origin failed")
-		}
-		return v, err
+		return v, log(ctx, key, err)
 	}, nil
 }
 
+// Objects implements Origin.
+func (l loggingOrigin) Objects(group string) (Objects, error) {
+	from, err := l.Origin.Objects(group)
+	if err != nil {
+		return nil, err
+	}
+	return loggingObjects{from, l.logFor(group)}, nil
+}
+
+// failureLog logs the error of a load if it is a failure, and returns it.
+type failureLog func(ctx context.Context, key string, err error) error
+
+func (l loggingOrigin) logFor(group string) failureLog {
+	log := l.log.Sample(&zerolog.BurstSampler{Burst: maxFailureLogs, Period: time.Second})
+	return func(ctx context.Context, key string, err error) error {
+		if failed(ctx, err) {
+			log.Warn().Str("group", group).Str("key", key[:min(len(key), maxLoggedKey)]).Err(err).Msg("the origin failed")
+		}
+		return err
+	}
+}
+
+type loggingObjects struct {
+	from Objects
+	log  failureLog
+}
+
+func (l loggingObjects) Stat(ctx context.Context, key string) (objects.Info, error) {
+	info, err := l.from.Stat(ctx, key)
+	return info, l.log(ctx, key, err)
+}
+
+func (l loggingObjects) Read(ctx context.Context, key, version string, p []byte, offset int64) error {
+	return l.log(ctx, key, l.from.Read(ctx, key, version, p, offset))
+}
+
 // failed reports whether an operator should see err. That is not so if the key does not exist or
-// has not changed, if nobody waits for the load any more, or during a pause, whose cause was
-// logged.
+// the origin tells of its version, if nobody waits for the load any more, or during a pause, whose
+// cause was logged.
 func failed(ctx context.Context, err error) bool {
 	if _, paused := errors.AsType[pausedError](err); paused {
 		return false
 	}
-	return err != nil && !errors.Is(err, node.ErrNotFound) && !errors.Is(err, node.ErrUnchanged) && !errors.Is(ctx.Err(), context.Canceled)
+	isAnswer := errors.Is(err, node.ErrNotFound) || errors.Is(err, node.ErrUnchanged) || errors.Is(err, objects.ErrChanged)
+	return err != nil && !isAnswer && !errors.Is(ctx.Err(), context.Canceled)
 }

@@ -35,56 +35,82 @@ func parseFile(dir string) (Origin, error) {
 	return files{dir, time.Now}, nil
 }
 
-// Loader returns a loader that reads only files in the group's directory. It opens the directory
-// for each load. So it notices if the directory was replaced, and if it is gone, loads fail instead
-// of finding no keys.
-func (f files) Loader(group string, maxValueBytes int) (node.Loader, error) {
+// directory is the directory of one group. It is opened for each load. So a load notices if it was
+// replaced, and if it is gone, loads fail instead of finding no keys.
+type directory struct {
+	path  string
+	slots *semaphore.Weighted // of loads, each of which opens the directory and a file
+}
+
+func (f files) directory(group string) (*directory, error) {
 	if strings.Contains(f.dir, groupPlaceholder) && !isName(group) {
 		return nil, fmt.Errorf("group %q cannot be a directory's name", group)
 	}
-	dir := strings.ReplaceAll(f.dir, groupPlaceholder, group)
-	root, err := os.OpenRoot(dir)
+	path := strings.ReplaceAll(f.dir, groupPlaceholder, group)
+	root, err := os.OpenRoot(path)
 	if err != nil {
 		return nil, err
 	}
 	root.Close()
-	// Each load opens the directory and a file. Origin returns 0 if there is no limit.
-	slots := semaphore.NewWeighted(cmp.Or(int64(descriptors.Origin()/2), math.MaxInt64))
-	read := newMemory[fs.FileInfo](DefaultRevalidateBytes)
-	return func(ctx context.Context, key string) (node.Value, error) {
-		if err := slots.Acquire(ctx, 1); err != nil {
-			return node.Value{}, err
-		}
-		defer slots.Release(1)
-		root, err := os.OpenRoot(dir)
-		if err != nil {
-			return node.Value{}, err
-		}
-		defer root.Close()
-		return f.readFile(ctx, root, key, maxValueBytes, read)
-	}, nil
+	loads := cmp.Or(int64(descriptors.Origin()/2), math.MaxInt64) // Origin returns 0 if there is no limit
+	return &directory{path, semaphore.NewWeighted(loads)}, nil
 }
 
-// readFile returns the content of the file named key. It finds nothing if key is not the shortest
-// form of the path, so that no two keys mean the same file. It does not read a file again that has
-// not changed.
-func (f files) readFile(ctx context.Context, root *os.Root, key string, maxValueBytes int, read *memory[fs.FileInfo]) (node.Value, error) {
+// find calls use with the regular file named key. It finds nothing outside the directory, or if key
+// is not the shortest form of the path, so that no two keys mean the same file.
+func (d *directory) find(ctx context.Context, key string, use func(root *os.Root, name string, info fs.FileInfo) error) error {
+	if err := d.slots.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer d.slots.Release(1)
+	root, err := os.OpenRoot(d.path)
+	if err != nil {
+		return fmt.Errorf("%v", err) //nolint:errorlint // a missing directory must not count as a missing key
+	}
+	defer root.Close()
 	name := filepath.FromSlash(key)
 	if !filepath.IsLocal(name) || filepath.Clean(name) != name || strings.ContainsRune(name, 0) {
-		return node.Value{}, node.ErrNotFound
+		return node.ErrNotFound
 	}
 	// Check the type before opening: opening a named pipe would wait for a writer.
 	info, err := root.Stat(name)
 	if err != nil {
-		return node.Value{}, fileError(err)
+		return fileError(err)
 	} else if !info.Mode().IsRegular() {
-		return node.Value{}, node.ErrNotFound
+		return node.ErrNotFound
 	}
-	if data, before, ok := read.previous(ctx, key); ok && isUnchanged(before, info) {
-		read.put(ctx, key, data, info, fileInfoBytes)
+	return use(root, name, info)
+}
+
+// Loader implements Origin. It does not read a file again that has not changed.
+func (f files) Loader(group string, maxValueBytes int) (node.Loader, error) {
+	dir, err := f.directory(group)
+	if err != nil {
+		return nil, err
+	}
+	values := fileValues{f.now, maxValueBytes, newMemory[fs.FileInfo](DefaultRevalidateBytes)}
+	return func(ctx context.Context, key string) (v node.Value, err error) {
+		err = dir.find(ctx, key, func(root *os.Root, _ string, info fs.FileInfo) (err error) {
+			v, err = values.load(ctx, root, key, info)
+			return err
+		})
+		return v, err
+	}, nil
+}
+
+// fileValues reads files whole.
+type fileValues struct {
+	now           func() time.Time
+	maxValueBytes int
+	read          *memory[fs.FileInfo]
+}
+
+func (f fileValues) load(ctx context.Context, root *os.Root, key string, info fs.FileInfo) (node.Value, error) {
+	if data, before, ok := f.read.previous(ctx, key); ok && isUnchanged(before, info) {
+		f.read.put(ctx, key, data, info, fileInfoBytes)
 		return node.Value{}, node.ErrUnchanged
 	}
-	file, err := root.Open(name)
+	file, err := root.Open(filepath.FromSlash(key))
 	if err != nil {
 		return node.Value{}, fileError(err)
 	}
@@ -93,9 +119,9 @@ func (f files) readFile(ctx context.Context, root *os.Root, key string, maxValue
 	if info, err = file.Stat(); err != nil {
 		return node.Value{}, err
 	}
-	data, err := readBounded(file, info.Size(), maxValueBytes)
+	data, err := readBounded(file, info.Size(), f.maxValueBytes)
 	if err == nil && showsChanges(info, opened) {
-		read.put(ctx, key, data, info, fileInfoBytes)
+		f.read.put(ctx, key, data, info, fileInfoBytes)
 	}
 	return node.Value{Data: data}, err
 }

@@ -58,18 +58,29 @@ type groupService struct {
 
 // Loader implements Origin.
 func (s service) Loader(group string, maxValueBytes int) (node.Loader, error) {
-	keyed, err := s.url.withGroup(group)
+	g, err := s.forGroup(group, maxValueBytes)
 	if err != nil {
 		return nil, err
-	}
-	g := groupService{
-		service: s, url: keyed, maxValueBytes: maxValueBytes, pause: &pause{},
-		budget: newRetryBudget(s.cfg.RetryBudget), memory: newMemory[validators](s.cfg.RevalidateBytes),
 	}
 	return g.load, nil
 }
 
+func (s service) forGroup(group string, maxValueBytes int) (groupService, error) {
+	keyed, err := s.url.withGroup(group)
+	return groupService{
+		service: s, url: keyed, maxValueBytes: maxValueBytes, pause: &pause{},
+		budget: newRetryBudget(s.cfg.RetryBudget), memory: newMemory[validators](s.cfg.RevalidateBytes),
+	}, err
+}
+
 func (g groupService) load(ctx context.Context, key string) (node.Value, error) {
+	return g.withRetries(ctx, key, func(ctx context.Context, target string) (node.Value, error) { return g.roundTrip(ctx, target, key) })
+}
+
+// roundTripFunc sends one request for the URL of a key, and reads the reply.
+type roundTripFunc func(ctx context.Context, target string) (node.Value, error)
+
+func (g groupService) withRetries(ctx context.Context, key string, roundTrip roundTripFunc) (node.Value, error) {
 	target, ok := g.url.url(key)
 	if !ok {
 		return node.Value{}, node.ErrNotFound
@@ -78,19 +89,19 @@ func (g groupService) load(ctx context.Context, key string) (node.Value, error) 
 		if err := g.pause.admit(); err != nil {
 			return node.Value{}, err
 		}
-		return g.ask(ctx, target, key)
+		return g.ask(ctx, target, roundTrip)
 	})
 }
 
 // ask makes one request.
-func (g groupService) ask(ctx context.Context, target, key string) (node.Value, error) {
+func (g groupService) ask(ctx context.Context, target string, roundTrip roundTripFunc) (node.Value, error) {
 	if g.cfg.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, g.cfg.Timeout)
 		defer cancel()
 	}
 	var a attempt
-	v, err := g.roundTrip(a.observe(ctx), target, key)
+	v, err := roundTrip(a.observe(ctx), target)
 	return v, a.failed(err, g.connections)
 }
 
@@ -170,20 +181,23 @@ func (g groupService) read(reply *http.Response) ([]byte, error) {
 func (g groupService) ttl(key string, data []byte, reply *http.Response, asked time.Time) time.Duration {
 	e := newExchange(reply.Header, asked, time.Now())
 	f, forbidStale := g.freshness(reply, e)
-	stale, limited := e.control.stale()
-	ctx := reply.Request.Context()
 	if v, ok := e.validators(); ok && !wasRedirected(reply) {
-		g.memory.put(ctx, key, data, v, v.size())
+		g.memory.put(reply.Request.Context(), key, data, v, v.size())
 	} else {
 		g.memory.remove(key)
 	}
-	switch {
-	case forbidStale:
-		node.SetStale(ctx, node.Stale{})
-	case limited && !wasRedirected(reply): // the redirect may not allow it
-		node.SetStale(ctx, stale)
-	}
+	setStale(reply, e, forbidStale)
 	return f.ttl()
+}
+
+// setStale tells the node for how long the value of a reply may be served after its TTL.
+func setStale(reply *http.Response, e exchange, forbidden bool) {
+	switch stale, limited := e.control.stale(); {
+	case forbidden:
+		node.SetStale(reply.Request.Context(), node.Stale{})
+	case limited && !wasRedirected(reply): // the redirect may not allow it
+		node.SetStale(reply.Request.Context(), stale)
+	}
 }
 
 // freshness returns how long the result of an exchange may be used, and whether it must not be used

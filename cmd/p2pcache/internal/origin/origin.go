@@ -19,6 +19,9 @@ type Origin interface {
 	// group holds only the values that are stored in it. Loads of values longer than maxValueBytes
 	// fail with node.ErrTooLarge. An error means that this origin cannot serve the group.
 	Loader(group string, maxValueBytes int) (node.Loader, error)
+
+	// Objects is Loader for a group of objects.
+	Objects(group string) (Objects, error)
 }
 
 // Specs lists the forms that New accepts, for messages and help.

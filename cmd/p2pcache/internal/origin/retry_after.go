@@ -42,6 +42,13 @@ func (p *pause) admit() error {
 	return nil
 }
 
+// isOn reports whether the service has asked for a pause that is not over.
+func (p *pause) isOn() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Now().Before(p.until)
+}
+
 // note begins a pause if a reply asks for one, and reports whether it did. A service that was down
 // and answers again ends its pause. A rate limit stays, even if it lets a request through.
 func (p *pause) note(reply *http.Response, asked time.Time) bool {

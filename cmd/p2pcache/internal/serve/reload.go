@@ -2,31 +2,15 @@ package serve
 
 import (
 	"bytes"
-	"context"
 	"crypto/sha256"
 	"fmt"
 	"os"
-	"reflect"
 	"slices"
-	"sync/atomic"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/node"
 )
-
-// reloadable is a loader that can be replaced while it is used. It is safe for concurrent use.
-type reloadable struct{ current atomic.Pointer[node.Loader] }
-
-func newReloadable(l node.Loader) *reloadable {
-	r := &reloadable{}
-	r.current.Store(&l)
-	return r
-}
-
-func (r *reloadable) load(ctx context.Context, key string) (node.Value, error) {
-	return (*r.current.Load())(ctx, key)
-}
 
 // reload reads the settings again and applies those that can change while the node runs. If there
 // is any error, all settings stay as they are.
@@ -58,7 +42,7 @@ func (s *server) apply(p config.Plan) (done, later []string) {
 		s.tlsContent = content
 		done = append(done, "certificate")
 	}
-	changed, stuck := s.applyOrigins(p.Groups)
+	changed, stuck := s.applyGroups(p.Groups)
 	done, later = append(done, changed...), append(later, stuck...)
 	switch changed, err := s.applySecrets(p.Secrets); {
 	case err != nil:
@@ -94,32 +78,6 @@ func (s *server) applySecrets(fresh config.Secrets) (changed bool, err error) {
 	}
 	s.plan.Secrets = fresh
 	return true, s.keys.Set(fresh.All...)
-}
-
-// applyOrigins replaces the origins of the groups.
-func (s *server) applyOrigins(want []config.PlannedGroup) (done, later []string) {
-	old := map[string]*config.PlannedGroup{}
-	for i := range s.plan.Groups {
-		old[s.plan.Groups[i].Name] = &s.plan.Groups[i]
-	}
-	for _, g := range want {
-		was, ok := old[g.Name]
-		delete(old, g.Name)
-		name := "group " + g.Name
-		switch {
-		case !ok, !reflect.DeepEqual(g.Config, was.Config), (g.Load == nil) != (was.Load == nil):
-			later = append(later, name)
-		case g.Load != nil && !reflect.DeepEqual(g.From, was.From):
-			s.loaders[g.Name].current.Store(&g.Load)
-			was.From, was.Load = g.From, g.Load
-			done = append(done, "origin of "+name)
-		}
-	}
-	for name := range old {
-		later = append(later, "group "+name)
-	}
-	slices.Sort(later)
-	return done, later
 }
 
 // comparedSeparately lists settings that apply compares in another way, and those that cannot

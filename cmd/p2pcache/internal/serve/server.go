@@ -41,12 +41,12 @@ type server struct {
 	listener  net.Listener
 	admin     *adminServer // nil if there is no address for operators
 	pages     *pages.Pages
-	keys      *access.Keys           // protect the pages; nil without a secret
-	args      []string               // command line arguments, for reading the settings again
-	loaders   map[string]*reloadable // by group name
-	traces    *traces.Tracer         // nil without a collector
-	memcached *memcached.Server      // nil unless its clients are served
-	name      *memberName            // the node's name in log lines
+	keys      *access.Keys      // protect the pages; nil without a secret
+	args      []string          // command line arguments, for reading the settings again
+	groups    map[string]*group // by name
+	traces    *traces.Tracer    // nil without a collector
+	memcached *memcached.Server // nil unless its clients are served
+	name      *memberName       // the node's name in log lines
 	level     *logLevel
 	logQueue  *logQueue
 	log       zerolog.Logger
@@ -196,22 +196,6 @@ func (s *server) close() {
 	if err := s.traces.Close(ctx); err != nil {
 		s.log.Warn().Err(err).Msg("the last traces are lost")
 	}
-}
-
-// makeGroups creates the groups. Their loaders can be replaced later.
-func (s *server) makeGroups() error {
-	s.loaders = make(map[string]*reloadable, len(s.plan.Groups))
-	for _, g := range s.plan.Groups {
-		config := g.Config
-		if g.Load != nil {
-			s.loaders[g.Name] = newReloadable(g.Load)
-			config.Load = s.traces.Loader(g.Name, s.loaders[g.Name].load)
-		}
-		if _, err := s.node.NewGroup(g.Name, config); err != nil {
-			return mistake.Errorf("%s: %w", g.Where(), err)
-		}
-	}
-	return nil
 }
 
 // join joins the members that the settings name. It is no error if none of them answers: the node

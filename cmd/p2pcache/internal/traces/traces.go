@@ -19,6 +19,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 // endpoints are the environment variables of the OpenTelemetry specification that name a collector.
@@ -108,6 +109,28 @@ func (t *Tracer) Loader(group string, load node.Loader) node.Loader {
 		}
 		return v, err
 	}
+}
+
+// Objects returns cfg with a Stat and a Read that are called in a span, like a loader.
+func (t *Tracer) Objects(group string, cfg objects.Config) objects.Config {
+	if t == nil {
+		return cfg
+	}
+	traced := cfg
+	traced.Stat = func(ctx context.Context, key string) (info objects.Info, err error) {
+		_, err = t.Loader(group, func(ctx context.Context, key string) (_ node.Value, err error) {
+			info, err = cfg.Stat(ctx, key)
+			return node.Value{}, err
+		})(ctx, key)
+		return info, err
+	}
+	traced.Read = func(ctx context.Context, key, version string, p []byte, offset int64) error {
+		_, err := t.Loader(group, func(ctx context.Context, key string) (node.Value, error) {
+			return node.Value{Data: p}, cfg.Read(ctx, key, version, p, offset)
+		})(ctx, key)
+		return err
+	}
+	return traced
 }
 
 // Close sends the remaining spans. It returns when that is done or ctx ends.
