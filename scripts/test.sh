@@ -9,6 +9,7 @@ Without --quick, this is the full check: format, linters, shell scripts, known v
 compatibility with the releases, simulated clusters, faults in a real cluster, the docs, the
 operator's page in a browser, each fuzz target, and all tests, most of them under the race detector.
 As root on Debian, it installs the programs that it needs. A test fails if its program is missing.
+The tests of S3 use SeaweedFS, which it installs with micromamba. Without micromamba, they use a fake.
 
   --quick   check the format, lint the workspace, and run its tests with -short, without the race
             detector. This needs only Go. A test is skipped if its program is missing.
@@ -72,6 +73,19 @@ need_file() { [ -e "$1" ] || need "$1" "$2"; }
 
 # packages is apt-get that asks no question, and waits while another process uses the package database.
 packages() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=600 -o Acquire::Retries=3 "$@"; }
+
+# seaweedfs installs the S3 server of the tests, and names it to them: see cmd/p2pcache/internal/s3test.
+seaweedfs() {
+  local -r prefix=$PWD/bin/seaweedfs
+  if [ ! -x "$prefix/bin/weed" ]; then
+    if ! command -v micromamba >/dev/null; then
+      echo "micromamba is missing, so SeaweedFS is not installed: the tests of S3 use a fake server"
+      return
+    fi
+    retry micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge seaweedfs >/dev/null
+  fi
+  export TEST_SEAWEEDFS=$prefix/bin/weed
+}
 
 # fetch gets all that is built here: the toolchain, the modules, the tools, which go to bin/tools, and the releases.
 fetch() {
@@ -318,6 +332,7 @@ retry npm --prefix scripts/memcached ci --silent --no-progress
 GOBIN=$tools retry go install github.com/prometheus/memcached_exporter/cmd/memcached_exporter@v0.18.0
 
 step "what it takes"
+seaweedfs
 fetch
 step "go $(go env GOVERSION)"
 go mod verify

@@ -27,10 +27,12 @@ Times are in ` + units.Durations + `. Sizes are in ` + units.Sizes + `.
 Origins, which --origin names:
   demo                              three scores in the group scores; each search is logged
   http://HOST/PATH/{group}/{key}    a GET; the reply's Cache-Control sets the value's life; 404 is not found
+  s3://BUCKET/PREFIX                an object for each key; credentials, region and endpoint as for AWS's tools
   file:DIR or file:DIR/{group}      a file for each key
   none                              nothing to load: the group holds what is put
 
 A / in a key goes to an HTTP origin as %2F. Apache answers that with 404 unless it has AllowEncodedSlashes NoDecode.
+In a configuration file, the origin's option "slashes: keep" sends it as /.
 
 When the node serves, one line goes to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with spaces is in
 quotes. The node has tried to join by then; where no seed answered, it serves alone and goes on trying. Logs go to standard error.

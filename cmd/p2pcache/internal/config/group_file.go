@@ -26,7 +26,7 @@ const (
 )
 
 // originOptions lists the keys of an origin's mapping, for messages.
-const originOptions = "url, headers, timeout, retries, retry-budget, revalidate, heuristic, proxy"
+const originOptions = "url, headers, timeout, retries, retry-budget, revalidate, heuristic, proxy, not-found, slashes, endpoint, region, path-style"
 
 // fillGroups reads groups, which maps names to mappings of options. If a flag or a variable gives
 // groups, they replace all of these.
@@ -135,8 +135,13 @@ func (r *fileReader) scalar(e entry) (string, bool) {
 		r.fail(e, err)
 		return "", false
 	}
-	r.texts = append(r.texts, pages.Setting{Name: e.key, Value: sanitize.Argument(value.Value), Source: fmt.Sprintf("%s:%d", r.path, e.line)})
+	r.record(e, value.Value)
 	return value.Value, true
+}
+
+// record adds the value of an entry to texts.
+func (r *fileReader) record(e entry, text string) {
+	r.texts = append(r.texts, pages.Setting{Name: e.key, Value: sanitize.Argument(text), Source: fmt.Sprintf("%s:%d", r.path, e.line)})
 }
 
 func (r *fileReader) groups(e entry) (groups []groupSetting) {
@@ -200,14 +205,17 @@ func (r *fileReader) origin(e entry) (c origin.Config) {
 		return c
 	}
 	for _, option := range r.options(e, origin.Specs+", or a mapping with url") {
-		if option.ownKey(e) == "headers" {
+		switch key := option.ownKey(e); {
+		case key == "headers":
 			c.Headers = r.headers(option)
-			continue
-		}
-		if key := option.ownKey(e); !slices.Contains(splitList(originOptions), key) {
+		case key == "not-found":
+			c.NotFound = r.statuses(option)
+		case !slices.Contains(splitList(originOptions), key):
 			r.fail(option, unknownName("option", key, splitList(originOptions)))
-		} else if text, ok := r.scalar(option); ok {
-			r.fail(option, errorAt(setOriginOption(&c, key, text), text))
+		default:
+			if text, ok := r.scalar(option); ok {
+				r.fail(option, errorAt(setOriginOption(&c, key, text), text))
+			}
 		}
 	}
 	if c.Spec == "" {
@@ -227,6 +235,30 @@ func (r *fileReader) headers(e entry) map[string]string {
 	return headers
 }
 
+// statuses reads a list of HTTP statuses, or a single one.
+func (r *fileReader) statuses(e entry) (statuses []int) {
+	const maxStatuses = 100 // there are no more client errors, and aliases may repeat a list
+	errWant := errors.New("want statuses, such as [403, 404]")
+	items := []*yaml.Node{e.value}
+	if value := resolveAlias(e.value); value.Kind == yaml.SequenceNode {
+		items = value.Content
+	}
+	if len(items) == 0 || len(items) > maxStatuses {
+		r.fail(e, errWant)
+		return nil
+	}
+	for _, item := range items {
+		status, err := strconv.Atoi(resolveAlias(item).Value)
+		if err != nil {
+			r.fail(e, errWant)
+			return nil
+		}
+		statuses = append(statuses, status)
+	}
+	r.record(e, strings.ReplaceAll(fmt.Sprint(statuses), " ", ", "))
+	return statuses
+}
+
 func setOriginOption(c *origin.Config, key, value string) (err error) {
 	switch key {
 	case "url":
@@ -243,6 +275,15 @@ func setOriginOption(c *origin.Config, key, value string) (err error) {
 		c.Heuristic, err = parsePart(value)
 	case "proxy":
 		c.Proxy = value
+	case "slashes":
+		c.Slashes = foldWords(value, []string{origin.KeepSlashes, origin.EncodeSlashes})
+	case "endpoint":
+		c.Endpoint = value
+	case "region":
+		c.Region = value
+	case "path-style":
+		c.PathStyle = new(false)
+		*c.PathStyle, err = parseBool(value)
 	}
 	return err
 }

@@ -17,6 +17,7 @@ import (
 // Defaults of Config.
 const (
 	DefaultRetries         = 1
+	DefaultS3Retries       = 3 // S3 fails some requests in normal operation, and expects retries
 	DefaultRetryBudget     = 0.1
 	DefaultRevalidateBytes = 8 << 20
 )
@@ -37,7 +38,8 @@ type Config struct {
 	Timeout time.Duration
 
 	// Retries is how often a request is repeated if it did not reach the service, or the service
-	// was too busy. If zero, DefaultRetries. If negative, requests are never repeated.
+	// was too busy. If zero, DefaultRetries or DefaultS3Retries. If negative, requests are never
+	// repeated.
 	Retries int
 
 	// RetryBudget is how many retries each request earns, for all keys of a group together. So if
@@ -58,7 +60,32 @@ type Config struct {
 	// variables as ${NAME}. If empty, the variables HTTP_PROXY, HTTPS_PROXY and NO_PROXY choose
 	// one.
 	Proxy string
+
+	// NotFound are the statuses that mean that a key does not exist. If empty, 404 and 410.
+	NotFound []int
+
+	// Slashes says how a / in a key is sent: KeepSlashes or EncodeSlashes. If empty, it is kept for
+	// S3, and encoded for other services.
+	Slashes string
+
+	// Endpoint is the URL of an S3 server. It may contain environment variables as ${NAME}. If
+	// empty, the AWS settings of the environment choose it, and without any it is Amazon's.
+	Endpoint string
+
+	// Region is the region of an S3 bucket. If empty, the AWS settings of the environment choose
+	// it, and without any it is us-east-1.
+	Region string
+
+	// PathStyle says whether the name of an S3 bucket is in the path of URLs, and not in the host.
+	// If nil, it is in the host only for Amazon's endpoint, and only if the name allows that.
+	PathStyle *bool
 }
+
+// Values of Config.Slashes.
+const (
+	KeepSlashes   = "keep"
+	EncodeSlashes = "encode" // as %2F
+)
 
 // NoProxy is the Config.Proxy of an origin that is asked directly, whatever the environment says.
 const NoProxy = "none"
@@ -66,6 +93,12 @@ const NoProxy = "none"
 func (c Config) withDefaults() Config {
 	if c.Retries == 0 {
 		c.Retries = DefaultRetries
+		if c.isS3() {
+			c.Retries = DefaultS3Retries
+		}
+	}
+	if len(c.NotFound) == 0 {
+		c.NotFound = []int{http.StatusNotFound, http.StatusGone}
 	}
 	if c.RetryBudget == 0 {
 		c.RetryBudget = DefaultRetryBudget
@@ -86,9 +119,25 @@ func (c Config) validate() error {
 		return fmt.Errorf("retry-budget is %v: want a part from 0 to 1", c.RetryBudget)
 	case c.Heuristic < 0 || c.Heuristic > 1:
 		return fmt.Errorf("heuristic is %v: want a part from 0 to 1", c.Heuristic)
+	case c.Slashes != "" && c.Slashes != KeepSlashes && c.Slashes != EncodeSlashes:
+		return fmt.Errorf("slashes is %q: want %s or %s", c.Slashes, KeepSlashes, EncodeSlashes)
+	case !c.isS3() && (c.Endpoint != "" || c.Region != "" || c.PathStyle != nil):
+		return errors.New("endpoint, region and path-style are only for s3://BUCKET/PREFIX: take them out")
+	}
+	for _, status := range c.NotFound {
+		if status/100 != 4 || slices.Contains(neverNotFound, status) {
+			return fmt.Errorf("not-found has %d: want statuses from 400 to 499, except %v", status, neverNotFound)
+		}
 	}
 	return nil
 }
+
+// neverNotFound are the statuses of client errors that a key gets although it exists.
+var neverNotFound = []int{
+	http.StatusRequestTimeout, http.StatusPreconditionFailed, http.StatusRequestedRangeNotSatisfiable, http.StatusTooManyRequests,
+}
+
+func (c Config) isS3() bool { return strings.HasPrefix(strings.TrimSpace(c.Spec), s3Scheme) }
 
 // header returns the header of each request, with environment variables filled in.
 func (c Config) header() (http.Header, error) {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"go.opentelemetry.io/otel/propagation"
@@ -29,22 +30,35 @@ type service struct {
 }
 
 func parseHTTP(c Config) (Origin, error) {
-	t, err := parseTemplate(c.Spec)
+	s, err := newService(c, c.Spec)
 	if err != nil {
 		return nil, err
 	}
+	return s, nil
+}
+
+// newService returns the service whose URLs have the form of urlTemplate.
+func newService(c Config, urlTemplate string) (service, error) {
+	t, err := parseTemplate(urlTemplate)
+	if err != nil {
+		return service{}, err
+	}
+	t.keepSlashes = c.Slashes == KeepSlashes
 	header, err := c.header()
 	if err != nil {
-		return nil, err
+		return service{}, err
 	}
 	proxy, err := c.proxy()
 	if err != nil {
-		return nil, err
+		return service{}, err
 	}
 	connections := &transport{age: connectionAge, proxy: proxy}
 	client := &http.Client{Transport: connections, CheckRedirect: checkRedirect}
 	return service{cfg: c, url: t, header: header, client: client, connections: connections}, nil
 }
+
+// isNotFound reports whether a reply with this status means that the key does not exist.
+func (s service) isNotFound(status int) bool { return slices.Contains(s.cfg.NotFound, status) }
 
 // groupService is a service as one group uses it.
 type groupService struct {
@@ -121,14 +135,14 @@ func wasRedirected(reply *http.Response) bool { return reply.Request.Response !=
 // result returns what a reply says about a key, unless it confirms the previous value.
 func (g groupService) result(key string, reply *http.Response, asked time.Time) (node.Value, error) {
 	paused := g.pause.note(reply, asked)
-	switch reply.StatusCode {
-	case http.StatusOK:
+	switch {
+	case reply.StatusCode == http.StatusOK:
 		data, err := g.read(reply)
 		if err != nil {
 			return node.Value{}, err
 		}
 		return node.Value{Data: data, TTL: g.ttl(key, data, reply, asked)}, nil
-	case http.StatusNotFound, http.StatusGone:
+	case g.isNotFound(reply.StatusCode):
 		return g.notFound(key, reply, asked)
 	}
 	return node.Value{}, replyError(reply, paused)
@@ -148,7 +162,7 @@ func (g groupService) request(ctx context.Context, target string) (*http.Request
 
 // requestError returns the error of a request that got no reply.
 func requestError(err error) error {
-	if errors.Is(err, errRedirect) {
+	if _, ofS3 := errors.AsType[s3Error](err); ofS3 || errors.Is(err, errRedirect) {
 		return err
 	}
 	return transportError{err}

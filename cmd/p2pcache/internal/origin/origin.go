@@ -1,5 +1,5 @@
-// Package origin loads values from their source: a demo table, an HTTP service or a directory of
-// files.
+// Package origin loads values from their source: a demo table, an HTTP service, an S3 bucket or a
+// directory of files.
 //
 // The command line names an origin by a short text, its spec. New creates the origin.
 package origin
@@ -22,7 +22,7 @@ type Origin interface {
 }
 
 // Specs lists the forms that New accepts, for messages and help.
-const Specs = "demo, none, file:DIR or http://HOST/PATH/{group}/{key}"
+const Specs = "demo, none, file:DIR, s3://BUCKET/PREFIX or http://HOST/PATH/{group}/{key}"
 
 // New returns the origin that c names. It logs failures to log. The demo origin logs all loads.
 func New(c Config, log zerolog.Logger) (Origin, error) {
@@ -49,6 +49,8 @@ func parse(c Config, log zerolog.Logger) (Origin, error) {
 		return parseFile(strings.TrimPrefix(spec, "file:"))
 	case strings.HasPrefix(spec, "http://"), strings.HasPrefix(spec, "https://"):
 		return parseHTTP(c)
+	case c.isS3():
+		return parseS3(c)
 	}
 	return nil, fmt.Errorf("no such origin: want %s", Specs)
 }

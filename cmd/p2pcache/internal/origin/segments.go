@@ -20,6 +20,14 @@ func isSafeBetween(parts []string, text string) bool {
 		dotSegments(strings.Join(parts, text)) <= dotSegments(strings.Join(parts, harmless))
 }
 
+// isRelative reports whether every reader of a path takes it for a name below a directory. A server
+// may resolve a path with a leading slash from its root. An empty path is the directory itself, for
+// which S3 lists the bucket.
+func isRelative(path string) bool {
+	path = decoded(path)
+	return path != "" && !isSlash(rune(path[0]))
+}
+
 // dotSegments counts the segments of a path that may be read as "." or "..". Clients, proxies and
 // servers read paths differently, so a segment counts if any of them would resolve it:
 //

@@ -116,6 +116,27 @@ func removing(pattern string) func(string) string {
 // have removed other characters.
 var dotted = regexp.MustCompile(`(?s)(^|[/\\])[\t\r\n]*\.[\t\r\n]*(\.[\t\r\n]*)?[ \t\r\n]*($|[/\\;?#\x00])`)
 
+// FuzzKeyPathWithSlashes checks that a key stays below the directory if its slashes are kept.
+func FuzzKeyPathWithSlashes(f *testing.F) {
+	for _, key := range append(append(leaving, staying...), "/etc/passwd", "a//b", "a/", "") {
+		f.Add(key)
+	}
+	f.Fuzz(func(t *testing.T, key string) {
+		target, err := origin.URLOf(origin.Config{Spec: "http://h/public/{key}", Slashes: origin.KeepSlashes}, "g", key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for text, last := strings.TrimPrefix(target, "http://h"), ""; text != last; last, text = text, decodeOnce(text) {
+			for reader, read := range readers {
+				got := path.Clean(read(text))
+				if got != "/public" && !strings.HasPrefix(got, "/public/") || strings.HasPrefix(text, "/public//") {
+					t.Errorf("key %q leads to %q, as %s reads %q", key, got, reader, text)
+				}
+			}
+		}
+	})
+}
+
 // FuzzKeyPath checks that the URL of a key is below the group's directory for every reader, however
 // often the reader decodes it. Only keys with a dot segment may be refused.
 func FuzzKeyPath(f *testing.F) {

@@ -14,32 +14,35 @@ const (
 )
 
 // template is a URL with placeholders for the group and the key.
-type template string
+type template struct {
+	text        string
+	keepSlashes bool // a / in a key is not encoded
+}
 
 // parseTemplate refuses a text that does not give a valid URL. It also refuses placeholders in the
 // host.
 func parseTemplate(text string) (template, error) {
 	text = encodeSpaces(text)
 	if !strings.Contains(text, keyPlaceholder) {
-		return "", fmt.Errorf("no %s in it: say where the key goes, such as http://HOST/PATH/{group}/{key}", keyPlaceholder)
+		return template{}, fmt.Errorf("no %s in it: say where the key goes, such as http://HOST/PATH/{group}/{key}", keyPlaceholder)
 	}
 	sample := strings.NewReplacer(groupPlaceholder, "g", keyPlaceholder, "k").Replace(text)
 	if strings.ContainsAny(sample, "{}") {
-		return "", fmt.Errorf("unknown placeholder: only %s and %s are filled in", groupPlaceholder, keyPlaceholder)
+		return template{}, fmt.Errorf("unknown placeholder: only %s and %s are filled in", groupPlaceholder, keyPlaceholder)
 	}
 	if strings.Contains(authority(text), "{") {
-		return "", errors.New("placeholder in the host: they belong in the path or the query")
+		return template{}, errors.New("placeholder in the host: they belong in the path or the query")
 	}
 	u, err := url.Parse(sample)
 	switch {
 	case err != nil:
-		return "", urlError(text, err)
+		return template{}, urlError(text, err)
 	case u.Host == "":
-		return "", errors.New("no host in it: want http://HOST/PATH/{group}/{key}")
+		return template{}, errors.New("no host in it: want http://HOST/PATH/{group}/{key}")
 	case u.Fragment != "":
-		return "", errors.New("fragment in it: what follows # never reaches a server")
+		return template{}, errors.New("fragment in it: what follows # never reaches a server")
 	}
-	return template(text), nil
+	return template{text: text}, nil
 }
 
 // encodeSpaces encodes the spaces in the path and the query of a URL, and leaves out those around
@@ -73,25 +76,35 @@ func authority(text string) string {
 	return rest
 }
 
-// keyTemplate is a template with the group filled in, split where the key belongs.
-type keyTemplate []string
+// keyTemplate is a template with the group filled in.
+type keyTemplate struct {
+	parts       []string // the key belongs between them
+	keepSlashes bool
+}
 
 // withGroup fills in the group. It fails if the group would change the path.
 func (t template) withGroup(group string) (keyTemplate, error) {
-	parts := strings.Split(string(t), groupPlaceholder)
-	if len(parts) > 1 && !isSafeBetween(parts, group) {
-		return nil, fmt.Errorf("group %q cannot be part of a URL: it would lead to another path", group)
+	parts := strings.Split(t.text, groupPlaceholder)
+	// If slashes are kept, the keys of a group a/b would also be keys of the group a.
+	if len(parts) > 1 && (!isSafeBetween(parts, group) || t.keepSlashes && strings.Contains(group, "/")) {
+		return keyTemplate{}, fmt.Errorf("group %q cannot be part of a URL: it would lead to another path", group)
 	}
-	return strings.Split(strings.Join(parts, percentEncode(group)), keyPlaceholder), nil
+	return keyTemplate{strings.Split(strings.Join(parts, percentEncode(group)), keyPlaceholder), t.keepSlashes}, nil
 }
 
 // url returns the URL of key. ok is false if the key would change the path.
 func (k keyTemplate) url(key string) (text string, ok bool) {
-	if !isSafeBetween(k, key) {
+	if !isSafeBetween(k.parts, key) || k.keepSlashes && !isRelative(key) {
 		return "", false
 	}
-	return strings.Join(k, percentEncode(key)), true
+	if k.keepSlashes {
+		return strings.Join(k.parts, encodePath(key)), true
+	}
+	return strings.Join(k.parts, percentEncode(key)), true
 }
+
+// encodePath is percentEncode, but keeps slashes.
+func encodePath(s string) string { return strings.ReplaceAll(percentEncode(s), "%2F", "/") }
 
 const upperHex = "0123456789ABCDEF"
 

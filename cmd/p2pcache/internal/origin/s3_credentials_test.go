@@ -1,0 +1,79 @@
+package origin_test
+
+import (
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/s3test"
+	"github.com/p2pcache/p2pcache/internal/testenv"
+)
+
+func withoutKeys(t *testing.T) {
+	t.Setenv("AWS_ACCESS_KEY_ID", "")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
+}
+
+func TestAPublicBucketIsAskedWithoutASignature(t *testing.T) {
+	s3test.Setenv(t, service(t, func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, "signature:"+r.Header.Get("Authorization"))
+	}).URL)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
+	wantFailure(t, configured(t, origin.Config{Spec: "s3://b"}), "k", "only one of")
+	withoutKeys(t)
+	wantData(t, configured(t, origin.Config{Spec: "s3://b"}), "k", "signature:")
+}
+
+func TestASourceOfCredentialsIsAskedAtALoadAndItsFailureIsAnError(t *testing.T) {
+	bucketAsked := failingBucket(t, 1, 403, "AccessDenied")
+	withoutKeys(t)
+	source, sourceAsked := failing(t, 100, status(http.StatusNotFound))
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", strings.TrimSuffix(source, "{key}"))
+	load := configured(t, origin.Config{Spec: "s3://b", NotFound: []int{403}})
+	if sourceAsked.Load() != 0 {
+		t.Error("the source was asked before a load")
+	}
+	wantFailure(t, load, "k", "no credentials for S3")
+	if sourceAsked.Load() == 0 || bucketAsked.Load() != 0 {
+		t.Errorf("%d requests to the source and %d to the bucket, want only the first", sourceAsked.Load(), bucketAsked.Load())
+	}
+}
+
+func TestTheOutputOfACredentialProcessIsInNoError(t *testing.T) {
+	testenv.Program(t, "sh", "dash")
+	failingBucket(t, 0, 0, "")
+	withoutKeys(t)
+	awsFile(t, "AWS_CONFIG_FILE", "[default]\ncredential_process=echo "+s3test.SecretKey)
+	wantFailure(t, configured(t, origin.Config{Spec: "s3://b"}), "k", "credential_process")
+}
+
+func TestNewKeysInAFileAreUsedAfterS3RefusesTheOldOnes(t *testing.T) {
+	s3test.Setenv(t, service(t, func(w http.ResponseWriter, r *http.Request) {
+		if !strings.Contains(r.Header.Get("Authorization"), "Credential=new/") {
+			s3test.WriteError(w, http.StatusForbidden, "InvalidAccessKeyId")
+		}
+	}).URL)
+	withoutKeys(t)
+	const profile = "[default]\naws_secret_access_key=s\naws_access_key_id="
+	awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", profile+"old")
+	from, err := origin.New(origin.Config{Spec: "s3://b"}, zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	load, err := from.Loader("g", limit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantFailure(t, load, "k", "InvalidAccessKeyId")
+	if err := os.WriteFile(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), []byte(profile+"new"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	origin.AgeCredentials(from)
+	wantFailure(t, load, "k", "InvalidAccessKeyId")
+	wantData(t, load, "k", "")
+}

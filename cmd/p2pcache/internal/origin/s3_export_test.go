@@ -1,0 +1,36 @@
+package origin
+
+import (
+	"time"
+
+	"github.com/rs/zerolog"
+)
+
+// URLOf returns the URL that the origin in c has for group and key, or "" if it refuses the key.
+func URLOf(c Config, group, key string) (string, error) {
+	from, err := parse(c, zerolog.Nop())
+	if err != nil {
+		return "", err
+	}
+	keyed, err := from.(service).url.withGroup(group)
+	if err != nil {
+		return "", err
+	}
+	target, _ := keyed.url(key)
+	return target, nil
+}
+
+// Throttle is a throttle.
+type Throttle struct{ t throttle }
+
+// Wait is wait.
+func (t *Throttle) Wait() time.Duration { return t.t.wait() }
+
+// Note is note.
+func (t *Throttle) Note(status int, sent time.Time) { t.t.note(status, sent) }
+
+// AgeCredentials makes an S3 origin's source of credentials old enough to be chosen again.
+func AgeCredentials(from Origin) {
+	t := from.(loggingOrigin).Origin.(service).client.Transport.(*s3Transport)
+	t.credentials.source.Load().chosen = time.Now().Add(-minSourceAge)
+}
