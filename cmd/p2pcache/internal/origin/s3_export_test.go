@@ -1,6 +1,10 @@
 package origin
 
 import (
+	"context"
+	"io"
+	"maps"
+	"net/http"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -18,6 +22,28 @@ func URLOf(c Config, group, key string) (string, error) {
 	}
 	target, _ := keyed.url(key)
 	return target, nil
+}
+
+// Ask sends a request with more header fields to the origin in c, and returns the reply.
+func Ask(ctx context.Context, c Config, key string, header http.Header) (status int, body string, err error) {
+	from, err := parse(c, zerolog.Nop())
+	if err != nil {
+		return 0, "", err
+	}
+	g := groupService{service: from.(service)}
+	target, _ := URLOf(c, "g", key)
+	req, err := g.request(ctx, target)
+	if err != nil {
+		return 0, "", err
+	}
+	maps.Copy(req.Header, header)
+	reply, err := g.client.Do(req)
+	if err != nil {
+		return 0, "", err
+	}
+	defer reply.Body.Close()
+	data, err := io.ReadAll(reply.Body)
+	return reply.StatusCode, string(data), err
 }
 
 // Throttle is a throttle.

@@ -2,6 +2,7 @@ package origin_test
 
 import (
 	"errors"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -69,6 +70,19 @@ func TestAnS3Server(t *testing.T) {
 					t.Errorf("%s, key %q: got %q, %v; want not found", spec, key, v.Data, err)
 				}
 			}
+		}
+	})
+	t.Run("passes on a signed range", func(t *testing.T) {
+		header := http.Header{"Range": {"bytes=1-3"}, "If-None-Match": {`"other"`}}
+		if status, body, err := origin.Ask(t.Context(), origin.Config{Spec: bucket}, "secret", header); status != 206 || body != "ecr" {
+			t.Errorf("got %d %q, %v; want 206 and three bytes", status, body, err)
+		}
+	})
+	t.Run("does not find a deleted object", func(t *testing.T) {
+		server.Put("deleted", []byte("x"), nil)
+		server.Delete("deleted")
+		if _, err := configured(t, origin.Config{Spec: bucket})(t.Context(), "deleted"); !errors.Is(err, node.ErrNotFound) {
+			t.Errorf("got %v, want not found", err)
 		}
 	})
 	t.Run("says that a bucket is missing", func(t *testing.T) {

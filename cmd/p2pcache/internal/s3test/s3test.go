@@ -40,8 +40,8 @@ type Server struct {
 	t testing.TB
 }
 
-// Start starts a server with an empty Bucket, and stops it at the end of the test. SeaweedFS needs
-// seconds to start, so subtests should share a server.
+// Start starts a server with an empty Bucket, and stops it at the end of the test. SeaweedFS
+// delays the first Put until 15 s after its start, so subtests should share a server.
 func Start(t testing.TB) *Server {
 	t.Helper()
 	if program := os.Getenv("TEST_SEAWEEDFS"); program != "" {

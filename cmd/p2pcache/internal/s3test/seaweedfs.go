@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -53,14 +54,15 @@ func trySeaweedFS(t testing.TB, program string) (*Server, error) {
 		"-s3", "-s3.config=s3.json", "-s3.localSocket=s3.sock", "-s3.port.iceberg=0",
 	}, ports...)...)
 	var log bytes.Buffer
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, []string{"HOME=" + dir, "TMPDIR=" + dir, "AWS_EC2_METADATA_DISABLED=true"}, &log, &log
+	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &log, &log
+	cmd.Env = []string{"HOME=" + dir, "TMPDIR=" + dir, "AWS_EC2_METADATA_DISABLED=true"}
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
 	exited := make(chan struct{})
 	go func() { _ = cmd.Wait(); close(exited) }()
 	stop := func() { _ = cmd.Process.Kill(); <-exited }
-	t.Cleanup(stop)
+	t.Cleanup(func() { stop(); removeSockets(ports) })
 	s := &Server{Endpoint: endpoint, t: t}
 	if err := s.createBucket(exited); err != nil {
 		stop()
@@ -84,6 +86,16 @@ func portFlags() (flags []string, endpoint string, err error) {
 		}
 	}
 	return flags, endpoint, nil
+}
+
+// removeSockets removes the Unix sockets that SeaweedFS creates for the gRPC ports among flags. No
+// flag moves them out of /tmp.
+func removeSockets(flags []string) {
+	for _, flag := range flags {
+		if part, port, ok := strings.Cut(flag, ".port.grpc="); ok {
+			_ = os.Remove("/tmp/seaweedfs" + part + "-grpc-" + port + ".sock")
+		}
+	}
 }
 
 // createBucket creates Bucket as soon as the server answers.
