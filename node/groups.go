@@ -198,5 +198,6 @@ func (g *Group) initLoads() {
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
 		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes, LoadTimeout: cfg.LoadTimeout, NegativeTTL: cfg.NegativeTTL,
 		Expiry: &g.expiry, Meter: &g.meter, Sizes: &g.sizes, Hash: g.space.Hash, Error: g.loadError,
+		NewMemory: func() origin.Memory { return n.server.NewLoadMemory() },
 	})
 }

@@ -71,6 +71,16 @@ func Previous(ctx context.Context) (Value, bool) {
 // than without the call, and if its TTL is negative, not at all. ctx is that of the Loader.
 func KeepForPrevious(ctx context.Context) { origin.CallOf(ctx).KeepForPrevious() }
 
+// Reserve waits until the node has memory for the value that a Loader is about to read. So loads of
+// large values take turns, and stay within the memory for values in transit. ctx is that of the
+// Loader, or is derived from it. For a LoadMany, bytes is the length of all values.
+//
+// If the length is not known, call Reserve before the buffer grows, with its new size. The memory
+// is reserved until the load has ended, or until the Loader waits for a Get. Less than 32 KiB never
+// wait. If three quarters of the time that ctx has left pass first, Reserve fails with
+// ErrOverloaded, which the Loader should return.
+func Reserve(ctx context.Context, bytes int) error { return origin.CallOf(ctx).Reserve(ctx, bytes) }
+
 // Stale says for how long a value may be served after its TTL. Both times are cut to whole seconds.
 type Stale struct {
 	// WhileRefreshed is for how long it is served while it is refreshed in the background. If

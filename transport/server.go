@@ -135,6 +135,15 @@ func (s *Server) Start(l net.Listener) { s.plain.Start(l, s.cfg.TLS, false) }
 // configuration. If nil, it serves plain HTTP.
 func (s *Server) StartClients(l net.Listener, cfg *tls.Config) { s.plain.Start(l, cfg, true) }
 
+// LoadMemory is the memory of a value that is being read from an origin. Reserve waits until it
+// holds a number of bytes in all, and fails if three quarters of its context's time pass first.
+// Release returns the memory, and must be called in the end.
+type LoadMemory = limits.Load
+
+// NewLoadMemory returns memory that counts towards the Server's limit for values in transit. It
+// holds nothing yet.
+func (s *Server) NewLoadMemory() *LoadMemory { return s.service.Transit.NewLoad() }
+
 // SetKeys replaces the keys while requests are in flight. Requests may then be signed with use or
 // one of accept. If use is empty, requests need no signature, unless RequireAuth is set.
 func (s *Server) SetKeys(use []byte, accept ...[]byte) {

@@ -2,6 +2,7 @@ package origin
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -19,6 +20,9 @@ type Call struct {
 	run      *flight.Run
 	previous *Previous     // or nil
 	mark     atomic.Uint64 // an expiry.Mark
+
+	newMemory func() Memory
+	memory    atomic.Pointer[Memory] // nil until Reserve is called
 
 	// The limiter's lock guards these.
 	waits      bool  // it is in the queue, and has not run yet
@@ -61,10 +65,40 @@ func (c *Call) KeepForPrevious() {
 	}
 }
 
-// Suspend frees the slot until Resume is called, and returns c. A Get calls it before it waits.
+// Memory is transport.LoadMemory.
+type Memory interface {
+	Reserve(ctx context.Context, bytes int) error
+	Release()
+}
+
+// Reserve waits for memory for a value of so many bytes, or fails with ErrOverloaded. The memory is
+// held until the Run ends, because the store must copy the value first.
+func (c *Call) Reserve(ctx context.Context, bytes int) error {
+	if c == nil || c.run == nil || c.newMemory == nil {
+		return nil
+	}
+	c.memory.CompareAndSwap(nil, new(c.newMemory()))
+	m := *c.memory.Load()
+	if err := m.Reserve(ctx, bytes); err != nil {
+		m.Release()
+		return fmt.Errorf("%w: %w", ErrOverloaded, err)
+	}
+	context.AfterFunc(c.run, m.Release)
+	return nil
+}
+
+func (c *Call) releaseMemory() {
+	if m := c.memory.Load(); m != nil {
+		(*m).Release()
+	}
+}
+
+// Suspend frees the slot until Resume is called, and returns c. A Get calls it before it waits. It
+// also frees the reserved memory, which the load of that Get may need.
 func (c *Call) Suspend() *Call {
 	if c != nil {
 		c.run.NoteGet()
+		c.releaseMemory()
 		c.slots.suspend(c)
 	}
 	return c

@@ -46,6 +46,9 @@ type Config struct {
 	Sizes  *meter.Sizes
 	Hash   func(key string) uint64
 
+	// NewMemory returns the memory for one call. If nil, there is no limit.
+	NewMemory func() Memory
+
 	// Error turns the error of a Loader, or ErrOverloaded, into one for the callers of Get.
 	Error func(error) error
 }
@@ -116,7 +119,7 @@ func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a
 // call runs load, which calls a Loader, once it has a slot for that. It counts the call even if the
 // Loader panics. It returns what the Loader has set with its context.
 func (o *Origin) call(ctx context.Context, previous *Previous, load func(context.Context) error) (_ expiry.Mark, err error) {
-	c := &Call{slots: o.slots, run: flight.RunOf(ctx), previous: previous}
+	c := &Call{slots: o.slots, run: flight.RunOf(ctx), previous: previous, newMemory: o.cfg.NewMemory}
 	if err := o.slots.acquire(ctx, c); err != nil {
 		return 0, err
 	}
@@ -126,6 +129,9 @@ func (o *Origin) call(ctx context.Context, previous *Previous, load func(context
 	defer func() {
 		answered := err == nil || errors.Is(err, ErrNotFound) || previous != nil && errors.Is(err, ErrUnchanged)
 		o.cfg.Meter.Load(time.Since(started), !answered && !c.run.IsDropped())
+		if err != nil { // the Run of a failed refresh goes on for a while
+			c.releaseMemory()
+		}
 	}()
 	err = load(context.WithValue(ctx, callKey{}, c))
 	return expiry.Mark(c.mark.Load()), err

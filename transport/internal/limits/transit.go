@@ -27,10 +27,12 @@ const (
 	// defaultTransit is the budget if the process has no memory limit, in bytes.
 	defaultTransit = 256 << 20
 
-	// transitWait is how long a request waits for memory before it is refused. Every transitCheck
-	// it may close a client that keeps others waiting.
-	transitWait  = 5 * time.Second
-	transitCheck = time.Second
+	// transitWait is how long a request waits for memory before it is refused. While loads keep
+	// ending, it waits for up to maxTransitWait. Every transitCheck it may close a client that
+	// keeps others waiting.
+	transitWait    = 5 * time.Second
+	maxTransitWait = 30 * time.Second
+	transitCheck   = time.Second
 
 	// minEstimates is how many values of unknown length may proceed at least, once in each half of
 	// a transitCheck.
@@ -82,8 +84,8 @@ func SideOfBody(op wire.Op, peer bool) Side {
 	return SideOf(peer)
 }
 
-// Transit limits the memory of all values that a server receives, gets for a request, or
-// sends. Values that the store holds do not count.
+// Transit limits the memory of all values that a server receives, loads, gets for a request,
+// or sends. Values that the store holds do not count.
 type Transit struct {
 	max int
 
@@ -95,6 +97,11 @@ type Transit struct {
 	closedAt   time.Time           // when a slow consumer was last closed
 	estimates  int                 // the reservations whose size is an estimate
 	admittedAt time.Time           // when admitEstimates last admitted some
+
+	expected  int       // the part of used that is for the values that keys are expected to have
+	loads     list.List // of *Load, in order of arrival
+	loading   int       // the bytes that loads hold
+	loadEnded time.Time // when a load last returned its memory
 }
 
 // SharedValue identifies memory that several requests share: a value, or the value that a key is
@@ -196,7 +203,8 @@ func (w *waiter) isGranted() bool {
 func (w *waiter) wait(ctx context.Context) bool {
 	tick := time.NewTicker(transitCheck)
 	defer tick.Stop()
-	for waited := time.Duration(0); waited < transitWait; waited += transitCheck {
+	most := patience(ctx, maxTransitWait)
+	for waited := time.Duration(0); waited < transitWait || waited < most && w.budget.loadsProgress(); waited += transitCheck {
 		select {
 		case <-w.granted:
 			return true
@@ -256,7 +264,8 @@ func (b *Transit) Used() int {
 }
 
 func (b *Transit) usedLocked() int {
-	return b.used[clientSide] + b.used[orderSide] + b.used[memberSide]
+	// The load for a request fills the memory that the request has reserved, so that counts once.
+	return b.used[clientSide] + b.used[orderSide] + b.used[memberSide] + max(0, b.loading-b.expected)
 }
 
 func (b *Transit) addLocked(r *Reservation) {
@@ -274,6 +283,9 @@ func (b *Transit) addLocked(r *Reservation) {
 	if s == nil {
 		s = &shares{bytes: r.Bytes, side: r.Side}
 		b.shared[r.Value] = s
+		if r.Value.Data == nil {
+			b.expected += r.Bytes
+		}
 		b.used[r.Side] += r.Bytes
 	}
 	s.count++
@@ -304,7 +316,11 @@ func (r *Reservation) Release() {
 	} else {
 		b.used[s.side] -= s.bytes
 		delete(b.shared, r.Value)
+		if r.Value.Data == nil {
+			b.expected -= s.bytes
+		}
 	}
+	b.admitLoadsLocked()
 	b.admitWaitingLocked()
 }
 
@@ -389,7 +405,7 @@ func (b *Transit) slowest(now time.Time) []*Consumer {
 		}
 	}
 	slices.SortFunc(slow, func(x, y *Consumer) int { return cmp.Compare(b.consumers[y], b.consumers[x]) })
-	wanted := 0
+	wanted := b.wantedByLoadsLocked()
 	for s := range b.waiting {
 		for at := b.waiting[s].Front(); at != nil; at = at.Next() {
 			wanted += at.Value.(*waiter).Bytes

@@ -93,7 +93,7 @@ func (f files) readFile(ctx context.Context, root *os.Root, key string, maxValue
 	if info, err = file.Stat(); err != nil {
 		return node.Value{}, err
 	}
-	data, err := readBounded(file, info.Size(), maxValueBytes)
+	data, err := readBounded(ctx, file, info.Size(), maxValueBytes)
 	if err == nil && showsChanges(info, opened) {
 		read.put(ctx, key, data, info, fileInfoBytes)
 	}

@@ -160,7 +160,10 @@ func (g groupService) read(reply *http.Response) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, err := readBounded(body, reply.ContentLength, g.maxValueBytes)
+	data, err := readBounded(reply.Request.Context(), body, reply.ContentLength, g.maxValueBytes)
+	if errors.Is(err, node.ErrOverloaded) { // the connection has not failed
+		return nil, err
+	}
 	return data, bodyError(err)
 }
 
