@@ -28,6 +28,13 @@ func (c *Cache) Get(key string) (e Entry, ok bool) {
 // false, the content of e is undefined.
 func (c *Cache) Read(key string, e *Entry) bool { return c.read(c.index.hash(key), key, e, 0) }
 
+// Peek is like Get, but does not count as a use of the entry.
+func (c *Cache) Peek(key string) (e Entry, ok bool) {
+	word, _, r := c.index.search(c.index.hash(key), key)
+	ok = word != nil && c.decode(&e, r)
+	return e, ok
+}
+
 // read is Read for a key whose hash is known. now is the time of the cache's clock, or 0 if the
 // caller has not read it.
 //

@@ -67,6 +67,16 @@ func (g *Group) serveEntries(r *transport.Request, now time.Time, from int, item
 	return missing
 }
 
+// Stores implements transport.StoringHandler.
+func (h *handler) Stores(group, key string, value []byte) bool {
+	g, ok := (*Node)(h).groups.find(group)
+	if !ok || len(value) == 0 {
+		return false
+	}
+	e, ok := g.store.Peek(key)
+	return ok && len(e.Value) == len(value) && &e.Value[0] == &value[0]
+}
+
 // cachedGroup returns the group of a request, and whether its store may answer the request.
 func (h *handler) cachedGroup(r *transport.Request) (*Group, bool) {
 	n := (*Node)(h)

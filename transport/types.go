@@ -77,6 +77,9 @@ type (
 	// CachedManyHandler is a CachedHandler that can answer some keys of a GetMany without waiting.
 	CachedManyHandler = wire.CachedManyHandler
 
+	// StoringHandler is a Handler that returns values from a store.
+	StoringHandler = wire.StoringHandler
+
 	// SizedHandler is a Handler that knows roughly how long its values are.
 	SizedHandler = wire.SizedHandler
 

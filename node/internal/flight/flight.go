@@ -431,6 +431,9 @@ func (t *Table) finish(f *Flight, out *Outcome) {
 	s := t.shard(f.hash)
 	s.mu.Lock()
 	stored := t.endLocked(s, f, out)
+	if stored && len(out.Data) >= minSharedValue {
+		t.shareStoredLocked(f.key, out)
+	}
 	s.mu.Unlock()
 	if f.shared == nil { // a fetch that nobody has joined
 		return
@@ -438,6 +441,17 @@ func (t *Table) finish(f *Flight, out *Outcome) {
 	f.publish(out)
 	if stored && f.kind == load {
 		t.cfg.Stored(f.hash, f.key)
+	}
+}
+
+// minSharedValue is the length in bytes from which callers get the store's copy of a value.
+const minSharedValue = 1 << 20
+
+// shareStoredLocked replaces the data of an outcome by the copy that the store has just made. So a
+// caller that is slow to pass the value on does not keep it in memory a second time.
+func (t *Table) shareStoredLocked(key string, out *Outcome) {
+	if e, ok := t.cfg.Store.Peek(key); ok && e.Version == out.Version && len(e.Value) == len(out.Data) {
+		out.Data = Share(e.Value)
 	}
 }
 

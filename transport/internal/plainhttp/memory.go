@@ -6,6 +6,7 @@ import (
 	"math"
 	"net/http"
 	"sync"
+	"time"
 
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
@@ -19,8 +20,10 @@ type plainRequest struct {
 	limits.Consumer
 	body, value *limits.Reservation
 
-	mu    sync.Mutex // guards the fields below
-	ended bool       // the connection may have the next request already
+	mu      sync.Mutex  // guards the fields below
+	ended   bool        // the connection may have the next request already
+	watch   *time.Timer // looks whether the store still holds the reply's value
+	evicted *limits.Reservation
 }
 
 // newPlainRequest starts to track the memory of r. The caller must call release.
@@ -51,6 +54,10 @@ func (p *plainRequest) interrupt(w http.ResponseWriter) bool {
 func (p *plainRequest) release() {
 	p.mu.Lock()
 	p.ended = true
+	if p.watch != nil {
+		p.watch.Stop()
+	}
+	p.evicted.Release()
 	p.mu.Unlock()
 	p.body.Release()
 	p.value.Release()
@@ -65,7 +72,9 @@ func (p *plainRequest) call(ctx context.Context, r wire.Request) wire.Response {
 	defer expected.Release()
 	resp := p.server.Serve(ctx, r)
 	if resp.Items == nil {
-		p.value = p.server.ChargeValue(&p.Consumer, r.Peer, &resp, resp.Value)
+		if !p.watchStored(&r, resp.Value) {
+			p.value = p.server.ChargeValue(&p.Consumer, r.Peer, &resp, resp.Value)
+		}
 		return resp
 	}
 	resp.Items = wire.OmitExcess(resp.Items)
@@ -75,10 +84,38 @@ func (p *plainRequest) call(ctx context.Context, r wire.Request) wire.Response {
 	return resp
 }
 
-// trackWriter returns w. If the reply takes memory, it returns a writer that notices whether the
+// watchEvery is how often a reply looks whether the store still holds its value.
+const watchEvery = time.Second
+
+// watchStored reports whether a long value is in the Handler's store. If so, it counts as memory in
+// transit only from when the store drops it. From then on, the reply alone keeps it in memory.
+func (p *plainRequest) watchStored(r *wire.Request, value []byte) bool {
+	s := p.server
+	if len(value) < limits.WriteStep || s.Storing == nil || !s.Storing.Stores(r.Group, r.Key, value) {
+		return false
+	}
+	group, key, peer := r.Group, r.Key, r.Peer
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.watch = time.AfterFunc(watchEvery, func() {
+		stored := s.Storing.Stores(group, key, value)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		switch {
+		case p.ended:
+		case stored:
+			p.watch.Reset(watchEvery)
+		default:
+			p.evicted = s.ChargeValue(&p.Consumer, peer, &wire.Response{}, value)
+		}
+	})
+	return true
+}
+
+// trackWriter returns w. If the reply may take memory, it returns a writer that notices whether the
 // client reads.
 func (p *plainRequest) trackWriter(w http.ResponseWriter) http.ResponseWriter {
-	if p.value == nil {
+	if p.value == nil && p.watch == nil {
 		return w
 	}
 	if signed, ok := w.(*auth.SignedWriter); ok { // it needs the whole body in one Write

@@ -62,7 +62,8 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 	req.Groupcache = op == wire.Get && s.isGroupcache(r)
 	if s.Cached != nil && op == wire.Get {
 		if resp, ok := s.Cached.ServeCached(req); ok {
-			s.reply(w, r, req, resp)
+			memory.watchStored(&req, resp.Value)
+			s.reply(memory.trackWriter(w), r, req, resp)
 			return
 		}
 	}

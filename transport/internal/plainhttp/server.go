@@ -27,7 +27,7 @@ const (
 	// ReadTimeout is for a request without a body, or whose body is not read. For others see
 	// pacedBody.
 	ReadTimeout  = time.Minute
-	WriteTimeout = 2 * time.Minute // for a reply
+	WriteTimeout = 2 * time.Minute // for each replyStep of a reply
 	idleTimeout  = 2 * time.Minute
 )
 
@@ -154,7 +154,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case escaped == "" && wire.WantsUpgrade(r):
 		s.serveUpgrade(w, r)
 	default:
-		w, done := s.Verifier.SignedWriter(w, r)
+		w, done := s.Verifier.SignedWriter(&pacedWriter{ResponseWriter: w}, r)
 		defer done()
 		s.serveRequest(w, r, escaped)
 	}

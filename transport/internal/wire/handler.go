@@ -38,6 +38,16 @@ type CachedManyHandler interface {
 	ServeManyCached(r Request, items []Response, missing []int) []int
 }
 
+// StoringHandler is a Handler that returns values from a store. A value does not count as memory in
+// transit while the store holds it.
+type StoringHandler interface {
+	Handler
+
+	// Stores reports whether the store still holds a value that was returned for a key, in the
+	// same memory.
+	Stores(group, key string, value []byte) bool
+}
+
 // SizedHandler is a Handler that knows roughly how long its values are. A Server calls Serve only
 // when there is memory for the values.
 type SizedHandler interface {
