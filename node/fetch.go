@@ -81,6 +81,46 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 	g.loadHere(ctx, until, hash, key, g.inPlace(v, hash, holders, len(holders)), out)
 }
 
+// wholePause is for how long a group asks for no parts after a member has ignored that. Ordinary
+// fetches are cheaper then, because callers share them and the store may keep a copy.
+const wholePause = time.Minute
+
+// fetchPart asks a key's owner for the part of the value that a client's request needs. It is no
+// flight, and stores nothing. It returns false if the key should be got in the usual way.
+func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transport.Response, bool) {
+	now, hash := time.Now(), g.space.Hash(from.Key)
+	owner := g.members.View().Owner(hash)
+	if owner == nil || g.sizes.IsShort(hash) || g.store.Has(from.Key) || now.UnixNano() < g.wholeUntil.Load() {
+		return transport.Response{}, false
+	}
+	r := transport.Request{
+		Op: transport.Get, Group: g.name, Key: from.Key, Peer: true, Part: from.Part, MaxReply: g.cfg.MaxValueBytes,
+		At: now, Until: now.Add(g.cfg.LoadTimeout), Trace: g.node.traceParent(ctx),
+	}
+	g.loans.Borrow(owner, false, &r)
+	var got transport.Response
+	var out flight.Outcome
+	switch err := g.ask(ctx, owner, &r, &got); {
+	case err != nil && expired(ctx, r.Until) != nil:
+		out.From, out.Err = flight.FromPeerLoad, g.loadError(expired(ctx, r.Until))
+	case err != nil || !isFinal(got.Code) || got.Lacks(r.Part) || !g.accepts(hash, r.Key, &got):
+		return transport.Response{}, false
+	case got.Whole != nil:
+		g.sizes.Note(hash, int(got.Whole.Bytes))
+		readAnswer(&got, &out.Answer)
+	default:
+		if g.takeReply(hash, &got, &out); len(got.Value) >= transport.MinCutValue {
+			g.wholeUntil.Store(now.Add(wholePause).UnixNano())
+		}
+	}
+	g.meter.Miss(out.From, r.Key, time.Since(now))
+	resp := response(out.Answer, out.Err, g.cfg.ExposeErrors)
+	if resp.Code == transport.OK {
+		resp.Whole = got.Whole
+	}
+	return resp, true
+}
+
 // findCopy is the first step of a fetch. Another fetch may have stored a copy a moment ago, or the
 // lease of a copy may only need to be renewed.
 func (g *Group) findCopy(ctx context.Context, key string, a *flight.Answer) bool {
@@ -257,7 +297,7 @@ func (g *Group) takeReply(hash uint64, resp *transport.Response, out *flight.Out
 
 // readAnswer fills in a zero answer with that in a member's reply.
 func readAnswer(resp *transport.Response, a *flight.Answer) {
-	a.Data = flight.Share(resp.Value)
+	a.Data, a.NoStore = flight.Share(resp.Value), resp.NoStore
 	a.TTL, a.From, a.Flags, a.Touched, a.Version = resp.TTL, peerSource(resp), resp.Flags, resp.Touched, resp.Version
 }
 

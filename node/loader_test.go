@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"errors"
+	"math"
 	"net/http"
 	"runtime"
 	"strconv"
@@ -333,4 +334,47 @@ func tracing(_ int, cfg *node.Config) {
 		name, _ := ctx.Value(traceKey{}).(string)
 		return name
 	}
+}
+
+// moreThanAnyBudget is a length that only the oldest load can reserve.
+const moreThanAnyBudget = math.MaxInt32
+
+func TestLoadsThatReserveMemoryTakeTurnsUntilTheirTimeIsShort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := single(t, node.GroupConfig{LoadTimeout: 10 * time.Second, Load: func(ctx context.Context, key string) (node.Value, error) {
+			if err := node.Reserve(ctx, moreThanAnyBudget); err != nil {
+				return node.Value{}, err
+			}
+			return node.Value{Data: []byte(key)}, sleep(ctx, 2*time.Second)
+		}})
+		var all sync.WaitGroup
+		var served, refused atomic.Int64
+		for i := range 6 {
+			all.Go(func() {
+				if _, err := g.Get(t.Context(), strconv.Itoa(i)); err == nil {
+					served.Add(1)
+				} else if errors.Is(err, node.ErrOverloaded) {
+					refused.Add(1)
+				}
+			})
+		}
+		if all.Wait(); served.Load() != 4 || refused.Load() != 2 {
+			t.Errorf("%d were served and %d refused, want 4 and 2", served.Load(), refused.Load())
+		}
+	})
+}
+
+func TestALoaderThatGetsAKeyLeavesItsMemoryToThatLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var g *node.Group
+		g = single(t, node.GroupConfig{Load: func(ctx context.Context, key string) (node.Value, error) {
+			if err := node.Reserve(ctx, moreThanAnyBudget); err != nil || key == "inner" {
+				return node.Value{}, err
+			}
+			return g.Get(ctx, "inner")
+		}})
+		if _, err := g.Get(t.Context(), "outer"); err != nil {
+			t.Error(err)
+		}
+	})
 }

@@ -171,6 +171,11 @@ func (g *Group) serveClient(ctx context.Context, r transport.Request) transport.
 	case r.Op == transport.Get && r.Groupcache:
 		a, err = g.getHere(ctx, r.Key)
 	case r.Op == transport.Get:
+		if r.Part != nil {
+			if resp, ok := g.fetchPart(ctx, &r); ok {
+				return resp
+			}
+		}
 		err = g.get(ctx, r.Key, &a)
 	case r.Op == transport.Update:
 		return g.serveUpdate(ctx, r)

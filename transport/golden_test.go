@@ -69,6 +69,8 @@ func goldenHandler() *handler {
 			return aLoan
 		case "lent-absent":
 			return transport.Response{Code: transport.NotFound, Loan: 1, Waited: time.Second}
+		case "long":
+			return transport.Response{Value: bytes.Repeat([]byte("0123"), transport.MinCutValue), Version: 7, NoStore: true}
 		case "forever":
 			return transport.Response{Value: []byte("630"), Source: "origin"}
 		}
@@ -104,6 +106,7 @@ func record(t *testing.T, l *pipes, to *tape) {
 		aFlaggedRequest,
 		aBorrowingRequest,
 		{Group: "scores", Key: "lent-absent", Peer: true, Sender: 7},
+		aPartRequest,
 	} {
 		if _, err := c.Do(ctx, r); err != nil {
 			t.Fatal(err)
@@ -197,6 +200,7 @@ var (
 	aReply = transport.Response{Value: []byte("630"), TTL: time.Second, Version: 7, MinuteQPS: 2.5, Hit: true, Source: "local"}
 
 	aBorrowingRequest = transport.Request{Group: "scores", Key: "lent", Peer: true, Sender: 7, Wants: 1 << 63}
+	aPartRequest      = transport.Request{Group: "scores", Key: "long", Peer: true, Part: &transport.Part{From: -3, Bytes: 3}}
 	aLoan             = transport.Response{Value: []byte("630"), Version: 7, Loan: 3, Waited: time.Millisecond}
 )
 
@@ -237,6 +241,9 @@ func TestGoldenFrames(t *testing.T) {
 		{"large", appendSignal(nil, kindLarge, 4097)},
 		{"get that borrows", appendRequest(nil, 7, aBorrowingRequest, 0)},
 		{"reply with a loan", appendReply(nil, 7, aLoan, true)},
+		{"get of a part", appendRequest(nil, 8, aPartRequest, 0)},
+		{"reply with a part", appendReply(nil, 8, transport.Response{Value: []byte("123"), Whole: &transport.Whole{Bytes: 1 << 17, Digest: 9}}, true)},
+		{"reply that must not be kept", appendReply(nil, 9, transport.Response{Value: []byte("630"), NoStore: true}, true)},
 	} {
 		fmt.Fprintf(&got, "%s: %q\n", line.what, line.bytes)
 	}

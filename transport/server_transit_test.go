@@ -10,6 +10,7 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -308,4 +309,114 @@ func TestTheBudgetFollowsTheMemoryLimit(t *testing.T) {
 			t.Errorf("%d bytes of %d", got, limit)
 		}
 	}
+}
+
+func TestAClientThatKeepsReadingIsServedToTheEnd(t *testing.T) {
+	h := answer(transport.Response{Value: make([]byte, 4*mebibyte), Hit: true})
+	budgeted(t, h, 8*mebibyte, func(t *testing.T, _ *transport.Server, l *pipes) {
+		for pause, whole := range map[time.Duration]bool{20 * time.Second: true, 3 * time.Minute: false} {
+			conn := sends(t, l, asks("k"))
+			defer conn.Close()
+			resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer resp.Body.Close()
+			for err == nil {
+				time.Sleep(pause) // fake time
+				_, err = io.CopyN(io.Discard, resp.Body, 64<<10)
+			}
+			if whole != (err == io.EOF) {
+				t.Errorf("with 64 KiB every %v, the reply ended with %v", pause, err)
+			}
+		}
+	})
+}
+
+// storingHandler has a store, which holds each value until it is evicted.
+type storingHandler struct {
+	*sizedHandler
+	evicted atomic.Bool
+}
+
+// Stores implements transport.StoringHandler.
+func (h *storingHandler) Stores(string, string, []byte) bool { return !h.evicted.Load() }
+
+func TestALoadedValueIsInTransitOnlyAfterTheStoreHasDroppedIt(t *testing.T) {
+	h := &storingHandler{sizedHandler: loads(4 * mebibyte)}
+	budgeted(t, h, 8*mebibyte, func(t *testing.T, s *transport.Server, l *pipes) {
+		want := func(when string, bytes int) {
+			time.Sleep(2 * time.Second) // fake time
+			if values, _ := s.InTransit(); values != bytes {
+				t.Errorf("%s: %d bytes are in transit, want %d", when, values, bytes)
+			}
+		}
+		conn := sends(t, l, asks("k"))
+		want("stored", 0)
+		h.evicted.Store(true)
+		want("evicted", 4*mebibyte)
+		conn.Close()
+		want("ended", 0)
+	})
+}
+
+func TestLoadsTakeTurnsAndDoNotBlockEachOther(t *testing.T) {
+	budgeted(t, &handler{}, 8*mebibyte, func(t *testing.T, s *transport.Server, _ *pipes) {
+		reserve := func(m *transport.LoadMemory, bytes int) (time.Duration, error) {
+			ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
+			defer cancel()
+			began := time.Now()
+			err := m.Reserve(ctx, bytes)
+			return time.Since(began), err
+		}
+		oldest, second, short := s.NewLoadMemory(), s.NewLoadMemory(), s.NewLoadMemory()
+		for i, step := range []struct {
+			memory *transport.LoadMemory
+			bytes  int
+		}{{oldest, 4 * mebibyte}, {second, 4 * mebibyte}, {oldest, 20 * mebibyte}} {
+			if waited, err := reserve(step.memory, step.bytes); waited > 0 || err != nil {
+				t.Errorf("step %d: %v after %v", i, err, waited)
+			}
+		}
+		if waited, err := reserve(second, 5*mebibyte); waited != 6*time.Second || err == nil {
+			t.Errorf("without room: %v after %v, want an error after 6s", err, waited)
+		}
+		second.Release()
+		if waited, err := reserve(short, mebibyte); waited > 0 || err != nil {
+			t.Errorf("a short value beside a long one: %v after %v", err, waited)
+		}
+		time.AfterFunc(time.Second, oldest.Release)
+		if waited, err := reserve(second, 5*mebibyte); waited != time.Second || err != nil {
+			t.Errorf("behind a load of one second: %v after %v", err, waited)
+		}
+		if values, _ := s.InTransit(); values != 6*mebibyte {
+			t.Errorf("%d bytes are in transit, want 6 MiB", values)
+		}
+	})
+}
+
+func TestRequestsKeepWaitingWhileLoadsEnd(t *testing.T) {
+	h := &sizedHandler{bytes: 4 * mebibyte}
+	budgeted(t, h, 8*mebibyte, func(t *testing.T, s *transport.Server, l *pipes) {
+		h.serve = func(ctx context.Context, _ transport.Request) transport.Response {
+			m := s.NewLoadMemory()
+			defer m.Release()
+			if err := m.Reserve(ctx, h.bytes); err != nil {
+				t.Error(err)
+			}
+			time.Sleep(3 * time.Second) // fake time
+			return transport.Response{}
+		}
+		var all sync.WaitGroup
+		for i := range 8 {
+			conn := sends(t, l, asks(fmt.Sprint(i)))
+			all.Go(func() {
+				defer conn.Close()
+				if code := status(t, conn); code != http.StatusOK {
+					t.Errorf("got %d", code)
+				}
+			})
+		}
+		all.Wait()
+	})
 }

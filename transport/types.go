@@ -8,6 +8,10 @@ import (
 // Prefix is the path prefix of the protocol.
 const Prefix = wire.Prefix
 
+// MinCutValue is the length in bytes from which a Server sends a member only the Part of a value
+// that it has asked for.
+const MinCutValue = wire.MinLargeValue
+
 // Limits of a GetMany.
 const (
 	MaxKeys      = wire.MaxKeys
@@ -20,6 +24,12 @@ type (
 
 	// Response is the reply to a Request.
 	Response = wire.Response
+
+	// Part selects some bytes of a value.
+	Part = wire.Part
+
+	// Whole describes the value of which a Response has only a Part.
+	Whole = wire.Whole
 
 	// Change is what an Update or an Order does.
 	Change = wire.Change

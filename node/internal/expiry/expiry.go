@@ -85,7 +85,7 @@ func (p *Policy) noteLife(life time.Duration) {
 func (p *Policy) Outcome(a flight.Answer, kind lru.Kind) flight.Outcome {
 	life := a.TTL
 	if a.TTL < 0 {
-		a.TTL = flight.NearlyOver
+		a.TTL, a.NoStore = flight.NearlyOver, true
 	}
 	switch {
 	case kind == lru.Hot && p.KeepsNoHot:

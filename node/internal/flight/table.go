@@ -34,6 +34,7 @@ type Answer struct {
 	TTL     time.Duration // the remaining time to live; 0: it does not expire
 	Absent  bool          // the origin does not have the key, or nobody has Set it
 	Expired bool          // it may only be served if the key cannot be loaded
+	NoStore bool          // the origin forbids to keep it
 	From    Source
 	Flags   uint32 // of a value that was written: see FlagsOf
 	Touched uint32 // see transport.Response

@@ -46,6 +46,13 @@ func (s *Sizes) BytesOf(hash uint64) (expected int, known bool) {
 	return expected, known && seen
 }
 
+// IsShort reports whether the last value of a key was probably so short that its length does not
+// matter.
+func (s *Sizes) IsShort(hash uint64) bool {
+	short, _ := s.keys.of(hash)
+	return short
+}
+
 // Bytes returns the expected length of any value, and whether that is more than a guess.
 func (s *Sizes) Bytes() (expected int, known bool) {
 	if known := s.known.Load(); known > 0 {

@@ -65,6 +65,9 @@ func (c *Call) KeepForPrevious() {
 	}
 }
 
+// minReserved is the length in bytes from which a value counts as memory in transit.
+const minReserved = 32 << 10
+
 // Memory is transport.LoadMemory.
 type Memory interface {
 	Reserve(ctx context.Context, bytes int) error
@@ -74,7 +77,7 @@ type Memory interface {
 // Reserve waits for memory for a value of so many bytes, or fails with ErrOverloaded. The memory is
 // held until the Run ends, because the store must copy the value first.
 func (c *Call) Reserve(ctx context.Context, bytes int) error {
-	if c == nil || c.run == nil || c.newMemory == nil {
+	if c == nil || c.run == nil || c.newMemory == nil || bytes < minReserved {
 		return nil
 	}
 	c.memory.CompareAndSwap(nil, new(c.newMemory()))

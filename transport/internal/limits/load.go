@@ -4,8 +4,6 @@ import (
 	"container/list"
 	"context"
 	"time"
-
-	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
 // shortLoad is the length in bytes up to which a load does not wait for long values.
@@ -61,9 +59,6 @@ func patience(ctx context.Context, most time.Duration) time.Duration {
 
 // want asks for memory. It returns nil if the Load has it, and else a channel to wait for.
 func (l *Load) want(bytes int) <-chan struct{} {
-	if bytes < wire.MinLargeValue {
-		return nil
-	}
 	b := l.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()

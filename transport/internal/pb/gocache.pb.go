@@ -517,6 +517,9 @@ type Reply struct {
 	Loan          uint64                 `protobuf:"varint,13,opt,name=loan,proto3" json:"loan,omitempty"`                         // to a member's GET: whether the value is lent, and the lease renewed
 	WaitedUs      uint64                 `protobuf:"varint,14,opt,name=waited_us,json=waitedUs,proto3" json:"waited_us,omitempty"` // to a member's GET: how long after its arrival the answer was current
 	Causes        []byte                 `protobuf:"bytes,15,opt,name=causes,proto3" json:"causes,omitempty"`                      // to a member's GET: which of a program's own errors the origin has failed with
+	Whole         uint64                 `protobuf:"varint,16,opt,name=whole,proto3" json:"whole,omitempty"`                       // if value is only the part that a GET has asked for: the whole length
+	Digest        uint64                 `protobuf:"fixed64,17,opt,name=digest,proto3" json:"digest,omitempty"`                    // with whole: the XXH64 of the whole value
+	NoStore       bool                   `protobuf:"varint,18,opt,name=no_store,json=noStore,proto3" json:"no_store,omitempty"`    // to members only: the origin forbids to keep the value
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -656,6 +659,27 @@ func (x *Reply) GetCauses() []byte {
 	return nil
 }
 
+func (x *Reply) GetWhole() uint64 {
+	if x != nil {
+		return x.Whole
+	}
+	return 0
+}
+
+func (x *Reply) GetDigest() uint64 {
+	if x != nil {
+		return x.Digest
+	}
+	return 0
+}
+
+func (x *Reply) GetNoStore() bool {
+	if x != nil {
+		return x.NoStore
+	}
+	return false
+}
+
 // Request is what a frame asks.
 type Request struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -668,14 +692,16 @@ type Request struct {
 	Peer          bool                   `protobuf:"varint,7,opt,name=peer,proto3" json:"peer,omitempty"`                            // a member asks
 	CachedOnly    bool                   `protobuf:"varint,8,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`
 	Version       uint64                 `protobuf:"fixed64,9,opt,name=version,proto3" json:"version,omitempty"`
-	Value         []byte                 `protobuf:"bytes,10,opt,name=value,proto3" json:"value,omitempty"`      // of a SET; of a GET_MANY, the message Keys; of an UPDATE or ORDER, the message Update
-	Trace         []byte                 `protobuf:"bytes,11,opt,name=trace,proto3" json:"trace,omitempty"`      // traceparent of W3C Trace Context
-	Sent          uint64                 `protobuf:"fixed64,12,opt,name=sent,proto3" json:"sent,omitempty"`      // of a member's write without a version: its time, as a version
-	Flags         uint32                 `protobuf:"varint,13,opt,name=flags,proto3" json:"flags,omitempty"`     // of a member's SET
-	Touched       uint32                 `protobuf:"varint,14,opt,name=touched,proto3" json:"touched,omitempty"` // of a member's SET: see Reply
-	Sender        uint64                 `protobuf:"fixed64,15,opt,name=sender,proto3" json:"sender,omitempty"`  // of a member's GET or GET_MANY: its ID; if not 0, only an owner answers
-	Wants         uint64                 `protobuf:"fixed64,16,opt,name=wants,proto3" json:"wants,omitempty"`    // of a member's GET or GET_MANY: a bit for each key that it wants to borrow
-	Nested        bool                   `protobuf:"varint,17,opt,name=nested,proto3" json:"nested,omitempty"`   // of a member's GET or GET_MANY: a load waits for the answer
+	Value         []byte                 `protobuf:"bytes,10,opt,name=value,proto3" json:"value,omitempty"`                                 // of a SET; of a GET_MANY, the message Keys; of an UPDATE or ORDER, the message Update
+	Trace         []byte                 `protobuf:"bytes,11,opt,name=trace,proto3" json:"trace,omitempty"`                                 // traceparent of W3C Trace Context
+	Sent          uint64                 `protobuf:"fixed64,12,opt,name=sent,proto3" json:"sent,omitempty"`                                 // of a member's write without a version: its time, as a version
+	Flags         uint32                 `protobuf:"varint,13,opt,name=flags,proto3" json:"flags,omitempty"`                                // of a member's SET
+	Touched       uint32                 `protobuf:"varint,14,opt,name=touched,proto3" json:"touched,omitempty"`                            // of a member's SET: see Reply
+	Sender        uint64                 `protobuf:"fixed64,15,opt,name=sender,proto3" json:"sender,omitempty"`                             // of a member's GET or GET_MANY: its ID; if not 0, only an owner answers
+	Wants         uint64                 `protobuf:"fixed64,16,opt,name=wants,proto3" json:"wants,omitempty"`                               // of a member's GET or GET_MANY: a bit for each key that it wants to borrow
+	Nested        bool                   `protobuf:"varint,17,opt,name=nested,proto3" json:"nested,omitempty"`                              // of a member's GET or GET_MANY: a load waits for the answer
+	PartFrom      int64                  `protobuf:"zigzag64,18,opt,name=part_from,json=partFrom,proto3" json:"part_from,omitempty"`        // where the part begins; if negative, counted from the value's end
+	PartBytes     *uint64                `protobuf:"varint,19,opt,name=part_bytes,json=partBytes,proto3,oneof" json:"part_bytes,omitempty"` // if present in a member's GET: so many bytes are enough
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -827,6 +853,20 @@ func (x *Request) GetNested() bool {
 		return x.Nested
 	}
 	return false
+}
+
+func (x *Request) GetPartFrom() int64 {
+	if x != nil {
+		return x.PartFrom
+	}
+	return 0
+}
+
+func (x *Request) GetPartBytes() uint64 {
+	if x != nil && x.PartBytes != nil {
+		return *x.PartBytes
+	}
+	return 0
 }
 
 // Update is a change of a key that depends on what the cache holds of it.
@@ -1057,7 +1097,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\x04Keys\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\fR\x04keys\":\n" +
 	"\aReplies\x12/\n" +
-	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\xde\x02\n" +
+	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\xa7\x03\n" +
 	"\x05Reply\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\fR\x04text\x12\x15\n" +
@@ -1075,7 +1115,10 @@ const file_gocache_proto_rawDesc = "" +
 	"\x05clock\x18\f \x01(\x06R\x05clock\x12\x12\n" +
 	"\x04loan\x18\r \x01(\x04R\x04loan\x12\x1b\n" +
 	"\twaited_us\x18\x0e \x01(\x04R\bwaitedUs\x12\x16\n" +
-	"\x06causes\x18\x0f \x01(\fR\x06causes\"\x8c\x03\n" +
+	"\x06causes\x18\x0f \x01(\fR\x06causes\x12\x14\n" +
+	"\x05whole\x18\x10 \x01(\x04R\x05whole\x12\x16\n" +
+	"\x06digest\x18\x11 \x01(\x06R\x06digest\x12\x19\n" +
+	"\bno_store\x18\x12 \x01(\bR\anoStore\"\xdc\x03\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\rR\x02op\x12\x14\n" +
@@ -1096,7 +1139,11 @@ const file_gocache_proto_rawDesc = "" +
 	"\atouched\x18\x0e \x01(\rR\atouched\x12\x16\n" +
 	"\x06sender\x18\x0f \x01(\x06R\x06sender\x12\x14\n" +
 	"\x05wants\x18\x10 \x01(\x06R\x05wants\x12\x16\n" +
-	"\x06nested\x18\x11 \x01(\bR\x06nested\"\xf9\x01\n" +
+	"\x06nested\x18\x11 \x01(\bR\x06nested\x12\x1b\n" +
+	"\tpart_from\x18\x12 \x01(\x12R\bpartFrom\x12\"\n" +
+	"\n" +
+	"part_bytes\x18\x13 \x01(\x04H\x00R\tpartBytes\x88\x01\x01B\r\n" +
+	"\v_part_bytes\"\xf9\x01\n" +
 	"\x06Update\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\x14\n" +
@@ -1229,6 +1276,7 @@ func file_gocache_proto_init() {
 	if File_gocache_proto != nil {
 		return
 	}
+	file_gocache_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

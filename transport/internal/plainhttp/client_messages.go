@@ -109,7 +109,7 @@ func requestHeader(ctx context.Context, r wire.Request, token string) http.Heade
 		h.Set("Expect", "100-continue")
 	}
 	if r.CachedOnly {
-		h.Set("Cache-Control", "only-if-cached")
+		h.Add("Cache-Control", "only-if-cached")
 	}
 	if trace := wire.ValidTrace(r.Trace); trace != "" {
 		h.Set(wire.HeaderTrace, trace)

@@ -1,7 +1,6 @@
 package plainhttp
 
 import (
-	"bytes"
 	"errors"
 	"io"
 	"net/http"
@@ -23,7 +22,7 @@ func conditional(r *http.Request) bool {
 }
 
 // replyCondition replies with the part of the value that the request's conditions and range select.
-func replyCondition(w http.ResponseWriter, r *http.Request, body []byte) {
+func replyCondition(w http.ResponseWriter, r *http.Request, body *io.SectionReader) {
 	joinLines(r.Header, "If-None-Match")
 	joinLines(r.Header, "If-Match")
 	if spec, ok := byteRange(r); ok {
@@ -31,7 +30,7 @@ func replyCondition(w http.ResponseWriter, r *http.Request, body []byte) {
 	} else {
 		r.Header.Del("Range")
 	}
-	http.ServeContent(&conditionWriter{ResponseWriter: w, request: r, length: len(body)}, r, "", time.Time{}, bytes.NewReader(body))
+	http.ServeContent(&conditionWriter{ResponseWriter: w, request: r, length: int(body.Size())}, r, "", time.Time{}, body)
 }
 
 // joinLines joins the lines of a list field, because net/http reads only the first.

@@ -96,6 +96,9 @@ func (s *Server) replyValue(w http.ResponseWriter, r *http.Request, req wire.Req
 		body, contentType = wire.MarshalGet(resp, time.Now()), wire.TypeProtobuf
 	}
 	length := len(body)
+	if resp.Whole != nil && !req.Peer {
+		length = int(resp.Whole.Bytes)
+	}
 	whole := !conditional(r)
 	if !whole {
 		length = -1
@@ -105,7 +108,7 @@ func (s *Server) replyValue(w http.ResponseWriter, r *http.Request, req wire.Req
 	f.addTo(w.Header())
 	switch {
 	case !whole:
-		replyCondition(w, r, body)
+		replyCondition(w, r, content(r, &req, &resp, body))
 	case r.Method != http.MethodHead:
 		w.Write(body) // if this fails, the client is gone
 	}
@@ -151,19 +154,21 @@ func (s *Server) describeValue(f *fields, req wire.Request, resp wire.Response, 
 	case resp.Version > 0:
 		f.setNumber(fieldVersion, resp.Version)
 	}
-	if contentType == wire.TypeRaw && resp.Version > 0 {
+	// The reply to some updates has no value.
+	if contentType == wire.TypeRaw && resp.Version > 0 && (req.Op != wire.Update || len(resp.Value) > 0) {
 		f.begin(fieldETag)
-		f.text = appendETag(f.text, resp)
+		f.text = appendETag(f.text, s.Whole(&req, &resp))
 	}
 	if length >= 0 {
 		f.setNumber(fieldLength, uint64(length))
 	}
 }
 
-// appendETag appends the ETag of a value. It is the same on every member, because the version is.
-func appendETag(b []byte, resp wire.Response) []byte {
-	b = strconv.AppendUint(append(b, '"'), resp.Version, 36)
-	b = strconv.AppendInt(append(b, '-'), int64(len(resp.Value)), 10)
+// appendETag appends the ETag of a value. It does not depend on the version, which changes each
+// time that the origin confirms the value.
+func appendETag(b []byte, value wire.Whole) []byte {
+	b = strconv.AppendUint(append(b, '"'), value.Digest, 16)
+	b = strconv.AppendInt(append(b, '-'), value.Bytes, 10)
 	return append(b, '"')
 }
 
@@ -187,7 +192,9 @@ func (s *Server) describe(f *fields, resp wire.Response) {
 	f.set(fieldOptions, "nosniff")
 	f.set(fieldVary, "Accept")
 	seconds := int64(resp.TTL / time.Second)
-	if resp.TTL > 0 {
+	if resp.NoStore {
+		f.set(fieldCacheControl, "no-store")
+	} else if resp.TTL > 0 {
 		f.begin(fieldCacheControl)
 		f.text = strconv.AppendInt(append(f.text, "max-age="...), seconds, 10)
 	}

@@ -62,6 +62,7 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 	req.Groupcache = op == wire.Get && s.isGroupcache(r)
 	if s.Cached != nil && op == wire.Get {
 		if resp, ok := s.Cached.ServeCached(req); ok {
+			s.CutToPart(&req, &resp)
 			memory.watchStored(&req, resp.Value)
 			s.reply(memory.trackWriter(w), r, req, resp)
 			return
@@ -69,7 +70,7 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 	}
 	ctx, cancel := service.WithTimeLeft(s.Context(r), left)
 	defer cancel()
-	resp := memory.call(ctx, req)
+	resp := s.callForPart(ctx, r, memory, req)
 	giveReplyTime(w)
 	s.reply(memory.trackWriter(w), r, req, resp)
 }

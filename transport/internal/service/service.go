@@ -38,6 +38,7 @@ type Service struct {
 	Requests limits.Requests // of requests in frames
 	Refused  zerolog.Logger  // for refused requests and connections
 	panicked zerolog.Logger
+	digests  digests
 }
 
 // New returns a service. requestContext returns the context for a call of Handler.Serve.
@@ -67,7 +68,9 @@ func (s *Service) Serve(ctx context.Context, r wire.Request) (resp wire.Response
 	if r.Trace != "" { // the request came in a frame
 		ctx = s.traced(ctx, r.Trace)
 	}
-	return s.Handler.Serve(ctx, r)
+	resp = s.Handler.Serve(ctx, r)
+	s.CutToPart(&r, &resp)
+	return resp
 }
 
 // LogPanic logs a panic in the Handler, and returns the reply for its request.

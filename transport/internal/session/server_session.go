@@ -184,7 +184,9 @@ func (s *serverSession) handleRequest(in *wire.RequestFrame) bool {
 		return s.reply(in.ID, in.Peer, refused)
 	}
 	if s.server.Cached != nil && in.Op == wire.Get {
-		if resp, ok := s.server.Cached.ServeCached(in.ToRequest(s.receivedAt, s.internGroup(in.Group), borrow(in.Key))); ok {
+		r := in.ToRequest(s.receivedAt, s.internGroup(in.Group), borrow(in.Key))
+		if resp, ok := s.server.Cached.ServeCached(r); ok {
+			s.server.CutToPart(&r, &resp)
 			return s.reply(in.ID, in.Peer, &resp)
 		}
 	}

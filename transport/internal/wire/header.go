@@ -35,6 +35,8 @@ const (
 	HeaderCauses = "Gocache-Causes" // Response.Causes
 	HeaderLoan   = "Gocache-Loan"   // Response.Loan
 	HeaderWaited = "Gocache-Waited" // Response.Waited, in microseconds
+	HeaderWhole  = "Gocache-Whole"  // Whole.Bytes
+	HeaderDigest = "Gocache-Digest" // Whole.Digest
 )
 
 // The content types of a value, and of messages.
@@ -162,12 +164,15 @@ func SetVersion(h http.Header, field string, v uint64) {
 	}
 }
 
-// SetRead sets the header fields for the Sender, Wants and Nested of a member's read.
+// SetRead sets the header fields for the Sender, Wants, Nested and Part of a member's read.
 func SetRead(h http.Header, r *Request) {
 	SetVersion(h, HeaderSender, r.Sender)
 	SetVersion(h, HeaderWants, r.Wants)
 	if r.Nested {
 		h.Set(HeaderNested, "1")
+	}
+	if r.Part != nil {
+		setPart(h, r.Part)
 	}
 }
 
@@ -177,17 +182,27 @@ func ParseRead(h http.Header, r *Request) (err error) {
 		return err
 	}
 	r.Nested = FirstValue(h, HeaderNested) == "1"
+	if r.Op == Get {
+		r.Part = parsePart(h)
+	}
 	r.Wants, err = ParseVersion(h, HeaderWants)
 	return err
 }
 
-// SetReadReply sets the header fields for the Loan, Waited and Causes of the reply to a member's
-// Get.
+// SetReadReply sets the header fields for the Loan, Waited, Causes, Whole and NoStore of the reply
+// to a member's Get.
 func SetReadReply(h http.Header, resp *Response) {
 	SetVersion(h, HeaderLoan, resp.Loan)
 	SetVersion(h, HeaderWaited, floorMicros(resp.Waited))
 	if resp.Causes != "" {
 		h.Set(HeaderCauses, cutCauses(resp.Causes))
+	}
+	if resp.Whole != nil {
+		SetVersion(h, HeaderWhole, uint64(resp.Whole.Bytes))
+		SetVersion(h, HeaderDigest, resp.Whole.Digest)
+	}
+	if resp.NoStore {
+		h.Set("Cache-Control", "no-store")
 	}
 }
 
@@ -196,6 +211,10 @@ func ParseReadReply(h http.Header, resp *Response) (err error) {
 	if resp.Loan, err = ParseVersion(h, HeaderLoan); err != nil {
 		return err
 	}
+	if resp.Whole, err = parseWhole(h); err != nil {
+		return err
+	}
+	resp.NoStore = resp.Code == OK && HasDirective(h, "no-store") // each error has that directive
 	micros, err := ParseVersion(h, HeaderWaited)
 	resp.Waited, resp.Causes = microsDuration(micros), cutCauses(FirstValue(h, HeaderCauses))
 	return err

@@ -29,6 +29,8 @@ const (
 	requestSender     = 15<<3 | fixed64
 	requestWants      = 16<<3 | fixed64
 	requestNested     = 17<<3 | varint
+	requestPartFrom   = 18<<3 | varint
+	requestPartBytes  = 19<<3 | varint
 )
 
 var errLateValue = errors.New("the value of a frame is not its last field, or starts too far into it")
@@ -64,11 +66,20 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 		if r.Nested {
 			b = append(protowire.AppendVarint(b, uint64(requestNested)), 1)
 		}
+		if r.Part != nil {
+			b = appendWideVarint(b, requestPartFrom, protowire.EncodeZigZag(r.Part.From))
+			b = appendWideVarint(b, requestPartBytes, uint64(r.Part.Bytes))
+		}
 	}
 	if r.Trace != "" {
 		b = appendBytes(b, requestTrace, ValidTrace(r.Trace))
 	}
 	return endFrame(appendBytesHead(b, requestValue, value), start, value)
+}
+
+// appendWideVarint appends a field whose tag takes two bytes, even if its value is 0.
+func appendWideVarint(b []byte, t tag, v uint64) []byte {
+	return protowire.AppendVarint(protowire.AppendVarint(b, uint64(t)), v)
 }
 
 // RequestFrame is a parsed message Request. Its bytes are parts of the frame.
@@ -87,6 +98,8 @@ type RequestFrame struct {
 	Sender     uint64
 	Wants      uint64
 	nested     bool
+	hasPart    bool
+	part       Part
 	Value      []byte
 	trace      []byte
 }
@@ -138,6 +151,10 @@ func (in *RequestFrame) set(f *field) {
 		in.Wants = f.number
 	case requestNested:
 		in.nested = f.number != 0
+	case requestPartFrom:
+		in.part.From = protowire.DecodeZigZag(f.number)
+	case requestPartBytes:
+		in.hasPart, in.part.Bytes = true, int64(min(f.number, math.MaxInt64))
 	case requestValue:
 		in.Value = f.bytes
 	case requestTrace:
@@ -148,7 +165,7 @@ func (in *RequestFrame) set(f *field) {
 // IsPlainPeerGet reports whether in is a member's Get that tells a Handler only group, key, Sender
 // and Wants.
 func (in *RequestFrame) IsPlainPeerGet() bool {
-	return in.Op == Get && in.Peer && !in.cachedOnly && in.version == 0 && in.sent == 0 && in.flags == 0 && len(in.trace) == 0
+	return in.Op == Get && in.Peer && !in.cachedOnly && !in.hasPart && in.version == 0 && in.sent == 0 && in.flags == 0 && len(in.trace) == 0
 }
 
 // ToRequest returns in as a Request without its value. The caller passes group and key, because it
@@ -160,6 +177,9 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 		r.CachedOnly = in.cachedOnly
 		if in.Peer {
 			r.Sender, r.Wants, r.Nested = in.Sender, in.Wants, in.nested
+		}
+		if in.hasPart && in.Peer && in.Op == Get {
+			r.Part = new(in.part)
 		}
 	case Set:
 		r.TTL, r.CachedOnly = in.ttl, in.cachedOnly && in.Peer
@@ -225,6 +245,9 @@ const (
 	replyLoan    = 13<<3 | varint
 	replyWaited  = 14<<3 | varint
 	replyCauses  = 15<<3 | delimited
+	replyWhole   = 16<<3 | varint
+	replyDigest  = 17<<3 | fixed64
+	replyNoStore = 18<<3 | varint
 )
 
 // AppendReplyTo appends the frame of a reply without its value. The caller appends the value, which
@@ -262,8 +285,14 @@ func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 		b = appendFixed(b, replyClock, resp.Clock)
 		b = appendNumber(b, replyLoan, resp.Loan)
 		b = appendNumber(b, replyWaited, floorMicros(resp.Waited))
+		if resp.Whole != nil {
+			b = appendWideFixed(appendWideVarint(b, replyWhole, uint64(resp.Whole.Bytes)), replyDigest, resp.Whole.Digest)
+		}
 		if resp.Hit {
 			return b
+		}
+		if resp.NoStore {
+			b = appendWideVarint(b, replyNoStore, 1)
 		}
 		return appendBytes(appendBytes(b, replySource, resp.Source), replyCauses, cutCauses(resp.Causes))
 	}
@@ -356,6 +385,12 @@ func (r *Response) set(f *field) {
 		r.Waited = microsDuration(f.number)
 	case replyCauses:
 		r.Causes = string(cutCauses(f.bytes))
+	case replyWhole:
+		r.whole().Bytes = int64(f.number)
+	case replyDigest:
+		r.whole().Digest = f.number
+	case replyNoStore:
+		r.NoStore = f.number != 0
 	case replyValue:
 		r.Value = f.bytes
 	}

@@ -114,6 +114,11 @@ type Request struct {
 	// Nested says that a load of the member that sends a Get or GetMany waits for the answer.
 	Nested bool
 
+	// Part says that a Get needs only some bytes of the value. The reply may have the whole value
+	// all the same: see Response.Whole. Only members send it, and earlier releases ignore it. A
+	// Server also sets it for a client's Range or HEAD. A Handler may ignore it.
+	Part *Part
+
 	// Trace is the traceparent of W3C Trace Context for a Get or GetMany. If empty, there is none.
 	// It is not sent if it is longer than 128 bytes or not printable ASCII. A Handler gets it
 	// through ServerConfig.RequestContext.
@@ -146,6 +151,9 @@ type Response struct {
 	// Hit tells a client that the member it asked held the value.
 	Hit bool
 
+	// NoStore says that the origin forbids to keep the value.
+	NoStore bool
+
 	// Text says what went wrong, for people. It is empty if Code is OK. More than 4 KiB are cut
 	// off.
 	Text string
@@ -154,6 +162,9 @@ type Response struct {
 	// TTL is rounded up to milliseconds.
 	Value []byte
 	TTL   time.Duration
+
+	// Whole is nil unless Value is only the Part that the Request has asked for.
+	Whole *Whole
 
 	// Flags are those of the value.
 	Flags uint32

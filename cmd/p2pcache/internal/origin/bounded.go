@@ -3,7 +3,6 @@ package origin
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 
@@ -35,7 +34,7 @@ func readBounded(ctx context.Context, r io.Reader, size int64, limit int) ([]byt
 		}
 		piece, err := fill(r, make([]byte, 0, min(next-1, limit-total)+1))
 		pieces, total = append(pieces, piece), total+len(piece)
-		switch ended := errors.Is(err, io.EOF); {
+		switch ended := err == io.EOF; { //nolint:errorlint // a wrapped one is a failure
 		case err != nil && !ended:
 			return nil, err
 		case !ended || total > limit:
