@@ -110,3 +110,25 @@ func TestTheBodyOfAllMayCallAnyMethod(t *testing.T) {
 		t.Errorf("%d rounds and %d entries left, want 1 and 0", n, c.Len())
 	}
 }
+
+func TestAPeekDoesNotCountAsAUse(t *testing.T) {
+	c := newCache(t, lru.Config{MaxBytes: 1 << 20})
+	set(c, "peeked", value("v"))
+	set(c, "read", value("v"))
+	get(c, "read")
+	for range 3 {
+		if e, ok := c.Peek("peeked"); !ok || string(e.Value) != "v" {
+			t.Fatalf("Peek returns %q, %t", e.Value, ok)
+		}
+	}
+	if _, ok := c.Peek("missing"); ok {
+		t.Error("Peek finds a missing key")
+	}
+	var keys []string
+	for key := range c.All() {
+		keys = append(keys, key)
+	}
+	if got := strings.Join(keys, " "); got != "read peeked" {
+		t.Errorf("All yields %s, want the key that was read first", got)
+	}
+}

@@ -50,7 +50,7 @@ func (p *process) bytesRead() (n int) {
 	return n
 }
 
-func TestColdLargeValuesAreAllServedWithinTheAdvisedMemory(t *testing.T) {
+func TestColdLargeValuesAreAllServedInBoundedMemory(t *testing.T) {
 	t.Parallel()
 	const length, clients = 15 * mebibyte, 16
 	data, dir := make([]byte, length), t.TempDir()
