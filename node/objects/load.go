@@ -180,7 +180,9 @@ func (g *Group) room() int64 {
 }
 
 func (g *Group) loadChunk(ctx context.Context, key string, c chunk) (v node.Value, err error) {
-	if err = ErrChanged; !c.mark.is(delivered) {
+	if c.mark.is(delivered) {
+		err = ErrChanged
+	} else if err = node.Reserve(ctx, c.length); err == nil {
 		v.Data = make([]byte, c.length)
 		err = g.cfg.Read(ctx, key, c.version, v.Data, c.offset)
 	}

@@ -1,7 +1,6 @@
 package plainhttp
 
 import (
-	"bytes"
 	"errors"
 	"io"
 	"net/http"
@@ -23,9 +22,9 @@ func conditional(r *http.Request) bool {
 }
 
 // replyCondition replies with the part of the value that the request's conditions and range select.
-func replyCondition(w http.ResponseWriter, r *http.Request, body []byte) {
+func replyCondition(w http.ResponseWriter, r *http.Request, body *io.SectionReader) {
 	normalizeConditions(r)
-	http.ServeContent(&conditionWriter{ResponseWriter: w, request: r, length: len(body)}, r, "", time.Time{}, bytes.NewReader(body))
+	http.ServeContent(&conditionWriter{ResponseWriter: w, request: r, length: int(body.Size())}, r, "", time.Time{}, body)
 }
 
 // normalizeConditions rewrites a request's conditions and range for http.ServeContent.

@@ -65,13 +65,15 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 	}
 	if s.Cached != nil && op == wire.Get {
 		if resp, ok := s.Cached.ServeCached(req); ok {
-			s.reply(w, r, req, resp)
+			s.CutToPart(&req, &resp)
+			memory.watchStored(&req, resp.Value)
+			s.reply(memory.trackWriter(w), r, req, resp)
 			return
 		}
 	}
 	ctx, cancel := service.WithTimeLeft(s.Context(r), left)
 	defer cancel()
-	resp := memory.call(ctx, req)
+	resp := s.callForPart(ctx, r, memory, req)
 	giveReplyTime(w)
 	s.reply(memory.trackWriter(w), r, req, resp)
 }

@@ -30,6 +30,7 @@ type Service struct {
 	Handler  wire.Handler
 	Cached   wire.CachedHandler     // nil if the Handler is not one
 	Many     wire.CachedManyHandler // nil if the Handler is not one
+	Storing  wire.StoringHandler    // nil if the Handler is not one
 	sized    wire.SizedHandler      // nil if the Handler is not one
 	Context  func(*http.Request) context.Context
 	Verifier *auth.Verifier
@@ -37,6 +38,7 @@ type Service struct {
 	Requests limits.Requests // of requests in frames
 	Refused  zerolog.Logger  // for refused requests and connections
 	panicked zerolog.Logger
+	digests  digests
 }
 
 // New returns a service. requestContext returns the context for a call of Handler.Serve.
@@ -44,6 +46,7 @@ func New(h wire.Handler, v *auth.Verifier, requestContext func(*http.Request) co
 	s := &Service{Handler: h, Verifier: v, Context: requestContext, Refused: RateLimited(logger), panicked: RateLimited(logger)}
 	s.Cached, _ = h.(wire.CachedHandler)
 	s.Many, _ = h.(wire.CachedManyHandler)
+	s.Storing, _ = h.(wire.StoringHandler)
 	s.sized, _ = h.(wire.SizedHandler)
 	s.LimitMemory(limits.TransitBytes())
 	return s
@@ -65,7 +68,9 @@ func (s *Service) Serve(ctx context.Context, r wire.Request) (resp wire.Response
 	if r.Trace != "" { // the request came in a frame
 		ctx = s.traced(ctx, r.Trace)
 	}
-	return s.Handler.Serve(ctx, r)
+	resp = s.Handler.Serve(ctx, r)
+	s.CutToPart(&r, &resp)
+	return resp
 }
 
 // LogPanic logs a panic in the Handler, and returns the reply for its request.

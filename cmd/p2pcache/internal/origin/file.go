@@ -119,7 +119,7 @@ func (f fileValues) load(ctx context.Context, root *os.Root, key string, info fs
 	if info, err = file.Stat(); err != nil {
 		return node.Value{}, err
 	}
-	data, err := readBounded(file, info.Size(), f.maxValueBytes)
+	data, err := readBounded(ctx, file, info.Size(), f.maxValueBytes)
 	if err == nil && showsChanges(info, opened) {
 		f.read.put(ctx, key, data, info, fileInfoBytes)
 	}
