@@ -102,7 +102,11 @@ func (r *record) chunkAt(offset int64) chunk {
 
 // hasContentOf reports whether two records are certainly of the same bytes.
 func (r *record) hasContentOf(other *record) bool {
-	return r.Size == other.Size && r.Version == other.Version && (r.Version != "" || r.sum != "" && r.sum == other.sum)
+	same := r.Size == other.Size && r.Version == other.Version
+	if r.sum != "" && other.sum != "" { // a version may be weak, and stay while the bytes change
+		return same && r.sum == other.sum
+	}
+	return same && r.Version != ""
 }
 
 // recordFormat is the first byte of a record. Numbers and texts follow in the order of encode. A
