@@ -65,10 +65,17 @@ func isAnswerToRange(status int) bool {
 // errNeedsWhole means that the reply to a range does not allow to read the object in chunks.
 var errNeedsWhole = errors.New("origin answered with a part that was not asked for")
 
+// sourceField is the field of an Info that identifies the URL whose validators it has. After a
+// redirect or a change of the origin, another URL could confirm them for other content.
+const sourceField = "P2pcache-Source"
+
 // Stat asks for the first byte. If the object cannot be read in chunks, it asks for all of it.
 func (h httpObjects) Stat(ctx context.Context, key string) (info objects.Info, err error) {
 	fields := http.Header{"Range": {"bytes=0-0"}}
 	previous, known := objects.Previous(ctx)
+	target, _ := h.url.url(key)
+	source := fmt.Sprintf("%016x", xxhash.Sum64String(target)) // the URL may hold a password
+	known = known && previous.Header.Get(sourceField) == source
 	var held validators
 	if known = known && previous.Version != "" && previous.Version == validatorsIn(previous.Version); known {
 		for i, name := range keptFields {
@@ -86,7 +93,9 @@ func (h httpObjects) Stat(ctx context.Context, key string) (info objects.Info, e
 			return nil
 		}
 		h.setLife(ctx, reply, e)
-		info, err = describe(ctx, reply, e, previous)
+		if info, err = describe(ctx, reply, e, previous); !wasRedirected(reply) {
+			info.Header.Set(sourceField, source)
+		}
 		return err
 	}
 	if err = h.get(ctx, key, fields, read); errors.Is(err, errNeedsWhole) {
@@ -127,10 +136,12 @@ func describe(ctx context.Context, reply *http.Response, e exchange, previous ob
 	unreliable := !hasStrongETag(reply) && e.justChanged()
 	switch {
 	case reply.StatusCode == http.StatusOK && info.Version != "" && info.Version == previous.Version && !e.control.forbidStoring():
-		return previous, nil
+		info.Size = previous.Size
+		return info, nil
 	case reply.StatusCode == http.StatusOK:
 		info.Size, err = objects.Deliver(ctx, transportReader{reply.Body}, part.size)
-	case !ok || part.first != 0 || part.size < 0 || info.Version == "",
+	case !ok || part.first != 0 || part.size < 0,
+		!hasStrongETag(reply) && reply.Header.Get("Last-Modified") == "", // a weak ETag may stay while bytes change
 		part.size <= objects.MaxWholeBytes && (unreliable || e.control.forbidStoring()): // it may differ for each request
 		drain(reply)
 		return info, errNeedsWhole

@@ -85,6 +85,7 @@ func TestAnS3Server(t *testing.T) {
 			t.Errorf("got %v, want not found", err)
 		}
 	})
+	t.Run("has objects", func(t *testing.T) { testObjectsOfABucket(t, server) })
 	t.Run("says that a bucket is missing", func(t *testing.T) {
 		wantFailure(t, configured(t, origin.Config{Spec: "s3://no-such-bucket"}), "k", "404 NoSuchBucket")
 	})
