@@ -221,11 +221,12 @@ chaos() {
     --counts --tries 3 --duration 3s --steady 2s --rounds 3 --keys 3000 --rate 200
 }
 
-# page drives the operator's page in a browser; its screenshots are left in bin/page.
+# page drives the operator's page and objects in a browser; screenshots are left in bin/page.
 page() {
   go build -o bin/p2pcache ./cmd/p2pcache
   retry npm --prefix scripts/page ci --silent --no-progress
   node scripts/page/test.mjs bin/p2pcache bin/page
+  node scripts/page/objects.mjs bin/p2pcache
 }
 
 # proofs checks that what scripts/chaos-proof.sh and scripts/simulate-proof.sh switch off is still there.
