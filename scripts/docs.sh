@@ -11,7 +11,8 @@ usage() {
   cat <<'EOF_USAGE'
 usage: scripts/docs.sh [DOCUMENT...]
 
-Without a word: README.md, docs/protocol.md and docs/operations.md, as they are committed. What is not committed is not seen.
+Without a word: README.md, docs/protocol.md, docs/operations.md and docs/objects.md, as they are committed.
+What is not committed is not seen.
 
 In a code block, a line that begins with "$ " is a command, with the lines after it that its backslashes continue. What follows,
 up to the next one, is what it prints on standard output; an ellipsis (…) stands for anything. A command that goes on when it has
@@ -182,7 +183,7 @@ main() {
   trap 'exit 2' INT TERM HUP
   git clone --quiet --no-hardlinks "$root" "$clone"
   local file before
-  if (($# == 0)); then set -- README.md docs/protocol.md docs/operations.md; fi
+  if (($# == 0)); then set -- README.md docs/protocol.md docs/operations.md docs/objects.md; fi
   for file; do
     before=$failed
     whole "$file"
