@@ -107,7 +107,7 @@ func (o *Object) advance(n int64) int64 {
 // Read implements io.Reader.
 func (o *Object) Read(p []byte) (int, error) {
 	n, err := o.ReadAt(p, o.advance(0))
-	if o.advance(int64(n)); n > 0 && errors.Is(err, io.EOF) {
+	if o.advance(int64(n)); n > 0 && err == io.EOF { //nolint:errorlint // an origin's failure may wrap it
 		err = nil
 	}
 	return n, err
