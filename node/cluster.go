@@ -164,7 +164,7 @@ func (n *Node) Owners(group, key string, count int) []Member {
 	if v.Ring.Len() == 0 {
 		return owners
 	}
-	for _, p := range v.Holders(hashring.Hash(group, key), count) {
+	for _, p := range v.Holders(n.hashOf(group, key), count) {
 		if p != nil {
 			owners = append(owners, Member(p.Member))
 		} else {
@@ -193,7 +193,15 @@ func (n *Node) Arcs(points int) []string {
 // Position returns the position of a key on the ring, from 0 to 1. The end of the ring, 1, is also
 // its beginning.
 func (n *Node) Position(group, key string) float64 {
-	return float64(hashring.Hash(group, key)) / (1 << 64)
+	return float64(n.hashOf(group, key)) / (1 << 64)
+}
+
+// hashOf returns the hash of a key as a client names it.
+func (n *Node) hashOf(group, key string) uint64 {
+	if g, ok := n.groups.find(group); ok && g.cfg.Gateway != nil {
+		key = g.cfg.Gateway.HeldAs(key)
+	}
+	return hashring.Hash(group, key)
 }
 
 // LostMember is a member that has disappeared without leaving.

@@ -135,7 +135,7 @@ type Gateway struct {
 	// returns an error, it must have written nothing. Requests whose replies are signed go to Get.
 	ServeHTTP func(w http.ResponseWriter, r *http.Request, key string) error
 
-	// HeldAs returns the group's key that Group.Held looks up for a client's key.
+	// HeldAs returns the group's key that Group.Held and Node.Owners look up for a client's key.
 	HeldAs func(key string) string
 
 	// ReadOnly is the reason with which a client's Set or Update is refused.

@@ -30,8 +30,9 @@ func (g *Group) load(ctx context.Context, key string) (node.Value, error) {
 type stat struct {
 	group    *Group
 	key      string
-	previous *record // or nil
-	made     record  // what Stat has set with its context
+	previous *record  // or nil
+	made     record   // what Stat has set with its context
+	stored   []string // the keys of the chunks that it has delivered
 }
 
 type statKey struct{}
@@ -128,7 +129,11 @@ func Deliver(ctx context.Context, content io.Reader, expected int64) (size int64
 	if content = io.TeeReader(content, sum); expected > room {
 		return 0, errDoesNotFit
 	}
-	defer func() { r.sum = string(sum.Sum(nil)) }()
+	defer func() {
+		if r.sum = string(sum.Sum(nil)); err != nil {
+			s.discard(ctx)
+		}
+	}()
 	var data []byte
 	for {
 		data, err = readUpTo(content, data[:0], int(r.chunkBytes))
@@ -170,7 +175,17 @@ func (s *stat) store(ctx context.Context, offset int64, data []byte) error {
 	if s.made.life < 0 {
 		v.TTL = keepUnwanted
 	}
-	return s.group.Parts().Set(ctx, chunk{offset, len(data), s.made.source()}.key(s.key), v)
+	key := chunk{offset, len(data), s.made.source()}.key(s.key)
+	s.stored = append(s.stored, key)
+	return s.group.Parts().Set(ctx, key, v)
+}
+
+// discard removes the chunks of a delivery that has failed. They would push out useful ones.
+func (s *stat) discard(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	_ = s.group.Parts().Remove(ctx, s.stored...) // what stays is evicted in time
+	s.stored = nil
 }
 
 // room returns the size of the largest object that may be delivered.

@@ -98,8 +98,8 @@ func TestADeliveredObjectMustFit(t *testing.T) {
 	cfg.Stat, cfg.MaxBytes = b.deliver, 1<<20
 	b.put("a", "", content(1, 1<<20+1))
 	for _, g := range groupOn(t, cfg, nodetest.Start(t, 2)...) {
-		if _, err := g.Open(t.Context(), "a"); !errors.Is(err, node.ErrTooLarge) {
-			t.Error(err)
+		if _, err := g.Open(t.Context(), "a"); !errors.Is(err, node.ErrTooLarge) || g.Parts().Stats().Owned.Entries > 0 {
+			t.Errorf("%v, and %d parts are kept", err, g.Parts().Stats().Owned.Entries)
 		}
 	}
 }

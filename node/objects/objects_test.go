@@ -164,14 +164,19 @@ func wantContent(t *testing.T, g *objects.Group, key string, want []byte) {
 func TestChunksSpreadOverAllMembersAndAreLoadedOnce(t *testing.T) {
 	var b bucket
 	data, cfg := b.put("film", "1", content(1, 200*chunk+1)), b.config()
-	groups := groupOn(t, cfg, nodetest.Start(t, 3)...)
+	nodes := nodetest.Start(t, 3)
+	groups := groupOn(t, cfg, nodes...)
 	var all sync.WaitGroup
 	for i := range 20 {
 		all.Go(func() { wantContent(t, groups[i%3], "film", data) })
 	}
 	all.Wait()
 	b.wantAsked(t, 1, len(data))
-	for _, g := range groups {
+	for i, g := range groups {
+		held, _ := g.Parts().Held("film")
+		if owns := nodes[i].Owners("files", "film", 1)[0] == nodes[i].Self(); owns != (held.From == node.SourceLocal) {
+			t.Errorf("a member is the owner: %v, and holds %+v", owns, held)
+		}
 		if owned := g.Parts().Stats().Owned.Entries; owned < 30 {
 			t.Errorf("a member owns %d of 202 parts", owned)
 		}
