@@ -35,7 +35,7 @@ func startMember(b *testing.B, args ...string) member {
 }
 
 // startMemberWith is startMember for a group with another size and options.
-func startMemberWith(b *testing.B, options string, args ...string) member {
+func startMemberWith(b testing.TB, options string, args ...string) member {
 	b.Helper()
 	if *binFlag == "" {
 		b.Skip("-bin is not given")

@@ -142,13 +142,17 @@ func startCluster(b *testing.B, size, replicas, callers int) *cluster {
 		pids[i] = c.members[i].pid
 	}
 	c.shards = newShards(b, addresses, pids, callers)
+	c.awaitRing(b)
+	return c
+}
+
+func (c *cluster) awaitRing(b testing.TB) {
 	for end := time.Now().Add(startTimeout); !haveFullRing(c.metrics(b)); {
 		if time.Now().After(end) {
 			b.Fatalf("the members do not have one ring after %v", startTimeout)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	return c
 }
 
 // requestsPerSet returns how many requests the members send each other for each set of some work.
@@ -182,7 +186,7 @@ func haveFullRing(pages []metrics.Page) bool {
 }
 
 // metrics reads the metrics of each member.
-func (c *cluster) metrics(b *testing.B) (pages []metrics.Page) {
+func (c *cluster) metrics(b testing.TB) (pages []metrics.Page) {
 	client := http.Client{Timeout: startTimeout}
 	for _, m := range c.members {
 		reply, err := client.Get("http://" + m.listen + "/metrics")
