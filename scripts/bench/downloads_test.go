@@ -220,7 +220,7 @@ http {
 // startNginx starts nginx with a cache in memory, and returns what precedes a key.
 func startNginx(b *testing.B, origin *objectOrigin) string {
 	program := testenv.Program(b, nginx, nginx)
-	dir, err := os.MkdirTemp("/dev/shm", "p2pcache-bench-")
+	dir, err := os.MkdirTemp("/dev/shm", "p2pcache-bench-") //nolint:usetesting // it must be in memory
 	if err != nil {
 		b.Fatal(err)
 	}
