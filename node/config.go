@@ -153,6 +153,16 @@ type Config struct {
 	// finish open requests. If zero, 30 s.
 	DrainTimeout time.Duration
 
+	// SnapshotDir is a directory for this node alone. If it is set, Leave saves there what it cannot
+	// hand over, and the NewGroup of the next process restores it. If the node had other members,
+	// that happens once they are back, and Gets wait for it for some seconds. A value that was
+	// replaced or removed meanwhile does not return. A snapshot that cannot be saved or used is
+	// logged, and is no error. If empty, nothing is on disk.
+	SnapshotDir string
+
+	// SnapshotMaxAge is the age from which on a snapshot is not used. If zero, 10 minutes.
+	SnapshotMaxAge time.Duration
+
 	// BeforeClose is called by Leave after the node has handed over its entries and left. Calls
 	// still work then, through the other members. Shut down the program's own servers in it, so that
 	// their requests end before the node closes. It must return when ctx ends. It may be nil.
@@ -165,9 +175,10 @@ type Config struct {
 
 // Defaults of Config.
 const (
-	DefaultCluster      = "p2pcache"
-	DefaultWeight       = 1
-	DefaultDrainTimeout = 30 * time.Second
+	DefaultCluster        = "p2pcache"
+	DefaultWeight         = 1
+	DefaultDrainTimeout   = 30 * time.Second
+	DefaultSnapshotMaxAge = 10 * time.Minute
 )
 
 // MaxWeight is the largest Config.Weight.
@@ -185,6 +196,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.DrainTimeout == 0 {
 		c.DrainTimeout = DefaultDrainTimeout
+	}
+	if c.SnapshotMaxAge == 0 {
+		c.SnapshotMaxAge = DefaultSnapshotMaxAge
 	}
 	return c
 }
@@ -208,6 +222,9 @@ func (c Config) validate() error {
 	}
 	if err := checkBasePath(c.BasePath); err != nil {
 		errs = append(errs, fmt.Errorf("config: BasePath: %w", err))
+	}
+	if c.SnapshotMaxAge < 0 {
+		errs = append(errs, fmt.Errorf("config: SnapshotMaxAge is %v: want a positive duration", c.SnapshotMaxAge))
 	}
 	if c.DrainTimeout < 0 {
 		errs = append(errs, fmt.Errorf("config: DrainTimeout is %v: want a positive duration", c.DrainTimeout))

@@ -19,10 +19,11 @@ import (
 )
 
 // This file carries the requests between members that are about no key: who is at an address, and
-// the questions of package tenure. Each kind has a group of its own, which users cannot make.
+// the questions of packages tenure and snapshot. Each kind has a group of its own, which users cannot make.
 const (
 	identityGroup = "\x00member" // the key is the name that the sender expects
 	tenureGroup   = "\x00tenure"
+	snapshotGroup = "\x00snapshot"
 	ringGroup     = "\x00ring" // for members of earlier releases; the first one does not know it
 )
 
@@ -115,6 +116,33 @@ func (n *Node) confirm(ctx context.Context, r *transport.Request) transport.Resp
 		return transport.Response{Code: transport.Unsupported, Text: err.Error()}
 	}
 	return transport.Response{Value: answer, Version: n.clock.NowWrite(), Clock: n.order.Clock()}
+}
+
+// askAboutStop implements snapshot.Config.Ask.
+func (n *Node) askAboutStop(ctx context.Context, p *peers.Peer, question []byte) ([]byte, error) {
+	resp, err := p.Send(ctx, transport.Request{
+		Op: transport.Order, Group: snapshotGroup, Peer: true, Rare: true, Sent: n.clock.Now(),
+		Change: &transport.Change{Op: uint8(order.Confirm), Data: question},
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest:
+		return nil, errors.ErrUnsupported
+	}
+	return resp.Value, errorOf(resp)
+}
+
+// answerAboutStop answers askAboutStop.
+func (n *Node) answerAboutStop(r *transport.Request) transport.Response {
+	if r.Op != transport.Order {
+		return transport.Response{Code: transport.Unsupported, Text: "no such operation"}
+	}
+	answer, err := n.snapshots.Answer(r.Change.Data)
+	if err != nil {
+		return transport.Response{Code: transport.Unsupported, Text: err.Error()}
+	}
+	return transport.Response{Value: answer, Version: n.clock.NowWrite()}
 }
 
 // Members of earlier releases confirm nothing. They tell their ring, and order writes once all

@@ -20,6 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peek"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -54,6 +55,8 @@ type Group struct {
 	local     order.Store
 	broadcast broadcast.Group
 	handoff   handoff.Group
+
+	snapshot snapshot.Group
 
 	lastRing struct { // that the group has acted on: see noteView
 		mu    sync.Mutex // guards following
@@ -90,6 +93,7 @@ func (g *Group) close() error {
 	defer cancel()
 	g.tenure.Close(ctx)
 	g.loans.Close()
+	defer g.node.snapshots.Remove(&g.snapshot)
 	g.node.groups.remove(g)
 	g.members.Close()
 	if g.loader.Origin != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peek"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
@@ -40,6 +41,7 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 		g.cancel()
 		return nil, fmt.Errorf("node: group %q exists already", name)
 	}
+	n.snapshots.Add(&g.snapshot)
 	g.members.Open()
 	g.loans.Open()
 	g.noteView() // it may have changed before the node had the group
@@ -48,6 +50,7 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	if n.cluster != nil {
 		n.catchUp(name, n.cluster.Epoch(name))
 	}
+	g.snapshot.Restore()
 	return g, nil
 }
 
@@ -160,7 +163,7 @@ func (g *Group) initWrites() {
 		Cache: g.store.Cache, Flights: &g.flights, Clock: &n.clock, Hash: g.space.Hash, Entry: g.entryToSet,
 		IsClosed: func() bool { return n.sealed.Load() || g.closed() != nil },
 		Log: func(key string, version uint64, prefix bool) {
-			if n.httpAddr != "" { // else there will never be another member
+			if n.httpAddr != "" || n.cfg.SnapshotDir != "" { // else nobody will ever read the log
 				g.tenure.Log(tenure.Write{Key: key, Version: version, Prefix: prefix})
 			}
 		},
@@ -178,9 +181,12 @@ func (g *Group) initWrites() {
 // initLoads prepares the parts of a group that get the keys that it lacks.
 func (g *Group) initLoads() {
 	n, cfg := g.node, &g.cfg
+	g.snapshot = snapshot.Group{
+		Name: g.name, Context: g.ctx, Store: &g.store, Tenure: g.tenure, MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes,
+	}
 	g.finder = peek.Finder{
 		Name: g.name, Replicas: cfg.Replicas, MaxValueBytes: cfg.MaxValueBytes, LoadTimeout: cfg.LoadTimeout, HasOrigin: cfg.Load != nil,
-		Made: g.made, Store: &g.store, Members: g.members, Tenure: g.tenure, Learned: g.broadcast.Learned,
+		Made: g.made, Store: &g.store, Members: g.members, Tenure: g.tenure, Learned: g.broadcast.Learned, AwaitSnapshot: g.snapshot.Await,
 		ExpectStray: func(hash uint64) { n.handoff.ExpectStray(&g.handoff, hash) },
 		HandoffTime: func() time.Duration { return time.Duration(n.groups.handoffTime.Load()) },
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -16,7 +17,7 @@ const finalShare = 10
 
 // Leave takes the node out of the cluster so that the others hardly notice. The node announces that
 // it leaves, hands over its entries to their next owners, leaves, waits for requests to end, and
-// closes.
+// closes. With Config.SnapshotDir, it saves the entries that no member has taken.
 //
 // Config.DrainTimeout and ctx bound all of this together. If the time runs out, the rest is left
 // undone, and Leave returns an error. The node is closed in any case. Further calls wait for the
@@ -42,14 +43,16 @@ func (n *Node) leave(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
 	defer cancel()
+	saver := n.snapshots.BeginLeave()
 	n.handoff.Stop()
+	n.saveIfAlone(ctx, saver)
 	var errs []error
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Drain(ctx))
 	}
 	n.peers.DrainSelf()
 	n.tenure.AwaitRunning(ctx)
-	errs = append(errs, n.handOffAll(ctx))
+	errs = append(errs, n.handOffAll(ctx, saver))
 	n.lend.Leave(ctx)
 	n.tenure.Leave(ctx)
 	if n.cluster != nil {
@@ -61,6 +64,8 @@ func (n *Node) leave(ctx context.Context) error {
 	errs = append(errs, n.server.Shutdown(ctx))
 	closed := n.ctx.Err() != nil // Close was called before Leave was done
 	errs = append(errs, n.Close())
+	saver.Commit()
+	n.cfg.logs.Flush()
 	err := errors.Join(errs...)
 	switch {
 	case closed:
@@ -73,19 +78,43 @@ func (n *Node) leave(ctx context.Context) error {
 	return fmt.Errorf("node: leave: %w", err)
 }
 
-// handOffAll hands over everything that this node holds, and drops it. It keeps some of ctx's time
-// for what follows.
-func (n *Node) handOffAll(ctx context.Context) error {
+// saveIfAlone saves the entries of a node without other members. That must come before it drains: if
+// no member has ever reached it, it would count as cut off then, and hide them.
+func (n *Node) saveIfAlone(ctx context.Context, saver *snapshot.Saver) {
+	if saver == nil || len(n.peers.View().Others) > 0 {
+		return
+	}
+	ctx, cancel := withoutShare(ctx, finalShare)
+	defer cancel()
 	n.handoff.StopAccepting()
+	saver.Save(ctx)
+}
+
+// handOffAll hands over or saves everything that this node holds, and drops it. It keeps some of ctx's
+// time for what follows. If there is a saver, that gets half of the rest at least.
+func (n *Node) handOffAll(ctx context.Context, saver *snapshot.Saver) error {
+	n.handoff.StopAccepting()
+	ctx, cancel := withoutShare(ctx, finalShare)
+	defer cancel()
 	if len(n.peers.View().Others) == 0 {
+		saver.Save(ctx)
 		return nil
 	}
 	defer n.seal()
+	handing := ctx
+	if saver != nil {
+		defer saver.Save(ctx)
+		handing, cancel = withoutShare(ctx, 2)
+		defer cancel()
+	}
+	n.findNewHolders(handing)
+	return n.handoff.Leave(handing, saver != nil)
+}
+
+// withoutShare returns a context that ends earlier by one part in share of the time that ctx has left.
+func withoutShare(ctx context.Context, share time.Duration) (context.Context, context.CancelFunc) {
 	end, _ := ctx.Deadline()
-	ctx, cancel := context.WithDeadline(ctx, end.Add(-time.Until(end)/finalShare))
-	defer cancel()
-	n.findNewHolders(ctx)
-	return n.handoff.Leave(ctx)
+	return context.WithDeadline(ctx, end.Add(-time.Until(end)/share))
 }
 
 // findHoldersWithin bounds findNewHolders, so that a silent member leaves time to hand over.

@@ -23,6 +23,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -49,13 +50,14 @@ type Node struct {
 	cluster *membership.Cluster // nil if the node does not gossip
 	process atomic.Uint64       // the ID of this run in gossip; 0 without gossip
 
-	clock   hlc.Clock
-	tenure  tenure.Node
-	lend    lend.Node
-	peers   peers.Set
-	handoff handoff.Manager
-	groups  groupTable
-	topKeys meter.TopKeys
+	clock     hlc.Clock
+	tenure    tenure.Node
+	lend      lend.Node
+	peers     peers.Set
+	handoff   handoff.Manager
+	snapshots snapshot.Node
+	groups    groupTable
+	topKeys   meter.TopKeys
 
 	order     order.Node
 	broadcast broadcast.Node

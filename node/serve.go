@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -31,6 +32,8 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 		return g.cfg.MaxValueBytes, true
 	case group == tenureGroup:
 		return tenure.MaxQuestionBytes, true
+	case group == snapshotGroup:
+		return snapshot.MaxQuestionBytes, true
 	case group == copies.RequestGroup:
 		return lend.MaxMessageBytes, true
 	}
@@ -77,6 +80,8 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 		return n.tellRing(ctx)
 	case !ok && r.Peer && r.Group == tenureGroup:
 		return n.confirm(ctx, &r)
+	case !ok && r.Peer && r.Group == snapshotGroup:
+		return n.answerAboutStop(&r)
 	case !ok && r.Peer && r.Group == copies.RequestGroup:
 		return copies.Serve(&n.lend, &r)
 	case !ok:

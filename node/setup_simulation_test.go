@@ -139,9 +139,11 @@ func (s simulation) dial(ctx context.Context, _, addr string) (net.Conn, error) 
 	return s.net.Host(loopback).Dial(ctx, to)
 }
 
-func (s simulation) listen() net.Listener {
+func (s simulation) listen() net.Listener { return s.listenAt("127.0.0.1:0") }
+
+func (s simulation) listenAt(addr string) net.Listener {
 	s.t.Helper()
-	_, l, err := s.net.Host(loopback).Listen(netip.AddrPortFrom(loopback, 0))
+	_, l, err := s.net.Host(loopback).Listen(netip.MustParseAddrPort(addr))
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -13,10 +13,12 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/copies"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -67,6 +69,7 @@ func startOn(cfg Config, listener net.Listener) (*Node, error) {
 	if err := n.gossip(); err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
+	n.snapshots.Open() // last, because it uses the file up
 	n.tasks.Go(n.tenure.Run)
 	if listener != nil {
 		n.server.Start(listener)
@@ -96,6 +99,10 @@ func newNode(cfg Config) (*Node, error) {
 	n.order.Init()
 	n.initTenure()
 	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, IsSealed: n.sealed.Load, IsOffRing: n.isOffRing}
+	n.snapshots.Init(snapshot.Config{
+		Dir: cfg.SnapshotDir, Cluster: cfg.Cluster, MaxAge: min(cfg.SnapshotMaxAge, expiry.MaxLife), DrainTimeout: min(cfg.DrainTimeout, expiry.MaxLife),
+		Context: n.ctx, Go: n.tasks.Go, Logger: n.log, Clock: &n.clock, Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, Ask: n.askAboutStop,
+	})
 	n.initPeers()
 	n.tasks.Go(n.relaxSampling)
 	n.handoff.Start(handoff.Config{
@@ -171,7 +178,9 @@ func (n *Node) onViewChange(v *peers.View) {
 	for _, g := range n.groups.all() {
 		g.noteView()
 	}
-	n.tenure.SetView(n.tenureView(v))
+	view := n.tenureView(v)
+	n.snapshots.SetView(uint64(view.Self.ID), v) // first: it must know each member that may be confirmed
+	n.tenure.SetView(view)
 	n.handoff.ViewChanged()
 }
 

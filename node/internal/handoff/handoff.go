@@ -52,6 +52,7 @@ type Group struct {
 
 	// completed is the newest view whose entries this node has handed over completely.
 	completed atomic.Pointer[peers.View]
+	given     []entryID     // by Leave, sorted
 	pending   []*peers.View // completed, and later views under which entries may have come; for run alone
 }
 
@@ -102,6 +103,7 @@ type Manager struct {
 	hinted  chan struct{} // holds an element after a hint was added
 	up      chan struct{} // holds an element after a peer has answered again
 	strayed chan struct{} // holds an element after ExpectStray
+	asked   chan func(context.Context)
 
 	cancel   context.CancelFunc // ends run
 	done     chan struct{}      // closed when run has ended
@@ -114,7 +116,7 @@ type Manager struct {
 // Init prepares a Manager. Call it before any other method.
 func (m *Manager) Init() {
 	m.wake, m.hinted, m.up = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
-	m.strayed = make(chan struct{}, 1)
+	m.strayed, m.asked = make(chan struct{}, 1), make(chan func(context.Context))
 }
 
 // Start starts to hand over entries after each change of the ring.
@@ -159,6 +161,9 @@ func (m *Manager) run(ctx context.Context) {
 		case <-m.wake:
 			m.handOffChange(ctx, false)
 			sweep = m.sweep(ctx)
+		case do := <-m.asked:
+			do(ctx)
+			signal(m.strayed)
 		case <-m.strayed:
 			if sweep == nil {
 				sweep = time.After(hintPause)
@@ -199,6 +204,34 @@ func (m *Manager) handOffChange(ctx context.Context, all bool) {
 	if s := m.Progress(); done && s.Given+s.Refused > 0 {
 		m.cfg.Logger.Info().Int64("entries", s.Given).Int64("bytes", s.Bytes).Int64("refused", s.Refused).Dur("took_ms", s.Took).
 			Msg("handed over what other members own now")
+	}
+}
+
+// Redistribute hands over the entries of a group that this node should not hold, whatever the ring
+// was before. If toAll is set, it also sends the others to their other holders. It returns when that
+// is done, or ctx ends.
+func (m *Manager) Redistribute(ctx context.Context, g *Group, toAll bool) {
+	done := make(chan struct{})
+	do := func(ctx context.Context) {
+		defer close(done)
+		m.progress.begin([]*Group{g}, false)
+		defer m.progress.end()
+		v := g.Members.View()
+		t := &transfer{
+			manager: m, group: g, change: peers.RingDiff{From: v, To: v}, toAll: toAll,
+			current: func() bool { return ctx.Err() == nil }, rate: m.servingRate(), workers: servingWorkers,
+		}
+		g.Flights.BeginHandoff()
+		defer g.Flights.EndHandoff()
+		if t.run(ctx); !g.hasMovedFrom(v) {
+			t.demote()
+		}
+	}
+	select {
+	case m.asked <- do:
+		<-done
+	case <-m.done:
+	case <-ctx.Done():
 	}
 }
 

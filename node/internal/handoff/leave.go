@@ -3,6 +3,7 @@ package handoff
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -17,8 +18,8 @@ func (m *Manager) Stop() {
 }
 
 // Leave hands over everything that this node holds to the next owners, hottest first. ctx must have
-// a deadline. Call Stop and StopAccepting before.
-func (m *Manager) Leave(ctx context.Context) error {
+// a deadline. Call Stop and StopAccepting before. saves says that a snapshot takes what is left.
+func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	m.progress.begin(m.cfg.Groups(), true)
 	defer m.progress.end()
 	logged := make(chan struct{})
@@ -28,9 +29,12 @@ func (m *Manager) Leave(ctx context.Context) error {
 	for _, g := range m.cfg.Groups() {
 		t := &transfer{
 			manager: m, group: g, change: peers.RingDiff{From: g.completed.Load(), To: g.Members.View()}, leaving: true,
-			current: func() bool { return ctx.Err() == nil }, rate: pace, workers: leaveWorkers, limit: limit,
+			current: func() bool { return ctx.Err() == nil && (!saves || g.Members.View().Ring.Len() > 0) },
+			rate:    pace, workers: leaveWorkers, limit: limit,
 		}
-		t.run(ctx)
+		if t.run(ctx); saves {
+			g.given = slices.Sorted(slices.Values(t.moved))
+		}
 	}
 	s := m.Progress()
 	left := s.Refused
@@ -38,14 +42,23 @@ func (m *Manager) Leave(ctx context.Context) error {
 		left += max(s.Entries-s.Seen, 0)
 	}
 	level := zerolog.InfoLevel
-	if left > 0 { // perhaps no other member has the group
+	if left > 0 && !saves { // perhaps no other member has the group
 		level = zerolog.WarnLevel
 	}
 	m.cfg.Logger.WithLevel(level).Int64("entries", s.Given).Int64("bytes", s.Bytes).Int64("left", left).Dur("took_ms", s.Took).Msg("handed over")
-	if ctx.Err() != nil {
+	if ctx.Err() != nil && !saves {
 		return fmt.Errorf("hand over: %d of %d entries are left: %w", left, s.Entries, ctx.Err())
 	}
 	return nil
+}
+
+// WasHandedOver reports whether another member has taken an entry. Call it after Leave has returned.
+func (g *Group) WasHandedOver(key string, version uint64) bool {
+	if len(g.given) == 0 {
+		return false
+	}
+	_, found := slices.BinarySearch(g.given, g.idOf(key, version))
+	return found
 }
 
 // lateShare is the part of the time in which everything should be handed over, even if replies are

@@ -18,7 +18,7 @@ func (m *member) leaves(within time.Duration) error {
 	m.Stop()
 	m.StopAccepting()
 	m.set.DrainSelf()
-	return m.Leave(ctx)
+	return m.Leave(ctx, false)
 }
 
 func TestALeavingMemberGivesEachKeyToItsNextOwner(t *testing.T) {

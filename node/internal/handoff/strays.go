@@ -28,7 +28,8 @@ const sweepRest = 9
 
 // strays says whether a group may have strays.
 type strays struct {
-	some atomic.Bool // changes while mu is held
+	some     atomic.Bool  // changes while mu is held
+	expected atomic.Int64 // counts the callers of HoldStrays
 
 	mu    sync.Mutex // guards marks
 	marks uint64     // counts the calls of MarkStrays
@@ -43,6 +44,17 @@ func (g *Group) MarkStrays() {
 	defer g.strays.mu.Unlock()
 	g.strays.marks++
 	g.strays.some.Store(true)
+}
+
+// HoldStrays has all members tell this one of their writes, at least until release is called. Then the
+// store may get an entry of any key.
+func (g *Group) HoldStrays() (release func()) {
+	g.strays.expected.Add(1)
+	g.MarkStrays()
+	for _, p := range g.Members.View().Others {
+		g.Tenure.AnnounceStrays(tenure.ID(p.ID))
+	}
+	return func() { g.strays.expected.Add(-1) }
 }
 
 // check calls find, and notes the result unless strays were marked meanwhile. It reports whether
@@ -123,7 +135,7 @@ func (m *Manager) sweep(ctx context.Context) (again <-chan time.Time) {
 // sweepGroup reports whether a group still has strays, or may get one from a load.
 func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found bool) {
 	v := g.Members.View()
-	if !v.Lends() || g.hasMovedFrom(g.completed.Load()) {
+	if !v.Lends() || g.hasMovedFrom(g.completed.Load()) || g.strays.expected.Load() > 0 {
 		return v.Lends()
 	}
 	isStray := func(hash uint64) bool { return !v.Holds(hash, g.Replicas) }

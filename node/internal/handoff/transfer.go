@@ -20,6 +20,7 @@ type transfer struct {
 	group   *Group
 	change  peers.RingDiff
 	leaving bool
+	toAll   bool        // each entry goes to all of its holders
 	current func() bool // whether to go on
 	rate    *rate.Limiter
 	workers int
@@ -42,9 +43,7 @@ func (h held) size() int { return len(h.key) + len(h.entry.Value) }
 // remember millions. Among a million entries, two have the same ID once in 30 million times.
 type entryID uint64
 
-func (t *transfer) idOf(key string, e lru.Entry) entryID {
-	return entryID(t.group.Space.Hash(key) ^ e.Version)
-}
+func (g *Group) idOf(key string, version uint64) entryID { return entryID(g.Space.Hash(key) ^ version) }
 
 // run hands over what other members should get of the group, several entries at once.
 func (t *transfer) run(ctx context.Context) {
@@ -69,7 +68,7 @@ func (t *transfer) run(ctx context.Context) {
 		switch h := (held{key, e, read}); {
 		case t.shouldSend(h):
 			queue <- h
-		case t.group.HasOrigin:
+		case t.group.HasOrigin && !t.leaving:
 			t.markMoved(h)
 		default:
 			// Others should have the entry already. But if the ring changes fast, each of them may
@@ -95,7 +94,15 @@ func (t *transfer) shouldSend(h held) bool {
 	if demoted && (between || !t.change.From.Holds(hash, g.Replicas)) {
 		return false
 	}
-	return t.leaving || len(t.change.NewOwners(hash, g.Replicas, g.HasOrigin)) > 0
+	return t.leaving || len(t.receivers(hash)) > 0
+}
+
+// receivers returns the peers that should get the keys with hash from a node that stays.
+func (t *transfer) receivers(hash uint64) []*peers.Peer {
+	if t.toAll {
+		return peers.Without(t.change.To.Holders(hash, t.group.Replicas), []*peers.Peer{nil})
+	}
+	return t.change.NewOwners(hash, t.group.Replicas, t.group.HasOrigin)
 }
 
 // send hands over an entry, and notes whether it was taken.
@@ -129,7 +136,7 @@ func (t *transfer) offer(ctx context.Context, h held) bool {
 // to be current.
 func (t *transfer) sendToNewOwners(ctx context.Context, h held, current bool) bool {
 	all := true
-	for _, p := range t.change.NewOwners(t.group.Space.Hash(h.key), t.group.Replicas, t.group.HasOrigin) {
+	for _, p := range t.receivers(t.group.Space.Hash(h.key)) {
 		if !current || !t.group.send(ctx, p, h) {
 			t.manager.hint(t.group, p, h.key)
 			all = false
@@ -198,12 +205,12 @@ func (g *Group) remaining(h held) (time.Duration, bool) {
 // markMoved notes an entry that other members have now, unless this node is still one of its
 // holders.
 func (t *transfer) markMoved(h held) {
-	if t.leaving || t.change.To.Holds(t.group.Space.Hash(h.key), t.group.Replicas) || t.group.hints.has(h.key) {
+	if !t.leaving && (t.change.To.Holds(t.group.Space.Hash(h.key), t.group.Replicas) || t.group.hints.has(h.key)) {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.moved = append(t.moved, t.idOf(h.key, h.entry))
+	t.moved = append(t.moved, t.group.idOf(h.key, h.entry.Version))
 }
 
 // demote makes the moved entries the first to be evicted here, and shortens their life. Call it
@@ -218,7 +225,7 @@ func (t *transfer) demote() {
 		if !t.current() {
 			return
 		}
-		if _, gone := slices.BinarySearch(t.moved, t.idOf(key, e)); gone {
+		if _, gone := slices.BinarySearch(t.moved, g.idOf(key, e.Version)); gone {
 			g.Flights.Demote(g.Space.Hash(key), key, e.Version, g.lingersFor())
 		}
 	}

@@ -34,9 +34,10 @@ type Finder struct {
 	Members *peers.Group
 	Tenure  *tenure.Group
 
-	ExpectStray func(hash uint64)    // see handoff.Manager.ExpectStray
-	Learned     func() time.Time     // when the member last learned that it has missed a write
-	HandoffTime func() time.Duration // how long other members may need to hand over their entries
+	AwaitSnapshot func(ctx context.Context, key string) // see snapshot.Group.Await
+	ExpectStray   func(hash uint64)                     // see handoff.Manager.ExpectStray
+	Learned       func() time.Time                      // when the member last learned that it has missed a write
+	HandoffTime   func() time.Duration                  // how long other members may need to hand over their entries
 
 	budget     budget
 	lostMember atomic.Pointer[time.Time] // when a member last left the ring
@@ -61,6 +62,7 @@ func (f *Finder) LostMemberAt() time.Time {
 // Find looks for a key in the store and at holders. If the key is missing, its copies must not be
 // served any more either, so Find revokes them.
 func (f *Finder) Find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
+	f.AwaitSnapshot(ctx, key)
 	if v := f.Members.View(); v.Holds(hash, f.Replicas) {
 		f.Tenure.AwaitTakeover(ctx, v.Serial, hash)
 	}

@@ -128,6 +128,11 @@ func (s *Store) MayHandOver(ctx context.Context, key string, version uint64) boo
 	return ok && held.Version == version
 }
 
+// MaySave is MayHandOver for a snapshot, which has the log of the writes that come meanwhile.
+func (s *Store) MaySave(ctx context.Context, key string, version uint64) bool {
+	return s.Tenure.MayHandOver(ctx, version) && !s.IsLongOffRing() && !s.IsHidden(key, version)
+}
+
 // TTLForNewOwner returns the TTL with which another member may take over an entry, and false if the
 // value has expired.
 func (s *Store) TTLForNewOwner(e *lru.Entry) (time.Duration, bool) {

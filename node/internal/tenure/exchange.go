@@ -81,7 +81,7 @@ func parse(b []byte) (*pb.Message, error) {
 func (n *Node) learn(logs []*pb.Log, wasAlone bool) (complete bool) {
 	complete, kept := true, uint64(0)
 	if wasAlone {
-		kept = n.started
+		kept = n.started.Load()
 	}
 	for _, part := range logs {
 		g, ok := n.group(part.Group)

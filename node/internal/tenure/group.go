@@ -76,6 +76,14 @@ func (g *Group) Close(ctx context.Context) {
 // Log logs a write that the member has applied.
 func (g *Group) Log(w Write) { g.log.add(w, g.node.now()) }
 
+// Recent calls each with the writes that were logged within a time, and how long ago that was. The
+// keys must not be changed. If the log has forgotten writes, it returns the age of the last one.
+func (g *Group) Recent(within time.Duration, each func(key []byte, version uint64, prefix bool, ago time.Duration)) (lostAgo time.Duration, lost bool) {
+	now := g.node.now()
+	lostAt, lost := g.log.each(now.Add(-within), func(r record, at time.Time) { each(r.key(), r.version(), r.isPrefix(), now.Sub(at)) })
+	return now.Sub(lostAt), lost
+}
+
 // Missed notes that a member was sent a write, and may not have got it.
 func (g *Group) Missed(id ID, w Write) {
 	now := g.node.now()

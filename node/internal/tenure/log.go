@@ -2,6 +2,7 @@ package tenure
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -161,6 +162,23 @@ func (l *log) read(w window, room *int) *pb.Log {
 		return nil
 	}
 	return part
+}
+
+// each calls do with the records from a time on. It returns the time of the last one that was
+// forgotten, and false if none was.
+func (l *log) each(from time.Time, do func(r record, at time.Time)) (lostAt time.Time, lost bool) {
+	room := math.MaxInt
+	chunks, _ := l.since(from.Sub(l.born), &room)
+	for _, c := range chunks {
+		for r := record(c.records); len(r) > 0; r = r[headBytes+len(r.key()):] {
+			if at := l.born.Add(r.at()); !at.Before(from) {
+				do(r, at)
+			}
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.born.Add(l.lost.last), l.lost.highest != 0
 }
 
 // since returns the newest chunks from a time on that fit into room, and what is missing of them.

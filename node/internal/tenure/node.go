@@ -49,7 +49,7 @@ type Config struct {
 // called concurrently.
 type Node struct {
 	cfg     Config
-	started uint64        // the version from which on the member got anything
+	started atomic.Uint64 // the version from which on the member got anything
 	groups  sync.Map      // the hash of the name to *Group
 	wake    chan struct{} // holds an element if a question may be due
 
@@ -75,7 +75,8 @@ type Node struct {
 
 // Init prepares a Node that knows no other member.
 func (n *Node) Init(cfg Config) {
-	n.cfg, n.started, n.wake = cfg, cfg.Clock.Now(), make(chan struct{}, 1)
+	n.cfg, n.wake = cfg, make(chan struct{}, 1)
+	n.started.Store(cfg.Clock.Now())
 	n.decoding = make(chan struct{}, 1)
 	n.state = newState(cfg.Timing, (*localOf)(n), n.now())
 	n.audience.Store(new(Audience))
@@ -354,6 +355,31 @@ func (n *Node) CheckStrays(hasStrays func() bool) {
 	if !hasStrays() {
 		n.update(func(s *state, _ time.Time) { s.noStrays(marked) })
 	}
+}
+
+// MayBeRunning returns the IDs of the members that have left the view lately, and are not known to
+// have ended.
+func (n *Node) MayBeRunning() map[uint64]bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	ids := make(map[uint64]bool)
+	for id, m := range n.state.members {
+		if !m.inView && m.awaitsLogs(n.now()) {
+			ids[uint64(id)] = true
+		}
+	}
+	return ids
+}
+
+// HoldsSince must be called before the member stores values of an earlier process. Members that it
+// meets for the first time then send it their logs for that much longer.
+func (n *Node) HoldsSince(ago time.Duration) {
+	n.started.Store(0)
+	n.change(func(s *state, now time.Time) {
+		if from := now.Add(-ago); from.Before(s.holdsSince) {
+			s.holdsSince = from
+		}
+	})
 }
 
 // IsLeftOut reports whether this member has gone on without another one, which has not confirmed

@@ -108,7 +108,10 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	AddText(flags, &s.Zone, "zone", "`ZONE`, such as a rack or data centre, that the node stands in; copies are kept in different ones")
 	flags.Var(ParsedVar(&s.Weight, "1", "N", ParseCount(node.MaxWeight)), "weight", "share of the keys against the others'")
 	flags.Var(ParsedVar(&s.DrainTimeout, node.DefaultDrainTimeout.String(), "DURATION", ParsePositiveDuration), "drain-timeout",
-		"longest time to hand over and leave when told to stop")
+		"longest time to hand over, save and leave when told to stop")
+	AddText(flags, &s.SnapshotDir, "snapshot-dir", "`DIR` of this node alone, in which it saves what it cannot hand over, for its next start (default: none)")
+	flags.Var(ParsedVar(&s.SnapshotMaxAge, node.DefaultSnapshotMaxAge.String(), "DURATION", ParsePositiveDuration), "snapshot-max-age",
+		"an older snapshot is not used")
 }
 
 func (s *Settings) addGroupFlags(flags *pflag.FlagSet) {

@@ -3,21 +3,22 @@ package serve
 import (
 	"context"
 	"crypto/tls"
+	"net"
 	"time"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/descriptors"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/memcached"
 )
 
-// startMemcached serves memcached's clients if the settings say so.
-func (s *server) startMemcached() error {
+// listenForMemcached opens the port for memcached's clients. It returns nil if they are not served.
+func (s *server) listenForMemcached() (net.Listener, error) {
 	if s.plan.Memcached.Addr == "" {
-		return nil
+		return nil, nil
 	}
-	l, err := s.plan.Open("memcached", s.plan.Memcached.Addr)
-	if err != nil {
-		return err
-	}
+	return s.plan.Open("memcached", s.plan.Memcached.Addr)
+}
+
+func (s *server) startMemcached(l net.Listener) {
 	name := s.plan.MemcachedGroup()
 	group, _ := s.node.Group(name) // the plan has checked that it exists
 	config := memcached.Config{
@@ -33,7 +34,6 @@ func (s *server) startMemcached() error {
 	s.memcached = memcached.New(config)
 	go s.memcached.Serve(holdListener(l, s.joined)) // ends when closeMemcached is called
 	s.log.Info().Stringer("addr", l.Addr()).Str("group", name).Msg("serving memcached's clients")
-	return nil
 }
 
 // memcachedCloseTimeout limits how long commands of memcached's clients may run on when the process

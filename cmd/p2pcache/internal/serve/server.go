@@ -98,10 +98,24 @@ func pageKeys(p config.Plan) (*access.Keys, error) {
 	return access.NewKeys(p.Secrets.All...)
 }
 
-// startAll opens the ports and creates the groups.
-func (s *server) startAll() error {
+// startAll opens the ports and creates the groups. The node comes after the other ports, because it
+// uses up its snapshot.
+func (s *server) startAll() (err error) {
 	if err := s.startAdmin(); err != nil {
 		return err
+	}
+	forMemcached, err := s.listenForMemcached()
+	if err != nil {
+		return err
+	}
+	if forMemcached != nil {
+		defer func() {
+			if err == nil {
+				s.startMemcached(forMemcached)
+			} else {
+				forMemcached.Close()
+			}
+		}()
 	}
 	hasGroups := make(chan struct{})
 	if err := s.startNode(hasGroups); err != nil {
@@ -116,7 +130,7 @@ func (s *server) startAll() error {
 	}
 	close(hasGroups)
 	s.pages.Show(s.node, s.log)
-	return s.startMemcached()
+	return nil
 }
 
 // warn logs settings that are allowed, but dangerous or probably not meant.

@@ -1,0 +1,226 @@
+package snapshot
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+)
+
+const (
+	// MaxQuestionBytes bounds a question.
+	MaxQuestionBytes = 1 << 10
+
+	// maxMet is how many processes are remembered that have gone.
+	maxMet = 4096
+
+	// maxBefore is for how many earlier processes a member answers.
+	maxBefore = 4
+
+	// present is the Member.Until of a member in the view.
+	present = math.MaxInt64
+)
+
+// history is what a process knows besides its logs.
+type history struct {
+	self          *pb.Member
+	born          int64
+	met           map[uint64]*pb.Member // by ID; a Member is replaced, never changed
+	completeAfter int64                 // of met
+	closed        map[string]int64      // when groups were closed, and their logs lost
+	before        []*pb.Process         // from the snapshot, the latest first
+}
+
+// slack is how long before a member began to leave it may have missed a write, in ns. That is as in
+// package tenure.
+func (n *Node) slack() int64 { return int64(3 * n.cfg.Tenure.Term()) }
+
+// SetView must be called after each change of the cluster. self is the ID of this process, or 0
+// if it has none.
+func (n *Node) SetView(self uint64, v *peers.View) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	h, inView := &n.history, make(map[uint64]bool, len(v.Others))
+	h.self = &pb.Member{Id: cmp.Or(self, h.self.Id), Name: []byte(v.Me.Name), Until: present}
+	for _, p := range v.Others {
+		if inView[p.ID] = true; h.met[p.ID].GetUntil() != present {
+			h.met[p.ID] = &pb.Member{Id: p.ID, Name: []byte(p.Name), Until: present}
+		}
+	}
+	var oldest *pb.Member
+	for id, m := range h.met {
+		if m.Until == present && !inView[id] {
+			h.met[id] = &pb.Member{Id: id, Name: m.Name, Until: now()}
+		} else if oldest == nil || m.Until < oldest.Until {
+			oldest = m
+		}
+	}
+	if oldest != nil && len(h.met) > len(v.Others)+maxMet {
+		h.completeAfter = oldest.Until
+		delete(h.met, oldest.Id)
+	}
+}
+
+// Add must be called before a group takes writes.
+func (n *Node) Add(g *Group) {
+	n.mu.Lock()
+	n.groups[g.Name] = g
+	n.mu.Unlock()
+	if r := n.restores[g.Name]; r != nil && r.begun.CompareAndSwap(false, true) {
+		r.waitUntil.Store(now() + int64(patience))
+		g.restore.Store(r)
+	}
+}
+
+// Remove must be called when a group is closed.
+func (n *Node) Remove(g *Group) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.groups[g.Name] == g { // there may be a new one of its name
+		delete(n.groups, g.Name)
+	}
+	n.history.closed[g.Name] = now()
+	maps.DeleteFunc(n.history.closed, func(_ string, at int64) bool {
+		forgets := len(n.history.closed) > maxMet && since(at) > n.cfg.MaxAge
+		if forgets {
+			n.history.completeAfter = max(n.history.completeAfter, at)
+		}
+		return forgets
+	})
+}
+
+func (n *Node) allGroups() []*Group {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.SortedFunc(maps.Values(n.groups), func(a, b *Group) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// logSince returns a group's log from a time on.
+func (g *Group) logSince(from int64) *pb.Log {
+	at := now()
+	log := &pb.Log{Group: []byte(g.Name)}
+	lostAgo, lost := g.Tenure.Recent(time.Duration(at-from), func(key []byte, version uint64, prefix bool, ago time.Duration) {
+		log.Writes = append(log.Writes, &pb.Write{Key: key, Version: version, Prefix: prefix, At: at - int64(ago)})
+	})
+	if lost {
+		log.CompleteAfter = at - int64(lostAgo)
+	}
+	return log
+}
+
+// current returns this process without its logs, and the earlier ones.
+func (n *Node) current() (own *pb.Process, before []*pb.Process) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	h := &n.history
+	own = &pb.Process{Self: h.self, Born: h.born, Met: slices.Collect(maps.Values(h.met)), CompleteAfter: h.completeAfter}
+	for name, at := range h.closed {
+		own.Logs = append(own.Logs, &pb.Log{Group: []byte(name), CompleteAfter: at})
+	}
+	return own, h.before
+}
+
+// processes returns what a snapshot has of this process and the earlier ones. A member that has
+// disappeared counts as present, unless it is known to have ended: it may have gone on elsewhere.
+func (n *Node) processes(stopped int64) []*pb.Process {
+	own, before := n.current()
+	end, from, unsure := now(), stopped, n.cfg.Tenure.MayBeRunning()
+	own.Self = &pb.Member{Id: own.Self.GetId(), Name: own.Self.GetName(), Until: end}
+	for i, m := range own.Met {
+		if since(m.Until) < n.cfg.MaxAge { // it may come back with a snapshot
+			from = min(from, m.Until)
+		}
+		if m.Until == present || unsure[m.Id] {
+			own.Met[i] = &pb.Member{Id: m.Id, Name: m.Name, Until: present}
+		}
+	}
+	from -= int64(n.cfg.DrainTimeout) + n.slack()
+	if from > own.Born {
+		own.CompleteAfter = max(own.CompleteAfter, from)
+	}
+	for _, g := range n.allGroups() {
+		own.Logs = append(own.Logs, g.logSince(from))
+	}
+	return append([]*pb.Process{own}, before[:min(len(before), maxBefore-1)]...)
+}
+
+// Answer answers the question of another member.
+func (n *Node) Answer(question []byte) ([]byte, error) {
+	q := new(pb.Question)
+	if err := proto.Unmarshal(question, q); err != nil {
+		return nil, fmt.Errorf("malformed question: %w", err)
+	}
+	return proto.Marshal(n.answer(q))
+}
+
+func (n *Node) answer(q *pb.Question) *pb.Answer {
+	own, before := n.current()
+	stopped := now() - q.StoppedNsAgo
+	a := &pb.Answer{Restoring: n.restores[string(q.Group)].isUnderWay(), WentOn: own.Born < stopped}
+	n.mu.Lock()
+	g := n.groups[string(q.Group)]
+	n.mu.Unlock()
+	if from, _ := relevantFrom(own, q, stopped); g != nil && q.WantsWrites {
+		own.Logs = append(own.Logs, g.logSince(from-n.slack()))
+	}
+	var covered []uint64
+	for _, p := range append([]*pb.Process{own}, before...) {
+		if p.Self.GetUntil() < stopped-n.slack() {
+			break
+		}
+		from, wasThere := relevantFrom(p, q, stopped)
+		n.report(a, p, q, from)
+		if covered = append(covered, p.Self.GetId()); wasThere || !q.Static {
+			a.Covered = covered
+		}
+		if wasThere {
+			break
+		}
+	}
+	return a
+}
+
+// relevantFrom returns from when on the past of a process matters for a question, and whether the
+// process was there when the asker stopped. The time of day may have jumped during a restart. So this
+// relies on it only if it must, and errs towards an earlier time.
+func relevantFrom(p *pb.Process, q *pb.Question, stopped int64) (from int64, wasThere bool) {
+	i := slices.IndexFunc(p.Met, func(m *pb.Member) bool { return m.Id == q.StoppedId })
+	switch {
+	case q.Static:
+		return max(stopped, p.Born), p.Born < stopped
+	case p.Self.GetId() == q.StoppedId:
+		return stopped, true
+	case i >= 0:
+		return min(stopped, p.Met[i].Until), true
+	}
+	return p.Born, false
+}
+
+// report adds to an answer what a process has seen from a time on.
+func (n *Node) report(a *pb.Answer, p *pb.Process, q *pb.Question, from int64) {
+	a.Incomplete = a.Incomplete || p.CompleteAfter >= from
+	for _, m := range p.Met {
+		if m.Until >= from {
+			a.Met = append(a.Met, m)
+		}
+	}
+	for _, log := range p.Logs {
+		if !q.WantsWrites || string(log.Group) != string(q.Group) {
+			continue
+		}
+		a.Incomplete = a.Incomplete || log.CompleteAfter >= from
+		for _, w := range log.Writes {
+			if w.At >= from-n.slack() {
+				a.Writes = append(a.Writes, &pb.Write{Key: w.Key, Version: w.Version, Prefix: w.Prefix})
+			}
+		}
+	}
+}
