@@ -108,9 +108,7 @@ func (s *server) startAll() error {
 		return err
 	}
 	s.name.set(s.node.Self().Name)
-	if err := s.startTraces(); err != nil {
-		return err
-	}
+	s.startTraces()
 	if err := s.makeGroups(); err != nil {
 		return err
 	}
@@ -152,10 +150,11 @@ func (s *server) startNode(hasGroups <-chan struct{}) (err error) {
 	return nil
 }
 
-func (s *server) startTraces() (err error) {
+func (s *server) startTraces() {
 	version, _ := pages.Build()
-	s.traces, err = traces.Start(context.Background(), s.node.Self().Name, version)
-	return err
+	s.traces = traces.Start(context.Background(), s.node.Self().Name, version, func(err error) {
+		s.log.Warn().Err(err).Msg("a problem with traces")
+	})
 }
 
 // nodeError makes err a usage error, unless the operating system caused it.

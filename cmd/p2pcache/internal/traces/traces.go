@@ -33,24 +33,27 @@ type Tracer struct {
 
 // Start returns a Tracer that sends spans over HTTP to the OTLP endpoint in the environment. If
 // there is no endpoint, it returns nil. It also respects the other variables of the specification,
-// such as OTEL_TRACES_SAMPLER and OTEL_SERVICE_NAME.
-func Start(ctx context.Context, member, version string) (*Tracer, error) {
+// such as OTEL_TRACES_SAMPLER and OTEL_SERVICE_NAME. It calls warn for a wrong variable, and later
+// for spans that cannot be sent.
+func Start(ctx context.Context, member, version string, warn func(error)) *Tracer {
 	if !Wanted() {
-		return nil, nil
+		return nil
 	}
+	reportTo(warn)
 	exporter, err := otlptracehttp.New(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("traces: %w", err)
+		warn(fmt.Errorf("no spans are sent: %w", err))
+		return nil
 	}
 	about, err := resource.New(ctx, resource.WithAttributes(
 		attribute.String("service.name", "p2pcache"), attribute.String("service.version", version),
 		attribute.String("service.instance.id", member),
 	), resource.WithFromEnv())
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("traces: %w", err), exporter.Shutdown(ctx))
+		warn(fmt.Errorf("a part of OTEL_RESOURCE_ATTRIBUTES is left out: want NAME=VALUE,...: %w", err))
 	}
 	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter), sdk.WithResource(about))
-	return &Tracer{provider, provider.Tracer("github.com/p2pcache/p2pcache")}, nil
+	return &Tracer{provider, provider.Tracer("github.com/p2pcache/p2pcache")}
 }
 
 // Wanted reports whether the environment asks for traces.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/traces"
@@ -12,11 +13,11 @@ import (
 
 func start(t testing.TB) *traces.Tracer {
 	t.Helper()
-	tracer, err := traces.Start(context.Background(), "node1", "v1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return tracer
+	return traces.Start(context.Background(), "node1", "v1", func(err error) {
+		if strings.Contains(err.Error(), "OTEL_") {
+			t.Error(err)
+		}
+	})
 }
 
 func TestNothingIsTracedUnlessTheEnvironmentAsksForIt(t *testing.T) {
