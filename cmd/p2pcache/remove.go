@@ -17,7 +17,8 @@ With --prefix, all keys that begin with PREFIX are removed. It must not be empty
 
 With --file, the keys are those of FILE, or of standard input for "-", one on each line. A blank line is no key, and quotes are a
 part of one. Each key is removed as soon as it is read, so the list may go on for ever. A key that cannot be removed is named
-at once and the others go on; the exit code is then 1.`
+at once and the others go on; the exit code is then 1. Blanks around a key and bytes that are not UTF-8 are a part of it too: the
+first such keys get a warning.`
 
 func newRemoveCommand() *cobra.Command {
 	var list, prefix string

@@ -23,7 +23,13 @@ func removeList(ctx context.Context, s *session, path string) error {
 	}
 	defer list.Close()
 	var progress keylist.Progress
-	err = keylist.Run(ctx, keylist.Config{Do: s.removeAndName(), Keys: list, Callers: removeCallers}, &progress)
+	var printing sync.Mutex // guards standard error
+	warn := func(message string) {
+		printing.Lock()
+		defer printing.Unlock()
+		printWarnings(s.cmd, []string{"rm: " + message})
+	}
+	err = keylist.Run(ctx, keylist.Config{Do: s.removeAndName(&printing), Warn: warn, Keys: list, Callers: removeCallers}, &progress)
 	done := removed{Group: s.args[0], Removed: progress.Done.Load(), Failed: progress.Failed.Load()}
 	switch {
 	case errors.Is(err, context.Canceled):
@@ -41,8 +47,7 @@ func removeList(ctx context.Context, s *session, path string) error {
 
 // removeAndName returns a function that removes a key, and names it at once if that fails. An
 // interruption does not stop it, because the key may not be in the list of the next run.
-func (s *session) removeAndName() func(context.Context, string) error {
-	var printing sync.Mutex
+func (s *session) removeAndName(printing *sync.Mutex) func(context.Context, string) error {
 	return func(ctx context.Context, key string) error {
 		err := s.withTimeout(context.WithoutCancel(ctx), func(ctx context.Context, s *session) error { return s.remove(ctx, key) })
 		if err == nil {

@@ -22,7 +22,8 @@ import (
 )
 
 const warmHelp = `Get keys so that they are cached before somebody asks: those of FILE, or of standard input for "-", one on each line.
-A blank line is no key, and quotes are a part of one.
+A blank line is no key, and quotes are a part of one. So are blanks around a key and bytes that are not UTF-8: the first such
+keys get a warning, except with --null.
 
 With --resume, the file that it names remembers how far the list is done, and the same command begins there again; it is
 removed once all is done. Ctrl-C ends the run and leaves it. Without --resume, the command says how to go on.
@@ -68,6 +69,7 @@ func (f *warmFlags) run(ctx context.Context, s *session) error {
 	}
 	f.cfg.Keys = list
 	f.cfg.Do = s.warm
+	f.cfg.Warn = func(message string) { printWarnings(s.cmd, []string{"warm: " + message}) }
 	if f.resume != "" {
 		if f.cfg.Skip, err = keylist.State(f.resume).Load(); err != nil {
 			return mistake.Errorf("--resume %s: %w", f.resume, err)

@@ -39,6 +39,10 @@ type Config struct {
 	// Null means that a zero byte ends each key, not a line end. Keys are then taken as they are.
 	Null bool
 
+	// Warn is called for the first few keys that have blanks around them or are not UTF-8, unless
+	// Null is set. It may be nil.
+	Warn func(message string)
+
 	Skip    int64   // how many keys at the beginning to skip; blank lines count
 	Callers int     // calls of Do at a time, at least 1
 	Rate    float64 // keys in a second; 0 means no limit
@@ -135,9 +139,9 @@ func send(ctx context.Context, cfg Config, to chan<- numberedKey, p *Progress) e
 	if cfg.Rate > 0 {
 		limit = rate.NewLimiter(rate.Limit(cfg.Rate), 1)
 	}
-	text := cfg.Keys
+	text, suspects := cfg.Keys, checker{}
 	if !cfg.Null {
-		text = textfile.NewReader(text)
+		text, suspects.warn = textfile.NewReader(text), cfg.Warn
 	}
 	list := bufio.NewScanner(text)
 	list.Buffer(make([]byte, 0, 64<<10), maxKeyBytes)
@@ -162,6 +166,7 @@ func send(ctx context.Context, cfg Config, to chan<- numberedKey, p *Progress) e
 			p.watermark.done(number)
 			continue
 		}
+		suspects.check(key, number+1)
 		if err := limit.Wait(ctx); err != nil {
 			return err
 		}
