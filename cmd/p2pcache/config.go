@@ -40,7 +40,9 @@ const configExample = `  name: node1
 const configHelp = `Work with the YAML file that "p2pcache serve --config" reads. Its keys are the names of serve's flags; groups and their origins
 can be written out:
 
-` + configExample
+` + configExample + `
+
+In every value, ${NAME} stands for an environment variable, which must be set. Write ${$}{ for a literal ${.`
 
 func newConfigCommand() *cobra.Command {
 	cmd := &cobra.Command{
@@ -51,6 +53,7 @@ func newConfigCommand() *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE:    withoutCommand,
 	}
+	cmd.Flags().SetInterspersed(false) // the flags after an unknown command are not parsed
 	cmd.AddCommand(newConfigCheckCommand(), newConfigShowCommand())
 	return cmd
 }
@@ -102,7 +105,7 @@ func describe(p config.Plan) string {
 	}
 	groups := make([]string, len(p.Groups))
 	for i, g := range p.Groups {
-		groups[i] = fmt.Sprintf("group %s from %s", g.Name, sanitize.URL(g.From.Spec))
+		groups[i] = fmt.Sprintf("group %s from %s", g.Name, g.From.Shown())
 	}
 	return strings.Join(groups, ", ")
 }

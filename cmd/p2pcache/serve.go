@@ -22,6 +22,7 @@ Groups are NAME=SIZE, as in scores=64MiB: a name, and the memory that it may tak
 scores=64MiB,ttl=5m,replicas=2; give a group the same ones on all nodes:
 ` + config.GroupHelp + `
 
+A group's size may be a percentage, such as 50%, of GOMEMLIMIT, the container's limit or the machine's memory, whichever is least.
 Times are in ` + units.Durations + `. Sizes are in ` + units.Sizes + `.
 
 Origins, which --origin names:

@@ -18,7 +18,7 @@ func (p Plan) Effective() (all []pages.Setting) {
 		case GroupKey:
 			continue
 		case OriginKey:
-			value = p.origin
+			value = p.sharedOrigin().Shown()
 		case "gossip":
 			value = p.Gossip
 		}

@@ -21,9 +21,9 @@ type variable struct{ name, value string }
 // setting returns the name of the setting that the variable gives.
 func (v variable) setting() string { return settingName(strings.TrimPrefix(v.name, envPrefix)) }
 
-// variables returns the P2PCACHE_* variables in the order of their names, without empty ones.
+// ownVariables returns the P2PCACHE_* variables in the order of their names, without empty ones.
 // Quotes around a value are left out: Docker keeps those of an --env-file.
-func variables() (all []variable) {
+func ownVariables() (all []variable) {
 	for _, text := range slices.Sorted(slices.Values(os.Environ())) {
 		name, value, _ := strings.Cut(text, "=")
 		value = strings.TrimSpace(value)
@@ -42,7 +42,7 @@ func variables() (all []variable) {
 func FillFromEnvironment(flags *pflag.FlagSet, places map[string]string) error {
 	var errs []error
 	given := map[string]string{}
-	for _, v := range variables() {
+	for _, v := range ownVariables() {
 		f := flags.Lookup(v.setting())
 		if f == nil {
 			continue
@@ -75,7 +75,7 @@ var clientSettings = []string{"server", "token-file", "timeout"}
 func Misspelt(similar bool) (warnings []string) {
 	flags := new(Default()).Flags()
 	names := slices.Concat(FlagNames(flags), clientSettings)
-	for _, v := range variables() {
+	for _, v := range ownVariables() {
 		if slices.Contains(names, v.setting()) || flags.Lookup(v.setting()) != nil || ofKubernetes.MatchString(v.name) {
 			continue
 		}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/textfile"
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/variables"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/yamldoc"
 )
 
@@ -91,7 +93,7 @@ func (s *Settings) fillEntry(flags *pflag.FlagSet, path string, e entry) []error
 		return []error{mistake.Errorf("%s: %w", place, unknownName("setting", e.key, settingNames(flags)))}
 	}
 	given := f.Changed
-	if err := e.fill(f); err != nil {
+	if err := s.fill(f, e); err != nil {
 		return []error{mistake.Errorf("%s: %w", place, err)}
 	}
 	if !given {
@@ -143,7 +145,7 @@ func entriesOf(mapping *yaml.Node, name func(string) string) ([]entry, error) {
 }
 
 // fill sets the flag for the entry, unless it already has a value.
-func (e entry) fill(f *pflag.Flag) error {
+func (s *Settings) fill(f *pflag.Flag, e entry) error {
 	value := resolveAlias(e.value)
 	switch {
 	case value.Kind == yaml.ScalarNode && value.Tag == "!!null":
@@ -154,7 +156,14 @@ func (e entry) fill(f *pflag.Flag) error {
 		if err := yamldoc.CheckEscapes(value); err != nil {
 			return err
 		}
-		return errorAt(SetFlag(f, value.Value), value.Value)
+		v, err := expand(value.Value)
+		if err != nil {
+			return err
+		}
+		if len(v.used) > 0 {
+			s.filled[f.Name] = v
+		}
+		return v.explain(SetFlag(f, v.text))
 	case value.Kind == yaml.SequenceNode:
 		return setList(f, value.Content)
 	}
@@ -169,18 +178,25 @@ func setList(f *pflag.Flag, items []*yaml.Node) error {
 	if !ok {
 		return errors.New("want one value, no list")
 	}
-	var texts []string
+	var texts, written []string
+	used := variables.Used{}
 	for _, item := range items {
 		item = resolveAlias(item)
 		if item.Kind != yaml.ScalarNode {
 			return fmt.Errorf("want a list of texts%s", exampleOf[f.Name])
 		}
-		if item.Tag != "!!null" {
-			texts = append(texts, item.Value)
+		if item.Tag == "!!null" {
+			continue
 		}
+		v, err := expand(item.Value)
+		if err != nil {
+			return err
+		}
+		texts, written = append(texts, v.text), append(written, v.written)
+		maps.Copy(used, v.used)
 	}
 	f.Changed = true
-	return errorAt(list.Replace(texts), strings.Join(texts, ", "))
+	return errorAt(used.HideError(list.Replace(texts)), strings.Join(written, ", "))
 }
 
 // errorAt adds to err the text that it is about.

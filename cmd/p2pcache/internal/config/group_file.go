@@ -31,7 +31,7 @@ const originOptions = "url, headers, timeout, retries, retry-budget, revalidate,
 // fillGroups reads groups, which maps names to mappings of options. If a flag or a variable gives
 // groups, they replace all of these.
 func (s *Settings) fillGroups(flags *pflag.FlagSet, path string, e entry) []error {
-	r := fileReader{path: path}
+	r := fileReader{path: path, unused: s.isGiven(flags, GroupKey)}
 	groups := r.groups(e)
 	if len(r.errs) == 0 && !s.isGiven(flags, GroupKey) {
 		s.groups = groups
@@ -57,7 +57,7 @@ func checkGroupKeys(path string, entries []entry) error {
 
 // fillOrigin reads origin in the form of a mapping.
 func (s *Settings) fillOrigin(flags *pflag.FlagSet, path string, e entry) []error {
-	r := fileReader{path: path}
+	r := fileReader{path: path, unused: s.isGiven(flags, OriginKey)}
 	config := r.origin(e)
 	if len(r.errs) == 0 && !s.isGiven(flags, OriginKey) {
 		s.origin, s.originOptions, s.originTexts = config.Spec, config, r.texts
@@ -71,6 +71,9 @@ type fileReader struct {
 	path string
 	errs []error
 	read int // size of the keys and values that were read so far, in bytes
+
+	// unused is true if a flag or a variable replaces what is read. Its URLs need no variables then.
+	unused bool
 
 	// texts are the values that were read so far, without passwords.
 	texts []pages.Setting
@@ -124,7 +127,7 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 	return n
 }
 
-// scalar returns the text of an entry.
+// scalar returns the text of an entry as it is written.
 func (r *fileReader) scalar(e entry) (string, bool) {
 	value := resolveAlias(e.value)
 	if value.Kind != yaml.ScalarNode || value.Tag == "!!null" {
@@ -137,6 +140,35 @@ func (r *fileReader) scalar(e entry) (string, bool) {
 	}
 	r.record(e, value.Value)
 	return value.Value, true
+}
+
+// expanded returns the value of an entry with its variables filled in. It must hold no credentials,
+// because it is recorded so.
+func (r *fileReader) expanded(e entry) (filled, bool) {
+	written, ok := r.scalar(e)
+	if !ok {
+		return filled{}, false
+	}
+	v, err := expand(written)
+	r.fail(e, err)
+	r.read += max(0, len(v.text)-len(written))
+	r.texts[len(r.texts)-1].Value = sanitize.Argument(v.text)
+	return v, err == nil
+}
+
+// spec reads the URL of an origin into c. It is recorded as it is written, because a variable in it
+// may hold credentials.
+func (r *fileReader) spec(e entry, c *origin.Config) {
+	written, _ := r.scalar(e)
+	c.Spec = foldWords(written, originWords)
+	if r.unused {
+		return
+	}
+	v, err := expand(written)
+	if r.fail(e, err); err == nil && v.text != written {
+		r.read += max(0, len(v.text)-len(written))
+		c.Spec, c.Written, c.Variables = foldWords(v.text, originWords), written, v.used
+	}
 }
 
 // record adds the value of an entry to texts.
@@ -163,8 +195,8 @@ func (r *fileReader) groups(e entry) (groups []groupSetting) {
 func (r *fileReader) group(e entry, name string) groupSetting {
 	g := groupSetting{Name: name, source: fmt.Sprintf("%s:%d: %s", r.path, e.line, e.key)}
 	if value := resolveAlias(e.value); value.Kind == yaml.ScalarNode && value.Tag != "!!null" {
-		if text, ok := r.scalar(e); ok {
-			r.fail(e, g.set(text))
+		if v, ok := r.expanded(e); ok {
+			r.fail(e, v.used.HideError(g.set(v.text)))
 		}
 		return g
 	}
@@ -179,8 +211,8 @@ func (r *fileReader) group(e entry, name string) groupSetting {
 		}
 		// An unknown option may be a misspelt size, which is one mistake and not two.
 		sized = sized || key == "size" || !slices.Contains(splitList(groupOptions), key)
-		if text, ok := r.scalar(option); ok {
-			r.fail(option, setFileOption(&g, key, text))
+		if v, ok := r.expanded(option); ok {
+			r.fail(option, setFileOption(&g, key, v))
 		}
 	}
 	if !sized {
@@ -189,23 +221,28 @@ func (r *fileReader) group(e entry, name string) groupSetting {
 	return g
 }
 
-func setFileOption(g *groupSetting, key, text string) error {
+func setFileOption(g *groupSetting, key string, v filled) error {
 	names := append([]string{"size", OriginKey}, splitList(groupOptions)...)
 	if !slices.Contains(names, key) {
 		return unknownName("option", key, names)
 	}
-	return errorAt(g.setOption(key, text), text)
+	return v.explain(g.setOption(key, v.text))
 }
 
 // origin reads an origin, which is a mapping or only a spec.
 func (r *fileReader) origin(e entry) (c origin.Config) {
 	if resolveAlias(e.value).Kind == yaml.ScalarNode {
-		text, _ := r.scalar(e)
-		c.Spec = foldWords(text, originWords)
+		r.spec(e, &c)
 		return c
 	}
 	for _, option := range r.options(e, origin.Specs+", or a mapping with url") {
 		switch key := option.ownKey(e); {
+		case key == "url":
+			r.spec(option, &c)
+		case key == "proxy": // the origin fills in the variables of proxy, endpoint and headers
+			c.Proxy, _ = r.scalar(option)
+		case key == "endpoint":
+			c.Endpoint, _ = r.scalar(option)
 		case key == "headers":
 			c.Headers = r.headers(option)
 		case key == "not-found":
@@ -213,8 +250,8 @@ func (r *fileReader) origin(e entry) (c origin.Config) {
 		case !slices.Contains(splitList(originOptions), key):
 			r.fail(option, unknownName("option", key, splitList(originOptions)))
 		default:
-			if text, ok := r.scalar(option); ok {
-				r.fail(option, errorAt(setOriginOption(&c, key, text), text))
+			if v, ok := r.expanded(option); ok {
+				r.fail(option, v.explain(setOriginOption(&c, key, v.text)))
 			}
 		}
 	}
@@ -248,7 +285,12 @@ func (r *fileReader) statuses(e entry) (statuses []int) {
 		return nil
 	}
 	for _, item := range items {
-		status, err := strconv.Atoi(resolveAlias(item).Value)
+		v, err := expand(resolveAlias(item).Value)
+		if err != nil {
+			r.fail(e, err)
+			return nil
+		}
+		status, err := strconv.Atoi(v.text)
 		if err != nil {
 			r.fail(e, errWant)
 			return nil
@@ -261,8 +303,6 @@ func (r *fileReader) statuses(e entry) (statuses []int) {
 
 func setOriginOption(c *origin.Config, key, value string) (err error) {
 	switch key {
-	case "url":
-		c.Spec = foldWords(value, originWords)
 	case "timeout":
 		c.Timeout, err = ParsePositiveDuration(value)
 	case "retries":
@@ -273,12 +313,8 @@ func setOriginOption(c *origin.Config, key, value string) (err error) {
 		c.RevalidateBytes, err = parseRevalidate(value)
 	case "heuristic":
 		c.Heuristic, err = parsePart(value)
-	case "proxy":
-		c.Proxy = value
 	case "slashes":
 		c.Slashes = foldWords(value, []string{origin.KeepSlashes, origin.EncodeSlashes})
-	case "endpoint":
-		c.Endpoint = value
 	case "region":
 		c.Region = value
 	case "path-style":

@@ -74,7 +74,7 @@ func (g *groupSetting) set(text string) error {
 func (g *groupSetting) setOption(key, value string) (err error) {
 	switch c := &g.Config; key {
 	case "size":
-		c.MaxBytes, err = parseSize(math.MaxInt64)(value)
+		c.MaxBytes, err = parseGroupSize(value)
 	case "ttl":
 		c.TTL, err = parseDuration(value)
 	case "jitter":

@@ -8,7 +8,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -30,8 +29,16 @@ func (s Settings) originOf(g groupSetting) origin.Config {
 	if g.origin != nil {
 		return *g.origin
 	}
+	return s.sharedOrigin()
+}
+
+// sharedOrigin returns the configuration of the origin for groups that have none of their own.
+func (s Settings) sharedOrigin() origin.Config {
 	config := s.originOptions
 	config.Spec = s.origin
+	if value, ok := s.filled[OriginKey]; ok {
+		config.Written, config.Variables = value.written, value.used
+	}
 	return config
 }
 
@@ -59,11 +66,11 @@ func (o *origins) origin(g groupSetting) (from origin.Origin, place string, err 
 	if g.origin != nil {
 		place = g.Where() + "." + OriginKey
 		if from, err = origin.New(config, o.log); err != nil {
-			err = mistake.Errorf("%s %q: %w", place, sanitize.URL(config.Spec), err)
+			err = mistake.Errorf("%s %q: %w", place, config.Shown(), err)
 		}
 		return from, place, err
 	}
-	place = fmt.Sprintf("%s %q", o.source(OriginKey), sanitize.URL(config.Spec))
+	place = fmt.Sprintf("%s %q", o.source(OriginKey), config.Shown())
 	if o.shared == nil && !o.failed {
 		if o.shared, err = origin.New(config, o.log); err != nil {
 			o.failed = true

@@ -8,7 +8,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/traces"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
@@ -36,13 +35,13 @@ func (s Settings) Plan(log zerolog.Logger) (Plan, error) {
 	s, err := s.validated()
 	errs := []error{err}
 	secrets, err := ReadSecrets(s.secretFile)
-	errs = append(errs, err)
+	errs = append(errs, s.filled["secret-file"].used.HideError(err)) // the variable may hold the secret itself
 	if err == nil {
 		errs = append(errs, checkAddresses(s, secrets.Current() != nil))
 	}
 	token, err := ReadToken(s.source("client-token-file"), s.clientTokenFile)
-	errs = append(errs, err)
-	errs = append(errs, s.checkAuth(), s.checkTLS(), s.checkMemcached())
+	errs = append(errs, s.filled["client-token-file"].used.HideError(err))
+	errs = append(errs, s.checkAuth(), s.filled["tls-key"].used.HideError(s.checkTLS()), s.checkMemcached())
 	groups, err := s.planGroups(log)
 	errs = append(errs, err)
 	p := Plan{s, secrets, token, groups}
@@ -133,7 +132,7 @@ func (s Settings) withDefaultOrigin() (Settings, error) {
 	case s.origin == "demo":
 		s.groups = []groupSetting{{Name: origin.DemoGroup}}
 	case given:
-		return s, mistake.Errorf("%s %s: no group to fill: add --group NAME=SIZE, such as --group pages=64MiB", s.source("origin"), sanitize.URL(s.origin))
+		return s, mistake.Errorf("%s %s: no group to fill: add --group NAME=SIZE, such as --group pages=64MiB", s.source("origin"), s.sharedOrigin().Shown())
 	}
 	return s, nil
 }

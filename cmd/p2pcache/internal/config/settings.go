@@ -54,6 +54,7 @@ type Settings struct {
 
 	OtherMachine bool              // true if the settings are only checked, perhaps for another machine
 	sources      map[string]string // where each setting came from, by name
+	filled       map[string]filled // the values of the file that had variables, by name
 	Values       map[string]string // each setting as text, by name
 }
 
@@ -70,6 +71,7 @@ func Default() Settings {
 			DrainTimeout:  node.DefaultDrainTimeout,
 		},
 		sources:   map[string]string{},
+		filled:    map[string]filled{},
 		LogFormat: LogConsole,
 		LogLevel:  zerolog.InfoLevel,
 	}

@@ -1,17 +1,20 @@
 package origin
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/textproto"
 	"net/url"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/variables"
 )
 
 // Defaults of Config.
@@ -30,6 +33,11 @@ const MaxRetries = 10
 type Config struct {
 	// Spec names the origin, in one of the forms of Specs.
 	Spec string
+
+	// Written is Spec before its variables were filled in, and Variables are their contents, which
+	// may be secret. Both may be empty if Spec had none.
+	Written   string
+	Variables variables.Used
 
 	// Headers are sent with each request. Values may contain environment variables as ${NAME}.
 	Headers map[string]string
@@ -89,6 +97,9 @@ const (
 
 // NoProxy is the Config.Proxy of an origin that is asked directly, whatever the environment says.
 const NoProxy = "none"
+
+// Shown returns Spec for messages: as it was written, and without passwords.
+func (c Config) Shown() string { return sanitize.URL(cmp.Or(c.Written, c.Spec)) }
 
 func (c Config) withDefaults() Config {
 	if c.Retries == 0 {
@@ -189,26 +200,9 @@ func (c Config) proxy() (func(*http.Request) (*url.URL, error), error) {
 // proxySchemes are the schemes of proxies that net/http supports.
 var proxySchemes = []string{"http", "https", "socks5", "socks5h"}
 
-// ExpandVariables replaces ${NAME} by the value of the environment variable NAME. It fails if the
-// variable is not set. A dollar sign without a brace stays. Newlines around a value are removed:
-// files that hold a token often end with one.
+// ExpandVariables fills in the variables of a header, a proxy or an endpoint. The reader of the file
+// leaves those as they are written, so only an origin that is used needs its variables.
 func ExpandVariables(text string) (string, error) {
-	var b strings.Builder
-	for {
-		before, rest, found := strings.Cut(text, "${")
-		b.WriteString(before)
-		if !found {
-			return b.String(), nil
-		}
-		name, after, closed := strings.Cut(rest, "}")
-		if !closed || name == "" {
-			return "", fmt.Errorf("${%s is no variable: write ${NAME}", name)
-		}
-		value, ok := os.LookupEnv(name)
-		if !ok {
-			return "", fmt.Errorf("the variable %s is not set", name)
-		}
-		b.WriteString(strings.Trim(value, "\r\n"))
-		text = after
-	}
+	text, _, err := variables.Expand(text)
+	return text, err
 }

@@ -141,7 +141,7 @@ func describe(ctx context.Context, reply *http.Response, e exchange, previous ob
 	case reply.StatusCode == http.StatusOK:
 		info.Size, err = objects.Deliver(ctx, transportReader{reply.Body}, part.size)
 	case !ok || part.first != 0 || part.size < 0,
-		!hasStrongETag(reply) && reply.Header.Get("Last-Modified") == "", // a weak ETag may stay while bytes change
+		!hasStrongETag(reply) && reply.Header.Get("Last-Modified") == "",                // a weak ETag may stay while bytes change
 		part.size <= objects.MaxWholeBytes && (unreliable || e.control.forbidStoring()): // it may differ for each request
 		drain(reply)
 		return info, errNeedsWhole

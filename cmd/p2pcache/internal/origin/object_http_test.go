@@ -119,9 +119,9 @@ var kindsOfOrigins = map[string]struct {
 	"weak ETag": {wasted: 1, confirmed: true, serve: func(c string, at time.Time) http.HandlerFunc {
 		return ranged(c, time.Time{}, "Etag", fmt.Sprintf(`W/"%d"`, at.Unix()))
 	}},
-	"no validator":         {wasted: 1, serve: func(c string, _ time.Time) http.HandlerFunc { return ranged(c, time.Time{}) }},
-	"no ranges":            {confirmed: true, serve: func(c string, _ time.Time) http.HandlerFunc { return ignoring(tagged(c), "Range") }},
-	"no length":            {serve: func(c string, _ time.Time) http.HandlerFunc { return withoutLength(c) }},
+	"no validator": {wasted: 1, serve: func(c string, _ time.Time) http.HandlerFunc { return ranged(c, time.Time{}) }},
+	"no ranges":    {confirmed: true, serve: func(c string, _ time.Time) http.HandlerFunc { return ignoring(tagged(c), "Range") }},
+	"no length":    {serve: func(c string, _ time.Time) http.HandlerFunc { return withoutLength(c) }},
 	"no size in Content-Range": {wasted: 1, confirmed: true, serve: func(c string, _ time.Time) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("Range") == "" || r.Header.Get("If-None-Match") != "" {

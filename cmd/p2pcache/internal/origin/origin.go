@@ -31,7 +31,10 @@ const Specs = "demo, none, file:DIR, s3://BUCKET/PREFIX or http://HOST/PATH/{gro
 func New(c Config, log zerolog.Logger) (Origin, error) {
 	from, err := parse(c, log)
 	if err != nil {
-		return nil, err
+		return nil, c.Variables.HideError(err)
+	}
+	if len(c.Variables) > 0 {
+		from = hidingOrigin{from, c.Variables}
 	}
 	return loggingOrigin{from, log}, nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -25,13 +26,26 @@ func Parse(text []byte) (*yaml.Node, error) {
 	if err := decoder.Decode(&doc); errors.Is(err, io.EOF) {
 		return nil, nil
 	} else if err != nil {
-		return nil, explain(err, text)
+		return nil, explainVariable(explain(err, text), text)
 	}
 	if err := decoder.Decode(&yaml.Node{}); !errors.Is(err, io.EOF) {
 		return nil, errors.New("more than one document: want one")
 	}
 	top := doc.Content[0]
 	return top, newMerger().visit(top)
+}
+
+// bareVariable matches a line with a ${NAME} without quotes inside [ ] or { }.
+var bareVariable = regexp.MustCompile(`(?m)^[^#'"\n]*\s[\[{][^#'"\n]*\$\{`)
+
+// explainVariable adds a hint to err if the parser has taken the brace of a variable for YAML.
+func explainVariable(err error, text []byte) error {
+	at := bareVariable.FindIndex(text)
+	if at == nil {
+		return err
+	}
+	line := 1 + bytes.Count(text[:at[1]], []byte("\n"))
+	return fmt.Errorf("%w (line %d: inside [ ] or { }, write '${NAME}' in quotes)", err, line)
 }
 
 // checkCharacters refuses what is no text in UTF-8.
