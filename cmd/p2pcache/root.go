@@ -33,7 +33,15 @@ func newRootCommand(args []string) *cobra.Command {
 	}
 	root.SetArgs(args)
 	root.SetVersionTemplate("{{.Version}}\n")
-	root.SetFlagErrorFunc(flagError)
+	root.Flags().SetInterspersed(false) // the flags after an unknown command are not parsed
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if _, rest, _ := root.Find(args); cmd == root || cmd.Name() == "config" {
+			if words := skipFlags(rest); len(words) > 0 {
+				return withoutCommand(cmd, words)
+			}
+		}
+		return flagError(cmd, err)
+	})
 	root.SetGlobalNormalizationFunc(config.NormalizeFlag)
 	root.SetHelpCommand(newHelpCommand())
 	root.AddCommand(
@@ -46,6 +54,18 @@ func newRootCommand(args []string) *cobra.Command {
 	)
 	completeValues(root)
 	return root
+}
+
+// skipFlags returns args without the flags at the beginning. Like cobra, it assumes that an unknown
+// flag takes a value.
+func skipFlags(args []string) []string {
+	for len(args) > 0 && strings.HasPrefix(args[0], "-") {
+		if !strings.Contains(args[0], "=") && len(args) > 1 {
+			args = args[1:]
+		}
+		args = args[1:]
+	}
+	return args
 }
 
 // flagError returns a usage error for err, and suggests a similar flag for an unknown one. It omits
@@ -76,6 +96,9 @@ func newHelpCommand() *cobra.Command {
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			about, rest, err := cmd.Root().Find(args)
+			if err == nil && len(rest) > 0 && about.HasSubCommands() {
+				return withoutCommand(about, rest)
+			}
 			if err != nil || len(rest) > 0 {
 				return withoutCommand(cmd.Root(), args)
 			}
