@@ -14,10 +14,13 @@ RUN go mod download
 COPY . .
 # The version that the binary tells is that of the tag or commit: .git is part of the context.
 RUN CGO_ENABLED=0 go build -trimpath -ldflags "-s -w" -o /p2pcache ./cmd/p2pcache
+RUN mkdir -p /state/p2pcache
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /p2pcache /p2pcache
+# A new volume for snapshots at /var/lib/p2pcache takes its owner from this directory.
+COPY --from=build --chown=65532:65532 /state/ /var/lib/
 COPY LICENSE /
 USER 65532:65532
 EXPOSE 9999/tcp 7946/tcp 7946/udp

@@ -8,6 +8,23 @@
 #
 # Each member takes the only private address of its container as its own, and is named by it. It gets both files with the owner and mode
 # that they have here, and reads them as user 65532: chown them to that one before you chmod them to 600, as the log advises.
+#
+# Snapshots keep the cache over a restart. Each member then needs a volume of its own and a name that stays, which replicas do not
+# have. So set replicas to 1, leave out --scale, and add a service like this for each further member, without depends_on between them:
+#
+#   services:
+#     cache2:
+#       extends: cache
+#       environment:
+#         P2PCACHE_NAME: cache2
+#         P2PCACHE_SNAPSHOT_DIR: /var/lib/p2pcache/snapshots
+#       volumes: [cache2:/var/lib/p2pcache] # writable although the root is read-only; needs room for as much as the groups hold
+#       networks: {default: {aliases: [cache]}}
+#   volumes:
+#     cache2:
+#
+# Give "cache" its own name, directory and volume in the same way. A snapshot is saved within --drain-timeout, so keep
+# stop_grace_period above that. It is used only if the member starts again within --snapshot-max-age (10 minutes by default).
 name: p2pcache
 
 services:

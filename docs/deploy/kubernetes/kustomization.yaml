@@ -20,3 +20,6 @@ secretGenerator:
       - client-token=client-token.txt
 generatorOptions:
   disableNameSuffixHash: true # another secret comes in three steps, each a rolling restart: docs/operations.md
+# Snapshots keep the cache over a restart. To turn them on, uncomment these lines, and read patches/snapshots.yaml.
+# patches:
+#   - path: patches/snapshots.yaml

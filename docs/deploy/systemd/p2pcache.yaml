@@ -4,6 +4,7 @@ cluster: p2pcache # --cluster, with its default; change it only for a new cluste
 listen: 127.0.0.1:9999
 gossip: 127.0.0.1:7946
 # join: [cache-1.internal:7946, cache-2.internal:7946]
+# snapshot-dir: /var/lib/p2pcache/snapshots # keeps the cache over a restart; needs StateDirectory in p2pcache.service
 
 group:
   - pages=256MiB,ttl=5m
