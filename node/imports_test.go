@@ -26,7 +26,7 @@ var (
 	inTransport = []string{
 		"transport", "transport/internal/auth", "transport/internal/endpoint", "transport/internal/limits", "transport/internal/pb",
 		"transport/internal/plainhttp", "transport/internal/service", "transport/internal/session", "transport/internal/wire",
-		"internal/access", "internal/workers",
+		"internal/access", "internal/deadline", "internal/workers",
 	}
 	inStore      = []string{"lru", "lru/internal/policy", "internal/cpu"}
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/lag", "membership/internal/pb"}
@@ -36,21 +36,22 @@ var (
 // mayImport lists the packages of this module that each package may import, directly or indirectly.
 // A name that ends with a slash stands for all packages below it.
 var mayImport = map[string][]string{
-	"hashring":         {},
-	"lru":              inStore,
-	"membership":       inMembership,
-	"transport":        inTransport,
-	"node":             inNode,
-	"node/groupcache":  append([]string{"node/groupcache/groupcachepb"}, inNode...),
-	"node/objects":     inNode,
-	"node/nodeprom":    append([]string{"internal/metrics"}, inNode...),
-	"node/nodeadmin":   append([]string{"internal/metrics", "internal/pages"}, inNode...),
-	"internal/access":  {},
-	"internal/cpu":     {},
-	"internal/workers": {},
-	"internal/pages":   append([]string{"internal/metrics"}, inNode...),
-	"internal/metrics": inNode,
-	"cmd/p2pcache":     nil, // checked by TestTheCommandUsesNodeAlone
+	"hashring":          {},
+	"lru":               inStore,
+	"membership":        inMembership,
+	"transport":         inTransport,
+	"node":              inNode,
+	"node/groupcache":   append([]string{"node/groupcache/groupcachepb"}, inNode...),
+	"node/objects":      inNode,
+	"node/nodeprom":     append([]string{"internal/metrics"}, inNode...),
+	"node/nodeadmin":    append([]string{"internal/metrics", "internal/pages"}, inNode...),
+	"internal/access":   {},
+	"internal/cpu":      {},
+	"internal/workers":  {},
+	"internal/deadline": {},
+	"internal/pages":    append([]string{"internal/metrics"}, inNode...),
+	"internal/metrics":  inNode,
+	"cmd/p2pcache":      nil, // checked by TestTheCommandUsesNodeAlone
 }
 
 // innerImports lists the packages of this module that each package in node/internal imports itself.
@@ -65,7 +66,7 @@ var innerImports = map[string]string{
 	"load":      "expiry flight lru meter origin peers task",
 	"machine":   "membership",
 	"meter":     "cpu flight lru",
-	"order":     "flight hlc lru transport",
+	"order":     "deadline flight hlc lru transport",
 	"origin":    "expiry flight meter task",
 	"peek":      "expiry flight lru order peers store task tenure transport",
 	"peers":     "hashring hlc membership task transport",

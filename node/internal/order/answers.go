@@ -43,7 +43,8 @@ type request struct{ id, hash uint64 }
 type answer struct {
 	stamp    uint64
 	repeated bool
-	done     chan struct{} // closed when resp is set
+	ended    bool
+	done     chan struct{} // closed when ended is set; nil unless a repetition has come
 	resp     transport.Response
 }
 
@@ -81,6 +82,11 @@ func (a *answers) begin(id request, stamp uint64, repeated bool) (first *answer,
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if first = a.byID[id]; first != nil {
+		if first.done == nil {
+			if first.done = make(chan struct{}); first.ended {
+				close(first.done)
+			}
+		}
 		return first, true
 	}
 	if stamp > 0 && (stamp <= a.forgottenRepeat || repeated && stamp <= a.forgotten) {
@@ -89,7 +95,7 @@ func (a *answers) begin(id request, stamp uint64, repeated bool) (first *answer,
 	if a.byID == nil {
 		a.byID = make(map[request]*answer)
 	}
-	first = &answer{stamp: stamp, repeated: repeated, done: make(chan struct{})}
+	first = &answer{stamp: stamp, repeated: repeated}
 	a.byID[id] = first
 	return first, false
 }
@@ -100,10 +106,11 @@ func (a *answers) end(id request, ended *answer, resp transport.Response) {
 		resp = unknown(errForgotten)
 	}
 	resp.Value = bytes.Clone(resp.Value) // it may keep a larger piece of memory in use
-	ended.resp = resp
-	close(ended.done)
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if ended.resp, ended.ended = resp, true; ended.done != nil {
+		close(ended.done)
+	}
 	a.complete = append(a.complete, id)
 	a.bytes += answerBytes + len(resp.Value)
 	for a.bytes > maxAnswerBytes {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -41,7 +42,7 @@ func (g *Group) Serve(ctx context.Context, r *transport.Request) (resp transport
 	case ok:
 		j := &job{hash: g.cfg.Hash(r.Key), key: r.Key, change: c, remote: true}
 		return n.orders.once(ctx, request{c.ID, j.hash}, c.Expires, c.Repeated, func() transport.Response {
-			ctx, cancel := context.WithTimeout(ctx, left)
+			ctx, cancel := deadline.With(ctx, time.Now().Add(left))
 			defer cancel()
 			item, err := g.order(ctx, j)
 			return Reply(c, item, err)
@@ -75,7 +76,7 @@ func (g *Group) order(ctx context.Context, j *job) (item Item, err error) {
 	waiting := ctx
 	if !j.remote && !g.cfg.Cluster.IsAlone() {
 		var cancel context.CancelFunc
-		waiting, cancel = context.WithDeadline(ctx, j.until)
+		waiting, cancel = deadline.With(ctx, j.until)
 		defer cancel()
 	}
 	if j.end, err = g.cfg.Cluster.Begin(waiting, j.hash, op); err != nil {
@@ -105,11 +106,10 @@ func (g *Group) applyAndSpread(ctx context.Context, j *job) (Item, error) {
 // A Delete of a missing key is refused, but applied as well. A load may be under way, or a replica
 // may still hold what this member has evicted.
 func (g *Group) applyInTurn(ctx context.Context, j *job) (Item, error) {
-	done, ok := g.queue.await(ctx, j.key)
-	if !ok {
+	if !g.queue.await(ctx, j.key) {
 		return Item{}, &Refusal{NotNow, "earlier writes of the key take long"}
 	}
-	defer done()
+	defer g.queue.done(j.key)
 	for {
 		var old Item
 		var found bool

@@ -2,58 +2,70 @@ package order
 
 import (
 	"context"
+	"slices"
 	"sync"
 )
 
 // queue lets the writes of a key take turns, in the order of their arrival. The zero value is ready
 // to use. Its methods may be called concurrently.
 type queue struct {
-	mu    sync.Mutex // guards byKey, and the counts of its turns
-	byKey map[string]*turn
+	mu sync.Mutex // guards waiting
+
+	// waiting has an element for each key whose turn is taken. A write gets the turn when its
+	// channel is closed.
+	waiting map[string][]chan struct{}
 }
 
-// turn exists while a key has writes.
-type turn struct {
-	taken  chan struct{} // holds an element while a write has the turn
-	writes int           // that have it, or wait for it
-}
-
-// await waits for the turn of a key. If ok is true, the caller has it until it calls done. ok is
-// false if ctx has ended during the wait.
-func (q *queue) await(ctx context.Context, key string) (done func(), ok bool) {
-	t, first := q.join(key)
-	if !first {
-		select {
-		case t.taken <- struct{}{}:
-		case <-ctx.Done():
-			q.leave(key, t)
-			return nil, false
-		}
+// await waits for the turn of a key. The caller has it until it calls done. await returns false if
+// ctx has ended during the wait.
+func (q *queue) await(ctx context.Context, key string) bool {
+	turn := q.join(key)
+	if turn == nil {
+		return true
 	}
-	return func() { <-t.taken; q.leave(key, t) }, true
+	select {
+	case <-turn:
+		return true
+	case <-ctx.Done():
+		return !q.leave(key, turn)
+	}
 }
 
-// join counts a write. If it is the only one of its key, it gets the turn, and first is true.
-func (q *queue) join(key string) (t *turn, first bool) {
+// join returns nil if the caller gets the turn at once.
+func (q *queue) join(key string) (turn chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if t = q.byKey[key]; t != nil {
-		t.writes++
-		return t, false
+	if q.waiting == nil {
+		q.waiting = make(map[string][]chan struct{})
 	}
-	if q.byKey == nil {
-		q.byKey = make(map[string]*turn)
+	others, taken := q.waiting[key]
+	if taken {
+		turn = make(chan struct{})
+		others = append(others, turn)
 	}
-	t = &turn{taken: make(chan struct{}, 1), writes: 1}
-	t.taken <- struct{}{}
-	q.byKey[key] = t
-	return t, true
+	q.waiting[key] = others
+	return turn
 }
 
-func (q *queue) leave(key string, t *turn) {
+// leave ends a wait. It returns false if the caller has just got the turn.
+func (q *queue) leave(key string, turn chan struct{}) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if t.writes--; t.writes == 0 {
-		delete(q.byKey, key)
+	i := slices.Index(q.waiting[key], turn)
+	if i >= 0 {
+		q.waiting[key] = slices.Delete(q.waiting[key], i, i+1)
+	}
+	return i >= 0
+}
+
+// done gives the turn of a key to the next write.
+func (q *queue) done(key string) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if others := q.waiting[key]; len(others) > 0 {
+		close(others[0])
+		q.waiting[key] = others[1:]
+	} else {
+		delete(q.waiting, key)
 	}
 }

@@ -1,0 +1,44 @@
+package deadline_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/internal/deadline"
+)
+
+func TestItEndsLikeAnOrdinaryContextWhetherOrNotSomebodyWaits(t *testing.T) {
+	type key struct{}
+	for _, c := range []struct {
+		end  func(cancel, cancelParent func())
+		want error
+	}{
+		{func(_, _ func()) { time.Sleep(time.Second) }, context.DeadlineExceeded},
+		{func(cancel, _ func()) { cancel(); time.Sleep(time.Minute) }, context.Canceled},
+		{func(_, cancelParent func()) { cancelParent() }, context.Canceled},
+	} {
+		for _, waits := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				parent, cancelParent := context.WithCancel(context.WithValue(t.Context(), key{}, 1))
+				defer cancelParent()
+				ctx, cancel := deadline.With(parent, time.Now().Add(time.Second))
+				defer cancel()
+				child := ctx
+				if waits {
+					var cancelChild func()
+					child, cancelChild = context.WithCancel(ctx)
+					defer cancelChild()
+				}
+				before := ctx.Err()
+				c.end(cancel, cancelParent)
+				if synctest.Wait(); before != nil || !errors.Is(ctx.Err(), c.want) || !errors.Is(child.Err(), c.want) || child.Value(key{}) != 1 {
+					t.Errorf("waits %v: %v, then %v and %v, want %v", waits, before, ctx.Err(), child.Err(), c.want)
+				}
+				<-ctx.Done()
+			})
+		}
+	}
+}
