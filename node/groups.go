@@ -171,9 +171,10 @@ func (g *Group) initWrites() {
 	g.broadcast = broadcast.Group{
 		Node: &n.broadcast, Context: g.ctx, Go: g.spawn, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
 	}
+	cluster := &owners{n, g.members, g.tenure}
 	g.order.Init(order.Config{
-		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.spawn, Node: &n.order, Store: &g.local, Cluster: &owners{n, g.members, g.tenure},
-		Revoke: g.loans.Revoke, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
+		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.spawn, Node: &n.order, Store: &g.local, Cluster: cluster,
+		SendAll: cluster.sendAll, Revoke: g.loans.Revoke, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
 		Newest: g.finder.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld, MaxValueBytes: g.cfg.MaxValueBytes,
 	})
 }

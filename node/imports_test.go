@@ -66,7 +66,7 @@ var innerImports = map[string]string{
 	"load":      "expiry flight lru meter origin peers task",
 	"machine":   "membership",
 	"meter":     "cpu flight lru",
-	"order":     "deadline flight hlc lru transport",
+	"order":     "deadline flight hlc lru transport workers",
 	"origin":    "expiry flight meter task",
 	"peek":      "expiry flight lru order peers store task tenure transport",
 	"peers":     "hashring hlc membership task transport",
@@ -182,7 +182,7 @@ func largestCycle(uses map[string]map[string]bool) (largest []string) {
 // The command can do no more than any program that embeds a node. It shares the pages for operators
 // with package nodeadmin.
 func TestTheCommandUsesNodeAlone(t *testing.T) {
-	shared := []string{"node", "node/nodeadmin", "node/nodeprom", "node/objects", "internal/access", "internal/pages", "internal/pages/command", "internal/workers"}
+	shared := []string{"node", "node/nodeadmin", "node/nodeprom", "node/objects", "internal/access", "internal/pages", "internal/pages/command"}
 	for _, line := range goList(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "../cmd/p2pcache/...") {
 		for _, imported := range strings.Fields(line)[1:] {
 			inner, ours := strings.CutPrefix(imported, module)

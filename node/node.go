@@ -104,6 +104,7 @@ func (n *Node) close() error {
 		n.cluster.Close()
 	}
 	n.server.Close()
+	n.order.Close()
 	running := n.tasks.Close(closeGrace)
 	for _, g := range n.groups.all() {
 		g.store.Purge()

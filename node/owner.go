@@ -10,6 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
 // staticPatience is how long after a static list was set a Set or Remove waits for confirmations.
@@ -35,6 +36,13 @@ func (o *owners) Owner(hash uint64) (order.Member, error) {
 		return order.Member{}, errNobody
 	}
 	return order.Member{}, nil
+}
+
+// sendAll implements order.Config.SendAll.
+func (o *owners) sendAll(ctx context.Context, owner order.Member, calls []transport.Call) {
+	if p := o.members.View().Find(owner.Name); p != nil && p.Boot() == owner.Boot {
+		p.DoAll(ctx, calls)
+	}
 }
 
 // IsStatic implements order.Cluster.

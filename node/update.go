@@ -66,17 +66,55 @@ func (u *Update) change() *transport.Change {
 // returned with the error. In the second case, the Item is empty, and the update was made once or
 // never.
 func (g *Group) Update(ctx context.Context, key string, u Update) (Item, error) {
-	switch err := cmp.Or(g.checkKey(key), g.checkValue(Value{Data: u.Data})); {
-	case err != nil:
+	c, err := u.changeFor(g, key)
+	if err != nil {
 		return Item{}, err
-	case !order.Op(u.Op).IsUpdate():
-		return Item{}, fmt.Errorf("update: no such operation: %d", u.Op)
-	case u.TTL < 0:
-		return Item{}, fmt.Errorf("update: the TTL is %v: want no negative duration", u.TTL)
 	}
-	u.TTL = g.expiry.Life(u.TTL)
-	item, err := g.write(ctx, key, u.change(), g.cfg.LoadTimeout)
+	item, err := g.write(ctx, key, c, g.cfg.LoadTimeout)
 	return itemAfter(item), g.writeError(err)
+}
+
+// changeFor checks an update of a key, and returns it with the group's TTL.
+func (u *Update) changeFor(g *Group, key string) (*transport.Change, error) {
+	switch err := cmp.Or(g.checkKey(key), g.checkValue(Value{Data: u.Data}), g.closed()); {
+	case err != nil:
+		return nil, err
+	case !order.Op(u.Op).IsUpdate():
+		return nil, fmt.Errorf("update: no such operation: %d", u.Op)
+	case u.TTL < 0:
+		return nil, fmt.Errorf("update: the TTL is %v: want no negative duration", u.TTL)
+	}
+	c := u.change()
+	c.TTL = g.expiry.Life(u.TTL)
+	return c, nil
+}
+
+// KeyUpdate is one update of UpdateMany, and its outcome.
+type KeyUpdate struct {
+	Key string
+	Update
+
+	// UpdateMany sets these to what Update returns.
+	Item Item
+	Err  error
+}
+
+// UpdateMany makes many updates at a time, and returns when all have ended. It is faster than a
+// goroutine for each. It is no transaction: each update takes effect and fails by itself, and those of
+// one key do so in any order.
+func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
+	all, started := make([]order.One, len(updates)), time.Now()
+	for i := range updates {
+		all[i].Key = updates[i].Key
+		all[i].Change, all[i].Err = updates[i].changeFor(g, updates[i].Key)
+	}
+	g.order.WriteAll(cmp.Or(ctx, context.Background()), all, g.cfg.LoadTimeout)
+	took := time.Since(started)
+	for i, one := range all {
+		if updates[i].Item, updates[i].Err = itemAfter(one.Item), g.writeError(one.Err); one.Change != nil {
+			g.countWrite(took, one.Err)
+		}
+	}
 }
 
 // itemAfter returns the Item that an update has left.

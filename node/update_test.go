@@ -433,3 +433,42 @@ func TestATouchKeepsTheCASNumberOnEveryMemberAndThroughAHandOver(t *testing.T) {
 		})
 	}
 }
+
+// One owner does not answer for a while, and another one leaves.
+func TestEachOfManyUpdatesTakesEffectOnce(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startStoppable(4)
+		groups, keys := nodetest.Group(t, nodes, "counters", node.GroupConfig{}), testKeys(100)
+		sure, unsure := make([]int, len(keys)), make([]int, len(keys))
+		for round := range 8 {
+			switch round {
+			case 3:
+				stoppers[1].stop()
+				time.AfterFunc(700*time.Millisecond, stoppers[1].resume)
+			case 5:
+				go nodes[2].Leave(t.Context())
+			}
+			updates := []node.KeyUpdate{{Key: "wrong", Update: node.Update{Op: node.Put, TTL: -1}}, {Key: "absent", Update: node.Update{Op: node.Touch}}}
+			for _, key := range keys {
+				updates = append(updates, node.KeyUpdate{Key: key, Update: node.Update{Op: node.Increment, Delta: 1, Create: true, Initial: 1}})
+			}
+			if groups[0].UpdateMany(t.Context(), updates); updates[0].Err == nil || !errors.Is(updates[1].Err, node.ErrNotFound) {
+				t.Errorf("round %d: %v, %v", round, updates[0].Err, updates[1].Err)
+			}
+			for i, u := range updates[2:] {
+				if u.Err != nil {
+					unsure[i]++
+					continue
+				}
+				sure[i]++
+				if got, _ := strconv.Atoi(string(u.Item.Data)); got < sure[i] || got > sure[i]+unsure[i] {
+					t.Errorf("round %d: %s is %d after %d increments and %d that failed", round, u.Key, got, sure[i], unsure[i])
+				}
+				wantGet(t, groups[3], u.Key, string(u.Item.Data))
+			}
+		}
+		if time.Sleep(time.Minute); slices.Min(sure) < 7 {
+			t.Errorf("the increments that succeeded: %v", sure)
+		}
+	})
+}

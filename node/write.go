@@ -60,14 +60,14 @@ func (g *Group) write(ctx context.Context, key string, c *transport.Change, pati
 	}
 	started := time.Now()
 	item, err := g.order.Write(cmp.Or(ctx, context.Background()), key, c, patience)
-	g.countWrite(started, err)
+	g.countWrite(time.Since(started), err)
 	return item, err
 }
 
 // countWrite counts a write that has ended with err.
-func (g *Group) countWrite(started time.Time, err error) {
+func (g *Group) countWrite(took time.Duration, err error) {
 	_, unknown := errors.AsType[*order.UnreachableError](err)
-	g.meter.Write(time.Since(started), unknown)
+	g.meter.Write(took, unknown)
 }
 
 // writeError turns an error of packages order and broadcast into one of this package.
@@ -114,7 +114,7 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 			g.node.spreadPurge(g.name, version)
 		}
 	})
-	g.countWrite(started, err)
+	g.countWrite(time.Since(started), err)
 	return g.writeError(err)
 }
 

@@ -131,6 +131,15 @@ func (c *Client) Exchange(ctx context.Context, r *Request, resp *Response) error
 	return c.doPlain(ctx, r, resp)
 }
 
+// ExchangeAll sends many requests together, and waits for all replies. That costs less than a
+// goroutine for each. It sends each request once at most. It leaves out large ones, and all while
+// there is no connection for frames.
+func (c *Client) ExchangeAll(ctx context.Context, calls []Call) {
+	if c.sessions != nil {
+		c.sessions.DoAll(ctx, calls)
+	}
+}
+
 // doPlain must not be inlined: it needs much stack, which most requests can spare.
 //
 //go:noinline

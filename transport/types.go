@@ -31,6 +31,9 @@ type (
 	// Whole describes the value of which a Response has only a Part.
 	Whole = wire.Whole
 
+	// Call is one of several requests that are sent together, and its outcome.
+	Call = wire.Call
+
 	// Change is what an Update or an Order does.
 	Change = wire.Change
 

@@ -1,6 +1,7 @@
 // Package order takes the writes of each key in one order. Set, Remove and Update all go this way:
 //
 //	Group.Write    the writer asks the key's owner, which may be itself: writer.go
+//	Group.WriteAll does so for many keys, and sends their first requests together: many.go
 //	Group.Serve    the owner keeps the first answer for each ID: answers.go
 //	  order        it waits for the key's turn, and for removals of many keys: queue.go, holds.go
 //	  decide       it makes a new item of the old one: change.go
@@ -18,6 +19,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/workers"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -48,6 +50,9 @@ type Config struct {
 	// Tell sends a Set or Remove that this member has applied to the others that need it. It
 	// returns the highest version that any of them knows of the key.
 	Tell func(ctx context.Context, applied transport.Request) (newest uint64, err error)
+
+	// SendAll sends requests to an owner together: see transport.Client.ExchangeAll.
+	SendAll func(ctx context.Context, owner Member, calls []transport.Call)
 
 	// WriteAtOld makes a write at an owner of an earlier release. It fails like Group.Write.
 	WriteAtOld func(ctx context.Context, owner Member, key string, c *transport.Change) (Item, error)
@@ -86,12 +91,21 @@ type Member struct {
 type Node struct {
 	clock   clock
 	owners  owners
-	orders  answers // to members
-	updates answers // to clients, and to members of earlier releases
+	orders  answers      // to members
+	updates answers      // to clients, and to members of earlier releases
+	workers workers.Pool // for WriteAll
 }
 
 // Init prepares a Node.
-func (n *Node) Init() { n.clock = clock{time.Now(), 1<<60 + rand.Uint64N(1<<62)} }
+func (n *Node) Init() {
+	n.clock, n.workers.MaxIdle = clock{time.Now(), 1<<60 + rand.Uint64N(1<<62)}, idleWorkers
+}
+
+// idleWorkers is how many goroutines wait for the next WriteAll.
+const idleWorkers = 16
+
+// Close waits for the writes of WriteAll. The groups must be closed.
+func (n *Node) Close() { n.workers.Close() }
 
 // Group orders the writes of one cache group. Its methods may be called concurrently.
 type Group struct {

@@ -38,6 +38,31 @@ type write struct {
 	change   *transport.Change
 	until    time.Time     // no request is valid after this
 	validity time.Duration // of the next request
+	begun    *attempt      // that WriteAll has sent, and that must be ended first; mostly nil
+}
+
+func (g *Group) newWrite(key string, c *transport.Change, now time.Time, patience time.Duration) write {
+	transfer := time.Duration(len(c.Data)) * validityPerByte
+	return write{hash: g.cfg.Hash(key), key: key, change: c, until: now.Add(patience + transfer), validity: firstValidity + transfer}
+}
+
+// attempt is the requests of a write that have the same ID. They all go to one process.
+type attempt struct {
+	owner   Member
+	change  transport.Change
+	expires time.Time
+	first   *transport.Call // the outcome of the first request, if WriteAll has sent that
+}
+
+// newAttempt returns an attempt at an owner whose clock has an offset.
+func (g *Group) newAttempt(ctx context.Context, owner Member, w *write, offset uint64) attempt {
+	a := attempt{owner: owner, change: *w.change, expires: w.expiry(ctx)}
+	a.change.ID, a.change.Expires, a.change.Repeated = NewID(), g.cfg.Node.clock.at(a.expires)+offset, false
+	return a
+}
+
+func (g *Group) orderFor(key string, c *transport.Change) transport.Request {
+	return transport.Request{Op: transport.Order, Group: g.cfg.Name, Key: key, Change: c, Peer: true, Once: true, MaxReply: g.cfg.MaxValueBytes}
 }
 
 // Write has the owner of a key make a change, and returns the item as it is then. It asks again
@@ -47,25 +72,37 @@ type write struct {
 // has a Version, the change was made, but not all members were told. If the item has none, the
 // change was made once or never.
 func (g *Group) Write(ctx context.Context, key string, c *transport.Change, patience time.Duration) (Item, error) {
-	transfer := time.Duration(len(c.Data)) * validityPerByte
-	w := write{g.cfg.Hash(key), key, c, time.Now().Add(patience + transfer), firstValidity + transfer}
+	w := g.newWrite(key, c, time.Now(), patience)
+	return g.run(ctx, &w)
+}
+
+func (g *Group) run(ctx context.Context, w *write) (Item, error) {
 	for wait := firstPause; ; wait = min(2*wait, longestPause) {
-		owner, err := g.cfg.Cluster.Owner(w.hash)
-		if err != nil {
-			return Item{}, err
-		}
-		item, err := g.ask(ctx, owner, &w)
-		if err != nil && g.takesPlaceOf(owner, &w, err) {
-			item, err = g.applyAndSpread(ctx, &job{hash: w.hash, key: key, change: c, end: func() {}})
+		owner, item, err := g.askNext(ctx, w)
+		if err != nil && g.takesPlaceOf(owner, w, err) {
+			item, err = g.applyAndSpread(ctx, &job{hash: w.hash, key: w.key, change: w.change, end: func() {}})
 		}
 		refused, ok := errors.AsType[*Refusal](err)
 		if !ok || !refused.mayPass() {
 			return item, err
 		}
-		if pause(ctx, wait); g.hasGivenUp(ctx, &w) {
+		if pause(ctx, wait); g.hasGivenUp(ctx, w) {
 			return Item{}, unanswered(ctx, owner, fmt.Errorf("nobody orders the writes of the key: %s", refused.Text))
 		}
 	}
+}
+
+// askNext ends the attempt that has begun, or makes a new one.
+func (g *Group) askNext(ctx context.Context, w *write) (owner Member, item Item, err error) {
+	if a := w.begun; a != nil {
+		w.begun = nil
+		item, err = g.exchange(ctx, w, a)
+		return a.owner, item, err
+	}
+	if owner, err = g.cfg.Cluster.Owner(w.hash); err == nil {
+		item, err = g.ask(ctx, owner, w)
+	}
+	return owner, item, err
 }
 
 // takesPlaceOf reports whether the writer itself orders a write that an owner has refused with err.
@@ -111,11 +148,13 @@ func (g *Group) ask(ctx context.Context, owner Member, w *write) (Item, error) {
 	case known.offset == 0:
 		return g.cfg.WriteAtOld(ctx, owner, w.key, w.change)
 	}
-	resp, err := g.exchange(ctx, owner, w, known.offset)
-	if err == nil {
-		_, err = g.learn(owner, &resp)
-	}
-	switch {
+	a := g.newAttempt(ctx, owner, w, known.offset)
+	return g.exchange(ctx, w, &a)
+}
+
+// conclude returns the outcome that an owner's answer stands for.
+func (g *Group) conclude(owner Member, w *write, resp *transport.Response) (Item, error) {
+	switch _, err := g.learn(owner, resp); {
 	case err != nil:
 		return Item{}, err
 	case resp.Clock == 0: // it was rolled back
@@ -123,7 +162,7 @@ func (g *Group) ask(ctx context.Context, owner Member, w *write) (Item, error) {
 	case resp.Code == Expired:
 		w.validity = min(2*w.validity, maxValidity/2)
 	}
-	item, err := Outcome(w.change, &resp)
+	item, err := Outcome(w.change, resp)
 	if item.Version != 0 {
 		g.cfg.Wrote(w.hash, w.key, item.Version)
 	}
@@ -171,36 +210,42 @@ func (g *Group) learn(owner Member, resp *transport.Response) (known ownerState,
 }
 
 // exchange sends a request until the owner answers it. Without an answer, the owner may have made
-// the change, so the request goes to no other member. exchange fails with a *Refusal only if the
+// the change, so the request goes to no other member. Then exchange fails with a *Refusal only if the
 // request was never sent.
-func (g *Group) exchange(ctx context.Context, owner Member, w *write, offset uint64) (transport.Response, error) {
-	expires, c := w.expiry(ctx), *w.change
-	c.ID, c.Expires, c.Repeated = NewID(), g.cfg.Node.clock.at(expires)+offset, false
-	r := transport.Request{Op: transport.Order, Group: g.cfg.Name, Key: w.key, Change: &c, Peer: true, Once: true, MaxReply: g.cfg.MaxValueBytes}
+func (g *Group) exchange(ctx context.Context, w *write, a *attempt) (Item, error) {
+	c, r := &a.change, g.orderFor(w.key, &a.change)
 	for wait := firstPause; ; wait = min(2*wait, longestPause) {
-		resp, err := owner.Do(ctx, &r)
+		resp, err := a.send(ctx, &r)
 		switch {
 		case err == nil && (resp.Clock != 0 || !c.Repeated):
-			return resp, nil
+			return g.conclude(a.owner, w, &resp)
 		case err == nil: // it has not looked for the ID
 			err = errors.New(resp.Text)
 		case !c.Repeated && errors.Is(err, transport.ErrNotSent):
-			return resp, NoAnswer(owner, err)
+			return Item{}, NoAnswer(a.owner, err)
 		}
 		c.Repeated = true
-		if pause(ctx, wait); g.hasGivenUp(ctx, w) || isGone(err, time.Now().After(expires), g.cfg.Cluster.IsStatic()) {
-			return resp, unanswered(ctx, owner, err)
+		if pause(ctx, wait); g.hasGivenUp(ctx, w) || isGone(err, time.Now().After(a.expires), g.cfg.Cluster.IsStatic()) {
+			return Item{}, unanswered(ctx, a.owner, err)
 		}
 	}
 }
 
+func (a *attempt) send(ctx context.Context, r *transport.Request) (transport.Response, error) {
+	if first := a.first; first != nil {
+		a.first = nil
+		return first.Response, first.Err
+	}
+	return a.owner.Do(ctx, r)
+}
+
 // expiry returns when a request expires that is sent now. That is before the writer gives up.
 func (w *write) expiry(ctx context.Context) time.Time {
-	ends := []time.Time{time.Now().Add(w.validity), w.until}
-	if deadline, ok := ctx.Deadline(); ok {
-		ends = append(ends, deadline)
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		deadline = w.until
 	}
-	return slices.MinFunc(ends, time.Time.Compare)
+	return slices.MinFunc([]time.Time{time.Now().Add(w.validity), w.until, deadline}, time.Time.Compare)
 }
 
 // isGone reports whether it is of no use to repeat a request that has failed with err. A member

@@ -120,7 +120,23 @@ func (p *state) DoInto(ctx context.Context, r *transport.Request, resp *transpor
 		at = time.Now()
 	}
 	replies := p.breaker.replies.Load()
-	err := p.client.Exchange(ctx, r, resp)
+	return p.note(r, resp, p.client.Exchange(ctx, r, resp), at, replies)
+}
+
+// DoAll is Do for requests that are sent together: see transport.Client.ExchangeAll.
+func (p *state) DoAll(ctx context.Context, calls []transport.Call) {
+	at, replies := time.Now(), p.breaker.replies.Load()
+	p.client.ExchangeAll(ctx, calls)
+	for i := range calls {
+		if c := &calls[i]; c.Sent {
+			c.Err = p.note(&c.Request, &c.Response, c.Err, at, replies)
+		}
+	}
+}
+
+// note notes the outcome of a request, and returns err. The request was sent at a time, after so
+// many replies.
+func (p *state) note(r *transport.Request, resp *transport.Response, err error, at time.Time, replies uint64) error {
 	if p.noteRefusal(err); err == nil {
 		p.counts(r.Group)[resp.Code].Add(1)
 		if p.breaker.succeeded() {

@@ -79,6 +79,17 @@ func (cs *calls) acquire(ctx context.Context, deadline time.Time, rare bool) (*c
 	return cs.awaitSlot(ctx, deadline, slot)
 }
 
+// tryAcquire is acquire for a caller that does not wait. It returns nil if there is no free call.
+func (cs *calls) tryAcquire() *call {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.retired != nil {
+		return nil
+	}
+	cs.use = usage{cs.use.requests + 1, true}
+	return cs.freeLocked()
+}
+
 func (cs *calls) awaitSlot(ctx context.Context, deadline time.Time, slot chan *call) (*call, error) {
 	ctx, stop := endpoint.WithDeadline(ctx, deadline)
 	defer stop()

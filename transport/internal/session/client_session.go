@@ -104,12 +104,7 @@ func (s *session) do(ctx context.Context, r *wire.Request, resp *wire.Response) 
 	if err != nil {
 		return r.NotSent(err)
 	}
-	if timeout > 0 {
-		c.deadline.Store(int64(deadline.Sub(s.began)))
-	} else {
-		c.deadline.Store(0)
-	}
-	id := s.calls.begin(c, r)
+	id := s.begin(c, r, deadline)
 	if err := s.send(ctx, c, id, r, timeout); err != nil {
 		if s.abandon(c, id) && r.IsWrite() {
 			s.cancel(id, true) // the connection may still be sending a large value
@@ -121,6 +116,22 @@ func (s *session) do(ctx context.Context, r *wire.Request, resp *wire.Response) 
 		s.polling.keys = len(r.Keys)
 		s.readUntilReply(ctx, c)
 	}
+	return s.await(ctx, c, id, r, resp)
+}
+
+// begin makes c wait for the reply to r, and returns the id for the request. A zero deadline means
+// none.
+func (s *session) begin(c *call, r *wire.Request, deadline time.Time) uint64 {
+	if deadline.IsZero() {
+		c.deadline.Store(0)
+	} else {
+		c.deadline.Store(int64(deadline.Sub(s.began)))
+	}
+	return s.calls.begin(c, r)
+}
+
+// await waits for the reply to a request that was sent, and frees its call.
+func (s *session) await(ctx context.Context, c *call, id uint64, r *wire.Request, resp *wire.Response) (err error) {
 	if !c.wait(ctx) {
 		if s.abandon(c, id) {
 			s.cancel(id, r.IsWrite())
@@ -139,7 +150,7 @@ func (s *session) do(ctx context.Context, r *wire.Request, resp *wire.Response) 
 // than a select.
 func (c *call) wait(ctx context.Context) bool {
 	done := ctx.Done()
-	if done == nil {
+	if done == nil || len(c.done) > 0 {
 		<-c.done
 		return true
 	}
@@ -194,11 +205,16 @@ func (s *session) send(ctx context.Context, c *call, id uint64, r *wire.Request,
 	if err := s.out.lockWithRoom(ctx); err != nil {
 		return r.NotSent(err)
 	}
+	s.appendLocked(id, r, timeout, length)
+	s.out.unlockAndFlush(s.calls.active.Load() > fewCalls || s.lastBatch.Load() > fewCalls)
+	return nil
+}
+
+// appendLocked queues the frame of a request. It needs the lock of out.
+func (s *session) appendLocked(id uint64, r *wire.Request, timeout time.Duration, length int) {
 	if s.out.queued = wire.AppendRequest(s.out.queued, id, r, timeout, length); length > 0 {
 		s.out.queued = wire.AppendBody(s.out.queued, r)
 	}
-	s.out.unlockAndFlush(s.calls.active.Load() > fewCalls || s.lastBatch.Load() > fewCalls)
-	return nil
 }
 
 // handleFrame handles one frame of the first connection.

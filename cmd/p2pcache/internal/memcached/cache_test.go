@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/memcached"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -69,6 +70,20 @@ func (c *cache) Update(_ context.Context, key string, u node.Update) (node.Item,
 	}
 	c.items[key] = item
 	return item, nil
+}
+
+func (c *cache) UpdateMany(ctx context.Context, updates []node.KeyUpdate) {
+	updateEach(ctx, c, updates)
+}
+
+// updateEach is UpdateMany for a cache that has only Update.
+func updateEach(ctx context.Context, c memcached.Cache, updates []node.KeyUpdate) {
+	var all sync.WaitGroup
+	for i := range updates {
+		u := &updates[i]
+		all.Go(func() { u.Item, u.Err = c.Update(ctx, u.Key, u.Update) })
+	}
+	all.Wait()
 }
 
 func apply(u node.Update, old node.Item, found bool) (node.Item, error) {

@@ -63,9 +63,7 @@ func (s *Server) run(cmd *command) {
 	if cmd.err == nil {
 		cmd.item, cmd.err = s.outcome(cmd)
 	}
-	if cmd.outdates && (errors.Is(cmd.err, node.ErrTooLarge) || errors.Is(cmd.err, node.ErrOverloaded) || errors.Is(cmd.err, errNoMemory)) {
-		s.removeOutdated(cmd)
-	}
+	s.removeOutdated(cmd)
 	if cmd.verb == verbGet || cmd.verb == verbGetAndTouch {
 		s.assignRenewal(cmd)
 	}
@@ -140,8 +138,12 @@ func (s *Server) store(cmd *command) (node.Item, error) {
 	return node.Item{}, errContended
 }
 
-// removeOutdated removes the value that a refused write was meant to replace.
+// removeOutdated removes the value that a write was meant to replace, if there was no room for the
+// new one.
 func (s *Server) removeOutdated(cmd *command) {
+	if !cmd.outdates || cmd.err == nil || ignore(cmd.err, node.ErrTooLarge, node.ErrOverloaded, errNoMemory) != nil {
+		return
+	}
 	_, err := s.change(cmd.key, node.Update{Op: node.Delete, CAS: cmd.update.CAS})
 	if ignore(err, node.ErrNotFound, node.ErrConflict) != nil {
 		s.cfg.Log.Warn().Err(err).Msg("a set was refused, and the old value could not be removed")
@@ -201,11 +203,14 @@ func (s *Server) update(key string, u node.Update, expires expiry) (node.Item, e
 
 // change makes an update. It never repeats one whose outcome is unknown: the second one could undo
 // what another client has written since the first.
-//
-// memcached's clients do not expect that some other member is dead. So it is no error if only that
-// member was not told, which is so until the others have noticed its death.
 func (s *Server) change(key string, u node.Update) (node.Item, error) {
-	item, err := s.cfg.Cache.Update(s.ctx, key, u)
+	return forClient(s.cfg.Cache.Update(s.ctx, key, u))
+}
+
+// forClient returns the outcome of an update as a client gets it. memcached's clients do not expect
+// that some other member is dead. So it is no error if only that member was not told, which is so
+// until the others have noticed its death.
+func forClient(item node.Item, err error) (node.Item, error) {
 	switch {
 	case !isUnanswered(err):
 		return item, err

@@ -3,7 +3,6 @@ package memcached
 import (
 	"cmp"
 	"errors"
-	"sync"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -20,6 +19,7 @@ const maxQueued = 256
 type queue struct {
 	commands []command
 	written  map[string]struct{} // the keys of sets
+	updates  []node.KeyUpdate    // memory for running them
 	bytes    int                 // of their values, which are taken from the server's budget
 }
 
@@ -90,16 +90,19 @@ func (c *conn) runQueued() {
 }
 
 func (c *conn) runSets(sets []command) {
-	var running sync.WaitGroup
-	running.Add(len(sets) - 1)
-	for i := 1; i < len(sets); i++ {
-		c.server.workers.Go(func() { defer running.Done(); c.server.run(&sets[i]) }) // closed after all connections
-	}
-	c.server.run(&sets[0])
-	running.Wait()
+	updates := c.queue.updates[:0]
 	for i := range sets {
+		sets[i].update.TTL = sets[i].expires.ttl
+		updates = append(updates, node.KeyUpdate{Key: sets[i].key, Update: sets[i].update})
+	}
+	c.server.cfg.Cache.UpdateMany(c.server.ctx, updates)
+	for i := range sets {
+		sets[i].item, sets[i].err = forClient(updates[i].Item, updates[i].Err)
+		c.server.removeOutdated(&sets[i])
 		c.finish(&sets[i])
 	}
+	clear(updates)
+	c.queue.updates = updates
 }
 
 // runGets fetches and writes the values in batches: see leavingValues.

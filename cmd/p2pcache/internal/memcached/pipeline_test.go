@@ -34,6 +34,10 @@ func (c distant) Update(ctx context.Context, key string, u node.Update) (node.It
 	return c.cache.Update(ctx, key, u)
 }
 
+func (c distant) UpdateMany(ctx context.Context, updates []node.KeyUpdate) {
+	updateEach(ctx, c, updates)
+}
+
 func TestOnlyRunsOfGetsOrOfSetsOfDifferentKeysRunTogether(t *testing.T) {
 	var sets, gets, values strings.Builder
 	for i := range 200 {

@@ -20,7 +20,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/p2pcache/p2pcache/internal/workers"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -29,6 +28,7 @@ type Cache interface {
 	GetItem(ctx context.Context, key string) (node.Item, error)
 	GetItems(ctx context.Context, keys []string) (map[string]node.Item, error)
 	Update(ctx context.Context, key string, u node.Update) (node.Item, error)
+	UpdateMany(ctx context.Context, updates []node.KeyUpdate)
 	Purge(ctx context.Context) error
 	Stats() node.GroupStats
 }
@@ -87,7 +87,6 @@ type Server struct {
 	leaving  *leavingValues
 	counts   [countShards]counts
 	delayed  delayedFlush
-	workers  workers.Pool // for sets that run together
 	closing  atomic.Bool
 
 	ctx     context.Context // of all commands; ends when Shutdown stops waiting for them
@@ -110,7 +109,6 @@ func New(cfg Config) *Server {
 	cfg.MaxLeaving = cmp.Or(cfg.MaxLeaving, max(transitBytes(), minLeaving))
 	cfg.Log = cfg.Log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}) // clients cause the lines
 	s := &Server{cfg: cfg, started: time.Now(), conns: make(map[*conn]struct{})}
-	s.workers.MaxIdle = maxQueued
 	s.arriving.free.Store(cfg.MaxArriving)
 	s.leaving = newLeavingValues(cfg.MaxLeaving, cfg.MaxValueBytes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -226,7 +224,6 @@ func (s *Server) Shutdown(ctx context.Context) {
 	stop := context.AfterFunc(ctx, s.interrupt)
 	defer stop()
 	s.running.Wait()
-	s.workers.Close()
 	s.endDelayedFlush()
 	s.cancel()
 }
