@@ -19,7 +19,7 @@ func (c *Cache) bytes() int64 {
 	if c.ignoreOverhead {
 		return c.payload.Load()
 	}
-	n := c.index.bytes.Load() + int64(c.index.bankCount)*bankCost + c.ghostBytes.Load() + c.simulations.Cost()
+	n := c.index.bytes.Load() + c.index.bankCount.Load()*bankCost + c.ghostBytes.Load() + c.simulations.Cost()
 	n += c.outsideBytes.Load()
 	for queue := range c.queues {
 		n += c.queues[queue].bytes.Load()
@@ -144,17 +144,17 @@ func (c *Cache) enforceLimits(now int64) {
 // missed.
 func (c *Cache) withinBudget() bool {
 	if c.ignoreOverhead {
-		return c.payload.Load() <= c.maxBytes && !c.index.chunks.full()
+		return c.payload.Load() <= c.evictAbove.Load() && !c.index.chunks.full()
 	}
 	reserved := c.reservations.bytes.Load()
-	return reserved+c.bytes() <= c.evictAbove && !c.index.chunks.full()
+	return reserved+c.bytes() <= c.evictAbove.Load() && !c.index.chunks.full()
 }
 
 // withinHotShare reports whether extra more bytes of hot copies are within their share. A single
 // hot copy always is. With hotFillsFree all are, because only evict looks at the share.
 func (c *Cache) withinHotShare(extra int64) bool {
 	return c.hotFillsFree || extra == 0 && c.hotEntries.Load() <= 1 ||
-		c.hotBytes()+extra <= c.maxHotBytes
+		c.hotBytes()+extra <= c.maxHotBytes.Load()
 }
 
 // hotBytes returns how much of the budget hot copies take.
@@ -194,14 +194,14 @@ func (c *Cache) evict(hotBytes, now int64, selective bool) int64 {
 	if !c.full.Load() { // a store would take the cache line from all readers
 		c.full.Store(true)
 	}
-	if c.hotFillsFree && c.hotBytes()+hotBytes > c.maxHotBytes {
+	if c.hotFillsFree && c.hotBytes()+hotBytes > c.maxHotBytes.Load() {
 		if emptied := c.evictOldest(hotQueue, now, selective); emptied > 0 {
 			return emptied
 		}
 	}
 	smallBytes, mainBytes := c.queues[smallQueue].bytes.Load(), c.queues[mainQueue].bytes.Load()
 	// The active chunks, to which records are appended, take at most this much.
-	activeBytes := int64(len(c.shards) * c.queues[smallQueue].chunkBytes)
+	activeBytes := int64(len(c.shards)) * c.queues[smallQueue].chunkBytes.Load()
 	minSmallBytes := int64(float64(smallBytes+mainBytes)*c.simulations.Best().SmallShare) + activeBytes
 	if c.simulations.Best().ByFrequency {
 		// This policy protects the main queue: a large new entry must not evict entries that have

@@ -31,13 +31,13 @@ func (c *Cache) WantsCopy(key string) bool {
 
 // hasRoom reports whether another copy would probably evict nothing.
 func (c *Cache) hasRoom() bool {
-	if !c.hotFillsFree && c.hotBytes() > c.maxHotBytes-c.maxHotBytes/roomDivisor {
+	if !c.hotFillsFree && c.hotBytes() > c.maxHotBytes.Load()-c.maxHotBytes.Load()/roomDivisor {
 		return false
 	}
 	if !c.full.Load() {
 		return true
 	}
-	if c.bytes() > c.evictAbove-c.maxBytes/roomDivisor {
+	if c.bytes() > c.evictAbove.Load()-c.maxBytes.Load()/roomDivisor {
 		return false
 	}
 	c.full.Store(false)
@@ -47,7 +47,7 @@ func (c *Cache) hasRoom() bool {
 // IsShort reports whether the owned entries do not fit: the cache is full, and hot copies have
 // little more than the share that they keep. It takes no lock.
 func (c *Cache) IsShort() bool {
-	return c.full.Load() && c.hotBytes() <= 2*c.maxHotBytes && c.bytes() > c.evictAbove-c.maxBytes/roomDivisor
+	return c.full.Load() && c.hotBytes() <= 2*c.maxHotBytes.Load() && c.bytes() > c.evictAbove.Load()-c.maxBytes.Load()/roomDivisor
 }
 
 // copyFits reports whether a copy is within the share of hot copies, or within the memory that
@@ -57,7 +57,7 @@ func (c *Cache) copyFits(key string, e *Entry) bool {
 		return true // Fits has checked the share
 	}
 	size := int64(e.payload(key)) + maxHeader + chunkOverhead
-	return size <= c.maxHotBytes || size <= c.evictAbove-c.bytes()+c.queues[hotQueue].bytes.Load()
+	return size <= c.maxHotBytes.Load() || size <= c.evictAbove.Load()-c.bytes()+c.queues[hotQueue].bytes.Load()
 }
 
 // RemoveCopy removes the entry of key if it is a hot copy. removed reports whether there was one

@@ -5,6 +5,7 @@
 // cache. Hot copies are copies of entries that another member owns. They take at most a fixed share
 // of the budget, or with [Config.HotFillsFree] all that owned entries leave. The cache itself does
 // not know about members. [Cache.Reserve] counts memory outside the cache towards the budget.
+// [Cache.Resize] changes the budget.
 //
 // # How it works
 //

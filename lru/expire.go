@@ -51,7 +51,7 @@ func (sh *shard) resizeSimulationsLocked() {
 	}
 	outside := c.outsideBytes.Load()
 	owned := max(c.bytes()-outside-hotBytes, 1)
-	room := c.maxBytes - outside - min(hotBytes, c.maxHotBytes)
+	room := c.maxBytes.Load() - outside - min(hotBytes, c.maxHotBytes.Load())
 	c.simulations.Resize(int(float64(entries)/float64(owned)*float64(room)), c.protectedShare())
 }
 

@@ -208,6 +208,8 @@ func (c *Cache) All() iter.Seq2[string, Entry] {
 }
 
 func (c *Cache) hashesByRank() (byRank [ranks][]uint64) {
+	c.index.regrouping.RLock()
+	defer c.index.regrouping.RUnlock()
 	banks := c.index.banks()
 	for i := range banks {
 		c.shard(uint64(i)).addHashes(&byRank, &banks[i])

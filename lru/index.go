@@ -29,25 +29,39 @@ const (
 type index struct {
 	seed maphash.Seed
 
-	// first is the first bank, and mask the number of banks minus 1. Until the first store, they
-	// describe noBanks. allocate writes first before mask, and readers read mask before first. So
-	// a reader stays within the banks that it has found.
-	first atomic.Pointer[bank]
-	mask  atomic.Uint64
+	// all is noBanks until the first store. After that, only regroup replaces it.
+	all atomic.Pointer[bankSet]
 
 	chunks chunks
 	bytes  atomic.Int64 // of all tables
 
-	bankCount int // a power of two; bank i belongs to shard i % len(Cache.shards)
+	bankCount atomic.Int64 // a power of two; bank i belongs to shard i % len(Cache.shards)
 	allocated sync.Once
+
+	// regrouping is read-locked by those who go through all banks, and lock one shard at a time. It
+	// is taken before shard.mu.
+	regrouping sync.RWMutex
 }
 
-// noBanks is the only bank of all caches that have stored nothing yet. It is never changed.
-var noBanks = func() *bank {
-	bk := new(bank)
-	bk.setTable(emptyTable)
-	return bk
-}()
+// A bankSet is the banks of an index. It is never changed, and fills a cache line of its own.
+type bankSet struct {
+	first *bank
+	mask  uint64 // the number of banks minus 1
+	_     [48]byte
+}
+
+func newBankSet(n int) *bankSet {
+	banks := make([]bank, n)
+	for i := range banks {
+		banks[i].setTable(emptyTable)
+	}
+	return &bankSet{first: &banks[0], mask: uint64(n - 1)}
+}
+
+func (s *bankSet) banks() []bank { return unsafe.Slice(s.first, s.mask+1) }
+
+// noBanks has the only bank of all caches that have stored nothing yet. That is never changed.
+var noBanks = newBankSet(1)
 
 // A bank holds the slots of keys whose hashes end in the same bits.
 //
@@ -96,11 +110,16 @@ func (bk *bank) home(tag uint64) *bucket {
 	return (*bucket)(unsafe.Add(unsafe.Pointer(first), homeOf(tag, uint64(buckets))*bucketBytes))
 }
 
-func (x *index) init(maxBytes int64) {
+// banksFor returns the number of banks for a budget. It is a power of two.
+func banksFor(maxBytes int64) int {
 	n := min(max(maxBytes/bankBytes, 1), maxBanks)
-	x.bankCount = 1 << (bits.Len64(uint64(n)) - 1)
+	return 1 << (bits.Len64(uint64(n)) - 1)
+}
+
+func (x *index) init(banks int) {
+	x.bankCount.Store(int64(banks))
 	x.seed = maphash.MakeSeed()
-	x.first.Store(noBanks)
+	x.all.Store(noBanks)
 	x.chunks.init()
 	x.chunks.maxUsed = maxChunks - spareIDs
 }
@@ -108,20 +127,13 @@ func (x *index) init(maxBytes int64) {
 // allocate makes the banks, unless there are any. A program may have thousands of caches that stay
 // empty.
 func (x *index) allocate() {
-	x.allocated.Do(func() {
-		banks := make([]bank, x.bankCount)
-		for i := range banks {
-			banks[i].setTable(emptyTable)
-		}
-		x.first.Store(&banks[0])
-		x.mask.Store(uint64(len(banks) - 1))
-	})
+	x.allocated.Do(func() { x.all.Store(newBankSet(int(x.bankCount.Load()))) })
 }
 
 // banks returns all banks. There are none before the first store.
 func (x *index) banks() []bank {
-	if first := x.first.Load(); first != noBanks {
-		return unsafe.Slice(first, x.bankCount)
+	if all := x.all.Load(); all != noBanks {
+		return all.banks()
 	}
 	return nil
 }
@@ -146,8 +158,8 @@ func (x *index) hash(key string) uint64 { return maphash.String(x.seed, key) }
 func (x *index) hashBytes(key []byte) uint64 { return maphash.Bytes(x.seed, key) }
 
 func (x *index) bank(hash uint64) *bank {
-	i := hash & x.mask.Load()
-	return (*bank)(unsafe.Add(unsafe.Pointer(x.first.Load()), i*uint64(bankCost)))
+	all := x.all.Load()
+	return (*bank)(unsafe.Add(unsafe.Pointer(all.first), hash&all.mask*uint64(bankCost)))
 }
 
 // prefetch loads the home bucket of a key into the processor's cache, and the next bucket, which
@@ -201,8 +213,7 @@ func (x *index) find(hash uint64, key string) (m match, ok bool) {
 // search returns the fields of a match. They are separate results because these are passed in
 // registers; passing a match through memory would double the time. If there is none, word is nil.
 func (x *index) search(hash uint64, key string) (word *atomic.Uint64, s slot, r recordRef) {
-	bk, tag := x.bank(hash), hash>>tagShift
-	t := bk.table()
+	t, tag := x.bank(hash).table(), hash>>tagShift
 	b := t.home(tag)
 	control := t.buckets[b].control.Load()
 	for left := t.probes(control); ; left-- {
@@ -218,7 +229,7 @@ func (x *index) search(hash uint64, key string) (word *atomic.Uint64, s slot, r 
 		b = t.after(b)
 		control = t.buckets[b].control.Load()
 	}
-	if !bk.table().is(t) { // a resize moved the slots during the search
+	if !x.bank(hash).table().is(t) { // a resize moved the slots during the search
 		return x.search(hash, key)
 	}
 	return nil, 0, recordRef{}
@@ -226,14 +237,13 @@ func (x *index) search(hash uint64, key string) (word *atomic.Uint64, s slot, r 
 
 // findHash returns the record of a key of which only the hash is known.
 func (x *index) findHash(hash uint64) (r recordRef, ok bool) {
-	bk, tag := x.bank(hash), hash>>tagShift
-	t := bk.table()
+	t, tag := x.bank(hash).table(), hash>>tagShift
 	for word := range t.candidateWords(tag) {
 		if s, r := x.read(word, tag); s != 0 && x.hashBytes(r.keyBytes()) == hash {
 			return r, true
 		}
 	}
-	if !bk.table().is(t) {
+	if !x.bank(hash).table().is(t) {
 		return x.findHash(hash)
 	}
 	return recordRef{}, false

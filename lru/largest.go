@@ -19,6 +19,8 @@ func (c *Cache) Largest(limit int) []KeySize {
 		return nil
 	}
 	top, now := make([]KeySize, 0, limit+1), c.now()
+	c.index.regrouping.RLock()
+	defer c.index.regrouping.RUnlock()
 	banks := c.index.banks()
 	for i := range banks {
 		top = c.shard(uint64(i)).addLargest(top, limit, &banks[i], now)

@@ -98,7 +98,7 @@ type log struct {
 
 // A queue is the state that the logs of the same kind share.
 type queue struct {
-	chunkBytes int           // size of a chunk, unless it holds a single large record
+	chunkBytes atomic.Int64  // size of a chunk, unless it holds a single large record
 	minChunks  int           // if not 0, new chunks are smaller while the queue has fewer
 	bytes      atomic.Int64  // of all chunks, with their overhead
 	lastSeq    atomic.Uint64 // seq of the newest chunk
@@ -175,7 +175,8 @@ func (l *log) replace(old, ch *chunk) {
 // needsOwnChunk reports whether a record of this size gets a chunk of its own. At the end of a
 // shared chunk, such a record would leave too much space unused.
 func (l *log) needsOwnChunk(size int) bool {
-	return size > max(l.chunkBytes/8, min(l.chunkBytes/2, 512))
+	shared := l.chunkBytes.Load()
+	return int64(size) > max(shared/8, min(shared/2, 512))
 }
 
 // hasSpace reports whether a record of this size fits into the active chunk.
@@ -213,11 +214,11 @@ func (l *log) newChunk(size int) *chunk {
 // chunkLimit returns how large a new chunk may be, if records of this size share it.
 func (q *queue) chunkLimit(size int) int {
 	if q.minChunks == 0 {
-		return q.chunkBytes
+		return int(q.chunkBytes.Load())
 	}
 	const minRecords = 4 // with fewer, much of the chunk would stay unused
 	wanted := max(q.bytes.Load()/int64(q.minChunks), minRecords*int64(size), minChunkBytes)
-	return int(min(1<<bits.Len64(uint64(wanted-1)), int64(q.chunkBytes)))
+	return int(min(1<<bits.Len64(uint64(wanted-1)), q.chunkBytes.Load()))
 }
 
 // A large allocation begins at the start of a page. There, a value would be slow to send. The
@@ -272,7 +273,7 @@ func (l *log) chunks() iter.Seq[*chunk] {
 // chunkBytes returns the size of the chunks of logs that may grow to budget in total. It returns 0
 // for a budget so small that each record gets a chunk of its own.
 func chunkBytes(budget int64, shards int) int {
-	if budget < 32*minChunkBytes {
+	if budget < 32*minChunkBytes*int64(shards) {
 		return 0
 	}
 	n := minChunkBytes

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"time"
 	"unsafe"
@@ -20,15 +21,17 @@ import (
 type Cache struct {
 	epoch       time.Time // zero of the clock that records use
 	versionBase uint64    // versions are stored relative to it
-	maxBytes    int64
-	evictAbove  int64 // the rest of maxBytes is left to the heap
-	maxHotBytes int64 // the share of maxBytes for hot copies
+
+	resizing    sync.Mutex // held by Resize, which alone changes the limits; taken before all others
+	maxBytes    atomic.Int64
+	evictAbove  atomic.Int64 // the rest of maxBytes is left to the heap
+	maxHotBytes atomic.Int64 // the share of maxBytes for hot copies
 
 	ignoreOverhead bool
 	hotFillsFree   bool
 	hotShare       float64
 
-	maxEntryBytes [2]int64 // the most that key and value may take, for each Kind
+	maxEntryBytes [2]atomic.Int64 // the most that key and value may take, for each Kind
 
 	anyTTL atomic.Bool // whether a record with a TTL was ever stored
 	full   atomic.Bool // whether memory is short: see hasRoom
@@ -54,33 +57,17 @@ func New(config Config) (*Cache, error) {
 	c := &Cache{
 		epoch:          time.Now(),
 		versionBase:    uint64(time.Now().UnixNano()),
-		maxBytes:       config.MaxBytes,
-		evictAbove:     config.MaxBytes - config.MaxBytes/heapDivisor,
-		maxHotBytes:    portion(config.MaxBytes, config.HotShare),
 		ignoreOverhead: config.IgnoreOverhead,
 		hotFillsFree:   config.HotFillsFree,
 		hotShare:       config.HotShare,
 		shards:         make([]*shard, shardsFor(config.MaxBytes)),
 	}
-	maxOwned := portion(config.MaxBytes, MaxEntryShare)
-	c.maxEntryBytes[Owned] = min(maxOwned-chunkOverhead-maxHeader, maxRecord)
-	c.maxEntryBytes[Hot] = c.maxEntryBytes[Owned]
-	if !c.hotFillsFree {
-		c.maxEntryBytes[Hot] = min(min(maxOwned, c.maxHotBytes)-chunkOverhead-maxHeader, maxRecord)
-	}
-	if c.ignoreOverhead {
-		c.maxEntryBytes[Owned] = min(config.MaxBytes, maxRecord)
-	}
-	c.reservations.init(max(config.MaxBytes/reservedDivisor, 1))
-	c.index.init(config.MaxBytes)
-	c.simulations.Init(config.MaxBytes)
-	for queue := range c.queues {
-		c.queues[queue].chunkBytes = chunkBytes(config.MaxBytes, len(c.shards))
-	}
+	c.reservations.init()
+	c.index.init(banksFor(config.MaxBytes))
+	c.setLimits(config.MaxBytes)
+	c.evictAbove.Store(c.usable(config.MaxBytes))
 	if c.hotFillsFree {
 		c.queues[hotQueue].minChunks = minHotChunksPerShard * len(c.shards)
-	} else {
-		c.queues[hotQueue].chunkBytes = chunkBytes(c.maxHotBytes, len(c.shards))
 	}
 	for i := range c.shards {
 		c.shards[i] = newShard(c, i)
@@ -154,7 +141,7 @@ func (c *Cache) set(key string, e *Entry, protected bool) bool {
 func (c *Cache) Fits(key string, e Entry) bool { return c.fits(key, &e) }
 
 func (c *Cache) fits(key string, e *Entry) bool {
-	return int64(e.payload(key)) <= c.maxEntryBytes[e.Kind&flagHot]
+	return int64(e.payload(key)) <= c.maxEntryBytes[e.Kind&flagHot].Load()
 }
 
 // Remove removes the entry of key and reports whether there was one. After it has returned, no Get
@@ -209,7 +196,7 @@ func (c *Cache) Reserve(bytes int64) {
 }
 
 // MaxBytes returns the budget in bytes.
-func (c *Cache) MaxBytes() int64 { return c.maxBytes }
+func (c *Cache) MaxBytes() int64 { return c.maxBytes.Load() }
 
 const (
 	// DefaultMaxBytes is the budget if Config.MaxBytes is zero: 64 MiB.

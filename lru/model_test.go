@@ -125,6 +125,16 @@ func (m *model) purge() {
 	clear(m.entries)
 }
 
+func (m *model) resize(maxBytes int64) {
+	fillsFree := m.hotMax == m.cache.MaxBytes()
+	if err := m.cache.Resize(maxBytes); err != nil || m.cache.MaxBytes() != maxBytes {
+		m.t.Fatalf("Resize(%d) = %v, and MaxBytes = %d", maxBytes, err, m.cache.MaxBytes())
+	}
+	if m.hotMax = maxBytes / 8; fillsFree {
+		m.hotMax = maxBytes
+	}
+}
+
 func (m *model) wait(d time.Duration) {
 	time.Sleep(d)
 	for key, r := range m.entries {
@@ -210,6 +220,8 @@ func (m *model) run(program []byte) {
 		case 15:
 			if ttl == 0 {
 				m.purge()
+			} else if ttl%2 == 1 {
+				m.resize(lru.MinMaxBytes<<(ttl/2%12) + int64(size))
 			}
 		}
 		m.check()
@@ -242,7 +254,7 @@ func duration(b byte) time.Duration {
 
 func TestTheCacheAgreesWithTheModel(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
-	for _, maxBytes := range []int64{lru.MinMaxBytes, 5000, 5001, 20_001, 1 << 20} {
+	for _, maxBytes := range []int64{lru.MinMaxBytes, 5000, 5001, 20_001, 1 << 20, 16 << 20} {
 		for range 20 {
 			program := make([]byte, 4*300)
 			for i := range program {

@@ -22,7 +22,7 @@ func (c *Cache) advanceProtection(size int64, protected bool) {
 	if !protected {
 		size /= protectedDivisor
 	}
-	clock, span := q.lastSeq.Add(uint64(size)), uint64(c.maxBytes/protectedDivisor)
+	clock, span := q.lastSeq.Add(uint64(size)), uint64(c.maxBytes.Load()/protectedDivisor)
 	if clock <= span {
 		return
 	}

@@ -19,10 +19,13 @@ func (c *Cache) Scan() iter.Seq2[string, uint64] {
 			key := r.keyBytes() // is never written again, so it can be a string
 			return yield(unsafe.String(unsafe.SliceData(key), len(key)), r.version(c.versionBase))
 		}
-		banks := c.index.banks()
-		for i := range banks {
-			if !c.index.scan(&banks[i], visit) {
-				return
+		for done := noBanks; done != c.index.all.Load(); { // Resize may replace the banks meanwhile
+			done = c.index.all.Load()
+			banks := done.banks()
+			for i := range banks {
+				if !c.index.scan(&banks[i], visit) {
+					return
+				}
 			}
 		}
 	}

@@ -137,7 +137,7 @@ func (sh *shard) removeLocked(hash uint64, m *match, now int64) {
 // cache and then still not find enough space. The last reservation may exceed the limit by any
 // amount, so that a large store need not wait longer than a small one.
 type reservations struct {
-	limit int64
+	limit atomic.Int64
 	bytes atomic.Int64
 
 	waiters  atomic.Int32
@@ -145,13 +145,13 @@ type reservations struct {
 	released *sync.Cond
 }
 
-func (r *reservations) init(limit int64) { r.limit, r.released = limit, sync.NewCond(&r.mu) }
+func (r *reservations) init() { r.released = sync.NewCond(&r.mu) }
 
 // reserve reserves n bytes. It returns false if the caller must wait first.
 func (r *reservations) reserve(n int64) bool {
 	for n > 0 {
 		old := r.bytes.Load()
-		if old >= r.limit {
+		if old >= r.limit.Load() {
 			return false
 		}
 		if r.bytes.CompareAndSwap(old, old+n) {
@@ -167,7 +167,7 @@ func (r *reservations) wait() {
 	defer r.mu.Unlock()
 	r.waiters.Add(1) // before the check below: release changes bytes first, then checks waiters
 	defer r.waiters.Add(-1)
-	for r.bytes.Load() >= r.limit {
+	for r.bytes.Load() >= r.limit.Load() {
 		r.released.Wait()
 	}
 }

@@ -53,7 +53,7 @@ type shard struct {
 
 	cache  *Cache
 	number int
-	banks  int // how many banks of the index belong to it
+	banks  int // how many banks of the index belong to it; guarded by mu
 }
 
 // An alignedShard has a size that the allocator aligns to cache lines.
@@ -70,7 +70,7 @@ func shardsFor(maxBytes int64) int {
 
 func newShard(c *Cache, number int) *shard {
 	sh := &new(alignedShard).shard
-	sh.cache, sh.number, sh.banks = c, number, c.index.bankCount/len(c.shards)
+	sh.cache, sh.number, sh.banks = c, number, int(c.index.bankCount.Load())/len(c.shards)
 	for queue := range sh.logs {
 		sh.logs[queue].queue = &c.queues[queue]
 	}

@@ -47,6 +47,14 @@ const (
 // emptyTable is the table of all banks without slots. Nothing is ever put into it.
 var emptyTable = newTable(1)
 
+// movedTable is the table of banks that regroup has replaced. Its control word sends Cache.read to
+// the full search, which then finds the new bank.
+var movedTable = func() table {
+	t := newTable(1)
+	t.buckets[0].setProbes(1)
+	return t
+}()
+
 func newTable(slots int) table { return table{make([]bucket, bucketsFor(slots))} }
 
 // is reports whether t and other are the same table, and not only equal.
@@ -69,7 +77,7 @@ func (t table) maxSlots() int {
 }
 
 func (t table) cost() int64 {
-	if t.is(emptyTable) {
+	if t.is(emptyTable) || t.is(movedTable) {
 		return 0
 	}
 	return tableBytes(len(t.buckets))

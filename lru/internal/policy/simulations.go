@@ -40,6 +40,7 @@ const (
 type Simulations struct {
 	sampleBound atomic.Uint64 // a key is in the sample if its sampleKey is lower
 	chosen      atomic.Int32  // index in policies
+	cost        atomic.Int64  // in bytes
 
 	mu       sync.Mutex // guards the fields below; taken after shard.mu
 	maxKeys  int        // capacity of each simulation; 0 if the budget is too small for them
@@ -57,13 +58,20 @@ type running struct {
 	missed [64]sampleKey
 }
 
-// Init prepares the simulations for a cache with a budget. Call it before any other method.
+// Init prepares the simulations for a cache with a budget. Call it before any other method, and
+// when the budget changes. The simulations start again if their size changes.
 func (s *Simulations) Init(maxBytes int64) {
-	s.maxKeys = int(min(float64(maxBytes)*simulationsShare/simulationBytesPerKey, maxSimulatedKeys))
-	if s.maxKeys < minSimulatedKeys {
-		s.maxKeys = 0
+	keys := int(min(float64(maxBytes)*simulationsShare/simulationBytesPerKey, maxSimulatedKeys))
+	if keys < minSimulatedKeys {
+		keys = 0
 	}
-	s.Clear()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if keys != s.maxKeys {
+		s.maxKeys = keys
+		s.cost.Store(int64(keys) * simulationBytesPerKey)
+		s.clearLocked()
+	}
 }
 
 // simulationBytesPerKey is how many bytes all simulations take for each key that one of them can
@@ -71,7 +79,7 @@ func (s *Simulations) Init(maxBytes int64) {
 const simulationBytesPerKey = statesPerKey*8 + 4*(2*4+2*ghostsPerEntry)
 
 // Cost returns the memory that the simulations take, in bytes.
-func (s *Simulations) Cost() int64 { return int64(s.maxKeys) * simulationBytesPerKey }
+func (s *Simulations) Cost() int64 { return s.cost.Load() }
 
 // reset empties the simulations and sets the bound of the sample.
 func (s *Simulations) reset(bound uint64) {
@@ -91,6 +99,10 @@ func (s *Simulations) reset(bound uint64) {
 func (s *Simulations) Clear() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.clearLocked()
+}
+
+func (s *Simulations) clearLocked() {
 	s.running = nil
 	s.sampleBound.Store(0)
 	s.chosen.Store(0)
