@@ -105,8 +105,9 @@ func (c *Cache) Set(key string, e Entry) bool { return c.set(key, &e, false) }
 
 // SetProtected is Set for an entry that cannot be loaded again, such as a session or a lock. The
 // entry is not evicted before a third of MaxBytes was stored after it, whether it is used or not.
-// Each entry counts with its header and EntryOverhead. Only a Demote, or a budget that is too small
-// for that third and the entry itself, ends the protection earlier. A hot copy is not protected.
+// Each entry counts with its header and EntryOverhead. Only a Demote, a Resize that evicts, or a
+// budget that is too small for that third and the entry itself, ends the protection earlier. A hot
+// copy is not protected.
 func (c *Cache) SetProtected(key string, e Entry) bool { return c.set(key, &e, e.Kind == Owned) }
 
 func (c *Cache) set(key string, e *Entry, protected bool) bool {

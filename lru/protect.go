@@ -35,6 +35,19 @@ func (c *Cache) advanceProtection(size int64, protected bool) {
 	}
 }
 
+// limitProtection adapts the protection to a smaller budget, and leaves it at most so many bytes. A
+// chunk is protected as a whole, and those of a much larger budget could take all of the new one.
+func (c *Cache) limitProtection(bytes int64) {
+	c.advanceProtection(0, true)
+	for c.queues[protectedQueue].bytes.Load() > bytes {
+		sh, seq := c.oldest(protectedQueue, 0)
+		if sh == nil {
+			return
+		}
+		sh.unprotect(seq + 1)
+	}
+}
+
 // unprotect moves the oldest protected chunk to the small queue, if it was last appended to before
 // a time.
 func (sh *shard) unprotect(before uint64) {

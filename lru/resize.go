@@ -102,7 +102,9 @@ func (sh *shard) adaptLocked() {
 // Otherwise a concurrent store would have to evict all the rest, and would not spare used records.
 func (c *Cache) evictDownTo(limit int64) {
 	now := c.now()
-	c.advanceProtection(0, true)
+	if c.bytes() > limit {
+		c.limitProtection(limit / 2)
+	}
 	c.enforceHotShare(1, now) // with 0, a single copy would stay however large it is
 	// Records that are used all the time must not keep the loop going.
 	selective := (policy.MaxUses + 2) * c.bytes()

@@ -30,7 +30,7 @@ import (
 type Group struct {
 	name    string
 	node    *Node
-	cfg     GroupConfig
+	cfg     GroupConfig // as it was made: the store has the present MaxBytes, and expiry the Times
 	made    time.Time
 	space   hashring.Namespace // hashes the group's keys
 	members *peers.Group       // that have the group
@@ -68,6 +68,7 @@ type Group struct {
 	ctx      context.Context // ends when the group or its node closes
 	cancel   context.CancelFunc
 	tasks    task.Group // the loads; they are among the node's tasks too
+	resizing sync.Mutex // held by Resize, so that all parts get the same size
 	closing  sync.Once
 	closeErr error
 }

@@ -17,7 +17,7 @@ import (
 // that is evicted. A duration of more than 73 years, such as math.MaxInt64, counts as 73 years.
 type GroupConfig struct {
 	// MaxBytes is the memory in bytes that the group may use on this node, for keys, values,
-	// overhead and hot copies. If zero, 64 MiB.
+	// overhead and hot copies. If zero, 64 MiB. Group.Resize changes it.
 	MaxBytes int64
 
 	// IgnoreOverhead counts only keys and values against MaxBytes, as golang/groupcache does. The
@@ -121,6 +121,12 @@ type GroupConfig struct {
 	// Gateway answers clients outside the cluster in place of the group. If nil, they get and write
 	// the group's own keys.
 	Gateway *Gateway
+}
+
+// Times are the fields of a GroupConfig that Group.SetTimes changes. The other times are fixed,
+// because entries, leases and requests that are under way depend on them.
+type Times struct {
+	TTL, Jitter, NegativeTTL time.Duration
 }
 
 // Gateway is what clients outside the cluster see of a group whose keys are parts of something

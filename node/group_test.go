@@ -355,3 +355,57 @@ func TestAnUnusedGroupTakesLittleMemory(t *testing.T) {
 		t.Errorf("a group of 64 MiB that holds nothing takes %d bytes", each)
 	}
 }
+
+// The log and the tombstones of the writes take more than the new size.
+func TestAShrunkGroupKeepsItsUsedEntries(t *testing.T) {
+	const size = 256 << 10
+	g := nodetest.Group(t, nodetest.Start(t, 1), "g", node.GroupConfig{OriginLag: time.Minute, Load: nothing})[0]
+	keys := testKeys(30_000)
+	for _, key := range keys {
+		mustSet(t, g, key, key)
+	}
+	for range 3 {
+		wantMany(t, g, keys[:100])
+	}
+	for _, bad := range []int64{-1, 0, 100} {
+		if err := g.Resize(bad); err == nil || g.Stats().MaxBytes != node.DefaultMaxBytes {
+			t.Errorf("Resize(%d) = %v, and MaxBytes is %d", bad, err, g.Stats().MaxBytes)
+		}
+	}
+	if err := g.Resize(size); err != nil {
+		t.Fatal(err)
+	}
+	if s := g.Stats(); s.MaxBytes != size || s.Owned.Bytes > size || s.Owned.Bytes < size/3 {
+		t.Errorf("the group holds %d of %d bytes, want most of %d", s.Owned.Bytes, s.MaxBytes, size)
+	}
+	wantMany(t, g, keys[:100])
+	large := node.Value{Data: make([]byte, size)}
+	if err := g.Set(t.Context(), "large", large); !errors.Is(err, node.ErrTooLarge) || !strings.Contains(err.Error(), "which is 262144") {
+		t.Errorf("Set = %v, want an error with the new size", err)
+	}
+	if err := errors.Join(g.Resize(100*size), g.Set(t.Context(), "large", large), g.Close()); err != nil {
+		t.Error(err)
+	}
+	if err := g.Resize(size); !errors.Is(err, node.ErrClosed) {
+		t.Errorf("Resize after Close = %v", err)
+	}
+}
+
+func TestNewTimesApplyOnlyToNewEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := single(t, node.GroupConfig{Load: echo().load, TTL: time.Minute, StaleFor: time.Hour})
+		mustGet(t, g, "old", "old")
+		times := node.Times{TTL: time.Hour, NegativeTTL: time.Second}
+		if err := g.SetTimes(times); err != nil {
+			t.Fatal(err)
+		}
+		if err := g.SetTimes(node.Times{Jitter: -1}); err == nil || g.Stats().Times != times {
+			t.Errorf("a negative time gives %v, and leaves %+v", err, g.Stats().Times)
+		}
+		for key, want := range map[string]time.Duration{"old": time.Minute, "new": time.Hour} {
+			if v, err := g.Get(t.Context(), key); err != nil || v.TTL != want {
+				t.Errorf("%s lives for %v, %v; want %v", key, v.TTL, err, want)
+			}
+		}
+	})
+}

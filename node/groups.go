@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -71,6 +72,42 @@ func CheckGroup(name string, cfg GroupConfig) error {
 	return nil
 }
 
+// Resize changes the group's MaxBytes on this node. If the entries do not fit, it evicts the least
+// useful ones before it returns. Hits go on meanwhile. Loads and writes may wait, as
+// lru.Cache.Resize says. It fails, and changes nothing, if maxBytes is 0 or NewGroup would refuse
+// it, and with ErrClosed.
+func (g *Group) Resize(maxBytes int64) error {
+	cfg := g.cfg
+	if cfg.MaxBytes = maxBytes; maxBytes == 0 { // CheckGroup would take it for the default
+		return fmt.Errorf("node: group %q: %w", g.name, cfg.validate())
+	}
+	if err := cmp.Or(g.closed(), CheckGroup(g.name, cfg)); err != nil {
+		return err
+	}
+	g.resizing.Lock()
+	defer g.resizing.Unlock()
+	defer g.node.groups.sumHandoffTime()
+	// These give back memory first, so that no entries are evicted for it.
+	g.tenure.ResizeLog(tenure.LogBytes(maxBytes))
+	g.rates.Resize(maxBytes)
+	g.flights.Shrink(maxBytes)
+	g.loans.Shrink(maxBytes)
+	return g.store.Resize(maxBytes)
+}
+
+// SetTimes replaces the group's Times on this node. Entries that it holds keep their remaining
+// life. It fails, and changes nothing, if a time is negative, and with ErrClosed.
+func (g *Group) SetTimes(t Times) error {
+	cfg := g.cfg
+	cfg.TTL, cfg.Jitter, cfg.NegativeTTL = t.TTL, t.Jitter, t.NegativeTTL
+	if err := cmp.Or(g.closed(), CheckGroup(g.name, cfg)); err != nil {
+		return err
+	}
+	cfg = cfg.withDefaults()
+	g.expiry.SetTimes(expiry.Times{TTL: cfg.TTL, Jitter: cfg.Jitter, NegativeTTL: cfg.NegativeTTL})
+	return nil
+}
+
 // storeConfig returns the settings of the cache that holds a group's entries.
 func (c GroupConfig) storeConfig() lru.Config {
 	return lru.Config{
@@ -116,7 +153,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	n, cfg := g.node, &g.cfg
 	g.expiry = expiry.Policy{
 		TTL: cfg.TTL, Jitter: cfg.Jitter, StaleFor: cfg.StaleFor, RefreshAhead: cfg.RefreshAhead, Clock: &n.clock,
-		InPlaceFor: g.handoff.InPlaceFor, KeepsNoHot: cfg.HotTTL < 0,
+		InPlaceFor: g.handoff.InPlaceFor, KeepsNoHot: cfg.HotTTL < 0, NegativeTTL: cfg.NegativeTTL,
 	}
 	g.store = store.Store{
 		Cache: cache, Expiry: &g.expiry, Tenure: &n.tenure, Flights: &g.flights, Handoff: &g.handoff, Loans: &g.loans,
@@ -196,7 +233,7 @@ func (g *Group) initLoads() {
 	}
 	g.loader.Origin = origin.New(origin.Config{
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
-		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes, LoadTimeout: cfg.LoadTimeout, NegativeTTL: cfg.NegativeTTL,
+		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes, LoadTimeout: cfg.LoadTimeout,
 		Expiry: &g.expiry, Meter: &g.meter, Sizes: &g.sizes, Hash: g.space.Hash, Error: g.loadError,
 		NewMemory: func() origin.Memory { return n.server.NewLoadMemory() },
 	})

@@ -135,6 +135,7 @@ func (n *Node) goUntilClosed(f func(context.Context)) bool { return n.tasks.Go(f
 type groupTable struct {
 	byName      sync.Map     // name to *Group
 	handoffTime atomic.Int64 // in ns, the sum of handoff.TimeFor of all groups
+	summing     sync.Mutex   // guards writes to handoffTime
 }
 
 // add adds a group, and returns false if there is one with its name.
@@ -142,15 +143,26 @@ func (t *groupTable) add(g *Group) bool {
 	if _, exists := t.byName.LoadOrStore(g.name, g); exists {
 		return false
 	}
-	t.handoffTime.Add(int64(handoff.TimeFor(g.cfg.MaxBytes)))
+	t.sumHandoffTime()
 	return true
 }
 
 // remove removes a group.
 func (t *groupTable) remove(g *Group) {
 	if t.byName.CompareAndDelete(g.name, g) {
-		t.handoffTime.Add(-int64(handoff.TimeFor(g.cfg.MaxBytes)))
+		t.sumHandoffTime()
 	}
+}
+
+// sumHandoffTime must be called after a group has come, gone or changed its size.
+func (t *groupTable) sumHandoffTime() {
+	t.summing.Lock()
+	defer t.summing.Unlock()
+	var sum time.Duration
+	for _, g := range t.byName.Range {
+		sum += handoff.TimeFor(g.(*Group).store.MaxBytes())
+	}
+	t.handoffTime.Store(int64(sum))
 }
 
 func (t *groupTable) find(name string) (*Group, bool) {

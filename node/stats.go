@@ -80,6 +80,9 @@ type GroupStats struct {
 	// MaxBytes is the group's memory budget on this node, in bytes.
 	MaxBytes int64
 
+	// Times are those that the group has on this node now.
+	Times Times
+
 	// GetSeconds has the durations of Gets by source. Only some of the local and hot hits are
 	// timed.
 	GetSeconds map[Source]Histogram
@@ -196,7 +199,8 @@ func (g *Group) Stats() GroupStats {
 		Owned:             Holding(held.Owned),
 		Hot:               Holding(held.Hot),
 		Evictions:         held.Evictions,
-		MaxBytes:          g.cfg.MaxBytes,
+		MaxBytes:          g.store.MaxBytes(),
+		Times:             Times(g.expiry.Times()),
 		GetSeconds:        make(map[Source]Histogram, len(sources)),
 		OriginLoadSeconds: histogramOf(&c.LoadSeconds),
 		WriteErrors:       c.WriteErrors.Load(),

@@ -159,7 +159,7 @@ func (g *Group) entryToSet(hash uint64, r *transport.Request) (*lru.Entry, error
 	g.sizes.Note(hash, len(r.Value))
 	e := g.expiry.Entry(r.Value, r.TTL, lru.Owned)
 	if e.Mark = flight.MarkOf(r.Flags, r.Touched); !g.store.Fits(r.Key, *e) {
-		text := fmt.Sprintf("%v: a value of %d bytes does not fit in MaxBytes, which is %d", ErrTooLarge, len(r.Value), g.cfg.MaxBytes)
+		text := fmt.Sprintf("%v: a value of %d bytes does not fit in MaxBytes, which is %d", ErrTooLarge, len(r.Value), g.store.MaxBytes())
 		return nil, &order.Refusal{Code: transport.TooLarge, Text: text}
 	}
 	return e, nil

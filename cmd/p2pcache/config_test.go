@@ -144,6 +144,51 @@ func TestAFileHasItsGroupsInOnePlace(t *testing.T) {
 	wantError(t, p2p("", "config", "check", both), 2, "both.yaml:2: group: groups is given as well: write all groups here")
 }
 
+func TestHUPAddsRemovesAndChangesGroups(t *testing.T) {
+	t.Parallel()
+	path := file(t, "conf.yaml", "groups: {kept: 1MiB, gone: 1MiB}")
+	p := serveUnder(t, "export GOMEMLIMIT=256MiB", "--config", path)
+	reload := func(text, logged string) {
+		t.Helper()
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p.reload(logged)
+	}
+	p.ask(http.MethodPut, value("kept", "old"), "v")
+	p.ask(http.MethodPut, value("gone", "k"), "v")
+	reload("groups: {kept: 1GiB, fresh: 1}", "not reloaded")
+	p.want(value("gone", "k"), reply{http.StatusOK, "v"})
+
+	reload("groups: {kept: {size: 1GiB, ttl: 1ms}, fresh: 1MiB}", "needs_restart=[]")
+	for _, want := range []string{"removed group gone", "size of group kept", "times of group kept", "added group fresh", "more memory than GOMEMLIMIT"} {
+		eventually(t, waitTimeout, want, func() bool { return strings.Contains(p.logs.String(), want) })
+	}
+	p.ask(http.MethodPut, value("kept", "new"), "v")
+	eventually(t, waitTimeout, "a new value expires", func() bool { return p.ask(http.MethodGet, value("kept", "new"), "").code == http.StatusNotFound })
+	p.want(value("kept", "old"), reply{http.StatusOK, "v"})
+	p.ask(http.MethodPut, value("fresh", "k"), "v")
+	p.want(value("fresh", "k"), reply{http.StatusOK, "v"})
+	if r := tool(t, "config", "show", "--server", p.listen); !strings.Contains(r.out, "1GiB") || strings.Contains(r.out, "gone") {
+		t.Errorf("config show has the old groups:\n%s%s", r.out, r.err)
+	}
+	if m := p.ask(http.MethodGet, "/metrics", "").body; !strings.Contains(m, `{group="kept"} 1.073741824e+09`) || strings.Contains(m, `group="gone"`) {
+		t.Errorf("the metrics have the old groups:\n%s", m)
+	}
+}
+
+func TestHUPKeepsTheGroupOfMemcached(t *testing.T) {
+	t.Parallel()
+	path := file(t, "conf.yaml", "groups: {a: 1MiB}")
+	p := serve(t, "--config", path, "--memcached", "127.0.0.1:0")
+	p.ask(http.MethodPut, value("a", "k"), "v")
+	if err := os.WriteFile(path, []byte("groups: {b: 1MiB}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p.reload("group a is served to memcached's clients")
+	p.want(value("a", "k"), reply{http.StatusOK, "v"})
+}
+
 func TestHUPReadsTheFileAgain(t *testing.T) {
 	t.Parallel()
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -166,7 +211,7 @@ func TestHUPReadsTheFileAgain(t *testing.T) {
 	}
 	reload("groups: {pages: {size: x}}\n", "not reloaded: all stays as it was")
 	get("b", "old/b")
-	reload("weight: 2\n"+config("info", "new", "2MiB"), `needs_restart=["group pages","weight"]`)
+	reload("weight: 2\n"+config("info", "new", "2MiB, stale-for: 1m"), `needs_restart=["group pages","weight"]`)
 	get("c", "old/c")
 	reload(config("debug", "new", "1MiB"), `reloaded=["log-level","origin of group pages"]`)
 	get("d", "new/d")

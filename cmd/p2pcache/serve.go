@@ -39,8 +39,8 @@ quotes. The node has tried to join by then; where no seed answered, it serves al
 
 Loads are traced by OpenTelemetry where OTEL_EXPORTER_OTLP_ENDPOINT names a collector, and an HTTP origin is told of the trace.
 
-SIGHUP makes the node read its files again: the log level, the groups' origins and the secret change at once, and what needs a
-restart is logged. "p2pcache help config" shows a file.
+SIGHUP makes the node read its files again: it adds and removes groups, and changes their size, ttl, jitter, negative-ttl and
+origin, the log level and the secret. What needs a restart is logged. "p2pcache help config" shows a file.
 
 SIGTERM or SIGINT makes the node drain and leave, within --drain-timeout, and exit with 0. A second one makes it leave at
 once and exit with 1, unless it comes within 100 ms, as the first sent twice.`

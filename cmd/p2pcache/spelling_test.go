@@ -178,7 +178,7 @@ func TestANodeTellsItsSettings(t *testing.T) {
 		}
 	}
 	show("log-level conf.yaml:1 info", "weight conf.yaml:2 2", "groups.a conf.yaml:3 1MiB", "gossip --gossip 127.0.0.1:0")
-	if err := os.WriteFile(path, []byte("weight: 3\ngroups: {a: 2MiB}\nlog-level: debug\n"), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte("weight: 3\ngroups: {a: {size: 2MiB, replicas: 2}}\nlog-level: debug\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	p.reload(`needs_restart=["group a","weight"]`)

@@ -19,6 +19,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -96,6 +97,8 @@ type Group struct {
 	node  *node.Node
 	parts *node.Group
 	made  chan struct{} // closed when parts is set; members may ask for a key before that
+
+	infoTTL atomic.Int64 // in ns; SetTimes changes it
 }
 
 // NewGroup makes a group of objects on a node. It fails like node.Node.NewGroup. Clients of the node
@@ -107,6 +110,7 @@ func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 	}
 	g := &Group{cfg: cfg, node: n, made: make(chan struct{})}
 	defer close(g.made)
+	g.infoTTL.Store(int64(cfg.TTL))
 	parts := cfg.GroupConfig
 	parts.Load, parts.Gateway, parts.TTL = g.load, g.gateway(), 0
 	parts.MaxKeyBytes = min(cfg.MaxKeyBytes+maxSuffix, node.MaxMaxKeyBytes)
@@ -123,6 +127,19 @@ func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 func (g *Group) Parts() *node.Group {
 	<-g.made
 	return g.parts
+}
+
+// SetTimes is node.Group.SetTimes, with TTL as that of an Info. Do not call the method of Parts,
+// whose TTL would make chunks expire.
+func (g *Group) SetTimes(t node.Times) error {
+	if t.TTL < 0 {
+		return fmt.Errorf("objects: group %q: TTL is %v: want no negative duration", g.Parts().Name(), t.TTL)
+	}
+	if err := g.Parts().SetTimes(node.Times{Jitter: t.Jitter, NegativeTTL: t.NegativeTTL}); err != nil {
+		return err
+	}
+	g.infoTTL.Store(int64(t.TTL))
+	return nil
 }
 
 // Open returns the current version of an object. It loads no chunk. It fails like node.Group.Get.

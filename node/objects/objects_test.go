@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -286,4 +287,22 @@ func TestAWrongConfigIsRefused(t *testing.T) {
 			t.Errorf("%v, want an error about %s", err, want)
 		}
 	}
+}
+
+func TestANewTTLIsThatOfAnInfo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b bucket
+		b.put("k", "v1", content(1, 3*chunk))
+		g := alone(t, b.config())
+		if err := g.SetTimes(node.Times{TTL: time.Minute}); err != nil {
+			t.Fatal(err)
+		}
+		for _, sent := range []int{3 * chunk, 0} {
+			if _, err := readAll(t.Context(), g, "k"); err != nil {
+				t.Fatal(err)
+			}
+			b.wantAsked(t, 1, sent)
+			time.Sleep(2 * time.Minute)
+		}
+	})
 }

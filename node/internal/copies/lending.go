@@ -23,6 +23,10 @@ func (g *Group) directoryBytes() int64 {
 	return max(g.cfg.Store.MaxBytes()/share, minDirectoryBytes)
 }
 
+// Shrink revokes all copies if their directory is too large for a budget that the store is about to
+// get. Otherwise the store would evict entries for it.
+func (g *Group) Shrink(maxBytes int64) { g.LimitDirectory(max(maxBytes/roomyShare, minDirectoryBytes)) }
+
 // ActsAsOwner reports whether all writes of the keys with hash go through this member now.
 func (g *Group) ActsAsOwner(hash uint64) bool {
 	v := g.cfg.Members.View()

@@ -22,11 +22,11 @@ import (
 // MaxLife bounds TTLs to 73 years, so that sums of them do not overflow.
 const MaxLife = math.MaxInt64 / 4
 
-// Policy has the times of a cache group. The first four fields are those of node.GroupConfig. Set
-// the fields before the first use. The methods may be called concurrently.
+// Policy has the times of a cache group. The first five fields are those of node.GroupConfig, when
+// the group was made. Set the fields before the first use. The methods may be called concurrently.
 type Policy struct {
-	TTL, Jitter, StaleFor time.Duration
-	RefreshAhead          float64
+	TTL, Jitter, NegativeTTL, StaleFor time.Duration
+	RefreshAhead                       float64
 
 	Clock *hlc.Clock
 
@@ -35,21 +35,37 @@ type Policy struct {
 	InPlaceFor func() time.Duration
 	KeepsNoHot bool
 
-	longest atomic.Int64 // the longest TTL of an owned entry so far, in ns
+	longest atomic.Int64          // the longest TTL of an owned entry so far, in ns
+	changed atomic.Pointer[Times] // nil until SetTimes
 }
+
+// Times is node.Times. StaleFor is not among them. The TTL of each entry includes it, so with
+// another StaleFor, an expired value could count as fresh.
+type Times struct{ TTL, Jitter, NegativeTTL time.Duration }
+
+// Times returns the times for new entries.
+func (p *Policy) Times() Times {
+	if t := p.changed.Load(); t != nil {
+		return *t
+	}
+	return Times{p.TTL, p.Jitter, p.NegativeTTL}
+}
+
+// SetTimes replaces the times for new entries.
+func (p *Policy) SetTimes(t Times) { p.changed.Store(&t) }
 
 // Life returns the TTL of a value that was loaded or Set with ttl. If ttl is 0, that is the
 // group's.
 func (p *Policy) Life(ttl time.Duration) time.Duration {
 	if ttl == 0 {
-		return p.TTL
+		return p.Times().TTL
 	}
 	return ttl
 }
 
 // Jittered shortens a TTL at random, by up to Jitter and by at most half.
 func (p *Policy) Jittered(ttl time.Duration) time.Duration {
-	most := min(p.Jitter, ttl/2)
+	most := min(p.Times().Jitter, ttl/2)
 	if most <= 0 {
 		return ttl
 	}
@@ -64,7 +80,7 @@ func (p *Policy) Entry(value []byte, ttl time.Duration, kind lru.Kind) *lru.Entr
 	case kind == lru.Hot:
 		e.TTL = flight.Shorter(e.TTL, p.InPlaceFor())
 	case kind == lru.Owned && ttl > 0:
-		p.noteLife(max(e.TTL, p.TTL)) // a value that was handed over has lived before
+		p.noteLife(max(e.TTL, p.Times().TTL)) // a value that was handed over has lived before
 		e.TTL += p.StaleFor
 	}
 	return e

@@ -54,15 +54,25 @@ func (l *lags) note(hash uint64, now, end time.Time, store *lru.Cache) {
 		l.byKey = make(map[uint64]ends)
 	}
 	if l.count >= minLags+l.extra {
-		most := int(min(max(store.MaxBytes()/lagsDivisor/shards/lagBytes, minLags), maxLags))
-		l.prune(now, end, most)
-		extra := min(max(2*l.count, minLags), most) - minLags
-		store.Reserve(int64(extra-l.extra) * lagBytes)
-		l.extra = extra
+		l.rebuildFor(store, store.MaxBytes(), now, end)
 	}
 	left := l.byKey[hash].after(now)
 	l.count += len(left) + 1 - len(l.byKey[hash])
 	l.byKey[hash] = append(left, end)
+}
+
+// mostLags returns how many times a shard may have within a budget.
+func mostLags(maxBytes int64) int {
+	return int(min(max(maxBytes/lagsDivisor/shards/lagBytes, minLags), maxLags))
+}
+
+// rebuildFor prunes the lags for a budget, and tells store how their memory has changed.
+func (l *lags) rebuildFor(store *lru.Cache, maxBytes int64, now, end time.Time) {
+	most := mostLags(maxBytes)
+	l.prune(now, end, most)
+	extra := min(max(2*l.count, minLags), most) - minLags
+	store.Reserve(int64(extra-l.extra) * lagBytes)
+	l.extra = extra
 }
 
 // prune forgets the writes that the origin knows by now. If there are still too many, it forgets

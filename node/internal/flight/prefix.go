@@ -125,13 +125,13 @@ func (r *removals) pruneLocked(now time.Time) {
 
 // charge counts the memory of the prefixes towards the budget of store. Once a minute, it first
 // forgets the old ones.
-func (r *removals) charge(store *lru.Cache, now time.Time) {
+func (r *removals) charge(store *lru.Cache, maxBytes int64, now time.Time) {
 	r.mu.Lock()
 	if now.Sub(r.pruned) >= MinVersionFor {
 		r.pruned = now
 		r.pruneLocked(now)
 	}
-	grown := min(int64(r.bytes), store.MaxBytes()/prefixesDivisor) - r.reserved
+	grown := min(int64(r.bytes), maxBytes/prefixesDivisor) - r.reserved
 	r.reserved += grown
 	r.mu.Unlock()
 	store.Reserve(grown)
@@ -163,7 +163,7 @@ func (t *Table) InvalidatePrefix(prefix string, version uint64) (first, ok bool)
 		s.removeFlightsLocked(prefix)
 		s.noteWriteLocked(version)
 	}
-	t.removals.charge(t.cfg.Store, time.Now())
+	t.removals.charge(t.cfg.Store, t.cfg.Store.MaxBytes(), time.Now())
 	t.scanInBackground()
 	return true, true
 }

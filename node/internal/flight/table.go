@@ -380,13 +380,37 @@ func (t *Table) raiseLocked(s *shard, hash, version uint64) {
 	if version <= m.of(hash) {
 		return
 	}
-	if before := len(m.places); m.count >= before*3/4 {
-		most := t.cfg.Store.MaxBytes() / tombstonesDivisor / shards / tombstoneBytes
-		m.rebuild(int(min(max(most, minPlaces), maxPlaces)))
-		grown := max(len(m.places), minPlaces) - max(before, minPlaces)
-		t.cfg.Store.Reserve(int64(grown) * tombstoneBytes)
+	if m.count >= len(m.places)*3/4 {
+		m.rebuildFor(t.cfg.Store, t.cfg.Store.MaxBytes())
 	}
 	m.put(tombstone{hash, version})
+}
+
+// mostPlaces returns how many places a shard may have within a budget.
+func mostPlaces(maxBytes int64) int {
+	return int(min(max(maxBytes/tombstonesDivisor/shards/tombstoneBytes, minPlaces), maxPlaces))
+}
+
+// rebuildFor rebuilds the table for a budget, and tells store how its memory has changed.
+func (m *minVersions) rebuildFor(store *lru.Cache, maxBytes int64) {
+	before := len(m.places)
+	m.rebuild(mostPlaces(maxBytes))
+	store.Reserve(int64(max(len(m.places), minPlaces)-max(before, minPlaces)) * tombstoneBytes)
+}
+
+// Shrink gives back the memory that the table may not take of a budget that the store is about to
+// get. Otherwise the store would evict entries for it.
+func (t *Table) Shrink(maxBytes int64) {
+	store, now := t.cfg.Store, time.Now()
+	t.eachShard(func(s *shard) {
+		if len(s.minVersions.places) > mostPlaces(maxBytes) {
+			s.minVersions.rebuildFor(store, maxBytes)
+		}
+		if minLags+s.lags.extra > mostLags(maxBytes) {
+			s.lags.rebuildFor(store, maxBytes, now, now.Add(t.cfg.OriginLag))
+		}
+	})
+	t.removals.charge(store, maxBytes, now)
 }
 
 // put adds or replaces a tombstone. There must be room for it.

@@ -107,6 +107,13 @@ func (g *Group) empty() {
 	}
 }
 
+// LimitDirectory empties the directory if it takes more than bytes. That takes a lease at most.
+func (g *Group) LimitDirectory(bytes int64) {
+	if g.directory.bytes.Load() > bytes {
+		g.RevokeAll()()
+	}
+}
+
 func (g *Group) account(bytes int64) {
 	g.directory.bytes.Add(bytes)
 	g.cfg.Reserve(bytes)

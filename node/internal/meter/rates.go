@@ -42,7 +42,7 @@ const (
 func (r *Rates) Observe(hash uint64, at time.Time) float64 {
 	slots := r.slots.Load()
 	if slots == nil {
-		slots = r.makeSlots()
+		slots = r.replaceSlots(nil, r.Store.MaxBytes())
 	}
 	slot, second := slotOf(*slots, hash), uint16(at.Sub(r.Since)/time.Second)
 	for {
@@ -55,11 +55,27 @@ func (r *Rates) Observe(hash uint64, at time.Time) float64 {
 	}
 }
 
-func (r *Rates) makeSlots() *[]atomic.Uint64 {
-	wanted := min(max(r.Store.MaxBytes()/bytesPerSlot, minRateSlots), maxRateSlots)
-	slots := make([]atomic.Uint64, 1<<(bits.Len64(uint64(wanted))-1))
-	if r.slots.CompareAndSwap(nil, &slots) {
-		r.Store.Reserve(8 * int64(len(slots)))
+// Resize adapts the table to a new budget of the store. If its size changes, rates start at zero.
+func (r *Rates) Resize(maxBytes int64) {
+	if old := r.slots.Load(); old != nil && len(*old) != rateSlotsFor(maxBytes) {
+		r.replaceSlots(old, maxBytes)
+	}
+}
+
+func rateSlotsFor(maxBytes int64) int {
+	wanted := min(max(maxBytes/bytesPerSlot, minRateSlots), maxRateSlots)
+	return 1 << (bits.Len64(uint64(wanted)) - 1)
+}
+
+// replaceSlots replaces old, which may be nil, unless another goroutine was first.
+func (r *Rates) replaceSlots(old *[]atomic.Uint64, maxBytes int64) *[]atomic.Uint64 {
+	slots := make([]atomic.Uint64, rateSlotsFor(maxBytes))
+	more := len(slots)
+	if old != nil {
+		more -= len(*old)
+	}
+	if r.slots.CompareAndSwap(old, &slots) {
+		r.Store.Reserve(8 * int64(more))
 	}
 	return r.slots.Load()
 }

@@ -36,10 +36,10 @@ type Value struct {
 // Config is what an Origin needs of its cache group. The first fields are those of
 // node.GroupConfig.
 type Config struct {
-	Load                     func(ctx context.Context, key string) (Value, error)
-	LoadMany                 func(ctx context.Context, keys []string) []Result // see Split
-	MaxLoads, MaxValueBytes  int
-	LoadTimeout, NegativeTTL time.Duration
+	Load                    func(ctx context.Context, key string) (Value, error)
+	LoadMany                func(ctx context.Context, keys []string) []Result // see Split
+	MaxLoads, MaxValueBytes int
+	LoadTimeout             time.Duration
 
 	Expiry *expiry.Policy
 	Meter  *meter.Group
@@ -149,7 +149,7 @@ func (o *Origin) answer(ctx context.Context, key string, v Value, mark expiry.Ma
 		return a, o.cfg.Error(err)
 	case errors.Is(err, ErrNotFound):
 		o.cfg.Sizes.NoteNone()
-		a.Absent, a.TTL = true, cmp.Or(v.TTL, o.cfg.NegativeTTL)
+		a.Absent, a.TTL = true, cmp.Or(v.TTL, o.cfg.Expiry.Times().NegativeTTL)
 		return a, nil
 	case err != nil:
 		o.cfg.Sizes.NoteNone()

@@ -47,11 +47,11 @@ const (
 // The newest chunk has one record for each key. So keys that are written all the time, such as
 // counters, do not fill the log.
 type log struct {
-	most    int
 	born    time.Time         // the times of records count from it
 	reserve func(bytes int64) // see GroupConfig.Reserve
 
 	mu       sync.Mutex        // guards following
+	most     int               // bytes
 	chunks   []chunk           // the oldest first
 	newest   map[uint64]uint32 // offsets of the records in the newest chunk, by the key's hash
 	offsets  int               // how many offsets newest has room for
@@ -80,6 +80,28 @@ func (l *log) add(w Write, now time.Time) {
 	hash := xxhash.Sum64String(w.Key)
 	l.mu.Lock()
 	l.addLocked(w, hash, now)
+	l.trimAndUnlock()
+}
+
+// ResizeLog changes GroupConfig.LogBytes. The log forgets the oldest writes that do not fit.
+func (g *Group) ResizeLog(bytes int) {
+	l := &g.log
+	l.mu.Lock()
+	if l.most = bytes; len(l.chunks) > 0 && l.bytes > l.most {
+		// The newest chunk and its offsets may be too large by themselves.
+		l.resizeOffsetsLocked(0)
+		l.chunks, l.newest = append(l.chunks, chunk{last: l.chunks[len(l.chunks)-1].last}), map[uint64]uint32{}
+	}
+	l.trimAndUnlock()
+}
+
+// trimAndUnlock forgets the chunks that do not fit, and counts the rest towards the budget.
+func (l *log) trimAndUnlock() {
+	for ; l.bytes > l.most && len(l.chunks) > 1; l.chunks = l.chunks[1:] {
+		l.bytes -= cap(l.chunks[0].records)
+		l.lost.absorb(l.chunks[0])
+		l.chunks[0] = chunk{}
+	}
 	counted := max(min(l.bytes, l.most)-minLogBytes, 0) / reserveStep * reserveStep
 	grown := counted - l.reserved
 	l.reserved = counted
@@ -95,11 +117,6 @@ func (l *log) addLocked(w Write, hash uint64, now time.Time) {
 	c.last, c.highest = max(c.last, now.Sub(l.born)), max(c.highest, w.Version)
 	binary.LittleEndian.PutUint64(r, uint64(c.last))
 	binary.LittleEndian.PutUint64(r[8:], max(r.version(), w.Version))
-	for ; l.bytes > l.most && len(l.chunks) > 1; l.chunks = l.chunks[1:] {
-		l.bytes -= cap(l.chunks[0].records)
-		l.lost.absorb(l.chunks[0])
-		l.chunks[0] = chunk{}
-	}
 }
 
 // recordForLocked returns the record for a key in the newest chunk. It adds one if there is none.

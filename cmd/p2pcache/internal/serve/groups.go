@@ -1,7 +1,9 @@
 package serve
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"reflect"
 	"slices"
@@ -16,6 +18,9 @@ import (
 // group is a group of the node, and its settings. These can be replaced while it loads.
 type group struct {
 	plan atomic.Pointer[config.PlannedGroup]
+
+	held     *node.Group // in a group of objects, its parts
+	setTimes func(node.Times) error
 }
 
 func (g *group) load(ctx context.Context, key string) (node.Value, error) {
@@ -48,39 +53,110 @@ func (s *server) makeGroup(plan config.PlannedGroup) (err error) {
 		cfg.Load = s.traces.Loader(plan.Name, g.load)
 	}
 	if plan.Objects != nil {
-		_, err = objects.NewGroup(s.node, plan.Name, s.traces.Objects(plan.Name, objects.Config{
+		made, err := objects.NewGroup(s.node, plan.Name, s.traces.Objects(plan.Name, objects.Config{
 			GroupConfig: cfg, ChunkBytes: plan.Chunk, Stat: g.stat, Read: g.read,
 		}))
+		if err != nil {
+			return err
+		}
+		g.held, g.setTimes = made.Parts(), made.SetTimes
 	} else {
-		_, err = s.node.NewGroup(plan.Name, cfg)
+		if g.held, err = s.node.NewGroup(plan.Name, cfg); err != nil {
+			return err
+		}
+		g.setTimes = g.held.SetTimes
 	}
-	if err == nil {
-		s.groups[plan.Name] = g
-	}
-	return err
+	s.groups[plan.Name] = g
+	return nil
 }
 
-// applyGroups replaces the origins of the groups.
+// checkGroups returns an error if the node cannot do without a group that want lacks.
+func (s *server) checkGroups(want []config.PlannedGroup) error {
+	if name := s.plan.MemcachedGroup(); s.memcached != nil && !hasGroup(want, name) {
+		return mistake.Errorf("group %s is served to memcached's clients: keep it, or restart the node", name)
+	}
+	return nil
+}
+
+func hasGroup(plans []config.PlannedGroup, name string) bool {
+	return slices.ContainsFunc(plans, func(p config.PlannedGroup) bool { return p.Name == name })
+}
+
+// applyGroups removes, adds and changes groups. The plan has checked that the node accepts them. A
+// group with a change that needs a restart stays as it is altogether.
 func (s *server) applyGroups(want []config.PlannedGroup) (done, later []string) {
-	gone := maps.Clone(s.groups)
-	for _, plan := range want {
-		g, name := s.groups[plan.Name], "group "+plan.Name
-		delete(gone, plan.Name)
-		if g == nil {
-			later = append(later, name)
+	for _, name := range slices.Sorted(maps.Keys(s.groups)) { // first, because it frees memory
+		if hasGroup(want, name) {
 			continue
 		}
-		switch was := g.plan.Load(); {
-		case !reflect.DeepEqual(plan.Config, was.Config), plan.Chunk != was.Chunk, (plan.Load == nil) != (was.Load == nil):
-			later = append(later, name)
-		case (plan.Load != nil || plan.Objects != nil) && !reflect.DeepEqual(plan.From, was.From):
-			g.plan.Store(&plan)
-			done = append(done, "origin of "+name)
+		if err := s.groups[name].held.Close(); err != nil {
+			s.log.Warn().Err(err).Msg("a removed group still has loads")
 		}
+		delete(s.groups, name)
+		done = append(done, "removed group "+name)
 	}
-	for name := range gone {
-		later = append(later, "group "+name)
+	s.plan.Groups = nil
+	for _, plan := range want {
+		changed, err := s.applyGroup(plan)
+		if done = append(done, changed...); err != nil {
+			later = append(later, "group "+plan.Name)
+		}
+		if err != nil && !errors.Is(err, errNeedsRestart) {
+			s.log.Error().Err(err).Str("group", plan.Name).Msg("the group's settings were not applied")
+		}
+		if g := s.groups[plan.Name]; g != nil {
+			s.plan.Groups = append(s.plan.Groups, *g.plan.Load())
+		}
 	}
 	slices.Sort(later)
 	return done, later
+}
+
+var errNeedsRestart = errors.New("the change needs a restart")
+
+// applyGroup adds or changes a group, and returns the names of the changes.
+func (s *server) applyGroup(plan config.PlannedGroup) (done []string, err error) {
+	g, name := s.groups[plan.Name], "group "+plan.Name
+	if g == nil {
+		if err := s.makeGroup(plan); err != nil {
+			return nil, err
+		}
+		return []string{"added " + name}, nil
+	}
+	was := g.plan.Load()
+	if needsRestart(*was, plan) {
+		return nil, errNeedsRestart
+	}
+	if size := sizeOf(plan); size != sizeOf(*was) {
+		if err := g.held.Resize(size); err != nil {
+			return done, err
+		}
+		done = append(done, "size of "+name)
+	}
+	if times := timesOf(plan); times != timesOf(*was) {
+		if err := g.setTimes(times); err != nil {
+			return done, err
+		}
+		done = append(done, "times of "+name)
+	}
+	if (plan.Load != nil || plan.Objects != nil) && !reflect.DeepEqual(plan.From, was.From) {
+		done = append(done, "origin of "+name)
+	} else {
+		plan.Load, plan.Objects = was.Load, was.Objects // they keep their connections
+	}
+	g.plan.Store(&plan)
+	return done, nil
+}
+
+// needsRestart reports whether two plans differ in more than size, times and origin.
+func needsRestart(was, want config.PlannedGroup) bool {
+	a, b := was.Config, want.Config
+	a.MaxBytes, a.TTL, a.Jitter, a.NegativeTTL = b.MaxBytes, b.TTL, b.Jitter, b.NegativeTTL
+	return !reflect.DeepEqual(a, b) || was.Chunk != want.Chunk || (was.Load == nil) != (want.Load == nil)
+}
+
+func sizeOf(p config.PlannedGroup) int64 { return cmp.Or(p.Config.MaxBytes, node.DefaultMaxBytes) }
+
+func timesOf(p config.PlannedGroup) node.Times {
+	return node.Times{TTL: p.Config.TTL, Jitter: p.Config.Jitter, NegativeTTL: p.Config.NegativeTTL}
 }

@@ -1,13 +1,10 @@
 package serve
 
 import (
-	"cmp"
 	"runtime/debug"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/dustin/go-humanize"
-
-	"github.com/p2pcache/p2pcache/node"
 )
 
 // warnAboutMemory logs a warning if the groups may use more memory than the process gets. The
@@ -15,7 +12,7 @@ import (
 func (s *server) warnAboutMemory() {
 	var groups uint64
 	for _, g := range s.plan.Groups {
-		groups += uint64(cmp.Or(g.Config.MaxBytes, node.DefaultMaxBytes))
+		groups += uint64(sizeOf(g))
 	}
 	warn := func(name string, limit uint64) {
 		if limit < groups {

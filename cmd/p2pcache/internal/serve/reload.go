@@ -20,12 +20,16 @@ func (s *server) reload() {
 	if err == nil {
 		p, err = fresh.Plan(s.log)
 	}
+	if err == nil {
+		err = s.checkGroups(p.Groups)
+	}
 	if err != nil {
 		s.log.Error().Strs("problems", mistake.Texts(err)).Msg("not reloaded: all stays as it was")
 		return
 	}
 	done, later := s.apply(p)
 	s.settings.Store(new(config.AfterReload(*s.settings.Load(), p.Effective(), later)))
+	s.warnAboutMemory()
 	s.log.Info().Strs("reloaded", done).Strs("needs_restart", later).Msg("settings read again")
 }
 
