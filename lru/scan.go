@@ -3,8 +3,6 @@ package lru
 import (
 	"iter"
 	"unsafe"
-
-	"github.com/p2pcache/p2pcache/internal/cpu"
 )
 
 // Scan returns an iterator over the keys and versions of all entries, in no order. Use it to find a
@@ -69,7 +67,7 @@ func (x *index) prefetchRecords(b *bucket) {
 	for i := range b.slots {
 		s := slot(b.slots[i].Load())
 		if ch := x.chunks.get(s.id()); ch != nil {
-			cpu.Prefetch(unsafe.Pointer(unsafe.SliceData(ch.bytes(s.off(), 1))))
+			ch.prefetch(s.off(), 1) // checks the offset: the ID may have passed to a shorter chunk
 		}
 	}
 }
