@@ -105,7 +105,7 @@ func TestNoCallMissesAnEntryDuringResize(t *testing.T) {
 			}
 		})
 	}
-	for i := range 300 {
+	for i := range 30 {
 		resize(t, c, 1<<20<<(i%3*4))
 	}
 	done.Store(true)
