@@ -22,7 +22,7 @@ func (c *Cache) advanceProtection(size int64, protected bool) {
 	if !protected {
 		size /= protectedDivisor
 	}
-	clock, span := q.lastSeq.Add(uint64(size)), uint64(c.maxBytes/protectedDivisor)
+	clock, span := q.lastSeq.Add(uint64(size)), uint64(c.maxBytes.Load()/protectedDivisor)
 	if clock <= span {
 		return
 	}
@@ -32,6 +32,19 @@ func (c *Cache) advanceProtection(size int64, protected bool) {
 			return
 		}
 		sh.unprotect(clock - span)
+	}
+}
+
+// limitProtection adapts the protection to a smaller budget, and leaves it at most so many bytes. A
+// chunk is protected as a whole, and those of a much larger budget could take all of the new one.
+func (c *Cache) limitProtection(bytes int64) {
+	c.advanceProtection(0, true)
+	for c.queues[protectedQueue].bytes.Load() > bytes {
+		sh, seq := c.oldest(protectedQueue, 0)
+		if sh == nil {
+			return
+		}
+		sh.unprotect(seq + 1)
 	}
 }
 
