@@ -106,6 +106,15 @@ func (l *Load) tryChange(to Target, key int, set bool) error {
 	return nil
 }
 
+// Versions returns the newest version of each key. It changes when a write of the key begins.
+func (l *Load) Versions() []uint64 {
+	versions := make([]uint64, l.cfg.Oracle.Keys())
+	for key := range versions {
+		versions[key] = l.cfg.Oracle.Newest(key)
+	}
+	return versions
+}
+
 // Refused returns the number of writes and commands that a node which was alive did not confirm.
 func (l *Load) Refused() int64 { return l.refused.Load() }
 

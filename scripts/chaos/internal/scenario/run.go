@@ -118,6 +118,11 @@ func (r *Run) setUp() error {
 		r.cluster.Add()
 	}
 	r.configureNodes()
+	if r.scenario.snapshots {
+		if err := r.giveSnapshotDirs(); err != nil {
+			return err
+		}
+	}
 	if r.scenario.relayed {
 		if err := r.startRelays(); err != nil {
 			return err

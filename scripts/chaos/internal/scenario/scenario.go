@@ -36,6 +36,7 @@ type Scenario struct {
 	memcached    bool     // half of its load uses memcached's protocol, with all kinds of commands
 	relayed      bool     // members reach each other through relays, and serve memcached's protocol
 	flags        []string // further flags of each node
+	snapshots    bool     // each node has a directory for them
 	weight       int      // of the first node; if zero, 1
 	secret       bool     // the nodes share a secret, and clients have a token
 	tls          bool     // for members and clients
