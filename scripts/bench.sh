@@ -5,7 +5,7 @@ set -euo pipefail
 # go.mod asks for a patched toolchain, which arrives as a module where the installed one is older.
 export GOTOOLCHAIN=auto
 
-readonly all=(local store ring remote getmany objects downloads memcached pipeline writes near prefix costs hitratio deploys)
+readonly all=(local store ring remote getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
 
 usage() {
   cat <<'EOF'
@@ -19,6 +19,7 @@ usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--profile] [--docs] [
   objects    50 to 500 values of 1 to 500 KiB at once, as from a cache before an object store
   downloads  a cached object of 1 GiB through any of 3 members, and cold ranges, beside nginx with slice
   prefix     gets of other keys while RemovePrefix runs in a group of 5 million
+  snapshot   saving and restoring up to 1 GiB, beside a plain copy of the file, which is in TMPDIR
   memcached  the same client at memcached, and at p2pcache by memcached's protocol
   pipeline   2,000 sets with noreply, and 2,000 gets, on one connection to one of 3 members, beside memcached
   writes     sets of keys that nobody has read, in clusters of 3 to 24 members, beside as many memcached servers
@@ -32,7 +33,7 @@ bin/benchmarks, for benchstat. Servers that are missing are installed with apt-g
 stay, the others still run, and the exit code is 1.
 
   --quick      short runs, to see that all works
-  --runs N     rounds, each with new processes (default 5; 3 for downloads, 1 for writes and near)
+  --runs N     rounds, each with new processes (default 5; 3 for downloads and snapshot, 1 for writes and near)
   --length T   how long each system is measured for a figure, in each round (default 1s; 5s for writes, 3s for near)
   --profile    leaves CPU profiles of the last round in bin/benchmarks, for "go tool pprof"
   --docs       leaves the results in docs/benchmarks, and writes the tables of docs/benchmarks.md
@@ -127,6 +128,7 @@ run() {
         runs=${runs:-3} length=${length:-300ms} measure downloads bench.test 'Download|ColdRange' -callers 1,4 -bin "$PWD/bin"
       ;;
     prefix) runs=1 length=1x measure prefix bench.test RemovePrefix ;;
+    snapshot) runs=${runs:-3} length=1x measure snapshot bench.test Snapshot -bin "$PWD/bin" ;;
     memcached) measure memcached bench.test Memcached -turns -bin "$PWD/bin" ;;
     pipeline) measure pipeline bench.test Pipeline -bin "$PWD/bin" ;;
     writes) runs=${runs:-1} length=${length:-5s} measure writes bench.test Writes -callers 16 -bin "$PWD/bin" ;;
