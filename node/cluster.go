@@ -14,6 +14,9 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keyscan"
 )
 
 // Member is a node of the cluster as another node sees it.
@@ -224,4 +227,60 @@ func (n *Node) Lost() []LostMember {
 		lost = append(lost, LostMember(m))
 	}
 	return lost
+}
+
+// ForgetLost takes a member off the list that Lost returns, on this node alone. It reports whether
+// the member was listed. A member that comes back and fails again is listed again.
+func (n *Node) ForgetLost(name string) bool { return n.peers.ForgetLost(name) }
+
+// GroupSettings are the settings of a group that should be equal on all members.
+type GroupSettings struct {
+	Name          string
+	TTL           time.Duration
+	Replicas      int
+	MaxValueBytes int
+	HasGateway    bool // as a group of objects has
+}
+
+// GroupSettings returns the present settings of this node's groups, sorted by name.
+func (n *Node) GroupSettings() []GroupSettings {
+	groups := n.groups.all()
+	all := make([]GroupSettings, len(groups))
+	for i, g := range groups {
+		all[i] = GroupSettings{g.name, g.cfg.TTL, g.cfg.Replicas, g.cfg.MaxValueBytes, g.cfg.Gateway != nil}
+	}
+	return all
+}
+
+// HeldKeys returns a page of the sorted keys for which this node holds a fresh value. The keys
+// begin with prefix, are not less than from, and take about maxBytes. next is the from of the next
+// page, or empty after the last. A page before the last may have no keys.
+//
+// Each call scans all entries of the group, with a quarter of a core. That counts as no use of
+// them. If the group has a Gateway, the keys are those of its clients. They are found only if
+// HeldAs appends a fixed suffix.
+func (g *Group) HeldKeys(ctx context.Context, prefix, from string, maxBytes int) (keys []string, next string, err error) {
+	suffix := ""
+	if g.cfg.Gateway != nil {
+		suffix = g.cfg.Gateway.HeldAs("")
+	}
+	all := func(yield func(string, bool) bool) {
+		for held := range g.store.Scan() {
+			key, ok := strings.CutSuffix(held, suffix)
+			if !yield(key, ok && key >= from && strings.HasPrefix(key, prefix)) {
+				return
+			}
+		}
+	}
+	live := func(key string) bool {
+		var a flight.Answer
+		g.node.tenure.CheckPause(time.Now())
+		e, ok := g.store.Peek(key + suffix)
+		return ok && !copies.IsCopy(&e) && g.store.Answer(key+suffix, &e, &a) && !a.Absent && a.From != flight.FromStale
+	}
+	page, err := keyscan.Scan(cmp.Or(ctx, context.Background()), all, live, maxBytes)
+	if err = cmp.Or(g.closed(), err); err != nil {
+		return nil, "", fmt.Errorf("node: keys of group %q: %w", g.name, err)
+	}
+	return page.Keys, page.Next, nil
 }

@@ -16,8 +16,8 @@ import (
 // completionTimeout limits how long a shell waits for the names of groups.
 const completionTimeout = 500 * time.Millisecond
 
-// completeArguments completes group names, for which it asks the node, and file names if usage has
-// a FILE.
+// completeArguments completes the names of groups and lost members, for which it asks the node, and
+// file names if usage has a FILE.
 func completeArguments(usage string) cobra.CompletionFunc {
 	words := strings.Fields(usage)
 	return func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
@@ -26,6 +26,8 @@ func completeArguments(usage string) cobra.CompletionFunc {
 			return nil, cobra.ShellCompDirectiveDefault
 		case len(args) == 0 && len(words) > 0 && words[0] == "GROUP":
 			return groupNames(cmd), cobra.ShellCompDirectiveNoFileComp
+		case len(args) == 0 && usage == "NAME":
+			return lostNames(cmd), cobra.ShellCompDirectiveNoFileComp
 		}
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
@@ -62,6 +64,34 @@ func completeValues(cmd *cobra.Command) {
 
 // groupNames returns the names of the node's groups, or nothing if the node does not answer.
 func groupNames(cmd *cobra.Command) (names []string) {
+	var stats pages.Stats
+	readForCompletion(cmd, pages.StatsPath, &stats)
+	for _, g := range stats.Groups {
+		names = appendIfSafe(names, g.Name)
+	}
+	return names
+}
+
+// lostNames returns the names of the lost members, or nothing if the node does not answer.
+func lostNames(cmd *cobra.Command) (names []string) {
+	var ring pages.Ring
+	readForCompletion(cmd, pages.RingPath, &ring)
+	for _, m := range ring.Lost {
+		names = appendIfSafe(names, m.Name)
+	}
+	return names
+}
+
+// appendIfSafe omits a name that needs sanitizing: the shell would show or complete another one.
+func appendIfSafe(names []string, name string) []string {
+	if sanitize.Line(name) != name {
+		return names
+	}
+	return append(names, name)
+}
+
+// readForCompletion reads a page of the node into to. A shell has no use for errors.
+func readForCompletion(cmd *cobra.Command, path string, to any) {
 	c := defaultClientFlags()
 	flags := c.flags()
 	flags.VisitAll(func(f *pflag.Flag) {
@@ -70,22 +100,11 @@ func groupNames(cmd *cobra.Command) (names []string) {
 		}
 	})
 	if config.FillFromEnvironment(flags, map[string]string{}) != nil {
-		return nil
+		return
 	}
-	var stats pages.Stats
-	err := c.run(cmd, nil, func(ctx context.Context, s *session) error {
+	_ = c.run(cmd, nil, func(ctx context.Context, s *session) error {
 		ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 		defer cancel()
-		return s.page(ctx, pages.StatsPath, nil, &stats)
+		return s.page(ctx, path, nil, to)
 	})
-	if err != nil {
-		return nil
-	}
-	for _, g := range stats.Groups {
-		// The shell would show or complete a different name if this one needs sanitizing.
-		if sanitize.Line(g.Name) == g.Name {
-			names = append(names, g.Name)
-		}
-	}
-	return names
 }

@@ -39,7 +39,7 @@ func newRootCommand(args []string) *cobra.Command {
 	root.AddCommand(
 		newServeCommand(args),
 		newGetCommand(), newExistsCommand(), newTTLCommand(), newExpireCommand(), newPutCommand(), newRemoveCommand(), newPurgeCommand(),
-		newMembersCommand(), newOwnerCommand(), newStatsCommand(), newHotCommand(), newTopCommand(),
+		newMembersCommand(), newGroupsCommand(), newKeysCommand(), newOwnerCommand(), newStatsCommand(), newHotCommand(), newTopCommand(),
 		newBenchCommand(), newWarmCommand(),
 		newConfigCommand(),
 		newVersionCommand(),

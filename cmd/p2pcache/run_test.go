@@ -137,7 +137,7 @@ func TestAGroupWithoutANameIsAWrongCall(t *testing.T) {
 }
 
 func TestEveryCommandHasHelpWithAnExample(t *testing.T) {
-	for _, name := range []string{"serve", "get", "put", "rm", "purge", "members", "owner", "stats", "top", "bench", "warm", "config", "version"} {
+	for _, name := range []string{"serve", "get", "put", "rm", "purge", "members", "groups", "keys", "owner", "stats", "top", "bench", "warm", "config", "version"} {
 		r := p2p("", name, "--help")
 		if r.code != 0 || !strings.Contains(r.out, "Examples:\n  ") || !strings.Contains(r.out, "p2pcache "+name) {
 			t.Errorf("%s --help: exit %d, %s; want 0 and an example", name, r.code, r.out)

@@ -50,6 +50,11 @@ func hostileNode(t *testing.T) (url string) {
 		case pages.HotPath:
 			key := pages.HotKey{Group: hostile, Key: hostile}
 			doc = pages.Hot{Requested: []pages.HotKey{key}, Largest: []pages.HotKey{key}, Silent: []string{hostile}}
+		case pages.GroupsPath:
+			group := pages.Group{Name: hostile, Differs: []string{hostile}, Missing: pages.MemberSet{Count: 1, Members: []string{hostile}}}
+			doc = pages.Groups{Groups: []pages.Group{group}, NotCompared: []pages.Failure{{Member: hostile, Error: hostile}}}
+		case pages.KeysPath:
+			doc = pages.Keys{Keys: [][]byte{[]byte(hostile)}, Error: hostile}
 		case pages.SettingsPath:
 			doc = []pages.Setting{{Name: hostile, Value: hostile, Source: hostile}}
 		default:
@@ -67,6 +72,7 @@ func hostileNode(t *testing.T) (url string) {
 // printingCommands are all commands that print answers of a node or their own arguments.
 var printingCommands = [][]string{
 	{"hot"}, {"config", "show"}, {"expire", hostile, hostile, "1m"}, {"exists", hostile, hostile}, {"exists", hostile, hostile, "k"}, {"ttl", hostile, hostile, "k"}, {"get", hostile, hostile, "k"},
+	{"groups"}, {"keys", "notes"}, {"members", "forget", hostile},
 	{"members"}, {"owner", "notes", "k"}, {"stats"}, {"top", "--count", "1", "--interval", "1ms"}, {"version"},
 	{"get", hostile, hostile}, {"put", hostile, hostile, "v"}, {"rm", hostile, hostile}, {"purge", hostile}, {"warm", hostile, "-"},
 	{"bench", hostile, "--duration", "1ms", "--callers", "1"}, {"stats", "--group", hostile}, {"get", "notes", "k", "--timeout", hostile},
@@ -100,7 +106,7 @@ func valid(lines string) bool {
 func TestATableHasALineForEachMemberWhateverItsName(t *testing.T) {
 	const shown = `x\x1b[2J\u009b31m\n\t\u202ey`
 	for command, want := range map[string][]string{
-		"members": {shown, shown, shown, shown, "0", "serving", "(asked)"},
+		"members": {shown, shown, shown, shown, "0", shown, "serving", "(asked)"},
 		"owner":   {"1", shown, shown, shown},
 	} {
 		args := []string{command, "--server", hostileNode(t)}

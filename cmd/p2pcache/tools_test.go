@@ -127,8 +127,8 @@ func TestMembersAndOwnersAreTables(t *testing.T) {
 	width := func(s, title string) int { return max(len(s), len(title)) }
 	gossip := strings.TrimPrefix(self.GossipAddr, "127.0.0.1") // the IP is that of the HTTP address
 	want(t, p2p("", "members"), 0, fmt.Sprintf("%-5s  %-*s  %-*s  %s\n%-5s  %s  %s  %s\n",
-		"NAME", width(self.HTTPAddr, "HTTP"), "HTTP", width(gossip, "GOSSIP"), "GOSSIP", "ZONE  WEIGHT  STATE",
-		"alone", self.HTTPAddr, fmt.Sprintf("%-6s", gossip), "z     1       serving (asked)"))
+		"NAME", width(self.HTTPAddr, "HTTP"), "HTTP", width(gossip, "GOSSIP"), "GOSSIP", "ZONE  WEIGHT  VERSION  STATE",
+		"alone", self.HTTPAddr, fmt.Sprintf("%-6s", gossip), "z     1       devel    serving (asked)"))
 	table := fmt.Sprintf("%s%-*s  %s\n%s%s  %s\n",
 		"RANK  NAME   ", width(self.HTTPAddr, "HTTP"), "HTTP", "ZONE", "1     alone  ", self.HTTPAddr, "z")
 	want(t, p2p("", "owner", "notes", "k"), 0, table)
@@ -141,7 +141,7 @@ func TestMembersAndOwnersInJSON(t *testing.T) {
 	member := fmt.Sprintf(`{"name":"alone","http_addr":"%s","gossip_addr":"%s","zone":"z","weight":1,"draining":false}`,
 		self.HTTPAddr, self.GossipAddr)
 	want(t, p2p("", "members", "--json"), 0,
-		fmt.Sprintf(`{"self":"alone","ring_hash":%d,"members":[%s]}`+"\n", n.Stats().RingHash, member))
+		fmt.Sprintf(`{"self":"alone","ring_hash":%d,"members":[%s]}`+"\n", n.Stats().RingHash, strings.TrimSuffix(member, "}")+`,"version":"devel"}`))
 	want(t, p2p("", "owner", "notes", "\xff", "--json"), 0, `{"group":"notes","key_base64":"/w==","owners":[`+member+"]}\n")
 }
 

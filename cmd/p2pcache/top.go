@@ -19,7 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-const topHelp = `Watch the cluster in the terminal: members, rates, hit ratio, times and what is held, again every --interval.
+const topHelp = `Watch the cluster in the terminal: members, rates, hit ratio, errors of the origin, times and what is held, again every --interval.
 
 Keys: q ends it, p pauses, g goes on to the next group. Where standard output is no terminal, it prints a line each interval
 instead, or with --json an object.`
@@ -82,13 +82,13 @@ func checkGroup(doc *pages.Cluster, group string) error {
 	return fmt.Errorf("%w %q", node.ErrUnknownGroup, group)
 }
 
-const topLine = "%-8s  %7s  %10s  %6s  %9s  %8s  %8s  %9s\n" // 79 columns
+const topLine = "%-8s %7s %10s %6s %8s %7s %7s %9s %9s\n" // 79 columns
 
 // printLines prints one line for each interval.
 func (f *topFlags) printLines(ctx context.Context, s *session, before *pages.Cluster, look func(context.Context) (*pages.Cluster, error)) error {
 	out := s.cmd.OutOrStdout()
 	if !s.json {
-		fmt.Fprintf(out, topLine, "TIME", "MEMBERS", "GETS/S", "HITS", "LOADS/S", "P50", "P99", "HELD")
+		fmt.Fprintf(out, topLine, "TIME", "MEMBERS", "GETS/S", "HITS", "LOADS/S", "P50", "P99", "HELD", "ERRORS/S")
 	}
 	tick := time.NewTicker(f.interval)
 	defer tick.Stop()
@@ -118,7 +118,8 @@ func (f *topFlags) printLines(ctx context.Context, s *session, before *pages.Clu
 			continue
 		}
 		fmt.Fprintf(out, topLine, time.UnixMilli(now.UnixMilli).Format(time.TimeOnly), humanize.Comma(int64(len(members))),
-			number(all.Gets), figure.Percent(all.HitRatio), number(all.Loads), figure.Time(all.P50), figure.Time(all.P99), sizeOf(uint64(all.Bytes)))
+			number(all.Gets), figure.Percent(all.HitRatio), number(all.Loads), figure.Time(all.P50), figure.Time(all.P99), sizeOf(uint64(all.Bytes)),
+			number(all.Errors))
 	}
 	return nil
 }

@@ -1,4 +1,14 @@
 package pages
 
+import "github.com/rs/zerolog"
+
 // BuildOf is buildOf.
 var BuildOf = buildOf
+
+// NewComparison returns a function that compares one group with that of a member.
+func NewComparison(log zerolog.Logger) func(member string, here, there GroupSettings) {
+	c := &comparer{log: log, logged: map[difference]string{}}
+	return func(member string, here, there GroupSettings) {
+		c.note(member, differences(map[string]GroupSettings{"g": here}, map[string]GroupSettings{"g": there}))
+	}
+}

@@ -21,6 +21,8 @@ type Node interface {
 	Self() node.Member
 	Members() []node.Member
 	Lost() []node.LostMember
+	ForgetLost(name string) bool
+	GroupSettings() []node.GroupSettings
 	MostRequested(limit int) (keys []node.KeyGets, counted time.Duration)
 	Largest(limit int) []node.KeySize
 	Owners(group, key string, n int) []node.Member
@@ -86,6 +88,8 @@ type shownNode struct {
 	node     Node
 	members  *access.Client // for asking the other members
 	watch    *watch
+	comparer *comparer
+	scanning chan struct{} // has an element while keys are scanned
 	ownHot   func() Hot
 	public   http.Handler // for the node's address
 	operator http.Handler // for the operators' address
@@ -102,17 +106,19 @@ func New(cfg Config) *Pages {
 // Extend adds the pages of e. It must be called before Show.
 func (p *Pages) Extend(e Extension) { p.extension = e }
 
-// Show makes the pages show n until Close. Errors while metrics are read are logged to log.
+// Show makes the pages show n until Close. Errors while metrics are read are logged to log, and so
+// are groups that differ between members.
 func (p *Pages) Show(n Node, log zerolog.Logger) {
-	log = log.Sample(&zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second})
 	s := &shownNode{node: n, members: access.NewClient(p.cfg.Keys, n.TLS), watch: startWatch(n), ownHot: ownHot(n)}
-	s.members.Member = true
+	s.members.Member, s.scanning = true, make(chan struct{}, 1)
 	public, operator := http.NewServeMux(), http.NewServeMux()
 	cluster := newCluster(p, s)
+	s.comparer = startComparer(cluster, log)
+	log = log.Sample(&zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second})
 	p.addHealth(public, operator)
 	for _, mux := range []*http.ServeMux{public, operator} {
 		mux.Handle("GET "+RingPath, p.guarded(serveRing(n)))
-		mux.Handle("GET "+StatsPath, p.forMembers(serveJSON(func() Stats { return p.stats(n) })))
+		mux.Handle("GET "+StatsPath, p.forMembers(p.serveStats))
 		mux.Handle("GET "+ClusterPath, p.guarded(cluster.serve))
 		mux.Handle("GET "+heldPath, p.forMembers(serveHeld(n)))
 		mux.Handle("GET "+KeyPath, p.guarded(cluster.serveKey))
@@ -120,6 +126,13 @@ func (p *Pages) Show(n Node, log zerolog.Logger) {
 		mux.Handle("GET "+ownHotPath, p.forMembers(serveJSON(s.ownHot)))
 		mux.Handle("GET "+HistoryPath, p.guarded(cluster.serveHistory))
 		mux.Handle("GET "+ownHistoryPath, p.forMembers(serveJSON(s.watch.history.steps)))
+		mux.Handle("GET "+VersionsPath, p.guarded(s.serveVersions))
+		mux.Handle("GET "+GroupsPath, p.guarded(cluster.serveGroups))
+		mux.Handle("GET "+ownGroupsPath, p.forMembers(p.serveOwnGroups))
+		mux.Handle("GET "+KeysPath, p.forOperators(s.serveKeys, false))
+		mux.Handle("GET "+ownKeysPath, p.forOperators(s.serveOwnKeys, true))
+		mux.Handle("POST "+forgetPath, p.forOperators(cluster.serveForget, false))
+		mux.Handle("POST "+ownForgetPath, p.forOperators(s.serveOwnForget, true))
 		if p.cfg.Settings != nil {
 			mux.Handle("GET "+SettingsPath, p.guarded(serveJSON(p.cfg.Settings)))
 		}
@@ -241,8 +254,8 @@ func (p *Pages) state() string {
 
 func isLeaving(m node.Member) bool { return m.Draining && !m.Unreached }
 
-// ServeHTTP serves the pages on the node's address. It answers GET and HEAD. Other methods get 405,
-// and other paths 404.
+// ServeHTTP serves the pages on the node's address. It answers GET and HEAD, and POST to forget a
+// member. Other methods get 405, and other paths 404.
 func (p *Pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	refuseBody(w, r)
 	if s := p.shown.Load(); s != nil {
@@ -276,6 +289,7 @@ func (p *Pages) Operator() http.Handler {
 func (p *Pages) Close() {
 	if s := p.shown.Load(); s != nil {
 		s.watch.close()
+		s.comparer.close()
 		s.members.Close()
 	}
 }

@@ -55,6 +55,9 @@ func (fake) Arcs(points int) []string {
 	return owners
 }
 
+func (fake) ForgetLost(string) bool              { return false }
+func (fake) GroupSettings() []node.GroupSettings { return nil }
+
 func (fake) Position(string, string) float64 { return 0.25 }
 
 // SignsReplies implements pages.Node.

@@ -14,9 +14,9 @@ import (
 )
 
 // Handler returns a handler with the operator's page at /, /metrics, /healthz, /readyz, and JSON
-// under /debug/: ring, key, hot, stats, cluster and history. It also serves the node's /_gocache/,
-// for the page and the tools. Mount it at / of an http.ServeMux, where your own patterns go before
-// it:
+// under /debug/: ring, key, keys, hot, groups, stats, cluster and history. It also serves the
+// node's /_gocache/, for the page and the tools. Mount it at / of an http.ServeMux, where your own
+// patterns go before it:
 //
 //	mux.Handle("/", nodeadmin.Handler(n))
 //
@@ -27,7 +27,8 @@ import (
 // either, every client that reaches the mux can read and change what is cached.
 //
 // Members ask each other for what they count. So the node then serves health and JSON on its own
-// address, too, unless Config.Fallback is set: then mount the handler there as well.
+// address, too, unless Config.Fallback is set: then mount the handler there as well. The node
+// also compares its groups with those of the next member, and logs each difference once.
 //
 // Once the node leaves, /readyz returns 503. Call Handler once for each node.
 func Handler(n *node.Node) http.Handler {

@@ -244,6 +244,25 @@ async function looks(prefix = '') {
   await look('light', 1360);
 }
 
+// showsGroupsThatDiffer uses a cluster of its own, and leaves the page there.
+async function showsGroupsThatDiffer() {
+  const nodes = [];
+  closing.push(() => nodes.forEach(n => n.child.kill('SIGKILL')));
+  for (const [name, group] of [['a', 'pages=8MiB,ttl=1h,replicas=2'], ['b', 'pages=8MiB,ttl=5s,max-value=1KiB'], ['c', '<b>page=8MiB']]) {
+    nodes.push(await startNode(binary, name, ['--origin', 'none', '--group', 'same=1MiB', '--group', group, ...(nodes.length ? ['--join', nodes[0].gossip] : [])]));
+  }
+  first = nodes[0];
+  await page.goto(`http://${first.listen}/`);
+  await until(() => /Group pages differs between members in ttl, replicas, max-value, and is missing on c/.test(document.getElementById('problems').textContent));
+  const rows = await page.$$eval('#differences tr', all => all.map(row => [...row.cells].map(c => c.textContent).join('|').replace(/, max-value.*/, '')));
+  assert.deepEqual(rows, ['<b>page|c|present', '<b>page|a, b|missing', 'pages|a|ttl 3,600 s, replicas 2', 'pages|b|ttl 5 s, replicas 1', 'pages|c|missing']);
+  for (const [scheme, width] of [['light', 1360], ['dark', 320]]) {
+    await look(scheme, width);
+    await shoot('differing-' + scheme);
+    await noFindings('groups that differ, ' + scheme);
+  }
+}
+
 async function seesADeathAndALeave(nodes) {
   const [, nine, eleven] = nodes;
   eleven.child.kill('SIGKILL');
@@ -286,7 +305,10 @@ try {
   await byKeyboard('user:1');
   await looks();
   await seesADeathAndALeave(nodes);
+  assert.ok(await page.$eval('#differing', e => !e.checkVisibility()), 'equal groups are not listed');
   await noticesThatTheNodeIsGone();
+  await page.goto('about:blank');
+  await showsGroupsThatDiffer();
   assert.deepEqual(problems, [], 'what the browser complained of');
   console.log(`ok: screenshots are in ${screenshots}`);
 } finally {

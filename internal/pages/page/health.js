@@ -28,13 +28,21 @@ function setHealth(state, text, problems) {
 // failingShare is the share of loads or writes that may fail before that is a problem.
 const failingShare = 0.05;
 
-function showHealth(doc, silent, now) {
+// differenceOf describes a group that members do not have alike.
+function differenceOf(g) {
+  const settings = g.differs.filter(name => name !== 'missing');
+  const texts = [settings.length && `differs between members in ${settings.join(', ')}`, g.missing && `is missing on ${g.missing.count === 1 ? g.missing.members[0] : g.missing.count + ' members'}`];
+  return {state: 'warn', name: 'Group ' + g.name, text: texts.filter(Boolean).join(', and ')};
+}
+
+function showHealth(doc, silent, differing, now) {
   const problems = problemsOf(doc, silent, now), {loads, errors, writes, unknown} = lately();
   if (errors > failingShare * loads) problems.push({state: 'warn', name: 'The origin', text: `fails: ${percent(errors / loads)} of the loads in the last 30 s`});
   if (unknown > failingShare * writes) {
     const text = `fail: ${percent(unknown / writes)} in the last 30 s have an unknown outcome`;
     problems.push({state: 'warn', name: 'Writes', text});
   }
+  problems.push(...differing.map(differenceOf));
   const all = doc.members.length + (doc.lost || []).length;
   const serving = doc.members.filter(m => !m.draining && !silent.has(m.name)).length;
   const state = problems.some(p => p.state === 'bad') ? 'bad' : problems.length ? 'warn' : 'good';

@@ -9,7 +9,7 @@ const hotEvery = members => 10 * numbersEvery(members);
 
 const view = {
   paused: false, self: '', skew: 0, answered: Date.now(), gone: false,
-  ring: null, cluster: null, silent: new Map(), before: null, members: new Map(), groups: new Map(), elapsed: 0,
+  ring: null, cluster: null, silent: new Map(), before: null, members: new Map(), groups: new Map(), elapsed: 0, differing: [],
 };
 
 // ask returns the JSON at a path of the node. It also learns how far the node's clock is ahead.
@@ -93,7 +93,7 @@ async function askHealth() {
   view.answered = Date.now();
   $('self').textContent = plain(view.self);
   document.body.classList.remove('gone');
-  showHealth(view.ring, view.silent, nodeTime());
+  showHealth(view.ring, view.silent, view.differing, nodeTime());
   showCluster();
   return healthEvery;
 }
@@ -119,6 +119,12 @@ async function askNumbers() {
 
 async function askHot() {
   showHot(await ask('/debug/hot', 10_000));
+  return hotEvery(view.ring ? view.ring.members.length : 1);
+}
+
+async function askGroups() {
+  view.differing = (await ask('/debug/groups?differing', 10_000)).groups;
+  showDifferences(view.differing);
   return hotEvery(view.ring ? view.ring.members.length : 1);
 }
 
@@ -160,3 +166,4 @@ showNumbers();
 repeat(askHealth, noAnswer);
 repeat(askNumbers, () => {}); // askHealth tells of it
 repeat(askHot, () => {});
+repeat(askGroups, () => {});

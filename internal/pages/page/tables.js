@@ -106,3 +106,30 @@ function showHot(doc) {
   fill('requested', requested.length ? requested : [nothing(3, 'No key was requested lately.')]);
   fill('largest', largest.length ? largest : [nothing(3, 'The members hold nothing.')]);
 }
+
+const settingTexts = {
+  'ttl': v => v.ttl_ns ? `ttl ${(v.ttl_ns / 1e9).toLocaleString('en')} s` : 'no ttl',
+  'replicas': v => `replicas ${v.replicas}`,
+  'max-value': v => `max-value ${bytes(v.max_value_bytes)}`,
+  'objects': v => v.objects ? 'holds objects' : 'holds values',
+};
+
+const differencesShown = 20;
+
+// showDifferences lists the groups that differ, with a row for each set of members that agree.
+function showDifferences(groups) {
+  const rows = groups.slice(0, differencesShown).flatMap(g => {
+    const line = (set, settings) => {
+      const row = make('tr'), more = set.count - set.members.length;
+      cell(row, '', make('b', '', g.name));
+      cell(row, '', plain(set.members.toSorted(byName).join(', ')) + (more ? ` and ${more} more` : ''));
+      cell(row, '', settings);
+      return row;
+    };
+    const texts = v => g.differs.filter(name => settingTexts[name]).map(name => settingTexts[name](v)).join(', ');
+    return [...g.variants.map(v => line(v, texts(v) || 'present')), ...(g.missing ? [line(g.missing, pill('warn', 'missing'))] : [])];
+  });
+  if (groups.length > differencesShown) rows.push(nothing(3, `And ${groups.length - differencesShown} more: see p2pcache groups.`));
+  $('differing').hidden = !groups.length;
+  fill('differences', rows);
+}

@@ -88,6 +88,17 @@ func (s *Set) Lost() []Lost {
 	return lost
 }
 
+// ForgetLost takes a member off the list of lost ones, and reports whether it was listed.
+func (s *Set) ForgetLost(name string) bool {
+	if !slices.ContainsFunc(s.Lost(), func(l Lost) bool { return l.Name == name }) {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.failures, name)
+	return true
+}
+
 // explainLocked finds out why a member has failed, once mu is unlocked. The failure detector only
 // knows that the member is silent. Another request tells a dead process from a dead machine.
 //

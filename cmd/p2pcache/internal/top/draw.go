@@ -35,13 +35,14 @@ type column struct {
 }
 
 var allColumns = [...]column{
-	{"MEMBER", -22, func(l summary.Line) string { return l.Member }, false},
+	{"MEMBER", -19, func(l summary.Line) string { return l.Member }, false},
 	{"STATE", -9, func(l summary.Line) string { return l.State }, false},
 	{"SHARE", 7, func(l summary.Line) string { return figure.Percent(l.Share) }, true},
-	{"GETS/S", 10, func(l summary.Line) string { return rate(l.Gets) }, false},
-	{"HITS", 7, func(l summary.Line) string { return figure.Percent(l.HitRatio) }, false},
+	{"GETS/S", 7, func(l summary.Line) string { return rate(l.Gets) }, false},
+	{"HITS", 6, func(l summary.Line) string { return figure.Percent(l.HitRatio) }, false},
 	{"SERVED/S", 10, func(l summary.Line) string { return rate(l.Served) }, true},
-	{"LOADS/S", 9, func(l summary.Line) string { return rate(l.Loads) }, false},
+	{"LOADS/S", 7, func(l summary.Line) string { return rate(l.Loads) }, false},
+	{"ERRORS/S", 8, func(l summary.Line) string { return rate(l.Errors) }, false},
 	{"P50", 8, func(l summary.Line) string { return figure.Time(l.P50) }, true},
 	{"P99", 8, func(l summary.Line) string { return figure.Time(l.P99) }, false},
 	{"HELD", 9, func(l summary.Line) string { return humanize.IBytes(uint64(l.Bytes)) }, false},
@@ -147,6 +148,9 @@ func row(columns []column, l summary.Line) string {
 		cells[i] = pad(sanitize.Line(c.cell(l)), c.width)
 		if c.title == "STATE" {
 			cells[i] = stateStyle(l.State).Styled(cells[i])
+		}
+		if c.title == "ERRORS/S" && l.Errors > 0 {
+			cells[i] = bad.Styled(cells[i])
 		}
 	}
 	return strings.Join(cells, " ")

@@ -1,0 +1,83 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/p2pcache/p2pcache/internal/pages"
+)
+
+const groupsHelp = `List the groups of all members, with the settings that should be equal everywhere.
+
+If members differ, a group has a row for each set of settings, and one for the members that lack it. DIFFERS names the settings.
+Members that do not answer, or are of an earlier release, are named on standard error.
+
+With --json, differs is absent for a group that all members have alike.`
+
+func newGroupsCommand() *cobra.Command {
+	cmd := newClientCommand("groups", "", "List the groups, and how they differ between members", listGroups)
+	cmd.Use = "groups"
+	cmd.Long = groupsHelp
+	cmd.Example = "  p2pcache groups\n  p2pcache groups --json | jq '.groups[] | select(.differs)'"
+	return cmd
+}
+
+func listGroups(ctx context.Context, s *session) error {
+	var doc pages.Groups
+	if err := s.page(ctx, pages.GroupsPath, nil, &doc); err != nil {
+		return fmt.Errorf("groups: %w", err)
+	}
+	if s.json {
+		return s.printJSON(doc)
+	}
+	var rows [][]string
+	for _, g := range doc.Groups {
+		rows = append(rows, groupRows(g, len(doc.NotCompared) == 0)...)
+	}
+	err := s.printTable("GROUP\tTTL\tREPLICAS\tMAX-VALUE\tHOLDS\tMEMBERS\tDIFFERS", rows)
+	printFailures(s, "groups: not compared", doc.NotCompared)
+	return err
+}
+
+// groupRows returns the rows of a group. complete says that all members have answered.
+func groupRows(g pages.Group, complete bool) (rows [][]string) {
+	differs := strings.TrimSuffix(strings.TrimSuffix(strings.Join(g.Differs, ","), "missing"), ",")
+	for _, v := range g.Variants {
+		ttl, holds, members := "none", "values", memberNames(v.MemberSet)
+		if v.TTL > 0 {
+			ttl = v.TTL.String()
+		}
+		if v.Objects {
+			holds = "objects"
+		}
+		if complete && len(g.Differs) == 0 {
+			members = "all"
+		}
+		rows = append(rows, []string{g.Name, ttl, strconv.Itoa(v.Replicas), sizeOf(uint64(v.MaxValueBytes)), holds, members, orDash(differs)})
+	}
+	if g.Missing.Count > 0 {
+		rows = append(rows, []string{g.Name, "-", "-", "-", "-", memberNames(g.Missing), "missing"})
+	}
+	return rows
+}
+
+// memberNames names the first few members of a set, and counts the others.
+func memberNames(set pages.MemberSet) string {
+	const most = 3
+	named := set.Members[:min(len(set.Members), most)]
+	if more := set.Count - len(named); more > 0 {
+		return fmt.Sprintf("%s,+%d", strings.Join(named, ","), more)
+	}
+	return strings.Join(named, ",")
+}
+
+// printFailures names the members that gave no answer, on standard error.
+func printFailures(s *session, what string, failures []pages.Failure) {
+	for _, f := range failures {
+		printWarnings(s.cmd, []string{fmt.Sprintf("%s: %s: %s", what, f.Member, f.Error)})
+	}
+}
