@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -332,6 +333,43 @@ func TestASnapshotWaitsForAMemberThatComesLate(t *testing.T) {
 			all[0].wantFound(keys, want)
 		})
 	}
+}
+
+func TestASnapshotWaitsForAVanishedMemberUnlessThatIsForgotten(t *testing.T) {
+	for forgets, want := range map[bool]int{false: 0, true: 100} {
+		simulate(t, func(_ *testing.T, s simulation) {
+			m, keys := s.machines(1, node.GroupConfig{})[0], testKeys(100)
+			other := s.vanish(m)
+			if m.fill(keys); forgets {
+				m.ForgetLost(other)
+			}
+			stopAll(m)
+			m.start(nil)
+			m.wantFound(keys, want)
+		})
+	}
+}
+
+// vanish lets another member join a machine, and then cuts it off. It returns its name.
+func (s simulation) vanish(m *machine) string {
+	ip := netip.MustParseAddr("127.0.0.2")
+	_, l, err := s.net.Host(ip).Listen(netip.AddrPortFrom(ip, 0))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	other := &machine{s: s, name: "other", dir: s.t.TempDir()}
+	cfg := node.Config{Name: other.name, Listener: l, Gossip: "127.0.0.2:0"}
+	s.over(0, &cfg)
+	cfg.Machine().Gossip = s.net.Host(ip)
+	if other.Node, err = node.New(cfg); err != nil {
+		s.t.Fatal(err)
+	}
+	other.join(m)
+	nodetest.WaitAgreed(s.t, m.Node, other.Node)
+	s.net.Partition([]netip.Addr{loopback}, []netip.Addr{ip})
+	other.Close()
+	time.Sleep(time.Minute)
+	return other.name
 }
 
 func TestARollingRestartNeedsNoSnapshotAndWaitsForNone(t *testing.T) {

@@ -22,6 +22,7 @@ first such keys get a warning.`
 
 func newRemoveCommand() *cobra.Command {
 	var list, prefix string
+	var null bool
 	cmd := newCommandWithSession("rm", "GROUP KEY...", "Remove keys from all nodes", func(ctx context.Context, s *session) error {
 		switch {
 		case prefix != "":
@@ -29,7 +30,7 @@ func newRemoveCommand() *cobra.Command {
 		case len(s.args) > 1:
 			return s.withTimeout(ctx, remove)
 		}
-		return s.untilInterrupted(ctx, func(ctx context.Context, s *session) error { return removeList(ctx, s, list) })
+		return s.untilInterrupted(ctx, func(ctx context.Context, s *session) error { return removeList(ctx, s, list, null) })
 	})
 	cmd.Args = removeArguments
 	cmd.Aliases = []string{"del", "delete"}
@@ -40,6 +41,7 @@ func newRemoveCommand() *cobra.Command {
 		"  p2pcache rm pages --prefix shop/shoes/\n" +
 		"  psql -Atc 'select id from users where banned' | p2pcache rm users --file -"
 	cmd.Flags().StringVar(&list, "file", "", "`FILE` that holds the keys, or - for standard input")
+	cmd.Flags().BoolVarP(&null, "null", "0", false, "in FILE, a zero byte ends each key, and not a line's end")
 	cmd.Flags().StringVar(&prefix, "prefix", "", "remove all keys that begin with `PREFIX`")
 	return cmd
 }

@@ -16,7 +16,7 @@ const removeCallers = 16
 var errNamed = errors.New("not removed")
 
 // removeList removes the keys of a list as they arrive. It ends with the list, or when ctx ends.
-func removeList(ctx context.Context, s *session, path string) error {
+func removeList(ctx context.Context, s *session, path string, null bool) error {
 	list, _, err := openList(ctx, "--file", path, s.cmd.InOrStdin())
 	if err != nil {
 		return err
@@ -29,7 +29,7 @@ func removeList(ctx context.Context, s *session, path string) error {
 		defer printing.Unlock()
 		printWarnings(s.cmd, []string{"rm: " + message})
 	}
-	err = keylist.Run(ctx, keylist.Config{Do: s.removeAndName(&printing), Warn: warn, Keys: list, Callers: removeCallers}, &progress)
+	err = keylist.Run(ctx, keylist.Config{Do: s.removeAndName(&printing), Warn: warn, Keys: list, Null: null, Callers: removeCallers}, &progress)
 	done := removed{Group: s.args[0], Removed: progress.Done.Load(), Failed: progress.Failed.Load()}
 	switch {
 	case errors.Is(err, context.Canceled):

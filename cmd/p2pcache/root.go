@@ -35,7 +35,7 @@ func newRootCommand(args []string) *cobra.Command {
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.Flags().SetInterspersed(false) // the flags after an unknown command are not parsed
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		if _, rest, _ := root.Find(args); cmd == root || cmd.Name() == "config" {
+		if _, rest, _ := root.Find(args); cmd.HasSubCommands() {
 			if words := skipFlags(rest); len(words) > 0 {
 				return withoutCommand(cmd, words)
 			}
@@ -47,7 +47,7 @@ func newRootCommand(args []string) *cobra.Command {
 	root.AddCommand(
 		newServeCommand(args),
 		newGetCommand(), newExistsCommand(), newTTLCommand(), newExpireCommand(), newPutCommand(), newRemoveCommand(), newPurgeCommand(),
-		newMembersCommand(), newOwnerCommand(), newStatsCommand(), newHotCommand(), newTopCommand(),
+		newMembersCommand(), newGroupsCommand(), newKeysCommand(), newOwnerCommand(), newStatsCommand(), newHotCommand(), newTopCommand(),
 		newBenchCommand(), newWarmCommand(),
 		newConfigCommand(),
 		newVersionCommand(),

@@ -9,8 +9,8 @@
 # Each member takes the only private address of its container as its own, and is named by it. It gets both files with the owner and mode
 # that they have here, and reads them as user 65532: chown them to that one before you chmod them to 600, as the log advises.
 #
-# Snapshots keep the cache over a restart. Each member then needs a volume of its own and a name that stays, which replicas do not
-# have. So set replicas to 1, leave out --scale, and add a service like this for each further member, without depends_on between them:
+# Snapshots keep the cache over a restart. Each member then needs a volume of its own, which replicas do not have. A name that
+# stays keeps its keys in place. So set replicas to 1, leave out --scale, and add a service like this for each further member, without depends_on between them:
 #
 #   services:
 #     cache2:

@@ -23,7 +23,7 @@ const (
 	scheme = "P2pcache"
 
 	// maxClockSkew is how much the clocks of client and server may differ. For that time a request
-	// can be replayed. That is harmless, because pages change nothing.
+	// can be replayed. That is harmless, because pages change nothing but the list of lost members.
 	maxClockSkew = 5 * time.Minute
 
 	// Challenge is the WWW-Authenticate header that asks for a signature (RFC 9110, section

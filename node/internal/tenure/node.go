@@ -364,11 +364,20 @@ func (n *Node) MayBeRunning() map[uint64]bool {
 	defer n.mu.Unlock()
 	ids := make(map[uint64]bool)
 	for id, m := range n.state.members {
-		if !m.inView && m.awaitsLogs(n.now()) {
+		if !m.inView && !m.forgotten && m.awaitsLogs(n.now()) {
 			ids[uint64(id)] = true
 		}
 	}
 	return ids
+}
+
+// Forget makes MayBeRunning leave out the absent members of a name.
+func (n *Node) Forget(name string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, m := range n.state.members {
+		m.forgotten = m.forgotten || m.Name == name && !m.inView
+	}
 }
 
 // HoldsSince must be called before the member stores values of an earlier process. Members that it

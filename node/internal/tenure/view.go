@@ -97,7 +97,7 @@ func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
 	}
 	wasOnRing := m.isOnRing()
 	if m.Member, arrived = next, !m.inView; arrived {
-		m.inView, m.arrived, m.unheard, m.gone = true, now, true, false
+		m.inView, m.arrived, m.unheard, m.gone, m.forgotten = true, now, true, false, false
 		m.retry.due, m.retry.pause, m.retry.failed = now, 0, false
 		m.confirmation.silent, m.confirmation.objecting = 0, 0
 		if m.missed.number != 0 { // until now
