@@ -366,7 +366,7 @@ func (s simulation) vanish(m *machine) string {
 	}
 	other.join(m)
 	nodetest.WaitAgreed(s.t, m.Node, other.Node)
-	s.net.Partition([]netip.Addr{loopback}, []netip.Addr{ip})
+	s.net.Cut(func(from, to netip.Addr) bool { return from != to })
 	other.Close()
 	time.Sleep(time.Minute)
 	return other.name
