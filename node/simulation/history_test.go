@@ -51,6 +51,8 @@ type simulation struct {
 	mixed  bool          // some members seem to be of an earlier release
 	plan   plan
 
+	snapshots string // has a directory for each member's name; empty: members have no snapshots
+
 	mu       sync.Mutex
 	members  []*member       // guarded by mu; all that ever were
 	troubles []*trouble      // guarded by mu; all that ever were
@@ -219,6 +221,10 @@ func (s *simulation) disturb(ctx context.Context, random *rand.Rand) {
 			s.startTwice(m, ipOf(machines), time.Duration(1000+early.IntN(7000))*time.Millisecond)
 			continue
 		}
+		if s.snapshots != "" && random.IntN(4) == 0 {
+			s.restart(fork(random), true)
+			continue
+		}
 		if stumbles.IntN(4) == 0 {
 			s.stumble(ctx, fork(stumbles))
 			continue
@@ -329,6 +335,9 @@ func (s *simulation) disagreed(from, until time.Duration) bool {
 
 func (s *simulation) agreed() bool {
 	healthy := s.healthy()
+	if len(healthy) == 0 {
+		return false
+	}
 	ring := healthy[0].Stats().RingHash
 	for _, m := range healthy {
 		if stats := m.Stats(); stats.RingHash != ring || !stats.Settled || stats.Members != len(healthy) {

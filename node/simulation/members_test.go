@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -157,6 +158,9 @@ func (s *simulation) start(how launch) *member {
 	if m.process.seemsOld = s.drawOld(); m.process.seemsOld {
 		s.timeline.add(s, "%s seems to be of an earlier release", name)
 	}
+	if s.snapshots != "" {
+		snapshotDirOf(&cfg).SetString(filepath.Join(s.snapshots, name))
+	}
 	useMachine(&cfg, m.process.machine())
 	if m.Node, err = node.New(cfg); err != nil {
 		s.broken("%s starts: %v", name, err)
@@ -236,6 +240,9 @@ func (s *simulation) closeGroups(ctx context.Context, random *rand.Rand) {
 			return
 		}
 		healthy := s.healthy()
+		if len(healthy) == 0 {
+			continue
+		}
 		m, g := healthy[random.IntN(len(healthy))], s.groups[random.IntN(len(s.groups))]
 		s.closeGroup(m, g, time.Duration(random.IntN(10000))*time.Millisecond)
 	}

@@ -342,6 +342,7 @@ func (s *simulation) mayBeGone(st *state, c call) bool {
 	}
 	s.mu.Unlock()
 	return crashes >= min(c.key.group.cfg.Replicas, st.reach) ||
+		s.any(c.began, c.ended, func(t *trouble) bool { return t.onDisk }) ||
 		s.any(c.began-settling, c.ended, func(t *trouble) bool { return t.apart })
 }
 

@@ -20,6 +20,8 @@ var (
 	histories  = flag.Int("histories", 0, "how many histories to run; if 0, those of the seeds that failed once")
 	dumpAt     = flag.Duration("dump", 0, "the simulated time at which all goroutines are printed")
 	onlyShared = flag.Bool("shared", false, "run only the part of each history in which callers share keys")
+
+	onlyRestarts = flag.Bool("restarts", false, "run only the part with snapshots, and in each history")
 )
 
 // mostSeconds is how long a history may take in real time. Most take one or two seconds, and some
@@ -59,7 +61,7 @@ func TestHistories(t *testing.T) {
 }
 
 // runHistory runs the history of a seed in simulated time, and returns how long that was. It has
-// two parts. Each has a cluster of its own, so that one part does not change the other.
+// two or three parts. Each has a cluster of its own, so that one part does not change the other.
 func runHistory(t *testing.T, seed uint64) (took time.Duration) {
 	t.Helper()
 	stuck := time.AfterFunc(mostSeconds*time.Second, func() {
@@ -67,10 +69,16 @@ func runHistory(t *testing.T, seed uint64) (took time.Duration) {
 		panic(fmt.Sprintf("the history of seed %d does not go on", seed))
 	})
 	defer stuck.Stop()
-	if !*onlyShared {
+	if !*onlyShared && !*onlyRestarts {
 		took = runPart(t, seed, (*simulation).run)
 	}
-	return took + runPart(t, seed, (*simulation).runShared)
+	if !*onlyRestarts {
+		took += runPart(t, seed, (*simulation).runShared)
+	}
+	if hasRestarts(seed) {
+		took += runPart(t, seed, (*simulation).runRestarts)
+	}
+	return took
 }
 
 // runPart runs a part of a history, and returns how long that was in simulated time.

@@ -1,0 +1,271 @@
+package simulation_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// In this part of a history, each member has a directory for snapshots. At first members restart
+// while nothing else is wrong, and no value may be lost. Then restarts come with all other troubles.
+
+const (
+	// snapshotWait is for how long after its start a member has Gets wait for the other members.
+	snapshotWait = 8 * time.Second
+
+	// restoring is how long it may take to restore the values once all members are back.
+	restoring = 2 * time.Second
+)
+
+// snapshotDirOf returns Config.SnapshotDir. It is not valid with the nodes of a release that lacks it.
+func snapshotDirOf(cfg *node.Config) reflect.Value {
+	return reflect.ValueOf(cfg).Elem().FieldByName("SnapshotDir")
+}
+
+// hasRestarts reports whether the history of a seed has this part.
+func hasRestarts(seed uint64) bool {
+	return snapshotDirOf(&node.Config{}).IsValid() && (*onlyRestarts || !*onlyShared && seed%3 == 0)
+}
+
+// runRestarts runs the part of a history in which members have snapshots.
+func (s *simulation) runRestarts() {
+	random := s.random(600)
+	s.snapshots = s.t.TempDir()
+	stopMute := s.openMuteHost()
+	for i := range 1 + random.IntN(min(s.plan.members, 5)) {
+		s.start(launch{name: fmt.Sprintf("n%d", i), ip: ipOf(i), clockError: s.clockError(random)})
+	}
+	s.agree(30 * time.Second)
+	stopWatching := s.watchRings()
+	for i := range 3 {
+		time.Sleep(notice + time.Second)
+		s.writeAll(random)
+		s.whileUsed(random, random.IntN(3), func() { s.restart(fork(random), i == 2) })
+		s.agree(time.Minute)
+		s.getAll()
+	}
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Duration(30+random.IntN(60))*time.Second)
+	defer cancel()
+	var closes sync.WaitGroup
+	closes.Go(func() { s.closeGroups(ctx, s.random(601)) })
+	s.whileUsed(random, 1+random.IntN(users/2), func() { s.disturb(ctx, random) })
+	closes.Wait()
+	s.calm()
+	calm := s.now()
+	s.agree(2 * time.Minute)
+	s.healed = s.now() - calm
+	s.getAll()
+	stopWatching()
+	for _, m := range s.running() {
+		s.stop(m)
+	}
+	stopMute()
+	s.closing.Wait()
+}
+
+// writeAll writes most keys, and has the others loaded.
+func (s *simulation) writeAll(random *rand.Rand) {
+	for _, g := range s.groups {
+		for _, k := range g.keys {
+			if random.IntN(4) > 0 {
+				s.write(random, k)
+			}
+		}
+	}
+	s.getAll()
+}
+
+// whileUsed has some users call members while a function runs.
+func (s *simulation) whileUsed(random *rand.Rand, count int, run func()) {
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var all sync.WaitGroup
+	for range count {
+		own := fork(random)
+		all.Go(func() { s.use(ctx, own) })
+	}
+	run()
+	cancel()
+	all.Wait()
+}
+
+// restart is a time in which some or all members stop and start again.
+type restart struct {
+	*simulation
+	random  *rand.Rand
+	stopped []*member
+	faulty  bool // members may crash, lose their snapshots, or restart twice
+	unsure  bool // it is not promised that values survive
+}
+
+// restart has all members stop and start again, or sometimes only some of them. Unless it is
+// faulty, the conditions hold under which all values survive.
+func (s *simulation) restart(random *rand.Rand, faulty bool) {
+	r := &restart{simulation: s, random: random, stopped: s.healthy(), faulty: faulty, unsure: faulty || s.mixed}
+	r.shuffle()
+	all := random.IntN(4) > 0
+	if !all {
+		r.stopped = r.stopped[:1+random.IntN(len(r.stopped))]
+	}
+	var hosts []netip.Addr
+	for _, m := range r.stopped {
+		hosts = append(hosts, m.process.ip)
+	}
+	defer s.begin(&trouble{what: "a restart of " + list(hosts), members: hosts})()
+	r.noteLoss()
+	back := s.begin(&trouble{what: "values may be on disk only", members: hosts, onDisk: true})
+	r.stopAll()
+	r.changeOrigins()
+	time.Sleep(r.gap(50 * time.Second))
+	if r.startAll(back); all {
+		s.getAll()
+	}
+	time.Sleep(restoring)
+	back()
+	r.noteLoss()
+}
+
+func (r *restart) shuffle() {
+	r.random.Shuffle(len(r.stopped), func(i, j int) { r.stopped[i], r.stopped[j] = r.stopped[j], r.stopped[i] })
+}
+
+// gap draws a time that is mostly much shorter than most.
+func (r *restart) gap(most time.Duration) time.Duration {
+	return time.Duration(r.random.Int64N(int64(most) / []int64{1, 10, 1000}[r.random.IntN(3)]))
+}
+
+// fails draws whether a fault happens.
+func (r *restart) fails(oneIn int) bool { return r.random.IntN(oneIn) == 0 && r.faulty }
+
+// noteLoss notes that all replicas of any value may be gone, unless it is promised that they survive.
+func (r *restart) noteLoss() {
+	if r.unsure {
+		for range mostMembers {
+			r.noteCrash(nil)
+		}
+	}
+}
+
+// stopAll has the members stop at once, nearly at once, or one after the other.
+func (r *restart) stopAll() {
+	var leaves sync.WaitGroup
+	how := r.random.IntN(4)
+	for _, m := range r.stopped {
+		stop := r.drawStop(m)
+		switch how {
+		case 0:
+			leaves.Go(stop)
+		case 1:
+			leaves.Go(stop)
+			time.Sleep(r.gap(200 * time.Millisecond))
+		default:
+			stop()
+			r.writeSome()
+			time.Sleep(r.gap(10 * time.Second))
+		}
+	}
+	leaves.Wait()
+}
+
+// drawStop draws how a member stops.
+func (r *restart) drawStop(m *member) func() {
+	if r.fails(8) {
+		return func() { r.kill(m) }
+	}
+	within, loses := 15*time.Second, r.fails(8)
+	if r.random.IntN(3) == 0 { // too short to hand over
+		within = time.Duration(1+r.random.IntN(1000)) * time.Microsecond
+	}
+	return func() {
+		r.end(m)
+		defer r.begin(&trouble{what: fmt.Sprintf("%s leaves within %v", m.name, within), members: []netip.Addr{m.process.ip}})()
+		ctx, cancel := context.WithTimeout(r.t.Context(), within)
+		defer cancel()
+		if err := m.Leave(ctx); err != nil {
+			r.timeline.add(r.simulation, "%s has left: %v", m.name, err)
+		}
+		if r.stop(m); loses {
+			r.timeline.add(r.simulation, "%s loses its snapshot", m.name)
+			if err := os.RemoveAll(filepath.Join(r.snapshots, m.name)); err != nil {
+				r.t.Error(err)
+			}
+		}
+	}
+}
+
+// writeSome writes a few keys, if a member has users.
+func (r *restart) writeSome() {
+	for range r.random.IntN(4) {
+		if g := r.groups[r.random.IntN(len(r.groups))]; len(r.usable()) > 0 {
+			r.write(r.random, g.keys[r.random.IntN(keysOfGroup)])
+		}
+	}
+}
+
+// changeOrigins gives some keys a new state, and tells no member. Only the TTL ends their values.
+func (r *restart) changeOrigins() {
+	for _, g := range r.groups {
+		for _, k := range g.keys {
+			if g.origin && g.cfg.TTL > 0 && r.random.IntN(3) == 0 {
+				k.writing <- struct{}{}
+				k.next(false, false)
+				<-k.writing
+			}
+		}
+	}
+}
+
+// startAll starts the members in any order. If they all start soon, it calls back after the first
+// one: Gets must wait for the values then.
+func (r *restart) startAll(back func()) {
+	r.shuffle()
+	soon := r.random.IntN(2) == 0
+	waits := soon && len(r.running()) == 0
+	twice := -1
+	if r.fails(2) {
+		twice = r.random.IntN(len(r.stopped))
+	}
+	for i, old := range r.stopped {
+		if i == 0 && waits {
+			back()
+		}
+		m := r.startAgain(old)
+		if i == twice && m != nil {
+			r.restartAgain(old, m, r.stopped[i+1:])
+		}
+		switch {
+		case i == len(r.stopped)-1:
+		case soon:
+			time.Sleep(r.gap(snapshotWait / 2 / time.Duration(len(r.stopped))))
+		default:
+			r.writeSome()
+			time.Sleep(r.gap(2 * snapshotWait))
+		}
+	}
+}
+
+func (r *restart) startAgain(old *member) *member {
+	return r.start(launch{name: old.name, ip: old.process.ip, clockError: old.process.clockError})
+}
+
+// restartAgain has a member that is back take writes, stop and start again, maybe before the others.
+func (r *restart) restartAgain(old, m *member, later []*member) {
+	if len(r.healthy()) == 1 && slices.ContainsFunc(later, func(other *member) bool { return old.until.Load() < other.until.Load() }) {
+		// The others have seen it leave, and none of them meets this process. So it is a cluster of
+		// its own.
+		defer r.begin(&trouble{what: m.name + " runs unknown to the others", members: []netip.Addr{m.process.ip}, apart: true, alone: true})()
+	}
+	r.writeSome()
+	time.Sleep(r.gap(10 * time.Second))
+	r.drawStop(m)()
+	time.Sleep(r.gap(10 * time.Second))
+	r.startAgain(m)
+}
