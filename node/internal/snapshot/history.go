@@ -177,7 +177,7 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 			break
 		}
 		from, wasThere := relevantFrom(p, q, stopped)
-		n.report(a, p, q, from)
+		n.report(a, p, q, from, wasThere)
 		if covered = append(covered, p.Self.GetId()); wasThere || !q.Static {
 			a.Covered = covered
 		}
@@ -205,7 +205,7 @@ func relevantFrom(p *pb.Process, q *pb.Question, stopped int64) (from int64, was
 }
 
 // report adds to an answer what a process has seen from a time on.
-func (n *Node) report(a *pb.Answer, p *pb.Process, q *pb.Question, from int64) {
+func (n *Node) report(a *pb.Answer, p *pb.Process, q *pb.Question, from int64, wasThere bool) {
 	a.Incomplete = a.Incomplete || p.CompleteAfter >= from
 	for _, m := range p.Met {
 		if m.Until >= from {
@@ -218,8 +218,12 @@ func (n *Node) report(a *pb.Answer, p *pb.Process, q *pb.Question, from int64) {
 		}
 		a.Incomplete = a.Incomplete || log.CompleteAfter >= from
 		for _, w := range log.Writes {
-			if w.At >= from-n.slack() {
-				a.Writes = append(a.Writes, &pb.Write{Key: w.Key, Version: w.Version, Prefix: w.Prefix})
+			if w.At < from-n.slack() {
+				continue
+			}
+			told := &pb.Write{Key: w.Key, Version: w.Version, Prefix: w.Prefix}
+			if a.Writes = append(a.Writes, told); !wasThere {
+				told.At = w.At
 			}
 		}
 	}

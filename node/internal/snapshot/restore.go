@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -247,6 +248,7 @@ func (r *restore) collectWrites(ctx context.Context, g *Group) (*writes, error) 
 			for _, a := range answers {
 				w.add(a.Writes)
 			}
+			w.addLater(answers)
 			return w, nil
 		}
 		if errors.Is(err, errUnknown) || ctx.Err() != nil {
@@ -414,6 +416,29 @@ func (w *writes) add(some []*pb.Write) {
 			if w.prefixes[key] = max(w.prefixes[key], one.Version); !slices.Contains(w.lengths, len(key)) {
 				w.lengths = append(w.lengths, len(key))
 			}
+		}
+	}
+}
+
+// addLater has the writes that only processes after the stop know replace entries of any version. The
+// clock of such a process may be behind the versions in the snapshot. It may also have learned an
+// earlier write, but then a process that was there at the stop knows that write too.
+func (w *writes) addLater(answers []*pb.Answer) {
+	type versioned struct {
+		write
+		version uint64
+	}
+	onlyLater := make(map[versioned]bool)
+	for _, a := range answers {
+		for _, one := range a.Writes {
+			id := versioned{write{string(one.Key), one.Prefix}, one.Version}
+			only, seen := onlyLater[id]
+			onlyLater[id] = one.At != 0 && (only || !seen)
+		}
+	}
+	for id, only := range onlyLater {
+		if only {
+			w.add([]*pb.Write{{Key: []byte(id.key), Prefix: id.prefix, Version: math.MaxUint64}})
 		}
 	}
 }

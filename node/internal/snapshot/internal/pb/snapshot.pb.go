@@ -390,7 +390,7 @@ type Write struct {
 	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Version       uint64                 `protobuf:"fixed64,2,opt,name=version,proto3" json:"version,omitempty"`
 	Prefix        bool                   `protobuf:"varint,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	At            int64                  `protobuf:"fixed64,4,opt,name=at,proto3" json:"at,omitempty"` // not in an Answer
+	At            int64                  `protobuf:"fixed64,4,opt,name=at,proto3" json:"at,omitempty"` // in an Answer, only if the process was not there at the stop
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
