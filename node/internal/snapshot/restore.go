@@ -267,10 +267,11 @@ func (r *restore) askAll(ctx context.Context, wantsWrites bool) ([]*pb.Answer, e
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()
 	// Each member that answers must know this one already, and send it all later writes.
-	if !n.cfg.Tenure.AwaitLogs(ctx) || n.cfg.Peers.View().OffRing {
+	// Right after a join, the view has no Others yet, although the member is not alone.
+	hasLogs, v := n.cfg.Tenure.AwaitLogs(ctx), n.cfg.Peers.View()
+	if !hasLogs || v.OffRing || len(v.Others) == 0 && !v.IsAlone() {
 		return nil, errors.New("this member has not joined the others")
 	}
-	v := n.cfg.Peers.View()
 	q := &pb.Question{
 		Group: r.section.Group, StoppedId: old.Self.GetId(), StoppedNsAgo: int64(since(r.index.Stopped)), Static: v.Static, WantsWrites: wantsWrites,
 	}
