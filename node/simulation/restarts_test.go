@@ -10,6 +10,8 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -268,4 +270,33 @@ func (r *restart) restartAgain(old, m *member, later []*member) {
 	r.drawStop(m)()
 	time.Sleep(r.gap(10 * time.Second))
 	r.startAgain(m)
+}
+
+// The member has not seen the last versions of the other one, so its removal has a lower version.
+func TestARemovalWithASlowClockOutlastsASnapshot(t *testing.T) {
+	if !snapshotDirOf(&node.Config{}).IsValid() {
+		t.Skip("the release has no snapshots")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		s := &script{simulation: newSimulation(t, 1)}
+		s.groups, s.mixed, s.snapshots = nil, false, t.TempDir()
+		slow, fast := launch{name: "n0", ip: ipOf(0)}, launch{name: "n1", ip: ipOf(1), clockError: 5 * time.Minute}
+		s.add(slow, node.GroupConfig{})
+		s.add(fast, node.GroupConfig{})
+		s.agree(30 * time.Second)
+		s.leave(s.members[0])
+		time.Sleep(10 * time.Second)
+		for _, key := range []string{"removed", "kept"} {
+			s.must(s.group(1, "kept").Set(t.Context(), key, node.Value{Data: []byte("0")}))
+		}
+		s.leave(s.members[1])
+		s.add(slow, node.GroupConfig{})
+		defer s.stop(s.members[2])
+		s.must(s.group(2, "kept").Remove(t.Context(), "removed"))
+		s.add(fast, node.GroupConfig{})
+		defer s.stop(s.members[3])
+		time.Sleep(restoring)
+		s.want(3, "kept", []string{"removed"}, "")
+		s.want(3, "kept", []string{"kept"}, "0")
+	})
 }
