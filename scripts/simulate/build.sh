@@ -11,12 +11,16 @@ set -euo pipefail
 tree=$1
 binary=$(realpath "$2")
 
+# A release may lack names that the simulation uses: see node/simulation/api_release_test.go.
+tags=''
+if ! grep -qw ErrCycle "$tree"/node/*.go; then tags=release; fi
+
 # Go refuses to replace files of a toolchain that it downloaded. So the installed one is used, if it is
 # new enough.
 if ! (cd "$tree" && GOTOOLCHAIN=local go list -m) >/dev/null 2>&1; then
   printf 'simulate: the installed Go is older than go.mod asks for: seeds will not replay exactly\n' >&2
   cd "$tree"
-  exec env GOTOOLCHAIN=auto GOWORK=off go test -c -trimpath -o "$binary" ./node/simulation
+  exec env GOTOOLCHAIN=auto GOWORK=off go test -c -tags "$tags" -trimpath -o "$binary" ./node/simulation
 fi
 export GOTOOLCHAIN=local
 
@@ -68,4 +72,4 @@ keep overlay.json "{\"Replace\": {
 
 cd "$tree"
 # Without the workspace, it has the versions of other modules that programs get which embed a node.
-GOWORK=off go test -c -trimpath -overlay "$overlay/overlay.json" -o "$binary" ./node/simulation
+GOWORK=off go test -c -tags "$tags" -trimpath -overlay "$overlay/overlay.json" -o "$binary" ./node/simulation
