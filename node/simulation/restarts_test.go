@@ -230,7 +230,7 @@ func (r *restart) changeOrigins() {
 func (r *restart) startAll(back func()) {
 	r.shuffle()
 	soon := r.random.IntN(2) == 0
-	waits := soon && len(r.running()) == 0
+	waits := soon && len(r.running()) == 0 && !r.unsure
 	twice := -1
 	if r.fails(2) {
 		twice = r.random.IntN(len(r.stopped))
