@@ -153,10 +153,10 @@ type Config struct {
 	// finish open requests. If zero, 30 s.
 	DrainTimeout time.Duration
 
-	// SnapshotDir is a directory for this node alone. If it is set, Leave saves there what it cannot
-	// hand over, and the NewGroup of the next process restores it. If the node had other members,
-	// that happens once they are back, and Gets wait for it for some seconds. A value that was
-	// replaced or removed meanwhile does not return. A snapshot that cannot be saved or used is
+	// SnapshotDir is a directory for this node alone. If it is set, Leave saves there what it
+	// cannot hand over, and the NewGroup of the next process restores it. If the node had other
+	// members, that happens once they are back, and Gets wait for it for some seconds. A value that
+	// was replaced or removed meanwhile does not return. A snapshot that cannot be saved or used is
 	// logged, and is no error. If empty, nothing is on disk.
 	SnapshotDir string
 
@@ -164,8 +164,8 @@ type Config struct {
 	SnapshotMaxAge time.Duration
 
 	// BeforeClose is called by Leave after the node has handed over its entries and left. Calls
-	// still work then, through the other members. Shut down the program's own servers in it, so that
-	// their requests end before the node closes. It must return when ctx ends. It may be nil.
+	// still work then, through the other members. Shut down the program's own servers in it, so
+	// that their requests end before the node closes. It must return when ctx ends. It may be nil.
 	BeforeClose func(ctx context.Context)
 
 	machine   machine.Machine // for simulations

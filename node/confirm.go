@@ -19,7 +19,8 @@ import (
 )
 
 // This file carries the requests between members that are about no key: who is at an address, and
-// the questions of packages tenure and snapshot. Each kind has a group of its own, which users cannot make.
+// the questions of packages tenure and snapshot. Each kind has a group of its own, which users
+// cannot make.
 const (
 	identityGroup = "\x00member" // the key is the name that the sender expects
 	tenureGroup   = "\x00tenure"

@@ -95,8 +95,8 @@ type GroupConfig struct {
 	// Ten times as many loads may wait for their turn, while callers wait for them. Beyond that, a
 	// Get that must load fails with ErrOverloaded. So does one that has waited for nine tenths of
 	// LoadTimeout. If callers keep giving up in the queue, the newest load is next, and those that
-	// have waited for 100 ms fail. If loads time out as well, fewer run, down to 16. Refreshes never
-	// wait, and give their slots to other loads.
+	// have waited for 100 ms fail. If loads time out as well, fewer run, down to 16. Refreshes
+	// never wait, and give their slots to other loads.
 	MaxLoads int
 
 	// MaxKeyBytes is the length of the longest key, in bytes. If zero, 4 KiB; at most

@@ -78,8 +78,8 @@ func (n *Node) leave(ctx context.Context) error {
 	return fmt.Errorf("node: leave: %w", err)
 }
 
-// saveIfAlone saves the entries of a node without other members. That must come before it drains: if
-// no member has ever reached it, it would count as cut off then, and hide them.
+// saveIfAlone saves the entries of a node without other members. That must come before it drains:
+// if no member has ever reached it, it would count as cut off then, and hide them.
 func (n *Node) saveIfAlone(ctx context.Context, saver *snapshot.Saver) {
 	if saver == nil || len(n.peers.View().Others) > 0 {
 		return
@@ -90,8 +90,8 @@ func (n *Node) saveIfAlone(ctx context.Context, saver *snapshot.Saver) {
 	saver.Save(ctx)
 }
 
-// handOffAll hands over or saves everything that this node holds, and drops it. It keeps some of ctx's
-// time for what follows. If there is a saver, that gets half of the rest at least.
+// handOffAll hands over or saves everything that this node holds, and drops it. It keeps some of
+// ctx's time for what follows. If there is a saver, that gets half of the rest at least.
 func (n *Node) handOffAll(ctx context.Context, saver *snapshot.Saver) error {
 	n.handoff.StopAccepting()
 	ctx, cancel := withoutShare(ctx, finalShare)
@@ -111,7 +111,8 @@ func (n *Node) handOffAll(ctx context.Context, saver *snapshot.Saver) error {
 	return n.handoff.Leave(handing, saver != nil)
 }
 
-// withoutShare returns a context that ends earlier by one part in share of the time that ctx has left.
+// withoutShare returns a context that ends earlier by one part in share of the time that ctx has
+// left.
 func withoutShare(ctx context.Context, share time.Duration) (context.Context, context.CancelFunc) {
 	end, _ := ctx.Deadline()
 	return context.WithDeadline(ctx, end.Add(-time.Until(end)/share))

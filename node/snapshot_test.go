@@ -294,6 +294,27 @@ func TestMembersThatStopOneByOneLoseNothing(t *testing.T) {
 	}
 }
 
+func TestWhatAMemberHasRemovedAloneBetweenTwoRestartsIsGoneOnceItIsBack(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
+		all[0].fill(keys)
+		stopAll(all[0])
+		stopAll(all[1])
+		all[0].start(nil)
+		all[0].g.Remove(t.Context(), keys[:50]...)
+		time.Sleep(2 * time.Minute)
+		stopAll(all[0])
+		all[1].start(nil)
+		time.Sleep(5 * time.Second)
+		all[0].start(all[1])
+		time.Sleep(5 * time.Second)
+		for _, m := range all {
+			m.wantFound(keys[:50], 0)
+			m.wantFound(keys[50:], 50)
+		}
+	})
+}
+
 func TestNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
 	for says, meanwhile := range map[string]func(other *machine){
 		"m1 has started without its snapshot": func(other *machine) { other.Close(); other.start(nil) },

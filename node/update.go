@@ -100,8 +100,8 @@ type KeyUpdate struct {
 }
 
 // UpdateMany makes many updates at a time, and returns when all have ended. It is faster than a
-// goroutine for each. It is no transaction: each update takes effect and fails by itself, and those of
-// one key do so in any order.
+// goroutine for each. It is no transaction: each update takes effect and fails by itself, and those
+// of one key do so in any order.
 func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
 	all, started := make([]order.One, len(updates)), time.Now()
 	for i := range updates {

@@ -12,8 +12,8 @@ import (
 )
 
 // FS returns the group as a file system, in which an object's key is its path. Files have the
-// methods of an Object, and their Sys is the Info. Objects cannot be listed, so the root is an empty
-// directory, and there is no other.
+// methods of an Object, and their Sys is the Info. Objects cannot be listed, so the root is an
+// empty directory, and there is no other.
 func (g *Group) FS() fs.FS { return fileSystem{g} }
 
 type fileSystem struct{ group *Group }

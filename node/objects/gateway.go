@@ -79,8 +79,9 @@ func OpenThrough(ctx context.Context, c Client, group, key string) (*Object, err
 	return open(ctx, func(ctx context.Context, key string) (node.Value, error) { return c.Get(ctx, group, key) }, key)
 }
 
-// serveHTTP answers a GET or HEAD. It writes nothing before it has the first bytes of the body. If a
-// later chunk fails, the body is shorter than its Content-Length, and net/http ends the connection.
+// serveHTTP answers a GET or HEAD. It writes nothing before it has the first bytes of the body. If
+// a later chunk fails, the body is shorter than its Content-Length, and net/http ends the
+// connection.
 func (g *Group) serveHTTP(w http.ResponseWriter, r *http.Request, key string) error {
 	return g.use(r.Context(), key, func(o *Object) error {
 		reply := &objectReply{to: w, object: o, header: o.header()}

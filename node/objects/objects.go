@@ -101,8 +101,8 @@ type Group struct {
 	infoTTL atomic.Int64 // in ns; SetTimes changes it
 }
 
-// NewGroup makes a group of objects on a node. It fails like node.Node.NewGroup. Clients of the node
-// get the objects at the group's usual paths, and cannot write them.
+// NewGroup makes a group of objects on a node. It fails like node.Node.NewGroup. Clients of the
+// node get the objects at the group's usual paths, and cannot write them.
 func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(name); err != nil {
@@ -154,8 +154,8 @@ func (g *Group) Open(ctx context.Context, key string) (*Object, error) {
 // overloadPause is the time before a part is asked for again that a member had no room for.
 const overloadPause = 100 * time.Millisecond
 
-// getPart gets an Info or a chunk. It waits out an overload for a chunk, because a reader that fails
-// loses all that it has read.
+// getPart gets an Info or a chunk. It waits out an overload for a chunk, because a reader that
+// fails loses all that it has read.
 func (g *Group) getPart(ctx context.Context, key string) (node.Value, error) {
 	for began := time.Now(); ; {
 		v, err := g.Parts().Get(ctx, key)

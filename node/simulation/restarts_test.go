@@ -18,7 +18,8 @@ import (
 )
 
 // In this part of a history, each member has a directory for snapshots. At first members restart
-// while nothing else is wrong, and no value may be lost. Then restarts come with all other troubles.
+// while nothing else is wrong, and no value may be lost. Then restarts come with all other
+// troubles.
 
 const (
 	// snapshotWait is for how long after its start a member has Gets wait for the other members.
@@ -28,7 +29,8 @@ const (
 	restoring = 2 * time.Second
 )
 
-// snapshotDirOf returns Config.SnapshotDir. It is not valid with the nodes of a release that lacks it.
+// snapshotDirOf returns Config.SnapshotDir. It is not valid with the nodes of a release that lacks
+// it.
 func snapshotDirOf(cfg *node.Config) reflect.Value {
 	return reflect.ValueOf(cfg).Elem().FieldByName("SnapshotDir")
 }
@@ -147,7 +149,8 @@ func (r *restart) gap(most time.Duration) time.Duration {
 // fails draws whether a fault happens.
 func (r *restart) fails(oneIn int) bool { return r.random.IntN(oneIn) == 0 && r.faulty }
 
-// noteLoss notes that all replicas of any value may be gone, unless it is promised that they survive.
+// noteLoss notes that all replicas of any value may be gone, unless it is promised that they
+// survive.
 func (r *restart) noteLoss() {
 	if r.unsure {
 		for range mostMembers {
@@ -258,7 +261,8 @@ func (r *restart) startAgain(old *member) *member {
 	return r.start(launch{name: old.name, ip: old.process.ip, clockError: old.process.clockError})
 }
 
-// restartAgain has a member that is back take writes, stop and start again, maybe before the others.
+// restartAgain has a member that is back take writes, stop and start again, maybe before the
+// others.
 func (r *restart) restartAgain(old, m *member, later []*member) {
 	if len(r.healthy()) == 1 && slices.ContainsFunc(later, func(other *member) bool { return old.until.Load() < other.until.Load() }) {
 		// The others have seen it leave, and none of them meets this process. So it is a cluster of

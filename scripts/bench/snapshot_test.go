@@ -74,7 +74,8 @@ func reportStep(b *testing.B, step string, took, copying time.Duration, filled, 
 	})
 }
 
-// startWithSnapshots starts a member that has room for total bytes of values, and waits until it is ready.
+// startWithSnapshots starts a member that has room for total bytes of values, and waits until it is
+// ready.
 func startWithSnapshots(b *testing.B, dir, memcached string, total int) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(*binFlag, p2pcache), "serve", "--listen", "127.0.0.1:0", "--gossip", "127.0.0.1:0",
 		"--log-level", "warn", "--group", fmt.Sprintf("%s=%d", remoteGroup, 2*total), "--origin", "none",
@@ -113,8 +114,8 @@ func wantAll(b *testing.B, address string, count int) {
 	})
 }
 
-// sendAll sends commands of memcached's protocol, and waits until they are done. It fails if one has
-// another reply than a hit.
+// sendAll sends commands of memcached's protocol, and waits until they are done. It fails if one
+// has another reply than a hit.
 func sendAll(b *testing.B, address string, write func(io.Writer)) {
 	conn, err := net.Dial("tcp", address)
 	if err != nil {

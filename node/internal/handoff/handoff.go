@@ -208,8 +208,8 @@ func (m *Manager) handOffChange(ctx context.Context, all bool) {
 }
 
 // Redistribute hands over the entries of a group that this node should not hold, whatever the ring
-// was before. If toAll is set, it also sends the others to their other holders. It returns when that
-// is done, or ctx ends.
+// was before. If toAll is set, it also sends the others to their other holders. It returns when
+// that is done, or ctx ends.
 func (m *Manager) Redistribute(ctx context.Context, g *Group, toAll bool) {
 	done := make(chan struct{})
 	do := func(ctx context.Context) {

@@ -52,7 +52,8 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	return nil
 }
 
-// WasHandedOver reports whether another member has taken an entry. Call it after Leave has returned.
+// WasHandedOver reports whether another member has taken an entry. Call it after Leave has
+// returned.
 func (g *Group) WasHandedOver(key string, version uint64) bool {
 	if len(g.given) == 0 {
 		return false

@@ -46,8 +46,8 @@ func (g *Group) MarkStrays() {
 	g.strays.some.Store(true)
 }
 
-// HoldStrays has all members tell this one of their writes, at least until release is called. Then the
-// store may get an entry of any key.
+// HoldStrays has all members tell this one of their writes, at least until release is called. Then
+// the store may get an entry of any key.
 func (g *Group) HoldStrays() (release func()) {
 	g.strays.expected.Add(1)
 	g.MarkStrays()

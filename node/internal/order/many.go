@@ -23,8 +23,8 @@ type batch struct {
 	indices []int
 }
 
-// WriteAll is Write for many keys at a time. Each write is one of its own, and none waits for another
-// one. Only their first requests are sent together, by one goroutine for each owner.
+// WriteAll is Write for many keys at a time. Each write is one of its own, and none waits for
+// another one. Only their first requests are sent together, by one goroutine for each owner.
 func (g *Group) WriteAll(ctx context.Context, all []One, patience time.Duration) {
 	var running sync.WaitGroup
 	spawn := func(f func()) {

@@ -210,8 +210,8 @@ func (g *Group) learn(owner Member, resp *transport.Response) (known ownerState,
 }
 
 // exchange sends a request until the owner answers it. Without an answer, the owner may have made
-// the change, so the request goes to no other member. Then exchange fails with a *Refusal only if the
-// request was never sent.
+// the change, so the request goes to no other member. Then exchange fails with a *Refusal only if
+// the request was never sent.
 func (g *Group) exchange(ctx context.Context, w *write, a *attempt) (Item, error) {
 	c, r := &a.change, g.orderFor(w.key, &a.change)
 	for wait := firstPause; ; wait = min(2*wait, longestPause) {

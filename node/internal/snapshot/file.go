@@ -156,7 +156,8 @@ func readEntries(file io.ReaderAt, s *pb.Section, each func(key []byte, e *lru.E
 		if block, err = readBlock(file, block, at, s.End); err != nil {
 			return err
 		}
-		for rest, ok := block, true; len(rest) > 0; {
+		for rest := block; len(rest) > 0; {
+			var ok bool
 			if key, rest, ok = cutEntry(rest, &e); !ok {
 				return errCorrupt
 			}

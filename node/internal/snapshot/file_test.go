@@ -32,8 +32,8 @@ func readFile(t testing.TB, path string) []byte {
 	return data
 }
 
-// withFile starts a node whose directory has a snapshot, unless that is nil. In a synctest bubble, the
-// time is that at which the files in testdata were saved.
+// withFile starts a node whose directory has a snapshot, unless that is nil. In a synctest bubble,
+// the time is that at which the files in testdata were saved.
 func withFile(t *testing.T, file []byte) (n *node.Node, sessions, pages *node.Group, path string) {
 	path = filepath.Join(t.TempDir(), snapshot.FileName)
 	if file != nil {
@@ -90,8 +90,8 @@ func TestEachChangedOrMissingByteIsNoticed(t *testing.T) {
 	}
 }
 
-// FuzzFile starts a node with any entries and any index. The checksums are right, or few inputs would
-// get past them.
+// FuzzFile starts a node with any entries and any index. The checksums are right, or few inputs
+// would get past them.
 func FuzzFile(f *testing.F) {
 	file := readFile(f, version1)
 	const firstEntry, head, footer = 30, 8, 8

@@ -13,6 +13,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 const (
@@ -116,6 +117,23 @@ func (g *Group) logSince(from int64) *pb.Log {
 	return log
 }
 
+// logUnshared logs the writes of the last process again, if that has met nobody, unlike one before
+// it. A member that has stopped later may have restored its snapshot without them. It gets them
+// from this process when the two meet, like any writes of a member that was alone.
+func (g *Group) logUnshared(before []*pb.Process) {
+	hasMet := func(p *pb.Process) bool { return len(p.Met) > 0 }
+	if hasMet(before[0]) || !slices.ContainsFunc(before, hasMet) {
+		return
+	}
+	for _, log := range before[0].Logs {
+		for _, w := range log.Writes {
+			if string(log.Group) == g.Name {
+				g.Tenure.Log(tenure.Write{Key: string(w.Key), Version: w.Version, Prefix: w.Prefix})
+			}
+		}
+	}
+}
+
 // current returns this process without its logs, and the earlier ones.
 func (n *Node) current() (own *pb.Process, before []*pb.Process) {
 	n.mu.Lock()
@@ -143,7 +161,9 @@ func (n *Node) processes(stopped int64) []*pb.Process {
 		}
 	}
 	from -= int64(n.cfg.DrainTimeout) + n.slack()
-	if from > own.Born {
+	if len(before) > 0 { // members that have stopped with the last process may still come back
+		from = own.Born
+	} else if from > own.Born {
 		own.CompleteAfter = max(own.CompleteAfter, from)
 	}
 	for _, g := range n.allGroups() {
@@ -189,8 +209,8 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 }
 
 // relevantFrom returns from when on the past of a process matters for a question, and whether the
-// process was there when the asker stopped. The time of day may have jumped during a restart. So this
-// relies on it only if it must, and errs towards an earlier time.
+// process was there when the asker stopped. The time of day may have jumped during a restart. So
+// this relies on it only if it must, and errs towards an earlier time.
 func relevantFrom(p *pb.Process, q *pb.Question, stopped int64) (from int64, wasThere bool) {
 	i := slices.IndexFunc(p.Met, func(m *pb.Member) bool { return m.Id == q.StoppedId })
 	switch {

@@ -102,8 +102,8 @@ func (r *restore) end() {
 	close(r.ended)
 }
 
-// Await waits while a key that the member lacks may be about to be restored, here or elsewhere. With an
-// origin, it keeps half of the time of ctx for the load.
+// Await waits while a key that the member lacks may be about to be restored, here or elsewhere.
+// With an origin, it keeps half of the time of ctx for the load.
 func (g *Group) Await(ctx context.Context, key string) {
 	r := g.restore.Load()
 	if r == nil {
@@ -138,6 +138,7 @@ func (g *Group) Restore() {
 	run := func() {
 		defer g.restore.Store(nil)
 		defer r.end()
+		defer g.logUnshared(r.index.Processes)
 		r.run(g)
 	}
 	wasAlone := !slices.ContainsFunc(r.index.Processes[0].Met, func(m *pb.Member) bool { return since(m.Until) < n.cfg.MaxAge })
@@ -167,7 +168,8 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	if err := r.awaitMembers(ctx, g); err != nil || r.section.Entries == 0 {
 		return err
 	}
-	// From here on, others tell this member of the writes of all keys, not only of those that it holds.
+	// From here on, others tell this member of the writes of all keys, not only of those that it
+	// holds.
 	defer g.Store.Handoff.HoldStrays()()
 	n.cfg.Tenure.HoldsSince(since(r.index.Stopped - n.slack()))
 	written, err := r.collectWrites(ctx, g)
@@ -187,8 +189,8 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	return nil
 }
 
-// hasSameMembers reports whether the members are those that have stopped together. Then each has saved
-// the keys that it holds now.
+// hasSameMembers reports whether the members are those that have stopped together. Then each has
+// saved the keys that it holds now.
 func (r *restore) hasSameMembers(v *peers.View) bool {
 	same := 0
 	for _, m := range r.index.Processes[0].Met {
@@ -210,8 +212,8 @@ func (r *restore) pause(ctx context.Context, d time.Duration) time.Duration {
 	return min(2*d, longestPause)
 }
 
-// awaitMembers returns nil once a member answers for each process whose log is needed. From then on,
-// Gets wait for as long as restoring may take.
+// awaitMembers returns nil once a member answers for each process whose log is needed. From then
+// on, Gets wait for as long as restoring may take.
 func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 	n, began, told := r.node, time.Now(), false
 	expects := slices.ContainsFunc(r.index.Processes[0].Met, func(m *pb.Member) bool {
@@ -301,8 +303,8 @@ func (n *Node) ask(ctx context.Context, p *peers.Peer, question []byte) (*pb.Ans
 	return a, nil
 }
 
-// checkCover returns nil if the answers cover each process that one of them names. Those that had ended
-// before the stop do not matter.
+// checkCover returns nil if the answers cover each process that one of them names. Those that had
+// ended before the stop do not matter.
 func (r *restore) checkCover(v *peers.View, answers []*pb.Answer) error {
 	missing := make(map[uint64]string)
 	for _, a := range answers {
@@ -362,7 +364,8 @@ func (r *restore) store(g *Group, written *writes) (stored int64, err error) {
 	return stored, err
 }
 
-// put stores an entry that was saved some time ago, unless it has expired or may have been replaced.
+// put stores an entry that was saved some time ago, unless it has expired or may have been
+// replaced.
 func (g *Group) put(key string, e *lru.Entry, age time.Duration, written *writes) bool {
 	hash := g.Store.Handoff.Space.Hash(key)
 	if e.TTL > 0 && e.TTL <= age || len(key) > g.MaxKeyBytes || len(e.Value) > g.MaxValueBytes || written.replace(hash, key, e.Version) {
@@ -421,9 +424,9 @@ func (w *writes) add(some []*pb.Write) {
 	}
 }
 
-// addLater has the writes that only processes after the stop know replace entries of any version. The
-// clock of such a process may be behind the versions in the snapshot. It may also have learned an
-// earlier write, but then a process that was there at the stop knows that write too.
+// addLater has the writes that only processes after the stop know replace entries of any version.
+// The clock of such a process may be behind the versions in the snapshot. It may also have learned
+// an earlier write, but then a process that was there at the stop knows that write too.
 func (w *writes) addLater(answers []*pb.Answer) {
 	type versioned struct {
 		write
@@ -444,8 +447,8 @@ func (w *writes) addLater(answers []*pb.Answer) {
 	}
 }
 
-// replace reports whether a write may have replaced an entry. If a clock was ahead, a value that was
-// loaded before a write has a higher version than the write.
+// replace reports whether a write may have replaced an entry. If a clock was ahead, a value that
+// was loaded before a write has a higher version than the write.
 func (w *writes) replace(hash uint64, key string, version uint64) bool {
 	last := w.keys[hash]
 	for _, length := range w.lengths {

@@ -60,8 +60,8 @@ type Config struct {
 	Ask func(ctx context.Context, p *peers.Peer, question []byte) ([]byte, error)
 }
 
-// Node has the snapshots of one process. Even without a directory, it answers the questions of other
-// members. Call Init before any other method. The methods may be called concurrently.
+// Node has the snapshots of one process. Even without a directory, it answers the questions of
+// other members. Call Init before any other method. The methods may be called concurrently.
 type Node struct {
 	cfg Config
 
@@ -87,8 +87,8 @@ func now() int64 { return time.Now().UnixNano() }
 
 func since(t int64) time.Duration { return time.Duration(now() - t) }
 
-// Open takes the snapshot out of its directory, if there is one. It must be called before the member
-// serves.
+// Open takes the snapshot out of its directory, if there is one. It must be called before the
+// member serves.
 func (n *Node) Open() {
 	if n.cfg.Dir == "" {
 		return
@@ -211,8 +211,8 @@ type Saver struct {
 	err   error
 }
 
-// BeginLeave must be called before the member announces that it leaves. It returns nil if there is no
-// directory.
+// BeginLeave must be called before the member announces that it leaves. It returns nil if there is
+// no directory.
 func (n *Node) BeginLeave() *Saver {
 	if n.cfg.Dir == "" {
 		return nil
@@ -220,8 +220,8 @@ func (n *Node) BeginLeave() *Saver {
 	return &Saver{node: n, index: &pb.Index{Cluster: []byte(n.cfg.Cluster), Stopped: now()}}
 }
 
-// Save writes the entries that were not handed over, the hottest of each group first. It stops at the
-// deadline of ctx, and gives each group its share of the time. Further calls do nothing.
+// Save writes the entries that were not handed over, the hottest of each group first. It stops at
+// the deadline of ctx, and gives each group its share of the time. Further calls do nothing.
 func (s *Saver) Save(ctx context.Context) {
 	if s == nil || s.index.Saved != 0 {
 		return
@@ -281,8 +281,8 @@ func (g *Group) prepare(ctx context.Context, key string, e *lru.Entry) (ok bool)
 	return ok
 }
 
-// Commit adds the log, and puts the file in place. The member must be closed, so that the log has all
-// of its writes. If that fails, or Save was not called, there is no snapshot.
+// Commit adds the log, and puts the file in place. The member must be closed, so that the log has
+// all of its writes. If that fails, or Save was not called, there is no snapshot.
 func (s *Saver) Commit() {
 	if s == nil || s.index.Saved == 0 {
 		return

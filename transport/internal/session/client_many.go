@@ -27,8 +27,8 @@ func (c *Client) DoAll(ctx context.Context, all []wire.Call) {
 	}
 }
 
-// queue queues a request for the next write. It returns nil if that would have to wait. A caller that
-// waited for a slot while it holds others could block all other callers.
+// queue queues a request for the next write. It returns nil if that would have to wait. A caller
+// that waited for a slot while it holds others could block all other callers.
 func (s *session) queue(ctx context.Context, r *wire.Request) (*call, uint64) {
 	timeout, deadline := endpoint.TimeLeft(ctx, r)
 	length := wire.BodyLength(r)

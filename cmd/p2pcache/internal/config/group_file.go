@@ -72,7 +72,8 @@ type fileReader struct {
 	errs []error
 	read int // size of the keys and values that were read so far, in bytes
 
-	// unused is true if a flag or a variable replaces what is read. Its URLs need no variables then.
+	// unused is true if a flag or a variable replaces what is read. Its URLs need no variables
+	// then.
 	unused bool
 
 	// texts are the values that were read so far, without passwords.

@@ -200,8 +200,8 @@ func (c Config) proxy() (func(*http.Request) (*url.URL, error), error) {
 // proxySchemes are the schemes of proxies that net/http supports.
 var proxySchemes = []string{"http", "https", "socks5", "socks5h"}
 
-// ExpandVariables fills in the variables of a header, a proxy or an endpoint. The reader of the file
-// leaves those as they are written, so only an origin that is used needs its variables.
+// ExpandVariables fills in the variables of a header, a proxy or an endpoint. The reader of the
+// file leaves those as they are written, so only an origin that is used needs its variables.
 func ExpandVariables(text string) (string, error) {
 	text, _, err := variables.Expand(text)
 	return text, err

@@ -65,7 +65,8 @@ func parseS3(c Config) (Origin, error) {
 var placeholders = strings.NewReplacer(percentEncode(groupPlaceholder), groupPlaceholder, percentEncode(keyPlaceholder), keyPlaceholder)
 
 // objectPath returns the template of an object's path in its bucket. The prefix is plain text, not
-// percent-encoded. Unless it has {key}, it is a directory: a key of "public" cannot reach "public2".
+// percent-encoded. Unless it has {key}, it is a directory: a key of "public" cannot reach
+// "public2".
 func objectPath(prefix string) (string, error) {
 	if !strings.Contains(prefix, keyPlaceholder) {
 		if prefix != "" && !strings.HasSuffix(prefix, "/") {

@@ -11,7 +11,8 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 )
 
-// reportTo makes the SDK, for the whole process, pass its problems to warn instead of printing them.
+// reportTo makes the SDK, for the whole process, pass its problems to warn instead of printing
+// them.
 func reportTo(warn func(error)) {
 	otel.SetLogger(logr.New(errorSink(warn)))
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {

@@ -25,8 +25,8 @@ const maxBytes = 8 << 20
 type Used map[string]string
 
 // Expand replaces ${NAME} by the content of the environment variable NAME, which is not expanded
-// again. It fails if the variable is not set. A dollar sign without a brace stays. Newlines around a
-// content are removed: files that hold a token often end with one.
+// again. It fails if the variable is not set. A dollar sign without a brace stays. Newlines around
+// a content are removed: files that hold a token often end with one.
 func Expand(text string) (string, Used, error) {
 	var b strings.Builder
 	var used Used
@@ -89,7 +89,8 @@ func (u Used) Hide(message string) string {
 	return strings.NewReplacer(pairs...).Replace(message)
 }
 
-// HideError returns an error that wraps err, and whose text has passed Hide. It returns nil for nil.
+// HideError returns an error that wraps err, and whose text has passed Hide. It returns nil for
+// nil.
 func (u Used) HideError(err error) error {
 	if err == nil || len(u) == 0 {
 		return err
