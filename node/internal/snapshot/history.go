@@ -117,20 +117,23 @@ func (g *Group) logSince(from int64) *pb.Log {
 	return log
 }
 
-// logUnshared logs the writes of the last process again, if that has met nobody, unlike one before
-// it. A member that has stopped later may have restored its snapshot without them. It gets them
-// from this process when the two meet, like any writes of a member that was alone.
-func (g *Group) logUnshared(before []*pb.Process) {
+// spreadUnshared spreads the writes of the last process, if that has met nobody, unlike one before
+// it. A member that has stopped later may have restored its snapshot without them.
+func (g *Group) spreadUnshared(before []*pb.Process) {
 	hasMet := func(p *pb.Process) bool { return len(p.Met) > 0 }
 	if hasMet(before[0]) || !slices.ContainsFunc(before, hasMet) {
 		return
 	}
+	var writes []tenure.Write
 	for _, log := range before[0].Logs {
 		for _, w := range log.Writes {
 			if string(log.Group) == g.Name {
-				g.Tenure.Log(tenure.Write{Key: string(w.Key), Version: w.Version, Prefix: w.Prefix})
+				writes = append(writes, tenure.Write{Key: string(w.Key), Version: w.Version, Prefix: w.Prefix})
 			}
 		}
+	}
+	if len(writes) > 0 {
+		g.Tenure.Spread(g.Context, writes)
 	}
 }
 

@@ -138,7 +138,7 @@ func (g *Group) Restore() {
 	run := func() {
 		defer g.restore.Store(nil)
 		defer r.end()
-		defer g.logUnshared(r.index.Processes)
+		defer g.spreadUnshared(r.index.Processes)
 		r.run(g)
 	}
 	wasAlone := !slices.ContainsFunc(r.index.Processes[0].Met, func(m *pb.Member) bool { return since(m.Until) < n.cfg.MaxAge })

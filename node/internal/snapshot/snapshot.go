@@ -172,11 +172,15 @@ func (n *Node) read(file *os.File) (*pb.Index, map[string]*restore, error) {
 	return index, restores, err
 }
 
-// expire gives up the groups that are not restored when the snapshot is too old.
+// expire gives up the groups that are not restored when the snapshot is too old, or the node
+// closes.
 func (n *Node) expire(at time.Time) {
 	select {
 	case <-time.After(time.Until(at)):
-	case <-n.cfg.Context.Done():
+		n.mu.Lock()
+		n.history.before = nil
+		n.mu.Unlock()
+	case <-n.cfg.Context.Done(): // Commit still needs the earlier processes
 	}
 	for _, r := range n.restores {
 		if r.begun.CompareAndSwap(false, true) {
@@ -184,9 +188,6 @@ func (n *Node) expire(at time.Time) {
 			n.doneReading()
 		}
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.history.before = nil
 }
 
 // doneReading closes the file after its last use. That frees its room on the disk.

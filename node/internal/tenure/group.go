@@ -95,6 +95,17 @@ func (g *Group) Missed(id ID, w Write) {
 	})
 }
 
+// Spread applies writes that no other member has been sent, and has them all ask for the log.
+func (g *Group) Spread(ctx context.Context, writes []Write) {
+	began := g.node.now()
+	g.cfg.Store.Learn(ctx, writes)
+	g.node.update(func(s *state, _ time.Time) {
+		for _, m := range s.members {
+			s.miss(m, began)
+		}
+	})
+}
+
 // MayLend reports whether the member may order the writes of the keys with hash now, which it owns
 // in the View with a serial.
 func (g *Group) MayLend(serial, hash uint64) bool {
