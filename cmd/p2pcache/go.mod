@@ -13,13 +13,14 @@ require (
 	github.com/aws/aws-sdk-go-v2/config v1.34.2
 	github.com/aws/aws-sdk-go-v2/credentials v1.22.2
 	github.com/aws/smithy-go v1.31.2
+	github.com/cespare/xxhash/v2 v2.3.0
 	github.com/charmbracelet/x/ansi v0.11.7
 	github.com/dustin/go-humanize v1.1.0
 	github.com/go-logr/logr v1.4.4
 	github.com/mattn/go-isatty v0.0.24
-	github.com/p2pcache/p2pcache v0.0.0-20261226155731-57d8eacd3158
-	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20261226155731-57d8eacd3158
-	github.com/p2pcache/p2pcache/node/nodeadmin v0.0.0-20261226155731-57d8eacd3158
+	github.com/p2pcache/p2pcache v0.0.0-20261226183328-1af7aa57091b
+	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20261226183328-1af7aa57091b
+	github.com/p2pcache/p2pcache/node/nodeadmin v0.0.0-20261226183328-1af7aa57091b
 	github.com/rs/zerolog v1.35.1
 	github.com/schollz/progressbar/v3 v3.19.1
 	github.com/spf13/cobra v1.10.2
@@ -49,7 +50,6 @@ require (
 	github.com/aws/aws-sdk-go-v2/service/sts v1.57.2 // indirect
 	github.com/beorn7/perks v1.0.1 // indirect
 	github.com/cenkalti/backoff/v5 v5.0.3 // indirect
-	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/charmbracelet/colorprofile v0.4.3 // indirect
 	github.com/charmbracelet/ultraviolet v0.0.0-20260703014108-f5a850f9c2b7 // indirect
 	github.com/charmbracelet/x/term v0.2.2 // indirect
@@ -77,7 +77,7 @@ require (
 	github.com/mitchellh/colorstring v0.0.0-20190213212951-d06e56a500db // indirect
 	github.com/muesli/cancelreader v0.2.2 // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
-	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20261226155731-57d8eacd3158 // indirect
+	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20261226183328-1af7aa57091b // indirect
 	github.com/pbnjay/memory v0.0.0-20210728143218-7b4eea64cf58 // indirect
 	github.com/prometheus/client_golang v1.24.1 // indirect
 	github.com/prometheus/client_model v0.6.3 // indirect
