@@ -5,16 +5,19 @@ set -euo pipefail
 # go.mod asks for a patched toolchain, which arrives as a module where the installed one is older.
 export GOTOOLCHAIN=auto
 
-readonly all=(local store ring remote getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
+readonly all=(production mixed local store ring remote set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
 
 usage() {
   cat <<'EOF'
 usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--profile] [--docs] [BENCHMARK...] [FLAG...]
 
+  production five workloads of production caches, with 3 and 12 members, beside memcached, rueidis and groupcache
+  mixed      gets with 0 to 50 % sets in a cluster of 6 members, beside as many memcached servers
   local      gets of what the process holds itself
   store      rates, memory and garbage collection of the bare caches
   ring       owners of keys, and a member that joins
   remote     gets of what another process on this machine holds
+  set        sets of keys that another process holds, beside rueidis
   getmany    100 keys at once from another process
   objects    50 to 500 values of 1 to 500 KiB at once, as from a cache before an object store
   downloads  a cached object of 1 GiB through any of 3 members, and cold ranges, beside nginx with slice
@@ -33,12 +36,14 @@ bin/benchmarks, for benchstat. Servers that are missing are installed with apt-g
 stay, the others still run, and the exit code is 1.
 
   --quick      short runs, to see that all works
-  --runs N     rounds, each with new processes (default 5; 3 for downloads and snapshot, 1 for writes and near)
-  --length T   how long each system is measured for a figure, in each round (default 1s; 5s for writes, 3s for near)
+  --runs N     rounds, each with new processes (default 5; 3 for downloads, snapshot and set, 1 for production, mixed, writes and near)
+  --length T   how long each system is measured for a figure, in each round (default 1s; 5s for writes, 3s for near and mixed)
   --profile    leaves CPU profiles of the last round in bin/benchmarks, for "go tool pprof"
   --docs       leaves the results in docs/benchmarks, and writes the tables of docs/benchmarks.md
 
   scripts/bench.sh --quick
+  scripts/bench.sh production --workloads 29,12 --members 4 --modes embedded --delayed none --against rueidis
+  scripts/bench.sh production --workloads none --delayed 52 --rtt 1ms --rate 5000 --concurrency 96 --keys 100000
   scripts/bench.sh remote --sizes 100B --callers 1,64,256 --against groupcache-tuned,rueidis
   scripts/bench.sh hitratio --trace oltp.gz --trace p3.gz --sizes 0.5%,10%
   scripts/bench.sh getmany --baseline old.test     beside a copy of bin/bench.test from before a change
@@ -117,6 +122,11 @@ measure() {
 run() {
   local traces=() trace
   case "$1" in
+    production) # up to 48 programs run at once, so each has a small heap
+      runs=${runs:-1} measure production bench.test Production -members 3,12 -heap 16 -bin "$PWD/bin"
+      ;;
+    mixed) runs=${runs:-1} length=${length:-3s} measure mixed bench.test Mixed -members 6 -writes 0,1,10,50 -bin "$PWD/bin" ;;
+    set) runs=${runs:-3} measure set bench.test RemoteSet -turns -against rueidis ;;
     local) measure local bench.test Get -turns ;;
     store) measure store bench.test 'Store|Memory' -turns ;;
     ring) measure ring bench.test Ring ;;

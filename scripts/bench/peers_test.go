@@ -216,6 +216,8 @@ func serve(kind, join string) error {
 	switch kind {
 	case frames:
 		return serveFrames()
+	case appProgram:
+		return serveApp()
 	case nodeProgram:
 		return serveProgram(newNodeCache, join)
 	case rueidisProgram:

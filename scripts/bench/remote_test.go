@@ -39,6 +39,32 @@ func BenchmarkRemoteGet(b *testing.B) {
 	}
 }
 
+// BenchmarkRemoteSet sets values of 100 B in another process. Nobody has copies of them, and no two
+// callers set one key at a time.
+func BenchmarkRemoteSet(b *testing.B) {
+	for _, s := range systems(b) {
+		if s.set == nil {
+			continue
+		}
+		b.Run("peer="+s.name, func(b *testing.B) {
+			keys := s.fill(b, 1, 4096) // with another length, so a Set that does nothing is noticed
+			for _, callers := range callerCounts(b) {
+				b.Run(fmt.Sprint("callers=", callers), func(b *testing.B) {
+					s.measure(b, callers, func(n int) func() error {
+						next, value := inTurn(keys, n, callers), make([]byte, smallLength)
+						return func() error { return s.set(context.Background(), next(), value) }
+					})
+					for _, key := range keys[:callers] {
+						if err := check(s.get(b.Context(), key))(smallLength); err != nil {
+							b.Fatal(err)
+						}
+					}
+				})
+			}
+		})
+	}
+}
+
 // BenchmarkRemoteGetMany gets 100 values of 100 B by one call. groupcache has no such request, so
 // its keys are got one by one, all at once.
 func BenchmarkRemoteGetMany(b *testing.B) {

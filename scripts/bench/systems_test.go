@@ -40,6 +40,8 @@ type system struct {
 	pid     int    // of its process
 	// store makes the server hold a value. If it is nil, the server loads values by itself.
 	store func(ctx context.Context, key string, value []byte) error
+	// set is the write that BenchmarkRemoteSet measures; nil: the system takes no part.
+	set func(ctx context.Context, key string, value []byte) error
 	// holds tells whether a key is the server's; nil: all are.
 	holds func(key string) bool
 	// get returns the length of a value, and getMany the sum of the lengths of many.
@@ -162,7 +164,8 @@ func startNode() ([]system, error) {
 		return nil, err
 	}
 	remote := func(key string) bool { return !p.owns(key) }
-	return []system{{name: p2pcache, pid: pid, holds: remote, get: p.get, getMany: p.getMany}}, nil
+	set := nodeCache{p.(nodePeer)}.set
+	return []system{{name: p2pcache, pid: pid, holds: remote, set: set, get: p.get, getMany: p.getMany}}, nil
 }
 
 func startGroupcache() ([]system, error) {
@@ -184,9 +187,11 @@ func startGroupcache() ([]system, error) {
 }
 
 func startRedisServer() (address string, pid int, err error) {
-	return startServer("redis-server", func(port string) []string {
-		return []string{"--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--loglevel", "warning"}
-	})
+	return startServer("redis-server", func(port string) []string { return redisArgs("127.0.0.1", port) })
+}
+
+func redisArgs(ip, port string) []string {
+	return []string{"--port", port, "--bind", ip, "--save", "", "--appendonly", "no", "--loglevel", "warning"}
 }
 
 func startRedis() ([]system, error) {
@@ -204,6 +209,9 @@ func startRedis() ([]system, error) {
 	return []system{
 		{
 			name: "rueidis", address: address, pid: pid, store: store,
+			set: func(ctx context.Context, key string, value []byte) error {
+				return r.Do(ctx, r.B().Set().Key(key).Value(rueidis.BinaryString(value)).Build()).Error()
+			},
 			get: func(ctx context.Context, key string) (int, error) {
 				value, err := r.Do(ctx, r.B().Get().Key(key).Build()).AsBytes()
 				return len(value), err
@@ -239,14 +247,16 @@ func lengths(values []string) (sum int) {
 	return sum
 }
 
+func memcachedArgs(ip, port string) []string {
+	args := []string{"-l", ip, "-p", port, "-U", "0", "-m", "2048", "-I", "2m", "-c", "2048", "-t", "2"}
+	if u, err := user.Current(); err == nil && u.Uid == "0" {
+		args = append(args, "-u", "root") // it does not start as root unless it is told to
+	}
+	return args
+}
+
 func startMemcached() ([]system, error) {
-	address, pid, err := startServer("memcached", func(port string) []string {
-		args := []string{"-l", "127.0.0.1", "-p", port, "-U", "0", "-m", "2048", "-I", "2m", "-c", "2048", "-t", "2"}
-		if u, err := user.Current(); err == nil && u.Uid == "0" {
-			args = append(args, "-u", "root") // it does not start as root unless it is told to
-		}
-		return args
-	})
+	address, pid, err := startServer("memcached", func(port string) []string { return memcachedArgs("127.0.0.1", port) })
 	if err != nil {
 		return nil, err
 	}

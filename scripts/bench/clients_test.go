@@ -1,0 +1,192 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/bradfitz/gomemcache/memcache"
+	"github.com/golang/groupcache"
+	"github.com/redis/rueidis"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// client is what an App uses a cache through. A missing key and a conflict are no errors. No method
+// keeps a value that it is given.
+type client interface {
+	// get returns nil if the key is missing.
+	get(ctx context.Context, key string) ([]byte, error)
+	set(ctx context.Context, key string, value []byte, ttl time.Duration) error
+	add(ctx context.Context, key string, value []byte, ttl time.Duration) error
+	remove(ctx context.Context, key string) error
+	// swap gets a value, and replaces it unless it has changed since. It returns the old value.
+	swap(ctx context.Context, key string, value []byte, ttl time.Duration) ([]byte, error)
+}
+
+// except returns nil for some errors.
+func except(err error, expected ...error) error {
+	if err != nil && slices.ContainsFunc(expected, func(e error) bool { return errors.Is(err, e) }) {
+		return nil
+	}
+	return err
+}
+
+// memberBytes is the size of each member's group. All keys of all workloads fit into it.
+const memberBytes = 256 << 20
+
+// nodeClient is an embedded node with a group without an origin. Like the other systems, it has no
+// secret: its network is loopback, or one that only the benchmark's processes reach.
+type nodeClient struct {
+	node  *node.Node
+	group *node.Group
+}
+
+func newNodeClient(ip string) (*nodeClient, error) {
+	n, err := node.New(node.Config{Listen: ip + ":0", Gossip: ip + ":0", Insecure: true})
+	if err != nil {
+		return nil, err
+	}
+	g, err := n.NewGroup(remoteGroup, node.GroupConfig{MaxBytes: memberBytes})
+	if err != nil {
+		return nil, errors.Join(err, n.Close())
+	}
+	return &nodeClient{n, g}, nil
+}
+
+func (c *nodeClient) get(ctx context.Context, key string) ([]byte, error) {
+	v, err := c.group.Get(ctx, key)
+	return v.Data, except(err, node.ErrNotFound)
+}
+
+func (c *nodeClient) set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+	return c.group.Set(ctx, key, node.Value{Data: value, TTL: ttl})
+}
+
+func (c *nodeClient) add(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+	_, err := c.group.Update(ctx, key, node.Update{Op: node.Add, Data: value, TTL: ttl})
+	return except(err, node.ErrExists)
+}
+
+func (c *nodeClient) remove(ctx context.Context, key string) error { return c.group.Remove(ctx, key) }
+
+func (c *nodeClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) ([]byte, error) {
+	old, err := c.group.GetItem(ctx, key)
+	if err == nil {
+		_, err = c.group.Update(ctx, key, node.Update{Op: node.Put, Data: value, TTL: ttl, CAS: old.CAS})
+	}
+	return old.Data, except(err, node.ErrNotFound, node.ErrConflict)
+}
+
+// shardingClient speaks memcached's protocol, and picks a server by the key's hash.
+type shardingClient struct{ *memcache.Client }
+
+func itemOf(key string, value []byte, ttl time.Duration) *memcache.Item {
+	return &memcache.Item{Key: key, Value: value, Expiration: int32(ttl.Seconds())}
+}
+
+func (c shardingClient) get(_ context.Context, key string) ([]byte, error) {
+	item, err := c.Get(key)
+	if err != nil {
+		return nil, except(err, memcache.ErrCacheMiss)
+	}
+	return item.Value, nil
+}
+
+func (c shardingClient) set(_ context.Context, key string, value []byte, ttl time.Duration) error {
+	return c.Set(itemOf(key, value, ttl))
+}
+
+func (c shardingClient) add(_ context.Context, key string, value []byte, ttl time.Duration) error {
+	return except(c.Add(itemOf(key, value, ttl)), memcache.ErrNotStored)
+}
+
+func (c shardingClient) remove(_ context.Context, key string) error {
+	return except(c.Delete(key), memcache.ErrCacheMiss)
+}
+
+func (c shardingClient) swap(_ context.Context, key string, value []byte, ttl time.Duration) ([]byte, error) {
+	item, err := c.Get(key)
+	if err != nil {
+		return nil, except(err, memcache.ErrCacheMiss)
+	}
+	old := item.Value
+	item.Value, item.Expiration = value, int32(ttl.Seconds())
+	return old, except(c.CompareAndSwap(item), memcache.ErrCASConflict, memcache.ErrCacheMiss)
+}
+
+// redisClient is Redis behind the client-side cache of rueidis, with the default settings.
+type redisClient struct{ rueidis.Client }
+
+// swapScript compares the stamps. Redis has no command for that before version 8.4.
+var swapScript = rueidis.NewLuaScript(`
+if redis.call('GETRANGE', KEYS[1], 0, #ARGV[1] - 1) ~= ARGV[1] then return 0 end
+redis.call('SET', KEYS[1], ARGV[2], 'EX', ARGV[3])
+return 1`)
+
+func (c redisClient) get(ctx context.Context, key string) ([]byte, error) {
+	value, err := c.DoCache(ctx, c.B().Get().Key(key).Cache(), time.Hour).AsBytes()
+	return value, except(err, rueidis.Nil)
+}
+
+func (c redisClient) set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+	return c.Do(ctx, c.B().Set().Key(key).Value(rueidis.BinaryString(value)).Ex(ttl).Build()).Error()
+}
+
+func (c redisClient) add(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+	command := c.B().Set().Key(key).Value(rueidis.BinaryString(value)).Nx().Ex(ttl).Build()
+	return except(c.Do(ctx, command).Error(), rueidis.Nil)
+}
+
+func (c redisClient) remove(ctx context.Context, key string) error {
+	return c.Do(ctx, c.B().Del().Key(key).Build()).Error()
+}
+
+func (c redisClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) ([]byte, error) {
+	old, err := c.get(ctx, key)
+	if err != nil || len(old) < stampBytes {
+		return old, err
+	}
+	args := []string{string(old[:stampBytes]), rueidis.BinaryString(value), strconv.Itoa(int(ttl.Seconds()))}
+	return old, swapScript.Exec(ctx, c.Client, []string{key}, args).Error()
+}
+
+// groupcacheClient can only get. It keeps all idle connections, like groupcache-tuned.
+type groupcacheClient struct {
+	client // nil: there are no writes
+	url    string
+	pool   *groupcache.HTTPPool
+	group  *groupcache.Group
+}
+
+func newGroupcacheClient(ip string, load func(i int) []byte) (*groupcacheClient, error) {
+	listener, err := net.Listen("tcp", ip+":0")
+	if err != nil {
+		return nil, err
+	}
+	c := &groupcacheClient{url: "http://" + listener.Addr().String()}
+	c.pool = groupcache.NewHTTPPoolOpts(c.url, &groupcache.HTTPPoolOptions{})
+	tuned := &http.Transport{MaxIdleConnsPerHost: 1024, DisableCompression: true}
+	c.pool.Transport = func(context.Context) http.RoundTripper { return tuned }
+	getter := func(_ context.Context, key string, dest groupcache.Sink) error {
+		i, err := strconv.ParseInt(strings.Split(key, ":")[1], 16, 0)
+		if err != nil {
+			return fmt.Errorf("key %s: %w", key, err)
+		}
+		return dest.SetBytes(load(int(i)))
+	}
+	c.group = groupcache.NewGroup(remoteGroup, memberBytes, groupcache.GetterFunc(getter))
+	go http.Serve(listener, c.pool) //nolint:gosec // until the process ends
+	return c, nil
+}
+
+func (c *groupcacheClient) get(ctx context.Context, key string) (value []byte, err error) {
+	err = c.group.Get(ctx, key, groupcache.AllocatingByteSliceSink(&value))
+	return value, err
+}

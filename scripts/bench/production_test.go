@@ -1,0 +1,330 @@
+package bench
+
+import (
+	"flag"
+	"fmt"
+	"net"
+	"net/rpc"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+)
+
+// The ways to use p2pcache.
+const (
+	protocol = "protocol" // one program asks the members by memcached's protocol
+	embedded = "embedded" // each program is a member
+)
+
+var (
+	workloadsFlag   = flag.String("workloads", "52,29,14,37,12,"+readsOnly, "production workloads on loopback, or none")
+	delayedFlag     = flag.String("delayed", "29", "production workloads with a delay between the hosts, or none")
+	rttFlag         = flag.Duration("rtt", 500*time.Microsecond, "that delay, for a round trip")
+	modesFlag       = flag.String("modes", protocol+","+embedded, "ways to use p2pcache in the production workloads")
+	concurrencyFlag = flag.Int("concurrency", 48, "callers of all programs together, in production and mixed workloads")
+	warmUpFlag      = flag.Duration("warm-up", 700*time.Millisecond, "of each system, before each production or mixed workload")
+	rateFlag        = flag.Float64("rate", 2000, "requests a second of all programs together, for the p99")
+)
+
+// BenchmarkProduction sends the requests of production caches to p2pcache and to what a user would
+// pick instead. The smallest cluster also runs with a delay between its hosts.
+func BenchmarkProduction(b *testing.B) {
+	sizes, modes := countsOf(b, "members", *membersFlag, 2), strings.Split(*modesFlag, ",")
+	near, far := trafficOf(b, *workloadsFlag), trafficOf(b, *delayedFlag)
+	if testing.Short() {
+		sizes = sizes[:1]
+	}
+	if slices.ContainsFunc(modes, func(mode string) bool { return mode != protocol && mode != embedded }) {
+		b.Fatalf("-modes %s: want %s or %s", *modesFlag, protocol, embedded)
+	}
+	for _, mode := range modes {
+		for _, members := range sizes {
+			compareProduction(b, mode, members, 0, near)
+		}
+		compareProduction(b, mode, slices.Min(sizes), *rttFlag, far)
+	}
+}
+
+func trafficOf(b *testing.B, names string) (chosen []Traffic) {
+	if names == "none" {
+		return nil
+	}
+	for name := range strings.SplitSeq(names, ",") {
+		i := slices.IndexFunc(productionTraffic, func(t Traffic) bool { return t.Name == name })
+		if i < 0 {
+			b.Fatalf("no workload is called %q: want some of %s, or none", name, flag.Lookup("workloads").DefValue)
+		}
+		chosen = append(chosen, productionTraffic[i].withKeys())
+	}
+	return chosen
+}
+
+// compareProduction starts each system once, for all workloads.
+func compareProduction(b *testing.B, mode string, members int, rtt time.Duration, workloads []Traffic) {
+	if mode == protocol {
+		workloads = slices.DeleteFunc(slices.Clone(workloads), func(t Traffic) bool { return t.Name == readsOnly })
+	}
+	if len(workloads) == 0 {
+		return
+	}
+	b.Run(fmt.Sprintf("mode=%s/members=%d/rtt=%gms", mode, members, 1000*rtt.Seconds()), func(b *testing.B) {
+		defer stopSystems()
+		var hosts *network
+		if rtt > 0 {
+			var err error
+			if hosts, err = newNetwork(b, rtt); err != nil {
+				fmt.Fprintln(os.Stderr, "bench: skipping the delay between hosts, which needs root and ip:", err)
+				b.SkipNow()
+			}
+		}
+		all := deployAll(b, hosts, mode, members)
+		for _, t := range workloads {
+			systems := all
+			if t.Name == readsOnly && takesPart("groupcache") {
+				systems = append(slices.Clone(all), deploy(b, hosts, "groupcache", mode, members))
+			}
+			b.Run("workload="+t.Name, func(b *testing.B) { compareTraffic(b, systems, t, *rateFlag) })
+		}
+	})
+}
+
+// BenchmarkMixed gets and sets values of 200 B by memcached's protocol, with several shares of sets.
+func BenchmarkMixed(b *testing.B) {
+	for _, members := range countsOf(b, "members", *membersFlag, 2) {
+		b.Run(fmt.Sprint("members=", members), func(b *testing.B) {
+			defer stopSystems()
+			all := deployAll(b, nil, protocol, members)
+			for _, writes := range countsOf(b, "writes", *writesFlag, 0) {
+				if writes >= 100 {
+					b.Fatalf("%d%% writes leave nothing to get", writes)
+				}
+				t := Traffic{Name: fmt.Sprint(writes), Get: 100 - writes, Set: writes, KeyBytes: 16, ValueBytes: nearLength, Alpha: 1}
+				b.Run(fmt.Sprintf("writes=%d%%", writes), func(b *testing.B) { compareTraffic(b, all, t.withKeys(), 0) })
+			}
+		})
+	}
+}
+
+// compareTraffic measures some systems in turns: as fast as they can, then at a rate unless it is 0.
+func compareTraffic(b *testing.B, systems []*deployment, t Traffic, rate float64) {
+	var all []*measurement
+	for _, d := range systems {
+		all = append(all, d.prepare(b, t))
+	}
+	endProfile := all[0].profile()
+	for range turns() {
+		for _, m := range all {
+			m.run()
+		}
+	}
+	endProfile()
+	if rate > 0 {
+		for range turns() {
+			for _, m := range all {
+				m.tally.add(m.turn(rate))
+			}
+		}
+	}
+	for _, m := range all {
+		reportFor(b, m.name, m.figures())
+	}
+}
+
+// deployment is the processes of one system.
+type deployment struct {
+	name                string
+	seed                string // the gossip address of a server of p2pcache
+	apps                []*rpc.Client
+	appPIDs, serverPIDs []int
+}
+
+func deployAll(b *testing.B, hosts *network, mode string, members int) (all []*deployment) {
+	for _, name := range []string{p2pcache, "memcached", "rueidis"} {
+		if takesPart(name) && (mode == embedded || name != "rueidis") {
+			all = append(all, deploy(b, hosts, name, mode, members))
+		}
+	}
+	return all
+}
+
+func deploy(b *testing.B, hosts *network, name, mode string, members int) *deployment {
+	d, setup, apps := &deployment{name: name}, Setup{Client: name}, members
+	if mode == protocol {
+		setup.Client, apps = "memcached", 1
+	}
+	switch {
+	case name == "rueidis": // a single server gets the longest pipelines
+		hosts.onNewHost(b, func(ip string) { d.startServer(b, ip, &setup) })
+	case name == "memcached" || mode == protocol:
+		for range members {
+			hosts.onNewHost(b, func(ip string) { d.startServer(b, ip, &setup) })
+		}
+	}
+	addresses := make([]string, apps)
+	for i := range apps {
+		hosts.onNewHost(b, func(ip string) {
+			c, err := startSelf(appProgram, "")
+			if err != nil {
+				b.Fatal(err)
+			}
+			d.apps, d.appPIDs, setup.IP = append(d.apps, rpc.NewClient(c)), append(d.appPIDs, c.pid), ip
+			if err := d.apps[i].Call("App.Open", setup, &addresses[i]); err != nil {
+				b.Fatal(err)
+			}
+		})
+	}
+	d.each(b, func(_ int, app *rpc.Client) error { return app.Call("App.Join", addresses, nil) })
+	return d
+}
+
+// startServer starts a server of the system, and adds it to a Setup.
+func (d *deployment) startServer(b *testing.B, ip string, s *Setup) {
+	port := unusedPort(b)
+	address := net.JoinHostPort(ip, port)
+	s.Servers = append(s.Servers, address)
+	if d.name == p2pcache {
+		args := []string{"--listen", ip + ":0", "--gossip", ip + ":0", "--memcached", address}
+		args = append(args, "--insecure", "--memcached-insecure") // see nodeClient
+		if d.seed != "" {
+			args = append(args, "--join", d.seed)
+		}
+		m := startMemberWith(b, fmt.Sprint(memberBytes>>20, "MiB"), args...)
+		s.Members, d.serverPIDs, d.seed = append(s.Members, m.listen), append(d.serverPIDs, m.pid), m.gossip
+		return
+	}
+	cmd := exec.Command("memcached", memcachedArgs(ip, port)...)
+	if d.name == "rueidis" {
+		cmd = exec.Command("redis-server", append(redisArgs(ip, port), "--protected-mode", "no")...)
+	}
+	if err := start(cmd); err != nil {
+		b.Fatal(err)
+	}
+	d.serverPIDs = append(d.serverPIDs, cmd.Process.Pid)
+}
+
+// usedPorts may look free, because their servers do not listen yet.
+var usedPorts = map[string]bool{}
+
+func unusedPort(b *testing.B) string {
+	for {
+		if _, port, _ := strings.Cut(freeAddress(b), ":"); !usedPorts[port] {
+			usedPorts[port] = true
+			return port
+		}
+	}
+}
+
+// each makes a call to all Apps at once, and waits.
+func (d *deployment) each(b *testing.B, call func(i int, app *rpc.Client) error) {
+	var calls errgroup.Group
+	for i, app := range d.apps {
+		calls.Go(func() error { return call(i, app) })
+	}
+	if err := calls.Wait(); err != nil {
+		b.Fatalf("%s: %v", d.name, err)
+	}
+}
+
+// callers returns the number of callers in each App.
+func (d *deployment) callers() int { return max(1, *concurrencyFlag/len(d.apps)) }
+
+// measurement is one workload on one system.
+type measurement struct {
+	*deployment
+	b     *testing.B
+	tally Tally
+	// These times are of the turns without a fixed rate.
+	took, appCPU, serverCPU time.Duration
+}
+
+// prepare stores all keys, and warms up.
+func (d *deployment) prepare(b *testing.B, t Traffic) *measurement {
+	d.each(b, func(_ int, app *rpc.Client) error { return app.Call("App.Use", t, nil) })
+	d.each(b, func(i int, app *rpc.Client) error {
+		return app.Call("App.Fill", Share{Index: i, Of: len(d.apps), Callers: d.callers()}, nil)
+	})
+	m := &measurement{deployment: d, b: b}
+	for end := time.Now().Add(*warmUpFlag); !testing.Short() && time.Now().Before(end); {
+		m.turn(0)
+	}
+	return m
+}
+
+// profile profiles the first App if -test.cpuprofile is given. The servers are not profiled.
+func (m *measurement) profile() (end func()) {
+	file := flag.Lookup("test.cpuprofile").Value.String()
+	if file == "" {
+		return func() {}
+	}
+	call := func(file string) {
+		if err := m.apps[0].Call("App.Profile", file, nil); err != nil {
+			m.b.Fatal(err)
+		}
+	}
+	_, row, _ := strings.Cut(m.b.Name(), "/")
+	call(strings.TrimSuffix(file, ".pprof") + "-" + strings.ReplaceAll(row, "/", "-") + ".pprof")
+	return func() { call("") }
+}
+
+// turn has all Apps make requests for one turn, at a rate unless that is 0.
+func (m *measurement) turn(rate float64) (sum Tally) {
+	t := Turn{Begin: time.Now(), Callers: m.callers(), Rate: rate / float64(len(m.apps))}
+	if rate > 0 {
+		t.Begin = t.Begin.Add(turnTime / 10) // no request is due before its App knows of the turn
+	}
+	t.End = t.Begin.Add(turnTime)
+	tallies := make([]Tally, len(m.apps))
+	m.each(m.b, func(i int, app *rpc.Client) error { return app.Call("App.Run", t, &tallies[i]) })
+	for _, tally := range tallies {
+		sum.add(tally)
+	}
+	return sum
+}
+
+// run measures one turn without a fixed rate.
+func (m *measurement) run() {
+	apps, servers, began := m.exactCPUTime(m.appPIDs), m.exactCPUTime(m.serverPIDs), time.Now()
+	m.tally.add(m.turn(0))
+	m.took += time.Since(began)
+	m.appCPU += m.exactCPUTime(m.appPIDs) - apps
+	m.serverCPU += m.exactCPUTime(m.serverPIDs) - servers
+}
+
+// exactCPUTime reads the clocks of some processes. One of 24 processes runs for less of a turn than
+// a step of cpuTime.
+func (m *measurement) exactCPUTime(pids []int) (sum time.Duration) {
+	for _, pid := range pids {
+		var t unix.Timespec
+		if err := unix.ClockGettime(int32(^pid<<3|2), &t); err != nil { // as clock_getcpuclockid(3)
+			m.b.Fatalf("%s: process %d: %v", m.name, pid, err)
+		}
+		sum += time.Duration(t.Nano())
+	}
+	return sum
+}
+
+func (m *measurement) figures() map[string]float64 {
+	if m.tally.Hits == 0 {
+		m.b.Fatalf("%s: none of %d gets found a value", m.name, m.tally.Gets)
+	}
+	operations := float64(m.tally.Operations)
+	figures := map[string]float64{
+		"ops/s":     operations / m.took.Seconds(),
+		"cpu-ns/op": float64(m.appCPU+m.serverCPU) / operations,
+		"hits-%":    100 * float64(m.tally.Hits) / float64(m.tally.Gets),
+	}
+	if len(m.serverPIDs) > 0 {
+		figures["server-cpu-ns/op"] = float64(m.serverCPU) / operations
+	}
+	if latencies := slices.Sorted(slices.Values(m.tally.Latencies)); len(latencies) > 0 {
+		figures["p50-ns"] = float64(latencies[len(latencies)/2])
+		figures["p99-ns"] = float64(latencies[len(latencies)*99/100])
+	}
+	return figures
+}

@@ -1,0 +1,117 @@
+package bench
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// Traffic describes the requests to a cache. Package rpc needs it exported.
+type Traffic struct {
+	Name string
+	// These are the weights of the kinds of requests. A Swap is two operations: gets, then cas.
+	Get, Set, Delete, Add, Swap int
+
+	KeyBytes, ValueBytes int
+	TTL                  time.Duration
+	Alpha                float64 // the exponent in Zipf's law
+	Keys                 int
+}
+
+const day = 24 * time.Hour
+
+// productionTraffic has the figures of five cache clusters at Twitter, by their numbers. They are
+// from stat/2020Mar.md of github.com/twitter/cache-trace, by Juncheng Yang, Yao Yue and
+// K. V. Rashmi (OSDI 2020), under CC-BY 4.0.
+var productionTraffic = []Traffic{
+	{Name: "52", Get: 91, Add: 4, Swap: 2, KeyBytes: 20, ValueBytes: 273, TTL: day, Alpha: 1.21},
+	{Name: "29", Get: 86, Set: 13, KeyBytes: 36, ValueBytes: 799, TTL: time.Hour, Alpha: 1.23},
+	{Name: "14", Get: 65, Delete: 22, Set: 13, KeyBytes: 96, ValueBytes: 414, TTL: day, Alpha: 1.30},
+	{Name: "37", Get: 63, Set: 37, KeyBytes: 72, ValueBytes: 20_134, TTL: 20 * time.Second, Alpha: 0.43},
+	{Name: "12", Get: 20, Set: 80, KeyBytes: 44, ValueBytes: 1030, TTL: 300 * time.Second, Alpha: 0.30},
+	{Name: readsOnly, Get: 100, KeyBytes: 20, ValueBytes: 273, TTL: day, Alpha: 1.21},
+}
+
+// readsOnly is the read part of cluster 52. groupcache has no writes, so it can run nothing else.
+const readsOnly = "52-reads"
+
+const (
+	stampBytes   = 8        // begin a value, and differ from write to write
+	maxDataBytes = 32 << 20 // of all values of a workload
+)
+
+// withKeys sets the number of keys. It is lower for large values, which take long to store.
+func (t Traffic) withKeys() Traffic {
+	t.Keys = max(1, min(*keysFlag, maxDataBytes/t.ValueBytes))
+	if testing.Short() {
+		t.Keys = min(t.Keys, 300)
+	}
+	return t
+}
+
+// generator makes the keys and values of some Traffic. They are the same in each process.
+type generator struct {
+	Traffic
+	keys  []string  // from the most to the least popular
+	sums  []float64 // of the weights of the keys up to each one
+	noise []byte    // the value of key i has the bytes from i on
+}
+
+func newGenerator(t Traffic) *generator {
+	g, sum := &generator{Traffic: t, noise: make([]byte, t.Keys+t.ValueBytes)}, 0.0
+	rand.NewChaCha8([32]byte{}).Read(g.noise)
+	for i := range t.Keys {
+		sum += math.Pow(float64(i+1), -t.Alpha)
+		g.keys, g.sums = append(g.keys, g.key(uint64(i))), append(g.sums, sum)
+	}
+	return g
+}
+
+// key has the workload's name, because the workloads use one cluster.
+func (g *generator) key(number uint64) string {
+	key := fmt.Sprintf("%s:%x:", g.Name, number)
+	return key + strings.Repeat("k", max(0, g.KeyBytes-len(key)))
+}
+
+// draw returns the number of a key. Package rand has no Zipf's law for exponents up to 1.
+func (g *generator) draw() int {
+	i, _ := slices.BinarySearch(g.sums, rand.Float64()*g.sums[g.Keys-1])
+	return i
+}
+
+// body is what follows the stamp in each value of key i.
+func (g *generator) body(i int) []byte { return g.noise[i : i+g.ValueBytes-stampBytes] }
+
+// verify fails unless a value is one of key i.
+func (g *generator) verify(i int, value []byte) error {
+	if len(value) != g.ValueBytes || !bytes.Equal(value[stampBytes:], g.body(i)) {
+		return fmt.Errorf("key %s has a wrong value of %d bytes", g.keys[i], len(value))
+	}
+	return nil
+}
+
+func TestOnlyTheValuesOfAKeyAreRight(t *testing.T) {
+	g := newGenerator(Traffic{Keys: 2, ValueBytes: 100})
+	value := slices.Concat(make([]byte, stampBytes), g.body(1))
+	if err := g.verify(1, value); err != nil {
+		t.Error(err)
+	}
+	if g.verify(0, value) == nil || g.verify(1, value[:99]) == nil {
+		t.Error("the value of another key or a short value passes")
+	}
+}
+
+func TestKeysAreDrawnByZipfsLaw(t *testing.T) {
+	g, first := newGenerator(Traffic{Keys: 2, Alpha: 0.5}), 0
+	for range 100_000 {
+		first += 1 - g.draw()
+	}
+	if want := 100_000 / (1 + math.Sqrt(0.5)); math.Abs(float64(first)-want) > 1500 {
+		t.Errorf("the first key was drawn %d times, want about %.0f", first, want)
+	}
+}
