@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -190,16 +191,20 @@ func BenchmarkStore(b *testing.B) {
 		}
 		b.Run("peer="+kind.Name, func(b *testing.B) {
 			c, fresh := newCache(b, kind, 2*localKeys), 2*localKeys
-			c.fill(keyNames(localKeys, 3*localKeys)) // now it is full
 			for _, load := range []string{"get", "mixed", "set-new"} {
+				if load == "set-new" { // no earlier, because a full cache refuses keys of the Gets
+					c.fill(keyNames(localKeys, 3*localKeys))
+				}
 				for _, callers := range []int{1, 2} {
 					b.Run(fmt.Sprintf("load=%s/callers=%d", load, callers), func(b *testing.B) {
-						c.fill(keys)
+						if load != "set-new" {
+							c.admit(b, keys)
+						}
 						measureLocal(b, callers, c.Settle, func(n int) func() error {
 							fresh += 1 << 32 // enough for a caller
 							return c.caller(load, n*drawn/2, fresh, sequence)
 						})
-						if load == "get" {
+						if load != "set-new" {
 							reportHits(b, c, sequence)
 						}
 						if lossy, ok := c.Cache.(caches.Lossy); ok && load == "set-new" {
@@ -213,8 +218,19 @@ func BenchmarkStore(b *testing.B) {
 	}
 }
 
-// reportHits reports how many Gets of the sequence are hits. A full cache may have refused some of
-// the keys, and a miss takes less time than a hit.
+// admit sets keys until the cache holds all of them, because a miss takes less time than a hit.
+func (c cacheOf) admit(b *testing.B, keys []string) {
+	missing := keys
+	for range 10 {
+		c.fill(missing)
+		if missing = slices.DeleteFunc(slices.Clone(keys), c.holds); len(missing) == 0 {
+			return
+		}
+	}
+	b.Fatalf("the cache does not admit %d of %d keys", len(missing), len(keys))
+}
+
+// reportHits reports how many Gets of the sequence are still hits after a measurement.
 func reportHits(b *testing.B, c cacheOf, sequence []string) {
 	hits := 0
 	for _, key := range sequence {

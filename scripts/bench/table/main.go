@@ -6,10 +6,12 @@
 //
 // The tables of ring.txt go between <!-- results ring --> and <!-- end -->. A marker may choose
 // some of them, and rows of them: <!-- results ring: Ring sec/op members=10|100, Ring B/op -->. In
-// a document, a benchmark has one table for all of its units.
+// a document, a benchmark has one table for all of its units. After <!-- summary ring -->, it gets
+// a picture, which is written to images/ring.svg, and a table of ratios to the best other system.
 package main
 
 import (
+	"bytes"
 	"errors"
 	"flag"
 	"fmt"
@@ -62,6 +64,11 @@ func run(document string, files []string) error {
 			return fmt.Errorf("%s: %w", document, unknown)
 		}
 		text = between(text, "ratios "+name, func(string) string { return ratios(tables) })
+		if bytes.Contains(text, []byte("<!-- summary "+name+" -->")) {
+			if text, err = summarize(text, filepath.Dir(document), name, tables); err != nil {
+				return err
+			}
+		}
 	}
 	if document == "" {
 		return nil
