@@ -61,6 +61,16 @@ func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
 	return g.sizes.Bytes()
 }
 
+// IsQuick implements transport.QuickHandler. Revocations and heartbeats never wait. A Set or Remove
+// waits only if its key is lent or busy, unless other members must be told.
+func (h *handler) IsQuick(r *transport.Request) bool {
+	g, ok := (*Node)(h).groups.find(r.Group)
+	if !ok {
+		return r.Group == copies.RequestGroup
+	}
+	return order.Op(r.Change.Op).IsPlain() && !g.broadcast.MustTell(g.space.Hash(r.Key))
+}
+
 // Serve implements transport.Handler.
 func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Response {
 	n := (*Node)(h)

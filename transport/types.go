@@ -93,6 +93,9 @@ type (
 	// StoringHandler is a Handler that returns values from a store.
 	StoringHandler = wire.StoringHandler
 
+	// QuickHandler is a Handler that mostly answers some Orders of members without waiting.
+	QuickHandler = wire.QuickHandler
+
 	// SizedHandler is a Handler that knows roughly how long its values are.
 	SizedHandler = wire.SizedHandler
 

@@ -175,6 +175,7 @@ func (g *Group) spreadWithin(ctx context.Context, j *job, item Item) (Item, erro
 		j.end()
 		return item, nil
 	case j.remote: // the answer is kept for a request that repeats this one
+		ctx.Done() // spread waits without ctx: see transport.QuickHandler
 		return g.spread(ctx, j, item)
 	}
 	type outcome struct {

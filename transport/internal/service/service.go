@@ -31,6 +31,7 @@ type Service struct {
 	Handler  wire.Handler
 	Cached   wire.CachedHandler     // nil if the Handler is not one
 	Many     wire.CachedManyHandler // nil if the Handler is not one
+	Quick    wire.QuickHandler      // nil if the Handler is not one
 	Storing  wire.StoringHandler    // nil if the Handler is not one
 	sized    wire.SizedHandler      // nil if the Handler is not one
 	Context  func(*http.Request) context.Context
@@ -47,6 +48,7 @@ func New(h wire.Handler, v *auth.Verifier, requestContext func(*http.Request) co
 	s := &Service{Handler: h, Verifier: v, Context: requestContext, Refused: RateLimited(logger), panicked: RateLimited(logger)}
 	s.Cached, _ = h.(wire.CachedHandler)
 	s.Many, _ = h.(wire.CachedManyHandler)
+	s.Quick, _ = h.(wire.QuickHandler)
 	s.Storing, _ = h.(wire.StoringHandler)
 	s.sized, _ = h.(wire.SizedHandler)
 	s.LimitMemory(limits.TransitBytes())

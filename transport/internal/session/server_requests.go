@@ -23,7 +23,7 @@ var (
 // start answers a request in a new goroutine. If too many are running, it refuses the request
 // rather than wait, so that pings behind it are answered at once.
 func (s *serverSession) start(in *wire.RequestFrame, r wire.Request) bool {
-	ctx, refused := s.admit(in, r, len(in.Value))
+	ctx, refused := s.admit(s.ctx, in, r, len(in.Value))
 	if refused != nil {
 		return s.reply(in.ID, in.Peer, refused)
 	}
@@ -32,11 +32,11 @@ func (s *serverSession) start(in *wire.RequestFrame, r wire.Request) bool {
 
 // admit registers a request whose value has the given length, or returns the reply that refuses it.
 // From then on the request's deadline counts, and the client can cancel it.
-func (s *serverSession) admit(in *wire.RequestFrame, r wire.Request, length int) (context.Context, *wire.Response) {
+func (s *serverSession) admit(parent context.Context, in *wire.RequestFrame, r wire.Request, length int) (context.Context, *wire.Response) {
 	if refused := s.checkLength(r, length); refused != nil {
 		return nil, refused
 	}
-	ctx, cancel := service.WithTimeLeft(s.ctx, in.Timeout)
+	ctx, cancel := service.WithTimeLeft(parent, in.Timeout)
 	if refused := s.register(in.ID, runningRequest{ctx, cancel}); refused != nil {
 		cancel()
 		return nil, refused
@@ -243,7 +243,7 @@ func (s *serverSession) lookUpMany(r *wire.Request) {
 
 // startRest starts a goroutine that gets the missing keys of a GetMany from the Handler.
 func (s *serverSession) startRest(in *wire.RequestFrame, r wire.Request) bool {
-	ctx, refused := s.admit(in, r, len(in.Value))
+	ctx, refused := s.admit(s.ctx, in, r, len(in.Value))
 	if refused != nil {
 		return s.reply(in.ID, in.Peer, refused)
 	}

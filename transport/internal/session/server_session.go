@@ -52,12 +52,15 @@ type serverSession struct {
 	groups      map[string]string   // group names, so that they are not allocated for each request
 	manyBuffers manyBuffers         // used only by the first connection's reader
 	gets        []wire.RequestFrame // the batch of that reader: see server_gets.go
+	quick       *quickRequest       // that the reader answers next, or nil
 	large       largeReplies
 	consumer    limits.Consumer // charged for large values that the client has yet to read
 	usage       limits.Usage    // of memory, for requests and small values
 
 	ctx context.Context // ends with the session
 	end context.CancelFunc
+
+	work sync.WaitGroup // the goroutine that writes, and readers after the first one
 
 	// answering counts goroutines that answer a request, or wait for room for the reply.
 	answering atomic.Int64
@@ -93,39 +96,47 @@ func (s *serverSession) run(key []byte, member bool, first *wire.Frame) {
 	s.receivedAt = time.Now() // requests that came with the proof count from now
 	s.key, s.access.member = key, member
 	close(s.authenticated)
-	var work sync.WaitGroup
 	// The reader does not notice a failed write while it waits for room, so the session ends here.
-	work.Go(func() { s.out.run(s.ctx.Done()); s.close() })
-	if s.awaitNext() == nil {
-		s.serve(first)
+	s.work.Go(func() { s.out.run(s.ctx.Done()); s.close() })
+	if s.awaitNext() == nil && (first == nil || s.handleFrame(*first)) {
+		s.serve()
+	} else {
+		s.close()
 	}
-	s.close()
-	work.Wait()
+	s.work.Wait()
 }
 
 // serve reads requests. It answers those that it can answer at once, with one write for all that
-// arrived together.
-func (s *serverSession) serve(first *wire.Frame) {
-	if first != nil && !s.handleFrame(*first) {
-		return
-	}
+// arrived together. It returns when it has closed the session, or another goroutine reads.
+func (s *serverSession) serve() {
 	for {
-		wait := !s.in.Buffered()
-		if wait {
-			s.out.flush(false)
-			if !s.extendDeadline() {
+		if q := s.quick; q != nil {
+			if s.quick = nil; !q.answer() {
 				return
 			}
-			s.polling.on = s.large.idle() // otherwise, those that send need the processor
 		}
-		f, err := s.in.ReadSmall()
-		if wait {
-			s.receivedAt = time.Now()
-		}
-		if err != nil || !s.handleFrame(f) {
+		if !s.readNext() {
+			s.close()
 			return
 		}
 	}
+}
+
+// readNext reads and handles a frame, and reports whether the session may continue.
+func (s *serverSession) readNext() bool {
+	wait := !s.in.Buffered()
+	if wait {
+		s.out.flush(false)
+		if !s.extendDeadline() {
+			return false
+		}
+		s.polling.on = s.large.idle() // otherwise, those that send need the processor
+	}
+	f, err := s.in.ReadSmall()
+	if wait {
+		s.receivedAt = time.Now()
+	}
+	return err == nil && s.handleFrame(f)
 }
 
 // extendDeadline extends the deadline for the client's next request. It does so once a second at
@@ -196,6 +207,9 @@ func (s *serverSession) handleRequest(in *wire.RequestFrame) bool {
 	r := in.ToRequest(s.receivedAt, s.internGroup(in.Group), string(in.Key))
 	if in.Op == wire.Set || in.Op.HasChange() {
 		r.Value = append([]byte{}, in.Value...)
+	}
+	if s.server.Quick != nil && in.Op == wire.Order && in.Peer {
+		return s.startOrder(in, r)
 	}
 	return s.start(in, r)
 }

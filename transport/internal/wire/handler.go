@@ -39,6 +39,16 @@ type CachedManyHandler interface {
 	ServeManyCached(r Request, items []Response, missing []int) []int
 }
 
+// QuickHandler is a Handler that mostly answers some Orders of members without waiting.
+type QuickHandler interface {
+	Handler
+
+	// IsQuick reports whether Serve may be called for an Order by the goroutine that reads its
+	// connection. Serve must then call the Done method of its context before it waits for anything
+	// but a mutex. Another goroutine reads on from that moment.
+	IsQuick(r *Request) bool
+}
+
 // StoringHandler is a Handler that returns values from a store. A value does not count as memory in
 // transit while the store holds it.
 type StoringHandler interface {
