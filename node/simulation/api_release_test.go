@@ -3,6 +3,7 @@
 package simulation_test
 
 import (
+	"context"
 	"errors"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -17,3 +18,11 @@ var errCycle = errors.New("no release returns this error")
 func keyErrors(map[string]error) error { panic("a release has no KeyErrors") }
 
 func listErrors(*node.GroupConfig, ...error) {}
+
+func resize(*node.Group, int64) error { return nil }
+
+func updateMany(ctx context.Context, g *node.Group, all []keyUpdate) {
+	for i, u := range all {
+		all[i].item, all[i].err = g.Update(ctx, u.key, u.update)
+	}
+}

@@ -2,7 +2,11 @@
 
 package simulation_test
 
-import "github.com/p2pcache/p2pcache/node"
+import (
+	"context"
+
+	"github.com/p2pcache/p2pcache/node"
+)
 
 // This file has the names that package node lacks in some releases: see api_release_test.go.
 
@@ -14,3 +18,16 @@ var errCycle = node.ErrCycle
 func keyErrors(errs map[string]error) error { return node.KeyErrors(errs) }
 
 func listErrors(cfg *node.GroupConfig, errs ...error) { cfg.Errors = errs }
+
+func resize(g *node.Group, maxBytes int64) error { return g.Resize(maxBytes) }
+
+func updateMany(ctx context.Context, g *node.Group, all []keyUpdate) {
+	updates := make([]node.KeyUpdate, len(all))
+	for i, u := range all {
+		updates[i] = node.KeyUpdate{Key: u.key, Update: u.update}
+	}
+	g.UpdateMany(ctx, updates)
+	for i, u := range updates {
+		all[i].item, all[i].err = u.Item, u.Err
+	}
+}

@@ -99,12 +99,15 @@ func (c *caller) callAny() {
 		c.update(key, c.newUpdate(node.Put+node.UpdateOp(c.random.IntN(len(updateNames))), c.g.casOf(key)))
 	case n < 77: // these change a key without replacing it
 		c.update(key, c.newUpdate([]node.UpdateOp{node.Touch, node.Increment}[c.random.IntN(2)], 0))
+	case n < 81:
+		c.updateMany(keys)
 	default:
 		c.update(key, c.newUpdate(node.Put+node.UpdateOp(c.random.IntN(len(updateNames))), 0))
 	}
 }
 
-// fill sets other keys, at once. They take up to twice the memory of a member.
+// fill sets other keys, at once. They take up to twice the memory of a member. Meanwhile, a member
+// gets another size.
 func (c *caller) fill() {
 	if !c.chooseAny() {
 		return
@@ -117,6 +120,9 @@ func (c *caller) fill() {
 				return c.made.Set(ctx, key, node.Value{Data: []byte(padding)})
 			})
 		})
+	}
+	if err := resize(c.made, fullBytes+c.random.Int64N(fullBytes/2)); err != nil && !errors.Is(err, node.ErrClosed) {
+		c.s.broken("%s, seed %d: Resize: %v", c.g.name, c.s.seed, err)
 	}
 	calls.Wait()
 }
@@ -271,8 +277,44 @@ func (c *caller) update(key string, u node.Update) {
 		item, err = c.made.Update(ctx, key, u)
 		return err
 	})
-	if u.Op != node.Delete && (o.err == nil || item.CAS != 0) {
+	c.noteUpdate(key, o, item)
+}
+
+func (c *caller) noteUpdate(key string, o operation, item node.Item) {
+	if o.update.Op != node.Delete && (o.err == nil || item.CAS != 0) {
 		o.got = contentOf(item)
 	}
 	c.g.note(key, o)
+}
+
+// keyUpdate is node.KeyUpdate, which some releases lack.
+type keyUpdate struct {
+	key    string
+	update node.Update
+	item   node.Item
+	err    error
+}
+
+// updateMany makes a random update of each key, with one call.
+func (c *caller) updateMany(keys []string) {
+	all, short := make([]keyUpdate, len(keys)), make([]node.Update, len(keys))
+	for i, key := range keys {
+		short[i] = c.newUpdate(node.Put+node.UpdateOp(c.random.IntN(len(updateNames))), 0)
+		all[i] = keyUpdate{key: key, update: short[i]}
+		all[i].update.Data = lengthen(short[i].Data)
+	}
+	call := c.do(operation{what: "UpdateMany", effect: updates}, func(ctx context.Context) error {
+		updateMany(ctx, c.made, all)
+		for _, u := range all {
+			if o := (operation{effect: updates, update: u.update, err: u.err}); o.failed() {
+				return u.err
+			}
+		}
+		return nil
+	})
+	for i, u := range all {
+		o := call
+		o.what, o.update, o.err = "UpdateMany: "+describe(short[i]), short[i], u.err
+		c.noteUpdate(u.key, o, u.item)
+	}
 }
