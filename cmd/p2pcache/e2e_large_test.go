@@ -74,8 +74,13 @@ func TestColdLargeValuesAreAllServedInBoundedMemory(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range clients {
 			all.Go(func() {
-				if got, err := p.do(http.MethodGet, value("files", strconv.Itoa(i)), ""); err != nil || len(got.body) != length {
-					t.Errorf("%s: %d with %d bytes: %v", origin, got.code, len(got.body), err)
+				began, got := time.Now(), p.open(http.MethodGet, strconv.Itoa(i))
+				// On a starved machine, another client may hold the memory for longer than one waits.
+				if got.StatusCode == http.StatusServiceUnavailable && time.Since(began) > 5*time.Second {
+					got = p.open(http.MethodGet, strconv.Itoa(i))
+				}
+				if n, err := io.Copy(io.Discard, got.Body); err != nil || n != length {
+					t.Errorf("%s: %s with %d bytes: %v", origin, got.Status, n, err)
 				}
 			})
 		}

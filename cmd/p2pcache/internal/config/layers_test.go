@@ -54,6 +54,7 @@ func TestEverySettingHasAVariableAndAKey(t *testing.T) {
 		"gossip-profile": "wan,gossip-nodes=5", "max-members": "9", "allow-foreign-http": "true",
 		"groupcache-compat": "true", "log-format": "json", "log-level": "warn",
 		"memcached": "127.0.0.1:13", "memcached-group": "g", "memcached-insecure": "true",
+		"snapshot-dir": "/14", "snapshot-max-age": "15s",
 	}
 	shown := func(flag string) string { // the value as the flag prints it
 		switch flag {

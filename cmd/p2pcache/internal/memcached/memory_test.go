@@ -56,6 +56,10 @@ func (c refusingCache) Update(ctx context.Context, key string, u node.Update) (n
 	return c.cache.Update(ctx, key, u)
 }
 
+func (c refusingCache) UpdateMany(ctx context.Context, updates []node.KeyUpdate) {
+	updateEach(ctx, c, updates)
+}
+
 func TestARefusedSetRemovesTheOldValue(t *testing.T) {
 	const length = 200_000
 	for reason, refusal := range map[string]struct {

@@ -26,6 +26,10 @@ func (c *failingCache) Update(context.Context, string, node.Update) (node.Item, 
 	return node.Item{}, c.err
 }
 
+func (c *failingCache) UpdateMany(ctx context.Context, updates []node.KeyUpdate) {
+	updateEach(ctx, c, updates)
+}
+
 func (c *failingCache) Purge(context.Context) error { return c.err }
 
 func TestAWriteWhoseOutcomeIsUnknownIsNotRepeated(t *testing.T) {
