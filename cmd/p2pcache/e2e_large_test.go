@@ -75,7 +75,8 @@ func TestColdLargeValuesAreAllServedInBoundedMemory(t *testing.T) {
 		for i := range clients {
 			all.Go(func() {
 				began, got := time.Now(), p.open(http.MethodGet, strconv.Itoa(i))
-				// On a starved machine, another client may hold the memory for longer than one waits.
+				// On a starved machine, another client may hold the memory for longer than one
+				// waits.
 				if got.StatusCode == http.StatusServiceUnavailable && time.Since(began) > 5*time.Second {
 					got = p.open(http.MethodGet, strconv.Itoa(i))
 				}

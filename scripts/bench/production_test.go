@@ -94,7 +94,8 @@ func compareProduction(b *testing.B, mode string, members int, rtt time.Duration
 	})
 }
 
-// BenchmarkMixed gets and sets values of 200 B by memcached's protocol, with several shares of sets.
+// BenchmarkMixed gets and sets values of 200 B by memcached's protocol, with several shares of
+// sets.
 func BenchmarkMixed(b *testing.B) {
 	for _, members := range countsOf(b, "members", *membersFlag, 2) {
 		b.Run(fmt.Sprint("members=", members), func(b *testing.B) {
@@ -111,7 +112,8 @@ func BenchmarkMixed(b *testing.B) {
 	}
 }
 
-// compareTraffic measures some systems in turns: as fast as they can, then at a rate unless it is 0.
+// compareTraffic measures some systems in turns: as fast as they can, then at a rate unless it is
+// 0.
 func compareTraffic(b *testing.B, systems []*deployment, t Traffic, rate float64) {
 	var all []*measurement
 	for _, d := range systems {
