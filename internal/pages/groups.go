@@ -89,7 +89,7 @@ type ownGroups struct {
 	Groups map[string]GroupSettings `json:"groups,omitempty"`
 }
 
-// ownGroups reads the node's settings anew, because they may change while it runs.
+// ownGroups reads the node's settings again, because they may change while it runs.
 func (p *Pages) ownGroups(n Node, withGroups bool) ownGroups {
 	doc, sum := ownGroups{Ready: p.state() == "ready"}, sha256.New()
 	if withGroups {

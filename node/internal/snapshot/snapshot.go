@@ -121,7 +121,7 @@ func (n *Node) open() (err error) {
 	return nil
 }
 
-// take opens a file and removes it, for good. If a process crashed after it has taken writes, the
+// take opens a file and removes it durably. If a process crashed after it has taken writes, the
 // next one would otherwise restore what they have replaced.
 func take(path string) (*os.File, error) {
 	file, err := os.Open(path)

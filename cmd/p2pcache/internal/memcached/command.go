@@ -105,7 +105,7 @@ func (s *Server) getAndTouch(key string, expires expiry) (node.Item, error) {
 	return s.change(key, touch)
 }
 
-// maxAttempts is how often a command of several steps begins anew because others write its key.
+// maxAttempts is how often a command of several steps begins again because others write its key.
 const maxAttempts = 100
 
 // take gets an item and deletes it. The CAS number makes sure that it deletes no other item than

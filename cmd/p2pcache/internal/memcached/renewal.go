@@ -20,8 +20,8 @@ const (
 
 // assignRenewal lets one of the gets that find an item missing or due win its renewal.
 //
-// An item has no room for that fact. So the winner is whoever adds a marker, whose key names the
-// item by its CAS number. The marker expires with the item.
+// An item has no room for that fact. So the winner is the client that adds a marker, whose key
+// names the item by its CAS number. The marker expires with the item.
 func (s *Server) assignRenewal(cmd *command) {
 	if cmd.creates && !cmd.created.past && isMissing(cmd.err) {
 		cmd.item, cmd.err = s.addPlaceholder(cmd.key, cmd.created.ttl)
