@@ -256,7 +256,8 @@ func TestStrangersTakeLittleMemory(t *testing.T) {
 	}
 }
 
-// peakMemory returns the highest memory use of the process so far, in bytes.
+// peakMemory returns the highest memory use of the process so far, in bytes. The pages of the
+// program's file are left out: GOMEMLIMIT does not count them, and the kernel can drop them.
 func (p *process) peakMemory() int {
 	p.t.Helper()
 	if runtime.GOOS != "linux" {
@@ -266,12 +267,14 @@ func (p *process) peakMemory() int {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	_, line, _ := strings.Cut(string(status), "VmHWM:")
-	var kib int
-	if _, err := fmt.Sscan(line, &kib); err != nil {
-		p.t.Fatal(err)
+	field := func(name string) (kib int) {
+		_, line, _ := strings.Cut(string(status), name)
+		if _, err := fmt.Sscan(line, &kib); err != nil {
+			p.t.Fatal(err)
+		}
+		return kib
 	}
-	return kib << 10
+	return (field("VmHWM:") - field("RssFile:")) << 10
 }
 
 func TestALongHeaderAndManyIdleConnectionsMakeRoomForOthers(t *testing.T) {

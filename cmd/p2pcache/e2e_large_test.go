@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"path"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -52,9 +53,16 @@ func (p *process) bytesRead() (n int) {
 
 func TestColdLargeValuesAreAllServedInBoundedMemory(t *testing.T) {
 	t.Parallel()
-	const length, clients = 15 * mebibyte, 16
+	const length, clients, limit = 15 * mebibyte, 24, 200 * mebibyte
+	// GOMEMLIMIT is soft: a load goes on allocating while the garbage is collected. It allocates
+	// the pieces of its value, the value, and the store's copy. On a busy machine the next load may
+	// do so too. If the loads did not take turns, they would hold clients * length.
+	const mostTaken = limit + 2*3*length
 	data, dir := make([]byte, length), t.TempDir()
 	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if path.Base(r.URL.Path) == "short" {
+			return
+		}
 		if strings.HasPrefix(r.URL.Path, "/sized/") {
 			w.Header().Set("Content-Length", strconv.Itoa(length))
 		}
@@ -69,15 +77,20 @@ func TestColdLargeValuesAreAllServedInBoundedMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	if err := os.WriteFile(filepath.Join(dir, "short"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
 	for _, origin := range []string{slow.URL + "/sized/{key}", slow.URL + "/chunked/{key}", "file:" + dir} {
-		p := serveMeasured(t, "export GOMEMLIMIT=200MiB", "--origin", origin, "--group", "files=128MiB,load-timeout=1m")
+		p := serveMeasured(t, fmt.Sprint("export GOMEMLIMIT=", limit), "--origin", origin, "--group", "files=128MiB,load-timeout=2m")
+		// Now the node expects short values, so it admits all requests, and only the loads wait.
+		p.open(http.MethodGet, "short")
 		var all sync.WaitGroup
 		for i := range clients {
 			all.Go(func() {
 				began, got := time.Now(), p.open(http.MethodGet, strconv.Itoa(i))
-				// On a starved machine, another client may hold the memory for longer than one
-				// waits.
-				if got.StatusCode == http.StatusServiceUnavailable && time.Since(began) > 5*time.Second {
+				// A request that comes after the first long value waits for memory itself. On a
+				// starved machine, another client may hold that for longer than it waits.
+				for got.StatusCode == http.StatusServiceUnavailable && time.Since(began) > 5*time.Second && time.Since(began) < waitTimeout {
 					got = p.open(http.MethodGet, strconv.Itoa(i))
 				}
 				if n, err := io.Copy(io.Discard, got.Body); err != nil || n != length {
@@ -86,8 +99,10 @@ func TestColdLargeValuesAreAllServedInBoundedMemory(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if most := p.peakMemory() >> 20; most > 240 {
-			t.Errorf("%s: the process took %d MiB with GOMEMLIMIT=200MiB", origin, most)
+		took := p.peakMemory()
+		t.Logf("%s: the process took %d MiB with GOMEMLIMIT=%dMiB", origin, took>>20, limit>>20)
+		if took > mostTaken {
+			t.Errorf("%s: want %d MiB at most", origin, mostTaken>>20)
 		}
 	}
 }
