@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 )
 
-func TestOnlyACopyKeepsItsTagInEveryFormOfRecord(t *testing.T) {
+func TestAnEntryKeepsItsTagInEveryFormOfRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCache(t, lru.Config{})
 		for form := range 2 * 2 * 2 * 2 * 2 * 3 * 3 {
@@ -27,9 +27,6 @@ func TestOnlyACopyKeepsItsTagInEveryFormOfRecord(t *testing.T) {
 				Version: []uint64{0, 7, uint64(time.Now().UnixNano())}[pick(3)],
 			}
 			c.Set(key, want)
-			if want.Kind == lru.Owned {
-				want.Tag = 0
-			}
 			got := lru.Entry{Tag: 1}
 			if !c.Read(key, &got) || !reflect.DeepEqual(got, want) {
 				t.Fatalf("a key of %d bytes has %+v, want %+v", len(key), got, want)

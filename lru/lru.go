@@ -323,8 +323,7 @@ type Entry struct {
 	// Mark is for the user of the cache, too. It takes memory only if it is not 0.
 	Mark uint64
 
-	// Tag is for the user of the cache, too. Only a hot copy stores it, and it takes memory only
-	// if it is not 0. The Tag of an owned entry is read as 0.
+	// Tag is for the user of the cache, too. It takes memory only if it is not 0.
 	Tag uint64
 }
 

@@ -229,9 +229,9 @@ func (m *model) run(program []byte) {
 }
 
 func decoded(op, size, ttl byte) lru.Entry {
-	e := lru.Entry{TTL: duration(ttl), Absent: op&16 != 0}
+	e := lru.Entry{TTL: duration(ttl), Absent: op&16 != 0, Tag: uint64(size%2) << (size % 64)}
 	if op&32 != 0 {
-		e.Kind, e.Tag = lru.Hot, uint64(size%2)<<(size%64)
+		e.Kind = lru.Hot
 	}
 	if !e.Absent {
 		e.Value = bytes.Repeat([]byte{size}, int(size)*int(size)/32)

@@ -238,7 +238,7 @@ func (d *draft) init(key string, e *Entry, now int64, base uint64) {
 		d.flags |= flagExpires
 	}
 	switch {
-	case e.Tag != 0 && d.kind() == Hot:
+	case e.Tag != 0:
 		d.flags |= flagLongVersion
 		d.userTag, d.version = e.Tag, int64(e.Version)
 	case e.Version != 0:

@@ -95,7 +95,7 @@ func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transpo
 	}
 	r := transport.Request{
 		Op: transport.Get, Group: g.name, Key: from.Key, Peer: true, Part: from.Part, MaxReply: g.cfg.MaxValueBytes,
-		At: now, Until: now.Add(g.cfg.LoadTimeout), Trace: g.node.traceParent(ctx),
+		At: now, Until: now.Add(g.loadTimeout()), Trace: g.node.traceParent(ctx),
 	}
 	g.loans.Borrow(owner, false, &r)
 	var got transport.Response
@@ -143,14 +143,14 @@ func (g *Group) fetchFrom(v *peers.View, hash uint64) []*peers.Peer {
 }
 
 // isLate reports whether the rest of a fetch's time is needed to load the key here.
-func (g *Group) isLate(until time.Time) bool { return time.Until(until) <= g.cfg.LoadTimeout/2 }
+func (g *Group) isLate(until time.Time) bool { return time.Until(until) <= g.loadTimeout()/2 }
 
 // awaitSameRing is called after a member has refused a Get, because it does not own the key by its
 // ring. Rings agree within moments after a join or a leave. So awaitSameRing waits for a moment,
 // and returns true if the owner should be asked again. It returns false if the rings have differed
 // for long. Then the member must answer in place of the owner.
 func (g *Group) awaitSameRing(ctx context.Context, began time.Time, refusal *transport.Response) bool {
-	patience, waited := min(g.node.tenure.Term(), g.cfg.LoadTimeout/4), time.Since(began)
+	patience, waited := min(g.node.tenure.Term(), g.loadTimeout()/4), time.Since(began)
 	if waited > patience || min(refusal.Waited, time.Since(g.members.View().Since)) > patience {
 		return false
 	}
@@ -193,7 +193,7 @@ func (g *Group) fetchAt(
 		case err != nil:
 			return unanswered
 		case resp.Code == notOwner && r.Sender != 0:
-			if now, inPlace = (time.Time{}), true; g.awaitSameRing(ctx, until.Add(-g.cfg.LoadTimeout), &resp) {
+			if now, inPlace = (time.Time{}), true; g.awaitSameRing(ctx, until.Add(-g.loadTimeout()), &resp) {
 				return refused
 			}
 			continue

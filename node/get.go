@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/load"
@@ -161,7 +162,9 @@ func (g *Group) sampleHit(from flight.Source, key string) {
 	started := time.Now()
 	e, _ := g.store.Get(key)
 	g.meter.SampleHit(from, key, time.Since(started))
-	g.loans.ReportHit(lend.Tag(e.Tag), key)
+	if copies.IsCopy(&e) {
+		g.loans.ReportHit(lend.Tag(e.Tag), key)
+	}
 }
 
 // Held returns what this node's own store has for a key, and false if it has nothing. It asks no

@@ -140,7 +140,7 @@ func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 		}
 		defer l.abandon(left)
 		l.getEach(ctx, left, func(f *flight.Flight, out *flight.Outcome) {
-			g.fetch(ctx, time.Time{}, time.Now().Add(g.cfg.LoadTimeout), f.Hash(), f.Key(), out)
+			g.fetch(ctx, time.Time{}, time.Now().Add(g.loadTimeout()), f.Hash(), f.Key(), out)
 		})
 	}
 }
@@ -152,7 +152,7 @@ func (l *multiGet) askOwner(ctx context.Context, b *batch) {
 	perRequest := min(transport.MaxKeys, (keys+parts-1)/parts)
 	task.EachUpTo(l.group.requestsAtOnce(), (keys+perRequest-1)/perRequest, func(i int) {
 		now := time.Now()
-		until := now.Add(2 * l.group.cfg.LoadTimeout)
+		until := now.Add(2 * l.group.loadTimeout())
 		if b.silent.Load() || !l.ask(ctx, now, until, b, i*perRequest, min((i+1)*perRequest, keys)) {
 			b.silent.Store(true)
 			b.late.CompareAndSwap(false, !time.Now().Before(until))
@@ -216,7 +216,7 @@ func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 	plan := func(hash uint64) load.Plan { return g.inPlace(v, hash, g.fetchFrom(v, hash), tried) }
 	if g.cfg.LoadMany == nil {
 		l.getEach(ctx, b, func(f *flight.Flight, out *flight.Outcome) {
-			g.loadHere(ctx, time.Now().Add(g.cfg.LoadTimeout), f.Hash(), f.Key(), plan(f.Hash()), out)
+			g.loadHere(ctx, time.Now().Add(g.loadTimeout()), f.Hash(), f.Key(), plan(f.Hash()), out)
 		})
 		return
 	}

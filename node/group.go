@@ -71,7 +71,7 @@ type Group struct {
 	ctx      context.Context // ends when the group or its node closes
 	cancel   context.CancelFunc
 	tasks    task.Group // the loads; they are among the node's tasks too
-	resizing sync.Mutex // held by Resize, so that all parts get the same size
+	changing sync.Mutex // held by Resize and SetTimes, so that all parts get the same settings
 	closing  sync.Once
 	closeErr error
 }
@@ -101,7 +101,7 @@ func (g *Group) close() error {
 		g.loader.Origin.Close()
 	}
 	g.store.Purge() // so that a scan for removed prefixes ends
-	running := g.tasks.Close(g.cfg.LoadTimeout + closeGrace)
+	running := g.tasks.Close(g.loadTimeout() + closeGrace)
 	g.cancel() // first: from now on, nothing is stored
 	g.local.Purge(0)
 	if running > 0 {
@@ -141,6 +141,8 @@ func (g *Group) checkKey(key string) error {
 func (g *Group) checkValue(v Value) error {
 	return origin.CheckSize("value", len(v.Data), g.cfg.MaxValueBytes)
 }
+
+func (g *Group) loadTimeout() time.Duration { return g.expiry.Times().LoadTimeout }
 
 // loadsAtOnce is how many loads one GetMany starts at a time.
 func (g *Group) loadsAtOnce() int { return origin.AtOnce(g.cfg.MaxLoads) }

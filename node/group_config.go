@@ -123,10 +123,23 @@ type GroupConfig struct {
 	Gateway *Gateway
 }
 
-// Times are the fields of a GroupConfig that Group.SetTimes changes. The other times are fixed,
-// because entries, leases and requests that are under way depend on them.
+// Times are the fields of a GroupConfig that Group.SetTimes changes. Zero means the same as there.
+// To change some of them, begin with those in Group.Stats.
 type Times struct {
-	TTL, Jitter, NegativeTTL time.Duration
+	TTL, Jitter, NegativeTTL, StaleFor, HotTTL, LoadTimeout time.Duration
+	RefreshAhead                                            float64
+}
+
+// Times returns the fields of c that Group.SetTimes changes.
+func (c GroupConfig) Times() Times {
+	return Times{c.TTL, c.Jitter, c.NegativeTTL, c.StaleFor, c.HotTTL, c.LoadTimeout, c.RefreshAhead}
+}
+
+// WithTimes returns c with other Times.
+func (c GroupConfig) WithTimes(t Times) GroupConfig {
+	c.TTL, c.Jitter, c.NegativeTTL, c.StaleFor = t.TTL, t.Jitter, t.NegativeTTL, t.StaleFor
+	c.HotTTL, c.LoadTimeout, c.RefreshAhead = t.HotTTL, t.LoadTimeout, t.RefreshAhead
+	return c
 }
 
 // Gateway is what clients outside the cluster see of a group whose keys are parts of something
@@ -152,7 +165,7 @@ type Gateway struct {
 const (
 	DefaultMaxBytes      = 64 << 20
 	DefaultRefreshAhead  = 0.1
-	DefaultHotTTL        = 5 * time.Second
+	DefaultHotTTL        = expiry.DefaultHotTTL
 	DefaultLoadTimeout   = 10 * time.Second
 	DefaultMaxLoads      = 256
 	DefaultMaxLoadKeys   = 1000
@@ -191,10 +204,6 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	}
 	return c
 }
-
-// unleasedTTL returns the longest TTL of an entry that a node keeps of another member's key without
-// a lease. It is 0 if the node keeps none.
-func (c GroupConfig) unleasedTTL() time.Duration { return max(0, cmp.Or(c.HotTTL, DefaultHotTTL)) }
 
 func (c GroupConfig) validate() error {
 	var errs []error

@@ -395,7 +395,8 @@ func TestNewTimesApplyOnlyToNewEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := single(t, node.GroupConfig{Load: echo().load, TTL: time.Minute, StaleFor: time.Hour})
 		mustGet(t, g, "old", "old")
-		times := node.Times{TTL: time.Hour, NegativeTTL: time.Second}
+		times := g.Stats().Times
+		times.TTL, times.NegativeTTL, times.StaleFor = time.Hour, time.Second, time.Second
 		if err := g.SetTimes(times); err != nil {
 			t.Fatal(err)
 		}
@@ -408,4 +409,76 @@ func TestNewTimesApplyOnlyToNewEntries(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestANewStaleForAppliesToWhatIsLoadedOrSetLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := single(t, node.GroupConfig{Load: echo().load, TTL: time.Minute})
+		store := func(name string) {
+			mustGet(t, g, "loaded "+name, "loaded "+name)
+			mustSet(t, g, "set "+name, "v")
+		}
+		store("before")
+		mustSetTimes(t, g, node.Times{TTL: time.Minute, StaleFor: time.Hour})
+		store("between")
+		mustSetTimes(t, g, node.Times{TTL: time.Minute, StaleFor: time.Second})
+		store("after")
+		time.Sleep(2 * time.Minute)
+		for name, want := range map[string]node.Source{"before": "", "between": node.SourceStale, "after": ""} {
+			for _, key := range []string{"loaded " + name, "set " + name} {
+				if held, _ := g.Held(key); held.From != want {
+					t.Errorf("%q is held as %q, want %q", key, held.From, want)
+				}
+			}
+		}
+	})
+}
+
+func TestANewLoadTimeoutAppliesToLaterLoadsOnAllMembers(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: func(ctx context.Context, key string) (node.Value, error) {
+			select {
+			case <-time.After(15 * time.Second):
+				return node.Value{Data: []byte(key)}, nil
+			case <-ctx.Done():
+				return node.Value{}, ctx.Err()
+			}
+		}})
+		key := ownedBy(nodes[0], "scores", 1)[0]
+		if _, err := groups[1].Get(t.Context(), key); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("with the default timeout: %v", err)
+		}
+		time.Sleep(time.Minute)
+		for _, g := range groups {
+			mustSetTimes(t, g, node.Times{LoadTimeout: time.Minute})
+		}
+		mustGet(t, groups[1], key, key)
+	})
+}
+
+func TestANewHotTTLEndsTheCopies(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key := ownedBy(nodes[0], "scores", 1)[0]
+		mustSet(t, groups[0], key, "v")
+		mustBorrow(t, groups[1], key, "v")
+		mustSetTimes(t, groups[1], node.Times{HotTTL: -1})
+		mustGet(t, groups[1], key, "v")
+		if held, ok := groups[1].Held(key); ok {
+			t.Errorf("without copies, the member holds %+v", held)
+		}
+		mustSetTimes(t, groups[1], node.Times{HotTTL: time.Second})
+		mustBorrow(t, groups[1], key, "v")
+		mustSet(t, groups[0], key, "new")
+		mustGet(t, groups[1], key, "new")
+	})
+}
+
+func mustSetTimes(t *testing.T, g *node.Group, times node.Times) {
+	t.Helper()
+	if err := g.SetTimes(times); err != nil {
+		t.Fatal(err)
+	}
 }

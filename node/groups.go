@@ -87,8 +87,8 @@ func (g *Group) Resize(maxBytes int64) error {
 	if err := cmp.Or(g.closed(), CheckGroup(g.name, cfg)); err != nil {
 		return err
 	}
-	g.resizing.Lock()
-	defer g.resizing.Unlock()
+	g.changing.Lock()
+	defer g.changing.Unlock()
 	defer g.node.groups.sumHandoffTime()
 	// These give back memory first, so that no entries are evicted for it.
 	g.tenure.ResizeLog(tenure.LogBytes(maxBytes))
@@ -99,15 +99,21 @@ func (g *Group) Resize(maxBytes int64) error {
 }
 
 // SetTimes replaces the group's Times on this node. Entries that it holds keep their remaining
-// life. It fails, and changes nothing, if a time is negative, and with ErrClosed.
+// life, also the part in which they are stale. Calls that are under way keep their timeout. If
+// HotTTL changes, the copies of other members' keys are dropped. SetTimes fails, and changes
+// nothing, if NewGroup would refuse the times, and with ErrClosed.
 func (g *Group) SetTimes(t Times) error {
-	cfg := g.cfg
-	cfg.TTL, cfg.Jitter, cfg.NegativeTTL = t.TTL, t.Jitter, t.NegativeTTL
+	cfg := g.cfg.WithTimes(t)
 	if err := cmp.Or(g.closed(), CheckGroup(g.name, cfg)); err != nil {
 		return err
 	}
-	cfg = cfg.withDefaults()
-	g.expiry.SetTimes(expiry.Times{TTL: cfg.TTL, Jitter: cfg.Jitter, NegativeTTL: cfg.NegativeTTL})
+	g.changing.Lock()
+	defer g.changing.Unlock()
+	was := g.expiry.Times()
+	g.expiry.SetTimes(expiry.Times(cfg.withDefaults().Times()))
+	if g.expiry.Times().HotTTL != was.HotTTL {
+		g.loans.DropCopies()
+	}
 	return nil
 }
 
@@ -154,23 +160,21 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 // initStore prepares the parts that keep the group's entries.
 func (g *Group) initStore(cache *lru.Cache) {
 	n, cfg := g.node, &g.cfg
-	g.expiry = expiry.Policy{
-		TTL: cfg.TTL, Jitter: cfg.Jitter, StaleFor: cfg.StaleFor, RefreshAhead: cfg.RefreshAhead, Clock: &n.clock,
-		InPlaceFor: g.handoff.InPlaceFor, KeepsNoHot: cfg.HotTTL < 0, NegativeTTL: cfg.NegativeTTL,
-	}
+	g.expiry = expiry.Policy{Clock: &n.clock, InPlaceFor: g.handoff.InPlaceFor}
+	g.expiry.SetTimes(expiry.Times(cfg.Times()))
 	g.store = store.Store{
 		Cache: cache, Expiry: &g.expiry, Tenure: &n.tenure, Flights: &g.flights, Handoff: &g.handoff, Loans: &g.loans,
 		IsLongOffRing: n.isLongOffRing,
 	}
 	g.handoff = handoff.Group{
 		Name: g.name, Space: g.space, Store: cache, Flights: &g.flights,
-		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, HotTTL: cfg.unleasedTTL(), Members: g.members,
+		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Times: g.expiry.Times, Members: g.members,
 		IsCurrent: g.store.MayHandOver, RemainingTTL: g.store.TTLForNewOwner,
 		Tenure: &n.tenure, Clock: &n.clock, StoresNothing: n.storesNothing,
 	}
 	g.handoff.Init()
 	g.flights.Init(flight.Config{
-		Name: g.name, Context: g.ctx, Go: g.spawn, Clock: &n.clock, Timeout: cfg.LoadTimeout, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
+		Name: g.name, Context: g.ctx, Go: g.spawn, Clock: &n.clock, Timeout: g.loadTimeout, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		StoresNothing: n.storesNothing, MayMissWrites: n.mayMissWrites,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.handoff.IsElsewhere,
 		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError,
@@ -187,14 +191,10 @@ func (g *Group) initWrites() {
 		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Reserve: g.store.Reserve,
 		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
 	})
-	refreshAhead := max(g.cfg.RefreshAhead, 0)
-	if g.cfg.Load == nil {
-		refreshAhead = 0
-	}
 	g.loans.Init(&n.lend, copies.Config{
 		Name: g.name, Space: g.space, Store: g.store.Cache, Flights: &g.flights, Members: g.members, Order: &g.order, Tenure: g.tenure,
 		Clock: &n.clock, Self: n.process.Load, IsHidden: g.store.IsHidden,
-		Replicas: g.cfg.Replicas, HotTTL: g.cfg.HotTTL, UnleasedTTL: g.cfg.unleasedTTL(), HotQPS: meter.HotQPS, RefreshAhead: refreshAhead,
+		Replicas: g.cfg.Replicas, HasOrigin: g.cfg.Load != nil, Times: g.expiry.Times, HotQPS: meter.HotQPS,
 	})
 	g.local = order.Store{
 		Cache: g.store.Cache, Flights: &g.flights, Clock: &n.clock, Hash: g.space.Hash, Entry: g.entryToSet,
@@ -223,7 +223,7 @@ func (g *Group) initLoads() {
 		Name: g.name, Context: g.ctx, Store: &g.store, Tenure: g.tenure, MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes,
 	}
 	g.finder = peek.Finder{
-		Name: g.name, Replicas: cfg.Replicas, MaxValueBytes: cfg.MaxValueBytes, LoadTimeout: cfg.LoadTimeout, HasOrigin: cfg.Load != nil,
+		Name: g.name, Replicas: cfg.Replicas, MaxValueBytes: cfg.MaxValueBytes, HasOrigin: cfg.Load != nil,
 		Made: g.made, Store: &g.store, Members: g.members, Tenure: g.tenure, Learned: g.broadcast.Learned, AwaitSnapshot: g.snapshot.Await,
 		ExpectStray: func(hash uint64) { n.handoff.ExpectStray(&g.handoff, hash) },
 		HandoffTime: func() time.Duration { return time.Duration(n.groups.handoffTime.Load()) },
@@ -240,7 +240,7 @@ func (g *Group) initLoads() {
 	}
 	g.loader.Origin = origin.New(origin.Config{
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
-		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes, LoadTimeout: cfg.LoadTimeout,
+		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes,
 		Expiry: &g.expiry, Meter: &g.meter, Sizes: &g.sizes, Hash: g.space.Hash, Error: g.loadError,
 		NewMemory: func() origin.Memory { return n.server.NewLoadMemory() },
 	})

@@ -62,7 +62,7 @@ func (g *Group) askForNewer(ctx context.Context, hash uint64, key string, versio
 		return flight.Answer{}, load.ErrReloaded
 	}
 	owner := v.Owner(hash)
-	asking, cancel := context.WithTimeout(ctx, g.cfg.LoadTimeout)
+	asking, cancel := context.WithTimeout(ctx, g.loadTimeout())
 	defer cancel()
 	resp, err := owner.Ask(asking, &transport.Request{
 		Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: g.cfg.MaxValueBytes,

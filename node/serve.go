@@ -250,7 +250,7 @@ func (g *Group) getHere(ctx context.Context, key string) (a flight.Answer, err e
 // serveWrite makes a client's write. The write goes on if the client disconnects: the client may
 // have changed the origin, and nobody else would remove the old value.
 func (g *Group) serveWrite(ctx context.Context, r transport.Request) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(g.cfg.LoadTimeout, writePatience))
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(g.loadTimeout(), writePatience))
 	defer cancel()
 	switch r.Op {
 	case transport.Set:
@@ -281,9 +281,9 @@ func (g *Group) serveUpdate(ctx context.Context, r transport.Request) transport.
 		return g.broadcast.ServeOldUpdate(ctx, &r)
 	}
 	return g.order.ServeUpdate(ctx, &r, func() transport.Response {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.cfg.LoadTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.loadTimeout())
 		defer cancel()
-		item, err := g.write(ctx, r.Key, c, g.cfg.LoadTimeout)
+		item, err := g.write(ctx, r.Key, c, g.loadTimeout())
 		return g.updated(c, itemAfter(item), g.writeError(err))
 	})
 }

@@ -200,7 +200,7 @@ func (g *Group) Stats() GroupStats {
 		Hot:               Holding(held.Hot),
 		Evictions:         held.Evictions,
 		MaxBytes:          g.store.MaxBytes(),
-		Times:             Times(g.expiry.Times()),
+		Times:             Times(*g.expiry.Times()),
 		GetSeconds:        make(map[Source]Histogram, len(sources)),
 		OriginLoadSeconds: histogramOf(&c.LoadSeconds),
 		WriteErrors:       c.WriteErrors.Load(),

@@ -70,7 +70,7 @@ func (g *Group) Update(ctx context.Context, key string, u Update) (Item, error) 
 	if err != nil {
 		return Item{}, err
 	}
-	item, err := g.write(ctx, key, c, g.cfg.LoadTimeout)
+	item, err := g.write(ctx, key, c, g.loadTimeout())
 	return itemAfter(item), g.writeError(err)
 }
 
@@ -108,7 +108,7 @@ func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
 		all[i].Key = updates[i].Key
 		all[i].Change, all[i].Err = updates[i].changeFor(g, updates[i].Key)
 	}
-	g.order.WriteAll(cmp.Or(ctx, context.Background()), all, g.cfg.LoadTimeout)
+	g.order.WriteAll(cmp.Or(ctx, context.Background()), all, g.loadTimeout())
 	took := time.Since(started)
 	for i, one := range all {
 		if updates[i].Item, updates[i].Err = itemAfter(one.Item), g.writeError(one.Err); one.Change != nil {

@@ -58,7 +58,7 @@ func (g *Group) loadInfo(ctx context.Context, key string) (v node.Value, err err
 	case r.Size < int64(len(r.head)) || len(r.Version) > MaxVersionBytes:
 		return v, fmt.Errorf("the object's size is %d, and its version has %d bytes", r.Size, len(r.Version))
 	}
-	if r.life = cmp.Or(r.life, time.Duration(g.infoTTL.Load())); r.life >= 0 {
+	if r.life = cmp.Or(r.life, g.times.Load().TTL); r.life >= 0 {
 		node.KeepForPrevious(ctx)
 	}
 	s.chooseChunks()

@@ -72,7 +72,6 @@ func (c Config) withDefaults() Config {
 	c.MaxBytes = cmp.Or(c.MaxBytes, node.DefaultMaxBytes)
 	c.MaxKeyBytes = cmp.Or(c.MaxKeyBytes, node.DefaultMaxKeyBytes)
 	c.Replicas = cmp.Or(c.Replicas, 1)
-	c.LoadTimeout = cmp.Or(c.LoadTimeout, node.DefaultLoadTimeout)
 	return c
 }
 
@@ -98,7 +97,7 @@ type Group struct {
 	parts *node.Group
 	made  chan struct{} // closed when parts is set; members may ask for a key before that
 
-	infoTTL atomic.Int64 // in ns; SetTimes changes it
+	times atomic.Pointer[node.Times] // with TTL as that of an Info
 }
 
 // NewGroup makes a group of objects on a node. It fails like node.Node.NewGroup. Clients of the
@@ -110,7 +109,7 @@ func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 	}
 	g := &Group{cfg: cfg, node: n, made: make(chan struct{})}
 	defer close(g.made)
-	g.infoTTL.Store(int64(cfg.TTL))
+	g.times.Store(new(cfg.Times()))
 	parts := cfg.GroupConfig
 	parts.Load, parts.Gateway, parts.TTL = g.load, g.gateway(), 0
 	parts.MaxKeyBytes = min(cfg.MaxKeyBytes+maxSuffix, node.MaxMaxKeyBytes)
@@ -135,10 +134,12 @@ func (g *Group) SetTimes(t node.Times) error {
 	if t.TTL < 0 {
 		return fmt.Errorf("objects: group %q: TTL is %v: want no negative duration", g.Parts().Name(), t.TTL)
 	}
-	if err := g.Parts().SetTimes(node.Times{Jitter: t.Jitter, NegativeTTL: t.NegativeTTL}); err != nil {
+	ofParts := t
+	ofParts.TTL = 0
+	if err := g.Parts().SetTimes(ofParts); err != nil {
 		return err
 	}
-	g.infoTTL.Store(int64(t.TTL))
+	g.times.Store(&t)
 	return nil
 }
 
@@ -157,12 +158,13 @@ const overloadPause = 100 * time.Millisecond
 // getPart gets an Info or a chunk. It waits out an overload for a chunk, because a reader that
 // fails loses all that it has read.
 func (g *Group) getPart(ctx context.Context, key string) (node.Value, error) {
+	patience := cmp.Or(g.times.Load().LoadTimeout, node.DefaultLoadTimeout)
 	for began := time.Now(); ; {
 		v, err := g.Parts().Get(ctx, key)
 		switch {
 		case errors.Is(err, errDoesNotFit): // clients are not told the text of an origin's error
 			return v, fmt.Errorf("%w: %w", node.ErrTooLarge, errDoesNotFit)
-		case !errors.Is(err, node.ErrOverloaded) || isInfoKey(key) || time.Since(began) > g.cfg.LoadTimeout:
+		case !errors.Is(err, node.ErrOverloaded) || isInfoKey(key) || time.Since(began) > patience:
 			return v, err
 		}
 		select {

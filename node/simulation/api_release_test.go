@@ -5,6 +5,7 @@ package simulation_test
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -20,6 +21,8 @@ func keyErrors(map[string]error) error { panic("a release has no KeyErrors") }
 func listErrors(*node.GroupConfig, ...error) {}
 
 func resize(*node.Group, int64) error { return nil }
+
+func setHotTTL(*node.Group, time.Duration) error { return nil }
 
 func updateMany(ctx context.Context, g *node.Group, all []keyUpdate) {
 	for i, u := range all {

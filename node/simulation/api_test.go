@@ -4,6 +4,7 @@ package simulation_test
 
 import (
 	"context"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -20,6 +21,12 @@ func keyErrors(errs map[string]error) error { return node.KeyErrors(errs) }
 func listErrors(cfg *node.GroupConfig, errs ...error) { cfg.Errors = errs }
 
 func resize(g *node.Group, maxBytes int64) error { return g.Resize(maxBytes) }
+
+func setHotTTL(g *node.Group, ttl time.Duration) error {
+	times := g.Stats().Times
+	times.HotTTL = ttl
+	return g.SetTimes(times)
+}
 
 func updateMany(ctx context.Context, g *node.Group, all []keyUpdate) {
 	updates := make([]node.KeyUpdate, len(all))

@@ -107,7 +107,7 @@ func (c *caller) callAny() {
 }
 
 // fill sets other keys, at once. They take up to twice the memory of a member. Meanwhile, a member
-// gets another size.
+// gets another size and another HotTTL.
 func (c *caller) fill() {
 	if !c.chooseAny() {
 		return
@@ -121,8 +121,10 @@ func (c *caller) fill() {
 			})
 		})
 	}
-	if err := resize(c.made, fullBytes+c.random.Int64N(fullBytes/2)); err != nil && !errors.Is(err, node.ErrClosed) {
-		c.s.broken("%s, seed %d: Resize: %v", c.g.name, c.s.seed, err)
+	size := fullBytes + c.random.Int64N(fullBytes/2)
+	err := errors.Join(resize(c.made, size), setHotTTL(c.made, []time.Duration{0, 0, time.Second, -1}[size%4]))
+	if err != nil && !errors.Is(err, node.ErrClosed) {
+		c.s.broken("%s, seed %d: Resize or SetTimes: %v", c.g.name, c.s.seed, err)
 	}
 	calls.Wait()
 }

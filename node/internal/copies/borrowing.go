@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -17,7 +18,7 @@ const maxLife = math.MaxInt64 / 4
 
 // Wants returns the bit that asks for a copy of a key, or 0 if a copy would be of no use.
 func (g *Group) Wants(v *peers.View, hash uint64, key string) uint64 {
-	if g.cfg.HotTTL < 0 || !v.Lends() || g.cfg.Replicas > 1 && v.Holds(hash, g.cfg.Replicas) ||
+	if !g.cfg.Times().KeepsCopies() || !v.Lends() || g.cfg.Replicas > 1 && v.Holds(hash, g.cfg.Replicas) ||
 		!g.cfg.Store.WantsCopy(key) || !g.IsWorthBorrowing(key) {
 		return 0
 	}
@@ -55,7 +56,7 @@ func (g *Group) Borrow(p *peers.Peer, inPlace bool, r *transport.Request) (b Bor
 
 // unleased returns the loan for copies without a lease, or nil if the group keeps none.
 func (g *Group) unleased() *lend.Loan {
-	if g.cfg.HotTTL < 0 {
+	if !g.cfg.Times().KeepsCopies() {
 		return nil
 	}
 	loan := g.Unleased()
@@ -67,9 +68,10 @@ func (g *Group) unleased() *lend.Loan {
 
 // Take completes the outcome of a fetch: who may share it, and whether the store keeps a copy.
 func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *flight.Outcome) {
+	times := g.cfg.Times()
 	if b.asked.IsZero() { // each write reaches this member, and detaches the fetch
-		if resp.Code == transport.OK && resp.MinuteQPS >= g.cfg.HotQPS && b.loan != nil {
-			out.Keep = entryOf(resp, b.loan, flight.Shorter(resp.TTL, g.cfg.UnleasedTTL))
+		if resp.Code == transport.OK && resp.MinuteQPS >= g.cfg.HotQPS && b.loan != nil && times.KeepsCopies() {
+			out.Keep = entryOf(resp, b.loan, flight.Shorter(resp.TTL, times.UnleasedTTL()))
 		}
 		return
 	}
@@ -78,7 +80,7 @@ func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *fl
 		return
 	}
 	lent, covered := b.loan.Take(lend.Receipt(resp.Loan), b.asked)
-	if ttl, ok := g.leasedFor(resp); lent && ok {
+	if ttl, ok := g.leasedFor(resp, times); lent && ok {
 		out.Keep = entryOf(resp, b.loan, ttl)
 	}
 	if covered.After(out.Until) && !g.cfg.Order.IsHeld(key) {
@@ -88,18 +90,18 @@ func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *fl
 
 // leasedFor returns the TTL of a copy on lease. The copy ends when its value is due for a refresh,
 // so that the owner sees how often the key is asked for then.
-func (g *Group) leasedFor(resp *transport.Response) (ttl time.Duration, ok bool) {
+func (g *Group) leasedFor(resp *transport.Response, times *expiry.Times) (ttl time.Duration, ok bool) {
 	ttl = min(resp.TTL, maxLife)
-	if ttl > 0 && g.cfg.RefreshAhead > 0 {
+	if ttl > 0 && g.cfg.HasOrigin && times.RefreshAhead > 0 {
 		wholeLife := g.cfg.Clock.Since(resp.Version) + ttl
-		if ttl -= time.Duration(g.cfg.RefreshAhead * float64(wholeLife)); ttl <= 0 {
+		if ttl -= time.Duration(times.RefreshAhead * float64(wholeLife)); ttl <= 0 {
 			return 0, false
 		}
 	}
-	if g.cfg.HotTTL > 0 {
-		ttl = flight.Shorter(ttl, g.cfg.HotTTL)
+	if times.HotTTL > 0 {
+		ttl = flight.Shorter(ttl, times.HotTTL)
 	}
-	return ttl, true
+	return ttl, times.KeepsCopies()
 }
 
 // entryOf returns the entry for a copy of the value in a reply.
@@ -110,7 +112,7 @@ func entryOf(resp *transport.Response, loan *lend.Loan, ttl time.Duration) *lru.
 }
 
 // IsCopy reports whether an entry of the store is a copy.
-func IsCopy(e *lru.Entry) bool { return e.Tag != 0 }
+func IsCopy(e *lru.Entry) bool { return e.Kind == lru.Hot && e.Tag != 0 }
 
 // LifeOf returns what is left of the life of the value in a copy.
 func LifeOf(e *lru.Entry) time.Duration { return lend.Tag(e.Tag).Life(e.TTL) }
@@ -132,7 +134,7 @@ func (g *Group) IsCurrent(key string, e *lru.Entry) bool {
 // Renew waits a moment for the next lease.
 func (g *Group) Renew(ctx context.Context, key string) bool {
 	var e lru.Entry
-	if g.cfg.HotTTL < 0 || !g.cfg.Store.Read(key, &e) {
+	if !g.cfg.Times().KeepsCopies() || !g.cfg.Store.Read(key, &e) {
 		return false
 	}
 	g.AwaitLease(ctx, lend.Tag(e.Tag))

@@ -8,10 +8,10 @@ package copies
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
@@ -39,11 +39,10 @@ type Config struct {
 	Self     func() uint64                         // the ID of this process
 	IsHidden func(key string, version uint64) bool // the entry may be older than a write
 
-	Replicas     int
-	HotTTL       time.Duration // the longest life of a copy; 0: that of its value; negative: no copies
-	UnleasedTTL  time.Duration // the same for a copy without a lease, if there are any
-	HotQPS       float64       // a key is copied without a lease from this rate on
-	RefreshAhead float64       // the last part of a value's life in which it is refreshed; 0: none
+	Replicas  int
+	HasOrigin bool
+	Times     func() *expiry.Times
+	HotQPS    float64 // a key is copied without a lease from this rate on
 }
 
 // Group lends and borrows the keys of one cache group. Its methods may be called concurrently.

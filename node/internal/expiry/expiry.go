@@ -22,37 +22,36 @@ import (
 // MaxLife bounds TTLs to 73 years, so that sums of them do not overflow.
 const MaxLife = math.MaxInt64 / 4
 
-// Policy has the times of a cache group. The first five fields are those of node.GroupConfig, when
-// the group was made. Set the fields before the first use. The methods may be called concurrently.
+// Policy has the times of a cache group. Set the fields and call SetTimes before the first use. The
+// methods may be called concurrently.
 type Policy struct {
-	TTL, Jitter, NegativeTTL, StaleFor time.Duration
-	RefreshAhead                       float64
-
 	Clock *hlc.Clock
 
 	// InPlaceFor returns how long an entry of the kind lru.Hot lives at most. It is of a key that
-	// was loaded in place of its owner. If KeepsNoHot is set, there are no such entries.
+	// was loaded in place of its owner.
 	InPlaceFor func() time.Duration
-	KeepsNoHot bool
 
-	longest atomic.Int64          // the longest TTL of an owned entry so far, in ns
-	changed atomic.Pointer[Times] // nil until SetTimes
+	times   atomic.Pointer[Times]
+	longest atomic.Int64 // the longest TTL of an owned entry so far, in ns
+
+	// The TTL of an owned entry includes the StaleFor with which it was stored. The entry's Tag is
+	// how much longer that is than firstStaleFor. So it takes no memory unless StaleFor changes.
+	firstStaleFor time.Duration
 }
 
-// Times is node.Times. StaleFor is not among them. The TTL of each entry includes it, so with
-// another StaleFor, an expired value could count as fresh.
-type Times struct{ TTL, Jitter, NegativeTTL time.Duration }
+// Times returns the present times. The caller must not change them.
+func (p *Policy) Times() *Times { return p.times.Load() }
 
-// Times returns the times for new entries.
-func (p *Policy) Times() Times {
-	if t := p.changed.Load(); t != nil {
-		return *t
+// SetTimes replaces the times. Entries that are stored keep their life and their StaleFor.
+func (p *Policy) SetTimes(t Times) {
+	if p.Times() == nil {
+		p.firstStaleFor = t.StaleFor
 	}
-	return Times{p.TTL, p.Jitter, p.NegativeTTL}
+	p.times.Store(&t)
 }
 
-// SetTimes replaces the times for new entries.
-func (p *Policy) SetTimes(t Times) { p.changed.Store(&t) }
+// staleFor returns the StaleFor with which an owned entry was stored.
+func (p *Policy) staleFor(e *lru.Entry) time.Duration { return p.firstStaleFor + time.Duration(e.Tag) }
 
 // Life returns the TTL of a value that was loaded or Set with ttl. If ttl is 0, that is the
 // group's.
@@ -80,8 +79,9 @@ func (p *Policy) Entry(value []byte, ttl time.Duration, kind lru.Kind) *lru.Entr
 	case kind == lru.Hot:
 		e.TTL = flight.Shorter(e.TTL, p.InPlaceFor())
 	case kind == lru.Owned && ttl > 0:
-		p.noteLife(max(e.TTL, p.Times().TTL)) // a value that was handed over has lived before
-		e.TTL += p.StaleFor
+		t := p.Times()
+		p.noteLife(max(e.TTL, t.TTL)) // a value that was handed over has lived before
+		e.TTL, e.Tag = e.TTL+t.StaleFor, uint64(t.StaleFor-p.firstStaleFor)
 	}
 	return e
 }
@@ -104,7 +104,7 @@ func (p *Policy) Outcome(a flight.Answer, kind lru.Kind) flight.Outcome {
 		a.TTL, a.NoStore = flight.NearlyOver, true
 	}
 	switch {
-	case kind == lru.Hot && p.KeepsNoHot:
+	case kind == lru.Hot && !p.Times().KeepsCopies():
 		return flight.Outcome{Answer: a}
 	case a.Absent && life > 0 && kind == lru.Hot:
 		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: min(life, p.InPlaceFor()), Kind: kind}}
@@ -112,14 +112,15 @@ func (p *Policy) Outcome(a flight.Answer, kind lru.Kind) flight.Outcome {
 		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: life, Kind: kind}}
 	case life < 0 && !a.Absent && kind == lru.Owned && Mark(a.Mark)&ForPrevious != 0:
 		m := NeverStale | ForPrevious
-		return flight.Outcome{Answer: a, Keep: &lru.Entry{Value: a.Data, TTL: p.afterTTL(m), Kind: kind, Mark: uint64(m)}, Drop: true}
+		return flight.Outcome{Answer: a, Keep: &lru.Entry{Value: a.Data, TTL: m.afterTTL(0), Kind: kind, Mark: uint64(m)}, Drop: true}
 	case a.Absent || life < 0:
 		return flight.Outcome{Answer: a, Drop: true}
 	}
 	keep := p.Entry(a.Data, a.TTL, kind)
 	keep.Mark = flight.MarkOf(a.Flags, a.Touched)
 	if a.Mark != 0 && kind == lru.Owned && a.TTL > 0 {
-		keep.TTL, keep.Mark = keep.TTL-p.StaleFor+p.afterTTL(Mark(a.Mark)), a.Mark
+		staleFor := p.staleFor(keep)
+		keep.TTL, keep.Mark = keep.TTL-staleFor+Mark(a.Mark).afterTTL(staleFor), a.Mark
 	}
 	return flight.Outcome{Answer: a, Keep: keep}
 }
@@ -131,7 +132,7 @@ func (p *Policy) NeedsNoRefresh(e *lru.Entry) bool {
 
 // FreshFor returns the TTL of the value in an owned entry without a mark. It is 0 if the value does
 // not expire, or is stale.
-func (p *Policy) FreshFor(e *lru.Entry) time.Duration { return max(0, e.TTL-p.StaleFor) }
+func (p *Policy) FreshFor(e *lru.Entry) time.Duration { return max(0, e.TTL-p.staleFor(e)) }
 
 // IsDue reports whether an answer from the store is due for a refresh in the background: it is
 // stale, or no more than RefreshAhead of its life is left. In the second case, it is refreshed only
@@ -144,21 +145,21 @@ func (p *Policy) staleOrNearEnd(a *flight.Answer) bool {
 	if a.From != flight.FromLocal {
 		return a.From == flight.FromStale
 	}
-	return !p.isFarFromEnd(a.TTL) && float64(a.TTL) <= p.RefreshAhead*float64(p.wholeLife(a))
+	return !p.isFarFromEnd(a.TTL) && float64(a.TTL) <= p.Times().RefreshAhead*float64(p.wholeLife(a))
 }
 
 // isFarFromEnd reports whether a value with this TTL is neither stale nor due, however long its
 // whole life is: no entry lives for longer than p.longest. That saves most hits a reading of the
 // clock.
 func (p *Policy) isFarFromEnd(ttl time.Duration) bool {
-	return ttl > 0 && float64(ttl) > p.RefreshAhead*float64(p.longest.Load())
+	return ttl > 0 && float64(ttl) > p.Times().RefreshAhead*float64(p.longest.Load())
 }
 
 // AheadFrom returns from how many queries per second on a value is refreshed ahead. That is hot.
 // If the time for the refresh is shorter than a second, it is less in proportion, because queries
 // are counted by the second.
 func (p *Policy) AheadFrom(a *flight.Answer, hot float64) float64 {
-	end := p.RefreshAhead * p.wholeLife(a).Seconds()
+	end := p.Times().RefreshAhead * p.wholeLife(a).Seconds()
 	return min(hot, max(2, hot*end))
 }
 
@@ -171,10 +172,10 @@ func (p *Policy) wholeLife(a *flight.Answer) time.Duration {
 // SetLife fills in what is left of the life of an owned entry that expires. An answer that is
 // Expired may only replace an error.
 func (p *Policy) SetLife(e *lru.Entry, a *flight.Answer) {
-	m := Mark(a.Mark)
-	a.TTL = e.TTL - p.afterTTL(m)
+	m, staleFor := Mark(a.Mark), p.staleFor(e)
+	a.TTL = e.TTL - m.afterTTL(staleFor)
 	if a.TTL <= 0 {
-		a.Expired = a.TTL+p.whileRefreshed(m) <= 0
+		a.Expired = a.TTL+m.whileRefreshed(staleFor) <= 0
 		a.TTL, a.From = flight.NearlyOver, flight.FromStale
 	}
 }
@@ -186,6 +187,7 @@ func (p *Policy) TTLForPeer(a *flight.Answer) (ttl time.Duration, ok bool) {
 	if a.TTL == 0 || a.Mark == 0 {
 		return a.TTL, true
 	}
-	ttl = a.TTL - max(0, p.StaleFor-p.whileRefreshed(Mark(a.Mark)))
+	staleFor := p.Times().StaleFor
+	ttl = a.TTL - max(0, staleFor-Mark(a.Mark).whileRefreshed(staleFor))
 	return max(ttl, flight.NearlyOver), ttl > 0
 }

@@ -15,10 +15,9 @@ import (
 const second = time.Second
 
 func newPolicy() *expiry.Policy {
-	return &expiry.Policy{
-		TTL: 100 * second, StaleFor: 10 * second, RefreshAhead: 0.1, Clock: new(hlc.Clock),
-		InPlaceFor: func() time.Duration { return 5 * second },
-	}
+	p := &expiry.Policy{Clock: new(hlc.Clock), InPlaceFor: func() time.Duration { return 5 * second }}
+	p.SetTimes(expiry.Times{TTL: 100 * second, StaleFor: 10 * second, RefreshAhead: 0.1})
+	return p
 }
 
 // load returns the entry for a value that was just loaded.
@@ -68,6 +67,28 @@ func TestAValueGoesThroughItsStates(t *testing.T) {
 	}
 }
 
+func TestAnEntryKeepsTheStaleForWithWhichItWasStored(t *testing.T) {
+	for _, staleFor := range []time.Duration{0, 5 * second, 10 * second, time.Hour} {
+		for _, mark := range []expiry.Mark{0, expiry.NewMark(-1, 0)} {
+			wants := map[time.Duration]string{89 * second: "fresh", 91 * second: "due", 100*second + staleFor: "gone"}
+			if staleFor > 0 {
+				wants[101*second], wants[99*second+staleFor] = "stale", "stale"
+			}
+			for after, want := range wants {
+				synctest.Test(t, func(t *testing.T) {
+					p := newPolicy()
+					p.SetTimes(expiry.Times{StaleFor: staleFor})
+					e := load(p, 100*second, mark)
+					p.SetTimes(expiry.Times{StaleFor: time.Minute, RefreshAhead: 0.1})
+					if got := stateAfter(p, e, after); got != want {
+						t.Errorf("StaleFor %v, mark %x, after %v: %s, want %s", staleFor, mark, after, got, want)
+					}
+				})
+			}
+		}
+	}
+}
+
 func TestWhatIsKeptOfAnAnswer(t *testing.T) {
 	for want, c := range map[string]struct {
 		a    flight.Answer
@@ -91,7 +112,8 @@ func TestWhatIsKeptOfAnAnswer(t *testing.T) {
 }
 
 func TestJitterTakesHalfOfATTLAtMost(t *testing.T) {
-	p, shortest := expiry.Policy{Jitter: time.Hour}, time.Minute
+	p, shortest := newPolicy(), time.Minute
+	p.SetTimes(expiry.Times{Jitter: time.Hour})
 	for range 1000 {
 		shortest = min(shortest, p.Jittered(time.Minute))
 	}

@@ -43,11 +43,12 @@ func MarkOf(e *lru.Entry) Mark {
 	return Mark(e.Mark)
 }
 
-// whileRefreshed returns for how long an entry with this mark is served stale.
-func (p *Policy) whileRefreshed(m Mark) time.Duration {
+// whileRefreshed returns for how long an entry with this mark is served stale. staleFor is the
+// group's setting.
+func (m Mark) whileRefreshed(staleFor time.Duration) time.Duration {
 	seconds := (m &^ ForPrevious) >> 32
 	if seconds == 0 {
-		return p.StaleFor
+		return staleFor
 	}
 	return time.Duration(seconds-1) * time.Second
 }
@@ -57,8 +58,8 @@ func (m Mark) ifError() time.Duration { return max(0, time.Duration(uint32(m))-1
 
 // afterTTL returns for how long the store keeps an owned entry with this mark after its value has
 // expired. The TTL of the entry includes that.
-func (p *Policy) afterTTL(m Mark) time.Duration {
-	after := max(p.whileRefreshed(m), m.ifError())
+func (m Mark) afterTTL(staleFor time.Duration) time.Duration {
+	after := max(m.whileRefreshed(staleFor), m.ifError())
 	if m&ForPrevious != 0 {
 		after = max(after, previousFor)
 	}
@@ -72,5 +73,5 @@ func (p *Policy) MayReplaceError(e *lru.Entry, failed Mark) bool {
 		return false
 	}
 	m := MarkOf(e)
-	return e.Kind == lru.Owned && e.TTL-p.afterTTL(m)+m.ifError() > 0
+	return e.Kind == lru.Owned && e.TTL-m.afterTTL(p.staleFor(e))+m.ifError() > 0
 }

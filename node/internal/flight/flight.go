@@ -269,7 +269,7 @@ func (t *Table) DoInline(ctx context.Context, now time.Time, hash uint64, key st
 			t.Abandon(f)
 		}
 	}()
-	t.cfg.Fetch(ctx, now, now.Add(t.cfg.Timeout), hash, key, &own.outcome)
+	t.cfg.Fetch(ctx, now, now.Add(t.cfg.Timeout()), hash, key, &own.outcome)
 	ran = true
 	return t.Finish(ctx, f, &own.outcome, a)
 }
@@ -406,7 +406,7 @@ func (t *Table) detach(values context.Context, f *Flight) bool {
 		return false
 	}
 	now := time.Now()
-	until := now.Add(t.cfg.Timeout)
+	until := now.Add(t.cfg.Timeout())
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(values), until)
 	if f.cancel = cancel; f.mode&IsNested != 0 {
 		ctx = Nested(ctx) // the caller's load no longer waits for it

@@ -51,7 +51,7 @@ func newLagging(t *testing.T, lag time.Duration) *group {
 	ctx, cancel := context.WithCancel(t.Context())
 	g := &group{store: store, stop: cancel}
 	g.Init(flight.Config{
-		Context: ctx, Clock: &g.clock, Timeout: timeout, Store: store, Hash: func(string) uint64 {
+		Context: ctx, Clock: &g.clock, Timeout: func() time.Duration { return timeout }, Store: store, Hash: func(string) uint64 {
 			if g.hashes != nil {
 				g.hashes()
 			}

@@ -181,6 +181,9 @@ func (f *Flight) expireWithLag(out *Outcome) {
 	if out.Keep == nil {
 		return
 	}
+	if out.Keep.Kind == lru.Owned {
+		out.Keep.Tag = 0 // else it would be taken for that of a copy on lease
+	}
 	out.Keep.Kind, out.Keep.TTL = lru.Hot, Shorter(out.Keep.TTL, left)
 	if !a.Absent {
 		out.Keep.TTL = Shorter(out.Keep.TTL, a.TTL) // without the time for which it would be served stale

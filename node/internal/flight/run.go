@@ -51,7 +51,7 @@ func Nested(ctx context.Context) context.Context { return context.WithValue(ctx,
 
 func (t *Table) newRun(values context.Context, many bool) *Run {
 	r := &Run{values: values, group: t.cfg.Name}
-	if r.Context, r.cancel = context.WithTimeout(t.cfg.Context, t.cfg.Timeout); many {
+	if r.Context, r.cancel = context.WithTimeout(t.cfg.Context, t.cfg.Timeout()); many {
 		r.nesting = make(chan struct{})
 	}
 	return r

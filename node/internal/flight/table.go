@@ -101,7 +101,7 @@ type Config struct {
 	Context context.Context   // ends when the group is closed
 	Go      func(func()) bool // runs a function in a goroutine; false if the group is closed
 	Clock   *hlc.Clock
-	Timeout time.Duration // of a flight
+	Timeout func() time.Duration // of a flight
 	Store   *lru.Cache
 	Hash    func(key string) uint64
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -31,7 +32,7 @@ type Group struct {
 	Flights   *flight.Table
 	Replicas  int
 	HasOrigin bool
-	HotTTL    time.Duration // the longest life of an entry of another member's key that has no lease
+	Times     func() *expiry.Times
 	Members   *peers.Group
 
 	// IsCurrent reports whether an entry may be given to others. It may wait for that.

@@ -19,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
@@ -184,13 +185,13 @@ func (m *member) start(host membership.Network) {
 		m.t.Fatal(err)
 	}
 	*g = handoff.Group{
-		Name: "g", Space: space, Store: store, Replicas: 1, HasOrigin: true, HotTTL: hotTTL,
+		Name: "g", Space: space, Store: store, Replicas: 1, HasOrigin: true, Times: func() *expiry.Times { return &expiry.Times{HotTTL: hotTTL} },
 		Flights: new(flight.Table), Tenure: new(tenure.Node), Clock: new(hlc.Clock), StoresNothing: no,
 		IsCurrent:    func(context.Context, string, uint64) bool { return !m.hides.Load() },
 		RemainingTTL: func(e *lru.Entry) (time.Duration, bool) { return e.TTL, true },
 	}
 	g.Flights.Init(flight.Config{
-		Context: ctx, Go: spawn, Clock: g.Clock, Timeout: time.Minute, Store: store, Hash: space.Hash,
+		Context: ctx, Go: spawn, Clock: g.Clock, Timeout: func() time.Duration { return time.Minute }, Store: store, Hash: space.Hash,
 		StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {},
 	})
 	g.Tenure.Init(tenure.Config{

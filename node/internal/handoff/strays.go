@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -80,7 +81,7 @@ func (g *Group) IsElsewhere(hash uint64) bool {
 // IsStray reports whether the store's entry of a key is a stray. If the cluster lends nothing, each
 // write reaches each member, and no entry is.
 func (g *Group) IsStray(key string, e *lru.Entry) bool {
-	return g.MayHaveStrays() && e.Tag == 0 && g.IsElsewhere(g.Space.Hash(key))
+	return g.MayHaveStrays() && !copies.IsCopy(e) && g.IsElsewhere(g.Space.Hash(key))
 }
 
 // ExpectStray must be called before an entry is stored that may be a stray.
@@ -99,10 +100,11 @@ func (m *Manager) ExpectStray(g *Group, hash uint64) {
 
 // InPlaceFor returns for how long a value may be served that was loaded in place of its owner.
 func (g *Group) InPlaceFor() time.Duration {
+	most := g.Times().UnleasedTTL()
 	if !g.Members.View().Lends() {
-		return g.HotTTL
+		return max(most, flight.NearlyOver) // copies may just have been turned off, and 0 is for ever
 	}
-	return flight.Shorter(g.HotTTL, maxInPlace)
+	return flight.Shorter(most, maxInPlace)
 }
 
 // IsOutlived reports whether a value that was loaded in place of the owner is too old. The owner
@@ -155,7 +157,7 @@ func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found bool) {
 // has the entry sent to them. It reports whether a stray is left.
 func (m *Manager) clearStray(g *Group, hash uint64, key string) (left bool) {
 	e, ok := g.Store.Get(key)
-	if !ok || e.Tag != 0 {
+	if !ok || copies.IsCopy(&e) {
 		return false
 	}
 	_, fresh := g.remaining(held{key, e, time.Now()})
@@ -177,5 +179,5 @@ func (g *Group) lingersFor() time.Duration {
 	if g.Members.View().Lends() {
 		return 0
 	}
-	return g.HotTTL
+	return g.Times().UnleasedTTL()
 }

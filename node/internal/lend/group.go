@@ -61,14 +61,19 @@ func (g *Group) Open() {
 
 // Close drops the group's copies, and revokes those that it has lent. That takes a lease at most.
 func (g *Group) Close() {
-	g.mu.Lock()
 	g.open.Store(false)
+	g.DropCopies()
+	g.node.groups.CompareAndDelete(g.hash, g)
+	g.RevokeAll()()
+}
+
+// DropCopies drops the group's copies, also those that fetches are about to bring.
+func (g *Group) DropCopies() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	for _, loan := range g.loans.Swap(new(loans)).byNumber {
 		loan.ended.Store(true)
 	}
-	g.mu.Unlock()
-	g.node.groups.CompareAndDelete(g.hash, g)
-	g.RevokeAll()()
 }
 
 // Stats returns how many copies this member has revoked, and how often it has waited for the end of

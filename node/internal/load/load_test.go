@@ -40,17 +40,19 @@ func newGroup(t *testing.T) *group {
 	t.Helper()
 	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
 	g, clock, no := &group{cache: cache}, new(hlc.Clock), func() bool { return false }
-	policy, flights := &expiry.Policy{TTL: time.Minute, StaleFor: time.Minute, RefreshAhead: 0.1, Clock: clock}, new(flight.Table)
+	policy, flights := &expiry.Policy{Clock: clock}, new(flight.Table)
+	policy.SetTimes(expiry.Times{TTL: time.Minute, StaleFor: time.Minute, RefreshAhead: 0.1, LoadTimeout: 10 * time.Second})
 	flights.Init(flight.Config{
-		Context: t.Context(), Go: func(f func()) bool { go f(); return true }, Clock: clock, Timeout: 10 * time.Second, Store: cache,
-		Hash: xxhash.Sum64String, StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {}, Error: same,
+		Context: t.Context(), Go: func(f func()) bool { go f(); return true }, Clock: clock, Store: cache,
+		Timeout: func() time.Duration { return policy.Times().LoadTimeout },
+		Hash:    xxhash.Sum64String, StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {}, Error: same,
 	})
 	g.Loader = load.Loader{
 		Flights: flights, Expiry: policy, MaxLoads: 10, MaxLoadKeys: 10, Hash: xxhash.Sum64String, Find: g.find,
 		Store:  &store.Store{Cache: cache, Expiry: policy, Flights: flights, Tenure: new(tenure.Node), Handoff: new(handoff.Group)},
 		Revoke: func(context.Context, string) bool { return true },
 		Origin: origin.New(origin.Config{
-			Load: g.loadOne, LoadMany: g.loadResults, MaxLoads: 10, MaxValueBytes: 100, LoadTimeout: 10 * time.Second,
+			Load: g.loadOne, LoadMany: g.loadResults, MaxLoads: 10, MaxValueBytes: 100,
 			Expiry: policy, Meter: new(meter.Group), Sizes: new(meter.Sizes), Hash: xxhash.Sum64String, Error: same,
 		}),
 	}

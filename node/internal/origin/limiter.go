@@ -8,6 +8,8 @@ import (
 	"math"
 	"sync"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 )
 
 const (
@@ -30,7 +32,7 @@ const (
 // (Maurer, "Fail at Scale", ACM Queue 13:8).
 type limiter struct {
 	slots int
-	early time.Duration // how long before its deadline a call stops waiting
+	times func() *expiry.Times
 
 	mu         sync.Mutex // guards following, and the state of each Call
 	running    int        // calls that have a slot
@@ -88,7 +90,7 @@ func (l *limiter) acquire(ctx context.Context, c *Call) error {
 	c.run.OnUnwanted(func() { l.noteUnwanted(c) }) // first: the callers may leave at any moment
 	if end, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, end.Add(-l.early))
+		ctx, cancel = context.WithDeadline(ctx, end.Add(-l.times().LoadTimeout/10))
 		defer cancel()
 	}
 	l.mu.Lock()

@@ -39,7 +39,6 @@ type Config struct {
 	Load                    func(ctx context.Context, key string) (Value, error)
 	LoadMany                func(ctx context.Context, keys []string) []Result // see Split
 	MaxLoads, MaxValueBytes int
-	LoadTimeout             time.Duration
 
 	Expiry *expiry.Policy
 	Meter  *meter.Group
@@ -61,7 +60,7 @@ type Origin struct {
 
 // New returns an Origin.
 func New(cfg Config) *Origin {
-	return &Origin{cfg: cfg, slots: &limiter{slots: cfg.MaxLoads, early: cfg.LoadTimeout / 10}}
+	return &Origin{cfg: cfg, slots: &limiter{slots: cfg.MaxLoads, times: cfg.Expiry.Times}}
 }
 
 // Close cancels the calls that nobody waits for, now and from now on.

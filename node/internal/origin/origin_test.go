@@ -18,8 +18,9 @@ import (
 
 // newOrigin returns an Origin with one slot, and its counters.
 func newOrigin(cfg origin.Config) (*origin.Origin, *meter.Group) {
-	cfg.MaxLoads, cfg.MaxValueBytes, cfg.LoadTimeout = 1, 5, 10*time.Second
-	cfg.Expiry, cfg.Meter, cfg.Sizes = &expiry.Policy{TTL: time.Minute, NegativeTTL: time.Second}, new(meter.Group), new(meter.Sizes)
+	cfg.MaxLoads, cfg.MaxValueBytes = 1, 5
+	cfg.Expiry, cfg.Meter, cfg.Sizes = new(expiry.Policy), new(meter.Group), new(meter.Sizes)
+	cfg.Expiry.SetTimes(expiry.Times{TTL: time.Minute, NegativeTTL: time.Second, LoadTimeout: 10 * time.Second})
 	cfg.Hash, cfg.Error = xxhash.Sum64String, func(err error) error { return fmt.Errorf("origin: %w", err) }
 	return origin.New(cfg), cfg.Meter
 }

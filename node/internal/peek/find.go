@@ -26,7 +26,6 @@ import (
 type Finder struct {
 	Name                    string
 	Replicas, MaxValueBytes int
-	LoadTimeout             time.Duration
 	HasOrigin               bool
 	Made                    time.Time // when the group was made
 
@@ -128,7 +127,7 @@ func (f *Finder) logPatience(hash uint64) time.Duration {
 	case !f.HasOrigin:
 		return expiry.MaxLife
 	case f.Members.View().Owns(hash):
-		return f.LoadTimeout / 3
+		return f.Store.Expiry.Times().LoadTimeout / 3
 	}
 	return 0
 }
@@ -149,7 +148,7 @@ func (f *Finder) Newest(ctx context.Context, hash uint64, key string) (order.Ite
 	// this node may have what is left after it had handed the key over itself. That expires soon,
 	// and the update must not shorten the life of the key to that.
 	v := f.Members.View()
-	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= f.Store.Handoff.HotTTL && !v.Lends()
+	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= f.Store.Expiry.Times().UnleasedTTL() && !v.Lends()
 	if f.isWarming(v) && (!ok || mayBeLeftOver) && !f.isOnlyHolder(v, hash) {
 		peeking, cancel := context.WithTimeout(ctx, lonePeekTimeout)
 		defer cancel()

@@ -372,7 +372,8 @@ func (g *Group) put(key string, e *lru.Entry, age time.Duration, written *writes
 		return false
 	}
 	if e.TTL > 0 {
-		e.TTL = g.Store.Expiry.Entry(nil, e.TTL-age, lru.Owned).TTL
+		left := g.Store.Expiry.Entry(nil, e.TTL-age, lru.Owned)
+		e.TTL, e.Tag = left.TTL, left.Tag
 	}
 	return g.Store.Flights.PutIfNewer(hash, key, *e)
 }

@@ -24,7 +24,8 @@ func newStore(t *testing.T) (*store.Store, *hlc.Clock) {
 	clock, flights := new(hlc.Clock), new(flight.Table)
 	// Without goroutines, the entries of a removed prefix stay in the cache.
 	flights.Init(flight.Config{Context: t.Context(), Go: func(func()) bool { return true }, Clock: clock, Store: cache, Hash: xxhash.Sum64String})
-	policy := &expiry.Policy{StaleFor: time.Minute, Clock: clock}
+	policy := &expiry.Policy{Clock: clock}
+	policy.SetTimes(expiry.Times{StaleFor: time.Minute})
 	return &store.Store{Cache: cache, Expiry: policy, Flights: flights, Tenure: new(tenure.Node), Handoff: new(handoff.Group)}, clock
 }
 

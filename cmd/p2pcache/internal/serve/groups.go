@@ -133,7 +133,7 @@ func (s *server) applyGroup(plan config.PlannedGroup) (done []string, err error)
 		}
 		done = append(done, "size of "+name)
 	}
-	if times := timesOf(plan); times != timesOf(*was) {
+	if times := plan.Config.Times(); times != was.Config.Times() {
 		if err := g.setTimes(times); err != nil {
 			return done, err
 		}
@@ -150,13 +150,9 @@ func (s *server) applyGroup(plan config.PlannedGroup) (done []string, err error)
 
 // needsRestart reports whether two plans differ in more than size, times and origin.
 func needsRestart(was, want config.PlannedGroup) bool {
-	a, b := was.Config, want.Config
-	a.MaxBytes, a.TTL, a.Jitter, a.NegativeTTL = b.MaxBytes, b.TTL, b.Jitter, b.NegativeTTL
+	a, b := was.Config.WithTimes(want.Config.Times()), want.Config
+	a.MaxBytes = b.MaxBytes
 	return !reflect.DeepEqual(a, b) || was.Chunk != want.Chunk || (was.Load == nil) != (want.Load == nil)
 }
 
 func sizeOf(p config.PlannedGroup) int64 { return cmp.Or(p.Config.MaxBytes, node.DefaultMaxBytes) }
-
-func timesOf(p config.PlannedGroup) node.Times {
-	return node.Times{TTL: p.Config.TTL, Jitter: p.Config.Jitter, NegativeTTL: p.Config.NegativeTTL}
-}
