@@ -6,6 +6,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 )
 
 // hearsOfStrays has another member say that it may have strays of this member's keys.
@@ -16,14 +17,14 @@ func (m *member) hearsOfStrays(of rune) {
 
 func (m *member) mustTell(key string, want bool) {
 	m.t.Helper()
-	if got := m.MustTell(space.Hash(key)); got != want {
+	if got := m.MustTell(peerstest.Space.Hash(key)); got != want {
 		m.t.Errorf("MustTell returns %v", got)
 	}
 }
 
 func TestWithOneReplicaNobodyIsTold(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
-		key := keyOf(everyone, "a")
+		key := peerstest.KeyOf(everyone, "a")
 		m.mustTell(key, false)
 		m.tells(m.set(key))
 		m.hasSent("")
@@ -32,7 +33,7 @@ func TestWithOneReplicaNobodyIsTold(t *testing.T) {
 
 func TestOnlyTheReplicasAreTold(t *testing.T) {
 	asMember(t, 3, func(t *testing.T, m *member) {
-		key := keyOf(everyone, "adb")
+		key := peerstest.KeyOf(everyone, "adb")
 		m.mustTell(key, true)
 		m.tells(m.set(key))
 		m.hasSent("b:set d:set")
@@ -41,7 +42,7 @@ func TestOnlyTheReplicasAreTold(t *testing.T) {
 
 func TestAMemberIsToldUntilItsStraysAreGone(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
-		key := keyOf(everyone, "a")
+		key := peerstest.KeyOf(everyone, "a")
 		m.hearsOfStrays('c')
 		m.mustTell(key, true)
 		m.tells(m.set(key))
@@ -54,7 +55,7 @@ func TestAMemberIsToldUntilItsStraysAreGone(t *testing.T) {
 
 func TestALeavingMemberIsTold(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
-		key := keyOf(everyone, "a")
+		key := peerstest.KeyOf(everyone, "a")
 		m.peers['d'].Draining = true
 		m.sees(everyone)
 		m.mustTell(key, true)
@@ -66,9 +67,9 @@ func TestALeavingMemberIsTold(t *testing.T) {
 func TestAMemberThatFailedIsToldOnlyOfItsKeysAndOnlyForAWhile(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		m.sees("abcd")
-		m.tells(m.set(keyOf(everyone, "a")))
+		m.tells(m.set(peerstest.KeyOf(everyone, "a")))
 		m.hasSent("")
-		key := keyOf(everyone, "eab")
+		key := peerstest.KeyOf(everyone, "eab")
 		m.mustTell(key, true)
 		m.tells(m.set(key))
 		m.hasSent("e:set")
@@ -82,7 +83,7 @@ func TestASecondMemberLogsTheKeysOfAMemberThatIsAway(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		m.sees("abcd")
 		pass(peers.FailedFor + settled)
-		key := keyOf(everyone, "eac")
+		key := peerstest.KeyOf(everyone, "eac")
 		m.mustTell(key, true)
 		m.tells(m.set(key))
 		m.hasSent("c:remove")
@@ -91,7 +92,7 @@ func TestASecondMemberLogsTheKeysOfAMemberThatIsAway(t *testing.T) {
 
 func TestAllAreToldUntilAWhileAfterTheLastOldMember(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
-		key := keyOf(everyone, "ac")
+		key := peerstest.KeyOf(everyone, "ac")
 		m.seesOldMember()
 		m.tells(m.set(key))
 		m.hasSent("b:remove c:set d:remove e:remove")
@@ -107,7 +108,7 @@ func TestAllAreToldUntilAWhileAfterTheLastOldMember(t *testing.T) {
 
 func TestAMemberThatHadAStrayPassesTheWriteOnToTheHolders(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
-		key := keyOf(everyone, "bd")
+		key := peerstest.KeyOf(everyone, "bd")
 		m.serves(m.remove(key))
 		m.hasSent("")
 		m.loads(key)
@@ -119,16 +120,16 @@ func TestAMemberThatHadAStrayPassesTheWriteOnToTheHolders(t *testing.T) {
 func TestAReplicaPassesAWriteOnToMembersWithStrays(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.hearsOfStrays('c')
-		m.serves(m.set(keyOf(everyone, "ba")))
+		m.serves(m.set(peerstest.KeyOf(everyone, "ba")))
 		m.hasSent("c:remove")
-		m.serves(m.remove(keyOf(everyone, "bd")))
+		m.serves(m.remove(peerstest.KeyOf(everyone, "bd")))
 		m.hasSent("")
 	})
 }
 
 func TestAMemberThatHandsOverPassesAWriteOnToTheHolders(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
-		key := keyOf(everyone, "b")
+		key := peerstest.KeyOf(everyone, "b")
 		m.loads(key)
 		m.Handoff.Start(handoff.Config{
 			Context: t.Context(), Go: spawn, Groups: func() []*handoff.Group { return []*handoff.Group{m.Cache} },
@@ -146,7 +147,7 @@ func TestAMemberThatHandsOverPassesAWriteOnToTheHolders(t *testing.T) {
 
 func TestInABroadcastAWriteIsPassedOnToRecentJoiners(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
-		key := keyOf(everyone, "b")
+		key := peerstest.KeyOf(everyone, "b")
 		m.peers['d'].Boot++
 		m.seesOldMember()
 		m.serves(m.remove(key))

@@ -1,19 +1,13 @@
 package broadcast_test
 
 import (
-	"bytes"
 	"context"
-	"net"
-	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
@@ -24,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -34,104 +29,6 @@ const (
 	// settled is how long it takes until no member counts as new, and all have confirmed.
 	settled = 10 * time.Second
 )
-
-var (
-	loopback = netip.MustParseAddr("127.0.0.1")
-	space    = hashring.NewNamespace("g")
-)
-
-// peer is another member. It notes the requests that it gets.
-type peer struct {
-	membership.Member
-
-	mu    sync.Mutex // guards following
-	got   []request
-	reply transport.Response
-	delay time.Duration
-}
-
-type request struct {
-	transport.Request
-	at time.Time
-}
-
-func (p *peer) MaxValueBytes(string) (int, bool) { return 1 << 20, true }
-
-func (p *peer) Serve(ctx context.Context, r transport.Request) transport.Response {
-	p.mu.Lock()
-	if r.Op != transport.Get { // else it is a probe
-		r.Key, r.Value = strings.Clone(r.Key), bytes.Clone(r.Value)
-		p.got = append(p.got, request{r, time.Now()})
-	}
-	reply, delay := p.reply, p.delay
-	p.mu.Unlock()
-	select {
-	case <-time.After(delay):
-	case <-ctx.Done():
-	}
-	return reply
-}
-
-// answers sets how the peer answers from now on.
-func (p *peer) answers(reply transport.Response, delay time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.reply, p.delay = reply, delay
-}
-
-// requests returns the requests since the last call.
-func (p *peer) requests() (got []request) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	got, p.got = p.got, nil
-	return got
-}
-
-// listen starts a member with a name of one letter.
-func listen(t *testing.T, host membership.Network, name rune) *peer {
-	_, l, err := host.Listen(netip.AddrPortFrom(loopback, uint16(name)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	p := &peer{Member: membership.Member{
-		Name: string(name), HTTPAddr: l.Addr().String(), Weight: 1, Boot: 1, Process: uint64(name), Protocol: peers.Protocol,
-	}}
-	server := transport.NewServer(transport.ServerConfig{Handler: p})
-	server.Start(l)
-	t.Cleanup(func() { server.Close() })
-	return p
-}
-
-// connect returns peers.Config.Connect for a network in memory.
-func connect(host membership.Network) func(peers.Member, peers.Process, bool) *transport.Client {
-	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
-		return host.Dial(ctx, netip.MustParseAddrPort(addr))
-	}
-	return func(m peers.Member, _ peers.Process, _ bool) *transport.Client {
-		return transport.NewClient(transport.ClientConfig{Addr: m.HTTPAddr, Dial: dial})
-	}
-}
-
-// keysOf returns keys whose first holders on a ring are the given ones. Each letter is a member.
-func keysOf(ring, holders string, count int) (keys []string) {
-	var members []hashring.Member
-	for _, name := range ring {
-		members = append(members, hashring.Member{Name: string(name), Weight: 1})
-	}
-	r := hashring.New(members...)
-	for i := 0; len(keys) < count; i++ {
-		key, first := strconv.Itoa(i), ""
-		for _, owner := range r.Owners(nil, space.Hash(key), len(holders)) {
-			first += r.Members()[owner].Name
-		}
-		if first == holders {
-			keys = append(keys, key)
-		}
-	}
-	return keys
-}
-
-func keyOf(ring, holders string) string { return keysOf(ring, holders, 1)[0] }
 
 // pass lets time pass, and waits until all goroutines are idle.
 func pass(d time.Duration) {
@@ -144,7 +41,7 @@ type member struct {
 	broadcast.Group
 	t       *testing.T
 	clock   hlc.Clock
-	peers   map[rune]*peer
+	peers   map[rune]*peerstest.Peer
 	tenures map[rune]*tenure.Node
 	version uint64 // of the last snapshot
 }
@@ -152,10 +49,10 @@ type member struct {
 // asMember runs a test with a member of a cluster of five. Its group has an origin.
 func asMember(t *testing.T, replicas int, test func(t *testing.T, m *member)) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &member{t: t, peers: make(map[rune]*peer), tenures: make(map[rune]*tenure.Node)}
-		host := simnet.New(simnet.Config{}).Host(loopback)
+		m := &member{t: t, peers: make(map[rune]*peerstest.Peer), tenures: make(map[rune]*tenure.Node)}
+		host := simnet.New(simnet.Config{}).Host(peerstest.Loopback)
 		for _, name := range everyone {
-			m.peers[name], m.tenures[name] = listen(t, host, name), new(tenure.Node)
+			m.peers[name], m.tenures[name] = peerstest.Listen(t, host, name), new(tenure.Node)
 			m.tenures[name].Init(tenure.Config{
 				Context: t.Context(), Go: spawn, Clock: &m.clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
 				Lags: no, OnCurrent: nothing, OnPause: nothing,
@@ -178,7 +75,7 @@ func (m *member) initNode(host membership.Network) {
 	m.Node = &broadcast.Node{Peers: new(peers.Set), Tenure: m.tenures['a'], Handoff: new(handoff.Manager), IsSealed: no, IsOffRing: no}
 	m.Handoff.Init()
 	m.Peers.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: m.t.Context(), Go: spawn, Clock: &m.clock, Connect: connect(host),
+		Self: peers.Member{Name: "a", Weight: 1}, Context: m.t.Context(), Go: spawn, Clock: &m.clock, Connect: peerstest.Connect(host),
 		Patience: func() time.Duration { return time.Second }, Lags: no,
 		OnChange: m.noteView, OnReach: func(bool) {}, OnUp: nothing,
 	})
@@ -192,19 +89,19 @@ func (m *member) initGroup(replicas int) {
 	}
 	flights, leases := new(flight.Table), new(lend.Node)
 	m.Context, m.Go, m.Order = m.t.Context(), spawn, new(order.Group)
-	flights.Init(flight.Config{Context: m.Context, Go: spawn, Clock: &m.clock, Store: store, Hash: space.Hash})
+	flights.Init(flight.Config{Context: m.Context, Go: spawn, Clock: &m.clock, Store: store, Hash: peerstest.Space.Hash})
 	leases.Init(lend.Config{Context: m.Context, Go: spawn})
 	m.Loans = leases.NewGroup(lend.GroupConfig{Name: "g"})
 	m.Log = m.Tenure.NewGroup(tenure.GroupConfig{
 		Name: "g", LogBytes: tenure.LogBytes(0), Store: &m.Group, Reserve: store.Reserve, OnMember: func(string) {},
 	})
 	m.Store = &order.Store{
-		Cache: store, Flights: flights, Clock: &m.clock, Hash: space.Hash, IsClosed: no, Log: func(string, uint64, bool) {},
+		Cache: store, Flights: flights, Clock: &m.clock, Hash: peerstest.Space.Hash, IsClosed: no, Log: func(string, uint64, bool) {},
 		Entry: func(_ uint64, set *transport.Request) (*lru.Entry, error) { return &lru.Entry{Value: set.Value}, nil },
 	}
 	m.Order.Init(order.Config{Store: m.Store})
 	m.Cache = &handoff.Group{
-		Name: "g", Space: space, Store: store, Flights: flights, Replicas: replicas, HasOrigin: true,
+		Name: "g", Space: peerstest.Space, Store: store, Flights: flights, Replicas: replicas, HasOrigin: true,
 		Members: m.Peers.NewGroup(m.Context, "g", nothing), Tenure: m.Tenure, Clock: &m.clock, StoresNothing: no,
 		IsCurrent: func(context.Context, string, uint64) bool { return true },
 	}
@@ -292,7 +189,7 @@ func (m *member) hasSent(want string) {
 	}
 	var sent []string
 	for _, name := range everyone {
-		for _, r := range m.peers[name].requests() {
+		for _, r := range m.peers[name].Requests() {
 			sent = append(sent, string(name)+":"+ops[r.Op])
 		}
 	}
@@ -306,12 +203,12 @@ func TestHoldersAreToldInTheOrderOfTheRingAndBeforeAllOthers(t *testing.T) {
 		const delay = 10 * time.Millisecond
 		m.seesOldMember()
 		for _, p := range m.peers {
-			p.answers(transport.Response{}, delay)
+			p.Answers(transport.Response{}, delay)
 		}
 		began := time.Now()
-		m.tells(m.set(keyOf(everyone, "adb")))
+		m.tells(m.set(peerstest.KeyOf(everyone, "adb")))
 		for name, turn := range map[rune]time.Duration{'d': 0, 'b': 1, 'c': 2, 'e': 2} {
-			if got := m.peers[name].requests(); len(got) != 1 || got[0].at.Sub(began)/delay != turn {
+			if got := m.peers[name].Requests(); len(got) != 1 || got[0].At.Sub(began)/delay != turn {
 				t.Errorf("%c has got %+v, want one request in turn %d", name, got, turn)
 			}
 		}
@@ -320,8 +217,8 @@ func TestHoldersAreToldInTheOrderOfTheRingAndBeforeAllOthers(t *testing.T) {
 
 func TestTheNextMemberTakesThePlaceOfAReplicaThatLacksTheGroup(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
-		m.peers['b'].answers(transport.Response{Code: transport.UnknownGroup}, 0)
-		m.tells(m.set(keyOf(everyone, "abc")))
+		m.peers['b'].Answers(transport.Response{Code: transport.UnknownGroup}, 0)
+		m.tells(m.set(peerstest.KeyOf(everyone, "abc")))
 		m.hasSent("b:set c:set")
 	})
 }
@@ -329,17 +226,17 @@ func TestTheNextMemberTakesThePlaceOfAReplicaThatLacksTheGroup(t *testing.T) {
 // The replica tells of its other groups meanwhile, so the view ignores its reply.
 func TestTheNextMemberTakesThePlaceOfAReplicaThatHasJustMadeOtherGroups(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
-		m.peers['b'].answers(transport.Response{Code: transport.UnknownGroup}, 10*time.Millisecond)
+		m.peers['b'].Answers(transport.Response{Code: transport.UnknownGroup}, 10*time.Millisecond)
 		time.AfterFunc(5*time.Millisecond, func() { m.Peers.NewGroup(t.Context(), "other", nothing).NoteHas("b") })
-		m.tells(m.set(keyOf(everyone, "abc")))
+		m.tells(m.set(peerstest.KeyOf(everyone, "abc")))
 		m.hasSent("b:set c:set")
 	})
 }
 
 func TestTellReturnsTheNewestVersionInAReply(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
-		r, newer := m.remove(keyOf(everyone, "ab")), m.clock.NowWrite()
-		m.peers['b'].answers(transport.Response{Version: newer}, 0)
+		r, newer := m.remove(peerstest.KeyOf(everyone, "ab")), m.clock.NowWrite()
+		m.peers['b'].Answers(transport.Response{Version: newer}, 0)
 		if newest, err := m.Tell(t.Context(), r); newest != newer || err != nil {
 			t.Errorf("version %d, error %v; want %d", newest, err, newer)
 		}

@@ -8,33 +8,34 @@ import (
 	"testing"
 
 	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
 func TestAReplicaThatRefusesAValueForgetsTheOldOne(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
-		m.peers['b'].answers(transport.Response{Code: transport.TooLarge}, 0)
-		_, _ = m.Tell(t.Context(), m.set(keyOf(everyone, "ab"))) // b refuses the removal too
+		m.peers['b'].Answers(transport.Response{Code: transport.TooLarge}, 0)
+		_, _ = m.Tell(t.Context(), m.set(peerstest.KeyOf(everyone, "ab"))) // b refuses the removal too
 		m.hasSent("b:set b:remove")
 	})
 }
 
 func TestAReplicaThatLeavesGetsARemovalAndCausesNoError(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
-		m.peers['b'].answers(transport.Response{Code: transport.Unavailable}, 0)
-		m.tells(m.set(keyOf(everyone, "ab")))
+		m.peers['b'].Answers(transport.Response{Code: transport.Unavailable}, 0)
+		m.tells(m.set(peerstest.KeyOf(everyone, "ab")))
 		m.hasSent("b:set b:remove")
 	})
 }
 
 func TestAMemberThatMissesAWriteIsNamedAndNoted(t *testing.T) {
 	asMember(t, 3, func(t *testing.T, m *member) {
-		m.peers['c'].answers(transport.Response{Code: transport.Internal}, 0)
+		m.peers['c'].Answers(transport.Response{Code: transport.Internal}, 0)
 		var learned atomic.Pointer[[]tenure.Write]
 		m.tenures['c'].NewGroup(tenure.GroupConfig{Name: "g", Store: learner{&learned}, OnMember: func(string) {}}).Open()
 		pass(settled)
-		r := m.set(keyOf(everyone, "acb"))
+		r := m.set(peerstest.KeyOf(everyone, "acb"))
 		_, err := m.Tell(t.Context(), r)
 		if missed, ok := errors.AsType[*order.UnreachableError](err); !ok || !slices.Equal(missed.Members, []string{"c"}) {
 			t.Errorf("the error is %v", err)

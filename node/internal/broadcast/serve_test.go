@@ -3,13 +3,14 @@ package broadcast_test
 import (
 	"testing"
 
+	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
 func TestAWriteIsPassedOnOnlyTheFirstTime(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.hearsOfStrays('c')
-		r := m.remove(keyOf(everyone, "ba"))
+		r := m.remove(peerstest.KeyOf(everyone, "ba"))
 		m.serves(r)
 		m.serves(r)
 		m.hasSent("c:remove")
@@ -19,7 +20,7 @@ func TestAWriteIsPassedOnOnlyTheFirstTime(t *testing.T) {
 func TestAValueForAFormerHolderIsKeptOnlyByAHolder(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		for _, owner := range []string{"a", "b"} {
-			key := keyOf(everyone, owner)
+			key := peerstest.KeyOf(everyone, owner)
 			m.loads(key)
 			r := m.set(key)
 			r.CachedOnly = true
@@ -32,7 +33,7 @@ func TestAValueForAFormerHolderIsKeptOnlyByAHolder(t *testing.T) {
 
 func TestALeavingMemberTakesRemovalsButNoValues(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
-		key := keyOf(everyone, "ba")
+		key := peerstest.KeyOf(everyone, "ba")
 		m.loads(key)
 		m.Handoff.StopAccepting()
 		if resp := m.Serve(t.Context(), m.set(key)); resp.Code != transport.Unavailable {

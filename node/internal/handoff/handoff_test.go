@@ -1,21 +1,14 @@
 package handoff_test
 
 import (
-	"bytes"
 	"context"
 	"maps"
-	"net"
-	"net/netip"
 	"slices"
-	"strconv"
-	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
@@ -24,6 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -35,118 +29,12 @@ const (
 	moment = 100 * time.Millisecond
 )
 
-var (
-	loopback = netip.MustParseAddr("127.0.0.1")
-	space    = hashring.NewNamespace("g")
-	refusal  = transport.Response{Code: transport.Unavailable}
-)
-
-// peer is another member. It notes the requests that it gets.
-type peer struct {
-	membership.Member
-
-	mu    sync.Mutex // guards following
-	got   []request
-	reply transport.Response
-	delay time.Duration
-}
-
-type request struct {
-	transport.Request
-	at time.Time
-}
-
-func (p *peer) MaxValueBytes(string) (int, bool) { return 1 << 20, true }
-
-func (p *peer) Serve(ctx context.Context, r transport.Request) transport.Response {
-	p.mu.Lock()
-	if r.Op != transport.Get { // else it is a probe
-		r.Key, r.Value = strings.Clone(r.Key), bytes.Clone(r.Value)
-		p.got = append(p.got, request{r, time.Now()})
-	}
-	reply, delay := p.reply, p.delay
-	p.mu.Unlock()
-	select {
-	case <-time.After(delay):
-	case <-ctx.Done():
-	}
-	return reply
-}
-
-// answers sets how the peer answers from now on.
-func (p *peer) answers(reply transport.Response, delay time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.reply, p.delay = reply, delay
-}
-
-// requests returns the requests since the last call.
-func (p *peer) requests() (got []request) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	got, p.got = p.got, nil
-	return got
-}
-
-// listen starts a member with a name of one letter.
-func listen(t *testing.T, host membership.Network, name rune) *peer {
-	_, l, err := host.Listen(netip.AddrPortFrom(loopback, uint16(name)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	p := &peer{Member: membership.Member{
-		Name: string(name), HTTPAddr: l.Addr().String(), Weight: 1, Boot: 1, Process: uint64(name), Protocol: peers.Protocol,
-	}}
-	server := transport.NewServer(transport.ServerConfig{Handler: p})
-	server.Start(l)
-	t.Cleanup(func() { server.Close() })
-	return p
-}
-
-// connect returns peers.Config.Connect for a network in memory.
-func connect(host membership.Network) func(peers.Member, peers.Process, bool) *transport.Client {
-	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
-		return host.Dial(ctx, netip.MustParseAddrPort(addr))
-	}
-	return func(m peers.Member, _ peers.Process, _ bool) *transport.Client {
-		return transport.NewClient(transport.ClientConfig{Addr: m.HTTPAddr, Dial: dial})
-	}
-}
-
-// keysOf returns keys whose first holders on a ring are the given ones. Each letter is a member.
-func keysOf(ring, holders string, count int) (keys []string) {
-	var members []hashring.Member
-	for _, name := range ring {
-		members = append(members, hashring.Member{Name: string(name), Weight: 1})
-	}
-	r := hashring.New(members...)
-	for i := 0; len(keys) < count; i++ {
-		key, first := strconv.Itoa(i), ""
-		for _, owner := range r.Owners(nil, space.Hash(key), len(holders)) {
-			first += r.Members()[owner].Name
-		}
-		if first == holders {
-			keys = append(keys, key)
-		}
-	}
-	return keys
-}
-
-func keyOf(ring, holders string) string { return keysOf(ring, holders, 1)[0] }
+var refusal = transport.Response{Code: transport.Unavailable}
 
 // pass lets time pass, and waits until all goroutines are idle.
 func pass(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
-}
-
-// keys returns the keys of the requests since the last call, sorted.
-func (p *peer) keys() (keys []string) {
-	for _, r := range p.requests() {
-		keys = append(keys, r.Key)
-	}
-	slices.Sort(keys)
-	return keys
 }
 
 // member is the member "a", with one group.
@@ -155,7 +43,7 @@ type member struct {
 	t       *testing.T
 	group   handoff.Group
 	set     peers.Set
-	peers   map[rune]*peer
+	peers   map[rune]*peerstest.Peer
 	version uint64 // of the last snapshot
 
 	static    bool        // the members are set by hand, so they lend no copies
@@ -166,10 +54,10 @@ type member struct {
 // asMember runs a test with a member that is alone. Its group has an origin and one replica.
 func asMember(t *testing.T, test func(t *testing.T, m *member)) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &member{t: t, peers: make(map[rune]*peer)}
-		host := simnet.New(simnet.Config{}).Host(loopback)
+		m := &member{t: t, peers: make(map[rune]*peerstest.Peer)}
+		host := simnet.New(simnet.Config{}).Host(peerstest.Loopback)
 		for _, name := range "abcd" {
-			m.peers[name] = listen(t, host, name)
+			m.peers[name] = peerstest.Listen(t, host, name)
 		}
 		m.start(host)
 		test(t, m)
@@ -185,13 +73,13 @@ func (m *member) start(host membership.Network) {
 		m.t.Fatal(err)
 	}
 	*g = handoff.Group{
-		Name: "g", Space: space, Store: store, Replicas: 1, HasOrigin: true, Times: func() *expiry.Times { return &expiry.Times{HotTTL: hotTTL} },
+		Name: "g", Space: peerstest.Space, Store: store, Replicas: 1, HasOrigin: true, Times: func() *expiry.Times { return &expiry.Times{HotTTL: hotTTL} },
 		Flights: new(flight.Table), Tenure: new(tenure.Node), Clock: new(hlc.Clock), StoresNothing: no,
 		IsCurrent:    func(context.Context, string, uint64) bool { return !m.hides.Load() },
 		RemainingTTL: func(e *lru.Entry) (time.Duration, bool) { return e.TTL, true },
 	}
 	g.Flights.Init(flight.Config{
-		Context: ctx, Go: spawn, Clock: g.Clock, Timeout: func() time.Duration { return time.Minute }, Store: store, Hash: space.Hash,
+		Context: ctx, Go: spawn, Clock: g.Clock, Timeout: func() time.Duration { return time.Minute }, Store: store, Hash: peerstest.Space.Hash,
 		StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {},
 	})
 	g.Tenure.Init(tenure.Config{
@@ -200,7 +88,7 @@ func (m *member) start(host membership.Network) {
 	})
 	m.Init()
 	m.set.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Go: spawn, Clock: g.Clock, Connect: connect(host),
+		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Go: spawn, Clock: g.Clock, Connect: peerstest.Connect(host),
 		Patience: func() time.Duration { return time.Second }, Lags: no,
 		OnChange: m.noteView, OnReach: func(bool) {}, OnUp: nothing,
 	})
@@ -252,14 +140,14 @@ func (m *member) holds(key string) bool {
 // hasSent checks which keys a peer has got since the last check.
 func (m *member) hasSent(to rune, want ...string) {
 	m.t.Helper()
-	if got, want := m.peers[to].keys(), slices.Sorted(slices.Values(want)); !slices.Equal(got, want) {
+	if got, want := m.peers[to].Keys(), slices.Sorted(slices.Values(want)); !slices.Equal(got, want) {
 		m.t.Errorf("%c has got the keys %q, want %q", to, got, want)
 	}
 }
 
 func TestEachNewOwnerGetsItsKeysAndNoOthers(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		own, ofB, ofC := keysOf("abc", "a", 5), keysOf("abc", "b", 5), keysOf("abc", "c", 5)
+		own, ofB, ofC := peerstest.KeysOf("abc", "a", 5), peerstest.KeysOf("abc", "b", 5), peerstest.KeysOf("abc", "c", 5)
 		m.loads(slices.Concat(own, ofB, ofC)...)
 		m.sees("abc")
 		m.hasSent('b', ofB...)
@@ -275,8 +163,8 @@ func TestEachNewOwnerGetsItsKeysAndNoOthers(t *testing.T) {
 
 func TestAHandOverIsDoneOnceTheNewOwnerHasAnswered(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		m.loads(keyOf("ab", "b"))
-		m.peers['b'].answers(transport.Response{}, 2*moment)
+		m.loads(peerstest.KeyOf("ab", "b"))
+		m.peers['b'].Answers(transport.Response{}, 2*moment)
 		if m.sees("ab"); m.IsDone() {
 			t.Error("done before the answer")
 		}
@@ -288,7 +176,7 @@ func TestAHandOverIsDoneOnceTheNewOwnerHasAnswered(t *testing.T) {
 
 func TestAMemberIsHandingOverForFiveSecondsAfterItsLastOffer(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		m.loads(keyOf("abc", "ca"))
+		m.loads(peerstest.KeyOf("abc", "ca"))
 		if m.sees("ab"); m.group.IsHandingOver() {
 			t.Error("handing over, though no key has moved")
 		}
@@ -317,9 +205,9 @@ func TestOnlyTheOwnerReplicatesAKey(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.group.Replicas = 2
 		m.sees("abc")
-		own, other := keyOf("abc", "ab"), keyOf("abc", "ba")
+		own, other := peerstest.KeyOf("abc", "ab"), peerstest.KeyOf("abc", "ba")
 		m.loads(own, other)
-		if !m.Replicate(t.Context(), &m.group, space.Hash(own), own) || m.Replicate(t.Context(), &m.group, space.Hash(other), other) {
+		if !m.Replicate(t.Context(), &m.group, peerstest.Space.Hash(own), own) || m.Replicate(t.Context(), &m.group, peerstest.Space.Hash(other), other) {
 			t.Error("Replicate must succeed for the member's own key alone")
 		}
 		m.hasSent('b', own)

@@ -6,29 +6,30 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
 // withHint runs a test with a member whose key b has just refused. The list is static, so no sweep
 // adds hints.
-func withHint(t *testing.T, test func(t *testing.T, m *member, b *peer, key string)) {
+func withHint(t *testing.T, test func(t *testing.T, m *member, b *peerstest.Peer, key string)) {
 	asMember(t, func(t *testing.T, m *member) {
-		b, key := m.peers['b'], keyOf("ab", "b")
+		b, key := m.peers['b'], peerstest.KeyOf("ab", "b")
 		m.static = true
 		m.loads(key)
-		b.answers(refusal, 0)
+		b.Answers(refusal, 0)
 		m.sees("ab")
 		test(t, m, b, key)
 	})
 }
 
 func TestThePauseBeforeAHintDoublesUpToALimit(t *testing.T) {
-	withHint(t, func(t *testing.T, _ *member, b *peer, _ string) {
+	withHint(t, func(t *testing.T, _ *member, b *peerstest.Peer, _ string) {
 		pass(50 * time.Second)
 		var pauses []int
-		got := b.requests()
+		got := b.Requests()
 		for i := 1; i < len(got); i++ {
-			pauses = append(pauses, int(got[i].at.Sub(got[i-1].at)/time.Second))
+			pauses = append(pauses, int(got[i].At.Sub(got[i-1].At)/time.Second))
 		}
 		if want := []int{1, 2, 4, 8, 15, 15}; !slices.Equal(pauses, want) {
 			t.Errorf("pauses of %v s, want %v", pauses, want)
@@ -37,12 +38,12 @@ func TestThePauseBeforeAHintDoublesUpToALimit(t *testing.T) {
 }
 
 func TestAnEntryIsDemotedOnlyOnceItsHolderHasTakenIt(t *testing.T) {
-	withHint(t, func(t *testing.T, m *member, b *peer, key string) {
+	withHint(t, func(t *testing.T, m *member, b *peerstest.Peer, key string) {
 		if pass(2 * hotTTL); !m.holds(key) {
 			t.Fatal("an entry has gone that nobody has taken")
 		}
-		b.requests()
-		b.answers(transport.Response{}, 0)
+		b.Requests()
+		b.Answers(transport.Response{}, 0)
 		if pass(2 * hotTTL); m.holds(key) {
 			t.Error("the entry is still held")
 		}
@@ -51,10 +52,10 @@ func TestAnEntryIsDemotedOnlyOnceItsHolderHasTakenIt(t *testing.T) {
 }
 
 func TestAPeerThatAnswersAgainEndsThePause(t *testing.T) {
-	withHint(t, func(t *testing.T, m *member, b *peer, key string) {
+	withHint(t, func(t *testing.T, m *member, b *peerstest.Peer, key string) {
 		pass(16 * time.Second) // a pause of 15 s has just begun
-		b.requests()
-		b.answers(transport.Response{}, 0)
+		b.Requests()
+		b.Answers(transport.Response{}, 0)
 		m.PeerAnswers()
 		pass(2 * time.Second)
 		m.hasSent('b', key)
@@ -67,7 +68,7 @@ func TestAHintIsForgottenIfItIsOfNoUse(t *testing.T) {
 		"the member has gone": func(m *member, _ string) { m.sees("a") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			withHint(t, func(t *testing.T, m *member, _ *peer, key string) {
+			withHint(t, func(t *testing.T, m *member, _ *peerstest.Peer, key string) {
 				m.hasSent('b', key)
 				change(m, key)
 				if pass(time.Minute); m.group.Hints() != 0 {
@@ -82,7 +83,7 @@ func TestAHintIsForgottenIfItIsOfNoUse(t *testing.T) {
 func TestAnEntryWaitsUntilItIsKnownToBeCurrent(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.static = true
-		key := keyOf("ab", "b")
+		key := peerstest.KeyOf("ab", "b")
 		m.loads(key)
 		m.hides.Store(true)
 		m.sees("ab")
@@ -97,7 +98,7 @@ func TestAnEntryWaitsUntilItIsKnownToBeCurrent(t *testing.T) {
 func TestKeysForWhichThereIsNoRoomInTheHintsAreSentLater(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.static = true
-		keys := keysOf("ab", "b", handoff.MaxHints+10)
+		keys := peerstest.KeysOf("ab", "b", handoff.MaxHints+10)
 		m.loads(keys...)
 		m.hides.Store(true)
 		m.sees("ab")
@@ -106,7 +107,7 @@ func TestKeysForWhichThereIsNoRoomInTheHintsAreSentLater(t *testing.T) {
 		}
 		m.hides.Store(false)
 		pass(time.Minute)
-		if got := slices.Compact(m.peers['b'].keys()); len(got) != len(keys) {
+		if got := slices.Compact(m.peers['b'].Keys()); len(got) != len(keys) {
 			t.Errorf("b has got %d of %d keys", len(got), len(keys))
 		}
 	})

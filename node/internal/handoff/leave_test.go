@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -24,7 +25,7 @@ func (m *member) leaves(within time.Duration) error {
 func TestALeavingMemberGivesEachKeyToItsNextOwner(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.sees("abc")
-		toB, toC := keysOf("abc", "ab", 3), keysOf("abc", "ac", 3)
+		toB, toC := peerstest.KeysOf("abc", "ab", 3), peerstest.KeysOf("abc", "ac", 3)
 		m.loads(slices.Concat(toB, toC)...)
 		if err := m.leaves(time.Minute); err != nil {
 			t.Error(err)
@@ -40,9 +41,9 @@ func TestALeavingMemberGivesEachKeyToItsNextOwner(t *testing.T) {
 func TestTheNextSuccessorGetsWhatOneRefuses(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.sees("abcd")
-		key := keyOf("abcd", "abcd")
+		key := peerstest.KeyOf("abcd", "abcd")
 		m.loads(key)
-		m.peers['b'].answers(refusal, 0)
+		m.peers['b'].Answers(refusal, 0)
 		if err := m.leaves(time.Minute); err != nil || m.Progress().Given != 1 {
 			t.Errorf("error %v, progress %+v", err, m.Progress())
 		}
@@ -55,9 +56,9 @@ func TestTheNextSuccessorGetsWhatOneRefuses(t *testing.T) {
 func TestALeaveEndsThoughAllSuccessorsRefuse(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.sees("abc")
-		m.loads(keyOf("abc", "a"))
-		m.peers['b'].answers(refusal, 0)
-		m.peers['c'].answers(refusal, 0)
+		m.loads(peerstest.KeyOf("abc", "a"))
+		m.peers['b'].Answers(refusal, 0)
+		m.peers['c'].Answers(refusal, 0)
 		if err, p := m.leaves(time.Minute), m.Progress(); err != nil || p.Given != 0 || p.Refused != 1 {
 			t.Errorf("error %v, progress %+v", err, p)
 		}
@@ -68,7 +69,7 @@ func TestAReplicaGetsALeaversKeyOnlyIfItIsTheFirstHolder(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.group.Replicas = 3
 		m.sees("abcd")
-		key := keyOf("abcd", "abcd")
+		key := peerstest.KeyOf("abcd", "abcd")
 		m.loads(key)
 		if err := m.leaves(time.Minute); err != nil {
 			t.Error(err)
@@ -82,7 +83,7 @@ func TestAReplicaGetsALeaversKeyOnlyIfItIsTheFirstHolder(t *testing.T) {
 func TestALeavingMemberSendsNothingThatMayBeOld(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.sees("ab")
-		m.loads(keyOf("ab", "a"))
+		m.loads(peerstest.KeyOf("ab", "a"))
 		m.hides.Store(true)
 		if err := m.leaves(time.Minute); err != nil {
 			t.Error(err)
@@ -94,8 +95,8 @@ func TestALeavingMemberSendsNothingThatMayBeOld(t *testing.T) {
 func TestALeaveThatRunsOutOfTimeSaysWhatIsLeft(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.sees("ab")
-		m.loads(keysOf("ab", "a", 100)...)
-		m.peers['b'].answers(transport.Response{}, time.Hour)
+		m.loads(peerstest.KeysOf("ab", "a", 100)...)
+		m.peers['b'].Answers(transport.Response{}, time.Hour)
 		err := m.leaves(moment)
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "100 of 100 entries") {
 			t.Errorf("the error is %v", err)

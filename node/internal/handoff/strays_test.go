@@ -7,6 +7,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 )
 
 // withKeyOfB runs a test with a member that has no strays, and a key that b owns.
@@ -15,14 +16,14 @@ func withKeyOfB(t *testing.T, test func(t *testing.T, m *member, key string)) {
 		if m.sees("ab"); m.group.MayHaveStrays() {
 			t.Fatal("an empty group may have strays")
 		}
-		test(t, m, keyOf("ab", "b"))
+		test(t, m, peerstest.KeyOf("ab", "b"))
 	})
 }
 
 // stores stores an entry that may be a stray.
 func (m *member) stores(key string, e lru.Entry) {
 	e.Version = m.group.Clock.Now()
-	m.ExpectStray(&m.group, space.Hash(key))
+	m.ExpectStray(&m.group, peerstest.Space.Hash(key))
 	m.group.Store.Set(key, e)
 }
 
@@ -77,8 +78,8 @@ func TestACopyIsAStrayOnlyIfItHasNoLease(t *testing.T) {
 
 func TestALoadOfAnotherMembersKeyCountsAsAStray(t *testing.T) {
 	withKeyOfB(t, func(t *testing.T, m *member, key string) {
-		m.ExpectStray(&m.group, space.Hash(key))
-		go m.group.Flights.Do(t.Context(), space.Hash(key), key, func(context.Context) flight.Outcome {
+		m.ExpectStray(&m.group, peerstest.Space.Hash(key))
+		go m.group.Flights.Do(t.Context(), peerstest.Space.Hash(key), key, func(context.Context) flight.Outcome {
 			time.Sleep(4 * time.Second)
 			return flight.Outcome{}
 		})
@@ -106,7 +107,7 @@ func TestIfNothingIsLentThereAreNoStrays(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.static = true
 		m.sees("ab")
-		m.stores(keyOf("ab", "b"), lru.Entry{Value: []byte("v")})
+		m.stores(peerstest.KeyOf("ab", "b"), lru.Entry{Value: []byte("v")})
 		if m.group.MayHaveStrays() {
 			t.Error("the group may have strays")
 		}

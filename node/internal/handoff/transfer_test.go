@@ -6,16 +6,17 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
 func TestAnEntryKeepsItsVersionItsFlagsAndItsExpiry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		version := m.group.Clock.NowWrite()
-		m.group.Store.Set(keyOf("ab", "b"), lru.Entry{Value: []byte("v"), TTL: time.Hour, Version: version, Mark: flight.MarkOf(3, 4)})
+		m.group.Store.Set(peerstest.KeyOf("ab", "b"), lru.Entry{Value: []byte("v"), TTL: time.Hour, Version: version, Mark: flight.MarkOf(3, 4)})
 		pass(time.Minute)
 		m.sees("ab")
-		got := m.peers['b'].requests()
+		got := m.peers['b'].Requests()
 		if len(got) != 1 {
 			t.Fatalf("%d requests, want 1", len(got))
 		}
@@ -28,7 +29,7 @@ func TestAnEntryKeepsItsVersionItsFlagsAndItsExpiry(t *testing.T) {
 
 func TestCopiesAndMissingKeysAreNotHandedOver(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		keys := keysOf("ab", "b", 3)
+		keys := peerstest.KeysOf("ab", "b", 3)
 		m.loads(keys[0])
 		m.group.Store.Set(keys[1], lru.Entry{Value: []byte("v"), Kind: lru.Hot, Version: m.group.Clock.Now()})
 		m.group.Store.Set(keys[2], lru.Entry{Absent: true, Version: m.group.Clock.Now()})
@@ -39,7 +40,7 @@ func TestCopiesAndMissingKeysAreNotHandedOver(t *testing.T) {
 
 func TestAKeyThatWasRemovedByItsPrefixIsNotHandedOver(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		key := keyOf("ab", "b")
+		key := peerstest.KeyOf("ab", "b")
 		m.loads(key)
 		m.group.Flights.InvalidatePrefix(key, m.group.Clock.NowWrite()) // the scan begins later
 		m.sees("ab")
@@ -50,7 +51,7 @@ func TestAKeyThatWasRemovedByItsPrefixIsNotHandedOver(t *testing.T) {
 func TestIfNothingIsLentAnEntryLivesOnForHotTTLAfterItsHandOver(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.static = true
-		own, moved := keyOf("ab", "a"), keyOf("ab", "b")
+		own, moved := peerstest.KeyOf("ab", "a"), peerstest.KeyOf("ab", "b")
 		m.loads(own, moved)
 		m.sees("ab")
 		if pass(hotTTL - time.Second); !m.holds(moved) {
@@ -66,8 +67,8 @@ func TestTheFirstHolderSendsToANewReplicaAndKeepsTheEntry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.group.Replicas = 2
 		m.sees("ab")
-		first, second := keyOf("abc", "ac"), keyOf("abc", "ca")
-		other := keyOf("abc", "cb") // b was the first holder, so b sends it
+		first, second := peerstest.KeyOf("abc", "ac"), peerstest.KeyOf("abc", "ca")
+		other := peerstest.KeyOf("abc", "cb") // b was the first holder, so b sends it
 		m.loads(first, second, other)
 		m.sees("abc")
 		m.hasSent('b')
@@ -82,7 +83,7 @@ func TestWithoutAnOriginAMemberSendsEachKeyThatItLoses(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.group.Replicas, m.group.HasOrigin = 2, false
 		m.sees("ab")
-		key := keyOf("abc", "cb")
+		key := peerstest.KeyOf("abc", "cb")
 		m.loads(key)
 		m.sees("abc")
 		m.hasSent('c', key)
@@ -91,9 +92,9 @@ func TestWithoutAnOriginAMemberSendsEachKeyThatItLoses(t *testing.T) {
 
 func TestNothingIsDemotedIfTheRingTurnsBackDuringAHandOver(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		taken, slow := keyOf("abc", "b"), keyOf("abc", "c")
+		taken, slow := peerstest.KeyOf("abc", "b"), peerstest.KeyOf("abc", "c")
 		m.loads(taken, slow)
-		m.peers['c'].answers(transport.Response{}, time.Second)
+		m.peers['c'].Answers(transport.Response{}, time.Second)
 		m.sees("abc")
 		m.hasSent('b', taken)
 		m.sees("a")
