@@ -440,3 +440,23 @@ func TestMembersOfAStaticListRestoreToo(t *testing.T) {
 		})
 	}
 }
+
+func TestASmallerGroupGetsTheHottestOfManyShortEntries(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		m := s.machines(1, node.GroupConfig{})[0]
+		keys := make([]string, 8000)
+		for i := range keys {
+			keys[i] = fmt.Sprint(i)
+		}
+		m.fill(keys)
+		m.g.Set(t.Context(), "too large", node.Value{Data: make([]byte, 1<<20)})
+		hot := keys[4000:4100]
+		for range 3 {
+			m.found(append([]string{"too large"}, hot...))
+		}
+		stopAll(m)
+		m.group.MaxBytes = 64 << 10
+		m.start(nil)
+		m.wantFound(hot, len(hot))
+	})
+}

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -47,6 +48,10 @@ const (
 
 	// checkBytes is after how many bytes of entries a member reads the clock again.
 	checkBytes = 32 << 10
+
+	// One part in spareShare of a group that has become smaller stays free, because the store takes
+	// memory in steps.
+	spareShare = 16
 )
 
 // Group is what snapshots need of a cache group. Set the exported fields before the first use.
@@ -341,9 +346,12 @@ func (n *Node) isPresent(id uint64, v *peers.View) bool {
 	return !v.Static && slices.ContainsFunc(n.cfg.Peers.View().Others, func(p *peers.Peer) bool { return p.ID == id })
 }
 
-// store stores the entries whose keys were not written, for as long as the group has room.
+// store stores the entries whose keys were not written. If the group has become smaller, it leaves
+// out those that would cause an eviction: that would take the hottest ones, which come first.
 func (r *restore) store(g *Group, written *writes) (stored int64, err error) {
 	room, learned := min(g.Store.MaxBytes(), r.section.End-r.section.Begin), now()
+	isSmaller := g.Store.MaxBytes() < cmp.Or(r.section.MaxBytes, r.section.End-r.section.Begin)
+	limit := g.Store.MaxBytes() - g.Store.MaxBytes()/spareShare
 	var used, checkAt int64
 	var age time.Duration
 	err = readEntries(r.file, r.section, func(key []byte, e *lru.Entry) bool {
@@ -354,7 +362,10 @@ func (r *restore) store(g *Group, written *writes) (stored int64, err error) {
 				written.add(g.logSince(from).Writes)
 			}
 		}
-		return used <= room && g.Context.Err() == nil && r.node.cfg.Handoff.Accept(func() {
+		if isSmaller && g.Store.Bytes()+int64(len(key)+len(e.Value)) > limit {
+			return g.Context.Err() == nil
+		}
+		return g.Context.Err() == nil && r.node.cfg.Handoff.Accept(func() {
 			if key := string(key); g.put(key, e, age, written) {
 				stored++
 				g.markHot(key, float64(used)/float64(room))

@@ -10,12 +10,11 @@
 package pb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -113,12 +112,14 @@ func (x *Index) GetProcesses() []*Process {
 
 // Section is the blocks with the entries of one group.
 type Section struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         []byte                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Begin         int64                  `protobuf:"varint,2,opt,name=begin,proto3" json:"begin,omitempty"` // offsets in the file
-	End           int64                  `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`
-	Entries       int64                  `protobuf:"varint,4,opt,name=entries,proto3" json:"entries,omitempty"`
-	Applied       []*Write               `protobuf:"bytes,5,rep,name=applied,proto3" json:"applied,omitempty"` // the last writes that the entries are known to reflect
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Group   []byte                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Begin   int64                  `protobuf:"varint,2,opt,name=begin,proto3" json:"begin,omitempty"` // offsets in the file
+	End     int64                  `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`
+	Entries int64                  `protobuf:"varint,4,opt,name=entries,proto3" json:"entries,omitempty"`
+	Applied []*Write               `protobuf:"bytes,5,rep,name=applied,proto3" json:"applied,omitempty"` // the last writes that the entries are known to reflect
+	// The group's settings; 0 if they are not known.
+	MaxBytes      int64 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -186,6 +187,13 @@ func (x *Section) GetApplied() []*Write {
 		return x.Applied
 	}
 	return nil
+}
+
+func (x *Section) GetMaxBytes() int64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
 }
 
 // Process is what one process has known when it ended.
@@ -626,13 +634,14 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x05saved\x18\x03 \x01(\x10R\x05saved\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\x06R\aversion\x126\n" +
 	"\bsections\x18\x05 \x03(\v2\x1a.p2pcache.snapshot.SectionR\bsections\x128\n" +
-	"\tprocesses\x18\x06 \x03(\v2\x1a.p2pcache.snapshot.ProcessR\tprocesses\"\x95\x01\n" +
+	"\tprocesses\x18\x06 \x03(\v2\x1a.p2pcache.snapshot.ProcessR\tprocesses\"\xb2\x01\n" +
 	"\aSection\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x14\n" +
 	"\x05begin\x18\x02 \x01(\x03R\x05begin\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\x03R\x03end\x12\x18\n" +
 	"\aentries\x18\x04 \x01(\x03R\aentries\x122\n" +
-	"\aapplied\x18\x05 \x03(\v2\x18.p2pcache.snapshot.WriteR\aapplied\"\xcc\x01\n" +
+	"\aapplied\x18\x05 \x03(\v2\x18.p2pcache.snapshot.WriteR\aapplied\x12\x1b\n" +
+	"\tmax_bytes\x18\x06 \x01(\x03R\bmaxBytes\"\xcc\x01\n" +
 	"\aProcess\x12-\n" +
 	"\x04self\x18\x01 \x01(\v2\x19.p2pcache.snapshot.MemberR\x04self\x12\x12\n" +
 	"\x04born\x18\x02 \x01(\x10R\x04born\x12+\n" +
