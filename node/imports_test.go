@@ -70,7 +70,7 @@ var innerImports = map[string]string{
 	"origin":    "expiry flight meter task",
 	"peek":      "expiry flight lru order peers store task tenure transport",
 	"peers":     "hashring hlc membership task transport",
-	"snapshot":  "handoff hlc lru pb peers store task tenure",
+	"snapshot":  "expiry flight handoff hlc lru pb peers store task tenure",
 	"store":     "copies expiry flight handoff hlc lru tenure",
 	"tenure":    "hashring hlc pb",
 }

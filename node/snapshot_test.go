@@ -460,3 +460,33 @@ func TestASmallerGroupGetsTheHottestOfManyShortEntries(t *testing.T) {
 		m.wantFound(hot, len(hot))
 	})
 }
+
+func TestARestoredValueKeepsTheStaleTimesOfItsLoader(t *testing.T) {
+	for _, staleFor := range []time.Duration{0, time.Hour} {
+		simulate(t, func(t *testing.T, s simulation) {
+			fails := false
+			m := s.machines(1, node.GroupConfig{TTL: time.Minute, StaleFor: staleFor, Load: func(ctx context.Context, key string) (node.Value, error) {
+				if fails {
+					return node.Value{}, errors.New("the origin is down")
+				}
+				node.SetStale(ctx, map[string]node.Stale{"never stale": {}, "stale if error": {IfError: time.Hour}}[key])
+				return node.Value{Data: []byte(key)}, nil
+			}})[0]
+			keys := []string{"never stale", "stale if error"}
+			m.wantFound(keys, 2)
+			stopAll(m)
+			fails, m.group.StaleFor = true, time.Hour
+			m.start(nil)
+			for _, key := range keys {
+				if v, err := m.g.Get(t.Context(), key); err != nil || v.TTL != time.Minute-time.Second {
+					t.Errorf("%s has the TTL %v, %v; want 59s", key, v.TTL, err)
+				}
+			}
+			time.Sleep(time.Minute)
+			if v, err := m.g.Get(t.Context(), keys[0]); err == nil {
+				t.Errorf("%q is served after its TTL", v)
+			}
+			wantGet(t, m.g, keys[1], keys[1])
+		})
+	}
+}

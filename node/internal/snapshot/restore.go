@@ -17,6 +17,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -383,7 +385,7 @@ func (g *Group) put(key string, e *lru.Entry, age time.Duration, written *writes
 		return false
 	}
 	if e.TTL > 0 {
-		left := g.Store.Expiry.Entry(nil, e.TTL-age, lru.Owned)
+		left := g.Store.Expiry.Outcome(flight.Answer{TTL: e.TTL - age, Mark: uint64(expiry.MarkOf(e))}, lru.Owned).Keep
 		e.TTL, e.Tag = left.TTL, left.Tag
 	}
 	return g.Store.Flights.PutIfNewer(hash, key, *e)

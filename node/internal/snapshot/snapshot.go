@@ -32,6 +32,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -268,18 +270,19 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 	return section
 }
 
-// prepare reports whether an entry may be saved, and makes of it what another member would get.
-func (g *Group) prepare(ctx context.Context, key string, e *lru.Entry) (ok bool) {
+// prepare reports whether an entry may be saved, and sets its TTL to that of its value. The mark of
+// a loaded value stays, because it says for how long the value may be served after that.
+func (g *Group) prepare(ctx context.Context, key string, e *lru.Entry) bool {
 	if e.Kind != lru.Owned || e.Absent || !g.Store.MaySave(ctx, key, e.Version) {
 		return false
 	}
-	if ok = true; e.TTL > 0 {
-		e.TTL, ok = g.Store.TTLForNewOwner(e)
+	if e.TTL == 0 {
+		return true
 	}
-	if !hlc.IsWrite(e.Version) {
-		e.Mark = 0
-	}
-	return ok
+	a := flight.Answer{Mark: uint64(expiry.MarkOf(e))}
+	g.Store.Expiry.SetLife(e, &a)
+	e.TTL = a.TTL
+	return a.From != flight.FromStale
 }
 
 // Commit adds the log, and puts the file in place. The member must be closed, so that the log has
