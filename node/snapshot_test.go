@@ -490,3 +490,19 @@ func TestARestoredValueKeepsTheStaleTimesOfItsLoader(t *testing.T) {
 		})
 	}
 }
+
+func TestARestartOfAllWithMoreReplicasMakesThem(t *testing.T) {
+	simulate(t, func(_ *testing.T, s simulation) {
+		all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
+		all[0].fill(keys)
+		stopAll(all...)
+		for _, m := range all {
+			m.group.Replicas = 2
+		}
+		startAll(all...)
+		time.Sleep(5 * time.Second)
+		all[2].Close()
+		time.Sleep(5 * time.Second)
+		all[0].wantFound(keys, len(keys))
+	})
+}

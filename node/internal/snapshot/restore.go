@@ -191,7 +191,8 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	n.cfg.Logger.Info().Str("group", g.Name).Int64("entries", entries).Int64("dropped", r.section.Entries-entries).
 		Dur("waited_ms", waited).Dur("took_ms", time.Since(began)-waited).Msg("restored the snapshot")
 	if v := g.Store.Handoff.Members.View(); len(v.Others) > 0 {
-		n.cfg.Handoff.Redistribute(g.Context, g.Store.Handoff, !r.hasSameMembers(v))
+		hasMoreReplicas := g.Store.Handoff.Replicas > int(r.section.Replicas)
+		n.cfg.Handoff.Redistribute(g.Context, g.Store.Handoff, hasMoreReplicas || !r.hasSameMembers(v))
 	}
 	return nil
 }

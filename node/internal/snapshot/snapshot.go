@@ -254,7 +254,10 @@ const minShare = 0.1
 func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 	// First: a write that comes during the loop may have missed its entry.
 	applied := g.logSince(s.index.Stopped - 2*s.node.slack())
-	section := &pb.Section{Group: []byte(g.Name), Begin: s.w.offset, Applied: applied.Writes, MaxBytes: g.Store.MaxBytes()}
+	section := &pb.Section{
+		Group: []byte(g.Name), Begin: s.w.offset, Applied: applied.Writes,
+		MaxBytes: g.Store.MaxBytes(), Replicas: int32(g.Store.Handoff.Replicas),
+	}
 	for key, e := range g.Store.All() {
 		if g.Store.Handoff.WasHandedOver(key, e.Version) || !g.prepare(ctx, key, &e) {
 			continue

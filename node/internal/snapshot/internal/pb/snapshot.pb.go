@@ -120,6 +120,7 @@ type Section struct {
 	Applied []*Write               `protobuf:"bytes,5,rep,name=applied,proto3" json:"applied,omitempty"` // the last writes that the entries are known to reflect
 	// The group's settings; 0 if they are not known.
 	MaxBytes      int64 `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	Replicas      int32 `protobuf:"varint,7,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -192,6 +193,13 @@ func (x *Section) GetApplied() []*Write {
 func (x *Section) GetMaxBytes() int64 {
 	if x != nil {
 		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *Section) GetReplicas() int32 {
+	if x != nil {
+		return x.Replicas
 	}
 	return 0
 }
@@ -634,14 +642,15 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x05saved\x18\x03 \x01(\x10R\x05saved\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\x06R\aversion\x126\n" +
 	"\bsections\x18\x05 \x03(\v2\x1a.p2pcache.snapshot.SectionR\bsections\x128\n" +
-	"\tprocesses\x18\x06 \x03(\v2\x1a.p2pcache.snapshot.ProcessR\tprocesses\"\xb2\x01\n" +
+	"\tprocesses\x18\x06 \x03(\v2\x1a.p2pcache.snapshot.ProcessR\tprocesses\"\xce\x01\n" +
 	"\aSection\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x14\n" +
 	"\x05begin\x18\x02 \x01(\x03R\x05begin\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\x03R\x03end\x12\x18\n" +
 	"\aentries\x18\x04 \x01(\x03R\aentries\x122\n" +
 	"\aapplied\x18\x05 \x03(\v2\x18.p2pcache.snapshot.WriteR\aapplied\x12\x1b\n" +
-	"\tmax_bytes\x18\x06 \x01(\x03R\bmaxBytes\"\xcc\x01\n" +
+	"\tmax_bytes\x18\x06 \x01(\x03R\bmaxBytes\x12\x1a\n" +
+	"\breplicas\x18\a \x01(\x05R\breplicas\"\xcc\x01\n" +
 	"\aProcess\x12-\n" +
 	"\x04self\x18\x01 \x01(\v2\x19.p2pcache.snapshot.MemberR\x04self\x12\x12\n" +
 	"\x04born\x18\x02 \x01(\x10R\x04born\x12+\n" +
