@@ -36,7 +36,7 @@ func newRootCommand(args []string) *cobra.Command {
 	root.Flags().SetInterspersed(false) // the flags after an unknown command are not parsed
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		if _, rest, _ := root.Find(args); cmd.HasSubCommands() {
-			if words := skipFlags(rest); len(words) > 0 {
+			if words := skipFlags(cmd, rest); len(words) > 0 && !hasCommand(cmd, words[0]) {
 				return withoutCommand(cmd, words)
 			}
 		}
@@ -56,16 +56,27 @@ func newRootCommand(args []string) *cobra.Command {
 	return root
 }
 
-// skipFlags returns args without the flags at the beginning. Like cobra, it assumes that an unknown
-// flag takes a value.
-func skipFlags(args []string) []string {
+// skipFlags returns args without the flags at the beginning. A flag takes the next word as its
+// value, unless that is a flag too, or cmd or a command below it knows the flag as a switch.
+func skipFlags(cmd *cobra.Command, args []string) []string {
 	for len(args) > 0 && strings.HasPrefix(args[0], "-") {
-		if !strings.Contains(args[0], "=") && len(args) > 1 {
+		if len(args) > 1 && !strings.HasPrefix(args[1], "-") && !strings.Contains(args[0], "=") && !isSwitch(cmd, args[0]) {
 			args = args[1:]
 		}
 		args = args[1:]
 	}
 	return args
+}
+
+func hasCommand(cmd *cobra.Command, name string) bool {
+	return slices.ContainsFunc(cmd.Commands(), func(c *cobra.Command) bool { return c.Name() == name || c.HasAlias(name) })
+}
+
+func isSwitch(cmd *cobra.Command, flag string) bool {
+	if f := cmd.Flags().Lookup(strings.TrimPrefix(flag, "--")); f != nil {
+		return f.NoOptDefVal != ""
+	}
+	return slices.ContainsFunc(cmd.Commands(), func(c *cobra.Command) bool { return isSwitch(c, flag) })
 }
 
 // flagError returns a usage error for err, and suggests a similar flag for an unknown one. It omits
@@ -148,6 +159,8 @@ func arguments(usage string) cobra.PositionalArgs {
 	more := strings.HasSuffix(usage, "...")
 	return func(cmd *cobra.Command, args []string) error {
 		switch {
+		case len(args) > 0 && len(similarCommands(cmd, args[0])) > 0:
+			return withoutCommand(cmd, args)
 		case len(args) < len(words) || len(args) > len(words) && !more:
 			return mistake.Errorf("%s: got %s, want %s", cmd.Name(), english.Plural(len(args), "argument", ""), orNone(usage))
 		case strings.HasPrefix(usage, "GROUP"):
