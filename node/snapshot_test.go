@@ -440,3 +440,69 @@ func TestMembersOfAStaticListRestoreToo(t *testing.T) {
 		})
 	}
 }
+
+func TestASmallerGroupGetsTheHottestOfManyShortEntries(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		m := s.machines(1, node.GroupConfig{})[0]
+		keys := make([]string, 8000)
+		for i := range keys {
+			keys[i] = fmt.Sprint(i)
+		}
+		m.fill(keys)
+		m.g.Set(t.Context(), "too large", node.Value{Data: make([]byte, 1<<20)})
+		hot := keys[4000:4100]
+		for range 3 {
+			m.found(append([]string{"too large"}, hot...))
+		}
+		stopAll(m)
+		m.group.MaxBytes = 64 << 10
+		m.start(nil)
+		m.wantFound(hot, len(hot))
+	})
+}
+
+func TestARestoredValueKeepsTheStaleTimesOfItsLoader(t *testing.T) {
+	for _, staleFor := range []time.Duration{0, time.Hour} {
+		simulate(t, func(t *testing.T, s simulation) {
+			fails := false
+			m := s.machines(1, node.GroupConfig{TTL: time.Minute, StaleFor: staleFor, Load: func(ctx context.Context, key string) (node.Value, error) {
+				if fails {
+					return node.Value{}, errors.New("the origin is down")
+				}
+				node.SetStale(ctx, map[string]node.Stale{"never stale": {}, "stale if error": {IfError: time.Hour}}[key])
+				return node.Value{Data: []byte(key)}, nil
+			}})[0]
+			keys := []string{"never stale", "stale if error"}
+			m.wantFound(keys, 2)
+			stopAll(m)
+			fails, m.group.StaleFor = true, time.Hour
+			m.start(nil)
+			for _, key := range keys {
+				if v, err := m.g.Get(t.Context(), key); err != nil || v.TTL != time.Minute-time.Second {
+					t.Errorf("%s has the TTL %v, %v; want 59s", key, v.TTL, err)
+				}
+			}
+			time.Sleep(time.Minute)
+			if v, err := m.g.Get(t.Context(), keys[0]); err == nil {
+				t.Errorf("%q is served after its TTL", v)
+			}
+			wantGet(t, m.g, keys[1], keys[1])
+		})
+	}
+}
+
+func TestARestartOfAllWithMoreReplicasMakesThem(t *testing.T) {
+	simulate(t, func(_ *testing.T, s simulation) {
+		all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
+		all[0].fill(keys)
+		stopAll(all...)
+		for _, m := range all {
+			m.group.Replicas = 2
+		}
+		startAll(all...)
+		time.Sleep(5 * time.Second)
+		all[2].Close()
+		time.Sleep(5 * time.Second)
+		all[0].wantFound(keys, len(keys))
+	})
+}

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -47,6 +50,10 @@ const (
 
 	// checkBytes is after how many bytes of entries a member reads the clock again.
 	checkBytes = 32 << 10
+
+	// One part in spareShare of a group that has become smaller stays free, because the store takes
+	// memory in steps.
+	spareShare = 16
 )
 
 // Group is what snapshots need of a cache group. Set the exported fields before the first use.
@@ -184,7 +191,8 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	n.cfg.Logger.Info().Str("group", g.Name).Int64("entries", entries).Int64("dropped", r.section.Entries-entries).
 		Dur("waited_ms", waited).Dur("took_ms", time.Since(began)-waited).Msg("restored the snapshot")
 	if v := g.Store.Handoff.Members.View(); len(v.Others) > 0 {
-		n.cfg.Handoff.Redistribute(g.Context, g.Store.Handoff, !r.hasSameMembers(v))
+		hasMoreReplicas := g.Store.Handoff.Replicas > int(r.section.Replicas)
+		n.cfg.Handoff.Redistribute(g.Context, g.Store.Handoff, hasMoreReplicas || !r.hasSameMembers(v))
 	}
 	return nil
 }
@@ -341,9 +349,12 @@ func (n *Node) isPresent(id uint64, v *peers.View) bool {
 	return !v.Static && slices.ContainsFunc(n.cfg.Peers.View().Others, func(p *peers.Peer) bool { return p.ID == id })
 }
 
-// store stores the entries whose keys were not written, for as long as the group has room.
+// store stores the entries whose keys were not written. If the group has become smaller, it leaves
+// out those that would cause an eviction: that would take the hottest ones, which come first.
 func (r *restore) store(g *Group, written *writes) (stored int64, err error) {
 	room, learned := min(g.Store.MaxBytes(), r.section.End-r.section.Begin), now()
+	isSmaller := g.Store.MaxBytes() < cmp.Or(r.section.MaxBytes, r.section.End-r.section.Begin)
+	limit := g.Store.MaxBytes() - g.Store.MaxBytes()/spareShare
 	var used, checkAt int64
 	var age time.Duration
 	err = readEntries(r.file, r.section, func(key []byte, e *lru.Entry) bool {
@@ -354,7 +365,10 @@ func (r *restore) store(g *Group, written *writes) (stored int64, err error) {
 				written.add(g.logSince(from).Writes)
 			}
 		}
-		return used <= room && g.Context.Err() == nil && r.node.cfg.Handoff.Accept(func() {
+		if isSmaller && g.Store.Bytes()+int64(len(key)+len(e.Value)) > limit {
+			return g.Context.Err() == nil
+		}
+		return g.Context.Err() == nil && r.node.cfg.Handoff.Accept(func() {
 			if key := string(key); g.put(key, e, age, written) {
 				stored++
 				g.markHot(key, float64(used)/float64(room))
@@ -372,7 +386,7 @@ func (g *Group) put(key string, e *lru.Entry, age time.Duration, written *writes
 		return false
 	}
 	if e.TTL > 0 {
-		left := g.Store.Expiry.Entry(nil, e.TTL-age, lru.Owned)
+		left := g.Store.Expiry.Outcome(flight.Answer{TTL: e.TTL - age, Mark: uint64(expiry.MarkOf(e))}, lru.Owned).Keep
 		e.TTL, e.Tag = left.TTL, left.Tag
 	}
 	return g.Store.Flights.PutIfNewer(hash, key, *e)
