@@ -251,7 +251,7 @@ func (n *Node) GroupSettings() []GroupSettings {
 	groups := n.groups.all()
 	all := make([]GroupSettings, len(groups))
 	for i, g := range groups {
-		all[i] = GroupSettings{g.name, g.expiry.Times().TTL, g.cfg.Replicas, g.cfg.MaxValueBytes, g.cfg.Gateway != nil}
+		all[i] = GroupSettings{g.name, shownTimes(g).TTL, g.cfg.Replicas, g.cfg.MaxValueBytes, g.cfg.Gateway != nil}
 	}
 	return all
 }

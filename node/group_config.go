@@ -157,6 +157,9 @@ type Gateway struct {
 	// HeldAs returns the group's key that Group.Held and Node.Owners look up for a client's key.
 	HeldAs func(key string) string
 
+	// TTL returns the TTL that Node.GroupSettings and Group.Stats report in place of the group's own.
+	TTL func() time.Duration
+
 	// ReadOnly is the reason with which a client's Set or Update is refused.
 	ReadOnly string
 }
@@ -231,7 +234,7 @@ func (c GroupConfig) validate() error {
 			errs = append(errs, fmt.Errorf("config: Errors[%d] is nil, or has the text of another one: want errors whose texts differ", i))
 		}
 	}
-	if w := c.Gateway; w != nil && (w.Get == nil || w.Remove == nil || w.ServeHTTP == nil || w.HeldAs == nil) {
+	if w := c.Gateway; w != nil && (w.Get == nil || w.Remove == nil || w.ServeHTTP == nil || w.HeldAs == nil || w.TTL == nil) {
 		errs = append(errs, errors.New("config: Gateway lacks a function: want all of them"))
 	}
 	if c.MaxKeyBytes > MaxMaxKeyBytes {

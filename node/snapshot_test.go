@@ -202,9 +202,23 @@ func TestASnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
 func TestASnapshotThatCannotBeSavedCostsALine(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{})[0]
+		os.Remove(m.dir)
 		os.WriteFile(m.dir, nil, 0o600)
 		stopAll(m)
 		m.wantLogged("cannot save the snapshot")
+	})
+}
+
+func TestADirectoryThatCannotBeMadeShowsAtTheStart(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		m := s.machines(1, node.GroupConfig{})[0]
+		stopAll(m)
+		// Even root cannot make a directory in the place of a link to nothing.
+		if err := errors.Join(os.RemoveAll(m.dir), os.Symlink("nothing", m.dir)); err != nil {
+			t.Skip(err)
+		}
+		m.start(nil)
+		m.wantLogged("cannot write into the directory")
 	})
 }
 

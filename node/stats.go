@@ -187,6 +187,15 @@ func (n *Node) gossipRefused() GossipRefused {
 	return GossipRefused{Strangers: s.Strangers, Invalid: s.Refused, NameTaken: s.Conflicts, Excessive: s.Dropped}
 }
 
+// shownTimes returns the present times of a group, as its users have set them.
+func shownTimes(g *Group) Times {
+	t := Times(*g.expiry.Times())
+	if g.cfg.Gateway != nil {
+		t.TTL = g.cfg.Gateway.TTL()
+	}
+	return t
+}
+
 // Stats returns a snapshot of the counters of g on this node.
 func (g *Group) Stats() GroupStats {
 	c, held := &g.meter, g.store.Stats()
@@ -200,7 +209,7 @@ func (g *Group) Stats() GroupStats {
 		Hot:               Holding(held.Hot),
 		Evictions:         held.Evictions,
 		MaxBytes:          g.store.MaxBytes(),
-		Times:             Times(*g.expiry.Times()),
+		Times:             shownTimes(g),
 		GetSeconds:        make(map[Source]Histogram, len(sources)),
 		OriginLoadSeconds: histogramOf(&c.LoadSeconds),
 		WriteErrors:       c.WriteErrors.Load(),

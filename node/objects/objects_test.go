@@ -306,3 +306,25 @@ func TestANewTTLIsThatOfAnInfo(t *testing.T) {
 		}
 	})
 }
+
+func TestMembersCompareTheTTLOfAnInfo(t *testing.T) {
+	n, err := node.New(node.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	var b bucket
+	g, err := objects.NewGroup(n, "g", objects.Config{GroupConfig: node.GroupConfig{TTL: time.Hour}, Stat: b.stat, Read: b.read})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := n.GroupSettings()[0].TTL; got != time.Hour {
+		t.Errorf("the TTL is %v, want 1h", got)
+	}
+	if got := g.Parts().Stats().Times.TTL; got != time.Hour {
+		t.Errorf("Stats has the TTL %v, want 1h", got)
+	}
+	if err := g.SetTimes(node.Times{TTL: time.Minute}); err != nil || n.GroupSettings()[0].TTL != time.Minute {
+		t.Errorf("after SetTimes: %v, %v; want a TTL of 1m", n.GroupSettings(), err)
+	}
+}

@@ -137,6 +137,8 @@ func (g *Group) Renew(ctx context.Context, key string) bool {
 	if !g.cfg.Times().KeepsCopies() || !g.cfg.Store.Read(key, &e) {
 		return false
 	}
-	g.AwaitLease(ctx, lend.Tag(e.Tag))
+	if IsCopy(&e) {
+		g.AwaitLease(ctx, lend.Tag(e.Tag))
+	}
 	return true
 }

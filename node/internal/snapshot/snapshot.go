@@ -98,8 +98,21 @@ func (n *Node) Open() {
 	switch err := n.open(); {
 	case errors.Is(err, fs.ErrNotExist):
 		n.cfg.Logger.Info().Str("file", n.path).Msg("there is no snapshot: starting cold")
+		n.warnIfUnwritable()
 	case err != nil:
 		n.cfg.Logger.Warn().Err(err).Str("file", n.path).Msg("the snapshot is not used: starting cold")
+	}
+}
+
+// warnIfUnwritable tells of a wrong directory while the operator can still correct it. At the stop,
+// that would be too late.
+func (n *Node) warnIfUnwritable() {
+	file, err := create(n.path + unfinished)
+	if err == nil {
+		err = errors.Join(file.Close(), os.Remove(file.Name()))
+	}
+	if err != nil {
+		n.cfg.Logger.Warn().Err(err).Msg("cannot write into the directory for snapshots: the next start will be cold too")
 	}
 }
 
