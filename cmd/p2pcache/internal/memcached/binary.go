@@ -234,14 +234,13 @@ func (c *conn) respondStats(cmd *command, subject string) {
 	}
 }
 
-// replyBinary responds to a command. A quiet get hides a miss, and the others hide a success.
+// replyBinary responds to a command.
 func (c *conn) replyBinary(cmd *command) {
-	isGet := cmd.verb == verbGet || cmd.verb == verbGetAndTouch
-	if cmd.quiet && (isGet && isMissing(cmd.err) || !isGet && cmd.err == nil) {
+	if cmd.isSilent() {
 		return
 	}
 	r := response{cas: cmd.item.CAS}
-	if isGet && operations[cmd.opcode].withKey {
+	if cmd.isGet() && operations[cmd.opcode].withKey {
 		r.key = cmd.key
 	}
 	switch {
@@ -250,7 +249,7 @@ func (c *conn) replyBinary(cmd *command) {
 	case cmd.err != nil:
 		f := binaryFailure(cmd)
 		r = response{status: f.status, value: []byte(f.text)}
-	case isGet:
+	case cmd.isGet():
 		r.hasFlags, r.value = true, cmd.item.Data
 	case cmd.verb == verbTouch:
 		r.hasFlags = true

@@ -58,13 +58,36 @@ type style struct {
 	opaque  uint32 // binary
 }
 
+func (cmd *command) isGet() bool { return cmd.verb == verbGet || cmd.verb == verbGetAndTouch }
+
+// isSilent reports whether a meta command or a binary request gets no reply. A quiet get hides a
+// miss, and other quiet commands hide a success.
+//
+// A quiet get also hides that the cache has failed for its key. Clients send one for each key of a
+// multi-get, and some take an error for the end of the replies. They would then take the remaining
+// values for those of later gets.
+func (cmd *command) isSilent() bool {
+	switch err := cmd.err; {
+	case !cmd.quiet:
+		return false
+	case !cmd.isGet():
+		return err == nil
+	case err == nil:
+		return false
+	case errors.Is(err, errUnknownOutcome): // the client would take a missing key for untouched
+		return false
+	default:
+		return isMissing(err) || failureOf(err).status != statusInvalid
+	}
+}
+
 // run runs a command. Several may run at a time.
 func (s *Server) run(cmd *command) {
 	if cmd.err == nil {
 		cmd.item, cmd.err = s.outcome(cmd)
 	}
 	s.removeOutdated(cmd)
-	if cmd.verb == verbGet || cmd.verb == verbGetAndTouch {
+	if cmd.isGet() {
 		s.assignRenewal(cmd)
 	}
 }

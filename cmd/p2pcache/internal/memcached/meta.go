@@ -210,18 +210,17 @@ func (c *conn) replyDebug(cmd *command) {
 		" cas=" + strconv.FormatUint(cmd.item.CAS, 10) + " size=" + strconv.Itoa(len(cmd.item.Data)))
 }
 
-// replyMeta replies to a meta command. The flag q hides a miss of mg, and a success of the others.
+// replyMeta replies to a meta command.
 func (c *conn) replyMeta(cmd *command) {
-	isGet := cmd.verb == verbGet || cmd.verb == verbGetAndTouch
 	switch err := cmd.err; {
-	case cmd.quiet && (isGet && isMissing(err) || !isGet && err == nil):
+	case cmd.isSilent():
 	case err == nil && cmd.has('v'):
 		c.out = strconv.AppendInt(append(c.out, "VA "...), int64(len(cmd.item.Data)), 10)
 		c.addFlags(cmd)
 		c.addDataBlock(cmd.item.Data)
 	case err == nil:
 		c.addCode("HD", cmd)
-	case isGet && isMissing(err):
+	case cmd.isGet() && isMissing(err):
 		c.addCode("EN", cmd)
 	case errors.Is(err, node.ErrConflict):
 		c.addCode("EX", cmd)

@@ -40,7 +40,7 @@ func TestAWriteWhoseOutcomeIsUnknownIsNotRepeated(t *testing.T) {
 		c := dial(t, addr)
 		for _, command := range []string{
 			"set a 0 0 1\r\nx", "set a 0 -1 1\r\nx", "add a 0 -1 1\r\nx", "touch a 5", "delete a", "incr a 1",
-			"gat 5 a b", "gats -1 a", "mg a T5", "ms a 1\r\nx", "md a", "ma a T5",
+			"gat 5 a b", "gats -1 a", "mg a T5", "mg a T5 q", "ms a 1\r\nx", "md a", "ma a T5",
 		} {
 			if got, updates := c.ask(command), failing.updates.Swap(0); got != unknownOutcome || updates != 1 {
 				t.Errorf("%v: %q made %d updates and was answered with %q, want 1 and %q", err, command, updates, got, unknownOutcome)

@@ -84,18 +84,42 @@ func TestSetsAreMadeThoughTheClientLeavesAtOnce(t *testing.T) {
 	})
 }
 
-func TestAKeyThatFailsInARunIsNotTakenForMissing(t *testing.T) {
+// groupWithBadKey returns a group whose origin fails for the key "bad", and lacks the key "none".
+func groupWithBadKey(t *testing.T) *node.Group {
+	t.Helper()
 	n, err := node.New(node.Config{Name: "alone", Listen: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer n.Close()
+	t.Cleanup(func() { n.Close() })
 	g, err := n.NewGroup("g", node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
 		return node.Value{Data: []byte(key)}, map[string]error{"bad": errors.New("broken"), "none": node.ErrNotFound}[key]
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, addr := start(t, memcached.Config{Cache: g, MaxValueBytes: 100})
+	return g
+}
+
+func TestAKeyThatFailsInARunIsNotTakenForMissing(t *testing.T) {
+	_, addr := start(t, memcached.Config{Cache: groupWithBadKey(t), MaxValueBytes: 100})
 	dial(t, addr).wants("mg bad v\r\nmg none v\r\nmg ok v\r\n", "SERVER_ERROR the origin failed\r\nEN\r\nVA 2\r\nok\r\n")
+}
+
+// Dalli takes an error for the end of its multi-get. It would then take the values behind the error
+// for those of its next gets.
+func TestAKeyThatFailsIsMissingFromAQuietMultiGet(t *testing.T) {
+	_, addr := start(t, memcached.Config{Cache: groupWithBadKey(t), MaxValueBytes: 100})
+	text, c := dial(t, addr), dial(t, addr)
+	text.wants("mg bad v q\r\nmg ok v q\r\nmg bad v q T9\r\nmg ok q !\r\nmn\r\n", "VA 2\r\nok\r\nCLIENT_ERROR invalid flag\r\nMN\r\n")
+	for _, request := range []packet{{op: opGetQ}, {op: opGetKQ}, {op: opGATQ, extras: words(9)}} {
+		request.key = "bad"
+		io.WriteString(c, request.String())
+		if got := c.exchange(packet{op: opGetKQ, key: "ok"}); len(got) != 1 || got[0].value != "ok" {
+			t.Errorf("opcode %#x: %#v, want only the value of the other key", request.op, got)
+		}
+	}
+	if got := c.exchange(packet{op: opGetK, key: "bad"}); len(got) != 1 || got[0].status != 0x84 {
+		t.Errorf("a get that is not quiet was answered with %#v, want the status 0x84", got)
+	}
 }
