@@ -9,6 +9,7 @@ import (
 	"net"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -78,6 +79,9 @@ func (c *client) wants(text, want string) {
 	}
 }
 
+// secondsLeft matches the flag t of an item that expires.
+var secondsLeft = regexp.MustCompile(` t\d+`)
+
 func TestEachCommandIsAnsweredAsByMemcached(t *testing.T) {
 	_, addr := start(t, memcached.Config{})
 	ours, theirs := dial(t, addr), startOriginal(t)
@@ -92,7 +96,9 @@ func TestEachCommandIsAnsweredAsByMemcached(t *testing.T) {
 		if got := ours.ask(lines.Replace(command)); got != want {
 			t.Errorf("%q was answered with %q, want %q", command, got, want)
 		}
-		if got := theirs.ask(lines.Replace(command)); (got != want) != differs {
+		// memcached's clock may tick between two commands.
+		got := theirs.ask(lines.Replace(command))
+		if (secondsLeft.ReplaceAllString(got, " t") != secondsLeft.ReplaceAllString(want, " t")) != differs {
 			t.Errorf("memcached answers %q with %q; ours is %q", command, got, want)
 		}
 	}
@@ -228,10 +234,10 @@ ma past N-1 J7 v -> VA 1 | 7
 mg past -> EN
 mg new N30 v -> VA 0 W | 
 mg new N30 v -> VA 0 Z | 
-ms new 1 T10 | x -> HD
+ms new 1 T100 | x -> HD
 mg new R5 v -> VA 1 | x
-mg new R30 v -> VA 1 W | x
-mg new R30 v -> VA 1 Z | x
+mg new R300 v -> VA 1 W | x
+mg new R300 v -> VA 1 Z | x
 !ms tail 1 MA N30 | x -> HD
 !mg tail v -> VA 1 | x
 flush_all 1000 -> OK
