@@ -192,6 +192,9 @@ add b 0 -1 1 | x -> NOT_STORED
 get b -> VALUE b 0 1 | y | END
 set e 0 1 1 noreply | x -> 
 delete e noreply -> 
+set noreply 0 0 1 | x -> STORED
+delete noreply -> DELETED
+delete noreply noreply -> 
 set a 0 0 | x -> ERROR | ERROR
 !set a x 0 1 | x -> CLIENT_ERROR bad command line format
 set a 0 0 3 | get a -> CLIENT_ERROR bad data chunk | ERROR
@@ -199,7 +202,7 @@ get -> ERROR
 nonsense -> ERROR
  -> ERROR
 verbosity 1 -> OK
-!ms a 1 c T60 F5 k Oabc | x -> HD c12 ka Oabc
+!ms a 1 c T60 F5 k Oabc | x -> HD c13 ka Oabc
 mg a -> HD
 mg a v -> VA 1 | x
 mg a s v t f k Oq -> VA 1 s1 t60 f5 ka Oq | x

@@ -101,7 +101,8 @@ func (c *conn) say(line string) {
 func (c *conn) beginText(v verb, args [][]byte) (*command, [][]byte) {
 	cmd := c.begin((*conn).replyText)
 	cmd.verb = v
-	if last := len(args) - 1; last >= 0 && string(args[last]) == "noreply" {
+	isOnlyKey := v == verbDelete && len(args) == 1 // a key may be named noreply
+	if last := len(args) - 1; last >= 0 && string(args[last]) == "noreply" && !isOnlyKey {
 		cmd.quiet, args = true, args[:last]
 	}
 	return cmd, args
@@ -277,7 +278,7 @@ func (c *conn) touch(args [][]byte) {
 func (c *conn) delete(args [][]byte) {
 	cmd, args := c.beginText(verbDelete, args)
 	// Old clients send a time, which must be 0.
-	if len(args) == 0 || len(args) > 2 || len(args[0]) > maxKey || len(args) == 2 && string(args[1]) != "0" {
+	if len(args) > 2 || len(args[0]) > maxKey || len(args) == 2 && string(args[1]) != "0" {
 		cmd.err = invalid(errBadFormat.text + ".  Usage: delete <key> [noreply]")
 	} else {
 		cmd.key = c.name(args[0])
