@@ -289,6 +289,7 @@ type response struct {
 func (c *conn) respondNow(cmd *command, r response) {
 	if c.runQueued(); !c.over {
 		c.respond(cmd, r)
+		c.flushIfFull()
 	}
 }
 

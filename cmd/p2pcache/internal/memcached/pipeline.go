@@ -175,7 +175,5 @@ func (c *conn) finish(cmd *command) {
 	if !c.over {
 		cmd.reply(c, cmd)
 	}
-	if len(c.out) >= flushBytes {
-		_ = c.flush() // an error ends the connection
-	}
+	c.flushIfFull()
 }

@@ -23,6 +23,14 @@ func (c *conn) flush() error {
 	return c.write(nil)
 }
 
+// flushIfFull writes the replies if they are long. Otherwise they would take more and more memory
+// while a client sends commands and does not read.
+func (c *conn) flushIfFull() {
+	if len(c.out) >= flushBytes {
+		_ = c.flush() // an error ends the connection
+	}
+}
+
 // write writes the replies, and a value behind them. If that fails, it closes the connection. The
 // client would take any further bytes for the rest of a value.
 func (c *conn) write(value []byte) (err error) {

@@ -35,6 +35,21 @@ func TestStatsTellsOfWrites(t *testing.T) {
 	}
 }
 
+func TestRepliesToPipelinedStatsDoNotPileUp(t *testing.T) {
+	for _, sent := range []string{
+		strings.Repeat("stats\r\n", 2000) + "quit\r\n",
+		strings.Repeat(packet{op: opStat}.String(), 600) + packet{op: opQuit}.String(),
+	} {
+		p, stop := startPiped(memcached.Config{})
+		c := p.dial(t)
+		go io.WriteString(c, sent)
+		if bytes, writes := int64(len(readAll(c))), p.writes.Load(); bytes < 512<<10 || bytes > writes*(128<<10) {
+			t.Errorf("%d bytes came in %d writes, want at most 128 KiB in each", bytes, writes)
+		}
+		stop()
+	}
+}
+
 func TestStatsHasTheSubjectsThatToolsAskFor(t *testing.T) {
 	_, addr := start(t, memcached.Config{})
 	c := dial(t, addr)

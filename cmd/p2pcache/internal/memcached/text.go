@@ -94,6 +94,7 @@ func isHTTP(line []byte) bool { return bytes.Contains(line, []byte(" HTTP/")) }
 func (c *conn) say(line string) {
 	if c.runQueued(); !c.over {
 		c.addLine(line)
+		c.flushIfFull()
 	}
 }
 
