@@ -9,6 +9,7 @@ import (
 	"net"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -78,6 +79,9 @@ func (c *client) wants(text, want string) {
 	}
 }
 
+// secondsLeft matches the flag t of an item that expires.
+var secondsLeft = regexp.MustCompile(` t\d+`)
+
 func TestEachCommandIsAnsweredAsByMemcached(t *testing.T) {
 	_, addr := start(t, memcached.Config{})
 	ours, theirs := dial(t, addr), startOriginal(t)
@@ -92,7 +96,9 @@ func TestEachCommandIsAnsweredAsByMemcached(t *testing.T) {
 		if got := ours.ask(lines.Replace(command)); got != want {
 			t.Errorf("%q was answered with %q, want %q", command, got, want)
 		}
-		if got := theirs.ask(lines.Replace(command)); (got != want) != differs {
+		// memcached's clock may tick between two commands.
+		got := theirs.ask(lines.Replace(command))
+		if (secondsLeft.ReplaceAllString(got, " t") != secondsLeft.ReplaceAllString(want, " t")) != differs {
 			t.Errorf("memcached answers %q with %q; ours is %q", command, got, want)
 		}
 	}
@@ -186,6 +192,9 @@ add b 0 -1 1 | x -> NOT_STORED
 get b -> VALUE b 0 1 | y | END
 set e 0 1 1 noreply | x -> 
 delete e noreply -> 
+set noreply 0 0 1 | x -> STORED
+delete noreply -> DELETED
+delete noreply noreply -> 
 set a 0 0 | x -> ERROR | ERROR
 !set a x 0 1 | x -> CLIENT_ERROR bad command line format
 set a 0 0 3 | get a -> CLIENT_ERROR bad data chunk | ERROR
@@ -193,7 +202,7 @@ get -> ERROR
 nonsense -> ERROR
  -> ERROR
 verbosity 1 -> OK
-!ms a 1 c T60 F5 k Oabc | x -> HD c12 ka Oabc
+!ms a 1 c T60 F5 k Oabc | x -> HD c13 ka Oabc
 mg a -> HD
 mg a v -> VA 1 | x
 mg a s v t f k Oq -> VA 1 s1 t60 f5 ka Oq | x
@@ -228,10 +237,10 @@ ma past N-1 J7 v -> VA 1 | 7
 mg past -> EN
 mg new N30 v -> VA 0 W | 
 mg new N30 v -> VA 0 Z | 
-ms new 1 T10 | x -> HD
+ms new 1 T100 | x -> HD
 mg new R5 v -> VA 1 | x
-mg new R30 v -> VA 1 W | x
-mg new R30 v -> VA 1 Z | x
+mg new R300 v -> VA 1 W | x
+mg new R300 v -> VA 1 Z | x
 !ms tail 1 MA N30 | x -> HD
 !mg tail v -> VA 1 | x
 flush_all 1000 -> OK
