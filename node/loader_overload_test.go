@@ -257,3 +257,21 @@ func TestTheValueOfALoaderThatIgnoresItsContextIsKept(t *testing.T) {
 		}
 	})
 }
+
+func TestAGetManyWhoseCallerHasLeftBeginsNoMoreLoads(t *testing.T) {
+	for _, many := range []bool{false, true} {
+		simulate(t, func(t *testing.T, s simulation) {
+			cfg := node.GroupConfig{Load: slow(time.Second).load}
+			if many {
+				cfg = node.GroupConfig{MaxLoadKeys: 1, LoadMany: (&table{takes: time.Second}).loadMany}
+			}
+			groups := nodetest.Group(t, s.start(2), "scores", cfg)
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(500*time.Millisecond, cancel)
+			groups[0].GetMany(ctx, testKeys(400))
+			if time.Sleep(2 * time.Second); held(groups) != 2*64 {
+				t.Errorf("LoadMany %v: %d values were loaded, want the 64 that each member had begun", many, held(groups))
+			}
+		})
+	}
+}

@@ -74,13 +74,13 @@ func (t *Table) failed(f *Flight, err error) *Outcome {
 type Load func(context.Context) Outcome
 
 // Do joins the load flight for a key, or starts it with load, and waits for its outcome or the end
-// of ctx.
+// of ctx. It starts nothing once ctx has ended.
 //
 // While writes may be missing this node, none invalidates a flight, so one that began earlier may
 // bring something older than a write. Then Do waits for it, and joins the next one.
 func (t *Table) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
 	again := t.cfg.MayMissWrites()
-	for {
+	for ctx.Err() == nil {
 		w := t.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
 		switch a, err := t.awaitLoad(ctx, w); {
 		case errors.Is(err, ErrAlone):
@@ -90,6 +90,7 @@ func (t *Table) Do(ctx context.Context, hash uint64, key string, load Load) (Ans
 			return a, err
 		}
 	}
+	return Answer{From: FromOrigin}, ctx.Err()
 }
 
 func (load Load) ofMany(ctx context.Context, _ []Key, finish func(int, Outcome)) {

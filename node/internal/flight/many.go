@@ -22,6 +22,9 @@ type LoadMany func(ctx context.Context, keys []Key, finish func(i int, out Outco
 // yet. All calls start before DoMany waits for any flight. So two callers that need each other's
 // keys do not wait for each other.
 func (t *Table) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) []Result {
+	if err := ctx.Err(); err != nil {
+		return slices.Repeat([]Result{{Answer{From: FromOrigin}, err}}, len(keys))
+	}
 	again, results := t.cfg.MayMissWrites(), make([]Result, len(keys))
 	var joined []int
 	var second []Key
