@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -153,6 +154,24 @@ func TestTheTimeoutOfACycleAcrossMembersSaysThatItMayBeOne(t *testing.T) {
 			if _, err := g.Get(t.Context(), a); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "cycle") {
 				t.Errorf("node %d: %v", i, err)
 			}
+		}
+	})
+}
+
+// The Loader of each key gets both keys, so each nested GetMany finds one of them without a flight.
+func TestACycleThroughGetManyIsFoundAfterFewLoads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var g *node.Group
+		var calls atomic.Int64
+		other := map[string]string{"a": "b", "b": "a"}
+		g = single(t, node.GroupConfig{LoadMany: func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+			if calls.Add(1) > 100 {
+				return nil, errors.New("too many calls")
+			}
+			return nil, second(g.GetMany(ctx, []string{other[keys[0]], keys[0]}))
+		}})
+		if _, err := g.Get(t.Context(), "a"); !errors.Is(err, node.ErrCycle) || calls.Load() != 2 {
+			t.Errorf("%d calls of LoadMany, want 2: %.200v", calls.Load(), err)
 		}
 	})
 }

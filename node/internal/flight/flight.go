@@ -165,12 +165,11 @@ func (t *Table) awaitLoad(ctx context.Context, w wait) (Answer, error) {
 		return awaitDropped(ctx, w.Flight)
 	}
 	defer w.run.leave()
-	var nesting <-chan struct{}
-	switch caller := RunOf(ctx); {
-	case caller == nil:
-	case w.joined && w.run.nesting != nil:
-		nesting = w.run.nesting
-	default:
+	if caller := RunOf(ctx); caller != nil {
+		if w.joined && w.awaitNesting(ctx) {
+			t.removeLoad(w.Flight)
+			return Answer{From: FromOrigin}, ErrAlone
+		}
 		defer caller.stopWaiting(w.Flight)
 		if err := caller.waitFor(w.Flight); err != nil {
 			return Answer{From: FromOrigin}, err
@@ -179,21 +178,21 @@ func (t *Table) awaitLoad(ctx context.Context, w wait) (Answer, error) {
 	select {
 	case <-w.done:
 	case <-ctx.Done():
-	case <-nesting:
 	case <-w.ctx.Done():
 		return t.awaitGrace(ctx, w.Flight)
 	}
 	if w.isDone() { // even if ctx has ended too: GetMany waits for its flights one by one
 		return w.outcome.Answer, w.outcome.Err
 	}
-	if ctx.Err() != nil {
-		return Answer{From: FromOrigin}, ctx.Err()
-	}
-	s := t.shard(w.hash)
+	return Answer{From: FromOrigin}, ctx.Err()
+}
+
+// removeLoad lets the next caller begin another load. What f brings is not stored.
+func (t *Table) removeLoad(f *Flight) {
+	s := t.shard(f.hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.underway[load].remove(w.Flight)
-	return Answer{From: FromOrigin}, ErrAlone
+	s.underway[load].remove(f)
 }
 
 // awaitDropped waits for a load that was cancelled. Its Loader may bring a value all the same, and

@@ -29,7 +29,7 @@ type Run struct {
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
 	nests    atomic.Bool  // its Loader has waited for a Get
 
-	// nesting is closed when nests is set. It is nil if the Run is for one key.
+	// nesting is closed when nests is set. It is nil if the Run was begun for one key.
 	nesting chan struct{}
 
 	mu         sync.Mutex // guards following
@@ -141,6 +141,22 @@ func (r *Run) NoteGet() {
 	if r != nil && !r.nests.Swap(true) && r.nesting != nil {
 		close(r.nesting)
 	}
+}
+
+// awaitNesting reports whether a load is one of a LoadMany of several keys that waits for a Get. It
+// waits until that is known, or until ctx or the Run ends.
+func (f *Flight) awaitNesting(ctx context.Context) bool {
+	if f.run.nesting == nil {
+		return false
+	}
+	select {
+	case <-f.run.nesting: // the Loader runs, so no more keys are added
+		return len(f.run.keys) > 1 && !f.isDone() && ctx.Err() == nil
+	case <-f.done:
+	case <-f.run.Done():
+	case <-ctx.Done():
+	}
+	return false
 }
 
 // ExplainTimeout adds a possible cause to the error of a Run whose time is up. The error of a
