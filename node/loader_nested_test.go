@@ -175,3 +175,21 @@ func TestACycleThroughGetManyIsFoundAfterFewLoads(t *testing.T) {
 		}
 	})
 }
+
+func TestTheTimeoutMentionsACycleThoughTheLoaderHasAnErrorOfItsOwn(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		keys := []string{ownedBy(nodes[0], "scores", 1)[0], ownedBy(nodes[1], "scores", 1)[0]}
+		groups := make([]*node.Group, 2)
+		for i := range nodes {
+			groups[i] = nodetest.Group(t, nodes[i:i+1], "scores", node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) {
+				groups[i].Get(ctx, keys[1-i])
+				return node.Value{}, errors.New("no parent")
+			}})[0]
+		}
+		time.Sleep(time.Minute)
+		if _, err := groups[0].Get(t.Context(), keys[0]); !strings.Contains(fmt.Sprint(err), "cycle") {
+			t.Error(err)
+		}
+	})
+}

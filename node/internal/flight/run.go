@@ -160,10 +160,10 @@ func (f *Flight) awaitNesting(ctx context.Context) bool {
 }
 
 // ExplainTimeout adds a possible cause to the error of a Run whose time is up. The error of a
-// nested Get may have it already.
+// nested Get may have it already. The Loader need not have wrapped the error of its context.
 func (r *Run) ExplainTimeout(err error) error {
 	const cause = "loaders on several members may wait for each other in a cycle"
-	if r == nil || !r.nests.Load() || !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "in a cycle") {
+	if r == nil || !r.nests.Load() || r.timeLeft() > 0 && !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "in a cycle") {
 		return err
 	}
 	return fmt.Errorf("%w: %s", err, cause)
