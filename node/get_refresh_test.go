@@ -391,3 +391,25 @@ func TestRefreshesHaveTheContextOfTheirGetAndShareItsCalls(t *testing.T) {
 		})
 	}
 }
+
+func TestARefreshThatPanicsPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var o origin
+		o.answer = func(_ context.Context, key string) (node.Value, error) {
+			if o.calls.Load() > 1 {
+				panic("no connection")
+			}
+			return node.Value{Data: []byte(key)}, nil
+		}
+		g := single(t, node.GroupConfig{TTL: time.Minute, StaleFor: time.Hour, Load: o.load})
+		mustGet(t, g, "Tom", "Tom")
+		time.Sleep(2 * time.Minute)
+		for range 50 {
+			mustGet(t, g, "Tom", "Tom")
+			time.Sleep(30 * time.Millisecond)
+		}
+		if refreshes := o.calls.Load() - 1; refreshes != 2 {
+			t.Errorf("%d refreshes in 1.5 s, want 2", refreshes)
+		}
+	})
+}

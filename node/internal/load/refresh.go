@@ -3,6 +3,8 @@ package load
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -28,10 +30,13 @@ func (l *Loader) Refresh(values context.Context, keys ...string) {
 // refresh is what the flights of Refresh run.
 func (l *Loader) refresh(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
 	fresh := make([]bool, len(keys))
+	var due []int
 	for i, k := range keys {
 		if a, ok := l.Store.Lookup(k.Name); ok && !l.Expiry.IsDue(&a) {
 			fresh[i] = true
 			finish(i, flight.Outcome{Answer: a})
+		} else {
+			due = append(due, i)
 		}
 	}
 	failed := make(map[int]flight.Result)
@@ -42,13 +47,20 @@ func (l *Loader) refresh(ctx context.Context, keys []flight.Key, finish func(int
 			l.Refresh(ctx, keys[i].Name)
 		}
 	}
+	returned := false
+	defer func() {
+		if !returned { // the Loader has panicked, or called runtime.Goexit
+			l.pauseAfter(ctx, keys, due)
+		}
+	}()
 	if len(keys) > 1 {
 		l.askOriginForRest(ctx, keys, fresh, answer)
 	} else if !fresh[0] { // a single value can be revalidated
 		a, err := l.askOrigin(ctx, keys[0].Hash, keys[0].Name)
 		answer(0, a, err)
 	}
-	l.pauseAfter(ctx, keys, failed)
+	returned = true
+	l.pauseAfter(ctx, keys, slices.Collect(maps.Keys(failed)))
 	for i, r := range failed {
 		finish(i, l.outcome(keys[i].Name, r.Answer, r.Err, lru.Owned))
 	}
@@ -57,9 +69,9 @@ func (l *Loader) refresh(ctx context.Context, keys []flight.Key, finish func(int
 // pauseAfter lets the flights of failed refreshes go on for a while, which keeps others from
 // starting. It ends before their entries in the store do, so that a caller who then finds none
 // starts a new load.
-func (l *Loader) pauseAfter(ctx context.Context, keys []flight.Key, failed map[int]flight.Result) {
+func (l *Loader) pauseAfter(ctx context.Context, keys []flight.Key, failed []int) {
 	pause := refreshPause
-	for i := range failed {
+	for _, i := range failed {
 		held, _ := l.Store.Get(keys[i].Name)
 		pause = min(pause, held.TTL/2)
 	}
