@@ -275,3 +275,20 @@ func TestAGetManyWhoseCallerHasLeftBeginsNoMoreLoads(t *testing.T) {
 		})
 	}
 }
+
+// The error of LoadMany does not say which keys are absent. So all are loaded again one by one.
+func TestKeysThatAreLoadedOneByOneMayTakeLongerThanARequest(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{
+			MaxLoads: 2, LoadTimeout: time.Second,
+			LoadMany: func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+				if len(keys) > 1 {
+					return nil, node.ErrNotFound
+				}
+				return map[string]node.Value{keys[0]: {Data: []byte(keys[0])}}, sleep(ctx, 100*time.Millisecond)
+			},
+		})[0]
+		wantMany(t, g, ownedBy(nodes[1], "scores", 60))
+	})
+}

@@ -185,7 +185,7 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 			if isLate() {
 				missing = append(missing, some...)
 			} else {
-				g.serveCold(ctx, &r, items, some, room)
+				missing = append(missing, g.serveCold(ctx, &r, items, some, room)...)
 			}
 		}
 	}
@@ -223,13 +223,18 @@ func (g *Group) sortMissing(ctx context.Context, r *transport.Request, missing [
 	return cold, others
 }
 
-// serveCold answers some keys of a member's GetMany with what LoadMany returns.
-func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []transport.Response, cold []int, room *meter.Room) {
+// serveCold answers some keys of a member's GetMany with what LoadMany returns. It returns those
+// that must be loaded one by one.
+func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []transport.Response, cold []int, room *meter.Room) (alone []int) {
 	keys, v := make([]string, len(cold)), g.members.View()
 	for n, i := range cold {
 		keys[n] = r.Keys[i]
 	}
-	for n, result := range g.loader.Many(ctx, keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) }) {
+	for n, result := range g.loader.Together(ctx, keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) }) {
+		if errors.Is(result.Err, flight.ErrAlone) {
+			alone = append(alone, cold[n])
+			continue
+		}
 		item, hash := &items[cold[n]], g.space.Hash(keys[n])
 		if room.Take(len(result.Data)) {
 			*item = g.replyToPeer(r, hash, keys[n], &result.Answer, result.Err)
@@ -239,6 +244,7 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 		g.meter.Serve(1)
 		item.MinuteQPS = g.rateFor(hash, r.At)
 	}
+	return alone
 }
 
 // rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster

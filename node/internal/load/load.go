@@ -99,11 +99,8 @@ func (l *Loader) KeysAtOnce() int {
 }
 
 // Many is One for many keys. The flights that it starts share calls of the origin.
-func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64) Plan) (results []flight.Result) {
-	keys := l.keysOf(names)
-	for some := range slices.Chunk(keys, l.KeysAtOnce()) {
-		results = append(results, l.Flights.DoMany(ctx, some, l.MaxLoadKeys, l.findOrLoad(plan))...)
-	}
+func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64) Plan) []flight.Result {
+	results := l.Together(ctx, names, plan)
 	var alone []int
 	for i := range results {
 		if errors.Is(results[i].Err, flight.ErrAlone) {
@@ -111,9 +108,19 @@ func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64
 		}
 	}
 	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(alone), func(n int) {
-		r, k := &results[alone[n]], keys[alone[n]]
-		r.Answer, r.Err = l.One(ctx, k.Hash, k.Name, plan(k.Hash))
+		r, key := &results[alone[n]], names[alone[n]]
+		hash := l.Hash(key)
+		r.Answer, r.Err = l.One(ctx, hash, key, plan(hash))
 	})
+	return results
+}
+
+// Together is the first step of Many. A key that must be loaded by itself fails with
+// flight.ErrAlone.
+func (l *Loader) Together(ctx context.Context, names []string, plan func(hash uint64) Plan) (results []flight.Result) {
+	for some := range slices.Chunk(l.keysOf(names), l.KeysAtOnce()) {
+		results = append(results, l.Flights.DoMany(ctx, some, l.MaxLoadKeys, l.findOrLoad(plan))...)
+	}
 	return results
 }
 
