@@ -299,3 +299,29 @@ func TestGetManyAfterARemoveReturnsNothingOld(t *testing.T) {
 		readers.Wait()
 	})
 }
+
+func TestASlowKeyDoesNotKeepItsOwnersOtherValuesFromACallerWithADeadline(t *testing.T) {
+	for _, many := range []bool{false, true} {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes := s.start(2)
+			keys := ownedBy(nodes[1], "scores", 20)
+			takes := map[string]time.Duration{keys[0]: time.Hour, keys[1]: 950 * time.Millisecond}
+			load := func(ctx context.Context, key string) (node.Value, error) {
+				return node.Value{}, sleep(ctx, max(takes[key], 50*time.Millisecond))
+			}
+			cfg := node.GroupConfig{MaxLoads: 4, Load: load}
+			if many {
+				cfg = node.GroupConfig{MaxLoadKeys: 1, LoadMany: func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+					v, err := load(ctx, keys[0])
+					return map[string]node.Value{keys[0]: v}, err
+				}}
+			}
+			g := nodetest.Group(t, nodes, "scores", cfg)[0]
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if found, err := g.GetMany(ctx, keys); len(found) != len(keys)-1 || !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("LoadMany %v: %d of %d values: %.200v", many, len(found), len(keys), err)
+			}
+		})
+	}
+}

@@ -164,20 +164,24 @@ func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
 	return load.Plan{Kind: lru.Owned, Holders: g.finder.HoldersElsewhere(v, hash)}
 }
 
-// serveMany answers each key of a member's GetMany as a Get of its own. It begins loads only in the
-// first third of the request's time, so that each has all of its own. It omits the other keys, and
-// the member asks for them again.
+// serveMany answers each key of a member's GetMany as a Get of its own. A request has at most twice
+// the time of a load. So serveMany begins loads only in the first third of that, and each has all
+// of its own time. It omits the other keys, and the member asks for them again.
 func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) []transport.Response {
 	items := make([]transport.Response, len(r.Keys))
 	missing, room := h.ServeManyCached(r, items, nil), meter.NewRoom(&g.sizes, transport.MaxManyBytes)
+	if len(missing) == 0 {
+		return items
+	}
 	for i := range items {
 		if items[i].Hit {
 			room.Add(len(items[i].Value))
 		}
 	}
 	began := time.Now()
-	end, limited := ctx.Deadline()
-	isLate := func() bool { return limited && time.Since(began) > end.Sub(began)/3 }
+	ctx, cancel := g.beforeDeadline(ctx, r.Keys)
+	defer cancel()
+	isLate := func() bool { return ctx.Err() != nil || time.Since(began) > g.loadTimeout()/3*2 }
 	if r.Peer && !r.CachedOnly && g.cfg.LoadMany != nil && len(g.members.View().Others) > 0 { // see serveGet
 		var cold []int
 		cold, missing = g.sortMissing(ctx, &r, missing)
@@ -199,7 +203,30 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 		get.Op, get.Keys, get.Key = transport.Get, nil, r.Keys[missing[i]]
 		*item = h.Serve(ctx, get)
 	})
+	for i := range items {
+		if items[i].Code == transport.Unavailable && errors.Is(context.Cause(ctx), errOmitted) {
+			items[i] = responseTo(errOmitted, r.Peer)
+		}
+	}
 	return items
+}
+
+// beforeDeadline returns a context that ends with the cause errOmitted after nine tenths of the
+// time of ctx, if the store has some of keys by then. So their values reach the caller of a GetMany
+// before its deadline, even if other keys are slow.
+func (g *Group) beforeDeadline(ctx context.Context, keys []string) (_ context.Context, cancel func()) {
+	end, limited := ctx.Deadline()
+	if !limited {
+		return ctx, func() {}
+	}
+	keys = slices.Clone(keys) // the timer's function may outlast the request
+	ctx, omit := context.WithCancelCause(ctx)
+	timer := time.AfterFunc(time.Until(end)/10*9, func() {
+		if slices.ContainsFunc(keys, func(key string) bool { _, held := g.store.Lookup(key); return held }) {
+			omit(errOmitted)
+		}
+	})
+	return ctx, func() { timer.Stop(); omit(nil) }
 }
 
 // sortMissing divides the missing keys of a member's GetMany into those that must be loaded, and
