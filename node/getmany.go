@@ -14,7 +14,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -184,8 +183,8 @@ func (l *multiGet) load(ctx context.Context) {
 		l.loadTogether(ctx)
 		return
 	}
-	task.EachUpTo(g.loadsAtOnce(), len(l.local), func(i int) {
-		r, key := &l.results[l.local[i]], l.keys[l.local[i]]
+	g.loader.Each(l.keys, l.local, func(i int) {
+		r, key := &l.results[i], l.keys[i]
 		if !l.room.Enter() {
 			r.Err = errOmitted
 			return

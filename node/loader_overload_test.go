@@ -292,3 +292,36 @@ func TestKeysThatAreLoadedOneByOneMayTakeLongerThanARequest(t *testing.T) {
 		wantMany(t, g, ownedBy(nodes[1], "scores", 60))
 	})
 }
+
+// The Loader of each key gets its eight children, down to 512 leaves.
+func TestNestedGetManysDoNotOverloadThemselves(t *testing.T) {
+	for _, size := range []int{1, 3} {
+		simulate(t, func(t *testing.T, s simulation) {
+			groups := make([]*node.Group, size)
+			for i, n := range s.start(size) {
+				load := func(ctx context.Context, key string) (node.Value, error) {
+					var children []string
+					for child := 0; child < 8 && len(key) < 4; child++ {
+						children = append(children, key+strconv.Itoa(child))
+					}
+					time.Sleep(5 * time.Millisecond)
+					return node.Value{Data: []byte(key)}, second(groups[i].GetMany(ctx, children))
+				}
+				groups[i] = nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{MaxLoads: 8, Load: load})[0]
+			}
+			time.Sleep(time.Minute)
+			wantGet(t, groups[0], "/", "/")
+		})
+	}
+}
+
+func TestAWarmUpByConcurrentGetManysIsNoOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := single(t, node.GroupConfig{MaxLoads: 8, Load: slow(30 * time.Millisecond).load})
+		var all sync.WaitGroup
+		for keys := range slices.Chunk(testKeys(640), 20) {
+			all.Go(func() { wantMany(t, g, keys) })
+		}
+		all.Wait()
+	})
+}

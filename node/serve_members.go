@@ -12,7 +12,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -193,14 +192,14 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 			}
 		}
 	}
-	task.EachUpTo(g.loadsAtOnce(), len(missing), func(i int) {
-		item, get := &items[missing[i]], r
+	g.loader.Each(r.Keys, missing, func(i int) {
+		item, get := &items[i], r
 		if isLate() || !room.Enter() {
 			*item = responseTo(errOmitted, r.Peer)
 			return
 		}
 		defer func() { room.Leave(len(item.Value)) }()
-		get.Op, get.Keys, get.Key = transport.Get, nil, r.Keys[missing[i]]
+		get.Op, get.Keys, get.Key = transport.Get, nil, r.Keys[i]
 		*item = h.Serve(ctx, get)
 	})
 	for i := range items {

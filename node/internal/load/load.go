@@ -93,6 +93,21 @@ func (l *Loader) outcome(key string, a flight.Answer, err error, kind lru.Kind) 
 	return flight.Outcome{Answer: a, Err: err}
 }
 
+// Each calls load with some indices of the keys of a GetMany, not too many at a time. A key that is
+// being loaded adds nothing to the origin's queue, so it needs no turn.
+func (l *Loader) Each(keys []string, indices []int, load func(i int)) {
+	var awaitTurn func() func()
+	if l.Origin != nil && len(indices) > 1 {
+		awaitTurn = l.Origin.Turns()
+	}
+	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(indices), func(n int) {
+		if key := keys[indices[n]]; awaitTurn != nil && !l.Flights.HasLoad(l.Hash(key), key) {
+			defer awaitTurn()()
+		}
+		load(indices[n])
+	})
+}
+
 // KeysAtOnce returns for how many keys Many starts flights at a time.
 func (l *Loader) KeysAtOnce() int {
 	return min(l.MaxLoadKeys, math.MaxInt32/task.MaxParallel) * origin.AtOnce(l.MaxLoads)
@@ -107,8 +122,8 @@ func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64
 			alone = append(alone, i)
 		}
 	}
-	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(alone), func(n int) {
-		r, key := &results[alone[n]], names[alone[n]]
+	l.Each(names, alone, func(i int) {
+		r, key := &results[i], names[i]
 		hash := l.Hash(key)
 		r.Answer, r.Err = l.One(ctx, hash, key, plan(hash))
 	})

@@ -11,6 +11,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -56,11 +57,13 @@ type Config struct {
 type Origin struct {
 	cfg   Config
 	slots *limiter
+	turns chan struct{} // has an element for each shared turn that is taken: see Turns
 }
 
 // New returns an Origin.
 func New(cfg Config) *Origin {
-	return &Origin{cfg: cfg, slots: &limiter{slots: cfg.MaxLoads, times: cfg.Expiry.Times}}
+	turns := make(chan struct{}, min(cfg.MaxLoads, math.MaxInt32/turnsPerSlot)*turnsPerSlot)
+	return &Origin{cfg: cfg, slots: &limiter{slots: cfg.MaxLoads, times: cfg.Expiry.Times}, turns: turns}
 }
 
 // Close cancels the calls that nobody waits for, now and from now on.
@@ -68,6 +71,24 @@ func (o *Origin) Close() { o.slots.close() }
 
 // AtOnce returns how many calls one GetMany makes at a time. If there were more, they would queue.
 func AtOnce(maxLoads int) int { return min(task.MaxParallel, maxLoads) }
+
+// turnsPerSlot is well below waitersPerSlot, to leave room in the queue for other callers.
+const turnsPerSlot = 4
+
+// Turns returns a function with which one GetMany waits for the turn of each of its loads. All
+// GetManys share a number of turns, so that together they do not overfill the queue. Each also has
+// one turn of its own, because the shared ones may be taken by loads that wait for it.
+func (o *Origin) Turns() (await func() (end func())) {
+	own := make(chan struct{}, 1)
+	return func() func() {
+		select {
+		case own <- struct{}{}:
+			return func() { <-own }
+		case o.turns <- struct{}{}:
+			return func() { <-o.turns }
+		}
+	}
+}
 
 // Previous is the last value that the Loader has returned for a key.
 type Previous struct {
