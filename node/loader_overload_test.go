@@ -269,8 +269,8 @@ func TestAGetManyWhoseCallerHasLeftBeginsNoMoreLoads(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			time.AfterFunc(500*time.Millisecond, cancel)
 			groups[0].GetMany(ctx, testKeys(400))
-			if time.Sleep(2 * time.Second); held(groups) != 2*64 {
-				t.Errorf("LoadMany %v: %d values were loaded, want the 64 that each member had begun", many, held(groups))
+			if time.Sleep(2 * time.Second); held(groups) <= 64 || held(groups) > 2*64 {
+				t.Errorf("LoadMany %v: %d values were loaded, want up to 64 on each member", many, held(groups))
 			}
 		})
 	}

@@ -202,12 +202,19 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 		get.Op, get.Keys, get.Key = transport.Get, nil, r.Keys[i]
 		*item = h.Serve(ctx, get)
 	})
+	omitInterrupted(ctx, items)
+	return items
+}
+
+// omitInterrupted omits the items that have failed only because the time of their request is up.
+func omitInterrupted(ctx context.Context, items []transport.Response) {
+	cause := context.Cause(ctx)
 	for i := range items {
-		if items[i].Code == transport.Unavailable && errors.Is(context.Cause(ctx), errOmitted) {
-			items[i] = responseTo(errOmitted, r.Peer)
+		code := items[i].Code
+		if code == transport.Unavailable && errors.Is(cause, errOmitted) || code == transport.Timeout && errors.Is(cause, context.DeadlineExceeded) {
+			items[i] = responseTo(errOmitted, true)
 		}
 	}
-	return items
 }
 
 // beforeDeadline returns a context that ends with the cause errOmitted after nine tenths of the
