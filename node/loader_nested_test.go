@@ -193,3 +193,25 @@ func TestTheTimeoutMentionsACycleThoughTheLoaderHasAnErrorOfItsOwn(t *testing.T)
 		}
 	})
 }
+
+// LoadMany goes on after an error. So its second GetMany finds neither key in a flight.
+func TestACycleWithinABatchBeginsNoFurtherBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var g *node.Group
+		var batches atomic.Int64
+		both := []string{"a", "b"}
+		g = single(t, node.GroupConfig{LoadMany: func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+			if len(keys) > 1 && batches.Add(1) > 3 {
+				return nil, errors.New("too many batches")
+			}
+			failed := node.KeyErrors{}
+			for _, key := range keys {
+				_, failed[key] = g.GetMany(ctx, both)
+			}
+			return nil, failed
+		}})
+		if _, err := g.GetMany(t.Context(), both); !errors.Is(err, node.ErrCycle) || batches.Load() != 1 {
+			t.Errorf("%d batches, want 1: %.200v", batches.Load(), err)
+		}
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"sync"
 	"time"
 )
 
@@ -97,7 +98,7 @@ func (load Load) ofMany(ctx context.Context, _ []Key, finish func(int, Outcome))
 	finish(0, load(ctx))
 }
 
-// wait is a caller's part in a load flight.
+// wait is a caller's part in a load flight. It has no flight if the key must be loaded by itself.
 type wait struct {
 	*Flight
 	joined  bool // another caller has begun it
@@ -109,7 +110,11 @@ type wait struct {
 func (t *Table) start(values context.Context, keys []Key, most int, wanted bool, run LoadMany) []wait {
 	waits, now := make([]wait, len(keys)), time.Now()
 	var r *Run
+	caller := RunOf(values)
 	for i, k := range keys {
+		if wanted && most > 1 && caller.isWithinBatchOf(t.cfg.Name, k.Name) {
+			continue
+		}
 		s := t.shard(k.Hash)
 		s.mu.Lock()
 		f := s.findLoadLocked(k)
@@ -126,10 +131,13 @@ func (t *Table) start(values context.Context, keys []Key, most int, wanted bool,
 			}
 		}
 		s.mu.Unlock()
-		if waits[i].Flight = f; r != nil && (len(r.keys) == most || i == len(keys)-1) {
+		if waits[i].Flight = f; r != nil && len(r.keys) == most {
 			t.startRun(r, run)
 			r = nil
 		}
+	}
+	if r != nil {
+		t.startRun(r, run)
 	}
 	return waits
 }
@@ -146,6 +154,9 @@ func (s *shard) findLoadLocked(k Key) *Flight {
 
 // startRun runs the flights of a Run on a goroutine of its own.
 func (t *Table) startRun(r *Run, run LoadMany) {
+	if len(r.keys) > 1 {
+		r.names = sync.OnceValue(r.collectNames)
+	}
 	start := func() {
 		defer r.cancel()
 		t.run(r.flights, func(finish func(int, Outcome)) { run(r, r.keys, finish) })
@@ -161,6 +172,9 @@ func (t *Table) startRun(r *Run, run LoadMany) {
 // awaitLoad waits for the outcome of a load, or for the end of ctx. A nested Get may fail with
 // ErrCycle. It fails with ErrAlone if it must begin another flight.
 func (t *Table) awaitLoad(ctx context.Context, w wait) (Answer, error) {
+	if w.Flight == nil {
+		return Answer{From: FromOrigin}, ErrAlone
+	}
 	if w.dropped {
 		return awaitDropped(ctx, w.Flight)
 	}

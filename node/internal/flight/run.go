@@ -24,6 +24,8 @@ type Run struct {
 	group   string
 	keys    []Key
 	flights []*Flight
+	parent  *Run                   // whose Loader has begun it, or nil
+	names   func() map[string]bool // of keys; nil if there is only one
 
 	waiters  atomic.Int64 // of all its flights; negative once it is dropped
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
@@ -50,7 +52,7 @@ func RunOf(ctx context.Context) *Run {
 func Nested(ctx context.Context) context.Context { return context.WithValue(ctx, runKey{}, new(Run)) }
 
 func (t *Table) newRun(values context.Context, many bool) *Run {
-	r := &Run{values: values, group: t.cfg.Name}
+	r := &Run{values: values, group: t.cfg.Name, parent: RunOf(values)}
 	if r.Context, r.cancel = context.WithTimeout(t.cfg.Context, t.cfg.Timeout()); many {
 		r.nesting = make(chan struct{})
 	}
@@ -121,11 +123,13 @@ func (r *Run) Drop() bool {
 // IsDropped reports whether Drop has cancelled the Run.
 func (r *Run) IsDropped() bool { return r != nil && r.waiters.Load() < 0 }
 
-// A Loader may Get other keys. Such a Get is nested. Two rules keep it from waiting for itself:
+// A Loader may Get other keys. Such a Get is nested. Three rules keep it from waiting for itself:
 //
 //   - It does not wait for a LoadMany that waits for a Get too, because that may be for the sake of
 //     other keys. It loads its key by itself instead. Nor does it wait for the fetch of a caller
 //     that would wait for such a LoadMany: see Mode.
+//   - It puts no key of a LoadMany that it is part of into another batch. In a cycle, each batch
+//     would begin the next one.
 //   - All other waits are true dependencies. If they form a cycle on one node, the Get fails.
 
 // ErrCycle is the error of that name in package node.
@@ -141,6 +145,24 @@ func (r *Run) NoteGet() {
 	if r != nil && !r.nests.Swap(true) && r.nesting != nil {
 		close(r.nesting)
 	}
+}
+
+// isWithinBatchOf reports whether r, or a Run that has led to it, loads a key together with others.
+func (r *Run) isWithinBatchOf(group, key string) bool {
+	for ; r != nil; r = r.parent {
+		if r.names != nil && r.group == group && r.names()[key] {
+			return true
+		}
+	}
+	return false
+}
+
+func (r *Run) collectNames() map[string]bool {
+	names := make(map[string]bool, len(r.keys))
+	for _, k := range r.keys {
+		names[k.Name] = true
+	}
+	return names
 }
 
 // awaitNesting reports whether a load is one of a LoadMany of several keys that waits for a Get. It
