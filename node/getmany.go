@@ -183,7 +183,7 @@ func (l *multiGet) load(ctx context.Context) {
 		l.loadTogether(ctx)
 		return
 	}
-	g.loader.Each(l.keys, l.local, func(i int) {
+	g.loader.Each(ctx, l.keys, l.local, func(i int) {
 		r, key := &l.results[i], l.keys[i]
 		if !l.room.Enter() {
 			r.Err = errOmitted

@@ -192,7 +192,7 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 			}
 		}
 	}
-	g.loader.Each(r.Keys, missing, func(i int) {
+	g.loader.Each(ctx, r.Keys, missing, func(i int) {
 		item, get := &items[i], r
 		if isLate() || !room.Enter() {
 			*item = responseTo(errOmitted, r.Peer)

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -95,9 +96,9 @@ func (l *Loader) outcome(key string, a flight.Answer, err error, kind lru.Kind) 
 
 // Each calls load with some indices of the keys of a GetMany, not too many at a time. A key that is
 // being loaded adds nothing to the origin's queue, so it needs no turn.
-func (l *Loader) Each(keys []string, indices []int, load func(i int)) {
+func (l *Loader) Each(ctx context.Context, keys []string, indices []int, load func(i int)) {
 	var awaitTurn func() func()
-	if l.Origin != nil && len(indices) > 1 {
+	if l.Origin != nil && len(indices) > 1 && l.takesTurns(ctx) {
 		awaitTurn = l.Origin.Turns()
 	}
 	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(indices), func(n int) {
@@ -106,6 +107,13 @@ func (l *Loader) Each(keys []string, indices []int, load func(i int)) {
 		}
 		load(indices[n])
 	})
+}
+
+// takesTurns reports whether a GetMany is nested, or has more time than a load. Other callers may
+// leave soon. Their loads queue at once, so that the origin's queue shows overload early.
+func (l *Loader) takesTurns(ctx context.Context) bool {
+	end, limited := ctx.Deadline()
+	return !limited || flight.RunOf(ctx) != nil || time.Until(end) > l.Expiry.Times().LoadTimeout
 }
 
 // KeysAtOnce returns for how many keys Many starts flights at a time.
@@ -122,7 +130,7 @@ func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64
 			alone = append(alone, i)
 		}
 	}
-	l.Each(names, alone, func(i int) {
+	l.Each(ctx, names, alone, func(i int) {
 		r, key := &results[i], names[i]
 		hash := l.Hash(key)
 		r.Answer, r.Err = l.One(ctx, hash, key, plan(hash))
