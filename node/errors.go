@@ -17,7 +17,8 @@ import (
 // These errors are returned by Get, Set, Remove and Purge, possibly wrapped. errors.Is and
 // errors.As find them, and the error types of this package, on every node, no matter on which node
 // the error occurred. The Loader's own errors are found only on the node that called the Loader,
-// unless they are in GroupConfig.Errors. Other nodes get their text.
+// unless they are in GroupConfig.Errors. Other nodes get their text. If the Loader's error wraps
+// ErrNotFound or ErrOverloaded, callers on all nodes get only that.
 var (
 	// ErrNotFound means that the origin does not have the key, or that it was not Set in a group
 	// without an origin.
