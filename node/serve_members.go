@@ -178,7 +178,7 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 		}
 	}
 	began := time.Now()
-	ctx, cancel := g.beforeDeadline(ctx, r.Keys)
+	ctx, cancel := beforeDeadline(ctx, g, r.Keys)
 	defer cancel()
 	isLate := func() bool { return ctx.Err() != nil || time.Since(began) > g.loadTimeout()/3*2 }
 	if r.Peer && !r.CachedOnly && g.cfg.LoadMany != nil && len(g.members.View().Others) > 0 { // see serveGet
@@ -220,7 +220,7 @@ func omitInterrupted(ctx context.Context, items []transport.Response) {
 // beforeDeadline returns a context that ends with the cause errOmitted after nine tenths of the
 // time of ctx, if the store has some of keys by then. So their values reach the caller of a GetMany
 // before its deadline, even if other keys are slow.
-func (g *Group) beforeDeadline(ctx context.Context, keys []string) (_ context.Context, cancel func()) {
+func beforeDeadline(ctx context.Context, g *Group, keys []string) (_ context.Context, cancel func()) {
 	end, limited := ctx.Deadline()
 	if !limited {
 		return ctx, func() {}
