@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -153,6 +154,64 @@ func TestTheTimeoutOfACycleAcrossMembersSaysThatItMayBeOne(t *testing.T) {
 			if _, err := g.Get(t.Context(), a); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "cycle") {
 				t.Errorf("node %d: %v", i, err)
 			}
+		}
+	})
+}
+
+// The Loader of each key gets both keys, so each nested GetMany finds one of them without a flight.
+func TestACycleThroughGetManyIsFoundAfterFewLoads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var g *node.Group
+		var calls atomic.Int64
+		other := map[string]string{"a": "b", "b": "a"}
+		g = single(t, node.GroupConfig{LoadMany: func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+			if calls.Add(1) > 100 {
+				return nil, errors.New("too many calls")
+			}
+			return nil, second(g.GetMany(ctx, []string{other[keys[0]], keys[0]}))
+		}})
+		if _, err := g.Get(t.Context(), "a"); !errors.Is(err, node.ErrCycle) || calls.Load() != 2 {
+			t.Errorf("%d calls of LoadMany, want 2: %.200v", calls.Load(), err)
+		}
+	})
+}
+
+func TestTheTimeoutMentionsACycleThoughTheLoaderHasAnErrorOfItsOwn(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		keys := []string{ownedBy(nodes[0], "scores", 1)[0], ownedBy(nodes[1], "scores", 1)[0]}
+		groups := make([]*node.Group, 2)
+		for i := range nodes {
+			groups[i] = nodetest.Group(t, nodes[i:i+1], "scores", node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) {
+				groups[i].Get(ctx, keys[1-i])
+				return node.Value{}, errors.New("no parent")
+			}})[0]
+		}
+		time.Sleep(time.Minute)
+		if _, err := groups[0].Get(t.Context(), keys[0]); !strings.Contains(fmt.Sprint(err), "cycle") {
+			t.Error(err)
+		}
+	})
+}
+
+// LoadMany goes on after an error. So its second GetMany finds neither key in a flight.
+func TestACycleWithinABatchBeginsNoFurtherBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var g *node.Group
+		var batches atomic.Int64
+		both := []string{"a", "b"}
+		g = single(t, node.GroupConfig{LoadMany: func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+			if len(keys) > 1 && batches.Add(1) > 3 {
+				return nil, errors.New("too many batches")
+			}
+			failed := node.KeyErrors{}
+			for _, key := range keys {
+				_, failed[key] = g.GetMany(ctx, both)
+			}
+			return nil, failed
+		}})
+		if _, err := g.GetMany(t.Context(), both); !errors.Is(err, node.ErrCycle) || batches.Load() != 1 {
+			t.Errorf("%d batches, want 1: %.200v", batches.Load(), err)
 		}
 	})
 }

@@ -257,3 +257,71 @@ func TestTheValueOfALoaderThatIgnoresItsContextIsKept(t *testing.T) {
 		}
 	})
 }
+
+func TestAGetManyWhoseCallerHasLeftBeginsNoMoreLoads(t *testing.T) {
+	for _, many := range []bool{false, true} {
+		simulate(t, func(t *testing.T, s simulation) {
+			cfg := node.GroupConfig{Load: slow(time.Second).load}
+			if many {
+				cfg = node.GroupConfig{MaxLoadKeys: 1, LoadMany: (&table{takes: time.Second}).loadMany}
+			}
+			groups := nodetest.Group(t, s.start(2), "scores", cfg)
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(500*time.Millisecond, cancel)
+			groups[0].GetMany(ctx, testKeys(400))
+			if time.Sleep(2 * time.Second); held(groups) <= 64 || held(groups) > 2*64 {
+				t.Errorf("LoadMany %v: %d values were loaded, want up to 64 on each member", many, held(groups))
+			}
+		})
+	}
+}
+
+// The error of LoadMany does not say which keys are absent. So all are loaded again one by one.
+func TestKeysThatAreLoadedOneByOneMayTakeLongerThanARequest(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{
+			MaxLoads: 2, LoadTimeout: time.Second,
+			LoadMany: func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+				if len(keys) > 1 {
+					return nil, node.ErrNotFound
+				}
+				return map[string]node.Value{keys[0]: {Data: []byte(keys[0])}}, sleep(ctx, 100*time.Millisecond)
+			},
+		})[0]
+		wantMany(t, g, ownedBy(nodes[1], "scores", 60))
+	})
+}
+
+// The Loader of each key gets its eight children, down to 512 leaves.
+func TestNestedGetManysDoNotOverloadThemselves(t *testing.T) {
+	for _, size := range []int{1, 3} {
+		simulate(t, func(t *testing.T, s simulation) {
+			groups := make([]*node.Group, size)
+			for i, n := range s.start(size) {
+				load := func(ctx context.Context, key string) (node.Value, error) {
+					var children []string
+					for child := 0; child < 8 && len(key) < 4; child++ {
+						children = append(children, key+strconv.Itoa(child))
+					}
+					time.Sleep(5 * time.Millisecond)
+					return node.Value{Data: []byte(key)}, second(groups[i].GetMany(ctx, children))
+				}
+				groups[i] = nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{MaxLoads: 8, Load: load})[0]
+			}
+			time.Sleep(time.Minute)
+			wantGet(t, groups[0], "/", "/")
+		})
+	}
+}
+
+func TestAWarmUpByConcurrentGetManysIsNoOverload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := single(t, node.GroupConfig{MaxLoads: 8, Load: slow(30 * time.Millisecond).load})
+		var all sync.WaitGroup
+		for keys := range slices.Chunk(testKeys(640), 20) {
+			all.Go(func() { wantMany(t, g, keys) })
+		}
+		all.Wait()
+	})
+}

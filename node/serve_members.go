@@ -12,7 +12,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -164,20 +163,24 @@ func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
 	return load.Plan{Kind: lru.Owned, Holders: g.finder.HoldersElsewhere(v, hash)}
 }
 
-// serveMany answers each key of a member's GetMany as a Get of its own. It begins loads only in the
-// first third of the request's time, so that each has all of its own. It omits the other keys, and
-// the member asks for them again.
+// serveMany answers each key of a member's GetMany as a Get of its own. A request has at most twice
+// the time of a load. So serveMany begins loads only in the first third of that, and each has all
+// of its own time. It omits the other keys, and the member asks for them again.
 func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) []transport.Response {
 	items := make([]transport.Response, len(r.Keys))
 	missing, room := h.ServeManyCached(r, items, nil), meter.NewRoom(&g.sizes, transport.MaxManyBytes)
+	if len(missing) == 0 {
+		return items
+	}
 	for i := range items {
 		if items[i].Hit {
 			room.Add(len(items[i].Value))
 		}
 	}
 	began := time.Now()
-	end, limited := ctx.Deadline()
-	isLate := func() bool { return limited && time.Since(began) > end.Sub(began)/3 }
+	ctx, cancel := beforeDeadline(ctx, g, r.Keys)
+	defer cancel()
+	isLate := func() bool { return ctx.Err() != nil || time.Since(began) > g.loadTimeout()/3*2 }
 	if r.Peer && !r.CachedOnly && g.cfg.LoadMany != nil && len(g.members.View().Others) > 0 { // see serveGet
 		var cold []int
 		cold, missing = g.sortMissing(ctx, &r, missing)
@@ -185,21 +188,51 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 			if isLate() {
 				missing = append(missing, some...)
 			} else {
-				g.serveCold(ctx, &r, items, some, room)
+				missing = append(missing, g.serveCold(ctx, &r, items, some, room)...)
 			}
 		}
 	}
-	task.EachUpTo(g.loadsAtOnce(), len(missing), func(i int) {
-		item, get := &items[missing[i]], r
+	g.loader.Each(ctx, r.Keys, missing, func(i int) {
+		item, get := &items[i], r
 		if isLate() || !room.Enter() {
 			*item = responseTo(errOmitted, r.Peer)
 			return
 		}
 		defer func() { room.Leave(len(item.Value)) }()
-		get.Op, get.Keys, get.Key = transport.Get, nil, r.Keys[missing[i]]
+		get.Op, get.Keys, get.Key = transport.Get, nil, r.Keys[i]
 		*item = h.Serve(ctx, get)
 	})
+	omitInterrupted(ctx, items)
 	return items
+}
+
+// omitInterrupted omits the items that have failed only because the time of their request is up.
+func omitInterrupted(ctx context.Context, items []transport.Response) {
+	cause := context.Cause(ctx)
+	for i := range items {
+		code := items[i].Code
+		if code == transport.Unavailable && errors.Is(cause, errOmitted) || code == transport.Timeout && errors.Is(cause, context.DeadlineExceeded) {
+			items[i] = responseTo(errOmitted, true)
+		}
+	}
+}
+
+// beforeDeadline returns a context that ends with the cause errOmitted after nine tenths of the
+// time of ctx, if the store has some of keys by then. So their values reach the caller of a GetMany
+// before its deadline, even if other keys are slow.
+func beforeDeadline(ctx context.Context, g *Group, keys []string) (_ context.Context, cancel func()) {
+	end, limited := ctx.Deadline()
+	if !limited {
+		return ctx, func() {}
+	}
+	keys = slices.Clone(keys) // the timer's function may outlast the request
+	ctx, omit := context.WithCancelCause(ctx)
+	timer := time.AfterFunc(time.Until(end)/10*9, func() {
+		if slices.ContainsFunc(keys, func(key string) bool { _, held := g.store.Lookup(key); return held }) {
+			omit(errOmitted)
+		}
+	})
+	return ctx, func() { timer.Stop(); omit(nil) }
 }
 
 // sortMissing divides the missing keys of a member's GetMany into those that must be loaded, and
@@ -223,13 +256,18 @@ func (g *Group) sortMissing(ctx context.Context, r *transport.Request, missing [
 	return cold, others
 }
 
-// serveCold answers some keys of a member's GetMany with what LoadMany returns.
-func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []transport.Response, cold []int, room *meter.Room) {
+// serveCold answers some keys of a member's GetMany with what LoadMany returns. It returns those
+// that must be loaded one by one.
+func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []transport.Response, cold []int, room *meter.Room) (alone []int) {
 	keys, v := make([]string, len(cold)), g.members.View()
 	for n, i := range cold {
 		keys[n] = r.Keys[i]
 	}
-	for n, result := range g.loader.Many(ctx, keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) }) {
+	for n, result := range g.loader.Together(ctx, keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) }) {
+		if errors.Is(result.Err, flight.ErrAlone) {
+			alone = append(alone, cold[n])
+			continue
+		}
 		item, hash := &items[cold[n]], g.space.Hash(keys[n])
 		if room.Take(len(result.Data)) {
 			*item = g.replyToPeer(r, hash, keys[n], &result.Answer, result.Err)
@@ -239,6 +277,7 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 		g.meter.Serve(1)
 		item.MinuteQPS = g.rateFor(hash, r.At)
 	}
+	return alone
 }
 
 // rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster

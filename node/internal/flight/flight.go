@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"sync"
 	"time"
 )
 
@@ -74,13 +75,13 @@ func (t *Table) failed(f *Flight, err error) *Outcome {
 type Load func(context.Context) Outcome
 
 // Do joins the load flight for a key, or starts it with load, and waits for its outcome or the end
-// of ctx.
+// of ctx. It starts nothing once ctx has ended.
 //
 // While writes may be missing this node, none invalidates a flight, so one that began earlier may
 // bring something older than a write. Then Do waits for it, and joins the next one.
 func (t *Table) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
 	again := t.cfg.MayMissWrites()
-	for {
+	for ctx.Err() == nil {
 		w := t.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
 		switch a, err := t.awaitLoad(ctx, w); {
 		case errors.Is(err, ErrAlone):
@@ -90,13 +91,14 @@ func (t *Table) Do(ctx context.Context, hash uint64, key string, load Load) (Ans
 			return a, err
 		}
 	}
+	return Answer{From: FromOrigin}, ctx.Err()
 }
 
 func (load Load) ofMany(ctx context.Context, _ []Key, finish func(int, Outcome)) {
 	finish(0, load(ctx))
 }
 
-// wait is a caller's part in a load flight.
+// wait is a caller's part in a load flight. It has no flight if the key must be loaded by itself.
 type wait struct {
 	*Flight
 	joined  bool // another caller has begun it
@@ -108,7 +110,11 @@ type wait struct {
 func (t *Table) start(values context.Context, keys []Key, most int, wanted bool, run LoadMany) []wait {
 	waits, now := make([]wait, len(keys)), time.Now()
 	var r *Run
+	caller := RunOf(values)
 	for i, k := range keys {
+		if wanted && most > 1 && caller.isWithinBatchOf(t.cfg.Name, k.Name) {
+			continue
+		}
 		s := t.shard(k.Hash)
 		s.mu.Lock()
 		f := s.findLoadLocked(k)
@@ -125,10 +131,13 @@ func (t *Table) start(values context.Context, keys []Key, most int, wanted bool,
 			}
 		}
 		s.mu.Unlock()
-		if waits[i].Flight = f; r != nil && (len(r.keys) == most || i == len(keys)-1) {
+		if waits[i].Flight = f; r != nil && len(r.keys) == most {
 			t.startRun(r, run)
 			r = nil
 		}
+	}
+	if r != nil {
+		t.startRun(r, run)
 	}
 	return waits
 }
@@ -145,6 +154,9 @@ func (s *shard) findLoadLocked(k Key) *Flight {
 
 // startRun runs the flights of a Run on a goroutine of its own.
 func (t *Table) startRun(r *Run, run LoadMany) {
+	if len(r.keys) > 1 {
+		r.names = sync.OnceValue(r.collectNames)
+	}
 	start := func() {
 		defer r.cancel()
 		t.run(r.flights, func(finish func(int, Outcome)) { run(r, r.keys, finish) })
@@ -160,16 +172,18 @@ func (t *Table) startRun(r *Run, run LoadMany) {
 // awaitLoad waits for the outcome of a load, or for the end of ctx. A nested Get may fail with
 // ErrCycle. It fails with ErrAlone if it must begin another flight.
 func (t *Table) awaitLoad(ctx context.Context, w wait) (Answer, error) {
+	if w.Flight == nil {
+		return Answer{From: FromOrigin}, ErrAlone
+	}
 	if w.dropped {
 		return awaitDropped(ctx, w.Flight)
 	}
 	defer w.run.leave()
-	var nesting <-chan struct{}
-	switch caller := RunOf(ctx); {
-	case caller == nil:
-	case w.joined && w.run.nesting != nil:
-		nesting = w.run.nesting
-	default:
+	if caller := RunOf(ctx); caller != nil {
+		if w.joined && w.awaitNesting(ctx) {
+			t.removeLoad(w.Flight)
+			return Answer{From: FromOrigin}, ErrAlone
+		}
 		defer caller.stopWaiting(w.Flight)
 		if err := caller.waitFor(w.Flight); err != nil {
 			return Answer{From: FromOrigin}, err
@@ -178,21 +192,21 @@ func (t *Table) awaitLoad(ctx context.Context, w wait) (Answer, error) {
 	select {
 	case <-w.done:
 	case <-ctx.Done():
-	case <-nesting:
 	case <-w.ctx.Done():
 		return t.awaitGrace(ctx, w.Flight)
 	}
 	if w.isDone() { // even if ctx has ended too: GetMany waits for its flights one by one
 		return w.outcome.Answer, w.outcome.Err
 	}
-	if ctx.Err() != nil {
-		return Answer{From: FromOrigin}, ctx.Err()
-	}
-	s := t.shard(w.hash)
+	return Answer{From: FromOrigin}, ctx.Err()
+}
+
+// removeLoad lets the next caller begin another load. What f brings is not stored.
+func (t *Table) removeLoad(f *Flight) {
+	s := t.shard(f.hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.underway[load].remove(w.Flight)
-	return Answer{From: FromOrigin}, ErrAlone
+	s.underway[load].remove(f)
 }
 
 // awaitDropped waits for a load that was cancelled. Its Loader may bring a value all the same, and

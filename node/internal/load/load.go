@@ -11,6 +11,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -93,27 +94,56 @@ func (l *Loader) outcome(key string, a flight.Answer, err error, kind lru.Kind) 
 	return flight.Outcome{Answer: a, Err: err}
 }
 
+// Each calls load with some indices of the keys of a GetMany, not too many at a time. A key that is
+// being loaded adds nothing to the origin's queue, so it needs no turn.
+func (l *Loader) Each(ctx context.Context, keys []string, indices []int, load func(i int)) {
+	var awaitTurn func() func()
+	if l.Origin != nil && len(indices) > 1 && l.takesTurns(ctx) {
+		awaitTurn = l.Origin.Turns()
+	}
+	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(indices), func(n int) {
+		if key := keys[indices[n]]; awaitTurn != nil && !l.Flights.HasLoad(l.Hash(key), key) {
+			defer awaitTurn()()
+		}
+		load(indices[n])
+	})
+}
+
+// takesTurns reports whether a GetMany is nested, or has more time than a load. Other callers may
+// leave soon. Their loads queue at once, so that the origin's queue shows overload early.
+func (l *Loader) takesTurns(ctx context.Context) bool {
+	end, limited := ctx.Deadline()
+	return !limited || flight.RunOf(ctx) != nil || time.Until(end) > l.Expiry.Times().LoadTimeout
+}
+
 // KeysAtOnce returns for how many keys Many starts flights at a time.
 func (l *Loader) KeysAtOnce() int {
 	return min(l.MaxLoadKeys, math.MaxInt32/task.MaxParallel) * origin.AtOnce(l.MaxLoads)
 }
 
 // Many is One for many keys. The flights that it starts share calls of the origin.
-func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64) Plan) (results []flight.Result) {
-	keys := l.keysOf(names)
-	for some := range slices.Chunk(keys, l.KeysAtOnce()) {
-		results = append(results, l.Flights.DoMany(ctx, some, l.MaxLoadKeys, l.findOrLoad(plan))...)
-	}
+func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64) Plan) []flight.Result {
+	results := l.Together(ctx, names, plan)
 	var alone []int
 	for i := range results {
 		if errors.Is(results[i].Err, flight.ErrAlone) {
 			alone = append(alone, i)
 		}
 	}
-	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(alone), func(n int) {
-		r, k := &results[alone[n]], keys[alone[n]]
-		r.Answer, r.Err = l.One(ctx, k.Hash, k.Name, plan(k.Hash))
+	l.Each(ctx, names, alone, func(i int) {
+		r, key := &results[i], names[i]
+		hash := l.Hash(key)
+		r.Answer, r.Err = l.One(ctx, hash, key, plan(hash))
 	})
+	return results
+}
+
+// Together is the first step of Many. A key that must be loaded by itself fails with
+// flight.ErrAlone.
+func (l *Loader) Together(ctx context.Context, names []string, plan func(hash uint64) Plan) (results []flight.Result) {
+	for some := range slices.Chunk(l.keysOf(names), l.KeysAtOnce()) {
+		results = append(results, l.Flights.DoMany(ctx, some, l.MaxLoadKeys, l.findOrLoad(plan))...)
+	}
 	return results
 }
 
