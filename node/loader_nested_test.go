@@ -215,3 +215,25 @@ func TestACycleWithinABatchBeginsNoFurtherBatch(t *testing.T) {
 		}
 	})
 }
+
+// No member knows the length of the values yet, so each request is expected to need much memory.
+func TestNestedGetsDoNotWaitForTheMemoryOfTheirCallers(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		groups := make([]*node.Group, 3)
+		for i, n := range s.start(3) {
+			load := func(ctx context.Context, key string) (node.Value, error) {
+				if time.Sleep(5 * time.Millisecond); strings.Count(key, "/") < 6 {
+					return groups[i].Get(ctx, key+"/")
+				}
+				return node.Value{Data: []byte("root")}, nil
+			}
+			groups[i] = nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{LoadTimeout: time.Second, Load: load})[0]
+		}
+		time.Sleep(time.Minute)
+		var all sync.WaitGroup
+		for i, key := range testKeys(100) {
+			all.Go(func() { wantGet(t, groups[i%3], key, "root") })
+		}
+		all.Wait()
+	})
+}

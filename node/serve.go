@@ -55,6 +55,8 @@ func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
 	switch {
 	case !ok:
 		return 0, true
+	case r.Peer && r.Nested: // the requests that hold the memory may wait for this one
+		return 0, true
 	case r.Op == transport.Get:
 		return g.sizes.BytesOf(g.space.Hash(r.Key))
 	}
