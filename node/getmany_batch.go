@@ -146,28 +146,29 @@ func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 }
 
 // askOwner sends the requests for a batch, and waits for their replies. Each has twice the time of
-// a load, because the owner's loads take turns: see serveMany. If ctx has less, a request has only
-// a little more than that. So the owner answers with what it has before ctx ends.
+// a load, because the owner's loads take turns: see serveMany. If ctx has less, so has a request.
+// The owner then answers with what it has before ctx ends.
 func (l *multiGet) askOwner(ctx context.Context, b *batch) {
 	keys, parts := len(b.items), max(1, b.parts)
 	perRequest := min(transport.MaxKeys, (keys+parts-1)/parts)
+	end, limited := ctx.Deadline()
 	task.EachUpTo(l.group.requestsAtOnce(), (keys+perRequest-1)/perRequest, func(i int) {
 		now := time.Now()
-		allowed := 2 * l.group.loadTimeout()
-		if end, ok := ctx.Deadline(); ok && end.Sub(now) < allowed {
-			allowed = min(allowed, end.Sub(now)+max(end.Sub(now)/20, minOvertime))
+		until := now.Add(2 * l.group.loadTimeout())
+		if limited && end.Before(until) {
+			until = end
 		}
-		until := now.Add(allowed)
 		if b.silent.Load() || !l.ask(ctx, now, until, b, i*perRequest, min((i+1)*perRequest, keys)) {
 			b.silent.Store(true)
 			b.late.CompareAndSwap(false, !time.Now().Before(until))
 		}
 	})
+	// The timer of ctx may fire after that of a request. But the flights go on for other callers
+	// only if ctx has ended.
+	if limited && b.late.Load() && !time.Now().Before(end) && ctx.Done() != nil {
+		<-ctx.Done()
+	}
 }
-
-// minOvertime is for how long a request outlasts its caller's deadline at least. The caller's ctx
-// must end first, because only then do the flights go on for other callers.
-const minOvertime = 5 * time.Millisecond
 
 // isDone reports whether all flights of a batch have ended.
 func (b *batch) isDone() bool {
