@@ -214,12 +214,23 @@ func (g *Group) loadChunk(ctx context.Context, key string, c chunk) (v node.Valu
 // forget removes an object's Info if it leads to chunks that cannot be loaded. The CAS number keeps
 // the many readers that notice this from removing the next Info too.
 func (g *Group) forget(ctx context.Context, key string, lost source) {
-	item, err := g.Parts().GetItem(ctx, infoKey(key))
-	if r, _ := decodeRecord(item.Data); err != nil || r == nil || r.source() != lost {
+	cas, ok := g.leadsTo(ctx, key, lost)
+	if !ok {
 		return
 	}
-	_, err = g.Parts().Update(ctx, infoKey(key), node.Update{Op: node.Delete, CAS: item.CAS})
-	if errors.Is(err, errors.ErrUnsupported) {
+	if _, err := g.Parts().Update(ctx, infoKey(key), node.Update{Op: node.Delete, CAS: cas}); err == nil {
+		return
+	}
+	// Another reader may have been first. But an update also misses an Info that has expired, which
+	// may still be served stale, or be confirmed through Previous.
+	if _, ok := g.leadsTo(ctx, key, lost); ok {
 		_ = g.Parts().Remove(ctx, infoKey(key)) // if this fails, the next reader tries again
 	}
+}
+
+// leadsTo reports whether an object's Info has the chunks of a source, and returns its CAS number.
+func (g *Group) leadsTo(ctx context.Context, key string, s source) (cas uint64, ok bool) {
+	item, err := g.Parts().GetItem(ctx, infoKey(key))
+	r, _ := decodeRecord(item.Data)
+	return item.CAS, err == nil && r != nil && r.source() == s
 }

@@ -103,3 +103,43 @@ func TestADeliveredObjectMustFit(t *testing.T) {
 		}
 	}
 }
+
+// The origin says no-cache, so each Info has expired on arrival, and only Previous returns it.
+func TestAnExpiredInfoIsForgottenIfItsChunkIsLost(t *testing.T) {
+	var b bucket
+	data, cfg := b.put("a", "1", content(1, 20*chunk)), b.config()
+	cfg.TTL = time.Nanosecond
+	cfg.Stat = func(ctx context.Context, key string) (objects.Info, error) {
+		if previous, ok := objects.Previous(ctx); ok {
+			return previous, nil
+		}
+		return b.deliver(ctx, key)
+	}
+	g := alone(t, cfg)
+	wantContent(t, g, "a", data)
+	g.Parts().RemovePrefix(t.Context(), "a\x005000,")
+	wantContent(t, g, "a", data)
+	b.wantAsked(t, 2, 0)
+}
+
+func TestAStaleInfoIsForgottenIfItsVersionIsGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b bucket
+		cfg := b.config()
+		cfg.TTL, cfg.StaleFor = time.Minute, time.Hour
+		cfg.Stat = func(ctx context.Context, key string) (objects.Info, error) {
+			time.Sleep(time.Second)
+			return b.stat(ctx, key)
+		}
+		g := alone(t, cfg)
+		b.put("a", "1", content(1, chunk))
+		old := open(t, g, "a")
+		time.Sleep(2 * time.Minute)
+		data := b.put("a", "2", content(2, chunk))
+		if _, err := io.ReadAll(old); !errors.Is(err, objects.ErrChanged) {
+			t.Errorf("a read of the old version: %v", err)
+		}
+		wantContent(t, g, "a", data)
+		time.Sleep(time.Minute) // for the refresh
+	})
+}
