@@ -12,20 +12,26 @@ import (
 )
 
 // FS returns the group as a file system, in which an object's key is its path. Files have the
-// methods of an Object, and their Sys is the Info. Objects cannot be listed, so the root is an
-// empty directory, and there is no other.
+// methods of an Object, and their Sys is the Info. Objects cannot be listed, so directories are
+// empty. Besides the root, a name is a directory only if there is an index.html below it, because
+// http.FileServerFS serves that file under the directory's name. So a missing name costs two Stats.
 func (g *Group) FS() fs.FS { return fileSystem{g} }
 
 type fileSystem struct{ group *Group }
 
 func (f fileSystem) Open(name string) (fs.File, error) {
 	if name == "." {
-		return root{}, nil
+		return directory(name), nil
 	}
 	if !fs.ValidPath(name) {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrInvalid}
 	}
 	o, err := f.group.Open(context.Background(), name) // LoadTimeout bounds each wait
+	if index := name + "/index.html"; errors.Is(err, node.ErrNotFound) && f.group.checkKey(index) == nil {
+		if o, err = f.group.Open(context.Background(), index); err == nil {
+			return directory(name), o.Close()
+		}
+	}
 	if errors.Is(err, node.ErrNotFound) {
 		err = fs.ErrNotExist
 	}
@@ -39,15 +45,20 @@ type file struct{ *Object }
 
 func (f file) Stat() (fs.FileInfo, error) { return fileInfo{path.Base(f.key), 0o444, f.info}, nil }
 
-type root struct{}
+// directory is an empty directory with this path.
+type directory string
 
-func (root) Stat() (fs.FileInfo, error) { return fileInfo{name: ".", mode: fs.ModeDir | 0o555}, nil }
-func (root) Read([]byte) (int, error) {
-	return 0, &fs.PathError{Op: "read", Path: ".", Err: fs.ErrInvalid}
+func (d directory) Stat() (fs.FileInfo, error) {
+	return fileInfo{name: path.Base(string(d)), mode: fs.ModeDir | 0o555}, nil
 }
-func (root) Close() error { return nil }
 
-func (root) ReadDir(n int) ([]fs.DirEntry, error) {
+func (d directory) Read([]byte) (int, error) {
+	return 0, &fs.PathError{Op: "read", Path: string(d), Err: fs.ErrInvalid}
+}
+
+func (directory) Close() error { return nil }
+
+func (directory) ReadDir(n int) ([]fs.DirEntry, error) {
 	if n > 0 {
 		return nil, io.EOF
 	}

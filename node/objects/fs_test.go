@@ -24,6 +24,20 @@ func TestAFileServerServesTheGroup(t *testing.T) {
 	}
 }
 
+// A file server redirects a request for index.html to its directory.
+func TestAFileServerServesTheIndexOfADirectory(t *testing.T) {
+	var b bucket
+	data := b.put("docs/index.html", "1", content(1, chunk))
+	server := http.FileServerFS(alone(t, b.config()).FS())
+	for path, want := range map[string]int{"/docs/index.html": 301, "/docs": 301, "/docs/": 200, "/other/": 404} {
+		reply := httptest.NewRecorder()
+		server.ServeHTTP(reply, httptest.NewRequest(http.MethodGet, path, nil))
+		if reply.Code != want || want == 200 && !bytes.Equal(reply.Body.Bytes(), data) {
+			t.Errorf("%s: status %d with %d bytes, want %d", path, reply.Code, reply.Body.Len(), want)
+		}
+	}
+}
+
 func TestOneEntryOfAnArchiveIsReadWithoutTheRest(t *testing.T) {
 	var archive bytes.Buffer
 	w := zip.NewWriter(&archive)
