@@ -106,7 +106,7 @@ func SetHead(ctx context.Context, head []byte) {
 	statOf(ctx).made.head = slices.Clone(head[:min(len(head), maxHead)])
 }
 
-var errDoesNotFit = errors.New("the origin sends this object only whole, and it is larger than half of the cache: " +
+var errDoesNotFit = errors.New("the origin sends this object only whole, and the cache has no room for it: " +
 	"let the origin answer ranges, with the length and an ETag or Last-Modified")
 
 // keepUnwanted is the life of delivered chunks that must not be kept. Only the readers that have
@@ -116,21 +116,26 @@ const keepUnwanted = 10 * time.Minute
 // Deliver stores all of an object, for an origin that cannot read a part. Stat calls it with its
 // ctx, after SetTTL, and returns the size that Deliver returns. expected is the size, or negative
 // if that is not known. Deliver fails if the object would take more than half of the cluster's
-// memory for the group.
+// memory for the group. In a full cache, it may fail from a third on.
 //
-// Read is never called for such an object. If one of its chunks is lost, Stat is called again.
+// Read is never called for an object that was delivered. If one of its chunks is lost, Stat is
+// called again.
 func Deliver(ctx context.Context, content io.Reader, expected int64) (size int64, err error) {
 	s := statOf(ctx)
 	if s.group == nil {
 		return 0, errors.New("objects: Deliver needs the context of Stat")
 	}
 	r, sum, room := &s.made, sha256.New(), s.group.room()
-	r.mark, r.head = delivered.unique(), nil
 	if content = io.TeeReader(content, sum); expected > room {
 		return 0, errDoesNotFit
 	}
+	r.mark, r.head = delivered.unique(), nil
 	defer func() {
+		if err == nil && size > room/2 && s.hasLostChunk(ctx) {
+			size, err = 0, errDoesNotFit
+		}
 		if r.sum = string(sum.Sum(nil)); err != nil {
+			r.mark, r.sum = "", "" // Stat may go on without a delivery
 			s.discard(ctx)
 		}
 	}()
@@ -178,6 +183,17 @@ func (s *stat) store(ctx context.Context, offset int64, data []byte) error {
 	key := chunk{offset, len(data), s.made.source()}.key(s.key)
 	s.stored = append(s.stored, key)
 	return s.group.Parts().Set(ctx, key, v)
+}
+
+// hasLostChunk reports whether a delivered chunk was evicted already. A full store protects only
+// the last third of its size that was written. Another delivery would lose chunks in the same way.
+func (s *stat) hasLostChunk(ctx context.Context) bool {
+	// No chunk has this CAS number, so the update changes nothing. A Get would move the chunk.
+	probe := node.Update{Op: node.Delete, CAS: 1}
+	return slices.ContainsFunc(s.stored, func(key string) bool {
+		_, err := s.group.Parts().Update(ctx, key, probe)
+		return errors.Is(err, node.ErrNotFound)
+	})
 }
 
 // discard removes the chunks of a delivery that has failed. They would push out useful ones.

@@ -1,10 +1,13 @@
 package objects_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
+	"strconv"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -142,4 +145,36 @@ func TestAStaleInfoIsForgottenIfItsVersionIsGone(t *testing.T) {
 		wantContent(t, g, "a", data)
 		time.Sleep(time.Minute) // for the refresh
 	})
+}
+
+func TestAFullCacheServesADeliveredObjectOrSaysThatItDoesNotFit(t *testing.T) {
+	const size = 1 << 20
+	var b bucket
+	cfg := b.config()
+	cfg.Stat, cfg.MaxBytes, cfg.ChunkBytes = b.deliver, size, 8<<10
+	g := alone(t, cfg)
+	for i := range 60 {
+		key := strconv.Itoa(i)
+		data := b.put(key, "1", content(1, 25<<10))
+		for range 4 {
+			wantContent(t, g, key, data)
+		}
+	}
+	b.stats = 0
+	data := b.put("large", "1", content(1, size/2))
+	if got, err := readAll(t.Context(), g, "large"); !bytes.Equal(got, data) && !errors.Is(err, node.ErrTooLarge) {
+		t.Errorf("half of the cache: %d bytes, %v", len(got), err)
+	}
+	wantContent(t, g, "smaller", b.put("smaller", "1", content(1, size*3/10)))
+	b.wantAsked(t, 2, 0)
+}
+
+func TestReadIsAskedIfStatGoesOnAfterDeliverHasFailed(t *testing.T) {
+	var b bucket
+	data, cfg := b.put("a", "1", content(1, 3*chunk)), b.config()
+	cfg.Stat = func(ctx context.Context, key string) (objects.Info, error) {
+		objects.Deliver(ctx, iotest.ErrReader(io.ErrUnexpectedEOF), -1)
+		return b.stat(ctx, key)
+	}
+	wantContent(t, alone(t, cfg), "a", data)
 }
