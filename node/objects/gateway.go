@@ -85,6 +85,9 @@ func OpenThrough(ctx context.Context, c Client, group, key string) (*Object, err
 func (g *Group) serveHTTP(w http.ResponseWriter, r *http.Request, key string) error {
 	return g.use(r.Context(), key, func(o *Object) error {
 		reply := &objectReply{to: w, object: o, header: o.header()}
+		if o.info.Size == 0 {
+			r.Header.Del("Range") // for the last bytes, net/http would answer with the range "0--1"
+		}
 		http.ServeContent(reply, r, "", o.info.ModTime, o)
 		if reply.err != nil && !reply.begun {
 			return reply.err

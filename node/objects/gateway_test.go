@@ -2,6 +2,7 @@ package objects_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net/http"
@@ -66,7 +67,7 @@ func TestRangesHeadAndConditionsLoadOnlyWhatTheyNeed(t *testing.T) {
 		body           []byte
 	}{
 		{"If-None-Match", head.Header.Get("Etag"), 304, 0, nil},
-		{"If-Match", `"other"`, 412, 0, nil},
+		{"If-Match", `"other"`, 412, 0, []byte("the value is not the one that If-Match names\n")},
 		{"Range", "bytes=50010-50109", 206, chunk, data[50010:50110]},
 		{"Range", "bytes=10000-14999", 206, 5 * chunk, data[10000:15000]},
 		{"Range", "bytes=-1", 206, chunk, data[len(data)-1:]},
@@ -83,6 +84,36 @@ func TestRangesHeadAndConditionsLoadOnlyWhatTheyNeed(t *testing.T) {
 	for key, want := range map[string]int{"a": 416, "none": 404} {
 		if got := ask(t, n, http.MethodGet, key, "Range", "bytes=100000-"); got.StatusCode != want {
 			t.Errorf("%s: status %d, want %d", key, got.StatusCode, want)
+		}
+	}
+}
+
+func TestARefusalHasACodeAndDoesNotDescribeTheObject(t *testing.T) {
+	var b bucket
+	n := nodetest.Start(t, 1)[0]
+	groupOn(t, b.config(), n)
+	b.put("a", "1", content(1, chunk), "Cache-Control", "max-age=60", "Content-Encoding", "br", "Content-Disposition", "attachment")
+	for status, field := range map[int][]string{412: {"If-Match", `"other"`}, 416: {"Range", "bytes=1000-"}} {
+		got := ask(t, n, http.MethodGet, "a", field...)
+		if h := got.Header; got.StatusCode != status || h.Get("Gocache-Error") != "bad-request" || h.Get("Cache-Control") != "no-store" ||
+			h.Get("Content-Encoding")+h.Get("Content-Disposition") != "" || status == 416 && h.Get("Content-Range") != "bytes */1000" {
+			t.Errorf("%q: status %d with %v", field, got.StatusCode, h)
+		}
+	}
+}
+
+func TestTheLastBytesOfNothingAreNoPart(t *testing.T) {
+	var b bucket
+	nodes := append(nodetest.Start(t, 1), nodetest.Start(t, 1)...)
+	groupOn(t, b.config(), nodes[0])
+	b.put("a", "1", nil)
+	load := func(context.Context, string) (node.Value, error) { return node.Value{}, nil }
+	if _, err := nodes[1].NewGroup("files", node.GroupConfig{Load: load}); err != nil {
+		t.Fatal(err)
+	}
+	for i, kind := range []string{"an object", "a value"} {
+		if got := ask(t, nodes[i], http.MethodGet, "a", "Range", "bytes=-5"); got.StatusCode != http.StatusOK {
+			t.Errorf("%s: status %d with %v", kind, got.StatusCode, got.Header)
 		}
 	}
 }

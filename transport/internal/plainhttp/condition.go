@@ -24,7 +24,11 @@ func conditional(r *http.Request) bool {
 // replyCondition replies with the part of the value that the request's conditions and range select.
 func replyCondition(w http.ResponseWriter, r *http.Request, body *io.SectionReader) {
 	normalizeConditions(r)
-	http.ServeContent(&conditionWriter{ResponseWriter: w, request: r, length: int(body.Size())}, r, "", time.Time{}, body)
+	if body.Size() == 0 && strings.HasPrefix(r.Header.Get("Range"), unitBytes+"-") {
+		r.Header.Del("Range") // net/http would answer with the range "0--1"
+	}
+	to := &conditionWriter{ResponseWriter: w, request: r, noRange: "bytes */" + strconv.FormatInt(body.Size(), 10)}
+	http.ServeContent(to, r, "", time.Time{}, body)
 }
 
 // normalizeConditions rewrites a request's conditions and range for http.ServeContent.
@@ -90,7 +94,7 @@ func clampRange(part string) string {
 type conditionWriter struct {
 	http.ResponseWriter
 	request *http.Request
-	length  int // of the value
+	noRange string // the Content-Range of a 416; if empty, that of net/http stays
 	failed  bool
 }
 
@@ -100,7 +104,9 @@ func (w *conditionWriter) WriteHeader(status int) {
 	case http.StatusPreconditionFailed:
 		w.fail(status, errMismatch)
 	case http.StatusRequestedRangeNotSatisfiable:
-		w.Header().Set("Content-Range", "bytes */"+strconv.Itoa(w.length))
+		if w.noRange != "" {
+			w.Header().Set("Content-Range", w.noRange)
+		}
 		w.fail(status, errNoRange)
 	default:
 		w.ResponseWriter.WriteHeader(status)
@@ -109,6 +115,8 @@ func (w *conditionWriter) WriteHeader(status int) {
 
 func (w *conditionWriter) fail(status int, err error) {
 	w.failed = true
+	w.Header().Del("Content-Encoding") // these describe the value, and not the error's text
+	w.Header().Del("Content-Disposition")
 	writeError(w.ResponseWriter, w.request, status, wire.Refusal(wire.BadRequest, err))
 }
 
@@ -127,3 +135,6 @@ func (w *conditionWriter) Write(b []byte) (int, error) {
 	}
 	return w.ResponseWriter.Write(b)
 }
+
+// Unwrap is for http.ResponseController.
+func (w *conditionWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

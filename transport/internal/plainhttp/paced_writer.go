@@ -29,3 +29,22 @@ func (w *pacedWriter) Write(b []byte) (written int, err error) {
 
 // Unwrap is for http.ResponseController.
 func (w *pacedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// streamWriter renews the write deadline before each write. A stream waits for its origin between
+// them, and that time must not count against the client.
+type streamWriter struct{ http.ResponseWriter }
+
+// WriteHeader implements http.ResponseWriter.
+func (w streamWriter) WriteHeader(status int) {
+	giveReplyTime(w.ResponseWriter)
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// Write implements http.ResponseWriter.
+func (w streamWriter) Write(b []byte) (int, error) {
+	giveReplyTime(w.ResponseWriter)
+	return w.ResponseWriter.Write(b)
+}
+
+// Unwrap is for http.ResponseController.
+func (w streamWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

@@ -1,6 +1,7 @@
 package plainhttp
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -60,7 +61,7 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 		return
 	}
 	req.Groupcache = op == wire.Get && s.isGroupcache(r)
-	if s.serveStream(w, r, &req) {
+	if s.serveStream(w, r, &req, left) {
 		return
 	}
 	if s.Cached != nil && op == wire.Get {
@@ -78,15 +79,23 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 	s.reply(memory.trackWriter(w), r, req, resp)
 }
 
-// serveStream offers a request to a wire.StreamHandler, and reports whether that has taken it.
-func (s *Server) serveStream(w http.ResponseWriter, r *http.Request, req *wire.Request) bool {
+// serveStream offers a request to a wire.StreamHandler, and reports whether that has taken it. left
+// is the time that the sender has left. If it is 0, a stream may take any time.
+func (s *Server) serveStream(w http.ResponseWriter, r *http.Request, req *wire.Request, left time.Duration) bool {
 	streams, ok := s.Handler.(wire.StreamHandler)
 	if !ok || req.Op != wire.Get || req.Peer || req.CachedOnly || req.Groupcache ||
 		wire.FirstValue(r.Header, wire.HeaderAuth) != "" || acceptsProtobuf(r.Header["Accept"]) {
 		return false
 	}
 	normalizeConditions(r)
-	resp, served := streams.ServeStream(w, r.WithContext(s.Context(r)), req.Group, req.Key)
+	ctx := s.Context(r)
+	if left > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = service.WithTimeLeft(ctx, left)
+		defer cancel()
+	}
+	to := &conditionWriter{ResponseWriter: streamWriter{w}, request: r}
+	resp, served := streams.ServeStream(to, r.WithContext(ctx), req.Group, req.Key)
 	if served && resp.Code != wire.OK {
 		s.refuse(w, r, &resp)
 	}

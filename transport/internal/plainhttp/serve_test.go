@@ -1,0 +1,96 @@
+package plainhttp_test
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/transport"
+	"github.com/p2pcache/p2pcache/transport/internal/plainhttp"
+)
+
+// stream is a handler that streams all replies.
+type stream func(http.ResponseWriter, *http.Request) transport.Response
+
+func (stream) Serve(context.Context, transport.Request) transport.Response {
+	return transport.Response{Code: transport.Internal}
+}
+
+func (stream) MaxValueBytes(string) (int, bool) { return 0, true }
+
+func (s stream) ServeStream(w http.ResponseWriter, r *http.Request, _, _ string) (transport.Response, bool) {
+	return s(w, r), true
+}
+
+// pipes is a listener with connections in memory, so that fake time can pass.
+type pipes chan net.Conn
+
+func (p pipes) Accept() (net.Conn, error) {
+	if conn, open := <-p; open {
+		return conn, nil
+	}
+	return nil, net.ErrClosed
+}
+
+func (p pipes) Close() error { close(p); return nil }
+
+func (pipes) Addr() net.Addr { return &net.UnixAddr{Name: "pipes"} }
+
+// getFrom sends a GET with some more lines in its header. It must be called in a synctest bubble.
+func getFrom(t *testing.T, s stream, lines string) *http.Response {
+	t.Helper()
+	l, server := make(pipes, 1), transport.NewServer(transport.ServerConfig{Handler: s})
+	here, there := net.Pipe()
+	l <- there
+	server.Start(l)
+	t.Cleanup(func() { here.Close(); server.Close() })
+	io.WriteString(here, "GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\n"+lines+"\r\n")
+	reply, err := http.ReadResponse(bufio.NewReader(here), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return reply
+}
+
+func TestTheTimeThatAStreamWaitsForItsOriginIsNotTheClients(t *testing.T) {
+	const piece = 10 << 10
+	for _, pieces := range []int64{0, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			reply := getFrom(t, func(w http.ResponseWriter, _ *http.Request) (ok transport.Response) {
+				time.Sleep(2 * plainhttp.WriteTimeout)
+				w.WriteHeader(http.StatusOK)
+				for range pieces {
+					time.Sleep(2 * plainhttp.WriteTimeout)
+					w.Write(make([]byte, piece))
+				}
+				return ok
+			}, "")
+			if n, err := io.Copy(io.Discard, reply.Body); n != pieces*piece || err != nil {
+				t.Errorf("%d bytes of %d: %v", n, pieces*piece, err)
+			}
+		})
+	}
+}
+
+func TestAStreamEndsAtTheSendersDeadline(t *testing.T) {
+	for lines, want := range map[string]time.Duration{"Gocache-Timeout: 300\r\n": 300 * time.Millisecond, "": 24 * time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			getFrom(t, func(_ http.ResponseWriter, r *http.Request) transport.Response {
+				select {
+				case <-r.Context().Done():
+				case <-time.After(24 * time.Hour):
+				}
+				return transport.Response{Code: transport.Timeout}
+			}, lines)
+			if took := time.Since(began); took != want {
+				t.Errorf("%q: the reply came after %v, want %v", lines, took, want)
+			}
+		})
+	}
+}
