@@ -6,6 +6,9 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -169,5 +172,36 @@ func TestAClientReadsAndRemovesObjectsButCannotWrite(t *testing.T) {
 	}
 	if got := ask(t, nodes[0], http.MethodPut, "small"); got.StatusCode != http.StatusMethodNotAllowed || !strings.Contains(string(got.body), "only from its origin") {
 		t.Errorf("PUT: status %d: %s", got.StatusCode, got.body)
+	}
+}
+
+// Most proxies pass on no upgrade to frames, so the client sends plain HTTP.
+func TestAClientReadsObjectsThroughAProxy(t *testing.T) {
+	var b bucket
+	n := nodetest.Start(t, 1)[0]
+	groupOn(t, b.config(), n)
+	proxy := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
+		r.SetURL(&url.URL{Scheme: "http", Host: n.Self().HTTPAddr})
+		r.Out.Header.Del("Upgrade")
+		r.Out.Close = true
+	}})
+	defer proxy.Close()
+	c, err := node.NewClient(node.ClientConfig{Server: proxy.Listener.Addr().String()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	data := b.put("site.css", "1", content(1, 3*chunk), "Content-Type", "text/css")
+	if got, err := c.Get(t.Context(), "files", "site.css"); err != nil || !bytes.Equal(got.Data, data) {
+		t.Errorf("Get: %d bytes, %v", len(got.Data), err)
+	}
+	data = b.put("cold", "1", content(2, 3*chunk))
+	o, err := objects.OpenThrough(t.Context(), c, "files", "cold")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer o.Close()
+	if got, err := io.ReadAll(o); err != nil || !bytes.Equal(got, data) {
+		t.Errorf("OpenThrough: %d bytes, %v", len(got), err)
 	}
 }

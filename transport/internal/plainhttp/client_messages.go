@@ -19,6 +19,9 @@ import (
 // sending and read the reply.
 const maxUnaskedBody = 256 << 10
 
+// longestTimeout is service.MaxTimeout in milliseconds. It means the same as no deadline.
+const longestTimeout = "3600000"
+
 // method returns the HTTP method for op.
 func method(op wire.Op) (string, error) {
 	switch op {
@@ -96,6 +99,8 @@ func requestHeader(ctx context.Context, r wire.Request, token string) http.Heade
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		h.Set(wire.HeaderTimeout, strconv.FormatInt(max(1, wire.CeilMillis(time.Until(deadline))), 10))
+	} else if r.Op == wire.Get && !r.Peer { // without the field, an object would come as a stream
+		h.Set(wire.HeaderTimeout, longestTimeout)
 	}
 	switch r.Op {
 	case wire.Set:

@@ -254,6 +254,8 @@ func (h *fastRequest) field(name string, value []byte) bool {
 		return allBytes(value, isFieldByte)
 	case "Accept", "accept":
 		return string(value) == "*/*" || string(value) == wire.TypeRaw
+	case wire.HeaderTimeout:
+		return string(value) == longestTimeout
 	case "Connection", "connection":
 		return string(value) == "keep-alive"
 	}

@@ -87,6 +87,10 @@ func (s *Server) serveStream(w http.ResponseWriter, r *http.Request, req *wire.R
 		wire.FirstValue(r.Header, wire.HeaderAuth) != "" || acceptsProtobuf(r.Header["Accept"]) {
 		return false
 	}
+	// Client sends both fields. It trusts no reply of another type, and needs what frames return.
+	if left > 0 && wire.FirstValue(r.Header, "Accept") == wire.TypeRaw {
+		return false
+	}
 	normalizeConditions(r)
 	ctx := s.Context(r)
 	if left > 0 {
