@@ -89,6 +89,29 @@ func TestCommandsWorkOnObjects(t *testing.T) {
 	wantLoaded("small", true)
 }
 
+func TestGetAndWarmReadAnObjectThatWasReplacedAfterItsInfoWasCached(t *testing.T) {
+	t.Parallel()
+	path := file(t, "k", "")
+	p := serve(t, "--group", "site=64MiB,chunk=1MiB", "--origin", "file:"+filepath.Dir(path))
+	do := func(args ...string) result {
+		return p2p("k\n", append(args, "--server", p.listen, "--timeout", waitTimeout.String())...)
+	}
+	for _, command := range [][]string{{"get", "site", "k"}, {"warm", "site", "-"}} {
+		replace := func(length int64) {
+			if err := os.Truncate(path, length); err != nil {
+				t.Fatal(err)
+			}
+		}
+		replace(objects.MaxWholeBytes + 1)
+		p.ask(http.MethodDelete, value("site", "k"), "")
+		p.ask(http.MethodHead, value("site", "k"), "")
+		replace(objects.MaxWholeBytes + 2)
+		if r := do(command...); r.code != 0 || command[0] == "get" && len(r.out) != objects.MaxWholeBytes+2 {
+			t.Errorf("%s: exit %d after %d bytes: %s", command[0], r.code, len(r.out), r.err)
+		}
+	}
+}
+
 func TestAReloadChangesTheOriginOfObjects(t *testing.T) {
 	t.Parallel()
 	text := func(content string) string {

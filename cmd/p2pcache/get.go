@@ -78,17 +78,25 @@ func (s *session) printObject(key, end string) error {
 	return err
 }
 
-// copyObject copies an object of any size. The time limit of the command is that of each chunk.
+// maxOpens is how often an object is opened for one copy, while it keeps changing.
+const maxOpens = 3
+
+// copyObject copies an object of any size. The time limit of the command is that of each chunk. If
+// the origin has replaced the object, it begins again, unless some of the old one is in the output.
 func (s *session) copyObject(ctx context.Context, to io.Writer, key string) error {
-	o, err := objects.OpenThrough(ctx, timedClient{s}, s.args[0], key)
-	if err != nil {
-		return err
+	for opens := 1; ; opens++ {
+		o, err := objects.OpenThrough(ctx, timedClient{s}, s.args[0], key)
+		if err != nil {
+			return err
+		}
+		n, err := o.WriteTo(to)
+		if o.Close(); err == nil {
+			return nil
+		}
+		if !errors.Is(err, objects.ErrChanged) || n > 0 && to != io.Discard || opens == maxOpens {
+			return fmt.Errorf("after %d of %d bytes: %w", n, o.Info().Size, err)
+		}
 	}
-	defer o.Close()
-	if n, err := o.WriteTo(to); err != nil {
-		return fmt.Errorf("after %d of %d bytes: %w", n, o.Info().Size, err)
-	}
-	return nil
 }
 
 // timedClient gives each Get the time limit of the command.
