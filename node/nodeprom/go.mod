@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20261226204026-3a31667bb223
+	github.com/p2pcache/p2pcache v0.0.0-20261226210510-28f63949c18b
 	github.com/prometheus/client_golang v1.24.1
 )
 
