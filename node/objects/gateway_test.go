@@ -167,7 +167,7 @@ func TestAClientReadsAndRemovesObjectsButCannotWrite(t *testing.T) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
 	_, updated := c.Update(ctx, "files", "small", node.Update{Op: node.Put})
-	if set := c.Set(ctx, "files", "small\x00", node.Value{}); !errors.Is(set, errors.ErrUnsupported) || !errors.Is(updated, errors.ErrUnsupported) {
+	if set := c.Set(ctx, "files", "small\x00,info", node.Value{}); !errors.Is(set, errors.ErrUnsupported) || !errors.Is(updated, errors.ErrUnsupported) {
 		t.Errorf("Set: %v; Update: %v", set, updated)
 	}
 	if got := ask(t, nodes[0], http.MethodPut, "small"); got.StatusCode != http.StatusMethodNotAllowed || !strings.Contains(string(got.body), "only from its origin") {
@@ -203,5 +203,30 @@ func TestAClientReadsObjectsThroughAProxy(t *testing.T) {
 	defer o.Close()
 	if got, err := io.ReadAll(o); err != nil || !bytes.Equal(got, data) {
 		t.Errorf("OpenThrough: %d bytes, %v", len(got), err)
+	}
+}
+
+// A binary key, such as a hash, may end in a zero byte.
+func TestAClientGetsTheObjectOfAKeyWithZeroBytes(t *testing.T) {
+	var b bucket
+	n := nodetest.Start(t, 1)[0]
+	g := groupOn(t, b.config(), n)[0]
+	c, err := node.NewClient(node.ClientConfig{Server: n.Self().HTTPAddr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	wantContent(t, g, "a", b.put("a", "1", content(9, chunk)))
+	if got := ask(t, n, http.MethodGet, "a%00", "Cache-Control", "only-if-cached"); got.StatusCode != http.StatusGatewayTimeout {
+		t.Errorf("only-if-cached: status %d with %q", got.StatusCode, got.body)
+	}
+	for i, key := range []string{"a\x00", "\x00", "a\x00\x00", "a\x00b"} {
+		data := b.put(key, "1", content(byte(i), 2*chunk))
+		if got, err := c.Get(t.Context(), "files", key); err != nil || !bytes.Equal(got.Data, data) {
+			t.Errorf("Get of %q: %.40q, %v", key, got.Data, err)
+		}
+		if got := ask(t, n, http.MethodGet, url.PathEscape(key)); !bytes.Equal(got.body, data) {
+			t.Errorf("GET of %q: status %d with %.40q", key, got.StatusCode, got.body)
+		}
 	}
 }

@@ -183,7 +183,7 @@ func (g *Group) Remove(ctx context.Context, keys ...string) error {
 	for _, key := range keys {
 		err := g.checkKey(key)
 		if err == nil {
-			err = g.Parts().RemovePrefix(ctx, infoKey(key))
+			err = g.Parts().RemovePrefix(ctx, partsPrefix(key))
 		}
 		errs = append(errs, err)
 	}

@@ -201,7 +201,7 @@ func TestAnInfoIsTheSameOnAllMembers(t *testing.T) {
 
 func TestAnyKeyIsAnObjectOfItsOwn(t *testing.T) {
 	var b bucket
-	g, keys := alone(t, b.config()), []string{"", "a", "a\x00", "a\x000,1000,,1", "a/b", strings.Repeat("k", node.DefaultMaxKeyBytes)}
+	g, keys := alone(t, b.config()), []string{"", "a", "a\x00,info", "a\x000,1000,,1", "a/b", strings.Repeat("k", node.DefaultMaxKeyBytes)}
 	for i, key := range keys {
 		wantContent(t, g, key, b.put(key, strings.Repeat("\x00", objects.MaxVersionBytes), content(byte(i), 2*chunk)))
 	}

@@ -14,17 +14,26 @@ import (
 
 // The key of a part is that of its object, a zero byte, and a suffix without a zero byte:
 //
-//	KEY \0                            the Info
+//	KEY \0 ,info                       the Info
 //	KEY \0 OFFSET,LENGTH,MARK,VERSION  a chunk; its owner needs nothing else to load it
+//
+// A client that asks for such a key gets the part: see OpenThrough. So no suffix may be so short
+// that a binary key has it by chance.
 //
 // Members of different releases share these keys and the format of a record.
 
 // maxSuffix is the length of the longest suffix. Escaping triples a version at most.
 const maxSuffix = 3*MaxVersionBytes + 128
 
-func infoKey(key string) string { return key + "\x00" }
+// infoSuffix follows an object's key in the key of its Info.
+const infoSuffix = "\x00,info"
 
-func isInfoKey(key string) bool { return strings.HasSuffix(key, "\x00") }
+// partsPrefix returns what the keys of all parts of an object begin with.
+func partsPrefix(key string) string { return key + "\x00" }
+
+func infoKey(key string) string { return key + infoSuffix }
+
+func isInfoKey(key string) bool { return strings.HasSuffix(key, infoSuffix) }
 
 // A mark tells how the chunks of an Info are loaded. All but the empty one are a letter and a
 // random text, so that only one Info leads to these chunks.
@@ -54,14 +63,17 @@ type source struct {
 }
 
 func (c chunk) key(object string) string {
-	return fmt.Sprintf("%s%d,%d,%s,%s", infoKey(object), c.offset, c.length, c.mark, url.QueryEscape(c.version))
+	return fmt.Sprintf("%s%d,%d,%s,%s", partsPrefix(object), c.offset, c.length, c.mark, url.QueryEscape(c.version))
 }
 
 // parseKey is the inverse of infoKey and chunk.key. For an Info, the chunk is zero.
 func parseKey(key string) (object string, c chunk, ok bool) {
+	if object, ok = strings.CutSuffix(key, infoSuffix); ok {
+		return object, c, true
+	}
 	end := strings.LastIndexByte(key, 0)
-	if end < 0 || end == len(key)-1 {
-		return key[:max(end, 0)], c, end >= 0
+	if end < 0 {
+		return "", c, false
 	}
 	fields := strings.Split(key[end+1:], ",")
 	if len(fields) != 4 {

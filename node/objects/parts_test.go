@@ -12,7 +12,7 @@ func TestMembersOfAllReleasesShareTheseParts(t *testing.T) {
 	var b bucket
 	data, g := b.put("a", "v 1", content(1, 1500), "Etag", "x"), alone(t, b.config())
 	wantContent(t, g, "a", data)
-	for key, want := range map[string]string{"a\x00": goldenRecord, "a\x001000,500,,v+1": string(data[1000:])} {
+	for key, want := range map[string]string{"a\x00,info": goldenRecord, "a\x001000,500,,v+1": string(data[1000:])} {
 		if got, err := g.Parts().Get(t.Context(), key); got.String() != want {
 			t.Errorf("%q is %q, %v", key, got, err)
 		}
