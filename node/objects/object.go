@@ -19,7 +19,8 @@ const maxAhead = 3
 
 // Object reads one version of an object. It is an io.ReaderAt, io.ReadSeekCloser and io.WriterTo.
 // It holds up to four chunks, and reads ahead if it is read in order. ReadAt may be called
-// concurrently.
+// concurrently, but the calls share those chunks. To read many places in small pieces at the same
+// time, open an Object for each.
 //
 // Reads fail with ErrChanged if they need a chunk of a version that the origin no longer has.
 // Otherwise they fail like node.Group.Get.
@@ -243,7 +244,10 @@ func (o *Object) fetchAt(offset, horizon int64) *fetch {
 	if err := context.Cause(o.ctx); err != nil {
 		return endedFetch(nil, err)
 	}
-	f := o.startLocked(o.record.chunkAt(offset))
+	// A fetch that was ahead may have failed long ago, and the origin may work again.
+	c := o.record.chunkAt(offset)
+	o.window = slices.DeleteFunc(o.window, func(held *fetch) bool { return held.chunk == c && held.isWorthRepeating() })
+	f := o.startLocked(c)
 	if offset == f.offset {
 		o.window = slices.DeleteFunc(o.window, func(held *fetch) bool { return held.end() == offset })
 		select {
@@ -260,6 +264,16 @@ func (o *Object) fetchAt(offset, horizon int64) *fetch {
 }
 
 func (f *fetch) end() int64 { return f.offset + int64(f.length) }
+
+// isWorthRepeating reports whether a fetch has failed for a reason that may pass.
+func (f *fetch) isWorthRepeating() bool {
+	select {
+	case <-f.done:
+		return f.err != nil && !errors.Is(f.err, ErrChanged)
+	default:
+		return false
+	}
+}
 
 func endedFetch(data []byte, err error) *fetch {
 	f := &fetch{done: make(chan struct{}), data: data, err: err}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"sync"
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
@@ -89,4 +90,57 @@ func TestReadsEndWithTheContextAndWithClose(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 	})
+}
+
+func TestAFailureWhileReadingAheadDoesNotFailALaterRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b bucket
+		data, cfg, recovery := b.put("a", "1", content(1, 10*chunk)), b.config(), time.Now().Add(time.Second)
+		cfg.Read = func(ctx context.Context, key, version string, p []byte, offset int64) error {
+			if offset >= 2*chunk && time.Now().Before(recovery) {
+				return errors.New("the origin is down")
+			}
+			return b.read(ctx, key, version, p, offset)
+		}
+		o := open(t, alone(t, cfg), "a")
+		for range 2 {
+			if _, err := o.Read(make([]byte, chunk)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Minute)
+		if rest, err := io.ReadAll(o); err != nil || !bytes.Equal(rest, data[2*chunk:]) {
+			t.Errorf("got %d bytes, %v; want the rest", len(rest), err)
+		}
+	})
+}
+
+func TestConcurrentReadsGetTheirBytesUntilClose(t *testing.T) {
+	var b bucket
+	data, g := b.put("a", "1", content(1, 50*chunk)), groupOn(t, b.config(), nodetest.Start(t, 3)...)[0]
+	o := open(t, g, "a")
+	var readers, begun sync.WaitGroup
+	for i := range 8 {
+		begun.Add(1)
+		readers.Go(func() {
+			note := sync.OnceFunc(begun.Done)
+			defer note()
+			for p, reads := make([]byte, 700), 0; ; reads++ {
+				offset := (i*6*chunk + reads*len(p)) % (len(data) - len(p))
+				n, err := o.ReadAt(p, int64(offset))
+				if !bytes.Equal(p[:n], data[offset:offset+n]) || err != nil && !errors.Is(err, fs.ErrClosed) {
+					t.Errorf("at %d: %d bytes, %v", offset, n, err)
+				}
+				if err != nil {
+					return
+				}
+				if reads == 20 {
+					note()
+				}
+			}
+		})
+	}
+	begun.Wait()
+	o.Close()
+	readers.Wait()
 }
