@@ -65,6 +65,10 @@ func isAnswerToRange(status int) bool {
 // errNeedsWhole means that the reply to a range does not allow to read the object in chunks.
 var errNeedsWhole = errors.New("origin answered with a part that was not asked for")
 
+// errOtherTime means that a 304 has another Last-Modified than the Info that it confirms. S3 then
+// has new fields for the same content. A server that compares only times may have an older file.
+var errOtherTime = errors.New("origin confirmed a version with another Last-Modified")
+
 // sourceField is the field of an Info that identifies the URL whose validators it has. After a
 // redirect or a change of the origin, another URL could confirm them for other content.
 const sourceField = "P2pcache-Source"
@@ -86,6 +90,9 @@ func (h httpObjects) Stat(ctx context.Context, key string) (info objects.Info, e
 	read := func(reply *http.Response, e exchange) (err error) {
 		if known && reply.StatusCode == http.StatusNotModified && !wasRedirected(reply) {
 			held.update(reply.Header)
+			if was := previous.Header.Get("Last-Modified"); was != "" && was != reply.Header.Get("Last-Modified") {
+				return errOtherTime
+			}
 			info, e.control = previous, directivesOf(reply.Header)
 			info.Header.Del("Age")
 			copyDescription(info.Header, reply.Header, "Cache-Control", "Expires", "Age")
@@ -98,7 +105,11 @@ func (h httpObjects) Stat(ctx context.Context, key string) (info objects.Info, e
 		}
 		return err
 	}
-	if err = h.get(ctx, key, fields, read); errors.Is(err, errNeedsWhole) {
+	if err = h.get(ctx, key, fields, read); errors.Is(err, errOtherTime) {
+		known = false
+		err = h.get(ctx, key, http.Header{"Range": fields["Range"]}, read)
+	}
+	if errors.Is(err, errNeedsWhole) {
 		err = h.get(ctx, key, nil, read)
 	}
 	return info, err

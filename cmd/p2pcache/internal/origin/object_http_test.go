@@ -242,6 +242,41 @@ func TestTheSameVersionGetsTheNewFields(t *testing.T) {
 	}
 }
 
+// S3 keeps the ETag if only an object's fields are replaced, and its 304 has only some of them.
+func TestAConfirmationWithAnotherTimeBringsTheNewFields(t *testing.T) {
+	likeS3 := func(changed time.Time, kind string) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("If-None-Match") != `"1"` {
+				ranged(oldContent, changed, "Etag", `"1"`, "Content-Type", kind)(w, r)
+				return
+			}
+			w.Header().Set("Etag", `"1"`)
+			w.Header().Set("Last-Modified", changed.Format(http.TimeFormat))
+			w.WriteHeader(http.StatusNotModified)
+		}
+	}
+	s, g := startStore(t, likeS3(longAgo, "binary/octet-stream"))
+	g.want("k", oldContent)
+	s.sent.Store(0)
+	s.set(likeS3(longAgo.Add(time.Hour), "text/css"))
+	for range 2 {
+		if info := g.want("k", oldContent); info.Header.Get("Content-Type") != "text/css" || !info.ModTime.After(longAgo) {
+			t.Errorf("got %+v, want the new type and time", info)
+		}
+	}
+	if sent := s.sent.Load(); sent != 1 {
+		t.Errorf("the origin sent %d bytes again, want 1", sent)
+	}
+}
+
+// A server that compares times confirms a file that was replaced by an older one.
+func TestAnObjectThatIsRolledBack(t *testing.T) {
+	s, g := startStore(t, ranged(newContent, longAgo.Add(time.Hour)))
+	g.want("k", newContent)
+	s.set(ranged(oldContent, longAgo))
+	g.want("k", oldContent)
+}
+
 func TestAnEncodingIsPassedOnAndCookiesAreNot(t *testing.T) {
 	var packed bytes.Buffer
 	zip := gzip.NewWriter(&packed)
