@@ -49,6 +49,8 @@ func (h httpObjects) get(ctx context.Context, key string, fields http.Header, re
 			missing, err := h.notFound(key, reply, asked)
 			objects.SetTTL(ctx, missing.TTL)
 			return none, err
+		case h.cfg.isS3() && isThrottling(reply.StatusCode):
+			return none, throttledError{replyError(reply, paused)}
 		case !isAnswerToRange(reply.StatusCode):
 			return none, replyError(reply, paused)
 		}
@@ -227,8 +229,11 @@ func (h httpObjects) Read(ctx context.Context, key, version string, p []byte, of
 			}
 			return err
 		})
-		// A download that fails loses all that it has got, so a chunk waits for the end of a pause.
-		if err != nil && !errors.Is(err, objects.ErrChanged) && h.pause.isOn() && sleep(ctx, pausedInterval) {
+		// A download that fails loses all that it has got, so a chunk waits for the end of a pause
+		// or of throttling. The deadline of the load limits that.
+		switch _, throttled := errors.AsType[throttledError](err); {
+		case err == nil, errors.Is(err, objects.ErrChanged):
+		case h.pause.isOn() && sleep(ctx, pausedInterval), throttled && ctx.Err() == nil:
 			err = nil
 		}
 	}

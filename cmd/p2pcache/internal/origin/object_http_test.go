@@ -362,6 +362,27 @@ func TestADownloadOutlastsAFailure(t *testing.T) {
 	}
 }
 
+// S3 throttles without a Retry-After.
+func TestADownloadOutlastsMoreSlowDownsThanItHasRetries(t *testing.T) {
+	var refusals atomic.Int64
+	s, _ := startStore(t, func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.Header.Get("Range"), fmt.Sprintf("bytes=%d-", 10*chunkBytes)) && refusals.Add(1) <= 2 {
+			s3test.WriteError(w, http.StatusServiceUnavailable, "SlowDown")
+			return
+		}
+		tagged(oldContent)(w, r)
+	})
+	s3test.Setenv(t, s.url)
+	o, err := objectsOf(t, origin.Config{Spec: "s3://b", Retries: 1}).Open(t.Context(), "k")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer o.Close()
+	if _, err := o.ReadAt(make([]byte, 1), 10*chunkBytes); err != nil || refusals.Load() != 3 {
+		t.Errorf("got %v after %d requests, want the chunk after 3", err, refusals.Load())
+	}
+}
+
 func TestABodyThatIsCutIsNoObject(t *testing.T) {
 	for _, serve := range []http.HandlerFunc{tagged(oldContent), ignoring(tagged(oldContent), "Range"), withoutLength(oldContent)} {
 		s, g := startStore(t, cutBody(serve))

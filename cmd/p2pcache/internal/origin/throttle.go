@@ -24,6 +24,16 @@ type throttle struct {
 	changed time.Time // when delay was last set
 }
 
+// isThrottling reports whether a reply with this status says "slow down".
+func isThrottling(status int) bool {
+	return status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable
+}
+
+// throttledError is the error of a reply after which a throttle delays the next request.
+type throttledError struct{ error }
+
+func (e throttledError) Unwrap() error { return e.error }
+
 // wait returns how long the next request must wait. It is random, so that requests spread out.
 func (t *throttle) wait() time.Duration {
 	t.mu.Lock()
@@ -42,7 +52,7 @@ func (t *throttle) note(status int, sent time.Time) {
 	defer t.mu.Unlock()
 	switch {
 	case sent.Before(t.changed):
-	case status == http.StatusTooManyRequests, status == http.StatusServiceUnavailable:
+	case isThrottling(status):
 		t.delay, t.changed = min(max(2*t.delay, minThrottleDelay), maxThrottleDelay), time.Now()
 	case t.delay > 0:
 		t.delay, t.changed = t.delay/2, time.Now()
