@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -27,9 +28,7 @@ func (p Plan) Effective() (all []pages.Setting) {
 	all = append(all, p.originTexts...)
 	for _, g := range p.Groups {
 		for _, text := range g.texts {
-			if text.Source == "" {
-				text.Source = p.placeOf(GroupKey)
-			}
+			text.Source = cmp.Or(text.Source, g.place)
 			all = append(all, text)
 		}
 	}
@@ -45,15 +44,18 @@ func (s Settings) placeOf(name string) string {
 	return strings.TrimSuffix(source, ": "+name)
 }
 
-// AfterReload returns the settings after a reload. Those that need a restart are as before. They
-// are named as apply does: "weight" or "group pages".
-func AfterReload(before, fresh []pages.Setting, needRestart []string) []pages.Setting {
-	kept := func(s pages.Setting) bool {
-		return slices.ContainsFunc(needRestart, func(name string) bool {
-			group, isGroup := strings.CutPrefix(name, "group ")
-			return s.Name == name || isGroup && strings.HasPrefix(s.Name+".", groupsKey+"."+group+".")
-		})
+// AfterReload returns the settings of a node that has reloaded p, and now has the running groups.
+// The settings that need a restart are as before.
+func (p Plan) AfterReload(before []pages.Setting, running []PlannedGroup, needRestart []string) []pages.Setting {
+	p.Groups = running
+	all := p.Effective()
+	for _, was := range before {
+		if !slices.Contains(needRestart, was.Name) {
+			continue
+		}
+		if i := slices.IndexFunc(all, func(s pages.Setting) bool { return s.Name == was.Name }); i >= 0 {
+			all[i] = was
+		}
 	}
-	changed := func(s pages.Setting) bool { return !kept(s) }
-	return append(slices.DeleteFunc(slices.Clone(fresh), kept), slices.DeleteFunc(slices.Clone(before), changed)...)
+	return all
 }

@@ -27,6 +27,8 @@ type PlannedGroup struct {
 	Load    node.Loader    // nil if the group has no origin, or is one of objects
 	Objects origin.Objects // nil unless it is a group of objects
 	From    origin.Config
+
+	place string // where the group was given, unless its texts say so
 }
 
 // Plan validates the settings as a whole and returns all problems at once. It opens only the files
@@ -144,7 +146,7 @@ func (s Settings) planGroups(log zerolog.Logger) ([]PlannedGroup, error) {
 	groups := make([]PlannedGroup, len(s.groups))
 	for i, g := range s.groups {
 		groups[i].groupSetting = g
-		groups[i].From = s.originOf(g)
+		groups[i].From, groups[i].place = s.originOf(g), s.placeOf(GroupKey)
 		errs = append(errs, origins.connect(&groups[i]))
 		if 2*int64(g.Chunk) >= g.Config.MaxBytes && g.Chunk > 0 {
 			errs = append(errs, mistake.Errorf("%s: no chunk would be kept: want a chunk below half of the size", g.Where()))

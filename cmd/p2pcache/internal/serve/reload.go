@@ -28,7 +28,7 @@ func (s *server) reload() {
 		return
 	}
 	done, later := s.apply(p)
-	s.settings.Store(new(config.AfterReload(*s.settings.Load(), p.Effective(), later)))
+	s.settings.Store(new(p.AfterReload(*s.settings.Load(), s.plan.Groups, later)))
 	s.warnAboutMemory()
 	s.log.Info().Strs("reloaded", done).Strs("needs_restart", later).Msg("settings read again")
 }
