@@ -40,6 +40,7 @@ func Start(ctx context.Context, member, version string, warn func(error)) *Trace
 		return nil
 	}
 	reportTo(warn)
+	checkExporter(warn)
 	exporter, err := otlptracehttp.New(ctx)
 	if err != nil {
 		warn(fmt.Errorf("no spans are sent: %w", err))
@@ -52,7 +53,7 @@ func Start(ctx context.Context, member, version string, warn func(error)) *Trace
 	if err != nil {
 		warn(fmt.Errorf("a part of OTEL_RESOURCE_ATTRIBUTES is left out: want NAME=VALUE,...: %w", err))
 	}
-	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter), sdk.WithResource(about))
+	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter, batchOptions(warn)...), sdk.WithResource(about))
 	return &Tracer{provider, provider.Tracer("github.com/p2pcache/p2pcache")}
 }
 
