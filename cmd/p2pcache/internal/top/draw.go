@@ -2,6 +2,7 @@ package top
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -51,7 +52,7 @@ var allColumns = [...]column{
 
 // draw returns the text of the screen.
 func (m Model) draw() string {
-	members, all := summary.Of(m.now, m.before, m.cfg.Group)
+	members, all := m.rates()
 	var b strings.Builder
 	line := func(text string) { b.WriteString(ansi.Truncate(text, m.width, "…") + "\n") }
 	line(m.title())
@@ -79,6 +80,23 @@ func (m Model) draw() string {
 	}
 	b.WriteString(faint.Styled("q quit   p pause   g next group"))
 	return b.String()
+}
+
+// rates returns the lines of the members, and that of the cluster. Rates need two looks. Until
+// then they are NaN, because the summary has the totals since the start in their place.
+func (m Model) rates() (members []summary.Line, all summary.Line) {
+	members, all = summary.Of(m.now, m.before, m.cfg.Group)
+	if m.before != nil {
+		return members, all
+	}
+	unknown := func(l *summary.Line) {
+		l.Gets, l.Served, l.Loads, l.Errors = math.NaN(), math.NaN(), math.NaN(), math.NaN()
+	}
+	for i := range members {
+		unknown(&members[i])
+	}
+	unknown(&all)
+	return members, all
 }
 
 func (m Model) title() string {
@@ -203,6 +221,8 @@ func event(e pages.Event) string {
 
 func rate(n float64) string {
 	switch {
+	case math.IsNaN(n):
+		return "-"
 	case n >= 1e6:
 		return fmt.Sprintf("%.2fM", n/1e6)
 	case n >= 1e4:

@@ -133,3 +133,10 @@ func TestNoNameOrErrorControlsTheTerminal(t *testing.T) {
 		t.Errorf("shown %d times, want 3:\n%s", n, shown)
 	}
 }
+
+func TestTheFirstScreenDoesNotShowTotalsAsRates(t *testing.T) {
+	shown := screen(top.New(top.Config{Interval: time.Second}, moment(7)))
+	if strings.Contains(shown, "3,500") || !strings.Contains(shown, "- gets/s") {
+		t.Errorf("after 3,500 Gets in 7 s:\n%s", shown)
+	}
+}
