@@ -15,7 +15,9 @@ import (
 
 const hotHelp = `Print the keys that are requested most, and those with the largest values, in all groups and on all members together.
 
-The numbers of Gets are estimates for the last ten minutes. With --json, keys are not shortened.`
+The numbers of Gets are estimates for the last ten minutes. With --json, keys are not shortened.
+
+An object is listed once, with the Gets and the size of a single part: its most requested, or its longest.`
 
 func newHotCommand() *cobra.Command {
 	cmd := newClientCommand("hot", "", "Print the most requested and the largest keys", printHot)

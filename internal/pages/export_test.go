@@ -12,3 +12,6 @@ func NewComparison(log zerolog.Logger) func(member string, here, there GroupSett
 		c.note(member, differences(map[string]GroupSettings{"g": here}, map[string]GroupSettings{"g": there}))
 	}
 }
+
+// OwnHot returns a function that returns the Hot of a node.
+var OwnHot = ownHot

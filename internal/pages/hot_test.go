@@ -1,12 +1,16 @@
 package pages_test
 
 import (
+	"context"
+	"io"
 	"net/http"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 func TestHotKeysAreJSON(t *testing.T) {
@@ -48,5 +52,40 @@ func TestHotKeysAreThoseOfAllMembersTogether(t *testing.T) {
 	}
 	if doc.Seconds <= 0 || doc.Seconds > time.Hour.Seconds() {
 		t.Errorf("counted for %v s", doc.Seconds)
+	}
+}
+
+func TestAnObjectIsListedOnceUnderItsName(t *testing.T) {
+	n, err := node.New(node.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	const chunk = 64 << 10
+	g, err := objects.NewGroup(n, "site", objects.Config{
+		ChunkBytes: chunk,
+		Stat: func(context.Context, string) (objects.Info, error) {
+			return objects.Info{Size: 4 * chunk, Version: "1"}, nil
+		},
+		Read: func(context.Context, string, string, []byte, int64) error { return nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 100 {
+		object, err := g.Open(t.Context(), "film")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := io.Copy(io.Discard, object); err != nil {
+			t.Fatal(err)
+		}
+		object.Close()
+	}
+	doc := pages.OwnHot(n)()
+	for _, keys := range [][]pages.HotKey{doc.Requested, doc.Largest} {
+		if len(keys) != 1 || keys[0].Key != "film" {
+			t.Errorf("%+v; want only film", keys)
+		}
 	}
 }
