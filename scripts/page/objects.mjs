@@ -1,11 +1,12 @@
-// Checks in a real browser that an object with a script cannot reach the node that serves it.
+// Checks in a real browser that an object with a script cannot reach the node that serves it, and
+// that the operator's page reads only the beginning of a large object.
 //
 //   npm --prefix scripts/page ci && go build -o bin/p2pcache ./cmd/p2pcache
 //   node scripts/page/objects.mjs bin/p2pcache
 //
 // The browser talks to the node through a proxy, which records the requests. Each page is also
 // opened without its Content-Security-Policy, to show that its script would otherwise succeed.
-import {mkdtempSync, rmSync, writeFileSync} from 'node:fs';
+import {mkdtempSync, rmSync, truncateSync, writeFileSync} from 'node:fs';
 import {createServer, request} from 'node:http';
 import {once} from 'node:events';
 import {tmpdir} from 'node:os';
@@ -64,6 +65,19 @@ async function check(page, node, keepPolicy) {
   assert.deepEqual(seen, keepPolicy ? [] : ['POST /_gocache/notes'], 'the requests of the form');
 }
 
+async function previewsALargeObject(page, node, dir) {
+  writeFileSync(join(dir, 'large'), 'begins here');
+  truncateSync(join(dir, 'large'), 64 * 2 ** 30); // sparse, so it takes no room
+  page.setDefaultTimeout(patience);
+  await page.goto(`http://${node.listen}/`);
+  await page.waitForSelector('#group option[value=site]');
+  await page.select('#group', 'site');
+  await page.type('#key', 'large');
+  await page.$eval('#get', button => button.click());
+  await page.waitForSelector('#found > *');
+  assert.match(await page.$eval('#found', e => e.textContent), /^Value64.0 GiB0000 .*begins here/);
+}
+
 try {
   const dir = mkdtempSync(join(tmpdir(), 'p2pcache-objects-'));
   closing.unshift(() => rmSync(dir, {recursive: true}));
@@ -77,6 +91,7 @@ try {
     page.setDefaultTimeout(patience);
     await check(page, node, keepPolicy);
   }
+  await previewsALargeObject(await browser.newPage(), node, dir);
   console.log('objects: no script and no form reaches the node; without the policy, all do');
 } finally {
   for (const close of closing) await close();

@@ -67,18 +67,38 @@ const originText = {
   peer: 'a peer, which owns the key', origin: 'the origin, which this node has asked',
 };
 
+// beginningOf returns at least the bytes for the preview, and the length of the whole value. It
+// leaves the rest unread, because an object may be larger than the browser's memory.
+async function beginningOf(reply) {
+  const length = reply.headers.get('Content-Length');
+  if (!(Number(length) > preview)) {
+    const data = new Uint8Array(await reply.arrayBuffer());
+    return {data, length: data.length};
+  }
+  const reader = reply.body.getReader(), parts = [];
+  for (let read = 0; read < preview;) {
+    const {value} = await reader.read();
+    if (!value) break;
+    parts.push(value);
+    read += value.length;
+  }
+  await reader.cancel();
+  return {data: new Uint8Array(await new Blob(parts).arrayBuffer()), length: Number(length)};
+}
+
 async function getValue() {
   const path = valuePath();
   if (!path) { found(say('bad', 'A browser cannot ask for this key. Use: p2pcache get')); return; }
   const began = performance.now(), reply = await fetch(path, {cache: 'no-store', redirect: 'error'});
-  const data = new Uint8Array(await reply.arrayBuffer()), took = performance.now() - began;
+  const {data, length} = await beginningOf(reply), took = performance.now() - began;
   if (!reply.ok) { found(say('bad', `${reply.status}: ${new TextDecoder().decode(data.slice(0, 300))}`)); return; }
   const list = make('dl'), from = /;\s*detail="?([a-z]+)/.exec(reply.headers.get('Cache-Status') || '');
-  fact(list, 'Came from', from ? originText[from[1]] || from[1] : 'unknown', make('span', 'muted', ` in ${seconds(took / 1e3)}, as seen here`));
-  fact(list, 'Value', bytes(data.length));
-  fact(list, 'Kept', lifeLeft(Number(reply.headers.get('Gocache-Ttl') || 0) / 1e3));
+  // The reply for an object tells neither its source nor its life.
+  if (from) fact(list, 'Came from', originText[from[1]] || from[1], make('span', 'muted', ` in ${seconds(took / 1e3)}, as seen here`));
+  fact(list, 'Value', bytes(length));
+  if (from) fact(list, 'Kept', lifeLeft(Number(reply.headers.get('Gocache-Ttl') || 0) / 1e3));
   const shown = make('pre');
-  shown.textContent = asText(data.slice(0, preview)) + (data.length > preview ? `\n… ${bytes(data.length - preview)} more` : '');
+  shown.textContent = asText(data.slice(0, preview)) + (length > preview ? `\n… ${bytes(length - preview)} more` : '');
   shown.tabIndex = 0;
   found(list, shown);
 }
