@@ -29,7 +29,7 @@ func (s *session) printLost(lost []pages.LostMember) error {
 
 const forgetHelp = `Take a member that was replaced off the list of lost ones, on all members. If it comes back and fails again, it is listed again.
 
-The exit code is 1 if no member lists it, or if a member could not be told.
+The exit code is 1 if no member lists it, or if a member does not answer.
 
 The command needs the secret, or must run on the node's machine. The client token is not enough.`
 
@@ -45,7 +45,7 @@ func forgetMember(ctx context.Context, s *session) error {
 	if err == nil && s.json {
 		err = s.printJSON(doc)
 	}
-	printFailures(s, "members forget: not told", doc.NotTold)
+	printFailures(s, "members forget: failed at a member", doc.NotTold)
 	switch {
 	case err != nil:
 		return fmt.Errorf("members forget: %w", err)

@@ -36,12 +36,12 @@ A / in a key goes to an HTTP origin as %2F. Apache answers that with 404 unless 
 In a configuration file, the origin's option "slashes: keep" sends it as /.
 
 When the node serves, one line goes to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with spaces is in
-quotes. The node has tried to join by then; where no seed answered, it serves alone and goes on trying. Logs go to standard error.
+quotes. The node has tried to join by then; if no seed answered, it serves alone and goes on trying. Logs go to standard error.
 
-Loads are traced by OpenTelemetry where OTEL_EXPORTER_OTLP_ENDPOINT names a collector, and an HTTP origin is told of the trace.
+Loads are traced by OpenTelemetry if OTEL_EXPORTER_OTLP_ENDPOINT names a collector, and an HTTP origin is told of the trace.
 
-SIGHUP makes the node read its files again: it adds and removes groups, and changes their size, ttl, jitter, negative-ttl and
-origin, the log level and the secret. What needs a restart is logged. "p2pcache help config" shows a file.
+SIGHUP makes the node read its files again: it adds and removes groups, and changes their size, times and origin, the log
+level, the secret and the certificates. What needs a restart is logged. "p2pcache help config" shows a file.
 
 SIGTERM or SIGINT makes the node drain and leave, within --drain-timeout, and exit with 0. A second one makes it leave at
 once and exit with 1, unless it comes within 100 ms, as the first sent twice.`
