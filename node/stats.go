@@ -257,10 +257,14 @@ func (n *Node) MostRequested(limit int) (keys []KeyGets, counted time.Duration) 
 
 // Largest returns the keys with the longest values that this node holds, the longest first, and no
 // more than limit. It looks at everything that the node holds, so it takes a while: some
-// milliseconds for a hundred thousand entries.
+// milliseconds for a hundred thousand entries. It leaves out groups with a Gateway, whose parts,
+// such as chunks, would fill the list.
 func (n *Node) Largest(limit int) []KeySize {
 	var keys []KeySize
 	for _, g := range n.groups.all() {
+		if g.cfg.Gateway != nil {
+			continue
+		}
 		for _, k := range g.store.Largest(limit) {
 			keys = append(keys, KeySize{Group: g.name, Key: k.Key, Bytes: k.Bytes})
 		}

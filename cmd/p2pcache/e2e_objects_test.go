@@ -74,7 +74,7 @@ func TestCommandsWorkOnObjects(t *testing.T) {
 	if out := succeed("owner", "site", "large"); !strings.Contains(out, "node") {
 		t.Errorf("owner printed %q, want a member", out)
 	}
-	if out := succeed("hot"); !strings.Contains(out, `large\x00`) {
+	if out := succeed("hot"); !strings.Contains(out, "large") || strings.Contains(out, `\x00`) {
 		t.Errorf("hot printed %q, want the large object", out)
 	}
 

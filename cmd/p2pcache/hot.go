@@ -17,7 +17,7 @@ const hotHelp = `Print the keys that are requested most, and those with the larg
 
 The numbers of Gets are estimates for the last ten minutes. With --json, keys are not shortened.
 
-An object is listed once, with the Gets and the size of a single part: its most requested, or its longest.`
+An object is listed with the Gets of its most requested part, and never among the largest.`
 
 func newHotCommand() *cobra.Command {
 	cmd := newClientCommand("hot", "", "Print the most requested and the largest keys", printHot)

@@ -83,7 +83,7 @@ func ownHot(n Node) func() Hot {
 		mu.Lock()
 		defer mu.Unlock()
 		if began := time.Now(); !began.Before(next) {
-			largest = nameObjects(n, largestKeys(n))
+			largest = largestKeys(n)
 			next = time.Now().Add(time.Duration(float64(time.Since(began)) / scanShare))
 		}
 		doc.Largest = largest

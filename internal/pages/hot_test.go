@@ -83,9 +83,7 @@ func TestAnObjectIsListedOnceUnderItsName(t *testing.T) {
 		object.Close()
 	}
 	doc := pages.OwnHot(n)()
-	for _, keys := range [][]pages.HotKey{doc.Requested, doc.Largest} {
-		if len(keys) != 1 || keys[0].Key != "film" {
-			t.Errorf("%+v; want only film", keys)
-		}
+	if keys := doc.Requested; len(keys) != 1 || keys[0].Key != "film" || len(doc.Largest) > 0 {
+		t.Errorf("%+v; want only film, and no chunk among the largest", doc)
 	}
 }
