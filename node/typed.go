@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -27,6 +28,7 @@ type TypedOrigin[T any] struct {
 	Load func(ctx context.Context, key string) (v T, life time.Duration, err error)
 
 	// LoadMany is GroupConfig.LoadMany. life is the TTL of each of the values; 0 means the group's.
+	// A value that cannot be encoded fails only its key.
 	LoadMany func(ctx context.Context, keys []string) (found map[string]T, life time.Duration, err error)
 }
 
@@ -87,22 +89,26 @@ func (t Typed[T]) decode(key string, v Value) (T, error) {
 func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, error) {
 	values, err := t.Group.GetMany(ctx, keys)
 	found := make(map[string]T, len(values))
-	errs := []error{err}
+	var errs []error
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		errs = slices.Clone(joined.Unwrap())
+	}
 	var bad []string
 	for key, v := range values {
 		switch decoded, err := t.decode(key, v); {
 		case err == nil:
 			found[key] = decoded
 		case t.Group.cfg.Load == nil:
-			errs = append(errs, err)
+			errs = append(errs, &keyError{key, err})
 		default:
 			bad = append(bad, key)
 		}
 	}
-	return found, errors.Join(append(errs, t.getManyAgain(ctx, bad, found))...)
+	return found, errors.Join(append(errs, t.getManyAgain(ctx, bad, found)...)...)
 }
 
-func (t Typed[T]) getManyAgain(ctx context.Context, keys []string, found map[string]T) error {
+// getManyAgain adds the values of keys to found, and returns an error or nil for each key.
+func (t Typed[T]) getManyAgain(ctx context.Context, keys []string, found map[string]T) []error {
 	values, errs := make([]T, len(keys)), make([]error, len(keys))
 	task.EachUpTo(t.Group.loadsAtOnce(), len(keys), func(i int) { values[i], errs[i] = t.getAgain(ctx, keys[i]) })
 	for i, key := range keys {
@@ -111,9 +117,11 @@ func (t Typed[T]) getManyAgain(ctx context.Context, keys []string, found map[str
 			found[key] = values[i]
 		case errors.Is(errs[i], ErrNotFound): // it was removed meanwhile
 			errs[i] = nil
+		default:
+			errs[i] = &keyError{key, errs[i]}
 		}
 	}
-	return errors.Join(errs...)
+	return errs
 }
 
 // Set is Group.Set. life is the value's TTL; 0 means the group's.
@@ -150,13 +158,17 @@ func TypedLoader[T any](codec Codec[T], load func(ctx context.Context, key strin
 func typedLoadMany[T any](codec Codec[T], load func(context.Context, []string) (map[string]T, time.Duration, error)) func(context.Context, []string) (map[string]Value, error) {
 	return func(ctx context.Context, keys []string) (map[string]Value, error) {
 		found, life, failed := load(ctx, keys) // the values may count all the same
-		values := make(map[string]Value, len(found))
+		values, unencoded := make(map[string]Value, len(found)), KeyErrors{}
 		for key, v := range found {
 			data, err := codec.Marshal(v)
 			if err != nil {
-				return nil, fmt.Errorf("marshal the value of %q: %w", key, err)
+				unencoded[key] = fmt.Errorf("marshal: %w", err)
+				continue
 			}
 			values[key] = Value{Data: data, TTL: life}
+		}
+		if len(unencoded) > 0 {
+			failed = errors.Join(unencoded, failed) // of two errors for a key, the last one counts
 		}
 		return values, failed
 	}

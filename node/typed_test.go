@@ -3,6 +3,8 @@ package node_test
 import (
 	"context"
 	"errors"
+	"math"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -91,6 +93,58 @@ func TestATypedGroupLoadsOneKeyOrMany(t *testing.T) {
 	cfg := node.GroupConfig{Load: echo().load}
 	if _, err := node.NewTypedGroup(n, "two origins", cfg, node.JSON[score](), node.TypedOrigin[score]{Load: one}); err == nil {
 		t.Error("a group with two origins was made")
+	}
+}
+
+// failedKeys returns the sorted keys of the errors that the error of a GetMany joins.
+func failedKeys(t *testing.T, err error) (keys []string) {
+	t.Helper()
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		t.Fatalf("got %v, want joined errors", err)
+	}
+	for _, err := range joined.Unwrap() {
+		if failed, ok := err.(interface{ Key() string }); ok {
+			keys = append(keys, failed.Key())
+		} else {
+			t.Errorf("%q does not tell its key", err)
+		}
+	}
+	slices.Sort(keys)
+	return keys
+}
+
+func TestAValueThatCannotBeEncodedFailsOnlyItsKey(t *testing.T) {
+	many := func(context.Context, []string) (map[string]float64, time.Duration, error) {
+		found := map[string]float64{"good": 1, "NaN": math.NaN(), "removed": math.NaN()}
+		return found, 0, node.KeyErrors{"broken": errors.New("broken"), "removed": node.ErrNotFound}
+	}
+	n, err := node.New(node.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	g, err := node.NewTypedGroup(n, "scores", node.GroupConfig{}, node.JSON[float64](), node.TypedOrigin[float64]{LoadMany: many})
+	if err != nil {
+		t.Fatal(err)
+	}
+	found, err := g.Group.GetMany(t.Context(), []string{"good", "NaN", "broken", "removed", "absent"})
+	if len(found) != 1 || found["good"].String() != "1" || !slices.Equal(failedKeys(t, err), []string{"NaN", "broken"}) {
+		t.Errorf("got %v, %v", found, err)
+	}
+}
+
+func TestEachErrorOfATypedGetManyTellsItsKey(t *testing.T) {
+	for name, load := range map[string]node.Loader{"without an origin": nil, "with an origin": echo().load} {
+		t.Run(name, func(t *testing.T) {
+			g := single(t, node.GroupConfig{Load: load, MaxKeyBytes: 4})
+			mustSet(t, g, "good", "1")
+			mustSet(t, g, "bad", "not JSON")
+			found, err := node.NewTyped(g, node.JSON[int]()).GetMany(t.Context(), []string{"good", "bad", "too long"})
+			if len(found) != 1 || !slices.Equal(failedKeys(t, err), []string{"bad", "too long"}) {
+				t.Errorf("got %v, %v", found, err)
+			}
+		})
 	}
 }
 
