@@ -4,20 +4,26 @@ import (
 	"bytes"
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"github.com/p2pcache/p2pcache/transport"
 )
 
 const (
-	// maxAnswerBytes limits the memory for complete answers.
+	// The complete answers to members may take one part in answerShare of the largest group that
+	// they were for, within these limits. Otherwise they would take several times as much memory as
+	// a small group. The answers to clients always get maxAnswerBytes: their requests have no
+	// stamp, so an update would be made again once its answer is forgotten.
+	answerShare    = 16
+	minAnswerBytes = 256 << 10
 	maxAnswerBytes = 4 << 20
 
 	// answerBytes is what an answer takes besides its value.
 	answerBytes = 256
 
-	// maxKeptValue is the longest value that is kept with an answer. Longer ones would push out
-	// all other answers.
-	maxKeptValue = maxAnswerBytes / 16
+	// A value is kept with its answer if it takes at most one part in valueShare of the memory.
+	// Longer ones would push out all other answers.
+	valueShare = 16
 )
 
 // answers has the answers to the last requests. If a reply was lost, the sender repeats its
@@ -27,6 +33,8 @@ const (
 // Each request has a stamp that grows with time. A request may have been answered and forgotten if
 // its stamp is not above those of all that were forgotten.
 type answers struct {
+	allowed atomic.Int64 // the most bytes that allow has got
+
 	mu       sync.Mutex // guards following
 	byID     map[request]*answer
 	complete []request // oldest first
@@ -46,6 +54,13 @@ type answer struct {
 	ended    bool
 	done     chan struct{} // closed when ended is set; nil unless a repetition has come
 	resp     transport.Response
+}
+
+// allow lets the complete answers take so many bytes, unless they may take more already.
+func (a *answers) allow(bytes int64) {
+	for old := a.allowed.Load(); old < bytes && !a.allowed.CompareAndSwap(old, bytes); {
+		old = a.allowed.Load()
+	}
 }
 
 // unknown is the answer if the first one is no longer known, or not yet.
@@ -102,7 +117,8 @@ func (a *answers) begin(id request, stamp uint64, repeated bool) (first *answer,
 
 // end completes an answer. It forgets the oldest ones if they take too much memory.
 func (a *answers) end(id request, ended *answer, resp transport.Response) {
-	if len(resp.Value) > maxKeptValue {
+	most := int(min(max(a.allowed.Load(), minAnswerBytes), maxAnswerBytes))
+	if len(resp.Value) > most/valueShare {
 		resp = unknown(errForgotten)
 	}
 	resp.Value = bytes.Clone(resp.Value) // it may keep a larger piece of memory in use
@@ -113,7 +129,7 @@ func (a *answers) end(id request, ended *answer, resp transport.Response) {
 	}
 	a.complete = append(a.complete, id)
 	a.bytes += answerBytes + len(resp.Value)
-	for a.bytes > maxAnswerBytes {
+	for a.bytes > most {
 		oldest := a.byID[a.complete[0]]
 		if a.forgotten = max(a.forgotten, oldest.stamp); oldest.repeated {
 			a.forgottenRepeat = max(a.forgottenRepeat, oldest.stamp)

@@ -99,6 +99,7 @@ type Node struct {
 // Init prepares a Node.
 func (n *Node) Init() {
 	n.clock, n.workers.MaxIdle = clock{time.Now(), 1<<60 + rand.Uint64N(1<<62)}, idleWorkers
+	n.updates.allow(maxAnswerBytes)
 }
 
 // idleWorkers is how many goroutines wait for the next WriteAll.

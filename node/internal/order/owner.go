@@ -41,6 +41,7 @@ func (g *Group) Serve(ctx context.Context, r *transport.Request) (resp transport
 		return transport.Response{}
 	case ok:
 		j := &job{hash: g.cfg.Hash(r.Key), key: r.Key, change: c, remote: true}
+		n.orders.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
 		return n.orders.once(ctx, request{c.ID, j.hash}, c.Expires, c.Repeated, func() transport.Response {
 			ctx, cancel := deadline.With(ctx, time.Now().Add(left))
 			defer cancel()

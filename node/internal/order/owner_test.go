@@ -3,6 +3,7 @@ package order_test
 import (
 	"context"
 	"errors"
+	"runtime"
 	"strconv"
 	"sync"
 	"testing"
@@ -33,6 +34,33 @@ func TestConcurrentWritesOfAKeyTakeTurnsAndDoNotWaitForEachOthersBroadcasts(t *t
 		if owner.holds(t, strconv.Itoa(writes)); time.Since(began) != time.Second {
 			t.Errorf("they took %v", time.Since(began))
 		}
+	})
+}
+
+func TestTheAnswersForASmallGroupTakeLittleMemory(t *testing.T) {
+	liveHeap := func() int64 {
+		runtime.GC()
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		const maxBytes = 1 << 20
+		writer, owner := newMember(t, "writer"), newMember(t, "owner")
+		writer.owner = owner
+		if err := owner.store.Cache.Resize(maxBytes); err != nil {
+			t.Fatal(err)
+		}
+		before := liveHeap()
+		for range 8000 {
+			writer.must(t, transport.Change{Op: uint8(order.Remove)})
+			owner.set(func() { owner.told = nil })
+		}
+		time.Sleep(patience) // until the timers of the writes are gone
+		if taken := liveHeap() - before; taken > maxBytes {
+			t.Errorf("the writes of one key have left %d KiB", taken>>10)
+		}
+		runtime.KeepAlive(owner)
 	})
 }
 
