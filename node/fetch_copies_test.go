@@ -73,6 +73,38 @@ func TestACopyLivesAsLongAsItsValueAndTellsItsLife(t *testing.T) {
 	}
 }
 
+// The owner reads the keys that it holds at once, and replies when it has loaded the others.
+func TestACopyFromASlowReplyEndsWithItsValue(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		const loadTime = 5 * time.Second
+		nodes := s.start(2)
+		keys := ownedBy(nodes[0], "scores", 3)
+		short, long, slow := keys[0], keys[1], keys[2]
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: func(ctx context.Context, key string) (node.Value, error) {
+			if key != slow {
+				return node.Value{}, node.ErrNotFound
+			}
+			return node.Value{TTL: time.Minute}, sleep(ctx, loadTime)
+		}})
+		for key, ttl := range map[string]time.Duration{short: 3 * time.Second, long: time.Minute} {
+			if err := groups[0].Set(t.Context(), key, node.Value{TTL: ttl}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if _, err := groups[1].GetMany(t.Context(), keys); err != nil {
+			t.Fatal(err)
+		}
+		mustMiss(t, groups[1], short)
+		for key, want := range map[string]time.Duration{long: time.Minute - loadTime, slow: time.Minute} {
+			v, err := groups[1].Get(t.Context(), key)
+			held, _ := groups[1].Held(key)
+			if err != nil || held.From != node.SourceHot || (v.TTL-want).Abs() > 10*time.Millisecond {
+				t.Errorf("%q is held as %q with a TTL of %v, %v; want a copy with %v", key, held.From, v.TTL, err, want)
+			}
+		}
+	})
+}
+
 func TestGetManyBorrowsEachKey(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(3), testKeys(300)

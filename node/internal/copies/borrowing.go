@@ -71,7 +71,7 @@ func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *fl
 	times := g.cfg.Times()
 	if b.asked.IsZero() { // each write reaches this member, and detaches the fetch
 		if resp.Code == transport.OK && resp.MinuteQPS >= g.cfg.HotQPS && b.loan != nil && times.KeepsCopies() {
-			out.Keep = entryOf(resp, b.loan, flight.Shorter(resp.TTL, times.UnleasedTTL()))
+			out.Keep = entryOf(resp, b.loan, flight.Shorter(resp.TTL, times.UnleasedTTL()), resp.TTL)
 		}
 		return
 	}
@@ -80,20 +80,32 @@ func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *fl
 		return
 	}
 	lent, covered := b.loan.Take(lend.Receipt(resp.Loan), b.asked)
-	if ttl, ok := g.leasedFor(resp, times); lent && ok {
-		out.Keep = entryOf(resp, b.loan, ttl)
+	if life, lives := lifeLeft(resp.TTL, out.Until); lent && lives {
+		if ttl, ok := g.leasedFor(life, resp.Version, times); ok {
+			out.Keep = entryOf(resp, b.loan, ttl, life)
+		}
 	}
 	if covered.After(out.Until) && !g.cfg.Order.IsHeld(key) {
 		out.Until = covered
 	}
 }
 
+// lifeLeft returns what is left now of a TTL that the owner has read no earlier than at read. The
+// reply may have waited for other keys since, and an owner revokes nothing when a value expires.
+func lifeLeft(ttl time.Duration, read time.Time) (life time.Duration, lives bool) {
+	if ttl == 0 {
+		return 0, true
+	}
+	life = ttl - max(time.Since(read), 0)
+	return life, life > 0
+}
+
 // leasedFor returns the TTL of a copy on lease. The copy ends when its value is due for a refresh,
 // so that the owner sees how often the key is asked for then.
-func (g *Group) leasedFor(resp *transport.Response, times *expiry.Times) (ttl time.Duration, ok bool) {
-	ttl = min(resp.TTL, maxLife)
+func (g *Group) leasedFor(life time.Duration, version uint64, times *expiry.Times) (ttl time.Duration, ok bool) {
+	ttl = min(life, maxLife)
 	if ttl > 0 && g.cfg.HasOrigin && times.RefreshAhead > 0 {
-		wholeLife := g.cfg.Clock.Since(resp.Version) + ttl
+		wholeLife := g.cfg.Clock.Since(version) + ttl
 		if ttl -= time.Duration(times.RefreshAhead * float64(wholeLife)); ttl <= 0 {
 			return 0, false
 		}
@@ -104,10 +116,10 @@ func (g *Group) leasedFor(resp *transport.Response, times *expiry.Times) (ttl ti
 	return ttl, times.KeepsCopies()
 }
 
-// entryOf returns the entry for a copy of the value in a reply.
-func entryOf(resp *transport.Response, loan *lend.Loan, ttl time.Duration) *lru.Entry {
+// entryOf returns the entry for a copy of the value in a reply. The value has a life left.
+func entryOf(resp *transport.Response, loan *lend.Loan, ttl, life time.Duration) *lru.Entry {
 	return &lru.Entry{
-		Value: resp.Value, TTL: ttl, Kind: lru.Hot, Mark: flight.MarkOf(resp.Flags, resp.Touched), Tag: uint64(loan.Tag(ttl, resp.TTL)),
+		Value: resp.Value, TTL: ttl, Kind: lru.Hot, Mark: flight.MarkOf(resp.Flags, resp.Touched), Tag: uint64(loan.Tag(ttl, life)),
 	}
 }
 
