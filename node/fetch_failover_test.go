@@ -239,7 +239,8 @@ func TestWhatIsLoadedInPlaceOfAnOwnerThatLivesOnExpires(t *testing.T) {
 			t.Fatal(err)
 		}
 		mustGet(t, groups[1], key, "old") // it cannot reach the owner
-		time.Sleep(node.DefaultHotTTL + time.Second)
+		time.Sleep(node.DefaultHotTTL + time.Second/3)
+		synctest.Wait() // a Get that overlaps a sweep may serve the stray that the sweep drops
 		mustGet(t, groups[1], key, "new")
 	})
 }
