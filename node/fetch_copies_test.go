@@ -105,6 +105,23 @@ func TestACopyFromASlowReplyEndsWithItsValue(t *testing.T) {
 	})
 }
 
+func TestACopyTellsTheLifeOfAValueThatIsNeverServedStale(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{StaleFor: time.Hour, Load: func(ctx context.Context, key string) (node.Value, error) {
+			node.SetStale(ctx, node.Stale{})
+			return node.Value{Data: []byte(key), TTL: time.Minute}, nil
+		}})
+		key := ownedBy(nodes[0], "scores", 1)[0]
+		for _, g := range groups[1:] { // the owner loads the key for the first, and holds it for the second
+			mustBorrow(t, g, key, key)
+			if v, err := g.Get(t.Context(), key); err != nil || v.TTL < 59*time.Second {
+				t.Errorf("the TTL is %v, %v; want a minute", v.TTL, err)
+			}
+		}
+	})
+}
+
 func TestGetManyBorrowsEachKey(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(3), testKeys(300)

@@ -104,7 +104,7 @@ func (g *Group) serveEntry(r *transport.Request, hash uint64, key string, e *lru
 		return false
 	}
 	ttl := a.TTL
-	if r.Peer && a.Mark != 0 {
+	if r.Peer && a.Mark != 0 && mayStoreAsOwner(r) {
 		var may bool
 		if ttl, may = g.expiry.TTLForPeer(&a); !may && r.CachedOnly {
 			return false
@@ -289,6 +289,10 @@ func (g *Group) rateFor(hash uint64, at time.Time) float64 {
 	return g.rates.Observe(hash, at)
 }
 
+// mayStoreAsOwner reports whether the sender of a Get may keep the value as its own, and so serve
+// it after its TTL. A member that asks the key's owner keeps a copy at most.
+func mayStoreAsOwner(r *transport.Request) bool { return r.Sender == 0 || r.CachedOnly }
+
 // mustRefuse reports whether a Get is for the key's owner alone, and that is another member.
 func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
 	v := g.members.View()
@@ -298,7 +302,9 @@ func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
 // replyToPeer returns the reply to a member's Get that has ended with a and err.
 func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, a *flight.Answer, err error) transport.Response {
 	lendable := !g.expiry.IsDue(a)
-	a.TTL, _ = g.expiry.TTLForPeer(a)
+	if mayStoreAsOwner(r) {
+		a.TTL, _ = g.expiry.TTLForPeer(a)
+	}
 	if err == context.DeadlineExceeded { //nolint:errorlint // the request's own, and not a Loader's
 		err = errOwnerLate
 	}
