@@ -197,8 +197,8 @@ func TestARestartedMemberThatCannotJoinIsFound(t *testing.T) {
 					s.kill(way.restarted)
 					time.Sleep(after)
 					s.startNamed(way.restarted, fmt.Sprint("m", way.restarted), way.seeds...)
-					// If the new process answers their probes, the others find it only by a push-pull.
-					// Each picks its partner at random, so that may take many intervals.
+					// If the new process answers their probes, the others find it only by a
+					// push-pull. Each picks its partner at random, so that may take many intervals.
 					s.agree(24*membership.LAN().PushPullInterval, s.numbers()...)
 				})
 			})

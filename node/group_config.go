@@ -157,7 +157,8 @@ type Gateway struct {
 	// HeldAs returns the group's key that Group.Held and Node.Owners look up for a client's key.
 	HeldAs func(key string) string
 
-	// TTL returns the TTL that Node.GroupSettings and Group.Stats report in place of the group's own.
+	// TTL returns the TTL that Node.GroupSettings and Group.Stats report in place of the group's
+	// own.
 	TTL func() time.Duration
 
 	// ReadOnly is the reason with which a client's Set or Update is refused.
