@@ -270,7 +270,7 @@ func TestObjects(t *testing.T) {
 		{"the origin sends each byte once", size, size / 2, testEachByteOnce},
 		{"members that cannot hold it stay within their memory", size, size / 8, testManyDownloads},
 		{"the death of another member costs no error", size, size / 2, testDeath},
-		{"a download of a replaced object has one version", size, size / 2, testReplacement},
+		{"a download of a replaced object has one version", size, size, testReplacement}, // room for both versions
 		{"a cold range loads one chunk", 10e9, sizedGroup, testColdRange},
 	} {
 		t.Run(c.name, func(t *testing.T) {
