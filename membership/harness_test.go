@@ -22,6 +22,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	replaceResolver()
 	code := m.Run()
 	if err := findLeaks(); code == 0 && err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/rs/zerolog"
@@ -101,14 +102,21 @@ func wideAddr(i int) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, 1, byte(i / 250), byte(i%250 + 1)})
 }
 
+// answers is how many addresses each name has in DNS.
+var answers atomic.Int32
+
 // answerWithMany makes all names resolve to n addresses in this process, until the test ends.
-func answerWithMany(t *testing.T, n int) {
-	t.Helper()
-	before := net.DefaultResolver
-	t.Cleanup(func() { net.DefaultResolver = before })
+func answerWithMany(t *testing.T, n int32) {
+	answers.Store(n)
+	t.Cleanup(func() { answers.Store(0) })
+}
+
+// replaceResolver makes serveNames the name server of this process. It must be called before the
+// first test: each dial reads the resolver, also one of memberlist that outlasts its test.
+func replaceResolver() {
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		ours, theirs := net.Pipe()
-		go serveNames(theirs, n) // ends when the resolver closes its end
+		go serveNames(theirs, int(answers.Load())) // ends when the resolver closes its end
 		return ours, nil
 	}}
 }
