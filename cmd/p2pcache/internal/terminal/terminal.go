@@ -29,5 +29,7 @@ func NewBar(out io.Writer, most int64, what string, options ...progressbar.Optio
 		progressbar.OptionSetWriter(out), progressbar.OptionSetDescription(what), progressbar.OptionSetWidth(30),
 		progressbar.OptionThrottle(BarInterval), progressbar.OptionSetPredictTime(true),
 		progressbar.OptionClearOnFinish(), progressbar.OptionUseANSICodes(true),
+		// Otherwise a goroutine of the bar turns the spinner, and reads its state without the lock.
+		progressbar.OptionSetSpinnerChangeInterval(0),
 	}, options...)...)
 }
