@@ -215,7 +215,7 @@ func TestADirectoryThatCannotBeMadeShowsAtTheStart(t *testing.T) {
 		stopAll(m)
 		// Even root cannot make a directory in the place of a link to nothing.
 		if err := errors.Join(os.RemoveAll(m.dir), os.Symlink("nothing", m.dir)); err != nil {
-			t.Skip(err)
+			t.Fatal(err)
 		}
 		m.start(nil)
 		m.wantLogged("cannot write into the directory")
