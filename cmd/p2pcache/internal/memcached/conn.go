@@ -291,8 +291,13 @@ func (c *conn) within(length int, read func() error) error {
 	if err := read(); err != nil {
 		return err
 	}
-	return c.SetReadDeadline(time.Time{})
+	c.clearReadDeadline()
+	return nil
 }
+
+// clearReadDeadline fails only if the connection has ended. The next read reports that, so that the
+// commands that have arrived are still run.
+func (c *conn) clearReadDeadline() { _ = c.SetReadDeadline(time.Time{}) }
 
 func transferTime(length int) time.Duration {
 	return min(grace+time.Duration(length)*time.Second/minRate, maxTransfer)

@@ -116,5 +116,6 @@ func (c *conn) readPart(part []byte, deadline time.Time) error {
 	if _, err := io.ReadFull(c.Conn, part[n:]); err != nil {
 		return err
 	}
-	return c.SetReadDeadline(time.Time{})
+	c.clearReadDeadline()
+	return nil
 }
