@@ -191,9 +191,12 @@ func (a announcement) askAll(unacked []Member, round uint64, attempt int) {
 	a.askNew(unacked, round)
 }
 
-// awaitAcks waits for d, or until all members asked have answered or a new round starts. It returns
-// false if the cluster is closed.
+// awaitAcks waits for d, or until all members asked have answered, maxUnackedTime is over or a new
+// round starts. It returns false if the cluster is closed.
 func (a announcement) awaitAcks(d time.Duration) bool {
+	if left := maxUnackedTime - time.Since(a.startedAt); left > 0 {
+		d = min(d, left)
+	}
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	for {
@@ -223,7 +226,7 @@ func (a announcement) isDone(unacked []Member) bool {
 	case a.table.isAlone():
 		return !open || !a.isNewerThan(claimant) || !a.isAlive(claimant)
 	}
-	return len(unacked) == 0 || !taken && a.Standing().Known && time.Since(a.startedAt) > maxUnackedTime
+	return len(unacked) == 0 || !taken && a.Standing().Known && time.Since(a.startedAt) >= maxUnackedTime
 }
 
 // finish calls OnSettled and settles the round: the name is this member's. It returns false if a

@@ -57,9 +57,9 @@ func TestAMemberWaitsForNobodyForEver(t *testing.T) {
 		if got := s.members[2].Standing(); got.Settled {
 			t.Errorf("its standing is %+v, and has been open anew for 7s", got)
 		}
-		time.Sleep(28 * time.Second)
+		time.Sleep(24 * time.Second)
 		if got := s.members[2].Standing(); !got.Settled {
-			t.Errorf("its standing is %+v after 35s", got)
+			t.Errorf("its standing is %+v after 31s", got)
 		}
 	})
 }
