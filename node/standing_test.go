@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -359,5 +361,43 @@ func TestMembersThatWereUsedAloneForAMomentTrustWhatTheyAreGiven(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		wantLoads(t, o, before, 0, groups[0], keys)
+	})
+}
+
+// A write to a member off the ring may be lost, and no log has it. That member may be on its own
+// ring already. If it had taken the value of an earlier write, it would serve that.
+func TestAMemberThatIsAboutToEnterTheRingIsSentNoValues(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		stay, name := nodes[:2], nodes[2].Self().Name
+		if err := nodes[2].Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.WaitAgreed(t, stay...)
+		here := nodetest.Group(t, stay, "scores", node.GroupConfig{})[0]
+		for _, n := range stay {
+			seeAll(n)
+		}
+		again := s.restart(name, stay[0].Self().GossipAddr)
+		there := nodetest.Group(t, []*node.Node{again}, "scores", node.GroupConfig{})[0]
+		for _, n := range stay {
+			seeEdited(n, func(s *membership.Snapshot) {
+				m := &s.Members[slices.IndexFunc(s.Members, func(m membership.Member) bool { return m.Name == name })]
+				m.Reach, m.Draining = membership.Unreached, true
+			})
+		}
+		keys := testKeys(30)
+		for _, key := range keys {
+			mustSet(t, here, key, "630")
+			if _, held := there.Held(key); held {
+				t.Errorf("the member off the ring has taken %s", key)
+			}
+		}
+		for _, n := range stay {
+			seeAll(n)
+		}
+		for _, key := range keys {
+			mustGet(t, there, key, "630")
+		}
 	})
 }

@@ -158,6 +158,8 @@ func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, a
 // notifyFailed sends a write to the members that failed lately: see peers.Failed. A member that
 // held the key before it failed gets the value of a Set too. If this member is the one that is cut
 // off, that one may still own the key, and would have no value if it only forgot the old one.
+//
+// A process that was no member gets no value. If it missed the next write, it would never know.
 func (g *Group) notifyFailed(ctx context.Context, r transport.Request) {
 	v := g.view()
 	failed := v.RecentlyFailed()
@@ -165,12 +167,12 @@ func (g *Group) notifyFailed(ctx context.Context, r transport.Request) {
 		failed = g.failedToTell(v, g.Store.Hash(r.Key))
 	}
 	task.Each(len(failed), func(i int) {
-		write := r
-		if r.Op == transport.Set && !v.HeldBefore(g.Store.Hash(r.Key), failed[i].Name, g.Cache.Replicas) {
+		p, write := failed[i], r
+		if r.Op == transport.Set && (!p.WasMember || !v.HeldBefore(g.Store.Hash(r.Key), p.Name, g.Cache.Replicas)) {
 			write = removalFor(&r)
 		}
-		failed[i].Notify(ctx, func(ctx context.Context) error {
-			_, err := g.sendOrRemove(ctx, failed[i].Peer, write)
+		p.Notify(ctx, func(ctx context.Context) error {
+			_, err := g.sendOrRemove(ctx, p.Peer, write)
 			return err
 		})
 	})

@@ -32,6 +32,11 @@ const (
 // its own callers. So it is sent writes too. If it cannot be reached, the writer gets no error.
 type Failed struct {
 	*Peer
+
+	// WasMember is false for a process that this node has only seen off the ring. Package tenure
+	// does not know such a process, so no log has the writes that miss it.
+	WasMember bool
+
 	until      time.Time
 	expiry     *time.Timer  // closes the client at until
 	unanswered atomic.Int32 // writes in a row
@@ -96,6 +101,7 @@ func (s *Set) failedLocked(old *View, members map[string]*Peer) []*Failed {
 	for _, p := range old.Others {
 		if members[p.Name] == nil && !p.draining.Load() {
 			lost := s.newFailedLocked(p.Member, p.Process, time.Now().Add(FailedFor))
+			lost.WasMember = true
 			s.explainLocked(lost)
 			failed = append(failed, lost)
 		}
