@@ -139,9 +139,12 @@ func TestACycleThroughTwoGroupsIsFound(t *testing.T) {
 	var users, teams *node.Group
 	users = nodetest.Group(t, n, "users", node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) { return teams.Get(ctx, "red") }})[0]
 	teams = nodetest.Group(t, n, "teams", node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) { return users.Get(ctx, "Tom") }})[0]
-	const want = `teams "red" needs users "Tom" needs teams "red"`
-	if _, err := users.Get(t.Context(), "Tom"); !errors.Is(err, node.ErrCycle) || !strings.Contains(err.Error(), want) {
-		t.Errorf("%v, want %s", err, want)
+	_, err := users.Get(t.Context(), "Tom")
+	// Either Loader may close the cycle, so the message may begin with either key.
+	for _, want := range []string{`teams "red" needs users "Tom"`, `users "Tom" needs teams "red"`} {
+		if !errors.Is(err, node.ErrCycle) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %s", err, want)
+		}
 	}
 }
 

@@ -15,6 +15,11 @@ import (
 	"github.com/p2pcache/p2pcache/node/groupcache"
 )
 
+// groupsMade numbers the names of groups. A name is taken for as long as the process runs.
+var groupsMade atomic.Int64
+
+func newName(t *testing.T) string { return fmt.Sprint(t.Name(), groupsMade.Add(1)) }
+
 func get(ctx context.Context, g *groupcache.Group, key string) (string, error) {
 	var value string
 	err := g.Get(ctx, key, groupcache.StringSink(&value))
@@ -25,7 +30,7 @@ func TestCallersOfOneKeyShareOneCallOfTheGetter(t *testing.T) {
 	const callers = 100
 	var calls atomic.Int64
 	release := make(chan struct{})
-	g := groupcache.NewGroup(t.Name(), 1<<20, groupcache.GetterFunc(func(_ context.Context, key string, dest groupcache.Sink) error {
+	g := groupcache.NewGroup(newName(t), 1<<20, groupcache.GetterFunc(func(_ context.Context, key string, dest groupcache.Sink) error {
 		calls.Add(1)
 		<-release
 		return dest.SetString(key)
@@ -52,7 +57,7 @@ func TestAGetEndsWithItsContext(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
 	ctx, cancel := context.WithCancel(t.Context())
-	g := groupcache.NewGroup(t.Name(), 1<<20, groupcache.GetterFunc(func(context.Context, string, groupcache.Sink) error {
+	g := groupcache.NewGroup(newName(t), 1<<20, groupcache.GetterFunc(func(context.Context, string, groupcache.Sink) error {
 		cancel()
 		<-release
 		return nil
@@ -69,7 +74,7 @@ func TestAGetterGoesOnWithoutItsCallersForTenSeconds(t *testing.T) {
 	t.Parallel()
 	ctx, leave := context.WithCancel(t.Context())
 	began, ended := time.Now(), make(chan time.Duration)
-	g := groupcache.NewGroup(t.Name(), 1<<20, groupcache.GetterFunc(func(ctx context.Context, _ string, _ groupcache.Sink) error {
+	g := groupcache.NewGroup(newName(t), 1<<20, groupcache.GetterFunc(func(ctx context.Context, _ string, _ groupcache.Sink) error {
 		leave()
 		<-ctx.Done()
 		ended <- time.Since(began)
@@ -83,7 +88,7 @@ func TestAGetterGoesOnWithoutItsCallersForTenSeconds(t *testing.T) {
 
 func TestTheGettersContextHasTheCallersValues(t *testing.T) {
 	type user struct{}
-	g := groupcache.NewGroup(t.Name(), 1<<20, groupcache.GetterFunc(func(ctx context.Context, _ string, dest groupcache.Sink) error {
+	g := groupcache.NewGroup(newName(t), 1<<20, groupcache.GetterFunc(func(ctx context.Context, _ string, dest groupcache.Sink) error {
 		return dest.SetString(fmt.Sprint(ctx.Value(user{})))
 	}))
 	if value, err := get(context.WithValue(t.Context(), user{}, "Tom"), g, "k"); value != "Tom" || err != nil {
@@ -94,7 +99,7 @@ func TestTheGettersContextHasTheCallersValues(t *testing.T) {
 // A node would replace some of these, because they could be its own.
 func TestTheGettersErrorIsReturnedAsItIs(t *testing.T) {
 	for _, want := range []error{errMissing, context.Canceled, context.DeadlineExceeded, fmt.Errorf("wrapped: %w", errMissing)} {
-		g := groupcache.NewGroup(t.Name()+want.Error(), 1<<20, groupcache.GetterFunc(func(context.Context, string, groupcache.Sink) error {
+		g := groupcache.NewGroup(newName(t), 1<<20, groupcache.GetterFunc(func(context.Context, string, groupcache.Sink) error {
 			return want
 		}))
 		if _, err := get(t.Context(), g, "k"); err != want {
@@ -104,7 +109,7 @@ func TestTheGettersErrorIsReturnedAsItIs(t *testing.T) {
 }
 
 func TestAGetterThatPanicsFailsTheGet(t *testing.T) {
-	g := groupcache.NewGroup(t.Name(), 1<<20, groupcache.GetterFunc(func(context.Context, string, groupcache.Sink) error {
+	g := groupcache.NewGroup(newName(t), 1<<20, groupcache.GetterFunc(func(context.Context, string, groupcache.Sink) error {
 		panic("boom")
 	}))
 	if _, err := get(t.Context(), g, "k"); err == nil {
@@ -114,7 +119,7 @@ func TestAGetterThatPanicsFailsTheGet(t *testing.T) {
 
 func TestAGroupStaysWithinItsSize(t *testing.T) {
 	const size = 64 << 10
-	g := groupcache.NewGroup(t.Name(), size, groupcache.GetterFunc(func(_ context.Context, _ string, dest groupcache.Sink) error {
+	g := groupcache.NewGroup(newName(t), size, groupcache.GetterFunc(func(_ context.Context, _ string, dest groupcache.Sink) error {
 		return dest.SetBytes(make([]byte, 1000))
 	}))
 	for i := range 200 {
@@ -159,7 +164,7 @@ func TestAGroupCountsOnlyKeysAndValues(t *testing.T) {
 		{"negative", -1, 1, 0, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			g := groupcache.NewGroup(t.Name(), test.cacheBytes, zeros(test.valueBytes))
+			g := groupcache.NewGroup(newName(t), test.cacheBytes, zeros(test.valueBytes))
 			for i := range rounds * test.keys {
 				if value, err := get(t.Context(), g, fmt.Sprintf("%05d", i%test.keys)); len(value) != test.valueBytes || err != nil {
 					t.Fatalf("got %d bytes, %v", len(value), err)
@@ -192,8 +197,8 @@ func TestAnEmptyGroupTakesLittleMemory(t *testing.T) {
 		return int64(m.HeapAlloc)
 	}
 	before := heap()
-	for i := range groups {
-		groupcache.NewGroup(t.Name()+strconv.Itoa(i), 1<<30, zeros(1))
+	for range groups {
+		groupcache.NewGroup(newName(t), 1<<30, zeros(1))
 	}
 	if each := (heap() - before) / groups; each > most {
 		t.Errorf("a group takes %d bytes", each)

@@ -58,9 +58,10 @@ func (p *Peer) Serve(ctx context.Context, r transport.Request) transport.Respons
 	p.mu.Unlock()
 	select {
 	case <-time.After(delay):
-	case <-ctx.Done():
+		return reply
+	case <-ctx.Done(): // the sender gives up at the same instant, and may still read this
+		return transport.Response{Code: transport.Timeout}
 	}
-	return reply
 }
 
 // Answers sets how the peer answers from now on.
