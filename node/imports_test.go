@@ -61,7 +61,7 @@ var innerImports = map[string]string{
 	"copies":    "expiry flight hashring hlc lend lru order peers tenure transport",
 	"expiry":    "flight hlc lru",
 	"flight":    "cpu hlc lru",
-	"handoff":   "copies expiry flight hashring hlc lru peers tenure transport",
+	"handoff":   "copies deadline expiry flight hashring hlc lru peers tenure transport",
 	"lend":      "pb task",
 	"load":      "expiry flight lru meter origin peers task",
 	"machine":   "membership",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
@@ -36,9 +37,9 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 			g.given = slices.Sorted(slices.Values(t.moved))
 		}
 	}
-	s := m.Progress()
+	s, late := m.Progress(), deadline.Err(ctx)
 	left := s.Refused
-	if ctx.Err() != nil { // else, what was not seen was removed or replaced meanwhile
+	if late != nil { // else, what was not seen was removed or replaced meanwhile
 		left += max(s.Entries-s.Seen, 0)
 	}
 	level := zerolog.InfoLevel
@@ -46,8 +47,8 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 		level = zerolog.WarnLevel
 	}
 	m.cfg.Logger.WithLevel(level).Int64("entries", s.Given).Int64("bytes", s.Bytes).Int64("left", left).Dur("took_ms", s.Took).Msg("handed over")
-	if ctx.Err() != nil && !saves {
-		return fmt.Errorf("hand over: %d of %d entries are left: %w", left, s.Entries, ctx.Err())
+	if late != nil && !saves {
+		return fmt.Errorf("hand over: %d of %d entries are left: %w", left, s.Entries, late)
 	}
 	return nil
 }

@@ -19,6 +19,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/internal/workers"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -118,12 +119,8 @@ type Group struct {
 // Init prepares a Group. Call it before any other method.
 func (g *Group) Init(cfg Config) { g.cfg = cfg }
 
-// isOver reports whether ctx has ended, or its time is up. After a pause of the process, the clock
-// tells that before the timer of ctx does.
-func isOver(ctx context.Context) bool {
-	end, ok := ctx.Deadline()
-	return ctx.Err() != nil || ok && !time.Now().Before(end)
-}
+// isOver reports whether ctx has ended, or its time is up.
+func isOver(ctx context.Context) bool { return deadline.Err(ctx) != nil }
 
 // pause waits for a time, or until ctx ends.
 func pause(ctx context.Context, d time.Duration) {
