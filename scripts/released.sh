@@ -17,7 +17,20 @@ readonly releases=(
   1f4231c813c3c7dfe81e11b94f4db5bbf3ae5222
   ca0d2bda6d079c3523fe52ac5de5d26507b699b1
   fb9f1bb4771d1a5b7818b4a89f26f0620a06c3dc
+  2b027a06a55437145cac41cca6e7113291c3d21f
 )
+
+# The releases require a version of this module that not every proxy serves. Only "p2pcache top" uses it.
+readonly terminal=github.com/charmbracelet/ultraviolet@v0.0.0-20260811164956-006e29f97886
+
+# require_terminal DIR lets the command of a release require that version.
+require_terminal() {
+  if [ -f "$1/cmd/p2pcache/go.mod" ]; then
+    GOWORK=off go -C "$1/cmd/p2pcache" mod edit -require "$terminal" # the workspace gets the checksums
+  else
+    GOWORK=off go -C "$1" get "$terminal"
+  fi
+}
 
 # build COMMIT makes the folder of a release unless it is there.
 build() {
@@ -31,6 +44,7 @@ build() {
   new=$(mktemp -d bin/released/new.XXXXXX)
   trap 'rm -rf "$new"' EXIT
   git archive "$commit" | tar -x -f - -C "$new"
+  require_terminal "$new"
   if ! [ -f "$new/go.work" ]; then (cd "$new" && GOWORK=off go work init .); fi # or it would belong to this tree's
   (cd "$new" && GOWORK=$PWD/go.work go build -o p2pcache ./cmd/p2pcache)
   if ! [ -f "$dir/go.work" ]; then # another process may have been faster, and uses the folder
