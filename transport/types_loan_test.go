@@ -99,30 +99,30 @@ func TestEveryMethodOfAHandlerLearnsWhoBorrows(t *testing.T) {
 	}
 }
 
-func TestABatchOfGetsHasOneSenderAndWantsWhatAnyGetWants(t *testing.T) {
+func TestABatchOfGetsHasOneSenderAllWantsAndTheLatestTime(t *testing.T) {
 	gets := []struct {
-		key                 string
-		sender, wants, loan uint64
+		key                               string
+		sender, wants, loan, sent, latest uint64
 	}{
-		{"held", 7, 0b0001, 0b0111},
-		{"cold", 7, 0b0010, 0b0010}, // it is answered alone
-		{"held", 7, 0b0100, 0b0111},
-		{"held", 8, 0b1000, 0b1000},
-		{"held", 8, 0, 0b1000},
-		{"held", 0, 0, 0},
+		{"held", 7, 0b0001, 0b0111, 3, 3},
+		{"cold", 7, 0b0010, 0b0010, 1, 1}, // it is answered alone
+		{"held", 7, 0b0100, 0b0111, 2, 3},
+		{"held", 8, 0b1000, 0b1000, 4, 4},
+		{"held", 8, 0, 0b1000, 0, 4},
+		{"held", 0, 0, 0, 0, 0},
 	}
 	conn, in := framed(t, serve(t, transport.ServerConfig{Handler: &lender{}}))
 	var frames []byte
 	for i, get := range gets {
-		r := transport.Request{Group: "g", Key: get.key, Peer: true, Sender: get.sender, Wants: get.wants}
+		r := transport.Request{Group: "g", Key: get.key, Peer: true, Sender: get.sender, Wants: get.wants, Sent: get.sent}
 		frames = appendRequest(frames, uint64(i+1), r, time.Minute)
 	}
 	conn.Write(frames)
 	replies := readReplies(t, in, len(gets))
 	for i, get := range gets {
 		got := replies[uint64(i+1)]
-		if string(got.Value) != fmt.Sprint("from ", get.sender) || got.Loan != get.loan {
-			t.Errorf("Get %d: got %q with loan %04b, want %04b", i, got.Value, got.Loan, get.loan)
+		if string(got.Value) != fmt.Sprint("from ", get.sender) || got.Loan != get.loan || got.Version != get.latest {
+			t.Errorf("%+v: got %q with loan %04b and version %d", get, got.Value, got.Loan, got.Version)
 		}
 	}
 }
@@ -156,12 +156,12 @@ func getAndGetMany(t *testing.T, c *transport.Client, r transport.Request) []tra
 	return append(many.Items, one)
 }
 
-// lender has the key "held" in memory. Its values name the request's Sender, and its loans are the
-// request's Wants.
+// lender has the key "held" in memory. Its values name the request's Sender. Its loans are the
+// request's Wants, and its versions are the request's Sent.
 type lender struct{ handler }
 
 func loanFor(r transport.Request) transport.Response {
-	return transport.Response{Value: fmt.Append(nil, "from ", r.Sender), Loan: r.Wants}
+	return transport.Response{Value: fmt.Append(nil, "from ", r.Sender), Loan: r.Wants, Version: r.Sent}
 }
 
 // Serve implements transport.Handler.

@@ -514,7 +514,7 @@ type Reply struct {
 	Flags         uint32                 `protobuf:"varint,10,opt,name=flags,proto3" json:"flags,omitempty"`                       // of the value
 	Touched       uint32                 `protobuf:"varint,11,opt,name=touched,proto3" json:"touched,omitempty"`                   // to members only: the version without this is the value's cas number
 	Clock         uint64                 `protobuf:"fixed64,12,opt,name=clock,proto3" json:"clock,omitempty"`                      // to an ORDER that the member itself has answered: its own clock, in ns
-	Loan          uint64                 `protobuf:"varint,13,opt,name=loan,proto3" json:"loan,omitempty"`                         // to a member's GET: whether the value is lent, and the lease renewed
+	Loan          uint64                 `protobuf:"varint,13,opt,name=loan,proto3" json:"loan,omitempty"`                         // to a member's GET or an ORDER: whether the value is lent, and the lease renewed
 	WaitedUs      uint64                 `protobuf:"varint,14,opt,name=waited_us,json=waitedUs,proto3" json:"waited_us,omitempty"` // to a member's GET: how long after its arrival the answer was current
 	Causes        []byte                 `protobuf:"bytes,15,opt,name=causes,proto3" json:"causes,omitempty"`                      // to a member's GET: which of a program's own errors the origin has failed with
 	Whole         uint64                 `protobuf:"varint,16,opt,name=whole,proto3" json:"whole,omitempty"`                       // if value is only the part that a GET has asked for: the whole length
@@ -694,11 +694,11 @@ type Request struct {
 	Version       uint64                 `protobuf:"fixed64,9,opt,name=version,proto3" json:"version,omitempty"`
 	Value         []byte                 `protobuf:"bytes,10,opt,name=value,proto3" json:"value,omitempty"`                                 // of a SET; of a GET_MANY, the message Keys; of an UPDATE or ORDER, the message Update
 	Trace         []byte                 `protobuf:"bytes,11,opt,name=trace,proto3" json:"trace,omitempty"`                                 // traceparent of W3C Trace Context
-	Sent          uint64                 `protobuf:"fixed64,12,opt,name=sent,proto3" json:"sent,omitempty"`                                 // of a member's write without a version: its time, as a version
+	Sent          uint64                 `protobuf:"fixed64,12,opt,name=sent,proto3" json:"sent,omitempty"`                                 // of a member's read, ORDER, or write without a version: its time, as a version
 	Flags         uint32                 `protobuf:"varint,13,opt,name=flags,proto3" json:"flags,omitempty"`                                // of a member's SET
 	Touched       uint32                 `protobuf:"varint,14,opt,name=touched,proto3" json:"touched,omitempty"`                            // of a member's SET: see Reply
-	Sender        uint64                 `protobuf:"fixed64,15,opt,name=sender,proto3" json:"sender,omitempty"`                             // of a member's GET or GET_MANY: its ID; if not 0, only an owner answers
-	Wants         uint64                 `protobuf:"fixed64,16,opt,name=wants,proto3" json:"wants,omitempty"`                               // of a member's GET or GET_MANY: a bit for each key that it wants to borrow
+	Sender        uint64                 `protobuf:"fixed64,15,opt,name=sender,proto3" json:"sender,omitempty"`                             // of a member's read or ORDER: its ID; if not 0, only an owner answers
+	Wants         uint64                 `protobuf:"fixed64,16,opt,name=wants,proto3" json:"wants,omitempty"`                               // of a member's read or ORDER: a bit for each key that it wants to borrow
 	Nested        bool                   `protobuf:"varint,17,opt,name=nested,proto3" json:"nested,omitempty"`                              // of a member's GET or GET_MANY: a load waits for the answer
 	PartFrom      int64                  `protobuf:"zigzag64,18,opt,name=part_from,json=partFrom,proto3" json:"part_from,omitempty"`        // where the part begins; if negative, counted from the value's end
 	PartBytes     *uint64                `protobuf:"varint,19,opt,name=part_bytes,json=partBytes,proto3,oneof" json:"part_bytes,omitempty"` // if present in a member's GET: so many bytes are enough

@@ -50,7 +50,7 @@ func (s *serverSession) answerGets() bool {
 	r.Group, r.Sender = s.internGroup(gets[0].Group), gets[0].Sender
 	for i := range gets {
 		m.keys = append(m.keys, borrow(gets[i].Key))
-		r.Wants |= gets[i].Wants
+		r.Wants, r.Sent = r.Wants|gets[i].Wants, max(r.Sent, gets[i].Sent)
 	}
 	s.lookUpMany(&r)
 	defer clear(m.items) // so that their values can be freed

@@ -34,8 +34,8 @@ type CachedManyHandler interface {
 	// those. It must not keep r's Keys and Group, because their memory is reused.
 	//
 	// Gets that arrive together from a member may be passed as one GetMany, if they have the
-	// same Sender. Its Wants has the bits of all of them. Each Get that is missing then goes to
-	// ServeCached and Serve as usual, with its own Wants.
+	// same Sender. Its Wants has the bits of all of them, and its Sent is the latest. Each Get that
+	// is missing then goes to ServeCached and Serve as usual, with its own Wants and Sent.
 	ServeManyCached(r Request, items []Response, missing []int) []int
 }
 

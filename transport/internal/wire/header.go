@@ -17,7 +17,7 @@ const (
 	HeaderTimeout = "Gocache-Timeout" // the time left until the deadline, in ms
 	HeaderTTL     = "Gocache-Ttl"     // the time until the value expires, in ms; absent: never
 	HeaderVersion = "Gocache-Version" // orders the writes of a key
-	HeaderSent    = "Gocache-Sent"    // when a write was sent, as a version
+	HeaderSent    = "Gocache-Sent"    // when a request was sent, as a version
 	HeaderFlags   = "Gocache-Flags"   // the flags of a value; absent: 0
 	HeaderTouched = "Gocache-Touched" // how far the version is above the CAS number; absent: 0
 	HeaderQPS     = "Gocache-Qps"     // how often members ask for the key, per second
@@ -165,6 +165,7 @@ func SetVersion(h http.Header, field string, v uint64) {
 }
 
 // SetRead sets the header fields for the Sender, Wants, Nested and Part of a member's read.
+// An Order may have the first two.
 func SetRead(h http.Header, r *Request) {
 	SetVersion(h, HeaderSender, r.Sender)
 	SetVersion(h, HeaderWants, r.Wants)

@@ -92,7 +92,7 @@ type RequestFrame struct {
 	Peer       bool
 	cachedOnly bool
 	version    uint64
-	sent       uint64
+	Sent       uint64
 	flags      uint32
 	touched    uint32
 	Sender     uint64
@@ -140,7 +140,7 @@ func (in *RequestFrame) set(f *field) {
 	case requestVersion:
 		in.version = f.number
 	case requestSent:
-		in.sent = f.number
+		in.Sent = f.number
 	case requestFlags:
 		in.flags = uint32(f.number)
 	case requestTouched:
@@ -162,10 +162,10 @@ func (in *RequestFrame) set(f *field) {
 	}
 }
 
-// IsPlainPeerGet reports whether in is a member's Get that tells a Handler only group, key, Sender
-// and Wants.
+// IsPlainPeerGet reports whether in is a member's Get that tells a Handler only group, key, Sender,
+// Wants and Sent.
 func (in *RequestFrame) IsPlainPeerGet() bool {
-	return in.Op == Get && in.Peer && !in.cachedOnly && !in.hasPart && in.version == 0 && in.sent == 0 && in.flags == 0 && len(in.trace) == 0
+	return in.Op == Get && in.Peer && !in.cachedOnly && !in.hasPart && in.version == 0 && in.flags == 0 && len(in.trace) == 0
 }
 
 // ToRequest returns in as a Request without its value. The caller passes group and key, because it
@@ -183,9 +183,13 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 		}
 	case Set:
 		r.TTL, r.CachedOnly = in.ttl, in.cachedOnly && in.Peer
+	case Order:
+		if in.Peer {
+			r.Sender, r.Wants = in.Sender, in.Wants
+		}
 	}
 	if in.Peer {
-		r.Version, r.Sent, r.Flags, r.Touched = in.version, in.sent, in.flags, in.touched
+		r.Version, r.Sent, r.Flags, r.Touched = in.version, in.Sent, in.flags, in.touched
 	}
 	if len(in.trace) > 0 {
 		r.Trace = ValidTrace(string(in.trace))

@@ -89,8 +89,8 @@ func FuzzRequestMessage(f *testing.F) {
 		var in wire.RequestFrame
 		ours := in.Parse(b)
 		got := in.ToRequest(time.Time{}, string(in.Group), string(in.Key))
-		if !got.Peer || got.Op != wire.Get && got.Op != wire.GetMany {
-			want.Sender, want.Wants = 0, 0 // only a member's read has them
+		if !got.Peer || got.Op != wire.Get && got.Op != wire.GetMany && got.Op != wire.Order {
+			want.Sender, want.Wants = 0, 0 // only a member's read or Order has them
 		}
 		switch {
 		case theirs == nil && ours != nil:

@@ -97,18 +97,19 @@ type Request struct {
 	// late, the receiver orders it by that time. If zero, it is ordered by its arrival. Only
 	// earlier releases send such writes. In a write of a key with a Version, it asks for the
 	// version of a newer write, if the receiver knows one. In a Purge or RemovePrefix, it names the
-	// hold that ends. In a Get, it only tells the time.
+	// hold that ends. In a Get, GetMany or Order, it tells the time.
 	Sent uint64
 
-	// Sender is the ID of the member that sends a Get or GetMany. If it is not 0, it asks the
-	// receiver to answer only as the key's owner. Clients send 0.
+	// Sender is the ID of the member that sends the request, or 0. In a Get or GetMany, it asks the
+	// receiver to answer only as the key's owner. In an Order, it says that the member keeps no copy
+	// of the key that it has asked for before Sent. Clients send 0.
 	//
 	// Sender and Wants are not for members of earlier releases. In frames, those ignore them. In
 	// plain HTTP, they take the signature for wrong.
 	Sender uint64
 
-	// Wants says of which keys the sender of a Get or GetMany wants to borrow a copy. It is a set
-	// of 64 bits, and the members pick a key's bit by its hash. Clients send 0.
+	// Wants says of which keys the sender of a Get, GetMany or Order wants to borrow a copy. It is a
+	// set of 64 bits, and the members pick a key's bit by its hash. Clients send 0.
 	Wants uint64
 
 	// Nested says that a load of the member that sends a Get or GetMany waits for the answer.
@@ -186,16 +187,16 @@ type Response struct {
 	Clock uint64
 
 	// Loan says whether the value is lent, and whether the lease is renewed. This package only
-	// passes it on, and small numbers take fewer bytes. It is in the reply to a Get and in each
-	// item of a GetMany, with any Code. Clients get 0.
+	// passes it on, and small numbers take fewer bytes. It is in the reply to a Get or an Order,
+	// and in each item of a GetMany, with any Code. Clients get 0.
 	Loan uint64
 
 	// Waited is for how long after the request's arrival the answer was known to be current. It is
-	// in the same replies as Loan, and is rounded down to microseconds. Clients get 0.
+	// in the replies to a Get or GetMany, and is rounded down to microseconds. Clients get 0.
 	Waited time.Duration
 
 	// Causes tells a member which of a program's own errors the origin has failed with. This
-	// package only passes it on, in the same replies as Loan. It is printable ASCII. More than
+	// package only passes it on, in the same replies as Waited. It is printable ASCII. More than
 	// MaxCauses bytes are cut off.
 	Causes string
 
