@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -41,6 +42,93 @@ func TestAWriteRevokesTheCopiesThatThereAre(t *testing.T) {
 		for _, g := range groups {
 			mustGet(t, g, key, "3")
 		}
+	})
+}
+
+func TestAWriterThatHasACopyGetsTheNewOneWithTheReply(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key, owner, writer := ownedBy(nodes[0], "scores", 1)[0], groups[0], groups[1]
+		mustSet(t, writer, key, "1")
+		if _, held := writer.Held(key); held {
+			t.Error("a member has borrowed a key that it has never read")
+		}
+		mustBorrow(t, writer, key, "1")
+		for _, u := range []node.Update{
+			{Op: node.Put, Data: []byte("2"), Flags: 7, TTL: time.Minute},
+			{Op: node.Append, Data: []byte("0")},
+			{Op: node.Increment, Delta: 3},
+			{Op: node.Touch, TTL: time.Hour},
+		} {
+			many := []node.KeyUpdate{{Key: key, Update: u}}
+			if writer.UpdateMany(t.Context(), many); many[0].Err != nil {
+				t.Fatal(many[0].Err)
+			}
+			clear(u.Data)
+			want, _ := owner.GetItem(t.Context(), key)
+			got, err := writer.GetItem(t.Context(), key)
+			if err != nil || !bytes.Equal(got.Data, want.Data) || got.Flags != 7 || got.CAS != want.CAS || (got.TTL-want.TTL).Abs() > time.Second {
+				t.Errorf("after the operation %d, the writer has %+v, %v; want %+v", u.Op, got, err, want)
+			}
+		}
+		mustSet(t, writer, key, "3")
+		mustGet(t, writer, key, "3")
+		if s := owner.Stats(); s.Served != 1 || s.Revocations != 0 {
+			t.Errorf("%d fetches and %d revocations, want 1 and 0", s.Served, s.Revocations)
+		}
+		mustSet(t, owner, key, "4")
+		mustBorrow(t, writer, key, "4")
+		if err := writer.Remove(t.Context(), key); err != nil {
+			t.Fatal(err)
+		}
+		mustMiss(t, writer, key)
+	})
+}
+
+func TestAGetDuringAWriteOfItsMemberSharesTheReplyOrFetches(t *testing.T) {
+	for _, test := range []struct {
+		op      node.UpdateOp
+		want    string
+		fetches uint64
+	}{{node.Put, "new", 1}, {node.Add, "old", 2}} {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes := s.start(2)
+			groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+			key := ownedBy(nodes[0], "scores", 1)[0]
+			mustSet(t, groups[1], key, "old")
+			mustBorrow(t, groups[1], key, "old")
+			s.delayRequestsTo(nodes[0], 5*time.Millisecond)
+			var write sync.WaitGroup
+			write.Go(func() { _, _ = groups[1].Update(t.Context(), key, node.Update{Op: test.op, Data: []byte("new")}) })
+			time.Sleep(time.Millisecond)
+			mustGet(t, groups[1], key, test.want)
+			if write.Wait(); groups[0].Stats().Served != test.fetches {
+				t.Errorf("%+v: %d fetches", test, groups[0].Stats().Served)
+			}
+		})
+	}
+}
+
+// The write waits for a silent borrower, while the owner goes on answering Gets.
+func TestAGetDoesNotWaitLongForAWriteOfItsMember(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startStoppable(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key := ownedBy(nodes[0], "scores", 1)[0]
+		mustSet(t, groups[1], key, "old")
+		mustBorrow(t, groups[1], key, "old")
+		mustBorrow(t, groups[2], key, "old")
+		stoppers[2].stop()
+		var write sync.WaitGroup
+		write.Go(func() { mustSet(t, groups[1], key, "new") })
+		synctest.Wait()
+		began := time.Now()
+		if mustGet(t, groups[1], key, "old"); time.Since(began) > lease/10 {
+			t.Errorf("the Get took %v", time.Since(began))
+		}
+		write.Wait()
+		mustGet(t, groups[1], key, "new")
 	})
 }
 

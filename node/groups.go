@@ -211,7 +211,7 @@ func (g *Group) initWrites() {
 	cluster := &owners{n, g.members, g.tenure}
 	g.order.Init(order.Config{
 		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.spawn, Node: &n.order, Store: &g.local, Cluster: cluster,
-		SendAll: cluster.sendAll, Revoke: g.loans.Revoke, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
+		SendAll: cluster.sendAll, Copies: &g.loans, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
 		Newest: g.finder.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld, MaxValueBytes: g.cfg.MaxValueBytes,
 	})
 }

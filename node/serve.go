@@ -161,7 +161,9 @@ func (h *handler) serveOrder(ctx context.Context, g *Group, r *transport.Request
 	case err != nil:
 		return responseTo(err, true)
 	}
-	return g.order.Serve(ctx, r)
+	resp := g.order.Serve(ctx, r)
+	g.loans.LendValue(r, g.space.Hash(r.Key), r.Key, &resp)
+	return resp
 }
 
 // ServeStream implements transport.StreamHandler.

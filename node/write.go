@@ -140,10 +140,12 @@ func (n *Node) catchUp(group string, epoch uint64) {
 	}
 }
 
-// wrote forgets a key that this node has written through its owner. The owner may be unable to
-// reach this node. Even a lease may seem to hold then, if this node's clock has stood still.
-func (g *Group) wrote(hash uint64, key string, version uint64) {
-	g.flights.DropCopy(hash, key)
+// wrote forgets what a key was before this node wrote it through its owner. The owner may be unable
+// to reach this node. Even a lease may seem to hold then, if this node's clock has stood still.
+func (g *Group) wrote(hash uint64, key string, version uint64, borrowed bool) {
+	if !borrowed {
+		g.flights.DropCopy(hash, key)
+	}
 	v := g.members.View()
 	mayHold := v.Broadcasts() || g.handoff.MayHaveStrays() || v.Holds(hash, g.cfg.Replicas)
 	if mayHold && version > g.flights.MinVersion(hash, key) {

@@ -50,6 +50,8 @@ func (g *Group) Borrow(p *peers.Peer, inPlace bool, r *transport.Request) (b Bor
 	}
 	if b.loan == nil {
 		r.Wants = 0
+	} else {
+		r.Sent = g.cfg.Clock.NowAt(b.asked) // the flights have begun, so a later write detaches them
 	}
 	return b
 }

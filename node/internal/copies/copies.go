@@ -3,6 +3,7 @@
 //
 //	lending.go    the owner's side
 //	borrowing.go  the borrower's side
+//	writing.go    a borrower that writes the key
 package copies
 
 import (

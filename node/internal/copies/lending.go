@@ -38,7 +38,7 @@ func (g *Group) LendValue(r *transport.Request, hash uint64, key string, resp *t
 	if r.Wants&wantBit(hash) == 0 || resp.Code != transport.OK {
 		return
 	}
-	resp.Loan = uint64(g.Lend(lend.ID(r.Sender), key, func() bool {
+	resp.Loan = uint64(g.Lend(lend.Request{From: lend.ID(r.Sender), Sent: r.Sent}, key, func() bool {
 		var e lru.Entry
 		return g.ActsAsOwner(hash) && g.cfg.Store.Read(key, &e) && e.Kind == lru.Owned && e.Version == resp.Version &&
 			!g.cfg.IsHidden(key, e.Version)

@@ -228,8 +228,8 @@ func awaitDropped(ctx context.Context, f *Flight) (Answer, error) {
 type Mode uint8
 
 const (
-	// InBatch marks a fetch that ends only when the owner has many keys. Others wait for it only
-	// for batchPatience, because their key may be there long before.
+	// InBatch marks a fetch that ends only when the owner has many keys, or has made a write. Others
+	// wait for it only for batchPatience, because their key may be there long before.
 	InBatch Mode = 1 << iota
 
 	// Again marks a caller that has waited for a fetch in vain. It joins no batch.
@@ -439,23 +439,24 @@ func (t *Table) detach(values context.Context, f *Flight) bool {
 }
 
 // finish ends a flight. It stores the outcome, unless the key was written since the flight began,
-// and hands it to those who wait.
-func (t *Table) finish(f *Flight, out *Outcome) {
+// and hands it to those who wait. It reports whether it has stored it.
+func (t *Table) finish(f *Flight, out *Outcome) (stored bool) {
 	f.complete(out)
 	s := t.shard(f.hash)
 	s.mu.Lock()
-	stored := t.endLocked(s, f, out)
+	stored = t.endLocked(s, f, out)
 	if stored && len(out.Data) >= minSharedValue {
 		t.shareStoredLocked(f.key, out)
 	}
 	s.mu.Unlock()
 	if f.shared == nil { // a fetch that nobody has joined
-		return
+		return stored
 	}
 	f.publish(out)
 	if stored && f.kind == load {
 		t.cfg.Stored(f.hash, f.key)
 	}
+	return stored
 }
 
 // minSharedValue is the length in bytes from which callers get the store's copy of a value.

@@ -248,6 +248,43 @@ func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
 	return t.cfg.Store.RemoveCopy(key)
 }
 
+// OwnWrite is a write that this node sends to the key's owner.
+type OwnWrite struct {
+	// Sent is a version. This node keeps no copy of the key that it has asked for with a lower one.
+	Sent uint64
+
+	// Flight is nil unless there was a copy. It is a fetch that the write's reply may answer. The
+	// caller must end it with EndWrite.
+	Flight *Flight
+	Read   bool // the copy was ever read
+}
+
+// BeginWrite is DropCopy before an OwnWrite. It takes all steps under one lock: a concurrent write
+// of the key with a higher version must find this one's flight.
+func (t *Table) BeginWrite(hash uint64, key string, now time.Time) OwnWrite {
+	s := t.shard(hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	at := t.StampAt(now)
+	s.underway[fetch].removeKey(hash, key)
+	held, read := t.cfg.Store.RemoveCopy(key)
+	if !held {
+		return OwnWrite{Sent: at.version}
+	}
+	f := &Flight{hash: hash, key: key, mode: InBatch, waiters: 1} // a write may take long
+	t.beginLocked(s, f, at)
+	return OwnWrite{at.version, f, read}
+}
+
+// EndWrite ends the flight of an OwnWrite, and reports whether the store has a copy from it. If out
+// is nil, those who wait for the flight fetch the key themselves.
+func (t *Table) EndWrite(f *Flight, out *Outcome) (stored bool) {
+	if out == nil {
+		out = &Outcome{Answer: Answer{From: FromPeerLoad, Until: time.Unix(0, 0)}}
+	}
+	return t.finish(f, out)
+}
+
 // DropIf removes the store's entry of a key if goes returns true for it.
 func (t *Table) DropIf(hash uint64, key string, goes func(held lru.Entry) bool) {
 	s := t.shard(hash)

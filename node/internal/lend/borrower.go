@@ -39,6 +39,7 @@ type borrower struct {
 	epoch     uint64     // a new one revokes all copies
 	hasCopies bool       // something was lent in the epoch
 	dismissed bool       // it gets nothing any more
+	asked     uint64     // the latest Request.Sent of its loans
 
 	until       time.Duration // when its lease ends
 	barredUntil time.Duration
@@ -54,14 +55,14 @@ type borrower struct {
 
 // grant returns the Receipt for a loan, or 0 if the borrower gets none. A reply to a Get has no
 // room for revocations, so it renews the lease only if none is open.
-func (b *borrower) grant() Receipt {
+func (b *borrower) grant(sent uint64) Receipt {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := b.node.now()
 	if !b.mayBorrowLocked(now) {
 		return 0
 	}
-	if b.hasCopies = true; len(b.open) > 0 {
+	if b.hasCopies, b.asked = true, max(b.asked, sent); len(b.open) > 0 {
 		return Receipt(b.epoch << 1)
 	}
 	b.until = now + b.node.cfg.Lease
@@ -86,6 +87,17 @@ func (b *borrower) renew() *pb.Message {
 
 func (b *borrower) messageLocked() *pb.Message {
 	return &pb.Message{Kind: pb.Kind_REVOKE, Epoch: b.epoch, Revoked: slices.Clone(b.open), Last: b.issued}
+}
+
+// hasReturned reports whether a write is the borrower's own, and has left it no copy of the key. A
+// request that it has sent later may have overtaken the write, and borrowed the key again.
+func (b *borrower) hasReturned(write Request) bool {
+	if write.From != b.ID {
+		return false
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.asked < write.Sent
 }
 
 // ticket is a revocation that an owner can wait for.

@@ -40,7 +40,8 @@ func (g *Group) IsWorthBorrowing(key string) bool {
 	return all == nil || g.scoreIn(&all[maphash.String(g.seed, key)%scores]) < wasteful || rand.N(retryEvery) == 0
 }
 
-func (g *Group) noteRevoked(key string, served bool) {
+// NoteDropped notes that a copy was dropped for a write, and whether it was ever served.
+func (g *Group) NoteDropped(key string, served bool) {
 	if g.demand.scores.Load() == nil && g.demand.scores.CompareAndSwap(nil, new([scores]atomic.Uint32)) {
 		g.cfg.Reserve(4 * scores)
 	}

@@ -54,16 +54,22 @@ func (g *Group) shardOf(key string) (*shard, uint64) {
 	return &g.directory.shards[hash%directoryShards], hash
 }
 
+// Request is a Get or a write of another member. The zero Request is of no member.
+type Request struct {
+	From ID
+	Sent uint64 // a reading of that member's clock, which never shows the same twice
+}
+
 // Lend lends a key to a member, and returns the Receipt for the reply. It is 0 if the key is not
 // lent. The caller has read the value before. stillOwns must check again that the member is the
 // key's owner, and holds that value: a write that came before the call has revoked nothing.
-func (g *Group) Lend(to ID, key string, stillOwns func() bool) Receipt {
-	b := g.node.members.Load().borrowers[to]
+func (g *Group) Lend(r Request, key string, stillOwns func() bool) Receipt {
+	b := g.node.members.Load().borrowers[r.From]
 	if b == nil {
 		return 0
 	}
 	// The receipt comes first. A revocation of this loan then belongs to its epoch or a later one.
-	if receipt := b.grant(); receipt != 0 && g.note(key, 1<<b.slot) && g.open.Load() && stillOwns() {
+	if receipt := b.grant(r.Sent); receipt != 0 && g.note(key, 1<<b.slot) && g.open.Load() && stillOwns() {
 		return receipt
 	}
 	return 0
@@ -141,11 +147,13 @@ func (g *Group) IsLent(key string) bool {
 // Revoke calls change once no member serves a copy of a key any more. That takes a lease at most.
 // The key is not lent until change has returned. If ctx ends first, Revoke returns false, and does
 // not call change.
-func (g *Group) Revoke(ctx context.Context, key string, change func()) (revoked bool) {
+//
+// The sender of write must keep no copy of the key that it has asked for before write.Sent.
+func (g *Group) Revoke(ctx context.Context, write Request, key string, change func()) (revoked bool) {
 	s, hash := g.shardOf(key)
 	borrowers := s.beginChange(hash)
 	defer func() { s.endChange(hash, revoked) }()
-	if borrowers != 0 && !g.await(ctx, g.revoke(borrowers, &pb.Key{Group: g.hash, Key: []byte(key)})) {
+	if borrowers != 0 && !g.await(ctx, g.revoke(borrowers, write, &pb.Key{Group: g.hash, Key: []byte(key)})) {
 		return false
 	}
 	change()
@@ -154,7 +162,7 @@ func (g *Group) Revoke(ctx context.Context, key string, change func()) (revoked 
 
 // RevokeIfLent is Revoke for a key that has changed already, or that the store has lost.
 func (g *Group) RevokeIfLent(ctx context.Context, key string) bool {
-	return !g.IsLent(key) || g.Revoke(ctx, key, func() {})
+	return !g.IsLent(key) || g.Revoke(ctx, Request{}, key, func() {})
 }
 
 func (s *shard) beginChange(hash uint64) (borrowers slotSet) {
@@ -193,7 +201,7 @@ func (g *Group) RevokeAll() (wait func()) {
 			s.recalled, s.current = append(s.recalled, s.current), page{}
 		}
 	})
-	tickets := g.revoke(slotSet(d.everyone.Load()), &pb.Key{Group: g.hash, All: true})
+	tickets := g.revoke(slotSet(d.everyone.Load()), Request{}, &pb.Key{Group: g.hash, All: true})
 	return func() {
 		g.await(g.node.cfg.Context, tickets)
 		d.eachShard(func(s *shard) {
@@ -214,11 +222,14 @@ func (d *directory) eachShard(do func(*shard)) {
 	}
 }
 
-// revoke sends a revocation to the borrowers in some slots.
-func (g *Group) revoke(set slotSet, key *pb.Key) (tickets []ticket) {
+// revoke sends a revocation to the borrowers in some slots, unless a write has returned the copy.
+func (g *Group) revoke(set slotSet, write Request, key *pb.Key) (tickets []ticket) {
 	all := g.node.members.Load()
 	for ; set != 0; set &= set - 1 {
 		for _, b := range all.bySlot[bits.TrailingZeros64(uint64(set))] {
+			if b.hasReturned(write) {
+				continue
+			}
 			t, revoked := b.revoke(g.cfg.Name, key)
 			if tickets = append(tickets, t); revoked {
 				g.revocations.Add(1)

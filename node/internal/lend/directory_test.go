@@ -31,11 +31,35 @@ func TestAWriteCostsOneRequestForEachCopy(t *testing.T) {
 	})
 }
 
+func TestAWriterGetsNoRevocationOfTheCopyThatItHasReturned(t *testing.T) {
+	inCluster(t, 3, func(c *cluster, owner *member, others []*member) {
+		writer, reader := others[0], others[1]
+		writer.borrow(owner, "k", "other")
+		reader.borrow(owner, "k")
+		owner.writeFor(writer.beginWrite("k"), "k")
+		if n := c.requests(pb.Kind_REVOKE); n != 1 || reader.serves("k") || !writer.serves("other") {
+			t.Errorf("%d revocations, want only that of the reader's copy", n)
+		}
+	})
+}
+
+func TestACopyIsRevokedIfItsFetchHasOvertakenTheWrite(t *testing.T) {
+	inPair(t, func(_ *cluster, owner, b *member) {
+		earlier := b.ask(owner, "other")
+		write := b.beginWrite("k")
+		b.borrow(owner, "k")
+		earlier.answer().finish()
+		if owner.writeFor(write, "k"); b.serves("k") {
+			t.Error("the writer serves the old value")
+		}
+	})
+}
+
 func TestAValueThatWasReplacedSinceItWasReadIsNotLent(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		read := owner.value("k")
 		owner.write("k")
-		if owner.Lend(b.id, "k", func() bool { return owner.value("k") == read }) != 0 {
+		if owner.Lend(b.request(), "k", func() bool { return owner.value("k") == read }) != 0 {
 			t.Error("the old value is lent")
 		}
 	})
@@ -43,7 +67,7 @@ func TestAValueThatWasReplacedSinceItWasReadIsNotLent(t *testing.T) {
 
 func TestABorrowerIsNotedBeforeTheValueIsChecked(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
-		owner.Lend(b.id, "k", func() bool { defer owner.write("k"); return true })
+		owner.Lend(b.request(), "k", func() bool { defer owner.write("k"); return true })
 		if c.requests(pb.Kind_REVOKE) != 1 {
 			t.Error("a write right after the check revokes nothing")
 		}
@@ -82,7 +106,7 @@ func TestACancelledRevocationLeavesTheKeyInTheDirectory(t *testing.T) {
 		c.cut()
 		ctx, cancel := context.WithTimeout(c.t.Context(), lease/4)
 		defer cancel()
-		if owner.Revoke(ctx, "k", func() { t.Error("the key is changed") }) || !owner.IsLent("k") {
+		if owner.Revoke(ctx, lend.Request{}, "k", func() { t.Error("the key is changed") }) || !owner.IsLent("k") {
 			t.Error("the key counts as revoked")
 		}
 		if owner.write("k"); b.serves("k") || owner.IsLent("k") {

@@ -8,6 +8,8 @@
 //     one lease for each pair of members. A reply that lends renews it, and so does a heartbeat.
 //   - Before the owner changes a key, it revokes the copies. It waits until each borrower has
 //     answered, or until the last lease has ended that was granted without the revocation.
+//   - A writer drops its own copy before it sends the write. It gets no revocation, unless it has
+//     borrowed anything with a later request.
 //   - A reply that a revocation has overtaken lends nothing.
 //   - No lease is renewed without all revocations that the borrower has not answered.
 //

@@ -48,6 +48,7 @@ type member struct {
 	id       lend.ID
 	behind   atomic.Bool
 	reserved atomic.Int64
+	clock    atomic.Uint64 // for lend.Request.Sent
 
 	mu      sync.Mutex // guards following
 	values  map[string]int
@@ -217,8 +218,20 @@ func (m *member) change(key string) (value int) {
 }
 
 // write writes a key that the member owns, and returns how long that took.
-func (m *member) write(key string) time.Duration {
-	return timed(func() { m.Revoke(m.cluster.t.Context(), key, func() { m.change(key) }) })
+func (m *member) write(key string) time.Duration { return m.writeFor(lend.Request{}, key) }
+
+// writeFor is write for the request of another member.
+func (m *member) writeFor(r lend.Request, key string) time.Duration {
+	return timed(func() { m.Revoke(m.cluster.t.Context(), r, key, func() { m.change(key) }) })
+}
+
+// request returns a request that the member sends now.
+func (m *member) request() lend.Request { return lend.Request{From: m.id, Sent: m.clock.Add(1)} }
+
+// beginWrite returns the request with which a borrower writes a key.
+func (m *member) beginWrite(key string) lend.Request {
+	defer m.dropCopy(key)
+	return m.request()
 }
 
 func timed(f func()) time.Duration {
@@ -287,6 +300,7 @@ type fetch struct {
 	key       string
 	loan      *lend.Loan
 	asked     time.Time
+	request   lend.Request
 
 	value   int
 	receipt lend.Receipt
@@ -311,14 +325,14 @@ func (m *member) askOrJoin(owner *member, key string, join bool) (f *fetch, join
 	f = &fetch{by: m, owner: owner, key: key, asked: time.Now(), finished: make(chan struct{})}
 	m.fetches[key] = f
 	m.mu.Unlock()
-	f.loan = m.From(owner.id)
+	f.loan, f.request = m.From(owner.id), m.request()
 	return f, false
 }
 
 func (f *fetch) answer() *fetch {
 	if f.value = f.owner.value(f.key); f.loan != nil {
 		stillOwns := func() bool { return f.owner.value(f.key) == f.value }
-		f.receipt = f.owner.Lend(f.by.id, f.key, stillOwns)
+		f.receipt = f.owner.Lend(f.request, f.key, stillOwns)
 	}
 	return f
 }

@@ -164,6 +164,6 @@ func (g *Group) drop(from *lender, revoked *pb.Key) {
 	}
 	key := string(revoked.Key)
 	if held, served := g.cfg.DropCopy(key); held {
-		g.noteRevoked(key, served)
+		g.NoteDropped(key, served)
 	}
 }

@@ -265,11 +265,11 @@ func TestNoReadReturnsAnOldValue(t *testing.T) {
 					}
 				})
 			}
-			write := func(key int) {
+			write := func(r lend.Request, key int) {
 				var value int
 				name := strconv.Itoa(key)
 				change := func() { value = owner.change(name) }
-				took := timed(func() { owner.Revoke(c.t.Context(), name, change) })
+				took := timed(func() { owner.Revoke(c.t.Context(), r, name, change) })
 				if took > lease {
 					t.Errorf("a write took %v", took)
 				}
@@ -287,8 +287,12 @@ func TestNoReadReturnsAnOldValue(t *testing.T) {
 					}
 				})
 			}
-			repeat(200, write)
-			repeat(200, write)
+			repeat(200, func(key int) { write(lend.Request{}, key) })
+			repeat(200, func(key int) {
+				r := others[rand.N(len(others))].beginWrite(strconv.Itoa(key))
+				time.Sleep(min(anyDelay(), 2*lease))
+				write(r, key)
+			})
 			repeat(2000, func(int) { c.members[rand.N(len(c.members))].disturb() })
 			callers.Wait()
 		})

@@ -48,7 +48,8 @@ func (op Op) IsPlain() bool { return op == Set || op == Remove }
 // them out.
 func (op Op) replacesData() bool { return op == Set || op == Put || op == Add || op == Replace }
 
-func (op Op) removes() bool { return op == Remove || op == Delete }
+// Removes reports whether op leaves the key without a value.
+func (op Op) Removes() bool { return op == Remove || op == Delete }
 
 // Item is what a key holds. After a removal, it has nothing but a Version.
 type Item struct {
@@ -98,7 +99,7 @@ func decide(c *transport.Change, old Item, found bool) (Item, error) {
 	switch {
 	case op.replacesData():
 		item = Item{Data: c.Data, Flags: c.Flags, TTL: c.TTL}
-	case op.removes():
+	case op.Removes():
 		item = Item{}
 	case op == Append:
 		item.Data = slices.Concat(old.Data, c.Data)

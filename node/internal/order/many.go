@@ -79,20 +79,22 @@ func (g *Group) batchFor(batches map[string]*batch, hash uint64) *batch {
 func (g *Group) sendBatch(ctx context.Context, b *batch, writes []write, all []One, finish func(i int)) {
 	attempts, calls := make([]attempt, len(b.indices)), make([]transport.Call, len(b.indices))
 	for n, i := range b.indices {
-		attempts[n] = g.newAttempt(ctx, b.owner, &writes[i], b.offset)
-		calls[n].Request = g.orderFor(writes[i].key, &attempts[n].change)
+		g.begin(ctx, &attempts[n], b.owner, &writes[i], b.offset)
+		calls[n].Request = attempts[n].request
 	}
 	if len(calls) > 0 {
 		g.cfg.SendAll(ctx, b.owner, calls)
 	}
 	for n, i := range b.indices {
-		w, call := &writes[i], &calls[n]
+		w, a, call := &writes[i], &attempts[n], &calls[n]
 		if call.Sent && call.Err == nil && call.Response.Code == transport.OK && call.Response.Clock != 0 {
-			all[i].Item, all[i].Err = g.conclude(b.owner, w, &call.Response)
+			all[i].Item, all[i].Err = g.conclude(a, w, &call.Response)
 			continue
 		}
 		if call.Sent {
-			w.begun, attempts[n].first = &attempts[n], call
+			w.begun, a.first = a, call
+		} else {
+			a.end(nil)
 		}
 		finish(i)
 	}

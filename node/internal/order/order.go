@@ -33,17 +33,15 @@ type Config struct {
 	Node    *Node
 	Store   *Store
 	Cluster Cluster
+	Copies  Copies
 
 	// Newest returns the newest of what the members hold of a key that this member owns. It
 	// returns false if the key is missing.
 	Newest func(ctx context.Context, hash uint64, key string) (Item, bool)
 
-	// Revoke calls change once no member serves a copy of a key any more. It returns false if ctx
-	// ends first.
-	Revoke func(ctx context.Context, key string, change func()) bool
-
-	// Wrote is called after another member has made a write for this one.
-	Wrote func(hash uint64, key string, version uint64)
+	// Wrote is called after another member has made a write for this one. borrowed says that this
+	// one has a copy of the new value.
+	Wrote func(hash uint64, key string, version uint64, borrowed bool)
 
 	// MustTell reports whether Tell has anything to do for the keys with hash.
 	MustTell func(hash uint64) bool
@@ -77,6 +75,22 @@ type Cluster interface {
 	// IsAlone reports whether there is no other member to tell of a write.
 	IsAlone() bool
 }
+
+// Copies keeps members from serving what a key was before a write. Its methods are called
+// concurrently.
+type Copies interface {
+	// Return drops the writer's copy of a key before r goes to the owner, and says so in r. If r
+	// then asks for a copy of the new value, the result is not nil.
+	Return(owner Member, hash uint64, r *transport.Request) Borrow
+
+	// RevokeFor calls change once no member serves a copy of a key any more. It returns false if
+	// ctx ends first. writer and sent are the Sender and Sent of the request, or 0.
+	RevokeFor(ctx context.Context, writer, sent uint64, key string, change func()) bool
+}
+
+// Borrow keeps a copy of the value in the reply to a write, and reports whether it could. It must
+// be called once: with nil if there is no reply.
+type Borrow func(reply *transport.Response) bool
 
 // Member is a process of a member. In the zero Member, which is this one, Do is nil.
 type Member struct {

@@ -33,6 +33,8 @@ type member struct {
 	tell   func(applied transport.Request) (newest uint64) // nil: nobody knows anything newer
 	told   []transport.Request
 	atOld  int // how many writes were sent as to an earlier release
+
+	borrows int // how many attempts have not ended
 }
 
 // link carries a request. deliver hands it to the owner.
@@ -53,6 +55,11 @@ func newMember(t *testing.T, name string) *member {
 	m, node, start := &member{name: name, link: direct}, new(order.Node), func(f func()) bool { go f(); return true }
 	node.Init()
 	m.owner = m
+	t.Cleanup(func() {
+		if m.borrows != 0 {
+			t.Errorf("%s has begun %d more attempts than it has ended", name, m.borrows)
+		}
+	})
 	m.store = order.Store{
 		Cache: cache, Flights: new(flight.Table), Clock: new(hlc.Clock), Hash: hash, IsClosed: func() bool { return false },
 		Log: func(string, uint64, bool) {},
@@ -65,8 +72,7 @@ func newMember(t *testing.T, name string) *member {
 		Name: "users", Hash: hash, Context: t.Context(), Go: start, Node: node, Store: &m.store, Cluster: m,
 		Newest: func(_ context.Context, _ uint64, key string) (order.Item, bool) { return m.item(key) },
 		Tell:   m.tellOthers, MustTell: func(uint64) bool { return !m.IsAlone() },
-		Revoke: func(_ context.Context, _ string, change func()) bool { change(); return true },
-		Wrote:  func(hash uint64, key string, version uint64) { m.store.Remove(hash, key, version) },
+		Copies: m, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
 		WriteAtOld: func(context.Context, order.Member, string, *transport.Change) (order.Item, error) {
 			m.set(func() { m.atOld++ })
 			return order.Item{}, nil
@@ -103,6 +109,19 @@ func (m *member) Owner(uint64) (order.Member, error) {
 		sent.Change = &change
 		return link(ctx, &sent, func() transport.Response { return owner.Serve(context.Background(), &sent) })
 	}}, nil
+}
+
+func (m *member) Return(order.Member, uint64, *transport.Request) order.Borrow {
+	m.set(func() { m.borrows++ })
+	return func(*transport.Response) bool {
+		m.set(func() { m.borrows-- })
+		return false
+	}
+}
+
+func (*member) RevokeFor(_ context.Context, _, _ uint64, _ string, change func()) bool {
+	change()
+	return true
 }
 
 func (m *member) Begin(context.Context, uint64, order.Op) (end func(), err error) {

@@ -23,6 +23,8 @@ type job struct {
 	remote bool      // another member has sent it
 	until  time.Time // if it is not remote: it waits no longer for Cluster.Begin
 	end    func()    // of Cluster.Begin
+
+	writer, sent uint64 // the Sender and Sent of the request; else 0
 }
 
 var (
@@ -40,7 +42,7 @@ func (g *Group) Serve(ctx context.Context, r *transport.Request) (resp transport
 	case Op(c.Op) == AskClock:
 		return transport.Response{}
 	case ok:
-		j := &job{hash: g.cfg.Hash(r.Key), key: r.Key, change: c, remote: true}
+		j := &job{hash: g.cfg.Hash(r.Key), key: r.Key, change: c, remote: true, writer: r.Sender, sent: r.Sent}
 		n.orders.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
 		return n.orders.once(ctx, request{c.ID, j.hash}, c.Expires, c.Repeated, func() transport.Response {
 			ctx, cancel := deadline.With(ctx, time.Now().Add(left))
@@ -138,7 +140,7 @@ func (g *Group) apply(ctx context.Context, j *job, from flight.State, item *Item
 	if !writes {
 		return g.applyRevoked(ctx, j, from, item, false)
 	}
-	if !g.cfg.Revoke(ctx, j.key, func() { same, err = g.applyRevoked(ctx, j, from, item, true) }) {
+	if !g.cfg.Copies.RevokeFor(ctx, j.writer, j.sent, j.key, func() { same, err = g.applyRevoked(ctx, j, from, item, true) }) {
 		return false, &Refusal{NotNow, "a member that has a copy of the key does not answer"}
 	}
 	return same, err
@@ -163,7 +165,7 @@ func (g *Group) applyRevoked(ctx context.Context, j *job, from flight.State, ite
 // request returns the write that other members get for an item.
 func (g *Group) request(j *job, item *Item) *transport.Request {
 	r := &transport.Request{Op: transport.Remove, Group: g.cfg.Name, Key: j.key, Version: item.Version, Peer: true}
-	if !Op(j.change.Op).removes() {
+	if !Op(j.change.Op).Removes() {
 		r.Op, r.Value, r.TTL, r.Flags, r.Touched = transport.Set, item.Data, item.TTL, item.Flags, item.Touched
 	}
 	return r

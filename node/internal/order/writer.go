@@ -49,20 +49,28 @@ func (g *Group) newWrite(key string, c *transport.Change, now time.Time, patienc
 // attempt is the requests of a write that have the same ID. They all go to one process.
 type attempt struct {
 	owner   Member
-	change  transport.Change
+	request transport.Request
+	change  transport.Change // of request
 	expires time.Time
 	first   *transport.Call // the outcome of the first request, if WriteAll has sent that
+	borrow  Borrow          // nil unless a reply may still lend the value
 }
 
-// newAttempt returns an attempt at an owner whose clock has an offset.
-func (g *Group) newAttempt(ctx context.Context, owner Member, w *write, offset uint64) attempt {
-	a := attempt{owner: owner, change: *w.change, expires: w.expiry(ctx)}
+// begin makes a an attempt at an owner whose clock has an offset. The caller must end it.
+func (g *Group) begin(ctx context.Context, a *attempt, owner Member, w *write, offset uint64) {
+	a.owner, a.change, a.expires = owner, *w.change, w.expiry(ctx)
 	a.change.ID, a.change.Expires, a.change.Repeated = NewID(), g.cfg.Node.clock.at(a.expires)+offset, false
-	return a
+	a.request = transport.Request{
+		Op: transport.Order, Group: g.cfg.Name, Key: w.key, Change: &a.change, Peer: true, Once: true, MaxReply: g.cfg.MaxValueBytes,
+	}
+	a.borrow = g.cfg.Copies.Return(owner, w.hash, &a.request)
 }
 
-func (g *Group) orderFor(key string, c *transport.Change) transport.Request {
-	return transport.Request{Op: transport.Order, Group: g.cfg.Name, Key: key, Change: c, Peer: true, Once: true, MaxReply: g.cfg.MaxValueBytes}
+// end calls a.borrow, unless that was done. It reports whether this member has a copy from reply.
+func (a *attempt) end(reply *transport.Response) (borrowed bool) {
+	borrow := a.borrow
+	a.borrow = nil
+	return borrow != nil && borrow(reply)
 }
 
 // Write has the owner of a key make a change, and returns the item as it is then. It asks again
@@ -148,13 +156,15 @@ func (g *Group) ask(ctx context.Context, owner Member, w *write) (Item, error) {
 	case known.offset == 0:
 		return g.cfg.WriteAtOld(ctx, owner, w.key, w.change)
 	}
-	a := g.newAttempt(ctx, owner, w, known.offset)
-	return g.exchange(ctx, w, &a)
+	a := new(attempt)
+	g.begin(ctx, a, owner, w, known.offset)
+	return g.exchange(ctx, w, a)
 }
 
-// conclude returns the outcome that an owner's answer stands for.
-func (g *Group) conclude(owner Member, w *write, resp *transport.Response) (Item, error) {
-	switch _, err := g.learn(owner, resp); {
+// conclude ends an attempt, and returns the outcome that the owner's answer stands for.
+func (g *Group) conclude(a *attempt, w *write, resp *transport.Response) (Item, error) {
+	defer a.end(nil)
+	switch _, err := g.learn(a.owner, resp); {
 	case err != nil:
 		return Item{}, err
 	case resp.Clock == 0: // it was rolled back
@@ -164,7 +174,8 @@ func (g *Group) conclude(owner Member, w *write, resp *transport.Response) (Item
 	}
 	item, err := Outcome(w.change, resp)
 	if item.Version != 0 {
-		g.cfg.Wrote(w.hash, w.key, item.Version)
+		resp.Value = item.Data
+		g.cfg.Wrote(w.hash, w.key, item.Version, a.end(resp))
 	}
 	return item, err
 }
@@ -213,12 +224,13 @@ func (g *Group) learn(owner Member, resp *transport.Response) (known ownerState,
 // the change, so the request goes to no other member. Then exchange fails with a *Refusal only if
 // the request was never sent.
 func (g *Group) exchange(ctx context.Context, w *write, a *attempt) (Item, error) {
-	c, r := &a.change, g.orderFor(w.key, &a.change)
+	defer a.end(nil)
+	c := &a.change
 	for wait := firstPause; ; wait = min(2*wait, longestPause) {
-		resp, err := a.send(ctx, &r)
+		resp, err := a.send(ctx)
 		switch {
 		case err == nil && (resp.Clock != 0 || !c.Repeated):
-			return g.conclude(a.owner, w, &resp)
+			return g.conclude(a, w, &resp)
 		case err == nil: // it has not looked for the ID
 			err = errors.New(resp.Text)
 		case !c.Repeated && errors.Is(err, transport.ErrNotSent):
@@ -231,12 +243,12 @@ func (g *Group) exchange(ctx context.Context, w *write, a *attempt) (Item, error
 	}
 }
 
-func (a *attempt) send(ctx context.Context, r *transport.Request) (transport.Response, error) {
+func (a *attempt) send(ctx context.Context) (transport.Response, error) {
 	if first := a.first; first != nil {
 		a.first = nil
 		return first.Response, first.Err
 	}
-	return a.owner.Do(ctx, r)
+	return a.owner.Do(ctx, &a.request)
 }
 
 // expiry returns when a request expires that is sent now. That is before the writer gives up.
