@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -108,6 +109,11 @@ type restart struct {
 	stopped []*member
 	faulty  bool // members may crash, lose their snapshots, or restart twice
 	unsure  bool // it is not promised that values survive
+
+	// Gets do not wait for a member that had gone before the others stopped. That matters if it has
+	// saved entries.
+	saved        atomic.Bool // a member has not handed over everything
+	savedEarlier atomic.Bool // and another one has stopped without it in its view
 }
 
 // restart has all members stop and start again, or sometimes only some of them. Unless it is
@@ -164,6 +170,9 @@ func (r *restart) stopAll() {
 	var leaves sync.WaitGroup
 	how := r.random.IntN(4)
 	for _, m := range r.stopped {
+		if r.saved.Load() && len(m.Members()) < len(r.stopped) {
+			r.savedEarlier.Store(true)
+		}
 		stop := r.drawStop(m)
 		switch how {
 		case 0:
@@ -196,6 +205,7 @@ func (r *restart) drawStop(m *member) func() {
 		defer cancel()
 		if err := m.Leave(ctx); err != nil {
 			r.timeline.add(r.simulation, "%s has left: %v", m.name, err)
+			r.saved.Store(true)
 		}
 		if r.stop(m); loses {
 			r.timeline.add(r.simulation, "%s loses its snapshot", m.name)
@@ -233,7 +243,7 @@ func (r *restart) changeOrigins() {
 func (r *restart) startAll(back func()) {
 	r.shuffle()
 	soon := r.random.IntN(2) == 0
-	waits := soon && len(r.running()) == 0 && !r.unsure
+	waits := soon && len(r.running()) == 0 && !r.unsure && !r.savedEarlier.Load()
 	twice := -1
 	if r.fails(2) {
 		twice = r.random.IntN(len(r.stopped))
