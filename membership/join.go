@@ -39,7 +39,8 @@ const (
 // them. Seeds that stand for this member are ignored. If there are no others, Join returns nil.
 //
 // Other errors are ErrClosed, the error of ctx, the reason why no seed was reached, such as
-// ErrSpeaksHTTP, and a *NameTakenError if another live member has this member's name.
+// ErrSpeaksHTTP, and a *NameTakenError if another live member has this member's name. Join also
+// fails if the only other member has the address that this one advertises.
 func (c *Cluster) Join(ctx context.Context, seeds ...string) error {
 	return callError("join", c.join(ctx, seeds))
 }
@@ -68,7 +69,7 @@ func (c *Cluster) join(ctx context.Context, texts []string) error {
 		return err
 	}
 	c.awaitSettled(ctx)
-	return nil
+	return c.checkNotAloneAtTakenAddr()
 }
 
 // untilClosed returns a copy of ctx that also ends at Close, with ErrClosed as its cause.
@@ -105,7 +106,10 @@ func (c *Cluster) joinSeed(ctx context.Context, s seed) error {
 	if err != nil {
 		return err
 	}
-	others := c.withoutOwnAddrs(c.sampleAddrs(s, addrs))
+	others, err := c.otherAddrs(ctx, c.sampleAddrs(s, addrs))
+	if err != nil {
+		return err
+	}
 	c.addressBook.setResolved(s, others)
 	if len(others) == 0 {
 		return errSelf
@@ -121,6 +125,21 @@ func (c *Cluster) joinSeed(ctx context.Context, s seed) error {
 // errSelf says that a seed stands for this member alone.
 var errSelf = errors.New("the seed is this member")
 
+// otherAddrs is withoutOwnAddrs, but does not rely on the advertised address before that was
+// checked. If it was copied from the seed's settings, this member would otherwise serve alone.
+func (c *Cluster) otherAddrs(ctx context.Context, addrs []netip.AddrPort) ([]netip.AddrPort, error) {
+	others, advertised := c.withoutOwnAddrs(addrs), c.transport.Advertised()
+	if len(others) > 0 || advertised == c.transport.Bound() || !slices.Contains(addrs, advertised) {
+		return others, nil
+	}
+	select {
+	case <-c.ownAddr.checked:
+		return c.withoutOwnAddrs(addrs), nil
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
 // withoutOwnAddrs returns those addresses of a seed that do not lead to this member. A name such as
 // localhost often has an IPv4 and an IPv6 address. If one of them is this member's, the other one
 // is ignored too, because this member need not listen there.
@@ -135,11 +154,12 @@ func (c *Cluster) withoutOwnAddrs(addrs []netip.AddrPort) []netip.AddrPort {
 }
 
 // unknownAddrs returns those of addrs at which no member gossips. known reports whether there are
-// others. A member off the ring does not count: the address that it advertises may be another's.
+// others. Neither this member nor one off the ring counts: its address may be another's.
 func (c *Cluster) unknownAddrs(addrs []netip.AddrPort) (unknown []netip.AddrPort, known bool) {
 	isMember := make(map[string]bool) // by address, for all addresses seen so far
+	self := c.Self().Name
 	for _, m := range c.Snapshot().Members {
-		if m.onRing() {
+		if m.onRing() && m.Name != self {
 			isMember[m.GossipAddr] = true
 		}
 	}

@@ -154,6 +154,7 @@ var errOwnAddrUnclear = errors.New("another member may answer at this one's addr
 type ownAddrCheck struct {
 	wake          chan struct{}          // has an element if the address must be checked
 	nonceReturned chan struct{}          // has an element if the nonce has come back
+	checked       chan struct{}          // closed when the first check has ended
 	nonce         atomic.Uint64          // of the check under way; 0 if there is none
 	state         atomic.Int32           // one of the constants below
 	checkedAt     atomic.Int64           // when state was set, in ns since 1970
@@ -169,11 +170,11 @@ const (
 
 // newOwnAddrCheck returns a check that starts at once, or one that trusts the address.
 func newOwnAddrCheck(checks bool) *ownAddrCheck {
-	a := &ownAddrCheck{wake: make(chan struct{}, 1), nonceReturned: make(chan struct{}, 1)}
+	a := &ownAddrCheck{wake: make(chan struct{}, 1), nonceReturned: make(chan struct{}, 1), checked: make(chan struct{})}
 	if checks {
 		signal(a.wake)
 	} else {
-		a.state.Store(ownAddrConfirmed)
+		a.setState(ownAddrConfirmed)
 	}
 	return a
 }
@@ -248,9 +249,12 @@ func (a *ownAddrCheck) stateFor(m Member) int32 {
 	return state
 }
 
+// setState notes the result of a check. It is not called concurrently.
 func (a *ownAddrCheck) setState(state int32) {
-	a.checkedAt.Store(time.Now().UnixNano())
-	a.state.Store(state)
+	first := a.checkedAt.Swap(time.Now().UnixNano()) == 0
+	if a.state.Store(state); first {
+		close(a.checked)
+	}
 }
 
 // nonceMessage returns what this member adds to its state in a push-pull, to recognise itself.
@@ -299,6 +303,23 @@ func (t *table) ownAddrClaimants() []Member {
 		}
 	}
 	return claimants
+}
+
+// checkNotAloneAtTakenAddr fails if another member answers at this one's address, and no member is
+// on the ring. Each of the two takes the other for its previous run, so both serve alone.
+func (c *Cluster) checkNotAloneAtTakenAddr() error {
+	t := c.table
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.othersOnRing > 0 || c.ownAddr.state.Load() != ownAddrTaken {
+		return nil
+	}
+	for _, m := range t.others {
+		if m.GossipAddr == t.self.GossipAddr {
+			return fmt.Errorf("this member advertises %s, but %q answers there: advertise another address", m.GossipAddr, m.Name)
+		}
+	}
+	return nil
 }
 
 // setOwnAddrHolder is called when m has answered at its HTTP address. If m and this member

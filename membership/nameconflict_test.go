@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -194,6 +195,30 @@ func TestAMemberIsLookedForThoughAnotherOneAdvertisesItsAddress(t *testing.T) {
 		eventually(r.t, "1 knows the member at another's address", func() bool { return len(r.members[1].Snapshot().Members) == 2 })
 		if !membership.IsLookedFor(r.members[1], netip.MustParseAddrPort(addrOf(0))) {
 			r.t.Error("1 takes the address for that of a member")
+		}
+	})
+}
+
+func TestAMemberThatAdvertisesTheAddressOfItsOnlySeedJoinsThroughIt(t *testing.T) {
+	t.Parallel()
+	simulateReach(t, func(r *reaching) {
+		r.startWith(0, meets0, 0)
+		r.startWith(1, meets0, 0)
+		r.ringIs(time.Second, 0, 1)
+		r.startWith(9, copied, 0)
+		if got := owners(r.members[9]); !slices.Equal(got, []string{"m0", "m1"}) {
+			r.t.Errorf("it has the ring %v", got)
+		}
+	})
+}
+
+func TestJoinFailsIfTheOnlyOtherMemberHasTheAdvertisedAddress(t *testing.T) {
+	t.Parallel()
+	simulateReach(t, func(r *reaching) {
+		r.startWith(0, meets0, 0)
+		r.startWith(9, copied)
+		if err := r.members[9].Join(r.t.Context(), addrOf(0)); err == nil || !strings.Contains(err.Error(), `"m0" answers there`) {
+			r.t.Errorf("Join returns %v", err)
 		}
 	})
 }
