@@ -130,26 +130,33 @@ func (p *Failed) close() {
 	p.client.Close()
 }
 
+// processKey tells a process from its predecessors with the same name. They may count as failed
+// still, and it refuses their requests.
+type processKey struct {
+	name, addr string
+	gossiped   uint64
+}
+
 // unreachedLocked adds members off the ring to the failed ones, so that they get writes too. A
 // member that was just started, or was alone until now, may hold something, and may be on the ring
 // in a moment. It gets writes for FailedFor after it was first seen, even if it has gone and come
 // back since.
 func (s *Set) unreachedLocked(off []membership.Member, failed []*Failed) []*Failed {
-	known := make(map[string]bool, len(failed))
+	known := make(map[processKey]bool, len(failed))
 	for _, p := range failed {
-		known[p.Name] = true
+		known[processKey{p.Name, p.HTTPAddr, p.Gossiped}] = true
 	}
 	for _, m := range off {
-		id := m.Name + " " + m.HTTPAddr
+		id := processKey{m.Name, m.HTTPAddr, m.Process}
 		first, seen := s.unreached[id]
 		if !seen {
 			if s.unreached == nil || len(s.unreached) == maxUnreached {
-				s.unreached = make(map[string]time.Time)
+				s.unreached = make(map[processKey]time.Time)
 			}
 			first = time.Now()
 			s.unreached[id] = first
 		}
-		if until := first.Add(FailedFor); !known[m.Name] && time.Now().Before(until) {
+		if until := first.Add(FailedFor); !known[id] && time.Now().Before(until) {
 			failed = append(failed, s.newFailedLocked(memberOf(m), processOf(m), until))
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
@@ -29,6 +30,28 @@ func TestAMemberThatVanishesHasFailedForSomeTime(t *testing.T) {
 			t.Errorf("long after, failed: %q", failed)
 		}
 	})
+}
+
+func TestANewProcessOffTheRingGetsWritesBesideItsFailedPredecessor(t *testing.T) {
+	for _, addr := range []string{"127.0.0.1:2", "127.0.0.1:9"} { // the old address, and a new one
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, "a", "b")
+			c.see("a")
+			b := &c.members[1]
+			b.HTTPAddr, b.Reach, b.Draining = addr, membership.Unreached, true
+			for _, process := range []uint64{7, 7, 8} {
+				b.Process = process
+				c.see("a", "b")
+			}
+			var told []uint64
+			for _, p := range c.View().RecentlyFailed() {
+				told = append(told, p.Gossiped)
+			}
+			if !slices.Equal(told, []uint64{0, 7, 8}) {
+				t.Errorf("at %s, the processes %v get writes", addr, told)
+			}
+		})
+	}
 }
 
 // A busy node may see that a member is gone before it has seen that the member was leaving.

@@ -67,8 +67,8 @@ type Set struct {
 
 	failures map[string]failure // the members that failed, by name
 
-	// unreached is when each member off the ring was first seen, by name and address.
-	unreached map[string]time.Time
+	// unreached is when each process off the ring was first seen.
+	unreached map[processKey]time.Time
 
 	// changed is closed when the view is replaced. It is nil if nobody waits for that.
 	changed chan struct{}
