@@ -91,8 +91,10 @@ seaweedfs() {
 fetch() {
   local dir tool
   retry go version >/dev/null
-  for dir in . scripts docs/*/; do
-    if [ -f "$dir/go.mod" ]; then (cd "$dir" && retry go mod download) || echo "not all modules of $dir can be had: what is built may not take them"; fi
+  retry go mod download || echo "not all modules can be had: what is built may not take them"
+  for dir in scripts docs/*/; do
+    # Here "go mod download" would also get many modules that nothing imports.
+    if [ -f "$dir/go.mod" ]; then retry go -C "$dir" list -deps -test work >/dev/null; fi
   done
   for tool in "$golangci" "$govulncheck" "$apidiff"; do GOBIN=$tools retry go install "$tool"; done
   GOWORK=off retry go mod download
