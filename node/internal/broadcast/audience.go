@@ -74,8 +74,8 @@ func (g *Group) failedToTell(v *peers.View, hash uint64) []*peers.Failed {
 	})
 }
 
-// passOnTo returns to whom this member passes on a write that it has got for the first time. held
-// says whether it had an entry of the key.
+// passOnTo returns to whom this member passes on a write that it has got from the owner, or for the
+// first time. held says whether it may have had an entry of the key.
 //
 // A replica that is new has pushed another member out, and only these two may know that. A member
 // that hands entries over may have sent the old value to a holder that the owner does not know.

@@ -32,6 +32,9 @@ func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Respon
 	case r.Sent > 0 && isOfOneKey(&r):
 		// The version may be from a member that has seen no write yet.
 		version = max(version, g.Store.Flights.MinVersion(g.Store.Hash(r.Key), r.Key))
+		if g.view().Lends() { // a log may have brought the write first, and that passes nothing on
+			version, err = g.forward(ctx, r, version, true)
+		}
 	}
 	return reply(version, err)
 }

@@ -4,14 +4,26 @@ import (
 	"testing"
 
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestAWriteIsPassedOnOnlyTheFirstTime(t *testing.T) {
+func TestAWriteThatWasPassedOnIsPassedOnOnlyTheFirstTime(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.hearsOfStrays('c')
 		r := m.remove(peerstest.KeyOf(everyone, "ba"))
+		r.Sent = 0
 		m.serves(r)
+		m.serves(r)
+		m.hasSent("c:remove")
+	})
+}
+
+func TestARemovalIsPassedOnThoughALogHasBroughtItFirst(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		m.hearsOfStrays('c')
+		r := m.remove(peerstest.KeyOf(everyone, "ba"))
+		m.Learn(t.Context(), []tenure.Write{{Key: r.Key, Version: r.Version}})
 		m.serves(r)
 		m.hasSent("c:remove")
 	})
