@@ -183,6 +183,25 @@ func TestAGetAfterAPauseKeepsTimeForTheOrigin(t *testing.T) {
 	})
 }
 
+// Two logs are missing, so the owner hides its values for minutes. Its replica was there all along.
+func TestAnOwnerThatHidesAValueAsksItsReplica(t *testing.T) {
+	playOnce(t, 4, false, node.GroupConfig{Replicas: 2}, func(s *script) {
+		own := slices.DeleteFunc(s.ownedBy(0), func(key string) bool {
+			return s.members[0].Owners("kept", key, 2)[1].Name != "n1"
+		})
+		s.pause(s.members[0], pause{lasts: 10 * time.Second, deaf: true})
+		time.Sleep(5 * time.Second)
+		for _, m := range s.members[2:] {
+			s.pause(m, pause{lasts: 4 * long, deaf: true})
+		}
+		time.Sleep(2 * long)
+		if _, served := s.group(0, "kept").Held(own[0]); served {
+			s.t.Fatal("the owner hides nothing")
+		}
+		s.want(0, "kept", own, "0")
+	})
+}
+
 func TestAPauseOfAllCostsNoLoad(t *testing.T) {
 	play(t, 5, node.GroupConfig{}, func(s *script) {
 		for i, m := range s.members {

@@ -38,13 +38,16 @@ func (f *Finder) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
 // isWarming reports whether entries of the group may still be on their way to this node. That is so
 // for some time after the ring has changed, the group was made, or this node has missed writes. It
 // lasts longer if members with as much room as this one may have much to hand over.
+//
+// Without an origin, it also lasts while this node hides values, because its replicas have them.
 func (f *Finder) isWarming(v *peers.View) bool {
 	until, learned := v.WarmUntil(), f.Learned()
 	if until.IsZero() && learned.IsZero() {
 		return false
 	}
 	since := slices.MaxFunc([]time.Time{until.Add(-peers.WarmFor), f.Made, learned}, time.Time.Compare)
-	return f.Store.Tenure.IsBehind() || time.Since(since) < peers.WarmFor+f.HandoffTime()
+	hides := !f.HasOrigin && !f.Store.Tenure.Trusts(0)
+	return f.Store.Tenure.IsBehind() || hides || time.Since(since) < peers.WarmFor+f.HandoffTime()
 }
 
 // peekAt asks peers, one after the other, for what they hold of a key.
