@@ -3,6 +3,7 @@ package limits
 import (
 	"container/list"
 	"context"
+	"runtime"
 	"time"
 )
 
@@ -37,6 +38,11 @@ func (l *Load) Reserve(ctx context.Context, bytes int) error {
 	for {
 		select {
 		case <-granted:
+			if bytes > max(l.budget.max, minTransit)/2 {
+				// What it has waited for is garbage now. The collector would start only after this
+				// value is allocated, and by then the process may be over its limit.
+				runtime.GC()
+			}
 			return nil
 		case <-tick:
 			l.budget.closeSlowest()
