@@ -27,7 +27,7 @@ require (
 	github.com/mattn/go-isatty v0.0.24 // indirect
 	github.com/miekg/dns v1.1.74 // indirect
 	github.com/ncruces/go-strftime v1.0.0 // indirect
-	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20261227055838-a93e4eea508a // indirect
+	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20261227072056-d61400c39e5c // indirect
 	github.com/prometheus/procfs v0.21.1 // indirect
 	github.com/remyoudompheng/bigfft v0.0.0-20230129092748-24d4a6f8daec // indirect
 	github.com/rs/zerolog v1.35.1 // indirect
