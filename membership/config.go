@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/rs/zerolog"
@@ -53,6 +55,10 @@ type Config struct {
 	// Protocol is the version of the protocol between members that this member speaks. This package
 	// only passes it on. It is 0 in releases that do not tell.
 	Protocol uint32
+
+	// Term tells the others for how long they must wait for this member if it is silent, up to 49
+	// days. This package only passes it on. It is 0 in releases that do not tell.
+	Term time.Duration
 
 	// Bind is the IP:port to gossip on, over UDP and TCP. Required. The IP must be a literal.
 	// 0.0.0.0 and [::] bind all interfaces; 0.0.0.0 binds IPv4 only, unless Advertise is an IPv6
@@ -180,6 +186,7 @@ func (c Config) member(addr netip.AddrPort) Member {
 
 		AuthVersion: c.AuthVersion,
 		Protocol:    c.Protocol,
+		Term:        min(max(c.Term, 0), math.MaxUint32*time.Millisecond).Truncate(time.Millisecond),
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -37,6 +38,9 @@ type Member struct {
 	// Protocol is the version of the protocol between members that the member speaks. It is 0 in
 	// releases that do not tell.
 	Protocol uint32
+
+	// Term is that of the member's Config, in whole milliseconds.
+	Term time.Duration
 
 	// Process identifies this run of the member, from Start to Close. Another cluster may have a
 	// member with the same name and address, but not with this ID. It is 0 in earlier releases.
@@ -100,6 +104,7 @@ func encodeMeta(m Member) ([]byte, error) {
 		AuthVersion: m.AuthVersion,
 		Process:     m.Process,
 		Protocol:    m.Protocol,
+		TermMs:      uint32(m.Term.Milliseconds()),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode metadata: %w", err)
@@ -133,6 +138,7 @@ func decodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign
 	m.HTTPAddr, m.Zone, m.Weight = decoded.HttpAddr, decoded.Zone, int(decoded.Weight)
 	m.Boot, m.Draining, m.Process = decoded.Boot, decoded.Draining, decoded.Process
 	m.AuthVersion, m.Protocol = decoded.AuthVersion, decoded.Protocol
+	m.Term = time.Duration(decoded.TermMs) * time.Millisecond
 	if m.Reach = decodeReach(decoded.Reach); m.Reach == Unreached {
 		m.Draining = true
 	}

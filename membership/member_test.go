@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf8"
 
 	"github.com/p2pcache/p2pcache/membership"
@@ -60,15 +61,15 @@ func TestMetadataComesBackAsItWent(t *testing.T) {
 	}
 }
 
-func TestTheProtocolIsAddedToTheMetadata(t *testing.T) {
+func TestTheProtocolAndTheTermAreAddedToTheMetadata(t *testing.T) {
 	without, err := membership.EncodeMeta(pinned)
 	if err != nil {
 		t.Fatal(err)
 	}
 	m := pinned
-	m.Protocol = 3
+	m.Protocol, m.Term = 3, time.Second
 	meta, err := membership.EncodeMeta(m)
-	if want := append(without, 0x50, 3); err != nil || !bytes.Equal(meta, want) {
+	if want := append(without, 0x50, 3, 0x58, 0xe8, 0x07); err != nil || !bytes.Equal(meta, want) {
 		t.Errorf("metadata is %x, %v; want %x", meta, err, want)
 	}
 	got, err := membership.DecodeMember(m.Name, net.IP{10, 0, 0, 1}, 7946, meta, false)

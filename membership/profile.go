@@ -10,9 +10,9 @@ import (
 )
 
 // Profile sets how often members probe each other and gossip. Shorter intervals find failures
-// sooner and cost more traffic. All members of a cluster should have the same Profile. Fields that
-// are zero have the value of LAN. A GossipInterval or PushPullInterval above a year counts as a
-// year.
+// sooner and cost more traffic. Members may have different Profiles: the quickest one finds a
+// failure first. Fields that are zero have the value of LAN. A GossipInterval or PushPullInterval
+// above a year counts as a year.
 type Profile struct {
 	// ProbeInterval is how often a member probes another one. It takes a few intervals to find a
 	// failure. ProbeInterval * SuspicionMult must be 20 days or less.

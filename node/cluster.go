@@ -167,7 +167,7 @@ func (n *Node) Owners(group, key string, count int) []Member {
 	if v.Ring.Len() == 0 {
 		return owners
 	}
-	for _, p := range v.Holders(n.hashOf(group, key), count) {
+	for _, p := range v.First(n.hashOf(group, key), count) {
 		if p != nil {
 			owners = append(owners, Member(p.Member))
 		} else {

@@ -73,7 +73,7 @@ func (n *Node) tenureView(v *peers.View) tenure.View {
 	}
 	for _, p := range v.Others {
 		view.Others = append(view.Others, tenure.Member{
-			ID: tenure.ID(p.ID), Name: p.Name, Addr: p.HTTPAddr, Weight: p.Weight, OnRing: v.IsOnRing(p),
+			ID: tenure.ID(p.ID), Name: p.Name, Addr: p.HTTPAddr, Weight: p.Weight, Term: p.Term, OnRing: v.IsOnRing(p),
 			Ask:      func(ctx context.Context, question []byte) ([]byte, error) { return n.askToConfirm(ctx, p, question) },
 			Refusing: p.Refusing,
 		})

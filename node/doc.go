@@ -46,9 +46,9 @@
 // # Why a copy is never old
 //
 // The owner notes who has a copy, and revokes it before the key changes. A copy is served only
-// while its member has a lease from the owner, which lasts half a second. So a member that does not
-// answer a revocation delays the write until its lease has ended, and serves the copy no longer.
-// A writer drops its own copy before it sends the write.
+// while its member has a lease from the owner, which usually lasts half a second. So a member that
+// does not answer a revocation delays the write until its lease has ended, and serves the copy no
+// longer. A writer drops its own copy before it sends the write.
 //
 // # Locks
 //

@@ -54,7 +54,7 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 	}
 	v := g.members.View()
 	var few [fetchAttempts]*peers.Peer
-	holders := v.AppendHolders(few[:0], hash, g.cfg.Replicas)
+	holders := v.AppendFirst(few[:0], hash, v.MostReplicas(g.cfg.Replicas))
 	for i := 0; i < len(holders); i++ {
 		p := holders[i]
 		if p == nil { // this node
@@ -139,7 +139,7 @@ func (g *Group) findCopy(ctx context.Context, key string, a *flight.Answer) bool
 
 // fetchFrom returns the members that a fetch asks for the keys with hash, one after the other.
 func (g *Group) fetchFrom(v *peers.View, hash uint64) []*peers.Peer {
-	return v.Holders(hash, max(fetchAttempts, g.cfg.Replicas))
+	return v.First(hash, max(fetchAttempts, v.MostReplicas(g.cfg.Replicas)))
 }
 
 // isLate reports whether the rest of a fetch's time is needed to load the key here.
@@ -240,7 +240,7 @@ var errOwnerLate = fmt.Errorf("%w: the origin is slow, or loaders on several mem
 // askHolder asks the first of a key's holders. If the second one is a replica, that may be asked
 // for its copy too.
 func (g *Group) askHolder(ctx context.Context, hash uint64, r *transport.Request, holders []*peers.Peer, resp *transport.Response) error {
-	if g.cfg.Replicas > 1 && len(holders) > 1 && holders[1] != nil {
+	if len(holders) > 1 && holders[1] != nil && g.members.View().ReplicasOf(holders[1], g.cfg.Replicas) > 1 {
 		return g.askHedged(ctx, hash, r, holders[0], holders[1], resp)
 	}
 	return g.ask(ctx, holders[0], r, resp)

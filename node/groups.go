@@ -147,7 +147,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	}
 	g := &Group{name: name, node: n, cfg: cfg, space: hashring.NewNamespace(name), made: time.Now()}
 	g.ctx, g.cancel = context.WithCancel(n.ctx)
-	g.members = n.peers.NewGroup(g.ctx, name, func() { g.noteView(); n.handoff.ViewChanged() })
+	g.members = n.peers.NewGroup(g.ctx, name, cfg.Replicas, func() { g.noteView(); n.handoff.ViewChanged() })
 	g.lastRing.ring, g.lastRing.lends = g.members.View().Ring, g.members.View().Lends()
 	g.meter.Init(name, &n.topKeys)
 	g.rates = meter.Rates{Store: cache, Since: g.made}
@@ -189,6 +189,7 @@ func (g *Group) initWrites() {
 	n := g.node
 	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
 		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Reserve: g.store.Reserve,
+		Replicas: g.cfg.Replicas, Members: g.members,
 		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
 	})
 	g.loans.Init(&n.lend, copies.Config{

@@ -73,7 +73,7 @@ var innerImports = map[string]string{
 	"peerstest": "hashring membership peers transport",
 	"snapshot":  "expiry flight handoff hlc lru pb peers store task tenure",
 	"store":     "copies expiry flight handoff hlc lru tenure",
-	"tenure":    "hashring hlc pb",
+	"tenure":    "hashring hlc pb peers",
 }
 
 // mustNotKnow lists prefixes of other packages that a package must not import, directly or

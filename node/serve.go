@@ -112,13 +112,19 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	case r.Op == transport.Order:
 		return h.serveOrder(ctx, g, &r)
 	}
-	if err := g.checkKey(r.Key); err != nil {
+	if err := g.checkKey(r.Key); err != nil && !isRemovalOfPeer(&r) {
 		return responseTo(err, r.Peer)
 	}
 	if r.Peer {
 		return g.servePeer(ctx, r)
 	}
 	return g.serveClient(ctx, r)
+}
+
+// isRemovalOfPeer reports whether a member asks to forget keys. They may be longer than this node
+// allows: members that allow them may hold them, and the removal must not fail here.
+func isRemovalOfPeer(r *transport.Request) bool {
+	return r.Peer && (r.Op == transport.Remove || r.Op == transport.RemovePrefix)
 }
 
 // holdsClients reports whether requests of clients must wait: see Config.HoldClients.
@@ -158,7 +164,7 @@ func (h *handler) serveOrder(ctx context.Context, g *Group, r *transport.Request
 		return (*Node)(h).tellRing(ctx)
 	case op == order.Hold:
 		return g.broadcast.ServeHold(r)
-	case err != nil:
+	case err != nil && op != order.Remove: // see isRemovalOfPeer
 		return responseTo(err, true)
 	}
 	resp := g.order.Serve(ctx, r)

@@ -123,12 +123,19 @@ func newNode(cfg Config) (*Node, error) {
 // shortestTerm keeps a member that is merely busy from being left out.
 const shortestTerm = time.Second
 
-func (n *Node) initTenure() {
-	lan, p := membership.LAN(), n.cfg.GossipProfile
+// timingOf returns the times that follow from a profile. The term is in whole milliseconds, as
+// gossip tells it to the others.
+func timingOf(p GossipProfile) tenure.Timing {
+	lan := membership.LAN()
 	patience := time.Duration(cmp.Or(p.SuspicionMult, lan.SuspicionMult)) * cmp.Or(p.ProbeInterval, lan.ProbeInterval)
+	patience = patience.Truncate(time.Millisecond)
+	return tenure.Timing{Pause: max(patience, time.Millisecond), Term: max(patience, shortestTerm)}
+}
+
+func (n *Node) initTenure() {
 	cfg := tenure.Config{
 		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log, Lags: n.lags, OnCurrent: n.handoff.PeerAnswers, OnPause: n.lend.EndLeases,
-		Timing:  tenure.Timing{Pause: patience, Term: max(patience, shortestTerm)},
+		Timing:  timingOf(n.cfg.GossipProfile),
 		Running: n.cfg.machine.Running, Stood: n.cfg.machine.Stood,
 	}
 	if n.cfg.Gossip != "" {
@@ -136,7 +143,7 @@ func (n *Node) initTenure() {
 	}
 	n.tenure.Init(cfg)
 	n.lend.Init(lend.Config{
-		Context: n.ctx, Go: n.tasks.Go, Lease: cfg.Timing.Lease(), Stood: n.cfg.machine.Stood,
+		Context: n.ctx, Go: n.tasks.Go, Lease: tenure.LeaseOf(cfg.Timing.Term), Stood: n.cfg.machine.Stood,
 		IsCurrent: func() bool { return !n.tenure.IsBehind() && !n.sealed.Load() },
 	})
 }
@@ -215,6 +222,7 @@ func (n *Node) gossip() error {
 	}
 	keys := *n.keys.Load()
 	config := n.cfg.membership(n.name, n.httpAddr, keys)
+	config.Term = timingOf(n.cfg.GossipProfile).Term
 	config.Connect, config.OnSnapshot, config.OnEpoch = n.connect, n.peers.Apply, n.catchUp
 	cluster, err := membership.Start(config)
 	if err != nil {

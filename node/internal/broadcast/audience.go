@@ -10,7 +10,7 @@ import (
 // Copies on lease were revoked before a write. So the write goes only to the members that may have
 // another kind of entry of its key:
 //
-//   - The key's replicas.
+//   - The key's replicas. If members have different numbers of them, the highest one counts.
 //   - Members that may have strays, and members that leave: see tenure.Audience.
 //   - Members that have held the key, and failed lately.
 //
@@ -32,10 +32,11 @@ func (g *Group) MustTell(hash uint64) bool {
 
 // firstToTell returns how many members get a write in the order of the ring, the owner included.
 func (g *Group) firstToTell(v *peers.View, hash uint64) int {
-	if g.Cache.Replicas < askedHolders && (v.Broadcasts() || g.Tenure.Audience().NeedsSecondLog(hash)) {
+	most := v.MostReplicas(g.Cache.Replicas)
+	if most < askedHolders && (v.Broadcasts() || g.Tenure.Audience().NeedsSecondLog(hash)) {
 		return askedHolders
 	}
-	return g.Cache.Replicas
+	return most
 }
 
 // others returns the members that must forget the keys with hash, unless they have taken the write
@@ -44,7 +45,7 @@ func (g *Group) others(v *peers.View, hash uint64) []*peers.Peer {
 	if v.Broadcasts() {
 		return v.Everyone()
 	}
-	others := v.Holders(hash, g.Cache.Replicas)
+	others := v.First(hash, v.MostReplicas(g.Cache.Replicas))
 	for _, p := range append(g.withStrays(v), v.Leaving()...) {
 		if !slices.Contains(others, p) {
 			others = append(others, p)
@@ -64,31 +65,25 @@ func (g *Group) withStrays(v *peers.View) (members []*peers.Peer) {
 }
 
 // failedToTell returns the members that failed lately, and may have an entry of the keys with hash.
-// If this member is alone on its ring, each of them may be alone on its own, and hold any key.
 func (g *Group) failedToTell(v *peers.View, hash uint64) []*peers.Failed {
-	if v.Broadcasts() || len(v.Others) == 0 {
-		return v.RecentlyFailed()
-	}
-	return slices.DeleteFunc(v.RecentlyFailed(), func(p *peers.Failed) bool {
-		return !v.HeldBefore(hash, p.Name, g.Cache.Replicas)
-	})
+	return slices.DeleteFunc(v.RecentlyFailed(), func(p *peers.Failed) bool { return !v.MayHold(hash, p, g.Cache.Replicas) })
 }
 
 // passOnTo returns to whom this member passes on a write that it has got from the owner, or for the
 // first time. held says whether it may have had an entry of the key.
 //
-// A replica that is new has pushed another member out, and only these two may know that. A member
-// that hands entries over may have sent the old value to a holder that the owner does not know.
+// A member that is new may have pushed a replica out, and only these two may know that. While it
+// joins, it does not know the others' replicas yet. A member that hands entries over may have sent
+// the old value to a holder that the owner does not know.
 func (g *Group) passOnTo(v *peers.View, r *transport.Request, held bool) (members []*peers.Peer) {
 	if !v.Lends() || !isOfOneKey(r) {
 		return v.RecentJoiners()
 	}
 	hash := g.Store.Hash(r.Key)
-	isHolder := v.Holds(hash, g.Cache.Replicas)
-	if held && !isHolder || g.Cache.IsHandingOver() {
+	if held && !v.Holds(hash, g.Cache.Replicas) || g.Cache.IsHandingOver() {
 		members = peers.Without(v.Holders(hash, g.Cache.Replicas), []*peers.Peer{nil})
 	}
-	if isHolder {
+	if v.Holds(hash, v.MostReplicas(g.Cache.Replicas)) || g.Tenure.IsJoining() {
 		members = append(members, peers.Without(g.withStrays(v), members)...)
 	}
 	return members

@@ -87,12 +87,12 @@ type toldHolders struct {
 	errs    []error
 }
 
-// tellHolders sends a write to the holders of its key. The first of them get a value, as many as
-// the group has replicas; the others forget the key. The next member takes the place of one that
-// does not have the group.
+// tellHolders sends a write to the holders of its key. A member gets the value if its place is
+// within its replicas, and else forgets the key. The next member takes the place of one that does
+// not have the group.
 func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, applied transport.Request) toldHolders {
 	result := toldHolders{told: []*peers.Peer{nil}}
-	holders := v.Holders(hash, g.firstToTell(v, hash))
+	holders := v.First(hash, g.firstToTell(v, hash))
 	for i := 0; i < len(holders); i++ {
 		var version uint64
 		var err error
@@ -100,7 +100,7 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 		case p == nil && g.Handoff.IsLeaving():
 			continue
 		case p == nil:
-		case result.holding < g.Cache.Replicas:
+		case result.holding < v.ReplicasOf(p, g.Cache.Replicas):
 			version, err = g.sendOrRemove(ctx, p, applied)
 		default:
 			version, err = g.sendToOther(ctx, v, p, applied)
@@ -108,7 +108,7 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 		result.newest = max(result.newest, version)
 		switch {
 		case errors.Is(err, errNoGroup): // the view may not show that: it ignores replies that may be old
-			holders, err = v.Holders(hash, len(holders)+1), nil
+			holders, err = v.First(hash, len(holders)+1), nil
 		case errors.Is(err, errLeft):
 			continue
 		case err == nil || version > 0: // it may have the write, and not have reached all joiners
@@ -148,7 +148,7 @@ func (g *Group) joinedSince(v *peers.View) []*peers.Peer {
 // keeps it if it takes itself for a holder.
 func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, applied transport.Request) (uint64, error) {
 	if applied.Op == transport.Set && !g.Cache.HasOrigin && time.Now().Before(v.WarmUntil()) &&
-		v.HeldBefore(g.Store.Hash(applied.Key), p.Name, g.Cache.Replicas) {
+		v.HeldBefore(g.Store.Hash(applied.Key), p, g.Cache.Replicas) {
 		applied.CachedOnly = true
 		return g.sendOrRemove(ctx, p, applied)
 	}
@@ -168,7 +168,7 @@ func (g *Group) notifyFailed(ctx context.Context, r transport.Request) {
 	}
 	task.Each(len(failed), func(i int) {
 		p, write := failed[i], r
-		if r.Op == transport.Set && (!p.WasMember || !v.HeldBefore(g.Store.Hash(r.Key), p.Name, g.Cache.Replicas)) {
+		if r.Op == transport.Set && (!p.WasMember || !v.HeldBefore(g.Store.Hash(r.Key), p.Peer, g.Cache.Replicas)) {
 			write = removalFor(&r)
 		}
 		p.Notify(ctx, func(ctx context.Context) error {

@@ -102,7 +102,7 @@ func (m *member) initGroup(replicas int) {
 	m.Order.Init(order.Config{Store: m.Store})
 	m.Cache = &handoff.Group{
 		Name: "g", Space: peerstest.Space, Store: store, Flights: flights, Replicas: replicas, HasOrigin: true,
-		Members: m.Peers.NewGroup(m.Context, "g", nothing), Tenure: m.Tenure, Clock: &m.clock, StoresNothing: no,
+		Members: m.Peers.NewGroup(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, StoresNothing: no,
 		IsCurrent: func(context.Context, string, uint64) bool { return true },
 	}
 	m.Cache.Init()
@@ -227,7 +227,7 @@ func TestTheNextMemberTakesThePlaceOfAReplicaThatLacksTheGroup(t *testing.T) {
 func TestTheNextMemberTakesThePlaceOfAReplicaThatHasJustMadeOtherGroups(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.peers['b'].Answers(transport.Response{Code: transport.UnknownGroup}, 10*time.Millisecond)
-		time.AfterFunc(5*time.Millisecond, func() { m.Peers.NewGroup(t.Context(), "other", nothing).NoteHas("b") })
+		time.AfterFunc(5*time.Millisecond, func() { m.Peers.NewGroup(t.Context(), "other", 1, nothing).NoteHas("b") })
 		m.tells(m.set(peerstest.KeyOf(everyone, "abc")))
 		m.hasSent("b:set c:set")
 	})

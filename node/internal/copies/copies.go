@@ -80,7 +80,7 @@ func Members(v *peers.View) (members []lend.Member) {
 			}
 			return resp.Value, err
 		}
-		members = append(members, lend.Member{ID: lend.ID(p.ID), Send: send})
+		members = append(members, lend.Member{ID: lend.ID(p.ID), Lease: tenure.LeaseOf(p.Term), Send: send})
 	}
 	return members
 }

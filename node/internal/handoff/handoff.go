@@ -46,6 +46,9 @@ type Group struct {
 	Clock         *hlc.Clock
 	StoresNothing func() bool
 
+	changed  time.Time    // when run last began a hand-over for a change of the ring
+	declined atomic.Int64 // entries since the last line in the log: see deliver
+
 	strays strays
 	hints  hints
 
@@ -61,6 +64,7 @@ type Group struct {
 func (g *Group) Init() {
 	g.pending = []*peers.View{g.Members.View()}
 	g.completed.Store(g.pending[0])
+	g.changed = time.Now()
 	g.hints.byPeer = make(map[string]*missed)
 }
 
@@ -241,6 +245,9 @@ func (m *Manager) Redistribute(ctx context.Context, g *Group, toAll bool) {
 // the rings in between. It returns false if the ring has changed meanwhile.
 func (m *Manager) handOffGroup(ctx context.Context, g *Group, pace *rate.Limiter, all bool) bool {
 	now, stopped := g.Members.View(), false
+	if !all {
+		g.changed = time.Now()
+	}
 	current := func() bool {
 		stopped = stopped || ctx.Err() != nil || g.hasMovedFrom(now) // even if the ring turns back
 		return !stopped

@@ -93,7 +93,7 @@ func (m *member) start(host membership.Network) {
 		OnChange: m.noteView, OnReach: func(bool) {}, OnUp: nothing,
 	})
 	m.t.Cleanup(m.set.Close)
-	g.Members = m.set.NewGroup(ctx, g.Name, nothing)
+	g.Members = m.set.NewGroup(ctx, g.Name, g.Replicas, nothing)
 	g.Init()
 	m.Start(handoff.Config{
 		Context: ctx, Go: spawn, Groups: func() []*handoff.Group { return []*handoff.Group{g} },

@@ -169,6 +169,7 @@ func (m *Manager) replayHints(ctx context.Context) {
 			}
 		}
 		g.Flights.EndHandoff()
+		m.logDeclined(g)
 		some, again := g.hints.state()
 		if some {
 			signal(m.hinted)
@@ -213,7 +214,7 @@ func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, g *Group, na
 func (g *Group) replay(ctx context.Context, p *peers.Peer, h held) bool {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
-	return g.send(ctx, p, h)
+	return g.deliver(ctx, p, h)
 }
 
 // wantedBy returns what the store holds of a key, and whether a member should get it.

@@ -30,7 +30,7 @@ func (m *Manager) Replicator(g *Group, most int) func(hash uint64, key string) {
 				m.Misplaced(g, hash, key)
 				return
 			}
-			if g.Replicas == 1 {
+			if g.Members.View().MostReplicas(g.Replicas) == 1 {
 				return
 			}
 		}
@@ -64,10 +64,11 @@ func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key stri
 		case !ok || e.Kind != lru.Owned || e.Absent:
 			return has
 		case p == nil:
-		case g.send(ctx, p, held{key, e, time.Now()}):
-			has = true
 		default:
-			m.hint(g, p, key)
+			result := g.send(ctx, p, held{key, e, time.Now()})
+			if has = has || result == taken; result == postponed {
+				m.hint(g, p, key)
+			}
 		}
 	}
 	return has

@@ -137,7 +137,7 @@ func (t *transfer) offer(ctx context.Context, h held) bool {
 func (t *transfer) sendToNewOwners(ctx context.Context, h held, current bool) bool {
 	all := true
 	for _, p := range t.receivers(t.group.Space.Hash(h.key)) {
-		if !current || !t.group.send(ctx, p, h) {
+		if !current || !t.group.deliver(ctx, p, h) {
 			t.manager.hint(t.group, p, h.key)
 			all = false
 		}
@@ -149,21 +149,24 @@ func (t *transfer) sendToNewOwners(ctx context.Context, h held, current bool) bo
 // node, because others may be leaving too.
 const maxSuccessors = 8
 
-// sendToSuccessors sends an entry of a leaving node to its next holders, as many as the group has
-// replicas, and reports whether any of them took it. If a member refuses the entry because it is
-// leaving too, the next one on the ring gets it.
+// sendToSuccessors sends an entry of a leaving node to its next holders, and reports whether any of
+// them took it. If a member refuses the entry because it is leaving too, the next one on the ring
+// takes its place.
 func (t *transfer) sendToSuccessors(ctx context.Context, h held) bool {
 	hash, replicas := t.group.Space.Hash(h.key), t.group.Replicas
 	v, have, given := t.group.Members.View(), 0, false
-	for _, p := range v.Holders(hash, replicas+maxSuccessors) {
-		if have == replicas || ctx.Err() != nil {
+	most := v.MostReplicas(replicas)
+	for _, p := range v.First(hash, most+maxSuccessors) {
+		if have == most || ctx.Err() != nil {
 			break
 		}
 		switch {
 		case p == nil: // the ring is empty, because all others are leaving too
+		case have >= v.ReplicasOf(p, replicas):
+			have++ // it is no holder in this place
 		case have > 0 && t.change.WasOwner(p, hash, replicas):
 			have++ // it is a replica already; the first holder has got what it may have missed
-		case t.group.send(ctx, p, h):
+		case t.group.send(ctx, p, h) == taken:
 			have, given = have+1, true
 		}
 	}
@@ -173,21 +176,61 @@ func (t *transfer) sendToSuccessors(ctx context.Context, h held) bool {
 	return given
 }
 
-// send sends an entry to a peer, and reports whether the peer has it now, or need not have it.
-func (g *Group) send(ctx context.Context, p *peers.Peer, h held) bool {
-	if g.Flights.WasRemoved(h.key, h.entry.Version) { // a peer that joined later would not know
+// declineFor is for how long after a change of the ring entries are sent again that their holders
+// decline. An operator may correct a limit meanwhile.
+const declineFor = 2 * time.Minute
+
+// deliver sends an entry to a holder, and reports whether that needs no further attempt. After
+// declineFor, an entry that the holder declines counts as evicted there. Otherwise it would stay
+// here as a stray, and be sent again for ever.
+func (g *Group) deliver(ctx context.Context, p *peers.Peer, h held) bool {
+	result := g.send(ctx, p, h)
+	if result == declined && time.Since(g.changed) > declineFor {
+		g.declined.Add(1)
 		return true
+	}
+	return result == taken
+}
+
+func (m *Manager) logDeclined(g *Group) {
+	if n := g.declined.Swap(0); n > 0 {
+		m.cfg.Logger.Warn().Str("group", g.Name).Int64("entries", n).
+			Msg("gave up on entries that their holders decline: compare the limits for keys, values and memory")
+	}
+}
+
+// sendResult is what has become of an entry that was sent to a peer.
+type sendResult int
+
+const (
+	taken     sendResult = iota // the peer has it now, or need not have it
+	postponed                   // the peer may take it later
+	declined                    // it will not, for example because the entry is beyond its limits
+)
+
+// send sends an entry to a peer.
+func (g *Group) send(ctx context.Context, p *peers.Peer, h held) sendResult {
+	if g.Flights.WasRemoved(h.key, h.entry.Version) { // a peer that joined later would not know
+		return taken
 	}
 	ttl, fresh := g.remaining(h)
 	if !fresh {
-		return false
+		return postponed
 	}
 	flags, touched := flight.FlagsOf(&h.entry)
 	resp, err := p.Ask(ctx, &transport.Request{
 		Op: transport.Set, Group: g.Name, Key: h.key, Value: h.entry.Value, TTL: ttl, Version: h.entry.Version, Peer: true,
 		Flags: flags, Touched: touched,
 	})
-	return err == nil && (resp.Code == transport.OK || resp.Code == transport.Superseded)
+	switch {
+	case err != nil:
+		return postponed
+	case resp.Code == transport.OK, resp.Code == transport.Superseded:
+		return taken
+	case resp.Code == transport.TooLarge, resp.Code == transport.BadRequest, resp.Code == transport.Unsupported:
+		return declined
+	}
+	return postponed
 }
 
 // remaining returns how long an entry's value still lives, and whether it does. The entry may have

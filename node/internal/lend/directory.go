@@ -12,27 +12,45 @@ import (
 )
 
 const (
-	// slots is how many borrowers the directory tells apart. In a larger cluster, several share a
-	// slot, and get each other's revocations if they have a lease.
-	slots = 64
-
-	// entryBytes is what a key takes in the directory, with the unused room of a map.
+	// entryBytes is what a word of a key takes in the directory, with the unused room of a map.
 	entryBytes = 32
 
 	directoryShards = 16
 )
 
-// slotSet has a bit for each slot.
-type slotSet uint64
+// Each borrower has a slot of its own. A slotSet has a bit for each slot, in words of 64.
+type slotSet []uint64
+
+// bitOf returns where a slotSet has a slot.
+func bitOf(slot int) (word int, bit uint64) { return slot / 64, 1 << (slot % 64) }
+
+// with returns a copy of the set with more bits in a word.
+func (s slotSet) with(word int, more uint64) slotSet {
+	next := make(slotSet, max(len(s), word+1))
+	copy(next, s)
+	next[word] |= more
+	return next
+}
+
+// all yields the slots in the set.
+func (s slotSet) all(yield func(slot int) bool) {
+	for word, set := range s {
+		for ; set != 0; set &= set - 1 {
+			if !yield(64*word + bits.TrailingZeros64(set)) {
+				return
+			}
+		}
+	}
+}
 
 // directory has the borrowers of each key. It may name too many, but never too few. So it keeps a
 // key that the store has evicted.
 type directory struct {
 	shards   [directoryShards]shard
 	bytes    atomic.Int64
-	everyone atomic.Uint64 // the slotSet of all that ever have borrowed
-	emptying atomic.Bool   // all copies are being revoked, because the directory is full
-	recalls  atomic.Uint64 // numbers the calls of RevokeAll
+	everyone atomic.Pointer[slotSet] // all that ever have borrowed
+	emptying atomic.Bool             // all copies are being revoked, because the directory is full
+	recalls  atomic.Uint64           // numbers the calls of RevokeAll
 }
 
 // shard is a part of a directory. Its maps are by the hashes of keys.
@@ -44,9 +62,12 @@ type shard struct {
 }
 
 type page struct {
-	borrowers map[uint64]slotSet
-	most      int    // the most keys that it has had: a map does not shrink
-	recall    uint64 // which call of RevokeAll has taken it
+	// borrowers has the words of each key's slotSet that are not 0, at the key's hash plus the
+	// number of the word.
+	borrowers map[uint64]uint64
+
+	most   int    // the most words that it has had: a map does not shrink
+	recall uint64 // which call of RevokeAll has taken it
 }
 
 func (g *Group) shardOf(key string) (*shard, uint64) {
@@ -69,21 +90,22 @@ func (g *Group) Lend(r Request, key string, stillOwns func() bool) Receipt {
 		return 0
 	}
 	// The receipt comes first. A revocation of this loan then belongs to its epoch or a later one.
-	if receipt := b.grant(r.Sent); receipt != 0 && g.note(key, 1<<b.slot) && g.open.Load() && stillOwns() {
+	if receipt := b.grant(r.Sent); receipt != 0 && g.note(key, b.slot) && g.open.Load() && stillOwns() {
 		return receipt
 	}
 	return 0
 }
 
 // note notes a borrower of a key. It returns false if the key must not be lent.
-func (g *Group) note(key string, slot slotSet) bool {
+func (g *Group) note(key string, slot int) bool {
 	d := &g.directory
 	if d.bytes.Load() >= g.cfg.DirectoryBytes() {
 		g.empty()
 		return false
 	}
-	if slotSet(d.everyone.Load())&slot == 0 {
-		d.everyone.Or(uint64(slot))
+	word, bit := bitOf(slot)
+	for all := d.everyone.Load(); word >= len(*all) || (*all)[word]&bit == 0; all = d.everyone.Load() {
+		d.everyone.CompareAndSwap(all, new(all.with(word, bit)))
 	}
 	s, hash := g.shardOf(key)
 	s.mu.Lock()
@@ -93,9 +115,9 @@ func (g *Group) note(key string, slot slotSet) bool {
 	}
 	p := &s.current
 	if p.borrowers == nil {
-		p.borrowers = make(map[uint64]slotSet)
+		p.borrowers = make(map[uint64]uint64)
 	}
-	if p.borrowers[hash] |= slot; len(p.borrowers) > p.most {
+	if p.borrowers[hash+uint64(word)] |= bit; len(p.borrowers) > p.most {
 		p.most++
 		g.account(entryBytes)
 	}
@@ -125,12 +147,18 @@ func (g *Group) account(bytes int64) {
 	g.cfg.Reserve(bytes)
 }
 
-func (s *shard) borrowersLocked(hash uint64) slotSet {
-	all := s.current.borrowers[hash]
-	for _, p := range s.recalled {
-		all |= p.borrowers[hash]
+// borrowersLocked returns the borrowers of a key in a shard, or nil if there are none.
+func (d *directory) borrowersLocked(s *shard, hash uint64) (borrowers slotSet) {
+	for word := range *d.everyone.Load() {
+		set := s.current.borrowers[hash+uint64(word)]
+		for _, p := range s.recalled {
+			set |= p.borrowers[hash+uint64(word)]
+		}
+		if set != 0 {
+			borrowers = borrowers.with(word, set)
+		}
 	}
-	return all
+	return borrowers
 }
 
 // IsLent reports whether a member may have a copy of a key.
@@ -141,7 +169,7 @@ func (g *Group) IsLent(key string) bool {
 	s, hash := g.shardOf(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.borrowersLocked(hash) != 0
+	return g.directory.borrowersLocked(s, hash) != nil
 }
 
 // Revoke calls change once no member serves a copy of a key any more. That takes a lease at most.
@@ -151,9 +179,9 @@ func (g *Group) IsLent(key string) bool {
 // The sender of write must keep no copy of the key that it has asked for before write.Sent.
 func (g *Group) Revoke(ctx context.Context, write Request, key string, change func()) (revoked bool) {
 	s, hash := g.shardOf(key)
-	borrowers := s.beginChange(hash)
-	defer func() { s.endChange(hash, revoked) }()
-	if borrowers != 0 && !g.await(ctx, g.revoke(borrowers, write, &pb.Key{Group: g.hash, Key: []byte(key)})) {
+	borrowers := g.directory.beginChange(s, hash)
+	defer func() { s.endChange(hash, borrowers, revoked) }()
+	if borrowers != nil && !g.await(ctx, g.revoke(borrowers, write, &pb.Key{Group: g.hash, Key: []byte(key)})) {
 		return false
 	}
 	change()
@@ -165,22 +193,24 @@ func (g *Group) RevokeIfLent(ctx context.Context, key string) bool {
 	return !g.IsLent(key) || g.Revoke(ctx, Request{}, key, func() {})
 }
 
-func (s *shard) beginChange(hash uint64) (borrowers slotSet) {
+func (d *directory) beginChange(s *shard, hash uint64) (borrowers slotSet) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.changing == nil {
 		s.changing = make(map[uint64]int)
 	}
 	s.changing[hash]++
-	return s.borrowersLocked(hash)
+	return d.borrowersLocked(s, hash)
 }
 
 // endChange forgets the borrowers of a key. Until now, a concurrent change had to find them.
-func (s *shard) endChange(hash uint64, revoked bool) {
+func (s *shard) endChange(hash uint64, borrowers slotSet, revoked bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if revoked {
-		delete(s.current.borrowers, hash)
+		for word := range borrowers {
+			delete(s.current.borrowers, hash+uint64(word))
+		}
 	}
 	if s.changing[hash]--; s.changing[hash] == 0 {
 		delete(s.changing, hash)
@@ -201,7 +231,7 @@ func (g *Group) RevokeAll() (wait func()) {
 			s.recalled, s.current = append(s.recalled, s.current), page{}
 		}
 	})
-	tickets := g.revoke(slotSet(d.everyone.Load()), Request{}, &pb.Key{Group: g.hash, All: true})
+	tickets := g.revoke(*d.everyone.Load(), Request{}, &pb.Key{Group: g.hash, All: true})
 	return func() {
 		g.await(g.node.cfg.Context, tickets)
 		d.eachShard(func(s *shard) {
@@ -224,16 +254,15 @@ func (d *directory) eachShard(do func(*shard)) {
 
 // revoke sends a revocation to the borrowers in some slots, unless a write has returned the copy.
 func (g *Group) revoke(set slotSet, write Request, key *pb.Key) (tickets []ticket) {
-	all := g.node.members.Load()
-	for ; set != 0; set &= set - 1 {
-		for _, b := range all.bySlot[bits.TrailingZeros64(uint64(set))] {
-			if b.hasReturned(write) {
-				continue
-			}
-			t, revoked := b.revoke(g.cfg.Name, key)
-			if tickets = append(tickets, t); revoked {
-				g.revocations.Add(1)
-			}
+	bySlot := g.node.members.Load().bySlot
+	for slot := range set.all {
+		b := bySlot[slot]
+		if b == nil || b.hasReturned(write) {
+			continue
+		}
+		t, revoked := b.revoke(g.cfg.Name, key)
+		if tickets = append(tickets, t); revoked {
+			g.revocations.Add(1)
 		}
 	}
 	return tickets

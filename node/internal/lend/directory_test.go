@@ -217,8 +217,8 @@ func TestRevocationsOfAllThatOverlapGiveBackEachByteOnce(t *testing.T) {
 	})
 }
 
-func TestBorrowersThatShareASlotAllLoseTheirCopies(t *testing.T) {
-	inCluster(t, 1+lend.Slots+6, func(c *cluster, owner *member, others []*member) {
+func TestOnlyItsBorrowersHearOfAWriteInALargeCluster(t *testing.T) {
+	inCluster(t, 150, func(c *cluster, owner *member, others []*member) {
 		for i, b := range others {
 			b.borrow(owner, "k", strconv.Itoa(i))
 		}
@@ -232,8 +232,8 @@ func TestBorrowersThatShareASlotAllLoseTheirCopies(t *testing.T) {
 		for i := range others {
 			owner.write(strconv.Itoa(i))
 		}
-		if got, want := c.requests(pb.Kind_REVOKE), len(others)+2*6; got != want {
-			t.Errorf("%d requests, want %d: one more for each that shares a slot", got, want)
+		if got, want := c.requests(pb.Kind_REVOKE), len(others); got != want {
+			t.Errorf("%d requests, want %d: one for each copy", got, want)
 		}
 	})
 }

@@ -5,7 +5,8 @@
 //   - An owner notes a borrower in its directory, and then checks that it still holds the value
 //     that it lends.
 //   - A borrower serves its copies of one owner only while it has a lease from that owner. There is
-//     one lease for each pair of members. A reply that lends renews it, and so does a heartbeat.
+//     one lease for each pair of processes. A reply that lends renews it, and so does a heartbeat.
+//   - The owner says how long its leases last. The borrower's own settings do not count.
 //   - Before the owner changes a key, it revokes the copies. It waits until each borrower has
 //     answered, or until the last lease has ended that was granted without the revocation.
 //   - A writer drops its own copy before it sends the write. It gets no revocation, unless it has

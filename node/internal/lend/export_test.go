@@ -8,7 +8,6 @@ const (
 	MaxOpenBytes = maxOpenBytes
 	MaxHitBytes  = maxHitBytes
 	EntryBytes   = entryBytes
-	Slots        = slots
 	ScoreFor     = scoreFor
 )
 

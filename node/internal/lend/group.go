@@ -50,6 +50,7 @@ type Group struct {
 func (n *Node) NewGroup(cfg GroupConfig) *Group {
 	g := &Group{cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), seed: maphash.MakeSeed()}
 	g.loans.Store(new(loans))
+	g.directory.everyone.Store(new(slotSet))
 	return g
 }
 

@@ -48,7 +48,7 @@ type lender struct {
 // group.
 func (l *lender) use(group string) bool {
 	now := l.node.now()
-	if now-time.Duration(l.used.Load()) > l.node.cfg.Lease/4 || !l.renewing.Load() {
+	if now-time.Duration(l.used.Load()) > l.Lease/4 || !l.renewing.Load() {
 		l.used.Store(int64(now))
 		if l.renewing.CompareAndSwap(false, true) {
 			l.node.cfg.Go(func() { l.keepRenewing(group) })
@@ -61,7 +61,7 @@ func (l *lender) use(group string) bool {
 func (l *lender) keepRenewing(group string) {
 	defer l.renewing.Store(false)
 	n := l.node
-	for n.now()-time.Duration(l.used.Load()) < idleLeases*n.cfg.Lease {
+	for n.now()-time.Duration(l.used.Load()) < idleLeases*l.Lease {
 		request, wait := l.nextHeartbeat()
 		if request != nil {
 			wait = l.sendHeartbeat(group, request)
@@ -76,7 +76,7 @@ func (l *lender) keepRenewing(group string) {
 func (l *lender) nextHeartbeat() (request *pb.Message, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now, lease := l.node.now(), l.node.cfg.Lease
+	now, lease := l.node.now(), l.Lease
 	wait = time.Duration(l.until.Load()) - lease/2 - now
 	switch {
 	case l.closed:
@@ -92,7 +92,7 @@ func (l *lender) nextHeartbeat() (request *pb.Message, wait time.Duration) {
 // sendHeartbeat returns how long to wait at least before the next one.
 func (l *lender) sendHeartbeat(group string, request *pb.Message) time.Duration {
 	n := l.node
-	ctx, cancel := context.WithTimeout(n.cfg.Context, n.cfg.Lease)
+	ctx, cancel := context.WithTimeout(n.cfg.Context, l.Lease)
 	defer cancel()
 	asked := n.now()
 	reply, err := n.send(ctx, l.Member, group, request)
@@ -106,9 +106,9 @@ func (l *lender) sendHeartbeat(group string, request *pb.Message) time.Duration 
 		l.heartbeat = nil
 	}
 	if l.failed = !reply.GetRenewed(); l.failed {
-		return n.cfg.Lease
+		return l.Lease
 	}
-	return n.cfg.Lease / 10
+	return l.Lease / 10
 }
 
 // awaitHeartbeat waits for the heartbeat that use has caused. It does not wait long, and not at all
@@ -126,7 +126,7 @@ func (l *lender) awaitHeartbeat(ctx context.Context) {
 	l.mu.Unlock()
 	select {
 	case <-ended:
-	case <-time.After(l.node.cfg.Lease / 2):
+	case <-time.After(l.Lease / 2):
 	case <-ctx.Done():
 	}
 }
@@ -167,7 +167,7 @@ func (l *lender) extendLocked(asked time.Duration) bool {
 		return false
 	}
 	l.failed = false
-	l.until.Store(max(l.until.Load(), int64(asked+l.node.cfg.Lease)))
+	l.until.Store(max(l.until.Load(), int64(asked+l.Lease)))
 	return true
 }
 

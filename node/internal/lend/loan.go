@@ -120,7 +120,7 @@ func (l *Loan) Take(r Receipt, asked time.Time) (lent bool, covered time.Time) {
 	case !renewed:
 		return true, asked
 	}
-	return true, asked.Add(min(now.Sub(asked), n.cfg.Lease))
+	return true, asked.Add(min(now.Sub(asked), l.lender.Lease))
 }
 
 // MayServe reports whether a copy may be served. read must read the copy from the store again, and

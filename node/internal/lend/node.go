@@ -1,9 +1,11 @@
 package lend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +26,9 @@ type ID uint64
 type Member struct {
 	ID ID
 
+	// Lease is that of its Config. If it is 0, it must be that of this member.
+	Lease time.Duration
+
 	// Send sends a request and returns the reply. It counts the request for a group. It must still
 	// work after the member is gone from SetMembers.
 	Send func(ctx context.Context, group string, request []byte) (reply []byte, err error)
@@ -33,7 +38,7 @@ type Member struct {
 type Config struct {
 	Context context.Context   // ends when the member is closed
 	Go      func(func()) bool // runs a function in a goroutine; false if the member is closed
-	Lease   time.Duration     // must be the same on all members
+	Lease   time.Duration     // of those that this member grants
 
 	// IsCurrent reports whether the member may grant leases: it has missed no write.
 	IsCurrent func() bool
@@ -60,8 +65,9 @@ type members struct {
 	lenders   map[ID]*lender
 	borrowers map[ID]*borrower
 
-	// bySlot also has borrowers that are no members any more, but may still have a lease.
-	bySlot [slots][]*borrower
+	// bySlot also has borrowers that are no members any more, but may still have a lease. A free
+	// slot is nil.
+	bySlot []*borrower
 }
 
 // Init prepares a Node that knows no other member.
@@ -101,11 +107,10 @@ func (n *Node) SetMembers(self ID, others []Member) {
 	for _, m := range others {
 		next.lenders[m.ID], next.borrowers[m.ID] = old.lenders[m.ID], old.borrowers[m.ID]
 	}
-	for slot, all := range &old.bySlot {
-		for _, b := range all {
-			if next.borrowers[b.ID] == b || b.dismiss() {
-				next.bySlot[slot] = append(next.bySlot[slot], b)
-			}
+	next.bySlot = slices.Clone(old.bySlot)
+	for slot, b := range next.bySlot {
+		if b != nil && next.borrowers[b.ID] != b && !b.dismiss() {
+			next.bySlot[slot] = nil
 		}
 	}
 	for id, l := range old.lenders {
@@ -121,17 +126,16 @@ func (n *Node) SetMembers(self ID, others []Member) {
 	n.members.Store(next)
 }
 
-// add adds a member. It gets the slot that the fewest others have.
+// add adds a member. It gets the first free slot.
 func (all *members) add(n *Node, m Member) {
-	slot := 0
-	for i := range all.bySlot {
-		if len(all.bySlot[i]) < len(all.bySlot[slot]) {
-			slot = i
-		}
+	slot := slices.Index(all.bySlot, nil)
+	if slot < 0 {
+		slot, all.bySlot = len(all.bySlot), append(all.bySlot, nil)
 	}
+	m.Lease = cmp.Or(m.Lease, n.cfg.Lease)
 	b := &borrower{Member: m, node: n, slot: slot, epoch: n.epochs.Add(1)}
 	all.lenders[m.ID], all.borrowers[m.ID] = &lender{Member: m, node: n}, b
-	all.bySlot[slot] = append(all.bySlot[slot], b)
+	all.bySlot[slot] = b
 }
 
 // EndLeases ends the leases that this member has. Call it after a pause: the monotonic clock stands
@@ -150,7 +154,7 @@ func (n *Node) Leave(ctx context.Context) {
 	var leased []*lender
 	for _, l := range n.members.Load().lenders {
 		// The lease ends later at the owner.
-		if until := l.close(); until != 0 && n.now() < until+n.cfg.Lease {
+		if until := l.close(); until != 0 && n.now() < until+l.Lease {
 			leased = append(leased, l)
 		}
 	}

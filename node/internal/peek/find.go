@@ -83,12 +83,8 @@ func (f *Finder) search(ctx context.Context, hash uint64, key string, kind lru.K
 	for searches := 0; searches < maxSearches; {
 		f.Store.AwaitLogs(ctx, key, f.logPatience(hash))
 		v, minVersion := f.Members.View(), f.Store.Flights.MinVersion(hash, key)
-		alone := f.isWarming(v) && f.isOnlyHolder(v, hash) // first: the last stray may be on its way
 		if a, ok := f.Store.Fresh(key); ok {
 			return flight.Outcome{Answer: a}, true
-		}
-		if alone {
-			break
 		}
 		if a, ok := f.peekAt(ctx, hash, key, holders); ok {
 			return f.Store.Expiry.Outcome(a, kind), true
@@ -97,11 +93,8 @@ func (f *Finder) search(ctx context.Context, hash uint64, key string, kind lru.K
 			holders = f.HoldersElsewhere(now, hash)
 			continue
 		}
-		if f.HasOrigin {
-			break
-		}
 		// The key may be at a member that only seems to be dead, because its gossip is lost.
-		if f.isWarming(v) || len(v.RecentlyFailed()) > 0 {
+		if !f.HasOrigin && (f.isWarming(v) || len(v.RecentlyFailed()) > 0) {
 			if a, ok := f.peekWidely(ctx, hash, key); ok {
 				return flight.Outcome{Answer: a}, true
 			}
@@ -111,7 +104,7 @@ func (f *Finder) search(ctx context.Context, hash uint64, key string, kind lru.K
 			return flight.Outcome{Answer: a}, true
 		}
 		// A member that was told of a write cannot tell whether that was a Set or a Remove.
-		if f.Store.Flights.MinVersion(hash, key) == minVersion {
+		if f.HasOrigin || f.Store.Flights.MinVersion(hash, key) == minVersion {
 			break
 		}
 		searches++
@@ -132,13 +125,6 @@ func (f *Finder) logPatience(hash uint64) time.Duration {
 	return 0
 }
 
-// isOnlyHolder reports whether no other member can have an entry of the keys with hash, so that a
-// peek would be in vain. A member that has left may have given its entries to any other one.
-func (f *Finder) isOnlyHolder(v *peers.View, hash uint64) bool {
-	return v.Lends() && f.Replicas == 1 && f.Store.Loans.ActsAsOwner(hash) &&
-		!f.Store.Tenure.MayBeStrays() && len(v.Leaving())+len(v.Unreached) == 0 && time.Since(f.LostMemberAt()) > peers.WarmFor
-}
-
 // Newest returns the newest of what the members hold of a key that this node owns. It returns false
 // if the key is missing.
 func (f *Finder) Newest(ctx context.Context, hash uint64, key string) (order.Item, bool) {
@@ -149,10 +135,10 @@ func (f *Finder) Newest(ctx context.Context, hash uint64, key string) (order.Ite
 	// and the update must not shorten the life of the key to that.
 	v := f.Members.View()
 	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= f.Store.Expiry.Times().UnleasedTTL() && !v.Lends()
-	if f.isWarming(v) && (!ok || mayBeLeftOver) && !f.isOnlyHolder(v, hash) {
+	if f.isWarming(v) && (!ok || mayBeLeftOver) {
 		peeking, cancel := context.WithTimeout(ctx, lonePeekTimeout)
 		defer cancel()
-		for _, p := range v.PreviousOwners(hash) {
+		for _, p := range f.worthAsking(v, hash, v.PreviousOwners(hash)) {
 			if other, held := f.peek(peeking, hash, key, p); held && (!ok || replaces(&other, &a)) {
 				a, ok = other, true
 			}

@@ -32,7 +32,23 @@ func (f *Finder) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
 	if !f.isWarming(v) || f.HasOrigin && !f.budget.worthwhile() {
 		return nil
 	}
-	return v.PreviousOwners(hash)
+	return f.worthAsking(v, hash, v.PreviousOwners(hash))
+}
+
+// worthAsking removes those from some members that cannot have an entry of the keys with hash. So
+// a member that is stopped delays no miss of a key that it does not hold.
+//
+// An owner knows who may have one, because it tells them of its writes. But a member that leaves
+// may give its entries to any other one, which says so only later.
+func (f *Finder) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
+	if !v.Lends() || len(v.Leaving())+len(v.Unreached) > 0 || time.Since(f.LostMemberAt()) < peers.WarmFor ||
+		!f.Store.Loans.ActsAsOwner(hash) {
+		return members
+	}
+	holders := v.Holders(hash, f.Replicas)
+	return slices.DeleteFunc(members, func(p *peers.Peer) bool {
+		return !slices.Contains(holders, p) && !f.Store.Tenure.MayHaveStrays(tenure.ID(p.ID))
+	})
 }
 
 // isWarming reports whether entries of the group may still be on their way to this node. That is so
@@ -87,10 +103,13 @@ func (f *Finder) peek(ctx context.Context, hash uint64, key string, p *peers.Pee
 // be among them.
 func (f *Finder) peekWidely(ctx context.Context, hash uint64, key string) (newest flight.Answer, found bool) {
 	v := f.Members.View()
-	members := peers.Without(append(v.Holders(hash, peers.MaxPreviousOwners+1), v.Leaving()...), []*peers.Peer{nil})
+	members := peers.Without(append(v.First(hash, peers.MaxPreviousOwners+1), v.Leaving()...), []*peers.Peer{nil})
+	members = f.worthAsking(v, hash, members)
 	present := len(members)
 	for _, p := range v.RecentlyFailed() {
-		members = append(members, p.Peer)
+		if v.MayHold(hash, p, f.Replicas) || f.Store.Tenure.MayHaveStrays(tenure.ID(p.ID)) {
+			members = append(members, p.Peer)
+		}
 	}
 	var mu sync.Mutex // guards the results
 	task.Each(len(members), func(i int) {

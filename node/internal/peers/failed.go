@@ -52,6 +52,12 @@ func (v *View) RecentlyFailed() []*Failed {
 	return slices.DeleteFunc(slices.Clone(v.failed), func(p *Failed) bool { return now.After(p.until) })
 }
 
+// MayHold reports whether a member that has failed may still take itself for a holder of the keys
+// with hash. If this node is alone on its ring, that member may be alone on its own.
+func (v *View) MayHold(hash uint64, p *Failed, replicas int) bool {
+	return v.Broadcasts() || len(v.Others) == 0 || v.HeldBefore(hash, p.Peer, replicas)
+}
+
 // IsAlone reports whether no other member is to be told of writes.
 func (v *View) IsAlone() bool { return len(v.Others) == 0 && len(v.RecentlyFailed()) == 0 }
 

@@ -31,21 +31,24 @@ const (
 type Group struct {
 	set      *Set
 	name     string
+	replicas int             // of this node
 	ctx      context.Context // ends when the group is closed
 	onChange func()
 
-	view atomic.Pointer[View] // nil as long as no member has lacked the group
+	view atomic.Pointer[View] // nil as long as no member has lacked the group, or had other replicas
 
-	mu      sync.Mutex      // guards following, and writes to view
-	lacking map[*state]bool // replaced as a whole, because views share it
-	changes uint64          // of lacking
-	probing bool
+	mu        sync.Mutex      // guards following, and writes to view
+	lacking   map[*state]bool // replaced as a whole, because views share it
+	differing map[uint64]int  // see View; replaced as a whole too
+	changes   uint64          // of lacking and differing
+	probing   bool
 }
 
 // NewGroup returns the members that have a group. ctx ends when the group is closed. onChange is
-// called after a member has turned out to lack the group, or to have it again.
-func (s *Set) NewGroup(ctx context.Context, name string, onChange func()) *Group {
-	return &Group{set: s, name: name, ctx: ctx, onChange: onChange}
+// called after a member has turned out to lack the group, to have it again, or to have other
+// replicas than this node.
+func (s *Set) NewGroup(ctx context.Context, name string, replicas int, onChange func()) *Group {
+	return &Group{set: s, name: name, replicas: replicas, ctx: ctx, onChange: onChange}
 }
 
 // Open makes the group learn from the replies of peers, until Close.
@@ -78,7 +81,12 @@ func (g *Group) updateLocked() *View {
 		return old
 	}
 	v := *whole
-	v.whole, v.lacking, v.changes = whole, g.lacking, g.changes
+	v.whole, v.lacking, v.differing, v.changes = whole, g.lacking, g.differing, g.changes
+	for _, p := range v.Others {
+		if !v.Lacks(p) {
+			v.most = max(v.most, v.differing[p.ID])
+		}
+	}
 	var members []Member
 	self := ""
 	for i, m := range whole.Ring.Members() {

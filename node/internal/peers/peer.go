@@ -57,11 +57,12 @@ type Process struct {
 	ID          uint64 // membership.Member.Process, or a hash of the name if there is none
 	Gossiped    uint64 // membership.Member.Process
 	AuthVersion uint32
-	boot        uint64 // differs at every start, and each time that the member enters the ring
+	Term        time.Duration // membership.Member.Term
+	boot        uint64        // differs at every start, and each time that the member enters the ring
 }
 
 func processOf(m membership.Member) Process {
-	return Process{cmp.Or(m.Process, xxhash.Sum64String(m.Name)+m.Boot), m.Process, m.AuthVersion, m.Boot}
+	return Process{cmp.Or(m.Process, xxhash.Sum64String(m.Name)+m.Boot), m.Process, m.AuthVersion, m.Term, m.Boot}
 }
 
 // Boot returns what tells the peer's process from others with its name. It is 0 in a static list.

@@ -6,8 +6,8 @@ import "slices"
 // to other members.
 type RingDiff struct{ From, To *View }
 
-// MovesKeys reports whether any key may have another holder: the ring has changed, or a member was
-// restarted and is empty.
+// MovesKeys reports whether any key may have another holder: the ring has changed, a member was
+// restarted and is empty, or it has told that it has other replicas.
 func (d RingDiff) MovesKeys() bool {
 	if d.From == d.To {
 		return false
@@ -16,7 +16,8 @@ func (d RingDiff) MovesKeys() bool {
 		return true
 	}
 	for i, p := range d.To.owners {
-		if was := d.From.owners[i]; p != nil && was != nil && p.boot != was.boot {
+		was := d.From.owners[i]
+		if p != nil && was != nil && (p.boot != was.boot || d.To.differing[p.ID] != d.From.differing[p.ID]) {
 			return true
 		}
 	}
@@ -24,7 +25,7 @@ func (d RingDiff) MovesKeys() bool {
 }
 
 // NewOwners returns the peers to which this node must send what it holds of the keys with hash.
-// These are the members that are among the first replicas holders now, and were not before.
+// These are the members that hold them now, and did not before.
 //
 // Only one node sends: the first of the previous holders that is still on the ring. If none of them
 // is, every node that has a copy sends it. A node that holds a misplaced copy, because it is not
@@ -33,48 +34,43 @@ func (d RingDiff) MovesKeys() bool {
 // If the group has no origin, a node that is a holder no more sends as well, because the first one
 // may be dead although it is still on the ring. Otherwise all copies could go.
 func (d RingDiff) NewOwners(hash uint64, replicas int, hasOrigin bool) []*Peer {
-	var few [2 * usualReplicas]int
-	before := d.From.Ring.Owners(few[:0:usualReplicas], hash, replicas)
-	now := d.To.Ring.Owners(few[usualReplicas:usualReplicas], hash, replicas)
-	misplaced := !slices.Contains(before, d.From.self) && !slices.Contains(now, d.To.self)
+	var few [2 * usualReplicas]*Peer
+	before := d.From.appendHolders(few[:0:usualReplicas], hash, replicas)
+	now := d.To.appendHolders(few[usualReplicas:usualReplicas], hash, replicas)
+	held, holds := d.From.IsOnRing(nil) && slices.Contains(before, nil), slices.Contains(now, nil)
+	misplaced := !held && !holds
 	var owners []*Peer
-	for _, i := range now {
-		if p := d.To.owners[i]; p != nil && (misplaced || !d.wasOwner(p, before)) {
+	for _, p := range now {
+		if p != nil && (misplaced || !slices.ContainsFunc(before, p.isSameAs)) {
 			owners = append(owners, p)
 		}
 	}
-	mustSend := misplaced || !hasOrigin && !slices.Contains(now, d.To.self)
+	mustSend := misplaced || !hasOrigin && !holds
 	if len(owners) > 0 && !mustSend && !d.isSender(before) {
 		return nil
 	}
 	return owners
 }
 
-// WasOwner reports whether a peer was among the first replicas holders of the keys with hash, as
-// the same process.
+// WasOwner reports whether a peer has held the keys with hash, as the same process.
 func (d RingDiff) WasOwner(p *Peer, hash uint64, replicas int) bool {
-	var few [usualReplicas]int
-	return d.wasOwner(p, d.From.Ring.Owners(few[:0], hash, replicas))
+	var few [usualReplicas]*Peer
+	return slices.ContainsFunc(d.From.appendHolders(few[:0], hash, replicas), p.isSameAs)
 }
 
-func (d RingDiff) wasOwner(p *Peer, before []int) bool {
-	for _, i := range before {
-		if was := d.From.owners[i]; was != nil && was.Name == p.Name && was.boot == p.boot {
-			return true
-		}
-	}
-	return false
+// isSameAs reports whether a member of another view is the same process.
+func (p *Peer) isSameAs(other *Peer) bool {
+	return other != nil && other.Name == p.Name && other.boot == p.boot
 }
 
 // isSender reports whether this node is the first of the previous holders that is still on the
 // ring, or whether none of them is.
-func (d RingDiff) isSender(before []int) bool {
-	for _, i := range before {
-		was := d.From.owners[i]
+func (d RingDiff) isSender(before []*Peer) bool {
+	for _, was := range before {
 		if was == nil {
 			return true
 		}
-		if j := d.To.Ring.Index(was.Name); j >= 0 && d.To.owners[j] != nil && d.To.owners[j].boot == was.boot {
+		if i := d.To.Ring.Index(was.Name); i >= 0 && was.isSameAs(d.To.owners[i]) {
 			return false
 		}
 	}

@@ -73,7 +73,10 @@ type View struct {
 	// These are set in the view of a Group.
 	whole   *View           // the Set's view, from which it was made
 	lacking map[*state]bool // the peers that do not have the group
-	changes uint64          // how often the Group's lacking had changed
+	changes uint64          // how often the Group's lacking or differing had changed
+
+	differing map[uint64]int // the replicas of the processes that have others than this node, by ID
+	most      int            // the highest of these among the Others
 }
 
 // Term is a time in which the owners of a group's keys stay the same. Terms can be compared. A term
@@ -118,34 +121,6 @@ func (v *View) Owner(hash uint64) *Peer {
 		return v.owners[owner]
 	}
 	return nil
-}
-
-// usualReplicas is how many holders of a key can be listed without an allocation.
-const usualReplicas = 4
-
-// Holds reports whether this node is among the first replicas holders of the keys with hash.
-func (v *View) Holds(hash uint64, replicas int) bool {
-	if replicas == 1 || v.Ring.Len() == 0 {
-		return v.Owns(hash)
-	}
-	var few [usualReplicas]int
-	return slices.Contains(v.Ring.Owners(few[:0], hash, replicas), v.self)
-}
-
-// Holders returns the first count members on the ring that hold the keys with hash, the owner
-// first. If the ring is empty, this node alone holds all keys.
-func (v *View) Holders(hash uint64, count int) []*Peer { return v.AppendHolders(nil, hash, count) }
-
-// AppendHolders appends the Holders to dst, so that a caller can avoid an allocation.
-func (v *View) AppendHolders(dst []*Peer, hash uint64, count int) []*Peer {
-	if v.Ring.Len() == 0 {
-		return append(dst, nil)
-	}
-	var few [usualReplicas]int
-	for _, owner := range v.Ring.Owners(few[:0], hash, count) {
-		dst = append(dst, v.owners[owner])
-	}
-	return dst
 }
 
 // PreviousOwners returns peers that may still hold the keys with hash, because the ring has changed
@@ -193,18 +168,6 @@ func (v *View) RecentJoiners() []*Peer {
 		}
 	}
 	return joiners
-}
-
-// HeldBefore reports whether a member was among the first count holders of the keys with hash when
-// it was last on the ring. If this node knows no earlier ring with the member, this node may have
-// just joined, and taken a place before it.
-func (v *View) HeldBefore(hash uint64, name string, count int) bool {
-	for _, ring := range v.previousRings {
-		if member := ring.Index(name); member >= 0 {
-			return slices.Contains(ring.Owners(nil, hash, count), member)
-		}
-	}
-	return slices.Contains(v.Ring.Owners(nil, hash, count+1), v.Ring.Index(name))
 }
 
 // Find returns the peer with a name, or nil.

@@ -172,7 +172,7 @@ func (s *state) named(withView bool, now time.Time) (named []*pb.Member) {
 		switch {
 		case m.gone:
 		case m.inView && withView, !m.inView && m.confirmation.awaited && m.Ask != nil:
-			named = append(named, &pb.Member{Id: uint64(m.ID)})
+			named = append(named, &pb.Member{Id: uint64(m.ID), TermMs: uint32(m.Term.Milliseconds())})
 		case m.mayReturn(now):
 			away := 1 + millis(now.Sub(m.missed.since))
 			named = append(named, &pb.Member{Id: uint64(m.ID), MissedMs: away, Name: []byte(m.Name), Weight: uint32(m.Weight)})

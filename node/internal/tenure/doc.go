@@ -17,7 +17,7 @@
 //
 // Nobody waits for a member whose process is gone, but for the end of the leases that it has
 // granted. A member is left out after two terms of silence, or five terms of objections. Both count
-// only while the asker runs.
+// only while the asker runs. If the members' terms differ, the longest one counts.
 //
 // # Missed writes
 //
@@ -45,5 +45,6 @@
 //	doubt.go     logs that are missing
 //	strays.go    who needs writes besides the holders of their keys
 //
-// node.go and group.go run it, exchange.go carries its messages, and log.go has the log.
+// node.go and group.go run it, exchange.go carries its messages, and log.go has the log. With the
+// same messages, replicas.go tells which groups a member has, and which keys it holds of them.
 package tenure

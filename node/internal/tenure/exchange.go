@@ -30,11 +30,7 @@ const (
 
 // ask sends a question, and applies the logs in its answer.
 func (n *Node) ask(q question) {
-	if q.message.Round != 0 {
-		for g := range n.allGroups {
-			q.message.Groups = append(q.message.Groups, g.hash)
-		}
-	}
+	n.tellGroups(q.message)
 	answer, err := n.exchange(q)
 	if len(answer) > smallAnswerBytes {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
@@ -49,6 +45,7 @@ func (n *Node) ask(q question) {
 		n.update(func(s *state, now time.Time) { s.failed(q, err, now) })
 		return
 	}
+	n.noteReplicas(a, q.message.Groups)
 	complete := true
 	if logs := append(a.Logs, a.EarlierLogs...); len(logs) > 0 {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
@@ -62,7 +59,7 @@ func (n *Node) ask(q question) {
 }
 
 func (n *Node) exchange(q question) (answer []byte, err error) {
-	ctx, cancel := context.WithTimeout(n.cfg.Context, askTerms*n.cfg.Timing.Term)
+	ctx, cancel := context.WithTimeout(n.cfg.Context, askTerms*n.Term())
 	defer cancel()
 	question, _ := proto.Marshal(q.message) // cannot fail: a Message has no strings
 	return q.to.Ask(ctx, question)
@@ -123,27 +120,13 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 			a.Verdict = pb.Verdict_CONFIRMS
 		}
 	}
+	n.tellReplicas(a.Message, q.Groups)
 	room := maxLogBytes
 	a.Logs, a.EarlierLogs = n.readLogs(a.logs, &room), n.readLogs(a.earlierLogs, &room)
 	if slices.ContainsFunc(a.EarlierLogs, func(part *pb.Log) bool { return part.Lost != 0 }) {
 		a.EarlierLogs, a.CompleteMs, a.PassesLog = nil, 0, false
 	}
 	return proto.Marshal(a.Message)
-}
-
-// noteGroups tells the groups that the sender of a question has them.
-func (n *Node) noteGroups(q *pb.Message) {
-	var name string
-	n.mu.Lock()
-	if m := n.state.members[ID(q.From)]; m != nil {
-		name = m.Name
-	}
-	n.mu.Unlock()
-	for _, hash := range q.Groups {
-		if g, ok := n.group(hash); ok {
-			g.cfg.OnMember(name)
-		}
-	}
 }
 
 func (n *Node) readLogs(w window, room *int) (logs []*pb.Log) {

@@ -7,12 +7,15 @@ import (
 	"time"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
 // GroupConfig is what a Group needs of a cache group.
 type GroupConfig struct {
 	Name      string
 	LogBytes  int
+	Replicas  int
 	HasOrigin bool
 	Store     Store
 
@@ -21,6 +24,9 @@ type GroupConfig struct {
 
 	// OnMember is called if a member says that it has the group, before that member is confirmed.
 	OnMember func(name string)
+
+	// Members is told the replicas of the others, before this member orders a write.
+	Members *peers.Group
 }
 
 // Store is what a member holds of a group. Its methods are called concurrently.
@@ -126,7 +132,7 @@ func (g *Group) AwaitTakeover(ctx context.Context, serial, hash uint64) {
 	if g.opened.Load() && n.settled.Load() >= serial {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Term)
+	ctx, cancel := context.WithTimeout(ctx, n.Term())
 	defer cancel()
 	n.await(ctx, func(s *state) bool { return s.view.Serial >= serial && g.opened.Load() && s.mayLoad(g.round, hash) })
 	n.mu.Lock()

@@ -54,6 +54,7 @@ type Node struct {
 	wake    chan struct{} // holds an element if a question may be due
 
 	decoding chan struct{} // holds an element while a large answer is decoded and applied
+	noting   sync.Mutex    // held while groups are told of a member's replicas; taken before mu
 
 	// These show the state to callers that must take no lock. They change while mu is held.
 	floor     atomic.Uint64 // values with a lower version are hidden
@@ -64,6 +65,7 @@ type Node struct {
 	audience  atomic.Pointer[Audience]
 	settledAt atomic.Pointer[time.Time] // when settled last left 0
 	settled   atomic.Uint64             // the serial of the view, if state.isSettled; else 0
+	term      atomic.Int64              // state.Term
 	lastTick  atomic.Int64              // in ns since 1970; 0: pauses do not matter
 
 	mu       sync.Mutex // guards following
@@ -79,6 +81,7 @@ func (n *Node) Init(cfg Config) {
 	n.started.Store(cfg.Clock.Now())
 	n.decoding = make(chan struct{}, 1)
 	n.state = newState(cfg.Timing, (*localOf)(n), n.now())
+	n.term.Store(int64(cfg.Timing.Term))
 	n.audience.Store(new(Audience))
 	n.joined.Store(new(time.Time))
 }
@@ -207,6 +210,7 @@ func (n *Node) publishLocked() {
 	}
 	was := n.floor.Swap(floor)
 	n.behind.Store(s.behind)
+	n.term.Store(int64(s.Term))
 	if n.joining.Load() && !s.joining {
 		n.joined.Store(new(time.Now()))
 	}
@@ -299,11 +303,11 @@ func (n *Node) Joined() time.Time { return *n.joined.Load() }
 func (n *Node) WasJustPaused() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.now().Sub(n.state.doubt.wokeAt) < n.cfg.Timing.Term
+	return n.now().Sub(n.state.doubt.wokeAt) < n.Term()
 }
 
-// Term returns Timing.Term.
-func (n *Node) Term() time.Duration { return n.cfg.Timing.Term }
+// Term returns the longest Timing.Term among the members.
+func (n *Node) Term() time.Duration { return time.Duration(n.term.Load()) }
 
 // TookOver returns when the member last took over keys: now if it is still doing so, and zero if it
 // never has.
@@ -314,11 +318,13 @@ func (n *Node) TookOver(now time.Time) time.Time {
 	return now
 }
 
-// MayBeStrays reports whether another member may have an entry of a key that this one holds.
-func (n *Node) MayBeStrays() bool {
+// MayHaveStrays reports whether another member may have strays of this member's keys. A member in
+// the view may not have said so yet.
+func (n *Node) MayHaveStrays(id ID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.state.any(func(m *member) bool { return !m.gone && (m.strays.theirs || m.leftOut || m.missed.number != 0) })
+	m := n.state.members[id]
+	return m == nil || !m.gone && m.strays.theirs || m.inView && (m.unheard || m.leftOut || m.missed.replaced)
 }
 
 // Audience returns who needs a write besides the holders of its key.
@@ -407,7 +413,7 @@ func (n *Node) AwaitLogs(ctx context.Context) bool {
 // Leave waits for a term at most until the others have got what they need of the log. Call it once
 // the member is off its own ring.
 func (n *Node) Leave(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Term)
+	ctx, cancel := context.WithTimeout(ctx, n.Term())
 	defer cancel()
 	n.await(ctx, func(s *state) bool { return s.hasPassedOn(n.now()) })
 }

@@ -209,7 +209,8 @@ func (s *state) hearOf(named []*pb.Member, now time.Time) {
 		if s.confirmed == s.round || !s.isNews(id) || other.MissedMs == 0 && (other.LogPassed || other.LogLost) {
 			continue
 		}
-		if m := s.add(id, now); other.MissedMs > 0 {
+		m := s.add(id, now)
+		if m.Term = duration(uint64(other.TermMs)); other.MissedMs > 0 {
 			m.Name, m.Weight = string(other.Name), int(other.Weight)
 			s.gotLog(m, false)
 			s.leaveOut(m, now.Add(-duration(other.MissedMs)))

@@ -107,7 +107,8 @@ func (s *state) leaveOut(m *member, now time.Time) {
 
 // tick lets time pass. Call it at least every tenth of a term.
 func (s *state) tick(now time.Time) {
-	ran := min(max(now.Sub(s.ticked), 0), s.Term/4)
+	s.chooseTerm()
+	ran := min(max(now.Sub(s.ticked), 0), s.ownTerm/4)
 	s.ticked = now
 	for _, m := range s.members {
 		if m.isFenced() && !now.Before(m.fence.until) {

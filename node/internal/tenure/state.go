@@ -15,13 +15,14 @@ type Timing struct {
 	Term  time.Duration // the unit of all waits; at least Pause
 }
 
-// Lease returns for how long others may serve the copies of a member after its last word. It is
-// short because writes wait for that long after the member has crashed.
-func (t Timing) Lease() time.Duration { return t.Term / 2 }
+// LeaseOf returns for how long others may serve the copies of a member with a term after its last
+// word. It is short because writes wait for that long after the member has crashed.
+func LeaseOf(term time.Duration) time.Duration { return term / 2 }
 
 // state is the state machine of one member. Its methods take the time as an argument.
 type state struct {
-	Timing
+	Timing  // its Term is the longest one among the members: see chooseTerm
+	ownTerm time.Duration
 	view    View
 	viewSum uint64
 	members map[ID]*member
@@ -83,6 +84,8 @@ type member struct {
 	strays       strays
 	fence        fence
 
+	groupsAt uint64 // the pb.Message.GroupsAt with which it has last told its replicas
+
 	seen   uint64 // the last missed.number of its own with which it has sent its log
 	hasLog bool   // it has said that it has a newer log for this member
 
@@ -112,9 +115,21 @@ type fence struct {
 
 func newState(timing Timing, l local, now time.Time) *state {
 	return &state{
-		Timing: timing, local: l, members: make(map[ID]*member), ticked: now, holdsSince: now, wasAlone: true,
+		Timing: timing, ownTerm: timing.Term, local: l, members: make(map[ID]*member), ticked: now, holdsSince: now, wasAlone: true,
 		number: rand.Uint64N(1 << 62), // on a static list, the next process has the same ID
 		budget: rate.NewLimiter(questionsPerSecond, spareQuestions),
+	}
+}
+
+// chooseTerm takes the longest term of the members that may still act. A member with a longer term
+// than this one grants longer leases, and overlooks longer pauses of its process. So it must not
+// be left out any sooner than it would leave out others.
+func (s *state) chooseTerm() {
+	s.Term = s.ownTerm
+	for _, m := range s.members {
+		if m.inView || m.confirmation.awaited {
+			s.Term = max(s.Term, m.Term)
+		}
 	}
 }
 

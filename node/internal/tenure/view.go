@@ -1,6 +1,7 @@
 package tenure
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -17,7 +18,8 @@ type Member struct {
 	Name   string
 	Addr   string
 	Weight int
-	OnRing bool // false if it is leaving
+	Term   time.Duration // of its Timing; 0 if it does not tell, and must have that of this member
+	OnRing bool          // false if it is leaving
 
 	// Ask sends a question and returns the answer. It must still work after the member has left
 	// the View. It may fail with ErrGone or an *OldError.
@@ -65,6 +67,7 @@ func (s *state) setView(v View, now time.Time) {
 			s.mayHaveStrays(m)
 		}
 	}
+	s.chooseTerm()
 	for _, last := range old.Others {
 		if !present[last.ID] {
 			s.depart(s.members[last.ID], slices.Contains(v.Off, last.ID), now)
@@ -143,7 +146,7 @@ func (s *state) depart(m *member, gone bool, now time.Time) {
 // wait.
 func (s *state) noteGone(m *member, now time.Time) {
 	if !m.gone && s.view.Lends && (m.OnRing || m.confirmation.awaited) {
-		left := s.Lease()
+		left := LeaseOf(cmp.Or(m.Term, s.ownTerm))
 		if m.Refusing != nil { // gossip takes longer than a lease to notice a crash
 			left -= m.Refusing()
 		}
