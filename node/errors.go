@@ -79,7 +79,7 @@ func (e *OriginError) Unwrap() error { return e.Err }
 // If that was the key's owner, the write was made once or never. Otherwise it was made, but a
 // member that holds the key could not be reached, such as a replica. That one may serve the old
 // value until it hears from the owner again. To be sure that the old value is gone, repeat the
-// call.
+// call. In a group with an origin, a removal goes on by itself: see Group.Remove.
 type UnreachableError struct {
 	// Members are the names of the members that did not answer, sorted. It may be empty, as if no
 	// member could take the write. A Client finds the names only in the text.

@@ -20,6 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peek"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/removal"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -55,6 +56,7 @@ type Group struct {
 	local     order.Store
 	broadcast broadcast.Group
 	handoff   handoff.Group
+	removals  removal.Group
 
 	snapshot snapshot.Group
 
@@ -104,6 +106,7 @@ func (g *Group) close() error {
 	running := g.tasks.Close(g.loadTimeout() + closeGrace)
 	g.cancel() // first: from now on, nothing is stored
 	g.local.Purge(0)
+	g.removals.Wait(context.Background()) // they are abandoned at once
 	if running > 0 {
 		return fmt.Errorf("node: close group %q: %d loads ignore the end of their context", g.name, running)
 	}

@@ -71,6 +71,7 @@ var innerImports = map[string]string{
 	"peek":      "expiry flight lru order peers store task tenure transport",
 	"peers":     "hashring hlc membership task transport",
 	"peerstest": "hashring membership peers transport",
+	"removal":   "broadcast deadline order task transport",
 	"snapshot":  "expiry flight handoff hlc lru pb peers store task tenure",
 	"store":     "copies expiry flight handoff hlc lru tenure",
 	"tenure":    "hashring hlc pb peers",

@@ -15,9 +15,14 @@ import (
 // and waits for requests, even if entries are left to be handed over.
 const finalShare = 10
 
+// For one part in removalShare of the time to leave, pending removals come before all else. The
+// node then still hears which members die, and saves no value that is to be removed.
+const removalShare = 3
+
 // Leave takes the node out of the cluster so that the others hardly notice. The node announces that
 // it leaves, hands over its entries to their next owners, leaves, waits for requests to end, and
-// closes. With Config.SnapshotDir, it saves the entries that no member has taken.
+// closes. With Config.SnapshotDir, it saves the entries that no member has taken. It waits for
+// pending removals, at the beginning and at the end: see Group.Remove.
 //
 // Config.DrainTimeout and ctx bound all of this together. If the time runs out, the rest is left
 // undone, and Leave returns an error. The node is closed in any case. Further calls wait for the
@@ -43,6 +48,9 @@ func (n *Node) leave(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
 	defer cancel()
+	early, cancelEarly := context.WithTimeout(ctx, timeLeft(ctx)/removalShare)
+	defer cancelEarly()
+	n.awaitRemovals(early)
 	saver := n.snapshots.BeginLeave()
 	n.handoff.Stop()
 	n.saveIfAlone(ctx, saver)
@@ -62,6 +70,7 @@ func (n *Node) leave(ctx context.Context) error {
 		n.cfg.BeforeClose(ctx)
 	}
 	errs = append(errs, n.server.Shutdown(ctx))
+	n.awaitRemovals(ctx)
 	closed := n.ctx.Err() != nil // Close was called before Leave was done
 	errs = append(errs, n.Close())
 	saver.Commit()
@@ -76,6 +85,13 @@ func (n *Node) leave(ctx context.Context) error {
 		return nil
 	}
 	return fmt.Errorf("node: leave: %w", err)
+}
+
+// awaitRemovals waits for the removals that are pending now, or until ctx ends.
+func (n *Node) awaitRemovals(ctx context.Context) {
+	for _, g := range n.groups.all() {
+		g.removals.Wait(ctx)
+	}
 }
 
 // saveIfAlone saves the entries of a node without other members. That must come before it drains:
@@ -109,6 +125,12 @@ func (n *Node) handOffAll(ctx context.Context, saver *snapshot.Saver) error {
 	}
 	n.findNewHolders(handing)
 	return n.handoff.Leave(handing, saver != nil)
+}
+
+// timeLeft returns the time until the deadline of ctx, which must have one.
+func timeLeft(ctx context.Context) time.Duration {
+	end, _ := ctx.Deadline()
+	return time.Until(end)
 }
 
 // withoutShare returns a context that ends earlier by one part in share of the time that ctx has

@@ -84,9 +84,9 @@ type Node struct {
 func (n *Node) Handler() http.Handler { return n.server }
 
 // Close stops the node at once, without telling the others, and waits for its goroutines. Gets that
-// are waiting fail with ErrClosed. The error says how many loads ignore the end of their context.
-// Close may be called more than once, and concurrently, but not by a Loader or a handler of the
-// node.
+// are waiting fail with ErrClosed, and pending removals are abandoned. The error says how many
+// loads ignore the end of their context. Close may be called more than once, and concurrently, but
+// not by a Loader or a handler of the node.
 //
 // A goroutine of the gossip library may end up to eight probe intervals later. A test that looks
 // for leaks, or uses testing/synctest, must let that time pass.

@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/removal"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -76,7 +77,7 @@ func (h *handler) IsQuick(r *transport.Request) bool {
 // Serve implements transport.Handler.
 func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Response {
 	n := (*Node)(h)
-	if err := n.awaitServing(ctx, r.Peer); err != nil {
+	if err := n.awaitServing(ctx, r.Peer); err != nil && !n.keepsRemoval(&r) {
 		return responseTo(err, r.Peer)
 	}
 	n.tenure.CheckPause(time.Now())
@@ -152,6 +153,27 @@ func (n *Node) awaitServing(ctx context.Context, peer bool) error {
 	case <-ctx.Done():
 	}
 	return cmp.Or(n.errIfClosed(), ctx.Err()) // a client that has given up must not have its write made
+}
+
+// keepsRemoval is called for a request that has ended while clients were held. If it is a removal
+// in a group with an origin, it waits on, and reports whether the node may serve it then.
+func (n *Node) keepsRemoval(r *transport.Request) bool {
+	many := r.Op == transport.RemovePrefix || r.Op == transport.Purge
+	removes := many || r.Op == transport.Remove || r.Op == transport.Update && removal.IsUnconditional(r.Change)
+	if g, ok := n.groups.find(r.Group); r.Peer || !removes || ok && g.cfg.Load == nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(n.ctx, removal.Patience(n.tenure.Term()))
+	defer cancel()
+	err := n.awaitServing(ctx, false)
+	g, ok := n.groups.find(r.Group) // it may have been made meanwhile
+	if !ok || g.cfg.Load == nil {
+		return false
+	}
+	if err != nil {
+		g.removals.Abandon(r.Key, many, fmt.Errorf("the node serves no clients: %w", err))
+	}
+	return err == nil
 }
 
 // serveOrder answers a member that asks this node to order a write, or to help with that.

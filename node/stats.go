@@ -64,6 +64,12 @@ type GroupStats struct {
 	// each key or prefix. WriteErrors is how many of them have an unknown outcome.
 	Writes, WriteErrors uint64
 
+	// PendingRemovals is the number of removals that go on after their calls have failed: see
+	// Group.Remove. AbandonedRemovals is how many were given up, for lack of time or room, or
+	// because the group was closed. Their old values may be served until they expire.
+	PendingRemovals   int
+	AbandonedRemovals uint64
+
 	// Revocations is the number of copies that this node has revoked, as the owner of their keys.
 	// LeaseWaits is how often it has waited for the end of a lease, because a member did not
 	// answer.
@@ -217,6 +223,7 @@ func (g *Group) Stats() GroupStats {
 	}
 	s.OriginLoads, s.Writes = s.OriginLoadSeconds.Count, s.WriteSeconds.Count
 	s.Revocations, s.LeaseWaits = g.loans.Stats()
+	s.PendingRemovals, s.AbandonedRemovals = g.removals.Stats()
 	for _, r := range g.node.peers.View().Requests(g.name) {
 		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))
 	}

@@ -64,7 +64,7 @@ func (u *Update) change() *transport.Change {
 // would lose the flags. An *UnreachableError means that not every member got the update, or that
 // the owner has not told the outcome. In the first case, the update was made, and the Item is
 // returned with the error. In the second case, the Item is empty, and the update was made once or
-// never.
+// never. In a group with an origin, a Delete without a CAS number goes on then, like Remove.
 func (g *Group) Update(ctx context.Context, key string, u Update) (Item, error) {
 	c, err := u.changeFor(g, key)
 	if err != nil {
@@ -108,7 +108,7 @@ func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
 		all[i].Key = updates[i].Key
 		all[i].Change, all[i].Err = updates[i].changeFor(g, updates[i].Key)
 	}
-	g.order.WriteAll(cmp.Or(ctx, context.Background()), all, g.loadTimeout())
+	g.removals.WriteAll(cmp.Or(ctx, context.Background()), all, started, g.loadTimeout())
 	took := time.Since(started)
 	for i, one := range all {
 		if updates[i].Item, updates[i].Err = itemAfter(one.Item), g.writeError(one.Err); one.Change != nil {

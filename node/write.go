@@ -16,7 +16,8 @@ import (
 
 // The owner of a key orders its writes: see package order. Before a write, it revokes the key's
 // copies: see package lend. Afterwards it tells the replicas: see package broadcast. Package tenure
-// makes sure that a key has one owner at a time.
+// makes sure that a key has one owner at a time. Package removal finishes removals whose callers
+// have left.
 
 // writePatience is how long a Set or Remove waits for an owner that takes it.
 const writePatience = 10 * time.Second
@@ -26,7 +27,8 @@ const writePatience = 10 * time.Second
 //
 // The owner takes the writes of a key in one order. If Set returns nil, it has taken effect once.
 // After an *UnreachableError, it has taken effect once or never. If the owner does not answer, Set
-// waits for the next one, for ten seconds at most.
+// waits for the next one, for ten seconds at most. That includes the wait for a pending removal of
+// the key: see Remove.
 func (g *Group) Set(ctx context.Context, key string, v Value) error {
 	if err := cmp.Or(g.checkKey(key), g.checkValue(v)); err != nil {
 		return err
@@ -41,6 +43,12 @@ func (g *Group) Set(ctx context.Context, key string, v Value) error {
 // Remove makes every member forget the keys. A Get that begins after Remove has returned nil
 // returns neither a value from before the call, nor one from a load that began before it. Each key
 // is a write of its own, which waits and fails like Set.
+//
+// In a group with an origin, ctx only limits how long the caller waits. After an *UnreachableError,
+// the removal goes on for up to a minute, or longer with slow gossip, also if the key's owner dies.
+// Later writes of the key through this node wait for it. A later write through another node may be
+// removed by it, so locks need a group without an origin. If a removal cannot be finished, it is
+// logged, and counted in GroupStats.AbandonedRemovals.
 func (g *Group) Remove(ctx context.Context, keys ...string) error {
 	for _, key := range keys {
 		if err := g.checkKey(key); err != nil {
@@ -59,7 +67,7 @@ func (g *Group) write(ctx context.Context, key string, c *transport.Change, pati
 		return order.Item{}, err
 	}
 	started := time.Now()
-	item, err := g.order.Write(cmp.Or(ctx, context.Background()), key, c, patience)
+	item, err := g.removals.Write(cmp.Or(ctx, context.Background()), key, c, started, patience)
 	g.countWrite(time.Since(started), err)
 	return item, err
 }
@@ -84,10 +92,11 @@ func (g *Group) writeError(err error) error {
 
 // RemovePrefix makes every member forget all keys that begin with a prefix. It is as final as
 // Remove, and takes effect once for each key. Writes of these keys wait meanwhile. An
-// *UnreachableError names the members that the removal did not reach.
+// *UnreachableError names the members that the removal did not reach. In a group with an
+// origin, it goes on after ctx has ended, like Remove.
 //
 // Members remember each prefix for a minute, and have room for about 60,000 short ones. Beyond
-// that, RemovePrefix waits for room until ctx ends.
+// that, RemovePrefix waits for room.
 //
 // A member of commit dce5e7b cannot remove a prefix. If the group has an origin, that member
 // forgets all its keys instead. Otherwise it keeps them, and RemovePrefix fails with
@@ -96,21 +105,9 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 	if err := cmp.Or(g.checkKey(prefix), g.closed()); err != nil {
 		return err
 	}
-	if ctx = cmp.Or(ctx, context.Background()); prefix != "" {
-		// This comes first, so that no write is held back meanwhile. All members remember about the
-		// same prefixes.
-		if err := g.local.AwaitRoom(ctx, prefix); err != nil {
-			return g.writeError(err)
-		}
-	}
-	if !g.members.View().Static && !g.node.tenure.AwaitLogs(ctx) { // a joiner may not know all members yet
-		return cmp.Or[error](g.closed(), &UnreachableError{Err: ctx.Err()})
-	}
-	// A member that joins later holds no write back. It must not become an owner before the removal
-	// is over.
-	started, end := time.Now(), g.node.tenure.Begin()
-	err := g.broadcast.RemoveAll(ctx, prefix, func(version uint64) {
-		if end(); prefix == "" {
+	started, purges := time.Now(), prefix == ""
+	err := g.removals.RemoveAll(cmp.Or(ctx, context.Background()), prefix, func(version uint64) {
+		if purges {
 			g.node.spreadPurge(g.name, version)
 		}
 	})

@@ -27,6 +27,7 @@ func All() []*Desc {
 		getsTotal, peerGetsTotal, servedTotal, originLoadsTotal, originErrorsTotal, peerRequestsTotal, cacheBytes, cacheEntries,
 		cacheMaxBytes, evictionsTotal, membersCount, ringHash, gossipRefusedTotal, getSeconds, originLoadSeconds,
 		writesTotal, writeErrorsTotal, writeSeconds, revocationsTotal, leaseWaitsTotal,
+		pendingRemovals, abandonedRemovalsTotal,
 		broadcasting, broadcastingFor,
 	}
 }
@@ -91,6 +92,8 @@ func (m reporter) writes(g node.GroupStats) {
 	m.histogram(writeSeconds, g.WriteSeconds, g.Name)
 	m.counter(revocationsTotal, g.Revocations, g.Name)
 	m.counter(leaseWaitsTotal, g.LeaseWaits, g.Name)
+	m.gauge(pendingRemovals, float64(g.PendingRemovals), g.Name)
+	m.counter(abandonedRemovalsTotal, g.AbandonedRemovals, g.Name)
 }
 
 // sources are all sources of a Get. Each has its metrics from the start, so that a rate begins at
@@ -165,6 +168,10 @@ var (
 		"Copies that this node revoked, as the owner of their keys.", "group")
 	leaseWaitsTotal = desc("p2pcache_lease_waits_total",
 		"Waits for the end of a lease, because a member did not answer.", "group")
+	pendingRemovals = desc("p2pcache_pending_removals",
+		"Removals that go on after their calls have failed.", "group")
+	abandonedRemovalsTotal = desc("p2pcache_abandoned_removals_total",
+		"Removals that this node gave up. Their old values may be served until they expire.", "group")
 	broadcasting = desc("p2pcache_broadcasting",
 		"1 if this node tells all members of each write, and lends no copies.")
 	broadcastingFor = desc("p2pcache_broadcasting_for",

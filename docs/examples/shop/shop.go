@@ -78,10 +78,10 @@ func (s shop) change(w http.ResponseWriter, r *http.Request) {
 	}
 	document, err := json.Marshal(p)
 	if err == nil {
+		// A save that fails may have been made, for example if the client has hung up. The removal
+		// goes on without the client.
 		err = s.catalog.save(r.Context(), r.PathValue("id"), document)
-	}
-	if err == nil {
-		err = s.products.Remove(r.Context(), r.PathValue("id"))
+		err = errors.Join(err, s.products.Remove(r.Context(), r.PathValue("id")))
 	}
 	if err != nil {
 		fail(w, err)

@@ -1,11 +1,14 @@
 package main
 
 import (
+	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -14,6 +17,7 @@ import (
 // replica is one of several shops with the same database.
 type replica struct {
 	node             *node.Node
+	catalog          catalog
 	customers, staff http.Handler
 }
 
@@ -29,7 +33,7 @@ func open(t *testing.T, count int) (replicas []replica) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		replicas = append(replicas, replica{n, s.forCustomers(), s.forStaff(n)})
+		replicas = append(replicas, replica{n, db, s.forCustomers(), s.forStaff(n)})
 	}
 	return replicas
 }
@@ -71,6 +75,33 @@ func TestEveryReplicaShowsAChangeAtOnce(t *testing.T) {
 	}
 	if code, _ := ask(replicas[0].customers, "PUT", "/products/kettle", "{}"); code != http.StatusMethodNotAllowed {
 		t.Errorf("a customer's change: %d, want 405", code)
+	}
+}
+
+func TestAChangeIsShownIfItsClientHangsUp(t *testing.T) {
+	replicas := open(t, 3)
+	for i := range 60 {
+		id := fmt.Sprint("p", i)
+		change(t, replicas[0], id, `{"name":"Old"}`)
+		ask(replicas[1].customers, "GET", "/products/"+id, "")
+		ctx, hangUp := context.WithTimeout(t.Context(), time.Duration(i)*50*time.Microsecond)
+		r := httptest.NewRequestWithContext(ctx, "PUT", "/products/"+id, strings.NewReader(`{"name":"New"}`))
+		replicas[0].staff.ServeHTTP(httptest.NewRecorder(), r)
+		hangUp()
+	}
+	if err := replicas[0].node.Leave(t.Context()); err != nil { // it waits for the removals
+		t.Fatal(err)
+	}
+	for i := range 60 {
+		id := fmt.Sprint("p", i)
+		rows, err := replicas[1].catalog.loadMany(t.Context(), []string{id})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, page := ask(replicas[1].customers, "GET", "/products/"+id, "")
+		if row := rows[id].String(); strings.Contains(row, "New") != strings.Contains(page, "New") {
+			t.Errorf("the database has %s, and the page is %s", row, page)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package broadcast
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -9,18 +10,45 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// RemoveAll makes all members forget the keys that begin with a prefix, or all keys if that is
-// empty. It calls ended with the version of the removal when that is over. If ctx ends before, the
-// removal goes on, because members wait for it.
-func (g *Group) RemoveAll(ctx context.Context, prefix string, ended func(version uint64)) error {
-	done := make(chan error, 1)
+// Removal is a removal of many keys that has begun. It goes on whether or not a caller waits,
+// because members hold back writes for it.
+type Removal struct {
+	done chan struct{}
+	err  error // set before done is closed
+	made bool  // likewise
+}
+
+// BeginRemoveAll begins to make all members forget the keys that begin with a prefix, or all keys
+// if that is empty. It calls ended with the version of the removal when that is over. It fails if
+// ctx ends, or the group closes, before the removal can begin.
+func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(version uint64)) (*Removal, error) {
+	if prefix != "" {
+		// This comes first, so that no write is held back meanwhile. All members remember about the
+		// same prefixes.
+		if err := g.Store.AwaitRoom(ctx, prefix); err != nil {
+			return nil, err
+		}
+	}
+	if !g.view().Static && !g.Tenure.AwaitLogs(ctx) { // a joiner may not know all members yet
+		if g.Context.Err() != nil {
+			return nil, &order.Refusal{Code: order.NotNow, Text: "the group is closed"}
+		}
+		return nil, &order.UnreachableError{Err: ctx.Err()}
+	}
+	// A member that joins later holds no write back. It must not become an owner before the removal
+	// is over.
+	r, end := &Removal{done: make(chan struct{})}, g.Tenure.Begin()
 	run := func(ctx context.Context) {
+		defer close(r.done)
 		version, err := g.removeAll(ctx, prefix)
+		end()
 		ended(version)
-		done <- err
+		_, missed := errors.AsType[*order.UnreachableError](err)
+		r.err, r.made = err, err == nil || missed && g.hasReadableLog()
 	}
 	detached := func() {
 		ctx, cancel := context.WithTimeout(g.Context, order.TellTimeout)
@@ -29,14 +57,59 @@ func (g *Group) RemoveAll(ctx context.Context, prefix string, ended func(version
 	}
 	if g.view().IsAlone() || !g.Go(detached) {
 		run(ctx)
-		return <-done
+	}
+	return r, nil
+}
+
+// Wait returns the outcome of the removal, or an *order.UnreachableError if ctx ends first.
+func (r *Removal) Wait(ctx context.Context) error {
+	if r.isOver() {
+		return r.err
 	}
 	select {
-	case err := <-done:
-		return err
+	case <-r.done:
+		return r.err
 	case <-ctx.Done():
 		return &order.UnreachableError{Err: ctx.Err()}
 	}
+}
+
+// IsMade reports whether each member has the removal, or gets it from a log.
+func (r *Removal) IsMade() bool { return r.isOver() && r.made }
+
+// AwaitMade is Wait, but it returns nil if IsMade is true.
+func (r *Removal) AwaitMade(ctx context.Context) error {
+	if err := r.Wait(ctx); !r.IsMade() {
+		return err
+	}
+	return nil
+}
+
+func (r *Removal) isOver() bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// LogRemoval has this member's log bring the removal of a key to members that its owner has missed.
+// It returns false if it does not know them all, or they cannot ask for the log.
+func (g *Group) LogRemoval(key string, version uint64, missed []string) bool {
+	for _, name := range missed {
+		p := g.view().Find(name)
+		if p == nil || !g.hasReadableLog() {
+			return false
+		}
+		g.Log.Missed(tenure.ID(p.ID), tenure.Write{Key: key, Version: version})
+	}
+	return true
+}
+
+// hasReadableLog reports whether other members can ask this one for the writes that they missed.
+func (g *Group) hasReadableLog() bool {
+	return g.Context.Err() == nil && !g.IsSealed() && !g.IsOffRing()
 }
 
 // removeAll has all members hold back the writes of the keys, and then sends them the removal: see

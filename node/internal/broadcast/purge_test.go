@@ -5,7 +5,11 @@ import "testing"
 func TestAllMembersHoldBackWritesBeforeARemovalOfManyKeys(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		m.loads("k")
-		if err := m.RemoveAll(t.Context(), "", func(uint64) {}); err != nil || m.holds("k") || m.Order.IsHeld("k") {
+		r, err := m.BeginRemoveAll(t.Context(), "", func(uint64) {})
+		if err == nil {
+			err = r.Wait(t.Context())
+		}
+		if err != nil || m.holds("k") || m.Order.IsHeld("k") {
 			t.Errorf("error %v; the key is held: %v, and its writes: %v", err, m.holds("k"), m.Order.IsHeld("k"))
 		}
 		m.hasSent("b:hold b:purge c:hold c:purge d:hold d:purge e:hold e:purge")

@@ -130,7 +130,7 @@ func (g *Group) hasGivenUp(ctx context.Context, w *write) bool {
 }
 
 // unanswered returns the error of a write that an owner has not answered.
-func unanswered(ctx context.Context, owner Member, cause error) error {
+func unanswered(ctx context.Context, owner Member, cause error) *UnreachableError {
 	err := &UnreachableError{Err: cause}
 	if owner.Do != nil {
 		err.Members = []string{owner.Name}
@@ -238,9 +238,47 @@ func (g *Group) exchange(ctx context.Context, w *write, a *attempt) (Item, error
 		}
 		c.Repeated = true
 		if pause(ctx, wait); g.hasGivenUp(ctx, w) || isGone(err, time.Now().After(a.expires), g.cfg.Cluster.IsStatic()) {
-			return Item{}, unanswered(ctx, a.owner, err)
+			missed := unanswered(ctx, a.owner, err)
+			if Op(c.Op).Removes() && time.Now().Before(a.expires) {
+				missed.Err = &OpenRequest{missed.Err, a}
+			}
+			return Item{}, missed
 		}
 	}
+}
+
+// OpenRequest is in the error of a removal whose request the owner may still apply.
+type OpenRequest struct {
+	error
+	attempt *attempt
+}
+
+// OpenRequestOf returns the OpenRequest in an error of Write, or nil.
+func OpenRequestOf(err error) *OpenRequest {
+	open, _ := errors.AsType[*OpenRequest](err)
+	return open
+}
+
+// Unwrap returns why the writer has given up.
+func (r *OpenRequest) Unwrap() error { return r.error }
+
+// Settle returns once the request cannot take effect any more, or ctx has ended. It repeats the
+// request, because the owner keeps the first answer for its ID. It must be called once at most.
+func (r *OpenRequest) Settle(ctx context.Context) {
+	ctx, cancel := context.WithDeadline(ctx, r.attempt.expires)
+	defer cancel()
+	for ; !isOver(ctx); pause(ctx, longestPause) {
+		if resp, err := r.attempt.send(ctx); err == nil && resp.Clock != 0 || errors.Is(err, syscall.ECONNREFUSED) {
+			return
+		}
+	}
+}
+
+// OwnerOf returns the name of a key's owner, which is empty for this member. It returns false if
+// there will be none.
+func (g *Group) OwnerOf(key string) (name string, ok bool) {
+	owner, err := g.cfg.Cluster.Owner(g.cfg.Hash(key))
+	return owner.Name, err == nil
 }
 
 func (a *attempt) send(ctx context.Context) (transport.Response, error) {

@@ -1,0 +1,260 @@
+package removal
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// maxBytes bounds the pending removals of a group. Each takes removalBytes and its key, and
+	// openBytes for each open attempt.
+	maxBytes     = 32 << 20
+	removalBytes = 320
+	openBytes    = 1024
+
+	// laneWorkers is how many removals of a lane run at a time.
+	laneWorkers = 32
+
+	// firstPause and longestPause bound the time between two attempts. It doubles.
+	firstPause   = 50 * time.Millisecond
+	longestPause = time.Second
+)
+
+var (
+	errNoRoom = errors.New("too many removals are pending")
+	errClosed = errors.New("the group is closed")
+)
+
+// target is one key, or all keys that begin with a prefix.
+type target struct {
+	key    string
+	prefix bool
+}
+
+// lane names the removals that share workers. Each owner has its own, so that a silent member
+// delays only the removals of its keys.
+type lane struct {
+	owner    string
+	prefixes bool
+}
+
+// removal is a pending removal. Until it has begun, the table's mutex guards its fields, and later
+// removals of its target are merged into it.
+type removal struct {
+	target
+	lane lane
+
+	// attempt makes the removal. After an *order.UnreachableError, it is called again.
+	attempt func(context.Context) error
+
+	// open has a function for each attempt of a caller that may still take effect, and so could
+	// remove a later write. It waits until that is over, and fails if another attempt is needed.
+	open   []func(context.Context) error
+	repeat bool // another attempt is needed in any case
+
+	until time.Time // then it is abandoned
+	after *removal  // of the same target, which had begun when this one was added; or nil
+	begun bool
+	done  chan struct{} // closed when it was made or abandoned
+}
+
+func (r *removal) bytes() int { return removalBytes + len(r.key) + len(r.open)*openBytes }
+
+// add makes a removal pending. If it fails, the removal is abandoned.
+func (g *Group) add(r *removal) error {
+	r.until = time.Now().Add(Patience(g.writes.Tenure.Term()))
+	needsWorker, err := false, errClosed
+	if g.writes.Context.Err() == nil {
+		needsWorker, err = g.pending.add(r)
+	}
+	if err != nil {
+		g.Abandon(r.key, r.prefix, err)
+	}
+	if work := func() { g.work(r.lane) }; needsWorker && !g.tasks.Go(work) {
+		work() // the node is closed, so this does not wait
+	}
+	return err
+}
+
+// work finishes the removals of a lane until none waits.
+func (g *Group) work(l lane) {
+	for r := g.pending.next(l); r != nil; r = g.pending.next(l) {
+		if r.after != nil {
+			<-r.after.done
+		}
+		g.pending.begin(r)
+		if err := g.finish(r); err != nil {
+			g.Abandon(r.key, r.prefix, err)
+		}
+		g.pending.end(r)
+	}
+}
+
+// finish makes a removal, or returns why it gives up.
+func (g *Group) finish(r *removal) (err error) {
+	ctx, cancel := context.WithDeadline(g.writes.Context, r.until)
+	defer cancel()
+	repeat := r.repeat
+	for _, wait := range r.open {
+		repeat = wait(ctx) != nil || repeat
+	}
+	if !repeat {
+		return nil
+	}
+	err = ctx.Err()
+	for pause := firstPause; ctx.Err() == nil; pause = min(2*pause, longestPause) {
+		if err = r.attempt(ctx); !isUnreachable(err) {
+			return err
+		}
+		select {
+		case <-time.After(pause):
+		case <-ctx.Done():
+		}
+	}
+	if g.writes.Context.Err() != nil {
+		return errClosed
+	}
+	return err
+}
+
+// await reports whether removals have ended before ctx.
+func await(ctx context.Context, removals []*removal) bool {
+	for _, r := range removals {
+		select {
+		case <-r.done:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// table has the pending removals of a group. The zero value has none. Its methods may be called
+// concurrently.
+//
+// A target has two at most: one that has begun, and one that has not. The first cannot stand for a
+// later call, because it may have been made before the origin changed again.
+type table struct {
+	count atomic.Int64 // changed while mu is held
+
+	mu      sync.Mutex          // guards following
+	latest  map[target]*removal // it ends after all earlier ones of its target
+	lengths map[int]int         // how many pending prefixes have each length
+	queues  map[lane]*queue
+	bytes   int
+}
+
+// queue has the removals of a lane that wait for a worker.
+type queue struct {
+	waiting []*removal
+	workers int
+}
+
+// add adds a removal, or merges it into one that has not begun. If needsWorker is true, the caller
+// must call next for the removal's lane until that returns nil.
+func (t *table) add(r *removal) (needsWorker bool, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	last, bytes := t.latest[r.target], r.bytes()
+	merges := last != nil && !last.begun
+	if merges {
+		bytes = len(r.open) * openBytes
+	}
+	if t.bytes+bytes > maxBytes {
+		return false, errNoRoom
+	}
+	if t.bytes += bytes; merges {
+		last.open, last.repeat, last.until = append(last.open, r.open...), last.repeat || r.repeat, r.until
+		return false, nil
+	}
+	if t.count.Add(1) == 1 {
+		t.latest, t.lengths = make(map[target]*removal), make(map[int]int)
+	}
+	r.after, r.done, t.latest[r.target] = last, make(chan struct{}), r
+	if r.prefix {
+		t.lengths[len(r.key)]++
+	}
+	return t.enqueueLocked(r), nil
+}
+
+func (t *table) enqueueLocked(r *removal) (needsWorker bool) {
+	if t.queues == nil {
+		t.queues = make(map[lane]*queue)
+	}
+	q := t.queues[r.lane]
+	if q == nil {
+		q = new(queue)
+		t.queues[r.lane] = q
+	}
+	q.waiting = append(q.waiting, r)
+	if needsWorker = q.workers < laneWorkers; needsWorker {
+		q.workers++
+	}
+	return needsWorker
+}
+
+// next returns the next removal for a worker of a lane, or nil if the worker is to end.
+func (t *table) next(l lane) (r *removal) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	q := t.queues[l]
+	if len(q.waiting) > 0 {
+		r, q.waiting[0], q.waiting = q.waiting[0], nil, q.waiting[1:]
+	} else if q.workers--; q.workers == 0 {
+		delete(t.queues, l)
+	}
+	return r
+}
+
+func (t *table) begin(r *removal) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r.begun, r.after = true, nil
+}
+
+func (t *table) end(r *removal) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.latest[r.target] == r {
+		delete(t.latest, r.target)
+	}
+	if r.prefix {
+		if t.lengths[len(r.key)]--; t.lengths[len(r.key)] == 0 {
+			delete(t.lengths, len(r.key))
+		}
+	}
+	if t.bytes -= r.bytes(); t.count.Add(-1) == 0 {
+		t.latest, t.lengths = nil, nil // a map does not shrink
+	}
+	close(r.done)
+}
+
+// covering returns the latest removal of a key, and those of its prefixes if they are wanted.
+func (t *table) covering(key string, prefixes bool) (found []*removal) {
+	if t.count.Load() == 0 {
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if r := t.latest[target{key: key}]; r != nil {
+		found = append(found, r)
+	}
+	for length := range t.lengths {
+		if r := t.latest[target{key[:min(length, len(key))], true}]; r != nil && prefixes {
+			found = append(found, r)
+		}
+	}
+	return found
+}
+
+// all returns the latest removal of each target.
+func (t *table) all() []*removal {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Collect(maps.Values(t.latest))
+}
