@@ -128,10 +128,20 @@ func (g *Group) applyInTurn(ctx context.Context, j *job) (Item, error) {
 		switch same, err := g.apply(ctx, j, state, &item, writes); {
 		case err != nil:
 			return Item{}, err
+		case same && !writes && !g.owns(j.hash):
+			// The next owner serves each write as soon as it is told. It may still lack the write
+			// that a refusal would reveal, so it must decide.
+			return Item{}, &Refusal{NotOwner, "the key has got another owner"}
 		case same:
 			return item, refused
 		}
 	}
+}
+
+// owns reports whether this member owns the keys with hash by its present ring.
+func (g *Group) owns(hash uint64) bool {
+	owner, err := g.cfg.Cluster.Owner(hash)
+	return err == nil && owner.Do == nil
 }
 
 // apply stores an item and sets its version, if the key still has a state. It reports whether the

@@ -1,0 +1,60 @@
+package simulation_test
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// These histories are the shortest forms of what random ones have found.
+
+// keyOf returns a key of a group whose first owners are the named members, in that order.
+func (s *script) keyOf(group string, owners ...string) string {
+	s.t.Helper()
+	for _, key := range s.keys {
+		if slices.EqualFunc(s.members[0].Owners(group, key, len(owners)), owners, func(m node.Member, name string) bool { return m.Name == name }) {
+			return key
+		}
+	}
+	s.t.Fatalf("no key has the owners %v", owners)
+	return ""
+}
+
+// Three writes wait for a revocation while their owner begins to leave. The next owner is told of
+// the Touch, and serves its value. The Set is large, and reaches it later. The Put is refused
+// because of the Set.
+func TestNoGetIsOlderThanARefusalOfAnOwnerThatLeaves(t *testing.T) {
+	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+		ctx, key, g := s.t.Context(), s.keyOf("kept", "n0", "n1"), s.group(0, "kept")
+		read, err := s.group(2, "kept").GetItem(ctx, key)
+		s.must(err)
+		s.begin(&trouble{what: "slow requests from n0", link: func(p simnet.Path) simnet.Link {
+			if p.From == ipOf(0) && p.Port == httpPort {
+				return simnet.Link{Delay: 100 * time.Millisecond}
+			}
+			return simnet.Link{}
+		}})
+		var all sync.WaitGroup
+		defer all.Wait()
+		for _, do := range []func(){
+			func() { _, _ = g.Update(ctx, key, node.Update{Op: node.Touch, TTL: time.Hour}) },
+			func() { _ = g.Set(ctx, key, node.Value{Data: make([]byte, 500<<10)}) },
+		} {
+			all.Go(do)
+			time.Sleep(time.Millisecond)
+		}
+		all.Go(func() { time.Sleep(time.Millisecond); s.leave(s.members[0]) })
+		if _, err := g.Update(ctx, key, node.Update{Op: node.Put, Data: []byte("1"), CAS: read.CAS}); !errors.Is(err, node.ErrConflict) {
+			s.t.Fatalf("Put = %v, want %v", err, node.ErrConflict)
+		}
+		time.Sleep(110 * time.Millisecond)
+		if v, err := s.group(1, "kept").Get(ctx, key); err != nil || v.String() == "0" {
+			s.t.Errorf("Get = %.8q, %v; want the value of the Set", v, err)
+		}
+	})
+}
