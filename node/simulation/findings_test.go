@@ -2,6 +2,7 @@ package simulation_test
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 	"sync"
 	"testing"
@@ -56,5 +57,24 @@ func TestNoGetIsOlderThanARefusalOfAnOwnerThatLeaves(t *testing.T) {
 		if v, err := s.group(1, "kept").Get(ctx, key); err != nil || v.String() == "0" {
 			s.t.Errorf("Get = %.8q, %v; want the value of the Set", v, err)
 		}
+	})
+}
+
+// Nobody can reach n1, so the new process of n0 does not know that it misses writes. What n1 has
+// loaded has a higher version than the write, because its clock is ahead.
+func TestAnUnreachedMemberThatHasServedAloneHandsOverNothingOld(t *testing.T) {
+	playOnce(t, 1, false, node.GroupConfig{}, func(s *script) {
+		refusing := netip.AddrPortFrom(refusesHost, httpPort).String()
+		s.add(launch{name: "n1", ip: ipOf(1), clockError: 3 * time.Minute, advertise: refusing, wrong: "unreached"}, node.GroupConfig{})
+		time.Sleep(10 * time.Second)
+		s.leave(s.members[0])
+		time.Sleep(10 * time.Second)
+		s.want(1, "loaded", s.keys[:10], "1")
+		s.add(launch{name: "n0", ip: ipOf(0)}, node.GroupConfig{})
+		s.state.Store(2)
+		s.must(s.group(2, "loaded").Remove(s.t.Context(), s.keys[:10]...))
+		s.join(s.members[1])
+		time.Sleep(10 * time.Second)
+		s.want(2, "loaded", s.keys[:10], "2")
 	})
 }

@@ -156,7 +156,9 @@ func (s *state) windowFor(m *member, q *pb.Message, now time.Time) (w window) {
 	if missed.number != 0 && !missed.alone {
 		w = window{missed.since.Add(-earlierTerms * s.Term), missed.since}
 	}
-	if (missed.alone || q.WasAlone) && (w.from.IsZero() || born.Before(w.from)) {
+	// A member that was unreached all along was sent no write, and no miss was noted for it.
+	neverTold := q.Unreached && m.ID == 0
+	if (missed.alone || q.WasAlone || neverTold) && (w.from.IsZero() || born.Before(w.from)) {
 		w = window{born, born}
 	}
 	if from := now.Add(-duration(q.StraysMs)); q.StraysMs > 0 && w.from.IsZero() {
