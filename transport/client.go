@@ -111,7 +111,7 @@ func (c *Client) Close() {
 //
 // Do returns at most a quarter of a second after ctx's deadline or r.Until, even if ctx has no
 // timer. If the member gives no sign of life, Do fails within two seconds, and further calls fail
-// at once for two more seconds. If the member is only slow, Do waits for as long as ctx allows.
+// at once for one more second. If the member is only slow, Do waits for as long as ctx allows.
 func (c *Client) Do(ctx context.Context, r Request) (resp Response, err error) {
 	err = c.Exchange(ctx, &r, &resp)
 	return resp, err

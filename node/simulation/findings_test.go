@@ -78,3 +78,31 @@ func TestAnUnreachedMemberThatHasServedAloneHandsOverNothingOld(t *testing.T) {
 		s.want(2, "loaded", s.keys[:10], "2")
 	})
 }
+
+// Each member finds the other one silent just before the network heals, so its next requests fail
+// at once. n1 has loaded a key in place of n0, and n0 is back from a pause. If n0 left n1 out before
+// it could send one more question, it would not learn that n1 needs its writes.
+func TestAMemberThatWasSilentIsAskedAgainBeforeItIsLeftOut(t *testing.T) {
+	playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+		key := s.ownedBy(0)[:1]
+		s.must(s.group(0, "loaded").Remove(s.t.Context(), s.ownedBy(1)[0])) // n0 has a copy
+		heal := s.begin(&trouble{what: "no HTTP", link: func(p simnet.Path) simnet.Link { return simnet.Link{Cut: p.Port == httpPort} }})
+		var gets sync.WaitGroup
+		gets.Go(func() { _, _ = s.group(0, "loaded").Get(s.t.Context(), s.ownedBy(1)[0]) })
+		gets.Go(func() { _, _ = s.group(1, "loaded").Get(s.t.Context(), key[0]) })
+		time.Sleep(1200 * time.Millisecond)
+		s.members[0].process.jump(time.Second)
+		gets.Wait()
+		heal()
+		s.state.Store(2)
+		s.must(s.group(0, "loaded").Remove(s.t.Context(), key...))
+		s.want(1, "loaded", key, "2")
+	})
+}
+
+// jump sets the clock of a process forward, so that its node believes that it was paused.
+func (p *process) jump(by time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stood -= by
+}

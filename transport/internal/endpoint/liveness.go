@@ -23,8 +23,9 @@ const (
 	ProbeTimeout = time.Second
 
 	// silentFor is how long a member that did not answer a probe gets no requests, unless it is
-	// heard of earlier.
-	silentFor = 2 * time.Second
+	// heard of earlier. A node goes on without a member after two seconds without an answer. So it
+	// must be able to ask again well before that.
+	silentFor = time.Second
 )
 
 // ErrSilent means that the member answers neither requests nor probes.
