@@ -106,3 +106,27 @@ func (p *process) jump(by time.Duration) {
 	defer p.mu.Unlock()
 	p.stood -= by
 }
+
+// n1 makes the group late, and takes the place of n2 as a replica. The owner hears of that first.
+func TestAReplicaThatIsPushedOutByALateGroupMissesNoWrite(t *testing.T) {
+	playOnce(t, 3, false, node.GroupConfig{Replicas: 2}, func(s *script) {
+		key := []string{s.keyOf("kept", "n0", "n1", "n2")}
+		s.must(s.group(1, "kept").Close())
+		s.must(s.group(0, "kept").Set(s.t.Context(), key[0], node.Value{Data: []byte("1")}))
+		s.want(2, "kept", s.ownedBy(1), "0") // so it learns that n1 lacks the group
+		time.Sleep(time.Minute)
+		s.must(s.group(0, "kept").Set(s.t.Context(), key[0], node.Value{Data: []byte("1")}))
+		s.want(2, "kept", key, "1")
+		s.begin(&trouble{what: "slow requests from n1 to n2", link: func(p simnet.Path) simnet.Link {
+			if p.From == ipOf(1) && p.To == ipOf(2) && p.Port == httpPort {
+				return simnet.Link{Delay: 200 * time.Millisecond}
+			}
+			return simnet.Link{}
+		}})
+		_, err := s.members[1].NewGroup("kept", node.GroupConfig{Replicas: 2})
+		s.must(err)
+		time.Sleep(20 * time.Millisecond)
+		s.must(s.group(0, "kept").Set(s.t.Context(), key[0], node.Value{Data: []byte("2")}))
+		s.want(2, "kept", key, "2")
+	})
+}

@@ -56,8 +56,8 @@ func (g *Group) others(v *peers.View, hash uint64) []*peers.Peer {
 
 // withStrays returns the members that may have strays of this member's keys.
 func (g *Group) withStrays(v *peers.View) (members []*peers.Peer) {
-	for _, name := range g.Tenure.Audience().Strays {
-		if p := v.Find(name); p != nil && !v.Lacks(p) {
+	for _, name := range append(g.Log.Unaware(), g.Tenure.Audience().Strays...) {
+		if p := v.Find(name); p != nil && !v.Lacks(p) && !slices.Contains(members, p) {
 			members = append(members, p)
 		}
 	}

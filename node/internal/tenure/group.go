@@ -124,6 +124,25 @@ func (g *Group) MayLend(serial, hash uint64) bool {
 	return n.state.view.Serial == serial && g.round != 0 && n.state.mayOrder(g.round, hash)
 }
 
+// Unaware returns the names of the members that may not know yet that this one has the group. They
+// may still hold keys in its place.
+func (g *Group) Unaware() (names []string) {
+	n := g.node
+	if g.opened.Load() && n.settled.Load() != 0 {
+		return nil
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	s := n.state
+	unasked := !g.opened.Load() || s.round < g.round
+	for _, m := range s.members {
+		if c := &m.confirmation; m.inView && (unasked || s.confirmed < g.round && c.awaited && !c.tells) {
+			names = append(names, m.Name)
+		}
+	}
+	return names
+}
+
 // AwaitTakeover waits until no member that answers acts as the owner of the keys with hash any
 // more, which this member holds in the View with a serial. It waits for a term at most, or until
 // ctx ends.
