@@ -1,11 +1,14 @@
 package simulation_test
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership/simnet"
@@ -128,5 +131,69 @@ func TestAReplicaThatIsPushedOutByALateGroupMissesNoWrite(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 		s.must(s.group(0, "kept").Set(s.t.Context(), key[0], node.Value{Data: []byte("2")}))
 		s.want(2, "kept", key, "2")
+	})
+}
+
+// judged runs a history with the groups of a seed. The model judges its answers.
+func judged(t *testing.T, seed uint64, size int, run func(*simulation, []*member)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := newSimulation(t, seed)
+		for i := range size {
+			s.start(launch{name: fmt.Sprint("n", i), ip: ipOf(i)})
+		}
+		s.agree(30 * time.Second)
+		time.Sleep(time.Minute) // the start explains nothing any more
+		run(s, s.running())
+		s.calm()
+		for _, m := range s.running() {
+			s.stop(m)
+		}
+		s.closing.Wait()
+	})
+}
+
+// writeThrough sets or removes a key through a member, and tells the model.
+func (s *simulation) writeThrough(m *member, k *key, remove bool) {
+	s.t.Helper()
+	next, g := k.next(remove && !k.group.origin, !remove), m.groups[k.group.index].Load()
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	defer cancel()
+	w := &write{began: s.now(), patience: patience}
+	if remove {
+		w.err = g.Remove(ctx, k.name)
+	} else {
+		w.err = g.Set(ctx, k.name, k.value(next.number))
+	}
+	w.ended = s.now()
+	k.tell(next, m, w, w.err == nil)
+}
+
+// Only the owner knows the removal, and it crashes before the partition ends. The value of the
+// other side then returns, even at the member that has removed it: see note [1] in docs/trust.md.
+func TestTheModelAllowsTheValueOfAPartitionIfAllWhoKnewALaterWriteHaveCrashed(t *testing.T) {
+	judged(t, 7700240, 3, func(s *simulation, members []*member) {
+		k := s.groups[1].keys[0]
+		var ring []*member
+		for _, o := range members[0].Owners(k.group.name, k.name, 3) {
+			ring = append(ring, members[slices.IndexFunc(members, func(m *member) bool { return m.name == o.Name })])
+		}
+		owner, away, writer := ring[0], ring[1], ring[2]
+		heal := s.begin(&trouble{what: "a partition", members: []netip.Addr{away.process.ip}, apart: true, link: func(p simnet.Path) simnet.Link {
+			return simnet.Link{Cut: p.From == away.process.ip}
+		}})
+		time.Sleep(10 * time.Second)
+		s.writeThrough(away, k, false)
+		time.Sleep(time.Second)
+		s.writeThrough(writer, k, true)
+		s.kill(owner)
+		heal()
+		for range 60 {
+			time.Sleep(time.Second)
+			s.get(s.random(2), writer, k)
+		}
+		if _, err := writer.groups[1].Load().Get(s.t.Context(), k.name); err != nil {
+			s.t.Errorf("the value has not returned, so the model needs no such exception: %v", err)
+		}
 	})
 }

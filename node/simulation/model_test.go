@@ -178,7 +178,7 @@ func (s *simulation) wrongState(c call, number int, notFound bool) error {
 	}
 	oldest := &state{} // the oldest state that may still be seen
 	for _, st := range slices.Backward(k.states) {
-		if st.acked > 0 && st.acked+s.lag(st, c) < c.began && !s.missed(st, c, by) {
+		if st.acked > 0 && st.acked+s.lag(st, c) < c.began && !s.missed(st, c, by) && !s.diedWithHolders(st, c, number) {
 			oldest = st
 			break
 		}
@@ -243,6 +243,29 @@ func (s *simulation) lag(st *state, c call) time.Duration {
 		return 2 * lag
 	}
 	return lag
+}
+
+// diedWithHolders reports whether the state with a number is from the other side of a partition,
+// and all who knew a write may have crashed before the sides met. c.key.mu is held.
+func (s *simulation) diedWithHolders(st *state, c call, number int) bool {
+	cuts := s.cuts(st.told-notice, st.acked)
+	if number == 0 || len(cuts.members) == 0 || s.onlyPaused(st, c) {
+		return false
+	}
+	across := func(m *member, began, ended time.Duration) bool {
+		return ended >= cuts.from && began-settling <= cuts.until && cuts.between(m.process.ip, st.by.process.ip)
+	}
+	written := slices.ContainsFunc(c.key.states[number-1].tries, func(t try) bool { return across(t.by, t.began, t.ended) })
+	loaded := slices.ContainsFunc(c.key.loads, func(l *load) bool { return l.began < st.acked && across(l.at, l.began, l.ended) })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	crashes := 0
+	for _, at := range s.crashes {
+		if at >= st.told && at-settling <= cuts.until {
+			crashes++
+		}
+	}
+	return (written || loaded) && crashes >= min(c.key.group.cfg.Replicas, st.reach)
 }
 
 // missed reports whether a write may have passed a member by, or, if that started later, those that
