@@ -197,3 +197,17 @@ func TestTheModelAllowsTheValueOfAPartitionIfAllWhoKnewALaterWriteHaveCrashed(t 
 		}
 	})
 }
+
+// The writes of one key fill its part of the table of lags: see the limits in docs/operations.md.
+func TestTheModelAllowsTwiceTheLagIfTheTableOfLagsIsFull(t *testing.T) {
+	judged(t, 2401587, 1, func(s *simulation, members []*member) {
+		k, random := s.groups[0].keys[0], s.random(2)
+		for range 200 {
+			s.writeThrough(members[0], k, true)
+			for range 3 {
+				time.Sleep(50 * time.Millisecond)
+				s.get(random, members[0], k)
+			}
+		}
+	})
+}

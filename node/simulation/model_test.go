@@ -30,6 +30,9 @@ const (
 	// anybody works, so a call that ends with its context is on time.
 	late = time.Millisecond
 
+	// fewestLags is how many writes within OriginLag fill a part of the smallest table of lags.
+	fewestLags = 15
+
 	// prompt is how long nested loads may take in all, if nothing is wrong and no origin is slow.
 	prompt = loadTimeout / 5
 )
@@ -236,13 +239,26 @@ func (k *key) outlived(number int, now time.Duration) bool {
 }
 
 // lag is for how long after a write the origin's replicas may give what was there before. A member
-// that has not heard of the write, as it has just joined, takes all keys for just written.
+// that has not heard of the write, as it has just joined, takes all keys for just written. So
+// does a member whose table of lags is full.
 func (s *simulation) lag(st *state, c call) time.Duration {
 	lag := c.key.group.cfg.OriginLag
-	if lag > 0 && s.troubled(st.told-settling, c.ended) {
+	if lag > 0 && (s.troubled(st.told-settling, c.ended) || c.key.triesWithin(st.told-lag, st.acked+lag) >= fewestLags) {
 		return 2 * lag
 	}
 	return lag
+}
+
+// triesWithin counts the attempts to write the key within a time. k.mu is held.
+func (k *key) triesWithin(from, until time.Duration) (count int) {
+	for _, st := range k.states {
+		for _, t := range st.tries {
+			if t.ended >= from && t.began <= until {
+				count++
+			}
+		}
+	}
+	return count
 }
 
 // diedWithHolders reports whether the state with a number is from the other side of a partition,
