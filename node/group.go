@@ -70,8 +70,11 @@ type Group struct {
 	rates meter.Rates
 	sizes meter.Sizes
 
-	ctx      context.Context // ends when the group or its node closes
-	cancel   context.CancelFunc
+	// ctx ends when the group or its node closes. Loads and removals of many keys go on until its
+	// parent, tasksCtx, ends. stop ends ctx, and cancel ends both.
+	ctx, tasksCtx context.Context
+	stop, cancel  context.CancelFunc
+
 	tasks    task.Group // the loads; they are among the node's tasks too
 	changing sync.Mutex // held by Resize and SetTimes, so that all parts get the same settings
 	closing  sync.Once
@@ -81,31 +84,43 @@ type Group struct {
 // Name returns the group's name.
 func (g *Group) Name() string { return g.name }
 
-// Close frees the group's memory and its name on this node. It waits for the loads that callers
-// wait for, cancels the others, and refuses new ones. Then the group's methods fail with ErrClosed,
-// and the next members that have the group own its keys. Nothing is handed over to them. The error
-// says how many loads ignore the end of their context. Close may be called more than once, and
-// concurrently, but not by a Loader of the group.
+// Close frees the group's memory and its name on this node. Once the group's running writes have
+// ended, its methods fail with ErrClosed, and the next members that have the group own its keys.
+// Nothing is handed over to them. A member that is away drops its older values of the group when it
+// is back, if this node has taken writes meanwhile.
+//
+// Close then waits for the loads that callers wait for, and cancels the others. The error says how
+// many loads ignore the end of their context. Close may be called more than once, and concurrently,
+// but not by a Loader of the group.
 func (g *Group) Close() error {
 	g.closing.Do(func() { g.closeErr = g.close() })
 	return g.closeErr
 }
 
 func (g *Group) close() error {
-	ctx, cancel := context.WithTimeout(g.node.ctx, closeGrace)
+	n := g.node
+	g.loans.Close() // first: this may take a lease, and writes go on meanwhile
+	ctx, cancel := context.WithTimeout(n.ctx, closeGrace)
 	defer cancel()
-	g.tenure.Close(ctx)
-	g.loans.Close()
-	defer g.node.snapshots.Remove(&g.snapshot)
-	g.node.groups.remove(g)
+	g.tenure.Resign(ctx)
+
+	// No write reaches the group once others own its keys. So it must hold nothing by then, and
+	// nobody may join its loads.
+	g.stop()
+	g.flights.Seal()
+	g.local.Purge(0)
+
+	g.tenure.Close()
+	n.snapshots.Remove(&g.snapshot)
 	g.members.Close()
+	n.topKeys.Forget(g.name)
+	n.groups.remove(g) // others take over, and the name is free
+
 	if g.loader.Origin != nil {
 		g.loader.Origin.Close()
 	}
-	g.store.Purge() // so that a scan for removed prefixes ends
 	running := g.tasks.Close(g.loadTimeout() + closeGrace)
-	g.cancel() // first: from now on, nothing is stored
-	g.local.Purge(0)
+	g.cancel()
 	g.removals.Wait(context.Background()) // they are abandoned at once
 	if running > 0 {
 		return fmt.Errorf("node: close group %q: %d loads ignore the end of their context", g.name, running)

@@ -146,7 +146,8 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 		return nil, err
 	}
 	g := &Group{name: name, node: n, cfg: cfg, space: hashring.NewNamespace(name), made: time.Now()}
-	g.ctx, g.cancel = context.WithCancel(n.ctx)
+	g.tasksCtx, g.cancel = context.WithCancel(n.ctx)
+	g.ctx, g.stop = context.WithCancel(g.tasksCtx)
 	g.members = n.peers.NewGroup(g.ctx, name, cfg.Replicas, func() { g.noteView(); n.handoff.ViewChanged() })
 	g.lastRing.ring, g.lastRing.lends = g.members.View().Ring, g.members.View().Lends()
 	g.meter.Init(name, &n.topKeys)
@@ -174,7 +175,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	}
 	g.handoff.Init()
 	g.flights.Init(flight.Config{
-		Name: g.name, Context: g.ctx, Go: g.spawn, Clock: &n.clock, Timeout: g.loadTimeout, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
+		Name: g.name, Context: g.tasksCtx, Go: g.spawn, Clock: &n.clock, Timeout: g.loadTimeout, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		StoresNothing: n.storesNothing, MayMissWrites: n.mayMissWrites,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.handoff.IsElsewhere,
 		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError,
@@ -207,7 +208,7 @@ func (g *Group) initWrites() {
 		},
 	}
 	g.broadcast = broadcast.Group{
-		Node: &n.broadcast, Context: g.ctx, Go: g.spawn, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
+		Node: &n.broadcast, Context: g.tasksCtx, Go: g.spawn, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
 	}
 	g.removals.Init(&g.broadcast, &n.tasks, n.log)
 	cluster := &owners{n, g.members, g.tenure}

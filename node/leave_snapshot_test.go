@@ -329,11 +329,27 @@ func TestWhatAMemberHasRemovedAloneBetweenTwoRestartsIsGoneOnceItIsBack(t *testi
 	})
 }
 
+func TestAGroupThatClosesWithoutWritesKeepsNoSnapshotFromBeingRestored(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		all := s.machines(2, node.GroupConfig{})
+		keys := ownedBy(all[0].Node, "g", 20)
+		all[0].fill(keys)
+		stopAll(all...)
+		all[1].start(nil)
+		all[1].g.Close()
+		all[1].g = nodetest.Group(t, []*node.Node{all[1].Node}, "g", all[1].group)[0]
+		all[0].start(all[1])
+		time.Sleep(time.Minute)
+		all[0].wantFound(keys, len(keys))
+	})
+}
+
 func TestNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
 	for says, meanwhile := range map[string]func(other *machine){
 		"m1 has started without its snapshot": func(other *machine) { other.Close(); other.start(nil) },
 		"a log has overflowed":                func(other *machine) { other.g.Remove(other.s.t.Context(), testKeys(5000)...) },
 		"its group was closed": func(other *machine) {
+			other.g.Remove(other.s.t.Context(), "z")
 			other.g.Close()
 			other.g = nodetest.Group(other.s.t, []*node.Node{other.Node}, "g", other.group)[0]
 		},

@@ -73,12 +73,12 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 
 // Drop implements tenure.Store. Unlike a purge, it leaves no version behind: other members may hold
 // older values that are current.
-func (g *Group) Drop(kept, lost uint64) {
+func (g *Group) Drop(kept, lost uint64, written func(key string) bool) {
 	g.learned.set()
 	g.dropped.set()
 	g.Store.Flights.InvalidateAll(0, func() {}) // so that no load under way is stored
-	g.dropAll(func(_ string, version uint64) bool {
-		return version >= kept && (version <= lost || !hlc.IsWrite(version))
+	g.dropAll(func(key string, version uint64) bool {
+		return version >= kept && (version <= lost || !hlc.IsWrite(version)) && written(key)
 	})
 	g.Loans.RevokeAll()()
 }

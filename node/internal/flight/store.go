@@ -22,13 +22,18 @@ import (
 // Two members can issue the same version for concurrent writes of a key. Then the greater value
 // wins, so that all members end with the same one.
 
+// Seal makes the table store nothing any more. Flights go on for those who wait for them.
+func (t *Table) Seal() { t.sealed.Store(true) }
+
+func (t *Table) isSealed() bool { return t.sealed.Load() || t.cfg.Context.Err() != nil }
+
 // storeOutcomeLocked does with the store what the outcome of a flight says. It reports whether the
 // store holds the outcome's entry now.
 func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 	switch {
 	case out.Keep == nil && !out.Drop:
 		return false
-	case t.cfg.Context.Err() != nil:
+	case t.isSealed():
 		return false // the group was closed, and its store is empty
 	case f.unstorable || t.cfg.StoresNothing():
 		return false // no write may have reached this node
@@ -47,7 +52,7 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 // hands an entry over keeps it for a short time. If the key comes back to it meanwhile, the entry
 // with the full TTL must replace that one.
 func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool {
-	if e.Version < t.minVersionLocked(s, hash, key) || t.cfg.Context.Err() != nil {
+	if e.Version < t.minVersionLocked(s, hash, key) || t.isSealed() {
 		return false
 	}
 	held, ok := t.cfg.Store.Get(key)

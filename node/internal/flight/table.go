@@ -133,6 +133,7 @@ type Table struct {
 	cfg    Config
 	shards [shards]atomic.Pointer[shard] // nil until they are used: see shard
 	unused sync.Pool                     // of *inline, to reuse their memory
+	sealed atomic.Bool                   // see Seal
 
 	removals removals // by prefix
 }

@@ -74,6 +74,19 @@ func (c *TopKeys) Top(limit int) (top []Count, counted time.Duration) {
 	return top[:min(len(top), limit)], counted
 }
 
+// Forget forgets the keys of a group.
+func (c *TopKeys) Forget(group string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range []*window{&c.now, &c.last} {
+		w.slots = slices.DeleteFunc(w.slots, func(s count) bool { return s.key.Group == group })
+		clear(w.index)
+		for i, s := range w.slots {
+			w.index[s.key] = i
+		}
+	}
+}
+
 // compare orders counts for slices.SortFunc: more Gets come first.
 func compare(a, b Count) int {
 	return cmp.Or(cmp.Compare(b.Gets, a.Gets), strings.Compare(a.Group, b.Group), strings.Compare(a.Key.Key, b.Key.Key))

@@ -55,7 +55,11 @@ func (s *Set) NewGroup(ctx context.Context, name string, replicas int, onChange 
 func (g *Group) Open() { g.set.groups.Store(g.name, g) }
 
 // Close undoes Open.
-func (g *Group) Close() { g.set.groups.CompareAndDelete(g.name, g) }
+func (g *Group) Close() {
+	if g.set.groups.CompareAndDelete(g.name, g) {
+		g.set.forgetCounts(g.name)
+	}
+}
 
 // View returns what is known of the cluster now, with a ring of the members that have the group.
 func (g *Group) View() *View {

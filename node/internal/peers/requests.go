@@ -23,7 +23,7 @@ type groupOutcomes struct {
 	outcomes outcomes
 }
 
-// counts returns the outcomes of the requests for a group.
+// counts returns the outcomes of the requests for a group. They are kept only while it is open.
 func (p *state) counts(group string) outcomes {
 	if c := p.recent.Load(); c != nil && c.group == group {
 		return c.outcomes
@@ -33,7 +33,26 @@ func (p *state) counts(group string) outcomes {
 		c, _ = p.requests.LoadOrStore(group, &groupOutcomes{group, make(outcomes, len(transport.Codes())+1)})
 	}
 	p.recent.Store(c.(*groupOutcomes))
+	if _, open := p.set.groups.Load(group); !open { // last: Close may run at any moment
+		p.forgetCounts(group)
+	}
 	return c.(*groupOutcomes).outcomes
+}
+
+func (p *state) forgetCounts(group string) {
+	p.requests.Delete(group)
+	p.recent.Store(nil)
+}
+
+// forgetCounts forgets the outcomes of the requests for a group that is closed.
+func (s *Set) forgetCounts(group string) {
+	v := s.View()
+	for _, p := range v.Others {
+		p.forgetCounts(group)
+	}
+	for _, p := range v.RecentlyFailed() {
+		p.forgetCounts(group)
+	}
 }
 
 // Count counts a request of Send for a group, unless that is empty.

@@ -36,7 +36,6 @@ type history struct {
 	born          int64
 	met           map[uint64]*pb.Member // by ID; a Member is replaced, never changed
 	completeAfter int64                 // of met
-	closed        map[string]int64      // when groups were closed, and their logs lost
 	before        []*pb.Process         // from the snapshot, the latest first
 }
 
@@ -81,21 +80,13 @@ func (n *Node) Add(g *Group) {
 	}
 }
 
-// Remove must be called when a group is closed.
+// Remove must be called when a group is closed, after tenure.Group.Close.
 func (n *Node) Remove(g *Group) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.groups[g.Name] == g { // there may be a new one of its name
 		delete(n.groups, g.Name)
 	}
-	n.history.closed[g.Name] = now()
-	maps.DeleteFunc(n.history.closed, func(_ string, at int64) bool {
-		forgets := len(n.history.closed) > maxMet && since(at) > n.cfg.MaxAge
-		if forgets {
-			n.history.completeAfter = max(n.history.completeAfter, at)
-		}
-		return forgets
-	})
 }
 
 func (n *Node) allGroups() []*Group {
@@ -137,14 +128,20 @@ func (g *Group) spreadUnshared(before []*pb.Process) {
 	}
 }
 
-// current returns this process without its logs, and the earlier ones.
+// current returns this process with the logs of its closed groups, and the earlier ones. Get the
+// open groups first, or a group that closes meanwhile is missed.
 func (n *Node) current() (own *pb.Process, before []*pb.Process) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	h := &n.history
 	own = &pb.Process{Self: h.self, Born: h.born, Met: slices.Collect(maps.Values(h.met)), CompleteAfter: h.completeAfter}
-	for name, at := range h.closed {
-		own.Logs = append(own.Logs, &pb.Log{Group: []byte(name), CompleteAfter: at})
+	at := now()
+	for name, ago := range n.cfg.Tenure.ClosedLogs() {
+		if name == "" {
+			own.CompleteAfter = max(own.CompleteAfter, at-int64(ago))
+		} else {
+			own.Logs = append(own.Logs, &pb.Log{Group: []byte(name), CompleteAfter: at - int64(ago)})
+		}
 	}
 	return own, h.before
 }
@@ -152,6 +149,7 @@ func (n *Node) current() (own *pb.Process, before []*pb.Process) {
 // processes returns what a snapshot has of this process and the earlier ones. A member that has
 // disappeared counts as present, unless it is known to have ended: it may have gone on elsewhere.
 func (n *Node) processes(stopped int64) []*pb.Process {
+	groups := n.allGroups()
 	own, before := n.current()
 	end, from, unsure := now(), stopped, n.cfg.Tenure.MayBeRunning()
 	own.Self = &pb.Member{Id: own.Self.GetId(), Name: own.Self.GetName(), Until: end}
@@ -169,7 +167,7 @@ func (n *Node) processes(stopped int64) []*pb.Process {
 	} else if from > own.Born {
 		own.CompleteAfter = max(own.CompleteAfter, from)
 	}
-	for _, g := range n.allGroups() {
+	for _, g := range groups {
 		own.Logs = append(own.Logs, g.logSince(from))
 	}
 	return append([]*pb.Process{own}, before[:min(len(before), maxBefore-1)]...)
@@ -185,12 +183,12 @@ func (n *Node) Answer(question []byte) ([]byte, error) {
 }
 
 func (n *Node) answer(q *pb.Question) *pb.Answer {
-	own, before := n.current()
-	stopped := now() - q.StoppedNsAgo
-	a := &pb.Answer{Restoring: n.restores[string(q.Group)].isUnderWay(), WentOn: own.Born < stopped}
 	n.mu.Lock()
 	g := n.groups[string(q.Group)]
 	n.mu.Unlock()
+	own, before := n.current()
+	stopped := now() - q.StoppedNsAgo
+	a := &pb.Answer{Restoring: n.restores[string(q.Group)].isUnderWay(), WentOn: own.Born < stopped}
 	if from, _ := relevantFrom(own, q, stopped); g != nil && q.WantsWrites {
 		own.Logs = append(own.Logs, g.logSince(from-n.slack()))
 	}

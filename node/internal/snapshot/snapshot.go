@@ -81,7 +81,7 @@ type Node struct {
 // Init prepares a Node.
 func (n *Node) Init(cfg Config) {
 	n.cfg, n.groups, n.path = cfg, make(map[string]*Group), filepath.Join(cfg.Dir, FileName)
-	n.history = history{self: &pb.Member{Id: rand.Uint64(), Until: present}, born: now(), met: make(map[uint64]*pb.Member), closed: make(map[string]int64)}
+	n.history = history{self: &pb.Member{Id: rand.Uint64(), Until: present}, born: now(), met: make(map[uint64]*pb.Member)}
 }
 
 // now returns the time of day, because only that goes on between two processes.

@@ -45,6 +45,11 @@
 //	doubt.go     logs that are missing
 //	strays.go    who needs writes besides the holders of their keys
 //
-// node.go and group.go run it, exchange.go carries its messages, and log.go has the log. With the
-// same messages, replicas.go tells which groups a member has, and which keys it holds of them.
+// node.go and group.go run it, and exchange.go carries its messages. With the same messages,
+// replicas.go tells which groups a member has, and which keys it holds. These files have the log:
+//
+//	log.go     its records
+//	forget.go  what it keeps if it is full
+//	filter.go  the keys of the writes that it has forgotten
+//	closed.go  what remains of it after its group has closed
 package tenure

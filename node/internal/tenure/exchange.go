@@ -16,8 +16,9 @@ const (
 	// MaxQuestionBytes bounds a question. That is enough for 100,000 groups.
 	MaxQuestionBytes = 1 << 20
 
-	// maxLogBytes bounds the logs in one answer.
-	maxLogBytes = 32 << 20
+	// These bound the writes and the filters in one answer.
+	maxLogBytes    = 32 << 20
+	maxFilterBytes = 16 << 20
 
 	// Answers above smallAnswerBytes are decoded one at a time. A decoded log takes five times its
 	// size, and all members send theirs at once.
@@ -30,6 +31,7 @@ const (
 
 // ask sends a question, and applies the logs in its answer.
 func (n *Node) ask(q question) {
+	q.message.TakesFilters = true
 	n.tellGroups(q.message)
 	answer, err := n.exchange(q)
 	if len(answer) > smallAnswerBytes {
@@ -46,6 +48,7 @@ func (n *Node) ask(q question) {
 		return
 	}
 	n.noteReplicas(a, q.message.Groups)
+	n.keepFilters(a.EarlierLogs)
 	complete := true
 	if logs := append(a.Logs, a.EarlierLogs...); len(logs) > 0 {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
@@ -87,8 +90,7 @@ func (n *Node) learn(logs []*pb.Log, wasAlone bool) (complete bool) {
 		}
 		if part.Lost != 0 {
 			complete = false
-			n.cfg.Logger.Warn().Str("group", g.cfg.Name).Msg("more writes were missed than the log has room for: dropping older values")
-			g.cfg.Store.Drop(kept, part.Lost)
+			g.dropLost(part, kept)
 		}
 		writes := make([]Write, 0, len(part.Writes))
 		for _, w := range part.Writes {
@@ -101,6 +103,34 @@ func (n *Node) learn(logs []*pb.Log, wasAlone bool) (complete bool) {
 	return complete
 }
 
+// dropLost drops the values that the missing writes of a log may have replaced.
+func (g *Group) dropLost(part *pb.Log, kept uint64) {
+	warning := g.node.cfg.Logger.Warn().Str("group", g.cfg.Name)
+	if keys := decodeFilter(part.Filter); keys != nil {
+		warning.Msg("more writes were missed than the log has room for: dropping the keys that may be among them")
+		g.cfg.Store.Drop(kept, part.Lost, keys.has)
+		return
+	}
+	warning.Msg("more writes were missed than the log has room for, or its group was closed: dropping older values")
+	g.cfg.Store.Drop(kept, part.Lost, anyKey)
+}
+
+func anyKey(string) bool { return true }
+
+// keepFilters moves the filters of logs that are passed on into this member's logs. This member has
+// not missed their writes, so it drops nothing for them.
+func (n *Node) keepFilters(earlier []*pb.Log) {
+	for _, part := range earlier {
+		g, ok := n.group(part.Group)
+		if keys := decodeFilter(part.Filter); ok && keys != nil {
+			if now := n.now(); !g.log.addKeys(keys, part.Lost, now) {
+				g.lose(part.Lost, now)
+			}
+			part.Lost = 0
+		}
+	}
+}
+
 // Answer answers the question of another member.
 func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 	q, err := parse(question)
@@ -110,7 +140,10 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 	if q.From == 0 {
 		return nil, errors.New("the question has no sender")
 	}
-	n.noteGroups(q) // first: writes that begin in the new epoch must know them
+	// These come first: writes that begin in the new epoch must know them.
+	if n.noteReplicas(q, q.Groups); q.Round != 0 {
+		n.noteGroups(q)
+	}
 	var a draft
 	n.update(func(s *state, now time.Time) { a = s.answer(q, now) })
 	if a.Verdict == pb.Verdict_BUSY {
@@ -121,23 +154,38 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 		}
 	}
 	n.tellReplicas(a.Message, q.Groups)
-	room := maxLogBytes
-	a.Logs, a.EarlierLogs = n.readLogs(a.logs, &room), n.readLogs(a.earlierLogs, &room)
-	if slices.ContainsFunc(a.EarlierLogs, func(part *pb.Log) bool { return part.Lost != 0 }) {
-		a.EarlierLogs, a.CompleteMs, a.PassesLog = nil, 0, false
-	}
+	n.addLogs(&a, q)
 	return proto.Marshal(a.Message)
 }
 
-func (n *Node) readLogs(w window, room *int) (logs []*pb.Log) {
+// addLogs adds the logs to the answer to a question.
+//
+// The writes from just before an absence matter if their owner's log is missing: see earlierTerms.
+// So a member does not vouch if its filter lacks them.
+func (n *Node) addLogs(a *draft, q *pb.Message) {
+	left := room{maxLogBytes, maxFilterBytes}
+	var gap bool
+	if a.Logs, gap = n.readLogs(a.logs, q.Groups, &left); gap {
+		a.Vouches, a.Witness = false, false
+	}
+	a.EarlierLogs, gap = n.readLogs(a.earlierLogs, q.Groups, &left)
+	isLost := func(part *pb.Log) bool { return part.Lost != 0 && (part.Filter == nil || !q.TakesFilters) }
+	if gap || slices.ContainsFunc(a.EarlierLogs, isLost) {
+		a.EarlierLogs, a.CompleteMs, a.PassesLog = nil, 0, false
+	}
+}
+
+// readLogs returns the logs for a member with some groups. gap says that a filter lacks writes from
+// before w.needed.
+func (n *Node) readLogs(w window, groups []uint64, left *room) (logs []*pb.Log, gap bool) {
 	if w.from.IsZero() {
-		return nil
+		return nil, false
 	}
 	for g := range n.allGroups {
-		if part := g.log.read(w, room); part != nil {
+		if part, skipped := g.log.read(w, left); part != nil {
 			part.Group = g.hash
-			logs = append(logs, part)
+			logs, gap = append(logs, part), gap || skipped && part.Filter != nil
 		}
 	}
-	return logs
+	return append(logs, n.readClosed(w.needed, groups)...), gap
 }

@@ -1,7 +1,10 @@
 package tenure
 
 import (
+	"slices"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
@@ -115,7 +118,7 @@ func (s *State) Failed(q Question, err error, now time.Time)  { s.s.failed(q.q, 
 type Log struct{ l log }
 
 func NewLog(most int, now time.Time) *Log {
-	return &Log{log{most: most, born: now, reserve: func(int64) {}}}
+	return &Log{log{most: most, born: now, reserve: func(int64) {}, away: func() absences { return absences{nobody, nobody} }}}
 }
 
 func (l *Log) Add(w Write, now time.Time) { l.l.add(w, now) }
@@ -123,10 +126,38 @@ func (l *Log) Bytes() int                 { return l.l.bytes }
 
 func (l *Log) OnReserve(reserve func(int64)) { l.l.reserve = reserve }
 
-func (l *Log) Read(from, needed time.Time, room int) (writes []Write, lost uint64) {
-	part := l.l.read(window{from, needed}, &room)
+func (l *Log) Resize(most int) { l.l.resize(most) }
+
+// SetAway says when the first and the latest absence began.
+func (l *Log) SetAway(first, latest time.Time) {
+	l.l.away = func() absences { return absences{first.Sub(l.l.born), latest.Sub(l.l.born)} }
+}
+
+func (l *Log) Read(from, needed time.Time, bytes int) (writes []Write, lost uint64) {
+	part, _ := l.l.read(window{from, needed}, &room{bytes, bytes})
 	for _, w := range part.GetWrites() {
 		writes = append(writes, Write{string(w.Key), w.Version, w.Prefix})
 	}
 	return writes, part.GetLost()
 }
+
+// Drops returns which old values a member drops that has been away since a time.
+func (l *Log) Drops(since time.Time, bytes int) func(key string) bool {
+	part, _ := l.l.read(window{since, since}, &room{bytes, bytes})
+	var recorded filter
+	for _, w := range part.GetWrites() {
+		if sum := xxhash.Sum64(w.Key); w.Prefix {
+			recorded.hashes = append(recorded.hashes, prefixHash(sum))
+			recorded.addLength(uint32(len(w.Key)))
+		} else {
+			recorded.hashes = append(recorded.hashes, keyHash(sum))
+		}
+	}
+	slices.Sort(recorded.hashes)
+	keys := decodeFilter(part.GetFilter())
+	return func(key string) bool {
+		return recorded.has(key) || part.GetLost() != 0 && (keys == nil || keys.has(key))
+	}
+}
+
+const MaxClosed = maxClosed

@@ -38,26 +38,35 @@ type Store interface {
 	Learn(ctx context.Context, writes []Write)
 
 	// Drop drops all values that a write with a version up to lost may have replaced. It keeps
-	// those with a version below kept.
-	Drop(kept, lost uint64)
+	// those with a version below kept, and those of keys for which written is false.
+	Drop(kept, lost uint64, written func(key string) bool)
 }
 
 // Group is the tenure of a member in one cache group. Its methods may be called concurrently.
 type Group struct {
-	cfg   GroupConfig
-	node  *Node
-	hash  uint64 // of the name
-	log   log
-	round uint64 // that its keys wait for; 0 unless it is open; guarded by Node.mu
+	cfg  GroupConfig
+	node *Node
+	hash uint64 // of the name
+	log  log
 
-	opened atomic.Bool
+	// Node.mu guards these.
+	round   uint64 // that its keys wait for; 0 unless it orders writes
+	running int    // writes that have begun, and not ended
+
+	opened, resigned atomic.Bool
 }
 
 // NewGroup returns a group that orders no write until Open is called.
 func (n *Node) NewGroup(cfg GroupConfig) *Group {
+	born := n.now()
+	away := func() absences {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		return n.state.absencesAfter(born, n.now())
+	}
 	return &Group{
 		cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name),
-		log: log{most: cfg.LogBytes, born: n.now(), reserve: cfg.Reserve},
+		log: log{most: cfg.LogBytes, born: born, reserve: cfg.Reserve, away: away},
 	}
 }
 
@@ -71,16 +80,36 @@ func (g *Group) Open() {
 // Opened returns when the group was made.
 func (g *Group) Opened() time.Time { return g.log.born }
 
-// Close refuses further writes, and waits for those that run, or until ctx ends. The next owners
-// may begin as soon as the member says that it lacks the group.
-func (g *Group) Close(ctx context.Context) {
-	g.node.groups.CompareAndDelete(g.hash, g)
+// Resign refuses further writes, and waits for those of the group that run, or until ctx ends. The
+// next owners may begin as soon as the member says that it lacks the group.
+func (g *Group) Resign(ctx context.Context) {
+	g.resigned.Store(true)
 	g.node.update(func(*state, time.Time) { g.round = 0 })
-	g.node.AwaitRunning(ctx)
+	g.node.await(ctx, func(*state) bool { return g.running == 0 })
+}
+
+// Close gives up the log, which then counts as lost. The store gets no more logs of others, so it
+// must serve nothing any more.
+func (g *Group) Close() {
+	if lost := g.log.close(); lost.highest != 0 {
+		g.lose(lost.highest, g.log.born.Add(lost.last))
+	}
+	g.node.groups.CompareAndDelete(g.hash, g) // last: an answer must find the loss in one of the two
+}
+
+// lose notes that the log of the closed group has lost writes.
+func (g *Group) lose(highest uint64, last time.Time) {
+	g.node.closed.add(g.hash, closedLog{g.cfg.Name, last, highest})
 }
 
 // Log logs a write that the member has applied.
-func (g *Group) Log(w Write) { g.log.add(w, g.node.now()) }
+func (g *Group) Log(w Write) { g.logAt(w, g.node.now()) }
+
+func (g *Group) logAt(w Write, now time.Time) {
+	if !g.log.add(w, now) {
+		g.lose(w.Version, now)
+	}
+}
 
 // Recent calls each with the writes that were logged within a time, and how long ago that was. The
 // keys must not be changed. If the log has forgotten writes, it returns the age of the last one.
@@ -93,7 +122,7 @@ func (g *Group) Recent(within time.Duration, each func(key []byte, version uint6
 // Missed notes that a member was sent a write, and may not have got it.
 func (g *Group) Missed(id ID, w Write) {
 	now := g.node.now()
-	g.log.add(w, now) // again: the member may have got the log since the write began
+	g.logAt(w, now) // again: the member may have got the log since the write began
 	g.node.update(func(s *state, _ time.Time) {
 		if m := s.members[id]; m != nil {
 			s.miss(m, now)
@@ -116,7 +145,7 @@ func (g *Group) Spread(ctx context.Context, writes []Write) {
 // in the View with a serial.
 func (g *Group) MayLend(serial, hash uint64) bool {
 	n := g.node
-	if g.opened.Load() && n.settled.Load() == serial {
+	if g.opened.Load() && !g.resigned.Load() && n.settled.Load() == serial {
 		return true
 	}
 	n.mu.Lock()
@@ -179,11 +208,25 @@ func (g *Group) Begin(ctx context.Context, serial, hash uint64) (end func(), err
 		case s.view.Serial != serial || g.round == 0:
 			err = ErrChanged
 		case s.mayOrder(g.round, hash):
-			end, err = n.beginLocked(), nil
+			end, err = g.beginLocked(), nil
 		default:
 			return false
 		}
 		return true
 	})
 	return end, err
+}
+
+// beginLocked is Node.beginLocked for a write that Resign waits for.
+func (g *Group) beginLocked() (end func()) {
+	n := g.node
+	epoch := n.state.running.begin()
+	g.running++
+	return func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if g.running--; n.state.running.end(epoch) || g.round == 0 {
+			n.broadcastLocked()
+		}
+	}
 }

@@ -2,7 +2,7 @@ package tenure
 
 import (
 	"encoding/binary"
-	"math"
+	"iter"
 	"slices"
 	"sync"
 	"time"
@@ -42,14 +42,15 @@ const (
 	headBytes = 8 + 8 + 4
 )
 
-// log has the last writes of a group. It forgets the oldest ones if it is full. Its methods may be
-// called concurrently.
+// log has the last writes of a group. It forgets the oldest ones if it is full: see forget.go. Its
+// methods may be called concurrently.
 //
 // The newest chunk has one record for each key. So keys that are written all the time, such as
 // counters, do not fill the log.
 type log struct {
 	born    time.Time         // the times of records count from it
 	reserve func(bytes int64) // see GroupConfig.Reserve
+	away    func() absences   // takes Node.mu, which comes before mu
 
 	mu       sync.Mutex        // guards following
 	most     int               // bytes
@@ -58,16 +59,43 @@ type log struct {
 	offsets  int               // how many offsets newest has room for
 	bytes    int               // of the chunks and of newest
 	reserved int               // the sum of all calls of reserve
-	lost     chunk             // without records: what was forgotten
+	lost     extent            // of the writes that no chunk has any more
+	closed   bool              // all writes are lost at once
 }
 
-// chunk has records without pointers, which the garbage collector need not look at. Only the newest
-// chunk changes.
+// chunk has the writes of a span of time, without pointers that the garbage collector must look at.
+// It has either their records or their keys. Only the records of the newest chunk change.
 type chunk struct {
+	extent
 	records []byte
-	last    time.Duration // the time of its last record
+	keys    filter
+}
+
+func (c *chunk) bytes() int { return cap(c.records) + c.keys.bytes() }
+
+// since returns the records from a time on.
+func (c *chunk) since(from time.Duration) iter.Seq[record] {
+	return func(yield func(record) bool) {
+		for r := record(c.records); len(r) > 0; r = r[headBytes+len(r.key()):] {
+			if r.at() >= from && !yield(r) {
+				return
+			}
+		}
+	}
+}
+
+// extent bounds some writes. The zero value means none.
+type extent struct {
+	last    time.Duration // the time of the last one
 	highest uint64        // the highest version
 }
+
+func (e *extent) absorb(other extent) {
+	e.last, e.highest = max(e.last, other.last), max(e.highest, other.highest)
+}
+
+// reaches reports whether there is a write from a time on.
+func (e extent) reaches(from time.Duration) bool { return e.highest != 0 && e.last >= from }
 
 // record is a record of a chunk, and all that follow it.
 type record []byte
@@ -77,31 +105,69 @@ func (r record) version() uint64   { return binary.LittleEndian.Uint64(r[8:]) }
 func (r record) isPrefix() bool    { return r[16]&1 == 1 }
 func (r record) key() []byte       { return r[headBytes : headBytes+binary.LittleEndian.Uint32(r[16:])>>1] }
 
-func (l *log) add(w Write, now time.Time) {
+// add logs a write. It returns false if the log is closed.
+func (l *log) add(w Write, now time.Time) bool {
 	hash := xxhash.Sum64String(w.Key)
 	l.mu.Lock()
+	if l.closed {
+		l.mu.Unlock()
+		return false
+	}
 	l.addLocked(w, hash, now)
 	l.trimAndUnlock()
+	return true
+}
+
+// addKeys logs writes of which only the keys are known. It returns false if the log is closed.
+func (l *log) addKeys(keys *filter, highest uint64, now time.Time) bool {
+	l.mu.Lock()
+	if l.closed {
+		l.mu.Unlock()
+		return false
+	}
+	c := chunk{extent: extent{now.Sub(l.born), highest}, keys: *keys}
+	l.chunks, l.bytes = append(l.chunks, c), l.bytes+c.bytes()
+	l.endChunkLocked()
+	l.trimAndUnlock()
+	return true
+}
+
+// close loses all writes, and returns their extent.
+func (l *log) close() extent {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.loseLocked(len(l.chunks))
+	l.resizeOffsetsLocked(0)
+	l.closed, l.newest = true, nil
+	return l.lost
 }
 
 // ResizeLog changes GroupConfig.LogBytes. The log forgets the oldest writes that do not fit.
-func (g *Group) ResizeLog(bytes int) {
-	l := &g.log
+func (g *Group) ResizeLog(bytes int) { g.log.resize(bytes) }
+
+func (l *log) resize(bytes int) {
 	l.mu.Lock()
 	if l.most = bytes; len(l.chunks) > 0 && l.bytes > l.most {
-		// The newest chunk and its offsets may be too large by themselves.
-		l.resizeOffsetsLocked(0)
-		l.chunks, l.newest = append(l.chunks, chunk{last: l.chunks[len(l.chunks)-1].last}), map[uint64]uint32{}
+		l.endChunkLocked() // the newest chunk and its offsets may be too large by themselves
 	}
 	l.trimAndUnlock()
 }
 
-// trimAndUnlock forgets the chunks that do not fit, and counts the rest towards the budget.
+// endChunkLocked adds an empty chunk, so that all others may be forgotten.
+func (l *log) endChunkLocked() {
+	l.resizeOffsetsLocked(0)
+	l.chunks, l.newest = append(l.chunks, chunk{extent: extent{last: l.chunks[len(l.chunks)-1].last}}), map[uint64]uint32{}
+}
+
+// trimAndUnlock forgets what does not fit, and counts the rest towards the budget.
 func (l *log) trimAndUnlock() {
-	for ; l.bytes > l.most && len(l.chunks) > 1; l.chunks = l.chunks[1:] {
-		l.bytes -= cap(l.chunks[0].records)
-		l.lost.absorb(l.chunks[0])
-		l.chunks[0] = chunk{}
+	if l.bytes > l.most && len(l.chunks) > 1 {
+		l.mu.Unlock()
+		away := l.away()
+		l.mu.Lock()
+		for l.bytes > l.most && len(l.chunks) > 1 {
+			l.forgetLocked(away)
+		}
 	}
 	counted := max(min(l.bytes, l.most)-minLogBytes, 0) / reserveStep * reserveStep
 	grown := counted - l.reserved
@@ -115,7 +181,7 @@ func (l *log) trimAndUnlock() {
 func (l *log) addLocked(w Write, hash uint64, now time.Time) {
 	r := l.recordForLocked(w, hash)
 	c := &l.chunks[len(l.chunks)-1]
-	c.last, c.highest = max(c.last, now.Sub(l.born)), max(c.highest, w.Version)
+	c.absorb(extent{now.Sub(l.born), w.Version})
 	binary.LittleEndian.PutUint64(r, uint64(c.last))
 	binary.LittleEndian.PutUint64(r[8:], max(r.version(), w.Version))
 }
@@ -149,70 +215,89 @@ func (l *log) resizeOffsetsLocked(n int) {
 	l.offsets = n
 }
 
-func (c *chunk) absorb(other chunk) {
-	c.last, c.highest = max(c.last, other.last), max(c.highest, other.highest)
-}
-
 func (l *log) isEmpty() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.chunks) == 0
+	return len(l.chunks) == 0 && l.lost.highest == 0
 }
 
-// read returns the writes in a window, or nil if there are none. It takes their size from room.
-// Writes for which there is no room count as lost.
-func (l *log) read(w window, room *int) *pb.Log {
-	from := w.from.Sub(l.born)
-	chunks, lost := l.since(from, room)
-	part := &pb.Log{}
-	if lost.last >= w.needed.Sub(l.born) {
-		part.Lost = lost.highest
-	}
-	for _, c := range chunks {
-		for r := record(c.records); len(r) > 0; r = r[headBytes+len(r.key()):] {
-			if r.at() >= from {
-				part.Writes = append(part.Writes, &pb.Write{Key: r.key(), Version: r.version(), Prefix: r.isPrefix()})
+// room is how many bytes an answer may still take.
+type room struct{ records, filters int }
+
+// read returns the writes in a window, or nil if there are none. Of those for which there is no
+// room, it returns the keys. gap says that it has left out writes from before w.needed.
+func (l *log) read(w window, room *room) (part *pb.Log, gap bool) {
+	from, needed := w.from.Sub(l.born), w.needed.Sub(l.born)
+	chunks, lost := l.since(from)
+	part, gap = &pb.Log{}, lost.reaches(from)
+	var keys filter
+	for _, c := range slices.Backward(chunks) {
+		switch {
+		case c.keys.bytes() == 0 && len(c.records) <= room.records:
+			room.records -= len(c.records)
+			part.Writes = append(c.writesSince(from), part.Writes...)
+		case c.reaches(needed):
+			part.Lost = max(part.Lost, c.highest)
+			keys.join(&c.keys)
+			for r := range c.since(from) {
+				keys.add(r)
 			}
+		default:
+			gap = true
 		}
 	}
-	if part.Lost == 0 && len(part.Writes) == 0 {
-		return nil
+	switch {
+	case lost.reaches(needed):
+		part.Lost = max(part.Lost, lost.highest)
+	case part.Lost != 0:
+		part.Filter = keys.encode(&room.filters)
+	case len(part.Writes) == 0:
+		return nil, gap
 	}
-	return part
+	return part, gap
+}
+
+func (c *chunk) writesSince(from time.Duration) (writes []*pb.Write) {
+	for r := range c.since(from) {
+		writes = append(writes, &pb.Write{Key: r.key(), Version: r.version(), Prefix: r.isPrefix()})
+	}
+	return writes
 }
 
 // each calls do with the records from a time on. It returns the time of the last one that was
 // forgotten, and false if none was.
 func (l *log) each(from time.Time, do func(r record, at time.Time)) (lostAt time.Time, lost bool) {
-	room := math.MaxInt
-	chunks, _ := l.since(from.Sub(l.born), &room)
+	chunks, _ := l.since(from.Sub(l.born))
 	for _, c := range chunks {
-		for r := record(c.records); len(r) > 0; r = r[headBytes+len(r.key()):] {
-			if at := l.born.Add(r.at()); !at.Before(from) {
-				do(r, at)
-			}
+		for r := range c.since(from.Sub(l.born)) {
+			do(r, l.born.Add(r.at()))
 		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.born.Add(l.lost.last), l.lost.highest != 0
+	forgotten := l.lost
+	for _, c := range l.chunks {
+		if c.keys.bytes() > 0 {
+			forgotten.absorb(c.extent)
+		}
+	}
+	return l.born.Add(forgotten.last), forgotten.highest != 0
 }
 
-// since returns the newest chunks from a time on that fit into room, and what is missing of them.
-func (l *log) since(from time.Duration, room *int) (chunks []chunk, lost chunk) {
+// since returns the chunks with writes from a time on, and what the log has lost. It copies all
+// that may change.
+func (l *log) since(from time.Duration) (chunks []chunk, lost extent) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	i := len(l.chunks)
-	for ; i > 0 && l.chunks[i-1].last >= from && len(l.chunks[i-1].records) <= *room; i-- {
-		*room -= len(l.chunks[i-1].records)
+	for i, c := range l.chunks {
+		if c.last < from {
+			continue
+		}
+		if i == len(l.chunks)-1 {
+			c.records = slices.Clone(c.records)
+		}
+		c.keys.bitmap = slices.Clone(c.keys.bitmap)
+		chunks = append(chunks, c)
 	}
-	lost = l.lost
-	for _, c := range l.chunks[:i] {
-		lost.absorb(c)
-	}
-	if chunks = slices.Clone(l.chunks[i:]); len(chunks) > 0 {
-		newest := &chunks[len(chunks)-1]
-		newest.records = slices.Clone(newest.records)
-	}
-	return chunks, lost
+	return chunks, l.lost
 }

@@ -53,6 +53,8 @@ type Node struct {
 	groups  sync.Map      // the hash of the name to *Group
 	wake    chan struct{} // holds an element if a question may be due
 
+	closed closedLogs
+
 	decoding chan struct{} // holds an element while a large answer is decoded and applied
 	noting   sync.Mutex    // held while groups are told of a member's replicas; taken before mu
 
@@ -268,7 +270,7 @@ func (n *Node) drop(lost loss, upTo uint64) {
 	n.cfg.Logger.Warn().Msg("the log of another member is missing: dropping the values that it may have replaced")
 	for g := range n.allGroups {
 		if lost == loseAll || g.cfg.HasOrigin {
-			g.cfg.Store.Drop(0, upTo)
+			g.cfg.Store.Drop(0, upTo, anyKey)
 		}
 	}
 	n.update(func(*state, time.Time) { n.dropping-- })
@@ -470,7 +472,7 @@ func (l *localOf) holdsValues() bool {
 }
 
 func (l *localOf) hasWritten() bool {
-	return l.anyGroup(func(g *Group) bool { return !g.log.isEmpty() })
+	return l.anyGroup(func(g *Group) bool { return !g.log.isEmpty() }) || !l.closed.isEmpty()
 }
 
 func (l *localOf) lags() bool { return l.cfg.Lags() }

@@ -29,7 +29,6 @@ func (n *Node) tellReplicas(a *pb.Message, groups []uint64) {
 
 // noteGroups tells the groups that the sender of a question has them.
 func (n *Node) noteGroups(q *pb.Message) {
-	n.noteReplicas(q, q.Groups)
 	var name string
 	n.mu.Lock()
 	if m := n.state.members[ID(q.From)]; m != nil {

@@ -103,7 +103,7 @@ type Message struct {
 	HasReceiver bool `protobuf:"varint,7,opt,name=has_receiver,json=hasReceiver,proto3" json:"has_receiver,omitempty"`
 	// The sender gets no writes, because others cannot reach it.
 	Unreached bool `protobuf:"varint,8,opt,name=unreached,proto3" json:"unreached,omitempty"`
-	// The xxHashes of the names of the sender's groups.
+	// The xxHashes of the names of the sender's groups. Earlier releases send them only with a round.
 	Groups []uint64 `protobuf:"fixed64,9,rep,packed,name=groups,proto3" json:"groups,omitempty"`
 	// The sum of the IDs in the sender's view, its own included.
 	ViewSum uint64 `protobuf:"fixed64,10,opt,name=view_sum,json=viewSum,proto3" json:"view_sum,omitempty"`
@@ -114,8 +114,10 @@ type Message struct {
 	// The sender needs the writes of so many milliseconds, as far as the receiver still has them.
 	StraysMs uint64 `protobuf:"varint,22,opt,name=strays_ms,json=straysMs,proto3" json:"strays_ms,omitempty"`
 	// How many milliseconds ago the pause began from which the sender is back.
-	PausedMs uint64  `protobuf:"varint,25,opt,name=paused_ms,json=pausedMs,proto3" json:"paused_ms,omitempty"`
-	Verdict  Verdict `protobuf:"varint,13,opt,name=verdict,proto3,enum=p2pcache.tenure.Verdict" json:"verdict,omitempty"`
+	PausedMs uint64 `protobuf:"varint,25,opt,name=paused_ms,json=pausedMs,proto3" json:"paused_ms,omitempty"`
+	// The sender understands Log.filter, so it may get earlier_logs whose beginning is missing.
+	TakesFilters bool    `protobuf:"varint,30,opt,name=takes_filters,json=takesFilters,proto3" json:"takes_filters,omitempty"`
+	Verdict      Verdict `protobuf:"varint,13,opt,name=verdict,proto3,enum=p2pcache.tenure.Verdict" json:"verdict,omitempty"`
 	// The logs have all writes that the receiver has missed, also those of other owners.
 	Witness bool `protobuf:"varint,14,opt,name=witness,proto3" json:"witness,omitempty"`
 	// Members that the receiver may not have heard of.
@@ -293,6 +295,13 @@ func (x *Message) GetPausedMs() uint64 {
 	return 0
 }
 
+func (x *Message) GetTakesFilters() bool {
+	if x != nil {
+		return x.TakesFilters
+	}
+	return false
+}
+
 func (x *Message) GetVerdict() Verdict {
 	if x != nil {
 		return x.Verdict
@@ -459,9 +468,11 @@ type Log struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The xxHash of the group's name.
 	Group uint64 `protobuf:"fixed64,1,opt,name=group,proto3" json:"group,omitempty"`
-	// Not 0 if the beginning is missing: no write in that part has a higher version.
-	Lost          uint64   `protobuf:"fixed64,2,opt,name=lost,proto3" json:"lost,omitempty"`
-	Writes        []*Write `protobuf:"bytes,3,rep,name=writes,proto3" json:"writes,omitempty"`
+	// Not 0 if writes are missing: none of them has a higher version.
+	Lost   uint64   `protobuf:"fixed64,2,opt,name=lost,proto3" json:"lost,omitempty"`
+	Writes []*Write `protobuf:"bytes,3,rep,name=writes,proto3" json:"writes,omitempty"`
+	// The keys of all missing writes. Without it, they may have been any keys.
+	Filter        *Filter `protobuf:"bytes,4,opt,name=filter,proto3" json:"filter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -517,6 +528,77 @@ func (x *Log) GetWrites() []*Write {
 	return nil
 }
 
+func (x *Log) GetFilter() *Filter {
+	if x != nil {
+		return x.Filter
+	}
+	return nil
+}
+
+// Filter is a set of keys and prefixes, which may seem to have others too. The hash of a key is the
+// low half of its xxHash, and that of a prefix is the high half. Each is in hashes or in bitmap.
+type Filter struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Hashes []uint32               `protobuf:"fixed32,1,rep,packed,name=hashes,proto3" json:"hashes,omitempty"`
+	// Its length is 0 or a power of two. A hash h sets the bits h and h * 0x9E3779B97F4A7C15 >> 32,
+	// both modulo the number of bits. Bit 0 is the lowest one of the first byte.
+	Bitmap        []byte   `protobuf:"bytes,2,opt,name=bitmap,proto3" json:"bitmap,omitempty"`
+	PrefixLengths []uint32 `protobuf:"varint,3,rep,packed,name=prefix_lengths,json=prefixLengths,proto3" json:"prefix_lengths,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Filter) Reset() {
+	*x = Filter{}
+	mi := &file_tenure_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Filter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Filter) ProtoMessage() {}
+
+func (x *Filter) ProtoReflect() protoreflect.Message {
+	mi := &file_tenure_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Filter.ProtoReflect.Descriptor instead.
+func (*Filter) Descriptor() ([]byte, []int) {
+	return file_tenure_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Filter) GetHashes() []uint32 {
+	if x != nil {
+		return x.Hashes
+	}
+	return nil
+}
+
+func (x *Filter) GetBitmap() []byte {
+	if x != nil {
+		return x.Bitmap
+	}
+	return nil
+}
+
+func (x *Filter) GetPrefixLengths() []uint32 {
+	if x != nil {
+		return x.PrefixLengths
+	}
+	return nil
+}
+
 // Write is a write without its value.
 type Write struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -530,7 +612,7 @@ type Write struct {
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_tenure_proto_msgTypes[3]
+	mi := &file_tenure_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -542,7 +624,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[3]
+	mi := &file_tenure_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -555,7 +637,7 @@ func (x *Write) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Write.ProtoReflect.Descriptor instead.
 func (*Write) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{3}
+	return file_tenure_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Write) GetKey() []byte {
@@ -583,7 +665,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xd1\x06\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xf6\x06\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -604,7 +686,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\x06age_ms\x18\v \x01(\x04R\x05ageMs\x12\x1b\n" +
 	"\twas_alone\x18\f \x01(\bR\bwasAlone\x12\x1b\n" +
 	"\tstrays_ms\x18\x16 \x01(\x04R\bstraysMs\x12\x1b\n" +
-	"\tpaused_ms\x18\x19 \x01(\x04R\bpausedMs\x122\n" +
+	"\tpaused_ms\x18\x19 \x01(\x04R\bpausedMs\x12#\n" +
+	"\rtakes_filters\x18\x1e \x01(\bR\ftakesFilters\x122\n" +
 	"\averdict\x18\r \x01(\x0e2\x18.p2pcache.tenure.VerdictR\averdict\x12\x18\n" +
 	"\awitness\x18\x0e \x01(\bR\awitness\x121\n" +
 	"\amembers\x18\x0f \x03(\v2\x17.p2pcache.tenure.MemberR\amembers\x12(\n" +
@@ -625,11 +708,16 @@ const file_tenure_proto_rawDesc = "" +
 	"\n" +
 	"log_passed\x18\x05 \x01(\bR\tlogPassed\x12\x19\n" +
 	"\blog_lost\x18\x06 \x01(\bR\alogLost\x12\x17\n" +
-	"\aterm_ms\x18\a \x01(\rR\x06termMs\"_\n" +
+	"\aterm_ms\x18\a \x01(\rR\x06termMs\"\x90\x01\n" +
 	"\x03Log\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x06R\x05group\x12\x12\n" +
 	"\x04lost\x18\x02 \x01(\x06R\x04lost\x12.\n" +
-	"\x06writes\x18\x03 \x03(\v2\x16.p2pcache.tenure.WriteR\x06writes\"K\n" +
+	"\x06writes\x18\x03 \x03(\v2\x16.p2pcache.tenure.WriteR\x06writes\x12/\n" +
+	"\x06filter\x18\x04 \x01(\v2\x17.p2pcache.tenure.FilterR\x06filter\"_\n" +
+	"\x06Filter\x12\x16\n" +
+	"\x06hashes\x18\x01 \x03(\aR\x06hashes\x12\x16\n" +
+	"\x06bitmap\x18\x02 \x01(\fR\x06bitmap\x12%\n" +
+	"\x0eprefix_lengths\x18\x03 \x03(\rR\rprefixLengths\"K\n" +
 	"\x05Write\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x06R\aversion\x12\x16\n" +
@@ -652,25 +740,27 @@ func file_tenure_proto_rawDescGZIP() []byte {
 }
 
 var file_tenure_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tenure_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_tenure_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_tenure_proto_goTypes = []any{
 	(Verdict)(0),    // 0: p2pcache.tenure.Verdict
 	(*Message)(nil), // 1: p2pcache.tenure.Message
 	(*Member)(nil),  // 2: p2pcache.tenure.Member
 	(*Log)(nil),     // 3: p2pcache.tenure.Log
-	(*Write)(nil),   // 4: p2pcache.tenure.Write
+	(*Filter)(nil),  // 4: p2pcache.tenure.Filter
+	(*Write)(nil),   // 5: p2pcache.tenure.Write
 }
 var file_tenure_proto_depIdxs = []int32{
 	0, // 0: p2pcache.tenure.Message.verdict:type_name -> p2pcache.tenure.Verdict
 	2, // 1: p2pcache.tenure.Message.members:type_name -> p2pcache.tenure.Member
 	3, // 2: p2pcache.tenure.Message.logs:type_name -> p2pcache.tenure.Log
 	3, // 3: p2pcache.tenure.Message.earlier_logs:type_name -> p2pcache.tenure.Log
-	4, // 4: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	5, // 4: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
+	4, // 5: p2pcache.tenure.Log.filter:type_name -> p2pcache.tenure.Filter
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_tenure_proto_init() }
@@ -684,7 +774,7 @@ func file_tenure_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tenure_proto_rawDesc), len(file_tenure_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

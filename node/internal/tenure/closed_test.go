@@ -1,0 +1,51 @@
+package tenure_test
+
+import (
+	"slices"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+)
+
+func TestAClosedLogCountsAsLostEvenIfItsNameIsForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var n tenure.Node
+		n.Init(tenure.Config{Context: t.Context(), Clock: new(hlc.Clock), Timing: tenure.Timing{Pause: time.Second, Term: time.Second}})
+		open := func(name string) *tenure.Group {
+			g := n.NewGroup(tenure.GroupConfig{Name: name, LogBytes: tenure.LogBytes(0)})
+			g.Open()
+			return g
+		}
+		open("stays")
+		time.Sleep(time.Minute)
+		for i := range 2 * tenure.MaxClosed {
+			g := open(strconv.Itoa(i))
+			g.Close()
+			g.Log(tenure.Write{Key: "late", Version: 1})
+			time.Sleep(time.Millisecond)
+		}
+		if kept := len(n.ClosedLogs()); kept > tenure.MaxClosed+1 {
+			t.Errorf("it remembers %d groups", kept)
+		}
+		first, stays := xxhash.Sum64String("0"), xxhash.Sum64String("stays")
+		question, _ := proto.Marshal(&pb.Message{From: 2, WasAlone: true, AgeMs: 30_000, Groups: []uint64{first, stays}})
+		answer, err := n.Answer(t.Context(), question)
+		var a pb.Message
+		if err != nil || proto.Unmarshal(answer, &a) != nil {
+			t.Fatal(err)
+		}
+		for group, want := range map[uint64]bool{first: true, stays: false} {
+			if lost := slices.ContainsFunc(a.Logs, func(l *pb.Log) bool { return l.Group == group && l.Lost != 0 }); lost != want {
+				t.Errorf("a log counts as lost: %v, want %v", lost, want)
+			}
+		}
+	})
+}
