@@ -38,3 +38,6 @@ func (g *Group) Peek(member, key string) bool {
 
 // InvalidateHere has this member alone hear of a write.
 func (g *Group) InvalidateHere(key string) { g.local.Remove(g.space.Hash(key), key, 0) }
+
+// Evict drops a key from this node's store, as if it needed the room.
+func (g *Group) Evict(key string) { g.store.Remove(key) }

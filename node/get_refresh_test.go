@@ -413,3 +413,26 @@ func TestARefreshThatPanicsPauses(t *testing.T) {
 		}
 	})
 }
+
+func TestAWrittenValueIsNotRefreshedBeforeItsTTL(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, o := s.start(2), &origin{answer: nothing}
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, TTL: 10 * time.Second})
+		keys := ownedBy(nodes[0], "scores", 2)
+		mustSet(t, groups[0], keys[0], "1")
+		mustUpdate(t, groups[0], keys[1], count(1))
+		for _, key := range keys {
+			mustBorrow(t, groups[1], key, "1")
+		}
+		for range 990 {
+			time.Sleep(10 * time.Millisecond)
+			for _, key := range keys {
+				mustGet(t, groups[0], key, "1")
+				mustBorrow(t, groups[1], key, "1")
+			}
+		}
+		if n := o.calls.Load(); n > 0 {
+			t.Errorf("%d loads", n)
+		}
+	})
+}

@@ -71,7 +71,7 @@ type GroupConfig struct {
 
 	// RefreshAhead is the last part of a TTL, as a share of it, in which a hot value is refreshed
 	// in the background. So nobody has to wait when the value expires. If zero, 0.1; if negative,
-	// values are not refreshed ahead; at most 0.5.
+	// values are not refreshed ahead; at most 0.5. Values that were Set or updated never are.
 	RefreshAhead float64
 
 	// HotTTL limits the life of the copies that a node keeps of keys that its peers own. If

@@ -233,7 +233,7 @@ func (g *Group) initLoads() {
 	}
 	g.loader = load.Loader{
 		Flights: &g.flights, Store: &g.store, Expiry: &g.expiry, MaxLoads: cfg.MaxLoads, Hash: g.space.Hash,
-		Find: g.finder.Find, Revoke: g.loans.RevokeIfLent, Unsure: g.unsure,
+		Find: g.finder.Find, Revoke: g.loans.RevokeIfLent, Unsure: g.unsure, Others: &g.broadcast,
 	}
 	if cfg.LoadMany != nil {
 		g.loader.MaxLoadKeys = cfg.MaxLoadKeys

@@ -3,14 +3,18 @@ package node
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -21,82 +25,116 @@ import (
 // for itself, and stores nothing. Otherwise the two programs would replace each other's values for
 // as long as both run.
 
-// getDecodable gets a key whose value the caller could not decode. It calls decode with one value
-// after another until that returns nil.
-func (g *Group) getDecodable(ctx context.Context, key string, decode func(Value) error) error {
+// decoding gets keys whose values a caller could not decode. It takes each step for all keys
+// together, so that they share requests and calls of the origin.
+type decoding struct {
+	group  *Group
+	keys   []string
+	decode func(i int, v Value) error
+
+	versions []uint64 // of the last value of each key that could not be decoded
+	errs     []error  // of each key
+}
+
+// getDecodable calls decode with one value after another of each key, until that returns nil. It
+// returns an error or nil for each key. The group must have an origin.
+func (g *Group) getDecodable(ctx context.Context, keys []string, decode func(i int, v Value) error) []error {
 	ctx = cmp.Or(ctx, context.Background())
-	var bad flight.Answer
-	if err := g.get(ctx, key, &bad); err != nil {
-		return err
-	}
-	cause := decode(valueOf(&bad)) // the value may have changed since the caller tried
-	if cause == nil || g.cfg.Load == nil {
-		return cause
-	}
+	d := decoding{group: g, keys: keys, decode: decode, versions: make([]uint64, len(keys)), errs: make([]error, len(keys))}
+	var left []int
+	g.getMany(ctx, keys, func(i int, r *flight.Outcome) { // the value may have changed since the caller tried
+		if d.errs[i] = r.Err; r.Err != nil {
+			return
+		}
+		if d.errs[i], d.versions[i] = decode(i, valueOf(&r.Answer)), r.Version; d.errs[i] != nil {
+			left = append(left, i)
+		}
+	})
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
-	hash := g.space.Hash(key)
-	for _, next := range []func(context.Context, uint64, string, uint64) (flight.Answer, error){g.askForNewer, g.loadForSelf} {
-		a, err := next(ctx, hash, key, bad.Version)
-		switch {
-		case errors.Is(err, load.ErrReloaded) || err == nil && a.Absent:
-		case err != nil:
-			return fmt.Errorf("%w; loading it again: %w", cause, err)
-		case decode(valueOf(&a)) == nil:
-			return nil
+	for some := range slices.Chunk(left, maxFlights) {
+		some = d.take(some, d.askOwners(ctx, some))
+		d.take(some, g.loader.Reload(ctx, d.unusable(some, false)))
+	}
+	return d.errs
+}
+
+// take decodes the results for some keys, and returns the keys that need the next step.
+func (d *decoding) take(some []int, results []flight.Result) (left []int) {
+	for n, i := range some {
+		switch r := &results[n]; {
+		case errors.Is(r.Err, load.ErrReloaded) || r.Err == nil && r.Absent:
+			left = append(left, i)
+		case r.Err != nil:
+			d.errs[i] = fmt.Errorf("%w; loading it again: %w", d.errs[i], r.Err)
+		case d.decode(i, valueOf(&r.Answer)) == nil:
+			d.errs[i] = nil
 		default:
-			bad = a
+			d.versions[i], left = r.Version, append(left, i)
 		}
 	}
-	return cause
+	return left
 }
 
-// askForNewer asks the key's owner for something newer than a version. It returns load.ErrReloaded
-// if the owner has nothing newer, or does not answer.
-func (g *Group) askForNewer(ctx context.Context, hash uint64, key string, version uint64) (flight.Answer, error) {
-	v := g.members.View()
-	if v.Owns(hash) {
-		return g.reload(ctx, hash, key, version, true)
+// unusable returns some keys as this node loads them again: as their owner, or else for itself.
+func (d *decoding) unusable(some []int, asOwner bool) []load.Unusable {
+	v, keys := d.group.members.View(), make([]load.Unusable, len(some))
+	for n, i := range some {
+		foreign := !asOwner && !v.Owns(d.group.space.Hash(d.keys[i]))
+		keys[n] = load.Unusable{Key: d.keys[i], Version: d.versions[i], Keep: asOwner, Foreign: foreign}
 	}
-	// If this node has loaded the key for itself, the owner's value could not be decoded.
-	if last, _ := g.flights.Reloaded(hash, reloadKey(key, version)); last != nil {
-		return flight.Answer{}, load.ErrReloaded
+	return keys
+}
+
+// askOwners asks the owners of some keys for newer values. The result is load.ErrReloaded if an
+// owner has nothing newer, or does not answer.
+func (d *decoding) askOwners(ctx context.Context, some []int) []flight.Result {
+	g, results := d.group, slices.Repeat([]flight.Result{{Err: load.ErrReloaded}}, len(some))
+	v, byOwner := g.members.View(), make(map[*peers.Peer][]int) // to indices of some
+	for n, u := range d.unusable(some, false) {
+		// If this node has loaded a key for itself, the owner's value could not be decoded.
+		if owner := v.Owner(g.space.Hash(u.Key)); owner == nil || g.loader.Reloaded(u) == nil {
+			byOwner[owner] = append(byOwner[owner], n)
+		}
 	}
-	owner := v.Owner(hash)
-	asking, cancel := context.WithTimeout(ctx, g.loadTimeout())
-	defer cancel()
-	resp, err := owner.Ask(asking, &transport.Request{
-		Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: g.cfg.MaxValueBytes,
-		Version: version, Trace: g.node.traceParent(ctx), Nested: flight.RunOf(ctx) != nil,
+	owners := slices.Collect(maps.Keys(byOwner))
+	task.Each(len(owners), func(o int) {
+		for part := range slices.Chunk(byOwner[owners[o]], transport.MaxKeys) {
+			indices := make([]int, len(part))
+			for j, n := range part {
+				indices[j] = some[n]
+			}
+			for j, r := range d.askOwner(ctx, owners[o], indices) {
+				results[part[j]] = r
+			}
+		}
 	})
-	var out flight.Outcome
-	final := g.fetched(hash, key, &resp, err, &out)
-	switch {
-	case ctx.Err() != nil:
-		return flight.Answer{}, ctx.Err()
-	case !final || out.Err == nil && out.Version <= version:
-		return flight.Answer{}, load.ErrReloaded
+	return results
+}
+
+// askOwner is askOwners for one owner, which is nil for this node. A request has only one version,
+// the highest of its keys.
+func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) []flight.Result {
+	g := d.group
+	if owner == nil {
+		return g.loader.Reload(ctx, d.unusable(some, true))
 	}
-	g.flights.DropIf(hash, key, func(held lru.Entry) bool { return held.Version <= version })
-	return out.Answer, out.Err
-}
-
-// loadForSelf loads a key for the callers on this node alone.
-func (g *Group) loadForSelf(ctx context.Context, hash uint64, key string, version uint64) (flight.Answer, error) {
-	return g.reload(ctx, hash, key, version, false)
-}
-
-// reloadKey returns the key of the flight in which a node loads another member's key for itself.
-// The node may not hear of writes. So callers share a load only if the owner gave them the same
-// version.
-func reloadKey(key string, version uint64) string {
-	return string(binary.BigEndian.AppendUint64([]byte(key), version))
-}
-
-// reload is load.Loader.Reload.
-func (g *Group) reload(ctx context.Context, hash uint64, key string, version uint64, keep bool) (flight.Answer, error) {
-	name := key
-	if !keep && !g.members.View().Owns(hash) {
-		name = reloadKey(key, version)
+	r := transport.Request{
+		Op: transport.GetMany, Group: g.name, Peer: true, MaxReply: max(g.cfg.MaxValueBytes, transport.MaxManyBytes),
+		Until: time.Now().Add(g.loadTimeout()), Trace: g.node.traceParent(ctx), Nested: flight.RunOf(ctx) != nil,
 	}
-	return g.loader.Reload(ctx, hash, key, name, version, keep)
+	for _, i := range some {
+		r.Keys, r.Version = append(r.Keys, d.keys[i]), max(r.Version, d.versions[i])
+	}
+	resp, _ := owner.Ask(ctx, &r) // without an answer, there are no items
+	results := slices.Repeat([]flight.Result{{Err: load.ErrReloaded}}, len(some))
+	for n := range resp.Items {
+		key, hash, version := r.Keys[n], g.space.Hash(r.Keys[n]), d.versions[some[n]]
+		peers.ObserveReply(&g.node.clock, &resp.Items[n])
+		var out flight.Outcome
+		if g.fetched(hash, key, &resp.Items[n], nil, &out) && (out.Err != nil || out.Version > version) {
+			g.flights.DropIf(hash, key, func(held lru.Entry) bool { return held.Version <= version })
+			results[n] = flight.Result{Answer: out.Answer, Err: out.Err}
+		}
+	}
+	return results
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/load"
@@ -147,8 +148,9 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 	case !ok:
 		a, err = g.loader.One(ctx, hash, r.Key, g.forPeer(g.members.View(), hash))
 	case r.Version > 0 && a.Version <= r.Version && g.cfg.Load != nil: // the peer cannot use it
-		if newer, failed := g.reload(ctx, hash, r.Key, r.Version, true); !errors.Is(failed, load.ErrReloaded) {
-			a, err = newer, failed
+		newer := g.loader.Reload(ctx, []load.Unusable{{Key: r.Key, Version: r.Version, Keep: true}})[0]
+		if !errors.Is(newer.Err, load.ErrReloaded) {
+			a, err = newer.Answer, newer.Err
 		}
 	case g.expiry.IsDue(&a) && g.needsRefresh(hash, r.Key, &a, rate):
 		g.loader.Refresh(ctx, r.Key)
@@ -160,7 +162,7 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 
 // forPeer returns how this node loads a key that a peer has asked it for.
 func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
-	return load.Plan{Kind: lru.Owned, Holders: g.finder.HoldersElsewhere(v, hash)}
+	return load.Plan{Kind: lru.Owned, Holders: g.finder.HoldersElsewhere(v, hash), ForPeer: v.Lends()}
 }
 
 // serveMany answers each key of a member's GetMany as a Get of its own. A request has at most twice
@@ -235,8 +237,8 @@ func beforeDeadline(ctx context.Context, g *Group, keys []string) (_ context.Con
 	return ctx, func() { timer.Stop(); omit(nil) }
 }
 
-// sortMissing divides the missing keys of a member's GetMany into those that must be loaded, and
-// the others. It starts one refresh for all that need it.
+// sortMissing divides the missing keys of a member's GetMany into those that must be loaded or
+// loaded again, and the others. It starts one refresh for all that need it.
 func (g *Group) sortMissing(ctx context.Context, r *transport.Request, missing []int) (cold, others []int) {
 	g.node.awaitJoined(ctx)
 	var due []string
@@ -244,7 +246,7 @@ func (g *Group) sortMissing(ctx context.Context, r *transport.Request, missing [
 		key, hash := r.Keys[i], g.space.Hash(r.Keys[i])
 		a, held := g.store.Lookup(key)
 		switch refused := g.checkKey(key) != nil || g.mustRefuse(r, hash); {
-		case !refused && !held:
+		case !refused && (!held || a.Version <= r.Version):
 			cold = append(cold, i)
 			continue
 		case !refused && g.expiry.IsDue(&a) && g.needsRefresh(hash, key, &a, 0):
@@ -259,12 +261,12 @@ func (g *Group) sortMissing(ctx context.Context, r *transport.Request, missing [
 // serveCold answers some keys of a member's GetMany with what LoadMany returns. It returns those
 // that must be loaded one by one.
 func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []transport.Response, cold []int, room *meter.Room) (alone []int) {
-	keys, v := make([]string, len(cold)), g.members.View()
+	keys := make([]string, len(cold))
 	for n, i := range cold {
 		keys[n] = r.Keys[i]
 	}
-	for n, result := range g.loader.Together(ctx, keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) }) {
-		if errors.Is(result.Err, flight.ErrAlone) {
+	for n, result := range g.loadForPeer(ctx, keys, r.Version) {
+		if errors.Is(result.Err, flight.ErrAlone) || errors.Is(result.Err, load.ErrReloaded) {
 			alone = append(alone, cold[n])
 			continue
 		}
@@ -278,6 +280,24 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 		item.MinuteQPS = g.rateFor(hash, r.At)
 	}
 	return alone
+}
+
+// loadForPeer loads keys together. If the peer cannot decode their values up to a version, it loads
+// those again that the store has.
+func (g *Group) loadForPeer(ctx context.Context, keys []string, version uint64) []flight.Result {
+	v := g.members.View()
+	results := g.loader.Together(ctx, keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) })
+	var indices []int
+	var unusable []load.Unusable
+	for i, r := range results {
+		if version > 0 && r.Err == nil && !r.Absent && r.Version <= version {
+			indices, unusable = append(indices, i), append(unusable, load.Unusable{Key: keys[i], Version: version, Keep: true})
+		}
+	}
+	for n, r := range g.loader.Reload(ctx, unusable) {
+		results[indices[n]] = r
+	}
+	return results
 }
 
 // rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster
@@ -343,6 +363,12 @@ const heldPatience = 400 * time.Millisecond
 
 // serveHeld answers from the store alone, and not with a value that has expired.
 func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Response {
+	if r.Version > 0 { // the sender has found the key outdated: see broadcast.Group.DropOutdated
+		if e, ok := g.store.Peek(r.Key); ok && !e.Absent && !copies.IsCopy(&e) {
+			return transport.Response{}
+		}
+		return notCached()
+	}
 	if g.cfg.Load == nil {
 		g.store.AwaitLogs(ctx, r.Key, heldPatience)
 	}

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // Typed reads and writes a Group's values as values of type T. It has no state of its own. It is
@@ -50,9 +48,9 @@ func NewTypedGroup[T any](n *Node, name string, cfg GroupConfig, codec Codec[T],
 
 // Get is Group.Get. If a value cannot be decoded, it is loaded again from the origin: first by the
 // key's owner, and then, if that value cannot be decoded either, by this node for itself. The owner
-// may run another release with another codec. Each of them loads a key again at most once a second,
-// and uses the result until then or until the key is written. Get fails if there is no origin, or
-// if the origin's value cannot be decoded.
+// may run another release with another codec. Each of them uses its result for a second, or until
+// the key is written, if it has room for that. Get fails if there is no origin, or if the origin's
+// value cannot be decoded.
 func (t Typed[T]) Get(ctx context.Context, key string) (T, error) {
 	v, err := t.Group.Get(ctx, key)
 	if err != nil {
@@ -61,18 +59,19 @@ func (t Typed[T]) Get(ctx context.Context, key string) (T, error) {
 	}
 	decoded, err := t.decode(key, v)
 	if err != nil && t.Group.cfg.Load != nil {
-		return t.getAgain(ctx, key)
+		values, errs := t.getAgain(ctx, []string{key})
+		return values[0], errs[0]
 	}
 	return decoded, err
 }
 
-// getAgain gets a key whose value could not be decoded.
-func (t Typed[T]) getAgain(ctx context.Context, key string) (decoded T, err error) {
-	err = t.Group.getDecodable(ctx, key, func(v Value) (err error) {
-		decoded, err = t.decode(key, v)
+// getAgain gets keys whose values could not be decoded. It returns a value or an error for each.
+func (t Typed[T]) getAgain(ctx context.Context, keys []string) ([]T, []error) {
+	values := make([]T, len(keys))
+	return values, t.Group.getDecodable(ctx, keys, func(i int, v Value) (err error) {
+		values[i], err = t.decode(keys[i], v)
 		return err
 	})
-	return decoded, err
 }
 
 func (t Typed[T]) decode(key string, v Value) (T, error) {
@@ -84,8 +83,8 @@ func (t Typed[T]) decode(key string, v Value) (T, error) {
 	return decoded, nil
 }
 
-// GetMany is Group.GetMany. Values that cannot be decoded are loaded again, as in Get. If that
-// fails, the error is among those that GetMany returns.
+// GetMany is Group.GetMany. Values that cannot be decoded are loaded again, as in Get. They
+// share calls of LoadMany. If that fails, the error is among those that GetMany returns.
 func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, error) {
 	values, err := t.Group.GetMany(ctx, keys)
 	found := make(map[string]T, len(values))
@@ -109,8 +108,10 @@ func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, err
 
 // getManyAgain adds the values of keys to found, and returns an error or nil for each key.
 func (t Typed[T]) getManyAgain(ctx context.Context, keys []string, found map[string]T) []error {
-	values, errs := make([]T, len(keys)), make([]error, len(keys))
-	task.EachUpTo(t.Group.loadsAtOnce(), len(keys), func(i int) { values[i], errs[i] = t.getAgain(ctx, keys[i]) })
+	if len(keys) == 0 {
+		return nil
+	}
+	values, errs := t.getAgain(ctx, keys)
 	for i, key := range keys {
 		switch {
 		case errs[i] == nil:

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -332,6 +333,45 @@ func TestWhatIsSetWhileADamagedValueIsLoadedAgainStays(t *testing.T) {
 			all.Wait()
 			for _, g := range groups {
 				wantTyped(t, node.NewTyped(g, codec), key, "new")
+			}
+		}
+	})
+}
+
+func TestReleasesWithOtherCodecsLoadManyKeysAgainTogether(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		var calls atomic.Int64
+		var groups []node.Typed[string]
+		for i, n := range s.start(3) {
+			many := func(ctx context.Context, keys []string) (map[string]string, time.Duration, error) {
+				calls.Add(1)
+				found := make(map[string]string)
+				for _, key := range keys {
+					found[key] = key
+				}
+				return found, 0, sleep(ctx, 10*time.Millisecond)
+			}
+			cfg := node.GroupConfig{MaxBytes: 8 << 20, MaxLoadKeys: 1000} // too little for all results
+			g, err := node.NewTypedGroup(n, "scores", cfg, release([]string{"old", "new"}[i/2]), node.TypedOrigin[string]{LoadMany: many})
+			if err != nil {
+				t.Fatal(err)
+			}
+			groups = append(groups, g)
+		}
+		endWarming()
+		keys := testKeys(8000)
+		for range 2 {
+			var all sync.WaitGroup
+			for range 3 {
+				all.Go(func() {
+					if found, _ := groups[2].GetMany(t.Context(), keys); len(found) != len(keys) {
+						t.Errorf("%d of %d keys were found", len(found), len(keys))
+					}
+				})
+			}
+			all.Wait()
+			if n := calls.Swap(0); n > 50 {
+				t.Errorf("%d calls of LoadMany", n)
 			}
 		}
 	})

@@ -325,25 +325,29 @@ func TestAnUpdateThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		keys := ownedBy(nodes[1], "scores", 2)
-		increment := transport.Request{
-			Op: transport.Update, Key: keys[0], Sent: uint64(time.Now().UnixNano()), Change: &transport.Change{Op: uint8(node.Increment), ID: 1, Delta: 1, Create: true},
+		key := ownedBy(nodes[1], "scores", 1)[0]
+		appendAs := func(id uint64) transport.Code {
+			return s.send(nodes[1].Self().HTTPAddr, transport.Request{
+				Op: transport.Update, Key: key, Sent: uint64(time.Now().UnixNano()),
+				Change: &transport.Change{Op: uint8(node.Append), ID: id, Data: []byte("+")},
+			})
 		}
+		long := strings.Repeat("x", 200<<10)
+		mustSet(t, groups[0], key, long)
 		for range 3 {
-			if code := s.send(nodes[1].Self().HTTPAddr, increment); code != transport.OK {
+			if code := appendAs(1); code != transport.OK {
 				t.Errorf("got %v", code)
 			}
 		}
-		mustUpdate(t, groups[0], keys[1], node.Update{Op: node.Put, Data: make([]byte, 200<<10)})
-		for i := range 25 {
-			s.send(nodes[1].Self().HTTPAddr, transport.Request{
-				Op: transport.Update, Key: keys[1], Change: &transport.Change{Op: uint8(node.Append), ID: uint64(2 + i), Data: []byte("+")},
-			})
+		for id := range uint64(25) {
+			appendAs(2 + id)
 		}
-		if code := s.send(nodes[1].Self().HTTPAddr, increment); code != transport.Timeout {
+		if code := appendAs(1); code != transport.Timeout {
 			t.Errorf("got %v for an update that may be forgotten", code)
 		}
-		mustGet(t, groups[0], keys[0], "0")
+		if v, err := groups[0].Get(t.Context(), key); err != nil || len(v.Data) != len(long)+26 {
+			t.Errorf("%d updates were made, want 26: %v", len(v.Data)-len(long), err)
+		}
 	})
 }
 

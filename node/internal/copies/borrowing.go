@@ -8,6 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/transport"
@@ -106,7 +107,7 @@ func lifeLeft(ttl time.Duration, read time.Time) (life time.Duration, lives bool
 // so that the owner sees how often the key is asked for then.
 func (g *Group) leasedFor(life time.Duration, version uint64, times *expiry.Times) (ttl time.Duration, ok bool) {
 	ttl = min(life, maxLife)
-	if ttl > 0 && g.cfg.HasOrigin && times.RefreshAhead > 0 {
+	if ttl > 0 && g.cfg.HasOrigin && times.RefreshAhead > 0 && !hlc.IsWrite(version) {
 		wholeLife := g.cfg.Clock.Since(version) + ttl
 		if ttl -= time.Duration(times.RefreshAhead * float64(wholeLife)); ttl <= 0 {
 			return 0, false

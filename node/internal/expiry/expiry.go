@@ -1,7 +1,7 @@
 // Package expiry says how long a value lives, and what it is at a moment:
 //
 //	fresh    it is served
-//	due      it is served, and refreshed in the background if it is hot
+//	due      it is served, and refreshed in the background if it is hot; never if it was written
 //	stale    its TTL is over; it is served, and refreshed in the background
 //	expired  it may only replace the error of a load, or be revalidated
 //
@@ -136,7 +136,7 @@ func (p *Policy) FreshFor(e *lru.Entry) time.Duration { return max(0, e.TTL-p.st
 
 // IsDue reports whether an answer from the store is due for a refresh in the background: it is
 // stale, or no more than RefreshAhead of its life is left. In the second case, it is refreshed only
-// if it is hot.
+// if it is hot. A value that was written is due only if it is stale: the origin may not have it.
 func (p *Policy) IsDue(a *flight.Answer) bool {
 	return a.TTL > 0 && !a.Absent && p.staleOrNearEnd(a)
 }
@@ -145,7 +145,8 @@ func (p *Policy) staleOrNearEnd(a *flight.Answer) bool {
 	if a.From != flight.FromLocal {
 		return a.From == flight.FromStale
 	}
-	return !p.isFarFromEnd(a.TTL) && float64(a.TTL) <= p.Times().RefreshAhead*float64(p.wholeLife(a))
+	return !hlc.IsWrite(a.Version) && !p.isFarFromEnd(a.TTL) &&
+		float64(a.TTL) <= p.Times().RefreshAhead*float64(p.wholeLife(a))
 }
 
 // isFarFromEnd reports whether a value with this TTL is neither stale nor due, however long its

@@ -49,6 +49,10 @@ type shared struct {
 	run     *Run          // nil for a fetch
 	done    chan struct{} // closed when the flight has ended
 	outcome Outcome       // set before done is closed
+
+	// detached is closed if a load is detached before its end. It is nil unless somebody waits for
+	// that. The shard's mu guards the field.
+	detached chan struct{}
 }
 
 func newShared(ctx context.Context, cancel context.CancelFunc) *shared {
@@ -80,10 +84,14 @@ type Load func(context.Context) Outcome
 // While writes may be missing this node, none invalidates a flight, so one that began earlier may
 // bring something older than a write. Then Do waits for it, and joins the next one.
 func (t *Table) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
+	return t.do(ctx, hash, key, load, t.awaitLoad)
+}
+
+func (t *Table) do(ctx context.Context, hash uint64, key string, load Load, await func(context.Context, wait) (Answer, error)) (Answer, error) {
 	again := t.cfg.MayMissWrites()
 	for ctx.Err() == nil {
 		w := t.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
-		switch a, err := t.awaitLoad(ctx, w); {
+		switch a, err := await(ctx, w); {
 		case errors.Is(err, ErrAlone):
 		case err == nil && again && w.joined:
 			again = false

@@ -1,6 +1,7 @@
 package flight
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -316,9 +317,12 @@ func (u *unscanned) scanned(some map[string]uint64) (all bool) {
 }
 
 // rest waits for a time. It returns false if the group is closed meanwhile.
-func (t *Table) rest(d time.Duration) bool {
+func (t *Table) rest(d time.Duration) bool { return sleep(t.cfg.Context, d) }
+
+// sleep waits for a time. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
-	case <-t.cfg.Context.Done():
+	case <-ctx.Done():
 		return false
 	case <-time.After(d):
 		return true

@@ -71,6 +71,9 @@ func (r *Run) Value(key any) any {
 	return r.values.Value(key)
 }
 
+// Version returns the version of what the Run loads for its key with an index.
+func (r *Run) Version(i int) uint64 { return r.flights[i].version }
+
 func (r *Run) timeLeft() time.Duration {
 	end, _ := r.Deadline()
 	return time.Until(end)

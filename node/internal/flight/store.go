@@ -59,6 +59,9 @@ func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool
 	if ok && held.Kind == lru.Owned && !replaces(&e, &held) {
 		return false
 	}
+	if e.Kind == lru.Owned && !e.Absent {
+		t.noteKnownLocked(s, hash)
+	}
 	if hlc.IsWrite(e.Version) { // another member got the Set
 		s.noteWriteLocked(e.Version)
 		return t.cfg.Store.SetProtected(key, e)
@@ -138,16 +141,45 @@ func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint
 	for k := range s.underway {
 		s.underway[k].removeKey(hash, key)
 	}
-	delete(s.reloads, key)
+	s.reloads.remove(key)
 	t.noteLagLocked(s, hash, version, s.minVersions.of(hash), false)
 	first := version > s.minVersions.of(hash)
 	t.raiseLocked(s, hash, version)
+	t.noteKnownLocked(s, hash)
 	s.noteWriteLocked(version)
 	write(version)
 	if version < max(s.minVersions.all, t.removals.versionOf(key)) { // the writer has not heard of a purge yet
 		return t.cfg.Clock.NowWrite(), first
 	}
 	return version, first
+}
+
+// DropOlder is Invalidate for a load that has found a key's value outdated. version is below that
+// of the load, which goes on. What is newer stays.
+func (t *Table) DropOlder(hash uint64, key string, version uint64) {
+	s := t.shard(hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t.raiseLocked(s, hash, version)
+	s.noteWriteLocked(version)
+	if held, ok := t.cfg.Store.Peek(key); ok && held.Version < version {
+		t.cfg.Store.Remove(key)
+	}
+}
+
+// MayHaveHeld reports whether this node may ever have held a value of the keys with hash.
+func (t *Table) MayHaveHeld(hash uint64) bool {
+	s := t.shard(hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.known.mayHave(hash)
+}
+
+func (t *Table) noteKnownLocked(s *shard, hash uint64) {
+	if s.known == nil {
+		s.known = newFilter(t.cfg.Store.MaxBytes())
+	}
+	s.known.add(hash)
 }
 
 // Learn is Invalidate for a write from a log, which has missed this node or has come before. It
@@ -179,7 +211,7 @@ func (s *shard) removeFlightsLocked(prefix string) {
 	for k := range s.underway {
 		s.underway[k].removePrefix(prefix)
 	}
-	clear(s.reloads)
+	s.reloads = reloads{}
 }
 
 // noteWriteLocked raises newestWrite to the version of a write.
@@ -219,7 +251,9 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.received != nil {
-		s.received[hash] = struct{}{}
+		if _, held := t.cfg.Store.Peek(key); held {
+			s.received.add(hash)
+		}
 	}
 	kept := !t.laggedLocked(s, hash, key, e.Version) && t.storeLocked(s, hash, key, e)
 	// If a newer load is in the way, the removal that follows is the first news of the write.
@@ -227,7 +261,7 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 		t.noteLagLocked(s, hash, e.Version, s.minVersions.of(hash), false)
 		t.raiseLocked(s, hash, e.Version)
 		s.noteWriteLocked(e.Version)
-		delete(s.reloads, key)
+		s.reloads.remove(key)
 	}
 	if !kept {
 		held, ok := t.cfg.Store.Get(key)
@@ -361,7 +395,7 @@ func FlagsOf(e *lru.Entry) (flags, touched uint32) {
 
 // BeginHandoff begins to remember which copies come. Call EndHandoff after the last Demote.
 func (t *Table) BeginHandoff() {
-	t.eachShard(func(s *shard) { s.received = make(map[uint64]struct{}) })
+	t.eachShard(func(s *shard) { s.received = newFilter(t.cfg.Store.MaxBytes()) })
 }
 
 // EndHandoff forgets which copies have come.
@@ -370,63 +404,15 @@ func (t *Table) EndHandoff() {
 }
 
 // Demote makes an entry that other members hold now the first to be evicted here, and shortens its
-// life to ttl. It does nothing if a copy of the key has come since BeginHandoff.
+// life to ttl. It does nothing if a copy of the key may have come since BeginHandoff.
 func (t *Table) Demote(hash uint64, key string, version uint64, ttl time.Duration) {
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, back := s.received[hash]; back {
+	if s.received.mayHave(hash) {
 		return
 	}
 	if held, ok := t.cfg.Store.Get(key); ok && held.Version == version {
 		t.cfg.Store.Demote(key, ttl)
 	}
-}
-
-const (
-	// reloadPause is how long a node waits before it loads a key again a second time. Until then,
-	// it answers with the result of the first time. A write of the key ends the wait.
-	reloadPause = time.Second
-
-	// maxReloads limits the results that a shard remembers. While there are as many, no other keys
-	// are loaded again.
-	maxReloads = 64
-)
-
-// reloads has the results of loading keys again, because a reader could not decode their values.
-// They stay for reloadPause. A write of a key removes its result, and a flight that began before
-// the write leaves none. The shard's lock guards it.
-type reloads map[string]*Result
-
-// Reloaded returns the result of loading a key again a moment ago. It is nil if that was not done,
-// or if the key was written since. may reports whether the key may be loaded again now.
-func (t *Table) Reloaded(hash uint64, key string) (last *Result, may bool) {
-	s := t.shard(hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	last = s.reloads[key]
-	return last, last == nil && len(s.reloads) < maxReloads
-}
-
-// noteReloadLocked remembers the outcome of a flight that has loaded a key again.
-func (t *Table) noteReloadLocked(s *shard, f *Flight, out *Outcome) {
-	if f.unstorable || t.cfg.StoresNothing() {
-		return // no write may have reached this node
-	}
-	if s.reloads == nil {
-		s.reloads = make(reloads)
-	}
-	key, r := f.key, &Result{out.Answer, out.Err}
-	s.reloads[key] = r
-	lasts := reloadPause
-	if f.lagsUntil != nil {
-		lasts = min(lasts, time.Until(*f.lagsUntil))
-	}
-	time.AfterFunc(lasts, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if s.reloads[key] == r {
-			delete(s.reloads, key)
-		}
-	})
 }

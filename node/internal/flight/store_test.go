@@ -1,6 +1,7 @@
 package flight_test
 
 import (
+	"runtime"
 	"testing"
 	"time"
 
@@ -69,4 +70,24 @@ func TestAWriteThatWasDecidedFromAnOlderStateIsNotMade(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWhatComesDuringAHandoffTakesBoundedMemory(t *testing.T) {
+	liveHeap := func() int64 {
+		runtime.GC()
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	g := newGroup(t)
+	e := lru.Entry{Value: []byte("v"), Version: g.clock.Now()}
+	before := liveHeap()
+	g.BeginHandoff()
+	for hash := range uint64(200_000) {
+		g.PutIfNewer(hash, key, e)
+	}
+	if taken := liveHeap() - before; taken > 1<<20 {
+		t.Errorf("the hashes take %d KiB", taken>>10)
+	}
+	g.EndHandoff()
 }

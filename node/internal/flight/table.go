@@ -8,6 +8,9 @@
 //	store.go   what may be stored, and what a write does to the store and to flights
 //	run.go     who waits for a load, and for what its Loader waits
 //	table.go   the types, and the shards with their hash tables of flights and of tombstones
+//	follow.go  waits that go on with the next load if a write detaches theirs
+//	reload.go  the results of loading keys again
+//	filter.go  sets of keys in a fixed amount of memory
 //	many.go    the flights of a GetMany
 //	prefix.go  removals by prefix, and the scan that applies them to the store
 //	lag.go     origins that lag behind their writes
@@ -169,10 +172,14 @@ type shard struct {
 	reloads     reloads
 	lags        lags
 
-	// received has the hashes of the keys of which copies have come while this node hands over its
-	// own. It is nil at other times. Two members whose rings differ may give a key to each other.
-	// Then neither may drop it.
-	received map[uint64]struct{}
+	// received has the keys of which copies have come back while this node hands over its own. It is
+	// nil at other times. Two members whose rings differ may give a key to each other. Then neither
+	// may drop it. A key that is in the filter by chance stays too, and is handed over again.
+	received filter
+
+	// known has the keys of which this node has ever stored a value or seen a write. It is nil until
+	// there is one.
+	known filter
 }
 
 // shard returns the shard of a hash. The numbers of the shards are hashes too. A shard is made when
@@ -279,8 +286,7 @@ func (t *flightMap) remove(f *Flight) bool {
 	}
 	for at := t.chain(f.hash); *at != nil; at = &(*at).next {
 		if *at == f {
-			*at, f.next = f.next, nil
-			t.count--
+			t.unlink(at)
 			return true
 		}
 	}
@@ -303,9 +309,17 @@ func (t *flightMap) removePrefix(prefix string) {
 				at = &f.next
 				continue
 			}
-			*at, f.next = f.next, nil
-			t.count--
+			t.unlink(at)
 		}
+	}
+}
+
+// unlink removes a flight from its chain.
+func (t *flightMap) unlink(at **Flight) {
+	f := *at
+	*at, f.next = f.next, nil
+	if t.count--; f.kind == load && !f.ended && f.detached != nil {
+		close(f.detached)
 	}
 }
 

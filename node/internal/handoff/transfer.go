@@ -10,6 +10,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -227,10 +228,22 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, h held) sendResult {
 		return postponed
 	case resp.Code == transport.OK, resp.Code == transport.Superseded:
 		return taken
-	case resp.Code == transport.TooLarge, resp.Code == transport.BadRequest, resp.Code == transport.Unsupported:
+	case resp.Code == transport.TooLarge:
+		g.dropOlder(ctx, p, h)
+		return declined
+	case resp.Code == transport.BadRequest, resp.Code == transport.Unsupported:
 		return declined
 	}
 	return postponed
+}
+
+// dropOlder makes a peer drop what it has from before a loaded value that is too large for it. It
+// would serve that again if this node failed. The owner of a write has done so already.
+func (g *Group) dropOlder(ctx context.Context, p *peers.Peer, h held) {
+	if !hlc.IsWrite(h.entry.Version) {
+		r := transport.Request{Op: transport.Remove, Group: g.Name, Key: h.key, Version: hlc.PreviousWrite(h.entry.Version), Peer: true}
+		_, _ = p.Ask(ctx, &r) // like a copy that is lost, a lost removal leaves the value until it expires
+	}
 }
 
 // remaining returns how long an entry's value still lives, and whether it does. The entry may have

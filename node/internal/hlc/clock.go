@@ -59,6 +59,9 @@ func IsWrite(version uint64) bool { return version&writeBit != 0 }
 // NextWrite returns the lowest version of a write that is above a version.
 func NextWrite(version uint64) uint64 { return (version + 1) | writeBit }
 
+// PreviousWrite returns the highest version of a write that is below the version of a load.
+func PreviousWrite(version uint64) uint64 { return version - 1 }
+
 func (c *Clock) issue(now time.Time, bit uint64) uint64 {
 	for {
 		last := c.last.Load()

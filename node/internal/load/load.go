@@ -4,6 +4,7 @@
 //
 //	load.go     loads for callers that wait
 //	refresh.go  loads of keys that the store has
+//	reload.go   loads of keys whose values a reader cannot decode
 package load
 
 import (
@@ -25,9 +26,15 @@ import (
 type Store interface {
 	Get(key string) (lru.Entry, bool)
 	Lookup(key string) (flight.Answer, bool)
+	Fits(key string, e lru.Entry) bool
 	IsHidden(key string, version uint64) bool
 	Previous(key string) (data []byte, ok bool)
 	InsteadOfError(key string, failed expiry.Mark) (flight.Answer, bool)
+}
+
+// Others is what loads tell the other members: see package broadcast.
+type Others interface {
+	DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64)
 }
 
 // Loader runs the loads of one cache group. Set the fields before the first use. The methods may be
@@ -35,6 +42,7 @@ type Store interface {
 type Loader struct {
 	Flights     *flight.Table
 	Store       Store
+	Others      Others
 	Expiry      *expiry.Policy
 	Origin      *origin.Origin // nil if the group has none
 	MaxLoads    int
@@ -55,11 +63,12 @@ type Loader struct {
 type Plan struct {
 	Kind    lru.Kind      // of the entry that is kept
 	Holders []*peers.Peer // that may hold the key
+	ForPeer bool          // the caller answers a fetch that a write does not detach: see flight.Table.Follow
 }
 
 // One joins or starts the load flight for a key, and waits for it.
 func (l *Loader) One(ctx context.Context, hash uint64, key string, p Plan) (flight.Answer, error) {
-	return l.Flights.Do(ctx, hash, key, func(ctx context.Context) flight.Outcome {
+	load := func(ctx context.Context) flight.Outcome {
 		if out, ok := l.Find(ctx, hash, key, p.Kind, p.Holders); ok {
 			return out
 		}
@@ -68,8 +77,14 @@ func (l *Loader) One(ctx context.Context, hash uint64, key string, p Plan) (flig
 			return flight.Outcome{Answer: flight.Answer{Absent: err == nil, From: flight.FromOrigin}, Err: err}
 		}
 		a, err := l.askOrigin(ctx, hash, key)
-		return l.outcome(key, a, err, p.Kind)
-	})
+		out := l.outcome(key, a, err, p.Kind)
+		l.dropOutdated(ctx, 0, flight.Key{Hash: hash, Name: key}, &out)
+		return out
+	}
+	if p.ForPeer && l.Origin != nil {
+		return l.Flights.Follow(ctx, hash, key, load)
+	}
+	return l.Flights.Do(ctx, hash, key, load)
 }
 
 // askOrigin gets a key from the origin, which may revalidate what the store has.
@@ -92,6 +107,48 @@ func (l *Loader) outcome(key string, a flight.Answer, err error, kind lru.Kind) 
 		return flight.Outcome{Answer: old}
 	}
 	return flight.Outcome{Answer: a, Err: err}
+}
+
+// leavesNothing reports whether the origin has answered, and the store gets no value to serve.
+func (l *Loader) leavesNothing(key string, out *flight.Outcome) bool {
+	if out.Err != nil {
+		return errors.Is(out.Err, origin.ErrTooLarge)
+	}
+	return out.From == flight.FromOrigin && (out.Absent || out.NoStore || out.Keep != nil && !l.Store.Fits(key, *out.Keep))
+}
+
+// dropOutdated makes all members drop a key's older value, if the outcome of its load leaves none
+// to replace that. It must be called before any caller gets the outcome. i is the key's index in
+// the Run of ctx.
+func (l *Loader) dropOutdated(ctx context.Context, i int, k flight.Key, out *flight.Outcome) {
+	if !l.leavesNothing(k.Name, out) {
+		return
+	}
+	var held uint64
+	if old, ok := l.Store.Lookup(k.Name); ok && !old.Absent {
+		held = old.Version
+	}
+	l.Others.DropOutdated(ctx, k.Hash, k.Name, flight.RunOf(ctx).Version(i), held)
+}
+
+// finishing wraps the finish of a Run, so that dropOutdated is called for each key. The keys that
+// need it wait for other members. So they are finished together, by flush.
+func (l *Loader) finishing(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) (add func(int, flight.Outcome), flush func()) {
+	var indices []int
+	var outcomes []flight.Outcome
+	add = func(i int, out flight.Outcome) {
+		if l.leavesNothing(keys[i].Name, &out) {
+			indices, outcomes = append(indices, i), append(outcomes, out)
+		} else {
+			finish(i, out)
+		}
+	}
+	return add, func() {
+		task.Each(len(indices), func(n int) {
+			l.dropOutdated(ctx, indices[n], keys[indices[n]], &outcomes[n])
+			finish(indices[n], outcomes[n])
+		})
+	}
 }
 
 // Each calls load with some indices of the keys of a GetMany, not too many at a time. A key that is
@@ -124,18 +181,22 @@ func (l *Loader) KeysAtOnce() int {
 // Many is One for many keys. The flights that it starts share calls of the origin.
 func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64) Plan) []flight.Result {
 	results := l.Together(ctx, names, plan)
-	var alone []int
-	for i := range results {
-		if errors.Is(results[i].Err, flight.ErrAlone) {
-			alone = append(alone, i)
-		}
-	}
-	l.Each(ctx, names, alone, func(i int) {
+	l.Each(ctx, names, mustBeAlone(results), func(i int) {
 		r, key := &results[i], names[i]
 		hash := l.Hash(key)
 		r.Answer, r.Err = l.One(ctx, hash, key, plan(hash))
 	})
 	return results
+}
+
+// mustBeAlone returns the indices of the keys that must be loaded by themselves.
+func mustBeAlone(results []flight.Result) (indices []int) {
+	for i := range results {
+		if errors.Is(results[i].Err, flight.ErrAlone) {
+			indices = append(indices, i)
+		}
+	}
+	return indices
 }
 
 // Together is the first step of Many. A key that must be loaded by itself fails with
@@ -166,9 +227,11 @@ func (l *Loader) findOrLoad(plan func(hash uint64) Plan) flight.LoadMany {
 				finish(i, out)
 			}
 		})
+		add, flush := l.finishing(ctx, keys, finish)
 		l.askOriginForRest(ctx, keys, found, func(i int, a flight.Answer, err error) {
-			finish(i, l.outcome(keys[i].Name, a, err, kinds[i]))
+			add(i, l.outcome(keys[i].Name, a, err, kinds[i]))
 		})
+		flush()
 	}
 }
 

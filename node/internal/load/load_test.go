@@ -48,7 +48,7 @@ func newGroup(t *testing.T) *group {
 		Hash:    xxhash.Sum64String, StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {}, Error: same,
 	})
 	g.Loader = load.Loader{
-		Flights: flights, Expiry: policy, MaxLoads: 10, MaxLoadKeys: 10, Hash: xxhash.Sum64String, Find: g.find,
+		Flights: flights, Expiry: policy, MaxLoads: 10, MaxLoadKeys: 10, Hash: xxhash.Sum64String, Find: g.find, Others: g,
 		Store:  &store.Store{Cache: cache, Expiry: policy, Flights: flights, Tenure: new(tenure.Node), Handoff: new(handoff.Group)},
 		Revoke: func(context.Context, string) bool { return true },
 		Origin: origin.New(origin.Config{
@@ -58,6 +58,8 @@ func newGroup(t *testing.T) *group {
 	}
 	return g
 }
+
+func (*group) DropOutdated(context.Context, uint64, string, uint64, uint64) {}
 
 func same(err error) error { return err }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
 )
 
 // NeedsRefresh reports whether a key should be loaded in the background, whose answer from the
@@ -40,11 +41,16 @@ func (l *Loader) refresh(ctx context.Context, keys []flight.Key, finish func(int
 		}
 	}
 	failed := make(map[int]flight.Result)
+	add, flush := l.finishing(ctx, keys, finish)
 	answer := func(i int, a flight.Answer, err error) {
-		if err != nil && !errors.Is(err, flight.ErrAlone) {
-			failed[i] = flight.Result{Answer: a, Err: err}
-		} else if finish(i, l.outcome(keys[i].Name, a, err, lru.Owned)); err != nil {
+		switch {
+		case errors.Is(err, flight.ErrAlone):
+			finish(i, l.outcome(keys[i].Name, a, err, lru.Owned))
 			l.Refresh(ctx, keys[i].Name)
+		case err == nil || errors.Is(err, origin.ErrTooLarge):
+			add(i, l.outcome(keys[i].Name, a, err, lru.Owned))
+		default:
+			failed[i] = flight.Result{Answer: a, Err: err}
 		}
 	}
 	returned := false
@@ -60,6 +66,7 @@ func (l *Loader) refresh(ctx context.Context, keys []flight.Key, finish func(int
 		answer(0, a, err)
 	}
 	returned = true
+	flush()
 	l.pauseAfter(ctx, keys, slices.Collect(maps.Keys(failed)))
 	for i, r := range failed {
 		finish(i, l.outcome(keys[i].Name, r.Answer, r.Err, lru.Owned))
@@ -85,38 +92,3 @@ func (l *Loader) pauseAfter(ctx context.Context, keys []flight.Key, failed []int
 
 // refreshPause is the time from a failed refresh of a key to the next one, at most.
 const refreshPause = time.Second
-
-// ErrReloaded says that a key was loaded again a moment ago, and that the caller cannot use the
-// result.
-var ErrReloaded = errors.New("loaded again a moment ago")
-
-// Reload loads a key again, because its value of a version could not be decoded. If that was done a
-// moment ago, it returns the result of that. Callers with the same name share a flight. The store
-// gets the value if keep is true. If the origin fails or does not have the key, the entry in the
-// store stays, because others may be able to decode it.
-func (l *Loader) Reload(ctx context.Context, hash uint64, key, name string, version uint64, keep bool) (flight.Answer, error) {
-	switch last, may := l.Flights.Reloaded(hash, name); {
-	case last != nil && last.Err == nil && !l.Store.IsHidden(key, last.Version):
-		return last.Answer, nil
-	case !may:
-		return flight.Answer{}, ErrReloaded
-	}
-	defer l.Revoke(ctx, key)
-	return l.Flights.Do(ctx, hash, name, func(ctx context.Context) flight.Outcome {
-		if a, ok := l.Store.Lookup(key); keep && ok && a.Version > version {
-			return flight.Outcome{Answer: a}
-		}
-		if last, _ := l.Flights.Reloaded(hash, name); last != nil { // by a flight that just ended
-			return flight.Outcome{Answer: last.Answer, Err: last.Err}
-		}
-		a, err := l.Origin.Load(ctx, key, nil) // the previous value cannot be used
-		out := flight.Outcome{Answer: a, Err: err}
-		if err == nil && !a.Absent {
-			out = l.Expiry.Outcome(a, lru.Owned)
-		}
-		if out.Reloaded = true; !keep {
-			out.Keep, out.Drop = nil, false
-		}
-		return out
-	})
-}

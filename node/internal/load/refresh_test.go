@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
@@ -53,8 +54,8 @@ func TestAKeyIsReloadedOnceForAllCallersAndKeptOnlyOnRequest(t *testing.T) {
 			g.want(t, "a", "a1")
 			old, _ := g.Store.Lookup("a")
 			for range 2 {
-				if a, err := g.Reload(t.Context(), g.Hash("a"), "a", "a", old.Version, keep); string(a.Data) != "a2" {
-					t.Errorf("keep %v: %q, %v", keep, a.Data, err)
+				if r := g.Reload(t.Context(), []load.Unusable{{Key: "a", Version: old.Version, Keep: keep}})[0]; string(r.Data) != "a2" {
+					t.Errorf("keep %v: %q, %v", keep, r.Data, r.Err)
 				}
 			}
 			if a, _ := g.Store.Lookup("a"); string(a.Data) != stored {

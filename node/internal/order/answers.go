@@ -3,6 +3,8 @@ package order
 import (
 	"bytes"
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -22,38 +24,76 @@ const (
 	answerBytes = 256
 
 	// A value is kept with its answer if it takes at most one part in valueShare of the memory.
-	// Longer ones would push out all other answers.
+	// Values above longValue bytes take at most half of the memory together, and the oldest are
+	// forgotten before their answers. Otherwise one writer's values would push out all answers.
 	valueShare = 16
+	longValue  = 64
+
+	// stampSlots is the length of answers.forgotten.
+	stampSlots = 4096
+
+	// maxOvertaken bounds the entries of an overtaken.
+	maxOvertaken = 8192
 )
 
 // answers has the answers to the last requests. If a reply was lost, the sender repeats its
 // request, and must get the same answer. The zero value is ready to use. Its methods may be called
 // concurrently.
 //
-// Each request has a stamp that grows with time. A request may have been answered and forgotten if
-// its stamp is not above those of all that were forgotten.
+// A request has the same stamp each time that it is sent, and later ones mostly have higher stamps.
+// A repetition without an answer may have been answered and forgotten, unless its stamp is above
+// those of the forgotten requests in its slot. So a stamp that is far ahead affects only one slot.
 type answers struct {
 	allowed atomic.Int64 // the most bytes that allow has got
 
-	mu       sync.Mutex // guards following
-	byID     map[request]*answer
-	complete []request // oldest first
-	bytes    int       // that the complete ones take
+	// clock is that of the stamps, if they say when the requests expire. It is nil if a first request
+	// cannot be told from a repetition.
+	clock *clock
 
-	// forgotten is the highest stamp of all that were forgotten. forgottenRepeat is that of those
-	// whose first request had not arrived when they were answered.
-	forgotten, forgottenRepeat uint64
+	mu        sync.Mutex // guards following
+	byID      map[request]*answer
+	complete  []request // oldest first
+	bytes     int       // that the complete ones take
+	long      []*answer // the complete ones with a long value, oldest first
+	longBytes int       // of these values
+	forgotten []uint64  // the highest stamp of the forgotten requests in each slot; nil at first
+	overtaken overtaken
 }
 
 // request identifies a request. With the hash of its key, a client's poor IDs harm no other key.
 type request struct{ id, hash uint64 }
 
+func (r request) slot() uint64 { return (r.id ^ r.hash) % stampSlots }
+
 type answer struct {
-	stamp    uint64
-	repeated bool
-	ended    bool
-	done     chan struct{} // closed when ended is set; nil unless a repetition has come
-	resp     transport.Response
+	stamp uint64
+	ended bool
+	done  chan struct{} // closed when ended is set; nil unless a repetition has come
+	resp  transport.Response
+}
+
+// overtaken has the requests whose repetition has come first, until they expire. The first request
+// may still arrive after the answer is forgotten, and must be refused then. No other first request
+// is ever refused.
+type overtaken struct {
+	expiries map[request]uint64
+	earliest uint64 // none expires before this
+}
+
+// add notes a request, and reports whether there was room for it.
+func (o *overtaken) add(id request, expires, now uint64) bool {
+	if len(o.expiries) == maxOvertaken && o.earliest < now {
+		maps.DeleteFunc(o.expiries, func(_ request, expires uint64) bool { return expires < now })
+		o.earliest = slices.Min(append(slices.Collect(maps.Values(o.expiries)), expires))
+	}
+	if len(o.expiries) == maxOvertaken {
+		return false
+	}
+	if o.expiries == nil {
+		o.expiries = make(map[request]uint64)
+	}
+	o.expiries[id], o.earliest = expires, min(o.earliest, expires)
+	return true
 }
 
 // allow lets the complete answers take so many bytes, unless they may take more already.
@@ -75,11 +115,13 @@ func (a *answers) once(ctx context.Context, id request, stamp uint64, repeated b
 	switch {
 	case first == nil && repeated:
 		return unknown(errForgotten)
-	case first == nil: // if its repetition was answered, nobody waits for this reply
+	case first == nil: // its repetition was answered, so nobody waits for this reply
 		return transport.Response{Code: NotNow, Text: errForgotten.Error()}
 	case known:
 		select {
 		case <-first.done:
+			a.mu.Lock()
+			defer a.mu.Unlock()
 			return first.resp
 		case <-ctx.Done():
 			return unknown(ctx.Err())
@@ -104,15 +146,26 @@ func (a *answers) begin(id request, stamp uint64, repeated bool) (first *answer,
 		}
 		return first, true
 	}
-	if stamp > 0 && (stamp <= a.forgottenRepeat || repeated && stamp <= a.forgotten) {
+	if !a.admitLocked(id, stamp, repeated) {
 		return nil, false
 	}
 	if a.byID == nil {
 		a.byID = make(map[request]*answer)
 	}
-	first = &answer{stamp: stamp, repeated: repeated}
+	first = &answer{stamp: stamp}
 	a.byID[id] = first
 	return first, false
+}
+
+// admitLocked reports whether a request without an answer may be served.
+func (a *answers) admitLocked(id request, stamp uint64, repeated bool) bool {
+	switch {
+	case !repeated:
+		return a.overtaken.expiries[id] == 0
+	case stamp > 0 && a.forgotten != nil && stamp <= a.forgotten[id.slot()]:
+		return false
+	}
+	return a.clock == nil || a.overtaken.add(id, stamp, a.clock.now())
 }
 
 // end completes an answer. It forgets the oldest ones if they take too much memory.
@@ -129,13 +182,37 @@ func (a *answers) end(id request, ended *answer, resp transport.Response) {
 	}
 	a.complete = append(a.complete, id)
 	a.bytes += answerBytes + len(resp.Value)
-	for a.bytes > most {
-		oldest := a.byID[a.complete[0]]
-		if a.forgotten = max(a.forgotten, oldest.stamp); oldest.repeated {
-			a.forgottenRepeat = max(a.forgottenRepeat, oldest.stamp)
-		}
-		a.bytes -= answerBytes + len(oldest.resp.Value)
-		delete(a.byID, a.complete[0])
-		a.complete = a.complete[1:]
+	if len(resp.Value) > longValue {
+		a.long, a.longBytes = append(a.long, ended), a.longBytes+len(resp.Value)
 	}
+	for a.longBytes > most/2 {
+		a.forgetValueLocked()
+	}
+	for a.bytes > most {
+		a.forgetLocked()
+	}
+}
+
+// forgetValueLocked forgets the oldest long value. Its request stays known.
+func (a *answers) forgetValueLocked() {
+	oldest := a.long[0]
+	a.long[0], a.long = nil, a.long[1:]
+	a.bytes, a.longBytes = a.bytes-len(oldest.resp.Value), a.longBytes-len(oldest.resp.Value)
+	oldest.resp = unknown(errForgotten)
+}
+
+// forgetLocked forgets the oldest answer.
+func (a *answers) forgetLocked() {
+	id := a.complete[0]
+	oldest := a.byID[id]
+	if len(oldest.resp.Value) > longValue {
+		a.forgetValueLocked()
+	}
+	if a.forgotten == nil {
+		a.forgotten = make([]uint64, stampSlots)
+	}
+	a.forgotten[id.slot()] = max(a.forgotten[id.slot()], oldest.stamp)
+	a.bytes -= answerBytes + len(oldest.resp.Value)
+	delete(a.byID, id)
+	a.complete = a.complete[1:]
 }

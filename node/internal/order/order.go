@@ -114,6 +114,7 @@ type Node struct {
 // Init prepares a Node.
 func (n *Node) Init() {
 	n.clock, n.workers.MaxIdle = clock{time.Now(), 1<<60 + rand.Uint64N(1<<62)}, idleWorkers
+	n.orders.clock = &n.clock
 	n.updates.allow(maxAnswerBytes)
 }
 

@@ -36,7 +36,7 @@ var (
 
 // Serve answers another member's Order for a write.
 func (g *Group) Serve(ctx context.Context, r *transport.Request) (resp transport.Response) {
-	c, n := r.Change, g.cfg.Node
+	c, n, arrived := r.Change, g.cfg.Node, time.Now()
 	defer func() { resp.Clock = n.clock.now() }()
 	switch left, ok := n.clock.left(c.Expires); {
 	case Op(c.Op) == AskClock:
@@ -45,7 +45,7 @@ func (g *Group) Serve(ctx context.Context, r *transport.Request) (resp transport
 		j := &job{hash: g.cfg.Hash(r.Key), key: r.Key, change: c, remote: true, writer: r.Sender, sent: r.Sent}
 		n.orders.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
 		return n.orders.once(ctx, request{c.ID, j.hash}, c.Expires, c.Repeated, func() transport.Response {
-			ctx, cancel := deadline.With(ctx, time.Now().Add(left))
+			ctx, cancel := deadline.With(ctx, arrived.Add(left))
 			defer cancel()
 			item, err := g.order(ctx, j)
 			return Reply(c, item, err)

@@ -220,3 +220,74 @@ func TestAnOwnerThatDoesNotKnowOrdersGetsOneAndThenTheOldRequests(t *testing.T) 
 		}
 	})
 }
+
+// flood has so many answers forgotten that none from before is left.
+func flood(ctx context.Context, t *testing.T, writer *member) {
+	t.Helper()
+	for range 20_000 {
+		if _, err := writer.Write(ctx, "other", &transport.Change{Op: uint8(order.Remove)}, patience); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestARepeatedWriteThatExpiresLateHoldsUpNoOtherWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, owner := pair(t)
+		writer.link = losing(false, io.EOF, func() {})
+		writer.must(t, transport.Change{Op: uint8(order.Set), Data: make([]byte, 4<<20)})
+		began := time.Now()
+		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if flood(impatient, t, writer); time.Since(began) > 0 {
+			t.Errorf("other writes have waited for %v", time.Since(began))
+		}
+		time.Sleep(time.Millisecond)
+		made := 0
+		for range 10 { // one may be in the slot of the large write
+			writer.link = losing(false, io.EOF, func() {})
+			if _, err := writer.Write(t.Context(), key, new(set("small")), patience); err == nil {
+				made++
+			}
+		}
+		if owner.holds(t, "small"); made < 8 {
+			t.Errorf("%d of 10 repeated writes were made", made)
+		}
+	})
+}
+
+func TestAFirstRequestThatComesLongAfterItsRepetitionIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, owner := pair(t)
+		var late func() transport.Response
+		writer.link = func(_ context.Context, _ *transport.Request, deliver func() transport.Response) (transport.Response, error) {
+			if late == nil {
+				late = deliver
+				return transport.Response{}, io.EOF
+			}
+			return deliver(), nil
+		}
+		writer.must(t, increment())
+		flood(t.Context(), t, writer)
+		late()
+		owner.holds(t, "1")
+	})
+}
+
+func TestLongAnswersToOneClientDoNotPushOutThoseToOthers(t *testing.T) {
+	owner, made := newMember(t, "owner"), 0
+	update := func(id uint64, reply []byte) transport.Response {
+		return owner.ServeUpdate(t.Context(), &transport.Request{Key: key, Change: &transport.Change{ID: id}}, func() transport.Response {
+			made++
+			return transport.Response{Value: reply}
+		})
+	}
+	update(1, []byte("41"))
+	for id := range uint64(100) {
+		update(2+id, make([]byte, 200<<10))
+	}
+	short, long := update(1, nil), update(2, nil)
+	if made != 101 || string(short.Value) != "41" || long.Code != transport.Unreachable {
+		t.Errorf("%d updates were made; the repetitions got %q and %v", made, short.Value, long.Code)
+	}
+}

@@ -1,0 +1,95 @@
+package broadcast
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// A load may bring nothing to keep: the origin no longer has the key, or forbids to keep its value.
+// Then no copy of a new value replaces the old one at other members. So the load counts as a Remove
+// that came just before it began.
+//
+// Most such loads are of keys that nobody holds. A Remove for each would push real writes out of
+// the logs and the tombstones. So a member that lacks the key first asks the others if they have it.
+
+// outdatedPatience is how long a load waits for other members, at each of the two steps. A Get must
+// not fail because a member is silent. It is long enough that a silent one is passed over from then
+// on: see peers.Peer.Ask.
+const outdatedPatience = 250 * time.Millisecond
+
+// DropOutdated makes all members drop what they have of a key from before a load. loaded is the
+// version of the load, and held that of this member's value, or 0 if it has none. Members that do
+// not answer in time get the removal later, like any write.
+//
+// A load in place of the owner outdates only the value that this member has. The owner may have a
+// later one that was written, and that the origin does not know.
+func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64) {
+	r := transport.Request{Op: transport.Remove, Group: g.Cache.Name, Key: key, Version: hlc.PreviousWrite(loaded), Peer: true}
+	owns := g.view().Owns(hash)
+	if !owns {
+		r.Version = min(r.Version, hlc.NextWrite(held))
+	}
+	if held > 0 || owns && g.MustTell(hash) && g.mayBeElsewhere(ctx, hash, &r) {
+		g.Store.Flights.DropOlder(hash, key, r.Version)
+		g.Store.Log(key, r.Version, false)
+		g.tellOutdated(ctx, hash, r)
+	}
+	g.Loans.RevokeIfLent(ctx, key)
+}
+
+// mayBeElsewhere reports whether another member may have a value that a removal would drop. A
+// silent member counts only if this one may have held the key.
+func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, removal *transport.Request) bool {
+	v := g.view()
+	members := v.Holders(hash, g.Cache.Replicas) // in a broadcast, the others' copies soon expire
+	if !v.Broadcasts() {
+		members = g.others(v, hash)
+	}
+	members = peers.Without(members, []*peers.Peer{nil})
+	ctx, cancel := context.WithTimeout(ctx, outdatedPatience)
+	defer cancel()
+	var found, silent atomic.Bool
+	task.Each(len(members), func(i int) {
+		r := peers.HeldRequest(removal.Group, removal.Key, 0)
+		r.Version = removal.Version
+		switch resp, err := members[i].Ask(ctx, r); {
+		case err == nil && resp.Code == transport.OK:
+			found.Store(true)
+		case err != nil || resp.Code != transport.NotCached && resp.Code != transport.UnknownGroup:
+			silent.Store(true)
+		}
+	})
+	return found.Load() || (silent.Load() || len(g.failedToTell(v, hash)) > 0) && g.Store.Flights.MayHaveHeld(hash)
+}
+
+// tellOutdated sends a removal to all members that need it, at once. It goes on in the background
+// if that takes long.
+func (g *Group) tellOutdated(ctx context.Context, hash uint64, removal transport.Request) {
+	if !g.MustTell(hash) {
+		return
+	}
+	told := make(chan struct{})
+	tell := func() {
+		defer close(told)
+		ctx, cancel := context.WithTimeout(g.Context, order.TellTimeout)
+		defer cancel()
+		v := g.view()
+		members := peers.Without(g.others(v, hash), []*peers.Peer{nil})
+		_, _ = g.tellOthers(ctx, v, members, removal) // a member that has missed it gets it from the log
+	}
+	if !g.Go(tell) {
+		return
+	}
+	select {
+	case <-told:
+	case <-time.After(outdatedPatience):
+	case <-ctx.Done():
+	}
+}

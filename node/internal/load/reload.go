@@ -1,0 +1,131 @@
+package load
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+// ErrReloaded says that a key was loaded again a moment ago, and that this has failed.
+var ErrReloaded = errors.New("loaded again a moment ago")
+
+// Unusable is a key whose value of a version could not be decoded.
+type Unusable struct {
+	Key     string
+	Version uint64
+	Keep    bool // the store gets the new value
+	Foreign bool // another member owns the key, and this one loads it for itself
+}
+
+// flightKey returns the key of the flight that loads u again. A member may not hear of the writes
+// of a foreign key. So callers share such a load only if the owner gave them the same version.
+func (l *Loader) flightKey(u Unusable) flight.Key {
+	k := flight.Key{Hash: l.Hash(u.Key), Name: u.Key}
+	if u.Foreign {
+		k.Name = string(binary.BigEndian.AppendUint64([]byte(u.Key), u.Version))
+	}
+	return k
+}
+
+// Reloaded returns the result of loading a key again a moment ago, or nil.
+func (l *Loader) Reloaded(u Unusable) *flight.Result {
+	k := l.flightKey(u)
+	switch last := l.Flights.Reloaded(k.Hash, k.Name); {
+	case last != nil && last.Err != nil:
+		return &flight.Result{Err: ErrReloaded}
+	case last != nil && !l.Store.IsHidden(u.Key, last.Version):
+		return last
+	}
+	return nil
+}
+
+// Reload loads keys again, together if the origin can, and returns a result for each. If that was
+// done for a key a moment ago, it returns the result of that. If the origin fails or does not have
+// a key, the entry in the store stays, because others may be able to decode it.
+func (l *Loader) Reload(ctx context.Context, keys []Unusable) []flight.Result {
+	results, byName := make([]flight.Result, len(keys)), make(map[string]Unusable)
+	var indices []int
+	var flights []flight.Key
+	for i, u := range keys {
+		if last := l.Reloaded(u); last != nil {
+			results[i] = *last
+			continue
+		}
+		k := l.flightKey(u)
+		indices, flights, byName[k.Name] = append(indices, i), append(flights, k), u
+	}
+	for n, r := range l.runAll(ctx, flights, l.reload(byName)) {
+		results[indices[n]] = r
+	}
+	task.Each(len(indices), func(n int) {
+		if u := keys[indices[n]]; u.Keep {
+			l.Revoke(ctx, u.Key)
+		}
+	})
+	return results
+}
+
+// runAll waits for the load flights of keys. Those that it starts share calls of run, if they can.
+func (l *Loader) runAll(ctx context.Context, keys []flight.Key, run flight.LoadMany) (results []flight.Result) {
+	if l.MaxLoadKeys == 0 {
+		results = slices.Repeat([]flight.Result{{Err: flight.ErrAlone}}, len(keys))
+	} else {
+		for some := range slices.Chunk(keys, l.KeysAtOnce()) {
+			results = append(results, l.Flights.DoMany(ctx, some, l.MaxLoadKeys, run)...)
+		}
+	}
+	names := make([]string, len(keys))
+	for i, k := range keys {
+		names[i] = k.Name
+	}
+	l.Each(ctx, names, mustBeAlone(results), func(i int) {
+		results[i].Answer, results[i].Err = l.Flights.Do(ctx, keys[i].Hash, keys[i].Name, func(ctx context.Context) (out flight.Outcome) {
+			run(ctx, keys[i:i+1], func(_ int, loaded flight.Outcome) { out = loaded })
+			return out
+		})
+	})
+	return results
+}
+
+// reload returns what the flights of Reload run. byName has the keys by those of their flights.
+func (l *Loader) reload(byName map[string]Unusable) flight.LoadMany {
+	return func(ctx context.Context, flights []flight.Key, finish func(int, flight.Outcome)) {
+		keys, done := slices.Clone(flights), make([]bool, len(flights))
+		for i, k := range flights {
+			u := byName[k.Name]
+			keys[i].Name = u.Key
+			if a, ok := l.Store.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
+				done[i] = true
+				finish(i, flight.Outcome{Answer: a})
+			} else if last := l.Reloaded(u); last != nil { // by a flight that just ended
+				done[i] = true
+				finish(i, flight.Outcome{Answer: last.Answer, Err: last.Err})
+			}
+		}
+		add, flush := l.finishing(ctx, keys, finish)
+		defer flush()
+		answer := func(i int, a flight.Answer, err error) {
+			out, end := flight.Outcome{Answer: a, Err: err}, finish
+			if err == nil && !a.Absent {
+				if out = l.Expiry.Outcome(a, lru.Owned); byName[flights[i].Name].Keep {
+					end = add
+				} else {
+					out.Keep, out.Drop = nil, false
+				}
+			}
+			out.Reloaded = !errors.Is(err, flight.ErrAlone) && ctx.Err() == nil
+			end(i, out)
+		}
+		if len(keys) > 1 {
+			l.askOriginForRest(ctx, keys, done, answer)
+		} else if !done[0] {
+			a, err := l.Origin.Load(ctx, keys[0].Name, nil) // the previous value cannot be used
+			answer(0, a, err)
+		}
+	}
+}
