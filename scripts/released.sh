@@ -15,12 +15,10 @@ export GOTOOLCHAIN=auto
 readonly releases=(
   dce5e7b4b4023273a89dd64cc578bb41c44b0abc
   1f4231c813c3c7dfe81e11b94f4db5bbf3ae5222
-  ca0d2bda6d079c3523fe52ac5de5d26507b699b1
-  fb9f1bb4771d1a5b7818b4a89f26f0620a06c3dc
-  2b027a06a55437145cac41cca6e7113291c3d21f
+  465fd8f4887b64102683feb9e19d01282b12a81a
 )
 
-# The releases require a version of this module that not every proxy serves. Only "p2pcache top" uses it.
+# The first two releases require a version of this module that not every proxy serves. Only "p2pcache top" uses it.
 readonly terminal=github.com/charmbracelet/ultraviolet@v0.0.0-20260811164956-006e29f97886
 
 # require_terminal DIR lets the command of a release require that version.
@@ -44,7 +42,7 @@ build() {
   new=$(mktemp -d bin/released/new.XXXXXX)
   trap 'rm -rf "$new"' EXIT
   git archive "$commit" | tar -x -f - -C "$new"
-  require_terminal "$new"
+  case $commit in dce5e7b* | 1f4231c*) require_terminal "$new" ;; esac
   if ! [ -f "$new/go.work" ]; then (cd "$new" && GOWORK=off go work init .); fi # or it would belong to this tree's
   (cd "$new" && GOWORK=$PWD/go.work go build -o p2pcache ./cmd/p2pcache)
   if ! [ -f "$dir/go.work" ]; then # another process may have been faster, and uses the folder
