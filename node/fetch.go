@@ -94,7 +94,7 @@ func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transpo
 		return transport.Response{}, false
 	}
 	r := transport.Request{
-		Op: transport.Get, Group: g.name, Key: from.Key, Peer: true, Part: from.Part, MaxReply: g.cfg.MaxValueBytes,
+		Op: transport.Get, Group: g.name, Key: from.Key, Peer: true, Part: from.Part, MaxReply: transport.MaxValueBytes,
 		At: now, Until: now.Add(g.loadTimeout()), Trace: g.node.traceParent(ctx),
 	}
 	g.loans.Borrow(owner, false, &r)
@@ -183,7 +183,7 @@ func (g *Group) fetchAt(
 	var known uint64
 	for range maxRefetches {
 		r := transport.Request{
-			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: g.cfg.MaxValueBytes, At: now, Until: until,
+			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: transport.MaxValueBytes, At: now, Until: until,
 			Trace: g.node.traceParent(ctx), Wants: g.loans.Wants(g.members.View(), hash, key), Nested: flight.RunOf(ctx) != nil,
 		}
 		var resp transport.Response

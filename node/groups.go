@@ -215,7 +215,7 @@ func (g *Group) initWrites() {
 	g.order.Init(order.Config{
 		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.spawn, Node: &n.order, Store: &g.local, Cluster: cluster,
 		SendAll: cluster.sendAll, Copies: &g.loans, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
-		Newest: g.finder.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld, MaxValueBytes: g.cfg.MaxValueBytes,
+		Newest: g.finder.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld,
 	})
 }
 
@@ -226,7 +226,7 @@ func (g *Group) initLoads() {
 		Name: g.name, Context: g.ctx, Store: &g.store, Tenure: g.tenure, MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes,
 	}
 	g.finder = peek.Finder{
-		Name: g.name, Replicas: cfg.Replicas, MaxValueBytes: cfg.MaxValueBytes, HasOrigin: cfg.Load != nil,
+		Name: g.name, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil,
 		Made: g.made, Store: &g.store, Members: g.members, Tenure: g.tenure, Learned: g.broadcast.Learned, AwaitSnapshot: g.snapshot.Await,
 		ExpectStray: func(hash uint64) { n.handoff.ExpectStray(&g.handoff, hash) },
 		HandoffTime: func() time.Duration { return time.Duration(n.groups.handoffTime.Load()) },

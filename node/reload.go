@@ -119,7 +119,7 @@ func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) 
 		return g.loader.Reload(ctx, d.unusable(some, true))
 	}
 	r := transport.Request{
-		Op: transport.GetMany, Group: g.name, Peer: true, MaxReply: max(g.cfg.MaxValueBytes, transport.MaxManyBytes),
+		Op: transport.GetMany, Group: g.name, Peer: true, MaxReply: transport.MaxValueBytes,
 		Until: time.Now().Add(g.loadTimeout()), Trace: g.node.traceParent(ctx), Nested: flight.RunOf(ctx) != nil,
 	}
 	for _, i := range some {

@@ -1,6 +1,8 @@
 package transport
 
 import (
+	"math"
+
 	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -11,6 +13,10 @@ const Prefix = wire.Prefix
 // MinCutValue is the length in bytes from which a Server sends a member only the Part of a value
 // that it has asked for.
 const MinCutValue = wire.MinLargeValue
+
+// MaxValueBytes is the length of the longest value that any member may hold. Members ask each other
+// with it as Request.MaxReply, because their own limits may differ.
+const MaxValueBytes = min(math.MaxInt32, math.MaxInt/2) // sums with it must not overflow
 
 // Limits of a GetMany.
 const (

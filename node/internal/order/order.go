@@ -55,8 +55,6 @@ type Config struct {
 
 	// WriteAtOld makes a write at an owner of an earlier release. It fails like Group.Write.
 	WriteAtOld func(ctx context.Context, owner Member, key string, c *transport.Change) (Item, error)
-
-	MaxValueBytes int
 }
 
 // Cluster says who orders the writes of a key. Its methods are called concurrently.

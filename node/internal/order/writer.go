@@ -61,7 +61,7 @@ func (g *Group) begin(ctx context.Context, a *attempt, owner Member, w *write, o
 	a.owner, a.change, a.expires = owner, *w.change, w.expiry(ctx)
 	a.change.ID, a.change.Expires, a.change.Repeated = NewID(), g.cfg.Node.clock.at(a.expires)+offset, false
 	a.request = transport.Request{
-		Op: transport.Order, Group: g.cfg.Name, Key: w.key, Change: &a.change, Peer: true, Once: true, MaxReply: g.cfg.MaxValueBytes,
+		Op: transport.Order, Group: g.cfg.Name, Key: w.key, Change: &a.change, Peer: true, Once: true, MaxReply: transport.MaxValueBytes,
 	}
 	a.borrow = g.cfg.Copies.Return(owner, w.hash, &a.request)
 }

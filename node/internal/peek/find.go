@@ -24,10 +24,10 @@ import (
 // Finder finds the keys of one cache group. Set the exported fields before the first use. The
 // methods may be called concurrently.
 type Finder struct {
-	Name                    string
-	Replicas, MaxValueBytes int
-	HasOrigin               bool
-	Made                    time.Time // when the group was made
+	Name      string
+	Replicas  int
+	HasOrigin bool
+	Made      time.Time // when the group was made
 
 	Store   *store.Store
 	Members *peers.Group

@@ -132,7 +132,7 @@ func (f *Finder) peekWidely(ctx context.Context, hash uint64, key string) (newes
 // askHeld asks a peer for what it holds of a key, and returns the reply as it is. Without an
 // origin, even a peer that is slow to answer is asked: nobody else may have the key.
 func (f *Finder) askHeld(ctx context.Context, key string, p *peers.Peer) (transport.Response, error) {
-	r := peers.HeldRequest(f.Name, key, f.MaxValueBytes)
+	r := peers.HeldRequest(f.Name, key, transport.MaxValueBytes)
 	if !f.HasOrigin {
 		return p.AskAnyway(ctx, r)
 	}
