@@ -169,6 +169,7 @@ func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transpo
 	cfg := transport.ClientConfig{
 		Addr: m.HTTPAddr, TLS: n.cfg.TLS, TLSNow: n.certs.Source(), Dial: n.cfg.machine.Dial,
 		BasePath:         n.cfg.BasePath,
+		MayUsePrefix:     n.cfg.Listener != nil, // else the member may not reach this node in turn
 		GroupcacheCompat: n.cfg.GroupcacheCompat && static, Unsigned: as.AuthVersion < authVersion && !static,
 	}
 	if as.AuthVersion >= authVersion {

@@ -52,6 +52,10 @@ type ClientConfig struct {
 	// BasePath is the path under which the member is served. If empty, it is Prefix.
 	BasePath string
 
+	// MayUsePrefix makes the Client try Prefix if the member speaks no frames under BasePath. If
+	// false, it uses BasePath alone.
+	MayUsePrefix bool
+
 	// GroupcacheCompat accepts replies to a Get from golang/groupcache's servers. Those servers do
 	// not know a Key, so the Client then trusts any server at Addr. If false, only members' replies
 	// are accepted.
@@ -75,7 +79,7 @@ func NewClient(cfg ClientConfig) *Client {
 	ctx, end := context.WithCancelCause(context.Background())
 	e := endpoint.New(ctx, endpoint.Config{
 		Addr: cfg.Addr, Member: cfg.Member, Token: cfg.Token, Keys: auth.NewKeyring(cfg.Key), TLS: cfg.TLSNow, Dial: cfg.Dial,
-		Process: cfg.Process, Path: cmp.Or(cfg.BasePath, Prefix), GroupcacheCompat: cfg.GroupcacheCompat,
+		Process: cfg.Process, Path: cmp.Or(cfg.BasePath, Prefix), MayUsePrefix: cfg.MayUsePrefix, GroupcacheCompat: cfg.GroupcacheCompat,
 	})
 	c := &Client{endpoint: e, plain: plainhttp.NewClient(e, cfg.Unsigned), end: end}
 	if !cfg.Plain {

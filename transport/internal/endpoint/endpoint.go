@@ -45,6 +45,7 @@ type Config struct {
 	TLS     func() *tls.Config // for a new connection; if nil, there is no TLS
 	Dial    DialFunc           // if nil, TCP is used
 
+	MayUsePrefix     bool // the member may be served under wire.Prefix instead of Path
 	GroupcacheCompat bool // the member may run golang/groupcache
 }
 
@@ -60,6 +61,9 @@ type Endpoint struct {
 	Liveness *Liveness
 	Ctx      context.Context // ends with the client
 
+	MayUsePrefix bool
+	UsesPrefix   atomic.Bool // the member has answered under wire.Prefix, and not under Base
+
 	GroupcacheCompat bool
 	IsGroupcache     atomic.Bool // the member runs golang/groupcache, as far as is known
 }
@@ -68,7 +72,7 @@ type Endpoint struct {
 func New(ctx context.Context, cfg Config) *Endpoint {
 	e := &Endpoint{
 		Base: url.URL{Scheme: "http", Host: cfg.Addr, Path: cfg.Path}, Member: auth.EscapedName(cfg.Member), Token: cfg.Token, Keys: cfg.Keys,
-		Process: cfg.Process, Dial: cfg.Dial, Ctx: ctx, GroupcacheCompat: cfg.GroupcacheCompat,
+		Process: cfg.Process, Dial: cfg.Dial, Ctx: ctx, MayUsePrefix: cfg.MayUsePrefix, GroupcacheCompat: cfg.GroupcacheCompat,
 	}
 	if cfg.TLS != nil {
 		e.Base.Scheme = "https"
@@ -79,6 +83,15 @@ func New(ctx context.Context, cfg Config) *Endpoint {
 	}
 	e.Liveness = newLiveness(e)
 	return e
+}
+
+// URL returns the URL under which the member is served, as far as is known.
+func (e *Endpoint) URL() url.URL {
+	u := e.Base
+	if e.UsesPrefix.Load() {
+		u.Path = wire.Prefix
+	}
+	return u
 }
 
 // clientTLS returns cfg for a connection to the member.

@@ -180,7 +180,7 @@ func (p *Client) verifiedDial(dial endpoint.DialFunc) endpoint.DialFunc {
 func (p *Client) verifyMember(ctx context.Context, conn net.Conn) error {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	defer p.Liveness.LimitHandshake(conn)()
-	u := p.Base
+	u := p.URL()
 	req := &http.Request{Method: http.MethodGet, ProtoMajor: 1, ProtoMinor: 1, URL: &u, Host: u.Host, Header: http.Header{}}
 	p.nameMember(req.Header)
 	p.signer.Sign(req, nil)
@@ -230,7 +230,7 @@ func (p *Client) receiverName(ctx context.Context) (string, error) {
 	if name := p.receiver.name.Load(); name != nil {
 		return *name, nil
 	}
-	u := p.Base
+	u := p.URL()
 	req := (&http.Request{Method: http.MethodHead, URL: &u, Host: u.Host, Header: http.Header{wire.HeaderPeer: {"1"}}}).WithContext(ctx)
 	reply, err := p.http.Do(req)
 	if err != nil {

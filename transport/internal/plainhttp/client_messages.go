@@ -42,8 +42,8 @@ func method(op wire.Op) (string, error) {
 // httpRequest returns r as a signed HTTP request. receiver is the verifier that it is signed for,
 // or empty.
 func (p *Client) httpRequest(ctx context.Context, r wire.Request, receiver string) (*http.Request, error) {
-	u := p.Base
-	u.RawPath, u.RawQuery = wire.RequestPath(p.Base.Path, r), wire.RequestQuery(r)
+	u := p.URL()
+	u.RawPath, u.RawQuery = wire.RequestPath(u.Path, r), wire.RequestQuery(r)
 	var err error
 	if u.Path, err = url.PathUnescape(u.RawPath); err != nil {
 		return nil, err
