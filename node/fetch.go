@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -103,7 +104,7 @@ func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transpo
 	switch err := g.ask(ctx, owner, &r, &got); {
 	case err != nil && expired(ctx, r.Until) != nil:
 		out.From, out.Err = flight.FromPeerLoad, g.loadError(expired(ctx, r.Until))
-	case err != nil || !isFinal(got.Code) || got.Lacks(r.Part) || !g.accepts(hash, r.Key, &got):
+	case err != nil || !isFinal(got.Code) || got.Lacks(r.Part) || g.mustLoadItself(&got) || !g.accepts(hash, r.Key, &got):
 		return transport.Response{}, false
 	case got.Whole != nil:
 		g.sizes.Note(hash, int(got.Whole.Bytes))
@@ -199,6 +200,10 @@ func (g *Group) fetchAt(
 			continue
 		case !isFinal(resp.Code):
 			return unanswered
+		case g.mustLoadItself(&resp):
+			out.Answer, out.Err = g.loadOnce(ctx, until, hash, key)
+			g.loans.Take(&b, key, &resp, out)
+			return answered
 		}
 		accepted := known > 0 && resp.Version >= known && !g.flights.Lagged(hash, key, resp.Version) || g.accepts(hash, key, &resp)
 		if !accepted {
@@ -214,6 +219,30 @@ func (g *Group) fetchAt(
 		}
 	}
 	return unanswered
+}
+
+// noOrigin is the text with which a member without a Loader tells another one that it lacks a key.
+const noOrigin = "no origin"
+
+// mustLoadItself reports whether a reply leaves the load of a key to this node.
+func (g *Group) mustLoadItself(resp *transport.Response) bool {
+	return resp.Code == transport.NotFound && resp.Text == noOrigin && g.cfg.Load != nil
+}
+
+// loadOnce loads a key for one fetch. This node does not hear of the key's writes. So it stores
+// nothing, and the flight has a name that no later fetch joins.
+func (g *Group) loadOnce(ctx context.Context, until time.Time, hash uint64, key string) (flight.Answer, error) {
+	ctx, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
+	name := key + "@" + strconv.FormatUint(g.node.clock.Now(), 10)
+	a, err := g.flights.Do(ctx, hash, name, func(ctx context.Context) flight.Outcome {
+		a, err := g.loader.Origin.Load(ctx, key, nil)
+		if err != nil {
+			return flight.Outcome{Answer: a, Err: err}
+		}
+		return flight.Outcome{Answer: g.expiry.Outcome(a, lru.Owned).Answer}
+	})
+	return a, g.errorHere(ctx, err)
 }
 
 // hasFailed reports whether a write that a peer lacks has failed, so that the peer is right. The
@@ -267,7 +296,7 @@ func (n *Node) traceParent(ctx context.Context) string {
 // the peer has no answer, or only one that is older than a write that this node knows of. Then out
 // stays as it is.
 func (g *Group) fetched(hash uint64, key string, resp *transport.Response, err error, out *flight.Outcome) bool {
-	if err != nil || !isFinal(resp.Code) || !g.accepts(hash, key, resp) {
+	if err != nil || !isFinal(resp.Code) || g.mustLoadItself(resp) || !g.accepts(hash, key, resp) {
 		return false
 	}
 	g.takeReply(hash, resp, out)

@@ -330,6 +330,9 @@ func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, a *fl
 	}
 	resp := response(*a, err, true)
 	resp.Causes = causesOf(err, g.cfg.Errors)
+	if resp.Code == transport.NotFound && g.cfg.Load == nil {
+		resp.Text = noOrigin
+	}
 	if a.Until.After(r.At) && !r.At.IsZero() && g.loans.ActsAsOwner(hash) {
 		resp.Waited = a.Until.Sub(r.At)
 	}
