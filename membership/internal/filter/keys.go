@@ -105,6 +105,6 @@ func checkSealed(b []byte) error {
 
 var (
 	errEncrypted   = errors.New("it is encrypted, and this member has no key")
-	errUnencrypted = errors.New("it is not encrypted")
-	errWrongKey    = errors.New("no key of this member decrypts it")
+	errUnencrypted = errors.New("it is not encrypted: the sender has no secret")
+	errWrongKey    = errors.New("no key of this member decrypts it: the sender has another secret")
 )
