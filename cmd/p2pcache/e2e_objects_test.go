@@ -147,3 +147,35 @@ func TestConfigCheckReadsTheOptionChunk(t *testing.T) {
 		}
 	}
 }
+
+func TestANodeDoesNotServeIfOnlyOneSideTakesAGroupForObjects(t *testing.T) {
+	t.Parallel()
+	origin := "file:" + filepath.Dir(file(t, "k", "content"))
+	for _, groups := range [][2]string{{"site=8MiB", "site=8MiB,chunk=1KiB"}, {"site=8MiB,chunk=1KiB", "site=8MiB"}} {
+		first := serve(t, slowSuspicion, "--group", groups[0], "--origin", origin)
+		var joiner *process
+		eventually(t, waitTimeout, "the joiner ends before it is ready", func() bool { // a slow member is not compared
+			p, out := launch(t, slowSuspicion, "--group", groups[1], "--origin", origin, "--join", first.gossip)
+			if _, err := out.ReadString('\n'); err == nil {
+				p.signal(os.Interrupt)
+			}
+			joiner = p
+			return p.exitCode() == 2
+		})
+		if logs := joiner.logs.String(); !strings.Contains(logs, `the group "site" holds objects on`) {
+			t.Errorf("the log does not name the difference:\n%s", logs)
+		}
+		first.want(value("site", "k"), reply{http.StatusOK, "content"})
+	}
+}
+
+func TestMembersWithDifferentChunksServeTheSameObjects(t *testing.T) {
+	t.Parallel()
+	content := strings.Repeat("0123456", 10_000)
+	origin := "file:" + filepath.Dir(file(t, "k", content))
+	first := serve(t, slowSuspicion, "--group", "site=8MiB,chunk=1KiB", "--origin", origin)
+	second := serve(t, slowSuspicion, "--group", "site=8MiB,chunk=3KiB", "--origin", origin, "--join", first.gossip)
+	awaitAgreement(t, waitTimeout, first, second)
+	first.want(value("site", "k"), reply{http.StatusOK, content})
+	second.want(value("site", "k"), reply{http.StatusOK, content})
+}

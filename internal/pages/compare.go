@@ -1,7 +1,9 @@
 package pages
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -189,4 +191,22 @@ func (d difference) write(line *zerolog.Event) {
 		line.Str("here", strings.Join(here, ",")).Str("there", strings.Join(there, ",")).
 			Msg("groups differ: another member has other settings; see p2pcache groups")
 	}
+}
+
+// CheckObjects returns an error if a group holds objects on this node and not on a ready member, or
+// the reverse. Such members store a key under different names, so neither would remove the other's
+// value. It asks a few members at once, and passes over those that do not answer before ctx ends.
+func (p *Pages) CheckObjects(ctx context.Context) error {
+	c := p.shown.Load().comparer.cluster
+	own, members := p.ownGroups(c.shown.node, true), neighbours(c.shown.node)
+	return cmp.Or(forEachMember(ctx, members, func(ctx context.Context, i int) error {
+		theirs, _ := c.groupsOf(ctx, members[i], true) // without an answer, it is not ready
+		for name, there := range theirs.Groups {
+			if here, has := own.Groups[name]; has && theirs.Ready && here.Objects != there.Objects {
+				where := map[bool]string{true: "this node", false: members[i].Name}
+				return fmt.Errorf("the group %q holds objects on %s, and not on %s", name, where[here.Objects], where[there.Objects])
+			}
+		}
+		return nil
+	})...)
 }

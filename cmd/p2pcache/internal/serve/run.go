@@ -41,6 +41,9 @@ func Run(s config.Settings, args []string, reloads <-chan os.Signal, out, errOut
 	if err := server.join(); err != nil {
 		return err
 	}
+	if err := server.checkObjects(); err != nil {
+		return errors.Join(err, server.leave(signals)) // it may have been handed entries
+	}
 	close(server.joined)
 	server.pages.SetReady()
 	logs.queue.flush() // a script that has read the ready line may look for addresses in the log

@@ -31,6 +31,9 @@ import (
 // a node whose seeds are down serves alone within a second.
 const firstJoinTimeout = 750 * time.Millisecond
 
+// compareTimeout limits how long a silent member delays the start, when it is asked for its groups.
+const compareTimeout = 250 * time.Millisecond
+
 // tracesCloseTimeout limits how long the last traces may take to be sent.
 const tracesCloseTimeout = 2 * time.Second
 
@@ -234,6 +237,17 @@ func (s *server) join() error {
 		s.log.Error().Err(err).Msg("serving through the others, owning nothing, until the name is free")
 	case err != nil:
 		s.warnAboutSeeds(err)
+	}
+	return nil
+}
+
+// checkObjects fails if the node must not serve, because other members disagree on whether a group
+// holds objects.
+func (s *server) checkObjects() error {
+	ctx, cancel := context.WithTimeout(context.Background(), compareTimeout)
+	defer cancel()
+	if err := s.pages.CheckObjects(ctx); err != nil {
+		return mistake.Errorf("%w: set the option chunk on all members or on none, or give the group a new name", err)
 	}
 	return nil
 }
