@@ -229,3 +229,40 @@ func (k secretCluster) upgrade(t *testing.T, i int) {
 		k.nodes[i].want(value("notes", "0-1"), reply{http.StatusOK, value("notes", "0-1")})
 	}
 }
+
+// TestOnlyATouchedValueHasAnotherCASNumberAfterARollback pins an exception in the changelog. A touch
+// raises a value's version and keeps its cas number. The second release has one number for both.
+func TestOnlyATouchedValueHasAnotherCASNumberAfterARollback(t *testing.T) {
+	old := needReleases(t)["1f4231c"]
+	current, err := binary()
+	if err != nil {
+		t.Fatal(err)
+	}
+	k := mixedCluster{t: t, secret: file(t, "secret", "Zm9vYmFyYmF6cXV4Zm9vYmFyYmF6\n")}
+	k.start(current)
+	client := k.nodes[0].memcachedClient()
+	must := func(command, want string) {
+		t.Helper()
+		if err := client.ask(command, want); err != nil {
+			t.Fatal(err)
+		}
+	}
+	casOf := func(key string) (number uint64) {
+		t.Helper()
+		must("gets "+key+"\r\n", "VALUE "+key+" 0 1 ")
+		if _, err := fmt.Fscanf(client.replies, "%d\na\nEND\n", &number); err != nil {
+			t.Fatal(err)
+		}
+		return number
+	}
+	must("set plain 0 0 1\r\na\r\nset touched 0 0 1\r\na\r\ntouch touched 3600\r\n", "STORED\r\nSTORED\r\nTOUCHED\r\n")
+	plain, touched := casOf("plain"), casOf("touched")
+
+	k.start(old)
+	k.stopOldest()
+	client = k.nodes[0].memcachedClient()
+	const cas = "cas %s 0 0 1 %d\r\nb\r\n"
+	must(fmt.Sprintf(cas, "plain", plain), "STORED\r\n")
+	must(fmt.Sprintf(cas, "touched", touched), "EXISTS\r\n")
+	must(fmt.Sprintf(cas, "touched", casOf("touched")), "STORED\r\n")
+}

@@ -36,6 +36,9 @@ type model struct {
 	flags   uint32
 	casID   uint64 // from the last gets; 0 if there was none
 	changed bool   // the value was written after the last gets
+
+	touched          bool // since the value was written
+	touchedInUpgrade bool // ExcuseNewCASOnTouch was in force then
 }
 
 // command sends a command for a key to a node, checks the reply, and updates the model.
@@ -55,7 +58,8 @@ var (
 // Commands returns the number of commands that were answered, and how many replies were wrong.
 func (l *Load) Commands() (answered, wrong int64) { return l.answered.Load(), l.wrongReplies.Load() }
 
-// ExcuseNewCASOnTouch says whether touch may change the cas number. At first it may not.
+// ExcuseNewCASOnTouch says whether nodes run that have another cas number for a touched value. At
+// first there are none. A cas may be refused if its value was touched before the last of them left.
 func (l *Load) ExcuseNewCASOnTouch(yes bool) { l.newCASOnTouch.Store(yes) }
 
 // sendCommands sends commands until ctx ends.
@@ -162,6 +166,7 @@ func (m *model) store(send func(*memcache.Item) error, want error) error {
 	item := m.next()
 	if want == nil {
 		m.present, m.changed, m.number, m.flags = true, true, m.number+1, item.Flags
+		m.touched, m.touchedInUpgrade = false, false
 	}
 	return expect(send(item), want)
 }
@@ -185,7 +190,20 @@ func (m *model) cas(l *Load, to Target) error {
 		m.casID = 0
 		return err
 	}
-	return m.store(to.Memcached.CompareAndSwap, m.found())
+	before := *m
+	return m.store(func(item *memcache.Item) error {
+		err := to.Memcached.CompareAndSwap(item)
+		if errors.Is(err, memcache.ErrCASConflict) && before.mayHaveAnotherCAS(l) {
+			*m, err = before, nil // the value must still be the old one
+			m.casID = 0
+		}
+		return err
+	}, m.found())
+}
+
+// mayHaveAnotherCAS reports whether nodes may disagree on the cas number: see ExcuseNewCASOnTouch.
+func (m *model) mayHaveAnotherCAS(l *Load) bool {
+	return m.present && (m.touchedInUpgrade || m.touched && l.newCASOnTouch.Load())
 }
 
 func (m *model) gets(_ *Load, to Target) error {
@@ -205,18 +223,13 @@ func (m *model) incr(_ *Load, to Target) error {
 	if err := expect(err, m.found()); err != nil || !m.present {
 		return err
 	}
-	m.number, m.changed = m.number+1, true
+	m.number, m.changed, m.touched, m.touchedInUpgrade = m.number+1, true, false, false
 	return m.checkValue(strconv.AppendUint(nil, number, 10))
 }
 
-// touch keeps the cas number, unless a new one is excused at any time during the command.
 func (m *model) touch(l *Load, to Target) error {
-	excused := l.newCASOnTouch.Load()
-	err := to.Memcached.Touch(m.key, touchSeconds)
-	if excused || l.newCASOnTouch.Load() {
-		m.casID = 0
-	}
-	return expect(err, m.found())
+	m.touched, m.touchedInUpgrade = true, m.touchedInUpgrade || l.newCASOnTouch.Load()
+	return expect(to.Memcached.Touch(m.key, touchSeconds), m.found())
 }
 
 func (m *model) delete(_ *Load, to Target) error {

@@ -16,7 +16,8 @@ const (
 	// report "not found" if the others are slower, or if the value is being replaced.
 	firstReleasePeek = 250 * time.Millisecond
 
-	// secondRelease is the commit of the only release whose touch changes the cas number.
+	// secondRelease is the commit of the only release that has another cas number for a value
+	// after a touch, even if a later release has made the touch.
 	secondRelease = "1f4231c"
 )
 
