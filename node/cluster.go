@@ -237,7 +237,7 @@ func (n *Node) ForgetLost(name string) bool {
 	return n.peers.ForgetLost(name)
 }
 
-// GroupSettings are the settings of a group that should be equal on all members.
+// GroupSettings are the settings of a group that members compare, for their operators.
 type GroupSettings struct {
 	Name          string
 	TTL           time.Duration

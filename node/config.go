@@ -26,6 +26,9 @@ import (
 
 // Config configures a node: how others reach it, and whom it trusts. The zero value is a node that
 // is alone and opens no port.
+//
+// Members must agree on Cluster, on Secret, and on whether they use TLS. A member that differs is
+// refused, and the logs say why. A rolling restart may change the other fields.
 type Config struct {
 	// Name is the member's name on the ring, unique in the cluster. A node that restarts with the
 	// same name gets its old keys back. If empty, it is the advertised HTTP address.
@@ -68,12 +71,12 @@ type Config struct {
 	GossipProfile GossipProfile
 
 	// MaxMembers limits the number of members. Gossip of further ones is refused. If zero, it is
-	// the constant MaxMembers.
+	// the constant MaxMembers. Raise it on all members before the cluster grows beyond it.
 	MaxMembers int
 
 	// AllowForeignHTTP accepts members whose HTTP address is a host name, or has another IP than
 	// their gossip address. If false, they are refused, because a forged member could direct the
-	// others' requests to any host.
+	// others' requests to any host. Set it on all members before one gets such an address.
 	AllowForeignHTTP bool
 
 	// Secret protects the cluster. Keys that are derived from it encrypt gossip and sign requests
@@ -136,8 +139,9 @@ type Config struct {
 	TraceParent func(context.Context) string
 
 	// BasePath is the path under which members ask each other, with a slash at both ends. Set it if
-	// Handler is mounted under another path than /_gocache/ on a server of your own. It must be the
-	// same on all members. If empty, it is /_gocache/, which Handler serves in any case.
+	// Handler is mounted under another path than /_gocache/ on a server of your own. Such members
+	// must all have the same. A node with Listen or Listener also tries /_gocache/, so it may have
+	// another one. If empty, it is /_gocache/, which Handler serves in any case.
 	BasePath string
 
 	// Fallback serves the paths outside /_gocache/ on the node's listen address. If nil, they are

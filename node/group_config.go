@@ -12,9 +12,12 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 )
 
-// GroupConfig says what a group holds, for how long, and where it comes from. Give a group the same
-// GroupConfig on all nodes. The zero value is a cache without an origin: it holds what is Set until
-// that is evicted. A duration of more than 73 years, such as math.MaxInt64, counts as 73 years.
+// GroupConfig says what a group holds, for how long, and where it comes from. The zero value is a
+// cache without an origin: it holds what is Set until that is evicted. A duration of more than 73
+// years, such as math.MaxInt64, counts as 73 years.
+//
+// Members may differ in all fields but Gateway, as during a rolling restart. docs/operations.md
+// says whose setting counts then.
 type GroupConfig struct {
 	// MaxBytes is the memory in bytes that the group may use on this node, for keys, values,
 	// overhead and hot copies. If zero, 64 MiB. Group.Resize changes it.
@@ -105,7 +108,7 @@ type GroupConfig struct {
 
 	// MaxValueBytes is the length of the longest value, in bytes. If zero, 64 MiB. If a value is
 	// within this limit but too large for MaxBytes, a Get returns it without keeping it, and a Set
-	// fails.
+	// fails. A Get returns a longer value if the key's owner allows that.
 	MaxValueBytes int
 
 	// Errors are errors of the Loader that errors.Is finds on every member, and not only on the one
@@ -119,7 +122,7 @@ type GroupConfig struct {
 	ExposeErrors bool
 
 	// Gateway answers clients outside the cluster in place of the group. If nil, they get and write
-	// the group's own keys.
+	// the group's own keys. Give a group a Gateway on all members or on none.
 	Gateway *Gateway
 }
 

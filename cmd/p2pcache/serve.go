@@ -19,7 +19,7 @@ as log-format; a flag wins over a variable, a variable over the file. A variable
 groups with semicolons; the file may hold them as YAML lists.
 
 Groups are NAME=SIZE, as in scores=64MiB: a name, and the memory that it may take on this node. Options may follow, as in
-scores=64MiB,ttl=5m,replicas=2; give a group the same ones on all nodes:
+scores=64MiB,ttl=5m,replicas=2; a rolling restart may change them:
 ` + config.GroupHelp + `
 
 A group's size may be a percentage, such as 50%, of GOMEMLIMIT, the container's limit or the machine's memory, whichever is least.

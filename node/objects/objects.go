@@ -38,7 +38,8 @@ type Info struct {
 	Header  http.Header // such as Content-Type
 }
 
-// Config says where the objects of a group come from. Give a group the same Config on all nodes.
+// Config says where the objects of a group come from. Members may differ in it, but the group
+// must hold objects on all members that have it.
 type Config struct {
 	// GroupConfig must have no Load, LoadMany or Gateway. Its TTL is that of an Info. Chunks do not
 	// expire. Each call of Stat or Read is one load. MaxValueBytes does not limit an object.
