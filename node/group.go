@@ -14,6 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -79,6 +80,13 @@ type Group struct {
 	changing sync.Mutex // held by Resize and SetTimes, so that all parts get the same settings
 	closing  sync.Once
 	closeErr error
+}
+
+func init() {
+	inspect.Of = func(group any) inspect.Group {
+		g := group.(*Group)
+		return inspect.Group{Process: g.node.process.Load(), Store: &g.store, Broadcast: &g.broadcast}
+	}
 }
 
 // Name returns the group's name.

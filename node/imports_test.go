@@ -62,6 +62,7 @@ var innerImports = map[string]string{
 	"expiry":    "flight hlc lru",
 	"flight":    "cpu hlc lru",
 	"handoff":   "copies deadline expiry flight hashring hlc lru peers tenure transport",
+	"inspect":   "broadcast copies flight lend lru peers store tenure",
 	"lend":      "pb task",
 	"load":      "expiry flight lru meter origin peers task",
 	"machine":   "membership",

@@ -1,0 +1,95 @@
+// Package inspect tells the simulation what a member holds of a key, and whom its writes would
+// reach. Nothing here changes a member: it counts no use of an entry, and renews no lease.
+//
+// The answers fit together only while no goroutine of the member runs.
+package inspect
+
+import (
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/store"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+// Of returns the inside of a *node.Group. Package node sets it.
+var Of func(group any) Group
+
+// Group is a group on one member.
+type Group struct {
+	Process   uint64 // the ID of the member's process
+	Store     *store.Store
+	Broadcast *broadcast.Group
+}
+
+// Entry says as what a member may serve a key.
+type Entry int
+
+const (
+	None     Entry = iota // it has no entry, or hides it
+	Held                  // it is the key's owner or a replica, by its own ring and settings
+	Leased                // it has a copy, and a lease for that
+	Unleased              // it has a stray, or a copy that needs no lease
+)
+
+// Entry returns as what the member may serve a key. If that is Leased, it also returns the lender.
+func (g Group) Entry(key string) (kind Entry, lender uint64) {
+	e, ok := g.Store.Peek(key)
+	if !ok || g.Store.IsHidden(key, e.Version) {
+		return None, 0
+	}
+	if copies.IsCopy(&e) {
+		return g.copyOf(key, &e)
+	}
+	switch {
+	case !g.Store.Answer(key, &e, new(flight.Answer)):
+		return None, 0
+	case g.view().Holds(g.hash(key), g.Store.Handoff.Replicas):
+		return Held, 0
+	}
+	return Unleased, 0
+}
+
+func (g Group) copyOf(key string, e *lru.Entry) (kind Entry, lender uint64) {
+	switch from, holds := g.Store.Loans.LeaseOf(lend.Tag(e.Tag)); {
+	case !holds || g.Broadcast.Order.IsHeld(key):
+		return None, 0
+	case from != 0:
+		return Leased, uint64(from)
+	}
+	return Unleased, 0
+}
+
+// Orders reports whether the member would order a write of a key now.
+func (g Group) Orders(key string) bool {
+	b := g.Broadcast
+	return b.Context.Err() == nil && !b.IsSealed() && !b.IsOffRing() && !b.Handoff.IsLeaving() && g.view().Ring.Len() > 0 &&
+		g.Store.Loans.ActsAsOwner(g.hash(key))
+}
+
+// Revokes reports whether the member would revoke the copy of a key that another process has.
+func (g Group) Revokes(key string, borrower uint64) bool {
+	return g.Store.Loans.IsLentTo(key, lend.ID(borrower))
+}
+
+// Tells returns the names of the members that this one would tell of a write that it orders.
+func (g Group) Tells(key string) []string { return g.Broadcast.WouldTell(g.hash(key)) }
+
+// PassesOn returns the names of the members to which this one would pass on a write of a key.
+func (g Group) PassesOn(key string) []string { return g.Broadcast.WouldPassOn(key) }
+
+// HasLeftOut reports whether the member goes on without another process.
+func (g Group) HasLeftOut(other uint64) bool { return g.Store.Tenure.IsLeftOut(tenure.ID(other)) }
+
+// IsAlone reports whether the member sees no other one.
+func (g Group) IsAlone() bool { return len(g.view().Others) == 0 }
+
+// Ring returns the fingerprint of the group's ring.
+func (g Group) Ring() uint64 { return g.view().Ring.Fingerprint() }
+
+func (g Group) view() *peers.View { return g.Store.Handoff.Members.View() }
+
+func (g Group) hash(key string) uint64 { return g.Store.Handoff.Space.Hash(key) }
