@@ -66,7 +66,7 @@ type Config struct {
 	Cluster string
 
 	// GossipProfile says how often the members check each other, and how soon they find one dead.
-	// It must be the same on all members: GossipLAN, GossipWAN, GossipLocal or one of your own. If
+	// It is GossipLAN, GossipWAN, GossipLocal or one of your own. If
 	// zero, GossipLAN; a field that is zero has the value of GossipLAN.
 	GossipProfile GossipProfile
 

@@ -86,28 +86,29 @@ func (s *simulation) get(random *rand.Rand, at *member, k *key) {
 	if random.IntN(5) == 0 {
 		c.patience = time.Duration(1+random.IntN(200)) * time.Millisecond
 	}
-	ctx, cancel := context.WithTimeout(s.t.Context(), c.patience)
+	ctx, cancel := s.callContext(&c.patience, 10)
 	defer cancel()
-	s.callGet(ctx, c)
+	_ = s.callGet(ctx, c)
 }
 
-// callGet makes a call with Get, and judges the answer.
-func (s *simulation) callGet(ctx context.Context, c call) {
+// callGet makes a call with Get, judges the answer, and returns its error. A group that is closed
+// may fail, but must return no old value.
+func (s *simulation) callGet(ctx context.Context, c call) error {
 	at, k := c.at, c.key
-	g := at.groups[k.group.index].Load()
+	g := at.last[k.group.index].Load()
 	if g == nil {
-		return
+		return node.ErrClosed
 	}
 	waits := watch()
 	c.began = s.now()
 	v, err := g.Get(ctx, k.name)
 	c.ended, c.waits, c.gaveUp = s.now(), waits(), ctx.Err() != nil
 	k.addGet(c)
-	if at.hasLeft(k.group, g) {
-		return
+	if !at.ending.Load() && (err == nil || !at.hasLeft(k.group, g)) {
+		s.counts.gets.Add(1)
+		s.judge(c, v, err)
 	}
-	s.counts.gets.Add(1)
-	s.judge(c, v, err)
+	return err
 }
 
 // hasLeft reports whether a member has closed a group since a call began. The call may have failed
@@ -117,9 +118,10 @@ func (m *member) hasLeft(g *group, made *node.Group) bool {
 }
 
 func (s *simulation) getMany(at *member, g *group) {
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	c := call{at: at, patience: patience}
+	ctx, cancel := s.callContext(&c.patience, 10)
 	defer cancel()
-	s.callGetMany(ctx, call{at: at, patience: patience}, g.keys)
+	s.callGetMany(ctx, c, g.keys)
 }
 
 // callGetMany makes a call with GetMany, for keys of one group, and judges the answer for each.
@@ -176,7 +178,7 @@ func (s *simulation) startCold(random *rand.Rand) {
 	}
 	// A member finds out that another one answers again only if it has a request for that one.
 	for range 3 {
-		time.Sleep(settling/3 + time.Second)
+		time.Sleep(s.settling/3 + time.Second)
 		for _, g := range groups {
 			s.purge(random, g)
 			for _, m := range s.running() {
@@ -193,7 +195,7 @@ func (s *simulation) startCold(random *rand.Rand) {
 		for _, g := range groups {
 			s.purge(random, g)
 			g.setMood(mood)
-			lag = max(lag, g.cfg.OriginLag)
+			lag = max(lag, most(g.variants, originLagOf))
 		}
 		time.Sleep(lag + slack + time.Millisecond) // the purge explains no second load then
 		var callers sync.WaitGroup
@@ -224,7 +226,7 @@ func (s *simulation) getCold(random *rand.Rand, g *group, impatient bool) {
 		if random.IntN(2) == 0 {
 			s.callGetMany(ctx, c, g.keys)
 		} else {
-			s.callGet(ctx, c)
+			_ = s.callGet(ctx, c)
 		}
 		cancel()
 	}
@@ -244,10 +246,8 @@ func (s *simulation) write(random *rand.Rand, k *key) {
 	}
 	s.tell(random, []*key{k}, []*state{next}, func(ctx context.Context, at *node.Group) error {
 		switch {
-		case remove && k.group.prefix:
-			return at.RemovePrefix(ctx, k.name) // of which no other key begins with it
 		case remove:
-			return at.Remove(ctx, k.name)
+			return k.remove(ctx, at)
 		case !k.group.origin && next.number%4 == 0: // an update promises the same as a Set
 			_, err := at.Update(ctx, k.name, node.Update{Op: node.Put, Data: k.value(next.number).Data})
 			return err
@@ -290,6 +290,7 @@ func (s *simulation) purge(random *rand.Rand, g *group) {
 }
 
 // tell tells the cluster of new states, through one member after the other until one confirms them.
+// A removal from a group with an origin is not repeated if it was cancelled, because it goes on.
 func (s *simulation) tell(random *rand.Rand, keys []*key, states []*state, change func(context.Context, *node.Group) error) {
 	for range 4 {
 		running := s.usable()
@@ -306,10 +307,12 @@ func (s *simulation) tell(random *rand.Rand, keys []*key, states []*state, chang
 		if random.IntN(5) == 0 {
 			w.patience = time.Duration(10+random.IntN(490)) * time.Millisecond
 		}
-		ctx, cancel := context.WithTimeout(s.t.Context(), w.patience)
+		ctx, cancel := s.callContext(&w.patience, 10)
 		w.err = change(ctx, made)
 		w.ended = s.now()
+		cancelled := errors.Is(ctx.Err(), context.Canceled)
 		cancel()
+		s.noteWrite()
 		confirmed := w.err == nil && !at.hasLeft(g, made)
 		for i, k := range keys {
 			k.tell(states[i], at, w, confirmed)
@@ -322,7 +325,13 @@ func (s *simulation) tell(random *rand.Rand, keys []*key, states []*state, chang
 			return
 		}
 		s.counts.refused.Add(1)
-		if errors.Is(w.err, context.DeadlineExceeded) {
+		switch {
+		case cancelled && g.origin && !states[0].wasSet:
+			s.closing.Go(func() { s.awaitRemoval(removal{at, made, keys, states, w.began}) })
+			return
+		case cancelled:
+			time.Sleep(onItsWay)
+		case errors.Is(w.err, context.DeadlineExceeded):
 			time.Sleep(time.Second)
 		}
 	}

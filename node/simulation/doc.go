@@ -3,7 +3,7 @@
 // A seed chooses the members, the groups, what goes wrong and what the callers do. The members are
 // real nodes on a simulated network, and time is simulated too, so that a history of some minutes
 // takes about a second. A model of the promises judges every answer. It knows nothing of how a node
-// keeps them.
+// keeps them. Apart from the model, some invariants are checked inside the nodes.
 //
 // In the second part of a history, many callers write the same keys at once. The calls on each key
 // must be linearizable while all members answer. With -shared, only this part runs.

@@ -27,7 +27,7 @@ type group struct {
 	s      *simulation
 	name   string
 	index  int
-	cfg    node.GroupConfig
+	cfg    node.GroupConfig // its OriginLag is that of the origin
 	origin bool
 	many   bool        // the origin loads many keys at once
 	prefix bool        // keys are removed by their prefix
@@ -37,6 +37,9 @@ type group struct {
 	slots  slots
 	keys   []*key
 	mood   atomic.Int32 // of the origin
+
+	variants   variants    // cfg, and what members may have instead
+	overflowed atomic.Bool // logs may have forgotten writes
 
 	mu      sync.Mutex
 	random  *rand.Rand // guarded by mu
@@ -90,6 +93,7 @@ func newGroup(s *simulation, index int, random *rand.Rand) *group {
 	if g.loading = s.random(uint64(300 + index)); g.origin && !isRelease {
 		g.drawLoader(g.loading)
 	}
+	g.variants = variants{g.cfg}
 	for i := range keysOfGroup {
 		k := &key{name: fmt.Sprintf("key/%d", i), group: g, writing: make(chan struct{}, 1), lagged: make(map[int]time.Duration)}
 		if g.origin {
@@ -115,9 +119,9 @@ func (g *group) drawLoader(random *rand.Rand) {
 	}
 }
 
-// configOf is the group's configuration on a member.
+// configOf draws the group's configuration on a member.
 func (g *group) configOf(m *member) node.GroupConfig {
-	cfg := g.cfg
+	cfg := g.s.choose(m, g.name, g.variants)
 	switch {
 	case g.many:
 		cfg.LoadMany = func(ctx context.Context, names []string) (map[string]node.Value, error) {
@@ -135,16 +139,20 @@ func (g *group) String() string {
 		loader += ", its Loader gets keys of " + g.needs.name
 	}
 	return fmt.Sprintf("group %s: origin %v, for many keys %v, removal by prefix %v, it lags by %v, %d replicas, TTL %v and %v stale, negative TTL %v, hot TTL %v",
-		g.name, g.origin, g.many, g.prefix, g.cfg.OriginLag, g.cfg.Replicas, g.cfg.TTL, g.staleFor(), g.cfg.NegativeTTL, g.cfg.HotTTL) + loader
+		g.name, g.origin, g.many, g.prefix, g.cfg.OriginLag, g.cfg.Replicas, g.cfg.TTL, g.staleFor(), g.cfg.NegativeTTL, g.cfg.HotTTL) + loader +
+		g.variants.String()
 }
 
 // staleFor is for how long a value may be served after its TTL.
 func (g *group) staleFor() time.Duration {
 	if g.stale == nil {
-		return g.cfg.StaleFor
+		return most(g.variants, staleForOf)
 	}
 	return max(g.stale.WhileRefreshed, g.stale.IfError)
 }
+
+// longestLoad is the longest LoadTimeout of a member.
+func (g *group) longestLoad() time.Duration { return most(g.variants, loadTimeoutOf) }
 
 // setMood changes the origin's mood.
 func (g *group) setMood(mood int32) {

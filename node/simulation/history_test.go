@@ -50,6 +50,10 @@ type simulation struct {
 	clocks bool          // members' clocks differ
 	mixed  bool          // some members seem to be of an earlier release
 	plan   plan
+	variety
+
+	// These are the constants of the same names, stretched to the longest term of the members.
+	settling, notice, yielding time.Duration
 
 	snapshots string // has a directory for each member's name; empty: members have no snapshots
 
@@ -62,7 +66,8 @@ type simulation struct {
 	without  atomic.Int32                                    // how many members do without a group now
 	links    atomic.Pointer[[]func(simnet.Path) simnet.Link] // what is wrong with the network
 	timeline timeline
-	closing  sync.WaitGroup // nodes that were killed
+	closing  sync.WaitGroup // nodes that were killed, and waits for removals
+	written  chan struct{}  // holds an element after a write: see watchInside
 
 	found  sync.Once     // the first broken promise; what follows from it would only be noise
 	healed time.Duration // how long it took until all agreed in the end
@@ -70,8 +75,9 @@ type simulation struct {
 }
 
 func newSimulation(t testing.TB, seed uint64) *simulation {
-	t.Cleanup(func() { time.Sleep(8 * node.GossipLAN().ProbeInterval) }) // see Node.Close
 	s := &simulation{t: t, seed: seed, began: time.Now(), net: simnet.New(simnet.Config{})}
+	t.Cleanup(func() { time.Sleep(s.inTerms(16 * node.GossipLAN().ProbeInterval)) }) // see Node.Close
+	s.settling, s.notice, s.yielding, s.written = settling, notice, yielding, make(chan struct{}, 1)
 	s.links.Store(&[]func(simnet.Path) simnet.Link{})
 	s.net.Shape(s.link)
 	random := s.random(0)
@@ -94,7 +100,8 @@ func (s *simulation) random(stream uint64) *rand.Rand { return rand.New(rand.New
 func (s *simulation) now() time.Duration { return time.Since(s.began) }
 
 func (s *simulation) settings() string {
-	var lines []string
+	lines := []string{fmt.Sprintf("members differ %v, callers cancel %v, rows vanish %v, groups close and resize %v, logs overflow %v",
+		s.differs, s.cancels, s.vanishes, s.reshapes, s.overflows)}
 	for _, g := range s.shared {
 		lines = append(lines, g.String())
 	}
@@ -127,6 +134,9 @@ func (s *simulation) run() {
 		all.Go(func() { s.use(ctx, s.random(uint64(10+i))) })
 	}
 	all.Go(func() { s.closeGroups(ctx, s.random(3)) })
+	all.Go(func() { s.reshapeGroups(ctx, s.random(710)) })
+	all.Go(func() { s.overflowLogs(ctx, s.random(711)) })
+	all.Go(func() { s.vanishRows(ctx, s.random(712)) })
 	s.disturb(ctx, random)
 	all.Wait()
 	s.calm()
@@ -135,8 +145,9 @@ func (s *simulation) run() {
 	s.healed = s.now() - calm
 	s.getAll()
 	s.startCold(s.random(500))
-	stopWatching()
 	s.judgeLoads()
+	s.endOwner(s.random(713))
+	stopWatching()
 	for _, m := range s.running() {
 		s.stop(m)
 	}
@@ -147,6 +158,14 @@ func (s *simulation) run() {
 // broken reports a broken promise.
 func (s *simulation) broken(format string, args ...any) {
 	s.found.Do(func() { s.t.Errorf(format, args...) })
+}
+
+// noteWrite has the invariants checked, because a write has ended.
+func (s *simulation) noteWrite() {
+	select {
+	case s.written <- struct{}{}:
+	default:
+	}
 }
 
 func (s *simulation) clockError(random *rand.Rand) time.Duration {
@@ -187,7 +206,7 @@ func (s *simulation) joinAndLeave(random *rand.Rand) {
 	m := s.start(launch{name: fmt.Sprintf("n%d", machine), ip: ip})
 	s.agree(30 * time.Second)
 	over()
-	time.Sleep(settling + time.Second) // what went wrong before explains nothing then
+	time.Sleep(s.settling + time.Second) // what went wrong before explains nothing then
 	for _, g := range s.groups {
 		for _, k := range g.keys {
 			s.write(random, k)
@@ -290,6 +309,7 @@ func alone(random *rand.Rand) time.Duration {
 
 // agree waits until all members that can be reached have the same ring, and nobody else is on it.
 func (s *simulation) agree(within time.Duration) {
+	within = s.inTerms(within)
 	deadline := time.Now().Add(within)
 	for !s.agreed() {
 		if time.Now().After(deadline) {

@@ -1,6 +1,7 @@
 package simulation_test
 
 import (
+	"context"
 	"fmt"
 	"strconv"
 	"strings"
@@ -31,15 +32,16 @@ type key struct {
 
 // state is what a key is from one write to the next.
 type state struct {
-	number int
-	absent bool
-	wasSet bool          // the cluster is told by a Set, or an Update
-	since  time.Duration // the origin has it
-	by     *member       // through which the cluster was told
-	told   time.Duration // the write that told the cluster began
-	acked  time.Duration // and returned nil; 0: it did not
-	reach  int           // how many members the writer could reach, itself included
-	tries  []try         // the attempts to tell the cluster
+	number   int
+	absent   bool
+	wasSet   bool          // the cluster is told by a Set, or an Update
+	vanished bool          // the cluster is not told; the Get that finds out counts as the write
+	since    time.Duration // the origin has it
+	by       *member       // through which the cluster was told
+	told     time.Duration // the write that told the cluster began
+	acked    time.Duration // and returned nil; 0: it did not
+	reach    int           // how many members the writer could reach, itself included
+	tries    []try         // the attempts to tell the cluster
 }
 
 // try is an attempt to tell the cluster of a state. Some members may know it though it failed.
@@ -115,6 +117,21 @@ func (k *key) tell(s *state, by *member, w *write, confirmed bool) {
 	if confirmed {
 		s.by, s.told, s.acked, s.reach = by, w.began, w.ended, reach
 	}
+}
+
+// confirm notes that the cluster knows a state by now, through a removal that began earlier.
+func (k *key) confirm(s *state, by *member, began time.Duration) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	s.by, s.told, s.acked = by, began, k.group.s.now()
+}
+
+// remove removes the key through a member.
+func (k *key) remove(ctx context.Context, at *node.Group) error {
+	if k.group.prefix {
+		return at.RemovePrefix(ctx, k.name) // no other key begins with it
+	}
+	return at.Remove(ctx, k.name)
 }
 
 func (k *key) addLoad(l *load, ended time.Duration) {

@@ -57,8 +57,8 @@ func (k *key) wrongLoad() error {
 // neededSlot reports whether all slots of a member were taken when a load was cancelled. A Loader
 // on a paused member may notice that late.
 func (g *group) neededSlot(l *load) bool {
-	return g.slots.taken(l.at, l.ended) >= g.cfg.MaxLoads ||
-		l.nests && g.cfg.MaxLoads < node.DefaultMaxLoads && g.s.paused(l.at, l.began, l.ended)
+	slots := least(g.variants, maxLoadsOf)
+	return g.slots.taken(l.at, l.ended) >= slots || l.nests && slots < node.DefaultMaxLoads && g.s.paused(l.at, l.began, l.ended)
 }
 
 // isBypassed reports whether a Loader got the key while a LoadMany that waits for a Get loaded it.
@@ -95,37 +95,48 @@ func (k *key) explained(last, again *load) bool {
 	// what it loads then does not live for long. And members tell by versions whether others have
 	// loaded something while the origin lagged. A clock that others have set ahead goes slowly, so
 	// a value that is new enough can seem not to be.
-	if lag, s := g.cfg.OriginLag, g.s; lag > 0 {
-		since := last.began - settling - lag
+	s, lag := g.s, most(g.variants, originLagOf)
+	if lag > 0 {
+		since := last.began - s.settling - lag
 		if s.clocks || s.troubled(since, again.began) || s.disagreed(since, again.began) {
 			return true
 		}
 	}
-	life := g.cfg.TTL
-	if last.absent {
-		life = max(g.cfg.NegativeTTL, 1)
+	if life, ends := g.shortestLife(last.absent); ends && again.began >= last.began+life-slack {
+		return true
 	}
-	if life > 0 && again.began >= last.began+life-life/10-slack { // hot values are loaded ahead
+	if g.overflowed.Load() && s.troubled(last.began-s.settling, again.began) {
 		return true
 	}
 	for _, w := range k.writes {
-		until := w.ended + slack + g.cfg.OriginLag // what is loaded until then does not live for long
+		until := w.ended + slack + lag // what is loaded until then does not live for long
 		if w.err != nil {
-			until += time.Minute // the cluster goes on telling those who missed it
+			until += removalEnds // the cluster goes on telling those who missed it
 		}
 		if w.began <= again.began && until >= last.began {
 			return true
 		}
 	}
-	return g.failed(last.began-loadTimeout, again.began) || g.s.changed(k, last, again)
+	return g.failed(last.began-g.longestLoad(), again.began) || s.changed(k, last, again)
+}
+
+// shortestLife returns after which time a value, or the absence of a key, may be loaded again. ends
+// is false if that is never. Hot values are loaded ahead.
+func (g *group) shortestLife(absent bool) (life time.Duration, ends bool) {
+	life = least(g.variants, ttlOf)
+	if absent {
+		life = max(least(g.variants, negativeTTLOf), 1)
+	}
+	life -= min(most(g.variants, jitterOf), life/2)
+	return life - time.Duration(float64(life)*most(g.variants, refreshAheadOf)), life > 0
 }
 
 // changed reports whether the cluster changed between two loads in a way that moves or loses
 // values. A trouble of few members that goes on all the time does not. But if a member cannot reach
 // most others, it takes itself for the one that is cut off, and keeps what it loads only briefly.
 func (s *simulation) changed(k *key, last, again *load) bool {
-	return s.any(last.began-settling, again.began, func(t *trouble) bool {
-		if 2*(len(t.members)+t.wrong) < t.running && t.steady(last.began-settling, again.began) {
+	return s.any(last.began-s.settling, again.began, func(t *trouble) bool {
+		if 2*(len(t.members)+t.wrong) < t.running && t.steady(last.began-s.settling, again.began) {
 			return t.concerns(last.at.process.ip) || t.concerns(again.at.process.ip) || k.askedBy(t.members, last, again)
 		}
 		return true

@@ -26,6 +26,7 @@ type member struct {
 	name    string
 	process *process
 	groups  []atomic.Pointer[node.Group]             // nil while the member has closed the group
+	last    []atomic.Pointer[node.Group]             // the same, but callers keep a group that is closed
 	made    []atomic.Int64                           // when it made each group last, as a Duration
 	shared  [sharedGroups]atomic.Pointer[node.Group] // nil while the member does not have the group
 	from    time.Duration
@@ -155,6 +156,7 @@ func (s *simulation) start(how launch) *member {
 		Secret: s.secret, Insecure: true, DrainTimeout: 10 * time.Second,
 		Logger: zerolog.New(memberLog{s, name}).Level(zerolog.WarnLevel),
 	}
+	s.drawConfig(&cfg)
 	if m.process.seemsOld = s.drawOld(); m.process.seemsOld {
 		s.timeline.add(s, "%s seems to be of an earlier release", name)
 	}
@@ -167,6 +169,7 @@ func (s *simulation) start(how launch) *member {
 		return nil
 	}
 	m.groups, m.made = make([]atomic.Pointer[node.Group], len(s.groups)), make([]atomic.Int64, len(s.groups))
+	m.last = make([]atomic.Pointer[node.Group], len(s.groups))
 	for _, g := range s.groups {
 		if !s.makeGroup(m, g) {
 			return nil
@@ -217,6 +220,7 @@ func (s *simulation) makeGroup(m *member, g *group) bool {
 	}
 	m.made[g.index].Store(int64(s.now()))
 	m.groups[g.index].Store(made)
+	m.last[g.index].Store(made)
 	return true
 }
 
@@ -248,12 +252,17 @@ func (s *simulation) closeGroups(ctx context.Context, random *rand.Rand) {
 	}
 }
 
-// closeGroup has a member do without a group for a while. What it held is gone.
+// closeGroup has a member do without a group for a while, unless it does so already. What it held
+// is gone.
 func (s *simulation) closeGroup(m *member, g *group, lasts time.Duration) {
+	made := m.groups[g.index].Swap(nil)
+	if made == nil {
+		return
+	}
 	defer s.begin(&trouble{what: m.name + " closes " + g.name, members: []netip.Addr{m.process.ip}})()
 	s.noteCrash(m)
 	s.without.Add(1)
-	if err := m.groups[g.index].Swap(nil).Close(); err != nil && !m.ending.Load() {
+	if err := made.Close(); err != nil && !m.ending.Load() {
 		s.broken("%s closes a group: %v", m.name, err)
 	}
 	time.Sleep(lasts)
@@ -348,7 +357,7 @@ func (s *simulation) end(m *member) {
 func (s *simulation) kill(m *member) {
 	s.end(m)
 	s.noteCrash(m)
-	s.begin(&trouble{what: m.name + " is killed", members: []netip.Addr{m.process.ip}})()
+	s.begin(&trouble{what: m.name + " is killed", members: []netip.Addr{m.process.ip}, ends: true})()
 	m.process.kill()
 	s.closing.Go(func() { m.Close() })
 }
@@ -356,7 +365,7 @@ func (s *simulation) kill(m *member) {
 // leave has a member leave the cluster.
 func (s *simulation) leave(m *member) {
 	s.end(m)
-	end := s.begin(&trouble{what: m.name + " leaves", members: []netip.Addr{m.process.ip}})
+	end := s.begin(&trouble{what: m.name + " leaves", members: []netip.Addr{m.process.ip}, ends: true})
 	defer end()
 	began := s.now()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 15*time.Second)
@@ -365,7 +374,7 @@ func (s *simulation) leave(m *member) {
 	if err != nil {
 		s.timeline.add(s, "%s has left: %v", m.name, err)
 	}
-	if err != nil || s.any(began-settling, s.now(), func(t *trouble) bool { return !t.concerns(m.process.ip) || t.apart }) {
+	if err != nil || s.any(began-s.settling, s.now(), func(t *trouble) bool { return !t.concerns(m.process.ip) || t.apart }) {
 		s.noteCrash(m) // it may not have handed over all that it held
 	}
 	s.stop(m)

@@ -1,7 +1,6 @@
 package simulation_test
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,7 +52,7 @@ func (s *simulation) judgeWrite(at *member, w *write) {
 	case at.ending.Load(), s.paused(at, w.began, w.ended):
 	case w.ended-w.began > w.patience+late:
 		s.broken("a write through %s returned %v after its deadline", at.name, w.ended-w.began-w.patience)
-	case w.err != nil && w.patience == patience && !s.troubled(w.began-settling, w.ended):
+	case w.err != nil && w.patience == patience && !s.troubled(w.began-s.settling, w.ended):
 		s.broken("a write through %s from %.4f to %.4f failed, and nothing was wrong: %v", at.name, w.began.Seconds(), w.ended.Seconds(), w.err)
 	}
 }
@@ -125,9 +124,9 @@ func (s *simulation) wrongError(c call, err error) error {
 			return errors.New("no load has failed for this key")
 		}
 		return nil
-	case g.failed(c.began-2*loadTimeout, c.ended):
+	case g.failed(c.began-2*g.longestLoad(), c.ended):
 		return nil
-	case !g.origin && s.troubled(c.began-settling, c.ended):
+	case !g.origin && s.troubled(c.began-s.settling, c.ended):
 		return nil
 	case g.needs != nil && timedOut && !s.isCalm(c):
 		return nil // each nested Get may wait for members that do not answer, within one LoadTimeout
@@ -137,7 +136,7 @@ func (s *simulation) wrongError(c call, err error) error {
 
 // isCalm reports whether nothing was wrong with the cluster during a call, or shortly before it.
 func (s *simulation) isCalm(c call) bool {
-	return c.at.wrong == "" && !s.troubled(c.began-settling, c.ended) && !s.disagreed(c.began-settling, c.ended)
+	return c.at.wrong == "" && !s.troubled(c.began-s.settling, c.ended) && !s.disagreed(c.began-s.settling, c.ended)
 }
 
 // earliestLoad is when a load has ended at the earliest whose error a call gets. A call may join a
@@ -146,7 +145,7 @@ func (s *simulation) earliestLoad(c call) time.Duration {
 	if s.isCalm(c) {
 		return c.began - slack - shortWait
 	}
-	return c.began - 2*loadTimeout
+	return c.began - 2*c.key.group.longestLoad()
 }
 
 // wasSlow reports whether a group's origin was slow during a call, or one that its Loader needs.
@@ -157,7 +156,7 @@ func (g *group) wasSlow(c call) bool {
 // mayBeOverloaded reports whether a member may have refused a load within a time: see
 // GroupConfig.MaxLoads. A group has too few keys to fill the queue, so the load must have waited.
 func (g *group) mayBeOverloaded(from, until time.Duration) bool {
-	return g.origin && g.slots.wereFull(cmp.Or(g.cfg.MaxLoads, node.DefaultMaxLoads), from, until)
+	return g.origin && g.slots.wereFull(least(g.variants, maxLoadsOf), from, until)
 }
 
 // wasDamaged reports whether a load has failed for this very key within a time.
@@ -198,20 +197,24 @@ func (s *simulation) wrongState(c call, number int, notFound bool) error {
 		}
 		return fmt.Errorf("%s was told of state %d from %.4f to %.4f", oldest.by.name, oldest.number, oldest.told.Seconds(), oldest.acked.Seconds())
 	}
-	for _, st := range k.states[max(0, oldest.number-1):] {
-		if st.absent {
-			return nil
-		}
+	if slices.ContainsFunc(k.states[max(0, oldest.number-1):], func(st *state) bool { return st.absent }) {
+		return s.judgeVanished(c, oldest)
 	}
-	for number, since := range k.lagged {
-		if k.states[number-1].absent && since >= oldest.told {
-			return nil
-		}
-	}
-	if oldest.number == 0 || !k.group.origin && s.mayBeGone(oldest, c) {
+	if oldest.number == 0 || k.laggedAbsent(oldest) || !k.group.origin && s.mayBeGone(oldest, c) {
 		return nil
 	}
 	return fmt.Errorf("it was never absent since state %d, of which %s was told until %.4f", oldest.number, oldest.by.name, oldest.acked.Seconds())
+}
+
+// laggedAbsent reports whether a lagging origin has lacked the key since the cluster was told of a
+// state. k.mu is held.
+func (k *key) laggedAbsent(st *state) bool {
+	for number, since := range k.lagged {
+		if k.states[number-1].absent && since >= st.told {
+			return true
+		}
+	}
+	return false
 }
 
 // tied reports whether two writes were made at the same moment on both sides of a partition. Then
@@ -219,31 +222,32 @@ func (s *simulation) wrongState(c call, number int, notFound bool) error {
 // returned.
 func (s *simulation) tied(a, b *state) bool {
 	return b.acked > 0 && slices.ContainsFunc(a.tries, func(t try) bool {
-		return b.told-t.ended < time.Microsecond && s.cuts(t.began-notice, b.acked).between(t.by.process.ip, b.by.process.ip)
+		return b.told-t.ended < time.Microsecond && s.cuts(t.began-s.notice, b.acked).between(t.by.process.ip, b.by.process.ip)
 	})
 }
 
 // outlived reports whether the value of a state must have expired everywhere, as the origin has had
 // another one for so long. k.mu is held.
 func (k *key) outlived(number int, now time.Duration) bool {
-	ttl := k.group.cfg.TTL
+	g := k.group
+	ttl := most(g.variants, ttlOf)
 	if ttl == 0 || number >= len(k.states) {
 		return false
 	}
-	stale := k.group.staleFor()
+	stale := g.staleFor()
 	if k.states[number-1].wasSet { // the Loader says nothing about such a value
-		stale = k.group.cfg.StaleFor
+		stale = most(g.variants, staleForOf)
 	}
 	loaded := max(k.states[number].since, k.lagged[number]) // at the latest
-	return now > loaded+k.group.cfg.OriginLag+loadTimeout+ttl+stale
+	return now > loaded+most(g.variants, originLagOf)+g.longestLoad()+ttl+stale
 }
 
 // lag is for how long after a write the origin's replicas may give what was there before. A member
 // that has not heard of the write, as it has just joined, takes all keys for just written. So
 // does a member whose table of lags is full.
 func (s *simulation) lag(st *state, c call) time.Duration {
-	lag := c.key.group.cfg.OriginLag
-	if lag > 0 && (s.troubled(st.told-settling, c.ended) || c.key.triesWithin(st.told-lag, st.acked+lag) >= fewestLags) {
+	lag := most(c.key.group.variants, originLagOf)
+	if lag > 0 && (s.troubled(st.told-s.settling, c.ended) || c.key.triesWithin(st.told-lag, st.acked+lag) >= fewestLags) {
 		return 2 * lag
 	}
 	return lag
@@ -264,12 +268,12 @@ func (k *key) triesWithin(from, until time.Duration) (count int) {
 // diedWithHolders reports whether the state with a number is from the other side of a partition,
 // and all who knew a write may have crashed before the sides met. c.key.mu is held.
 func (s *simulation) diedWithHolders(st *state, c call, number int) bool {
-	cuts := s.cuts(st.told-notice, st.acked)
+	cuts := s.cuts(st.told-s.notice, st.acked)
 	if number == 0 || len(cuts.members) == 0 || s.onlyPaused(st, c) {
 		return false
 	}
 	across := func(m *member, began, ended time.Duration) bool {
-		return ended >= cuts.from && began-settling <= cuts.until && cuts.between(m.process.ip, st.by.process.ip)
+		return ended >= cuts.from && began-s.settling <= cuts.until && cuts.between(m.process.ip, st.by.process.ip)
 	}
 	written := slices.ContainsFunc(c.key.states[number-1].tries, func(t try) bool { return across(t.by, t.began, t.ended) })
 	loaded := slices.ContainsFunc(c.key.loads, func(l *load) bool { return l.began < st.acked && across(l.at, l.began, l.ended) })
@@ -277,11 +281,11 @@ func (s *simulation) diedWithHolders(st *state, c call, number int) bool {
 	defer s.mu.Unlock()
 	crashes := 0
 	for _, at := range s.crashes {
-		if at >= st.told && at-settling <= cuts.until {
+		if at >= st.told && at-s.settling <= cuts.until {
 			crashes++
 		}
 	}
-	return (written || loaded) && crashes >= min(c.key.group.cfg.Replicas, st.reach)
+	return (written || loaded) && crashes >= min(least(c.key.group.variants, replicasOf), st.reach)
 }
 
 // missed reports whether a write may have passed a member by, or, if that started later, those that
@@ -303,10 +307,10 @@ func (s *simulation) missed(st *state, c call, by *member) bool {
 			return true
 		}
 	}
-	if st.by.nameTaken && st.told < time.Duration(st.by.met.Load())+yielding {
+	if st.by.nameTaken && st.told < time.Duration(st.by.met.Load())+s.yielding {
 		return true
 	}
-	cuts := s.cuts(st.told-notice, st.acked)
+	cuts := s.cuts(st.told-s.notice, st.acked)
 	switch writer := st.by.process.ip; {
 	case len(cuts.members) == 0, s.onlyPaused(st, c):
 		return false
@@ -314,7 +318,7 @@ func (s *simulation) missed(st *state, c call, by *member) bool {
 		return true // nothing but their clocks tells which side of a partition wrote last
 	case s.allMetAgain(st, c):
 		return false
-	case cuts.few && !cuts.members[writer] && !s.any(c.began-settling, c.ended, cuts.goOn) && !s.isAlone(c.at, c.began):
+	case cuts.few && !cuts.members[writer] && !s.any(c.began-s.settling, c.ended, cuts.goOn) && !s.isAlone(c.at, c.began):
 		return !s.isRemembered(c.key.group, st, cuts)
 	case max(c.at.knowsSince(c.key.group), st.by.knowsSince(c.key.group)) >= cuts.from:
 		return true // who made the group meanwhile knows what those told it whom it could reach
@@ -330,23 +334,27 @@ func (s *simulation) missed(st *state, c call, by *member) bool {
 func (s *simulation) onlyPaused(st *state, c call) bool {
 	return !s.paused(st.by, st.told, st.acked) && !s.paused(c.at, c.began, c.ended) &&
 		!s.any(st.told, st.acked, func(t *trouble) bool { return t.concerns(c.at.process.ip) && slices.Contains(t.unknown, st.by) }) &&
-		!s.any(st.told-settling, c.ended, func(t *trouble) bool { return t.apart && (!t.pauses() || t.pause.frozen) }) &&
-		(!s.any(st.told, c.ended, func(t *trouble) bool { return t.pauses() && t.pause.deaf }) || !s.lostMember(st.told, c.ended))
+		!s.any(st.told-s.settling, c.ended, func(t *trouble) bool { return t.apart && (!t.pauses() || t.pause.frozen) }) &&
+		(!s.any(st.told, c.ended, func(t *trouble) bool { return t.pauses() && t.pause.deaf }) || !s.endedMember(st.told, c.ended))
 }
 
 // allMetAgain reports whether all members that were there for a write have met again before a Get.
 func (s *simulation) allMetAgain(st *state, c call) bool {
-	return !s.any(c.began-settling, c.ended, func(t *trouble) bool { return t.apart }) && !s.disagreed(c.began-settling, c.ended) &&
-		!s.isAlone(c.at, c.began) && !s.lostMember(st.told-notice, c.ended)
+	return !s.any(c.began-s.settling, c.ended, func(t *trouble) bool { return t.apart }) && !s.disagreed(c.began-s.settling, c.ended) &&
+		!s.isAlone(c.at, c.began) && !s.lostMember(st.told-s.notice, c.ended)
 }
 
 // lostMember reports whether a member has ended, or closed a group, at any moment of a time.
 func (s *simulation) lostMember(from, until time.Duration) bool {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	within := func(at time.Duration) bool { return at >= from && at <= until }
-	return slices.ContainsFunc(s.crashes, within) ||
-		slices.ContainsFunc(s.members, func(m *member) bool { return within(time.Duration(m.until.Load())) })
+	lost := slices.ContainsFunc(s.crashes, func(at time.Duration) bool { return at >= from && at <= until })
+	s.mu.Unlock()
+	return lost || s.endedMember(from, until)
+}
+
+// endedMember reports whether a member was leaving or was killed at any moment of a time.
+func (s *simulation) endedMember(from, until time.Duration) bool {
+	return s.any(from, until, func(t *trouble) bool { return t.ends })
 }
 
 // isAlone reports whether a member had not joined the others at a time.
@@ -362,15 +370,15 @@ func (s *simulation) isRemembered(g *group, st *state, c cuts) bool {
 	defer s.mu.Unlock()
 	return slices.ContainsFunc(s.members, func(m *member) bool {
 		until := time.Duration(m.until.Load())
-		return m.wrong == "" && !c.members[m.process.ip] && m.knowsSince(g) < st.told && (until == 0 || until > c.until+settling) &&
+		return m.wrong == "" && !c.members[m.process.ip] && m.knowsSince(g) < st.told && (until == 0 || until > c.until+s.settling) &&
 			!slices.ContainsFunc(s.troubles, func(t *trouble) bool {
-				return t.apart && t.concerns(m.process.ip) && t.during(c.until, c.until+settling)
+				return t.apart && t.concerns(m.process.ip) && t.during(c.until, c.until+s.settling)
 			})
 	})
 }
 
 // mayBeGone reports whether a value without an origin may be gone since it was set, or out of
-// reach.
+// reach. A member that needs a log which has overflowed may drop any key.
 func (s *simulation) mayBeGone(st *state, c call) bool {
 	s.mu.Lock()
 	crashes := int(s.without.Load())
@@ -380,9 +388,10 @@ func (s *simulation) mayBeGone(st *state, c call) bool {
 		}
 	}
 	s.mu.Unlock()
-	return crashes >= min(c.key.group.cfg.Replicas, st.reach) ||
+	return crashes >= min(least(c.key.group.variants, replicasOf), st.reach) ||
+		c.key.group.overflowed.Load() && s.troubled(st.told-s.settling, c.ended) ||
 		s.any(c.began, c.ended, func(t *trouble) bool { return t.onDisk }) ||
-		s.any(c.began-settling, c.ended, func(t *trouble) bool { return t.apart })
+		s.any(c.began-s.settling, c.ended, func(t *trouble) bool { return t.apart })
 }
 
 // paused reports whether a member was paused or slow at any moment of a time.
@@ -393,10 +402,10 @@ func (s *simulation) paused(m *member, from, until time.Duration) bool {
 // reach is how many members one can reach since a time, itself included. Those that have just
 // started may hold nothing yet, and those that a trouble has put off the ring hold nothing.
 func (s *simulation) reach(from *member, since time.Duration) int {
-	cuts, reach := s.cuts(since-notice, s.now()), 0
+	cuts, reach := s.cuts(since-s.notice, s.now()), 0
 	for _, m := range s.healthy() {
-		offRing := m.Self().Unreached && s.troubled(since-settling, since)
-		if !cuts.between(from.process.ip, m.process.ip) && m.from < since-notice && !offRing {
+		offRing := m.Self().Unreached && s.troubled(since-s.settling, since)
+		if !cuts.between(from.process.ip, m.process.ip) && m.from < since-s.notice && !offRing {
 			reach++
 		}
 	}

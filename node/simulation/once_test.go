@@ -90,7 +90,7 @@ func (c *caller) addTokens(ctx context.Context, key string, k *tokens) {
 }
 
 func (c *caller) addToken(key string, op node.UpdateOp) *operation {
-	ctx, cancel := context.WithTimeout(c.s.t.Context(), c.patience)
+	ctx, cancel := c.s.callContext(&c.patience, 5)
 	defer cancel()
 	n := c.g.counter.Add(1)
 	u := node.Update{Op: op, Data: fmt.Appendf(nil, "%d ", n)}

@@ -172,17 +172,17 @@ func describe(u node.Update) string {
 // do makes a call, and returns o with its times and its error. It checks that the call may fail, if
 // it does, and that it keeps its deadline.
 func (c *caller) do(o operation, call func(context.Context) error) operation {
-	s := c.s
-	ctx, cancel := context.WithTimeout(s.t.Context(), c.patience)
+	s, wait := c.s, c.patience
+	ctx, cancel := s.callContext(&wait, 100)
 	defer cancel()
 	o.at, o.began, o.first = c.at.name, s.now(), c.g.counter.Add(1)
 	o.err = call(ctx)
 	o.ended, o.last = s.now(), c.g.counter.Add(1)
 	switch took := o.ended - o.began; {
 	case c.at.ending.Load():
-	case took > c.patience+late:
-		s.broken("%s, seed %d: a call returned %v after its deadline: %v", c.g.name, s.seed, took-c.patience, &o)
-	case o.failed() && c.patience == patience && !s.any(o.began-notice, o.ended, func(t *trouble) bool { return !t.harmless }):
+	case took > wait+late:
+		s.broken("%s, seed %d: a call returned %v after its deadline: %v", c.g.name, s.seed, took-wait, &o)
+	case o.failed() && wait == patience && !s.any(o.began-s.notice, o.ended, func(t *trouble) bool { return !t.harmless }):
 		s.broken("%s, seed %d: a call failed, and nothing was wrong: %v", c.g.name, s.seed, &o)
 	}
 	switch {
@@ -192,6 +192,7 @@ func (c *caller) do(o operation, call func(context.Context) error) operation {
 		s.counts.refused.Add(1)
 	default:
 		s.counts.writes.Add(1)
+		s.noteWrite()
 	}
 	return o
 }

@@ -149,7 +149,7 @@ func (b *batch) getNeeded(ctx context.Context) {
 		if len(keys) > 1 || g.drawBelow(4) == 0 {
 			g.s.callGetMany(ctx, c, keys)
 		} else {
-			g.s.callGet(ctx, c)
+			_ = g.s.callGet(ctx, c)
 		}
 		g.slots.take(b.at, g.s.now())
 	}

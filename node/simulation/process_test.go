@@ -152,6 +152,12 @@ func (p *process) kill() {
 	}
 }
 
+func (p *process) isDead() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.dead
+}
+
 // leftOpen lists the connections and listeners that the process has.
 func (p *process) leftOpen() (left []string) {
 	p.mu.Lock()

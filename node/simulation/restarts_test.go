@@ -52,7 +52,7 @@ func (s *simulation) runRestarts() {
 	s.agree(30 * time.Second)
 	stopWatching := s.watchRings()
 	for i := range 3 {
-		time.Sleep(notice + time.Second)
+		time.Sleep(s.notice + time.Second)
 		s.writeAll(random)
 		s.whileUsed(random, random.IntN(3), func() { s.restart(fork(random), i == 2) })
 		s.agree(time.Minute)
@@ -62,6 +62,7 @@ func (s *simulation) runRestarts() {
 	defer cancel()
 	var closes sync.WaitGroup
 	closes.Go(func() { s.closeGroups(ctx, s.random(601)) })
+	closes.Go(func() { s.overflowLogs(ctx, s.random(602)) })
 	s.whileUsed(random, 1+random.IntN(users/2), func() { s.disturb(ctx, random) })
 	closes.Wait()
 	s.calm()
@@ -129,7 +130,7 @@ func (s *simulation) restart(random *rand.Rand, faulty bool) {
 	for _, m := range r.stopped {
 		hosts = append(hosts, m.process.ip)
 	}
-	defer s.begin(&trouble{what: "a restart of " + list(hosts), members: hosts})()
+	defer s.begin(&trouble{what: "a restart of " + list(hosts), members: hosts, ends: true})()
 	r.noteLoss()
 	back := s.begin(&trouble{what: "values may be on disk only", members: hosts, onDisk: true})
 	r.stopAll()
@@ -138,7 +139,7 @@ func (s *simulation) restart(random *rand.Rand, faulty bool) {
 	if r.startAll(back); all {
 		s.getAll()
 	}
-	time.Sleep(restoring)
+	time.Sleep(s.inTerms(restoring))
 	back()
 	r.noteLoss()
 }

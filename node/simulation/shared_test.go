@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership/simnet"
-	"github.com/p2pcache/p2pcache/node"
 )
 
 // In this part of a history, callers share keys. At first all members answer, and the calls on each
@@ -31,11 +30,11 @@ var sharedKeys = []string{"a/0", "a/1", "b/0"}
 
 // sharedGroup is a group without an origin whose keys many callers write at once.
 type sharedGroup struct {
-	name    string
-	index   int
-	cfg     node.GroupConfig
-	partial bool // only some members have it
-	full    bool // other keys push the shared ones out of the members' memory
+	name     string
+	index    int
+	variants variants
+	partial  bool // only some members have it
+	full     bool // other keys push the shared ones out of the members' memory
 
 	counter atomic.Int64 // numbers the beginnings and ends of calls, and makes values unique
 
@@ -49,17 +48,17 @@ type sharedGroup struct {
 func newSharedGroup(index int, random *rand.Rand) *sharedGroup {
 	return &sharedGroup{
 		name: fmt.Sprintf("shared%d", index), index: index, partial: index > 0 && random.IntN(3) > 0,
-		cfg: node.GroupConfig{
+		variants: variants{{
 			Replicas: []int{1, 1, 2, 3}[random.IntN(4)], LoadTimeout: loadTimeout,
 			HotTTL: []time.Duration{0, 0, time.Second, -1}[random.IntN(4)],
-		},
+		}},
 		calls: make(map[string][]*operation), lastCAS: make(map[string]uint64),
 	}
 }
 
 func (g *sharedGroup) String() string {
 	return fmt.Sprintf("group %s: %d replicas, hot TTL %v, only on some members %v, full %v",
-		g.name, g.cfg.Replicas, g.cfg.HotTTL, g.partial, g.full)
+		g.name, g.variants[0].Replicas, g.variants[0].HotTTL, g.partial, g.full) + g.variants.String()
 }
 
 // runShared runs the part of a history in which callers share keys.
@@ -70,7 +69,12 @@ func (s *simulation) runShared() {
 		s.shared = append(s.shared, newSharedGroup(i, random))
 	}
 	if g := s.shared[0]; s.random(304).IntN(3) == 0 {
-		g.full, g.cfg.MaxBytes = true, fullBytes
+		g.full, g.variants[0].MaxBytes = true, fullBytes
+	}
+	if random := s.random(703); s.differs {
+		for _, g := range s.shared {
+			g.variants = append(g.variants, g.drawVariant(random))
+		}
 	}
 	s.begin(s.unevenDelay([]time.Duration{0, 2, 20, 60}[random.IntN(4)] * time.Millisecond))
 	if random.IntN(4) == 0 {
@@ -80,7 +84,7 @@ func (s *simulation) runShared() {
 		s.startShared(random)
 	}
 	s.agree(30 * time.Second)
-	time.Sleep(notice) // from now on, the starts explain no failure
+	time.Sleep(s.notice) // from now on, the starts explain no failure
 	s.playRounds(s.random(301), s.random(302))
 	s.judgeOrder()
 	s.calm()
@@ -215,7 +219,7 @@ func (g *sharedGroup) casOf(key string) uint64 {
 func (s *simulation) judgeOrder() {
 	for _, g := range s.shared {
 		for _, key := range sharedKeys {
-			if err := checkOrder(g.calls[key], leeway{evicts: g.full, replicated: g.cfg.Replicas > 1 || s.mixed}, mostSteps); err != nil {
+			if err := checkOrder(g.calls[key], leeway{evicts: g.full, replicated: most(g.variants, replicasOf) > 1 || s.mixed}, mostSteps); err != nil {
 				s.broken("%s %q, seed %d: %v", g.name, key, s.seed, err)
 				return
 			}
@@ -274,7 +278,7 @@ func (s *simulation) leaveShared(m *member) {
 		if slices.Equal(s.having(g), []*member{m}) {
 			other := slices.DeleteFunc(s.healthy(), func(other *member) bool { return other == m })[0]
 			s.makeShared(other, g)
-			time.Sleep(notice)
+			time.Sleep(s.notice)
 		}
 	}
 	s.leave(m)
@@ -283,7 +287,7 @@ func (s *simulation) leaveShared(m *member) {
 // makeShared makes a group on a member.
 func (s *simulation) makeShared(m *member, g *sharedGroup) {
 	s.timeline.add(s, "%s makes %s", m.name, g.name)
-	made, err := m.NewGroup(g.name, g.cfg)
+	made, err := m.NewGroup(g.name, s.choose(m, g.name, g.variants))
 	if err != nil && !m.ending.Load() {
 		s.broken("%s makes a group: %v", m.name, err)
 	}

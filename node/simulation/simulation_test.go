@@ -88,7 +88,10 @@ func runPart(t *testing.T, seed uint64, run func(*simulation)) (took time.Durati
 	synctest.Test(t, func(t *testing.T) {
 		s := newSimulation(t, seed)
 		s.dumpGoroutines()
+		s.drawVariety()
+		stopChecking := s.watchInside()
 		run(s)
+		stopChecking()
 		took = s.now()
 		c := &s.counts
 		t.Logf("%d Gets, %d writes, %d writes refused, %d loads; all agreed %v after the last trouble", c.gets.Load(), c.writes.Load(),

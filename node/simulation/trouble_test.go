@@ -23,6 +23,7 @@ type trouble struct {
 	mutual  bool                          // nor may its members reach each other
 	slow    bool                          // its member takes a while for each message
 	alone   bool                          // its member has not joined yet
+	ends    bool                          // its members leave, or are killed
 	onDisk  bool                          // values may be in snapshots that no Get waits for
 	running int                           // the fewest members that ran during it
 	wrong   int                           // how many of them advertised an address at which nobody reaches them

@@ -14,6 +14,7 @@ binary=$(realpath "$2")
 # A release may lack names that the simulation uses: see node/simulation/api_release_test.go.
 tags=''
 if ! grep -qw ErrCycle "$tree"/node/*.go; then tags=release; fi
+if ! [ -d "$tree/node/internal/inspect" ]; then tags+=,noinspect; fi
 
 # Go refuses to replace files of a toolchain that it downloaded. So the installed one is used, if it is
 # new enough.

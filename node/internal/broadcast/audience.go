@@ -72,9 +72,9 @@ func (g *Group) failedToTell(v *peers.View, hash uint64) []*peers.Failed {
 // passOnTo returns to whom this member passes on a write that it has got from the owner, or for the
 // first time. held says whether it may have had an entry of the key.
 //
-// A member that is new may have pushed a replica out, and only these two may know that. While it
-// joins, it does not know the others' replicas yet. A member that hands entries over may have sent
-// the old value to a holder that the owner does not know.
+// A member that is new may have pushed a replica out, and only these two may know that. Until
+// the others have answered it, it does not know their replicas. A member that hands entries over
+// may have sent the old value to a holder that the owner does not know.
 func (g *Group) passOnTo(v *peers.View, r *transport.Request, held bool) (members []*peers.Peer) {
 	if !v.Lends() || !isOfOneKey(r) {
 		return v.RecentJoiners()
@@ -83,7 +83,7 @@ func (g *Group) passOnTo(v *peers.View, r *transport.Request, held bool) (member
 	if held && !v.Holds(hash, g.Cache.Replicas) || g.Cache.IsHandingOver() {
 		members = peers.Without(v.Holders(hash, g.Cache.Replicas), []*peers.Peer{nil})
 	}
-	if v.Holds(hash, v.MostReplicas(g.Cache.Replicas)) || g.Tenure.IsJoining() {
+	if v.Holds(hash, v.MostReplicas(g.Cache.Replicas)) || g.Tenure.IsJoining() || len(g.Log.Unaware()) > 0 {
 		members = append(members, peers.Without(g.withStrays(v), members)...)
 	}
 	return members

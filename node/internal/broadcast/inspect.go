@@ -13,7 +13,7 @@ func (g *Group) WouldTell(hash uint64) []string {
 		return nil
 	}
 	v := g.view()
-	told := append(v.Holders(hash, g.firstToTell(v, hash)), g.others(v, hash)...)
+	told := append(v.First(hash, g.firstToTell(v, hash)), g.others(v, hash)...)
 	for _, p := range g.failedToTell(v, hash) {
 		told = append(told, p.Peer)
 	}

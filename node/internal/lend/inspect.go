@@ -19,11 +19,9 @@ func (g *Group) IsLentTo(key string, id ID) bool {
 	s, hash := g.shardOf(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for slot, all := range &g.node.members.Load().bySlot {
-		for _, b := range all {
-			if b.ID == id && s.borrowersLocked(hash)&(1<<slot) != 0 {
-				return true
-			}
+	for slot := range g.directory.borrowersLocked(s, hash).all {
+		if b := g.node.members.Load().bySlot[slot]; b != nil && b.ID == id {
+			return true
 		}
 	}
 	return false

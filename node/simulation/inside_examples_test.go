@@ -1,0 +1,104 @@
+//go:build !noinspect
+
+package simulation_test
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/inspect"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+)
+
+// These tests damage healthy members, to show that each check of their inside can fail.
+
+// lent is a cluster of three members in which one has borrowed a key.
+type lent struct {
+	*inspector
+	all                    []inside
+	owner, borrower, third inside // in the order of the ring
+}
+
+const lentKey = "key"
+
+// lendKey starts such a cluster. The numbers of its members begin with first.
+func lendKey(t *testing.T, first int) *lent {
+	t.Helper()
+	s := &script{simulation: newSimulation(t, 1)}
+	s.groups, s.mixed = nil, false
+	for i := first; i < first+3; i++ {
+		s.add(launch{name: fmt.Sprint("n", i), ip: ipOf(i)}, node.GroupConfig{})
+		m := s.members[i-first]
+		t.Cleanup(func() { s.stop(m) })
+	}
+	s.agree(30 * time.Second)
+	time.Sleep(settling)
+	l := &lent{inspector: &inspector{simulation: s.simulation, processes: make(map[uint64]*member)}}
+	l.all = l.insides(func(m *member) *node.Group { g, _ := m.Group("kept"); return g })
+	order := s.members[0].Owners("kept", lentKey, 3)
+	for i, m := range []*inside{&l.owner, &l.borrower, &l.third} {
+		*m = l.all[slices.IndexFunc(l.all, func(m inside) bool { return m.name == order[i].Name })]
+	}
+	borrower := slices.Index(s.members, l.borrower.member)
+	s.must(s.group(borrower, "kept").Set(t.Context(), lentKey, node.Value{Data: []byte("0")}))
+	s.want(borrower, "kept", []string{lentKey}, "0")
+	wantError(t, l.checkKey(), "")
+	return l
+}
+
+func (l *lent) checkKey() error {
+	synctest.Wait()
+	l.untoldBefore, l.untold = l.untold, make(map[holding]time.Duration)
+	return l.check(l.all, "kept", lentKey)
+}
+
+func TestACopyMustBeInTheDirectoryOfItsLender(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := lendKey(t, 0)
+		returned := lend.Request{From: lend.ID(l.borrower.Process), Sent: math.MaxUint64}
+		l.owner.Store.Loans.Revoke(t.Context(), returned, lentKey, func() {})
+		wantError(t, l.checkKey(), "directory does not name it")
+		time.Sleep(notice) // the lease ends
+		wantError(t, l.checkKey(), "")
+	})
+}
+
+func TestAReplicaMustBeKnownToItsOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := lendKey(t, 0)
+		l.third.Store.Handoff.Replicas = 3
+		l.third.Store.Set(lentKey, lru.Entry{Value: []byte("0"), Kind: lru.Owned, Version: 1})
+		wantError(t, l.checkKey(), "as a replica")
+	})
+}
+
+func TestAStrayMustBecomeKnownToItsOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := lendKey(t, 0)
+		l.third.Store.Set(lentKey, lru.Entry{Value: []byte("0"), Kind: lru.Owned, Version: 1})
+		wantError(t, l.checkKey(), "")
+		time.Sleep(notice + time.Second)
+		wantError(t, l.checkKey(), "would not tell it of a write")
+	})
+}
+
+// The checks take two clusters for one.
+func TestAKeyMustHaveOneOwnerWhoKnowsAllCopies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		other := lendKey(t, 3)
+		l := lendKey(t, 0)
+		kind, lender := l.borrower.Entry(lentKey)
+		if kind != inspect.Leased {
+			t.Fatalf("the borrower has an entry of the kind %d, want a copy on lease", kind)
+		}
+		wantError(t, l.checkCopy(l.all, []inside{other.owner}, l.borrower, lender, lentKey), "orders the writes")
+		l.all = append(l.all, other.all...)
+		wantError(t, l.checkKey(), "both order its writes")
+	})
+}
