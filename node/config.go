@@ -66,8 +66,8 @@ type Config struct {
 	Cluster string
 
 	// GossipProfile says how often the members check each other, and how soon they find one dead.
-	// It is GossipLAN, GossipWAN, GossipLocal or one of your own. If
-	// zero, GossipLAN; a field that is zero has the value of GossipLAN.
+	// It is GossipLAN, GossipWAN, GossipLocal or one of your own. If zero, GossipLAN; a field that
+	// is zero has the value of GossipLAN.
 	GossipProfile GossipProfile
 
 	// MaxMembers limits the number of members. Gossip of further ones is refused. If zero, it is
@@ -362,7 +362,7 @@ type TLSFiles struct {
 func (f TLSFiles) Config() (*tls.Config, error) { return secrets.Files(f).Config() }
 
 // GossipProfile sets how often the members of a cluster check each other, and how fast they spread
-// news. All members should have the same.
+// news. If members differ, writes wait for a silent one as long as the slowest profile says.
 type GossipProfile = membership.Profile
 
 // GossipLAN is for members in one data centre. They notice a dead member within two seconds.

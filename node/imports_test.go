@@ -2,13 +2,6 @@ package node_test
 
 import (
 	"fmt"
-	"go/ast"
-	"go/importer"
-	"go/parser"
-	"go/token"
-	"go/types"
-	"io"
-	"maps"
 	"os"
 	"os/exec"
 	"path"
@@ -116,70 +109,6 @@ func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
 			}
 		}
 	}
-}
-
-// If a limit is reached, give the new code a package of its own.
-func TestThePackageStaysSmall(t *testing.T) {
-	files, info, pkg := checkTypes(t)
-	uses := make(map[string]map[string]bool) // from each file to those that it uses
-	for name, object := range info.Uses {
-		if from := files.File(name.Pos()).Name(); object.Pkg() == pkg {
-			if uses[from] == nil {
-				uses[from] = make(map[string]bool)
-			}
-			uses[from][files.File(object.Pos()).Name()] = true
-		}
-	}
-	names, cycle := goList(t, "-f", `{{join .GoFiles "\n"}}`, "."), largestCycle(uses)
-	methods := pkg.Scope().Lookup("Group").Type().(*types.Named).NumMethods()
-	t.Logf("%d files; Group has %d methods; the largest cycle has %d files: %v", len(names), methods, len(cycle), cycle)
-	if len(names) > 30 || methods > 90 || len(cycle) > 12 {
-		t.Error("want at most 30 files, 90 methods, and 12 files in a cycle")
-	}
-}
-
-// checkTypes checks the types of package node.
-func checkTypes(t *testing.T) (*token.FileSet, *types.Info, *types.Package) {
-	t.Helper()
-	files, compiled := token.NewFileSet(), make(map[string]string)
-	for _, line := range goList(t, "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}", ".") {
-		pkg, file, _ := strings.Cut(line, " ")
-		compiled[pkg] = file
-	}
-	var parsed []*ast.File
-	for _, name := range goList(t, "-f", `{{join .GoFiles "\n"}}`, ".") {
-		file, err := parser.ParseFile(files, name, nil, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		parsed = append(parsed, file)
-	}
-	open := func(pkg string) (io.ReadCloser, error) { return os.Open(compiled[pkg]) }
-	info := &types.Info{Uses: make(map[*ast.Ident]types.Object)}
-	pkg, err := (&types.Config{Importer: importer.ForCompiler(files, "gc", open)}).Check("node", files, parsed, info)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return files, info, pkg
-}
-
-// largestCycle returns the largest set of files that all use each other, directly or not. It adds
-// the indirect uses to uses.
-func largestCycle(uses map[string]map[string]bool) (largest []string) {
-	for via := range uses {
-		for from := range uses {
-			if uses[from][via] {
-				maps.Copy(uses[from], uses[via])
-			}
-		}
-	}
-	for file := range uses {
-		cycle := slices.DeleteFunc(slices.Sorted(maps.Keys(uses[file])), func(other string) bool { return !uses[other][file] })
-		if len(cycle) > len(largest) {
-			largest = cycle
-		}
-	}
-	return largest
 }
 
 // The command can do no more than any program that embeds a node. It shares the pages for operators

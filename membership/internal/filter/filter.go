@@ -88,7 +88,9 @@ func (f *Filter) checkMessage(b []byte) error {
 }
 
 // wrongLabel returns an error with the beginning of a label. A stranger may have chosen it.
-func wrongLabel(label string) error { return fmt.Errorf("its label is %.64q: the name of the cluster must be equal on all members", label) }
+func wrongLabel(label string) error {
+	return fmt.Errorf("its label is %.64q: the name of the cluster must be equal on all members", label)
+}
 
 // Source is a stream to check. The filter tells it about its progress, so that it can limit the
 // number and the memory of streams.
