@@ -28,6 +28,7 @@ type Group struct {
 // Entry says as what a member may serve a key.
 type Entry int
 
+// The kinds of entries.
 const (
 	None     Entry = iota // it has no entry, or hides it
 	Held                  // it is the key's owner or a replica, by its own ring and settings
