@@ -95,7 +95,7 @@ func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte)
 	case err != nil:
 		return nil, err
 	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest:
-		return nil, n.askOldMember(ctx, p, resp.Code == transport.UnknownGroup)
+		return nil, n.askOldMember(ctx, p)
 	case resp.Code != transport.OK:
 		return nil, fmt.Errorf("%s: %s", resp.Code, resp.Text)
 	}
@@ -154,9 +154,8 @@ func (n *Node) answerAboutStop(r *transport.Request) transport.Response {
 const tellRingWithin = 250 * time.Millisecond
 
 // askOldMember asks a member of an earlier release for its ring. It returns a *tenure.OldError if
-// the member answers. ordersWrites says that the member knows the operation Order. Such a member
-// must be asked for each group: that tells it that this node has the group.
-func (n *Node) askOldMember(ctx context.Context, p *peers.Peer, ordersWrites bool) error {
+// the member answers.
+func (n *Node) askOldMember(ctx context.Context, p *peers.Peer) error {
 	v := n.peers.View()
 	resp, err := p.Send(ctx, transport.Request{Op: transport.Get, Group: ringGroup, Peer: true})
 	if err != nil {
@@ -168,17 +167,7 @@ func (n *Node) askOldMember(ctx context.Context, p *peers.Peer, ordersWrites boo
 	if resp.Code != transport.OK && resp.Code != transport.Unavailable {
 		return fmt.Errorf("%s: %s", resp.Code, resp.Text)
 	}
-	same := string(resp.Value) == fingerprintOf(v)
-	for _, g := range n.groups.all() {
-		if !same || !ordersWrites {
-			break
-		}
-		resp, err := p.Send(ctx, transport.Request{
-			Op: transport.Order, Group: g.name, Key: v.Me.Name, Peer: true, Change: &transport.Change{Op: uint8(order.AskRing)},
-		})
-		same = err == nil && (resp.Code == transport.UnknownGroup || string(resp.Value) == fingerprintOf(v))
-	}
-	return &tenure.OldError{Confirms: same}
+	return &tenure.OldError{Confirms: string(resp.Value) == fingerprintOf(v)}
 }
 
 func fingerprintOf(v *peers.View) string { return strconv.FormatUint(v.Ring.Fingerprint(), 16) }
@@ -199,7 +188,7 @@ func (n *Node) tellRing(ctx context.Context) transport.Response {
 func (n *Node) checkFirstRelease(ctx context.Context, v *peers.View) error {
 	for _, p := range v.Others {
 		if v.Static && p.IsFirstRelease.Load() {
-			_ = n.askOldMember(ctx, p, false) // without an answer, what is known stays
+			_ = n.askOldMember(ctx, p) // without an answer, what is known stays
 		}
 		if p.IsFirstRelease.Load() || !v.Static && p.AuthVersion < authVersion {
 			return broadcast.ErrFirstRelease(p.Name)

@@ -210,7 +210,7 @@ func (g *Group) initWrites() {
 	g.broadcast = broadcast.Group{
 		Node: &n.broadcast, Context: g.tasksCtx, Go: g.spawn, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
 	}
-	g.removals.Init(&g.broadcast, &n.tasks, n.log)
+	g.removals.Init(&g.broadcast, &n.tasks, &n.log)
 	cluster := &owners{n, g.members, g.tenure}
 	g.order.Init(order.Config{
 		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.spawn, Node: &n.order, Store: &g.local, Cluster: cluster,

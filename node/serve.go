@@ -111,7 +111,7 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	case r.Op == transport.GetMany:
 		return transport.Response{Items: h.serveMany(ctx, g, r)}
 	case r.Op == transport.Order:
-		return h.serveOrder(ctx, g, &r)
+		return g.serveOrder(ctx, &r)
 	}
 	if err := g.checkKey(r.Key); err != nil && !isRemovalOfPeer(&r) {
 		return responseTo(err, r.Peer)
@@ -177,13 +177,10 @@ func (n *Node) keepsRemoval(r *transport.Request) bool {
 }
 
 // serveOrder answers a member that asks this node to order a write, or to help with that.
-func (h *handler) serveOrder(ctx context.Context, g *Group, r *transport.Request) transport.Response {
+func (g *Group) serveOrder(ctx context.Context, r *transport.Request) transport.Response {
 	switch op, err := order.Op(r.Change.Op), g.checkKey(r.Key); {
 	case !r.Peer:
 		return transport.Response{Code: transport.BadRequest, Text: "the operation is for members: send an update"}
-	case op == order.AskRing: // the key is the sender's name
-		g.members.NoteHas(r.Key)
-		return (*Node)(h).tellRing(ctx)
 	case op == order.Hold:
 		return g.broadcast.ServeHold(r)
 	case err != nil && op != order.Remove: // see isRemovalOfPeer

@@ -32,7 +32,7 @@ const (
 	Set      Op = iota + 16 // Put without flags, which members of every release can hold
 	Remove                  // Delete that succeeds for a missing key too
 	Hold                    // no write: see Group.Hold
-	AskRing                 // no write: a member of an earlier release needs the ring
+	_                       // no release sends this number
 	AskClock                // no write: a writer needs a reading of the owner's clock
 	Confirm                 // no write: a question of package tenure
 	Lend                    // no write: a request of package lend

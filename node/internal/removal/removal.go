@@ -53,16 +53,17 @@ func Patience(term time.Duration) time.Duration { return max(time.Minute, 30*ter
 type Group struct {
 	writes    *broadcast.Group
 	tasks     *task.Group
-	log       zerolog.Logger
+	log       *zerolog.Logger
+	logLines  zerolog.BurstSampler
 	pending   table
 	abandoned atomic.Uint64
 }
 
 // Init prepares a Group. Call it before any other method. The group's Close must not wait for
 // tasks before it has ended the context of writes.
-func (g *Group) Init(writes *broadcast.Group, tasks *task.Group, log zerolog.Logger) {
-	g.writes, g.tasks = writes, tasks
-	g.log = log.With().Str("group", writes.Cache.Name).Logger().Sample(&zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second})
+func (g *Group) Init(writes *broadcast.Group, tasks *task.Group, log *zerolog.Logger) {
+	g.writes, g.tasks, g.log = writes, tasks, log
+	g.logLines = zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second}
 }
 
 // Stats returns how many removals are pending, and how many were abandoned.
@@ -205,11 +206,15 @@ func (g *Group) RemoveAll(ctx context.Context, prefix string, ended func(version
 // Abandon logs and counts a removal that this member gives up.
 func (g *Group) Abandon(key string, prefix bool, why error) {
 	g.abandoned.Add(1)
+	if !g.logLines.Sample(zerolog.ErrorLevel) {
+		return
+	}
 	field := "key"
 	if prefix {
 		field = "prefix"
 	}
-	g.log.Error().Err(why).Str(field, key).Msg("a removal is abandoned: old values may be served until they expire")
+	g.log.Error().Err(why).Str("group", g.writes.Cache.Name).Str(field, key).
+		Msg("a removal is abandoned: old values may be served until they expire")
 }
 
 // errorFor returns the error for the caller of a removal whose first attempt has failed. The

@@ -41,7 +41,7 @@ const (
 	UpdateOp_ORDER_SET     UpdateOp = 16 // like PUT, but also while a member would lose the flags
 	UpdateOp_ORDER_REMOVE  UpdateOp = 17 // like DELETE, but also of a missing key
 	UpdateOp_ORDER_HOLD    UpdateOp = 18 // holds back the writes of keys that begin with key, until a purge names id
-	UpdateOp_ORDER_RING    UpdateOp = 19 // asks for the fingerprint of the ring; key is the sender's name
+	UpdateOp_ORDER_RING    UpdateOp = 19 // no release sends it
 	UpdateOp_ORDER_CLOCK   UpdateOp = 20 // asks for nothing but the clock in the reply
 	UpdateOp_ORDER_CONFIRM UpdateOp = 21 // data and the value in the reply are messages of tenure.proto
 	UpdateOp_ORDER_LEND    UpdateOp = 22 // the same for lend.proto
