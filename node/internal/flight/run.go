@@ -30,6 +30,7 @@ type Run struct {
 	waiters  atomic.Int64 // of all its flights; negative once it is dropped
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
 	nests    atomic.Bool  // its Loader has waited for a Get
+	returned atomic.Bool  // its Loader has returned
 
 	// nesting is closed when nests is set. It is nil if the Run was begun for one key.
 	nesting chan struct{}
@@ -150,6 +151,10 @@ func (r *Run) NoteGet() {
 	}
 }
 
+// NoteReturn must be called if the Run's Loader has returned, and its flights do not end at once.
+// A nested Get may wait for them from then on.
+func (r *Run) NoteReturn() { r.returned.Store(true) }
+
 // isWithinBatchOf reports whether r, or a Run that has led to it, loads a key together with others.
 func (r *Run) isWithinBatchOf(group, key string) bool {
 	for ; r != nil; r = r.parent {
@@ -176,7 +181,7 @@ func (f *Flight) awaitNesting(ctx context.Context) bool {
 	}
 	select {
 	case <-f.run.nesting: // the Loader runs, so no more keys are added
-		return len(f.run.keys) > 1 && !f.isDone() && ctx.Err() == nil
+		return len(f.run.keys) > 1 && !f.run.returned.Load() && !f.isDone() && ctx.Err() == nil
 	case <-f.done:
 	case <-f.run.Done():
 	case <-ctx.Done():

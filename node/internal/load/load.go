@@ -144,6 +144,7 @@ func (l *Loader) finishing(ctx context.Context, keys []flight.Key, finish func(i
 		}
 	}
 	return add, func() {
+		flight.RunOf(ctx).NoteReturn()
 		task.Each(len(indices), func(n int) {
 			l.dropOutdated(ctx, indices[n], keys[indices[n]], &outcomes[n])
 			finish(indices[n], outcomes[n])

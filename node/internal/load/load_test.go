@@ -34,6 +34,8 @@ type group struct {
 	calls  atomic.Int64
 	failed atomic.Bool       // the origin fails
 	atPeer map[string]string // what Find finds
+
+	nestsInVain bool // the origin waits for a Get, and has no key
 }
 
 func newGroup(t *testing.T) *group {
@@ -83,6 +85,10 @@ func (g *group) loadMany(ctx context.Context, keys []string) (map[string]origin.
 	if time.Sleep(time.Millisecond); g.failed.Load() {
 		return nil, io.EOF
 	}
+	if g.nestsInVain {
+		flight.RunOf(ctx).NoteGet()
+		return values, nil
+	}
 	origin.CallOf(ctx).SetStale(expiry.NewMark(-1, time.Hour))
 	for _, key := range keys {
 		values[key] = origin.Value{Data: fmt.Append(nil, key, call)}
@@ -111,6 +117,26 @@ func TestOnlyTheKeysThatNoPeerHoldsShareACallOfTheOrigin(t *testing.T) {
 		}
 		if !slices.Equal(got, []string{"a1", "held", "c1"}) || g.cache.Len() != 3 {
 			t.Errorf("%q, and %d entries", got, g.cache.Len())
+		}
+	})
+}
+
+// slowOthers take a second to drop a key.
+type slowOthers struct{}
+
+func (slowOthers) DropOutdated(context.Context, uint64, string, uint64, uint64) {
+	time.Sleep(time.Second)
+}
+
+func TestANestedGetWaitsForABatchWhoseLoaderHasReturned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		g.Others, g.nestsInVain = slowOthers{}, true
+		go g.Many(t.Context(), []string{"a", "b"}, plan)
+		time.Sleep(100 * time.Millisecond)
+		a, err := g.One(flight.Nested(t.Context()), g.Hash("a"), "a", plan(0))
+		if !a.Absent || err != nil || g.calls.Load() != 1 {
+			t.Errorf("absent: %v, %v, after %d calls of the origin; want 1", a.Absent, err, g.calls.Load())
 		}
 	})
 }
