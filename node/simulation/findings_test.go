@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -101,6 +102,44 @@ func TestAMemberThatWasSilentIsAskedAgainBeforeItIsLeftOut(t *testing.T) {
 		s.must(s.group(0, "loaded").Remove(s.t.Context(), key...))
 		s.want(1, "loaded", key, "2")
 	})
+}
+
+// Two members go off the ring together. Each may have ordered writes that only it has logged, and
+// neither gets the other's log. So they may drop what they hold, or get back from others.
+// The keys of other members keep their values.
+func TestMembersThatAreOffTheRingTogetherMissEachOthersLogs(t *testing.T) {
+	playOnce(t, 5, false, node.GroupConfig{}, func(s *script) {
+		written, kept, off := s.ownedBy(0)[:1], s.ownedBy(2), []netip.Addr{ipOf(0), ipOf(1)}
+		// A log is missing in about half of the rounds. That depends on the order of the messages.
+		for round := 0; !s.timeline.has("the log of another member is missing"); round++ {
+			if round == 30 {
+				s.t.Fatal("no member has missed a log: mayBeGone allows too much")
+			}
+			heal := s.begin(&trouble{what: "no HTTP", link: func(p simnet.Path) simnet.Link {
+				return simnet.Link{Cut: p.Port == httpPort && slices.Contains(off, p.From) != slices.Contains(off, p.To)}
+			}})
+			for i := 0; !s.members[0].Self().Unreached || !s.members[1].Self().Unreached; i++ {
+				_, _ = s.group(i%2, "kept").Get(s.t.Context(), kept[0]) // only a request finds the fault
+				time.Sleep(time.Second)
+			}
+			value := fmt.Sprint("round ", round)
+			s.must(s.group(2, "kept").Set(s.t.Context(), written[0], node.Value{Data: []byte(value)}))
+			time.Sleep(5 * time.Second)
+			heal()
+			time.Sleep(2 * time.Minute)
+			if v, err := s.group(0, "kept").Get(s.t.Context(), written[0]); v.String() != value && !errors.Is(err, node.ErrNotFound) {
+				s.t.Fatalf("Get = %q, %v; want %q or no value", v, err, value)
+			}
+			s.want(0, "kept", kept, "0")
+		}
+	})
+}
+
+// has reports whether any line contains a text.
+func (l *timeline) has(text string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.lines, func(line string) bool { return strings.Contains(line, text) })
 }
 
 // jump sets the clock of a process forward, so that its node believes that it was paused.

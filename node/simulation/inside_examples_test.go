@@ -102,3 +102,30 @@ func TestAKeyMustHaveOneOwnerWhoKnowsAllCopies(t *testing.T) {
 		wantError(t, l.checkKey(), "both order its writes")
 	})
 }
+
+// The owner has not asked the second member yet, so it does not know that this one lacks the group.
+// A write finds that out, and goes to the third member.
+func TestAWriteReachesAReplicaBehindAMemberWithoutTheGroup(t *testing.T) {
+	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+		const name = "partial"
+		key := s.keyOf(name, "n0", "n1", "n2")
+		for _, m := range []*member{s.members[0], s.members[2]} {
+			_, err := m.NewGroup(name, node.GroupConfig{Replicas: 2})
+			s.must(err)
+		}
+		time.Sleep(settling)
+		in := &inspector{simulation: s.simulation, processes: make(map[uint64]*member)}
+		all := in.insides(func(m *member) *node.Group { g, _ := m.Group(name); return g })
+		owner, replica := all[0], all[1]
+		if slices.Contains(owner.Tells(key, func(string) bool { return true }), "n2") {
+			s.t.Fatal("the owner knows already that n1 lacks the group")
+		}
+		if !reaches(all, owner, replica, key) {
+			s.t.Error("the check says that a write would not reach n2")
+		}
+		s.must(s.group(0, name).Set(s.t.Context(), key, node.Value{Data: []byte("1")}))
+		if e, _ := replica.Store.Peek(key); string(e.Value) != "1" {
+			s.t.Errorf("n2 has %q, want the value of the Set", e.Value)
+		}
+	})
+}

@@ -168,7 +168,8 @@ func (in *inspector) checkTold(all, owners []inside, m inside, kind inspect.Entr
 			since = in.now()
 		}
 		if in.untold[h] = since; in.now()-since > in.notice+inspectEvery {
-			return fmt.Errorf("%s may serve it, and since %.4f its owner %s would not tell it of a write", m.name, since.Seconds(), owner.name)
+			return fmt.Errorf("%s may serve it (as a replica: %v), and since %.4f its owner %s would not tell it of a write",
+				m.name, kind == inspect.Held, since.Seconds(), owner.name)
 		}
 	}
 	return nil
@@ -176,7 +177,9 @@ func (in *inspector) checkTold(all, owners []inside, m inside, kind inspect.Entr
 
 // reaches reports whether a write would get from its owner to a member, directly or through others.
 func reaches(all []inside, owner, to inside, key string) bool {
-	told := owner.Tells(key)
+	told := owner.Tells(key, func(name string) bool {
+		return slices.ContainsFunc(all, func(m inside) bool { return m.name == name })
+	})
 	for i := 0; i < len(told) && !slices.Contains(told, to.name); i++ {
 		for _, m := range all {
 			if m.name == told[i] && !slices.Contains(told[:i], m.name) {

@@ -60,6 +60,7 @@ type write struct {
 // load is a call of the Loader.
 type load struct {
 	at           *member
+	with         []string // the keys of the Loader's call
 	began, ended time.Duration
 	ok, absent   bool
 	nests        bool // the call of the Loader got other keys

@@ -79,7 +79,13 @@ func (k *key) callsBefore(last, again *load) string {
 	}
 	for _, c := range k.gets {
 		if c.ended >= last.began-slack && c.began <= again.ended+slack {
-			fmt.Fprintf(&b, "Get at %s from %.4f to %.4f\n", c.at.name, c.began.Seconds(), c.ended.Seconds())
+			fmt.Fprintf(&b, "Get at %s from %.4f to %.4f, by a Loader: %v\n", c.at.name, c.began.Seconds(), c.ended.Seconds(), c.nested)
+		}
+	}
+	for _, l := range k.loads {
+		if l.ended >= last.began-slack && l.began <= again.ended {
+			fmt.Fprintf(&b, "load of %v from %.4f to %.4f: ok %v, absent %v, gets other keys %v\n",
+				l.with, l.began.Seconds(), l.ended.Seconds(), l.ok, l.absent, l.nests)
 		}
 	}
 	return b.String()

@@ -378,7 +378,8 @@ func (s *simulation) isRemembered(g *group, st *state, c cuts) bool {
 }
 
 // mayBeGone reports whether a value without an origin may be gone since it was set, or out of
-// reach. A member that needs a log which has overflowed may drop any key.
+// reach. A member that needs a log which has overflowed may drop any key. So may members that are
+// off the ring together.
 func (s *simulation) mayBeGone(st *state, c call) bool {
 	s.mu.Lock()
 	crashes := int(s.without.Load())
@@ -390,6 +391,7 @@ func (s *simulation) mayBeGone(st *state, c call) bool {
 	s.mu.Unlock()
 	return crashes >= min(least(c.key.group.variants, replicasOf), st.reach) ||
 		c.key.group.overflowed.Load() && s.troubled(st.told-s.settling, c.ended) ||
+		s.any(st.told, c.ended, func(t *trouble) bool { return t.offRing && len(t.members) > 1 }) ||
 		s.any(c.began, c.ended, func(t *trouble) bool { return t.onDisk }) ||
 		s.any(c.began-s.settling, c.ended, func(t *trouble) bool { return t.apart })
 }

@@ -49,7 +49,7 @@ func (g *group) loadMany(ctx context.Context, m *member, names []string) (map[st
 	g.s.counts.loads.Add(int64(len(names)))
 	b := &batch{g: g, at: m, names: names, loads: make([]load, len(names)), mood: g.mood.Load()}
 	for i, name := range names {
-		b.loads[i] = load{at: m, began: g.s.now()}
+		b.loads[i] = load{at: m, with: names, began: g.s.now()}
 		defer func() { g.key(name).addLoad(&b.loads[i], g.s.now()) }()
 	}
 	g.slots.take(m, g.s.now())

@@ -21,6 +21,7 @@ type trouble struct {
 	pause   *pause                        // its member stands still; nil: it does not
 	unknown []*member                     // those that the member had not on its ring when it was paused
 	mutual  bool                          // nor may its members reach each other
+	offRing bool                          // its members may go off the ring
 	slow    bool                          // its member takes a while for each message
 	alone   bool                          // its member has not joined yet
 	ends    bool                          // its members leave, or are killed
@@ -184,7 +185,9 @@ func (s *simulation) networkTrouble(random *rand.Rand) *trouble {
 	case 2:
 		return cut("nothing gets out of ", func(p simnet.Path) bool { return slices.Contains(some, p.From) })
 	case 3:
-		return cut("no HTTP to and from ", func(p simnet.Path) bool { return p.Port == httpPort })
+		noHTTP := cut("no HTTP to and from ", func(p simnet.Path) bool { return p.Port == httpPort })
+		noHTTP.offRing = true
+		return noHTTP
 	case 4:
 		return cut("no gossip to and from ", func(p simnet.Path) bool { return p.Port != httpPort })
 	case 5:

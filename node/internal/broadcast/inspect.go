@@ -8,12 +8,19 @@ import (
 // These methods are for package inspect. They change nothing.
 
 // WouldTell returns the names of the members that Tell would send a write of the keys with hash.
-func (g *Group) WouldTell(hash uint64) []string {
+// has reports whether a member has the group: Tell would find that out.
+func (g *Group) WouldTell(hash uint64, has func(member string) bool) []string {
 	if !g.MustTell(hash) {
 		return nil
 	}
 	v := g.view()
-	told := append(v.First(hash, g.firstToTell(v, hash)), g.others(v, hash)...)
+	told := v.First(hash, g.firstToTell(v, hash))
+	for i := 0; i < len(told); i++ {
+		if told[i] != nil && !has(told[i].Name) {
+			told = v.First(hash, len(told)+1)
+		}
+	}
+	told = append(told, g.others(v, hash)...)
 	for _, p := range g.failedToTell(v, hash) {
 		told = append(told, p.Peer)
 	}

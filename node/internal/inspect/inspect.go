@@ -76,8 +76,11 @@ func (g Group) Revokes(key string, borrower uint64) bool {
 	return g.Store.Loans.IsLentTo(key, lend.ID(borrower))
 }
 
-// Tells returns the names of the members that this one would tell of a write that it orders.
-func (g Group) Tells(key string) []string { return g.Broadcast.WouldTell(g.hash(key)) }
+// Tells returns the names of the members that this one would tell of a write that it orders. has
+// reports whether a member has the group.
+func (g Group) Tells(key string, has func(member string) bool) []string {
+	return g.Broadcast.WouldTell(g.hash(key), has)
+}
 
 // PassesOn returns the names of the members to which this one would pass on a write of a key.
 func (g Group) PassesOn(key string) []string { return g.Broadcast.WouldPassOn(key) }
