@@ -11,6 +11,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -62,6 +63,8 @@ func (g *Group) getDecodable(ctx context.Context, keys []string, decode func(i i
 func (d *decoding) take(some []int, results []flight.Result) (left []int) {
 	for n, i := range some {
 		switch r := &results[n]; {
+		case r.Err == nil && r.Absent && !hlc.IsWrite(d.versions[i]): // a value that was Set needs no row
+			d.errs[i] = ErrNotFound
 		case errors.Is(r.Err, load.ErrReloaded) || r.Err == nil && r.Absent:
 			left = append(left, i)
 		case r.Err != nil:

@@ -281,6 +281,41 @@ func TestReleasesWithOtherCodecsServeSideBySide(t *testing.T) {
 	})
 }
 
+func TestARowThatHasVanishedIsNotFoundWithAnyCodec(t *testing.T) {
+	for reader := range 2 {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes := s.start(3)
+			var vanished atomic.Bool
+			groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2, Load: func(ctx context.Context, key string) (node.Value, error) {
+				if vanished.Load() {
+					return node.Value{}, node.ErrNotFound
+				}
+				return echo().of(release("old"))(ctx, key)
+			}})
+			keys := ownedBy(nodes[0], "scores", 2)
+			loaded, set := keys[0], keys[1]
+			mustSet(t, groups[0], set, "old:set")
+			for _, g := range groups {
+				mustGet(t, g, loaded, "old:"+loaded)
+			}
+			vanished.Store(true)
+			other := node.NewTyped(groups[reader], release("new"))
+			if _, err := other.Get(t.Context(), loaded); !errors.Is(err, node.ErrNotFound) {
+				t.Errorf("Get of the row: %v, want ErrNotFound", err)
+			}
+			if _, err := other.Get(t.Context(), set); err == nil || errors.Is(err, node.ErrNotFound) {
+				t.Errorf("Get of the value that was Set: %v, want the codec's error", err)
+			}
+			for i, g := range groups {
+				if v, err := g.Get(t.Context(), loaded); !errors.Is(err, node.ErrNotFound) {
+					t.Errorf("node %d has %q, %v; want ErrNotFound", i, v, err)
+				}
+				mustGet(t, g, set, "old:set")
+			}
+		})
+	}
+}
+
 func TestAWriteIsFinalThoughReleasesHaveOtherCodecs(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)

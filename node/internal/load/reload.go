@@ -8,6 +8,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -45,8 +46,9 @@ func (l *Loader) Reloaded(u Unusable) *flight.Result {
 }
 
 // Reload loads keys again, together if the origin can, and returns a result for each. If that was
-// done for a key a moment ago, it returns the result of that. If the origin fails or does not have
-// a key, the entry in the store stays, because others may be able to decode it.
+// done for a key a moment ago, it returns the result of that. If the origin fails, the entry in the
+// store stays, because others may be able to decode it. So does a value that was Set, if the origin
+// does not have its key.
 func (l *Loader) Reload(ctx context.Context, keys []Unusable) []flight.Result {
 	results, byName := make([]flight.Result, len(keys)), make(map[string]Unusable)
 	var indices []int
@@ -111,7 +113,7 @@ func (l *Loader) reload(byName map[string]Unusable) flight.LoadMany {
 		defer flush()
 		answer := func(i int, a flight.Answer, err error) {
 			out, end := flight.Outcome{Answer: a, Err: err}, finish
-			if err == nil && !a.Absent {
+			if err == nil && (!a.Absent || !l.wasSet(keys[i].Name)) {
 				if out = l.Expiry.Outcome(a, lru.Owned); byName[flights[i].Name].Keep {
 					end = add
 				} else {
@@ -128,4 +130,10 @@ func (l *Loader) reload(byName map[string]Unusable) flight.LoadMany {
 			answer(0, a, err)
 		}
 	}
+}
+
+// wasSet reports whether the store has a value of a key that does not come from the origin.
+func (l *Loader) wasSet(key string) bool {
+	held, ok := l.Store.Lookup(key)
+	return ok && !held.Absent && hlc.IsWrite(held.Version)
 }
