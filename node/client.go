@@ -162,13 +162,16 @@ func (c *Client) Update(ctx context.Context, group, key string, u Update) (Item,
 	return itemAfter(item), err
 }
 
-// Remove removes a key from the cluster, like Group.Remove.
+// Remove removes a key from the cluster, like Group.Remove. But the removal only goes on after ctx
+// has ended if the request has reached the node. So after a change of the origin, pass
+// context.WithoutCancel of a request's context, with a timeout, and repeat a call that has failed.
 func (c *Client) Remove(ctx context.Context, group, key string) error {
 	_, err := c.do(ctx, transport.Request{Op: transport.Remove, Group: group, Key: key, Once: true})
 	return err
 }
 
 // RemovePrefix removes all keys that begin with a prefix from the cluster, like Group.RemovePrefix.
+// See Remove for ctx.
 func (c *Client) RemovePrefix(ctx context.Context, group, prefix string) error {
 	if prefix == "" {
 		return c.Purge(ctx, group)
@@ -177,7 +180,7 @@ func (c *Client) RemovePrefix(ctx context.Context, group, prefix string) error {
 	return err
 }
 
-// Purge removes all keys of a group from the cluster, like Group.Purge.
+// Purge removes all keys of a group from the cluster, like Group.Purge. See Remove for ctx.
 func (c *Client) Purge(ctx context.Context, group string) error {
 	_, err := c.do(ctx, transport.Request{Op: transport.Purge, Group: group, Once: true})
 	return err

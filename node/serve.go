@@ -279,7 +279,10 @@ func (g *Group) getHere(ctx context.Context, key string) (a flight.Answer, err e
 // serveWrite makes a client's write. The write goes on if the client disconnects: the client may
 // have changed the origin, and nobody else would remove the old value.
 func (g *Group) serveWrite(ctx context.Context, r transport.Request) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), max(g.loadTimeout(), writePatience))
+	if r.Op == transport.Set || g.cfg.Load == nil { // the other writes go on by themselves
+		ctx = context.WithoutCancel(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(g.loadTimeout(), writePatience))
 	defer cancel()
 	switch r.Op {
 	case transport.Set:

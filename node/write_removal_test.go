@@ -318,3 +318,24 @@ func TestADeleteGoesOnIfItsClientHangsUpWhileClientsAreHeld(t *testing.T) {
 		})
 	}
 }
+
+func TestADeleteIsAnsweredByItsDeadlineAndGoesOn(t *testing.T) {
+	for _, path := range []string{"/rows/KEY", "/rows?prefix=KEY", "/rows"} {
+		simulate(t, func(t *testing.T, s simulation) {
+			n, g, keys, _ := stuck(t, s, 1)
+			url := "http://" + n.Self().HTTPAddr + "/_gocache" + strings.Replace(path, "KEY", keys[0], 1)
+			r, _ := http.NewRequestWithContext(t.Context(), http.MethodDelete, url, nil)
+			r.Header.Set("Gocache-Timeout", "100")
+			began := time.Now()
+			resp, err := (&http.Transport{DialContext: s.dial, DisableKeepAlives: true}).RoundTrip(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer resp.Body.Close()
+			if took := time.Since(began); resp.StatusCode < 500 || took > 200*time.Millisecond {
+				t.Errorf("DELETE %s was answered with %s after %v", path, resp.Status, took)
+			}
+			wantRemovals(t, g, 1, 0)
+		})
+	}
+}
