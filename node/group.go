@@ -95,7 +95,7 @@ func (g *Group) Name() string { return g.name }
 // Close frees the group's memory and its name on this node. Once the group's running writes have
 // ended, its methods fail with ErrClosed, and the next members that have the group own its keys.
 // Nothing is handed over to them. A member that is away drops its older values of the group when it
-// is back, if this node has taken writes meanwhile.
+// is back, if this node has taken writes meanwhile. Pending removals are abandoned: see Remove.
 //
 // Close then waits for the loads that callers wait for, and cancels the others. The error says how
 // many loads ignore the end of their context. Close may be called more than once, and concurrently,
@@ -115,7 +115,6 @@ func (g *Group) close() error {
 	// No write reaches the group once others own its keys. So it must hold nothing by then, and
 	// nobody may join its loads.
 	g.stop()
-	g.flights.Seal()
 	g.local.Purge(0)
 
 	g.tenure.Close()

@@ -55,6 +55,17 @@ func TestAGroupThatWaitsForALoadToCloseServesNothingOld(t *testing.T) {
 	})
 }
 
+func TestCloseDoesNotWaitForTheScanAfterARemovalByPrefix(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		g := outdated(t, s.start(1), 1, "key")[0]
+		err := g.RemovePrefix(t.Context(), "k")
+		began := time.Now()
+		if err = errors.Join(err, g.Close()); err != nil || time.Since(began) > 0 {
+			t.Errorf("Close returned %v after %v", err, time.Since(began))
+		}
+	})
+}
+
 func TestCloseDoesNotWaitForTheWritesOfOtherGroups(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(2)

@@ -317,7 +317,7 @@ func (u *unscanned) scanned(some map[string]uint64) (all bool) {
 }
 
 // rest waits for a time. It returns false if the group is closed meanwhile.
-func (t *Table) rest(d time.Duration) bool { return sleep(t.cfg.Context, d) }
+func (t *Table) rest(d time.Duration) bool { return sleep(t.cfg.Storing, d) }
 
 // sleep waits for a time. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool {

@@ -22,10 +22,7 @@ import (
 // Two members can issue the same version for concurrent writes of a key. Then the greater value
 // wins, so that all members end with the same one.
 
-// Seal makes the table store nothing any more. Flights go on for those who wait for them.
-func (t *Table) Seal() { t.sealed.Store(true) }
-
-func (t *Table) isSealed() bool { return t.sealed.Load() || t.cfg.Context.Err() != nil }
+func (t *Table) isSealed() bool { return t.cfg.Storing.Err() != nil }
 
 // storeOutcomeLocked does with the store what the outcome of a flight says. It reports whether the
 // store holds the outcome's entry now.

@@ -17,6 +17,7 @@
 package flight
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -108,6 +109,10 @@ type Config struct {
 	Store   *lru.Cache
 	Hash    func(key string) uint64
 
+	// Storing may end before Context. From then on nothing is stored or scanned, but flights go on for
+	// those who wait for them. If it is nil, it is Context.
+	Storing context.Context
+
 	// Fetch is what fetch flights run. It fills in out, and ends at until. now is the current time,
 	// or zero if the caller does not know it.
 	Fetch func(ctx context.Context, now, until time.Time, hash uint64, key string, out *Outcome)
@@ -136,7 +141,6 @@ type Table struct {
 	cfg    Config
 	shards [shards]atomic.Pointer[shard] // nil until they are used: see shard
 	unused sync.Pool                     // of *inline, to reuse their memory
-	sealed atomic.Bool                   // see Seal
 
 	removals removals // by prefix
 }
@@ -144,6 +148,7 @@ type Table struct {
 // Init prepares a Table. Call it before any other method.
 func (t *Table) Init(cfg Config) {
 	t.cfg = cfg
+	t.cfg.Storing = cmp.Or(cfg.Storing, cfg.Context)
 	t.unused.New = func() any { return new(inline) }
 }
 
