@@ -77,7 +77,8 @@ var mustBeEqual = map[string]struct {
 }
 
 // notCompared has the other fields. Those in the first two lines concern only their own member. The
-// command refuses a member that differs in Gateway. Replicas and GossipProfile have their own tests.
+// command refuses a member that differs in Gateway. Replicas and GossipProfile have their own
+// tests.
 var notCompared = strings.Fields(`
 	Listen Listener Gossip Advertise Insecure ClientListen HoldClients
 	RequestContext TraceParent Fallback Logger BeforeClose
@@ -301,7 +302,7 @@ func (d *deploy) loadMany(ctx context.Context, keys []string) (map[string]node.V
 	return found, nil
 }
 
-// write changes half of the keys of both groups, through all members. It removes some for good.
+// write changes half of the keys of both groups, through all members. It removes some of them.
 func (d *deploy) write() {
 	d.t.Helper()
 	d.round++

@@ -50,7 +50,8 @@ func NewTypedGroup[T any](n *Node, name string, cfg GroupConfig, codec Codec[T],
 // key's owner, and then, if that value cannot be decoded either, by this node for itself. The owner
 // may run another release with another codec. Each of them uses its result for a second, or until
 // the key is written, if it has room for that. The origin's value also replaces one that was Set.
-// Get fails if the origin's value cannot be decoded, or if a value was Set and no origin has its key.
+// Get fails if the origin's value cannot be decoded, or if a value was Set and no origin has its
+// key.
 func (t Typed[T]) Get(ctx context.Context, key string) (T, error) {
 	v, err := t.Group.Get(ctx, key)
 	if err != nil {

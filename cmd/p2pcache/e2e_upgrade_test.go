@@ -230,8 +230,9 @@ func (k secretCluster) upgrade(t *testing.T, i int) {
 	}
 }
 
-// TestOnlyATouchedValueHasAnotherCASNumberAfterARollback pins an exception in the changelog. A touch
-// raises a value's version and keeps its cas number. The second release has one number for both.
+// TestOnlyATouchedValueHasAnotherCASNumberAfterARollback pins an exception in the changelog. A
+// touch raises a value's version and keeps its cas number. The second release has one number for
+// both.
 func TestOnlyATouchedValueHasAnotherCASNumberAfterARollback(t *testing.T) {
 	old := needReleases(t)["1f4231c"]
 	current, err := binary()

@@ -84,8 +84,8 @@ func TestAnUnreachedMemberThatHasServedAloneHandsOverNothingOld(t *testing.T) {
 }
 
 // Each member finds the other one silent just before the network heals, so its next requests fail
-// at once. n1 has loaded a key in place of n0, and n0 is back from a pause. If n0 left n1 out before
-// it could send one more question, it would not learn that n1 needs its writes.
+// at once. n1 has loaded a key in place of n0, and n0 is back from a pause. If n0 left n1 out
+// before it could send one more question, it would not learn that n1 needs its writes.
 func TestAMemberThatWasSilentIsAskedAgainBeforeItIsLeftOut(t *testing.T) {
 	playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
 		key := s.ownedBy(0)[:1]

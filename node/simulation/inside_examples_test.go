@@ -54,7 +54,7 @@ func lendKey(t *testing.T, first int) *lent {
 
 func (l *lent) checkKey() error {
 	synctest.Wait()
-	l.untoldBefore, l.untold = l.untold, make(map[holding]time.Duration)
+	l.missingBefore, l.missing = l.missing, make(map[holding]time.Duration)
 	return l.check(l.all, "kept", lentKey)
 }
 

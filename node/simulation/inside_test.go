@@ -43,7 +43,7 @@ type inspector struct {
 
 	// These say since when the owners would not have told of a write: by the last check, and by this
 	// one.
-	untoldBefore, untold map[holding]time.Duration
+	missingBefore, missing map[holding]time.Duration
 }
 
 // watchInside checks the invariants until stop is called.
@@ -66,7 +66,7 @@ func (s *simulation) watchInside() (stop func()) {
 }
 
 func (in *inspector) checkAll() {
-	in.untoldBefore, in.untold = in.untold, make(map[holding]time.Duration)
+	in.missingBefore, in.missing = in.missing, make(map[holding]time.Duration)
 	for _, g := range in.groups {
 		all := in.insides(func(m *member) *node.Group { return m.groups[g.index].Load() })
 		for _, k := range g.keys {
@@ -163,11 +163,11 @@ func (in *inspector) checkTold(all, owners []inside, m inside, kind inspect.Entr
 		if kind == inspect.Held && owner.Ring() == m.Ring() {
 			return fmt.Errorf("%s may serve it as a replica, and its owner %s would not tell it of a write", m.name, owner.name)
 		}
-		since, ok := in.untoldBefore[h]
+		since, ok := in.missingBefore[h]
 		if !ok {
 			since = in.now()
 		}
-		if in.untold[h] = since; in.now()-since > in.notice+inspectEvery {
+		if in.missing[h] = since; in.now()-since > in.notice+inspectEvery {
 			return fmt.Errorf("%s may serve it (as a replica: %v), and since %.4f its owner %s would not tell it of a write",
 				m.name, kind == inspect.Held, since.Seconds(), owner.name)
 		}

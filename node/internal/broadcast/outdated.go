@@ -17,7 +17,8 @@ import (
 // that came just before it began.
 //
 // Most such loads are of keys that nobody holds. A Remove for each would push real writes out of
-// the logs and the tombstones. So a member that lacks the key first asks the others if they have it.
+// the logs and the tombstones. So a member that lacks the key first asks the others if they have
+// it.
 
 // outdatedPatience is how long a load waits for other members, at each of the two steps. A Get must
 // not fail because a member is silent. It is long enough that a silent one is passed over from then

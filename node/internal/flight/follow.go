@@ -6,9 +6,9 @@ import (
 )
 
 // A write detaches a load at the owner, but not the fetches that wait for it at other members.
-// Callers that join such a fetch after the write cannot use that load, and it may hang. So the owner
-// waits for the next load too, and answers with the first value that it gets. It does not give up
-// the older load: if it did, a key that is written all the time would never be answered.
+// Callers that join such a fetch after the write cannot use that load, and it may hang. So the
+// owner waits for the next load too, and answers with the first value that it gets. It does not
+// give up the older load: if it did, a key that is written all the time would never be answered.
 
 const (
 	// A caller waits for a load for at least firstFollow before it begins the next one. The time
