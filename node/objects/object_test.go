@@ -53,6 +53,8 @@ func TestAReaderInOrderReadsAFewChunksAhead(t *testing.T) {
 			t.Errorf("40 chunks of a second each took %v: %v", time.Since(began), err)
 		}
 		time.Sleep(time.Minute)
+		b.mu.Lock()
+		defer b.mu.Unlock()
 		if b.bytes > 43*chunk {
 			t.Errorf("%d bytes were loaded", b.bytes)
 		}
