@@ -57,7 +57,7 @@ var innerImports = map[string]string{
 	"handoff":   "copies deadline expiry flight hashring hlc lru peers tenure transport",
 	"inspect":   "broadcast copies flight lend lru peers store tenure",
 	"lend":      "pb task",
-	"load":      "expiry flight lru meter origin peers task",
+	"load":      "expiry flight hlc lru meter origin peers task",
 	"machine":   "membership",
 	"meter":     "cpu flight lru",
 	"order":     "deadline flight hlc lru transport workers",

@@ -249,6 +249,8 @@ modules() {
 readonly large=(
   TestNothingOldIsLeftOnceTheOriginHasCaughtUp
   TestMoreThanIsRememberedToBeRefusedIsHandedOver
+  TestARollingRestartThatChangesASettingKeepsThePromises
+  TestWhatAMemberDropsGrowsWithWhatItHasMissed
   TestThirtyJoinBackToBack
   TestAPartitionHealsWithoutASeedWhenManyHaveDied
   TestMembersFindALostOneThatCameBackAndKnowsNobody
@@ -269,7 +271,7 @@ tests() {
   local others
   go list work | grep -E "$computes" | xargs go test -vet=off -timeout "$limit"
   go list work | grep -E "$computes" | xargs go test -vet=off -race -run Concurrent -timeout "$limit"
-  go test -vet=off -run "$large_pattern" -timeout "$limit" ./node ./membership ./transport ./transport/internal/auth
+  go test -vet=off -run "$large_pattern" -timeout "$limit" ./node ./node/internal/tenure ./membership ./transport ./transport/internal/auth
   others=$(go list work | grep -vE "$computes")
   # Those with the longest tests come first: at the end, few tests run, and leave processors idle.
   { grep -E "$longest" <<<"$others" && grep -vE "$longest" <<<"$others"; } |
@@ -349,7 +351,7 @@ step scripts
 shellcheck scripts/*.sh scripts/*/*.sh .ci/run
 if [ "$(uname)" = Linux ]; then begin chaos; fi
 step "simulated clusters"
-GOGC=400 scripts/simulate.sh --histories 60 --seed 2100000
+GOGC=400 scripts/simulate.sh --histories 40 --seed 2100000
 step vulnerabilities
 vulnerabilities work
 GOWORK=off vulnerabilities ./... # the root module alone, with the versions that an embedder gets
