@@ -65,6 +65,19 @@ type GroupConfig struct {
 	// expired values are never served.
 	StaleFor time.Duration
 
+	// StaleIfError is for how long after its TTL a value is served if it cannot be loaded again.
+	// SetStale overrides it. If zero, a Get fails if its load does.
+	StaleIfError time.Duration
+
+	// SoftTimeout is how long a Get waits for the load if it has such a value. It then returns that
+	// value, and the load goes on. If zero, half of LoadTimeout.
+	SoftTimeout time.Duration
+
+	// OriginID tells origins apart, such as the address of a database without its password. A
+	// snapshot restores no value that was loaded with another OriginID. Only a hash of it is saved.
+	// If empty, it matches any. Group.SetOriginID changes it.
+	OriginID string
+
 	// OriginLag is how far the origin's read replicas may lag behind its writes, at most
 	// MaxOriginLag. What a load brings within that time after a Set, Remove or Purge may be
 	// outdated. So it expires at the end of that time, and is not served stale. If the members'
@@ -131,17 +144,19 @@ type GroupConfig struct {
 type Times struct {
 	TTL, Jitter, NegativeTTL, StaleFor, HotTTL, LoadTimeout time.Duration
 	RefreshAhead                                            float64
+	StaleIfError, SoftTimeout                               time.Duration
 }
 
 // Times returns the fields of c that Group.SetTimes changes.
 func (c GroupConfig) Times() Times {
-	return Times{c.TTL, c.Jitter, c.NegativeTTL, c.StaleFor, c.HotTTL, c.LoadTimeout, c.RefreshAhead}
+	return Times{c.TTL, c.Jitter, c.NegativeTTL, c.StaleFor, c.HotTTL, c.LoadTimeout, c.RefreshAhead, c.StaleIfError, c.SoftTimeout}
 }
 
 // WithTimes returns c with other Times.
 func (c GroupConfig) WithTimes(t Times) GroupConfig {
 	c.TTL, c.Jitter, c.NegativeTTL, c.StaleFor = t.TTL, t.Jitter, t.NegativeTTL, t.StaleFor
 	c.HotTTL, c.LoadTimeout, c.RefreshAhead = t.HotTTL, t.LoadTimeout, t.RefreshAhead
+	c.StaleIfError, c.SoftTimeout = t.StaleIfError, t.SoftTimeout
 	return c
 }
 
@@ -206,7 +221,7 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	c.MaxLoads = cmp.Or(c.MaxLoads, DefaultMaxLoads)
 	c.MaxKeyBytes = cmp.Or(c.MaxKeyBytes, DefaultMaxKeyBytes)
 	c.MaxValueBytes = cmp.Or(c.MaxValueBytes, DefaultMaxValueBytes)
-	for _, d := range []*time.Duration{&c.TTL, &c.Jitter, &c.NegativeTTL, &c.StaleFor, &c.HotTTL, &c.LoadTimeout} {
+	for _, d := range []*time.Duration{&c.TTL, &c.Jitter, &c.NegativeTTL, &c.StaleFor, &c.HotTTL, &c.LoadTimeout, &c.StaleIfError, &c.SoftTimeout} {
 		*d = min(*d, expiry.MaxLife)
 	}
 	return c
@@ -226,7 +241,7 @@ func (c GroupConfig) validate() error {
 	positive("MaxValueBytes", int64(c.MaxValueBytes))
 	for name, d := range map[string]time.Duration{
 		"TTL": c.TTL, "Jitter": c.Jitter, "NegativeTTL": c.NegativeTTL, "StaleFor": c.StaleFor, "LoadTimeout": c.LoadTimeout,
-		"OriginLag": c.OriginLag,
+		"OriginLag": c.OriginLag, "StaleIfError": c.StaleIfError, "SoftTimeout": c.SoftTimeout,
 	} {
 		if d < 0 {
 			errs = append(errs, fmt.Errorf("config: %s is %v: want no negative duration", name, d))

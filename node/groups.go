@@ -117,6 +117,10 @@ func (g *Group) SetTimes(t Times) error {
 	return nil
 }
 
+// SetOriginID changes the group's OriginID on this node. Call it once the Loader reads the new
+// origin. The values that were loaded before are still served, but no snapshot has them.
+func (g *Group) SetOriginID(id string) { g.snapshot.SetOriginID(id) }
+
 // storeConfig returns the settings of the cache that holds a group's entries.
 func (c GroupConfig) storeConfig() lru.Config {
 	return lru.Config{

@@ -7,9 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
-	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -358,44 +356,4 @@ func response(a flight.Answer, err error, expose bool) transport.Response {
 		Value: a.Data, TTL: a.TTL, Flags: a.Flags, Touched: a.Touched, Version: a.Version, Hit: hit, Source: string(sources[a.From]),
 		NoStore: a.NoStore,
 	}
-}
-
-// heldPatience is how long a peek in a group without an origin waits for a hidden entry. A member
-// that takes much longer to say what it holds counts as paused.
-const heldPatience = 400 * time.Millisecond
-
-// serveHeld answers from the store alone, and not with a value that has expired.
-func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Response {
-	if r.Version > 0 { // the sender has found the key outdated: see broadcast.Group.DropOutdated
-		if e, ok := g.store.Peek(r.Key); ok && !e.Absent && !copies.IsCopy(&e) {
-			return transport.Response{}
-		}
-		return notCached()
-	}
-	if g.cfg.Load == nil {
-		g.store.AwaitLogs(ctx, r.Key, heldPatience)
-	}
-	a, ok := g.store.Lookup(r.Key)
-	if !ok || a.Absent || a.From == flight.FromStale || r.Peer && g.isProvisional(r.Key, &a) {
-		return notCached()
-	}
-	if r.Peer {
-		var may bool
-		if a.TTL, may = g.expiry.TTLForPeer(&a); !may {
-			return notCached()
-		}
-	}
-	return response(a, nil, r.Peer)
-}
-
-// notCached must have no version: members of earlier releases take one for the promise that the
-// key was not written since.
-func notCached() transport.Response {
-	return transport.Response{Code: transport.NotCached, Text: "not cached"}
-}
-
-// isProvisional reports whether an answer from the store may be outdated, because the origin lags
-// behind a write. A member that peeks must not get it, as it would take it for confirmed.
-func (g *Group) isProvisional(key string, a *flight.Answer) bool {
-	return g.cfg.OriginLag > 0 && a.From == flight.FromHot && !hlc.IsWrite(a.Version) && g.flights.Lags(g.space.Hash(key), key)
 }

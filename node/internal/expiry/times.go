@@ -13,6 +13,7 @@ const DefaultHotTTL = 5 * time.Second
 type Times struct {
 	TTL, Jitter, NegativeTTL, StaleFor, HotTTL, LoadTimeout time.Duration
 	RefreshAhead                                            float64
+	StaleIfError, SoftTimeout                               time.Duration
 }
 
 // KeepsCopies reports whether a member keeps entries of the keys that others own.

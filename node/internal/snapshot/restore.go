@@ -473,3 +473,9 @@ func (w *writes) replace(hash uint64, key string, version uint64) bool {
 	}
 	return last > version || last > 0 && !hlc.IsWrite(version)
 }
+
+// RestoreWithout implements node.Node.RestoreWithout.
+func (*Node) RestoreWithout(string) bool { return false }
+
+// SetOriginID implements node.Group.SetOriginID.
+func (*Group) SetOriginID(string) {}
