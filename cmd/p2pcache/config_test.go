@@ -160,7 +160,7 @@ func TestHUPAddsRemovesAndChangesGroups(t *testing.T) {
 	reload("groups: {kept: 1GiB, fresh: 1}", "not reloaded")
 	p.want(value("gone", "k"), reply{http.StatusOK, "v"})
 
-	reload("groups: {kept: {size: 1GiB, ttl: 1ms, stale-for: 1ms, hot-ttl: 0, refresh-ahead: 0.2, load-timeout: 1m}, fresh: 1MiB}", "needs_restart=[]")
+	reload("groups: {kept: {size: 1GiB, ttl: 1ms, stale-for: 1ms, stale-if-error: 1ms, soft-timeout: 1s, hot-ttl: 0, refresh-ahead: 0.2, load-timeout: 1m}, fresh: 1MiB}", "needs_restart=[]")
 	for _, want := range []string{"removed group gone", "size of group kept", "times of group kept", "added group fresh", "more memory than GOMEMLIMIT"} {
 		eventually(t, waitTimeout, want, func() bool { return strings.Contains(p.logs.String(), want) })
 	}

@@ -24,22 +24,24 @@ type groupSetting struct {
 }
 
 // groupOptions lists the options that may follow the size, for messages and help.
-const groupOptions = "ttl, jitter, negative-ttl, stale-for, hot-ttl, replicas, load-timeout, max-loads, max-key, max-value, refresh-ahead, expose-errors, chunk"
+const groupOptions = "ttl, jitter, negative-ttl, stale-for, stale-if-error, hot-ttl, replicas, load-timeout, soft-timeout, max-loads, max-key, max-value, refresh-ahead, expose-errors, chunk"
 
 // GroupHelp explains the options.
-const GroupHelp = `  ttl            how long a value lives that brings no life of its own; 0: until it is evicted (default 0)
-  jitter         most by which a life is shortened at random, so that not all end together (default 0)
-  negative-ttl   how long it is remembered that the origin has no such key (default 0)
-  stale-for      how long an expired value is still served while it is loaded again, or the origin fails (default 0)
-  hot-ttl        longest life of a copy of another node's key; 0: none is kept (default: that of its value; 5s with --peers)
-  refresh-ahead  last part of a popular value's life in which it is loaded again, before it expires; 0: never (default 0.1)
-  replicas       how many nodes hold each key (default 1)
-  load-timeout   longest that a load may take (default 10s)
-  max-loads      most loads at a time; ten times as many wait, and more are refused (default 256)
-  max-key        longest key (default 4KiB)
-  max-value      largest value (default 64MiB)
-  expose-errors  tell outside clients what the origin said when it failed (default false)
-  chunk          makes it a group of objects of any size, which are loaded in chunks of this size, such as 2MiB (default: none)`
+const GroupHelp = `  ttl             how long a value lives that brings no life of its own; 0: until it is evicted (default 0)
+  jitter          most by which a life is shortened at random, so that not all end together (default 0)
+  negative-ttl    how long it is remembered that the origin has no such key (default 0)
+  stale-for       how long an expired value is still served while it is loaded again, or the origin fails (default 0)
+  stale-if-error  how long an expired value is still served if it cannot be loaded again in time (default 0)
+  soft-timeout    how long a request that has such a value waits for the load, which then goes on (default: half of load-timeout)
+  hot-ttl         longest life of a copy of another node's key; 0: none is kept (default: that of its value; 5s with --peers)
+  refresh-ahead   last part of a popular value's life in which it is loaded again, before it expires; 0: never (default 0.1)
+  replicas        how many nodes hold each key (default 1)
+  load-timeout    longest that a load may take (default 10s)
+  max-loads       most loads at a time; ten times as many wait, and more are refused (default 256)
+  max-key         longest key (default 4KiB)
+  max-value       largest value (default 64MiB)
+  expose-errors   tell outside clients what the origin said when it failed (default false)
+  chunk           makes it a group of objects of any size, which are loaded in chunks of this size, such as 2MiB (default: none)`
 
 func parseGroup(text string) (groupSetting, error) {
 	name, options, ok := strings.Cut(text, "=")
@@ -83,6 +85,10 @@ func (g *groupSetting) setOption(key, value string) (err error) {
 		c.NegativeTTL, err = parseDuration(value)
 	case "stale-for":
 		c.StaleFor, err = parseDuration(value)
+	case "stale-if-error":
+		c.StaleIfError, err = parseDuration(value)
+	case "soft-timeout":
+		c.SoftTimeout, err = ParsePositiveDuration(value)
 	case "hot-ttl":
 		c.HotTTL, err = parseHotTTL(value)
 	case "replicas":

@@ -25,6 +25,9 @@ func TestAGroupIsANameASizeAndOptions(t *testing.T) {
 		"scores=1KiB,refresh-ahead=0.2,expose-errors=true": {MaxBytes: 1 << 10, RefreshAhead: 0.2, ExposeErrors: true},
 		"scores=1KiB,replicas=16":                          {MaxBytes: 1 << 10, Replicas: 16},
 		"scores=1KiB,max-value=1G":                         {MaxBytes: 1 << 10, MaxValueBytes: 1e9},
+		"scores=1KiB,stale-if-error=1d,soft-timeout=50ms": {
+			MaxBytes: 1 << 10, StaleIfError: 24 * time.Hour, SoftTimeout: 50 * time.Millisecond,
+		},
 		"scores=1KiB,ttl=1s,jitter=2s,negative-ttl=3s,stale-for=4s,hot-ttl=5s,replicas=6,load-timeout=7s,max-loads=8,max-key=9,max-value=10": {
 			MaxBytes: 1 << 10, TTL: time.Second, Jitter: 2 * time.Second, NegativeTTL: 3 * time.Second, StaleFor: 4 * time.Second,
 			HotTTL: 5 * time.Second, Replicas: 6, LoadTimeout: 7 * time.Second, MaxLoads: 8, MaxKeyBytes: 9, MaxValueBytes: 10,
@@ -84,7 +87,7 @@ func FuzzParseGroup(f *testing.F) {
 		if !strings.HasPrefix(strings.TrimSpace(text), name) || name == "" || c.MaxBytes < 1 {
 			t.Errorf("%q: group %q of %d bytes", text, name, c.MaxBytes)
 		}
-		shortest := min(c.TTL, c.Jitter, c.NegativeTTL, c.StaleFor, c.LoadTimeout)
+		shortest := min(c.TTL, c.Jitter, c.NegativeTTL, c.StaleFor, c.LoadTimeout, c.StaleIfError, c.SoftTimeout)
 		least := min(c.Replicas, c.MaxLoads, c.MaxKeyBytes, c.MaxValueBytes)
 		if shortest < 0 || least < 0 || c.HotTTL < -1 || c.RefreshAhead < -1 || c.RefreshAhead > 0.5 {
 			t.Errorf("%q: %+v", text, c)
