@@ -165,7 +165,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 // initStore prepares the parts that keep the group's entries.
 func (g *Group) initStore(cache *lru.Cache) {
 	n, cfg := g.node, &g.cfg
-	g.expiry = expiry.Policy{Clock: &n.clock, InPlaceFor: g.handoff.InPlaceFor}
+	g.expiry = expiry.Policy{Clock: &n.clock, InPlaceFor: g.handoff.InPlaceFor, NoOrigin: cfg.Load == nil}
 	g.expiry.SetTimes(expiry.Times(cfg.Times()))
 	g.store = store.Store{
 		Cache: cache, Expiry: &g.expiry, Tenure: &n.tenure, Flights: &g.flights, Handoff: &g.handoff, Loans: &g.loans,

@@ -31,27 +31,26 @@ type Policy struct {
 	// was loaded in place of its owner.
 	InPlaceFor func() time.Duration
 
+	NoOrigin bool // no load can fail, so StaleIfError does not count
+
 	times   atomic.Pointer[Times]
 	longest atomic.Int64 // the longest TTL of an owned entry so far, in ns
 
-	// The TTL of an owned entry includes the StaleFor with which it was stored. The entry's Tag is
-	// how much longer that is than firstStaleFor. So it takes no memory unless StaleFor changes.
-	firstStaleFor time.Duration
+	// The TTL of an owned entry includes the stale times with which it was stored. The entry's Tag
+	// has the bits in which these differ from first. So it takes no memory unless they change.
+	first staleTimes
 }
 
 // Times returns the present times. The caller must not change them.
 func (p *Policy) Times() *Times { return p.times.Load() }
 
-// SetTimes replaces the times. Entries that are stored keep their life and their StaleFor.
+// SetTimes replaces the times. Entries that are stored keep their life and their stale times.
 func (p *Policy) SetTimes(t Times) {
 	if p.Times() == nil {
-		p.firstStaleFor = t.StaleFor
+		p.first = p.staleTimesOf(&t)
 	}
 	p.times.Store(&t)
 }
-
-// staleFor returns the StaleFor with which an owned entry was stored.
-func (p *Policy) staleFor(e *lru.Entry) time.Duration { return p.firstStaleFor + time.Duration(e.Tag) }
 
 // Life returns the TTL of a value that was loaded or Set with ttl. If ttl is 0, that is the
 // group's.
@@ -71,17 +70,15 @@ func (p *Policy) Jittered(ttl time.Duration) time.Duration {
 	return ttl - rand.N(most)
 }
 
-// Entry returns what the store keeps of a value. An owned entry lives for StaleFor longer than its
-// value. One that this node keeps only for its own callers lives briefly.
+// Entry returns what the store keeps of a value. An owned entry outlives its value by its stale
+// times. One that this node keeps only for its own callers lives briefly.
 func (p *Policy) Entry(value []byte, ttl time.Duration, kind lru.Kind) *lru.Entry {
 	e := &lru.Entry{Value: value, TTL: min(ttl, MaxLife), Kind: kind}
 	switch {
 	case kind == lru.Hot:
 		e.TTL = flight.Shorter(e.TTL, p.InPlaceFor())
 	case kind == lru.Owned && ttl > 0:
-		t := p.Times()
-		p.noteLife(max(e.TTL, t.TTL)) // a value that was handed over has lived before
-		e.TTL, e.Tag = e.TTL+t.StaleFor, uint64(t.StaleFor-p.firstStaleFor)
+		p.apply(p.NewLife(ttl, 0), 0, e)
 	}
 	return e
 }
@@ -111,16 +108,14 @@ func (p *Policy) Outcome(a flight.Answer, kind lru.Kind) flight.Outcome {
 	case a.Absent && life > 0:
 		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: life, Kind: kind}}
 	case life < 0 && !a.Absent && kind == lru.Owned && Mark(a.Mark)&ForPrevious != 0:
-		m := NeverStale | ForPrevious
-		return flight.Outcome{Answer: a, Keep: &lru.Entry{Value: a.Data, TTL: m.afterTTL(0), Kind: kind, Mark: uint64(m)}, Drop: true}
+		return flight.Outcome{Answer: a, Keep: &lru.Entry{Value: a.Data, TTL: previousFor, Kind: kind, Mark: uint64(NeverStale | ForPrevious)}, Drop: true}
 	case a.Absent || life < 0:
 		return flight.Outcome{Answer: a, Drop: true}
 	}
 	keep := p.Entry(a.Data, a.TTL, kind)
 	keep.Mark = flight.MarkOf(a.Flags, a.Touched)
 	if a.Mark != 0 && kind == lru.Owned && a.TTL > 0 {
-		staleFor := p.staleFor(keep)
-		keep.TTL, keep.Mark = keep.TTL-staleFor+Mark(a.Mark).afterTTL(staleFor), a.Mark
+		p.apply(p.NewLife(a.TTL, Mark(a.Mark)), a.Mark, keep)
 	}
 	return flight.Outcome{Answer: a, Keep: keep}
 }
@@ -132,7 +127,9 @@ func (p *Policy) NeedsNoRefresh(e *lru.Entry) bool {
 
 // FreshFor returns the TTL of the value in an owned entry without a mark. It is 0 if the value does
 // not expire, or is stale.
-func (p *Policy) FreshFor(e *lru.Entry) time.Duration { return max(0, e.TTL-p.staleFor(e)) }
+func (p *Policy) FreshFor(e *lru.Entry) time.Duration {
+	return max(0, e.TTL-(p.first^staleTimes(e.Tag)).longest())
+}
 
 // IsDue reports whether an answer from the store is due for a refresh in the background: it is
 // stale, or no more than RefreshAhead of its life is left. In the second case, it is refreshed only
@@ -173,10 +170,9 @@ func (p *Policy) wholeLife(a *flight.Answer) time.Duration {
 // SetLife fills in what is left of the life of an owned entry that expires. An answer that is
 // Expired may only replace an error.
 func (p *Policy) SetLife(e *lru.Entry, a *flight.Answer) {
-	m, staleFor := Mark(a.Mark), p.staleFor(e)
-	a.TTL = e.TTL - m.afterTTL(staleFor)
-	if a.TTL <= 0 {
-		a.Expired = a.TTL+m.whileRefreshed(staleFor) <= 0
+	l := p.LifeOf(e)
+	if a.TTL = l.Fresh; l.IsStale() {
+		a.Expired = l.Fresh+l.whileRefreshed() <= 0
 		a.TTL, a.From = flight.NearlyOver, flight.FromStale
 	}
 }

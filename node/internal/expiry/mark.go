@@ -54,24 +54,20 @@ func (m Mark) whileRefreshed(staleFor time.Duration) time.Duration {
 }
 
 // ifError returns for how long an entry with this mark may replace the error of a load.
-func (m Mark) ifError() time.Duration { return max(0, time.Duration(uint32(m))-1) * time.Second }
-
-// afterTTL returns for how long the store keeps an owned entry with this mark after its value has
-// expired. The TTL of the entry includes that.
-func (m Mark) afterTTL(staleFor time.Duration) time.Duration {
-	after := max(m.whileRefreshed(staleFor), m.ifError())
-	if m&ForPrevious != 0 {
-		after = max(after, previousFor)
+// staleIfError is the group's setting.
+func (m Mark) ifError(staleIfError time.Duration) time.Duration {
+	if uint32(m) == 0 {
+		return staleIfError
 	}
-	return after
+	return time.Duration(uint32(m)-1) * time.Second
 }
 
 // MayReplaceError reports whether an entry may be served because a load has failed. failed is what
 // the Loader has set for that load.
 func (p *Policy) MayReplaceError(e *lru.Entry, failed Mark) bool {
-	if failed &^= ForPrevious; failed != 0 && failed.ifError() == 0 {
+	if failed.ifError(MaxLife) == 0 || e.Kind != lru.Owned || e.Absent {
 		return false
 	}
-	m := MarkOf(e)
-	return e.Kind == lru.Owned && e.TTL-m.afterTTL(p.staleFor(e))+m.ifError() > 0
+	l := p.LifeOf(e)
+	return l.Fresh+l.ifError() > 0
 }

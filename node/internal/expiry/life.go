@@ -1,0 +1,202 @@
+package expiry
+
+import (
+	"encoding/binary"
+	"math"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+)
+
+// Life is all that an owned entry is, besides its key, its value and its version. Entries go to
+// other members and to snapshots in this form. It does not depend on the settings of the member
+// that reads it. The zero Life is that of a value without flags that never expires.
+type Life struct {
+	Expires bool // if false, the times and the Mark are zero
+
+	// Fresh is the time until the value's TTL ends. It is negative if that was some time ago.
+	Fresh time.Duration
+
+	// StaleFor and StaleIfError are the group's settings with which the value was first stored.
+	StaleFor, StaleIfError time.Duration
+
+	Mark           Mark   // of a value that was loaded; it overrides the group's settings
+	Flags, Touched uint32 // of a value that was written
+}
+
+// NewLife returns the Life of a value with a TTL and a mark, under the group's present times. If
+// ttl is 0, the value never expires.
+func (p *Policy) NewLife(ttl time.Duration, m Mark) Life {
+	if ttl == 0 {
+		return Life{}
+	}
+	t := p.staleTimesOf(p.Times())
+	return Life{Expires: true, Fresh: min(ttl, MaxLife), StaleFor: t.whileRefreshed(), StaleIfError: t.longest(), Mark: m}
+}
+
+// LifeOf returns the Life of an owned entry that is not absent, as of when the entry was read.
+func (p *Policy) LifeOf(e *lru.Entry) (l Life) {
+	if e.TTL != 0 {
+		t := p.staleTimesIn(e)
+		l = Life{Expires: true, StaleFor: t.whileRefreshed(), StaleIfError: t.longest(), Mark: MarkOf(e)}
+		l.Fresh = e.TTL - l.afterTTL()
+	}
+	l.Flags, l.Touched = flight.FlagsOf(e)
+	return l
+}
+
+// Apply makes e an owned entry with a Life: it sets its Kind, TTL, Mark and Tag. e must have its
+// Version. Apply returns false, and leaves e as it is, if nothing is left to keep.
+func (p *Policy) Apply(l Life, e *lru.Entry) bool {
+	mark := uint64(l.Mark)
+	if hlc.IsWrite(e.Version) {
+		l.Mark, mark = 0, flight.MarkOf(l.Flags, l.Touched)
+	}
+	return p.apply(l, mark, e)
+}
+
+// apply is Apply for a given lru.Entry.Mark.
+func (p *Policy) apply(l Life, mark uint64, e *lru.Entry) bool {
+	if !l.Expires {
+		e.Kind, e.TTL, e.Mark, e.Tag = lru.Owned, 0, mark, 0
+		return true
+	}
+	t := newStaleTimes(l.StaleFor, l.StaleIfError)
+	l.StaleFor, l.StaleIfError = t.whileRefreshed(), t.longest() // rounded, as LifeOf will read them
+	ttl := l.Fresh + l.afterTTL()
+	if ttl <= 0 {
+		return false
+	}
+	p.noteLife(max(l.Fresh, p.Times().TTL)) // a value that was handed over has lived before
+	e.Kind, e.TTL, e.Mark, e.Tag = lru.Owned, ttl, mark, uint64(t^p.first)
+	return true
+}
+
+// Aged returns what a Life is after some time, and false if nothing is left to keep then. A
+// negative d gives what it was earlier.
+func (l Life) Aged(d time.Duration) (Life, bool) {
+	if !l.Expires {
+		return l, true
+	}
+	l.Fresh = max(min(l.Fresh-max(min(d, 2*MaxLife), -MaxLife), MaxLife), -MaxLife)
+	return l, l.Fresh+l.afterTTL() > 0
+}
+
+// IsStale reports whether the value's TTL is over.
+func (l Life) IsStale() bool { return l.Expires && l.Fresh <= 0 }
+
+// whileRefreshed returns for how long after its TTL the value is served without a wait.
+func (l Life) whileRefreshed() time.Duration { return l.Mark.whileRefreshed(l.StaleFor) }
+
+// ifError returns for how long after its TTL the value may replace the error of a load. A value
+// that is served without a wait may do so too.
+func (l Life) ifError() time.Duration { return max(l.whileRefreshed(), l.Mark.ifError(l.StaleIfError)) }
+
+// afterTTL returns for how long the store keeps the value after its TTL.
+func (l Life) afterTTL() time.Duration {
+	if l.Mark&ForPrevious != 0 {
+		return max(l.ifError(), previousFor)
+	}
+	return l.ifError()
+}
+
+// An encoded Life begins with a byte in which these bits say which varints follow, in this order.
+// Snapshots and the protocol depend on them.
+const (
+	hasFresh        = 1 << iota // signed, in ns
+	hasStaleFor                 // in ms
+	hasStaleIfError             // in ms
+	hasMark
+	hasFlags
+	hasTouched
+
+	ofExpiry = hasStaleFor | hasStaleIfError | hasMark
+)
+
+// MaxLifeBytes is the most that Append appends.
+const MaxLifeBytes = 1 + 4*binary.MaxVarintLen64 + 2*binary.MaxVarintLen32
+
+// Append appends the encoding of l to b. That of the zero Life is one byte.
+func (l Life) Append(b []byte) []byte {
+	head := len(b)
+	if b = append(b, 0); l.Expires {
+		b[head] = hasFresh
+		b = binary.AppendVarint(b, int64(l.Fresh))
+	}
+	numbers := [...]uint64{
+		uint64(l.StaleFor.Milliseconds()), uint64(l.StaleIfError.Milliseconds()), uint64(l.Mark), uint64(l.Flags), uint64(l.Touched),
+	}
+	for i, n := range numbers {
+		if n != 0 {
+			b[head] |= hasStaleFor << i
+			b = binary.AppendUvarint(b, n)
+		}
+	}
+	return b
+}
+
+// CutLife decodes the Life at the start of b, and returns what follows it. It returns false if b
+// begins with none, or if a number is out of range.
+func CutLife(b []byte) (l Life, rest []byte, ok bool) {
+	if len(b) == 0 || b[0] >= hasTouched<<1 || b[0]&hasFresh == 0 && b[0]&ofExpiry != 0 {
+		return Life{}, nil, false
+	}
+	const mostMs = uint64(MaxLife / time.Millisecond)
+	var numbers [6]uint64
+	rest = b[1:]
+	for i, most := range [...]uint64{2 * MaxLife, mostMs, mostMs, math.MaxUint64, math.MaxUint32, math.MaxUint32} {
+		if b[0]&(1<<i) == 0 {
+			continue
+		}
+		n, size := binary.Uvarint(rest)
+		if size <= 0 || n > most {
+			return Life{}, nil, false
+		}
+		numbers[i], rest = n, rest[size:]
+	}
+	l = Life{
+		Expires: b[0]&hasFresh != 0, Fresh: time.Duration(numbers[0]>>1) ^ -time.Duration(numbers[0]&1), // as binary.Varint
+		StaleFor: time.Duration(numbers[1]) * time.Millisecond, StaleIfError: time.Duration(numbers[2]) * time.Millisecond,
+		Mark: Mark(numbers[3]), Flags: uint32(numbers[4]), Touched: uint32(numbers[5]),
+	}
+	if l.ifError() > MaxLife {
+		return Life{}, nil, false
+	}
+	return l, rest, true
+}
+
+// staleTimes packs the StaleFor of an owned entry into its low half, and the longer one of StaleFor
+// and StaleIfError into its high half. A half has 28 bits of milliseconds, and 4 bits by which
+// these are shifted. So up to 74 hours are exact to the millisecond. Times are rounded down.
+type staleTimes uint64
+
+func newStaleTimes(staleFor, ifError time.Duration) staleTimes {
+	return pack(max(staleFor, ifError))<<32 | pack(staleFor)
+}
+
+func pack(d time.Duration) staleTimes {
+	ms, shift := staleTimes(d.Milliseconds()), staleTimes(0)
+	for ; ms >= 1<<28; shift++ {
+		ms >>= 1
+	}
+	return ms<<4 | shift
+}
+
+func (t staleTimes) whileRefreshed() time.Duration { return (t << 32).longest() }
+
+func (t staleTimes) longest() time.Duration {
+	return time.Duration(t>>36<<(t>>32&15)) * time.Millisecond
+}
+
+// staleTimesOf returns the staleTimes of values that are stored under some times.
+func (p *Policy) staleTimesOf(t *Times) staleTimes {
+	if p.NoOrigin {
+		return newStaleTimes(t.StaleFor, 0)
+	}
+	return newStaleTimes(t.StaleFor, t.StaleIfError)
+}
+
+// staleTimesIn returns the staleTimes with which an owned entry was stored.
+func (p *Policy) staleTimesIn(e *lru.Entry) staleTimes { return p.first ^ staleTimes(e.Tag) }
