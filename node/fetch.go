@@ -53,13 +53,13 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 	if g.findCopy(ctx, key, &out.Answer) {
 		return
 	}
-	v := g.members.View()
+	v, began := g.members.View(), until.Add(-g.loadTimeout())
 	var few [fetchAttempts]*peers.Peer
 	holders := v.AppendFirst(few[:0], hash, v.MostReplicas(g.cfg.Replicas))
 	for i := 0; i < len(holders); i++ {
 		p := holders[i]
 		if p == nil { // this node
-			g.loadHere(ctx, until, hash, key, g.inPlace(v, hash, holders, i), out)
+			g.loadHere(ctx, began, until, hash, key, g.inPlace(v, hash, holders, i), out)
 			return
 		}
 		result := g.fetchAt(ctx, now, until, hash, key, holders[i:], i > 0, out)
@@ -79,7 +79,7 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 			break
 		}
 	}
-	g.loadHere(ctx, until, hash, key, g.inPlace(v, hash, holders, len(holders)), out)
+	g.loadHere(ctx, began, until, hash, key, g.inPlace(v, hash, holders, len(holders)), out)
 }
 
 // wholePause is for how long a group asks for no parts after a member has ignored that. Ordinary
@@ -96,7 +96,7 @@ func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transpo
 	}
 	r := transport.Request{
 		Op: transport.Get, Group: g.name, Key: from.Key, Peer: true, Part: from.Part, MaxReply: transport.MaxValueBytes,
-		At: now, Until: now.Add(g.loadTimeout()), Trace: g.node.traceParent(ctx),
+		At: now, Until: callerEnd(ctx, now.Add(g.loadTimeout())), Trace: g.node.traceParent(ctx),
 	}
 	g.loans.Borrow(owner, false, &r)
 	var got transport.Response
@@ -182,14 +182,21 @@ func (g *Group) fetchAt(
 	ctx context.Context, now, until time.Time, hash uint64, key string, holders []*peers.Peer, inPlace bool, out *flight.Outcome,
 ) fetchResult {
 	var known uint64
+	end := callerEnd(ctx, until)
 	for range maxRefetches {
 		r := transport.Request{
-			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: transport.MaxValueBytes, At: now, Until: until,
+			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: transport.MaxValueBytes, At: now, Until: end,
 			Trace: g.node.traceParent(ctx), Wants: g.loans.Wants(g.members.View(), hash, key), Nested: flight.RunOf(ctx) != nil,
 		}
 		var resp transport.Response
 		b := g.loans.Borrow(holders[0], inPlace, &r)
 		err := g.askHolder(ctx, hash, &r, holders, &resp)
+		if (err != nil || resp.Code != transport.OK) && g.wasCutShort(ctx, end, until, &resp) {
+			if now, end = (time.Time{}), until; ctx.Err() != nil {
+				return unanswered
+			}
+			continue
+		}
 		switch {
 		case err != nil:
 			return unanswered
@@ -219,6 +226,30 @@ func (g *Group) fetchAt(
 		}
 	}
 	return unanswered
+}
+
+// callerEnd returns when the request of a fetch ends. If the caller has less time than the fetch,
+// the owner must know that, to answer with a stand-in before.
+func callerEnd(ctx context.Context, until time.Time) time.Time {
+	if end, limited := ctx.Deadline(); limited && end.Before(until) && ctx.Done() != nil {
+		return end
+	}
+	return until
+}
+
+// wasCutShort reports whether a request may have failed only because it had less time than its
+// fetch. Others may wait for the fetch, and must not get that error.
+func (g *Group) wasCutShort(ctx context.Context, end, until time.Time, resp *transport.Response) bool {
+	left := time.Until(end)
+	switch {
+	case !end.Before(until):
+		return false
+	case left <= 0:
+		<-ctx.Done() // its timer may fire after that of the request
+		return true
+	}
+	// A request waits for memory for most of its time.
+	return resp.Code == transport.Overloaded && left < (end.Sub(until)+g.loadTimeout())/2
 }
 
 // noOrigin is the text with which a member without a Loader tells another one that it lacks a key.
@@ -330,11 +361,14 @@ func readAnswer(resp *transport.Response, a *flight.Answer) {
 	a.TTL, a.From, a.Flags, a.Touched, a.Version = resp.TTL, peerSource(resp), resp.Flags, resp.Touched, resp.Version
 }
 
-// peerSource says whether a peer held what it has answered, or loaded it. Members of older releases
-// do not tell, and count as if they had held it.
+// peerSource says whether a peer held what it has answered, loaded it, or had only a stale value.
+// Members of older releases do not tell, and count as if they had held it.
 func peerSource(resp *transport.Response) flight.Source {
-	if resp.Source == string(SourceOrigin) {
+	switch resp.Source {
+	case string(SourceOrigin):
 		return flight.FromPeerLoad
+	case string(SourceStale):
+		return flight.FromStale
 	}
 	return flight.FromPeer
 }
@@ -353,10 +387,11 @@ func (g *Group) inPlace(v *peers.View, hash uint64, holders []*peers.Peer, silen
 }
 
 // loadHere joins the load flight for a key from within a fetch flight, because no owner answered.
-func (g *Group) loadHere(ctx context.Context, until time.Time, hash uint64, key string, p load.Plan, out *flight.Outcome) {
+// since is when the caller began to wait.
+func (g *Group) loadHere(ctx context.Context, since, until time.Time, hash uint64, key string, p load.Plan, out *flight.Outcome) {
 	ctx, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
-	out.Answer, out.Err = g.loader.One(ctx, hash, key, p)
+	out.Answer, out.Err = g.loader.One(ctx, since, hash, key, p)
 	out.Err = g.errorHere(ctx, out.Err)
 }
 

@@ -69,7 +69,7 @@ func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry,
 		g.countHit(a.From, key)
 	} else {
 		started := time.Now()
-		err = g.miss(ctx, started, g.space.Hash(key), key, a)
+		err = g.miss(ctx, started, started, g.space.Hash(key), key, a)
 		g.meter.Miss(a.From, key, time.Since(started))
 	}
 	if err == nil && a.Absent {
@@ -114,8 +114,8 @@ func (g *Group) needsRefresh(hash uint64, key string, a *flight.Answer, rate flo
 
 // miss gets a key that the store does not answer for. If this node owns the key, it joins the key's
 // load flight, and else the fetch flight. The caller passes the current time, to save a reading of
-// the clock.
-func (g *Group) miss(ctx context.Context, now time.Time, hash uint64, key string, a *flight.Answer) (err error) {
+// the clock. since is when its call began.
+func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key string, a *flight.Answer) (err error) {
 	ctx = cmp.Or(ctx, context.Background())
 	if err := cmp.Or(ctx.Err(), g.closed()); err != nil {
 		*a = flight.Answer{From: flight.FromLocal}
@@ -126,7 +126,7 @@ func (g *Group) miss(ctx context.Context, now time.Time, hash uint64, key string
 	g.node.tenure.CheckPause(now)
 	g.node.awaitJoined(ctx)
 	if v := g.members.View(); v.Owns(hash) {
-		*a, err = g.loader.One(ctx, hash, key, g.asOwner(v, hash))
+		*a, err = g.loader.One(ctx, since, hash, key, g.asOwner(v, hash))
 		return err
 	}
 	return g.flights.DoInline(ctx, now, hash, key, a)

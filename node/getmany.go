@@ -190,7 +190,13 @@ func (l *multiGet) load(ctx context.Context) {
 			return
 		}
 		defer func() { l.room.Leave(len(r.Data)) }()
-		r.Err = g.miss(ctx, time.Now(), g.space.Hash(key), key, &r.Answer)
+		hash, ok := g.space.Hash(key), false
+		if ctx.Err() != nil { // other keys have taken all the time
+			r.Answer, ok = g.loader.WithoutLoad(ctx, l.now, hash, key)
+		}
+		if !ok {
+			r.Err = g.miss(ctx, l.now, time.Now(), hash, key, &r.Answer)
+		}
 		g.meter.Miss(r.From, key, time.Since(l.now))
 	})
 }
@@ -201,7 +207,7 @@ func (l *multiGet) loadTogether(ctx context.Context) {
 	for n, i := range l.local {
 		keys[n] = l.keys[i]
 	}
-	for n, r := range g.loader.Many(ctx, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
+	for n, r := range g.loader.Many(ctx, l.now, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
 		g.meter.Miss(r.From, keys[n], time.Since(l.now))
 		out := &l.results[l.local[n]]
 		out.Answer, out.Err = r.Answer, r.Err

@@ -271,7 +271,7 @@ func (g *Group) getHere(ctx context.Context, key string) (a flight.Answer, err e
 		return a, nil
 	}
 	started, hash := time.Now(), g.space.Hash(key)
-	a, err = g.loader.One(ctx, hash, key, load.Plan{Kind: lru.Owned})
+	a, err = g.loader.One(ctx, started, hash, key, load.Plan{Kind: lru.Owned})
 	g.meter.Miss(a.From, key, time.Since(started))
 	return a, err
 }

@@ -144,7 +144,7 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 		// the key.
 		return transport.Response{Code: transport.Unavailable, Text: "this member knows no other one yet"}
 	case !ok:
-		a, err = g.loader.One(ctx, hash, r.Key, g.forPeer(g.members.View(), hash))
+		a, err = g.loader.One(ctx, arrival(&r), hash, r.Key, g.forPeer(g.members.View(), hash))
 	case r.Version > 0 && a.Version <= r.Version && g.cfg.Load != nil: // the peer cannot use it
 		newer := g.loader.Reload(ctx, []load.Unusable{{Key: r.Key, Version: r.Version, Keep: true}})[0]
 		if !errors.Is(newer.Err, load.ErrReloaded) {
@@ -153,9 +153,15 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 	case g.expiry.IsDue(&a) && g.needsRefresh(hash, r.Key, &a, rate):
 		g.loader.Refresh(ctx, r.Key)
 	}
-	resp := g.replyToPeer(&r, hash, r.Key, &a, err)
-	resp.MinuteQPS = rate
-	return resp
+	return g.replyToPeer(&r, hash, r.Key, rate, &a, err)
+}
+
+// arrival returns when a request has come.
+func arrival(r *transport.Request) time.Time {
+	if r.At.IsZero() {
+		return time.Now()
+	}
+	return r.At
 }
 
 // forPeer returns how this node loads a key that a peer has asked it for.
@@ -185,7 +191,7 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 		var cold []int
 		cold, missing = g.sortMissing(ctx, &r, missing)
 		for some := range slices.Chunk(cold, g.loader.KeysAtOnce()) {
-			if isLate() {
+			if isLate() { // those with a stand-in are answered one by one
 				missing = append(missing, some...)
 			} else {
 				missing = append(missing, g.serveCold(ctx, &r, items, some, room)...)
@@ -194,7 +200,7 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 	}
 	g.loader.Each(ctx, r.Keys, missing, func(i int) {
 		item, get := &items[i], r
-		if isLate() || !room.Enter() {
+		if isLate() && !g.loader.HasStandIn(r.Keys[i]) || !room.Enter() {
 			*item = responseTo(errOmitted, r.Peer)
 			return
 		}
@@ -228,7 +234,7 @@ func beforeDeadline(ctx context.Context, g *Group, keys []string) (_ context.Con
 	keys = slices.Clone(keys) // the timer's function may outlast the request
 	ctx, omit := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(time.Until(end)/10*9, func() {
-		if slices.ContainsFunc(keys, func(key string) bool { _, held := g.store.Lookup(key); return held }) {
+		if slices.ContainsFunc(keys, func(key string) bool { _, ok := g.store.Lookup(key); return ok || g.loader.HasStandIn(key) }) {
 			omit(errOmitted)
 		}
 	})
@@ -263,28 +269,27 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 	for n, i := range cold {
 		keys[n] = r.Keys[i]
 	}
-	for n, result := range g.loadForPeer(ctx, keys, r.Version) {
+	for n, result := range g.loadForPeer(ctx, arrival(r), keys, r.Version) {
 		if errors.Is(result.Err, flight.ErrAlone) || errors.Is(result.Err, load.ErrReloaded) {
 			alone = append(alone, cold[n])
 			continue
 		}
 		item, hash := &items[cold[n]], g.space.Hash(keys[n])
-		if room.Take(len(result.Data)) {
-			*item = g.replyToPeer(r, hash, keys[n], &result.Answer, result.Err)
+		if rate := g.rateFor(hash, r.At); room.Take(len(result.Data)) {
+			*item = g.replyToPeer(r, hash, keys[n], rate, &result.Answer, result.Err)
 		} else {
 			*item = responseTo(errOmitted, r.Peer)
 		}
 		g.meter.Serve(1)
-		item.MinuteQPS = g.rateFor(hash, r.At)
 	}
 	return alone
 }
 
 // loadForPeer loads keys together. If the peer cannot decode their values up to a version, it loads
 // those again that the store has.
-func (g *Group) loadForPeer(ctx context.Context, keys []string, version uint64) []flight.Result {
+func (g *Group) loadForPeer(ctx context.Context, since time.Time, keys []string, version uint64) []flight.Result {
 	v := g.members.View()
-	results := g.loader.Together(ctx, keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) })
+	results := g.loader.Together(ctx, since, keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) })
 	var indices []int
 	var unusable []load.Unusable
 	for i, r := range results {
@@ -317,8 +322,9 @@ func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
 	return r.Sender != 0 && v.Lends() && !v.Owns(hash)
 }
 
-// replyToPeer returns the reply to a member's Get that has ended with a and err.
-func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, a *flight.Answer, err error) transport.Response {
+// replyToPeer returns the reply to a member's Get that has ended with a and err. rate is the
+// result of rateFor.
+func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, rate float64, a *flight.Answer, err error) transport.Response {
 	lendable := !g.expiry.IsDue(a)
 	if mayStoreAsOwner(r) {
 		a.TTL, _ = g.expiry.TTLForPeer(a)
@@ -333,6 +339,9 @@ func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, a *fl
 	}
 	if a.Until.After(r.At) && !r.At.IsZero() && g.loans.ActsAsOwner(hash) {
 		resp.Waited = a.Until.Sub(r.At)
+	}
+	if a.From != flight.FromStale { // a peer keeps a copy of a hot key
+		resp.MinuteQPS = rate
 	}
 	if lendable {
 		g.loans.LendValue(r, hash, key, &resp)

@@ -47,6 +47,7 @@ type shared struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	run     *Run          // nil for a fetch
+	retries *Failure      // of the key's last load, if that was a moment ago
 	done    chan struct{} // closed when the flight has ended
 	outcome Outcome       // set before done is closed
 
@@ -84,7 +85,12 @@ type Load func(context.Context) Outcome
 // While writes may be missing this node, none invalidates a flight, so one that began earlier may
 // bring something older than a write. Then Do waits for it, and joins the next one.
 func (t *Table) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
-	return t.do(ctx, hash, key, load, t.awaitLoad)
+	return Caller{Table: t}.Do(ctx, hash, key, load)
+}
+
+// Do is Table.Do with the caller's stand-ins.
+func (c Caller) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
+	return c.do(ctx, hash, key, load, c.awaitLoad)
 }
 
 func (t *Table) do(ctx context.Context, hash uint64, key string, load Load, await func(context.Context, wait) (Answer, error)) (Answer, error) {
@@ -125,14 +131,15 @@ func (t *Table) start(values context.Context, keys []Key, most int, wanted bool,
 		}
 		s := t.shard(k.Hash)
 		s.mu.Lock()
-		f := s.findLoadLocked(k)
+		f := t.findLoadLocked(s, k)
 		if f != nil {
 			waits[i] = wait{joined: true, dropped: wanted && !f.run.join()}
 		} else {
 			if r == nil {
-				r = t.newRun(values, min(most, len(keys)) > 1)
+				r = t.newRun(values, now, min(most, len(keys)) > 1)
 			}
 			f = &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, nothing)}
+			f.retries = t.failureLocked(s, k)
 			f.run, r.keys, r.flights = r, append(r.keys, k), append(r.flights, f)
 			if t.beginLocked(s, f, t.StampAt(now)); wanted {
 				r.join()
@@ -151,13 +158,18 @@ func (t *Table) start(values context.Context, keys []Key, most int, wanted bool,
 }
 
 // findLoadLocked returns the load flight for a key, or nil if there is none that can be joined.
-func (s *shard) findLoadLocked(k Key) *Flight {
+func (t *Table) findLoadLocked(s *shard, k Key) *Flight {
 	f := s.underway[load].find(k.Hash, k.Name)
-	if f != nil && (f.run.timeLeft() <= 0 || f.isOutdated()) {
-		s.underway[load].remove(f)
+	if f == nil {
 		return nil
 	}
-	return f
+	if end, _ := f.run.Deadline(); time.Until(end) <= 0 { // its Loader may never return
+		t.noteFailureLocked(s, f, 0, end)
+	} else if !f.isOutdated() {
+		return f
+	}
+	s.underway[load].remove(f)
+	return nil
 }
 
 // startRun runs the flights of a Run on a goroutine of its own.
@@ -177,36 +189,52 @@ func (t *Table) startRun(r *Run, run LoadMany) {
 	}
 }
 
-// awaitLoad waits for the outcome of a load, or for the end of ctx. A nested Get may fail with
-// ErrCycle. It fails with ErrAlone if it must begin another flight.
-func (t *Table) awaitLoad(ctx context.Context, w wait) (Answer, error) {
-	if w.Flight == nil {
+// awaitLoad waits for the outcome of a load, for a stand-in, or for the end of ctx. A nested Get
+// may fail with ErrCycle. It fails with ErrAlone if it must begin another flight.
+func (c *Caller) awaitLoad(ctx context.Context, w wait) (a Answer, err error) {
+	switch {
+	case w.Flight == nil:
 		return Answer{From: FromOrigin}, ErrAlone
+	case w.dropped:
+		a, err = c.awaitDropped(ctx, w)
+	default:
+		a, err = c.awaitJoined(ctx, w)
 	}
-	if w.dropped {
-		return awaitDropped(ctx, w.Flight)
+	if err != nil {
+		if old, ok := c.insteadOf(ctx, w.Flight, err); ok {
+			return old, nil
+		}
 	}
+	return a, err
+}
+
+// awaitJoined is awaitLoad for a Run that counts the caller among its waiters.
+func (c *Caller) awaitJoined(ctx context.Context, w wait) (Answer, error) {
 	defer w.run.leave()
 	if caller := RunOf(ctx); caller != nil {
-		if w.joined && w.awaitNesting(ctx) {
-			t.removeLoad(w.Flight)
-			return Answer{From: FromOrigin}, ErrAlone
+		if w.joined && w.run.nesting != nil {
+			if a, ok := c.await(ctx, w, w.ctx.Done(), w.run.nesting); ok {
+				return a, nil
+			}
+			if w.isNesting() && ctx.Err() == nil {
+				c.removeLoad(w.Flight)
+				return Answer{From: FromOrigin}, ErrAlone
+			}
 		}
 		defer caller.stopWaiting(w.Flight)
 		if err := caller.waitFor(w.Flight); err != nil {
 			return Answer{From: FromOrigin}, err
 		}
 	}
-	select {
-	case <-w.done:
-	case <-ctx.Done():
-	case <-w.ctx.Done():
-		return t.awaitGrace(ctx, w.Flight)
-	}
-	if w.isDone() { // even if ctx has ended too: GetMany waits for its flights one by one
+	switch a, ok := c.await(ctx, w, w.ctx.Done(), nil); {
+	case ok:
+		return a, nil
+	case w.isDone(): // even if ctx has ended too: GetMany waits for its flights one by one
 		return w.outcome.Answer, w.outcome.Err
+	case ctx.Err() != nil:
+		return Answer{From: FromOrigin}, ctx.Err()
 	}
-	return Answer{From: FromOrigin}, ctx.Err()
+	return c.awaitGrace(ctx, w.Flight)
 }
 
 // removeLoad lets the next caller begin another load. What f brings is not stored.
@@ -219,14 +247,15 @@ func (t *Table) removeLoad(f *Flight) {
 
 // awaitDropped waits for a load that was cancelled. Its Loader may bring a value all the same, and
 // would do so in vain again and again if each caller began another load.
-func awaitDropped(ctx context.Context, f *Flight) (Answer, error) {
-	select {
-	case <-f.done:
-		if f.outcome.Err == nil {
-			return f.outcome.Answer, nil
-		}
-	case <-time.After(f.run.timeLeft()):
-	case <-ctx.Done():
+func (c *Caller) awaitDropped(ctx context.Context, w wait) (Answer, error) {
+	rest, cancel := context.WithTimeout(ctx, w.run.timeLeft())
+	defer cancel()
+	switch a, ok := c.await(ctx, w, rest.Done(), nil); {
+	case ok:
+		return a, nil
+	case w.isDone() && w.outcome.Err == nil:
+		return w.outcome.Answer, nil
+	case ctx.Err() != nil:
 		return Answer{From: FromOrigin}, ctx.Err()
 	}
 	return Answer{From: FromOrigin}, ErrAlone
@@ -502,6 +531,9 @@ func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
 	}
 	if !attached {
 		return false
+	}
+	if f.kind == load && out.Err != nil && !errors.Is(out.Err, ErrAlone) {
+		t.noteFailureLocked(s, f, out.Mark, out.Until)
 	}
 	if out.Reloaded {
 		t.noteReloadLocked(s, f, out)

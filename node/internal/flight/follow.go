@@ -23,25 +23,25 @@ const (
 
 // Follow is Do for a caller that later callers wait for. If the load is detached, it also joins or
 // starts the next one.
-func (t *Table) Follow(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
-	return t.follow(ctx, hash, key, load, firstFollow)
+func (c Caller) Follow(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
+	return c.follow(ctx, hash, key, load, firstFollow)
 }
 
-func (t *Table) follow(ctx context.Context, hash uint64, key string, load Load, patience time.Duration) (Answer, error) {
-	return t.do(ctx, hash, key, load, func(ctx context.Context, w wait) (Answer, error) {
+func (c Caller) follow(ctx context.Context, hash uint64, key string, load Load, patience time.Duration) (Answer, error) {
+	return c.do(ctx, hash, key, load, func(ctx context.Context, w wait) (Answer, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		next := make(chan Answer, 1)
 		timer := time.AfterFunc(patience, func() {
 			defer close(next)
-			if !t.awaitDetached(ctx, w.Flight) || !sleep(ctx, followDelay) {
+			if !c.awaitDetached(ctx, w.Flight) || !sleep(ctx, followDelay) {
 				return
 			}
-			if a, err := t.follow(ctx, hash, key, load, min(2*patience, longestFollow)); err == nil {
+			if a, err := c.follow(ctx, hash, key, load, min(2*patience, longestFollow)); err == nil {
 				next <- a
 				cancel()
 			}
 		})
-		a, err := t.awaitLoad(ctx, w)
+		a, err := c.awaitLoad(ctx, w)
 		if cancel(); !timer.Stop() {
 			if newer, ok := <-next; ok {
 				return newer, nil

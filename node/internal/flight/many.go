@@ -22,20 +22,25 @@ type LoadMany func(ctx context.Context, keys []Key, finish func(i int, out Outco
 // yet. All calls start before DoMany waits for any flight. So two callers that need each other's
 // keys do not wait for each other.
 func (t *Table) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) []Result {
+	return Caller{Table: t}.DoMany(ctx, keys, most, run)
+}
+
+// DoMany is Table.DoMany with the caller's stand-ins.
+func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) []Result {
 	if err := ctx.Err(); err != nil {
 		return slices.Repeat([]Result{{Answer{From: FromOrigin}, err}}, len(keys))
 	}
-	again, results := t.cfg.MayMissWrites(), make([]Result, len(keys))
+	again, results := c.cfg.MayMissWrites(), make([]Result, len(keys))
 	var joined []int
 	var second []Key
-	for i, w := range t.start(ctx, keys, most, true, run) {
+	for i, w := range c.start(ctx, keys, most, true, run) {
 		// See Do: a write may have missed the flights that were joined.
-		if results[i].Answer, results[i].Err = t.awaitLoad(ctx, w); again && w.joined && results[i].Err == nil {
+		if results[i].Answer, results[i].Err = c.awaitLoad(ctx, w); again && w.joined && results[i].Err == nil {
 			joined, second = append(joined, i), append(second, keys[i])
 		}
 	}
-	for n, w := range t.start(ctx, second, most, true, run) {
-		results[joined[n]].Answer, results[joined[n]].Err = t.awaitLoad(ctx, w)
+	for n, w := range c.start(ctx, second, most, true, run) {
+		results[joined[n]].Answer, results[joined[n]].Err = c.awaitLoad(ctx, w)
 	}
 	return results
 }
@@ -50,7 +55,7 @@ func (t *Table) HasLoad(hash uint64, key string) bool {
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.findLoadLocked(Key{hash, key}) != nil
+	return t.findLoadLocked(s, Key{hash, key}) != nil
 }
 
 // A GetMany begins many fetch flights at once, in memory of its own, and runs them together. It

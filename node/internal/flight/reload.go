@@ -26,6 +26,11 @@ type reloads struct {
 
 func reloadSize(key string, r *Result) int64 { return int64(reloadBytes + len(key) + len(r.Data)) }
 
+// resultBytes returns how much memory a shard may take for the results of loads.
+func (t *Table) resultBytes() int64 {
+	return max(t.cfg.Store.MaxBytes()/reloadsDivisor/shards, minReloadBytes)
+}
+
 func (m *reloads) remove(key string) {
 	if r := m.byKey[key]; r != nil {
 		m.bytes -= reloadSize(key, r)
@@ -48,7 +53,7 @@ func (t *Table) noteReloadLocked(s *shard, f *Flight, out *Outcome) {
 	switch m.remove(key); {
 	case f.unstorable || t.cfg.StoresNothing():
 		return // no write may have reached this node
-	case m.bytes >= max(t.cfg.Store.MaxBytes()/reloadsDivisor/shards, minReloadBytes):
+	case m.bytes >= t.resultBytes():
 		return
 	case m.byKey == nil:
 		m.byKey = make(map[string]*Result)

@@ -21,6 +21,7 @@ type Run struct {
 	values context.Context
 	cancel context.CancelFunc
 
+	began   time.Time
 	group   string
 	keys    []Key
 	flights []*Flight
@@ -28,6 +29,7 @@ type Run struct {
 	names   func() map[string]bool // of keys; nil if there is only one
 
 	waiters  atomic.Int64 // of all its flights; negative once it is dropped
+	kept     atomic.Bool  // one of the waiters stands for the callers that took a stand-in
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
 	nests    atomic.Bool  // its Loader has waited for a Get
 	returned atomic.Bool  // its Loader has returned
@@ -52,9 +54,9 @@ func RunOf(ctx context.Context) *Run {
 // Nested returns a context for a Get that a load on another member waits for.
 func Nested(ctx context.Context) context.Context { return context.WithValue(ctx, runKey{}, new(Run)) }
 
-func (t *Table) newRun(values context.Context, many bool) *Run {
-	r := &Run{values: values, group: t.cfg.Name, parent: RunOf(values)}
-	if r.Context, r.cancel = context.WithTimeout(t.cfg.Context, t.cfg.Timeout()); many {
+func (t *Table) newRun(values context.Context, now time.Time, many bool) *Run {
+	r := &Run{values: values, began: now, group: t.cfg.Name, parent: RunOf(values)}
+	if r.Context, r.cancel = context.WithDeadline(t.cfg.Context, now.Add(t.cfg.Timeout())); many {
 		r.nesting = make(chan struct{})
 	}
 	return r
@@ -100,6 +102,16 @@ func (r *Run) leave() {
 	r.mu.Unlock()
 	for _, f := range notify {
 		f()
+	}
+}
+
+// keep makes the Run wanted until it ends, or until open does. A caller that has joined calls it
+// before it leaves with a stand-in. Otherwise loads that take longer than their callers wait would
+// take each other's slots, and no stale value would ever be replaced.
+func (r *Run) keep(open context.Context) {
+	if !r.kept.Swap(true) && r.join() {
+		stop := context.AfterFunc(open, r.leave)
+		context.AfterFunc(r.Context, func() { stop() })
 	}
 }
 
@@ -173,20 +185,14 @@ func (r *Run) collectNames() map[string]bool {
 	return names
 }
 
-// awaitNesting reports whether a load is one of a LoadMany of several keys that waits for a Get. It
-// waits until that is known, or until ctx or the Run ends.
-func (f *Flight) awaitNesting(ctx context.Context) bool {
-	if f.run.nesting == nil {
-		return false
-	}
+// isNesting reports whether a load is one of a LoadMany of several keys that waits for a Get.
+func (f *Flight) isNesting() bool {
 	select {
 	case <-f.run.nesting: // the Loader runs, so no more keys are added
-		return len(f.run.keys) > 1 && !f.run.returned.Load() && !f.isDone() && ctx.Err() == nil
-	case <-f.done:
-	case <-f.run.Done():
-	case <-ctx.Done():
+		return len(f.run.keys) > 1 && !f.run.returned.Load() && !f.isDone()
+	default:
+		return false
 	}
-	return false
 }
 
 // ExplainTimeout adds a possible cause to the error of a Run whose time is up. The error of a

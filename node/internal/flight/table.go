@@ -9,6 +9,7 @@
 //	run.go     who waits for a load, and for what its Loader waits
 //	table.go   the types, and the shards with their hash tables of flights and of tombstones
 //	follow.go  waits that go on with the next load if a write detaches theirs
+//	standin.go expired values in place of loads that fail or are late, and the pause after a failure
 //	reload.go  the results of loading keys again
 //	filter.go  sets of keys in a fixed amount of memory
 //	many.go    the flights of a GetMany
@@ -141,6 +142,7 @@ type Table struct {
 	cfg    Config
 	shards [shards]atomic.Pointer[shard] // nil until they are used: see shard
 	unused sync.Pool                     // of *inline, to reuse their memory
+	timers sync.Pool                     // of *time.Timer, all stopped
 
 	removals removals // by prefix
 }
@@ -167,6 +169,7 @@ type shard struct {
 	mu sync.Mutex // guards following; also held while an entry is stored
 
 	newestWrite atomic.Uint64 // no write is newer; raised while mu is held, but read without
+	hasFailures atomic.Bool   // failures has a map; set while mu is held, but read without
 
 	// underway has the flights that can be joined, and whose outcome may be stored. A write of a
 	// key removes the key's flights. Because mu is held when an outcome is stored, it is stored
@@ -175,6 +178,7 @@ type shard struct {
 
 	minVersions minVersions
 	reloads     reloads
+	failures    failures
 	lags        lags
 
 	// received has the keys of which copies have come back while this node hands over its own. It is

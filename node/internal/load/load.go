@@ -3,6 +3,7 @@
 // outcome.
 //
 //	load.go     loads for callers that wait
+//	standin.go  expired values that callers get if loads fail or are late
 //	refresh.go  loads of keys that the store has
 //	reload.go   loads of keys whose values a reader cannot decode
 package load
@@ -63,13 +64,17 @@ type Loader struct {
 type Plan struct {
 	Kind    lru.Kind      // of the entry that is kept
 	Holders []*peers.Peer // that may hold the key
-	ForPeer bool          // the caller answers a fetch that a write does not detach: see flight.Table.Follow
+	ForPeer bool          // the caller answers a fetch that a write does not detach: see flight.Caller.Follow
 }
 
-// One joins or starts the load flight for a key, and waits for it.
-func (l *Loader) One(ctx context.Context, hash uint64, key string, p Plan) (flight.Answer, error) {
+// One joins or starts the load flight for a key, and waits for it or for a stand-in. since is when
+// the call began that needs the key.
+func (l *Loader) One(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (flight.Answer, error) {
+	if a, ok := l.WithoutLoad(ctx, since, hash, key); ok {
+		return a, nil
+	}
 	load := func(ctx context.Context) flight.Outcome {
-		if out, ok := l.Find(ctx, hash, key, p.Kind, p.Holders); ok {
+		if out, ok := l.findUnlessPaused(ctx, hash, key, p); ok {
 			return out
 		}
 		if l.Origin == nil { // a hidden entry stays: a log may still show that it is current
@@ -77,14 +82,14 @@ func (l *Loader) One(ctx context.Context, hash uint64, key string, p Plan) (flig
 			return flight.Outcome{Answer: flight.Answer{Absent: err == nil, From: flight.FromOrigin}, Err: err}
 		}
 		a, err := l.askOrigin(ctx, hash, key)
-		out := l.outcome(key, a, err, p.Kind)
+		out := l.outcome(a, err, p.Kind)
 		l.dropOutdated(ctx, 0, flight.Key{Hash: hash, Name: key}, &out)
 		return out
 	}
 	if p.ForPeer && l.Origin != nil {
-		return l.Flights.Follow(ctx, hash, key, load)
+		return l.caller(since).Follow(ctx, hash, key, load)
 	}
-	return l.Flights.Do(ctx, hash, key, load)
+	return l.caller(since).Do(ctx, hash, key, load)
 }
 
 // askOrigin gets a key from the origin, which may revalidate what the store has.
@@ -97,14 +102,10 @@ func (l *Loader) askOrigin(ctx context.Context, hash uint64, key string) (flight
 	return l.Origin.Load(ctx, key, previous)
 }
 
-// outcome decides what the store keeps of the origin's answer. An expired value may replace an
-// error.
-func (l *Loader) outcome(key string, a flight.Answer, err error, kind lru.Kind) flight.Outcome {
+// outcome decides what the store keeps of the origin's answer.
+func (l *Loader) outcome(a flight.Answer, err error, kind lru.Kind) flight.Outcome {
 	if err == nil {
 		return l.Expiry.Outcome(a, kind)
-	}
-	if old, ok := l.Store.InsteadOfError(key, expiry.Mark(a.Mark)); ok && !errors.Is(err, flight.ErrAlone) {
-		return flight.Outcome{Answer: old}
 	}
 	return flight.Outcome{Answer: a, Err: err}
 }
@@ -180,12 +181,12 @@ func (l *Loader) KeysAtOnce() int {
 }
 
 // Many is One for many keys. The flights that it starts share calls of the origin.
-func (l *Loader) Many(ctx context.Context, names []string, plan func(hash uint64) Plan) []flight.Result {
-	results := l.Together(ctx, names, plan)
+func (l *Loader) Many(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []flight.Result {
+	results := l.Together(ctx, since, names, plan)
 	l.Each(ctx, names, mustBeAlone(results), func(i int) {
 		r, key := &results[i], names[i]
 		hash := l.Hash(key)
-		r.Answer, r.Err = l.One(ctx, hash, key, plan(hash))
+		r.Answer, r.Err = l.One(ctx, since, hash, key, plan(hash))
 	})
 	return results
 }
@@ -202,9 +203,37 @@ func mustBeAlone(results []flight.Result) (indices []int) {
 
 // Together is the first step of Many. A key that must be loaded by itself fails with
 // flight.ErrAlone.
-func (l *Loader) Together(ctx context.Context, names []string, plan func(hash uint64) Plan) (results []flight.Result) {
+func (l *Loader) Together(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) (results []flight.Result) {
 	for some := range slices.Chunk(l.keysOf(names), l.KeysAtOnce()) {
-		results = append(results, l.Flights.DoMany(ctx, some, l.MaxLoadKeys, l.findOrLoad(plan))...)
+		results = append(results, l.together(ctx, since, some, plan)...)
+	}
+	return results
+}
+
+// together is Together for up to KeysAtOnce keys. It overwrites keys.
+func (l *Loader) together(ctx context.Context, since time.Time, keys []flight.Key, plan func(hash uint64) Plan) []flight.Result {
+	var results []flight.Result // nil as long as all keys need a load
+	var needed []bool
+	rest := keys[:0]
+	for i, k := range keys {
+		a, ok := l.WithoutLoad(ctx, since, k.Hash, k.Name)
+		if !ok {
+			rest = append(rest, k)
+			continue
+		}
+		if results == nil {
+			results, needed = make([]flight.Result, len(keys)), slices.Repeat([]bool{true}, len(keys))
+		}
+		results[i].Answer, needed[i] = a, false
+	}
+	loaded := l.caller(since).DoMany(ctx, rest, l.MaxLoadKeys, l.findOrLoad(plan))
+	if results == nil {
+		return loaded
+	}
+	for i := range results {
+		if needed[i] {
+			results[i], loaded = loaded[0], loaded[1:]
+		}
 	}
 	return results
 }
@@ -223,14 +252,14 @@ func (l *Loader) findOrLoad(plan func(hash uint64) Plan) flight.LoadMany {
 		kinds, found := make([]lru.Kind, len(keys)), make([]bool, len(keys))
 		task.Each(len(keys), func(i int) {
 			p := plan(keys[i].Hash)
-			out, ok := l.Find(ctx, keys[i].Hash, keys[i].Name, p.Kind, p.Holders)
+			out, ok := l.findUnlessPaused(ctx, keys[i].Hash, keys[i].Name, p)
 			if kinds[i], found[i] = p.Kind, ok; ok {
 				finish(i, out)
 			}
 		})
 		add, flush := l.finishing(ctx, keys, finish)
 		l.askOriginForRest(ctx, keys, found, func(i int, a flight.Answer, err error) {
-			add(i, l.outcome(keys[i].Name, a, err, kinds[i]))
+			add(i, l.outcome(a, err, kinds[i]))
 		})
 		flush()
 	}

@@ -101,7 +101,7 @@ func plan(uint64) load.Plan { return load.Plan{Kind: lru.Owned} }
 // want loads a key, and checks its value or the text of its error.
 func (g *group) want(t *testing.T, key, want string) {
 	t.Helper()
-	a, err := g.One(t.Context(), g.Hash(key), key, plan(0))
+	a, err := g.One(t.Context(), time.Now(), g.Hash(key), key, plan(0))
 	if err == nil && string(a.Data) != want || err != nil && err.Error() != want {
 		t.Errorf("%s: %q, %v; want %s", key, a.Data, err, want)
 	}
@@ -112,7 +112,7 @@ func TestOnlyTheKeysThatNoPeerHoldsShareACallOfTheOrigin(t *testing.T) {
 		g := newGroup(t)
 		g.atPeer = map[string]string{"b": "held"}
 		var got []string
-		for _, r := range g.Many(t.Context(), []string{"a", "b", "c"}, plan) {
+		for _, r := range g.Many(t.Context(), time.Now(), []string{"a", "b", "c"}, plan) {
 			got = append(got, string(r.Data))
 		}
 		if !slices.Equal(got, []string{"a1", "held", "c1"}) || g.cache.Len() != 3 {
@@ -132,9 +132,9 @@ func TestANestedGetWaitsForABatchWhoseLoaderHasReturned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.Others, g.nestsInVain = slowOthers{}, true
-		go g.Many(t.Context(), []string{"a", "b"}, plan)
+		go g.Many(t.Context(), time.Now(), []string{"a", "b"}, plan)
 		time.Sleep(100 * time.Millisecond)
-		a, err := g.One(flight.Nested(t.Context()), g.Hash("a"), "a", plan(0))
+		a, err := g.One(flight.Nested(t.Context()), time.Now(), g.Hash("a"), "a", plan(0))
 		if !a.Absent || err != nil || g.calls.Load() != 1 {
 			t.Errorf("absent: %v, %v, after %d calls of the origin; want 1", a.Absent, err, g.calls.Load())
 		}
@@ -156,7 +156,7 @@ func TestWithoutAnOriginAKeyIsAbsentOnlyIfThatIsSure(t *testing.T) {
 	for _, unsure := range []error{nil, io.EOF} {
 		g := newGroup(t)
 		g.Origin, g.Unsure = nil, func(context.Context) error { return unsure }
-		if a, err := g.One(t.Context(), 1, "a", plan(0)); a.Absent != (unsure == nil) || !errors.Is(err, unsure) {
+		if a, err := g.One(t.Context(), time.Now(), 1, "a", plan(0)); a.Absent != (unsure == nil) || !errors.Is(err, unsure) {
 			t.Errorf("unsure %v: absent %v, %v", unsure, a.Absent, err)
 		}
 	}

@@ -149,7 +149,7 @@ func (o *Origin) call(ctx context.Context, previous *Previous, load func(context
 	defer func() {
 		answered := err == nil || errors.Is(err, ErrNotFound) || previous != nil && errors.Is(err, ErrUnchanged)
 		o.cfg.Meter.Load(time.Since(started), !answered && !c.run.IsDropped())
-		if err != nil { // the Run of a failed refresh goes on for a while
+		if err != nil { // there is no value that the store must copy
 			c.releaseMemory()
 		}
 	}()
