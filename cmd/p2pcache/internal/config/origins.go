@@ -42,15 +42,16 @@ func (s Settings) sharedOrigin() origin.Config {
 	return config
 }
 
-// connect sets a group's Load or Objects, unless it has no origin.
+// connect sets a group's OriginID, and its Load or Objects unless it has no origin.
 func (o *origins) connect(g *PlannedGroup) error {
 	from, place, err := o.origin(g.groupSetting)
-	switch {
-	case from == nil || err != nil:
+	if from == nil || err != nil {
 		return err
-	case g.Chunk > 0:
+	}
+	g.Config.OriginID = from.ID(g.Name)
+	if g.Chunk > 0 {
 		g.Objects, err = from.Objects(g.Name)
-	default:
+	} else {
 		g.Load, err = from.Loader(g.Name, cmp.Or(g.Config.MaxValueBytes, node.DefaultMaxValueBytes))
 	}
 	if err != nil {

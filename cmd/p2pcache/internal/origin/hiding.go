@@ -34,6 +34,8 @@ func (h hidingOrigin) Objects(group string) (Objects, error) {
 	return hidingObjects{from, h.used}, nil
 }
 
+func (h hidingOrigin) ID(group string) string { return h.from.ID(group) }
+
 type hidingObjects struct {
 	from Objects
 	used variables.Used

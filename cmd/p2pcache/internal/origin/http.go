@@ -24,6 +24,7 @@ const maxDrained = 64 << 10
 type service struct {
 	cfg         Config
 	url         template
+	id          string // of the URL or the bucket, with placeholders
 	header      http.Header
 	client      *http.Client
 	connections *transport // of client
@@ -54,7 +55,7 @@ func newService(c Config, urlTemplate string) (service, error) {
 	}
 	connections := &transport{age: connectionAge, proxy: proxy}
 	client := &http.Client{Transport: connections, CheckRedirect: checkRedirect}
-	return service{cfg: c, url: t, header: header, client: client, connections: connections}, nil
+	return service{cfg: c, url: t, id: t.id(c.Variables), header: header, client: client, connections: connections}, nil
 }
 
 // isNotFound reports whether a reply with this status means that the key does not exist.

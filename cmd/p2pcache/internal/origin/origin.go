@@ -22,6 +22,10 @@ type Origin interface {
 
 	// Objects is Loader for a group of objects.
 	Objects(group string) (Objects, error)
+
+	// ID returns a group's node.GroupConfig.OriginID, which is never empty. It stays the same with
+	// other credentials, other tuning, and another spelling of the same origin.
+	ID(group string) string
 }
 
 // Specs lists the forms that New accepts, for messages and help.

@@ -57,6 +57,7 @@ func parseS3(c Config) (Origin, error) {
 	if s.header.Get("Authorization") != "" {
 		return nil, errors.New(`header "Authorization": set by p2pcache itself for S3: take it out`)
 	}
+	s.id = s3ID(cmp.Or(strings.TrimSpace(c.Endpoint), amazonEndpoint(c.Region)), bucket, path)
 	s.client.Transport = newS3Transport(s)
 	return s, nil
 }

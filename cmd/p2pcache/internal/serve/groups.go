@@ -139,19 +139,23 @@ func (s *server) applyGroup(plan config.PlannedGroup) (done []string, err error)
 		}
 		done = append(done, "times of "+name)
 	}
-	if (plan.Load != nil || plan.Objects != nil) && !reflect.DeepEqual(plan.From, was.From) {
+	moved := plan.Config.OriginID != was.Config.OriginID // a link or a file of AWS settings may do that
+	if (plan.Load != nil || plan.Objects != nil) && (moved || !reflect.DeepEqual(plan.From, was.From)) {
 		done = append(done, "origin of "+name)
 	} else {
 		plan.Load, plan.Objects = was.Load, was.Objects // they keep their connections
 	}
 	g.plan.Store(&plan)
+	if moved { // afterwards, so that no value of the old origin counts as one of the new
+		g.held.SetOriginID(plan.Config.OriginID)
+	}
 	return done, nil
 }
 
 // needsRestart reports whether two plans differ in more than size, times and origin.
 func needsRestart(was, want config.PlannedGroup) bool {
 	a, b := was.Config.WithTimes(want.Config.Times()), want.Config
-	a.MaxBytes = b.MaxBytes
+	a.MaxBytes, a.OriginID = b.MaxBytes, b.OriginID
 	return !reflect.DeepEqual(a, b) || was.Chunk != want.Chunk || (was.Load == nil) != (want.Load == nil)
 }
 
