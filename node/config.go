@@ -107,8 +107,14 @@ type Config struct {
 	// HoldClients makes requests of clients from outside the cluster wait until it is closed, or
 	// until their deadline. Close it after Join or SetPeers has returned: before that, the node
 	// takes itself for the owner of all keys. Members, Fallback and calls in this process do not
-	// wait. If nil, clients are served at once.
+	// wait. Leave refuses the clients that still wait. If nil, clients are served at once.
 	HoldClients <-chan struct{}
+
+	// HoldRequests makes the requests of members and clients on Listen wait until it is closed.
+	// Close it when all groups are made, and before Join: no request is then refused for a group
+	// that is yet to come. Fallback does not wait, so health checks are answered while NewGroup
+	// reads a snapshot. If nil, no request waits.
+	HoldRequests <-chan struct{}
 
 	// ClientToken is a token that clients may send instead of a signature, as "Authorization:
 	// Bearer TOKEN". If empty, they must run on the same machine, or know Secret. Without a Secret,

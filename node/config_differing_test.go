@@ -80,7 +80,7 @@ var mustBeEqual = map[string]struct {
 // command refuses a member that differs in Gateway. Replicas and GossipProfile have their own
 // tests.
 var notCompared = strings.Fields(`
-	Listen Listener Gossip Advertise Insecure ClientListen HoldClients
+	Listen Listener Gossip Advertise Insecure ClientListen HoldClients HoldRequests
 	RequestContext TraceParent Fallback Logger BeforeClose
 	Gateway Replicas GossipProfile`)
 

@@ -69,6 +69,7 @@ func (n *Node) leave(ctx context.Context) error {
 	if n.cfg.BeforeClose != nil {
 		n.cfg.BeforeClose(ctx)
 	}
+	close(n.shuttingDown)
 	errs = append(errs, n.server.Shutdown(ctx))
 	n.awaitRemovals(ctx)
 	closed := n.ctx.Err() != nil // Close was called before Leave was done

@@ -71,6 +71,8 @@ type Node struct {
 	sealed       atomic.Bool               // the node stores nothing any more: the others take it for gone
 	offRingSince atomic.Pointer[time.Time] // nil while others can reach the node
 
+	shuttingDown chan struct{} // closed when Leave takes no more requests
+
 	leaving  sync.Once
 	left     chan struct{} // made by the first Leave, closed when the node has left
 	leaveErr error

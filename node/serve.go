@@ -149,6 +149,10 @@ func (n *Node) awaitServing(ctx context.Context, peer bool) error {
 	}
 	select {
 	case <-n.cfg.HoldClients:
+	case <-n.shuttingDown: // Leave would wait for this request until its time is up
+		if n.holdsClients() {
+			return ErrClosed
+		}
 	case <-n.ctx.Done():
 	case <-ctx.Done():
 	}
@@ -194,6 +198,12 @@ func (g *Group) serveOrder(ctx context.Context, r *transport.Request) transport.
 // ServeStream implements transport.StreamHandler.
 func (h *handler) ServeStream(w http.ResponseWriter, r *http.Request, group, key string) (resp transport.Response, served bool) {
 	g, ok := (*Node)(h).groups.find(group)
+	if !ok && (*Node)(h).holdsClients() { // a group with a Gateway may be yet to come
+		if err := (*Node)(h).awaitServing(r.Context(), false); err != nil {
+			return responseTo(err, false), true
+		}
+		g, ok = (*Node)(h).groups.find(group)
+	}
 	if !ok || g.cfg.Gateway == nil {
 		return resp, false
 	}

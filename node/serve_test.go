@@ -45,6 +45,73 @@ func TestHeldClientsWaitUntilTheyAreLetIn(t *testing.T) {
 	}
 }
 
+// statusLater sends a request in the background. The channel gets its status, or 0.
+func statusLater(t *testing.T, method, url string) <-chan int {
+	status := make(chan int, 1)
+	go func() { // ends with the test
+		defer close(status)
+		r, _ := http.NewRequestWithContext(t.Context(), method, url, nil)
+		if reply, err := http.DefaultClient.Do(r); err == nil {
+			reply.Body.Close()
+			status <- reply.StatusCode
+		}
+	}()
+	return status
+}
+
+func TestHeldRequestsWaitForTheirGroupWhileTheFallbackAnswers(t *testing.T) {
+	t.Parallel()
+	hold := make(chan struct{})
+	n, err := node.New(node.Config{Listen: "127.0.0.1:0", HoldRequests: hold, Fallback: http.NotFoundHandler()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	addr, long := n.Self().HTTPAddr, strings.Repeat("k", 100<<10)
+	put := statusLater(t, http.MethodPut, "http://"+addr+"/_gocache/locks/"+long)
+	wantClientsHeld(t, addr)
+	member := transport.NewClient(transport.ClientConfig{Addr: addr})
+	defer member.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if resp, err := member.Do(ctx, transport.Request{Op: transport.Get, Peer: true, Group: "locks", Key: "a"}); err == nil {
+		t.Errorf("a member got %v, want that it waits", resp.Code)
+	}
+	if got := <-statusLater(t, http.MethodGet, "http://"+addr+"/healthz"); got != http.StatusNotFound {
+		t.Errorf("status %d, want that of the Fallback", got)
+	}
+	if _, err := n.NewGroup("locks", node.GroupConfig{MaxKeyBytes: len(long)}); err != nil {
+		t.Fatal(err)
+	}
+	close(hold)
+	if got := <-put; got != http.StatusNoContent {
+		t.Errorf("the held PUT has the status %d", got)
+	}
+}
+
+func TestLeaveDoesNotWaitForHeldRequests(t *testing.T) {
+	t.Parallel()
+	never := make(chan struct{})
+	n, err := node.New(node.Config{Listen: "127.0.0.1:0", ClientListen: "127.0.0.1:0", HoldRequests: never, HoldClients: never})
+	if err != nil {
+		t.Fatal(err)
+	}
+	addrs := []string{n.Self().HTTPAddr, n.ClientAddr()}
+	var held []<-chan int
+	for _, addr := range addrs {
+		held = append(held, statusLater(t, http.MethodPut, "http://"+addr+"/_gocache/locks/a"))
+	}
+	wantClientsHeld(t, addrs[1]) // the PUTs arrive meanwhile
+	if err := n.Leave(t.Context()); err != nil {
+		t.Error(err)
+	}
+	for i, status := range held {
+		if got := <-status; got != http.StatusServiceUnavailable && got != 0 {
+			t.Errorf("%s: status %d, want a refusal", addrs[i], got)
+		}
+	}
+}
+
 // wantClientsHeld requires that requests in frames and in plain HTTP wait until their deadlines.
 func wantClientsHeld(t *testing.T, addr string) {
 	t.Helper()

@@ -92,6 +92,7 @@ func newNode(cfg Config) (*Node, error) {
 	if err := n.initSecurity(); err != nil {
 		return nil, err
 	}
+	n.shuttingDown = make(chan struct{})
 	n.clock.Error = cfg.machine.ClockError
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.hosts.Lookup, n.hosts.Go = net.DefaultResolver.LookupNetIP, n.goUntilClosed
@@ -114,7 +115,7 @@ func newNode(cfg Config) (*Node, error) {
 	n.server = transport.NewServer(transport.ServerConfig{
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: n.cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
 		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: cfg.RequestContext, Logger: cfg.Logger,
-		Process: n.process.Load, IsMemberHost: n.isMemberHost, GuardWrites: cfg.poolHosts != nil,
+		Process: n.process.Load, IsMemberHost: n.isMemberHost, GuardWrites: cfg.poolHosts != nil, Hold: cfg.HoldRequests,
 	})
 	n.keys.Load().GiveHTTP(n.server)
 	return n, nil

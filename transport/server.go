@@ -25,6 +25,10 @@ type ServerConfig struct {
 	// Fallback serves all other paths. If nil, they get a 404.
 	Fallback http.Handler
 
+	// Hold makes requests for the Handler wait until it is closed. Shutdown and Close refuse those
+	// that still wait. The Fallback and listeners of StartClients do not wait. If nil, none does.
+	Hold <-chan struct{}
+
 	// Member is the member's name. Cache-Status shows it, and requests for another member are
 	// refused. If empty, it is "p2pcache".
 	Member string
@@ -100,7 +104,8 @@ func NewServer(cfg ServerConfig) *Server {
 	s := &Server{cfg: cfg, end: end, service: service.New(cfg.Handler, v, cfg.RequestContext, cfg.Logger), conns: limits.NewConns(cfg.MaxConns)}
 	s.sessions = session.NewServer(ctx, s.service, s.conns)
 	s.plain = plainhttp.NewServer(ctx, s.service, s.conns, plainhttp.ServerConfig{
-		Fallback: cfg.Fallback, Member: cfg.Member, BasePath: cfg.BasePath, Groupcached: cfg.GroupcacheCompat, Upgrade: s.sessions.Upgrade, Logger: cfg.Logger,
+		Fallback: cfg.Fallback, Member: cfg.Member, BasePath: cfg.BasePath, Groupcached: cfg.GroupcacheCompat, Upgrade: s.sessions.Upgrade,
+		Hold: cfg.Hold, Logger: cfg.Logger,
 	})
 	return s
 }

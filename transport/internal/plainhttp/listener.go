@@ -56,7 +56,7 @@ const (
 // maxHeaderBytes returns the current limit for a request's header, in bytes.
 func (s *Server) maxHeaderBytes() int {
 	limiter, ok := s.Handler.(wire.KeyLimiter)
-	if !ok {
+	if !ok || s.isHeld() { // the groups with long keys may be yet to come
 		return http.DefaultMaxHeaderBytes
 	}
 	return max(minHeaderLimit, 3*limiter.MaxKeyBytes()+otherFieldBytes)

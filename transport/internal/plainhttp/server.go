@@ -38,6 +38,7 @@ type ServerConfig struct {
 	BasePath    string       // another path than Prefix under which requests are served; may be empty
 	Groupcached bool         // serve clients of golang/groupcache
 	Upgrade     func(http.ResponseWriter, *http.Request) *wire.Response
+	Hold        <-chan struct{} // see transport.ServerConfig
 	Logger      zerolog.Logger
 }
 
@@ -53,11 +54,15 @@ type Server struct {
 	unverified   unverifiedBodies
 	serving      sync.WaitGroup  // listeners, and goroutines of connections
 	ctx          context.Context // ends with the server
+	stopping     <-chan struct{} // closed by stop, or when ctx ends
+	stop         context.CancelFunc
 }
 
 // NewServer returns a Server that does not listen yet. ctx ends with it.
 func NewServer(ctx context.Context, service *service.Service, conns *limits.Conns, cfg ServerConfig) *Server {
 	s := &Server{Service: service, ServerConfig: cfg, quotedMember: quote(cfg.Member), conns: conns, ctx: ctx}
+	running, stop := context.WithCancel(ctx)
+	s.stopping, s.stop = running.Done(), stop
 	s.http = &http.Server{
 		Handler:           s,
 		Protocols:         wire.HTTP1(),
@@ -132,7 +137,10 @@ func (s *Server) Start(l net.Listener, cfg *tls.Config, clientsOnly bool) {
 }
 
 // Shutdown stops accepting connections, and waits within ctx for the requests in flight.
-func (s *Server) Shutdown(ctx context.Context) error { return s.http.Shutdown(ctx) }
+func (s *Server) Shutdown(ctx context.Context) error {
+	s.stop()
+	return s.http.Shutdown(ctx)
+}
 
 // Close ends all connections, and waits for their goroutines.
 func (s *Server) Close() error {
@@ -151,6 +159,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case !found:
 		s.Fallback.ServeHTTP(w, r)
+	case !s.awaitRelease(w, r):
 	case escaped == "" && wire.WantsUpgrade(r):
 		s.serveUpgrade(w, r)
 	default:
