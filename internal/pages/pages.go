@@ -42,6 +42,11 @@ type Node interface {
 // errors there are logged.
 const maxLogLines = 10
 
+const (
+	healthPath = "/healthz"
+	readyPath  = "/readyz"
+)
+
 // Config says who may see which pages. With the zero value, the node's clients may see all pages
 // except profiles.
 type Config struct {
@@ -73,8 +78,8 @@ type Extension struct {
 }
 
 // Pages is the handler for the paths outside of /_gocache/. It must exist before the node, because
-// the node is created with it. Until Show is called, every page returns 503. It is safe for
-// concurrent use.
+// the node is created with it. Until Show is called, every page except /healthz returns 503. It is
+// safe for concurrent use.
 type Pages struct {
 	cfg       Config
 	extension Extension
@@ -151,8 +156,8 @@ func (p *Pages) Show(n Node, log zerolog.Logger) {
 func (p *Pages) addHealth(muxes ...*http.ServeMux) {
 	for _, mux := range muxes {
 		for _, method := range []string{http.MethodGet, http.MethodOptions} { // HAProxy asks with OPTIONS
-			mux.HandleFunc(method+" /healthz", func(w http.ResponseWriter, _ *http.Request) { plain(w, "ok\n") })
-			mux.HandleFunc(method+" /readyz", p.serveReady)
+			mux.HandleFunc(method+" "+healthPath, serveHealth)
+			mux.HandleFunc(method+" "+readyPath, p.serveReady)
 		}
 	}
 }
@@ -262,8 +267,23 @@ func (p *Pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.public.ServeHTTP(w, r)
 		return
 	}
+	p.serveUnshown(w, r)
+}
+
+// IsProbe reports whether r asks for health or readiness. These pages need no node.
+func IsProbe(r *http.Request) bool { return r.URL.Path == healthPath || r.URL.Path == readyPath }
+
+// serveUnshown answers before Show. The process is healthy: if it were restarted for reading a
+// large snapshot, it would never get ready.
+func (p *Pages) serveUnshown(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == healthPath {
+		serveHealth(w, r)
+		return
+	}
 	p.serveReady(w, r)
 }
+
+func serveHealth(w http.ResponseWriter, _ *http.Request) { plain(w, "ok\n") }
 
 // refuseBody closes the connection after the reply if the request has a body, because no page uses
 // one. Otherwise net/http would read the body before it replies.
@@ -281,7 +301,7 @@ func (p *Pages) Operator() http.Handler {
 			s.operator.ServeHTTP(w, r)
 			return
 		}
-		p.serveReady(w, r)
+		p.serveUnshown(w, r)
 	})
 }
 

@@ -140,8 +140,13 @@ func Example() {
 	// 200
 }
 
-func TestEveryPageIsUnavailableUntilTheNodeIsShown(t *testing.T) {
-	for _, path := range []string{"/", "/healthz", "/readyz", "/metrics", "/debug/ring", "/debug/cluster", "/other"} {
+func TestOnlyHealthIsAvailableUntilTheNodeIsShown(t *testing.T) {
+	for _, h := range []http.Handler{pages.New(pages.Config{}), pages.New(pages.Config{}).Operator()} {
+		if w := ask(h, http.MethodGet, "/healthz"); w.Code != http.StatusOK {
+			t.Errorf("/healthz: %d %q, want 200", w.Code, w.Body)
+		}
+	}
+	for _, path := range []string{"/", "/readyz", "/metrics", "/debug/ring", "/debug/cluster", "/other"} {
 		w := ask(pages.New(pages.Config{}), http.MethodGet, path)
 		if w.Code != http.StatusServiceUnavailable || w.Body.String() != "starting\n" {
 			t.Errorf("%s: %d %q, want 503 starting", path, w.Code, w.Body)

@@ -3,13 +3,13 @@ package config
 import (
 	"errors"
 	"net"
+	"net/http"
 
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/traces"
-	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -175,7 +175,7 @@ func (s Settings) ProvisionalName() string {
 }
 
 // NodeConfig returns the node's configuration. Flags have written most of it.
-func (p Plan) NodeConfig(l net.Listener, shows *pages.Pages, log zerolog.Logger) node.Config {
+func (p Plan) NodeConfig(l net.Listener, pages http.Handler, log zerolog.Logger) node.Config {
 	c := p.Config
 	if l != nil {
 		c.Listen, c.Listener = "", l
@@ -184,7 +184,7 @@ func (p Plan) NodeConfig(l net.Listener, shows *pages.Pages, log zerolog.Logger)
 		c.Gossip = ""
 	}
 	c.Secret, c.AcceptSecrets, c.ClientToken = p.Secrets.Current(), p.Secrets.Others(), p.Token
-	c.Fallback, c.Logger = shows, log
+	c.Fallback, c.Logger = pages, log
 	if traces.Wanted() {
 		c.RequestContext, c.TraceParent = traces.Continue, traces.Parent
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"os"
 	"reflect"
 	"slices"
 	"sync/atomic"
@@ -35,12 +36,22 @@ func (g *group) read(ctx context.Context, key, version string, p []byte, offset 
 	return g.plan.Load().Objects.Read(ctx, key, version, p, offset)
 }
 
-// makeGroups creates the groups.
-func (s *server) makeGroups() error {
+// errStopped ends a start because of a signal.
+var errStopped = errors.New("told to stop")
+
+// makeGroups creates the groups. Each may take long to read its part of a snapshot, so a signal
+// leaves out the rest: a supervisor may not wait for them.
+func (s *server) makeGroups(stop <-chan os.Signal) error {
 	s.groups = make(map[string]*group, len(s.plan.Groups))
 	for _, plan := range s.plan.Groups {
 		if err := s.makeGroup(plan); err != nil {
 			return mistake.Errorf("%s: %w", plan.Where(), err)
+		}
+		select {
+		case sig := <-stop:
+			s.logDraining(sig.String())
+			return errStopped
+		default:
 		}
 	}
 	return nil

@@ -31,18 +31,14 @@ func Run(s config.Settings, args []string, reloads <-chan os.Signal, out, errOut
 
 	logs := openLog(errOut, s.LogFormat, s.LogLevel, s.ProvisionalName())
 	defer logs.queue.close()
-	server, err := start(s, logs)
+	server, err := newServer(s, logs)
 	if err != nil {
 		return err
 	}
 	defer server.close()
 	server.args = args
-	server.pages.SetUnready("joining")
-	if err := server.join(); err != nil {
-		return err
-	}
-	if err := server.checkObjects(); err != nil {
-		return errors.Join(err, server.leave(signals)) // it may have been handed entries
+	if err := server.start(signals); err != nil {
+		return server.abandonStart(err, signals)
 	}
 	close(server.joined)
 	server.pages.SetReady()
@@ -53,12 +49,41 @@ func Run(s config.Settings, args []string, reloads <-chan os.Signal, out, errOut
 		}
 	})
 	reason, ended := server.reloadUntil(signals, reloads)
-	server.log.Info().Str("signal", reason).Stringer("limit", s.DrainTimeout).Msg("draining; a second signal leaves at once")
+	server.logDraining(reason)
 	stop := showHandOver(errOut, server.node)
 	err = server.leave(signals)
 	TryOutput(stop)
 	signal.Stop(signals) // from now on a signal ends the process, in case Close takes long
 	return errors.Join(ended, err)
+}
+
+// start does all that comes before clients are served.
+func (s *server) start(stop <-chan os.Signal) error {
+	if err := s.startAll(stop); err != nil {
+		return err
+	}
+	s.pages.SetUnready("joining")
+	if err := s.join(); err != nil {
+		return err
+	}
+	return s.checkObjects()
+}
+
+// abandonStart ends a start that has failed or was stopped, and returns the process's error. The
+// node must leave in order: Close counts as a crash, which voids the snapshots of all members. It
+// may also have been handed entries.
+func (s *server) abandonStart(cause error, signals <-chan os.Signal) error {
+	switch {
+	case s.node == nil:
+		return cause
+	case errors.Is(cause, errStopped):
+		return s.leave(signals)
+	}
+	return errors.Join(cause, s.leave(signals))
+}
+
+func (s *server) logDraining(signal string) {
+	s.log.Info().Str("signal", signal).Stringer("limit", s.plan.DrainTimeout).Msg("draining; a second signal leaves at once")
 }
 
 // errAddressLost makes the process exit with an error, so that a supervisor restarts it.

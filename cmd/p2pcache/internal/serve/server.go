@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"log"
 	"net"
+	"net/http"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -54,6 +56,13 @@ type server struct {
 	logQueue  *logQueue
 	log       zerolog.Logger
 
+	// hasGroups is closed when all groups are made. Members and clients wait for that. Before, the
+	// node would refuse a value because its group is unknown.
+	hasGroups chan struct{}
+
+	// started is closed when the pages show the node, or never will.
+	started chan struct{}
+
 	// joined is closed when the node has joined, or has found that no seed answers. Clients wait
 	// for that. A node that knows no other member would miss their keys, and give out their locks.
 	joined chan struct{}
@@ -63,8 +72,8 @@ type server struct {
 	tlsContent [sha256.Size]byte // of the TLS files when the settings were last read
 }
 
-// start starts a node and its groups. The node serves members and probes, but no clients yet.
-func start(s config.Settings, logs *nodeLog) (*server, error) {
+// newServer checks the settings. It starts nothing.
+func newServer(s config.Settings, logs *nodeLog) (*server, error) {
 	name, level, logger := logs.name, logs.level, logs.Logger
 	p, err := s.Plan(logger)
 	p.WarnAboutSecrets(logger) // even if something else is wrong
@@ -78,16 +87,12 @@ func start(s config.Settings, logs *nodeLog) (*server, error) {
 	log.SetFlags(0) // the standard library logs to the same place
 	log.SetOutput(logger)
 	server := &server{plan: p, keys: keys, name: name, log: logger, level: level, logQueue: logs.queue, tlsContent: contentOf(p.TLSFiles)}
-	server.joined = make(chan struct{})
+	server.hasGroups, server.started, server.joined = make(chan struct{}), make(chan struct{}), make(chan struct{})
 	server.settings.Store(new(p.Effective()))
 	server.pages = pages.New(pages.Config{
 		Keys: keys, Operator: p.Admin != "", CommandLine: commandLine(), Settings: func() []pages.Setting { return *server.settings.Load() },
 	})
 	server.warn()
-	if err := server.startAll(); err != nil {
-		server.close()
-		return nil, err
-	}
 	return server, nil
 }
 
@@ -101,9 +106,10 @@ func pageKeys(p config.Plan) (*access.Keys, error) {
 	return access.NewKeys(p.Secrets.All...)
 }
 
-// startAll opens the ports and creates the groups. The node comes after the other ports, because it
-// uses up its snapshot.
-func (s *server) startAll() (err error) {
+// startAll opens the ports and creates the groups. The node then serves members and probes, but no
+// clients yet. It comes after the other ports, so that a port in use leaves its snapshot untouched.
+func (s *server) startAll(stop <-chan os.Signal) (err error) {
+	defer close(s.started)
 	if err := s.startAdmin(); err != nil {
 		return err
 	}
@@ -120,16 +126,15 @@ func (s *server) startAll() (err error) {
 			}
 		}()
 	}
-	hasGroups := make(chan struct{})
-	if err := s.startNode(hasGroups); err != nil {
+	if err := s.startNode(); err != nil {
 		return err
 	}
 	s.name.set(s.node.Self().Name)
 	s.startTraces()
-	if err := s.makeGroups(); err != nil {
+	if err := s.makeGroups(stop); err != nil {
 		return err
 	}
-	close(hasGroups)
+	close(s.hasGroups)
 	s.pages.Show(s.node, s.log)
 	return nil
 }
@@ -148,14 +153,13 @@ func (s *server) warn() {
 	}
 }
 
-// startNode starts the node. It accepts connections once hasGroups is closed: before that, it would
-// refuse a value because its group is unknown.
-func (s *server) startNode(hasGroups <-chan struct{}) (err error) {
+// startNode starts the node, which answers only probes so far.
+func (s *server) startNode() (err error) {
 	if s.listener, err = s.plan.Open("listen", s.plan.Listen); err != nil {
 		return err
 	}
-	cfg := s.plan.NodeConfig(holdListener(s.listener, hasGroups), s.pages, s.log)
-	cfg.HoldClients, cfg.BeforeClose = s.joined, s.closeMemcached
+	cfg := s.plan.NodeConfig(s.listener, http.HandlerFunc(s.servePage), s.log)
+	cfg.HoldRequests, cfg.HoldClients, cfg.BeforeClose = s.hasGroups, s.joined, s.closeMemcached
 	s.node, err = node.New(cfg)
 	if err != nil {
 		s.listener.Close()
@@ -165,6 +169,18 @@ func (s *server) startNode(hasGroups <-chan struct{}) (err error) {
 		s.log.Info().Str("addr", addr).Msg("serving outside clients")
 	}
 	return nil
+}
+
+// servePage serves the pages on the node's addresses. All but the probes wait until the node has
+// started, so that members and commands are not refused meanwhile.
+func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
+	if !pages.IsProbe(r) {
+		select {
+		case <-s.started:
+		case <-r.Context().Done():
+		}
+	}
+	s.pages.ServeHTTP(w, r)
 }
 
 func (s *server) startTraces() {
