@@ -3,12 +3,15 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/figure"
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/internal/pages"
 )
@@ -31,17 +34,28 @@ const forgetHelp = `Take a member that was replaced off the list of lost ones, o
 
 The exit code is 1 if no member lists it, or if a member does not answer.
 
+After a stop of all members, a snapshot is restored only when all of them are back with theirs. If NAME will not come back, --restore
+lets the others restore without it. Values that were removed or replaced may return then, because only NAME may know of that. Start
+all the other members first. The exit code is then 1 if no snapshot waits for NAME, or if a member does not answer or is too old.
+
 The command needs the secret, or must run on the node's machine. The client token is not enough.`
 
 func newForgetCommand() *cobra.Command {
-	cmd := newClientCommand("forget", "NAME", "Take a member off the list of lost ones", forgetMember)
+	restore := false
+	cmd := newClientCommand("forget", "NAME", "Take a member off the list of lost ones", func(ctx context.Context, s *session) error {
+		if restore {
+			return restoreWithout(ctx, s)
+		}
+		return forgetMember(ctx, s)
+	})
+	config.AddSwitch(cmd.Flags(), &restore, "restore", "also restore snapshots without this member; removed values may return")
 	cmd.Long = forgetHelp
-	cmd.Example = "  p2pcache members forget node3"
+	cmd.Example = "  p2pcache members forget node3\n  p2pcache members forget --restore node3"
 	return cmd
 }
 
 func forgetMember(ctx context.Context, s *session) error {
-	doc, err := s.forget(ctx, s.args[0])
+	doc, err := s.forget(ctx, pages.Forgetting{Name: s.args[0]})
 	if err == nil && s.json {
 		err = s.printJSON(doc)
 	}
@@ -57,7 +71,46 @@ func forgetMember(ctx context.Context, s *session) error {
 	return nil
 }
 
-func (s *session) forget(ctx context.Context, name string) (doc pages.Forgotten, err error) {
+// restoreWithout is forgetMember with --restore. After a restart of all, no member lists the one
+// that is missing as lost, so that is no error.
+func restoreWithout(ctx context.Context, s *session) error {
+	name := s.args[0]
+	doc, err := s.forget(ctx, pages.Forgetting{Name: name, Restore: true})
+	if err != nil {
+		return fmt.Errorf("members forget --restore: %s: %w", sanitize.URL(s.server), err)
+	}
+	printFailures(s, "members forget --restore: failed at a member", doc.NotTold)
+	switch err := s.printRestoring(doc); {
+	case err != nil:
+		return err
+	case len(doc.NotTold) > 0:
+		return fmt.Errorf("members forget --restore: %s may still wait for %q", english.Plural(len(doc.NotTold), "member", ""), name)
+	case len(doc.Restoring) > 0:
+		return nil
+	case doc.By > 0:
+		return fmt.Errorf("members forget --restore: %q is off the list of lost members, but no snapshot waits for it", name)
+	}
+	return fmt.Errorf("members forget --restore: no snapshot waits for %q: the members' logs say whom they wait for", name)
+}
+
+// printRestoring prints the result of --restore. With --json, the warning goes to standard error.
+func (s *session) printRestoring(doc pages.Forgotten) error {
+	text := fmt.Sprintf("restoring without %q on %s: removed values may return, and so may replaced ones",
+		doc.Name, strings.Join(doc.Restoring, ", "))
+	switch restoring := len(doc.Restoring) > 0; {
+	case s.json && restoring:
+		printWarnings(s.cmd, []string{text})
+		return s.printJSON(doc)
+	case s.json:
+		return s.printJSON(doc)
+	case restoring:
+		_, err := fmt.Fprintln(s.cmd.OutOrStdout(), sanitize.Line(text))
+		return err
+	}
+	return nil
+}
+
+func (s *session) forget(ctx context.Context, f pages.Forgetting) (doc pages.Forgotten, err error) {
 	// With this page, the server proves that it knows the secret.
 	if _, err := s.ring(ctx, nil); err != nil {
 		return doc, err
@@ -66,9 +119,9 @@ func (s *session) forget(ctx context.Context, name string) (doc pages.Forgotten,
 	if err != nil {
 		return doc, err
 	}
-	config, err := s.tls.Config()
+	secure, err := s.tls.Config()
 	if err != nil {
 		return doc, err
 	}
-	return pages.Forget(ctx, keys, config, s.server, name)
+	return pages.Forget(ctx, keys, secure, s.server, f)
 }

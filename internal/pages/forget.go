@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"net/url"
@@ -13,33 +14,70 @@ import (
 )
 
 const (
-	// forgetPath takes a POST with ?name=, and makes all members forget that lost member.
-	// ownForgetPath does that for the member that is asked. Both answer with a Forgotten.
+	// forgetPath takes a POST with ?name=, and makes all members forget that lost member. With
+	// &restore=true, they also restore their snapshots without it. ownForgetPath does that for the
+	// member that is asked. Both answer with a Forgotten.
 	forgetPath    = "/debug/forget"
 	ownForgetPath = "/debug/forget/own"
 
 	maxForgottenBytes = 1 << 20
 )
 
+// errNoRestore is the error for a member whose answer shows that it does not know of Restore.
+var errNoRestore = errors.New("it is of an earlier release: it forgets the member, but cannot restore without it")
+
+// Forgetting is a request to forget a member.
+type Forgetting struct {
+	Name string
+
+	// Restore also lets snapshots be restored without the member: see node.Node.RestoreWithout.
+	Restore bool
+}
+
+func forgettingOf(r *http.Request) Forgetting {
+	query := r.URL.Query()
+	return Forgetting{Name: query.Get("name"), Restore: query.Get("restore") == "true"}
+}
+
+func (f Forgetting) query() string {
+	query := url.Values{"name": {f.Name}}
+	if f.Restore {
+		query.Set("restore", "true")
+	}
+	return query.Encode()
+}
+
+// nothingDone returns the answer of members that have neither listed the member nor waited for it.
+func (f Forgetting) nothingDone() Forgotten {
+	if f.Restore {
+		return Forgotten{Name: f.Name, Restoring: []string{}}
+	}
+	return Forgotten{Name: f.Name}
+}
+
 // Forgotten is the JSON document that says which members have forgotten a lost one.
 type Forgotten struct {
 	Name    string    `json:"name"`
 	By      int       `json:"by"` // the number of members that had listed it
 	NotTold []Failure `json:"not_told,omitempty"`
+
+	// Restoring has the members whose snapshots were waiting for it. It is nil unless Restore was
+	// asked for and understood. Earlier releases ignore that parameter.
+	Restoring []string `json:"restoring,omitzero"`
 }
 
 // Forget asks the node at server, a URL or host:port, to take a member off all members' lists of
 // lost ones. keys and config may be nil.
-func Forget(ctx context.Context, keys *access.Keys, config *tls.Config, server, name string) (Forgotten, error) {
+func Forget(ctx context.Context, keys *access.Keys, config *tls.Config, server string, f Forgetting) (Forgotten, error) {
 	if !strings.Contains(server, "://") {
 		server = "http://" + server
 	}
-	return postForget(ctx, keys, config, strings.TrimSuffix(server, "/")+forgetPath, name)
+	return postForget(ctx, keys, config, strings.TrimSuffix(server, "/")+forgetPath, f)
 }
 
 // postForget uses no proxy and follows no redirect.
-func postForget(ctx context.Context, keys *access.Keys, config *tls.Config, to, name string) (doc Forgotten, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to+"?"+url.Values{"name": {name}}.Encode(), nil)
+func postForget(ctx context.Context, keys *access.Keys, config *tls.Config, to string, f Forgetting) (doc Forgotten, err error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to+"?"+f.query(), nil)
 	if err != nil {
 		return doc, err
 	}
@@ -60,37 +98,45 @@ func postForget(ctx context.Context, keys *access.Keys, config *tls.Config, to, 
 	case reply.StatusCode != http.StatusOK:
 		err = access.Page{Host: req.URL.Host, Code: reply.StatusCode, Status: reply.Status, Body: body}.Err()
 	default:
-		err = json.Unmarshal(body, &doc)
+		if err = json.Unmarshal(body, &doc); err == nil && f.Restore && doc.Restoring == nil {
+			err = errNoRestore
+		}
 	}
 	return doc, err
 }
 
 func (c *cluster) serveForget(w http.ResponseWriter, r *http.Request) {
-	n, doc := c.shown.node, Forgotten{Name: r.URL.Query().Get("name")}
+	n, f := c.shown.node, forgettingOf(r)
 	self, all := n.Self().Name, n.Members()
 	docs := make([]Forgotten, len(all))
 	errs := forEachMember(r.Context(), all, func(ctx context.Context, i int) (err error) {
 		if all[i].Name == self {
-			docs[i] = forgetHere(n, doc.Name)
+			docs[i] = forgetHere(n, f)
 		} else {
-			docs[i], err = postForget(ctx, c.pages.cfg.Keys, n.TLS(), c.shown.scheme()+all[i].HTTPAddr+ownForgetPath, doc.Name)
+			docs[i], err = postForget(ctx, c.pages.cfg.Keys, n.TLS(), c.shown.scheme()+all[i].HTTPAddr+ownForgetPath, f)
 		}
 		return err
 	})
+	doc := f.nothingDone()
 	for _, own := range docs {
 		doc.By += own.By
+		doc.Restoring = append(doc.Restoring, own.Restoring...)
 	}
 	doc.NotTold = failures(all, errs)
 	writeJSON(w, doc)
 }
 
 func (s *shownNode) serveOwnForget(w http.ResponseWriter, r *http.Request) {
-	writeJSON(w, forgetHere(s.node, r.URL.Query().Get("name")))
+	writeJSON(w, forgetHere(s.node, forgettingOf(r)))
 }
 
-func forgetHere(n Node, name string) Forgotten {
-	if n.ForgetLost(name) {
-		return Forgotten{Name: name, By: 1}
+func forgetHere(n Node, f Forgetting) Forgotten {
+	doc := f.nothingDone()
+	if f.Restore && n.RestoreWithout(f.Name) { // first: a snapshot may not wait for a forgotten member
+		doc.Restoring = []string{n.Self().Name}
 	}
-	return Forgotten{Name: name}
+	if n.ForgetLost(f.Name) {
+		doc.By = 1
+	}
+	return doc
 }

@@ -22,6 +22,7 @@ type Node interface {
 	Members() []node.Member
 	Lost() []node.LostMember
 	ForgetLost(name string) bool
+	RestoreWithout(name string) bool
 	GroupSettings() []node.GroupSettings
 	MostRequested(limit int) (keys []node.KeyGets, counted time.Duration)
 	Largest(limit int) []node.KeySize

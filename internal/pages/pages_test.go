@@ -56,6 +56,7 @@ func (fake) Arcs(points int) []string {
 }
 
 func (fake) ForgetLost(string) bool              { return false }
+func (fake) RestoreWithout(string) bool          { return false }
 func (fake) GroupSettings() []node.GroupSettings { return nil }
 
 func (fake) Position(string, string) float64 { return 0.25 }
@@ -122,7 +123,7 @@ func showExtended(t testing.TB, cfg pages.Config, n pages.Node) *pages.Pages {
 }
 
 // ask returns the answer of the pages to a request.
-func ask(p *pages.Pages, method, target string) *httptest.ResponseRecorder {
+func ask(p http.Handler, method, target string) *httptest.ResponseRecorder {
 	w := httptest.NewRecorder()
 	p.ServeHTTP(w, httptest.NewRequest(method, target, nil))
 	return w
