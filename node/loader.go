@@ -87,15 +87,17 @@ type Stale struct {
 	// negative, that is the group's StaleFor.
 	WhileRefreshed time.Duration
 
-	// IfError is for how long it is served if it cannot be loaded again.
+	// IfError is for how long it is served if it cannot be loaded again. If negative, that is the
+	// group's StaleIfError. Zero overrides that too.
 	IfError time.Duration
 }
 
-// SetStale replaces the group's StaleFor for the value that a Loader is about to return. So
-// SetStale(ctx, Stale{}) keeps the value from being served after its TTL. If the Loader returns an
-// error instead, the call is about the previous value, which is then not served instead of the
-// error unless IfError is positive. ctx is that of the Loader. For a LoadMany, the call is about
-// all values.
+// SetStale replaces the group's StaleFor and StaleIfError for the value that a Loader is about to
+// return. So SetStale(ctx, Stale{}) keeps the value from being served after its TTL. If the Loader
+// returns an error instead, the call is about the previous value, which is then not served instead
+// of the error if IfError is zero, or stands for a StaleIfError of zero. With both times negative,
+// it is as if there was no call. ctx is that of the Loader. For a LoadMany, the call is about all
+// values.
 func SetStale(ctx context.Context, s Stale) {
 	origin.CallOf(ctx).SetStale(expiry.NewMark(s.WhileRefreshed, s.IfError))
 }

@@ -24,7 +24,7 @@ const (
 
 // NewMark returns the Mark for the fields of a node.Stale.
 func NewMark(whileRefreshed, ifError time.Duration) Mark {
-	return Mark(secondsPlusOne(whileRefreshed)<<32 | secondsPlusOne(max(ifError, 0)))
+	return Mark(secondsPlusOne(whileRefreshed)<<32 | secondsPlusOne(ifError))
 }
 
 // secondsPlusOne returns 0 if d is negative.
@@ -65,7 +65,8 @@ func (m Mark) ifError(staleIfError time.Duration) time.Duration {
 // MayReplaceError reports whether an entry may be served because a load has failed. failed is what
 // the Loader has set for that load.
 func (p *Policy) MayReplaceError(e *lru.Entry, failed Mark) bool {
-	if failed.ifError(MaxLife) == 0 || e.Kind != lru.Owned || e.Absent {
+	forbidden := failed&^ForPrevious != 0 && failed.ifError(p.Times().StaleIfError) == 0
+	if forbidden || e.Kind != lru.Owned || e.Absent {
 		return false
 	}
 	l := p.LifeOf(e)

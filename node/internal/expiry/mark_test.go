@@ -14,6 +14,9 @@ func TestAnExpiredValueReplacesAnErrorOnlyIfBothLoadsAllowIt(t *testing.T) {
 	if !p.MayReplaceError(&e, 0) || !p.MayReplaceError(&e, expiry.NewMark(0, second)) || p.MayReplaceError(&e, expiry.NeverStale) {
 		t.Error("within its time, the failed load does not decide")
 	}
+	if p.MayReplaceError(&e, expiry.NewMark(0, -1)) {
+		t.Error("a negative IfError allows more than a group without StaleIfError")
+	}
 	if e.TTL -= second; p.MayReplaceError(&e, 0) {
 		t.Error("it replaces an error after its time")
 	}

@@ -50,16 +50,20 @@ func (d directives) forbidStale() bool {
 	return d.hasAny("must-revalidate", "proxy-revalidate", "s-maxage")
 }
 
-// stale returns for how long the reply may be used after it has expired, and false if it does not
-// say.
-func (d directives) stale() (s node.Stale, ok bool) {
-	refreshed, limitsRefreshed := seconds(d["stale-while-revalidate"])
-	ifError, limitsError := seconds(d["stale-if-error"])
-	s.WhileRefreshed, s.IfError = time.Duration(refreshed)*time.Second, time.Duration(ifError)*time.Second
-	if !limitsRefreshed {
-		s.WhileRefreshed = -1 // as the group says
+// asGroup is a time of a node.Stale that stands for the group's setting.
+const asGroup time.Duration = -1
+
+// stale returns for how long the reply may be used after it has expired.
+func (d directives) stale() node.Stale {
+	return node.Stale{WhileRefreshed: d.staleTime("stale-while-revalidate"), IfError: d.staleTime("stale-if-error")}
+}
+
+// staleTime returns the argument of a directive, or asGroup if there is no valid one.
+func (d directives) staleTime(name string) time.Duration {
+	if n, ok := seconds(d[name]); ok {
+		return time.Duration(n) * time.Second
 	}
-	return s, limitsRefreshed || limitsError
+	return asGroup
 }
 
 // maxDeltaSeconds replaces any higher number of seconds, as RFC 9111, section 1.2.2, requires.

@@ -221,6 +221,58 @@ func TestAReplySaysForHowLongItMayBeStale(t *testing.T) {
 	}
 }
 
+func TestAReplyOverridesTheGroupsStaleIfErrorOnlyIfItSaysSo(t *testing.T) {
+	n, err := node.New(node.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	for i, c := range []struct {
+		key, control string
+		later        int // the status of all later replies
+		standsIn     bool
+	}{
+		{"k", "max-age=1", 500, true}, {"k", "max-age=1", 503, true}, {"k", "max-age=1", 429, true}, {"k", "max-age=1", 408, true},
+		{"k", "max-age=1", 400, false}, {"k", "max-age=1", 401, false}, {"k", "max-age=1", 403, false}, {"k", "max-age=1", 404, false},
+		{"k", "max-age=1, stale-while-revalidate=0", 500, true},
+		{"k", "max-age=1, stale-if-error=soon", 500, true},
+		{"k", "max-age=1, stale-if-error=0", 500, false},
+		{"k", "max-age=1, must-revalidate", 500, false},
+		{"k", "max-age=1, proxy-revalidate", 500, false},
+		{"k", "s-maxage=1", 500, false},
+		{"k", "no-cache", 500, false},
+		{"k", "no-cache, stale-if-error=60", 500, false},
+		{"k", "no-store", 500, false},
+		{"moved", "max-age=1", 500, true},
+		{"moved", "max-age=1, stale-if-error=0", 500, false},
+	} {
+		var loads atomic.Int32
+		s := service(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/moved" {
+				http.Redirect(w, r, "/k", http.StatusMovedPermanently)
+				return
+			}
+			w.Header().Set("Cache-Control", c.control)
+			w.Header().Set("Age", "1") // the value has expired when it arrives
+			w.Header().Set("Etag", `"1"`)
+			if loads.Add(1) > 1 {
+				w.WriteHeader(c.later)
+			}
+			fmt.Fprint(w, "v")
+		})
+		g, err := n.NewGroup(strconv.Itoa(i), node.GroupConfig{StaleIfError: time.Hour, Load: loader(t, s.URL+"/{key}", "g")})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := g.Get(t.Context(), c.key); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := g.Get(t.Context(), c.key); (err == nil) != c.standsIn || loads.Load() < 2 {
+			t.Errorf("%+v: the second Get has the error %v, after %d loads", c, err, loads.Load())
+		}
+	}
+}
+
 func TestAMissingKeyHasTheLifeThatTheReplyGivesIt(t *testing.T) {
 	for control, want := range map[string]time.Duration{"": group, "max-age=60": time.Minute, "no-store": notKept} {
 		for _, status := range []int{http.StatusNotFound, http.StatusGone} {

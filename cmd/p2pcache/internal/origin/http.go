@@ -210,12 +210,15 @@ func (g groupService) ttl(key string, data []byte, reply *http.Response, asked t
 
 // setStale tells the node for how long the value of a reply may be served after its TTL.
 func setStale(reply *http.Response, e exchange, forbidden bool) {
-	switch stale, limited := e.control.stale(); {
+	var stale node.Stale
+	switch {
 	case forbidden:
-		node.SetStale(reply.Request.Context(), node.Stale{})
-	case limited && !wasRedirected(reply): // the redirect may not allow it
-		node.SetStale(reply.Request.Context(), stale)
+	case wasRedirected(reply):
+		stale = staleAfterRedirect(reply)
+	default:
+		stale = e.control.stale()
 	}
+	node.SetStale(reply.Request.Context(), stale)
 }
 
 // freshness returns how long the result of an exchange may be used, and whether it must not be used
@@ -242,7 +245,7 @@ func (g groupService) notFound(key string, reply *http.Response, asked time.Time
 // asked for a pause.
 func replyError(reply *http.Response, paused bool) error {
 	drain(reply)
-	if !isServerError(reply.StatusCode) {
+	if !isFailure(reply.StatusCode) {
 		node.SetStale(reply.Request.Context(), node.Stale{}) // the service works, and refuses the key
 	}
 	answered := fmt.Errorf("origin answered %s", sanitize.Line(reply.Status))

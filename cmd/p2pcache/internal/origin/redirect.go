@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 const maxRedirects = 10
@@ -45,6 +46,18 @@ func portOf(u *url.URL) string {
 		return "443"
 	}
 	return "80"
+}
+
+// staleAfterRedirect returns the stale times of a reply that redirects have led to. Its own do not
+// count, because a redirect may not allow them. The group's time for errors may be longer than one
+// that is given on the way, so there is none then.
+func staleAfterRedirect(reply *http.Response) node.Stale {
+	for r := reply; r != nil; r = r.Request.Response {
+		if directivesOf(r.Header).stale().IfError != asGroup {
+			return node.Stale{WhileRefreshed: asGroup}
+		}
+	}
+	return node.Stale{WhileRefreshed: asGroup, IfError: asGroup}
 }
 
 // redirectFreshness returns how long a redirect may be followed without asking again. A temporary

@@ -66,9 +66,11 @@ func isBusy(status int) bool {
 	return false
 }
 
-// isServerError reports whether a reply with this status says nothing about the key, only that the
-// service cannot answer now.
-func isServerError(status int) bool { return status >= 500 || isBusy(status) }
+// isFailure reports whether a reply with this status says nothing about the key, only that the
+// service cannot answer now. Only then may a stale value replace it.
+func isFailure(status int) bool {
+	return status >= 500 || isBusy(status) || status == http.StatusRequestTimeout
+}
 
 // retryable reports whether a failed request may be made again: it did not reach the service, was
 // interrupted, or the service was busy.
