@@ -28,7 +28,7 @@ prove() {
   trap 'rm -rf "$copy"' RETURN
   patched "$patch" "$copy" || return 1
   if [ -n "$check" ]; then
-    compiles "$copy" && say "$name: applies"
+    compiles "$patch" "$copy" && say "$name: applies"
     return
   fi
   (cd "$copy" && go build -trimpath -o bin/p2pcache ./cmd/p2pcache) || return 1

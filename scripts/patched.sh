@@ -15,6 +15,16 @@ patched() {
   fi
 }
 
-# compiles builds the packages that patches change: node, and what node imports. With -trimpath, Go
-# compiles again only what the patch changes, and what imports that. It does not link a program.
-compiles() { (cd "$1" && go build -trimpath ./node); }
+# compiles builds the packages that a patch has changed in a copy. It lays the changed files over this
+# tree, so all else comes from the build cache. Their importers are built only if a line of a
+# declaration changes, because that takes several times as long.
+compiles() {
+  local patch=$1 copy=$2 file replaced='' packages=()
+  while read -r file; do
+    replaced+="${replaced:+, }\"$file\": \"$copy/$file\""
+    packages+=("./${file%/*}")
+  done < <(sed -n 's|^+++ b/||p' "$patch")
+  if grep -qE $'^[-+](func|type|var|const|\t[A-Z])' "$patch"; then packages+=(./node); fi
+  echo "{\"Replace\": {$replaced}}" >"$copy/overlay.json"
+  go build -overlay "$copy/overlay.json" "${packages[@]}"
+}

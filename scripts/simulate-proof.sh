@@ -47,7 +47,7 @@ prove() {
   mkdir "$copy"
   patched "$patch" "$copy" || return 1
   if [ -n "$check" ]; then
-    compiles "$copy" && say "$name: applies"
+    compiles "$patch" "$copy" && say "$name: applies"
   elif search "$copy"; then
     say "$name: $(head -n 1 "$patch") Found: $result"
   else
