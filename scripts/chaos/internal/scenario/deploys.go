@@ -30,6 +30,7 @@ func deploys() []Scenario {
 			{Name: "upgrade", About: "this tree's nodes replace those of each release one by one, and the other way round, during writes, also by memcached's protocol if the release has it, with replicas=2 and a group without an origin: errors 0; no write refused; no value lost; no wrong reply to a command; one ring after each step",
 				Released: true, nodes: 3, secret: true, replicas: 2, noOrigin: true, memcached: true, writes: 20, run: upgrade},
 			restartOfAll(),
+			upgradeOfAll(),
 		},
 		withReplicas(Scenario{Name: "join", About: "one more node joins: errors 0; at most 0.02 loads per key that moved", run: join}),
 		withReplicas(Scenario{Name: "scalein", About: "half of six nodes leave at once by SIGTERM: errors 0; at most 0.02 loads per key that moved",

@@ -84,6 +84,7 @@ func (r Result) Passed(countsOnly bool) bool {
 // Names of the checks that do not depend on the machine.
 const (
 	wrongValues   = "wrong values"
+	removedServed = "removed values served"
 	crashLines    = "panics"
 	unorderedKeys = "keys without a valid order"
 	twoHolders    = "locks with two holders"
@@ -92,7 +93,9 @@ const (
 	lostLocks     = "locks lost"
 )
 
-var alwaysBugs = []string{wrongValues, crashLines, unorderedKeys, twoHolders, stuckLocks, lostSessions, lostLocks}
+var alwaysBugs = []string{
+	wrongValues, removedServed, crashLines, unorderedKeys, twoHolders, stuckLocks, lostSessions, lostLocks,
+}
 
 // starvedAfter is the delay of timers from which on a machine is too slow for most checks. Nodes
 // may then take each other for dead, so keys are loaded twice and Gets time out.

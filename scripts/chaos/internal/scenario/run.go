@@ -30,6 +30,8 @@ import (
 const (
 	// group is the group that has an origin.
 	group = "chaos"
+	// twinGroup has an origin of its own, with the same keys.
+	twinGroup = "twin"
 	// noOriginGroup has none, so a value that all nodes have lost is lost.
 	noOriginGroup = "kept"
 	// noOriginKeys is the number of its keys that are only read.
@@ -58,10 +60,12 @@ type Run struct {
 
 	net      *network.Network
 	relays   []*network.Relay // one for each node, or none
+	values   *oracle.Oracle
 	origin   *origin.Origin
 	cluster  *cluster.Cluster
 	load     *load.Load
 	noOrigin *load.Load   // on the group without an origin; nil if there is none
+	twin     loadedGroup  // zero if there is none
 	client   *http.Client // for requests besides the load
 	timeline *timeline.Timeline
 	sizes    manifest.Sizes // zero unless the scenario uses the manifest
@@ -70,6 +74,14 @@ type Run struct {
 	faultAt  time.Duration // on the timeline; zero before the fault
 	endAt    time.Duration // later Gets do not count; zero before the end
 	result   Result
+}
+
+// loadedGroup is a group with its origin, and the load on it.
+type loadedGroup struct {
+	name   string
+	values *oracle.Oracle
+	origin *origin.Origin
+	load   *load.Load
 }
 
 // Execute runs a scenario and returns its result.
@@ -86,7 +98,7 @@ func Execute(ctx context.Context, s Scenario, set Settings) Result {
 	if err == nil {
 		err = s.run(r)
 	}
-	for _, l := range []*load.Load{r.load, r.noOrigin} {
+	for _, l := range []*load.Load{r.load, r.noOrigin, r.twin.load} {
 		if l != nil {
 			l.Stop()
 		}
@@ -162,13 +174,14 @@ func (r *Run) newCluster() (err error) {
 		return err
 	}
 	s := r.scenario
-	maxAge := oracle.NoTTL
-	if s.ttl > 0 {
-		maxAge = s.ttl + ttlGrace + s.maxStop
-	}
-	values := oracle.New(r.Keys+s.written+coldKeys, s.size, maxAge)
-	if r.origin, err = origin.Start(origin.Config{Addr: r.net.Driver().String() + ":0", Oracle: values, TTL: s.ttl, TTLFrom: r.Keys}); err != nil {
+	if r.values, r.origin, err = r.startOrigin(); err != nil {
 		return err
+	}
+	if s.twin != "" {
+		r.twin.name = twinGroup
+		if r.twin.values, r.twin.origin, err = r.startOrigin(); err != nil {
+			return err
+		}
 	}
 	flags, clientTLS, err := r.nodeFlags()
 	if err != nil {
@@ -181,22 +194,40 @@ func (r *Run) newCluster() (err error) {
 		cfg.MemcachedGroup = noOriginGroup
 	}
 	r.cluster = cluster.New(cfg)
-	r.newLoads(values, clientTLS)
+	r.newLoads(clientTLS)
 	return nil
 }
 
+// startOrigin starts an origin with values of its own.
+func (r *Run) startOrigin() (*oracle.Oracle, *origin.Origin, error) {
+	s := r.scenario
+	maxAge := oracle.NoTTL
+	if s.ttl > 0 {
+		maxAge = s.ttl + ttlGrace + s.maxStop
+	}
+	values := oracle.New(r.Keys+s.written+coldKeys, s.size, maxAge)
+	o, err := origin.Start(origin.Config{Addr: r.net.Driver().String() + ":0", Oracle: values, TTL: s.ttl, TTLFrom: r.Keys})
+	return values, o, err
+}
+
 // newLoads makes a load on each group.
-func (r *Run) newLoads(values *oracle.Oracle, clientTLS *tls.Config) {
+func (r *Run) newLoads(clientTLS *tls.Config) {
 	s := r.scenario
 	cfg := load.Config{
 		Targets: func() []load.Target { return r.cluster.Targets(group) },
-		Oracle:  values, Timeline: r.timeline, Seed: r.Seed, Rate: r.Rate, Writes: s.writes, Counted: r.Keys, Written: s.written,
+		Oracle:  r.values, Timeline: r.timeline, Seed: r.Seed, Rate: r.Rate, Writes: s.writes, Counted: r.Keys, Written: s.written,
 		Share: s.share, TTL: s.ttl, Deadline: cmp.Or(s.patience, getTimeout), Overload: s.patience > 0, TLS: clientTLS,
 	}
 	if s.sweep {
 		cfg.Sweep, cfg.Loads = true, r.origin.Loads
 	}
 	r.load = load.New(cfg)
+	if s.twin != "" {
+		twin := cfg
+		twin.Targets = func() []load.Target { return r.cluster.Targets(twinGroup) }
+		twin.Oracle, twin.Loads = r.twin.values, nil
+		r.twin.load = load.New(twin)
+	}
 	if s.noOrigin && !s.noOriginIdle {
 		cfg.Targets = func() []load.Target { return r.cluster.Targets(noOriginGroup) }
 		cfg.Oracle, cfg.Counted, cfg.NoOrigin = oracle.New(noOriginKeys+s.written, s.size, oracle.NoTTL), noOriginKeys, true
@@ -254,15 +285,25 @@ func (r *Run) groupFlags() (flags []string, err error) {
 		}
 		s.memory = fmt.Sprint(r.sizes.Group)
 	}
-	options := fmt.Sprintf("%s,replicas=%d%s", s.memory, s.replicas, s.options)
-	if !s.noOrigin {
-		return []string{"--group", group + "=" + options, "--origin", r.origin.URL()}, nil
+	size := fmt.Sprintf("%s,replicas=%d", s.memory, s.replicas)
+	if !s.noOrigin && s.twin == "" {
+		return []string{"--group", group + "=" + size + s.options, "--origin", r.origin.URL()}, nil
 	}
 	// Only a file can give each group another origin.
+	text := "groups:\n" + groupLine(group, size+s.options, r.origin.URL())
+	if s.noOrigin {
+		text += groupLine(noOriginGroup, size+s.options, "none")
+	}
+	if s.twin != "" {
+		text += groupLine(twinGroup, size+s.twin, r.twin.origin.URL())
+	}
+	return []string{"--config", r.path("groups.yaml")}, r.writeFile("groups.yaml", text)
+}
+
+// groupLine returns a group's line in a configuration file. The options are as in the flag.
+func groupLine(name, options, originURL string) string {
 	options = strings.NewReplacer("=", ": ", ",", ", ").Replace(options)
-	err = r.writeFile("groups.yaml", fmt.Sprintf("groups:\n  %s: {size: %s, origin: '%s'}\n  %s: {size: %s, origin: none}\n",
-		group, options, r.origin.URL(), noOriginGroup, options))
-	return []string{"--config", r.path("groups.yaml")}, err
+	return fmt.Sprintf("  %s: {size: %s, origin: '%s'}\n", name, options, originURL)
 }
 
 // path returns the path of a file for the nodes.
@@ -300,6 +341,12 @@ func (r *Run) startLoad() error {
 		}
 		r.noOrigin.Start()
 	}
+	if r.twin.load != nil {
+		if err := r.twin.load.Warm(r.ctx); err != nil {
+			return err
+		}
+		r.twin.load.Start()
+	}
 	r.load.Start()
 	r.sleep(warmUp)
 	began := r.timeline.Event("steady state")
@@ -320,7 +367,7 @@ func (r *Run) conclude() error {
 	}
 	r.none("errors", r.result.Faulty.Errors)
 	r.none(wrongValues, r.result.Faulty.Wrong+r.result.Steady.Wrong)
-	if r.scenario.memcached {
+	if r.scenario.memcached && !r.scenario.quiet {
 		answered, wrong := r.noOrigin.Commands()
 		r.none(fmt.Sprintf("wrong replies to %d commands", answered), int(wrong))
 		r.never("no command was answered", answered == 0)
@@ -343,8 +390,10 @@ func (r *Run) tearDown() (err error) {
 	for _, relay := range r.relays {
 		relay.Close()
 	}
-	if r.origin != nil {
-		r.origin.Close()
+	for _, o := range []*origin.Origin{r.origin, r.twin.origin} {
+		if o != nil {
+			o.Close()
+		}
 	}
 	if r.net != nil {
 		err = r.net.Close()

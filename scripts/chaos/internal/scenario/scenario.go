@@ -29,6 +29,7 @@ type Scenario struct {
 	replicas     int      // if zero, 1
 	memory       string   // of the group; if empty, defaultMemory
 	options      string   // further options of the group, each as ",NAME=VALUE"
+	twin         string   // if set, a second group has an origin and a load, and these options
 	originLoads  int      // the sum of max-loads of all nodes; if zero, the option is not set
 	noOrigin     bool     // there is a second group, which has no origin
 	noOriginIdle bool     // and which is under no load
@@ -80,8 +81,8 @@ const (
 // All returns all scenarios.
 func All() []Scenario {
 	return slices.Concat(
-		crashes(), pauses(), overloads(), sickMembers(), deploys(), networkFaults(), keyFaults(),
-		concurrentWrites(), clientFaults(), randomFaults(),
+		crashes(), pauses(), overloads(), sickMembers(), deploys(), outages(), networkFaults(),
+		keyFaults(), concurrentWrites(), clientFaults(), randomFaults(),
 	)
 }
 

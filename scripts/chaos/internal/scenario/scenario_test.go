@@ -87,7 +87,7 @@ func TestASlowMachineExcusesNeitherWrongValuesNorPanics(t *testing.T) {
 	}
 	for name, want := range map[string]bool{"errors": true, "loads per key of 7": true, "wrong values": false, "panics": false,
 		"keys without a valid order": false, "locks with two holders": false, "released locks that stayed taken": false,
-		"sessions lost": false, "locks lost": false} {
+		"sessions lost": false, "locks lost": false, "removed values served": false} {
 		if got := failed(name, time.Second).Starved(); got != want {
 			t.Errorf("%s beyond their limit: excused %v, want %v", name, got, want)
 		}
@@ -144,15 +144,16 @@ func TestEveryScenarioHasAUniqueNameAndADescription(t *testing.T) {
 }
 
 func TestAnUpgradeRunsForEachReleaseWithTheProtocolsThatItHas(t *testing.T) {
-	chosen, err := scenario.Find("upgrade", "herd")
+	chosen, err := scenario.Find("upgrade", "upgrade-all", "herd")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got []string
-	for _, s := range scenario.ForReleases(chosen, []scenario.Release{{Commit: "dce5e7b4b4"}, {Commit: "1f4231c813"}}) {
+	for _, s := range scenario.ForReleases(chosen, []scenario.Release{{Commit: "dce5e7b4b4"}, {Commit: "1f4231c813"}, {Commit: "465fd8f488"}}) {
 		got = append(got, s.Protocols())
 	}
-	want := "upgrade dce5e7b memcached=false, upgrade 1f4231c memcached=true, herd  memcached=false"
+	want := "upgrade dce5e7b memcached=false, upgrade 1f4231c memcached=true, upgrade 465fd8f memcached=true, " +
+		"upgrade-all 465fd8f memcached=true, herd  memcached=false"
 	if strings.Join(got, ", ") != want {
 		t.Errorf("%q, want %s", got, want)
 	}

@@ -40,12 +40,16 @@ func (r *Run) snapshotDir(n *cluster.Node) string { return r.path(n.Name + ".sna
 // giveSnapshotDirs gives each node an empty directory. An earlier run may have left a snapshot.
 func (r *Run) giveSnapshotDirs() error {
 	for _, n := range r.cluster.Nodes() {
-		n.Flags = append(n.Flags, "--snapshot-dir", r.snapshotDir(n))
-		if err := os.RemoveAll(r.snapshotDir(n)); err != nil {
+		if err := r.giveSnapshotDir(n); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (r *Run) giveSnapshotDir(n *cluster.Node) error {
+	n.Flags = append(n.Flags, "--snapshot-dir", r.snapshotDir(n))
+	return os.RemoveAll(r.snapshotDir(n))
 }
 
 func restartAll(r *Run) error {

@@ -139,8 +139,11 @@ func (r *Run) sinceFault() timeline.Summary {
 func (r *Run) randomNode() *cluster.Node { return r.shuffledNodes()[0] }
 
 // shuffledNodes returns the nodes that are up in random order.
-func (r *Run) shuffledNodes() []*cluster.Node {
-	nodes := r.cluster.Up()
+func (r *Run) shuffledNodes() []*cluster.Node { return r.shuffled(r.cluster.Up()) }
+
+// shuffled returns some nodes in random order.
+func (r *Run) shuffled(nodes []*cluster.Node) []*cluster.Node {
+	nodes = slices.Clone(nodes)
 	r.random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	return nodes
 }
@@ -269,27 +272,55 @@ func (r *Run) target(n *cluster.Node) load.Target {
 
 // request sends a request that is not recorded. Without a reply, the status is 0.
 func (r *Run) request(method, url string, header http.Header, body []byte) (status int, text []byte, err error) {
+	reply, text, err := r.send(method, url, header, body)
+	return reply.status, text, err
+}
+
+// replyHead is what precedes the body of a reply.
+type replyHead struct {
+	status int
+	header http.Header
+}
+
+// send is like request, but also returns the reply's header.
+func (r *Run) send(method, url string, header http.Header, body []byte) (head replyHead, text []byte, err error) {
 	req, err := http.NewRequestWithContext(r.ctx, method, url, bytes.NewReader(body))
 	if err != nil {
-		return 0, nil, err
+		return head, nil, err
 	}
 	if header != nil {
 		req.Header = header
 	}
 	reply, err := r.client.Do(req)
 	if err != nil {
-		return 0, nil, err
+		return head, nil, err
 	}
 	defer reply.Body.Close()
 	text, err = io.ReadAll(reply.Body)
-	return reply.StatusCode, text, err
+	return replyHead{reply.StatusCode, reply.Header}, text, err
 }
 
 // put sets a value, and returns an error unless the node confirms it.
-func (r *Run) put(url string, value []byte) error {
-	status, text, err := r.request(http.MethodPut, url, nil, value)
+func (r *Run) put(url string, value []byte) error { return r.putFor(url, value, 0) }
+
+// putFor is like put, with a life in whole seconds. If it is zero, the group decides.
+func (r *Run) putFor(url string, value []byte, life time.Duration) error {
+	header := http.Header{}
+	if life > 0 {
+		header.Set("Cache-Control", fmt.Sprintf("max-age=%d", int(life.Seconds())))
+	}
+	status, text, err := r.request(http.MethodPut, url, header, value)
 	if err == nil && status != http.StatusNoContent {
 		err = fmt.Errorf("PUT %s: status %d: %s", url, status, text)
+	}
+	return err
+}
+
+// remove removes a key, and returns an error unless the node confirms it.
+func (r *Run) remove(url string) error {
+	status, text, err := r.request(http.MethodDelete, url, nil, nil)
+	if err == nil && status != http.StatusNoContent {
+		err = fmt.Errorf("DELETE %s: status %d: %s", url, status, text)
 	}
 	return err
 }

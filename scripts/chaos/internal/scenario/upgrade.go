@@ -34,7 +34,12 @@ func (r Release) isFirst() bool { return strings.HasPrefix(r.Commit, firstReleas
 
 func (r Release) touchChangesCAS() bool { return strings.HasPrefix(r.Commit, secondRelease) }
 
-// ForReleases returns the scenarios, and those that need a release once for each release.
+func (r Release) hasSnapshots() bool {
+	return !r.isFirst() && !strings.HasPrefix(r.Commit, secondRelease)
+}
+
+// ForReleases returns the scenarios, and those that need a release once for each release that has
+// what they use.
 func ForReleases(scenarios []Scenario, releases []Release) (all []Scenario) {
 	for _, s := range scenarios {
 		if !s.Released {
@@ -42,6 +47,9 @@ func ForReleases(scenarios []Scenario, releases []Release) (all []Scenario) {
 			continue
 		}
 		for _, release := range releases {
+			if s.snapshots && !release.hasSnapshots() {
+				continue
+			}
 			one := s
 			one.release, one.memcached = release, s.memcached && !release.isFirst()
 			all = append(all, one)
