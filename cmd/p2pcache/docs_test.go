@@ -62,6 +62,7 @@ func TestTheManualsNameFlagsThatThereAre(t *testing.T) {
 	for _, command := range allMatches(`(?m)^  (\w+) +[A-Z]`, p2p("", "--help").out) {
 		known = append(known, allMatches(flag, p2p("", command, "--help").out)...)
 	}
+	known = append(known, allMatches(flag, p2p("", "members", "forget", "--help").out)...)
 	for _, name := range []string{"README.md", "docs/operations.md"} {
 		if unknown := without(allMatches(flag, readManual(t, name)), known); len(unknown) > 0 {
 			t.Errorf("%s names flags %q, which no command has", name, unknown)
@@ -87,7 +88,7 @@ func TestTheReadmeNamesTheGoThatIsNeeded(t *testing.T) {
 func TestTheHelpExplainsTheOptionsOfGroups(t *testing.T) {
 	t.Parallel()
 	_, refusal, _ := strings.Cut(p2p("", "serve", "--group", "a=1,nosuch=1").err, "no such option: there are")
-	options := allMatches(`([a-z]+-?[a-z]+)(?:,|\n)`, refusal)
+	options := allMatches(`([a-z][a-z-]+)(?:,|\n)`, refusal)
 	if len(options) < 10 {
 		t.Fatalf("the options of a group are %q", options)
 	}

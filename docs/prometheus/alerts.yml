@@ -39,7 +39,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value | humanizePercentage }} of the loads of group {{ $labels.group }} fail'
-          description: Look at the origin. Cached values are still served. With stale-for, expired ones are too.
+          description: Look at the origin. Cached values are still served. With stale-if-error, expired ones are too.
 
       - alert: P2pcacheOriginSlow
         expr: histogram_quantile(0.99, sum by (group, le) (rate(p2pcache_origin_load_seconds_bucket{job="p2pcache"}[5m]))) > 2

@@ -83,7 +83,7 @@ spec:
             - name: gossip-udp
               containerPort: 7946
               protocol: UDP
-          startupProbe:
+          startupProbe: # /healthz also answers while a snapshot is read, so its size does not matter here
             httpGet:
               path: /healthz
               port: http

@@ -7,5 +7,5 @@ gossip: 127.0.0.1:7946
 # snapshot-dir: /var/lib/p2pcache/snapshots # keeps the cache over a restart; needs StateDirectory in p2pcache.service
 
 group:
-  - pages=256MiB,ttl=5m
+  - pages=256MiB,ttl=5m # with an origin, stale-if-error=1h bridges its outages
 origin: none # or http://127.0.0.1:8080/{group}/{key}

@@ -3,6 +3,9 @@
 # A snapshot is saved within --drain-timeout, so keep terminationGracePeriodSeconds above that and preStop together. It is used only
 # if the member starts again within --snapshot-max-age (10 minutes by default).
 #
+# If a member has lost its volume, the others restore nothing. "p2pcache members forget --restore NAME" lets them restore without a
+# member that does not come back, but removed values may return then.
+#
 # Kubernetes does not add a claim to an existing StatefulSet. Before you apply this to one, run
 #   kubectl delete statefulset p2pcache --cascade=orphan
 apiVersion: apps/v1
