@@ -26,7 +26,8 @@ import (
 
 // Get returns a key's value from this node's store, from the key's owner, or from the origin. It
 // fails with ErrNotFound, ErrTooLarge, ErrOverloaded, ErrClosed, an *OriginError, or the error of
-// ctx if ctx ends first. A load that has begun goes on then, for later Gets.
+// ctx if ctx ends first. A load that has begun goes on then, for later Gets. If the load fails or
+// is slow, an expired value may stand in: see GroupConfig.StaleIfError.
 func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 	var e lru.Entry
 	held := g.store.Read(key, &e)

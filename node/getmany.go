@@ -24,7 +24,8 @@ import (
 //
 // If an owner's values are expected to take several MiB, it may get up to four requests at once
 // instead, unless the group has a LoadMany. GetMany starts no more loads at a time than each owner
-// runs. Each load has its own LoadTimeout, so only ctx limits the time of all.
+// runs. Each load has its own LoadTimeout, so only ctx limits the time of all. SoftTimeout counts
+// once for all keys that this node owns, and once for each request.
 //
 // Values that came in one reply share its memory, which is up to 16 MiB. To keep one of them for
 // long, keep its Clone.
@@ -45,8 +46,9 @@ func (g *Group) GetItems(ctx context.Context, keys []string) (map[string]Item, e
 // getMany is get for many keys. It calls each with the result for each key, in order. The result is
 // valid until each returns.
 func (g *Group) getMany(ctx context.Context, keys []string, each func(i int, r *flight.Outcome)) {
+	var since time.Time
 	for at := 0; at < len(keys); at += maxFlights {
-		g.getChunk(ctx, keys[at:min(at+maxFlights, len(keys))], nil, func(i int, r *flight.Outcome) { each(at+i, r) })
+		since = g.getChunk(ctx, since, keys[at:min(at+maxFlights, len(keys))], nil, func(i int, r *flight.Outcome) { each(at+i, r) })
 	}
 }
 
@@ -57,11 +59,12 @@ const maxFlights = 4 * transport.MaxKeys
 const prefetchKeys = 32
 
 // getChunk gets up to maxFlights keys, as far as the reply has room for their values. A nil room
-// has room for all.
-func (g *Group) getChunk(ctx context.Context, keys []string, room *meter.Room, each func(i int, r *flight.Outcome)) {
+// has room for all. It returns when its call began, which is the since of the next chunk. That of
+// the first one is zero.
+func (g *Group) getChunk(ctx context.Context, since time.Time, keys []string, room *meter.Room, each func(i int, r *flight.Outcome)) time.Time {
 	l := g.newMultiGet(keys)
 	defer l.release()
-	l.room = room
+	l.room, l.since = room, cmp.Or(since, l.now)
 	l.run(ctx)
 	for i := range l.results {
 		r := &l.results[i]
@@ -70,6 +73,7 @@ func (g *Group) getChunk(ctx context.Context, keys []string, room *meter.Room, e
 		}
 		each(i, r)
 	}
+	return l.since
 }
 
 // multiGet gets the keys of a GetMany, or some of them. It reuses the memory of earlier ones, that
@@ -78,6 +82,7 @@ type multiGet struct {
 	group   *Group
 	view    *peers.View
 	now     time.Time
+	since   time.Time // when the call began, which may have more keys: SoftTimeout counts from then
 	keys    []string
 	results []flight.Outcome // one for each key
 	missing []int            // indices of the keys that the store does not answer
@@ -165,7 +170,7 @@ func (l *multiGet) getAgain(ctx context.Context, results []int) {
 	}
 	second := l.group.newMultiGet(keys)
 	defer second.release()
-	second.mode, second.room = flight.Again, l.room
+	second.mode, second.room, second.since = flight.Again, l.room, l.since
 	second.run(ctx)
 	for n, i := range results {
 		l.results[i] = second.results[n]
@@ -192,10 +197,10 @@ func (l *multiGet) load(ctx context.Context) {
 		defer func() { l.room.Leave(len(r.Data)) }()
 		hash, ok := g.space.Hash(key), false
 		if ctx.Err() != nil { // other keys have taken all the time
-			r.Answer, ok = g.loader.WithoutLoad(ctx, l.now, hash, key)
+			r.Answer, ok = g.loader.WithoutLoad(ctx, l.since, hash, key)
 		}
 		if !ok {
-			r.Err = g.miss(ctx, l.now, time.Now(), hash, key, &r.Answer)
+			r.Err = g.miss(ctx, l.since, time.Now(), hash, key, &r.Answer)
 		}
 		g.meter.Miss(r.From, key, time.Since(l.now))
 	})
@@ -207,7 +212,7 @@ func (l *multiGet) loadTogether(ctx context.Context) {
 	for n, i := range l.local {
 		keys[n] = l.keys[i]
 	}
-	for n, r := range g.loader.Many(ctx, l.now, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
+	for n, r := range g.loader.Many(ctx, l.since, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
 		g.meter.Miss(r.From, keys[n], time.Since(l.now))
 		out := &l.results[l.local[n]]
 		out.Answer, out.Err = r.Answer, r.Err

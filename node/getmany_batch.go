@@ -226,11 +226,11 @@ func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 	plan := func(hash uint64) load.Plan { return g.inPlace(v, hash, g.fetchFrom(v, hash), tried) }
 	if g.cfg.LoadMany == nil {
 		l.getEach(ctx, b, func(f *flight.Flight, out *flight.Outcome) {
-			g.loadHere(ctx, l.now, time.Now().Add(g.loadTimeout()), f.Hash(), f.Key(), plan(f.Hash()), out)
+			g.loadHere(ctx, l.since, time.Now().Add(g.loadTimeout()), f.Hash(), f.Key(), plan(f.Hash()), out)
 		})
 		return
 	}
-	for i, r := range g.loader.Many(ctx, l.now, b.keys, plan) {
+	for i, r := range g.loader.Many(ctx, l.since, b.keys, plan) {
 		l.finish(ctx, &b.items[i], &flight.Outcome{Answer: r.Answer, Err: r.Err})
 		l.takeRoom(&l.results[b.items[i].result])
 	}

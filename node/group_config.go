@@ -61,16 +61,20 @@ type GroupConfig struct {
 	NegativeTTL time.Duration
 
 	// StaleFor is how long a value is still served after it has expired, while it is refreshed in
-	// the background. If the origin fails meanwhile, it is asked again once a second. If zero,
-	// expired values are never served.
+	// the background. If the origin fails meanwhile, it is asked again once a second. If zero, a
+	// Get of an expired value waits for its load.
 	StaleFor time.Duration
 
-	// StaleIfError is for how long after its TTL a value is served if it cannot be loaded again.
-	// SetStale overrides it. If zero, a Get fails if its load does.
+	// StaleIfError is for how long after its TTL a value stands in if its load fails or takes longer
+	// than SoftTimeout. After a failure, the key is not loaded for a second, and Gets return the
+	// value at once. ErrNotFound is no failure, and a value that was removed never stands in.
+	// SetStale and OriginLag override it. If zero, a Get fails if its load does.
 	StaleIfError time.Duration
 
-	// SoftTimeout is how long a Get waits for the load if it has such a value. It then returns that
-	// value, and the load goes on. If zero, half of LoadTimeout.
+	// SoftTimeout is how long a Get waits for the load if a value may stand in. It then returns that
+	// value, and the load goes on. Later Gets do not wait for that load. A Get waits for at most
+	// three quarters of LoadTimeout, and of the time that its context has. If zero, half of
+	// LoadTimeout.
 	SoftTimeout time.Duration
 
 	// OriginID tells origins apart, such as the address of a database without its password. A

@@ -235,6 +235,7 @@ func serveGateway(ctx context.Context, cfg *GroupConfig, r transport.Request) tr
 // for, and omits the others. The client then asks for those one by one.
 func (g *Group) getManyFor(ctx context.Context, keys []string) []transport.Response {
 	items, room := make([]transport.Response, len(keys)), meter.NewRoom(&g.sizes, transport.MaxManyBytes)
+	var since time.Time
 	for at := 0; at < len(keys); {
 		some := keys[at:]
 		// With a guess, the first keys would be loaded apart from the others.
@@ -242,7 +243,7 @@ func (g *Group) getManyFor(ctx context.Context, keys []string) []transport.Respo
 		if fit := room.Fit(); fit > 0 && (known || g.cfg.LoadMany == nil) {
 			some = some[:min(fit, len(some))]
 		}
-		g.getChunk(ctx, some, room, func(i int, r *flight.Outcome) { items[at+i] = response(r.Answer, r.Err, g.cfg.ExposeErrors) })
+		since = g.getChunk(ctx, since, some, room, func(i int, r *flight.Outcome) { items[at+i] = response(r.Answer, r.Err, g.cfg.ExposeErrors) })
 		at += len(some)
 	}
 	return items

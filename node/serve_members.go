@@ -340,8 +340,9 @@ func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, rate 
 	if a.Until.After(r.At) && !r.At.IsZero() && g.loans.ActsAsOwner(hash) {
 		resp.Waited = a.Until.Sub(r.At)
 	}
-	if a.From != flight.FromStale { // a peer keeps a copy of a hot key
-		resp.MinuteQPS = rate
+	if resp.MinuteQPS = rate; a.From == flight.FromStale {
+		// A peer would keep a copy of a hot key, and is not told the source of a hit.
+		resp.MinuteQPS, resp.Hit = 0, false
 	}
 	if lendable {
 		g.loans.LendValue(r, hash, key, &resp)

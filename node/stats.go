@@ -46,7 +46,8 @@ type GroupStats struct {
 	Name string
 
 	// Gets has the number of Gets on this node by source, including those that failed. Gets that
-	// peers sent are not included: the peers count them.
+	// peers sent are not included: the peers count them. A stale value counts as SourceStale, also
+	// if it came from a peer.
 	Gets map[Source]uint64
 
 	// PeerLoads is how many of the Gets from SourcePeer needed a load by the peer, or failed. For
@@ -57,7 +58,8 @@ type GroupStats struct {
 	Served uint64
 
 	// OriginLoads is the number of calls of Load and LoadMany, and OriginErrors how many of them
-	// failed. A key that the origin does not have is no failure.
+	// failed. A key that the origin does not have is no failure. A failure counts even if a stale
+	// value has stood in.
 	OriginLoads, OriginErrors uint64
 
 	// Writes is the number of Sets, Updates and removals that were called on this node, one for

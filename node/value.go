@@ -85,7 +85,7 @@ const (
 	SourceHot    Source = "hot"    // this node's copy of a hot key that a peer owns
 	SourcePeer   Source = "peer"   // another node
 	SourceOrigin Source = "origin" // the Loader, called by this node
-	SourceStale  Source = "stale"  // this node's store, after the value's TTL and within StaleFor
+	SourceStale  Source = "stale"  // any node's store, after the value's TTL: see StaleFor and StaleIfError
 )
 
 // sources has the Source of each flight.Source.

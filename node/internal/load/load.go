@@ -126,7 +126,11 @@ func (l *Loader) dropOutdated(ctx context.Context, i int, k flight.Key, out *fli
 		return
 	}
 	var held uint64
-	if old, ok := l.Store.Lookup(k.Name); ok && !old.Absent {
+	old, ok := l.Store.Lookup(k.Name)
+	if !ok {
+		old, ok = l.Store.InsteadOfError(k.Name, 0)
+	}
+	if ok && !old.Absent {
 		held = old.Version
 	}
 	l.Others.DropOutdated(ctx, k.Hash, k.Name, flight.RunOf(ctx).Version(i), held)
