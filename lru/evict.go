@@ -32,9 +32,27 @@ func (sh *shard) evictUnusedLocked(ch *chunk, best *policy.Policy, now int64, se
 func (sh *shard) evictLocked(r *record, now int64) {
 	sh.cache.index.remove(r.hash, r.word)
 	sh.countDroppedLocked(r.recordRef, r.off, now)
-	if !r.expired(now) {
-		sh.evictions++
+	if r.expired(now) {
+		return
 	}
+	sh.evictions++
+	if evicted := sh.cache.onEvict.Load(); evicted != nil {
+		var e Entry
+		if sh.cache.decode(&e, r.recordRef) {
+			(*evicted)(string(r.keyBytes()), e)
+		}
+	}
+}
+
+// OnEvict has the cache call evicted with each entry that it evicts to make room, until OnEvict is
+// called again. evicted may be nil. It is called concurrently and with a lock, so it must be quick
+// and must not call the cache. It must not change the entry's Value.
+func (c *Cache) OnEvict(evicted func(key string, e Entry)) {
+	if evicted == nil {
+		c.onEvict.Store(nil)
+		return
+	}
+	c.onEvict.Store(&evicted)
 }
 
 // A chunk stays for another round as it is if at most 1/deadDivisor of it is dead.

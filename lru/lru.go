@@ -46,6 +46,8 @@ type Cache struct {
 	outsideBytes atomic.Int64 // the sum of all calls of Reserve
 	payload      atomic.Int64 // bytes of keys and values; counted only with ignoreOverhead
 	reservations reservations
+
+	onEvict atomic.Pointer[func(key string, e Entry)]
 }
 
 // New returns an empty Cache, or an error that names the invalid field of config.

@@ -128,7 +128,7 @@ func (n *Node) askAboutStop(ctx context.Context, p *peers.Peer, question []byte)
 	switch {
 	case err != nil:
 		return nil, err
-	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest:
+	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest, resp.Code == transport.TooLarge:
 		return nil, errors.ErrUnsupported
 	}
 	return resp.Value, errorOf(resp)

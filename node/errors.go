@@ -11,6 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -50,6 +51,10 @@ var (
 	// ErrNotNumber means that the value of the key is no number that can be incremented.
 	ErrNotNumber = errors.New("the value is not a number")
 )
+
+// ErrSnapshotDirInUse means that another node, in this process or another one, uses
+// Config.SnapshotDir. New returns it, wrapped.
+var ErrSnapshotDirInUse = snapshot.ErrInUse
 
 // ErrUnknownGroup means that the member that was asked has no group of that name. The methods of a
 // Client may return it. A Get of a Group does not: the node loads what its peers do not serve.

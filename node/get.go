@@ -70,7 +70,11 @@ func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry,
 		g.countHit(a.From, key)
 	} else {
 		started := time.Now()
-		err = g.miss(ctx, started, started, g.space.Hash(key), key, a)
+		if g.snapshot.IsAwaited() {
+			*a, err = g.missDuringRestore(ctx, started, key)
+		} else {
+			err = g.miss(ctx, started, started, g.space.Hash(key), key, a)
+		}
 		g.meter.Miss(a.From, key, time.Since(started))
 	}
 	if err == nil && a.Absent {

@@ -65,7 +65,11 @@ func (g *Group) getChunk(ctx context.Context, since time.Time, keys []string, ro
 	l := g.newMultiGet(keys)
 	defer l.release()
 	l.room, l.since = room, cmp.Or(since, l.now)
-	l.run(ctx)
+	if g.snapshot.IsAwaited() {
+		l.runDuringRestore(ctx)
+	} else {
+		l.run(ctx)
+	}
 	for i := range l.results {
 		r := &l.results[i]
 		if r.Err == nil && r.Absent {

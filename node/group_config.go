@@ -165,7 +165,7 @@ func (c GroupConfig) WithTimes(t Times) GroupConfig {
 }
 
 // Gateway is what clients outside the cluster see of a group whose keys are parts of something
-// larger, as in package objects. All fields must be set. The functions are called concurrently.
+// larger, as in package objects. All fields but HasTTL must be set. The functions are called concurrently.
 type Gateway struct {
 	// Get and Remove answer a client's request. Its removals by prefix and its purges go to the
 	// group.
@@ -182,6 +182,10 @@ type Gateway struct {
 	// TTL returns the TTL that Node.GroupSettings and Group.Stats report in place of the group's
 	// own.
 	TTL func() time.Duration
+
+	// HasTTL reports whether that TTL applies to one of the group's keys. If a snapshot has a value
+	// of such a key without an expiry, the value gets it. HasTTL may be nil.
+	HasTTL func(key string) bool
 
 	// ReadOnly is the reason with which a client's Set or Update is refused.
 	ReadOnly string

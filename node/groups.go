@@ -214,6 +214,7 @@ func (g *Group) initWrites() {
 	}
 	g.broadcast = broadcast.Group{
 		Node: &n.broadcast, Context: g.tasksCtx, Go: g.spawn, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
+		Snapshot: &g.snapshot,
 	}
 	g.removals.Init(&g.broadcast, &n.tasks, &n.log)
 	cluster := &owners{n, g.members, g.tenure}
@@ -224,12 +225,22 @@ func (g *Group) initWrites() {
 	})
 }
 
+// ttlOf returns the TTL that a loaded value of a key gets if it comes without one.
+func (g *Group) ttlOf(key string) time.Duration {
+	if w := g.cfg.Gateway; w != nil && w.HasTTL != nil && w.HasTTL(key) {
+		return w.TTL()
+	}
+	return g.expiry.Times().TTL
+}
+
 // initLoads prepares the parts of a group that get the keys that it lacks.
 func (g *Group) initLoads() {
 	n, cfg := g.node, &g.cfg
 	g.snapshot = snapshot.Group{
-		Name: g.name, Context: g.ctx, Store: &g.store, Tenure: g.tenure, MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes,
+		Node: &n.snapshots, Name: g.name, Context: g.ctx, Store: &g.store, Tenure: g.tenure, MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes,
+		TTLOf: g.ttlOf,
 	}
+	g.snapshot.SetOriginID(cfg.OriginID)
 	g.finder = peek.Finder{
 		Name: g.name, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil,
 		Made: g.made, Store: &g.store, Members: g.members, Tenure: g.tenure, Learned: g.broadcast.Learned, AwaitSnapshot: g.snapshot.Await,

@@ -51,7 +51,7 @@ func (n *Node) leave(ctx context.Context) error {
 	early, cancelEarly := context.WithTimeout(ctx, timeLeft(ctx)/removalShare)
 	defer cancelEarly()
 	n.awaitRemovals(early)
-	saver := n.snapshots.BeginLeave()
+	saver := n.snapshots.BeginLeave(early)
 	n.handoff.Stop()
 	n.saveIfAlone(ctx, saver)
 	var errs []error

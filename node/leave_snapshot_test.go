@@ -127,7 +127,7 @@ func (m *machine) wantLogged(text string) {
 
 func TestANodeAloneRestoresItsItemsOnce(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		m := s.machines(1, node.GroupConfig{StaleFor: time.Hour})[0]
+		m := s.machines(1, node.GroupConfig{StaleFor: time.Second / 4})[0]
 		before, _ := m.g.Update(t.Context(), "item", node.Update{Op: node.Put, Data: []byte("x"), Flags: 7, TTL: time.Minute})
 		m.g.Set(t.Context(), "brief", node.Value{TTL: time.Second / 2})
 		stopAll(m)
@@ -181,7 +181,7 @@ func TestASnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
 		{"cut short", edit(func(b []byte) []byte { return b[:len(b)-1] })},
 		{"cut short", edit(func([]byte) []byte { return nil })},
 		{"corrupt", edit(func(b []byte) []byte { b[100]++; return b })},
-		{"format version 2", edit(func(b []byte) []byte { b[18]++; return b })},
+		{"format version 3", edit(func(b []byte) []byte { b[18]++; return b })},
 		{"too old", func(_ *machine, cfg *node.Config) { cfg.SnapshotMaxAge = time.Second / 2 }},
 		{"another cluster", func(_ *machine, cfg *node.Config) { cfg.Cluster = "other" }},
 	} {

@@ -111,6 +111,7 @@ func (n *Node) close() error {
 	for _, g := range n.groups.all() {
 		g.store.Purge()
 	}
+	n.snapshots.Close()
 	if running > 0 {
 		return fmt.Errorf("node: close: %d loads ignore the end of their context", running)
 	}

@@ -69,7 +69,9 @@ func startOn(cfg Config, listener net.Listener) (*Node, error) {
 	if err := n.gossip(); err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
-	n.snapshots.Open() // last, because it uses the file up
+	if err := n.snapshots.Open(n.name); err != nil { // last: from here on, only Leave keeps the snapshot
+		return nil, errors.Join(err, n.Close())
+	}
 	n.tasks.Go(n.tenure.Run)
 	if listener != nil {
 		n.server.Start(listener)
@@ -101,7 +103,7 @@ func newNode(cfg Config) (*Node, error) {
 	n.initTenure()
 	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, IsSealed: n.sealed.Load, IsOffRing: n.isOffRing}
 	n.snapshots.Init(snapshot.Config{
-		Dir: cfg.SnapshotDir, Cluster: cfg.Cluster, MaxAge: min(cfg.SnapshotMaxAge, expiry.MaxLife), DrainTimeout: min(cfg.DrainTimeout, expiry.MaxLife),
+		Dir: cfg.SnapshotDir, Cluster: cfg.Cluster, MaxAge: min(cfg.SnapshotMaxAge, expiry.MaxLife),
 		Context: n.ctx, Go: n.tasks.Go, Logger: n.log, Clock: &n.clock, Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, Ask: n.askAboutStop,
 	})
 	n.initPeers()

@@ -28,6 +28,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -47,13 +48,14 @@ type Node struct {
 // later. Its methods may be called concurrently.
 type Group struct {
 	*Node
-	Context context.Context   // ends when the group is closed
-	Go      func(func()) bool // runs a function in a goroutine; false if the group is closed
-	Cache   *handoff.Group    // its name, settings and members
-	Store   *order.Store
-	Order   *order.Group
-	Log     *tenure.Group
-	Loans   *lend.Group
+	Context  context.Context   // ends when the group is closed
+	Go       func(func()) bool // runs a function in a goroutine; false if the group is closed
+	Cache    *handoff.Group    // its name, settings and members
+	Store    *order.Store
+	Order    *order.Group
+	Log      *tenure.Group
+	Snapshot *snapshot.Group
+	Loans    *lend.Group
 
 	learned, dropped moment
 	otherRing        moment // when a remover last had another ring

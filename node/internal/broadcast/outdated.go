@@ -37,7 +37,7 @@ func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loade
 	if !owns {
 		r.Version = min(r.Version, hlc.NextWrite(held))
 	}
-	if held > 0 || owns && g.MustTell(hash) && g.mayBeElsewhere(ctx, hash, &r) {
+	if held > 0 || owns && (g.Snapshot.MayHave(key) || g.MustTell(hash) && g.mayBeElsewhere(ctx, hash, &r)) {
 		g.Store.Flights.DropOlder(hash, key, r.Version)
 		g.Store.Log(key, r.Version, false)
 		g.tellOutdated(ctx, hash, r)

@@ -51,7 +51,8 @@ func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Re
 	g.Handoff.ExpectStray(g.Cache, hash)
 	before := g.Store.Flights.State(hash, r.Key)
 	var err error
-	if !g.Handoff.Accept(func() { _, _, err = g.Store.Set(hash, r) }) {
+	store := func() { _, _, err = g.Store.Set(hash, r) }
+	if !g.Handoff.Accept(func() { g.Snapshot.Receive(hash, store) }) {
 		return transport.Response{Code: transport.Unavailable, Text: "this member is leaving"}
 	}
 	if v = g.view(); !v.Holds(hash, g.Cache.Replicas) {

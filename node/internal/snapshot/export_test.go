@@ -3,18 +3,18 @@ package snapshot
 import (
 	"bytes"
 	"encoding/binary"
-
-	"github.com/p2pcache/p2pcache/lru"
 )
 
 // ReadAll calls each with all entries of a file, and the names of their groups.
-func ReadAll(file []byte, each func(group, key string, e lru.Entry)) error {
-	r := bytes.NewReader(file)
-	index, err := readIndex(r, r.Size())
-	for _, section := range index.GetSections() {
+func ReadAll(file []byte, each func(group, key string, value []byte)) error {
+	r, err := newReader(bytes.NewReader(file), int64(len(file)))
+	if err != nil {
+		return err
+	}
+	for _, section := range r.index.Sections {
 		if err == nil {
-			err = readEntries(r, section, func(key []byte, e *lru.Entry) bool {
-				each(string(section.Group), string(key), *e)
+			err = r.entries(section, func(key []byte, e *entry) bool {
+				each(string(section.Group), string(key), e.value)
 				return true
 			})
 		}

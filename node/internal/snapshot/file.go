@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
 )
 
@@ -22,11 +24,12 @@ import (
 //	index    one more block, with the message Index
 //	footer   the offset of the index in 8 bytes
 //
-// An entry is five unsigned varints, and then the key and the value. The numbers are the lengths of
-// these two, the version, the mark, and the TTL in ns or 0.
+// An entry is three unsigned varints, its life, its key and its value. The numbers are the lengths
+// of these two, and the version. In format 2, the life is an expiry.Life. In format 1, it is two
+// more varints: lru.Entry.Mark, and the time until the value is stale in ns, or 0.
 const (
 	magic         = "p2pcache snapshot\n"
-	formatVersion = 1
+	formatVersion = 2
 
 	firstBlock  = int64(len(magic) + 4)
 	headBytes   = 8
@@ -37,6 +40,13 @@ const (
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// entry is what a file has of a key. Its life is as of Index.Saved.
+type entry struct {
+	value   []byte
+	version uint64
+	life    expiry.Life
+}
 
 // writer writes a file. After an error, it writes nothing more.
 type writer struct {
@@ -60,15 +70,15 @@ func (w *writer) write(b []byte) {
 }
 
 // add adds an entry, and reports whether that has completed a block.
-func (w *writer) add(key string, e *lru.Entry) bool {
-	for _, n := range [...]uint64{uint64(len(key)), uint64(len(e.Value)), e.Version, e.Mark, uint64(e.TTL)} {
+func (w *writer) add(key string, e *entry) bool {
+	for _, n := range [...]uint64{uint64(len(key)), uint64(len(e.value)), e.version} {
 		w.block = binary.AppendUvarint(w.block, n)
 	}
-	if w.block = append(w.block, key...); len(w.block)+len(e.Value) < blockBytes {
-		w.block = append(w.block, e.Value...)
+	if w.block = append(e.life.Append(w.block), key...); len(w.block)+len(e.value) < blockBytes {
+		w.block = append(w.block, e.value...)
 		return false
 	}
-	w.endBlock(e.Value) // so that a large value is not copied
+	w.endBlock(e.value) // so that a large value is not copied
 	return true
 }
 
@@ -95,15 +105,22 @@ func (w *writer) end(index *pb.Index) error {
 
 var errCorrupt = errors.New("the file is corrupt or cut short")
 
-// readIndex returns the index of a file. Its sections lie within the file.
-func readIndex(file io.ReaderAt, size int64) (*pb.Index, error) {
+// reader reads a file of any format. Its methods may be called concurrently.
+type reader struct {
+	file   io.ReaderAt
+	format uint32
+	index  *pb.Index // its sections lie within the file
+}
+
+func newReader(file io.ReaderAt, size int64) (*reader, error) {
 	var start [firstBlock]byte
 	var footer [footerBytes]byte
 	if size < firstBlock+footerBytes || readAt(file, start[:], 0) != nil || string(start[:len(magic)]) != magic {
 		return nil, errCorrupt
 	}
-	if version := binary.LittleEndian.Uint32(start[len(magic):]); version != formatVersion {
-		return nil, fmt.Errorf("the file has the format version %d, and this release reads %d", version, formatVersion)
+	format := binary.LittleEndian.Uint32(start[len(magic):])
+	if format < 1 || format > formatVersion {
+		return nil, fmt.Errorf("the file has the format version %d, and this release reads 1 to %d", format, formatVersion)
 	}
 	if err := readAt(file, footer[:], size-footerBytes); err != nil {
 		return nil, err
@@ -119,7 +136,7 @@ func readIndex(file io.ReaderAt, size int64) (*pb.Index, error) {
 	if err == nil && (proto.Unmarshal(message, index) != nil || len(index.Processes) == 0 || slices.ContainsFunc(index.Sections, isOutside)) {
 		err = errCorrupt
 	}
-	return index, err
+	return &reader{file, format, index}, err
 }
 
 func readAt(file io.ReaderAt, b []byte, offset int64) error {
@@ -147,18 +164,18 @@ func readBlock(file io.ReaderAt, buffer []byte, offset, end int64) ([]byte, erro
 	return block, err
 }
 
-// readEntries calls each with the entries of a section until that returns false. The key and the
-// value are valid only during the call.
-func readEntries(file io.ReaderAt, s *pb.Section, each func(key []byte, e *lru.Entry) bool) (err error) {
+// entries calls each with the entries of a section until that returns false. The key and the value
+// are valid only during the call.
+func (r *reader) entries(s *pb.Section, each func(key []byte, e *entry) bool) (err error) {
 	var block, key []byte
-	var e lru.Entry
+	var e entry
 	for at := s.Begin; at < s.End; at += headBytes + int64(len(block)) {
-		if block, err = readBlock(file, block, at, s.End); err != nil {
+		if block, err = readBlock(r.file, block, at, s.End); err != nil {
 			return err
 		}
 		for rest := block; len(rest) > 0; {
 			var ok bool
-			if key, rest, ok = cutEntry(rest, &e); !ok {
+			if key, rest, ok = r.cutEntry(rest, &e); !ok {
 				return errCorrupt
 			}
 			if !each(key, &e) {
@@ -169,19 +186,41 @@ func readEntries(file io.ReaderAt, s *pb.Section, each func(key []byte, e *lru.E
 	return nil
 }
 
-func cutEntry(b []byte, e *lru.Entry) (key, rest []byte, ok bool) {
-	var numbers [5]uint64
-	for i := range numbers {
+func (r *reader) cutEntry(b []byte, e *entry) (key, rest []byte, ok bool) {
+	var keyBytes, valueBytes uint64
+	switch b, ok = cutNumbers(b, &keyBytes, &valueBytes, &e.version); {
+	case !ok:
+	case r.format == 1:
+		e.life, b, ok = cutFirstLife(b, e.version)
+	default:
+		e.life, b, ok = expiry.CutLife(b)
+	}
+	if !ok || keyBytes > uint64(len(b)) || valueBytes > uint64(len(b))-keyBytes {
+		return nil, nil, false
+	}
+	e.value = b[keyBytes:][:valueBytes]
+	return b[:keyBytes], b[keyBytes+valueBytes:], true
+}
+
+// cutFirstLife reads a life of format 1. That lacks the stale times of the group.
+func cutFirstLife(b []byte, version uint64) (l expiry.Life, rest []byte, ok bool) {
+	var ttl uint64
+	e := lru.Entry{Version: version}
+	rest, ok = cutNumbers(b, &e.Mark, &ttl)
+	if ttl != 0 {
+		l = expiry.Life{Expires: true, Fresh: time.Duration(min(ttl, expiry.MaxLife)), Mark: expiry.MarkOf(&e)}
+	}
+	l.Flags, l.Touched = flight.FlagsOf(&e)
+	return l, rest, ok
+}
+
+func cutNumbers(b []byte, numbers ...*uint64) (rest []byte, ok bool) {
+	for _, n := range numbers {
 		var length int
-		if numbers[i], length = binary.Uvarint(b); length <= 0 {
-			return nil, nil, false
+		if *n, length = binary.Uvarint(b); length <= 0 {
+			return nil, false
 		}
 		b = b[length:]
 	}
-	keyBytes, valueBytes := numbers[0], numbers[1]
-	if keyBytes > uint64(len(b)) || valueBytes > uint64(len(b))-keyBytes {
-		return nil, nil, false
-	}
-	*e = lru.Entry{Value: b[keyBytes:][:valueBytes], Version: numbers[2], Mark: numbers[3], TTL: time.Duration(numbers[4]), Kind: lru.Owned}
-	return b[:keyBytes], b[keyBytes+valueBytes:], e.TTL >= 0
+	return b, true
 }

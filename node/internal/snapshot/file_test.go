@@ -13,13 +13,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 )
 
-// version1 must never be written again: it stands for the files that users have.
-const version1 = "testdata/version1.snapshot"
+// These must never be written again: they stand for the files that users have.
+const (
+	version1 = "testdata/version1.snapshot"
+	version2 = "testdata/version2.snapshot"
+)
 
 var writeTo = flag.String("write", "", "save a snapshot of today's format in this `file`")
 
@@ -63,7 +65,7 @@ func TestAFileOfEachVersionIsRestoredWhole(t *testing.T) {
 			os.WriteFile(*writeTo, today, 0o600)
 		}
 	})
-	for _, file := range [][]byte{today, readFile(t, version1)} {
+	for _, file := range [][]byte{today, readFile(t, version1), readFile(t, version2)} {
 		synctest.Test(t, func(t *testing.T) {
 			time.Sleep(time.Minute)
 			_, sessions, pages, _ := withFile(t, file)
@@ -78,12 +80,12 @@ func TestAFileOfEachVersionIsRestoredWhole(t *testing.T) {
 }
 
 func TestEachChangedOrMissingByteIsNoticed(t *testing.T) {
-	file := readFile(t, version1)
+	file := readFile(t, version2)
 	for i := range file {
 		changed := slices.Clone(file)
 		changed[i] ^= 1 << (i % 8)
 		for _, wrong := range [][]byte{changed, file[:i]} {
-			if snapshot.ReadAll(wrong, func(string, string, lru.Entry) {}) == nil {
+			if snapshot.ReadAll(wrong, func(string, string, []byte) {}) == nil {
 				t.Errorf("a file of %d bytes is read in spite of byte %d", len(wrong), i)
 			}
 		}
@@ -93,15 +95,15 @@ func TestEachChangedOrMissingByteIsNoticed(t *testing.T) {
 // FuzzFile starts a node with any entries and any index. The checksums are right, or few inputs
 // would get past them.
 func FuzzFile(f *testing.F) {
-	file := readFile(f, version1)
+	file := readFile(f, version2)
 	const firstEntry, head, footer = 30, 8, 8
 	firstLength, index := binary.LittleEndian.Uint32(file[firstEntry-head:]), binary.LittleEndian.Uint64(file[len(file)-footer:])
 	f.Add(file[firstEntry:][:firstLength], file[index+head:len(file)-footer])
 	f.Add(file[firstEntry:index], file[index+head:len(file)-footer])
 	f.Fuzz(func(t *testing.T, entries, index []byte) {
-		_ = snapshot.ReadAll(entries, func(string, string, lru.Entry) {}) // as a whole file
+		_ = snapshot.ReadAll(entries, func(string, string, []byte) {}) // as a whole file
 		file, values := snapshot.WithBlocks(entries, index), map[string]bool{}
-		readable := snapshot.ReadAll(file, func(_, _ string, e lru.Entry) { values[string(e.Value)] = true }) == nil
+		readable := snapshot.ReadAll(file, func(_, _ string, value []byte) { values[string(value)] = true }) == nil
 		synctest.Test(t, func(t *testing.T) {
 			_, _, pages, _ := withFile(t, file)
 			if v, err := pages.Get(t.Context(), strings.Repeat("\x00\xff", 200)); err == nil && (!readable || !values[v.String()]) {

@@ -13,18 +13,23 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 const (
 	// MaxQuestionBytes bounds a question.
-	MaxQuestionBytes = 1 << 10
+	MaxQuestionBytes = 64 << 10
 
 	// maxMet is how many processes are remembered that have gone.
 	maxMet = 4096
 
-	// maxBefore is for how many earlier processes a member answers.
-	maxBefore = 4
+	// maxBefore is for how many earlier processes a member answers, and maxBeforeBytes bounds the
+	// logs of all but the last one.
+	maxBefore      = 64
+	maxBeforeBytes = 32 << 20
+
+	// apartFor is for how long after it has started again a member keeps its earlier logs for those
+	// that it has not met since. That is as in package tenure.
+	apartFor = time.Hour
 
 	// present is the Member.Until of a member in the view.
 	present = math.MaxInt64
@@ -34,6 +39,7 @@ const (
 type history struct {
 	self          *pb.Member
 	born          int64
+	bornVersion   uint64                // below all versions that it issues; never changes
 	met           map[uint64]*pb.Member // by ID; a Member is replaced, never changed
 	completeAfter int64                 // of met
 	before        []*pb.Process         // from the snapshot, the latest first
@@ -50,7 +56,11 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 	defer n.mu.Unlock()
 	h, inView := &n.history, make(map[uint64]bool, len(v.Others))
 	h.self = &pb.Member{Id: cmp.Or(self, h.self.Id), Name: []byte(v.Me.Name), Until: present}
+	var arrived []*peers.Peer
 	for _, p := range v.Others {
+		if h.met[p.ID] == nil && !v.Static { // on a static list, each write needs all members
+			arrived = append(arrived, p)
+		}
 		if inView[p.ID] = true; h.met[p.ID].GetUntil() != present {
 			h.met[p.ID] = &pb.Member{Id: p.ID, Name: []byte(p.Name), Until: present}
 		}
@@ -67,6 +77,12 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 		h.completeAfter = oldest.Until
 		delete(h.met, oldest.Id)
 	}
+	if n.meetings.learn(h.self.Id); len(arrived) > 0 {
+		n.arriveLocked(arrived)
+		for _, s := range n.spills {
+			s.stop()
+		}
+	}
 }
 
 // Add must be called before a group takes writes.
@@ -74,10 +90,7 @@ func (n *Node) Add(g *Group) {
 	n.mu.Lock()
 	n.groups[g.Name] = g
 	n.mu.Unlock()
-	if r := n.restores[g.Name]; r != nil && r.begun.CompareAndSwap(false, true) {
-		r.waitUntil.Store(now() + int64(patience))
-		g.restore.Store(r)
-	}
+	g.expect(n.restores[g.Name])
 }
 
 // Remove must be called when a group is closed, after tenure.Group.Close.
@@ -96,11 +109,11 @@ func (n *Node) allGroups() []*Group {
 }
 
 // logSince returns a group's log from a time on.
-func (g *Group) logSince(from int64) *pb.Log {
+func (n *Node) logSince(g *Group, from int64) *pb.Log {
 	at := now()
 	log := &pb.Log{Group: []byte(g.Name)}
 	lostAgo, lost := g.Tenure.Recent(time.Duration(at-from), func(key []byte, version uint64, prefix bool, ago time.Duration) {
-		log.Writes = append(log.Writes, &pb.Write{Key: key, Version: version, Prefix: prefix, At: at - int64(ago)})
+		log.Writes = append(log.Writes, &pb.Write{Key: key, Version: version, Prefix: prefix, At: at - int64(ago), Learned: version < n.history.bornVersion})
 	})
 	if lost {
 		log.CompleteAfter = at - int64(lostAgo)
@@ -108,25 +121,46 @@ func (g *Group) logSince(from int64) *pb.Log {
 	return log
 }
 
-// spreadUnshared spreads the writes of the last process, if that has met nobody, unlike one before
-// it. A member that has stopped later may have restored its snapshot without them.
-func (g *Group) spreadUnshared(before []*pb.Process) {
-	hasMet := func(p *pb.Process) bool { return len(p.Met) > 0 }
-	if hasMet(before[0]) || !slices.ContainsFunc(before, hasMet) {
-		return
+// pack makes a log take less memory.
+func pack(log *pb.Log) *pb.Log {
+	if len(log.Writes) > 0 {
+		log.Packed, _ = proto.Marshal(&pb.Log{Writes: log.Writes}) // cannot fail: it has no strings
+		log.Writes = nil
 	}
-	var writes []tenure.Write
-	for _, log := range before[0].Logs {
-		for _, w := range log.Writes {
-			if string(log.Group) == g.Name {
-				writes = append(writes, tenure.Write{Key: string(w.Key), Version: w.Version, Prefix: w.Prefix})
-			}
+	return log
+}
+
+// unpack returns a copy of the list of a log's writes.
+func unpack(log *pb.Log) []*pb.Write {
+	var packed pb.Log
+	_ = proto.Unmarshal(log.Packed, &packed) // it is from pack, and has had a checksum since
+	return append(packed.Writes, log.Writes...)
+}
+
+// inherit makes this process answer for those of a snapshot.
+func (n *Node) inherit(index *pb.Index) {
+	for _, p := range index.Processes {
+		p.Version = cmp.Or(p.Version, index.Version)
+		for _, log := range p.Logs {
+			pack(log)
 		}
 	}
-	if len(writes) > 0 {
-		g.Tenure.Spread(g.Context, writes)
-	}
+	n.mu.Lock()
+	n.history.before = index.Processes
+	n.mu.Unlock()
+	n.cfg.Go(func() {
+		select {
+		case <-time.After(n.answersFor()):
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			n.history.before = nil
+		case <-n.cfg.Context.Done(): // Commit still needs them
+		}
+	})
 }
+
+// answersFor returns for how long a member answers for an earlier process.
+func (n *Node) answersFor() time.Duration { return max(n.cfg.MaxAge, apartFor) }
 
 // current returns this process with the logs of its closed groups, and the earlier ones. Get the
 // open groups first, or a group that closes meanwhile is missed.
@@ -148,29 +182,39 @@ func (n *Node) current() (own *pb.Process, before []*pb.Process) {
 
 // processes returns what a snapshot has of this process and the earlier ones. A member that has
 // disappeared counts as present, unless it is known to have ended: it may have gone on elsewhere.
-func (n *Node) processes(stopped int64) []*pb.Process {
+func (n *Node) processes(version uint64) []*pb.Process {
 	groups := n.allGroups()
 	own, before := n.current()
-	end, from, unsure := now(), stopped, n.cfg.Tenure.MayBeRunning()
-	own.Self = &pb.Member{Id: own.Self.GetId(), Name: own.Self.GetName(), Until: end}
+	unsure := n.cfg.Tenure.MayBeRunning()
+	own.Self, own.Version = &pb.Member{Id: own.Self.GetId(), Name: own.Self.GetName(), Until: now()}, version
 	for i, m := range own.Met {
-		if since(m.Until) < n.cfg.MaxAge { // it may come back with a snapshot
-			from = min(from, m.Until)
-		}
-		if m.Until == present || unsure[m.Id] {
+		if unsure[m.Id] {
 			own.Met[i] = &pb.Member{Id: m.Id, Name: m.Name, Until: present}
 		}
 	}
-	from -= int64(n.cfg.DrainTimeout) + n.slack()
-	if len(before) > 0 { // members that have stopped with the last process may still come back
-		from = own.Born
-	} else if from > own.Born {
-		own.CompleteAfter = max(own.CompleteAfter, from)
-	}
 	for _, g := range groups {
-		own.Logs = append(own.Logs, g.logSince(from))
+		own.Logs = append(own.Logs, pack(n.logSince(g, own.Born)))
 	}
-	return append([]*pb.Process{own}, before[:min(len(before), maxBefore-1)]...)
+	all, room := []*pb.Process{own}, maxBeforeBytes
+	for _, p := range before {
+		if len(all) == maxBefore || since(p.Self.GetUntil()) > n.answersFor() && len(all) > 1 {
+			break
+		}
+		all = append(all, within(p, &room))
+	}
+	return all
+}
+
+// within returns a process without the logs for which there is no room. These count as lost.
+func within(p *pb.Process, room *int) *pb.Process {
+	short := &pb.Process{Self: p.Self, Born: p.Born, Met: p.Met, CompleteAfter: p.CompleteAfter, Version: p.Version}
+	for _, log := range p.Logs {
+		if len(log.Packed) > *room {
+			log = &pb.Log{Group: log.Group, CompleteAfter: p.Self.GetUntil()}
+		}
+		short.Logs, *room = append(short.Logs, log), *room-len(log.Packed)
+	}
+	return short
 }
 
 // Answer answers the question of another member.
@@ -178,6 +222,9 @@ func (n *Node) Answer(question []byte) ([]byte, error) {
 	q := new(pb.Question)
 	if err := proto.Unmarshal(question, q); err != nil {
 		return nil, fmt.Errorf("malformed question: %w", err)
+	}
+	if q.Meeting != nil {
+		return proto.Marshal(n.answerMeeting(q))
 	}
 	return proto.Marshal(n.answer(q))
 }
@@ -188,9 +235,13 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 	n.mu.Unlock()
 	own, before := n.current()
 	stopped := now() - q.StoppedNsAgo
-	a := &pb.Answer{Restoring: n.restores[string(q.Group)].isUnderWay(), WentOn: own.Born < stopped}
+	restores := n.restores[string(q.Group)]
+	a := &pb.Answer{
+		Restoring: slices.ContainsFunc(restores, (*restore).isUnderWay), WentOn: own.Born < stopped,
+		Moving: slices.ContainsFunc(restores, (*restore).isMoving) || !n.cfg.Handoff.IsDone(),
+	}
 	if from, _ := relevantFrom(own, q, stopped); g != nil && q.WantsWrites {
-		own.Logs = append(own.Logs, g.logSince(from-n.slack()))
+		own.Logs = append(own.Logs, n.logSince(g, from-n.slack()))
 	}
 	var covered []uint64
 	for _, p := range append([]*pb.Process{own}, before...) {
@@ -238,11 +289,11 @@ func (n *Node) report(a *pb.Answer, p *pb.Process, q *pb.Question, from int64, w
 			continue
 		}
 		a.Incomplete = a.Incomplete || log.CompleteAfter >= from
-		for _, w := range log.Writes {
+		for _, w := range unpack(log) {
 			if w.At < from-n.slack() {
 				continue
 			}
-			told := &pb.Write{Key: w.Key, Version: w.Version, Prefix: w.Prefix}
+			told := &pb.Write{Key: w.Key, Version: w.Version, Prefix: w.Prefix, Learned: w.Learned}
 			if a.Writes = append(a.Writes, told); !wasThere {
 				told.At = w.At
 			}

@@ -5,17 +5,28 @@
 // of them:
 //
 //   - Each process remembers whom it has met. A snapshot has that list and the process's log.
-//   - The next process of the member answers for the one before, from its snapshot.
+//   - The next processes of the member answer for it, from the snapshot.
 //   - A member needs an answer for each process on its own list, and for each one that those have
 //     met since. If one has crashed, nobody answers for it, and nothing is restored.
 //
 // From the answers on, writes reach the member as usual. So it stores the entries like those that
-// another member hands over. A file is removed when it is opened, so no later process finds it.
+// another member hands over.
+//
+// A process that none of them has met was like the other side of a partition. Its writes are
+// applied once its member is back: see past.go.
+//
+// A snapshot is one or more files, and each of them is restored by these rules.
 //
 //	snapshot.go  a process's start and end
+//	dir.go       the files of the directory, and why a crash voids them
 //	file.go      the format
+//	save.go      what a member that leaves writes
+//	spill.go     what a member evicts for the entries of one that leaves
 //	history.go   what a process answers
-//	restore.go   how a group is restored, and which Gets wait for that
+//	past.go      the writes of processes that a cluster has never met
+//	restore.go   when a group is restored, and which Gets wait for that
+//	cover.go     whose logs a restore needs
+//	put.go       which entries it stores
 package snapshot
 
 import (
@@ -25,29 +36,26 @@ import (
 	"io/fs"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"github.com/rs/zerolog"
 
-	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// FileName is the name of a snapshot in its directory.
-const FileName = "p2pcache.snapshot"
-
 // Config is what a Node needs of its member. The first fields are those of node.Config.
 type Config struct {
-	Dir, Cluster         string
-	MaxAge, DrainTimeout time.Duration
+	Dir, Cluster string
+	MaxAge       time.Duration
 
 	Context context.Context   // ends when the member is closed
 	Go      func(func()) bool // runs a function in a goroutine; false if the member is closed
@@ -66,22 +74,71 @@ type Config struct {
 // other members. Call Init before any other method. The methods may be called concurrently.
 type Node struct {
 	cfg Config
+	dir dir
 
-	// These are set by Open. They stay nil if there is no snapshot.
-	path     string
-	file     *os.File
-	restores map[string]*restore // by the names of the groups
+	// These are set by Open.
+	sources  []*source
+	restores map[string][]*restore // by the names of the groups
 
-	mu      sync.Mutex // guards following
-	history history
-	groups  map[string]*Group
-	unread  int // restores that still need file
+	mu       sync.Mutex // guards following
+	history  history
+	meetings meetings
+	groups   map[string]*Group
+	spills   []*spill
+	without  map[string]bool // the names of the members that no restore waits for
+	saving   bool            // a Saver will release the directory
+	closed   bool
+}
+
+// Group is what snapshots need of a cache group. Set the exported fields before the first use.
+type Group struct {
+	Node    *Node
+	Name    string
+	Context context.Context // ends when the group is closed
+	Store   *store.Store
+	Tenure  *tenure.Group
+
+	MaxKeyBytes, MaxValueBytes int // they may be lower than when the snapshot was saved
+
+	// TTLOf returns the TTL for a key whose loaded value has none, or 0.
+	TTLOf func(key string) time.Duration
+
+	origin   atomic.Pointer[origin]
+	restores atomic.Pointer[restores] // nil unless some are under way
+	storing  sync.Mutex               // held by the restore that stores entries
+	evicted  evicted
+}
+
+// origin tells from where a group loads its values. The zero value matches any origin.
+type origin struct {
+	hash  uint64
+	since uint64 // values that were loaded with a lower version are from another origin
+}
+
+// SetOriginID implements node.Group.SetOriginID. The first call must come before Add.
+func (g *Group) SetOriginID(id string) {
+	var next origin
+	if id != "" {
+		next.hash = xxhash.Sum64String(id)
+	}
+	switch was := g.origin.Load(); {
+	case was == nil:
+	case was.hash == next.hash:
+		return
+	default:
+		next.since = g.Store.Handoff.Clock.Now()
+	}
+	g.origin.Store(&next)
 }
 
 // Init prepares a Node.
 func (n *Node) Init(cfg Config) {
-	n.cfg, n.groups, n.path = cfg, make(map[string]*Group), filepath.Join(cfg.Dir, FileName)
-	n.history = history{self: &pb.Member{Id: rand.Uint64(), Until: present}, born: now(), met: make(map[uint64]*pb.Member)}
+	n.cfg, n.dir = cfg, dir{path: cfg.Dir, log: cfg.Logger}
+	n.groups, n.without = make(map[string]*Group), make(map[string]bool)
+	n.history = history{
+		self: &pb.Member{Id: rand.Uint64(), Until: present}, born: now(), bornVersion: cfg.Clock.Now(), met: make(map[uint64]*pb.Member),
+	}
+	n.meetings = meetings{past: past{now(), make(map[uint64]int64)}, own: make(map[uint64]int64), asks: cfg.Dir != ""}
 }
 
 // now returns the time of day, because only that goes on between two processes.
@@ -89,277 +146,169 @@ func now() int64 { return time.Now().UnixNano() }
 
 func since(t int64) time.Duration { return time.Duration(now() - t) }
 
-// Open takes the snapshot out of its directory, if there is one. It must be called before the
-// member serves.
-func (n *Node) Open() {
+// Open locks the directory, and marks its snapshot as in use. It must be called before the member
+// serves. It fails only with ErrInUse: all else costs a line in the log.
+func (n *Node) Open(name string) error {
 	if n.cfg.Dir == "" {
-		return
+		return nil
 	}
-	switch err := n.open(); {
+	if err := n.dir.lock(); err != nil {
+		return err
+	}
+	switch err := n.open(name); {
 	case errors.Is(err, fs.ErrNotExist):
-		n.cfg.Logger.Info().Str("file", n.path).Msg("there is no snapshot: starting cold")
-		n.warnIfUnwritable()
+		n.cfg.Logger.Info().Str("file", n.dir.join(FileName)).Msg("there is no snapshot: starting cold")
+		n.dir.warnIfUnwritable()
 	case err != nil:
-		n.cfg.Logger.Warn().Err(err).Str("file", n.path).Msg("the snapshot is not used: starting cold")
+		n.cfg.Logger.Warn().Err(err).Str("file", n.dir.join(FileName)).Msg("the snapshot is not used: starting cold")
 	}
-}
-
-// warnIfUnwritable tells of a wrong directory while the operator can still correct it. At the stop,
-// that would be too late.
-func (n *Node) warnIfUnwritable() {
-	file, err := create(n.path + unfinished)
-	if err == nil {
-		err = errors.Join(file.Close(), os.Remove(file.Name()))
+	var used []string
+	for _, s := range n.sources {
+		used = append(used, s.name)
+		n.cfg.Go(s.expire)
 	}
-	if err != nil {
-		n.cfg.Logger.Warn().Err(err).Msg("cannot write into the directory for snapshots: the next start will be cold too")
-	}
-}
-
-func (n *Node) open() (err error) {
-	os.Remove(n.path + unfinished)
-	file, err := take(n.path)
-	if err != nil {
-		return err
-	}
-	index, restores, err := n.read(file)
-	if err != nil {
-		file.Close()
-		return err
-	}
-	n.file, n.restores = file, restores
-	n.mu.Lock()
-	n.history.before, n.unread = index.Processes, len(restores)+1
-	n.mu.Unlock()
-	n.cfg.Go(func() { n.expire(time.Unix(0, index.Saved).Add(n.cfg.MaxAge)) })
-	n.doneReading()
+	n.dir.removeOthers(used)
 	return nil
 }
 
-// take opens a file and removes it durably. If a process crashed after it has taken writes, the
-// next one would otherwise restore what they have replaced.
-func take(path string) (*os.File, error) {
-	file, err := os.Open(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	if err = errors.Join(err, os.Remove(path), syncDir(filepath.Dir(path))); err != nil {
-		file.Close()
-		return nil, err
-	}
-	return file, nil
-}
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
+func (n *Node) open(name string) error {
+	marked, err := n.dir.markInUse()
 	if err != nil {
 		return err
 	}
-	defer dir.Close()
-	return dir.Sync()
+	s, err := n.openSource(marked)
+	if err != nil {
+		return err
+	}
+	n.inherit(s.index) // even if the entries are too old: other members may need the logs
+	n.restores = make(map[string][]*restore)
+	if err := n.add(s, func(*pb.Section) bool { return true }); err != nil {
+		return err // the other files are older
+	}
+	if was := string(s.writer.Self.GetName()); was != name {
+		n.cfg.Logger.Warn().Str("saved_by", was).Str("dir", n.cfg.Dir).
+			Msg("the snapshot was saved under another name: using it, as this node has taken that member's place")
+	}
+	for _, kept := range s.index.Kept {
+		s, err := n.openSource(string(kept.Name))
+		if err == nil {
+			err = n.add(s, func(section *pb.Section) bool {
+				return slices.ContainsFunc(kept.Groups, func(group []byte) bool { return string(group) == string(section.Group) })
+			})
+		}
+		if err != nil {
+			n.cfg.Logger.Warn().Err(err).Str("file", n.dir.join(string(kept.Name))).Msg("a part of the snapshot is not used")
+		}
+	}
+	return nil
+}
+
+// source is a file whose sections wait to be restored.
+type source struct {
+	*reader
+	node     *Node
+	name     string
+	file     *os.File
+	writer   *pb.Process // without its logs
+	restores []*restore
+	unread   atomic.Int64 // restores that still need the file
 }
 
 // maxStepBack is by how much a clock may have been set back since a snapshot was saved.
 const maxStepBack = time.Second
 
-// read checks all of a file.
-func (n *Node) read(file *os.File) (*pb.Index, map[string]*restore, error) {
-	info, err := file.Stat()
+// openSource reads the index of a file. Its entries are checked when their group is made.
+func (n *Node) openSource(name string) (*source, error) {
+	file, size, err := n.dir.open(name)
 	if err != nil {
-		return nil, nil, err
-	}
-	index, err := readIndex(file, info.Size())
-	switch age := since(index.GetSaved()); {
-	case err != nil:
-	case string(index.Cluster) != n.cfg.Cluster:
-		err = fmt.Errorf("it is of another cluster, %q", index.Cluster)
-	case age > n.cfg.MaxAge:
-		err = fmt.Errorf("it is too old: %v, and at most %v are allowed", age.Round(time.Second), n.cfg.MaxAge)
-	case age < -maxStepBack || !n.cfg.Clock.Observe(index.Version):
-		err = errors.New("it is of a time to come: the clock was set back")
-	}
-	restores := make(map[string]*restore)
-	for _, section := range index.GetSections() {
-		if err == nil {
-			restores[string(section.Group)], err = newRestore(n, file, index, section)
-		}
-	}
-	return index, restores, err
-}
-
-// expire gives up the groups that are not restored when the snapshot is too old, or the node
-// closes.
-func (n *Node) expire(at time.Time) {
-	select {
-	case <-time.After(time.Until(at)):
-		n.mu.Lock()
-		n.history.before = nil
-		n.mu.Unlock()
-	case <-n.cfg.Context.Done(): // Commit still needs the earlier processes
-	}
-	for _, r := range n.restores {
-		if r.begun.CompareAndSwap(false, true) {
-			r.end()
-			n.doneReading()
-		}
-	}
-}
-
-// doneReading closes the file after its last use. That frees its room on the disk.
-func (n *Node) doneReading() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.unread--; n.unread == 0 {
-		n.file.Close()
-	}
-}
-
-// unfinished ends the name of a snapshot that is being written.
-const unfinished = ".unfinished"
-
-// Saver writes the snapshot of a member that leaves. A nil Saver does nothing.
-type Saver struct {
-	node  *Node
-	index *pb.Index
-	file  *syncingFile
-	w     *writer
-	took  time.Duration
-	err   error
-}
-
-// BeginLeave must be called before the member announces that it leaves. It returns nil if there is
-// no directory.
-func (n *Node) BeginLeave() *Saver {
-	if n.cfg.Dir == "" {
-		return nil
-	}
-	return &Saver{node: n, index: &pb.Index{Cluster: []byte(n.cfg.Cluster), Stopped: now()}}
-}
-
-// Save writes the entries that were not handed over, the hottest of each group first. It stops at
-// the deadline of ctx, and gives each group its share of the time. Further calls do nothing.
-func (s *Saver) Save(ctx context.Context) {
-	if s == nil || s.index.Saved != 0 {
-		return
-	}
-	s.index.Saved = now()
-	if s.file, s.err = create(s.node.path + unfinished); s.err != nil {
-		return
-	}
-	s.w = newWriter(s.file)
-	groups, left := s.node.allGroups(), float64(1)
-	for _, g := range groups {
-		left += float64(g.Store.Bytes())
-	}
-	for _, g := range groups {
-		end, _ := ctx.Deadline()
-		bytes := float64(g.Store.Bytes())
-		share, cancel := context.WithTimeout(ctx, time.Duration(float64(time.Until(end))*min(1, minShare+bytes/max(left, 1))))
-		s.index.Sections, left = append(s.index.Sections, s.saveGroup(share, g)), left-bytes
-		cancel()
-	}
-	s.took = since(s.index.Saved)
-}
-
-// minShare is the part of the time that a group gets even if it is small.
-const minShare = 0.1
-
-func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
-	// First: a write that comes during the loop may have missed its entry.
-	applied := g.logSince(s.index.Stopped - 2*s.node.slack())
-	section := &pb.Section{
-		Group: []byte(g.Name), Begin: s.w.offset, Applied: applied.Writes,
-		MaxBytes: g.Store.MaxBytes(), Replicas: int32(g.Store.Handoff.Replicas),
-	}
-	for key, e := range g.Store.All() {
-		if g.Store.Handoff.WasHandedOver(key, e.Version) || !g.prepare(ctx, key, &e) {
-			continue
-		}
-		if e.TTL > 0 {
-			e.TTL += since(s.index.Saved)
-		}
-		if section.Entries++; s.w.add(key, &e) && (ctx.Err() != nil || s.w.err != nil) {
-			break
-		}
-	}
-	section.End = s.w.endBlock(nil)
-	return section
-}
-
-// prepare reports whether an entry may be saved, and sets its TTL to that of its value. The mark of
-// a loaded value stays, because it says for how long the value may be served after that.
-func (g *Group) prepare(ctx context.Context, key string, e *lru.Entry) bool {
-	if e.Kind != lru.Owned || e.Absent || !g.Store.MaySave(ctx, key, e.Version) {
-		return false
-	}
-	if e.TTL == 0 {
-		return true
-	}
-	a := flight.Answer{Mark: uint64(expiry.MarkOf(e))}
-	g.Store.Expiry.SetLife(e, &a)
-	e.TTL = a.TTL
-	return a.From != flight.FromStale
-}
-
-// Commit adds the log, and puts the file in place. The member must be closed, so that the log has
-// all of its writes. If that fails, or Save was not called, there is no snapshot.
-func (s *Saver) Commit() {
-	if s == nil || s.index.Saved == 0 {
-		return
-	}
-	n, began, entries := s.node, time.Now(), int64(0)
-	if s.err == nil {
-		s.index.Version, s.index.Processes = n.cfg.Clock.NowWrite(), n.processes(s.index.Stopped)
-		s.err = errors.Join(s.w.end(s.index), s.file.close())
-	}
-	if s.err == nil {
-		s.err = errors.Join(os.Rename(n.path+unfinished, n.path), syncDir(n.cfg.Dir))
-	}
-	if s.err != nil {
-		os.Remove(n.path + unfinished)
-		n.cfg.Logger.Error().Err(s.err).Str("file", n.path).Msg("cannot save the snapshot: the next start will be cold")
-		return
-	}
-	for _, section := range s.index.Sections {
-		entries += section.Entries
-	}
-	n.cfg.Logger.Info().Str("file", n.path).Int64("entries", entries).Int64("bytes", s.w.offset).Dur("took_ms", s.took+time.Since(began)).
-		Msg("saved a snapshot")
-}
-
-// syncBytes is how much may be written before the disk must begin with it. So the disk works while
-// entries are written, and little is left for the time after the deadline.
-const syncBytes = 64 << 20
-
-// syncingFile is a new file whose content is on the disk soon after it is written.
-type syncingFile struct {
-	*os.File
-	unsynced int
-	synced   chan error // holds the result of the last Sync, unless that is running
-}
-
-// create creates a file that only its owner can read, and its directory.
-func create(path string) (*syncingFile, error) {
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, err
 	}
-	os.Remove(path)
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	f := &syncingFile{File: file, synced: make(chan error, 1)}
-	f.synced <- nil
-	return f, err
-}
-
-func (f *syncingFile) Write(b []byte) (int, error) {
-	if f.unsynced += len(b); f.unsynced >= syncBytes {
-		if err := <-f.synced; err != nil {
-			f.synced <- nil
-			return 0, err
-		}
-		f.unsynced = 0
-		go func() { f.synced <- f.Sync() }() // close waits for it
+	r, err := newReader(file, size)
+	switch {
+	case err != nil:
+	case string(r.index.Cluster) != n.cfg.Cluster:
+		err = fmt.Errorf("it is of another cluster, %q", r.index.Cluster)
+	case since(r.index.Saved) < -maxStepBack || !n.cfg.Clock.Observe(r.index.Version):
+		err = errors.New("it is of a time to come: the clock was set back")
 	}
-	return f.File.Write(b)
+	if err != nil {
+		file.Close()
+		return nil, err
+	}
+	p := r.index.Processes[0]
+	writer := &pb.Process{Self: p.Self, Born: p.Born, Met: p.Met, CompleteAfter: p.CompleteAfter}
+	return &source{reader: r, node: n, name: name, file: file, writer: writer}, nil
 }
 
-func (f *syncingFile) close() error { return errors.Join(<-f.synced, f.Sync(), f.Close()) }
+// add prepares the restores of some sections of a file, unless that is too old.
+func (n *Node) add(s *source, wanted func(*pb.Section) bool) error {
+	s.index.Processes = nil // their logs may be large
+	if age := since(s.index.Saved); age > n.cfg.MaxAge {
+		s.file.Close()
+		return fmt.Errorf("it is too old: %v, and at most %v are allowed", age.Round(time.Second), n.cfg.MaxAge)
+	}
+	for _, section := range s.index.Sections {
+		if wanted(section) {
+			r := newRestore(s, section)
+			s.restores, n.restores[string(section.Group)] = append(s.restores, r), append(n.restores[string(section.Group)], r)
+		}
+	}
+	if s.unread.Store(int64(len(s.restores))); len(s.restores) == 0 {
+		s.file.Close()
+	} else {
+		n.sources = append(n.sources, s)
+	}
+	return nil
+}
+
+// deadline returns when a file is too old.
+func (s *source) deadline() time.Time { return time.Unix(0, s.index.Saved).Add(s.node.cfg.MaxAge) }
+
+// expire gives up the sections whose groups were not made before the file is too old.
+func (s *source) expire() {
+	select {
+	case <-time.After(time.Until(s.deadline())):
+	case <-s.node.cfg.Context.Done():
+		return
+	}
+	for _, r := range s.restores {
+		if r.begun.CompareAndSwap(false, true) {
+			r.finish()
+		}
+	}
+}
+
+// doneReading removes a file after its last use.
+func (s *source) doneReading() {
+	if s.unread.Add(-1) == 0 {
+		s.file.Close()
+		s.node.dir.remove(s.name)
+	}
+}
+
+// Close gives up the directory, unless a Saver is still to do so. The member must be closed.
+func (n *Node) Close() {
+	n.mu.Lock()
+	saving := n.saving
+	n.closed = true
+	n.mu.Unlock()
+	if !saving {
+		n.release(nil)
+	}
+}
+
+// release closes all files, removes those in use but for some, and unlocks the directory.
+func (n *Node) release(kept []*pb.Kept) {
+	for _, s := range n.sources {
+		s.file.Close()
+	}
+	for _, s := range n.takeSpills() {
+		s.discard()
+	}
+	var names []string
+	for _, k := range kept {
+		names = append(names, string(k.Name))
+	}
+	n.dir.removeOthers(names)
+	n.dir.unlock()
+}

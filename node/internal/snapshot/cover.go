@@ -1,0 +1,129 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+// askWithin bounds the time for an answer, which may have a long log.
+const askWithin = 10 * time.Second
+
+// errUnknown means that it can never be known which keys were written.
+var errUnknown = errors.New("not all writes since the stop are known")
+
+// askAll returns the answers of all members, with this one's. It returns an error too, unless they
+// cover all processes that have run since the stop.
+func (r *restore) askAll(ctx context.Context, wantsWrites bool) ([]*pb.Answer, error) {
+	n := r.node
+	ctx, cancel := context.WithTimeout(ctx, askWithin)
+	defer cancel()
+	// Each member that answers must know this one already, and send it all later writes.
+	// Right after a join, the view has no Others yet, although the member is not alone.
+	hasLogs, v := n.cfg.Tenure.AwaitLogs(ctx), n.cfg.Peers.View()
+	if !hasLogs || v.OffRing || len(v.Others) == 0 && !v.IsAlone() {
+		return nil, errors.New("this member has not joined the others")
+	}
+	q := &pb.Question{
+		Group: r.section.Group, StoppedId: r.writer.Self.GetId(), StoppedNsAgo: int64(since(r.index.Stopped)), Static: v.Static, WantsWrites: wantsWrites,
+	}
+	answers, errs := make([]*pb.Answer, len(v.Others)), make([]error, len(v.Others))
+	own := n.answer(q)
+	task.Each(len(v.Others), func(i int) { answers[i], errs[i] = n.ask(ctx, v.Others[i], q) })
+	answers = append(answers, own)
+	if err := errors.Join(errs...); err != nil {
+		return answers, err
+	}
+	return answers, r.checkCover(v, answers)
+}
+
+func (n *Node) ask(ctx context.Context, p *peers.Peer, q *pb.Question) (*pb.Answer, error) {
+	ctx, cancel := context.WithTimeout(ctx, askWithin)
+	defer cancel()
+	a := new(pb.Answer)
+	question, _ := proto.Marshal(q) // cannot fail: it has no strings
+	answer, err := n.cfg.Ask(ctx, p, question)
+	switch {
+	case errors.Is(err, errors.ErrUnsupported):
+		return a, fmt.Errorf("%w: %s is of an earlier release", errUnknown, p.Name)
+	case err == nil:
+		err = proto.Unmarshal(answer, a)
+	}
+	if err != nil {
+		return a, fmt.Errorf("%s: %w", p.Name, err)
+	}
+	return a, nil
+}
+
+// checkCover returns nil if the answers cover each process that one of them names. Those that had
+// ended before the stop do not matter.
+func (r *restore) checkCover(v *peers.View, answers []*pb.Answer) error {
+	missing := make(map[uint64]string)
+	for _, a := range answers {
+		if a.Incomplete {
+			return fmt.Errorf("%w: a log has overflowed, or its group was closed", errUnknown)
+		}
+		for _, m := range a.Met {
+			missing[m.Id] = string(m.Name)
+		}
+	}
+	for _, m := range r.writer.Met {
+		if m.Until < r.index.Stopped {
+			delete(missing, m.Id)
+		}
+	}
+	for _, a := range answers {
+		for _, id := range a.Covered {
+			delete(missing, id)
+		}
+	}
+	r.waitFor(missing)
+	for id, name := range missing {
+		if p := v.Find(name); p != nil && (v.Static || p.ID != id && !r.node.isPresent(id)) {
+			return fmt.Errorf("%w: %s has started without its snapshot", errUnknown, name)
+		}
+	}
+	if len(missing) > 0 {
+		return fmt.Errorf("these members are not back: %s", strings.Join(slices.Compact(slices.Sorted(maps.Values(missing))), ", "))
+	}
+	return nil
+}
+
+// isPresent reports whether a process is in the view now.
+func (n *Node) isPresent(id uint64) bool {
+	return slices.ContainsFunc(n.cfg.Peers.View().Others, func(p *peers.Peer) bool { return p.ID == id })
+}
+
+// waitFor notes whose processes a restore still needs, and removes those that an operator has given
+// up from them.
+func (r *restore) waitFor(missing map[uint64]string) {
+	n := r.node
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	maps.DeleteFunc(missing, func(_ uint64, name string) bool { return n.without[name] })
+	r.missing = slices.Compact(slices.Sorted(maps.Values(missing)))
+}
+
+// RestoreWithout implements node.Node.RestoreWithout.
+func (n *Node) RestoreWithout(name string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, s := range n.sources {
+		if slices.ContainsFunc(s.restores, func(r *restore) bool { return !r.finished.Load() && slices.Contains(r.missing, name) }) {
+			n.without[name] = true
+			n.cfg.Logger.Warn().Str("peer", name).Msg("restoring the snapshot without a member: values that it has removed or replaced may return")
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,369 @@
+package snapshot
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+// Members may start, take writes and stop while all others are down. A restore does not wait for
+// them, because nobody knows that they have run. So values have a past, which says whose writes
+// they reflect. It goes where they go: to each process that meets their member, and into snapshots.
+//
+// Two processes that meet send each other their pasts. Each answers with the logs of its earlier
+// processes that the other one's past lacks. The receiver spreads these writes in its cluster.
+
+const (
+	// A past forgets the processes that it has known for longer than knownFor, and those beyond
+	// maxKnown. It then begins later.
+	knownFor = 24 * time.Hour
+	maxKnown = 1024
+
+	// clocksWithin is by how much the times in two pasts may differ for the same moment.
+	clocksWithin = int64(time.Minute)
+)
+
+// past says which processes may have taken writes that some values do not reflect: all that were
+// born after since, and are not known.
+type past struct {
+	since int64
+	known map[uint64]int64 // when each ID became known
+}
+
+func (p past) knows(id uint64) bool { _, known := p.known[id]; return known }
+
+// lacks reports whether the values may be older than the writes of a process.
+func (p past) lacks(id uint64, born int64) bool { return born > p.since && !p.knows(id) }
+
+// learn notes that the values reflect the writes of some processes.
+func (p past) learn(ids ...uint64) {
+	for _, id := range ids {
+		if !p.knows(id) {
+			p.known[id] = now()
+		}
+	}
+}
+
+// merge makes p the past of its own values and of others: it lacks what either of them lacks.
+func (p *past) merge(other past) {
+	maps.DeleteFunc(p.known, other.lacks)
+	for id, seen := range other.known {
+		if !p.knows(id) && !p.lacks(id, seen) {
+			p.known[id] = seen
+		}
+	}
+	p.since = min(p.since, other.since)
+}
+
+// trim bounds p. It never lacks more afterwards.
+func (p *past) trim() {
+	p.since = max(p.since, now()-int64(knownFor))
+	if over := len(p.known) - maxKnown; over > 0 {
+		p.since = max(p.since, slices.Sorted(maps.Values(p.known))[over-1]+clocksWithin+1)
+	}
+	maps.DeleteFunc(p.known, func(_ uint64, seen int64) bool { return seen < p.since-clocksWithin })
+}
+
+// encode returns p with its times counted back from one.
+func (p past) encode(at int64) *pb.Past {
+	encoded := &pb.Past{SinceNsAgo: at - p.since}
+	for id, seen := range p.known {
+		encoded.Known = append(encoded.Known, &pb.Known{Id: id, SeenNsAgo: at - seen})
+	}
+	return encoded
+}
+
+func decodePast(encoded *pb.Past, at int64) past {
+	p := past{at - encoded.GetSinceNsAgo(), make(map[uint64]int64)}
+	for _, k := range encoded.GetKnown() {
+		p.known[k.Id] = at - k.SeenNsAgo
+	}
+	return p
+}
+
+// past returns the past of a file's entries. Format 1 has only that of the process that wrote it.
+func (s *source) past() past {
+	if s.index.Past != nil {
+		return decodePast(s.index.Past, s.index.Saved)
+	}
+	p := past{max(s.writer.Born, s.writer.CompleteAfter), map[uint64]int64{s.writer.Self.GetId(): s.writer.Born}}
+	for _, m := range s.writer.Met {
+		p.known[m.Id] = min(m.Until, s.index.Saved)
+	}
+	return p
+}
+
+// meetings is the past of all values in a process's cluster.
+type meetings struct {
+	past    past
+	own     map[uint64]int64 // the part of past.known that no merge removes: processes whose writes have come here
+	firstAt int64            // when this process first met another one
+	asks    bool             // this member or another one has a directory
+	begun   bool             // see beginPastLocked
+	open    int              // questions without an answer
+}
+
+// learn notes that the writes of some processes reach this one.
+func (m *meetings) learn(ids ...uint64) {
+	past{known: m.own}.learn(ids...)
+	m.past.learn(ids...)
+	m.trim()
+}
+
+func (m *meetings) merge(other past) {
+	m.past.merge(other)
+	maps.Copy(m.past.known, m.own)
+	m.trim()
+}
+
+func (m *meetings) trim() {
+	m.past.trim()
+	maps.DeleteFunc(m.own, func(_ uint64, seen int64) bool { return seen < now()-int64(knownFor) })
+}
+
+// pastAsOf returns the past of the member's values, with its times counted back from one.
+func (n *Node) pastAsOf(at int64) *pb.Past {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.meetings.past.encode(at)
+}
+
+// arriveLocked notes that this process has met some others for the first time, and asks them.
+func (n *Node) arriveLocked(arrived []*peers.Peer) {
+	m := &n.meetings
+	inCluster := m.firstAt != 0 && !n.cfg.Tenure.IsJoining() && !n.cfg.Tenure.IsBehind()
+	n.beginPastLocked()
+	m.firstAt = cmp.Or(m.firstAt, now())
+	for _, p := range arrived {
+		var strangerSince int64
+		if inCluster && !m.past.knows(p.ID) {
+			strangerSince = m.past.since
+		}
+		if m.learn(p.ID); m.asks {
+			n.beginMeetingLocked(p, strangerSince)
+		}
+	}
+}
+
+// beginPastLocked must be called before the past is sent or merged. A process that is empty until
+// then has no value that could be older than a write.
+func (n *Node) beginPastLocked() {
+	m := &n.meetings
+	if m.begun {
+		return
+	}
+	m.begun = true
+	for _, g := range n.groups {
+		if g.Store.Len() > 0 {
+			return
+		}
+	}
+	m.past.since = now()
+}
+
+// adopt merges the past of entries that are about to be restored. If the member's past lacks more
+// then, the others must hear of it, because they may get these entries.
+func (n *Node) adopt(restored past) {
+	others := n.cfg.Peers.View().Others
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m := &n.meetings
+	n.beginPastLocked()
+	was, wasKnown := m.past.since, len(m.past.known)
+	if m.merge(restored); m.past.since < was || len(m.past.known) < wasKnown {
+		for _, p := range others {
+			n.beginMeetingLocked(p, 0)
+		}
+	}
+}
+
+func (n *Node) beginMeetingLocked(p *peers.Peer, strangerSince int64) {
+	started := n.cfg.Go(func() {
+		for pause := firstPause; !n.meet(p, strangerSince) && n.isPresent(p.ID) && n.cfg.Context.Err() == nil; {
+			pause = n.pause(n.cfg.Context, pause)
+		}
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.meetings.open--
+	})
+	if started {
+		n.meetings.open++
+	}
+}
+
+// awaitMeetings waits for the open questions, for a term at most. Otherwise a member that leaves
+// could hand over values without their past.
+func (n *Node) awaitMeetings(ctx context.Context) {
+	end, limited := ctx.Deadline()
+	patience := n.cfg.Tenure.Term()
+	if limited {
+		patience = min(patience, time.Until(end)/10)
+	}
+	for began := time.Now(); time.Since(began) < patience && ctx.Err() == nil; time.Sleep(min(firstPause, patience)) {
+		n.mu.Lock()
+		open := n.meetings.open
+		n.mu.Unlock()
+		if open == 0 {
+			return
+		}
+	}
+}
+
+// meet exchanges pasts with another process, and spreads the writes that this one has lacked. It
+// reports whether that is done.
+func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
+	n.mu.Lock()
+	meeting := &pb.Meeting{Past: n.meetings.past.encode(now()), AskerId: n.history.self.Id}
+	n.mu.Unlock()
+	if strangerSince != 0 {
+		meeting.StrangerSinceNsAgo = int64(since(strangerSince))
+	}
+	a, err := n.ask(n.cfg.Context, p, &pb.Question{Meeting: meeting})
+	if err != nil || a.Past == nil {
+		return err == nil || errors.Is(err, errors.ErrUnsupported) // it is of an earlier release
+	}
+	theirs := decodePast(a.Past, now())
+	for _, g := range n.allGroups() {
+		n.spread(g, writesOf(g, a.Unmet), p.Name)
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.meetings.learn(a.Earlier...)
+	n.meetings.merge(theirs)
+	return true
+}
+
+// writesOf returns the writes of a group in the answer to a meeting.
+func writesOf(g *Group, unmet []*pb.Log) (writes []*pb.Write) {
+	for _, log := range unmet {
+		if len(log.Group) == 0 || string(log.Group) == g.Name {
+			writes = append(writes, log.Writes...)
+		}
+	}
+	return writes
+}
+
+func (n *Node) spread(g *Group, unmet []*pb.Write, from string) {
+	var writes []tenure.Write
+	for _, w := range unmet {
+		if n.cfg.Clock.Observe(w.Version) {
+			writes = append(writes, tenure.Write{Key: string(w.Key), Version: w.Version, Prefix: w.Prefix})
+		}
+	}
+	if len(writes) == 0 {
+		return
+	}
+	g.Tenure.Spread(g.Context, writes)
+	if slices.ContainsFunc(writes, func(w tenure.Write) bool { return w.Prefix && w.Key == "" }) {
+		n.cfg.Logger.Warn().Str("group", g.Name).Str("peer", from).
+			Msg("a member has purged the group while it ran apart, or taken more writes than its log holds: dropping older values")
+		return
+	}
+	n.cfg.Logger.Info().Str("group", g.Name).Str("peer", from).Int("writes", len(writes)).Msg("applied the writes that a member has taken while it ran apart")
+}
+
+// unmetWrites returns the writes that the entries of a restore may lack from before their stop. It
+// adds their processes to the past of the entries.
+func (r *restore) unmetWrites(ctx context.Context, g *Group, p past) (writes []*pb.Write, err error) {
+	n, others := r.node, r.node.cfg.Peers.View().Others
+	q := &pb.Question{Group: r.section.Group, Meeting: &pb.Meeting{Past: p.encode(now())}}
+	answers, errs := make([]*pb.Answer, len(others)), make([]error, len(others))
+	task.Each(len(others), func(i int) {
+		if answers[i], errs[i] = n.ask(ctx, others[i], q); errors.Is(errs[i], errors.ErrUnsupported) {
+			errs[i] = nil
+		}
+	})
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+	for _, a := range append(answers, n.answerMeeting(q)) {
+		writes = append(writes, writesOf(g, a.Unmet)...)
+		p.learn(a.Earlier...)
+	}
+	return writes, nil
+}
+
+// answerMeeting returns this process's past, and the logs that the asker's past lacks.
+func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
+	groups, theirs := n.allGroups(), decodePast(q.Meeting.Past, now())
+	own, before := n.current()
+	a := new(pb.Answer)
+	for _, p := range before {
+		if a.Earlier = append(a.Earlier, p.Self.GetId()); theirs.lacks(p.Self.GetId(), p.Born) {
+			a.Unmet = append(a.Unmet, unmetLogs(p, q.Group, present)...)
+		}
+	}
+	if len(q.Group) > 0 {
+		return a
+	}
+	if until := n.apartUntil(q.Meeting, theirs); until != 0 {
+		for _, g := range groups {
+			own.Logs = append(own.Logs, n.logSince(g, own.Born))
+		}
+		own.Version = n.cfg.Clock.NowWrite()
+		a.Unmet = append(a.Unmet, unmetLogs(own, nil, until)...)
+	}
+	others := n.cfg.Peers.View().Others
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m := &n.meetings
+	n.beginPastLocked()
+	a.Past = m.past.encode(now())
+	if m.merge(theirs); !m.asks {
+		m.asks = true
+		for _, p := range others {
+			n.beginMeetingLocked(p, 0)
+		}
+	}
+	return a
+}
+
+// apartUntil returns until when this process was in another cluster than the asker, which had no
+// member in common with it. It returns 0 if it was not. Package tenure covers all other meetings.
+func (n *Node) apartUntil(meeting *pb.Meeting, theirs past) int64 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m, until := &n.meetings, now()
+	if meeting.StrangerSinceNsAgo == 0 || n.history.born <= until-meeting.StrangerSinceNsAgo {
+		return 0
+	}
+	for id := range n.history.met {
+		if seen, known := theirs.known[id]; id == meeting.AskerId {
+			until = min(until, m.own[id])
+		} else if known {
+			until = min(until, max(seen, m.own[id]))
+		}
+	}
+	if m.firstAt == 0 || until <= m.firstAt {
+		return 0
+	}
+	return until
+}
+
+// unmetLogs returns the writes of a process up to a time, for one group or for all. A purge stands
+// for those that it has forgotten.
+func unmetLogs(p *pb.Process, group []byte, until int64) (logs []*pb.Log) {
+	purge := []*pb.Write{{Prefix: true, Version: p.Version}}
+	if p.CompleteAfter >= p.Born {
+		return []*pb.Log{{Writes: purge}}
+	}
+	for _, log := range p.Logs {
+		switch {
+		case len(group) > 0 && string(log.Group) != string(group):
+		case log.CompleteAfter != 0:
+			logs = append(logs, &pb.Log{Group: log.Group, Writes: purge})
+		default:
+			writes := slices.DeleteFunc(unpack(log), func(w *pb.Write) bool { return w.At > until })
+			logs = append(logs, &pb.Log{Group: log.Group, Writes: writes})
+		}
+	}
+	return logs
+}

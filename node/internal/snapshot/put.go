@@ -1,0 +1,229 @@
+package snapshot
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+)
+
+const (
+	// relearnEvery is how often a member looks at its own log while it stores entries. It forgets
+	// tombstones sooner than that log.
+	relearnEvery = time.Second
+
+	// checkBytes is after how many bytes of entries a member reads the clock again.
+	checkBytes = 32 << 10
+
+	// One part in spareShare of a group counts as taken, because the store takes memory in steps.
+	spareShare = 16
+)
+
+// putter stores the entries of a restore whose keys were not written.
+type putter struct {
+	*restore
+	group   *Group
+	written *writes
+
+	learned int64         // when written last got the member's own log
+	age     time.Duration // of the file
+
+	stored, ofOtherOrigin int64
+}
+
+// putAll stores all entries. If the group has become smaller, it leaves out those that would cause
+// an eviction: that would take the hottest ones, which come first.
+func (p *putter) putAll() error {
+	store, length := p.group.Store, p.section.End-p.section.Begin
+	isSmaller, room := store.MaxBytes() < cmp.Or(p.section.MaxBytes, length), float64(min(store.MaxBytes(), length))
+	return p.each(func(key string, e *entry, offset int64) bool {
+		return isSmaller && !p.hasRoomFor(key, e) || p.put(key, e, float64(offset)/room)
+	})
+}
+
+// putSpilled stores the entries of a spill, which may be more than the group holds. Those of other
+// members come first, and are handed over whenever the store is full.
+func (p *putter) putSpilled() error {
+	h, batch := p.group.Store.Handoff, 0
+	isOwn := func(key string) bool { return h.Members.View().Holds(h.Space.Hash(key), h.Replicas) }
+	handOver := func() {
+		p.node.cfg.Handoff.Redistribute(p.group.Context, h, false)
+		batch = 0
+	}
+	var later []int64 // the offsets of the others: by then, their keys may have other holders
+	err := p.each(func(key string, e *entry, offset int64) bool {
+		if isOwn(key) {
+			later = append(later, offset)
+			return true
+		}
+		if !p.hasRoomFor(key, e) && int64(batch) > h.Store.MaxBytes()/spareShare/2 {
+			handOver()
+		}
+		batch += len(key) + len(e.value) + lru.EntryOverhead
+		return p.put(key, e, 1)
+	})
+	if handOver(); err != nil {
+		return err
+	}
+	return p.each(func(key string, e *entry, offset int64) bool {
+		_, isLeft := slices.BinarySearch(later, offset)
+		return !isLeft || p.put(key, e, 1)
+	})
+}
+
+func (p *putter) hasRoomFor(key string, e *entry) bool {
+	store := p.group.Store
+	return store.Bytes()+int64(len(key)+len(e.value)) <= store.MaxBytes()-store.MaxBytes()/spareShare
+}
+
+// each calls do with the entries, and with how many bytes of entries are read. It fails with
+// errStopped if do returns false, or the group closes.
+func (p *putter) each(do func(key string, e *entry, offset int64) bool) error {
+	var offset, checkAt int64
+	goesOn := true
+	err := p.entries(p.section, func(key []byte, e *entry) bool {
+		if offset += int64(len(key) + len(e.value) + 1); offset >= checkAt {
+			checkAt, p.age = offset+checkBytes, max(since(p.index.Saved), 0)
+			p.relearn()
+		}
+		goesOn = p.group.Context.Err() == nil && do(string(key), e, offset)
+		return goesOn
+	})
+	if !goesOn {
+		return errStopped
+	}
+	return err
+}
+
+// relearn adds the writes that have come while entries were stored.
+func (p *putter) relearn() {
+	if since(p.learned) > relearnEvery {
+		from := p.learned - int64(relearnEvery)
+		p.learned = now()
+		p.written.add(p.node.logSince(p.group, from).Writes)
+	}
+}
+
+// put stores an entry, unless it has expired or may have been replaced. Its place in the file is
+// from 0 to 1. put returns false if the member is leaving.
+func (p *putter) put(key string, saved *entry, place float64) bool {
+	g, hash := p.group, p.group.Store.Handoff.Space.Hash(key)
+	e, ok := p.revive(key, saved)
+	if !ok || len(key) > g.MaxKeyBytes || len(e.Value) > g.MaxValueBytes || p.written.replace(hash, key, e.Version) {
+		return true
+	}
+	return p.node.cfg.Handoff.Accept(func() {
+		if g.Store.Flights.PutIfNewer(hash, key, e) {
+			p.stored++
+			g.markHot(key, place)
+		}
+	})
+}
+
+// revive returns what the store keeps of a saved entry, and false if that is nothing.
+func (p *putter) revive(key string, saved *entry) (lru.Entry, bool) {
+	g, e, isLoaded := p.group, lru.Entry{Value: saved.value, Version: saved.version}, !hlc.IsWrite(saved.version)
+	if was, is := p.section.Origin, g.origin.Load().hash; isLoaded && was != 0 && is != 0 && was != is {
+		p.ofOtherOrigin++
+		return e, false
+	}
+	policy, life := g.Store.Expiry, saved.life
+	if p.format == 1 && life.Expires {
+		present := policy.NewLife(life.Fresh, life.Mark)
+		life.StaleFor, life.StaleIfError = present.StaleFor, present.StaleIfError
+	}
+	life, ok := life.Aged(p.age)
+	if isLoaded && !life.Expires {
+		life = policy.NewLife(policy.Jittered(g.TTLOf(key)), 0)
+	}
+	return e, ok && policy.Apply(life, &e)
+}
+
+// markHot counts uses of an entry whose place in the file is from 0 to 1. The hottest entries are
+// stored first, so without uses they would also be evicted first.
+func (g *Group) markHot(key string, place float64) {
+	for _, hotBefore := range [...]float64{0.5, 0.25, 0.125} {
+		if place < hotBefore {
+			g.Store.Get(key)
+		}
+	}
+}
+
+// writes are the writes that a snapshot's entries do not reflect.
+type writes struct {
+	hash     func(key string) uint64
+	applied  map[write]uint64  // the highest versions that the entries reflect
+	keys     map[uint64]uint64 // the highest versions, by the hashes of the keys
+	prefixes map[string]uint64
+	lengths  []int // of the prefixes
+}
+
+type write struct {
+	key    string
+	prefix bool
+}
+
+func newWrites(applied []*pb.Write, hash func(string) uint64) *writes {
+	w := &writes{hash: hash, applied: make(map[write]uint64), keys: make(map[uint64]uint64), prefixes: make(map[string]uint64)}
+	for _, one := range applied {
+		id := write{string(one.Key), one.Prefix}
+		w.applied[id] = max(w.applied[id], one.Version)
+	}
+	return w
+}
+
+func (w *writes) add(some []*pb.Write) {
+	for _, one := range some {
+		switch key := string(one.Key); {
+		case one.Version <= w.applied[write{key, one.Prefix}]:
+		case !one.Prefix:
+			w.keys[w.hash(key)] = max(w.keys[w.hash(key)], one.Version)
+		default:
+			if w.prefixes[key] = max(w.prefixes[key], one.Version); !slices.Contains(w.lengths, len(key)) {
+				w.lengths = append(w.lengths, len(key))
+			}
+		}
+	}
+}
+
+// addLater has the writes that only processes after the stop know replace entries of any version.
+// The clock of such a process may be behind the versions in the snapshot. It may also have learned
+// an earlier write. Then that is older than the process, or one that was there at the stop knows it.
+func (w *writes) addLater(answers []*pb.Answer) {
+	type versioned struct {
+		write
+		version uint64
+	}
+	onlyLater := make(map[versioned]bool)
+	for _, a := range answers {
+		for _, one := range a.Writes {
+			if one.Learned && one.At != 0 {
+				continue
+			}
+			id := versioned{write{string(one.Key), one.Prefix}, one.Version}
+			only, seen := onlyLater[id]
+			onlyLater[id] = one.At != 0 && (only || !seen)
+		}
+	}
+	for id, only := range onlyLater {
+		if only {
+			w.add([]*pb.Write{{Key: []byte(id.key), Prefix: id.prefix, Version: math.MaxUint64}})
+		}
+	}
+}
+
+// replace reports whether a write may have replaced an entry. If a clock was ahead, a value that
+// was loaded before a write has a higher version than the write.
+func (w *writes) replace(hash uint64, key string, version uint64) bool {
+	last := w.keys[hash]
+	for _, length := range w.lengths {
+		if length <= len(key) {
+			last = max(last, w.prefixes[key[:length]])
+		}
+	}
+	return last > version || last > 0 && !hlc.IsWrite(version)
+}

@@ -1,0 +1,180 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+)
+
+// Saver writes the snapshot of a member that leaves. A nil Saver does nothing.
+type Saver struct {
+	node  *Node
+	index *pb.Index
+	file  *syncingFile
+	w     *writer
+	left  int64 // entries for which there was no time
+	took  time.Duration
+	err   error
+}
+
+// BeginLeave must be called before the member announces that it leaves. It returns nil if there is
+// no directory. Otherwise the caller must call Commit.
+func (n *Node) BeginLeave(ctx context.Context) *Saver {
+	n.awaitMeetings(ctx)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.saving = n.cfg.Dir != "" && !n.closed; !n.saving {
+		return nil
+	}
+	return &Saver{node: n, index: &pb.Index{Cluster: []byte(n.cfg.Cluster), Stopped: now()}}
+}
+
+// Save writes the entries that were not handed over, the hottest of each group first. It stops at
+// the deadline of ctx, and gives each group its share of the time. Further calls do nothing.
+func (s *Saver) Save(ctx context.Context) {
+	if s == nil || s.index.Saved != 0 {
+		return
+	}
+	s.index.Saved = now()
+	if s.file, s.err = s.node.dir.create(); s.err != nil {
+		return
+	}
+	s.w = newWriter(s.file)
+	groups, left := s.node.allGroups(), float64(1)
+	for _, g := range groups {
+		left += float64(g.Store.Bytes())
+	}
+	for _, g := range groups {
+		end, _ := ctx.Deadline()
+		bytes := float64(g.Store.Bytes())
+		share, cancel := context.WithTimeout(ctx, time.Duration(float64(time.Until(end))*min(1, minShare+bytes/max(left, 1))))
+		s.index.Sections, left = append(s.index.Sections, s.saveGroup(share, g)), left-bytes
+		cancel()
+	}
+	s.took = since(s.index.Saved)
+}
+
+// minShare is the part of the time that a group gets even if it is small.
+const minShare = 0.1
+
+func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
+	section, unseen := g.newSection(s.w), int64(g.Store.Len())
+	// First: a write that comes during the loop may have missed its entry.
+	section.Applied = s.node.logSince(g, s.index.Stopped-2*s.node.slack()).Writes
+	for key, e := range g.Store.All() {
+		if unseen--; !g.isWorthSaving(&e) || g.Store.Handoff.WasHandedOver(key, e.Version) || !g.Store.MaySave(ctx, key, e.Version) {
+			continue
+		}
+		if section.Entries++; s.w.add(key, g.entryOf(&e, s.index.Saved)) && (ctx.Err() != nil || s.w.err != nil) {
+			s.left += max(unseen, 0)
+			break
+		}
+	}
+	section.End = s.w.endBlock(nil)
+	return section
+}
+
+// newSection returns the section for the entries that w writes next.
+func (g *Group) newSection(w *writer) *pb.Section {
+	return &pb.Section{
+		Group: []byte(g.Name), Begin: w.offset,
+		MaxBytes: g.Store.MaxBytes(), Replicas: int32(g.Store.Handoff.Replicas), Origin: g.origin.Load().hash,
+	}
+}
+
+// isWorthSaving reports whether an entry is a value of this member, and not from an earlier origin.
+func (g *Group) isWorthSaving(e *lru.Entry) bool {
+	return e.Kind == lru.Owned && !e.Absent && (hlc.IsWrite(e.Version) || e.Version >= g.origin.Load().since)
+}
+
+// entryOf returns an entry that was just read from the store, for a file that was begun at a time.
+func (g *Group) entryOf(e *lru.Entry, saved int64) *entry {
+	life := g.Store.Expiry.LifeOf(e)
+	if life.Expires { // saves the others a reading of the clock
+		life, _ = life.Aged(-since(saved))
+	}
+	return &entry{e.Value, e.Version, life}
+}
+
+// Commit adds the log, puts the file in place, and gives up the directory. The member must be
+// closed, so that the log has all of its writes. If that fails, or Save was not called, there is no
+// snapshot.
+func (s *Saver) Commit() {
+	if s == nil {
+		return
+	}
+	n, began := s.node, time.Now()
+	if s.index.Saved == 0 {
+		n.release(nil)
+		return
+	}
+	entries, err := s.commit()
+	if err != nil {
+		n.release(nil)
+		n.cfg.Logger.Error().Err(err).Str("file", n.dir.join(FileName)).Msg("cannot save the snapshot: the next start will be cold")
+		return
+	}
+	n.release(s.index.Kept)
+	n.cfg.Logger.Info().Str("file", n.dir.join(FileName)).Int64("entries", entries.saved).Int64("bytes", s.w.offset).
+		Int64("unrestored", entries.unrestored).Int64("spilled", entries.spilled).Dur("took_ms", s.took+time.Since(began)).Msg("saved a snapshot")
+	if s.left > 0 {
+		n.cfg.Logger.Warn().Int64("entries", s.left).Msg("the time to leave was too short to save the coldest entries")
+	}
+}
+
+// counts says how many entries a snapshot has.
+type counts struct{ saved, unrestored, spilled int64 }
+
+func (s *Saver) commit() (entries counts, err error) {
+	n := s.node
+	if s.err != nil {
+		return entries, s.err
+	}
+	s.index.Version = n.cfg.Clock.NowWrite()
+	s.index.Processes, s.index.Past = n.processes(s.index.Version), n.pastAsOf(s.index.Saved)
+	for _, section := range s.index.Sections {
+		entries.saved += section.Entries
+	}
+	entries.unrestored, entries.spilled = s.keepUnrestored(), s.keepSpills()
+	if err := errors.Join(s.w.end(s.index), s.file.close()); err != nil {
+		return entries, err
+	}
+	return entries, n.dir.rename(s.file.name, FileName)
+}
+
+// keepUnrestored adds the sections to the snapshot that this process has neither restored nor
+// dropped. It returns the number of their entries.
+func (s *Saver) keepUnrestored() (entries int64) {
+	for _, source := range s.node.sources {
+		kept := &pb.Kept{Name: []byte(source.name)}
+		for _, r := range source.restores {
+			if r.section.Entries > 0 && !r.finished.Load() {
+				kept.Groups, entries = append(kept.Groups, r.section.Group), entries+r.section.Entries
+			}
+		}
+		if len(kept.Groups) > 0 {
+			s.index.Kept = append(s.index.Kept, kept)
+		}
+	}
+	return entries
+}
+
+// keepSpills adds the spills to the snapshot, and returns the number of their entries.
+func (s *Saver) keepSpills() (entries int64) {
+	own := s.index.Processes[0]
+	for _, spill := range s.node.takeSpills() {
+		index := &pb.Index{
+			Cluster: s.index.Cluster, Version: s.index.Version, Past: s.node.pastAsOf(spill.began),
+			Processes: []*pb.Process{{Self: own.Self, Born: own.Born, Met: own.Met}},
+		}
+		if spill.end(index) {
+			s.index.Kept = append(s.index.Kept, &pb.Kept{Name: []byte(spill.file.name), Groups: [][]byte{spill.section.Group}})
+			entries += spill.section.Entries
+		}
+	}
+	return entries
+}
