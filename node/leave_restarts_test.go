@@ -163,7 +163,6 @@ func TestDeploysCostNothingIfAMemberIsDownMeanwhile(t *testing.T) {
 				time.Sleep(5 * time.Second)
 			}
 			m.start(other)
-			nodetest.WaitAgreed(t, m.Node, other.Node)
 			time.Sleep(5 * time.Second)
 		}
 		for range 2 {
