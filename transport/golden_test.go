@@ -71,6 +71,8 @@ func goldenHandler() *handler {
 			return transport.Response{Code: transport.NotFound, Loan: 1, Waited: time.Second}
 		case "long":
 			return transport.Response{Value: bytes.Repeat([]byte("0123"), transport.MinCutValue), Version: 7, NoStore: true}
+		case "stale":
+			return aLife
 		case "forever":
 			return transport.Response{Value: []byte("630"), Source: "origin"}
 		}
@@ -107,6 +109,9 @@ func record(t *testing.T, l *pipes, to *tape) {
 		aBorrowingRequest,
 		{Group: "scores", Key: "lent-absent", Peer: true, Sender: 7},
 		aPartRequest,
+		aSetWithLife,
+		aStaleSet,
+		aStalePeek,
 	} {
 		if _, err := c.Do(ctx, r); err != nil {
 			t.Fatal(err)
@@ -202,6 +207,11 @@ var (
 	aBorrowingRequest = transport.Request{Group: "scores", Key: "lent", Peer: true, Sender: 7, Wants: 1 << 63}
 	aPartRequest      = transport.Request{Group: "scores", Key: "long", Peer: true, Part: &transport.Part{From: -3, Bytes: 3}}
 	aLoan             = transport.Response{Value: []byte("630"), Version: 7, Loan: 3, Waited: time.Millisecond}
+
+	aSetWithLife = transport.Request{Op: transport.Set, Group: "scores", Key: "Tom", Peer: true, Version: 7, TTL: time.Second, Life: "\x01\xfe"}
+	aStaleSet    = transport.Request{Op: transport.Set, Group: "scores", Key: "Tom", Peer: true, Version: 7, Life: "\x01\xff", Stale: true}
+	aStalePeek   = transport.Request{Group: "scores", Key: "stale", Peer: true, CachedOnly: true, Stale: true}
+	aLife        = transport.Response{Value: []byte("630"), Version: 7, Hit: true, Life: "\x01\xff"}
 )
 
 // TestGoldenFrames pins the bytes of frames, as TestGoldenWire does for plain HTTP.
@@ -244,6 +254,10 @@ func TestGoldenFrames(t *testing.T) {
 		{"get of a part", appendRequest(nil, 8, aPartRequest, 0)},
 		{"reply with a part", appendReply(nil, 8, transport.Response{Value: []byte("123"), Whole: &transport.Whole{Bytes: 1 << 17, Digest: 9}}, true)},
 		{"reply that must not be kept", appendReply(nil, 9, transport.Response{Value: []byte("630"), NoStore: true}, true)},
+		{"set with a life", appendRequest(nil, 10, aSetWithLife, 0)},
+		{"stale set", appendRequest(nil, 11, aStaleSet, 0)},
+		{"get that accepts a stale value", appendRequest(nil, 12, aStalePeek, 0)},
+		{"reply with a life", appendReply(nil, 12, aLife, true)},
 	} {
 		fmt.Fprintf(&got, "%s: %q\n", line.what, line.bytes)
 	}

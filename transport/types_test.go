@@ -72,6 +72,9 @@ func TestRequestsArriveAsTheyWereSent(t *testing.T) {
 		{Op: transport.Order, Group: "g", Key: "", Peer: true, Change: &transport.Change{Op: 17, ID: 1, Expires: math.MaxUint64, Repeated: true}},
 		{Op: transport.Order, Group: "g", Key: "k", Peer: true, Change: &transport.Change{Op: 16, ID: 1, Data: bytes.Repeat([]byte("v"), 1<<20)}},
 		{Op: transport.Order, Group: "g", Key: "k", Peer: true, Sender: 1, Wants: 2, Sent: 3, Change: &transport.Change{Op: 16, ID: 1}},
+		{Op: transport.Set, Group: "g", Key: "k", Value: []byte("v"), Peer: true, CachedOnly: true, TTL: time.Second, Life: "\x00\xff"},
+		{Op: transport.Set, Group: "g", Key: "k", Value: make([]byte, 1<<16), Peer: true, Version: 7, Stale: true, Life: strings.Repeat("L", 64)},
+		{Op: transport.Get, Group: "g", Key: "k", Peer: true, CachedOnly: true, Stale: true},
 		{Op: transport.Remove, Group: "g", Key: "k"},
 		{Op: transport.Remove, Group: "g", Key: "k", Peer: true},
 		{Op: transport.Remove, Group: "g", Key: "k", Peer: true, Version: 7},
@@ -141,6 +144,23 @@ func TestRepliesToOrdersArriveWhole(t *testing.T) {
 			}
 			if got.Value, want.Value = nil, nil; !reflect.DeepEqual(got, want) {
 				t.Errorf("reply %d arrived as\n%+v, was sent as\n%+v", i, got, want)
+			}
+		}
+	})
+}
+
+func TestOnlyMembersPassOnALife(t *testing.T) {
+	everyWay(t, func(t *testing.T, dial dialer) {
+		h := &handler{serve: func(context.Context, transport.Request) transport.Response { return aLife }}
+		c := dial(t, h)
+		if got := must(t, c, aStalePeek); got.Life != aLife.Life {
+			t.Errorf("a member got the life %q", got.Life)
+		}
+		for _, r := range []transport.Request{aStalePeek, aSetWithLife} {
+			r.Peer = false
+			resp := must(t, c, r)
+			if got, _ := h.last(); resp.Life != "" || got.Life != "" || got.Stale {
+				t.Errorf("a client's request arrived as %+v, and got the life %q", got, resp.Life)
 			}
 		}
 	})

@@ -128,6 +128,7 @@ const (
 	Op_REMOVE_PREFIX Op = 5 // removes all keys that begin with key
 	Op_UPDATE        Op = 6
 	Op_ORDER         Op = 7 // between members only
+	Op_SET_STALE     Op = 8 // a member's SET in which life replaces ttl_ms; older members refuse it
 )
 
 // Enum value maps for Op.
@@ -141,6 +142,7 @@ var (
 		5: "REMOVE_PREFIX",
 		6: "UPDATE",
 		7: "ORDER",
+		8: "SET_STALE",
 	}
 	Op_value = map[string]int32{
 		"GET":           0,
@@ -151,6 +153,7 @@ var (
 		"REMOVE_PREFIX": 5,
 		"UPDATE":        6,
 		"ORDER":         7,
+		"SET_STALE":     8,
 	}
 )
 
@@ -520,6 +523,7 @@ type Reply struct {
 	Whole         uint64                 `protobuf:"varint,16,opt,name=whole,proto3" json:"whole,omitempty"`                       // if value is only the part that a GET has asked for: the whole length
 	Digest        uint64                 `protobuf:"fixed64,17,opt,name=digest,proto3" json:"digest,omitempty"`                    // with whole: the XXH64 of the whole value
 	NoStore       bool                   `protobuf:"varint,18,opt,name=no_store,json=noStore,proto3" json:"no_store,omitempty"`    // to members only: the origin forbids to keep the value
+	Life          []byte                 `protobuf:"bytes,19,opt,name=life,proto3" json:"life,omitempty"`                          // to a GET with stale: the value's life, which replaces ttl_ms
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -680,6 +684,13 @@ func (x *Reply) GetNoStore() bool {
 	return false
 }
 
+func (x *Reply) GetLife() []byte {
+	if x != nil {
+		return x.Life
+	}
+	return nil
+}
+
 // Request is what a frame asks.
 type Request struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -702,6 +713,8 @@ type Request struct {
 	Nested        bool                   `protobuf:"varint,17,opt,name=nested,proto3" json:"nested,omitempty"`                              // of a member's GET or GET_MANY: a load waits for the answer
 	PartFrom      int64                  `protobuf:"zigzag64,18,opt,name=part_from,json=partFrom,proto3" json:"part_from,omitempty"`        // where the part begins; if negative, counted from the value's end
 	PartBytes     *uint64                `protobuf:"varint,19,opt,name=part_bytes,json=partBytes,proto3,oneof" json:"part_bytes,omitempty"` // if present in a member's GET: so many bytes are enough
+	Life          []byte                 `protobuf:"bytes,20,opt,name=life,proto3" json:"life,omitempty"`                                   // of a member's SET or SET_STALE: the value's life, with its stale times
+	Stale         bool                   `protobuf:"varint,21,opt,name=stale,proto3" json:"stale,omitempty"`                                // of a member's GET with cached_only: reply with life, also after the value's TTL
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -867,6 +880,20 @@ func (x *Request) GetPartBytes() uint64 {
 		return *x.PartBytes
 	}
 	return 0
+}
+
+func (x *Request) GetLife() []byte {
+	if x != nil {
+		return x.Life
+	}
+	return nil
+}
+
+func (x *Request) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
 }
 
 // Update is a change of a key that depends on what the cache holds of it.
@@ -1097,7 +1124,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\x04Keys\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\fR\x04keys\":\n" +
 	"\aReplies\x12/\n" +
-	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\xa7\x03\n" +
+	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\xbb\x03\n" +
 	"\x05Reply\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\fR\x04text\x12\x15\n" +
@@ -1118,7 +1145,8 @@ const file_gocache_proto_rawDesc = "" +
 	"\x06causes\x18\x0f \x01(\fR\x06causes\x12\x14\n" +
 	"\x05whole\x18\x10 \x01(\x04R\x05whole\x12\x16\n" +
 	"\x06digest\x18\x11 \x01(\x06R\x06digest\x12\x19\n" +
-	"\bno_store\x18\x12 \x01(\bR\anoStore\"\xdc\x03\n" +
+	"\bno_store\x18\x12 \x01(\bR\anoStore\x12\x12\n" +
+	"\x04life\x18\x13 \x01(\fR\x04life\"\x86\x04\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\rR\x02op\x12\x14\n" +
@@ -1142,7 +1170,9 @@ const file_gocache_proto_rawDesc = "" +
 	"\x06nested\x18\x11 \x01(\bR\x06nested\x12\x1b\n" +
 	"\tpart_from\x18\x12 \x01(\x12R\bpartFrom\x12\"\n" +
 	"\n" +
-	"part_bytes\x18\x13 \x01(\x04H\x00R\tpartBytes\x88\x01\x01B\r\n" +
+	"part_bytes\x18\x13 \x01(\x04H\x00R\tpartBytes\x88\x01\x01\x12\x12\n" +
+	"\x04life\x18\x14 \x01(\fR\x04life\x12\x14\n" +
+	"\x05stale\x18\x15 \x01(\bR\x05staleB\r\n" +
 	"\v_part_bytes\"\xf9\x01\n" +
 	"\x06Update\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x0e\n" +
@@ -1183,7 +1213,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\vORDER_CLOCK\x10\x14\x12\x11\n" +
 	"\rORDER_CONFIRM\x10\x15\x12\x0e\n" +
 	"\n" +
-	"ORDER_LEND\x10\x16*e\n" +
+	"ORDER_LEND\x10\x16*t\n" +
 	"\x02Op\x12\a\n" +
 	"\x03GET\x10\x00\x12\a\n" +
 	"\x03SET\x10\x01\x12\n" +
@@ -1194,7 +1224,8 @@ const file_gocache_proto_rawDesc = "" +
 	"\rREMOVE_PREFIX\x10\x05\x12\n" +
 	"\n" +
 	"\x06UPDATE\x10\x06\x12\t\n" +
-	"\x05ORDER\x10\a*n\n" +
+	"\x05ORDER\x10\a\x12\r\n" +
+	"\tSET_STALE\x10\b*n\n" +
 	"\x04Kind\x12\v\n" +
 	"\aNO_KIND\x10\x00\x12\v\n" +
 	"\aREQUEST\x10\x01\x12\t\n" +

@@ -136,6 +136,7 @@ func describeSet(h http.Header, r wire.Request) {
 	if r.Peer {
 		wire.SetVersion(h, wire.HeaderFlags, uint64(r.Flags))
 		wire.SetVersion(h, wire.HeaderTouched, uint64(r.Touched))
+		wire.SetLife(h, &r)
 	}
 }
 

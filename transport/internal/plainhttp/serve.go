@@ -206,8 +206,7 @@ func readHeader(r *http.Request, op wire.Op, t wire.Target) (wire.Request, error
 		// The body may be chunked, which net/http ignores for HTTP/1.0.
 		err = errNoLength
 	case op == wire.Set:
-		req.CachedOnly = req.Peer && wire.HasDirective(r.Header, "only-if-cached")
-		req.TTL, err = wire.ParseTTL(r.Header)
+		err = wire.ParseSet(r.Header, &req)
 	case r.ContentLength != 0 && !op.HasBody():
 		err = errUnwantedBody
 	case op == wire.Get || op == wire.GetMany:

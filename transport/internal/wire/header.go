@@ -2,6 +2,7 @@ package wire
 
 import (
 	"crypto/tls"
+	"encoding/hex"
 	"fmt"
 	"iter"
 	"math"
@@ -37,6 +38,7 @@ const (
 	HeaderWaited = "Gocache-Waited" // Response.Waited, in microseconds
 	HeaderWhole  = "Gocache-Whole"  // Whole.Bytes
 	HeaderDigest = "Gocache-Digest" // Whole.Digest
+	HeaderLife   = "Gocache-Life"   // Response.Life, in hex
 )
 
 // The content types of a value, and of messages.
@@ -164,13 +166,16 @@ func SetVersion(h http.Header, field string, v uint64) {
 	}
 }
 
-// SetRead sets the header fields for the Sender, Wants, Nested and Part of a member's read.
+// SetRead sets the header fields for the Sender, Wants, Nested, Stale and Part of a member's read.
 // An Order may have the first two.
 func SetRead(h http.Header, r *Request) {
 	SetVersion(h, HeaderSender, r.Sender)
 	SetVersion(h, HeaderWants, r.Wants)
 	if r.Nested {
 		h.Set(HeaderNested, "1")
+	}
+	if r.Stale && r.Op == Get {
+		h.Add("Cache-Control", staleDirective)
 	}
 	if r.Part != nil {
 		setPart(h, r.Part)
@@ -184,14 +189,14 @@ func ParseRead(h http.Header, r *Request) (err error) {
 	}
 	r.Nested = FirstValue(h, HeaderNested) == "1"
 	if r.Op == Get {
-		r.Part = parsePart(h)
+		r.Part, r.Stale = parsePart(h), HasDirective(h, staleDirective) && HasDirective(h, "only-if-cached")
 	}
 	r.Wants, err = ParseVersion(h, HeaderWants)
 	return err
 }
 
-// SetReadReply sets the header fields for the Loan, Waited, Causes, Whole and NoStore of the reply
-// to a member's Get.
+// SetReadReply sets the header fields for the Loan, Waited, Causes, Whole, Life and NoStore of the
+// reply to a member's Get.
 func SetReadReply(h http.Header, resp *Response) {
 	SetVersion(h, HeaderLoan, resp.Loan)
 	SetVersion(h, HeaderWaited, floorMicros(resp.Waited))
@@ -201,6 +206,9 @@ func SetReadReply(h http.Header, resp *Response) {
 	if resp.Whole != nil {
 		SetVersion(h, HeaderWhole, uint64(resp.Whole.Bytes))
 		SetVersion(h, HeaderDigest, resp.Whole.Digest)
+	}
+	if validLife(resp.Life) != "" {
+		h.Set(HeaderLife, hex.EncodeToString([]byte(resp.Life)))
 	}
 	if resp.NoStore {
 		h.Set("Cache-Control", "no-store")
@@ -216,6 +224,7 @@ func ParseReadReply(h http.Header, resp *Response) (err error) {
 		return err
 	}
 	resp.NoStore = resp.Code == OK && HasDirective(h, "no-store") // each error has that directive
+	resp.Life = decodeLife(FirstValue(h, HeaderLife))
 	micros, err := ParseVersion(h, HeaderWaited)
 	resp.Waited, resp.Causes = microsDuration(micros), cutCauses(FirstValue(h, HeaderCauses))
 	return err

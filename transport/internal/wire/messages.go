@@ -31,6 +31,8 @@ const (
 	requestNested     = 17<<3 | varint
 	requestPartFrom   = 18<<3 | varint
 	requestPartBytes  = 19<<3 | varint
+	requestLife       = 20<<3 | delimited
+	requestStale      = 21<<3 | varint
 )
 
 var errLateValue = errors.New("the value of a frame is not its last field, or starts too far into it")
@@ -49,7 +51,7 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 	start := len(b)
 	b = beginFrame(b, KindRequest)
 	b = appendNumber(b, requestID, id)
-	b = appendNumber(b, requestOp, uint64(r.Op))
+	b = appendNumber(b, requestOp, frameOp(r))
 	b = appendBytes(b, requestGroup, r.Group)
 	b = appendBytes(b, requestKey, r.Key)
 	b = appendNumber(b, requestTimeout, uint64(CeilMillis(timeout)))
@@ -66,6 +68,12 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 		if r.Nested {
 			b = append(protowire.AppendVarint(b, uint64(requestNested)), 1)
 		}
+		if r.Stale && r.Op == Get {
+			b = appendWideVarint(b, requestStale, 1)
+		}
+		if r.Life != "" {
+			b = appendLife(b, requestLife, r.Life)
+		}
 		if r.Part != nil {
 			b = appendWideVarint(b, requestPartFrom, protowire.EncodeZigZag(r.Part.From))
 			b = appendWideVarint(b, requestPartBytes, uint64(r.Part.Bytes))
@@ -80,6 +88,11 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 // appendWideVarint appends a field whose tag takes two bytes, even if its value is 0.
 func appendWideVarint(b []byte, t tag, v uint64) []byte {
 	return protowire.AppendVarint(protowire.AppendVarint(b, uint64(t)), v)
+}
+
+// appendLife appends a field with a Life, whose tag takes two bytes.
+func appendLife(b []byte, t tag, life string) []byte {
+	return protowire.AppendString(protowire.AppendVarint(b, uint64(t)), validLife(life))
 }
 
 // RequestFrame is a parsed message Request. Its bytes are parts of the frame.
@@ -98,10 +111,12 @@ type RequestFrame struct {
 	Sender     uint64
 	Wants      uint64
 	nested     bool
+	stale      bool
 	hasPart    bool
 	part       Part
 	Value      []byte
 	trace      []byte
+	life       []byte
 }
 
 // Parse parses a message Request.
@@ -115,6 +130,9 @@ func (in *RequestFrame) Parse(b []byte) error {
 		}
 		in.set(&f)
 		b = rest
+	}
+	if in.Op == opSetStale && in.Peer {
+		in.Op, in.stale = Set, true
 	}
 	return nil
 }
@@ -155,6 +173,10 @@ func (in *RequestFrame) set(f *field) {
 		in.part.From = protowire.DecodeZigZag(f.number)
 	case requestPartBytes:
 		in.hasPart, in.part.Bytes = true, int64(min(f.number, math.MaxInt64))
+	case requestLife:
+		in.life = f.bytes
+	case requestStale:
+		in.stale = f.number != 0
 	case requestValue:
 		in.Value = f.bytes
 	case requestTrace:
@@ -176,13 +198,16 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 	case Get, GetMany:
 		r.CachedOnly = in.cachedOnly
 		if in.Peer {
-			r.Sender, r.Wants, r.Nested = in.Sender, in.Wants, in.nested
+			r.Sender, r.Wants, r.Nested, r.Stale = in.Sender, in.Wants, in.nested, in.stale && in.cachedOnly && in.Op == Get
 		}
 		if in.hasPart && in.Peer && in.Op == Get {
 			r.Part = new(in.part)
 		}
 	case Set:
 		r.TTL, r.CachedOnly = in.ttl, in.cachedOnly && in.Peer
+		if in.Peer {
+			r.Life, r.Stale = string(validLife(in.life)), in.stale
+		}
 	case Order:
 		if in.Peer {
 			r.Sender, r.Wants = in.Sender, in.Wants
@@ -252,6 +277,7 @@ const (
 	replyWhole   = 16<<3 | varint
 	replyDigest  = 17<<3 | fixed64
 	replyNoStore = 18<<3 | varint
+	replyLife    = 19<<3 | delimited
 )
 
 // AppendReplyTo appends the frame of a reply without its value. The caller appends the value, which
@@ -291,6 +317,9 @@ func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 		b = appendNumber(b, replyWaited, floorMicros(resp.Waited))
 		if resp.Whole != nil {
 			b = appendWideFixed(appendWideVarint(b, replyWhole, uint64(resp.Whole.Bytes)), replyDigest, resp.Whole.Digest)
+		}
+		if resp.Life != "" {
+			b = appendLife(b, replyLife, resp.Life)
 		}
 		if resp.Hit {
 			return b
@@ -395,6 +424,8 @@ func (r *Response) set(f *field) {
 		r.whole().Digest = f.number
 	case replyNoStore:
 		r.NoStore = f.number != 0
+	case replyLife:
+		r.Life = string(validLife(f.bytes))
 	case replyValue:
 		r.Value = f.bytes
 	}

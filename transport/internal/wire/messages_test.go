@@ -196,7 +196,7 @@ func TestTheLongestItemIsWithinTheLimits(t *testing.T) {
 		Code: wire.Origin, Text: strings.Repeat("x", 2*wire.MaxErrorText), Source: "origin",
 		Value: make([]byte, 4<<20), TTL: math.MaxInt64, MinuteQPS: 1,
 		Flags: math.MaxUint32, Touched: math.MaxUint32, Version: 1, Clock: 1,
-		Loan: math.MaxUint64, Waited: math.MaxInt64,
+		Loan: math.MaxUint64, Waited: math.MaxInt64, Life: strings.Repeat("x", wire.MaxLife),
 	}
 	if head := len(wire.AppendReply(nil, &longest)) - len(longest.Value); head > wire.MaxReplyHead {
 		t.Errorf("a reply's head takes %d bytes, the limit is %d", head, wire.MaxReplyHead)

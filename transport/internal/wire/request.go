@@ -23,7 +23,7 @@ const (
 	RemovePrefix           // forget all keys of a group that begin with Key
 	Update                 // change a key, depending on what the cache holds of it
 	Order                  // a member asks another one to order a write, or to help with that
-	numOps
+	numOps                 // frames use this number too: see opSetStale
 )
 
 // IsKnown reports whether this release knows the operation.
@@ -61,6 +61,11 @@ type Request struct {
 	// Touched is Response.Touched for the value in a member's Set.
 	Touched uint32
 
+	// Life is all that is known of the value in a member's Set, such as for how long it may be
+	// served after its TTL. This package only passes it on, if it has at most 64 bytes. Earlier
+	// releases ignore it.
+	Life string
+
 	// Change is what an Update or an Order does. If nil, it reads the key.
 	Change *Change
 
@@ -85,6 +90,11 @@ type Request struct {
 	// for a key that the member does not hold is NotCached. A member's Set with it is for one that
 	// does not own the key any more, but may not know that yet: if it knows, it forgets the key.
 	CachedOnly bool
+
+	// Stale says in a member's Set that only Life tells how long the value lives. Earlier releases
+	// refuse such a Set as a BadRequest. In a member's Get with CachedOnly, it asks for
+	// Response.Life, and accepts a value after its TTL. Earlier releases ignore that.
+	Stale bool
 
 	// Version orders what members tell each other about a key. Clients send 0.
 	//
@@ -163,6 +173,9 @@ type Response struct {
 	// TTL is rounded up to milliseconds.
 	Value []byte
 	TTL   time.Duration
+
+	// Life is Request.Life for the value, in the reply to a Get with Stale.
+	Life string
 
 	// Whole is nil unless Value is only the Part that the Request has asked for.
 	Whole *Whole
