@@ -173,8 +173,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	}
 	g.handoff = handoff.Group{
 		Name: g.name, Space: g.space, Store: cache, Flights: &g.flights,
-		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Times: g.expiry.Times, Members: g.members,
-		IsCurrent: g.store.MayHandOver, RemainingTTL: g.store.TTLForNewOwner,
+		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Expiry: &g.expiry, Members: g.members, IsCurrent: g.store.MayHandOver,
 		Tenure: &n.tenure, Clock: &n.clock, StoresNothing: n.storesNothing,
 	}
 	g.handoff.Init()
@@ -244,8 +243,9 @@ func (g *Group) initLoads() {
 	g.finder = peek.Finder{
 		Name: g.name, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil,
 		Made: g.made, Store: &g.store, Members: g.members, Tenure: g.tenure, Learned: g.broadcast.Learned, AwaitSnapshot: g.snapshot.Await,
-		ExpectStray: func(hash uint64) { n.handoff.ExpectStray(&g.handoff, hash) },
-		HandoffTime: func() time.Duration { return time.Duration(n.groups.handoffTime.Load()) },
+		ExpectStray:   func(hash uint64) { n.handoff.ExpectStray(&g.handoff, hash) },
+		OriginAnswers: func() bool { return g.loader.Origin.Answers() },
+		HandoffTime:   func() time.Duration { return time.Duration(n.groups.handoffTime.Load()) },
 	}
 	g.loader = load.Loader{
 		Flights: &g.flights, Store: &g.store, Expiry: &g.expiry, MaxLoads: cfg.MaxLoads, Hash: g.space.Hash,

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
@@ -16,7 +17,8 @@ import (
 // that takes much longer to say what it holds counts as paused.
 const heldPatience = 400 * time.Millisecond
 
-// serveHeld answers from the store alone, and not with a value that has expired.
+// serveHeld answers from the store alone. Only a member that asks for that gets a value after its
+// TTL.
 func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Response {
 	if r.Version > 0 { // the sender has found the key outdated: see broadcast.Group.DropOutdated
 		if e, ok := g.store.Peek(r.Key); ok && !e.Absent && !copies.IsCopy(&e) {
@@ -26,6 +28,13 @@ func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Re
 	}
 	if g.cfg.Load == nil {
 		g.store.AwaitLogs(ctx, r.Key, heldPatience)
+	}
+	if r.Stale {
+		var resp transport.Response
+		if e, ok := g.store.Get(r.Key); ok && g.serveWithLife(&r, r.Key, &e, &resp) {
+			return resp
+		}
+		return notCached()
 	}
 	a, ok := g.store.Lookup(r.Key)
 	if !ok || a.Absent || a.From == flight.FromStale || r.Peer && g.isProvisional(r.Key, &a) {
@@ -38,6 +47,19 @@ func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Re
 		}
 	}
 	return response(a, nil, r.Peer)
+}
+
+// serveWithLife answers a peek that accepts a stale value with the store's entry, and reports
+// whether it could.
+func (g *Group) serveWithLife(r *transport.Request, key string, e *lru.Entry, resp *transport.Response) bool {
+	var a flight.Answer
+	life, ok := g.store.ForPeek(key, e, &a)
+	if !ok || g.isProvisional(key, &a) || r.MaxReply > 0 && len(a.Data) > r.MaxReply {
+		return false
+	}
+	*resp = response(a, nil, true)
+	resp.Life = g.expiry.Send(life).Life
+	return true
 }
 
 // notCached must have no version: members of earlier releases take one for the promise that the

@@ -96,6 +96,9 @@ func (g *Group) serveEntry(r *transport.Request, hash uint64, key string, e *lru
 		g.loans.LendValue(r, hash, key, resp)
 		return true
 	}
+	if r.Stale {
+		return g.serveWithLife(r, key, e, resp)
+	}
 	var a flight.Answer
 	if !g.store.Answer(key, e, &a) || a.Absent || r.MaxReply > 0 && len(a.Data) > r.MaxReply || a.From == flight.FromStale ||
 		!r.Peer && g.expiry.IsDue(&a) || r.Peer && r.CachedOnly && g.isProvisional(key, &a) ||

@@ -124,7 +124,8 @@ type HandOver struct {
 	Entries, Seen int64
 
 	// Given is how many entries were handed over. Refused is how many were not taken by all members
-	// that should have them; those members are offered them again. The others stay where they are.
+	// that should have them; those members are offered them again, unless an entry is stale and
+	// they are full or of an older release. The others stay where they are.
 	Given, Refused int64
 
 	// Bytes is the size of the keys and values that were handed over.

@@ -68,7 +68,12 @@ type Group struct {
 // Then it makes the others forget the key, at once. The order matters: a member that has the write
 // fetches the key only from members that got it before.
 func (g *Group) Tell(ctx context.Context, applied transport.Request) (newest uint64, err error) {
-	applied.Sent = applied.Version // so that the others tell of a newer write
+	applied.Sent = applied.Version   // so that the others tell of a newer write
+	if applied.Op == transport.Set { // so that the replicas keep it for as long as this member does
+		life := g.Cache.Expiry.NewLife(applied.TTL, 0)
+		life.Flags, life.Touched = applied.Flags, applied.Touched
+		applied.Life = g.Cache.Expiry.Send(life).Life
+	}
 	v, hash := g.view(), g.Store.Hash(applied.Key)
 	kept := applied.Op != transport.Set || g.place(ctx, hash, applied.Key) == nil
 	holders := g.tellHolders(ctx, v, hash, applied)

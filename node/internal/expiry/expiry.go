@@ -176,15 +176,3 @@ func (p *Policy) SetLife(e *lru.Entry, a *flight.Answer) {
 		a.TTL, a.From = flight.NearlyOver, flight.FromStale
 	}
 }
-
-// TTLForPeer returns the TTL with which another member may get an answer. That member may store the
-// value as an owner, and then serves it for the group's StaleFor after the TTL. If that would be
-// too long for this value, the TTL is shorter, and if nothing is left, ok is false.
-func (p *Policy) TTLForPeer(a *flight.Answer) (ttl time.Duration, ok bool) {
-	if a.TTL == 0 || a.Mark == 0 {
-		return a.TTL, true
-	}
-	staleFor := p.Times().StaleFor
-	ttl = a.TTL - max(0, staleFor-Mark(a.Mark).whileRefreshed(staleFor))
-	return max(ttl, flight.NearlyOver), ttl > 0
-}

@@ -87,6 +87,10 @@ func (l Life) Aged(d time.Duration) (Life, bool) {
 // IsStale reports whether the value's TTL is over.
 func (l Life) IsStale() bool { return l.Expires && l.Fresh <= 0 }
 
+// IsOnlyForPrevious reports whether the value may not be served any more, not even in place of an
+// error.
+func (l Life) IsOnlyForPrevious() bool { return l.Expires && l.Fresh+l.ifError() <= 0 }
+
 // whileRefreshed returns for how long after its TTL the value is served without a wait.
 func (l Life) whileRefreshed() time.Duration { return l.Mark.whileRefreshed(l.StaleFor) }
 

@@ -273,6 +273,18 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 	return true
 }
 
+// PutFound stores an entry that the running load of its key has found at another member. Unlike
+// PutIfNewer, it lets that load go on. minVersion is what MinVersion has returned before the member
+// was asked: after a write, the entry is old whatever its version.
+func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry) {
+	s := t.shard(hash)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f := s.underway[load].find(hash, key); f != nil && t.minVersionLocked(s, hash, key) == minVersion {
+		t.storeOutcomeLocked(s, f, &Outcome{Keep: &e})
+	}
+}
+
 // DropCopy removes the copy of a key that its owner has revoked. The fetch that is under way goes
 // on for those who wait for it, but nobody can join it any more, and what it brings is not stored.
 // DropCopy reports whether there was a copy, and whether that was ever read.
@@ -400,16 +412,24 @@ func (t *Table) EndHandoff() {
 	t.eachShard(func(s *shard) { s.received = nil })
 }
 
-// Demote makes an entry that other members hold now the first to be evicted here, and shortens its
-// life to ttl. It does nothing if a copy of the key may have come since BeginHandoff.
-func (t *Table) Demote(hash uint64, key string, version uint64, ttl time.Duration) {
+// Demote makes an entry that other members hold now the first to be evicted here. linger shortens
+// its life, and returns false if none is left. Demote does nothing if a copy of the key may have
+// come since BeginHandoff.
+func (t *Table) Demote(hash uint64, key string, version uint64, linger func(*lru.Entry) bool) {
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.received.mayHave(hash) {
+	held, ok := t.cfg.Store.Get(key)
+	if !ok || held.Version != version || held.Kind != lru.Owned || s.received.mayHave(hash) {
 		return
 	}
-	if held, ok := t.cfg.Store.Get(key); ok && held.Version == version {
-		t.cfg.Store.Demote(key, ttl)
+	rest := held
+	if !linger(&rest) {
+		t.cfg.Store.Remove(key)
+		return
 	}
+	if rest.Mark != held.Mark || rest.Tag != held.Tag {
+		t.cfg.Store.Set(key, rest)
+	}
+	t.cfg.Store.Demote(key, rest.TTL)
 }

@@ -16,12 +16,12 @@ func TestWhatComesBackDuringAHandoffIsNotDemoted(t *testing.T) {
 	g.PutIfNewer(hash, key, lru.Entry{Value: []byte("v"), Version: version})
 	g.BeginHandoff()
 	g.PutIfNewer(hash, key, lru.Entry{Value: []byte("v"), Version: version})
-	g.Demote(hash, key, version, time.Second)
+	g.Demote(hash, key, version, func(e *lru.Entry) bool { e.TTL = time.Second; return true })
 	if e, _ := g.store.Get(key); e.TTL != 0 {
 		t.Errorf("the entry was demoted: it lives for %v", e.TTL)
 	}
 	g.EndHandoff()
-	g.Demote(hash, key, version, time.Second)
+	g.Demote(hash, key, version, func(e *lru.Entry) bool { e.TTL = time.Second; return true })
 	if e, _ := g.store.Get(key); e.TTL == 0 {
 		t.Error("the entry was not demoted later")
 	}

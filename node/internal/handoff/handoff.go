@@ -32,15 +32,11 @@ type Group struct {
 	Flights   *flight.Table
 	Replicas  int
 	HasOrigin bool
-	Times     func() *expiry.Times
+	Expiry    *expiry.Policy
 	Members   *peers.Group
 
 	// IsCurrent reports whether an entry may be given to others. It may wait for that.
 	IsCurrent func(ctx context.Context, key string, version uint64) bool
-
-	// RemainingTTL returns the TTL with which another member may take over an entry, and false if
-	// its value has expired.
-	RemainingTTL func(*lru.Entry) (time.Duration, bool)
 
 	Tenure        *tenure.Node
 	Clock         *hlc.Clock
@@ -228,7 +224,8 @@ func (m *Manager) Redistribute(ctx context.Context, g *Group, toAll bool) {
 		}
 		g.Flights.BeginHandoff()
 		defer g.Flights.EndHandoff()
-		if t.run(ctx); !g.hasMovedFrom(v) {
+		t.run(ctx)
+		if t.runStale(ctx); !g.hasMovedFrom(v) {
 			t.demote()
 		}
 	}
@@ -257,6 +254,7 @@ func (m *Manager) handOffGroup(ctx context.Context, g *Group, pace *rate.Limiter
 			t := &transfer{manager: m, group: g, change: d, current: current, rate: pace, workers: servingWorkers}
 			g.Flights.BeginHandoff()
 			t.run(ctx)
+			t.runStale(ctx)
 			t.demote()
 			g.Flights.EndHandoff()
 		}

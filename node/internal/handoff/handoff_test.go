@@ -73,11 +73,11 @@ func (m *member) start(host membership.Network) {
 		m.t.Fatal(err)
 	}
 	*g = handoff.Group{
-		Name: "g", Space: peerstest.Space, Store: store, Replicas: 1, HasOrigin: true, Times: func() *expiry.Times { return &expiry.Times{HotTTL: hotTTL} },
+		Name: "g", Space: peerstest.Space, Store: store, Replicas: 1, HasOrigin: true, Expiry: new(expiry.Policy),
 		Flights: new(flight.Table), Tenure: new(tenure.Node), Clock: new(hlc.Clock), StoresNothing: no,
-		IsCurrent:    func(context.Context, string, uint64) bool { return !m.hides.Load() },
-		RemainingTTL: func(e *lru.Entry) (time.Duration, bool) { return e.TTL, true },
+		IsCurrent: func(context.Context, string, uint64) bool { return !m.hides.Load() },
 	}
+	g.Expiry.SetTimes(expiry.Times{HotTTL: hotTTL})
 	g.Flights.Init(flight.Config{
 		Context: ctx, Go: spawn, Clock: g.Clock, Timeout: func() time.Duration { return time.Minute }, Store: store, Hash: peerstest.Space.Hash,
 		StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {},

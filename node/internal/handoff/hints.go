@@ -164,8 +164,8 @@ func (m *Manager) replayHints(ctx context.Context) {
 		}
 		v := g.Members.View()
 		for _, s := range sent {
-			if hash := g.Space.Hash(s.key); !v.Holds(hash, g.Replicas) && !g.hints.has(s.key) {
-				g.Flights.Demote(hash, s.key, s.entry.Version, g.lingersFor())
+			if !v.Holds(g.Space.Hash(s.key), g.Replicas) && !g.hints.has(s.key) {
+				g.demote(s.key, s.entry.Version)
 			}
 		}
 		g.Flights.EndHandoff()
@@ -214,14 +214,14 @@ func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, g *Group, na
 func (g *Group) replay(ctx context.Context, p *peers.Peer, h held) bool {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
-	return g.deliver(ctx, p, h)
+	return g.deliver(ctx, p, h) != postponed
 }
 
 // wantedBy returns what the store holds of a key, and whether a member should get it.
 func (g *Group) wantedBy(v *peers.View, p *peers.Peer, key string) (h held, wanted bool) {
 	e, ok := g.Store.Get(key)
 	h = held{key, e, time.Now()}
-	if _, fresh := g.remaining(h); !ok || e.Kind != lru.Owned || e.Absent || !fresh {
+	if !ok || e.Kind != lru.Owned || e.Absent {
 		return h, false
 	}
 	return h, slices.Contains(v.Holders(g.Space.Hash(key), g.Replicas), p)

@@ -18,8 +18,9 @@ func (m *Manager) Stop() {
 	<-m.done
 }
 
-// Leave hands over everything that this node holds to the next owners, hottest first. ctx must have
-// a deadline. Call Stop and StopAccepting before. saves says that a snapshot takes what is left.
+// Leave hands over everything that this node holds to the next owners, hottest first. The stale
+// entries of all groups come last. ctx must have a deadline. Call Stop and StopAccepting before.
+// saves says that a snapshot takes what is left.
 func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	m.progress.begin(m.cfg.Groups(), true)
 	defer m.progress.end()
@@ -27,19 +28,26 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	defer close(logged)
 	m.cfg.Go(func() { m.logProgress(logged) })
 	pace, limit := m.leavingRate(ctx), newAdaptiveLimit(m.behind(ctx))
+	var transfers []*transfer
 	for _, g := range m.cfg.Groups() {
 		t := &transfer{
 			manager: m, group: g, change: peers.RingDiff{From: g.completed.Load(), To: g.Members.View()}, leaving: true,
 			current: func() bool { return ctx.Err() == nil && (!saves || g.Members.View().Ring.Len() > 0) },
 			rate:    pace, workers: leaveWorkers, limit: limit,
 		}
-		if t.run(ctx); saves {
-			g.given = slices.Sorted(slices.Values(t.moved))
+		t.run(ctx)
+		transfers = append(transfers, t)
+	}
+	stopped := false
+	for _, t := range transfers {
+		if t.runStale(ctx); saves {
+			t.group.given = slices.Sorted(slices.Values(t.moved))
 		}
+		stopped = stopped || t.stopped
 	}
 	s, late := m.Progress(), deadline.Err(ctx)
 	left := s.Refused
-	if late != nil { // else, what was not seen was removed or replaced meanwhile
+	if stopped { // else, what was not seen was removed or replaced meanwhile
 		left += max(s.Entries-s.Seen, 0)
 	}
 	level := zerolog.InfoLevel

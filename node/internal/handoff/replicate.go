@@ -45,7 +45,8 @@ func (m *Manager) Replicator(g *Group, most int) func(hash uint64, key string) {
 				return
 			}
 			defer sending.Release(1)
-			if e, ok := g.Store.Get(key); ok && g.IsCurrent(ctx, key, e.Version) {
+			// A value that is never served is loaded for each Get, and would be sent each time.
+			if e, ok := g.Store.Get(key); ok && !g.Expiry.LifeOf(&e).IsOnlyForPrevious() && g.IsCurrent(ctx, key, e.Version) {
 				m.Replicate(ctx, g, hash, key)
 			}
 		})
@@ -66,7 +67,7 @@ func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key stri
 		case p == nil:
 		default:
 			result := g.send(ctx, p, held{key, e, time.Now()})
-			if has = has || result == taken; result == postponed {
+			if has = has || result == taken || result == needless; result == postponed {
 				m.hint(g, p, key)
 			}
 		}

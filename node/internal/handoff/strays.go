@@ -100,7 +100,7 @@ func (m *Manager) ExpectStray(g *Group, hash uint64) {
 
 // InPlaceFor returns for how long a value may be served that was loaded in place of its owner.
 func (g *Group) InPlaceFor() time.Duration {
-	most := g.Times().UnleasedTTL()
+	most := g.Expiry.Times().UnleasedTTL()
 	if !g.Members.View().Lends() {
 		return max(most, flight.NearlyOver) // copies may just have been turned off, and 0 is for ever
 	}
@@ -160,9 +160,8 @@ func (m *Manager) clearStray(g *Group, hash uint64, key string) (left bool) {
 	if !ok || copies.IsCopy(&e) {
 		return false
 	}
-	_, fresh := g.remaining(held{key, e, time.Now()})
 	switch {
-	case g.IsOutlived(key, e.Version), e.Kind == lru.Owned && (e.Absent || !fresh):
+	case g.IsOutlived(key, e.Version), e.Kind == lru.Owned && e.Absent:
 		g.Flights.DropIf(hash, key, func(now lru.Entry) bool { return now.Version == e.Version })
 		return false
 	case e.Kind == lru.Owned && !g.hints.has(key):
@@ -175,11 +174,18 @@ func (m *Manager) clearStray(g *Group, hash uint64, key string) (left bool) {
 	return true
 }
 
+// demote makes an entry that other members hold now the first to be evicted here, and shortens its
+// life to lingersFor.
+func (g *Group) demote(key string, version uint64) {
+	most := g.lingersFor()
+	g.Flights.Demote(g.Space.Hash(key), key, version, func(e *lru.Entry) bool { return g.Expiry.Linger(e, most) })
+}
+
 // lingersFor returns how long an entry lives here after it was handed over. If members lend copies,
 // it goes at once: it could not be served, and would need the writes of its key.
 func (g *Group) lingersFor() time.Duration {
 	if g.Members.View().Lends() {
 		return 0
 	}
-	return g.Times().UnleasedTTL()
+	return g.Expiry.Times().UnleasedTTL()
 }

@@ -9,13 +9,13 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// transfer hands over the entries of a group, hottest first.
+// transfer hands over the entries of a group, hottest first. Call run, and then runStale.
 type transfer struct {
 	manager *Manager
 	group   *Group
@@ -26,6 +26,9 @@ type transfer struct {
 	rate    *rate.Limiter
 	workers int
 	limit   *adaptiveLimit // only if the node leaves
+
+	stale   []entryID // what run has left for runStale
+	stopped bool      // current has ended the transfer before its last entry
 
 	mu    sync.Mutex // guards following
 	moved []entryID  // what other members hold now, and this node should not
@@ -46,8 +49,42 @@ type entryID uint64
 
 func (g *Group) idOf(key string, version uint64) entryID { return entryID(g.Space.Hash(key) ^ version) }
 
-// run hands over what other members should get of the group, several entries at once.
+// run hands over the fresh entries that other members should get of the group.
 func (t *transfer) run(ctx context.Context) {
+	t.sendEach(ctx, func(h held) bool {
+		sends := !h.entry.Absent && t.shouldSend(h)
+		switch life, _ := t.group.lifeOf(h); {
+		case sends && life.IsStale():
+			t.stale = append(t.stale, t.group.idOf(h.key, h.entry.Version))
+			return false
+		case sends, h.entry.Absent:
+		case t.group.HasOrigin && !t.leaving:
+			t.markMoved(h)
+		default:
+			// Others should have the entry already. But if the ring changes fast, each of them may
+			// think so, and an entry that all demote is lost.
+		}
+		if !sends {
+			t.manager.progress.update(func(p *progress) { p.Seen++ })
+		}
+		return sends
+	})
+}
+
+// runStale hands over the entries that were stale when run came to them.
+func (t *transfer) runStale(ctx context.Context) {
+	if len(t.stale) == 0 {
+		return
+	}
+	slices.Sort(t.stale)
+	t.sendEach(ctx, func(h held) bool {
+		_, found := slices.BinarySearch(t.stale, t.group.idOf(h.key, h.entry.Version))
+		return found
+	})
+}
+
+// sendEach hands over the owned entries for which pick returns true, several at once.
+func (t *transfer) sendEach(ctx context.Context, pick func(held) bool) {
 	queue := make(chan held)
 	var workers sync.WaitGroup
 	for range t.workers {
@@ -58,22 +95,14 @@ func (t *transfer) run(ctx context.Context) {
 		})
 	}
 	for key, e := range t.group.Store.All() {
-		read := time.Now()
+		h := held{key, e, time.Now()}
 		if !t.current() {
+			t.stopped = true
 			break
 		}
-		t.manager.progress.update(func(p *progress) { p.Seen++ })
-		if e.Kind != lru.Owned || e.Absent {
-			continue
-		}
-		switch h := (held{key, e, read}); {
-		case t.shouldSend(h):
+		if e.Kind == lru.Owned && pick(h) {
+			t.manager.progress.update(func(p *progress) { p.Seen++ })
 			queue <- h
-		case t.group.HasOrigin && !t.leaving:
-			t.markMoved(h)
-		default:
-			// Others should have the entry already. But if the ring changes fast, each of them may
-			// think so, and an entry that all demote is lost.
 		}
 	}
 	close(queue)
@@ -82,9 +111,6 @@ func (t *transfer) run(ctx context.Context) {
 
 // shouldSend reports whether an entry must be handed over.
 func (t *transfer) shouldSend(h held) bool {
-	if _, fresh := t.group.remaining(h); !fresh {
-		return false
-	}
 	hash, g := t.group.Space.Hash(h.key), t.group
 	// The entry may have been handed over and demoted before: it lives no longer than such an entry
 	// does.
@@ -106,56 +132,64 @@ func (t *transfer) receivers(hash uint64) []*peers.Peer {
 	return t.change.NewOwners(hash, t.group.Replicas, t.group.HasOrigin)
 }
 
-// send hands over an entry, and notes whether it was taken.
+// send hands over an entry, and notes what has become of it.
 func (t *transfer) send(ctx context.Context, h held) {
-	if waitFor(ctx, t.rate, h) && t.offer(ctx, h) {
+	result := postponed
+	if waitFor(ctx, t.rate, h) {
+		result = t.offer(ctx, h)
+	}
+	if result == taken || result != postponed && !t.leaving {
 		t.markMoved(h)
+	}
+	if result == taken {
 		t.manager.progress.update(func(p *progress) { p.Given, p.Bytes = p.Given+1, p.Bytes+int64(h.size()) })
-	} else if _, fresh := t.group.remaining(h); fresh {
+	} else if _, lives := t.group.lifeOf(h); lives && result != needless {
 		t.manager.progress.update(func(p *progress) { p.Refused++ })
 	}
 }
 
-// offer sends an entry to the members that should hold it, and reports whether they do.
-func (t *transfer) offer(ctx context.Context, h held) bool {
+// offer sends an entry to the members that should hold it.
+func (t *transfer) offer(ctx context.Context, h held) sendResult {
 	current := t.group.mayOffer(ctx, h)
 	switch {
 	case !t.leaving:
 		return t.sendToNewOwners(ctx, h, current)
 	case !current:
-		return false
+		return postponed
 	}
 	t.limit.enter()
 	started := time.Now()
-	given := t.sendToSuccessors(ctx, h)
+	result := t.sendToSuccessors(ctx, h)
 	t.limit.leave(time.Since(started))
-	return given
+	return result
 }
 
-// sendToNewOwners sends an entry to the peers that hold its key since the change of the ring. It
-// reports whether all of them have it. The others get it later. So do all if the entry is not known
-// to be current.
-func (t *transfer) sendToNewOwners(ctx context.Context, h held, current bool) bool {
-	all := true
+// sendToNewOwners sends an entry to the peers that hold its key since the change of the ring, and
+// returns the worst result. If that is postponed, some get the entry later. So do all if the entry
+// is not known to be current.
+func (t *transfer) sendToNewOwners(ctx context.Context, h held, current bool) (worst sendResult) {
 	for _, p := range t.receivers(t.group.Space.Hash(h.key)) {
-		if !current || !t.group.deliver(ctx, p, h) {
+		result := postponed
+		if current {
+			result = t.group.deliver(ctx, p, h)
+		}
+		if worst = max(worst, result); result == postponed {
 			t.manager.hint(t.group, p, h.key)
-			all = false
 		}
 	}
-	return all
+	return worst
 }
 
 // maxSuccessors is how many more members than replicas are asked to take an entry of a leaving
 // node, because others may be leaving too.
 const maxSuccessors = 8
 
-// sendToSuccessors sends an entry of a leaving node to its next holders, and reports whether any of
-// them took it. If a member refuses the entry because it is leaving too, the next one on the ring
-// takes its place.
-func (t *transfer) sendToSuccessors(ctx context.Context, h held) bool {
+// sendToSuccessors sends an entry of a leaving node to its next holders. The result is taken if any
+// of them took it. If a member refuses the entry because it is leaving too, the next one on the
+// ring takes its place.
+func (t *transfer) sendToSuccessors(ctx context.Context, h held) sendResult {
 	hash, replicas := t.group.Space.Hash(h.key), t.group.Replicas
-	v, have, given := t.group.Members.View(), 0, false
+	v, have, best := t.group.Members.View(), 0, postponed
 	most := v.MostReplicas(replicas)
 	for _, p := range v.First(hash, most+maxSuccessors) {
 		if have == most || ctx.Err() != nil {
@@ -165,32 +199,36 @@ func (t *transfer) sendToSuccessors(ctx context.Context, h held) bool {
 		case p == nil: // the ring is empty, because all others are leaving too
 		case have >= v.ReplicasOf(p, replicas):
 			have++ // it is no holder in this place
-		case have > 0 && t.change.WasOwner(p, hash, replicas):
+		case best == taken && t.change.WasOwner(p, hash, replicas):
 			have++ // it is a replica already; the first holder has got what it may have missed
-		case t.group.send(ctx, p, h) == taken:
-			have, given = have+1, true
+		default:
+			if result := t.group.send(ctx, p, h); result < declined {
+				have, best = have+1, min(best, result)
+			}
 		}
 	}
-	if !given && ctx.Err() == nil && t.group.hasMovedFrom(v) { // they may all lack the group
+	if best == postponed && ctx.Err() == nil && t.group.hasMovedFrom(v) { // they may all lack the group
 		return t.sendToSuccessors(ctx, h)
 	}
-	return given
+	return best
 }
 
 // declineFor is for how long after a change of the ring entries are sent again that their holders
 // decline. An operator may correct a limit meanwhile.
 const declineFor = 2 * time.Minute
 
-// deliver sends an entry to a holder, and reports whether that needs no further attempt. After
-// declineFor, an entry that the holder declines counts as evicted there. Otherwise it would stay
-// here as a stray, and be sent again for ever.
-func (g *Group) deliver(ctx context.Context, p *peers.Peer, h held) bool {
+// deliver sends an entry to a holder. It needs a further attempt only if the result is postponed.
+// After declineFor, an entry that the holder declines counts as evicted there. Otherwise it would
+// stay here as a stray, and be sent again for ever.
+func (g *Group) deliver(ctx context.Context, p *peers.Peer, h held) sendResult {
 	result := g.send(ctx, p, h)
-	if result == declined && time.Since(g.changed) > declineFor {
+	if result == declined {
+		if time.Since(g.changed) <= declineFor {
+			return postponed
+		}
 		g.declined.Add(1)
-		return true
 	}
-	return result == taken
+	return result
 }
 
 func (m *Manager) logDeclined(g *Group) {
@@ -200,28 +238,30 @@ func (m *Manager) logDeclined(g *Group) {
 	}
 }
 
-// sendResult is what has become of an entry that was sent to a peer.
+// sendResult is what has become of an entry that was sent to a peer. A lower one is better.
 type sendResult int
 
 const (
-	taken     sendResult = iota // the peer has it now, or need not have it
+	taken     sendResult = iota // the peer has it now, or something newer
+	needless                    // it has expired or was removed, so it was not sent
+	unwanted                    // it is stale, and the peer is full or of an older release
+	declined                    // the peer will not take it, for example because of its limits
 	postponed                   // the peer may take it later
-	declined                    // it will not, for example because the entry is beyond its limits
 )
 
 // send sends an entry to a peer.
 func (g *Group) send(ctx context.Context, p *peers.Peer, h held) sendResult {
-	if g.Flights.WasRemoved(h.key, h.entry.Version) { // a peer that joined later would not know
-		return taken
+	life, lives := g.lifeOf(h)
+	if !lives || g.Flights.WasRemoved(h.key, h.entry.Version) { // a peer that joined later would not know
+		return needless
 	}
-	ttl, fresh := g.remaining(h)
-	if !fresh {
-		return postponed
+	sent := g.Expiry.Send(life)
+	if sent.Stale && p.RefusesStale() {
+		return unwanted
 	}
-	flags, touched := flight.FlagsOf(&h.entry)
 	resp, err := p.Ask(ctx, &transport.Request{
-		Op: transport.Set, Group: g.Name, Key: h.key, Value: h.entry.Value, TTL: ttl, Version: h.entry.Version, Peer: true,
-		Flags: flags, Touched: touched,
+		Op: transport.Set, Group: g.Name, Key: h.key, Value: h.entry.Value, Version: h.entry.Version, Peer: true,
+		TTL: sent.TTL, Flags: sent.Flags, Touched: sent.Touched, Life: sent.Life, Stale: sent.Stale,
 	})
 	switch {
 	case err != nil:
@@ -231,6 +271,11 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, h held) sendResult {
 	case resp.Code == transport.TooLarge:
 		g.dropOlder(ctx, p, h)
 		return declined
+	case sent.Stale && resp.Code == transport.BadRequest:
+		p.NoteRefusesStale()
+		return unwanted
+	case resp.Code == transport.NotCached:
+		return unwanted
 	case resp.Code == transport.BadRequest, resp.Code == transport.Unsupported:
 		return declined
 	}
@@ -246,16 +291,10 @@ func (g *Group) dropOlder(ctx context.Context, p *peers.Peer, h held) {
 	}
 }
 
-// remaining returns how long an entry's value still lives, and whether it does. The entry may have
-// been read long ago. 0 means for ever.
-func (g *Group) remaining(h held) (time.Duration, bool) {
-	if h.entry.TTL == 0 {
-		return 0, true
-	}
-	if h.entry.TTL -= time.Since(h.read); h.entry.TTL <= 0 {
-		return 0, false
-	}
-	return g.RemainingTTL(&h.entry)
+// lifeOf returns the present Life of an entry that may have been read long ago, and false if that
+// is over.
+func (g *Group) lifeOf(h held) (expiry.Life, bool) {
+	return g.Expiry.LifeOf(&h.entry).Aged(time.Since(h.read))
 }
 
 // markMoved notes an entry that other members have now, unless this node is still one of its
@@ -282,7 +321,7 @@ func (t *transfer) demote() {
 			return
 		}
 		if _, gone := slices.BinarySearch(t.moved, g.idOf(key, e.Version)); gone {
-			g.Flights.Demote(g.Space.Hash(key), key, e.Version, g.lingersFor())
+			g.demote(key, e.Version)
 		}
 	}
 }

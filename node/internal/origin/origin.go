@@ -55,9 +55,10 @@ type Config struct {
 
 // Origin calls the Loader of one cache group. Its methods may be called concurrently.
 type Origin struct {
-	cfg   Config
-	slots *limiter
-	turns chan struct{} // has an element for each shared turn that is taken: see Turns
+	health health
+	cfg    Config
+	slots  *limiter
+	turns  chan struct{} // has an element for each shared turn that is taken: see Turns
 }
 
 // New returns an Origin.
@@ -148,7 +149,10 @@ func (o *Origin) call(ctx context.Context, previous *Previous, load func(context
 	err = flight.ErrGoexit
 	defer func() {
 		answered := err == nil || errors.Is(err, ErrNotFound) || previous != nil && errors.Is(err, ErrUnchanged)
-		o.cfg.Meter.Load(time.Since(started), !answered && !c.run.IsDropped())
+		failed := !answered && !c.run.IsDropped()
+		if o.cfg.Meter.Load(time.Since(started), failed); answered || failed {
+			o.health.last.Store(&lastCall{time.Now(), failed})
+		}
 		if err != nil { // there is no value that the store must copy
 			c.releaseMemory()
 		}

@@ -36,6 +36,7 @@ type Finder struct {
 	AwaitSnapshot func(ctx context.Context, key string) // see snapshot.Group.Await
 	ExpectStray   func(hash uint64)                     // see handoff.Manager.ExpectStray
 	Learned       func() time.Time                      // when the member last learned that it has missed a write
+	OriginAnswers func() bool                           // see origin.Origin.Answers
 	HandoffTime   func() time.Duration                  // how long other members may need to hand over their entries
 
 	budget     budget
@@ -70,6 +71,9 @@ func (f *Finder) Find(ctx context.Context, hash uint64, key string, kind lru.Kin
 	if !ok {
 		f.Store.Loans.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
 	}
+	if !ok && !f.HasOrigin { // no load follows that could use a stale value
+		out.Answer, ok = f.Store.Lookup(key)
+	}
 	return out, ok
 }
 
@@ -86,8 +90,8 @@ func (f *Finder) search(ctx context.Context, hash uint64, key string, kind lru.K
 		if a, ok := f.Store.Fresh(key); ok {
 			return flight.Outcome{Answer: a}, true
 		}
-		if a, ok := f.peekAt(ctx, hash, key, holders); ok {
-			return f.Store.Expiry.Outcome(a, kind), true
+		if out, ok := f.peekAt(ctx, hash, key, kind, holders); ok {
+			return out, true
 		}
 		if now := f.Members.View(); now.Term() != v.Term() && slices.ContainsFunc(holders, now.Lacks) {
 			holders = f.HoldersElsewhere(now, hash)
@@ -130,6 +134,7 @@ func (f *Finder) logPatience(hash uint64) time.Duration {
 func (f *Finder) Newest(ctx context.Context, hash uint64, key string) (order.Item, bool) {
 	out, ok := f.Find(ctx, hash, key, lru.Owned, nil)
 	a := out.Answer
+	ok = ok && a.From != flight.FromStale
 	// The key may still be on its way from the previous owner. In a cluster that lends nothing,
 	// this node may have what is left after it had handed the key over itself. That expires soon,
 	// and the update must not shorten the life of the key to that.
@@ -139,7 +144,7 @@ func (f *Finder) Newest(ctx context.Context, hash uint64, key string) (order.Ite
 		peeking, cancel := context.WithTimeout(ctx, lonePeekTimeout)
 		defer cancel()
 		for _, p := range f.worthAsking(v, hash, v.PreviousOwners(hash)) {
-			if other, held := f.peek(peeking, hash, key, p); held && (!ok || replaces(&other, &a)) {
+			if other, held := f.peekFresh(peeking, hash, key, p); held && (!ok || replaces(&other, &a)) {
 				a, ok = other, true
 			}
 		}

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -27,12 +29,19 @@ func (f *Finder) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
 
 // PreviousOwners returns the peers that may hold the keys with hash from before the last changes of
 // the ring. It returns none if their entries should have arrived here by now. It also returns none
-// after many peeks in vain, unless the group has no origin.
+// after many peeks in vain, if a peek would only save a load.
 func (f *Finder) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
-	if !f.isWarming(v) || f.HasOrigin && !f.budget.worthwhile() {
+	if !f.isWarming(v) || f.onlySavesLoads() && !f.budget.worthwhile() {
 		return nil
 	}
 	return f.worthAsking(v, hash, v.PreviousOwners(hash))
+}
+
+// onlySavesLoads reports whether a Get can do without what peers hold. It cannot if the origin may
+// be down. A group with stale times must also get through the first load that fails.
+func (f *Finder) onlySavesLoads() bool {
+	t := f.Store.Expiry.Times()
+	return f.HasOrigin && t.StaleFor == 0 && t.StaleIfError == 0 && f.OriginAnswers()
 }
 
 // worthAsking removes those from some members that cannot have an entry of the keys with hash. So
@@ -66,36 +75,72 @@ func (f *Finder) isWarming(v *peers.View) bool {
 	return f.Store.Tenure.IsBehind() || hides || time.Since(since) < peers.WarmFor+f.HandoffTime()
 }
 
-// peekAt asks peers, one after the other, for what they hold of a key.
-func (f *Finder) peekAt(ctx context.Context, hash uint64, key string, holders []*peers.Peer) (flight.Answer, bool) {
-	ctx, cancel := context.WithTimeout(ctx, f.peekTimeout())
-	defer cancel()
-	for _, p := range holders {
-		if a, ok := f.peek(ctx, hash, key, p); ok {
-			f.budget.note(true)
-			return a, true
-		}
-	}
-	if len(holders) > 0 {
-		f.budget.note(false)
-	}
-	return flight.Answer{}, false
+// found is what a peer holds of a key. If it is stale, the answer has no TTL.
+type found struct {
+	flight.Answer
+	life expiry.Life
 }
 
-// peek asks one peer for what it holds of a key. It returns false if that is nothing, or out of
-// date.
-func (f *Finder) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (flight.Answer, bool) {
+// outcome returns the outcome of a load that has found a fresh value.
+func (f *Finder) outcome(held *found, kind lru.Kind) flight.Outcome {
+	out := f.Store.Expiry.Outcome(held.Answer, kind)
+	if kind == lru.Owned {
+		out.Keep.Version = held.Version
+		f.Store.Expiry.Apply(held.life, out.Keep)
+	}
+	return out
+}
+
+// peekAt asks peers, one after the other, for a fresh value of a key. If the key is to be owned
+// here, it stores the stale values that it finds. So the load that follows may revalidate them, or
+// answer with them if it fails.
+func (f *Finder) peekAt(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
+	if len(holders) == 0 {
+		return flight.Outcome{}, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, f.peekTimeout())
+	defer cancel()
+	minVersion, some := f.Store.Flights.MinVersion(hash, key), false
+	defer func() { f.budget.note(some) }()
+	for _, p := range holders {
+		held, ok := f.peek(ctx, hash, key, p)
+		if some = some || ok; !ok {
+			continue
+		}
+		if !held.life.IsStale() {
+			return f.outcome(&held, kind), true
+		}
+		if e := (lru.Entry{Value: held.Data, Version: held.Version}); kind == lru.Owned && f.Store.Expiry.Apply(held.life, &e) {
+			f.Store.Flights.PutFound(hash, key, minVersion, e)
+		}
+	}
+	return flight.Outcome{}, false
+}
+
+// peekFresh is peek without stale values.
+func (f *Finder) peekFresh(ctx context.Context, hash uint64, key string, p *peers.Peer) (flight.Answer, bool) {
+	held, ok := f.peek(ctx, hash, key, p)
+	return held.Answer, ok && !held.life.IsStale()
+}
+
+// peek asks one peer for what it holds of a key. It returns false if that is nothing, or older than
+// a write.
+func (f *Finder) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, bool) {
 	// A member that has just come back does not know yet which of its values are old.
 	if v := f.Members.View(); !v.Static && v.IsOnRing(p) && f.Store.Tenure.IsLeftOut(tenure.ID(p.ID)) {
-		return flight.Answer{}, false
+		return found{}, false
 	}
 	resp, err := f.askHeld(ctx, key, p)
 	if err != nil || resp.Code != transport.OK || !f.Store.Flights.Accepts(hash, key, resp.Version) || f.Store.Flights.Lagged(hash, key, resp.Version) {
-		return flight.Answer{}, false
+		return found{}, false
 	}
-	return flight.Answer{
-		Data: flight.Share(resp.Value), TTL: resp.TTL, From: flight.FromPeer, Flags: resp.Flags, Touched: resp.Touched, Version: resp.Version,
-	}, true
+	// A reply with a Life may be stale, so its TTL never counts.
+	sent := expiry.Sent{TTL: resp.TTL, Flags: resp.Flags, Touched: resp.Touched, Life: resp.Life, Stale: resp.Life != ""}
+	life, ok := f.Store.Expiry.Receive(sent, resp.Version)
+	return found{flight.Answer{
+		Data: flight.Share(resp.Value), TTL: max(life.Fresh, 0), From: flight.FromPeer,
+		Flags: life.Flags, Touched: life.Touched, Version: resp.Version,
+	}, life}, ok
 }
 
 // peekWidely asks all peers at once that may hold a key of a group without an origin, and returns
@@ -119,7 +164,7 @@ func (f *Finder) peekWidely(ctx context.Context, hash uint64, key string) (newes
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		a, ok := f.peek(ctx, hash, key, members[i])
+		a, ok := f.peekFresh(ctx, hash, key, members[i])
 		mu.Lock()
 		defer mu.Unlock()
 		if ok && (!found || replaces(&a, &newest)) {
@@ -133,7 +178,7 @@ func (f *Finder) peekWidely(ctx context.Context, hash uint64, key string) (newes
 // origin, even a peer that is slow to answer is asked: nobody else may have the key.
 func (f *Finder) askHeld(ctx context.Context, key string, p *peers.Peer) (transport.Response, error) {
 	r := peers.HeldRequest(f.Name, key, transport.MaxValueBytes)
-	if !f.HasOrigin {
+	if r.Stale = true; !f.HasOrigin {
 		return p.AskAnyway(ctx, r)
 	}
 	return p.Ask(ctx, r)

@@ -48,6 +48,8 @@ type state struct {
 	// IsFirstRelease is set if the peer has turned out to be of the first release.
 	IsFirstRelease atomic.Bool
 
+	refusedStale atomic.Pointer[time.Time] // see RefusesStale
+
 	requests sync.Map                      // group name to *groupOutcomes
 	recent   atomic.Pointer[groupOutcomes] // the entry of requests that was used last
 }
@@ -67,6 +69,19 @@ func processOf(m membership.Member) Process {
 
 // Boot returns what tells the peer's process from others with its name. It is 0 in a static list.
 func (p *state) Boot() uint64 { return p.boot }
+
+// refusesStaleFor is how long a peer is sent no stale entries after it has refused one. On a static
+// list, nothing tells that it was upgraded.
+const refusesStaleFor = time.Second
+
+// NoteRefusesStale notes that the peer does not understand a Set with transport.Request.Stale.
+func (p *state) NoteRefusesStale() { p.refusedStale.Store(new(time.Now())) }
+
+// RefusesStale reports whether NoteRefusesStale was called a moment ago.
+func (p *state) RefusesStale() bool {
+	at := p.refusedStale.Load()
+	return at != nil && time.Since(*at) < refusesStaleFor
+}
 
 // errNotAsked means that a peer was not asked, because it did not answer lately.
 var errNotAsked = errors.New("not asked, as it did not answer lately")

@@ -133,12 +133,15 @@ func (s *Store) MaySave(ctx context.Context, key string, version uint64) bool {
 	return s.Tenure.MayHandOver(ctx, version) && !s.IsLongOffRing() && !s.IsHidden(key, version)
 }
 
-// TTLForNewOwner returns the TTL with which another member may take over an entry, and false if the
-// value has expired.
-func (s *Store) TTLForNewOwner(e *lru.Entry) (time.Duration, bool) {
-	var a flight.Answer
-	if s.read(e, &a); a.From == flight.FromStale {
-		return 0, false
+// ForPeek returns the Life with which a member that peeks may get an entry, even a stale one. It
+// returns false if the entry is absent or hidden, or a copy without a lease.
+func (s *Store) ForPeek(key string, e *lru.Entry, a *flight.Answer) (expiry.Life, bool) {
+	if !s.Answer(key, e, a) && !a.Expired || a.Absent {
+		return expiry.Life{}, false
 	}
-	return s.Expiry.TTLForPeer(&a)
+	if e.Kind == lru.Owned {
+		return s.Expiry.LifeOf(e), true
+	}
+	// A copy does not tell whether its origin allows to serve it stale.
+	return expiry.Life{Expires: a.TTL > 0, Fresh: a.TTL, Flags: a.Flags, Touched: a.Touched}, true
 }

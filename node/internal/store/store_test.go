@@ -34,12 +34,12 @@ func uses(s *store.Store, key string) string {
 	e, _ := s.Get(key)
 	_, served := s.Lookup(key)
 	_, fresh := s.Fresh(key)
-	_, handedOver := s.TTLForNewOwner(&e)
+	_, handedOver := s.ForPeek(key, &e, new(flight.Answer))
 	_, revalidated := s.Previous(key)
 	return fmt.Sprintf("served %v, fresh %v, handed over %v, revalidated %v", served, fresh, handedOver, revalidated)
 }
 
-func TestAStaleValueIsServedButNotHandedOver(t *testing.T) {
+func TestAStaleValueIsServedAndHandedOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, clock := newStore(t)
 		e := s.Expiry.Entry([]byte("v"), time.Second, lru.Owned)
@@ -49,7 +49,7 @@ func TestAStaleValueIsServedButNotHandedOver(t *testing.T) {
 			t.Errorf("fresh: %s", got)
 		}
 		time.Sleep(2 * time.Second)
-		if got := uses(s, "a"); got != "served true, fresh false, handed over false, revalidated true" {
+		if got := uses(s, "a"); got != "served true, fresh false, handed over true, revalidated true" {
 			t.Errorf("stale: %s", got)
 		}
 	})
