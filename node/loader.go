@@ -26,7 +26,7 @@ import (
 //
 // A load goes on if all its callers stop waiting, and its value is kept. Its ctx ends after
 // LoadTimeout, or earlier if nobody waits for it and another load needs its slot: see MaxLoads. A
-// load keeps its slot if a caller has left with a stale value: see SoftTimeout.
+// load keeps its slot if a stale value may stand in for it: see SoftTimeout.
 //
 // A Loader is called concurrently. While a call for a key runs, the node calls it again for the
 // same key only if the key was written meanwhile, if LoadTimeout has passed, or if a Loader

@@ -162,10 +162,57 @@ func TestACallerWithLittleTimeGetsTheStaleValueBeforeItsDeadline(t *testing.T) {
 		joined.Go(func() { time.Sleep(time.Millisecond); wantGet(t, groups[1], keys[2], "new") })
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		if _, err := groups[1].Get(ctx, keys[2]); err != context.DeadlineExceeded { //nolint:errorlint // and no OriginError
+		if _, err := groups[1].Get(ctx, keys[2]); err != context.DeadlineExceeded { // and no OriginError
 			t.Error(err)
 		}
 	})
+}
+
+// Clients with a timeout of their own just disconnect.
+func TestCallersThatLeaveEarlyGetTheStaleValueOnceItsLoadIsLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var o outage
+		cfg, keys := o.config(false), testKeys(3)
+		cfg.MaxLoads = 1
+		g := single(t, cfg)
+		o.begin(t, g, keys, originHangs)
+		for i := range 12 {
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(softTimeout/4, cancel)
+			if _, err := g.Get(ctx, keys[i%3]); i == 0 && !errors.Is(err, context.Canceled) || i >= 6 && err != nil {
+				t.Errorf("Get %d: %v", i, err)
+			}
+		}
+	})
+}
+
+func TestAValueThatMustBeCurrentDoesNotStandIn(t *testing.T) {
+	for name, prepare := range map[string]func(cfg *node.GroupConfig){
+		"within OriginLag": func(cfg *node.GroupConfig) { cfg.OriginLag = time.Second },
+		"must revalidate": func(cfg *node.GroupConfig) {
+			load := cfg.Load
+			cfg.Load = func(ctx context.Context, key string) (v node.Value, err error) {
+				if v, err = load(ctx, key); err == nil {
+					node.SetStale(ctx, node.Stale{})
+				}
+				return v, err
+			}
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var o outage
+			cfg := o.config(false)
+			prepare(&cfg)
+			g := single(t, cfg)
+			if err := g.Remove(t.Context(), "k"); err != nil {
+				t.Fatal(err)
+			}
+			o.begin(t, g, []string{"k"}, originHangs)
+			if v, err := g.Get(t.Context(), "k"); err == nil {
+				t.Errorf("%s: %q", name, v)
+			}
+		})
+	}
 }
 
 func TestAKeyWithAStaleValueIsLoadedOnceASecondWhileItsOriginFails(t *testing.T) {
@@ -408,7 +455,8 @@ func TestNoRemovedValueStandsInAmongOtherCallsInAFullCache(t *testing.T) {
 		for i := 0; sleep(ctx, 100*time.Millisecond) == nil; i++ {
 			o.set([]trouble{originIsUp, originFails, originHangs, originTakes(time.Second / 2)}[i/10%4])
 			g, k := groups[i%3], i*11%len(keys)
-			n, err := rows[k].Add(1), error(nil)
+			n := rows[k].Add(1)
+			var err error
 			switch i % 5 {
 			case 0:
 				err = g.Set(ctx, keys[k], valueOf(k))

@@ -29,7 +29,7 @@ type Run struct {
 	names   func() map[string]bool // of keys; nil if there is only one
 
 	waiters  atomic.Int64 // of all its flights; negative once it is dropped
-	kept     atomic.Bool  // one of the waiters stands for the callers that took a stand-in
+	kept     atomic.Bool  // one of the waiters stands for the callers that had a stand-in
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
 	nests    atomic.Bool  // its Loader has waited for a Get
 	returned atomic.Bool  // its Loader has returned
@@ -106,8 +106,8 @@ func (r *Run) leave() {
 }
 
 // keep makes the Run wanted until it ends, or until open does. A caller that has joined calls it
-// before it leaves with a stand-in. Otherwise loads that take longer than their callers wait would
-// take each other's slots, and no stale value would ever be replaced.
+// before it leaves, if there is a stand-in. Otherwise loads that take longer than their callers
+// wait would take each other's slots, and no stale value would ever be replaced.
 func (r *Run) keep(open context.Context) {
 	if !r.kept.Swap(true) && r.join() {
 		stop := context.AfterFunc(open, r.leave)

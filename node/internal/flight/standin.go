@@ -83,13 +83,12 @@ func (c *Caller) await(ctx context.Context, w wait, either, or <-chan struct{}) 
 		select {
 		case <-w.done:
 		case <-ctx.Done():
+			// If callers leave early and their loads are dropped, none is ever known to be slow.
+			c.standIn(w)
 		case <-either:
 		case <-or:
 		case <-due:
-			if a, ok := c.StandIns.StandIn(w.key, w.retries.Mark()); ok && !w.isDone() {
-				if a.From == FromStale && !w.dropped {
-					w.run.keep(c.cfg.Storing)
-				}
+			if a, ok := c.standIn(w); ok {
 				return a, true
 			}
 			timer.Reset(standInPoll)
@@ -97,6 +96,18 @@ func (c *Caller) await(ctx context.Context, w wait, either, or <-chan struct{}) 
 		}
 		return Answer{}, false
 	}
+}
+
+// standIn returns the stand-in for a load that has not ended. If that is stale, the load is kept.
+func (c *Caller) standIn(w wait) (Answer, bool) {
+	if c.StandIns == nil || w.isDone() {
+		return Answer{}, false
+	}
+	a, ok := c.StandIns.StandIn(w.key, w.retries.Mark())
+	if ok && a.From == FromStale && !w.dropped {
+		w.run.keep(c.cfg.Storing)
+	}
+	return a, ok
 }
 
 // takeTimer returns a timer that runs. Timers are reused, so that a miss allocates none.
