@@ -1,6 +1,8 @@
 package main_test
 
 import (
+	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -104,4 +106,123 @@ func TestAStartThatFailsOnAPortInUseLeavesTheSnapshot(t *testing.T) {
 			serve(t, args...).want(value("kept", "k"), reply{http.StatusOK, "v"})
 		})
 	}
+}
+
+// textOrigin returns the host:port of an origin that has a text for every key.
+func textOrigin(t *testing.T, text *atomic.Value) string {
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text.Load()) }))
+	t.Cleanup(s.Close)
+	return s.Listener.Addr().String()
+}
+
+func TestOnlyValuesOfTheSameOriginAreRestored(t *testing.T) {
+	t.Parallel()
+	var text atomic.Value
+	host, dir, path := textOrigin(t, &text), t.TempDir(), file(t, "conf.yaml", "")
+	configure := func(origin string) {
+		t.Helper()
+		if err := os.WriteFile(path, []byte("groups: {kept: {size: 1MiB, origin: '"+origin+"'}}"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var p *process
+	restart := func(origin, now string) {
+		t.Helper()
+		if p != nil {
+			p.terminate()
+		}
+		text.Store(now)
+		configure(origin)
+		p = serve(t, "--config", path, "--snapshot-dir", dir)
+	}
+	restart("http://u:old@"+host+"/a/{key}?token=old", "first")
+	p.want(value("kept", "loaded"), reply{http.StatusOK, "first"})
+	p.ask(http.MethodPut, value("kept", "set"), "v")
+
+	restart("http://u:new@"+host+"/a/{key}?token=new", "second")
+	p.want(value("kept", "loaded"), reply{http.StatusOK, "first"})
+
+	restart("http://"+host+"/b/{key}", "third")
+	p.want(value("kept", "loaded"), reply{http.StatusOK, "third"})
+
+	configure("http://" + host + "/c/{key}")
+	p.reload("origin of group kept")
+	text.Store("fourth")
+	p.want(value("kept", "later"), reply{http.StatusOK, "fourth"})
+	restart("http://"+host+"/c/{key}", "fifth")
+	p.want(value("kept", "loaded"), reply{http.StatusOK, "fifth"})
+	p.want(value("kept", "later"), reply{http.StatusOK, "fourth"})
+
+	restart("none", "")
+	p.want(value("kept", "later"), reply{http.StatusNotFound, "not found\n"})
+	p.want(value("kept", "set"), reply{http.StatusOK, "v"})
+}
+
+func TestASecondNodeWithTheSameSnapshotDirEndsWith1(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	serve(t, snapshotArgs(dir)...)
+	second, _ := launch(t, snapshotArgs(dir)...)
+	want := "p2pcache: " + dir + " is in use by another node: give each node a directory of its own with --snapshot-dir\n"
+	if code := second.exitCode(); code != 1 || !strings.HasSuffix(second.logs.String(), want) {
+		t.Errorf("exit code %d, want 1 and %q", code, want)
+	}
+}
+
+func TestAStartingNodeIsHealthyAndASignalKeepsItsSnapshot(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	args := append(snapshotArgs(dir), "--name", "a", "--group", "last=1MiB")
+	p := serve(t, args...)
+	groups := []string{"kept", "last"}
+	for _, group := range groups {
+		p.ask(http.MethodPut, value(group, "k"), "v")
+	}
+	p.terminate()
+
+	// With so many groups before "last", the probes and the signal usually come before it is made.
+	var many strings.Builder
+	for i := range 500 {
+		fmt.Fprintf(&many, "g%d=64KiB;", i)
+	}
+	ports := freePorts(t, 3)
+	p, out := launch(t, append(snapshotArgs(dir), "--name", "a", "--group", many.String()+"last=1MiB",
+		"--listen", ports[0], "--admin", ports[1], "--gossip", ports[2])...)
+	go io.Copy(io.Discard, out) // ends with the process
+	for _, p.listen = range ports[:2] {
+		eventually(t, waitTimeout, "the port is open", func() bool { _, err := p.do(http.MethodGet, "/readyz", ""); return err == nil })
+		p.want("/healthz", reply{http.StatusOK, "ok\n"})
+	}
+	p.terminate()
+
+	p = serve(t, args...)
+	for _, group := range groups {
+		p.want(value(group, "k"), reply{http.StatusOK, "v"})
+	}
+}
+
+func TestMembersRestoreWithoutOneThatNeverComesBack(t *testing.T) {
+	t.Parallel()
+	dirs, names := []string{t.TempDir(), t.TempDir()}, []string{"stays", "gone"}
+	start := func(i int, more ...string) *process {
+		return serve(t, append(snapshotArgs(dirs[i]), append(more, "--name", names[i], "--group", "both=1MiB,replicas=2", slowSuspicion)...)...)
+	}
+	stays := start(0)
+	gone := start(1, "--join", stays.gossip)
+	awaitAgreement(t, waitTimeout, stays, gone)
+	stays.ask(http.MethodPut, value("both", "k"), "v")
+	stays.terminate()
+	gone.terminate()
+
+	stays = start(0)
+	forget := func(args ...string) result {
+		return tool(t, append([]string{"members", "forget", "--server", stays.listen}, args...)...)
+	}
+	wantError(t, forget("gone"), 1, "no member lists")
+	wantError(t, forget("--restore", "other"), 1, `no snapshot waits for "other"`)
+	r := forget("--restore", "gone", "--json")
+	if want := `{"name":"gone","by":0,"restoring":["stays"]}` + "\n"; r.code != 0 || r.out != want || !strings.Contains(r.err, "removed values may return") {
+		t.Errorf("got %+v, want %s and a warning", r, want)
+	}
+	eventually(t, waitTimeout, "the value is back", func() bool { return stays.ask(http.MethodGet, value("both", "k"), "").body == "v" })
 }

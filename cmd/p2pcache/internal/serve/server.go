@@ -190,8 +190,11 @@ func (s *server) startTraces() {
 	})
 }
 
-// nodeError makes err a usage error, unless the operating system caused it.
+// nodeError makes err a usage error, unless the operating system or another process caused it.
 func (s *server) nodeError(err error) error {
+	if errors.Is(err, node.ErrSnapshotDirInUse) {
+		return fmt.Errorf("%s is in use by another node: give each node a directory of its own with --snapshot-dir", s.plan.SnapshotDir)
+	}
 	if config.IsInUse(err) {
 		return s.inUse(err)
 	}
