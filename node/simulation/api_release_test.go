@@ -20,6 +20,8 @@ func keyErrors(map[string]error) error { panic("a release has no KeyErrors") }
 
 func listErrors(*node.GroupConfig, ...error) {}
 
+func keepForPrevious(context.Context) {}
+
 func resize(*node.Group, int64) error { return nil }
 
 func setHotTTL(*node.Group, time.Duration) error { return nil }

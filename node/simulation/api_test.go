@@ -20,6 +20,8 @@ func keyErrors(errs map[string]error) error { return node.KeyErrors(errs) }
 
 func listErrors(cfg *node.GroupConfig, errs ...error) { cfg.Errors = errs }
 
+func keepForPrevious(ctx context.Context) { node.KeepForPrevious(ctx) }
+
 func resize(g *node.Group, maxBytes int64) error { return g.Resize(maxBytes) }
 
 func setHotTTL(g *node.Group, ttl time.Duration) error {

@@ -28,6 +28,8 @@ type call struct {
 	nested   bool   // a Loader makes it, with its own context
 	gaveUp   bool   // its context had ended when it returned
 	waits    string // what Gets waited for shortly before its deadline: see watch
+
+	also func(call, error) error // says what else is wrong with its answer; nil: the usual rules only
 }
 
 // watch returns a function that tells what the Gets of all members waited for shortly before the
@@ -244,9 +246,21 @@ func (s *simulation) write(random *rand.Rand, k *key) {
 		defer gets.Wait()
 		defer func() { s.getAround(&gets, random, k) }()
 	}
+	s.tellKey(random, k, next)
+}
+
+// writeOnly is write without Gets around it, which may wait for seconds during a restart.
+func (s *simulation) writeOnly(random *rand.Rand, k *key, remove bool) {
+	k.writing <- struct{}{}
+	defer func() { <-k.writing }()
+	s.tellKey(random, k, k.next(remove && (!k.group.origin || random.IntN(2) == 0), !remove))
+}
+
+// tellKey tells the cluster of the new state of a key.
+func (s *simulation) tellKey(random *rand.Rand, k *key, next *state) {
 	s.tell(random, []*key{k}, []*state{next}, func(ctx context.Context, at *node.Group) error {
 		switch {
-		case remove:
+		case !next.wasSet:
 			return k.remove(ctx, at)
 		case !k.group.origin && next.number%4 == 0: // an update promises the same as a Set
 			_, err := at.Update(ctx, k.name, node.Update{Op: node.Put, Data: k.value(next.number).Data})

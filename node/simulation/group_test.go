@@ -33,6 +33,7 @@ type group struct {
 	prefix bool        // keys are removed by their prefix
 	stale  *node.Stale // what the loader says, instead of cfg.StaleFor; or nil
 	needs  *group      // whose keys its Loader gets: itself or an earlier one; or nil
+	keeps  bool        // its Loader calls KeepForPrevious
 	listed bool        // the origin's errors are in GroupConfig.Errors
 	slots  slots
 	keys   []*key
@@ -55,6 +56,8 @@ const (
 	panicking
 	lagging // it reads from a replica that is too far behind
 	partial // some keys fail, and absent ones are reported by errors
+	down    // each load fails at once
+	hanging // loads wait until the mood is over
 	moods
 )
 
@@ -64,7 +67,7 @@ type spell struct {
 	from, until time.Duration // until is 0 while it goes on
 }
 
-var moodNames = [moods]string{"healthy", "slow", "failing", "panicking", "lagging", "failing in part"}
+var moodNames = [moods]string{"healthy", "slow", "failing", "panicking", "lagging", "failing in part", "down", "hanging"}
 
 func newGroup(s *simulation, index int, random *rand.Rand) *group {
 	g := &group{s: s, name: "g" + strconv.Itoa(index), index: index, random: random, origin: random.IntN(3) > 0}
@@ -93,7 +96,13 @@ func newGroup(s *simulation, index int, random *rand.Rand) *group {
 	if g.loading = s.random(uint64(300 + index)); g.origin && !isRelease {
 		g.drawLoader(g.loading)
 	}
+	g.drawStale(s.random(uint64(800 + index)))
 	g.variants = variants{g.cfg}
+	g.makeKeys()
+	return g
+}
+
+func (g *group) makeKeys() {
 	for i := range keysOfGroup {
 		k := &key{name: fmt.Sprintf("key/%d", i), group: g, writing: make(chan struct{}, 1), lagged: make(map[int]time.Duration)}
 		if g.origin {
@@ -101,7 +110,6 @@ func newGroup(s *simulation, index int, random *rand.Rand) *group {
 		}
 		g.keys = append(g.keys, k)
 	}
-	return g
 }
 
 // drawLoader draws what the Loader gets, how many loads run at once, and if its errors are listed.
@@ -138,17 +146,9 @@ func (g *group) String() string {
 	if g.needs != nil {
 		loader += ", its Loader gets keys of " + g.needs.name
 	}
-	return fmt.Sprintf("group %s: origin %v, for many keys %v, removal by prefix %v, it lags by %v, %d replicas, TTL %v and %v stale, negative TTL %v, hot TTL %v",
-		g.name, g.origin, g.many, g.prefix, g.cfg.OriginLag, g.cfg.Replicas, g.cfg.TTL, g.staleFor(), g.cfg.NegativeTTL, g.cfg.HotTTL) + loader +
+	return fmt.Sprintf("group %s: origin %v, for many keys %v, removal by prefix %v, it lags by %v, %d replicas, TTL %v, %s, negative TTL %v, hot TTL %v",
+		g.name, g.origin, g.many, g.prefix, g.cfg.OriginLag, g.cfg.Replicas, g.cfg.TTL, g.staleTimes(), g.cfg.NegativeTTL, g.cfg.HotTTL) + loader +
 		g.variants.String()
-}
-
-// staleFor is for how long a value may be served after its TTL.
-func (g *group) staleFor() time.Duration {
-	if g.stale == nil {
-		return most(g.variants, staleForOf)
-	}
-	return max(g.stale.WhileRefreshed, g.stale.IfError)
 }
 
 // longestLoad is the longest LoadTimeout of a member.
@@ -173,7 +173,12 @@ func (g *group) setMood(mood int32) {
 
 // failed reports whether loads may have failed at any moment of a time.
 func (g *group) failed(from, until time.Duration) bool {
-	return g.was(failing, from, until) || g.was(panicking, from, until)
+	return g.was(failing, from, until) || g.was(panicking, from, until) || g.was(down, from, until) || g.hung(from, until)
+}
+
+// hung reports whether the origin hung at any moment of a time, or one that the Loader needs.
+func (g *group) hung(from, until time.Duration) bool {
+	return g.was(hanging, from, until) || g.needs != nil && g.needs != g && g.needs.hung(from, until)
 }
 
 // was reports whether the origin was in a mood at any moment of a time.

@@ -55,7 +55,9 @@ type simulation struct {
 	// These are the constants of the same names, stretched to the longest term of the members.
 	settling, notice, yielding time.Duration
 
-	snapshots string // has a directory for each member's name; empty: members have no snapshots
+	snapshots string // has the members' directories; empty: members have no snapshots
+	hosts     int    // how many names and addresses restarts have given out
+	fills     bool   // members also have the group of stopFilled
 
 	mu       sync.Mutex
 	members  []*member       // guarded by mu; all that ever were
@@ -219,6 +221,7 @@ func (s *simulation) joinAndLeave(random *rand.Rand) {
 // disturb has random things go wrong until ctx ends.
 func (s *simulation) disturb(ctx context.Context, random *rand.Rand) {
 	machines, early, stumbles, inPart := 20, s.random(4), s.random(8), s.random(501)
+	outages := s.random(502)
 	mean := s.plan.least + time.Duration(random.IntN(int((s.plan.most-s.plan.least)/time.Second)))*time.Second
 	for ctx.Err() == nil && !s.t.Failed() {
 		wait := time.Duration(random.ExpFloat64() * float64(mean))
@@ -241,7 +244,7 @@ func (s *simulation) disturb(ctx context.Context, random *rand.Rand) {
 			continue
 		}
 		if s.snapshots != "" && random.IntN(4) == 0 {
-			s.restart(fork(random), true)
+			oneOf(random, s.restart, s.walk)(fork(random), true)
 			continue
 		}
 		if stumbles.IntN(4) == 0 {
@@ -261,7 +264,7 @@ func (s *simulation) disturb(ctx context.Context, random *rand.Rand) {
 				machines++
 				ip = ipOf(machines)
 			}
-			s.start(launch{name: m.name, ip: ip, clockError: m.process.clockError})
+			s.start(launch{name: m.name, dir: m.dir, ip: ip, clockError: m.process.clockError})
 		case n < 15 && len(running) > 2:
 			s.leave(m)
 		case n < 17 && len(running) < s.plan.members:
@@ -292,6 +295,9 @@ func (s *simulation) disturb(ctx context.Context, random *rand.Rand) {
 			mood := slow + int32(random.IntN(int(lagging)))
 			if inPart.IntN(4) == 0 && !isRelease {
 				mood = partial
+			}
+			if outages.IntN(4) == 0 && !isRelease {
+				mood = oneOf(outages, down, hanging)
 			}
 			g.setMood(mood)
 			time.AfterFunc(lasts/2, func() { g.setMood(healthy) })

@@ -25,6 +25,7 @@ type key struct {
 	states []*state              // guarded by mu; by their numbers, from 1; the last one is the origin's
 	writes []*write              // guarded by mu; attempts to tell the cluster
 	loads  []*load               // guarded by mu
+	reads  []*read               // guarded by mu; like loads, but with those that go on
 	gets   []call                // guarded by mu
 	lagged map[int]time.Duration // guarded by mu; when a lagging origin last began to give an old state
 	last   []event               // guarded by mu; what happened last
@@ -62,6 +63,7 @@ type load struct {
 	at           *member
 	with         []string // the keys of the Loader's call
 	began, ended time.Duration
+	number       int // of the state that it has found
 	ok, absent   bool
 	nests        bool // the call of the Loader got other keys
 	damaged      bool // the key failed with errRow

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -38,6 +39,12 @@ type member struct {
 	ending  atomic.Bool  // it leaves, or was killed
 
 	nameTaken bool // it was given the name of another member
+
+	dir    string        // the name of its directory for snapshots
+	saved  atomic.Bool   // it has stopped in order, and its snapshot is not lost
+	closed chan struct{} // is closed when its node is, which unlocks the directory
+
+	closeOnce sync.Once
 }
 
 // memberLog has what a member logs in the timeline.
@@ -112,6 +119,7 @@ func wrongAddress(random *rand.Rand, ip netip.Addr, other *member) (addr, what s
 // launch is how a member is started.
 type launch struct {
 	name       string
+	dir        string // its directory for snapshots; if empty, that of its name
 	ip         netip.Addr
 	clockError time.Duration
 	alone      time.Duration  // for how long it is used before it joins the others
@@ -123,6 +131,9 @@ type launch struct {
 
 func (l launch) String() string {
 	what := fmt.Sprintf("%s starts at %v", l.name, l.ip)
+	if l.dir != "" && l.dir != l.name {
+		what += " with the directory of " + l.dir
+	}
 	if l.clockError != 0 {
 		what += fmt.Sprintf(", its clock %v ahead", l.clockError)
 	}
@@ -142,10 +153,14 @@ func (s *simulation) drawOld() bool {
 
 // start starts a member and has it join the others.
 func (s *simulation) start(how launch) *member {
-	name, ip := how.name, how.ip
+	name, ip, dir := how.name, how.ip, cmp.Or(how.dir, how.name)
+	s.awaitDirectory(dir)
 	end := s.begin(&trouble{what: how.String(), members: []netip.Addr{ip}})
 	defer end()
-	m := &member{name: name, process: newProcess(s.net, ip, how.clockError), from: s.now(), wrong: how.wrong, nameTaken: how.taken != ""}
+	m := &member{
+		name: name, process: newProcess(s.net, ip, how.clockError), from: s.now(), wrong: how.wrong, nameTaken: how.taken != "",
+		dir: dir, closed: make(chan struct{}),
+	}
 	_, l, err := m.process.Listen(netip.AddrPortFrom(ip, httpPort))
 	if err != nil {
 		s.broken("%s listens: %v", name, err)
@@ -161,7 +176,7 @@ func (s *simulation) start(how launch) *member {
 		s.timeline.add(s, "%s seems to be of an earlier release", name)
 	}
 	if s.snapshots != "" {
-		snapshotDirOf(&cfg).SetString(filepath.Join(s.snapshots, name))
+		snapshotDirOf(&cfg).SetString(filepath.Join(s.snapshots, dir))
 	}
 	useMachine(&cfg, m.process.machine())
 	if m.Node, err = node.New(cfg); err != nil {
@@ -180,6 +195,7 @@ func (s *simulation) start(how launch) *member {
 			s.makeShared(m, g)
 		}
 	}
+	s.makeFilled(m)
 	s.mu.Lock()
 	s.members = append(s.members, m)
 	s.mu.Unlock()
@@ -281,6 +297,7 @@ func (s *simulation) join(m *member) {
 	}
 	if len(seeds) == 0 {
 		m.hasJoined(s.now())
+		s.noteBack(m, 0)
 		return
 	}
 	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Second)
@@ -289,6 +306,7 @@ func (s *simulation) join(m *member) {
 	switch err := m.Join(ctx, seeds...); {
 	case err == nil, m.wrong != "" && errors.As(err, &taken): // it is used all the same
 		m.hasJoined(s.now())
+		s.noteBack(m, s.inTerms(meeting))
 	case !m.ending.Load():
 		s.timeline.add(s, "%s does not join yet: %v", m.name, err)
 		time.AfterFunc(time.Second, func() { s.join(m) })
@@ -307,6 +325,13 @@ func (s *simulation) startTwice(m *member, ip netip.Addr, lasts time.Duration) {
 func (m *member) hasJoined(now time.Duration) {
 	m.met.Store(max(int64(now), 1))
 	m.used.Store(true)
+}
+
+// everyone lists all members that ever were, in the order of their starts.
+func (s *simulation) everyone() []*member {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.members)
 }
 
 // running lists the members that run and do not leave.
@@ -343,6 +368,7 @@ func (s *simulation) end(m *member) {
 		return
 	}
 	m.until.Store(int64(s.now()))
+	s.noteLastStop()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	running := len(s.runningLocked())
@@ -359,7 +385,7 @@ func (s *simulation) kill(m *member) {
 	s.noteCrash(m)
 	s.begin(&trouble{what: m.name + " is killed", members: []netip.Addr{m.process.ip}, ends: true})()
 	m.process.kill()
-	s.closing.Go(func() { m.Close() })
+	s.closing.Go(m.close)
 }
 
 // leave has a member leave the cluster.
@@ -383,12 +409,17 @@ func (s *simulation) leave(m *member) {
 // stop closes a member, and checks that it leaves no connection behind.
 func (s *simulation) stop(m *member) {
 	s.end(m)
-	m.Close()
+	m.close()
 	time.Sleep(time.Millisecond) // connections end with their client, and Close does not wait for that
 	if left := m.process.leftOpen(); len(left) > 0 {
 		s.broken("%s was closed and still has %s", m.name, strings.Join(left, ", "))
 	}
 	m.process.kill()
+}
+
+func (m *member) close() {
+	m.Close()
+	m.closeOnce.Do(func() { close(m.closed) })
 }
 
 // noteCrash notes that what a member held may be gone.

@@ -39,6 +39,9 @@ const (
 // judge checks the answer to a Get.
 func (s *simulation) judge(c call, v node.Value, err error) {
 	wrong := s.wrong(c, v, err)
+	if wrong == nil && c.also != nil {
+		wrong = c.also(c, err)
+	}
 	c.key.note("Get at %s since %.4f: %q, %v", c.at.name, c.began.Seconds(), v, err)
 	if wrong != nil {
 		s.broken("Get(%s %q) at %s, from %.4f to %.4f, = %q, %v: %v\n%s%s%s", c.key.group.name, c.key.name, c.at.name, c.began.Seconds(),
@@ -150,7 +153,8 @@ func (s *simulation) earliestLoad(c call) time.Duration {
 
 // wasSlow reports whether a group's origin was slow during a call, or one that its Loader needs.
 func (g *group) wasSlow(c call) bool {
-	return g.was(slow, c.began-slack, c.ended) || g.needs != nil && g.needs != g && g.needs.wasSlow(c)
+	return g.was(slow, c.began-slack, c.ended) || g.was(hanging, c.began-slack, c.ended) ||
+		g.needs != nil && g.needs != g && g.needs.wasSlow(c)
 }
 
 // mayBeOverloaded reports whether a member may have refused a load within a time: see
@@ -180,7 +184,8 @@ func (s *simulation) wrongState(c call, number int, notFound bool) error {
 	}
 	oldest := &state{} // the oldest state that may still be seen
 	for _, st := range slices.Backward(k.states) {
-		if st.acked > 0 && st.acked+s.lag(st, c) < c.began && !s.missed(st, c, by) && !s.diedWithHolders(st, c, number) {
+		if st.acked > 0 && st.acked+s.lag(st, c) < c.began && !s.missed(st, c, by) && !s.diedWithHolders(st, c, number) &&
+			!s.tookUnknown(st, c, number) {
 			oldest = st
 			break
 		}
@@ -188,10 +193,10 @@ func (s *simulation) wrongState(c call, number int, notFound bool) error {
 	for oldest.number > 1 && s.tied(k.states[oldest.number-2], oldest) {
 		oldest = k.states[oldest.number-2]
 	}
-	if !notFound && k.outlived(number, c.began) {
-		return errors.New("its life had ended")
-	}
 	if !notFound {
+		if err := s.wrongAge(c, number); err != nil {
+			return err
+		}
 		if since, ok := k.lagged[number]; number >= oldest.number || ok && since >= oldest.told {
 			return nil
 		}
@@ -224,22 +229,6 @@ func (s *simulation) tied(a, b *state) bool {
 	return b.acked > 0 && slices.ContainsFunc(a.tries, func(t try) bool {
 		return b.told-t.ended < time.Microsecond && s.cuts(t.began-s.notice, b.acked).between(t.by.process.ip, b.by.process.ip)
 	})
-}
-
-// outlived reports whether the value of a state must have expired everywhere, as the origin has had
-// another one for so long. k.mu is held.
-func (k *key) outlived(number int, now time.Duration) bool {
-	g := k.group
-	ttl := most(g.variants, ttlOf)
-	if ttl == 0 || number >= len(k.states) {
-		return false
-	}
-	stale := g.staleFor()
-	if k.states[number-1].wasSet { // the Loader says nothing about such a value
-		stale = most(g.variants, staleForOf)
-	}
-	loaded := max(k.states[number].since, k.lagged[number]) // at the latest
-	return now > loaded+most(g.variants, originLagOf)+g.longestLoad()+ttl+stale
 }
 
 // lag is for how long after a write the origin's replicas may give what was there before. A member

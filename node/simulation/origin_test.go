@@ -46,11 +46,15 @@ func (g *group) loadMany(ctx context.Context, m *member, names []string) (map[st
 	if g.stale != nil {
 		node.SetStale(ctx, *g.stale)
 	}
+	if g.keeps {
+		keepForPrevious(ctx)
+	}
 	g.s.counts.loads.Add(int64(len(names)))
 	b := &batch{g: g, at: m, names: names, loads: make([]load, len(names)), mood: g.mood.Load()}
 	for i, name := range names {
 		b.loads[i] = load{at: m, with: names, began: g.s.now()}
 		defer func() { g.key(name).addLoad(&b.loads[i], g.s.now()) }()
+		defer g.key(name).beginRead(&b.loads[i])()
 	}
 	g.slots.take(m, g.s.now())
 	defer func() { g.slots.free(m, g.s.now()) }()
@@ -58,7 +62,11 @@ func (g *group) loadMany(ctx context.Context, m *member, names []string) (map[st
 	switch {
 	case b.mood == slow:
 		delay += time.Duration(g.below(300)) * time.Millisecond
-	case b.mood == failing && g.below(2) == 0:
+	case b.mood == hanging:
+		for g.mood.Load() == hanging && ctx.Err() == nil {
+			sleep(ctx, 250*time.Millisecond)
+		}
+	case b.mood == down, b.mood == failing && g.below(2) == 0:
 		return nil, errOrigin
 	case b.mood == panicking && g.below(2) == 0:
 		panic("the origin panics")
@@ -110,7 +118,7 @@ func (b *batch) read() {
 			found = k.stateBefore(time.Duration(g.below(int(g.cfg.OriginLag))), l.began)
 		}
 		k.note("a load at %s finds state %d", b.at.name, found.number)
-		if l.absent = found.absent; !found.absent {
+		if l.number, l.absent = found.number, found.absent; !found.absent {
 			b.values[name] = k.value(found.number)
 		}
 	}

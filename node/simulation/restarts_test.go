@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -36,29 +35,41 @@ func snapshotDirOf(cfg *node.Config) reflect.Value {
 	return reflect.ValueOf(cfg).Elem().FieldByName("SnapshotDir")
 }
 
-// hasRestarts reports whether the history of a seed has this part.
-func hasRestarts(seed uint64) bool {
-	return snapshotDirOf(&node.Config{}).IsValid() && (*onlyRestarts || !*onlyShared && seed%3 == 0)
+func hasSnapshots() bool { return snapshotDirOf(&node.Config{}).IsValid() }
+
+// awaitDirectory waits until the killed nodes that had a directory are closed. A real process loses
+// its lock at once.
+func (s *simulation) awaitDirectory(dir string) {
+	for _, m := range s.everyone() {
+		if s.snapshots != "" && m.dir == dir {
+			<-m.closed
+		}
+	}
 }
 
 // runRestarts runs the part of a history in which members have snapshots.
 func (s *simulation) runRestarts() {
 	random := s.random(600)
 	s.snapshots = s.t.TempDir()
+	// A member that draws another weight may get more keys than fit.
+	s.fills = !s.differs && !s.mixed && random.IntN(4) > 0
 	stopMute := s.openMuteHost()
-	for i := range 1 + random.IntN(min(s.plan.members, 5)) {
+	for i := range 1 + max(random.IntN(min(s.plan.members, 5)), random.IntN(3)) {
 		s.start(launch{name: fmt.Sprintf("n%d", i), ip: ipOf(i), clockError: s.clockError(random)})
 	}
 	s.agree(30 * time.Second)
 	stopWatching := s.watchRings()
-	for i := range 3 {
+	if s.fills {
+		s.stopFilled(fork(random))
+	}
+	for i, restart := range []func(*rand.Rand, bool){oneOf(random, s.restart, s.walk), s.walk, oneOf(random, s.restart, s.walk)} {
 		time.Sleep(s.notice + time.Second)
 		s.writeAll(random)
-		s.whileUsed(random, random.IntN(3), func() { s.restart(fork(random), i == 2) })
+		s.whileUsed(random, random.IntN(3), func() { restart(fork(random), i == 2) })
 		s.agree(time.Minute)
 		s.getAll()
 	}
-	ctx, cancel := context.WithTimeout(s.t.Context(), time.Duration(30+random.IntN(60))*time.Second)
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Duration(20+random.IntN(50))*time.Second)
 	defer cancel()
 	var closes sync.WaitGroup
 	closes.Go(func() { s.closeGroups(ctx, s.random(601)) })
@@ -108,8 +119,10 @@ type restart struct {
 	*simulation
 	random  *rand.Rand
 	stopped []*member
-	faulty  bool // members may crash, lose their snapshots, or restart twice
+	faulty  bool // members may crash, or lose their snapshots
 	unsure  bool // it is not promised that values survive
+
+	keepsNames bool // so the ring stays the same
 
 	// Gets do not wait for a member that had gone before the others stopped. That matters if it has
 	// saved entries.
@@ -120,16 +133,12 @@ type restart struct {
 // restart has all members stop and start again, or sometimes only some of them. Unless it is
 // faulty, the conditions hold under which all values survive.
 func (s *simulation) restart(random *rand.Rand, faulty bool) {
-	r := &restart{simulation: s, random: random, stopped: s.healthy(), faulty: faulty, unsure: faulty || s.mixed}
-	r.shuffle()
+	r := s.newRestart(random, faulty)
 	all := random.IntN(4) > 0
 	if !all {
 		r.stopped = r.stopped[:1+random.IntN(len(r.stopped))]
 	}
-	var hosts []netip.Addr
-	for _, m := range r.stopped {
-		hosts = append(hosts, m.process.ip)
-	}
+	hosts := hostsOf(r.stopped)
 	defer s.begin(&trouble{what: "a restart of " + list(hosts), members: hosts, ends: true})()
 	r.noteLoss()
 	back := s.begin(&trouble{what: "values may be on disk only", members: hosts, onDisk: true})
@@ -142,6 +151,20 @@ func (s *simulation) restart(random *rand.Rand, faulty bool) {
 	time.Sleep(s.inTerms(restoring))
 	back()
 	r.noteLoss()
+}
+
+// newRestart returns a restart of all members, in a random order.
+func (s *simulation) newRestart(random *rand.Rand, faulty bool) *restart {
+	r := &restart{simulation: s, random: random, stopped: s.healthy(), faulty: faulty, unsure: faulty || s.mixed}
+	r.shuffle()
+	return r
+}
+
+func hostsOf(members []*member) (hosts []netip.Addr) {
+	for _, m := range members {
+		hosts = append(hosts, m.process.ip)
+	}
+	return hosts
 }
 
 func (r *restart) shuffle() {
@@ -208,9 +231,10 @@ func (r *restart) drawStop(m *member) func() {
 			r.timeline.add(r.simulation, "%s has left: %v", m.name, err)
 			r.saved.Store(true)
 		}
-		if r.stop(m); loses {
+		r.stop(m)
+		if m.saved.Store(!loses); loses {
 			r.timeline.add(r.simulation, "%s loses its snapshot", m.name)
-			if err := os.RemoveAll(filepath.Join(r.snapshots, m.name)); err != nil {
+			if err := os.RemoveAll(filepath.Join(r.snapshots, m.dir)); err != nil {
 				r.t.Error(err)
 			}
 		}
@@ -245,18 +269,11 @@ func (r *restart) startAll(back func()) {
 	r.shuffle()
 	soon := r.random.IntN(2) == 0
 	waits := soon && len(r.running()) == 0 && !r.unsure && !r.savedEarlier.Load()
-	twice := -1
-	if r.fails(2) {
-		twice = r.random.IntN(len(r.stopped))
-	}
 	for i, old := range r.stopped {
 		if i == 0 && waits {
 			back()
 		}
-		m := r.startAgain(old)
-		if i == twice && m != nil {
-			r.restartAgain(old, m, r.stopped[i+1:])
-		}
+		r.startAgain(old)
 		switch {
 		case i == len(r.stopped)-1:
 		case soon:
@@ -268,28 +285,32 @@ func (r *restart) startAll(back func()) {
 	}
 }
 
-func (r *restart) startAgain(old *member) *member {
-	return r.start(launch{name: old.name, ip: old.process.ip, clockError: old.process.clockError})
+// startAgain starts the next process of a member. Some get a new name and address, as a pod does.
+func (r *restart) startAgain(old *member) {
+	how := launch{name: old.name, ip: old.process.ip}
+	if r.random.IntN(6) == 0 && !r.keepsNames {
+		how = r.newHost()
+	}
+	how.dir, how.clockError = old.dir, old.process.clockError
+	r.start(how)
 }
 
-// restartAgain has a member that is back take writes, stop and start again, maybe before the
-// others.
-func (r *restart) restartAgain(old, m *member, later []*member) {
-	if len(r.healthy()) == 1 && slices.ContainsFunc(later, func(other *member) bool { return old.until.Load() < other.until.Load() }) {
-		// The others have seen it leave, and none of them meets this process. So it is a cluster of
-		// its own.
-		defer r.begin(&trouble{what: m.name + " runs unknown to the others", members: []netip.Addr{m.process.ip}, apart: true, alone: true})()
-	}
-	r.writeSome()
-	time.Sleep(r.gap(10 * time.Second))
-	r.drawStop(m)()
-	time.Sleep(r.gap(10 * time.Second))
-	r.startAgain(m)
+// addMember starts a new member, which has no snapshot.
+func (r *restart) addMember() {
+	how := r.newHost()
+	how.clockError = r.clockError(r.random)
+	r.start(how)
+}
+
+// newHost returns a name and an address that no member has had.
+func (s *simulation) newHost() launch {
+	s.hosts++
+	return launch{name: fmt.Sprintf("n%d", 100+s.hosts), ip: ipOf(100 + s.hosts)}
 }
 
 // The member has not seen the last versions of the other one, so its removal has a lower version.
 func TestARemovalWithASlowClockOutlastsASnapshot(t *testing.T) {
-	if !snapshotDirOf(&node.Config{}).IsValid() {
+	if !hasSnapshots() {
 		t.Skip("the release has no snapshots")
 	}
 	synctest.Test(t, func(t *testing.T) {

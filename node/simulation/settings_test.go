@@ -56,6 +56,7 @@ func (s *simulation) drawVariety() {
 	}
 	for _, g := range s.groups {
 		g.variants = append(g.variants, g.drawVariant(random), g.drawVariant(random))
+		g.varyStale(s.random(uint64(810 + g.index)))
 	}
 }
 
@@ -159,6 +160,6 @@ func (all variants) String() (text string) {
 }
 
 func timesOf(c node.GroupConfig) string {
-	return fmt.Sprintf("TTL %v, jitter %v, %v stale, negative TTL %v, hot TTL %v, refresh ahead %v, load timeout %v",
-		c.TTL, c.Jitter, c.StaleFor, c.NegativeTTL, c.HotTTL, c.RefreshAhead, c.LoadTimeout)
+	return fmt.Sprintf("TTL %v, jitter %v, %v stale, %v if error, negative TTL %v, hot TTL %v, refresh ahead %v, timeouts %v and %v",
+		c.TTL, c.Jitter, c.StaleFor, staleIfErrorOf(c), c.NegativeTTL, c.HotTTL, c.RefreshAhead, softTimeoutOf(c), c.LoadTimeout)
 }

@@ -22,6 +22,7 @@ var (
 	onlyShared = flag.Bool("shared", false, "run only the part of each history in which callers share keys")
 
 	onlyRestarts = flag.Bool("restarts", false, "run only the part with snapshots, and in each history")
+	onlyOutage   = flag.Bool("outage", false, "run only the part with an outage of the origin, and in each history")
 )
 
 // mostSeconds is how long a history may take in real time. Most take one or two seconds, and some
@@ -69,14 +70,18 @@ func runHistory(t *testing.T, seed uint64) (took time.Duration) {
 		panic(fmt.Sprintf("the history of seed %d does not go on", seed))
 	})
 	defer stuck.Stop()
-	if !*onlyShared && !*onlyRestarts {
+	whole := !*onlyShared && !*onlyRestarts && !*onlyOutage
+	if whole {
 		took = runPart(t, seed, (*simulation).run)
 	}
-	if !*onlyRestarts {
+	if whole || *onlyShared {
 		took += runPart(t, seed, (*simulation).runShared)
 	}
-	if hasRestarts(seed) {
+	if hasSnapshots() && (whole && seed%3 == 0 || *onlyRestarts) {
 		took += runPart(t, seed, (*simulation).runRestarts)
+	}
+	if hasStaleIfError() && (whole && seed%3 == 1 || *onlyOutage) {
+		took += runPart(t, seed, (*simulation).runOutage)
 	}
 	return took
 }

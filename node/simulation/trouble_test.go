@@ -26,6 +26,7 @@ type trouble struct {
 	alone   bool                          // its member has not joined yet
 	ends    bool                          // its members leave, or are killed
 	onDisk  bool                          // values may be in snapshots that no Get waits for
+	last    []string                      // the directories of members that have stopped last: see noteLastStop
 	running int                           // the fewest members that ran during it
 	wrong   int                           // how many of them advertised an address at which nobody reaches them
 	from    time.Duration
