@@ -41,7 +41,7 @@ func (s *simulation) runOutage() {
 	o := &outage{restart: s.newRestart(random, false), g: g, cached: g.keys[1:4], written: g.keys[4:]}
 	o.run()
 	g.setMood(healthy)
-	time.Sleep(retryAfter + 2*slack)
+	time.Sleep(failureLasts + 2*slack)
 	s.getAll()
 	for _, m := range s.running() {
 		s.stop(m)
@@ -161,7 +161,8 @@ func (o *outage) wrongAnswer(c call, err error) error {
 	return nil
 }
 
-// countLoads lets a time pass, and checks that each cached key is loaded about once a second at most.
+// countLoads lets a time pass, and checks that each cached key is loaded about once a second at
+// most.
 func (o *outage) countLoads(d time.Duration) {
 	from := o.now()
 	time.Sleep(d)

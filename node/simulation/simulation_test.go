@@ -21,6 +21,7 @@ var (
 	dumpAt     = flag.Duration("dump", 0, "the simulated time at which all goroutines are printed")
 	onlyShared = flag.Bool("shared", false, "run only the part of each history in which callers share keys")
 
+	onlyFirst    = flag.Bool("first", false, "run only the first part of each history")
 	onlyRestarts = flag.Bool("restarts", false, "run only the part with snapshots, and in each history")
 	onlyOutage   = flag.Bool("outage", false, "run only the part with an outage of the origin, and in each history")
 )
@@ -70,8 +71,8 @@ func runHistory(t *testing.T, seed uint64) (took time.Duration) {
 		panic(fmt.Sprintf("the history of seed %d does not go on", seed))
 	})
 	defer stuck.Stop()
-	whole := !*onlyShared && !*onlyRestarts && !*onlyOutage
-	if whole {
+	whole := !*onlyFirst && !*onlyShared && !*onlyRestarts && !*onlyOutage
+	if whole || *onlyFirst {
 		took = runPart(t, seed, (*simulation).run)
 	}
 	if whole || *onlyShared {

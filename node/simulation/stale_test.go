@@ -15,10 +15,17 @@ import (
 // This part of the model says when a value may be served after its TTL. Whether a write has
 // replaced it is judged as for any other value.
 
-// retryAfter is for how long a load that has failed is not repeated, if a stale value stands in.
-const retryAfter = time.Second
+const (
+	// retryAfter is for how long a load that has failed is not repeated, if a stale value stands
+	// in.
+	retryAfter = time.Second
 
-// timeOf returns a field of a GroupConfig. It is not valid with the nodes of a release that lacks it.
+	// failureLasts is for how long after a failure Gets hardly wait for the next load.
+	failureLasts = 2 * time.Second
+)
+
+// timeOf returns a field of a GroupConfig. It is not valid with the nodes of a release that lacks
+// it.
 func timeOf(cfg *node.GroupConfig, name string) reflect.Value {
 	return reflect.ValueOf(cfg).Elem().FieldByName(name)
 }
@@ -141,8 +148,8 @@ func (k *key) lastLoadable(number int) time.Duration {
 }
 
 // lastStored is when the TTL of a state has begun at the latest, by its loads and writes. A life
-// gets longer by the time that its message takes, so that is unknown if messages were late. c.key.mu
-// is held.
+// gets longer by the time that its message takes, so that is unknown if messages were late.
+// c.key.mu is held.
 func (s *simulation) lastStored(c call, number int) time.Duration {
 	st := c.key.states[number-1]
 	if st.wasSet && st.acked == 0 {
@@ -166,12 +173,13 @@ func (s *simulation) lastStored(c call, number int) time.Duration {
 // delays reports whether a trouble keeps messages from being answered at once.
 func (t *trouble) delays() bool { return t.link != nil || t.pauses() || t.slow }
 
-// mayStandIn reports whether a load of a key may lately have failed, or have taken SoftTimeout. That
-// includes its waits for a slot and for other members. c.key.mu is held.
+// mayStandIn reports whether a load of a key may lately have failed, or have taken SoftTimeout.
+// That includes its waits for a slot and for other members. A caller with a short deadline waits
+// for less: its member and the owner each keep a quarter of the time. c.key.mu is held.
 func (s *simulation) mayStandIn(c call) bool {
 	g := c.key.group
-	soft, lately := least(g.variants, softTimeoutOf), c.began-retryAfter-slack
-	return c.ended-c.began >= soft || g.mayBeOverloaded(lately, c.ended) || s.any(c.began-s.settling, c.ended, (*trouble).delays) ||
+	soft, lately := least(g.variants, softTimeoutOf), c.began-failureLasts-slack
+	return c.ended-c.began >= min(soft, c.patience/2) || g.mayBeOverloaded(lately, c.ended) || s.any(c.began-s.settling, c.ended, (*trouble).delays) ||
 		slices.ContainsFunc(c.key.reads, func(r *read) bool {
 			return r.ended >= lately && (r.ended != ongoing && r.number == 0 || min(r.ended, c.ended)-r.began >= soft)
 		})

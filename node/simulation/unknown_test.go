@@ -65,7 +65,8 @@ func (s *simulation) tookUnknown(st *state, c call, number int) bool {
 	}
 	all := s.everyone()
 	takers := slices.DeleteFunc(slices.Clone(all), func(m *member) bool { return m.wrong != "" || m.from > st.acked || m.ended() < st.told })
-	// Once they have met, and nobody who has stopped last is missing, no later stop excuses anything.
+	// Once they have met, and nobody who has stopped last is missing, no later stop excuses
+	// anything.
 	for _, m := range all {
 		for _, at := range []time.Duration{m.from - 1, m.ended() - 1} {
 			if at > st.acked && at < c.began && !s.lastAreDown(at, at) && s.haveMet(all, takers, at, at) {
@@ -92,8 +93,8 @@ func (s *simulation) haveMet(all, takers []*member, from, until time.Duration) b
 	return !s.any(from-s.settling, until, func(t *trouble) bool { return t.apart })
 }
 
-// runsOn reports whether the first of some processes ran for all of a time, or one that has followed
-// it in its directory. A crash or a lost snapshot in between ends the succession.
+// runsOn reports whether the first of some processes ran for all of a time, or one that has
+// followed it in its directory. A crash or a lost snapshot in between ends the succession.
 func runsOn(processes []*member, from, until time.Duration) bool {
 	for _, m := range processes {
 		if m.dir != processes[0].dir {
@@ -110,8 +111,8 @@ func runsOn(processes []*member, from, until time.Duration) bool {
 }
 
 // clocksMayReverse reports whether the version of an earlier write may be higher than that of a
-// state. The earlier one is the Set of the state with a number, or any if nothing was found. k.mu is
-// held.
+// state. The earlier one is the Set of the state with a number, or any if nothing was found. k.mu
+// is held.
 func (s *simulation) clocksMayReverse(k *key, st *state, number int) bool {
 	var slowest, fastest time.Duration
 	for i, m := range s.everyone() {
