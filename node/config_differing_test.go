@@ -56,6 +56,7 @@ var mayDiffer = map[string]edit{
 	"StaleFor":       func(_ *deploy, s *settings) { s.StaleFor = time.Hour },
 	"StaleIfError":   func(_ *deploy, s *settings) { s.StaleIfError = time.Hour },
 	"SoftTimeout":    func(_ *deploy, s *settings) { s.StaleIfError, s.SoftTimeout = time.Hour, time.Millisecond },
+	"OriginID":       func(_ *deploy, s *settings) { s.OriginID = "another" },
 	"OriginLag":      func(_ *deploy, s *settings) { s.OriginLag = time.Second },
 	"RefreshAhead":   func(_ *deploy, s *settings) { s.RefreshAhead = -1 },
 	"HotTTL":         func(_ *deploy, s *settings) { s.HotTTL = -1 },
