@@ -319,7 +319,7 @@ func TestLoadedValuesAreRestoredOnlyForTheirOrigin(t *testing.T) {
 			stopAll(m)
 			m.group.OriginID = c.started
 			m.start(nil)
-			if m.wantFound([]string{"loaded", "set"}, 2); int64(o.calls.Load()) != c.loads {
+			if m.wantFound([]string{"loaded", "set"}, 2); o.calls.Load() != c.loads {
 				t.Errorf("%+v: %d loads", c, o.calls.Load())
 			}
 		})

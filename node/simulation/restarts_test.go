@@ -122,7 +122,7 @@ type restart struct {
 	faulty  bool // members may crash, or lose their snapshots
 	unsure  bool // it is not promised that values survive
 
-	keepsNames bool // so the ring stays the same
+	filled bool // a group is full, so members keep their names, and have the time to save it
 
 	// Gets do not wait for a member that had gone before the others stopped. That matters if it has
 	// saved entries.
@@ -219,7 +219,7 @@ func (r *restart) drawStop(m *member) func() {
 		return func() { r.kill(m) }
 	}
 	within, loses := 15*time.Second, r.fails(8)
-	if r.random.IntN(3) == 0 { // too short to hand over
+	if r.random.IntN(3) == 0 && !r.filled { // too short to hand over
 		within = time.Duration(1+r.random.IntN(1000)) * time.Microsecond
 	}
 	return func() {
@@ -288,7 +288,7 @@ func (r *restart) startAll(back func()) {
 // startAgain starts the next process of a member. Some get a new name and address, as a pod does.
 func (r *restart) startAgain(old *member) {
 	how := launch{name: old.name, ip: old.process.ip}
-	if r.random.IntN(6) == 0 && !r.keepsNames {
+	if r.random.IntN(6) == 0 && !r.filled {
 		how = r.newHost()
 	}
 	how.dir, how.clockError = old.dir, old.process.clockError

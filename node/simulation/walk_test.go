@@ -143,7 +143,7 @@ func (s *simulation) stopFilled(random *rand.Rand) {
 	time.Sleep(s.notice + time.Second)
 	keys := s.fill(filledBytes * int64(60+random.IntN(21)) / 100)
 	r := s.newRestart(random, false)
-	r.keepsNames = true
+	r.filled = true
 	hosts := hostsOf(r.stopped)
 	defer s.begin(&trouble{what: "a stop in turn of " + list(hosts), members: hosts, ends: true})()
 	back := s.begin(&trouble{what: "values may be on disk only", members: hosts, onDisk: true})

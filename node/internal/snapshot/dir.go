@@ -197,7 +197,4 @@ func (f *syncingFile) Write(b []byte) (int, error) {
 func (f *syncingFile) close() error { return errors.Join(<-f.synced, f.Sync(), f.Close()) }
 
 // abandon is close for a file that is about to be removed.
-func (f *syncingFile) abandon() {
-	<-f.synced
-	f.Close()
-}
+func (f *syncingFile) abandon() { _ = errors.Join(<-f.synced, f.Close()) }

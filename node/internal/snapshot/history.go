@@ -77,7 +77,7 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 		h.completeAfter = oldest.Until
 		delete(h.met, oldest.Id)
 	}
-	if n.meetings.learn(h.self.Id); len(arrived) > 0 {
+	if n.meetings.learn(h.self.Id, h.born); len(arrived) > 0 {
 		n.arriveLocked(arrived)
 		for _, s := range n.spills {
 			s.stop()

@@ -35,29 +35,40 @@ const (
 // born after since, and are not known.
 type past struct {
 	since int64
-	known map[uint64]int64 // when each ID became known
+	known map[uint64]known // by ID
 }
 
-func (p past) knows(id uint64) bool { _, known := p.known[id]; return known }
+// known has the times of a process whose writes are reflected.
+type known struct {
+	born int64 // at the latest; if this is too late, a merge may take the process for unknown
+	seen int64 // when it became known
+}
+
+func newPast(since int64) past { return past{since, make(map[uint64]known)} }
+
+func (p past) knows(id uint64) bool { _, ok := p.known[id]; return ok }
 
 // lacks reports whether the values may be older than the writes of a process.
 func (p past) lacks(id uint64, born int64) bool { return born > p.since && !p.knows(id) }
 
-// learn notes that the values reflect the writes of some processes.
-func (p past) learn(ids ...uint64) {
-	for _, id := range ids {
-		if !p.knows(id) {
-			p.known[id] = now()
-		}
+// learn notes that the values reflect the writes of a process, which was born by some time.
+func (p past) learn(id uint64, born int64) {
+	k, ok := p.known[id]
+	if !ok {
+		k = known{born, now()}
 	}
+	p.known[id] = known{min(k.born, born), k.seen}
 }
 
-// merge makes p the past of its own values and of others: it lacks what either of them lacks.
-func (p *past) merge(other past) {
-	maps.DeleteFunc(p.known, other.lacks)
-	for id, seen := range other.known {
-		if !p.knows(id) && !p.lacks(id, seen) {
-			p.known[id] = seen
+// merge makes p the past of its own values and of others: it lacks what either of them lacks. It
+// keeps the processes whose writes reach both.
+func (p *past) merge(other past, reachBoth map[uint64]int64) {
+	maps.DeleteFunc(p.known, func(id uint64, k known) bool { return reachBoth[id] == 0 && other.lacks(id, k.born) })
+	for id, k := range other.known {
+		if p.knows(id) {
+			p.learn(id, k.born)
+		} else if reachBoth[id] != 0 || !p.lacks(id, k.born) {
+			p.known[id] = k
 		}
 	}
 	p.since = min(p.since, other.since)
@@ -67,26 +78,31 @@ func (p *past) merge(other past) {
 func (p *past) trim() {
 	p.since = max(p.since, now()-int64(knownFor))
 	if over := len(p.known) - maxKnown; over > 0 {
-		p.since = max(p.since, slices.Sorted(maps.Values(p.known))[over-1]+clocksWithin+1)
+		byAge := slices.SortedFunc(maps.Values(p.known), func(a, b known) int { return cmp.Compare(a.seen, b.seen) })
+		p.since = max(p.since, byAge[over-1].seen+clocksWithin+1)
 	}
-	maps.DeleteFunc(p.known, func(_ uint64, seen int64) bool { return seen < p.since-clocksWithin })
+	maps.DeleteFunc(p.known, func(_ uint64, k known) bool { return k.seen < p.since-clocksWithin })
 }
 
 // encode returns p with its times counted back from one.
 func (p past) encode(at int64) *pb.Past {
 	encoded := &pb.Past{SinceNsAgo: at - p.since}
-	for id, seen := range p.known {
-		encoded.Known = append(encoded.Known, &pb.Known{Id: id, SeenNsAgo: at - seen})
+	for id, k := range p.known {
+		encoded.Known = append(encoded.Known, &pb.Known{Id: id, SeenNsAgo: at - k.seen, AgeNs: k.seen - k.born})
 	}
 	return encoded
 }
 
 func decodePast(encoded *pb.Past, at int64) past {
-	p := past{at - encoded.GetSinceNsAgo(), make(map[uint64]int64)}
+	p := newPast(at - encoded.GetSinceNsAgo())
 	for _, k := range encoded.GetKnown() {
-		p.known[k.Id] = at - k.SeenNsAgo
+		p.known[k.Id] = decodeKnown(k, at)
 	}
 	return p
+}
+
+func decodeKnown(k *pb.Known, at int64) known {
+	return known{at - k.SeenNsAgo - k.AgeNs, at - k.SeenNsAgo}
 }
 
 // past returns the past of a file's entries. Format 1 has only that of the process that wrote it.
@@ -94,9 +110,10 @@ func (s *source) past() past {
 	if s.index.Past != nil {
 		return decodePast(s.index.Past, s.index.Saved)
 	}
-	p := past{max(s.writer.Born, s.writer.CompleteAfter), map[uint64]int64{s.writer.Self.GetId(): s.writer.Born}}
+	p := newPast(max(s.writer.Born, s.writer.CompleteAfter))
+	p.learn(s.writer.Self.GetId(), s.writer.Born)
 	for _, m := range s.writer.Met {
-		p.known[m.Id] = min(m.Until, s.index.Saved)
+		p.learn(m.Id, min(m.Until, s.index.Saved))
 	}
 	return p
 }
@@ -104,23 +121,25 @@ func (s *source) past() past {
 // meetings is the past of all values in a process's cluster.
 type meetings struct {
 	past    past
-	own     map[uint64]int64 // the part of past.known that no merge removes: processes whose writes have come here
+	own     map[uint64]int64 // since when the writes of some processes have come here, by ID
 	firstAt int64            // when this process first met another one
 	asks    bool             // this member or another one has a directory
 	begun   bool             // see beginPastLocked
 	open    int              // questions without an answer
 }
 
-// learn notes that the writes of some processes reach this one.
-func (m *meetings) learn(ids ...uint64) {
-	past{known: m.own}.learn(ids...)
-	m.past.learn(ids...)
+// learn notes that the writes of a process reach this one.
+func (m *meetings) learn(id uint64, born int64) {
+	m.own[id] = cmp.Or(m.own[id], now())
+	m.past.learn(id, born)
 	m.trim()
 }
 
 func (m *meetings) merge(other past) {
-	m.past.merge(other)
-	maps.Copy(m.past.known, m.own)
+	m.past.merge(other, m.own)
+	for id, seen := range m.own { // the past may begin earlier now, before some that it has trimmed
+		m.past.learn(id, seen)
+	}
 	m.trim()
 }
 
@@ -147,7 +166,7 @@ func (n *Node) arriveLocked(arrived []*peers.Peer) {
 		if inCluster && !m.past.knows(p.ID) {
 			strangerSince = m.past.since
 		}
-		if m.learn(p.ID); m.asks {
+		if m.learn(p.ID, now()); m.asks {
 			n.beginMeetingLocked(p, strangerSince)
 		}
 	}
@@ -236,7 +255,9 @@ func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.meetings.learn(a.Earlier...)
+	for _, k := range a.Earlier {
+		n.meetings.learn(k.Id, decodeKnown(k, now()).born)
+	}
 	n.meetings.merge(theirs)
 	return true
 }
@@ -286,7 +307,9 @@ func (r *restore) unmetWrites(ctx context.Context, g *Group, p past) (writes []*
 	}
 	for _, a := range append(answers, n.answerMeeting(q)) {
 		writes = append(writes, writesOf(g, a.Unmet)...)
-		p.learn(a.Earlier...)
+		for _, k := range a.Earlier {
+			p.learn(k.Id, decodeKnown(k, now()).born)
+		}
 	}
 	return writes, nil
 }
@@ -297,7 +320,8 @@ func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
 	own, before := n.current()
 	a := new(pb.Answer)
 	for _, p := range before {
-		if a.Earlier = append(a.Earlier, p.Self.GetId()); theirs.lacks(p.Self.GetId(), p.Born) {
+		a.Earlier = append(a.Earlier, &pb.Known{Id: p.Self.GetId(), AgeNs: int64(since(p.Born))})
+		if theirs.lacks(p.Self.GetId(), p.Born) {
 			a.Unmet = append(a.Unmet, unmetLogs(p, q.Group, present)...)
 		}
 	}
@@ -336,10 +360,10 @@ func (n *Node) apartUntil(meeting *pb.Meeting, theirs past) int64 {
 		return 0
 	}
 	for id := range n.history.met {
-		if seen, known := theirs.known[id]; id == meeting.AskerId {
+		if k, both := theirs.known[id]; id == meeting.AskerId {
 			until = min(until, m.own[id])
-		} else if known {
-			until = min(until, max(seen, m.own[id]))
+		} else if both {
+			until = min(until, max(k.seen, m.own[id]))
 		}
 	}
 	if m.firstAt == 0 || until <= m.firstAt {

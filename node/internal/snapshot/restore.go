@@ -88,13 +88,14 @@ func (r *restore) finish() {
 type restores struct {
 	all     []*restore
 	running atomic.Int64
+	storing chan struct{}   // full while one of them stores entries
 	ended   context.Context // ends with the last one
 	end     context.CancelFunc
 }
 
 // expect has Gets wait for some restores, but for those that an earlier group of the name has begun.
 func (g *Group) expect(all []*restore) {
-	rs := new(restores)
+	rs := &restores{storing: make(chan struct{}, 1)}
 	for _, r := range all {
 		if r.begun.CompareAndSwap(false, true) {
 			r.waitUntil.Store(now() + int64(patience))
@@ -237,8 +238,13 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	if r.index.Spilled { // it needs the room that the other entries take on their way
 		r.awaitOthers(ctx, (*pb.Answer).GetMoving)
 	}
-	g.storing.Lock()
-	defer g.storing.Unlock()
+	storing := g.restores.Load().storing
+	select {
+	case storing <- struct{}{}:
+		defer func() { <-storing }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	// From here on, others tell this member of the writes of all keys, not only of those that it
 	// holds.
 	defer g.Store.Handoff.HoldStrays()()
@@ -357,7 +363,9 @@ func (p *putter) askForWrites(ctx context.Context) error {
 	past := p.past()
 	for _, a := range answers {
 		p.written.add(a.Writes)
-		past.learn(a.Covered...)
+		for _, id := range a.Covered {
+			past.learn(id, now())
+		}
 	}
 	if p.written.addLater(answers); n.cfg.Peers.View().Static {
 		return nil

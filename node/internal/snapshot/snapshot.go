@@ -105,7 +105,6 @@ type Group struct {
 
 	origin   atomic.Pointer[origin]
 	restores atomic.Pointer[restores] // nil unless some are under way
-	storing  sync.Mutex               // held by the restore that stores entries
 	evicted  evicted
 }
 
@@ -138,7 +137,7 @@ func (n *Node) Init(cfg Config) {
 	n.history = history{
 		self: &pb.Member{Id: rand.Uint64(), Until: present}, born: now(), bornVersion: cfg.Clock.Now(), met: make(map[uint64]*pb.Member),
 	}
-	n.meetings = meetings{past: past{now(), make(map[uint64]int64)}, own: make(map[uint64]int64), asks: cfg.Dir != ""}
+	n.meetings = meetings{past: newPast(now()), own: make(map[uint64]int64), asks: cfg.Dir != ""}
 }
 
 // now returns the time of day, because only that goes on between two processes.

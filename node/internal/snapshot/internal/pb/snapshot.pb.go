@@ -244,7 +244,8 @@ func (x *Past) GetKnown() []*Known {
 type Known struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
-	SeenNsAgo     int64                  `protobuf:"varint,2,opt,name=seen_ns_ago,json=seenNsAgo,proto3" json:"seen_ns_ago,omitempty"` // when it became known; it was born before
+	SeenNsAgo     int64                  `protobuf:"varint,2,opt,name=seen_ns_ago,json=seenNsAgo,proto3" json:"seen_ns_ago,omitempty"` // when it became known
+	AgeNs         int64                  `protobuf:"varint,3,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"`               // how old it was then, at least
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -289,6 +290,13 @@ func (x *Known) GetId() uint64 {
 func (x *Known) GetSeenNsAgo() int64 {
 	if x != nil {
 		return x.SeenNsAgo
+	}
+	return 0
+}
+
+func (x *Known) GetAgeNs() int64 {
+	if x != nil {
+		return x.AgeNs
 	}
 	return 0
 }
@@ -845,8 +853,8 @@ type Answer struct {
 	Moving     bool                   `protobuf:"varint,7,opt,name=moving,proto3" json:"moving,omitempty"`               // it has entries of the group that others should hold, in memory or soon
 	// These answer a Meeting.
 	Past          *Past    `protobuf:"bytes,8,opt,name=past,proto3" json:"past,omitempty"`
-	Earlier       []uint64 `protobuf:"fixed64,9,rep,packed,name=earlier,proto3" json:"earlier,omitempty"` // its earlier processes
-	Unmet         []*Log   `protobuf:"bytes,10,rep,name=unmet,proto3" json:"unmet,omitempty"`             // of those that the asker lacks; one without a group is for all
+	Earlier       []*Known `protobuf:"bytes,9,rep,name=earlier,proto3" json:"earlier,omitempty"` // its earlier processes
+	Unmet         []*Log   `protobuf:"bytes,10,rep,name=unmet,proto3" json:"unmet,omitempty"`    // of those that the asker lacks; one without a group is for all
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -937,7 +945,7 @@ func (x *Answer) GetPast() *Past {
 	return nil
 }
 
-func (x *Answer) GetEarlier() []uint64 {
+func (x *Answer) GetEarlier() []*Known {
 	if x != nil {
 		return x.Earlier
 	}
@@ -972,10 +980,11 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x04Past\x12 \n" +
 	"\fsince_ns_ago\x18\x01 \x01(\x03R\n" +
 	"sinceNsAgo\x12.\n" +
-	"\x05known\x18\x02 \x03(\v2\x18.p2pcache.snapshot.KnownR\x05known\"7\n" +
+	"\x05known\x18\x02 \x03(\v2\x18.p2pcache.snapshot.KnownR\x05known\"N\n" +
 	"\x05Known\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1e\n" +
-	"\vseen_ns_ago\x18\x02 \x01(\x03R\tseenNsAgo\"\xe6\x01\n" +
+	"\vseen_ns_ago\x18\x02 \x01(\x03R\tseenNsAgo\x12\x15\n" +
+	"\x06age_ns\x18\x03 \x01(\x03R\x05ageNs\"\xe6\x01\n" +
 	"\aSection\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x14\n" +
 	"\x05begin\x18\x02 \x01(\x03R\x05begin\x12\x10\n" +
@@ -1018,7 +1027,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aMeeting\x12+\n" +
 	"\x04past\x18\x01 \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x19\n" +
 	"\basker_id\x18\x02 \x01(\x06R\aaskerId\x121\n" +
-	"\x15stranger_since_ns_ago\x18\x03 \x01(\x03R\x12strangerSinceNsAgo\"\xe5\x02\n" +
+	"\x15stranger_since_ns_ago\x18\x03 \x01(\x03R\x12strangerSinceNsAgo\"\xff\x02\n" +
 	"\x06Answer\x12\x18\n" +
 	"\acovered\x18\x01 \x03(\x06R\acovered\x12+\n" +
 	"\x03met\x18\x02 \x03(\v2\x19.p2pcache.snapshot.MemberR\x03met\x120\n" +
@@ -1029,8 +1038,8 @@ const file_snapshot_proto_rawDesc = "" +
 	"\trestoring\x18\x05 \x01(\bR\trestoring\x12\x17\n" +
 	"\awent_on\x18\x06 \x01(\bR\x06wentOn\x12\x16\n" +
 	"\x06moving\x18\a \x01(\bR\x06moving\x12+\n" +
-	"\x04past\x18\b \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x18\n" +
-	"\aearlier\x18\t \x03(\x06R\aearlier\x12,\n" +
+	"\x04past\x18\b \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x122\n" +
+	"\aearlier\x18\t \x03(\v2\x18.p2pcache.snapshot.KnownR\aearlier\x12,\n" +
 	"\x05unmet\x18\n" +
 	" \x03(\v2\x16.p2pcache.snapshot.LogR\x05unmetBAZ?github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pbb\x06proto3"
 
@@ -1077,12 +1086,13 @@ var file_snapshot_proto_depIdxs = []int32{
 	6,  // 12: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
 	8,  // 13: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
 	2,  // 14: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
-	7,  // 15: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
-	16, // [16:16] is the sub-list for method output_type
-	16, // [16:16] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	3,  // 15: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
+	7,  // 16: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
+	17, // [17:17] is the sub-list for method output_type
+	17, // [17:17] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
