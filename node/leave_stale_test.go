@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -258,4 +259,46 @@ func TestOnlyAWrittenValueOfAnOlderMemberGetsStaleIfError(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestAGetThatWaitsKeepsItsStandInIfTheKeyMoves(t *testing.T) {
+	const soft = 3 * time.Second
+	moves := map[string]func(*testing.T, simulation, node.GroupConfig, []*node.Node){
+		"join":  func(_ *testing.T, s simulation, cfg node.GroupConfig, nodes []*node.Node) { s.joinWith(cfg, nodes...) },
+		"leave": func(t *testing.T, _ simulation, _ node.GroupConfig, nodes []*node.Node) { leaveNow(t, nodes[0]) },
+	}
+	for name, move := range moves {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				var hangs atomic.Bool
+				cfg := node.GroupConfig{TTL: time.Second, StaleIfError: time.Hour, SoftTimeout: soft, LoadTimeout: 4 * soft}
+				cfg.Load = func(ctx context.Context, key string) (node.Value, error) {
+					if hangs.Load() {
+						<-ctx.Done()
+					}
+					return node.Value{Data: []byte(key)}, ctx.Err()
+				}
+				nodes := s.start(2)
+				groups, keys := nodetest.Group(t, nodes, "scores", cfg), ownedBy(nodes[0], "scores", 30)
+				wantServed(t, groups[0], keys, len(keys))
+				time.Sleep(2 * time.Second)
+				hangs.Store(true)
+				var gets sync.WaitGroup
+				for i := range keys {
+					gets.Go(func() {
+						began := time.Now()
+						if wantServed(t, groups[i%2], keys[i:i+1], 1); time.Since(began) > soft+soft/10 {
+							t.Errorf("the Get of %s took %v", keys[i], time.Since(began))
+						}
+					})
+				}
+				time.Sleep(soft / 10)
+				move(t, s, cfg, nodes)
+				gets.Wait()
+				if time.Sleep(8 * soft); name == "join" && held(groups) >= len(keys) {
+					t.Error("the former owner keeps the entries after their loads have ended")
+				}
+			})
+		})
+	}
 }

@@ -118,6 +118,12 @@ func (r *Run) keep(open context.Context) {
 // IsWanted reports whether any caller waits for the Run.
 func (r *Run) IsWanted() bool { return r == nil || r.waiters.Load() > 0 }
 
+// hasCallers is IsWanted without the waiter that keep adds.
+func (r *Run) hasCallers() bool {
+	n := r.waiters.Load()
+	return n > 1 || n == 1 && !r.kept.Load()
+}
+
 // OnUnwanted has f called each time that the last caller stops waiting. No lock is held then.
 func (r *Run) OnUnwanted(f func()) {
 	if r != nil {

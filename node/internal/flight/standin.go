@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 )
 
@@ -26,6 +27,9 @@ const (
 	// standInPoll is how often a caller whose time is up looks for a stand-in. A hand-over or a
 	// snapshot may bring one at any moment.
 	standInPoll = 100 * time.Millisecond
+
+	// callersPoll is how often AwaitCallers looks whether they still wait.
+	callersPoll = 10 * time.Millisecond
 
 	// failureBytes is about what a failure takes in its map. Failures have the budget of reloads.
 	failureBytes = 96
@@ -108,6 +112,17 @@ func (c *Caller) standIn(w wait) (Answer, bool) {
 		w.run.keep(c.cfg.Storing)
 	}
 	return a, ok
+}
+
+// AwaitCallers waits until nobody waits for the loads that are under way now and have a stand-in,
+// or until ctx ends. Call it before the store is emptied.
+func (t *Table) AwaitCallers(ctx context.Context, hasStandIn func(key string) bool) {
+	for loads := t.loads(); ; {
+		loads = slices.DeleteFunc(loads, func(f *Flight) bool { return !f.run.hasCallers() || !hasStandIn(f.key) })
+		if len(loads) == 0 || !sleep(ctx, callersPoll) {
+			return
+		}
+	}
 }
 
 // takeTimer returns a timer that runs. Timers are reused, so that a miss allocates none.

@@ -414,13 +414,17 @@ func (t *Table) EndHandoff() {
 
 // Demote makes an entry that other members hold now the first to be evicted here. linger shortens
 // its life, and returns false if none is left. Demote does nothing if a copy of the key may have
-// come since BeginHandoff.
+// come since BeginHandoff. Nor does it while the key is being loaded: the entry may have to stand
+// in for that load.
 func (t *Table) Demote(hash uint64, key string, version uint64, linger func(*lru.Entry) bool) {
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	held, ok := t.cfg.Store.Get(key)
 	if !ok || held.Version != version || held.Kind != lru.Owned || s.received.mayHave(hash) {
+		return
+	}
+	if f := s.underway[load].find(hash, key); f != nil && f.run.timeLeft() > 0 {
 		return
 	}
 	rest := held

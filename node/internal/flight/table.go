@@ -233,6 +233,24 @@ func (s *shard) isLoading(is func(hash uint64) bool) bool {
 	return false
 }
 
+// loads returns the load flights that can be joined.
+func (t *Table) loads() (all []*Flight) {
+	for i := range t.shards {
+		s := t.shards[i].Load()
+		if s == nil {
+			continue
+		}
+		s.mu.Lock()
+		for _, f := range s.underway[load].chains {
+			for ; f != nil; f = f.next {
+				all = append(all, f)
+			}
+		}
+		s.mu.Unlock()
+	}
+	return all
+}
+
 // flightMap holds at most one flight for each key. It is a hash table whose chains run through the
 // flights themselves. Most flights last no longer than a request, so to add and to remove one must
 // cost next to nothing. The shard's lock guards it.

@@ -20,7 +20,7 @@ func (m *Manager) Stop() {
 
 // Leave hands over everything that this node holds to the next owners, hottest first. The stale
 // entries of all groups come last. ctx must have a deadline. Call Stop and StopAccepting before.
-// saves says that a snapshot takes what is left.
+// saves says that a snapshot takes what is left. Leave also waits for Gets that need a stand-in.
 func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	m.progress.begin(m.cfg.Groups(), true)
 	defer m.progress.end()
@@ -55,10 +55,25 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 		level = zerolog.WarnLevel
 	}
 	m.cfg.Logger.WithLevel(level).Int64("entries", s.Given).Int64("bytes", s.Bytes).Int64("left", left).Dur("took_ms", s.Took).Msg("handed over")
+	m.awaitCallers(ctx)
 	if late != nil && !saves {
 		return fmt.Errorf("hand over: %d of %d entries are left: %w", left, s.Entries, late)
 	}
 	return nil
+}
+
+// awaitCallers lets the Gets that wait for loads here take their stand-ins, because the node drops
+// its entries next. It takes at most half of the time until ctx ends.
+func (m *Manager) awaitCallers(ctx context.Context) {
+	end, _ := ctx.Deadline()
+	ctx, cancel := context.WithTimeout(ctx, time.Until(end)/2)
+	defer cancel()
+	for _, g := range m.cfg.Groups() {
+		g.Flights.AwaitCallers(ctx, func(key string) bool {
+			e, ok := g.Store.Peek(key)
+			return ok && g.HasOrigin && g.Expiry.MayReplaceError(&e, 0)
+		})
+	}
 }
 
 // WasHandedOver reports whether another member has taken an entry. Call it after Leave has
