@@ -173,6 +173,21 @@ func TestDeploysCostNothingIfAMemberIsDownMeanwhile(t *testing.T) {
 	})
 }
 
+// The first process of m0 ends just before the second ones of the others, and has never met them.
+func TestAQuickRestartKeepsWhatWasSetBeforeAllWereBack(t *testing.T) {
+	simulate(t, func(_ *testing.T, s simulation) {
+		all, keys := s.machines(3, node.GroupConfig{}), testKeys(20)
+		all[0].remove(keys)
+		stopAll(all...)
+		startAll(all[1:]...)
+		all[1].fill(keys)
+		stopAll(all[1:]...)
+		startAll(all...)
+		time.Sleep(2 * time.Second)
+		all[0].wantFound(keys, 20)
+	})
+}
+
 func TestOnlyAnOrderlyStopKeepsASnapshotThatIsNotRestored(t *testing.T) {
 	for crashes, want := range map[bool]int{false: 94, true: 0} {
 		simulate(t, func(_ *testing.T, s simulation) {
@@ -246,6 +261,24 @@ func TestMembersWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestMembersOfAStaticListWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		all, keys := s.machines(3, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1}), testKeys(1000)
+		start := onStaticList(all...)
+		count := all[0].fillWith(keys, 2000)
+		for _, m := range all {
+			stopAll(m)
+			time.Sleep(10 * time.Second)
+		}
+		for i := range all {
+			start(i)
+		}
+		if time.Sleep(15 * time.Second); count() != len(keys) {
+			t.Errorf("%d of %d values are back; a log:\n%s", count(), len(keys), all[2].logs)
+		}
+	})
 }
 
 func TestWhatIsEvictedInARollingRestartLeavesNoFile(t *testing.T) {

@@ -440,22 +440,32 @@ func TestARollingRestartNeedsNoSnapshotAndWaitsForNone(t *testing.T) {
 	})
 }
 
+// onStaticList starts machines again with a static list, and returns a function that starts one so.
+func onStaticList(all ...*machine) (start func(i int)) {
+	var addrs []string
+	for _, m := range all {
+		addrs = append(addrs, m.Self().HTTPAddr)
+	}
+	start = func(i int) {
+		m := all[i]
+		m.start(nil, func(cfg *node.Config) { cfg.Name, cfg.Gossip, cfg.Listener = "", "", m.s.listenAt(addrs[i]) })
+		if err := m.SetPeers(addrs...); err != nil {
+			m.s.t.Fatal(err)
+		}
+	}
+	for i, m := range all {
+		m.Close()
+		start(i)
+	}
+	time.Sleep(time.Second)
+	return start
+}
+
 func TestMembersOfAStaticListRestoreToo(t *testing.T) {
 	for crashes, want := range map[bool]int{false: 99, true: 0} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
-			addrs := []string{all[0].Self().HTTPAddr, all[1].Self().HTTPAddr}
-			start := func(i int) {
-				all[i].start(nil, func(cfg *node.Config) { cfg.Name, cfg.Gossip, cfg.Listener = "", "", s.listenAt(addrs[i]) })
-				if err := all[i].SetPeers(addrs...); err != nil {
-					t.Fatal(err)
-				}
-			}
-			for i, m := range all {
-				m.Close()
-				start(i)
-			}
-			time.Sleep(time.Second)
+			start := onStaticList(all...)
 			all[0].fill(keys)
 			stopAll(all...)
 			start(1)

@@ -122,7 +122,7 @@ func (w *walk) useSome() {
 // The group of stopFilled. The model does not know it, because it would excuse evictions.
 const (
 	filledGroup = "filled"
-	filledBytes = 4 << 20 // a smaller store evicts before it is 80 % full
+	filledBytes = 4 << 20 // a smaller store evicts before it is 75 % full
 )
 
 func filledValue(key string) []byte { return append(make([]byte, 4<<10), key...) }
@@ -137,11 +137,11 @@ func (s *simulation) makeFilled(m *member) {
 	}
 }
 
-// stopFilled fills a group to 60 to 80 %, and stops the members in turn. The last ones have no room
+// stopFilled fills a group to 55 to 75 %, and stops the members in turn. The last ones have no room
 // for the values of the first. All values must be back afterwards, but for those removed meanwhile.
 func (s *simulation) stopFilled(random *rand.Rand) {
 	time.Sleep(s.notice + time.Second)
-	keys := s.fill(filledBytes * int64(60+random.IntN(21)) / 100)
+	keys := s.fill(filledBytes * int64(55+random.IntN(21)) / 100)
 	r := s.newRestart(random, false)
 	r.filled = true
 	hosts := hostsOf(r.stopped)
@@ -159,7 +159,7 @@ func (s *simulation) stopFilled(random *rand.Rand) {
 	}
 	r.savedEarlier.Store(true)
 	r.startAll(back)
-	time.Sleep(restoring)
+	time.Sleep(5 * restoring) // the last member hands over several times what its group holds
 	back()
 	s.withFilled(oneOf(random, s.healthy()...), func(ctx context.Context, g *node.Group) error {
 		values, err := g.GetMany(ctx, keys)

@@ -83,7 +83,7 @@ func (r *restore) checkCover(v *peers.View, answers []*pb.Answer) error {
 		}
 	}
 	for _, a := range answers {
-		for _, id := range a.Covered {
+		for _, id := range slices.Concat(a.Covered, a.Ended) {
 			delete(missing, id)
 		}
 	}

@@ -37,9 +37,10 @@ const lockWithin = time.Second
 type dir struct {
 	path   string
 	log    zerolog.Logger
-	handle *os.File    // holds the lock; nil if the directory cannot be opened
-	locked atomic.Bool // also if the file system has no locks
-	warned atomic.Bool // about sync
+	sync   func(path string) error // syncDir, unless a test replaces it
+	handle *os.File                // holds the lock; nil if the directory cannot be opened
+	locked atomic.Bool             // also if the file system has no locks
+	warned atomic.Bool             // about sync
 }
 
 func (d *dir) join(name string) string { return filepath.Join(d.path, name) }
@@ -91,7 +92,7 @@ func (d *dir) rename(from, to string) error {
 	if err := os.Rename(d.join(from), d.join(to)); err != nil {
 		return err
 	}
-	if err := syncDir(d.path); err != nil && !d.warned.Swap(true) {
+	if err := d.sync(d.path); err != nil && !d.warned.Swap(true) {
 		d.log.Warn().Err(err).Str("dir", d.path).
 			Msg("cannot sync the directory for snapshots: after a loss of power, remove its files, or replaced values may return")
 	}

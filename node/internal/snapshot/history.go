@@ -245,15 +245,20 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 	}
 	var covered []uint64
 	for _, p := range append([]*pb.Process{own}, before...) {
-		if p.Self.GetUntil() < stopped-n.slack() {
+		// On a static list, a process that has ended counts as present until the next one starts.
+		if !q.Static && p.Self.GetUntil() < stopped-n.slack() {
 			break
 		}
 		from, wasThere := relevantFrom(p, q, stopped)
+		if !wasThere && p.Self.GetUntil() < stopped { // the past of the entries says whether its writes matter
+			a.Ended = append(a.Ended, p.Self.GetId())
+			continue
+		}
 		n.report(a, p, q, from, wasThere)
 		if covered = append(covered, p.Self.GetId()); wasThere || !q.Static {
 			a.Covered = covered
 		}
-		if wasThere {
+		if wasThere && q.Static {
 			break
 		}
 	}

@@ -132,7 +132,7 @@ func (g *Group) SetOriginID(id string) {
 
 // Init prepares a Node.
 func (n *Node) Init(cfg Config) {
-	n.cfg, n.dir = cfg, dir{path: cfg.Dir, log: cfg.Logger}
+	n.cfg, n.dir = cfg, dir{path: cfg.Dir, log: cfg.Logger, sync: syncDir}
 	n.groups, n.without = make(map[string]*Group), make(map[string]bool)
 	n.history = history{
 		self: &pb.Member{Id: rand.Uint64(), Until: present}, born: now(), bornVersion: cfg.Clock.Now(), met: make(map[uint64]*pb.Member),

@@ -851,6 +851,7 @@ type Answer struct {
 	Restoring  bool                   `protobuf:"varint,5,opt,name=restoring,proto3" json:"restoring,omitempty"`         // it has entries of the group that are not in place yet
 	WentOn     bool                   `protobuf:"varint,6,opt,name=went_on,json=wentOn,proto3" json:"went_on,omitempty"` // it was running at the stop
 	Moving     bool                   `protobuf:"varint,7,opt,name=moving,proto3" json:"moving,omitempty"`               // it has entries of the group that others should hold, in memory or soon
+	Ended      []uint64               `protobuf:"fixed64,11,rep,packed,name=ended,proto3" json:"ended,omitempty"`        // these had ended before the stop, and had never met the asker
 	// These answer a Meeting.
 	Past          *Past    `protobuf:"bytes,8,opt,name=past,proto3" json:"past,omitempty"`
 	Earlier       []*Known `protobuf:"bytes,9,rep,name=earlier,proto3" json:"earlier,omitempty"` // its earlier processes
@@ -936,6 +937,13 @@ func (x *Answer) GetMoving() bool {
 		return x.Moving
 	}
 	return false
+}
+
+func (x *Answer) GetEnded() []uint64 {
+	if x != nil {
+		return x.Ended
+	}
+	return nil
 }
 
 func (x *Answer) GetPast() *Past {
@@ -1027,7 +1035,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aMeeting\x12+\n" +
 	"\x04past\x18\x01 \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x19\n" +
 	"\basker_id\x18\x02 \x01(\x06R\aaskerId\x121\n" +
-	"\x15stranger_since_ns_ago\x18\x03 \x01(\x03R\x12strangerSinceNsAgo\"\xff\x02\n" +
+	"\x15stranger_since_ns_ago\x18\x03 \x01(\x03R\x12strangerSinceNsAgo\"\x95\x03\n" +
 	"\x06Answer\x12\x18\n" +
 	"\acovered\x18\x01 \x03(\x06R\acovered\x12+\n" +
 	"\x03met\x18\x02 \x03(\v2\x19.p2pcache.snapshot.MemberR\x03met\x120\n" +
@@ -1037,7 +1045,8 @@ const file_snapshot_proto_rawDesc = "" +
 	"incomplete\x12\x1c\n" +
 	"\trestoring\x18\x05 \x01(\bR\trestoring\x12\x17\n" +
 	"\awent_on\x18\x06 \x01(\bR\x06wentOn\x12\x16\n" +
-	"\x06moving\x18\a \x01(\bR\x06moving\x12+\n" +
+	"\x06moving\x18\a \x01(\bR\x06moving\x12\x14\n" +
+	"\x05ended\x18\v \x03(\x06R\x05ended\x12+\n" +
 	"\x04past\x18\b \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x122\n" +
 	"\aearlier\x18\t \x03(\v2\x18.p2pcache.snapshot.KnownR\aearlier\x12,\n" +
 	"\x05unmet\x18\n" +
