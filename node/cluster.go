@@ -237,9 +237,9 @@ func (n *Node) ForgetLost(name string) bool {
 	return n.peers.ForgetLost(name)
 }
 
-// RestoreWithout lets this node restore its snapshot without a member that has not come back, and
-// reports whether the snapshot was waiting for that member. Values that the member has removed or
-// replaced since the stop may return. Call it on all members.
+// RestoreWithout lets this node restore its snapshot without a member that has not come back, or
+// has lost its own snapshot. It reports whether the snapshot was waiting for that member. Values
+// that the member has removed or replaced since the stop may return. Call it on all members.
 func (n *Node) RestoreWithout(name string) bool { return n.snapshots.RestoreWithout(name) }
 
 // GroupSettings are the settings of a group that members compare, for their operators.

@@ -319,23 +319,29 @@ func TestMembersWithNewNamesRestoreAndSaySo(t *testing.T) {
 }
 
 func TestASnapshotIsRestoredWithoutAMemberIfTheOperatorSaysSo(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		all := s.machines(3, node.GroupConfig{})
-		keys := append(ownedBy(all[0].Node, "g", 10), ownedBy(all[1].Node, "g", 10)...)
-		all[0].fill(keys)
-		stopAll(all...)
-		startAll(all[:2]...)
-		all[0].remove(keys[:1])
-		time.Sleep(time.Minute)
-		for _, m := range all[:2] {
-			if m.RestoreWithout("m9") || !m.RestoreWithout("m2") {
-				t.Errorf("%s does not wait for m2 alone", m.name)
+	for _, isBackEmpty := range []bool{false, true} {
+		simulate(t, func(t *testing.T, s simulation) {
+			all := s.machines(3, node.GroupConfig{})
+			keys := append(ownedBy(all[0].Node, "g", 10), ownedBy(all[1].Node, "g", 10)...)
+			all[0].fill(keys)
+			stopAll(all...)
+			if startAll(all[:2]...); isBackEmpty {
+				os.RemoveAll(all[2].dir)
+				all[2].start(all[0])
 			}
-		}
-		time.Sleep(2 * time.Second)
-		all[1].wantFound(keys, 19)
-		all[1].wantLogged("may return")
-	})
+			all[0].remove(keys[:1])
+			time.Sleep(time.Minute)
+			all[1].wantFound(keys, 0)
+			for _, m := range all[:2] {
+				if m.RestoreWithout("m9") || !m.RestoreWithout("m2") {
+					t.Errorf("%s does not wait for m2 alone", m.name)
+				}
+			}
+			time.Sleep(2 * time.Second)
+			all[1].wantFound(keys, 19)
+			all[1].wantLogged("may return")
+		})
+	}
 }
 
 func TestLoadedValuesAreRestoredOnlyForTheirOrigin(t *testing.T) {
@@ -354,6 +360,32 @@ func TestLoadedValuesAreRestoredOnlyForTheirOrigin(t *testing.T) {
 			m.start(nil)
 			if m.wantFound([]string{"loaded", "set"}, 2); o.calls.Load() != c.loads {
 				t.Errorf("%+v: %d loads", c, o.calls.Load())
+			}
+		})
+	}
+}
+
+func TestValuesOfAFormerOriginAreNotSavedWhereverTheyHaveMoved(t *testing.T) {
+	for name, change := range map[string]func(m, other *machine){
+		"a rolling restart": func(m, other *machine) { stopAll(m); m.start(other) },
+		"SetOriginID":       func(m, _ *machine) { m.g.SetOriginID("new") },
+	} {
+		simulate(t, func(t *testing.T, s simulation) {
+			o, keys := echo(), testKeys(60)
+			all := s.machines(2, node.GroupConfig{Load: o.load, OriginID: "old", HotTTL: -1})
+			for i, m := range all {
+				all[1].found(keys[i*20 : i*20+20])
+				m.group.OriginID = "new"
+				change(m, all[1-i])
+				time.Sleep(2 * time.Second)
+			}
+			all[0].found(keys[40:])
+			stopInTurn(all...)
+			all[1].wantLogged("are not saved")
+			startAll(all...)
+			time.Sleep(2 * time.Second)
+			if all[0].wantFound(keys, 60); o.calls.Load() != 100 {
+				t.Errorf("%s: %d loads, want 60 and 40 again", name, o.calls.Load())
 			}
 		})
 	}
@@ -413,6 +445,22 @@ func TestNoGetFailsIfAllRestartWhileTheOriginIsDown(t *testing.T) {
 			gets.Wait()
 		})
 	}
+}
+
+func TestAGetIsNotRepeatedIfNothingWasRestored(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		all := s.machines(2, node.GroupConfig{LoadTimeout: 10 * time.Second, Load: func(ctx context.Context, _ string) (node.Value, error) {
+			<-ctx.Done()
+			return node.Value{}, ctx.Err()
+		}})
+		all[0].fill(testKeys(10))
+		stopAll(all...)
+		all[0].start(nil)
+		began := time.Now()
+		if _, err := all[0].g.Get(t.Context(), "other"); err == nil || time.Since(began) > 11*time.Second {
+			t.Errorf("%v after %v", err, time.Since(began))
+		}
+	})
 }
 
 func TestAValueThatTheOriginHasLostIsNotRestoredLater(t *testing.T) {

@@ -22,6 +22,10 @@ const askWithin = 10 * time.Second
 // errUnknown means that it can never be known which keys were written.
 var errUnknown = errors.New("not all writes since the stop are known")
 
+// errLost means that a member is back, but cannot answer for an earlier process. Only
+// RestoreWithout helps then.
+var errLost = errors.New("has started without its snapshot")
+
 // askAll returns the answers of all members, with this one's. It returns an error too, unless they
 // cover all processes that have run since the stop.
 func (r *restore) askAll(ctx context.Context, wantsWrites bool) ([]*pb.Answer, error) {
@@ -89,8 +93,8 @@ func (r *restore) checkCover(v *peers.View, answers []*pb.Answer) error {
 	}
 	r.waitFor(missing)
 	for id, name := range missing {
-		if p := v.Find(name); p != nil && (v.Static || p.ID != id && !r.node.isPresent(id)) {
-			return fmt.Errorf("%w: %s has started without its snapshot", errUnknown, name)
+		if p := v.Find(name); name == v.Me.Name || p != nil && (v.Static || p.ID != id && !r.node.isPresent(id)) {
+			return fmt.Errorf("%s %w", name, errLost)
 		}
 	}
 	if len(missing) > 0 {

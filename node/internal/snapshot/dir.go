@@ -78,13 +78,17 @@ func (d *dir) unlock() {
 // newName returns a name for a file in use.
 func newName() string { return fmt.Sprintf("%s%016x", partPrefix, rand.Uint64()) }
 
-// markInUse renames the snapshot durably, and returns its new name.
+// markInUse renames the snapshot durably, and returns its new name. If it cannot, it empties the
+// file, which a later process would take for current.
 func (d *dir) markInUse() (name string, err error) {
 	if _, err := os.Lstat(d.join(FileName)); err != nil { // on a read-only disk, rename would hide this cause
 		return "", err
 	}
 	name = newName()
-	return name, d.rename(FileName, name)
+	if err = d.rename(FileName, name); err != nil && os.Truncate(d.join(FileName), 0) != nil {
+		err = fmt.Errorf("%w; remove the file before the next start, or removed values may return", err)
+	}
+	return name, err
 }
 
 // rename renames a file, and makes that durable if the file system can.

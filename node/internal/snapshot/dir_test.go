@@ -27,3 +27,21 @@ func TestADirectoryThatCannotBeSyncedCostsOneWarning(t *testing.T) {
 		t.Errorf("want one warning:\n%s", &log)
 	}
 }
+
+func TestASnapshotThatCannotBeMarkedAsInUseIsEmptied(t *testing.T) {
+	// The name of the snapshot fits into a path, but the longer one of a file in use does not.
+	d := &dir{path: t.TempDir(), sync: syncDir}
+	for os.WriteFile(d.join(newName()), nil, 0o600) == nil {
+		d.path = d.join("deeper")
+		if err := os.Mkdir(d.path, 0o700); err != nil {
+			t.Skip(err)
+		}
+	}
+	if err := os.WriteFile(d.join(FileName), []byte("entries"), 0o600); err != nil {
+		t.Skip(err)
+	}
+	_, err := d.markInUse()
+	if left, _ := os.ReadFile(d.join(FileName)); err == nil || len(left) > 0 {
+		t.Errorf("%v, and the file has %q", err, left)
+	}
+}

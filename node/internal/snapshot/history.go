@@ -17,7 +17,7 @@ import (
 
 const (
 	// MaxQuestionBytes bounds a question.
-	MaxQuestionBytes = 64 << 10
+	MaxQuestionBytes = 1 << 20
 
 	// maxMet is how many processes are remembered that have gone.
 	maxMet = 4096
@@ -89,6 +89,7 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 func (n *Node) Add(g *Group) {
 	n.mu.Lock()
 	n.groups[g.Name] = g
+	g.outdated.Store(n.outdated[g.Name])
 	n.mu.Unlock()
 	g.expect(n.restores[g.Name])
 }

@@ -198,7 +198,14 @@ func (n *Node) adopt(restored past) {
 	n.beginPastLocked()
 	was, wasKnown := m.past.since, len(m.past.known)
 	if m.merge(restored); m.past.since < was || len(m.past.known) < wasKnown {
-		for _, p := range others {
+		n.meetAgainLocked(others)
+	}
+}
+
+// meetAgainLocked has some processes hear what this one knows now.
+func (n *Node) meetAgainLocked(others []*peers.Peer) {
+	for _, p := range others {
+		if n.meetings.asks {
 			n.beginMeetingLocked(p, 0)
 		}
 	}
@@ -240,7 +247,7 @@ func (n *Node) awaitMeetings(ctx context.Context) {
 // reports whether that is done.
 func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 	n.mu.Lock()
-	meeting := &pb.Meeting{Past: n.meetings.past.encode(now()), AskerId: n.history.self.Id}
+	meeting := &pb.Meeting{Past: n.meetings.past.encode(now()), AskerId: n.history.self.Id, OriginChanges: n.originChangesLocked()}
 	n.mu.Unlock()
 	if strangerSince != 0 {
 		meeting.StrangerSinceNsAgo = int64(since(strangerSince))
@@ -340,12 +347,11 @@ func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
 	defer n.mu.Unlock()
 	m := &n.meetings
 	n.beginPastLocked()
+	n.learnOriginChangesLocked(q.Meeting.OriginChanges)
 	a.Past = m.past.encode(now())
 	if m.merge(theirs); !m.asks {
 		m.asks = true
-		for _, p := range others {
-			n.beginMeetingLocked(p, 0)
-		}
+		n.meetAgainLocked(others)
 	}
 	return a
 }

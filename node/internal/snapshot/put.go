@@ -127,7 +127,7 @@ func (p *putter) put(key string, saved *entry, place float64) bool {
 // revive returns what the store keeps of a saved entry, and false if that is nothing.
 func (p *putter) revive(key string, saved *entry) (lru.Entry, bool) {
 	g, e, isLoaded := p.group, lru.Entry{Value: saved.value, Version: saved.version}, !hlc.IsWrite(saved.version)
-	if was, is := p.section.Origin, g.origin.Load().hash; isLoaded && was != 0 && is != 0 && was != is {
+	if isLoaded && p.isOfOtherOrigin(g) {
 		p.ofOtherOrigin++
 		return e, false
 	}

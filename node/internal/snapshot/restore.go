@@ -161,7 +161,8 @@ func (g *Group) TryEarly(ctx context.Context, get func(context.Context) (ok bool
 		return false
 	}
 	rs.await(ctx, func(*restore) bool { return true })
-	return ctx.Err() == nil
+	mayHaveCome := early.Err() != nil || slices.ContainsFunc(rs.all, func(r *restore) bool { return r.allAreIn.Load() })
+	return mayHaveCome && ctx.Err() == nil
 }
 
 // MayHave reports whether a key may be in a file of this member that is not restored yet.
@@ -318,7 +319,7 @@ func (n *Node) pause(ctx context.Context, d time.Duration) time.Duration {
 // awaitMembers returns nil once a member answers for each process whose log is needed. From then
 // on, Gets wait for as long as restoring may take.
 func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
-	n, began, told := r.node, time.Now(), false
+	n, began, told, toldLost := r.node, time.Now(), false, false
 	expects := slices.ContainsFunc(r.writer.Met, func(m *pb.Member) bool {
 		return m.Until < r.index.Stopped && since(m.Until) < n.cfg.MaxAge
 	})
@@ -337,6 +338,12 @@ func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 			return nil
 		case errors.Is(err, errUnknown) || ctx.Err() != nil:
 			return err
+		case errors.Is(err, errLost):
+			if r.waitUntil.Store(0); !toldLost && r.section.Entries > 0 {
+				told, toldLost = true, true
+				n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Int64("entries", r.section.Entries).
+					Msg("the snapshot may have old values: serving without it, unless you restore without that member")
+			}
 		case !told && time.Since(began) > patience:
 			told = true
 			n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Msg("the snapshot waits for other members: serving without it until then")

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
 )
 
@@ -62,11 +61,15 @@ func (s *Saver) Save(ctx context.Context) {
 const minShare = 0.1
 
 func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
-	section, unseen := g.newSection(s.w), int64(g.Store.Len())
+	section, unseen, outdated := g.newSection(s.w), int64(g.Store.Len()), 0
 	// First: a write that comes during the loop may have missed its entry.
 	section.Applied = s.node.logSince(g, s.index.Stopped-2*s.node.slack()).Writes
 	for key, e := range g.Store.All() {
-		if unseen--; !g.isWorthSaving(&e) || g.Store.Handoff.WasHandedOver(key, e.Version) || !g.Store.MaySave(ctx, key, e.Version) {
+		if unseen--; !isOwnValue(&e) || g.Store.Handoff.WasHandedOver(key, e.Version) || !g.Store.MaySave(ctx, key, e.Version) {
+			continue
+		}
+		if g.mayBeOfFormerOrigin(&e) {
+			outdated++
 			continue
 		}
 		if section.Entries++; s.w.add(key, g.entryOf(&e, s.index.Saved)) && (ctx.Err() != nil || s.w.err != nil) {
@@ -74,7 +77,9 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 			break
 		}
 	}
-	section.End = s.w.endBlock(nil)
+	if section.End = s.w.endBlock(nil); outdated > 0 {
+		s.node.cfg.Logger.Warn().Str("group", g.Name).Int("entries", outdated).Msg("a member has got another origin: values that were loaded before are not saved")
+	}
 	return section
 }
 
@@ -82,14 +87,11 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 func (g *Group) newSection(w *writer) *pb.Section {
 	return &pb.Section{
 		Group: []byte(g.Name), Begin: w.offset,
-		MaxBytes: g.Store.MaxBytes(), Replicas: int32(g.Store.Handoff.Replicas), Origin: g.origin.Load().hash,
+		MaxBytes: g.Store.MaxBytes(), Replicas: int32(g.Store.Handoff.Replicas), Origin: g.origin.Load(),
 	}
 }
 
-// isWorthSaving reports whether an entry is a value of this member, and not from an earlier origin.
-func (g *Group) isWorthSaving(e *lru.Entry) bool {
-	return e.Kind == lru.Owned && !e.Absent && (hlc.IsWrite(e.Version) || e.Version >= g.origin.Load().since)
-}
+func isOwnValue(e *lru.Entry) bool { return e.Kind == lru.Owned && !e.Absent }
 
 // entryOf returns an entry that was just read from the store, for a file that was begun at a time.
 func (g *Group) entryOf(e *lru.Entry, saved int64) *entry {
@@ -115,7 +117,7 @@ func (s *Saver) Commit() {
 	entries, err := s.commit()
 	if err != nil {
 		n.release(nil)
-		n.cfg.Logger.Error().Err(err).Str("file", n.dir.join(FileName)).Msg("cannot save the snapshot: the next start will be cold")
+		n.cfg.Logger.Error().Err(err).Str("file", n.dir.join(FileName)).Msg("cannot save the snapshot: those of members that stop with this one will not be used either")
 		return
 	}
 	n.release(s.index.Kept)

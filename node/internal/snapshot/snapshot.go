@@ -24,6 +24,7 @@
 //	spill.go     what a member evicts for the entries of one that leaves
 //	history.go   what a process answers
 //	past.go      the writes of processes that a cluster has never met
+//	origin.go    which values may be of a former origin
 //	restore.go   when a group is restored, and which Gets wait for that
 //	cover.go     whose logs a restore needs
 //	put.go       which entries it stores
@@ -41,7 +42,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
@@ -85,8 +85,9 @@ type Node struct {
 	meetings meetings
 	groups   map[string]*Group
 	spills   []*spill
-	without  map[string]bool // the names of the members that no restore waits for
-	saving   bool            // a Saver will release the directory
+	outdated map[string]uint64 // by group: values that were loaded with a lower version may be of a former origin
+	without  map[string]bool   // the names of the members that no restore waits for
+	saving   bool              // a Saver will release the directory
 	closed   bool
 }
 
@@ -103,37 +104,16 @@ type Group struct {
 	// TTLOf returns the TTL for a key whose loaded value has none, or 0.
 	TTLOf func(key string) time.Duration
 
-	origin   atomic.Pointer[origin]
+	origin   atomic.Uint64            // the hash of the origin's ID; 0 matches any
+	outdated atomic.Uint64            // see Node.outdated
 	restores atomic.Pointer[restores] // nil unless some are under way
 	evicted  evicted
-}
-
-// origin tells from where a group loads its values. The zero value matches any origin.
-type origin struct {
-	hash  uint64
-	since uint64 // values that were loaded with a lower version are from another origin
-}
-
-// SetOriginID implements node.Group.SetOriginID. The first call must come before Add.
-func (g *Group) SetOriginID(id string) {
-	var next origin
-	if id != "" {
-		next.hash = xxhash.Sum64String(id)
-	}
-	switch was := g.origin.Load(); {
-	case was == nil:
-	case was.hash == next.hash:
-		return
-	default:
-		next.since = g.Store.Handoff.Clock.Now()
-	}
-	g.origin.Store(&next)
 }
 
 // Init prepares a Node.
 func (n *Node) Init(cfg Config) {
 	n.cfg, n.dir = cfg, dir{path: cfg.Dir, log: cfg.Logger, sync: syncDir}
-	n.groups, n.without = make(map[string]*Group), make(map[string]bool)
+	n.groups, n.outdated, n.without = make(map[string]*Group), make(map[string]uint64), make(map[string]bool)
 	n.history = history{
 		self: &pb.Member{Id: rand.Uint64(), Until: present}, born: now(), bornVersion: cfg.Clock.Now(), met: make(map[uint64]*pb.Member),
 	}

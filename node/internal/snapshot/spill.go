@@ -69,7 +69,7 @@ func (g *Group) Receive(hash uint64, store func()) {
 }
 
 func (g *Group) noteEvicted(key string, e lru.Entry) {
-	if !g.isWorthSaving(&e) {
+	if !isOwnValue(&e) || g.mayBeOfFormerOrigin(&e) {
 		return
 	}
 	g.evicted.mu.Lock()
@@ -89,7 +89,7 @@ func (n *Node) spill(g *Group, entries []evictedEntry) {
 	e := &g.evicted
 	e.writing.Lock()
 	defer e.writing.Unlock()
-	if s := e.spill; s == nil || since(s.began) > n.cfg.MaxAge/spillShare || s.section.Origin != g.origin.Load().hash || !s.add(entries) {
+	if s := e.spill; s == nil || since(s.began) > n.cfg.MaxAge/spillShare || s.section.Origin != g.origin.Load() || !s.add(entries) {
 		e.spill = n.newSpill(g)
 		e.spill.add(entries)
 	}

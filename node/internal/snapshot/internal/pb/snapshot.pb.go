@@ -785,7 +785,8 @@ type Meeting struct {
 	AskerId uint64                 `protobuf:"fixed64,2,opt,name=asker_id,json=askerId,proto3" json:"asker_id,omitempty"`
 	// Not 0 if the asker was in a cluster that did not know the receiver. It is Past.since_ns_ago
 	// without what the asker has heard since the two have met.
-	StrangerSinceNsAgo int64 `protobuf:"varint,3,opt,name=stranger_since_ns_ago,json=strangerSinceNsAgo,proto3" json:"stranger_since_ns_ago,omitempty"`
+	StrangerSinceNsAgo int64           `protobuf:"varint,3,opt,name=stranger_since_ns_ago,json=strangerSinceNsAgo,proto3" json:"stranger_since_ns_ago,omitempty"`
+	OriginChanges      []*OriginChange `protobuf:"bytes,4,rep,name=origin_changes,json=originChanges,proto3" json:"origin_changes,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -841,6 +842,66 @@ func (x *Meeting) GetStrangerSinceNsAgo() int64 {
 	return 0
 }
 
+func (x *Meeting) GetOriginChanges() []*OriginChange {
+	if x != nil {
+		return x.OriginChanges
+	}
+	return nil
+}
+
+// OriginChange says when a member last got another origin for a group.
+type OriginChange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         []byte                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OriginChange) Reset() {
+	*x = OriginChange{}
+	mi := &file_snapshot_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OriginChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OriginChange) ProtoMessage() {}
+
+func (x *OriginChange) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshot_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OriginChange.ProtoReflect.Descriptor instead.
+func (*OriginChange) Descriptor() ([]byte, []int) {
+	return file_snapshot_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *OriginChange) GetGroup() []byte {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
+func (x *OriginChange) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 // Answer is about the answering process, and those before it whose snapshots it has got.
 type Answer struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -862,7 +923,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -874,7 +935,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -887,7 +948,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Answer) GetCovered() []uint64 {
@@ -1031,11 +1092,15 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x0estopped_ns_ago\x18\x03 \x01(\x03R\fstoppedNsAgo\x12\x16\n" +
 	"\x06static\x18\x04 \x01(\bR\x06static\x12!\n" +
 	"\fwants_writes\x18\x05 \x01(\bR\vwantsWrites\x124\n" +
-	"\ameeting\x18\x06 \x01(\v2\x1a.p2pcache.snapshot.MeetingR\ameeting\"\x84\x01\n" +
+	"\ameeting\x18\x06 \x01(\v2\x1a.p2pcache.snapshot.MeetingR\ameeting\"\xcc\x01\n" +
 	"\aMeeting\x12+\n" +
 	"\x04past\x18\x01 \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x19\n" +
 	"\basker_id\x18\x02 \x01(\x06R\aaskerId\x121\n" +
-	"\x15stranger_since_ns_ago\x18\x03 \x01(\x03R\x12strangerSinceNsAgo\"\x95\x03\n" +
+	"\x15stranger_since_ns_ago\x18\x03 \x01(\x03R\x12strangerSinceNsAgo\x12F\n" +
+	"\x0eorigin_changes\x18\x04 \x03(\v2\x1f.p2pcache.snapshot.OriginChangeR\roriginChanges\">\n" +
+	"\fOriginChange\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\fR\x05group\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\x95\x03\n" +
 	"\x06Answer\x12\x18\n" +
 	"\acovered\x18\x01 \x03(\x06R\acovered\x12+\n" +
 	"\x03met\x18\x02 \x03(\v2\x19.p2pcache.snapshot.MemberR\x03met\x120\n" +
@@ -1064,20 +1129,21 @@ func file_snapshot_proto_rawDescGZIP() []byte {
 	return file_snapshot_proto_rawDescData
 }
 
-var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_snapshot_proto_goTypes = []any{
-	(*Index)(nil),    // 0: p2pcache.snapshot.Index
-	(*Kept)(nil),     // 1: p2pcache.snapshot.Kept
-	(*Past)(nil),     // 2: p2pcache.snapshot.Past
-	(*Known)(nil),    // 3: p2pcache.snapshot.Known
-	(*Section)(nil),  // 4: p2pcache.snapshot.Section
-	(*Process)(nil),  // 5: p2pcache.snapshot.Process
-	(*Member)(nil),   // 6: p2pcache.snapshot.Member
-	(*Log)(nil),      // 7: p2pcache.snapshot.Log
-	(*Write)(nil),    // 8: p2pcache.snapshot.Write
-	(*Question)(nil), // 9: p2pcache.snapshot.Question
-	(*Meeting)(nil),  // 10: p2pcache.snapshot.Meeting
-	(*Answer)(nil),   // 11: p2pcache.snapshot.Answer
+	(*Index)(nil),        // 0: p2pcache.snapshot.Index
+	(*Kept)(nil),         // 1: p2pcache.snapshot.Kept
+	(*Past)(nil),         // 2: p2pcache.snapshot.Past
+	(*Known)(nil),        // 3: p2pcache.snapshot.Known
+	(*Section)(nil),      // 4: p2pcache.snapshot.Section
+	(*Process)(nil),      // 5: p2pcache.snapshot.Process
+	(*Member)(nil),       // 6: p2pcache.snapshot.Member
+	(*Log)(nil),          // 7: p2pcache.snapshot.Log
+	(*Write)(nil),        // 8: p2pcache.snapshot.Write
+	(*Question)(nil),     // 9: p2pcache.snapshot.Question
+	(*Meeting)(nil),      // 10: p2pcache.snapshot.Meeting
+	(*OriginChange)(nil), // 11: p2pcache.snapshot.OriginChange
+	(*Answer)(nil),       // 12: p2pcache.snapshot.Answer
 }
 var file_snapshot_proto_depIdxs = []int32{
 	4,  // 0: p2pcache.snapshot.Index.sections:type_name -> p2pcache.snapshot.Section
@@ -1092,16 +1158,17 @@ var file_snapshot_proto_depIdxs = []int32{
 	8,  // 9: p2pcache.snapshot.Log.writes:type_name -> p2pcache.snapshot.Write
 	10, // 10: p2pcache.snapshot.Question.meeting:type_name -> p2pcache.snapshot.Meeting
 	2,  // 11: p2pcache.snapshot.Meeting.past:type_name -> p2pcache.snapshot.Past
-	6,  // 12: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
-	8,  // 13: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
-	2,  // 14: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
-	3,  // 15: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
-	7,  // 16: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	11, // 12: p2pcache.snapshot.Meeting.origin_changes:type_name -> p2pcache.snapshot.OriginChange
+	6,  // 13: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
+	8,  // 14: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
+	2,  // 15: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
+	3,  // 16: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
+	7,  // 17: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
+	18, // [18:18] is the sub-list for method output_type
+	18, // [18:18] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
@@ -1115,7 +1182,7 @@ func file_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshot_proto_rawDesc), len(file_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

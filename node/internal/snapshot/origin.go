@@ -1,0 +1,67 @@
+package snapshot
+
+import (
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+)
+
+// An entry does not say from which origin it was loaded, and it may have moved since. So a member
+// that gets another origin tells the others when that was. No member saves what was loaded before.
+
+// SetOriginID implements node.Group.SetOriginID. The first call must come before Add.
+func (g *Group) SetOriginID(id string) {
+	var hash uint64
+	if id != "" {
+		hash = xxhash.Sum64String(id)
+	}
+	n, others := g.Node, g.Node.cfg.Peers.View().Others
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	hasChanged := g.origin.Swap(hash) != hash
+	if n.groups[g.Name] != g {
+		hasChanged = slices.ContainsFunc(n.restores[g.Name], func(r *restore) bool { return !r.begun.Load() && r.isOfOtherOrigin(g) })
+	}
+	if hasChanged {
+		n.outdateLocked(g.Name, n.cfg.Clock.Now())
+		n.meetAgainLocked(others)
+	}
+}
+
+// isOfOtherOrigin reports whether the group had another origin when a section was saved.
+func (r *restore) isOfOtherOrigin(g *Group) bool {
+	was, is := r.section.Origin, g.origin.Load()
+	return was != 0 && is != 0 && was != is
+}
+
+// mayBeOfFormerOrigin reports whether an entry was loaded before a member got another origin.
+func (g *Group) mayBeOfFormerOrigin(e *lru.Entry) bool {
+	return !hlc.IsWrite(e.Version) && e.Version < g.outdated.Load()
+}
+
+func (n *Node) outdateLocked(group string, below uint64) {
+	n.outdated[group] = max(n.outdated[group], below)
+	if g := n.groups[group]; g != nil {
+		g.outdated.Store(n.outdated[group])
+	}
+}
+
+// originChangesLocked returns what this process knows of changed origins.
+func (n *Node) originChangesLocked() (changes []*pb.OriginChange) {
+	for group, version := range n.outdated {
+		changes = append(changes, &pb.OriginChange{Group: []byte(group), Version: version})
+	}
+	return changes
+}
+
+func (n *Node) learnOriginChangesLocked(changes []*pb.OriginChange) {
+	for _, c := range changes {
+		if n.cfg.Clock.Observe(c.Version) {
+			n.outdateLocked(string(c.Group), c.Version)
+		}
+	}
+}
