@@ -187,6 +187,15 @@ func (d *dir) create() (*syncingFile, error) {
 	return f, nil
 }
 
+// newFile creates a file and its writer. If that fails, only the writer is there, with the error.
+func (d *dir) newFile() (*syncingFile, *writer) {
+	file, err := d.create()
+	if err != nil {
+		return nil, &writer{err: err}
+	}
+	return file, newWriter(file)
+}
+
 func (f *syncingFile) Write(b []byte) (int, error) {
 	if f.unsynced += len(b); f.unsynced >= syncBytes {
 		if err := <-f.synced; err != nil {
@@ -199,7 +208,14 @@ func (f *syncingFile) Write(b []byte) (int, error) {
 	return f.File.Write(b)
 }
 
-func (f *syncingFile) close() error { return errors.Join(<-f.synced, f.Sync(), f.Close()) }
+func (f *syncingFile) close() error { return errors.Join(f.awaitSync(), f.Sync(), f.Close()) }
+
+// awaitSync returns the result of the last Sync that Write has begun, once.
+func (f *syncingFile) awaitSync() error {
+	err := <-f.synced
+	f.synced <- nil
+	return err
+}
 
 // abandon is close for a file that is about to be removed.
-func (f *syncingFile) abandon() { _ = errors.Join(<-f.synced, f.Close()) }
+func (f *syncingFile) abandon() { _ = errors.Join(f.awaitSync(), f.Close()) }

@@ -17,7 +17,6 @@ type Saver struct {
 	w     *writer
 	left  int64 // entries for which there was no time
 	took  time.Duration
-	err   error
 }
 
 // BeginLeave must be called before the member announces that it leaves. It returns nil if there is
@@ -39,10 +38,36 @@ func (s *Saver) Save(ctx context.Context) {
 		return
 	}
 	s.index.Saved = now()
-	if s.file, s.err = s.node.dir.create(); s.err != nil {
+	if s.saveGroups(ctx); s.w.err != nil && s.dropSpills() {
+		s.saveGroups(ctx)
+	}
+	s.took = since(s.index.Saved)
+}
+
+// beginFile begins the file, in place of one that has failed. It reports whether it could.
+func (s *Saver) beginFile() bool {
+	if s.file != nil {
+		s.file.abandon()
+		s.node.dir.remove(s.file.name)
+	}
+	s.index.Sections, s.index.Kept, s.left = nil, nil, 0
+	s.file, s.w = s.node.dir.newFile()
+	return s.file != nil
+}
+
+// dropSpills makes room on the disk, and reports whether there were spills.
+func (s *Saver) dropSpills() bool {
+	spills := s.node.takeSpills()
+	for _, spill := range spills {
+		spill.drop(s.w.err)
+	}
+	return len(spills) > 0
+}
+
+func (s *Saver) saveGroups(ctx context.Context) {
+	if !s.beginFile() {
 		return
 	}
-	s.w = newWriter(s.file)
 	groups, left := s.node.allGroups(), float64(1)
 	for _, g := range groups {
 		left += float64(g.Store.Bytes())
@@ -54,7 +79,6 @@ func (s *Saver) Save(ctx context.Context) {
 		s.index.Sections, left = append(s.index.Sections, s.saveGroup(share, g)), left-bytes
 		cancel()
 	}
-	s.took = since(s.index.Saved)
 }
 
 // minShare is the part of the time that a group gets even if it is small.
@@ -65,14 +89,18 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 	// First: a write that comes during the loop may have missed its entry.
 	section.Applied = s.node.logSince(g, s.index.Stopped-2*s.node.slack()).Writes
 	for key, e := range g.Store.All() {
-		if unseen--; !isOwnValue(&e) || g.Store.Handoff.WasHandedOver(key, e.Version) || !g.Store.MaySave(ctx, key, e.Version) {
-			continue
-		}
-		if g.mayBeOfFormerOrigin(&e) {
+		blockEnded := false
+		switch unseen--; {
+		case !isOwnValue(&e) || g.Store.Handoff.WasHandedOver(key, e.Version):
+		case g.mayBeOfFormerOrigin(&e):
 			outdated++
-			continue
+		case g.Store.MaySave(ctx, key, e.Version):
+			section.Entries++
+			blockEnded = s.w.add(key, g.entryOf(&e, s.index.Saved))
+		case ctx.Err() != nil: // the logs that would show whether it is current have not come
+			s.left++
 		}
-		if section.Entries++; s.w.add(key, g.entryOf(&e, s.index.Saved)) && (ctx.Err() != nil || s.w.err != nil) {
+		if blockEnded && (ctx.Err() != nil || s.w.err != nil) {
 			s.left += max(unseen, 0)
 			break
 		}
@@ -103,8 +131,7 @@ func (g *Group) entryOf(e *lru.Entry, saved int64) *entry {
 }
 
 // Commit adds the log, puts the file in place, and gives up the directory. The member must be
-// closed, so that the log has all of its writes. If that fails, or Save was not called, there is no
-// snapshot.
+// closed, so that the log has all of its writes. If Save was not called, there is no snapshot.
 func (s *Saver) Commit() {
 	if s == nil {
 		return
@@ -114,10 +141,9 @@ func (s *Saver) Commit() {
 		n.release(nil)
 		return
 	}
-	entries, err := s.commit()
+	entries, err := s.commit(true)
 	if err != nil {
-		n.release(nil)
-		n.cfg.Logger.Error().Err(err).Str("file", n.dir.join(FileName)).Msg("cannot save the snapshot: those of members that stop with this one will not be used either")
+		s.commitLogOnly(err)
 		return
 	}
 	n.release(s.index.Kept)
@@ -128,20 +154,35 @@ func (s *Saver) Commit() {
 	}
 }
 
+// commitLogOnly is Commit after an error. The other members need only the log for their snapshots.
+func (s *Saver) commitLogOnly(cause error) {
+	n, says := s.node, "cannot save the entries of the snapshot: the next start will be cold"
+	s.dropSpills()
+	n.dir.removeOthers(nil)
+	s.beginFile()
+	if _, err := s.commit(false); err != nil {
+		says = "cannot save the snapshot: members that stop with this one will be cold too"
+	}
+	n.release(nil)
+	n.cfg.Logger.Error().Err(cause).Str("file", n.dir.join(FileName)).Msg(says)
+}
+
 // counts says how many entries a snapshot has.
 type counts struct{ saved, unrestored, spilled int64 }
 
-func (s *Saver) commit() (entries counts, err error) {
+func (s *Saver) commit(keepsOthers bool) (entries counts, err error) {
 	n := s.node
-	if s.err != nil {
-		return entries, s.err
+	if s.w.err != nil {
+		return entries, s.w.err
 	}
 	s.index.Version = n.cfg.Clock.NowWrite()
 	s.index.Processes, s.index.Past = n.processes(s.index.Version), n.pastAsOf(s.index.Saved)
 	for _, section := range s.index.Sections {
 		entries.saved += section.Entries
 	}
-	entries.unrestored, entries.spilled = s.keepUnrestored(), s.keepSpills()
+	if keepsOthers {
+		entries.unrestored, entries.spilled = s.keepUnrestored(), s.keepSpills()
+	}
 	if err := errors.Join(s.w.end(s.index), s.file.close()); err != nil {
 		return entries, err
 	}

@@ -99,10 +99,7 @@ func (n *Node) spill(g *Group, entries []evictedEntry) {
 func (n *Node) newSpill(g *Group) *spill {
 	ctx, cancel := context.WithTimeout(n.cfg.Context, n.cfg.MaxAge)
 	s := &spill{node: n, began: now(), stop: cancel}
-	file, err := n.dir.create()
-	if s.file, s.w = file, &(writer{err: err}); err == nil {
-		s.w = newWriter(file)
-	}
+	s.file, s.w = n.dir.newFile()
 	s.section = g.newSection(s.w)
 	n.mu.Lock()
 	n.spills = append(n.spills, s)
@@ -148,13 +145,25 @@ func (s *spill) end(index *pb.Index) bool {
 	if s.file != nil {
 		s.section.End = w.endBlock(nil)
 		index.Stopped, index.Saved, index.Spilled, index.Sections = s.began, s.began, true, []*pb.Section{s.section}
-		err = errors.Join(w.end(index), s.file.close())
+		if err = errors.Join(w.end(index), s.file.close()); err != nil {
+			s.node.dir.remove(s.file.name) // the snapshot's index needs the room
+		}
 	}
 	if err != nil {
-		s.node.cfg.Logger.Warn().Err(err).Bytes("group", s.section.Group).Int64("entries", s.section.Entries).
-			Msg("cannot save the entries that were evicted for those of other members")
+		s.warn(err)
 	}
 	return err == nil
+}
+
+func (s *spill) warn(err error) {
+	s.node.cfg.Logger.Warn().Err(err).Bytes("group", s.section.Group).Int64("entries", s.section.Entries).
+		Msg("cannot save the entries that were evicted for those of other members")
+}
+
+// drop discards a spill because the disk has failed.
+func (s *spill) drop(err error) {
+	s.discard()
+	s.warn(err)
 }
 
 // discard removes the file, unless the spill has ended.
