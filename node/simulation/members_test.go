@@ -55,6 +55,9 @@ type memberLog struct {
 
 func (l memberLog) Write(line []byte) (int, error) {
 	l.s.timeline.add(l.s, "    %s logs %s", l.name, bytes.TrimSpace(line))
+	if bytes.Contains(line, []byte("too short to save")) { // only that excuses a loss in an orderly stop
+		l.s.noteLossOfAll()
+	}
 	return len(line), nil
 }
 

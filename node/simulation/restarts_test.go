@@ -183,9 +183,13 @@ func (r *restart) fails(oneIn int) bool { return r.random.IntN(oneIn) == 0 && r.
 // survive.
 func (r *restart) noteLoss() {
 	if r.unsure {
-		for range mostMembers {
-			r.noteCrash(nil)
-		}
+		r.noteLossOfAll()
+	}
+}
+
+func (s *simulation) noteLossOfAll() {
+	for range mostMembers {
+		s.noteCrash(nil)
 	}
 }
 
