@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync/atomic"
 	"testing"
 )
@@ -34,5 +35,26 @@ func TestStaleValuesStandInWhileTheOriginFailsOrHangs(t *testing.T) {
 		p.want(value(group, "fails"), reply{http.StatusOK, "v"})
 		p.want(value(group, "hangs"), reply{http.StatusOK, "v"})
 		p.expect(http.StatusBadGateway, value(group, "must-revalidate"))
+	}
+}
+
+func TestAValueThatTheOriginHasRefusedOrReplacedDoesNotStandInLater(t *testing.T) {
+	t.Parallel()
+	var status, length atomic.Int64
+	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Cache-Control", "max-age=0")
+		w.WriteHeader(int(status.Load()))
+		fmt.Fprint(w, strings.Repeat("v", int(length.Load())))
+	}))
+	t.Cleanup(origin.Close)
+	answer := func(code, bytes int64) { status.Store(code); length.Store(bytes) }
+	p := serve(t, "--origin", origin.URL+"/{key}", "--group", "g=8MiB,stale-if-error=1h,max-value=1KiB")
+	for key, code := range map[string]int64{"refused": http.StatusForbidden, "large": http.StatusOK} {
+		answer(http.StatusOK, 1)
+		p.want(value("g", key), reply{http.StatusOK, "v"})
+		answer(code, 2000)
+		p.expect(http.StatusBadGateway, value("g", key))
+		answer(http.StatusInternalServerError, 0)
+		p.expect(http.StatusBadGateway, value("g", key))
 	}
 }

@@ -113,7 +113,7 @@ func (l *Loader) outcome(a flight.Answer, err error, kind lru.Kind) flight.Outco
 // leavesNothing reports whether the origin has answered, and the store gets no value to serve.
 func (l *Loader) leavesNothing(key string, out *flight.Outcome) bool {
 	if out.Err != nil {
-		return errors.Is(out.Err, origin.ErrTooLarge)
+		return errors.Is(out.Err, origin.ErrTooLarge) || l.refusesStandIn(key, expiry.Mark(out.Mark))
 	}
 	return out.From == flight.FromOrigin && (out.Absent || out.NoStore || out.Keep != nil && !l.Store.Fits(key, *out.Keep))
 }

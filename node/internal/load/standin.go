@@ -27,6 +27,14 @@ func (l *Loader) HasStandIn(key string) bool {
 	return ok
 }
 
+// refusesStandIn reports whether the store keeps a value only to stand in, and a failed load has
+// forbidden that. The origin has then answered, so the value must not return at the next failure.
+func (l *Loader) refusesStandIn(key string, failed expiry.Mark) bool {
+	_, isServed := l.Store.Lookup(key)
+	_, isAllowed := l.Store.InsteadOfError(key, failed)
+	return !isServed && !isAllowed && l.HasStandIn(key)
+}
+
 // caller returns how a call that began at a time waits for loads. It waits for at most three
 // quarters of LoadTimeout, like a peer that has the same LoadTimeout: see flight.Caller.Due.
 func (l *Loader) caller(since time.Time) flight.Caller {
