@@ -44,25 +44,25 @@ func isFinal(c transport.Code) bool {
 // breaker.
 //
 // It fills in out. now is the current time, or zero if the caller does not know it. The flight ends
-// at until.
+// at until. since is when the wait for the key began. SoftTimeout counts from then.
 //
 // This and what it calls use little stack, and pass large structs by pointer. Hundreds of callers
 // wait at a time, and the processor's cache must have room for the stacks of all. It gains nothing
 // to prefetch a caller's stack when it wakes, or to give the clock and counters lines of their own.
-func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, key string, out *flight.Outcome) {
+func (g *Group) fetch(ctx context.Context, since, now, until time.Time, hash uint64, key string, out *flight.Outcome) {
 	if g.findCopy(ctx, key, &out.Answer) {
 		return
 	}
-	v, began := g.members.View(), until.Add(-g.loadTimeout())
+	v := g.members.View()
 	var few [fetchAttempts]*peers.Peer
 	holders := v.AppendFirst(few[:0], hash, v.MostReplicas(g.cfg.Replicas))
 	for i := 0; i < len(holders); i++ {
 		p := holders[i]
 		if p == nil { // this node
-			g.loadHere(ctx, began, until, hash, key, g.inPlace(v, hash, holders, i), out)
+			g.loadHere(ctx, since, until, hash, key, g.inPlace(v, hash, holders, i), out)
 			return
 		}
-		result := g.fetchAt(ctx, now, until, hash, key, holders[i:], i > 0, out)
+		result := g.fetchAt(ctx, since, now, until, hash, key, holders[i:], i > 0, out)
 		if result == answered {
 			return
 		}
@@ -79,7 +79,7 @@ func (g *Group) fetch(ctx context.Context, now, until time.Time, hash uint64, ke
 			break
 		}
 	}
-	g.loadHere(ctx, began, until, hash, key, g.inPlace(v, hash, holders, len(holders)), out)
+	g.loadHere(ctx, since, until, hash, key, g.inPlace(v, hash, holders, len(holders)), out)
 }
 
 // wholePause is for how long a group asks for no parts after a member has ignored that. Ordinary
@@ -179,7 +179,7 @@ const (
 // must be as new as that write, but not as new as later ones: those overlap all Gets that wait for
 // the flight. Otherwise a key that is written all the time could never be fetched.
 func (g *Group) fetchAt(
-	ctx context.Context, now, until time.Time, hash uint64, key string, holders []*peers.Peer, inPlace bool, out *flight.Outcome,
+	ctx context.Context, since, now, until time.Time, hash uint64, key string, holders []*peers.Peer, inPlace bool, out *flight.Outcome,
 ) fetchResult {
 	var known uint64
 	end := callerEnd(ctx, until)
@@ -187,6 +187,7 @@ func (g *Group) fetchAt(
 		r := transport.Request{
 			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: transport.MaxValueBytes, At: now, Until: end,
 			Trace: g.node.traceParent(ctx), Wants: g.loans.Wants(g.members.View(), hash, key), Nested: flight.RunOf(ctx) != nil,
+			Waited: waitedAt(now, since),
 		}
 		var resp transport.Response
 		b := g.loans.Borrow(holders[0], inPlace, &r)
@@ -226,6 +227,15 @@ func (g *Group) fetchAt(
 		}
 	}
 	return unanswered
+}
+
+// waitedAt returns the Waited of a request. now is zero if the caller does not know the time. Whole
+// milliseconds are exact enough, and so most requests need no such field.
+func waitedAt(now, since time.Time) time.Duration {
+	if now.IsZero() {
+		now = time.Now()
+	}
+	return now.Sub(since).Truncate(time.Millisecond)
 }
 
 // callerEnd returns when the request of a fetch ends. If the caller has less time than the fetch,

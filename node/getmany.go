@@ -25,7 +25,7 @@ import (
 // If an owner's values are expected to take several MiB, it may get up to four requests at once
 // instead, unless the group has a LoadMany. GetMany starts no more loads at a time than each owner
 // runs. Each load has its own LoadTimeout, so only ctx limits the time of all. SoftTimeout counts
-// once for all keys that this node owns, and once for each request.
+// once for all keys.
 //
 // Values that came in one reply share its memory, which is up to 16 MiB. To keep one of them for
 // long, keep its Clone.
@@ -174,7 +174,7 @@ func (l *multiGet) getAgain(ctx context.Context, results []int) {
 	}
 	second := l.group.newMultiGet(keys)
 	defer second.release()
-	second.mode, second.room, second.since = flight.Again, l.room, l.since
+	second.mode, second.room, second.since = flight.AgainAfter(second.now.Sub(l.now)), l.room, l.since
 	second.run(ctx)
 	for n, i := range results {
 		l.results[i] = second.results[n]

@@ -140,7 +140,7 @@ func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 		}
 		defer l.abandon(left)
 		l.getEach(ctx, left, func(f *flight.Flight, out *flight.Outcome) {
-			g.fetch(ctx, time.Time{}, time.Now().Add(g.loadTimeout()), f.Hash(), f.Key(), out)
+			g.fetch(ctx, l.since, time.Time{}, time.Now().Add(g.loadTimeout()), f.Hash(), f.Key(), out)
 		})
 	}
 }
@@ -263,6 +263,7 @@ func (l *multiGet) ask(ctx context.Context, now, until time.Time, b *batch, begi
 	r := transport.Request{
 		Op: transport.GetMany, Group: l.group.name, Keys: b.keys[begin:end], Peer: true, At: now, Until: until,
 		EncodedItems: true, Trace: l.group.node.traceParent(ctx), Nested: l.mode&flight.IsNested != 0,
+		Waited: waitedAt(now, l.since),
 	}
 	for _, item := range items {
 		r.Wants |= l.group.loans.Wants(l.view, item.flight.Hash(), item.flight.Key())

@@ -475,3 +475,66 @@ func TestNoRemovedValueStandsInAmongOtherCallsInAFullCache(t *testing.T) {
 		}
 	})
 }
+
+// The owner refuses or fails the Gets, or answers without knowing whether its value is current.
+func TestSoftTimeoutDoesNotBeginAnewAtTheNextOwner(t *testing.T) {
+	for name, end := range map[string]func(*node.Node) error{
+		"leaves": func(n *node.Node) error { return n.Leave(context.Background()) },
+		"closes": (*node.Node).Close,
+	} {
+		for _, batch := range []bool{false, true} {
+			simulate(t, func(t *testing.T, s simulation) {
+				var o outage
+				nodes, cfg := s.start(3), o.config(false)
+				cfg.Replicas, cfg.SoftTimeout, cfg.LoadTimeout = 2, 3*time.Second, 20*time.Second
+				groups, keys := nodetest.Group(t, nodes, "scores", cfg), []string{ownedInOrder(nodes, "scores")}
+				o.begin(t, groups[0], keys, originHangs)
+				var callers sync.WaitGroup
+				defer callers.Wait()
+				for range 5 {
+					callers.Go(func() {
+						began := time.Now()
+						if batch {
+							wantAllWithin(t.Context(), t, groups[2], keys, "old", time.Minute)
+						} else {
+							wantGet(t, groups[2], keys[0], "old")
+						}
+						if took := time.Since(began); took > cfg.SoftTimeout+softTimeout {
+							t.Errorf("the owner %s, GetMany %v: it took %v", name, batch, took)
+						}
+					})
+					time.Sleep(400 * time.Millisecond)
+				}
+				if err := end(nodes[0]); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+	}
+}
+
+func TestAValueThatTheOriginHasRefusedOrReplacedDoesNotStandInLater(t *testing.T) {
+	for name, answer := range map[string]trouble{
+		"refused":   func(ctx context.Context) error { node.SetStale(ctx, node.Stale{}); return errors.New("forbidden") },
+		"too large": func(context.Context) error { return node.ErrTooLarge },
+	} {
+		for _, many := range []bool{false, true} {
+			simulate(t, func(t *testing.T, s simulation) {
+				var o outage
+				nodes, cfg := s.start(3), o.config(many)
+				cfg.Replicas = 2
+				groups, keys := nodetest.Group(t, nodes, "scores", cfg), ownedBy(nodes[0], "scores", 3)
+				o.begin(t, groups[0], keys, answer)
+				for i, g := range groups {
+					if values, _ := g.GetMany(t.Context(), keys); len(values) > 0 {
+						t.Errorf("%s, LoadMany %v: member %d returned %v", name, many, i, values)
+					}
+					if o.set(originFails); i == 1 { // a replica owns the keys now
+						nodes[0].Close()
+					}
+					time.Sleep(3 * time.Second)
+				}
+			})
+		}
+	}
+}

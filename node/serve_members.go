@@ -147,7 +147,7 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 		// the key.
 		return transport.Response{Code: transport.Unavailable, Text: "this member knows no other one yet"}
 	case !ok:
-		a, err = g.loader.One(ctx, arrival(&r), hash, r.Key, g.forPeer(g.members.View(), hash))
+		a, err = g.loader.One(ctx, waitingSince(&r), hash, r.Key, g.forPeer(g.members.View(), hash))
 	case r.Version > 0 && a.Version <= r.Version && g.cfg.Load != nil: // the peer cannot use it
 		newer := g.loader.Reload(ctx, []load.Unusable{{Key: r.Key, Version: r.Version, Keep: true}})[0]
 		if !errors.Is(newer.Err, load.ErrReloaded) {
@@ -159,12 +159,12 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 	return g.replyToPeer(&r, hash, r.Key, rate, &a, err)
 }
 
-// arrival returns when a request has come.
-func arrival(r *transport.Request) time.Time {
+// waitingSince returns when the caller of a request began to wait, apart from the request's way.
+func waitingSince(r *transport.Request) time.Time {
 	if r.At.IsZero() {
-		return time.Now()
+		return time.Now().Add(-r.Waited)
 	}
-	return r.At
+	return r.At.Add(-r.Waited)
 }
 
 // forPeer returns how this node loads a key that a peer has asked it for.
@@ -272,7 +272,7 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 	for n, i := range cold {
 		keys[n] = r.Keys[i]
 	}
-	for n, result := range g.loadForPeer(ctx, arrival(r), keys, r.Version) {
+	for n, result := range g.loadForPeer(ctx, waitingSince(r), keys, r.Version) {
 		if errors.Is(result.Err, flight.ErrAlone) || errors.Is(result.Err, load.ErrReloaded) {
 			alone = append(alone, cold[n])
 			continue

@@ -102,6 +102,7 @@ func (s *simulation) callGet(ctx context.Context, c call) error {
 		return node.ErrClosed
 	}
 	waits := watch()
+	defer k.beginWait()()
 	c.began = s.now()
 	v, err := g.Get(ctx, k.name)
 	c.ended, c.waits, c.gaveUp = s.now(), waits(), ctx.Err() != nil
@@ -136,6 +137,9 @@ func (s *simulation) callGetMany(ctx context.Context, c call, keys []*key) {
 	made := c.at.groups[g.index].Load()
 	if made == nil {
 		return
+	}
+	for _, k := range keys {
+		defer k.beginWait()()
 	}
 	c.began = s.now()
 	values, err := made.GetMany(ctx, names)

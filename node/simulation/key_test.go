@@ -26,6 +26,7 @@ type key struct {
 	writes []*write              // guarded by mu; attempts to tell the cluster
 	loads  []*load               // guarded by mu
 	reads  []*read               // guarded by mu; like loads, but with those that go on
+	waits  []*wait               // guarded by mu; of the Gets that go on, or were slow
 	gets   []call                // guarded by mu
 	lagged map[int]time.Duration // guarded by mu; when a lagging origin last began to give an old state
 	last   []event               // guarded by mu; what happened last

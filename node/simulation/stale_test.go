@@ -116,6 +116,25 @@ func (k *key) beginRead(l *load) (end func()) {
 	}
 }
 
+// wait is the time of a Get of a key, which may still go on.
+type wait struct{ began, ended time.Duration }
+
+// beginWait notes that a Get of a key begins, and returns what notes its end. Only slow ones are
+// kept.
+func (k *key) beginWait() (end func()) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	w := &wait{began: k.group.s.now(), ended: ongoing}
+	k.waits = append(k.waits, w)
+	return func() {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		if w.ended = k.group.s.now(); w.ended-w.began < least(k.group.variants, softTimeoutOf) {
+			k.waits = slices.DeleteFunc(k.waits, func(other *wait) bool { return other == w })
+		}
+	}
+}
+
 // wrongAge says whether the value of a state is too old for a Get. c.key.mu is held.
 func (s *simulation) wrongAge(c call, number int) error {
 	k := c.key
@@ -174,12 +193,14 @@ func (s *simulation) lastStored(c call, number int) time.Duration {
 func (t *trouble) delays() bool { return t.link != nil || t.pauses() || t.slow }
 
 // mayStandIn reports whether a load of a key may lately have failed, or have taken SoftTimeout.
-// That includes its waits for a slot and for other members. A caller with a short deadline waits
-// for less: its member and the owner each keep a quarter of the time. c.key.mu is held.
+// That includes its waits for a slot and for other members. These come before the Loader is called,
+// so they show only in how long a Get has waited. A caller with a short deadline waits for less:
+// its member and the owner each keep a quarter of the time. c.key.mu is held.
 func (s *simulation) mayStandIn(c call) bool {
 	g := c.key.group
 	soft, lately := least(g.variants, softTimeoutOf), c.began-failureLasts-slack
 	return c.ended-c.began >= min(soft, c.patience/2) || g.mayBeOverloaded(lately, c.ended) || s.any(c.began-s.settling, c.ended, (*trouble).delays) ||
+		slices.ContainsFunc(c.key.waits, func(w *wait) bool { return w.ended >= lately && min(w.ended, c.ended)-w.began >= soft }) ||
 		slices.ContainsFunc(c.key.reads, func(r *read) bool {
 			return r.ended >= lately && (r.ended != ongoing && r.number == 0 || min(r.ended, c.ended)-r.began >= soft)
 		})

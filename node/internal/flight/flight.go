@@ -48,6 +48,7 @@ type shared struct {
 	cancel  context.CancelFunc
 	run     *Run          // nil for a fetch
 	retries *Failure      // of the key's last load, if that was a moment ago
+	joined  time.Time     // when the first other caller joined a fetch
 	done    chan struct{} // closed when the flight has ended
 	outcome Outcome       // set before done is closed
 
@@ -274,7 +275,22 @@ const (
 
 	// IsNested marks a caller that a load waits for. It joins only the single fetches of its like.
 	IsNested
+
+	// waitedLong marks a caller that has waited in vain for longer than longWait. It joins only the
+	// fetches of its like, because a new one would let the owner's SoftTimeout begin anew.
+	waitedLong
 )
+
+// longWait is longer than most waits in vain, which end after batchPatience or one round trip.
+const longWait = 2 * batchPatience
+
+// AgainAfter returns the Mode of a caller that has waited in vain for so long.
+func AgainAfter(waited time.Duration) Mode {
+	if waited > longWait {
+		return Again | waitedLong
+	}
+	return Again
+}
 
 // batchPatience is longer than a batch takes whose keys the owner holds.
 const batchPatience = 25 * time.Millisecond
@@ -288,13 +304,14 @@ func ModeOf(ctx context.Context) Mode {
 }
 
 func (m Mode) mayJoin(other Mode) bool {
-	return (other&InBatch == 0 || m&(Again|IsNested) == 0) && m&IsNested <= other&IsNested
+	return (other&InBatch == 0 || m&(Again|IsNested) == 0) && m&(IsNested|waitedLong)&^other == 0
 }
 
 // DoInline is Do for a fetch flight. The caller that begins the flight runs it, because another
 // goroutine and a timer would cost as much as a request to a peer. If that caller's ctx ends while
-// others wait, the flight starts again for them. now saves a reading of the clock.
-func (t *Table) DoInline(ctx context.Context, now time.Time, hash uint64, key string, a *Answer) (err error) {
+// others wait, the flight starts again for them. now saves a reading of the clock. since is when
+// the call began.
+func (t *Table) DoInline(ctx context.Context, since, now time.Time, hash uint64, key string, a *Answer) (err error) {
 	again := t.cfg.MayMissWrites()
 	own := t.unused.Get().(*inline)
 	defer t.recycle(own)
@@ -307,7 +324,11 @@ func (t *Table) DoInline(ctx context.Context, now time.Time, hash uint64, key st
 		if *a, err = t.Wait(ctx, other, now); err != nil || !again && a.Covers(now) {
 			return err
 		}
-		now, f.mode = time.Now(), f.mode|Again
+		if other.joined.Before(since) { // the next flight is for all who have waited
+			since = other.joined
+		}
+		now = time.Now()
+		f.mode |= AgainAfter(now.Sub(since))
 		other = t.begin(f, t.StampAt(now))
 	}
 	if other != nil {
@@ -320,7 +341,7 @@ func (t *Table) DoInline(ctx context.Context, now time.Time, hash uint64, key st
 			t.Abandon(f)
 		}
 	}()
-	t.cfg.Fetch(ctx, now, now.Add(t.cfg.Timeout()), hash, key, &own.outcome)
+	t.cfg.Fetch(ctx, since, now, now.Add(t.cfg.Timeout()), hash, key, &own.outcome)
 	ran = true
 	return t.Finish(ctx, f, &own.outcome, a)
 }
@@ -352,6 +373,7 @@ func (t *Table) joinOrBeginLocked(s *shard, f *Flight, at Stamp) (joined *Flight
 	if other := s.underway[fetch].find(f.hash, f.key); other != nil {
 		if other.shared == nil {
 			other.shared = newShared(t.cfg.Context, nothing)
+			other.joined = time.Now()
 		}
 		if other.ctx.Err() == nil && !other.isOutdated() && f.mode.mayJoin(other.mode) {
 			other.waiters++
@@ -465,7 +487,7 @@ func (t *Table) detach(values context.Context, f *Flight) bool {
 	fetch := func(finish func(int, Outcome)) {
 		defer context.AfterFunc(t.cfg.Context, cancel)()
 		var out Outcome
-		t.cfg.Fetch(ctx, now, until, f.hash, f.key, &out)
+		t.cfg.Fetch(ctx, f.joined, now, until, f.hash, f.key, &out)
 		finish(0, out)
 	}
 	if t.cfg.Go(func() { t.run([]*Flight{f}, fetch) }) {

@@ -64,7 +64,7 @@ func newLagging(t *testing.T, lag time.Duration) *group {
 			go f()
 			return true
 		},
-		Fetch: func(ctx context.Context, _, _ time.Time, _ uint64, _ string, out *flight.Outcome) {
+		Fetch: func(ctx context.Context, _, _, _ time.Time, _ uint64, _ string, out *flight.Outcome) {
 			*out = g.fetch(ctx)
 		},
 		StoresNothing: func() bool {
@@ -213,7 +213,7 @@ func TestAFetchGoesOnWithoutTheCallerThatBeganIt(t *testing.T) {
 				defer cancel()
 			}
 			var a flight.Answer
-			err := g.DoInline(ctx, time.Now(), hash, key, &a)
+			err := g.DoInline(ctx, time.Now(), time.Now(), hash, key, &a)
 			if i == 0 && !errors.Is(err, context.DeadlineExceeded) || i > 0 && (err != nil || string(a.Data) != "v") {
 				t.Errorf("caller %d: %q, %v", i, a.Data, err)
 			}
@@ -235,7 +235,7 @@ func TestAFetchThatPanicsLeavesNobodyWaiting(t *testing.T) {
 				}
 			}()
 			time.Sleep(time.Duration(i) * timeout / 4)
-			if err := g.DoInline(t.Context(), time.Now(), hash, key, new(flight.Answer)); !errors.Is(err, flight.ErrGoexit) {
+			if err := g.DoInline(t.Context(), time.Now(), time.Now(), hash, key, new(flight.Answer)); !errors.Is(err, flight.ErrGoexit) {
 				t.Error(err)
 			}
 		})

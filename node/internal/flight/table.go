@@ -115,8 +115,8 @@ type Config struct {
 	Storing context.Context
 
 	// Fetch is what fetch flights run. It fills in out, and ends at until. now is the current time,
-	// or zero if the caller does not know it.
-	Fetch func(ctx context.Context, now, until time.Time, hash uint64, key string, out *Outcome)
+	// or zero if the caller does not know it. since is when the wait for the key began.
+	Fetch func(ctx context.Context, since, now, until time.Time, hash uint64, key string, out *Outcome)
 
 	StoresNothing func() bool // nothing may be stored, because no write may reach this node
 	MayMissWrites func() bool // writes may be missing this node now

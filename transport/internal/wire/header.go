@@ -35,7 +35,7 @@ const (
 	HeaderNested = "Gocache-Nested" // Request.Nested, as "1"
 	HeaderCauses = "Gocache-Causes" // Response.Causes
 	HeaderLoan   = "Gocache-Loan"   // Response.Loan
-	HeaderWaited = "Gocache-Waited" // Response.Waited, in microseconds
+	HeaderWaited = "Gocache-Waited" // Request.Waited or Response.Waited, in microseconds
 	HeaderWhole  = "Gocache-Whole"  // Whole.Bytes
 	HeaderDigest = "Gocache-Digest" // Whole.Digest
 	HeaderLife   = "Gocache-Life"   // Response.Life, in hex
@@ -166,11 +166,12 @@ func SetVersion(h http.Header, field string, v uint64) {
 	}
 }
 
-// SetRead sets the header fields for the Sender, Wants, Nested, Stale and Part of a member's read.
-// An Order may have the first two.
+// SetRead sets the header fields for the Sender, Wants, Nested, Waited, Stale and Part of a
+// member's read. An Order may have the first two.
 func SetRead(h http.Header, r *Request) {
 	SetVersion(h, HeaderSender, r.Sender)
 	SetVersion(h, HeaderWants, r.Wants)
+	SetVersion(h, HeaderWaited, floorMicros(r.Waited))
 	if r.Nested {
 		h.Set(HeaderNested, "1")
 	}
@@ -187,7 +188,11 @@ func ParseRead(h http.Header, r *Request) (err error) {
 	if r.Sender, err = ParseVersion(h, HeaderSender); err != nil {
 		return err
 	}
-	r.Nested = FirstValue(h, HeaderNested) == "1"
+	micros, err := ParseVersion(h, HeaderWaited)
+	if err != nil {
+		return err
+	}
+	r.Nested, r.Waited = FirstValue(h, HeaderNested) == "1", microsDuration(micros)
 	if r.Op == Get {
 		r.Part, r.Stale = parsePart(h), HasDirective(h, staleDirective) && HasDirective(h, "only-if-cached")
 	}

@@ -33,6 +33,7 @@ const (
 	requestPartBytes  = 19<<3 | varint
 	requestLife       = 20<<3 | delimited
 	requestStale      = 21<<3 | varint
+	requestWaited     = 22<<3 | varint
 )
 
 var errLateValue = errors.New("the value of a frame is not its last field, or starts too far into it")
@@ -67,6 +68,9 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 		b = appendWideFixed(b, requestWants, r.Wants)
 		if r.Nested {
 			b = append(protowire.AppendVarint(b, uint64(requestNested)), 1)
+		}
+		if r.Waited >= time.Microsecond {
+			b = appendWideVarint(b, requestWaited, floorMicros(r.Waited))
 		}
 		if r.Stale && r.Op == Get {
 			b = appendWideVarint(b, requestStale, 1)
@@ -110,6 +114,7 @@ type RequestFrame struct {
 	touched    uint32
 	Sender     uint64
 	Wants      uint64
+	waited     time.Duration
 	nested     bool
 	stale      bool
 	hasPart    bool
@@ -169,6 +174,8 @@ func (in *RequestFrame) set(f *field) {
 		in.Wants = f.number
 	case requestNested:
 		in.nested = f.number != 0
+	case requestWaited:
+		in.waited = microsDuration(f.number)
 	case requestPartFrom:
 		in.part.From = protowire.DecodeZigZag(f.number)
 	case requestPartBytes:
@@ -199,6 +206,7 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 		r.CachedOnly = in.cachedOnly
 		if in.Peer {
 			r.Sender, r.Wants, r.Nested, r.Stale = in.Sender, in.Wants, in.nested, in.stale && in.cachedOnly && in.Op == Get
+			r.Waited = in.waited
 		}
 		if in.hasPart && in.Peer && in.Op == Get {
 			r.Part = new(in.part)

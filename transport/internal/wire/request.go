@@ -125,6 +125,10 @@ type Request struct {
 	// Nested says that a load of the member that sends a Get or GetMany waits for the answer.
 	Nested bool
 
+	// Waited is for how long the caller of a member's Get or GetMany had waited when the request
+	// was sent. It is rounded down to microseconds. Earlier releases ignore it.
+	Waited time.Duration
+
 	// Part says that a Get needs only some bytes of the value. The reply may have the whole value
 	// all the same: see Response.Whole. Only members send it, and earlier releases ignore it. A
 	// Server also sets it for a client's Range or HEAD. A Handler may ignore it.
