@@ -91,6 +91,21 @@ func (k *key) callsBefore(last, again *load) string {
 	return b.String()
 }
 
+// isRefusedForLag reports whether a key was loaded after its last write at a time that only some
+// members count as within OriginLag. Those refuse the owner's value, and load the key themselves.
+func (k *key) isRefusedForLag(again *load) bool {
+	shortest, longest := least(k.group.variants, originLagOf), most(k.group.variants, originLagOf)
+	var last *write
+	for _, w := range k.writes {
+		if w.ended <= again.began && (last == nil || w.ended > last.ended) {
+			last = w
+		}
+	}
+	return shortest < longest && last != nil && slices.ContainsFunc(k.loads, func(l *load) bool {
+		return l.ok && l.began >= last.began+shortest && l.began <= last.ended+longest
+	})
+}
+
 // explained reports whether there was a reason to load a key again.
 func (k *key) explained(last, again *load) bool {
 	g := k.group
@@ -107,6 +122,9 @@ func (k *key) explained(last, again *load) bool {
 		if s.clocks || s.troubled(since, again.began) || s.disagreed(since, again.began) {
 			return true
 		}
+	}
+	if k.isRefusedForLag(again) {
+		return true
 	}
 	if life, ends := g.shortestLife(last.absent); ends && again.began >= last.began+life-slack {
 		return true
