@@ -165,7 +165,8 @@ func (c GroupConfig) WithTimes(t Times) GroupConfig {
 }
 
 // Gateway is what clients outside the cluster see of a group whose keys are parts of something
-// larger, as in package objects. All fields but HasTTL must be set. The functions are called concurrently.
+// larger, as in package objects. All fields but HasTTL must be set. The functions are called
+// concurrently.
 type Gateway struct {
 	// Get and Remove answer a client's request. Its removals by prefix and its purges go to the
 	// group.

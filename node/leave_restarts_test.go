@@ -149,7 +149,7 @@ func TestOlderValuesGoIfAMemberHasTakenTooManyWritesApart(t *testing.T) {
 	})
 }
 
-// The logs of the processes have overflowed. So all values would go if one of them counted as unmet.
+// The logs of the processes have overflowed. So all values would go if one counted as unmet.
 func TestDeploysCostNothingIfAMemberIsDownMeanwhile(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all, keys := s.machines(3, node.GroupConfig{MaxBytes: 256 << 10}), strings.Fields("a b c d e f g h")

@@ -192,7 +192,8 @@ func (w *writes) add(some []*pb.Write) {
 
 // addLater has the writes that only processes after the stop know replace entries of any version.
 // The clock of such a process may be behind the versions in the snapshot. It may also have learned
-// an earlier write. Then that is older than the process, or one that was there at the stop knows it.
+// an earlier write. Then that is older than the process, or one that was there at the stop knows
+// it.
 func (w *writes) addLater(answers []*pb.Answer) {
 	type versioned struct {
 		write

@@ -93,7 +93,7 @@ type restores struct {
 	end     context.CancelFunc
 }
 
-// expect has Gets wait for some restores, but for those that an earlier group of the name has begun.
+// expect has Gets wait for some restores, unless an earlier group of the name has begun them.
 func (g *Group) expect(all []*restore) {
 	rs := &restores{storing: make(chan struct{}, 1)}
 	for _, r := range all {
