@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -266,5 +267,32 @@ func TestAWriteThatWasGivenUpWhileItWaitedIsNotMade(t *testing.T) {
 		seeAll(nodes[3])
 		time.Sleep(time.Second)
 		mustUpdate(t, groups[2], key, node.Update{Op: node.Add})
+	})
+}
+
+// On the ring of all, the zone of the first member makes the last one its replica. The last one has
+// no reason to ask the first one, so it never learns that this lacks the group.
+func TestAWriteReachesAMemberThatTakesItselfForAReplicaInAnotherZone(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(4, func(i int, cfg *node.Config) { cfg.Zone = []string{"a", "", "", "b"}[i] })
+		var members []hashring.Member
+		for _, n := range nodes {
+			members = append(members, hashring.Member{Name: n.Self().Name})
+		}
+		ring, keys := hashring.New(members...), testKeys(1000)
+		key := keys[slices.IndexFunc(keys, func(key string) bool {
+			return slices.EqualFunc(ring.Owners(nil, hashring.Hash("scores", key), 4), members, func(i int, m hashring.Member) bool {
+				return i == ring.Index(m.Name)
+			})
+		})]
+		cfg := node.GroupConfig{Replicas: 2, HotTTL: -1}
+		groups := nodetest.Group(t, []*node.Node{nodes[1], nodes[3]}, "scores", cfg)
+		for range 2 { // the first one finds out who has the group
+			mustSet(t, groups[0], key, "old")
+		}
+		nodetest.Group(t, nodes[2:3], "scores", cfg)
+		time.Sleep(time.Minute)
+		mustSet(t, groups[0], key, "new")
+		wantGet(t, groups[1], key, "new")
 	})
 }

@@ -42,7 +42,7 @@ func (g *Group) firstToTell(v *peers.View, hash uint64) int {
 // others returns the members that must forget the keys with hash, unless they have taken the write
 // as holders. A holder that leaves takes no value, and still has the old one.
 func (g *Group) others(v *peers.View, hash uint64) []*peers.Peer {
-	if v.Broadcasts() {
+	if v.Broadcasts() || v.HasUnknownReplicas(g.Cache.Replicas) {
 		return v.Everyone()
 	}
 	others := v.First(hash, v.MostReplicas(g.Cache.Replicas))

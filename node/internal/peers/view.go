@@ -101,6 +101,14 @@ func (v *View) Broadcasts() bool {
 // Lacks reports whether a peer is known not to have the group whose view this is.
 func (v *View) Lacks(p *Peer) bool { return p != nil && v.lacking[p.state] }
 
+// HasUnknownReplicas reports whether any member may take itself for a replica of this node's keys.
+// Others may not know that a member lacks the group. Then they choose the replica by that member's
+// zone. An owner with a zone chooses no differently, but one without a zone does.
+func (v *View) HasUnknownReplicas(replicas int) bool {
+	return len(v.lacking) > 0 && v.Me.Zone == "" && v.MostReplicas(replicas) > 1 &&
+		slices.ContainsFunc(v.Others, func(p *Peer) bool { return v.Lacks(p) && p.Zone != "" })
+}
+
 // IsOnRing reports whether a peer is on the ring, or this node if p is nil.
 func (v *View) IsOnRing(p *Peer) bool {
 	if p == nil {
