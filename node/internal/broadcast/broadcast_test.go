@@ -19,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -105,6 +106,7 @@ func (m *member) initGroup(replicas int) {
 		Members: m.Peers.NewGroup(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, StoresNothing: no,
 		IsCurrent: func(context.Context, string, uint64) bool { return true },
 	}
+	m.Snapshot = &snapshot.Group{Node: new(snapshot.Node)}
 	m.Cache.Init()
 	m.Cache.Members.Open()
 	m.Log.Open()

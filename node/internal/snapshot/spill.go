@@ -45,8 +45,8 @@ type spill struct {
 // Receive calls store, which stores an entry with a hash that another member hands over. If that
 // member may be leaving, it spills what the group evicts meanwhile.
 func (g *Group) Receive(hash uint64, store func()) {
-	n, v, e := g.Node, g.Store.Handoff.Members.View(), &g.evicted
-	if n.cfg.Dir == "" || len(v.Leaving()) == 0 && v.Holds(hash, g.Store.Handoff.Replicas) {
+	n, e := g.Node, &g.evicted
+	if n.cfg.Dir == "" || !g.mayBeFromLeaver(hash) {
 		store()
 		return
 	}
@@ -66,6 +66,11 @@ func (g *Group) Receive(hash uint64, store func()) {
 	if len(entries) > 0 {
 		n.spill(g, entries) // before the reply, so that the sender waits for a slow disk
 	}
+}
+
+func (g *Group) mayBeFromLeaver(hash uint64) bool {
+	v := g.Store.Handoff.Members.View()
+	return len(v.Leaving()) > 0 || !v.Holds(hash, g.Store.Handoff.Replicas)
 }
 
 func (g *Group) noteEvicted(key string, e lru.Entry) {
