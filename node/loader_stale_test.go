@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -67,9 +68,9 @@ func TestAnExpiredValueReplacesAnErrorIfItsLoaderAllowsIt(t *testing.T) {
 		"after a removal":  {after: time.Second, removed: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			loads := 0
+			var loads atomic.Int64 // a load goes on after a Get has returned a stand-in
 			g := single(t, node.GroupConfig{MaxValueBytes: 4, Load: func(ctx context.Context, _ string) (node.Value, error) {
-				if loads++; loads == 1 {
+				if loads.Add(1) == 1 {
 					node.SetStale(ctx, node.Stale{IfError: time.Hour})
 					return node.Value{Data: []byte("old"), TTL: time.Minute}, nil
 				}
@@ -93,8 +94,8 @@ func TestAnExpiredValueReplacesAnErrorIfItsLoaderAllowsIt(t *testing.T) {
 				}
 			}
 			v, err := g.Get(t.Context(), "k")
-			if string(v.Data) != c.want || (err != nil) != (c.want == "") || loads != 2 {
-				t.Errorf("%s: %q, %v after %d loads; want %q after 2", name, v.Data, err, loads, c.want)
+			if string(v.Data) != c.want || (err != nil) != (c.want == "") || loads.Load() != 2 {
+				t.Errorf("%s: %q, %v after %d loads; want %q after 2", name, v.Data, err, loads.Load(), c.want)
 			}
 		})
 	}
@@ -103,9 +104,9 @@ func TestAnExpiredValueReplacesAnErrorIfItsLoaderAllowsIt(t *testing.T) {
 // A Get may join a refresh that began while the value was still served.
 func TestAnExpiredValueReplacesTheErrorOfARefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		loads := 0
+		var loads atomic.Int64
 		g := single(t, node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) {
-			if loads++; loads == 1 {
+			if loads.Add(1) == 1 {
 				node.SetStale(ctx, node.Stale{WhileRefreshed: 10 * time.Second, IfError: time.Hour})
 				return node.Value{Data: []byte("old"), TTL: time.Minute}, nil
 			}
@@ -118,8 +119,8 @@ func TestAnExpiredValueReplacesTheErrorOfARefresh(t *testing.T) {
 				t.Errorf("%v later: %q, %v", after, v.Data, err)
 			}
 		}
-		if loads != 2 {
-			t.Errorf("%d loads, want 2", loads)
+		if n := loads.Load(); n != 2 {
+			t.Errorf("%d loads, want 2", n)
 		}
 	})
 }

@@ -74,13 +74,29 @@ func TestAFullDiskCostsOneLineAndAColdStart(t *testing.T) {
 	}
 	before := len(p.logs.String())
 	p.terminate()
-	if logs := p.logs.String()[before:]; strings.Count(logs, "cannot save the snapshot") != 1 || strings.Contains(logs, "saved a snapshot") {
-		t.Errorf("want one line that says that the snapshot was not saved:\n%s", logs)
+	if logs := p.logs.String()[before:]; strings.Count(logs, "cannot save") != 1 || strings.Contains(logs, "saved a snapshot") {
+		t.Errorf("want one line that says that the entries were not saved:\n%s", logs)
 	}
-	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
-		t.Errorf("the directory has %v, %v; want nothing", files, err)
+	if files, err := os.ReadDir(dir); err != nil || len(files) != 1 {
+		t.Errorf("the directory has %v, %v; want only the file with the log, which other members need", files, err)
 	}
 	serve(t, snapshotArgs(dir)...).want(value("kept", "k"), reply{http.StatusNotFound, "not found\n"})
+}
+
+func TestAStartThatFailsOnAMissingOriginLeavesTheSnapshot(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	args := snapshotArgs(dir)
+	p := serve(t, args...)
+	if got := p.ask(http.MethodPut, value("kept", "k"), "v"); got.code != http.StatusNoContent {
+		t.Fatalf("PUT gives %v", got)
+	}
+	p.terminate()
+	failed, _ := launch(t, "--snapshot-dir", dir, "--group", "kept=8MiB", "--origin", "file://"+t.TempDir()+"/gone")
+	if code := failed.exitCode(); code == 0 || !strings.Contains(failed.logs.String(), "gone") {
+		t.Fatalf("exit code %d, want an error about the origin's directory:\n%s", code, failed.logs)
+	}
+	serve(t, args...).want(value("kept", "k"), reply{http.StatusOK, "v"})
 }
 
 func TestAStartThatFailsOnAPortInUseLeavesTheSnapshot(t *testing.T) {
@@ -211,8 +227,9 @@ func TestMembersRestoreWithoutOneThatNeverComesBack(t *testing.T) {
 	gone := start(1, "--join", stays.gossip)
 	awaitAgreement(t, waitTimeout, stays, gone)
 	stays.ask(http.MethodPut, value("both", "k"), "v")
+	gone.signal(os.Kill) // so that the other one cannot hand the value over
+	gone.exitCode()
 	stays.terminate()
-	gone.terminate()
 
 	stays = start(0)
 	forget := func(args ...string) result {
