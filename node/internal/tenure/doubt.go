@@ -67,6 +67,7 @@ type doubt struct {
 	loss        loss      // the caller resets it
 	outnumbered bool      // most members have left the view together
 
+	metLargerSide time.Time // when a member of the larger side of a partition last came back
 	completeSince time.Time // this member's log has all writes from then on; zero before it has joined
 }
 
@@ -175,13 +176,18 @@ func (s *state) gotNoLog(m *member) {
 
 // noteDeparture is called after a member has left the view without a word.
 func (s *state) noteDeparture(now time.Time) {
-	away := 0
+	var away []*member
 	for _, m := range s.members {
 		if !m.inView && !m.gone && now.Sub(m.absent) < togetherTerms*s.Term {
-			away++
+			away = append(away, m)
 		}
 	}
-	s.doubt.outnumbered = s.doubt.outnumbered || away > 1 && away > len(s.view.Others)
+	if len(away) > len(s.view.Others)+1 {
+		for _, m := range away {
+			m.ofLargerSide = true
+		}
+	}
+	s.doubt.outnumbered = s.doubt.outnumbered || len(away) > 1 && len(away) > len(s.view.Others)
 }
 
 // endAbsence decides whether this member doubts what it holds. All members have answered, or are

@@ -230,6 +230,27 @@ func TestAmongMembersOfAnEarlierReleaseOnlyTheSmallerSideDrops(t *testing.T) {
 	}
 }
 
+func TestTheSmallerSideOfAPartitionHidesItsValuesUntilItHasTheLogs(t *testing.T) {
+	c, all := newLendingCluster(t, 4)
+	cutOff, others := all[0], all[1:]
+	for _, m := range others {
+		m.deafTo[cutOff.ID], cutOff.deafTo[m.ID] = true, true
+	}
+	c.show(all[:1], cutOff)
+	c.show(others, others...)
+	c.run(time.Minute)
+	for _, m := range all {
+		clear(m.deafTo)
+	}
+	hides := func() bool { return cutOff.AwaitsLargerSide(c.now) }
+	if c.show(all, all...); !hides() || others[0].AwaitsLargerSide(c.now) {
+		t.Fatalf("the smaller side hides its values: %v; the larger one: %v", hides(), others[0].AwaitsLargerSide(c.now))
+	}
+	if c.until("it has the logs", term, not(hides)); len(cutOff.logs) != len(others) || cutOff.Doubts() || cutOff.Loss() != tenure.NoLoss {
+		t.Errorf("it has %d logs, and doubts: %v; loss: %v", len(cutOff.logs), cutOff.Doubts(), cutOff.Loss())
+	}
+}
+
 // comesBack wakes a member that the others have replaced, and reports whether it keeps its values.
 func (c *cluster) comesBack(m *member, began time.Time, others ...*member) (keeps bool) {
 	c.t.Helper()

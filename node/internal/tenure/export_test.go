@@ -62,6 +62,8 @@ func (s *State) Doubts() bool                     { return !s.s.doubt.since.IsZe
 func (s *State) Loss() loss                       { return s.s.doubt.loss }
 func (s *State) Members() int                     { return len(s.s.members) }
 
+func (s *State) AwaitsLargerSide(now time.Time) bool { return s.s.awaitsLargerSide(now) }
+
 func (s *State) MayLoad(round, hash uint64) bool { return s.s.mayLoad(round, hash) }
 func (s *State) HasPassedOn(now time.Time) bool  { return s.s.hasPassedOn(now) }
 

@@ -70,11 +70,12 @@ type Node struct {
 	term      atomic.Int64              // state.Term
 	lastTick  atomic.Int64              // in ns since 1970; 0: pauses do not matter
 
-	mu       sync.Mutex // guards following
-	state    *state
-	changed  chan struct{} // closed when the state changes; nil if nobody waits for that
-	doubted  uint64        // the version at which the last doubt began
-	dropping int           // how many losses are being dropped
+	mu        sync.Mutex // guards following
+	state     *state
+	changed   chan struct{} // closed when the state changes; nil if nobody waits for that
+	doubted   uint64        // the version at which the last doubt began
+	wasBehind bool          // by the state that was last published
+	dropping  int           // how many losses are being dropped
 }
 
 // Init prepares a Node that knows no other member.
@@ -195,9 +196,11 @@ func (n *Node) CheckPause(now time.Time) {
 // publishLocked shows the state to other goroutines, and begins to drop what is lost.
 func (n *Node) publishLocked() {
 	s, d := n.state, &n.state.doubt
-	if n.behind.Load() && !s.behind || d.loss != noLoss {
+	if n.wasBehind && !s.behind || d.loss != noLoss {
 		n.doubted = n.cfg.Clock.Now()
 	}
+	n.wasBehind = s.behind
+	awaitsLogs := s.behind || s.awaitsLargerSide(n.now())
 	if lost, upTo := d.loss, n.doubted; lost != noLoss {
 		d.loss = noLoss
 		n.dropping++
@@ -205,13 +208,13 @@ func (n *Node) publishLocked() {
 	}
 	floor := uint64(0)
 	switch {
-	case s.behind || s.view.Unreached:
+	case awaitsLogs || s.view.Unreached:
 		floor = hidesAll
 	case !d.since.IsZero() || n.dropping > 0:
 		floor = n.doubted
 	}
 	was := n.floor.Swap(floor)
-	n.behind.Store(s.behind)
+	n.behind.Store(awaitsLogs)
 	n.term.Store(int64(s.Term))
 	if n.joining.Load() && !s.joining {
 		n.joined.Store(new(time.Now()))
@@ -409,7 +412,7 @@ func (n *Node) IsLeftOut(id ID) bool {
 
 // AwaitLogs waits until IsBehind and IsJoining are false. It returns false if ctx ends first.
 func (n *Node) AwaitLogs(ctx context.Context) bool {
-	return n.await(ctx, func(s *state) bool { return !s.behind && !s.joining })
+	return n.await(ctx, func(s *state) bool { return !n.behind.Load() && !s.joining })
 }
 
 // Leave waits for a term at most until the others have got what they need of the log. Call it once

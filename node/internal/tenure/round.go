@@ -177,6 +177,13 @@ func (s *state) expectsLog(now time.Time) bool {
 	})
 }
 
+// awaitsLargerSide reports whether this member was on the smaller side of a partition, and expects
+// a log of the other side. That side asks it for keys again, and must not get old values. Unlike a
+// member that is behind, it goes on ordering writes and vouching for logs.
+func (s *state) awaitsLargerSide(now time.Time) bool {
+	return now.Sub(s.doubt.metLargerSide) < objectingTerms*s.Term && s.expectsLog(now)
+}
+
 // mayOrder reports whether this member may order a write of a key that it owns by its ring. The
 // key's group waits for a round.
 func (s *state) mayOrder(round, hash uint64) bool {

@@ -72,7 +72,8 @@ type member struct {
 	gone    bool      // it has left, or its address refuses connections
 	leftOut bool      // this member has gone on without its confirmation
 
-	forgotten bool // an operator has said that it is gone, and it has not come back since
+	forgotten    bool // an operator has said that it is gone, and it has not come back since
+	ofLargerSide bool // it has left the view together with most members, and has not come back since
 
 	// unmetSince is set if the member was left out while this one joined. It may not know this one,
 	// and so cannot tell which writes this one misses: all from then on.

@@ -103,6 +103,9 @@ func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
 		m.inView, m.arrived, m.unheard, m.gone, m.forgotten = true, now, true, false, false
 		m.retry.due, m.retry.pause, m.retry.failed = now, 0, false
 		m.confirmation.silent, m.confirmation.objecting = 0, 0
+		if m.ofLargerSide {
+			m.ofLargerSide, s.doubt.metLargerSide = false, now
+		}
 		if m.missed.number != 0 { // until now
 			s.miss(m, now)
 		}
