@@ -182,7 +182,7 @@ func (s *state) noteDeparture(now time.Time) {
 			away = append(away, m)
 		}
 	}
-	if len(away) > len(s.view.Others)+1 {
+	if len(away) > len(s.view.Others)+1 && !s.view.Static { // a shorter list is no partition
 		for _, m := range away {
 			m.ofLargerSide = true
 		}
