@@ -59,7 +59,8 @@ func TestForgetSaysWhoRestoresAndWhoIsTooOldForIt(t *testing.T) {
 		doc, _ = forget(0, pages.Forgetting{Name: "gone", Restore: true})
 		return doc.By == len(nodes)
 	})
-	if want := []string{nodes[0].Self().Name, nodes[1].Self().Name}; !slices.Equal(doc.Restoring, want) {
+	want := []string{nodes[0].Self().Name, nodes[1].Self().Name}
+	if slices.Sort(want); !slices.Equal(doc.Restoring, want) {
 		t.Errorf("%q restore, want %q", doc.Restoring, want)
 	}
 	if len(doc.NotTold) != 1 || doc.NotTold[0].Member != nodes[older].Self().Name || !strings.Contains(doc.NotTold[0].Error, "earlier release") {

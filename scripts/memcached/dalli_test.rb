@@ -33,8 +33,10 @@ def run(cache)
   check('stats') { cache.stats[ARGV[0]]['cmd_get'].to_i.positive? }
 end
 
-run Dalli::Client.new(ARGV[0])
+# On a busy machine, nodes with the race detector need more than Dalli's one second for 1,000 sets.
+patient = { socket_timeout: 30 }
+run Dalli::Client.new(ARGV[0], patient)
 # The meta protocol came with Dalli 3.2, and has no login.
 if Gem::Version.new(Dalli::VERSION) >= Gem::Version.new('3.2') && !ENV['MEMCACHE_USERNAME']
-  run Dalli::Client.new(ARGV[0], protocol: :meta)
+  run Dalli::Client.new(ARGV[0], patient.merge(protocol: :meta))
 end
