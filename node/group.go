@@ -135,8 +135,8 @@ func (g *Group) close() error {
 	return nil
 }
 
-// closed returns ErrClosed if the group or its node was closed. When the node closes, a load may see
-// the end of its context before g.ctx ends, because both are children of tasksCtx.
+// closed returns ErrClosed if the group or its node was closed. When the node closes, a load may
+// see the end of its context before g.ctx ends, because both are children of tasksCtx.
 func (g *Group) closed() error {
 	if g.ctx.Err() != nil || g.tasksCtx.Err() != nil {
 		return ErrClosed
