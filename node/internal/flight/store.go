@@ -135,8 +135,9 @@ func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint
 	if version == 0 || version != s.minVersions.of(hash) && t.holdsNewerLoadLocked(key, version) {
 		version = t.cfg.Clock.NowWrite()
 	}
-	for k := range s.underway {
-		s.underway[k].removeKey(hash, key)
+	s.underway[fetch].removeKey(hash, key)
+	if f := s.underway[load].find(hash, key); f != nil && !s.isEchoLocked(f, version) {
+		s.underway[load].remove(f)
 	}
 	s.reloads.remove(key)
 	t.noteLagLocked(s, hash, version, s.minVersions.of(hash), false)
@@ -149,6 +150,12 @@ func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint
 		return t.cfg.Clock.NowWrite(), first
 	}
 	return version, first
+}
+
+// isEchoLocked reports whether a write is the removal that a load has sent itself: see DropOlder.
+// Members that pass it on do not know who has sent it.
+func (s *shard) isEchoLocked(f *Flight, version uint64) bool {
+	return version == hlc.PreviousWrite(f.version) && version == s.minVersions.of(f.hash)
 }
 
 // DropOlder is Invalidate for a load that has found a key's value outdated. version is below that

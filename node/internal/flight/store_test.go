@@ -1,11 +1,15 @@
 package flight_test
 
 import (
+	"context"
 	"runtime"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
 )
 
 // Members whose rings differ may give a key to each other. If both then dropped it, it would be
@@ -90,4 +94,23 @@ func TestWhatComesDuringAHandoffTakesBoundedMemory(t *testing.T) {
 		t.Errorf("the hashes take %d KiB", taken>>10)
 	}
 	g.EndHandoff()
+}
+
+func TestALoadIsStoredIfItsOwnRemovalComesBack(t *testing.T) {
+	for isOwn, want := range map[bool]string{true: "new", false: ""} {
+		synctest.Test(t, func(t *testing.T) {
+			g, runs := newGroup(t), 0
+			_, err := g.Do(t.Context(), hash, key, func(ctx context.Context) flight.Outcome {
+				removal := hlc.PreviousWrite(flight.RunOf(ctx).Version(0))
+				if isOwn {
+					g.DropOlder(hash, key, removal)
+				}
+				g.Invalidate(hash, key, removal, func(uint64) {})
+				return brings("new", 0, &runs)(ctx)
+			})
+			if err != nil || g.held() != want {
+				t.Errorf("the removal is the load's own: %v; the store has %q, want %q; error %v", isOwn, g.held(), want, err)
+			}
+		})
+	}
 }
