@@ -213,7 +213,7 @@ func (g *Group) initWrites() {
 	}
 	g.broadcast = broadcast.Group{
 		Node: &n.broadcast, Context: g.tasksCtx, Go: g.spawn, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
-		Snapshot: &g.snapshot,
+		Snapshot: &g.snapshot, RefusedUntil: n.refused.Load(),
 	}
 	g.removals.Init(&g.broadcast, &n.tasks, &n.log)
 	cluster := &owners{n, g.members, g.tenure}

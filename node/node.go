@@ -61,6 +61,7 @@ type Node struct {
 
 	order     order.Node
 	broadcast broadcast.Node
+	refused   atomic.Uint64 // a version above those of the writes for groups that the node lacked
 
 	keys  atomic.Pointer[secrets.Keyring] // of the secrets; changed while peers is locked
 	pages atomic.Pointer[http.Handler]    // of package nodeadmin; nil if the program has none

@@ -38,6 +38,7 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 	case group == copies.RequestGroup:
 		return lend.MaxMessageBytes, true
 	}
+	h.refused.Store(h.clock.Now())
 	return DefaultMaxValueBytes, (*Node)(h).holdsClients() // the group may be there by the time that clients are served
 }
 
@@ -98,6 +99,9 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	case !ok && r.Peer && r.Group == copies.RequestGroup:
 		return copies.Serve(&n.lend, &r)
 	case !ok:
+		if r.Peer && r.IsWrite() {
+			n.refused.Store(n.clock.Now())
+		}
 		return responseTo(fmt.Errorf("%w %q", ErrUnknownGroup, r.Group), r.Peer)
 	}
 	if r.Nested {

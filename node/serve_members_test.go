@@ -112,6 +112,30 @@ func TestAWriteThatWasGivenUpDuringAPauseIsNotMade(t *testing.T) {
 	})
 }
 
+func TestASetIsNotKeptIfALaterWriteCameBeforeTheGroupWasMade(t *testing.T) {
+	for _, later := range []transport.Op{transport.Remove, transport.Set} {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes := s.start(1)
+			write := func(op transport.Op, key string, at time.Time) transport.Code {
+				version := uint64(at.UnixNano()) | 1
+				return s.send(nodes[0].Self().HTTPAddr, transport.Request{Op: op, Key: key, Version: version, Sent: version})
+			}
+			before := time.Now()
+			time.Sleep(time.Millisecond)
+			if code := write(later, "old", time.Now()); code != transport.UnknownGroup {
+				t.Fatalf("a write without the group: %v", code)
+			}
+			g := nodetest.Group(t, nodes, "scores", node.GroupConfig{})[0]
+			for key, at := range map[string]time.Time{"old": before, "new": time.Now().Add(time.Millisecond)} {
+				code := write(transport.Set, key, at)
+				if _, held := g.Held(key); code != transport.OK || held != (key == "new") {
+					t.Errorf("after a refused %v, the %s Set: %v, held: %v", later, key, code, held)
+				}
+			}
+		})
+	}
+}
+
 // A member of an earlier release takes a second refusal of a late update for success.
 func TestAnOldMembersUpdateIsMadeHoweverLateItSeems(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {

@@ -57,6 +57,10 @@ type Group struct {
 	Snapshot *snapshot.Group
 	Loans    *lend.Group
 
+	// RefusedUntil is a version above those of the writes that came before the member had the
+	// group. An earlier write may arrive after them, and nothing here shows that it was replaced.
+	RefusedUntil uint64
+
 	learned, dropped moment
 	otherRing        moment // when a remover last had another ring
 }

@@ -18,6 +18,8 @@ func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Respon
 		return reply(0, errLeft)
 	case r.Version == 0:
 		return g.serveUnordered(ctx, r)
+	case r.Op == transport.Set && r.Sent > 0 && r.Version < g.RefusedUntil: // a hand-over brings it, if it is current
+		r = removalFor(&r)
 	case r.Op == transport.Set && !r.CachedOnly:
 		return g.takeCopy(ctx, &r)
 	case r.Op == transport.Set && !g.view().Holds(g.Store.Hash(r.Key), g.Cache.Replicas):
