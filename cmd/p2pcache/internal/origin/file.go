@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
 	"math"
 	"os"
 	"path/filepath"
@@ -74,12 +75,64 @@ func (d *directory) find(ctx context.Context, key string, use func(root *os.Root
 	}
 	// Check the type before opening: opening a named pipe would wait for a writer.
 	info, err := root.Stat(name)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a Root refuses all absolute links
+		if name, err = withoutLinks(root, name); err == nil {
+			info, err = root.Stat(name)
+		}
+	}
 	if err != nil {
 		return fileError(err)
 	} else if !info.Mode().IsRegular() {
 		return node.ErrNotFound
 	}
 	return use(root, name, info)
+}
+
+// withoutLinks returns the name that a file has without symbolic links. Each link on the way must
+// end inside root. The caller must still open the name with root, because links may change.
+func withoutLinks(root *os.Root, name string) (direct string, _ error) {
+	for segment := range strings.SplitSeq(name, string(filepath.Separator)) {
+		direct = filepath.Join(direct, segment)
+		info, err := root.Lstat(direct)
+		if err == nil && info.Mode()&fs.ModeSymlink != 0 {
+			direct, err = targetOf(root, direct)
+		}
+		if err != nil {
+			return "", err
+		}
+	}
+	return direct, nil
+}
+
+// targetOf returns the name in root at which a link ends. There may be no such file.
+func targetOf(root *os.Root, link string) (string, error) {
+	top, err := root.Stat(".")
+	if err != nil {
+		return "", err
+	}
+	// Join would take a ".." out of root's name, even after a link.
+	target, err := filepath.EvalSymlinks(root.Name() + string(filepath.Separator) + link)
+	if missing, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, fs.ErrNotExist) {
+		target = missing.Path
+	} else if err != nil {
+		return "", fmt.Errorf("link %s cannot be followed", link) // err may tell of files outside
+	}
+	// Paths cannot be compared as texts, because a directory may have many.
+	for dir := range upFrom(target) {
+		if info, err := os.Stat(dir); err == nil && os.SameFile(info, top) {
+			return filepath.Rel(dir, target)
+		}
+	}
+	return "", fmt.Errorf("link %s leaves the directory", link)
+}
+
+// upFrom yields a path, and then each directory that it names.
+func upFrom(path string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for yield(path) && filepath.Dir(path) != path {
+			path = filepath.Dir(path)
+		}
+	}
 }
 
 // Loader implements Origin. It does not read a file again that has not changed.
@@ -90,8 +143,8 @@ func (f files) Loader(group string, maxValueBytes int) (node.Loader, error) {
 	}
 	values := fileValues{f.now, maxValueBytes, newMemory[fs.FileInfo](DefaultRevalidateBytes)}
 	return func(ctx context.Context, key string) (v node.Value, err error) {
-		err = dir.find(ctx, key, func(root *os.Root, _ string, info fs.FileInfo) (err error) {
-			v, err = values.load(ctx, root, key, info)
+		err = dir.find(ctx, key, func(root *os.Root, name string, info fs.FileInfo) (err error) {
+			v, err = values.load(ctx, root, key, name, info)
 			return err
 		})
 		return v, err
@@ -105,12 +158,12 @@ type fileValues struct {
 	read          *memory[fs.FileInfo]
 }
 
-func (f fileValues) load(ctx context.Context, root *os.Root, key string, info fs.FileInfo) (node.Value, error) {
+func (f fileValues) load(ctx context.Context, root *os.Root, key, name string, info fs.FileInfo) (node.Value, error) {
 	if data, before, ok := f.read.previous(ctx, key); ok && isUnchanged(before, info) {
 		f.read.put(ctx, key, data, info, fileInfoBytes)
 		return node.Value{}, node.ErrUnchanged
 	}
-	file, err := root.Open(filepath.FromSlash(key))
+	file, err := root.Open(name)
 	if err != nil {
 		return node.Value{}, fileError(err)
 	}
