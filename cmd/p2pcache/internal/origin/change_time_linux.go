@@ -13,3 +13,11 @@ func changeTime(info fs.FileInfo) time.Time {
 	}
 	return time.Time{}
 }
+
+// inode returns the number of a file in its file system, or 0 if it is unknown.
+func inode(info fs.FileInfo) uint64 {
+	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
+		return stat.Ino
+	}
+	return 0
+}

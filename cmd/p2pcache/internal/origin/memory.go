@@ -40,24 +40,37 @@ func (m *memory[E]) previous(ctx context.Context, key string) (data []byte, evid
 	if !ok {
 		return nil, evidence, false
 	}
-	m.mu.Lock()
-	r, ok := m.entries[key]
-	m.mu.Unlock()
+	r, ok := m.get(key)
 	if !ok || r.hash != maphash.Bytes(m.seed, v.Data) {
 		return nil, evidence, false
 	}
 	return v.Data, r.evidence, true
 }
 
+func (m *memory[E]) get(key string) (remembered[E], bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r, ok := m.entries[key]
+	return r, ok
+}
+
 // put remembers evidence of some size about the value that is being loaded, and has the node keep
-// the value. If necessary, it forgets arbitrary other evidence.
+// the value.
 func (m *memory[E]) put(ctx context.Context, key string, data []byte, evidence E, size int) {
-	r := remembered[E]{evidence, maphash.Bytes(m.seed, data), int64(len(key) + size + entryOverhead)}
+	if m.set(key, remembered[E]{evidence, maphash.Bytes(m.seed, data), int64(size)}) {
+		node.KeepForPrevious(ctx)
+	}
+}
+
+// set adds an entry, whose size is that of its evidence, and reports whether it fits. If necessary,
+// it forgets arbitrary other entries.
+func (m *memory[E]) set(key string, r remembered[E]) bool {
+	r.size += int64(len(key) + entryOverhead)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.removeLocked(key)
 	if r.size > m.maxBytes/8 {
-		return
+		return false
 	}
 	for other := range m.entries {
 		if m.bytes+r.size <= m.maxBytes {
@@ -67,7 +80,7 @@ func (m *memory[E]) put(ctx context.Context, key string, data []byte, evidence E
 	}
 	m.entries[key] = r
 	m.bytes += r.size
-	node.KeepForPrevious(ctx)
+	return true
 }
 
 func (m *memory[E]) remove(key string) {
