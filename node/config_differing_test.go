@@ -61,6 +61,7 @@ var mayDiffer = map[string]edit{
 	"RefreshAhead":   func(_ *deploy, s *settings) { s.RefreshAhead = -1 },
 	"HotTTL":         func(_ *deploy, s *settings) { s.HotTTL = -1 },
 	"LoadTimeout":    func(_ *deploy, s *settings) { s.LoadTimeout = time.Second },
+	"MaxLoadTime":    func(_ *deploy, s *settings) { s.MaxLoadTime = time.Hour },
 	"MaxLoads":       func(_ *deploy, s *settings) { s.MaxLoads = 4 },
 	"MaxKeyBytes":    func(_ *deploy, s *settings) { s.MaxKeyBytes = 20 },
 	"MaxValueBytes":  func(_ *deploy, s *settings) { s.MaxValueBytes = 20 },

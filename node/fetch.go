@@ -96,7 +96,7 @@ func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transpo
 	}
 	r := transport.Request{
 		Op: transport.Get, Group: g.name, Key: from.Key, Peer: true, Part: from.Part, MaxReply: transport.MaxValueBytes,
-		At: now, Until: callerEnd(ctx, now.Add(g.loadTimeout())), Trace: g.node.traceParent(ctx),
+		At: now, Until: callerEnd(ctx, now.Add(g.flights.MaxTime())), Trace: g.node.traceParent(ctx),
 	}
 	g.loans.Borrow(owner, false, &r)
 	var got transport.Response
@@ -202,7 +202,7 @@ func (g *Group) fetchAt(
 		case err != nil:
 			return unanswered
 		case resp.Code == notOwner && r.Sender != 0:
-			if now, inPlace = (time.Time{}), true; g.awaitSameRing(ctx, until.Add(-g.loadTimeout()), &resp) {
+			if now, inPlace = (time.Time{}), true; g.awaitSameRing(ctx, until.Add(-g.flights.MaxTime()), &resp) {
 				return refused
 			}
 			continue
@@ -259,7 +259,7 @@ func (g *Group) wasCutShort(ctx context.Context, end, until time.Time, resp *tra
 		return true
 	}
 	// A request waits for memory for most of its time.
-	return resp.Code == transport.Overloaded && left < (end.Sub(until)+g.loadTimeout())/2
+	return resp.Code == transport.Overloaded && left < (end.Sub(until)+g.flights.MaxTime())/2
 }
 
 // noOrigin is the text with which a member without a Loader tells another one that it lacks a key.

@@ -140,7 +140,7 @@ func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 		}
 		defer l.abandon(left)
 		l.getEach(ctx, left, func(f *flight.Flight, out *flight.Outcome) {
-			g.fetch(ctx, l.since, time.Time{}, time.Now().Add(g.loadTimeout()), f.Hash(), f.Key(), out)
+			g.fetch(ctx, l.since, time.Time{}, time.Now().Add(g.flights.MaxTime()), f.Hash(), f.Key(), out)
 		})
 	}
 }
@@ -154,7 +154,7 @@ func (l *multiGet) askOwner(ctx context.Context, b *batch) {
 	end, limited := ctx.Deadline()
 	task.EachUpTo(l.group.requestsAtOnce(), (keys+perRequest-1)/perRequest, func(i int) {
 		now := time.Now()
-		until := now.Add(2 * l.group.loadTimeout())
+		until := now.Add(l.group.loadTimeout() + l.group.flights.MaxTime())
 		if limited && end.Before(until) {
 			until = end
 		}
@@ -226,7 +226,7 @@ func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 	plan := func(hash uint64) load.Plan { return g.inPlace(v, hash, g.fetchFrom(v, hash), tried) }
 	if g.cfg.LoadMany == nil {
 		l.getEach(ctx, b, func(f *flight.Flight, out *flight.Outcome) {
-			g.loadHere(ctx, l.since, time.Now().Add(g.loadTimeout()), f.Hash(), f.Key(), plan(f.Hash()), out)
+			g.loadHere(ctx, l.since, time.Now().Add(g.flights.MaxTime()), f.Hash(), f.Key(), plan(f.Hash()), out)
 		})
 		return
 	}

@@ -108,6 +108,12 @@ type GroupConfig struct {
 	// loads take turns. If zero, 10 s.
 	LoadTimeout time.Duration
 
+	// MaxLoadTime is how long a load may take if it makes progress, and so how long Gets wait for
+	// it. LoadTimeout then limits only the Loader's silence: see Progress. All else that depends on
+	// LoadTimeout stays as it is, such as the wait for a slot. A Get waits for another member for at
+	// most an hour. If zero, or less than LoadTimeout, that limits the whole load.
+	MaxLoadTime time.Duration
+
 	// MaxLoads is how many loads run at once on this node. A load whose Loader waits for a Get does
 	// not count. Set it to what the origin answers in good time, divided by the number of members.
 	// If zero, 256.
@@ -230,7 +236,9 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	c.MaxLoads = cmp.Or(c.MaxLoads, DefaultMaxLoads)
 	c.MaxKeyBytes = cmp.Or(c.MaxKeyBytes, DefaultMaxKeyBytes)
 	c.MaxValueBytes = cmp.Or(c.MaxValueBytes, DefaultMaxValueBytes)
-	for _, d := range []*time.Duration{&c.TTL, &c.Jitter, &c.NegativeTTL, &c.StaleFor, &c.HotTTL, &c.LoadTimeout, &c.StaleIfError, &c.SoftTimeout} {
+	for _, d := range []*time.Duration{
+		&c.TTL, &c.Jitter, &c.NegativeTTL, &c.StaleFor, &c.HotTTL, &c.LoadTimeout, &c.MaxLoadTime, &c.StaleIfError, &c.SoftTimeout,
+	} {
 		*d = min(*d, expiry.MaxLife)
 	}
 	return c
@@ -250,7 +258,7 @@ func (c GroupConfig) validate() error {
 	positive("MaxValueBytes", int64(c.MaxValueBytes))
 	for name, d := range map[string]time.Duration{
 		"TTL": c.TTL, "Jitter": c.Jitter, "NegativeTTL": c.NegativeTTL, "StaleFor": c.StaleFor, "LoadTimeout": c.LoadTimeout,
-		"OriginLag": c.OriginLag, "StaleIfError": c.StaleIfError, "SoftTimeout": c.SoftTimeout,
+		"OriginLag": c.OriginLag, "StaleIfError": c.StaleIfError, "SoftTimeout": c.SoftTimeout, "MaxLoadTime": c.MaxLoadTime,
 	} {
 		if d < 0 {
 			errs = append(errs, fmt.Errorf("config: %s is %v: want no negative duration", name, d))

@@ -179,7 +179,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	g.handoff.Init()
 	g.flights.Init(flight.Config{
 		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Go: g.spawn, Clock: &n.clock, Timeout: g.loadTimeout,
-		Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
+		MaxTime: cfg.MaxLoadTime, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		StoresNothing: n.storesNothing, MayMissWrites: n.mayMissWrites,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.handoff.IsElsewhere,
 		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError,

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 )
 
@@ -22,14 +23,15 @@ import (
 //
 // With ctx, a Loader may Get other keys, also of its own group. If these need its own key in turn,
 // the Get fails with ErrCycle. If the cycle spans several members, the loads fail after
-// LoadTimeout.
+// LoadTimeout, or after MaxLoadTime if that is longer.
 //
 // A load goes on if all its callers stop waiting, and its value is kept. Its ctx ends after
 // LoadTimeout, or earlier if nobody waits for it and another load needs its slot: see MaxLoads. A
-// load keeps its slot if a stale value may stand in for it: see SoftTimeout.
+// load keeps its slot if a stale value may stand in for it: see SoftTimeout. For loads that may
+// take longer, see Progress.
 //
 // A Loader is called concurrently. While a call for a key runs, the node calls it again for the
-// same key only if the key was written meanwhile, if LoadTimeout has passed, or if a Loader
+// same key only if the key was written meanwhile, if its time is up, or if a Loader
 // Gets a key of a LoadMany that waits for a Get itself.
 //
 // The values of ctx are those of the context of the Get that caused the load or the refresh, such
@@ -79,8 +81,18 @@ func KeepForPrevious(ctx context.Context) { origin.CallOf(ctx).KeepForPrevious()
 // If the length is not known, call Reserve before the buffer grows, with its new size. The memory
 // is reserved until the load has ended, or until the Loader waits for a Get. Less than 32 KiB never
 // wait. If three quarters of the time that ctx has left pass first, Reserve fails with
-// ErrOverloaded, which the Loader should return.
+// ErrOverloaded, which the Loader should return. With a MaxLoadTime, that time is LoadTimeout at
+// most.
 func Reserve(ctx context.Context, bytes int) error { return origin.CallOf(ctx).Reserve(ctx, bytes) }
+
+// Progress tells the node that a Loader is getting on, such as after each read of a body. It is
+// cheap. ctx is that of the Loader, or is derived from it. With any other context, or in a group
+// without a MaxLoadTime, Progress does nothing.
+//
+// The deadline of ctx is that of MaxLoadTime. But ctx ends earlier, also with DeadlineExceeded,
+// once LoadTimeout has passed since the Loader was called or has called Progress. The time in which
+// it waits in Reserve or for a Get does not count. After Group.Close, a load gets no more time.
+func Progress(ctx context.Context) { flight.RunOf(ctx).Progress() }
 
 // Stale says for how long a value may be served after its TTL. Both times are cut to whole seconds.
 type Stale struct {

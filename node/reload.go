@@ -123,7 +123,7 @@ func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) 
 	}
 	r := transport.Request{
 		Op: transport.GetMany, Group: g.name, Peer: true, MaxReply: transport.MaxValueBytes,
-		Until: time.Now().Add(g.loadTimeout()), Trace: g.node.traceParent(ctx), Nested: flight.RunOf(ctx) != nil,
+		Until: time.Now().Add(g.flights.MaxTime()), Trace: g.node.traceParent(ctx), Nested: flight.RunOf(ctx) != nil,
 	}
 	for _, i := range some {
 		r.Keys, r.Version = append(r.Keys, d.keys[i]), max(r.Version, d.versions[i])

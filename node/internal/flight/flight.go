@@ -164,8 +164,8 @@ func (t *Table) findLoadLocked(s *shard, k Key) *Flight {
 	if f == nil {
 		return nil
 	}
-	if end, _ := f.run.Deadline(); time.Until(end) <= 0 { // its Loader may never return
-		t.noteFailureLocked(s, f, 0, end)
+	if left := f.run.timeLeft(); left <= 0 { // its Loader may never return
+		t.noteFailureLocked(s, f, 0, time.Now().Add(left))
 	} else if !f.isOutdated() {
 		return f
 	}
@@ -341,7 +341,7 @@ func (t *Table) DoInline(ctx context.Context, since, now time.Time, hash uint64,
 			t.Abandon(f)
 		}
 	}()
-	t.cfg.Fetch(ctx, since, now, now.Add(t.cfg.Timeout()), hash, key, &own.outcome)
+	t.cfg.Fetch(ctx, since, now, now.Add(t.MaxTime()), hash, key, &own.outcome)
 	ran = true
 	return t.Finish(ctx, f, &own.outcome, a)
 }
@@ -479,7 +479,7 @@ func (t *Table) detach(values context.Context, f *Flight) bool {
 		return false
 	}
 	now := time.Now()
-	until := now.Add(t.cfg.Timeout())
+	until := now.Add(t.MaxTime())
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(values), until)
 	if f.cancel = cancel; f.mode&IsNested != 0 {
 		ctx = Nested(ctx) // the caller's load no longer waits for it

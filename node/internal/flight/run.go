@@ -13,13 +13,14 @@ import (
 
 // Run is one call of a Load or a LoadMany, and the context of that call. The context has the values
 // of the context of the caller that began the Run, such as its trace. It ends after Config.Timeout,
-// and not with that caller's.
+// and not with that caller's. For longer Runs, see silence.go.
 //
 // A nil *Run is always wanted. The methods may be called concurrently.
 type Run struct {
 	context.Context
-	values context.Context
-	cancel context.CancelFunc
+	values  context.Context
+	cancel  context.CancelFunc
+	silence *silence // nil unless the Run may take longer than Config.Timeout
 
 	began   time.Time
 	group   string
@@ -56,9 +57,17 @@ func Nested(ctx context.Context) context.Context { return context.WithValue(ctx,
 
 func (t *Table) newRun(values context.Context, now time.Time, many bool) *Run {
 	r := &Run{values: values, began: now, group: t.cfg.Name, parent: RunOf(values)}
-	if r.Context, r.cancel = context.WithDeadline(t.cfg.Context, now.Add(t.cfg.Timeout())); many {
+	if many {
 		r.nesting = make(chan struct{})
 	}
+	timeout := t.cfg.Timeout()
+	if t.cfg.MaxTime <= timeout {
+		r.Context, r.cancel = context.WithDeadline(t.cfg.Context, now.Add(timeout))
+		return r
+	}
+	r.silence = newSilence(t.cfg.Context, t.cfg.Storing, now, timeout)
+	ctx, cancel := context.WithDeadline(r.silence, now.Add(t.cfg.MaxTime))
+	r.Context, r.cancel = ctx, func() { cancel(); r.silence.stop() }
 	return r
 }
 
@@ -77,8 +86,12 @@ func (r *Run) Value(key any) any {
 // Version returns the version of what the Run loads for its key with an index.
 func (r *Run) Version(i int) uint64 { return r.flights[i].version }
 
+// timeLeft returns the time until the Run ends, if it makes no progress.
 func (r *Run) timeLeft() time.Duration {
 	end, _ := r.Deadline()
+	if r.silence != nil {
+		return min(time.Until(end), r.silence.left())
+	}
 	return time.Until(end)
 }
 

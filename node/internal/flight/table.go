@@ -7,6 +7,7 @@
 //	flight.go  one flight from its start to its end: Do for a load, DoInline for a fetch
 //	store.go   what may be stored, and what a write does to the store and to flights
 //	run.go     who waits for a load, and for what its Loader waits
+//	silence.go loads that may take long, as long as they make progress
 //	table.go   the types, and the shards with their hash tables of flights and of tombstones
 //	follow.go  waits that go on with the next load if a write detaches theirs
 //	standin.go expired values in place of loads that fail or are late, and the pause after a failure
@@ -107,6 +108,7 @@ type Config struct {
 	Go      func(func()) bool // runs a function in a goroutine; false if the group is closed
 	Clock   *hlc.Clock
 	Timeout func() time.Duration // of a flight
+	MaxTime time.Duration        // of a flight that makes progress, if longer than Timeout
 	Store   *lru.Cache
 	Hash    func(key string) uint64
 
@@ -153,6 +155,9 @@ func (t *Table) Init(cfg Config) {
 	t.cfg.Storing = cmp.Or(cfg.Storing, cfg.Context)
 	t.unused.New = func() any { return new(inline) }
 }
+
+// MaxTime returns how long a flight may take at most.
+func (t *Table) MaxTime() time.Duration { return max(t.cfg.Timeout(), t.cfg.MaxTime) }
 
 const (
 	// shards is the number of locks that the keys are spread over. Only misses and writes take

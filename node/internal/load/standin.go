@@ -71,5 +71,7 @@ func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, 
 			return flight.Outcome{Answer: a}, true
 		}
 	}
+	ctx, cancel := flight.RunOf(ctx).Limit(ctx)
+	defer cancel()
 	return l.Find(ctx, hash, key, p.Kind, p.Holders)
 }

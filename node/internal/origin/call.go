@@ -80,6 +80,10 @@ func (c *Call) Reserve(ctx context.Context, bytes int) error {
 	if c == nil || c.run == nil || c.newMemory == nil || bytes < minReserved {
 		return nil
 	}
+	c.run.BeginWait()
+	defer c.run.EndWait()
+	ctx, cancel := c.run.Limit(ctx)
+	defer cancel()
 	c.memory.CompareAndSwap(nil, new(c.newMemory()))
 	m := *c.memory.Load()
 	if err := m.Reserve(ctx, bytes); err != nil {
@@ -101,6 +105,7 @@ func (c *Call) releaseMemory() {
 func (c *Call) Suspend() *Call {
 	if c != nil {
 		c.run.NoteGet()
+		c.run.BeginWait()
 		c.releaseMemory()
 		c.slots.suspend(c)
 	}
@@ -111,6 +116,8 @@ func (c *Call) Suspend() *Call {
 // ends first, the Loader goes on without one.
 func (c *Call) Resume(ctx context.Context) {
 	if c != nil {
+		c.run.EndWait() // first, so that the wait for a slot has a limit
 		c.slots.resume(ctx, c)
+		c.run.Progress()
 	}
 }

@@ -88,8 +88,9 @@ func (l *limiter) hasSpareLocked() bool { return l.running < l.slots-l.slots/4 &
 // the origin is slow.
 func (l *limiter) acquire(ctx context.Context, c *Call) error {
 	c.run.OnUnwanted(func() { l.noteUnwanted(c) }) // first: the callers may leave at any moment
+	ctx, cancel := c.run.Limit(ctx)
+	defer cancel()
 	if end, ok := ctx.Deadline(); ok {
-		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, end.Add(-l.times().LoadTimeout/10))
 		defer cancel()
 	}

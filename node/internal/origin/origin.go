@@ -145,6 +145,7 @@ func (o *Origin) call(ctx context.Context, previous *Previous, load func(context
 		return 0, err
 	}
 	defer o.slots.release(ctx, c)
+	c.run.Progress() // the origin has not been silent: it was not asked yet
 	started := time.Now()
 	err = flight.ErrGoexit
 	defer func() {
