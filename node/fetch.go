@@ -187,7 +187,7 @@ func (g *Group) fetchAt(
 		r := transport.Request{
 			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: transport.MaxValueBytes, At: now, Until: end,
 			Trace: g.node.traceParent(ctx), Wants: g.loans.Wants(g.members.View(), hash, key), Nested: flight.RunOf(ctx) != nil,
-			Waited: waitedAt(now, since),
+			Waited: waitedAt(now, since), Hint: flight.HintOf(ctx),
 		}
 		var resp transport.Response
 		b := g.loans.Borrow(holders[0], inPlace, &r)

@@ -263,7 +263,7 @@ func (l *multiGet) ask(ctx context.Context, now, until time.Time, b *batch, begi
 	r := transport.Request{
 		Op: transport.GetMany, Group: l.group.name, Keys: b.keys[begin:end], Peer: true, At: now, Until: until,
 		EncodedItems: true, Trace: l.group.node.traceParent(ctx), Nested: l.mode&flight.IsNested != 0,
-		Waited: waitedAt(now, l.since),
+		Waited: waitedAt(now, l.since), Hint: flight.HintOf(ctx),
 	}
 	for _, item := range items {
 		r.Wants |= l.group.loans.Wants(l.view, item.flight.Hash(), item.flight.Key())

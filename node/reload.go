@@ -124,6 +124,7 @@ func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) 
 	r := transport.Request{
 		Op: transport.GetMany, Group: g.name, Peer: true, MaxReply: transport.MaxValueBytes,
 		Until: time.Now().Add(g.flights.MaxTime()), Trace: g.node.traceParent(ctx), Nested: flight.RunOf(ctx) != nil,
+		Hint: flight.HintOf(ctx),
 	}
 	for _, i := range some {
 		r.Keys, r.Version = append(r.Keys, d.keys[i]), max(r.Version, d.versions[i])

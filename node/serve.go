@@ -107,6 +107,9 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	if r.Nested {
 		ctx = flight.Nested(ctx)
 	}
+	if r.Hint != 0 {
+		ctx = flight.WithHint(ctx, r.Hint)
+	}
 	switch {
 	case g.cfg.Gateway != nil && !r.Peer && !r.CachedOnly && r.Op != transport.Purge && r.Op != transport.RemovePrefix:
 		return serveGateway(ctx, &g.cfg, r)

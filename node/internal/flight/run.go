@@ -55,6 +55,28 @@ func RunOf(ctx context.Context) *Run {
 // Nested returns a context for a Get that a load on another member waits for.
 func Nested(ctx context.Context) context.Context { return context.WithValue(ctx, runKey{}, new(Run)) }
 
+// hintKey is the key of a uint8 in the context of a Get: see node.WithHint.
+type hintKey struct{}
+
+// WithHint returns a context for Gets with a hint.
+func WithHint(ctx context.Context, hint uint8) context.Context {
+	return context.WithValue(ctx, hintKey{}, hint)
+}
+
+// HintOf returns the hint of a Get with a context, or 0.
+func HintOf(ctx context.Context) uint8 {
+	hint, _ := ctx.Value(hintKey{}).(uint8)
+	return hint
+}
+
+// Hint returns the hint of the Get that has begun the Run, or 0.
+func (r *Run) Hint() uint8 {
+	if r == nil || r.values == nil {
+		return 0
+	}
+	return HintOf(r.values)
+}
+
 func (t *Table) newRun(values context.Context, now time.Time, many bool) *Run {
 	r := &Run{values: values, began: now, group: t.cfg.Name, parent: RunOf(values)}
 	if many {
@@ -74,8 +96,11 @@ func (t *Table) newRun(values context.Context, now time.Time, many bool) *Run {
 // Value implements context.Context. The Run's own values come first, because package context finds
 // out through them what cancels it.
 func (r *Run) Value(key any) any {
-	if key == (runKey{}) {
+	switch key.(type) {
+	case runKey:
 		return r
+	case hintKey: // it is not for the Gets of the Loader
+		return nil
 	}
 	if v := r.Context.Value(key); v != nil {
 		return v

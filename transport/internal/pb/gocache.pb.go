@@ -716,6 +716,7 @@ type Request struct {
 	Life          []byte                 `protobuf:"bytes,20,opt,name=life,proto3" json:"life,omitempty"`                                   // of a member's SET or SET_STALE: the value's life, with its stale times
 	Stale         bool                   `protobuf:"varint,21,opt,name=stale,proto3" json:"stale,omitempty"`                                // of a member's GET with cached_only: reply with life, also after the value's TTL
 	WaitedUs      uint64                 `protobuf:"varint,22,opt,name=waited_us,json=waitedUs,proto3" json:"waited_us,omitempty"`          // of a member's GET or GET_MANY: for how long its caller has waited already
+	Hint          uint32                 `protobuf:"varint,23,opt,name=hint,proto3" json:"hint,omitempty"`                                  // of a member's GET or GET_MANY: advice for the loader, up to 255
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -900,6 +901,13 @@ func (x *Request) GetStale() bool {
 func (x *Request) GetWaitedUs() uint64 {
 	if x != nil {
 		return x.WaitedUs
+	}
+	return 0
+}
+
+func (x *Request) GetHint() uint32 {
+	if x != nil {
+		return x.Hint
 	}
 	return 0
 }
@@ -1154,7 +1162,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\x05whole\x18\x10 \x01(\x04R\x05whole\x12\x16\n" +
 	"\x06digest\x18\x11 \x01(\x06R\x06digest\x12\x19\n" +
 	"\bno_store\x18\x12 \x01(\bR\anoStore\x12\x12\n" +
-	"\x04life\x18\x13 \x01(\fR\x04life\"\xa3\x04\n" +
+	"\x04life\x18\x13 \x01(\fR\x04life\"\xb7\x04\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\rR\x02op\x12\x14\n" +
@@ -1181,7 +1189,8 @@ const file_gocache_proto_rawDesc = "" +
 	"part_bytes\x18\x13 \x01(\x04H\x00R\tpartBytes\x88\x01\x01\x12\x12\n" +
 	"\x04life\x18\x14 \x01(\fR\x04life\x12\x14\n" +
 	"\x05stale\x18\x15 \x01(\bR\x05stale\x12\x1b\n" +
-	"\twaited_us\x18\x16 \x01(\x04R\bwaitedUsB\r\n" +
+	"\twaited_us\x18\x16 \x01(\x04R\bwaitedUs\x12\x12\n" +
+	"\x04hint\x18\x17 \x01(\rR\x04hintB\r\n" +
 	"\v_part_bytes\"\xf9\x01\n" +
 	"\x06Update\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x0e\n" +

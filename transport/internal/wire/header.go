@@ -166,7 +166,22 @@ func SetVersion(h http.Header, field string, v uint64) {
 	}
 }
 
-// SetRead sets the header fields for the Sender, Wants, Nested, Waited, Stale and Part of a
+// hintDirective begins the directive of Cache-Control with a Hint: see partDirective.
+const hintDirective = "gocache-hint="
+
+// parseHint returns the Hint of a request, or 0 if that is missing or invalid.
+func parseHint(h http.Header) uint8 {
+	for directive := range directives(h) {
+		if text, found := strings.CutPrefix(directive, hintDirective); found {
+			if hint, err := strconv.ParseUint(text, 10, 8); err == nil {
+				return uint8(hint)
+			}
+		}
+	}
+	return 0
+}
+
+// SetRead sets the header fields for the Sender, Wants, Nested, Hint, Waited, Stale and Part of a
 // member's read. An Order may have the first two.
 func SetRead(h http.Header, r *Request) {
 	SetVersion(h, HeaderSender, r.Sender)
@@ -174,6 +189,9 @@ func SetRead(h http.Header, r *Request) {
 	SetVersion(h, HeaderWaited, floorMicros(r.Waited))
 	if r.Nested {
 		h.Set(HeaderNested, "1")
+	}
+	if r.Hint != 0 {
+		h.Add("Cache-Control", hintDirective+strconv.Itoa(int(r.Hint)))
 	}
 	if r.Stale && r.Op == Get {
 		h.Add("Cache-Control", staleDirective)
@@ -192,7 +210,7 @@ func ParseRead(h http.Header, r *Request) (err error) {
 	if err != nil {
 		return err
 	}
-	r.Nested, r.Waited = FirstValue(h, HeaderNested) == "1", microsDuration(micros)
+	r.Nested, r.Hint, r.Waited = FirstValue(h, HeaderNested) == "1", parseHint(h), microsDuration(micros)
 	if r.Op == Get {
 		r.Part, r.Stale = parsePart(h), HasDirective(h, staleDirective) && HasDirective(h, "only-if-cached")
 	}

@@ -34,6 +34,7 @@ const (
 	requestLife       = 20<<3 | delimited
 	requestStale      = 21<<3 | varint
 	requestWaited     = 22<<3 | varint
+	requestHint       = 23<<3 | varint
 )
 
 var errLateValue = errors.New("the value of a frame is not its last field, or starts too far into it")
@@ -71,6 +72,9 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 		}
 		if r.Waited >= time.Microsecond {
 			b = appendWideVarint(b, requestWaited, floorMicros(r.Waited))
+		}
+		if r.Hint != 0 {
+			b = appendWideVarint(b, requestHint, uint64(r.Hint))
 		}
 		if r.Stale && r.Op == Get {
 			b = appendWideVarint(b, requestStale, 1)
@@ -116,6 +120,7 @@ type RequestFrame struct {
 	Wants      uint64
 	waited     time.Duration
 	nested     bool
+	hint       uint8
 	stale      bool
 	hasPart    bool
 	part       Part
@@ -176,6 +181,10 @@ func (in *RequestFrame) set(f *field) {
 		in.nested = f.number != 0
 	case requestWaited:
 		in.waited = microsDuration(f.number)
+	case requestHint:
+		if f.number <= math.MaxUint8 {
+			in.hint = uint8(f.number)
+		}
 	case requestPartFrom:
 		in.part.From = protowire.DecodeZigZag(f.number)
 	case requestPartBytes:
@@ -206,7 +215,7 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 		r.CachedOnly = in.cachedOnly
 		if in.Peer {
 			r.Sender, r.Wants, r.Nested, r.Stale = in.Sender, in.Wants, in.nested, in.stale && in.cachedOnly && in.Op == Get
-			r.Waited = in.waited
+			r.Waited, r.Hint = in.waited, in.hint
 		}
 		if in.hasPart && in.Peer && in.Op == Get {
 			r.Part = new(in.part)

@@ -125,6 +125,10 @@ type Request struct {
 	// Nested says that a load of the member that sends a Get or GetMany waits for the answer.
 	Nested bool
 
+	// Hint is advice for the load that a member's Get or GetMany causes. This package only passes it
+	// on. Earlier releases ignore it.
+	Hint uint8
+
 	// Waited is for how long the caller of a member's Get or GetMany had waited when the request
 	// was sent. It is rounded down to microseconds. Earlier releases ignore it.
 	Waited time.Duration
