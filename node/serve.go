@@ -82,7 +82,7 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 		return responseTo(err, r.Peer)
 	}
 	n.tenure.CheckPause(time.Now())
-	if !n.clock.Observe(r.Version) {
+	if !asksWhichHeld(&r) && !n.clock.Observe(r.Version) {
 		return transport.Response{Code: transport.BadRequest, Text: "the version is of a time to come: set the clocks"}
 	}
 	n.clock.Observe(r.Sent) // so that the version of a write is above all that its writer knows
@@ -113,6 +113,8 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	switch {
 	case g.cfg.Gateway != nil && !r.Peer && !r.CachedOnly && r.Op != transport.Purge && r.Op != transport.RemovePrefix:
 		return serveGateway(ctx, &g.cfg, r)
+	case asksWhichHeld(&r):
+		return g.serveWhichHeld(r.Keys)
 	case r.Op == transport.GetMany && !r.Peer && !r.CachedOnly:
 		return transport.Response{Items: g.getManyFor(ctx, r.Keys)}
 	case r.Op == transport.GetMany:
