@@ -103,8 +103,10 @@ func (r *Run) breakSilence(waits int) {
 	s := r.silence
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.leftLocked() > 0 { // else the Run is about to end, and a wait within Limit may have failed
+		s.restartLocked()
+	}
 	s.waits += waits
-	s.restartLocked()
 }
 
 // Limit returns ctx with the deadline that the Run has if it stays silent. It is for waits that

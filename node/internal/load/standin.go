@@ -71,7 +71,10 @@ func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, 
 			return flight.Outcome{Answer: a}, true
 		}
 	}
-	ctx, cancel := flight.RunOf(ctx).Limit(ctx)
-	defer cancel()
+	if l.Origin != nil { // else Find may take all of the time, and Unsure must see that
+		var cancel context.CancelFunc
+		ctx, cancel = flight.RunOf(ctx).Limit(ctx)
+		defer cancel()
+	}
 	return l.Find(ctx, hash, key, p.Kind, p.Holders)
 }
