@@ -71,6 +71,8 @@ type Group struct {
 	rates meter.Rates
 	sizes meter.Sizes
 
+	downloads *meter.Downloads // nil without Gateway.CountsDownloads
+
 	// ctx ends when the group or its node closes. Loads and removals of many keys go on until its
 	// parent, tasksCtx, ends. stop ends ctx, and cancel ends both.
 	ctx, tasksCtx context.Context

@@ -171,7 +171,7 @@ func (c GroupConfig) WithTimes(t Times) GroupConfig {
 }
 
 // Gateway is what clients outside the cluster see of a group whose keys are parts of something
-// larger, as in package objects. All fields but HasTTL must be set. The functions are called
+// larger, as in package objects. All functions but HasTTL must be set. They are called
 // concurrently.
 type Gateway struct {
 	// Get and Remove answer a client's request. Its removals by prefix and its purges go to the
@@ -193,6 +193,10 @@ type Gateway struct {
 	// HasTTL reports whether that TTL applies to one of the group's keys. If a snapshot has a value
 	// of such a key without an expiry, the value gets it. HasTTL may be nil.
 	HasTTL func(key string) bool
+
+	// CountsDownloads makes Group.Stats and Node.MostRequested count each Download as one Get, and
+	// leave out the Gets of the group's own keys.
+	CountsDownloads bool
 
 	// ReadOnly is the reason with which a client's Set or Update is refused.
 	ReadOnly string

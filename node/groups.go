@@ -154,7 +154,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	g.ctx, g.stop = context.WithCancel(g.tasksCtx)
 	g.members = n.peers.NewGroup(g.ctx, name, cfg.Replicas, func() { g.noteView(); n.handoff.ViewChanged() })
 	g.lastRing.ring, g.lastRing.lends = g.members.View().Ring, g.members.View().Lends()
-	g.meter.Init(name, &n.topKeys)
+	g.initMeters()
 	g.rates = meter.Rates{Store: cache, Since: g.made}
 	g.initStore(cache)
 	g.initWrites()

@@ -54,6 +54,11 @@ type GroupStats struct {
 	// the others, the peer held the key.
 	PeerLoads uint64
 
+	// Downloads is nil unless the group has Gateway.CountsDownloads, as a group of objects does.
+	// Then each Download is one of the Gets, with the farthest source of its parts. Served, the
+	// loads and the entries are still those of parts.
+	Downloads *DownloadStats
+
 	// Served is the number of Gets that this node answered to peers.
 	Served uint64
 
@@ -100,6 +105,12 @@ type GroupStats struct {
 
 	// WriteSeconds has the durations of the Writes.
 	WriteSeconds Histogram
+}
+
+// DownloadStats counts the Downloads of a group on one node.
+type DownloadStats struct {
+	Bytes    uint64 // that clients have got
+	Failures uint64 // downloads that have failed, before or after their first bytes
 }
 
 // GossipRefused counts the gossip that a node has refused since it started. It is zero on a node
@@ -205,13 +216,22 @@ func shownTimes(g *Group) Times {
 	return t
 }
 
+// initMeters prepares the group's counters. If downloads are counted, the Gets of their parts go to
+// counters that nobody reads. So a hit need not look at the kind of its group.
+func (g *Group) initMeters() {
+	top := &g.node.topKeys
+	if w := g.cfg.Gateway; w != nil && w.CountsDownloads {
+		g.downloads, top = meter.NewDownloads(g.name, top), nil
+	}
+	g.meter.Init(g.name, top)
+}
+
 // Stats returns a snapshot of the counters of g on this node.
 func (g *Group) Stats() GroupStats {
 	c, held := &g.meter, g.store.Stats()
 	s := GroupStats{
 		Name:              g.name,
 		Gets:              make(map[Source]uint64, len(sources)),
-		PeerLoads:         c.Gets(flight.FromPeerLoad),
 		Served:            c.Served(),
 		OriginErrors:      c.LoadErrors.Load(),
 		Owned:             Holding(held.Owned),
@@ -230,6 +250,10 @@ func (g *Group) Stats() GroupStats {
 	for _, r := range g.node.peers.View().Requests(g.name) {
 		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))
 	}
+	if d := g.downloads; d != nil {
+		c, s.Downloads = &d.Gets, &DownloadStats{Bytes: d.Bytes.Load(), Failures: d.Failures.Load()}
+	}
+	s.PeerLoads = c.Gets(flight.FromPeerLoad)
 	for i, name := range sources {
 		s.Gets[name] += c.Gets(flight.Source(i))
 		if flight.Source(i) != flight.FromPeerLoad {
@@ -295,7 +319,9 @@ func (n *Node) relaxSampling() {
 		case <-tick:
 		}
 		for _, g := range n.groups.all() {
-			g.meter.Relax()
+			if g.meter.Relax(); g.downloads != nil {
+				g.downloads.Gets.Relax()
+			}
 		}
 	}
 }

@@ -161,7 +161,7 @@ const overloadPause = 100 * time.Millisecond
 func (g *Group) getPart(ctx context.Context, key string) (node.Value, error) {
 	patience := cmp.Or(g.times.Load().LoadTimeout, node.DefaultLoadTimeout)
 	for began := time.Now(); ; {
-		v, err := g.Parts().Get(ctx, key)
+		v, err := g.getNoted(ctx, key)
 		switch {
 		case errors.Is(err, errDoesNotFit): // clients are not told the text of an origin's error
 			return v, fmt.Errorf("%w: %w", node.ErrTooLarge, errDoesNotFit)

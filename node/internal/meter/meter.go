@@ -1,6 +1,7 @@
 // Package meter counts what happens in a cache group, cheaply enough for the path of a hit:
 //
 //	meter.go      Gets, loads and writes, and which Gets are samples
+//	downloads.go  requests that consist of many Gets
 //	histogram.go  durations
 //	topkeys.go    the keys that are requested most
 //	rates.go      how often peers ask for a key

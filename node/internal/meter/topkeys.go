@@ -37,8 +37,9 @@ type TopKeys struct {
 }
 
 // Add counts some Gets of a key, unless another goroutine does so at this moment: nobody waits.
+// A nil TopKeys counts nothing.
 func (c *TopKeys) Add(key Key, gets uint64) {
-	if !c.mu.TryLock() {
+	if c == nil || !c.mu.TryLock() {
 		return
 	}
 	defer c.mu.Unlock()

@@ -1,0 +1,91 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+)
+
+// Download is one request for something whose parts are the keys of a group, as in package objects.
+// It counts as one Get if the group has Gateway.CountsDownloads. It is safe for concurrent use.
+type Download struct {
+	group *Group
+	key   string
+	began time.Time
+
+	mu     sync.Mutex    // guards following
+	from   flight.Source // the farthest source of a part
+	waited time.Duration // for the first bytes
+	bytes  int64
+}
+
+// Part is a value that a Download has got.
+type Part struct {
+	Value
+	Loaded bool          // no member held it
+	Stale  bool          // its TTL is over
+	Age    time.Duration // since it was loaded or written, as far as the members' clocks agree
+}
+
+// NewDownload begins a download. key is its name in the log and in Node.MostRequested.
+func NewDownload(g *Group, key string) *Download {
+	return &Download{group: g, key: key, began: time.Now()}
+}
+
+// distance orders the sources of parts. A download is a hit only if all of its parts are.
+var distance = [flight.NumSources]int{
+	flight.FromHot: 1, flight.FromPeer: 2, flight.FromStale: 3, flight.FromPeerLoad: 4, flight.FromOrigin: 5,
+}
+
+// Get is Group.Get for one of the download's parts.
+func (d *Download) Get(ctx context.Context, key string) (Part, error) {
+	var a flight.Answer
+	err := d.group.get(ctx, key, &a)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	wasAhead := d.bytes > 0 && errors.Is(err, context.Canceled) // and tells nothing of what was sent
+	if distance[a.From] > distance[d.from] && !wasAhead {
+		d.from = a.From
+	}
+	if err != nil {
+		return Part{}, err
+	}
+	return Part{
+		Value: valueOf(&a), Age: max(0, d.group.node.clock.Since(a.Version)),
+		Loaded: a.From == flight.FromOrigin || a.From == flight.FromPeerLoad, Stale: a.From == flight.FromStale,
+	}, nil
+}
+
+// Sent counts bytes that the client has got.
+func (d *Download) Sent(bytes int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.bytes == 0 {
+		d.waited = time.Since(d.began)
+	}
+	d.bytes += int64(bytes)
+	d.group.downloads.Send(bytes)
+}
+
+// maxLoggedKey is how many characters of a download's key are logged.
+const maxLoggedKey = 200
+
+// End counts the download as a Get that has lasted until its first bytes. Call it at most once. If
+// failure is not nil, End counts that too, and logs it at a limited rate.
+func (d *Download) End(failure error) {
+	d.mu.Lock()
+	from, waited, bytes := d.from, d.waited, d.bytes
+	d.mu.Unlock()
+	if bytes == 0 {
+		waited = time.Since(d.began)
+	}
+	g := d.group
+	if g.downloads.End(from, d.key, waited, failure != nil) {
+		g.node.log.Warn().Str("group", g.name).Str("key", fmt.Sprintf("%.*s", maxLoggedKey, d.key)).
+			Int64("sent_bytes", bytes).Err(failure).Msg("a download failed")
+	}
+}

@@ -1,0 +1,109 @@
+package objects
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"strconv"
+	"time"
+)
+
+// passedOn are the fields of an Info that clients get. Others, such as cookies, may be meant for
+// the cache alone.
+var passedOn = []string{
+	"Content-Type", "Content-Encoding", "Content-Disposition", "Etag", "Last-Modified", "Cache-Control", "Expires", "Age",
+	"Access-Control-Allow-Origin",
+}
+
+func (o *Object) header() http.Header {
+	// An object may be a page. It must not run with the rights of the node's own pages.
+	h := http.Header{
+		"Content-Security-Policy": {"sandbox"}, "X-Content-Type-Options": {"nosniff"}, "Content-Type": {"application/octet-stream"},
+	}
+	if version := o.info.Version; version != "" {
+		h.Set("Etag", fmt.Sprintf(`"%.16x"`, sha256.Sum256([]byte(version))))
+	}
+	given := make(http.Header, len(o.info.Header))
+	for name, values := range o.info.Header {
+		given[http.CanonicalHeaderKey(name)] = values
+	}
+	for _, name := range passedOn {
+		if values := given[name]; len(values) > 0 {
+			h[name] = values
+		}
+	}
+	return h
+}
+
+// addAge adds the time that an object has spent in this cache. Otherwise the next cache would keep
+// it for all of its max-age again.
+func addAge(h http.Header, here time.Duration) {
+	before, _ := strconv.ParseInt(h.Get("Age"), 10, 32)
+	age := time.Duration(max(before, 0))*time.Second + here
+	if h.Del("Age"); age < time.Second {
+		return
+	}
+	h.Set("Age", strconv.FormatInt(int64(age/time.Second), 10))
+	if h.Get("Expires") != "" { // the next cache takes the Age off the time from Date to Expires
+		h.Set("Date", time.Now().Add(-age).UTC().Format(http.TimeFormat))
+	}
+}
+
+// objectReply holds back the header of a reply until its body begins.
+type objectReply struct {
+	to       http.ResponseWriter
+	object   *Object
+	download *download
+	header   http.Header
+	status   int
+	begun    bool
+	err      error // of the body
+}
+
+func (r *objectReply) Header() http.Header { return r.header }
+
+func (r *objectReply) WriteHeader(status int) { r.status = status }
+
+func (r *objectReply) begin() {
+	if r.begun {
+		return
+	}
+	if r.begun = true; r.status == http.StatusOK { // ServeContent omits it if there is an encoding
+		r.header.Set("Content-Length", strconv.FormatInt(r.object.info.Size, 10))
+	}
+	status, age := r.download.status(r.object)
+	r.header.Set("Cache-Status", status)
+	addAge(r.header, age)
+	maps.Copy(r.to.Header(), r.header)
+	r.to.WriteHeader(cmp.Or(r.status, http.StatusOK))
+}
+
+func (r *objectReply) Write(b []byte) (int, error) {
+	r.begin()
+	n, err := r.to.Write(b)
+	r.download.Sent(n)
+	switch {
+	case err == nil:
+		return n, nil
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return n, fmt.Errorf("the client reads too slowly: %w", err)
+	}
+	return n, context.Canceled // the client has hung up
+}
+
+// ReadFrom gets the body from ServeContent. For one range, it learns the end, so that nothing
+// behind that is read ahead.
+func (r *objectReply) ReadFrom(body io.Reader) (n int64, _ error) {
+	if limited, ok := body.(*io.LimitedReader); ok && limited.R == io.Reader(r.object) {
+		n, r.err = r.object.writeNext(r, limited.N)
+	} else {
+		n, r.err = io.Copy(struct{ io.Writer }{r}, body)
+	}
+	return n, r.err
+}
