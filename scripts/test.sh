@@ -200,21 +200,8 @@ fuzz() {
   done
 }
 
-# begin NAME runs the function of that name while the next steps run, because it mostly waits, or uses one core.
-# finish NAME waits for its end, and prints its output.
-begin() {
-  mkdir -p bin
-  "$1" >"bin/$1.txt" 2>&1 &
-  printf -v "pid_$1" %d "$!"
-  trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
-}
-
-finish() {
-  local pid=pid_$1 status=0
-  wait "${!pid}" || status=$?
-  cat "bin/$1.txt"
-  return "$status"
-}
+# shellcheck source=scripts/background/steps.sh
+source scripts/background/steps.sh
 
 # chaos breaks a cluster.
 chaos() {
@@ -272,7 +259,7 @@ tests() {
   go list work | grep -E "$computes" | xargs go test -vet=off -timeout "$limit"
   go list work | grep -E "$computes" | xargs go test -vet=off -race -run Concurrent -timeout "$limit"
   go test -vet=off -run "$large_pattern" -timeout "$limit" ./node ./node/internal/tenure ./membership ./transport ./transport/internal/auth
-  others=$(go list work | grep -vE "$computes")
+  others=$(go list work | grep -vE "$computes|/conformance\$") # that is a step of its own
   # Those with the longest tests come first: at the end, few tests run, and leave processors idle.
   { grep -E "$longest" <<<"$others" && grep -vE "$longest" <<<"$others"; } |
     xargs go test -vet=off -race -skip "$large_pattern" -p 4 -timeout "$limit" # mostly, some of them wait
@@ -312,6 +299,9 @@ if [ "$(uname)" = Linux ]; then
   need systemd-analyze systemd
   need ip iproute2
   need nft nftables
+  need wget wget # these are clients and an origin of objects
+  need aria2c aria2
+  need_file /usr/sbin/nginx nginx-light
 fi
 need npm npm
 need chromium chromium
@@ -368,6 +358,10 @@ fi
 if [ "$fuzztime" != 0s ]; then
   step "fuzz, $fuzztime each"
   fuzz
+fi
+if [ "$(uname)" = Linux ]; then
+  step "objects from real origins: a folder and nginx"
+  scripts/conformance.sh folder nginx || { cat bin/conformance.txt && exit 1; }
 fi
 begin modules
 step "docs, from a clean clone"
