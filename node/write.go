@@ -69,7 +69,9 @@ func (g *Group) write(ctx context.Context, key string, c *transport.Change, pati
 	}
 	started := time.Now()
 	item, err := g.removals.Write(cmp.Or(ctx, context.Background()), key, c, started, patience)
-	g.countWrite(time.Since(started), err)
+	if g.downloads == nil { // else the key is that of a part
+		g.countWrite(time.Since(started), err)
+	}
 	return item, err
 }
 

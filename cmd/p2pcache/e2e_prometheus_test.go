@@ -142,7 +142,7 @@ func dashboardQueries(t testing.TB) map[string]string {
 func TestARealPrometheusFillsTheDashboardAndLoadsTheAlerts(t *testing.T) {
 	t.Parallel()
 	queries := dashboardQueries(t)
-	nodes := cluster(t, 3, "--group", "pages=1MiB", "--origin", "http://"+echoOrigin(t)+"/{key}")
+	nodes := cluster(t, 3, "--group", "pages=1MiB", "--group", "files=8MiB,chunk=1MiB", "--origin", "http://"+echoOrigin(t)+"/{key}")
 	p := startPrometheus(t, nodes)
 	asked := 0
 	call := func() {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -20,6 +21,8 @@ const statsHelp = `Print what the members of the cluster have counted since each
 Gets served to peers, loads from the origin and those that failed, times of Gets, and what is held. The third table has writes,
 those with an unknown outcome, their times, revoked copies, and waits for the end of a lease. A notice says if each write goes
 to all members, and why. Lost members follow, with the time and the reason.
+
+The download of an object is one Get. Groups of objects have a fourth table, with the bytes sent and the downloads that failed.
 
 With --json, all counters of all members and groups, histograms included, as the page at / reads them.`
 
@@ -77,6 +80,9 @@ func (s *session) printStats(doc *pages.Cluster, group string) error {
 	if err := s.printWrites(members); err != nil {
 		return err
 	}
+	if err := s.printDownloads(doc, group); err != nil {
+		return err
+	}
 	s.printBroadcasting(doc.Broadcasting)
 	return s.printLost(doc.Lost)
 }
@@ -92,6 +98,24 @@ func (s *session) printWrites(members []summary.Line) error {
 	}
 	fmt.Fprintln(s.cmd.OutOrStdout())
 	return s.printTable("MEMBER\tWRITES\tUNKNOWN\tP50\tP99\tREVOKED\tLEASE-WAITS", rows)
+}
+
+// printDownloads prints what each member has counted of each group of objects, if there is one.
+func (s *session) printDownloads(doc *pages.Cluster, group string) error {
+	var rows [][]string
+	for _, m := range doc.Members {
+		for _, g := range cmp.Or(m.Stats, &pages.Stats{}).Groups {
+			if d := g.Downloads; d != nil && (group == "" || g.Name == group) {
+				_, gets := g.Hits()
+				rows = append(rows, []string{m.Name, g.Name, number(float64(gets)), sizeOf(d.Bytes), number(float64(d.Failures))})
+			}
+		}
+	}
+	if len(rows) == 0 {
+		return nil
+	}
+	fmt.Fprintln(s.cmd.OutOrStdout())
+	return s.printTable("MEMBER\tGROUP\tDOWNLOADS\tSENT\tFAILED", rows)
 }
 
 // printBroadcasting prints why each write goes to all members, if it does.

@@ -27,7 +27,7 @@ func All() []*Desc {
 		getsTotal, peerGetsTotal, servedTotal, originLoadsTotal, originErrorsTotal, peerRequestsTotal, cacheBytes, cacheEntries,
 		cacheMaxBytes, evictionsTotal, membersCount, ringHash, gossipRefusedTotal, getSeconds, originLoadSeconds,
 		writesTotal, writeErrorsTotal, writeSeconds, revocationsTotal, leaseWaitsTotal,
-		pendingRemovals, abandonedRemovalsTotal,
+		pendingRemovals, abandonedRemovalsTotal, downloadBytesTotal, downloadErrorsTotal,
 		broadcasting, broadcastingFor,
 	}
 }
@@ -73,6 +73,10 @@ func (m reporter) group(g node.GroupStats) {
 	}
 	m.counter(peerGetsTotal, g.Gets[node.SourcePeer]-g.PeerLoads, g.Name, "held")
 	m.counter(peerGetsTotal, g.PeerLoads, g.Name, "loaded")
+	if d := g.Downloads; d != nil {
+		m.counter(downloadBytesTotal, d.Bytes, g.Name)
+		m.counter(downloadErrorsTotal, d.Failures, g.Name)
+	}
 	m.counter(servedTotal, g.Served, g.Name)
 	m.counter(originLoadsTotal, g.OriginLoads, g.Name)
 	m.counter(originErrorsTotal, g.OriginErrors, g.Name)
@@ -132,6 +136,10 @@ var (
 		"Gets answered on this node, by where the answer came from.", "group", "source")
 	peerGetsTotal = desc("p2pcache_peer_gets_total",
 		"Gets answered by a peer, by whether it held the key or had to load it.", "group", "answer")
+	downloadBytesTotal = desc("p2pcache_download_bytes_total",
+		"Bytes of objects that clients got from this node.", "group")
+	downloadErrorsTotal = desc("p2pcache_download_errors_total",
+		"Downloads of objects that failed or were cut. A missing object or a client that hangs up is no failure.", "group")
 	servedTotal = desc("p2pcache_served_total",
 		"Gets answered to peers.", "group")
 	originLoadsTotal = desc("p2pcache_origin_loads_total",

@@ -47,15 +47,18 @@ type Step struct {
 	Revocations uint64 `json:"revocations"`
 	LeaseWaits  uint64 `json:"lease_waits"`
 
+	DownloadErrors uint64 `json:"download_errors"`
+
 	GetSeconds   []uint64 `json:"get_seconds"`   // Gets in each bucket
 	WriteSeconds []uint64 `json:"write_seconds"` // writes in each bucket
 }
 
 // counters returns all counters of a step but its buckets.
-func (s *Step) counters() [12]*uint64 {
+func (s *Step) counters() [13]*uint64 {
 	return [...]*uint64{
 		&s.Local, &s.Hot, &s.Stale, &s.Peer, &s.PeerLoads, &s.Origin,
 		&s.OriginLoads, &s.OriginErrors, &s.Writes, &s.WriteErrors, &s.Revocations, &s.LeaseWaits,
+		&s.DownloadErrors,
 	}
 }
 
@@ -99,6 +102,9 @@ func countersOf(s node.Stats) (total Step) {
 			Writes: g.Writes, WriteErrors: g.WriteErrors,
 			Revocations: g.Revocations, LeaseWaits: g.LeaseWaits,
 			WriteSeconds: histogram(g.WriteSeconds).Buckets,
+		}
+		if g.Downloads != nil {
+			one.DownloadErrors = g.Downloads.Failures
 		}
 		for _, h := range g.GetSeconds {
 			one.add(Step{GetSeconds: histogram(h).Buckets})

@@ -79,7 +79,6 @@ func ownHot(n Node) func() Hot {
 			hot.Gets = k.Gets
 			doc.Requested = append(doc.Requested, hot)
 		}
-		doc.Requested = nameObjects(n, doc.Requested)
 		mu.Lock()
 		defer mu.Unlock()
 		if began := time.Now(); !began.Before(next) {
@@ -99,28 +98,6 @@ func largestKeys(n Node) []HotKey {
 		keys = append(keys, large)
 	}
 	return keys
-}
-
-// nameObjects replaces the parts of each object by the object's key, with the figures of its first
-// part in keys. A part's key ends with a zero byte and a suffix, and no command accepts it.
-func nameObjects(n Node, keys []HotKey) []HotKey {
-	hasObjects := map[string]bool{}
-	for _, g := range n.GroupSettings() {
-		hasObjects[g.Name] = g.HasGateway
-	}
-	named, seen := []HotKey{}, map[[2]string]bool{}
-	for _, k := range keys {
-		part := k.id()[1]
-		if end := strings.LastIndexByte(part, 0); end >= 0 && hasObjects[k.Group] {
-			object := hotKey(k.Group, part[:end])
-			k.Key, k.KeyBase64 = object.Key, object.KeyBase64
-		}
-		if !seen[k.id()] {
-			seen[k.id()] = true
-			named = append(named, k)
-		}
-	}
-	return named
 }
 
 // serveHot adds up what all members tell.

@@ -95,6 +95,7 @@ func (f fake) Stats() node.Stats {
 			OriginLoadSeconds: node.Histogram{Count: 2, Sum: 3 * time.Second, Buckets: []node.Bucket{{UpTo: time.Second, Count: 1}}},
 
 			Writes: 9, WriteErrors: 2, Revocations: 11, LeaseWaits: 3,
+			Downloads: &node.DownloadStats{Bytes: 5000, Failures: 1},
 			WriteSeconds: node.Histogram{
 				Count: 9, Sum: 4 * time.Second, Buckets: []node.Bucket{{UpTo: time.Second, Count: 8}},
 			},

@@ -71,6 +71,14 @@ type GroupStats struct {
 	WriteSeconds Histogram `json:"write_seconds"`
 	Revocations  uint64    `json:"revocations"`
 	LeaseWaits   uint64    `json:"lease_waits"`
+
+	Downloads *Downloads `json:"downloads,omitempty"` // only in a group of objects
+}
+
+// Downloads has the fields of node.DownloadStats.
+type Downloads struct {
+	Bytes    uint64 `json:"bytes"`
+	Failures uint64 `json:"failures"`
 }
 
 // Hits returns how many of the Gets were answered from what some member held, and how many Gets
@@ -176,7 +184,7 @@ func groupStats(g node.GroupStats) GroupStats {
 		Gets: g.Gets, PeerLoads: g.PeerLoads, Served: g.Served, OriginLoads: g.OriginLoads, OriginErrors: g.OriginErrors, Evictions: g.Evictions,
 		GetSeconds: make(map[node.Source]Histogram, len(g.GetSeconds)), LoadSeconds: histogram(g.OriginLoadSeconds),
 		Writes: g.Writes, WriteErrors: g.WriteErrors, WriteSeconds: histogram(g.WriteSeconds),
-		Revocations: g.Revocations, LeaseWaits: g.LeaseWaits,
+		Revocations: g.Revocations, LeaseWaits: g.LeaseWaits, Downloads: (*Downloads)(g.Downloads),
 	}
 	for source, h := range g.GetSeconds {
 		s.GetSeconds[source] = histogram(h)

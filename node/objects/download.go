@@ -1,9 +1,12 @@
 package objects
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"sync"
 	"time"
 
@@ -105,4 +108,63 @@ func (d *download) end(err error) {
 // neither is a client that has left.
 func isFailure(err error) bool {
 	return err != nil && !errors.Is(err, node.ErrNotFound) && !errors.Is(err, context.Canceled)
+}
+
+// openCounted opens an object. Unless ctx has a download, the Object is one until it is closed.
+func (g *Group) openCounted(ctx context.Context, key string) (*Object, error) {
+	if ctx = cmp.Or(ctx, context.Background()); ctx.Value(downloadKey{g}) != nil {
+		return open(ctx, g.getPart, key)
+	}
+	ctx, d := g.beginDownload(ctx, key)
+	o, err := open(ctx, g.getPart, key)
+	if err != nil {
+		d.end(err)
+		return nil, err
+	}
+	o.tally = &tally{download: d}
+	return o, nil
+}
+
+// tally counts the reads of an Object that a program has opened. A nil tally counts nothing.
+type tally struct {
+	download *download
+	ended    sync.Once // by the first failure, or by Close
+}
+
+// read counts a read that has returned n and err.
+func (t *tally) read(n int, err error) {
+	if t == nil {
+		return
+	}
+	if t.download.Sent(n); isFailure(err) && !errors.Is(err, fs.ErrClosed) {
+		t.end(err)
+	}
+}
+
+func (t *tally) end(err error) {
+	if t != nil {
+		t.ended.Do(func() { t.download.end(err) })
+	}
+}
+
+// writeTo implements Object.WriteTo. An error of w is no failure of the download.
+func (t *tally) writeTo(w io.Writer, o *Object) (int64, error) {
+	to := &talliedWriter{to: w, tally: t}
+	n, err := o.writeNext(to, o.info.Size)
+	if to.err == nil {
+		t.read(0, err)
+	}
+	return n, err
+}
+
+type talliedWriter struct {
+	to    io.Writer
+	tally *tally
+	err   error // of the last Write
+}
+
+func (w *talliedWriter) Write(b []byte) (n int, _ error) {
+	n, w.err = w.to.Write(b)
+	w.tally.read(n, nil)
+	return n, w.err
 }

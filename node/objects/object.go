@@ -29,6 +29,8 @@ type Object struct {
 	get  getter
 	info Info
 
+	tally *tally // nil unless Group.Open has begun a download
+
 	ttl, age time.Duration // of the Info; both are 0 if it does not expire
 
 	ctx     context.Context // ends with Close
@@ -82,6 +84,7 @@ func (o *Object) Close() error {
 	o.window = nil
 	o.mu.Unlock()
 	o.running.Wait()
+	o.tally.end(nil)
 	return nil
 }
 
@@ -124,14 +127,14 @@ func (o *Object) ReadAt(p []byte, offset int64) (n int, err error) {
 		n += copy(p[n:], data)
 		return nil
 	})
-	if err == nil && n < len(p) {
+	if o.tally.read(n, err); err == nil && n < len(p) {
 		err = io.EOF
 	}
 	return n, err
 }
 
 // WriteTo implements io.WriterTo. It copies no chunk.
-func (o *Object) WriteTo(w io.Writer) (int64, error) { return o.writeNext(w, o.info.Size) }
+func (o *Object) WriteTo(w io.Writer) (int64, error) { return o.tally.writeTo(w, o) }
 
 // writeNext writes up to length bytes from the position of Read on. It gets no chunk behind them.
 func (o *Object) writeNext(w io.Writer, length int64) (written int64, err error) {

@@ -150,7 +150,7 @@ func (g *Group) Open(ctx context.Context, key string) (*Object, error) {
 	if err := g.checkKey(key); err != nil {
 		return nil, err
 	}
-	return open(ctx, g.getPart, key)
+	return g.openCounted(ctx, key)
 }
 
 // overloadPause is the time before a part is asked for again that a member had no room for.

@@ -36,12 +36,13 @@ function differenceOf(g) {
 }
 
 function showHealth(doc, silent, differing, now) {
-  const problems = problemsOf(doc, silent, now), {loads, errors, writes, unknown} = lately();
+  const problems = problemsOf(doc, silent, now), {loads, errors, writes, unknown, failedDownloads} = lately();
   if (errors > failingShare * loads) problems.push({state: 'warn', name: 'The origin', text: `fails: ${percent(errors / loads)} of the loads in the last 30 s`});
   if (unknown > failingShare * writes) {
     const text = `fail: ${percent(unknown / writes)} in the last 30 s have an unknown outcome`;
     problems.push({state: 'warn', name: 'Writes', text});
   }
+  if (failedDownloads) problems.push({state: 'warn', name: 'Downloads', text: `fail: ${count(failedDownloads)} in the last 30 s. The members' logs have the keys and causes`});
   problems.push(...differing.map(differenceOf));
   const all = doc.members.length + (doc.lost || []).length;
   const serving = doc.members.filter(m => !m.draining && !silent.has(m.name)).length;

@@ -77,7 +77,7 @@ const sources = [
 ];
 
 // tallies are the fields of Counters that are numbers and only grow.
-const tallies = ['loads', 'errors', 'evictions', 'writes', 'unknown', 'revocations', 'leaseWaits'];
+const tallies = ['loads', 'errors', 'evictions', 'writes', 'unknown', 'revocations', 'leaseWaits', 'sent', 'failedDownloads'];
 
 // writesOf reads what a group or a step says of writes. Earlier releases say nothing.
 const writesOf = (doc, buckets) => ({
@@ -89,12 +89,14 @@ const writesOf = (doc, buckets) => ({
 class Counters {
   gets = sources.map(() => 0); loads = 0; errors = 0; evictions = 0; buckets = []; held = 0; budget = 0;
   writes = 0; unknown = 0; writeBuckets = []; revocations = 0; leaseWaits = 0;
+  objects = false; sent = 0; failedDownloads = 0;
 
   static ofGroup(g) {
     const c = new Counters(), gets = g.gets || {}, loaded = g.peer_loads || 0;
     c.gets = [gets.local || 0, (gets.peer || 0) - loaded, gets.hot || 0, gets.stale || 0, loaded, gets.origin || 0];
     for (const h of Object.values(g.get_seconds || {})) addAll(c.buckets, h.buckets, 1);
     Object.assign(c, writesOf(g, g.write_seconds?.buckets));
+    if (g.downloads) Object.assign(c, {objects: true, sent: g.downloads.bytes, failedDownloads: g.downloads.failures});
     return Object.assign(c, {loads: g.origin_loads, errors: g.origin_errors, evictions: g.evictions, held: g.owned.bytes + g.hot.bytes, budget: g.max_bytes});
   }
 
@@ -102,7 +104,7 @@ class Counters {
     const c = new Counters();
     c.gets = [s.local, s.peer - s.peer_loads, s.hot, s.stale, s.peer_loads, s.origin];
     Object.assign(c, writesOf(s, s.write_seconds));
-    return Object.assign(c, {loads: s.origin_loads, errors: s.origin_errors, buckets: s.get_seconds || []});
+    return Object.assign(c, {loads: s.origin_loads, errors: s.origin_errors, failedDownloads: s.download_errors || 0, buckets: s.get_seconds || []});
   }
 
   add(other) {
@@ -110,6 +112,7 @@ class Counters {
     addAll(this.buckets, other.buckets, 1);
     addAll(this.writeBuckets, other.writeBuckets, 1);
     for (const field of [...tallies, 'held', 'budget']) this[field] += other[field];
+    this.objects ||= other.objects;
     return this;
   }
 

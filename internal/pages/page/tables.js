@@ -82,6 +82,23 @@ function showGroups(counted, elapsed) {
   fill('groups', rows.length ? rows : [nothing(9, 'There are no groups yet.')]);
 }
 
+// showDownloads lists the groups of objects. all has what each member has counted since it began.
+function showDownloads(counted, elapsed, all) {
+  const rows = [...counted].filter(([, c]) => c.objects).sort(([a], [b]) => byName(a, b)).map(([name, c]) => {
+    const row = make('tr'), total = new Counters();
+    for (const m of all.values()) if (m.groups.has(name)) total.add(m.groups.get(name));
+    cell(row, '', named(name));
+    cell(row, 'num', elapsed ? bytes(c.sent / elapsed) : '–');
+    cell(row, 'num', count(total.total));
+    cell(row, 'num some', ratio(total));
+    cell(row, 'num more', bytes(total.sent));
+    cell(row, 'num' + (c.failedDownloads > 0 ? ' failing' : ''), count(total.failedDownloads));
+    return row;
+  });
+  $('objects').hidden = !rows.length;
+  fill('downloads', rows);
+}
+
 function nothing(columns, text) {
   const row = make('tr');
   cell(row, 'muted', text).colSpan = columns;
