@@ -3,8 +3,13 @@ groups:
   - name: p2pcache
     rules:
       - record: p2pcache:hit_ratio
+        # One Get of an object may cause many loads. So its group counts the Gets that needed any.
         expr: |
-          1 - sum by (group) (rate(p2pcache_origin_loads_total[5m]))
+          1 - (
+            sum by (group) (rate(p2pcache_origin_loads_total[5m])) unless on (group) p2pcache_download_bytes_total
+              or sum by (group) (rate(p2pcache_gets_total{source="origin"}[5m]))
+                + sum by (group) (rate(p2pcache_peer_gets_total{answer="loaded"}[5m]))
+          )
             / (sum by (group) (rate(p2pcache_gets_total[5m])) > 0)
 
       - alert: P2pcacheDown

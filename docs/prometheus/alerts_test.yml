@@ -2,6 +2,16 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
+  - interval: 1m # a quarter of the downloads load 50 chunks each
+    input_series:
+      - {series: 'p2pcache_download_bytes_total{group="files"}', values: '0+1000x10'}
+      - {series: 'p2pcache_gets_total{group="files", source="local"}', values: '0+7x10'}
+      - {series: 'p2pcache_gets_total{group="files", source="peer"}', values: '0+3x10'}
+      - {series: 'p2pcache_gets_total{group="files", source="origin"}', values: '0+2x10'}
+      - {series: 'p2pcache_peer_gets_total{group="files", answer="loaded"}', values: '0+1x10'}
+      - {series: 'p2pcache_origin_loads_total{group="files"}', values: '0+150x10'}
+    promql_expr_test:
+      - {expr: 'round(p2pcache:hit_ratio, 0.01)', eval_time: 9m, exp_samples: [{labels: '{group="files"}', value: 0.75}]}
   - interval: 1m
     input_series:
       - {series: 'up{job="p2pcache", instance="a"}', values: '1x40'}

@@ -29,7 +29,7 @@ type forward string
 
 const (
 	forMiss    forward = "uri-miss" // the cluster had no Info
-	forStale   forward = "stale"    // its Info had expired, or was of an old version
+	forStale   forward = "stale"    // its Info had expired
 	forPartial forward = "partial"  // it lacked a chunk
 	forRequest forward = "request"  // the client has asked for a confirmation
 )
@@ -61,7 +61,11 @@ func (g *Group) getNoted(ctx context.Context, key string) (node.Value, error) {
 
 func (d *download) noteInfo(p node.Part) {
 	if p.Loaded {
-		d.forward(forMiss)
+		why := forMiss
+		if r, _ := decodeRecord(p.Data); r != nil && r.renewed {
+			why = forStale
+		}
+		d.forward(why)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -89,7 +93,7 @@ func (d *download) status(o *Object) (status string, age time.Duration) {
 	switch life := o.age + o.ttl; {
 	case d.staleAge > 0:
 		age = max(d.staleAge, life)
-		return fmt.Sprintf("%s; ttl=-%d", status, (age-life)/time.Second+1), age
+		return fmt.Sprintf(`%s; ttl=-%d; detail="stale"`, status, (age-life)/time.Second+1), age
 	case o.ttl > 0:
 		return fmt.Sprintf("%s; ttl=%d", status, o.ttl/time.Second), o.age
 	}

@@ -62,6 +62,7 @@ func (g *Group) loadInfo(ctx context.Context, key string) (v node.Value, err err
 		node.KeepForPrevious(ctx)
 	}
 	s.chooseChunks()
+	r.renewed = s.previous != nil
 	v.Data, err = r.encode()
 	v.TTL = r.life
 	return v, err

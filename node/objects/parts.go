@@ -95,6 +95,7 @@ type record struct {
 	mark       mark
 	sum        string // of content that was delivered
 	head       []byte // the first bytes, which no chunk has
+	renewed    bool   // it has replaced an Info that had expired
 }
 
 func (r *record) source() source {
@@ -143,7 +144,9 @@ func (r *record) encode() ([]byte, error) {
 			text(value)
 		}
 	}
-	number(0)
+	if number(0); r.renewed {
+		number(1)
+	}
 	return b, err
 }
 
@@ -164,6 +167,7 @@ func decodeRecord(data []byte) (*record, error) {
 		name := string(d.text())
 		r.Header[name] = append(r.Header[name], string(d.text()))
 	}
+	r.renewed = len(d.rest) > 0 && d.number() == 1
 	if err != nil || d.failed || r.Size < int64(len(r.head)) || r.chunkBytes <= 0 || r.chunkBytes > MaxChunkBytes {
 		return nil, errNoRecord
 	}
