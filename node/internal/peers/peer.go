@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -136,7 +137,7 @@ func (p *state) DoInto(ctx context.Context, r *transport.Request, resp *transpor
 		at = time.Now()
 	}
 	replies := p.breaker.replies.Load()
-	return p.note(r, resp, p.client.Exchange(ctx, r, resp), at, replies)
+	return p.note(r, resp, withoutCause(ctx, p.client.Exchange(ctx, r, resp)), at, replies)
 }
 
 // DoAll is Do for requests that are sent together: see transport.Client.ExchangeAll.
@@ -145,9 +146,22 @@ func (p *state) DoAll(ctx context.Context, calls []transport.Call) {
 	p.client.ExchangeAll(ctx, calls)
 	for i := range calls {
 		if c := &calls[i]; c.Sent {
-			c.Err = p.note(&c.Request, &c.Response, c.Err, at, replies)
+			c.Err = p.note(&c.Request, &c.Response, withoutCause(ctx, c.Err), at, replies)
 		}
 	}
+}
+
+// withoutCause returns the error of a request, or that of ctx if the caller has ended ctx with a
+// cause of its own. A request fails with that cause, which may be any error, even that of a refused
+// connection to the origin. It says nothing about the peer.
+func withoutCause(ctx context.Context, err error) error {
+	switch {
+	case err == nil || ctx.Err() == nil || context.Cause(ctx) == ctx.Err(): //nolint:errorlint // a cause may wrap it
+		return err
+	case errors.Is(err, transport.ErrNotSent):
+		return fmt.Errorf("%w: %w", transport.ErrNotSent, ctx.Err())
+	}
+	return ctx.Err()
 }
 
 // note notes the outcome of a request, and returns err. The request was sent at a time, after so
@@ -193,6 +207,7 @@ func (p *Peer) Send(ctx context.Context, r transport.Request) (transport.Respons
 		defer client.Close()
 	}
 	resp, err := client.Do(ctx, r)
+	err = withoutCause(ctx, err)
 	p.noteRefusal(err)
 	ObserveReply(p.set.cfg.Clock, &resp)
 	return resp, err

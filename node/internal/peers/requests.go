@@ -1,6 +1,8 @@
 package peers
 
 import (
+	"context"
+	"errors"
 	"sync/atomic"
 
 	"github.com/p2pcache/p2pcache/transport"
@@ -55,9 +57,9 @@ func (s *Set) forgetCounts(group string) {
 	}
 }
 
-// Count counts a request of Send for a group, unless that is empty.
+// Count counts a request of Send for a group, unless that is empty or the caller has cancelled it.
 func (p *state) Count(group string, resp *transport.Response, err error) {
-	if group == "" {
+	if group == "" || errors.Is(err, context.Canceled) {
 		return
 	}
 	if counts := p.counts(group); err != nil {
