@@ -55,7 +55,7 @@ func TestRequestsArriveAsTheyWereSent(t *testing.T) {
 		{Op: transport.Get, Group: "g", Key: "k", Peer: true, CachedOnly: true},
 		{Op: transport.Get, Group: "g", Key: "k", CachedOnly: true},
 		{Op: transport.Get, Group: "g", Key: "k", Peer: true, Sender: 1},
-		{Op: transport.Get, Group: "g", Key: "k", Peer: true, Sender: math.MaxUint64, Wants: 1 << 63, Nested: true, Waited: time.Second},
+		{Op: transport.Get, Group: "g", Key: "k", Peer: true, Sender: math.MaxUint64, Wants: 1 << 63, Nested: true, Waited: time.Second, Hint: 255},
 		{Op: transport.RemovePrefix, Group: "g", Key: "user:42/ +&=?ü"},
 		{Op: transport.RemovePrefix, Group: "g", Key: "..", Peer: true, Version: 7},
 		{Op: transport.Set, Group: "g", Key: "k", Value: []byte("v")},
@@ -80,7 +80,7 @@ func TestRequestsArriveAsTheyWereSent(t *testing.T) {
 		{Op: transport.Remove, Group: "g", Key: "k", Peer: true, Version: 7},
 		{Op: transport.GetMany, Group: "g", Keys: []string{"a", "", "\xff/\x00"}},
 		{Op: transport.GetMany, Group: "g", Keys: []string{"a"}, Peer: true, CachedOnly: true},
-		{Op: transport.GetMany, Group: "g", Keys: []string{"a"}, Peer: true, Sender: 1, Wants: 2, Sent: 3, Nested: true, Waited: time.Microsecond},
+		{Op: transport.GetMany, Group: "g", Keys: []string{"a"}, Peer: true, Sender: 1, Wants: 2, Sent: 3, Nested: true, Waited: time.Microsecond, Hint: 1},
 		{Op: transport.Purge, Group: "g"},
 		{Op: transport.Purge, Group: "g", Peer: true},
 	}
