@@ -173,6 +173,31 @@ func TestAReplicaThatIsPushedOutByALateGroupMissesNoWrite(t *testing.T) {
 	})
 }
 
+// n0 reads its clock during a pause, and so sees many short ones. n1 takes over meanwhile, and dies
+// with its log.
+func TestShortPausesInARowCountAsAnAbsence(t *testing.T) {
+	playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+		key, other := s.ownedBy(0)[:1], s.ownedBy(1)[0]
+		const short, pauses = time.Second, 8
+		s.pause(s.members[0], pause{lasts: pauses*short + short/2})
+		var all sync.WaitGroup
+		for i := range time.Duration(pauses) {
+			all.Go(func() {
+				time.Sleep((i + 1) * short)
+				ctx, cancel := context.WithTimeout(s.t.Context(), time.Millisecond)
+				defer cancel()
+				_, _ = s.group(0, "kept").Get(ctx, other) // a miss reads the clock
+			})
+		}
+		time.Sleep(5 * short)
+		s.must(s.group(1, "loaded").Remove(s.t.Context(), key...))
+		s.kill(s.members[1])
+		all.Wait()
+		time.Sleep(5 * time.Second)
+		s.want(0, "loaded", key, "1")
+	})
+}
+
 // judged runs a history with the groups of a seed. The model judges its answers.
 func judged(t *testing.T, seed uint64, size int, run func(*simulation, []*member)) {
 	t.Helper()

@@ -57,11 +57,12 @@ const (
 type doubt struct {
 	suspects map[ID]suspect // whose logs are missing
 
-	pausedAt  time.Time // when a long pause began; zero if there was none
-	wokeAt    time.Time
-	replaced  bool // a member has said that it took over this member's keys
-	witnessed bool
-	vouched   bool
+	pausedAt   time.Time // when a long pause began; zero if there was none
+	absentFrom time.Time // when the last absence began, however short it was
+	wokeAt     time.Time
+	replaced   bool // a member has said that it took over this member's keys
+	witnessed  bool
+	vouched    bool
 
 	since       time.Time // when it began to hide values; zero if it hides none
 	loss        loss      // the caller resets it
@@ -79,7 +80,7 @@ func (s *state) beginAbsence(from, now time.Time) {
 	if told := from.Equal(now); d.witnessed || !s.behind && d.since.IsZero() && (!told || len(d.suspects) == 0) {
 		d.suspects, d.pausedAt, d.replaced, d.witnessed = nil, time.Time{}, false, false
 	}
-	d.vouched = false
+	d.vouched, d.absentFrom = false, from
 	if d.wokeAt = now; d.pausedAt.IsZero() && now.Sub(from) >= longPauses*s.Pause {
 		d.pausedAt = from
 	}

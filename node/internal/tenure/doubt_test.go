@@ -138,6 +138,39 @@ func TestValuesAreDroppedIfTheirLastOwnerIsGoneWithItsLog(t *testing.T) {
 	}
 }
 
+// Each pause is too short for a write to succeed without the member.
+func TestShortPausesCountTogetherOnlyIfTheMemberHasHardlyRunBetweenThem(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		runs    time.Duration
+		answers bool // the other member, between the pauses
+		loses   bool
+	}{
+		{"in a row", step, false, true},
+		{"far apart", term, false, false},
+		{"with an answer between", 4 * step, true, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c, all := newCluster(t, 2)
+			all[1].deafTo[all[0].ID] = !tt.answers
+			for i := range 3 {
+				if i > 0 {
+					c.run(tt.runs)
+				}
+				began := c.now
+				all[0].stopped = true
+				c.run(term)
+				c.wake(all[0], began)
+			}
+			all[1].dead, all[0].SuspectedAt = true, c.now
+			c.until("the round is over", term, isCurrent(all[0]))
+			if loses := all[0].Loss() == tenure.LoseAll; loses != tt.loses {
+				t.Errorf("it drops its values: %v, want %v", loses, tt.loses)
+			}
+		})
+	}
+}
+
 func TestValuesAreHiddenUntilASilentOwnerAnswers(t *testing.T) {
 	c, all := doubting(t, func(m *member) { m.stopped = true })
 	c.never("it serves or drops what it holds", time.Minute, func() bool { return !all[0].Doubts() || all[0].Loss() != tenure.NoLoss })

@@ -26,7 +26,13 @@ func (s *state) meet(now time.Time) {
 }
 
 // paused notes that the process did not run from one time until now.
+//
+// Pauses in a row count as one if the member has hardly run between them, and still lacks answers.
+// Those who have not answered may not have heard of it since the first one began.
 func (s *state) paused(from, now time.Time) {
+	if d := &s.doubt; s.behind && s.ticked.Sub(d.wokeAt) < s.Pause {
+		from = d.absentFrom
+	}
 	s.ticked = now
 	for _, m := range s.members {
 		m.confirmation.silent, m.confirmation.objecting = 0, 0
