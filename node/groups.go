@@ -45,6 +45,7 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	n.snapshots.Add(&g.snapshot)
 	g.members.Open()
 	g.loans.Open()
+	g.broadcast.MakeRefused()
 	g.noteView() // it may have changed before the node had the group
 	n.handoff.ViewChanged()
 	g.tenure.Open()

@@ -50,7 +50,7 @@ var mayImport = map[string][]string{
 // innerImports lists the packages of this module that each package in node/internal imports itself.
 var innerImports = map[string]string{
 	"advertise": "task",
-	"broadcast": "handoff hlc lend lru order peers snapshot task tenure transport",
+	"broadcast": "flight handoff hlc lend lru order peers snapshot task tenure transport",
 	"copies":    "expiry flight hashring hlc lend lru order peers tenure transport",
 	"expiry":    "flight hlc lru",
 	"flight":    "cpu hlc lru",

@@ -87,6 +87,9 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	}
 	n.clock.Observe(r.Sent) // so that the version of a write is above all that its writer knows
 	g, ok := n.groups.find(r.Group)
+	if !ok && n.broadcast.NoteRefused(&r) {
+		g, ok = n.groups.find(r.Group)
+	}
 	switch {
 	case !ok && r.Peer && r.Group == identityGroup:
 		return n.identify()

@@ -136,6 +136,26 @@ func TestASetIsNotKeptIfALaterWriteCameBeforeTheGroupWasMade(t *testing.T) {
 	}
 }
 
+func TestAHandOverIsNotKeptIfItsRemovalCameBeforeTheGroupWasMade(t *testing.T) {
+	for op, removed := range map[transport.Op]string{transport.Remove: "a/old", transport.RemovePrefix: "a/", transport.Purge: ""} {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes := s.start(1)
+			addr, at := nodes[0].Self().HTTPAddr, uint64(time.Now().UnixNano())|1
+			if code := s.send(addr, transport.Request{Op: op, Key: removed, Version: at, Sent: at}); code != transport.UnknownGroup {
+				t.Fatalf("%v without the group: %v", op, code)
+			}
+			g := nodetest.Group(t, nodes, "scores", node.GroupConfig{})[0]
+			for key, version := range map[string]uint64{"a/old": at - 2, "a/new": at + 2, "b/old": at - 2} {
+				code := s.send(addr, transport.Request{Op: transport.Set, Key: key, Version: version})
+				want := key == "a/new" || key == "b/old" && op != transport.Purge
+				if _, held := g.Held(key); held != want {
+					t.Errorf("after a refused %v, the hand-over of %s: %v, held: %v", op, key, code, held)
+				}
+			}
+		})
+	}
+}
+
 // A member of an earlier release takes a second refusal of a late update for success.
 func TestAnOldMembersUpdateIsMadeHoweverLateItSeems(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {

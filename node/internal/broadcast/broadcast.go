@@ -34,7 +34,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Node is what the groups of a member share. Its fields must be set.
+// Node is what the groups of a member share. Its exported fields must be set.
 type Node struct {
 	Peers   *peers.Set
 	Tenure  *tenure.Node
@@ -42,6 +42,9 @@ type Node struct {
 
 	IsSealed  func() bool // the member has left, and stores nothing any more
 	IsOffRing func() bool // others do not see the member on the ring
+
+	// These are apart, so that many removals of single keys do not push out a purge.
+	refusedKeys, refusedPrefixes refusals
 }
 
 // Group spreads the writes of one cache group. Its exported fields must be set, and not changed

@@ -1,0 +1,86 @@
+package broadcast
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// A member that lacks a group refuses a removal, and the remover goes on without it. But an older
+// entry may be on its way to that member, and arrive after it has made the group. So the member
+// keeps such removals for as long as a group would, and a new group begins by making them.
+
+const (
+	// maxRefusedBytes bounds a list of refusals. That is room for about 2,000 short keys.
+	maxRefusedBytes = 256 << 10
+
+	// refusalBytes is what a refusal takes besides its group's name and its key.
+	refusalBytes = 96
+)
+
+type refusal struct {
+	tenure.Write
+	group string
+	at    time.Time
+}
+
+func (r refusal) size() int { return refusalBytes + len(r.group) + len(r.Key) }
+
+// refusals are the latest removals for groups that the member lacks. The zero value is empty.
+type refusals struct {
+	mu    sync.Mutex // guards following
+	list  []refusal  // the oldest first
+	bytes int
+}
+
+func (l *refusals) add(r refusal) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.list, l.bytes = append(l.list, r), l.bytes+r.size()
+	for l.bytes > maxRefusedBytes {
+		l.bytes -= l.list[0].size()
+		l.list[0], l.list = refusal{}, l.list[1:]
+	}
+}
+
+// of returns the removals of a group that an older entry may still follow.
+func (l *refusals) of(group string) (writes []tenure.Write) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, r := range l.list {
+		if r.group == group && time.Since(r.at) < flight.MinVersionFor {
+			writes = append(writes, r.Write)
+		}
+	}
+	return writes
+}
+
+// NoteRefused notes a request for a group that the member lacks, and reports whether it is another
+// member's removal. The caller must then look for the group again: if that was made meanwhile,
+// MakeRefused may have missed the removal.
+func (n *Node) NoteRefused(r *transport.Request) bool {
+	many := r.Op == transport.RemovePrefix || r.Op == transport.Purge
+	if !r.Peer || r.Version == 0 || !many && r.Op != transport.Remove {
+		return false
+	}
+	list, w := &n.refusedKeys, tenure.Write{Version: r.Version, Prefix: many}
+	if many {
+		list = &n.refusedPrefixes
+	}
+	if r.Op != transport.Purge {
+		w.Key = strings.Clone(r.Key)
+	}
+	list.add(refusal{w, strings.Clone(r.Group), time.Now()})
+	return true
+}
+
+// MakeRefused makes the removals that came before the member had the group. Call it once requests
+// find the group, and before it takes over any key.
+func (g *Group) MakeRefused() {
+	g.Learn(g.Context, slices.Concat(g.refusedPrefixes.of(g.Cache.Name), g.refusedKeys.of(g.Cache.Name)))
+}
