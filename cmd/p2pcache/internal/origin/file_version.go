@@ -75,7 +75,7 @@ func digestOf(ctx context.Context, file io.ReaderAt, size int64) (uint64, error)
 	sum, block := xxhash.New(), make([]byte, length)
 	for offset := int64(0); offset < size && ctx.Err() == nil; offset += step {
 		n, err := file.ReadAt(block, offset)
-		if err != nil && err != io.EOF { //nolint:errorlint // as io.ReaderAt defines it
+		if err != nil && err != io.EOF {
 			return 0, err
 		}
 		_, _ = sum.Write(block[:n]) // it never fails
