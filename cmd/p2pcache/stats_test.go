@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 // statsOf returns what the command stats prints of a cluster.
@@ -41,6 +42,22 @@ MEMBER  WRITES  UNKNOWN  P50    P99    REVOKED  LEASE-WAITS
 a       1,200   2        500µs  990µs  30       4
 b       1,200   2        500µs  990µs  30       4
 all     2,400   4        500µs  990µs  60       8
+`
+	if got := statsOf(t, doc); !strings.HasSuffix(got, want) {
+		t.Errorf("got\n%s\nwant at the end:%s", got, want)
+	}
+}
+
+func TestStatsHasATableOfDownloads(t *testing.T) {
+	stats := &pages.Stats{Groups: []pages.GroupStats{
+		{Name: "files", Gets: map[node.Source]uint64{node.SourcePeer: 7}, Downloads: &pages.Downloads{Bytes: 3 << 20, Failures: 2}},
+		{Name: "notes"},
+	}}
+	doc := pages.Cluster{Members: []pages.MemberStats{{Member: pages.Member{Name: "a"}, Stats: stats}, {Member: pages.Member{Name: "silent"}}}}
+	const want = `
+
+MEMBER  GROUP  DOWNLOADS  SENT    FAILED
+a       files  7          3.0MiB  2
 `
 	if got := statsOf(t, doc); !strings.HasSuffix(got, want) {
 		t.Errorf("got\n%s\nwant at the end:%s", got, want)

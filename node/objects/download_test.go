@@ -200,6 +200,31 @@ func TestEachWayToReadAnObjectIsOneGet(t *testing.T) {
 	}
 }
 
+func TestAnObjectThatIsRefusedWholeAndThenOpenedIsOneGet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg := new(bucket).config()
+		cfg.Stat = func(context.Context, string) (objects.Info, error) {
+			return objects.Info{Size: objects.MaxWholeBytes + 1, Version: "1"}, nil
+		}
+		w := watch(t, cfg)
+		for _, key := range []string{"opened", "given up"} {
+			if _, err := w.Get(t.Context(), "files", key); !objects.NeedsOpen(err) {
+				t.Fatal(err)
+			}
+		}
+		o, err := objects.OpenThrough(t.Context(), w, "files", "opened")
+		if err != nil {
+			t.Fatal(err)
+		}
+		o.Close()
+		time.Sleep(time.Minute)
+		if got, want := counted(w.Group), "2 gets, 2 misses, 0 writes, 0 bytes"; got != want {
+			t.Errorf("%s, want %s", got, want)
+		}
+		w.wantFailures(t, 0)
+	})
+}
+
 func TestADownloadThatLoadsOnlyItsLastChunkIsNoHit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bucket

@@ -61,10 +61,27 @@ func (g *Group) getWhole(ctx context.Context, key string) (v node.Value, err err
 	if err == nil {
 		d.Sent(len(v.Data))
 	}
-	if !NeedsOpen(err) { // else the client goes on with the Info
+	if NeedsOpen(err) {
+		g.park(d)
+	} else {
 		d.end(err)
 	}
 	return v, err
+}
+
+// parkFor is how long a client may take to ask for the Info of an object that it cannot get whole.
+const parkFor = time.Second
+
+// park keeps a download for its client's next request, which is for the Info. That one would look
+// like a hit, even if the Info was loaded for this download.
+func (g *Group) park(d *download) {
+	if _, taken := g.parked.LoadOrStore(d.key, d); !taken {
+		time.AfterFunc(parkFor, func() {
+			if g.parked.CompareAndDelete(d.key, d) {
+				d.end(nil)
+			}
+		})
+	}
 }
 
 // servePart answers a client of OpenThrough. Nothing tells which of its requests belong together.
@@ -73,11 +90,18 @@ func (g *Group) servePart(ctx context.Context, object, key string) (node.Value, 
 	ctx, d := g.beginDownload(ctx, object)
 	v, err := g.getPart(ctx, key)
 	if !isInfoKey(key) {
-		d.Sent(len(v.Data))
+		if d.Sent(len(v.Data)); isFailure(err) {
+			d.end(err)
+		}
+		return v, err
 	}
-	if isInfoKey(key) || isFailure(err) {
-		d.end(err)
+	if parked, ok := g.parked.LoadAndDelete(object); ok {
+		d = parked.(*download)
 	}
+	if r, _ := decodeRecord(v.Data); r != nil {
+		d.Sent(len(r.head))
+	}
+	d.end(err)
 	return v, err
 }
 

@@ -19,6 +19,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -99,6 +100,8 @@ type Group struct {
 	made  chan struct{} // closed when parts is set; members may ask for a key before that
 
 	times atomic.Pointer[node.Times] // with TTL as that of an Info
+
+	parked sync.Map // of *download, by the object's key: see park
 }
 
 // NewGroup makes a group of objects on a node. It fails like node.Node.NewGroup. Clients of the
