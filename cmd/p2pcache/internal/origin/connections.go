@@ -1,6 +1,8 @@
 package origin
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"net"
 	"net/http"
 	"net/url"
@@ -41,6 +43,7 @@ const (
 type transport struct {
 	age   time.Duration
 	proxy func(*http.Request) (*url.URL, error)
+	roots *x509.CertPool // if nil, those of the system
 
 	mu      sync.Mutex // guards the fields below
 	current *http.Transport
@@ -83,6 +86,9 @@ func (t *transport) replaceLocked() {
 		t.current.CloseIdleConnections()
 	}
 	t.current, t.began = newTransport(t.proxy), time.Now()
+	if t.roots != nil {
+		t.current.TLSClientConfig = &tls.Config{RootCAs: t.roots}
+	}
 }
 
 func newTransport(proxy func(*http.Request) (*url.URL, error)) *http.Transport {

@@ -3,15 +3,18 @@ package origin
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
 	"net/url"
+	"os"
 	"regexp"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
 
 const (
@@ -19,14 +22,9 @@ const (
 	defaultRegion = "us-east-1"
 )
 
-var (
-	// s3Name matches the names of buckets and regions. Old buckets and other stores allow more than
-	// Amazon does for a new bucket.
-	s3Name = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,254}$`)
-
-	// hostLabel matches the names of buckets that a wildcard certificate covers.
-	hostLabel = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,62}$`)
-)
+// s3Name matches the names of buckets and regions. Old buckets and other stores allow more than
+// Amazon does for a new bucket.
+var s3Name = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,254}$`)
 
 // parseS3 returns the origin for a bucket: an HTTP service whose requests are signed. It reads the
 // AWS settings of the environment and their files, and does not use the network.
@@ -43,22 +41,42 @@ func parseS3(c Config) (Origin, error) {
 	if err != nil {
 		return nil, err
 	}
-	if c, err = c.withAWSSettings(); err != nil {
-		return nil, err
-	}
-	base, err := c.bucketURL(bucket)
+	// Without a provider, the SDK would choose one, and that may need DNS.
+	settings, err := loadAWSConfig(context.Background(), c.Region, aws.AnonymousCredentials{})
 	if err != nil {
 		return nil, err
 	}
-	s, err := newService(c, base+"/"+path)
+	if c, err = c.withAWSSettings(settings); err != nil {
+		return nil, err
+	}
+	return newS3Service(c, settings, bucket, path)
+}
+
+// newS3Service returns the service for the objects of a bucket that have a path.
+func newS3Service(c Config, settings aws.Config, bucket, path string) (Origin, error) {
+	store, err := c.store()
+	if err != nil {
+		return nil, err
+	}
+	t := &s3Transport{bucket: bucket, region: c.Region, credentials: s3Credentials{region: c.Region}}
+	t.client = newS3Client(c, settings, t)
+	base, err := c.bucketURL(t.client.Options(), bucket)
+	if err != nil {
+		return nil, err
+	}
+	s, err := newService(c, strings.TrimRight(base.String(), "/")+"/"+path)
 	if err != nil {
 		return nil, err
 	}
 	if s.header.Get("Authorization") != "" {
 		return nil, errors.New(`header "Authorization": set by p2pcache itself for S3: take it out`)
 	}
-	s.id = s3ID(cmp.Or(strings.TrimSpace(c.Endpoint), amazonEndpoint(c.Region)), bucket, path)
-	s.client.Transport = newS3Transport(s)
+	if s.connections.roots, err = trustedRoots(settings); err != nil {
+		return nil, err
+	}
+	s.id = s3ID(store, bucket, path)
+	t.root, t.header, t.next, t.isNotFound = strings.TrimRight(base.Path, "/")+"/", s.header, s.connections, s.isNotFound
+	s.client.Transport = t
 	return s, nil
 }
 
@@ -99,12 +117,7 @@ func loadAWSConfig(ctx context.Context, region string, credentials aws.Credentia
 }
 
 // withAWSSettings fills in the region and the endpoint, if the options do not give them.
-func (c Config) withAWSSettings() (Config, error) {
-	// Without a provider, the SDK would choose one, and that may need DNS.
-	cfg, err := loadAWSConfig(context.Background(), c.Region, aws.AnonymousCredentials{})
-	if err != nil {
-		return c, err
-	}
+func (c Config) withAWSSettings(cfg aws.Config) (_ Config, err error) {
 	if c.Region = cmp.Or(cfg.Region, defaultRegion); !s3Name.MatchString(c.Region) {
 		return c, fmt.Errorf("region is %q: want a name such as eu-west-1", c.Region)
 	}
@@ -115,6 +128,15 @@ func (c Config) withAWSSettings() (Config, error) {
 	} else if c.Endpoint == "" {
 		return c, errors.New("endpoint: its variable is empty")
 	}
+	if c.Endpoint == "" {
+		return c, nil
+	}
+	c.Endpoint = strings.TrimSpace(c.Endpoint)
+	u, err := url.Parse(c.Endpoint)
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || strings.ContainsAny(c.Endpoint, "?#{}") {
+		return c, errors.New("endpoint: want https://HOST or http://HOST:PORT, without credentials")
+	}
+	c.Endpoint = strings.TrimRight(u.String(), "/")
 	return c, nil
 }
 
@@ -142,29 +164,71 @@ func configuredEndpoint(cfg aws.Config) string {
 	return ""
 }
 
-// bucketURL returns the URL of a bucket, without a slash at its end.
-func (c Config) bucketURL(bucket string) (string, error) {
-	u, err := url.Parse(cmp.Or(strings.TrimSpace(c.Endpoint), amazonEndpoint(c.Region)))
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || strings.ContainsAny(c.Endpoint, "?#{}") {
-		return "", errors.New("endpoint: want https://HOST or http://HOST:PORT, without credentials")
+// trustedRoots returns the system's certificates and those of the CA bundle in the AWS settings, or
+// nil if there is no bundle.
+func trustedRoots(cfg aws.Config) (*x509.CertPool, error) {
+	var path string
+	for _, source := range cfg.ConfigSources {
+		switch s := source.(type) {
+		case awsconfig.EnvConfig:
+			path = cmp.Or(path, s.CustomCABundle)
+		case awsconfig.SharedConfig:
+			path = cmp.Or(path, s.CustomCABundle)
+		}
 	}
-	pathStyle := c.Endpoint != "" || !hostLabel.MatchString(bucket)
-	if c.PathStyle != nil {
-		pathStyle = *c.PathStyle
+	if path == "" {
+		return nil, nil
 	}
-	if pathStyle {
-		return strings.TrimRight(u.String(), "/") + "/" + bucket, nil
+	bundle, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("AWS settings: %w", err)
 	}
-	if net.ParseIP(u.Hostname()) != nil {
-		return "", errors.New("path-style: false needs an endpoint with a host name, not an IP address")
+	roots, err := x509.SystemCertPool()
+	if err != nil {
+		roots = x509.NewCertPool()
 	}
-	u.Host = bucket + "." + u.Host
-	return strings.TrimRight(u.String(), "/"), nil
+	roots.AppendCertsFromPEM(bundle) // the SDK has refused a bundle without certificates
+	return roots, nil
 }
 
-func amazonEndpoint(region string) string {
-	if strings.HasPrefix(region, "cn-") {
-		return "https://s3." + region + ".amazonaws.com.cn"
+// usesPathStyle reports whether the bucket must be in the path. If not, Amazon's rules still put it
+// there if its name is not fit for a host.
+func (c Config) usesPathStyle() bool {
+	if c.PathStyle != nil {
+		return *c.PathStyle
 	}
-	return "https://s3." + region + ".amazonaws.com"
+	return c.Endpoint != ""
+}
+
+// bucketURL returns the URL of a bucket for a client with these options.
+func (c Config) bucketURL(o s3.Options, bucket string) (*url.URL, error) {
+	if c.Endpoint != "" && !o.UsePathStyle { // the SDK would ignore the option for some names
+		u, _ := url.Parse(c.Endpoint) // withAWSSettings has checked it
+		if net.ParseIP(u.Hostname()) != nil {
+			return nil, errors.New("path-style: false needs an endpoint with a host name, not an IP address")
+		}
+		u.Host = bucket + "." + u.Host
+		return u, nil
+	}
+	endpoint, err := o.EndpointResolverV2.ResolveEndpoint(context.Background(), s3.EndpointParameters{
+		Bucket: &bucket, Region: &o.Region, Endpoint: o.BaseEndpoint, ForcePathStyle: &o.UsePathStyle,
+		UseFIPS:      new(o.EndpointOptions.UseFIPSEndpoint == aws.FIPSEndpointStateEnabled),
+		UseDualStack: new(o.EndpointOptions.UseDualStackEndpoint == aws.DualStackEndpointStateEnabled),
+	})
+	if err != nil {
+		return nil, fmt.Errorf("no URL for the bucket: %w", err)
+	}
+	return &endpoint.URI, nil
+}
+
+// store returns the endpoint that tells this store from others. Amazon has one for each partition.
+func (c Config) store() (string, error) {
+	if c.Endpoint != "" {
+		return c.Endpoint, nil
+	}
+	endpoint, err := s3.NewDefaultEndpointResolverV2().ResolveEndpoint(context.Background(), s3.EndpointParameters{Region: &c.Region})
+	if err != nil {
+		return "", fmt.Errorf("region is %q: want a name such as eu-west-1", c.Region)
+	}
+	return endpoint.URI.String(), nil
 }

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
 	"github.com/aws/aws-sdk-go-v2/credentials/processcreds"
 	"golang.org/x/sync/singleflight"
@@ -18,6 +20,9 @@ import (
 // minSourceAge is how long a source of credentials is used even if S3 rejects them. Choosing it
 // again may run a program or call a service.
 const minSourceAge = 10 * time.Second
+
+// invalidCredentialsCodes are the error codes which say that credentials are expired or invalid.
+var invalidCredentialsCodes = []string{"ExpiredToken", "InvalidAccessKeyId", "InvalidSecurity", "InvalidToken", "TokenRefreshRequired"}
 
 // s3Credentials gets credentials from the usual sources of the AWS SDK. It chooses the source at
 // the first request, so that a start does not depend on the network. It is safe for concurrent use.
@@ -83,6 +88,33 @@ func (c *s3Credentials) choose() (any, error) {
 	}
 	c.source.Store(source)
 	return source, nil
+}
+
+// refused notes that S3 has refused a request. Credentials are dropped only if they are of no use,
+// because their source may be down. A missing key can cause AccessDenied, and a proxy that rewrites
+// a path can cause SignatureDoesNotMatch.
+func (c *s3Credentials) refused(used aws.Credentials, code string) {
+	switch {
+	case !used.HasKeys(), slices.Contains(invalidCredentialsCodes, code), code == "SignatureDoesNotMatch" && !used.CanExpire:
+		c.reset()
+	case strings.HasPrefix(used.Source, "SharedConfigCredentials"):
+		c.resetIfReplaced(used)
+	}
+}
+
+// resetIfReplaced is reset, but only if the files now have other keys than those that were used.
+func (c *s3Credentials) resetIfReplaced(used aws.Credentials) {
+	source := c.source.Load()
+	if source == nil || time.Since(source.chosen) < minSourceAge ||
+		!c.source.CompareAndSwap(source, &credentialSource{provider: source.provider, chosen: time.Now()}) {
+		return
+	}
+	cfg, _ := loadAWSConfig(context.Background(), c.region, aws.AnonymousCredentials{}) // broken files replace nothing
+	for _, settings := range cfg.ConfigSources {
+		if files, ok := settings.(awsconfig.SharedConfig); ok && files.Credentials.HasKeys() && files.Credentials != used {
+			c.source.Store(nil)
+		}
+	}
 }
 
 // reset makes the next request read the AWS settings again, because their files may have new keys.

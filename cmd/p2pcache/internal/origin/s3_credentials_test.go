@@ -1,17 +1,21 @@
 package origin_test
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/s3test"
 	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 func withoutKeys(t *testing.T) {
@@ -52,15 +56,9 @@ func TestTheOutputOfACredentialProcessIsInNoError(t *testing.T) {
 	wantFailure(t, configured(t, origin.Config{Spec: "s3://b"}), "k", "credential_process")
 }
 
-func TestNewKeysInAFileAreUsedAfterS3RefusesTheOldOnes(t *testing.T) {
-	s3test.Setenv(t, service(t, func(w http.ResponseWriter, r *http.Request) {
-		if !strings.Contains(r.Header.Get("Authorization"), "Credential=new/") {
-			s3test.WriteError(w, http.StatusForbidden, "InvalidAccessKeyId")
-		}
-	}).URL)
-	withoutKeys(t)
-	const profile = "[default]\naws_secret_access_key=s\naws_access_key_id="
-	awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", profile+"old")
+// bucketOrigin returns the origin for the bucket of the environment, and its loader.
+func bucketOrigin(t *testing.T) (origin.Origin, node.Loader) {
+	t.Helper()
 	from, err := origin.New(origin.Config{Spec: "s3://b"}, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
@@ -69,11 +67,51 @@ func TestNewKeysInAFileAreUsedAfterS3RefusesTheOldOnes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantFailure(t, load, "k", "InvalidAccessKeyId")
-	if err := os.WriteFile(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), []byte(profile+"new"), 0o600); err != nil {
-		t.Fatal(err)
+	return from, load
+}
+
+func TestNewKeysInAFileAreUsedAfterS3RefusesTheOldOnes(t *testing.T) {
+	for _, code := range []string{"InvalidAccessKeyId", "SignatureDoesNotMatch", "AccessDenied"} {
+		s3test.Setenv(t, service(t, func(w http.ResponseWriter, r *http.Request) {
+			if !strings.Contains(r.Header.Get("Authorization"), "Credential=new/") {
+				s3test.WriteError(w, http.StatusForbidden, code)
+			}
+		}).URL)
+		withoutKeys(t)
+		const profile = "[default]\naws_secret_access_key=s\naws_access_key_id="
+		awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", profile+"old")
+		from, load := bucketOrigin(t)
+		wantFailure(t, load, "k", code)
+		if err := os.WriteFile(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), []byte(profile+"new"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		origin.AgeCredentials(from)
+		wantFailure(t, load, "k", code)
+		wantData(t, load, "k", "")
 	}
-	origin.AgeCredentials(from)
-	wantFailure(t, load, "k", "InvalidAccessKeyId")
-	wantData(t, load, "k", "")
+}
+
+func TestCredentialsAreDroppedOnlyIfS3CallsThemInvalid(t *testing.T) {
+	s3test.Setenv(t, service(t, func(w http.ResponseWriter, r *http.Request) {
+		if code := strings.TrimPrefix(r.URL.Path, "/b/"); code != "k" {
+			s3test.WriteError(w, http.StatusForbidden, code)
+		}
+	}).URL)
+	withoutKeys(t)
+	var issued atomic.Int64
+	t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", service(t, func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"AccessKeyId": "id%d", "SecretAccessKey": "s", "Token": "t", "Expiration": %q}`,
+			issued.Add(1), time.Now().Add(6*time.Hour).Format(time.RFC3339))
+	}).URL)
+	for code, want := range map[string]int64{"AccessDenied": 1, "KeyTooLongError": 1, "SignatureDoesNotMatch": 1, "ExpiredToken": 2} {
+		issued.Store(0)
+		from, load := bucketOrigin(t)
+		wantData(t, load, "k", "")
+		origin.AgeCredentials(from)
+		wantFailure(t, load, code, code)
+		wantData(t, load, "k", "")
+		if issued.Load() != want {
+			t.Errorf("%s: credentials were issued %d times, want %d", code, issued.Load(), want)
+		}
+	}
 }

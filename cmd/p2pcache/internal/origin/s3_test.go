@@ -72,7 +72,7 @@ func TestAnS3Server(t *testing.T) {
 			}
 		}
 	})
-	t.Run("passes on a signed range", func(t *testing.T) {
+	t.Run("passes on a range", func(t *testing.T) {
 		header := http.Header{"Range": {"bytes=1-3"}, "If-None-Match": {`"other"`}}
 		if status, body, err := origin.Ask(t.Context(), origin.Config{Spec: bucket}, "secret", header); status != 206 || body != "ecr" {
 			t.Errorf("got %d %q, %v; want 206 and three bytes", status, body, err)
@@ -113,9 +113,16 @@ func TestTheURLOfAnObject(t *testing.T) {
 		config          origin.Config
 		env, file, want string
 	}{
-		{config: origin.Config{Spec: "s3://b"}, env: "AWS_REGION=", want: "https://b.s3.us-east-1.amazonaws.com/a/k"},
-		{config: origin.Config{Spec: "s3://b/p/"}, env: "AWS_REGION=eu-west-1", want: "https://b.s3.eu-west-1.amazonaws.com/p/a/k"},
+		{config: origin.Config{Spec: "s3://bkt"}, env: "AWS_REGION=", want: "https://bkt.s3.us-east-1.amazonaws.com/a/k"},
+		{config: origin.Config{Spec: "s3://bkt/p/"}, env: "AWS_REGION=eu-west-1", want: "https://bkt.s3.eu-west-1.amazonaws.com/p/a/k"},
 		{config: origin.Config{Spec: "s3://b.c/{group}", Region: "cn-north-1"}, want: "https://s3.cn-north-1.amazonaws.com.cn/b.c/g/a/k"},
+		{config: origin.Config{Spec: "s3://bkt", Region: "eusc-de-east-1"}, want: "https://bkt.s3.eusc-de-east-1.amazonaws.eu/a/k"},
+		{config: origin.Config{Spec: "s3://bkt", Region: "us-iso-east-1"}, want: "https://bkt.s3.us-iso-east-1.c2s.ic.gov/a/k"},
+		{config: origin.Config{Spec: "s3://b--use1-az4--x-s3"}, want: "https://b--use1-az4--x-s3.s3express-use1-az4.us-east-1.amazonaws.com/a/k"},
+		{config: origin.Config{Spec: "s3://bkt"}, env: "AWS_USE_FIPS_ENDPOINT=true", want: "https://bkt.s3-fips.us-east-1.amazonaws.com/a/k"},
+		{config: origin.Config{Spec: "s3://B_1", Endpoint: "http://h_1/x%20y//"}, env: "AWS_USE_FIPS_ENDPOINT=true", want: "http://h_1/x%20y/B_1/a/k"},
+		{config: origin.Config{Spec: "s3://b", Endpoint: "http://[::1]:1"}, want: "http://[::1]:1/b/a/k"},
+		{config: origin.Config{Spec: "s3://b.c", Endpoint: "https://h", PathStyle: new(false)}, want: "https://b.c.h/a/k"},
 		{config: origin.Config{Spec: "s3://b", PathStyle: new(true)}, want: "https://s3.us-east-1.amazonaws.com/b/a/k"},
 		{config: origin.Config{Spec: "s3://b", Endpoint: "http://h:1/"}, env: "AWS_ENDPOINT_URL_S3=http://s3", want: "http://h:1/b/a/k"},
 		{config: origin.Config{Spec: "s3://b", Endpoint: "${STORE}", PathStyle: new(false)}, env: "STORE=https://h", want: "https://b.h/a/k"},
@@ -155,6 +162,8 @@ func TestWrongOptionsOfABucketAreRefused(t *testing.T) {
 		{origin.Config{Spec: "s3://b", Endpoint: "http://id:hunter2@h"}, "endpoint: want"},
 		{origin.Config{Spec: "s3://b", Endpoint: "${EMPTY}"}, "empty"},
 		{origin.Config{Spec: "s3://b", Endpoint: "http://127.0.0.1", PathStyle: new(false)}, "host name"},
+		{origin.Config{Spec: "s3://bkt", Region: "a_b"}, "region"},
+		{origin.Config{Spec: "s3://no-zone--x-s3"}, "no URL for the bucket"},
 		{origin.Config{Spec: "s3://b", Slashes: origin.EncodeSlashes}, "always keeps"},
 		{origin.Config{Spec: "s3://b", Headers: map[string]string{"authorization": "hunter2"}}, "Authorization"},
 		{origin.Config{Spec: "http://h/{key}", Region: "eu-west-1"}, "only for s3://"},

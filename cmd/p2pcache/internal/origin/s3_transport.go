@@ -8,14 +8,12 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
-	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
 )
-
-// emptyBodyHash is the SHA-256 of no bytes.
-const emptyBodyHash = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"
 
 // missingKeyCodes are the error codes that a missing key can cause. S3 answers AccessDenied if the
 // caller may not list the bucket. A proxy may answer without a code.
@@ -27,25 +25,30 @@ type s3Error struct{ error }
 
 func (e s3Error) Unwrap() error { return e.error }
 
-// s3Transport signs requests without a body, and interprets S3's errors. If it returns a reply with
-// a status of isNotFound, the key is missing, and not the bucket or the right credentials. The
-// Status of a failed reply has S3's error code. It never returns a redirect, because following one
-// would sign a request for something outside the prefix.
+// s3Transport turns a GET into a GetObject of the SDK's client, and interprets S3's errors. If it
+// returns a reply with a status of isNotFound, the key is missing, and not the bucket or the right
+// credentials. The Status of a failed reply has S3's error code. It never returns a redirect,
+// because following one would sign a request for something outside the prefix.
 type s3Transport struct {
-	next        http.RoundTripper
+	client      *s3.Client
+	bucket      string
+	root        string // the path of the bucket's URL, with a slash at its end
 	region      string
+	header      http.Header // the operator's fields
+	next        http.RoundTripper
 	isNotFound  func(status int) bool
-	signer      *v4.Signer
 	credentials s3Credentials
 	throttle    throttle
 }
 
-func newS3Transport(s service) *s3Transport {
-	return &s3Transport{
-		next: s.connections, region: s.cfg.Region, isNotFound: s.isNotFound, credentials: s3Credentials{region: s.cfg.Region},
-		// Unlike other services of AWS, S3 signs the path as it is sent.
-		signer: v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true }),
-	}
+// s3Reply is a reply of S3. If it is an error, its body has been read.
+type s3Reply struct {
+	*http.Response
+	code, region string // of the error and of the bucket; "" if the reply does not say
+}
+
+func (r s3Reply) failed() bool {
+	return r.StatusCode >= http.StatusMultipleChoices && r.StatusCode != http.StatusNotModified
 }
 
 func (t *s3Transport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -57,46 +60,60 @@ func (t *s3Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, s3Error{fmt.Errorf("no credentials for S3: %w", err)}
 	}
-	if r, err = t.signed(r, credentials); err != nil {
+	call := s3Call{transport: t, request: r, credentials: credentials}
+	object := &s3.GetObjectInput{Bucket: &t.bucket, Key: new(strings.TrimPrefix(r.URL.Path, t.root))}
+	_, err = t.client.GetObject(untraced{ctx}, object, call.options)
+	switch {
+	case call.err != nil:
+		return nil, call.err
+	case call.reply.Response == nil:
 		return nil, s3Error{fmt.Errorf("signing the request: %w", err)}
+	case call.reply.failed():
+		return t.failure(call.reply, credentials)
 	}
+	return call.reply.Response, nil // for the SDK, a 304 is an error
+}
+
+// Do sends the SDK's own requests, which create the sessions of a directory bucket.
+func (t *s3Transport) Do(r *http.Request) (*http.Response, error) {
+	reply, err := t.send(r)
+	if err != nil || !reply.failed() {
+		return reply.Response, err
+	}
+	if slices.Contains(invalidCredentialsCodes, reply.code) {
+		t.credentials.reset()
+	}
+	return reply.forSDK(true), nil
+}
+
+// send sends a signed request.
+func (t *s3Transport) send(r *http.Request) (reply s3Reply, err error) {
 	sent := time.Now()
-	reply, err := t.next.RoundTrip(r)
-	if err != nil {
-		return nil, err
+	if reply.Response, err = t.next.RoundTrip(r); err != nil {
+		return s3Reply{}, err
 	}
 	t.throttle.note(reply.StatusCode, sent)
-	if reply.StatusCode < http.StatusMultipleChoices || reply.StatusCode == http.StatusNotModified {
+	if !reply.failed() {
 		return reply, nil
 	}
-	return t.failure(reply, credentials.HasKeys())
-}
-
-// signed returns a copy of r with a signature, or r itself if there are no credentials.
-func (t *s3Transport) signed(r *http.Request, credentials aws.Credentials) (*http.Request, error) {
-	if !credentials.HasKeys() {
-		return r, nil
-	}
-	r = r.Clone(r.Context())
-	r.Header.Del("Host") // r.Host has it, and the signer would sign both
-	r.Header.Set("X-Amz-Content-Sha256", emptyBodyHash)
-	return r, t.signer.SignHTTP(r.Context(), credentials, r, emptyBodyHash, "s3", t.region, time.Now())
-}
-
-// failure reads the body of a failed reply, and returns the result of RoundTrip.
-func (t *s3Transport) failure(reply *http.Response, signed bool) (*http.Response, error) {
 	body, err := io.ReadAll(io.LimitReader(reply.Body, maxDrained))
 	_ = reply.Body.Close()
 	if err != nil {
-		return nil, err // without the code, a 404 may be that of the bucket
+		return s3Reply{}, err // without the code, a 404 may be that of the bucket
 	}
-	status := reply.StatusCode
-	code, region := parseS3Error(body, reply.Header)
-	reply.Body, reply.Status = http.NoBody, fmt.Sprintf("%d %s", status, cmp.Or(code, http.StatusText(status)))
+	reply.Body = http.NoBody
+	reply.code, reply.region = parseS3Error(body, reply.Header)
+	return reply, nil
+}
+
+// failure returns the result of RoundTrip for a failed reply.
+func (t *s3Transport) failure(reply s3Reply, used aws.Credentials) (*http.Response, error) {
+	status, code, region := reply.StatusCode, reply.code, reply.region
+	reply.Status = fmt.Sprintf("%d %s", status, cmp.Or(code, http.StatusText(status)))
 	if status == http.StatusBadRequest || status == http.StatusForbidden {
-		t.credentials.reset()
+		t.credentials.refused(used, code)
 	}
-	if status == http.StatusForbidden && !signed {
+	if status == http.StatusForbidden && !used.HasKeys() {
 		reply.Status += " to a request without credentials"
 	}
 	answered := fmt.Errorf("origin answered %s", reply.Status)
@@ -108,7 +125,7 @@ func (t *s3Transport) failure(reply *http.Response, signed bool) (*http.Response
 	case status < http.StatusBadRequest, t.isNotFound(status) && !slices.Contains(missingKeyCodes, code):
 		return nil, s3Error{answered}
 	}
-	return reply, nil
+	return reply.Response, nil
 }
 
 // untraced is a context without values. The SDK's own requests must not be observed as the attempt
