@@ -1,6 +1,7 @@
 package origin
 
 import (
+	"crypto/x509"
 	"io"
 	"net/http"
 	"strings"
@@ -9,6 +10,13 @@ import (
 
 // Transport returns a transport whose connections are replaced after age.
 func Transport(age time.Duration) http.RoundTripper { return &transport{age: age} }
+
+// Trust makes an HTTP origin trust only one certificate. It must come before the first request.
+func Trust(from Origin, certificate *x509.Certificate) {
+	connections := from.(loggingOrigin).Origin.(service).connections
+	connections.roots = x509.NewCertPool()
+	connections.roots.AddCert(certificate)
+}
 
 // FilesAt returns the origin for a directory, with a clock that stands at now.
 func FilesAt(dir string, now time.Time) Origin { return files{dir, func() time.Time { return now }} }

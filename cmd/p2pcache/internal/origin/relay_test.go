@@ -1,14 +1,11 @@
 package origin_test
 
 import (
-	"encoding/pem"
 	"io"
 	"log"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -113,16 +110,15 @@ func (r *relay) drop() {
 	r.dropped = new(bool)
 }
 
-// trustServers makes the certificate of all servers of httptest a trusted one.
-func trustServers(t *testing.T) {
-	s := httptest.NewTLSServer(nil)
-	defer s.Close()
-	file := filepath.Join(t.TempDir(), "ca.pem")
-	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})
-	if err := os.WriteFile(file, ca, 0o600); err != nil {
-		t.Fatal(err)
+// trusting is configured for an origin that trusts the certificate of s, if it has one. The
+// system's roots would not do: a process reads them once, so tests would depend on their order.
+func trusting(t *testing.T, s *httptest.Server, c origin.Config) node.Loader {
+	t.Helper()
+	from, load := originOf(t, c)
+	if s.Certificate() != nil {
+		origin.Trust(from, s.Certificate())
 	}
-	t.Setenv("SSL_CERT_FILE", file)
+	return load
 }
 
 // serviceOf starts a service that speaks HTTP/1, or HTTP/2 over TLS.
@@ -152,7 +148,6 @@ func loadAll(t *testing.T, load node.Loader, key string, count int) {
 }
 
 func TestLoadsSurviveConnectionsThatGoSilent(t *testing.T) {
-	trustServers(t)
 	for name, test := range map[string]struct {
 		protocol int
 		timeout  time.Duration
@@ -178,8 +173,11 @@ func TestLoadsSurviveConnectionsThatGoSilent(t *testing.T) {
 			r := startRelay(t, s.Listener.Addr().String())
 			url := strings.Replace(s.URL, s.Listener.Addr().String(), r.Addr().String(), 1) + "/{key}"
 			// A busy machine may need more than one retry. The budget allows three for each load.
-			load := configured(t, origin.Config{Spec: url, Timeout: test.timeout, Retries: 3})
+			load := trusting(t, s, origin.Config{Spec: url, Timeout: test.timeout, Retries: 3})
 			loadAll(t, load, "before", test.underWay)
+			if t.Failed() {
+				return // no request would arrive
+			}
 			var underWay sync.WaitGroup
 			underWay.Go(func() { loadAll(t, load, "waiting", test.underWay) })
 			for range test.underWay {

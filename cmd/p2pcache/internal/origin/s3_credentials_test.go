@@ -10,12 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/s3test"
 	"github.com/p2pcache/p2pcache/internal/testenv"
-	"github.com/p2pcache/p2pcache/node"
 )
 
 func withoutKeys(t *testing.T) {
@@ -56,20 +53,6 @@ func TestTheOutputOfACredentialProcessIsInNoError(t *testing.T) {
 	wantFailure(t, configured(t, origin.Config{Spec: "s3://b"}), "k", "credential_process")
 }
 
-// bucketOrigin returns the origin for the bucket of the environment, and its loader.
-func bucketOrigin(t *testing.T) (origin.Origin, node.Loader) {
-	t.Helper()
-	from, err := origin.New(origin.Config{Spec: "s3://b"}, zerolog.Nop())
-	if err != nil {
-		t.Fatal(err)
-	}
-	load, err := from.Loader("g", limit)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return from, load
-}
-
 func TestNewKeysInAFileAreUsedAfterS3RefusesTheOldOnes(t *testing.T) {
 	for _, code := range []string{"InvalidAccessKeyId", "SignatureDoesNotMatch", "AccessDenied"} {
 		s3test.Setenv(t, service(t, func(w http.ResponseWriter, r *http.Request) {
@@ -80,7 +63,7 @@ func TestNewKeysInAFileAreUsedAfterS3RefusesTheOldOnes(t *testing.T) {
 		withoutKeys(t)
 		const profile = "[default]\naws_secret_access_key=s\naws_access_key_id="
 		awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", profile+"old")
-		from, load := bucketOrigin(t)
+		from, load := originOf(t, origin.Config{Spec: "s3://b"})
 		wantFailure(t, load, "k", code)
 		if err := os.WriteFile(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), []byte(profile+"new"), 0o600); err != nil {
 			t.Fatal(err)
@@ -105,7 +88,7 @@ func TestCredentialsAreDroppedOnlyIfS3CallsThemInvalid(t *testing.T) {
 	}).URL)
 	for code, want := range map[string]int64{"AccessDenied": 1, "KeyTooLongError": 1, "SignatureDoesNotMatch": 1, "ExpiredToken": 2} {
 		issued.Store(0)
-		from, load := bucketOrigin(t)
+		from, load := originOf(t, origin.Config{Spec: "s3://b"})
 		wantData(t, load, "k", "")
 		origin.AgeCredentials(from)
 		wantFailure(t, load, code, code)

@@ -44,6 +44,13 @@ func kept(t testing.TB, load node.Loader) node.Loader {
 
 func configured(t testing.TB, c origin.Config) node.Loader {
 	t.Helper()
+	_, load := originOf(t, c)
+	return load
+}
+
+// originOf returns the origin in c, and its loader.
+func originOf(t testing.TB, c origin.Config) (origin.Origin, node.Loader) {
+	t.Helper()
 	from, err := origin.New(c, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +59,7 @@ func configured(t testing.TB, c origin.Config) node.Loader {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return load
+	return from, load
 }
 
 // failing starts a service whose first replies fail. It counts the requests.
