@@ -121,7 +121,7 @@ func (c *s3Call) send(_ context.Context, in middleware.DeserializeInput, _ middl
 	}
 	// A proxy with a wrong clock must not spoil signatures that S3 accepts.
 	c.skewed = c.skewed || c.reply.code == "RequestTimeTooSkewed" || c.reply.code == "SignatureDoesNotMatch"
-	out.RawResponse = &smithyhttp.Response{Response: c.reply.forSDK(c.skewed)}
+	out.RawResponse = &smithyhttp.Response{Response: c.reply.forSDK(c.skewed)} //nolint:bodyclose // it is in memory
 	return out, middleware.Metadata{}, nil
 }
 

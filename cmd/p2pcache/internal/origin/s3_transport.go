@@ -89,7 +89,7 @@ func (t *s3Transport) Do(r *http.Request) (*http.Response, error) {
 // send sends a signed request.
 func (t *s3Transport) send(r *http.Request) (reply s3Reply, err error) {
 	sent := time.Now()
-	if reply.Response, err = t.next.RoundTrip(r); err != nil {
+	if reply.Response, err = t.next.RoundTrip(r); err != nil { //nolint:bodyclose // closed below, or by the caller
 		return s3Reply{}, err
 	}
 	t.throttle.note(reply.StatusCode, sent)
