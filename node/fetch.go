@@ -128,9 +128,8 @@ func (g *Group) findCopy(ctx context.Context, key string, a *flight.Answer) bool
 	if !g.loans.Renew(ctx, key) {
 		return false
 	}
-	var e lru.Entry
 	read := time.Now()
-	if !g.store.Read(key, &e) || !g.store.Answer(key, &e, a) || a.From == flight.FromStale || g.handoff.IsStray(key, &e) {
+	if e, held := g.store.Peek(key); !held || !g.store.Answer(key, &e, a) || a.From == flight.FromStale || g.handoff.IsStray(key, &e) {
 		*a = flight.Answer{}
 		return false
 	}

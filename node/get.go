@@ -165,7 +165,7 @@ func (g *Group) countHit(from flight.Source, key string) {
 // than the hit.
 func (g *Group) sampleHit(from flight.Source, key string) {
 	started := time.Now()
-	e, _ := g.store.Get(key)
+	e, _ := g.store.Peek(key)
 	g.meter.SampleHit(from, key, time.Since(started))
 	if copies.IsCopy(&e) {
 		g.loans.ReportHit(lend.Tag(e.Tag), key)

@@ -31,7 +31,7 @@ func (g *Group) missDuringRestore(ctx context.Context, since time.Time, key stri
 }
 
 func (g *Group) findRestored(ctx context.Context, key string, a *flight.Answer) bool {
-	e, held := g.store.Get(key)
+	e, held := g.store.Peek(key)
 	return held && g.serveHit(ctx, key, &e, a)
 }
 

@@ -31,7 +31,7 @@ func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Re
 	}
 	if r.Stale {
 		var resp transport.Response
-		if e, ok := g.store.Get(r.Key); ok && g.serveWithLife(&r, r.Key, &e, &resp) {
+		if e, ok := g.store.Peek(r.Key); ok && g.serveWithLife(&r, r.Key, &e, &resp) {
 			return resp
 		}
 		return notCached()

@@ -25,7 +25,7 @@ func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Respon
 	case r.Op == transport.Set && !g.view().Holds(g.Store.Hash(r.Key), g.Cache.Replicas):
 		r = removalFor(&r)
 	}
-	_, held := g.Store.Cache.Get(r.Key)
+	_, held := g.Store.Cache.Peek(r.Key)
 	version, first, err := g.apply(ctx, &r)
 	switch {
 	case err != nil:

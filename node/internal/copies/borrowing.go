@@ -138,7 +138,8 @@ func LifeOf(e *lru.Entry) time.Duration { return lend.Tag(e.Tag).Life(e.TTL) }
 // first. So no copy is served from when the removal is announced.
 func (g *Group) IsCurrent(key string, e *lru.Entry) bool {
 	return !g.cfg.Order.IsHeld(key) && g.MayServe(lend.Tag(e.Tag), func() lend.Tag {
-		if !g.cfg.Store.Read(key, e) {
+		var held bool
+		if *e, held = g.cfg.Store.Peek(key); !held {
 			return 0
 		}
 		return lend.Tag(e.Tag)
@@ -148,8 +149,8 @@ func (g *Group) IsCurrent(key string, e *lru.Entry) bool {
 // Renew reports whether the store has an entry of a key. If that is a copy whose lease has ended,
 // Renew waits a moment for the next lease.
 func (g *Group) Renew(ctx context.Context, key string) bool {
-	var e lru.Entry
-	if !g.cfg.Times().KeepsCopies() || !g.cfg.Store.Read(key, &e) {
+	e, held := g.cfg.Store.Peek(key)
+	if !held || !g.cfg.Times().KeepsCopies() {
 		return false
 	}
 	if IsCopy(&e) {

@@ -39,8 +39,10 @@ func (g *Group) LendValue(r *transport.Request, hash uint64, key string, resp *t
 		return
 	}
 	resp.Loan = uint64(g.Lend(lend.Request{From: lend.ID(r.Sender), Sent: r.Sent}, key, func() bool {
-		var e lru.Entry
-		return g.ActsAsOwner(hash) && g.cfg.Store.Read(key, &e) && e.Kind == lru.Owned && e.Version == resp.Version &&
-			!g.cfg.IsHidden(key, e.Version)
+		if !g.ActsAsOwner(hash) {
+			return false
+		}
+		e, held := g.cfg.Store.Peek(key)
+		return held && e.Kind == lru.Owned && e.Version == resp.Version && !g.cfg.IsHidden(key, e.Version)
 	}))
 }

@@ -37,7 +37,7 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 	case out.Keep != nil:
 		return t.storeLocked(s, f.hash, f.key, *out.Keep)
 	}
-	if held, ok := t.cfg.Store.Get(f.key); !ok || held.Kind != lru.Owned || held.Version < out.Version {
+	if held, ok := t.cfg.Store.Peek(f.key); !ok || held.Kind != lru.Owned || held.Version < out.Version {
 		t.cfg.Store.Remove(f.key)
 	}
 	return false
@@ -52,7 +52,7 @@ func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool
 	if e.Version < t.minVersionLocked(s, hash, key) || t.isSealed() {
 		return false
 	}
-	held, ok := t.cfg.Store.Get(key)
+	held, ok := t.cfg.Store.Peek(key)
 	if ok && held.Kind == lru.Owned && !replaces(&e, &held) {
 		return false
 	}
@@ -196,7 +196,7 @@ func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
 	if version <= t.minVersionLocked(s, hash, key) {
 		return false
 	}
-	if held, ok := t.cfg.Store.Get(key); ok && (held.Version < version || !hlc.IsWrite(held.Version)) {
+	if held, ok := t.cfg.Store.Peek(key); ok && (held.Version < version || !hlc.IsWrite(held.Version)) {
 		t.cfg.Store.Remove(key)
 	}
 	t.invalidateLocked(s, hash, key, version, func(uint64) {})
@@ -206,7 +206,7 @@ func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
 // holdsNewerLoadLocked reports whether this node holds something that was loaded, not Set, and has
 // a newer version.
 func (t *Table) holdsNewerLoadLocked(key string, version uint64) bool {
-	held, ok := t.cfg.Store.Get(key)
+	held, ok := t.cfg.Store.Peek(key)
 	return ok && held.Version > version && !hlc.IsWrite(held.Version)
 }
 
@@ -268,7 +268,7 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 		s.reloads.remove(key)
 	}
 	if !kept {
-		held, ok := t.cfg.Store.Get(key)
+		held, ok := t.cfg.Store.Peek(key)
 		return ok && held.Version == e.Version // another member has sent it already
 	}
 	for k := range s.underway {
@@ -345,7 +345,7 @@ func (t *Table) DropIf(hash uint64, key string, goes func(held lru.Entry) bool) 
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if held, ok := t.cfg.Store.Get(key); ok && goes(held) {
+	if held, ok := t.cfg.Store.Peek(key); ok && goes(held) {
 		t.cfg.Store.Remove(key)
 	}
 }
@@ -375,7 +375,7 @@ func (t *Table) State(hash uint64, key string) State {
 
 func (t *Table) stateLocked(s *shard, hash uint64, key string) State {
 	state := State{written: t.minVersionLocked(s, hash, key)}
-	if held, ok := t.cfg.Store.Get(key); ok {
+	if held, ok := t.cfg.Store.Peek(key); ok {
 		state.held = held.Version
 	}
 	return state
@@ -427,7 +427,7 @@ func (t *Table) Demote(hash uint64, key string, version uint64, linger func(*lru
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	held, ok := t.cfg.Store.Get(key)
+	held, ok := t.cfg.Store.Peek(key)
 	if !ok || held.Version != version || held.Kind != lru.Owned || s.received.mayHave(hash) {
 		return
 	}

@@ -156,7 +156,7 @@ func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found bool) {
 // clearStray drops the entry of a key that others hold, if it is of no use to them. Otherwise it
 // has the entry sent to them. It reports whether a stray is left.
 func (m *Manager) clearStray(g *Group, hash uint64, key string) (left bool) {
-	e, ok := g.Store.Get(key)
+	e, ok := g.Store.Peek(key)
 	if !ok || copies.IsCopy(&e) {
 		return false
 	}

@@ -25,7 +25,6 @@ import (
 
 // Store is what loads read of a member's entries: see package store.
 type Store interface {
-	Get(key string) (lru.Entry, bool)
 	Lookup(key string) (flight.Answer, bool)
 	Fits(key string, e lru.Entry) bool
 	IsHidden(key string, version uint64) bool

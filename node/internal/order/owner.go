@@ -133,6 +133,9 @@ func (g *Group) applyInTurn(ctx context.Context, j *job) (Item, error) {
 			// that a refusal would reveal, so it must decide.
 			return Item{}, &Refusal{NotOwner, "the key has got another owner"}
 		case same:
+			if found && refused == nil {
+				g.cfg.Store.Cache.Get(j.key) // a change that builds on the value is a use of it
+			}
 			return item, refused
 		}
 	}

@@ -88,7 +88,7 @@ func (s *Store) Set(hash uint64, r *transport.Request) (version uint64, first bo
 // one.
 func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 	issued, first := s.Flights.Invalidate(hash, key, version, func(version uint64) {
-		if held, ok := s.Cache.Get(key); !ok || held.Version < version || held.Version == version && held.Kind == lru.Hot {
+		if held, ok := s.Cache.Peek(key); !ok || held.Version < version || held.Version == version && held.Kind == lru.Hot {
 			s.Cache.Remove(key)
 		}
 	})

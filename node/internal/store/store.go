@@ -1,5 +1,9 @@
 // Package store says which of the entries that a member holds may be served, and as what. Package
 // lru keeps them, and packages flight and order write them.
+//
+// Eviction goes by the uses of entries, so one Get must be one use. Only the first look of a
+// request calls Get or Read of package lru. All later ones call Peek, as the methods here do.
+// Otherwise a key that was asked for once would look popular, and a scan would evict the hot set.
 package store
 
 import (
@@ -42,8 +46,8 @@ func (s *Store) IsTrustedValue(e *lru.Entry) bool {
 
 // Lookup returns what the store has of a key, even if that is stale.
 func (s *Store) Lookup(key string) (a flight.Answer, ok bool) {
-	var e lru.Entry
-	ok = s.Read(key, &e) && s.Answer(key, &e, &a)
+	e, ok := s.Peek(key)
+	ok = ok && s.Answer(key, &e, &a)
 	return a, ok
 }
 
@@ -85,7 +89,7 @@ func (s *Store) IsHidden(key string, version uint64) bool {
 
 // Has reports whether the store has something for a key, even if that is hidden.
 func (s *Store) Has(key string) bool {
-	_, ok := s.Get(key)
+	_, ok := s.Peek(key)
 	return ok
 }
 
@@ -102,14 +106,14 @@ func (s *Store) AwaitLogs(ctx context.Context, key string, patience time.Duratio
 
 // Previous returns the last value that a Loader has returned for a key, even if it has expired.
 func (s *Store) Previous(key string) (data []byte, ok bool) {
-	e, ok := s.Get(key)
+	e, ok := s.Peek(key)
 	return e.Value, ok && !e.Absent && e.Kind == lru.Owned && !hlc.IsWrite(e.Version) && !s.IsHidden(key, e.Version)
 }
 
 // InsteadOfError returns the expired value of a key, if that may be served now that a load has
 // failed. failed is what the Loader has set for that load.
 func (s *Store) InsteadOfError(key string, failed expiry.Mark) (a flight.Answer, ok bool) {
-	e, held := s.Get(key)
+	e, held := s.Peek(key)
 	if !held || !s.Expiry.MayReplaceError(&e, failed) || s.IsHidden(key, e.Version) {
 		return a, false
 	}
@@ -124,7 +128,7 @@ func (s *Store) MayHandOver(ctx context.Context, key string, version uint64) boo
 	if !s.Tenure.MayHandOver(ctx, version) || s.IsLongOffRing() || s.Flights.IsRemoved(key, version) {
 		return false
 	}
-	held, ok := s.Get(key)
+	held, ok := s.Peek(key)
 	return ok && held.Version == version
 }
 
