@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 )
 
@@ -33,7 +34,7 @@ type Part struct {
 
 // NewDownload begins a download. key is its name in the log and in Node.MostRequested.
 func NewDownload(g *Group, key string) *Download {
-	return &Download{group: g, key: key, began: time.Now()}
+	return &Download{group: g, key: querykey.Path(key), began: time.Now()}
 }
 
 // distance orders the sources of parts. A download is a hit only if all of its parts are.

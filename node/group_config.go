@@ -171,8 +171,8 @@ func (c GroupConfig) WithTimes(t Times) GroupConfig {
 }
 
 // Gateway is what clients outside the cluster see of a group whose keys are parts of something
-// larger, as in package objects. All functions but HasTTL must be set. They are called
-// concurrently.
+// larger, as in package objects. All functions but HasTTL and KeyWithQuery must be set. They are
+// called concurrently.
 type Gateway struct {
 	// Get and Remove answer a client's request. Its removals by prefix and its purges go to the
 	// group.
@@ -197,6 +197,11 @@ type Gateway struct {
 	// CountsDownloads makes Group.Stats and Node.MostRequested count each Download as one Get, and
 	// leave out the Gets of the group's own keys.
 	CountsDownloads bool
+
+	// KeyWithQuery returns the key for a URL with a query, which is encoded and may be empty. The
+	// other functions get that key. An error is the reason for the status 400. If KeyWithQuery is
+	// nil, all queries are refused.
+	KeyWithQuery func(path, query string) (string, error)
 
 	// ReadOnly is the reason with which a client's Set or Update is refused.
 	ReadOnly string

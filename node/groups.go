@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/copies"
@@ -185,7 +186,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.handoff.IsElsewhere,
 		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError,
 		Panicked: func(key, cause string, stack []byte) {
-			n.log.Error().Str("group", g.name).Str("key", key).Str("panic", cause).Bytes("stack", stack).Msg("loader panicked")
+			n.log.Error().Str("group", g.name).Str("key", querykey.Path(key)).Str("panic", cause).Bytes("stack", stack).Msg("loader panicked")
 		},
 	})
 }

@@ -23,7 +23,7 @@ var (
 	}
 	inStore      = []string{"lru", "lru/internal/policy", "internal/cpu"}
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/lag", "membership/internal/pb"}
-	inNode       = slices.Concat([]string{"node", "node/internal/", "hashring"}, inStore, inTransport, inMembership)
+	inNode       = slices.Concat([]string{"node", "node/internal/", "hashring", "internal/querykey"}, inStore, inTransport, inMembership)
 )
 
 // mayImport lists the packages of this module that each package may import, directly or indirectly.
@@ -42,6 +42,7 @@ var mayImport = map[string][]string{
 	"internal/cpu":      {},
 	"internal/workers":  {},
 	"internal/deadline": {},
+	"internal/querykey": {},
 	"internal/pages":    append([]string{"internal/metrics"}, inNode...),
 	"internal/metrics":  inNode,
 	"cmd/p2pcache":      nil, // checked by TestTheCommandUsesNodeAlone
@@ -65,7 +66,7 @@ var innerImports = map[string]string{
 	"peek":      "expiry flight lru order peers store task tenure transport",
 	"peers":     "hashring hlc membership task transport",
 	"peerstest": "hashring membership peers transport",
-	"removal":   "broadcast deadline order task transport",
+	"removal":   "broadcast deadline order querykey task transport",
 	"snapshot":  "expiry flight handoff hlc lru pb peers store task tenure",
 	"store":     "copies expiry flight handoff hlc lru tenure",
 	"tenure":    "hashring hlc pb peers",

@@ -207,19 +207,44 @@ func (g *Group) serveOrder(ctx context.Context, r *transport.Request) transport.
 	return resp
 }
 
+// findForClient returns a group, or nil. If the group is missing while clients are held, it waits,
+// because one with a Gateway may be yet to come.
+func (h *handler) findForClient(ctx context.Context, group string) (g *Group, err error) {
+	n := (*Node)(h)
+	g, ok := n.groups.find(group)
+	if !ok && n.holdsClients() {
+		err = n.awaitServing(ctx, false)
+		g, _ = n.groups.find(group)
+	}
+	return g, err
+}
+
+// KeyWithQuery implements transport.QueryHandler.
+func (h *handler) KeyWithQuery(ctx context.Context, group, key, query string) (string, *transport.Response) {
+	g, err := h.findForClient(ctx, group)
+	if err != nil {
+		return "", new(responseTo(err, false))
+	}
+	err = transport.ErrQuery
+	if g != nil && g.cfg.Gateway != nil && g.cfg.Gateway.KeyWithQuery != nil {
+		key, err = g.cfg.Gateway.KeyWithQuery(key, query)
+	}
+	if err != nil {
+		return "", &transport.Response{Code: transport.BadRequest, Text: err.Error()}
+	}
+	return key, nil
+}
+
 // ServeStream implements transport.StreamHandler.
 func (h *handler) ServeStream(w http.ResponseWriter, r *http.Request, group, key string) (resp transport.Response, served bool) {
-	g, ok := (*Node)(h).groups.find(group)
-	if !ok && (*Node)(h).holdsClients() { // a group with a Gateway may be yet to come
-		if err := (*Node)(h).awaitServing(r.Context(), false); err != nil {
-			return responseTo(err, false), true
-		}
-		g, ok = (*Node)(h).groups.find(group)
+	g, err := h.findForClient(r.Context(), group)
+	if err != nil {
+		return responseTo(err, false), true
 	}
-	if !ok || g.cfg.Gateway == nil {
+	if g == nil || g.cfg.Gateway == nil {
 		return resp, false
 	}
-	err := (*Node)(h).awaitServing(r.Context(), false)
+	err = (*Node)(h).awaitServing(r.Context(), false)
 	if err == nil {
 		err = g.cfg.Gateway.ServeHTTP(w, r, key)
 	}

@@ -108,6 +108,9 @@ type (
 	// StreamHandler is a Handler that writes some replies in plain HTTP itself.
 	StreamHandler = wire.StreamHandler
 
+	// QueryHandler is a Handler with groups in which the URL of a key may have a query.
+	QueryHandler = wire.QueryHandler
+
 	// KeyLimiter is a Handler that limits the length of keys.
 	KeyLimiter = wire.KeyLimiter
 )
@@ -123,3 +126,6 @@ func Codes() []Code { return wire.Codes() }
 
 // AppendEscaped appends s to dst, percent-encoded as the path of a request has it.
 func AppendEscaped(dst []byte, s string) []byte { return wire.AppendEscaped(dst, s) }
+
+// ErrQuery is the reason with which a query after a key is refused: see QueryHandler.
+var ErrQuery = wire.ErrQuery

@@ -15,9 +15,10 @@ import (
 func (g *Group) gateway() *node.Gateway {
 	return &node.Gateway{
 		Get: g.getWhole, ServeHTTP: g.serveHTTP, HeldAs: infoKey, HasTTL: isInfoKey, CountsDownloads: true,
-		Remove:   func(ctx context.Context, key string) error { return g.Remove(ctx, key) },
-		TTL:      func() time.Duration { return g.times.Load().TTL },
-		ReadOnly: "the group holds objects, which come only from its origin: write the object there, and remove its key here",
+		Remove:       func(ctx context.Context, key string) error { return g.Remove(ctx, key) },
+		TTL:          func() time.Duration { return g.times.Load().TTL },
+		KeyWithQuery: g.keyWithQuery,
+		ReadOnly:     "the group holds objects, which come only from its origin: write the object there, and remove its key here",
 	}
 }
 

@@ -9,6 +9,7 @@
 //	load.go     how the owner of a part loads it
 //	object.go   the reader
 //	gateway.go  what clients outside the cluster get
+//	query.go    what a query in a URL does
 //	fs.go       the group as a file system
 package objects
 
@@ -49,6 +50,9 @@ type Config struct {
 	// ChunkBytes is the length of a chunk. If zero, 2 MiB; at most 64 MiB.
 	ChunkBytes int
 
+	// Query says what a query in a client's URL does. If zero, it is refused.
+	Query Query
+
 	// Stat returns the Info of an object's current version. It returns node.ErrNotFound or
 	// fs.ErrNotExist, possibly wrapped, if there is no such object. With ctx, it may call Previous,
 	// SetTTL, SetHead, Deliver and node.SetStale.
@@ -86,6 +90,8 @@ func (c Config) validate(name string) error {
 		err = errors.New("it must have no Load, LoadMany or Gateway")
 	case c.ChunkBytes < 0 || c.ChunkBytes > MaxChunkBytes:
 		err = fmt.Errorf("ChunkBytes is %d: want 1 to %d", c.ChunkBytes, MaxChunkBytes)
+	case c.Query.validate() != nil:
+		err = c.Query.validate()
 	default:
 		return node.CheckGroup(name, c.GroupConfig)
 	}
@@ -100,6 +106,7 @@ type Group struct {
 	made  chan struct{} // closed when parts is set; members may ask for a key before that
 
 	times atomic.Pointer[node.Times] // with TTL as that of an Info
+	query atomic.Pointer[Query]
 
 	parked sync.Map // of *download, by the object's key: see park
 }
@@ -114,8 +121,9 @@ func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 	g := &Group{cfg: cfg, node: n, made: make(chan struct{})}
 	defer close(g.made)
 	g.times.Store(new(cfg.Times()))
+	g.query.Store(&cfg.Query)
 	parts := cfg.GroupConfig
-	parts.Load, parts.Gateway, parts.TTL = g.load, g.gateway(), 0
+	parts.Load, parts.Gateway, parts.TTL = g.loadIfKept, g.gateway(), 0
 	parts.MaxKeyBytes = min(cfg.MaxKeyBytes+maxSuffix, node.MaxMaxKeyBytes)
 	parts.MaxValueBytes = MaxChunkBytes
 	parts.Errors = append(slices.Clone(cfg.Errors), ErrChanged, errDoesNotFit)

@@ -27,6 +27,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
+	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -213,7 +214,7 @@ func (g *Group) Abandon(key string, prefix bool, why error) {
 	if prefix {
 		field = "prefix"
 	}
-	g.log.Error().Err(why).Str("group", g.writes.Cache.Name).Str(field, key).
+	g.log.Error().Err(why).Str("group", g.writes.Cache.Name).Str(field, querykey.Path(key)).
 		Msg("a removal is abandoned: old values may be served until they expire")
 }
 

@@ -35,7 +35,7 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 	if err == nil {
 		err = t.ParseQuery(r.URL)
 	}
-	if err == nil && t.IsPrefix && r.Method != http.MethodDelete {
+	if err == nil && !allowsQuery(r, t) {
 		err = wire.ErrQuery
 	}
 	if err != nil {
@@ -55,6 +55,9 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 	memory := s.newPlainRequest(w, r)
 	defer memory.release()
 	req, refused := s.readRequest(w, r, op, t, memory)
+	if refused == nil && t.HasQuery {
+		req.Key, refused = s.keyWithQuery(r, &req)
+	}
 	if refused != nil {
 		memory.release() // now, and not only after the sender has read the reply
 		s.refuseEarly(w, r, refused)
@@ -77,6 +80,25 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 	resp := s.callForPart(ctx, r, memory, req)
 	giveReplyTime(w)
 	s.reply(memory.trackWriter(w), r, req, resp)
+}
+
+// allowsQuery reports whether the method of a request can have its query, if there is one.
+func allowsQuery(r *http.Request, t wire.Target) bool {
+	switch r.Method {
+	case http.MethodGet, http.MethodHead:
+		return !t.IsPrefix
+	case http.MethodDelete: // GROUP/?prefix=a must not succeed by removing the empty key
+		return !t.HasQuery || !r.URL.Query().Has("prefix")
+	}
+	return !t.IsPrefix && !t.HasQuery
+}
+
+// keyWithQuery returns the key of a request whose URL has a query.
+func (s *Server) keyWithQuery(r *http.Request, req *wire.Request) (string, *wire.Response) {
+	if h, ok := s.Handler.(wire.QueryHandler); ok && !req.Peer {
+		return h.KeyWithQuery(r.Context(), req.Group, req.Key, r.URL.RawQuery)
+	}
+	return "", wire.Refusal(wire.BadRequest, wire.ErrQuery)
 }
 
 // serveStream offers a request to a wire.StreamHandler, and reports whether that has taken it. left

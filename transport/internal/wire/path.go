@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"context"
 	"errors"
 	"net/url"
 	"strings"
@@ -75,15 +76,26 @@ type Target struct {
 	Group, Key string
 	HasKey     bool
 	IsPrefix   bool // Key is the prefix of the keys that a DELETE removes, and HasKey is false
+	HasQuery   bool // the path of a key has a query, which may be empty: see QueryHandler
 }
 
-// ParseQuery parses the query of u. Only the path of a group may have one.
+// QueryHandler is a Handler with groups in which the URL of a key may have a query.
+type QueryHandler interface {
+	Handler
+
+	// KeyWithQuery returns the key that an outside client's GET, HEAD or DELETE means by the key in
+	// its path and by its encoded query. It refuses the request with a Response that is not nil.
+	KeyWithQuery(ctx context.Context, group, key, query string) (string, *Response)
+}
+
+// ParseQuery parses the query of u. After the path of a key, it only notes that there is one.
 func (t *Target) ParseQuery(u *url.URL) (err error) {
-	if u.RawQuery == "" && !u.ForceQuery {
+	if has := u.RawQuery != "" || u.ForceQuery; !has || t.HasKey {
+		t.HasQuery = has
 		return nil
 	}
 	prefix, found := strings.CutPrefix(u.RawQuery, prefixQuery)
-	if t.HasKey || !found || strings.Contains(prefix, "&") {
+	if !found || strings.Contains(prefix, "&") {
 		return ErrQuery
 	}
 	t.IsPrefix = true

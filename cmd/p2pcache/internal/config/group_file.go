@@ -26,7 +26,7 @@ const (
 )
 
 // originOptions lists the keys of an origin's mapping, for messages.
-const originOptions = "url, headers, timeout, retries, retry-budget, revalidate, heuristic, proxy, not-found, slashes, endpoint, region, path-style"
+const originOptions = "url, headers, timeout, retries, retry-budget, revalidate, heuristic, proxy, not-found, slashes, query, endpoint, region, path-style"
 
 // fillGroups reads groups, which maps names to mappings of options. If a flag or a variable gives
 // groups, they replace all of these.
@@ -316,6 +316,8 @@ func setOriginOption(c *origin.Config, key, value string) (err error) {
 		c.Heuristic, err = parsePart(value)
 	case "slashes":
 		c.Slashes = foldWords(value, []string{origin.KeepSlashes, origin.EncodeSlashes})
+	case "query":
+		c.Query = foldWords(value, []string{origin.RefuseQuery, origin.IgnoreQuery, origin.KeepQuery})
 	case "region":
 		c.Region = value
 	case "path-style":

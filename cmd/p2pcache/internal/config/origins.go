@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/rs/zerolog"
 
@@ -32,6 +33,12 @@ func (s Settings) originOf(g groupSetting) origin.Config {
 	return s.sharedOrigin()
 }
 
+// givesObjects reports whether a group's origin is that of a group of objects.
+func (s Settings) givesObjects(g groupSetting) bool {
+	sharesObjects := func(other groupSetting) bool { return other.origin == nil && other.Chunk > 0 }
+	return g.Chunk > 0 || g.origin == nil && slices.ContainsFunc(s.groups, sharesObjects)
+}
+
 // sharedOrigin returns the configuration of the origin for groups that have none of their own.
 func (s Settings) sharedOrigin() origin.Config {
 	config := s.originOptions
@@ -47,6 +54,9 @@ func (o *origins) connect(g *PlannedGroup) error {
 	from, place, err := o.origin(g.groupSetting)
 	if from == nil || err != nil {
 		return err
+	}
+	if query := g.From.Query; query != "" && query != origin.RefuseQuery && !o.givesObjects(g.groupSetting) {
+		return mistake.Errorf("%s: query: %s is only for objects: give group %s the option chunk, or take it out", place, query, g.Name)
 	}
 	g.Config.OriginID = from.ID(g.Name)
 	if g.Chunk > 0 {

@@ -76,6 +76,10 @@ type Config struct {
 	// S3, and encoded for other services.
 	Slashes string
 
+	// Query says what a query in the URL of an object does: RefuseQuery, IgnoreQuery or KeepQuery.
+	// If empty, it is refused for an HTTP service, and ignored for other origins.
+	Query string
+
 	// Endpoint is the URL of an S3 server. It may contain environment variables as ${NAME}. If
 	// empty, the AWS settings of the environment choose it, and without any it is Amazon's.
 	Endpoint string
@@ -140,7 +144,7 @@ func (c Config) validate() error {
 			return fmt.Errorf("not-found has %d: want statuses from 400 to 499, except %v", status, neverNotFound)
 		}
 	}
-	return nil
+	return c.validateQuery()
 }
 
 // neverNotFound are the statuses of client errors that a key gets although it exists.
@@ -149,6 +153,11 @@ var neverNotFound = []int{
 }
 
 func (c Config) isS3() bool { return strings.HasPrefix(strings.TrimSpace(c.Spec), s3Scheme) }
+
+func (c Config) isHTTP() bool {
+	spec := strings.TrimSpace(c.Spec)
+	return strings.HasPrefix(spec, "http://") || strings.HasPrefix(spec, "https://")
+}
 
 // header returns the header of each request, with environment variables filled in.
 func (c Config) header() (http.Header, error) {

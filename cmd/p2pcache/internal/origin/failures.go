@@ -54,6 +54,7 @@ func (l loggingOrigin) logFor(group string) failureLog {
 	log := l.log.Sample(&zerolog.BurstSampler{Burst: maxFailureLogs, Period: time.Second})
 	return func(ctx context.Context, key string, err error) error {
 		if failed(ctx, err) {
+			key, _ = objects.SplitQuery(key) // the query may be a signature
 			log.Warn().Str("group", group).Str("key", key[:min(len(key), maxLoggedKey)]).Err(err).Msg("the origin failed")
 		}
 		return err

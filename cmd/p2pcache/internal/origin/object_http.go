@@ -22,6 +22,7 @@ type httpObjects struct{ groupService }
 // Objects implements Origin.
 func (s service) Objects(group string) (Objects, error) {
 	g, err := s.forGroup(group, 0)
+	g.url.keepQuery = s.cfg.Query == KeepQuery
 	return httpObjects{g}, err
 }
 

@@ -48,7 +48,7 @@ func objectsOf(t *testing.T, c origin.Config) *objectGroup {
 	g := &objectGroup{t: t}
 	g.use(c)
 	g.Group, err = objects.NewGroup(n, "g", objects.Config{
-		GroupConfig: node.GroupConfig{MaxBytes: groupBytes, TTL: time.Nanosecond}, ChunkBytes: chunkBytes,
+		GroupConfig: node.GroupConfig{MaxBytes: groupBytes, TTL: time.Nanosecond}, ChunkBytes: chunkBytes, Query: c.ObjectsQuery(),
 		Stat: func(ctx context.Context, key string) (objects.Info, error) { return g.from.Stat(ctx, key) },
 		Read: func(ctx context.Context, key, version string, p []byte, offset int64) error {
 			return g.from.Read(ctx, key, version, p, offset)

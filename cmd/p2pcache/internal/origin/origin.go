@@ -57,7 +57,7 @@ func parse(c Config, log zerolog.Logger) (Origin, error) {
 		return none{}, nil
 	case strings.HasPrefix(spec, "file:"):
 		return parseFile(strings.TrimPrefix(spec, "file:"))
-	case strings.HasPrefix(spec, "http://"), strings.HasPrefix(spec, "https://"):
+	case c.isHTTP():
 		return parseHTTP(c)
 	case c.isS3():
 		return parseS3(c)

@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 const (
@@ -80,6 +82,7 @@ func authority(text string) string {
 type keyTemplate struct {
 	parts       []string // the key belongs between them
 	keepSlashes bool
+	keepQuery   bool // a key may have a query: see objects.KeepQuery
 }
 
 // withGroup fills in the group. It fails if the group would change the path.
@@ -89,18 +92,22 @@ func (t template) withGroup(group string) (keyTemplate, error) {
 	if len(parts) > 1 && (!isSafeBetween(parts, group) || t.keepSlashes && strings.Contains(group, "/")) {
 		return keyTemplate{}, fmt.Errorf("group %q cannot be part of a URL: it would lead to another path", group)
 	}
-	return keyTemplate{strings.Split(strings.Join(parts, percentEncode(group)), keyPlaceholder), t.keepSlashes}, nil
+	return keyTemplate{parts: strings.Split(strings.Join(parts, percentEncode(group)), keyPlaceholder), keepSlashes: t.keepSlashes}, nil
 }
 
-// url returns the URL of key. ok is false if the key would change the path.
+// url returns the URL of key. ok is false if the key would change the path or a parameter.
 func (k keyTemplate) url(key string) (text string, ok bool) {
+	var query string
+	if k.keepQuery {
+		key, query = objects.SplitQuery(key)
+	}
 	if !isSafeBetween(k.parts, key) || k.keepSlashes && !isRelative(key) {
 		return "", false
 	}
 	if k.keepSlashes {
-		return strings.Join(k.parts, encodePath(key)), true
+		return withQuery(strings.Join(k.parts, encodePath(key)), query)
 	}
-	return strings.Join(k.parts, percentEncode(key)), true
+	return withQuery(strings.Join(k.parts, percentEncode(key)), query)
 }
 
 // encodePath is percentEncode, but keeps slashes.

@@ -22,6 +22,7 @@ type group struct {
 
 	held     *node.Group // in a group of objects, its parts
 	setTimes func(node.Times) error
+	setQuery func(objects.Query) error // nil unless it is a group of objects
 }
 
 func (g *group) load(ctx context.Context, key string) (node.Value, error) {
@@ -65,12 +66,12 @@ func (s *server) makeGroup(plan config.PlannedGroup) (err error) {
 	}
 	if plan.Objects != nil {
 		made, err := objects.NewGroup(s.node, plan.Name, s.traces.Objects(plan.Name, objects.Config{
-			GroupConfig: cfg, ChunkBytes: plan.Chunk, Stat: g.stat, Read: g.read,
+			GroupConfig: cfg, ChunkBytes: plan.Chunk, Query: plan.From.ObjectsQuery(), Stat: g.stat, Read: g.read,
 		}))
 		if err != nil {
 			return err
 		}
-		g.held, g.setTimes = made.Parts(), made.SetTimes
+		g.held, g.setTimes, g.setQuery = made.Parts(), made.SetTimes, made.SetQuery
 	} else {
 		if g.held, err = s.node.NewGroup(plan.Name, cfg); err != nil {
 			return err
@@ -160,7 +161,10 @@ func (s *server) applyGroup(plan config.PlannedGroup) (done []string, err error)
 	if moved { // afterwards, so that no value of the old origin counts as one of the new
 		g.held.SetOriginID(plan.Config.OriginID)
 	}
-	return done, nil
+	if g.setQuery != nil {
+		err = g.setQuery(plan.From.ObjectsQuery())
+	}
+	return done, err
 }
 
 // needsRestart reports whether two plans differ in more than size, times and origin.
