@@ -42,7 +42,7 @@ function showHealth(doc, silent, differing, now) {
     const text = `fail: ${percent(unknown / writes)} in the last 30 s have an unknown outcome`;
     problems.push({state: 'warn', name: 'Writes', text});
   }
-  if (failedDownloads) problems.push({state: 'warn', name: 'Downloads', text: `fail: ${count(failedDownloads)} in the last 30 s. The members' logs have the keys and causes`});
+  if (failedDownloads) problems.push({state: 'warn', name: 'Downloads', text: "have failed in the last 30 s: the members' logs have the keys and causes"});
   problems.push(...differing.map(differenceOf));
   const all = doc.members.length + (doc.lost || []).length;
   const serving = doc.members.filter(m => !m.draining && !silent.has(m.name)).length;
