@@ -149,6 +149,20 @@ type LoadMemory = limits.Load
 // holds nothing yet.
 func (s *Server) NewLoadMemory() *LoadMemory { return s.service.Transit.NewLoad() }
 
+// ChunkMemory is the memory of a value that a StreamHandler holds for a download. It counts towards
+// the Server's limit for values in transit. A nil ChunkMemory counts nothing, and never waits.
+//
+// Call Reserve, or TryReserve for a value that is read ahead. Then get the value, call Fill, and in
+// the end Release. Pass the value to a Write only if MayBlock allows it, or else copy small pieces.
+// Ask IsWanted several times a second. If it is, drop the value and call Release.
+type ChunkMemory = limits.Chunk
+
+// NewChunkMemory returns memory for the value of a key. It holds nothing yet. It is nil if the
+// value is short or ctx is not that of a request to ServeStream.
+func NewChunkMemory(ctx context.Context, key string, bytes int) *ChunkMemory {
+	return limits.NewChunk(ctx, key, bytes)
+}
+
 // SetKeys replaces the keys while requests are in flight. Requests may then be signed with use or
 // one of accept. If use is empty, requests need no signature, unless RequireAuth is set.
 func (s *Server) SetKeys(use []byte, accept ...[]byte) {

@@ -129,6 +129,7 @@ func (g *Group) serveHTTP(w http.ResponseWriter, r *http.Request, key string) er
 	ctx, d := g.beginDownload(r.Context(), key)
 	var cut error // why a reply that has begun is incomplete
 	err := g.use(ctx, key, func(o *Object) error {
+		o.limitMemory()
 		reply := &objectReply{to: w, object: o, download: d, header: o.header()}
 		if o.info.Size == 0 {
 			r.Header.Del("Range") // for the last bytes, net/http would answer with the range "0--1"

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
 // maxAhead is how many chunks a reader gets before it needs them.
@@ -29,7 +30,8 @@ type Object struct {
 	get  getter
 	info Info
 
-	tally *tally // nil unless Group.Open has begun a download
+	tally *tally       // nil unless Group.Open has begun a download
+	limit *memoryLimit // nil unless the Object is read for a request in HTTP
 
 	ttl, age time.Duration // of the Info; both are 0 if it does not expire
 
@@ -57,6 +59,11 @@ type fetch struct {
 	done chan struct{} // closed when data and err are set
 	data []byte
 	err  error
+
+	// The memory is released with the last holder: the window, the goroutine that gets the chunk,
+	// or a Write. The Object's lock guards holders.
+	memory  *transport.ChunkMemory // nil if the chunk does not count
+	holders int
 }
 
 func open(ctx context.Context, get getter, key string) (*Object, error) {
@@ -81,7 +88,7 @@ func (o *Object) Info() Info { return o.info }
 func (o *Object) Close() error {
 	o.mu.Lock()
 	o.cancel(fs.ErrClosed)
-	o.window = nil
+	o.dropLocked(everyFetch)
 	o.mu.Unlock()
 	o.running.Wait()
 	o.tally.end(nil)
@@ -145,11 +152,11 @@ func (o *Object) writeNext(w io.Writer, length int64) (written int64, err error)
 			return 0, err
 		}
 	}
-	err = o.each(want, want.to, func(data []byte) error {
-		n, err := w.Write(data)
+	for err = context.Cause(o.ctx); err == nil && want.from+written < want.to; {
+		var n int
+		n, err = o.writeSome(w, span{want.from + written, want.to})
 		written += int64(n)
-		return err
-	})
+	}
 	o.advance(written)
 	return written, err
 }
@@ -200,10 +207,19 @@ const maxRenewals = 2
 
 // bytesAt returns the bytes from an offset to the end of their chunk.
 func (o *Object) bytesAt(offset, horizon int64) ([]byte, error) {
+	f, err := o.await(offset, horizon)
+	if err != nil {
+		return nil, err
+	}
+	return f.data[offset-f.offset:], nil
+}
+
+// await returns the fetch that has an offset, once it has succeeded.
+func (o *Object) await(offset, horizon int64) (*fetch, error) {
 	for renewals := 0; ; renewals++ {
 		f := o.fetchAt(offset, horizon)
 		if <-f.done; f.err == nil {
-			return f.data[offset-f.offset:], nil
+			return f, nil
 		}
 		if err := o.recover(f); err != nil || renewals == maxRenewals {
 			return nil, cmp.Or(context.Cause(o.ctx), err, f.err)
@@ -221,7 +237,7 @@ func (o *Object) recover(failed *fetch) error {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.window = nil // a later read tries again
+	o.dropLocked(everyFetch) // a later read tries again
 	switch {
 	case errors.Is(err, node.ErrNotFound):
 		return ErrChanged
@@ -247,12 +263,15 @@ func (o *Object) fetchAt(offset, horizon int64) *fetch {
 	if err := context.Cause(o.ctx); err != nil {
 		return endedFetch(nil, err)
 	}
+	if o.limit != nil {
+		o.limit.usedAt = time.Now()
+	}
 	// A fetch that was ahead may have failed long ago, and the origin may work again.
 	c := o.record.chunkAt(offset)
-	o.window = slices.DeleteFunc(o.window, func(held *fetch) bool { return held.chunk == c && held.isWorthRepeating() })
-	f := o.startLocked(c)
+	o.dropLocked(func(held *fetch) bool { return held.chunk == c && held.isWorthRepeating() })
+	f := o.startLocked(c, false)
 	if offset == f.offset {
-		o.window = slices.DeleteFunc(o.window, func(held *fetch) bool { return held.end() == offset })
+		o.dropLocked(func(held *fetch) bool { return held.end() == offset })
 		select {
 		case <-f.done:
 			o.ahead = max(o.ahead-1, 1)
@@ -260,8 +279,8 @@ func (o *Object) fetchAt(offset, horizon int64) *fetch {
 			o.ahead = min(o.ahead+1, maxAhead)
 		}
 	}
-	for i, next := 0, f; i < o.ahead && next.end() < horizon; i++ {
-		next = o.startLocked(o.record.chunkAt(next.end()))
+	for i, next := 0, f; i < o.ahead && next != nil && next.end() < horizon; i++ {
+		next = o.startLocked(o.record.chunkAt(next.end()), true)
 	}
 	return f
 }
@@ -284,22 +303,71 @@ func endedFetch(data []byte, err error) *fetch {
 	return f
 }
 
-// startLocked returns the fetch of a chunk, and starts it unless it is held.
-func (o *Object) startLocked(c chunk) *fetch {
+// startLocked returns the fetch of a chunk, and starts it unless it is held. For a chunk that is
+// read ahead, it returns nil if there is no memory to spare.
+func (o *Object) startLocked(c chunk, isAhead bool) *fetch {
 	if i := slices.IndexFunc(o.window, func(f *fetch) bool { return f.chunk == c }); i >= 0 {
 		return o.window[i]
 	}
+	memory := o.newMemory(c)
+	if isAhead && !memory.TryReserve() {
+		return nil
+	}
 	if len(o.window) > maxAhead {
+		o.window[0].releaseLocked()
 		o.window = slices.Delete(o.window, 0, 1)
 	}
-	f := &fetch{chunk: c, done: make(chan struct{})}
+	f := &fetch{chunk: c, done: make(chan struct{}), memory: memory, holders: 2}
 	o.window = append(o.window, f)
 	o.running.Go(func() {
 		defer close(f.done)
-		v, err := o.get(o.ctx, c.key(o.key))
-		if f.data, f.err = v.Data, err; err == nil && len(v.Data) != c.length {
-			f.err = errNoRecord
+		defer o.release(f)
+		if !isAhead {
+			f.err = memory.Reserve(o.ctx)
+		}
+		if f.err == nil {
+			f.data, f.err = o.getChunk(c, memory)
 		}
 	})
 	return f
+}
+
+// getChunk gets a chunk whose memory is reserved.
+func (o *Object) getChunk(c chunk, memory *transport.ChunkMemory) ([]byte, error) {
+	v, err := o.get(o.ctx, c.key(o.key))
+	if err != nil || len(v.Data) != c.length {
+		memory.Release()
+		return nil, cmp.Or(err, errNoRecord)
+	}
+	if memory != nil {
+		memory.Fill(v.Data)
+		o.watch()
+	}
+	return v.Data, nil
+}
+
+// dropLocked removes the fetches that match from the window.
+func (o *Object) dropLocked(matches func(*fetch) bool) {
+	o.window = slices.DeleteFunc(o.window, func(f *fetch) bool {
+		drop := matches(f)
+		if drop {
+			f.releaseLocked()
+		}
+		return drop
+	})
+}
+
+func everyFetch(*fetch) bool { return true }
+
+// release removes one holder of a fetch.
+func (o *Object) release(f *fetch) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	f.releaseLocked()
+}
+
+func (f *fetch) releaseLocked() {
+	if f.holders--; f.holders == 0 {
+		f.memory.Release()
+	}
 }

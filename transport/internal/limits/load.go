@@ -94,7 +94,7 @@ func (l *Load) fitsLocked() bool {
 	case l.wanted <= shortLoad:
 		return loading-max(0, oldest.held-b.max) <= b.max+b.max/4
 	}
-	return b.used[clientSide]+b.used[orderSide]+b.used[memberSide]-b.expected+loading <= b.max
+	return b.reservedLocked()-b.expected+loading <= b.max
 }
 
 func (l *Load) grantLocked() {

@@ -58,11 +58,12 @@ func TransitBytes() int {
 // Side says what a request may wait for. A client's request may wait for the key's owner, and an
 // Order for the replicas. If two nodes waited for each other's memory, neither could continue. So
 // clients take half of the budget at most, and Orders a quarter. The other requests of members wait
-// for no other member.
+// for no other member. Downloads have rules of their own: see Chunk.
 type Side uint8
 
 const (
-	clientSide Side = iota
+	downloadSide Side = iota
+	clientSide
 	orderSide
 	memberSide
 	numSides
@@ -109,6 +110,7 @@ type Transit struct {
 type SharedValue struct {
 	Group, Key string
 	Data       *byte
+	ofDownload bool // so that no other side is charged with what a download holds
 }
 
 // shares counts the reservations for a SharedValue. Its memory counts once.
@@ -201,6 +203,14 @@ func (w *waiter) isGranted() bool {
 
 // wait reports whether the memory was granted in time.
 func (w *waiter) wait(ctx context.Context) bool {
+	if w.Side == downloadSide { // it waits only for other downloads, and its turn comes
+		select {
+		case <-w.granted:
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	}
 	tick := time.NewTicker(transitCheck)
 	defer tick.Stop()
 	most := patience(ctx, maxTransitWait)
@@ -248,6 +258,9 @@ func (b *Transit) admitEstimates() {
 // of its side. If the length is an estimate, the budget is a quarter larger. The value may be
 // short, and must not wait because clients do not read.
 func (b *Transit) fitsLocked(r *Reservation) bool {
+	if r.Side == downloadSide {
+		return b.used[downloadSide] < b.max/downloadShare
+	}
 	share := [numSides]int{clientSide: b.max / 2, orderSide: b.max / 4, memberSide: b.max}[r.Side]
 	most := min(share, b.max-b.usedLocked()+b.used[r.Side])
 	if r.estimated {
@@ -265,7 +278,12 @@ func (b *Transit) Used() int {
 
 func (b *Transit) usedLocked() int {
 	// The load for a request fills the memory that the request has reserved, so that counts once.
-	return b.used[clientSide] + b.used[orderSide] + b.used[memberSide] + max(0, b.loading-b.expected)
+	return b.reservedLocked() + max(0, b.loading-b.expected)
+}
+
+// reservedLocked returns the bytes of all Reservations.
+func (b *Transit) reservedLocked() int {
+	return b.used[downloadSide] + b.used[clientSide] + b.used[orderSide] + b.used[memberSide]
 }
 
 func (b *Transit) addLocked(r *Reservation) {
@@ -327,7 +345,7 @@ func (r *Reservation) Release() {
 // admitWaitingLocked admits the waiting reservations that fit by now. Members go first, because
 // clients may wait for them.
 func (b *Transit) admitWaitingLocked() {
-	for s := int(memberSide); s >= int(clientSide); s-- {
+	for s := int(memberSide); s >= 0; s-- {
 		blocked := false // one that does not fit makes those behind it wait, except for estimates
 		at := b.waiting[s].Front()
 		for range maxExamined {
@@ -406,7 +424,7 @@ func (b *Transit) slowest(now time.Time) []*Consumer {
 	}
 	slices.SortFunc(slow, func(x, y *Consumer) int { return cmp.Compare(b.consumers[y], b.consumers[x]) })
 	wanted := b.wantedByLoadsLocked()
-	for s := range b.waiting {
+	for s := clientSide; s < numSides; s++ { // downloads would gain nothing
 		for at := b.waiting[s].Front(); at != nil; at = at.Next() {
 			wanted += at.Value.(*waiter).Bytes
 		}

@@ -114,7 +114,7 @@ func (s *Server) serveStream(w http.ResponseWriter, r *http.Request, req *wire.R
 		return false
 	}
 	normalizeConditions(r)
-	ctx := s.Context(r)
+	ctx := s.Transit.WithDownload(s.Context(r), req.Group)
 	if left > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = service.WithTimeLeft(ctx, left)
