@@ -42,7 +42,7 @@ var distance = [flight.NumSources]int{
 	flight.FromHot: 1, flight.FromPeer: 2, flight.FromStale: 3, flight.FromPeerLoad: 4, flight.FromOrigin: 5,
 }
 
-// Get is Group.Get for one of the download's parts.
+// Get is Group.Get for one of the download's parts. With an error, only Loaded is set.
 func (d *Download) Get(ctx context.Context, key string) (Part, error) {
 	var a flight.Answer
 	err := d.group.get(ctx, key, &a)
@@ -52,12 +52,13 @@ func (d *Download) Get(ctx context.Context, key string) (Part, error) {
 	if distance[a.From] > distance[d.from] && !wasAhead {
 		d.from = a.From
 	}
+	loaded := a.From == flight.FromOrigin || a.From == flight.FromPeerLoad
 	if err != nil {
-		return Part{}, err
+		return Part{Loaded: loaded}, err
 	}
 	return Part{
 		Value: valueOf(&a), Age: max(0, d.group.node.clock.Since(a.Version)),
-		Loaded: a.From == flight.FromOrigin || a.From == flight.FromPeerLoad, Stale: a.From == flight.FromStale,
+		Loaded: loaded, Stale: a.From == flight.FromStale,
 	}, nil
 }
 

@@ -22,6 +22,7 @@ type download struct {
 	mu        sync.Mutex    // guards following
 	forwarded forward       // empty as long as the origin was not asked
 	staleAge  time.Duration // of the Info; 0 if it is fresh
+	confirmed bool          // the origin has shown the last Info during the download
 }
 
 // forward is the reason why a request has reached the origin: see RFC 9211, section 2.2.
@@ -50,10 +51,9 @@ func (g *Group) getNoted(ctx context.Context, key string) (node.Value, error) {
 	}
 	p, err := d.Get(ctx, key)
 	switch {
-	case err != nil:
 	case key == infoKey(d.key):
 		d.noteInfo(p)
-	case p.Loaded:
+	case err == nil && p.Loaded:
 		d.forward(forPartial)
 	}
 	return p.Value, err
@@ -69,9 +69,15 @@ func (d *download) noteInfo(p node.Part) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.staleAge = 0; p.Stale {
+	if d.confirmed, d.staleAge = p.Loaded, 0; p.Stale {
 		d.staleAge = max(p.Age, 1)
 	}
+}
+
+func (d *download) isConfirmed() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.confirmed
 }
 
 // forward notes why the origin is asked. The first reason counts.

@@ -14,7 +14,7 @@ import (
 
 func (g *Group) gateway() *node.Gateway {
 	return &node.Gateway{
-		Get: g.getWhole, ServeHTTP: g.serveHTTP, HeldAs: infoKey, HasTTL: isInfoKey, CountsDownloads: true,
+		Get: g.getWhole, ServeHTTP: g.serveHTTP, HeldAs: heldAs, HasTTL: isInfoKey, CountsDownloads: true,
 		Remove:       func(ctx context.Context, key string) error { return g.Remove(ctx, key) },
 		TTL:          func() time.Duration { return g.times.Load().TTL },
 		KeyWithQuery: g.keyWithQuery,
@@ -22,14 +22,25 @@ func (g *Group) gateway() *node.Gateway {
 	}
 }
 
+// heldAs returns the key of the part that stands for a client's key: see OpenThrough.
+func heldAs(key string) string {
+	if _, _, isPart := parseKey(key); isPart {
+		return key
+	}
+	return infoKey(key)
+}
+
 // maxOpens is how often an object is opened for one request, while it keeps changing.
 const maxOpens = 3
 
+// opener is Group.Open, or stands in for it.
+type opener func(ctx context.Context, key string) (*Object, error)
+
 // use opens an object, and calls read. It does both again if read fails with ErrChanged.
-func (g *Group) use(ctx context.Context, key string, read func(*Object) error) (err error) {
+func use(ctx context.Context, open opener, key string, read func(*Object) error) (err error) {
 	for range maxOpens {
 		var o *Object
-		if o, err = g.Open(ctx, key); err != nil {
+		if o, err = open(ctx, key); err != nil {
 			return err
 		}
 		err = read(o)
@@ -51,7 +62,7 @@ func (g *Group) getWhole(ctx context.Context, key string) (v node.Value, err err
 		return g.servePart(ctx, object, key)
 	}
 	ctx, d := g.beginDownload(ctx, key)
-	err = g.use(ctx, key, func(o *Object) error {
+	err = use(ctx, g.Open, key, func(o *Object) error {
 		if o.info.Size > MaxWholeBytes {
 			return fmt.Errorf("%w: %s, because it has %d bytes", node.ErrTooLarge, notWhole, o.info.Size)
 		}
@@ -128,9 +139,13 @@ func OpenThrough(ctx context.Context, c Client, group, key string) (*Object, err
 func (g *Group) serveHTTP(w http.ResponseWriter, r *http.Request, key string) error {
 	ctx, d := g.beginDownload(r.Context(), key)
 	var cut error // why a reply that has begun is incomplete
-	err := g.use(ctx, key, func(o *Object) error {
+	open := g.Open
+	if wantsConfirmation(r.Header) {
+		open = g.openConfirmed
+	}
+	err := use(g.hintFor(ctx, r), open, key, func(o *Object) error {
 		o.limitMemory()
-		reply := &objectReply{to: w, object: o, download: d, header: o.header()}
+		reply := &objectReply{to: w, group: g, request: r, object: o, download: d, header: o.header()}
 		if o.info.Size == 0 {
 			r.Header.Del("Range") // for the last bytes, net/http would answer with the range "0--1"
 		}

@@ -124,14 +124,20 @@ func TestTheLastBytesOfNothingAreNoPart(t *testing.T) {
 func TestAReplyIsOfOneVersionOrIsCut(t *testing.T) {
 	var b bucket
 	n := nodetest.Start(t, 1)[0]
-	groupOn(t, b.config(), n)
+	cfg, third := b.config(), content(3, 100*chunk)
+	cfg.Read = func(ctx context.Context, key, version string, p []byte, offset int64) error {
+		if offset >= 10*chunk && offset < 99*chunk {
+			b.put("a", "3", third)
+		}
+		return b.read(ctx, key, version, p, offset)
+	}
+	groupOn(t, cfg, n)
 	b.put("a", "1", content(1, 100*chunk))
 	ask(t, n, http.MethodHead, "a")
 	second := b.put("a", "2", content(2, 100*chunk))
 	if got := ask(t, n, http.MethodGet, "a", "Range", "bytes=0-9999"); !bytes.Equal(got.body, second[:10000]) {
 		t.Errorf("before the reply has begun: status %d with %d bytes", got.StatusCode, len(got.body))
 	}
-	third := b.put("a", "3", content(3, 100*chunk))
 	if got := ask(t, n, http.MethodGet, "a"); !bytes.Equal(got.body, second[:10000]) || !errors.Is(got.err, io.ErrUnexpectedEOF) {
 		t.Errorf("afterwards: %d bytes, %v", len(got.body), got.err)
 	}

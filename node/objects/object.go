@@ -245,7 +245,7 @@ func (o *Object) recover(failed *fetch) error {
 		return failed.err
 	case current.Version != o.info.Version || current.Size != o.info.Size || current.sum != o.record.sum && current.Version == "":
 		return ErrChanged
-	case current.source() == failed.source || !current.hasContentOf(o.record):
+	case current.leadsTo(failed.source) || !current.hasContentOf(o.record):
 		return failed.err
 	}
 	o.record = current

@@ -7,8 +7,13 @@
 //	objects.go  the group
 //	parts.go    the keys of an Info and of its chunks, and the format of an Info
 //	load.go     how the owner of a part loads it
+//	head.go     the first bytes, which come with the Info
+//	deliver.go  objects that the origin sends only whole; turn.go has their order
+//	confirm.go  when a reply needs the origin's word that its version is current
 //	object.go   the reader
-//	gateway.go  what clients outside the cluster get
+//	memory.go   how downloads share the memory for values in transit
+//	gateway.go  what clients outside the cluster get; reply.go has the HTTP reply
+//	download.go how a request is counted, and its Cache-Status
 //	query.go    what a query in a URL does
 //	fs.go       the group as a file system
 package objects
@@ -44,7 +49,9 @@ type Info struct {
 // must hold objects on all members that have it.
 type Config struct {
 	// GroupConfig must have no Load, LoadMany or Gateway. Its TTL is that of an Info. Chunks do not
-	// expire. Each call of Stat or Read is one load. MaxValueBytes does not limit an object.
+	// expire. Each call of Stat or Read is one load. If MaxLoadTime is zero, it is an hour, so that
+	// LoadTimeout limits only the silence of a call: see node.Progress. MaxValueBytes does not
+	// limit an object.
 	node.GroupConfig
 
 	// ChunkBytes is the length of a chunk. If zero, 2 MiB; at most 64 MiB.
@@ -55,7 +62,7 @@ type Config struct {
 
 	// Stat returns the Info of an object's current version. It returns node.ErrNotFound or
 	// fs.ErrNotExist, possibly wrapped, if there is no such object. With ctx, it may call Previous,
-	// SetTTL, SetHead, Deliver and node.SetStale.
+	// SetTTL, HeadBytes, SetHead, Deliver and node.SetStale.
 	Stat func(ctx context.Context, key string) (Info, error)
 
 	// Read fills p with the bytes of a version, from an offset on. It returns ErrChanged, possibly
@@ -77,6 +84,7 @@ func (c Config) withDefaults() Config {
 	c.ChunkBytes = cmp.Or(c.ChunkBytes, DefaultChunkBytes)
 	c.MaxBytes = cmp.Or(c.MaxBytes, node.DefaultMaxBytes)
 	c.MaxKeyBytes = cmp.Or(c.MaxKeyBytes, node.DefaultMaxKeyBytes)
+	c.MaxLoadTime = cmp.Or(c.MaxLoadTime, time.Hour)
 	c.Replicas = cmp.Or(c.Replicas, 1)
 	return c
 }
@@ -109,6 +117,7 @@ type Group struct {
 	query atomic.Pointer[Query]
 
 	parked sync.Map // of *download, by the object's key: see park
+	turns  turns
 }
 
 // NewGroup makes a group of objects on a node. It fails like node.Node.NewGroup. Clients of the
@@ -126,7 +135,7 @@ func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 	parts.Load, parts.Gateway, parts.TTL = g.loadIfKept, g.gateway(), 0
 	parts.MaxKeyBytes = min(cfg.MaxKeyBytes+maxSuffix, node.MaxMaxKeyBytes)
 	parts.MaxValueBytes = MaxChunkBytes
-	parts.Errors = append(slices.Clone(cfg.Errors), ErrChanged, errDoesNotFit)
+	parts.Errors = append(slices.Clone(cfg.Errors), ErrChanged, ErrDoesNotFit)
 	if g.parts, err = n.NewGroup(name, parts); err != nil {
 		return nil, err
 	}
@@ -155,7 +164,7 @@ func (g *Group) SetTimes(t node.Times) error {
 	return nil
 }
 
-// Open returns the current version of an object. It loads no chunk. It fails like node.Group.Get.
+// Open returns the current version of an object. It calls no Read. It fails like node.Group.Get.
 // The Object's reads fail after ctx has ended. The caller must close the Object.
 func (g *Group) Open(ctx context.Context, key string) (*Object, error) {
 	if err := g.checkKey(key); err != nil {
@@ -170,12 +179,12 @@ const overloadPause = 100 * time.Millisecond
 // getPart gets an Info or a chunk. It waits out an overload for a chunk, because a reader that
 // fails loses all that it has read.
 func (g *Group) getPart(ctx context.Context, key string) (node.Value, error) {
-	patience := cmp.Or(g.times.Load().LoadTimeout, node.DefaultLoadTimeout)
+	patience := max(g.loadTimeout(), g.cfg.MaxLoadTime)
 	for began := time.Now(); ; {
 		v, err := g.getNoted(ctx, key)
 		switch {
-		case errors.Is(err, errDoesNotFit): // clients are not told the text of an origin's error
-			return v, fmt.Errorf("%w: %w", node.ErrTooLarge, errDoesNotFit)
+		case errors.Is(err, ErrDoesNotFit): // clients are not told the text of an origin's error
+			return v, fmt.Errorf("%w: %w", node.ErrTooLarge, ErrDoesNotFit)
 		case !errors.Is(err, node.ErrOverloaded) || isInfoKey(key) || time.Since(began) > patience:
 			return v, err
 		}
@@ -185,6 +194,10 @@ func (g *Group) getPart(ctx context.Context, key string) (node.Value, error) {
 			return v, err
 		}
 	}
+}
+
+func (g *Group) loadTimeout() time.Duration {
+	return cmp.Or(g.times.Load().LoadTimeout, node.DefaultLoadTimeout)
 }
 
 // Remove makes every member forget the objects with all their chunks. An Open that begins after

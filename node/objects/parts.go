@@ -16,9 +16,11 @@ import (
 //
 //	KEY \0 ,info                       the Info
 //	KEY \0 OFFSET,LENGTH,MARK,VERSION  a chunk; its owner needs nothing else to load it
+//	KEY \0 ,confirmed                  the time of the last confirmation for a client
+//	\0 ,turn                           held by the member that delivers a large object
 //
-// A client that asks for such a key gets the part: see OpenThrough. So no suffix may be so short
-// that a binary key has it by chance.
+// A client that asks for the key of an Info or a chunk gets that part: see OpenThrough. So no
+// suffix may be so short that a binary key has it by chance.
 //
 // Members of different releases share these keys and the format of a record.
 
@@ -27,6 +29,11 @@ const maxSuffix = 3*MaxVersionBytes + 128
 
 // infoSuffix follows an object's key in the key of its Info.
 const infoSuffix = "\x00,info"
+
+const (
+	confirmationSuffix = "\x00,confirmed"
+	turnKey            = "\x00,turn"
+)
 
 // partsPrefix returns what the keys of all parts of an object begin with.
 func partsPrefix(key string) string { return key + "\x00" }
@@ -43,6 +50,7 @@ const (
 	unversioned mark = "u" // Read loads them, but cannot tell whether they have changed
 	notKept     mark = "n" // Read loads them for each reader
 	delivered   mark = "d" // Stat has stored them
+	fromStat    mark = "s" // Stat has brought this first chunk, and Read loads it if it is lost
 )
 
 func (m mark) unique() mark { return m + mark(rand.Text()) }
@@ -96,6 +104,7 @@ type record struct {
 	sum        string // of content that was delivered
 	head       []byte // the first bytes, which no chunk has
 	renewed    bool   // it has replaced an Info that had expired
+	firstMark  mark   // replaces mark for the first chunk, unless it is empty
 }
 
 func (r *record) source() source {
@@ -105,10 +114,18 @@ func (r *record) source() source {
 	return source{r.mark, r.Version}
 }
 
+// leadsTo reports whether some of the record's chunks have a source.
+func (r *record) leadsTo(s source) bool {
+	return s == r.source() || r.firstMark != "" && s == source{r.firstMark, r.Version}
+}
+
 // chunkAt returns the chunk that has an offset behind the head.
 func (r *record) chunkAt(offset int64) chunk {
 	start := offset - offset%r.chunkBytes
 	end := start + min(r.chunkBytes, r.Size-start)
+	if start == 0 && r.firstMark != "" {
+		return chunk{0, int(end), source{r.firstMark, r.Version}}
+	}
 	start = max(start, int64(len(r.head)))
 	return chunk{start, int(end - start), r.source()}
 }
@@ -144,8 +161,14 @@ func (r *record) encode() ([]byte, error) {
 			text(value)
 		}
 	}
-	if number(0); r.renewed {
+	switch number(0); {
+	case r.renewed:
 		number(1)
+	case r.firstMark != "":
+		number(0)
+	}
+	if r.firstMark != "" {
+		text(string(r.firstMark))
 	}
 	return b, err
 }
@@ -168,6 +191,9 @@ func decodeRecord(data []byte) (*record, error) {
 		r.Header[name] = append(r.Header[name], string(d.text()))
 	}
 	r.renewed = len(d.rest) > 0 && d.number() == 1
+	if len(d.rest) > 0 && len(r.head) == 0 {
+		r.firstMark = mark(d.text())
+	}
 	if err != nil || d.failed || r.Size < int64(len(r.head)) || r.chunkBytes <= 0 || r.chunkBytes > MaxChunkBytes {
 		return nil, errNoRecord
 	}

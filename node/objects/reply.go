@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -58,6 +59,8 @@ func addAge(h http.Header, here time.Duration) {
 // objectReply holds back the header of a reply until its body begins.
 type objectReply struct {
 	to       http.ResponseWriter
+	group    *Group
+	request  *http.Request
 	object   *Object
 	download *download
 	header   http.Header
@@ -101,9 +104,38 @@ func (r *objectReply) Write(b []byte) (int, error) {
 // behind that is read ahead.
 func (r *objectReply) ReadFrom(body io.Reader) (n int64, _ error) {
 	if limited, ok := body.(*io.LimitedReader); ok && limited.R == io.Reader(r.object) {
-		n, r.err = r.object.writeNext(r, limited.N)
-	} else {
+		if r.err = r.confirm(r.object.behindFirstChunk(limited.N)); r.err == nil {
+			n, r.err = r.object.writeNext(r, limited.N)
+		}
+	} else if r.err = r.confirm(rangesOf(r.request, r.object.info.Size)...); r.err == nil {
 		n, r.err = io.Copy(struct{ io.Writer }{r}, body)
 	}
 	return n, r.err
+}
+
+// confirm fails if some bytes of the reply are not cached, and the origin no longer has them.
+func (r *objectReply) confirm(needed ...span) error {
+	if r.download.isConfirmed() {
+		return nil
+	}
+	return r.group.loadLastLacking(r.object, needed)
+}
+
+// rangesOf returns the ranges that a request asks for. It leaves out those that are not valid.
+func rangesOf(r *http.Request, size int64) (spans []span) {
+	list, _ := strings.CutPrefix(r.Header.Get("Range"), "bytes=")
+	for text := range strings.SplitSeq(list, ",") {
+		first, last, _ := strings.Cut(text, "-")
+		from, noFrom := strconv.ParseInt(strings.TrimSpace(first), 10, 64)
+		to, noTo := strconv.ParseInt(strings.TrimSpace(last), 10, 64)
+		switch {
+		case noFrom != nil && noTo == nil && to > 0:
+			spans = append(spans, span{max(0, size-to), size})
+		case noFrom == nil && noTo != nil && from < size:
+			spans = append(spans, span{from, size})
+		case noFrom == nil && from <= to && from < size:
+			spans = append(spans, span{from, min(to, size-1) + 1})
+		}
+	}
+	return spans
 }

@@ -1,0 +1,75 @@
+package objects
+
+import (
+	"context"
+	"math"
+	"net/http"
+	"slices"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// maxHead is how many bytes of an object are kept with its Info.
+const maxHead = 64 << 10
+
+// noFirstChunk is the node.Hint of a request that needs nothing of an object's first chunk.
+const noFirstChunk = 1
+
+// hintFor returns ctx with the hint for a request.
+func (g *Group) hintFor(ctx context.Context, r *http.Request) context.Context {
+	spans := rangesOf(r, math.MaxInt64)
+	isInFirst := func(s span) bool { return s.from < int64(g.cfg.ChunkBytes) }
+	if r.Method == http.MethodHead || len(spans) > 0 && !slices.ContainsFunc(spans, isInFirst) {
+		return node.WithHint(ctx, noFirstChunk)
+	}
+	return ctx
+}
+
+// HeadBytes returns the length of a chunk, and whether the object's first chunk is wanted. ctx is
+// that of Stat. If Stat gets that chunk with the Info and calls SetHead, a small object costs one
+// request. It is not wanted for a HEAD, for a later range, or if a large object is revalidated.
+func HeadBytes(ctx context.Context) (length int, wanted bool) {
+	s := statOf(ctx)
+	isLarge := s.previous != nil && s.previous.Size > s.made.chunkBytes
+	return int(s.made.chunkBytes), s.group != nil && !s.confirming && !isLarge && node.Hint(ctx) != noFirstChunk
+}
+
+// SetHead gives the group the first bytes of an object, if Stat has got them anyway. Read is then
+// not asked for them. The group uses the first chunk if head has all of it, and else up to 64 KiB.
+func SetHead(ctx context.Context, head []byte) {
+	s := statOf(ctx)
+	s.made.head, s.first = slices.Clone(head[:min(len(head), maxHead)]), nil
+	if first := head[:min(int64(len(head)), s.made.chunkBytes)]; len(first) > maxHead {
+		s.first = slices.Clone(first)
+	}
+}
+
+// firstChunkKey is the key of a context's value that has the bytes of a chunk.
+type firstChunkKey struct {
+	group  *Group
+	object string
+	chunk  chunk
+}
+
+// keepFirst caches the first chunk, if Stat has brought it. It gives the chunk a key that this node
+// owns, and lets the Loader find the bytes in the context. So they cross no network, and are
+// evicted like all that is loaded, while a Set would displace hot keys. Only this Info leads to the
+// key, so a removal that overtakes the Info also hides the chunk.
+func (s *stat) keepFirst(ctx context.Context) {
+	g, r := s.group, &s.made
+	if s.first == nil || int64(len(s.first)) != min(r.Size, r.chunkBytes) || r.mark.is(notKept) {
+		return
+	}
+	self := g.node.Self().Name
+	for range 20 * len(g.node.Members()) { // a node that is leaving owns no key
+		c := chunk{0, len(s.first), source{fromStat.unique(), r.Version}}
+		key := c.key(s.key)
+		if owners := g.node.Owners(g.Parts().Name(), key, 1); len(owners) > 0 && owners[0].Name != self {
+			continue
+		}
+		if _, err := g.Parts().Get(context.WithValue(ctx, firstChunkKey{g, s.key, c}, s.first), key); err == nil {
+			r.firstMark, r.head = c.mark, nil
+		}
+		return
+	}
+}
