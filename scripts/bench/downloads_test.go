@@ -376,8 +376,8 @@ func (c *counter) Write(b []byte) (int, error) {
 }
 
 func testColdRange(t *testing.T, origin *objectOrigin, c *cluster, _ int64) {
-	// The Info comes with the object's first byte.
-	if _, loaded := origin.getColdRange(t, c.urls()[0]+"object"); loaded != objectChunk+1 {
-		t.Errorf("the origin has sent %d bytes, want %d", loaded, objectChunk+1)
+	// The Info costs two replies with the object's first byte.
+	if _, loaded := origin.getColdRange(t, c.urls()[0]+"object"); loaded != objectChunk+2 {
+		t.Errorf("the origin has sent %d bytes, want %d", loaded, objectChunk+2)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -83,4 +84,9 @@ func URL(text, group, key string) (string, bool, error) {
 	}
 	target, ok := keyed.url(key)
 	return target, ok, nil
+}
+
+// SlowChunks returns the number of chunks that count as slow for an origin of objects in HTTP.
+func SlowChunks(from Objects) *atomic.Int64 {
+	return &from.(loggingObjects).from.(httpObjects).link.slow
 }

@@ -134,31 +134,30 @@ func (g groupService) roundTrip(ctx context.Context, target, key string) (node.V
 		return node.Value{}, requestError(withoutURL(err))
 	}
 	defer reply.Body.Close()
-	if ok && reply.StatusCode == http.StatusNotModified && !wasRedirected(reply) {
-		g.pause.note(reply, asked)
+	switch paused := g.pause.note(reply, asked); {
+	case g.isNotFound(reply.StatusCode):
+		return g.notFound(key, reply, asked)
+	case reply.StatusCode != http.StatusOK && (!ok || reply.StatusCode != http.StatusNotModified):
+		return node.Value{}, replyError(reply, paused)
+	}
+	switch _, err := fit(req, reply); {
+	case errors.Is(err, errNotConfirmed):
+		g.memory.remove(key) // so the next request has no conditions
+		return g.roundTrip(ctx, target, key)
+	case err != nil:
+		return node.Value{}, err
+	case reply.StatusCode == http.StatusNotModified:
 		held.update(reply.Header)
 		return node.Value{TTL: g.ttl(key, previous, reply, asked)}, node.ErrUnchanged
 	}
-	return g.result(key, reply, asked)
+	data, err := g.read(reply)
+	if err != nil {
+		return node.Value{}, err
+	}
+	return node.Value{Data: data, TTL: g.ttl(key, data, reply, asked)}, nil
 }
 
 func wasRedirected(reply *http.Response) bool { return reply.Request.Response != nil }
-
-// result returns what a reply says about a key, unless it confirms the previous value.
-func (g groupService) result(key string, reply *http.Response, asked time.Time) (node.Value, error) {
-	paused := g.pause.note(reply, asked)
-	switch {
-	case reply.StatusCode == http.StatusOK:
-		data, err := g.read(reply)
-		if err != nil {
-			return node.Value{}, err
-		}
-		return node.Value{Data: data, TTL: g.ttl(key, data, reply, asked)}, nil
-	case g.isNotFound(reply.StatusCode):
-		return g.notFound(key, reply, asked)
-	}
-	return node.Value{}, replyError(reply, paused)
-}
 
 func (g groupService) request(ctx context.Context, target string) (*http.Request, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
@@ -250,9 +249,23 @@ func replyError(reply *http.Response, paused bool) error {
 	}
 	answered := fmt.Errorf("origin answered %s", sanitize.Line(reply.Status))
 	if isBusy(reply.StatusCode) && !paused {
-		return busyError{answered}
+		answered = busyError{answered}
 	}
-	return answered
+	return statusError{answered, reply.StatusCode}
+}
+
+// statusError is the error of a reply without a result.
+type statusError struct {
+	error
+	status int
+}
+
+func (e statusError) Unwrap() error { return e.error }
+
+// statusOf returns the status of a statusError, and 0 for other errors.
+func statusOf(err error) int {
+	e, _ := errors.AsType[statusError](err)
+	return e.status
 }
 
 // drain reads the rest of a reply, so that its connection can be used again. If it fails, the

@@ -3,6 +3,7 @@ package origin_test
 import (
 	"bytes"
 	"compress/gzip"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/s3test"
@@ -98,6 +101,24 @@ func ignoring(serve http.HandlerFunc, names ...string) http.HandlerFunc {
 	}
 }
 
+// justChanged is ranged for content that has changed in the second of the reply.
+func justChanged(content string, fields ...string) http.HandlerFunc {
+	now := time.Now()
+	return ranged(content, now, append(fields, "Date", now.UTC().Format(http.TimeFormat))...)
+}
+
+// rewritten changes the replies of serve.
+func rewritten(serve http.HandlerFunc, change func(*httptest.ResponseRecorder)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		reply := httptest.NewRecorder()
+		serve(reply, r)
+		change(reply)
+		maps.Copy(w.Header(), reply.Header())
+		w.WriteHeader(reply.Code)
+		w.Write(reply.Body.Bytes())
+	}
+}
+
 func withoutLength(content string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
 		_ = http.NewResponseController(w).Flush()
@@ -108,18 +129,18 @@ func withoutLength(content string) http.HandlerFunc {
 // kindsOfOrigins make the handler for a content. changed differs for each content.
 var kindsOfOrigins = map[string]struct {
 	serve     func(content string, changed time.Time) http.HandlerFunc
-	wasted    int64 // bytes that are sent twice
+	wasted    int64 // bytes that are sent twice: one to see the version again, or the first chunk
 	confirmed bool  // by a 304
 }{
-	"ETag":          {confirmed: true, serve: func(c string, _ time.Time) http.HandlerFunc { return tagged(c) }},
-	"Last-Modified": {confirmed: true, serve: func(c string, at time.Time) http.HandlerFunc { return ranged(c, at) }},
-	"weak ETag and Last-Modified": {confirmed: true, serve: func(c string, at time.Time) http.HandlerFunc {
+	"ETag":          {wasted: 1, confirmed: true, serve: func(c string, _ time.Time) http.HandlerFunc { return tagged(c) }},
+	"Last-Modified": {wasted: 1, confirmed: true, serve: func(c string, at time.Time) http.HandlerFunc { return ranged(c, at) }},
+	"weak ETag and Last-Modified": {wasted: 1, confirmed: true, serve: func(c string, at time.Time) http.HandlerFunc {
 		return ranged(c, at, "Etag", fmt.Sprintf(`W/"%d"`, at.Unix()))
 	}},
-	"weak ETag": {wasted: 1, confirmed: true, serve: func(c string, at time.Time) http.HandlerFunc {
+	"weak ETag": {wasted: chunkBytes, confirmed: true, serve: func(c string, at time.Time) http.HandlerFunc {
 		return ranged(c, time.Time{}, "Etag", fmt.Sprintf(`W/"%d"`, at.Unix()))
 	}},
-	"no validator": {wasted: 1, serve: func(c string, _ time.Time) http.HandlerFunc { return ranged(c, time.Time{}) }},
+	"no validator": {wasted: chunkBytes, serve: func(c string, _ time.Time) http.HandlerFunc { return ranged(c, time.Time{}) }},
 	"no ranges":    {confirmed: true, serve: func(c string, _ time.Time) http.HandlerFunc { return ignoring(tagged(c), "Range") }},
 	"no length":    {serve: func(c string, _ time.Time) http.HandlerFunc { return withoutLength(c) }},
 	"no size in Content-Range": {wasted: 1, confirmed: true, serve: func(c string, _ time.Time) http.HandlerFunc {
@@ -131,6 +152,38 @@ var kindsOfOrigins = map[string]struct {
 			w.Header().Set("Content-Range", "bytes 0-0/*")
 			w.WriteHeader(http.StatusPartialContent)
 			io.WriteString(w, c[:1])
+		}
+	}},
+	"200 for a range": {wasted: 1, confirmed: true, serve: func(c string, _ time.Time) http.HandlerFunc {
+		return rewritten(tagged(c), func(reply *httptest.ResponseRecorder) {
+			if reply.Code == http.StatusPartialContent {
+				reply.Code = http.StatusOK
+			}
+		})
+	}},
+	"ranges that do not say so": {wasted: chunkBytes, confirmed: true, serve: func(c string, _ time.Time) http.HandlerFunc {
+		return rewritten(tagged(c), func(reply *httptest.ResponseRecorder) {
+			if reply.Header().Del("Content-Range"); reply.Code == http.StatusPartialContent {
+				reply.Code = http.StatusOK
+			}
+		})
+	}},
+	"an ETag for each reply": {wasted: chunkBytes + 1, serve: func(c string, _ time.Time) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			ranged(c, time.Time{}, "Etag", `"`+rand.Text()+`"`)(w, r)
+		}
+	}},
+	"the present as Last-Modified": {wasted: chunkBytes, serve: func(c string, _ time.Time) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) { justChanged(c)(w, r) }
+	}},
+	"a signed redirect": {wasted: 1, serve: func(c string, _ time.Time) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasPrefix(r.URL.Path, "/signed/") {
+				tagged(c)(w, r)
+				return
+			}
+			w.Header().Set("Location", "/signed/"+rand.Text())
+			w.WriteHeader(http.StatusFound)
 		}
 	}},
 	"capped ranges": {confirmed: true, serve: func(c string, _ time.Time) http.HandlerFunc {
@@ -219,7 +272,7 @@ func TestAnObjectThatIsTooLargeToReadWhole(t *testing.T) {
 
 func TestCacheControlSaysWhatIsSentAgain(t *testing.T) {
 	for control, want := range map[string]struct{ sent, confirmed int64 }{
-		"max-age=600": {0, 0}, "no-cache": {0, 1}, "no-store": {objectBytes + 1, 0}, "private, max-age=600": {objectBytes + 1, 0},
+		"max-age=600": {0, 0}, "no-cache": {0, 1}, "no-store": {objectBytes + chunkBytes, 0}, "private, max-age=600": {objectBytes + chunkBytes, 0},
 	} {
 		s, g := startStore(t, tagged(oldContent, "Cache-Control", control))
 		g.want("k", oldContent)
@@ -294,18 +347,18 @@ func TestAnEncodingIsPassedOnAndCookiesAreNot(t *testing.T) {
 }
 
 func TestValidatorsCountOnlyForTheirURL(t *testing.T) {
-	redirect := func(to, content string) http.HandlerFunc {
+	redirect := func(to, content string, changed time.Time) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != to {
 				http.Redirect(w, r, to, http.StatusFound)
 				return
 			}
-			ranged(content, longAgo)(w, r)
+			ranged(content, changed)(w, r)
 		}
 	}
 	t.Run("after a redirect", func(t *testing.T) {
-		s, g := startStore(t, redirect("/v1", oldContent))
-		g.wantChanged("k", func() { s.set(redirect("/v2", newContent)) })
+		s, g := startStore(t, redirect("/v1", oldContent, longAgo))
+		g.wantChanged("k", func() { s.set(redirect("/v2", newContent, longAgo.Add(time.Hour))) })
 		g.want("k", newContent)
 		s.set(ranged(oldContent, longAgo))
 		g.want("k", oldContent)
@@ -333,12 +386,9 @@ func once(first, rest http.HandlerFunc) http.HandlerFunc {
 
 // cutBody sends the header of serve, and half of its body.
 func cutBody(serve http.HandlerFunc) http.HandlerFunc {
+	half := rewritten(serve, func(reply *httptest.ResponseRecorder) { reply.Body.Truncate(reply.Body.Len() / 2) })
 	return func(w http.ResponseWriter, r *http.Request) {
-		reply := httptest.NewRecorder()
-		serve(reply, r)
-		maps.Copy(w.Header(), reply.Header())
-		w.WriteHeader(reply.Code)
-		w.Write(reply.Body.Bytes()[:reply.Body.Len()/2])
+		half(w, r)
 		_ = http.NewResponseController(w).Flush()
 		cut(w, r)
 	}
@@ -351,6 +401,7 @@ func TestADownloadOutlastsAFailure(t *testing.T) {
 			w.Header().Set("Retry-After", "1")
 			w.WriteHeader(http.StatusTooManyRequests)
 		},
+		"an internal error":       status(http.StatusInternalServerError),
 		"a range that is ignored": ignoring(tagged(oldContent), "Range"),
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -384,7 +435,7 @@ func TestADownloadOutlastsMoreSlowDownsThanItHasRetries(t *testing.T) {
 }
 
 func TestABodyThatIsCutIsNoObject(t *testing.T) {
-	for _, serve := range []http.HandlerFunc{tagged(oldContent), ignoring(tagged(oldContent), "Range"), withoutLength(oldContent)} {
+	for _, serve := range []http.HandlerFunc{ignoring(tagged(oldContent), "Range"), withoutLength(oldContent)} {
 		s, g := startStore(t, cutBody(serve))
 		g.wantFailure("k")
 		s.set(once(cutBody(serve), serve))
@@ -435,4 +486,69 @@ func testObjectsOfABucket(t *testing.T, server *s3test.Server) {
 	t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::1:role/r")
 	t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", filepath.Join(t.TempDir(), "missing"))
 	objectsOf(t, origin.Config{Spec: spec}).wantFailure("a/kept")
+}
+
+func TestAColdSmallObjectCostsOneRequest(t *testing.T) {
+	for name, kind := range kindsOfOrigins {
+		if name == "no size in Content-Range" || name == "a signed redirect" {
+			continue
+		}
+		var asked atomic.Int64
+		small := oldContent[:2000]
+		_, g := startStore(t, func(w http.ResponseWriter, r *http.Request) {
+			asked.Add(1)
+			kind.serve(small, longAgo)(w, r)
+		})
+		if g.want("k", small); asked.Load() != 1 {
+			t.Errorf("%s: %d requests", name, asked.Load())
+		}
+	}
+}
+
+func TestAnETagThatIsARecentTimeJoinsNoChunks(t *testing.T) {
+	now := time.Now()
+	likeNginx := func(content string) http.HandlerFunc {
+		return ranged(content, now, "Date", now.UTC().Format(http.TimeFormat), "Etag", fmt.Sprintf(`"%x-%x"`, now.Unix(), len(content)))
+	}
+	s, g := startStore(t, likeNginx(oldContent))
+	if got, err := g.readAround("k", func() { s.set(likeNginx(newContent)) }); got != oldContent {
+		t.Errorf("got %d bytes, %v; want the old version", len(got), err)
+	}
+	g.want("k", newContent)
+}
+
+func TestAJustPublishedObjectThatDoesNotFitIsReadWhenItsTimeIsStrong(t *testing.T) {
+	t.Parallel()
+	large, published := randomText(3, groupBytes), time.Now()
+	var asked atomic.Int64
+	_, g := startStore(t, func(w http.ResponseWriter, r *http.Request) {
+		date := time.Now()
+		if asked.Add(1) == 1 {
+			date = published
+		}
+		ranged(large, published, "Date", date.UTC().Format(http.TimeFormat))(w, r)
+	})
+	g.want("k", large)
+}
+
+// Members of commit 465fd8f4 compare the first line of a version with these.
+func TestMembersOfAllReleasesShareVersions(t *testing.T) {
+	_, g := startStore(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/moved" {
+			http.Redirect(w, r, "/k", http.StatusFound)
+			return
+		}
+		ranged(oldContent, longAgo, "Etag", `"1"`)(w, r)
+	})
+	for key, hashed := range map[string]string{"k": `"1" `, "moved": `"1" /k `} {
+		released := fmt.Sprintf("%016x-%d", xxhash.Sum64String(hashed), objectBytes)
+		if got, _, _ := strings.Cut(g.want(key, oldContent).Version, "\n"); got != released {
+			t.Errorf("%s has the version %q, want %q", key, got, released)
+		}
+		for _, version := range []string{released, released + "\nPROVISIONAL"} {
+			if err := g.from.Read(t.Context(), key, version, make([]byte, 1), 5); err != nil {
+				t.Errorf("%s with the version %q: %v", key, version, err)
+			}
+		}
+	}
 }

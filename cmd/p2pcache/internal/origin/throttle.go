@@ -29,11 +29,6 @@ func isThrottling(status int) bool {
 	return status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable
 }
 
-// throttledError is the error of a reply after which a throttle delays the next request.
-type throttledError struct{ error }
-
-func (e throttledError) Unwrap() error { return e.error }
-
 // wait returns how long the next request must wait. It is random, so that requests spread out.
 func (t *throttle) wait() time.Duration {
 	t.mu.Lock()

@@ -1,0 +1,212 @@
+package origin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"syscall"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/objects"
+)
+
+// sourceField is the field of an Info that identifies the URL whose validators it has. After a
+// redirect or a change of the origin, another URL could confirm them for other content.
+const sourceField = "P2pcache-Source"
+
+// describingFields are kept with an Info.
+var describingFields = []string{
+	"Content-Type", "Content-Encoding", "Content-Disposition", "Etag", "Last-Modified", "Cache-Control", "Expires", "Age",
+	"Access-Control-Allow-Origin",
+}
+
+// errNeedsWhole means that an object must be asked for without a range.
+var errNeedsWhole = errors.New("origin sent a part that cannot be joined with others")
+
+// httpStat is one call of Stat.
+type httpStat struct {
+	httpObjects
+	key      string
+	source   string       // see sourceField
+	previous objects.Info // zero if there is none
+	held     validators   // of previous, if the service can confirm them
+
+	info      objects.Info
+	isChunked bool   // info is of a new version, which is read in chunks
+	head      []byte // has room for its first bytes, and holds those that have arrived
+	mayFit    bool   // the object is read whole only because it has just changed
+}
+
+// Stat asks for the first chunk. If the object cannot be read in chunks, it asks for all of it.
+func (h httpObjects) Stat(ctx context.Context, key string) (objects.Info, error) {
+	target, _ := h.url.url(key)
+	s := httpStat{httpObjects: h, key: key, source: fmt.Sprintf("%016x", xxhash.Sum64String(target))} // the URL may hold a password
+	s.previous, _ = objects.Previous(ctx)
+	if v := s.previous.Version; s.previous.Header.Get(sourceField) == s.source && v != "" && v == validatorsIn(v) {
+		for i, name := range keptFields {
+			s.held[i] = s.previous.Header.Get(name)
+		}
+	}
+	err := s.run(ctx)
+	if errors.Is(err, objects.ErrDoesNotFit) && s.mayFit && sleep(ctx, minAgeOfChange) {
+		err = s.run(ctx)
+	}
+	return s.info, err
+}
+
+func (s *httpStat) run(ctx context.Context) error {
+	length, wanted := objects.HeadBytes(ctx)
+	if !wanted || s.previous.Version != "" && s.held == (validators{}) { // the version is likely to stay
+		length = 1
+	}
+	conditional := rangeField(0, length)
+	s.held.makeConditional(&http.Request{Header: conditional})
+	err := s.ask(ctx, conditional, length)
+	if errors.Is(err, errNotConfirmed) {
+		err = s.ask(ctx, rangeField(0, length), length)
+	}
+	if err == nil && s.isChunked {
+		err = s.complete(ctx)
+	}
+	if errors.Is(err, errMisfit) || errors.Is(err, errNeedsWhole) {
+		err = s.ask(ctx, nil, 0)
+	}
+	return err
+}
+
+// statPatience is for how long an object that is not cached waits for a service that fails.
+const statPatience = 2 * time.Second
+
+// ask sends a request for up to length bytes, or for all. If there is a previous Info, it fails
+// soon, so that this may stand in.
+func (s *httpStat) ask(ctx context.Context, fields http.Header, length int) error {
+	node.Progress(ctx)
+	for b := newBackoff(); ; {
+		err := s.get(ctx, s.key, fields, func(a answer) error { return s.take(ctx, a, length) })
+		if errors.Is(err, errUnread) && ctx.Err() == nil { // others have had their turns meanwhile
+			continue
+		}
+		isBlip := isFailure(statusOf(err)) && !s.pause.isOn() || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF)
+		isPatient := s.previous.Header == nil && s.cfg.Retries > 0 && time.Since(b.began) < statPatience
+		if !isBlip || !isPatient || !s.budget.spend(err) || !b.wait(ctx) {
+			return err
+		}
+	}
+}
+
+// take makes the Info of an answer, and reads its body.
+func (s *httpStat) take(ctx context.Context, a answer, length int) (err error) {
+	if s.isChunked = false; a.StatusCode == http.StatusNotModified {
+		return s.takeConfirmation(ctx, a)
+	}
+	s.setLife(ctx, a)
+	s.info = objects.Info{Size: a.size, Version: a.version(), Header: http.Header{}}
+	s.info.ModTime, _ = parseDate(a.Header.Get("Last-Modified"), a.read)
+	if copyFields(s.info.Header, a.Header, describingFields...); !wasRedirected(a.Response) {
+		s.info.Header.Set(sourceField, s.source)
+	}
+	isPrivate := a.control.forbidStoring()
+	switch {
+	case a.confirms(s.previous.Version) && !isPrivate:
+		s.info.Size, s.info.Version = s.previous.Size, s.previous.Version
+		drainIfShort(a)
+	// What must not be stored may differ for each request.
+	case length > 0 && a.ranged && a.isStrong() && (!isPrivate || a.size > objects.MaxWholeBytes):
+		s.isChunked = true
+		return s.takeHead(ctx, a, length)
+	case !a.ranged && length > 0 && a.length == int64(length): // the range, from a service that does not say so?
+		drainIfShort(a)
+		return errNeedsWhole
+	case a.isWhole():
+		s.info.Size, err = objects.Deliver(ctx, a.Body, a.size)
+	default:
+		s.mayFit = a.isUnsettled()
+		drainIfShort(a)
+		return errNeedsWhole
+	}
+	return err
+}
+
+// drainIfShort saves the connection of an answer whose body is not needed, if that costs little.
+func drainIfShort(a answer) {
+	if a.length >= 0 && a.length <= maxDrained {
+		drain(a.Response)
+	}
+}
+
+// takeConfirmation is take for a 304. If that has another time, S3 has new fields for the same
+// content, and only a full reply has them all.
+func (s *httpStat) takeConfirmation(ctx context.Context, a answer) error {
+	if s.held == (validators{}) { // the condition is among the operator's headers
+		return fmt.Errorf("origin answered 304: %w", errMisfit)
+	}
+	s.held.update(a.Header)
+	if was := s.previous.Header.Get("Last-Modified"); was != "" && was != a.Header.Get("Last-Modified") {
+		return errNotConfirmed
+	}
+	s.info, a.control = s.previous, directivesOf(a.Header)
+	s.info.Header = s.previous.Header.Clone()
+	s.info.Header.Del("Age")
+	copyFields(s.info.Header, a.Header, "Cache-Control", "Expires", "Age", "Access-Control-Allow-Origin")
+	s.setLife(ctx, a)
+	return nil
+}
+
+// takeHead reads up to length of the first bytes. If the body breaks, complete gets the rest.
+func (s *httpStat) takeHead(ctx context.Context, a answer, length int) error {
+	length = int(min(int64(length), a.size))
+	if node.Reserve(ctx, 2*length) != nil { // SetHead makes a copy
+		length = 1 // Read has more time to wait for memory
+	}
+	s.head = make([]byte, length)
+	n, err := a.readInto(s.head, 0)
+	if s.head = s.head[:n]; errors.Is(err, errMisfit) {
+		return err
+	}
+	return nil
+}
+
+// complete gives the group the first bytes of a new version. If the object has more chunks, a
+// second reply must show the version first. It differs if the object is made for each request, or
+// if several servers have their own ETags for it.
+func (s *httpStat) complete(ctx context.Context) (err error) {
+	got := len(s.head)
+	s.head = s.head[:cap(s.head)]
+	switch chunkBytes, _ := objects.HeadBytes(ctx); {
+	case got < len(s.head):
+		err = s.read(ctx, s.key, s.info.Version, s.head[got:], int64(got))
+	case s.info.Size > int64(chunkBytes):
+		err = s.read(ctx, s.key, s.info.Version, make([]byte, 1), 0)
+	}
+	if errors.Is(err, objects.ErrChanged) {
+		s.mayFit = true
+		return errNeedsWhole
+	}
+	if err == nil {
+		objects.SetHead(ctx, s.head)
+	}
+	return err
+}
+
+// setLife tells the group for how long it may use the Info of an answer.
+func (h httpObjects) setLife(ctx context.Context, a answer) {
+	f, forbidStale := h.freshness(a.Response, a.exchange)
+	if f == doNotKeep && !a.control.forbidStoring() { // the chunks stay valid, if the next reply has their version
+		f, forbidStale = 0, true
+	}
+	setStale(a.Response, a.exchange, forbidStale)
+	objects.SetTTL(ctx, f.ttl())
+}
+
+func copyFields(to, from http.Header, names ...string) {
+	for _, name := range names {
+		if values := from[name]; len(values) > 0 {
+			to[name] = values
+		}
+	}
+}
