@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20261228072740-a10221123bab
+	github.com/p2pcache/p2pcache v0.0.0-20261228231757-4e362634d8e0
 	github.com/prometheus/client_golang v1.24.1
 )
 
