@@ -210,6 +210,22 @@ func TestACopyTellsTheLifeOfAValueThatIsNeverServedStale(t *testing.T) {
 	})
 }
 
+func TestAValueThatHasExpiredOnArrivalIsNotCopied(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{TTL: time.Nanosecond, Load: echo().load})
+		key := ownedBy(nodes[0], "scores", 1)[0]
+		time.Sleep(time.Minute) // the members have leases
+		for range 10 {
+			mustGet(t, groups[1], key, key)
+			time.Sleep(time.Microsecond)
+		}
+		if loads := groups[0].Stats().OriginLoads; loads != 10 {
+			t.Errorf("%d loads for 10 Gets", loads)
+		}
+	})
+}
+
 func TestGetManyBorrowsEachKey(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(3), testKeys(300)

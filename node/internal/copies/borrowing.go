@@ -72,8 +72,9 @@ func (g *Group) unleased() *lend.Loan {
 // Take completes the outcome of a fetch: who may share it, and whether the store keeps a copy.
 func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *flight.Outcome) {
 	times := g.cfg.Times()
-	if b.asked.IsZero() { // each write reaches this member, and detaches the fetch
-		if resp.Code == transport.OK && resp.MinuteQPS >= g.cfg.HotQPS && b.loan != nil && times.KeepsCopies() {
+	isOver := resp.TTL == flight.NearlyOver // a shorter TTL is rounded up to this on the wire
+	if b.asked.IsZero() {                   // each write reaches this member, and detaches the fetch
+		if resp.Code == transport.OK && resp.MinuteQPS >= g.cfg.HotQPS && b.loan != nil && times.KeepsCopies() && !isOver {
 			out.Keep = entryOf(resp, b.loan, flight.Shorter(resp.TTL, times.UnleasedTTL()), resp.TTL)
 		}
 		return
@@ -83,7 +84,7 @@ func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *fl
 		return
 	}
 	lent, covered := b.loan.Take(lend.Receipt(resp.Loan), b.asked)
-	if life, lives := lifeLeft(resp.TTL, out.Until); lent && lives {
+	if life, lives := lifeLeft(resp.TTL, out.Until); lent && lives && !isOver {
 		if ttl, ok := g.leasedFor(life, resp.Version, times); ok {
 			out.Keep = entryOf(resp, b.loan, ttl, life)
 		}
