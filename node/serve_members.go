@@ -79,7 +79,7 @@ func (h *handler) Stores(group, key string, value []byte) bool {
 func (h *handler) cachedGroup(r *transport.Request) (*Group, bool) {
 	n := (*Node)(h)
 	g, ok := n.groups.find(r.Group)
-	if !ok || r.Version > 0 || n.ctx.Err() != nil || !r.Peer && n.holdsClients() {
+	if !ok || r.Version > 0 || n.ctx.Err() != nil || !r.Peer && (g.cfg.Gateway != nil || n.holdsClients()) {
 		return nil, false
 	}
 	n.tenure.CheckPause(r.At)

@@ -42,7 +42,7 @@ func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
 		p.want(value("scores", "Tom"), reply{http.StatusOK, "630"}) // one asks the other
 	}
 	var served []string
-	for _, p := range nodes {
+	for _, p := range append(nodes, serve(t, "--group", "files=1MiB,chunk=1KiB", "--origin", "file:.")) {
 		served = append(served, allMatches(`(?m)^# TYPE (p2pcache_\w+) `, p.ask(http.MethodGet, "/metrics", "").body)...)
 	}
 	explained := allMatches("(?m)^\\| `(p2pcache_\\w+)` \\|", readManual(t, "docs/operations.md"))
