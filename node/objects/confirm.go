@@ -1,6 +1,7 @@
 package objects
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"net/http"
@@ -97,59 +98,71 @@ func (g *Group) openConfirmed(ctx context.Context, key string) (*Object, error) 
 	limited, cancel := context.WithTimeout(ctx, g.loadTimeout()/2)
 	defer cancel()
 	p, failure := d.Get(limited, key+confirmationSuffix)
-	if failure != nil {
-		return o, err
-	}
 	if p.Loaded {
 		d.forward(forRequest)
 	}
-	if o != nil {
-		o.Close()
+	if failure == nil && bytes.HasSuffix(p.Data, []byte{answered}) {
+		current, failure := g.Open(ctx, key)
+		if o == nil || failure == nil || errors.Is(failure, node.ErrNotFound) {
+			if o != nil {
+				o.Close()
+			}
+			return current, failure
+		}
 	}
-	return g.Open(ctx, key)
+	d.noteUnconfirmed()
+	return o, err
 }
 
 // confirmEvery limits how often clients can have the origin asked about one object.
 const confirmEvery = time.Second
 
-// loadConfirmation removes an Info that the origin does not confirm. The value is the time of that,
-// so clients on all members share one confirmation for as long as it lives.
+// The value of a confirmation is its time, and one of these bytes.
+const (
+	unanswered = iota
+	answered
+)
+
+// loadConfirmation removes an Info that the origin does not confirm. Clients on all members share
+// one confirmation for as long as its value lives.
 func (g *Group) loadConfirmation(ctx context.Context, key string) (v node.Value, err error) {
 	var last time.Time
-	if previous, ok := node.Previous(ctx); ok {
-		_ = last.UnmarshalBinary(previous.Data)
+	outcome := byte(unanswered)
+	if previous, _ := node.Previous(ctx); len(previous.Data) > 0 {
+		end := len(previous.Data) - 1
+		_, outcome = last.UnmarshalBinary(previous.Data[:end]), previous.Data[end]
 	}
 	// Jitter and RefreshAhead may bring the next load early.
 	if age := time.Since(last); age < 0 || age >= confirmEvery {
-		last = time.Now()
-		g.confirm(ctx, key)
+		if last, outcome = time.Now(), unanswered; g.confirm(ctx, key) {
+			outcome = answered
+		}
 	}
 	node.SetStale(ctx, node.Stale{})
 	node.KeepForPrevious(ctx)
 	v.Data, err = last.MarshalBinary()
-	v.TTL = max(confirmEvery-time.Since(last), time.Nanosecond)
+	v.Data, v.TTL = append(v.Data, outcome), max(confirmEvery-time.Since(last), time.Nanosecond)
 	return v, err
 }
 
 // confirm asks the origin whether the cached Info of an object is current, and removes it if not.
-func (g *Group) confirm(ctx context.Context, key string) {
+// It returns false if it has failed.
+func (g *Group) confirm(ctx context.Context, key string) bool {
 	s := g.newStat(key)
 	cached, err := g.Parts().Get(ctx, infoKey(key))
 	if err != nil && !errors.Is(err, node.ErrNotFound) {
-		return
+		return false
 	}
 	s.previous, _ = decodeRecord(cached.Data) // nil if the object was missing
 	s.confirming = true
-	var changed bool
+	changed := true
 	switch err := s.call(ctx); {
 	case err == nil:
 		changed = s.previous == nil || !s.made.hasContentOf(s.previous) || !s.made.ModTime.Equal(s.previous.ModTime)
 	case isMissing(err):
 		changed = s.previous != nil
-	default:
-		changed = errors.Is(err, ErrChanged)
+	case !errors.Is(err, ErrChanged):
+		return false
 	}
-	if changed {
-		_ = g.Parts().Remove(ctx, infoKey(key)) // if this fails, the next confirmation tries again
-	}
+	return !changed || g.Parts().Remove(ctx, infoKey(key)) == nil
 }

@@ -107,3 +107,24 @@ func TestClientsHaveAnObjectConfirmedOnceASecond(t *testing.T) {
 	}
 	b.wantAsked(t, 2, len(data))
 }
+
+func TestIfTheOriginFailsAConfirmationTheClientGetsTheCachedVersionAndIsTold(t *testing.T) {
+	for name, stats := range map[string]int64{"at once": 1, "when it is asked for the content": 2} {
+		var b bucket
+		var asked atomic.Int64
+		n, cfg := nodetest.Start(t, 1)[0], b.config()
+		cfg.Stat = func(ctx context.Context, key string) (objects.Info, error) {
+			if asked.Add(1) > stats {
+				return objects.Info{}, errors.New("the origin is down")
+			}
+			return b.deliver(ctx, key)
+		}
+		groupOn(t, cfg, n)
+		data := b.put("a", "", content(1, 3*chunk))
+		ask(t, n, http.MethodGet, "a")
+		got := ask(t, n, http.MethodGet, "a", "Cache-Control", "no-cache")
+		if status := got.Header.Get("Cache-Status"); !bytes.Equal(got.body, data) || status != `p2pcache; fwd=request; detail="unconfirmed"` {
+			t.Errorf("%s: status %d and %q", name, got.StatusCode, status)
+		}
+	}
+}

@@ -55,10 +55,9 @@ func Deliver(ctx context.Context, content io.Reader, expected int64) (size int64
 
 // storeAll stores the chunks of a delivery. An object of one chunk needs no turn.
 func (s *stat) storeAll(ctx context.Context, content io.Reader, expected, room int64) (size int64, err error) {
-	r, turn := &s.made, s.group.newTurn(expected)
-	defer turn.end(ctx)
+	r := &s.made
 	if expected > r.chunkBytes { // it then holds no chunk while it waits
-		if err := turn.await(ctx, 1); err != nil {
+		if err := s.turn.await(ctx, 1, expected); err != nil {
 			return 0, err
 		}
 	}
@@ -67,7 +66,7 @@ func (s *stat) storeAll(ctx context.Context, content io.Reader, expected, room i
 		data, err = readUpTo(ctx, content, data[:0], int(r.chunkBytes))
 		isLast := int64(len(data)) < r.chunkBytes
 		if err == nil && !isLast {
-			err = turn.await(ctx, size+int64(len(data)))
+			err = s.turn.await(ctx, size+int64(len(data)), expected)
 		}
 		switch {
 		case err != nil:

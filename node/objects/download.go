@@ -23,6 +23,7 @@ type download struct {
 	forwarded forward       // empty as long as the origin was not asked
 	staleAge  time.Duration // of the Info; 0 if it is fresh
 	confirmed bool          // the origin has shown the last Info during the download
+	inDoubt   bool          // the client has asked for that in vain
 }
 
 // forward is the reason why a request has reached the origin: see RFC 9211, section 2.2.
@@ -74,6 +75,13 @@ func (d *download) noteInfo(p node.Part) {
 	}
 }
 
+// noteUnconfirmed notes that the origin has not answered for a client that wants a confirmation.
+func (d *download) noteUnconfirmed() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.forwarded, d.inDoubt, d.confirmed = forRequest, true, false
+}
+
 func (d *download) isConfirmed() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -100,6 +108,8 @@ func (d *download) status(o *Object) (status string, age time.Duration) {
 	case d.staleAge > 0:
 		age = max(d.staleAge, life)
 		return fmt.Sprintf(`%s; ttl=-%d; detail="stale"`, status, (age-life)/time.Second+1), age
+	case d.inDoubt:
+		return status + `; detail="unconfirmed"`, o.age
 	case o.ttl > 0:
 		return fmt.Sprintf("%s; ttl=%d", status, o.ttl/time.Second), o.age
 	}

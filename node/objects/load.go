@@ -35,6 +35,7 @@ type stat struct {
 	made     record   // what Stat has set with its context
 	stored   []string // the keys of the chunks that it has delivered
 	first    []byte   // from SetHead, if it is too long for a record
+	turn     turn     // it lasts until Stat returns, so that Stat may ask its origin again
 
 	confirming bool // only the version is of interest, and nothing is stored
 }
@@ -48,10 +49,11 @@ func statOf(ctx context.Context) *stat {
 }
 
 func (g *Group) newStat(key string) *stat {
-	return &stat{group: g, key: key, made: record{chunkBytes: int64(g.cfg.ChunkBytes)}}
+	return &stat{group: g, key: key, made: record{chunkBytes: int64(g.cfg.ChunkBytes)}, turn: turn{group: g}}
 }
 
 func (s *stat) call(ctx context.Context) (err error) {
+	defer s.turn.end(ctx)
 	s.made.Info, err = s.group.cfg.Stat(context.WithValue(ctx, statKey{}, s), s.key)
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -74,4 +75,30 @@ func TestLargeDeliveriesTakeTurns(t *testing.T) {
 func TestDeliveriesThatNeedAllMembersTakeTurnsInTheCluster(t *testing.T) {
 	o := slowOrigin{data: content(1, 700_000), expected: 700_000, pause: time.Millisecond}
 	o.wantAll(t, groupOn(t, o.config(), nodetest.Start(t, 3)...), 9, 1)
+}
+
+func TestATricklingDeliveryOfUnknownSizeHoldsUpNoOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := slowOrigin{data: content(1, 40_000), expected: -1}
+		cfg := o.config()
+		stat := cfg.Stat
+		cfg.Stat = func(ctx context.Context, key string) (info objects.Info, err error) {
+			if key != "slow" {
+				return stat(ctx, key)
+			}
+			rest := iotest.OneByteReader(bytes.NewReader(make([]byte, 600)))
+			trickle := readerFunc(func(p []byte) (int, error) { time.Sleep(time.Second); return rest.Read(p) })
+			info.Size, err = objects.Deliver(ctx, io.MultiReader(bytes.NewReader(o.data), trickle), -1)
+			return info, err
+		}
+		g := alone(t, cfg)
+		var slow sync.WaitGroup
+		slow.Go(func() { open(t, g, "slow") })
+		defer slow.Wait()
+		synctest.Wait()
+		began := time.Now()
+		if wantContent(t, g, "fast", o.data); time.Since(began) > 11*time.Second {
+			t.Errorf("the fast object took %v", time.Since(began))
+		}
+	})
 }
