@@ -435,11 +435,12 @@ func TestADownloadOutlastsMoreSlowDownsThanItHasRetries(t *testing.T) {
 }
 
 func TestABodyThatIsCutIsNoObject(t *testing.T) {
+	t.Parallel()
 	for _, serve := range []http.HandlerFunc{ignoring(tagged(oldContent), "Range"), withoutLength(oldContent)} {
-		s, g := startStore(t, cutBody(serve))
-		g.wantFailure("k")
-		s.set(once(cutBody(serve), serve))
+		s, g := startStore(t, once(cutBody(serve), once(cutBody(serve), serve)))
 		g.want("k", oldContent)
+		s.set(cutBody(serve))
+		g.wantFailure("other")
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 // Read asks for a range. A download that fails loses all that it has got. So Read goes on from the
 // last byte that it has, until the service has been silent or has failed for the time of a load.
 func (h httpObjects) Read(ctx context.Context, key, version string, p []byte, offset int64) error {
-	h.link.await(ctx)
+	defer h.link.enter(ctx)()
 	return h.read(ctx, key, version, p, offset)
 }
 
@@ -122,12 +122,21 @@ const (
 // link is the way to a service. If it is full, each new chunk slows all others down, while all of
 // them hold memory and none can be served.
 type link struct {
-	slow atomic.Int64 // how many chunks have been arriving for slowChunk
+	slow  atomic.Int64              // how many chunks have been arriving for slowChunk
+	probe atomic.Pointer[time.Time] // when a chunk began that shows whether the link is full, or nil
 }
 
-// await lets the chunks that have begun finish first.
-func (l *link) await(ctx context.Context) {
-	for began := time.Now(); l.slow.Load() >= maxSlowChunks && time.Since(began) < maxLinkWait && sleep(ctx, linkPause); {
-		node.Progress(ctx)
+// enter lets the chunks that have begun finish first. One chunk at a time need not wait, because
+// only some objects may be slow. The caller must call leave when its chunk has ended.
+func (l *link) enter(ctx context.Context) (leave func()) {
+	for began := time.Now(); l.slow.Load() >= maxSlowChunks && time.Since(began) < maxLinkWait; node.Progress(ctx) {
+		last, now := l.probe.Load(), new(time.Now())
+		if (last == nil || now.Sub(*last) > slowChunk) && l.probe.CompareAndSwap(last, now) {
+			return func() { l.probe.CompareAndSwap(now, nil) }
+		}
+		if !sleep(ctx, linkPause) {
+			break
+		}
 	}
+	return func() {}
 }

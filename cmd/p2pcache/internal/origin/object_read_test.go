@@ -2,7 +2,6 @@ package origin_test
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"net/http"
 	"net/http/httptest"
@@ -118,19 +117,33 @@ func TestARefusedChunkIsNotAskedForAgain(t *testing.T) {
 	}
 }
 
-func TestNoChunkBeginsWhileManyAreSlow(t *testing.T) {
+func TestWhileManyChunksAreSlowOneBeginsAtATime(t *testing.T) {
 	s, g := startStore(t, tagged(oldContent))
 	version := g.want("k", oldContent).Version
-	s.sent.Store(0)
-	origin.SlowChunks(g.from).Store(8)
-	short, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	if err := g.from.Read(short, "k", version, make([]byte, 1), 0); !errors.Is(err, context.DeadlineExceeded) || s.sent.Load() != 0 {
-		t.Errorf("got %v, and the origin sent %d bytes", err, s.sent.Load())
+	read := func(limit time.Duration) error {
+		ctx, cancel := context.WithTimeout(t.Context(), limit)
+		defer cancel()
+		return g.from.Read(ctx, "k", version, make([]byte, 1), 0)
 	}
-	origin.SlowChunks(g.from).Store(7)
-	if err := g.from.Read(t.Context(), "k", version, make([]byte, 1), 0); err != nil {
-		t.Error(err)
+	origin.SlowChunks(g.from).Store(8)
+	for range 3 {
+		if err := read(4 * time.Second); err != nil {
+			t.Fatalf("a fast chunk has waited for the slow ones: %v", err)
+		}
+	}
+	for slow, want := range map[int64]int64{7: 4, 8: 1} {
+		var asked atomic.Int64
+		s.set(func(_ http.ResponseWriter, r *http.Request) { asked.Add(1); <-r.Context().Done() })
+		origin.SlowChunks(g.from).Store(slow)
+		limit, cancel := context.WithTimeout(t.Context(), time.Second)
+		var all sync.WaitGroup
+		for range 4 {
+			all.Go(func() { g.from.Read(limit, "k", version, make([]byte, 1), 0) })
+		}
+		all.Wait()
+		if cancel(); asked.Load() != want {
+			t.Errorf("%d chunks began beside %d slow ones, want %d", asked.Load(), slow, want)
+		}
 	}
 }
 
@@ -160,4 +173,22 @@ func TestAReplyThatWasClosedBeforeItsTurnIsAskedForAgain(t *testing.T) {
 	defer first.Wait()
 	<-running
 	g.want("second", content)
+}
+
+func TestWholeObjectsThatAlwaysBreakAreNotAskedForWithoutEnd(t *testing.T) {
+	t.Parallel()
+	whole := ignoring(tagged(strings.Repeat("x", groupBytes/5)), "Range")
+	var asked atomic.Int64
+	_, g := startStore(t, trickling(whole, groupBytes, func(*http.Request) {
+		asked.Add(1)
+		time.Sleep(1200 * time.Millisecond) // for that long, the other one is not read
+		panic(http.ErrAbortHandler)
+	}))
+	var both sync.WaitGroup
+	for _, key := range []string{"a", "b"} {
+		both.Go(func() { g.wantFailure(key) })
+	}
+	if both.Wait(); asked.Load() > 8 {
+		t.Errorf("the origin was asked %d times", asked.Load())
+	}
 }

@@ -86,12 +86,14 @@ const statPatience = 2 * time.Second
 // soon, so that this may stand in.
 func (s *httpStat) ask(ctx context.Context, fields http.Header, length int) error {
 	node.Progress(ctx)
+	take := func(a answer) error { return s.take(ctx, a, length) }
 	for b := newBackoff(); ; {
-		err := s.get(ctx, s.key, fields, func(a answer) error { return s.take(ctx, a, length) })
-		if errors.Is(err, errUnread) && ctx.Err() == nil { // others have had their turns meanwhile
-			continue
+		err := s.get(ctx, s.key, fields, take)
+		if errors.Is(err, errUnread) { // now it has its turn
+			err = s.get(ctx, s.key, fields, take)
 		}
-		isBlip := isFailure(statusOf(err)) && !s.pause.isOn() || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF)
+		isCut := errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+		isBlip := isCut || isFailure(statusOf(err)) && !s.pause.isOn()
 		isPatient := s.previous.Header == nil && s.cfg.Retries > 0 && time.Since(b.began) < statPatience
 		if !isBlip || !isPatient || !s.budget.spend(err) || !b.wait(ctx) {
 			return err
