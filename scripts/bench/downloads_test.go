@@ -314,8 +314,9 @@ func peakBytes(t *testing.T, pid int) int64 {
 
 func testEachByteOnce(t *testing.T, origin *objectOrigin, c *cluster, groupBytes int64) {
 	testManyDownloads(t, origin, c, groupBytes)
-	if sent := origin.sent.Load(); sent != origin.size {
-		t.Errorf("the origin has sent %d bytes, want %d", sent, origin.size)
+	// A second reply with the first byte has shown the version.
+	if sent := origin.sent.Load(); sent != origin.size+1 {
+		t.Errorf("the origin has sent %d bytes, want %d", sent, origin.size+1)
 	}
 }
 
