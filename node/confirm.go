@@ -63,7 +63,7 @@ func (n *Node) identify() transport.Response {
 
 // tenureView returns a view as package tenure needs it.
 func (n *Node) tenureView(v *peers.View) tenure.View {
-	self := tenure.Member{ID: tenure.ID(n.process.Load()), Name: v.Me.Name, Weight: v.Me.Weight, OnRing: v.IsOnRing(nil)}
+	self := tenure.Member{ID: tenure.ID(n.standing.ID()), Name: v.Me.Name, Weight: v.Me.Weight, OnRing: v.IsOnRing(nil)}
 	if v.Static {
 		self.ID = tenure.ID(xxhash.Sum64String(v.Me.Name))
 	}

@@ -25,7 +25,7 @@ func (n *Node) Handoff() *handoff.Manager    { return &n.handoff }
 func (n *Node) Cluster() *membership.Cluster { return n.cluster }
 
 // IsJoining reports whether the other members may not know n.
-func (n *Node) IsJoining() bool { return n.isJoining() }
+func (n *Node) IsJoining() bool { return n.standing.IsJoining() }
 
 // Empty makes n drop what it holds, and store nothing any more, as a node that has left.
 func (n *Node) Empty() { n.seal() }

@@ -145,7 +145,7 @@ func (g *Group) asOwner(v *peers.View, hash uint64) load.Plan {
 // unsure implements load.Loader.Unsure.
 func (g *Group) unsure(ctx context.Context) error {
 	switch {
-	case g.node.sealed.Load(), g.closed() != nil: // others hold the keys now
+	case g.node.standing.IsSealed(), g.closed() != nil: // others hold the keys now
 		return ErrClosed
 	case ctx.Err() != nil: // not all who may hold the key have answered
 		return g.loadError(ctx.Err())

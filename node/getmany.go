@@ -129,7 +129,7 @@ func (l *multiGet) run(ctx context.Context) {
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	g.node.tenure.CheckPause(l.now)
 	g.node.awaitJoined(ctx)
-	again := g.node.mayMissWrites()
+	again := g.node.standing.MayMissWrites()
 	l.view, l.mode = g.members.View(), l.mode|flight.InBatch|flight.ModeOf(ctx)
 	l.begin()
 	if l.splitBatches() {

@@ -87,7 +87,7 @@ type Group struct {
 func init() {
 	inspect.Of = func(group any) inspect.Group {
 		g := group.(*Group)
-		return inspect.Group{Process: g.node.process.Load(), Store: &g.store, Broadcast: &g.broadcast}
+		return inspect.Group{Process: g.node.standing.ID(), Store: &g.store, Broadcast: &g.broadcast}
 	}
 }
 
@@ -158,9 +158,6 @@ func (g *Group) loadError(err error) error {
 	}
 	return &OriginError{Err: opaque(err, g.cfg.Errors)}
 }
-
-// spawn runs f in a goroutine of the group. It returns false if the group or its node is closed.
-func (g *Group) spawn(f func()) bool { return g.tasks.GoIn(f, g.node.tasks.Go) }
 
 func (g *Group) checkKey(key string) error {
 	return origin.CheckSize("key", len(key), g.cfg.MaxKeyBytes)

@@ -152,6 +152,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 		return nil, err
 	}
 	g := &Group{name: name, node: n, cfg: cfg, space: hashring.NewNamespace(name), made: time.Now()}
+	g.tasks.Parent = &n.tasks
 	g.tasksCtx, g.cancel = context.WithCancel(n.ctx)
 	g.ctx, g.stop = context.WithCancel(g.tasksCtx)
 	g.members = n.peers.NewGroup(g.ctx, name, cfg.Replicas, func() { g.noteView(); n.handoff.ViewChanged() })
@@ -171,18 +172,18 @@ func (g *Group) initStore(cache *lru.Cache) {
 	g.expiry.SetTimes(expiry.Times(cfg.Times()))
 	g.store = store.Store{
 		Cache: cache, Expiry: &g.expiry, Tenure: &n.tenure, Flights: &g.flights, Handoff: &g.handoff, Loans: &g.loans,
-		IsLongOffRing: n.isLongOffRing,
+		IsLongOffRing: n.standing.IsLongOffRing,
 	}
 	g.handoff = handoff.Group{
 		Name: g.name, Space: g.space, Store: cache, Flights: &g.flights,
 		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Expiry: &g.expiry, Members: g.members, IsCurrent: g.store.MayHandOver,
-		Tenure: &n.tenure, Clock: &n.clock, StoresNothing: n.storesNothing,
+		Tenure: &n.tenure, Clock: &n.clock, StoresNothing: n.standing.StoresNothing,
 	}
 	g.handoff.Init()
 	g.flights.Init(flight.Config{
-		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Go: g.spawn, Clock: &n.clock, Timeout: g.loadTimeout,
+		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Go: g.tasks.Go, Clock: &n.clock, Timeout: g.loadTimeout,
 		MaxTime: cfg.MaxLoadTime, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
-		StoresNothing: n.storesNothing, MayMissWrites: n.mayMissWrites,
+		StoresNothing: n.standing.StoresNothing, MayMissWrites: n.standing.MayMissWrites,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.handoff.IsElsewhere,
 		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError,
 		Panicked: func(key, cause string, stack []byte) {
@@ -201,12 +202,12 @@ func (g *Group) initWrites() {
 	})
 	g.loans.Init(&n.lend, copies.Config{
 		Name: g.name, Space: g.space, Store: g.store.Cache, Flights: &g.flights, Members: g.members, Order: &g.order, Tenure: g.tenure,
-		Clock: &n.clock, Self: n.process.Load, IsHidden: g.store.IsHidden,
+		Clock: &n.clock, Self: n.standing.ID, IsHidden: g.store.IsHidden,
 		Replicas: g.cfg.Replicas, HasOrigin: g.cfg.Load != nil, Times: g.expiry.Times, HotQPS: meter.HotQPS,
 	})
 	g.local = order.Store{
 		Cache: g.store.Cache, Flights: &g.flights, Clock: &n.clock, Hash: g.space.Hash, Entry: g.entryToSet,
-		IsClosed: func() bool { return n.sealed.Load() || g.closed() != nil },
+		IsClosed: func() bool { return n.standing.IsSealed() || g.closed() != nil },
 		Log: func(key string, version uint64, prefix bool) {
 			if n.httpAddr != "" || n.cfg.SnapshotDir != "" { // else nobody will ever read the log
 				g.tenure.Log(tenure.Write{Key: key, Version: version, Prefix: prefix})
@@ -214,13 +215,13 @@ func (g *Group) initWrites() {
 		},
 	}
 	g.broadcast = broadcast.Group{
-		Node: &n.broadcast, Context: g.tasksCtx, Go: g.spawn, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
+		Node: &n.broadcast, Context: g.tasksCtx, Go: g.tasks.Go, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
 		Snapshot: &g.snapshot, RefusedUntil: n.refused.Load(),
 	}
 	g.removals.Init(&g.broadcast, &n.tasks, &n.log)
 	cluster := &owners{n, g.members, g.tenure}
 	g.order.Init(order.Config{
-		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.spawn, Node: &n.order, Store: &g.local, Cluster: cluster,
+		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.tasks.Go, Node: &n.order, Store: &g.local, Cluster: cluster,
 		SendAll: cluster.sendAll, Copies: &g.loans, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
 		Newest: g.finder.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld,
 	})

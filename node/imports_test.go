@@ -68,6 +68,7 @@ var innerImports = map[string]string{
 	"peerstest": "hashring membership peers transport",
 	"removal":   "broadcast deadline order querykey task transport",
 	"snapshot":  "expiry flight handoff hlc lru pb peers store task tenure",
+	"standing":  "membership peers tenure",
 	"store":     "copies expiry flight handoff hlc lru tenure",
 	"tenure":    "hashring hlc pb peers",
 }

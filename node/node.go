@@ -24,6 +24,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -48,9 +49,9 @@ type Node struct {
 
 	server  *transport.Server
 	cluster *membership.Cluster // nil if the node does not gossip
-	process atomic.Uint64       // the ID of this run in gossip; 0 without gossip
 
 	clock     hlc.Clock
+	standing  standing.Node
 	tenure    tenure.Node
 	lend      lend.Node
 	peers     peers.Set
@@ -68,9 +69,6 @@ type Node struct {
 	hosts access.Hosts                    // of members
 
 	addressLost chan struct{} // closed when the machine no longer has the advertised address
-
-	sealed       atomic.Bool               // the node stores nothing any more: the others take it for gone
-	offRingSince atomic.Pointer[time.Time] // nil while others can reach the node
 
 	shuttingDown chan struct{} // closed when Leave takes no more requests
 
@@ -121,7 +119,7 @@ func (n *Node) close() error {
 
 // seal drops everything that the node holds, and makes it store nothing from now on.
 func (n *Node) seal() {
-	n.sealed.Store(true)
+	n.standing.Seal()
 	for _, g := range n.groups.all() {
 		g.local.Purge(0)
 	}

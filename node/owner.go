@@ -32,7 +32,7 @@ func (o *owners) Owner(hash uint64) (order.Member, error) {
 	if p := v.Owner(hash); p != nil {
 		return order.Member{Name: p.Name, Boot: p.Boot(), Do: p.Do, LeftOut: !v.Static && o.node.tenure.IsLeftOut(tenure.ID(p.ID))}, nil
 	}
-	if o.node.sealed.Load() || v.Ring.Len() == 0 && v.Me.Draining && !v.OffRing {
+	if o.node.standing.IsSealed() || v.Ring.Len() == 0 && v.Me.Draining && !v.OffRing {
 		return order.Member{}, errNobody
 	}
 	return order.Member{}, nil
@@ -55,9 +55,9 @@ func (o *owners) IsAlone() bool { return o.node.peers.View().IsAlone() }
 func (o *owners) Begin(ctx context.Context, hash uint64, op order.Op) (end func(), err error) {
 	n, v := o.node, o.viewFor(ctx, hash)
 	switch {
-	case !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.sealed.Load():
+	case !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.standing.IsSealed():
 		return nil, &order.Refusal{Code: order.NotOwner, Text: n.name + " does not own it"}
-	case n.isOffRing():
+	case n.standing.IsOffRing():
 		return nil, notNow(n.name + " is not known to the others yet")
 	}
 	if end, err = o.awaitTenure(ctx, v, hash, op); err != nil {
@@ -147,7 +147,7 @@ func membersNotIn(other, ring *hashring.Ring) []hashring.Member {
 // missedWritesUntil returns until when writes may have missed the group, of which no log tells. It
 // is zero if none has.
 func (g *Group) missedWritesUntil(now time.Time) (until time.Time) {
-	if g.node.isJoining() {
+	if g.node.standing.IsJoining() {
 		return now
 	}
 	if g.node.cluster != nil || len(g.members.View().Others) > 0 {

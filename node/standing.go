@@ -4,36 +4,12 @@ import (
 	"context"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// A node's standing says whether the other members know it, and so whether their writes reach it.
-
-// isJoining reports whether members may not know this node, so that it stores nothing.
-func (n *Node) isJoining() bool {
-	v := n.peers.View()
-	if n.cluster == nil || v.Static {
-		return false
-	}
-	// Snapshots show no other member while this one is about to enter the ring.
-	return v.OffRing || n.tenure.IsJoining() || len(v.Others) == 0 && !n.cluster.IsSettled()
-}
-
-// isOffRing reports whether others do not see this node on the ring. A writer that takes it for an
-// owner nevertheless knows the process that had the same address before.
-func (n *Node) isOffRing() bool {
-	v := n.peers.View()
-	return n.cluster != nil && !v.Static && (v.OffRing || len(v.Others) == 0 && !n.cluster.IsAlone())
-}
-
-// mayMissWrites reports whether writes may be missing this node now.
-func (n *Node) mayMissWrites() bool { return n.tenure.IsBehind() || n.isJoining() }
-
-// storesNothing reports whether this node must store nothing, because writes may not reach it.
-func (n *Node) storesNothing() bool { return n.sealed.Load() || n.isJoining() }
-
 // lags reports whether this node or the others are short of processor time, as gossip measures it.
-func (n *Node) lags() bool { return n.process.Load() != 0 && n.cluster.Lags() }
+func (n *Node) lags() bool { return n.standing.ID() != 0 && n.cluster.Lags() }
 
 const (
 	// ringTimeout is how long a Get waits for the ring that this node has just met. Package
@@ -48,7 +24,7 @@ const (
 // begins to load before that. Usually it has just met the first other member, and the
 // acknowledgements are on their way. The moment counts from when the others were asked for them.
 func (n *Node) awaitJoined(ctx context.Context) {
-	if !n.isJoining() {
+	if !n.standing.IsJoining() {
 		return
 	}
 	opened := n.cluster.Standing().Opened
@@ -82,41 +58,21 @@ func (n *Node) awaitRing(ctx context.Context, limit time.Time) {
 // nothing, and hides what it holds, because writes may not reach it. It hands that over, and then
 // drops it. If a group has no origin, it keeps what nobody has taken: that may be the only copy.
 
-const (
-	// dropAfter bounds the time in which a member off the ring hands over what it holds. The others
-	// send it writes for longer than that: for peers.FailedFor.
-	dropAfter = peers.FailedFor / 2
-
-	// dropPoll is how often the member checks whether it has handed over everything.
-	dropPoll = 100 * time.Millisecond
-)
+// dropPoll is how often a member off the ring checks whether it has handed over everything.
+const dropPoll = 100 * time.Millisecond
 
 // onReachChange is called when this node has left the ring, or is back on it.
 func (n *Node) onReachChange(offRing bool) {
-	if !offRing {
-		n.offRingSince.Store(nil)
-		return
+	if n.standing.SetOffRing(offRing); offRing {
+		n.tasks.Go(n.dropOffRing)
 	}
-	n.offRingSince.Store(new(time.Now()))
-	n.tasks.Go(n.dropOffRing)
-}
-
-// isLongOffRing reports whether the time is over in which a member off the ring hands over what it
-// holds.
-func (n *Node) isLongOffRing() bool {
-	since := n.offRingSince.Load()
-	return since != nil && time.Since(*since) > dropAfter
 }
 
 // dropOffRing drops what this node holds once it is handed over, unless the node is back on the
 // ring by then.
 func (n *Node) dropOffRing() {
-	tick := time.NewTicker(dropPoll)
-	defer tick.Stop()
-	for began := time.Now(); !n.handoff.IsDone() && time.Since(began) < dropAfter; {
-		select {
-		case <-tick.C:
-		case <-n.ctx.Done():
+	for began := time.Now(); !n.handoff.IsDone() && time.Since(began) < standing.DropAfter; {
+		if !task.Sleep(n.ctx, dropPoll) {
 			return
 		}
 	}

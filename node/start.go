@@ -98,10 +98,11 @@ func newNode(cfg Config) (*Node, error) {
 	n.clock.Error = cfg.machine.ClockError
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.hosts.Lookup, n.hosts.Go = net.DefaultResolver.LookupNetIP, n.goUntilClosed
+	n.standing.Peers, n.standing.Tenure = &n.peers, &n.tenure
 	n.handoff.Init()
 	n.order.Init()
 	n.initTenure()
-	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, IsSealed: n.sealed.Load, IsOffRing: n.isOffRing}
+	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, IsSealed: n.standing.IsSealed, IsOffRing: n.standing.IsOffRing}
 	n.snapshots.Init(snapshot.Config{
 		Dir: cfg.SnapshotDir, Cluster: cfg.Cluster, MaxAge: min(cfg.SnapshotMaxAge, expiry.MaxLife),
 		Context: n.ctx, Go: n.tasks.Go, Logger: n.log, Clock: &n.clock, Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, Ask: n.askAboutStop,
@@ -117,7 +118,7 @@ func newNode(cfg Config) (*Node, error) {
 	n.server = transport.NewServer(transport.ServerConfig{
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: n.cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
 		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: cfg.RequestContext, Logger: cfg.Logger,
-		Process: n.process.Load, IsMemberHost: n.isMemberHost, GuardWrites: cfg.poolHosts != nil, Hold: cfg.HoldRequests,
+		Process: n.standing.ID, IsMemberHost: n.isMemberHost, GuardWrites: cfg.poolHosts != nil, Hold: cfg.HoldRequests,
 	})
 	n.keys.Load().GiveHTTP(n.server)
 	return n, nil
@@ -147,7 +148,7 @@ func (n *Node) initTenure() {
 	n.tenure.Init(cfg)
 	n.lend.Init(lend.Config{
 		Context: n.ctx, Go: n.tasks.Go, Lease: tenure.LeaseOf(cfg.Timing.Term), Stood: n.cfg.machine.Stood,
-		IsCurrent: func() bool { return !n.tenure.IsBehind() && !n.sealed.Load() },
+		IsCurrent: func() bool { return !n.tenure.IsBehind() && !n.standing.IsSealed() },
 	})
 }
 
@@ -185,7 +186,7 @@ func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transpo
 
 // onViewChange is called with each new view of the cluster.
 func (n *Node) onViewChange(v *peers.View) {
-	n.lend.SetMembers(lend.ID(n.process.Load()), copies.Members(v))
+	n.lend.SetMembers(lend.ID(n.standing.ID()), copies.Members(v))
 	for _, g := range n.groups.all() {
 		g.noteView()
 	}
@@ -233,7 +234,7 @@ func (n *Node) gossip() error {
 		return err
 	}
 	n.cluster = cluster
-	n.process.Store(cluster.Self().Process)
+	n.standing.SetCluster(cluster)
 	if err := keys.GiveGossip(cluster, nil); err != nil {
 		return err
 	}

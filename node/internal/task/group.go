@@ -2,6 +2,7 @@
 package task
 
 import (
+	"context"
 	"sync"
 	"time"
 )
@@ -9,35 +10,43 @@ import (
 // Group is the goroutines of one owner. The zero value is ready to use. Its methods may be called
 // concurrently.
 type Group struct {
+	// Parent, if not nil, owns the goroutines as well: it waits for them, and may refuse them.
+	Parent *Group
+
 	mu      sync.Mutex
 	running int           // guarded by mu
 	closed  bool          // guarded by mu
 	idle    chan struct{} // guarded by mu; made by Close, closed once nothing runs any more
 }
 
-// Go runs f in a goroutine. It returns false, and runs nothing, if the group is closed.
-func (g *Group) Go(f func()) bool { return g.GoIn(f, func(run func()) bool { go run(); return true }) }
+// Go runs f in a goroutine. It returns false, and runs nothing, if the group or its parent is
+// closed.
+func (g *Group) Go(f func()) bool {
+	if !g.begin() {
+		return false
+	}
+	go func() {
+		defer g.end()
+		f()
+	}()
+	return true
+}
 
-// GoIn is Go for goroutines that belong to another owner as well. It calls start to start one.
-func (g *Group) GoIn(f func(), start func(run func()) bool) bool {
+// begin counts a goroutine in the group and in its parents, unless one of them is closed.
+func (g *Group) begin() bool {
 	g.mu.Lock()
-	if g.closed {
-		g.mu.Unlock()
+	defer g.mu.Unlock()
+	if g.closed || g.Parent != nil && !g.Parent.begin() {
 		return false
 	}
 	g.running++
-	g.mu.Unlock()
-	started := start(func() {
-		defer g.ended()
-		f()
-	})
-	if !started {
-		g.ended()
-	}
-	return started
+	return true
 }
 
-func (g *Group) ended() {
+func (g *Group) end() {
+	if g.Parent != nil {
+		defer g.Parent.end()
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.running--
@@ -62,4 +71,16 @@ func (g *Group) Close(timeout time.Duration) (running int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.running
+}
+
+// Sleep waits for d. It returns false if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }

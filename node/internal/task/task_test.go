@@ -64,3 +64,20 @@ func TestEachCallsAllWithinItsLimit(t *testing.T) {
 		}
 	})
 }
+
+func TestAParentWaitsForAndRefusesTheGoroutinesOfItsChild(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var parent task.Group
+		child := task.Group{Parent: &parent}
+		child.Go(func() { time.Sleep(time.Minute) })
+		if running := parent.Close(time.Second); running != 1 {
+			t.Errorf("the parent counts %d goroutines", running)
+		}
+		if child.Go(func() {}) {
+			t.Error("the child of a closed group takes a goroutine")
+		}
+		if running := child.Close(time.Hour); running != 0 {
+			t.Errorf("%d still run", running)
+		}
+	})
+}

@@ -1,0 +1,94 @@
+// Package standing says whether the other members know this node, and so whether their writes
+// reach it.
+package standing
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+// DropAfter bounds the time in which a member off the ring hands over what it holds. The others
+// send it writes for longer than that: for peers.FailedFor.
+const DropAfter = peers.FailedFor / 2
+
+// Node is the standing of one node. The zero value is a node that is alone and misses no write. Its
+// methods may be called concurrently.
+type Node struct {
+	Peers  *peers.Set // needed only with gossip
+	Tenure *tenure.Node
+
+	cluster      atomic.Pointer[membership.Cluster] // nil without gossip
+	id           atomic.Uint64
+	sealed       atomic.Bool
+	offRingSince atomic.Pointer[time.Time] // nil while others can reach the node
+}
+
+// SetCluster is called once the node gossips.
+func (n *Node) SetCluster(c *membership.Cluster) {
+	n.cluster.Store(c)
+	n.SetID(c.Self().Process)
+}
+
+// SetID sets what ID returns.
+func (n *Node) SetID(id uint64) { n.id.Store(id) }
+
+// ID returns the ID of this process in gossip, or 0 without gossip.
+func (n *Node) ID() uint64 { return n.id.Load() }
+
+// Seal makes the node store nothing from now on, because the others take it for gone.
+func (n *Node) Seal() { n.sealed.Store(true) }
+
+// IsSealed reports whether Seal was called.
+func (n *Node) IsSealed() bool { return n.sealed.Load() }
+
+// IsJoining reports whether members may not know this node, so that it stores nothing.
+func (n *Node) IsJoining() bool {
+	c, v := n.gossip()
+	// Snapshots show no other member while this one is about to enter the ring.
+	return c != nil && (v.OffRing || n.Tenure.IsJoining() || len(v.Others) == 0 && !c.IsSettled())
+}
+
+// IsOffRing reports whether others do not see this node on the ring. A writer that takes it for an
+// owner nevertheless knows the process that had the same address before.
+func (n *Node) IsOffRing() bool {
+	c, v := n.gossip()
+	return c != nil && (v.OffRing || len(v.Others) == 0 && !c.IsAlone())
+}
+
+// gossip returns the cluster and its view, or nil if the members do not come from gossip.
+func (n *Node) gossip() (*membership.Cluster, *peers.View) {
+	if c := n.cluster.Load(); c != nil {
+		if v := n.Peers.View(); !v.Static {
+			return c, v
+		}
+	}
+	return nil, nil
+}
+
+// SetOffRing is called when this node has left the ring, or is back on it.
+func (n *Node) SetOffRing(off bool) {
+	if off {
+		n.offRingSince.Store(new(time.Now()))
+	} else {
+		n.offRingSince.Store(nil)
+	}
+}
+
+// IsLongOffRing reports whether this node has been off the ring for longer than DropAfter.
+func (n *Node) IsLongOffRing() bool {
+	since := n.offRingSince.Load()
+	return since != nil && time.Since(*since) > DropAfter
+}
+
+// IsBehind reports whether this node has yet to read of writes that it has missed.
+func (n *Node) IsBehind() bool { return n.Tenure != nil && n.Tenure.IsBehind() }
+
+// MayMissWrites reports whether writes may be missing this node now.
+func (n *Node) MayMissWrites() bool { return n.IsBehind() || n.IsJoining() }
+
+// StoresNothing reports whether this node must store nothing, because writes may not reach it.
+func (n *Node) StoresNothing() bool { return n.IsSealed() || n.IsJoining() }
