@@ -60,7 +60,8 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op order.Op) (end func(
 	case n.standing.IsOffRing():
 		return nil, notNow(n.name + " is not known to the others yet")
 	}
-	if end, err = o.awaitTenure(ctx, v, hash, op); err != nil {
+	r, err := o.awaitTenure(ctx, v, hash, op)
+	if err != nil {
 		return nil, notNow(err.Error())
 	}
 	// A member may have said meanwhile that it has the group, and may not wait for this write.
@@ -70,10 +71,10 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op order.Op) (end func(
 		err = n.checkFirstRelease(ctx, v)
 	}
 	if err != nil {
-		end()
+		r.End()
 		return nil, err
 	}
-	return end, nil
+	return r.End, nil
 }
 
 func notNow(why string) error { return &order.Refusal{Code: order.NotNow, Text: why} }
@@ -92,16 +93,16 @@ func (o *owners) viewFor(ctx context.Context, hash uint64) *peers.View {
 }
 
 // awaitTenure is tenure.Group.Begin, except for a Set or Remove on a static list.
-func (o *owners) awaitTenure(ctx context.Context, v *peers.View, hash uint64, op order.Op) (end func(), err error) {
+func (o *owners) awaitTenure(ctx context.Context, v *peers.View, hash uint64, op order.Op) (r tenure.Running, err error) {
 	if !v.Static || !op.IsPlain() {
 		return o.tenure.Begin(ctx, v.Serial, hash)
 	}
 	ctx, cancel := context.WithDeadline(ctx, later(v.Since, o.tenure.Opened()).Add(staticPatience))
 	defer cancel()
-	if end, err = o.tenure.Begin(ctx, v.Serial, hash); errors.Is(err, tenure.ErrUnconfirmed) {
+	if r, err = o.tenure.Begin(ctx, v.Serial, hash); errors.Is(err, tenure.ErrUnconfirmed) {
 		return o.node.tenure.Begin(), nil
 	}
-	return end, err
+	return r, err
 }
 
 // noteView acts on a change of the group's view. This node must not confirm another owner between
@@ -119,7 +120,7 @@ func (g *Group) noteView() {
 	if len(gained) > 0 || !v.IsOnRing(nil) {
 		// The directory does not know which keys have moved, so all copies are revoked. That counts
 		// as a running write, so this node confirms no other owner before it is over.
-		end, wait := g.node.tenure.Begin(), g.loans.RevokeAll()
+		end, wait := g.node.tenure.Begin().End, g.loans.RevokeAll()
 		if !g.node.tasks.Go(func() { wait(); end() }) {
 			end()
 		}

@@ -41,7 +41,7 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 	}
 	// A member that joins later holds no write back. It must not become an owner before the removal
 	// is over.
-	r, end := &Removal{done: make(chan struct{})}, g.Tenure.Begin()
+	r, end := &Removal{done: make(chan struct{})}, g.Tenure.Begin().End
 	run := func(ctx context.Context) {
 		defer close(r.done)
 		version, err := g.removeAll(ctx, prefix)

@@ -87,7 +87,7 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		a.Verdict = pb.Verdict_CONFIRMS
 	default:
 		if m.barrier.round != q.Round {
-			m.barrier.round, m.barrier.epoch = q.Round, s.running.nextEpoch()
+			m.barrier.round, m.barrier.epoch = q.Round, s.running.next()
 		}
 		a.Verdict = pb.Verdict_BUSY
 	}
@@ -201,40 +201,4 @@ func (s *state) namedLogs(since time.Time, passing bool) (named []*pb.Member) {
 		}
 	}
 	return named
-}
-
-// running counts the writes that this member has begun and not ended, by the epoch in which they
-// began. A question begins a new epoch, so that it waits only for earlier writes.
-type running struct {
-	epoch  uint64
-	counts map[uint64]int
-}
-
-func (r *running) nextEpoch() uint64 { r.epoch++; return r.epoch }
-
-func (r *running) begin() (epoch uint64) {
-	if r.counts == nil {
-		r.counts = make(map[uint64]int)
-	}
-	r.counts[r.epoch]++
-	return r.epoch
-}
-
-// end reports whether a write was the last one of an epoch that is over.
-func (r *running) end(epoch uint64) bool {
-	if r.counts[epoch]--; r.counts[epoch] > 0 {
-		return false
-	}
-	delete(r.counts, epoch)
-	return epoch < r.epoch
-}
-
-// hasBefore reports whether a write from before an epoch is running.
-func (r *running) hasBefore(epoch uint64) bool {
-	for began := range r.counts {
-		if began < epoch {
-			return true
-		}
-	}
-	return false
 }

@@ -45,8 +45,9 @@
 //	doubt.go     logs that are missing
 //	strays.go    who needs writes besides the holders of their keys
 //
-// node.go and group.go run it, and exchange.go carries its messages. With the same messages,
-// replicas.go tells which groups a member has, and which keys it holds. These files have the log:
+// node.go and group.go run it, running.go counts the writes, and exchange.go carries its messages.
+// With the same messages, replicas.go tells which groups a member has, and which keys it holds.
+// These files have the log:
 //
 //	log.go     its records
 //	forget.go  what it keeps if it is full

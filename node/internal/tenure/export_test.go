@@ -56,7 +56,7 @@ func (s *State) AddGroup(now time.Time) uint64 { return s.s.addGroup(now) }
 func (s *State) Miss(id ID, now time.Time)     { s.s.miss(s.s.members[id], now) }
 
 func (s *State) MayOrder(round, hash uint64) bool { return s.s.mayOrder(round, hash) }
-func (s *State) IsLeftOut(id ID) bool             { return s.s.isLeftOut(id) }
+func (s *State) IsLeftOut(id ID) bool             { return s.s.isLeftOut(s.s.members[id]) }
 func (s *State) IsBehind() bool                   { return s.s.behind }
 func (s *State) Doubts() bool                     { return !s.s.doubt.since.IsZero() }
 func (s *State) Loss() loss                       { return s.s.doubt.loss }
@@ -91,9 +91,16 @@ func (s *State) SkipRound(now time.Time) {
 
 // Write begins a write.
 func (s *State) Write() (end func()) {
-	epoch := s.s.running.begin()
-	return func() { s.s.running.end(epoch) }
+	e := s.s.running.current.Load()
+	e.writes.Add(1)
+	return func() { e.writes.Add(-1) }
 }
+
+// SkipRound is State.SkipRound.
+func (n *Node) SkipRound() { n.change(func(s *state, now time.Time) { (&State{s: s}).SkipRound(now) }) }
+
+// Lock takes the lock of the state.
+func (n *Node) Lock() (unlock func()) { n.mu.Lock(); return n.mu.Unlock }
 
 // Step lets time pass, and returns the questions that are due.
 func (s *State) Step(now time.Time) (all []Question) {

@@ -2,7 +2,6 @@ package tenure
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 	"time"
 
@@ -49,9 +48,8 @@ type Group struct {
 	hash uint64 // of the name
 	log  log
 
-	// Node.mu guards these.
-	round   uint64 // that its keys wait for; 0 unless it orders writes
-	running int    // writes that have begun, and not ended
+	round   uint64       // that its keys wait for; 0 unless it orders writes; Node.mu guards it
+	running atomic.Int64 // writes that have begun, and not ended
 
 	opened, resigned atomic.Bool
 }
@@ -85,7 +83,7 @@ func (g *Group) Opened() time.Time { return g.log.born }
 func (g *Group) Resign(ctx context.Context) {
 	g.resigned.Store(true)
 	g.node.update(func(*state, time.Time) { g.round = 0 })
-	g.node.await(ctx, func(*state) bool { return g.running == 0 })
+	g.node.await(ctx, func(*state) bool { return g.running.Load() == 0 })
 }
 
 // Close gives up the log, which then counts as lost. The store gets no more logs of others, so it
@@ -187,46 +185,5 @@ func (g *Group) AwaitTakeover(ctx context.Context, serial, hash uint64) {
 	defer n.mu.Unlock()
 	if s := n.state; s.view.Lends && !s.mayOrder(g.round, hash) {
 		s.loadUnconfirmed(n.now())
-	}
-}
-
-// Errors of Begin.
-var (
-	ErrChanged     = errors.New("the ring has changed")
-	ErrUnconfirmed = errors.New("not all members have confirmed that the key is not theirs")
-)
-
-// Begin returns once the member may order a write of the keys with hash, which it owns in the View
-// with a serial. No other member is confirmed for them until end is called. Begin fails with
-// ErrChanged if there is another View by then, and with ErrUnconfirmed if ctx ends first.
-func (g *Group) Begin(ctx context.Context, serial, hash uint64) (end func(), err error) {
-	n := g.node
-	n.CheckPause(time.Now())
-	err = ErrUnconfirmed
-	n.await(ctx, func(s *state) bool {
-		switch {
-		case s.view.Serial != serial || g.round == 0:
-			err = ErrChanged
-		case s.mayOrder(g.round, hash):
-			end, err = g.beginLocked(), nil
-		default:
-			return false
-		}
-		return true
-	})
-	return end, err
-}
-
-// beginLocked is Node.beginLocked for a write that Resign waits for.
-func (g *Group) beginLocked() (end func()) {
-	n := g.node
-	epoch := n.state.running.begin()
-	g.running++
-	return func() {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		if g.running--; n.state.running.end(epoch) || g.round == 0 {
-			n.broadcastLocked()
-		}
 	}
 }

@@ -67,6 +67,8 @@ type Node struct {
 	audience  atomic.Pointer[Audience]
 	settledAt atomic.Pointer[time.Time] // when settled last left 0
 	settled   atomic.Uint64             // the serial of the view, if state.isSettled; else 0
+	admits    atomic.Uint64             // settled, but 0 during an event: see TryBegin
+	leftOut   atomic.Bool               // state.isLeftOut is true for some member
 	term      atomic.Int64              // state.Term
 	lastTick  atomic.Int64              // in ns since 1970; 0: pauses do not matter
 
@@ -159,6 +161,7 @@ func (n *Node) update(event func(s *state, now time.Time)) {
 func (n *Node) change(event func(s *state, now time.Time)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	n.admits.Store(0)
 	now := n.now()
 	if paused := n.pausedFor(now); paused > 0 {
 		n.state.paused(now.Add(-paused), now)
@@ -168,6 +171,7 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 	event(n.state, now)
 	n.expects.Store(n.state.expectsLog(now))
 	n.audience.Store(n.state.audience(n.audience.Load(), now))
+	n.leftOut.Store(n.state.any(n.state.isLeftOut))
 	n.publishLocked()
 	if n.lastTick.Load() != 0 { // last: a goroutine that sees this time must see the new floor
 		n.lastTick.Store(now.UnixNano())
@@ -235,6 +239,7 @@ func (n *Node) publishSettledLocked() {
 	if n.settled.Swap(serial) == 0 && serial != 0 {
 		n.settledAt.Store(new(time.Now()))
 	}
+	n.admits.Store(serial)
 }
 
 func (n *Node) broadcastLocked() {
@@ -405,9 +410,12 @@ func (n *Node) HoldsSince(ago time.Duration) {
 // IsLeftOut reports whether this member has gone on without another one, which has not confirmed
 // or caught up since. What that one holds may be old, and a write that it orders may reach nobody.
 func (n *Node) IsLeftOut(id ID) bool {
+	if !n.leftOut.Load() {
+		return false
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.state.isLeftOut(id)
+	return n.state.isLeftOut(n.state.members[id])
 }
 
 // AwaitLogs waits until IsBehind and IsJoining are false. It returns false if ctx ends first.
@@ -435,36 +443,6 @@ func (n *Node) MayHandOver(ctx context.Context, version uint64) (may bool) {
 		return current
 	})
 	return may
-}
-
-// Begin counts something as a running write that needs no confirmation, until end is called.
-func (n *Node) Begin() (end func()) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.beginLocked()
-}
-
-func (n *Node) beginLocked() (end func()) {
-	epoch := n.state.running.begin()
-	return func() {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		if n.state.running.end(epoch) {
-			n.broadcastLocked()
-		}
-	}
-}
-
-// AwaitRunning waits until the writes have ended that run now. It returns false if ctx ends first.
-func (n *Node) AwaitRunning(ctx context.Context) bool {
-	n.mu.Lock()
-	epoch := n.state.running.nextEpoch()
-	n.mu.Unlock()
-	return n.awaitEpoch(ctx, epoch)
-}
-
-func (n *Node) awaitEpoch(ctx context.Context, epoch uint64) bool {
-	return n.await(ctx, func(s *state) bool { return !s.running.hasBefore(epoch) })
 }
 
 // localOf implements local.

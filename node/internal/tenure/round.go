@@ -169,8 +169,7 @@ func (s *state) any(is func(*member) bool) bool {
 }
 
 // isLeftOut is Node.IsLeftOut. Nobody can fetch the log of a member that is unreached.
-func (s *state) isLeftOut(id ID) bool {
-	m := s.members[id]
+func (s *state) isLeftOut(m *member) bool {
 	return m != nil && (m.leftOut || m.missed.replaced && !s.view.Unreached)
 }
 

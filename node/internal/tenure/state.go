@@ -50,7 +50,7 @@ type state struct {
 	asking  int            // questions without an answer
 	budget  *rate.Limiter  // of questions
 	claims  *hashring.Ring // see isContested; nil: it must be built
-	running running
+	running epochs
 }
 
 // local tells the state machine about the stores and the gossip of its member.
@@ -93,7 +93,7 @@ type member struct {
 	passedOn  bool // it has asked since this member began to leave: see windowToPassOn
 	logPassed bool // it has left, and this member has its log
 
-	barrier struct{ round, epoch uint64 } // for its last question: see running
+	barrier struct{ round, epoch uint64 } // for its last question: see epoch
 }
 
 // confirmation is this member's wait for another one.
@@ -115,11 +115,13 @@ type fence struct {
 }
 
 func newState(timing Timing, l local, now time.Time) *state {
-	return &state{
+	s := &state{
 		Timing: timing, ownTerm: timing.Term, local: l, members: make(map[ID]*member), ticked: now, holdsSince: now, wasAlone: true,
 		number: rand.Uint64N(1 << 62), // on a static list, the next process has the same ID
 		budget: rate.NewLimiter(questionsPerSecond, spareQuestions),
 	}
+	s.running.current.Store(new(epoch))
+	return s
 }
 
 // chooseTerm takes the longest term of the members that may still act. A member with a longer term

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -91,7 +92,9 @@ func (s *state) setView(v View, now time.Time) {
 	s.advance(now)
 }
 
-func (s *state) mayHoldValues() bool { return len(s.running.counts) > 0 || s.local.holdsValues() }
+func (s *state) mayHoldValues() bool {
+	return s.running.hasBefore(math.MaxUint64) || s.local.holdsValues()
+}
 
 // arrive notes that a member is in the view, and reports whether it was not before.
 func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
