@@ -65,14 +65,13 @@ func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
 	return g.sizes.Bytes()
 }
 
-// IsQuick implements transport.QuickHandler. Revocations and heartbeats never wait. A Set or Remove
-// waits only if its key is lent or busy, unless other members must be told.
-func (h *handler) IsQuick(r *transport.Request) bool {
-	g, ok := (*Node)(h).groups.find(r.Group)
-	if !ok {
-		return r.Group == copies.RequestGroup
+// StartOrder implements transport.OrderHandler. Revocations and heartbeats never wait.
+func (h *handler) StartOrder(r *transport.Request, reply transport.Replier) bool {
+	if r.Group != copies.RequestGroup {
+		return false
 	}
-	return order.Op(r.Change.Op).IsPlain() && !g.broadcast.MustTell(g.space.Hash(r.Key))
+	reply.Reply(h.Serve(h.ctx, *r))
+	return true
 }
 
 // Serve implements transport.Handler.

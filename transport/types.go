@@ -99,7 +99,15 @@ type (
 	// StoringHandler is a Handler that returns values from a store.
 	StoringHandler = wire.StoringHandler
 
+	// OrderHandler is a Handler that answers some Orders of members without a goroutine for each.
+	OrderHandler = wire.OrderHandler
+
+	// Replier answers one Order of an OrderHandler.
+	Replier = wire.Replier
+
 	// QuickHandler is a Handler that mostly answers some Orders of members without waiting.
+	//
+	// Deprecated: A Server ignores it. Use OrderHandler.
 	QuickHandler = wire.QuickHandler
 
 	// SizedHandler is a Handler that knows roughly how long its values are.

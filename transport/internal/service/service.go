@@ -31,7 +31,7 @@ type Service struct {
 	Handler  wire.Handler
 	Cached   wire.CachedHandler     // nil if the Handler is not one
 	Many     wire.CachedManyHandler // nil if the Handler is not one
-	Quick    wire.QuickHandler      // nil if the Handler is not one
+	Orders   wire.OrderHandler      // nil if the Handler is not one
 	Storing  wire.StoringHandler    // nil if the Handler is not one
 	sized    wire.SizedHandler      // nil if the Handler is not one
 	Context  func(*http.Request) context.Context
@@ -48,7 +48,7 @@ func New(h wire.Handler, v *auth.Verifier, requestContext func(*http.Request) co
 	s := &Service{Handler: h, Verifier: v, Context: requestContext, Refused: RateLimited(logger), panicked: RateLimited(logger)}
 	s.Cached, _ = h.(wire.CachedHandler)
 	s.Many, _ = h.(wire.CachedManyHandler)
-	s.Quick, _ = h.(wire.QuickHandler)
+	s.Orders, _ = h.(wire.OrderHandler)
 	s.Storing, _ = h.(wire.StoringHandler)
 	s.sized, _ = h.(wire.SizedHandler)
 	s.LimitMemory(limits.TransitBytes())
@@ -74,6 +74,18 @@ func (s *Service) Serve(ctx context.Context, r wire.Request) (resp wire.Response
 	resp = s.Handler.Serve(ctx, r)
 	s.CutToPart(&r, &resp)
 	return resp
+}
+
+// StartOrder calls the OrderHandler, and turns a panic into an error reply. reply must ignore a
+// second Reply, because the Handler may have made or arranged one before its panic.
+func (s *Service) StartOrder(r *wire.Request, reply wire.Replier) (started bool) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			reply.Reply(*s.LogPanic(cause))
+			started = true
+		}
+	}()
+	return s.Orders.StartOrder(r, reply)
 }
 
 // LogPanic logs a panic in the Handler, and returns the reply for its request.

@@ -200,6 +200,16 @@ func (c *coalescer) hasRoom() bool {
 	return len(c.queued) < maxQueued
 }
 
+// lockIfRoom is lockWithRoom for a caller that must not wait. It reports whether mu is locked.
+func (c *coalescer) lockIfRoom() bool {
+	c.mu.Lock()
+	if len(c.queued) < maxQueued && !c.closed {
+		return true
+	}
+	c.mu.Unlock()
+	return false
+}
+
 // lockWithRoom waits until there is room for a frame, and returns with mu locked. The caller must
 // queue its frame, unlock mu and flush. If lockWithRoom fails, mu is not locked.
 func (c *coalescer) lockWithRoom(ctx context.Context) error {

@@ -324,7 +324,7 @@ func (s *serverSession) admitLarge(
 	if refused := s.checkAccess(in); refused != nil {
 		return nil, nil, refused
 	}
-	ctx, refused := s.admit(s.ctx, in, r, length)
+	ctx, refused := s.admit(in, r, length)
 	if refused != nil {
 		return nil, nil, refused
 	}

@@ -23,7 +23,7 @@ var (
 // start answers a request in a new goroutine. If too many are running, it refuses the request
 // rather than wait, so that pings behind it are answered at once.
 func (s *serverSession) start(in *wire.RequestFrame, r wire.Request) bool {
-	ctx, refused := s.admit(s.ctx, in, r, len(in.Value))
+	ctx, refused := s.admit(in, r, len(in.Value))
 	if refused != nil {
 		return s.reply(in.ID, in.Peer, refused)
 	}
@@ -32,11 +32,11 @@ func (s *serverSession) start(in *wire.RequestFrame, r wire.Request) bool {
 
 // admit registers a request whose value has the given length, or returns the reply that refuses it.
 // From then on the request's deadline counts, and the client can cancel it.
-func (s *serverSession) admit(parent context.Context, in *wire.RequestFrame, r wire.Request, length int) (context.Context, *wire.Response) {
+func (s *serverSession) admit(in *wire.RequestFrame, r wire.Request, length int) (context.Context, *wire.Response) {
 	if refused := s.checkLength(r, length); refused != nil {
 		return nil, refused
 	}
-	ctx, cancel := service.WithTimeLeft(parent, in.Timeout)
+	ctx, cancel := service.WithTimeLeft(s.ctx, in.Timeout)
 	if refused := s.register(in.ID, runningRequest{ctx, cancel}); refused != nil {
 		cancel()
 		return nil, refused
@@ -101,22 +101,31 @@ func (s *serverSession) checkLength(r wire.Request, length int) *wire.Response {
 	return nil
 }
 
-// register adds a running request, or returns the reply that refuses it. If the client reads
-// nothing, replies wait for room, so the goroutines are limited as well. Their limit is twice as
-// high: a client may send its next request before the goroutine of its last one has ended.
+// checkRoom returns the reply that refuses one more request, or nil. If the client reads nothing,
+// replies wait for room, so the goroutines are limited as well. Their limit is twice as high: a
+// client may send its next request before the goroutine of its last one has ended.
+func (s *serverSession) checkRoom() *wire.Response {
+	switch {
+	case s.inFlight.Load() >= maxInFlight || s.answering.Load() >= 2*maxInFlight:
+		return wire.Refusal(wire.Overloaded, errTooManyRequests)
+	case s.usage.Full():
+		return wire.Refusal(wire.Overloaded, errBusy)
+	}
+	return nil
+}
+
+// register adds a running request, or returns the reply that refuses it.
 func (s *serverSession) register(id uint64, r runningRequest) *wire.Response {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.running) >= maxInFlight || s.answering.Load() >= 2*maxInFlight {
-		return wire.Refusal(wire.Overloaded, errTooManyRequests)
-	}
-	if s.usage.Full() {
-		return wire.Refusal(wire.Overloaded, errBusy)
+	if refused := s.checkRoom(); refused != nil {
+		return refused
 	}
 	if _, repeated := s.running[id]; repeated {
 		return wire.Refusal(wire.BadRequest, errDuplicateID)
 	}
 	s.running[id] = r
+	s.inFlight.Add(1)
 	return nil
 }
 
@@ -129,6 +138,7 @@ func (s *serverSession) unregister(ctx context.Context, id uint64) bool {
 		return false
 	}
 	delete(s.running, id)
+	s.inFlight.Add(-1)
 	s.mu.Unlock()
 	r.cancel()
 	return true
@@ -176,12 +186,16 @@ func (s *serverSession) get(ctx context.Context, r wire.Request, held int) (wire
 	return s.server.Serve(ctx, r), expected
 }
 
-// finish sends the reply to a request, unless the request was cancelled. If the client does not
-// read, the reply has to wait, and its value counts as used memory.
+// finish sends the reply to a request, unless the request was cancelled.
 func (s *serverSession) finish(ctx context.Context, id uint64, peer bool, resp *wire.Response) {
-	if !s.unregister(ctx, id) {
-		return
+	if s.unregister(ctx, id) {
+		s.send(id, peer, resp)
 	}
+}
+
+// send queues a reply, and flushes. If the client does not read, the reply has to wait, and its
+// value counts as used memory.
+func (s *serverSession) send(id uint64, peer bool, resp *wire.Response) {
 	if n := len(resp.Value); n > 0 && n < wire.MinLargeValue && !s.out.hasRoom() {
 		if s.usage.Full() {
 			resp, n = wire.Refusal(wire.Overloaded, errTooManyLarge), 0
@@ -243,7 +257,7 @@ func (s *serverSession) lookUpMany(r *wire.Request) {
 
 // startRest starts a goroutine that gets the missing keys of a GetMany from the Handler.
 func (s *serverSession) startRest(in *wire.RequestFrame, r wire.Request) bool {
-	ctx, refused := s.admit(s.ctx, in, r, len(in.Value))
+	ctx, refused := s.admit(in, r, len(in.Value))
 	if refused != nil {
 		return s.reply(in.ID, in.Peer, refused)
 	}

@@ -52,7 +52,6 @@ type serverSession struct {
 	groups      map[string]string   // group names, so that they are not allocated for each request
 	manyBuffers manyBuffers         // used only by the first connection's reader
 	gets        []wire.RequestFrame // the batch of that reader: see server_gets.go
-	quick       *quickRequest       // that the reader answers next, or nil
 	large       largeReplies
 	consumer    limits.Consumer // charged for large values that the client has yet to read
 	usage       limits.Usage    // of memory, for requests and small values
@@ -60,7 +59,10 @@ type serverSession struct {
 	ctx context.Context // ends with the session
 	end context.CancelFunc
 
-	work sync.WaitGroup // the goroutine that writes, and readers after the first one
+	work sync.WaitGroup // the goroutine that writes
+
+	// inFlight counts the requests in running, and open Orders.
+	inFlight atomic.Int64
 
 	// answering counts goroutines that answer a request, or wait for room for the reply.
 	answering atomic.Int64
@@ -98,31 +100,16 @@ func (s *serverSession) run(key []byte, member bool, first *wire.Frame) {
 	close(s.authenticated)
 	// The reader does not notice a failed write while it waits for room, so the session ends here.
 	s.work.Go(func() { s.out.run(s.ctx.Done()); s.close() })
-	if s.awaitNext() == nil && (first == nil || s.handleFrame(*first)) {
-		s.serve()
-	} else {
-		s.close()
+	open := s.awaitNext() == nil && (first == nil || s.handleFrame(*first))
+	for open {
+		open = s.readNext()
 	}
+	s.close()
 	s.work.Wait()
 }
 
-// serve reads requests. It answers those that it can answer at once, with one write for all that
-// arrived together. It returns when it has closed the session, or another goroutine reads.
-func (s *serverSession) serve() {
-	for {
-		if q := s.quick; q != nil {
-			if s.quick = nil; !q.answer() {
-				return
-			}
-		}
-		if !s.readNext() {
-			s.close()
-			return
-		}
-	}
-}
-
-// readNext reads and handles a frame, and reports whether the session may continue.
+// readNext reads and handles a frame, and reports whether the session may continue. Requests that
+// arrived together and are answered at once share one write.
 func (s *serverSession) readNext() bool {
 	wait := !s.in.Buffered()
 	if wait {
@@ -204,12 +191,12 @@ func (s *serverSession) handleRequest(in *wire.RequestFrame) bool {
 	if s.server.Many != nil && in.Op == wire.GetMany && in.Peer {
 		return s.handleGetMany(in)
 	}
+	if s.server.Orders != nil && in.Op == wire.Order && in.Peer && s.startOrder(in) {
+		return true
+	}
 	r := in.ToRequest(s.receivedAt, s.internGroup(in.Group), string(in.Key))
 	if in.Op == wire.Set || in.Op.HasChange() {
 		r.Value = append([]byte{}, in.Value...)
-	}
-	if s.server.Quick != nil && in.Op == wire.Order && in.Peer {
-		return s.startOrder(in, r)
 	}
 	return s.start(in, r)
 }
@@ -325,7 +312,7 @@ func (s *serverSession) lastRequestAt() time.Time {
 func (s *serverSession) idle(since time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.running) == 0 && s.lastRequest.Before(since) && s.answering.Load() == 0 && s.out.idle() && s.large.idle()
+	return s.inFlight.Load() == 0 && s.lastRequest.Before(since) && s.answering.Load() == 0 && s.out.idle() && s.large.idle()
 }
 
 // acceptedBy reports whether the session may continue with the keys k.

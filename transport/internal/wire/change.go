@@ -79,16 +79,24 @@ func (c *Change) appendHead(b []byte) []byte {
 // ParseChange parses a message Update. The Data are part of b.
 func ParseChange(b []byte) (*Change, error) {
 	c := &Change{}
+	if err := c.Parse(b); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// Parse is ParseChange for a caller that has memory for the Change, which must be zero.
+func (c *Change) Parse(b []byte) error {
 	for len(b) > 0 {
 		var f field
 		rest, ok := f.cut(b)
 		if !ok {
-			return nil, fmt.Errorf("the update: %w", errMalformed)
+			return fmt.Errorf("the update: %w", errMalformed)
 		}
 		c.set(&f)
 		b = rest
 	}
-	return c, nil
+	return nil
 }
 
 func (c *Change) set(f *field) {

@@ -39,13 +39,33 @@ type CachedManyHandler interface {
 	ServeManyCached(r Request, items []Response, missing []int) []int
 }
 
+// OrderHandler is a Handler that answers some Orders of members without a goroutine for each.
+type OrderHandler interface {
+	Handler
+
+	// StartOrder is called for a member's Order by the goroutine that reads its connection, so it
+	// waits for nothing but mutexes. If it returns false, it has done nothing, and Serve is called
+	// as usual. Otherwise it calls reply.Reply exactly once: before it returns, or later from any
+	// goroutine. r and all that it refers to stay valid and unchanged until then.
+	//
+	// r.Key shares its memory with r.Change.Data, so a key that is kept for long should be cloned.
+	// Orders in plain HTTP, with a trace or with a large value always go to Serve.
+	StartOrder(r *Request, reply Replier) bool
+}
+
+// Replier answers one Order. Until then the Order counts as a running request, even if its sender
+// has given up.
+type Replier interface {
+	// Reply sends resp, or drops it if the connection has ended. It never blocks. resp.Value must
+	// not change afterwards.
+	Reply(resp Response)
+}
+
 // QuickHandler is a Handler that mostly answers some Orders of members without waiting.
 type QuickHandler interface {
 	Handler
 
-	// IsQuick reports whether Serve may be called for an Order by the goroutine that reads its
-	// connection. Serve must then call the Done method of its context before it waits for anything
-	// but a mutex. Another goroutine reads on from that moment.
+	// IsQuick is never called: see OrderHandler.
 	IsQuick(r *Request) bool
 }
 

@@ -1,0 +1,83 @@
+package session
+
+import (
+	"sync/atomic"
+
+	"github.com/p2pcache/p2pcache/transport/internal/limits"
+	"github.com/p2pcache/p2pcache/transport/internal/wire"
+)
+
+// Most writes between members wait for nothing, and waking a goroutine for them costs as much as
+// making them. So the session's reader starts them itself: see wire.OrderHandler.
+
+// openOrder is a member's Order that has not been answered yet. It counts as a running request, but
+// cannot be cancelled: an Order expires by itself.
+type openOrder struct {
+	request wire.Request
+	change  wire.Change
+	session *serverSession
+	id      uint64
+	bytes   int // of its memory
+
+	late  atomic.Bool // StartOrder has returned, so the reader may not flush the reply any more
+	ended atomic.Bool // StartOrder may panic before or after it has caused a Reply
+}
+
+// startOrder offers an Order to the Handler. If it returns false, the Order takes the usual way,
+// which also refuses it if it is invalid or the session is busy.
+func (s *serverSession) startOrder(in *wire.RequestFrame) bool {
+	if len(in.Value) >= wire.MinLargeValue || s.ctx.Err() != nil || s.checkRoom() != nil {
+		return false
+	}
+	both := append(append(make([]byte, 0, len(in.Key)+len(in.Value)), in.Key...), in.Value...)
+	o := &openOrder{session: s, id: in.ID, bytes: len(in.Value) + limits.RequestBytes}
+	o.request = in.ToRequest(s.receivedAt, s.internGroup(in.Group), borrow(both[:len(in.Key)]))
+	o.request.Change = &o.change
+	if o.request.Trace != "" || s.checkLength(o.request, len(in.Value)) != nil || o.change.Parse(both[len(in.Key):]) != nil {
+		return false
+	}
+	s.inFlight.Add(1)
+	s.usage.Add(o.bytes)
+	if !s.server.StartOrder(&o.request, o) {
+		s.inFlight.Add(-1)
+		s.usage.Add(-o.bytes)
+		return false
+	}
+	o.late.Store(true)
+	return true
+}
+
+// Reply implements wire.Replier.
+func (o *openOrder) Reply(resp wire.Response) {
+	if o.ended.Swap(true) {
+		return
+	}
+	s := o.session
+	s.answering.Add(1) // so that the session is not idle until the reply is queued
+	s.inFlight.Add(-1) // before the client can have the reply, and use its slot again
+	if len(resp.Value) >= wire.MinLargeValue || resp.Items != nil || !s.out.lockIfRoom() {
+		o.replySlowly(resp)
+		return
+	}
+	s.out.queued = append(wire.AppendReplyTo(s.out.queued, o.id, &resp, true, len(resp.Value)), resp.Value...)
+	if o.late.Load() || len(s.out.queued) >= flushBytes {
+		s.out.unlockAndFlush(false)
+	} else {
+		s.out.mu.Unlock()
+	}
+	o.release()
+}
+
+// replySlowly leaves a reply to a goroutine, which may wait for room.
+func (o *openOrder) replySlowly(resp wire.Response) {
+	s := o.session
+	if !s.server.workers.Go(func() { defer o.release(); s.send(o.id, true, &resp) }) {
+		o.release()
+	}
+}
+
+// release stops counting an Order whose reply is queued or dropped.
+func (o *openOrder) release() {
+	o.session.usage.Add(-o.bytes)
+	o.session.answering.Add(-1)
+}
