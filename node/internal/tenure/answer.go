@@ -43,7 +43,7 @@ func (s *state) miss(m *member, at time.Time) {
 func (s *state) acknowledged(m *member, number uint64) {
 	switch sent := m.missed.sent; {
 	case number == 0 || number != sent.number:
-	case number == m.missed.number && m.inView && !m.leftOut:
+	case number == m.missed.number && m.inView() && !m.leftOut:
 		m.missed = missed{}
 	default:
 		m.missed = missed{number: s.nextNumber(), since: sent.at, replaced: m.missed.replaced && !sent.inView}
@@ -77,11 +77,11 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 	a := s.messageFor(m)
 	a.Vouches = s.mayVouch(m, now)
 	a.Witness = a.Vouches && !s.view.Lends && s.lentAt.Before(m.missed.since)
-	if m.inView && !s.behind {
+	if m.inView() && !s.phase.isBehind() {
 		a.InViewMs = millis(min(now.Sub(m.arrived), now.Sub(s.doubt.wokeAt)))
 	}
 	switch sameKeys := q.HasKeys && s.view.Self.OnRing && (!q.HasReceiver || !m.isOnRing()); {
-	case sameKeys, !m.inView && !q.Unreached:
+	case sameKeys, !m.inView() && !q.Unreached:
 		a.Verdict, m.barrier.round = pb.Verdict_OBJECTS, 0
 	case q.Round == 0 || !q.HasKeys:
 		a.Verdict = pb.Verdict_CONFIRMS
@@ -127,14 +127,14 @@ func (s *state) windowToPassOn(q *pb.Message, now time.Time) (w window, complete
 // wouldMissLog reports whether a member that is away would miss this member's log.
 func (s *state) wouldMissLog(m *member, now time.Time) bool {
 	if s.view.Lends {
-		return !m.inView && m.awaitsLogs(now)
+		return !m.inView() && m.awaitsLogs(now)
 	}
 	return m.mayReturn(now) && s.mayVouch(m, now)
 }
 
 // awaitsLogs reports whether a member has missed writes lately, and may still ask for them.
 func (m *member) awaitsLogs(now time.Time) bool {
-	return !m.gone && m.missed.number != 0 && now.Sub(m.missed.since) < mayReturnFor
+	return !m.isGone() && m.missed.number != 0 && now.Sub(m.missed.since) < mayReturnFor
 }
 
 // hasPassedOn reports whether a leaving member may go: no log is needed, or all have asked for it.
@@ -144,14 +144,14 @@ func (s *state) hasPassedOn(now time.Time) bool {
 
 // mayReturn reports whether a member was left out lately, and is not known to be gone.
 func (m *member) mayReturn(now time.Time) bool {
-	return !m.inView && !m.gone && m.leftOut && now.Sub(m.missed.since) < mayReturnFor
+	return m.presence == away && m.leftOut && now.Sub(m.missed.since) < mayReturnFor
 }
 
 // windowFor returns the writes that the sender of a question may have missed.
 func (s *state) windowFor(m *member, q *pb.Message, now time.Time) (w window) {
 	born, missed := now.Add(-duration(q.AgeMs)), &m.missed
 	if missed.number != 0 && missed.sent.number != missed.number {
-		missed.sent.number, missed.sent.at, missed.sent.inView = missed.number, now, m.inView
+		missed.sent.number, missed.sent.at, missed.sent.inView = missed.number, now, m.inView()
 	}
 	if missed.number != 0 && !missed.alone {
 		w = window{missed.since.Add(-earlierTerms * s.Term), missed.since}
@@ -172,12 +172,12 @@ func (s *state) windowFor(m *member, q *pb.Message, now time.Time) (w window) {
 func (s *state) named(withView bool, now time.Time) (named []*pb.Member) {
 	for _, m := range s.members {
 		switch {
-		case m.gone:
-		case m.inView && withView, !m.inView && m.confirmation.awaited && m.Ask != nil:
+		case m.isGone():
+		case m.inView() && withView, !m.inView() && m.confirmation.isAwaited() && m.Ask != nil:
 			named = append(named, &pb.Member{Id: uint64(m.ID), TermMs: uint32(m.Term.Milliseconds())})
 		case m.mayReturn(now):
-			away := 1 + millis(now.Sub(m.missed.since))
-			named = append(named, &pb.Member{Id: uint64(m.ID), MissedMs: away, Name: []byte(m.Name), Weight: uint32(m.Weight)})
+			ms := 1 + millis(now.Sub(m.missed.since))
+			named = append(named, &pb.Member{Id: uint64(m.ID), MissedMs: ms, Name: []byte(m.Name), Weight: uint32(m.Weight)})
 		}
 	}
 	return named
@@ -196,7 +196,7 @@ func awaySince(m *member, q *pb.Message, now time.Time) time.Time {
 // member passes its log on, it also names all those whose logs are in it.
 func (s *state) namedLogs(since time.Time, passing bool) (named []*pb.Member) {
 	for _, m := range s.members {
-		if !m.inView && m.absent.After(since) || passing && m.logPassed {
+		if !m.inView() && m.absent.After(since) || passing && m.logPassed {
 			named = append(named, &pb.Member{Id: uint64(m.ID), LogPassed: m.logPassed, LogLost: !m.logPassed})
 		}
 	}

@@ -38,6 +38,7 @@
 // The rules are a state machine without a network, a clock or a lock:
 //
 //	state.go     its data
+//	phases.go    the states of this member, of another one, and of a confirmation
 //	view.go      members come and go
 //	round.go     whom it waits for, and whether it may order a write
 //	question.go  the side that asks

@@ -77,7 +77,8 @@ type doubt struct {
 func (s *state) beginAbsence(from, now time.Time) {
 	d := &s.doubt
 	// If this member is told of an absence, that may be a pause of which it had no proof.
-	if told := from.Equal(now); d.witnessed || !s.behind && d.since.IsZero() && (!told || len(d.suspects) == 0) {
+	unproven := from.Equal(now) && len(d.suspects) > 0
+	if goesOn := s.phase.isBehind() || s.phase == doubting || unproven; d.witnessed || !goesOn {
 		d.suspects, d.pausedAt, d.replaced, d.witnessed = nil, time.Time{}, false, false
 	}
 	d.vouched, d.absentFrom = false, from
@@ -87,10 +88,10 @@ func (s *state) beginAbsence(from, now time.Time) {
 	if d.suspects == nil {
 		d.suspects = make(map[ID]suspect)
 	}
-	s.behind = true
+	s.phase.fallBehind()
 	for _, m := range s.members {
 		if !m.leftOut {
-			s.needLog(m, m.inView && m.strays.mine)
+			s.needLog(m, m.inView() && m.strays.mine)
 		}
 	}
 }
@@ -99,7 +100,7 @@ func (s *state) beginAbsence(from, now time.Time) {
 // says that this member may still hold keys that it has lost to that one.
 func (s *state) needLog(m *member, isNew bool) {
 	switch suspects := s.doubt.suspects; {
-	case !s.behind || suspects == nil || suspects[m.ID] == newcomer:
+	case !s.phase.isBehind() || suspects == nil || suspects[m.ID] == newcomer:
 	case isNew && s.view.Lends:
 		suspects[m.ID] = newcomer
 	default:
@@ -123,7 +124,7 @@ func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
 	for _, other := range a.Members {
 		id := ID(other.Id)
 		if (other.LogPassed || other.LogLost) && s.isNews(id) {
-			s.members[id] = &member{Member: Member{ID: id}, absent: now, gone: true, leftOut: true}
+			s.members[id] = &member{Member: Member{ID: id}, absent: now, presence: gone, leftOut: true}
 		}
 		switch m := s.members[id]; {
 		case m == nil:
@@ -131,7 +132,7 @@ func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
 			if m.logPassed = m.logPassed || a.PassesLog; a.Vouches {
 				s.gotLog(m, false)
 			}
-		case other.LogLost && !m.inView && m.leftOut && d.suspects[id] == noSuspect:
+		case other.LogLost && !m.inView() && m.leftOut && d.suspects[id] == noSuspect:
 			s.needLog(m, true)
 		}
 	}
@@ -170,25 +171,25 @@ func (s *state) gotNoLog(m *member) {
 	if _, ok := d.suspects[m.ID]; ok {
 		d.suspects[m.ID] = oldRelease
 	}
-	if d.outnumbered && m.inView || s.wasAlone && s.behind {
+	if d.outnumbered && m.inView() || s.wasAlone && s.phase.isBehind() {
 		d.loss, d.outnumbered = max(d.loss, loseLoaded), false
 	}
 }
 
 // noteDeparture is called after a member has left the view without a word.
 func (s *state) noteDeparture(now time.Time) {
-	var away []*member
+	var left []*member
 	for _, m := range s.members {
-		if !m.inView && !m.gone && now.Sub(m.absent) < togetherTerms*s.Term {
-			away = append(away, m)
+		if m.presence == away && now.Sub(m.absent) < togetherTerms*s.Term {
+			left = append(left, m)
 		}
 	}
-	if len(away) > len(s.view.Others)+1 && !s.view.Static { // a shorter list is no partition
-		for _, m := range away {
+	if len(left) > len(s.view.Others)+1 && !s.view.Static { // a shorter list is no partition
+		for _, m := range left {
 			m.ofLargerSide = true
 		}
 	}
-	s.doubt.outnumbered = s.doubt.outnumbered || len(away) > 1 && len(away) > len(s.view.Others)
+	s.doubt.outnumbered = s.doubt.outnumbered || len(left) > 1 && len(left) > len(s.view.Others)
 }
 
 // endAbsence decides whether this member doubts what it holds. All members have answered, or are
@@ -204,7 +205,7 @@ func (s *state) endAbsence(now time.Time) bool {
 	case !d.pausedAt.IsZero() && now.Sub(d.wokeAt) < s.Term/4: // gossip from the pause may still be unread
 		return false
 	}
-	if s.joining {
+	if s.phase.isJoining() {
 		d.completeSince = now
 	}
 	return true
@@ -213,12 +214,12 @@ func (s *state) endAbsence(now time.Time) bool {
 // checkDoubt ends the doubt if all logs have come, or if one of them will never come.
 func (s *state) checkDoubt(now time.Time) {
 	d := &s.doubt
-	if d.since.IsZero() {
+	if s.phase != doubting {
 		return
 	}
 	isGone := func(id ID) bool {
 		m := s.members[id]
-		return d.suspects[id] != oldRelease && (m == nil || m.gone || now.Sub(d.since) > doubtFor)
+		return d.suspects[id] != oldRelease && (m == nil || m.isGone() || now.Sub(d.since) > doubtFor)
 	}
 	lost := noLoss
 	switch {
@@ -233,12 +234,12 @@ func (s *state) checkDoubt(now time.Time) {
 	if d.suspects, d.since = nil, (time.Time{}); lost != noLoss {
 		d.loss, d.completeSince = max(d.loss, lost), now
 	}
+	s.phase.catchUp(d)
 }
 
 // mayVouch reports whether this member was there all the while that another one has missed writes,
 // and these were logged twice.
 func (s *state) mayVouch(m *member, now time.Time) bool {
-	d := &s.doubt
-	wasThere := !m.missed.alone && !s.behind && !s.joining && d.since.IsZero() && !d.completeSince.After(m.missed.since)
+	wasThere := !m.missed.alone && s.phase == current && !s.doubt.completeSince.After(m.missed.since)
 	return m.missed.number != 0 && wasThere && (!s.view.Lends || now.Sub(m.missed.since) < mayReturnFor)
 }

@@ -57,10 +57,14 @@ func (s *State) Miss(id ID, now time.Time)     { s.s.miss(s.s.members[id], now) 
 
 func (s *State) MayOrder(round, hash uint64) bool { return s.s.mayOrder(round, hash) }
 func (s *State) IsLeftOut(id ID) bool             { return s.s.isLeftOut(s.s.members[id]) }
-func (s *State) IsBehind() bool                   { return s.s.behind }
+func (s *State) IsBehind() bool                   { return s.s.phase.isBehind() }
 func (s *State) Doubts() bool                     { return !s.s.doubt.since.IsZero() }
 func (s *State) Loss() loss                       { return s.s.doubt.loss }
-func (s *State) Members() int                     { return len(s.s.members) }
+func (s *State) Phase() string {
+	return [...]string{"current", "joining", "joining behind", "behind", "doubting"}[s.s.phase]
+}
+
+func (s *State) Members() int { return len(s.s.members) }
 
 func (s *State) AwaitsLargerSide(now time.Time) bool { return s.s.awaitsLargerSide(now) }
 

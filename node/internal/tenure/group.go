@@ -163,7 +163,7 @@ func (g *Group) Unaware() (names []string) {
 	s := n.state
 	unasked := !g.opened.Load() || s.round < g.round
 	for _, m := range s.members {
-		if c := &m.confirmation; m.inView && (unasked || s.confirmed < g.round && c.awaited && !c.tells) {
+		if m.inView() && (unasked || s.confirmed < g.round && m.confirmation.lacks == agreement) {
 			names = append(names, m.Name)
 		}
 	}

@@ -200,11 +200,11 @@ func (n *Node) CheckPause(now time.Time) {
 // publishLocked shows the state to other goroutines, and begins to drop what is lost.
 func (n *Node) publishLocked() {
 	s, d := n.state, &n.state.doubt
-	if n.wasBehind && !s.behind || d.loss != noLoss {
+	if n.wasBehind && !s.phase.isBehind() || d.loss != noLoss {
 		n.doubted = n.cfg.Clock.Now()
 	}
-	n.wasBehind = s.behind
-	awaitsLogs := s.behind || s.awaitsLargerSide(n.now())
+	n.wasBehind = s.phase.isBehind()
+	awaitsLogs := s.phase.isBehind() || s.awaitsLargerSide(n.now())
 	if lost, upTo := d.loss, n.doubted; lost != noLoss {
 		d.loss = noLoss
 		n.dropping++
@@ -214,16 +214,16 @@ func (n *Node) publishLocked() {
 	switch {
 	case awaitsLogs || s.view.Unreached:
 		floor = hidesAll
-	case !d.since.IsZero() || n.dropping > 0:
+	case s.phase == doubting || n.dropping > 0:
 		floor = n.doubted
 	}
 	was := n.floor.Swap(floor)
 	n.behind.Store(awaitsLogs)
 	n.term.Store(int64(s.Term))
-	if n.joining.Load() && !s.joining {
+	if n.joining.Load() && !s.phase.isJoining() {
 		n.joined.Store(new(time.Now()))
 	}
-	n.joining.Store(s.joining)
+	n.joining.Store(s.phase.isJoining())
 	n.publishSettledLocked()
 	if floor < was {
 		n.cfg.OnCurrent()
@@ -334,7 +334,7 @@ func (n *Node) MayHaveStrays(id ID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	m := n.state.members[id]
-	return m == nil || !m.gone && m.strays.theirs || m.inView && (m.unheard || m.leftOut || m.missed.replaced)
+	return m == nil || !m.isGone() && m.strays.theirs || m.presence == unheard || m.inView() && (m.leftOut || m.missed.replaced)
 }
 
 // Audience returns who needs a write besides the holders of its key.
@@ -380,7 +380,7 @@ func (n *Node) MayBeRunning() map[uint64]bool {
 	defer n.mu.Unlock()
 	ids := make(map[uint64]bool)
 	for id, m := range n.state.members {
-		if !m.inView && !m.forgotten && m.awaitsLogs(n.now()) {
+		if !m.inView() && !m.forgotten && m.awaitsLogs(n.now()) {
 			ids[uint64(id)] = true
 		}
 	}
@@ -392,7 +392,7 @@ func (n *Node) Forget(name string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, m := range n.state.members {
-		m.forgotten = m.forgotten || m.Name == name && !m.inView
+		m.forgotten = m.forgotten || m.Name == name && !m.inView()
 	}
 }
 
@@ -420,7 +420,7 @@ func (n *Node) IsLeftOut(id ID) bool {
 
 // AwaitLogs waits until IsBehind and IsJoining are false. It returns false if ctx ends first.
 func (n *Node) AwaitLogs(ctx context.Context) bool {
-	return n.await(ctx, func(s *state) bool { return !n.behind.Load() && !s.joining })
+	return n.await(ctx, func(s *state) bool { return !n.behind.Load() && !s.phase.isJoining() })
 }
 
 // Leave waits for a term at most until the others have got what they need of the log. Call it once
@@ -438,9 +438,9 @@ func (n *Node) MayHandOver(ctx context.Context, version uint64) (may bool) {
 		return true
 	}
 	n.await(ctx, func(s *state) bool {
-		current := !s.behind && !n.expects.Load()
-		may = current && (version >= n.doubted || s.doubt.since.IsZero() && n.dropping == 0)
-		return current
+		hasLogs := !s.phase.isBehind() && !n.expects.Load()
+		may = hasLogs && (version >= n.doubted || s.phase != doubting && n.dropping == 0)
+		return hasLogs
 	})
 	return may
 }

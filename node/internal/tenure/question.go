@@ -68,7 +68,7 @@ func (s *state) questions(now time.Time) (due []question, next time.Time) {
 	for _, awaited := range []bool{true, false} { // keys wait for the first kind
 		for _, m := range s.members {
 			switch {
-			case m.confirmation.awaited != awaited || m.retry.asking || !s.needsQuestion(m, now):
+			case m.confirmation.isAwaited() != awaited || m.retry.asking || !s.needsQuestion(m, now):
 			case m.retry.due.After(now):
 				if next.IsZero() || m.retry.due.Before(next) {
 					next = m.retry.due
@@ -88,14 +88,14 @@ func (s *state) needsQuestion(m *member, now time.Time) bool {
 	switch {
 	case m.Ask == nil:
 		return false
-	case m.confirmation.awaited || m.hasLog || m.inView && m.strays.pending:
+	case m.confirmation.isAwaited() || m.hasLog || m.inView() && m.strays.pending:
 		return true
-	case m.inView && m.unheard && now.Sub(m.arrived) > s.Term/4: // a joiner would have asked by now
+	case m.presence == unheard && now.Sub(m.arrived) > s.Term/4: // a joiner would have asked by now
 		return true
 	case s.view.Unreached && !m.leftOut: // it could not fetch the log
 		return false
 	}
-	return m.missed.number != 0 && (m.inView || !m.gone && now.Sub(m.absent) < askAbsentFor)
+	return m.missed.number != 0 && (m.inView() || !m.isGone() && now.Sub(m.absent) < askAbsentFor)
 }
 
 func (s *state) questionFor(m *member, now time.Time) *pb.Message {
@@ -108,13 +108,13 @@ func (s *state) questionFor(m *member, now time.Time) *pb.Message {
 	if !m.unmetSince.IsZero() {
 		q.AgeMs, q.WasAlone = millis(now.Sub(m.unmetSince))+1, true
 	}
-	if s.behind && !s.doubt.pausedAt.IsZero() {
+	if s.phase.isBehind() && !s.doubt.pausedAt.IsZero() {
 		q.PausedMs = millis(now.Sub(s.doubt.pausedAt))
 	}
 	if !m.strays.since.IsZero() {
 		q.StraysMs = millis(now.Sub(m.strays.since) + s.Term) // with the time that the question takes
 	}
-	if m.confirmation.awaited || m.leftOut {
+	if m.confirmation.isAwaited() || m.leftOut {
 		q.Round = m.confirmation.number
 	}
 	return q
@@ -143,7 +143,7 @@ func (s *state) hear(m *member, message *pb.Message, now time.Time) {
 	}
 	switch {
 	case !message.Replaced:
-	case s.behind:
+	case s.phase.isBehind():
 		s.doubt.replaced = true
 	case !m.leftOut: // else there was a partition, and both know it
 		s.beginAbsence(now, now)
@@ -153,7 +153,7 @@ func (s *state) hear(m *member, message *pb.Message, now time.Time) {
 }
 
 func (m *member) noteAlive(now time.Time) {
-	m.gone, m.unheard, m.absent, m.confirmation.silent = false, false, now, 0
+	m.presence, m.absent, m.confirmation.silent = afterMessage[m.presence], now, 0
 }
 
 // reading notes that the answer to a question has come. To apply its log may take long, and that is
@@ -194,8 +194,7 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 // judge notes a member's verdict in the current round.
 func (s *state) judge(m *member, verdict pb.Verdict) {
 	c := &m.confirmation
-	c.tells, c.objects = verdict != pb.Verdict_OBJECTS, verdict != pb.Verdict_CONFIRMS
-	if !c.objects {
+	if c.note(verdict); !c.objects {
 		m.leftOut, m.unmetSince, c.objecting = false, time.Time{}, 0
 		s.endWait(m)
 	}
@@ -234,7 +233,7 @@ func (s *state) failed(q question, err error, now time.Time) {
 		s.answeredByOld(m, q, old.Confirms, now)
 	case errors.Is(err, ErrGone):
 		s.noteGone(m, now)
-		if m.unheard, m.hasLog = false, false; m.confirmation.awaited {
+		if m.hasLog = false; m.confirmation.isAwaited() {
 			s.leaveOut(m, now)
 		}
 	default:
@@ -254,7 +253,7 @@ func (s *state) answeredByOld(m *member, q question, confirms bool, now time.Tim
 		}
 		s.judge(m, verdict)
 	}
-	if !m.leftOut && m.inView { // it has its own rules for missed writes
+	if !m.leftOut && m.inView() { // it has its own rules for missed writes
 		m.missed = missed{}
 	}
 }
@@ -268,7 +267,7 @@ func (s *state) endQuestion(q question, failed bool, now time.Time) *member {
 		return nil
 	}
 	longest := idleTerms * s.Term
-	if m.confirmation.awaited {
+	if m.confirmation.isAwaited() {
 		longest = s.Term / 4
 	}
 	r := &m.retry

@@ -21,7 +21,8 @@ func (s *state) meet(now time.Time) {
 		s.holdsSince = now
 	}
 	// Nobody says whether the members of a static list are there. Gets must not wait for them.
-	s.met, s.behind, s.joining = true, holds && !s.view.Static, true
+	s.met = true
+	s.phase.join(holds && !s.view.Static)
 	s.takeOverAgain(now)
 }
 
@@ -30,7 +31,7 @@ func (s *state) meet(now time.Time) {
 // Pauses in a row count as one if the member has hardly run between them, and still lacks answers.
 // Those who have not answered may not have heard of it since the first one began.
 func (s *state) paused(from, now time.Time) {
-	if d := &s.doubt; s.behind && s.ticked.Sub(d.wokeAt) < s.Pause {
+	if d := &s.doubt; s.phase.isBehind() && s.ticked.Sub(d.wokeAt) < s.Pause {
 		from = d.absentFrom
 	}
 	s.ticked = now
@@ -74,7 +75,7 @@ func (s *state) addGroup(now time.Time) (round uint64) {
 func (s *state) beginRound(now time.Time) {
 	s.round, s.again = s.round+1, false
 	for _, m := range s.members {
-		if m.inView || !m.leftOut {
+		if m.inView() || !m.leftOut {
 			s.await(m, now)
 		}
 	}
@@ -82,8 +83,7 @@ func (s *state) beginRound(now time.Time) {
 
 // await begins to wait for a new confirmation of a member.
 func (s *state) await(m *member, now time.Time) {
-	c := &m.confirmation
-	c.awaited, c.tells, c.number = true, false, s.nextNumber()
+	m.confirmation.begin(s.nextNumber())
 	m.retry.due, m.retry.pause = now, 0
 }
 
@@ -97,7 +97,7 @@ func (s *state) endWait(m *member) {
 	if m.confirmation.departed {
 		s.claims = nil
 	}
-	m.confirmation.awaited, m.confirmation.departed = false, false
+	m.confirmation.end()
 }
 
 // leaveOut goes on without the confirmation of a member. That counts as a miss, so this member
@@ -121,7 +121,7 @@ func (s *state) tick(now time.Time) {
 			m.fence, s.claims = fence{}, nil
 		}
 		c := &m.confirmation
-		if !c.awaited || m.retry.reading {
+		if !c.isAwaited() || m.retry.reading {
 			continue
 		}
 		// A member that this one has had no budget to ask is not silent.
@@ -146,14 +146,15 @@ func (s *state) advance(now time.Time) {
 	if s.again && s.confirmed == s.round {
 		s.beginRound(now)
 	}
-	if s.behind || s.joining {
-		if s.any(func(m *member) bool { return m.confirmation.awaited && !m.confirmation.tells }) || !s.endAbsence(now) {
+	if s.phase.isBehind() || s.phase.isJoining() {
+		if s.any(func(m *member) bool { return m.confirmation.lacks == agreement }) || !s.endAbsence(now) {
 			return
 		}
-		s.behind, s.joining, s.wasAlone = false, false, s.wasAlone && (s.view.Unreached || !s.met)
+		s.phase.catchUp(&s.doubt)
+		s.wasAlone = s.wasAlone && (s.view.Unreached || !s.met)
 	}
 	s.checkDoubt(now)
-	if s.confirmed < s.round && !s.any(func(m *member) bool { return m.confirmation.awaited || m.fence.inRound }) {
+	if s.confirmed < s.round && !s.any(func(m *member) bool { return m.confirmation.isAwaited() || m.fence.inRound }) {
 		s.confirmed = s.round
 		s.advance(now)
 	}
@@ -178,7 +179,7 @@ func (s *state) isLeftOut(m *member) bool {
 // this member has missed.
 func (s *state) expectsLog(now time.Time) bool {
 	return s.any(func(m *member) bool {
-		return m.hasLog || m.inView && m.unheard && now.Sub(m.arrived) < silentTerms*s.Term
+		return m.hasLog || m.presence == unheard && now.Sub(m.arrived) < silentTerms*s.Term
 	})
 }
 
@@ -207,11 +208,11 @@ func (s *state) mayLoad(round, hash uint64) bool {
 	inRound := s.confirmed < max(s.needed, round)
 	return !s.view.Lends || !inRound && !s.isContested(hash) || !s.any(func(m *member) bool {
 		c := &m.confirmation
-		answers := m.inView && !m.retry.failed && c.silent+c.objecting < s.Term
+		answers := m.inView() && !m.retry.failed && c.silent+c.objecting < s.Term
 		if m.Ask == nil { // only an answer has named it: it is dead, unless gossip brings it soon
 			answers = c.silent < s.Term/4
 		}
-		return c.awaited && answers && (inRound || c.departed)
+		return c.isAwaited() && answers && (inRound || c.departed)
 	})
 }
 

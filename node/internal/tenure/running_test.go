@@ -16,10 +16,10 @@ import (
 )
 
 // settledGroup returns a group of member 1, which member 2 has confirmed in the view with serial 1.
-func settledGroup(t *testing.T) (*tenure.Node, *tenure.Group) {
+func settledGroup(t *testing.T, store emptyStore) (*tenure.Node, *tenure.Group) {
 	n := new(tenure.Node)
 	n.Init(tenure.Config{Context: t.Context(), Clock: new(hlc.Clock), Timing: tenure.Timing{Pause: time.Hour, Term: time.Hour}})
-	g := n.NewGroup(tenure.GroupConfig{Name: "g", Store: emptyStore{}})
+	g := n.NewGroup(tenure.GroupConfig{Name: "g", Store: store})
 	g.Open()
 	n.SetView(viewOfTwo(1))
 	n.SkipRound()
@@ -30,12 +30,20 @@ func viewOfTwo(serial uint64) tenure.View {
 	return tenure.View{Serial: serial, Self: tenure.Member{ID: 1, OnRing: true}, Others: []tenure.Member{{ID: 2, OnRing: true}}}
 }
 
-type emptyStore struct{ tenure.Store }
+type emptyStore struct {
+	tenure.Store
+	asked *func() // called by IsEmpty, if it is set
+}
 
-func (emptyStore) IsEmpty() bool { return true }
+func (s emptyStore) IsEmpty() bool {
+	if s.asked != nil && *s.asked != nil {
+		(*s.asked)()
+	}
+	return true
+}
 
 func TestASettledMemberBeginsAWriteWithoutALockOrAnAllocation(t *testing.T) {
-	n, g := settledGroup(t)
+	n, g := settledGroup(t, emptyStore{})
 	defer n.Lock()()
 	allocs := testing.AllocsPerRun(100, func() {
 		r, err := g.Begin(t.Context(), 1, 0)
@@ -48,7 +56,9 @@ func TestASettledMemberBeginsAWriteWithoutALockOrAnAllocation(t *testing.T) {
 	}
 }
 
+// With one processor, the writer is preempted at any instruction, and the whole wait runs there.
 func TestNoWaitOverlooksARunningWrite(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	question, _ := proto.Marshal(&pb.Message{From: 2, Round: 1, HasKeys: true, HasReceiver: true})
 	waits := map[string]func(context.Context, *tenure.Node, *tenure.Group) bool{
 		"Resign": func(ctx context.Context, _ *tenure.Node, g *tenure.Group) bool {
@@ -66,34 +76,45 @@ func TestNoWaitOverlooksARunningWrite(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			for i := 0; i < 2000 && !t.Failed(); i++ {
-				n, g := settledGroup(t)
-				var over, began atomic.Bool
-				var writers sync.WaitGroup
-				for range 3 {
-					writers.Go(func() { writeUntil(t, g, &began, &over) })
-				}
-				for !began.Load() {
-					runtime.Gosched()
-				}
-				if !wait(ctx, n, g) {
+			for i := 0; i < 40 && !t.Failed(); i++ {
+				n, g := settledGroup(t, emptyStore{})
+				var over atomic.Bool
+				var writer sync.WaitGroup
+				writer.Go(func() { writeUntil(t, g, &over) })
+				if runtime.Gosched(); !wait(ctx, n, g) {
 					t.Error("the wait has not ended with the writes")
 				}
 				over.Store(true)
-				writers.Wait()
+				writer.Wait()
 			}
 		})
 	}
 }
 
-// writeUntil writes in the view with serial 1. The test fails if a write runs once over is true.
-func writeUntil(t *testing.T, g *tenure.Group, began, over *atomic.Bool) {
-	for now := time.Now(); !over.Load(); {
+// writeUntil writes in the view with serial 1 until that is refused. The test fails if a write runs
+// once over is true.
+func writeUntil(t *testing.T, g *tenure.Group, over *atomic.Bool) {
+	for now := time.Now(); ; {
 		r, ok := g.TryBegin(1, 0, now)
-		began.Store(true)
-		if runtime.Gosched(); ok && over.Load() {
+		late := ok && over.Load()
+		if r.End(); late {
 			t.Error("a write runs after the wait")
 		}
-		r.End()
+		if late || !ok {
+			return
+		}
+	}
+}
+
+// A new view finds no running write, and so no strays. A write must not begin just after that.
+func TestNoWriteBeginsWhileTheViewChanges(t *testing.T) {
+	var asked func()
+	n, g := settledGroup(t, emptyStore{asked: &asked})
+	began := true
+	asked = func() { _, began = g.TryBegin(1, 0, time.Now()) }
+	next := viewOfTwo(2)
+	next.Others = append(next.Others, tenure.Member{ID: 3, OnRing: true})
+	if n.SetView(next); began {
+		t.Error("a write has begun in the old view, or the store was not asked")
 	}
 }

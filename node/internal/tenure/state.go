@@ -35,10 +35,7 @@ type state struct {
 	needed    uint64 // no write is ordered until this round has ended
 	again     bool   // another round must follow
 
-	// These last until all members have sent their logs in the round, or are left out.
-	behind  bool // what this member holds may be old
-	joining bool // others may not know this member
-
+	phase      phase
 	met        bool      // there was another member in the view
 	wasAlone   bool      // the others have never sent this member their writes
 	holdsSince time.Time // it holds no value from before
@@ -65,11 +62,9 @@ type local interface {
 type member struct {
 	Member // nothing but the ID if it is known only from an answer
 
-	inView  bool
+	presence
 	arrived time.Time // when it came into the view
-	unheard bool      // no message has come since
 	absent  time.Time // when it left the view, or was last heard outside it
-	gone    bool      // it has left, or its address refuses connections
 	leftOut bool      // this member has gone on without its confirmation
 
 	forgotten    bool // an operator has said that it is gone, and it has not come back since
@@ -96,17 +91,6 @@ type member struct {
 	barrier struct{ round, epoch uint64 } // for its last question: see epoch
 }
 
-// confirmation is this member's wait for another one.
-type confirmation struct {
-	awaited  bool
-	number   uint64 // an answer counts only if its question had this number
-	departed bool   // the member has left the ring, so its keys wait for it
-	tells    bool   // it has sent its log, and sends its writes: only earlier writes are awaited
-	objects  bool   // its last answer was no confirmation
-
-	silent, objecting time.Duration // for how long this member has waited, while it was running
-}
-
 // fence is the wait for the end of the leases that a member has granted before it crashed. The zero
 // value is no wait.
 type fence struct {
@@ -130,7 +114,7 @@ func newState(timing Timing, l local, now time.Time) *state {
 func (s *state) chooseTerm() {
 	s.Term = s.ownTerm
 	for _, m := range s.members {
-		if m.inView || m.confirmation.awaited {
+		if m.inView() || m.confirmation.isAwaited() {
 			s.Term = max(s.Term, m.Term)
 		}
 	}

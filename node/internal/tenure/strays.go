@@ -50,7 +50,7 @@ func (s *state) announceStrays(m *member, now time.Time) {
 // They may go on writing it without knowing of that, so it needs their writes from now on.
 func (s *state) loadUnconfirmed(now time.Time) {
 	for _, m := range s.members {
-		if m.inView && m.confirmation.awaited && m.strays.since.IsZero() {
+		if m.inView() && m.confirmation.isAwaited() && m.strays.since.IsZero() {
 			m.strays.number, m.strays.pending, m.strays.since = s.nextNumber(), true, now
 		}
 	}
@@ -60,7 +60,7 @@ func (s *state) loadUnconfirmed(now time.Time) {
 // keeps acting for the members outside its view, so it will have strays of their keys.
 func (s *state) noStrays(marked uint64) {
 	for _, m := range s.members {
-		if m.strays.mine && m.inView && marked == s.straysMarked {
+		if m.strays.mine && m.inView() && marked == s.straysMarked {
 			m.strays.mine, m.strays.number, m.strays.pending = false, s.nextNumber(), true
 		}
 	}
@@ -69,8 +69,7 @@ func (s *state) noStrays(marked uint64) {
 // needsWrites reports whether a member must be told of all writes. One that has not answered in a
 // round has not said yet whether it has strays.
 func (s *state) needsWrites(m *member) bool {
-	c := &m.confirmation
-	return m.inView && (m.strays.theirs || s.confirmed < s.needed && c.awaited && !c.tells)
+	return m.inView() && (m.strays.theirs || s.confirmed < s.needed && m.confirmation.lacks == agreement)
 }
 
 // Audience says who needs a write besides the holders of its key. It is never changed.

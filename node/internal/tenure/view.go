@@ -56,26 +56,26 @@ func (s *state) setView(v View, now time.Time) {
 	old, oldSum := s.view, s.viewSum
 	s.view, s.viewSum, s.claims = v, uint64(v.Self.ID), nil
 	s.budget.SetBurstAt(now, spareQuestions+2*len(v.Others))
-	present, addrs := make(map[ID]bool, len(v.Others)), make(map[string]bool, len(v.Others))
+	listed, addrs := make(map[ID]bool, len(v.Others)), make(map[string]bool, len(v.Others))
 	if old.Lends {
 		s.lentAt = now
 	}
 	holds := sync.OnceValue(s.mayHoldValues)
 	for _, next := range v.Others {
 		s.viewSum += uint64(next.ID)
-		present[next.ID], addrs[next.Addr] = true, true
+		listed[next.ID], addrs[next.Addr] = true, true
 		if m, arrived := s.arrive(next, now); arrived && holds() {
 			s.mayHaveStrays(m)
 		}
 	}
 	s.chooseTerm()
 	for _, last := range old.Others {
-		if !present[last.ID] {
+		if !listed[last.ID] {
 			s.depart(s.members[last.ID], slices.Contains(v.Off, last.ID), now)
 		}
 	}
 	for _, m := range s.members {
-		if !m.inView && !m.gone && addrs[m.Addr] { // another process has its address
+		if m.presence == away && addrs[m.Addr] { // another process has its address
 			s.noteGone(m, now)
 			s.leaveOut(m, now)
 		}
@@ -84,7 +84,7 @@ func (s *state) setView(v View, now time.Time) {
 	case !s.met && len(v.Others) > 0:
 		s.meet(now)
 	case v.Unreached != old.Unreached:
-		s.behind, s.joining = true, true
+		s.phase.join(true)
 		s.takeOverAgain(now)
 	case v.Self.OnRing && !old.Self.OnRing, v.Static && s.viewSum != oldSum: // a new member may not ask
 		s.takeOverAgain(now)
@@ -102,8 +102,8 @@ func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
 		m = s.add(next.ID, now)
 	}
 	wasOnRing := m.isOnRing()
-	if m.Member, arrived = next, !m.inView; arrived {
-		m.inView, m.arrived, m.unheard, m.gone, m.forgotten = true, now, true, false, false
+	if m.Member, arrived = next, !m.inView(); arrived {
+		m.presence, m.arrived, m.forgotten = unheard, now, false
 		m.retry.due, m.retry.pause, m.retry.failed = now, 0, false
 		m.confirmation.silent, m.confirmation.objecting = 0, 0
 		if m.ofLargerSide {
@@ -133,11 +133,11 @@ func (s *state) add(id ID, now time.Time) *member {
 	return m
 }
 
-// depart notes that a member is no longer in the view. gone says that it cannot answer any more.
-func (s *state) depart(m *member, gone bool, now time.Time) {
-	m.inView, m.absent = false, now
+// depart notes that a member is no longer in the view. off says that nobody reaches it.
+func (s *state) depart(m *member, off bool, now time.Time) {
+	m.presence, m.absent = afterDeparture[m.presence], now
 	s.miss(m, now)
-	if gone || !m.OnRing { // it has left in order
+	if off || !m.OnRing { // it has left in order
 		s.noteGone(m, now)
 		s.leaveOut(m, now)
 		return
@@ -151,17 +151,17 @@ func (s *state) depart(m *member, gone bool, now time.Time) {
 // still serve copies that it has lent. A member that is left out for its silence needs no such
 // wait.
 func (s *state) noteGone(m *member, now time.Time) {
-	if !m.gone && s.view.Lends && (m.OnRing || m.confirmation.awaited) {
+	if !m.isGone() && s.view.Lends && (m.OnRing || m.confirmation.isAwaited()) {
 		left := LeaseOf(cmp.Or(m.Term, s.ownTerm))
 		if m.Refusing != nil { // gossip takes longer than a lease to notice a crash
 			left -= m.Refusing()
 		}
 		m.fence, s.claims = fence{now.Add(left), s.confirmed < s.round}, nil
 	}
-	m.gone = true
+	m.presence = afterEnd[m.presence]
 }
 
-func (m *member) isOnRing() bool { return m.inView && m.OnRing }
+func (m *member) isOnRing() bool { return m.inView() && m.OnRing }
 
 // forget forgets members that are gone for long, and the oldest of too many absent ones.
 func (s *state) forget(now time.Time) {
@@ -171,10 +171,10 @@ func (s *state) forget(now time.Time) {
 	var absent []*member
 	named := s.view.Lends && s.any(func(m *member) bool { return m.awaitsLogs(now) }) // see namedLogs
 	maps.DeleteFunc(s.members, func(_ ID, m *member) bool {
-		if m.inView || m.confirmation.awaited {
+		if m.inView() || m.confirmation.isAwaited() {
 			return false
 		}
-		if m.gone && !named && now.Sub(m.absent) > goneFor {
+		if m.isGone() && !named && now.Sub(m.absent) > goneFor {
 			return true
 		}
 		absent = append(absent, m)
