@@ -196,7 +196,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 func (g *Group) initWrites() {
 	n := g.node
 	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
-		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Reserve: g.store.Reserve,
+		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Cache: g.store.Cache,
 		Replicas: g.cfg.Replicas, Members: g.members,
 		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
 	})

@@ -70,7 +70,7 @@ var innerImports = map[string]string{
 	"snapshot":  "expiry flight handoff hlc lru pb peers store task tenure",
 	"standing":  "membership peers tenure",
 	"store":     "copies expiry flight handoff hlc lru tenure",
-	"tenure":    "hashring hlc pb peers",
+	"tenure":    "hashring hlc lend lru machine membership pb peers task",
 }
 
 // mustNotKnow lists prefixes of other packages that a package must not import, directly or

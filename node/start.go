@@ -72,7 +72,7 @@ func startOn(cfg Config, listener net.Listener) (*Node, error) {
 	if err := n.snapshots.Open(n.name); err != nil { // last: from here on, only Leave keeps the snapshot
 		return nil, errors.Join(err, n.Close())
 	}
-	n.tasks.Go(n.tenure.Run)
+	n.tasks.Go(func() { n.tenure.Run(n.cluster) })
 	if listener != nil {
 		n.server.Start(listener)
 	}
@@ -138,12 +138,8 @@ func timingOf(p GossipProfile) tenure.Timing {
 
 func (n *Node) initTenure() {
 	cfg := tenure.Config{
-		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log, Lags: n.lags, OnCurrent: n.handoff.PeerAnswers, OnPause: n.lend.EndLeases,
-		Timing:  timingOf(n.cfg.GossipProfile),
-		Running: n.cfg.machine.Running, Stood: n.cfg.machine.Stood,
-	}
-	if n.cfg.Gossip != "" {
-		cfg.Suspected = func() time.Time { return n.cluster.Suspected() }
+		Context: n.ctx, Tasks: &n.tasks, Clock: &n.clock, Logger: n.log, Timing: timingOf(n.cfg.GossipProfile),
+		Machine: n.cfg.machine, Leases: &n.lend, OnCurrent: n.handoff.PeerAnswers,
 	}
 	n.tenure.Init(cfg)
 	n.lend.Init(lend.Config{

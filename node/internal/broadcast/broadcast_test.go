@@ -20,6 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -55,10 +56,10 @@ func asMember(t *testing.T, replicas int, test func(t *testing.T, m *member)) {
 		for _, name := range everyone {
 			m.peers[name], m.tenures[name] = peerstest.Listen(t, host, name), new(tenure.Node)
 			m.tenures[name].Init(tenure.Config{
-				Context: t.Context(), Go: spawn, Clock: &m.clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
-				Lags: no, OnCurrent: nothing, OnPause: nothing,
+				Context: t.Context(), Tasks: new(task.Group), Clock: &m.clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
+				OnCurrent: nothing,
 			})
-			go m.tenures[name].Run()
+			go m.tenures[name].Run(nil)
 		}
 		m.initNode(host)
 		m.initGroup(replicas)
@@ -94,7 +95,7 @@ func (m *member) initGroup(replicas int) {
 	leases.Init(lend.Config{Context: m.Context, Go: spawn})
 	m.Loans = leases.NewGroup(lend.GroupConfig{Name: "g"})
 	m.Log = m.Tenure.NewGroup(tenure.GroupConfig{
-		Name: "g", LogBytes: tenure.LogBytes(0), Store: &m.Group, Reserve: store.Reserve, OnMember: func(string) {},
+		Name: "g", LogBytes: tenure.LogBytes(0), Store: &m.Group, Cache: store, OnMember: func(string) {},
 	})
 	m.Store = &order.Store{
 		Cache: store, Flights: flights, Clock: &m.clock, Hash: peerstest.Space.Hash, IsClosed: no, Log: func(string, uint64, bool) {},

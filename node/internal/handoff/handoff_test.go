@@ -18,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -83,8 +84,8 @@ func (m *member) start(host membership.Network) {
 		StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {},
 	})
 	g.Tenure.Init(tenure.Config{
-		Context: ctx, Go: spawn, Clock: g.Clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
-		Lags: no, OnCurrent: nothing, OnPause: nothing,
+		Context: ctx, Tasks: new(task.Group), Clock: g.Clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
+		OnCurrent: nothing,
 	})
 	m.Init()
 	m.set.Init(peers.Config{

@@ -9,7 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 )
 
-// Machine is where a node runs. What is zero is the real machine's.
+// Machine is where a node runs. A zero field means the real network or clock.
 type Machine struct {
 	// Gossip is the network that the node gossips over.
 	Gossip membership.Network

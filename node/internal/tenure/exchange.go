@@ -123,7 +123,9 @@ func (n *Node) keepFilters(earlier []*pb.Log) {
 	for _, part := range earlier {
 		g, ok := n.group(part.Group)
 		if keys := decodeFilter(part.Filter); ok && keys != nil {
-			if now := n.now(); !g.log.addKeys(keys, part.Lost, now) {
+			now := n.now()
+			grown, ok := g.log.addKeys(keys, part.Lost, now)
+			if g.reserve(grown); !ok {
 				g.lose(part.Lost, now)
 			}
 			part.Lost = 0

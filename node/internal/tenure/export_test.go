@@ -128,18 +128,19 @@ func (s *State) Answered(q Question, a Answer, now time.Time) { s.s.answered(q.q
 func (s *State) Failed(q Question, err error, now time.Time)  { s.s.failed(q.q, err, now) }
 
 // Log is a log with its methods exported.
-type Log struct{ l log }
-
-func NewLog(most int, now time.Time) *Log {
-	return &Log{log{most: most, born: now, reserve: func(int64) {}, away: func() absences { return absences{nobody, nobody} }}}
+type Log struct {
+	l        log
+	Reserved int
 }
 
-func (l *Log) Add(w Write, now time.Time) { l.l.add(w, now) }
+func NewLog(most int, now time.Time) *Log {
+	return &Log{l: log{most: most, born: now, away: func() absences { return absences{nobody, nobody} }}}
+}
+
+func (l *Log) Add(w Write, now time.Time) { grown, _ := l.l.add(w, now); l.Reserved += grown }
 func (l *Log) Bytes() int                 { return l.l.bytes }
 
-func (l *Log) OnReserve(reserve func(int64)) { l.l.reserve = reserve }
-
-func (l *Log) Resize(most int) { l.l.resize(most) }
+func (l *Log) Resize(most int) { l.Reserved += l.l.resize(most) }
 
 // SetAway says when the first and the latest absence began.
 func (l *Log) SetAway(first, latest time.Time) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
@@ -17,9 +18,7 @@ type GroupConfig struct {
 	Replicas  int
 	HasOrigin bool
 	Store     Store
-
-	// Reserve is told by how many bytes the log has grown or shrunk.
-	Reserve func(bytes int64)
+	Cache     *lru.Cache // the log counts towards its budget
 
 	// OnMember is called if a member says that it has the group, before that member is confirmed.
 	OnMember func(name string)
@@ -64,7 +63,7 @@ func (n *Node) NewGroup(cfg GroupConfig) *Group {
 	}
 	return &Group{
 		cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name),
-		log: log{most: cfg.LogBytes, born: born, reserve: cfg.Reserve, away: away},
+		log: log{most: cfg.LogBytes, born: born, away: away},
 	}
 }
 
@@ -104,8 +103,19 @@ func (g *Group) lose(highest uint64, last time.Time) {
 func (g *Group) Log(w Write) { g.logAt(w, g.node.now()) }
 
 func (g *Group) logAt(w Write, now time.Time) {
-	if !g.log.add(w, now) {
+	grown, ok := g.log.add(w, now)
+	if g.reserve(grown); !ok {
 		g.lose(w.Version, now)
+	}
+}
+
+// ResizeLog changes GroupConfig.LogBytes. The log forgets the oldest writes that do not fit.
+func (g *Group) ResizeLog(bytes int) { g.reserve(g.log.resize(bytes)) }
+
+// reserve may evict entries, so it runs without the lock of the log.
+func (g *Group) reserve(grown int) {
+	if grown != 0 {
+		g.cfg.Cache.Reserve(int64(grown))
 	}
 }
 

@@ -43,14 +43,14 @@ const (
 )
 
 // log has the last writes of a group. It forgets the oldest ones if it is full: see forget.go. Its
-// methods may be called concurrently.
+// methods may be called concurrently. Those that change it return by how many bytes its share of the
+// group's budget has grown.
 //
 // The newest chunk has one record for each key. So keys that are written all the time, such as
 // counters, do not fill the log.
 type log struct {
-	born    time.Time         // the times of records count from it
-	reserve func(bytes int64) // see GroupConfig.Reserve
-	away    func() absences   // takes Node.mu, which comes before mu
+	born time.Time       // the times of records count from it
+	away func() absences // takes Node.mu, which comes before mu
 
 	mu       sync.Mutex        // guards following
 	most     int               // bytes
@@ -58,7 +58,7 @@ type log struct {
 	newest   map[uint64]uint32 // offsets of the records in the newest chunk, by the key's hash
 	offsets  int               // how many offsets newest has room for
 	bytes    int               // of the chunks and of newest
-	reserved int               // the sum of all calls of reserve
+	reserved int               // its share of the budget
 	lost     extent            // of the writes that no chunk has any more
 	closed   bool              // all writes are lost at once
 }
@@ -105,31 +105,33 @@ func (r record) version() uint64   { return binary.LittleEndian.Uint64(r[8:]) }
 func (r record) isPrefix() bool    { return r[16]&1 == 1 }
 func (r record) key() []byte       { return r[headBytes : headBytes+binary.LittleEndian.Uint32(r[16:])>>1] }
 
-// add logs a write. It returns false if the log is closed.
-func (l *log) add(w Write, now time.Time) bool {
+// add logs a write. ok is false if the log is closed.
+func (l *log) add(w Write, now time.Time) (grown int, ok bool) {
 	hash := xxhash.Sum64String(w.Key)
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.closed {
-		l.mu.Unlock()
-		return false
+		return 0, false
 	}
-	l.addLocked(w, hash, now)
-	l.trimAndUnlock()
-	return true
+	r := l.recordForLocked(w, hash)
+	c := &l.chunks[len(l.chunks)-1]
+	c.absorb(extent{now.Sub(l.born), w.Version})
+	binary.LittleEndian.PutUint64(r, uint64(c.last))
+	binary.LittleEndian.PutUint64(r[8:], max(r.version(), w.Version))
+	return l.trimLocked(), true
 }
 
-// addKeys logs writes of which only the keys are known. It returns false if the log is closed.
-func (l *log) addKeys(keys *filter, highest uint64, now time.Time) bool {
+// addKeys is add for writes of which only the keys are known.
+func (l *log) addKeys(keys *filter, highest uint64, now time.Time) (grown int, ok bool) {
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.closed {
-		l.mu.Unlock()
-		return false
+		return 0, false
 	}
 	c := chunk{extent: extent{now.Sub(l.born), highest}, keys: *keys}
 	l.chunks, l.bytes = append(l.chunks, c), l.bytes+c.bytes()
 	l.endChunkLocked()
-	l.trimAndUnlock()
-	return true
+	return l.trimLocked(), true
 }
 
 // close loses all writes, and returns their extent.
@@ -142,15 +144,13 @@ func (l *log) close() extent {
 	return l.lost
 }
 
-// ResizeLog changes GroupConfig.LogBytes. The log forgets the oldest writes that do not fit.
-func (g *Group) ResizeLog(bytes int) { g.log.resize(bytes) }
-
-func (l *log) resize(bytes int) {
+func (l *log) resize(bytes int) (grown int) {
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	if l.most = bytes; len(l.chunks) > 0 && l.bytes > l.most {
 		l.endChunkLocked() // the newest chunk and its offsets may be too large by themselves
 	}
-	l.trimAndUnlock()
+	return l.trimLocked()
 }
 
 // endChunkLocked adds an empty chunk, so that all others may be forgotten.
@@ -159,8 +159,8 @@ func (l *log) endChunkLocked() {
 	l.chunks, l.newest = append(l.chunks, chunk{extent: extent{last: l.chunks[len(l.chunks)-1].last}}), map[uint64]uint32{}
 }
 
-// trimAndUnlock forgets what does not fit, and counts the rest towards the budget.
-func (l *log) trimAndUnlock() {
+// trimLocked forgets what does not fit. If it must, it releases the lock for a moment.
+func (l *log) trimLocked() (grown int) {
 	if l.bytes > l.most && len(l.chunks) > 1 {
 		l.mu.Unlock()
 		away := l.away()
@@ -170,20 +170,8 @@ func (l *log) trimAndUnlock() {
 		}
 	}
 	counted := max(min(l.bytes, l.most)-minLogBytes, 0) / reserveStep * reserveStep
-	grown := counted - l.reserved
-	l.reserved = counted
-	l.mu.Unlock()
-	if grown != 0 {
-		l.reserve(int64(grown)) // may evict, for which other writes should not wait
-	}
-}
-
-func (l *log) addLocked(w Write, hash uint64, now time.Time) {
-	r := l.recordForLocked(w, hash)
-	c := &l.chunks[len(l.chunks)-1]
-	c.absorb(extent{now.Sub(l.born), w.Version})
-	binary.LittleEndian.PutUint64(r, uint64(c.last))
-	binary.LittleEndian.PutUint64(r[8:], max(r.version(), w.Version))
+	grown, l.reserved = counted-l.reserved, counted
+	return grown
 }
 
 // recordForLocked returns the record for a key in the newest chunk. It adds one if there is none.

@@ -68,13 +68,12 @@ func TestKeysThatAreWrittenAllTheTimeDoNotFillALog(t *testing.T) {
 func TestALogReservesWhatItTakesBeyondTheSmallestSize(t *testing.T) {
 	smallest := tenure.LogBytes(0)
 	for _, most := range []int{smallest, tenure.LogBytes(1 << 20), tenure.LogBytes(16 << 20)} {
-		l, reserved := tenure.NewLog(most, born), 0
-		l.OnReserve(func(bytes int64) { reserved += int(bytes) })
+		l := tenure.NewLog(most, born)
 		for i := range 100_000 {
 			l.Add(tenure.Write{Key: "key" + strconv.Itoa(i), Version: uint64(i)}, second(i))
 			want := max(l.Bytes()-smallest, 0)
-			if l.Bytes() > most || reserved > want || reserved < want-1<<10 {
-				t.Fatalf("a log of %d bytes takes %d and reserves %d", most, l.Bytes(), reserved)
+			if l.Bytes() > most || l.Reserved > want || l.Reserved < want-1<<10 {
+				t.Fatalf("a log of %d bytes takes %d and reserves %d", most, l.Bytes(), l.Reserved)
 			}
 		}
 	}

@@ -10,7 +10,11 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -23,35 +27,26 @@ const (
 
 // Config is what a Node needs of its member.
 type Config struct {
-	Context context.Context   // ends when the member is closed
-	Go      func(func()) bool // runs a function in a goroutine; false if the member is closed
+	Context context.Context // ends when the member is closed
+	Tasks   *task.Group
 	Clock   *hlc.Clock
 	Logger  zerolog.Logger
 	Timing  Timing
+	Machine machine.Machine
+	Leases  *lend.Node // they end with a pause of the process
 
-	// Suspected returns when gossip last told that another member suspects this one. If it is nil,
-	// the member does not gossip. Then no write succeeds without it, and pauses do not matter.
-	Suspected func() time.Time
-
-	// Lags reports whether the member or the others are short of processor time.
-	Lags func() bool
-
-	// OnCurrent is called when the member may serve what it has hidden, and OnPause after a pause
-	// of its process. They must not block.
-	OnCurrent, OnPause func()
-
-	// Only simulations set these: see machine.Machine.
-	Running func()
-	Stood   func() time.Duration
+	// OnCurrent is called when the member may serve what it has hidden. It must not block.
+	OnCurrent func()
 }
 
 // Node runs the state machine of a member. Call Init before any other method. The methods may be
 // called concurrently.
 type Node struct {
 	cfg     Config
-	started atomic.Uint64 // the version from which on the member got anything
-	groups  sync.Map      // the hash of the name to *Group
-	wake    chan struct{} // holds an element if a question may be due
+	gossip  *membership.Cluster // read only by Run, and after a pause, which needs lastTick
+	started atomic.Uint64       // the version from which on the member got anything
+	groups  sync.Map            // the hash of the name to *Group
+	wake    chan struct{}       // holds an element if a question may be due
 
 	closed closedLogs
 
@@ -91,9 +86,10 @@ func (n *Node) Init(cfg Config) {
 	n.joined.Store(new(time.Time))
 }
 
-// Run asks other members and watches the clock, until the member is closed.
-func (n *Node) Run() {
-	if n.cfg.Suspected != nil {
+// Run asks other members and watches the clock, until the member is closed. gossip is nil if the
+// member does not gossip. Then no write succeeds without it, and pauses do not matter.
+func (n *Node) Run(gossip *membership.Cluster) {
+	if n.gossip = gossip; gossip != nil {
 		n.lastTick.Store(n.now().UnixNano())
 	}
 	interval := min(n.cfg.Timing.Pause/4, tickEvery)
@@ -106,12 +102,12 @@ func (n *Node) Run() {
 		case <-n.wake:
 		case <-timer.C:
 		}
-		if n.cfg.Running != nil {
-			n.cfg.Running()
+		if n.cfg.Machine.Running != nil {
+			n.cfg.Machine.Running()
 		}
 		due, wait := n.step(interval)
 		for _, q := range due {
-			n.cfg.Go(func() { n.ask(q) })
+			n.cfg.Tasks.Go(func() { n.ask(q) })
 		}
 		timer.Reset(wait)
 	}
@@ -122,7 +118,7 @@ func (n *Node) step(longest time.Duration) (due []question, wait time.Duration) 
 	n.change(func(s *state, now time.Time) {
 		s.tick(now)
 		var next time.Time
-		if n.cfg.Suspected == nil && len(s.members) == 0 {
+		if n.gossip == nil && len(s.members) == 0 {
 			longest = time.Hour // there is nothing to watch
 		}
 		if due, next = s.questions(now); next.IsZero() {
@@ -141,8 +137,8 @@ func (n *Node) step(longest time.Duration) (due []question, wait time.Duration) 
 func (n *Node) now() time.Time { return n.clockAt(time.Now()) }
 
 func (n *Node) clockAt(t time.Time) time.Time {
-	if n.cfg.Stood != nil {
-		return t.Add(-n.cfg.Stood())
+	if n.cfg.Machine.Stood != nil {
+		return t.Add(-n.cfg.Machine.Stood())
 	}
 	return t
 }
@@ -165,7 +161,7 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 	now := n.now()
 	if paused := n.pausedFor(now); paused > 0 {
 		n.state.paused(now.Add(-paused), now)
-		n.cfg.OnPause()
+		n.cfg.Leases.EndLeases()
 		n.cfg.Logger.Warn().Dur("for_ms", paused).Msg("the process was paused: checking for missed writes")
 	}
 	event(n.state, now)
@@ -208,7 +204,7 @@ func (n *Node) publishLocked() {
 	if lost, upTo := d.loss, n.doubted; lost != noLoss {
 		d.loss = noLoss
 		n.dropping++
-		n.cfg.Go(func() { n.drop(lost, upTo) })
+		n.cfg.Tasks.Go(func() { n.drop(lost, upTo) })
 	}
 	floor := uint64(0)
 	switch {
@@ -456,9 +452,9 @@ func (l *localOf) hasWritten() bool {
 	return l.anyGroup(func(g *Group) bool { return !g.log.isEmpty() }) || !l.closed.isEmpty()
 }
 
-func (l *localOf) lags() bool { return l.cfg.Lags() }
+func (l *localOf) lags() bool { return l.gossip != nil && l.gossip.Lags() }
 
-func (l *localOf) suspected() time.Time { return (*Node)(l).clockAt(l.cfg.Suspected()) }
+func (l *localOf) suspected() time.Time { return (*Node)(l).clockAt(l.gossip.Suspected()) }
 
 func (l *localOf) anyGroup(is func(*Group) bool) bool {
 	for g := range (*Node)(l).allGroups {

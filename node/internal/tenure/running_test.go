@@ -76,7 +76,7 @@ func TestNoWaitOverlooksARunningWrite(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			for i := 0; i < 40 && !t.Failed(); i++ {
+			for i := 0; i < 60 && !t.Failed(); i++ {
 				n, g := settledGroup(t, emptyStore{})
 				var over atomic.Bool
 				var writer sync.WaitGroup
