@@ -24,7 +24,6 @@ import (
 const (
 	identityGroup = "\x00member" // the key is the name that the sender expects
 	tenureGroup   = "\x00tenure"
-	snapshotGroup = "\x00snapshot"
 	ringGroup     = "\x00ring" // for members of earlier releases; the first one does not know it
 )
 
@@ -119,22 +118,7 @@ func (n *Node) confirm(ctx context.Context, r *transport.Request) transport.Resp
 	return transport.Response{Value: answer, Version: n.clock.NowWrite(), Clock: n.order.Clock()}
 }
 
-// askAboutStop implements snapshot.Config.Ask.
-func (n *Node) askAboutStop(ctx context.Context, p *peers.Peer, question []byte) ([]byte, error) {
-	resp, err := p.Send(ctx, transport.Request{
-		Op: transport.Order, Group: snapshotGroup, Peer: true, Rare: true, Sent: n.clock.Now(),
-		Change: &transport.Change{Op: uint8(order.Confirm), Data: question},
-	})
-	switch {
-	case err != nil:
-		return nil, err
-	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest, resp.Code == transport.TooLarge:
-		return nil, errors.ErrUnsupported
-	}
-	return resp.Value, errorOf(resp)
-}
-
-// answerAboutStop answers askAboutStop.
+// answerAboutStop answers a request for snapshot.RequestGroup.
 func (n *Node) answerAboutStop(r *transport.Request) transport.Response {
 	if r.Op != transport.Order {
 		return transport.Response{Code: transport.Unsupported, Text: "no such operation"}

@@ -129,7 +129,7 @@ func (g *Group) findCopy(ctx context.Context, key string, a *flight.Answer) bool
 		return false
 	}
 	read := time.Now()
-	if e, held := g.store.Peek(key); !held || !g.store.Answer(key, &e, a) || a.From == flight.FromStale || g.handoff.IsStray(key, &e) {
+	if e, held := g.store.Peek(key); !held || !g.store.Answer(key, &e, a) || a.From == flight.FromStale || g.store.IsStray(key, &e) {
 		*a = flight.Answer{}
 		return false
 	}

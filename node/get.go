@@ -96,7 +96,7 @@ func (g *Group) serveHit(ctx context.Context, key string, e *lru.Entry, a *fligh
 // checkHit is serveHit for a caller that starts the refresh. A hidden entry is a miss, and so is a
 // stray. Only the owner of a key refreshes it, or serves it stale.
 func (g *Group) checkHit(key string, e *lru.Entry, a *flight.Answer) (hit, refresh bool) {
-	if hit = g.store.Answer(key, e, a) && !g.handoff.IsStray(key, e); !hit || !g.expiry.IsDue(a) {
+	if hit = g.store.Answer(key, e, a) && !g.store.IsStray(key, e); !hit || !g.expiry.IsDue(a) {
 		return hit, false
 	}
 	hash := g.space.Hash(key)
@@ -139,7 +139,7 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 
 // asOwner returns how this node loads a key that it owns.
 func (g *Group) asOwner(v *peers.View, hash uint64) load.Plan {
-	return load.Plan{Kind: lru.Owned, Holders: g.finder.PreviousOwners(v, hash)}
+	return load.Plan{Kind: lru.Owned, Holders: g.loader.PreviousOwners(v, hash)}
 }
 
 // unsure implements load.Loader.Unsure.

@@ -19,7 +19,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
-	"github.com/p2pcache/p2pcache/node/internal/peek"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/removal"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
@@ -43,7 +42,6 @@ type Group struct {
 	expiry  expiry.Policy
 	flights flight.Table
 	loans   copies.Group
-	finder  peek.Finder
 	loader  load.Loader
 
 	multiGets sync.Pool   // of *multiGet, to reuse their memory
@@ -123,7 +121,8 @@ func (g *Group) close() error {
 	n.snapshots.Remove(&g.snapshot)
 	g.members.Close()
 	n.topKeys.Forget(g.name)
-	n.groups.remove(g) // others take over, and the name is free
+	n.handoff.Remove(&g.handoff)
+	n.groups.byName.CompareAndDelete(g.name, g) // others take over, and the name is free
 
 	if g.loader.Origin != nil {
 		g.loader.Origin.Close()

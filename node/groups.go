@@ -14,12 +14,10 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
-	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
-	"github.com/p2pcache/p2pcache/node/internal/peek"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -39,7 +37,9 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	if err != nil {
 		return nil, fmt.Errorf("node: group %q: %w", name, err)
 	}
-	if !n.groups.add(g) {
+	n.handoff.Add(&g.handoff) // first: a sweep must not overlook a group that requests can find
+	if _, exists := n.groups.byName.LoadOrStore(name, g); exists {
+		n.handoff.Remove(&g.handoff)
 		g.cancel()
 		return nil, fmt.Errorf("node: group %q exists already", name)
 	}
@@ -91,7 +91,7 @@ func (g *Group) Resize(maxBytes int64) error {
 	}
 	g.changing.Lock()
 	defer g.changing.Unlock()
-	defer g.node.groups.sumHandoffTime()
+	defer g.node.handoff.Resized()
 	// These give back memory first, so that no entries are evicted for it.
 	g.tenure.ResizeLog(tenure.LogBytes(maxBytes))
 	g.rates.Resize(maxBytes)
@@ -168,23 +168,19 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 // initStore prepares the parts that keep the group's entries.
 func (g *Group) initStore(cache *lru.Cache) {
 	n, cfg := g.node, &g.cfg
-	g.expiry = expiry.Policy{Clock: &n.clock, InPlaceFor: g.handoff.InPlaceFor, NoOrigin: cfg.Load == nil}
+	g.expiry = expiry.Policy{Clock: &n.clock, InPlaceFor: g.store.InPlaceFor, NoOrigin: cfg.Load == nil}
 	g.expiry.SetTimes(expiry.Times(cfg.Times()))
 	g.store = store.Store{
-		Cache: cache, Expiry: &g.expiry, Tenure: &n.tenure, Flights: &g.flights, Handoff: &g.handoff, Loans: &g.loans,
-		IsLongOffRing: n.standing.IsLongOffRing,
+		Cache: cache, Name: g.name, Space: g.space, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Clock: &n.clock,
+		Expiry: &g.expiry, Standing: &n.standing, Tenure: &n.tenure, Flights: &g.flights, Members: g.members, Loans: &g.loans,
 	}
-	g.handoff = handoff.Group{
-		Name: g.name, Space: g.space, Store: cache, Flights: &g.flights,
-		Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Expiry: &g.expiry, Members: g.members, IsCurrent: g.store.MayHandOver,
-		Tenure: &n.tenure, Clock: &n.clock, StoresNothing: n.standing.StoresNothing,
-	}
+	g.handoff.Store = &g.store
 	g.handoff.Init()
 	g.flights.Init(flight.Config{
 		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Go: g.tasks.Go, Clock: &n.clock, Timeout: g.loadTimeout,
 		MaxTime: cfg.MaxLoadTime, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		StoresNothing: n.standing.StoresNothing, MayMissWrites: n.standing.MayMissWrites,
-		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.handoff.IsElsewhere,
+		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.store.IsElsewhere,
 		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError,
 		Panicked: func(key, cause string, stack []byte) {
 			n.log.Error().Str("group", g.name).Str("key", querykey.Path(key)).Str("panic", cause).Bytes("stack", stack).Msg("loader panicked")
@@ -223,7 +219,7 @@ func (g *Group) initWrites() {
 	g.order.Init(order.Config{
 		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.tasks.Go, Node: &n.order, Store: &g.local, Cluster: cluster,
 		SendAll: cluster.sendAll, Copies: &g.loans, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
-		Newest: g.finder.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld,
+		Newest: g.loader.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld,
 	})
 }
 
@@ -239,20 +235,13 @@ func (g *Group) ttlOf(key string) time.Duration {
 func (g *Group) initLoads() {
 	n, cfg := g.node, &g.cfg
 	g.snapshot = snapshot.Group{
-		Node: &n.snapshots, Name: g.name, Context: g.ctx, Store: &g.store, Tenure: g.tenure, MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes,
-		TTLOf: g.ttlOf,
+		Node: &n.snapshots, Name: g.name, Context: g.ctx, Store: &g.store, Handoff: &g.handoff, Tenure: g.tenure,
+		MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes, TTLOf: g.ttlOf,
 	}
 	g.snapshot.SetOriginID(cfg.OriginID)
-	g.finder = peek.Finder{
-		Name: g.name, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil,
-		Made: g.made, Store: &g.store, Members: g.members, Tenure: g.tenure, Learned: g.broadcast.Learned, AwaitSnapshot: g.snapshot.Await,
-		ExpectStray:   func(hash uint64) { n.handoff.ExpectStray(&g.handoff, hash) },
-		OriginAnswers: func() bool { return g.loader.Origin.Answers() },
-		HandoffTime:   func() time.Duration { return time.Duration(n.groups.handoffTime.Load()) },
-	}
 	g.loader = load.Loader{
-		Flights: &g.flights, Store: &g.store, Expiry: &g.expiry, MaxLoads: cfg.MaxLoads, Hash: g.space.Hash,
-		Find: g.finder.Find, Revoke: g.loans.RevokeIfLent, Unsure: g.unsure, Others: &g.broadcast,
+		Store: &g.store, MaxLoads: cfg.MaxLoads, Made: g.made,
+		Takeover: g.tenure, Snapshot: &g.snapshot, Handoff: &n.handoff, Others: &g.broadcast, Unsure: g.unsure,
 	}
 	if cfg.LoadMany != nil {
 		g.loader.MaxLoadKeys = cfg.MaxLoadKeys
@@ -263,7 +252,7 @@ func (g *Group) initLoads() {
 	g.loader.Origin = origin.New(origin.Config{
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
 		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes,
-		Expiry: &g.expiry, Meter: &g.meter, Sizes: &g.sizes, Hash: g.space.Hash, Error: g.loadError,
+		Expiry: &g.expiry, Flights: &g.flights, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,
 		NewMemory: func() origin.Memory { return n.server.NewLoadMemory() },
 	})
 }

@@ -138,36 +138,7 @@ func (n *Node) goUntilClosed(f func(context.Context)) bool { return n.tasks.Go(f
 
 // groupTable holds a node's groups. Its methods may be called concurrently.
 type groupTable struct {
-	byName      sync.Map     // name to *Group
-	handoffTime atomic.Int64 // in ns, the sum of handoff.TimeFor of all groups
-	summing     sync.Mutex   // guards writes to handoffTime
-}
-
-// add adds a group, and returns false if there is one with its name.
-func (t *groupTable) add(g *Group) bool {
-	if _, exists := t.byName.LoadOrStore(g.name, g); exists {
-		return false
-	}
-	t.sumHandoffTime()
-	return true
-}
-
-// remove removes a group.
-func (t *groupTable) remove(g *Group) {
-	if t.byName.CompareAndDelete(g.name, g) {
-		t.sumHandoffTime()
-	}
-}
-
-// sumHandoffTime must be called after a group has come, gone or changed its size.
-func (t *groupTable) sumHandoffTime() {
-	t.summing.Lock()
-	defer t.summing.Unlock()
-	var sum time.Duration
-	for _, g := range t.byName.Range {
-		sum += handoff.TimeFor(g.(*Group).store.MaxBytes())
-	}
-	t.handoffTime.Store(int64(sum))
+	byName sync.Map // name to *Group
 }
 
 func (t *groupTable) find(name string) (*Group, bool) {
@@ -185,14 +156,5 @@ func (t *groupTable) all() []*Group {
 		all = append(all, g.(*Group))
 	}
 	slices.SortFunc(all, func(a, b *Group) int { return strings.Compare(a.name, b.name) })
-	return all
-}
-
-// handoffs returns the groups as package handoff sees them.
-func (t *groupTable) handoffs() []*handoff.Group {
-	var all []*handoff.Group
-	for _, g := range t.all() {
-		all = append(all, &g.handoff)
-	}
 	return all
 }

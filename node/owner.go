@@ -115,7 +115,7 @@ func (g *Group) noteView() {
 	if v.Ring == last.ring && v.Lends() == last.lends {
 		return
 	}
-	g.handoff.MarkStrays()
+	g.store.MarkStrays()
 	gained := membersNotIn(last.ring, v.Ring)
 	if len(gained) > 0 || !v.IsOnRing(nil) {
 		// The directory does not know which keys have moved, so all copies are revoked. That counts
@@ -130,7 +130,7 @@ func (g *Group) noteView() {
 			g.node.tenure.AnnounceStrays(tenure.ID(p.ID)) // it may have been a member before, without the group
 		}
 	}
-	g.finder.RingChanged(len(membersNotIn(v.Ring, last.ring)) > 0)
+	g.loader.RingChanged(len(membersNotIn(v.Ring, last.ring)) > 0)
 	if last.ring, last.lends = v.Ring, v.Lends(); last.lends {
 		g.loans.EndUnleased()
 	}
@@ -155,7 +155,7 @@ func (g *Group) missedWritesUntil(now time.Time) (until time.Time) {
 		until = g.made
 	}
 	if g.members.View().Lends() && !until.IsZero() { // the writes of keys that it has gained
-		until = later(until, later(g.node.tenure.TookOver(now), g.finder.LostMemberAt()))
+		until = later(until, later(g.node.tenure.TookOver(now), g.loader.LostMemberAt()))
 	}
 	return later(until, later(g.node.tenure.Joined(), g.broadcast.Dropped()))
 }

@@ -191,8 +191,7 @@ func init() {
 		n := node.(*Node)
 		return operator.Node{
 			Keys: n.pageKeys, RequireAuth: n.cfg.RequireAuth, Logger: n.log,
-			ServeOthers: func(h http.Handler) { n.pages.Store(&h) },
-			Go:          n.goUntilClosed,
+			Pages: &n.pages, Context: n.ctx, Tasks: &n.tasks,
 		}
 	}
 }

@@ -33,7 +33,7 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 		return g.cfg.MaxValueBytes, true
 	case group == tenureGroup:
 		return tenure.MaxQuestionBytes, true
-	case group == snapshotGroup:
+	case group == snapshot.RequestGroup:
 		return snapshot.MaxQuestionBytes, true
 	case group == copies.RequestGroup:
 		return lend.MaxMessageBytes, true
@@ -96,7 +96,7 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 		return n.tellRing(ctx)
 	case !ok && r.Peer && r.Group == tenureGroup:
 		return n.confirm(ctx, &r)
-	case !ok && r.Peer && r.Group == snapshotGroup:
+	case !ok && r.Peer && r.Group == snapshot.RequestGroup:
 		return n.answerAboutStop(&r)
 	case !ok && r.Peer && r.Group == copies.RequestGroup:
 		return copies.Serve(&n.lend, &r)

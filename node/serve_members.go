@@ -102,7 +102,7 @@ func (g *Group) serveEntry(r *transport.Request, hash uint64, key string, e *lru
 	var a flight.Answer
 	if !g.store.Answer(key, e, &a) || a.Absent || r.MaxReply > 0 && len(a.Data) > r.MaxReply || a.From == flight.FromStale ||
 		!r.Peer && g.expiry.IsDue(&a) || r.Peer && r.CachedOnly && g.isProvisional(key, &a) ||
-		(!r.Peer || r.Sender != 0) && g.handoff.IsStray(key, e) {
+		(!r.Peer || r.Sender != 0) && g.store.IsStray(key, e) {
 		return false
 	}
 	ttl := a.TTL
@@ -169,7 +169,7 @@ func waitingSince(r *transport.Request) time.Time {
 
 // forPeer returns how this node loads a key that a peer has asked it for.
 func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
-	return load.Plan{Kind: lru.Owned, Holders: g.finder.HoldersElsewhere(v, hash), ForPeer: v.Lends()}
+	return load.Plan{Kind: lru.Owned, Holders: g.loader.HoldersElsewhere(v, hash), ForPeer: v.Lends()}
 }
 
 // serveMany answers each key of a member's GetMany as a Get of its own. A request has at most twice

@@ -105,12 +105,12 @@ func newNode(cfg Config) (*Node, error) {
 	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, IsSealed: n.standing.IsSealed, IsOffRing: n.standing.IsOffRing}
 	n.snapshots.Init(snapshot.Config{
 		Dir: cfg.SnapshotDir, Cluster: cfg.Cluster, MaxAge: min(cfg.SnapshotMaxAge, expiry.MaxLife),
-		Context: n.ctx, Go: n.tasks.Go, Logger: n.log, Clock: &n.clock, Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, Ask: n.askAboutStop,
+		Context: n.ctx, Tasks: &n.tasks, Logger: n.log, Clock: &n.clock, Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff,
 	})
 	n.initPeers()
 	n.tasks.Go(n.relaxSampling)
 	n.handoff.Start(handoff.Config{
-		Context: n.ctx, Go: n.tasks.Go, Logger: n.log, Groups: n.groups.handoffs, CheckStrays: n.tenure.CheckStrays,
+		Context: n.ctx, Tasks: &n.tasks, Logger: n.log, Tenure: &n.tenure,
 	})
 	if cfg.Fallback == nil {
 		cfg.Fallback = http.HandlerFunc(n.servePages)

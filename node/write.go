@@ -147,7 +147,7 @@ func (g *Group) wrote(hash uint64, key string, version uint64, borrowed bool) {
 		g.flights.DropCopy(hash, key)
 	}
 	v := g.members.View()
-	mayHold := v.Broadcasts() || g.handoff.MayHaveStrays() || v.Holds(hash, g.cfg.Replicas)
+	mayHold := v.Broadcasts() || g.store.MayHaveStrays() || v.Holds(hash, g.cfg.Replicas)
 	if mayHold && version > g.flights.MinVersion(hash, key) {
 		g.local.Remove(hash, key, version)
 	}

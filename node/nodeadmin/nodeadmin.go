@@ -3,7 +3,6 @@
 package nodeadmin
 
 import (
-	"context"
 	"crypto/rand"
 	"net/http"
 
@@ -36,12 +35,12 @@ func Handler(n *node.Node) http.Handler {
 	p := pages.New(pages.Config{Keys: keysOf(inner), Operator: true})
 	p.Show(n, inner.Logger)
 	p.SetReady()
-	inner.ServeOthers(p)
+	inner.Pages.Store(new(http.Handler(p)))
 	stop := func() {
 		p.SetUnready("closed")
 		p.Close()
 	}
-	if !inner.Go(func(ctx context.Context) { <-ctx.Done(); stop() }) {
+	if !inner.Tasks.Go(func() { <-inner.Context.Done(); stop() }) {
 		stop()
 	}
 	return p.Operator()

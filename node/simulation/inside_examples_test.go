@@ -72,7 +72,7 @@ func TestACopyMustBeInTheDirectoryOfItsLender(t *testing.T) {
 func TestAReplicaMustBeKnownToItsOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := lendKey(t, 0)
-		l.third.Store.Handoff.Replicas = 3
+		l.third.Store.Replicas = 3
 		l.third.Store.Set(lentKey, lru.Entry{Value: []byte("0"), Kind: lru.Owned, Version: 1})
 		wantError(t, l.checkKey(), "as a replica")
 	})

@@ -7,6 +7,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // hearsOfStrays has another member say that it may have strays of this member's keys.
@@ -131,9 +132,10 @@ func TestAMemberThatHandsOverPassesAWriteOnToTheHolders(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "b")
 		m.loads(key)
+		m.Handoff.Add(m.Cache)
 		m.Handoff.Start(handoff.Config{
-			Context: t.Context(), Go: spawn, Groups: func() []*handoff.Group { return []*handoff.Group{m.Cache} },
-			CheckStrays: m.Tenure.CheckStrays,
+			Context: t.Context(), Tasks: new(task.Group),
+			Tenure: m.Tenure,
 		})
 		m.Handoff.ViewChanged()
 		pass(time.Second)

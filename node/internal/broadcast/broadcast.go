@@ -64,8 +64,8 @@ type Group struct {
 	// group. An earlier write may arrive after them, and nothing here shows that it was replaced.
 	RefusedUntil uint64
 
-	learned, dropped moment
-	otherRing        moment // when a remover last had another ring
+	dropped   moment
+	otherRing moment // when a remover last had another ring
 }
 
 // Tell sends a Set or Remove that this member has applied to the others that need it. It returns

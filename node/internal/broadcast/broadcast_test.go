@@ -1,7 +1,6 @@
 package broadcast_test
 
 import (
-	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -20,6 +19,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
+	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -85,28 +86,27 @@ func (m *member) initNode(host membership.Network) {
 }
 
 func (m *member) initGroup(replicas int) {
-	store, err := lru.New(lru.Config{MaxBytes: 1 << 20})
+	cache, err := lru.New(lru.Config{MaxBytes: 1 << 20})
 	if err != nil {
 		m.t.Fatal(err)
 	}
 	flights, leases := new(flight.Table), new(lend.Node)
 	m.Context, m.Go, m.Order = m.t.Context(), spawn, new(order.Group)
-	flights.Init(flight.Config{Context: m.Context, Go: spawn, Clock: &m.clock, Store: store, Hash: peerstest.Space.Hash})
+	flights.Init(flight.Config{Context: m.Context, Go: spawn, Clock: &m.clock, Store: cache, Hash: peerstest.Space.Hash})
 	leases.Init(lend.Config{Context: m.Context, Go: spawn})
 	m.Loans = leases.NewGroup(lend.GroupConfig{Name: "g"})
 	m.Log = m.Tenure.NewGroup(tenure.GroupConfig{
-		Name: "g", LogBytes: tenure.LogBytes(0), Store: &m.Group, Cache: store, OnMember: func(string) {},
+		Name: "g", LogBytes: tenure.LogBytes(0), Store: &m.Group, Cache: cache, OnMember: func(string) {},
 	})
 	m.Store = &order.Store{
-		Cache: store, Flights: flights, Clock: &m.clock, Hash: peerstest.Space.Hash, IsClosed: no, Log: func(string, uint64, bool) {},
+		Cache: cache, Flights: flights, Clock: &m.clock, Hash: peerstest.Space.Hash, IsClosed: no, Log: func(string, uint64, bool) {},
 		Entry: func(_ uint64, set *transport.Request) (*lru.Entry, error) { return &lru.Entry{Value: set.Value}, nil },
 	}
 	m.Order.Init(order.Config{Store: m.Store})
-	m.Cache = &handoff.Group{
-		Name: "g", Space: peerstest.Space, Store: store, Flights: flights, Replicas: replicas, HasOrigin: true,
-		Members: m.Peers.NewGroup(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, StoresNothing: no,
-		IsCurrent: func(context.Context, string, uint64) bool { return true },
-	}
+	m.Cache = &handoff.Group{Store: &store.Store{
+		Cache: cache, Name: "g", Space: peerstest.Space, Flights: flights, Replicas: replicas, HasOrigin: true,
+		Members: m.Peers.NewGroup(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, Standing: new(standing.Node),
+	}}
 	m.Snapshot = &snapshot.Group{Node: new(snapshot.Node)}
 	m.Cache.Init()
 	m.Cache.Members.Open()

@@ -28,10 +28,6 @@ func (m *moment) get() time.Time {
 	return time.Time{}
 }
 
-// Learned returns when the member last learned that it has missed a write, or zero. The owner of
-// that time may still hold the value.
-func (g *Group) Learned() time.Time { return g.learned.get() }
-
 // Dropped returns when Drop was last called, or zero.
 func (g *Group) Dropped() time.Time { return g.dropped.get() }
 
@@ -57,7 +53,7 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 			_, first = g.Store.Purge(w.Version)
 		}
 		if first {
-			g.learned.set()
+			g.Cache.NoteMissedWrite()
 			lent = lent || w.Prefix || g.Loans.IsLent(w.Key)
 		}
 	}
@@ -74,7 +70,7 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 // Drop implements tenure.Store. Unlike a purge, it leaves no version behind: other members may hold
 // older values that are current.
 func (g *Group) Drop(kept, lost uint64, written func(key string) bool) {
-	g.learned.set()
+	g.Cache.NoteMissedWrite()
 	g.dropped.set()
 	g.Store.Flights.InvalidateAll(0, func() {}) // so that no load under way is stored
 	g.dropAll(func(key string, version uint64) bool {

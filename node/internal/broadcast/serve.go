@@ -50,7 +50,7 @@ func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Re
 		// which still has the entry, and so passes them on.
 		g.Log.AwaitTakeover(ctx, v.Serial, hash)
 	}
-	g.Handoff.ExpectStray(g.Cache, hash)
+	g.Handoff.ExpectStray(g.Cache.Store, hash)
 	before := g.Store.Flights.State(hash, r.Key)
 	var err error
 	store := func() { _, _, err = g.Store.Set(hash, r) }

@@ -8,6 +8,7 @@ package handoff
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,38 +16,21 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/time/rate"
 
-	"github.com/p2pcache/p2pcache/hashring"
-	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
-	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/store"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// Group is what a hand-off needs of a cache group.
+// Group is the hand-overs of one cache group.
 type Group struct {
-	Name      string
-	Space     hashring.Namespace // hashes the group's keys
-	Store     *lru.Cache
-	Flights   *flight.Table
-	Replicas  int
-	HasOrigin bool
-	Expiry    *expiry.Policy
-	Members   *peers.Group
-
-	// IsCurrent reports whether an entry may be given to others. It may wait for that.
-	IsCurrent func(ctx context.Context, key string, version uint64) bool
-
-	Tenure        *tenure.Node
-	Clock         *hlc.Clock
-	StoresNothing func() bool
+	*store.Store
 
 	changed  time.Time    // when run last began a hand-over for a change of the ring
 	declined atomic.Int64 // entries since the last line in the log: see deliver
 
-	strays strays
-	hints  hints
+	straysHeld atomic.Int64 // counts the callers of HoldStrays
+	hints      hints
 
 	offered atomic.Pointer[time.Time] // when an entry was last checked before it was handed over
 
@@ -56,7 +40,7 @@ type Group struct {
 	pending   []*peers.View // completed, and later views under which entries may have come; for run alone
 }
 
-// Init prepares a Group whose exported fields are set, and whose store is empty.
+// Init prepares a Group whose Store is set, and empty.
 func (g *Group) Init() {
 	g.pending = []*peers.View{g.Members.View()}
 	g.completed.Store(g.pending[0])
@@ -71,7 +55,7 @@ const ringsAgreeWithin = 5 * time.Second
 // comes later finds IsHandingOver true.
 func (g *Group) mayOffer(ctx context.Context, h held) bool {
 	g.offered.Store(new(time.Now()))
-	return g.IsCurrent(ctx, h.key, h.entry.Version)
+	return g.MayHandOver(ctx, h.key, h.entry.Version)
 }
 
 // IsHandingOver reports whether the holders of a key may have got an entry from this node that the
@@ -88,13 +72,10 @@ func (g *Group) hasMovedFrom(v *peers.View) bool {
 
 // Config is what a Manager needs of its node.
 type Config struct {
-	Context context.Context   // ends when the node is closed
-	Go      func(func()) bool // runs a function in a goroutine; false if the node is closed
+	Context context.Context // ends when the node is closed
+	Tasks   *task.Group
 	Logger  zerolog.Logger
-	Groups  func() []*Group
-
-	// CheckStrays must call hasStrays: see tenure.Node.CheckStrays.
-	CheckStrays func(hasStrays func() bool)
+	Tenure  *tenure.Node
 }
 
 // Manager hands over a node's entries. Its methods may be called concurrently.
@@ -109,6 +90,10 @@ type Manager struct {
 	cancel   context.CancelFunc // ends run
 	done     chan struct{}      // closed when run has ended
 	progress progress
+
+	groupsMu sync.Mutex   // guards groups, and writes to longest
+	groups   []*Group     // sorted by name
+	longest  atomic.Int64 // in ns: see Longest
 
 	mu      sync.RWMutex // guards leaving; read-locked while a copy is stored
 	leaving bool
@@ -126,11 +111,48 @@ func (m *Manager) Start(cfg Config) {
 	m.done = make(chan struct{})
 	ctx, cancel := context.WithCancel(cfg.Context)
 	m.cancel = cancel
-	cfg.Go(func() {
+	cfg.Tasks.Go(func() {
 		defer close(m.done)
 		m.run(ctx)
 	})
 }
+
+// Add makes the Manager hand over the entries of a group, until Remove.
+func (m *Manager) Add(g *Group) {
+	defer m.Resized()
+	m.groupsMu.Lock()
+	defer m.groupsMu.Unlock()
+	m.groups = append(m.groups, g)
+	slices.SortFunc(m.groups, func(a, b *Group) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// Remove undoes Add.
+func (m *Manager) Remove(g *Group) {
+	defer m.Resized()
+	m.groupsMu.Lock()
+	defer m.groupsMu.Unlock()
+	m.groups = slices.DeleteFunc(m.groups, func(other *Group) bool { return other == g })
+}
+
+func (m *Manager) all() []*Group {
+	m.groupsMu.Lock()
+	defer m.groupsMu.Unlock()
+	return slices.Clone(m.groups)
+}
+
+// Resized must be called after a group has changed its size.
+func (m *Manager) Resized() {
+	m.groupsMu.Lock()
+	defer m.groupsMu.Unlock()
+	var sum time.Duration
+	for _, g := range m.groups {
+		sum += TimeFor(g.MaxBytes())
+	}
+	m.longest.Store(int64(sum))
+}
+
+// Longest returns how long a member with the same groups may need to hand over its entries.
+func (m *Manager) Longest() time.Duration { return time.Duration(m.longest.Load()) }
 
 // ViewChanged must be called after each change of a view. It does not block.
 func (m *Manager) ViewChanged() { signal(m.wake) }
@@ -141,7 +163,7 @@ func (m *Manager) PeerAnswers() { signal(m.up) }
 
 // IsDone reports whether everything was handed over that others own now.
 func (m *Manager) IsDone() bool {
-	return !slices.ContainsFunc(m.cfg.Groups(), func(g *Group) bool { return g.hasMovedFrom(g.completed.Load()) })
+	return !slices.ContainsFunc(m.all(), func(g *Group) bool { return g.hasMovedFrom(g.completed.Load()) })
 }
 
 // signal makes a channel of capacity 1 hold an element.
@@ -176,7 +198,7 @@ func (m *Manager) run(ctx context.Context) {
 				replay = time.After(hintPause)
 			}
 		case <-m.up:
-			for _, g := range m.cfg.Groups() {
+			for _, g := range m.all() {
 				g.hints.makeDue()
 			}
 			signal(m.hinted)
@@ -190,7 +212,7 @@ func (m *Manager) run(ctx context.Context) {
 // handOffChange hands over what the rings have given to other members. If all is true, it looks for
 // misplaced entries even if no ring has changed.
 func (m *Manager) handOffChange(ctx context.Context, all bool) {
-	moved := slices.DeleteFunc(m.cfg.Groups(), func(g *Group) bool {
+	moved := slices.DeleteFunc(m.all(), func(g *Group) bool {
 		return !all && !slices.ContainsFunc(g.pending, g.hasMovedFrom)
 	})
 	if len(moved) == 0 {

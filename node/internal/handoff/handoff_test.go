@@ -2,6 +2,7 @@ package handoff_test
 
 import (
 	"context"
+	"io"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -18,6 +19,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
+	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -45,17 +48,17 @@ type member struct {
 	group   handoff.Group
 	set     peers.Set
 	peers   map[rune]*peerstest.Peer
+	tenures map[rune]*tenure.Node
 	version uint64 // of the last snapshot
 
-	static    bool        // the members are set by hand, so they lend no copies
-	hides     atomic.Bool // no entry is known to be current
-	hadStrays atomic.Bool // what the last sweep has told package tenure
+	static  bool        // the members are set by hand, so they lend no copies
+	unheard atomic.Bool // the questions of package tenure are lost
 }
 
 // asMember runs a test with a member that is alone. Its group has an origin and one replica.
 func asMember(t *testing.T, test func(t *testing.T, m *member)) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &member{t: t, peers: make(map[rune]*peerstest.Peer)}
+		m := &member{t: t, peers: make(map[rune]*peerstest.Peer), tenures: make(map[rune]*tenure.Node)}
 		host := simnet.New(simnet.Config{}).Host(peerstest.Loopback)
 		for _, name := range "abcd" {
 			m.peers[name] = peerstest.Listen(t, host, name)
@@ -69,24 +72,28 @@ func (m *member) start(host membership.Network) {
 	ctx, g := m.t.Context(), &m.group
 	no, nothing := func() bool { return false }, func() {}
 	spawn := func(f func()) bool { go f(); return true }
-	store, err := lru.New(lru.Config{MaxBytes: 64 << 20})
+	cache, err := lru.New(lru.Config{MaxBytes: 64 << 20})
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	*g = handoff.Group{
-		Name: "g", Space: peerstest.Space, Store: store, Replicas: 1, HasOrigin: true, Expiry: new(expiry.Policy),
-		Flights: new(flight.Table), Tenure: new(tenure.Node), Clock: new(hlc.Clock), StoresNothing: no,
-		IsCurrent: func(context.Context, string, uint64) bool { return !m.hides.Load() },
+	g.Store = &store.Store{
+		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Expiry: new(expiry.Policy),
+		Flights: new(flight.Table), Clock: new(hlc.Clock), Standing: new(standing.Node),
 	}
 	g.Expiry.SetTimes(expiry.Times{HotTTL: hotTTL})
 	g.Flights.Init(flight.Config{
-		Context: ctx, Go: spawn, Clock: g.Clock, Timeout: func() time.Duration { return time.Minute }, Store: store, Hash: peerstest.Space.Hash,
+		Context: ctx, Go: spawn, Clock: g.Clock, Timeout: func() time.Duration { return time.Minute }, Store: cache, Hash: peerstest.Space.Hash,
 		StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {},
 	})
-	g.Tenure.Init(tenure.Config{
-		Context: ctx, Tasks: new(task.Group), Clock: g.Clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
-		OnCurrent: nothing,
-	})
+	for name := range m.peers {
+		m.tenures[name] = new(tenure.Node)
+		m.tenures[name].Init(tenure.Config{
+			Context: ctx, Tasks: new(task.Group), Clock: g.Clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
+			OnCurrent: nothing,
+		})
+		go m.tenures[name].Run(nil)
+	}
+	g.Tenure = m.tenures['a']
 	m.Init()
 	m.set.Init(peers.Config{
 		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Go: spawn, Clock: g.Clock, Connect: peerstest.Connect(host),
@@ -96,18 +103,25 @@ func (m *member) start(host membership.Network) {
 	m.t.Cleanup(m.set.Close)
 	g.Members = m.set.NewGroup(ctx, g.Name, g.Replicas, nothing)
 	g.Init()
-	m.Start(handoff.Config{
-		Context: ctx, Go: spawn, Groups: func() []*handoff.Group { return []*handoff.Group{g} },
-		CheckStrays: func(hasStrays func() bool) { m.hadStrays.Store(hasStrays()) },
-	})
+	m.Add(g)
+	m.Start(handoff.Config{Context: ctx, Tasks: new(task.Group), Tenure: g.Tenure})
 }
 
 func (m *member) noteView(v *peers.View) {
-	view := tenure.View{Serial: v.Serial, Self: tenure.Member{ID: 'a', Name: "a"}, Lends: v.Lends()}
-	for _, p := range v.Others {
-		view.Others = append(view.Others, tenure.Member{ID: tenure.ID(p.ID), Name: p.Name, Addr: p.HTTPAddr, OnRing: true})
+	var all []tenure.Member
+	for _, known := range v.Members {
+		name := rune(known.Name[0])
+		ask := func(ctx context.Context, question []byte) ([]byte, error) {
+			if m.unheard.Load() {
+				return nil, io.EOF
+			}
+			return m.tenures[name].Answer(ctx, question)
+		}
+		all = append(all, tenure.Member{ID: tenure.ID(name), Name: known.Name, Addr: known.HTTPAddr, Weight: 1, OnRing: !known.Draining, Ask: ask})
 	}
-	m.group.Tenure.SetView(view)
+	for i, self := range all {
+		m.tenures[rune(self.ID)].SetView(tenure.View{Serial: v.Serial, Self: self, Others: slices.Concat(all[:i], all[i+1:]), Lends: v.Lends()})
+	}
 	m.group.MarkStrays()
 	m.ViewChanged()
 }
@@ -124,6 +138,13 @@ func (m *member) sees(ring string) {
 		m.set.Apply(membership.Snapshot{Version: m.version, Members: members})
 	}
 	pass(moment)
+}
+
+// hides says whether the member must give no entry to others.
+func (m *member) hides(all bool) {
+	if m.group.Standing.SetOffRing(all); all {
+		pass(standing.DropAfter + moment)
+	}
 }
 
 // loads stores loaded values that do not expire.

@@ -145,7 +145,7 @@ func (m *Manager) hint(g *Group, p *peers.Peer, key string) {
 // them. The holders did not answer, or the member that sent the entry sees another ring. Rings that
 // differ usually agree by the time that the entry is sent.
 func (m *Manager) Misplaced(g *Group, hash uint64, key string) {
-	m.ExpectStray(g, hash)
+	m.ExpectStray(g.Store, hash)
 	for _, p := range g.Members.View().Holders(hash, g.Replicas) {
 		if p != nil {
 			m.hint(g, p, key)
@@ -156,7 +156,7 @@ func (m *Manager) Misplaced(g *Group, hash uint64, key string) {
 // replayHints sends members the copies that they have missed.
 func (m *Manager) replayHints(ctx context.Context) {
 	full, pace := false, m.servingRate()
-	for _, g := range m.cfg.Groups() {
+	for _, g := range m.all() {
 		g.Flights.BeginHandoff()
 		var sent []held
 		for name, missed := range g.hints.take() {

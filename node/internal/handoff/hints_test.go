@@ -85,11 +85,11 @@ func TestAnEntryWaitsUntilItIsKnownToBeCurrent(t *testing.T) {
 		m.static = true
 		key := peerstest.KeyOf("ab", "b")
 		m.loads(key)
-		m.hides.Store(true)
+		m.hides(true)
 		m.sees("ab")
 		pass(time.Minute)
 		m.hasSent('b')
-		m.hides.Store(false)
+		m.hides(false)
 		pass(time.Minute)
 		m.hasSent('b', key)
 	})
@@ -100,12 +100,12 @@ func TestKeysForWhichThereIsNoRoomInTheHintsAreSentLater(t *testing.T) {
 		m.static = true
 		keys := peerstest.KeysOf("ab", "b", handoff.MaxHints+10)
 		m.loads(keys...)
-		m.hides.Store(true)
+		m.hides(true)
 		m.sees("ab")
 		if pass(10 * time.Second); m.group.Hints() != handoff.MaxHints {
 			t.Errorf("%d hints, want %d", m.group.Hints(), handoff.MaxHints)
 		}
-		m.hides.Store(false)
+		m.hides(false)
 		pass(time.Minute)
 		if got := slices.Compact(m.peers['b'].Keys()); len(got) != len(keys) {
 			t.Errorf("b has got %d of %d keys", len(got), len(keys))

@@ -22,14 +22,14 @@ func (m *Manager) Stop() {
 // entries of all groups come last. ctx must have a deadline. Call Stop and StopAccepting before.
 // saves says that a snapshot takes what is left. Leave also waits for Gets that need a stand-in.
 func (m *Manager) Leave(ctx context.Context, saves bool) error {
-	m.progress.begin(m.cfg.Groups(), true)
+	m.progress.begin(m.all(), true)
 	defer m.progress.end()
 	logged := make(chan struct{})
 	defer close(logged)
-	m.cfg.Go(func() { m.logProgress(logged) })
+	m.cfg.Tasks.Go(func() { m.logProgress(logged) })
 	pace, limit := m.leavingRate(ctx), newAdaptiveLimit(m.behind(ctx))
 	var transfers []*transfer
-	for _, g := range m.cfg.Groups() {
+	for _, g := range m.all() {
 		t := &transfer{
 			manager: m, group: g, change: peers.RingDiff{From: g.completed.Load(), To: g.Members.View()}, leaving: true,
 			current: func() bool { return ctx.Err() == nil && (!saves || g.Members.View().Ring.Len() > 0) },
@@ -68,7 +68,7 @@ func (m *Manager) awaitCallers(ctx context.Context) {
 	end, _ := ctx.Deadline()
 	ctx, cancel := context.WithTimeout(ctx, time.Until(end)/2)
 	defer cancel()
-	for _, g := range m.cfg.Groups() {
+	for _, g := range m.all() {
 		g.Flights.AwaitCallers(ctx, func(key string) bool {
 			e, ok := g.Store.Peek(key)
 			return ok && g.HasOrigin && g.Expiry.MayReplaceError(&e, 0)

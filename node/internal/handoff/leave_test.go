@@ -84,7 +84,7 @@ func TestALeavingMemberSendsNothingThatMayBeOld(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.sees("ab")
 		m.loads(peerstest.KeyOf("ab", "a"))
-		m.hides.Store(true)
+		m.hides(true)
 		if err := m.leaves(time.Minute); err != nil {
 			t.Error(err)
 		}

@@ -52,7 +52,7 @@ func (m *Manager) leavingRate(ctx context.Context) *rate.Limiter {
 // heldBytes returns how many bytes count if everything that this node owns is handed over.
 func (m *Manager) heldBytes() float64 {
 	var held int64
-	for _, g := range m.cfg.Groups() {
+	for _, g := range m.all() {
 		s := g.Store.Stats().Owned
 		held += s.Bytes + int64(s.Entries)*entryCost
 	}

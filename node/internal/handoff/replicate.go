@@ -37,7 +37,7 @@ func (m *Manager) Replicator(g *Group, most int) func(hash uint64, key string) {
 		if !begun.TryAcquire(1) {
 			return
 		}
-		m.cfg.Go(func() {
+		m.cfg.Tasks.Go(func() {
 			defer begun.Release(1)
 			ctx, cancel := context.WithTimeout(m.cfg.Context, replicateTimeout)
 			defer cancel()
@@ -46,7 +46,7 @@ func (m *Manager) Replicator(g *Group, most int) func(hash uint64, key string) {
 			}
 			defer sending.Release(1)
 			// A value that is never served is loaded for each Get, and would be sent each time.
-			if e, ok := g.Store.Peek(key); ok && !g.Expiry.LifeOf(&e).IsOnlyForPrevious() && g.IsCurrent(ctx, key, e.Version) {
+			if e, ok := g.Store.Peek(key); ok && !g.Expiry.LifeOf(&e).IsOnlyForPrevious() && g.MayHandOver(ctx, key, e.Version) {
 				m.Replicate(ctx, g, hash, key)
 			}
 		})

@@ -23,14 +23,14 @@ func withKeyOfB(t *testing.T, test func(t *testing.T, m *member, key string)) {
 // stores stores an entry that may be a stray.
 func (m *member) stores(key string, e lru.Entry) {
 	e.Version = m.group.Clock.Now()
-	m.ExpectStray(&m.group, peerstest.Space.Hash(key))
+	m.ExpectStray(m.group.Store, peerstest.Space.Hash(key))
 	m.group.Store.Set(key, e)
 }
 
-// hasStrays checks what the group knows of strays, and what it has told package tenure.
+// hasStrays checks what the group knows of strays, and what it has told b.
 func (m *member) hasStrays(want bool) {
 	m.t.Helper()
-	if may, told := m.group.MayHaveStrays(), m.hadStrays.Load(); may != want || told != want {
+	if may, told := m.group.MayHaveStrays(), m.tenures['b'].MayHaveStrays('a'); may != want || told != want {
 		m.t.Errorf("the group may have strays: %v, and has told: %v; want %v", may, told, want)
 	}
 }
@@ -78,7 +78,7 @@ func TestACopyIsAStrayOnlyIfItHasNoLease(t *testing.T) {
 
 func TestALoadOfAnotherMembersKeyCountsAsAStray(t *testing.T) {
 	withKeyOfB(t, func(t *testing.T, m *member, key string) {
-		m.ExpectStray(&m.group, peerstest.Space.Hash(key))
+		m.ExpectStray(m.group.Store, peerstest.Space.Hash(key))
 		go m.group.Flights.Do(t.Context(), peerstest.Space.Hash(key), key, func(context.Context) flight.Outcome {
 			time.Sleep(4 * time.Second)
 			return flight.Outcome{}
@@ -92,6 +92,7 @@ func TestALoadOfAnotherMembersKeyCountsAsAStray(t *testing.T) {
 
 func TestWhatWasLoadedInPlaceOfASilentOwnerLivesForFiveSeconds(t *testing.T) {
 	withKeyOfB(t, func(t *testing.T, m *member, key string) {
+		m.unheard.Store(true)
 		m.stores(key, lru.Entry{Value: []byte("v"), Kind: lru.Hot})
 		if pass(4 * time.Second); !m.holds(key) {
 			t.Error("the value has gone after 4 s")
@@ -99,6 +100,8 @@ func TestWhatWasLoadedInPlaceOfASilentOwnerLivesForFiveSeconds(t *testing.T) {
 		if pass(3 * time.Second); m.holds(key) {
 			t.Error("the value is still held after 7 s")
 		}
+		m.unheard.Store(false)
+		pass(3 * time.Second)
 		m.hasStrays(false)
 	})
 }

@@ -48,7 +48,7 @@ func (g Group) Entry(key string) (kind Entry, lender uint64) {
 	switch {
 	case !g.Store.Answer(key, &e, new(flight.Answer)):
 		return None, 0
-	case g.view().Holds(g.hash(key), g.Store.Handoff.Replicas):
+	case g.view().Holds(g.hash(key), g.Store.Replicas):
 		return Held, 0
 	}
 	return Unleased, 0
@@ -94,6 +94,6 @@ func (g Group) IsAlone() bool { return len(g.view().Others) == 0 }
 // Ring returns the fingerprint of the group's ring.
 func (g Group) Ring() uint64 { return g.view().Ring.Fingerprint() }
 
-func (g Group) view() *peers.View { return g.Store.Handoff.Members.View() }
+func (g Group) view() *peers.View { return g.Store.Members.View() }
 
-func (g Group) hash(key string) uint64 { return g.Store.Handoff.Space.Hash(key) }
+func (g Group) hash(key string) uint64 { return g.Store.Space.Hash(key) }

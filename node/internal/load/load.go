@@ -2,7 +2,9 @@
 // else from the origin. Package flight makes concurrent callers share a load, and stores its
 // outcome.
 //
-//	load.go     loads for callers that wait
+//	load.go     the load of one key: where to look for it, and when to ask the origin
+//	peek.go     which peers to ask for what they hold, and whether that is worthwhile
+//	many.go     loads of many keys that share calls of the origin
 //	standin.go  expired values that callers get if loads fail or are late
 //	refresh.go  loads of keys that the store has
 //	reload.go   loads of keys whose values a reader cannot decode
@@ -11,52 +13,45 @@ package load
 import (
 	"context"
 	"errors"
-	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
+	"github.com/p2pcache/p2pcache/node/internal/store"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
-
-// Store is what loads read of a member's entries: see package store.
-type Store interface {
-	Lookup(key string) (flight.Answer, bool)
-	Fits(key string, e lru.Entry) bool
-	IsHidden(key string, version uint64) bool
-	Previous(key string) (data []byte, ok bool)
-	InsteadOfError(key string, failed expiry.Mark) (flight.Answer, bool)
-}
 
 // Others is what loads tell the other members: see package broadcast.
 type Others interface {
 	DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64)
 }
 
-// Loader runs the loads of one cache group. Set the fields before the first use. The methods may be
-// called concurrently.
+// Loader runs the loads of one cache group. Set the exported fields before the first use. The
+// methods may be called concurrently.
 type Loader struct {
-	Flights     *flight.Table
-	Store       Store
-	Others      Others
-	Expiry      *expiry.Policy
+	*store.Store
 	Origin      *origin.Origin // nil if the group has none
 	MaxLoads    int
-	MaxLoadKeys int // 0 if the origin loads one key at a time
-	Hash        func(key string) uint64
+	MaxLoadKeys int       // 0 if the origin loads one key at a time
+	Made        time.Time // when the group was made
 
-	// Find looks for a key in the store and at peers: see package peek.
-	Find func(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool)
-
-	// Revoke revokes the copies of a key.
-	Revoke func(ctx context.Context, key string) bool
+	Takeover *tenure.Group // says when the previous owner of a key has stopped writing it
+	Snapshot *snapshot.Group
+	Handoff  *handoff.Manager
+	Others   Others
 
 	// Unsure returns an error if a key that Find has not found with ctx may exist all the same.
 	Unsure func(ctx context.Context) error
+
+	budget     budget
+	lostMember atomic.Pointer[time.Time] // when a member last left the ring
 }
 
 // Plan says how a key is loaded.
@@ -91,12 +86,82 @@ func (l *Loader) One(ctx context.Context, since time.Time, hash uint64, key stri
 	return l.caller(since).Do(ctx, hash, key, load)
 }
 
+// Find looks for a key in the store and at holders. If the key is missing, its copies must not be
+// served any more either, so Find revokes them.
+func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
+	l.Snapshot.Await(ctx, key)
+	if v := l.Members.View(); v.Holds(hash, l.Replicas) {
+		l.Takeover.AwaitTakeover(ctx, v.Serial, hash)
+	}
+	l.Handoff.ExpectStray(l.Store, hash)
+	out, ok := l.search(ctx, hash, key, kind, holders)
+	if !ok {
+		l.Loans.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
+	}
+	if !ok && !l.HasOrigin { // no load follows that could use a stale value
+		out.Answer, ok = l.Store.Lookup(key)
+	}
+	return out, ok
+}
+
+// maxSearches is how often a key is looked for in vain because writes keep overtaking the replies.
+const maxSearches = 8
+
+// search is Find without the waits for other members. It starts over if members have turned out to
+// lack the group: others hold the key then. Without an origin, it also does if the key was written
+// meanwhile. What peers held before the write is rejected then, but the key is not absent.
+func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
+	for searches := 0; searches < maxSearches; {
+		l.Store.AwaitLogs(ctx, key, l.logPatience(hash))
+		v, minVersion := l.Members.View(), l.Flights.MinVersion(hash, key)
+		if a, ok := l.Store.Fresh(key); ok {
+			return flight.Outcome{Answer: a}, true
+		}
+		if out, ok := l.peekAt(ctx, hash, key, kind, holders); ok {
+			return out, true
+		}
+		if now := l.Members.View(); now.Term() != v.Term() && slices.ContainsFunc(holders, now.Lacks) {
+			holders = l.HoldersElsewhere(now, hash)
+			continue
+		}
+		// The key may be at a member that only seems to be dead, because its gossip is lost.
+		if !l.HasOrigin && (l.isWarming(v) || len(v.RecentlyFailed()) > 0) {
+			if a, ok := l.peekWidely(ctx, hash, key); ok {
+				return flight.Outcome{Answer: a}, true
+			}
+		}
+		// A peer may have handed the key over to this node, and dropped it, before it was asked.
+		if a, ok := l.Store.Fresh(key); ok {
+			return flight.Outcome{Answer: a}, true
+		}
+		// A member that was told of a write cannot tell whether that was a Set or a Remove.
+		if l.HasOrigin || l.Flights.MinVersion(hash, key) == minVersion {
+			break
+		}
+		searches++
+	}
+	return flight.Outcome{}, false
+}
+
+// logPatience returns how long a load waits for the logs of other members. With an origin, it keeps
+// time for the Loader. A load in place of the owner has none to spare: its caller has waited for
+// the owner already.
+func (l *Loader) logPatience(hash uint64) time.Duration {
+	switch {
+	case !l.HasOrigin:
+		return expiry.MaxLife
+	case l.Members.View().Owns(hash):
+		return l.Expiry.Times().LoadTimeout / 3
+	}
+	return 0
+}
+
 // askOrigin gets a key from the origin, which may revalidate what the store has.
 func (l *Loader) askOrigin(ctx context.Context, hash uint64, key string) (flight.Answer, error) {
 	minVersion := l.Flights.MinVersion(hash, key) // first: a write may come before the value is read
 	var previous *origin.Previous
 	if data, ok := l.Store.Previous(key); ok {
-		previous = &origin.Previous{Data: data, IsCurrent: func() bool { return l.Flights.MinVersion(hash, key) == minVersion }}
+		previous = &origin.Previous{Data: data, MinVersion: minVersion}
 	}
 	return l.Origin.Load(ctx, key, previous)
 }
@@ -133,151 +198,4 @@ func (l *Loader) dropOutdated(ctx context.Context, i int, k flight.Key, out *fli
 		held = old.Version
 	}
 	l.Others.DropOutdated(ctx, k.Hash, k.Name, flight.RunOf(ctx).Version(i), held)
-}
-
-// finishing wraps the finish of a Run, so that dropOutdated is called for each key. The keys that
-// need it wait for other members. So they are finished together, by flush.
-func (l *Loader) finishing(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) (add func(int, flight.Outcome), flush func()) {
-	var indices []int
-	var outcomes []flight.Outcome
-	add = func(i int, out flight.Outcome) {
-		if l.leavesNothing(keys[i].Name, &out) {
-			indices, outcomes = append(indices, i), append(outcomes, out)
-		} else {
-			finish(i, out)
-		}
-	}
-	return add, func() {
-		flight.RunOf(ctx).NoteReturn()
-		task.Each(len(indices), func(n int) {
-			l.dropOutdated(ctx, indices[n], keys[indices[n]], &outcomes[n])
-			finish(indices[n], outcomes[n])
-		})
-	}
-}
-
-// Each calls load with some indices of the keys of a GetMany, not too many at a time. A key that is
-// being loaded adds nothing to the origin's queue, so it needs no turn.
-func (l *Loader) Each(ctx context.Context, keys []string, indices []int, load func(i int)) {
-	var awaitTurn func() func()
-	if l.Origin != nil && len(indices) > 1 && l.takesTurns(ctx) {
-		awaitTurn = l.Origin.Turns()
-	}
-	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(indices), func(n int) {
-		if key := keys[indices[n]]; awaitTurn != nil && !l.Flights.HasLoad(l.Hash(key), key) {
-			defer awaitTurn()()
-		}
-		load(indices[n])
-	})
-}
-
-// takesTurns reports whether a GetMany is nested, or has more time than a load. Other callers may
-// leave soon. Their loads queue at once, so that the origin's queue shows overload early.
-func (l *Loader) takesTurns(ctx context.Context) bool {
-	end, limited := ctx.Deadline()
-	return !limited || flight.RunOf(ctx) != nil || time.Until(end) > l.Expiry.Times().LoadTimeout
-}
-
-// KeysAtOnce returns for how many keys Many starts flights at a time.
-func (l *Loader) KeysAtOnce() int {
-	return min(l.MaxLoadKeys, math.MaxInt32/task.MaxParallel) * origin.AtOnce(l.MaxLoads)
-}
-
-// Many is One for many keys. The flights that it starts share calls of the origin.
-func (l *Loader) Many(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []flight.Result {
-	results := l.Together(ctx, since, names, plan)
-	l.Each(ctx, names, mustBeAlone(results), func(i int) {
-		r, key := &results[i], names[i]
-		hash := l.Hash(key)
-		r.Answer, r.Err = l.One(ctx, since, hash, key, plan(hash))
-	})
-	return results
-}
-
-// mustBeAlone returns the indices of the keys that must be loaded by themselves.
-func mustBeAlone(results []flight.Result) (indices []int) {
-	for i := range results {
-		if errors.Is(results[i].Err, flight.ErrAlone) {
-			indices = append(indices, i)
-		}
-	}
-	return indices
-}
-
-// Together is the first step of Many. A key that must be loaded by itself fails with
-// flight.ErrAlone.
-func (l *Loader) Together(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) (results []flight.Result) {
-	for some := range slices.Chunk(l.keysOf(names), l.KeysAtOnce()) {
-		results = append(results, l.together(ctx, since, some, plan)...)
-	}
-	return results
-}
-
-// together is Together for up to KeysAtOnce keys. It overwrites keys.
-func (l *Loader) together(ctx context.Context, since time.Time, keys []flight.Key, plan func(hash uint64) Plan) []flight.Result {
-	var results []flight.Result // nil as long as all keys need a load
-	var needed []bool
-	rest := keys[:0]
-	for i, k := range keys {
-		a, ok := l.WithoutLoad(ctx, since, k.Hash, k.Name)
-		if !ok {
-			rest = append(rest, k)
-			continue
-		}
-		if results == nil {
-			results, needed = make([]flight.Result, len(keys)), slices.Repeat([]bool{true}, len(keys))
-		}
-		results[i].Answer, needed[i] = a, false
-	}
-	loaded := l.caller(since).DoMany(ctx, rest, l.MaxLoadKeys, l.findOrLoad(plan))
-	if results == nil {
-		return loaded
-	}
-	for i := range results {
-		if needed[i] {
-			results[i], loaded = loaded[0], loaded[1:]
-		}
-	}
-	return results
-}
-
-func (l *Loader) keysOf(names []string) []flight.Key {
-	keys := make([]flight.Key, len(names))
-	for i, name := range names {
-		keys[i] = flight.Key{Hash: l.Hash(name), Name: name}
-	}
-	return keys
-}
-
-// findOrLoad returns what the flights of Many run.
-func (l *Loader) findOrLoad(plan func(hash uint64) Plan) flight.LoadMany {
-	return func(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
-		kinds, found := make([]lru.Kind, len(keys)), make([]bool, len(keys))
-		task.Each(len(keys), func(i int) {
-			p := plan(keys[i].Hash)
-			out, ok := l.findUnlessPaused(ctx, keys[i].Hash, keys[i].Name, p)
-			if kinds[i], found[i] = p.Kind, ok; ok {
-				finish(i, out)
-			}
-		})
-		add, flush := l.finishing(ctx, keys, finish)
-		l.askOriginForRest(ctx, keys, found, func(i int, a flight.Answer, err error) {
-			add(i, l.outcome(a, err, kinds[i]))
-		})
-		flush()
-	}
-}
-
-// askOriginForRest gets the keys that are not done with one call, and calls each for them.
-func (l *Loader) askOriginForRest(ctx context.Context, keys []flight.Key, done []bool, each func(i int, a flight.Answer, err error)) {
-	var rest []int
-	var names []string
-	for i, k := range keys {
-		if !done[i] {
-			rest, names = append(rest, i), append(names, k.Name)
-		}
-	}
-	if len(rest) > 0 {
-		l.Origin.LoadMany(ctx, names, func(n int, a flight.Answer, err error) { each(rest[n], a, err) })
-	}
 }

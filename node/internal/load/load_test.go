@@ -11,29 +11,36 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/peerstest"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/store"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
-// group is a Loader on a member without peers. Its origin returns the key and the number of the
-// call.
+// group is a Loader on the member "a". Its origin returns the key and the
+// number of the call.
 type group struct {
 	load.Loader
-	cache  *lru.Cache
+	set    peers.Set
+	host   membership.Network
 	calls  atomic.Int64
-	failed atomic.Bool       // the origin fails
-	atPeer map[string]string // what Find finds
+	failed atomic.Bool // the origin fails
 
 	nestsInVain bool // the origin waits for a Get, and has no key
 }
@@ -41,34 +48,48 @@ type group struct {
 func newGroup(t *testing.T) *group {
 	t.Helper()
 	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
-	g, clock, no := &group{cache: cache}, new(hlc.Clock), func() bool { return false }
-	policy, flights := &expiry.Policy{Clock: clock}, new(flight.Table)
-	policy.SetTimes(expiry.Times{TTL: time.Minute, StaleFor: time.Minute, RefreshAhead: 0.1, LoadTimeout: 10 * time.Second})
-	flights.Init(flight.Config{
-		Context: t.Context(), Go: func(f func()) bool { go f(); return true }, Clock: clock, Store: cache,
-		Timeout: func() time.Duration { return policy.Times().LoadTimeout },
-		Hash:    xxhash.Sum64String, StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {}, Error: same,
+	ctx, g, clock := t.Context(), &group{host: simnet.New(simnet.Config{}).Host(peerstest.Loopback)}, new(hlc.Clock)
+	no, nothing, spawn := func() bool { return false }, func() {}, func(f func()) bool { go f(); return true }
+	s := &store.Store{
+		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
+		Standing: new(standing.Node), Tenure: new(tenure.Node), Flights: new(flight.Table),
+		Loans: &copies.Group{Group: new(lend.Node).NewGroup(lend.GroupConfig{Name: "g"})},
+	}
+	s.Expiry.SetTimes(expiry.Times{TTL: time.Minute, StaleFor: time.Minute, RefreshAhead: 0.1, LoadTimeout: 10 * time.Second})
+	s.Flights.Init(flight.Config{
+		Context: ctx, Go: spawn, Clock: clock, Store: cache,
+		Timeout: func() time.Duration { return s.Expiry.Times().LoadTimeout },
+		Hash:    s.Space.Hash, StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {}, Error: same,
 	})
+	s.Tenure.Init(tenure.Config{
+		Context: ctx, Tasks: new(task.Group), Clock: clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
+		OnCurrent: nothing,
+	})
+	g.set.Init(peers.Config{
+		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Go: spawn, Clock: clock, Connect: peerstest.Connect(g.host),
+		Patience: func() time.Duration { return time.Second }, Lags: no,
+		OnChange: func(v *peers.View) {
+			s.Tenure.SetView(tenure.View{Serial: v.Serial, Self: tenure.Member{ID: 'a', Name: "a"}})
+		},
+		OnReach: func(bool) {}, OnUp: nothing,
+	})
+	t.Cleanup(g.set.Close)
+	s.Members = g.set.NewGroup(ctx, "g", 1, nothing)
 	g.Loader = load.Loader{
-		Flights: flights, Expiry: policy, MaxLoads: 10, MaxLoadKeys: 10, Hash: xxhash.Sum64String, Find: g.find, Others: g,
-		Store:  &store.Store{Cache: cache, Expiry: policy, Flights: flights, Tenure: new(tenure.Node), Handoff: new(handoff.Group)},
-		Revoke: func(context.Context, string) bool { return true },
+		Store: s, MaxLoads: 10, MaxLoadKeys: 10, Others: g, Snapshot: new(snapshot.Group), Handoff: new(handoff.Manager),
+		Takeover: s.Tenure.NewGroup(tenure.GroupConfig{Name: "g"}),
 		Origin: origin.New(origin.Config{
 			Load: g.loadOne, LoadMany: g.loadResults, MaxLoads: 10, MaxValueBytes: 100,
-			Expiry: policy, Meter: new(meter.Group), Sizes: new(meter.Sizes), Hash: xxhash.Sum64String, Error: same,
+			Expiry: s.Expiry, Flights: s.Flights, Meter: new(meter.Group), Sizes: new(meter.Sizes), Space: s.Space, Error: same,
 		}),
 	}
+	g.Takeover.Open()
 	return g
 }
 
 func (*group) DropOutdated(context.Context, uint64, string, uint64, uint64) {}
 
 func same(err error) error { return err }
-
-func (g *group) find(_ context.Context, _ uint64, key string, kind lru.Kind, _ []*peers.Peer) (flight.Outcome, bool) {
-	value, ok := g.atPeer[key]
-	return g.Expiry.Outcome(flight.Answer{Data: []byte(value)}, kind), ok
-}
 
 func (g *group) loadOne(ctx context.Context, key string) (origin.Value, error) {
 	values, err := g.loadMany(ctx, []string{key})
@@ -101,7 +122,7 @@ func plan(uint64) load.Plan { return load.Plan{Kind: lru.Owned} }
 // want loads a key, and checks its value or the text of its error.
 func (g *group) want(t *testing.T, key, want string) {
 	t.Helper()
-	a, err := g.One(t.Context(), time.Now(), g.Hash(key), key, plan(0))
+	a, err := g.One(t.Context(), time.Now(), g.Space.Hash(key), key, plan(0))
 	if err == nil && string(a.Data) != want || err != nil && err.Error() != want {
 		t.Errorf("%s: %q, %v; want %s", key, a.Data, err, want)
 	}
@@ -110,13 +131,21 @@ func (g *group) want(t *testing.T, key, want string) {
 func TestOnlyTheKeysThatNoPeerHoldsShareACallOfTheOrigin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
-		g.atPeer = map[string]string{"b": "held"}
+		self, peer := peerstest.Listen(t, g.host, 'a'), peerstest.Listen(t, g.host, 'b')
+		peer.Answers(transport.Response{Value: []byte("held"), Version: g.Clock.Now()}, 0)
+		g.set.SetStatic("a", []membership.Member{self.Member, peer.Member})
+		plan := func(hash uint64) (p load.Plan) {
+			if p.Kind = lru.Owned; hash == g.Space.Hash("b") {
+				p.Holders = g.Members.View().Others
+			}
+			return p
+		}
 		var got []string
 		for _, r := range g.Many(t.Context(), time.Now(), []string{"a", "b", "c"}, plan) {
 			got = append(got, string(r.Data))
 		}
-		if !slices.Equal(got, []string{"a1", "held", "c1"}) || g.cache.Len() != 3 {
-			t.Errorf("%q, and %d entries", got, g.cache.Len())
+		if !slices.Equal(got, []string{"a1", "held", "c1"}) || g.Store.Len() != 3 {
+			t.Errorf("%q, and %d entries", got, g.Store.Len())
 		}
 	})
 }
@@ -134,7 +163,7 @@ func TestANestedGetWaitsForABatchWhoseLoaderHasReturned(t *testing.T) {
 		g.Others, g.nestsInVain = slowOthers{}, true
 		go g.Many(t.Context(), time.Now(), []string{"a", "b"}, plan)
 		time.Sleep(100 * time.Millisecond)
-		a, err := g.One(flight.Nested(t.Context()), time.Now(), g.Hash("a"), "a", plan(0))
+		a, err := g.One(flight.Nested(t.Context()), time.Now(), g.Space.Hash("a"), "a", plan(0))
 		if !a.Absent || err != nil || g.calls.Load() != 1 {
 			t.Errorf("absent: %v, %v, after %d calls of the origin; want 1", a.Absent, err, g.calls.Load())
 		}
@@ -154,10 +183,12 @@ func TestAnExpiredValueReplacesTheErrorOfItsLoad(t *testing.T) {
 
 func TestWithoutAnOriginAKeyIsAbsentOnlyIfThatIsSure(t *testing.T) {
 	for _, unsure := range []error{nil, io.EOF} {
-		g := newGroup(t)
-		g.Origin, g.Unsure = nil, func(context.Context) error { return unsure }
-		if a, err := g.One(t.Context(), time.Now(), 1, "a", plan(0)); a.Absent != (unsure == nil) || !errors.Is(err, unsure) {
-			t.Errorf("unsure %v: absent %v, %v", unsure, a.Absent, err)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			g := newGroup(t)
+			g.Origin, g.HasOrigin, g.Unsure = nil, false, func(context.Context) error { return unsure }
+			if a, err := g.One(t.Context(), time.Now(), 1, "a", plan(0)); a.Absent != (unsure == nil) || !errors.Is(err, unsure) {
+				t.Errorf("unsure %v: absent %v, %v", unsure, a.Absent, err)
+			}
+		})
 	}
 }

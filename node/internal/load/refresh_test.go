@@ -13,7 +13,7 @@ import (
 // refresh refreshes the key "a", and returns what the store has afterwards.
 func (g *group) refresh(rate float64) string {
 	a, _ := g.Store.Lookup("a")
-	if g.NeedsRefresh(g.Hash("a"), "a", &a, func() float64 { return rate }) {
+	if g.NeedsRefresh(g.Space.Hash("a"), "a", &a, func() float64 { return rate }) {
 		g.Refresh(context.Background(), "a")
 	}
 	time.Sleep(10 * time.Millisecond)

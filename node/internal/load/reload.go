@@ -26,7 +26,7 @@ type Unusable struct {
 // flightKey returns the key of the flight that loads u again. A member may not hear of the writes
 // of a foreign key. So callers share such a load only if the owner gave them the same version.
 func (l *Loader) flightKey(u Unusable) flight.Key {
-	k := flight.Key{Hash: l.Hash(u.Key), Name: u.Key}
+	k := flight.Key{Hash: l.Space.Hash(u.Key), Name: u.Key}
 	if u.Foreign {
 		k.Name = string(binary.BigEndian.AppendUint64([]byte(u.Key), u.Version))
 	}
@@ -66,7 +66,7 @@ func (l *Loader) Reload(ctx context.Context, keys []Unusable) []flight.Result {
 	}
 	task.Each(len(indices), func(n int) {
 		if u := keys[indices[n]]; u.Keep {
-			l.Revoke(ctx, u.Key)
+			l.Loans.RevokeIfLent(ctx, u.Key)
 		}
 	})
 	return results

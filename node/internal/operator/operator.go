@@ -4,8 +4,11 @@ package operator
 import (
 	"context"
 	"net/http"
+	"sync/atomic"
 
 	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // Node is a node as package nodeadmin sees it.
@@ -20,13 +23,13 @@ type Node struct {
 	// Logger is that of the node's Config.
 	Logger zerolog.Logger
 
-	// ServeOthers makes the node serve a handler on its own address, outside of /_gocache/, where
-	// other members ask for pages. It does nothing if the node's Config has a Fallback.
-	ServeOthers func(http.Handler)
+	// Pages is what the node serves on its own address, outside of /_gocache/, where other members
+	// ask for pages. It is not served if the node's Config has a Fallback.
+	Pages *atomic.Pointer[http.Handler]
 
-	// Go runs f until the node closes, which ends the context and waits for f. It returns false,
-	// and runs nothing, if the node is closed.
-	Go func(f func(context.Context)) bool
+	// Context ends when the node closes, which then waits for Tasks.
+	Context context.Context
+	Tasks   *task.Group
 }
 
 // Of returns what the pages need of a *node.Node. Package node sets it.

@@ -14,6 +14,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
@@ -41,10 +42,11 @@ type Config struct {
 	LoadMany                func(ctx context.Context, keys []string) []Result // see Split
 	MaxLoads, MaxValueBytes int
 
-	Expiry *expiry.Policy
-	Meter  *meter.Group
-	Sizes  *meter.Sizes
-	Hash   func(key string) uint64
+	Expiry  *expiry.Policy
+	Flights *flight.Table
+	Meter   *meter.Group
+	Sizes   *meter.Sizes
+	Space   hashring.Namespace
 
 	// NewMemory returns the memory for one call. If nil, there is no limit.
 	NewMemory func() Memory
@@ -93,8 +95,8 @@ func (o *Origin) Turns() (await func() (end func())) {
 
 // Previous is the last value that the Loader has returned for a key.
 type Previous struct {
-	Data      []byte
-	IsCurrent func() bool // reports whether the key was not written since Data were read
+	Data       []byte
+	MinVersion uint64 // of the key, before Data were read: see flight.Table.MinVersion
 }
 
 // Load calls the Loader for a key, and resolves ErrUnchanged. previous may be nil. If the key was
@@ -107,7 +109,7 @@ func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (flig
 		return err
 	})
 	if previous != nil && errors.Is(err, ErrUnchanged) {
-		if !previous.IsCurrent() {
+		if o.cfg.Flights.MinVersion(o.cfg.Space.Hash(key), key) != previous.MinVersion {
 			return o.Load(ctx, key, nil)
 		}
 		v.Data, err = previous.Data, nil
@@ -180,7 +182,7 @@ func (o *Origin) answer(ctx context.Context, key string, v Value, mark expiry.Ma
 		o.cfg.Sizes.NoteNone()
 		return a, o.cfg.Error(flight.RunOf(ctx).ExplainTimeout(err))
 	}
-	if o.cfg.Sizes.Note(o.cfg.Hash(key), len(v.Data)); tooLarge != nil {
+	if o.cfg.Sizes.Note(o.cfg.Space.Hash(key), len(v.Data)); tooLarge != nil {
 		return a, tooLarge
 	}
 	a.Data, a.TTL = flight.Share(v.Data), o.cfg.Expiry.Jittered(o.cfg.Expiry.Life(v.TTL))

@@ -8,10 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
-
+	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 )
@@ -21,7 +22,7 @@ func newOrigin(cfg origin.Config) (*origin.Origin, *meter.Group) {
 	cfg.MaxLoads, cfg.MaxValueBytes = 1, 5
 	cfg.Expiry, cfg.Meter, cfg.Sizes = new(expiry.Policy), new(meter.Group), new(meter.Sizes)
 	cfg.Expiry.SetTimes(expiry.Times{TTL: time.Minute, NegativeTTL: time.Second, LoadTimeout: 10 * time.Second})
-	cfg.Hash, cfg.Error = xxhash.Sum64String, func(err error) error { return fmt.Errorf("origin: %w", err) }
+	cfg.Error = func(err error) error { return fmt.Errorf("origin: %w", err) }
 	return origin.New(cfg), cfg.Meter
 }
 
@@ -57,17 +58,21 @@ func TestWhatALoaderReturnsBecomesAnAnswer(t *testing.T) {
 }
 
 func TestAnUnchangedValueIsKeptUnlessItsKeyWasWritten(t *testing.T) {
-	o, _ := newOrigin(origin.Config{Load: func(ctx context.Context, _ string) (origin.Value, error) {
+	cache, _ := lru.New(lru.Config{})
+	flights, space := new(flight.Table), hashring.NewNamespace("g")
+	flights.Init(flight.Config{Context: t.Context(), Clock: new(hlc.Clock), Store: cache})
+	o, _ := newOrigin(origin.Config{Flights: flights, Space: space, Load: func(ctx context.Context, _ string) (origin.Value, error) {
 		if _, ok := origin.CallOf(ctx).Previous(); ok {
 			return origin.Value{}, origin.ErrUnchanged
 		}
 		return origin.Value{Data: []byte("new")}, nil
 	}})
-	for current, want := range map[bool]string{true: `"old" for 1m0s`, false: `"new" for 1m0s`} {
-		previous := &origin.Previous{Data: []byte("old"), IsCurrent: func() bool { return current }}
+	previous := &origin.Previous{Data: []byte("old"), MinVersion: flights.MinVersion(space.Hash("k"), "k")}
+	for _, want := range []string{`"old" for 1m0s`, `"new" for 1m0s`} {
 		if got := describe(o.Load(t.Context(), "k", previous)); got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
+		flights.DropOlder(space.Hash("k"), "k", new(hlc.Clock).NowWrite())
 	}
 }
 

@@ -149,7 +149,7 @@ func (n *Node) inherit(index *pb.Index) {
 	n.mu.Lock()
 	n.history.before = index.Processes
 	n.mu.Unlock()
-	n.cfg.Go(func() {
+	n.cfg.Tasks.Go(func() {
 		select {
 		case <-time.After(n.answersFor()):
 			n.mu.Lock()

@@ -212,9 +212,9 @@ func (n *Node) meetAgainLocked(others []*peers.Peer) {
 }
 
 func (n *Node) beginMeetingLocked(p *peers.Peer, strangerSince int64) {
-	started := n.cfg.Go(func() {
+	started := n.cfg.Tasks.Go(func() {
 		for pause := firstPause; !n.meet(p, strangerSince) && n.isPresent(p.ID) && n.cfg.Context.Err() == nil; {
-			pause = n.pause(n.cfg.Context, pause)
+			pause = n.backOff(n.cfg.Context, pause)
 		}
 		n.mu.Lock()
 		defer n.mu.Unlock()

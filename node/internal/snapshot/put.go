@@ -48,7 +48,7 @@ func (p *putter) putAll() error {
 // putSpilled stores the entries of a spill, which may be more than the group holds. Those of other
 // members come first, and are handed over whenever the store is full.
 func (p *putter) putSpilled() error {
-	h, batch := p.group.Store.Handoff, 0
+	h, batch := p.group.Handoff, 0
 	isOwn := func(key string) bool { return h.Members.View().Holds(h.Space.Hash(key), h.Replicas) }
 	handOver := func() {
 		p.node.cfg.Handoff.Redistribute(p.group.Context, h, false)
@@ -111,7 +111,7 @@ func (p *putter) relearn() {
 // put stores an entry, unless it has expired or may have been replaced. Its place in the file is
 // from 0 to 1. put returns false if the member is leaving.
 func (p *putter) put(key string, saved *entry, place float64) bool {
-	g, hash := p.group, p.group.Store.Handoff.Space.Hash(key)
+	g, hash := p.group, p.group.Store.Space.Hash(key)
 	e, ok := p.revive(key, saved)
 	if !ok || len(key) > g.MaxKeyBytes || len(e.Value) > g.MaxValueBytes || p.written.replace(hash, key, e.Version) {
 		return true

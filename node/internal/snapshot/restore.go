@@ -116,7 +116,7 @@ func (g *Group) Await(ctx context.Context, key string) {
 	if rs == nil {
 		return
 	}
-	hasOrigin := g.Store.Handoff.HasOrigin
+	hasOrigin := g.Store.HasOrigin
 	if end, limited := ctx.Deadline(); hasOrigin {
 		if !limited {
 			return
@@ -142,7 +142,7 @@ func (rs *restores) await(ctx context.Context, isNeeded func(*restore) bool) {
 // IsAwaited reports whether Gets that fail should be repeated after a restore: see TryEarly.
 func (g *Group) IsAwaited() bool {
 	rs := g.restores.Load()
-	return rs != nil && g.Store.Handoff.HasOrigin && slices.ContainsFunc(rs.all, (*restore).isAwaited)
+	return rs != nil && g.Store.HasOrigin && slices.ContainsFunc(rs.all, (*restore).isAwaited)
 }
 
 // TryEarly calls get, which gets keys that may be in the snapshots of members that are not back
@@ -188,7 +188,7 @@ func (g *Group) Restore() {
 		}
 		n := r.node
 		wasAlone := !slices.ContainsFunc(r.writer.Met, func(m *pb.Member) bool { return since(m.Until) < n.cfg.MaxAge })
-		if wasAlone && n.cfg.Peers.View().IsAlone() || !n.cfg.Go(run) {
+		if wasAlone && n.cfg.Peers.View().IsAlone() || !n.cfg.Tasks.Go(run) {
 			run()
 		}
 	}
@@ -216,7 +216,7 @@ func (r *restore) run(g *Group) {
 
 // awaitOthers waits while a member is busy, for as long as Gets wait.
 func (r *restore) awaitOthers(ctx context.Context, isBusy func(*pb.Answer) bool) {
-	for pause := firstPause; r.isAwaited() && ctx.Err() == nil; pause = r.node.pause(ctx, pause) {
+	for pause := firstPause; r.isAwaited() && ctx.Err() == nil; pause = r.node.backOff(ctx, pause) {
 		if answers, _ := r.askAll(ctx, false); !slices.ContainsFunc(answers, isBusy) {
 			return
 		}
@@ -248,7 +248,7 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	}
 	// From here on, others tell this member of the writes of all keys, not only of those that it
 	// holds.
-	defer g.Store.Handoff.HoldStrays()()
+	defer g.Handoff.HoldStrays()()
 	n.cfg.Tenure.HoldsSince(since(r.index.Stopped - n.slack()))
 	p := &putter{restore: r, group: g, learned: now()}
 	err := p.collectWrites(ctx)
@@ -265,9 +265,9 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	}
 	r.finish()
 	p.logResult(waited, time.Since(began)-waited)
-	if v := g.Store.Handoff.Members.View(); len(v.Others) > 0 {
-		hasMoreReplicas := g.Store.Handoff.Replicas > int(r.section.Replicas)
-		n.cfg.Handoff.Redistribute(g.Context, g.Store.Handoff, hasMoreReplicas || !r.hasSameMembers(v))
+	if v := g.Store.Members.View(); len(v.Others) > 0 {
+		hasMoreReplicas := g.Store.Replicas > int(r.section.Replicas)
+		n.cfg.Handoff.Redistribute(g.Context, g.Handoff, hasMoreReplicas || !r.hasSameMembers(v))
 	}
 	return nil
 }
@@ -305,8 +305,8 @@ func (r *restore) hasSameMembers(v *peers.View) bool {
 	return same == len(v.Others) && string(r.writer.Self.GetName()) == v.Me.Name
 }
 
-// pause waits for a time or a change of the cluster, and returns the next time.
-func (n *Node) pause(ctx context.Context, d time.Duration) time.Duration {
+// backOff waits for a time or a change of the cluster, and returns the next time.
+func (n *Node) backOff(ctx context.Context, d time.Duration) time.Duration {
 	select {
 	case <-n.cfg.Peers.Changes():
 		return firstPause
@@ -323,7 +323,7 @@ func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 	expects := slices.ContainsFunc(r.writer.Met, func(m *pb.Member) bool {
 		return m.Until < r.index.Stopped && since(m.Until) < n.cfg.MaxAge
 	})
-	for pause := firstPause; ; pause = n.pause(ctx, pause) {
+	for pause := firstPause; ; pause = n.backOff(ctx, pause) {
 		v := n.cfg.Peers.View()
 		if expects && v.IsAlone() && time.Since(began) < meetWithin && ctx.Err() == nil {
 			continue
@@ -353,7 +353,7 @@ func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 
 // collectWrites gets the writes that the entries do not reflect.
 func (p *putter) collectWrites(ctx context.Context) error {
-	for pause := firstPause; ; pause = p.node.pause(ctx, pause) {
+	for pause := firstPause; ; pause = p.node.backOff(ctx, pause) {
 		if err := p.askForWrites(ctx); err == nil || errors.Is(err, errUnknown) || ctx.Err() != nil {
 			return err
 		}
@@ -366,7 +366,7 @@ func (p *putter) askForWrites(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.written = newWrites(p.section.Applied, p.group.Store.Handoff.Space.Hash)
+	p.written = newWrites(p.section.Applied, p.group.Store.Space.Hash)
 	past := p.past()
 	for _, a := range answers {
 		p.written.add(a.Writes)

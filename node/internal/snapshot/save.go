@@ -91,7 +91,7 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 	for key, e := range g.Store.All() {
 		blockEnded := false
 		switch unseen--; {
-		case !isOwnValue(&e) || g.Store.Handoff.WasHandedOver(key, e.Version):
+		case !isOwnValue(&e) || g.Handoff.WasHandedOver(key, e.Version):
 		case g.mayBeOfFormerOrigin(&e):
 			outdated++
 		case g.Store.MaySave(ctx, key, e.Version):
@@ -115,7 +115,7 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 func (g *Group) newSection(w *writer) *pb.Section {
 	return &pb.Section{
 		Group: []byte(g.Name), Begin: w.offset,
-		MaxBytes: g.Store.MaxBytes(), Replicas: int32(g.Store.Handoff.Replicas), Origin: g.origin.Load(),
+		MaxBytes: g.Store.MaxBytes(), Replicas: int32(g.Store.Replicas), Origin: g.origin.Load(),
 	}
 }
 

@@ -49,6 +49,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/store"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
@@ -57,17 +58,13 @@ type Config struct {
 	Dir, Cluster string
 	MaxAge       time.Duration
 
-	Context context.Context   // ends when the member is closed
-	Go      func(func()) bool // runs a function in a goroutine; false if the member is closed
+	Context context.Context // ends when the member is closed
+	Tasks   *task.Group
 	Logger  zerolog.Logger
 	Clock   *hlc.Clock
 	Peers   *peers.Set
 	Tenure  *tenure.Node
 	Handoff *handoff.Manager
-
-	// Ask sends a question to another member's Answer. It fails with errors.ErrUnsupported if that
-	// member is of an earlier release.
-	Ask func(ctx context.Context, p *peers.Peer, question []byte) ([]byte, error)
 }
 
 // Node has the snapshots of one process. Even without a directory, it answers the questions of
@@ -97,6 +94,7 @@ type Group struct {
 	Name    string
 	Context context.Context // ends when the group is closed
 	Store   *store.Store
+	Handoff *handoff.Group
 	Tenure  *tenure.Group
 
 	MaxKeyBytes, MaxValueBytes int // they may be lower than when the snapshot was saved
@@ -144,7 +142,7 @@ func (n *Node) Open(name string) error {
 	var used []string
 	for _, s := range n.sources {
 		used = append(used, s.name)
-		n.cfg.Go(s.expire)
+		n.cfg.Tasks.Go(s.expire)
 	}
 	n.dir.removeOthers(used)
 	return nil

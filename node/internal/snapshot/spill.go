@@ -69,8 +69,8 @@ func (g *Group) Receive(hash uint64, store func()) {
 }
 
 func (g *Group) mayBeFromLeaver(hash uint64) bool {
-	v := g.Store.Handoff.Members.View()
-	return len(v.Leaving()) > 0 || !v.Holds(hash, g.Store.Handoff.Replicas)
+	v := g.Store.Members.View()
+	return len(v.Leaving()) > 0 || !v.Holds(hash, g.Store.Replicas)
 }
 
 func (g *Group) noteEvicted(key string, e lru.Entry) {
@@ -90,7 +90,9 @@ const spillShare = 4
 
 // spill writes entries that were evicted a moment ago.
 func (n *Node) spill(g *Group, entries []evictedEntry) {
-	entries = slices.DeleteFunc(entries, func(e evictedEntry) bool { return g.Store.IsHidden(e.key, e.version) || g.Store.IsLongOffRing() })
+	entries = slices.DeleteFunc(entries, func(e evictedEntry) bool {
+		return g.Store.IsHidden(e.key, e.version) || g.Store.Standing.IsLongOffRing()
+	})
 	e := &g.evicted
 	e.writing.Lock()
 	defer e.writing.Unlock()
@@ -109,7 +111,7 @@ func (n *Node) newSpill(g *Group) *spill {
 	n.mu.Lock()
 	n.spills = append(n.spills, s)
 	n.mu.Unlock()
-	n.cfg.Go(func() {
+	n.cfg.Tasks.Go(func() {
 		if <-ctx.Done(); n.cfg.Context.Err() == nil { // else Commit may need it
 			s.discard()
 			n.mu.Lock()

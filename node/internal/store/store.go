@@ -8,31 +8,41 @@ package store
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
-	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// Store is what a member holds of a cache group. Set the fields before the first use. The methods
-// may be called concurrently.
+// Store is what a member holds of a cache group. Set the exported fields before the first use. The
+// methods may be called concurrently.
 type Store struct {
 	*lru.Cache
-	Expiry *expiry.Policy
+	Name      string             // of the group
+	Space     hashring.Namespace // hashes the group's keys
+	Replicas  int
+	HasOrigin bool
+	Clock     *hlc.Clock
+	Expiry    *expiry.Policy
+	Standing  *standing.Node
 
 	// Each of these may hide an entry.
-	Tenure  *tenure.Node   // the member may have missed writes
-	Flights *flight.Table  // its prefix was removed
-	Handoff *handoff.Group // it was loaded in place of its owner, long ago
-	Loans   *copies.Group  // it is a copy without a lease
+	Tenure  *tenure.Node  // the member may have missed writes
+	Flights *flight.Table // its prefix was removed
+	Members *peers.Group  // it was loaded in place of its owner, long ago
+	Loans   *copies.Group // it is a copy without a lease
 
-	// IsLongOffRing reports whether the member must hand over nothing any more.
-	IsLongOffRing func() bool
+	strays strays
+	missed atomic.Pointer[time.Time] // see MissedWriteAt
 }
 
 // IsTrustedValue reports whether an entry is a value that this node owns and does not hide.
@@ -41,7 +51,7 @@ type Store struct {
 // The two checks are apart so that both are inlined: a call makes such a hit 7 % slower.
 func (s *Store) IsTrustedValue(e *lru.Entry) bool {
 	return e.Kind == lru.Owned && !e.Absent && s.Tenure.Trusts(e.Version) && !s.Flights.MayBeRemoved(e.Version) &&
-		!s.Handoff.MayHaveStrays()
+		!s.MayHaveStrays()
 }
 
 // Lookup returns what the store has of a key, even if that is stale.
@@ -84,7 +94,7 @@ func (s *Store) read(e *lru.Entry, a *flight.Answer) {
 
 // IsHidden reports whether an entry of the store may be older than a write.
 func (s *Store) IsHidden(key string, version uint64) bool {
-	return !s.Tenure.Trusts(version) || s.Flights.IsRemoved(key, version) || s.Handoff.IsOutlived(key, version)
+	return !s.Tenure.Trusts(version) || s.Flights.IsRemoved(key, version) || s.IsOutlived(key, version)
 }
 
 // Has reports whether the store has something for a key, even if that is hidden.
@@ -125,7 +135,7 @@ func (s *Store) InsteadOfError(key string, failed expiry.Mark) (a flight.Answer,
 // MayHandOver reports whether an entry that was read from the store a while ago may be given to
 // others. It must still be there: a log may have removed it since.
 func (s *Store) MayHandOver(ctx context.Context, key string, version uint64) bool {
-	if !s.Tenure.MayHandOver(ctx, version) || s.IsLongOffRing() || s.Flights.IsRemoved(key, version) {
+	if !s.Tenure.MayHandOver(ctx, version) || s.Standing.IsLongOffRing() || s.Flights.IsRemoved(key, version) {
 		return false
 	}
 	held, ok := s.Peek(key)
@@ -134,7 +144,7 @@ func (s *Store) MayHandOver(ctx context.Context, key string, version uint64) boo
 
 // MaySave is MayHandOver for a snapshot, which has the log of the writes that come meanwhile.
 func (s *Store) MaySave(ctx context.Context, key string, version uint64) bool {
-	return s.Tenure.MayHandOver(ctx, version) && !s.IsLongOffRing() && !s.IsHidden(key, version)
+	return s.Tenure.MayHandOver(ctx, version) && !s.Standing.IsLongOffRing() && !s.IsHidden(key, version)
 }
 
 // ForPeek returns the Life with which a member that peeks may get an entry, even a stale one. It
@@ -148,4 +158,93 @@ func (s *Store) ForPeek(key string, e *lru.Entry, a *flight.Answer) (expiry.Life
 	}
 	// A copy does not tell whether its origin allows to serve it stale.
 	return expiry.Life{Expires: a.TTL > 0, Fresh: a.TTL, Flags: a.Flags, Touched: a.Touched}, true
+}
+
+// NoteMissedWrite is called when the member learns that it has missed a write.
+func (s *Store) NoteMissedWrite() { s.missed.Store(new(time.Now())) }
+
+// MissedWriteAt returns when the member last learned that it has missed a write, or zero. The owner
+// of that time may still hold the value.
+func (s *Store) MissedWriteAt() time.Time {
+	if at := s.missed.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
+}
+
+// A stray is an entry of a key that this node does not hold by its ring, and has no lease for. The
+// node has owned the key before, or has loaded it because the owner did not answer. It serves a
+// stray only to callers that cannot reach the owner.
+//
+// As long as there may be one, each hit must look at the ring, and other members must send their
+// writes here: see tenure.Audience. So package handoff looks for them until the last one is
+// gone.
+
+// maxInPlace bounds for how long a value is served that was loaded in place of its owner.
+const maxInPlace = 5 * time.Second
+
+// strays says whether a group may have strays.
+type strays struct {
+	some atomic.Bool // changes while mu is held
+
+	mu    sync.Mutex // guards marks
+	marks uint64     // counts the calls of MarkStrays
+}
+
+// MayHaveStrays reports whether the store may have a stray.
+func (s *Store) MayHaveStrays() bool { return s.strays.some.Load() }
+
+// MarkStrays must be called before the store has a stray, and after each change of the ring.
+func (s *Store) MarkStrays() {
+	s.strays.mu.Lock()
+	defer s.strays.mu.Unlock()
+	s.strays.marks++
+	s.strays.some.Store(true)
+}
+
+// CheckStrays calls find, and notes the result unless strays were marked meanwhile. It reports
+// whether there may be some.
+func (s *Store) CheckStrays(find func() bool) bool {
+	s.strays.mu.Lock()
+	before := s.strays.marks
+	s.strays.mu.Unlock()
+	found := s.strays.some.Load() && find()
+	s.strays.mu.Lock()
+	defer s.strays.mu.Unlock()
+	s.strays.some.Store(found || s.strays.marks != before)
+	return s.strays.some.Load()
+}
+
+// IsElsewhere reports whether others hold the keys with hash, and tell this node of their writes
+// only if it asks for that.
+func (s *Store) IsElsewhere(hash uint64) bool {
+	v := s.Members.View()
+	return v.Lends() && !v.Holds(hash, s.Replicas)
+}
+
+// IsStray reports whether the store's entry of a key is a stray. If the cluster lends nothing, each
+// write reaches each member, and no entry is.
+func (s *Store) IsStray(key string, e *lru.Entry) bool {
+	return s.MayHaveStrays() && !copies.IsCopy(e) && s.IsElsewhere(s.Space.Hash(key))
+}
+
+// InPlaceFor returns for how long a value may be served that was loaded in place of its owner.
+func (s *Store) InPlaceFor() time.Duration {
+	most := s.Expiry.Times().UnleasedTTL()
+	if !s.Members.View().Lends() {
+		return max(most, flight.NearlyOver) // copies may just have been turned off, and 0 is for ever
+	}
+	return flight.Shorter(most, maxInPlace)
+}
+
+// IsOutlived reports whether a value that was loaded in place of the owner is too old. The owner
+// has not answered, so it may have taken writes without telling this node. If it is dead, it leaves
+// the ring before the time is over, and the value is not loaded again.
+func (s *Store) IsOutlived(key string, version uint64) bool {
+	if !s.MayHaveStrays() || !s.HasOrigin || hlc.IsWrite(version) {
+		return false
+	}
+	hash, most := s.Space.Hash(key), s.InPlaceFor()
+	owner := s.Members.View().Owner(hash)
+	return owner != nil && s.IsElsewhere(hash) && s.Clock.Since(version) > most && s.Tenure.Unheard(tenure.ID(owner.ID)) > most
 }

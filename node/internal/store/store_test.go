@@ -12,7 +12,6 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
-	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -26,7 +25,7 @@ func newStore(t *testing.T) (*store.Store, *hlc.Clock) {
 	flights.Init(flight.Config{Context: t.Context(), Go: func(func()) bool { return true }, Clock: clock, Store: cache, Hash: xxhash.Sum64String})
 	policy := &expiry.Policy{Clock: clock}
 	policy.SetTimes(expiry.Times{StaleFor: time.Minute})
-	return &store.Store{Cache: cache, Expiry: policy, Flights: flights, Tenure: new(tenure.Node), Handoff: new(handoff.Group)}, clock
+	return &store.Store{Cache: cache, Expiry: policy, Flights: flights, Tenure: new(tenure.Node)}, clock
 }
 
 // uses returns for what the store offers its entry of a key.

@@ -1,4 +1,4 @@
-package peek
+package load
 
 import (
 	"context"
@@ -11,37 +11,54 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
+// RingChanged must be called after each change of the group's ring. lost says that a member is no
+// longer on it.
+func (l *Loader) RingChanged(lost bool) {
+	if l.budget.misses.Store(0); lost {
+		l.lostMember.Store(new(time.Now()))
+	}
+}
+
+// LostMemberAt returns when a member last left the group's ring, or zero.
+func (l *Loader) LostMemberAt() time.Time {
+	if at := l.lostMember.Load(); at != nil {
+		return *at
+	}
+	return time.Time{}
+}
+
 // HoldersElsewhere returns the peers that may hold the keys with hash, for a peer that asks this
 // node for one. If another node owns them, the rings differ, and that node is asked. This node
 // never forwards a request, so it only peeks there. Otherwise they are the previous owners.
-func (f *Finder) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
+func (l *Loader) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
 	if owner := v.Owner(hash); owner != nil {
 		return []*peers.Peer{owner}
 	}
-	return f.PreviousOwners(v, hash)
+	return l.PreviousOwners(v, hash)
 }
 
 // PreviousOwners returns the peers that may hold the keys with hash from before the last changes of
 // the ring. It returns none if their entries should have arrived here by now. It also returns none
 // after many peeks in vain, if a peek would only save a load.
-func (f *Finder) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
-	if !f.isWarming(v) || f.onlySavesLoads() && !f.budget.worthwhile() {
+func (l *Loader) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
+	if !l.isWarming(v) || l.onlySavesLoads() && !l.budget.worthwhile() {
 		return nil
 	}
-	return f.worthAsking(v, hash, v.PreviousOwners(hash))
+	return l.worthAsking(v, hash, v.PreviousOwners(hash))
 }
 
 // onlySavesLoads reports whether a Get can do without what peers hold. It cannot if the origin may
 // be down. A group with stale times must also get through the first load that fails.
-func (f *Finder) onlySavesLoads() bool {
-	t := f.Store.Expiry.Times()
-	return f.HasOrigin && t.StaleFor == 0 && t.StaleIfError == 0 && f.OriginAnswers()
+func (l *Loader) onlySavesLoads() bool {
+	t := l.Expiry.Times()
+	return l.HasOrigin && t.StaleFor == 0 && t.StaleIfError == 0 && l.Origin.Answers()
 }
 
 // worthAsking removes those from some members that cannot have an entry of the keys with hash. So
@@ -49,14 +66,14 @@ func (f *Finder) onlySavesLoads() bool {
 //
 // An owner knows who may have one, because it tells them of its writes. But a member that leaves
 // may give its entries to any other one, which says so only later.
-func (f *Finder) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
-	if !v.Lends() || len(v.Leaving())+len(v.Unreached) > 0 || time.Since(f.LostMemberAt()) < peers.WarmFor ||
-		!f.Store.Loans.ActsAsOwner(hash) {
+func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
+	if !v.Lends() || len(v.Leaving())+len(v.Unreached) > 0 || time.Since(l.LostMemberAt()) < peers.WarmFor ||
+		!l.Loans.ActsAsOwner(hash) {
 		return members
 	}
-	holders := v.Holders(hash, f.Replicas)
+	holders := v.Holders(hash, l.Replicas)
 	return slices.DeleteFunc(members, func(p *peers.Peer) bool {
-		return !slices.Contains(holders, p) && !f.Store.Tenure.MayHaveStrays(tenure.ID(p.ID))
+		return !slices.Contains(holders, p) && !l.Tenure.MayHaveStrays(tenure.ID(p.ID))
 	})
 }
 
@@ -65,14 +82,49 @@ func (f *Finder) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) 
 // lasts longer if members with as much room as this one may have much to hand over.
 //
 // Without an origin, it also lasts while this node hides values, because its replicas have them.
-func (f *Finder) isWarming(v *peers.View) bool {
-	until, learned := v.WarmUntil(), f.Learned()
+func (l *Loader) isWarming(v *peers.View) bool {
+	until, learned := v.WarmUntil(), l.Store.MissedWriteAt()
 	if until.IsZero() && learned.IsZero() {
 		return false
 	}
-	since := slices.MaxFunc([]time.Time{until.Add(-peers.WarmFor), f.Made, learned}, time.Time.Compare)
-	hides := !f.HasOrigin && !f.Store.Tenure.Trusts(0)
-	return f.Store.Tenure.IsBehind() || hides || time.Since(since) < peers.WarmFor+f.HandoffTime()
+	since := slices.MaxFunc([]time.Time{until.Add(-peers.WarmFor), l.Made, learned}, time.Time.Compare)
+	hides := !l.HasOrigin && !l.Tenure.Trusts(0)
+	return l.Tenure.IsBehind() || hides || time.Since(since) < peers.WarmFor+l.Handoff.Longest()
+}
+
+// Newest returns the newest of what the members hold of a key that this node owns. It returns false
+// if the key is missing.
+func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (order.Item, bool) {
+	out, ok := l.Find(ctx, hash, key, lru.Owned, nil)
+	a := out.Answer
+	ok = ok && a.From != flight.FromStale
+	// The key may still be on its way from the previous owner. In a cluster that lends nothing,
+	// this node may have what is left after it had handed the key over itself. That expires soon,
+	// and the update must not shorten the life of the key to that.
+	v := l.Members.View()
+	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= l.Expiry.Times().UnleasedTTL() && !v.Lends()
+	if l.isWarming(v) && (!ok || mayBeLeftOver) {
+		peeking, cancel := context.WithTimeout(ctx, lonePeekTimeout)
+		defer cancel()
+		for _, p := range l.worthAsking(v, hash, v.PreviousOwners(hash)) {
+			if other, held := l.peekFresh(peeking, hash, key, p); held && (!ok || replaces(&other, &a)) {
+				a, ok = other, true
+			}
+		}
+		if !ok && !l.HasOrigin {
+			a, ok = l.peekWidely(ctx, hash, key)
+		}
+	}
+	item := order.Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, Version: a.Version, Touched: a.Touched}
+	return item, ok && !a.Absent && a.Version >= l.Flights.MinVersion(hash, key)
+}
+
+// replaces reports whether an answer is newer than another one, or the same with a longer life.
+func replaces(a, other *flight.Answer) bool {
+	if a.Version != other.Version {
+		return a.Version > other.Version
+	}
+	return other.TTL != 0 && (a.TTL == 0 || a.TTL > other.TTL)
 }
 
 // found is what a peer holds of a key. If it is stale, the answer has no TTL.
@@ -81,12 +133,12 @@ type found struct {
 	life expiry.Life
 }
 
-// outcome returns the outcome of a load that has found a fresh value.
-func (f *Finder) outcome(held *found, kind lru.Kind) flight.Outcome {
-	out := f.Store.Expiry.Outcome(held.Answer, kind)
+// outcomeOf returns the outcome of a load that has found a fresh value.
+func (l *Loader) outcomeOf(held *found, kind lru.Kind) flight.Outcome {
+	out := l.Expiry.Outcome(held.Answer, kind)
 	if kind == lru.Owned {
 		out.Keep.Version = held.Version
-		f.Store.Expiry.Apply(held.life, out.Keep)
+		l.Expiry.Apply(held.life, out.Keep)
 	}
 	return out
 }
@@ -94,49 +146,49 @@ func (f *Finder) outcome(held *found, kind lru.Kind) flight.Outcome {
 // peekAt asks peers, one after the other, for a fresh value of a key. If the key is to be owned
 // here, it stores the stale values that it finds. So the load that follows may revalidate them, or
 // answer with them if it fails.
-func (f *Finder) peekAt(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
+func (l *Loader) peekAt(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
 	if len(holders) == 0 {
 		return flight.Outcome{}, false
 	}
-	ctx, cancel := context.WithTimeout(ctx, f.peekTimeout())
+	ctx, cancel := context.WithTimeout(ctx, l.peekTimeout())
 	defer cancel()
-	minVersion, some := f.Store.Flights.MinVersion(hash, key), false
-	defer func() { f.budget.note(some) }()
+	minVersion, some := l.Flights.MinVersion(hash, key), false
+	defer func() { l.budget.note(some) }()
 	for _, p := range holders {
-		held, ok := f.peek(ctx, hash, key, p)
+		held, ok := l.peek(ctx, hash, key, p)
 		if some = some || ok; !ok {
 			continue
 		}
 		if !held.life.IsStale() {
-			return f.outcome(&held, kind), true
+			return l.outcomeOf(&held, kind), true
 		}
-		if e := (lru.Entry{Value: held.Data, Version: held.Version}); kind == lru.Owned && f.Store.Expiry.Apply(held.life, &e) {
-			f.Store.Flights.PutFound(hash, key, minVersion, e)
+		if e := (lru.Entry{Value: held.Data, Version: held.Version}); kind == lru.Owned && l.Expiry.Apply(held.life, &e) {
+			l.Flights.PutFound(hash, key, minVersion, e)
 		}
 	}
 	return flight.Outcome{}, false
 }
 
 // peekFresh is peek without stale values.
-func (f *Finder) peekFresh(ctx context.Context, hash uint64, key string, p *peers.Peer) (flight.Answer, bool) {
-	held, ok := f.peek(ctx, hash, key, p)
+func (l *Loader) peekFresh(ctx context.Context, hash uint64, key string, p *peers.Peer) (flight.Answer, bool) {
+	held, ok := l.peek(ctx, hash, key, p)
 	return held.Answer, ok && !held.life.IsStale()
 }
 
 // peek asks one peer for what it holds of a key. It returns false if that is nothing, or older than
 // a write.
-func (f *Finder) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, bool) {
+func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, bool) {
 	// A member that has just come back does not know yet which of its values are old.
-	if v := f.Members.View(); !v.Static && v.IsOnRing(p) && f.Store.Tenure.IsLeftOut(tenure.ID(p.ID)) {
+	if v := l.Members.View(); !v.Static && v.IsOnRing(p) && l.Tenure.IsLeftOut(tenure.ID(p.ID)) {
 		return found{}, false
 	}
-	resp, err := f.askHeld(ctx, key, p)
-	if err != nil || resp.Code != transport.OK || !f.Store.Flights.Accepts(hash, key, resp.Version) || f.Store.Flights.Lagged(hash, key, resp.Version) {
+	resp, err := l.askHeld(ctx, key, p)
+	if err != nil || resp.Code != transport.OK || !l.Flights.Accepts(hash, key, resp.Version) || l.Flights.Lagged(hash, key, resp.Version) {
 		return found{}, false
 	}
 	// A reply with a Life may be stale, so its TTL never counts.
 	sent := expiry.Sent{TTL: resp.TTL, Flags: resp.Flags, Touched: resp.Touched, Life: resp.Life, Stale: resp.Life != ""}
-	life, ok := f.Store.Expiry.Receive(sent, resp.Version)
+	life, ok := l.Expiry.Receive(sent, resp.Version)
 	return found{flight.Answer{
 		Data: flight.Share(resp.Value), TTL: max(life.Fresh, 0), From: flight.FromPeer,
 		Flags: life.Flags, Touched: life.Touched, Version: resp.Version,
@@ -146,13 +198,13 @@ func (f *Finder) peek(ctx context.Context, hash uint64, key string, p *peers.Pee
 // peekWidely asks all peers at once that may hold a key of a group without an origin, and returns
 // the newest value. Members that failed lately are asked too: if only gossip fails, the owner may
 // be among them.
-func (f *Finder) peekWidely(ctx context.Context, hash uint64, key string) (newest flight.Answer, found bool) {
-	v := f.Members.View()
+func (l *Loader) peekWidely(ctx context.Context, hash uint64, key string) (newest flight.Answer, found bool) {
+	v := l.Members.View()
 	members := peers.Without(append(v.First(hash, peers.MaxPreviousOwners+1), v.Leaving()...), []*peers.Peer{nil})
-	members = f.worthAsking(v, hash, members)
+	members = l.worthAsking(v, hash, members)
 	present := len(members)
 	for _, p := range v.RecentlyFailed() {
-		if v.MayHold(hash, p, f.Replicas) || f.Store.Tenure.MayHaveStrays(tenure.ID(p.ID)) {
+		if v.MayHold(hash, p, l.Replicas) || l.Tenure.MayHaveStrays(tenure.ID(p.ID)) {
 			members = append(members, p.Peer)
 		}
 	}
@@ -164,7 +216,7 @@ func (f *Finder) peekWidely(ctx context.Context, hash uint64, key string) (newes
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		a, ok := f.peekFresh(ctx, hash, key, members[i])
+		a, ok := l.peekFresh(ctx, hash, key, members[i])
 		mu.Lock()
 		defer mu.Unlock()
 		if ok && (!found || replaces(&a, &newest)) {
@@ -176,9 +228,9 @@ func (f *Finder) peekWidely(ctx context.Context, hash uint64, key string) (newes
 
 // askHeld asks a peer for what it holds of a key, and returns the reply as it is. Without an
 // origin, even a peer that is slow to answer is asked: nobody else may have the key.
-func (f *Finder) askHeld(ctx context.Context, key string, p *peers.Peer) (transport.Response, error) {
-	r := peers.HeldRequest(f.Name, key, transport.MaxValueBytes)
-	if r.Stale = true; !f.HasOrigin {
+func (l *Loader) askHeld(ctx context.Context, key string, p *peers.Peer) (transport.Response, error) {
+	r := peers.HeldRequest(l.Name, key, transport.MaxValueBytes)
+	if r.Stale = true; !l.HasOrigin {
 		return p.AskAnyway(ctx, r)
 	}
 	return p.Ask(ctx, r)
@@ -196,8 +248,8 @@ const (
 
 // peekTimeout returns how long peers may take to say what they hold. Without an origin, a key would
 // be taken for absent if a busy peer that holds it is not waited for.
-func (f *Finder) peekTimeout() time.Duration {
-	if !f.HasOrigin {
+func (l *Loader) peekTimeout() time.Duration {
+	if !l.HasOrigin {
 		return lonePeekTimeout
 	}
 	return peekTimeout

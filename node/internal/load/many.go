@@ -1,0 +1,161 @@
+package load
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+// finishing wraps the finish of a Run, so that dropOutdated is called for each key. The keys that
+// need it wait for other members. So they are finished together, by flush.
+func (l *Loader) finishing(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) (add func(int, flight.Outcome), flush func()) {
+	var indices []int
+	var outcomes []flight.Outcome
+	add = func(i int, out flight.Outcome) {
+		if l.leavesNothing(keys[i].Name, &out) {
+			indices, outcomes = append(indices, i), append(outcomes, out)
+		} else {
+			finish(i, out)
+		}
+	}
+	return add, func() {
+		flight.RunOf(ctx).NoteReturn()
+		task.Each(len(indices), func(n int) {
+			l.dropOutdated(ctx, indices[n], keys[indices[n]], &outcomes[n])
+			finish(indices[n], outcomes[n])
+		})
+	}
+}
+
+// Each calls load with some indices of the keys of a GetMany, not too many at a time. A key that is
+// being loaded adds nothing to the origin's queue, so it needs no turn.
+func (l *Loader) Each(ctx context.Context, keys []string, indices []int, load func(i int)) {
+	var awaitTurn func() func()
+	if l.Origin != nil && len(indices) > 1 && l.takesTurns(ctx) {
+		awaitTurn = l.Origin.Turns()
+	}
+	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(indices), func(n int) {
+		if key := keys[indices[n]]; awaitTurn != nil && !l.Flights.HasLoad(l.Space.Hash(key), key) {
+			defer awaitTurn()()
+		}
+		load(indices[n])
+	})
+}
+
+// takesTurns reports whether a GetMany is nested, or has more time than a load. Other callers may
+// leave soon. Their loads queue at once, so that the origin's queue shows overload early.
+func (l *Loader) takesTurns(ctx context.Context) bool {
+	end, limited := ctx.Deadline()
+	return !limited || flight.RunOf(ctx) != nil || time.Until(end) > l.Expiry.Times().LoadTimeout
+}
+
+// KeysAtOnce returns for how many keys Many starts flights at a time.
+func (l *Loader) KeysAtOnce() int {
+	return min(l.MaxLoadKeys, math.MaxInt32/task.MaxParallel) * origin.AtOnce(l.MaxLoads)
+}
+
+// Many is One for many keys. The flights that it starts share calls of the origin.
+func (l *Loader) Many(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []flight.Result {
+	results := l.Together(ctx, since, names, plan)
+	l.Each(ctx, names, mustBeAlone(results), func(i int) {
+		r, key := &results[i], names[i]
+		hash := l.Space.Hash(key)
+		r.Answer, r.Err = l.One(ctx, since, hash, key, plan(hash))
+	})
+	return results
+}
+
+// mustBeAlone returns the indices of the keys that must be loaded by themselves.
+func mustBeAlone(results []flight.Result) (indices []int) {
+	for i := range results {
+		if errors.Is(results[i].Err, flight.ErrAlone) {
+			indices = append(indices, i)
+		}
+	}
+	return indices
+}
+
+// Together is the first step of Many. A key that must be loaded by itself fails with
+// flight.ErrAlone.
+func (l *Loader) Together(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) (results []flight.Result) {
+	for some := range slices.Chunk(l.keysOf(names), l.KeysAtOnce()) {
+		results = append(results, l.together(ctx, since, some, plan)...)
+	}
+	return results
+}
+
+// together is Together for up to KeysAtOnce keys. It overwrites keys.
+func (l *Loader) together(ctx context.Context, since time.Time, keys []flight.Key, plan func(hash uint64) Plan) []flight.Result {
+	var results []flight.Result // nil as long as all keys need a load
+	var needed []bool
+	rest := keys[:0]
+	for i, k := range keys {
+		a, ok := l.WithoutLoad(ctx, since, k.Hash, k.Name)
+		if !ok {
+			rest = append(rest, k)
+			continue
+		}
+		if results == nil {
+			results, needed = make([]flight.Result, len(keys)), slices.Repeat([]bool{true}, len(keys))
+		}
+		results[i].Answer, needed[i] = a, false
+	}
+	loaded := l.caller(since).DoMany(ctx, rest, l.MaxLoadKeys, l.findOrLoad(plan))
+	if results == nil {
+		return loaded
+	}
+	for i := range results {
+		if needed[i] {
+			results[i], loaded = loaded[0], loaded[1:]
+		}
+	}
+	return results
+}
+
+func (l *Loader) keysOf(names []string) []flight.Key {
+	keys := make([]flight.Key, len(names))
+	for i, name := range names {
+		keys[i] = flight.Key{Hash: l.Space.Hash(name), Name: name}
+	}
+	return keys
+}
+
+// findOrLoad returns what the flights of Many run.
+func (l *Loader) findOrLoad(plan func(hash uint64) Plan) flight.LoadMany {
+	return func(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
+		kinds, found := make([]lru.Kind, len(keys)), make([]bool, len(keys))
+		task.Each(len(keys), func(i int) {
+			p := plan(keys[i].Hash)
+			out, ok := l.findUnlessPaused(ctx, keys[i].Hash, keys[i].Name, p)
+			if kinds[i], found[i] = p.Kind, ok; ok {
+				finish(i, out)
+			}
+		})
+		add, flush := l.finishing(ctx, keys, finish)
+		l.askOriginForRest(ctx, keys, found, func(i int, a flight.Answer, err error) {
+			add(i, l.outcome(a, err, kinds[i]))
+		})
+		flush()
+	}
+}
+
+// askOriginForRest gets the keys that are not done with one call, and calls each for them.
+func (l *Loader) askOriginForRest(ctx context.Context, keys []flight.Key, done []bool, each func(i int, a flight.Answer, err error)) {
+	var rest []int
+	var names []string
+	for i, k := range keys {
+		if !done[i] {
+			rest, names = append(rest, i), append(names, k.Name)
+		}
+	}
+	if len(rest) > 0 {
+		l.Origin.LoadMany(ctx, names, func(n int, a flight.Answer, err error) { each(rest[n], a, err) })
+	}
+}
