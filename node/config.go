@@ -332,19 +332,14 @@ func (c Config) requireSecret(bound string) error {
 	return nil
 }
 
-// authVersion is what members gossip about how they authenticate over HTTP. Members of this release
-// sign their replies, and accept requests that name the member that they are for. Members of the
-// first release gossip 0.
-const authVersion = 1
-
 // membership returns the configuration for package membership.
 func (c Config) membership(name, httpAddr string, keys secrets.Keyring) membership.Config {
-	protocol := uint32(peers.Protocol)
+	protocol := peers.Current
 	if c.machine.SeemsOld {
-		protocol = 0
+		protocol = peers.Unordered
 	}
 	return membership.Config{
-		Name: name, HTTPAddr: httpAddr, Zone: c.Zone, Weight: c.Weight, AuthVersion: authVersion, Protocol: protocol,
+		Name: name, HTTPAddr: httpAddr, Zone: c.Zone, Weight: c.Weight, AuthVersion: peers.AuthVersion, Protocol: uint32(protocol),
 		Bind: c.Gossip, Advertise: advertise.GossipIP(c.addresses(), httpAddr),
 		Label: c.Cluster, Key: keys.Use().Gossip, Profile: c.GossipProfile,
 		MaxMembers: c.MaxMembers, AllowForeignHTTP: c.AllowForeignHTTP,

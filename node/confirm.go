@@ -4,14 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"syscall"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/membership"
-	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -24,7 +22,6 @@ import (
 const (
 	identityGroup = "\x00member" // the key is the name that the sender expects
 	tenureGroup   = "\x00tenure"
-	ringGroup     = "\x00ring" // for members of earlier releases; the first one does not know it
 )
 
 // connect connects to a member's HTTP address. It returns nil if that very member answers.
@@ -94,11 +91,11 @@ func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte)
 	case err != nil:
 		return nil, err
 	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest:
-		return nil, n.askOldMember(ctx, p)
+		return nil, legacy.AskRing(ctx, n.peers.View(), n.cluster, p)
 	case resp.Code != transport.OK:
 		return nil, fmt.Errorf("%s: %s", resp.Code, resp.Text)
 	}
-	p.IsFirstRelease.Store(false)
+	p.NoteSpeaks(peers.Current)
 	n.order.NoteClock(order.Member{Name: p.Name, Boot: p.Boot()}, resp.Clock)
 	return resp.Value, nil
 }
@@ -128,55 +125,4 @@ func (n *Node) answerAboutStop(r *transport.Request) transport.Response {
 		return transport.Response{Code: transport.Unsupported, Text: err.Error()}
 	}
 	return transport.Response{Value: answer, Version: n.clock.NowWrite()}
-}
-
-// Members of earlier releases confirm nothing. They tell their ring, and order writes once all
-// members have told the same one. The first release does not even do that.
-
-// tellRingWithin is how long a request for the ring waits for earlier writes. Its sender waits for
-// twice as long.
-const tellRingWithin = 250 * time.Millisecond
-
-// askOldMember asks a member of an earlier release for its ring. It returns a *tenure.OldError if
-// the member answers.
-func (n *Node) askOldMember(ctx context.Context, p *peers.Peer) error {
-	v := n.peers.View()
-	resp, err := p.Send(ctx, transport.Request{Op: transport.Get, Group: ringGroup, Peer: true})
-	if err != nil {
-		return err
-	}
-	if p.IsFirstRelease.Store(resp.Code == transport.UnknownGroup); resp.Code == transport.UnknownGroup {
-		return &tenure.OldError{Confirms: v.Static || n.cluster.IsSettled()}
-	}
-	if resp.Code != transport.OK && resp.Code != transport.Unavailable {
-		return fmt.Errorf("%s: %s", resp.Code, resp.Text)
-	}
-	return &tenure.OldError{Confirms: string(resp.Value) == fingerprintOf(v)}
-}
-
-func fingerprintOf(v *peers.View) string { return strconv.FormatUint(v.Ring.Fingerprint(), 16) }
-
-// tellRing answers a member of an earlier release that asks for this node's ring.
-func (n *Node) tellRing(ctx context.Context) transport.Response {
-	v := n.peers.View()
-	ctx, cancel := context.WithTimeout(ctx, tellRingWithin)
-	defer cancel()
-	if !n.tenure.AwaitRunning(ctx) {
-		return transport.Response{Code: transport.Unavailable, Text: "writes from before the change of the ring are under way"}
-	}
-	return transport.Response{Value: []byte(fingerprintOf(v)), Version: n.clock.NowWrite(), Hit: true}
-}
-
-// checkFirstRelease fails if a member is of the first release, which would lose the flags of an
-// update. On a static list, only a new question tells that such a member was upgraded.
-func (n *Node) checkFirstRelease(ctx context.Context, v *peers.View) error {
-	for _, p := range v.Others {
-		if v.Static && p.IsFirstRelease.Load() {
-			_ = n.askOldMember(ctx, p) // without an answer, what is known stays
-		}
-		if p.IsFirstRelease.Load() || !v.Static && p.AuthVersion < authVersion {
-			return broadcast.ErrFirstRelease(p.Name)
-		}
-	}
-	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
+	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -54,6 +55,7 @@ type Group struct {
 	order     order.Group
 	local     order.Store
 	broadcast broadcast.Group
+	legacy    legacy.Group
 	handoff   handoff.Group
 	removals  removal.Group
 

@@ -14,6 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -210,16 +211,17 @@ func (g *Group) initWrites() {
 			}
 		},
 	}
+	g.legacy = legacy.Group{Group: &g.broadcast}
 	g.broadcast = broadcast.Group{
-		Node: &n.broadcast, Context: g.tasksCtx, Go: g.tasks.Go, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
-		Snapshot: &g.snapshot, RefusedUntil: n.refused.Load(),
+		Node: &n.broadcast, Context: g.tasksCtx, Tasks: &g.tasks, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
+		Snapshot: &g.snapshot, Everyone: g.legacy, RefusedUntil: n.refused.Load(),
 	}
 	g.removals.Init(&g.broadcast, &n.tasks, &n.log)
 	cluster := &owners{n, g.members, g.tenure}
 	g.order.Init(order.Config{
 		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.tasks.Go, Node: &n.order, Store: &g.local, Cluster: cluster,
 		SendAll: cluster.sendAll, Copies: &g.loans, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
-		Newest: g.loader.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.broadcast.WriteAtOld,
+		Newest: g.loader.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.legacy.WriteAtOld,
 	})
 }
 

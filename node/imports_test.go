@@ -51,12 +51,13 @@ var mayImport = map[string][]string{
 // innerImports lists the packages of this module that each package in node/internal imports itself.
 var innerImports = map[string]string{
 	"advertise": "task",
-	"broadcast": "flight handoff hlc lend lru order peers snapshot task tenure transport",
+	"broadcast": "flight handoff hlc lend lru order peers snapshot standing task tenure transport",
 	"copies":    "expiry flight hashring hlc lend lru order peers tenure transport",
 	"expiry":    "flight hlc lru",
 	"flight":    "cpu hlc lru",
 	"handoff":   "copies deadline expiry flight hlc lru peers store task tenure transport",
 	"inspect":   "broadcast copies flight lend lru peers store tenure",
+	"legacy":    "broadcast hlc membership order peers tenure transport",
 	"lend":      "pb task",
 	"load":      "expiry flight handoff hlc lru meter order origin peers snapshot store task tenure transport",
 	"machine":   "membership",

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -68,7 +69,7 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op order.Op) (end func(
 	if o.members.View().Term() != v.Term() {
 		err = notNow(tenure.ErrChanged.Error())
 	} else if !op.IsPlain() {
-		err = n.checkFirstRelease(ctx, v)
+		err = legacy.CheckUpdate(ctx, v)
 	}
 	if err != nil {
 		r.End()

@@ -11,6 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
@@ -92,8 +93,8 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	switch {
 	case !ok && r.Peer && r.Group == identityGroup:
 		return n.identify()
-	case !ok && r.Peer && r.Group == ringGroup:
-		return n.tellRing(ctx)
+	case !ok && r.Peer && r.Group == legacy.RingGroup:
+		return legacy.TellRing(ctx, n.peers.View(), &n.tenure, &n.clock)
 	case !ok && r.Peer && r.Group == tenureGroup:
 		return n.confirm(ctx, &r)
 	case !ok && r.Peer && r.Group == snapshot.RequestGroup:
@@ -357,7 +358,7 @@ func (g *Group) serveUpdate(ctx context.Context, r transport.Request) transport.
 		return transport.Response{Code: transport.BadRequest, Text: "the update has no id: give each update a random number that is not 0"}
 	}
 	if c.TTL = g.expiry.Life(c.TTL); r.Peer {
-		return g.broadcast.ServeOldUpdate(ctx, &r)
+		return g.legacy.ServeOldUpdate(ctx, &r)
 	}
 	return g.order.ServeUpdate(ctx, &r, func() transport.Response {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.loadTimeout())
@@ -389,6 +390,8 @@ func (g *Group) servePeer(ctx context.Context, r transport.Request) transport.Re
 		return g.serveGet(ctx, g.space.Hash(r.Key), r)
 	case r.Op == transport.Update:
 		return g.serveUpdate(ctx, r)
+	case r.Version == 0:
+		return g.legacy.ServeUnordered(ctx, r)
 	}
 	return g.broadcast.Serve(ctx, r)
 }

@@ -61,13 +61,6 @@ func (n *Node) awaitRing(ctx context.Context, limit time.Time) {
 // dropPoll is how often a member off the ring checks whether it has handed over everything.
 const dropPoll = 100 * time.Millisecond
 
-// onReachChange is called when this node has left the ring, or is back on it.
-func (n *Node) onReachChange(offRing bool) {
-	if n.standing.SetOffRing(offRing); offRing {
-		n.tasks.Go(n.dropOffRing)
-	}
-}
-
 // dropOffRing drops what this node holds once it is handed over, unless the node is back on the
 // ring by then.
 func (n *Node) dropOffRing() {

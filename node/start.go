@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -102,7 +103,7 @@ func newNode(cfg Config) (*Node, error) {
 	n.handoff.Init()
 	n.order.Init()
 	n.initTenure()
-	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, IsSealed: n.standing.IsSealed, IsOffRing: n.standing.IsOffRing}
+	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, Standing: &n.standing}
 	n.snapshots.Init(snapshot.Config{
 		Dir: cfg.SnapshotDir, Cluster: cfg.Cluster, MaxAge: min(cfg.SnapshotMaxAge, expiry.MaxLife),
 		Context: n.ctx, Tasks: &n.tasks, Logger: n.log, Clock: &n.clock, Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff,
@@ -152,29 +153,25 @@ func (n *Node) initTenure() {
 func (n *Node) initPeers() {
 	n.peers.Init(peers.Config{
 		Self:    peers.Member{Name: n.name, HTTPAddr: n.httpAddr, Zone: n.cfg.Zone, Weight: n.cfg.Weight},
-		Context: n.ctx, Go: n.tasks.Go, Clock: &n.clock, Logger: n.log,
+		Context: n.ctx, Tasks: &n.tasks, Clock: &n.clock, Logger: n.log,
 		Connect:    n.newClient,
 		Patience:   func() time.Duration { return n.cluster.Patience() },
 		Lags:       n.lags,
 		OnChange:   n.onViewChange,
-		OnReach:    n.onReachChange,
 		OnUp:       n.handoff.PeerAnswers,
 		Groupcache: n.cfg.GroupcacheCompat,
 	})
 }
 
-// newClient returns a client for a member. Only a member that is set by hand may be a server of
-// groupcache.
+// newClient returns a client for a member.
 func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transport.Client {
 	cfg := transport.ClientConfig{
 		Addr: m.HTTPAddr, TLS: n.cfg.TLS, TLSNow: n.certs.Source(), Dial: n.cfg.machine.Dial,
 		BasePath:         n.cfg.BasePath,
 		MayUsePrefix:     n.cfg.Listener != nil, // else the member may not reach this node in turn
-		GroupcacheCompat: n.cfg.GroupcacheCompat && static, Unsigned: as.AuthVersion < authVersion && !static,
+		GroupcacheCompat: n.cfg.GroupcacheCompat, Member: m.Name, Process: as.Gossiped,
 	}
-	if as.AuthVersion >= authVersion {
-		cfg.Member, cfg.Process = m.Name, as.Gossiped
-	}
+	legacy.Adapt(&cfg, as, static)
 	client := transport.NewClient(cfg)
 	n.keys.Load().GiveHTTP(client)
 	return client
@@ -190,6 +187,9 @@ func (n *Node) onViewChange(v *peers.View) {
 	n.snapshots.SetView(uint64(view.Self.ID), v) // first: it must know each member that may be confirmed
 	n.tenure.SetView(view)
 	n.handoff.ViewChanged()
+	if n.standing.SetOffRing(v.OffRing) {
+		n.tasks.Go(n.dropOffRing)
+	}
 }
 
 // listenForClients opens the port for clients from outside the cluster, if Config.ClientListen is

@@ -14,35 +14,66 @@ import (
 //   - Members that may have strays, and members that leave: see tenure.Audience.
 //   - Members that have held the key, and failed lately.
 //
-// Rings may differ. So a member that gets a write passes it on, as a removal: see passOnTo.
+// Rings may differ. So a member that gets a write passes it on, as a removal: see PassOn.
 
-// askedHolders is how many members a fetch asks at least. In a broadcast, they hear of a write
-// before all others.
-const askedHolders = 2
+// AskedHolders is how many members a fetch asks at least.
+const AskedHolders = 2
+
+// An Audience says who hears of the writes of the keys with a hash. This file has the one of current
+// members, and package legacy the one of a cluster that broadcasts.
+type Audience interface {
+	// HasOthers reports whether any other member must be told.
+	HasOthers(v *peers.View, hash uint64) bool
+
+	// First returns how many members get a write in the order of the ring, the owner included.
+	First(v *peers.View, hash uint64) int
+
+	// Others returns the members that must forget the keys, unless they have taken the write as
+	// holders. A holder that leaves takes no value, and still has the old one.
+	Others(v *peers.View, hash uint64) []*peers.Peer
+
+	// Lasting returns those of the Others whose entries do not soon expire by themselves.
+	Lasting(v *peers.View, hash uint64) []*peers.Peer
+
+	// Late returns the members that v lacks, and that must forget the keys after all others.
+	Late(v *peers.View) []*peers.Peer
+
+	// PassOn returns to whom a member passes on a write, and who may get its value. held says
+	// whether the member may have had an entry, and first whether the write was news to it.
+	PassOn(v *peers.View, hash uint64, held, first bool) (members, withValue []*peers.Peer)
+}
+
+func (g *Group) audience(v *peers.View) Audience {
+	if v.Broadcasts() {
+		return g.Everyone
+	}
+	return Concerned{g}
+}
 
 // MustTell reports whether Tell has anything to do for a write of the keys with hash.
 func (g *Group) MustTell(hash uint64) bool {
 	v := g.view()
-	if v.Broadcasts() || v.IsAlone() {
-		return !v.IsAlone()
-	}
-	return !v.Owns(hash) || g.Handoff.IsLeaving() || g.firstToTell(v, hash) > 1 ||
+	return !v.IsAlone() && g.audience(v).HasOthers(v, hash)
+}
+
+// Concerned is the Audience among current members.
+type Concerned struct{ *Group }
+
+func (g Concerned) HasOthers(v *peers.View, hash uint64) bool {
+	return !v.Owns(hash) || g.Handoff.IsLeaving() || g.First(v, hash) > 1 ||
 		len(g.Tenure.Audience().Strays)+len(v.Leaving())+len(g.failedToTell(v, hash)) > 0
 }
 
-// firstToTell returns how many members get a write in the order of the ring, the owner included.
-func (g *Group) firstToTell(v *peers.View, hash uint64) int {
+func (g Concerned) First(v *peers.View, hash uint64) int {
 	most := v.MostReplicas(g.Cache.Replicas)
-	if most < askedHolders && (v.Broadcasts() || g.Tenure.Audience().NeedsSecondLog(hash)) {
-		return askedHolders
+	if most < AskedHolders && g.Tenure.Audience().NeedsSecondLog(hash) {
+		return AskedHolders
 	}
 	return most
 }
 
-// others returns the members that must forget the keys with hash, unless they have taken the write
-// as holders. A holder that leaves takes no value, and still has the old one.
-func (g *Group) others(v *peers.View, hash uint64) []*peers.Peer {
-	if v.Broadcasts() || v.HasUnknownReplicas(g.Cache.Replicas) {
+func (g Concerned) Others(v *peers.View, hash uint64) []*peers.Peer {
+	if v.HasUnknownReplicas(g.Cache.Replicas) {
 		return v.Everyone()
 	}
 	others := v.First(hash, v.MostReplicas(g.Cache.Replicas))
@@ -54,6 +85,10 @@ func (g *Group) others(v *peers.View, hash uint64) []*peers.Peer {
 	return others
 }
 
+func (g Concerned) Lasting(v *peers.View, hash uint64) []*peers.Peer { return g.Others(v, hash) }
+
+func (Concerned) Late(*peers.View) []*peers.Peer { return nil }
+
 // withStrays returns the members that may have strays of this member's keys.
 func (g *Group) withStrays(v *peers.View) (members []*peers.Peer) {
 	for _, name := range append(g.Log.Unaware(), g.Tenure.Audience().Strays...) {
@@ -64,29 +99,24 @@ func (g *Group) withStrays(v *peers.View) (members []*peers.Peer) {
 	return members
 }
 
-// failedToTell returns the members that failed lately, and may have an entry of the keys with hash.
-func (g *Group) failedToTell(v *peers.View, hash uint64) []*peers.Failed {
-	return slices.DeleteFunc(v.RecentlyFailed(), func(p *peers.Failed) bool { return !v.MayHold(hash, p, g.Cache.Replicas) })
-}
-
-// passOnTo returns to whom this member passes on a write that it has got from the owner, or for the
-// first time. held says whether it may have had an entry of the key.
+// PassOn passes on a write that is no news too: a log may have brought it, which passes nothing on.
 //
 // A member that is new may have pushed a replica out, and only these two may know that. Until
 // the others have answered it, it does not know their replicas. A member that hands entries over
 // may have sent the old value to a holder that the owner does not know.
-func (g *Group) passOnTo(v *peers.View, r *transport.Request, held bool) (members []*peers.Peer) {
-	if !v.Lends() || !isOfOneKey(r) {
-		return v.RecentJoiners()
-	}
-	hash := g.Store.Hash(r.Key)
+func (g Concerned) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
 	if held && !v.Holds(hash, g.Cache.Replicas) || g.Cache.IsHandingOver() {
 		members = peers.Without(v.Holders(hash, g.Cache.Replicas), []*peers.Peer{nil})
 	}
 	if v.Holds(hash, v.MostReplicas(g.Cache.Replicas)) || g.Tenure.IsJoining() || len(g.Log.Unaware()) > 0 {
 		members = append(members, peers.Without(g.withStrays(v), members)...)
 	}
-	return members
+	return members, nil
+}
+
+// failedToTell returns the members that failed lately, and may have an entry of the keys with hash.
+func (g *Group) failedToTell(v *peers.View, hash uint64) []*peers.Failed {
+	return slices.DeleteFunc(v.RecentlyFailed(), func(p *peers.Failed) bool { return !v.MayHold(hash, p, g.Cache.Replicas) })
 }
 
 func isOfOneKey(r *transport.Request) bool { return r.Op == transport.Set || r.Op == transport.Remove }

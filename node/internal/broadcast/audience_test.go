@@ -97,7 +97,7 @@ func TestAllAreToldUntilAWhileAfterTheLastOldMember(t *testing.T) {
 		m.seesOldMember()
 		m.tells(m.set(key))
 		m.hasSent("b:remove c:set d:remove e:remove")
-		m.peers['e'].Protocol = peers.Protocol
+		m.peers['e'].Protocol = uint32(peers.Current)
 		m.sees(everyone)
 		m.tells(m.set(key))
 		m.hasSent("b:remove c:set d:remove e:remove")

@@ -4,18 +4,8 @@
 // sends the write to the members that may have an entry of the key: see audience.go. Only a removal
 // of many keys goes to all members: see purge.go.
 //
-// So does each write while the cluster has members of earlier releases, or a static list. These
-// rules then take care of the members that the owner does not know:
-//
-//   - A member that has just joined is not known to all. So each member that gets a write for the
-//     first time forwards it, before it replies, to the members that it met lately: see forward.
-//   - A member that joins and is not known to all stores nothing.
-//   - A member that seems to be dead may still serve its own callers. So it is sent writes as well:
-//     see notifyFailed.
-//   - A member that has left need not get the write: see hasLeft.
-//   - Any other member that misses a write gets it later, from a log: see missed.go.
-//
-// Members of earlier releases have no order of writes. old.go has the rules for them.
+// A member that misses a write gets it later, from a log: see missed.go. Package legacy has the
+// rules for clusters with members of earlier releases, or a static list.
 package broadcast
 
 import (
@@ -29,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -36,12 +27,10 @@ import (
 
 // Node is what the groups of a member share. Its exported fields must be set.
 type Node struct {
-	Peers   *peers.Set
-	Tenure  *tenure.Node
-	Handoff *handoff.Manager
-
-	IsSealed  func() bool // the member has left, and stores nothing any more
-	IsOffRing func() bool // others do not see the member on the ring
+	Peers    *peers.Set
+	Tenure   *tenure.Node
+	Handoff  *handoff.Manager
+	Standing *standing.Node
 
 	// These are apart, so that many removals of single keys do not push out a purge.
 	refusedKeys, refusedPrefixes refusals
@@ -51,14 +40,15 @@ type Node struct {
 // later. Its methods may be called concurrently.
 type Group struct {
 	*Node
-	Context  context.Context   // ends when the group is closed
-	Go       func(func()) bool // runs a function in a goroutine; false if the group is closed
-	Cache    *handoff.Group    // its name, settings and members
+	Context  context.Context // ends when the group is closed
+	Tasks    *task.Group
+	Cache    *handoff.Group // its name, settings and members
 	Store    *order.Store
 	Order    *order.Group
 	Log      *tenure.Group
 	Snapshot *snapshot.Group
 	Loans    *lend.Group
+	Everyone Audience // while the view broadcasts
 
 	// RefusedUntil is a version above those of the writes that came before the member had the
 	// group. An earlier write may arrive after them, and nothing here shows that it was replaced.
@@ -84,7 +74,7 @@ func (g *Group) Tell(ctx context.Context, applied transport.Request) (newest uin
 	v, hash := g.view(), g.Store.Hash(applied.Key)
 	kept := applied.Op != transport.Set || g.place(ctx, hash, applied.Key) == nil
 	holders := g.tellHolders(ctx, v, hash, applied)
-	newest, err = g.tellOthers(ctx, v, peers.Without(g.others(v, hash), holders.told), applied)
+	newest, err = g.tellOthers(ctx, v, peers.Without(g.audience(v).Others(v, hash), holders.told), applied)
 	if !kept && holders.holding == 0 {
 		err = order.Merge(err, &order.UnreachableError{Err: errors.New("nobody keeps the key: all who held it have left")})
 	}
@@ -106,7 +96,7 @@ type toldHolders struct {
 // not have the group.
 func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, applied transport.Request) toldHolders {
 	result := toldHolders{told: []*peers.Peer{nil}}
-	holders := v.First(hash, g.firstToTell(v, hash))
+	holders := v.First(hash, g.audience(v).First(v, hash))
 	for i := 0; i < len(holders); i++ {
 		var version uint64
 		var err error
@@ -115,7 +105,7 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 			continue
 		case p == nil:
 		case result.holding < v.ReplicasOf(p, g.Cache.Replicas):
-			version, err = g.sendOrRemove(ctx, p, applied)
+			version, err = g.SendOrRemove(ctx, p, applied)
 		default:
 			version, err = g.sendToOther(ctx, v, p, applied)
 		}
@@ -123,7 +113,7 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 		switch {
 		case errors.Is(err, errNoGroup): // the view may not show that: it ignores replies that may be old
 			holders, err = v.First(hash, len(holders)+1), nil
-		case errors.Is(err, errLeft):
+		case errors.Is(err, ErrLeft):
 			continue
 		case err == nil || version > 0: // it may have the write, and not have reached all joiners
 			result.holding++
@@ -133,21 +123,21 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 	return result
 }
 
-// tellOthers makes members forget a key, and those that failed lately too. In a broadcast, so do
-// members that joined after v. It returns the highest version in a reply.
+// tellOthers makes members forget a key, and those that failed lately too. It returns the highest
+// version in a reply.
 func (g *Group) tellOthers(ctx context.Context, v *peers.View, others []*peers.Peer, applied transport.Request) (newest uint64, err error) {
 	newest, err = sendEach(others, func(p *peers.Peer) (uint64, error) { return g.sendToOther(ctx, v, p, applied) })
-	if g.notifyFailed(ctx, applied); !g.view().Broadcasts() {
+	g.notifyFailed(ctx, applied)
+	late := g.audience(g.view()).Late(v)
+	if len(late) == 0 {
 		return newest, err
 	}
-	// A new member may have fetched the key from one that did not have the write yet. It must not
-	// get the value: a later write may have ended before it joined, and it would not know.
-	newer, missed := sendEach(g.joinedSince(v), func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, removalFor(&applied)) })
+	newer, missed := sendEach(late, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, removalFor(&applied)) })
 	return max(newest, newer), order.Merge(err, missed)
 }
 
-// joinedSince returns the members that a view does not have.
-func (g *Group) joinedSince(v *peers.View) []*peers.Peer {
+// JoinedSince returns the members that a view does not have.
+func (g *Group) JoinedSince(v *peers.View) []*peers.Peer {
 	if later := g.view(); later != v {
 		return peers.Without(slices.Clone(later.Others), v.Others)
 	}
@@ -164,7 +154,7 @@ func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, a
 	if applied.Op == transport.Set && !g.Cache.HasOrigin && time.Now().Before(v.WarmUntil()) &&
 		v.HeldBefore(g.Store.Hash(applied.Key), p, g.Cache.Replicas) {
 		applied.CachedOnly = true
-		return g.sendOrRemove(ctx, p, applied)
+		return g.SendOrRemove(ctx, p, applied)
 	}
 	return g.send(ctx, p, removalFor(&applied))
 }
@@ -186,7 +176,7 @@ func (g *Group) notifyFailed(ctx context.Context, r transport.Request) {
 			write = removalFor(&r)
 		}
 		p.Notify(ctx, func(ctx context.Context) error {
-			_, err := g.sendOrRemove(ctx, p.Peer, write)
+			_, err := g.SendOrRemove(ctx, p.Peer, write)
 			return err
 		})
 	})
@@ -194,13 +184,13 @@ func (g *Group) notifyFailed(ctx context.Context, r transport.Request) {
 
 // place makes sure that a value is kept that was just Set here. If this member is leaving, it may
 // have handed over its entries already, so place sends the value to its next owners. If this member
-// does not hold the key, the value is handed over in the background. errLeft means that nobody
+// does not hold the key, the value is handed over in the background. ErrLeft means that nobody
 // keeps the value.
 func (g *Group) place(ctx context.Context, hash uint64, key string) error {
 	switch v := g.view(); {
-	case g.IsSealed() || g.Handoff.IsLeaving() && len(v.Others) > 0:
+	case g.Standing.IsSealed() || g.Handoff.IsLeaving() && len(v.Others) > 0:
 		if !g.Handoff.Replicate(ctx, g.Cache, hash, key) {
-			return errLeft
+			return ErrLeft
 		}
 	case !v.Holds(hash, g.Cache.Replicas):
 		g.Handoff.Misplaced(g.Cache, hash, key)

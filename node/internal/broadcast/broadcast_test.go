@@ -14,6 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -75,12 +76,12 @@ func nothing()            {}
 func spawn(f func()) bool { go f(); return true }
 
 func (m *member) initNode(host membership.Network) {
-	m.Node = &broadcast.Node{Peers: new(peers.Set), Tenure: m.tenures['a'], Handoff: new(handoff.Manager), IsSealed: no, IsOffRing: no}
+	m.Node = &broadcast.Node{Peers: new(peers.Set), Tenure: m.tenures['a'], Handoff: new(handoff.Manager), Standing: new(standing.Node)}
 	m.Handoff.Init()
 	m.Peers.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: m.t.Context(), Go: spawn, Clock: &m.clock, Connect: peerstest.Connect(host),
+		Self: peers.Member{Name: "a", Weight: 1}, Context: m.t.Context(), Tasks: new(task.Group), Clock: &m.clock, Connect: peerstest.Connect(host),
 		Patience: func() time.Duration { return time.Second }, Lags: no,
-		OnChange: m.noteView, OnReach: func(bool) {}, OnUp: nothing,
+		OnChange: m.noteView, OnUp: nothing,
 	})
 	m.t.Cleanup(m.Peers.Close)
 }
@@ -91,7 +92,7 @@ func (m *member) initGroup(replicas int) {
 		m.t.Fatal(err)
 	}
 	flights, leases := new(flight.Table), new(lend.Node)
-	m.Context, m.Go, m.Order = m.t.Context(), spawn, new(order.Group)
+	m.Context, m.Tasks, m.Order = m.t.Context(), new(task.Group), new(order.Group)
 	flights.Init(flight.Config{Context: m.Context, Go: spawn, Clock: &m.clock, Store: cache, Hash: peerstest.Space.Hash})
 	leases.Init(lend.Config{Context: m.Context, Go: spawn})
 	m.Loans = leases.NewGroup(lend.GroupConfig{Name: "g"})
@@ -107,6 +108,7 @@ func (m *member) initGroup(replicas int) {
 		Cache: cache, Name: "g", Space: peerstest.Space, Flights: flights, Replicas: replicas, HasOrigin: true,
 		Members: m.Peers.NewGroup(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, Standing: new(standing.Node),
 	}}
+	m.Everyone = legacy.Group{Group: &m.Group}
 	m.Snapshot = &snapshot.Group{Node: new(snapshot.Node)}
 	m.Cache.Init()
 	m.Cache.Members.Open()

@@ -1,9 +1,6 @@
 package broadcast
 
-import (
-	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/transport"
-)
+import "github.com/p2pcache/p2pcache/node/internal/peers"
 
 // These methods are for package inspect. They change nothing.
 
@@ -14,13 +11,13 @@ func (g *Group) WouldTell(hash uint64, has func(member string) bool) []string {
 		return nil
 	}
 	v := g.view()
-	told := v.First(hash, g.firstToTell(v, hash))
+	told := v.First(hash, g.audience(v).First(v, hash))
 	for i := 0; i < len(told); i++ {
 		if told[i] != nil && !has(told[i].Name) {
 			told = v.First(hash, len(told)+1)
 		}
 	}
-	told = append(told, g.others(v, hash)...)
+	told = append(told, g.audience(v).Others(v, hash)...)
 	for _, p := range g.failedToTell(v, hash) {
 		told = append(told, p.Peer)
 	}
@@ -30,7 +27,9 @@ func (g *Group) WouldTell(hash uint64, has func(member string) bool) []string {
 // WouldPassOn returns the names of the members to which this one would pass on a write of a key.
 func (g *Group) WouldPassOn(key string) []string {
 	_, held := g.Store.Cache.Peek(key)
-	return namesOf(g.passOnTo(g.view(), &transport.Request{Op: transport.Remove, Key: key}, held))
+	v := g.view()
+	members, _ := g.audience(v).PassOn(v, g.Store.Hash(key), held, true)
+	return namesOf(members)
 }
 
 func namesOf(members []*peers.Peer) (names []string) {

@@ -49,11 +49,7 @@ func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loade
 // silent member counts only if this one may have held the key.
 func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, removal *transport.Request) bool {
 	v := g.view()
-	members := v.Holders(hash, g.Cache.Replicas) // in a broadcast, the others' copies soon expire
-	if !v.Broadcasts() {
-		members = g.others(v, hash)
-	}
-	members = peers.Without(members, []*peers.Peer{nil})
+	members := peers.Without(g.audience(v).Lasting(v, hash), []*peers.Peer{nil})
 	ctx, cancel := context.WithTimeout(ctx, outdatedPatience)
 	defer cancel()
 	var found, silent atomic.Bool
@@ -82,10 +78,10 @@ func (g *Group) tellOutdated(ctx context.Context, hash uint64, removal transport
 		ctx, cancel := context.WithTimeout(g.Context, order.TellTimeout)
 		defer cancel()
 		v := g.view()
-		members := peers.Without(g.others(v, hash), []*peers.Peer{nil})
+		members := peers.Without(g.audience(v).Others(v, hash), []*peers.Peer{nil})
 		_, _ = g.tellOthers(ctx, v, members, removal) // a member that has missed it gets it from the log
 	}
-	if !g.Go(tell) {
+	if !g.Tasks.Go(tell) {
 		return
 	}
 	select {

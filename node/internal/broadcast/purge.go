@@ -55,7 +55,7 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 		defer cancel()
 		run(ctx)
 	}
-	if g.view().IsAlone() || !g.Go(detached) {
+	if g.view().IsAlone() || !g.Tasks.Go(detached) {
 		run(ctx)
 	}
 	return r, nil
@@ -109,7 +109,7 @@ func (g *Group) LogRemoval(key string, version uint64, missed []string) bool {
 
 // hasReadableLog reports whether other members can ask this one for the writes that they missed.
 func (g *Group) hasReadableLog() bool {
-	return g.Context.Err() == nil && !g.IsSealed() && !g.IsOffRing()
+	return g.Context.Err() == nil && !g.Standing.IsSealed() && !g.Standing.IsOffRing()
 }
 
 // removeAll has all members hold back the writes of the keys, and then sends them the removal: see
@@ -133,7 +133,7 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, e
 		}
 		return version, err
 	})
-	rest := g.joinedSince(v)
+	rest := g.JoinedSince(v)
 	if again > 0 {
 		r.Version, rest = max(r.Version, again), g.view().Everyone()
 	}

@@ -14,12 +14,12 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// errLeft means that a member has left, or takes no values any more. A member drops everything that
+// ErrLeft means that a member has left, or takes no values any more. A member drops everything that
 // it holds before the others hear that it has left. So a write need not reach it.
-var errLeft = &order.Refusal{Code: transport.Unavailable, Text: "this member has left"}
+var ErrLeft = &order.Refusal{Code: transport.Unavailable, Text: "this member has left"}
 
 // errNoGroup means that a member does not have the group, and so needs the write just as little.
-var errNoGroup = fmt.Errorf("%w, or lacks the group", errLeft)
+var errNoGroup = fmt.Errorf("%w, or lacks the group", ErrLeft)
 
 // leftTimeout is how long a writer waits for a member to leave that has announced it and does not
 // answer.
@@ -34,18 +34,18 @@ func removalFor(write *transport.Request) transport.Request {
 func sendEach(members []*peers.Peer, send func(*peers.Peer) (uint64, error)) (newest uint64, err error) {
 	versions, errs := make([]uint64, len(members)), make([]error, len(members))
 	task.Each(len(members), func(i int) {
-		if versions[i], errs[i] = send(members[i]); errors.Is(errs[i], errLeft) {
+		if versions[i], errs[i] = send(members[i]); errors.Is(errs[i], ErrLeft) {
 			errs[i] = nil
 		}
 	})
 	return slices.Max(append(versions, 0)), order.Merge(errs...)
 }
 
-// sendOrRemove is send for a write of one key. If the member refuses the value of a Set, it forgets
+// SendOrRemove is send for a write of one key. If the member refuses the value of a Set, it forgets
 // what is older.
-func (g *Group) sendOrRemove(ctx context.Context, p *peers.Peer, write transport.Request) (uint64, error) {
+func (g *Group) SendOrRemove(ctx context.Context, p *peers.Peer, write transport.Request) (uint64, error) {
 	version, err := g.send(ctx, p, write)
-	if _, refused := errors.AsType[*order.Refusal](err); refused && !errors.Is(err, errLeft) && write.Op == transport.Set {
+	if _, refused := errors.AsType[*order.Refusal](err); refused && !errors.Is(err, ErrLeft) && write.Op == transport.Set {
 		return g.send(ctx, p, removalFor(&write))
 	}
 	return version, err
@@ -55,7 +55,7 @@ func (g *Group) sendOrRemove(ctx context.Context, p *peers.Peer, write transport
 // newer one that the member knows. It fails with an *order.UnreachableError or an *order.Refusal.
 func (g *Group) send(ctx context.Context, p *peers.Peer, r transport.Request) (uint64, error) {
 	if p == nil {
-		version, _, err := g.apply(ctx, &r)
+		version, _, err := g.Apply(ctx, &r)
 		return version, err
 	}
 	version, err := g.sendToPeer(ctx, p, r)
@@ -69,7 +69,7 @@ func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, r transport.Reque
 	resp, err := p.Do(ctx, &r)
 	switch {
 	case err != nil && ctx.Err() == nil && g.hasLeft(ctx, p):
-		return 0, errLeft
+		return 0, ErrLeft
 	case err != nil:
 		return 0, &order.UnreachableError{Members: []string{p.Name}, Err: err}
 	}
@@ -85,7 +85,7 @@ func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, r transport.Reque
 	case transport.Unavailable:
 		// It has left, or is not on the ring. It need not forget the key at once: it stores
 		// nothing, and hides what it holds.
-		return 0, errLeft
+		return 0, ErrLeft
 	case transport.BadRequest:
 		if r.Op == transport.RemovePrefix {
 			return g.removePrefixAtFirstRelease(ctx, p, r)
@@ -100,4 +100,20 @@ func (g *Group) hasLeft(ctx context.Context, p *peers.Peer) bool {
 	ctx, cancel := context.WithTimeout(ctx, leftTimeout)
 	defer cancel()
 	return g.Peers.HasLeft(ctx, p)
+}
+
+// removePrefixAtFirstRelease makes up for a removal by prefix at a member that does not know it.
+func (g *Group) removePrefixAtFirstRelease(ctx context.Context, p *peers.Peer, r transport.Request) (uint64, error) {
+	if !g.Cache.HasOrigin { // a purge would lose the only copies of other keys
+		return 0, ErrFirstRelease(p.Name)
+	}
+	r.Op, r.Key = transport.Purge, ""
+	return g.send(ctx, p, r)
+}
+
+// ErrFirstRelease returns the error for an operation that a member of the first release does not
+// know.
+func ErrFirstRelease(member string) error {
+	text := fmt.Sprintf("%v while %s is a member, which is of an earlier release", errors.ErrUnsupported, member)
+	return &order.Refusal{Code: transport.Unsupported, Text: text}
 }

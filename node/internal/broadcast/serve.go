@@ -11,13 +11,11 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Serve answers another member's Set, Remove, RemovePrefix or Purge.
+// Serve answers another member's Set, Remove, RemovePrefix or Purge. It must have a version.
 func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Response {
 	switch {
-	case r.Op == transport.Set && g.IsSealed():
-		return reply(0, errLeft)
-	case r.Version == 0:
-		return g.serveUnordered(ctx, r)
+	case r.Op == transport.Set && g.Standing.IsSealed():
+		return Reply(0, ErrLeft)
 	case r.Op == transport.Set && r.Sent > 0 && r.Version < g.RefusedUntil: // a hand-over brings it, if it is current
 		r = removalFor(&r)
 	case r.Op == transport.Set && !r.CachedOnly:
@@ -26,19 +24,17 @@ func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Respon
 		r = removalFor(&r)
 	}
 	_, held := g.Store.Cache.Peek(r.Key)
-	version, first, err := g.apply(ctx, &r)
+	version, first, err := g.Apply(ctx, &r)
 	switch {
 	case err != nil:
 	case first:
-		version, err = g.forward(ctx, r, version, held)
+		version, err = g.Forward(ctx, r, version, held, true)
 	case r.Sent > 0 && isOfOneKey(&r):
 		// The version may be from a member that has seen no write yet.
 		version = max(version, g.Store.Flights.MinVersion(g.Store.Hash(r.Key), r.Key))
-		if g.view().Lends() { // a log may have brought the write first, and that passes nothing on
-			version, err = g.forward(ctx, r, version, true)
-		}
+		version, err = g.Forward(ctx, r, version, true, false)
 	}
-	return reply(version, err)
+	return Reply(version, err)
 }
 
 // takeCopy stores a value that another member has sent as an entry of this member's own, unless
@@ -57,16 +53,16 @@ func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Re
 	if !g.Handoff.Accept(func() { g.Snapshot.Receive(hash, store) }) {
 		return transport.Response{Code: transport.Unavailable, Text: "this member is leaving"}
 	}
-	if v = g.view(); !v.Holds(hash, g.Cache.Replicas) {
+	if !g.view().Holds(hash, g.Cache.Replicas) {
 		g.Handoff.Misplaced(g.Cache, hash, r.Key)
 	}
 	if err == nil && g.Store.Flights.State(hash, r.Key) != before {
 		err = g.revoke(ctx, r.Key)
 	}
-	if err == nil && isWrite && v.Lends() {
-		_, err = g.forward(ctx, removalFor(r), r.Version, true)
+	if err == nil && isWrite {
+		_, err = g.Forward(ctx, removalFor(r), r.Version, true, false)
 	}
-	return reply(r.Version, err)
+	return Reply(r.Version, err)
 }
 
 // revoke revokes the copies of a key that another member has written. This member may have lent the
@@ -78,9 +74,9 @@ func (g *Group) revoke(ctx context.Context, key string) error {
 	return nil
 }
 
-// apply makes a write on this member alone. It returns the version of the write, or a newer one,
+// Apply makes a write on this member alone. It returns the version of the write, or a newer one,
 // and whether this member sees the write for the first time.
-func (g *Group) apply(ctx context.Context, r *transport.Request) (version uint64, first bool, err error) {
+func (g *Group) Apply(ctx context.Context, r *transport.Request) (version uint64, first bool, err error) {
 	switch hash := g.Store.Hash(r.Key); r.Op {
 	case transport.Set:
 		if version, first, err = g.Store.Set(hash, r); err == nil {
@@ -105,29 +101,30 @@ func (g *Group) apply(ctx context.Context, r *transport.Request) (version uint64
 	return version, first, err
 }
 
-// forward sends a write that this member has applied to members that its owner may not know: see
-// passOnTo. In a broadcast, holders of the key get the value of a Set too. If they only forgot the
-// old value, they would have none until the owner sends it, or for ever if the owner does not know
-// them yet. forward returns the highest of version and those in the replies.
-func (g *Group) forward(ctx context.Context, r transport.Request, version uint64, held bool) (uint64, error) {
-	v := g.view()
-	unknown := g.passOnTo(v, &r, held)
+// Forward sends a write that this member has applied to members that its owner may not know: see
+// Audience.PassOn. It returns the highest of version and those in the replies.
+func (g *Group) Forward(ctx context.Context, r transport.Request, version uint64, held, first bool) (uint64, error) {
+	var unknown, withValue []*peers.Peer
+	if v := g.view(); isOfOneKey(&r) {
+		unknown, withValue = g.audience(v).PassOn(v, g.Store.Hash(r.Key), held, first)
+	} else {
+		unknown = v.RecentJoiners()
+	}
 	if len(unknown) == 0 {
 		return version, nil
 	}
 	r.At, r.Sent, r.CachedOnly = time.Time{}, 0, false // they are about the peer's request
-	holders := v.Holders(g.Store.Hash(r.Key), g.Cache.Replicas)
 	newest, err := sendEach(unknown, func(p *peers.Peer) (uint64, error) {
-		if r.Op == transport.Set && (v.Lends() || !slices.Contains(holders, p)) {
+		if r.Op == transport.Set && !slices.Contains(withValue, p) {
 			return g.send(ctx, p, removalFor(&r))
 		}
-		return g.sendOrRemove(ctx, p, r)
+		return g.SendOrRemove(ctx, p, r)
 	})
 	return max(newest, version), err
 }
 
-// reply returns the reply to another member's write.
-func reply(version uint64, err error) transport.Response {
+// Reply returns the reply to another member's write.
+func Reply(version uint64, err error) transport.Response {
 	resp := transport.Response{Version: version}
 	var missed *order.UnreachableError
 	var refused *order.Refusal

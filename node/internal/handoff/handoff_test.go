@@ -96,9 +96,9 @@ func (m *member) start(host membership.Network) {
 	g.Tenure = m.tenures['a']
 	m.Init()
 	m.set.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Go: spawn, Clock: g.Clock, Connect: peerstest.Connect(host),
+		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Tasks: new(task.Group), Clock: g.Clock, Connect: peerstest.Connect(host),
 		Patience: func() time.Duration { return time.Second }, Lags: no,
-		OnChange: m.noteView, OnReach: func(bool) {}, OnUp: nothing,
+		OnChange: m.noteView, OnUp: nothing,
 	})
 	m.t.Cleanup(m.set.Close)
 	g.Members = m.set.NewGroup(ctx, g.Name, g.Replicas, nothing)

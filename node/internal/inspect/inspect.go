@@ -67,7 +67,7 @@ func (g Group) copyOf(key string, e *lru.Entry) (kind Entry, lender uint64) {
 // Orders reports whether the member would order a write of a key now.
 func (g Group) Orders(key string) bool {
 	b := g.Broadcast
-	return b.Context.Err() == nil && !b.IsSealed() && !b.IsOffRing() && !b.Handoff.IsLeaving() && g.view().Ring.Len() > 0 &&
+	return b.Context.Err() == nil && !b.Standing.IsSealed() && !b.Standing.IsOffRing() && !b.Handoff.IsLeaving() && g.view().Ring.Len() > 0 &&
 		g.Store.Loans.ActsAsOwner(g.hash(key))
 }
 

@@ -52,12 +52,6 @@ func (v *View) RecentlyFailed() []*Failed {
 	return slices.DeleteFunc(slices.Clone(v.failed), func(p *Failed) bool { return now.After(p.until) })
 }
 
-// MayHold reports whether a member that has failed may still take itself for a holder of the keys
-// with hash. If this node is alone on its ring, that member may be alone on its own.
-func (v *View) MayHold(hash uint64, p *Failed, replicas int) bool {
-	return v.Broadcasts() || len(v.Others) == 0 || v.HeldBefore(hash, p.Peer, replicas)
-}
-
 // IsAlone reports whether no other member is to be told of writes.
 func (v *View) IsAlone() bool { return len(v.Others) == 0 && len(v.RecentlyFailed()) == 0 }
 
@@ -73,13 +67,13 @@ func (p *Failed) Notify(ctx context.Context, send func(context.Context) error) {
 			defer p.notifying.Add(-1)
 			p.notify(send)
 		}
-		if p.notifying.Add(1) > maxNotifying || !p.set.cfg.Go(notify) {
+		if p.notifying.Add(1) > maxNotifying || !p.set.cfg.Tasks.Go(notify) {
 			p.notifying.Add(-1)
 		}
 		return
 	}
 	sent := make(chan struct{})
-	if !p.set.cfg.Go(func() { defer close(sent); p.notify(send) }) {
+	if !p.set.cfg.Tasks.Go(func() { defer close(sent); p.notify(send) }) {
 		return
 	}
 	select {
@@ -100,20 +94,18 @@ func (p *Failed) notify(send func(context.Context) error) {
 }
 
 // failedLocked returns the members that have failed: those that were in the old view, or had failed
-// before, and are not among the members now. It closes the clients of the others that had failed
-// before.
-func (s *Set) failedLocked(old *View, members map[string]*Peer) []*Failed {
+// before, and are not in v. It closes the clients of the others that had failed before.
+func (s *Set) failedLocked(old, v *View) []*Failed {
 	var failed []*Failed
 	for _, p := range old.Others {
-		if members[p.Name] == nil && !p.draining.Load() {
+		if v.Find(p.Name) == nil && !p.draining.Load() {
 			lost := s.newFailedLocked(p.Member, p.Process, time.Now().Add(FailedFor))
 			lost.WasMember = true
-			s.explainLocked(lost)
 			failed = append(failed, lost)
 		}
 	}
 	for _, p := range old.failed {
-		if members[p.Name] == nil && time.Now().Before(p.until) {
+		if v.Find(p.Name) == nil && time.Now().Before(p.until) {
 			failed = append(failed, p)
 		} else {
 			s.deferred = append(s.deferred, p.close)
@@ -127,7 +119,7 @@ func (s *Set) failedLocked(old *View, members map[string]*Peer) []*Failed {
 // close it, may be days away.
 func (s *Set) newFailedLocked(m Member, as Process, until time.Time) *Failed {
 	p := s.newPeerLocked(m, as)
-	expiry := time.AfterFunc(time.Until(until), func() { s.cfg.Go(p.client.Close) })
+	expiry := time.AfterFunc(time.Until(until), func() { s.cfg.Tasks.Go(p.client.Close) })
 	return &Failed{Peer: p, until: until, expiry: expiry}
 }
 

@@ -157,7 +157,7 @@ func (g *Group) change(p *state, lacks bool, sent time.Time) bool {
 	g.changes++
 	g.updateLocked()
 	if lacks && !g.probing {
-		g.probing = g.set.cfg.Go(g.probe)
+		g.probing = g.set.cfg.Tasks.Go(g.probe)
 	}
 	return true
 }

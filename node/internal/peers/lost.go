@@ -38,19 +38,19 @@ type failure struct {
 	addr, reason string
 }
 
-// noteFailuresLocked remembers the members of the old view that have disappeared without leaving.
-// members are those that are still there, by name.
-func (s *Set) noteFailuresLocked(old *View, members map[string]*Peer) {
+// noteFailuresLocked remembers the members of the old view that have failed in v.
+func (s *Set) noteFailuresLocked(old, v *View) {
 	if s.failures == nil {
 		s.failures = make(map[string]failure)
 	}
-	for _, p := range old.Others {
-		if members[p.Name] == nil && !p.draining.Load() {
+	for _, p := range v.failed {
+		if p.WasMember && !slices.Contains(old.failed, p) {
 			s.failures[p.Name] = failure{p.boot, time.Now(), p.HTTPAddr, noAnswerFor(s.cfg.Patience())}
+			s.explainLocked(p)
 		}
 	}
-	for name := range members {
-		delete(s.failures, name)
+	for _, p := range v.Others {
+		delete(s.failures, p.Name)
 	}
 	if over := len(s.failures) - maxRemembered; over > 0 {
 		byAge := slices.SortedFunc(maps.Keys(s.failures), func(a, b string) int {
@@ -66,9 +66,6 @@ func (s *Set) noteFailuresLocked(old *View, members map[string]*Peer) {
 func (s *Set) Lost() []Lost {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.static {
-		return nil // nobody says whether these members have failed
-	}
 	here := make(map[string]bool, len(s.members)) // with those that others cannot reach
 	for _, m := range s.members {
 		here[m.Name] = true
@@ -104,11 +101,11 @@ func (s *Set) ForgetLost(name string) bool {
 //
 // A cluster that lags takes many live members for dead, and these requests would add to its load.
 func (s *Set) explainLocked(p *Failed) {
-	if s.static || s.cfg.Lags() {
+	if s.cfg.Lags() {
 		return
 	}
 	s.deferred = append(s.deferred, func() {
-		s.cfg.Go(func() {
+		s.cfg.Tasks.Go(func() {
 			ctx, cancel := context.WithTimeout(s.cfg.Context, NotifyTimeout)
 			defer cancel()
 			r := HeldRequest("", p.Name, 0)

@@ -46,9 +46,7 @@ type state struct {
 	// say that it lacks one of them.
 	hadGroups atomic.Pointer[time.Time]
 
-	// IsFirstRelease is set if the peer has turned out to be of the first release.
-	IsFirstRelease atomic.Bool
-
+	answered     atomic.Int32              // a Protocol: see Speaks
 	refusedStale atomic.Pointer[time.Time] // see RefusesStale
 
 	requests sync.Map                      // group name to *groupOutcomes
@@ -57,15 +55,15 @@ type state struct {
 
 // Process is what a member gossips about its process.
 type Process struct {
-	ID          uint64 // membership.Member.Process, or a hash of the name if there is none
-	Gossiped    uint64 // membership.Member.Process
-	AuthVersion uint32
-	Term        time.Duration // membership.Member.Term
-	boot        uint64        // differs at every start, and each time that the member enters the ring
+	ID       uint64        // membership.Member.Process, or a hash of the name if there is none
+	Gossiped uint64        // membership.Member.Process
+	Protocol Protocol      // of no meaning on a static list: see Speaks
+	Term     time.Duration // membership.Member.Term
+	boot     uint64        // differs at every start, and each time that the member enters the ring
 }
 
 func processOf(m membership.Member) Process {
-	return Process{cmp.Or(m.Process, xxhash.Sum64String(m.Name)+m.Boot), m.Process, m.AuthVersion, m.Term, m.Boot}
+	return Process{cmp.Or(m.Process, xxhash.Sum64String(m.Name)+m.Boot), m.Process, protocolOf(m), m.Term, m.Boot}
 }
 
 // Boot returns what tells the peer's process from others with its name. It is 0 in a static list.
@@ -200,10 +198,8 @@ func (p *state) note(r *transport.Request, resp *transport.Response, err error, 
 // that is no longer a member.
 func (p *Peer) Send(ctx context.Context, r transport.Request) (transport.Response, error) {
 	client := p.client
-	if now := p.set.View().Find(p.Name); now == nil || now.state != p.state {
-		p.set.mu.Lock()
-		client = p.set.cfg.Connect(p.Member, p.Process, p.set.static)
-		p.set.mu.Unlock()
+	if !p.set.View().has(p) {
+		client = p.set.connect(p.Member, p.Process)
 		defer client.Close()
 	}
 	resp, err := client.Do(ctx, r)
@@ -274,7 +270,7 @@ func (p *state) startCheck(why reason, group, key string) {
 	if why != isDown && (p.breaker.open.Load() || !p.checking[why].CompareAndSwap(false, true)) {
 		return
 	}
-	started := p.set.cfg.Go(func() {
+	started := p.set.cfg.Tasks.Go(func() {
 		defer p.checking[why].Store(false)
 		err := p.check(group, key, checkTimeouts[why])
 		switch {

@@ -15,14 +15,15 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
 // Config is what a Set needs of its node.
 type Config struct {
-	Self    Member            // the node, as long as it knows no other member
-	Context context.Context   // ends when the node is closed
-	Go      func(func()) bool // runs a function in a goroutine; false if the node is closed
+	Self    Member          // the node, as long as it knows no other member
+	Context context.Context // ends when the node is closed
+	Tasks   *task.Group
 	Clock   *hlc.Clock
 	Logger  zerolog.Logger
 
@@ -36,9 +37,8 @@ type Config struct {
 	// Lags reports whether this node or the others are short of processor time.
 	Lags func() bool
 
-	// The Set is locked while these are called, so they must not call it, nor block.
-	OnChange func(v *View)      // the view has changed
-	OnReach  func(offRing bool) // View.OffRing has changed
+	// OnChange is called with each new view. The Set is locked, so it must not call that, nor block.
+	OnChange func(v *View)
 
 	// Groupcache says that members of a static list may run golang/groupcache.
 	Groupcache bool
@@ -58,7 +58,6 @@ type Set struct {
 
 	mu sync.Mutex // guards following
 
-	peers   map[peerID]*Peer    // of the view
 	version uint64              // of the newest snapshot
 	static  bool                // SetStatic was called: snapshots do not count any more
 	members []membership.Member // of the view
@@ -99,12 +98,6 @@ func (s *Set) unlock() {
 	}
 }
 
-// peerID identifies a process of a member at an address.
-type peerID struct {
-	name, addr string
-	boot       uint64
-}
-
 // Apply replaces the view by one of a snapshot, unless the view is newer.
 func (s *Set) Apply(snapshot membership.Snapshot) {
 	defer s.logChangeFrom(s.View())
@@ -131,7 +124,7 @@ func (s *Set) SetStatic(self string, members []membership.Member) bool {
 	if s.closed {
 		return false
 	}
-	s.static = true
+	s.static, s.failures = true, nil // nobody says whether these members have failed
 	s.setViewLocked(self, members)
 	return true
 }
@@ -163,25 +156,20 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 	// If self is empty, another member has this node's name, and gets the writes instead of this
 	// node.
 	v := &View{Me: old.Me, OffRing: self == "", Static: s.static}
-	peers := make(map[peerID]*Peer, len(all))
-	byName := make(map[string]*Peer, len(all))
 	var off []membership.Member
 	for _, m := range all {
 		v.Members = append(v.Members, memberOf(m))
-		if m.Protocol < Protocol && m.Reach != membership.Unreached && !s.static {
+		if protocolOf(m) < Current && m.Reach != membership.Unreached && !s.static {
 			v.Old = append(v.Old, m.Name)
 		}
 		switch {
 		case m.Name == self:
 			v.Me, v.OffRing = memberOf(m), m.Reach == membership.Unreached && m.Draining
-			continue
 		case m.Reach == membership.Unreached:
 			off, v.Unreached = append(off, m), append(v.Unreached, processOf(m).ID)
-			continue
+		default:
+			v.add(s.peerLocked(m))
 		}
-		p := s.peerLocked(m)
-		peers[peerID{m.Name, m.HTTPAddr, m.Boot}], byName[m.Name] = p, p
-		v.add(p)
 	}
 	if v.broadcastUntil = old.broadcastUntil; !old.Lends() {
 		v.broadcastUntil = time.Now().Add(BroadcastFor)
@@ -189,18 +177,19 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 	v.Ring = ringOf(old.Ring, v.Members)
 	v.findOwners(self)
 	v.keepPrevious(old)
-	v.failed = s.unreachedLocked(off, s.failedLocked(old, byName))
+	v.failed = s.unreachedLocked(off, s.failedLocked(old, v))
 	// A list that is set by hand does not say which members can be reached.
 	if !s.static {
-		s.noteFailuresLocked(old, byName)
+		s.noteFailuresLocked(old, v)
 	}
 	v.Serial, v.Since = old.Serial+1, time.Now()
 	s.view.Store(v)
 	s.cfg.OnChange(v)
-	if old.OffRing != v.OffRing {
-		s.cfg.OnReach(v.OffRing)
+	for _, p := range old.Others {
+		if !v.has(p) { // requests that wait for a stopped process fail, and go to the next owner
+			s.deferred = append(s.deferred, p.client.Close)
+		}
 	}
-	s.dropPeersLocked(peers)
 	if s.changed != nil {
 		close(s.changed)
 		s.changed = nil
@@ -210,14 +199,14 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 // peerLocked returns the peer for a member. If there is a connection to the same process at the
 // same address, the peer keeps it.
 func (s *Set) peerLocked(m membership.Member) *Peer {
-	p, ok := s.peers[peerID{m.Name, m.HTTPAddr, m.Boot}]
+	p := s.find(m)
 	switch {
-	case ok && p.Member == memberOf(m):
-		return p
-	case ok:
-		p = &Peer{memberOf(m), p.state}
-	default:
+	case p == nil:
 		p = s.newPeerLocked(memberOf(m), processOf(m))
+	case p.Member == memberOf(m):
+		return p
+	default:
+		p = &Peer{memberOf(m), p.state}
 	}
 	p.draining.Store(m.Draining)
 	return p
@@ -226,31 +215,33 @@ func (s *Set) peerLocked(m membership.Member) *Peer {
 // newPeerLocked connects to a process of a member.
 func (s *Set) newPeerLocked(m Member, as Process) *Peer {
 	client := s.cfg.Connect(m, as, s.static)
-	return &Peer{m, &state{set: s, name: m.Name, Process: as, joinedAt: time.Now(), client: client}}
+	p := &Peer{m, &state{set: s, name: m.Name, Process: as, joinedAt: time.Now(), client: client}}
+	p.NoteSpeaks(Current)
+	return p
 }
 
 // ClientOf returns the client for a member: the peer's, if the member is one, or a new one. Call
 // done after use.
 func (s *Set) ClientOf(m membership.Member) (client *transport.Client, done func()) {
-	if p := s.View().Find(m.Name); p != nil && p.boot == m.Boot && p.HTTPAddr == m.HTTPAddr {
+	if p := s.find(m); p != nil {
 		return p.client, func() {}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	client = s.cfg.Connect(memberOf(m), processOf(m), s.static)
+	client = s.connect(memberOf(m), processOf(m))
 	return client, client.Close
 }
 
-// dropPeersLocked replaces the table of peers, and closes the clients of the peers that are no
-// longer in it. A request that waits for a process that stopped without closing its connections
-// then fails, and its caller asks the next owner.
-func (s *Set) dropPeersLocked(peers map[peerID]*Peer) {
-	for id, p := range s.peers {
-		if peers[id] == nil {
-			s.deferred = append(s.deferred, p.client.Close)
-		}
+// find returns the peer that is the same process as a member, at the same address, or nil.
+func (s *Set) find(m membership.Member) *Peer {
+	if p := s.View().Find(m.Name); p != nil && p.boot == m.Boot && p.HTTPAddr == m.HTTPAddr {
+		return p
 	}
-	s.peers = peers
+	return nil
+}
+
+func (s *Set) connect(m Member, as Process) *transport.Client {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cfg.Connect(m, as, s.static)
 }
 
 // logChangeFrom logs that the ring has changed, if it is no longer the old view's. No lock may be
@@ -272,7 +263,7 @@ func (s *Set) Close() {
 	s.mu.Lock()
 	defer s.unlock()
 	s.closed = true
-	for _, p := range s.peers {
+	for _, p := range s.View().Others {
 		s.deferred = append(s.deferred, p.client.Close)
 	}
 	for _, p := range s.View().failed {
@@ -291,7 +282,7 @@ func (s *Set) ChangeKeys(change func() error, give func(*transport.Client)) (ok 
 	if err := change(); err != nil {
 		return true, err
 	}
-	for _, p := range s.peers {
+	for _, p := range s.View().Others {
 		give(p.client)
 	}
 	for _, p := range s.View().failed {
@@ -300,26 +291,10 @@ func (s *Set) ChangeKeys(change func() error, give func(*transport.Client)) (ok 
 	return true, nil
 }
 
-// AuthVersion returns the AuthVersion of a member, and false if the member is not known or was set
-// by hand.
-func (s *Set) AuthVersion(member string) (uint32, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	i := slices.IndexFunc(s.members, func(m membership.Member) bool { return m.Name == member })
-	if i < 0 || s.static {
-		return 0, false
-	}
-	return s.members[i].AuthVersion, true
-}
-
 // Changes returns a channel that is closed when the view is replaced.
 func (s *Set) Changes() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.changesLocked()
-}
-
-func (s *Set) changesLocked() <-chan struct{} {
 	if s.changed == nil {
 		s.changed = make(chan struct{})
 	}
@@ -341,7 +316,8 @@ func (s *Set) noteLeft(members []membership.Member) {
 // that it leaves, HasLeft waits for that until ctx ends.
 func (s *Set) HasLeft(ctx context.Context, p *Peer) bool {
 	for {
-		present, changed := s.follow(p)
+		changed := s.Changes()
+		present := s.View().has(p)
 		switch {
 		case !p.draining.Load():
 			return false
@@ -356,13 +332,4 @@ func (s *Set) HasLeft(ctx context.Context, p *Peer) bool {
 			return false
 		}
 	}
-}
-
-// follow reports whether a peer is still a member, and the same process. The channel is closed when
-// the view is replaced.
-func (s *Set) follow(p *Peer) (present bool, changed <-chan struct{}) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := s.peers[peerID{p.Name, p.HTTPAddr, p.boot}]
-	return now != nil && now.state == p.state, s.changesLocked()
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -34,15 +35,14 @@ func newCluster(t *testing.T, names ...string) *cluster {
 		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	}}
 	c.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: t.Context(), Clock: new(hlc.Clock),
-		Go: func(f func()) bool { go f(); return true },
+		Self: peers.Member{Name: "a", Weight: 1}, Context: t.Context(), Clock: new(hlc.Clock), Tasks: new(task.Group),
 		Connect: func(m peers.Member, _ peers.Process, _ bool) *transport.Client {
 			return transport.NewClient(transport.ClientConfig{
 				Addr: m.HTTPAddr, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { return c.dial(ctx) },
 			})
 		},
 		Patience: func() time.Duration { return patience },
-		OnChange: func(*peers.View) {}, OnReach: func(bool) {}, OnUp: func() {}, Lags: func() bool { return false },
+		OnChange: func(*peers.View) {}, OnUp: func() {}, Lags: func() bool { return false },
 	})
 	t.Cleanup(c.Close)
 	for i, name := range names {

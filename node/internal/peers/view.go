@@ -23,14 +23,6 @@ const MaxPreviousRings = 4
 // joinWindow is how long a member counts as a recent joiner. Gossip takes much less time than that.
 const joinWindow = 5 * time.Second
 
-// Protocol is what members of this release gossip. Earlier ones gossip 0: they lend no copies, and
-// must be told of each write.
-const Protocol = 1
-
-// BroadcastFor is how long all members are still told of each write after the last member of an
-// earlier release has gone. It may only seem dead, and the others must first clear their strays.
-const BroadcastFor = 30 * time.Second
-
 // Member is a member of the cluster. For the fields, see Member in package node.
 type Member struct {
 	Name       string
@@ -88,15 +80,6 @@ type Term struct {
 
 // Term returns the term of the view.
 func (v *View) Term() Term { return Term{v.Ring, v.changes} }
-
-// Lends reports whether members lend each other copies. A static list does not tell which release
-// its members run, and the lists of two members may differ for ever.
-func (v *View) Lends() bool { return !v.Static && len(v.Old) == 0 }
-
-// Broadcasts reports whether all members must be told of each write.
-func (v *View) Broadcasts() bool {
-	return !v.Lends() || !v.broadcastUntil.IsZero() && time.Now().Before(v.broadcastUntil)
-}
 
 // Lacks reports whether a peer is known not to have the group whose view this is.
 func (v *View) Lacks(p *Peer) bool { return p != nil && v.lacking[p.state] }
@@ -185,6 +168,12 @@ func (v *View) Find(name string) *Peer {
 		return nil
 	}
 	return v.Others[i]
+}
+
+// has reports whether a peer of any view is a member in this one, as the same process.
+func (v *View) has(p *Peer) bool {
+	now := v.Find(p.Name)
+	return now != nil && now.state == p.state
 }
 
 // Everyone returns all members that may hold something, with this node.

@@ -69,13 +69,12 @@ func (n *Node) gossip() (*membership.Cluster, *peers.View) {
 	return nil, nil
 }
 
-// SetOffRing is called when this node has left the ring, or is back on it.
-func (n *Node) SetOffRing(off bool) {
-	if off {
-		n.offRingSince.Store(new(time.Now()))
-	} else {
+// SetOffRing notes whether this node is off the ring, and reports whether it has just left it.
+func (n *Node) SetOffRing(off bool) (left bool) {
+	if !off {
 		n.offRingSince.Store(nil)
 	}
+	return off && n.offRingSince.CompareAndSwap(nil, new(time.Now()))
 }
 
 // IsLongOffRing reports whether this node has been off the ring for longer than DropAfter.

@@ -1,13 +1,12 @@
-package broadcast
+package legacy
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/order"
-	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -18,9 +17,12 @@ import (
 // catchUpTime is how long a member takes to read what has arrived while it was paused.
 const catchUpTime = 50 * time.Millisecond
 
-// serveUnordered answers a write without a version, which a member of an earlier release has sent.
+// ServeUnordered answers a write without a version, which a member of an earlier release has sent.
 // It takes such a write for any key.
-func (g *Group) serveUnordered(ctx context.Context, r transport.Request) transport.Response {
+func (g Group) ServeUnordered(ctx context.Context, r transport.Request) transport.Response {
+	if r.Op == transport.Set && g.Standing.IsSealed() {
+		return broadcast.Reply(0, broadcast.ErrLeft)
+	}
 	clock, hash := g.Store.Clock, g.Store.Hash(r.Key)
 	if clock.IsLate(r.Sent) && g.Tenure.WasJustPaused() {
 		// The cancellation of the write may have arrived too, or a newer write.
@@ -34,15 +36,15 @@ func (g *Group) serveUnordered(ctx context.Context, r transport.Request) transpo
 	late := clock.IsLate(r.Sent)
 	switch {
 	case ctx.Err() != nil:
-		return reply(0, ctx.Err())
-	case r.Op == transport.Set && g.IsOffRing():
+		return broadcast.Reply(0, ctx.Err())
+	case r.Op == transport.Set && g.Standing.IsOffRing():
 		return transport.Response{Code: transport.Unavailable, Text: "this member is not on the ring"}
 	case late && g.Store.Flights.MinVersion(hash, r.Key) >= r.Sent:
-		return reply(clock.Now(), order.ErrSuperseded)
+		return broadcast.Reply(clock.Now(), order.ErrSuperseded)
 	case late: // this member may not know the newer write
 		r.Version = r.Sent
 	}
-	version, first, err := g.apply(ctx, &r)
+	version, first, err := g.Apply(ctx, &r)
 	switch {
 	case errors.Is(err, order.ErrSuperseded):
 		version = clock.Now()
@@ -52,27 +54,27 @@ func (g *Group) serveUnordered(ctx context.Context, r transport.Request) transpo
 	default:
 		version = max(version, g.Store.Flights.MinVersion(hash, r.Key))
 	}
-	return reply(version, err)
+	return broadcast.Reply(version, err)
 }
 
-// forwardUnordered is forward for a write whose version this member has issued. The writer takes
+// forwardUnordered is Forward for a write whose version this member has issued. The writer takes
 // the version in the reply for that of the write. So if a joiner knows a newer one, the write is
 // made again with that.
-func (g *Group) forwardUnordered(ctx context.Context, r transport.Request, version uint64) (uint64, error) {
+func (g Group) forwardUnordered(ctx context.Context, r transport.Request, version uint64) (uint64, error) {
 	r.Version = version
-	newest, err := g.forward(ctx, r, version, true)
-	if newest == version || !isOfOneKey(&r) {
+	newest, err := g.Forward(ctx, r, version, true, true)
+	if newest == version || r.Op != transport.Set && r.Op != transport.Remove {
 		return newest, err
 	}
 	r.Version = newest
-	_, err = g.sendOrRemove(ctx, nil, r)
-	_, missed := g.forward(ctx, r, newest, true)
+	_, err = g.SendOrRemove(ctx, nil, r)
+	_, missed := g.Forward(ctx, r, newest, true, true)
 	return newest, order.Merge(err, missed)
 }
 
 // WriteAtOld sends a write to an owner of an earlier release, as a client would. The owner then
 // tells all members by itself. WriteAtOld fails like order.Group.Write.
-func (g *Group) WriteAtOld(ctx context.Context, owner order.Member, key string, c *transport.Change) (order.Item, error) {
+func (g Group) WriteAtOld(ctx context.Context, owner order.Member, key string, c *transport.Change) (order.Item, error) {
 	r := transport.Request{Group: g.Cache.Name, Key: key, Once: true}
 	switch order.Op(c.Op) {
 	case order.Set:
@@ -98,7 +100,7 @@ func (g *Group) WriteAtOld(ctx context.Context, owner order.Member, key string, 
 func oldOutcome(member string, c *transport.Change, resp *transport.Response) (order.Item, error) {
 	switch resp.Code {
 	case transport.BadRequest:
-		return order.Item{}, ErrFirstRelease(member)
+		return order.Item{}, broadcast.ErrFirstRelease(member)
 	case transport.UnknownGroup, transport.Unauthorized:
 		return order.Item{}, &order.Refusal{Code: order.NotOwner, Text: member + ": " + resp.Text}
 	case transport.Overloaded:
@@ -109,27 +111,11 @@ func oldOutcome(member string, c *transport.Change, resp *transport.Response) (o
 	return order.Outcome(c, resp)
 }
 
-// removePrefixAtFirstRelease makes up for a removal by prefix at a member that does not know it.
-func (g *Group) removePrefixAtFirstRelease(ctx context.Context, p *peers.Peer, r transport.Request) (uint64, error) {
-	if !g.Cache.HasOrigin { // a purge would lose the only copies of other keys
-		return 0, ErrFirstRelease(p.Name)
-	}
-	r.Op, r.Key = transport.Purge, ""
-	return g.send(ctx, p, r)
-}
-
-// ErrFirstRelease returns the error for an operation that a member of the first release does not
-// know.
-func ErrFirstRelease(member string) error {
-	text := fmt.Sprintf("%v while %s is a member, which is of an earlier release", errors.ErrUnsupported, member)
-	return &order.Refusal{Code: transport.Unsupported, Text: text}
-}
-
 // ServeOldUpdate answers an update that a member of an earlier release has sent to this one, as the
 // owner of its key.
 //
 // The update is never refused as late. Its sender would take a second such refusal for success.
-func (g *Group) ServeOldUpdate(ctx context.Context, r *transport.Request) transport.Response {
+func (g Group) ServeOldUpdate(ctx context.Context, r *transport.Request) transport.Response {
 	resp := g.Order.ServeUpdate(ctx, r, func() transport.Response {
 		item, err := g.Order.OrderHere(ctx, r.Key, r.Change)
 		item.Version, item.Touched = item.CAS(), 0
