@@ -198,7 +198,7 @@ func (g *Group) initWrites() {
 		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
 	})
 	g.loans.Init(&n.lend, copies.Config{
-		Name: g.name, Space: g.space, Store: g.store.Cache, Flights: &g.flights, Members: g.members, Order: &g.order, Tenure: g.tenure,
+		Name: g.name, Space: g.space, Store: g.store.Cache, Flights: &g.flights, Members: g.members, Tenure: g.tenure,
 		Clock: &n.clock, Self: n.standing.ID, IsHidden: g.store.IsHidden,
 		Replicas: g.cfg.Replicas, HasOrigin: g.cfg.Load != nil, Times: g.expiry.Times, HotQPS: meter.HotQPS,
 	})
@@ -220,7 +220,7 @@ func (g *Group) initWrites() {
 	cluster := &owners{n, g.members, g.tenure}
 	g.order.Init(order.Config{
 		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.tasks.Go, Node: &n.order, Store: &g.local, Cluster: cluster,
-		SendAll: cluster.sendAll, Copies: &g.loans, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
+		SendAll: cluster.sendAll, Copies: &g.loans, Loans: g.loans.Group, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
 		Newest: g.loader.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.legacy.WriteAtOld,
 	})
 }

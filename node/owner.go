@@ -49,21 +49,18 @@ func (o *owners) sendAll(ctx context.Context, owner order.Member, calls []transp
 // IsStatic implements order.Cluster.
 func (o *owners) IsStatic() bool { return o.node.peers.View().Static }
 
-// IsAlone implements order.Cluster.
-func (o *owners) IsAlone() bool { return o.node.peers.View().IsAlone() }
-
 // Begin implements order.Cluster.
-func (o *owners) Begin(ctx context.Context, hash uint64, op order.Op) (end func(), err error) {
+func (o *owners) Begin(ctx context.Context, hash uint64, op order.Op) (none tenure.Running, _ error) {
 	n, v := o.node, o.viewFor(ctx, hash)
 	switch {
 	case !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.standing.IsSealed():
-		return nil, &order.Refusal{Code: order.NotOwner, Text: n.name + " does not own it"}
+		return none, &order.Refusal{Code: order.NotOwner, Text: n.name + " does not own it"}
 	case n.standing.IsOffRing():
-		return nil, notNow(n.name + " is not known to the others yet")
+		return none, notNow(n.name + " is not known to the others yet")
 	}
 	r, err := o.awaitTenure(ctx, v, hash, op)
 	if err != nil {
-		return nil, notNow(err.Error())
+		return none, notNow(err.Error())
 	}
 	// A member may have said meanwhile that it has the group, and may not wait for this write.
 	if o.members.View().Term() != v.Term() {
@@ -73,9 +70,22 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op order.Op) (end func(
 	}
 	if err != nil {
 		r.End()
-		return nil, err
+		return none, err
 	}
-	return r.End, nil
+	return r, nil
+}
+
+// TryBegin implements order.Cluster.
+func (o *owners) TryBegin(hash uint64, now time.Time) (r tenure.Running, ok bool) {
+	n, v := o.node, o.members.View()
+	if !v.Lends() || !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.standing.IsSealed() || n.standing.IsOffRing() {
+		return r, false
+	}
+	if r, ok = o.tenure.TryBegin(v.Serial, hash, now); ok && o.members.View().Term() != v.Term() { // see Begin
+		r.End()
+		return tenure.Running{}, false
+	}
+	return r, ok
 }
 
 func notNow(why string) error { return &order.Refusal{Code: order.NotNow, Text: why} }
@@ -121,9 +131,9 @@ func (g *Group) noteView() {
 	if len(gained) > 0 || !v.IsOnRing(nil) {
 		// The directory does not know which keys have moved, so all copies are revoked. That counts
 		// as a running write, so this node confirms no other owner before it is over.
-		end, wait := g.node.tenure.Begin().End, g.loans.RevokeAll()
-		if !g.node.tasks.Go(func() { wait(); end() }) {
-			end()
+		running, wait := g.node.tenure.Begin(), g.loans.RevokeAll()
+		if !g.node.tasks.Go(func() { wait(); running.End() }) {
+			running.End()
 		}
 	}
 	for _, m := range gained {

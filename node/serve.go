@@ -66,13 +66,19 @@ func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
 	return g.sizes.Bytes()
 }
 
-// StartOrder implements transport.OrderHandler. Revocations and heartbeats never wait.
+// StartOrder implements transport.OrderHandler. It takes revocations and heartbeats, which never
+// wait, and most writes. Serve has the reasons to refuse a request.
 func (h *handler) StartOrder(r *transport.Request, reply transport.Replier) bool {
-	if r.Group != copies.RequestGroup {
+	if r.Group == copies.RequestGroup {
+		reply.Reply(h.Serve(h.ctx, *r))
+		return true
+	}
+	g, ok := h.groups.find(r.Group)
+	if !ok || r.Version != 0 || g.closed() != nil || g.checkKey(r.Key) != nil {
 		return false
 	}
-	reply.Reply(h.Serve(h.ctx, *r))
-	return true
+	h.clock.Observe(r.Sent) // so that the version of a write is above all that its writer knows
+	return g.order.Start(r, reply)
 }
 
 // Serve implements transport.Handler.
@@ -202,9 +208,7 @@ func (g *Group) serveOrder(ctx context.Context, r *transport.Request) transport.
 	case err != nil && op != order.Remove: // see isRemovalOfPeer
 		return responseTo(err, true)
 	}
-	resp := g.order.Serve(ctx, r)
-	g.loans.LendValue(r, g.space.Hash(r.Key), r.Key, &resp)
-	return resp
+	return g.order.Serve(ctx, r)
 }
 
 // findForClient returns a group, or nil. If the group is missing while clients are held, it waits,

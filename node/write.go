@@ -154,23 +154,23 @@ func (g *Group) wrote(hash uint64, key string, version uint64, borrowed bool) {
 }
 
 // entryToSet returns what the store keeps of the value of a Set.
-func (g *Group) entryToSet(hash uint64, r *transport.Request) (*lru.Entry, error) {
+func (g *Group) entryToSet(hash uint64, r transport.Request) (e lru.Entry, _ error) {
 	if err := g.checkValue(Value{Data: r.Value}); err != nil {
-		return nil, &order.Refusal{Code: transport.TooLarge, Text: err.Error()}
+		return e, &order.Refusal{Code: transport.TooLarge, Text: err.Error()}
 	}
 	g.sizes.Note(hash, len(r.Value))
-	e := &lru.Entry{Value: r.Value, Version: cmp.Or(r.Version, hlc.NextWrite(0))} // or the one that is issued
+	e = lru.Entry{Value: r.Value, Version: cmp.Or(r.Version, hlc.NextWrite(0))} // or the one that is issued
 	life, ok := g.expiry.Receive(expiry.Sent{TTL: r.TTL, Flags: r.Flags, Touched: r.Touched, Life: r.Life, Stale: r.Stale}, e.Version)
-	if !ok || !g.expiry.Apply(life, e) {
-		return nil, &order.Refusal{Code: transport.BadRequest, Text: "the life of the value is invalid or over"}
+	if !ok || !g.expiry.Apply(life, &e) {
+		return e, &order.Refusal{Code: transport.BadRequest, Text: "the life of the value is invalid or over"}
 	}
-	if !g.store.Fits(r.Key, *e) {
+	if !g.store.Fits(r.Key, e) {
 		text := fmt.Sprintf("%v: a value of %d bytes does not fit in MaxBytes, which is %d", ErrTooLarge, len(r.Value), g.store.MaxBytes())
-		return nil, &order.Refusal{Code: transport.TooLarge, Text: text}
+		return e, &order.Refusal{Code: transport.TooLarge, Text: text}
 	}
 	// It would push out fresh values. These are worth more, unless the origin is down.
 	if life.IsStale() && g.store.IsShort() && !g.loader.Origin.Fails() && !g.store.Has(r.Key) {
-		return nil, &order.Refusal{Code: transport.NotCached, Text: "no room for a stale value"}
+		return e, &order.Refusal{Code: transport.NotCached, Text: "no room for a stale value"}
 	}
 	return e, nil
 }

@@ -95,13 +95,13 @@ func (m *member) initGroup(replicas int) {
 	m.Context, m.Tasks, m.Order = m.t.Context(), new(task.Group), new(order.Group)
 	flights.Init(flight.Config{Context: m.Context, Go: spawn, Clock: &m.clock, Store: cache, Hash: peerstest.Space.Hash})
 	leases.Init(lend.Config{Context: m.Context, Go: spawn})
-	m.Loans = leases.NewGroup(lend.GroupConfig{Name: "g"})
+	m.Loans = leases.NewGroup(lend.GroupConfig{Name: "g", Keys: flights, Store: cache})
 	m.Log = m.Tenure.NewGroup(tenure.GroupConfig{
 		Name: "g", LogBytes: tenure.LogBytes(0), Store: &m.Group, Cache: cache, OnMember: func(string) {},
 	})
 	m.Store = &order.Store{
 		Cache: cache, Flights: flights, Clock: &m.clock, Hash: peerstest.Space.Hash, IsClosed: no, Log: func(string, uint64, bool) {},
-		Entry: func(_ uint64, set *transport.Request) (*lru.Entry, error) { return &lru.Entry{Value: set.Value}, nil },
+		Entry: func(_ uint64, set transport.Request) (lru.Entry, error) { return lru.Entry{Value: set.Value}, nil },
 	}
 	m.Order.Init(order.Config{Store: m.Store})
 	m.Cache = &handoff.Group{Store: &store.Store{

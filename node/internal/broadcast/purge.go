@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -147,13 +148,13 @@ func (g *Group) ServeHold(r *transport.Request) transport.Response {
 	if r.Change.CAS != g.Peers.View().Ring.Fingerprint() {
 		g.otherRing.set()
 	}
-	return transport.Response{Version: g.Order.Hold(r.Key, r.Change.ID)}
+	return transport.Response{Version: g.Store.Flights.Hold(r.Key, r.Change.ID)}
 }
 
 // revokeUnreached is called after a removal of many keys. If the remover has another ring, it may
 // not know a member that has copies from this one. Then all copies are revoked.
 func (g *Group) revokeUnreached() {
-	if time.Since(g.otherRing.get()) < order.MaxHold {
+	if time.Since(g.otherRing.get()) < flight.MaxHold {
 		g.Loans.RevokeAll()()
 	}
 }
@@ -164,7 +165,7 @@ func (g *Group) revokeUnreached() {
 // A member that lacks the group counts too. If it makes the group meanwhile, it has nothing from
 // before the removal, and orders no write until that is over.
 func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
-	g.Order.Hold(prefix, id)
+	g.Store.Flights.Hold(prefix, id)
 	holding = []*peers.Peer{nil}
 	var mu sync.Mutex // guards holding
 	task.Each(len(v.Others), func(i int) {

@@ -85,10 +85,10 @@ func (g *Group) Apply(ctx context.Context, r *transport.Request) (version uint64
 	case transport.Remove:
 		version, first = g.Store.Remove(hash, r.Key, r.Version)
 	case transport.RemovePrefix:
-		defer g.Order.Release(r.Key, r.Sent)
+		defer g.Store.Flights.Release(r.Key, r.Sent)
 		version, first, err = g.Store.RemovePrefix(ctx, r.Key, r.Version)
 	case transport.Purge:
-		defer g.Order.Release("", r.Sent)
+		defer g.Store.Flights.Release("", r.Sent)
 		version, first = g.Store.Purge(r.Version)
 	}
 	switch {

@@ -89,7 +89,7 @@ func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *fl
 			out.Keep = entryOf(resp, b.loan, ttl, life)
 		}
 	}
-	if covered.After(out.Until) && !g.cfg.Order.IsHeld(key) {
+	if covered.After(out.Until) && !g.cfg.Flights.IsHeld(key) {
 		out.Until = covered
 	}
 }
@@ -138,7 +138,7 @@ func LifeOf(e *lru.Entry) time.Duration { return lend.Tag(e.Tag).Life(e.TTL) }
 // A removal of many keys revokes nothing. It reaches each member itself, and the owner may have it
 // first. So no copy is served from when the removal is announced.
 func (g *Group) IsCurrent(key string, e *lru.Entry) bool {
-	return !g.cfg.Order.IsHeld(key) && g.MayServe(lend.Tag(e.Tag), func() lend.Tag {
+	return !g.cfg.Flights.IsHeld(key) && g.MayServe(lend.Tag(e.Tag), func() lend.Tag {
 		var held bool
 		if *e, held = g.cfg.Store.Peek(key); !held {
 			return 0

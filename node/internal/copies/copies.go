@@ -33,7 +33,6 @@ type Config struct {
 	Store   *lru.Cache
 	Flights *flight.Table
 	Members *peers.Group
-	Order   *order.Group
 	Tenure  *tenure.Group
 	Clock   *hlc.Clock
 
@@ -56,7 +55,7 @@ type Group struct {
 func (g *Group) Init(n *lend.Node, cfg Config) {
 	g.cfg = cfg
 	g.Group = n.NewGroup(lend.GroupConfig{
-		Name: cfg.Name, DirectoryBytes: g.directoryBytes, Reserve: cfg.Store.Reserve,
+		Name: cfg.Name, Keys: cfg.Flights, Store: cfg.Store, DirectoryBytes: g.directoryBytes,
 		DropCopy: func(key string) (held, served bool) { return cfg.Flights.DropCopy(cfg.Space.Hash(key), key) },
 		CountHit: func(key string) { cfg.Store.Get(key) },
 	})

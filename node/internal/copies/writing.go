@@ -2,7 +2,6 @@ package copies
 
 import (
 	"bytes"
-	"context"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
@@ -54,9 +53,4 @@ func (g *Group) takeWritten(b Borrowing, key string, reply *transport.Response) 
 		return nil
 	}
 	return out
-}
-
-// RevokeFor implements order.Copies.
-func (g *Group) RevokeFor(ctx context.Context, writer, sent uint64, key string, change func()) bool {
-	return g.Revoke(ctx, lend.Request{From: lend.ID(writer), Sent: sent}, key, change)
 }

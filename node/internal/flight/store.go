@@ -22,7 +22,10 @@ import (
 // Two members can issue the same version for concurrent writes of a key. Then the greater value
 // wins, so that all members end with the same one.
 
-func (t *Table) isSealed() bool { return t.cfg.Storing.Err() != nil }
+// Seal makes the table store nothing from now on, as the end of Config.Storing does.
+func (t *Table) Seal() { t.sealed.Store(true) }
+
+func (t *Table) isSealed() bool { return t.sealed.Load() || t.cfg.Storing.Err() != nil }
 
 // storeOutcomeLocked does with the store what the outcome of a flight says. It reports whether the
 // store holds the outcome's entry now.
@@ -64,6 +67,18 @@ func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool
 		return t.cfg.Store.SetProtected(key, e)
 	}
 	return t.cfg.Store.Set(key, e)
+}
+
+// storeWrittenLocked stores the value of a write.
+func (t *Table) storeWrittenLocked(key string, e lru.Entry, version uint64) {
+	if e.Version = version; !t.isSealed() {
+		t.cfg.Store.SetProtected(key, e)
+	}
+}
+
+// Set is Invalidate for a write that stores an entry, with a version that it issues.
+func (t *Table) Set(hash uint64, key string, e lru.Entry) (version uint64, first bool) {
+	return t.Invalidate(hash, key, 0, func(version uint64) { t.storeWrittenLocked(key, e, version) })
 }
 
 // replaces reports whether an entry replaces another one, which this node owns.
@@ -299,7 +314,14 @@ func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
 	s := t.shard(hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	return t.dropCopyLocked(s, hash, key)
+}
+
+func (t *Table) dropCopyLocked(s *shard, hash uint64, key string) (held, read bool) {
 	s.underway[fetch].removeKey(hash, key)
+	if e, ok := t.cfg.Store.Peek(key); !ok || e.Kind != lru.Hot { // Peek takes no lock
+		return false, false
+	}
 	return t.cfg.Store.RemoveCopy(key)
 }
 
@@ -321,8 +343,7 @@ func (t *Table) BeginWrite(hash uint64, key string, now time.Time) OwnWrite {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at := t.StampAt(now)
-	s.underway[fetch].removeKey(hash, key)
-	held, read := t.cfg.Store.RemoveCopy(key)
+	held, read := t.dropCopyLocked(s, hash, key)
 	if !held {
 		return OwnWrite{Sent: at.version}
 	}
@@ -379,19 +400,6 @@ func (t *Table) stateLocked(s *shard, hash uint64, key string) State {
 		state.held = held.Version
 	}
 	return state
-}
-
-// InvalidateIf is Invalidate for a write that was decided from a state of the key. If the key has
-// another state by now, it does nothing, and returns false.
-func (t *Table) InvalidateIf(hash uint64, key string, from State, version uint64, write func(version uint64)) (uint64, bool) {
-	s := t.shard(hash)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if t.stateLocked(s, hash, key) != from {
-		return 0, false
-	}
-	version, _ = t.invalidateLocked(s, hash, key, version, write)
-	return version, true
 }
 
 // IsAfter reports whether the last write of the key has a version.

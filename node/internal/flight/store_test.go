@@ -54,20 +54,20 @@ func TestAWriteThatWasDecidedFromAnOlderStateIsNotMade(t *testing.T) {
 		"a copy":         func(g *group) { g.PutIfNewer(hash, key, lru.Entry{Value: []byte("new"), Version: g.clock.NowWrite()}) },
 		"an eviction":    func(g *group) { g.store.Remove(key) },
 		"a purge":        func(g *group) { g.InvalidateAll(g.clock.NowWrite(), g.store.Purge) },
-		"another update": func(g *group) { g.InvalidateIf(hash, key, g.State(hash, key), 0, func(uint64) {}) },
+		"another update": func(g *group) { g.Advance(&flight.Write{Hash: hash, Key: key, Action: flight.Remove, OutOfTurn: true}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := newGroup(t)
 			g.PutIfNewer(hash, key, lru.Entry{Value: []byte("old"), Version: g.clock.NowWrite()})
-			from := g.State(hash, key)
+			w := &flight.Write{Hash: hash, Key: key, Action: flight.Read}
+			g.Advance(w)
+			defer g.End(w)
 			between(g)
-			held, written := g.held(), uint64(0)
-			version, ok := g.InvalidateIf(hash, key, from, 0, func(version uint64) {
-				written = version
-				g.store.Set(key, lru.Entry{Value: []byte("updated"), Version: version})
-			})
-			if want := name == "nothing"; ok != want || version != written || (written > 0) != want {
-				t.Errorf("made: %v, with version %d and %d", ok, version, written)
+			held := g.held()
+			w.Action, w.Entry.Value = flight.Store, []byte("updated")
+			ok := g.Advance(w) == flight.Done
+			if want := name == "nothing"; ok != want || (w.Version > 0) != want || (g.held() == "updated") != want {
+				t.Errorf("made: %v, with version %d", ok, w.Version)
 			}
 			if !ok && g.held() != held {
 				t.Errorf("%q is stored instead of %q", g.held(), held)

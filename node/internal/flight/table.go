@@ -1,27 +1,34 @@
-// Package flight runs the loads and fetches of a cache group, which are called flights. For each
-// key, one load from the origin and one fetch from a peer run at a time, however many callers wait
-// for them. What they bring is stored, unless the key was written meanwhile.
+// Package flight has all that a member knows of a key, besides its entry in the store: its loads
+// and fetches, which are called flights, its minimum version, its borrowers and the writes that
+// wait. One lock guards that for each shard of the keys. The package opens no connection.
 //
-// A Get that misses takes its steps in the first two of these files:
+// For each key, one load from the origin and one fetch from a peer run at a time, however many
+// callers wait for them. What they bring is stored, unless the key was written meanwhile.
 //
-//	flight.go  one flight from its start to its end: Do for a load, DoInline for a fetch
-//	store.go   what may be stored, and what a write does to the store and to flights
-//	run.go     who waits for a load, and for what its Loader waits
-//	silence.go loads that may take long, as long as they make progress
-//	table.go   the types, and the shards with their hash tables of flights and of tombstones
-//	follow.go  waits that go on with the next load if a write detaches theirs
-//	standin.go expired values in place of loads that fail or are late, and the pause after a failure
-//	reload.go  the results of loading keys again
-//	filter.go  sets of keys in a fixed amount of memory
-//	many.go    the flights of a GetMany
-//	prefix.go  removals by prefix, and the scan that applies them to the store
-//	lag.go     origins that lag behind their writes
+// A Get that misses takes its steps in the first two of these files, and a write in the next three:
+//
+//	flight.go    one flight from its start to its end: Do for a load, DoInline for a fetch
+//	store.go     what may be stored, and what a write does to the store and to flights
+//	write.go     one write at the key's owner, and how it waits without a goroutine
+//	directory.go who has copies of which keys
+//	holds.go     removals of many keys that hold writes back
+//	run.go       who waits for a load, and for what its Loader waits
+//	silence.go   loads that may take long, as long as they make progress
+//	table.go     the types, and the shards with their hash tables of flights and of tombstones
+//	follow.go    waits that go on with the next load if a write detaches theirs
+//	standin.go   expired values in place of loads that fail or are late, and the pause after a failure
+//	reload.go    the results of loading keys again
+//	filter.go    sets of keys in a fixed amount of memory
+//	many.go      the flights of a GetMany
+//	prefix.go    removals by prefix, and the scan that applies them to the store
+//	lag.go       origins that lag behind their writes
 package flight
 
 import (
 	"cmp"
 	"context"
 	"errors"
+	"hash/maphash"
 	"slices"
 	"strings"
 	"sync"
@@ -112,8 +119,8 @@ type Config struct {
 	Store   *lru.Cache
 	Hash    func(key string) uint64
 
-	// Storing may end before Context. From then on nothing is stored or scanned, but flights go on for
-	// those who wait for them. If it is nil, it is Context.
+	// Storing may end before Context. From then on nothing is stored or scanned, but flights go on
+	// for those who wait for them. If it is nil, it is Context.
 	Storing context.Context
 
 	// Fetch is what fetch flights run. It fills in out, and ends at until. now is the current time,
@@ -138,23 +145,30 @@ type Config struct {
 	Error func(error) error
 }
 
-// Table has the flights of a group, and the versions of its last writes. Its methods may be called
-// concurrently.
+// Table has the state of the keys of a group. Its methods may be called concurrently.
 type Table struct {
 	cfg    Config
 	shards [shards]atomic.Pointer[shard] // nil until they are used: see shard
 	unused sync.Pool                     // of *inline, to reuse their memory
 	timers sync.Pool                     // of *time.Timer, all stopped
 
-	removals removals // by prefix
+	removals  removals // by prefix
+	holds     holds
+	directory directory
+	sealed    atomic.Bool
 }
 
 // Init prepares a Table. Call it before any other method.
 func (t *Table) Init(cfg Config) {
 	t.cfg = cfg
 	t.cfg.Storing = cmp.Or(cfg.Storing, cfg.Context)
+	t.directory.seed = maphash.MakeSeed()
+	t.directory.everyone.Store(new(Slots))
 	t.unused.New = func() any { return new(inline) }
 }
+
+// Hash returns the hash of a key.
+func (t *Table) Hash(key string) uint64 { return t.cfg.Hash(key) }
 
 // MaxTime returns how long a flight may take at most.
 func (t *Table) MaxTime() time.Duration { return max(t.cfg.Timeout(), t.cfg.MaxTime) }
@@ -169,7 +183,7 @@ const (
 	abandonGrace = 5 * time.Millisecond
 )
 
-// shard has the flights and versions of some of the keys.
+// shard has the state of some of the keys.
 type shard struct {
 	mu sync.Mutex // guards following; also held while an entry is stored
 
@@ -181,18 +195,21 @@ type shard struct {
 	// either before the write or not at all.
 	underway [numKinds]flightMap
 
+	writes      writes
+	lent        lent
 	minVersions minVersions
 	reloads     reloads
 	failures    failures
 	lags        lags
 
-	// received has the keys of which copies have come back while this node hands over its own. It is
-	// nil at other times. Two members whose rings differ may give a key to each other. Then neither
-	// may drop it. A key that is in the filter by chance stays too, and is handed over again.
+	// received has the keys of which copies have come back while this node hands over its own. It
+	// is nil at other times. Two members whose rings differ may give a key to each other. Then
+	// neither may drop it. A key that is in the filter by chance stays too, and is handed over
+	// again.
 	received filter
 
-	// known has the keys of which this node has ever stored a value or seen a write. It is nil until
-	// there is one.
+	// known has the keys of which this node has ever stored a value or seen a write. It is nil
+	// until there is one.
 	known filter
 }
 

@@ -56,7 +56,7 @@ func (g Group) Entry(key string) (kind Entry, lender uint64) {
 
 func (g Group) copyOf(key string, e *lru.Entry) (kind Entry, lender uint64) {
 	switch from, holds := g.Store.Loans.LeaseOf(lend.Tag(e.Tag)); {
-	case !holds || g.Broadcast.Order.IsHeld(key):
+	case !holds || g.Broadcast.Store.Flights.IsHeld(key):
 		return None, 0
 	case from != 0:
 		return Leased, uint64(from)

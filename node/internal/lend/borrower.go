@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
 )
 
@@ -48,9 +49,15 @@ type borrower struct {
 	openBytes int
 	group     string // of the last revocation
 
-	issued, answered uint64        // the numbers of the last such revocations
-	sending          bool          // sendOpen is running
-	progress         chan struct{} // closed when answered grows; nil if nobody waits for that
+	issued, answered uint64   // the numbers of the last such revocations
+	sending          bool     // sendOpen is running
+	waiters          []waiter // woken by the next answer
+}
+
+// waiter is a write that waits for an answer.
+type waiter struct {
+	keys  *flight.Table
+	write *flight.Write
 }
 
 // grant returns the Receipt for a loan, or 0 if the borrower gets none. A reply to a Get has no
@@ -105,6 +112,7 @@ type ticket struct {
 	borrower *borrower
 	number   uint64
 	until    time.Duration // the end of the last lease that was granted without it
+	awaited  bool          // a write has had to wait for it
 }
 
 // revoke revokes a copy. It reports whether the borrower may have had one. A borrower without a
@@ -121,7 +129,7 @@ func (b *borrower) revoke(group string, key *pb.Key) (t ticket, revoked bool) {
 	}
 	b.group = group
 	b.startSendingLocked(b.node.now())
-	return ticket{b, b.issued, b.until}, revoked
+	return ticket{borrower: b, number: b.issued, until: b.until}, revoked
 }
 
 // beginEpochLocked revokes all copies. That counts as one revocation, which replaces the open ones.
@@ -161,6 +169,7 @@ func (b *borrower) nextRequest() (request *pb.Message, group string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.sending = b.answered < b.issued && b.node.now() < b.until; !b.sending {
+		b.waiters = nil // the lease has ended, so their alarms have rung
 		return nil, ""
 	}
 	return b.messageLocked(), b.group
@@ -176,28 +185,29 @@ func (b *borrower) bar() {
 
 func (b *borrower) noteAnswer(last uint64) {
 	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.answeredLocked(last)
+	b.unlockAndAnswer(last)
 }
 
-func (b *borrower) answeredLocked(last uint64) {
+// unlockAndAnswer notes the answer to all revocations up to a number, and resumes their writes.
+func (b *borrower) unlockAndAnswer(last uint64) {
 	b.answered = max(b.answered, last)
 	for uint64(len(b.open)) > b.issued-b.answered {
 		b.openBytes -= keyBytes + len(b.open[0].Key)
 		b.open[0], b.open = nil, b.open[1:]
 	}
-	if b.progress != nil {
-		close(b.progress)
-		b.progress = nil
+	waiters := b.waiters
+	b.waiters = nil
+	b.mu.Unlock()
+	for _, w := range waiters {
+		w.keys.Wake(w.write)
 	}
 }
 
 // release notes that the borrower will never serve a copy again.
 func (b *borrower) release() {
 	b.mu.Lock()
-	defer b.mu.Unlock()
 	b.dismissed, b.hasCopies, b.until = true, false, 0
-	b.answeredLocked(b.issued)
+	b.unlockAndAnswer(b.issued)
 }
 
 // dismiss notes that the borrower is no member any more. It reports whether it still has a lease.
@@ -213,33 +223,15 @@ func (b *borrower) dismiss() (leased bool) {
 	return b.node.now() < b.until
 }
 
-// await waits until the revoked copy cannot be served any more. lapsed says that it has had to wait
-// for the end of the lease. ok is false if ctx has ended first.
-func (t ticket) await(ctx context.Context) (lapsed, ok bool) {
-	for waited := false; ; waited = true {
-		progress, left := t.borrower.progressOf(t.number), t.until-t.borrower.node.now()
-		if progress == nil || left <= 0 {
-			return waited && progress != nil, true
-		}
-		select {
-		case <-progress:
-		case <-time.After(left):
-		case <-ctx.Done():
-			return false, false
-		}
-	}
-}
-
-// progressOf returns a channel that is closed with the next answer, or nil if the revocation with a
-// number has been answered.
-func (b *borrower) progressOf(number uint64) <-chan struct{} {
+// watch returns for how long the revoked copy may still be served, unless the borrower has
+// answered. If a time is left, the next answer wakes the waiter.
+func (t *ticket) watch(w waiter) (left time.Duration, answered bool) {
+	b := t.borrower
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.answered >= number {
-		return nil
+	left, answered = t.until-b.node.now(), b.answered >= t.number
+	if left > 0 && !answered {
+		b.waiters = append(b.waiters, w)
 	}
-	if b.progress == nil {
-		b.progress = make(chan struct{})
-	}
-	return b.progress
+	return left, answered
 }

@@ -43,7 +43,7 @@ func (g *Group) IsWorthBorrowing(key string) bool {
 // NoteDropped notes that a copy was dropped for a write, and whether it was ever served.
 func (g *Group) NoteDropped(key string, served bool) {
 	if g.demand.scores.Load() == nil && g.demand.scores.CompareAndSwap(nil, new([scores]atomic.Uint32)) {
-		g.cfg.Reserve(4 * scores)
+		g.cfg.Store.Reserve(4 * scores)
 	}
 	slot := &g.demand.scores.Load()[maphash.String(g.seed, key)%scores]
 	score := g.scoreIn(slot)

@@ -24,7 +24,7 @@
 //
 // The owner's side:
 //
-//	directory.go  who has copies of which keys
+//	owner.go      how a key is lent, and how a write revokes its copies
 //	borrower.go   the lease and the revocations of one member
 //
 // The borrower's side:
@@ -33,6 +33,6 @@
 //	lender.go     the lease from one member
 //	demand.go     which keys are written too often to be worth a copy
 //
-// node.go and group.go connect them. The package opens no connection, and knows neither the ring
-// nor the store.
+// node.go and group.go connect them. Package flight has the directory. This one opens no
+// connection, and does not know the ring.
 package lend

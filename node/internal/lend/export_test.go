@@ -7,7 +7,6 @@ const (
 	ReportLeases = reportLeases
 	MaxOpenBytes = maxOpenBytes
 	MaxHitBytes  = maxHitBytes
-	EntryBytes   = entryBytes
 	ScoreFor     = scoreFor
 )
 

@@ -6,16 +6,19 @@ import (
 	"sync/atomic"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 )
 
 // GroupConfig is what a Group needs of a cache group. Its functions are called concurrently.
 type GroupConfig struct {
-	Name string
+	Name  string
+	Keys  *flight.Table // has the directory
+	Store *lru.Cache
 
-	// DirectoryBytes returns how much memory the directory may take now. Reserve is told how its
-	// size changes.
+	// DirectoryBytes returns how much memory the directory may take now.
 	DirectoryBytes func() int64
-	Reserve        func(bytes int64)
 
 	// DropCopy drops the copy of a key, and keeps a fetch that is under way from storing one. It
 	// reports whether there was a copy, and whether that was ever served.
@@ -32,15 +35,12 @@ type Group struct {
 	hash uint64 // of the name
 	open atomic.Bool
 
-	// seed is random, because chosen keys with the same hash could keep each other from being
-	// revoked.
-	seed maphash.Seed
-
-	directory               directory
+	emptying                atomic.Bool // all copies are being revoked, because the directory is full
 	revocations, leaseWaits atomic.Uint64
 
 	loans  atomic.Pointer[loans]
 	demand demand
+	seed   maphash.Seed // of demand
 
 	mu       sync.Mutex // held while loans is replaced; guards following
 	lastLoan uint32
@@ -50,7 +50,6 @@ type Group struct {
 func (n *Node) NewGroup(cfg GroupConfig) *Group {
 	g := &Group{cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), seed: maphash.MakeSeed()}
 	g.loans.Store(new(loans))
-	g.directory.everyone.Store(new(slotSet))
 	return g
 }
 

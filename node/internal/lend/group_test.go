@@ -10,8 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
 )
@@ -44,11 +48,13 @@ type member struct {
 	lend.Node
 	*lend.Group
 
-	cluster  *cluster
-	id       lend.ID
-	behind   atomic.Bool
-	reserved atomic.Int64
-	clock    atomic.Uint64 // for lend.Request.Sent
+	cluster *cluster
+	id      lend.ID
+	behind  atomic.Bool
+	keys    *flight.Table // of the group that was opened last
+	clock   atomic.Uint64 // for lend.Request.Sent
+
+	changing sync.Mutex // see revokeAnd
 
 	mu      sync.Mutex // guards following
 	values  map[string]int
@@ -105,9 +111,14 @@ func (c *cluster) start() *member {
 
 // open opens a group that uses the member's store.
 func (m *member) open(name string, directoryBytes int64) *lend.Group {
+	store, err := lru.New(lru.Config{MaxBytes: 8 << 20})
+	if err != nil {
+		m.cluster.t.Fatal(err)
+	}
+	m.keys = new(flight.Table)
+	m.keys.Init(flight.Config{Context: m.cluster.t.Context(), Clock: new(hlc.Clock), Store: store, Hash: xxhash.Sum64String})
 	g := m.NewGroup(lend.GroupConfig{
-		Name: name, DirectoryBytes: func() int64 { return directoryBytes }, DropCopy: m.dropCopy,
-		Reserve: func(bytes int64) { m.reserved.Add(bytes) },
+		Name: name, Keys: m.keys, Store: store, DirectoryBytes: func() int64 { return directoryBytes }, DropCopy: m.dropCopy,
 		CountHit: func(key string) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
@@ -222,7 +233,30 @@ func (m *member) write(key string) time.Duration { return m.writeFor(lend.Reques
 
 // writeFor is write for the request of another member.
 func (m *member) writeFor(r lend.Request, key string) time.Duration {
-	return timed(func() { m.Revoke(m.cluster.t.Context(), r, key, func() { m.change(key) }) })
+	return timed(func() { m.revokeAnd(m.cluster.t.Context(), r, key, func() { m.change(key) }) })
+}
+
+// revokeAnd calls change once no member serves a copy of a key any more, unless ctx ends first.
+func (m *member) revokeAnd(ctx context.Context, r lend.Request, key string, change func()) bool {
+	w := &lend.Write{Write: flight.Write{Hash: m.keys.Hash(key), Key: key, Action: flight.Revoke, OutOfTurn: true}, Writer: r}
+	defer m.keys.End(&w.Write)
+	for {
+		// The member's own lock stands in for that of the shard, under which a real write is
+		// stored.
+		m.changing.Lock()
+		progress := m.Advance(w)
+		if progress == flight.Done {
+			change()
+		}
+		if m.changing.Unlock(); progress != flight.Waits {
+			return progress == flight.Done
+		}
+		select {
+		case <-w.Resumed():
+		case <-ctx.Done():
+			return false
+		}
+	}
 }
 
 // request returns a request that the member sends now.
@@ -331,7 +365,11 @@ func (m *member) askOrJoin(owner *member, key string, join bool) (f *fetch, join
 
 func (f *fetch) answer() *fetch {
 	if f.value = f.owner.value(f.key); f.loan != nil {
-		stillOwns := func() bool { return f.owner.value(f.key) == f.value }
+		stillOwns := func() bool {
+			f.owner.changing.Lock()
+			defer f.owner.changing.Unlock()
+			return f.owner.value(f.key) == f.value
+		}
 		f.receipt = f.owner.Lend(f.request, f.key, stillOwns)
 	}
 	return f
@@ -379,8 +417,8 @@ func TestAClosedGroupHasRevokedAllAndLendsNothing(t *testing.T) {
 		b.borrow(owner, "k")
 		c.cut()
 		took := timed(owner.Close)
-		if took != lease || b.serves("k") || owner.reserved.Load() != 0 {
-			t.Errorf("Close took %v, and leaves %d bytes, or a copy", took, owner.reserved.Load())
+		if took != lease || b.serves("k") || owner.keys.DirectoryBytes() != 0 {
+			t.Errorf("Close took %v, and leaves %d bytes, or a copy", took, owner.keys.DirectoryBytes())
 		}
 	})
 	inPair(t, func(_ *cluster, owner, b *member) {

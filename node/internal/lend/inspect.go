@@ -16,10 +16,7 @@ func (g *Group) LeaseOf(t Tag) (from ID, holds bool) {
 
 // IsLentTo reports whether the directory names a member as a borrower of a key.
 func (g *Group) IsLentTo(key string, id ID) bool {
-	s, hash := g.shardOf(key)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for slot := range g.directory.borrowersLocked(s, hash).all {
+	for slot := range g.cfg.Keys.Borrowers(key).All {
 		if b := g.node.members.Load().bySlot[slot]; b != nil && b.ID == id {
 			return true
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
 )
@@ -253,7 +254,7 @@ func TestNoReadReturnsAnOldValue(t *testing.T) {
 	for range *histories {
 		inCluster(t, 4, func(c *cluster, owner *member, others []*member) {
 			var h history
-			owner.Group = owner.open("group", int64(3+rand.N(20))*lend.EntryBytes)
+			owner.Group = owner.open("group", int64(3+rand.N(20))*flight.DirectoryEntryBytes)
 			c.delay(func(request) (there, back time.Duration) { return anyDelay(), anyDelay() })
 			ctx, cancel := context.WithTimeout(c.t.Context(), 60*lease)
 			defer cancel()
@@ -269,7 +270,7 @@ func TestNoReadReturnsAnOldValue(t *testing.T) {
 				var value int
 				name := strconv.Itoa(key)
 				change := func() { value = owner.change(name) }
-				took := timed(func() { owner.Revoke(c.t.Context(), r, name, change) })
+				took := timed(func() { owner.revokeAnd(c.t.Context(), r, name, change) })
 				if took > lease {
 					t.Errorf("a write took %v", took)
 				}

@@ -46,8 +46,8 @@ const (
 type answers struct {
 	allowed atomic.Int64 // the most bytes that allow has got
 
-	// clock is that of the stamps, if they say when the requests expire. It is nil if a first request
-	// cannot be told from a repetition.
+	// clock is that of the stamps, if they say when the requests expire. It is nil if a first
+	// request cannot be told from a repetition.
 	clock *clock
 
 	mu        sync.Mutex // guards following
@@ -58,6 +58,7 @@ type answers struct {
 	longBytes int       // of these values
 	forgotten []uint64  // the highest stamp of the forgotten requests in each slot; nil at first
 	overtaken overtaken
+	spare     *answer // a forgotten one, to be used again; or nil
 }
 
 // request identifies a request. With the hash of its key, a client's poor IDs harm no other key.
@@ -152,8 +153,10 @@ func (a *answers) begin(id request, stamp uint64, repeated bool) (first *answer,
 	if a.byID == nil {
 		a.byID = make(map[request]*answer)
 	}
-	first = &answer{stamp: stamp}
-	a.byID[id] = first
+	if first, a.spare = a.spare, nil; first == nil {
+		first = new(answer)
+	}
+	*first, a.byID[id] = answer{stamp: stamp}, first
 	return first, false
 }
 
@@ -213,6 +216,8 @@ func (a *answers) forgetLocked() {
 	}
 	a.forgotten[id.slot()] = max(a.forgotten[id.slot()], oldest.stamp)
 	a.bytes -= answerBytes + len(oldest.resp.Value)
-	delete(a.byID, id)
+	if delete(a.byID, id); oldest.done == nil { // else a repetition may still read it
+		a.spare = oldest
+	}
 	a.complete = a.complete[1:]
 }

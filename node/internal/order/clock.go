@@ -2,6 +2,7 @@ package order
 
 import (
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -26,11 +27,9 @@ func (c *clock) now() uint64 { return c.at(time.Now()) }
 // maxValidity is the longest time for which a request is valid.
 const maxValidity = time.Hour
 
-// left returns the time until a reading, which is negative if that has passed. ok is false if the
-// reading is not of this clock.
-func (c *clock) left(until uint64) (left time.Duration, ok bool) {
-	now := c.now()
-	return time.Duration(until - now), until >= c.first && until <= now+uint64(maxValidity)
+// timeOf returns the time of a reading. ok is false if the reading is not of this clock.
+func (c *clock) timeOf(reading uint64, now time.Time) (t time.Time, ok bool) {
+	return c.started.Add(time.Duration(reading - c.first)), reading >= c.first && reading <= c.at(now)+uint64(maxValidity)
 }
 
 // Clock returns a reading of this member's clock, for NoteClock at another member.
@@ -47,34 +46,48 @@ func (n *Node) NoteClock(m Member, reading uint64) {
 // owners is what a member has learned from the replies of others. The zero value knows nothing. Its
 // methods may be called concurrently.
 type owners struct {
-	mu     sync.Mutex // guards byName
-	byName map[string]ownerState
+	byName sync.Map     // of *knownOwner
+	added  atomic.Int64 // counts the elements that byName has got
 }
 
 type ownerState struct {
-	boot     uint64
 	offset   uint64    // its clock less this member's, at least; 0: not known
 	oldUntil time.Time // it counts as a member of an earlier release until then
+}
+
+// knownOwner is the ownerState of one process. Each reply renews its offset.
+type knownOwner struct {
+	boot     uint64
+	offset   atomic.Uint64
+	oldUntil time.Time
 }
 
 // maxOwners bounds the members that are remembered. A member that is forgotten costs one request.
 const maxOwners = 1 << 14
 
+func (o *owners) find(m Member) *knownOwner {
+	if found, ok := o.byName.Load(m.Name); ok && found.(*knownOwner).boot == m.Boot {
+		return found.(*knownOwner)
+	}
+	return nil
+}
+
 func (o *owners) get(m Member) ownerState {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if known := o.byName[m.Name]; known.boot == m.Boot {
-		return known
+	if known := o.find(m); known != nil {
+		return ownerState{known.offset.Load(), known.oldUntil}
 	}
 	return ownerState{}
 }
 
-func (o *owners) put(m Member, known ownerState) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.byName == nil || len(o.byName) == maxOwners {
-		o.byName = make(map[string]ownerState)
+func (o *owners) put(m Member, state ownerState) {
+	if known := o.find(m); known != nil && known.oldUntil.Equal(state.oldUntil) {
+		known.offset.Store(state.offset)
+		return
 	}
-	known.boot = m.Boot
-	o.byName[m.Name] = known
+	if o.added.Add(1)%maxOwners == 0 {
+		o.byName.Clear()
+	}
+	known := &knownOwner{boot: m.Boot, oldUntil: state.oldUntil}
+	known.offset.Store(state.offset)
+	o.byName.Store(m.Name, known)
 }

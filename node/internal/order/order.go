@@ -2,11 +2,11 @@
 //
 //	Group.Write    the writer asks the key's owner, which may be itself: writer.go
 //	Group.WriteAll does so for many keys, and sends their first requests together: many.go
-//	Group.Serve    the owner keeps the first answer for each ID: answers.go
-//	  order        it waits for the key's turn, and for removals of many keys: queue.go, holds.go
+//	Group.Start    the owner makes a write that needs no old value, without a goroutine: owner.go
+//	Group.Serve    it makes any write, and keeps the first answer for each ID: answers.go
 //	  decide       it makes a new item of the old one: change.go
-//	  apply        it revokes the copies, stores the item with a new version, and frees the key
-//	  spread       it tells the members that have an entry of the key, and then answers
+//	  apply        it waits for the key's turn, revokes the copies, and stores the item: see flight.Write
+//	  spread       it tells the members that have an entry of the key, and then answers: spread.go
 //
 // Only one member at a time has a write whose outcome the writer does not know. So a write that
 // succeeds is made once, and one that fails is made once or never.
@@ -21,6 +21,8 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/internal/workers"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -34,6 +36,7 @@ type Config struct {
 	Store   *Store
 	Cluster Cluster
 	Copies  Copies
+	Loans   *lend.Group
 
 	// Newest returns the newest of what the members hold of a key that this member owns. It
 	// returns false if the key is missing.
@@ -63,27 +66,26 @@ type Cluster interface {
 	Owner(hash uint64) (Member, error)
 
 	// Begin returns once this member may order a write of the keys with hash, and no other member
-	// may. That lasts until end is called. Begin fails with a *Refusal.
-	Begin(ctx context.Context, hash uint64, op Op) (end func(), err error)
+	// may. That lasts until the result is ended. Begin fails with a *Refusal.
+	Begin(ctx context.Context, hash uint64, op Op) (tenure.Running, error)
+
+	// TryBegin is Begin for a caller that does not wait. It returns false if Begin might.
+	TryBegin(hash uint64, now time.Time) (tenure.Running, bool)
 
 	// IsStatic reports whether the members were set by hand. Then nobody replaces one that is dead,
 	// and their lists may differ for ever.
 	IsStatic() bool
-
-	// IsAlone reports whether there is no other member to tell of a write.
-	IsAlone() bool
 }
 
-// Copies keeps members from serving what a key was before a write. Its methods are called
+// Copies lets a writer exchange its copy of a key for one of the new value. Its methods are called
 // concurrently.
 type Copies interface {
 	// Return drops the writer's copy of a key before r goes to the owner, and says so in r. If r
 	// then asks for a copy of the new value, the result is not nil.
 	Return(owner Member, hash uint64, r *transport.Request) Borrow
 
-	// RevokeFor calls change once no member serves a copy of a key any more. It returns false if
-	// ctx ends first. writer and sent are the Sender and Sent of the request, or 0.
-	RevokeFor(ctx context.Context, writer, sent uint64, key string, change func()) bool
+	// LendValue lends the value in the reply to a member, if that member wants it.
+	LendValue(r *transport.Request, hash uint64, key string, resp *transport.Response)
 }
 
 // Borrow keeps a copy of the value in the reply to a write, and reports whether it could. It must
@@ -106,7 +108,7 @@ type Node struct {
 	owners  owners
 	orders  answers      // to members
 	updates answers      // to clients, and to members of earlier releases
-	workers workers.Pool // for WriteAll
+	workers workers.Pool // for WriteAll, and to tell others of the writes of Start
 }
 
 // Init prepares a Node.
@@ -119,15 +121,11 @@ func (n *Node) Init() {
 // idleWorkers is how many goroutines wait for the next WriteAll.
 const idleWorkers = 16
 
-// Close waits for the writes of WriteAll. The groups must be closed.
+// Close waits for the writes of WriteAll and Start. The groups must be closed.
 func (n *Node) Close() { n.workers.Close() }
 
 // Group orders the writes of one cache group. Its methods may be called concurrently.
-type Group struct {
-	cfg   Config
-	queue queue
-	holds holds
-}
+type Group struct{ cfg Config }
 
 // Init prepares a Group. Call it before any other method.
 func (g *Group) Init(cfg Config) { g.cfg = cfg }

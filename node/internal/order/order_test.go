@@ -10,7 +10,9 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -63,16 +65,18 @@ func newMember(t *testing.T, name string) *member {
 	m.store = order.Store{
 		Cache: cache, Flights: new(flight.Table), Clock: new(hlc.Clock), Hash: hash, IsClosed: func() bool { return false },
 		Log: func(string, uint64, bool) {},
-		Entry: func(_ uint64, r *transport.Request) (*lru.Entry, error) {
-			return &lru.Entry{Value: r.Value, TTL: r.TTL, Mark: flight.MarkOf(r.Flags, r.Touched)}, nil
+		Entry: func(_ uint64, r transport.Request) (lru.Entry, error) {
+			return lru.Entry{Value: r.Value, TTL: r.TTL, Mark: flight.MarkOf(r.Flags, r.Touched)}, nil
 		},
 	}
 	m.store.Flights.Init(flight.Config{Context: t.Context(), Go: start, Clock: m.store.Clock, Store: cache, Hash: hash})
+	t.Cleanup(node.Close)
+	loans := new(lend.Node).NewGroup(lend.GroupConfig{Keys: m.store.Flights})
 	m.Init(order.Config{
 		Name: "users", Hash: hash, Context: t.Context(), Go: start, Node: node, Store: &m.store, Cluster: m,
 		Newest: func(_ context.Context, _ uint64, key string) (order.Item, bool) { return m.item(key) },
-		Tell:   m.tellOthers, MustTell: func(uint64) bool { return !m.IsAlone() },
-		Copies: m, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
+		Tell:   m.tellOthers, MustTell: func(uint64) bool { return true },
+		Copies: m, Loans: loans, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
 		WriteAtOld: func(context.Context, order.Member, string, *transport.Change) (order.Item, error) {
 			m.set(func() { m.atOld++ })
 			return order.Item{}, nil
@@ -107,7 +111,7 @@ func (m *member) Owner(uint64) (order.Member, error) {
 	return order.Member{Name: owner.name, Do: func(ctx context.Context, r *transport.Request) (transport.Response, error) {
 		sent, change := *r, *r.Change
 		sent.Change = &change
-		return link(ctx, &sent, func() transport.Response { return owner.Serve(context.Background(), &sent) })
+		return link(ctx, &sent, func() transport.Response { return owner.serve(&sent) })
 	}}, nil
 }
 
@@ -119,19 +123,33 @@ func (m *member) Return(order.Member, uint64, *transport.Request) order.Borrow {
 	}
 }
 
-func (*member) RevokeFor(_ context.Context, _, _ uint64, _ string, change func()) bool {
-	change()
-	return true
+func (*member) LendValue(*transport.Request, uint64, string, *transport.Response) {}
+
+func (m *member) Begin(context.Context, uint64, order.Op) (_ tenure.Running, err error) {
+	m.set(func() { err = m.refuse })
+	return tenure.Running{}, err
 }
 
-func (m *member) Begin(context.Context, uint64, order.Op) (end func(), err error) {
-	m.set(func() { err = m.refuse })
-	return func() {}, err
+func (m *member) TryBegin(uint64, time.Time) (_ tenure.Running, ok bool) {
+	m.set(func() { ok = m.refuse == nil })
+	return tenure.Running{}, ok
+}
+
+// replies takes the reply to a request that was started.
+type replies chan transport.Response
+
+func (c replies) Reply(resp transport.Response) { c <- resp }
+
+// serve answers a request as package transport has it answered.
+func (m *member) serve(r *transport.Request) transport.Response {
+	reply := make(replies, 1)
+	if r.At = time.Now(); m.Start(r, reply) {
+		return <-reply
+	}
+	return m.Serve(context.Background(), r)
 }
 
 func (m *member) IsStatic() bool { return m.static }
-
-func (m *member) IsAlone() bool { return false }
 
 func (m *member) tellOthers(_ context.Context, applied transport.Request) (uint64, error) {
 	var tell func(transport.Request) uint64

@@ -1,53 +1,146 @@
 package order
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// TellTimeout bounds the time to tell the other members of a write. It does not depend on the
-// writer: if that gives up, some members would be left with the old value.
-const TellTimeout = 2 * time.Minute
-
 // job is a write at the member that orders it.
 type job struct {
-	hash   uint64
-	key    string
-	change *transport.Change
-	remote bool      // another member has sent it
-	until  time.Time // if it is not remote: it waits no longer for Cluster.Begin
-	end    func()    // of Cluster.Begin
+	lend.Write
+	change  *transport.Change
+	remote  bool // another member has sent it
+	running tenure.Running
+}
 
-	writer, sent uint64 // the Sender and Sent of the request; else 0
+func newJob(hash uint64, key string, c *transport.Change) *job {
+	return &job{Write: lend.Write{Write: flight.Write{Hash: hash, Key: key}}, change: c}
+}
+
+// set makes j the job of another member's request.
+func (j *job) set(hash uint64, r *transport.Request, expires time.Time) {
+	j.Hash, j.Key, j.Expires, j.change, j.remote = hash, r.Key, expires, r.Change, true
+	j.Writer = lend.Request{From: lend.ID(r.Sender), Sent: r.Sent}
 }
 
 var (
 	errExpired   = &Refusal{Expired, "the request has expired"}
 	errNoWrite   = &Refusal{transport.Unsupported, "no such operation"}
+	errClosed    = &Refusal{NotNow, "the group is closed"}
 	errForgotten = errors.New("it is not known any more whether the write was made")
-	errNewer     = errors.New("a member knows a newer version of the key")
 )
+
+// errExpiredAfter has the refusal of a write whose time is up, by what it has waited for.
+var errExpiredAfter = [...]*Refusal{
+	flight.ForNothing:   errExpired,
+	flight.ForTurn:      {NotNow, "earlier writes of the key take long"},
+	flight.ForBorrowers: {NotNow, "a member that has a copy of the key does not answer"},
+	flight.ForHold:      {NotNow, "a removal of many keys is under way"},
+}
+
+// started is a job of Start.
+type started struct {
+	job
+	group   *Group
+	order   *transport.Request
+	replier transport.Replier
+	item    Item
+	answer  *answer
+	reply   transport.Response
+}
+
+// Start is Serve for transport.OrderHandler. It takes the first request for a write that does not
+// depend on the old value, if this member may order it at once.
+func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
+	c, n, hash := r.Change, g.cfg.Node, g.cfg.Hash(r.Key)
+	expires, ok := n.clock.timeOf(c.Expires, r.At)
+	if !ok || c.Repeated || readsOld(c) {
+		return false
+	}
+	running, ok := g.cfg.Cluster.TryBegin(hash, r.At)
+	if !ok {
+		return false
+	}
+	n.orders.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
+	first, known := n.orders.begin(request{c.ID, hash}, c.Expires, false)
+	if first == nil || known { // its repetition has come first
+		running.End()
+		return false
+	}
+	s := &started{group: g, order: r, replier: replier, answer: first}
+	s.set(hash, r, expires)
+	s.running, s.Resumer = running, s
+	s.item, _ = decide(c, Item{}, false)
+	if err := g.prepare(&s.job, &s.item); err != nil {
+		running.End()
+		s.finish(Item{}, err)
+	} else {
+		s.Resume()
+	}
+	return true
+}
+
+// Resume implements flight.Resumer. It makes the write, unless that has to wait.
+func (s *started) Resume() {
+	g, progress := s.group, flight.Expired
+	if g.cfg.Context.Err() == nil {
+		if progress = g.cfg.Loans.Advance(&s.Write); progress == flight.Waits {
+			return
+		}
+	}
+	err := g.settle(&s.job, progress, &s.item)
+	switch g.cfg.Store.Flights.End(&s.Write.Write); {
+	case err != nil:
+		s.running.End()
+		s.finish(Item{}, err)
+	case !g.cfg.MustTell(s.Hash):
+		s.running.End()
+		s.finish(s.item, nil)
+	case !g.cfg.Node.workers.Go(s.spread):
+		s.spread() // the node is closed, so this does not wait
+	}
+}
+
+func (s *started) spread() {
+	writer, cancel := deadline.With(s.group.cfg.Context, s.Expires)
+	defer cancel()
+	s.finish(s.group.spread(writer, &s.job, s.item))
+}
+
+func (s *started) finish(item Item, err error) {
+	g := s.group
+	s.reply = Reply(s.change, item, err)
+	g.cfg.Node.orders.end(request{s.change.ID, s.Hash}, s.answer, s.reply)
+	g.complete(s.order, s.Hash, &s.reply)
+	s.replier.Reply(s.reply)
+}
+
+// complete adds to an answer what differs each time that it is sent.
+func (g *Group) complete(r *transport.Request, hash uint64, resp *transport.Response) {
+	resp.Clock = g.cfg.Node.clock.now()
+	g.cfg.Copies.LendValue(r, hash, r.Key, resp)
+}
 
 // Serve answers another member's Order for a write.
 func (g *Group) Serve(ctx context.Context, r *transport.Request) (resp transport.Response) {
-	c, n, arrived := r.Change, g.cfg.Node, time.Now()
-	defer func() { resp.Clock = n.clock.now() }()
-	switch left, ok := n.clock.left(c.Expires); {
+	c, n, hash := r.Change, g.cfg.Node, g.cfg.Hash(r.Key)
+	defer g.complete(r, hash, &resp)
+	switch expires, ok := n.clock.timeOf(c.Expires, time.Now()); {
 	case Op(c.Op) == AskClock:
 		return transport.Response{}
 	case ok:
-		j := &job{hash: g.cfg.Hash(r.Key), key: r.Key, change: c, remote: true, writer: r.Sender, sent: r.Sent}
 		n.orders.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
-		return n.orders.once(ctx, request{c.ID, j.hash}, c.Expires, c.Repeated, func() transport.Response {
-			ctx, cancel := deadline.With(ctx, arrived.Add(left))
+		return n.orders.once(ctx, request{c.ID, hash}, c.Expires, c.Repeated, func() transport.Response {
+			ctx, cancel := deadline.With(ctx, expires)
 			defer cancel()
-			item, err := g.order(ctx, j)
+			item, err := g.orderFor(ctx, hash, r)
 			return Reply(c, item, err)
 		})
 	case c.Repeated: // an earlier process at this address may have made the write
@@ -64,11 +157,26 @@ func (g *Group) ServeUpdate(ctx context.Context, r *transport.Request, update fu
 
 // OrderHere orders a change that a member of an earlier release has sent. It fails like Write.
 func (g *Group) OrderHere(ctx context.Context, key string, c *transport.Change) (Item, error) {
-	return g.order(ctx, &job{hash: g.cfg.Hash(key), key: key, change: c, remote: true})
+	return g.orderFor(ctx, g.cfg.Hash(key), &transport.Request{Key: key, Change: c})
 }
 
-// order makes a write as the owner of its key. ctx ends when the writer may have given up.
-func (g *Group) order(ctx context.Context, j *job) (item Item, err error) {
+// orderFor makes another member's write. ctx ends when the writer may have given up.
+func (g *Group) orderFor(ctx context.Context, hash uint64, r *transport.Request) (Item, error) {
+	expires, _ := ctx.Deadline()
+	j := new(job)
+	j.set(hash, r, expires)
+	return g.order(ctx, ctx, j)
+}
+
+// orderOwn makes a write of this member. Its patience limits only the wait for Cluster.Begin.
+func (g *Group) orderOwn(ctx context.Context, w *write) (Item, error) {
+	waiting, cancel := deadline.With(ctx, w.until)
+	defer cancel()
+	return g.order(ctx, waiting, newJob(w.hash, w.key, w.change))
+}
+
+// order makes a write as the owner of its key. It waits to become that until waiting ends.
+func (g *Group) order(ctx, waiting context.Context, j *job) (item Item, err error) {
 	op := Op(j.change.Op)
 	switch {
 	case !op.IsUpdate() && !op.IsPlain():
@@ -76,13 +184,7 @@ func (g *Group) order(ctx context.Context, j *job) (item Item, err error) {
 	case j.remote && isOver(ctx):
 		return Item{}, errExpired
 	}
-	waiting := ctx
-	if !j.remote && !g.cfg.Cluster.IsAlone() {
-		var cancel context.CancelFunc
-		waiting, cancel = deadline.With(ctx, j.until)
-		defer cancel()
-	}
-	if j.end, err = g.cfg.Cluster.Begin(waiting, j.hash, op); err != nil {
+	if j.running, err = g.cfg.Cluster.Begin(waiting, j.Hash, op); err != nil {
 		return Item{}, err
 	}
 	return g.applyAndSpread(ctx, j)
@@ -93,7 +195,7 @@ func (g *Group) order(ctx context.Context, j *job) (item Item, err error) {
 func (g *Group) applyAndSpread(ctx context.Context, j *job) (Item, error) {
 	item, refused := g.applyInTurn(ctx, j)
 	if item.Version == 0 {
-		j.end()
+		j.running.End()
 		return Item{}, refused
 	}
 	item, err := g.spreadWithin(ctx, j, item)
@@ -109,36 +211,43 @@ func (g *Group) applyAndSpread(ctx context.Context, j *job) (Item, error) {
 // A Delete of a missing key is refused, but applied as well. A load may be under way, or a replica
 // may still hold what this member has evicted.
 func (g *Group) applyInTurn(ctx context.Context, j *job) (Item, error) {
-	if !g.queue.await(ctx, j.key) {
-		return Item{}, &Refusal{NotNow, "earlier writes of the key take long"}
-	}
-	defer g.queue.done(j.key)
+	defer g.cfg.Store.Flights.End(&j.Write.Write)
 	for {
-		var old Item
-		var found bool
-		state := g.cfg.Store.Flights.State(j.hash, j.key)
-		if readsOld(j.change) {
-			if old, found = g.cfg.Newest(ctx, j.hash, j.key); isOver(ctx) {
-				return Item{}, errExpired // it may not have asked all who hold the key
-			}
+		old, found, err := g.readOld(ctx, j)
+		if err != nil {
+			return Item{}, err
 		}
 		item, refused := decide(j.change, old, found)
 		writes := refused == nil || !found && Op(j.change.Op) == Delete && j.change.CAS == 0
-		// Copies, purges and writes of older members do not wait for their turn.
-		switch same, err := g.apply(ctx, j, state, &item, writes); {
+		switch err := g.apply(ctx, j, &item, writes); {
+		case errors.Is(err, errChanged): // copies, purges and writes of older members do not wait for their turn
 		case err != nil:
 			return Item{}, err
-		case same && !writes && !g.owns(j.hash):
+		case !writes && !g.owns(j.Hash):
 			// The next owner serves each write as soon as it is told. It may still lack the write
 			// that a refusal would reveal, so it must decide.
 			return Item{}, &Refusal{NotOwner, "the key has got another owner"}
-		case same:
+		default:
 			if found && refused == nil {
-				g.cfg.Store.Cache.Get(j.key) // a change that builds on the value is a use of it
+				g.cfg.Store.Cache.Get(j.Key) // a change that builds on the value is a use of it
 			}
 			return item, refused
 		}
 	}
+}
+
+// readOld takes the key's turn and returns its item, if the write depends on that.
+func (g *Group) readOld(ctx context.Context, j *job) (old Item, found bool, err error) {
+	if !readsOld(j.change) {
+		return old, false, nil
+	}
+	if j.Action = flight.Read; g.cfg.Loans.Await(ctx, &j.Write) != flight.Done {
+		return old, false, errExpiredAfter[j.WaitedFor]
+	}
+	if old, found = g.cfg.Newest(ctx, j.Hash, j.Key); isOver(ctx) {
+		err = errExpired // it may not have asked all who hold the key
+	}
+	return old, found, err
 }
 
 // owns reports whether this member owns the keys with hash by its present ring.
@@ -147,114 +256,65 @@ func (g *Group) owns(hash uint64) bool {
 	return err == nil && owner.Do == nil
 }
 
-// apply stores an item and sets its version, if the key still has a state. It reports whether the
-// key has. If writes is false, it only checks that.
-func (g *Group) apply(ctx context.Context, j *job, from flight.State, item *Item, writes bool) (same bool, err error) {
-	if !writes {
-		return g.applyRevoked(ctx, j, from, item, false)
+// errChanged means that a key is no longer as a write has read it.
+var errChanged = errors.New("the key has changed")
+
+// apply stores an item and sets its version. If writes is false, it only checks that the key is
+// still as it was read.
+func (g *Group) apply(ctx context.Context, j *job, item *Item, writes bool) error {
+	if j.Action = flight.Check; writes {
+		if err := g.prepare(j, item); err != nil {
+			return err
+		}
 	}
-	if !g.cfg.Copies.RevokeFor(ctx, j.writer, j.sent, j.key, func() { same, err = g.applyRevoked(ctx, j, from, item, true) }) {
-		return false, &Refusal{NotNow, "a member that has a copy of the key does not answer"}
+	for {
+		switch {
+		case j.remote && isOver(ctx):
+			return errExpired
+		case g.cfg.Context.Err() != nil:
+			return errClosed
+		}
+		if progress := g.cfg.Loans.Advance(&j.Write); progress != flight.Waits {
+			return g.settle(j, progress, item)
+		}
+		select {
+		case <-j.Resumed():
+		case <-ctx.Done():
+			return errExpiredAfter[j.WaitedFor]
+		}
 	}
-	return same, err
 }
 
-func (g *Group) applyRevoked(ctx context.Context, j *job, from flight.State, item *Item, writes bool) (same bool, err error) {
-	if !g.holds.enter(ctx, j.key) {
-		return false, &Refusal{NotNow, "a removal of many keys is under way"}
+// prepare tells a job what the store keeps of an item.
+func (g *Group) prepare(j *job, item *Item) (err error) {
+	if j.Action, j.Version = flight.Remove, item.Version; !Op(j.change.Op).Removes() {
+		j.Action = flight.Store
+		j.Entry, err = g.cfg.Store.Entry(j.Hash, g.request(j, item))
 	}
-	defer g.holds.leave()
+	return err
+}
+
+// settle logs a write that was made, and gives its item the version. Otherwise it says why not.
+func (g *Group) settle(j *job, progress flight.Progress, item *Item) error {
 	switch {
-	case j.remote && isOver(ctx):
-		return false, errExpired
-	case g.cfg.Context.Err() != nil:
-		return false, &Refusal{NotNow, "the group is closed"}
-	case !writes:
-		return g.cfg.Store.Flights.State(j.hash, j.key) == from, nil
+	case progress == flight.Changed:
+		return errChanged
+	case progress == flight.Expired && g.cfg.Context.Err() != nil:
+		return errClosed
+	case progress == flight.Expired:
+		return errExpiredAfter[j.WaitedFor]
+	case j.Action != flight.Check:
+		item.Version = j.Version
+		g.cfg.Store.Log(j.Key, j.Version, false)
 	}
-	return g.cfg.Store.applyIf(j.hash, from, g.request(j, item), item)
+	return nil
 }
 
 // request returns the write that other members get for an item.
-func (g *Group) request(j *job, item *Item) *transport.Request {
-	r := &transport.Request{Op: transport.Remove, Group: g.cfg.Name, Key: j.key, Version: item.Version, Peer: true}
+func (g *Group) request(j *job, item *Item) transport.Request {
+	r := transport.Request{Op: transport.Remove, Group: g.cfg.Name, Key: j.Key, Version: item.Version, Peer: true}
 	if !Op(j.change.Op).Removes() {
 		r.Op, r.Value, r.TTL, r.Flags, r.Touched = transport.Set, item.Data, item.TTL, item.Flags, item.Touched
 	}
 	return r
-}
-
-// spreadWithin is spread for a caller that returns when ctx ends. spread goes on then.
-func (g *Group) spreadWithin(ctx context.Context, j *job, item Item) (Item, error) {
-	switch {
-	case !g.cfg.MustTell(j.hash):
-		j.end()
-		return item, nil
-	case j.remote: // the answer is kept for a request that repeats this one
-		ctx.Done() // spread waits without ctx: see transport.QuickHandler
-		return g.spread(ctx, j, item)
-	}
-	type outcome struct {
-		version uint64
-		err     error
-	}
-	own, spread := item, make(chan outcome, 1)
-	own.Data = bytes.Clone(item.Data) // the caller may reuse them after its return
-	run := func() {
-		told, err := g.spread(ctx, j, own)
-		spread <- outcome{told.Version, err}
-	}
-	if !g.cfg.Go(run) {
-		run()
-	}
-	select {
-	case out := <-spread:
-		item.Version = out.version
-		return item, out.err
-	case <-ctx.Done():
-		return item, &UnreachableError{Err: ctx.Err()}
-	}
-}
-
-// spread tells the other members of a write that was applied here. writer is the context of order.
-//
-// If a clock is ahead, a member may have loaded the key with a higher version than the write's.
-// Others may have fetched that value since, and taken it for newer. Then spread raises the version
-// of the item, and tells all again. It does not if the key was written since, because that write
-// does the same.
-func (g *Group) spread(writer context.Context, j *job, item Item) (Item, error) {
-	defer j.end()
-	ctx, cancel := context.WithTimeout(g.cfg.Context, TellTimeout)
-	defer cancel()
-	for {
-		newest, err := g.cfg.Tell(ctx, *g.request(j, &item))
-		if newest <= item.Version || Op(j.change.Op) == Touch { // a Touch must not bring an old value back
-			return item, err
-		}
-		raised, written := g.raise(ctx, writer, j, item)
-		switch {
-		case written:
-			return item, err
-		case raised.Version == 0:
-			return item, Merge(err, &UnreachableError{Err: errNewer})
-		}
-		item = raised
-	}
-}
-
-// raise applies an item again, with a new version, unless its key was written since. If the writer
-// may have given up, the higher version may be that of a later write. Then raise applies nothing,
-// and the result has no version.
-func (g *Group) raise(ctx, writer context.Context, j *job, item Item) (raised Item, written bool) {
-	raised = item
-	for {
-		raised.Version = 0
-		state := g.cfg.Store.Flights.State(j.hash, j.key)
-		if !state.IsAfter(item.Version) {
-			return Item{}, true
-		}
-		if same, err := g.apply(ctx, j, state, &raised, !isOver(writer)); same || err != nil {
-			return raised, false
-		}
-	}
 }

@@ -150,11 +150,11 @@ func TestARemovalOfManyKeysComesBetweenTwoWrites(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			writer, owner := pair(t)
 			writer.must(t, set("41"))
-			version := owner.Hold(prefix, 7) + 2
+			version := owner.store.Flights.Hold(prefix, 7) + 2
 			var held sync.WaitGroup
 			held.Go(func() { writer.must(t, increment()) })
 			time.Sleep(time.Second)
-			owner.Release(prefix, 8) // of another removal
+			owner.store.Flights.Release(prefix, 8) // of another removal
 			synctest.Wait()
 			owner.holds(t, "41")
 
@@ -167,7 +167,7 @@ func TestARemovalOfManyKeysComesBetweenTwoWrites(t *testing.T) {
 				}
 			}
 			remove()
-			owner.Release(prefix, 7)
+			owner.store.Flights.Release(prefix, 7)
 			held.Wait()
 			remove() // another member forwards it
 			owner.holds(t, "1")
@@ -179,14 +179,48 @@ func TestAHoldSparesOtherKeysAndEndsIfItsRemoverDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		began := time.Now()
-		owner.Hold("session/", 1)
+		owner.store.Flights.Hold("session/", 1)
 		if writer.must(t, increment()); time.Since(began) > 0 {
 			t.Errorf("a write of another key took %v", time.Since(began))
 		}
-		owner.Hold("user/", 2)
+		owner.store.Flights.Hold("user/", 2)
 		if writer.must(t, increment()); time.Since(began) != 5*time.Second {
 			t.Errorf("a write that was held back took %v", time.Since(began))
 		}
 		owner.holds(t, "2")
 	})
+}
+
+func TestWritesThatWaitTakeNoGoroutineAndKeepTheirOrder(t *testing.T) {
+	for name, test := range map[string]struct {
+		wait time.Duration
+		want transport.Code
+		held string
+	}{"released": {time.Second, transport.OK, "99"}, "expired": {3 * time.Second, order.NotNow, ""}} {
+		synctest.Test(t, func(t *testing.T) {
+			const writes = 100
+			owner, answers := newMember(t, "owner"), make(replies, writes)
+			clock := owner.Serve(t.Context(), &transport.Request{Change: &transport.Change{Op: uint8(order.AskClock)}}).Clock
+			owner.store.Flights.Hold("", 1)
+			goroutines := runtime.NumGoroutine()
+			for i := range writes {
+				op := []order.Op{order.Set, order.Put}[i%2]
+				c := &transport.Change{Op: uint8(op), ID: order.NewID(), Data: []byte(strconv.Itoa(i)), Expires: clock + uint64(2*time.Second)}
+				if !owner.Start(&transport.Request{Key: key, Change: c, At: time.Now()}, answers) {
+					t.Fatalf("%s: write %d needs Serve", name, i)
+				}
+			}
+			if more := runtime.NumGoroutine() - goroutines; more > 0 || len(answers) > 0 {
+				t.Errorf("%s: %d more goroutines, and %d answers", name, more, len(answers))
+			}
+			time.Sleep(test.wait)
+			owner.store.Flights.Release("", 1)
+			for range writes {
+				if got := <-answers; got.Code != test.want {
+					t.Fatalf("%s: got %s: %s", name, got.Code, got.Text)
+				}
+			}
+			owner.holds(t, test.held)
+		})
+	}
 }

@@ -17,14 +17,14 @@ func Reply(c *transport.Change, item Item, err error) transport.Response {
 	if Op(c.Op).replacesData() {
 		resp.Value = nil // the sender has them
 	}
-	var missed *UnreachableError
-	var refused *Refusal
+	missed, isMissed := errors.AsType[*UnreachableError](err)
+	refused, isRefused := errors.AsType[*Refusal](err)
 	switch {
 	case err == nil:
-	case errors.As(err, &missed):
+	case isMissed:
 		cause := strings.ReplaceAll(missed.Err.Error(), "\n", " ")
 		resp.Code, resp.Text = transport.Unreachable, strings.Join(append([]string{cause}, missed.Members...), "\n")
-	case errors.As(err, &refused):
+	case isRefused:
 		resp.Code, resp.Text = refused.Code, refused.Text
 	default:
 		resp.Code, resp.Text = transport.Unreachable, err.Error()

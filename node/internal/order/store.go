@@ -21,7 +21,7 @@ type Store struct {
 	Hash    func(key string) uint64
 
 	// Entry returns what the Cache keeps of the value of a Set. It fails with a *Refusal.
-	Entry func(hash uint64, set *transport.Request) (*lru.Entry, error)
+	Entry func(hash uint64, set transport.Request) (lru.Entry, error)
 
 	// IsClosed reports whether the member must store nothing any more.
 	IsClosed func() bool
@@ -34,46 +34,19 @@ type Store struct {
 // ErrSuperseded means that a member knows something as new of a key already.
 var ErrSuperseded = &Refusal{transport.Superseded, "something as new is known of the key"}
 
-// applyIf applies a Set or Remove if its key still has a state, and reports whether it has. It sets
-// the version of item to that of the write. If r has no version, it issues one.
-func (s *Store) applyIf(hash uint64, from flight.State, r *transport.Request, item *Item) (same bool, err error) {
-	write := func(uint64) { s.Cache.Remove(r.Key) }
-	if r.Op == transport.Set {
-		e, err := s.Entry(hash, r)
-		if err != nil {
-			return false, err
-		}
-		write = s.storing(r.Key, e)
-	}
-	s.Clock.Observe(r.Version) // so that the next write has a higher one
-	if item.Version, same = s.Flights.InvalidateIf(hash, r.Key, from, r.Version, write); same {
-		s.Log(r.Key, item.Version, false)
-	}
-	return same, nil
-}
-
-// storing returns a function that stores an entry with a version.
-func (s *Store) storing(key string, e *lru.Entry) func(version uint64) {
-	return func(version uint64) {
-		if e.Version = version; !s.IsClosed() {
-			s.Cache.SetProtected(key, *e)
-		}
-	}
-}
-
 // Set stores the value of another member's Set, and returns its version. If the Set has none, this
 // member issues one. Otherwise Set fails with ErrSuperseded if the member knows something as new.
 func (s *Store) Set(hash uint64, r *transport.Request) (version uint64, first bool, err error) {
-	e, err := s.Entry(hash, r)
+	e, err := s.Entry(hash, *r)
 	if err != nil {
 		return 0, false, err
 	}
 	if r.Version == 0 {
-		version, first = s.Flights.Invalidate(hash, r.Key, 0, s.storing(r.Key, e))
+		version, first = s.Flights.Set(hash, r.Key, e)
 		s.Log(r.Key, version, false)
 		return version, first, nil
 	}
-	if e.Version = r.Version; !s.Flights.PutIfNewer(hash, r.Key, *e) {
+	if e.Version = r.Version; !s.Flights.PutIfNewer(hash, r.Key, e) {
 		return 0, false, ErrSuperseded
 	}
 	if r.Sent > 0 { // else it is a copy of an earlier write

@@ -51,6 +51,7 @@ type attempt struct {
 	owner   Member
 	request transport.Request
 	change  transport.Change // of request
+	reply   transport.Response
 	expires time.Time
 	first   *transport.Call // the outcome of the first request, if WriteAll has sent that
 	borrow  Borrow          // nil unless a reply may still lend the value
@@ -88,7 +89,7 @@ func (g *Group) run(ctx context.Context, w *write) (Item, error) {
 	for wait := firstPause; ; wait = min(2*wait, longestPause) {
 		owner, item, err := g.askNext(ctx, w)
 		if err != nil && g.takesPlaceOf(owner, w, err) {
-			item, err = g.applyAndSpread(ctx, &job{hash: w.hash, key: w.key, change: w.change, end: func() {}})
+			item, err = g.applyAndSpread(ctx, newJob(w.hash, w.key, w.change))
 		}
 		refused, ok := errors.AsType[*Refusal](err)
 		if !ok || !refused.mayPass() {
@@ -144,7 +145,7 @@ func unanswered(ctx context.Context, owner Member, cause error) *UnreachableErro
 // ask asks an owner once, under a new ID.
 func (g *Group) ask(ctx context.Context, owner Member, w *write) (Item, error) {
 	if owner.Do == nil {
-		return g.order(ctx, &job{hash: w.hash, key: w.key, change: w.change, until: w.until})
+		return g.orderOwn(ctx, w)
 	}
 	if owner.LeftOut {
 		return Item{}, &Refusal{NotNow, owner.Name + " was away, and has not answered since"}
@@ -227,12 +228,12 @@ func (g *Group) exchange(ctx context.Context, w *write, a *attempt) (Item, error
 	defer a.end(nil)
 	c := &a.change
 	for wait := firstPause; ; wait = min(2*wait, longestPause) {
-		resp, err := a.send(ctx)
-		switch {
-		case err == nil && (resp.Clock != 0 || !c.Repeated):
-			return g.conclude(a, w, &resp)
+		var err error
+		switch a.reply, err = a.send(ctx); {
+		case err == nil && (a.reply.Clock != 0 || !c.Repeated):
+			return g.conclude(a, w, &a.reply)
 		case err == nil: // it has not looked for the ID
-			err = errors.New(resp.Text)
+			err = errors.New(a.reply.Text)
 		case !c.Repeated && errors.Is(err, transport.ErrNotSent):
 			return Item{}, NoAnswer(a.owner, err)
 		}

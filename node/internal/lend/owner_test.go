@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
 )
@@ -106,7 +107,7 @@ func TestACancelledRevocationLeavesTheKeyInTheDirectory(t *testing.T) {
 		c.cut()
 		ctx, cancel := context.WithTimeout(c.t.Context(), lease/4)
 		defer cancel()
-		if owner.Revoke(ctx, lend.Request{}, "k", func() { t.Error("the key is changed") }) || !owner.IsLent("k") {
+		if owner.revokeAnd(ctx, lend.Request{}, "k", func() { t.Error("the key is changed") }) || !owner.IsLent("k") {
 			t.Error("the key counts as revoked")
 		}
 		if owner.write("k"); b.serves("k") || owner.IsLent("k") {
@@ -172,15 +173,15 @@ func TestAKeyThatIsLentDuringRevokeAllStaysInTheDirectory(t *testing.T) {
 func TestAFullDirectoryRevokesAllAndLendsAgain(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		const room = 10
-		owner.Group = owner.open("group", room*lend.EntryBytes)
+		owner.Group = owner.open("group", room*flight.DirectoryEntryBytes)
 		for i := range room {
 			b.borrow(owner, strconv.Itoa(i))
 		}
-		if got := owner.reserved.Load(); got != room*lend.EntryBytes || b.borrows(owner, "k") {
+		if got := owner.keys.DirectoryBytes(); got != room*flight.DirectoryEntryBytes || b.borrows(owner, "k") {
 			t.Errorf("the directory has %d bytes, and must take no further key", got)
 		}
 		time.Sleep(moment)
-		if got := owner.reserved.Load(); got != 0 || b.serves("0") {
+		if got := owner.keys.DirectoryBytes(); got != 0 || b.serves("0") {
 			t.Errorf("the directory has %d bytes, and all copies must be gone", got)
 		}
 		b.borrow(owner, "k")
@@ -193,8 +194,8 @@ func TestTheDirectoryReusesTheRoomOfRevokedKeys(t *testing.T) {
 			b.borrow(owner, "k")
 			owner.write("k")
 		}
-		if got := owner.reserved.Load(); got != lend.EntryBytes {
-			t.Errorf("%d bytes are reserved, want %d", got, lend.EntryBytes)
+		if got := owner.keys.DirectoryBytes(); got != flight.DirectoryEntryBytes {
+			t.Errorf("%d bytes are reserved, want %d", got, flight.DirectoryEntryBytes)
 		}
 	})
 }
@@ -211,7 +212,7 @@ func TestRevocationsOfAllThatOverlapGiveBackEachByteOnce(t *testing.T) {
 		for _, i := range []int{2, 0, 3, 1} {
 			waits[i]()
 		}
-		if got := owner.reserved.Load(); got != 0 {
+		if got := owner.keys.DirectoryBytes(); got != 0 {
 			t.Errorf("%d bytes are reserved", got)
 		}
 	})
