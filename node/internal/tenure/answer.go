@@ -75,8 +75,6 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		s.advance(now)
 	}
 	a := s.messageFor(m)
-	a.Vouches = s.mayVouch(m, now)
-	a.Witness = a.Vouches && !s.view.Lends && s.lentAt.Before(m.missed.since)
 	if m.inView() && !s.phase.isBehind() {
 		a.InViewMs = millis(min(now.Sub(m.arrived), now.Sub(s.doubt.wokeAt)))
 	}
@@ -91,45 +89,9 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		}
 		a.Verdict = pb.Verdict_BUSY
 	}
-	earlier, complete := s.windowToPassOn(q, now)
-	m.passedOn, a.PassesLog = !s.view.Self.OnRing, !s.view.Self.OnRing && s.view.Lends && !s.view.Unreached
-	if complete {
-		a.CompleteMs = millis(now.Sub(earlier.from))
-	}
 	a.Members = s.named(q.ViewSum != s.viewSum, now)
-	if s.view.Lends {
-		a.Members = append(a.Members, s.namedLogs(awaySince(m, q, now), !earlier.from.IsZero())...)
-	}
+	earlier := s.describeLogs(a, m, q, now)
 	return draft{a, s.windowFor(m, q, now), earlier, m.barrier.epoch}
-}
-
-// windowToPassOn returns the writes that a leaving member passes on, for members that are away.
-// Otherwise their logs would be lost in a rolling restart. If all members are told of all writes,
-// only one that has joined later needs them. complete says that the asker can vouch with them for
-// all that time.
-func (s *state) windowToPassOn(q *pb.Message, now time.Time) (w window, complete bool) {
-	if s.view.Self.OnRing || q.CompleteMs == 0 {
-		return w, false
-	}
-	oldest := now
-	if !s.view.Lends {
-		oldest = now.Add(-duration(q.CompleteMs))
-	}
-	for _, m := range s.members {
-		if s.wouldMissLog(m, now) && m.missed.since.Before(oldest) {
-			oldest = m.missed.since
-			w, complete = window{oldest.Add(-earlierTerms * s.Term), oldest}, s.mayVouch(m, now)
-		}
-	}
-	return w, complete
-}
-
-// wouldMissLog reports whether a member that is away would miss this member's log.
-func (s *state) wouldMissLog(m *member, now time.Time) bool {
-	if s.view.Lends {
-		return !m.inView() && m.awaitsLogs(now)
-	}
-	return m.mayReturn(now) && s.mayVouch(m, now)
 }
 
 // awaitsLogs reports whether a member has missed writes lately, and may still ask for them.

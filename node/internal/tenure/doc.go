@@ -45,6 +45,7 @@
 //	answer.go    the side that answers, and what others have missed
 //	doubt.go     logs that are missing
 //	strays.go    who needs writes besides the holders of their keys
+//	modes.go     what differs if members broadcast, or are on a static list
 //
 // node.go and group.go run it, running.go counts the writes, and exchange.go carries its messages.
 // With the same messages, replicas.go tells which groups a member has, and which keys it holds.

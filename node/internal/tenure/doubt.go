@@ -96,18 +96,6 @@ func (s *state) beginAbsence(from, now time.Time) {
 	}
 }
 
-// needLog notes that the log of a member is needed, if this member is back from an absence. isNew
-// says that this member may still hold keys that it has lost to that one.
-func (s *state) needLog(m *member, isNew bool) {
-	switch suspects := s.doubt.suspects; {
-	case !s.phase.isBehind() || suspects == nil || suspects[m.ID] == newcomer:
-	case isNew && s.view.Lends:
-		suspects[m.ID] = newcomer
-	default:
-		suspects[m.ID] = loggedTwice
-	}
-}
-
 // gotLog notes that no log of a member is missing any more.
 func (s *state) gotLog(m *member, witness bool) {
 	d := &s.doubt
@@ -176,22 +164,6 @@ func (s *state) gotNoLog(m *member) {
 	}
 }
 
-// noteDeparture is called after a member has left the view without a word.
-func (s *state) noteDeparture(now time.Time) {
-	var left []*member
-	for _, m := range s.members {
-		if m.presence == away && now.Sub(m.absent) < togetherTerms*s.Term {
-			left = append(left, m)
-		}
-	}
-	if len(left) > len(s.view.Others)+1 && !s.view.Static { // a shorter list is no partition
-		for _, m := range left {
-			m.ofLargerSide = true
-		}
-	}
-	s.doubt.outnumbered = s.doubt.outnumbered || len(left) > 1 && len(left) > len(s.view.Others)
-}
-
 // endAbsence decides whether this member doubts what it holds. All members have answered, or are
 // left out. It returns false if it is too early to tell.
 func (s *state) endAbsence(now time.Time) bool {
@@ -235,11 +207,4 @@ func (s *state) checkDoubt(now time.Time) {
 		d.loss, d.completeSince = max(d.loss, lost), now
 	}
 	s.phase.catchUp(d)
-}
-
-// mayVouch reports whether this member was there all the while that another one has missed writes,
-// and these were logged twice.
-func (s *state) mayVouch(m *member, now time.Time) bool {
-	wasThere := !m.missed.alone && s.phase == current && !s.doubt.completeSince.After(m.missed.since)
-	return m.missed.number != 0 && wasThere && (!s.view.Lends || now.Sub(m.missed.since) < mayReturnFor)
 }

@@ -193,7 +193,5 @@ func (g *Group) AwaitTakeover(ctx context.Context, serial, hash uint64) {
 	n.await(ctx, func(s *state) bool { return s.view.Serial >= serial && g.opened.Load() && s.mayLoad(g.round, hash) })
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if s := n.state; s.view.Lends && !s.mayOrder(g.round, hash) {
-		s.loadUnconfirmed(n.now())
-	}
+	n.state.loadUnconfirmed(g.round, hash, n.now())
 }

@@ -43,8 +43,8 @@ const (
 )
 
 // log has the last writes of a group. It forgets the oldest ones if it is full: see forget.go. Its
-// methods may be called concurrently. Those that change it return by how many bytes its share of the
-// group's budget has grown.
+// methods may be called concurrently. Those that change it return by how many bytes its share of
+// the group's budget has grown.
 //
 // The newest chunk has one record for each key. So keys that are written all the time, such as
 // counters, do not fill the log.

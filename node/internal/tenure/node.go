@@ -80,7 +80,7 @@ func (n *Node) Init(cfg Config) {
 	n.cfg, n.wake = cfg, make(chan struct{}, 1)
 	n.started.Store(cfg.Clock.Now())
 	n.decoding = make(chan struct{}, 1)
-	n.state = newState(cfg.Timing, (*localOf)(n), n.now())
+	n.state = newState(cfg.Timing, n, n.now())
 	n.term.Store(int64(cfg.Timing.Term))
 	n.audience.Store(new(Audience))
 	n.joined.Store(new(time.Time))
@@ -441,23 +441,22 @@ func (n *Node) MayHandOver(ctx context.Context, version uint64) (may bool) {
 	return may
 }
 
-// localOf implements local.
-type localOf Node
+// These methods implement local.
 
-func (l *localOf) holdsValues() bool {
-	return l.anyGroup(func(g *Group) bool { return !g.cfg.Store.IsEmpty() })
+func (n *Node) holdsValues() bool {
+	return n.anyGroup(func(g *Group) bool { return !g.cfg.Store.IsEmpty() })
 }
 
-func (l *localOf) hasWritten() bool {
-	return l.anyGroup(func(g *Group) bool { return !g.log.isEmpty() }) || !l.closed.isEmpty()
+func (n *Node) hasWritten() bool {
+	return n.anyGroup(func(g *Group) bool { return !g.log.isEmpty() }) || !n.closed.isEmpty()
 }
 
-func (l *localOf) lags() bool { return l.gossip != nil && l.gossip.Lags() }
+func (n *Node) lags() bool { return n.gossip != nil && n.gossip.Lags() }
 
-func (l *localOf) suspected() time.Time { return (*Node)(l).clockAt(l.gossip.Suspected()) }
+func (n *Node) suspected() time.Time { return n.clockAt(n.gossip.Suspected()) }
 
-func (l *localOf) anyGroup(is func(*Group) bool) bool {
-	for g := range (*Node)(l).allGroups {
+func (n *Node) anyGroup(is func(*Group) bool) bool {
+	for g := range n.allGroups {
 		if is(g) {
 			return true
 		}

@@ -46,7 +46,10 @@ func (n *Node) noteGroups(q *pb.Message) {
 func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 	n.noting.Lock()
 	defer n.noting.Unlock()
-	if len(message.Replicas) != len(groups) || !n.isLatest(message) {
+	n.mu.Lock()
+	counts := len(message.Replicas) == len(groups) && n.state.isLatest(message)
+	n.mu.Unlock()
+	if !counts {
 		return
 	}
 	for i, hash := range groups {
@@ -54,17 +57,4 @@ func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 			g.cfg.Members.NoteReplicas(message.From, int(message.Replicas[i]))
 		}
 	}
-}
-
-// isLatest reports whether no later message of the same sender has told its replicas. Messages
-// overtake each other, and the sender may have made a group again.
-func (n *Node) isLatest(message *pb.Message) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	m := n.state.members[ID(message.From)]
-	if m == nil || message.GroupsAt < m.groupsAt && !n.state.view.Static {
-		return false
-	}
-	m.groupsAt = message.GroupsAt
-	return true
 }

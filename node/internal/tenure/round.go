@@ -14,18 +14,6 @@ const (
 	objectingTerms = 5
 )
 
-// meet takes over all keys when this member sees others for the first time.
-func (s *state) meet(now time.Time) {
-	holds := s.local.holdsValues()
-	if !holds {
-		s.holdsSince = now
-	}
-	// Nobody says whether the members of a static list are there. Gets must not wait for them.
-	s.met = true
-	s.phase.join(holds && !s.view.Static)
-	s.takeOverAgain(now)
-}
-
 // paused notes that the process did not run from one time until now.
 //
 // Pauses in a row count as one if the member has hardly run between them, and still lacks answers.
@@ -199,21 +187,6 @@ func (s *state) mayOrder(round, hash uint64) bool {
 // isSettled reports whether mayOrder is true for all keys.
 func (s *state) isSettled() bool {
 	return s.confirmed == s.round && !s.again && !s.any((*member).contests)
-}
-
-// mayLoad reports whether this member may look for a key that it holds by its ring, or take it from
-// another member. That waits like a write, but not for members that fail to answer: Gets go on
-// during faults.
-func (s *state) mayLoad(round, hash uint64) bool {
-	inRound := s.confirmed < max(s.needed, round)
-	return !s.view.Lends || !inRound && !s.isContested(hash) || !s.any(func(m *member) bool {
-		c := &m.confirmation
-		answers := m.inView() && !m.retry.failed && c.silent+c.objecting < s.Term
-		if m.Ask == nil { // only an answer has named it: it is dead, unless gossip brings it soon
-			answers = c.silent < s.Term/4
-		}
-		return c.isAwaited() && answers && (inRound || c.departed)
-	})
 }
 
 func (m *member) contests() bool { return m.confirmation.departed || m.isFenced() }

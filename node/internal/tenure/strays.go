@@ -28,14 +28,6 @@ type strays struct {
 	theirNumber uint64
 }
 
-// mayHaveStrays notes that this member may have strays of another one's keys from now on. That one
-// learns it with the next message, and must not order a write before.
-func (s *state) mayHaveStrays(m *member) {
-	if s.straysMarked++; !m.strays.mine && s.view.Lends {
-		m.strays.mine, m.strays.number = true, s.nextNumber()
-	}
-}
-
 // announceStrays is mayHaveStrays for a member that goes on ordering writes. It is asked at once,
 // and its answer has the writes from now on.
 func (s *state) announceStrays(m *member, now time.Time) {
@@ -43,16 +35,6 @@ func (s *state) announceStrays(m *member, now time.Time) {
 	if s.mayHaveStrays(m); m.strays.mine && !was {
 		m.strays.pending, m.strays.since = true, now
 		m.retry.due, m.retry.pause = now, 0
-	}
-}
-
-// loadUnconfirmed notes that this member loads a key without the confirmations of some members.
-// They may go on writing it without knowing of that, so it needs their writes from now on.
-func (s *state) loadUnconfirmed(now time.Time) {
-	for _, m := range s.members {
-		if m.inView() && m.confirmation.isAwaited() && m.strays.since.IsZero() {
-			m.strays.number, m.strays.pending, m.strays.since = s.nextNumber(), true, now
-		}
 	}
 }
 

@@ -1,7 +1,6 @@
 package tenure
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"math"
@@ -57,9 +56,6 @@ func (s *state) setView(v View, now time.Time) {
 	s.view, s.viewSum, s.claims = v, uint64(v.Self.ID), nil
 	s.budget.SetBurstAt(now, spareQuestions+2*len(v.Others))
 	listed, addrs := make(map[ID]bool, len(v.Others)), make(map[string]bool, len(v.Others))
-	if old.Lends {
-		s.lentAt = now
-	}
 	holds := sync.OnceValue(s.mayHoldValues)
 	for _, next := range v.Others {
 		s.viewSum += uint64(next.ID)
@@ -80,15 +76,7 @@ func (s *state) setView(v View, now time.Time) {
 			s.leaveOut(m, now)
 		}
 	}
-	switch {
-	case !s.met && len(v.Others) > 0:
-		s.meet(now)
-	case v.Unreached != old.Unreached:
-		s.phase.join(true)
-		s.takeOverAgain(now)
-	case v.Self.OnRing && !old.Self.OnRing, v.Static && s.viewSum != oldSum: // a new member may not ask
-		s.takeOverAgain(now)
-	}
+	s.takeOverAfter(old, oldSum, now)
 	s.advance(now)
 }
 
@@ -147,20 +135,6 @@ func (s *state) depart(m *member, off bool, now time.Time) {
 	s.noteDeparture(now)
 }
 
-// noteGone notes that a member cannot answer any more. Unless it has left in order, others may
-// still serve copies that it has lent. A member that is left out for its silence needs no such
-// wait.
-func (s *state) noteGone(m *member, now time.Time) {
-	if !m.isGone() && s.view.Lends && (m.OnRing || m.confirmation.isAwaited()) {
-		left := LeaseOf(cmp.Or(m.Term, s.ownTerm))
-		if m.Refusing != nil { // gossip takes longer than a lease to notice a crash
-			left -= m.Refusing()
-		}
-		m.fence, s.claims = fence{now.Add(left), s.confirmed < s.round}, nil
-	}
-	m.presence = afterEnd[m.presence]
-}
-
 func (m *member) isOnRing() bool { return m.inView() && m.OnRing }
 
 // forget forgets members that are gone for long, and the oldest of too many absent ones.
@@ -169,7 +143,7 @@ func (s *state) forget(now time.Time) {
 		return
 	}
 	var absent []*member
-	named := s.view.Lends && s.any(func(m *member) bool { return m.awaitsLogs(now) }) // see namedLogs
+	named := s.mustNameLogs(now)
 	maps.DeleteFunc(s.members, func(_ ID, m *member) bool {
 		if m.inView() || m.confirmation.isAwaited() {
 			return false
