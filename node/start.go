@@ -140,7 +140,7 @@ func timingOf(p GossipProfile) tenure.Timing {
 func (n *Node) initTenure() {
 	cfg := tenure.Config{
 		Context: n.ctx, Tasks: &n.tasks, Clock: &n.clock, Logger: n.log, Timing: timingOf(n.cfg.GossipProfile),
-		Machine: n.cfg.machine, Leases: &n.lend, OnCurrent: n.handoff.PeerAnswers,
+		Machine: n.cfg.machine, Leases: &n.lend,
 	}
 	n.tenure.Init(cfg)
 	n.lend.Init(lend.Config{

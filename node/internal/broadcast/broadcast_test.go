@@ -59,7 +59,6 @@ func asMember(t *testing.T, replicas int, test func(t *testing.T, m *member)) {
 			m.peers[name], m.tenures[name] = peerstest.Listen(t, host, name), new(tenure.Node)
 			m.tenures[name].Init(tenure.Config{
 				Context: t.Context(), Tasks: new(task.Group), Clock: &m.clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
-				OnCurrent: nothing,
 			})
 			go m.tenures[name].Run(nil)
 		}

@@ -197,6 +197,8 @@ func (m *Manager) run(ctx context.Context) {
 			if replay == nil {
 				replay = time.After(hintPause)
 			}
+		case <-m.cfg.Tenure.Resumed():
+			signal(m.up)
 		case <-m.up:
 			for _, g := range m.all() {
 				g.hints.makeDue()

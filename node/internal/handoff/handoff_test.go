@@ -89,7 +89,6 @@ func (m *member) start(host membership.Network) {
 		m.tenures[name] = new(tenure.Node)
 		m.tenures[name].Init(tenure.Config{
 			Context: ctx, Tasks: new(task.Group), Clock: g.Clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
-			OnCurrent: nothing,
 		})
 		go m.tenures[name].Run(nil)
 	}

@@ -63,7 +63,6 @@ func newGroup(t *testing.T) *group {
 	})
 	s.Tenure.Init(tenure.Config{
 		Context: ctx, Tasks: new(task.Group), Clock: clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
-		OnCurrent: nothing,
 	})
 	g.set.Init(peers.Config{
 		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Go: spawn, Clock: clock, Connect: peerstest.Connect(g.host),

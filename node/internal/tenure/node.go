@@ -34,9 +34,6 @@ type Config struct {
 	Timing  Timing
 	Machine machine.Machine
 	Leases  *lend.Node // they end with a pause of the process
-
-	// OnCurrent is called when the member may serve what it has hidden. It must not block.
-	OnCurrent func()
 }
 
 // Node runs the state machine of a member. Call Init before any other method. The methods may be
@@ -47,6 +44,7 @@ type Node struct {
 	started atomic.Uint64       // the version from which on the member got anything
 	groups  sync.Map            // the hash of the name to *Group
 	wake    chan struct{}       // holds an element if a question may be due
+	resumed chan struct{}       // see Resumed
 
 	closed closedLogs
 
@@ -77,7 +75,7 @@ type Node struct {
 
 // Init prepares a Node that knows no other member.
 func (n *Node) Init(cfg Config) {
-	n.cfg, n.wake = cfg, make(chan struct{}, 1)
+	n.cfg, n.wake, n.resumed = cfg, make(chan struct{}, 1), make(chan struct{}, 1)
 	n.started.Store(cfg.Clock.Now())
 	n.decoding = make(chan struct{}, 1)
 	n.state = newState(cfg.Timing, n, n.now())
@@ -146,8 +144,12 @@ func (n *Node) clockAt(t time.Time) time.Time {
 // update is change for an event after which a question may be due.
 func (n *Node) update(event func(s *state, now time.Time)) {
 	n.change(event)
+	signal(n.wake)
+}
+
+func signal(c chan<- struct{}) {
 	select {
-	case n.wake <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
@@ -222,7 +224,7 @@ func (n *Node) publishLocked() {
 	n.joining.Store(s.phase.isJoining())
 	n.publishSettledLocked()
 	if floor < was {
-		n.cfg.OnCurrent()
+		signal(n.resumed)
 	}
 	n.broadcastLocked()
 }
@@ -295,6 +297,9 @@ func (n *Node) SetView(v View) { n.update(func(s *state, now time.Time) { s.setV
 
 // Trusts reports whether the member may serve a value with a version.
 func (n *Node) Trusts(version uint64) bool { return version >= n.floor.Load() }
+
+// Resumed holds an element once the member may serve what it has hidden. It is for one receiver.
+func (n *Node) Resumed() <-chan struct{} { return n.resumed }
 
 // IsBehind reports whether the member hides all that it holds, until others have sent their logs.
 func (n *Node) IsBehind() bool { return n.behind.Load() }

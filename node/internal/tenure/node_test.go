@@ -19,7 +19,7 @@ func FuzzAnswer(f *testing.F) {
 	f.Fuzz(func(t *testing.T, question []byte) {
 		var n tenure.Node
 		n.Init(tenure.Config{
-			Context: t.Context(), Clock: new(hlc.Clock), Timing: tenure.Timing{Pause: time.Second, Term: time.Second}, OnCurrent: func() {},
+			Context: t.Context(), Clock: new(hlc.Clock), Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
 		})
 		n.SetView(tenure.View{Self: tenure.Member{ID: 1, OnRing: true}, Others: []tenure.Member{{ID: member, OnRing: true}}})
 		ctx, cancel := context.WithCancel(t.Context())
