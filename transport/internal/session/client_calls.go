@@ -46,6 +46,12 @@ type calls struct {
 	blocks [maxInFlight / blockSize]atomic.Pointer[[blockSize]call]
 	active atomic.Int64 // in flight
 
+	// parked is a free call that is not in free, so that a single caller needs no lock. Taking it
+	// does not count in use. So mayPark is set only if use is regular already, and no caller can
+	// be waiting for a slot.
+	parked  atomic.Pointer[call]
+	mayPark atomic.Bool
+
 	mu      sync.Mutex // guards the fields below
 	free    []*call
 	made    uint64       // slots created so far
@@ -63,13 +69,15 @@ type usage struct {
 // acquire takes a free call. If there is none, it waits for one until ctx ends or the deadline
 // passes. A zero deadline means none.
 func (cs *calls) acquire(ctx context.Context, deadline time.Time, rare bool) (*call, error) {
+	if c := cs.unpark(); c != nil {
+		return c, nil
+	}
 	cs.mu.Lock()
 	if err := cs.retired; err != nil {
 		cs.mu.Unlock()
 		return nil, err
 	}
-	cs.use = usage{cs.use.requests + 1, cs.use.regular || !rare}
-	if c := cs.freeLocked(); c != nil {
+	if c := cs.takeLocked(rare); c != nil {
 		cs.mu.Unlock()
 		return c, nil
 	}
@@ -86,8 +94,27 @@ func (cs *calls) tryAcquire() *call {
 	if cs.retired != nil {
 		return nil
 	}
-	cs.use = usage{cs.use.requests + 1, true}
+	return cs.takeLocked(false)
+}
+
+// takeLocked counts a request, and returns a free call. It returns nil if all are in use.
+func (cs *calls) takeLocked(rare bool) *call {
+	cs.use = usage{cs.use.requests + 1, cs.use.regular || !rare}
+	if may := cs.use.regular && cs.made < maxInFlight; may != cs.mayPark.Load() {
+		cs.mayPark.Store(may)
+	}
+	if c := cs.unpark(); c != nil {
+		return c
+	}
 	return cs.freeLocked()
+}
+
+// unpark takes the parked call. It returns nil if there is none.
+func (cs *calls) unpark() *call {
+	if cs.parked.Load() == nil { // cheaper than a Swap
+		return nil
+	}
+	return cs.parked.Swap(nil)
 }
 
 func (cs *calls) awaitSlot(ctx context.Context, deadline time.Time, slot chan *call) (*call, error) {
@@ -102,10 +129,14 @@ func (cs *calls) awaitSlot(ctx context.Context, deadline time.Time, slot chan *c
 	}
 }
 
-// usage returns how the session was used so far, and whether a caller holds a call now.
+// usage returns how the session was used so far, and whether a caller holds a call now. If none
+// does, no call is parked, so the next request changes use.
 func (cs *calls) usage() (use usage, busy bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	if c := cs.unpark(); c != nil {
+		cs.releaseLocked(c)
+	}
 	return cs.use, uint64(len(cs.free)) < cs.made
 }
 
@@ -162,8 +193,20 @@ func (cs *calls) freeLocked() *call {
 // release hands a call to the next caller that waits, or marks it as free.
 func (cs *calls) release(c *call) {
 	c.resp, c.err = wire.Response{}, nil
+	if cs.mayPark.Load() && cs.parked.Load() == nil && cs.parked.CompareAndSwap(nil, c) {
+		if cs.mayPark.Load() {
+			return
+		}
+		if c = cs.unpark(); c == nil { // a caller may have begun to wait just before it was parked
+			return
+		}
+	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	cs.releaseLocked(c)
+}
+
+func (cs *calls) releaseLocked(c *call) {
 	if len(cs.waiting) > 0 {
 		cs.waiting[0] <- c
 		cs.waiting = slices.Delete(cs.waiting, 0, 1)

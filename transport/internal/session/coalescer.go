@@ -6,6 +6,7 @@ import (
 	"net"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
@@ -42,13 +43,22 @@ type coalescer struct {
 	timeout   time.Duration    // of a write; if zero, none
 	unwritten chan []byte      // to the coalescer's goroutine: the rest of a write
 
-	mu      sync.Mutex // guards the fields below
-	queued  []byte     // frames to be written
-	spare   []byte     // a buffer for the next frames
-	writing bool       // a goroutine is writing, and will write what is queued
-	closed  bool
-	room    chan struct{} // closed once there is room; nil if no sender waits
+	// writer is one of the states below. It changes under mu, except from writing to noWriter.
+	writer atomic.Int32
+	spare  []byte // a buffer for the next frames; only the goroutine that writes uses it
+
+	mu     sync.Mutex // guards the fields below
+	queued []byte     // frames to be written
+	closed bool
+	room   chan struct{} // closed once there is room; nil if no sender waits
 }
+
+// The states of coalescer.writer.
+const (
+	noWriter    = iota
+	writing     // a goroutine is writing, and nobody has flushed since it took its frames
+	writingMore // it must look at the queue before it stops
+)
 
 func newCoalescer(conn net.Conn, timeout time.Duration) *coalescer {
 	return &coalescer{conn: conn, tryWrite: tryWriter(conn), timeout: timeout, unwritten: make(chan []byte, 1)}
@@ -57,14 +67,14 @@ func newCoalescer(conn net.Conn, timeout time.Duration) *coalescer {
 // newPausedCoalescer returns a coalescer that queues frames, and writes none before resume.
 func newPausedCoalescer(conn net.Conn, timeout time.Duration) *coalescer {
 	c := newCoalescer(conn, timeout)
-	c.writing = true
+	c.writer.Store(writing)
 	return c
 }
 
 // resume writes the frames that were queued, and ends the pause.
 func (c *coalescer) resume() {
 	c.mu.Lock()
-	c.writing = false
+	c.writer.Store(noWriter)
 	c.unlockAndFlush(false)
 }
 
@@ -88,55 +98,66 @@ func (c *coalescer) flushAbove(bytes int) {
 
 // unlockAndFlush is flush for a caller that has locked mu.
 func (c *coalescer) unlockAndFlush(others bool) {
-	if c.writing || len(c.queued) == 0 || c.closed {
+	if len(c.queued) == 0 || c.closed || c.writer.Swap(writingMore) != noWriter {
 		c.mu.Unlock()
 		return
 	}
-	c.writing = true
-	c.mu.Unlock()
+	if others {
+		c.mu.Unlock()
+	} else if !c.writeNow(c.unlockAndTake()) || c.writer.CompareAndSwap(writing, noWriter) {
+		return
+	}
 	for range maxFlushRounds {
 		if others {
 			runtime.Gosched()
 		}
-		frames, ok := c.takeQueued()
-		if !ok {
+		if frames := c.takeQueued(); frames == nil || !c.writeNow(frames) {
 			return
 		}
-		if n := c.tryWrite(frames); n < len(frames) {
-			c.unwritten <- frames[n:]
-			return
-		}
-		c.recycle(frames)
 	}
 	c.unwritten <- nil
 }
 
-// takeQueued returns the queued frames. If there are none, it returns false and marks the writer as
-// idle.
-func (c *coalescer) takeQueued() ([]byte, bool) {
+// writeNow writes frames without blocking, and reports whether the socket took them all. Otherwise
+// the coalescer's own goroutine is the writer from now on.
+func (c *coalescer) writeNow(frames []byte) bool {
+	if n := c.tryWrite(frames); n < len(frames) {
+		c.unwritten <- frames[n:]
+		return false
+	}
+	c.recycle(frames)
+	return true
+}
+
+// takeQueued returns the queued frames to the writer. If there are none, it returns nil, and the
+// caller is not the writer any more.
+func (c *coalescer) takeQueued() []byte {
 	c.mu.Lock()
+	return c.unlockAndTake()
+}
+
+// unlockAndTake is takeQueued for a caller that has locked mu.
+func (c *coalescer) unlockAndTake() []byte {
 	defer c.mu.Unlock()
 	if len(c.queued) == 0 || c.closed {
-		c.writing = false
-		return nil, false
+		c.writer.Store(noWriter)
+		return nil
 	}
+	c.writer.Store(writing)
 	frames := c.queued
-	c.queued, c.spare = c.spare[:0], nil
+	c.queued, c.spare = c.spare, nil
 	if c.room != nil {
 		close(c.room)
 		c.room = nil
 	}
-	return frames, true
+	return frames
 }
 
 // recycle keeps the buffer of written frames for later ones.
 func (c *coalescer) recycle(frames []byte) {
-	if cap(frames) > maxKeptBuffer {
-		return
+	if cap(frames) <= maxKeptBuffer {
+		c.spare = frames[:0]
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.spare = frames[:0]
 }
 
 // run is the coalescer's own goroutine. It writes what senders could not write without blocking,
@@ -158,10 +179,10 @@ func (c *coalescer) run(done <-chan struct{}) {
 // writeRest writes rest, and then all frames that are queued until the queue is empty. It reports
 // whether all writes succeeded.
 func (c *coalescer) writeRest(rest []byte) bool {
-	for ok := true; ok; rest, ok = c.takeQueued() {
-		if len(rest) == 0 { // a sender gave up after maxFlushRounds, with nothing left over
-			continue
-		}
+	if rest == nil { // a sender gave up after maxFlushRounds, with nothing left over
+		rest = c.takeQueued()
+	}
+	for ; rest != nil; rest = c.takeQueued() {
 		if c.timeout > 0 {
 			if c.conn.SetWriteDeadline(time.Now().Add(c.timeout)) != nil {
 				return false
@@ -179,7 +200,7 @@ func (c *coalescer) writeRest(rest []byte) bool {
 func (c *coalescer) idle() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.queued) == 0 && !c.writing
+	return len(c.queued) == 0 && c.writer.Load() == noWriter
 }
 
 // close drops the queued frames, and makes later senders fail.

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
@@ -34,11 +35,12 @@ type largeReply struct {
 // largeReplies are queued for the session's connections for large frames. Whichever is free sends
 // the next one.
 type largeReplies struct {
+	pending atomic.Int64 // replies that are queued or being written; it changes under mu
+
 	mu       sync.Mutex // guards the fields below, except consumer
 	ready    sync.Cond  // signals a new reply, or the end; its lock is mu
 	queue    []largeReply
 	bytes    int // of the values in queue
-	sending  int // replies that are being written
 	conns    int // connections for large frames
 	closed   bool
 	consumer *limits.Consumer // has a deadline while replies wait for it
@@ -49,7 +51,7 @@ func (q *largeReplies) init(client *limits.Consumer) { q.ready.L, q.consumer = &
 // expectProgressLocked sets the client's deadline to read the next part. It clears the deadline if
 // no reply is queued or being written.
 func (q *largeReplies) expectProgressLocked() {
-	if len(q.queue) == 0 && q.sending == 0 {
+	if q.idle() {
 		q.consumer.ExpectProgress(0)
 		return
 	}
@@ -71,7 +73,7 @@ func (q *largeReplies) put(r largeReply) (ok, hasConn bool) {
 	if q.bytes > 0 && q.bytes+r.length > maxQueuedValues || q.closed {
 		return false, false
 	}
-	if q.queue = append(q.queue, r); len(q.queue) == 1 && q.sending == 0 {
+	if q.queue = append(q.queue, r); q.pending.Add(1) == 1 {
 		q.expectProgressLocked()
 	}
 	q.bytes += r.length
@@ -92,7 +94,6 @@ func (q *largeReplies) take() (largeReply, bool) {
 	r := q.queue[0]
 	q.queue = slices.Delete(q.queue, 0, 1)
 	q.bytes -= r.length
-	q.sending++
 	return r, true
 }
 
@@ -100,16 +101,12 @@ func (q *largeReplies) take() (largeReply, bool) {
 func (q *largeReplies) done() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.sending--
+	q.pending.Add(-1)
 	q.expectProgressLocked()
 }
 
 // idle reports whether no reply is queued or being written.
-func (q *largeReplies) idle() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return len(q.queue) == 0 && q.sending == 0
-}
+func (q *largeReplies) idle() bool { return q.pending.Load() == 0 }
 
 // expire drops the reply to a request if the session still has no connection for it.
 func (q *largeReplies) expire(id uint64) {
@@ -133,6 +130,7 @@ func (q *largeReplies) dropLocked(id uint64) {
 		q.bytes -= q.queue[i].length
 		q.queue[i].memory.Release()
 		q.queue = slices.Delete(q.queue, i, i+1)
+		q.pending.Add(-1)
 		q.expectProgressLocked()
 	}
 }
@@ -162,6 +160,7 @@ func (q *largeReplies) close() {
 	for i := range q.queue {
 		q.queue[i].memory.Release()
 	}
+	q.pending.Add(-int64(len(q.queue)))
 	q.closed, q.queue, q.bytes = true, nil, 0
 	q.ready.Broadcast()
 }

@@ -129,12 +129,12 @@ func (s *serverSession) readNext() bool {
 // extendDeadline extends the deadline for the client's next request. It does so once a second at
 // most, because it takes longer than to answer a small request.
 func (s *serverSession) extendDeadline() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.receivedAt.Sub(s.lastRequest) < time.Second {
+	if s.receivedAt.Sub(s.lastRequest) < time.Second { // no other goroutine writes lastRequest
 		return true
 	}
+	s.mu.Lock()
 	s.lastRequest = s.receivedAt
+	s.mu.Unlock()
 	return s.awaitNext() == nil
 }
 
