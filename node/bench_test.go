@@ -176,3 +176,17 @@ func BenchmarkUpdate(b *testing.B) {
 		}
 	}
 }
+
+// BenchmarkSetAtPeer sets a key that another node owns, and that nobody has read. scripts/locks.sh
+// counts its locks.
+func BenchmarkSetAtPeer(b *testing.B) {
+	nodes := nodetest.Start(b, 2)
+	g := nodetest.Group(b, nodes, "scores", node.GroupConfig{})[0]
+	key, value := ownedBy(nodes[1], "scores", 1)[0], node.Value{Data: make([]byte, 100)}
+	b.ReportAllocs()
+	for b.Loop() {
+		if err := g.Set(context.Background(), key, value); err != nil {
+			b.Fatal(err)
+		}
+	}
+}
