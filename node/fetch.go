@@ -24,10 +24,6 @@ const fetchAttempts = 2
 // replies.
 const maxRefetches = 8
 
-// notOwner is the code with which a member refuses a Get that only the key's owner may answer. In
-// such a reply, Waited is how long ago the member's view has changed.
-const notOwner = transport.NotCached
-
 // isFinal reports whether a Get ends with a reply of this code. If not, the member could not serve
 // the Get, and another one may.
 func isFinal(c transport.Code) bool {
@@ -149,6 +145,8 @@ func (g *Group) isLate(until time.Time) bool { return time.Until(until) <= g.loa
 // ring. Rings agree within moments after a join or a leave. So awaitSameRing waits for a moment,
 // and returns true if the owner should be asked again. It returns false if the rings have differed
 // for long. Then the member must answer in place of the owner.
+//
+// The refusal has the code NotCached. Its Waited is how long ago the member's view has changed.
 func (g *Group) awaitSameRing(ctx context.Context, began time.Time, refusal *transport.Response) bool {
 	patience, waited := min(g.node.tenure.Term(), g.loadTimeout()/4), time.Since(began)
 	if waited > patience || min(refusal.Waited, time.Since(g.members.View().Since)) > patience {
@@ -200,7 +198,7 @@ func (g *Group) fetchAt(
 		switch {
 		case err != nil:
 			return unanswered
-		case resp.Code == notOwner && r.Sender != 0:
+		case resp.Code == transport.NotCached && r.Sender != 0:
 			if now, inPlace = (time.Time{}), true; g.awaitSameRing(ctx, until.Add(-g.flights.MaxTime()), &resp) {
 				return refused
 			}

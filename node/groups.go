@@ -169,7 +169,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 // initStore prepares the parts that keep the group's entries.
 func (g *Group) initStore(cache *lru.Cache) {
 	n, cfg := g.node, &g.cfg
-	g.expiry = expiry.Policy{Clock: &n.clock, InPlaceFor: g.store.InPlaceFor, NoOrigin: cfg.Load == nil}
+	g.expiry = expiry.Policy{Clock: &n.clock, NoOrigin: cfg.Load == nil}
 	g.expiry.SetTimes(expiry.Times(cfg.Times()))
 	g.store = store.Store{
 		Cache: cache, Name: g.name, Space: g.space, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Clock: &n.clock,
@@ -255,6 +255,6 @@ func (g *Group) initLoads() {
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
 		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes,
 		Expiry: &g.expiry, Flights: &g.flights, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,
-		NewMemory: func() origin.Memory { return n.server.NewLoadMemory() },
+		Server: n.server,
 	})
 }

@@ -1,12 +1,14 @@
 package node
 
 import (
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
 
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/operator"
@@ -176,20 +178,26 @@ func (n *Node) servePages(w http.ResponseWriter, r *http.Request) {
 	http.NotFound(w, r)
 }
 
-// pageKeys implements operator.Node.Keys.
-func (n *Node) pageKeys() (all [][]byte) {
-	for _, k := range *n.keys.Load() {
-		all = append(all, k.Pages)
+// pageKeys returns the keys that protect the pages for operators, or nil if nothing does.
+func (n *Node) pageKeys() *access.Keys {
+	switch {
+	case len(*n.keys.Load()) > 0:
+		return access.Follow(func() (all [][]byte) { // the secrets may change
+			for _, k := range *n.keys.Load() {
+				all = append(all, k.Pages)
+			}
+			return all
+		})
+	case n.cfg.RequireAuth:
+		unknown := [][]byte{[]byte(rand.Text())} // nobody can sign
+		return access.Follow(func() [][]byte { return unknown })
 	}
-	return all
+	return nil
 }
 
 func init() {
 	operator.Of = func(node any) operator.Node {
 		n := node.(*Node)
-		return operator.Node{
-			Keys: n.pageKeys, RequireAuth: n.cfg.RequireAuth, Logger: n.log,
-			Pages: &n.pages, Context: n.ctx, Tasks: &n.tasks,
-		}
+		return operator.Node{Keys: n.pageKeys(), Logger: n.log, Pages: &n.pages, Context: n.ctx, Tasks: &n.tasks}
 	}
 }

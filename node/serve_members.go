@@ -141,7 +141,7 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 	var err error
 	switch {
 	case g.mustRefuse(&r, hash):
-		return transport.Response{Code: notOwner, Text: g.node.name + " does not own the key", Waited: time.Since(g.members.View().Since)}
+		return transport.Response{Code: transport.NotCached, Text: g.node.name + " does not own the key", Waited: time.Since(g.members.View().Since)}
 	case !ok && len(v.Others) == 0 && !g.store.Has(r.Key):
 		// The peer has met this node before this node has met any other. One of the others may hold
 		// the key.

@@ -3,10 +3,8 @@
 package nodeadmin
 
 import (
-	"crypto/rand"
 	"net/http"
 
-	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/operator"
@@ -32,7 +30,7 @@ import (
 // Once the node leaves, /readyz returns 503. Call Handler once for each node.
 func Handler(n *node.Node) http.Handler {
 	inner := operator.Of(n)
-	p := pages.New(pages.Config{Keys: keysOf(inner), Operator: true})
+	p := pages.New(pages.Config{Keys: inner.Keys, Operator: true})
 	p.Show(n, inner.Logger)
 	p.SetReady()
 	inner.Pages.Store(new(http.Handler(p)))
@@ -44,16 +42,4 @@ func Handler(n *node.Node) http.Handler {
 		stop()
 	}
 	return p.Operator()
-}
-
-// keysOf returns the keys that protect the pages of a node. They are nil if nothing does.
-func keysOf(n operator.Node) *access.Keys {
-	if len(n.Keys()) > 0 {
-		return access.Follow(n.Keys) // the secrets may change
-	}
-	if n.RequireAuth {
-		unknown := [][]byte{[]byte(rand.Text())} // nobody can sign
-		return access.Follow(func() [][]byte { return unknown })
-	}
-	return nil
 }

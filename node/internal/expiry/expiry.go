@@ -25,12 +25,7 @@ const MaxLife = math.MaxInt64 / 4
 // Policy has the times of a cache group. Set the fields and call SetTimes before the first use. The
 // methods may be called concurrently.
 type Policy struct {
-	Clock *hlc.Clock
-
-	// InPlaceFor returns how long an entry of the kind lru.Hot lives at most. It is of a key that
-	// was loaded in place of its owner.
-	InPlaceFor func() time.Duration
-
+	Clock    *hlc.Clock
 	NoOrigin bool // no load can fail, so StaleIfError does not count
 
 	times   atomic.Pointer[Times]
@@ -71,13 +66,10 @@ func (p *Policy) Jittered(ttl time.Duration) time.Duration {
 }
 
 // Entry returns what the store keeps of a value. An owned entry outlives its value by its stale
-// times. One that this node keeps only for its own callers lives briefly.
+// times.
 func (p *Policy) Entry(value []byte, ttl time.Duration, kind lru.Kind) *lru.Entry {
 	e := &lru.Entry{Value: value, TTL: min(ttl, MaxLife), Kind: kind}
-	switch {
-	case kind == lru.Hot:
-		e.TTL = flight.Shorter(e.TTL, p.InPlaceFor())
-	case kind == lru.Owned && ttl > 0:
+	if kind == lru.Owned && ttl > 0 {
 		p.apply(p.NewLife(ttl, 0), 0, e)
 	}
 	return e
@@ -103,8 +95,6 @@ func (p *Policy) Outcome(a flight.Answer, kind lru.Kind) flight.Outcome {
 	switch {
 	case kind == lru.Hot && !p.Times().KeepsCopies():
 		return flight.Outcome{Answer: a}
-	case a.Absent && life > 0 && kind == lru.Hot:
-		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: min(life, p.InPlaceFor()), Kind: kind}}
 	case a.Absent && life > 0:
 		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: life, Kind: kind}}
 	case life < 0 && !a.Absent && kind == lru.Owned && Mark(a.Mark)&ForPrevious != 0:

@@ -15,7 +15,7 @@ import (
 const second = time.Second
 
 func newPolicy() *expiry.Policy {
-	p := &expiry.Policy{Clock: new(hlc.Clock), InPlaceFor: func() time.Duration { return 5 * second }}
+	p := &expiry.Policy{Clock: new(hlc.Clock)}
 	p.SetTimes(expiry.Times{TTL: 100 * second, StaleFor: 10 * second, RefreshAhead: 0.1})
 	return p
 }
@@ -96,7 +96,7 @@ func TestWhatIsKeptOfAnAnswer(t *testing.T) {
 	}{
 		"kept for 1m10s":   {flight.Answer{TTL: time.Minute}, lru.Owned},
 		"kept for 0s":      {flight.Answer{}, lru.Owned},
-		"kept for 5s":      {flight.Answer{}, lru.Hot},
+		"kept for 5s":      {flight.Answer{TTL: 5 * second}, lru.Hot},
 		"kept for 2s":      {flight.Answer{Absent: true, TTL: 2 * second}, lru.Owned},
 		"dropped":          {flight.Answer{TTL: -1}, lru.Owned},
 		"kept for 24h0m0s": {flight.Answer{TTL: -1, Mark: uint64(expiry.ForPrevious)}, lru.Owned},

@@ -166,12 +166,17 @@ func (l *Loader) askOrigin(ctx context.Context, hash uint64, key string) (flight
 	return l.Origin.Load(ctx, key, previous)
 }
 
-// outcome decides what the store keeps of the origin's answer.
+// outcome decides what the store keeps of an answer. An entry of the kind lru.Hot was loaded in
+// place of its owner, so it lives briefly.
 func (l *Loader) outcome(a flight.Answer, err error, kind lru.Kind) flight.Outcome {
-	if err == nil {
-		return l.Expiry.Outcome(a, kind)
+	if err != nil {
+		return flight.Outcome{Answer: a, Err: err}
 	}
-	return flight.Outcome{Answer: a, Err: err}
+	out := l.Expiry.Outcome(a, kind)
+	if kind == lru.Hot && out.Keep != nil {
+		out.Keep.TTL = flight.Shorter(out.Keep.TTL, l.Store.InPlaceFor())
+	}
+	return out
 }
 
 // leavesNothing reports whether the origin has answered, and the store gets no value to serve.

@@ -65,12 +65,12 @@ func newGroup(t *testing.T) *group {
 		Context: ctx, Tasks: new(task.Group), Clock: clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
 	})
 	g.set.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Go: spawn, Clock: clock, Connect: peerstest.Connect(g.host),
+		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Tasks: new(task.Group), Clock: clock, Connect: peerstest.Connect(g.host),
 		Patience: func() time.Duration { return time.Second }, Lags: no,
 		OnChange: func(v *peers.View) {
 			s.Tenure.SetView(tenure.View{Serial: v.Serial, Self: tenure.Member{ID: 'a', Name: "a"}})
 		},
-		OnReach: func(bool) {}, OnUp: nothing,
+		OnUp: nothing,
 	})
 	t.Cleanup(g.set.Close)
 	s.Members = g.set.NewGroup(ctx, "g", 1, nothing)
@@ -145,6 +145,16 @@ func TestOnlyTheKeysThatNoPeerHoldsShareACallOfTheOrigin(t *testing.T) {
 		}
 		if !slices.Equal(got, []string{"a1", "held", "c1"}) || g.Store.Len() != 3 {
 			t.Errorf("%q, and %d entries", got, g.Store.Len())
+		}
+	})
+}
+
+func TestAValueThatIsLoadedInPlaceOfItsOwnerLivesBriefly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		_, err := g.One(t.Context(), time.Now(), g.Space.Hash("a"), "a", load.Plan{Kind: lru.Hot})
+		if e, _ := g.Store.Peek("a"); err != nil || e.TTL != 5*time.Second {
+			t.Errorf("it is kept for %v; error %v", e.TTL, err)
 		}
 	})
 }

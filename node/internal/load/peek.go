@@ -135,7 +135,7 @@ type found struct {
 
 // outcomeOf returns the outcome of a load that has found a fresh value.
 func (l *Loader) outcomeOf(held *found, kind lru.Kind) flight.Outcome {
-	out := l.Expiry.Outcome(held.Answer, kind)
+	out := l.outcome(held.Answer, nil, kind)
 	if kind == lru.Owned {
 		out.Keep.Version = held.Version
 		l.Expiry.Apply(held.life, out.Keep)

@@ -8,17 +8,14 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // Node is a node as package nodeadmin sees it.
 type Node struct {
-	// Keys returns the keys that protect the pages, one of each secret that the node accepts now.
-	// The first is of the secret in use. A node without a secret has none.
-	Keys func() [][]byte
-
-	// RequireAuth is that of the node's Config.
-	RequireAuth bool
+	// Keys protect the pages. They are nil if nothing does.
+	Keys *access.Keys
 
 	// Logger is that of the node's Config.
 	Logger zerolog.Logger

@@ -7,6 +7,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
 // Call is a running call of a Loader. Its methods may be called concurrently, and do nothing if it
@@ -21,8 +22,8 @@ type Call struct {
 	previous *Previous     // or nil
 	mark     atomic.Uint64 // an expiry.Mark
 
-	newMemory func() Memory
-	memory    atomic.Pointer[Memory] // nil until Reserve is called
+	server *transport.Server
+	memory atomic.Pointer[transport.LoadMemory] // nil until Reserve is called
 
 	// The limiter's lock guards these.
 	waits      bool  // it is in the queue, and has not run yet
@@ -68,24 +69,18 @@ func (c *Call) KeepForPrevious() {
 // minReserved is the length in bytes from which a value counts as memory in transit.
 const minReserved = 32 << 10
 
-// Memory is transport.LoadMemory.
-type Memory interface {
-	Reserve(ctx context.Context, bytes int) error
-	Release()
-}
-
 // Reserve waits for memory for a value of so many bytes, or fails with ErrOverloaded. The memory is
 // held until the Run ends, because the store must copy the value first.
 func (c *Call) Reserve(ctx context.Context, bytes int) error {
-	if c == nil || c.run == nil || c.newMemory == nil || bytes < minReserved {
+	if c == nil || c.run == nil || c.server == nil || bytes < minReserved {
 		return nil
 	}
 	c.run.BeginWait()
 	defer c.run.EndWait()
 	ctx, cancel := c.run.Limit(ctx)
 	defer cancel()
-	c.memory.CompareAndSwap(nil, new(c.newMemory()))
-	m := *c.memory.Load()
+	c.memory.CompareAndSwap(nil, c.server.NewLoadMemory())
+	m := c.memory.Load()
 	if err := m.Reserve(ctx, bytes); err != nil {
 		m.Release()
 		return fmt.Errorf("%w: %w", ErrOverloaded, err)
@@ -96,7 +91,7 @@ func (c *Call) Reserve(ctx context.Context, bytes int) error {
 
 func (c *Call) releaseMemory() {
 	if m := c.memory.Load(); m != nil {
-		(*m).Release()
+		m.Release()
 	}
 }
 

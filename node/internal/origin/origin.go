@@ -19,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
 // These are the errors of the same names in package node.
@@ -48,8 +49,8 @@ type Config struct {
 	Sizes   *meter.Sizes
 	Space   hashring.Namespace
 
-	// NewMemory returns the memory for one call. If nil, there is no limit.
-	NewMemory func() Memory
+	// Server has the memory for values in transit. If nil, there is no limit.
+	Server *transport.Server
 
 	// Error turns the error of a Loader, or ErrOverloaded, into one for the callers of Get.
 	Error func(error) error
@@ -142,7 +143,7 @@ func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a
 // call runs load, which calls a Loader, once it has a slot for that. It counts the call even if the
 // Loader panics. It returns what the Loader has set with its context.
 func (o *Origin) call(ctx context.Context, previous *Previous, load func(context.Context) error) (_ expiry.Mark, err error) {
-	c := &Call{slots: o.slots, run: flight.RunOf(ctx), previous: previous, newMemory: o.cfg.NewMemory}
+	c := &Call{slots: o.slots, run: flight.RunOf(ctx), previous: previous, server: o.cfg.Server}
 	if err := o.slots.acquire(ctx, c); err != nil {
 		return 0, err
 	}
