@@ -57,7 +57,7 @@ var innerImports = map[string]string{
 	"flight":    "cpu hlc lru",
 	"handoff":   "copies deadline expiry flight hlc lru peers store task tenure transport",
 	"inspect":   "broadcast copies flight lend lru peers store tenure",
-	"legacy":    "broadcast hlc membership order peers tenure transport",
+	"legacy":    "broadcast hlc membership order peers task tenure transport",
 	"lend":      "flight lru pb task",
 	"load":      "expiry flight handoff hlc lru meter order origin peers snapshot store task tenure transport",
 	"machine":   "membership",

@@ -10,7 +10,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
-	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/operator"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/transport"
@@ -134,7 +133,7 @@ func (n *Node) clientTLS() *tls.Config {
 // SignsReplies reports whether a member signs its replies, which proves that it knows the cluster's
 // secret. All members do except those of commit dce5e7b. A member that is set by hand counts as
 // one that does, because nothing else is known of it. So does an unknown name.
-func (n *Node) SignsReplies(member string) bool { return legacy.SignsReplies(&n.peers, member) }
+func (n *Node) SignsReplies(member string) bool { return n.peers.SignsReplies(member) }
 
 // IsLocal reports whether a program on this machine sent r, without a proxy in between. If
 // Config.RequireAuth is set, r must also have Config.ClientToken. IsLocal returns an error if r

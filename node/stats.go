@@ -8,6 +8,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // Stats is a snapshot of a node's counters and state.
@@ -185,7 +186,8 @@ type PeerRequests struct {
 func (n *Node) Stats() Stats {
 	v := n.peers.View()
 	s := Stats{
-		Members: v.Reached(), Settled: n.isSettled(), RingHash: v.Ring.Fingerprint(),
+		Members: v.Reached(), RingHash: v.Ring.Fingerprint(),
+		Settled:    n.cluster == nil || n.cluster.IsSettled() && !n.tenure.IsJoining(),
 		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
 		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
 	}
@@ -193,10 +195,6 @@ func (n *Node) Stats() Stats {
 		s.Groups = append(s.Groups, g.Stats())
 	}
 	return s
-}
-
-func (n *Node) isSettled() bool {
-	return n.cluster == nil || n.cluster.IsSettled() && !n.tenure.IsJoining()
 }
 
 func (n *Node) gossipRefused() GossipRefused {
@@ -312,12 +310,7 @@ func (n *Node) Largest(limit int) []KeySize {
 // relaxSampling lets all groups look at more of their Gets if there were few, until the node
 // closes.
 func (n *Node) relaxSampling() {
-	for tick := time.Tick(meter.RelaxEvery); ; {
-		select {
-		case <-n.ctx.Done():
-			return
-		case <-tick:
-		}
+	for task.Sleep(n.ctx, meter.RelaxEvery) {
 		for _, g := range n.groups.all() {
 			if g.meter.Relax(); g.downloads != nil {
 				g.downloads.Gets.Relax()

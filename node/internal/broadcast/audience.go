@@ -19,8 +19,8 @@ import (
 // AskedHolders is how many members a fetch asks at least.
 const AskedHolders = 2
 
-// An Audience says who hears of the writes of the keys with a hash. This file has the one of current
-// members, and package legacy the one of a cluster that broadcasts.
+// An Audience says who hears of the writes of the keys with a hash. Current members have
+// Concerned, and a cluster that broadcasts has the one of package legacy.
 type Audience interface {
 	// HasOthers reports whether any other member must be told.
 	HasOthers(v *peers.View, hash uint64) bool

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
@@ -166,17 +165,14 @@ func (g *Group) revokeUnreached() {
 // before the removal, and orders no write until that is over.
 func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
 	g.Store.Flights.Hold(prefix, id)
-	holding = []*peers.Peer{nil}
-	var mu sync.Mutex // guards holding
+	holding = make([]*peers.Peer, len(v.Others)+1) // nil is this member
 	task.Each(len(v.Others), func(i int) {
 		resp, err := v.Others[i].Do(ctx, &transport.Request{
 			Op: transport.Order, Group: g.Cache.Name, Key: prefix, Peer: true, Once: true,
 			Change: &transport.Change{Op: uint8(order.Hold), ID: id, CAS: g.Peers.View().Ring.Fingerprint()},
 		})
-		mu.Lock()
-		defer mu.Unlock()
 		if err == nil && (resp.Code == transport.OK || resp.Code == transport.UnknownGroup) {
-			holding = append(holding, v.Others[i])
+			holding[i] = v.Others[i]
 		}
 	})
 	return holding

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -20,10 +19,6 @@ var ErrLeft = &order.Refusal{Code: transport.Unavailable, Text: "this member has
 
 // errNoGroup means that a member does not have the group, and so needs the write just as little.
 var errNoGroup = fmt.Errorf("%w, or lacks the group", ErrLeft)
-
-// leftTimeout is how long a writer waits for a member to leave that has announced it and does not
-// answer.
-const leftTimeout = time.Second
 
 // removalFor returns the request to forget the key that a write replaces.
 func removalFor(write *transport.Request) transport.Request {
@@ -68,7 +63,7 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, r transport.Request) (u
 func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, r transport.Request) (uint64, error) {
 	resp, err := p.Do(ctx, &r)
 	switch {
-	case err != nil && ctx.Err() == nil && g.hasLeft(ctx, p):
+	case err != nil && ctx.Err() == nil && g.Peers.HasLeft(ctx, p):
 		return 0, ErrLeft
 	case err != nil:
 		return 0, &order.UnreachableError{Members: []string{p.Name}, Err: err}
@@ -92,14 +87,6 @@ func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, r transport.Reque
 		}
 	}
 	return 0, &order.UnreachableError{Members: []string{p.Name}, Err: errors.New(resp.Code.String() + ": " + resp.Text)}
-}
-
-// hasLeft reports whether a peer that a write did not reach has left. If the peer has announced
-// that it leaves, hasLeft waits for that for a moment.
-func (g *Group) hasLeft(ctx context.Context, p *peers.Peer) bool {
-	ctx, cancel := context.WithTimeout(ctx, leftTimeout)
-	defer cancel()
-	return g.Peers.HasLeft(ctx, p)
 }
 
 // removePrefixAtFirstRelease makes up for a removal by prefix at a member that does not know it.

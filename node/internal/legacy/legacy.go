@@ -1,9 +1,8 @@
 // Package legacy has the rules for members of earlier releases, and for static lists, which do not
-// tell the releases of their members: see peers.Protocol. None of it runs among current members.
+// tell the releases of their members: see peers.Protocol.
 //
 // Such a cluster lends no copies. It broadcasts: each write goes to all members, also to those that
-// failed lately. A member that has just joined stores nothing until all know it, and the others pass
-// writes on to it.
+// failed lately. A joiner stores nothing until all know it, and the others pass writes on to it.
 package legacy
 
 import (

@@ -70,13 +70,8 @@ func CheckUpdate(ctx context.Context, v *peers.View) error {
 	return nil
 }
 
-// SignsReplies reports whether a member signs its replies, as far as gossip tells.
-func SignsReplies(set *peers.Set, member string) bool {
-	return set.ProtocolOf(member) > peers.FirstRelease
-}
-
-// Adapt changes the settings of a client for a member that may not check whom a request is for. Only
-// a member that is set by hand may be a server of groupcache.
+// Adapt changes a client's settings for a member that may not check whom a request is for. Only a
+// member that is set by hand may be a server of groupcache.
 func Adapt(cfg *transport.ClientConfig, as peers.Process, static bool) {
 	cfg.GroupcacheCompat = cfg.GroupcacheCompat && static
 	if as.Protocol == peers.FirstRelease { // or it gossips nothing

@@ -7,6 +7,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -25,11 +26,7 @@ func (g Group) ServeUnordered(ctx context.Context, r transport.Request) transpor
 	}
 	clock, hash := g.Store.Clock, g.Store.Hash(r.Key)
 	if clock.IsLate(r.Sent) && g.Tenure.WasJustPaused() {
-		// The cancellation of the write may have arrived too, or a newer write.
-		select {
-		case <-time.After(catchUpTime):
-		case <-ctx.Done():
-		}
+		task.Sleep(ctx, catchUpTime) // the cancellation of the write may have arrived too, or a newer write
 	}
 	// The sender of a late write may have given up, and a newer write may have been made since. If
 	// the sender still waits, it learns the clock's version from the reply, and tries again.

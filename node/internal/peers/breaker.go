@@ -96,14 +96,7 @@ func (b *breaker) failed(took time.Duration) bool {
 	replies := b.replies.Load()
 	b.retries = max(b.retries-retryShare*float64(replies-b.counted), 0) + 1
 	b.counted = replies
-	if b.failures < maxFailures && took < slowFailure && b.retries <= maxRetries {
-		return false
-	}
-	return b.openLocked()
-}
-
-func (b *breaker) openLocked() bool {
-	if b.open.Load() {
+	if b.open.Load() || b.failures < maxFailures && took < slowFailure && b.retries <= maxRetries {
 		return false
 	}
 	if time.Since(b.closed) > longestWindow {

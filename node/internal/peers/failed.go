@@ -148,8 +148,8 @@ func (s *Set) unreachedLocked(off []membership.Member, failed []*Failed) []*Fail
 		id := processKey{m.Name, m.HTTPAddr, m.Process}
 		first, seen := s.unreached[id]
 		if !seen {
-			if s.unreached == nil || len(s.unreached) == maxUnreached {
-				s.unreached = make(map[processKey]time.Time)
+			if len(s.unreached) == maxUnreached {
+				clear(s.unreached)
 			}
 			first = time.Now()
 			s.unreached[id] = first

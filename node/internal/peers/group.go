@@ -164,15 +164,7 @@ func (g *Group) change(p *state, lacks bool, sent time.Time) bool {
 
 // probe asks the members that lack the group whether they still do, until there are none.
 func (g *Group) probe() {
-	for pause := firstProbe; ; pause = min(2*pause, lastProbe) {
-		select {
-		case <-time.After(pause - rand.N(pause/4)):
-		case <-g.ctx.Done():
-			return
-		}
-		if !g.goesOnProbing() {
-			return
-		}
+	for pause := firstProbe; task.Sleep(g.ctx, pause-rand.N(pause/4)) && g.goesOnProbing(); pause = min(2*pause, lastProbe) {
 		g.CheckLacking(g.ctx)
 	}
 }

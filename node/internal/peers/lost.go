@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,9 +41,6 @@ type failure struct {
 
 // noteFailuresLocked remembers the members of the old view that have failed in v.
 func (s *Set) noteFailuresLocked(old, v *View) {
-	if s.failures == nil {
-		s.failures = make(map[string]failure)
-	}
 	for _, p := range v.failed {
 		if p.WasMember && !slices.Contains(old.failed, p) {
 			s.failures[p.Name] = failure{p.boot, time.Now(), p.HTTPAddr, noAnswerFor(s.cfg.Patience())}
@@ -66,22 +64,14 @@ func (s *Set) noteFailuresLocked(old, v *View) {
 func (s *Set) Lost() []Lost {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	here := make(map[string]bool, len(s.members)) // with those that others cannot reach
-	for _, m := range s.members {
-		here[m.Name] = true
-	}
 	var lost []Lost
 	for name, f := range s.failures {
-		if !here[name] && time.Since(f.since) < LostFor {
+		// Members include those that others cannot reach.
+		if !slices.ContainsFunc(s.View().Members, func(m Member) bool { return m.Name == name }) && time.Since(f.since) < LostFor {
 			lost = append(lost, Lost{Name: name, Addr: f.addr, Since: f.since, Reason: f.reason})
 		}
 	}
-	slices.SortFunc(lost, func(a, b Lost) int {
-		if a.Since.Equal(b.Since) {
-			return strings.Compare(a.Name, b.Name)
-		}
-		return b.Since.Compare(a.Since)
-	})
+	slices.SortFunc(lost, func(a, b Lost) int { return cmp.Or(b.Since.Compare(a.Since), cmp.Compare(a.Name, b.Name)) })
 	return lost
 }
 
@@ -129,23 +119,19 @@ func (s *Set) noteReason(p *Failed, err error) {
 // reasonOf says in plain words why a request has failed to a member that has been silent for a
 // while.
 func reasonOf(err error, silent time.Duration) string {
+	var timeout interface{ Timeout() bool }
 	switch {
 	case err == nil:
 		return "answers requests, but no gossip"
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return "connection closed"
-	case isTimeout(err), errors.Is(err, context.Canceled):
+	case errors.As(err, &timeout) && timeout.Timeout(), errors.Is(err, context.Canceled):
 		return noAnswerFor(silent)
 	}
 	for inner := err; inner != nil; inner = errors.Unwrap(inner) {
 		err = inner // the innermost error is the system's, such as "connection refused"
 	}
 	return printable(err.Error())
-}
-
-func isTimeout(err error) bool {
-	var timeout interface{ Timeout() bool }
-	return errors.As(err, &timeout) && timeout.Timeout()
 }
 
 func noAnswerFor(silent time.Duration) string {

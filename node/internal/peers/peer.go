@@ -69,19 +69,6 @@ func processOf(m membership.Member) Process {
 // Boot returns what tells the peer's process from others with its name. It is 0 in a static list.
 func (p *state) Boot() uint64 { return p.boot }
 
-// refusesStaleFor is how long a peer is sent no stale entries after it has refused one. On a static
-// list, nothing tells that it was upgraded.
-const refusesStaleFor = time.Second
-
-// NoteRefusesStale notes that the peer does not understand a Set with transport.Request.Stale.
-func (p *state) NoteRefusesStale() { p.refusedStale.Store(new(time.Now())) }
-
-// RefusesStale reports whether NoteRefusesStale was called a moment ago.
-func (p *state) RefusesStale() bool {
-	at := p.refusedStale.Load()
-	return at != nil && time.Since(*at) < refusesStaleFor
-}
-
 // errNotAsked means that a peer was not asked, because it did not answer lately.
 var errNotAsked = errors.New("not asked, as it did not answer lately")
 
@@ -165,8 +152,8 @@ func withoutCause(ctx context.Context, err error) error {
 // note notes the outcome of a request, and returns err. The request was sent at a time, after so
 // many replies.
 func (p *state) note(r *transport.Request, resp *transport.Response, err error, at time.Time, replies uint64) error {
+	p.Count(r.Group, resp, err)
 	if p.noteRefusal(err); err == nil {
-		p.counts(r.Group)[resp.Code].Add(1)
 		if p.breaker.succeeded() {
 			p.set.onUp(p.name)
 		}
@@ -176,14 +163,9 @@ func (p *state) note(r *transport.Request, resp *transport.Response, err error, 
 		}
 		return nil
 	}
-	if errors.Is(err, context.Canceled) {
-		return err
-	}
-	counts := p.counts(r.Group)
-	counts[len(counts)-1].Add(1)
 	took := time.Since(at)
 	switch {
-	case errors.Is(err, transport.ErrClosed):
+	case errors.Is(err, context.Canceled), errors.Is(err, transport.ErrClosed):
 	case !errors.Is(err, context.DeadlineExceeded):
 		p.fails(took, err)
 	// The peer may be paused. But if the request was not for its store alone, its origin may be
@@ -237,8 +219,11 @@ func ObserveReply(clock *hlc.Clock, resp *transport.Response) {
 
 // fails notes a request that failed because of the peer.
 func (p *state) fails(took time.Duration, err error) {
-	if p.breaker.failed(took) {
-		p.set.onDown(p.name, err)
+	if s := p.set; p.breaker.failed(took) {
+		s.cfg.Logger.Warn().Str("member", p.name).Err(err).Msg("does not answer: its next owners are asked instead")
+		if s.IsIsolated() && s.isolationLogged.CompareAndSwap(false, true) {
+			s.cfg.Logger.Warn().Msg("most members do not answer: this one seems to be cut off")
+		}
 	}
 }
 
@@ -272,7 +257,9 @@ func (p *state) startCheck(why reason, group, key string) {
 	}
 	started := p.set.cfg.Tasks.Go(func() {
 		defer p.checking[why].Store(false)
-		err := p.check(group, key, checkTimeouts[why])
+		ctx, cancel := context.WithTimeout(p.set.cfg.Context, checkTimeouts[why])
+		defer cancel()
+		_, err := p.Do(ctx, HeldRequest(group, key, 0))
 		switch {
 		case why == isDown && err != nil:
 			p.breaker.probed(!p.set.IsIsolated())
@@ -285,14 +272,6 @@ func (p *state) startCheck(why reason, group, key string) {
 	if !started {
 		p.checking[why].Store(false)
 	}
-}
-
-// check asks the peer for what it holds of a key. It returns nil if the peer answers.
-func (p *state) check(group, key string, timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(p.set.cfg.Context, timeout)
-	defer cancel()
-	_, err := p.Do(ctx, HeldRequest(group, key, 0))
-	return err
 }
 
 // HeldRequest returns the request for what a peer holds of a key, which the peer answers from its
@@ -313,14 +292,6 @@ func (s *Set) IsIsolated() bool {
 		}
 	}
 	return len(others) > 1 && 2*failing > len(others)
-}
-
-// onDown logs that a peer is no longer asked.
-func (s *Set) onDown(name string, err error) {
-	s.cfg.Logger.Warn().Str("member", name).Err(err).Msg("does not answer: its next owners are asked instead")
-	if s.IsIsolated() && s.isolationLogged.CompareAndSwap(false, true) {
-		s.cfg.Logger.Warn().Msg("most members do not answer: this one seems to be cut off")
-	}
 }
 
 // onUp logs that a peer is asked again.

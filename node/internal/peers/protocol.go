@@ -36,7 +36,7 @@ func protocolOf(m membership.Member) Protocol {
 	return FirstRelease
 }
 
-// Speaks returns the peer's protocol: the lower of what it gossips and what it has last answered in.
+// Speaks returns the peer's protocol: the lower of what it gossips and what it last answered in.
 // A peer of a static list gossips nothing, and counts as Current until it answers otherwise.
 func (p *state) Speaks() Protocol {
 	if p.set.View().Static {
@@ -48,15 +48,24 @@ func (p *state) Speaks() Protocol {
 // NoteSpeaks notes the protocol that a reply of the peer has shown.
 func (p *state) NoteSpeaks(protocol Protocol) { p.answered.Store(int32(protocol)) }
 
-// ProtocolOf returns what a member gossips. It is Current for an unknown one, or on a static list.
-func (s *Set) ProtocolOf(member string) Protocol {
+// refusesStaleFor is how long a peer is sent no stale entries after it has refused one. On a static
+// list, nothing tells that it was upgraded.
+const refusesStaleFor = time.Second
+
+// NoteRefusesStale notes that the peer does not understand a Set with transport.Request.Stale.
+func (p *state) NoteRefusesStale() { p.refusedStale.Store(new(time.Now())) }
+
+// RefusesStale reports whether NoteRefusesStale was called a moment ago.
+func (p *state) RefusesStale() bool {
+	at := p.refusedStale.Load()
+	return at != nil && time.Since(*at) < refusesStaleFor
+}
+
+// SignsReplies reports whether a member signs its replies. Only gossip can tell that it does not.
+func (s *Set) SignsReplies(member string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	i := slices.IndexFunc(s.members, func(m membership.Member) bool { return m.Name == member })
-	if i < 0 || s.static {
-		return Current
-	}
-	return protocolOf(s.members[i])
+	return s.static || !slices.ContainsFunc(s.members, func(m membership.Member) bool { return m.Name == member && protocolOf(m) == FirstRelease })
 }
 
 // BroadcastFor is how long all members are still told of each write after the last member of an

@@ -57,7 +57,8 @@ func (s *Set) forgetCounts(group string) {
 	}
 }
 
-// Count counts a request of Send for a group, unless that is empty or the caller has cancelled it.
+// Count counts a request for a group, unless that is empty or the caller has cancelled it. Send
+// leaves that to its caller.
 func (p *state) Count(group string, resp *transport.Response, err error) {
 	if group == "" || errors.Is(err, context.Canceled) {
 		return

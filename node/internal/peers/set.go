@@ -37,7 +37,7 @@ type Config struct {
 	// Lags reports whether this node or the others are short of processor time.
 	Lags func() bool
 
-	// OnChange is called with each new view. The Set is locked, so it must not call that, nor block.
+	// OnChange gets each new view while the Set is locked. It must not call the Set, nor block.
 	OnChange func(v *View)
 
 	// Groupcache says that members of a static list may run golang/groupcache.
@@ -64,13 +64,9 @@ type Set struct {
 	self    string              // this node's name among members; empty if it is not one
 	closed  bool
 
-	failures map[string]failure // the members that failed, by name
-
-	// unreached is when each process off the ring was first seen.
-	unreached map[processKey]time.Time
-
-	// changed is closed when the view is replaced. It is nil if nobody waits for that.
-	changed chan struct{}
+	failures  map[string]failure       // the members that failed, by name
+	unreached map[processKey]time.Time // when each process off the ring was first seen
+	changed   chan struct{}            // closed when the view is replaced
 
 	// deferred are functions that unlock calls once mu is unlocked, because they may take longer
 	// than others should wait for mu.
@@ -79,7 +75,8 @@ type Set struct {
 
 // Init prepares a Set that knows no other member. Call it before any other method.
 func (s *Set) Init(cfg Config) {
-	s.cfg = cfg
+	s.cfg, s.changed = cfg, make(chan struct{})
+	s.failures, s.unreached = make(map[string]failure), make(map[processKey]time.Time)
 	ring := hashring.New(hashring.Member{Name: cfg.Self.Name, Weight: cfg.Self.Weight, Zone: cfg.Self.Zone})
 	s.view.Store(&View{Me: cfg.Self, Members: []Member{cfg.Self}, Ring: ring, owners: []*Peer{nil}})
 }
@@ -100,7 +97,6 @@ func (s *Set) unlock() {
 
 // Apply replaces the view by one of a snapshot, unless the view is newer.
 func (s *Set) Apply(snapshot membership.Snapshot) {
-	defer s.logChangeFrom(s.View())
 	s.mu.Lock()
 	defer s.unlock()
 	if s.static || snapshot.Version <= s.version {
@@ -118,13 +114,13 @@ func (s *Set) Apply(snapshot membership.Snapshot) {
 // SetStatic sets the members by hand. self is the name of this node among them. It returns false if
 // the Set is closed.
 func (s *Set) SetStatic(self string, members []membership.Member) bool {
-	defer s.logChangeFrom(s.View())
 	s.mu.Lock()
 	defer s.unlock()
 	if s.closed {
 		return false
 	}
-	s.static, s.failures = true, nil // nobody says whether these members have failed
+	s.static = true
+	clear(s.failures) // nobody says whether these members have failed
 	s.setViewLocked(self, members)
 	return true
 }
@@ -132,7 +128,6 @@ func (s *Set) SetStatic(self string, members []membership.Member) bool {
 // DrainSelf takes this node off its own ring, so that it asks the next owners for the keys that it
 // owned.
 func (s *Set) DrainSelf() {
-	defer s.logChangeFrom(s.View())
 	s.mu.Lock()
 	defer s.unlock()
 	if s.self == "" {
@@ -168,7 +163,10 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 		case m.Reach == membership.Unreached:
 			off, v.Unreached = append(off, m), append(v.Unreached, processOf(m).ID)
 		default:
-			v.add(s.peerLocked(m))
+			p := s.peerLocked(m)
+			if v.Others = append(v.Others, p); p.Draining {
+				v.leaving = append(v.leaving, p)
+			}
 		}
 	}
 	if v.broadcastUntil = old.broadcastUntil; !old.Lends() {
@@ -190,9 +188,10 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 			s.deferred = append(s.deferred, p.client.Close)
 		}
 	}
-	if s.changed != nil {
-		close(s.changed)
-		s.changed = nil
+	close(s.changed)
+	s.changed = make(chan struct{})
+	if v.Ring.Fingerprint() != old.Ring.Fingerprint() {
+		s.deferred = append(s.deferred, func() { s.logRing(v.Ring) })
 	}
 }
 
@@ -244,13 +243,7 @@ func (s *Set) connect(m Member, as Process) *transport.Client {
 	return s.cfg.Connect(m, as, s.static)
 }
 
-// logChangeFrom logs that the ring has changed, if it is no longer the old view's. No lock may be
-// held.
-func (s *Set) logChangeFrom(old *View) {
-	ring := s.View().Ring
-	if ring.Fingerprint() == old.Ring.Fingerprint() {
-		return
-	}
+func (s *Set) logRing(ring *hashring.Ring) {
 	var names []string
 	for _, m := range ring.Members() {
 		names = append(names, m.Name)
@@ -295,9 +288,6 @@ func (s *Set) ChangeKeys(change func() error, give func(*transport.Client)) (ok 
 func (s *Set) Changes() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.changed == nil {
-		s.changed = make(chan struct{})
-	}
 	return s.changed
 }
 
@@ -312,18 +302,15 @@ func (s *Set) noteLeft(members []membership.Member) {
 	}
 }
 
+// leftTimeout is how long HasLeft waits.
+const leftTimeout = time.Second
+
 // HasLeft reports whether a peer that a request did not reach has left. If the peer has announced
-// that it leaves, HasLeft waits for that until ctx ends.
+// that it leaves, HasLeft waits a moment for that.
 func (s *Set) HasLeft(ctx context.Context, p *Peer) bool {
-	for {
-		changed := s.Changes()
-		present := s.View().has(p)
-		switch {
-		case !p.draining.Load():
-			return false
-		case !present:
-			return true
-		}
+	ctx, cancel := context.WithTimeout(ctx, leftTimeout)
+	defer cancel()
+	for changed := s.Changes(); p.draining.Load() && s.View().has(p); changed = s.Changes() {
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -332,4 +319,5 @@ func (s *Set) HasLeft(ctx context.Context, p *Peer) bool {
 			return false
 		}
 	}
+	return !s.View().has(p) && p.draining.Load()
 }

@@ -190,14 +190,6 @@ func (v *View) Reached() int {
 	return count
 }
 
-// add adds a peer to the Others.
-func (v *View) add(p *Peer) {
-	v.Others = append(v.Others, p)
-	if p.Draining {
-		v.leaving = append(v.leaving, p)
-	}
-}
-
 // findOwners finds the peer for each member of the ring. self is the name of this node there.
 func (v *View) findOwners(self string) {
 	v.owners, v.self = nil, -1

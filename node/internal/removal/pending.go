@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -111,10 +113,7 @@ func (g *Group) finish(r *removal) (err error) {
 		if err = r.attempt(ctx); !isUnreachable(err) {
 			return err
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		task.Sleep(ctx, pause)
 	}
 	if g.writes.Context.Err() != nil {
 		return errClosed
