@@ -2,10 +2,12 @@ package node_test
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -114,6 +116,35 @@ func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
 	}
 }
 
+// askForMode lists the files that ask whether the cluster lends, broadcasts or is static, or which
+// release a member runs. New code for such clusters belongs in package legacy.
+const askForMode = `
+	config.go confirm.go groups.go internal/broadcast/audience.go internal/broadcast/purge.go
+	internal/broadcast/send.go internal/copies/borrowing.go internal/copies/copies.go
+	internal/copies/writing.go internal/handoff/strays.go internal/handoff/transfer.go
+	internal/legacy/legacy.go internal/legacy/members.go internal/legacy/writes.go
+	internal/load/peek.go internal/order/writer.go internal/peers/group.go
+	internal/peers/protocol.go internal/peers/set.go internal/snapshot/cover.go
+	internal/snapshot/history.go internal/snapshot/restore.go internal/standing/standing.go
+	internal/store/store.go internal/tenure/modes.go owner.go serve_members.go stats.go write.go`
+
+func TestOnlyTheListedFilesAskForTheMode(t *testing.T) {
+	asks := regexp.MustCompile(`(?m)^[^/\n]*\.(Lends|Broadcasts|[sS]tatic|IsStatic|Speaks|Protocol|\w*FirstRelease|AuthVersion|RefusesStale)\b`)
+	err := fs.WalkDir(os.DirFS("."), ".", func(file string, _ fs.DirEntry, err error) error {
+		if err != nil || path.Ext(file) != ".go" || strings.HasSuffix(file, "_test.go") || strings.HasSuffix(file, ".pb.go") {
+			return err
+		}
+		code, err := os.ReadFile(file)
+		if listed := slices.Contains(strings.Fields(askForMode), file); asks.Match(code) != listed {
+			t.Errorf("%s asks for the mode: %v; it is listed: %v", file, !listed, listed)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // The command can do no more than any program that embeds a node. It shares the pages for operators
 // with package nodeadmin.
 func TestTheCommandUsesNodeAlone(t *testing.T) {
@@ -133,6 +164,7 @@ const muxProgram = `package main
 
 import (
 	"fmt"
+	"io/fs"
 	"net/http"
 	"reflect"
 %s)
