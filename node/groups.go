@@ -8,7 +8,6 @@ import (
 	"unicode/utf8"
 
 	"github.com/p2pcache/p2pcache/hashring"
-	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/copies"
@@ -114,6 +113,7 @@ func (g *Group) SetTimes(t Times) error {
 	defer g.changing.Unlock()
 	was := g.expiry.Times()
 	g.expiry.SetTimes(expiry.Times(cfg.withDefaults().Times()))
+	g.flights.SetTimeout(g.loadTimeout())
 	if g.expiry.Times().HotTTL != was.HotTTL {
 		g.loans.DropCopies()
 	}
@@ -178,14 +178,10 @@ func (g *Group) initStore(cache *lru.Cache) {
 	g.handoff.Store = &g.store
 	g.handoff.Init()
 	g.flights.Init(flight.Config{
-		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Go: g.tasks.Go, Clock: &n.clock, Timeout: g.loadTimeout,
-		MaxTime: cfg.MaxLoadTime, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
-		StoresNothing: n.standing.StoresNothing, MayMissWrites: n.standing.MayMissWrites,
+		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, Standing: &n.standing, Clock: &n.clock,
+		Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.store.IsElsewhere,
 		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError,
-		Panicked: func(key, cause string, stack []byte) {
-			n.log.Error().Str("group", g.name).Str("key", querykey.Path(key)).Str("panic", cause).Bytes("stack", stack).Msg("loader panicked")
-		},
 	})
 }
 
@@ -199,8 +195,8 @@ func (g *Group) initWrites() {
 	})
 	g.loans.Init(&n.lend, copies.Config{
 		Name: g.name, Space: g.space, Store: g.store.Cache, Flights: &g.flights, Members: g.members, Tenure: g.tenure,
-		Clock: &n.clock, Self: n.standing.ID, IsHidden: g.store.IsHidden,
-		Replicas: g.cfg.Replicas, HasOrigin: g.cfg.Load != nil, Times: g.expiry.Times, HotQPS: meter.HotQPS,
+		Clock: &n.clock, Standing: &n.standing, IsHidden: g.store.IsHidden,
+		Replicas: g.cfg.Replicas, HasOrigin: g.cfg.Load != nil, Expiry: &g.expiry, HotQPS: meter.HotQPS,
 	})
 	g.local = order.Store{
 		Cache: g.store.Cache, Flights: &g.flights, Clock: &n.clock, Hash: g.space.Hash, Entry: g.entryToSet,

@@ -99,7 +99,7 @@ func newNode(cfg Config) (*Node, error) {
 	n.clock.Error = cfg.machine.ClockError
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.hosts.Lookup, n.hosts.Go = net.DefaultResolver.LookupNetIP, n.goUntilClosed
-	n.standing.Peers, n.standing.Tenure = &n.peers, &n.tenure
+	n.standing.Peers, n.standing.Phase = &n.peers, n.tenure.Phase()
 	n.handoff.Init()
 	n.order.Init()
 	n.initTenure()
@@ -144,8 +144,7 @@ func (n *Node) initTenure() {
 	}
 	n.tenure.Init(cfg)
 	n.lend.Init(lend.Config{
-		Context: n.ctx, Go: n.tasks.Go, Lease: tenure.LeaseOf(cfg.Timing.Term), Stood: n.cfg.machine.Stood,
-		IsCurrent: func() bool { return !n.tenure.IsBehind() && !n.standing.IsSealed() },
+		Context: n.ctx, Tasks: &n.tasks, Lease: tenure.LeaseOf(cfg.Timing.Term), Standing: &n.standing, Machine: n.cfg.machine,
 	})
 }
 

@@ -70,9 +70,8 @@ func asMember(t *testing.T, replicas int, test func(t *testing.T, m *member)) {
 	})
 }
 
-func no() bool            { return false }
-func nothing()            {}
-func spawn(f func()) bool { go f(); return true }
+func no() bool { return false }
+func nothing() {}
 
 func (m *member) initNode(host membership.Network) {
 	m.Node = &broadcast.Node{Peers: new(peers.Set), Tenure: m.tenures['a'], Handoff: new(handoff.Manager), Standing: new(standing.Node)}
@@ -92,8 +91,8 @@ func (m *member) initGroup(replicas int) {
 	}
 	flights, leases := new(flight.Table), new(lend.Node)
 	m.Context, m.Tasks, m.Order = m.t.Context(), new(task.Group), new(order.Group)
-	flights.Init(flight.Config{Context: m.Context, Go: spawn, Clock: &m.clock, Store: cache, Hash: peerstest.Space.Hash})
-	leases.Init(lend.Config{Context: m.Context, Go: spawn})
+	flights.Init(flight.Config{Context: m.Context, Tasks: new(task.Group), Standing: new(standing.Node), Clock: &m.clock, Store: cache, Hash: peerstest.Space.Hash})
+	leases.Init(lend.Config{Context: m.Context, Tasks: m.Tasks, Standing: new(standing.Node)})
 	m.Loans = leases.NewGroup(lend.GroupConfig{Name: "g", Keys: flights, Store: cache})
 	m.Log = m.Tenure.NewGroup(tenure.GroupConfig{
 		Name: "g", LogBytes: tenure.LogBytes(0), Store: &m.Group, Cache: cache, OnMember: func(string) {},

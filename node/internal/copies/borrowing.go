@@ -19,7 +19,7 @@ const maxLife = math.MaxInt64 / 4
 
 // Wants returns the bit that asks for a copy of a key, or 0 if a copy would be of no use.
 func (g *Group) Wants(v *peers.View, hash uint64, key string) uint64 {
-	if !g.cfg.Times().KeepsCopies() || !v.Lends() || g.cfg.Replicas > 1 && v.Holds(hash, g.cfg.Replicas) ||
+	if !g.cfg.Expiry.Times().KeepsCopies() || !v.Lends() || g.cfg.Replicas > 1 && v.Holds(hash, g.cfg.Replicas) ||
 		!g.cfg.Store.WantsCopy(key) || !g.IsWorthBorrowing(key) {
 		return 0
 	}
@@ -46,7 +46,7 @@ func (g *Group) Borrow(p *peers.Peer, inPlace bool, r *transport.Request) (b Bor
 		r.Wants = 0
 		return b
 	}
-	if r.Sender = g.cfg.Self(); r.Wants != 0 {
+	if r.Sender = g.cfg.Standing.ID(); r.Wants != 0 {
 		b.loan = g.From(lend.ID(p.ID))
 	}
 	if b.loan == nil {
@@ -59,7 +59,7 @@ func (g *Group) Borrow(p *peers.Peer, inPlace bool, r *transport.Request) (b Bor
 
 // unleased returns the loan for copies without a lease, or nil if the group keeps none.
 func (g *Group) unleased() *lend.Loan {
-	if !g.cfg.Times().KeepsCopies() {
+	if !g.cfg.Expiry.Times().KeepsCopies() {
 		return nil
 	}
 	loan := g.Unleased()
@@ -71,7 +71,7 @@ func (g *Group) unleased() *lend.Loan {
 
 // Take completes the outcome of a fetch: who may share it, and whether the store keeps a copy.
 func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *flight.Outcome) {
-	times := g.cfg.Times()
+	times := g.cfg.Expiry.Times()
 	isOver := resp.TTL == flight.NearlyOver // a shorter TTL is rounded up to this on the wire
 	if b.asked.IsZero() {                   // each write reaches this member, and detaches the fetch
 		if resp.Code == transport.OK && resp.MinuteQPS >= g.cfg.HotQPS && b.loan != nil && times.KeepsCopies() && !isOver {
@@ -151,7 +151,7 @@ func (g *Group) IsCurrent(key string, e *lru.Entry) bool {
 // Renew waits a moment for the next lease.
 func (g *Group) Renew(ctx context.Context, key string) bool {
 	e, held := g.cfg.Store.Peek(key)
-	if !held || !g.cfg.Times().KeepsCopies() {
+	if !held || !g.cfg.Expiry.Times().KeepsCopies() {
 		return false
 	}
 	if IsCopy(&e) {

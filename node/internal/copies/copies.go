@@ -18,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -28,20 +29,20 @@ const RequestGroup = "\x00lend"
 
 // Config is what a Group needs of its cache group.
 type Config struct {
-	Name    string
-	Space   hashring.Namespace
-	Store   *lru.Cache
-	Flights *flight.Table
-	Members *peers.Group
-	Tenure  *tenure.Group
-	Clock   *hlc.Clock
+	Name     string
+	Space    hashring.Namespace
+	Store    *lru.Cache
+	Flights  *flight.Table
+	Members  *peers.Group
+	Tenure   *tenure.Group
+	Clock    *hlc.Clock
+	Expiry   *expiry.Policy
+	Standing *standing.Node
 
-	Self     func() uint64                         // the ID of this process
 	IsHidden func(key string, version uint64) bool // the entry may be older than a write
 
 	Replicas  int
 	HasOrigin bool
-	Times     func() *expiry.Times
 	HotQPS    float64 // a key is copied without a lease from this rate on
 }
 

@@ -21,7 +21,7 @@ func (g *Group) Return(owner order.Member, hash uint64, r *transport.Request) or
 	}
 	key, b := r.Key, Borrowing{asked: time.Now()}
 	w := g.cfg.Flights.BeginWrite(hash, key, b.asked)
-	if r.Sender, r.Sent = g.cfg.Self(), w.Sent; w.Flight == nil {
+	if r.Sender, r.Sent = g.cfg.Standing.ID(), w.Sent; w.Flight == nil {
 		return nil
 	}
 	g.NoteDropped(key, w.Read)

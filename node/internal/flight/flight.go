@@ -7,6 +7,8 @@ import (
 	"runtime/debug"
 	"sync"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/querykey"
 )
 
 // kind tells loads from the origin and fetches from peers apart. A fetch may wait for a load, here
@@ -95,7 +97,7 @@ func (c Caller) Do(ctx context.Context, hash uint64, key string, load Load) (Ans
 }
 
 func (t *Table) do(ctx context.Context, hash uint64, key string, load Load, await func(context.Context, wait) (Answer, error)) (Answer, error) {
-	again := t.cfg.MayMissWrites()
+	again := t.cfg.Standing.MayMissWrites()
 	for ctx.Err() == nil {
 		w := t.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
 		switch a, err := await(ctx, w); {
@@ -182,7 +184,7 @@ func (t *Table) startRun(r *Run, run LoadMany) {
 		defer r.cancel()
 		t.run(r.flights, func(finish func(int, Outcome)) { run(r, r.keys, finish) })
 	}
-	if !t.cfg.Go(start) {
+	if !t.cfg.Tasks.Go(start) {
 		for _, f := range r.flights {
 			t.finish(f, t.failed(f, ErrClosed))
 		}
@@ -312,7 +314,7 @@ func (m Mode) mayJoin(other Mode) bool {
 // others wait, the flight starts again for them. now saves a reading of the clock. since is when
 // the call began.
 func (t *Table) DoInline(ctx context.Context, since, now time.Time, hash uint64, key string, a *Answer) (err error) {
-	again := t.cfg.MayMissWrites()
+	again := t.cfg.Standing.MayMissWrites()
 	own := t.unused.Get().(*inline)
 	defer t.recycle(own)
 	f := &own.flight
@@ -397,7 +399,7 @@ type Stamp struct {
 
 // StampAt returns the Stamp for flights that begin now.
 func (t *Table) StampAt(now time.Time) Stamp {
-	return Stamp{t.cfg.Clock.NowAt(now), t.cfg.StoresNothing()}
+	return Stamp{t.cfg.Clock.NowAt(now), t.cfg.Standing.StoresNothing()}
 }
 
 // beginLocked makes f the flight for its key, which has none. The caller has to run it.
@@ -433,7 +435,8 @@ func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome)
 		}
 		text, stack := fmt.Sprint(cause), debug.Stack()
 		fail(fmt.Errorf("the loader panicked: %s", text))
-		t.cfg.Panicked(flights[0].key, text, stack)
+		t.cfg.Logger.Error().Str("group", t.cfg.Name).Str("key", querykey.Path(flights[0].key)).Str("panic", text).Bytes("stack", stack).
+			Msg("loader panicked")
 	}()
 	load(func(i int, out Outcome) {
 		ended[i] = true
@@ -490,7 +493,7 @@ func (t *Table) detach(values context.Context, f *Flight) bool {
 		t.cfg.Fetch(ctx, f.joined, now, until, f.hash, f.key, &out)
 		finish(0, out)
 	}
-	if t.cfg.Go(func() { t.run([]*Flight{f}, fetch) }) {
+	if t.cfg.Tasks.Go(func() { t.run([]*Flight{f}, fetch) }) {
 		return true
 	}
 	cancel()

@@ -10,9 +10,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -25,15 +29,28 @@ const (
 type group struct {
 	flight.Table
 
-	clock  hlc.Clock
-	store  *lru.Cache
-	fetch  func(context.Context) flight.Outcome
-	behind bool // writes may be missing the node
-	panic  string
-	stop   context.CancelFunc
+	clock hlc.Clock
+	store *lru.Cache
+	fetch func(context.Context) flight.Outcome
+	phase standing.Phase
+	log   strings.Builder
+	stop  context.CancelFunc
 
 	hashes func() // called before a key is hashed; or nil
-	stores func() // called when a flight begins, and before its outcome is stored; or nil
+	stores func() // called before an outcome is stored; or nil
+}
+
+// storing calls the hook of its group when the table checks whether it may store.
+type storing struct {
+	context.Context
+	g *group
+}
+
+func (s storing) Err() error {
+	if s.g.stores != nil {
+		s.g.stores()
+	}
+	return s.Context.Err()
 }
 
 func newGroup(t *testing.T) *group {
@@ -49,37 +66,25 @@ func newLagging(t *testing.T, lag time.Duration) *group {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	g := &group{store: store, stop: cancel}
+	tasks := new(task.Group)
+	g := &group{store: store, stop: func() { cancel(); tasks.Close(0) }}
 	g.Init(flight.Config{
-		Context: ctx, Clock: &g.clock, Timeout: func() time.Duration { return timeout }, Store: store, Hash: func(string) uint64 {
+		Context: ctx, Clock: &g.clock, Timeout: timeout, Store: store, Hash: func(string) uint64 {
 			if g.hashes != nil {
 				g.hashes()
 			}
 			return hash
 		},
-		Go: func(f func()) bool {
-			if ctx.Err() != nil {
-				return false
-			}
-			go f()
-			return true
-		},
+		Tasks: tasks, Logger: zerolog.New(&g.log), Standing: &standing.Node{Phase: &g.phase},
 		Fetch: func(ctx context.Context, _, _, _ time.Time, _ uint64, _ string, out *flight.Outcome) {
 			*out = g.fetch(ctx)
 		},
-		StoresNothing: func() bool {
-			if g.stores != nil {
-				g.stores()
-			}
-			return false
-		},
-		MayMissWrites: func() bool { return g.behind },
-		MissedUntil:   func(time.Time) time.Time { return time.Time{} },
-		OriginLag:     lag,
-		IsElsewhere:   func(uint64) bool { return false },
-		Stored:        func(uint64, string) {},
-		Panicked:      func(_, cause string, _ []byte) { g.panic = cause },
-		Error:         func(err error) error { return err },
+		Storing:     storing{ctx, g},
+		MissedUntil: func(time.Time) time.Time { return time.Time{} },
+		OriginLag:   lag,
+		IsElsewhere: func(uint64) bool { return false },
+		Stored:      func(uint64, string) {},
+		Error:       func(err error) error { return err },
 	})
 	return g
 }
@@ -156,7 +161,7 @@ func TestALoadThatAWriteOvertakesIsNotStored(t *testing.T) {
 func TestWhileBehindCallersDoNotTrustALoadThatRunsAlready(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, runs := newGroup(t), 0
-		g.behind = true
+		g.phase.Behind.Store(true)
 		together(2, func(i int) {
 			time.Sleep(time.Duration(i) * timeout / 4)
 			if _, err := g.Do(t.Context(), hash, key, brings("v", timeout/2, &runs)); err != nil {
@@ -182,8 +187,8 @@ func TestALoaderThatDoesNotReturnAnOutcomeEndsTheLoad(t *testing.T) {
 			}
 			time.Sleep(2 * timeout) // the slow one ends too
 			synctest.Wait()
-			if strings.Contains(want, "panicked") != (g.panic == "no") {
-				t.Errorf("%s: the panic %q was noted", want, g.panic)
+			if strings.Contains(want, "panicked") != strings.Contains(g.log.String(), `"panic":"no"`) {
+				t.Errorf("%s: the log has %q", want, g.log.String())
 			}
 		})
 	}

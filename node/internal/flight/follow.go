@@ -3,6 +3,8 @@ package flight
 import (
 	"context"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // A write detaches a load at the owner, but not the fetches that wait for it at other members.
@@ -33,7 +35,7 @@ func (c Caller) follow(ctx context.Context, hash uint64, key string, load Load, 
 		next := make(chan Answer, 1)
 		timer := time.AfterFunc(patience, func() {
 			defer close(next)
-			if !c.awaitDetached(ctx, w.Flight) || !sleep(ctx, followDelay) {
+			if !c.awaitDetached(ctx, w.Flight) || !task.Sleep(ctx, followDelay) {
 				return
 			}
 			if a, err := c.follow(ctx, hash, key, load, min(2*patience, longestFollow)); err == nil {

@@ -56,7 +56,7 @@ func TestCallersOfManyKeysShareTheirLoads(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g, made := newGroup(t), &calls{}
-			g.behind = behind
+			g.phase.Behind.Store(behind)
 			together(2, func(i int) {
 				time.Sleep(time.Duration(i) * timeout / 4)
 				keys := [][]flight.Key{many(0, 4), many(2, 7)}[i]

@@ -1,7 +1,6 @@
 package flight
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -9,6 +8,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // A removal by prefix is a write of all keys that begin with the prefix. The table notes its
@@ -262,9 +262,9 @@ func (t *Table) scanInBackground() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if !u.scanning {
-		u.scanning = t.cfg.Go(func() {
-			for t.rest(scanDelay) {
-				if before := u.copy(); !t.scan() || !t.rest(afterScan) || u.scanned(before) {
+		u.scanning = t.cfg.Tasks.Go(func() {
+			for task.Sleep(t.cfg.Storing, scanDelay) {
+				if before := u.copy(); !t.scan() || !task.Sleep(t.cfg.Storing, afterScan) || u.scanned(before) {
 					return
 				}
 			}
@@ -277,7 +277,7 @@ func (t *Table) scan() bool {
 	began, examined := time.Now(), 0
 	for key, version := range t.cfg.Store.Scan() {
 		if examined++; examined%scanBurst == 0 {
-			if !t.rest(scanRest * time.Since(began)) {
+			if !task.Sleep(t.cfg.Storing, scanRest*time.Since(began)) {
 				return false
 			}
 			began = time.Now()
@@ -314,17 +314,4 @@ func (u *unscanned) scanned(some map[string]uint64) (all bool) {
 	u.snapshot.Store(nil)
 	u.scanning = false
 	return true
-}
-
-// rest waits for a time. It returns false if the group is closed meanwhile.
-func (t *Table) rest(d time.Duration) bool { return sleep(t.cfg.Storing, d) }
-
-// sleep waits for a time. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

@@ -1,6 +1,8 @@
 package flight
 
-import "time"
+import (
+	"time"
+)
 
 const (
 	// reloadPause is how long a node answers with the result of loading a key again. A write of the
@@ -51,7 +53,7 @@ func (t *Table) Reloaded(hash uint64, key string) *Result {
 func (t *Table) noteReloadLocked(s *shard, f *Flight, out *Outcome) {
 	m, key, r := &s.reloads, f.key, &Result{out.Answer, out.Err}
 	switch m.remove(key); {
-	case f.unstorable || t.cfg.StoresNothing():
+	case f.unstorable || t.cfg.Standing.StoresNothing():
 		return // no write may have reached this node
 	case m.bytes >= t.resultBytes():
 		return

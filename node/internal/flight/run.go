@@ -82,7 +82,7 @@ func (t *Table) newRun(values context.Context, now time.Time, many bool) *Run {
 	if many {
 		r.nesting = make(chan struct{})
 	}
-	timeout := t.cfg.Timeout()
+	timeout := time.Duration(t.timeout.Load())
 	if t.cfg.MaxTime <= timeout {
 		r.Context, r.cancel = context.WithDeadline(t.cfg.Context, now.Add(timeout))
 		return r

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // A value that has expired may stand in for a load that fails or takes too long. Each caller looks
@@ -119,7 +121,7 @@ func (c *Caller) standIn(w wait) (Answer, bool) {
 func (t *Table) AwaitCallers(ctx context.Context, hasStandIn func(key string) bool) {
 	for loads := t.loads(); ; {
 		loads = slices.DeleteFunc(loads, func(f *Flight) bool { return !f.run.hasCallers() || !hasStandIn(f.key) })
-		if len(loads) == 0 || !sleep(ctx, callersPoll) {
+		if len(loads) == 0 || !task.Sleep(ctx, callersPoll) {
 			return
 		}
 	}

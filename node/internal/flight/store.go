@@ -35,7 +35,7 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 		return false
 	case t.isSealed():
 		return false // the group was closed, and its store is empty
-	case f.unstorable || t.cfg.StoresNothing():
+	case f.unstorable || t.cfg.Standing.StoresNothing():
 		return false // no write may have reached this node
 	case out.Keep != nil:
 		return t.storeLocked(s, f.hash, f.key, *out.Keep)

@@ -36,9 +36,13 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/rs/zerolog"
+
 	"github.com/p2pcache/p2pcache/internal/cpu"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // Answer is what is known of a key, and where it came from.
@@ -110,14 +114,16 @@ var (
 
 // Config is what flights need of their node and group.
 type Config struct {
-	Name    string            // of the group
-	Context context.Context   // ends when the group is closed
-	Go      func(func()) bool // runs a function in a goroutine; false if the group is closed
-	Clock   *hlc.Clock
-	Timeout func() time.Duration // of a flight
-	MaxTime time.Duration        // of a flight that makes progress, if longer than Timeout
-	Store   *lru.Cache
-	Hash    func(key string) uint64
+	Name     string          // of the group
+	Context  context.Context // ends when the group is closed
+	Tasks    *task.Group
+	Logger   zerolog.Logger
+	Standing *standing.Node
+	Clock    *hlc.Clock
+	Timeout  time.Duration // of a flight, until SetTimeout
+	MaxTime  time.Duration // of a flight that makes progress, if longer than Timeout
+	Store    *lru.Cache
+	Hash     func(key string) uint64
 
 	// Storing may end before Context. From then on nothing is stored or scanned, but flights go on
 	// for those who wait for them. If it is nil, it is Context.
@@ -127,9 +133,6 @@ type Config struct {
 	// or zero if the caller does not know it. since is when the wait for the key began.
 	Fetch func(ctx context.Context, since, now, until time.Time, hash uint64, key string, out *Outcome)
 
-	StoresNothing func() bool // nothing may be stored, because no write may reach this node
-	MayMissWrites func() bool // writes may be missing this node now
-
 	// OriginLag is how long the origin may lag behind its writes: see lag.go. If it is zero,
 	// MissedUntil is not called. That returns until when writes may have missed this node: now if
 	// they still may, and zero if none has.
@@ -137,9 +140,8 @@ type Config struct {
 	MissedUntil func(now time.Time) time.Time
 	IsElsewhere func(hash uint64) bool // others hold these keys, and do not tell their writes
 
-	// Stored is called after the value of a load was stored, Panicked after a flight has panicked.
-	Stored   func(hash uint64, key string)
-	Panicked func(key string, cause string, stack []byte)
+	// Stored is called after the value of a load was stored.
+	Stored func(hash uint64, key string)
 
 	// Error turns an error of the flight itself into one for those who wait for it.
 	Error func(error) error
@@ -147,10 +149,11 @@ type Config struct {
 
 // Table has the state of the keys of a group. Its methods may be called concurrently.
 type Table struct {
-	cfg    Config
-	shards [shards]atomic.Pointer[shard] // nil until they are used: see shard
-	unused sync.Pool                     // of *inline, to reuse their memory
-	timers sync.Pool                     // of *time.Timer, all stopped
+	cfg     Config
+	timeout atomic.Int64                  // in ns
+	shards  [shards]atomic.Pointer[shard] // nil until they are used: see shard
+	unused  sync.Pool                     // of *inline, to reuse their memory
+	timers  sync.Pool                     // of *time.Timer, all stopped
 
 	removals  removals // by prefix
 	holds     holds
@@ -161,6 +164,7 @@ type Table struct {
 // Init prepares a Table. Call it before any other method.
 func (t *Table) Init(cfg Config) {
 	t.cfg = cfg
+	t.SetTimeout(cfg.Timeout)
 	t.cfg.Storing = cmp.Or(cfg.Storing, cfg.Context)
 	t.directory.seed = maphash.MakeSeed()
 	t.directory.everyone.Store(new(Slots))
@@ -170,8 +174,11 @@ func (t *Table) Init(cfg Config) {
 // Hash returns the hash of a key.
 func (t *Table) Hash(key string) uint64 { return t.cfg.Hash(key) }
 
+// SetTimeout sets the timeout of the flights that begin from now on.
+func (t *Table) SetTimeout(d time.Duration) { t.timeout.Store(int64(d)) }
+
 // MaxTime returns how long a flight may take at most.
-func (t *Table) MaxTime() time.Duration { return max(t.cfg.Timeout(), t.cfg.MaxTime) }
+func (t *Table) MaxTime() time.Duration { return max(time.Duration(t.timeout.Load()), t.cfg.MaxTime) }
 
 const (
 	// shards is the number of locks that the keys are spread over. Only misses and writes take

@@ -71,7 +71,6 @@ func asMember(t *testing.T, test func(t *testing.T, m *member)) {
 func (m *member) start(host membership.Network) {
 	ctx, g := m.t.Context(), &m.group
 	no, nothing := func() bool { return false }, func() {}
-	spawn := func(f func()) bool { go f(); return true }
 	cache, err := lru.New(lru.Config{MaxBytes: 64 << 20})
 	if err != nil {
 		m.t.Fatal(err)
@@ -82,8 +81,8 @@ func (m *member) start(host membership.Network) {
 	}
 	g.Expiry.SetTimes(expiry.Times{HotTTL: hotTTL})
 	g.Flights.Init(flight.Config{
-		Context: ctx, Go: spawn, Clock: g.Clock, Timeout: func() time.Duration { return time.Minute }, Store: cache, Hash: peerstest.Space.Hash,
-		StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {},
+		Context: ctx, Tasks: new(task.Group), Standing: new(standing.Node), Clock: g.Clock, Timeout: time.Minute, Store: cache, Hash: peerstest.Space.Hash,
+		Stored: func(uint64, string) {},
 	})
 	for name := range m.peers {
 		m.tenures[name] = new(tenure.Node)

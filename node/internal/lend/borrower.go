@@ -8,6 +8,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -77,7 +78,7 @@ func (b *borrower) grant(sent uint64) Receipt {
 }
 
 func (b *borrower) mayBorrowLocked(now time.Duration) bool {
-	return !b.dismissed && now >= b.barredUntil && b.node.cfg.IsCurrent()
+	return !b.dismissed && now >= b.barredUntil && b.node.cfg.Standing.IsCurrent()
 }
 
 // renew answers a heartbeat.
@@ -140,7 +141,7 @@ func (b *borrower) beginEpochLocked() {
 
 func (b *borrower) startSendingLocked(now time.Duration) {
 	if !b.sending && b.answered < b.issued && now < b.until {
-		b.sending = b.node.cfg.Go(b.sendOpen)
+		b.sending = b.node.cfg.Tasks.Go(b.sendOpen)
 	}
 }
 
@@ -158,7 +159,7 @@ func (b *borrower) sendOpen() {
 		}
 		if err == nil {
 			b.noteAnswer(request.Last)
-		} else if !n.sleep(n.cfg.Lease / 10) {
+		} else if !task.Sleep(n.cfg.Context, n.cfg.Lease/10) {
 			return
 		}
 	}

@@ -81,9 +81,9 @@ func TestEachRenewalHasAllOpenRevocations(t *testing.T) {
 		time.Sleep(lease)
 		owner.write("k")
 		c.delay(func(request) (there, back time.Duration) { return 0, lost })
-		owner.behind.Store(true) // so that no request follows the reply that is lost
+		owner.phase.Behind.Store(true) // so that no request follows the reply that is lost
 		b.servesSoon("other")
-		owner.behind.Store(false)
+		owner.phase.Behind.Store(false)
 		c.delayKind(pb.Kind_REVOKE, lost, 0)
 		time.Sleep(3*lease/2 + moment)
 		if !b.serves("other") || b.serves("k") {
@@ -185,11 +185,11 @@ func TestASlowBorrowerDelaysWritesOnce(t *testing.T) {
 func TestAnOwnerThatMayHaveMissedWritesGrantsNoLease(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
-		owner.behind.Store(true)
+		owner.phase.Behind.Store(true)
 		if b.keepsServing("k", lease); b.serves("k") || b.borrows(owner, "other") {
 			t.Error("it renews the lease, or lends a key")
 		}
-		owner.behind.Store(false)
+		owner.phase.Behind.Store(false)
 		if time.Sleep(lease); !b.serves("k") {
 			t.Error("the copy is not served again")
 		}

@@ -18,6 +18,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -50,7 +52,7 @@ type member struct {
 
 	cluster *cluster
 	id      lend.ID
-	behind  atomic.Bool
+	phase   standing.Phase
 	keys    *flight.Table // of the group that was opened last
 	clock   atomic.Uint64 // for lend.Request.Sent
 
@@ -98,12 +100,9 @@ func (c *cluster) start() *member {
 		values: make(map[string]int), copies: make(map[string]*entry),
 		fetches: make(map[string]*fetch),
 	}
-	var tasks sync.WaitGroup
-	c.t.Cleanup(tasks.Wait)
-	m.Init(lend.Config{
-		Context: c.t.Context(), Lease: lease, IsCurrent: func() bool { return !m.behind.Load() },
-		Go: func(f func()) bool { tasks.Go(f); return true },
-	})
+	tasks := new(task.Group)
+	c.t.Cleanup(func() { tasks.Close(time.Hour) })
+	m.Init(lend.Config{Context: c.t.Context(), Tasks: tasks, Lease: lease, Standing: &standing.Node{Phase: &m.phase}})
 	m.Group = m.open("group", directoryBytes)
 	c.members = append(c.members, m)
 	return m
@@ -116,7 +115,7 @@ func (m *member) open(name string, directoryBytes int64) *lend.Group {
 		m.cluster.t.Fatal(err)
 	}
 	m.keys = new(flight.Table)
-	m.keys.Init(flight.Config{Context: m.cluster.t.Context(), Clock: new(hlc.Clock), Store: store, Hash: xxhash.Sum64String})
+	m.keys.Init(flight.Config{Standing: new(standing.Node), Context: m.cluster.t.Context(), Clock: new(hlc.Clock), Store: store, Hash: xxhash.Sum64String})
 	g := m.NewGroup(lend.GroupConfig{
 		Name: name, Keys: m.keys, Store: store, DirectoryBytes: func() int64 { return directoryBytes }, DropCopy: m.dropCopy,
 		CountHit: func(key string) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -51,7 +52,7 @@ func (l *lender) use(group string) bool {
 	if now-time.Duration(l.used.Load()) > l.Lease/4 || !l.renewing.Load() {
 		l.used.Store(int64(now))
 		if l.renewing.CompareAndSwap(false, true) {
-			l.node.cfg.Go(func() { l.keepRenewing(group) })
+			l.node.cfg.Tasks.Go(func() { l.keepRenewing(group) })
 		}
 	}
 	return now < time.Duration(l.until.Load())
@@ -66,7 +67,7 @@ func (l *lender) keepRenewing(group string) {
 		if request != nil {
 			wait = l.sendHeartbeat(group, request)
 		}
-		if !n.sleep(wait) {
+		if !task.Sleep(n.cfg.Context, wait) {
 			return
 		}
 	}

@@ -73,7 +73,7 @@ func TestAReplyThatRenewsNoLeaseCoversNoLateCaller(t *testing.T) {
 		time.Sleep(lease)
 		owner.write("other")
 		open := b.ask(owner, "k").answer()
-		owner.behind.Store(true)
+		owner.phase.Behind.Store(true)
 		refused := b.ask(owner, "other").answer()
 		time.Sleep(moment)
 		for _, f := range []*fetch{open.finish(), refused.finish()} {

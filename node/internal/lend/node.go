@@ -13,6 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -36,15 +38,11 @@ type Member struct {
 
 // Config is what a Node needs of its member.
 type Config struct {
-	Context context.Context   // ends when the member is closed
-	Go      func(func()) bool // runs a function in a goroutine; false if the member is closed
-	Lease   time.Duration     // of those that this member grants
-
-	// IsCurrent reports whether the member may grant leases: it has missed no write.
-	IsCurrent func() bool
-
-	// Stood is set only by simulations: see machine.Machine.
-	Stood func() time.Duration
+	Context  context.Context // ends when the member is closed
+	Tasks    *task.Group
+	Lease    time.Duration // of those that this member grants
+	Standing *standing.Node
+	Machine  machine.Machine
 }
 
 // Node has the leases of a member. Call Init before any other method. The methods may be called
@@ -81,20 +79,10 @@ func (n *Node) now() time.Duration { return time.Since(n.started) - n.stood() }
 func (n *Node) at(t time.Time) time.Duration { return t.Sub(n.started) - n.stood() }
 
 func (n *Node) stood() time.Duration {
-	if n.cfg.Stood == nil {
+	if n.cfg.Machine.Stood == nil {
 		return 0
 	}
-	return n.cfg.Stood()
-}
-
-// sleep waits for a time. It returns false if the member is closed meanwhile.
-func (n *Node) sleep(d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-n.cfg.Context.Done():
-		return false
-	}
+	return n.cfg.Machine.Stood()
 }
 
 // SetMembers says to whom this member lends, and from whom it borrows. Its copies from all others

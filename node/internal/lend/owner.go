@@ -36,7 +36,7 @@ func (g *Group) hasRoom() bool {
 		return true
 	}
 	if g.emptying.CompareAndSwap(false, true) {
-		g.node.cfg.Go(func() {
+		g.node.cfg.Tasks.Go(func() {
 			defer g.emptying.Store(false)
 			g.RevokeAll()()
 		})

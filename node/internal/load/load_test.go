@@ -49,17 +49,17 @@ func newGroup(t *testing.T) *group {
 	t.Helper()
 	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
 	ctx, g, clock := t.Context(), &group{host: simnet.New(simnet.Config{}).Host(peerstest.Loopback)}, new(hlc.Clock)
-	no, nothing, spawn := func() bool { return false }, func() {}, func(f func()) bool { go f(); return true }
+	no, nothing := func() bool { return false }, func() {}
 	s := &store.Store{
 		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
 		Standing: new(standing.Node), Tenure: new(tenure.Node), Flights: new(flight.Table),
-		Loans: &copies.Group{Group: new(lend.Node).NewGroup(lend.GroupConfig{Name: "g"})},
 	}
+	s.Loans = &copies.Group{Group: new(lend.Node).NewGroup(lend.GroupConfig{Name: "g", Keys: s.Flights, Store: cache})}
 	s.Expiry.SetTimes(expiry.Times{TTL: time.Minute, StaleFor: time.Minute, RefreshAhead: 0.1, LoadTimeout: 10 * time.Second})
 	s.Flights.Init(flight.Config{
-		Context: ctx, Go: spawn, Clock: clock, Store: cache,
-		Timeout: func() time.Duration { return s.Expiry.Times().LoadTimeout },
-		Hash:    s.Space.Hash, StoresNothing: no, MayMissWrites: no, Stored: func(uint64, string) {}, Error: same,
+		Context: ctx, Tasks: new(task.Group), Standing: new(standing.Node), Clock: clock, Store: cache,
+		Timeout: s.Expiry.Times().LoadTimeout,
+		Hash:    s.Space.Hash, Stored: func(uint64, string) {}, Error: same,
 	})
 	s.Tenure.Init(tenure.Config{
 		Context: ctx, Tasks: new(task.Group), Clock: clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},

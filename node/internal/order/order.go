@@ -132,11 +132,3 @@ func (g *Group) Init(cfg Config) { g.cfg = cfg }
 
 // isOver reports whether ctx has ended, or its time is up.
 func isOver(ctx context.Context) bool { return deadline.Err(ctx) != nil }
-
-// pause waits for a time, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-}

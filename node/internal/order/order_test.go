@@ -12,6 +12,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -69,7 +71,7 @@ func newMember(t *testing.T, name string) *member {
 			return lru.Entry{Value: r.Value, TTL: r.TTL, Mark: flight.MarkOf(r.Flags, r.Touched)}, nil
 		},
 	}
-	m.store.Flights.Init(flight.Config{Context: t.Context(), Go: start, Clock: m.store.Clock, Store: cache, Hash: hash})
+	m.store.Flights.Init(flight.Config{Context: t.Context(), Tasks: new(task.Group), Standing: new(standing.Node), Clock: m.store.Clock, Store: cache, Hash: hash})
 	t.Cleanup(node.Close)
 	loans := new(lend.Node).NewGroup(lend.GroupConfig{Keys: m.store.Flights})
 	m.Init(order.Config{

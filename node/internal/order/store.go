@@ -9,6 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -121,7 +122,7 @@ const roomPause = 250 * time.Millisecond
 // first, or the member closes.
 func (s *Store) AwaitRoom(ctx context.Context, prefix string) error {
 	for !s.Flights.HasRoomFor(prefix) {
-		switch pause(ctx, roomPause); {
+		switch task.Sleep(ctx, roomPause); {
 		case s.IsClosed():
 			return &Refusal{NotNow, "the group is closed"}
 		case ctx.Err() != nil:

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -95,7 +96,7 @@ func (g *Group) run(ctx context.Context, w *write) (Item, error) {
 		if !ok || !refused.mayPass() {
 			return item, err
 		}
-		if pause(ctx, wait); g.hasGivenUp(ctx, w) {
+		if task.Sleep(ctx, wait); g.hasGivenUp(ctx, w) {
 			return Item{}, unanswered(ctx, owner, fmt.Errorf("nobody orders the writes of the key: %s", refused.Text))
 		}
 	}
@@ -238,7 +239,7 @@ func (g *Group) exchange(ctx context.Context, w *write, a *attempt) (Item, error
 			return Item{}, NoAnswer(a.owner, err)
 		}
 		c.Repeated = true
-		if pause(ctx, wait); g.hasGivenUp(ctx, w) || isGone(err, time.Now().After(a.expires), g.cfg.Cluster.IsStatic()) {
+		if task.Sleep(ctx, wait); g.hasGivenUp(ctx, w) || isGone(err, time.Now().After(a.expires), g.cfg.Cluster.IsStatic()) {
 			missed := unanswered(ctx, a.owner, err)
 			if Op(c.Op).Removes() && time.Now().Before(a.expires) {
 				missed.Err = &OpenRequest{missed.Err, a}
@@ -268,7 +269,7 @@ func (r *OpenRequest) Unwrap() error { return r.error }
 func (r *OpenRequest) Settle(ctx context.Context) {
 	ctx, cancel := context.WithDeadline(ctx, r.attempt.expires)
 	defer cancel()
-	for ; !isOver(ctx); pause(ctx, longestPause) {
+	for ; !isOver(ctx); task.Sleep(ctx, longestPause) {
 		if resp, err := r.attempt.send(ctx); err == nil && resp.Clock != 0 || errors.Is(err, syscall.ECONNREFUSED) {
 			return
 		}

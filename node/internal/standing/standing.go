@@ -8,18 +8,23 @@ import (
 
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 // DropAfter bounds the time in which a member off the ring hands over what it holds. The others
 // send it writes for longer than that: for peers.FailedFor.
 const DropAfter = peers.FailedFor / 2
 
+// Phase is what package tenure has found out about this node.
+type Phase struct {
+	Behind  atomic.Bool // it has yet to read of writes that it has missed
+	Joining atomic.Bool // other members may not know it yet
+}
+
 // Node is the standing of one node. The zero value is a node that is alone and misses no write. Its
 // methods may be called concurrently.
 type Node struct {
-	Peers  *peers.Set // needed only with gossip
-	Tenure *tenure.Node
+	Peers *peers.Set // needed only with gossip
+	Phase *Phase
 
 	cluster      atomic.Pointer[membership.Cluster] // nil without gossip
 	id           atomic.Uint64
@@ -30,11 +35,8 @@ type Node struct {
 // SetCluster is called once the node gossips.
 func (n *Node) SetCluster(c *membership.Cluster) {
 	n.cluster.Store(c)
-	n.SetID(c.Self().Process)
+	n.id.Store(c.Self().Process)
 }
-
-// SetID sets what ID returns.
-func (n *Node) SetID(id uint64) { n.id.Store(id) }
 
 // ID returns the ID of this process in gossip, or 0 without gossip.
 func (n *Node) ID() uint64 { return n.id.Load() }
@@ -49,7 +51,7 @@ func (n *Node) IsSealed() bool { return n.sealed.Load() }
 func (n *Node) IsJoining() bool {
 	c, v := n.gossip()
 	// Snapshots show no other member while this one is about to enter the ring.
-	return c != nil && (v.OffRing || n.Tenure.IsJoining() || len(v.Others) == 0 && !c.IsSettled())
+	return c != nil && (v.OffRing || n.Phase.Joining.Load() || len(v.Others) == 0 && !c.IsSettled())
 }
 
 // IsOffRing reports whether others do not see this node on the ring. A writer that takes it for an
@@ -84,7 +86,10 @@ func (n *Node) IsLongOffRing() bool {
 }
 
 // IsBehind reports whether this node has yet to read of writes that it has missed.
-func (n *Node) IsBehind() bool { return n.Tenure != nil && n.Tenure.IsBehind() }
+func (n *Node) IsBehind() bool { return n.Phase != nil && n.Phase.Behind.Load() }
+
+// IsCurrent reports whether this node is not known to have missed a write, so that it may lend.
+func (n *Node) IsCurrent() bool { return !n.IsBehind() && !n.IsSealed() }
 
 // MayMissWrites reports whether writes may be missing this node now.
 func (n *Node) MayMissWrites() bool { return n.IsBehind() || n.IsJoining() }

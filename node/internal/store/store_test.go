@@ -14,6 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/store"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
@@ -22,7 +23,9 @@ func newStore(t *testing.T) (*store.Store, *hlc.Clock) {
 	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
 	clock, flights := new(hlc.Clock), new(flight.Table)
 	// Without goroutines, the entries of a removed prefix stay in the cache.
-	flights.Init(flight.Config{Context: t.Context(), Go: func(func()) bool { return true }, Clock: clock, Store: cache, Hash: xxhash.Sum64String})
+	tasks := new(task.Group)
+	tasks.Close(0)
+	flights.Init(flight.Config{Context: t.Context(), Tasks: tasks, Clock: clock, Store: cache, Hash: xxhash.Sum64String})
 	policy := &expiry.Policy{Clock: clock}
 	policy.SetTimes(expiry.Times{StaleFor: time.Minute})
 	return &store.Store{Cache: cache, Expiry: policy, Flights: flights, Tenure: new(tenure.Node)}, clock

@@ -14,6 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -53,10 +54,9 @@ type Node struct {
 
 	// These show the state to callers that must take no lock. They change while mu is held.
 	floor     atomic.Uint64 // values with a lower version are hidden
-	behind    atomic.Bool
-	joining   atomic.Bool
+	shown     standing.Phase
 	expects   atomic.Bool               // see state.expectsLog
-	joined    atomic.Pointer[time.Time] // when joining last became false
+	joined    atomic.Pointer[time.Time] // when Joining last became false
 	audience  atomic.Pointer[Audience]
 	settledAt atomic.Pointer[time.Time] // when settled last left 0
 	settled   atomic.Uint64             // the serial of the view, if state.isSettled; else 0
@@ -216,12 +216,12 @@ func (n *Node) publishLocked() {
 		floor = n.doubted
 	}
 	was := n.floor.Swap(floor)
-	n.behind.Store(awaitsLogs)
+	n.shown.Behind.Store(awaitsLogs)
 	n.term.Store(int64(s.Term))
-	if n.joining.Load() && !s.phase.isJoining() {
+	if n.shown.Joining.Load() && !s.phase.isJoining() {
 		n.joined.Store(new(time.Now()))
 	}
-	n.joining.Store(s.phase.isJoining())
+	n.shown.Joining.Store(s.phase.isJoining())
 	n.publishSettledLocked()
 	if floor < was {
 		signal(n.resumed)
@@ -301,11 +301,14 @@ func (n *Node) Trusts(version uint64) bool { return version >= n.floor.Load() }
 // Resumed holds an element once the member may serve what it has hidden. It is for one receiver.
 func (n *Node) Resumed() <-chan struct{} { return n.resumed }
 
+// Phase returns what IsBehind and IsJoining read, for the packages below this one.
+func (n *Node) Phase() *standing.Phase { return &n.shown }
+
 // IsBehind reports whether the member hides all that it holds, until others have sent their logs.
-func (n *Node) IsBehind() bool { return n.behind.Load() }
+func (n *Node) IsBehind() bool { return n.shown.Behind.Load() }
 
 // IsJoining reports whether other members may not know this one yet.
-func (n *Node) IsJoining() bool { return n.joining.Load() }
+func (n *Node) IsJoining() bool { return n.shown.Joining.Load() }
 
 // Joined returns when IsJoining last became false, or zero.
 func (n *Node) Joined() time.Time { return *n.joined.Load() }
@@ -421,7 +424,7 @@ func (n *Node) IsLeftOut(id ID) bool {
 
 // AwaitLogs waits until IsBehind and IsJoining are false. It returns false if ctx ends first.
 func (n *Node) AwaitLogs(ctx context.Context) bool {
-	return n.await(ctx, func(s *state) bool { return !n.behind.Load() && !s.phase.isJoining() })
+	return n.await(ctx, func(s *state) bool { return !n.shown.Behind.Load() && !s.phase.isJoining() })
 }
 
 // Leave waits for a term at most until the others have got what they need of the log. Call it once
