@@ -19,8 +19,8 @@ import (
 // AskedHolders is how many members a fetch asks at least.
 const AskedHolders = 2
 
-// An Audience says who hears of the writes of the keys with a hash. Current members have
-// Concerned, and a cluster that broadcasts has the one of package legacy.
+// An Audience says who hears of the writes of the keys with a hash. A cluster that broadcasts has
+// the one of package legacy.
 type Audience interface {
 	// HasOthers reports whether any other member must be told.
 	HasOthers(v *peers.View, hash uint64) bool
@@ -28,8 +28,7 @@ type Audience interface {
 	// First returns how many members get a write in the order of the ring, the owner included.
 	First(v *peers.View, hash uint64) int
 
-	// Others returns the members that must forget the keys, unless they have taken the write as
-	// holders. A holder that leaves takes no value, and still has the old one.
+	// Others returns who must forget the keys, unless it has taken the write as a holder.
 	Others(v *peers.View, hash uint64) []*peers.Peer
 
 	// Lasting returns those of the Others whose entries do not soon expire by themselves.
@@ -47,7 +46,7 @@ func (g *Group) audience(v *peers.View) Audience {
 	if v.Broadcasts() {
 		return g.Everyone
 	}
-	return Concerned{g}
+	return concerned{g}
 }
 
 // MustTell reports whether Tell has anything to do for a write of the keys with hash.
@@ -56,15 +55,15 @@ func (g *Group) MustTell(hash uint64) bool {
 	return !v.IsAlone() && g.audience(v).HasOthers(v, hash)
 }
 
-// Concerned is the Audience among current members.
-type Concerned struct{ *Group }
+// concerned is the Audience among current members.
+type concerned struct{ *Group }
 
-func (g Concerned) HasOthers(v *peers.View, hash uint64) bool {
+func (g concerned) HasOthers(v *peers.View, hash uint64) bool {
 	return !v.Owns(hash) || g.Handoff.IsLeaving() || g.First(v, hash) > 1 ||
 		len(g.Tenure.Audience().Strays)+len(v.Leaving())+len(g.failedToTell(v, hash)) > 0
 }
 
-func (g Concerned) First(v *peers.View, hash uint64) int {
+func (g concerned) First(v *peers.View, hash uint64) int {
 	most := v.MostReplicas(g.Cache.Replicas)
 	if most < AskedHolders && g.Tenure.Audience().NeedsSecondLog(hash) {
 		return AskedHolders
@@ -72,11 +71,11 @@ func (g Concerned) First(v *peers.View, hash uint64) int {
 	return most
 }
 
-func (g Concerned) Others(v *peers.View, hash uint64) []*peers.Peer {
+func (g concerned) Others(v *peers.View, hash uint64) []*peers.Peer {
 	if v.HasUnknownReplicas(g.Cache.Replicas) {
 		return v.Everyone()
 	}
-	others := v.First(hash, v.MostReplicas(g.Cache.Replicas))
+	others := v.First(hash, v.MostReplicas(g.Cache.Replicas)) // one that leaves took no value
 	for _, p := range append(g.withStrays(v), v.Leaving()...) {
 		if !slices.Contains(others, p) {
 			others = append(others, p)
@@ -85,9 +84,9 @@ func (g Concerned) Others(v *peers.View, hash uint64) []*peers.Peer {
 	return others
 }
 
-func (g Concerned) Lasting(v *peers.View, hash uint64) []*peers.Peer { return g.Others(v, hash) }
+func (g concerned) Lasting(v *peers.View, hash uint64) []*peers.Peer { return g.Others(v, hash) }
 
-func (Concerned) Late(*peers.View) []*peers.Peer { return nil }
+func (concerned) Late(*peers.View) []*peers.Peer { return nil }
 
 // withStrays returns the members that may have strays of this member's keys.
 func (g *Group) withStrays(v *peers.View) (members []*peers.Peer) {
@@ -99,12 +98,12 @@ func (g *Group) withStrays(v *peers.View) (members []*peers.Peer) {
 	return members
 }
 
-// PassOn passes on a write that is no news too: a log may have brought it, which passes nothing on.
+// PassOn is that of concerned. It ignores first: a log may have brought the write, and told nobody.
 //
 // A member that is new may have pushed a replica out, and only these two may know that. Until
 // the others have answered it, it does not know their replicas. A member that hands entries over
 // may have sent the old value to a holder that the owner does not know.
-func (g Concerned) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
+func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
 	if held && !v.Holds(hash, g.Cache.Replicas) || g.Cache.IsHandingOver() {
 		members = peers.Without(v.Holders(hash, g.Cache.Replicas), []*peers.Peer{nil})
 	}

@@ -13,6 +13,7 @@ import (
 // Group is a cache group among such members. It is the broadcast.Audience of all members.
 type Group struct{ *broadcast.Group }
 
+// HasOthers is true, because no member is left out.
 func (Group) HasOthers(*peers.View, uint64) bool { return true }
 
 // First includes all members that a fetch asks, so that they hear of a write before the others.
@@ -20,8 +21,10 @@ func (g Group) First(v *peers.View, _ uint64) int {
 	return max(v.MostReplicas(g.Cache.Replicas), broadcast.AskedHolders)
 }
 
+// Others returns all members.
 func (Group) Others(v *peers.View, _ uint64) []*peers.Peer { return v.Everyone() }
 
+// Lasting returns the holders. Copies have no lease, and so a short life.
 func (g Group) Lasting(v *peers.View, hash uint64) []*peers.Peer {
 	return v.Holders(hash, g.Cache.Replicas)
 }
@@ -35,7 +38,7 @@ func (g Group) Late(v *peers.View) []*peers.Peer { return g.JoinedSince(v) }
 func (g Group) PassOn(v *peers.View, hash uint64, held, first bool) (members, withValue []*peers.Peer) {
 	switch {
 	case v.Lends(): // the last old member has just gone
-		return broadcast.Concerned(g).PassOn(v, hash, held, first)
+		return g.Group.PassOn(v, hash, held, first)
 	case !first:
 		return nil, nil
 	}

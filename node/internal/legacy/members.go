@@ -28,10 +28,10 @@ const tellRingWithin = 250 * time.Millisecond
 // member answers. On a static list, cluster may be nil.
 func AskRing(ctx context.Context, v *peers.View, cluster *membership.Cluster, p *peers.Peer) error {
 	resp, err := p.Send(ctx, transport.Request{Op: transport.Get, Group: RingGroup, Peer: true})
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
-	}
-	if resp.Code == transport.UnknownGroup {
+	case resp.Code == transport.UnknownGroup:
 		p.NoteSpeaks(peers.FirstRelease)
 		return &tenure.OldError{Confirms: v.Static || cluster.IsSettled()}
 	}

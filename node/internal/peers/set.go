@@ -176,8 +176,7 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 	v.findOwners(self)
 	v.keepPrevious(old)
 	v.failed = s.unreachedLocked(off, s.failedLocked(old, v))
-	// A list that is set by hand does not say which members can be reached.
-	if !s.static {
+	if !s.static { // a list that is set by hand does not say which members can be reached
 		s.noteFailuresLocked(old, v)
 	}
 	v.Serial, v.Since = old.Serial+1, time.Now()
