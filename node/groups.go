@@ -199,13 +199,10 @@ func (g *Group) initWrites() {
 		Replicas: g.cfg.Replicas, HasOrigin: g.cfg.Load != nil, Expiry: &g.expiry, HotQPS: meter.HotQPS,
 	})
 	g.local = order.Store{
-		Cache: g.store.Cache, Flights: &g.flights, Clock: &n.clock, Hash: g.space.Hash, Entry: g.entryToSet,
-		IsClosed: func() bool { return n.standing.IsSealed() || g.closed() != nil },
-		Log: func(key string, version uint64, prefix bool) {
-			if n.httpAddr != "" || n.cfg.SnapshotDir != "" { // else nobody will ever read the log
-				g.tenure.Log(tenure.Write{Key: key, Version: version, Prefix: prefix})
-			}
-		},
+		Cache: g.store.Cache, Flights: &g.flights, Clock: &n.clock, Expiry: &g.expiry, Sizes: &g.sizes, MaxValueBytes: g.cfg.MaxValueBytes,
+	}
+	if n.httpAddr != "" || n.cfg.SnapshotDir != "" {
+		g.local.Tenure = g.tenure
 	}
 	g.legacy = legacy.Group{Group: &g.broadcast}
 	g.broadcast = broadcast.Group{
@@ -215,7 +212,7 @@ func (g *Group) initWrites() {
 	g.removals.Init(&g.broadcast, &n.tasks, &n.log)
 	cluster := &owners{n, g.members, g.tenure}
 	g.order.Init(order.Config{
-		Name: g.name, Hash: g.space.Hash, Context: g.ctx, Go: g.tasks.Go, Node: &n.order, Store: &g.local, Cluster: cluster,
+		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Cluster: cluster,
 		SendAll: cluster.sendAll, Copies: &g.loans, Loans: g.loans.Group, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
 		Newest: g.loader.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.legacy.WriteAtOld,
 	})
@@ -253,4 +250,5 @@ func (g *Group) initLoads() {
 		Expiry: &g.expiry, Flights: &g.flights, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,
 		Server: n.server,
 	})
+	g.local.Origin = g.loader.Origin
 }

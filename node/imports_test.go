@@ -65,7 +65,7 @@ var innerImports = map[string]string{
 	"machine":   "membership",
 	"meter":     "cpu flight lru",
 	"operator":  "access task",
-	"order":     "deadline flight hlc lend lru task tenure transport workers",
+	"order":     "deadline expiry flight hlc lend lru meter origin task tenure transport workers",
 	"origin":    "expiry flight hashring meter task transport",
 	"peers":     "hashring hlc membership task transport",
 	"peerstest": "hashring membership peers transport",

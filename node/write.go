@@ -7,9 +7,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
@@ -151,26 +148,4 @@ func (g *Group) wrote(hash uint64, key string, version uint64, borrowed bool) {
 	if mayHold && version > g.flights.MinVersion(hash, key) {
 		g.local.Remove(hash, key, version)
 	}
-}
-
-// entryToSet returns what the store keeps of the value of a Set.
-func (g *Group) entryToSet(hash uint64, r transport.Request) (e lru.Entry, _ error) {
-	if err := g.checkValue(Value{Data: r.Value}); err != nil {
-		return e, &order.Refusal{Code: transport.TooLarge, Text: err.Error()}
-	}
-	g.sizes.Note(hash, len(r.Value))
-	e = lru.Entry{Value: r.Value, Version: cmp.Or(r.Version, hlc.NextWrite(0))} // or the one that is issued
-	life, ok := g.expiry.Receive(expiry.Sent{TTL: r.TTL, Flags: r.Flags, Touched: r.Touched, Life: r.Life, Stale: r.Stale}, e.Version)
-	if !ok || !g.expiry.Apply(life, &e) {
-		return e, &order.Refusal{Code: transport.BadRequest, Text: "the life of the value is invalid or over"}
-	}
-	if !g.store.Fits(r.Key, e) {
-		text := fmt.Sprintf("%v: a value of %d bytes does not fit in MaxBytes, which is %d", ErrTooLarge, len(r.Value), g.store.MaxBytes())
-		return e, &order.Refusal{Code: transport.TooLarge, Text: text}
-	}
-	// It would push out fresh values. These are worth more, unless the origin is down.
-	if life.IsStale() && g.store.IsShort() && !g.loader.Origin.Fails() && !g.store.Has(r.Key) {
-		return e, &order.Refusal{Code: transport.NotCached, Text: "no room for a stale value"}
-	}
-	return e, nil
 }

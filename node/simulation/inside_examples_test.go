@@ -12,6 +12,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 )
@@ -62,7 +63,10 @@ func TestACopyMustBeInTheDirectoryOfItsLender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := lendKey(t, 0)
 		returned := lend.Request{From: lend.ID(l.borrower.Process), Sent: math.MaxUint64}
-		l.owner.Store.Loans.Revoke(t.Context(), returned, lentKey, func() {})
+		keys := l.owner.Store.Flights
+		w := &lend.Write{Write: flight.Write{Hash: keys.Hash(lentKey), Key: lentKey, Action: flight.Revoke}, Writer: returned}
+		l.owner.Store.Loans.Await(t.Context(), w)
+		keys.End(&w.Write)
 		wantError(t, l.checkKey(), "directory does not name it")
 		time.Sleep(notice) // the lease ends
 		wantError(t, l.checkKey(), "")

@@ -11,11 +11,13 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
@@ -98,9 +100,9 @@ func (m *member) initGroup(replicas int) {
 		Name: "g", LogBytes: tenure.LogBytes(0), Store: &m.Group, Cache: cache, OnMember: func(string) {},
 	})
 	m.Store = &order.Store{
-		Cache: cache, Flights: flights, Clock: &m.clock, Hash: peerstest.Space.Hash, IsClosed: no, Log: func(string, uint64, bool) {},
-		Entry: func(_ uint64, set transport.Request) (lru.Entry, error) { return lru.Entry{Value: set.Value}, nil },
+		Cache: cache, Flights: flights, Clock: &m.clock, Expiry: &expiry.Policy{Clock: &m.clock}, Sizes: new(meter.Sizes), MaxValueBytes: 1 << 20,
 	}
+	m.Store.Expiry.SetTimes(expiry.Times{})
 	m.Order.Init(order.Config{Store: m.Store})
 	m.Cache = &handoff.Group{Store: &store.Store{
 		Cache: cache, Name: "g", Space: peerstest.Space, Flights: flights, Replicas: replicas, HasOrigin: true,

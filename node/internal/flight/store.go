@@ -25,7 +25,8 @@ import (
 // Seal makes the table store nothing from now on, as the end of Config.Storing does.
 func (t *Table) Seal() { t.sealed.Store(true) }
 
-func (t *Table) isSealed() bool { return t.sealed.Load() || t.cfg.Storing.Err() != nil }
+// IsSealed reports whether the table stores nothing any more.
+func (t *Table) IsSealed() bool { return t.sealed.Load() || t.cfg.Storing.Err() != nil }
 
 // storeOutcomeLocked does with the store what the outcome of a flight says. It reports whether the
 // store holds the outcome's entry now.
@@ -33,7 +34,7 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 	switch {
 	case out.Keep == nil && !out.Drop:
 		return false
-	case t.isSealed():
+	case t.IsSealed():
 		return false // the group was closed, and its store is empty
 	case f.unstorable || t.cfg.Standing.StoresNothing():
 		return false // no write may have reached this node
@@ -52,7 +53,7 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 // hands an entry over keeps it for a short time. If the key comes back to it meanwhile, the entry
 // with the full TTL must replace that one.
 func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool {
-	if e.Version < t.minVersionLocked(s, hash, key) || t.isSealed() {
+	if e.Version < t.minVersionLocked(s, hash, key) || t.IsSealed() {
 		return false
 	}
 	held, ok := t.cfg.Store.Peek(key)
@@ -71,7 +72,7 @@ func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool
 
 // storeWrittenLocked stores the value of a write.
 func (t *Table) storeWrittenLocked(key string, e lru.Entry, version uint64) {
-	if e.Version = version; !t.isSealed() {
+	if e.Version = version; !t.IsSealed() {
 		t.cfg.Store.SetProtected(key, e)
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/internal/workers"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -29,9 +30,8 @@ import (
 // Config is what a Group needs of its node.
 type Config struct {
 	Name    string
-	Hash    func(key string) uint64
-	Context context.Context   // ends when the group is closed
-	Go      func(func()) bool // runs a function in a goroutine; false if the group is closed
+	Context context.Context // ends when the group is closed
+	Tasks   *task.Group
 	Node    *Node
 	Store   *Store
 	Cluster Cluster

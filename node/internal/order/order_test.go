@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -56,7 +58,7 @@ func newMember(t *testing.T, name string) *member {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, node, start := &member{name: name, link: direct}, new(order.Node), func(f func()) bool { go f(); return true }
+	m, node := &member{name: name, link: direct}, new(order.Node)
 	node.Init()
 	m.owner = m
 	t.Cleanup(func() {
@@ -64,18 +66,16 @@ func newMember(t *testing.T, name string) *member {
 			t.Errorf("%s has begun %d more attempts than it has ended", name, m.borrows)
 		}
 	})
+	clock := new(hlc.Clock)
 	m.store = order.Store{
-		Cache: cache, Flights: new(flight.Table), Clock: new(hlc.Clock), Hash: hash, IsClosed: func() bool { return false },
-		Log: func(string, uint64, bool) {},
-		Entry: func(_ uint64, r transport.Request) (lru.Entry, error) {
-			return lru.Entry{Value: r.Value, TTL: r.TTL, Mark: flight.MarkOf(r.Flags, r.Touched)}, nil
-		},
+		Cache: cache, Flights: new(flight.Table), Clock: clock, Expiry: &expiry.Policy{Clock: clock}, Sizes: new(meter.Sizes), MaxValueBytes: 4 << 20,
 	}
+	m.store.Expiry.SetTimes(expiry.Times{})
 	m.store.Flights.Init(flight.Config{Context: t.Context(), Tasks: new(task.Group), Standing: new(standing.Node), Clock: m.store.Clock, Store: cache, Hash: hash})
 	t.Cleanup(node.Close)
 	loans := new(lend.Node).NewGroup(lend.GroupConfig{Keys: m.store.Flights})
 	m.Init(order.Config{
-		Name: "users", Hash: hash, Context: t.Context(), Go: start, Node: node, Store: &m.store, Cluster: m,
+		Name: "users", Context: t.Context(), Tasks: new(task.Group), Node: node, Store: &m.store, Cluster: m,
 		Newest: func(_ context.Context, _ uint64, key string) (order.Item, bool) { return m.item(key) },
 		Tell:   m.tellOthers, MustTell: func(uint64) bool { return true },
 		Copies: m, Loans: loans, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },

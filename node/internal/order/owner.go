@@ -59,7 +59,7 @@ type started struct {
 // Start is Serve for transport.OrderHandler. It takes the first request for a write that does not
 // depend on the old value, if this member may order it at once.
 func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
-	c, n, hash := r.Change, g.cfg.Node, g.cfg.Hash(r.Key)
+	c, n, hash := r.Change, g.cfg.Node, g.cfg.Store.Hash(r.Key)
 	expires, ok := n.clock.timeOf(c.Expires, r.At)
 	if !ok || c.Repeated || readsOld(c) {
 		return false
@@ -130,7 +130,7 @@ func (g *Group) complete(r *transport.Request, hash uint64, resp *transport.Resp
 
 // Serve answers another member's Order for a write.
 func (g *Group) Serve(ctx context.Context, r *transport.Request) (resp transport.Response) {
-	c, n, hash := r.Change, g.cfg.Node, g.cfg.Hash(r.Key)
+	c, n, hash := r.Change, g.cfg.Node, g.cfg.Store.Hash(r.Key)
 	defer g.complete(r, hash, &resp)
 	switch expires, ok := n.clock.timeOf(c.Expires, time.Now()); {
 	case Op(c.Op) == AskClock:
@@ -152,12 +152,12 @@ func (g *Group) Serve(ctx context.Context, r *transport.Request) (resp transport
 // ServeUpdate answers a request for an update that does not expire: that of a client, or of a
 // member of an earlier release. It calls update once for each ID.
 func (g *Group) ServeUpdate(ctx context.Context, r *transport.Request, update func() transport.Response) transport.Response {
-	return g.cfg.Node.updates.once(ctx, request{r.Change.ID, g.cfg.Hash(r.Key)}, r.Sent, true, update)
+	return g.cfg.Node.updates.once(ctx, request{r.Change.ID, g.cfg.Store.Hash(r.Key)}, r.Sent, true, update)
 }
 
 // OrderHere orders a change that a member of an earlier release has sent. It fails like Write.
 func (g *Group) OrderHere(ctx context.Context, key string, c *transport.Change) (Item, error) {
-	return g.orderFor(ctx, g.cfg.Hash(key), &transport.Request{Key: key, Change: c})
+	return g.orderFor(ctx, g.cfg.Store.Hash(key), &transport.Request{Key: key, Change: c})
 }
 
 // orderFor makes another member's write. ctx ends when the writer may have given up.
@@ -289,7 +289,7 @@ func (g *Group) apply(ctx context.Context, j *job, item *Item, writes bool) erro
 func (g *Group) prepare(j *job, item *Item) (err error) {
 	if j.Action, j.Version = flight.Remove, item.Version; !Op(j.change.Op).Removes() {
 		j.Action = flight.Store
-		j.Entry, err = g.cfg.Store.Entry(j.Hash, g.request(j, item))
+		j.Entry, err = g.cfg.Store.entry(j.Hash, new(g.request(j, item)))
 	}
 	return err
 }

@@ -32,7 +32,7 @@ func (g *Group) spreadWithin(ctx context.Context, j *job, item Item) (Item, erro
 		told, err := g.spread(ctx, j, own)
 		spread <- outcome{told.Version, err}
 	}
-	if !g.cfg.Go(run) {
+	if !g.cfg.Tasks.Go(run) {
 		run()
 	}
 	select {

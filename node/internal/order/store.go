@@ -7,9 +7,13 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -19,17 +23,47 @@ type Store struct {
 	Cache   *lru.Cache
 	Flights *flight.Table
 	Clock   *hlc.Clock
-	Hash    func(key string) uint64
+	Expiry  *expiry.Policy
+	Sizes   *meter.Sizes
+	Origin  *origin.Origin // nil if the group has none
+	Tenure  *tenure.Group  // has the log; nil if nobody will ever read that
 
-	// Entry returns what the Cache keeps of the value of a Set. It fails with a *Refusal.
-	Entry func(hash uint64, set transport.Request) (lru.Entry, error)
+	MaxValueBytes int
+}
 
-	// IsClosed reports whether the member must store nothing any more.
-	IsClosed func() bool
+// Hash returns the hash of a key.
+func (s *Store) Hash(key string) uint64 { return s.Flights.Hash(key) }
 
-	// Log is called after a write was applied for the first time. prefix says that it has removed
-	// all keys that begin with key.
-	Log func(key string, version uint64, prefix bool)
+// Log logs a write that was applied for the first time. prefix says that it has removed all keys
+// that begin with key.
+func (s *Store) Log(key string, version uint64, prefix bool) {
+	if s.Tenure != nil {
+		s.Tenure.Log(tenure.Write{Key: key, Version: version, Prefix: prefix})
+	}
+}
+
+// entry returns what the Cache keeps of the value of a Set. It fails with a *Refusal.
+func (s *Store) entry(hash uint64, r *transport.Request) (e lru.Entry, _ error) {
+	if err := origin.CheckSize("value", len(r.Value), s.MaxValueBytes); err != nil {
+		return e, &Refusal{transport.TooLarge, err.Error()}
+	}
+	s.Sizes.Note(hash, len(r.Value))
+	e = lru.Entry{Value: r.Value, Version: cmp.Or(r.Version, hlc.NextWrite(0))} // or the one that is issued
+	life, ok := s.Expiry.Receive(expiry.Sent{TTL: r.TTL, Flags: r.Flags, Touched: r.Touched, Life: r.Life, Stale: r.Stale}, e.Version)
+	if !ok || !s.Expiry.Apply(life, &e) {
+		return e, &Refusal{transport.BadRequest, "the life of the value is invalid or over"}
+	}
+	if !s.Cache.Fits(r.Key, e) {
+		text := fmt.Sprintf("%v: a value of %d bytes does not fit in MaxBytes, which is %d", origin.ErrTooLarge, len(r.Value), s.Cache.MaxBytes())
+		return e, &Refusal{transport.TooLarge, text}
+	}
+	// It would push out fresh values. These are worth more, unless the origin is down.
+	if life.IsStale() && s.Cache.IsShort() && !s.Origin.Fails() {
+		if _, held := s.Cache.Peek(r.Key); !held {
+			return e, &Refusal{transport.NotCached, "no room for a stale value"}
+		}
+	}
+	return e, nil
 }
 
 // ErrSuperseded means that a member knows something as new of a key already.
@@ -38,7 +72,7 @@ var ErrSuperseded = &Refusal{transport.Superseded, "something as new is known of
 // Set stores the value of another member's Set, and returns its version. If the Set has none, this
 // member issues one. Otherwise Set fails with ErrSuperseded if the member knows something as new.
 func (s *Store) Set(hash uint64, r *transport.Request) (version uint64, first bool, err error) {
-	e, err := s.Entry(hash, *r)
+	e, err := s.entry(hash, r)
 	if err != nil {
 		return 0, false, err
 	}
@@ -123,8 +157,8 @@ const roomPause = 250 * time.Millisecond
 func (s *Store) AwaitRoom(ctx context.Context, prefix string) error {
 	for !s.Flights.HasRoomFor(prefix) {
 		switch task.Sleep(ctx, roomPause); {
-		case s.IsClosed():
-			return &Refusal{NotNow, "the group is closed"}
+		case s.Flights.IsSealed():
+			return errClosed
 		case ctx.Err() != nil:
 			return fmt.Errorf("too many prefixes were removed in the last minute: %w", ctx.Err())
 		}

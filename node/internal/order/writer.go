@@ -44,7 +44,7 @@ type write struct {
 
 func (g *Group) newWrite(key string, c *transport.Change, now time.Time, patience time.Duration) write {
 	transfer := time.Duration(len(c.Data)) * validityPerByte
-	return write{hash: g.cfg.Hash(key), key: key, change: c, until: now.Add(patience + transfer), validity: firstValidity + transfer}
+	return write{hash: g.cfg.Store.Hash(key), key: key, change: c, until: now.Add(patience + transfer), validity: firstValidity + transfer}
 }
 
 // attempt is the requests of a write that have the same ID. They all go to one process.
@@ -279,7 +279,7 @@ func (r *OpenRequest) Settle(ctx context.Context) {
 // OwnerOf returns the name of a key's owner, which is empty for this member. It returns false if
 // there will be none.
 func (g *Group) OwnerOf(key string) (name string, ok bool) {
-	owner, err := g.cfg.Cluster.Owner(g.cfg.Hash(key))
+	owner, err := g.cfg.Cluster.Owner(g.cfg.Store.Hash(key))
 	return owner.Name, err == nil
 }
 

@@ -234,6 +234,9 @@ func flood(ctx context.Context, t *testing.T, writer *member) {
 func TestARepeatedWriteThatExpiresLateHoldsUpNoOtherWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
+		if err := owner.store.Cache.Resize(64 << 20); err != nil {
+			t.Fatal(err)
+		}
 		writer.link = losing(false, io.EOF, func() {})
 		writer.must(t, transport.Change{Op: uint8(order.Set), Data: make([]byte, 4<<20)})
 		began := time.Now()
