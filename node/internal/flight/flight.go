@@ -413,7 +413,9 @@ func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 			f.lagsUntil = new(now.Add(t.cfg.OriginLag))
 		}
 	}
-	s.underway[f.kind].add(f)
+	if s.underway[f.kind].add(f); f.kind == fetch {
+		s.fetching.Add(1)
+	}
 }
 
 // run runs flights that share a goroutine. load calls finish with the outcome of each. If the
@@ -547,6 +549,9 @@ func (f *Flight) complete(out *Outcome) {
 
 // endLocked removes a flight that has an outcome, and reports whether the store holds that now.
 func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
+	if f.kind == fetch && !f.ended {
+		defer s.fetching.Add(-1) // after its copy is stored: see DropCopy
+	}
 	f.ended = true
 	attached := s.underway[f.kind].remove(f)
 	if f.kind == load {

@@ -313,14 +313,22 @@ func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry
 // DropCopy reports whether there was a copy, and whether that was ever read.
 func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
 	s := t.shard(hash)
+	if s.fetching.Load() == 0 && !t.hasCopy(key) { // in this order, because a fetch may end in between
+		return false, false
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return t.dropCopyLocked(s, hash, key)
 }
 
+// hasCopy takes no lock, unlike the removal of a copy.
+func (t *Table) hasCopy(key string) bool {
+	e, ok := t.cfg.Store.Peek(key)
+	return ok && e.Kind == lru.Hot
+}
+
 func (t *Table) dropCopyLocked(s *shard, hash uint64, key string) (held, read bool) {
-	s.underway[fetch].removeKey(hash, key)
-	if e, ok := t.cfg.Store.Peek(key); !ok || e.Kind != lru.Hot { // Peek takes no lock
+	if s.underway[fetch].removeKey(hash, key); !t.hasCopy(key) {
 		return false, false
 	}
 	return t.cfg.Store.RemoveCopy(key)

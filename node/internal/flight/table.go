@@ -195,6 +195,7 @@ type shard struct {
 	mu sync.Mutex // guards following; also held while an entry is stored
 
 	newestWrite atomic.Uint64 // no write is newer; raised while mu is held, but read without
+	fetching    atomic.Int32  // fetches that may still store a copy, or more; changed while mu is held
 	hasFailures atomic.Bool   // failures has a map; set while mu is held, but read without
 
 	// underway has the flights that can be joined, and whose outcome may be stored. A write of a

@@ -95,8 +95,8 @@ type Manager struct {
 	groups   []*Group     // sorted by name
 	longest  atomic.Int64 // in ns: see Longest
 
-	mu      sync.RWMutex // guards leaving; read-locked while a copy is stored
-	leaving bool
+	mu      sync.RWMutex // held while leaving is set; read-locked while a copy is stored
+	leaving atomic.Bool
 }
 
 // Init prepares a Manager. Call it before any other method.
@@ -301,7 +301,7 @@ func (m *Manager) handOffGroup(ctx context.Context, g *Group, pace *rate.Limiter
 func (m *Manager) Accept(store func()) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	if m.leaving {
+	if m.leaving.Load() {
 		return false
 	}
 	store()
@@ -313,12 +313,8 @@ func (m *Manager) Accept(store func()) bool {
 func (m *Manager) StopAccepting() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.leaving = true
+	m.leaving.Store(true)
 }
 
 // IsLeaving reports whether StopAccepting was called.
-func (m *Manager) IsLeaving() bool {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	return m.leaving
-}
+func (m *Manager) IsLeaving() bool { return m.leaving.Load() }

@@ -19,8 +19,8 @@ type openOrder struct {
 	id      uint64
 	bytes   int // of its memory
 
-	late  atomic.Bool // StartOrder has returned, so the reader may not flush the reply any more
-	ended atomic.Bool // StartOrder may panic before or after it has caused a Reply
+	flushes atomic.Bool // no further frame has arrived, or the reader has gone on: Reply must flush
+	ended   atomic.Bool // StartOrder may panic before or after it has caused a Reply
 }
 
 // startOrder offers an Order to the Handler. If it returns false, the Order takes the usual way,
@@ -38,12 +38,15 @@ func (s *serverSession) startOrder(in *wire.RequestFrame) bool {
 	}
 	s.inFlight.Add(1)
 	s.usage.Add(o.bytes)
+	isLast := !s.in.Buffered()
+	o.flushes.Store(isLast)
 	if !s.server.StartOrder(&o.request, o) {
 		s.inFlight.Add(-1)
 		s.usage.Add(-o.bytes)
 		return false
 	}
-	o.late.Store(true)
+	o.flushes.Store(true)
+	s.flushed = isLast && o.ended.Load()
 	return true
 }
 
@@ -60,7 +63,7 @@ func (o *openOrder) Reply(resp wire.Response) {
 		return
 	}
 	s.out.queued = append(wire.AppendReplyTo(s.out.queued, o.id, &resp, true, len(resp.Value)), resp.Value...)
-	if o.late.Load() || len(s.out.queued) >= flushBytes {
+	if o.flushes.Load() || len(s.out.queued) >= flushBytes {
 		s.out.unlockAndFlush(false)
 	} else {
 		s.out.mu.Unlock()

@@ -52,6 +52,7 @@ type serverSession struct {
 	groups      map[string]string   // group names, so that they are not allocated for each request
 	manyBuffers manyBuffers         // used only by the first connection's reader
 	gets        []wire.RequestFrame // the batch of that reader: see server_gets.go
+	flushed     bool                // by the reply to the last frame of that reader
 	large       largeReplies
 	consumer    limits.Consumer // charged for large values that the client has yet to read
 	usage       limits.Usage    // of memory, for requests and small values
@@ -113,14 +114,16 @@ func (s *serverSession) run(key []byte, member bool, first *wire.Frame) {
 func (s *serverSession) readNext() bool {
 	wait := !s.in.Buffered()
 	if wait {
-		s.out.flush(false)
+		if !s.flushed {
+			s.out.flush(false)
+		}
 		if !s.extendDeadline() {
 			return false
 		}
 		s.polling.on = s.large.idle() // otherwise, those that send need the processor
 	}
 	f, err := s.in.ReadSmall()
-	if wait {
+	if s.flushed = false; wait {
 		s.receivedAt = time.Now()
 	}
 	return err == nil && s.handleFrame(f)
