@@ -133,8 +133,7 @@ func await(ctx context.Context, removals []*removal) bool {
 	return true
 }
 
-// table has the pending removals of a group. The zero value has none. Its methods may be called
-// concurrently.
+// table has the pending removals of a group. Its methods may be called concurrently.
 //
 // A target has two at most: one that has begun, and one that has not. The first cannot stand for a
 // later call, because it may have been made before the origin changed again.
@@ -178,13 +177,6 @@ func (t *table) add(r *removal) (needsWorker bool, err error) {
 	if r.prefix {
 		t.lengths[len(r.key)]++
 	}
-	return t.enqueueLocked(r), nil
-}
-
-func (t *table) enqueueLocked(r *removal) (needsWorker bool) {
-	if t.queues == nil {
-		t.queues = make(map[lane]*queue)
-	}
 	q := t.queues[r.lane]
 	if q == nil {
 		q = new(queue)
@@ -194,7 +186,7 @@ func (t *table) enqueueLocked(r *removal) (needsWorker bool) {
 	if needsWorker = q.workers < laneWorkers; needsWorker {
 		q.workers++
 	}
-	return needsWorker
+	return needsWorker, nil
 }
 
 // next returns the next removal for a worker of a lane, or nil if the worker is to end.

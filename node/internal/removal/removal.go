@@ -64,6 +64,7 @@ type Group struct {
 // tasks before it has ended the context of writes.
 func (g *Group) Init(writes *broadcast.Group, tasks *task.Group, log *zerolog.Logger) {
 	g.writes, g.tasks, g.log = writes, tasks, log
+	g.pending.queues = make(map[lane]*queue)
 	g.logLines = zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second}
 }
 
