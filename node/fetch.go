@@ -94,7 +94,7 @@ func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transpo
 		Op: transport.Get, Group: g.name, Key: from.Key, Peer: true, Part: from.Part, MaxReply: transport.MaxValueBytes,
 		At: now, Until: callerEnd(ctx, now.Add(g.flights.MaxTime())), Trace: g.node.traceParent(ctx),
 	}
-	g.loans.Borrow(owner, false, &r)
+	g.copies.Borrow(owner, false, &r)
 	var got transport.Response
 	var out flight.Outcome
 	switch err := g.ask(ctx, owner, &r, &got); {
@@ -121,7 +121,7 @@ func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transpo
 // findCopy is the first step of a fetch. Another fetch may have stored a copy a moment ago, or the
 // lease of a copy may only need to be renewed.
 func (g *Group) findCopy(ctx context.Context, key string, a *flight.Answer) bool {
-	if !g.loans.Renew(ctx, key) {
+	if !g.copies.Renew(ctx, key) {
 		return false
 	}
 	read := time.Now()
@@ -183,11 +183,11 @@ func (g *Group) fetchAt(
 	for range maxRefetches {
 		r := transport.Request{
 			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: transport.MaxValueBytes, At: now, Until: end,
-			Trace: g.node.traceParent(ctx), Wants: g.loans.Wants(g.members.View(), hash, key), Nested: flight.RunOf(ctx) != nil,
+			Trace: g.node.traceParent(ctx), Wants: g.copies.Wants(g.members.View(), hash, key), Nested: flight.RunOf(ctx) != nil,
 			Waited: waitedAt(now, since), Hint: flight.HintOf(ctx),
 		}
 		var resp transport.Response
-		b := g.loans.Borrow(holders[0], inPlace, &r)
+		b := g.copies.Borrow(holders[0], inPlace, &r)
 		err := g.askHolder(ctx, hash, &r, holders, &resp)
 		if (err != nil || resp.Code != transport.OK) && g.wasCutShort(ctx, end, until, &resp) {
 			if now, end = (time.Time{}), until; ctx.Err() != nil {
@@ -207,7 +207,7 @@ func (g *Group) fetchAt(
 			return unanswered
 		case g.mustLoadItself(&resp):
 			out.Answer, out.Err = g.loadOnce(ctx, until, hash, key)
-			g.loans.Take(&b, key, &resp, out)
+			g.copies.Take(&b, key, &resp, out)
 			return answered
 		}
 		accepted := known > 0 && resp.Version >= known && !g.flights.Lagged(hash, key, resp.Version) || g.accepts(hash, key, &resp)
@@ -216,7 +216,7 @@ func (g *Group) fetchAt(
 		}
 		if accepted || g.hasFailed(hash, known, holders[0]) {
 			g.takeReply(hash, &resp, out)
-			g.loans.Take(&b, key, &resp, out)
+			g.copies.Take(&b, key, &resp, out)
 			return answered
 		}
 		if resp.Version == 0 || resp.Version >= known || g.isLate(until) {

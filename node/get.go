@@ -168,7 +168,7 @@ func (g *Group) sampleHit(from flight.Source, key string) {
 	e, _ := g.store.Peek(key)
 	g.meter.SampleHit(from, key, time.Since(started))
 	if copies.IsCopy(&e) {
-		g.loans.ReportHit(lend.Tag(e.Tag), key)
+		g.copies.ReportHit(lend.Tag(e.Tag), key)
 	}
 }
 

@@ -266,10 +266,10 @@ func (l *multiGet) ask(ctx context.Context, now, until time.Time, b *batch, begi
 		Waited: waitedAt(now, l.since), Hint: flight.HintOf(ctx),
 	}
 	for _, item := range items {
-		r.Wants |= l.group.loans.Wants(l.view, item.flight.Hash(), item.flight.Key())
+		r.Wants |= l.group.copies.Wants(l.view, item.flight.Hash(), item.flight.Key())
 	}
 	var resp transport.Response
-	borrowed := l.group.loans.Borrow(b.owner, b.tried > 0, &r)
+	borrowed := l.group.copies.Borrow(b.owner, b.tried > 0, &r)
 	if err := l.group.ask(ctx, b.owner, &r, &resp); err != nil || !isFinal(resp.Code) {
 		return false
 	}
@@ -296,7 +296,7 @@ func (l *multiGet) finishFromReply(items []batchItem, borrowed *copies.Borrowing
 		f, out := items[i].flight, &l.results[items[i].result]
 		*out = flight.Outcome{} // it may hold an expired entry of the store
 		if l.group.fetched(f.Hash(), f.Key(), &reply, nil, out) {
-			l.group.loans.Take(borrowed, f.Key(), &reply, out)
+			l.group.copies.Take(borrowed, f.Key(), &reply, out)
 			endings, items[i].flight = append(endings, flight.Ending{Flight: f, Outcome: out}), nil
 		}
 	}

@@ -42,7 +42,7 @@ type Group struct {
 	store   store.Store
 	expiry  expiry.Policy
 	flights flight.Table
-	loans   copies.Group
+	copies  copies.Group
 	loader  load.Loader
 
 	multiGets sync.Pool   // of *multiGet, to reuse their memory
@@ -109,7 +109,7 @@ func (g *Group) Close() error {
 
 func (g *Group) close() error {
 	n := g.node
-	g.loans.Close() // first: this may take a lease, and writes go on meanwhile
+	g.copies.Close() // first: this may take a lease, and writes go on meanwhile
 	ctx, cancel := context.WithTimeout(n.ctx, closeGrace)
 	defer cancel()
 	g.tenure.Resign(ctx)

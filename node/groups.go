@@ -45,7 +45,7 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	}
 	n.snapshots.Add(&g.snapshot)
 	g.members.Open()
-	g.loans.Open()
+	g.copies.Open()
 	g.broadcast.MakeRefused()
 	g.noteView() // it may have changed before the node had the group
 	n.handoff.ViewChanged()
@@ -96,7 +96,7 @@ func (g *Group) Resize(maxBytes int64) error {
 	g.tenure.ResizeLog(tenure.LogBytes(maxBytes))
 	g.rates.Resize(maxBytes)
 	g.flights.Shrink(maxBytes)
-	g.loans.Shrink(maxBytes)
+	g.copies.Shrink(maxBytes)
 	return g.store.Resize(maxBytes)
 }
 
@@ -115,7 +115,7 @@ func (g *Group) SetTimes(t Times) error {
 	g.expiry.SetTimes(expiry.Times(cfg.withDefaults().Times()))
 	g.flights.SetTimeout(g.loadTimeout())
 	if g.expiry.Times().HotTTL != was.HotTTL {
-		g.loans.DropCopies()
+		g.copies.DropCopies()
 	}
 	return nil
 }
@@ -173,7 +173,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	g.expiry.SetTimes(expiry.Times(cfg.Times()))
 	g.store = store.Store{
 		Cache: cache, Name: g.name, Space: g.space, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Clock: &n.clock,
-		Expiry: &g.expiry, Standing: &n.standing, Tenure: &n.tenure, Flights: &g.flights, Members: g.members, Loans: &g.loans,
+		Expiry: &g.expiry, Standing: &n.standing, Tenure: &n.tenure, Flights: &g.flights, Members: g.members, Loans: &g.copies,
 	}
 	g.handoff.Store = &g.store
 	g.handoff.Init()
@@ -193,7 +193,7 @@ func (g *Group) initWrites() {
 		Replicas: g.cfg.Replicas, Members: g.members,
 		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
 	})
-	g.loans.Init(&n.lend, copies.Config{
+	g.copies.Init(&n.lend, copies.Config{
 		Name: g.name, Space: g.space, Store: g.store.Cache, Flights: &g.flights, Members: g.members, Tenure: g.tenure,
 		Clock: &n.clock, Standing: &n.standing, IsHidden: g.store.IsHidden,
 		Replicas: g.cfg.Replicas, HasOrigin: g.cfg.Load != nil, Expiry: &g.expiry, HotQPS: meter.HotQPS,
@@ -206,14 +206,14 @@ func (g *Group) initWrites() {
 	}
 	g.legacy = legacy.Group{Group: &g.broadcast}
 	g.broadcast = broadcast.Group{
-		Node: &n.broadcast, Context: g.tasksCtx, Tasks: &g.tasks, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.loans.Group,
+		Node: &n.broadcast, Context: g.tasksCtx, Tasks: &g.tasks, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.copies.Group,
 		Snapshot: &g.snapshot, Everyone: g.legacy, RefusedUntil: n.refused.Load(),
 	}
 	g.removals.Init(&g.broadcast, &n.tasks, &n.log)
 	cluster := &owners{n, g.members, g.tenure}
 	g.order.Init(order.Config{
 		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Cluster: cluster,
-		SendAll: cluster.sendAll, Copies: &g.loans, Loans: g.loans.Group, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
+		SendAll: cluster.sendAll, Copies: &g.copies, Loans: g.copies.Group, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
 		Newest: g.loader.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.legacy.WriteAtOld,
 	})
 }

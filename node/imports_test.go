@@ -120,7 +120,7 @@ func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
 // release a member runs. New code for such clusters belongs in package legacy.
 const askForMode = `
 	config.go confirm.go groups.go internal/broadcast/audience.go internal/broadcast/purge.go
-	internal/broadcast/send.go internal/copies/borrowing.go internal/copies/copies.go
+	internal/broadcast/send.go internal/copies/copies.go
 	internal/copies/writing.go internal/handoff/strays.go internal/handoff/transfer.go
 	internal/legacy/legacy.go internal/legacy/members.go internal/legacy/writes.go
 	internal/load/peek.go internal/order/writer.go internal/peers/group.go

@@ -131,7 +131,7 @@ func (g *Group) noteView() {
 	if len(gained) > 0 || !v.IsOnRing(nil) {
 		// The directory does not know which keys have moved, so all copies are revoked. That counts
 		// as a running write, so this node confirms no other owner before it is over.
-		running, wait := g.node.tenure.Begin(), g.loans.RevokeAll()
+		running, wait := g.node.tenure.Begin(), g.copies.RevokeAll()
 		if !g.node.tasks.Go(func() { wait(); running.End() }) {
 			running.End()
 		}
@@ -143,7 +143,7 @@ func (g *Group) noteView() {
 	}
 	g.loader.RingChanged(len(membersNotIn(v.Ring, last.ring)) > 0)
 	if last.ring, last.lends = v.Ring, v.Lends(); last.lends {
-		g.loans.EndUnleased()
+		g.copies.EndUnleased()
 	}
 }
 

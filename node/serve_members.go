@@ -93,7 +93,7 @@ func (g *Group) serveEntry(r *transport.Request, hash uint64, key string, e *lru
 	if r.Peer && !r.CachedOnly && r.MaxReply == 0 && e.Mark == 0 && g.store.IsTrustedValue(e) && g.expiry.NeedsNoRefresh(e) {
 		resp.Value, resp.TTL, resp.Version, resp.Hit, resp.Source = e.Value, g.expiry.FreshFor(e), e.Version, true, string(SourceLocal)
 		resp.MinuteQPS = g.rateFor(hash, r.At)
-		g.loans.LendValue(r, hash, key, resp)
+		g.copies.LendValue(r, hash, key, resp)
 		return true
 	}
 	if r.Stale {
@@ -126,7 +126,7 @@ func (g *Group) serveEntry(r *transport.Request, hash uint64, key string, e *lru
 	case !r.Peer:
 		g.countHit(a.From, key)
 	case !due:
-		g.loans.LendValue(r, hash, key, resp)
+		g.copies.LendValue(r, hash, key, resp)
 	}
 	return true
 }
@@ -340,7 +340,7 @@ func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, rate 
 	if resp.Code == transport.NotFound && g.cfg.Load == nil {
 		resp.Text = noOrigin
 	}
-	if a.Until.After(r.At) && !r.At.IsZero() && g.loans.ActsAsOwner(hash) {
+	if a.Until.After(r.At) && !r.At.IsZero() && g.copies.ActsAsOwner(hash) {
 		resp.Waited = a.Until.Sub(r.At)
 	}
 	if resp.MinuteQPS = rate; a.From == flight.FromStale {
@@ -348,7 +348,7 @@ func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, rate 
 		resp.MinuteQPS, resp.Hit = 0, false
 	}
 	if lendable {
-		g.loans.LendValue(r, hash, key, &resp)
+		g.copies.LendValue(r, hash, key, &resp)
 	}
 	return resp
 }

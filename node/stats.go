@@ -243,7 +243,7 @@ func (g *Group) Stats() GroupStats {
 		WriteSeconds:      histogramOf(&c.WriteSeconds),
 	}
 	s.OriginLoads, s.Writes = s.OriginLoadSeconds.Count, s.WriteSeconds.Count
-	s.Revocations, s.LeaseWaits = g.loans.Stats()
+	s.Revocations, s.LeaseWaits = g.copies.Stats()
 	s.PendingRemovals, s.AbandonedRemovals = g.removals.Stats()
 	for _, r := range g.node.peers.View().Requests(g.name) {
 		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))

@@ -1,14 +1,13 @@
 // Package copies keeps copies of keys that other members own. Package lend has the rules for that.
-// This package connects them to the store, to the requests of fetches, and to the network:
-//
-//	lending.go    the owner's side
-//	borrowing.go  the borrower's side
-//	writing.go    a borrower that writes the key
+// This package connects them to the store, to the requests of fetches, and to the network.
+// A borrower that writes the key is in writing.go.
 package copies
 
 import (
 	"context"
 	"fmt"
+	"math"
+	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
@@ -95,4 +94,191 @@ func Serve(n *lend.Node, r *transport.Request) transport.Response {
 		return transport.Response{Code: transport.BadRequest, Text: err.Error()}
 	}
 	return transport.Response{Value: reply}
+}
+
+// The directory of a group may take one part in roomyShare of its memory. If the keys that the
+// member owns do not fit, the directory would evict them, so it gets one part in shortShare.
+const (
+	roomyShare = 8
+	shortShare = 512
+
+	minDirectoryBytes = 1 << 10
+)
+
+func (g *Group) directoryBytes() int64 {
+	share := int64(roomyShare)
+	if g.cfg.Store.IsShort() {
+		share = shortShare
+	}
+	return max(g.cfg.Store.MaxBytes()/share, minDirectoryBytes)
+}
+
+// Shrink revokes all copies if their directory is too large for a budget that the store is about to
+// get. Otherwise the store would evict entries for it.
+func (g *Group) Shrink(maxBytes int64) { g.LimitDirectory(max(maxBytes/roomyShare, minDirectoryBytes)) }
+
+// ActsAsOwner reports whether all writes of the keys with hash go through this member now.
+func (g *Group) ActsAsOwner(hash uint64) bool {
+	v := g.cfg.Members.View()
+	return v.Owns(hash) && g.cfg.Tenure.MayLend(v.Serial, hash)
+}
+
+// LendValue lends the value in the reply to a member, if that member wants it.
+func (g *Group) LendValue(r *transport.Request, hash uint64, key string, resp *transport.Response) {
+	if r.Wants&wantBit(hash) == 0 || resp.Code != transport.OK {
+		return
+	}
+	resp.Loan = uint64(g.Lend(lend.Request{From: lend.ID(r.Sender), Sent: r.Sent}, key, func() bool {
+		if !g.ActsAsOwner(hash) {
+			return false
+		}
+		e, held := g.cfg.Store.Peek(key)
+		return held && e.Kind == lru.Owned && e.Version == resp.Version && !g.cfg.IsHidden(key, e.Version)
+	}))
+}
+
+// maxLife bounds the TTL in a reply, so that sums do not overflow.
+const maxLife = math.MaxInt64 / 4
+
+// Wants returns the bit that asks for a copy of a key, or 0 if a copy would be of no use.
+func (g *Group) Wants(v *peers.View, hash uint64, key string) uint64 {
+	if !g.cfg.Expiry.Times().KeepsCopies() || !v.Lends() || g.cfg.Replicas > 1 && v.Holds(hash, g.cfg.Replicas) ||
+		!g.cfg.Store.WantsCopy(key) || !g.IsWorthBorrowing(key) {
+		return 0
+	}
+	return wantBit(hash)
+}
+
+// Borrowing is what a fetch must know of its request when the reply comes.
+type Borrowing struct {
+	asked time.Time  // no later than the request was sent; zero if the cluster lends nothing
+	loan  *lend.Loan // nil unless a copy is wanted
+}
+
+// Borrow prepares a request for keys that a peer owns. If inPlace is true, the owner has not
+// answered, and the peer is another member.
+func (g *Group) Borrow(p *peers.Peer, inPlace bool, r *transport.Request) (b Borrowing) {
+	if !g.cfg.Members.View().Lends() {
+		r.Wants, b.loan = 0, g.unleased()
+		return b
+	}
+	if b.asked = r.At; b.asked.IsZero() {
+		b.asked = time.Now()
+	}
+	if inPlace {
+		r.Wants = 0
+		return b
+	}
+	if r.Sender = g.cfg.Standing.ID(); r.Wants != 0 {
+		b.loan = g.From(lend.ID(p.ID))
+	}
+	if b.loan == nil {
+		r.Wants = 0
+	} else {
+		r.Sent = g.cfg.Clock.NowAt(b.asked) // the flights have begun, so a later write detaches them
+	}
+	return b
+}
+
+// unleased returns the loan for copies without a lease, or nil if the group keeps none.
+func (g *Group) unleased() *lend.Loan {
+	if !g.cfg.Expiry.Times().KeepsCopies() {
+		return nil
+	}
+	loan := g.Unleased()
+	if g.cfg.Members.View().Lends() { // it has just begun to, and may have ended the last such loan already
+		g.EndUnleased()
+	}
+	return loan
+}
+
+// Take completes the outcome of a fetch: who may share it, and whether the store keeps a copy.
+func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *flight.Outcome) {
+	times := g.cfg.Expiry.Times()
+	isOver := resp.TTL == flight.NearlyOver // a shorter TTL is rounded up to this on the wire
+	if b.asked.IsZero() {                   // each write reaches this member, and detaches the fetch
+		if resp.Code == transport.OK && resp.MinuteQPS >= g.cfg.HotQPS && b.loan != nil && times.KeepsCopies() && !isOver {
+			out.Keep = entryOf(resp, b.loan, flight.Shorter(resp.TTL, times.UnleasedTTL()), resp.TTL)
+		}
+		return
+	}
+	out.Until = b.asked.Add(resp.Waited)
+	if b.loan == nil || resp.Code != transport.OK {
+		return
+	}
+	lent, covered := b.loan.Take(lend.Receipt(resp.Loan), b.asked)
+	if life, lives := lifeLeft(resp.TTL, out.Until); lent && lives && !isOver {
+		if ttl, ok := g.leasedFor(life, resp.Version, times); ok {
+			out.Keep = entryOf(resp, b.loan, ttl, life)
+		}
+	}
+	if covered.After(out.Until) && !g.cfg.Flights.IsHeld(key) {
+		out.Until = covered
+	}
+}
+
+// lifeLeft returns what is left now of a TTL that the owner has read no earlier than at read. The
+// reply may have waited for other keys since, and an owner revokes nothing when a value expires.
+func lifeLeft(ttl time.Duration, read time.Time) (life time.Duration, lives bool) {
+	if ttl == 0 {
+		return 0, true
+	}
+	life = ttl - max(time.Since(read), 0)
+	return life, life > 0
+}
+
+// leasedFor returns the TTL of a copy on lease. The copy ends when its value is due for a refresh,
+// so that the owner sees how often the key is asked for then.
+func (g *Group) leasedFor(life time.Duration, version uint64, times *expiry.Times) (ttl time.Duration, ok bool) {
+	ttl = min(life, maxLife)
+	if ttl > 0 && g.cfg.HasOrigin && times.RefreshAhead > 0 && !hlc.IsWrite(version) {
+		wholeLife := g.cfg.Clock.Since(version) + ttl
+		if ttl -= time.Duration(times.RefreshAhead * float64(wholeLife)); ttl <= 0 {
+			return 0, false
+		}
+	}
+	if times.HotTTL > 0 {
+		ttl = flight.Shorter(ttl, times.HotTTL)
+	}
+	return ttl, times.KeepsCopies()
+}
+
+// entryOf returns the entry for a copy of the value in a reply. The value has a life left.
+func entryOf(resp *transport.Response, loan *lend.Loan, ttl, life time.Duration) *lru.Entry {
+	return &lru.Entry{
+		Value: resp.Value, TTL: ttl, Kind: lru.Hot, Mark: flight.MarkOf(resp.Flags, resp.Touched), Tag: uint64(loan.Tag(ttl, life)),
+	}
+}
+
+// IsCopy reports whether an entry of the store is a copy.
+func IsCopy(e *lru.Entry) bool { return e.Kind == lru.Hot && e.Tag != 0 }
+
+// LifeOf returns what is left of the life of the value in a copy.
+func LifeOf(e *lru.Entry) time.Duration { return lend.Tag(e.Tag).Life(e.TTL) }
+
+// IsCurrent reports whether a copy may be served. It reads the copy into e again.
+//
+// A removal of many keys revokes nothing. It reaches each member itself, and the owner may have it
+// first. So no copy is served from when the removal is announced.
+func (g *Group) IsCurrent(key string, e *lru.Entry) bool {
+	return !g.cfg.Flights.IsHeld(key) && g.MayServe(lend.Tag(e.Tag), func() lend.Tag {
+		var held bool
+		if *e, held = g.cfg.Store.Peek(key); !held {
+			return 0
+		}
+		return lend.Tag(e.Tag)
+	})
+}
+
+// Renew reports whether the store has an entry of a key. If that is a copy whose lease has ended,
+// Renew waits a moment for the next lease.
+func (g *Group) Renew(ctx context.Context, key string) bool {
+	e, held := g.cfg.Store.Peek(key)
+	if !held || !g.cfg.Expiry.Times().KeepsCopies() {
+		return false
+	}
+	if IsCopy(&e) {
+		g.AwaitLease(ctx, lend.Tag(e.Tag))
+	}
+	return true
 }
