@@ -148,12 +148,12 @@ func (m *member) hides(all bool) {
 // loads stores loaded values that do not expire.
 func (m *member) loads(keys ...string) {
 	for _, key := range keys {
-		m.group.Store.Set(key, lru.Entry{Value: []byte("v"), Version: m.group.Clock.Now()})
+		m.group.Set(key, lru.Entry{Value: []byte("v"), Version: m.group.Clock.Now()})
 	}
 }
 
 func (m *member) holds(key string) bool {
-	_, ok := m.group.Store.Get(key)
+	_, ok := m.group.Get(key)
 	return ok
 }
 
@@ -175,7 +175,7 @@ func TestEachNewOwnerGetsItsKeysAndNoOthers(t *testing.T) {
 		if p := m.Progress(); p.Running || p.Entries != 15 || p.Seen != 15 || p.Given != 10 || p.Refused != 0 {
 			t.Errorf("the progress is %+v", p)
 		}
-		if held := slices.Sorted(maps.Keys(maps.Collect(m.group.Store.Scan()))); !slices.Equal(held, slices.Sorted(slices.Values(own))) {
+		if held := slices.Sorted(maps.Keys(maps.Collect(m.group.Scan()))); !slices.Equal(held, slices.Sorted(slices.Values(own))) {
 			t.Errorf("the member still holds %q, want %q", held, own)
 		}
 	})

@@ -219,7 +219,7 @@ func (g *Group) replay(ctx context.Context, p *peers.Peer, h held) bool {
 
 // wantedBy returns what the store holds of a key, and whether a member should get it.
 func (g *Group) wantedBy(v *peers.View, p *peers.Peer, key string) (h held, wanted bool) {
-	e, ok := g.Store.Peek(key)
+	e, ok := g.Peek(key)
 	h = held{key, e, time.Now()}
 	if !ok || e.Kind != lru.Owned || e.Absent {
 		return h, false

@@ -64,7 +64,7 @@ func TestAPeerThatAnswersAgainEndsThePause(t *testing.T) {
 
 func TestAHintIsForgottenIfItIsOfNoUse(t *testing.T) {
 	for name, change := range map[string]func(m *member, key string){
-		"the key was removed": func(m *member, key string) { m.group.Store.Remove(key) },
+		"the key was removed": func(m *member, key string) { m.group.Remove(key) },
 		"the member has gone": func(m *member, _ string) { m.sees("a") },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -70,7 +70,7 @@ func (m *Manager) awaitCallers(ctx context.Context) {
 	defer cancel()
 	for _, g := range m.all() {
 		g.Flights.AwaitCallers(ctx, func(key string) bool {
-			e, ok := g.Store.Peek(key)
+			e, ok := g.Peek(key)
 			return ok && g.HasOrigin && g.Expiry.MayReplaceError(&e, 0)
 		})
 	}

@@ -41,7 +41,7 @@ func (p *progress) update(change func(*progress)) {
 func (p *progress) begin(groups []*Group, leaving bool) {
 	first := Progress{Running: true, Leaving: leaving}
 	for _, g := range groups {
-		first.Entries += int64(g.Store.Stats().Owned.Entries)
+		first.Entries += int64(g.Stats().Owned.Entries)
 	}
 	p.update(func(p *progress) { p.Progress, p.started = first, time.Now() })
 }

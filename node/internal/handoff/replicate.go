@@ -26,7 +26,7 @@ func (m *Manager) Replicator(g *Group, most int) func(hash uint64, key string) {
 	sending, begun := semaphore.NewWeighted(int64(most)), semaphore.NewWeighted(int64(min(most, math.MaxInt32))*(1+waitingPerCopy))
 	return func(hash uint64, key string) {
 		if !m.IsLeaving() {
-			if e, ok := g.Store.Peek(key); ok && e.Kind == lru.Owned && !g.Members.View().Holds(hash, g.Replicas) {
+			if e, ok := g.Peek(key); ok && e.Kind == lru.Owned && !g.Members.View().Holds(hash, g.Replicas) {
 				m.Misplaced(g, hash, key)
 				return
 			}
@@ -46,7 +46,7 @@ func (m *Manager) Replicator(g *Group, most int) func(hash uint64, key string) {
 			}
 			defer sending.Release(1)
 			// A value that is never served is loaded for each Get, and would be sent each time.
-			if e, ok := g.Store.Peek(key); ok && !g.Expiry.LifeOf(&e).IsOnlyForPrevious() && g.MayHandOver(ctx, key, e.Version) {
+			if e, ok := g.Peek(key); ok && !g.Expiry.LifeOf(&e).IsOnlyForPrevious() && g.MayHandOver(ctx, key, e.Version) {
 				m.Replicate(ctx, g, hash, key)
 			}
 		})
@@ -61,7 +61,7 @@ func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key stri
 		return false
 	}
 	for _, p := range v.Holders(hash, g.Replicas) {
-		switch e, ok := g.Store.Peek(key); {
+		switch e, ok := g.Peek(key); {
 		case !ok || e.Kind != lru.Owned || e.Absent:
 			return has
 		case p == nil:

@@ -62,7 +62,7 @@ func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found bool) {
 	}
 	isStray := func(hash uint64) bool { return !v.Holds(hash, g.Replicas) }
 	found = g.Flights.IsLoading(isStray) // first: a load that ends meanwhile is in the store then
-	for key := range g.Store.Scan() {
+	for key := range g.Scan() {
 		if ctx.Err() != nil {
 			return true
 		}
@@ -76,7 +76,7 @@ func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found bool) {
 // clearStray drops the entry of a key that others hold, if it is of no use to them. Otherwise it
 // has the entry sent to them. It reports whether a stray is left.
 func (m *Manager) clearStray(g *Group, hash uint64, key string) (left bool) {
-	e, ok := g.Store.Peek(key)
+	e, ok := g.Peek(key)
 	if !ok || copies.IsCopy(&e) {
 		return false
 	}

@@ -24,7 +24,7 @@ func withKeyOfB(t *testing.T, test func(t *testing.T, m *member, key string)) {
 func (m *member) stores(key string, e lru.Entry) {
 	e.Version = m.group.Clock.Now()
 	m.ExpectStray(m.group.Store, peerstest.Space.Hash(key))
-	m.group.Store.Set(key, e)
+	m.group.Set(key, e)
 }
 
 // hasStrays checks what the group knows of strays, and what it has told b.

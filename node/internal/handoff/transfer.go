@@ -94,7 +94,7 @@ func (t *transfer) sendEach(ctx context.Context, pick func(held) bool) {
 			}
 		})
 	}
-	for key, e := range t.group.Store.All() {
+	for key, e := range t.group.All() {
 		h := held{key, e, time.Now()}
 		if !t.current() {
 			t.stopped = true
@@ -316,7 +316,7 @@ func (t *transfer) demote() {
 	}
 	slices.Sort(t.moved)
 	g := t.group
-	for key, e := range g.Store.All() {
+	for key, e := range g.All() {
 		if !t.current() {
 			return
 		}

@@ -13,7 +13,7 @@ import (
 func TestAnEntryKeepsItsVersionItsFlagsAndItsExpiry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		version := m.group.Clock.NowWrite()
-		m.group.Store.Set(peerstest.KeyOf("ab", "b"), lru.Entry{Value: []byte("v"), TTL: time.Hour, Version: version, Mark: flight.MarkOf(3, 4)})
+		m.group.Set(peerstest.KeyOf("ab", "b"), lru.Entry{Value: []byte("v"), TTL: time.Hour, Version: version, Mark: flight.MarkOf(3, 4)})
 		pass(time.Minute)
 		m.sees("ab")
 		got := m.peers['b'].Requests()
@@ -31,8 +31,8 @@ func TestCopiesAndMissingKeysAreNotHandedOver(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		keys := peerstest.KeysOf("ab", "b", 3)
 		m.loads(keys[0])
-		m.group.Store.Set(keys[1], lru.Entry{Value: []byte("v"), Kind: lru.Hot, Version: m.group.Clock.Now()})
-		m.group.Store.Set(keys[2], lru.Entry{Absent: true, Version: m.group.Clock.Now()})
+		m.group.Set(keys[1], lru.Entry{Value: []byte("v"), Kind: lru.Hot, Version: m.group.Clock.Now()})
+		m.group.Set(keys[2], lru.Entry{Absent: true, Version: m.group.Clock.Now()})
 		m.sees("ab")
 		m.hasSent('b', keys[0])
 	})

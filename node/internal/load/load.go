@@ -99,7 +99,7 @@ func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kin
 		l.Loans.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
 	}
 	if !ok && !l.HasOrigin { // no load follows that could use a stale value
-		out.Answer, ok = l.Store.Lookup(key)
+		out.Answer, ok = l.Lookup(key)
 	}
 	return out, ok
 }
@@ -112,9 +112,9 @@ const maxSearches = 8
 // meanwhile. What peers held before the write is rejected then, but the key is not absent.
 func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
 	for searches := 0; searches < maxSearches; {
-		l.Store.AwaitLogs(ctx, key, l.logPatience(hash))
+		l.AwaitLogs(ctx, key, l.logPatience(hash))
 		v, minVersion := l.Members.View(), l.Flights.MinVersion(hash, key)
-		if a, ok := l.Store.Fresh(key); ok {
+		if a, ok := l.Fresh(key); ok {
 			return flight.Outcome{Answer: a}, true
 		}
 		if out, ok := l.peekAt(ctx, hash, key, kind, holders); ok {
@@ -131,7 +131,7 @@ func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.K
 			}
 		}
 		// A peer may have handed the key over to this node, and dropped it, before it was asked.
-		if a, ok := l.Store.Fresh(key); ok {
+		if a, ok := l.Fresh(key); ok {
 			return flight.Outcome{Answer: a}, true
 		}
 		// A member that was told of a write cannot tell whether that was a Set or a Remove.
@@ -160,7 +160,7 @@ func (l *Loader) logPatience(hash uint64) time.Duration {
 func (l *Loader) askOrigin(ctx context.Context, hash uint64, key string) (flight.Answer, error) {
 	minVersion := l.Flights.MinVersion(hash, key) // first: a write may come before the value is read
 	var previous *origin.Previous
-	if data, ok := l.Store.Previous(key); ok {
+	if data, ok := l.Previous(key); ok {
 		previous = &origin.Previous{Data: data, MinVersion: minVersion}
 	}
 	return l.Origin.Load(ctx, key, previous)
@@ -174,7 +174,7 @@ func (l *Loader) outcome(a flight.Answer, err error, kind lru.Kind) flight.Outco
 	}
 	out := l.Expiry.Outcome(a, kind)
 	if kind == lru.Hot && out.Keep != nil {
-		out.Keep.TTL = flight.Shorter(out.Keep.TTL, l.Store.InPlaceFor())
+		out.Keep.TTL = flight.Shorter(out.Keep.TTL, l.InPlaceFor())
 	}
 	return out
 }
@@ -184,7 +184,7 @@ func (l *Loader) leavesNothing(key string, out *flight.Outcome) bool {
 	if out.Err != nil {
 		return errors.Is(out.Err, origin.ErrTooLarge) || l.refusesStandIn(key, expiry.Mark(out.Mark))
 	}
-	return out.From == flight.FromOrigin && (out.Absent || out.NoStore || out.Keep != nil && !l.Store.Fits(key, *out.Keep))
+	return out.From == flight.FromOrigin && (out.Absent || out.NoStore || out.Keep != nil && !l.Fits(key, *out.Keep))
 }
 
 // dropOutdated makes all members drop a key's older value, if the outcome of its load leaves none
@@ -195,9 +195,9 @@ func (l *Loader) dropOutdated(ctx context.Context, i int, k flight.Key, out *fli
 		return
 	}
 	var held uint64
-	old, ok := l.Store.Lookup(k.Name)
+	old, ok := l.Lookup(k.Name)
 	if !ok {
-		old, ok = l.Store.InsteadOfError(k.Name, 0)
+		old, ok = l.InsteadOfError(k.Name, 0)
 	}
 	if ok && !old.Absent {
 		held = old.Version
@@ -209,9 +209,9 @@ func (l *Loader) dropOutdated(ctx context.Context, i int, k flight.Key, out *fli
 // stands in too.
 func (l *Loader) StandIn(key string, failed uint64) (flight.Answer, bool) {
 	read := time.Now()
-	a, ok := l.Store.Lookup(key)
+	a, ok := l.Lookup(key)
 	if !ok || a.Absent || a.From == flight.FromStale {
-		a, ok = l.Store.InsteadOfError(key, expiry.Mark(failed))
+		a, ok = l.InsteadOfError(key, expiry.Mark(failed))
 	}
 	a.Until = read
 	return a, ok
@@ -219,15 +219,15 @@ func (l *Loader) StandIn(key string, failed uint64) (flight.Answer, bool) {
 
 // HasStandIn reports whether a value may stand in for a key's load.
 func (l *Loader) HasStandIn(key string) bool {
-	_, ok := l.Store.InsteadOfError(key, 0)
+	_, ok := l.InsteadOfError(key, 0)
 	return ok
 }
 
 // refusesStandIn reports whether the store keeps a value only to stand in, and a failed load has
 // forbidden that. The origin has then answered, so the value must not return at the next failure.
 func (l *Loader) refusesStandIn(key string, failed expiry.Mark) bool {
-	_, isServed := l.Store.Lookup(key)
-	_, isAllowed := l.Store.InsteadOfError(key, failed)
+	_, isServed := l.Lookup(key)
+	_, isAllowed := l.InsteadOfError(key, failed)
 	return !isServed && !isAllowed && l.HasStandIn(key)
 }
 

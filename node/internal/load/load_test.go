@@ -143,8 +143,8 @@ func TestOnlyTheKeysThatNoPeerHoldsShareACallOfTheOrigin(t *testing.T) {
 		for _, r := range g.Many(t.Context(), time.Now(), []string{"a", "b", "c"}, plan) {
 			got = append(got, string(r.Data))
 		}
-		if !slices.Equal(got, []string{"a1", "held", "c1"}) || g.Store.Len() != 3 {
-			t.Errorf("%q, and %d entries", got, g.Store.Len())
+		if !slices.Equal(got, []string{"a1", "held", "c1"}) || g.Len() != 3 {
+			t.Errorf("%q, and %d entries", got, g.Len())
 		}
 	})
 }
@@ -153,7 +153,7 @@ func TestAValueThatIsLoadedInPlaceOfItsOwnerLivesBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		_, err := g.One(t.Context(), time.Now(), g.Space.Hash("a"), "a", load.Plan{Kind: lru.Hot})
-		if e, _ := g.Store.Peek("a"); err != nil || e.TTL != 5*time.Second {
+		if e, _ := g.Peek("a"); err != nil || e.TTL != 5*time.Second {
 			t.Errorf("it is kept for %v; error %v", e.TTL, err)
 		}
 	})

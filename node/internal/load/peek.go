@@ -83,7 +83,7 @@ func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) 
 //
 // Without an origin, it also lasts while this node hides values, because its replicas have them.
 func (l *Loader) isWarming(v *peers.View) bool {
-	until, learned := v.WarmUntil(), l.Store.MissedWriteAt()
+	until, learned := v.WarmUntil(), l.MissedWriteAt()
 	if until.IsZero() && learned.IsZero() {
 		return false
 	}

@@ -29,7 +29,7 @@ func (l *Loader) Refresh(values context.Context, keys ...string) {
 func (l *Loader) refresh(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
 	done := make([]bool, len(keys))
 	for i, k := range keys {
-		if a, ok := l.Store.Lookup(k.Name); ok && (!l.Expiry.IsDue(&a) || l.Flights.Failure(k.Hash, k.Name).Pauses()) {
+		if a, ok := l.Lookup(k.Name); ok && (!l.Expiry.IsDue(&a) || l.Flights.Failure(k.Hash, k.Name).Pauses()) {
 			done[i] = true
 			finish(i, flight.Outcome{Answer: a})
 		}

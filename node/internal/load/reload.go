@@ -39,7 +39,7 @@ func (l *Loader) Reloaded(u Unusable) *flight.Result {
 	switch last := l.Flights.Reloaded(k.Hash, k.Name); {
 	case last != nil && last.Err != nil:
 		return &flight.Result{Err: ErrReloaded}
-	case last != nil && !l.Store.IsHidden(u.Key, last.Version):
+	case last != nil && !l.IsHidden(u.Key, last.Version):
 		return last
 	}
 	return nil
@@ -101,7 +101,7 @@ func (l *Loader) reload(byName map[string]Unusable) flight.LoadMany {
 		for i, k := range flights {
 			u := byName[k.Name]
 			keys[i].Name = u.Key
-			if a, ok := l.Store.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
+			if a, ok := l.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
 				done[i] = true
 				finish(i, flight.Outcome{Answer: a})
 			} else if last := l.Reloaded(u); last != nil { // by a flight that just ended
@@ -134,6 +134,6 @@ func (l *Loader) reload(byName map[string]Unusable) flight.LoadMany {
 
 // wasSet reports whether the store has a value of a key that does not come from the origin.
 func (l *Loader) wasSet(key string) bool {
-	held, ok := l.Store.Lookup(key)
+	held, ok := l.Lookup(key)
 	return ok && !held.Absent && hlc.IsWrite(held.Version)
 }
