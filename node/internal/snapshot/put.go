@@ -60,7 +60,7 @@ func (p *putter) putSpilled() error {
 			later = append(later, offset)
 			return true
 		}
-		if !p.hasRoomFor(key, e) && int64(batch) > h.Store.MaxBytes()/spareShare/2 {
+		if !p.hasRoomFor(key, e) && int64(batch) > h.MaxBytes()/spareShare/2 {
 			handOver()
 		}
 		batch += len(key) + len(e.value) + lru.EntryOverhead
