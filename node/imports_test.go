@@ -164,7 +164,6 @@ const muxProgram = `package main
 
 import (
 	"fmt"
-	"io/fs"
 	"net/http"
 	"reflect"
 %s)
