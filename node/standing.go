@@ -8,9 +8,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// lags reports whether this node or the others are short of processor time, as gossip measures it.
-func (n *Node) lags() bool { return n.standing.ID() != 0 && n.cluster.Lags() }
-
 const (
 	// ringTimeout is how long a Get waits for the ring that this node has just met. Package
 	// membership holds the ring back for a bit less than that.

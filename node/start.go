@@ -154,8 +154,7 @@ func (n *Node) initPeers() {
 		Self:    peers.Member{Name: n.name, HTTPAddr: n.httpAddr, Zone: n.cfg.Zone, Weight: n.cfg.Weight},
 		Context: n.ctx, Tasks: &n.tasks, Clock: &n.clock, Logger: n.log,
 		Connect:    n.newClient,
-		Patience:   func() time.Duration { return n.cluster.Patience() },
-		Lags:       n.lags,
+		Patience:   timingOf(n.cfg.GossipProfile).Pause,
 		OnChange:   n.onViewChange,
 		OnUp:       n.handoff.PeerAnswers,
 		Groupcache: n.cfg.GroupcacheCompat,
@@ -229,6 +228,7 @@ func (n *Node) gossip() error {
 		return err
 	}
 	n.cluster = cluster
+	n.peers.SetCluster(cluster)
 	n.standing.SetCluster(cluster)
 	if err := keys.GiveGossip(cluster, nil); err != nil {
 		return err

@@ -73,6 +73,7 @@ func asMember(t *testing.T, replicas int, test func(t *testing.T, m *member)) {
 }
 
 func no() bool { return false }
+
 func nothing() {}
 
 func (m *member) initNode(host membership.Network) {
@@ -80,7 +81,7 @@ func (m *member) initNode(host membership.Network) {
 	m.Handoff.Init()
 	m.Peers.Init(peers.Config{
 		Self: peers.Member{Name: "a", Weight: 1}, Context: m.t.Context(), Tasks: new(task.Group), Clock: &m.clock, Connect: peerstest.Connect(host),
-		Patience: func() time.Duration { return time.Second }, Lags: no,
+		Patience: time.Second,
 		OnChange: m.noteView, OnUp: nothing,
 	})
 	m.t.Cleanup(m.Peers.Close)

@@ -70,7 +70,7 @@ func asMember(t *testing.T, test func(t *testing.T, m *member)) {
 
 func (m *member) start(host membership.Network) {
 	ctx, g := m.t.Context(), &m.group
-	no, nothing := func() bool { return false }, func() {}
+	nothing := func() {}
 	cache, err := lru.New(lru.Config{MaxBytes: 64 << 20})
 	if err != nil {
 		m.t.Fatal(err)
@@ -95,7 +95,7 @@ func (m *member) start(host membership.Network) {
 	m.Init()
 	m.set.Init(peers.Config{
 		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Tasks: new(task.Group), Clock: g.Clock, Connect: peerstest.Connect(host),
-		Patience: func() time.Duration { return time.Second }, Lags: no,
+		Patience: time.Second,
 		OnChange: m.noteView, OnUp: nothing,
 	})
 	m.t.Cleanup(m.set.Close)

@@ -49,7 +49,7 @@ func newGroup(t *testing.T) *group {
 	t.Helper()
 	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
 	ctx, g, clock := t.Context(), &group{host: simnet.New(simnet.Config{}).Host(peerstest.Loopback)}, new(hlc.Clock)
-	no, nothing := func() bool { return false }, func() {}
+	nothing := func() {}
 	s := &store.Store{
 		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
 		Standing: new(standing.Node), Tenure: new(tenure.Node), Flights: new(flight.Table),
@@ -66,7 +66,7 @@ func newGroup(t *testing.T) *group {
 	})
 	g.set.Init(peers.Config{
 		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Tasks: new(task.Group), Clock: clock, Connect: peerstest.Connect(g.host),
-		Patience: func() time.Duration { return time.Second }, Lags: no,
+		Patience: time.Second,
 		OnChange: func(v *peers.View) {
 			s.Tenure.SetView(tenure.View{Serial: v.Serial, Self: tenure.Member{ID: 'a', Name: "a"}})
 		},

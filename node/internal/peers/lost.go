@@ -43,7 +43,7 @@ type failure struct {
 func (s *Set) noteFailuresLocked(old, v *View) {
 	for _, p := range v.failed {
 		if p.WasMember && !slices.Contains(old.failed, p) {
-			s.failures[p.Name] = failure{p.boot, time.Now(), p.HTTPAddr, noAnswerFor(s.cfg.Patience())}
+			s.failures[p.Name] = failure{p.boot, time.Now(), p.HTTPAddr, noAnswerFor(s.cfg.Patience)}
 			s.explainLocked(p)
 		}
 	}
@@ -91,7 +91,7 @@ func (s *Set) ForgetLost(name string) bool {
 //
 // A cluster that lags takes many live members for dead, and these requests would add to its load.
 func (s *Set) explainLocked(p *Failed) {
-	if s.cfg.Lags() {
+	if c := s.cluster.Load(); c != nil && c.Lags() {
 		return
 	}
 	s.deferred = append(s.deferred, func() {
@@ -111,7 +111,7 @@ func (s *Set) noteReason(p *Failed, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f, ok := s.failures[p.Name]; ok && f.boot == p.boot {
-		f.reason = reasonOf(err, time.Since(f.since)+s.cfg.Patience())
+		f.reason = reasonOf(err, time.Since(f.since)+s.cfg.Patience)
 		s.failures[p.Name] = f
 	}
 }

@@ -32,10 +32,7 @@ type Config struct {
 	Connect func(m Member, as Process, static bool) *transport.Client
 
 	// Patience is how long a member is silent, at least, before it counts as failed.
-	Patience func() time.Duration
-
-	// Lags reports whether this node or the others are short of processor time.
-	Lags func() bool
+	Patience time.Duration
 
 	// OnChange gets each new view while the Set is locked. It must not call the Set, nor block.
 	OnChange func(v *View)
@@ -49,8 +46,9 @@ type Config struct {
 
 // Set knows the members of the cluster. Its methods may be called concurrently.
 type Set struct {
-	cfg  Config
-	view atomic.Pointer[View]
+	cfg     Config
+	view    atomic.Pointer[View]
+	cluster atomic.Pointer[membership.Cluster]
 
 	groups sync.Map // name to *Group
 
@@ -80,6 +78,9 @@ func (s *Set) Init(cfg Config) {
 	ring := hashring.New(hashring.Member{Name: cfg.Self.Name, Weight: cfg.Self.Weight, Zone: cfg.Self.Zone})
 	s.view.Store(&View{Me: cfg.Self, Members: []Member{cfg.Self}, Ring: ring, owners: []*Peer{nil}})
 }
+
+// SetCluster is called once the node gossips.
+func (s *Set) SetCluster(c *membership.Cluster) { s.cluster.Store(c) }
 
 // View returns what is known of the cluster now.
 func (s *Set) View() *View { return s.view.Load() }

@@ -41,8 +41,8 @@ func newCluster(t *testing.T, names ...string) *cluster {
 				Addr: m.HTTPAddr, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { return c.dial(ctx) },
 			})
 		},
-		Patience: func() time.Duration { return patience },
-		OnChange: func(*peers.View) {}, OnUp: func() {}, Lags: func() bool { return false },
+		Patience: patience,
+		OnChange: func(*peers.View) {}, OnUp: func() {},
 	})
 	t.Cleanup(c.Close)
 	for i, name := range names {
