@@ -55,9 +55,8 @@ type Group struct {
 func (g *Group) Init(n *lend.Node, cfg Config) {
 	g.cfg = cfg
 	g.Group = n.NewGroup(lend.GroupConfig{
-		Name: cfg.Name, Keys: cfg.Flights, Store: cfg.Store, DirectoryBytes: g.directoryBytes,
+		Name: cfg.Name, Keys: cfg.Flights, Store: cfg.Store, MinDirectoryBytes: 1 << 10,
 		DropCopy: func(key string) (held, served bool) { return cfg.Flights.DropCopy(cfg.Space.Hash(key), key) },
-		CountHit: func(key string) { cfg.Store.Get(key) },
 	})
 }
 
@@ -95,27 +94,6 @@ func Serve(n *lend.Node, r *transport.Request) transport.Response {
 	}
 	return transport.Response{Value: reply}
 }
-
-// The directory of a group may take one part in roomyShare of its memory. If the keys that the
-// member owns do not fit, the directory would evict them, so it gets one part in shortShare.
-const (
-	roomyShare = 8
-	shortShare = 512
-
-	minDirectoryBytes = 1 << 10
-)
-
-func (g *Group) directoryBytes() int64 {
-	share := int64(roomyShare)
-	if g.cfg.Store.IsShort() {
-		share = shortShare
-	}
-	return max(g.cfg.Store.MaxBytes()/share, minDirectoryBytes)
-}
-
-// Shrink revokes all copies if their directory is too large for a budget that the store is about to
-// get. Otherwise the store would evict entries for it.
-func (g *Group) Shrink(maxBytes int64) { g.LimitDirectory(max(maxBytes/roomyShare, minDirectoryBytes)) }
 
 // ActsAsOwner reports whether all writes of the keys with hash go through this member now.
 func (g *Group) ActsAsOwner(hash uint64) bool {

@@ -37,6 +37,7 @@ type cluster struct {
 	mu     sync.Mutex // guards following
 	delays func(request) (there, back time.Duration)
 	sent   map[pb.Kind]int
+	hits   []string // that borrowers have reported
 }
 
 // request is a request of package lend on its way.
@@ -54,6 +55,7 @@ type member struct {
 	id      lend.ID
 	phase   standing.Phase
 	keys    *flight.Table // of the group that was opened last
+	store   *lru.Cache    // likewise; it counts the hits that borrowers report
 	clock   atomic.Uint64 // for lend.Request.Sent
 
 	changing sync.Mutex // see revokeAnd
@@ -62,7 +64,6 @@ type member struct {
 	values  map[string]int
 	copies  map[string]*entry
 	fetches map[string]*fetch // those that can be joined, and whose reply may be stored
-	hits    []string          // that borrowers have reported
 }
 
 // entry is a copy.
@@ -110,19 +111,14 @@ func (c *cluster) start() *member {
 
 // open opens a group that uses the member's store.
 func (m *member) open(name string, directoryBytes int64) *lend.Group {
-	store, err := lru.New(lru.Config{MaxBytes: 8 << 20})
+	store, err := lru.New(lru.Config{MaxBytes: 8 * directoryBytes, IgnoreOverhead: true})
 	if err != nil {
 		m.cluster.t.Fatal(err)
 	}
-	m.keys = new(flight.Table)
+	m.keys, m.store = new(flight.Table), store
 	m.keys.Init(flight.Config{Standing: new(standing.Node), Context: m.cluster.t.Context(), Clock: new(hlc.Clock), Store: store, Hash: xxhash.Sum64String})
 	g := m.NewGroup(lend.GroupConfig{
-		Name: name, Keys: m.keys, Store: store, DirectoryBytes: func() int64 { return directoryBytes }, DropCopy: m.dropCopy,
-		CountHit: func(key string) {
-			m.mu.Lock()
-			defer m.mu.Unlock()
-			m.hits = append(m.hits, key)
-		},
+		Name: name, Keys: m.keys, Store: store, MinDirectoryBytes: directoryBytes, DropCopy: m.dropCopy,
 	})
 	g.Open()
 	return g
@@ -170,6 +166,9 @@ func (c *cluster) send(ctx context.Context, from, to *member, b []byte) ([]byte,
 	}
 	var there, back time.Duration
 	c.mu.Lock()
+	for _, hit := range r.Hits {
+		c.hits = append(c.hits, string(hit.Key))
+	}
 	if c.sent[r.Kind]++; c.delays != nil {
 		there, back = c.delays(r)
 	}
@@ -321,10 +320,10 @@ func (m *member) keepsServing(key string, d time.Duration) (always bool) {
 	return always
 }
 
-func (m *member) reportedHits() []string {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return slices.Clone(m.hits)
+func (c *cluster) reportedHits() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.hits)
 }
 
 // fetch is a Get at the owner. Tests take its steps one by one: ask, answer and finish.

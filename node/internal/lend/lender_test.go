@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
 )
@@ -129,7 +130,8 @@ func TestAReplyFromBeforeAllCopiesWereRevokedLendsNothing(t *testing.T) {
 }
 
 func TestHitsReachTheOwnerEvenIfNoHeartbeatIsNeeded(t *testing.T) {
-	inPair(t, func(_ *cluster, owner, b *member) {
+	inPair(t, func(c *cluster, owner, b *member) {
+		owner.store.Set("k", lru.Entry{Kind: lru.Hot}) // only of a copy does the store tell the use
 		b.borrow(owner, "k")
 		b.ReportHit(b.copyOf("k").tag, "k")
 		b.ReportHit(0, "no copy")
@@ -138,21 +140,21 @@ func TestHitsReachTheOwnerEvenIfNoHeartbeatIsNeeded(t *testing.T) {
 			b.serves("other")
 			time.Sleep(lease / 4)
 		}
-		if got := owner.reportedHits(); !slices.Equal(got, []string{"k"}) {
-			t.Errorf("the owner has counted %q", got)
+		if _, used := owner.store.RemoveCopy("k"); !used || !slices.Equal(c.reportedHits(), []string{"k"}) {
+			t.Errorf("the owner was told of %q; counted: %v", c.reportedHits(), used)
 		}
 	})
 }
 
 func TestAHeartbeatHasRoomForOnlySomeHits(t *testing.T) {
-	inPair(t, func(_ *cluster, owner, b *member) {
+	inPair(t, func(c *cluster, owner, b *member) {
 		key := strings.Repeat("k", 1000)
 		b.borrow(owner, key)
 		for range 2 * lend.MaxMessageBytes / len(key) {
 			b.ReportHit(b.copyOf(key).tag, key)
 		}
 		b.keepsServing(key, 2*lease)
-		if got := len(owner.reportedHits()); got == 0 || got*len(key) > lend.MaxHitBytes {
+		if got := len(c.reportedHits()); got == 0 || got*len(key) > lend.MaxHitBytes {
 			t.Errorf("the owner has counted %d hits", got)
 		}
 	})

@@ -196,7 +196,7 @@ func (n *Node) Serve(request []byte) (reply []byte, err error) {
 func (n *Node) countHits(hits []*pb.Key) {
 	for _, hit := range hits {
 		if g, ok := n.group(hit.Group); ok {
-			g.cfg.CountHit(string(hit.Key))
+			g.cfg.Store.Get(string(hit.Key)) // a borrower has served its copy, which counts as a use
 		}
 	}
 }

@@ -29,10 +29,25 @@ func (g *Group) Lend(r Request, key string, stillOwns func() bool) Receipt {
 	return 0
 }
 
+// The directory of a group may take one part in roomyShare of its memory. If the keys that the
+// member owns do not fit, the directory would evict them, so it gets one part in shortShare.
+const (
+	roomyShare = 8
+	shortShare = 512
+)
+
+func (g *Group) directoryBytes() int64 {
+	share := int64(roomyShare)
+	if g.cfg.Store.IsShort() {
+		share = shortShare
+	}
+	return max(g.cfg.Store.MaxBytes()/share, g.cfg.MinDirectoryBytes)
+}
+
 // hasRoom reports whether the directory may grow. If not, it begins to empty it. Most of its keys
 // are those that the borrowers have evicted long ago, and the others are soon lent again.
 func (g *Group) hasRoom() bool {
-	if g.cfg.Keys.DirectoryBytes() < g.cfg.DirectoryBytes() {
+	if g.cfg.Keys.DirectoryBytes() < g.directoryBytes() {
 		return true
 	}
 	if g.emptying.CompareAndSwap(false, true) {
@@ -44,9 +59,10 @@ func (g *Group) hasRoom() bool {
 	return false
 }
 
-// LimitDirectory empties the directory if it takes more than bytes. That takes a lease at most.
-func (g *Group) LimitDirectory(bytes int64) {
-	if g.cfg.Keys.DirectoryBytes() > bytes {
+// Shrink revokes all copies if their directory is too large for a budget that the store is about to
+// get. Otherwise the store would evict entries for it. That takes a lease at most.
+func (g *Group) Shrink(maxBytes int64) {
+	if g.cfg.Keys.DirectoryBytes() > max(maxBytes/roomyShare, g.cfg.MinDirectoryBytes) {
 		g.RevokeAll()()
 	}
 }
