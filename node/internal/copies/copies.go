@@ -54,10 +54,7 @@ type Group struct {
 // Init prepares a Group. Call it before any other method.
 func (g *Group) Init(n *lend.Node, cfg Config) {
 	g.cfg = cfg
-	g.Group = n.NewGroup(lend.GroupConfig{
-		Name: cfg.Name, Keys: cfg.Flights, Store: cfg.Store, MinDirectoryBytes: 1 << 10,
-		DropCopy: func(key string) (held, served bool) { return cfg.Flights.DropCopy(cfg.Space.Hash(key), key) },
-	})
+	g.Group = n.NewGroup(lend.GroupConfig{Name: cfg.Name, Keys: cfg.Flights, Store: cfg.Store, MinDirectoryBytes: 1 << 10})
 }
 
 // wantBit returns the bit of transport.Request.Wants that stands for the keys with hash.

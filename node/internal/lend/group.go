@@ -11,17 +11,13 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 )
 
-// GroupConfig is what a Group needs of a cache group. DropCopy is called concurrently.
+// GroupConfig is what a Group needs of a cache group.
 type GroupConfig struct {
 	Name  string
 	Keys  *flight.Table // has the directory
 	Store *lru.Cache
 
 	MinDirectoryBytes int64 // the directory may take this much, however small the store is
-
-	// DropCopy drops the copy of a key, and keeps a fetch that is under way from storing one. It
-	// reports whether there was a copy, and whether that was ever served.
-	DropCopy func(key string) (held, served bool)
 }
 
 // Group lends and borrows the keys of one cache group. Its methods may be called concurrently.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -62,15 +63,13 @@ type member struct {
 
 	mu      sync.Mutex // guards following
 	values  map[string]int
-	copies  map[string]*entry
-	fetches map[string]*fetch // those that can be joined, and whose reply may be stored
+	fetches map[string]*fetch // the last one of each key
 }
 
 // entry is a copy.
 type entry struct {
-	value  int
-	tag    lend.Tag
-	served bool
+	value int
+	tag   lend.Tag
 }
 
 // inCluster runs a test with members that know each other. The first one is the usual owner.
@@ -98,7 +97,7 @@ func inPair(t *testing.T, test func(c *cluster, owner, b *member)) {
 func (c *cluster) start() *member {
 	m := &member{
 		cluster: c, id: lend.ID(len(c.members) + 1),
-		values: make(map[string]int), copies: make(map[string]*entry),
+		values:  make(map[string]int),
 		fetches: make(map[string]*fetch),
 	}
 	tasks := new(task.Group)
@@ -116,9 +115,12 @@ func (m *member) open(name string, directoryBytes int64) *lend.Group {
 		m.cluster.t.Fatal(err)
 	}
 	m.keys, m.store = new(flight.Table), store
-	m.keys.Init(flight.Config{Standing: new(standing.Node), Context: m.cluster.t.Context(), Clock: new(hlc.Clock), Store: store, Hash: xxhash.Sum64String})
+	m.keys.Init(flight.Config{
+		Standing: new(standing.Node), Context: m.cluster.t.Context(), Storing: m.cluster.t.Context(),
+		Clock: new(hlc.Clock), Store: store, Hash: xxhash.Sum64String,
+	})
 	g := m.NewGroup(lend.GroupConfig{
-		Name: name, Keys: m.keys, Store: store, MinDirectoryBytes: directoryBytes, DropCopy: m.dropCopy,
+		Name: name, Keys: m.keys, Store: store, MinDirectoryBytes: directoryBytes,
 	})
 	g.Open()
 	return g
@@ -262,7 +264,7 @@ func (m *member) request() lend.Request { return lend.Request{From: m.id, Sent: 
 
 // beginWrite returns the request with which a borrower writes a key.
 func (m *member) beginWrite(key string) lend.Request {
-	defer m.dropCopy(key)
+	defer m.keys.DropCopy(m.keys.Hash(key), key)
 	return m.request()
 }
 
@@ -272,24 +274,11 @@ func timed(f func()) time.Duration {
 	return time.Since(began)
 }
 
-func (m *member) dropCopy(key string) (held, served bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	e := m.copies[key]
-	delete(m.copies, key)
-	delete(m.fetches, key)
-	return e != nil, e != nil && e.served
-}
-
 // copyOf returns the store's copy of a key. Its tag is 0 if there is none.
 func (m *member) copyOf(key string) entry {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if e := m.copies[key]; e != nil {
-		e.served = true
-		return *e
-	}
-	return entry{}
+	e, _ := m.store.Get(key)
+	value, _ := strconv.Atoi(string(e.Value))
+	return entry{value, lend.Tag(e.Tag)}
 }
 
 // hit returns the value of a copy, if that may be served.
@@ -330,6 +319,7 @@ func (c *cluster) reportedHits() []string {
 type fetch struct {
 	by, owner *member
 	key       string
+	flight    [1]flight.Flight
 	loan      *lend.Loan
 	asked     time.Time
 	request   lend.Request
@@ -349,12 +339,18 @@ func (m *member) ask(owner *member, key string) *fetch {
 
 // askOrJoin begins a fetch, or else returns the one that is under way if the caller would join it.
 func (m *member) askOrJoin(owner *member, key string, join bool) (f *fetch, joined bool) {
-	m.mu.Lock()
-	if f = m.fetches[key]; f != nil && join {
-		m.mu.Unlock()
-		return f, true
-	}
 	f = &fetch{by: m, owner: owner, key: key, asked: time.Now(), finished: make(chan struct{})}
+	mode := flight.InBatch | flight.Again // it takes the place of the one that is under way
+	if join {
+		mode = flight.InBatch
+	}
+	f.flight[0].SetKey(m.keys.Hash(key), key, mode)
+	var other [1]*flight.Flight
+	m.mu.Lock()
+	if m.keys.BeginAll(f.flight[:], m.keys.StampAt(f.asked), other[:]); other[0] != nil {
+		defer m.mu.Unlock()
+		return m.fetches[key], true
+	}
 	m.fetches[key] = f
 	m.mu.Unlock()
 	f.loan, f.request = m.From(owner.id), m.request()
@@ -381,14 +377,11 @@ func (f *fetch) take() *fetch {
 }
 
 func (f *fetch) store() *fetch {
-	m := f.by
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.fetches[f.key] == f {
-		if delete(m.fetches, f.key); f.lent {
-			m.copies[f.key] = &entry{value: f.value, tag: f.loan.Tag(0, 0)}
-		}
+	var out flight.Outcome
+	if f.lent {
+		out.Keep = &lru.Entry{Kind: lru.Hot, Value: []byte(strconv.Itoa(f.value)), Tag: uint64(f.loan.Tag(0, 0))}
 	}
+	f.by.keys.FinishAll([]flight.Ending{{Flight: &f.flight[0], Outcome: &out}})
 	close(f.finished)
 	return f
 }

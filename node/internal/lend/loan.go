@@ -163,7 +163,7 @@ func (g *Group) drop(from *lender, revoked *pb.Key) {
 		return
 	}
 	key := string(revoked.Key)
-	if held, served := g.cfg.DropCopy(key); held {
+	if held, served := g.cfg.Keys.DropCopy(g.cfg.Keys.Hash(key), key); held {
 		g.NoteDropped(key, served)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
 )
@@ -109,7 +110,7 @@ func TestACopyWhoseLoanEndsWhileItIsReadIsNotServed(t *testing.T) {
 
 func TestUnleasedCopiesNeedNoHeartbeatAndEndTogether(t *testing.T) {
 	inPair(t, func(c *cluster, _, b *member) {
-		b.copies["k"] = &entry{tag: b.Unleased().Tag(0, 0)}
+		b.store.Set("k", lru.Entry{Kind: lru.Hot, Tag: uint64(b.Unleased().Tag(0, 0))})
 		if !b.keepsServing("k", 3*lease) || c.requests(pb.Kind_RENEW) != 0 {
 			t.Error("the copy needs a lease")
 		}

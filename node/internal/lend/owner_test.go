@@ -133,14 +133,14 @@ func TestRevokeAllDropsOnlyTheCopiesOfItsGroupAndOwner(t *testing.T) {
 		b, first := others[0], owner.Group
 		b.borrow(owner, "k")
 		b.borrow(others[1], "of another owner")
-		firstAtB := b.Group
+		firstAtB, firstStore := b.Group, b.store
 		owner.Group = owner.open("second", directoryBytes)
 		b.Group = b.open("second", directoryBytes)
 		b.borrow(owner, "of another group")
 		if first.RevokeAll()(); !b.serves("of another group") {
 			t.Error("the copy of another group is gone")
 		}
-		if b.Group = firstAtB; b.serves("k") || !b.serves("of another owner") {
+		if b.Group, b.store = firstAtB, firstStore; b.serves("k") || !b.serves("of another owner") {
 			t.Error("the owner's copies must go, and no other one")
 		}
 	})
