@@ -76,12 +76,12 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op order.Op) (none tenu
 }
 
 // TryBegin implements order.Cluster.
-func (o *owners) TryBegin(hash uint64, now time.Time) (r tenure.Running, ok bool) {
+func (o *owners) TryBegin(hash uint64) (r tenure.Running, ok bool) {
 	n, v := o.node, o.members.View()
 	if !v.Lends() || !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.standing.IsSealed() || n.standing.IsOffRing() {
 		return r, false
 	}
-	if r, ok = o.tenure.TryBegin(v.Serial, hash, now); ok && o.members.View().Term() != v.Term() { // see Begin
+	if r, ok = o.tenure.TryBegin(v.Serial); ok && o.members.View().Term() != v.Term() { // see Begin
 		r.End()
 		return tenure.Running{}, false
 	}

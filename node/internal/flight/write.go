@@ -51,9 +51,12 @@ const (
 	Waits                   // the caller must leave the Write alone until it is resumed
 )
 
-// Resumer goes on with a Write that has no goroutine. Resume must wait for nothing but mutexes. It
-// may be called too early, and then finds that the Write still has to wait.
-type Resumer interface{ Resume() }
+// Resumer goes on with a Write that has no goroutine.
+type Resumer interface {
+	// Resume must wait for nothing but mutexes. It may be called too early, and then finds that the
+	// Write still has to wait. If it ends the Write, it returns the result of Table.Leave.
+	Resume() (next *Write)
+}
 
 // Write is a write of a key at its owner. Call Advance until it is done, and then End.
 type Write struct {
@@ -86,12 +89,15 @@ func (w *Write) Resumed() <-chan struct{} { return w.resumed }
 // DependOn makes a Write fail with Changed unless its key has a state.
 func (w *Write) DependOn(from State) { w.from, w.conditional = from, true }
 
-func (w *Write) resume() {
-	if w.Resumer != nil {
-		w.Resumer.Resume()
-		return
+// Resume goes on with a Write that was woken, and then with those that get the turn from it. It does
+// nothing for nil.
+func Resume(w *Write) {
+	for w != nil && w.Resumer != nil {
+		w = w.Resumer.Resume()
 	}
-	w.resumed <- struct{}{} // it has room: a Write is resumed once for each wait
+	if w != nil {
+		w.resumed <- struct{}{} // it has room: a Write is resumed once for each wait
+	}
 }
 
 // writes are the writes of a shard that are not done. The shard's lock guards them.
@@ -153,20 +159,22 @@ func (t *Table) applyLocked(s *shard, w *Write) Progress {
 
 // End passes the turn on, and lets the key be lent again. A Write that waits for Resumed may be
 // ended at any time.
-func (t *Table) End(w *Write) {
+func (t *Table) End(w *Write) { Resume(t.Leave(w)) }
+
+// Leave is End for a caller that first answers its write. It must then Resume the result.
+func (t *Table) Leave(w *Write) (next *Write) {
 	if !w.recorded {
-		return
+		return nil
 	}
 	s := t.shard(w.Hash)
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	delete(s.writes.asleep, w)
 	t.endRevokingLocked(s, w)
-	next := s.leaveLineLocked(w)
-	resume := next != nil && s.wakeLocked(next)
-	s.mu.Unlock()
-	if resume {
-		next.resume()
+	if next = s.leaveLineLocked(w); next == nil || !s.wakeLocked(next) {
+		return nil
 	}
+	return next
 }
 
 func (s *shard) recordLocked(w *Write) {
@@ -217,7 +225,7 @@ func (t *Table) Wake(w *Write) {
 	w.woken = !resume
 	s.mu.Unlock()
 	if resume {
-		w.resume()
+		Resume(w)
 	}
 }
 
@@ -269,6 +277,6 @@ func (s *shard) resumeDue(also Wait) {
 	}
 	s.mu.Unlock()
 	for _, w := range due {
-		w.resume()
+		Resume(w)
 	}
 }

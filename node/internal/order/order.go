@@ -70,7 +70,7 @@ type Cluster interface {
 	Begin(ctx context.Context, hash uint64, op Op) (tenure.Running, error)
 
 	// TryBegin is Begin for a caller that does not wait. It returns false if Begin might.
-	TryBegin(hash uint64, now time.Time) (tenure.Running, bool)
+	TryBegin(hash uint64) (tenure.Running, bool)
 
 	// IsStatic reports whether the members were set by hand. Then nobody replaces one that is dead,
 	// and their lists may differ for ever.

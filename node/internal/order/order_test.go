@@ -132,7 +132,7 @@ func (m *member) Begin(context.Context, uint64, order.Op) (_ tenure.Running, err
 	return tenure.Running{}, err
 }
 
-func (m *member) TryBegin(uint64, time.Time) (_ tenure.Running, ok bool) {
+func (m *member) TryBegin(uint64) (_ tenure.Running, ok bool) {
 	m.set(func() { ok = m.refuse == nil })
 	return tenure.Running{}, ok
 }

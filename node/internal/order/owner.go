@@ -64,7 +64,7 @@ func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
 	if !ok || c.Repeated || readsOld(c) {
 		return false
 	}
-	running, ok := g.cfg.Cluster.TryBegin(hash, r.At)
+	running, ok := g.cfg.Cluster.TryBegin(hash)
 	if !ok {
 		return false
 	}
@@ -82,21 +82,21 @@ func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
 		running.End()
 		s.finish(Item{}, err)
 	} else {
-		s.Resume()
+		flight.Resume(s.Resume())
 	}
 	return true
 }
 
 // Resume implements flight.Resumer. It makes the write, unless that has to wait.
-func (s *started) Resume() {
+func (s *started) Resume() (next *flight.Write) {
 	g, progress := s.group, flight.Expired
 	if g.cfg.Context.Err() == nil {
 		if progress = g.cfg.Loans.Advance(&s.Write); progress == flight.Waits {
-			return
+			return nil
 		}
 	}
 	err := g.settle(&s.job, progress, &s.item)
-	switch g.cfg.Store.Flights.End(&s.Write.Write); {
+	switch next = g.cfg.Store.Flights.Leave(&s.Write.Write); {
 	case err != nil:
 		s.running.End()
 		s.finish(Item{}, err)
@@ -106,6 +106,7 @@ func (s *started) Resume() {
 	case !g.cfg.Node.workers.Go(s.spread):
 		s.spread() // the node is closed, so this does not wait
 	}
+	return next
 }
 
 func (s *started) spread() {

@@ -215,10 +215,13 @@ func TestWritesThatWaitTakeNoGoroutineAndKeepTheirOrder(t *testing.T) {
 			}
 			time.Sleep(test.wait)
 			owner.store.Flights.Release("", 1)
+			var last uint64
 			for range writes {
-				if got := <-answers; got.Code != test.want {
-					t.Fatalf("%s: got %s: %s", name, got.Code, got.Text)
+				got := <-answers
+				if got.Code != test.want || got.Version < last {
+					t.Fatalf("%s: got %s %q, with the version %d after %d", name, got.Code, got.Text, got.Version, last)
 				}
+				last = got.Version
 			}
 			owner.holds(t, test.held)
 		})

@@ -76,9 +76,9 @@ var (
 //
 // A write counts itself, and then checks that it may run. An event, a new epoch and Resign first
 // make that check fail, and then read the count. So one side always sees the other.
-func (g *Group) TryBegin(serial, _ uint64, now time.Time) (Running, bool) {
+func (g *Group) TryBegin(serial uint64) (Running, bool) {
 	n := g.node
-	if n.CheckPause(now); serial == 0 || !g.opened.Load() {
+	if n.CheckPause(time.Now()); serial == 0 || !g.opened.Load() {
 		return Running{}, false
 	}
 	r := n.count(g)
@@ -93,7 +93,7 @@ func (g *Group) TryBegin(serial, _ uint64, now time.Time) (Running, bool) {
 // with a serial. It fails with ErrChanged if there is another View by then, and with ErrUnconfirmed
 // if ctx ends first.
 func (g *Group) Begin(ctx context.Context, serial, hash uint64) (Running, error) {
-	r, ok := g.TryBegin(serial, hash, time.Now())
+	r, ok := g.TryBegin(serial)
 	if ok {
 		return r, nil
 	}

@@ -94,8 +94,8 @@ func TestNoWaitOverlooksARunningWrite(t *testing.T) {
 // writeUntil writes in the view with serial 1 until that is refused. The test fails if a write runs
 // once over is true.
 func writeUntil(t *testing.T, g *tenure.Group, over *atomic.Bool) {
-	for now := time.Now(); ; {
-		r, ok := g.TryBegin(1, 0, now)
+	for {
+		r, ok := g.TryBegin(1)
 		late := ok && over.Load()
 		if r.End(); late {
 			t.Error("a write runs after the wait")
@@ -111,7 +111,7 @@ func TestNoWriteBeginsWhileTheViewChanges(t *testing.T) {
 	var asked func()
 	n, g := settledGroup(t, emptyStore{asked: &asked})
 	began := true
-	asked = func() { _, began = g.TryBegin(1, 0, time.Now()) }
+	asked = func() { _, began = g.TryBegin(1) }
 	next := viewOfTwo(2)
 	next.Others = append(next.Others, tenure.Member{ID: 3, OnRing: true})
 	if n.SetView(next); began {
