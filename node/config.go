@@ -168,8 +168,8 @@ type Config struct {
 	// members, that happens once they are back, and Gets wait for it for some seconds. A value that
 	// was replaced or removed meanwhile does not return. Leave keeps what is not restored yet, and
 	// Close drops it like a crash. A snapshot that cannot be saved or used is logged, and is no
-	// error. New fails with ErrSnapshotDirInUse if another node has the directory. If empty, nothing
-	// is on disk.
+	// error. New fails with ErrSnapshotDirInUse if another node has the directory. If empty,
+	// nothing is on disk.
 	SnapshotDir string
 
 	// SnapshotMaxAge is the age from which on a snapshot is not used. If zero, 10 minutes.

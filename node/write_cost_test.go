@@ -16,7 +16,8 @@ func TestAWriteOfAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
 		"Set": func() error { return g.Set(ctx, key, node.Value{Data: value}) },
 		"Put": func() error { _, err := g.Update(ctx, key, node.Update{Op: node.Put, Data: value}); return err },
 	} {
-		// The count includes gossip, and what the nodes do just after their start. So the least counts.
+		// The count includes gossip, and what the nodes do just after their start. So the least
+		// counts.
 		least := 1000.0
 		for try := 0; try < 20 && least > 6; try++ {
 			least = min(least, testing.AllocsPerRun(1000, func() {

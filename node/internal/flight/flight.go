@@ -268,8 +268,8 @@ func (c *Caller) awaitDropped(ctx context.Context, w wait) (Answer, error) {
 type Mode uint8
 
 const (
-	// InBatch marks a fetch that ends only when the owner has many keys, or has made a write. Others
-	// wait for it only for batchPatience, because their key may be there long before.
+	// InBatch marks a fetch that ends only when the owner has many keys, or has made a write.
+	// Others wait for it only for batchPatience, because their key may be there long before.
 	InBatch Mode = 1 << iota
 
 	// Again marks a caller that has waited for a fetch in vain. It joins no batch.

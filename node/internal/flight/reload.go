@@ -9,8 +9,9 @@ const (
 	// key ends that.
 	reloadPause = time.Second
 
-	// The results of a group take about 1/reloadsDivisor of its MaxBytes, but a shard may always have
-	// minReloadBytes. Further ones are not remembered, so their keys are loaded for each reader.
+	// The results of a group take about 1/reloadsDivisor of its MaxBytes, but a shard may always
+	// have minReloadBytes. Further ones are not remembered, so their keys are loaded for each
+	// reader.
 	reloadsDivisor = 8
 	minReloadBytes = 16 << 10
 

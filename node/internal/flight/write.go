@@ -89,8 +89,8 @@ func (w *Write) Resumed() <-chan struct{} { return w.resumed }
 // DependOn makes a Write fail with Changed unless its key has a state.
 func (w *Write) DependOn(from State) { w.from, w.conditional = from, true }
 
-// Resume goes on with a Write that was woken, and then with those that get the turn from it. It does
-// nothing for nil.
+// Resume goes on with a Write that was woken, and then with those that get the turn from it. It
+// does nothing for nil.
 func Resume(w *Write) {
 	for w != nil && w.Resumer != nil {
 		w = w.Resumer.Resume()

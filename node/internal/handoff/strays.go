@@ -85,8 +85,8 @@ func (m *Manager) clearStray(g *Group, hash uint64, key string) (left bool) {
 		g.Flights.DropIf(hash, key, func(now lru.Entry) bool { return now.Version == e.Version })
 		return false
 	case e.Kind == lru.Owned && !g.hints.has(key):
-		// It goes once no holder has a hint. New hints for those that have it would put that off for
-		// ever.
+		// It goes once no holder has a hint. New hints for those that have it would put that off
+		// for ever.
 		m.Misplaced(g, hash, strings.Clone(key))
 	default: // it is on its way; or it is only for this node's callers, and expires
 		m.ExpectStray(g.Store, hash)
