@@ -216,3 +216,36 @@ func TestAnOrderAllocatesTwice(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 }
+
+// refuser answers an Order when that is cancelled.
+type refuser struct{ transport.Replier }
+
+func (r refuser) Cancel() { r.Reply(transport.Response{Code: transport.Unavailable}) }
+
+func TestAnOpenOrderIsCancelled(t *testing.T) {
+	for _, by := range []string{"its sender", "the end of its connection", "the end of the server"} {
+		t.Run(by, func(t *testing.T) {
+			started := make(chan struct{})
+			s := transport.NewServer(transport.ServerConfig{Handler: startingWith(func(_ *transport.Request, reply transport.Replier) bool {
+				reply.OnCancel(refuser{reply})
+				close(started)
+				return true
+			})})
+			addr := start(t, s)
+			if by == "its sender" {
+				ctx, cancel := context.WithCancel(within(t))
+				go func() { <-started; cancel() }()
+				connect(t, transport.ClientConfig{Addr: addr}).Do(ctx, orderOf("k"))
+			} else {
+				conn, _ := framed(t, addr)
+				conn.Write(appendOrder(nil, 1, "k"))
+				if <-started; by == "the end of the server" {
+					s.Close()
+				} else {
+					conn.Close()
+				}
+			}
+			awaitNoRequests(t, s)
+		})
+	}
+}

@@ -105,6 +105,9 @@ type (
 	// Replier answers one Order of an OrderHandler.
 	Replier = wire.Replier
 
+	// Canceler is the Handler's side of an Order that has not been answered: see [Replier].
+	Canceler = wire.Canceler
+
 	// QuickHandler is a Handler that mostly answers some Orders of members without waiting.
 	//
 	// Deprecated: A Server ignores it. Use OrderHandler.

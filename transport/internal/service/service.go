@@ -76,12 +76,11 @@ func (s *Service) Serve(ctx context.Context, r wire.Request) (resp wire.Response
 	return resp
 }
 
-// StartOrder calls the OrderHandler, and turns a panic into an error reply. reply must ignore a
-// second Reply, because the Handler may have made or arranged one before its panic.
+// StartOrder calls the OrderHandler, and turns a panic into an error reply.
 func (s *Service) StartOrder(r *wire.Request, reply wire.Replier) (started bool) {
 	defer func() {
 		if cause := recover(); cause != nil {
-			reply.Reply(*s.LogPanic(cause))
+			reply.Panicked(cause)
 			started = true
 		}
 	}()

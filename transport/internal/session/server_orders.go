@@ -1,6 +1,8 @@
 package session
 
 import (
+	"maps"
+	"slices"
 	"sync/atomic"
 
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
@@ -10,17 +12,18 @@ import (
 // Most writes between members wait for nothing, and waking a goroutine for them costs as much as
 // making them. So the session's reader starts them itself: see wire.OrderHandler.
 
-// openOrder is a member's Order that has not been answered yet. It counts as a running request, but
-// cannot be cancelled: an Order expires by itself.
+// openOrder is a member's Order that has not been answered yet. It counts as a running request.
 type openOrder struct {
 	request wire.Request
 	change  wire.Change
 	session *serverSession
 	id      uint64
-	bytes   int // of its memory
+	bytes   int           // of its memory
+	handler wire.Canceler // or nil
 
 	flushes atomic.Bool // no further frame has arrived, or the reader has gone on: Reply must flush
 	ended   atomic.Bool // StartOrder may panic before or after it has caused a Reply
+	listed  atomic.Bool // it may be in session.orders
 }
 
 // startOrder offers an Order to the Handler. If it returns false, the Order takes the usual way,
@@ -46,14 +49,57 @@ func (s *serverSession) startOrder(in *wire.RequestFrame) bool {
 		return false
 	}
 	o.flushes.Store(true)
-	s.flushed = isLast && o.ended.Load()
+	ended := o.ended.Load()
+	if !ended && o.handler != nil {
+		o.list()
+	}
+	s.flushed = isLast && ended
 	return true
 }
+
+// list lets the client cancel an Order. Reply sets ended before it reads listed, so one of the two
+// keeps an answered Order out of the list.
+func (o *openOrder) list() {
+	s := o.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if o.listed.Store(true); !o.ended.Load() {
+		s.orders[o.id] = o
+	}
+}
+
+func (o *openOrder) unlist() {
+	s := o.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.orders[o.id] == o {
+		delete(s.orders, o.id)
+	}
+}
+
+// cancelOrders cancels the open Orders of a session whose reader has ended.
+func (s *serverSession) cancelOrders() {
+	s.mu.Lock()
+	open := slices.Collect(maps.Values(s.orders))
+	s.mu.Unlock()
+	for _, o := range open {
+		o.handler.Cancel()
+	}
+}
+
+// OnCancel implements wire.Replier.
+func (o *openOrder) OnCancel(c wire.Canceler) { o.handler = c }
+
+// Panicked implements wire.Replier.
+func (o *openOrder) Panicked(cause any) { o.Reply(*o.session.server.LogPanic(cause)) }
 
 // Reply implements wire.Replier.
 func (o *openOrder) Reply(resp wire.Response) {
 	if o.ended.Swap(true) {
 		return
+	}
+	if o.listed.Load() {
+		o.unlist()
 	}
 	s := o.session
 	s.answering.Add(1) // so that the session is not idle until the reply is queued

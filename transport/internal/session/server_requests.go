@@ -148,8 +148,11 @@ func (s *serverSession) unregister(ctx context.Context, id uint64) bool {
 // for large frames, it is dropped.
 func (s *serverSession) cancel(id uint64) {
 	s.mu.Lock()
-	r := s.running[id]
+	r, order := s.running[id], s.orders[id]
 	s.mu.Unlock()
+	if order != nil {
+		order.handler.Cancel()
+	}
 	if !s.unregister(r.ctx, id) {
 		s.large.drop(id)
 	}

@@ -70,6 +70,7 @@ type serverSession struct {
 
 	mu          sync.Mutex                // guards the fields below
 	running     map[uint64]runningRequest // calls of Handler.Serve, by request id
+	orders      map[uint64]*openOrder     // those that wait and can be cancelled, by request id
 	lastRequest time.Time                 // when one last arrived, to the second
 }
 
@@ -84,7 +85,7 @@ func newServerSession(c *upgradedConn) *serverSession {
 		server: c.server, id: c.handshake.Session, conn: c.conn, in: c.in, polling: c.polling,
 		authenticated: make(chan struct{}), access: access{local: c.server.Verifier.Admits(c.sender), clientsOnly: c.clientsOnly, sender: c.sender},
 		out:    newPausedCoalescer(c.conn, sendTimeout),
-		groups: map[string]string{}, running: map[uint64]runningRequest{}, lastRequest: time.Now(),
+		groups: map[string]string{}, running: map[uint64]runningRequest{}, orders: map[uint64]*openOrder{}, lastRequest: time.Now(),
 	}
 	s.receivedAt = s.lastRequest
 	s.ctx, s.end = context.WithCancel(c.server.ctx)
@@ -106,6 +107,7 @@ func (s *serverSession) run(key []byte, member bool, first *wire.Frame) {
 		open = s.readNext()
 	}
 	s.close()
+	s.cancelOrders()
 	s.work.Wait()
 }
 

@@ -59,6 +59,20 @@ type Replier interface {
 	// Reply sends resp, or drops it if the connection has ended. It never blocks. resp.Value must
 	// not change afterwards.
 	Reply(resp Response)
+
+	// Panicked logs a panic that the Handler has recovered, and replies with Internal unless the
+	// Order is answered already.
+	Panicked(cause any)
+
+	// OnCancel has c called if the sender cancels the Order, or its connection ends. Only
+	// StartOrder may call OnCancel.
+	OnCancel(c Canceler)
+}
+
+// Canceler is the Handler's side of an Order that has not been answered.
+type Canceler interface {
+	// Cancel waits for nothing but mutexes. It may come during or after the Reply.
+	Cancel()
 }
 
 // QuickHandler is a Handler that mostly answers some Orders of members without waiting.
