@@ -2,6 +2,7 @@ package flight
 
 import (
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -46,7 +47,7 @@ type Progress uint8
 const (
 	Done    Progress = iota // the action was taken
 	Changed                 // it was not, because the key has another State than was read
-	Expired                 // it was not, because its time is up
+	Expired                 // it was not, because its time is up, it was cancelled, or the group is closed
 	Lent                    // the caller must revoke the copies at Write.Borrowers, and call Advance again
 	Waits                   // the caller must leave the Write alone until it is resumed
 )
@@ -76,11 +77,11 @@ type Write struct {
 	from        State
 	conditional bool          // the key must still have the state from
 	recorded    bool          // its shard knows it
-	inLine      bool          // it is in writes.lines
 	revoked     bool          // no member serves a copy any more
 	resumed     chan struct{} // made by the first wait without a Resumer
 
-	woken bool // Wake has come since the last Sleep; the shard's lock guards it
+	woken     bool // Wake has come since the last Sleep; the shard's lock guards it
+	cancelled atomic.Bool
 }
 
 // Resumed returns a channel that receives a value when a Write without a Resumer may go on.
@@ -117,7 +118,7 @@ func (t *Table) Advance(w *Write) Progress {
 	w.revoked = w.Borrowers != nil
 	line := s.writes.lines[w.Key]
 	switch {
-	case w.hasExpired():
+	case w.HasExpired():
 		return Expired
 	case !w.OutOfTurn && len(line) > 0 && line[0] != w:
 		return s.sleepLocked(w, ForTurn, time.Time{})
@@ -137,10 +138,21 @@ func (t *Table) Advance(w *Write) Progress {
 	return t.applyLocked(s, w)
 }
 
-func (w *Write) hasExpired() bool { return !w.Expires.IsZero() && time.Until(w.Expires) <= 0 }
+// HasExpired reports whether the time of a Write is up, or it was cancelled.
+func (w *Write) HasExpired() bool {
+	return w.cancelled.Load() || !w.Expires.IsZero() && time.Until(w.Expires) <= 0
+}
+
+// Cancel makes a Write expire now. The Write may have ended.
+func (t *Table) Cancel(w *Write) {
+	w.cancelled.Store(true)
+	t.Wake(w)
+}
 
 func (t *Table) applyLocked(s *shard, w *Write) Progress {
 	switch {
+	case t.cfg.Storing.Err() != nil:
+		return Expired
 	case w.conditional && t.stateLocked(s, w.Hash, w.Key) != w.from:
 		return Changed
 	case w.Action == Check:
@@ -158,7 +170,7 @@ func (t *Table) applyLocked(s *shard, w *Write) Progress {
 }
 
 // End passes the turn on, and lets the key be lent again. A Write that waits for Resumed may be
-// ended at any time.
+// ended at any time. A second call does nothing.
 func (t *Table) End(w *Write) { Resume(t.Leave(w)) }
 
 // Leave is End for a caller that first answers its write. It must then Resume the result.
@@ -169,6 +181,7 @@ func (t *Table) Leave(w *Write) (next *Write) {
 	s := t.shard(w.Hash)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	w.recorded = false
 	delete(s.writes.asleep, w)
 	t.endRevokingLocked(s, w)
 	if next = s.leaveLineLocked(w); next == nil || !s.wakeLocked(next) {
@@ -181,9 +194,10 @@ func (s *shard) recordLocked(w *Write) {
 	if s.writes.lines == nil {
 		s.writes.lines, s.writes.asleep = make(map[string][]*Write), make(map[*Write]time.Time)
 	}
-	if w.recorded = true; !w.inLine && !w.OutOfTurn {
-		s.writes.lines[w.Key], w.inLine = append(s.writes.lines[w.Key], w), true
+	if !w.recorded && !w.OutOfTurn {
+		s.writes.lines[w.Key] = append(s.writes.lines[w.Key], w)
 	}
+	w.recorded = true
 }
 
 // leaveLineLocked returns the write that gets the turn, if w has had it.
@@ -208,7 +222,7 @@ func (t *Table) Sleep(w *Write, most time.Duration) Progress {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch w.WaitedFor = ForBorrowers; {
-	case w.hasExpired():
+	case w.HasExpired():
 		return Expired
 	case w.woken:
 		w.woken = false

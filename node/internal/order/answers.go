@@ -104,6 +104,9 @@ func (a *answers) allow(bytes int64) {
 	}
 }
 
+// panicked is the answer to a request that has caused a panic.
+var panicked = transport.Response{Code: transport.Internal, Text: "internal error"}
+
 // unknown is the answer if the first one is no longer known, or not yet.
 func unknown(err error) transport.Response {
 	return transport.Response{Code: transport.Unreachable, Text: err.Error()}
@@ -128,7 +131,7 @@ func (a *answers) once(ctx context.Context, id request, stamp uint64, repeated b
 			return unknown(ctx.Err())
 		}
 	}
-	resp := transport.Response{Code: transport.Internal, Text: "internal error"} // if serve panics
+	resp := panicked // unless serve returns
 	defer func() { a.end(id, first, resp) }()
 	resp = serve()
 	return resp

@@ -31,6 +31,8 @@ type member struct {
 	name  string
 	store order.Store
 
+	mustTell func() bool // nil: always
+
 	mu     sync.Mutex // guards following
 	owner  *member    // of all keys
 	link   link       // to the owner
@@ -77,7 +79,7 @@ func newMember(t *testing.T, name string) *member {
 	m.Init(order.Config{
 		Name: "users", Context: t.Context(), Tasks: new(task.Group), Node: node, Store: &m.store, Cluster: m,
 		Newest: func(_ context.Context, _ uint64, key string) (order.Item, bool) { return m.item(key) },
-		Tell:   m.tellOthers, MustTell: func(uint64) bool { return true },
+		Tell:   m.tellOthers, MustTell: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
 		Copies: m, Loans: loans, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
 		WriteAtOld: func(context.Context, order.Member, string, *transport.Change) (order.Item, error) {
 			m.set(func() { m.atOld++ })
@@ -125,7 +127,11 @@ func (m *member) Return(order.Member, uint64, *transport.Request) order.Borrow {
 	}
 }
 
-func (*member) LendValue(*transport.Request, uint64, string, *transport.Response) {}
+func (m *member) LendValue(r *transport.Request, _ uint64, _ string, _ *transport.Response) {
+	if string(r.Change.Data) == "panics in its reply" && !r.Change.Repeated {
+		panic("a bug")
+	}
+}
 
 func (m *member) Begin(context.Context, uint64, order.Op) (_ tenure.Running, err error) {
 	m.set(func() { err = m.refuse })
@@ -141,6 +147,8 @@ func (m *member) TryBegin(uint64) (_ tenure.Running, ok bool) {
 type replies chan transport.Response
 
 func (c replies) Reply(resp transport.Response) { c <- resp }
+func (c replies) Panicked(any)                  { c <- transport.Response{Code: transport.Internal} }
+func (replies) OnCancel(transport.Canceler)     {}
 
 // serve answers a request as package transport has it answered.
 func (m *member) serve(r *transport.Request) transport.Response {

@@ -30,6 +30,12 @@ func (j *job) set(hash uint64, r *transport.Request, expires time.Time) {
 	j.Writer = lend.Request{From: lend.ID(r.Sender), Sent: r.Sent}
 }
 
+// end ends what Cluster.Begin has begun. A second call does nothing.
+func (j *job) end() {
+	j.running.End()
+	j.running = tenure.Running{}
+}
+
 var (
 	errExpired   = &Refusal{Expired, "the request has expired"}
 	errNoWrite   = &Refusal{transport.Unsupported, "no such operation"}
@@ -52,7 +58,7 @@ type started struct {
 	order   *transport.Request
 	replier transport.Replier
 	item    Item
-	answer  *answer
+	answer  *answer // nil once it is complete
 	reply   transport.Response
 }
 
@@ -75,11 +81,12 @@ func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
 		return false
 	}
 	s := &started{group: g, order: r, replier: replier, answer: first}
+	defer s.endAfterPanic()
+	replier.OnCancel(s)
 	s.set(hash, r, expires)
 	s.running, s.Resumer = running, s
 	s.item, _ = decide(c, Item{}, false)
 	if err := g.prepare(&s.job, &s.item); err != nil {
-		running.End()
 		s.finish(Item{}, err)
 	} else {
 		flight.Resume(s.Resume())
@@ -89,19 +96,17 @@ func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
 
 // Resume implements flight.Resumer. It makes the write, unless that has to wait.
 func (s *started) Resume() (next *flight.Write) {
-	g, progress := s.group, flight.Expired
-	if g.cfg.Context.Err() == nil {
-		if progress = g.cfg.Loans.Advance(&s.Write); progress == flight.Waits {
-			return nil
-		}
+	defer s.endAfterPanic()
+	g := s.group
+	progress := g.cfg.Loans.Advance(&s.Write)
+	if progress == flight.Waits {
+		return nil
 	}
 	err := g.settle(&s.job, progress, &s.item)
 	switch next = g.cfg.Store.Flights.Leave(&s.Write.Write); {
 	case err != nil:
-		s.running.End()
 		s.finish(Item{}, err)
 	case !g.cfg.MustTell(s.Hash):
-		s.running.End()
 		s.finish(s.item, nil)
 	case !g.cfg.Node.workers.Go(s.spread):
 		s.spread() // the node is closed, so this does not wait
@@ -109,18 +114,37 @@ func (s *started) Resume() (next *flight.Write) {
 	return next
 }
 
+// Cancel implements transport.Canceler.
+func (s *started) Cancel() { s.group.cfg.Store.Flights.Cancel(&s.Write.Write) }
+
 func (s *started) spread() {
-	writer, cancel := deadline.With(s.group.cfg.Context, s.Expires)
-	defer cancel()
-	s.finish(s.group.spread(writer, &s.job, s.item))
+	defer s.endAfterPanic()
+	s.finish(s.group.spread(s.group.cfg.Context, &s.job, s.item))
 }
 
 func (s *started) finish(item Item, err error) {
-	g := s.group
 	s.reply = Reply(s.change, item, err)
-	g.cfg.Node.orders.end(request{s.change.ID, s.Hash}, s.answer, s.reply)
-	g.complete(s.order, s.Hash, &s.reply)
+	s.endWith(s.reply)
+	s.group.complete(s.order, s.Hash, &s.reply)
 	s.replier.Reply(s.reply)
+}
+
+// endWith ends the job, and keeps its answer for a repetition. A second call does nothing.
+func (s *started) endWith(resp transport.Response) {
+	if s.end(); s.answer != nil {
+		s.group.cfg.Node.orders.end(request{s.change.ID, s.Hash}, s.answer, resp)
+		s.answer = nil
+	}
+}
+
+// endAfterPanic is deferred by each step. The goroutine of a step may be that of a timer or of
+// another write, and the writes behind this one must get their turn.
+func (s *started) endAfterPanic() {
+	if cause := recover(); cause != nil {
+		s.endWith(panicked)
+		s.replier.Panicked(cause)
+		s.group.cfg.Store.Flights.End(&s.Write.Write)
+	}
 }
 
 // complete adds to an answer what differs each time that it is sent.
@@ -196,7 +220,7 @@ func (g *Group) order(ctx, waiting context.Context, j *job) (item Item, err erro
 func (g *Group) applyAndSpread(ctx context.Context, j *job) (Item, error) {
 	item, refused := g.applyInTurn(ctx, j)
 	if item.Version == 0 {
-		j.running.End()
+		j.end()
 		return Item{}, refused
 	}
 	item, err := g.spreadWithin(ctx, j, item)
@@ -268,22 +292,10 @@ func (g *Group) apply(ctx context.Context, j *job, item *Item, writes bool) erro
 			return err
 		}
 	}
-	for {
-		switch {
-		case j.remote && isOver(ctx):
-			return errExpired
-		case g.cfg.Context.Err() != nil:
-			return errClosed
-		}
-		if progress := g.cfg.Loans.Advance(&j.Write); progress != flight.Waits {
-			return g.settle(j, progress, item)
-		}
-		select {
-		case <-j.Resumed():
-		case <-ctx.Done():
-			return errExpiredAfter[j.WaitedFor]
-		}
+	if j.remote && isOver(ctx) {
+		return errExpired
 	}
+	return g.settle(j, g.cfg.Loans.Await(ctx, &j.Write), item)
 }
 
 // prepare tells a job what the store keeps of an item.

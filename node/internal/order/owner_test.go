@@ -227,3 +227,92 @@ func TestWritesThatWaitTakeNoGoroutineAndKeepTheirOrder(t *testing.T) {
 		})
 	}
 }
+
+// open is a Set that was started.
+type open struct {
+	replies
+	transport.Canceler
+	request *transport.Request
+}
+
+func (o *open) OnCancel(c transport.Canceler) { o.Canceler = c }
+
+func (m *member) start(t *testing.T, value string) *open {
+	t.Helper()
+	c := set(value)
+	clock := m.Serve(t.Context(), &transport.Request{Change: &transport.Change{Op: uint8(order.AskClock)}}).Clock
+	c.ID, c.Expires = order.NewID(), clock+uint64(time.Minute)
+	o := &open{replies: make(replies, 1), request: &transport.Request{Key: key, Change: &c, At: time.Now()}}
+	if !m.Start(o.request, o) {
+		t.Fatal("the write needs Serve")
+	}
+	return o
+}
+
+func TestAWriteThatWaitsEndsWhenItIsCancelled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owner, began := newMember(t, "owner"), time.Now()
+		owner.store.Flights.Hold("", 1)
+		held, kept, inLine := owner.start(t, "held"), owner.start(t, "kept"), owner.start(t, "in line")
+		for _, o := range []*open{inLine, held} {
+			o.Cancel()
+			if got := <-o.replies; got.Code != order.NotNow || time.Since(began) > 0 {
+				t.Errorf("%s: %s after %v", o.request.Change.Data, got.Code, time.Since(began))
+			}
+		}
+		owner.store.Flights.Release("", 1)
+		<-kept.replies
+		kept.Cancel() // too late
+		owner.holds(t, "kept")
+	})
+}
+
+func TestTheVersionOfACancelledWriteIsNotRaised(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owner, ahead := newMember(t, "owner"), uint64(time.Now().Add(time.Minute).UnixNano())
+		owner.tell = func(transport.Request) uint64 {
+			time.Sleep(time.Second)
+			owner.store.Clock.Observe(ahead)
+			return ahead
+		}
+		o := owner.start(t, "v")
+		o.Cancel()
+		if got := <-o.replies; got.Code != transport.Unreachable || got.Version > ahead {
+			t.Errorf("got %+v", got)
+		}
+	})
+}
+
+func TestAPanicInAResumedWriteEndsOnlyThatWrite(t *testing.T) {
+	for value, kept := range map[string]transport.Code{
+		"panics when it is resumed": transport.Internal,
+		"panics when it is told":    transport.Internal,
+		"panics in its reply":       transport.OK,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			owner := newMember(t, "owner")
+			owner.mustTell = func() bool {
+				if item, _ := owner.item(key); string(item.Data) == "panics when it is resumed" {
+					panic("a bug")
+				}
+				return true
+			}
+			owner.tell = func(r transport.Request) uint64 {
+				if string(r.Value) == "panics when it is told" {
+					panic("a bug")
+				}
+				return r.Version
+			}
+			owner.store.Flights.Hold("", 1) // its end resumes the writes on the goroutine of a timer
+			first, next := owner.start(t, value), owner.start(t, "next")
+			if a, b := <-first.replies, <-next.replies; a.Code != transport.Internal || b.Code != transport.OK {
+				t.Errorf("%s: %s, and %s for the next write", value, a.Code, b.Code)
+			}
+			first.request.Change.Repeated = true
+			if got := owner.Serve(t.Context(), first.request); got.Code != kept {
+				t.Errorf("%s: a repetition gets %s, want %s", value, got.Code, kept)
+			}
+			owner.holds(t, "next")
+		})
+	}
+}

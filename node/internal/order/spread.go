@@ -17,7 +17,7 @@ var errNewer = errors.New("a member knows a newer version of the key")
 func (g *Group) spreadWithin(ctx context.Context, j *job, item Item) (Item, error) {
 	switch {
 	case !g.cfg.MustTell(j.Hash):
-		j.running.End()
+		j.end()
 		return item, nil
 	case j.remote: // the answer is kept for a request that repeats this one
 		return g.spread(ctx, j, item)
@@ -44,15 +44,15 @@ func (g *Group) spreadWithin(ctx context.Context, j *job, item Item) (Item, erro
 	}
 }
 
-// spread tells the other members of a write that was applied here. writer ends when the writer may
-// have given up.
+// spread tells the other members of a write that was applied here. The writer may have given up once
+// writer has ended, or the job has expired.
 //
 // If a clock is ahead, a member may have loaded the key with a higher version than the write's.
 // Others may have fetched that value since, and taken it for newer. Then spread raises the version
 // of the item, and tells all again. It does not if the key was written since, because that write
 // does the same.
 func (g *Group) spread(writer context.Context, j *job, item Item) (Item, error) {
-	defer j.running.End()
+	defer j.end()
 	ctx, cancel := context.WithTimeout(g.cfg.Context, TellTimeout)
 	defer cancel()
 	for {
@@ -85,7 +85,7 @@ func (g *Group) raise(ctx, writer context.Context, j *job, item Item) (raised It
 			return Item{}, true
 		}
 		again.DependOn(state)
-		if err := g.apply(ctx, again, &raised, !isOver(writer)); !errors.Is(err, errChanged) {
+		if err := g.apply(ctx, again, &raised, !isOver(writer) && !j.HasExpired()); !errors.Is(err, errChanged) {
 			return raised, false
 		}
 	}
