@@ -200,6 +200,7 @@ func TestWritesThatWaitTakeNoGoroutineAndKeepTheirOrder(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			const writes = 100
 			owner, answers := newMember(t, "owner"), make(replies, writes)
+			owner.mustTell = func() bool { return false } // else workers answer, in any order
 			clock := owner.Serve(t.Context(), &transport.Request{Change: &transport.Change{Op: uint8(order.AskClock)}}).Clock
 			owner.store.Flights.Hold("", 1)
 			goroutines := runtime.NumGoroutine()
