@@ -50,14 +50,8 @@ func (g *Group) loadFirstLacking(o *Object, keys []string) (found bool, err erro
 		return false, nil
 	}
 	_, c, _ := parseKey(lacking[0])
-	_, err = o.bytesAt(c.offset, 0)
+	_, err = o.await(c.offset, 0)
 	return true, err
-}
-
-func (o *Object) currentRecord() *record {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.record
 }
 
 // behindFirstChunk returns the next bytes from the position of Read on, without those that

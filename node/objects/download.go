@@ -1,7 +1,6 @@
 package objects
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,7 +16,8 @@ import (
 // part that is got for the request.
 type download struct {
 	*node.Download
-	key string
+	key   string
+	ended sync.Once
 
 	mu        sync.Mutex    // guards following
 	forwarded forward       // empty as long as the origin was not asked
@@ -116,12 +116,12 @@ func (d *download) status(o *Object) (status string, age time.Duration) {
 	return status, o.age
 }
 
-// end counts the download, which has ended with err.
+// end counts the download, which has ended with err. Only the first call counts.
 func (d *download) end(err error) {
 	if !isFailure(err) {
 		err = nil
 	}
-	d.End(err)
+	d.ended.Do(func() { d.End(err) })
 }
 
 // isFailure reports whether an operator should know of err. A missing object is no failure, and
@@ -130,61 +130,26 @@ func isFailure(err error) bool {
 	return err != nil && !errors.Is(err, node.ErrNotFound) && !errors.Is(err, context.Canceled)
 }
 
-// openCounted opens an object. Unless ctx has a download, the Object is one until it is closed.
-func (g *Group) openCounted(ctx context.Context, key string) (*Object, error) {
-	if ctx = cmp.Or(ctx, context.Background()); ctx.Value(downloadKey{g}) != nil {
-		return open(ctx, g.getPart, key)
-	}
-	ctx, d := g.beginDownload(ctx, key)
-	o, err := open(ctx, g.getPart, key)
-	if err != nil {
-		d.end(err)
-		return nil, err
-	}
-	o.tally = &tally{download: d}
-	return o, nil
-}
-
-// tally counts the reads of an Object that a program has opened. A nil tally counts nothing.
-type tally struct {
-	download *download
-	ended    sync.Once // by the first failure, or by Close
-}
-
-// read counts a read that has returned n and err.
-func (t *tally) read(n int, err error) {
-	if t == nil {
+// countRead counts a read of an Object that has returned n and err. The first failure ends the
+// download. d may be nil.
+func (d *download) countRead(n int, err error) {
+	if d == nil {
 		return
 	}
-	if t.download.Sent(n); isFailure(err) && !errors.Is(err, fs.ErrClosed) {
-		t.end(err)
+	if d.Sent(n); isFailure(err) && !errors.Is(err, fs.ErrClosed) {
+		d.end(err)
 	}
 }
 
-func (t *tally) end(err error) {
-	if t != nil {
-		t.ended.Do(func() { t.download.end(err) })
-	}
+// countingWriter counts what is written as read.
+type countingWriter struct {
+	to       io.Writer
+	download *download // or nil
+	err      error     // of the last Write
 }
 
-// writeTo implements Object.WriteTo. An error of w is no failure of the download.
-func (t *tally) writeTo(w io.Writer, o *Object) (int64, error) {
-	to := &talliedWriter{to: w, tally: t}
-	n, err := o.writeNext(to, o.info.Size)
-	if to.err == nil {
-		t.read(0, err)
-	}
-	return n, err
-}
-
-type talliedWriter struct {
-	to    io.Writer
-	tally *tally
-	err   error // of the last Write
-}
-
-func (w *talliedWriter) Write(b []byte) (n int, _ error) {
+func (w *countingWriter) Write(b []byte) (n int, _ error) {
 	n, w.err = w.to.Write(b)
-	w.tally.read(n, nil)
+	w.download.countRead(n, nil)
 	return n, w.err
 }

@@ -144,7 +144,7 @@ func (g *Group) serveHTTP(w http.ResponseWriter, r *http.Request, key string) er
 		open = g.openConfirmed
 	}
 	err := use(g.hintFor(ctx, r), open, key, func(o *Object) error {
-		o.limitMemory()
+		o.limit = new(memoryLimit) // before the first read, so that all chunks count
 		reply := &objectReply{to: w, group: g, request: r, object: o, download: d, header: o.header()}
 		if o.info.Size == 0 {
 			r.Header.Del("Range") // for the last bytes, net/http would answer with the range "0--1"

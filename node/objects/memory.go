@@ -3,8 +3,6 @@ package objects
 import (
 	"io"
 	"time"
-
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 const (
@@ -25,17 +23,6 @@ type memoryLimit struct {
 	// The Object's lock guards these.
 	usedAt time.Time   // when a chunk last arrived or was read
 	check  *time.Timer // calls giveBack; nil before the first chunk
-}
-
-// limitMemory makes the Object's chunks count. It must be called before the first read.
-func (o *Object) limitMemory() { o.limit = new(memoryLimit) }
-
-// newMemory returns the memory for a chunk, or nil if that does not count.
-func (o *Object) newMemory(c chunk) *transport.ChunkMemory {
-	if o.limit == nil {
-		return nil
-	}
-	return transport.NewChunkMemory(o.ctx, c.key(o.key), c.length)
 }
 
 // watch is called when a chunk that counts has arrived.

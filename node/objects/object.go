@@ -30,8 +30,8 @@ type Object struct {
 	get  getter
 	info Info
 
-	tally *tally       // nil unless Group.Open has begun a download
-	limit *memoryLimit // nil unless the Object is read for a request in HTTP
+	download *download    // nil unless Group.Open has begun a download
+	limit    *memoryLimit // nil unless the Object is read for a request in HTTP
 
 	ttl, age time.Duration // of the Info; both are 0 if it does not expire
 
@@ -91,7 +91,9 @@ func (o *Object) Close() error {
 	o.dropLocked(everyFetch)
 	o.mu.Unlock()
 	o.running.Wait()
-	o.tally.end(nil)
+	if o.download != nil {
+		o.download.end(nil)
+	}
 	return nil
 }
 
@@ -130,25 +132,36 @@ func (o *Object) ReadAt(p []byte, offset int64) (n int, err error) {
 		return 0, fmt.Errorf("objects: read at %d: %w", offset, fs.ErrInvalid)
 	}
 	want := o.within(offset, int64(len(p)))
-	err = o.each(want, o.horizon(want), func(data []byte) error {
-		n += copy(p[n:], data)
-		return nil
-	})
-	if o.tally.read(n, err); err == nil && n < len(p) {
+	horizon := o.horizon(want)
+	for err = context.Cause(o.ctx); err == nil && offset < want.to; {
+		var f *fetch
+		if f, err = o.await(offset, horizon); err == nil {
+			n += copy(p[n:], f.data[offset-f.offset:])
+			offset = f.offset + int64(len(f.data))
+		}
+	}
+	if o.download.countRead(n, err); err == nil && n < len(p) {
 		err = io.EOF
 	}
 	return n, err
 }
 
 // WriteTo implements io.WriterTo. It copies no chunk.
-func (o *Object) WriteTo(w io.Writer) (int64, error) { return o.tally.writeTo(w, o) }
+func (o *Object) WriteTo(w io.Writer) (int64, error) {
+	to := &countingWriter{to: w, download: o.download}
+	n, err := o.writeNext(to, o.info.Size)
+	if to.err == nil { // an error of w is no failure of the download
+		o.download.countRead(0, err)
+	}
+	return n, err
+}
 
 // writeNext writes up to length bytes from the position of Read on. It gets no chunk behind them.
 func (o *Object) writeNext(w io.Writer, length int64) (written int64, err error) {
 	want := o.within(o.advance(0), length)
 	// If the first chunk cannot be had, a reply must not have begun with the head.
-	if behindHead := max(want.from, o.headBytes()); behindHead < want.to {
-		if _, err := o.bytesAt(behindHead, want.to); err != nil {
+	if behindHead := max(want.from, int64(len(o.currentRecord().head))); behindHead < want.to {
+		if _, err := o.await(behindHead, want.to); err != nil {
 			return 0, err
 		}
 	}
@@ -161,10 +174,10 @@ func (o *Object) writeNext(w io.Writer, length int64) (written int64, err error)
 	return written, err
 }
 
-func (o *Object) headBytes() int64 {
+func (o *Object) currentRecord() *record {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return int64(len(o.record.head))
+	return o.record
 }
 
 // within returns those of some bytes that the object has.
@@ -187,32 +200,8 @@ func (o *Object) horizon(read span) int64 {
 	return o.info.Size
 }
 
-// each calls use with the bytes of a span, in order.
-func (o *Object) each(s span, horizon int64, use func([]byte) error) error {
-	for err := context.Cause(o.ctx); ; {
-		if err != nil || s.from == s.to {
-			return err
-		}
-		var data []byte
-		if data, err = o.bytesAt(s.from, horizon); err == nil {
-			data = data[:min(int64(len(data)), s.to-s.from)]
-			s.from += int64(len(data))
-			err = use(data)
-		}
-	}
-}
-
 // maxRenewals is how often a reader turns to a newer Info for one chunk.
 const maxRenewals = 2
-
-// bytesAt returns the bytes from an offset to the end of their chunk.
-func (o *Object) bytesAt(offset, horizon int64) ([]byte, error) {
-	f, err := o.await(offset, horizon)
-	if err != nil {
-		return nil, err
-	}
-	return f.data[offset-f.offset:], nil
-}
 
 // await returns the fetch that has an offset, once it has succeeded.
 func (o *Object) await(offset, horizon int64) (*fetch, error) {
@@ -221,15 +210,15 @@ func (o *Object) await(offset, horizon int64) (*fetch, error) {
 		if <-f.done; f.err == nil {
 			return f, nil
 		}
-		if err := o.recover(f); err != nil || renewals == maxRenewals {
+		if err := o.renew(f); err != nil || renewals == maxRenewals {
 			return nil, cmp.Or(context.Cause(o.ctx), err, f.err)
 		}
 	}
 }
 
-// recover looks at the current Info after a fetch has failed. It returns nil if the same content
+// renew looks at the current Info after a fetch has failed. It returns nil if the same content
 // has other chunks now, as after a delivered one was lost.
-func (o *Object) recover(failed *fetch) error {
+func (o *Object) renew(failed *fetch) error {
 	var current *record
 	v, err := o.get(o.ctx, infoKey(o.key))
 	if err == nil {
@@ -309,7 +298,10 @@ func (o *Object) startLocked(c chunk, isAhead bool) *fetch {
 	if i := slices.IndexFunc(o.window, func(f *fetch) bool { return f.chunk == c }); i >= 0 {
 		return o.window[i]
 	}
-	memory := o.newMemory(c)
+	var memory *transport.ChunkMemory
+	if o.limit != nil {
+		memory = transport.NewChunkMemory(o.ctx, c.key(o.key), c.length)
+	}
 	if isAhead && !memory.TryReserve() {
 		return nil
 	}

@@ -30,6 +30,8 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // Info describes one version of an object.
@@ -132,7 +134,7 @@ func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 	g.times.Store(new(cfg.Times()))
 	g.query.Store(&cfg.Query)
 	parts := cfg.GroupConfig
-	parts.Load, parts.Gateway, parts.TTL = g.loadIfKept, g.gateway(), 0
+	parts.Load, parts.Gateway, parts.TTL = g.load, g.gateway(), 0
 	parts.MaxKeyBytes = min(cfg.MaxKeyBytes+maxSuffix, node.MaxMaxKeyBytes)
 	parts.MaxValueBytes = MaxChunkBytes
 	parts.Errors = append(slices.Clone(cfg.Errors), ErrChanged, ErrDoesNotFit)
@@ -170,7 +172,17 @@ func (g *Group) Open(ctx context.Context, key string) (*Object, error) {
 	if err := g.checkKey(key); err != nil {
 		return nil, err
 	}
-	return g.openCounted(ctx, key)
+	if ctx = cmp.Or(ctx, context.Background()); ctx.Value(downloadKey{g}) != nil {
+		return open(ctx, g.getPart, key)
+	}
+	ctx, d := g.beginDownload(ctx, key) // the Object is a download until it is closed
+	o, err := open(ctx, g.getPart, key)
+	if err != nil {
+		d.end(err)
+		return nil, err
+	}
+	o.download = d
+	return o, nil
 }
 
 // overloadPause is the time before a part is asked for again that a member had no room for.
@@ -187,10 +199,7 @@ func (g *Group) getPart(ctx context.Context, key string) (node.Value, error) {
 			return v, fmt.Errorf("%w: %w", node.ErrTooLarge, ErrDoesNotFit)
 		case !errors.Is(err, node.ErrOverloaded) || isInfoKey(key) || time.Since(began) > patience:
 			return v, err
-		}
-		select {
-		case <-time.After(overloadPause):
-		case <-ctx.Done():
+		case !task.Sleep(ctx, overloadPause):
 			return v, err
 		}
 	}
@@ -216,8 +225,5 @@ func (g *Group) Remove(ctx context.Context, keys ...string) error {
 }
 
 func (g *Group) checkKey(key string) error {
-	if len(key) > g.cfg.MaxKeyBytes {
-		return fmt.Errorf("%w: a key of %d bytes, at most %d are allowed", node.ErrTooLarge, len(key), g.cfg.MaxKeyBytes)
-	}
-	return nil
+	return origin.CheckSize("key", len(key), g.cfg.MaxKeyBytes)
 }

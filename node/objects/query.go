@@ -1,12 +1,10 @@
 package objects
 
 import (
-	"context"
 	"errors"
 	"fmt"
 
 	"github.com/p2pcache/p2pcache/internal/querykey"
-	"github.com/p2pcache/p2pcache/node"
 )
 
 // Query says what a query in the URL of an object does, such as the v=4 of site.css?v=4.
@@ -64,13 +62,4 @@ func (g *Group) keyWithQuery(path, query string) (string, error) {
 	default:
 		return "", errQuery
 	}
-}
-
-// loadIfKept is load, but refuses a query that only another member keeps. This member's origin
-// would take it for a part of the path.
-func (g *Group) loadIfKept(ctx context.Context, key string) (node.Value, error) {
-	if _, query := SplitQuery(key); query != "" && *g.query.Load() != KeepQuery {
-		return node.Value{}, errQueryNotKept
-	}
-	return g.load(ctx, key)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -56,9 +57,7 @@ func (t *turn) await(ctx context.Context, read, expected int64) error {
 			return nil
 		}
 		node.Progress(ctx) // the deliveries before it end if they are silent
-		select {
-		case <-time.After(turnPause):
-		case <-ctx.Done():
+		if !task.Sleep(ctx, turnPause) {
 			return ctx.Err()
 		}
 	}
