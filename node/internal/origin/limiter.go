@@ -31,8 +31,8 @@ const (
 // on, the origin is overloaded, and old calls are refused early. This is CoDel with adaptive LIFO
 // (Maurer, "Fail at Scale", ACM Queue 13:8).
 type limiter struct {
-	slots int
-	times func() *expiry.Times
+	slots  int
+	expiry *expiry.Policy
 
 	mu         sync.Mutex // guards following, and the state of each Call
 	running    int        // calls that have a slot
@@ -72,9 +72,9 @@ func (p *place) leave() bool {
 	return true
 }
 
-// hasSpare reports whether an unwanted call would get a slot. A quarter of the slots is kept for
-// Gets, because a Loader may ignore the end of its context.
-func (l *limiter) hasSpare() bool {
+// HasSpareSlot reports whether an unwanted call would get a slot. A quarter of the slots is kept
+// for Gets, because a Loader may ignore the end of its context.
+func (l *limiter) HasSpareSlot() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.hasSpareLocked()
@@ -91,7 +91,7 @@ func (l *limiter) acquire(ctx context.Context, c *Call) error {
 	ctx, cancel := c.run.Limit(ctx)
 	defer cancel()
 	if end, ok := ctx.Deadline(); ok {
-		ctx, cancel = context.WithDeadline(ctx, end.Add(-l.times().LoadTimeout/10))
+		ctx, cancel = context.WithDeadline(ctx, end.Add(-l.expiry.Times().LoadTimeout/10))
 		defer cancel()
 	}
 	l.mu.Lock()
@@ -258,7 +258,8 @@ func (l *limiter) preemptLocked() {
 	}
 }
 
-func (l *limiter) close() {
+// Close cancels the calls that nobody waits for, now and from now on.
+func (l *limiter) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
@@ -58,20 +59,42 @@ type Config struct {
 
 // Origin calls the Loader of one cache group. Its methods may be called concurrently.
 type Origin struct {
-	health health
-	cfg    Config
-	slots  *limiter
-	turns  chan struct{} // has an element for each shared turn that is taken: see Turns
+	limiter
+	cfg   Config
+	last  atomic.Pointer[lastCall] // never nil
+	turns chan struct{}            // has an element for each shared turn that is taken: see Turns
 }
 
 // New returns an Origin.
 func New(cfg Config) *Origin {
 	turns := make(chan struct{}, min(cfg.MaxLoads, math.MaxInt32/turnsPerSlot)*turnsPerSlot)
-	return &Origin{cfg: cfg, slots: &limiter{slots: cfg.MaxLoads, times: cfg.Expiry.Times}, turns: turns}
+	o := &Origin{limiter: limiter{slots: cfg.MaxLoads, expiry: cfg.Expiry}, cfg: cfg, turns: turns}
+	o.last.Store(&lastCall{})
+	return o
 }
 
-// Close cancels the calls that nobody waits for, now and from now on.
-func (o *Origin) Close() { o.slots.close() }
+// lastCall is how the latest call of the Loader has ended.
+type lastCall struct {
+	at     time.Time
+	failed bool
+}
+
+// answersFor is for how long an answer shows that the origin is up. It is short, because an origin
+// that hangs ends no call.
+const answersFor = time.Second
+
+// Answers reports whether the last call of the Loader has brought an answer, a moment ago. o may be
+// nil.
+func (o *Origin) Answers() bool {
+	if o == nil {
+		return false
+	}
+	c := o.last.Load()
+	return !c.failed && time.Since(c.at) < answersFor
+}
+
+// Fails reports whether the last call of the Loader has failed. o may be nil.
+func (o *Origin) Fails() bool { return o != nil && o.last.Load().failed }
 
 // AtOnce returns how many calls one GetMany makes at a time. If there were more, they would queue.
 func AtOnce(maxLoads int) int { return min(task.MaxParallel, maxLoads) }
@@ -143,11 +166,11 @@ func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a
 // call runs load, which calls a Loader, once it has a slot for that. It counts the call even if the
 // Loader panics. It returns what the Loader has set with its context.
 func (o *Origin) call(ctx context.Context, previous *Previous, load func(context.Context) error) (_ expiry.Mark, err error) {
-	c := &Call{slots: o.slots, run: flight.RunOf(ctx), previous: previous, server: o.cfg.Server}
-	if err := o.slots.acquire(ctx, c); err != nil {
+	c := &Call{slots: &o.limiter, run: flight.RunOf(ctx), previous: previous, server: o.cfg.Server}
+	if err := o.acquire(ctx, c); err != nil {
 		return 0, err
 	}
-	defer o.slots.release(ctx, c)
+	defer o.release(ctx, c)
 	c.run.Progress() // the origin has not been silent: it was not asked yet
 	started := time.Now()
 	err = flight.ErrGoexit
@@ -155,7 +178,7 @@ func (o *Origin) call(ctx context.Context, previous *Previous, load func(context
 		answered := err == nil || errors.Is(err, ErrNotFound) || previous != nil && errors.Is(err, ErrUnchanged)
 		failed := !answered && !c.run.IsDropped()
 		if o.cfg.Meter.Load(time.Since(started), failed); answered || failed {
-			o.health.last.Store(&lastCall{time.Now(), failed})
+			o.last.Store(&lastCall{time.Now(), failed})
 		}
 		if err != nil { // there is no value that the store must copy
 			c.releaseMemory()
@@ -197,6 +220,3 @@ func CheckSize(what string, bytes, most int) error {
 	}
 	return fmt.Errorf("%w: a %s of %d bytes, at most %d are allowed", ErrTooLarge, what, bytes, most)
 }
-
-// HasSpareSlot reports whether a call that nobody waits for would get a slot.
-func (o *Origin) HasSpareSlot() bool { return o.slots.hasSpare() }
