@@ -9,6 +9,7 @@
 package expiry
 
 import (
+	"cmp"
 	"math"
 	"math/rand/v2"
 	"sync/atomic"
@@ -21,6 +22,24 @@ import (
 
 // MaxLife bounds TTLs to 73 years, so that sums of them do not overflow.
 const MaxLife = math.MaxInt64 / 4
+
+// DefaultHotTTL is node.DefaultHotTTL.
+const DefaultHotTTL = 5 * time.Second
+
+// Times is node.Times, with the defaults filled in. They may change while a group is in use. So a
+// part of the group asks for them each time, and once for each decision that needs several.
+type Times struct {
+	TTL, Jitter, NegativeTTL, StaleFor, HotTTL, LoadTimeout time.Duration
+	RefreshAhead                                            float64
+	StaleIfError, SoftTimeout                               time.Duration
+}
+
+// KeepsCopies reports whether a member keeps entries of the keys that others own.
+func (t *Times) KeepsCopies() bool { return t.HotTTL >= 0 }
+
+// UnleasedTTL returns the longest TTL of an entry that a member keeps of another member's key
+// without a lease. It is 0 if the member keeps none.
+func (t *Times) UnleasedTTL() time.Duration { return max(0, cmp.Or(t.HotTTL, DefaultHotTTL)) }
 
 // Policy has the times of a cache group. Set the fields and call SetTimes before the first use. The
 // methods may be called concurrently.
@@ -50,10 +69,7 @@ func (p *Policy) SetTimes(t Times) {
 // Life returns the TTL of a value that was loaded or Set with ttl. If ttl is 0, that is the
 // group's.
 func (p *Policy) Life(ttl time.Duration) time.Duration {
-	if ttl == 0 {
-		return p.Times().TTL
-	}
-	return ttl
+	return cmp.Or(ttl, p.Times().TTL)
 }
 
 // Jittered shortens a TTL at random, by up to Jitter and by at most half.
@@ -63,16 +79,6 @@ func (p *Policy) Jittered(ttl time.Duration) time.Duration {
 		return ttl
 	}
 	return ttl - rand.N(most)
-}
-
-// Entry returns what the store keeps of a value. An owned entry outlives its value by its stale
-// times.
-func (p *Policy) Entry(value []byte, ttl time.Duration, kind lru.Kind) *lru.Entry {
-	e := &lru.Entry{Value: value, TTL: min(ttl, MaxLife), Kind: kind}
-	if kind == lru.Owned && ttl > 0 {
-		p.apply(p.NewLife(ttl, 0), 0, e)
-	}
-	return e
 }
 
 // noteLife raises p.longest to the TTL of an entry that this node owns.
@@ -102,10 +108,9 @@ func (p *Policy) Outcome(a flight.Answer, kind lru.Kind) flight.Outcome {
 	case a.Absent || life < 0:
 		return flight.Outcome{Answer: a, Drop: true}
 	}
-	keep := p.Entry(a.Data, a.TTL, kind)
-	keep.Mark = flight.MarkOf(a.Flags, a.Touched)
-	if a.Mark != 0 && kind == lru.Owned && a.TTL > 0 {
-		p.apply(p.NewLife(a.TTL, Mark(a.Mark)), a.Mark, keep)
+	keep := &lru.Entry{Value: a.Data, TTL: min(a.TTL, MaxLife), Kind: kind, Mark: flight.MarkOf(a.Flags, a.Touched)}
+	if kind == lru.Owned && a.TTL > 0 { // the entry outlives its value by its stale times
+		p.apply(p.NewLife(a.TTL, Mark(a.Mark)), cmp.Or(a.Mark, keep.Mark), keep)
 	}
 	return flight.Outcome{Answer: a, Keep: keep}
 }

@@ -44,7 +44,7 @@ func uses(s *store.Store, key string) string {
 func TestAStaleValueIsServedAndHandedOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, clock := newStore(t)
-		e := s.Expiry.Entry([]byte("v"), time.Second, lru.Owned)
+		e := s.Expiry.Outcome(flight.Answer{Data: []byte("v"), TTL: time.Second}, lru.Owned).Keep
 		e.Version = clock.Now()
 		s.Flights.PutIfNewer(1, "a", *e)
 		if got := uses(s, "a"); strings.Contains(got, "false") {
