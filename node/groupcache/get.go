@@ -32,13 +32,14 @@ func (g *Group) get(ctx context.Context, key string) (node.Value, error) {
 	c := &call{}
 	ctx = context.WithValue(ctx, callKey{}, c)
 	picker := g.peerPicker()
+	pick := picker.PickPeer
 	if p, ok := picker.(*HTTPPool); ok {
 		if p.nodeAsks.Load() && p.Context == nil {
 			return g.getFromPool(ctx, p, c, key)
 		}
-		picker = groupPicker{p, g.name}
+		pick = func(key string) (ProtoGetter, bool) { return p.pickPeer(g.name, key) }
 	}
-	if peer, ok := picker.PickPeer(key); ok {
+	if peer, ok := pick(key); ok {
 		v, err := g.fetched.get(context.WithValue(ctx, peerKey{}, peer), key, g.fetchedConfig)
 		if err == nil || ctx.Err() != nil {
 			return v, err

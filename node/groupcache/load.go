@@ -24,8 +24,7 @@ func (e *getterError) Error() string { return e.err.Error() }
 
 // unwrap returns the Getter's error in an error of a node. If there is none, it returns err.
 func unwrap(err error) error {
-	var failed *getterError
-	if errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*getterError](err); ok {
 		return failed.err
 	}
 	return err

@@ -1,6 +1,7 @@
 package groupcache
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net/http"
@@ -76,9 +77,7 @@ func NewHTTPPoolOpts(self string, o *HTTPPoolOptions) *HTTPPool {
 	if o != nil {
 		p.opts = *o
 	}
-	if p.opts.BasePath == "" {
-		p.opts.BasePath = defaultBasePath
-	}
+	p.opts.BasePath = cmp.Or(p.opts.BasePath, defaultBasePath)
 	p.peers.Store(p.newPeerRing(nil))
 	RegisterPeerPicker(func() PeerPicker { return p })
 	var reachable bool

@@ -73,12 +73,3 @@ func (p *HTTPPool) pickPeer(group, key string) (ProtoGetter, bool) {
 	}
 	return &httpPeer{url: r.urls[name] + p.opts.BasePath, token: p.opts.Node.ClientToken, transport: p.Transport}, true
 }
-
-// groupPicker is the PeerPicker of one group of a pool.
-type groupPicker struct {
-	pool  *HTTPPool
-	group string
-}
-
-// PickPeer implements PeerPicker.
-func (p groupPicker) PickPeer(key string) (ProtoGetter, bool) { return p.pool.pickPeer(p.group, key) }
