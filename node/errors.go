@@ -115,11 +115,10 @@ func flightError(err error) error {
 // error, for example from a Get in another cluster. But errors.Is must find the same on all nodes.
 // So then opaque returns what other nodes get: the text, a timeout, and the known errors.
 func opaque(err error, known []error) error {
-	var unreachable *UnreachableError
-	var failed *OriginError
+	_, unreachable := errors.AsType[*UnreachableError](err)
+	_, ofOrigin := errors.AsType[*OriginError](err)
 	is := func(other error) bool { return errors.Is(err, other) }
-	if errors.As(err, &unreachable) || errors.As(err, &failed) ||
-		slices.ContainsFunc([]error{ErrTooLarge, ErrClosed, ErrUnknownGroup, context.Canceled}, is) {
+	if unreachable || ofOrigin || slices.ContainsFunc([]error{ErrTooLarge, ErrClosed, ErrUnknownGroup, context.Canceled}, is) {
 		kept := slices.DeleteFunc(append(slices.Clone(known), context.DeadlineExceeded), func(other error) bool { return !is(other) })
 		return &wireError{err.Error(), kept}
 	}
@@ -158,15 +157,18 @@ func idOf(err error) string {
 // sent only if expose is true, as it is for peers.
 func responseTo(err error, expose bool) transport.Response {
 	code, text := transport.Internal, err.Error()
-	var failed *OriginError
-	var unreachable *UnreachableError
+	failed, ofOrigin := errors.AsType[*OriginError](err)
+	_, unreachable := errors.AsType[*UnreachableError](err)
 	switch {
-	case errors.As(err, &failed):
-		code, text = transport.Origin, originText(failed, expose)
+	case ofOrigin:
+		code, text = transport.Origin, "the origin failed"
+		if expose {
+			text = failed.Err.Error()
+		}
 		if errors.Is(err, context.DeadlineExceeded) {
 			code = transport.Timeout
 		}
-	case errors.As(err, &unreachable):
+	case unreachable:
 		code = transport.Unreachable
 	case errors.Is(err, ErrNotFound):
 		code = transport.NotFound
@@ -192,13 +194,6 @@ func responseTo(err error, expose bool) transport.Response {
 		code = transport.Unavailable
 	}
 	return transport.Response{Code: code, Text: text}
-}
-
-func originText(err *OriginError, expose bool) string {
-	if expose {
-		return err.Err.Error()
-	}
-	return "the origin failed"
 }
 
 // errorOf returns the error that a reply stands for. In it, errors.Is and errors.As find the same

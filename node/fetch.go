@@ -100,7 +100,7 @@ func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transpo
 	switch err := g.ask(ctx, owner, &r, &got); {
 	case err != nil && expired(ctx, r.Until) != nil:
 		out.From, out.Err = flight.FromPeerLoad, g.loadError(expired(ctx, r.Until))
-	case err != nil || !isFinal(got.Code) || got.Lacks(r.Part) || g.mustLoadItself(&got) || !g.accepts(hash, r.Key, &got):
+	case err != nil || got.Lacks(r.Part) || !g.isUsable(hash, r.Key, &got):
 		return transport.Response{}, false
 	case got.Whole != nil:
 		g.sizes.Note(hash, int(got.Whole.Bytes))
@@ -313,6 +313,19 @@ func (g *Group) askHolder(ctx context.Context, hash uint64, r *transport.Request
 	return g.ask(ctx, holders[0], r, resp)
 }
 
+// askHedged asks the owner, and if that is slow, the next holder for what it holds, unless that is
+// out of date. It is a function of its own because its closure moves the request to the heap.
+func (g *Group) askHedged(ctx context.Context, hash uint64, from *transport.Request, owner, next *peers.Peer, resp *transport.Response) (err error) {
+	r := *from
+	*resp, err = owner.AskHedged(ctx, r, func(ctx context.Context) (transport.Response, bool) {
+		peek := peers.HeldRequest(r.Group, r.Key, r.MaxReply)
+		peek.Until = r.Until
+		held, err := next.Ask(ctx, peek)
+		return held, err == nil && held.Code == transport.OK && g.flights.Accepts(hash, r.Key, held.Version)
+	})
+	return err
+}
+
 // ask asks the owner of keys. Without an origin, it does so even if the owner did not answer
 // lately: else the keys would be taken for absent, though nobody else has them.
 func (g *Group) ask(ctx context.Context, owner *peers.Peer, r *transport.Request, resp *transport.Response) error {
@@ -330,15 +343,10 @@ func (n *Node) traceParent(ctx context.Context) string {
 	return n.cfg.TraceParent(ctx)
 }
 
-// fetched turns a peer's reply into an outcome. It returns false if another member should be asked:
-// the peer has no answer, or only one that is older than a write that this node knows of. Then out
-// stays as it is.
-func (g *Group) fetched(hash uint64, key string, resp *transport.Response, err error, out *flight.Outcome) bool {
-	if err != nil || !isFinal(resp.Code) || g.mustLoadItself(resp) || !g.accepts(hash, key, resp) {
-		return false
-	}
-	g.takeReply(hash, resp, out)
-	return true
+// isUsable reports whether a peer's reply ends a Get. It does not if the peer has no answer, or
+// only one that is older than a write that this node knows of.
+func (g *Group) isUsable(hash uint64, key string, resp *transport.Response) bool {
+	return isFinal(resp.Code) && !g.mustLoadItself(resp) && g.accepts(hash, key, resp)
 }
 
 // accepts reports whether a final reply is no older than the writes that this node knows of.
@@ -409,22 +417,4 @@ func (g *Group) errorHere(ctx context.Context, err error) error {
 		return g.loadError(err)
 	}
 	return err
-}
-
-// askHedged is a function of its own because its closure moves the request to the heap.
-func (g *Group) askHedged(ctx context.Context, hash uint64, from *transport.Request, owner, next *peers.Peer, resp *transport.Response) (err error) {
-	r := *from
-	*resp, err = owner.AskHedged(ctx, r, func(ctx context.Context) (transport.Response, bool) {
-		return g.askCopy(ctx, hash, &r, next)
-	})
-	return err
-}
-
-// askCopy asks a peer for what it holds of a key. It returns false if that is nothing, or out of
-// date.
-func (g *Group) askCopy(ctx context.Context, hash uint64, r *transport.Request, next *peers.Peer) (transport.Response, bool) {
-	held := peers.HeldRequest(r.Group, r.Key, r.MaxReply)
-	held.Until = r.Until
-	resp, err := next.Ask(ctx, held)
-	return resp, err == nil && resp.Code == transport.OK && g.flights.Accepts(hash, r.Key, resp.Version)
 }

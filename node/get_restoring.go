@@ -23,16 +23,12 @@ func (g *Group) missDuringRestore(ctx context.Context, since time.Time, key stri
 	if !again {
 		return a, err
 	}
-	if a = (flight.Answer{}); g.findRestored(ctx, key, &a) {
+	a = flight.Answer{}
+	if e, held := g.store.Peek(key); held && g.serveHit(ctx, key, &e, &a) {
 		return a, nil
 	}
 	err = g.miss(ctx, since, time.Now(), hash, key, &a)
 	return a, err
-}
-
-func (g *Group) findRestored(ctx context.Context, key string, a *flight.Answer) bool {
-	e, held := g.store.Peek(key)
-	return held && g.serveHit(ctx, key, &e, a)
 }
 
 // runDuringRestore is run for that time.

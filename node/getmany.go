@@ -6,6 +6,7 @@ import (
 	"errors"
 	"iter"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -95,6 +96,7 @@ type multiGet struct {
 	flights []flight.Flight  // one for each remote key, unused if it joins; they never move
 	joined  []*flight.Flight // for each remote key, the flight of another caller, or nil
 	batches []batch          // requests to the owners of the flights' keys
+	running *sync.WaitGroup  // the batches that have a goroutine
 	room    *meter.Room      // in the reply to a client
 	mode    flight.Mode      // of its flights
 }
@@ -109,7 +111,7 @@ type remoteKey struct {
 func (g *Group) newMultiGet(keys []string) *multiGet {
 	l, ok := g.multiGets.Get().(*multiGet)
 	if !ok {
-		l = &multiGet{group: g}
+		l = &multiGet{group: g, running: new(sync.WaitGroup)}
 	}
 	l.keys, l.now = keys, time.Now()
 	l.results = slices.Grow(l.results, len(keys))[:len(keys)]
@@ -135,9 +137,7 @@ func (l *multiGet) run(ctx context.Context) {
 	if l.splitBatches() {
 		defer g.splitting.Store(false)
 	}
-	wait := l.startBatches(ctx)
-	l.load(ctx)
-	wait()
+	l.fetchAndLoad(ctx)
 	l.countFetched()
 	l.awaitOthers(ctx, again)
 }
@@ -372,7 +372,7 @@ func (l *multiGet) release() {
 	}
 	*l = multiGet{
 		group: g, results: l.results[:0], missing: l.missing[:0], local: l.local[:0], remote: l.remote[:0],
-		flights: l.flights[:0], joined: l.joined[:0], batches: l.batches[:0],
+		flights: l.flights[:0], joined: l.joined[:0], batches: l.batches[:0], running: l.running,
 	}
 	g.multiGets.Put(l)
 }

@@ -34,6 +34,13 @@ type batchItem struct {
 	result int            // index of the key in the multiGet
 }
 
+// take removes the item's flight, and returns it. The caller must end it or pass it on.
+func (item *batchItem) take() *flight.Flight {
+	f := item.flight
+	item.flight = nil
+	return f
+}
+
 // batchTo returns the batch for an owner, and makes it if there is none.
 func batchTo(all *[]batch, owner *peers.Peer) *batch {
 	for i := range *all {
@@ -90,32 +97,26 @@ func (l *multiGet) splitBatches() (split bool) {
 	return split
 }
 
-// startBatches runs the batches, and returns a function that waits for their end. If the caller has
-// no keys to load meanwhile, it runs the last batch itself.
-func (l *multiGet) startBatches(ctx context.Context) (wait func()) {
-	if len(l.local) == 0 && len(l.batches) == 1 {
-		l.runBatch(ctx, &l.batches[0])
-		return func() {}
-	}
-	apart := l.batches
-	if len(l.local) == 0 && len(apart) > 0 {
-		apart = apart[:len(apart)-1]
-	}
-	ended := make(chan struct{}, len(apart))
-	for i := range apart {
-		run := func() { defer func() { ended <- struct{}{} }(); l.runBatch(ctx, &apart[i]) }
+// fetchAndLoad runs the batches, and meanwhile loads the keys that this node owns. If there are
+// none, it runs the last batch itself.
+func (l *multiGet) fetchAndLoad(ctx context.Context) {
+	defer l.running.Wait()
+	for i := range l.batches {
+		b := &l.batches[i]
+		if len(l.local) == 0 && i == len(l.batches)-1 {
+			l.runBatch(ctx, b)
+			return
+		}
+		l.running.Add(1)
+		run := func() {
+			defer l.running.Done()
+			l.runBatch(ctx, b)
+		}
 		if !l.group.node.tasks.Go(run) {
 			run() // the node is closed, so this ends at once
 		}
 	}
-	if len(apart) < len(l.batches) {
-		l.runBatch(ctx, &l.batches[len(apart)])
-	}
-	return func() {
-		for range apart {
-			<-ended
-		}
-	}
+	l.load(ctx)
 }
 
 // runBatch asks the owner for all keys of a batch. If the owner does not answer, the next owners
@@ -124,21 +125,22 @@ func (l *multiGet) startBatches(ctx context.Context) (wait func()) {
 func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 	defer l.abandon(b)
 	g := l.group
-	switch l.askOwner(ctx, b); {
-	case b.isDone():
+	l.askOwner(ctx, b)
+	left := b.takeLeft()
+	if left == nil {
+		return
+	}
+	defer l.abandon(left)
+	switch {
 	case b.late.Load() || ctx.Err() != nil:
-		l.getEach(ctx, b, func(_ *flight.Flight, out *flight.Outcome) {
+		l.getEach(ctx, left, func(_ *flight.Flight, out *flight.Outcome) {
 			out.From, out.Err = flight.FromPeerLoad, g.loadError(cmp.Or(ctx.Err(), errOwnerLate))
 		})
 	case b.silent.Load():
-		l.askNext(ctx, b)
+		l.askNext(ctx, left)
+	case 1 < len(left.items) && len(left.items) < len(b.items):
+		l.runBatch(ctx, left)
 	default:
-		left := b.takeLeft()
-		if 1 < len(left.items) && len(left.items) < len(b.items) {
-			l.runBatch(ctx, left)
-			return
-		}
-		defer l.abandon(left)
 		l.getEach(ctx, left, func(f *flight.Flight, out *flight.Outcome) {
 			g.fetch(ctx, l.since, time.Time{}, time.Now().Add(g.flights.MaxTime()), f.Hash(), f.Key(), out)
 		})
@@ -170,24 +172,21 @@ func (l *multiGet) askOwner(ctx context.Context, b *batch) {
 	}
 }
 
-// isDone reports whether all flights of a batch have ended.
-func (b *batch) isDone() bool {
-	return !slices.ContainsFunc(b.items, func(item batchItem) bool { return item.flight != nil })
-}
-
-// takeLeft moves the flights that have not ended to a new batch to the same owner.
-func (b *batch) takeLeft() *batch {
-	left := &batch{owner: b.owner, tried: b.tried, view: b.view}
+// takeLeft moves the flights that have not ended to a new batch to the same owner. It returns nil
+// if all have ended.
+func (b *batch) takeLeft() (left *batch) {
 	for i := range b.items {
-		if f := b.items[i].flight; f != nil {
+		if f := b.items[i].take(); f != nil {
+			if left == nil {
+				left = &batch{owner: b.owner, tried: b.tried, view: b.view}
+			}
 			left.add(f, b.items[i].result)
-			b.items[i].flight = nil
 		}
 	}
 	return left
 }
 
-// askNext gets what is left of a batch from the next owners, or here: see fetch.
+// askNext gets the keys of a batch from the next owners, or here: see fetch.
 func (l *multiGet) askNext(ctx context.Context, b *batch) {
 	var next []batch
 	v, tried := cmp.Or(b.view, l.view), b.tried+1
@@ -195,10 +194,7 @@ func (l *multiGet) askNext(ctx context.Context, b *batch) {
 		v, tried = later, 0
 	}
 	for i := range b.items {
-		f := b.items[i].flight
-		if f == nil {
-			continue
-		}
+		f := b.items[i].take()
 		var owner *peers.Peer
 		if holders := l.group.fetchFrom(v, f.Hash()); tried < len(holders) {
 			owner = holders[tried]
@@ -206,7 +202,6 @@ func (l *multiGet) askNext(ctx context.Context, b *batch) {
 		to := batchTo(&next, owner)
 		to.tried, to.view = tried, v
 		to.add(f, b.items[i].result)
-		b.items[i].flight = nil
 	}
 	task.Each(len(next), func(i int) {
 		if next[i].owner == nil {
@@ -236,22 +231,19 @@ func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 	}
 }
 
-// getEach gets the keys that are left of a batch one by one.
+// getEach gets the keys of a batch one by one. If the reply has no room for a key, its flight goes
+// on for other callers.
 func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*flight.Flight, *flight.Outcome)) {
-	var left []*batchItem
-	for i := range b.items {
-		if b.items[i].flight != nil {
-			left = append(left, &b.items[i])
-		}
-	}
-	task.EachUpTo(l.group.loadsAtOnce(), len(left), func(i int) {
+	task.EachUpTo(l.group.loadsAtOnce(), len(b.items), func(i int) {
+		item := &b.items[i]
 		if !l.room.Enter() {
-			l.omit(ctx, left[i])
+			l.results[item.result].Err = errOmitted
+			l.group.flights.Detach(ctx, item.take())
 			return
 		}
 		var out flight.Outcome
-		get(left[i].flight, &out)
-		l.finish(ctx, left[i], &out)
+		get(item.flight, &out)
+		l.finish(ctx, item, &out)
 		l.room.Leave(len(out.Data))
 	})
 }
@@ -295,9 +287,10 @@ func (l *multiGet) finishFromReply(items []batchItem, borrowed *copies.Borrowing
 		peers.ObserveReply(&l.group.node.clock, &reply)
 		f, out := items[i].flight, &l.results[items[i].result]
 		*out = flight.Outcome{} // it may hold an expired entry of the store
-		if l.group.fetched(f.Hash(), f.Key(), &reply, nil, out) {
+		if l.group.isUsable(f.Hash(), f.Key(), &reply) {
+			l.group.takeReply(f.Hash(), &reply, out)
 			l.group.copies.Take(borrowed, f.Key(), &reply, out)
-			endings, items[i].flight = append(endings, flight.Ending{Flight: f, Outcome: out}), nil
+			endings = append(endings, flight.Ending{Flight: items[i].take(), Outcome: out})
 		}
 	}
 	return true
@@ -305,24 +298,14 @@ func (l *multiGet) finishFromReply(items []batchItem, borrowed *copies.Borrowing
 
 // finish ends the flight of an item with its outcome.
 func (l *multiGet) finish(ctx context.Context, item *batchItem, out *flight.Outcome) {
-	f := item.flight
-	item.flight = nil
 	r := &l.results[item.result]
-	r.Err = l.group.flights.Finish(ctx, f, out, &r.Answer)
-}
-
-// omit leaves out an item that the reply has no room for. Its flight goes on for other callers.
-func (l *multiGet) omit(ctx context.Context, item *batchItem) {
-	f := item.flight
-	item.flight = nil
-	l.results[item.result].Err = errOmitted
-	l.group.flights.Detach(ctx, f)
+	r.Err = l.group.flights.Finish(ctx, item.take(), out, &r.Answer)
 }
 
 // abandon ends the flights that are left, as after a panic.
 func (l *multiGet) abandon(b *batch) {
 	for i := range b.items {
-		if f := b.items[i].flight; f != nil {
+		if f := b.items[i].take(); f != nil {
 			l.group.flights.Abandon(f)
 		}
 	}

@@ -134,8 +134,11 @@ func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) 
 	for n := range resp.Items {
 		key, hash, version := r.Keys[n], g.space.Hash(r.Keys[n]), d.versions[some[n]]
 		peers.ObserveReply(&g.node.clock, &resp.Items[n])
+		if !g.isUsable(hash, key, &resp.Items[n]) {
+			continue
+		}
 		var out flight.Outcome
-		if g.fetched(hash, key, &resp.Items[n], nil, &out) && (out.Err != nil || out.Version > version) {
+		if g.takeReply(hash, &resp.Items[n], &out); out.Err != nil || out.Version > version {
 			g.flights.DropIf(hash, key, func(held lru.Entry) bool { return held.Version <= version })
 			results[n] = flight.Result{Answer: out.Answer, Err: out.Err}
 		}

@@ -28,7 +28,7 @@ type handler Node
 
 // MaxValueBytes implements transport.Handler.
 func (h *handler) MaxValueBytes(group string) (int, bool) {
-	g, ok := (*Node)(h).groups.find(group)
+	g, ok := h.groups.find(group)
 	switch {
 	case ok:
 		return g.cfg.MaxValueBytes, true
@@ -46,7 +46,7 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 // MaxKeyBytes implements transport.KeyLimiter.
 func (h *handler) MaxKeyBytes() int {
 	longest := 0
-	for _, g := range (*Node)(h).groups.all() {
+	for _, g := range h.groups.all() {
 		longest = max(longest, g.cfg.MaxKeyBytes)
 	}
 	return longest
@@ -54,7 +54,7 @@ func (h *handler) MaxKeyBytes() int {
 
 // ValueBytes implements transport.SizedHandler.
 func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
-	g, ok := (*Node)(h).groups.find(r.Group)
+	g, ok := h.groups.find(r.Group)
 	switch {
 	case !ok:
 		return 0, true
@@ -131,10 +131,14 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	case r.Op == transport.Order:
 		return g.serveOrder(ctx, &r)
 	}
-	if err := g.checkKey(r.Key); err != nil && !isRemovalOfPeer(&r) {
+	switch err := g.checkKey(r.Key); {
+	case err != nil && !isRemovalOfPeer(&r):
 		return responseTo(err, r.Peer)
-	}
-	if r.Peer {
+	case r.Op == transport.Get && r.CachedOnly: // ServeCached has counted what a peer finds
+		return g.serveHeld(ctx, r)
+	case r.Op == transport.Update:
+		return g.serveUpdate(ctx, r)
+	case r.Peer:
 		return g.servePeer(ctx, r)
 	}
 	return g.serveClient(ctx, r)
@@ -296,21 +300,17 @@ func (g *Group) serveClient(ctx context.Context, r transport.Request) transport.
 	var a flight.Answer
 	var err error
 	switch {
-	case r.Op == transport.Get && r.CachedOnly:
-		return g.serveHeld(ctx, r)
-	case r.Op == transport.Get && r.Groupcache:
+	case r.Op != transport.Get:
+		err = g.serveWrite(ctx, r)
+	case r.Groupcache:
 		a, err = g.getHere(ctx, r.Key)
-	case r.Op == transport.Get:
+	default:
 		if r.Part != nil {
 			if resp, ok := g.fetchPart(ctx, &r); ok {
 				return resp
 			}
 		}
 		err = g.get(ctx, r.Key, &a)
-	case r.Op == transport.Update:
-		return g.serveUpdate(ctx, r)
-	default:
-		err = g.serveWrite(ctx, r)
 	}
 	return response(a, err, g.cfg.ExposeErrors)
 }
@@ -387,13 +387,9 @@ func (g *Group) updated(c *transport.Change, item Item, err error) transport.Res
 // never waits for a fetch, so that nodes whose rings differ cannot wait for each other.
 func (g *Group) servePeer(ctx context.Context, r transport.Request) transport.Response {
 	switch {
-	case r.Op == transport.Get && r.CachedOnly: // ServeCached has counted what is held
-		return g.serveHeld(ctx, r)
 	case r.Op == transport.Get:
 		g.meter.Serve(1)
 		return g.serveGet(ctx, g.space.Hash(r.Key), r)
-	case r.Op == transport.Update:
-		return g.serveUpdate(ctx, r)
 	case r.Version == 0:
 		return g.legacy.ServeUnordered(ctx, r)
 	}

@@ -88,42 +88,28 @@ func (t Typed[T]) decode(key string, v Value) (T, error) {
 // share calls of LoadMany. If that fails, the error is among those that GetMany returns.
 func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, error) {
 	values, err := t.Group.GetMany(ctx, keys)
-	found := make(map[string]T, len(values))
-	var errs []error
+	all := collector[T]{values: make(map[string]T, len(values))}
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		errs = slices.Clone(joined.Unwrap())
+		all.errs = slices.Clone(joined.Unwrap())
 	}
 	var bad []string
 	for key, v := range values {
 		switch decoded, err := t.decode(key, v); {
 		case err == nil:
-			found[key] = decoded
+			all.values[key] = decoded
 		case t.Group.cfg.Load == nil:
-			errs = append(errs, &keyError{key, err})
+			all.errs = append(all.errs, &keyError{key, err})
 		default:
 			bad = append(bad, key)
 		}
 	}
-	return found, errors.Join(append(errs, t.getManyAgain(ctx, bad, found)...)...)
-}
-
-// getManyAgain adds the values of keys to found, and returns an error or nil for each key.
-func (t Typed[T]) getManyAgain(ctx context.Context, keys []string, found map[string]T) []error {
-	if len(keys) == 0 {
-		return nil
-	}
-	values, errs := t.getAgain(ctx, keys)
-	for i, key := range keys {
-		switch {
-		case errs[i] == nil:
-			found[key] = values[i]
-		case errors.Is(errs[i], ErrNotFound): // it was removed meanwhile
-			errs[i] = nil
-		default:
-			errs[i] = &keyError{key, errs[i]}
+	if len(bad) > 0 {
+		again, errs := t.getAgain(ctx, bad)
+		for i, key := range bad {
+			all.add(key, again[i], errs[i])
 		}
 	}
-	return errs
+	return all.values, errors.Join(all.errs...)
 }
 
 // Set is Group.Set. life is the value's TTL; 0 means the group's.

@@ -35,20 +35,15 @@ func Start(t testing.TB, n int, edit ...func(i int, cfg *node.Config)) []*node.N
 		})
 		nodes = append(nodes, started)
 	}
-	join(t, nodes)
-	return nodes
-}
-
-func join(t testing.TB, nodes []*node.Node) {
-	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), agreeWithin)
 	defer cancel()
-	for _, n := range nodes[1:] {
-		if err := n.Join(ctx, nodes[0].Self().GossipAddr); err != nil {
-			t.Logf("%s did not join at once, and goes on trying: %v", n.Self().Name, err)
+	for _, other := range nodes[1:] {
+		if err := other.Join(ctx, nodes[0].Self().GossipAddr); err != nil {
+			t.Logf("%s did not join at once, and goes on trying: %v", other.Self().Name, err)
 		}
 	}
 	WaitAgreed(t, nodes...)
+	return nodes
 }
 
 // WaitAgreed waits until the nodes know each other and nobody else, have acknowledged each other,
