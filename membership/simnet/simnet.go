@@ -2,6 +2,7 @@
 package simnet
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -116,7 +117,7 @@ func (h host) Listen(addr netip.AddrPort) (membership.PacketConn, net.Listener, 
 	if err != nil {
 		return nil, nil, err
 	}
-	return packetConn{p}, listener{p}, nil
+	return p, p, nil
 }
 
 func (h host) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
@@ -178,14 +179,6 @@ func (n *Network) open(addr netip.AddrPort) (*port, error) {
 	return p, nil
 }
 
-func (n *Network) close(p *port) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.ports[p.addr] == p {
-		delete(n.ports, p.addr)
-	}
-}
-
 // at returns the port with that address, or nil.
 func (n *Network) at(to netip.AddrPort) *port {
 	n.mu.Lock()
@@ -196,14 +189,13 @@ func (n *Network) at(to netip.AddrPort) *port {
 // queueLength is how many packets can wait at a port. Further ones are dropped, as by a kernel.
 const queueLength = 4096
 
-// port is an address at which a member listens.
+// port is an address at which a member listens. It is both its PacketConn and its net.Listener.
 type port struct {
-	net       *Network
-	addr      netip.AddrPort
-	packets   chan packet
-	streams   chan net.Conn
-	closed    chan struct{}
-	closeOnce sync.Once
+	net     *Network
+	addr    netip.AddrPort
+	packets chan packet
+	streams chan net.Conn
+	closed  chan struct{}
 }
 
 type packet struct {
@@ -211,68 +203,59 @@ type packet struct {
 	data []byte
 }
 
-// enqueue queues a received packet, or drops it if the queue is full.
-func (p *port) enqueue(pkt packet) {
-	select {
-	case p.packets <- pkt:
-	default:
-	}
-}
-
 func (p *port) Close() error {
-	p.closeOnce.Do(func() {
+	p.net.mu.Lock()
+	defer p.net.mu.Unlock()
+	if p.net.ports[p.addr] == p {
+		delete(p.net.ports, p.addr)
 		close(p.closed)
-		p.net.close(p)
-	})
+	}
 	return nil
 }
 
-// packetConn is the membership.PacketConn of a port.
-type packetConn struct{ *port }
-
-func (c packetConn) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
+func (p *port) ReadFromUDPAddrPort(b []byte) (int, netip.AddrPort, error) {
 	select {
-	case got := <-c.packets:
+	case got := <-p.packets:
 		return copy(b, got.data), got.from, nil
-	case <-c.closed:
+	case <-p.closed:
 		return 0, netip.AddrPort{}, net.ErrClosed
 	}
 }
 
-func (c packetConn) WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error) {
-	c.net.traffic.packets.Add(1)
-	c.net.traffic.packetBytes.Add(int64(len(b)))
-	link := c.net.link(Path{From: c.addr.Addr(), To: to.Addr()})
-	if link.Cut || isLost(link.Loss) {
-		return len(b), nil
-	}
-	sent := packet{c.addr, append([]byte(nil), b...)}
-	deliver := func() {
-		if p := c.net.at(to); p != nil {
-			p.enqueue(sent)
-		}
-	}
-	if link.Delay > 0 {
-		time.AfterFunc(link.Delay, deliver)
-	} else {
-		deliver()
+func (p *port) WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error) {
+	p.net.traffic.packets.Add(1)
+	p.net.traffic.packetBytes.Add(int64(len(b)))
+	sent := packet{p.addr, bytes.Clone(b)}
+	switch link := p.net.link(Path{From: p.addr.Addr(), To: to.Addr()}); {
+	case link.Cut || isLost(link.Loss):
+	case link.Delay > 0:
+		time.AfterFunc(link.Delay, func() { p.net.deliver(sent, to) })
+	default:
+		p.net.deliver(sent, to)
 	}
 	return len(b), nil
 }
 
-// listener is the net.Listener of a port.
-type listener struct{ *port }
+// deliver queues a packet at a port. It drops the packet if the port is closed or full.
+func (n *Network) deliver(sent packet, to netip.AddrPort) {
+	if p := n.at(to); p != nil {
+		select {
+		case p.packets <- sent:
+		default:
+		}
+	}
+}
 
-func (l listener) Accept() (net.Conn, error) {
+func (p *port) Accept() (net.Conn, error) {
 	select {
-	case conn := <-l.streams:
+	case conn := <-p.streams:
 		return conn, nil
-	case <-l.closed:
+	case <-p.closed:
 		return nil, net.ErrClosed
 	}
 }
 
-func (l listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
+func (p *port) Addr() net.Addr { return net.TCPAddrFromAddrPort(p.addr) }
 
 // Lossy returns a network like n that loses some of the packets sent. loss is their share, from 0
 // to 1. Streams are not affected.

@@ -153,17 +153,15 @@ func (p *pipe) write(b []byte, d *deadline) (int, error) {
 		if written == len(b) {
 			return written, nil
 		}
-		if !d.wait(changed, retransmit) {
+		d.wait(changed, retransmit)
+		if d.isExpired() {
 			return written, os.ErrDeadlineExceeded
 		}
 	}
 }
 
 func (p *pipe) read(b []byte, d *deadline) (int, error) {
-	for {
-		if d.isExpired() {
-			return 0, os.ErrDeadlineExceeded
-		}
+	for !d.isExpired() {
 		p.mu.Lock()
 		n, wait, err := p.readLocked(b)
 		changed := p.changed
@@ -171,10 +169,9 @@ func (p *pipe) read(b []byte, d *deadline) (int, error) {
 		if n > 0 || err != nil || len(b) == 0 {
 			return n, err
 		}
-		if !d.wait(changed, wait) {
-			return 0, os.ErrDeadlineExceeded
-		}
+		d.wait(changed, wait)
 	}
+	return 0, os.ErrDeadlineExceeded
 }
 
 // readLocked reads data that has arrived. If there is none, it returns how long to wait for it; 0
@@ -231,27 +228,19 @@ func (d *deadline) isExpired() bool {
 	return !at.IsZero() && !time.Now().Before(at)
 }
 
-// wait waits until changed is closed, or for most if that is not 0. It returns false if the
-// deadline has passed.
-func (d *deadline) wait(changed <-chan struct{}, most time.Duration) bool {
+// wait waits until changed is closed, or the deadline passes or moves. If most is not 0, it waits
+// no longer than that.
+func (d *deadline) wait(changed <-chan struct{}, most time.Duration) {
 	at, moved := d.get()
-	if !at.IsZero() {
-		if left := time.Until(at); left <= 0 {
-			return false
-		} else if most == 0 || left < most {
-			most = left
-		}
-	}
 	var over <-chan time.Time
-	if most > 0 {
-		timer := time.NewTimer(most)
-		defer timer.Stop()
-		over = timer.C
+	if left := time.Until(at); !at.IsZero() && (most == 0 || left < most) {
+		over = time.After(left)
+	} else if most > 0 {
+		over = time.After(most)
 	}
 	select {
 	case <-changed:
 	case <-moved:
 	case <-over:
 	}
-	return !d.isExpired()
 }
