@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
 )
@@ -35,8 +34,7 @@ func (c *Cluster) requestAck(m Member, round uint64) {
 
 // sendNews sends a packet to one member. It may get lost.
 func (c *Cluster) sendNews(to Member, news *pb.News) {
-	b, _ := proto.Marshal(news) // cannot fail: see broadcasts.add
-	_ = c.list.SendToAddress(memberlist.Address{Addr: to.GossipAddr, Name: to.Name}, b)
+	_ = c.list.SendToAddress(memberlist.Address{Addr: to.GossipAddr, Name: to.Name}, encodeNews(news))
 }
 
 // ackRequests holds requests of other members to acknowledge them. Each waits until OnSnapshot has

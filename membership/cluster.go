@@ -47,11 +47,6 @@ var ErrClosed = errors.New("membership: closed")
 // may be called concurrently.
 type Cluster struct {
 	*state
-	onSnapshot  func(Snapshot)
-	onSettled   func(Standing)
-	onEpoch     func(name string, epoch uint64)
-	connect     func(ctx context.Context, m Member) error
-	profile     Profile
 	keys        *keyring
 	addressBook *addressBook
 	transport   *gossipnet.Transport
@@ -103,8 +98,7 @@ func start(cfg Config) (*Cluster, error) {
 		IsMember: c.table.isMemberAddr, CanTunnel: c.table.canTunnel,
 		OnDial: c.noteTunnelDial, OnUDPChange: c.logUDPChange,
 	})
-	d := &delegate{state: c.state, allowForeign: cfg.AllowForeignHTTP}
-	c.list, err = memberlist.Create(memberlistConfig(cfg, d, t, c.keys, c.gossipLog))
+	c.list, err = memberlist.Create(c.memberlistConfig())
 	if err != nil {
 		c.cancel()
 		_ = t.Shutdown()
@@ -115,15 +109,15 @@ func start(cfg Config) (*Cluster, error) {
 	c.wg.Go(c.rejoinLoop)
 	c.wg.Go(c.announceLoop)
 	c.wg.Go(c.ackLoop)
-	if c.connect != nil {
+	if cfg.Connect != nil {
 		c.wg.Go(c.reachLoop)
 		c.wg.Go(c.connectLoop)
 		c.wg.Go(c.ownAddrLoop)
 	}
-	if c.onSnapshot != nil {
+	if cfg.OnSnapshot != nil {
 		c.wg.Go(c.notifyLoop)
 	}
-	if c.onEpoch != nil {
+	if cfg.OnEpoch != nil {
 		c.wg.Go(c.epochLoop)
 	}
 	return c, nil
@@ -139,12 +133,7 @@ func newCluster(cfg Config, t *gossipnet.Transport) *Cluster {
 	s := newState(cfg, self, id)
 	c := &Cluster{
 		state:         s,
-		onSnapshot:    cfg.OnSnapshot,
-		onSettled:     cfg.OnSettled,
-		onEpoch:       cfg.OnEpoch,
-		connect:       cfg.Connect,
 		keys:          newKeyring(cfg.Key),
-		profile:       cfg.Profile,
 		addressBook:   newAddressBook(),
 		transport:     t,
 		gossipLog:     &gossipLog{log: s.log},
@@ -228,7 +217,11 @@ func (m chanMutex) Unlock() { <-m }
 func (c *Cluster) Snapshot() Snapshot { return *c.snapshot.Load() }
 
 // Self returns this member. If Config.Bind has port 0, it has the port that was picked.
-func (c *Cluster) Self() Member { return c.table.selfInSnapshot() }
+func (c *Cluster) Self() Member {
+	c.table.mu.Lock()
+	defer c.table.mu.Unlock()
+	return c.table.selfInSnapshotLocked()
+}
 
 // isOwnAddr reports whether this member itself answers at addr.
 func (c *Cluster) isOwnAddr(addr netip.AddrPort) bool {
@@ -241,7 +234,11 @@ func (c *Cluster) isOwnAddr(addr netip.AddrPort) bool {
 
 // IsAlone reports whether no other member is on the ring, as far as c knows. A snapshot may show
 // that a moment later.
-func (c *Cluster) IsAlone() bool { return c.table.isAlone() }
+func (c *Cluster) IsAlone() bool {
+	c.table.mu.Lock()
+	defer c.table.mu.Unlock()
+	return c.table.othersOnRing == 0
+}
 
 // Stats counts what a Cluster has refused since it started.
 type Stats struct {

@@ -57,7 +57,7 @@ func (c *Cluster) connectTo(name string, r connectRequest) {
 	if !c.connectQueue.wasReached(name, r) {
 		due := time.Now().Add(c.lag.Stretch(connectTimeout))
 		ctx, cancel := context.WithDeadline(c.ctx, due)
-		err = c.connect(ctx, m)
+		err = c.cfg.Connect(ctx, m)
 		cancel()
 		if c.ctx.Err() != nil {
 			return

@@ -23,14 +23,12 @@ import (
 // There is no memberlist.MergeDelegate. It could only refuse all members of a push-pull at once, so
 // a single forged member could keep clusters apart. NotifyAlive refuses members one by one.
 // memberlist neither probes nor gossips about members that were refused.
-type delegate struct {
-	*state
-	allowForeign bool
-}
+type delegate struct{ *state }
 
 // state is what the delegate records, and the goroutines of a Cluster act on. It has no way to call
 // memberlist.
 type state struct {
+	cfg          Config
 	log          *boundedLog
 	table        *table
 	epochs       *epochs
@@ -43,11 +41,16 @@ type state struct {
 	processes    *processTable
 	lag          *lag.Meter
 
+	// announcedMeta has this member's metadata as memberlist now sends them, as a string. Reading
+	// them from memberlist would be a race.
+	announcedMeta atomic.Value
+
 	refused, conflicts, strangers atomic.Uint64 // see Stats
 }
 
 func newState(cfg Config, self Member, id *identity) *state {
 	s := &state{
+		cfg:          cfg,
 		log:          newBoundedLog(cfg.Logger),
 		table:        newTable(self, cfg.MaxMembers),
 		ackRequests:  newAckRequests(),
@@ -58,7 +61,7 @@ func newState(cfg Config, self Member, id *identity) *state {
 		processes:    newProcessTable(cfg.MaxMembers),
 		lag:          lag.NewMeter(cfg.Profile.ProbeTimeout),
 	}
-	s.broadcasts = newBroadcasts(cfg.Profile, s.table.size)
+	s.broadcasts = &broadcasts{memberlist.TransmitLimitedQueue{NumNodes: s.table.size, RetransmitMult: cfg.Profile.RetransmitMult}}
 	s.epochs = newEpochs(s.broadcasts)
 	return s
 }
@@ -109,25 +112,19 @@ func (d *delegate) handleOwnName(n *memberlist.Node) error {
 	case m.Boot == self.Boot:
 		d.table.noteKnown()
 	default: // usually the previous run of this member
-		return d.handleOwnAddr(m)
-	}
-	return nil
-}
-
-// handleOwnAddr handles an announcement with this member's name and address, but another boot ID.
-func (d *delegate) handleOwnAddr(m Member) error {
-	switch d.ownAddr.stateFor(m) {
-	case ownAddrTaken:
-		d.table.noteClaimant(m)
-		return errOwnAddrUnclear
-	case ownAddrUnknown:
-		return errOwnAddrUnclear // it will be repeated soon
+		switch d.ownAddr.stateFor(m) {
+		case ownAddrTaken:
+			d.table.noteClaimant(m)
+			return errOwnAddrUnclear
+		case ownAddrUnknown:
+			return errOwnAddrUnclear // it will be repeated soon
+		}
 	}
 	return nil
 }
 
 func (d *delegate) decodeNode(n *memberlist.Node) (Member, error) {
-	return decodeMember(n.Name, n.Addr, n.Port, n.Meta, d.allowForeign)
+	return decodeMember(n.Name, n.Addr, n.Port, n.Meta, d.cfg.AllowForeignHTTP)
 }
 
 // checkProtocol refuses members with another protocol version. memberlist requires that the version
@@ -140,21 +137,19 @@ func checkProtocol(n *memberlist.Node) error {
 	return nil
 }
 
-// NotifyJoin is called when a member appears, for the first time or again.
-func (d *delegate) NotifyJoin(n *memberlist.Node) { d.putNode(n) }
-
 // NotifyUpdate is called when the metadata of a member change, because it drains or has restarted.
-func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.putNode(n) }
+func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.NotifyJoin(n) }
 
-func (d *delegate) putNode(n *memberlist.Node) {
+// NotifyJoin is called when a member appears, for the first time or again.
+func (d *delegate) NotifyJoin(n *memberlist.Node) {
 	if n.Name == d.table.selfMember().Name {
-		d.table.setAnnouncedMeta(n.Meta) // the table itself has the rest
+		d.announcedMeta.Store(string(n.Meta)) // the table itself has the rest
 		return
 	}
 	if m, err := d.decodeNode(n); err == nil { // NotifyAlive has refused invalid ones
 		d.processes.put(m)
 		d.table.put(m)
-		if d.table.mayHaveOwnAddr(m) {
+		if m.mayHaveAddrOf(d.table.selfMember()) {
 			d.connectQueue.add(m.Name, connectRequest{boot: m.Boot})
 		}
 	}
@@ -192,8 +187,7 @@ func nodeAddr(n *memberlist.Node) string {
 
 // LocalState returns what this member sends in a push-pull, besides the list of members.
 func (d *delegate) LocalState(joins bool) []byte {
-	cluster, _ := proto.Marshal(&pb.News{Cluster: d.id.cluster.Load()}) // cannot fail: see broadcasts.add
-	state := append(d.epochs.encode(), cluster...)
+	state := append(d.epochs.encode(), encodeNews(&pb.News{Cluster: d.id.cluster.Load()})...)
 	if joins {
 		return append(append(state, d.ownAddr.nonceMessage()...), httpLineEnd...)
 	}
@@ -201,7 +195,7 @@ func (d *delegate) LocalState(joins bool) []byte {
 }
 
 // MergeRemoteState is called with the LocalState of another member.
-func (d *delegate) MergeRemoteState(b []byte, _ bool) { d.receive(b) }
+func (d *delegate) MergeRemoteState(b []byte, _ bool) { d.NotifyMsg(b) }
 
 // GetBroadcasts returns messages for a packet that has limit bytes left.
 func (d *delegate) GetBroadcasts(overhead, limit int) [][]byte {
@@ -209,9 +203,7 @@ func (d *delegate) GetBroadcasts(overhead, limit int) [][]byte {
 }
 
 // NotifyMsg is called with a broadcast of another member.
-func (d *delegate) NotifyMsg(b []byte) { d.receive(b) }
-
-func (d *delegate) receive(b []byte) {
+func (d *delegate) NotifyMsg(b []byte) {
 	if err := d.handleNews(b); err != nil {
 		d.refused.Add(1)
 		d.log.event("news", logEvent{level: zerolog.WarnLevel, text: "gossip message refused", err: err})
@@ -257,23 +249,21 @@ func (d *delegate) handleNews(b []byte) error {
 	return d.epochs.merge(news.Epochs)
 }
 
+func encodeNews(news *pb.News) []byte {
+	b, _ := proto.Marshal(news) // fails only for strings of invalid UTF-8, and News has no strings
+	return b
+}
+
 // broadcasts queues messages for all members. They are sent in the free space of memberlist's
 // packets, as often as memberlist sends its own.
 type broadcasts struct {
 	queue memberlist.TransmitLimitedQueue // has its own lock
 }
 
-// newBroadcasts returns an empty queue. members returns the size of the cluster.
-func newBroadcasts(p Profile, members func() int) *broadcasts {
-	return &broadcasts{memberlist.TransmitLimitedQueue{NumNodes: members, RetransmitMult: p.RetransmitMult}}
-}
-
 // add queues a message, which replaces an older one with the same key. The channel is closed once
 // the message was sent often enough, or was replaced.
 func (q *broadcasts) add(key string, news *pb.News) <-chan struct{} {
-	// Marshal fails only for strings of invalid UTF-8, and News has no strings.
-	payload, _ := proto.Marshal(news)
-	item := broadcast{key, payload, make(chan struct{})}
+	item := broadcast{key, encodeNews(news), make(chan struct{})}
 	q.queue.QueueBroadcast(item)
 	return item.sent
 }
@@ -302,7 +292,4 @@ func (b broadcast) Message() []byte { return b.payload }
 func (b broadcast) Finished() { close(b.sent) }
 
 // Invalidates is part of memberlist.Broadcast. The queue uses Name instead.
-func (b broadcast) Invalidates(other memberlist.Broadcast) bool {
-	o, ok := other.(broadcast)
-	return ok && o.key == b.key
-}
+func (broadcast) Invalidates(memberlist.Broadcast) bool { return false }

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"sync"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
 )
 
@@ -35,7 +33,11 @@ func (c *Cluster) RaiseEpoch(name string, epoch uint64) error {
 
 // Epoch returns the value of the epoch called name that this member has heard of. It is 0 if there
 // is none.
-func (c *Cluster) Epoch(name string) uint64 { return c.epochs.number(name) }
+func (c *Cluster) Epoch(name string) uint64 {
+	c.epochs.mu.Lock()
+	defer c.epochs.mu.Unlock()
+	return c.epochs.numbers[name]
+}
 
 // epochLoop calls OnEpoch for each epoch that has grown, until Close.
 func (c *Cluster) epochLoop() {
@@ -45,7 +47,7 @@ func (c *Cluster) epochLoop() {
 			if c.ctx.Err() != nil {
 				return
 			}
-			c.onEpoch(name, grown[name])
+			c.cfg.OnEpoch(name, grown[name])
 		}
 	}
 }
@@ -70,8 +72,11 @@ func newEpochs(broadcasts *broadcasts) *epochs {
 
 // raise raises an epoch and tells the others, unless it is that high already.
 func (e *epochs) raise(name string, number uint64) error {
-	if err := checkEpoch(name, number); err != nil {
-		return err
+	switch {
+	case len(name) > maxEpochNameBytes:
+		return fmt.Errorf("name is %d bytes long, the limit is %d", len(name), maxEpochNameBytes)
+	case number == 0:
+		return errors.New("epoch is 0, it must be 1 or more")
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -90,22 +95,6 @@ func (e *epochs) raise(name string, number uint64) error {
 	return nil
 }
 
-func checkEpoch(name string, number uint64) error {
-	switch {
-	case len(name) > maxEpochNameBytes:
-		return fmt.Errorf("name is %d bytes long, the limit is %d", len(name), maxEpochNameBytes)
-	case number == 0:
-		return errors.New("epoch is 0, it must be 1 or more")
-	}
-	return nil
-}
-
-func (e *epochs) number(name string) uint64 {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.numbers[name]
-}
-
 func (e *epochs) takeGrown() map[string]uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -122,8 +111,7 @@ func (e *epochs) encode() []byte {
 	for name, number := range e.numbers {
 		all = append(all, &pb.Epoch{Name: []byte(name), Number: number})
 	}
-	b, _ := proto.Marshal(&pb.News{Epochs: all}) // cannot fail: see broadcasts.add
-	return b
+	return encodeNews(&pb.News{Epochs: all})
 }
 
 // merge raises epochs to the values of another member. It returns the first error.

@@ -102,7 +102,7 @@ func Taker(n int) func() int {
 		name := fmt.Sprint("member-", i)
 		t.put(Member{Name: name, GossipAddr: name})
 	}
-	return func() int { return len(t.takeUpdate().members) }
+	return func() int { return len(Table{t}.Take()) }
 }
 
 // newDelegate returns the delegate of a member without a network.
@@ -172,12 +172,15 @@ func (t Table) HandleLeaveIntent(name string, boot uint64, left bool) {
 }
 
 // Take returns the current members.
-func (t Table) Take() []Member { return t.t.takeUpdate().members }
+func (t Table) Take() []Member {
+	next, _ := t.t.takeUpdate()
+	return next.Members
+}
 
 // Fate returns what has happened to a member since the last update was taken.
 func (t Table) Fate(name string) string {
-	got := t.t.takeUpdate()
-	for _, m := range got.members {
+	next, gone := t.t.takeUpdate()
+	for _, m := range next.Members {
 		switch {
 		case m.Name == name && m.Draining:
 			return "draining"
@@ -185,7 +188,7 @@ func (t Table) Fate(name string) string {
 			return "there"
 		}
 	}
-	switch m, ok := got.gone[name]; {
+	switch m, ok := gone[name]; {
 	case !ok:
 		return "never there"
 	case m.Draining:

@@ -58,7 +58,8 @@ func (c *Cluster) join(ctx context.Context, texts []string) error {
 	}
 	ctx, cancel := c.untilClosed(ctx)
 	defer cancel()
-	if err := c.joinAnySeed(ctx, seeds); err != nil {
+	results := c.forEach(len(seeds), func(i int) error { return c.joinSeed(ctx, seeds[i]) })
+	if err := firstSuccess(ctx, results, len(seeds)); err != nil {
 		return err
 	}
 	// If ctx has ended, a seed has answered all the same.
@@ -86,17 +87,10 @@ func (c *Cluster) awaitSettled(ctx context.Context) {
 		limit = maxConflictWait
 	}
 	select {
-	case <-c.table.settled():
+	case <-c.Settled():
 	case <-time.After(limit):
 	case <-ctx.Done():
 	}
-}
-
-// joinAnySeed returns nil once it has reached a member through one of seeds, or if all of them
-// stand for this member.
-func (c *Cluster) joinAnySeed(ctx context.Context, seeds []seed) error {
-	results := c.forEach(len(seeds), func(i int) error { return c.joinSeed(ctx, seeds[i]) })
-	return firstSuccess(ctx, results, len(seeds))
 }
 
 // joinSeed returns nil once it has reached a member at an address of s. It may still be trying
@@ -115,7 +109,7 @@ func (c *Cluster) joinSeed(ctx context.Context, s seed) error {
 		return errSelf
 	}
 	unknown, known := c.unknownAddrs(others)
-	results := c.pushPullWith(ctx, anyMember, unknown)
+	results := c.pushPull(ctx, anyMember, unknown...)
 	if known {
 		return nil
 	}
@@ -174,15 +168,12 @@ func (c *Cluster) unknownAddrs(addrs []netip.AddrPort) (unknown []netip.AddrPort
 	return unknown, known
 }
 
-// pushPull exchanges the full state with the member of this cluster at each of addrs. The channel
-// receives a result for each. Exchanges that have not begun when ctx ends are skipped.
-func (c *Cluster) pushPull(ctx context.Context, addrs ...netip.AddrPort) <-chan error {
-	return c.pushPullWith(ctx, knownMember, addrs)
-}
-
-// pushPullWith is pushPull for knownMember, thisMember or anyMember. With anyMember, the members
-// may be of another cluster, which then merges with this one.
-func (c *Cluster) pushPullWith(ctx context.Context, name string, addrs []netip.AddrPort) <-chan error {
+// pushPull exchanges the full state with the member at each of addrs. The channel receives a result
+// for each. Exchanges that have not begun when ctx ends are skipped.
+//
+// name is knownMember, thisMember or anyMember. With anyMember, the members may be of another
+// cluster, which then merges with this one.
+func (c *Cluster) pushPull(ctx context.Context, name string, addrs ...netip.AddrPort) <-chan error {
 	return c.forEach(len(addrs), func(i int) error {
 		select {
 		case c.pushPullSlots <- struct{}{}:
@@ -191,7 +182,7 @@ func (c *Cluster) pushPullWith(ctx context.Context, name string, addrs []netip.A
 			return context.Cause(ctx)
 		}
 		_, err := c.list.Join([]string{name + "/" + addrs[i].String()})
-		return c.explainJoinError(ctx, addrs[i], firstJoinError(err))
+		return c.explainJoinError(ctx, addrs[i], err)
 	})
 }
 
@@ -237,14 +228,6 @@ func firstSuccess(ctx context.Context, results <-chan error, n int) error {
 	return first
 }
 
-// firstJoinError returns the first of the errors that memberlist has joined, with printable text.
-func firstJoinError(err error) error {
-	if list, ok := err.(interface{ WrappedErrors() []error }); ok && len(list.WrappedErrors()) > 0 {
-		err = list.WrappedErrors()[0]
-	}
-	return printableError(err)
-}
-
 // ErrSpeaksHTTP is wrapped by the error of Join if an HTTP server listens at the address of a seed.
 var ErrSpeaksHTTP = gossipnet.ErrSpeaksHTTP
 
@@ -253,12 +236,16 @@ var ErrSpeaksHTTP = gossipnet.ErrSpeaksHTTP
 var errHungUp = errors.New("it closed the connection")
 
 // explainJoinError returns an error that wraps ErrSpeaksHTTP, gossipnet.ErrOtherCluster or
-// errHungUp if that is the cause of err, and otherwise err. It has to compare texts, because
-// memberlist does not wrap errors.
+// errHungUp if that is the cause of err, and otherwise the printable text of err. It has to compare
+// texts, because memberlist does not wrap errors.
 func (c *Cluster) explainJoinError(ctx context.Context, addr netip.AddrPort, err error) error {
 	if err == nil {
 		return nil
 	}
+	if list, ok := err.(interface{ WrappedErrors() []error }); ok && len(list.WrappedErrors()) > 0 {
+		err = list.WrappedErrors()[0] // memberlist joins the errors of all addresses
+	}
+	err = printableError(err)
 	hungUp := slices.ContainsFunc([]string{io.EOF.Error(), "connection reset", "broken pipe"}, func(text string) bool {
 		return strings.Contains(err.Error(), text)
 	})
@@ -282,7 +269,7 @@ const httpProbeTimeout = time.Second
 func (c *Cluster) speaksHTTP(ctx context.Context, addr netip.AddrPort) bool {
 	ctx, cancel := context.WithTimeout(ctx, httpProbeTimeout)
 	defer cancel()
-	conn, err := c.transport.Dial(ctx, addr)
+	conn, err := c.cfg.Network.Dial(ctx, addr)
 	if err != nil {
 		return false
 	}

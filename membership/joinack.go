@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"math/rand/v2"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -46,7 +45,11 @@ func (c *Cluster) IsSettled() bool { return c.table.standing.Load().Settled }
 
 // Settled returns a channel that is closed once Standing.Settled is set. A new round that starts
 // after that has a new channel.
-func (c *Cluster) Settled() <-chan struct{} { return c.table.settled() }
+func (c *Cluster) Settled() <-chan struct{} {
+	c.table.mu.Lock()
+	defer c.table.mu.Unlock()
+	return c.table.acks.settled
+}
 
 // Ask starts a new round of acknowledgements and returns its number. Call it when the others may
 // have declared this member dead. When the round settles, OnSettled is called with the same Times,
@@ -62,7 +65,7 @@ func (c *Cluster) Ask() (times uint64) {
 
 // Patience returns how long a member can be silent, at least, before others take it for dead.
 func (c *Cluster) Patience() time.Duration {
-	return time.Duration(c.profile.SuspicionMult) * c.profile.ProbeInterval
+	return time.Duration(c.cfg.Profile.SuspicionMult) * c.cfg.Profile.ProbeInterval
 }
 
 const (
@@ -162,7 +165,7 @@ func (a announcement) nextPause(pause time.Duration, attempt int) time.Duration 
 	case attempt < quickAttempts:
 		return min(2*pause, maxAckPause)
 	case attempt >= quickAttempts+steadyAttempts:
-		return min(pause*5/4, a.profile.PushPullInterval)
+		return min(pause*5/4, a.cfg.Profile.PushPullInterval)
 	}
 	return pause
 }
@@ -197,13 +200,12 @@ func (a announcement) awaitAcks(d time.Duration) bool {
 	if left := maxUnackedTime - time.Since(a.startedAt); left > 0 {
 		d = min(d, left)
 	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
+	timeout := time.After(d)
 	for {
 		select {
 		case <-a.ctx.Done():
 			return false
-		case <-timer.C:
+		case <-timeout:
 			return true
 		case <-a.table.newRound:
 			return true
@@ -223,7 +225,7 @@ func (a announcement) isDone(unacked []Member) bool {
 	switch {
 	case !taken && a.table.mayEnterRing():
 		return false
-	case a.table.isAlone():
+	case a.IsAlone():
 		return !open || !a.isNewerThan(claimant) || !a.isAlive(claimant)
 	}
 	return len(unacked) == 0 || !taken && a.Standing().Known && time.Since(a.startedAt) >= maxUnackedTime
@@ -236,8 +238,8 @@ func (a announcement) finish(round uint64) bool {
 		return false
 	}
 	_, _, taken := a.table.nameConflict()
-	if a.onSettled != nil {
-		a.onSettled(Standing{Times: round, Known: true, Settled: true, Since: a.table.knownSince()})
+	if a.cfg.OnSettled != nil {
+		a.cfg.OnSettled(Standing{Times: round, Known: true, Settled: true, Since: a.table.knownSince()})
 	}
 	settled := a.table.settle(round)
 	if taken && settled {
@@ -254,7 +256,7 @@ func (a announcement) pushPullUnacked(unacked []Member, attempt int) {
 	for len(a.pushPulled) > 0 {
 		delete(a.pushPulling, <-a.pushPulled)
 	}
-	rand.Shuffle(len(unacked), func(i, j int) { unacked[i], unacked[j] = unacked[j], unacked[i] })
+	shuffle(unacked)
 	left := a.pushPullCount(attempt)
 	for _, m := range unacked {
 		if a.pushPulling[m.Name] {
@@ -264,7 +266,7 @@ func (a announcement) pushPullUnacked(unacked []Member, attempt int) {
 			return
 		}
 		a.pushPulling[m.Name] = true
-		results := a.pushPull(a.ctx, m.addr())
+		results := a.pushPull(a.ctx, knownMember, m.addr())
 		// If the cluster is closed, the announcement ends soon, so the error does not matter.
 		_ = a.whileOpen(func() { a.wg.Go(func() { a.awaitPushPulls(results, 1); a.pushPulled <- m.Name }) })
 	}
@@ -419,13 +421,6 @@ func (t *table) settle(round uint64) bool {
 		close(t.acks.settled)
 	}
 	return true
-}
-
-// settled returns the channel that is closed once the current round has settled.
-func (t *table) settled() <-chan struct{} {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.acks.settled
 }
 
 // updateStandingLocked updates what Cluster.Standing returns.

@@ -34,11 +34,20 @@ func (c *Cluster) RemoveKey(key []byte) error {
 	return c.changeKeys("remove key", key, (*keyring).removeLocked)
 }
 
-func (c *Cluster) changeKeys(call string, key []byte, f func(*keyring, []byte) error) error {
+// changeKeys calls change with the lock held, and then gives the filter the new keys.
+func (c *Cluster) changeKeys(call string, key []byte, change func(*keyring, []byte) error) error {
 	if c.ctx.Err() != nil {
 		return ErrClosed
 	}
-	return callError(call, c.keys.change(f, key))
+	k := c.keys
+	if !k.isEnabled() {
+		return callError(call, errors.New("gossip is not encrypted: start with a key"))
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	err := change(k, key)
+	k.filterKeys.Set(k.ring.GetKeys())
+	return callError(call, err)
 }
 
 // keyring holds the keys of gossip. The first one encrypts.
@@ -68,30 +77,18 @@ func newKeyring(key []byte) *keyring {
 // isEnabled reports whether gossip is encrypted.
 func (k *keyring) isEnabled() bool { return k.ring != nil }
 
-// change calls f with the lock held, and then gives the filter the new keys.
-func (k *keyring) change(f func(*keyring, []byte) error, key []byte) error {
-	if !k.isEnabled() {
-		return errors.New("gossip is not encrypted: start with a key")
-	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	err := f(k, key)
-	k.filterKeys.Set(k.ring.GetKeys())
-	return err
-}
-
 func (k *keyring) addLocked(key []byte) error {
 	if err := checkKey(key); err != nil {
 		return err
 	}
-	if k.indexLocked(key) < 0 && len(k.ring.GetKeys()) >= maxKeys {
+	if !k.hasLocked(key) && len(k.ring.GetKeys()) >= maxKeys {
 		return fmt.Errorf("there are %d keys already", maxKeys)
 	}
 	return k.ring.AddKey(slices.Clone(key))
 }
 
 func (k *keyring) useLocked(key []byte) error {
-	if k.indexLocked(key) < 0 {
+	if !k.hasLocked(key) {
 		return errors.New("the key was not added")
 	}
 	return k.ring.UseKey(slices.Clone(key))
@@ -102,7 +99,7 @@ func (k *keyring) removeLocked(key []byte) error {
 	if bytes.Equal(inUse, key) {
 		return errors.New("the key is in use: switch to another key first")
 	}
-	if k.indexLocked(key) < 0 {
+	if !k.hasLocked(key) {
 		return nil
 	}
 	// Bring key to the end: use the last key until key is the last one. Each key that is in use for
@@ -119,8 +116,8 @@ func (k *keyring) removeLocked(key []byte) error {
 	return k.ring.UseKey(inUse)
 }
 
-func (k *keyring) indexLocked(key []byte) int {
-	return slices.IndexFunc(k.ring.GetKeys(), func(have []byte) bool { return bytes.Equal(have, key) })
+func (k *keyring) hasLocked(key []byte) bool {
+	return slices.ContainsFunc(k.ring.GetKeys(), func(have []byte) bool { return bytes.Equal(have, key) })
 }
 
 func checkKey(key []byte) error {

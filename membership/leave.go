@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"time"
@@ -24,23 +23,7 @@ const (
 // Errors are ErrClosed and that of ctx. In the latter case, the message still spreads while c is
 // open.
 func (c *Cluster) Drain(ctx context.Context) error {
-	return callError("drain", c.drain(ctx))
-}
-
-func (c *Cluster) drain(ctx context.Context) error {
-	if c.isNameOfAnother() {
-		return nil
-	}
-	var sent <-chan struct{}
-	err := c.whileOpen(func() {
-		c.table.startLeaving()
-		c.updateMeta()
-		sent = c.sendLeaveIntent(false)
-	})
-	if err != nil {
-		return err
-	}
-	return c.awaitSent(ctx, sent)
+	return callError("drain", c.announceLeave(ctx, false))
 }
 
 // Leave leaves the cluster in an orderly way, so that the others notice at once. It calls Drain,
@@ -49,26 +32,32 @@ func (c *Cluster) drain(ctx context.Context) error {
 // before, it returns ErrClosed. Without other members, it does not wait.
 func (c *Cluster) Leave(ctx context.Context) error {
 	defer c.Close() // always nil
-	return callError("leave", c.leave(ctx))
-}
-
-func (c *Cluster) leave(ctx context.Context) error {
 	if !c.table.isLeaving() {
 		// A member that leaves without a Drain looks dead. Spend at most half of the time on it.
 		half, cancel := halfTime(ctx)
-		err := c.drain(half)
-		cancel()
-		if errors.Is(err, ErrClosed) {
+		defer cancel()
+		if err := c.Drain(half); errors.Is(err, ErrClosed) {
 			return err
 		}
 	}
+	return callError("leave", c.announceLeave(ctx, true))
+}
+
+// announceLeave tells the others that this member is about to leave, or has left.
+func (c *Cluster) announceLeave(ctx context.Context, left bool) error {
 	if c.isNameOfAnother() {
 		return nil
 	}
 	var sent <-chan struct{}
 	err := c.whileOpen(func() {
-		_ = c.list.Leave(noWait) // times out: see updateMeta
-		sent = c.sendLeaveIntent(true)
+		if left {
+			_ = c.list.Leave(noWait) // times out: see updateMeta
+		} else {
+			c.table.startLeaving()
+			c.updateMeta()
+		}
+		self := c.Self()
+		sent = c.broadcasts.addLeaveIntent(&pb.Departure{Name: []byte(self.Name), Boot: self.Boot, Left: left})
 	})
 	if err != nil {
 		return err
@@ -97,38 +86,28 @@ func (c *Cluster) isNameOfAnother() bool {
 func (c *Cluster) updateMeta() {
 	meta, _ := encodeMeta(c.table.selfMember())
 	for range updateAttempts {
-		if bytes.Equal(c.table.announcedMeta(), meta) {
+		if c.announcedMeta.Load() == string(meta) {
 			return
 		}
 		_ = c.list.UpdateNode(noWait) // times out, but only after it has queued the metadata
 	}
 }
 
-// sendLeaveIntent tells the others that this member is about to leave, or has left. The caller must
-// hold lifecycle.
-func (c *Cluster) sendLeaveIntent(left bool) <-chan struct{} {
-	self := c.Self()
-	return c.broadcasts.addLeaveIntent(&pb.Departure{Name: []byte(self.Name), Boot: self.Boot, Left: left})
-}
-
 // awaitSent waits until sent is closed, or no other member is left.
 func (c *Cluster) awaitSent(ctx context.Context, sent <-chan struct{}) error {
 	ctx, cancel := c.untilClosed(ctx)
 	defer cancel()
-	ticker := time.NewTicker(c.profile.GossipInterval)
-	defer ticker.Stop()
-	for {
-		if len(c.Snapshot().Members) == 1 {
-			return nil
-		}
+	tick := time.Tick(c.cfg.Profile.GossipInterval)
+	for len(c.Snapshot().Members) > 1 {
 		select {
 		case <-sent:
 			return nil
-		case <-ticker.C:
+		case <-tick:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
+	return nil
 }
 
 // handleLeaveIntent handles the message that a member is about to leave, or has left. boot is the
@@ -141,7 +120,10 @@ func (t *table) handleLeaveIntent(name string, boot uint64, left bool) bool {
 	defer t.mu.Unlock()
 	m, known := t.others[name]
 	if !known {
-		t.reclassifyLocked(name, boot)
+		if last, ok := t.gone[name]; ok && last.Boot == boot { // it has just disappeared
+			last.Draining = true
+			t.gone[name] = last
+		}
 		return false
 	}
 	if m.Boot != boot || m.Draining && !left {
@@ -156,14 +138,6 @@ func (t *table) handleLeaveIntent(name string, boot uint64, left bool) bool {
 	}
 	signal(t.changed)
 	return true
-}
-
-// reclassifyLocked marks a member that has just disappeared as one that has left.
-func (t *table) reclassifyLocked(name string, boot uint64) {
-	if m, ok := t.gone[name]; ok && m.Boot == boot {
-		m.Draining = true
-		t.gone[name] = m
-	}
 }
 
 // applyIntentLocked adds what m has said about leaving to the state that memberlist reports, which

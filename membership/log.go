@@ -126,13 +126,12 @@ func (l *boundedLog) lineLocked(level zerolog.Level, cause string, most int, sen
 // writeLoop writes the lines, and how many were omitted in each logPeriod, until close.
 func (l *boundedLog) writeLoop() {
 	defer close(l.ended)
-	periods := time.NewTicker(logPeriod)
-	defer periods.Stop()
+	periods := time.Tick(logPeriod)
 	for {
 		select {
 		case line := <-l.lines:
 			l.write(line)
-		case <-periods.C:
+		case <-periods:
 			l.logOmitted()
 		case <-l.closing:
 			for range len(l.lines) {

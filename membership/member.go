@@ -139,18 +139,13 @@ func decodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign
 	m.Boot, m.Draining, m.Process = decoded.Boot, decoded.Draining, decoded.Process
 	m.AuthVersion, m.Protocol = decoded.AuthVersion, decoded.Protocol
 	m.Term = time.Duration(decoded.TermMs) * time.Millisecond
-	if m.Reach = decodeReach(decoded.Reach); m.Reach == Unreached {
-		m.Draining = true
+	switch decoded.Reach { // values of later releases count as ReachUnchecked
+	case pb.Reach(Reached):
+		m.Reach = Reached
+	case pb.Reach(Unreached):
+		m.Reach, m.Draining = Unreached, true
 	}
 	return m, m.validate(allowForeign)
-}
-
-// decodeReach returns the reach of a member. Values of later releases count as reached.
-func decodeReach(reach pb.Reach) Reach {
-	if reach < 0 || reach > pb.Reach(Unreached) {
-		return ReachUnchecked
-	}
-	return Reach(reach)
 }
 
 // validate checks the rules for all members, this one and others.
@@ -200,16 +195,14 @@ func checkHTTPAddr(addr string, gossip netip.Addr, allowForeign bool) error {
 		return fmt.Errorf("http address %q must have a port from 1 to 65535", addr)
 	}
 	ip, err := netip.ParseAddr(host)
-	if err == nil && ip.Unmap() == gossip {
+	switch {
+	case err == nil && ip.Unmap() == gossip:
 		return nil
-	}
-	if err == nil && ip.IsLoopback() && !gossip.IsLoopback() && !allowForeign {
+	case err == nil && ip.IsLoopback() && !gossip.IsLoopback() && !allowForeign:
 		return fmt.Errorf("http address %q is on loopback, which other machines cannot reach: it must be on the gossip address %s", addr, gossip)
-	}
-	if !allowForeign {
+	case !allowForeign:
 		return fmt.Errorf("http address %q is not on the gossip address %s; allow foreign HTTP addresses if that is intended", addr, gossip)
-	}
-	if err != nil {
+	case err != nil:
 		return checkHostName(host)
 	}
 	if err := checkIP(ip); err != nil {

@@ -49,12 +49,13 @@ const (
 	indirectProbesInLag = 1
 )
 
-// memberlistConfig returns the configuration of memberlist for a member that gossips over t.
-func memberlistConfig(cfg Config, d *delegate, t *gossipnet.Transport, k *keyring, logWriter *gossipLog) *memberlist.Config {
+// memberlistConfig returns the configuration of memberlist for this member.
+func (c *Cluster) memberlistConfig() *memberlist.Config {
+	d, t, p := &delegate{c.state}, c.transport, c.cfg.Profile
 	l := memberlist.DefaultLANConfig()
-	l.Name = cfg.Name
-	l.Label = cfg.Label
-	l.Keyring = k.ring
+	l.Name = c.cfg.Name
+	l.Label = c.cfg.Label
+	l.Keyring = c.keys.ring
 	l.Transport = t
 	l.BindAddr, l.BindPort = t.Bound().Addr().String(), int(t.Bound().Port())
 	l.AdvertiseAddr, l.AdvertisePort = t.Advertised().Addr().String(), int(t.Advertised().Port())
@@ -62,13 +63,9 @@ func memberlistConfig(cfg Config, d *delegate, t *gossipnet.Transport, k *keyrin
 	l.Delegate, l.Events, l.Alive, l.Conflict = d, d, d, d
 	probes := probeWatcher{l, d.lag}
 	l.Ping, l.DisableTcpPingsForNode = probes, probes.onLateProbe
-	l.Logger = log.New(logWriter, "", 0)
+	l.Logger = log.New(c.gossipLog, "", 0)
 	// MetricLabels must stay nil: memberlist appends to it from many goroutines at once.
-	cfg.Profile.applyTo(l)
-	return l
-}
 
-func (p Profile) applyTo(l *memberlist.Config) {
 	l.ProbeInterval, l.ProbeTimeout = p.ProbeInterval, p.ProbeTimeout
 	l.GossipInterval, l.GossipNodes = p.GossipInterval, p.GossipNodes
 	l.PushPullInterval = p.PushPullInterval
@@ -83,6 +80,7 @@ func (p Profile) applyTo(l *memberlist.Config) {
 	l.HandoffQueueDepth = packetQueueDepth
 	// Compression allocates 64 KiB for each packet, and most packets are probes of 50 bytes.
 	l.EnableCompression = false
+	return l
 }
 
 // probeWatcher measures the probes of memberlist, and adapts them to the lag.

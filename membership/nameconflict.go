@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/netip"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
@@ -87,7 +85,7 @@ func (c *Cluster) isNewerThan(claimant Member) bool {
 // isAlive contacts claimant. It is alive if a member answers at its address, unless a member with
 // another name is known to be there.
 func (c *Cluster) isAlive(claimant Member) bool {
-	if <-c.pushPull(c.ctx, claimant.addr()) != nil {
+	if <-c.pushPull(c.ctx, knownMember, claimant.addr()) != nil {
 		return false
 	}
 	now, open, _ := c.table.nameConflict()
@@ -194,8 +192,7 @@ func (c *Cluster) checkOwnAddr() {
 	c.ownAddr.nonce.Store(rand.Uint64() | 1)
 	defer c.ownAddr.nonce.Store(0)
 	results := c.forEach(1, func(int) error { return c.pushPullOwnAddr() })
-	timer, due, state := time.NewTimer(ownAddrTimeout), time.Now().Add(ownAddrTimeout), ownAddrSilent
-	defer timer.Stop()
+	timeout, due, state := time.After(ownAddrTimeout), time.Now().Add(ownAddrTimeout), ownAddrSilent
 	for {
 		select {
 		case <-c.ctx.Done():
@@ -209,7 +206,7 @@ func (c *Cluster) checkOwnAddr() {
 				return
 			}
 			state = ownAddrTaken // unless the nonce comes back in time
-		case <-timer.C:
+		case <-timeout:
 			if time.Since(due) > stallLimit { // this process was paused
 				signal(c.ownAddr.wake)
 				return
@@ -224,12 +221,12 @@ func (c *Cluster) checkOwnAddr() {
 // be of another cluster, which must not merge with this one. A member of an earlier release hangs
 // up on an envelope, so it is asked again without one.
 func (c *Cluster) pushPullOwnAddr() error {
-	own := []netip.AddrPort{c.transport.Advertised()}
-	switch err := <-c.pushPullWith(c.ctx, thisMember, own); {
+	own := c.transport.Advertised()
+	switch err := <-c.pushPull(c.ctx, thisMember, own); {
 	case errors.Is(err, gossipnet.ErrOtherCluster):
 		return nil
 	case errors.Is(err, errHungUp):
-		return <-c.pushPullWith(c.ctx, anyMember, own)
+		return <-c.pushPull(c.ctx, anyMember, own)
 	default:
 		return err
 	}
@@ -265,9 +262,7 @@ func (a *ownAddrCheck) nonceMessage() []byte {
 	if nonce == 0 {
 		return nil
 	}
-	// Marshal cannot fail: see broadcasts.add.
-	encoded, _ := proto.Marshal(&pb.News{ReachRequests: []*pb.ReachRequest{{Number: nonce}}})
-	return encoded
+	return encodeNews(&pb.News{ReachRequests: []*pb.ReachRequest{{Number: nonce}}})
 }
 
 // handleNonce reports whether a reach request with that number is the nonce of this member.
@@ -279,16 +274,10 @@ func (a *ownAddrCheck) handleNonce(nonce uint64) bool {
 	return true
 }
 
-// mayHaveOwnAddr reports whether m may be the member that others reach at the address that this one
-// advertises. Usually m is the previous run of this member.
-func (t *table) mayHaveOwnAddr(m Member) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.mayHaveOwnAddrLocked(m)
-}
-
-func (t *table) mayHaveOwnAddrLocked(m Member) bool {
-	return m.GossipAddr == t.self.GossipAddr && t.self.Reach == Unreached && m.onRing()
+// mayHaveAddrOf reports whether m may be the member that others reach at the address that self
+// advertises. Usually m is the previous run of self.
+func (m Member) mayHaveAddrOf(self Member) bool {
+	return m.GossipAddr == self.GossipAddr && self.Reach == Unreached && m.onRing()
 }
 
 // ownAddrClaimants returns the members that may have this one's address, and did not answer yet.
@@ -298,7 +287,7 @@ func (t *table) ownAddrClaimants() []Member {
 	defer t.mu.Unlock()
 	var claimants []Member
 	for _, m := range t.others {
-		if m.Name != t.ownAddrHolder && t.mayHaveOwnAddrLocked(m) {
+		if m.Name != t.ownAddrHolder && m.mayHaveAddrOf(t.self) {
 			claimants = append(claimants, m)
 		}
 	}

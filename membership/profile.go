@@ -81,21 +81,12 @@ func Local() Profile {
 // probe-timeout, gossip-interval, gossip-nodes, push-pull-interval, retransmit-mult, suspicion-mult
 // and suspicion-max-mult.
 func ParseProfile(text string) (Profile, error) {
-	name, rest, more := strings.Cut(text, ",")
-	var p Profile
-	switch name {
-	case "lan":
-		p = LAN()
-	case "wan":
-		p = WAN()
-	case "local":
-		p = Local()
-	default:
+	fields := strings.Split(text, ",")
+	p, ok := map[string]Profile{"lan": LAN(), "wan": WAN(), "local": Local()}[fields[0]]
+	if !ok {
 		return Profile{}, fmt.Errorf("membership: gossip profile %q must begin with lan, wan or local", text)
 	}
-	for more {
-		var field string
-		field, rest, more = strings.Cut(rest, ",")
+	for _, field := range fields[1:] {
 		if err := p.set(field); err != nil {
 			return Profile{}, fmt.Errorf("membership: gossip profile %q: %w", text, err)
 		}

@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -61,23 +60,21 @@ func (c *Cluster) publishLoop() {
 }
 
 func (c *Cluster) publishSnapshot() {
-	update := c.table.takeUpdate()
+	next, gone := c.table.takeUpdate()
 	last := c.Snapshot()
-	diff := changes(last.Members, update.members, update.gone)
-	if len(diff) > 0 || update.nameTaken != last.NameTaken {
-		c.snapshot.Store(&Snapshot{
-			Version: last.Version + 1, Members: update.members, Left: appendLeft(last.Left, diff), NameTaken: update.nameTaken,
-			TimesJoined: update.timesJoined,
-		})
+	diff := changes(last.Members, next.Members, gone)
+	if len(diff) > 0 || next.NameTaken != last.NameTaken {
+		next.Version, next.Left = last.Version+1, appendLeft(last.Left, diff)
+		c.snapshot.Store(&next)
 		c.addressBook.update(diff, time.Now())
-		if c.onSnapshot == nil {
-			c.ackRequests.setSeen(update.members)
+		if c.cfg.OnSnapshot == nil {
+			c.ackRequests.setSeen(next.Members)
 		}
 		signal(c.published)
 	}
 	for _, ch := range diff {
 		// Changes of this member's own name and reach are logged elsewhere.
-		if ch.member.Name != c.Self().Name || update.nameTaken == last.NameTaken && !ch.isRingChange() {
+		if ch.member.Name != c.Self().Name || next.NameTaken == last.NameTaken && !ch.isRingChange() {
 			ch.log(c.log)
 		}
 	}
@@ -117,7 +114,7 @@ func (c *Cluster) notifyLoop() {
 	for open := true; open; open = c.await(c.published) {
 		if s := c.Snapshot(); s.Version > seen {
 			seen = s.Version
-			c.onSnapshot(s)
+			c.cfg.OnSnapshot(s)
 			c.ackRequests.setSeen(s.Members)
 		}
 	}
@@ -148,11 +145,11 @@ type change struct {
 func changes(before, after []Member, gone map[string]Member) []change {
 	var all []change
 	for len(before) > 0 || len(after) > 0 {
-		switch order := compareFirst(before, after); {
-		case order < 0:
+		switch {
+		case len(after) == 0, len(before) > 0 && before[0].Name < after[0].Name:
 			all = append(all, removal(before[0], gone))
 			before = before[1:]
-		case order > 0:
+		case len(before) == 0, after[0].Name < before[0].Name:
 			all = append(all, change{arrivalKind(after[0]), after[0]})
 			after = after[1:]
 		default:
@@ -163,17 +160,6 @@ func changes(before, after []Member, gone map[string]Member) []change {
 		}
 	}
 	return all
-}
-
-// compareFirst compares the names of the first members. An empty list comes last.
-func compareFirst(a, b []Member) int {
-	switch {
-	case len(b) == 0:
-		return -1
-	case len(a) == 0:
-		return 1
-	}
-	return cmp.Compare(a[0].Name, b[0].Name)
 }
 
 // removal returns the change for a member that is gone. It has left if it was draining, and failed

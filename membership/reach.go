@@ -161,7 +161,7 @@ func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
 	}
 	// If the others cannot send packets to this member, only a push-pull tells it who is on the
 	// ring. The next attempt uses what it has learned.
-	w.pushPull(w.ctx, others[rand.N(len(others))].addr())
+	w.pushPull(w.ctx, knownMember, others[rand.N(len(others))].addr())
 	w.retryPause = min(max(2*w.retryPause, minReachRetry), maxReachRetry)
 	return jitter(w.retryPause)
 }
@@ -246,7 +246,7 @@ func (w *reachWatcher) pushPullIfNoUDP() {
 	}
 	others, _ := w.table.reachCandidates()
 	for _, m := range others {
-		w.pushPull(w.ctx, m.addr()) // those that are not reached hear of it later
+		w.pushPull(w.ctx, knownMember, m.addr()) // those that are not reached hear of it later
 	}
 }
 
@@ -303,7 +303,7 @@ func (t *table) reachCandidates() (ask []Member, ring int) {
 			ask = append(ask, m)
 		}
 	}
-	rand.Shuffle(len(ask), func(i, j int) { ask[i], ask[j] = ask[j], ask[i] })
+	shuffle(ask)
 	slices.SortStableFunc(ask, func(a, b Member) int { return cmp.Compare(a.Reach, b.Reach) })
 	return ask[:min(len(ask), maxReachAsked)], ring
 }

@@ -2,7 +2,6 @@ package membership
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -54,7 +53,7 @@ func (w *reachWatcher) checkReach(members []Member, patience time.Duration) reac
 			return result
 		}
 		if first := due.IsZero(); first || w.lag.Until(due) <= 0 {
-			rand.Shuffle(len(silent), func(i, j int) { silent[i], silent[j] = silent[j], silent[i] })
+			shuffle(silent)
 			for _, m := range silent {
 				if first || w.repeats.Allow() {
 					w.requestConnect(m, number, time.Since(began), result.slow)
@@ -82,12 +81,11 @@ func (w *reachWatcher) requestConnect(m Member, number uint64, waited time.Durat
 
 // awaitReport waits for d, or until a report has arrived. It returns how much longer that took.
 func (w *reachWatcher) awaitReport(d time.Duration) (late time.Duration) {
-	due, timer := time.Now().Add(d), time.NewTimer(d)
-	defer timer.Stop()
+	due := time.Now().Add(d)
 	select {
 	case <-w.ctx.Done():
 	case <-w.reports.wake:
-	case <-timer.C:
+	case <-time.After(d):
 	}
 	w.lag.Woke(due)
 	return time.Since(due)

@@ -68,7 +68,7 @@ func (c *Cluster) rejoinOnce() {
 		seeds, failed = slices.DeleteFunc(seeds, c.addressBook.hasFailed), nil
 	}
 	fromSeeds := c.forEach(len(seeds), func(i int) error { return c.joinSeed(ctx, seeds[i]) })
-	fromFailed := c.pushPull(ctx, failed...)
+	fromFailed := c.pushPull(ctx, knownMember, failed...)
 	c.awaitPushPulls(fromSeeds, len(seeds))
 	c.awaitPushPulls(fromFailed, len(failed))
 }
@@ -86,14 +86,15 @@ func (c *Cluster) awaitPushPulls(results <-chan error, n int) {
 // sampleFailed returns addresses of failed members at which no member gossips now.
 func (c *Cluster) sampleFailed() []netip.AddrPort {
 	failed, _ := c.unknownAddrs(c.addressBook.failedAddrs(time.Now()))
-	earlier := failed[min(failedPerAttempt/2, len(failed)):]
-	rand.Shuffle(len(earlier), func(i, j int) { earlier[i], earlier[j] = earlier[j], earlier[i] })
+	shuffle(failed[min(failedPerAttempt/2, len(failed)):]) // those that failed last stay first
 	failed = slices.DeleteFunc(failed[:min(failedPerAttempt, len(failed))], c.isOwnAddr)
 	if len(failed) > 1 && c.lag.IsHigh() { // push-pulls are the costliest messages
 		return []netip.AddrPort{failed[rand.N(len(failed))]}
 	}
 	return failed
 }
+
+func shuffle[T any](s []T) { rand.Shuffle(len(s), func(i, j int) { s[i], s[j] = s[j], s[i] }) }
 
 // jitter returns a random duration from 3/4 d to 5/4 d.
 func jitter(d time.Duration) time.Duration {
@@ -124,6 +125,7 @@ type addressBook struct {
 // failedMember is a member that this one takes for dead. It may be alive on the other side of a
 // partition.
 type failedMember struct {
+	name     string
 	addr     netip.AddrPort
 	failedAt time.Time
 }
@@ -155,7 +157,7 @@ func (b *addressBook) sampleSeeds(n int) []seed {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	seeds := slices.Clone(b.seeds)
-	rand.Shuffle(len(seeds), func(i, j int) { seeds[i], seeds[j] = seeds[j], seeds[i] })
+	shuffle(seeds)
 	return seeds[:min(n, len(seeds))]
 }
 
@@ -192,31 +194,19 @@ func (b *addressBook) update(diff []change, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, ch := range diff {
-		if ch.kind == memberFailed {
-			b.addFailedLocked(ch.member.Name, failedMember{ch.member.addr(), now})
-		} else {
+		if ch.kind != memberFailed {
 			delete(b.failed, ch.member.Name)
+			continue
 		}
+		if len(b.failed) >= maxFailedMembers {
+			delete(b.failed, slices.MaxFunc(slices.Collect(maps.Values(b.failed)), latestFirst).name)
+		}
+		b.failed[ch.member.Name] = failedMember{ch.member.Name, ch.member.addr(), now}
+		signal(b.wake)
 	}
 }
 
-func (b *addressBook) addFailedLocked(name string, m failedMember) {
-	if len(b.failed) >= maxFailedMembers {
-		delete(b.failed, b.oldestFailedLocked())
-	}
-	b.failed[name] = m
-	signal(b.wake)
-}
-
-func (b *addressBook) oldestFailedLocked() string {
-	var oldest string
-	for name, m := range b.failed {
-		if o, ok := b.failed[oldest]; !ok || m.failedAt.Before(o.failedAt) {
-			oldest = name
-		}
-	}
-	return oldest
-}
+func latestFirst(a, b failedMember) int { return b.failedAt.Compare(a.failedAt) }
 
 // failedAddrs returns the addresses of the failed members, latest first. It forgets those that
 // failed more than failedMemberTTL before now.
@@ -225,7 +215,7 @@ func (b *addressBook) failedAddrs(now time.Time) []netip.AddrPort {
 	defer b.mu.Unlock()
 	maps.DeleteFunc(b.failed, func(_ string, m failedMember) bool { return now.Sub(m.failedAt) > failedMemberTTL })
 	addrs := make([]netip.AddrPort, 0, len(b.failed))
-	for _, m := range slices.SortedFunc(maps.Values(b.failed), func(a, b failedMember) int { return b.failedAt.Compare(a.failedAt) }) {
+	for _, m := range slices.SortedFunc(maps.Values(b.failed), latestFirst) {
 		addrs = append(addrs, m.addr)
 	}
 	return addrs

@@ -3,7 +3,6 @@ package membership
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
@@ -114,7 +113,7 @@ func (c *Cluster) sampleAddrs(s seed, addrs []netip.AddrPort) []netip.AddrPort {
 	c.log.once("seed "+s.String(), zerolog.WarnLevel, text, func(e *zerolog.Event) {
 		e.Stringer("seed", s).Int("addresses", len(addrs)).Int("tried", maxSeedAddrs).Msg(text)
 	})
-	rand.Shuffle(len(addrs), func(i, j int) { addrs[i], addrs[j] = addrs[j], addrs[i] })
+	shuffle(addrs)
 	return addrs[:maxSeedAddrs]
 }
 

@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"bytes"
 	"cmp"
 	"net/netip"
 	"slices"
@@ -34,7 +33,6 @@ type table struct {
 	mu           sync.Mutex // guards the fields below
 	self         Member
 	leaving      bool                  // this member has announced that it will leave
-	announced    []byte                // metadata of this member as memberlist sends them
 	others       map[string]Member     // by name
 	othersOnRing int                   // number of others that are not Unreached
 	firstMetAt   time.Time             // when this member last met another one and knew none before
@@ -127,7 +125,7 @@ func (t *table) putLocked(m Member) {
 	t.countOnRingLocked(t.others[m.Name], -1)
 	t.unindexAddrLocked(t.others[m.Name])
 	t.others[m.Name] = m
-	t.indexAddrLocked(m)
+	t.addrs[m.GossipAddr] = t.addrs[m.GossipAddr].with(m)
 	t.countOnRingLocked(m, 1)
 }
 
@@ -135,14 +133,10 @@ func (t *table) dropLocked(m Member) {
 	t.countOnRingLocked(m, -1)
 	delete(t.others, m.Name)
 	t.unindexAddrLocked(m)
-	t.keepGoneLocked(m)
-	signal(t.acked)
-}
-
-func (t *table) keepGoneLocked(m Member) {
 	if len(t.gone) < t.maxMembers {
 		t.gone[m.Name] = m
 	}
+	signal(t.acked)
 }
 
 // countOnRingLocked adds n to othersOnRing if m is on the ring. m may be the zero Member.
@@ -152,17 +146,9 @@ func (t *table) countOnRingLocked(m Member, n int) {
 	}
 }
 
-// tableUpdate is what takeUpdate returns.
-type tableUpdate struct {
-	members   []Member          // sorted by name
-	gone      map[string]Member // since the last takeUpdate, by name
-	nameTaken bool
-
-	timesJoined uint64
-}
-
-// takeUpdate returns the current members, and the members gone since the last call.
-func (t *table) takeUpdate() tableUpdate {
+// takeUpdate returns the next snapshot without Version and Left, and the members gone since the
+// last call, by name.
+func (t *table) takeUpdate() (next Snapshot, gone map[string]Member) {
 	t.mu.Lock()
 	members := make([]Member, 0, len(t.others)+1)
 	if t.nameTaken {
@@ -175,12 +161,12 @@ func (t *table) takeUpdate() tableUpdate {
 			members = append(members, m)
 		}
 	}
-	update := tableUpdate{members: members, gone: t.gone, nameTaken: t.nameTaken, timesJoined: t.timesJoined}
-	t.gone = make(map[string]Member)
+	next = Snapshot{Members: members, NameTaken: t.nameTaken, TimesJoined: t.timesJoined}
+	gone, t.gone = t.gone, make(map[string]Member)
 	t.mu.Unlock()
 
-	slices.SortFunc(update.members, func(a, b Member) int { return cmp.Compare(a.Name, b.Name) })
-	return update
+	slices.SortFunc(next.Members, func(a, b Member) int { return cmp.Compare(a.Name, b.Name) })
+	return next, gone
 }
 
 // hasRoom reports whether a member of that name may be added. Members that have left take room
@@ -208,13 +194,6 @@ func (t *table) size() int {
 	return len(t.others) + 1
 }
 
-// isAlone reports whether no other member is on the ring.
-func (t *table) isAlone() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.othersOnRing == 0
-}
-
 // startLeaving marks this member as about to leave.
 func (t *table) startLeaving() {
 	t.mu.Lock()
@@ -235,28 +214,6 @@ func (t *table) selfMember() Member {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.self
-}
-
-// selfInSnapshot returns this member as its own snapshots show it.
-func (t *table) selfInSnapshot() Member {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.selfInSnapshotLocked()
-}
-
-// setAnnouncedMeta records the metadata of this member that memberlist now sends.
-func (t *table) setAnnouncedMeta(meta []byte) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.announced = bytes.Clone(meta)
-}
-
-// announcedMeta returns the metadata last given to setAnnouncedMeta. Reading them from memberlist
-// would be a race.
-func (t *table) announcedMeta() []byte {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.announced
 }
 
 // addrOwners sums up the members that claim one gossip address. Only one of them can be there. It
@@ -301,8 +258,6 @@ func (t *table) isSupersededLocked(m Member) bool {
 		return m.Boot < owners.newestBoot
 	}
 }
-
-func (t *table) indexAddrLocked(m Member) { t.addrs[m.GossipAddr] = t.addrs[m.GossipAddr].with(m) }
 
 // unindexAddrLocked removes m from the index, if it is there.
 func (t *table) unindexAddrLocked(m Member) {

@@ -75,16 +75,7 @@ func (f *Filter) Packet(b []byte) error {
 			return err
 		}
 	}
-	return checkMessages(plain, f.checkMessage)
-}
-
-// checkMessage checks a message of a packet. Without a key, it also limits indirect pings.
-func (f *Filter) checkMessage(b []byte) error {
-	err := checkMessageType(b)
-	if err == nil && b[0] == indirectPingMessage && !f.HasKeys() && !f.pingLimit.Allow() {
-		return errTooManyPings
-	}
-	return err
+	return f.checkMessages(plain)
 }
 
 // wrongLabel returns an error with the beginning of a label. A stranger may have chosen it.
@@ -109,16 +100,11 @@ type Source interface {
 	Accepted(authenticated bool) error
 }
 
-// Incoming checks the beginning of a stream that another member has opened, or all of it if it is
-// encrypted. It returns a reader that starts from the beginning again. An error says why no member
-// would send the stream, or wraps a read error.
-func (f *Filter) Incoming(src Source) (io.Reader, error) { return f.stream(src, true) }
-
-// Outgoing checks the answer on a stream that this member has opened, like Incoming. An answer has
-// no label.
-func (f *Filter) Outgoing(src Source) (io.Reader, error) { return f.stream(src, false) }
-
-func (f *Filter) stream(src Source, incoming bool) (io.Reader, error) {
+// Stream checks the beginning of a stream, or all of it if it is encrypted. If the stream is not
+// incoming, this member has opened it, and the answer has no label. Stream returns a reader that
+// starts from the beginning again. An error says why no member would send the stream, or wraps a
+// read error.
+func (f *Filter) Stream(src Source, incoming bool) (io.Reader, error) {
 	var seen bytes.Buffer
 	limited := io.LimitReader(src, f.maxStreamBytes())
 	head := io.TeeReader(limited, &seen)
@@ -126,10 +112,9 @@ func (f *Filter) stream(src Source, incoming bool) (io.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	if incoming && kind == tunnelMessage {
-		return nil, ErrTunnel
-	}
 	switch {
+	case incoming && kind == tunnelMessage:
+		err = ErrTunnel
 	case kind == encryptedMessage:
 		err = f.checkEncrypted(head, &seen, src)
 	case f.HasKeys():

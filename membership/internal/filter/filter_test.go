@@ -57,7 +57,7 @@ func (s *source) Accepted(authenticated bool) error {
 
 // incoming checks an incoming stream.
 func incoming(f *filter.Filter, r io.Reader) (io.Reader, error) {
-	return f.Incoming(&source{Reader: r})
+	return f.Stream(&source{Reader: r}, true)
 }
 
 // compressed returns a message that has size bytes after decompression.
@@ -203,7 +203,7 @@ func TestAStreamThatFailsIsNotMalformed(t *testing.T) {
 	stream := gossiptest.PushPull(t, 3, 0)
 	for length := range len(stream) {
 		failing := io.MultiReader(bytes.NewReader(stream[:length]), iotest.ErrReader(os.ErrDeadlineExceeded))
-		if _, err := newFilter(10).Outgoing(&source{Reader: failing}); !errors.Is(err, os.ErrDeadlineExceeded) {
+		if _, err := newFilter(10).Stream(&source{Reader: failing}, false); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Fatalf("a timeout after %d of %d bytes: %v", length, len(stream), err)
 		}
 	}
@@ -223,7 +223,7 @@ func TestTheSourceIsToldAboutItsProgress(t *testing.T) {
 		"with a foreign key": {newFilter(10, key(1)), gossiptest.EncryptedStream(t, key(2), head, 0), nil},
 	} {
 		src := &source{Reader: bytes.NewReader(test.stream)}
-		_, err := test.f.Incoming(src)
+		_, err := test.f.Stream(src, true)
 		if accepted := len(test.want) > 1; accepted != (err == nil) || !slices.Equal(src.calls, test.want) {
 			t.Errorf("%s: %v after %q, want %q", name, err, src.calls, test.want)
 		}
@@ -236,11 +236,11 @@ func TestStreamsThatAreNotOfMemberlist(t *testing.T) {
 		t.Errorf("a tunnel: %v", err)
 	}
 	for name, answer := range map[string]string{"HTTP": "HTTP/1.1 400 Bad Request", "HTTPS": "\x15\x03\x01"} {
-		if _, err := f.Outgoing(&source{Reader: strings.NewReader(answer)}); !errors.Is(err, filter.ErrHTTP) {
+		if _, err := f.Stream(&source{Reader: strings.NewReader(answer)}, false); !errors.Is(err, filter.ErrHTTP) {
 			t.Errorf("an answer in %s: %v", name, err)
 		}
 	}
-	if _, err := f.Outgoing(&source{Reader: bytes.NewReader(gossiptest.PushPull(t, 3, 5))}); err != nil {
+	if _, err := f.Stream(&source{Reader: bytes.NewReader(gossiptest.PushPull(t, 3, 5))}, false); err != nil {
 		t.Errorf("an answer in gossip: %v", err)
 	}
 }

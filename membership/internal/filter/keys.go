@@ -31,7 +31,9 @@ type Keys struct {
 func (k *Keys) Set(keys [][]byte) {
 	var all []keyCiphers
 	for _, key := range keys {
-		all = append(all, newKeyCiphers(key))
+		block, _ := aes.NewCipher(key) // there are no errors for a key of valid length
+		aead, _ := cipher.NewGCM(block)
+		all = append(all, keyCiphers{block, aead})
 	}
 	k.ciphers.Store(&all)
 }
@@ -40,13 +42,6 @@ func (k *Keys) Set(keys [][]byte) {
 type keyCiphers struct {
 	block cipher.Block
 	aead  cipher.AEAD
-}
-
-// newKeyCiphers returns the ciphers of a key of valid length, for which there are no errors.
-func newKeyCiphers(key []byte) keyCiphers {
-	block, _ := aes.NewCipher(key)
-	aead, _ := cipher.NewGCM(block)
-	return keyCiphers{block, aead}
 }
 
 // firstBlock decrypts the first 16 bytes of a message without authenticating them. Someone without

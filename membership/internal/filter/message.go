@@ -39,59 +39,61 @@ var (
 	errTooManyPings = errors.New("there are too many requests to ping other members")
 )
 
-// checkMessages calls check for each message in a packet that has no label and is not encrypted. It
-// returns an error if no member would send the packet.
-func checkMessages(b []byte, check func([]byte) error) error {
+// checkMessages checks each message in a packet that has no label and is not encrypted. It returns
+// an error if no member would send the packet.
+func (f *Filter) checkMessages(b []byte) error {
 	if len(b) >= crcBytes && b[0] == crcMessage {
 		b = b[crcBytes:]
 	}
 	if len(b) == 0 || b[0] != compoundMessage {
-		return check(b)
+		return f.checkMessage(b)
 	}
-	return checkParts(b[1:], check)
+	return f.checkParts(b[1:])
 }
 
-// checkMessageType returns an error if b cannot be a message in a packet. A compound message inside
-// another one is refused. No member sends that, and it could contain thousands of messages.
-func checkMessageType(b []byte) error {
-	if len(b) == 0 {
+// checkMessage returns an error if b cannot be a message in a packet. A compound message inside
+// another one is refused. No member sends that, and it could contain thousands of messages. Without
+// a key, indirect pings are limited.
+func (f *Filter) checkMessage(b []byte) error {
+	switch {
+	case len(b) == 0:
 		return errEmpty
-	}
-	switch b[0] {
-	case userMessage:
+	case b[0] == userMessage:
 		return nil
-	case pingMessage, indirectPingMessage, ackMessage, nackMessage, suspectMessage, aliveMessage, deadMessage:
-		return checkMap(b[1:])
-	case compressedMessage:
+	case b[0] == compressedMessage:
 		return errCompressed
-	}
-	return fmt.Errorf("its type is %d", b[0])
-}
-
-// checkMap checks that b begins with a MessagePack map of up to 15 fields. memberlist finds other
-// errors.
-func checkMap(b []byte) error {
-	if len(b) == 0 || b[0]&0xf0 != 0x80 {
+	case !isSWIMMessage(b[0]):
+		return fmt.Errorf("its type is %d", b[0])
+	case !isMap(b[1:]):
 		return ErrMalformed
+	case b[0] == indirectPingMessage && !f.HasKeys() && !f.pingLimit.Allow():
+		return errTooManyPings
 	}
 	return nil
 }
+
+// isSWIMMessage reports whether a type is that of a probe, its answer, or news about a member.
+func isSWIMMessage(kind byte) bool {
+	return slices.Contains([]byte{pingMessage, indirectPingMessage, ackMessage, nackMessage, suspectMessage, aliveMessage, deadMessage}, kind)
+}
+
+// isMap reports whether b begins with a MessagePack map of up to 15 fields. memberlist finds other
+// errors.
+func isMap(b []byte) bool { return len(b) > 0 && b[0]&0xf0 == 0x80 }
 
 // isPacketStart reports whether a packet can begin with b.
 func isPacketStart(b []byte) bool {
 	switch b[0] {
 	case userMessage, compoundMessage, crcMessage:
 		return true
-	case pingMessage, indirectPingMessage, ackMessage, nackMessage, suspectMessage, aliveMessage, deadMessage, compressedMessage:
-		return checkMap(b[1:]) == nil
 	}
-	return false
+	return (isSWIMMessage(b[0]) || b[0] == compressedMessage) && isMap(b[1:])
 }
 
 // isStreamStart reports whether a message on a stream can begin with the 16 bytes in b: a type, a
 // map, and the name of one of its fields. At most one in 2^40 random blocks passes.
 func isStreamStart(b []byte) bool {
-	return checkMap(b[1:]) == nil && slices.ContainsFunc(fieldNames(b[0]), func(field string) bool {
+	return isMap(b[1:]) && slices.ContainsFunc(fieldNames(b[0]), func(field string) bool {
 		return b[2] == fixstr|byte(len(field)) && bytes.HasPrefix(b[3:], []byte(field))
 	})
 }
@@ -116,9 +118,9 @@ func fieldNames(kind byte) []string {
 	return nil
 }
 
-// checkParts calls check for each part of a compound message. It consists of a count in one byte,
-// the lengths in two bytes each, and the parts.
-func checkParts(b []byte, check func([]byte) error) error {
+// checkParts checks each part of a compound message. It consists of a count in one byte, the
+// lengths in two bytes each, and the parts.
+func (f *Filter) checkParts(b []byte) error {
 	if len(b) == 0 || len(b) < 1+2*int(b[0]) {
 		return ErrMalformed
 	}
@@ -128,7 +130,7 @@ func checkParts(b []byte, check func([]byte) error) error {
 		if n > len(parts) {
 			return ErrMalformed
 		}
-		if err := check(parts[:n]); err != nil {
+		if err := f.checkMessage(parts[:n]); err != nil {
 			return err
 		}
 		parts = parts[n:]

@@ -5,8 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
-
-	"github.com/p2pcache/p2pcache/membership/internal/filter"
 )
 
 // Envelope says for whom a packet or stream is meant. An address alone does not, because another
@@ -74,21 +72,25 @@ func readEnvelope(r io.Reader) (*Envelope, error) {
 	return e, binary.Read(r, binary.BigEndian, e.Seeds)
 }
 
-// checkIncoming checks a stream that another member has opened. The envelope is judged last, so
-// that only a sender with the label and the key can have it admitted.
-func (t *Transport) checkIncoming(st *stream) (io.Reader, error) {
-	src, hasEnvelope, err := skipEnvelopeMessage(st)
-	if err != nil {
+// filterStream checks a stream that another member has opened, or the answer on one that this
+// member has opened. An envelope is judged last, so that only a sender with the label and the key
+// can have it admitted.
+func (t *Transport) filterStream(st *stream) (io.Reader, error) {
+	src, first := countedConn{st}, make([]byte, 1)
+	if _, err := io.ReadFull(src, first); err != nil {
 		return nil, err
 	}
-	if !hasEnvelope {
-		return t.cfg.Filter.Incoming(src)
+	if first[0] != envelopeMessage {
+		return t.cfg.Filter.Stream(peekedConn{src, io.MultiReader(bytes.NewReader(first), src)}, st.incoming)
+	}
+	if !st.incoming {
+		return nil, ErrOtherCluster
 	}
 	e, err := readEnvelope(src)
 	if err != nil {
 		return nil, err
 	}
-	r, err := t.cfg.Filter.Incoming(src)
+	r, err := t.cfg.Filter.Stream(src, st.incoming)
 	if err != nil || t.cfg.Admit(ipOf(st.RemoteAddr()), *e) {
 		return r, err
 	}
@@ -97,31 +99,6 @@ func (t *Transport) checkIncoming(st *stream) (io.Reader, error) {
 		_, _ = io.Copy(io.Discard, r)
 	}
 	return nil, ErrOtherCluster
-}
-
-// checkAnswer checks the answer on a stream that this member has opened.
-func (t *Transport) checkAnswer(st *stream) (io.Reader, error) {
-	src, refused, err := skipEnvelopeMessage(st)
-	if err != nil {
-		return nil, err
-	}
-	if refused {
-		return nil, ErrOtherCluster
-	}
-	return t.cfg.Filter.Outgoing(src)
-}
-
-// skipEnvelopeMessage reports whether a stream begins with envelopeMessage. It returns the rest of
-// the stream if so, and all of it otherwise.
-func skipEnvelopeMessage(st *stream) (src filter.Source, found bool, err error) {
-	conn, first := countedConn{st}, make([]byte, 1)
-	if _, err := io.ReadFull(conn, first); err != nil {
-		return nil, false, err
-	}
-	if first[0] == envelopeMessage {
-		return conn, true, nil
-	}
-	return peekedConn{conn, io.MultiReader(bytes.NewReader(first), conn)}, false, nil
 }
 
 // peekedConn is a countedConn whose beginning is read a second time.

@@ -79,7 +79,7 @@ type stream struct {
 	set      *streamSet
 	incoming bool
 
-	// check returns a reader of all data, or an error if the stream is refused.
+	// check returns a reader of all data, or nil and an error if the stream is refused.
 	check func(*stream) (io.Reader, error)
 
 	checked io.Reader // result of check; nil before
@@ -116,13 +116,9 @@ func (s *stream) Read(b []byte) (int, error) {
 }
 
 // checkHead calls check, unless it has succeeded before.
-func (s *stream) checkHead() error {
-	if s.checked != nil {
-		return nil
-	}
-	r, err := s.check(s)
-	if err == nil {
-		s.checked = r
+func (s *stream) checkHead() (err error) {
+	if s.checked == nil {
+		s.checked, err = s.check(s)
 	}
 	return err
 }

@@ -130,23 +130,15 @@ func (t *Transport) Bound() netip.AddrPort { return t.bound }
 // Advertised returns the address that is told to others.
 func (t *Transport) Advertised() netip.AddrPort { return t.advertised }
 
-// Dial opens a connection that is no stream of gossip.
-func (t *Transport) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
-	return t.sockets.Dial(ctx, to)
-}
-
 // Dropped returns how many packets were too large, and how many streams too many.
 func (t *Transport) Dropped() uint64 { return t.oversized.Load() + t.streams.dropped.Load() }
 
 func (t *Transport) receiveLoop() {
 	buf := make([]byte, MaxPacketBytes+1)
-	pause := minErrorPause
-	for {
+	for pause := minErrorPause; t.ctx.Err() == nil; {
 		n, from, err := t.sockets.Packets.ReadFromUDPAddrPort(buf)
 		if err != nil {
-			if !t.backOff(&pause) {
-				return
-			}
+			pause = t.backOff(pause)
 			continue
 		}
 		pause = minErrorPause
@@ -188,13 +180,10 @@ func (t *Transport) checkPacket(from netip.Addr, b []byte) ([]byte, error) {
 }
 
 func (t *Transport) acceptLoop() {
-	pause := minErrorPause
-	for {
+	for pause := minErrorPause; t.ctx.Err() == nil; {
 		conn, err := t.sockets.Listener.Accept()
 		if err != nil {
-			if !t.backOff(&pause) {
-				return
-			}
+			pause = t.backOff(pause)
 			continue
 		}
 		pause = minErrorPause
@@ -220,11 +209,7 @@ func (t *Transport) deliver(st *stream) {
 
 // checkStream passes a stream through the filter and counts refusals.
 func (t *Transport) checkStream(st *stream) (io.Reader, error) {
-	check := t.checkAnswer
-	if st.incoming {
-		check = t.checkIncoming
-	}
-	r, err := check(st)
+	r, err := t.filterStream(st)
 	switch {
 	case errors.Is(err, filter.ErrTunnel):
 		err = t.receiveTunnelled(st)
@@ -250,14 +235,13 @@ func ipOf(addr net.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// backOff waits for pause and doubles it. It returns false if the transport is shut down.
-func (t *Transport) backOff(pause *time.Duration) bool {
+// backOff waits for pause, or until Shutdown. It returns the next pause.
+func (t *Transport) backOff(pause time.Duration) time.Duration {
 	select {
-	case <-time.After(*pause):
-		*pause = min(2**pause, maxErrorPause)
+	case <-time.After(pause):
 	case <-t.ctx.Done():
 	}
-	return t.ctx.Err() == nil
+	return min(2*pause, maxErrorPause)
 }
 
 // FinalAdvertiseAddr returns the address to advertise. It ignores memberlist's configuration, which

@@ -193,16 +193,8 @@ func (s *tunnels) receivedByUDP(from netip.AddrPort) {
 }
 
 // receivedByTunnel is called for each packet that has arrived through a tunnel. noUDP is set if its
-// sender receives nothing over UDP.
-func (s *tunnels) receivedByTunnel(from netip.AddrPort, noUDP bool) {
-	if s.updateReceived(from, noUDP, time.Now()) {
-		s.transport.cfg.OnUDPChange(from, true)
-	}
-}
-
-// updateReceived updates the tunnel to a member whose packet has arrived through a tunnel. It
-// reports whether UDP has just been found to be blocked.
-func (s *tunnels) updateReceived(from netip.AddrPort, noUDP bool, now time.Time) bool {
+// sender receives nothing over UDP. It reports whether UDP has just been found to be blocked.
+func (s *tunnels) receivedByTunnel(from netip.AddrPort, noUDP bool, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n := s.open[from]
@@ -275,13 +267,12 @@ func (s *tunnels) dial(to netip.AddrPort) (net.Conn, error) {
 // sendPackets sends queued packets until the stream fails or the tunnel has expired.
 func (s *tunnels) sendPackets(conn net.Conn, n *tunnel) {
 	began := time.Now()
-	check := time.NewTicker(time.Second)
-	defer check.Stop()
+	check := time.Tick(time.Second)
 	for {
 		select {
 		case <-s.transport.ctx.Done():
 			return
-		case <-check.C:
+		case <-check:
 			if s.isExpired(n) {
 				return
 			}
@@ -363,7 +354,9 @@ func (t *Transport) receiveTunnelled(st *stream) error {
 		if err := t.streams.advance(st, stageTrusted); err != nil {
 			return err
 		}
-		t.tunnels.receivedByTunnel(from, head[0] == 1)
+		if t.tunnels.receivedByTunnel(from, head[0] == 1, time.Now()) {
+			t.cfg.OnUDPChange(from, true)
+		}
 		t.deliverPacket(from, packet) // Shutdown closes the stream, which ends this loop
 	}
 }
