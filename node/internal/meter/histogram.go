@@ -1,6 +1,7 @@
 package meter
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 )
@@ -27,10 +28,7 @@ type Histogram struct {
 
 // observe counts a duration as often as weight says.
 func (h *Histogram) observe(d time.Duration, weight uint64) {
-	i := 0
-	for i < len(Bounds) && d > Bounds[i] {
-		i++
-	}
+	i, _ := slices.BinarySearch(Bounds[:], d)
 	h.counts[i].Add(weight)
 	h.sum.Add(int64(d) * int64(weight))
 }

@@ -31,8 +31,8 @@ type Group struct {
 	LoadSeconds, WriteSeconds Histogram
 	LoadErrors, WriteErrors   atomic.Uint64
 
-	gets   sourceStripes // answered on this node
-	served stripes       // Gets answered to peers
+	gets   stripes // answered on this node
+	served stripes // Gets answered to peers, all under FromPeer
 }
 
 // Init prepares the counters of a group, whose keys are counted in top.
@@ -78,10 +78,10 @@ func (g *Group) SampleKey(number uint64, key string) {
 func (g *Group) Gets(from flight.Source) uint64 { return g.gets.sum(from) }
 
 // Serve counts Gets that were answered to peers.
-func (g *Group) Serve(gets int) { g.served[stripe()].n.Add(uint64(gets)) }
+func (g *Group) Serve(gets int) { g.served.add(flight.FromPeer, uint64(gets)) }
 
 // Served returns the sum of all calls of Serve.
-func (g *Group) Served() uint64 { return g.served.sum() }
+func (g *Group) Served() uint64 { return g.served.sum(flight.FromPeer) }
 
 // Load counts a call of the Loader.
 func (g *Group) Load(took time.Duration, failed bool) {
@@ -99,34 +99,20 @@ func (g *Group) Write(took time.Duration, unknown bool) {
 	g.WriteSeconds.observe(took, 1)
 }
 
-// stripes is a counter that many cores can add to at once. It has several cells, and goroutines on
-// different cores mostly use different ones.
-type stripes [1 << stripeBits]struct {
-	n atomic.Uint64
-	_ [56]byte // fills the cache line
-}
-
-func (s *stripes) sum() uint64 {
-	var sum uint64
-	for i := range s {
-		sum += s[i].n.Load()
-	}
-	return sum
-}
-
 const stripeBits = 4
 
-// sourceStripes is stripes with a counter for each source. The counters of a cell share its cache
-// line.
-type sourceStripes [1 << stripeBits]struct {
+// stripes has a counter for each source, which many cores can add to at once. It has several cells,
+// and goroutines on different cores mostly use different ones. The counters of a cell share its
+// cache line.
+type stripes [1 << stripeBits]struct {
 	n [flight.NumSources]atomic.Uint64
 	_ [8 - flight.NumSources]uint64 // fills the cache line
 }
 
 // add counts n for a source, and returns the new count of the caller's cell.
-func (s *sourceStripes) add(from flight.Source, n uint64) uint64 { return s[stripe()].n[from].Add(n) }
+func (s *stripes) add(from flight.Source, n uint64) uint64 { return s[stripe()].n[from].Add(n) }
 
-func (s *sourceStripes) sum(from flight.Source) uint64 {
+func (s *stripes) sum(from flight.Source) uint64 {
 	var sum uint64
 	for i := range s {
 		sum += s[i].n[from].Load()

@@ -101,17 +101,13 @@ type rateSlot struct {
 // after returns the slot as of a second. If that is a bit before the slot's own second, a query was
 // kept waiting, and counts as one of the slot's second.
 func (s rateSlot) after(second uint16) rateSlot {
-	if s.second-second <= lateBy {
+	switch {
+	case s.second-second <= lateBy:
 		return s
+	case second-s.second == 1:
+		return rateSlot{tag: s.tag, second: second, before: s.count}
 	}
-	switch second - s.second {
-	case 1:
-		s.before, s.count = s.count, 0
-	default:
-		s.before, s.count = 0, 0
-	}
-	s.second = second
-	return s
+	return rateSlot{tag: s.tag, second: second}
 }
 
 // lateBy is how many seconds late a query may be counted.
