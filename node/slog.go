@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +9,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 )
 
 // Slog returns a logger for Config.Logger that passes everything on to l. Fields become attributes:
@@ -41,7 +42,18 @@ func (w slogWriter) WriteLevel(level zerolog.Level, event []byte) (int, error) {
 		return len(event), nil
 	}
 	record := slog.NewRecord(time.Now(), slogLevel(level), "", 0)
-	if err := readEvent(event, &record); err != nil {
+	err := logqueue.EachField(event, func(name string, value any) error {
+		switch text, _ := value.(string); name {
+		case zerolog.MessageFieldName:
+			record.Message = text
+		case zerolog.ErrorFieldName:
+			record.AddAttrs(slog.Any(name, errors.New(text)))
+		default:
+			record.AddAttrs(attribute(name, value))
+		}
+		return nil
+	})
+	if err != nil {
 		return 0, err
 	}
 	return len(event), w.to.Handle(context.Background(), record)
@@ -55,40 +67,6 @@ func slogLevel(level zerolog.Level) slog.Level {
 		return slog.LevelInfo
 	}
 	return slog.LevelInfo + slog.Level(level-zerolog.InfoLevel)*step
-}
-
-// readEvent reads the fields of an event into a record, in their order.
-func readEvent(event []byte, to *slog.Record) error {
-	d := json.NewDecoder(bytes.NewReader(event))
-	d.UseNumber()
-	if _, err := d.Token(); err != nil { // the brace
-		return err
-	}
-	for d.More() {
-		name, err := d.Token()
-		if err != nil {
-			return err
-		}
-		var value any
-		if err := d.Decode(&value); err != nil {
-			return err
-		}
-		addField(to, name.(string), value)
-	}
-	return nil
-}
-
-func addField(to *slog.Record, name string, value any) {
-	text, _ := value.(string)
-	switch name {
-	case zerolog.LevelFieldName: // the record has it
-	case zerolog.MessageFieldName:
-		to.Message = text
-	case zerolog.ErrorFieldName:
-		to.AddAttrs(slog.Any(name, errors.New(text)))
-	default:
-		to.AddAttrs(attribute(name, value))
-	}
 }
 
 // attribute returns a field with the type that it had before it became JSON.

@@ -51,27 +51,34 @@ func (q *Queue) WriteLevel(level zerolog.Level, event []byte) (int, error) {
 	if !l.event.Enabled() {
 		return len(event), nil
 	}
-	err := l.read(event)
+	err := EachField(event, l.addField)
 	q.add(l)
 	return len(event), err
 }
 
 // read copies the fields of a JSON object, in their order.
-func (l *line) read(event []byte) error {
+func (l *line) addField(name string, value json.RawMessage) error {
+	if name == zerolog.MessageFieldName {
+		return json.Unmarshal(value, &l.message)
+	}
+	l.event.RawJSON(name, value)
+	return nil
+}
+
+// EachField calls f with each field of an event of zerolog but its level, in their order, until the
+// first error. If V is any, a number is a json.Number.
+func EachField[V any](event []byte, f func(name string, value V) error) error {
 	d := json.NewDecoder(bytes.NewReader(event))
+	d.UseNumber()
 	_, err := d.Token() // the brace
 	for err == nil && d.More() {
 		var name json.Token
-		var value json.RawMessage
+		var value V
 		if name, err = d.Token(); err == nil {
 			err = d.Decode(&value)
 		}
-		switch {
-		case err != nil, name == zerolog.LevelFieldName:
-		case name == zerolog.MessageFieldName:
-			err = json.Unmarshal(value, &l.message)
-		default:
-			l.event.RawJSON(name.(string), value)
+		if err == nil && name != zerolog.LevelFieldName {
+			err = f(name.(string), value)
 		}
 	}
 	return err
