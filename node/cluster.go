@@ -105,10 +105,7 @@ func (n *Node) SetPeers(urls ...string) error {
 	}
 	self := advertise.FindSelf(n.ctx, slices.Sorted(maps.Keys(all)), n.httpAddr, addrOf(n.cfg.Listener))
 	all[self] = membership.Member{Name: self, HTTPAddr: self, Weight: DefaultWeight}
-	var members []membership.Member
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		members = append(members, all[name])
-	}
+	members := slices.SortedFunc(maps.Values(all), func(a, b membership.Member) int { return cmp.Compare(a.Name, b.Name) })
 	if !n.peers.SetStatic(self, members) {
 		return fmt.Errorf("node: set peers: %w", ErrClosed)
 	}
@@ -118,29 +115,25 @@ func (n *Node) SetPeers(urls ...string) error {
 // memberAt returns the member at a URL that was given to SetPeers. Its name is the host:port, on
 // which all nodes agree. The URL must be https if the members use TLS, and http if not.
 func memberAt(peer string, tls bool) (membership.Member, error) {
-	raw := peer
+	raw, scheme := peer, "http"
+	if tls {
+		scheme = "https"
+	}
 	if !strings.Contains(raw, "://") {
-		raw = schemeOf(tls) + "://" + raw
+		raw = scheme + "://" + raw
 	}
 	u, err := url.Parse(raw)
 	if err != nil {
 		return membership.Member{}, fmt.Errorf("peer %q: %w", peer, err)
 	}
 	bare := url.URL{Scheme: u.Scheme, Host: u.Host}
-	if strings.TrimSuffix(raw, "/") != bare.String() || u.Scheme != schemeOf(tls) {
-		return membership.Member{}, fmt.Errorf("peer %q: want %s://host:port", peer, schemeOf(tls))
+	if strings.TrimSuffix(raw, "/") != bare.String() || u.Scheme != scheme {
+		return membership.Member{}, fmt.Errorf("peer %q: want %s://host:port", peer, scheme)
 	}
 	if err := advertise.CheckHostPort(u.Host); err != nil {
 		return membership.Member{}, fmt.Errorf("peer %w", err)
 	}
 	return membership.Member{Name: u.Host, HTTPAddr: u.Host, Weight: DefaultWeight}, nil
-}
-
-func schemeOf(tls bool) string {
-	if tls {
-		return "https"
-	}
-	return "http"
 }
 
 // Members returns the members that this node knows, itself included, sorted by name.

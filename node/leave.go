@@ -48,7 +48,8 @@ func (n *Node) leave(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
 	defer cancel()
-	early, cancelEarly := context.WithTimeout(ctx, timeLeft(ctx)/removalShare)
+	end, _ := ctx.Deadline()
+	early, cancelEarly := context.WithTimeout(ctx, time.Until(end)/removalShare)
 	defer cancelEarly()
 	n.awaitRemovals(early)
 	saver := n.snapshots.BeginLeave(early)
@@ -126,12 +127,6 @@ func (n *Node) handOffAll(ctx context.Context, saver *snapshot.Saver) error {
 	}
 	n.findNewHolders(handing)
 	return n.handoff.Leave(handing, saver != nil)
-}
-
-// timeLeft returns the time until the deadline of ctx, which must have one.
-func timeLeft(ctx context.Context) time.Duration {
-	end, _ := ctx.Deadline()
-	return time.Until(end)
 }
 
 // withoutShare returns a context that ends earlier by one part in share of the time that ctx has

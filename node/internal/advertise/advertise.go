@@ -49,7 +49,7 @@ func CheckHostPort(addr string) error {
 	if err != nil {
 		return err
 	}
-	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+	if host == "" || isEvery(host) {
 		return fmt.Errorf("%q names no host: want host:port", addr)
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {

@@ -1,6 +1,7 @@
 package advertise
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -21,10 +22,7 @@ func checkReach(cfg Config, advertised string) error {
 	listen, gossip := bindingsOf(cfg)
 	switch {
 	case cfg.Advertise != "":
-		if err := listen.check(ip); err != nil {
-			return err
-		}
-		return gossip.check(ip)
+		return cmp.Or(listen.check(ip), gossip.check(ip))
 	case !gossip.ip.IsValid():
 		return nil
 	case listen.ip.IsLoopback() && !gossip.ip.IsLoopback() && (!gossip.ip.IsUnspecified() || listen.name != ""):

@@ -29,11 +29,11 @@ type Keyring []Keys
 // NewKeyring returns the keys of the secret in use and of others that are accepted. It returns nil
 // if there is no secret at all.
 func NewKeyring(use []byte, accept [][]byte) (Keyring, error) {
+	if len(use) == 0 && len(accept) == 0 {
+		return nil, nil
+	}
 	var ring Keyring
-	for i, secret := range append([][]byte{use}, accept...) {
-		if len(secret) == 0 && i == 0 && len(accept) == 0 {
-			return nil, nil
-		}
+	for _, secret := range append([][]byte{use}, accept...) {
 		if len(secret) == 0 {
 			return nil, errors.New("a secret is empty")
 		}

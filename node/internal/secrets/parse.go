@@ -19,18 +19,15 @@ func Parse(text []byte) ([][]byte, error) {
 		return nil, err
 	}
 	var secrets [][]byte
-	var numbers []int // of their lines
-	number := 0
-	for line := range bytes.Lines(text) {
-		number++
-		if line = bytes.TrimSpace(line); len(line) > 0 {
-			secrets, numbers = append(secrets, line), append(numbers, number)
+	alone := !bytes.ContainsRune(bytes.TrimSpace(text), '\n')
+	for i, line := range bytes.Split(text, []byte("\n")) {
+		if line = bytes.TrimSpace(line); len(line) == 0 {
+			continue
 		}
-	}
-	for i, secret := range secrets {
-		if mistake := mistakeIn(string(secret), len(secrets) == 1); mistake != "" {
-			return nil, fmt.Errorf("line %d %s", numbers[i], mistake)
+		if mistake := mistakeIn(string(line), alone); mistake != "" {
+			return nil, fmt.Errorf("line %d %s", i+1, mistake)
 		}
+		secrets = append(secrets, line)
 	}
 	if len(secrets) == 0 {
 		return nil, errors.New("empty: want a text that all members share, such as from: openssl rand -base64 32")
