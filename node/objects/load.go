@@ -14,7 +14,7 @@ import (
 
 // load is the Loader of the parts.
 func (g *Group) load(ctx context.Context, key string) (node.Value, error) {
-	// If only another member keeps queries, this member's origin would take one for part of the path.
+	// Another member may keep queries. This member's origin would take one for a part of the path.
 	if _, query := SplitQuery(key); query != "" && *g.query.Load() != KeepQuery {
 		return node.Value{}, errQueryNotKept
 	}
