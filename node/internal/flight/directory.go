@@ -103,8 +103,7 @@ func (t *Table) Borrowers(key string) Slots {
 	if t.DirectoryBytes() == 0 {
 		return nil
 	}
-	s := t.shard(t.Hash(key))
-	s.mu.Lock()
+	s := t.lockShard(t.Hash(key))
 	defer s.mu.Unlock()
 	return t.borrowersLocked(s, key)
 }

@@ -132,8 +132,7 @@ func (t *Table) start(values context.Context, keys []Key, most int, wanted bool,
 		if wanted && most > 1 && caller.isWithinBatchOf(t.cfg.Name, k.Name) {
 			continue
 		}
-		s := t.shard(k.Hash)
-		s.mu.Lock()
+		s := t.lockShard(k.Hash)
 		f := t.findLoadLocked(s, k)
 		if f != nil {
 			waits[i] = wait{joined: true, dropped: wanted && !f.run.join()}
@@ -242,8 +241,7 @@ func (c *Caller) awaitJoined(ctx context.Context, w wait) (Answer, error) {
 
 // removeLoad lets the next caller begin another load. What f brings is not stored.
 func (t *Table) removeLoad(f *Flight) {
-	s := t.shard(f.hash)
-	s.mu.Lock()
+	s := t.lockShard(f.hash)
 	defer s.mu.Unlock()
 	s.underway[load].remove(f)
 }
@@ -365,8 +363,7 @@ func (t *Table) recycle(own *inline) {
 // begin makes f the fetch flight for its key. If there is one already, begin leaves f as it is,
 // joins that one, and returns it.
 func (t *Table) begin(f *Flight, at Stamp) (joined *Flight) {
-	s := t.shard(f.hash)
-	s.mu.Lock()
+	s := t.lockShard(f.hash)
 	defer s.mu.Unlock()
 	return t.joinOrBeginLocked(s, f, at)
 }
@@ -476,8 +473,7 @@ func (t *Table) Abandon(f *Flight) { t.finish(f, t.failed(f, ErrGoexit)) }
 // keeps the values of that caller's context. It returns false if nobody else waits for the flight,
 // or the node is closed.
 func (t *Table) detach(values context.Context, f *Flight) bool {
-	s := t.shard(f.hash)
-	s.mu.Lock()
+	s := t.lockShard(f.hash)
 	defer s.mu.Unlock()
 	if f.waiters--; f.waiters == 0 {
 		s.underway[f.kind].remove(f) // so that the next caller starts a new one
@@ -506,8 +502,7 @@ func (t *Table) detach(values context.Context, f *Flight) bool {
 // and hands it to those who wait. It reports whether it has stored it.
 func (t *Table) finish(f *Flight, out *Outcome) (stored bool) {
 	f.complete(out)
-	s := t.shard(f.hash)
-	s.mu.Lock()
+	s := t.lockShard(f.hash)
 	stored = t.endLocked(s, f, out)
 	if stored && len(out.Data) >= minSharedValue {
 		t.shareStoredLocked(f.key, out)
@@ -610,8 +605,7 @@ func (t *Table) Wait(ctx context.Context, f *Flight, joined time.Time) (Answer, 
 
 // leave ends a caller's wait for a fetch. The last one to leave cancels it.
 func (t *Table) leave(f *Flight) {
-	s := t.shard(f.hash)
-	s.mu.Lock()
+	s := t.lockShard(f.hash)
 	defer s.mu.Unlock()
 	if f.waiters--; f.waiters == 0 && !f.ended {
 		s.underway[fetch].remove(f)

@@ -55,8 +55,7 @@ func (c Caller) follow(ctx context.Context, hash uint64, key string, load Load, 
 
 // awaitDetached returns true once a load was detached before its end, and false if ctx ends first.
 func (t *Table) awaitDetached(ctx context.Context, f *Flight) bool {
-	s := t.shard(f.hash)
-	s.mu.Lock()
+	s := t.lockShard(f.hash)
 	ended, attached := f.ended, s.underway[load].find(f.hash, f.key) == f
 	if attached && f.detached == nil {
 		f.detached = make(chan struct{})

@@ -35,10 +35,8 @@ func (t *Table) Release(prefix string, id uint64) {
 		}
 		return all
 	})
-	for i := range t.shards {
-		if s := t.shards[i].Load(); s != nil {
-			s.resumeDue(ForHold)
-		}
+	for s := range t.usedShards {
+		s.resumeDue(ForHold)
 	}
 }
 

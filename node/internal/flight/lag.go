@@ -145,8 +145,7 @@ func (t *Table) Lagged(hash uint64, key string, version uint64) bool {
 	if t.cfg.OriginLag == 0 {
 		return false
 	}
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	return t.laggedLocked(s, hash, key, version)
 }
@@ -156,8 +155,7 @@ func (t *Table) Lags(hash uint64, key string) bool {
 	if t.cfg.OriginLag == 0 {
 		return false
 	}
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	return !t.lagsUntilLocked(s, hash, key, time.Now()).IsZero()
 }

@@ -52,8 +52,7 @@ func (t *Table) Start(values context.Context, keys []Key, most int, run LoadMany
 
 // HasLoad reports whether a key has a load flight.
 func (t *Table) HasLoad(hash uint64, key string) bool {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	return t.findLoadLocked(s, Key{hash, key}) != nil
 }
@@ -133,8 +132,7 @@ func (b *byShard) eachLocked(t *Table, do func(s *shard, i int)) {
 		if first == 0 {
 			continue
 		}
-		s := t.shard(uint64(n))
-		s.mu.Lock()
+		s := t.lockShard(uint64(n))
 		for link := first; link != 0; link = b.next[link-1] {
 			s.underway[fetch].prefetch(b.hashes[link-1])
 		}

@@ -152,8 +152,7 @@ func (t *Table) HasRoomFor(prefix string) bool {
 // lately. Then it does nothing. The store's entries are removed in the background.
 func (t *Table) InvalidatePrefix(prefix string, version uint64) (first, ok bool) {
 	for i := range t.shards {
-		s := t.shard(uint64(i))
-		s.mu.Lock()
+		s := t.lockShard(uint64(i))
 		defer s.mu.Unlock() // after the removal is known, so that no shard stores anything before
 	}
 	if first, ok = t.removals.add(prefix, version, time.Now(), t.cfg.OriginLag); !first {

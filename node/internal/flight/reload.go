@@ -1,8 +1,6 @@
 package flight
 
-import (
-	"time"
-)
+import "time"
 
 const (
 	// reloadPause is how long a node answers with the result of loading a key again. A write of the
@@ -44,8 +42,7 @@ func (m *reloads) remove(key string) {
 // Reloaded returns the result of loading a key again a moment ago. It is nil if that was not done,
 // if the key was written since, or if there was no room for the result.
 func (t *Table) Reloaded(hash uint64, key string) *Result {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	return s.reloads.byKey[key]
 }

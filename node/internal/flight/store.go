@@ -121,8 +121,7 @@ func (t *Table) Accepts(hash uint64, key string, version uint64) bool {
 
 // MinVersion returns the version of the last write of a key that this node remembers.
 func (t *Table) MinVersion(hash uint64, key string) uint64 {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	return t.minVersionLocked(s, hash, key)
 }
@@ -140,8 +139,7 @@ func (t *Table) minVersionLocked(s *shard, hash uint64, key string) uint64 {
 // purged as of a newer version, it returns a new version instead, with which the caller has to
 // write again.
 func (t *Table) Invalidate(hash uint64, key string, version uint64, write func(version uint64)) (uint64, bool) {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	return t.invalidateLocked(s, hash, key, version, write)
 }
@@ -177,8 +175,7 @@ func (s *shard) isEchoLocked(f *Flight, version uint64) bool {
 // DropOlder is Invalidate for a load that has found a key's value outdated. version is below that
 // of the load, which goes on. What is newer stays.
 func (t *Table) DropOlder(hash uint64, key string, version uint64) {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	t.raiseLocked(s, hash, version)
 	s.noteWriteLocked(version)
@@ -189,8 +186,7 @@ func (t *Table) DropOlder(hash uint64, key string, version uint64) {
 
 // MayHaveHeld reports whether this node may ever have held a value of the keys with hash.
 func (t *Table) MayHaveHeld(hash uint64) bool {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	return s.known.mayHave(hash)
 }
@@ -206,8 +202,7 @@ func (t *Table) noteKnownLocked(s *shard, hash uint64) {
 // reports whether the write is new. Then it keeps only a value that was Set with this version or a
 // later one.
 func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	if version <= t.minVersionLocked(s, hash, key) {
 		return false
@@ -245,8 +240,7 @@ func (s *shard) noteWriteLocked(version uint64) {
 // nothing any more: then everything goes.
 func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bool) {
 	for i := range t.shards {
-		s := t.shard(uint64(i))
-		s.mu.Lock()
+		s := t.lockShard(uint64(i))
 		defer s.mu.Unlock() // after write has returned, so that no shard stores anything before
 		s.removeFlightsLocked("")
 		first = first || version > s.minVersions.all
@@ -267,8 +261,7 @@ func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bo
 // It does not if something newer is known of the key, or if the entry is too large. The version of
 // a value that was Set is remembered as a write, even if the value is soon evicted.
 func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	if s.received != nil {
 		if _, held := t.cfg.Store.Peek(key); held {
@@ -300,8 +293,7 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 // PutIfNewer, it lets that load go on. minVersion is what MinVersion has returned before the member
 // was asked: after a write, the entry is old whatever its version.
 func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry) {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	if f := s.underway[load].find(hash, key); f != nil && t.minVersionLocked(s, hash, key) == minVersion {
 		t.storeOutcomeLocked(s, f, &Outcome{Keep: &e})
@@ -348,8 +340,7 @@ type OwnWrite struct {
 // BeginWrite is DropCopy before an OwnWrite. It takes all steps under one lock: a concurrent write
 // of the key with a higher version must find this one's flight.
 func (t *Table) BeginWrite(hash uint64, key string, now time.Time) OwnWrite {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	at := t.StampAt(now)
 	held, read := t.dropCopyLocked(s, hash, key)
@@ -372,8 +363,7 @@ func (t *Table) EndWrite(f *Flight, out *Outcome) (stored bool) {
 
 // DropIf removes the store's entry of a key if goes returns true for it.
 func (t *Table) DropIf(hash uint64, key string, goes func(held lru.Entry) bool) {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	if held, ok := t.cfg.Store.Peek(key); ok && goes(held) {
 		t.cfg.Store.Remove(key)
@@ -382,8 +372,7 @@ func (t *Table) DropIf(hash uint64, key string, goes func(held lru.Entry) bool) 
 
 // LastPurge returns the version of the last purge that this node knows of; 0 if there was none.
 func (t *Table) LastPurge() uint64 {
-	s := t.shard(0)
-	s.mu.Lock()
+	s := t.lockShard(0)
 	defer s.mu.Unlock()
 	return s.minVersions.all
 }
@@ -397,8 +386,7 @@ type State struct {
 
 // State returns the state of a key.
 func (t *Table) State(hash uint64, key string) State {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	return t.stateLocked(s, hash, key)
 }
@@ -441,8 +429,7 @@ func (t *Table) EndHandoff() {
 // come since BeginHandoff. Nor does it while the key is being loaded: the entry may have to stand
 // in for that load.
 func (t *Table) Demote(hash uint64, key string, version uint64, linger func(*lru.Entry) bool) {
-	s := t.shard(hash)
-	s.mu.Lock()
+	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	held, ok := t.cfg.Store.Peek(key)
 	if !ok || held.Version != version || held.Kind != lru.Owned || s.received.mayHave(hash) {

@@ -231,51 +231,41 @@ func (t *Table) shard(hash uint64) *shard {
 	return at.Load()
 }
 
+// lockShard returns the shard of a hash, which the caller must unlock.
+func (t *Table) lockShard(hash uint64) *shard {
+	s := t.shard(hash)
+	s.mu.Lock()
+	return s
+}
+
+// eachShard calls do with each shard, while that is locked.
 func (t *Table) eachShard(do func(*shard)) {
 	for i := range t.shards {
-		s := t.shard(uint64(i))
-		s.mu.Lock()
+		s := t.lockShard(uint64(i))
 		do(s)
 		s.mu.Unlock()
 	}
 }
 
-// IsLoading reports whether a key is being loaded for whose hash is returns true.
-func (t *Table) IsLoading(is func(hash uint64) bool) bool {
+// usedShards yields the shards that were made.
+func (t *Table) usedShards(yield func(*shard) bool) {
 	for i := range t.shards {
-		if s := t.shards[i].Load(); s != nil && s.isLoading(is) {
-			return true
+		if s := t.shards[i].Load(); s != nil && !yield(s) {
+			return
 		}
 	}
-	return false
 }
 
-func (s *shard) isLoading(is func(hash uint64) bool) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, f := range s.underway[load].chains {
-		for ; f != nil; f = f.next {
-			if is(f.hash) {
-				return true
-			}
-		}
-	}
-	return false
+// IsLoading reports whether a key is being loaded for whose hash is returns true.
+func (t *Table) IsLoading(is func(hash uint64) bool) bool {
+	return slices.ContainsFunc(t.loads(), func(f *Flight) bool { return is(f.hash) })
 }
 
 // loads returns the load flights that can be joined.
 func (t *Table) loads() (all []*Flight) {
-	for i := range t.shards {
-		s := t.shards[i].Load()
-		if s == nil {
-			continue
-		}
+	for s := range t.usedShards {
 		s.mu.Lock()
-		for _, f := range s.underway[load].chains {
-			for ; f != nil; f = f.next {
-				all = append(all, f)
-			}
-		}
+		all = slices.AppendSeq(all, s.underway[load].all)
 		s.mu.Unlock()
 	}
 	return all
@@ -299,11 +289,11 @@ const (
 )
 
 // find returns the flight of a key, or nil if there is none.
-func (t *flightMap) find(hash uint64, key string) *Flight {
-	if t.count == 0 {
+func (m *flightMap) find(hash uint64, key string) *Flight {
+	if m.count == 0 {
 		return nil
 	}
-	f := *t.chain(hash)
+	f := *m.chain(hash)
 	for f != nil && (f.hash != hash || f.key != key) {
 		f = f.next
 	}
@@ -311,39 +301,47 @@ func (t *flightMap) find(hash uint64, key string) *Flight {
 }
 
 // add adds a flight for a key that has none.
-func (t *flightMap) add(f *Flight) {
-	if t.count*chainsPerFlight >= len(t.chains) {
-		t.grow()
+func (m *flightMap) add(f *Flight) {
+	if m.count*chainsPerFlight >= len(m.chains) {
+		old := *m
+		m.chains = make([]*Flight, max(firstChains, 2*len(old.chains)))
+		for moved := range old.all {
+			m.link(moved)
+		}
 	}
-	t.link(f)
-	t.count++
+	m.link(f)
+	m.count++
 }
 
-func (t *flightMap) grow() {
-	old := t.chains
-	t.chains = make([]*Flight, max(firstChains, 2*len(old)))
-	for _, f := range old {
+// all yields the flights. The caller may remove the one that it has got, or link it elsewhere.
+func (m *flightMap) all(yield func(*Flight) bool) {
+	for _, f := range m.chains {
 		for f != nil {
 			next := f.next
-			t.link(f)
+			if !yield(f) {
+				return
+			}
 			f = next
 		}
 	}
 }
 
-func (t *flightMap) link(f *Flight) {
-	first := t.chain(f.hash)
+func (m *flightMap) link(f *Flight) {
+	first := m.chain(f.hash)
 	f.next, *first = *first, f
 }
 
 // remove removes a flight, and reports whether it was still there.
-func (t *flightMap) remove(f *Flight) bool {
-	if t.count == 0 {
+func (m *flightMap) remove(f *Flight) bool {
+	if m.count == 0 {
 		return false
 	}
-	for at := t.chain(f.hash); *at != nil; at = &(*at).next {
+	for at := m.chain(f.hash); *at != nil; at = &(*at).next {
 		if *at == f {
-			t.unlink(at)
+			*at, f.next = f.next, nil
+			if m.count--; f.kind == load && !f.ended && f.detached != nil {
+				close(f.detached)
+			}
 			return true
 		}
 	}
@@ -351,45 +349,31 @@ func (t *flightMap) remove(f *Flight) bool {
 }
 
 // removeKey removes the flight of a key, if there is one.
-func (t *flightMap) removeKey(hash uint64, key string) {
-	if f := t.find(hash, key); f != nil {
-		t.remove(f)
+func (m *flightMap) removeKey(hash uint64, key string) {
+	if f := m.find(hash, key); f != nil {
+		m.remove(f)
 	}
 }
 
 // removePrefix removes the flights of all keys that begin with a prefix.
-func (t *flightMap) removePrefix(prefix string) {
-	for i := range t.chains {
-		for at := &t.chains[i]; *at != nil; {
-			f := *at
-			if !strings.HasPrefix(f.key, prefix) {
-				at = &f.next
-				continue
-			}
-			t.unlink(at)
+func (m *flightMap) removePrefix(prefix string) {
+	for f := range m.all {
+		if strings.HasPrefix(f.key, prefix) {
+			m.remove(f)
 		}
-	}
-}
-
-// unlink removes a flight from its chain.
-func (t *flightMap) unlink(at **Flight) {
-	f := *at
-	*at, f.next = f.next, nil
-	if t.count--; f.kind == load && !f.ended && f.detached != nil {
-		close(f.detached)
 	}
 }
 
 // chain returns the chain of the keys with hash. The lowest bits of the hash have already chosen
 // the shard, so they are left out.
-func (t *flightMap) chain(hash uint64) **Flight {
-	return &t.chains[hash/shards&uint64(len(t.chains)-1)]
+func (m *flightMap) chain(hash uint64) **Flight {
+	return &m.chains[hash/shards&uint64(len(m.chains)-1)]
 }
 
 // prefetch loads the start of a chain into the processor's cache.
-func (t *flightMap) prefetch(hash uint64) {
-	if len(t.chains) > 0 {
-		cpu.Prefetch(unsafe.Pointer(t.chain(hash)))
+func (m *flightMap) prefetch(hash uint64) {
+	if len(m.chains) > 0 {
+		cpu.Prefetch(unsafe.Pointer(m.chain(hash)))
 	}
 }
 

@@ -112,8 +112,7 @@ type writes struct {
 
 // Advance takes a Write as far as it gets without waiting.
 func (t *Table) Advance(w *Write) Progress {
-	s := t.shard(w.Hash)
-	s.mu.Lock()
+	s := t.lockShard(w.Hash)
 	defer s.mu.Unlock()
 	w.revoked = w.Borrowers != nil
 	line := s.writes.lines[w.Key]
@@ -178,8 +177,7 @@ func (t *Table) Leave(w *Write) (next *Write) {
 	if !w.recorded {
 		return nil
 	}
-	s := t.shard(w.Hash)
-	s.mu.Lock()
+	s := t.lockShard(w.Hash)
 	defer s.mu.Unlock()
 	w.recorded = false
 	delete(s.writes.asleep, w)
@@ -218,8 +216,7 @@ func (s *shard) leaveLineLocked(w *Write) (next *Write) {
 // Sleep makes a Write wait for its borrowers, until Wake is called or a time is over. It returns
 // Waits, Expired, or Lent if Wake has come first.
 func (t *Table) Sleep(w *Write, most time.Duration) Progress {
-	s := t.shard(w.Hash)
-	s.mu.Lock()
+	s := t.lockShard(w.Hash)
 	defer s.mu.Unlock()
 	switch w.WaitedFor = ForBorrowers; {
 	case w.HasExpired():
@@ -233,8 +230,7 @@ func (t *Table) Sleep(w *Write, most time.Duration) Progress {
 
 // Wake resumes a Write, or ends its next Sleep at once. The Write may have ended.
 func (t *Table) Wake(w *Write) {
-	s := t.shard(w.Hash)
-	s.mu.Lock()
+	s := t.lockShard(w.Hash)
 	resume := s.wakeLocked(w)
 	w.woken = !resume
 	s.mu.Unlock()
