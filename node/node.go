@@ -121,7 +121,6 @@ func (n *Node) close() error {
 func (n *Node) seal() {
 	n.standing.Seal()
 	for _, g := range n.groups.all() {
-		g.flights.Seal()
 		g.local.Purge(0)
 	}
 }

@@ -22,11 +22,9 @@ import (
 // Two members can issue the same version for concurrent writes of a key. Then the greater value
 // wins, so that all members end with the same one.
 
-// Seal makes the table store nothing from now on, as the end of Config.Storing does.
-func (t *Table) Seal() { t.sealed.Store(true) }
-
-// IsSealed reports whether the table stores nothing any more.
-func (t *Table) IsSealed() bool { return t.sealed.Load() || t.cfg.Storing.Err() != nil }
+// IsSealed reports whether the table stores nothing any more: the node is sealed, or Config.Storing
+// has ended.
+func (t *Table) IsSealed() bool { return t.cfg.Standing.IsSealed() || t.cfg.Storing.Err() != nil }
 
 // storeOutcomeLocked does with the store what the outcome of a flight says. It reports whether the
 // store holds the outcome's entry now.

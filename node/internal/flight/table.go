@@ -158,7 +158,6 @@ type Table struct {
 	removals  removals // by prefix
 	holds     holds
 	directory directory
-	sealed    atomic.Bool
 }
 
 // Init prepares a Table. Call it before any other method.

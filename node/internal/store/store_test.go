@@ -13,6 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -25,7 +26,7 @@ func newStore(t *testing.T) (*store.Store, *hlc.Clock) {
 	// Without goroutines, the entries of a removed prefix stay in the cache.
 	tasks := new(task.Group)
 	tasks.Close(0)
-	flights.Init(flight.Config{Context: t.Context(), Tasks: tasks, Clock: clock, Store: cache, Hash: xxhash.Sum64String})
+	flights.Init(flight.Config{Standing: new(standing.Node), Context: t.Context(), Tasks: tasks, Clock: clock, Store: cache, Hash: xxhash.Sum64String})
 	policy := &expiry.Policy{Clock: clock}
 	policy.SetTimes(expiry.Times{StaleFor: time.Minute})
 	return &store.Store{Cache: cache, Expiry: policy, Flights: flights, Tenure: new(tenure.Node)}, clock
