@@ -45,7 +45,6 @@ type directory struct {
 
 	bytes    atomic.Int64
 	everyone atomic.Pointer[Slots] // all that ever have borrowed
-	recalls  atomic.Uint64         // numbers the calls of Recall
 }
 
 func (d *directory) idOf(key string) uint64 { return maphash.String(d.seed, key) }
@@ -53,7 +52,7 @@ func (d *directory) idOf(key string) uint64 { return maphash.String(d.seed, key)
 // lent is a shard's part of the directory. The shard's lock guards it.
 type lent struct {
 	current  page
-	recalled []page         // their copies are being revoked
+	recalled []*page        // their copies are being revoked
 	revoking map[uint64]int // counts the writes of keys that must not be lent now, by their ids
 }
 
@@ -62,8 +61,7 @@ type page struct {
 	// of the word.
 	borrowers map[uint64]uint64
 
-	most   int    // the most words that it has had: a map does not shrink
-	recall uint64 // which call of Recall has taken it
+	most int // the most words that it has had: a map does not shrink
 }
 
 // NoteBorrower notes a borrower of a key. It returns false if the key must not be lent, because its
@@ -160,19 +158,18 @@ func (t *Table) Recall() (borrowers Slots, forget func()) {
 	if t.DirectoryBytes() == 0 {
 		return nil, func() {}
 	}
-	recall := t.directory.recalls.Add(1)
+	taken := make(map[*shard]*page)
 	t.eachShard(func(s *shard) {
 		if l := &s.lent; l.current.most > 0 {
-			l.current.recall = recall
-			l.recalled, l.current = append(l.recalled, l.current), page{}
+			taken[s] = new(l.current)
+			l.recalled, l.current = append(l.recalled, taken[s]), page{}
 		}
 	})
 	return *t.directory.everyone.Load(), func() {
 		t.eachShard(func(s *shard) {
-			l := &s.lent
-			if i := slices.IndexFunc(l.recalled, func(p page) bool { return p.recall == recall }); i >= 0 {
-				t.growDirectory(-DirectoryEntryBytes * int64(l.recalled[i].most))
-				l.recalled = slices.Delete(l.recalled, i, i+1)
+			if i := slices.Index(s.lent.recalled, taken[s]); i >= 0 {
+				t.growDirectory(-DirectoryEntryBytes * int64(taken[s].most))
+				s.lent.recalled = slices.Delete(s.lent.recalled, i, i+1)
 			}
 		})
 	}

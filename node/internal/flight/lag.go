@@ -41,11 +41,10 @@ type ends []time.Time
 
 // after returns the ends after a time.
 func (e ends) after(now time.Time) ends {
-	i := 0
-	for i < len(e) && !e[i].After(now) {
-		i++
+	for len(e) > 0 && !e[0].After(now) {
+		e = e[1:]
 	}
-	return e[i:]
+	return e
 }
 
 // note notes a write of the keys with hash, and counts the memory towards the budget of store.
@@ -54,7 +53,7 @@ func (l *lags) note(hash uint64, now, end time.Time, store *lru.Cache) {
 		l.byKey = make(map[uint64]ends)
 	}
 	if l.count >= minLags+l.extra {
-		l.rebuildFor(store, store.MaxBytes(), now, end)
+		l.rebuild(store, store.MaxBytes(), now, end)
 	}
 	left := l.byKey[hash].after(now)
 	l.count += len(left) + 1 - len(l.byKey[hash])
@@ -66,18 +65,11 @@ func mostLags(maxBytes int64) int {
 	return int(min(max(maxBytes/lagsDivisor/shards/lagBytes, minLags), maxLags))
 }
 
-// rebuildFor prunes the lags for a budget, and tells store how their memory has changed.
-func (l *lags) rebuildFor(store *lru.Cache, maxBytes int64, now, end time.Time) {
+// rebuild forgets the writes that the origin knows by now. If there are still too many for a
+// budget, it forgets all, and all keys count as written now. It tells store how the memory has
+// changed.
+func (l *lags) rebuild(store *lru.Cache, maxBytes int64, now, end time.Time) {
 	most := mostLags(maxBytes)
-	l.prune(now, end, most)
-	extra := min(max(2*l.count, minLags), most) - minLags
-	store.Reserve(int64(extra-l.extra) * lagBytes)
-	l.extra = extra
-}
-
-// prune forgets the writes that the origin knows by now. If there are still too many, it forgets
-// all, and all keys count as written now.
-func (l *lags) prune(now, end time.Time, most int) {
 	old := l.byKey // a map never shrinks
 	l.byKey, l.count = make(map[uint64]ends), 0
 	for hash, e := range old {
@@ -86,11 +78,14 @@ func (l *lags) prune(now, end time.Time, most int) {
 			l.count += len(e)
 		}
 	}
-	// If a nearly full table stayed, each further write would prune it again.
+	// If a nearly full table stayed, each further write would rebuild it again.
 	if l.count > most-most/8 {
 		l.purges, l.count = append(l.purges.after(now), end), 0
 		l.byKey = make(map[uint64]ends)
 	}
+	extra := min(max(2*l.count, minLags), most) - minLags
+	store.Reserve(int64(extra-l.extra) * lagBytes)
+	l.extra = extra
 }
 
 // noteLagLocked notes a write of a version that this node has just heard of, before newest, which

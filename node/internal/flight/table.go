@@ -436,7 +436,7 @@ func (t *Table) raiseLocked(s *shard, hash, version uint64) {
 		return
 	}
 	if m.count >= len(m.places)*3/4 {
-		m.rebuildFor(t.cfg.Store, t.cfg.Store.MaxBytes())
+		m.rebuild(t.cfg.Store, t.cfg.Store.MaxBytes())
 	}
 	m.put(tombstone{hash, version})
 }
@@ -446,23 +446,16 @@ func mostPlaces(maxBytes int64) int {
 	return int(min(max(maxBytes/tombstonesDivisor/shards/tombstoneBytes, minPlaces), maxPlaces))
 }
 
-// rebuildFor rebuilds the table for a budget, and tells store how its memory has changed.
-func (m *minVersions) rebuildFor(store *lru.Cache, maxBytes int64) {
-	before := len(m.places)
-	m.rebuild(mostPlaces(maxBytes))
-	store.Reserve(int64(max(len(m.places), minPlaces)-max(before, minPlaces)) * tombstoneBytes)
-}
-
 // Shrink gives back the memory that the table may not take of a budget that the store is about to
 // get. Otherwise the store would evict entries for it.
 func (t *Table) Shrink(maxBytes int64) {
 	store, now := t.cfg.Store, time.Now()
 	t.eachShard(func(s *shard) {
 		if len(s.minVersions.places) > mostPlaces(maxBytes) {
-			s.minVersions.rebuildFor(store, maxBytes)
+			s.minVersions.rebuild(store, maxBytes)
 		}
 		if minLags+s.lags.extra > mostLags(maxBytes) {
-			s.lags.rebuildFor(store, maxBytes, now, now.Add(t.cfg.OriginLag))
+			s.lags.rebuild(store, maxBytes, now, now.Add(t.cfg.OriginLag))
 		}
 	})
 	t.removals.charge(store, maxBytes, now)
@@ -478,9 +471,10 @@ func (m *minVersions) put(t tombstone) {
 }
 
 // rebuild moves the tombstones that are younger than MinVersionFor to a table that they fill by
-// half. If that would have more than most places, it forgets the oldest ones early: a message is
-// more likely to be a little late than very late.
-func (m *minVersions) rebuild(most int) {
+// half. If that would exceed a budget, it forgets the oldest ones early: a message is more likely
+// to be a little late than very late. It tells store how its memory has changed.
+func (m *minVersions) rebuild(store *lru.Cache, maxBytes int64) {
+	most := mostPlaces(maxBytes)
 	forgotten := uint64(time.Now().Add(-MinVersionFor).UnixNano()) // and all versions below
 	young := make([]uint64, 0, m.count)
 	for _, t := range m.places {
@@ -499,4 +493,5 @@ func (m *minVersions) rebuild(most int) {
 			m.put(t)
 		}
 	}
+	store.Reserve(int64(max(len(m.places), minPlaces)-max(len(old), minPlaces)) * tombstoneBytes)
 }
