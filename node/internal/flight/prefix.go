@@ -42,7 +42,8 @@ type removal struct {
 type removals struct {
 	count atomic.Int64 // of the prefixes
 
-	unscanned unscanned
+	// snapshot is a copy of unscanned, or nil if that is empty. It is replaced while mu is held.
+	snapshot atomic.Pointer[snapshot]
 
 	mu       sync.RWMutex // guards the fields below
 	byPrefix map[string]removal
@@ -50,6 +51,9 @@ type removals struct {
 	bytes    int         // that byPrefix takes
 	reserved int64       // how much of bytes counts towards the store's budget
 	pruned   time.Time
+
+	unscanned map[string]uint64 // the versions of those for which the store has not been scanned
+	scanning  bool
 }
 
 // each calls do with the last removal of each prefix of key.
@@ -89,13 +93,14 @@ func (r *removals) add(prefix string, version uint64, now time.Time, lag time.Du
 	case !known:
 		if r.byPrefix == nil {
 			r.byPrefix, r.lengths = make(map[string]removal), make(map[int]int)
+			r.unscanned = make(map[string]uint64)
 		}
 		r.lengths[len(prefix)]++
 		r.bytes += removalBytes + len(prefix)
 	}
 	r.byPrefix[prefix] = removal{version, now, append(before.lags.after(now), now.Add(lag))}
 	r.count.Store(int64(len(r.byPrefix)))
-	r.unscanned.add(prefix, version)
+	r.noteUnscannedLocked(prefix, version)
 	return true, true
 }
 
@@ -113,7 +118,7 @@ func (r *removals) makeRoomLocked(prefix string, now time.Time) bool {
 // those whose scan has not ended: without them, IsRemoved would let their entries come back.
 func (r *removals) pruneLocked(now time.Time) {
 	maps.DeleteFunc(r.byPrefix, func(prefix string, old removal) bool {
-		if now.Sub(old.heard) < MinVersionFor || r.unscanned.has(prefix) {
+		if now.Sub(old.heard) < MinVersionFor || r.unscanned[prefix] != 0 {
 			return false
 		}
 		r.bytes -= removalBytes + len(prefix)
@@ -186,54 +191,39 @@ const (
 	maxSnapshot = 64
 )
 
-// unscanned are the removals by prefix for which the store has not been scanned.
-type unscanned struct {
-	snapshot atomic.Pointer[snapshot] // nil if there are none
-
-	mu       sync.Mutex        // guards the fields below, and writes to snapshot
-	versions map[string]uint64 // by prefix
-	scanning bool
-}
-
-// snapshot is a copy for hits, which is never changed.
+// snapshot has the unscanned removals for hits. It is never changed.
 type snapshot struct {
 	newest   uint64            // the highest version
 	versions map[string]uint64 // by prefix; nil if there are more than maxSnapshot
 	lengths  []int             // of the prefixes
 }
 
-// add notes a removal.
-func (u *unscanned) add(prefix string, version uint64) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.versions == nil {
-		u.versions = make(map[string]uint64)
-	}
-	u.versions[prefix] = version
+func (r *removals) noteUnscannedLocked(prefix string, version uint64) {
+	r.unscanned[prefix] = version
 	next := &snapshot{newest: version}
-	if last := u.snapshot.Load(); last != nil {
+	if last := r.snapshot.Load(); last != nil {
 		next.newest = max(version, last.newest)
 	}
-	if len(u.versions) <= maxSnapshot {
-		next.versions = maps.Clone(u.versions)
-		for prefix := range u.versions {
+	if len(r.unscanned) <= maxSnapshot {
+		next.versions = maps.Clone(r.unscanned)
+		for prefix := range r.unscanned {
 			next.lengths = append(next.lengths, len(prefix))
 		}
 		slices.Sort(next.lengths)
 		next.lengths = slices.Compact(next.lengths)
 	}
-	u.snapshot.Store(next)
+	r.snapshot.Store(next)
 }
 
 // IsRemoved reports whether an entry of the store was removed by its prefix, and is still there
 // because a scan has not reached it.
 func (t *Table) IsRemoved(key string, version uint64) bool {
-	s := t.removals.unscanned.snapshot.Load()
+	s := t.removals.snapshot.Load()
 	switch {
 	case s == nil || version >= s.newest:
 		return false
 	case s.versions == nil:
-		return version < t.removals.versionOf(key)
+		return t.WasRemoved(key, version)
 	}
 	for _, length := range s.lengths {
 		if length <= len(key) && version < s.versions[key[:length]] {
@@ -251,19 +241,19 @@ func (t *Table) WasRemoved(key string, version uint64) bool {
 
 // MayBeRemoved is a quick check that is false if IsRemoved is false for all keys.
 func (t *Table) MayBeRemoved(version uint64) bool {
-	s := t.removals.unscanned.snapshot.Load()
+	s := t.removals.snapshot.Load()
 	return s != nil && version < s.newest
 }
 
 // scanInBackground scans the store for removed entries. If a scan is running, another one follows.
 func (t *Table) scanInBackground() {
-	u := &t.removals.unscanned
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if !u.scanning {
-		u.scanning = t.cfg.Tasks.Go(func() {
+	r := &t.removals
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.scanning {
+		r.scanning = t.cfg.Tasks.Go(func() {
 			for task.Sleep(t.cfg.Storing, scanDelay) {
-				if before := u.copy(); !t.scan() || !task.Sleep(t.cfg.Storing, afterScan) || u.scanned(before) {
+				if before := r.copyUnscanned(); !t.scan() || !task.Sleep(t.cfg.Storing, afterScan) || r.scanned(before) {
 					return
 				}
 			}
@@ -288,29 +278,22 @@ func (t *Table) scan() bool {
 	return true
 }
 
-func (u *unscanned) has(prefix string) bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	_, ok := u.versions[prefix]
-	return ok
-}
-
-func (u *unscanned) copy() map[string]uint64 {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return maps.Clone(u.versions)
+func (r *removals) copyUnscanned() map[string]uint64 {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return maps.Clone(r.unscanned)
 }
 
 // scanned notes that the store was scanned for some removals. It reports whether there are no
 // others.
-func (u *unscanned) scanned(some map[string]uint64) (all bool) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	maps.DeleteFunc(u.versions, func(prefix string, version uint64) bool { return version == some[prefix] })
-	if len(u.versions) > 0 {
+func (r *removals) scanned(some map[string]uint64) (all bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.unscanned, func(prefix string, version uint64) bool { return version == some[prefix] })
+	if len(r.unscanned) > 0 {
 		return false
 	}
-	u.snapshot.Store(nil)
-	u.scanning = false
+	r.snapshot.Store(nil)
+	r.scanning = false
 	return true
 }
