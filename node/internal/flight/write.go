@@ -22,11 +22,12 @@ type Action uint8
 
 // The actions.
 const (
-	Store  Action = iota // stores Write.Entry
-	Remove               // removes the key's entry
-	Read                 // takes the turn, and has the next action depend on the key's State
-	Check                // changes nothing, but waits for holds, and fails if the State has changed
-	Revoke               // changes nothing, but revokes the copies
+	Store   Action = iota // stores Write.Entry
+	Remove                // removes the key's entry
+	Read                  // takes the turn, and has the next action depend on the key's State
+	Check                 // changes nothing, but waits for holds, and fails if the State has changed
+	Revoke                // changes nothing, but revokes the copies
+	Nothing               // is of no key: the Write only lets its caller Sleep
 )
 
 // Wait is what a Write waits for.
@@ -119,6 +120,8 @@ func (t *Table) Advance(w *Write) Progress {
 	switch {
 	case w.HasExpired():
 		return Expired
+	case w.Action == Nothing:
+		return Done
 	case !w.OutOfTurn && len(line) > 0 && line[0] != w:
 		return s.sleepLocked(w, ForTurn, time.Time{})
 	case w.Action == Read:

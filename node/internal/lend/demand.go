@@ -28,24 +28,22 @@ const (
 	scoreFor = 10 * time.Second
 )
 
-// demand has the scores, once a copy was revoked. Each has the second of its last change above its
-// lowest byte. Concurrent changes may overwrite each other.
-type demand struct {
-	scores atomic.Pointer[[scores]atomic.Uint32]
-}
+// demand has the scores. Each has the second of its last change above its lowest byte. Concurrent
+// changes may overwrite each other.
+type demand [scores]atomic.Uint32
 
 // IsWorthBorrowing reports whether a copy of a key would probably be served before it is revoked.
 func (g *Group) IsWorthBorrowing(key string) bool {
-	all := g.demand.scores.Load()
+	all := g.demand.Load()
 	return all == nil || g.scoreIn(&all[maphash.String(g.seed, key)%scores]) < wasteful || rand.N(retryEvery) == 0
 }
 
 // NoteDropped notes that a copy was dropped for a write, and whether it was ever served.
 func (g *Group) NoteDropped(key string, served bool) {
-	if g.demand.scores.Load() == nil && g.demand.scores.CompareAndSwap(nil, new([scores]atomic.Uint32)) {
+	if g.demand.Load() == nil && g.demand.CompareAndSwap(nil, new(demand)) {
 		g.cfg.Store.Reserve(4 * scores)
 	}
-	slot := &g.demand.scores.Load()[maphash.String(g.seed, key)%scores]
+	slot := &g.demand.Load()[maphash.String(g.seed, key)%scores]
 	score := g.scoreIn(slot)
 	if served {
 		score = max(score, 1) - 1

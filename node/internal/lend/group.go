@@ -31,8 +31,8 @@ type Group struct {
 	revocations, leaseWaits atomic.Uint64
 
 	loans  atomic.Pointer[loans]
-	demand demand
-	seed   maphash.Seed // of demand
+	demand atomic.Pointer[demand] // nil until a copy was revoked
+	seed   maphash.Seed           // of demand
 
 	mu       sync.Mutex // held while loans is replaced; guards following
 	lastLoan uint32
@@ -41,7 +41,7 @@ type Group struct {
 // NewGroup returns a group that neither lends nor borrows until Open is called.
 func (n *Node) NewGroup(cfg GroupConfig) *Group {
 	g := &Group{cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), seed: maphash.MakeSeed()}
-	g.loans.Store(new(loans))
+	g.loans.Store(noLoans)
 	return g
 }
 
@@ -63,7 +63,7 @@ func (g *Group) Close() {
 func (g *Group) DropCopies() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for _, loan := range g.loans.Swap(new(loans)).byNumber {
+	for _, loan := range g.loans.Swap(noLoans).byNumber {
 		loan.ended.Store(true)
 	}
 }

@@ -23,6 +23,10 @@ type loans struct {
 	byLender map[*lender]*Loan
 }
 
+var noLoans = &loans{map[uint32]*Loan{}, map[*lender]*Loan{}}
+
+func (l *loans) clone() *loans { return &loans{maps.Clone(l.byNumber), maps.Clone(l.byLender)} }
+
 // Tag is what the store keeps with a copy: the number of its Loan, and how many milliseconds its
 // value lives longer than the copy. It is never 0.
 type Tag uint64
@@ -98,13 +102,6 @@ func (g *Group) endLoan(l *lender) {
 		delete(next.byLender, l)
 		g.loans.Store(next)
 	}
-}
-
-func (l *loans) clone() *loans {
-	next := &loans{make(map[uint32]*Loan, len(l.byNumber)+1), make(map[*lender]*Loan, len(l.byLender)+1)}
-	maps.Copy(next.byNumber, l.byNumber)
-	maps.Copy(next.byLender, l.byLender)
-	return next
 }
 
 // Take notes the Receipt in the reply to a request that was sent at asked, or later. It reports

@@ -36,18 +36,14 @@ const (
 	shortShare = 512
 )
 
-func (g *Group) directoryBytes() int64 {
+// hasRoom reports whether the directory may grow. If not, it begins to empty it. Most of its keys
+// are those that the borrowers have evicted long ago, and the others are soon lent again.
+func (g *Group) hasRoom() bool {
 	share := int64(roomyShare)
 	if g.cfg.Store.IsShort() {
 		share = shortShare
 	}
-	return max(g.cfg.Store.MaxBytes()/share, g.cfg.MinDirectoryBytes)
-}
-
-// hasRoom reports whether the directory may grow. If not, it begins to empty it. Most of its keys
-// are those that the borrowers have evicted long ago, and the others are soon lent again.
-func (g *Group) hasRoom() bool {
-	if g.cfg.Keys.DirectoryBytes() < g.directoryBytes() {
+	if g.cfg.Keys.DirectoryBytes() < max(g.cfg.Store.MaxBytes()/share, g.cfg.MinDirectoryBytes) {
 		return true
 	}
 	if g.emptying.CompareAndSwap(false, true) {
@@ -96,12 +92,8 @@ func (g *Group) Advance(w *Write) flight.Progress {
 
 // Await is Advance for a caller that waits. It returns flight.Expired if ctx ends first.
 func (g *Group) Await(ctx context.Context, w *Write) flight.Progress {
-	return await(ctx, w, g.Advance)
-}
-
-func await(ctx context.Context, w *Write, advance func(*Write) flight.Progress) flight.Progress {
 	for {
-		if p := advance(w); p != flight.Waits {
+		if p := g.Advance(w); p != flight.Waits {
 			return p
 		}
 		select {
@@ -149,11 +141,12 @@ func (g *Group) RevokeIfLent(ctx context.Context, key string) bool {
 // which returns once no member serves a copy from before.
 func (g *Group) RevokeAll() (wait func()) {
 	borrowers, forget := g.cfg.Keys.Recall()
-	w := &Write{Write: flight.Write{OutOfTurn: true}, tickets: g.revoke(borrowers, Request{}, "", true)}
+	w := &Write{tickets: g.revoke(borrowers, Request{}, "", true)}
+	w.Action, w.OutOfTurn = flight.Nothing, true
 	return func() {
 		defer forget()
 		defer g.cfg.Keys.End(&w.Write)
-		await(g.node.cfg.Context, w, g.awaitTickets)
+		g.Await(g.node.cfg.Context, w)
 	}
 }
 
