@@ -49,8 +49,8 @@ type directory struct {
 
 func (d *directory) idOf(key string) uint64 { return maphash.String(d.seed, key) }
 
-// lent is a shard's part of the directory. The shard's lock guards it.
-type lent struct {
+// directoryPart is a shard's part of the directory. The shard's lock guards it.
+type directoryPart struct {
 	current  page
 	recalled []*page        // their copies are being revoked
 	revoking map[uint64]int // counts the writes of keys that must not be lent now, by their ids

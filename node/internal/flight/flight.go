@@ -96,7 +96,7 @@ func (c Caller) Do(ctx context.Context, hash uint64, key string, load Load) (Ans
 	return c.do(ctx, hash, key, load, c.awaitLoad)
 }
 
-func (t *Table) do(ctx context.Context, hash uint64, key string, load Load, await func(context.Context, wait) (Answer, error)) (Answer, error) {
+func (t *Table) do(ctx context.Context, hash uint64, key string, load Load, await func(context.Context, loadWait) (Answer, error)) (Answer, error) {
 	again := t.cfg.Standing.MayMissWrites()
 	for ctx.Err() == nil {
 		w := t.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
@@ -115,8 +115,8 @@ func (load Load) ofMany(ctx context.Context, _ []Key, finish func(int, Outcome))
 	finish(0, load(ctx))
 }
 
-// wait is a caller's part in a load flight. It has no flight if the key must be loaded by itself.
-type wait struct {
+// loadWait is a caller's part in a load. It has no flight if the key must be loaded by itself.
+type loadWait struct {
 	*Flight
 	joined  bool // another caller has begun it
 	dropped bool // its Run was dropped before, and has not returned yet
@@ -124,8 +124,8 @@ type wait struct {
 
 // start begins a load flight for each key that has none, in Runs of at most so many keys. If wanted
 // is true, the caller joins all flights, and must call awaitLoad for each.
-func (t *Table) start(values context.Context, keys []Key, most int, wanted bool, run LoadMany) []wait {
-	waits, now := make([]wait, len(keys)), time.Now()
+func (t *Table) start(values context.Context, keys []Key, most int, wanted bool, run LoadMany) []loadWait {
+	waits, now := make([]loadWait, len(keys)), time.Now()
 	var r *Run
 	caller := RunOf(values)
 	for i, k := range keys {
@@ -135,7 +135,7 @@ func (t *Table) start(values context.Context, keys []Key, most int, wanted bool,
 		s := t.lockShard(k.Hash)
 		f := t.findLoadLocked(s, k)
 		if f != nil {
-			waits[i] = wait{joined: true, dropped: wanted && !f.run.join()}
+			waits[i] = loadWait{joined: true, dropped: wanted && !f.run.join()}
 		} else {
 			if r == nil {
 				r = t.newRun(values, now, min(most, len(keys)) > 1)
@@ -193,7 +193,7 @@ func (t *Table) startRun(r *Run, run LoadMany) {
 
 // awaitLoad waits for the outcome of a load, for a stand-in, or for the end of ctx. A nested Get
 // may fail with ErrCycle. It fails with ErrAlone if it must begin another flight.
-func (c *Caller) awaitLoad(ctx context.Context, w wait) (a Answer, err error) {
+func (c *Caller) awaitLoad(ctx context.Context, w loadWait) (a Answer, err error) {
 	switch {
 	case w.Flight == nil:
 		return Answer{From: FromOrigin}, ErrAlone
@@ -211,7 +211,7 @@ func (c *Caller) awaitLoad(ctx context.Context, w wait) (a Answer, err error) {
 }
 
 // awaitJoined is awaitLoad for a Run that counts the caller among its waiters.
-func (c *Caller) awaitJoined(ctx context.Context, w wait) (Answer, error) {
+func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 	defer w.run.leave()
 	if caller := RunOf(ctx); caller != nil {
 		if w.joined && w.run.nesting != nil {
@@ -248,7 +248,7 @@ func (t *Table) removeLoad(f *Flight) {
 
 // awaitDropped waits for a load that was cancelled. Its Loader may bring a value all the same, and
 // would do so in vain again and again if each caller began another load.
-func (c *Caller) awaitDropped(ctx context.Context, w wait) (Answer, error) {
+func (c *Caller) awaitDropped(ctx context.Context, w loadWait) (Answer, error) {
 	rest, cancel := context.WithTimeout(ctx, w.run.timeLeft())
 	defer cancel()
 	switch a, ok := c.await(ctx, w, rest.Done(), nil); {

@@ -30,7 +30,7 @@ func (c Caller) Follow(ctx context.Context, hash uint64, key string, load Load) 
 }
 
 func (c Caller) follow(ctx context.Context, hash uint64, key string, load Load, patience time.Duration) (Answer, error) {
-	return c.do(ctx, hash, key, load, func(ctx context.Context, w wait) (Answer, error) {
+	return c.do(ctx, hash, key, load, func(ctx context.Context, w loadWait) (Answer, error) {
 		ctx, cancel := context.WithCancel(ctx)
 		next := make(chan Answer, 1)
 		timer := time.AfterFunc(patience, func() {

@@ -31,22 +31,22 @@ const (
 	pruneEvery = time.Second
 )
 
-// removal is the last removal of a prefix.
-type removal struct {
+// prefixRemoval is the last removal of a prefix.
+type prefixRemoval struct {
 	version uint64
 	heard   time.Time // when this node heard of it
 	lags    ends      // when the lag behind this removal and earlier ones ends
 }
 
-// removals are the prefixes that were removed within the last minute, or still wait for a scan.
-type removals struct {
+// prefixRemovals are the prefixes that were removed within the last minute, or wait for a scan.
+type prefixRemovals struct {
 	count atomic.Int64 // of the prefixes
 
-	// snapshot is a copy of unscanned, or nil if that is empty. It is replaced while mu is held.
-	snapshot atomic.Pointer[snapshot]
+	// view is a copy of unscanned, or nil if that is empty. It is replaced while mu is held.
+	view atomic.Pointer[unscannedView]
 
 	mu       sync.RWMutex // guards the fields below
-	byPrefix map[string]removal
+	byPrefix map[string]prefixRemoval
 	lengths  map[int]int // how many of the prefixes have a length
 	bytes    int         // that byPrefix takes
 	reserved int64       // how much of bytes counts towards the store's budget
@@ -57,7 +57,7 @@ type removals struct {
 }
 
 // each calls do with the last removal of each prefix of key.
-func (r *removals) each(key string, do func(removal)) {
+func (r *prefixRemovals) each(key string, do func(prefixRemoval)) {
 	if r.count.Load() == 0 {
 		return
 	}
@@ -74,14 +74,14 @@ func (r *removals) each(key string, do func(removal)) {
 }
 
 // versionOf returns the version of the last removal of a prefix of key, or 0 if there was none.
-func (r *removals) versionOf(key string) (last uint64) {
-	r.each(key, func(found removal) { last = max(last, found.version) })
+func (r *prefixRemovals) versionOf(key string) (last uint64) {
+	r.each(key, func(found prefixRemoval) { last = max(last, found.version) })
 	return last
 }
 
 // add notes a removal, behind which the origin lags for a while. It reports whether the removal is
 // new to this node, and returns false if there is no room for it.
-func (r *removals) add(prefix string, version uint64, now time.Time, lag time.Duration) (first, ok bool) {
+func (r *prefixRemovals) add(prefix string, version uint64, now time.Time, lag time.Duration) (first, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	before, known := r.byPrefix[prefix]
@@ -92,20 +92,20 @@ func (r *removals) add(prefix string, version uint64, now time.Time, lag time.Du
 		return false, false
 	case !known:
 		if r.byPrefix == nil {
-			r.byPrefix, r.lengths = make(map[string]removal), make(map[int]int)
+			r.byPrefix, r.lengths = make(map[string]prefixRemoval), make(map[int]int)
 			r.unscanned = make(map[string]uint64)
 		}
 		r.lengths[len(prefix)]++
 		r.bytes += removalBytes + len(prefix)
 	}
-	r.byPrefix[prefix] = removal{version, now, append(before.lags.after(now), now.Add(lag))}
+	r.byPrefix[prefix] = prefixRemoval{version, now, append(before.lags.after(now), now.Add(lag))}
 	r.count.Store(int64(len(r.byPrefix)))
 	r.noteUnscannedLocked(prefix, version)
 	return true, true
 }
 
 // makeRoomLocked reports whether there is room for one more prefix.
-func (r *removals) makeRoomLocked(prefix string, now time.Time) bool {
+func (r *prefixRemovals) makeRoomLocked(prefix string, now time.Time) bool {
 	most := maxPrefixBytes - removalBytes - len(prefix)
 	if r.bytes > most && now.Sub(r.pruned) >= pruneEvery {
 		r.pruned = now
@@ -116,8 +116,8 @@ func (r *removals) makeRoomLocked(prefix string, now time.Time) bool {
 
 // pruneLocked forgets the removals that this node heard of more than a minute ago. It keeps
 // those whose scan has not ended: without them, IsRemoved would let their entries come back.
-func (r *removals) pruneLocked(now time.Time) {
-	maps.DeleteFunc(r.byPrefix, func(prefix string, old removal) bool {
+func (r *prefixRemovals) pruneLocked(now time.Time) {
+	maps.DeleteFunc(r.byPrefix, func(prefix string, old prefixRemoval) bool {
 		if now.Sub(old.heard) < MinVersionFor || r.unscanned[prefix] != 0 {
 			return false
 		}
@@ -131,7 +131,7 @@ func (r *removals) pruneLocked(now time.Time) {
 
 // charge counts the memory of the prefixes towards the budget of store. Once a minute, it first
 // forgets the old ones.
-func (r *removals) charge(store *lru.Cache, maxBytes int64, now time.Time) {
+func (r *prefixRemovals) charge(store *lru.Cache, maxBytes int64, now time.Time) {
 	r.mu.Lock()
 	if now.Sub(r.pruned) >= MinVersionFor {
 		r.pruned = now
@@ -187,24 +187,24 @@ const (
 	// an entry just before the scan dropped it, and have waited for a processor since.
 	afterScan = 2 * time.Second
 
-	// maxSnapshot is for how many removals hits take no lock.
-	maxSnapshot = 64
+	// maxViewed is for how many removals hits take no lock.
+	maxViewed = 64
 )
 
-// snapshot has the unscanned removals for hits. It is never changed.
-type snapshot struct {
+// unscannedView has the unscanned removals for hits. It is never changed.
+type unscannedView struct {
 	newest   uint64            // the highest version
-	versions map[string]uint64 // by prefix; nil if there are more than maxSnapshot
+	versions map[string]uint64 // by prefix; nil if there are more than maxViewed
 	lengths  []int             // of the prefixes
 }
 
-func (r *removals) noteUnscannedLocked(prefix string, version uint64) {
+func (r *prefixRemovals) noteUnscannedLocked(prefix string, version uint64) {
 	r.unscanned[prefix] = version
-	next := &snapshot{newest: version}
-	if last := r.snapshot.Load(); last != nil {
+	next := &unscannedView{newest: version}
+	if last := r.view.Load(); last != nil {
 		next.newest = max(version, last.newest)
 	}
-	if len(r.unscanned) <= maxSnapshot {
+	if len(r.unscanned) <= maxViewed {
 		next.versions = maps.Clone(r.unscanned)
 		for prefix := range r.unscanned {
 			next.lengths = append(next.lengths, len(prefix))
@@ -212,13 +212,13 @@ func (r *removals) noteUnscannedLocked(prefix string, version uint64) {
 		slices.Sort(next.lengths)
 		next.lengths = slices.Compact(next.lengths)
 	}
-	r.snapshot.Store(next)
+	r.view.Store(next)
 }
 
 // IsRemoved reports whether an entry of the store was removed by its prefix, and is still there
 // because a scan has not reached it.
 func (t *Table) IsRemoved(key string, version uint64) bool {
-	s := t.removals.snapshot.Load()
+	s := t.removals.view.Load()
 	switch {
 	case s == nil || version >= s.newest:
 		return false
@@ -241,7 +241,7 @@ func (t *Table) WasRemoved(key string, version uint64) bool {
 
 // MayBeRemoved is a quick check that is false if IsRemoved is false for all keys.
 func (t *Table) MayBeRemoved(version uint64) bool {
-	s := t.removals.snapshot.Load()
+	s := t.removals.view.Load()
 	return s != nil && version < s.newest
 }
 
@@ -278,7 +278,7 @@ func (t *Table) scan() bool {
 	return true
 }
 
-func (r *removals) copyUnscanned() map[string]uint64 {
+func (r *prefixRemovals) copyUnscanned() map[string]uint64 {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return maps.Clone(r.unscanned)
@@ -286,14 +286,14 @@ func (r *removals) copyUnscanned() map[string]uint64 {
 
 // scanned notes that the store was scanned for some removals. It reports whether there are no
 // others.
-func (r *removals) scanned(some map[string]uint64) (all bool) {
+func (r *prefixRemovals) scanned(some map[string]uint64) (all bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.unscanned, func(prefix string, version uint64) bool { return version == some[prefix] })
 	if len(r.unscanned) > 0 {
 		return false
 	}
-	r.snapshot.Store(nil)
+	r.view.Store(nil)
 	r.scanning = false
 	return true
 }

@@ -77,7 +77,7 @@ func (c *Caller) dueFor(ctx context.Context, f *Flight) time.Time {
 
 // await waits until a load or ctx has ended, or one of two other channels is closed. If a stand-in
 // is due before that, await returns it.
-func (c *Caller) await(ctx context.Context, w wait, either, or <-chan struct{}) (Answer, bool) {
+func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct{}) (Answer, bool) {
 	var due <-chan time.Time
 	var timer *time.Timer
 	if c.StandIns != nil {
@@ -105,7 +105,7 @@ func (c *Caller) await(ctx context.Context, w wait, either, or <-chan struct{}) 
 }
 
 // standIn returns the stand-in for a load that has not ended. If that is stale, the load is kept.
-func (c *Caller) standIn(w wait) (Answer, bool) {
+func (c *Caller) standIn(w loadWait) (Answer, bool) {
 	if c.StandIns == nil || w.isDone() {
 		return Answer{}, false
 	}

@@ -155,7 +155,7 @@ type Table struct {
 	unused  sync.Pool                     // of *inline, to reuse their memory
 	timers  sync.Pool                     // of *time.Timer, all stopped
 
-	removals  removals // by prefix
+	removals  prefixRemovals // by prefix
 	holds     holds
 	directory directory
 }
@@ -203,7 +203,7 @@ type shard struct {
 	underway [numKinds]flightMap
 
 	writes      writes
-	lent        lent
+	lent        directoryPart
 	minVersions minVersions
 	reloads     reloads
 	failures    failures

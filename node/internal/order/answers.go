@@ -51,20 +51,20 @@ type answers struct {
 	clock *clock
 
 	mu        sync.Mutex // guards following
-	byID      map[request]*answer
-	complete  []request // oldest first
-	bytes     int       // that the complete ones take
-	long      []*answer // the complete ones with a long value, oldest first
-	longBytes int       // of these values
-	forgotten []uint64  // the highest stamp of the forgotten requests in each slot; nil at first
+	byID      map[requestID]*answer
+	complete  []requestID // oldest first
+	bytes     int         // that the complete ones take
+	long      []*answer   // the complete ones with a long value, oldest first
+	longBytes int         // of these values
+	forgotten []uint64    // the highest stamp of the forgotten requests in each slot; nil at first
 	overtaken overtaken
 	spare     *answer // a forgotten one, to be used again; or nil
 }
 
-// request identifies a request. With the hash of its key, a client's poor IDs harm no other key.
-type request struct{ id, hash uint64 }
+// requestID identifies a request. With the hash of its key, a client's poor IDs harm no other key.
+type requestID struct{ id, hash uint64 }
 
-func (r request) slot() uint64 { return (r.id ^ r.hash) % stampSlots }
+func (r requestID) slot() uint64 { return (r.id ^ r.hash) % stampSlots }
 
 type answer struct {
 	stamp uint64
@@ -77,21 +77,21 @@ type answer struct {
 // may still arrive after the answer is forgotten, and must be refused then. No other first request
 // is ever refused.
 type overtaken struct {
-	expiries map[request]uint64
+	expiries map[requestID]uint64
 	earliest uint64 // none expires before this
 }
 
 // add notes a request, and reports whether there was room for it.
-func (o *overtaken) add(id request, expires, now uint64) bool {
+func (o *overtaken) add(id requestID, expires, now uint64) bool {
 	if len(o.expiries) == maxOvertaken && o.earliest < now {
-		maps.DeleteFunc(o.expiries, func(_ request, expires uint64) bool { return expires < now })
+		maps.DeleteFunc(o.expiries, func(_ requestID, expires uint64) bool { return expires < now })
 		o.earliest = slices.Min(append(slices.Collect(maps.Values(o.expiries)), expires))
 	}
 	if len(o.expiries) == maxOvertaken {
 		return false
 	}
 	if o.expiries == nil {
-		o.expiries = make(map[request]uint64)
+		o.expiries = make(map[requestID]uint64)
 	}
 	o.expiries[id], o.earliest = expires, min(o.earliest, expires)
 	return true
@@ -114,7 +114,7 @@ func unknown(err error) transport.Response {
 
 // once returns what serve returns for a request. It calls serve only once for each request.
 // repeated says that the request may have been sent before. A stamp of 0 is not known.
-func (a *answers) once(ctx context.Context, id request, stamp uint64, repeated bool, serve func() transport.Response) transport.Response {
+func (a *answers) once(ctx context.Context, id requestID, stamp uint64, repeated bool, serve func() transport.Response) transport.Response {
 	first, known := a.begin(id, stamp, repeated)
 	switch {
 	case first == nil && repeated:
@@ -139,7 +139,7 @@ func (a *answers) once(ctx context.Context, id request, stamp uint64, repeated b
 
 // begin returns the answer to a request, and whether it was begun before. It returns nil if the
 // answer may have been forgotten.
-func (a *answers) begin(id request, stamp uint64, repeated bool) (first *answer, known bool) {
+func (a *answers) begin(id requestID, stamp uint64, repeated bool) (first *answer, known bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if first = a.byID[id]; first != nil {
@@ -154,7 +154,7 @@ func (a *answers) begin(id request, stamp uint64, repeated bool) (first *answer,
 		return nil, false
 	}
 	if a.byID == nil {
-		a.byID = make(map[request]*answer)
+		a.byID = make(map[requestID]*answer)
 	}
 	if first, a.spare = a.spare, nil; first == nil {
 		first = new(answer)
@@ -164,7 +164,7 @@ func (a *answers) begin(id request, stamp uint64, repeated bool) (first *answer,
 }
 
 // admitLocked reports whether a request without an answer may be served.
-func (a *answers) admitLocked(id request, stamp uint64, repeated bool) bool {
+func (a *answers) admitLocked(id requestID, stamp uint64, repeated bool) bool {
 	switch {
 	case !repeated:
 		return a.overtaken.expiries[id] == 0
@@ -175,7 +175,7 @@ func (a *answers) admitLocked(id request, stamp uint64, repeated bool) bool {
 }
 
 // end completes an answer. It forgets the oldest ones if they take too much memory.
-func (a *answers) end(id request, ended *answer, resp transport.Response) {
+func (a *answers) end(id requestID, ended *answer, resp transport.Response) {
 	most := int(min(max(a.allowed.Load(), minAnswerBytes), maxAnswerBytes))
 	if len(resp.Value) > most/valueShare {
 		resp = unknown(errForgotten)

@@ -31,7 +31,7 @@ const (
 const (
 	Set      Op = iota + 16 // Put without flags, which members of every release can hold
 	Remove                  // Delete that succeeds for a missing key too
-	Hold                    // no write: see Group.Hold
+	Hold                    // no write: see flight.Table.Hold
 	_                       // no release sends this number
 	AskClock                // no write: a writer needs a reading of the owner's clock
 	Confirm                 // no write: a question of package tenure

@@ -43,9 +43,9 @@ func (n *Node) NoteClock(m Member, reading uint64) {
 	}
 }
 
-// owners is what a member has learned from the replies of others. The zero value knows nothing. Its
-// methods may be called concurrently.
-type owners struct {
+// knownOwners is what a member has learned from the replies of others. The zero value knows
+// nothing. Its methods may be called concurrently.
+type knownOwners struct {
 	byName sync.Map     // of *knownOwner
 	added  atomic.Int64 // counts the elements that byName has got
 }
@@ -65,21 +65,21 @@ type knownOwner struct {
 // maxOwners bounds the members that are remembered. A member that is forgotten costs one request.
 const maxOwners = 1 << 14
 
-func (o *owners) find(m Member) *knownOwner {
+func (o *knownOwners) find(m Member) *knownOwner {
 	if found, ok := o.byName.Load(m.Name); ok && found.(*knownOwner).boot == m.Boot {
 		return found.(*knownOwner)
 	}
 	return nil
 }
 
-func (o *owners) get(m Member) ownerState {
+func (o *knownOwners) get(m Member) ownerState {
 	if known := o.find(m); known != nil {
 		return ownerState{known.offset.Load(), known.oldUntil}
 	}
 	return ownerState{}
 }
 
-func (o *owners) put(m Member, state ownerState) {
+func (o *knownOwners) put(m Member, state ownerState) {
 	if known := o.find(m); known != nil && known.oldUntil.Equal(state.oldUntil) {
 		known.offset.Store(state.offset)
 		return

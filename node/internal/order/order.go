@@ -105,7 +105,7 @@ type Member struct {
 // Node is what the groups of a member share. Call Init before any other use.
 type Node struct {
 	clock   clock
-	owners  owners
+	owners  knownOwners
 	orders  answers      // to members
 	updates answers      // to clients, and to members of earlier releases
 	workers workers.Pool // for WriteAll, and to tell others of the writes of Start

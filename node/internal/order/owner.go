@@ -51,8 +51,8 @@ var errExpiredAfter = [...]*Refusal{
 	flight.ForHold:      {NotNow, "a removal of many keys is under way"},
 }
 
-// started is a job of Start.
-type started struct {
+// startedJob is a job of Start.
+type startedJob struct {
 	job
 	group   *Group
 	order   *transport.Request
@@ -75,12 +75,12 @@ func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
 		return false
 	}
 	n.orders.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
-	first, known := n.orders.begin(request{c.ID, hash}, c.Expires, false)
+	first, known := n.orders.begin(requestID{c.ID, hash}, c.Expires, false)
 	if first == nil || known { // its repetition has come first
 		running.End()
 		return false
 	}
-	s := &started{group: g, order: r, replier: replier, answer: first}
+	s := &startedJob{group: g, order: r, replier: replier, answer: first}
 	defer s.endAfterPanic()
 	replier.OnCancel(s)
 	s.set(hash, r, expires)
@@ -95,7 +95,7 @@ func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
 }
 
 // Resume implements flight.Resumer. It makes the write, unless that has to wait.
-func (s *started) Resume() (next *flight.Write) {
+func (s *startedJob) Resume() (next *flight.Write) {
 	defer s.endAfterPanic()
 	g := s.group
 	progress := g.cfg.Loans.Advance(&s.Write)
@@ -115,14 +115,14 @@ func (s *started) Resume() (next *flight.Write) {
 }
 
 // Cancel implements transport.Canceler.
-func (s *started) Cancel() { s.group.cfg.Store.Flights.Cancel(&s.Write.Write) }
+func (s *startedJob) Cancel() { s.group.cfg.Store.Flights.Cancel(&s.Write.Write) }
 
-func (s *started) spread() {
+func (s *startedJob) spread() {
 	defer s.endAfterPanic()
 	s.finish(s.group.spread(s.group.cfg.Context, &s.job, s.item))
 }
 
-func (s *started) finish(item Item, err error) {
+func (s *startedJob) finish(item Item, err error) {
 	s.reply = Reply(s.change, item, err)
 	s.endWith(s.reply)
 	s.group.complete(s.order, s.Hash, &s.reply)
@@ -130,16 +130,16 @@ func (s *started) finish(item Item, err error) {
 }
 
 // endWith ends the job, and keeps its answer for a repetition. A second call does nothing.
-func (s *started) endWith(resp transport.Response) {
+func (s *startedJob) endWith(resp transport.Response) {
 	if s.end(); s.answer != nil {
-		s.group.cfg.Node.orders.end(request{s.change.ID, s.Hash}, s.answer, resp)
+		s.group.cfg.Node.orders.end(requestID{s.change.ID, s.Hash}, s.answer, resp)
 		s.answer = nil
 	}
 }
 
 // endAfterPanic is deferred by each step. The goroutine of a step may be that of a timer or of
 // another write, and the writes behind this one must get their turn.
-func (s *started) endAfterPanic() {
+func (s *startedJob) endAfterPanic() {
 	if cause := recover(); cause != nil {
 		s.endWith(panicked)
 		s.replier.Panicked(cause)
@@ -162,7 +162,7 @@ func (g *Group) Serve(ctx context.Context, r *transport.Request) (resp transport
 		return transport.Response{}
 	case ok:
 		n.orders.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
-		return n.orders.once(ctx, request{c.ID, hash}, c.Expires, c.Repeated, func() transport.Response {
+		return n.orders.once(ctx, requestID{c.ID, hash}, c.Expires, c.Repeated, func() transport.Response {
 			ctx, cancel := deadline.With(ctx, expires)
 			defer cancel()
 			item, err := g.orderFor(ctx, hash, r)
@@ -177,7 +177,7 @@ func (g *Group) Serve(ctx context.Context, r *transport.Request) (resp transport
 // ServeUpdate answers a request for an update that does not expire: that of a client, or of a
 // member of an earlier release. It calls update once for each ID.
 func (g *Group) ServeUpdate(ctx context.Context, r *transport.Request, update func() transport.Response) transport.Response {
-	return g.cfg.Node.updates.once(ctx, request{r.Change.ID, g.cfg.Store.Hash(r.Key)}, r.Sent, true, update)
+	return g.cfg.Node.updates.once(ctx, requestID{r.Change.ID, g.cfg.Store.Hash(r.Key)}, r.Sent, true, update)
 }
 
 // OrderHere orders a change that a member of an earlier release has sent. It fails like Write.

@@ -13,10 +13,9 @@ type Group struct {
 	// Parent, if not nil, owns the goroutines as well: it waits for them, and may refuse them.
 	Parent *Group
 
-	mu      sync.Mutex
-	running int           // guarded by mu
-	closed  bool          // guarded by mu
-	idle    chan struct{} // guarded by mu; made by Close, closed once nothing runs any more
+	mu      sync.Mutex // guards following
+	running int
+	idle    chan struct{} // nil until Close; closed once nothing runs any more
 }
 
 // Go runs f in a goroutine. It returns false, and runs nothing, if the group or its parent is
@@ -36,7 +35,7 @@ func (g *Group) Go(f func()) bool {
 func (g *Group) begin() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.closed || g.Parent != nil && !g.Parent.begin() {
+	if g.idle != nil || g.Parent != nil && !g.Parent.begin() {
 		return false
 	}
 	g.running++
@@ -50,7 +49,7 @@ func (g *Group) end() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.running--
-	if g.closed && g.running == 0 {
+	if g.idle != nil && g.running == 0 {
 		close(g.idle)
 	}
 }
@@ -59,7 +58,7 @@ func (g *Group) end() {
 // It returns how many still run. It must be called once.
 func (g *Group) Close(timeout time.Duration) (running int) {
 	g.mu.Lock()
-	g.closed, g.idle = true, make(chan struct{})
+	g.idle = make(chan struct{})
 	if g.running == 0 {
 		close(g.idle)
 	}
