@@ -44,8 +44,8 @@ func (g *Group) spreadWithin(ctx context.Context, j *job, item Item) (Item, erro
 	}
 }
 
-// spread tells the other members of a write that was applied here. The writer may have given up once
-// writer has ended, or the job has expired.
+// spread tells the other members of a write that was applied here. The writer may have given up
+// once writer has ended, or the job has expired.
 //
 // If a clock is ahead, a member may have loaded the key with a higher version than the write's.
 // Others may have fetched that value since, and taken it for newer. Then spread raises the version
