@@ -319,12 +319,14 @@ func (s *simulation) missed(st *state, c call, by *member) bool {
 // onlyPaused reports whether nothing but pauses has kept members apart from a write to a Get, and
 // each member could see its pause. The users of a paused member go on here, unlike real ones, so
 // their calls do not count. A member that was still off the ring when all on it were paused serves
-// alone, like one side of a partition.
+// alone, like one side of a partition. So does a member that got nothing during its pause, if the
+// writer has ended or is paused itself: nothing tells it of its absence.
 func (s *simulation) onlyPaused(st *state, c call) bool {
 	return !s.paused(st.by, st.told, st.acked) && !s.paused(c.at, c.began, c.ended) &&
 		!s.any(st.told, st.acked, func(t *trouble) bool { return t.concerns(c.at.process.ip) && slices.Contains(t.unknown, st.by) }) &&
 		!s.any(st.told-s.settling, c.ended, func(t *trouble) bool { return t.apart && (!t.pauses() || t.pause.frozen) }) &&
-		(!s.any(st.told, c.ended, func(t *trouble) bool { return t.pauses() && t.pause.deaf }) || !s.endedMember(st.told, c.ended))
+		(!s.any(st.told, c.ended, func(t *trouble) bool { return t.pauses() && t.pause.deaf }) ||
+			!s.endedMember(st.told, c.ended) && !s.paused(st.by, c.began-s.notice, c.ended))
 }
 
 // allMetAgain reports whether all members that were there for a write have met again before a Get.
