@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"syscall"
 
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -55,26 +53,6 @@ func (n *Node) identify() transport.Response {
 		n.cluster.Connected()
 	}
 	return transport.Response{Value: []byte(n.name), Version: n.clock.Now(), Hit: true}
-}
-
-// tenureView returns a view as package tenure needs it.
-func (n *Node) tenureView(v *peers.View) tenure.View {
-	self := tenure.Member{ID: tenure.ID(n.standing.ID()), Name: v.Me.Name, Weight: v.Me.Weight, OnRing: v.IsOnRing(nil)}
-	if v.Static {
-		self.ID = tenure.ID(xxhash.Sum64String(v.Me.Name))
-	}
-	view := tenure.View{Serial: v.Serial, Self: self, Unreached: v.OffRing, Static: v.Static, Lends: v.Lends()}
-	for _, id := range v.Unreached {
-		view.Off = append(view.Off, tenure.ID(id))
-	}
-	for _, p := range v.Others {
-		view.Others = append(view.Others, tenure.Member{
-			ID: tenure.ID(p.ID), Name: p.Name, Addr: p.HTTPAddr, Weight: p.Weight, Term: p.Term, OnRing: v.IsOnRing(p),
-			Ask:      func(ctx context.Context, question []byte) ([]byte, error) { return n.askToConfirm(ctx, p, question) },
-			Refusing: p.Refusing,
-		})
-	}
-	return view
 }
 
 // askToConfirm implements tenure.Member.Ask. Each side learns the other's version of the moment, so

@@ -54,7 +54,7 @@
 //
 // Locks that are held together are taken in this order:
 //
-//  1. peers.Set.mu, Group.lastRing.mu, and tenure.Node.mu.
+//  1. peers.Set.mu, Group.lastView.mu, and tenure.Node.mu.
 //  2. handoff.Manager.mu, lender.mu of package lend, or log.mu of package tenure.
 //  3. The lock of a shard of package flight, and then those in its prefix.go.
 //  4. The locks of package lru.

@@ -61,10 +61,9 @@ type Group struct {
 
 	snapshot snapshot.Group
 
-	lastRing struct { // that the group has acted on: see noteView
-		mu    sync.Mutex // guards following
-		ring  *hashring.Ring
-		lends bool
+	lastView struct { // that the group has acted on: see noteView
+		mu   sync.Mutex // guards view
+		view *peers.View
 	}
 
 	meter meter.Group

@@ -157,7 +157,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	g.tasksCtx, g.cancel = context.WithCancel(n.ctx)
 	g.ctx, g.stop = context.WithCancel(g.tasksCtx)
 	g.members = n.peers.NewGroup(g.ctx, name, cfg.Replicas, func() { g.noteView(); n.handoff.ViewChanged() })
-	g.lastRing.ring, g.lastRing.lends = g.members.View().Ring, g.members.View().Lends()
+	g.lastView.view = g.members.View()
 	g.initMeters()
 	g.rates = meter.Rates{Store: cache, Since: g.made}
 	g.initStore(cache)
@@ -210,7 +210,7 @@ func (g *Group) initWrites() {
 		Snapshot: &g.snapshot, Everyone: g.legacy, RefusedUntil: n.refused.Load(),
 	}
 	g.removals.Init(&g.broadcast, &n.tasks, &n.log)
-	cluster := &owners{n, g.members, g.tenure}
+	cluster := &owners{n, g.members, g.tenure, g.legacy}
 	g.order.Init(order.Config{
 		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Cluster: cluster,
 		SendAll: cluster.sendAll, Copies: &g.copies, Loans: g.copies.Group, Wrote: g.wrote, MustTell: g.broadcast.MustTell,

@@ -119,17 +119,11 @@ func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
 // askForMode lists the files that ask whether the cluster lends, broadcasts or is static, or which
 // release a member runs. New code for such clusters belongs in package legacy.
 const askForMode = `
-	config.go confirm.go groups.go internal/broadcast/audience.go internal/broadcast/purge.go
-	internal/broadcast/send.go internal/copies/copies.go
-	internal/copies/writing.go internal/handoff/strays.go internal/handoff/transfer.go
-	internal/legacy/legacy.go internal/legacy/members.go internal/legacy/writes.go
-	internal/load/peek.go internal/order/writer.go internal/peers/group.go
-	internal/peers/protocol.go internal/peers/set.go internal/snapshot/cover.go
-	internal/snapshot/history.go internal/snapshot/restore.go internal/standing/standing.go
-	internal/store/store.go internal/tenure/modes.go owner.go serve_members.go stats.go write.go`
+	view.go internal/broadcast/audience.go internal/copies/copies.go internal/legacy/legacy.go
+	internal/order/writer.go internal/peers/modes.go internal/snapshot/cover.go internal/tenure/modes.go`
 
 func TestOnlyTheListedFilesAskForTheMode(t *testing.T) {
-	asks := regexp.MustCompile(`(?m)^[^/\n]*\.(Lends|Broadcasts|[sS]tatic|IsStatic|Speaks|Protocol|\w*FirstRelease|AuthVersion|RefusesStale)\b`)
+	asks := regexp.MustCompile(`(?m)^[^/\n]*\.(Lends|Broadcasts|[sS]tatic|IsStatic|Old|Speaks|Protocol|FirstRelease)\b`)
 	err := fs.WalkDir(os.DirFS("."), ".", func(file string, _ fs.DirEntry, err error) error {
 		if err != nil || path.Ext(file) != ".go" || strings.HasSuffix(file, "_test.go") || strings.HasSuffix(file, ".pb.go") {
 			return err

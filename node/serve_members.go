@@ -10,7 +10,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
-	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -167,11 +166,6 @@ func waitingSince(r *transport.Request) time.Time {
 	return r.At.Add(-r.Waited)
 }
 
-// forPeer returns how this node loads a key that a peer has asked it for.
-func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
-	return load.Plan{Kind: lru.Owned, Holders: g.loader.HoldersElsewhere(v, hash), ForPeer: v.Lends()}
-}
-
 // serveMany answers each key of a member's GetMany as a Get of its own. A request has at most twice
 // the time of a load. So serveMany begins loads only in the first third of that, and each has all
 // of its own time. It omits the other keys, and the member asks for them again.
@@ -306,24 +300,9 @@ func (g *Group) loadForPeer(ctx context.Context, since time.Time, keys []string,
 	return results
 }
 
-// rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster
-// that lends: a peer would keep a hot key without a lease, and miss its writes.
-func (g *Group) rateFor(hash uint64, at time.Time) float64 {
-	if v := g.node.peers.View(); v.Lends() && len(v.Others) > 0 {
-		return 0
-	}
-	return g.rates.Observe(hash, at)
-}
-
 // mayStoreAsOwner reports whether the sender of a Get may keep the value as its own, and so serve
 // it after its TTL. A member that asks the key's owner keeps a copy at most.
 func mayStoreAsOwner(r *transport.Request) bool { return r.Sender == 0 || r.CachedOnly }
-
-// mustRefuse reports whether a Get is for the key's owner alone, and that is another member.
-func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
-	v := g.members.View()
-	return r.Sender != 0 && v.Lends() && !v.Owns(hash)
-}
 
 // replyToPeer returns the reply to a member's Get that has ended with a and err. rate is the
 // result of rateFor.

@@ -12,7 +12,6 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
@@ -173,21 +172,6 @@ func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transpo
 	client := transport.NewClient(cfg)
 	n.keys.Load().GiveHTTP(client)
 	return client
-}
-
-// onViewChange is called with each new view of the cluster.
-func (n *Node) onViewChange(v *peers.View) {
-	n.lend.SetMembers(lend.ID(n.standing.ID()), copies.Members(v))
-	for _, g := range n.groups.all() {
-		g.noteView()
-	}
-	view := n.tenureView(v)
-	n.snapshots.SetView(uint64(view.Self.ID), v) // first: it must know each member that may be confirmed
-	n.tenure.SetView(view)
-	n.handoff.ViewChanged()
-	if n.standing.SetOffRing(v.OffRing) {
-		n.tasks.Go(n.dropOffRing)
-	}
 }
 
 // listenForClients opens the port for clients from outside the cluster, if Config.ClientListen is

@@ -182,21 +182,6 @@ type PeerRequests struct {
 	Count uint64
 }
 
-// Stats returns a snapshot of the counters of n and its groups. It is safe for concurrent use.
-func (n *Node) Stats() Stats {
-	v := n.peers.View()
-	s := Stats{
-		Members: v.Reached(), RingHash: v.Ring.Fingerprint(),
-		Settled:    n.cluster == nil || n.cluster.IsSettled() && !n.tenure.IsJoining(),
-		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
-		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
-	}
-	for _, g := range n.groups.all() {
-		s.Groups = append(s.Groups, g.Stats())
-	}
-	return s
-}
-
 func (n *Node) gossipRefused() GossipRefused {
 	if n.cluster == nil {
 		return GossipRefused{}

@@ -143,8 +143,7 @@ func (g *Group) wrote(hash uint64, key string, version uint64, borrowed bool) {
 	if !borrowed {
 		g.flights.DropCopy(hash, key)
 	}
-	v := g.members.View()
-	mayHold := v.Broadcasts() || g.store.MayHaveStrays() || v.Holds(hash, g.cfg.Replicas)
+	mayHold := g.store.MayHaveStrays() || g.members.View().IsTold(hash, g.cfg.Replicas)
 	if mayHold && version > g.flights.MinVersion(hash, key) {
 		g.local.Remove(hash, key, version)
 	}

@@ -33,7 +33,7 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 			return nil, err
 		}
 	}
-	if !g.view().Static && !g.Tenure.AwaitLogs(ctx) { // a joiner may not know all members yet
+	if !g.Tenure.AwaitMembers(ctx) {
 		if g.Context.Err() != nil {
 			return nil, &order.Refusal{Code: order.NotNow, Text: "the group is closed"}
 		}

@@ -57,10 +57,10 @@ func (m *Manager) sweep(ctx context.Context) (again <-chan time.Time) {
 // sweepGroup reports whether a group still has strays, or may get one from a load.
 func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found bool) {
 	v := g.Members.View()
-	if !v.Lends() || g.hasMovedFrom(g.completed.Load()) || g.straysHeld.Load() > 0 {
-		return v.Lends()
+	if g.hasMovedFrom(g.completed.Load()) || g.straysHeld.Load() > 0 {
+		return true
 	}
-	isStray := func(hash uint64) bool { return !v.Holds(hash, g.Replicas) }
+	isStray := func(hash uint64) bool { return v.IsElsewhere(hash, g.Replicas) }
 	found = g.Flights.IsLoading(isStray) // first: a load that ends meanwhile is in the store then
 	for key := range g.Scan() {
 		if ctx.Err() != nil {
@@ -95,17 +95,8 @@ func (m *Manager) clearStray(g *Group, hash uint64, key string) (left bool) {
 }
 
 // demote makes an entry that other members hold now the first to be evicted here, and shortens its
-// life to lingersFor.
+// life.
 func (g *Group) demote(key string, version uint64) {
-	most := g.lingersFor()
+	most := g.LingersFor()
 	g.Flights.Demote(g.Space.Hash(key), key, version, func(e *lru.Entry) bool { return g.Expiry.Linger(e, most) })
-}
-
-// lingersFor returns how long an entry lives here after it was handed over. If members lend copies,
-// it goes at once: it could not be served, and would need the writes of its key.
-func (g *Group) lingersFor() time.Duration {
-	if g.Members.View().Lends() {
-		return 0
-	}
-	return g.Expiry.Times().UnleasedTTL()
 }

@@ -114,7 +114,7 @@ func (t *transfer) shouldSend(h held) bool {
 	hash, g := t.group.Space.Hash(h.key), t.group
 	// The entry may have been handed over and demoted before: it lives no longer than such an entry
 	// does.
-	demoted := h.entry.TTL > 0 && h.entry.TTL <= g.lingersFor()
+	demoted := h.entry.TTL > 0 && h.entry.TTL <= g.LingersFor()
 	// If From is a later view, a transfer for the completed one has handed over all entries from
 	// before.
 	between := g.completed.Load() != t.change.From
@@ -256,10 +256,7 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, h held) sendResult {
 		return needless
 	}
 	sent := g.Expiry.Send(life)
-	if sent.Stale && p.RefusesStale() {
-		return unwanted
-	}
-	resp, err := p.Ask(ctx, &transport.Request{
+	resp, err := p.Offer(ctx, &transport.Request{
 		Op: transport.Set, Group: g.Name, Key: h.key, Value: h.entry.Value, Version: h.entry.Version, Peer: true,
 		TTL: sent.TTL, Flags: sent.Flags, Touched: sent.Touched, Life: sent.Life, Stale: sent.Stale,
 	})
@@ -271,9 +268,6 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, h held) sendResult {
 	case resp.Code == transport.TooLarge:
 		g.dropOlder(ctx, p, h)
 		return declined
-	case sent.Stale && resp.Code == transport.BadRequest:
-		p.NoteRefusesStale()
-		return unwanted
 	case resp.Code == transport.NotCached:
 		return unwanted
 	case resp.Code == transport.BadRequest, resp.Code == transport.Unsupported:

@@ -66,9 +66,9 @@ func (g Group) copyOf(key string, e *lru.Entry) (kind Entry, lender uint64) {
 
 // Orders reports whether the member would order a write of a key now.
 func (g Group) Orders(key string) bool {
-	b := g.Broadcast
-	return b.Context.Err() == nil && !b.Standing.IsSealed() && !b.Standing.IsOffRing() && !b.Handoff.IsLeaving() && g.view().Ring.Len() > 0 &&
-		g.Store.Loans.ActsAsOwner(g.hash(key))
+	b, v := g.Broadcast, g.view()
+	return b.Context.Err() == nil && !b.Standing.IsSealed() && !b.Standing.IsOffRing() && !b.Handoff.IsLeaving() && v.Ring.Len() > 0 &&
+		v.Owns(g.hash(key)) && b.Log.MayLend(v.Serial, g.hash(key))
 }
 
 // Revokes reports whether the member would revoke the copy of a key that another process has.

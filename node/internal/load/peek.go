@@ -67,8 +67,7 @@ func (l *Loader) onlySavesLoads() bool {
 // An owner knows who may have one, because it tells them of its writes. But a member that leaves
 // may give its entries to any other one, which says so only later.
 func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
-	if !v.Lends() || len(v.Leaving())+len(v.Unreached) > 0 || time.Since(l.LostMemberAt()) < peers.WarmFor ||
-		!l.Loans.ActsAsOwner(hash) {
+	if len(v.Leaving())+len(v.Unreached) > 0 || time.Since(l.LostMemberAt()) < peers.WarmFor || !l.Loans.ActsAsOwner(hash) {
 		return members
 	}
 	holders := v.Holders(hash, l.Replicas)
@@ -102,7 +101,7 @@ func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (order.Ite
 	// this node may have what is left after it had handed the key over itself. That expires soon,
 	// and the update must not shorten the life of the key to that.
 	v := l.Members.View()
-	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= l.Expiry.Times().UnleasedTTL() && !v.Lends()
+	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= l.LingersFor()
 	if l.isWarming(v) && (!ok || mayBeLeftOver) {
 		peeking, cancel := context.WithTimeout(ctx, lonePeekTimeout)
 		defer cancel()
@@ -179,7 +178,7 @@ func (l *Loader) peekFresh(ctx context.Context, hash uint64, key string, p *peer
 // a write.
 func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, bool) {
 	// A member that has just come back does not know yet which of its values are old.
-	if v := l.Members.View(); !v.Static && v.IsOnRing(p) && l.Tenure.IsLeftOut(tenure.ID(p.ID)) {
+	if l.Members.View().IsOnRing(p) && l.Tenure.MustCatchUp(tenure.ID(p.ID)) {
 		return found{}, false
 	}
 	resp, err := l.askHeld(ctx, key, p)

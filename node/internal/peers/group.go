@@ -122,7 +122,7 @@ func (g *Group) NoteHas(member string) {
 func (s *Set) noteGroup(p *state, name string, resp *transport.Response, sent time.Time) {
 	g, ok := s.groups.Load(name)
 	switch {
-	case !ok || s.cfg.Groupcache && s.View().Static: // golang/groupcache answers no probe
+	case !ok || s.mayRunGroupcache(): // golang/groupcache answers no probe
 	case resp.Code == transport.UnknownGroup:
 		p.lackedGroup.Store(true)
 		g.(*Group).note(p, true, sent)

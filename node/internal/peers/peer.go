@@ -47,7 +47,7 @@ type state struct {
 	hadGroups atomic.Pointer[time.Time]
 
 	answered     atomic.Int32              // a Protocol: see Speaks
-	refusedStale atomic.Pointer[time.Time] // see RefusesStale
+	refusedStale atomic.Pointer[time.Time] // see Offer
 
 	requests sync.Map                      // group name to *groupOutcomes
 	recent   atomic.Pointer[groupOutcomes] // the entry of requests that was used last

@@ -96,36 +96,6 @@ func (s *Set) unlock() {
 	}
 }
 
-// Apply replaces the view by one of a snapshot, unless the view is newer.
-func (s *Set) Apply(snapshot membership.Snapshot) {
-	s.mu.Lock()
-	defer s.unlock()
-	if s.static || snapshot.Version <= s.version {
-		return
-	}
-	s.version = snapshot.Version
-	self := s.cfg.Self.Name
-	if snapshot.NameTaken {
-		self = "" // a peer has the name, and owns the keys
-	}
-	s.noteLeft(snapshot.Left)
-	s.setViewLocked(self, snapshot.Members)
-}
-
-// SetStatic sets the members by hand. self is the name of this node among them. It returns false if
-// the Set is closed.
-func (s *Set) SetStatic(self string, members []membership.Member) bool {
-	s.mu.Lock()
-	defer s.unlock()
-	if s.closed {
-		return false
-	}
-	s.static = true
-	clear(s.failures) // nobody says whether these members have failed
-	s.setViewLocked(self, members)
-	return true
-}
-
 // DrainSelf takes this node off its own ring, so that it asks the next owners for the keys that it
 // owned.
 func (s *Set) DrainSelf() {
@@ -151,13 +121,10 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 	old := s.View()
 	// If self is empty, another member has this node's name, and gets the writes instead of this
 	// node.
-	v := &View{Me: old.Me, OffRing: self == "", Static: s.static}
+	v := &View{Me: old.Me, OffRing: self == ""}
 	var off []membership.Member
 	for _, m := range all {
 		v.Members = append(v.Members, memberOf(m))
-		if protocolOf(m) < Current && m.Reach != membership.Unreached && !s.static {
-			v.Old = append(v.Old, m.Name)
-		}
 		switch {
 		case m.Name == self:
 			v.Me, v.OffRing = memberOf(m), m.Reach == membership.Unreached && m.Draining
@@ -170,16 +137,11 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 			}
 		}
 	}
-	if v.broadcastUntil = old.broadcastUntil; !old.Lends() {
-		v.broadcastUntil = time.Now().Add(BroadcastFor)
-	}
 	v.Ring = ringOf(old.Ring, v.Members)
 	v.findOwners(self)
 	v.keepPrevious(old)
 	v.failed = s.unreachedLocked(off, s.failedLocked(old, v))
-	if !s.static { // a list that is set by hand does not say which members can be reached
-		s.noteFailuresLocked(old, v)
-	}
+	s.chooseModeLocked(old, v)
 	v.Serial, v.Since = old.Serial+1, time.Now()
 	s.view.Store(v)
 	s.cfg.OnChange(v)
@@ -213,8 +175,7 @@ func (s *Set) peerLocked(m membership.Member) *Peer {
 
 // newPeerLocked connects to a process of a member.
 func (s *Set) newPeerLocked(m Member, as Process) *Peer {
-	client := s.cfg.Connect(m, as, s.static)
-	p := &Peer{m, &state{set: s, name: m.Name, Process: as, joinedAt: time.Now(), client: client}}
+	p := &Peer{m, &state{set: s, name: m.Name, Process: as, joinedAt: time.Now(), client: s.connectLocked(m, as)}}
 	p.NoteSpeaks(Current)
 	return p
 }
@@ -229,18 +190,18 @@ func (s *Set) ClientOf(m membership.Member) (client *transport.Client, done func
 	return client, client.Close
 }
 
+func (s *Set) connect(m Member, as Process) *transport.Client {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.connectLocked(m, as)
+}
+
 // find returns the peer that is the same process as a member, at the same address, or nil.
 func (s *Set) find(m membership.Member) *Peer {
 	if p := s.View().Find(m.Name); p != nil && p.boot == m.Boot && p.HTTPAddr == m.HTTPAddr {
 		return p
 	}
 	return nil
-}
-
-func (s *Set) connect(m Member, as Process) *transport.Client {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.cfg.Connect(m, as, s.static)
 }
 
 func (s *Set) logRing(ring *hashring.Ring) {

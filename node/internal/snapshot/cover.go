@@ -143,3 +143,124 @@ func (n *Node) RestoreWithout(name string) bool {
 	}
 	return false
 }
+
+// Answer answers the question of another member.
+func (n *Node) Answer(question []byte) ([]byte, error) {
+	q := new(pb.Question)
+	if err := proto.Unmarshal(question, q); err != nil {
+		return nil, fmt.Errorf("malformed question: %w", err)
+	}
+	if q.Meeting != nil {
+		return proto.Marshal(n.answerMeeting(q))
+	}
+	return proto.Marshal(n.answer(q))
+}
+
+func (n *Node) answer(q *pb.Question) *pb.Answer {
+	n.mu.Lock()
+	g := n.groups[string(q.Group)]
+	n.mu.Unlock()
+	own, before := n.current()
+	stopped := now() - q.StoppedNsAgo
+	restores := n.restores[string(q.Group)]
+	a := &pb.Answer{
+		Restoring: slices.ContainsFunc(restores, (*restore).isUnderWay), WentOn: own.Born < stopped,
+		Moving: slices.ContainsFunc(restores, (*restore).isMoving) || !n.cfg.Handoff.IsDone(),
+	}
+	if from, _ := relevantFrom(own, q, stopped); g != nil && q.WantsWrites {
+		own.Logs = append(own.Logs, n.logSince(g, from-n.slack()))
+	}
+	var covered []uint64
+	for _, p := range append([]*pb.Process{own}, before...) {
+		// On a static list, a process that has ended counts as present until the next one starts.
+		if !q.Static && p.Self.GetUntil() < stopped-n.slack() {
+			break
+		}
+		from, wasThere := relevantFrom(p, q, stopped)
+		if !wasThere && p.Self.GetUntil() < stopped { // the past of the entries says whether its writes matter
+			a.Ended = append(a.Ended, p.Self.GetId())
+			continue
+		}
+		n.report(a, p, q, from, wasThere)
+		if covered = append(covered, p.Self.GetId()); wasThere || !q.Static {
+			a.Covered = covered
+		}
+		if wasThere && q.Static {
+			break
+		}
+	}
+	return a
+}
+
+// relevantFrom returns from when on the past of a process matters for a question, and whether the
+// process was there when the asker stopped. The time of day may have jumped during a restart. So
+// this relies on it only if it must, and errs towards an earlier time.
+func relevantFrom(p *pb.Process, q *pb.Question, stopped int64) (from int64, wasThere bool) {
+	i := slices.IndexFunc(p.Met, func(m *pb.Member) bool { return m.Id == q.StoppedId })
+	switch {
+	case q.Static:
+		return max(stopped, p.Born), p.Born < stopped
+	case p.Self.GetId() == q.StoppedId:
+		return stopped, true
+	case i >= 0:
+		return min(stopped, p.Met[i].Until), true
+	}
+	return p.Born, false
+}
+
+// report adds to an answer what a process has seen from a time on.
+func (n *Node) report(a *pb.Answer, p *pb.Process, q *pb.Question, from int64, wasThere bool) {
+	a.Incomplete = a.Incomplete || p.CompleteAfter >= from
+	for _, m := range p.Met {
+		if m.Until >= from {
+			a.Met = append(a.Met, m)
+		}
+	}
+	for _, log := range p.Logs {
+		if !q.WantsWrites || string(log.Group) != string(q.Group) {
+			continue
+		}
+		a.Incomplete = a.Incomplete || log.CompleteAfter >= from
+		for _, w := range unpack(log) {
+			if w.At < from-n.slack() {
+				continue
+			}
+			told := &pb.Write{Key: w.Key, Version: w.Version, Prefix: w.Prefix, Learned: w.Learned}
+			if a.Writes = append(a.Writes, told); !wasThere {
+				told.At = w.At
+			}
+		}
+	}
+}
+
+func (p *putter) askForWrites(ctx context.Context) error {
+	n := p.node
+	answers, err := p.askAll(ctx, true)
+	if err != nil {
+		return err
+	}
+	p.written = newWrites(p.section.Applied, p.group.Store.Space.Hash)
+	past := p.past()
+	for _, a := range answers {
+		p.written.add(a.Writes)
+		for _, id := range a.Covered {
+			past.learn(id, now())
+		}
+	}
+	if p.written.addLater(answers); n.cfg.Peers.View().Static {
+		return nil
+	}
+	unmet, err := p.unmetWrites(ctx, p.group, past)
+	if err != nil {
+		return err
+	}
+	p.written.add(unmet)
+	n.adopt(past)
+	return nil
+}
+
+// arrivalsLocked returns the processes in a view with which this one must exchange its past. On a
+// static list, each write needs all members, so their pasts are the same.
+func (n *Node) arrivalsLocked(v *peers.View) []*peers.Peer {
+	return slices.DeleteFunc(slices.Clone(v.Others), func(p *peers.Peer) bool { return v.Static || n.history.met[p.ID] != nil })
+}

@@ -2,7 +2,6 @@ package snapshot
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -56,11 +55,8 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 	defer n.mu.Unlock()
 	h, inView := &n.history, make(map[uint64]bool, len(v.Others))
 	h.self = &pb.Member{Id: cmp.Or(self, h.self.Id), Name: []byte(v.Me.Name), Until: present}
-	var arrived []*peers.Peer
+	arrived := n.arrivalsLocked(v)
 	for _, p := range v.Others {
-		if h.met[p.ID] == nil && !v.Static { // on a static list, each write needs all members
-			arrived = append(arrived, p)
-		}
 		if inView[p.ID] = true; h.met[p.ID].GetUntil() != present {
 			h.met[p.ID] = &pb.Member{Id: p.ID, Name: []byte(p.Name), Until: present}
 		}
@@ -216,93 +212,4 @@ func within(p *pb.Process, room *int) *pb.Process {
 		short.Logs, *room = append(short.Logs, log), *room-len(log.Packed)
 	}
 	return short
-}
-
-// Answer answers the question of another member.
-func (n *Node) Answer(question []byte) ([]byte, error) {
-	q := new(pb.Question)
-	if err := proto.Unmarshal(question, q); err != nil {
-		return nil, fmt.Errorf("malformed question: %w", err)
-	}
-	if q.Meeting != nil {
-		return proto.Marshal(n.answerMeeting(q))
-	}
-	return proto.Marshal(n.answer(q))
-}
-
-func (n *Node) answer(q *pb.Question) *pb.Answer {
-	n.mu.Lock()
-	g := n.groups[string(q.Group)]
-	n.mu.Unlock()
-	own, before := n.current()
-	stopped := now() - q.StoppedNsAgo
-	restores := n.restores[string(q.Group)]
-	a := &pb.Answer{
-		Restoring: slices.ContainsFunc(restores, (*restore).isUnderWay), WentOn: own.Born < stopped,
-		Moving: slices.ContainsFunc(restores, (*restore).isMoving) || !n.cfg.Handoff.IsDone(),
-	}
-	if from, _ := relevantFrom(own, q, stopped); g != nil && q.WantsWrites {
-		own.Logs = append(own.Logs, n.logSince(g, from-n.slack()))
-	}
-	var covered []uint64
-	for _, p := range append([]*pb.Process{own}, before...) {
-		// On a static list, a process that has ended counts as present until the next one starts.
-		if !q.Static && p.Self.GetUntil() < stopped-n.slack() {
-			break
-		}
-		from, wasThere := relevantFrom(p, q, stopped)
-		if !wasThere && p.Self.GetUntil() < stopped { // the past of the entries says whether its writes matter
-			a.Ended = append(a.Ended, p.Self.GetId())
-			continue
-		}
-		n.report(a, p, q, from, wasThere)
-		if covered = append(covered, p.Self.GetId()); wasThere || !q.Static {
-			a.Covered = covered
-		}
-		if wasThere && q.Static {
-			break
-		}
-	}
-	return a
-}
-
-// relevantFrom returns from when on the past of a process matters for a question, and whether the
-// process was there when the asker stopped. The time of day may have jumped during a restart. So
-// this relies on it only if it must, and errs towards an earlier time.
-func relevantFrom(p *pb.Process, q *pb.Question, stopped int64) (from int64, wasThere bool) {
-	i := slices.IndexFunc(p.Met, func(m *pb.Member) bool { return m.Id == q.StoppedId })
-	switch {
-	case q.Static:
-		return max(stopped, p.Born), p.Born < stopped
-	case p.Self.GetId() == q.StoppedId:
-		return stopped, true
-	case i >= 0:
-		return min(stopped, p.Met[i].Until), true
-	}
-	return p.Born, false
-}
-
-// report adds to an answer what a process has seen from a time on.
-func (n *Node) report(a *pb.Answer, p *pb.Process, q *pb.Question, from int64, wasThere bool) {
-	a.Incomplete = a.Incomplete || p.CompleteAfter >= from
-	for _, m := range p.Met {
-		if m.Until >= from {
-			a.Met = append(a.Met, m)
-		}
-	}
-	for _, log := range p.Logs {
-		if !q.WantsWrites || string(log.Group) != string(q.Group) {
-			continue
-		}
-		a.Incomplete = a.Incomplete || log.CompleteAfter >= from
-		for _, w := range unpack(log) {
-			if w.At < from-n.slack() {
-				continue
-			}
-			told := &pb.Write{Key: w.Key, Version: w.Version, Prefix: w.Prefix, Learned: w.Learned}
-			if a.Writes = append(a.Writes, told); !wasThere {
-				told.At = w.At
-			}
-		}
-	}
 }

@@ -359,29 +359,3 @@ func (p *putter) collectWrites(ctx context.Context) error {
 		}
 	}
 }
-
-func (p *putter) askForWrites(ctx context.Context) error {
-	n := p.node
-	answers, err := p.askAll(ctx, true)
-	if err != nil {
-		return err
-	}
-	p.written = newWrites(p.section.Applied, p.group.Store.Space.Hash)
-	past := p.past()
-	for _, a := range answers {
-		p.written.add(a.Writes)
-		for _, id := range a.Covered {
-			past.learn(id, now())
-		}
-	}
-	if p.written.addLater(answers); n.cfg.Peers.View().Static {
-		return nil
-	}
-	unmet, err := p.unmetWrites(ctx, p.group, past)
-	if err != nil {
-		return err
-	}
-	p.written.add(unmet)
-	n.adopt(past)
-	return nil
-}

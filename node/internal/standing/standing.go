@@ -38,6 +38,9 @@ func (n *Node) SetCluster(c *membership.Cluster) {
 	n.id.Store(c.Self().Process)
 }
 
+// IgnoreGossip is called once the members are set by hand.
+func (n *Node) IgnoreGossip() { n.cluster.Store(nil) }
+
 // ID returns the ID of this process in gossip, or 0 without gossip.
 func (n *Node) ID() uint64 { return n.id.Load() }
 
@@ -49,26 +52,24 @@ func (n *Node) IsSealed() bool { return n.sealed.Load() }
 
 // IsJoining reports whether members may not know this node, so that it stores nothing.
 func (n *Node) IsJoining() bool {
-	c, v := n.gossip()
+	c := n.cluster.Load()
+	if c == nil {
+		return false
+	}
+	v := n.Peers.View()
 	// Snapshots show no other member while this one is about to enter the ring.
-	return c != nil && (v.OffRing || n.Phase.Joining.Load() || len(v.Others) == 0 && !c.IsSettled())
+	return v.OffRing || n.Phase.Joining.Load() || len(v.Others) == 0 && !c.IsSettled()
 }
 
 // IsOffRing reports whether others do not see this node on the ring. A writer that takes it for an
 // owner nevertheless knows the process that had the same address before.
 func (n *Node) IsOffRing() bool {
-	c, v := n.gossip()
-	return c != nil && (v.OffRing || len(v.Others) == 0 && !c.IsAlone())
-}
-
-// gossip returns the cluster and its view, or nil if the members do not come from gossip.
-func (n *Node) gossip() (*membership.Cluster, *peers.View) {
-	if c := n.cluster.Load(); c != nil {
-		if v := n.Peers.View(); !v.Static {
-			return c, v
-		}
+	c := n.cluster.Load()
+	if c == nil {
+		return false
 	}
-	return nil, nil
+	v := n.Peers.View()
+	return v.OffRing || len(v.Others) == 0 && !c.IsAlone()
 }
 
 // SetOffRing notes whether this node is off the ring, and reports whether it has just left it.

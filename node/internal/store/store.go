@@ -180,9 +180,6 @@ func (s *Store) MissedWriteAt() time.Time {
 // writes here: see tenure.Audience. So package handoff looks for them until the last one is
 // gone.
 
-// maxInPlace bounds for how long a value is served that was loaded in place of its owner.
-const maxInPlace = 5 * time.Second
-
 // strays says whether a group may have strays.
 type strays struct {
 	some atomic.Bool // changes while mu is held
@@ -215,12 +212,8 @@ func (s *Store) CheckStrays(find func() bool) bool {
 	return s.strays.some.Load()
 }
 
-// IsElsewhere reports whether others hold the keys with hash, and tell this node of their writes
-// only if it asks for that.
-func (s *Store) IsElsewhere(hash uint64) bool {
-	v := s.Members.View()
-	return v.Lends() && !v.Holds(hash, s.Replicas)
-}
+// IsElsewhere is that of the group's present view.
+func (s *Store) IsElsewhere(hash uint64) bool { return s.Members.View().IsElsewhere(hash, s.Replicas) }
 
 // IsStray reports whether the store's entry of a key is a stray. If the cluster lends nothing, each
 // write reaches each member, and no entry is.
@@ -230,11 +223,14 @@ func (s *Store) IsStray(key string, e *lru.Entry) bool {
 
 // InPlaceFor returns for how long a value may be served that was loaded in place of its owner.
 func (s *Store) InPlaceFor() time.Duration {
-	most := s.Expiry.Times().UnleasedTTL()
-	if !s.Members.View().Lends() {
-		return max(most, flight.NearlyOver) // copies may just have been turned off, and 0 is for ever
-	}
-	return flight.Shorter(most, maxInPlace)
+	_, inPlace := s.Members.View().Unleased(s.Expiry.Times().UnleasedTTL())
+	return inPlace
+}
+
+// LingersFor returns how long an entry lives here after it was handed over.
+func (s *Store) LingersFor() time.Duration {
+	handedOver, _ := s.Members.View().Unleased(s.Expiry.Times().UnleasedTTL())
+	return handedOver
 }
 
 // IsOutlived reports whether a value that was loaded in place of the owner is too old. The owner

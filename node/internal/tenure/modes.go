@@ -2,6 +2,7 @@ package tenure
 
 import (
 	"cmp"
+	"context"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
@@ -186,4 +187,29 @@ func (s *state) isLatest(message *pb.Message) bool {
 	}
 	m.groupsAt = message.GroupsAt
 	return true
+}
+
+// MustCatchUp reports whether a member is left out, and must be asked nothing until it is back. On
+// a static list, no other member takes its place.
+func (n *Node) MustCatchUp(id ID) bool {
+	if !n.leftOut.Load() {
+		return false
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return !n.state.view.Static && n.state.isLeftOut(n.state.members[id])
+}
+
+// AwaitMembers waits until this member knows all others. It returns false if ctx ends first.
+func (n *Node) AwaitMembers(ctx context.Context) bool {
+	return n.await(ctx, func(s *state) bool { return s.view.Static || n.hasLogs(s) })
+}
+
+// admitted returns the serial of the view if TryBegin may succeed in it, or 0. A write among
+// members of earlier releases needs more checks.
+func (s *state) admitted() uint64 {
+	if !s.view.Lends || !s.isSettled() {
+		return 0
+	}
+	return s.view.Serial
 }

@@ -237,7 +237,7 @@ func (n *Node) publishSettledLocked() {
 	if n.settled.Swap(serial) == 0 && serial != 0 {
 		n.settledAt.Store(new(time.Now()))
 	}
-	n.admits.Store(serial)
+	n.admits.Store(n.state.admitted())
 }
 
 func (n *Node) broadcastLocked() {
@@ -423,9 +423,9 @@ func (n *Node) IsLeftOut(id ID) bool {
 }
 
 // AwaitLogs waits until IsBehind and IsJoining are false. It returns false if ctx ends first.
-func (n *Node) AwaitLogs(ctx context.Context) bool {
-	return n.await(ctx, func(s *state) bool { return !n.shown.Behind.Load() && !s.phase.isJoining() })
-}
+func (n *Node) AwaitLogs(ctx context.Context) bool { return n.await(ctx, n.hasLogs) }
+
+func (n *Node) hasLogs(s *state) bool { return !n.shown.Behind.Load() && !s.phase.isJoining() }
 
 // Leave waits for a term at most until the others have got what they need of the log. Call it once
 // the member is off its own ring.

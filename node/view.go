@@ -1,0 +1,158 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/copies"
+	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// This file acts on the view of the cluster. It is the only one of the package that asks whether
+// the cluster lends, broadcasts or is static: see package legacy.
+
+// onViewChange is called with each new view of the cluster.
+func (n *Node) onViewChange(v *peers.View) {
+	if v.Static {
+		n.standing.IgnoreGossip()
+	}
+	n.lend.SetMembers(lend.ID(n.standing.ID()), copies.Members(v))
+	for _, g := range n.groups.all() {
+		g.noteView()
+	}
+	view := n.tenureView(v)
+	n.snapshots.SetView(uint64(view.Self.ID), v) // first: it must know each member that may be confirmed
+	n.tenure.SetView(view)
+	n.handoff.ViewChanged()
+	if n.standing.SetOffRing(v.OffRing) {
+		n.tasks.Go(n.dropOffRing)
+	}
+}
+
+// tenureView returns a view as package tenure needs it.
+func (n *Node) tenureView(v *peers.View) tenure.View {
+	self := tenure.Member{ID: tenure.ID(n.standing.ID()), Name: v.Me.Name, Weight: v.Me.Weight, OnRing: v.IsOnRing(nil)}
+	if v.Static {
+		self.ID = tenure.ID(xxhash.Sum64String(v.Me.Name))
+	}
+	view := tenure.View{Serial: v.Serial, Self: self, Unreached: v.OffRing, Static: v.Static, Lends: v.Lends()}
+	for _, id := range v.Unreached {
+		view.Off = append(view.Off, tenure.ID(id))
+	}
+	for _, p := range v.Others {
+		view.Others = append(view.Others, tenure.Member{
+			ID: tenure.ID(p.ID), Name: p.Name, Addr: p.HTTPAddr, Weight: p.Weight, Term: p.Term, OnRing: v.IsOnRing(p),
+			Ask:      func(ctx context.Context, question []byte) ([]byte, error) { return n.askToConfirm(ctx, p, question) },
+			Refusing: p.Refusing,
+		})
+	}
+	return view
+}
+
+// noteView acts on a change of the group's view. This node must not confirm another owner between
+// the change and the end of noteView.
+func (g *Group) noteView() {
+	g.lastView.mu.Lock()
+	defer g.lastView.mu.Unlock()
+	last, v := g.lastView.view, g.members.View()
+	if v.Ring == last.Ring && v.Lends() == last.Lends() {
+		return
+	}
+	g.store.MarkStrays()
+	gained := membersNotIn(last.Ring, v.Ring)
+	if len(gained) > 0 || !v.IsOnRing(nil) {
+		// The directory does not know which keys have moved, so all copies are revoked. That counts
+		// as a running write, so this node confirms no other owner before it is over.
+		running, wait := g.node.tenure.Begin(), g.copies.RevokeAll()
+		if !g.node.tasks.Go(func() { wait(); running.End() }) {
+			running.End()
+		}
+	}
+	for _, m := range gained {
+		if p := v.Find(m.Name); p != nil && !g.broadcast.IsEmpty() {
+			g.node.tenure.AnnounceStrays(tenure.ID(p.ID)) // it may have been a member before, without the group
+		}
+	}
+	g.loader.RingChanged(len(membersNotIn(v.Ring, last.Ring)) > 0)
+	if g.lastView.view = v; v.Lends() {
+		g.copies.EndUnleased()
+	}
+}
+
+// membersNotIn returns the members of a ring that another ring lacks.
+func membersNotIn(other, ring *hashring.Ring) []hashring.Member {
+	others := other.Members()
+	return slices.DeleteFunc(slices.Clone(ring.Members()), func(m hashring.Member) bool {
+		i := other.Index(m.Name)
+		return i >= 0 && others[i] == m
+	})
+}
+
+// missedWritesUntil returns until when writes may have missed the group, of which no log tells. It
+// is zero if none has.
+func (g *Group) missedWritesUntil(now time.Time) (until time.Time) {
+	if g.node.standing.IsJoining() {
+		return now
+	}
+	if g.node.cluster != nil || len(g.members.View().Others) > 0 {
+		until = g.made
+	}
+	if g.members.View().Lends() && !until.IsZero() { // the writes of keys that it has gained
+		until = later(until, later(g.node.tenure.TookOver(now), g.loader.LostMemberAt()))
+	}
+	return later(until, later(g.node.tenure.Joined(), g.broadcast.Dropped()))
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// IsStatic implements order.Cluster.
+func (o *owners) IsStatic() bool { return o.node.peers.View().Static }
+
+// forPeer returns how this node loads a key that a peer has asked it for.
+func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
+	return load.Plan{Kind: lru.Owned, Holders: g.loader.HoldersElsewhere(v, hash), ForPeer: v.Lends()}
+}
+
+// rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster
+// that lends: a peer would keep a hot key without a lease, and miss its writes.
+func (g *Group) rateFor(hash uint64, at time.Time) float64 {
+	if v := g.node.peers.View(); v.Lends() && len(v.Others) > 0 {
+		return 0
+	}
+	return g.rates.Observe(hash, at)
+}
+
+// mustRefuse reports whether a Get is for the key's owner alone, and that is another member.
+func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
+	v := g.members.View()
+	return r.Sender != 0 && v.Lends() && !v.Owns(hash)
+}
+
+// Stats returns a snapshot of the counters of n and its groups. It is safe for concurrent use.
+func (n *Node) Stats() Stats {
+	v := n.peers.View()
+	s := Stats{
+		Members: v.Reached(), RingHash: v.Ring.Fingerprint(),
+		Settled:    n.cluster == nil || n.cluster.IsSettled() && !n.tenure.IsJoining(),
+		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
+		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
+	}
+	for _, g := range n.groups.all() {
+		s.Groups = append(s.Groups, g.Stats())
+	}
+	return s
+}
