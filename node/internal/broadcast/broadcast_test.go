@@ -106,7 +106,7 @@ func (m *member) initGroup(replicas int) {
 	m.Store.Expiry.SetTimes(expiry.Times{})
 	m.Order.Init(order.Config{Store: m.Store})
 	m.Cache = &handoff.Group{Store: &store.Store{
-		Cache: cache, Name: "g", Space: peerstest.Space, Flights: flights, Replicas: replicas, HasOrigin: true,
+		Cache: cache, Expiry: m.Store.Expiry, Name: "g", Space: peerstest.Space, Flights: flights, Replicas: replicas, HasOrigin: true,
 		Members: m.Peers.NewGroup(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, Standing: new(standing.Node),
 	}}
 	m.Everyone = legacy.Group{Group: &m.Group}

@@ -27,7 +27,7 @@ func settledGroup(t *testing.T, store emptyStore) (*tenure.Node, *tenure.Group) 
 }
 
 func viewOfTwo(serial uint64) tenure.View {
-	return tenure.View{Serial: serial, Self: tenure.Member{ID: 1, OnRing: true}, Others: []tenure.Member{{ID: 2, OnRing: true}}}
+	return tenure.View{Serial: serial, Lends: true, Self: tenure.Member{ID: 1, OnRing: true}, Others: []tenure.Member{{ID: 2, OnRing: true}}}
 }
 
 type emptyStore struct {
