@@ -72,7 +72,7 @@ var innerImports = map[string]string{
 	"removal":   "broadcast deadline order querykey task transport",
 	"snapshot":  "expiry flight handoff hlc lru order pb peers store task tenure transport",
 	"standing":  "membership peers",
-	"store":     "copies expiry flight hashring hlc lru peers standing tenure",
+	"store":     "copies expiry flight hashring hlc lru peers standing task tenure",
 	"tenure":    "hashring hlc lend lru machine membership pb peers standing task",
 }
 

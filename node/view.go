@@ -7,7 +7,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
@@ -68,7 +67,7 @@ func (g *Group) noteView() {
 		return
 	}
 	g.store.MarkStrays()
-	gained := membersNotIn(last.Ring, v.Ring)
+	gained := peers.Difference(v.Ring.Members(), last.Ring.Members())
 	if len(gained) > 0 || !v.IsOnRing(nil) {
 		// The directory does not know which keys have moved, so all copies are revoked. That counts
 		// as a running write, so this node confirms no other owner before it is over.
@@ -82,19 +81,10 @@ func (g *Group) noteView() {
 			g.node.tenure.AnnounceStrays(tenure.ID(p.ID)) // it may have been a member before, without the group
 		}
 	}
-	g.loader.RingChanged(len(membersNotIn(v.Ring, last.Ring)) > 0)
+	g.loader.RingChanged(len(peers.Difference(last.Ring.Members(), v.Ring.Members())) > 0)
 	if g.lastView.view = v; v.Lends() {
 		g.copies.EndUnleased()
 	}
-}
-
-// membersNotIn returns the members of a ring that another ring lacks.
-func membersNotIn(other, ring *hashring.Ring) []hashring.Member {
-	others := other.Members()
-	return slices.DeleteFunc(slices.Clone(ring.Members()), func(m hashring.Member) bool {
-		i := other.Index(m.Name)
-		return i >= 0 && others[i] == m
-	})
 }
 
 // missedWritesUntil returns until when writes may have missed the group, of which no log tells. It
@@ -107,9 +97,9 @@ func (g *Group) missedWritesUntil(now time.Time) (until time.Time) {
 		until = g.made
 	}
 	if g.members.View().Lends() && !until.IsZero() { // the writes of keys that it has gained
-		until = later(until, later(g.node.tenure.TookOver(now), g.loader.LostMemberAt()))
+		until = later(until, later(g.node.tenure.TookOver(now), g.loader.LostMember.Time()))
 	}
-	return later(until, later(g.node.tenure.Joined(), g.broadcast.Dropped()))
+	return later(until, later(g.node.tenure.Joined(), g.broadcast.Dropped.Time()))
 }
 
 func later(a, b time.Time) time.Time {

@@ -54,8 +54,8 @@ type Group struct {
 	// group. An earlier write may arrive after them, and nothing here shows that it was replaced.
 	RefusedUntil uint64
 
-	dropped   moment
-	otherRing moment // when a remover last had another ring
+	Dropped   task.Moment // when Drop was last called
+	otherRing task.Moment // when a remover last had another ring
 }
 
 // Tell sends a Set or Remove that this member has applied to the others that need it. It returns

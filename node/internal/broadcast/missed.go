@@ -2,8 +2,6 @@ package broadcast
 
 import (
 	"context"
-	"sync/atomic"
-	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
@@ -15,21 +13,6 @@ import (
 //
 // If this member's clock is ahead, a value that it loaded before such a write has a higher version
 // than the write. So a write that is new to this member drops a loaded value of any version.
-
-// moment is a time that is read and set concurrently.
-type moment struct{ at atomic.Pointer[time.Time] }
-
-func (m *moment) set() { m.at.Store(new(time.Now())) }
-
-func (m *moment) get() time.Time {
-	if at := m.at.Load(); at != nil {
-		return *at
-	}
-	return time.Time{}
-}
-
-// Dropped returns when Drop was last called, or zero.
-func (g *Group) Dropped() time.Time { return g.dropped.get() }
 
 // IsEmpty implements tenure.Store.
 func (g *Group) IsEmpty() bool {
@@ -53,7 +36,7 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 			_, first = g.Store.Purge(w.Version)
 		}
 		if first {
-			g.Cache.NoteMissedWrite()
+			g.Cache.MissedWrite.Note()
 			lent = lent || w.Prefix || g.Loans.IsLent(w.Key)
 		}
 	}
@@ -70,8 +53,8 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 // Drop implements tenure.Store. Unlike a purge, it leaves no version behind: other members may hold
 // older values that are current.
 func (g *Group) Drop(kept, lost uint64, written func(key string) bool) {
-	g.Cache.NoteMissedWrite()
-	g.dropped.set()
+	g.Cache.MissedWrite.Note()
+	g.Dropped.Note()
 	g.Store.Flights.InvalidateAll(0, func() {}) // so that no load under way is stored
 	g.dropAll(func(key string, version uint64) bool {
 		return version >= kept && (version <= lost || !hlc.IsWrite(version)) && written(key)

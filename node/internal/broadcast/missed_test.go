@@ -13,8 +13,8 @@ func TestAMissedWriteDropsALoadedValueOfAnyVersion(t *testing.T) {
 			m.loads(key)
 		}
 		m.Learn(t.Context(), missed)
-		if m.holds("k") || m.holds("p1") || !m.holds("other") || m.Cache.MissedWriteAt().IsZero() {
-			t.Errorf("held: %v, %v, %v, want only the last; learned at %v", m.holds("k"), m.holds("p1"), m.holds("other"), m.Cache.MissedWriteAt())
+		if m.holds("k") || m.holds("p1") || !m.holds("other") || m.Cache.MissedWrite.Time().IsZero() {
+			t.Errorf("held: %v, %v, %v, want only the last; learned at %v", m.holds("k"), m.holds("p1"), m.holds("other"), m.Cache.MissedWrite.Time())
 		}
 	})
 }

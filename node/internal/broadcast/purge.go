@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -63,15 +62,14 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 
 // Wait returns the outcome of the removal, or an *order.UnreachableError if ctx ends first.
 func (r *Removal) Wait(ctx context.Context) error {
-	if r.isOver() {
-		return r.err
-	}
 	select {
 	case <-r.done:
-		return r.err
 	case <-ctx.Done():
+	}
+	if !r.isOver() {
 		return &order.UnreachableError{Err: ctx.Err()}
 	}
+	return r.err
 }
 
 // IsMade reports whether each member has the removal, or gets it from a log.
@@ -145,7 +143,7 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, e
 // ServeHold answers a member that asks this one to hold back writes.
 func (g *Group) ServeHold(r *transport.Request) transport.Response {
 	if r.Change.CAS != g.Peers.View().Ring.Fingerprint() {
-		g.otherRing.set()
+		g.otherRing.Note()
 	}
 	return transport.Response{Version: g.Store.Flights.Hold(r.Key, r.Change.ID)}
 }
@@ -153,7 +151,7 @@ func (g *Group) ServeHold(r *transport.Request) transport.Response {
 // revokeUnreached is called after a removal of many keys. If the remover has another ring, it may
 // not know a member that has copies from this one. Then all copies are revoked.
 func (g *Group) revokeUnreached() {
-	if time.Since(g.otherRing.get()) < flight.MaxHold {
+	if g.otherRing.IsWithin(flight.MaxHold) {
 		g.Loans.RevokeAll()()
 	}
 }

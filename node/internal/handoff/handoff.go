@@ -32,7 +32,7 @@ type Group struct {
 	straysHeld atomic.Int64 // counts the callers of HoldStrays
 	hints      hints
 
-	offered atomic.Pointer[time.Time] // when an entry was last checked before it was handed over
+	offered task.Moment // when an entry was last checked before it was handed over
 
 	// completed is the newest view whose entries this node has handed over completely.
 	completed atomic.Pointer[peers.View]
@@ -54,16 +54,13 @@ const ringsAgreeWithin = 5 * time.Second
 // mayOffer reports whether an entry that was read a while ago may be handed over. A write that
 // comes later finds IsHandingOver true.
 func (g *Group) mayOffer(ctx context.Context, h held) bool {
-	g.offered.Store(new(time.Now()))
+	g.offered.Note()
 	return g.MayHandOver(ctx, h.key, h.entry.Version)
 }
 
 // IsHandingOver reports whether the holders of a key may have got an entry from this node that the
 // key's owner knows nothing of.
-func (g *Group) IsHandingOver() bool {
-	at := g.offered.Load()
-	return at != nil && time.Since(*at) < ringsAgreeWithin
-}
+func (g *Group) IsHandingOver() bool { return g.offered.IsWithin(ringsAgreeWithin) }
 
 // hasMovedFrom reports whether keys may have other holders now than in v.
 func (g *Group) hasMovedFrom(v *peers.View) bool {

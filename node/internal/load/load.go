@@ -14,7 +14,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -25,6 +24,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/store"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
@@ -51,7 +51,7 @@ type Loader struct {
 	Unsure func(ctx context.Context) error
 
 	budget     budget
-	lostMember atomic.Pointer[time.Time] // when a member last left the ring
+	LostMember task.Moment // when a member last left the group's ring
 }
 
 // Plan says how a key is loaded.

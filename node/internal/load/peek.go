@@ -22,16 +22,8 @@ import (
 // longer on it.
 func (l *Loader) RingChanged(lost bool) {
 	if l.budget.misses.Store(0); lost {
-		l.lostMember.Store(new(time.Now()))
+		l.LostMember.Note()
 	}
-}
-
-// LostMemberAt returns when a member last left the group's ring, or zero.
-func (l *Loader) LostMemberAt() time.Time {
-	if at := l.lostMember.Load(); at != nil {
-		return *at
-	}
-	return time.Time{}
 }
 
 // HoldersElsewhere returns the peers that may hold the keys with hash, for a peer that asks this
@@ -67,7 +59,7 @@ func (l *Loader) onlySavesLoads() bool {
 // An owner knows who may have one, because it tells them of its writes. But a member that leaves
 // may give its entries to any other one, which says so only later.
 func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
-	if len(v.Leaving())+len(v.Unreached) > 0 || time.Since(l.LostMemberAt()) < peers.WarmFor || !l.Loans.ActsAsOwner(hash) {
+	if len(v.Leaving())+len(v.Unreached) > 0 || l.LostMember.IsWithin(peers.WarmFor) || !l.Loans.ActsAsOwner(hash) {
 		return members
 	}
 	holders := v.Holders(hash, l.Replicas)
@@ -82,7 +74,7 @@ func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) 
 //
 // Without an origin, it also lasts while this node hides values, because its replicas have them.
 func (l *Loader) isWarming(v *peers.View) bool {
-	until, learned := v.WarmUntil(), l.MissedWriteAt()
+	until, learned := v.WarmUntil(), l.MissedWrite.Time()
 	if until.IsZero() && learned.IsZero() {
 		return false
 	}

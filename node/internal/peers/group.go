@@ -113,7 +113,7 @@ func (g *Group) updateLocked() *View {
 // NoteHas notes that a member has said that it has the group.
 func (g *Group) NoteHas(member string) {
 	if p := g.set.View().Find(member); p != nil {
-		p.hadGroups.Store(new(time.Now()))
+		p.hadGroups.Note()
 		g.note(p.state, false, time.Time{})
 	}
 }
@@ -141,7 +141,7 @@ func (g *Group) note(p *state, lacks bool, sent time.Time) {
 func (g *Group) change(p *state, lacks bool, sent time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if had := p.hadGroups.Load(); g.lacking[p] == lacks || lacks && had != nil && sent.Before(*had) {
+	if g.lacking[p] == lacks || lacks && sent.Before(p.hadGroups.Time()) {
 		return false
 	}
 	lacking := make(map[*state]bool)

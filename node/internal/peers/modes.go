@@ -58,12 +58,12 @@ const refusesStaleFor = time.Second
 // Offer is Ask for a Set that hands an entry over. A peer that does not understand a stale entry
 // answers like one that has no room for it.
 func (p *Peer) Offer(ctx context.Context, r *transport.Request) (transport.Response, error) {
-	if at := p.refusedStale.Load(); r.Stale && at != nil && time.Since(*at) < refusesStaleFor {
+	if r.Stale && p.refusedStale.IsWithin(refusesStaleFor) {
 		return transport.Response{Code: transport.NotCached}, nil
 	}
 	resp, err := p.Ask(ctx, r)
 	if err == nil && r.Stale && resp.Code == transport.BadRequest {
-		p.refusedStale.Store(new(time.Now()))
+		p.refusedStale.Note()
 		resp.Code = transport.NotCached
 	}
 	return resp, err

@@ -14,6 +14,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -44,10 +45,10 @@ type state struct {
 
 	// hadGroups is when the peer last said which groups it has. A reply to an earlier request may
 	// say that it lacks one of them.
-	hadGroups atomic.Pointer[time.Time]
+	hadGroups task.Moment
 
-	answered     atomic.Int32              // a Protocol: see Speaks
-	refusedStale atomic.Pointer[time.Time] // see Offer
+	answered     atomic.Int32 // a Protocol: see Speaks
+	refusedStale task.Moment  // see Offer
 
 	requests sync.Map                      // group name to *groupOutcomes
 	recent   atomic.Pointer[groupOutcomes] // the entry of requests that was used last

@@ -228,7 +228,7 @@ func ringOf(old *hashring.Ring, members []Member) *hashring.Ring {
 		}
 	}
 	have := old.Members()
-	gone, come := difference(have, want), difference(want, have)
+	gone, come := Difference(have, want), Difference(want, have)
 	if len(gone)+len(come) > len(want)/2 {
 		return hashring.New(want...)
 	}
@@ -242,8 +242,8 @@ func ringOf(old *hashring.Ring, members []Member) *hashring.Ring {
 	return ring
 }
 
-// difference returns the members of a that are not in b.
-func difference(a, b []hashring.Member) []hashring.Member {
+// Difference returns the members of a that are not in b.
+func Difference(a, b []hashring.Member) []hashring.Member {
 	in := make(map[hashring.Member]bool, len(b))
 	for _, m := range b {
 		in[m] = true

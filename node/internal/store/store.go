@@ -20,6 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
@@ -41,8 +42,11 @@ type Store struct {
 	Members *peers.Group  // it was loaded in place of its owner, long ago
 	Loans   *copies.Group // it is a copy without a lease
 
+	// MissedWrite is when the member last learned that it has missed a write. The owner of that
+	// time may still hold the value.
+	MissedWrite task.Moment
+
 	strays strays
-	missed atomic.Pointer[time.Time] // see MissedWriteAt
 }
 
 // IsTrustedValue reports whether an entry is a value that this node owns and does not hide.
@@ -158,18 +162,6 @@ func (s *Store) ForPeek(key string, e *lru.Entry, a *flight.Answer) (expiry.Life
 	}
 	// A copy does not tell whether its origin allows to serve it stale.
 	return expiry.Life{Expires: a.TTL > 0, Fresh: a.TTL, Flags: a.Flags, Touched: a.Touched}, true
-}
-
-// NoteMissedWrite is called when the member learns that it has missed a write.
-func (s *Store) NoteMissedWrite() { s.missed.Store(new(time.Now())) }
-
-// MissedWriteAt returns when the member last learned that it has missed a write, or zero. The owner
-// of that time may still hold the value.
-func (s *Store) MissedWriteAt() time.Time {
-	if at := s.missed.Load(); at != nil {
-		return *at
-	}
-	return time.Time{}
 }
 
 // A stray is an entry of a key that this node does not hold by its ring, and has no lease for. The

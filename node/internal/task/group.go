@@ -1,4 +1,5 @@
-// Package task runs goroutines that have an owner, and loops that run in parallel.
+// Package task runs goroutines that have an owner, and loops that run in parallel. It also has the
+// small types that goroutines share.
 package task
 
 import (

@@ -192,12 +192,12 @@ func (s *state) isLatest(message *pb.Message) bool {
 // MustCatchUp reports whether a member is left out, and must be asked nothing until it is back. On
 // a static list, no other member takes its place.
 func (n *Node) MustCatchUp(id ID) bool {
-	if !n.leftOut.Load() {
+	if !n.IsLeftOut(id) {
 		return false
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return !n.state.view.Static && n.state.isLeftOut(n.state.members[id])
+	return !n.state.view.Static
 }
 
 // AwaitMembers waits until this member knows all others. It returns false if ctx ends first.

@@ -1,7 +1,6 @@
 package tenure
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"sync"
@@ -55,15 +54,15 @@ type Node struct {
 	// These show the state to callers that must take no lock. They change while mu is held.
 	floor     atomic.Uint64 // values with a lower version are hidden
 	shown     standing.Phase
-	expects   atomic.Bool               // see state.expectsLog
-	joined    atomic.Pointer[time.Time] // when Joining last became false
+	expects   atomic.Bool // see state.expectsLog
+	joined    task.Moment // when Joining last became false
 	audience  atomic.Pointer[Audience]
-	settledAt atomic.Pointer[time.Time] // when settled last left 0
-	settled   atomic.Uint64             // the serial of the view, if state.isSettled; else 0
-	admits    atomic.Uint64             // settled, but 0 during an event: see TryBegin
-	leftOut   atomic.Bool               // state.isLeftOut is true for some member
-	term      atomic.Int64              // state.Term
-	lastTick  atomic.Int64              // in ns since 1970; 0: pauses do not matter
+	settledAt task.Moment   // when settled last left 0
+	settled   atomic.Uint64 // the serial of the view, if state.isSettled; else 0
+	admits    atomic.Uint64 // settled, but 0 during an event: see TryBegin
+	leftOut   atomic.Bool   // state.isLeftOut is true for some member
+	term      atomic.Int64  // state.Term
+	lastTick  atomic.Int64  // in ns since 1970; 0: pauses do not matter
 
 	mu        sync.Mutex // guards following
 	state     *state
@@ -81,7 +80,6 @@ func (n *Node) Init(cfg Config) {
 	n.state = newState(cfg.Timing, n, n.now())
 	n.term.Store(int64(cfg.Timing.Term))
 	n.audience.Store(new(Audience))
-	n.joined.Store(new(time.Time))
 }
 
 // Run asks other members and watches the clock, until the member is closed. gossip is nil if the
@@ -219,7 +217,7 @@ func (n *Node) publishLocked() {
 	n.shown.Behind.Store(awaitsLogs)
 	n.term.Store(int64(s.Term))
 	if n.shown.Joining.Load() && !s.phase.isJoining() {
-		n.joined.Store(new(time.Now()))
+		n.joined.Note()
 	}
 	n.shown.Joining.Store(s.phase.isJoining())
 	n.publishSettledLocked()
@@ -235,7 +233,7 @@ func (n *Node) publishSettledLocked() {
 		serial = n.state.view.Serial
 	}
 	if n.settled.Swap(serial) == 0 && serial != 0 {
-		n.settledAt.Store(new(time.Now()))
+		n.settledAt.Note()
 	}
 	n.admits.Store(n.state.admitted())
 }
@@ -311,7 +309,7 @@ func (n *Node) IsBehind() bool { return n.shown.Behind.Load() }
 func (n *Node) IsJoining() bool { return n.shown.Joining.Load() }
 
 // Joined returns when IsJoining last became false, or zero.
-func (n *Node) Joined() time.Time { return *n.joined.Load() }
+func (n *Node) Joined() time.Time { return n.joined.Time() }
 
 // WasJustPaused reports whether the process was paused until a moment ago.
 func (n *Node) WasJustPaused() bool {
@@ -326,8 +324,8 @@ func (n *Node) Term() time.Duration { return time.Duration(n.term.Load()) }
 // TookOver returns when the member last took over keys: now if it is still doing so, and zero if it
 // never has.
 func (n *Node) TookOver(now time.Time) time.Time {
-	if at := n.settledAt.Load(); at == nil || n.settled.Load() != 0 {
-		return *cmp.Or(at, new(time.Time))
+	if at := n.settledAt.Time(); at.IsZero() || n.settled.Load() != 0 {
+		return at
 	}
 	return now
 }
