@@ -26,48 +26,6 @@ import (
 // has ended.
 func (t *Table) IsSealed() bool { return t.cfg.Standing.IsSealed() || t.cfg.Storing.Err() != nil }
 
-// storeOutcomeLocked does with the store what the outcome of a flight says. It reports whether the
-// store holds the outcome's entry now.
-func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
-	switch {
-	case out.Keep == nil && !out.Drop:
-		return false
-	case t.IsSealed():
-		return false // the group was closed, and its store is empty
-	case f.unstorable || t.cfg.Standing.StoresNothing():
-		return false // no write may have reached this node
-	case out.Keep != nil:
-		return t.storeLocked(s, f.hash, f.key, *out.Keep)
-	}
-	if held, ok := t.cfg.Store.Peek(f.key); !ok || held.Kind != lru.Owned || held.Version < out.Version {
-		t.cfg.Store.Remove(f.key)
-	}
-	return false
-}
-
-// storeLocked stores an entry, unless something newer is known of the key.
-//
-// Of two entries with the same version and value, the one that lives longer stays. A member that
-// hands an entry over keeps it for a short time. If the key comes back to it meanwhile, the entry
-// with the full TTL must replace that one.
-func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool {
-	if e.Version < t.minVersionLocked(s, hash, key) || t.IsSealed() {
-		return false
-	}
-	held, ok := t.cfg.Store.Peek(key)
-	if ok && held.Kind == lru.Owned && !replaces(&e, &held) {
-		return false
-	}
-	if e.Kind == lru.Owned && !e.Absent {
-		t.noteKnownLocked(s, hash)
-	}
-	if hlc.IsWrite(e.Version) { // another member got the Set
-		s.noteWriteLocked(e.Version)
-		return t.cfg.Store.SetProtected(key, e)
-	}
-	return t.cfg.Store.Set(key, e)
-}
-
 // storeWrittenLocked stores the value of a write.
 func (t *Table) storeWrittenLocked(key string, e lru.Entry, version uint64) {
 	if e.Version = version; !t.IsSealed() {

@@ -7,15 +7,15 @@
 //
 // A Get that misses takes its steps in the first two of these files, and a write in the next three:
 //
-//	flight.go    one flight from its start to its end: Do for a load, DoInline for a fetch
-//	store.go     what may be stored, and what a write does to the store and to flights
+//	flight.go    how a flight begins, ends and stores what it has brought; DoInline for a fetch
+//	load.go      Do and Follow for a load, which runs on a goroutine of its own
+//	store.go     what a write does to the store and to flights, and which versions count
 //	write.go     one write at the key's owner, and how it waits without a goroutine
 //	directory.go who has copies of which keys
 //	holds.go     removals of many keys that hold writes back
 //	run.go       who waits for a load, and for what its Loader waits
 //	silence.go   loads that may take long, as long as they make progress
 //	table.go     the types, and the shards with their hash tables of flights and of tombstones
-//	follow.go    waits that go on with the next load if a write detaches theirs
 //	standin.go   expired values in place of loads that fail or are late, and the pause after a failure
 //	reload.go    the results of loading keys again
 //	filter.go    sets of keys in a fixed amount of memory

@@ -2,237 +2,374 @@ package lend
 
 import (
 	"context"
-	"slices"
+	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
+// Loan stands for all copies that a group has from one owner. Each copy has a Tag with the number
+// of its Loan. To drop all of them, the group forgets the Loan, and the store evicts them later.
+type Loan struct {
+	number uint32
+	lender *lender // nil if the copies need no lease
+	ended  atomic.Bool
+}
+
+// loans are the loans of a group at one moment. They are never changed.
+type loans struct {
+	byNumber map[uint32]*Loan
+	byLender map[*lender]*Loan
+}
+
+var noLoans = &loans{map[uint32]*Loan{}, map[*lender]*Loan{}}
+
+func (l *loans) clone() *loans { return &loans{maps.Clone(l.byNumber), maps.Clone(l.byLender)} }
+
+// Tag is what the store keeps with a copy: the number of its Loan, and how many milliseconds its
+// value lives longer than the copy. It is never 0.
+type Tag uint64
+
 const (
-	// maxOpenBytes bounds the revocations that a borrower has not answered. If there are more, it
-	// must drop all its copies.
-	maxOpenBytes = 128 << 10
-
-	// keyBytes is what a pb.Key takes besides its key.
-	keyBytes = 96
-
-	// barredLeases is for how many leases a borrower gets nothing after it was slow to answer. So a
-	// sick member delays the writes of its copies once, and not again for each key.
-	barredLeases = 20
+	lifeBits = 40
+	forever  = 1<<lifeBits - 1
+	maxLoan  = 1<<(64-lifeBits) - 1
 )
 
-// Receipt tells a borrower that a value is lent. It has the epoch, and a bit that says whether the
-// lease is renewed. 0 means that the value is not lent.
-type Receipt uint64
-
-func (r Receipt) epoch() uint64 { return uint64(r >> 1) }
-func (r Receipt) renews() bool  { return r&1 == 1 }
-
-// borrower is what an owner knows of a member that may have copies of its keys.
-type borrower struct {
-	Member
-	node *Node
-	slot int
-
-	mu        sync.Mutex // guards following
-	epoch     uint64     // a new one revokes all copies
-	hasCopies bool       // something was lent in the epoch
-	dismissed bool       // it gets nothing any more
-	asked     uint64     // the latest Request.Sent of its loans
-
-	until       time.Duration // when its lease ends
-	barredUntil time.Duration
-
-	open      []*pb.Key // the revocations of the epoch that it has not answered
-	openBytes int
-	group     string // of the last revocation
-
-	issued, answered uint64   // the numbers of the last such revocations
-	sending          bool     // sendOpen is running
-	waiters          []waiter // woken by the next answer
+// Tag returns the Tag of a copy with a TTL, whose value has a life left. 0 means for ever.
+func (l *Loan) Tag(ttl, life time.Duration) Tag {
+	longer := Tag(forever)
+	if life > 0 {
+		longer = Tag(min(max(life-ttl, 0).Milliseconds(), forever-1))
+	}
+	return Tag(l.number)<<lifeBits | longer
 }
 
-// waiter is a write that waits for an answer.
-type waiter struct {
-	keys  *flight.Table
-	write *flight.Write
-}
+func (t Tag) loan() uint32 { return uint32(t >> lifeBits) }
 
-// grant returns the Receipt for a loan, or 0 if the borrower gets none. A reply to a Get has no
-// room for revocations, so it renews the lease only if none is open.
-func (b *borrower) grant(sent uint64) Receipt {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	now := b.node.now()
-	if !b.mayBorrowLocked(now) {
+// Life returns what is left of the life of a value, if a TTL is left of its copy.
+func (t Tag) Life(ttl time.Duration) time.Duration {
+	if t&forever == forever {
 		return 0
 	}
-	if b.hasCopies, b.asked = true, max(b.asked, sent); len(b.open) > 0 {
-		return Receipt(b.epoch << 1)
+	return ttl + time.Duration(t&forever)*time.Millisecond
+}
+
+// From returns the Loan for copies from a member, or nil if that lends nothing. Call it before the
+// request is sent. If all copies are revoked meanwhile, the reply then gets a Loan that has ended.
+func (g *Group) From(owner ID) *Loan {
+	l := g.node.members.Load().lenders[owner]
+	if l == nil {
+		return nil
 	}
-	b.until = now + b.node.cfg.Lease
-	return Receipt(b.epoch<<1 | 1)
+	return g.loanOf(l)
 }
 
-func (b *borrower) mayBorrowLocked(now time.Duration) bool {
-	return !b.dismissed && now >= b.barredUntil && b.node.cfg.Standing.IsCurrent()
-}
+// Unleased returns the Loan for copies that need no lease, because every write reaches this member.
+func (g *Group) Unleased() *Loan { return g.loanOf(nil) }
 
-// renew answers a heartbeat.
-func (b *borrower) renew() *pb.Message {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	reply, now := b.messageLocked(), b.node.now()
-	if reply.Renewed = b.mayBorrowLocked(now); reply.Renewed {
-		b.until = now + b.node.cfg.Lease
-		b.startSendingLocked(now) // the reply may be lost, so it answers no revocation
+// EndUnleased drops the copies that need no lease.
+func (g *Group) EndUnleased() { g.endLoan(nil) }
+
+func (g *Group) loanOf(l *lender) *Loan {
+	if loan := g.loans.Load().byLender[l]; loan != nil {
+		return loan
 	}
-	return reply
-}
-
-func (b *borrower) messageLocked() *pb.Message {
-	return &pb.Message{Kind: pb.Kind_REVOKE, Epoch: b.epoch, Revoked: slices.Clone(b.open), Last: b.issued}
-}
-
-// hasReturned reports whether a write is the borrower's own, and has left it no copy of the key. A
-// request that it has sent later may have overtaken the write, and borrowed the key again.
-func (b *borrower) hasReturned(write Request) bool {
-	if write.From != b.ID {
-		return false
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	old := g.loans.Load()
+	if loan := old.byLender[l]; loan != nil || !g.open.Load() { // a group that is not open misses revocations
+		return loan
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.asked < write.Sent
+	for taken := true; taken; taken = old.byNumber[g.lastLoan] != nil {
+		g.lastLoan = g.lastLoan%maxLoan + 1
+	}
+	loan, next := &Loan{number: g.lastLoan, lender: l}, old.clone()
+	next.byNumber[loan.number], next.byLender[l] = loan, loan
+	g.loans.Store(next)
+	return loan
 }
 
-// ticket is a revocation that an owner can wait for.
-type ticket struct {
-	borrower *borrower
-	number   uint64
-	until    time.Duration // the end of the last lease that was granted without it
-	awaited  bool          // a write has had to wait for it
+func (g *Group) endLoan(l *lender) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	old := g.loans.Load()
+	if loan := old.byLender[l]; loan != nil {
+		loan.ended.Store(true)
+		next := old.clone()
+		delete(next.byNumber, loan.number)
+		delete(next.byLender, l)
+		g.loans.Store(next)
+	}
 }
 
-// revoke revokes a copy. It reports whether the borrower may have had one. A borrower without a
-// lease gets no request: it must ask for a lease first, and learns it then.
-func (b *borrower) revoke(group string, key *pb.Key) (t ticket, revoked bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if revoked = b.hasCopies; revoked {
-		b.issued++
-		b.open = append(b.open, key)
-		if b.openBytes += keyBytes + len(key.Key); b.openBytes > maxOpenBytes {
-			b.beginEpochLocked()
+// Take notes the Receipt in the reply to a request that was sent at asked, or later. It reports
+// whether the value is lent. Until covered, the owner has changed the key only after DropCopy.
+//
+// covered is never in the future: to revoke all copies ends the Loan, and calls no DropCopy.
+func (l *Loan) Take(r Receipt, asked time.Time) (lent bool, covered time.Time) {
+	n, now := l.lender.node, time.Now()
+	lent, renewed := l.lender.take(r, n.at(asked))
+	switch {
+	case !lent || l.ended.Load():
+		return false, asked
+	case !renewed:
+		return true, asked
+	}
+	return true, asked.Add(min(now.Sub(asked), l.lender.Lease))
+}
+
+// MayServe reports whether a copy may be served. read must read the copy from the store again, and
+// return its Tag. The heartbeat that has renewed the lease may have revoked what was read before.
+func (g *Group) MayServe(t Tag, read func() Tag) bool {
+	loan := g.loans.Load().byNumber[t.loan()]
+	if loan == nil || loan.lender == nil {
+		return loan != nil
+	}
+	return loan.lender.use(g.cfg.Name) && read().loan() == t.loan() && !loan.ended.Load()
+}
+
+// AwaitLease waits for a moment if MayServe has refused a copy only because its lease had ended.
+// One heartbeat is cheaper than to fetch each value again.
+func (g *Group) AwaitLease(ctx context.Context, t Tag) {
+	if l := g.lenderOf(t); l != nil && !l.use(g.cfg.Name) {
+		l.awaitHeartbeat(ctx)
+	}
+}
+
+// ReportHit tells the owner of a key that its copy was served. Otherwise the owner would evict the
+// very keys that are used most.
+func (g *Group) ReportHit(t Tag, key string) {
+	if l := g.lenderOf(t); l != nil {
+		l.noteHit(g.hash, key)
+	}
+}
+
+func (g *Group) lenderOf(t Tag) *lender {
+	if loan := g.loans.Load().byNumber[t.loan()]; loan != nil {
+		return loan.lender
+	}
+	return nil
+}
+
+// drop applies a revocation.
+func (g *Group) drop(from *lender, revoked *pb.Key) {
+	if revoked.All {
+		g.endLoan(from)
+		return
+	}
+	key := string(revoked.Key)
+	if held, served := g.cfg.Keys.DropCopy(g.cfg.Keys.Hash(key), key); held {
+		g.NoteDropped(key, served)
+	}
+}
+
+const (
+	// idleLeases is for how many leases heartbeats go on after a copy was last served.
+	idleLeases = 6
+
+	// reportLeases is after how many leases hits are reported, if no heartbeat was needed.
+	reportLeases = 2
+
+	// maxHitBytes bounds the hits in a heartbeat.
+	maxHitBytes = 64 << 10
+)
+
+// lender is what a borrower knows of a member that owns keys.
+type lender struct {
+	Member
+	node *Node
+
+	// Each hit of a copy reads these. The times are Durations.
+	until    atomic.Int64 // when the lease ends; raised while mu is held
+	used     atomic.Int64 // about when a copy was last needed
+	renewing atomic.Bool  // keepRenewing is running
+
+	mu      sync.Mutex // guards following; held while revocations are applied
+	closed  bool
+	epoch   uint64        // 0 before the first message
+	applied uint64        // the number of the last revocation
+	resumed time.Duration // just after the last pause; 0 if there was none
+
+	hits     []*pb.Key
+	hitBytes int
+	reported time.Duration
+
+	failed    bool          // the last heartbeat has not renewed the lease
+	heartbeat chan struct{} // closed when the next one has ended; nil if nobody waits for that
+}
+
+// use reports whether the lease holds, and has it renewed for a while. Heartbeats count for a
+// group.
+func (l *lender) use(group string) bool {
+	now := l.node.now()
+	if now-time.Duration(l.used.Load()) > l.Lease/4 || !l.renewing.Load() {
+		l.used.Store(int64(now))
+		if l.renewing.CompareAndSwap(false, true) {
+			l.node.cfg.Tasks.Go(func() { l.keepRenewing(group) })
 		}
 	}
-	b.group = group
-	b.startSendingLocked(b.node.now())
-	return ticket{borrower: b, number: b.issued, until: b.until}, revoked
+	return now < time.Duration(l.until.Load())
 }
 
-// beginEpochLocked revokes all copies. That counts as one revocation, which replaces the open ones.
-func (b *borrower) beginEpochLocked() {
-	b.issued++
-	b.epoch, b.hasCopies, b.open, b.openBytes = b.node.epochs.Add(1), false, nil, 0
-}
-
-func (b *borrower) startSendingLocked(now time.Duration) {
-	if !b.sending && b.answered < b.issued && now < b.until {
-		b.sending = b.node.cfg.Tasks.Go(b.sendOpen)
-	}
-}
-
-// sendOpen sends the open revocations until all are answered, or the lease has ended. Those that
-// come during a request share the next one.
-func (b *borrower) sendOpen() {
-	n := b.node
-	for request, group := b.nextRequest(); request != nil; request, group = b.nextRequest() {
-		sent := n.now()
-		ctx, cancel := context.WithTimeout(n.cfg.Context, n.cfg.Lease)
-		_, err := n.send(ctx, b.Member, group, request)
-		cancel()
-		if err != nil || n.now()-sent > n.cfg.Lease/2 {
-			b.bar()
+// keepRenewing sends heartbeats for as long as copies are in use.
+func (l *lender) keepRenewing(group string) {
+	defer l.renewing.Store(false)
+	n := l.node
+	for n.now()-time.Duration(l.used.Load()) < idleLeases*l.Lease {
+		request, wait := l.nextHeartbeat()
+		if request != nil {
+			wait = l.sendHeartbeat(group, request)
 		}
-		if err == nil {
-			b.noteAnswer(request.Last)
-		} else if !task.Sleep(n.cfg.Context, n.cfg.Lease/10) {
+		if !task.Sleep(n.cfg.Context, wait) {
 			return
 		}
 	}
 }
 
-// nextRequest returns what sendOpen sends next. If that is nil, sendOpen must end.
-func (b *borrower) nextRequest() (request *pb.Message, group string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.sending = b.answered < b.issued && b.node.now() < b.until; !b.sending {
-		b.waiters = nil // the lease has ended, so their alarms have rung
-		return nil, ""
+// nextHeartbeat returns the heartbeat that is due, or else when to look again.
+func (l *lender) nextHeartbeat() (request *pb.Message, wait time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now, lease := l.node.now(), l.Lease
+	wait = time.Duration(l.until.Load()) - lease/2 - now
+	switch {
+	case l.closed:
+		return nil, idleLeases * lease
+	case wait > 0 && (len(l.hits) == 0 || now-l.reported < reportLeases*lease):
+		return nil, wait
 	}
-	return b.messageLocked(), b.group
+	request = &pb.Message{Kind: pb.Kind_RENEW, Hits: l.hits}
+	l.hits, l.hitBytes, l.reported = nil, 0, now
+	return request, 0
 }
 
-func (b *borrower) bar() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.barredUntil = b.node.now() + barredLeases*b.node.cfg.Lease; b.hasCopies {
-		b.beginEpochLocked()
+// sendHeartbeat returns how long to wait at least before the next one.
+func (l *lender) sendHeartbeat(group string, request *pb.Message) time.Duration {
+	n := l.node
+	ctx, cancel := context.WithTimeout(n.cfg.Context, l.Lease)
+	defer cancel()
+	asked := n.now()
+	reply, err := n.send(ctx, l.Member, group, request)
+	if err == nil {
+		l.revoke(reply, asked)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.heartbeat != nil {
+		close(l.heartbeat)
+		l.heartbeat = nil
+	}
+	if l.failed = !reply.GetRenewed(); l.failed {
+		return l.Lease
+	}
+	return l.Lease / 10
+}
+
+// awaitHeartbeat waits for the heartbeat that use has caused. It does not wait long, and not at all
+// if the last one has failed: the caller can still fetch the key.
+func (l *lender) awaitHeartbeat(ctx context.Context) {
+	l.mu.Lock()
+	if l.failed || l.node.now() < time.Duration(l.until.Load()) {
+		l.mu.Unlock()
+		return
+	}
+	if l.heartbeat == nil {
+		l.heartbeat = make(chan struct{})
+	}
+	ended := l.heartbeat
+	l.mu.Unlock()
+	select {
+	case <-ended:
+	case <-time.After(l.Lease / 2):
+	case <-ctx.Done():
 	}
 }
 
-func (b *borrower) noteAnswer(last uint64) {
-	b.mu.Lock()
-	b.unlockAndAnswer(last)
+// revoke drops the copies that a message revokes. If the message renews the lease, that counts from
+// when it was asked for.
+func (l *lender) revoke(m *pb.Message, asked time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.enterLocked(m.Epoch) {
+		return
+	}
+	for i, key := range m.Revoked {
+		// A revocation that comes again would drop a later copy.
+		if g, ok := l.node.group(key.Group); ok && m.Last-uint64(len(m.Revoked)-1-i) > l.applied {
+			g.drop(l, key)
+		}
+	}
+	if l.applied = max(l.applied, m.Last); m.Renewed && asked > 0 {
+		l.extendLocked(asked)
+	}
 }
 
-// unlockAndAnswer notes the answer to all revocations up to a number, and resumes their writes.
-func (b *borrower) unlockAndAnswer(last uint64) {
-	b.answered = max(b.answered, last)
-	for uint64(len(b.open)) > b.issued-b.answered {
-		b.openBytes -= keyBytes + len(b.open[0].Key)
-		b.open[0], b.open = nil, b.open[1:]
+// take notes the Receipt in a reply. It reports whether the value is lent, and the lease renewed.
+func (l *lender) take(r Receipt, asked time.Duration) (lent, renewed bool) {
+	if r == 0 {
+		return false, false
 	}
-	waiters := b.waiters
-	b.waiters = nil
-	b.mu.Unlock()
-	for _, w := range waiters {
-		w.keys.Wake(w.write)
-	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	lent = l.enterLocked(r.epoch())
+	return lent, lent && r.renews() && l.extendLocked(asked)
 }
 
-// release notes that the borrower will never serve a copy again.
-func (b *borrower) release() {
-	b.mu.Lock()
-	b.dismissed, b.hasCopies, b.until = true, false, 0
-	b.unlockAndAnswer(b.issued)
+// extendLocked renews the lease, unless that was asked for before a pause.
+func (l *lender) extendLocked(asked time.Duration) bool {
+	if asked < l.resumed {
+		return false
+	}
+	l.failed = false
+	l.until.Store(max(l.until.Load(), int64(asked+l.Lease)))
+	return true
 }
 
-// dismiss notes that the borrower is no member any more. It reports whether it still has a lease.
-//
-// Its last epoch begins here. If the member comes back, it is a new borrower, and would ignore that
-// one's messages after a higher epoch from this one.
-func (b *borrower) dismiss() (leased bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.dismissed = true; b.hasCopies {
-		b.beginEpochLocked()
-	}
-	return b.node.now() < b.until
+// endLease ends the lease after a pause. If the clock has stood still, it does not show how old the
+// replies are that are still unread. So they renew nothing.
+func (l *lender) endLease() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.resumed = l.node.now() + 1
+	l.until.Store(0)
 }
 
-// watch returns for how long the revoked copy may still be served, unless the borrower has
-// answered. If a time is left, the next answer wakes the waiter.
-func (t *ticket) watch(w waiter) (left time.Duration, answered bool) {
-	b := t.borrower
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	left, answered = t.until-b.node.now(), b.answered >= t.number
-	if left > 0 && !answered {
-		b.waiters = append(b.waiters, w)
+// enterLocked reports whether a message of an epoch counts. If the epoch is new, all copies go.
+func (l *lender) enterLocked(epoch uint64) bool {
+	if l.closed || epoch == 0 || epoch < l.epoch {
+		return false
 	}
-	return left, answered
+	if epoch > l.epoch && l.epoch != 0 {
+		l.endLoansLocked()
+	}
+	l.epoch = epoch
+	return true
+}
+
+func (l *lender) endLoansLocked() (leasedUntil time.Duration) {
+	leasedUntil, l.applied = time.Duration(l.until.Swap(0)), 0
+	for g := range l.node.allGroups {
+		g.endLoan(l)
+	}
+	return leasedUntil
+}
+
+// close drops all copies, and takes no more. It returns when the lease would have ended.
+func (l *lender) close() (leasedUntil time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed = true
+	return l.endLoansLocked()
+}
+
+func (l *lender) noteHit(group uint64, key string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if size := l.hitBytes + keyBytes + len(key); size <= maxHitBytes {
+		l.hits, l.hitBytes = append(l.hits, &pb.Key{Group: group, Key: []byte(key)}), size
+	}
 }

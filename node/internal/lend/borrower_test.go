@@ -1,197 +1,164 @@
 package lend_test
 
 import (
-	"strconv"
-	"strings"
-	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
 )
 
-func TestAWriteWaitsForTheAnswersOfAllBorrowersAtOnce(t *testing.T) {
-	inCluster(t, 4, func(c *cluster, owner *member, others []*member) {
-		for _, b := range others {
-			b.borrow(owner, "k")
-		}
-		c.delay(func(r request) (there, back time.Duration) {
-			return time.Duration(r.to.id) * moment, moment
-		})
-		if took := owner.write("k"); took != 5*moment {
-			t.Errorf("the write took %v, and the slowest borrower %v", took, 5*moment)
-		}
-	})
-}
-
-func TestAWriteWaitsForASilentBorrowerUntilItsLeaseEnds(t *testing.T) {
-	inPair(t, func(c *cluster, owner, b *member) {
-		b.borrow(owner, "k")
-		c.cut()
-		time.Sleep(lease / 4)
-		if took := owner.write("k"); took != 3*lease/4 || b.serves("k") {
-			t.Errorf("the write took %v; the copy is served: %v", took, b.serves("k"))
-		}
-		if _, waits := owner.Stats(); waits != 1 {
-			t.Errorf("%d waits for a lease, want 1", waits)
-		}
-	})
-}
-
-func TestAWriteWaitsForTheLeaseOfTheLastHeartbeat(t *testing.T) {
-	inPair(t, func(c *cluster, owner, b *member) {
-		b.borrow(owner, "k")
-		b.keepsServing("k", 2*lease)
-		c.cut()
-		if owner.write("k"); b.serves("k") {
-			t.Error("the write has returned, and the copy is served")
-		}
-	})
-}
-
-func TestHeartbeatsDoNotProlongTheWaitOfAWrite(t *testing.T) {
-	inPair(t, func(c *cluster, owner, b *member) {
-		b.borrow(owner, "k", "other")
-		b.serves("other")
-		c.delayKind(pb.Kind_REVOKE, lost, 0)
-		if took := owner.write("k"); took > lease || b.serves("k") {
-			t.Errorf("the write took %v; the copy is served: %v", took, b.serves("k"))
-		}
-	})
-}
-
-func TestAnIdleBorrowerCostsNoRequestAndLearnsOfTheWriteLater(t *testing.T) {
-	inPair(t, func(c *cluster, owner, b *member) {
-		b.borrow(owner, "k", "other")
-		time.Sleep(lease)
-		if took := owner.write("k"); took != 0 || c.requests(pb.Kind_REVOKE) != 0 {
-			t.Errorf("the write took %v, and must send nothing", took)
-		}
-		if !b.servesSoon("other") || b.serves("k") {
-			t.Error("a heartbeat must renew the lease, and revoke the copy")
-		}
-	})
-}
-
-func TestEachRenewalHasAllOpenRevocations(t *testing.T) {
-	inPair(t, func(c *cluster, owner, b *member) {
-		b.borrow(owner, "k", "other")
-		time.Sleep(lease)
-		owner.write("k")
-		c.delay(func(request) (there, back time.Duration) { return 0, lost })
-		owner.phase.Behind.Store(true) // so that no request follows the reply that is lost
-		b.servesSoon("other")
-		owner.phase.Behind.Store(false)
-		c.delayKind(pb.Kind_REVOKE, lost, 0)
-		time.Sleep(3*lease/2 + moment)
-		if !b.serves("other") || b.serves("k") {
-			t.Error("the second heartbeat must renew the lease, and revoke the copy")
-		}
-	})
-}
-
-func TestAReplyRenewsNoLeaseWhileARevocationIsOpen(t *testing.T) {
-	inPair(t, func(c *cluster, owner, b *member) {
-		b.borrow(owner, "k")
-		c.cut()
-		time.Sleep(lease)
-		owner.write("k")
-		if b.borrow(owner, "other"); b.serves("k") {
-			t.Error("the revoked copy is served again")
-		}
-	})
-}
-
-func TestRepliesRenewTheLeaseAgainOnceAHeartbeatHasRevoked(t *testing.T) {
-	inPair(t, func(c *cluster, owner, b *member) {
-		b.borrow(owner, "k", "other")
-		time.Sleep(lease)
-		owner.write("k")
-		b.servesSoon("other")
-		synctest.Wait()
-		c.cut()
-		time.Sleep(lease)
-		if b.borrow(owner, "k"); !b.serves("k") {
-			t.Error("the revocation is still open")
-		}
-	})
-}
-
-func TestRevocationsThatComeDuringARequestShareTheNextOne(t *testing.T) {
-	inPair(t, func(c *cluster, owner, b *member) {
-		c.delayKind(pb.Kind_REVOKE, moment, moment)
-		var writes sync.WaitGroup
-		for i := range 50 {
-			key := strconv.Itoa(i)
-			b.borrow(owner, key)
-			writes.Go(func() {
-				if owner.write(key); b.serves(key) {
-					t.Errorf("the write of %s has returned, and the copy is served", key)
-				}
-			})
-			synctest.Wait()
-		}
-		writes.Wait()
-		if got := c.requests(pb.Kind_REVOKE); got != 2 {
-			t.Errorf("%d requests, want 2", got)
-		}
-	})
-}
-
-func TestTooManyOpenRevocationsRevokeAllCopies(t *testing.T) {
-	inPair(t, func(_ *cluster, owner, b *member) {
-		keys := make([]string, 2*lend.MaxMessageBytes/lend.MaxOpenBytes*4)
-		for i := range keys {
-			keys[i] = strings.Repeat("k", lend.MaxOpenBytes/4+i)
-		}
-		b.borrow(owner, append(keys, "other")...)
-		time.Sleep(lease)
-		for _, key := range keys {
-			owner.write(key)
-		}
-		if b.borrows(owner, "new"); b.servesSoon("other") || b.serves(keys[len(keys)-1]) {
-			t.Error("a copy from before is served")
-		}
-		if b.borrow(owner, "new"); !b.serves("new") {
-			t.Error("a new copy is not served")
-		}
-	})
-}
-
-func TestASlowBorrowerDelaysWritesOnce(t *testing.T) {
-	for name, delay := range map[string]time.Duration{"slow": 3 * lease / 5, "silent": lost} {
+func TestAReplyThatARevocationHasOvertakenLeavesNoCopy(t *testing.T) {
+	for name, revoke := range map[string]func(owner *member){
+		"of the key":  func(owner *member) { owner.write("k") },
+		"of all keys": func(owner *member) { owner.RevokeAll()() },
+	} {
 		t.Run(name, func(t *testing.T) {
-			inPair(t, func(c *cluster, owner, b *member) {
-				b.borrow(owner, "a", "b", "c", "in use")
-				b.serves("in use")
-				c.delayKind(pb.Kind_REVOKE, delay, 0)
-				if took := owner.write("a") + owner.write("b") + owner.write("c"); took > 2*lease {
-					t.Errorf("three writes took %v", took)
+			inPair(t, func(_ *cluster, owner, b *member) {
+				f := b.ask(owner, "k").answer()
+				revoke(owner)
+				if f.finish(); b.serves("k") {
+					t.Error("the copy is served")
 				}
-				c.delay(nil)
-				time.Sleep((lend.BarredLeases - 2) * lease)
-				if b.borrows(owner, "a") || b.servesSoon("in use") {
-					t.Error("the slow borrower has a copy")
-				}
-				time.Sleep(5 * lease)
-				b.borrow(owner, "a")
 			})
 		})
 	}
 }
 
-func TestAnOwnerThatMayHaveMissedWritesGrantsNoLease(t *testing.T) {
+func TestALateCallerSharesAReplyThatLends(t *testing.T) {
+	inPair(t, func(_ *cluster, owner, b *member) {
+		f := b.ask(owner, "k").answer()
+		time.Sleep(moment)
+		arrived := time.Now()
+		if time.Sleep(moment); !arrived.Before(f.finish().covered) {
+			t.Error("the caller must fetch the key again")
+		}
+	})
+}
+
+// In each case, the fetch can still be joined after a write has returned.
+func TestACallerThatComesAfterAWriteSharesNoEarlierReply(t *testing.T) {
+	for name, meanwhile := range map[string]func(c *cluster, owner, b *member){
+		"the lease has ended":       func(c *cluster, _, _ *member) { c.cut() },
+		"all keys were revoked":     func(_ *cluster, owner, _ *member) { owner.RevokeAll()() },
+		"the owner was forgotten":   func(_ *cluster, _, b *member) { b.know() },
+		"the borrower has left":     func(c *cluster, _, b *member) { b.Leave(c.t.Context()) },
+		"the group has been closed": func(_ *cluster, _, b *member) { b.Close() },
+	} {
+		for when, taken := range map[string]bool{" before Take": false, " after Take": true} {
+			t.Run(name+when, func(t *testing.T) {
+				inPair(t, func(c *cluster, owner, b *member) {
+					f := b.ask(owner, "k").answer()
+					if taken {
+						f.take()
+					}
+					meanwhile(c, owner, b)
+					owner.write("k")
+					arrived := time.Now()
+					if time.Sleep(moment); !taken {
+						f.take()
+					}
+					if arrived.Before(f.covered) {
+						t.Error("the caller gets the old value")
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestAReplyThatRenewsNoLeaseCoversNoLateCaller(t *testing.T) {
+	inPair(t, func(_ *cluster, owner, b *member) {
+		b.borrow(owner, "other")
+		time.Sleep(lease)
+		owner.write("other")
+		open := b.ask(owner, "k").answer()
+		owner.phase.Behind.Store(true)
+		refused := b.ask(owner, "other").answer()
+		time.Sleep(moment)
+		for _, f := range []*fetch{open.finish(), refused.finish()} {
+			if f.covered.After(f.asked) {
+				t.Errorf("the reply for %q covers %v", f.key, f.covered.Sub(f.asked))
+			}
+		}
+	})
+}
+
+func TestACopyIsReadAgainAfterItsLeaseWasChecked(t *testing.T) {
+	inPair(t, func(_ *cluster, owner, b *member) {
+		b.borrow(owner, "k", "other")
+		time.Sleep(lease)
+		owner.write("k")
+		read := b.copyOf("k")
+		b.servesSoon("other")
+		if b.MayServe(read.tag, func() lend.Tag { return b.copyOf("k").tag }) {
+			t.Error("the heartbeat that has revoked the copy lets it be served")
+		}
+	})
+}
+
+func TestACopyWhoseLoanEndsWhileItIsReadIsNotServed(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
-		owner.phase.Behind.Store(true)
-		if b.keepsServing("k", lease); b.serves("k") || b.borrows(owner, "other") {
-			t.Error("it renews the lease, or lends a key")
+		tag := b.copyOf("k").tag
+		if b.MayServe(tag, func() lend.Tag { owner.RevokeAll()(); return tag }) {
+			t.Error("the copy is served")
 		}
-		owner.phase.Behind.Store(false)
-		if time.Sleep(lease); !b.serves("k") {
-			t.Error("the copy is not served again")
+	})
+}
+
+func TestUnleasedCopiesNeedNoHeartbeatAndEndTogether(t *testing.T) {
+	inPair(t, func(c *cluster, _, b *member) {
+		b.store.Set("k", lru.Entry{Kind: lru.Hot, Tag: uint64(b.Unleased().Tag(0, 0))})
+		if !b.keepsServing("k", 3*lease) || c.requests(pb.Kind_RENEW) != 0 {
+			t.Error("the copy needs a lease")
+		}
+		b.EndUnleased()
+		if b.Unleased(); b.serves("k") {
+			t.Error("the copy is served after its loan has ended")
+		}
+	})
+}
+
+func TestTwoLoansNeverHaveTheSameNumber(t *testing.T) {
+	inCluster(t, 3, func(c *cluster, owner *member, others []*member) {
+		b := others[0]
+		c.cut()
+		b.borrow(owner, "k")
+		time.Sleep(lease)
+		b.UseUpLoans()
+		if b.borrow(others[1], "other"); b.serves("k") || !b.serves("other") {
+			t.Error("a copy is served under the lease from another owner")
+		}
+	})
+}
+
+func TestATagTellsTheLifeOfTheValue(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	inPair(t, func(_ *cluster, _, b *member) {
+		for _, test := range []struct{ ttl, life, left, want time.Duration }{
+			{0, 0, 0, 0},
+			{time.Minute, 0, time.Second, 0},
+			{time.Minute, time.Minute, time.Second, time.Second},
+			{time.Minute, time.Hour, time.Second, 59*time.Minute + time.Second},
+			{time.Minute, time.Minute + moment/2, time.Second, time.Second},
+			{time.Minute, time.Second, time.Second, time.Second},
+			{time.Second, 70 * year, time.Second, time.Second + (1<<40-2)*time.Millisecond},
+		} {
+			tag := b.Unleased().Tag(test.ttl, test.life)
+			if got, ok := tag.Life(test.left), b.MayServe(tag, nil); got != test.want || !ok {
+				t.Errorf("%+v: the life is %v; the tag has its loan: %v", test, got, ok)
+			}
+		}
+	})
+}
+
+func TestAHitAllocatesNothing(t *testing.T) {
+	inPair(t, func(_ *cluster, owner, b *member) {
+		b.borrow(owner, "k")
+		if got := testing.AllocsPerRun(100, func() { b.serves("k") }); got != 0 {
+			t.Errorf("%v allocations", got)
 		}
 	})
 }

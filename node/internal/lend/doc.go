@@ -22,16 +22,9 @@
 //
 // # Files
 //
-// The owner's side:
-//
-//	owner.go      how a key is lent, and how a write revokes its copies
-//	borrower.go   the lease and the revocations of one member
-//
-// The borrower's side:
-//
-//	loan.go       from whom a copy is, and whether it may be served
-//	lender.go     the lease from one member
-//	demand.go     which keys are written too often to be worth a copy
+//	owner.go      runs at the owner: it lends keys, grants leases, and revokes copies
+//	borrower.go   runs at the borrower: it keeps leases, and says whether a copy may be served
+//	demand.go     says which keys are written too often to be worth a copy
 //
 // node.go and group.go connect them. Package flight has the directory. This one opens no
 // connection, and does not know the ring.
