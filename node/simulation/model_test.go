@@ -370,12 +370,17 @@ func (s *simulation) isRemembered(g *group, st *state, c cuts) bool {
 
 // mayBeGone reports whether a value without an origin may be gone since it was set, or out of
 // reach. A member that needs a log which has overflowed may drop any key. So may members that are
-// off the ring together.
+// off the ring together. A writer that was cut off from all others cannot know that one of them
+// has crashed before the write, and not after it.
 func (s *simulation) mayBeGone(st *state, c call) bool {
+	since := st.told
+	if st.reach == 1 {
+		since = min(since, s.cuts(st.told, st.acked).from)
+	}
 	s.mu.Lock()
 	crashes := int(s.without.Load())
 	for _, at := range s.crashes {
-		if at >= st.told {
+		if at >= since {
 			crashes++
 		}
 	}
