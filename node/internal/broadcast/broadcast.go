@@ -74,7 +74,7 @@ func (g *Group) Tell(ctx context.Context, applied transport.Request) (newest uin
 	v, hash := g.view(), g.Store.Hash(applied.Key)
 	kept := applied.Op != transport.Set || g.place(ctx, hash, applied.Key) == nil
 	holders := g.tellHolders(ctx, v, hash, applied)
-	newest, err = g.tellOthers(ctx, v, peers.Without(g.audience(v).Others(v, hash), holders.told), applied)
+	newest, err = g.tellOthers(ctx, v, peers.Without(g.othersOf(v, hash, holders.lacking), holders.told), applied)
 	if !kept && holders.holding == 0 {
 		err = order.Merge(err, &order.UnreachableError{Err: errors.New("nobody keeps the key: all who held it have left")})
 	}
@@ -86,6 +86,7 @@ func (g *Group) view() *peers.View { return g.Cache.Members.View() }
 // toldHolders is the result of a write at the holders of its key.
 type toldHolders struct {
 	told    []*peers.Peer // with this member; without those that take no value, and so still need the removal
+	lacking []*peers.Peer // those of them that do not have the group
 	holding int           // how many have the write, as holders
 	newest  uint64        // the highest version in a reply
 	errs    []error
@@ -112,6 +113,7 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 		result.newest = max(result.newest, version)
 		switch {
 		case errors.Is(err, errNoGroup): // the view may not show that: it ignores replies that may be old
+			result.lacking = append(result.lacking, holders[i])
 			holders, err = v.First(hash, len(holders)+1), nil
 		case errors.Is(err, ErrLeft):
 			continue
@@ -121,6 +123,15 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 		result.told, result.errs = append(result.told, holders[i]), append(result.errs, err)
 	}
 	return result
+}
+
+// othersOf returns who must forget the keys with hash after their holders were told. If one of
+// these was chosen for its zone, and lacks the group, any member may have taken its place.
+func (g *Group) othersOf(v *peers.View, hash uint64, lacking []*peers.Peer) []*peers.Peer {
+	if slices.ContainsFunc(lacking, func(p *peers.Peer) bool { return p.Zone != "" }) {
+		return v.Everyone()
+	}
+	return g.audience(v).Others(v, hash)
 }
 
 // tellOthers makes members forget a key, and those that failed lately too. It returns the highest

@@ -229,6 +229,20 @@ func TestTheNextMemberTakesThePlaceOfAReplicaThatLacksTheGroup(t *testing.T) {
 	})
 }
 
+// Without b, the zones make d the replica. It may know that already, and serve the key.
+func TestAllAreToldIfAReplicaInAnotherZoneLacksTheGroup(t *testing.T) {
+	asMember(t, 2, func(t *testing.T, m *member) {
+		for name, zone := range map[rune]string{'a': "x", 'b': "y", 'c': "x", 'd': "z"} {
+			m.peers[name].Zone = zone
+		}
+		m.sees(everyone)
+		pass(settled)
+		m.peers['b'].Answers(transport.Response{Code: transport.UnknownGroup}, 0)
+		m.tells(m.set(peerstest.KeyOf(everyone, "abcd")))
+		m.hasSent("b:set c:set d:remove e:remove")
+	})
+}
+
 // The replica tells of its other groups meanwhile, so the view ignores its reply.
 func TestTheNextMemberTakesThePlaceOfAReplicaThatHasJustMadeOtherGroups(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {

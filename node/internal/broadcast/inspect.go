@@ -12,12 +12,14 @@ func (g *Group) WouldTell(hash uint64, has func(member string) bool) []string {
 	}
 	v := g.view()
 	told := v.First(hash, g.audience(v).First(v, hash))
+	var lacking []*peers.Peer
 	for i := 0; i < len(told); i++ {
 		if told[i] != nil && !has(told[i].Name) {
+			lacking = append(lacking, told[i])
 			told = v.First(hash, len(told)+1)
 		}
 	}
-	told = append(told, g.audience(v).Others(v, hash)...)
+	told = append(told, g.othersOf(v, hash, lacking)...)
 	for _, p := range g.failedToTell(v, hash) {
 		told = append(told, p.Peer)
 	}
