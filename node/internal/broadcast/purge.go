@@ -62,14 +62,15 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 
 // Wait returns the outcome of the removal, or an *order.UnreachableError if ctx ends first.
 func (r *Removal) Wait(ctx context.Context) error {
+	if r.isOver() {
+		return r.err
+	}
 	select {
 	case <-r.done:
+		return r.err
 	case <-ctx.Done():
-	}
-	if !r.isOver() {
 		return &order.UnreachableError{Err: ctx.Err()}
 	}
-	return r.err
 }
 
 // IsMade reports whether each member has the removal, or gets it from a log.
