@@ -47,6 +47,7 @@ stay, the others still run, and the exit code is 1.
   scripts/bench.sh remote --sizes 100B --callers 1,64,256 --against groupcache-tuned,rueidis
   scripts/bench.sh hitratio --trace oltp.gz --trace p3.gz --sizes 0.5%,10%
   scripts/bench.sh getmany --baseline old.test     beside a copy of bin/bench.test from before a change
+  scripts/bench.sh production --modes embedded --baseline old.test
   scripts/bench.sh getmany --heap 0                clients hold no other data, instead of 64 MiB
   scripts/bench.sh local getmany --ttl 1h          the values of p2pcache expire
   scripts/bench.sh writes --members 3,6 --replicated 3 --callers 64 --early 1s --later 5s --length 2s

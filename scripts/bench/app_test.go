@@ -19,6 +19,7 @@ import (
 	"github.com/redis/rueidis"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/scripts/internal/metrics"
 )
 
@@ -183,6 +184,24 @@ func (a *App) Fill(s Share, _ *struct{}) error {
 		})
 	}
 	return callers.Wait()
+}
+
+// Sources counts the Gets of an embedded node.
+type Sources struct {
+	All   uint64
+	Local uint64 // answered in the process, as the owner or from a copy
+}
+
+// Sources returns the counts since Open. They are zero unless the App embeds a node.
+func (a *App) Sources(_ struct{}, s *Sources) error {
+	if c, ok := a.client.(*nodeClient); ok {
+		gets := c.group.Stats().Gets
+		s.Local = gets[node.SourceLocal] + gets[node.SourceHot]
+		for _, n := range gets {
+			s.All += n
+		}
+	}
+	return nil
 }
 
 // Profile begins a CPU profile in a file. It ends the profile if the name is empty.

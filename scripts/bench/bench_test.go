@@ -11,7 +11,10 @@ import (
 	"testing"
 )
 
-const p2pcache = "p2pcache"
+const (
+	p2pcache = "p2pcache"
+	baseline = "baseline" // p2pcache from another build of this program
+)
 
 var (
 	sizesFlag   = flag.String("sizes", "100B,10KiB,1MiB", "lengths of the values that other processes hold")

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -141,14 +142,19 @@ func compareTraffic(b *testing.B, systems []*deployment, t Traffic, rate float64
 // deployment is the processes of one system.
 type deployment struct {
 	name                string
+	onLoopback          bool
 	seed                string // the gossip address of a server of p2pcache
 	apps                []*rpc.Client
 	appPIDs, serverPIDs []int
 }
 
 func deployAll(b *testing.B, hosts *network, mode string, members int) (all []*deployment) {
-	for _, name := range []string{p2pcache, "memcached", "rueidis"} {
-		if takesPart(name) && (mode == embedded || name != "rueidis") {
+	names := []string{p2pcache, "memcached"}
+	if mode == embedded {
+		names = []string{p2pcache, baseline, "memcached", "rueidis"}
+	}
+	for _, name := range names {
+		if takesPart(name) || name == baseline && *baselineFlag != "" {
 			all = append(all, deploy(b, hosts, name, mode, members))
 		}
 	}
@@ -156,7 +162,11 @@ func deployAll(b *testing.B, hosts *network, mode string, members int) (all []*d
 }
 
 func deploy(b *testing.B, hosts *network, name, mode string, members int) *deployment {
-	d, setup, apps := &deployment{name: name}, Setup{Client: name}, members
+	d, setup, apps := &deployment{name: name, onLoopback: hosts == nil}, Setup{Client: name}, members
+	program := os.Args[0]
+	if name == baseline {
+		program, setup.Client = *baselineFlag, p2pcache
+	}
 	if mode == protocol {
 		setup.Client, apps = "memcached", 1
 	}
@@ -171,7 +181,7 @@ func deploy(b *testing.B, hosts *network, name, mode string, members int) *deplo
 	addresses := make([]string, apps)
 	for i := range apps {
 		hosts.onNewHost(b, func(ip string) {
-			c, err := startSelf(appProgram, "")
+			c, err := startBuild(program, appProgram, "")
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -241,8 +251,10 @@ type measurement struct {
 	*deployment
 	b     *testing.B
 	tally Tally
-	// These times are of the turns without a fixed rate.
+	// These are of the turns without a fixed rate.
 	took, appCPU, serverCPU time.Duration
+	segments                uint64
+	gets                    Sources
 }
 
 // prepare stores all keys, and warms up.
@@ -291,11 +303,49 @@ func (m *measurement) turn(rate float64) (sum Tally) {
 
 // run measures one turn without a fixed rate.
 func (m *measurement) run() {
+	gets, segments := m.sources(), sentSegments()
 	apps, servers, began := m.exactCPUTime(m.appPIDs), m.exactCPUTime(m.serverPIDs), time.Now()
 	m.tally.add(m.turn(0))
 	m.took += time.Since(began)
 	m.appCPU += m.exactCPUTime(m.appPIDs) - apps
 	m.serverCPU += m.exactCPUTime(m.serverPIDs) - servers
+	m.segments += sentSegments() - segments
+	after := m.sources()
+	m.gets.All += after.All - gets.All
+	m.gets.Local += after.Local - gets.Local
+}
+
+// sources adds up the Sources of all Apps. It returns zero for a baseline that cannot tell them.
+func (m *measurement) sources() (sum Sources) {
+	if m.name != p2pcache && m.name != baseline {
+		return Sources{}
+	}
+	for _, app := range m.apps {
+		var s Sources
+		if err := app.Call("App.Sources", struct{}{}, &s); err != nil && m.name != baseline {
+			m.b.Fatal(err)
+		}
+		sum.All, sum.Local = sum.All+s.All, sum.Local+s.Local
+	}
+	return sum
+}
+
+// sentSegments returns how many TCP segments all processes in this network namespace have sent,
+// or 0 if the kernel does not say.
+func sentSegments() uint64 {
+	text, _ := os.ReadFile("/proc/net/snmp")
+	column := -1 // a line of names comes before the line of values
+	for line := range strings.Lines(string(text)) {
+		switch fields := strings.Fields(line); {
+		case !strings.HasPrefix(line, "Tcp:"):
+		case column < 0:
+			column = slices.Index(fields, "OutSegs")
+		case column < len(fields):
+			n, _ := strconv.ParseUint(fields[column], 10, 64)
+			return n
+		}
+	}
+	return 0
 }
 
 // exactCPUTime reads the clocks of some processes. One of 24 processes runs for less of a turn than
@@ -323,6 +373,12 @@ func (m *measurement) figures() map[string]float64 {
 	}
 	if len(m.serverPIDs) > 0 {
 		figures["server-cpu-ns/op"] = float64(m.serverCPU) / operations
+	}
+	if m.onLoopback && m.segments > 0 { // other hosts have counters of their own
+		figures["segments/op"] = float64(m.segments) / operations
+	}
+	if m.gets.All > 0 {
+		figures["local-%"] = 100 * float64(m.gets.Local) / float64(m.gets.All)
 	}
 	if latencies := slices.Sorted(slices.Values(m.tally.Latencies)); len(latencies) > 0 {
 		figures["p50-ns"] = float64(latencies[len(latencies)/2])

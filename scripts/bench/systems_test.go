@@ -136,8 +136,11 @@ type child struct {
 }
 
 // startSelf starts this program as a server of a kind: see serve.
-func startSelf(kind, join string) (child, error) {
-	cmd := exec.Command(os.Args[0], "-ttl", ttlFlag.String(), "-heap", fmt.Sprint(*heapFlag))
+func startSelf(kind, join string) (child, error) { return startBuild(os.Args[0], kind, join) }
+
+// startBuild is startSelf for any build of this program.
+func startBuild(program, kind, join string) (child, error) {
+	cmd := exec.Command(program, "-ttl", ttlFlag.String(), "-heap", fmt.Sprint(*heapFlag))
 	cmd.Env = append(os.Environ(), serveVar+"="+kind, joinVar+"="+join)
 	in, err := cmd.StdinPipe()
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 
 var (
 	turnsFlag    = flag.Bool("turns", false, "measure each system in a process of its own, in short turns")
-	baselineFlag = flag.String("baseline", "", "with -turns: another build of this program, whose p2pcache takes part too")
+	baselineFlag = flag.String("baseline", "", "with -turns, and for embedded nodes: another build of this program, whose p2pcache takes part too")
 )
 
 // systemVar names the one system that a process measures in its turns.
@@ -78,7 +78,7 @@ func newParticipant(name, program, system string) *participant {
 func participants() []*participant {
 	all := []*participant{newParticipant(p2pcache, os.Args[0], p2pcache)}
 	if *baselineFlag != "" {
-		all = append(all, newParticipant("baseline", *baselineFlag, p2pcache))
+		all = append(all, newParticipant(baseline, *baselineFlag, p2pcache))
 	}
 	for _, name := range against() {
 		all = append(all, newParticipant(name, os.Args[0], name))
