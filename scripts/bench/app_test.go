@@ -35,7 +35,7 @@ type App struct {
 
 // Setup says which cache an App uses.
 type Setup struct {
-	Client  string   // p2pcache, groupcache, rueidis or memcached
+	Client  string   // the name of a system
 	IP      string   // of the App's host
 	Servers []string // that the client connects to
 	Members []string // the HTTP addresses of the servers, if they are members of p2pcache
@@ -102,6 +102,10 @@ func (a *App) Open(s Setup, address *string) error {
 	case "rueidis":
 		c, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: s.Servers})
 		a.client = redisClient{c}
+		return err
+	case redisShards:
+		c, err := newShardsClient(s.Servers)
+		a.client = c
 		return err
 	default:
 		a.client = shardingClient{newMemcachedClient(s.Servers...)}

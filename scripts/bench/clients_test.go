@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"net"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+	"unsafe"
 
 	"github.com/bradfitz/gomemcache/memcache"
 	"github.com/golang/groupcache"
@@ -155,6 +157,49 @@ func (c redisClient) swap(ctx context.Context, key string, value []byte, ttl tim
 	}
 	args := []string{string(old[:stampBytes]), rueidis.BinaryString(value), strconv.Itoa(int(ttl.Seconds()))}
 	return old, swapScript.Exec(ctx, c.Client, []string{key}, args).Error()
+}
+
+// redisShards is the system with as many Redis servers as members.
+const redisShards = "rueidis-shards"
+
+// shardsClient picks a Redis server by the key's hash.
+type shardsClient []redisClient
+
+func newShardsClient(servers []string) (c shardsClient, err error) {
+	for _, server := range servers {
+		// One connection to each server gets the longest pipelines.
+		r, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{server}, PipelineMultiplex: -1})
+		if err != nil {
+			return nil, err
+		}
+		c = append(c, redisClient{r})
+	}
+	return c, nil
+}
+
+func (c shardsClient) shard(key string) redisClient {
+	hash := crc32.ChecksumIEEE(unsafe.Slice(unsafe.StringData(key), len(key))) // a copy would escape
+	return c[hash%uint32(len(c))]
+}
+
+func (c shardsClient) get(ctx context.Context, key string) ([]byte, error) {
+	return c.shard(key).get(ctx, key)
+}
+
+func (c shardsClient) set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+	return c.shard(key).set(ctx, key, value, ttl)
+}
+
+func (c shardsClient) add(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+	return c.shard(key).add(ctx, key, value, ttl)
+}
+
+func (c shardsClient) remove(ctx context.Context, key string) error {
+	return c.shard(key).remove(ctx, key)
+}
+
+func (c shardsClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) ([]byte, error) {
+	return c.shard(key).swap(ctx, key, value, ttl)
 }
 
 // groupcacheClient can only get. It keeps all idle connections, like groupcache-tuned.

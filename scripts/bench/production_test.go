@@ -151,7 +151,7 @@ type deployment struct {
 func deployAll(b *testing.B, hosts *network, mode string, members int) (all []*deployment) {
 	names := []string{p2pcache, "memcached"}
 	if mode == embedded {
-		names = []string{p2pcache, baseline, "memcached", "rueidis"}
+		names = []string{p2pcache, baseline, "memcached", "rueidis", redisShards}
 	}
 	for _, name := range names {
 		if takesPart(name) || name == baseline && *baselineFlag != "" {
@@ -173,7 +173,7 @@ func deploy(b *testing.B, hosts *network, name, mode string, members int) *deplo
 	switch {
 	case name == "rueidis": // a single server gets the longest pipelines
 		hosts.onNewHost(b, func(ip string) { d.startServer(b, ip, &setup) })
-	case name == "memcached" || mode == protocol:
+	case name == "memcached" || name == redisShards || mode == protocol:
 		for range members {
 			hosts.onNewHost(b, func(ip string) { d.startServer(b, ip, &setup) })
 		}
@@ -211,7 +211,7 @@ func (d *deployment) startServer(b *testing.B, ip string, s *Setup) {
 		return
 	}
 	cmd := exec.Command("memcached", memcachedArgs(ip, port)...)
-	if d.name == "rueidis" {
+	if d.name == "rueidis" || d.name == redisShards {
 		cmd = exec.Command("redis-server", append(redisArgs(ip, port), "--protected-mode", "no")...)
 	}
 	if err := start(cmd); err != nil {
