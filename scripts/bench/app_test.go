@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/scripts/bench/limit"
 	"github.com/p2pcache/p2pcache/scripts/internal/metrics"
 )
 
@@ -93,6 +94,12 @@ func (a *App) Open(s Setup, address *string) error {
 			return err
 		}
 		a.client, *address = c, c.node.Self().GossipAddr
+	case bareProtocol:
+		m, err := limit.Listen(s.IP)
+		if err != nil {
+			return err
+		}
+		a.client, *address = limitClient{m}, m.Addr()
 	case "groupcache":
 		c, err := newGroupcacheClient(s.IP, func(i int) []byte { return a.newCaller().value(i) })
 		if err != nil {
@@ -144,6 +151,8 @@ func (s Setup) checkServers() error {
 // Join returns when an App that is a member knows all members.
 func (a *App) Join(addresses []string, _ *struct{}) error {
 	switch c := a.client.(type) {
+	case limitClient:
+		return c.Join(addresses)
 	case *groupcacheClient:
 		c.pool.Set(addresses...)
 	case *nodeClient:

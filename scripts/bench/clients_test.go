@@ -18,6 +18,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/scripts/bench/limit"
 )
 
 // client is what an App uses a cache through. A missing key and a conflict are no errors. No method
@@ -84,6 +85,33 @@ func (c *nodeClient) swap(ctx context.Context, key string, value []byte, ttl tim
 		_, err = c.group.Update(ctx, key, node.Update{Op: node.Put, Data: value, TTL: ttl, CAS: old.CAS})
 	}
 	return old.Data, except(err, node.ErrNotFound, node.ErrConflict)
+}
+
+// bareProtocol is the system that shows how fast embedded nodes could be: see package limit.
+const bareProtocol = "limit"
+
+// limitClient sends the messages of an add and a swap, but the owner checks no condition.
+type limitClient struct{ *limit.Member }
+
+func (c limitClient) get(_ context.Context, key string) ([]byte, error) { return c.Get(key), nil }
+
+func (c limitClient) set(_ context.Context, key string, value []byte, _ time.Duration) error {
+	c.Set(key, value)
+	return nil
+}
+
+func (c limitClient) add(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+	return c.set(ctx, key, value, ttl)
+}
+
+func (c limitClient) remove(ctx context.Context, key string) error { return c.set(ctx, key, nil, 0) }
+
+func (c limitClient) swap(_ context.Context, key string, value []byte, _ time.Duration) ([]byte, error) {
+	old := c.Get(key)
+	if old != nil {
+		c.Set(key, value)
+	}
+	return old, nil
 }
 
 // shardingClient speaks memcached's protocol, and picks a server by the key's hash.

@@ -151,7 +151,7 @@ type deployment struct {
 func deployAll(b *testing.B, hosts *network, mode string, members int) (all []*deployment) {
 	names := []string{p2pcache, "memcached"}
 	if mode == embedded {
-		names = []string{p2pcache, baseline, "memcached", "rueidis", redisShards}
+		names = []string{p2pcache, baseline, "memcached", "rueidis", redisShards, bareProtocol}
 	}
 	for _, name := range names {
 		if takesPart(name) || name == baseline && *baselineFlag != "" {

@@ -21,8 +21,14 @@ type lead struct {
 	over  string // empty if no other system was measured
 }
 
+// yardsticks are no systems that a user could pick, so a summary leaves them out.
+var yardsticks = []string{"limit", "baseline"}
+
 func (t *table) lead(row []string) (least lead) {
 	for _, system := range t.systems {
+		if slices.Contains(yardsticks, system) {
+			continue
+		}
 		ratio, ok := t.ratio(row, system)
 		if strings.HasSuffix(t.unit, "/s") { // more is better
 			ratio = 1 / ratio

@@ -17,6 +17,7 @@ func TestASummaryComparesWithTheBestOtherSystem(t *testing.T) {
 		"work.txt": `BenchmarkWork/workload=a/peer=p2pcache-2 1 600 ops/s 40 cpu-ns/op 10 p99-ns
 BenchmarkWork/workload=a/peer=rueidis-2 1 300 ops/s 80 cpu-ns/op 10 p99-ns
 BenchmarkWork/workload=a/peer=memcached-2 1 100 ops/s 20 cpu-ns/op 30 p99-ns
+BenchmarkWork/workload=a/peer=limit-2 1 900 ops/s 10 cpu-ns/op 5 p99-ns
 `,
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
