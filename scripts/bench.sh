@@ -11,7 +11,8 @@ usage() {
   cat <<'EOF'
 usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--profile] [--docs] [BENCHMARK...] [FLAG...]
 
-  production five workloads of production caches, with 3 and 12 members, beside memcached, rueidis and groupcache
+  production five workloads of production caches, with 3 and 12 members, beside memcached, rueidis and groupcache;
+             embedded, also beside rueidis-shards (a Redis server for each member) and limit (our protocol and nothing else)
   mixed      gets with 0 to 50 % sets in a cluster of 6 members, beside as many memcached servers
   local      gets of what the process holds itself
   store      rates, memory and garbage collection of the bare caches
@@ -44,6 +45,8 @@ stay, the others still run, and the exit code is 1.
   scripts/bench.sh --quick
   scripts/bench.sh production --workloads 29,12 --members 4 --modes embedded --delayed none --against rueidis
   scripts/bench.sh production --workloads none --delayed 52 --rtt 1ms --rate 5000 --concurrency 96 --keys 100000
+  scripts/bench.sh production --workloads 52,29 --modes embedded --keys 1000000     up to 1 GiB of values for each workload
+  scripts/bench.sh production --modes embedded --secret true --against rueidis-shards,limit
   scripts/bench.sh remote --sizes 100B --callers 1,64,256 --against groupcache-tuned,rueidis
   scripts/bench.sh hitratio --trace oltp.gz --trace p3.gz --sizes 0.5%,10%
   scripts/bench.sh getmany --baseline old.test     beside a copy of bin/bench.test from before a change
@@ -53,6 +56,9 @@ stay, the others still run, and the exit code is 1.
   scripts/bench.sh writes --members 3,6 --replicated 3 --callers 64 --early 1s --later 5s --length 2s
   scripts/bench.sh near --writes 0,50 --keys 100000 --callers 4
   TRACES=DIR scripts/bench.sh --docs               with hit ratios on each *.gz in DIR
+
+production also reports segments/op, the TCP segments of the whole machine for each operation, and local-%, the share of gets
+that an embedded node answers in its own process.
 
 The systems take turns of 100 ms. So on a shared host, the ratios change much less than the times.
 Run nothing else on the machine itself.

@@ -40,6 +40,9 @@ type Setup struct {
 	IP      string   // of the App's host
 	Servers []string // that the client connects to
 	Members []string // the HTTP addresses of the servers, if they are members of p2pcache
+
+	MemberBytes int64  // the size of each member's group
+	Secret      string // of embedded nodes; empty if they have none
 }
 
 // Turn is a time in which an App makes requests.
@@ -89,7 +92,7 @@ func (a *App) Open(s Setup, address *string) error {
 	}
 	switch s.Client {
 	case p2pcache:
-		c, err := newNodeClient(s.IP)
+		c, err := newNodeClient(s)
 		if err != nil {
 			return err
 		}
@@ -101,7 +104,7 @@ func (a *App) Open(s Setup, address *string) error {
 		}
 		a.client, *address = limitClient{m}, m.Addr()
 	case "groupcache":
-		c, err := newGroupcacheClient(s.IP, func(i int) []byte { return a.newCaller().value(i) })
+		c, err := newGroupcacheClient(s, func(i int) []byte { return a.newCaller().value(i) })
 		if err != nil {
 			return err
 		}
@@ -117,6 +120,12 @@ func (a *App) Open(s Setup, address *string) error {
 	default:
 		a.client = shardingClient{newMemcachedClient(s.Servers...)}
 	}
+	return nil
+}
+
+// Echo returns the fields of a Setup that this build knows. Package rpc drops the others silently.
+func (a *App) Echo(s Setup, known *Setup) error {
+	*known = s
 	return nil
 }
 

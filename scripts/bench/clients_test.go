@@ -41,22 +41,19 @@ func except(err error, expected ...error) error {
 	return err
 }
 
-// memberBytes is the size of each member's group. All keys of all workloads fit into it.
-const memberBytes = 256 << 20
-
-// nodeClient is an embedded node with a group without an origin. Like the other systems, it has no
+// nodeClient is an embedded node with a group without an origin. Like the other systems, it needs no
 // secret: its network is loopback, or one that only the benchmark's processes reach.
 type nodeClient struct {
 	node  *node.Node
 	group *node.Group
 }
 
-func newNodeClient(ip string) (*nodeClient, error) {
-	n, err := node.New(node.Config{Listen: ip + ":0", Gossip: ip + ":0", Insecure: true})
+func newNodeClient(s Setup) (*nodeClient, error) {
+	n, err := node.New(node.Config{Listen: s.IP + ":0", Gossip: s.IP + ":0", Secret: []byte(s.Secret), Insecure: true})
 	if err != nil {
 		return nil, err
 	}
-	g, err := n.NewGroup(remoteGroup, node.GroupConfig{MaxBytes: memberBytes})
+	g, err := n.NewGroup(remoteGroup, node.GroupConfig{MaxBytes: s.MemberBytes})
 	if err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
@@ -238,8 +235,8 @@ type groupcacheClient struct {
 	group  *groupcache.Group
 }
 
-func newGroupcacheClient(ip string, load func(i int) []byte) (*groupcacheClient, error) {
-	listener, err := net.Listen("tcp", ip+":0")
+func newGroupcacheClient(s Setup, load func(i int) []byte) (*groupcacheClient, error) {
+	listener, err := net.Listen("tcp", s.IP+":0")
 	if err != nil {
 		return nil, err
 	}
@@ -254,7 +251,7 @@ func newGroupcacheClient(ip string, load func(i int) []byte) (*groupcacheClient,
 		}
 		return dest.SetBytes(load(int(i)))
 	}
-	c.group = groupcache.NewGroup(remoteGroup, memberBytes, groupcache.GetterFunc(getter))
+	c.group = groupcache.NewGroup(remoteGroup, s.MemberBytes, groupcache.GetterFunc(getter))
 	go http.Serve(listener, c.pool) //nolint:gosec // until the process ends
 	return c, nil
 }

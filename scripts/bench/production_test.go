@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"crypto/rand"
 	"flag"
 	"fmt"
 	"net"
@@ -32,6 +33,20 @@ var (
 	warmUpFlag      = flag.Duration("warm-up", 700*time.Millisecond, "of each system, before each production or mixed workload")
 	rateFlag        = flag.Float64("rate", 2000, "requests a second of all programs together, for the p99")
 )
+
+// secret is that of the embedded nodes, or empty.
+var secret string
+
+func init() {
+	// This is no flag.Bool, because bench.sh passes a value as an argument of its own.
+	flag.Func("secret", "true gives the embedded nodes of production workloads a secret", func(text string) error {
+		wanted, err := strconv.ParseBool(text)
+		if secret = ""; wanted {
+			secret = rand.Text()
+		}
+		return err
+	})
+}
 
 // BenchmarkProduction sends the requests of production caches to p2pcache and to what a user would
 // pick instead. The smallest cluster also runs with a delay between its hosts.
@@ -84,11 +99,12 @@ func compareProduction(b *testing.B, mode string, members int, rtt time.Duration
 				b.SkipNow()
 			}
 		}
-		all := deployAll(b, hosts, mode, members)
+		setup := Setup{MemberBytes: memberBytes(workloads, members), Secret: secret}
+		all := deployAll(b, hosts, mode, members, setup)
 		for _, t := range workloads {
 			systems := all
 			if t.Name == readsOnly && takesPart("groupcache") {
-				systems = append(slices.Clone(all), deploy(b, hosts, "groupcache", mode, members))
+				systems = append(slices.Clone(all), deploy(b, hosts, "groupcache", mode, members, setup))
 			}
 			b.Run("workload="+t.Name, func(b *testing.B) { compareTraffic(b, systems, t, *rateFlag) })
 		}
@@ -101,13 +117,16 @@ func BenchmarkMixed(b *testing.B) {
 	for _, members := range countsOf(b, "members", *membersFlag, 2) {
 		b.Run(fmt.Sprint("members=", members), func(b *testing.B) {
 			defer stopSystems()
-			all := deployAll(b, nil, protocol, members)
-			for _, writes := range countsOf(b, "writes", *writesFlag, 0) {
+			t := Traffic{Name: "mixed", KeyBytes: 16, ValueBytes: nearLength, Alpha: 1}.withKeys()
+			shares := countsOf(b, "writes", *writesFlag, 0)
+			setup := Setup{MemberBytes: memberBytes(slices.Repeat([]Traffic{t}, len(shares)), members)}
+			all := deployAll(b, nil, protocol, members, setup)
+			for _, writes := range shares {
 				if writes >= 100 {
 					b.Fatalf("%d%% writes leave nothing to get", writes)
 				}
-				t := Traffic{Name: fmt.Sprint(writes), Get: 100 - writes, Set: writes, KeyBytes: 16, ValueBytes: nearLength, Alpha: 1}
-				b.Run(fmt.Sprintf("writes=%d%%", writes), func(b *testing.B) { compareTraffic(b, all, t.withKeys(), 0) })
+				t.Name, t.Get, t.Set = fmt.Sprint(writes), 100-writes, writes
+				b.Run(fmt.Sprintf("writes=%d%%", writes), func(b *testing.B) { compareTraffic(b, all, t, 0) })
 			}
 		})
 	}
@@ -148,22 +167,22 @@ type deployment struct {
 	appPIDs, serverPIDs []int
 }
 
-func deployAll(b *testing.B, hosts *network, mode string, members int) (all []*deployment) {
+func deployAll(b *testing.B, hosts *network, mode string, members int, setup Setup) (all []*deployment) {
 	names := []string{p2pcache, "memcached"}
 	if mode == embedded {
 		names = []string{p2pcache, baseline, "memcached", "rueidis", redisShards, bareProtocol}
 	}
 	for _, name := range names {
 		if takesPart(name) || name == baseline && *baselineFlag != "" {
-			all = append(all, deploy(b, hosts, name, mode, members))
+			all = append(all, deploy(b, hosts, name, mode, members, setup))
 		}
 	}
 	return all
 }
 
-func deploy(b *testing.B, hosts *network, name, mode string, members int) *deployment {
-	d, setup, apps := &deployment{name: name, onLoopback: hosts == nil}, Setup{Client: name}, members
-	program := os.Args[0]
+func deploy(b *testing.B, hosts *network, name, mode string, members int, setup Setup) *deployment {
+	d, program, apps := &deployment{name: name, onLoopback: hosts == nil}, os.Args[0], members
+	setup.Client = name
 	if name == baseline {
 		program, setup.Client = *baselineFlag, p2pcache
 	}
@@ -191,8 +210,20 @@ func deploy(b *testing.B, hosts *network, name, mode string, members int) *deplo
 			}
 		})
 	}
+	if name == baseline {
+		d.checkBaseline(b, setup)
+	}
 	d.each(b, func(_ int, app *rpc.Client) error { return app.Call("App.Join", addresses, nil) })
 	return d
+}
+
+// checkBaseline fails if the other build ignores a part of the Setup, and so does other work.
+func (d *deployment) checkBaseline(b *testing.B, s Setup) {
+	known := Setup{MemberBytes: usualMemberBytes} // is left as it is by a build without Echo
+	_ = d.apps[0].Call("App.Echo", s, &known)
+	if known.MemberBytes != s.MemberBytes || known.Secret != s.Secret {
+		b.Fatalf("-baseline %s is too old for -secret, or for so many keys", *baselineFlag)
+	}
 }
 
 // startServer starts a server of the system, and adds it to a Setup.
@@ -206,7 +237,7 @@ func (d *deployment) startServer(b *testing.B, ip string, s *Setup) {
 		if d.seed != "" {
 			args = append(args, "--join", d.seed)
 		}
-		m := startMemberWith(b, fmt.Sprint(memberBytes>>20, "MiB"), args...)
+		m := startMemberWith(b, fmt.Sprint(s.MemberBytes>>20, "MiB"), args...)
 		s.Members, d.serverPIDs, d.seed = append(s.Members, m.listen), append(d.serverPIDs, m.pid), m.gossip
 		return
 	}

@@ -2,9 +2,11 @@ package bench
 
 import (
 	"bytes"
+	"flag"
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -41,17 +43,44 @@ var productionTraffic = []Traffic{
 const readsOnly = "52-reads"
 
 const (
-	stampBytes   = 8        // begin a value, and differ from write to write
-	maxDataBytes = 32 << 20 // of all values of a workload
+	stampBytes = 8 // begin a value, and differ from write to write
+
+	// These bound all values of a workload together.
+	usualDataBytes = 32 << 20
+	maxDataBytes   = 1 << 30 // if -keys is given: each system holds them in this machine's memory
 )
 
 // withKeys sets the number of keys. It is lower for large values, which take long to store.
 func (t Traffic) withKeys() Traffic {
-	t.Keys = max(1, min(*keysFlag, maxDataBytes/t.ValueBytes))
+	t.Keys = max(1, min(*keysFlag, usualDataBytes/t.ValueBytes))
+	if isGiven("keys") {
+		if t.Keys = max(1, min(*keysFlag, maxDataBytes/t.ValueBytes)); t.Keys < *keysFlag {
+			fmt.Fprintf(os.Stderr, "bench: workload %s has room for only %d keys\n", t.Name, t.Keys)
+		}
+	}
 	if testing.Short() {
 		t.Keys = min(t.Keys, 300)
 	}
 	return t
+}
+
+func isGiven(name string) (given bool) {
+	flag.Visit(func(f *flag.Flag) { given = given || f.Name == name })
+	return given
+}
+
+// usualMemberBytes is the size of each member's group, unless the workloads need more.
+const usualMemberBytes = 256 << 20
+
+// memberBytes returns a size of each member's group into which the keys of all workloads fit. It
+// leaves as much again for copies, and for uneven shares of the ring.
+func memberBytes(workloads []Traffic, members int) int64 {
+	const entryBytes = 200 // at most, besides the key and the value
+	var sum int64
+	for _, t := range workloads {
+		sum += int64(t.Keys) * int64(t.KeyBytes+t.ValueBytes+entryBytes)
+	}
+	return max(usualMemberBytes, 2*sum/int64(members))
 }
 
 // generator makes the keys and values of some Traffic. They are the same in each process.
