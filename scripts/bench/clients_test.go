@@ -41,8 +41,8 @@ func except(err error, expected ...error) error {
 	return err
 }
 
-// nodeClient is an embedded node with a group without an origin. Like the other systems, it needs no
-// secret: its network is loopback, or one that only the benchmark's processes reach.
+// nodeClient is an embedded node with a group without an origin. Like the other systems, it needs
+// no secret: its network is loopback, or one that only the benchmark's processes reach.
 type nodeClient struct {
 	node  *node.Node
 	group *node.Group
@@ -203,7 +203,7 @@ func newShardsClient(servers []string) (c shardsClient, err error) {
 }
 
 func (c shardsClient) shard(key string) redisClient {
-	hash := crc32.ChecksumIEEE(unsafe.Slice(unsafe.StringData(key), len(key))) // a copy would escape
+	hash := crc32.ChecksumIEEE(unsafe.Slice(unsafe.StringData(key), len(key))) // a copy allocates
 	return c[hash%uint32(len(c))]
 }
 

@@ -97,7 +97,7 @@ func (s *shard) write(key string, w write, conns []*conn) (applied bool) {
 		s.entries[strings.Clone(key)] = e
 	}
 	others := e.borrowers
-	if w.from != nil { // the writer gets its revocation before the reply, so it need not answer first
+	if w.from != nil { // the writer's revocation precedes its reply, so it need not answer first
 		others &^= 1 << w.from.member
 	}
 	mustWait := others != 0 || e.unanswered > 0
