@@ -48,6 +48,7 @@ type Node struct {
 	tasks  task.Group
 
 	server  *transport.Server
+	rounds  transport.Rounds    // of the server and all clients
 	cluster *membership.Cluster // nil if the node does not gossip
 
 	clock     hlc.Clock

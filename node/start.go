@@ -119,6 +119,7 @@ func newNode(cfg Config) (*Node, error) {
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: n.cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
 		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: cfg.RequestContext, Logger: cfg.Logger,
 		Process: n.standing.ID, IsMemberHost: n.isMemberHost, GuardWrites: cfg.poolHosts != nil, Hold: cfg.HoldRequests,
+		Rounds: &n.rounds,
 	})
 	n.keys.Load().GiveHTTP(n.server)
 	return n, nil
@@ -166,7 +167,7 @@ func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transpo
 		Addr: m.HTTPAddr, TLS: n.cfg.TLS, TLSNow: n.certs.Source(), Dial: n.cfg.machine.Dial,
 		BasePath:         n.cfg.BasePath,
 		MayUsePrefix:     n.cfg.Listener != nil, // else the member may not reach this node in turn
-		GroupcacheCompat: n.cfg.GroupcacheCompat, Member: m.Name, Process: as.Gossiped,
+		GroupcacheCompat: n.cfg.GroupcacheCompat, Member: m.Name, Process: as.Gossiped, Rounds: &n.rounds,
 	}
 	legacy.Adapt(&cfg, as, static)
 	client := transport.NewClient(cfg)

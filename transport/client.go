@@ -60,7 +60,14 @@ type ClientConfig struct {
 	// not know a Key, so the Client then trusts any server at Addr. If false, only members' replies
 	// are accepted.
 	GroupcacheCompat bool
+
+	// Rounds is shared by the clients and the server of a process. If nil, the Client has its own.
+	Rounds *Rounds
 }
+
+// Rounds lets the requests and replies of one process share their writes, while several calls are
+// in flight. The zero value is ready to use.
+type Rounds = session.Rounds
 
 // Client sends requests to one member, and keeps its connections open until they have been idle for
 // minutes: see Request.Rare. It is safe for concurrent use.
@@ -83,7 +90,7 @@ func NewClient(cfg ClientConfig) *Client {
 	})
 	c := &Client{endpoint: e, plain: plainhttp.NewClient(e, cfg.Unsigned), end: end}
 	if !cfg.Plain {
-		c.sessions = session.NewClient(e)
+		c.sessions = session.NewClient(e, cmp.Or(cfg.Rounds, new(Rounds)))
 	}
 	return c
 }
@@ -142,6 +149,16 @@ func (c *Client) ExchangeAll(ctx context.Context, calls []Call) {
 	if c.sessions != nil {
 		c.sessions.DoAll(ctx, calls)
 	}
+}
+
+// Post sends r, and takes no goroutine to wait for the reply. It never blocks: it returns false,
+// and sends nothing, if r is large, or there is no connection for frames that has room.
+//
+// Otherwise receive gets the outcome once, as from Do, but r is never repeated. It is called by the
+// goroutine that reads or closes the connection, so it must wait for nothing but mutexes. Post does
+// not read r after it has returned.
+func (c *Client) Post(r *Request, receive func(Response, error)) bool {
+	return c.sessions != nil && c.sessions.Post(r, receive)
 }
 
 // doPlain must not be inlined: it needs much stack, which most requests can spare.

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -79,6 +80,9 @@ type ServerConfig struct {
 	// connections together take at most half of those files.
 	MaxConns int
 
+	// Rounds is that of the process's clients. If nil, the Server has its own.
+	Rounds *Rounds
+
 	// Logger receives panics, refused requests, and errors of connections, at most 10 of each a
 	// second. The zero value is silent.
 	Logger zerolog.Logger
@@ -102,7 +106,7 @@ func NewServer(cfg ServerConfig) *Server {
 	v.Process, v.IsMemberHost, v.GuardWrites, v.Groupcached = cfg.Process, cfg.IsMemberHost, cfg.GuardWrites, cfg.GroupcacheCompat
 	ctx, end := context.WithCancel(context.Background())
 	s := &Server{cfg: cfg, end: end, service: service.New(cfg.Handler, v, cfg.RequestContext, cfg.Logger), conns: limits.NewConns(cfg.MaxConns)}
-	s.sessions = session.NewServer(ctx, s.service, s.conns)
+	s.sessions = session.NewServer(ctx, s.service, s.conns, cmp.Or(cfg.Rounds, new(Rounds)))
 	s.plain = plainhttp.NewServer(ctx, s.service, s.conns, plainhttp.ServerConfig{
 		Fallback: cfg.Fallback, Member: cfg.Member, BasePath: cfg.BasePath, Groupcached: cfg.GroupcacheCompat, Upgrade: s.sessions.Upgrade,
 		Hold: cfg.Hold, Logger: cfg.Logger,

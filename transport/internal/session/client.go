@@ -40,6 +40,7 @@ var ErrNoUpgrade = errors.New("transport: the member does not support frames")
 // after it has ended.
 type Client struct {
 	*endpoint.Endpoint
+	rounds   *Rounds
 	current  atomic.Pointer[session]
 	received atomic.Uint64 // see busyPoll
 
@@ -53,7 +54,9 @@ type Client struct {
 }
 
 // NewClient returns a Client of a member. It connects with the first request.
-func NewClient(e *endpoint.Endpoint) *Client { return &Client{Endpoint: e} }
+func NewClient(e *endpoint.Endpoint, rounds *Rounds) *Client {
+	return &Client{Endpoint: e, rounds: rounds}
+}
 
 // Do sends r and returns the reply. If the error is ErrNoUpgrade, the member was sent nothing, and
 // needs plain HTTP.

@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -36,6 +37,8 @@ type call struct {
 	// on.
 	awaited atomic.Uint64
 
+	receive func(wire.Response, error) // nil unless the request was posted
+
 	done chan struct{} // receives a value once resp and err are set
 	resp wire.Response
 	err  error
@@ -45,6 +48,7 @@ type call struct {
 type calls struct {
 	blocks [maxInFlight / blockSize]atomic.Pointer[[blockSize]call]
 	active atomic.Int64 // in flight
+	rounds *Rounds      // counts them too
 
 	// parked is a free call that is not in free, so that a single caller needs no lock. Taking it
 	// does not count in use. So mayPark is set only if use is regular already, and no caller can
@@ -225,6 +229,7 @@ func (cs *calls) begin(c *call, r *wire.Request) uint64 {
 	c.limit.Store(int64(limit))
 	id := c.uses<<slotBits | c.slot
 	cs.active.Add(1)
+	cs.rounds.calls.Add(1)
 	c.awaited.Store(id)
 	return id
 }
@@ -242,7 +247,23 @@ func (cs *calls) claim(id uint64) *call {
 		return nil
 	}
 	cs.active.Add(-1)
+	cs.rounds.calls.Add(-1)
 	return c
+}
+
+// finish ends a call that was claimed.
+func (cs *calls) finish(c *call, resp wire.Response, err error) {
+	if err == nil && int64(len(resp.Value)) > c.limit.Load() {
+		resp, err = wire.Response{}, fmt.Errorf("transport: read the value: %w", wire.ErrTooLong)
+	}
+	if receive := c.receive; receive != nil {
+		c.receive = nil
+		cs.release(c)
+		receive(resp, err)
+		return
+	}
+	c.resp, c.err = resp, err
+	c.done <- struct{}{}
 }
 
 // limit returns the longest value that request id accepts, in bytes, and whether a call still waits
@@ -283,8 +304,7 @@ func (cs *calls) fail(err error) {
 		}
 		for j := range block {
 			if c := cs.claim(block[j].awaited.Load()); c != nil {
-				c.err = err
-				c.done <- struct{}{}
+				cs.finish(c, wire.Response{}, err)
 			}
 		}
 	}

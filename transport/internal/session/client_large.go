@@ -167,7 +167,7 @@ func (s *session) failWaiting(ids []uint64) {
 	for _, id := range ids {
 		if c := s.calls.claim(id); c != nil {
 			s.out.sendSignal(wire.KindCancel, id)
-			c.finish(wire.Response{}, s.large.openErr())
+			s.calls.finish(c, wire.Response{}, s.large.openErr())
 			s.interruptCaller()
 		}
 	}
@@ -239,7 +239,7 @@ func (s *session) receiveLargeReply(lc *laneConn, f wire.Frame) error {
 	limit, waited := s.calls.limit(id)
 	if !waited || length > limit {
 		if c := s.calls.claim(id); c != nil {
-			c.finish(wire.Response{}, fmt.Errorf("transport: read the value: %w", wire.ErrTooLong))
+			s.calls.finish(c, wire.Response{}, fmt.Errorf("transport: read the value: %w", wire.ErrTooLong))
 		}
 		return discard(lc.conn, f.Rest)
 	}
@@ -247,7 +247,7 @@ func (s *session) receiveLargeReply(lc *laneConn, f wire.Frame) error {
 		return err
 	}
 	if c := s.calls.claim(id); c != nil {
-		c.finish(resp, nil)
+		s.calls.finish(c, resp, nil)
 	}
 	return s.drained()
 }

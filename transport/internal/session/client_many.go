@@ -18,7 +18,7 @@ func (c *Client) DoAll(ctx context.Context, all []wire.Call) {
 	for i := range all {
 		calls[i], ids[i] = s.queue(ctx, &all[i].Request)
 	}
-	s.out.flush(false)
+	s.out.flush()
 	s.startReader()
 	for i := len(all) - 1; i >= 0; i-- { // replies mostly come in order, so only the last one is waited for
 		if one := &all[i]; calls[i] != nil {
@@ -32,7 +32,7 @@ func (c *Client) DoAll(ctx context.Context, all []wire.Call) {
 func (s *session) queue(ctx context.Context, r *wire.Request) (*call, uint64) {
 	timeout, deadline := endpoint.TimeLeft(ctx, r)
 	length := wire.BodyLength(r)
-	if timeout < 0 || length >= wire.MinLargeValue || len(r.Group)+len(r.Key) > wire.MaxFrameKey || !r.Op.IsKnown() {
+	if timeout < 0 || !isSmall(r, length) {
 		return nil, 0
 	}
 	c := s.calls.tryAcquire()
@@ -47,4 +47,34 @@ func (s *session) queue(ctx context.Context, r *wire.Request) (*call, uint64) {
 	s.appendLocked(id, r, timeout, length)
 	s.out.mu.Unlock()
 	return c, id
+}
+
+// Post sends a small request, and returns without its reply. It returns false if it cannot do that
+// at once. Otherwise receive is called once, by another goroutine.
+func (c *Client) Post(r *wire.Request, receive func(wire.Response, error)) bool {
+	s := c.current.Load()
+	timeout, deadline := endpoint.TimeLeft(c.Ctx, r)
+	length := wire.BodyLength(r)
+	if s == nil || !s.usable() || timeout < 0 || !isSmall(r, length) {
+		return false
+	}
+	call := s.calls.tryAcquire()
+	if call == nil {
+		return false
+	}
+	if !s.out.lockIfRoom() {
+		s.calls.release(call)
+		return false
+	}
+	call.receive = receive
+	s.appendLocked(s.begin(call, r, deadline), r, timeout, length) // under the lock, so that close finds the call
+	s.out.unlockAndFlushSoon(false)
+	s.posted.Store(true)
+	s.startReader()
+	return true
+}
+
+// isSmall reports whether a request with a body of some length goes on the first connection.
+func isSmall(r *wire.Request, length int) bool {
+	return length < wire.MinLargeValue && len(r.Group)+len(r.Key) <= wire.MaxFrameKey && r.Op.IsKnown()
 }

@@ -14,7 +14,7 @@ import (
 // While a caller waits for its reply, it reads the first connection itself if nobody else does, and
 // delivers the replies of other callers too. That is faster than to be woken by another goroutine.
 // When it has its reply, and others still wait, the session's own reader takes over. That goroutine
-// reads until replies arrive one by one for a single caller.
+// reads until replies arrive one by one for a single caller, and nothing is posted.
 
 // soloReplies is how many replies must arrive one by one for a single caller before callers read
 // the connection themselves.
@@ -35,7 +35,7 @@ func (s *session) readLoop() {
 				s.close(fmt.Errorf("transport: %w", err))
 				return
 			}
-			if solo++; s.lastBatch.Load() != 1 || s.calls.active.Load() > 0 {
+			if solo++; s.lastBatch.Load() != 1 || s.calls.active.Load() > 0 || s.posted.Swap(false) {
 				solo = 0
 			}
 		}
@@ -52,7 +52,7 @@ func (s *session) readUntilReply(ctx context.Context, c *call) {
 		defer context.AfterFunc(ctx, s.interruptCaller)()
 	}
 	for len(c.done) == 0 && !isDone(ctx) {
-		s.polling.on = s.calls.active.Load() == 1 // other callers may need the processor
+		s.polling.on = s.client.rounds.calls.Load() == 1 // other callers may need the processor
 		if err := s.readFrames(); err != nil {
 			s.close(fmt.Errorf("transport: %w", err))
 			return
@@ -179,7 +179,7 @@ func (w *idleWatch) isOver(use usage, busy bool) bool {
 func (s *session) expireCalls() {
 	for _, id := range s.calls.expired(int64(time.Since(s.began))) {
 		if c := s.calls.claim(id); c != nil {
-			c.finish(wire.Response{}, context.DeadlineExceeded)
+			s.calls.finish(c, wire.Response{}, context.DeadlineExceeded)
 			s.interruptCaller()
 			s.out.sendSignal(wire.KindCancel, id)
 		}

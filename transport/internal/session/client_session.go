@@ -3,7 +3,6 @@ package session
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,11 +23,8 @@ const (
 	maxRareIdle = time.Second
 )
 
-// fewCalls is up to how many calls in flight each request is written at once. If so few shared one
-// write, client and server would work in turns instead of at the same time. A connection for each
-// of them is no faster, and takes a fifth more processor time. It is also no faster to write each
-// GetMany at once.
-const fewCalls = 4
+// If a read has brought more than fewReplies, their callers are about to send again.
+const fewReplies = 4
 
 var errGoneAway = errors.New("the member is closing")
 
@@ -51,6 +47,7 @@ type session struct {
 	reading     atomic.Bool   // a goroutine reads the first connection
 	callerReads atomic.Bool   // that goroutine is a caller of do
 	wakeReader  chan struct{} // tells the session's own reader to read
+	posted      atomic.Bool   // Post was called since the own reader last looked
 	lastBatch   atomic.Int32  // how many replies the last read has brought
 
 	reads atomic.Uint64 // counts the reads on the first connection
@@ -66,7 +63,8 @@ type session struct {
 
 // newSession starts a session. first is its first connection.
 func newSession(c *Client, first *laneConn) *session {
-	s := &session{client: c, laneConn: first, out: newCoalescer(first.conn, 0), began: time.Now()}
+	s := &session{client: c, laneConn: first, out: newCoalescer(first.conn, c.rounds, 0), began: time.Now()}
+	s.calls.rounds = c.rounds
 	s.ctx, s.end = context.WithCancelCause(c.Ctx)
 	s.wakeReader = make(chan struct{}, 1)
 	s.startReader()
@@ -74,7 +72,7 @@ func newSession(c *Client, first *laneConn) *session {
 	s.orders.init()
 	s.work.Go(func() { s.out.run(s.ctx.Done()) })
 	s.out.queued = first.firstFrame
-	s.out.flush(false)
+	s.out.flush()
 	s.work.Go(s.readLoop)
 	s.work.Go(s.monitor)
 	return s
@@ -206,7 +204,7 @@ func (s *session) send(ctx context.Context, c *call, id uint64, r *wire.Request,
 		return r.NotSent(err)
 	}
 	s.appendLocked(id, r, timeout, length)
-	s.out.unlockAndFlush(s.calls.active.Load() > fewCalls || s.lastBatch.Load() > fewCalls)
+	s.out.unlockAndFlushSoon(s.lastBatch.Load() > fewReplies)
 	return nil
 }
 
@@ -249,17 +247,8 @@ func (s *session) deliver(message []byte) error {
 	}
 	// The next frames overwrite the bytes of message.
 	resp.Value = append([]byte(nil), resp.Value...)
-	c.finish(resp, nil)
+	s.calls.finish(c, resp, nil)
 	return s.drained()
-}
-
-// finish ends a call that was claimed.
-func (c *call) finish(resp wire.Response, err error) {
-	if err == nil && int64(len(resp.Value)) > c.limit.Load() {
-		resp, err = wire.Response{}, fmt.Errorf("transport: read the value: %w", wire.ErrTooLong)
-	}
-	c.resp, c.err = resp, err
-	c.done <- struct{}{}
 }
 
 // drain makes sure that no more requests are sent on this session. The session ends after the last

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,9 +22,9 @@ const (
 	// maxKeptBuffer is the capacity of the largest buffer that is kept for the next frames.
 	maxKeptBuffer = 256 << 10
 
-	// maxFlushRounds is how often in a row a sender writes what others have queued in the meantime.
+	// maxFlushes is how often in a row a sender writes what others have queued in the meantime.
 	// After that, the coalescer's own goroutine takes over.
-	maxFlushRounds = 4
+	maxFlushes = 4
 )
 
 // errConnEnded means that the connection ended before a frame was queued.
@@ -39,6 +38,7 @@ var errConnEnded = errors.New("the connection has ended")
 // together had sent again halved the writes, but not the time.
 type coalescer struct {
 	conn      net.Conn
+	rounds    *Rounds
 	tryWrite  func([]byte) int // writes as much as the socket takes without blocking
 	timeout   time.Duration    // of a write; if zero, none
 	unwritten chan []byte      // to the coalescer's goroutine: the rest of a write
@@ -49,6 +49,7 @@ type coalescer struct {
 
 	mu     sync.Mutex // guards the fields below
 	queued []byte     // frames to be written
+	due    bool       // a round will flush
 	closed bool
 	room   chan struct{} // closed once there is room; nil if no sender waits
 }
@@ -60,13 +61,13 @@ const (
 	writingMore // it must look at the queue before it stops
 )
 
-func newCoalescer(conn net.Conn, timeout time.Duration) *coalescer {
-	return &coalescer{conn: conn, tryWrite: tryWriter(conn), timeout: timeout, unwritten: make(chan []byte, 1)}
+func newCoalescer(conn net.Conn, rounds *Rounds, timeout time.Duration) *coalescer {
+	return &coalescer{conn: conn, rounds: rounds, tryWrite: tryWriter(conn), timeout: timeout, unwritten: make(chan []byte, 1)}
 }
 
 // newPausedCoalescer returns a coalescer that queues frames, and writes none before resume.
-func newPausedCoalescer(conn net.Conn, timeout time.Duration) *coalescer {
-	c := newCoalescer(conn, timeout)
+func newPausedCoalescer(conn net.Conn, rounds *Rounds, timeout time.Duration) *coalescer {
+	c := newCoalescer(conn, rounds, timeout)
 	c.writer.Store(writing)
 	return c
 }
@@ -75,15 +76,34 @@ func newPausedCoalescer(conn net.Conn, timeout time.Duration) *coalescer {
 func (c *coalescer) resume() {
 	c.mu.Lock()
 	c.writer.Store(noWriter)
-	c.unlockAndFlush(false)
+	c.unlockAndFlush()
 }
 
-// flush writes the queued frames, unless another goroutine is writing already. If others is set,
-// more senders are likely to follow, and flush lets them run first. One write for all is cheaper
-// than one each.
-func (c *coalescer) flush(others bool) {
+// flush writes the queued frames, unless another goroutine is writing already.
+func (c *coalescer) flush() {
 	c.mu.Lock()
-	c.unlockAndFlush(others)
+	c.due = false
+	c.unlockAndFlush()
+}
+
+// flushSoon is flush, unless more frames are likely to follow. Then it leaves that to the next
+// round, because one write for all is cheaper than one each. more says that the caller knows of some.
+func (c *coalescer) flushSoon(more bool) {
+	c.mu.Lock()
+	c.unlockAndFlushSoon(more)
+}
+
+// unlockAndFlushSoon is flushSoon for a caller that has locked mu.
+func (c *coalescer) unlockAndFlushSoon(more bool) {
+	if len(c.queued) == 0 || len(c.queued) >= flushBytes || !more && !c.rounds.isBusy() {
+		c.unlockAndFlush()
+		return
+	}
+	wasDue := c.due
+	c.due = true
+	if c.mu.Unlock(); !wasDue {
+		c.rounds.add(c)
+	}
 }
 
 // flushAbove flushes if more than so many bytes are queued.
@@ -93,24 +113,19 @@ func (c *coalescer) flushAbove(bytes int) {
 		c.mu.Unlock()
 		return
 	}
-	c.unlockAndFlush(false)
+	c.unlockAndFlush()
 }
 
 // unlockAndFlush is flush for a caller that has locked mu.
-func (c *coalescer) unlockAndFlush(others bool) {
+func (c *coalescer) unlockAndFlush() {
 	if len(c.queued) == 0 || c.closed || c.writer.Swap(writingMore) != noWriter {
 		c.mu.Unlock()
 		return
 	}
-	if others {
-		c.mu.Unlock()
-	} else if !c.writeNow(c.unlockAndTake()) || c.writer.CompareAndSwap(writing, noWriter) {
+	if !c.writeNow(c.unlockAndTake()) || c.writer.CompareAndSwap(writing, noWriter) {
 		return
 	}
-	for range maxFlushRounds {
-		if others {
-			runtime.Gosched()
-		}
+	for range maxFlushes {
 		if frames := c.takeQueued(); frames == nil || !c.writeNow(frames) {
 			return
 		}
@@ -179,7 +194,7 @@ func (c *coalescer) run(done <-chan struct{}) {
 // writeRest writes rest, and then all frames that are queued until the queue is empty. It reports
 // whether all writes succeeded.
 func (c *coalescer) writeRest(rest []byte) bool {
-	if rest == nil { // a sender gave up after maxFlushRounds, with nothing left over
+	if rest == nil { // a sender gave up after maxFlushes, with nothing left over
 		rest = c.takeQueued()
 	}
 	for ; rest != nil; rest = c.takeQueued() {
@@ -244,7 +259,7 @@ func (c *coalescer) lockWithRoom(ctx context.Context) error {
 		if closed {
 			return errConnEnded
 		}
-		c.flush(true)
+		c.flush()
 		select {
 		case <-room:
 		case <-ctx.Done():
@@ -265,5 +280,5 @@ func (c *coalescer) roomLocked() <-chan struct{} {
 func (c *coalescer) sendSignal(k wire.Kind, number uint64) {
 	c.mu.Lock()
 	c.queued = wire.AppendSignal(c.queued, k, number)
-	c.unlockAndFlush(false)
+	c.unlockAndFlush()
 }

@@ -28,6 +28,7 @@ const idleWorkers = 4
 type Server struct {
 	*service.Service
 	conns    *limits.Conns
+	rounds   *Rounds
 	ctx      context.Context // ends with the server
 	work     sync.WaitGroup  // goroutines of upgraded connections
 	workers  workers.Pool    // answer the requests
@@ -40,8 +41,8 @@ type Server struct {
 }
 
 // NewServer returns a Server for as many sessions as conns allows. ctx ends with it.
-func NewServer(ctx context.Context, s *service.Service, conns *limits.Conns) *Server {
-	return &Server{Service: s, conns: conns, ctx: ctx, workers: workers.Pool{MaxIdle: idleWorkers}, byID: map[string]*serverSession{}}
+func NewServer(ctx context.Context, s *service.Service, conns *limits.Conns, rounds *Rounds) *Server {
+	return &Server{Service: s, conns: conns, rounds: rounds, ctx: ctx, workers: workers.Pool{MaxIdle: idleWorkers}, byID: map[string]*serverSession{}}
 }
 
 // spawn runs f in a goroutine that close waits for. It returns false if the server is closed.

@@ -295,7 +295,7 @@ func (s *serverSession) receiveLargeRequest(rest io.Reader, f wire.Frame) error 
 		if !s.reply(in.ID, in.Peer, refused) {
 			return errConnEnded
 		}
-		s.out.flush(false)
+		s.out.flush()
 		return discard(rest, f.Rest)
 	}
 	sender.ExpectProgress(length)
@@ -311,7 +311,7 @@ func (s *serverSession) receiveLargeRequest(rest io.Reader, f wire.Frame) error 
 	if !s.dispatch(ctx, &in, r, value) {
 		return errConnEnded
 	}
-	s.out.flush(false)
+	s.out.flush()
 	return nil
 }
 

@@ -110,7 +110,7 @@ func (o *openOrder) Reply(resp wire.Response) {
 	}
 	s.out.queued = append(wire.AppendReplyTo(s.out.queued, o.id, &resp, true, len(resp.Value)), resp.Value...)
 	if o.flushes.Load() || len(s.out.queued) >= flushBytes {
-		s.out.unlockAndFlush(false)
+		s.out.unlockAndFlushSoon(false)
 	} else {
 		s.out.mu.Unlock()
 	}

@@ -207,7 +207,7 @@ func (s *serverSession) send(id uint64, peer bool, resp *wire.Response) {
 		defer s.usage.Add(-n)
 	}
 	if s.reply(id, peer, resp) {
-		s.out.flush(true)
+		s.out.flushSoon(s.answering.Load() > 1)
 	}
 }
 

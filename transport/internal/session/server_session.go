@@ -84,7 +84,7 @@ func newServerSession(c *upgradedConn) *serverSession {
 	s := &serverSession{
 		server: c.server, id: c.handshake.Session, conn: c.conn, in: c.in, polling: c.polling,
 		authenticated: make(chan struct{}), access: access{local: c.server.Verifier.Admits(c.sender), clientsOnly: c.clientsOnly, sender: c.sender},
-		out:    newPausedCoalescer(c.conn, sendTimeout),
+		out:    newPausedCoalescer(c.conn, c.server.rounds, sendTimeout),
 		groups: map[string]string{}, running: map[uint64]runningRequest{}, orders: map[uint64]*openOrder{}, lastRequest: time.Now(),
 	}
 	s.receivedAt = s.lastRequest
@@ -117,12 +117,12 @@ func (s *serverSession) readNext() bool {
 	wait := !s.in.Buffered()
 	if wait {
 		if !s.flushed {
-			s.out.flush(false)
+			s.out.flushSoon(false)
 		}
 		if !s.extendDeadline() {
 			return false
 		}
-		s.polling.on = s.large.idle() // otherwise, those that send need the processor
+		s.polling.on = s.large.idle() && s.server.rounds.calls.Load() == 0 // otherwise, those that send need the processor
 	}
 	f, err := s.in.ReadSmall()
 	if s.flushed = false; wait {
@@ -273,7 +273,7 @@ func (s *serverSession) replyValue(id uint64, peer bool, resp *wire.Response, va
 	enough := len(s.out.queued) >= flushBytes
 	s.out.mu.Unlock()
 	if enough {
-		s.out.flush(false)
+		s.out.flush()
 	}
 	return true
 }
@@ -285,7 +285,7 @@ func (s *serverSession) sendSignal(k wire.Kind, number uint64) bool {
 		return false
 	}
 	s.out.queued = wire.AppendSignal(s.out.queued, k, number)
-	s.out.unlockAndFlush(false)
+	s.out.unlockAndFlush()
 	return true
 }
 
