@@ -30,12 +30,26 @@ const (
 
 // demand has the scores. Each has the second of its last change above its lowest byte. Concurrent
 // changes may overwrite each other.
-type demand [scores]atomic.Uint32
+type demand struct {
+	ofKeys [scores]atomic.Uint32
+
+	// usual stands in for the scores that are not known. Only the first copy of each score counts
+	// for it, so that a few keys with many writes do not keep all others from being borrowed.
+	usual atomic.Uint32
+}
 
 // IsWorthBorrowing reports whether a copy of a key would probably be served before it is revoked.
 func (g *Group) IsWorthBorrowing(key string) bool {
 	all := g.demand.Load()
-	return all == nil || g.scoreIn(&all[maphash.String(g.seed, key)%scores]) < wasteful || rand.N(retryEvery) == 0
+	if all == nil {
+		return true
+	}
+	now := g.second()
+	score, known := scoreIn(&all.ofKeys[maphash.String(g.seed, key)%scores], now)
+	if !known {
+		score, _ = scoreIn(&all.usual, now)
+	}
+	return score < wasteful || rand.N(retryEvery) == 0
 }
 
 // NoteDropped notes that a copy was dropped for a write, and whether it was ever served.
@@ -43,22 +57,31 @@ func (g *Group) NoteDropped(key string, served bool) {
 	if g.demand.Load() == nil && g.demand.CompareAndSwap(nil, new(demand)) {
 		g.cfg.Store.Reserve(4 * scores)
 	}
-	slot := &g.demand.Load()[maphash.String(g.seed, key)%scores]
-	score := g.scoreIn(slot)
+	all, now := g.demand.Load(), g.second()
+	slot := &all.ofKeys[maphash.String(g.seed, key)%scores]
+	score, known := scoreIn(slot, now)
+	if !known {
+		score, _ = scoreIn(&all.usual, now)
+	}
 	if served {
 		score = max(score, 1) - 1
 	} else {
 		score = min(score+1, maxScore)
 	}
-	slot.Store(g.second()<<8 | score)
+	if slot.Store(now<<8 | isKnown | score); !known {
+		all.usual.Store(now<<8 | isKnown | score)
+	}
 }
 
-func (g *Group) scoreIn(slot *atomic.Uint32) uint32 {
+// isKnown tells a score of 0 from none.
+const isKnown = 0x80
+
+func scoreIn(slot *atomic.Uint32, now uint32) (score uint32, known bool) {
 	s := slot.Load()
-	if s&0xff == 0 || (g.second()-s>>8)<<8>>8 > uint32(scoreFor/time.Second) {
-		return 0
+	if s&isKnown == 0 || (now-s>>8)<<8>>8 > uint32(scoreFor/time.Second) {
+		return 0, false
 	}
-	return s & 0xff
+	return s & (isKnown - 1), true
 }
 
 func (g *Group) second() uint32 { return uint32(g.node.now() / time.Second) }

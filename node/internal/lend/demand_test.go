@@ -2,6 +2,7 @@ package lend_test
 
 import (
 	"math/rand/v2"
+	"strconv"
 	"testing"
 	"time"
 
@@ -51,6 +52,42 @@ func TestAKeyIsBorrowedAgainSoonAfterItsWritesHaveEnded(t *testing.T) {
 			if !b.IsWorthBorrowing("k") {
 				t.Fatal("the key still counts as written too often")
 			}
+		}
+	})
+}
+
+// dropUnused has a member drop a copy of each key that it has never served.
+func dropUnused(b *member, keys int) {
+	for i := range keys {
+		b.NoteDropped(strconv.Itoa(i), false)
+	}
+}
+
+// newKeysBorrowed returns how many of 1,000 keys that it has never met a member would borrow.
+func newKeysBorrowed(b *member) (count int) {
+	for i := range 1000 {
+		if b.IsWorthBorrowing("new" + strconv.Itoa(i)) {
+			count++
+		}
+	}
+	return count
+}
+
+func TestNewKeysAreNotBorrowedSoonAfterMostCopiesWereOfNoUse(t *testing.T) {
+	inPair(t, func(_ *cluster, _, b *member) {
+		if dropUnused(b, 30); newKeysBorrowed(b) > 200 {
+			t.Errorf("%d of 1,000 new keys are borrowed", newKeysBorrowed(b))
+		}
+	})
+}
+
+func TestAFewKeysWithManyWritesKeepNoOthersFromBeingBorrowed(t *testing.T) {
+	inPair(t, func(_ *cluster, _, b *member) {
+		for range 100 {
+			dropUnused(b, 3)
+		}
+		if got := newKeysBorrowed(b); got < 950 {
+			t.Errorf("%d of 1,000 new keys are borrowed", got)
 		}
 	})
 }
