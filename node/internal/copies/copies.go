@@ -66,18 +66,31 @@ func Members(v *peers.View) (members []lend.Member) {
 		return nil
 	}
 	for _, p := range v.Others {
-		send := func(ctx context.Context, group string, request []byte) ([]byte, error) {
-			resp, err := p.Send(ctx, transport.Request{
-				Op: transport.Order, Group: RequestGroup, Peer: true, Change: &transport.Change{Op: uint8(order.Lend), Data: request},
-			})
-			if p.Count(group, &resp, err); err == nil && resp.Code != transport.OK {
-				err = fmt.Errorf("%s: %s", resp.Code, resp.Text)
-			}
-			return resp.Value, err
-		}
-		members = append(members, lend.Member{ID: lend.ID(p.ID), Lease: tenure.LeaseOf(p.Term), Send: send})
+		members = append(members, lend.Member{ID: lend.ID(p.ID), Lease: tenure.LeaseOf(p.Term), Link: link{p}})
 	}
 	return members
+}
+
+// link implements lend.Link.
+type link struct{ peer *peers.Peer }
+
+func requestWith(message []byte) transport.Request {
+	return transport.Request{Op: transport.Order, Group: RequestGroup, Peer: true, Change: &transport.Change{Op: uint8(order.Lend), Data: message}}
+}
+
+func (l link) Send(ctx context.Context, group string, request []byte) ([]byte, error) {
+	resp, err := l.peer.Send(ctx, requestWith(request))
+	if l.peer.Count(group, &resp, err); err == nil && resp.Code != transport.OK {
+		err = fmt.Errorf("%s: %s", resp.Code, resp.Text)
+	}
+	return resp.Value, err
+}
+
+func (l link) Post(group string, request []byte, timeout time.Duration, done func(answered bool)) bool {
+	r := requestWith(request)
+	r.At = time.Now()
+	r.Until = r.At.Add(timeout)
+	return l.peer.Post(group, &r, func(code transport.Code, err error) { done(err == nil && code == transport.OK) })
 }
 
 // Serve answers a request for RequestGroup.

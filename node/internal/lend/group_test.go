@@ -130,14 +130,32 @@ func (m *member) open(name string, directoryBytes int64) *lend.Group {
 func (m *member) know(all ...*member) {
 	var others []lend.Member
 	for _, to := range all {
-		send := func(ctx context.Context, _ string, b []byte) ([]byte, error) {
-			return m.cluster.send(ctx, m, to, b)
-		}
 		if to != m {
-			others = append(others, lend.Member{ID: to.id, Send: send})
+			others = append(others, lend.Member{ID: to.id, Link: link{m, to}})
 		}
 	}
 	m.SetMembers(m.id, others)
+}
+
+// link implements lend.Link.
+type link struct{ from, to *member }
+
+func (l link) Send(ctx context.Context, _ string, b []byte) ([]byte, error) {
+	return l.from.cluster.send(ctx, l.from, l.to, b)
+}
+
+// Post finds no connection to the member with the ID 3, so that both ways are tested.
+func (l link) Post(group string, b []byte, timeout time.Duration, done func(bool)) bool {
+	if l.to.id == 3 {
+		return false
+	}
+	go func() {
+		ctx, cancel := context.WithTimeout(l.from.cluster.t.Context(), timeout)
+		defer cancel()
+		_, err := l.Send(ctx, group, b)
+		done(err == nil)
+	}()
+	return true
 }
 
 // delay sets how long requests and their replies take from now on. With nil, they take no time.

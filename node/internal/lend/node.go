@@ -31,9 +31,18 @@ type Member struct {
 	// Lease is that of its Config. If it is 0, it must be that of this member.
 	Lease time.Duration
 
-	// Send sends a request and returns the reply. It counts the request for a group. It must still
-	// work after the member is gone from SetMembers.
-	Send func(ctx context.Context, group string, request []byte) (reply []byte, err error)
+	Link Link
+}
+
+// Link is the network to a member. Each request counts for a group.
+type Link interface {
+	// Send sends a request and returns the reply. It must still work after the member is gone from
+	// SetMembers.
+	Send(ctx context.Context, group string, request []byte) (reply []byte, err error)
+
+	// Post is Send without a wait, for a request whose reply is empty. It returns false if it cannot
+	// send at once. Otherwise another goroutine calls done once, which must not block.
+	Post(group string, request []byte, timeout time.Duration, done func(answered bool)) bool
 }
 
 // Config is what a Node needs of its member.
@@ -153,13 +162,17 @@ func (n *Node) Leave(ctx context.Context) {
 
 // send sends a request to a member. It counts for a group.
 func (n *Node) send(ctx context.Context, to Member, group string, request *pb.Message) (*pb.Message, error) {
-	request.From = uint64(n.members.Load().self)
-	b, _ := proto.Marshal(request) // cannot fail: a Message has no strings
-	b, err := to.Send(ctx, group, b)
+	b, err := to.Link.Send(ctx, group, n.encode(request))
 	if err != nil {
 		return nil, err
 	}
 	return parse(b)
+}
+
+func (n *Node) encode(request *pb.Message) []byte {
+	request.From = uint64(n.members.Load().self)
+	b, _ := proto.Marshal(request) // cannot fail: a Message has no strings
+	return b
 }
 
 func parse(b []byte) (*pb.Message, error) {

@@ -215,7 +215,7 @@ type borrower struct {
 	group     string // of the last revocation
 
 	issued, answered uint64   // the numbers of the last such revocations
-	sending          bool     // sendOpen is running
+	sending          bool     // a request is under way, or sendOpen is running
 	waiters          []waiter // woken by the next answer
 }
 
@@ -248,12 +248,11 @@ func (b *borrower) mayBorrowLocked(now time.Duration) bool {
 // renew answers a heartbeat.
 func (b *borrower) renew() *pb.Message {
 	b.mu.Lock()
-	defer b.mu.Unlock()
 	reply, now := b.messageLocked(), b.node.now()
 	if reply.Renewed = b.mayBorrowLocked(now); reply.Renewed {
 		b.until = now + b.node.cfg.Lease
-		b.startSendingLocked(now) // the reply may be lost, so it answers no revocation
 	}
+	b.unlockAndPost(now) // the reply may be lost, so it answers no revocation
 	return reply
 }
 
@@ -284,7 +283,6 @@ type ticket struct {
 // lease gets no request: it must ask for a lease first, and learns it then.
 func (b *borrower) revoke(group string, key *pb.Key) (t ticket, revoked bool) {
 	b.mu.Lock()
-	defer b.mu.Unlock()
 	if revoked = b.hasCopies; revoked {
 		b.issued++
 		b.open = append(b.open, key)
@@ -292,9 +290,9 @@ func (b *borrower) revoke(group string, key *pb.Key) (t ticket, revoked bool) {
 			b.beginEpochLocked()
 		}
 	}
-	b.group = group
-	b.startSendingLocked(b.node.now())
-	return ticket{borrower: b, number: b.issued, until: b.until}, revoked
+	b.group, t = group, ticket{borrower: b, number: b.issued, until: b.until}
+	b.unlockAndPost(b.node.now())
+	return t, revoked
 }
 
 // beginEpochLocked revokes all copies. That counts as one revocation, which replaces the open ones.
@@ -303,14 +301,44 @@ func (b *borrower) beginEpochLocked() {
 	b.epoch, b.hasCopies, b.open, b.openBytes = b.node.epochs.Add(1), false, nil, 0
 }
 
-func (b *borrower) startSendingLocked(now time.Duration) {
-	if !b.sending && b.answered < b.issued && now < b.until {
-		b.sending = b.node.cfg.Tasks.Go(b.sendOpen)
+// unlockAndPost sends the open revocations, unless a request is under way. Those that come during
+// a request share the next one. The goroutine that reads the answer resumes the writes.
+func (b *borrower) unlockAndPost(now time.Duration) {
+	if b.sending || !b.beginRequestLocked(now) {
+		b.mu.Unlock()
+		return
+	}
+	n, request, group := b.node, b.messageLocked(), b.group
+	b.mu.Unlock()
+	last := request.Last
+	posted := b.Link.Post(group, n.encode(request), n.cfg.Lease, func(answered bool) {
+		if n.now()-now > n.cfg.Lease/2 {
+			b.bar()
+		}
+		if !answered {
+			n.cfg.Tasks.Go(b.sendOpen)
+			return
+		}
+		b.noteAnswer(last)
+		b.mu.Lock()
+		b.sending = false
+		b.unlockAndPost(n.now())
+	})
+	if !posted {
+		n.cfg.Tasks.Go(b.sendOpen)
 	}
 }
 
-// sendOpen sends the open revocations until all are answered, or the lease has ended. Those that
-// come during a request share the next one.
+// beginRequestLocked reports whether revocations must be sent. Then the caller is the sender.
+func (b *borrower) beginRequestLocked(now time.Duration) bool {
+	if b.sending = b.answered < b.issued && now < b.until; !b.sending && now >= b.until {
+		b.waiters = nil // the lease has ended, so their alarms have rung
+	}
+	return b.sending
+}
+
+// sendOpen sends the open revocations until all are answered, or the lease has ended. It is for a
+// connection that has failed or has yet to be made.
 func (b *borrower) sendOpen() {
 	n := b.node
 	for request, group := b.nextRequest(); request != nil; request, group = b.nextRequest() {
@@ -333,8 +361,7 @@ func (b *borrower) sendOpen() {
 func (b *borrower) nextRequest() (request *pb.Message, group string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.sending = b.answered < b.issued && b.node.now() < b.until; !b.sending {
-		b.waiters = nil // the lease has ended, so their alarms have rung
+	if !b.beginRequestLocked(b.node.now()) {
 		return nil, ""
 	}
 	return b.messageLocked(), b.group

@@ -192,6 +192,15 @@ func (p *Peer) Send(ctx context.Context, r transport.Request) (transport.Respons
 	return resp, err
 }
 
+// Post is Send without a goroutine: see transport.Client.Post. It counts the request for a group.
+func (p *Peer) Post(group string, r *transport.Request, done func(code transport.Code, err error)) bool {
+	return p.client.Post(r, func(resp transport.Response, err error) {
+		p.noteRefusal(err)
+		p.Count(group, &resp, err)
+		done(resp.Code, err)
+	})
+}
+
 // Refusing returns how long ago the peer's address first refused a connection after its last reply,
 // or 0. If its process has ended, it did so before that.
 func (p *state) Refusing() time.Duration {
