@@ -131,6 +131,10 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 	g.node.tenure.CheckPause(now)
 	g.node.awaitJoined(ctx)
 	if v := g.members.View(); v.Owns(hash) {
+		if missing, ok := g.loader.Missing(hash, key); ok {
+			*a = missing
+			return nil
+		}
 		*a, err = g.loader.One(ctx, since, hash, key, g.asOwner(v, hash))
 		return err
 	}

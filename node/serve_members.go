@@ -20,11 +20,31 @@ import (
 func (h *handler) ServeCached(r transport.Request) (resp transport.Response, held bool) {
 	g, ok := h.cachedGroup(&r)
 	var e lru.Entry
-	held = ok && g.store.Read(r.Key, &e) && g.serveEntry(&r, g.space.Hash(r.Key), r.Key, &e, &resp)
+	if !ok {
+		return resp, false
+	}
+	if hash := g.space.Hash(r.Key); g.store.Read(r.Key, &e) {
+		held = g.serveEntry(&r, hash, r.Key, &e, &resp)
+	} else {
+		held = g.serveMissing(&r, hash, &resp)
+	}
 	if held && r.Peer {
 		g.meter.Serve(1)
 	}
 	return resp, held
+}
+
+// serveMissing answers a member's Get of a key that is certainly missing, and reports whether it
+// could.
+func (g *Group) serveMissing(r *transport.Request, hash uint64, resp *transport.Response) bool {
+	if !r.Peer || r.CachedOnly || g.checkKey(r.Key) != nil {
+		return false
+	}
+	a, ok := g.loader.Missing(hash, r.Key)
+	if ok {
+		*resp = transport.Response{Code: transport.NotFound, Text: noOrigin, Version: a.Version, Source: string(sources[a.From])}
+	}
+	return ok
 }
 
 // ServeManyCached implements transport.CachedManyHandler. It answers the keys that the store holds.

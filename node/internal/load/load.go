@@ -86,6 +86,23 @@ func (l *Loader) One(ctx context.Context, since time.Time, hash uint64, key stri
 	return l.caller(since).Do(ctx, hash, key, load)
 }
 
+// Missing is One for a key that is certainly missing, which needs no flight and no wait. It returns
+// false unless the group has no origin, this member owns the key, and Find would ask nobody.
+func (l *Loader) Missing(hash uint64, key string) (flight.Answer, bool) {
+	if l.HasOrigin {
+		return flight.Answer{}, false
+	}
+	v, version := l.Members.View(), l.Clock.Now()
+	isSure := l.Takeover.IsSettled(v.Serial) && l.Loans.ActsAsOwner(hash) && !l.Standing.MayMissWrites() &&
+		!l.Snapshot.IsRestoring() && !l.mayPeek(v, hash)
+	// The store is read after that, because a peer drops an entry once it has handed it over. The
+	// view is read last, because this member does so too.
+	if !isSure || l.Has(key) || l.Loans.IsLent(key) || l.Flights.IsSealed() || l.Members.View() != v {
+		return flight.Answer{}, false
+	}
+	return flight.Answer{Absent: true, From: flight.FromOrigin, Version: version}, true
+}
+
 // Find looks for a key in the store and at holders. If the key is missing, its copies must not be
 // served any more either, so Find revokes them.
 func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {

@@ -186,13 +186,24 @@ func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Pee
 	}, life}, ok
 }
 
+// mayPeek reports whether a search for the keys with hash may ask a peer, in a group without an
+// origin.
+func (l *Loader) mayPeek(v *peers.View, hash uint64) bool {
+	return len(v.RecentlyFailed()) > 0 ||
+		l.isWarming(v) && len(l.worthAsking(v, hash, append(nearby(v, hash), v.PreviousOwners(hash)...))) > 0
+}
+
+// nearby returns the peers that are next on the ring for the keys with hash, and those that leave.
+func nearby(v *peers.View, hash uint64) []*peers.Peer {
+	return peers.Without(append(v.First(hash, peers.MaxPreviousOwners+1), v.Leaving()...), []*peers.Peer{nil})
+}
+
 // peekWidely asks all peers at once that may hold a key of a group without an origin, and returns
 // the newest value. Members that failed lately are asked too: if only gossip fails, the owner may
 // be among them.
 func (l *Loader) peekWidely(ctx context.Context, hash uint64, key string) (newest flight.Answer, found bool) {
 	v := l.Members.View()
-	members := peers.Without(append(v.First(hash, peers.MaxPreviousOwners+1), v.Leaving()...), []*peers.Peer{nil})
-	members = l.worthAsking(v, hash, members)
+	members := l.worthAsking(v, hash, nearby(v, hash))
 	present := len(members)
 	for _, p := range v.RecentlyFailed() {
 		if v.MayHold(hash, p, l.Replicas) || l.Tenure.MayHaveStrays(tenure.ID(p.ID)) {

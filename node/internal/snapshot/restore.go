@@ -139,6 +139,9 @@ func (rs *restores) await(ctx context.Context, isNeeded func(*restore) bool) {
 	}
 }
 
+// IsRestoring reports whether Await may wait.
+func (g *Group) IsRestoring() bool { return g.restores.Load() != nil }
+
 // IsAwaited reports whether Gets that fail should be repeated after a restore: see TryEarly.
 func (g *Group) IsAwaited() bool {
 	rs := g.restores.Load()

@@ -161,6 +161,11 @@ func (g *Group) MayLend(serial, hash uint64) bool {
 	return n.state.view.Serial == serial && g.round != 0 && n.state.mayOrder(g.round, hash)
 }
 
+// IsSettled reports whether the member has taken over all its keys in the View with a serial.
+func (g *Group) IsSettled(serial uint64) bool {
+	return g.opened.Load() && g.node.settled.Load() == serial
+}
+
 // Unaware returns the names of the members that may not know yet that this one has the group. They
 // may still hold keys in its place.
 func (g *Group) Unaware() (names []string) {
