@@ -214,7 +214,7 @@ func (g *Group) initWrites() {
 	g.order.Init(order.Config{
 		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Cluster: cluster,
 		SendAll: cluster.sendAll, Copies: &g.copies, Loans: g.copies.Group, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
-		Newest: g.loader.Newest, Tell: g.broadcast.Tell, WriteAtOld: g.legacy.WriteAtOld,
+		Newest: g.loader.Newest, Held: g.loader.Held, Tell: g.broadcast.Tell, WriteAtOld: g.legacy.WriteAtOld,
 	})
 }
 

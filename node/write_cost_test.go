@@ -2,32 +2,51 @@ package node_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestAWriteOfAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
+func TestACallForAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	g := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 1 << 20})[0]
-	ctx, key, value := context.Background(), ownedBy(nodes[1], "scores", 1)[0], make([]byte, 100)
-	for name, write := range map[string]func() error{
-		"Set": func() error { return g.Set(ctx, key, node.Value{Data: value}) },
-		"Put": func() error { _, err := g.Update(ctx, key, node.Update{Op: node.Put, Data: value}); return err },
+	ctx, keys, value := context.Background(), ownedBy(nodes[1], "scores", 2), make([]byte, 100)
+	var last node.Item
+	for _, test := range []struct {
+		name string
+		most float64
+		call func() error
+	}{
+		{"Set", 6, func() error { return g.Set(ctx, keys[0], node.Value{Data: value}) }},
+		{"Put", 6, func() (err error) {
+			last, err = g.Update(ctx, keys[0], node.Update{Op: node.Put, Data: value})
+			return err
+		}},
+		{"Put with a cas number", 9, func() (err error) {
+			last, err = g.Update(ctx, keys[0], node.Update{Op: node.Put, Data: value, CAS: last.CAS})
+			return err
+		}},
+		{"Get of a missing key", 14, func() error {
+			if _, err := g.Get(ctx, keys[1]); !errors.Is(err, node.ErrNotFound) {
+				return errors.Join(errors.New("the key is not missing"), err)
+			}
+			return nil
+		}},
 	} {
 		// The count includes gossip, and what the nodes do just after their start. So the least
 		// counts.
 		least := 1000.0
-		for try := 0; try < 20 && least > 6; try++ {
+		for try := 0; try < 20 && least > test.most; try++ {
 			least = min(least, testing.AllocsPerRun(1000, func() {
-				if err := write(); err != nil {
+				if err := test.call(); err != nil {
 					t.Fatal(err)
 				}
 			}))
 		}
-		if least > 6 {
-			t.Errorf("%s: %v allocations", name, least)
+		if least > test.most {
+			t.Errorf("%s: %v allocations, want at most %v", test.name, least, test.most)
 		}
 	}
 }

@@ -106,8 +106,22 @@ func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (order.Ite
 			a, ok = l.peekWidely(ctx, hash, key)
 		}
 	}
-	item := order.Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, Version: a.Version, Touched: a.Touched}
-	return item, ok && !a.Absent && a.Version >= l.Flights.MinVersion(hash, key)
+	return itemOf(&a), ok && !a.Absent && a.Version >= l.Flights.MinVersion(hash, key)
+}
+
+// Held is Newest without a wait, for a member that has begun to order a write of the key in a
+// cluster that lends. If sure is false, only Newest can tell.
+func (l *Loader) Held(hash uint64, key string) (item order.Item, found, sure bool) {
+	if a, ok := l.Fresh(key); ok {
+		found = !a.Absent && a.Version >= l.Flights.MinVersion(hash, key)
+		return itemOf(&a), found, found && l.Loans.ActsAsOwner(hash)
+	}
+	_, sure = l.Missing(hash, key)
+	return item, false, sure
+}
+
+func itemOf(a *flight.Answer) order.Item {
+	return order.Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, Version: a.Version, Touched: a.Touched}
 }
 
 // replaces reports whether an answer is newer than another one, or the same with a longer life.

@@ -2,7 +2,7 @@
 //
 //	Group.Write    the writer asks the key's owner, which may be itself: writer.go
 //	Group.WriteAll does so for many keys, and sends their first requests together: many.go
-//	Group.Start    the owner makes a write that needs no old value, without a goroutine: owner.go
+//	Group.Start    the owner makes most writes without a goroutine: owner.go
 //	Group.Serve    it makes any write, and keeps the first answer for each ID: answers.go
 //	  decide       it makes a new item of the old one: change.go
 //	  apply        it waits for the key's turn, revokes the copies, and stores the item: see flight.Write
@@ -41,6 +41,9 @@ type Config struct {
 	// Newest returns the newest of what the members hold of a key that this member owns. It
 	// returns false if the key is missing.
 	Newest func(ctx context.Context, hash uint64, key string) (Item, bool)
+
+	// Held is Newest without a wait. If sure is false, only Newest can tell.
+	Held func(hash uint64, key string) (item Item, found, sure bool)
 
 	// Wrote is called after another member has made a write for this one. borrowed says that this
 	// one has a copy of the new value.

@@ -79,7 +79,11 @@ func newMember(t *testing.T, name string) *member {
 	m.Init(order.Config{
 		Name: "users", Context: t.Context(), Tasks: new(task.Group), Node: node, Store: &m.store, Cluster: m,
 		Newest: func(_ context.Context, _ uint64, key string) (order.Item, bool) { return m.item(key) },
-		Tell:   m.tellOthers, MustTell: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
+		Held: func(_ uint64, key string) (order.Item, bool, bool) {
+			item, found := m.item(key)
+			return item, found, item.Flags != unsure
+		},
+		Tell: m.tellOthers, MustTell: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
 		Copies: m, Loans: loans, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
 		WriteAtOld: func(context.Context, order.Member, string, *transport.Change) (order.Item, error) {
 			m.set(func() { m.atOld++ })
@@ -149,6 +153,9 @@ type replies chan transport.Response
 func (c replies) Reply(resp transport.Response) { c <- resp }
 func (c replies) Panicked(any)                  { c <- transport.Response{Code: transport.Internal} }
 func (replies) OnCancel(transport.Canceler)     {}
+
+// unsure are the flags of an item that other members may know better.
+const unsure = 77
 
 // serve answers a request as package transport has it answered.
 func (m *member) serve(r *transport.Request) transport.Response {

@@ -62,12 +62,12 @@ type startedJob struct {
 	reply   transport.Response
 }
 
-// Start is Serve for transport.OrderHandler. It takes the first request for a write that does not
-// depend on the old value, if this member may order it at once.
+// Start is Serve for transport.OrderHandler. It takes the first request for a write, if this member
+// may order it at once.
 func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
 	c, n, hash := r.Change, g.cfg.Node, g.cfg.Store.Hash(r.Key)
 	expires, ok := n.clock.timeOf(c.Expires, r.At)
-	if !ok || c.Repeated || readsOld(c) {
+	if op := Op(c.Op); !ok || c.Repeated || !op.IsPlain() && !op.IsUpdate() {
 		return false
 	}
 	running, ok := g.cfg.Cluster.TryBegin(hash)
@@ -85,12 +85,16 @@ func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
 	replier.OnCancel(s)
 	s.set(hash, r, expires)
 	s.running, s.Resumer = running, s
-	s.item, _ = decide(c, Item{}, false)
-	if err := g.prepare(&s.job, &s.item); err != nil {
-		s.finish(Item{}, err)
+	if readsOld(c) {
+		s.Action = flight.Read
 	} else {
-		flight.Resume(s.Resume())
+		s.item, _ = decide(c, Item{}, false)
+		if err := g.prepare(&s.job, &s.item); err != nil {
+			s.finish(Item{}, err)
+			return true
+		}
 	}
+	flight.Resume(s.Resume())
 	return true
 }
 
@@ -99,7 +103,15 @@ func (s *startedJob) Resume() (next *flight.Write) {
 	defer s.endAfterPanic()
 	g := s.group
 	progress := g.cfg.Loans.Advance(&s.Write)
-	if progress == flight.Waits {
+	switch isRead := progress == flight.Done && s.Action == flight.Read; {
+	case progress == flight.Waits:
+		return nil
+	case isRead && s.decide():
+		return s.Resume()
+	case isRead, progress == flight.Changed:
+		if !g.cfg.Node.workers.Go(s.serve) {
+			s.serve() // the node is closed, so this does not wait
+		}
 		return nil
 	}
 	err := g.settle(&s.job, progress, &s.item)
@@ -112,6 +124,33 @@ func (s *startedJob) Resume() (next *flight.Write) {
 		s.spread() // the node is closed, so this does not wait
 	}
 	return next
+}
+
+// decide prepares an update that has its key's turn. It returns false if the update is refused, or
+// if other members may know the key better.
+func (s *startedJob) decide() bool {
+	g := s.group
+	old, found, sure := g.cfg.Held(s.Hash, s.Key)
+	if !sure {
+		return false
+	}
+	item, refused := decide(s.change, old, found)
+	if s.item = item; refused != nil || g.prepare(&s.job, &s.item) != nil {
+		return false
+	}
+	if found {
+		g.cfg.Store.Cache.Get(s.Key) // see applyInTurn
+	}
+	return true
+}
+
+// serve makes an update on a goroutine, which may wait. The update keeps its turn.
+func (s *startedJob) serve() {
+	defer s.endAfterPanic()
+	ctx, cancel := deadline.With(s.group.cfg.Context, s.Expires)
+	defer cancel()
+	s.Resumer = nil
+	s.finish(s.group.applyAndSpread(ctx, &s.job))
 }
 
 // Cancel implements transport.Canceler.

@@ -229,6 +229,37 @@ func TestWritesThatWaitTakeNoGoroutineAndKeepTheirOrder(t *testing.T) {
 	}
 }
 
+// Refusals, and updates of an item that is not sure, go on with a goroutine.
+func TestUpdatesThatWaitBuildOnEachOtherInTheirOrder(t *testing.T) {
+	for _, flags := range []uint32{0, unsure} {
+		synctest.Test(t, func(t *testing.T) {
+			owner, answers := newMember(t, "owner"), make(replies, 6)
+			owner.mustTell = func() bool { return false }
+			clock := owner.Serve(t.Context(), &transport.Request{Change: &transport.Change{Op: uint8(order.AskClock)}}).Clock
+			owner.store.Flights.Hold("", 1)
+			goroutines := runtime.NumGoroutine()
+			for i, op := range []order.Op{order.Add, order.Append, order.Add, order.Prepend, order.Add, order.Append} {
+				c := &transport.Change{Op: uint8(op), ID: order.NewID(), Data: []byte(strconv.Itoa(i)), Flags: flags, Expires: clock + uint64(time.Minute)}
+				if !owner.Start(&transport.Request{Key: key, Change: c, At: time.Now()}, answers) {
+					t.Fatalf("update %d needs Serve", i)
+				}
+			}
+			if more := runtime.NumGoroutine() - goroutines; more > 0 {
+				t.Errorf("%d more goroutines", more)
+			}
+			owner.store.Flights.Release("", 1)
+			codes := make(map[transport.Code]int)
+			for range cap(answers) {
+				codes[(<-answers).Code]++
+			}
+			if codes[transport.OK] != 4 || codes[transport.Exists] != 2 {
+				t.Errorf("with the flags %d, the answers are %v", flags, codes)
+			}
+			owner.holds(t, "3015")
+		})
+	}
+}
+
 // open is a Set that was started.
 type open struct {
 	replies
