@@ -35,9 +35,9 @@ func (h *handler) ServeCached(r transport.Request) (resp transport.Response, hel
 }
 
 // serveMissing answers a member's Get of a key that is certainly missing, and reports whether it
-// could.
+// could. A member that knows no other one cannot: see serveGet.
 func (g *Group) serveMissing(r *transport.Request, hash uint64, resp *transport.Response) bool {
-	if !r.Peer || r.CachedOnly || g.checkKey(r.Key) != nil {
+	if !r.Peer || r.CachedOnly || g.checkKey(r.Key) != nil || len(g.members.View().Others) == 0 {
 		return false
 	}
 	a, ok := g.loader.Missing(hash, r.Key)

@@ -300,3 +300,16 @@ func TestPathsOutsideTheProtocolAreTheFallbacks(t *testing.T) {
 	}
 	http.DefaultClient.CloseIdleConnections()
 }
+
+// The sender has met the member first, and a third one may hold the key.
+func TestAMemberThatKnowsNoOtherOneTellsNoPeerThatAKeyIsMissing(t *testing.T) {
+	nodes := nodetest.Start(t, 1)
+	g := nodetest.Group(t, nodes, "locks", node.GroupConfig{})[0]
+	mustSet(t, g, "other", "v") // so that it has taken over its keys
+	peer := transport.NewClient(transport.ClientConfig{Addr: nodes[0].Self().HTTPAddr})
+	defer peer.Close()
+	resp, err := peer.Do(t.Context(), transport.Request{Op: transport.Get, Peer: true, Group: "locks", Key: "a"})
+	if err != nil || resp.Code != transport.Unavailable {
+		t.Errorf("got %v, %v; want %v", resp.Code, err, transport.Unavailable)
+	}
+}
