@@ -78,7 +78,13 @@ func newMember(t *testing.T, name string) *member {
 	loans := new(lend.Node).NewGroup(lend.GroupConfig{Keys: m.store.Flights})
 	m.Init(order.Config{
 		Name: "users", Context: t.Context(), Tasks: new(task.Group), Node: node, Store: &m.store, Cluster: m,
-		Newest: func(_ context.Context, _ uint64, key string) (order.Item, bool) { return m.item(key) },
+		Newest: func(ctx context.Context, _ uint64, key string) (order.Item, bool) {
+			item, found := m.item(key)
+			if item.Flags == unsure {
+				task.Sleep(ctx, time.Second)
+			}
+			return item, found
+		},
 		Held: func(_ uint64, key string) (order.Item, bool, bool) {
 			item, found := m.item(key)
 			return item, found, item.Flags != unsure
@@ -154,7 +160,7 @@ func (c replies) Reply(resp transport.Response) { c <- resp }
 func (c replies) Panicked(any)                  { c <- transport.Response{Code: transport.Internal} }
 func (replies) OnCancel(transport.Canceler)     {}
 
-// unsure are the flags of an item that other members may know better.
+// unsure are the flags of an item that other members may know better. They answer in a second.
 const unsure = 77
 
 // serve answers a request as package transport has it answered.

@@ -3,6 +3,7 @@ package order
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
@@ -60,6 +61,7 @@ type startedJob struct {
 	item    Item
 	answer  *answer // nil once it is complete
 	reply   transport.Response
+	stop    atomic.Pointer[context.CancelFunc] // nil unless serve has begun
 }
 
 // Start is Serve for transport.OrderHandler. It takes the first request for a write, if this member
@@ -149,12 +151,20 @@ func (s *startedJob) serve() {
 	defer s.endAfterPanic()
 	ctx, cancel := deadline.With(s.group.cfg.Context, s.Expires)
 	defer cancel()
+	if s.stop.Store(&cancel); s.HasExpired() { // Cancel has come first
+		cancel()
+	}
 	s.Resumer = nil
 	s.finish(s.group.applyAndSpread(ctx, &s.job))
 }
 
 // Cancel implements transport.Canceler.
-func (s *startedJob) Cancel() { s.group.cfg.Store.Flights.Cancel(&s.Write.Write) }
+func (s *startedJob) Cancel() {
+	s.group.cfg.Store.Flights.Cancel(&s.Write.Write)
+	if stop := s.stop.Load(); stop != nil {
+		(*stop)()
+	}
+}
 
 func (s *startedJob) spread() {
 	defer s.endAfterPanic()

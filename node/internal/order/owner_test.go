@@ -271,7 +271,11 @@ func (o *open) OnCancel(c transport.Canceler) { o.Canceler = c }
 
 func (m *member) start(t *testing.T, value string) *open {
 	t.Helper()
-	c := set(value)
+	return m.startChange(t, set(value))
+}
+
+func (m *member) startChange(t *testing.T, c transport.Change) *open {
+	t.Helper()
 	clock := m.Serve(t.Context(), &transport.Request{Change: &transport.Change{Op: uint8(order.AskClock)}}).Clock
 	c.ID, c.Expires = order.NewID(), clock+uint64(time.Minute)
 	o := &open{replies: make(replies, 1), request: &transport.Request{Key: key, Change: &c, At: time.Now()}}
@@ -295,6 +299,20 @@ func TestAWriteThatWaitsEndsWhenItIsCancelled(t *testing.T) {
 		owner.store.Flights.Release("", 1)
 		<-kept.replies
 		kept.Cancel() // too late
+		owner.holds(t, "kept")
+	})
+}
+
+func TestACancelledUpdateWaitsForNoOtherMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owner, began := newMember(t, "owner"), time.Now()
+		<-owner.startChange(t, transport.Change{Op: uint8(order.Put), Data: []byte("kept"), Flags: unsure}).replies
+		o := owner.startChange(t, transport.Change{Op: uint8(order.Append), Data: []byte("!")})
+		synctest.Wait()
+		o.Cancel()
+		if got := <-o.replies; got.Code == transport.OK || time.Since(began) > 0 {
+			t.Errorf("%s after %v", got.Code, time.Since(began))
+		}
 		owner.holds(t, "kept")
 	})
 }

@@ -87,7 +87,7 @@ func (c *coalescer) flush() {
 }
 
 // flushSoon is flush, unless more frames are likely to follow. Then it leaves that to the next
-// round, because one write for all is cheaper than one each. more says that the caller knows of some.
+// round: one write for all is cheaper than one each. more says that the caller knows of some.
 func (c *coalescer) flushSoon(more bool) {
 	c.mu.Lock()
 	c.unlockAndFlushSoon(more)
