@@ -35,7 +35,9 @@ func TestAKilledMemberIsListedAsLost(t *testing.T) {
 	for _, command := range []string{"members", "stats"} {
 		r := ask(command)
 		_, lost, found := strings.Cut(r.out, "\n\nLOST")
-		if r.code != 0 || !found || !strings.Contains(lost, "\nn3 ") || !strings.Contains(lost, ring.Lost[0].Reason) {
+		// The first reason is replaced once the member has tried the address.
+		hasReason := strings.Contains(lost, ring.Lost[0].Reason) || strings.Contains(lost, "connection refused")
+		if r.code != 0 || !found || !strings.Contains(lost, "\nn3 ") || !hasReason {
 			t.Errorf("%s: exit %d, %s%s; want n3 and the reason in a table of its own", command, r.code, r.out, r.err)
 		}
 	}
