@@ -19,10 +19,10 @@ import (
 // ServeCached implements transport.CachedHandler. It answers a Get if the store has the answer.
 func (h *handler) ServeCached(r transport.Request) (resp transport.Response, held bool) {
 	g, ok := h.cachedGroup(&r)
-	var e lru.Entry
 	if !ok {
 		return resp, false
 	}
+	var e lru.Entry
 	if hash := g.space.Hash(r.Key); g.store.Read(r.Key, &e) {
 		held = g.serveEntry(&r, hash, r.Key, &e, &resp)
 	} else {

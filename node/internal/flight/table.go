@@ -16,7 +16,7 @@
 //	run.go       who waits for a load, and for what its Loader waits
 //	silence.go   loads that may take long, as long as they make progress
 //	table.go     the types, and the shards with their hash tables of flights and of tombstones
-//	standin.go   expired values in place of loads that fail or are late, and the pause after a failure
+//	standin.go   expired values in place of failed or late loads, and the pause after a failure
 //	reload.go    the results of loading keys again
 //	filter.go    sets of keys in a fixed amount of memory
 //	many.go      the flights of a GetMany

@@ -44,11 +44,7 @@ func (g *Group) IsWorthBorrowing(key string) bool {
 	if all == nil {
 		return true
 	}
-	now := g.second()
-	score, known := scoreIn(&all.ofKeys[maphash.String(g.seed, key)%scores], now)
-	if !known {
-		score, _ = scoreIn(&all.usual, now)
-	}
+	score, _ := all.scoreOf(&all.ofKeys[maphash.String(g.seed, key)%scores], g.second())
 	return score < wasteful || rand.N(retryEvery) == 0
 }
 
@@ -59,10 +55,7 @@ func (g *Group) NoteDropped(key string, served bool) {
 	}
 	all, now := g.demand.Load(), g.second()
 	slot := &all.ofKeys[maphash.String(g.seed, key)%scores]
-	score, known := scoreIn(slot, now)
-	if !known {
-		score, _ = scoreIn(&all.usual, now)
-	}
+	score, known := all.scoreOf(slot, now)
 	if served {
 		score = max(score, 1) - 1
 	} else {
@@ -71,6 +64,14 @@ func (g *Group) NoteDropped(key string, served bool) {
 	if slot.Store(now<<8 | isKnown | score); !known {
 		all.usual.Store(now<<8 | isKnown | score)
 	}
+}
+
+// scoreOf returns the score in a slot, or the usual one if that is not known.
+func (d *demand) scoreOf(slot *atomic.Uint32, now uint32) (score uint32, known bool) {
+	if score, known = scoreIn(slot, now); !known {
+		score, _ = scoreIn(&d.usual, now)
+	}
+	return score, known
 }
 
 // isKnown tells a score of 0 from none.

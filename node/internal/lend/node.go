@@ -40,8 +40,8 @@ type Link interface {
 	// SetMembers.
 	Send(ctx context.Context, group string, request []byte) (reply []byte, err error)
 
-	// Post is Send without a wait, for a request whose reply is empty. It returns false if it cannot
-	// send at once. Otherwise another goroutine calls done once, which must not block.
+	// Post is Send without a wait, for a request whose reply is empty. It returns false if it
+	// cannot send at once. Otherwise another goroutine calls done once, which must not block.
 	Post(group string, request []byte, timeout time.Duration, done func(answered bool)) bool
 }
 

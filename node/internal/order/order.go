@@ -5,7 +5,7 @@
 //	Group.Start    the owner makes most writes without a goroutine: owner.go
 //	Group.Serve    it makes any write, and keeps the first answer for each ID: answers.go
 //	  decide       it makes a new item of the old one: change.go
-//	  apply        it waits for the key's turn, revokes the copies, and stores the item: see flight.Write
+//	  apply        it takes the key's turn, revokes copies, and stores the item: see flight.Write
 //	  spread       it tells the members that have an entry of the key, and then answers: spread.go
 //
 // Only one member at a time has a write whose outcome the writer does not know. So a write that
