@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -82,6 +83,7 @@ func TestWhatExpiresWhileANodeLeavesIsNotLeftBehind(t *testing.T) {
 		for _, key := range ownedBy(nodes[0], "scores", 200) {
 			mustSet(t, groups[0], key, "v")
 		}
+		synctest.Wait() // for the lines that are still queued
 		logs.Reset()
 		slow.stop()
 		time.AfterFunc(1500*time.Millisecond, slow.resume)

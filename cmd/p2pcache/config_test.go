@@ -162,7 +162,7 @@ func TestHUPAddsRemovesAndChangesGroups(t *testing.T) {
 
 	reload("groups: {kept: {size: 1GiB, ttl: 1ms, stale-for: 1ms, stale-if-error: 1ms, soft-timeout: 1s, hot-ttl: 0, refresh-ahead: 0.2, load-timeout: 1m}, fresh: 1MiB}", "needs_restart=[]")
 	for _, want := range []string{"removed group gone", "size of group kept", "times of group kept", "added group fresh", "more memory than GOMEMLIMIT"} {
-		eventually(t, waitTimeout, want, func() bool { return strings.Contains(p.logs.String(), want) })
+		p.awaitLogged(want)
 	}
 	p.ask(http.MethodPut, value("kept", "new"), "v")
 	eventually(t, waitTimeout, "a new value expires", func() bool { return p.ask(http.MethodGet, value("kept", "new"), "").code == http.StatusNotFound })

@@ -21,15 +21,16 @@ func TestThreeProcessesAreOneCache(t *testing.T) {
 			p.want(value("scores", player), reply{http.StatusOK, score})
 		}
 	}
-	for _, player := range []string{"Tom", "Jack", "Sam"} {
-		if times := countLogged(nodes, "demo origin: search "+player); times != 1 {
-			t.Errorf("%s was searched %d times by three nodes, want once", player, times)
-		}
-	}
 	for _, p := range nodes {
 		p.want(value("scores", "Nobody"), reply{http.StatusNotFound, "not found\n"})
 		p.want(value("nowhere", "Tom"), reply{http.StatusNotFound, "unknown group \"nowhere\"\n"})
 		p.want("/readyz", reply{http.StatusOK, "ready\n"})
+	}
+	logs := terminateAll(nodes...)
+	for _, player := range []string{"Tom", "Jack", "Sam"} {
+		if times := strings.Count(logs, "demo origin: search "+player); times != 1 {
+			t.Errorf("%s was searched %d times by three nodes, want once", player, times)
+		}
 	}
 }
 
@@ -158,9 +159,7 @@ func TestAProcessWhoseSeedIsAwayServesAloneAndJoinsLater(t *testing.T) {
 	early := serve(t, "--join", seed)
 	early.want(value("scores", "Tom"), reply{http.StatusOK, "630"})
 	early.want("/readyz", reply{http.StatusOK, "ready\n"})
-	if !strings.Contains(early.logs.String(), "no seed answers yet") {
-		t.Errorf("the logs do not warn of the absent seed:\n%s", early.logs)
-	}
+	early.awaitLogged("no seed answers yet")
 	// Members serve on the IP that they gossip on.
 	late := serve(t, "--gossip", seed, "--listen", freePorts(t, 1)[0])
 	awaitAgreement(t, waitTimeout, early, late)
@@ -178,15 +177,14 @@ func TestPeersNamedByHandAreOneCacheWithoutGossip(t *testing.T) {
 		}
 		p.want(value("scores", "Tom"), reply{http.StatusOK, "630"})
 	}
-	if times := countLogged(nodes, "search Tom"); times != 1 {
+	const missing = "--peers does not list this node"
+	other := serve(t, "--listen", freePorts(t, 1)[0], "--peers", peers)
+	other.awaitLogged(missing + ": add " + other.listen)
+	logs := terminateAll(nodes...)
+	if times := strings.Count(logs, "search Tom"); times != 1 {
 		t.Errorf("Tom was searched %d times, want once", times)
 	}
-	const missing = "--peers does not list this node"
-	if countLogged(nodes, missing) != 0 {
-		t.Errorf("a node that is listed says that it is not:\n%s", nodes[0].logs)
+	if strings.Contains(logs, missing) {
+		t.Error("a node that is listed says that it is not")
 	}
-	other := serve(t, "--listen", freePorts(t, 1)[0], "--peers", peers)
-	eventually(t, waitTimeout, "a node that is not listed says so", func() bool {
-		return strings.Contains(other.logs.String(), missing+": add "+other.listen)
-	})
 }

@@ -58,9 +58,7 @@ func TestAProcessThatMayOpenFewFilesServesAllTheSame(t *testing.T) {
 			}
 			other := serve(t, append(args, "--name", "other", "--join", p.gossip)...)
 			for _, n := range []*process{p, other} { // the metrics are on the operators' address
-				eventually(t, waitTimeout, n.name+" knows both", func() bool {
-					return strings.Contains(n.logs.String(), `members=["few","other"]`)
-				})
+				n.awaitLogged(`members=["few","other"]`)
 			}
 			for i := range 20 {
 				for _, n := range []*process{p, other} {
@@ -73,7 +71,7 @@ func TestAProcessThatMayOpenFewFilesServesAllTheSame(t *testing.T) {
 			if err != nil || len(open) >= files {
 				t.Errorf("%d of %d files are open: %v", len(open), files, err)
 			}
-			if countLogged([]*process{p}, "too many open files") > 0 {
+			if strings.Contains(p.logs.soFar(), "too many open files") {
 				t.Error("the process wanted more files than it may open")
 			}
 		})

@@ -7,7 +7,6 @@ import (
 	"regexp"
 	"runtime"
 	"strconv"
-	"strings"
 	"syscall"
 	"testing"
 )
@@ -26,7 +25,6 @@ func TestAFloodOfGossipPacketsLeavesTheLogSmall(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			nodes := cluster(t, 2, args...)
-			before := len(nodes[0].logs.String())
 			sendPackets(t, nodes[0].gossip)
 			refused := `p2pcache_gossip_refused_total{reason="stranger"}`
 			eventually(t, waitTimeout, "strangers are counted", func() bool {
@@ -38,9 +36,9 @@ func TestAFloodOfGossipPacketsLeavesTheLogSmall(t *testing.T) {
 			if code := nodes[0].exitCode(); code != 0 {
 				t.Errorf("exit %d", code)
 			}
-			log := nodes[0].logs.String()[before:]
+			log := nodes[0].wholeLog()
 			if len(log) > 32<<10 {
-				t.Errorf("the log has grown by %d bytes:\n%.4000s", len(log), log)
+				t.Errorf("the log has %d bytes:\n%.4000s", len(log), log)
 			}
 			if !regexp.MustCompile(`stranger refused: again, and not logged each time .*times=\d{3}`).MatchString(log) {
 				t.Errorf("the log does not tell how many lines were left out:\n%.4000s", log)
@@ -62,9 +60,7 @@ func TestClustersStayApartIfOneGetsAnAddressOfTheOther(t *testing.T) {
 	awaitAgreement(t, waitTimeout, production)
 
 	reuser := serve(t, secret, "--name", "node2", slowSuspicion, "--join", staging.gossip, "--listen", crashed.listen, "--gossip", crashed.gossip)
-	eventually(t, waitTimeout, "production looks for its member, and is ignored", func() bool {
-		return strings.Contains(reuser.logs.String(), "it comes from another cluster")
-	})
+	reuser.awaitLogged("it comes from another cluster") // production looks for its member
 	awaitAgreement(t, waitTimeout, staging, reuser)
 	awaitAgreement(t, waitTimeout, production)
 }

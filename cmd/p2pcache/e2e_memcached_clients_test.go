@@ -231,11 +231,11 @@ func startMemcachedExporter(t *testing.T, path string, p *process) string {
 	}
 	t.Cleanup(func() {
 		_ = cmd.Wait() // returns an error because it was killed
-		if t.Failed() || strings.Contains(logs.String(), "level=ERROR") {
+		if t.Failed() || strings.Contains(logs.soFar(), "level=ERROR") {
 			t.Errorf("logs of the exporter:\n%s", logs)
 		}
 	})
-	eventually(t, waitTimeout, "the exporter listens", func() bool { return strings.Contains(logs.String(), "Listening on") })
+	logs.await(t, "Listening on")
 	return addr
 }
 

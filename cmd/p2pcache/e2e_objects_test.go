@@ -162,7 +162,7 @@ func TestANodeDoesNotServeIfOnlyOneSideTakesAGroupForObjects(t *testing.T) {
 			joiner = p
 			return p.exitCode() == 2
 		})
-		if logs := joiner.logs.String(); !strings.Contains(logs, `the group "site" holds objects on`) {
+		if logs := joiner.wholeLog(); !strings.Contains(logs, `the group "site" holds objects on`) {
 			t.Errorf("the log does not name the difference:\n%s", logs)
 		}
 		first.want(value("site", "k"), reply{http.StatusOK, "content"})

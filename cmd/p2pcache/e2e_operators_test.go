@@ -25,10 +25,11 @@ func TestGroupsThatDifferAreLoggedAndListed(t *testing.T) {
 	b := start("b", "pages=4MiB,ttl=5s,replicas=2,max-value=1KiB", "--join", a.gossip)
 	c := start("c", "page=8MiB", "--join", a.gossip)
 	awaitAgreement(t, waitTimeout, a, b, c)
-	eventually(t, waitTimeout, "all differences are logged", func() bool { return countLogged([]*process{a, b, c}, "groups differ") >= 5 })
-	if logs := a.logs.String(); strings.Count(logs, "ttl=5s,max-value=1024") != 1 || strings.Contains(logs, "group=same") {
-		t.Errorf("a has logged:\n%s", logs)
-	}
+	eventually(t, waitTimeout, "all differences are logged", func() bool {
+		return strings.Count(a.logs.soFar()+b.logs.soFar()+c.logs.soFar(), "groups differ") >= 5
+	})
+	const settingsOfB = "ttl=5s,max-value=1024"
+	a.awaitLogged(settingsOfB)
 	const table = `GROUP TTL REPLICAS MAX-VALUE HOLDS MEMBERS DIFFERS
 		page none 1 64MiB values c -
 		page - - - - a,b missing
@@ -51,6 +52,10 @@ func TestGroupsThatDifferAreLoggedAndListed(t *testing.T) {
 	eventually(t, waitTimeout, "each member has a version", func() bool {
 		return strings.Count(tool(t, "members", "--json", "--server", a.listen).out, `"version":"`) == 3
 	})
+	a.terminate()
+	if logs := a.wholeLog(); strings.Count(logs, settingsOfB) != 1 || strings.Contains(logs, "group=same") {
+		t.Errorf("a has logged:\n%s", logs)
+	}
 }
 
 func TestKeysListsEachKeyOfAllMembersOnce(t *testing.T) {

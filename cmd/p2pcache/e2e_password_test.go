@@ -161,7 +161,7 @@ func TestNodesNeverTellTheirOriginsPasswords(t *testing.T) {
 		p.reload("not reloaded: all stays as it was")
 		p.signal(syscall.SIGTERM)
 		p.exitCode()
-		logs.WriteString(p.logs.String())
+		logs.WriteString(p.wholeLog())
 	}
 	if !strings.Contains(logs.String(), "the origin failed") {
 		t.Errorf("failures are not logged:\n%s", logs.String())

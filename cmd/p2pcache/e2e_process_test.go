@@ -129,7 +129,7 @@ func TestASecondSignalLeavesAtOnceAndExitsWith1(t *testing.T) {
 	if code := p.exitCode(); code != 1 {
 		t.Errorf("exit code %d after a second signal, want 1", code)
 	}
-	if want := "p2pcache: told twice to stop: left at once, before everything was handed over\n"; !strings.HasSuffix(p.logs.String(), want) {
+	if want := "p2pcache: told twice to stop: left at once, before everything was handed over\n"; !strings.HasSuffix(p.wholeLog(), want) {
 		t.Errorf("logs end otherwise than with %q:\n%s", want, p.logs)
 	}
 }
@@ -161,7 +161,7 @@ func TestDrainingEndsAtItsLimitAndExitsWith0(t *testing.T) {
 	if code := p.exitCode(); code != 0 {
 		t.Errorf("exit code %d at the limit, want 0", code)
 	}
-	if !strings.Contains(p.logs.String(), "left before everything was handed over") {
+	if !strings.Contains(p.wholeLog(), "left before everything was handed over") {
 		t.Errorf("the logs do not warn of it:\n%s", p.logs)
 	}
 }
@@ -207,7 +207,7 @@ func TestAPortInUseEndsTheProcessWith1AndOneLine(t *testing.T) {
 			t.Errorf("exit code %d, want 1", code)
 		}
 		want := "p2pcache: " + addr + " is in use by another process: choose another address with --" + flag + "\n"
-		if got := p.logs.String(); !strings.HasSuffix(got, want) {
+		if got := p.wholeLog(); !strings.HasSuffix(got, want) {
 			t.Errorf("%s: said %q, want %q", flag, got, want)
 		}
 	}
@@ -223,7 +223,7 @@ func TestEveryLogLineIsJSONWithTimeAndNode(t *testing.T) {
 			t.Errorf("exit code %d, want 0", code)
 		}
 		lines := 0
-		for line := range strings.Lines(p.logs.String()) {
+		for line := range strings.Lines(p.wholeLog()) {
 			var l struct {
 				Level, Message, Node string
 				Time                 time.Time

@@ -69,7 +69,7 @@ func TestAKeptQueryIsNeverLogged(t *testing.T) {
 		}
 	}
 	p.terminate()
-	logs := p.logs.String()
+	logs := p.wholeLog()
 	if !strings.Contains(logs, "the origin failed") || !strings.Contains(logs, "a download failed") {
 		t.Errorf("the failures are not logged: %s", logs)
 	}

@@ -47,13 +47,14 @@ func TestANodeServesABucket(t *testing.T) {
 		if got := p.ask(http.MethodGet, value("files", "other"), ""); got.code != http.StatusBadGateway {
 			t.Errorf("a missing bucket gives %v, want 502", got)
 		}
-		eventually(t, waitTimeout, "the log has S3's code", func() bool { return strings.Contains(p.logs.String(), "NoSuchBucket") })
+		p.awaitLogged("NoSuchBucket")
 		if err := os.WriteFile(path, []byte(text(s3test.Bucket)), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		p.reload("origin of group files")
 		p.want(value("files", "k"), reply{http.StatusOK, "new/k"})
-		if logs := p.logs.String(); strings.Contains(logs, s3test.AccessKey) || strings.Contains(logs, s3test.SecretKey) {
+		p.terminate()
+		if logs := p.wholeLog(); strings.Contains(logs, s3test.AccessKey) || strings.Contains(logs, s3test.SecretKey) {
 			t.Error("the log has credentials")
 		}
 	})

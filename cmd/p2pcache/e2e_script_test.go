@@ -124,7 +124,7 @@ func (s *script) running() {
 			s.t.Fatalf("the script has ended:\n%s%s", s.out, s.logs)
 		default:
 		}
-		return strings.Contains(s.out.String(), "Ctrl-C drains")
+		return strings.Contains(s.out.soFar(), "Ctrl-C drains")
 	})
 }
 
@@ -132,7 +132,7 @@ var nodeLine = regexp.MustCompile(`(?m)^cluster: node(\d+) (http://\S+)/ pid (\d
 
 // pids returns the process IDs of the nodes.
 func (s *script) pids() (pids []int) {
-	for _, m := range nodeLine.FindAllStringSubmatch(s.out.String(), -1) {
+	for _, m := range nodeLine.FindAllStringSubmatch(s.out.soFar(), -1) {
 		pid, _ := strconv.Atoi(m[3]) // only digits match
 		pids = append(pids, pid)
 	}
@@ -172,7 +172,7 @@ func TestTheClusterScriptRunsUntilCtrlC(t *testing.T) {
 		t.Fatalf("%d nodes, want 3", n)
 	}
 	curl := fmt.Sprintf("cluster: try: curl http://127.0.0.1:%d/_gocache/scores/Tom\n", s.port)
-	if !strings.Contains(s.out.String(), curl) {
+	if !strings.Contains(s.out.soFar(), curl) {
 		t.Errorf("no line %q", curl)
 	}
 	for i := range 3 {
@@ -186,14 +186,14 @@ func TestTheClusterScriptRunsUntilCtrlC(t *testing.T) {
 			t.Errorf("node%d: %s %q, error %v; want 630", i+1, got.Status, text, err)
 		}
 	}
-	if times := strings.Count(s.logs.String(), "search Tom"); times != 1 {
-		t.Errorf("Tom was searched %d times, want once", times)
-	}
 	s.group(syscall.SIGINT)
 	if code := s.exitCode(); code != 0 {
 		t.Errorf("exit code %d after Ctrl-C, want 0", code)
 	}
-	if times := strings.Count(s.logs.String(), "INF left"); times != 3 {
+	if times := strings.Count(s.wholeLog(), "search Tom"); times != 1 {
+		t.Errorf("Tom was searched %d times, want once", times)
+	}
+	if times := strings.Count(s.wholeLog(), "INF left"); times != 3 {
 		t.Errorf("%d nodes say that they have drained and left, want 3", times)
 	}
 	s.wantNothingLeft()
@@ -212,15 +212,13 @@ func TestTheClusterScriptOutlivesANodeAndEndsBySignals(t *testing.T) {
 	for _, signal := range signals {
 		s := startScript(t, "2", "--", "--group", "pages=1MiB", "--origin", "none")
 		s.running()
-		if !strings.Contains(s.out.String(), "/_gocache/GROUP/KEY") {
+		if !strings.Contains(s.out.soFar(), "/_gocache/GROUP/KEY") {
 			t.Error("the curl line names a demonstration that does not run")
 		}
 		if err := syscall.Kill(s.pids()[1], syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, waitTimeout, "the script says that a node has ended", func() bool {
-			return strings.Contains(s.logs.String(), "cluster: node2 has ended (killed by signal 9): 1 left\n")
-		})
+		s.awaitLogged("cluster: node2 has ended (killed by signal 9): 1 left\n")
 		s.signal(signal)
 		if code := s.exitCode(); code != 0 {
 			t.Errorf("exit code %d after %v, want 0", code, signal)
@@ -239,7 +237,7 @@ func TestTheClusterScriptStopsAtOnceOnASecondCtrlC(t *testing.T) {
 	}
 	s.group(syscall.SIGINT)
 	// Wait until the script has seen the first signal. Two pending signals would be merged.
-	eventually(t, waitTimeout, "the script is stopping", func() bool { return strings.Contains(s.out.String(), "draining") })
+	s.out.await(t, "draining")
 	s.group(syscall.SIGINT)
 	if code := s.exitCode(); code != 1 {
 		t.Errorf("exit code %d after two Ctrl-C, want 1", code)
@@ -271,8 +269,8 @@ func TestTheClusterScriptSaysWhichNodeEndedAsItStarted(t *testing.T) {
 	if code := s.exitCode(); code != 1 {
 		t.Errorf("exit code %d, want 1", code)
 	}
-	if !regexp.MustCompile(`cluster: node[12] ended as it started \(exit code 2\): its last line is above\n`).MatchString(s.logs.String()) ||
-		!strings.Contains(s.logs.String(), `--origin "nonsense": no such origin`) {
+	if !regexp.MustCompile(`cluster: node[12] ended as it started \(exit code 2\): its last line is above\n`).MatchString(s.wholeLog()) ||
+		!strings.Contains(s.wholeLog(), `--origin "nonsense": no such origin`) {
 		t.Errorf("said %q, want which node ended and why", s.logs)
 	}
 	s.wantNothingLeft()

@@ -40,13 +40,14 @@ func TestAProcessWarnsOfFilesThatTellASecretToOthers(t *testing.T) {
 			}
 		}
 		p := serve(t, "--secret-file", secret, "--client-token-file", token, "--tls-cert", files.Cert, "--tls-key", files.Key)
+		p.terminate()
 		var got []string
 		for _, warning := range all {
-			if strings.Contains(p.logs.String(), warning) {
+			if strings.Contains(p.wholeLog(), warning) {
 				got = append(got, warning)
 			}
 		}
-		if !slices.Equal(got, test.want) || strings.Contains(p.logs.String(), test.token) {
+		if !slices.Equal(got, test.want) || strings.Contains(p.wholeLog(), test.token) {
 			t.Errorf("%q, mode %o: warned of %q, want %q, and no word of the token:\n%s", test.secret, test.mode, got, test.want, p.logs)
 		}
 	}

@@ -9,21 +9,11 @@ import (
 	"os"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/objects"
 )
-
-// terminate stops a process by SIGTERM, which must end it with the exit code 0.
-func (p *process) terminate() {
-	p.t.Helper()
-	p.signal(syscall.SIGTERM)
-	if code := p.exitCode(); code != 0 {
-		p.t.Fatalf("exit code %d, want 0:\n%s", code, p.logs)
-	}
-}
 
 func snapshotArgs(dir string) []string {
 	return []string{"--snapshot-dir", dir, "--group", "kept=8MiB", "--origin", "none"}
@@ -72,9 +62,8 @@ func TestAFullDiskCostsOneLineAndAColdStart(t *testing.T) {
 	if got := p.ask(http.MethodPut, value("kept", "k"), strings.Repeat("x", 512<<10)); got.code != http.StatusNoContent {
 		t.Fatalf("PUT gives %v", got)
 	}
-	before := len(p.logs.String())
 	p.terminate()
-	if logs := p.logs.String()[before:]; strings.Count(logs, "cannot save") != 1 || strings.Contains(logs, "saved a snapshot") {
+	if logs := p.wholeLog(); strings.Count(logs, "cannot save") != 1 || strings.Contains(logs, "saved a snapshot") {
 		t.Errorf("want one line that says that the entries were not saved:\n%s", logs)
 	}
 	if files, err := os.ReadDir(dir); err != nil || len(files) != 1 {
@@ -93,7 +82,7 @@ func TestAStartThatFailsOnAMissingOriginLeavesTheSnapshot(t *testing.T) {
 	}
 	p.terminate()
 	failed, _ := launch(t, "--snapshot-dir", dir, "--group", "kept=8MiB", "--origin", "file://"+t.TempDir()+"/gone")
-	if code := failed.exitCode(); code == 0 || !strings.Contains(failed.logs.String(), "gone") {
+	if code := failed.exitCode(); code == 0 || !strings.Contains(failed.wholeLog(), "gone") {
 		t.Fatalf("exit code %d, want an error about the origin's directory:\n%s", code, failed.logs)
 	}
 	serve(t, args...).want(value("kept", "k"), reply{http.StatusOK, "v"})
@@ -116,7 +105,7 @@ func TestAStartThatFailsOnAPortInUseLeavesTheSnapshot(t *testing.T) {
 			}
 			p.terminate()
 			failed, _ := launch(t, append(args, flag, taken.Addr().String())...)
-			if code := failed.exitCode(); code != 1 || !strings.Contains(failed.logs.String(), "is in use") {
+			if code := failed.exitCode(); code != 1 || !strings.Contains(failed.wholeLog(), "is in use") {
 				t.Fatalf("exit code %d, want 1 for a port in use:\n%s", code, failed.logs)
 			}
 			serve(t, args...).want(value("kept", "k"), reply{http.StatusOK, "v"})
@@ -180,7 +169,7 @@ func TestASecondNodeWithTheSameSnapshotDirEndsWith1(t *testing.T) {
 	serve(t, snapshotArgs(dir)...)
 	second, _ := launch(t, snapshotArgs(dir)...)
 	want := "p2pcache: " + dir + " is in use by another node: give each node a directory of its own with --snapshot-dir\n"
-	if code := second.exitCode(); code != 1 || !strings.HasSuffix(second.logs.String(), want) {
+	if code := second.exitCode(); code != 1 || !strings.HasSuffix(second.wholeLog(), want) {
 		t.Errorf("exit code %d, want 1 and %q", code, want)
 	}
 }

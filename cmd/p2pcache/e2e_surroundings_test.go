@@ -18,7 +18,8 @@ func TestAProcessWarnsIfItsGroupsDoNotFitIntoItsMemory(t *testing.T) {
 	t.Parallel()
 	for limit, warned := range map[string]bool{"100MiB": true, "300MiB": false} {
 		p := serveUnder(t, "export GOMEMLIMIT="+limit, "--group", "a=128MiB", "--group", "b=64MiB")
-		if got := strings.Contains(p.logs.String(), "more memory than GOMEMLIMIT allows"); got != warned {
+		p.terminate()
+		if got := strings.Contains(p.wholeLog(), "more memory than GOMEMLIMIT allows"); got != warned {
 			t.Errorf("%s: warned %v, want %v:\n%s", limit, got, warned, p.logs)
 		}
 	}
@@ -51,9 +52,7 @@ func TestHUPEndsNoProcessThatIsStarting(t *testing.T) {
 	}
 	pipe.Close()
 	p.awaitReady(out)
-	eventually(t, waitTimeout, "the settings are read again", func() bool {
-		return strings.Contains(p.logs.String(), `reloaded=["log-level"]`)
-	})
+	p.awaitLogged(`reloaded=["log-level"]`)
 }
 
 const haproxyConfig = `

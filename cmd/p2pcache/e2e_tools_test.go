@@ -83,7 +83,7 @@ func (r *runningTool) result() result {
 	case <-time.After(waitTimeout):
 		r.t.Fatalf("%q goes on waiting", r.cmd.Args)
 	}
-	return result{r.cmd.ProcessState.ExitCode(), r.out.String(), r.err.String()}
+	return result{r.cmd.ProcessState.ExitCode(), r.out.soFar(), r.err.soFar()}
 }
 
 func TestTheToolsAskAnyProcessOfACluster(t *testing.T) {

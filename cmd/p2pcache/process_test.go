@@ -2,7 +2,6 @@ package main_test
 
 import (
 	"bufio"
-	"bytes"
 	"fmt"
 	"io"
 	"net/http"
@@ -71,35 +70,6 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// output collects the output of a process. It is safe for concurrent use.
-type output struct {
-	mu  sync.Mutex // guards the fields below
-	buf bytes.Buffer
-	end bool // true after the reader has gone
-}
-
-func (o *output) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.end {
-		return 0, io.ErrClosedPipe // so that the pipe of the process is closed
-	}
-	return o.buf.Write(p)
-}
-
-// close stops reading the output of the process.
-func (o *output) close() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.end = true
-}
-
-func (o *output) String() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.buf.String()
-}
-
 // process is a running "p2pcache serve".
 type process struct {
 	t                    testing.TB
@@ -158,7 +128,7 @@ func run(t testing.TB, cmd *exec.Cmd) (p *process, ready *bufio.Reader) {
 func (p *process) end() {
 	_ = p.cmd.Process.Kill() // usually it has ended already
 	<-p.exited
-	logs := p.logs.String()
+	logs := p.wholeLog()
 	if strings.Contains(logs, "DATA RACE") || strings.Contains(logs, "panic:") || strings.Contains(logs, "goroutine 1 [") {
 		p.t.Errorf("%s broke:\n%s", p.name, logs)
 	} else if p.t.Failed() {
@@ -228,14 +198,14 @@ func (p *process) signal(s os.Signal) {
 func (p *process) address(line string) string {
 	p.t.Helper()
 	find := regexp.MustCompile(line + `.* addr=(\S+)`)
-	eventually(p.t, waitTimeout, line, func() bool { return find.MatchString(p.logs.String()) })
-	return find.FindStringSubmatch(p.logs.String())[1]
+	eventually(p.t, waitTimeout, line, func() bool { return find.MatchString(p.logs.soFar()) })
+	return find.FindStringSubmatch(p.logs.soFar())[1]
 }
 
 // reload makes the process read its files again, and waits for the given line in its log.
 func (p *process) reload(line string) {
 	p.t.Helper()
-	said := func() int { return strings.Count(p.logs.String(), line) }
+	said := func() int { return strings.Count(p.logs.soFar(), line) }
 	before := said()
 	p.signal(syscall.SIGHUP)
 	eventually(p.t, waitTimeout, line, func() bool { return said() > before })
@@ -250,6 +220,15 @@ func (p *process) exitCode() int {
 	case <-time.After(waitTimeout):
 		p.t.Fatalf("%s has not ended after %v:\n%s", p.name, waitTimeout, p.logs)
 		return 0
+	}
+}
+
+// terminate stops a process by SIGTERM, which must end it with the exit code 0.
+func (p *process) terminate() {
+	p.t.Helper()
+	p.signal(syscall.SIGTERM)
+	if code := p.exitCode(); code != 0 {
+		p.t.Fatalf("exit code %d, want 0:\n%s", code, p.logs)
 	}
 }
 
@@ -379,12 +358,4 @@ func cluster(t testing.TB, n int, args ...string) []*process {
 	}
 	awaitAgreement(t, waitTimeout, nodes...)
 	return nodes
-}
-
-// countLogged returns how often the nodes have logged text.
-func countLogged(nodes []*process, text string) (times int) {
-	for _, p := range nodes {
-		times += strings.Count(p.logs.String(), text)
-	}
-	return times
 }
