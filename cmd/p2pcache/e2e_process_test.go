@@ -117,12 +117,17 @@ func TestASecondSignalLeavesAtOnceAndExitsWith1(t *testing.T) {
 	t.Parallel()
 	p := slowToDrain(t, "--drain-timeout", "10m")
 	p.signal(syscall.SIGTERM)
+	p.awaitLogged("a second signal leaves at once")
+	// A signal within 100 ms of the first is ignored, so a busy node may need another. But one that
+	// comes while the node ends kills it, so they are far apart.
+	pause := time.Second
 	eventually(t, waitTimeout, "the node has ended", func() bool {
 		select {
 		case <-p.exited:
 			return true
-		default:
+		case <-time.After(pause):
 			_ = p.cmd.Process.Signal(os.Interrupt) // the process may have ended already
+			pause = waitTimeout / 4
 			return false
 		}
 	})
