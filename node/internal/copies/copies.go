@@ -192,7 +192,11 @@ func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *fl
 		return
 	}
 	out.Until = b.asked.Add(resp.Waited)
-	if b.loan == nil || resp.Code != transport.OK {
+	if resp.Code != transport.OK {
+		return
+	}
+	if resp.Loan == 0 || b.loan == nil {
+		g.NoteUnlent(key, resp.Version)
 		return
 	}
 	lent, covered := b.loan.Take(lend.Receipt(resp.Loan), b.asked)

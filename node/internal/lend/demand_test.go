@@ -14,16 +14,19 @@ import (
 func borrowedShare(owner, b *member, reads, writes int) float64 {
 	random := rand.New(rand.NewPCG(1, 2))
 	var fetches, borrowed float64
+	var version uint64
 	for range 5000 {
 		switch {
 		case random.IntN(reads+writes) < writes:
 			owner.write("k")
+			version++
 		case b.serves("k"):
 		case b.IsWorthBorrowing("k"):
 			b.borrow(owner, "k")
 			borrowed++
-			fallthrough
+			fetches++
 		default:
+			b.NoteUnlent("k", version)
 			fetches++
 		}
 	}
@@ -87,6 +90,19 @@ func TestAFewKeysWithManyWritesKeepNoOthersFromBeingBorrowed(t *testing.T) {
 			dropUnused(b, 3)
 		}
 		if got := newKeysBorrowed(b); got < 950 {
+			t.Errorf("%d of 1,000 new keys are borrowed", got)
+		}
+	})
+}
+
+func TestKeysAreBorrowedAgainAsSoonAsTheirFetchesRepeat(t *testing.T) {
+	inPair(t, func(_ *cluster, _, b *member) {
+		dropUnused(b, 30)
+		for i := range 40 {
+			b.NoteUnlent("read"+strconv.Itoa(i), 1)
+			b.NoteUnlent("read"+strconv.Itoa(i), 1)
+		}
+		if got := newKeysBorrowed(b); got < 900 {
 			t.Errorf("%d of 1,000 new keys are borrowed", got)
 		}
 	})
