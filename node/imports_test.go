@@ -60,7 +60,7 @@ var innerImports = map[string]string{
 	"handoff":   "copies deadline expiry flight hlc lru peers store task tenure transport",
 	"inspect":   "broadcast copies flight lend lru peers store tenure",
 	"legacy":    "broadcast hlc membership order peers task tenure transport",
-	"lend":      "flight lru machine pb standing task",
+	"lend":      "flight lru machine standing task",
 	"load":      "expiry flight handoff hlc lru meter order origin peers snapshot store task tenure transport",
 	"machine":   "membership",
 	"meter":     "cpu flight lru",

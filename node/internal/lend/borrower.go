@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -156,12 +155,12 @@ func (g *Group) lenderOf(t Tag) *lender {
 }
 
 // drop applies a revocation.
-func (g *Group) drop(from *lender, revoked *pb.Key) {
-	if revoked.All {
+func (g *Group) drop(from *lender, revoked groupKey) {
+	if revoked.all {
 		g.endLoan(from)
 		return
 	}
-	key := string(revoked.Key)
+	key := string(revoked.name)
 	if held, served := g.cfg.Keys.DropCopy(g.cfg.Keys.Hash(key), key); held {
 		g.NoteDropped(key, served)
 	}
@@ -194,8 +193,7 @@ type lender struct {
 	applied uint64        // the number of the last revocation
 	resumed time.Duration // just after the last pause; 0 if there was none
 
-	hits     []*pb.Key
-	hitBytes int
+	hits     keys
 	reported time.Duration
 
 	failed    bool          // the last heartbeat has not renewed the lease
@@ -231,7 +229,7 @@ func (l *lender) keepRenewing(group string) {
 }
 
 // nextHeartbeat returns the heartbeat that is due, or else when to look again.
-func (l *lender) nextHeartbeat() (request *pb.Message, wait time.Duration) {
+func (l *lender) nextHeartbeat() (request []byte, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now, lease := l.node.now(), l.Lease
@@ -239,23 +237,24 @@ func (l *lender) nextHeartbeat() (request *pb.Message, wait time.Duration) {
 	switch {
 	case l.closed:
 		return nil, idleLeases * lease
-	case wait > 0 && (len(l.hits) == 0 || now-l.reported < reportLeases*lease):
+	case wait > 0 && (l.hits.count == 0 || now-l.reported < reportLeases*lease):
 		return nil, wait
 	}
-	request = &pb.Message{Kind: pb.Kind_RENEW, Hits: l.hits}
-	l.hits, l.hitBytes, l.reported = nil, 0, now
+	request = l.node.encode(nil, message{kind: kindRenew, hits: l.hits})
+	l.hits, l.reported = keys{}, now
 	return request, 0
 }
 
 // sendHeartbeat returns how long to wait at least before the next one.
-func (l *lender) sendHeartbeat(group string, request *pb.Message) time.Duration {
+func (l *lender) sendHeartbeat(group string, request []byte) time.Duration {
 	n := l.node
 	ctx, cancel := context.WithTimeout(n.cfg.Context, l.Lease)
 	defer cancel()
 	asked := n.now()
-	reply, err := n.send(ctx, l.Member, group, request)
-	if err == nil {
-		l.revoke(reply, asked)
+	var reply message // if it is malformed, it stays empty, and changes nothing
+	if b, err := l.Link.Send(ctx, group, request); err == nil {
+		reply, _ = parse(b)
+		l.revoke(&reply, asked)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -263,7 +262,7 @@ func (l *lender) sendHeartbeat(group string, request *pb.Message) time.Duration 
 		close(l.heartbeat)
 		l.heartbeat = nil
 	}
-	if l.failed = !reply.GetRenewed(); l.failed {
+	if l.failed = !reply.renewed; l.failed {
 		return l.Lease
 	}
 	return l.Lease / 10
@@ -291,19 +290,21 @@ func (l *lender) awaitHeartbeat(ctx context.Context) {
 
 // revoke drops the copies that a message revokes. If the message renews the lease, that counts from
 // when it was asked for.
-func (l *lender) revoke(m *pb.Message, asked time.Duration) {
+func (l *lender) revoke(m *message, asked time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.enterLocked(m.Epoch) {
+	if !l.enterLocked(m.epoch) {
 		return
 	}
-	for i, key := range m.Revoked {
+	number := m.last - uint64(m.revoked.count)
+	m.revoked.each(tagRevoked, func(key groupKey) {
+		number++
 		// A revocation that comes again would drop a later copy.
-		if g, ok := l.node.group(key.Group); ok && m.Last-uint64(len(m.Revoked)-1-i) > l.applied {
+		if g, ok := l.node.group(key.group); ok && number > l.applied {
 			g.drop(l, key)
 		}
-	}
-	if l.applied = max(l.applied, m.Last); m.Renewed && asked > 0 {
+	})
+	if l.applied = max(l.applied, m.last); m.renewed && asked > 0 {
 		l.extendLocked(asked)
 	}
 }
@@ -369,7 +370,7 @@ func (l *lender) close() (leasedUntil time.Duration) {
 func (l *lender) noteHit(group uint64, key string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if size := l.hitBytes + keyBytes + len(key); size <= maxHitBytes {
-		l.hits, l.hitBytes = append(l.hits, &pb.Key{Group: group, Key: []byte(key)}), size
+	if l.hits.size()+keyBytes+len(key) <= maxHitBytes {
+		l.hits.add(tagHits, group, key, false)
 	}
 }

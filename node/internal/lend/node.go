@@ -4,15 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -41,7 +37,8 @@ type Link interface {
 	Send(ctx context.Context, group string, request []byte) (reply []byte, err error)
 
 	// Post is Send without a wait, for a request whose reply is empty. It returns false if it
-	// cannot send at once. Otherwise another goroutine calls done once, which must not block.
+	// cannot send at once. Otherwise another goroutine calls done once, which must not block. After
+	// an answer, the caller may change the request.
 	Post(group string, request []byte, timeout time.Duration, done func(answered bool)) bool
 }
 
@@ -131,6 +128,7 @@ func (all *members) add(n *Node, m Member) {
 	}
 	m.Lease = cmp.Or(m.Lease, n.cfg.Lease)
 	b := &borrower{Member: m, node: n, slot: slot, epoch: n.epochs.Add(1)}
+	b.onAnswer = b.endPost // only once, because a method value allocates
 	all.lenders[m.ID], all.borrowers[m.ID] = &lender{Member: m, node: n}, b
 	all.bySlot[slot] = b
 }
@@ -156,31 +154,14 @@ func (n *Node) Leave(ctx context.Context) {
 		}
 	}
 	task.Each(len(leased), func(i int) {
-		_, _ = n.send(ctx, leased[i].Member, "", &pb.Message{Kind: pb.Kind_RETURN}) // else the lease ends by itself
+		_, _ = leased[i].Link.Send(ctx, "", n.encode(nil, message{kind: kindReturn})) // else the lease ends by itself
 	})
 }
 
-// send sends a request to a member. It counts for a group.
-func (n *Node) send(ctx context.Context, to Member, group string, request *pb.Message) (*pb.Message, error) {
-	b, err := to.Link.Send(ctx, group, n.encode(request))
-	if err != nil {
-		return nil, err
-	}
-	return parse(b)
-}
-
-func (n *Node) encode(request *pb.Message) []byte {
-	request.From = uint64(n.members.Load().self)
-	b, _ := proto.Marshal(request) // cannot fail: a Message has no strings
-	return b
-}
-
-func parse(b []byte) (*pb.Message, error) {
-	m := new(pb.Message)
-	if err := proto.Unmarshal(b, m); err != nil {
-		return nil, fmt.Errorf("malformed message: %w", err)
-	}
-	return m, nil
+// encode appends a request of this member to b.
+func (n *Node) encode(b []byte, request message) []byte {
+	request.from = n.members.Load().self
+	return request.appendTo(b)
 }
 
 // Serve answers the request of another member.
@@ -190,27 +171,25 @@ func (n *Node) Serve(request []byte) (reply []byte, err error) {
 		return nil, err
 	}
 	all := n.members.Load()
-	l, b := all.lenders[ID(r.From)], all.borrowers[ID(r.From)]
+	l, b := all.lenders[r.from], all.borrowers[r.from]
 	switch {
-	case r.Kind != pb.Kind_REVOKE && r.Kind != pb.Kind_RENEW && r.Kind != pb.Kind_RETURN:
+	case r.kind < kindRevoke || r.kind > kindReturn:
 		return nil, errors.New("no such message")
 	case l == nil: // this member has no copies from the sender, and grants it no lease
-	case r.Kind == pb.Kind_REVOKE:
-		l.revoke(r, 0)
-	case r.Kind == pb.Kind_RETURN:
+	case r.kind == kindRevoke:
+		l.revoke(&r, 0)
+	case r.kind == kindReturn:
 		b.release()
 	default:
-		n.countHits(r.Hits)
-		return proto.Marshal(b.renew())
+		r.hits.each(tagHits, n.countHit)
+		return b.renew(), nil
 	}
 	return nil, nil
 }
 
-func (n *Node) countHits(hits []*pb.Key) {
-	for _, hit := range hits {
-		if g, ok := n.group(hit.Group); ok {
-			g.cfg.Store.Get(string(hit.Key)) // a borrower has served its copy, which counts as a use
-		}
+func (n *Node) countHit(hit groupKey) {
+	if g, ok := n.group(hit.group); ok {
+		g.cfg.Store.Get(string(hit.name)) // a borrower has served its copy, which counts as a use
 	}
 }
 

@@ -2,12 +2,10 @@ package lend
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
-	"github.com/p2pcache/p2pcache/node/internal/lend/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -157,17 +155,13 @@ func (g *Group) RevokeAll() (wait func()) {
 // revoke sends the revocation of a key, or of all, to some borrowers. It leaves out a writer that
 // has returned its copy.
 func (g *Group) revoke(borrowers flight.Slots, writer Request, key string, all bool) (tickets []ticket) {
-	var revocation *pb.Key
 	bySlot := g.node.members.Load().bySlot
 	for slot := range borrowers.All {
 		b := bySlot[slot]
 		if b == nil || b.hasReturned(writer) {
 			continue
 		}
-		if revocation == nil {
-			revocation = &pb.Key{Group: g.hash, Key: []byte(key), All: all}
-		}
-		t, revoked := b.revoke(g.cfg.Name, revocation)
+		t, revoked := b.revoke(g, key, all)
 		if tickets = append(tickets, t); revoked {
 			g.revocations.Add(1)
 		}
@@ -179,9 +173,6 @@ const (
 	// maxOpenBytes bounds the revocations that a borrower has not answered. If there are more, it
 	// must drop all its copies.
 	maxOpenBytes = 128 << 10
-
-	// keyBytes is what a pb.Key takes besides its key.
-	keyBytes = 96
 
 	// barredLeases is for how many leases a borrower gets nothing after it was slow to answer. So a
 	// sick member delays the writes of its copies once, and not again for each key.
@@ -210,13 +201,22 @@ type borrower struct {
 	until       time.Duration // when its lease ends
 	barredUntil time.Duration
 
-	open      []*pb.Key // the revocations of the epoch that it has not answered
-	openBytes int
-	group     string // of the last revocation
+	open  keys   // the revocations of the epoch that it has not answered
+	group string // of the last revocation
 
 	issued, answered uint64   // the numbers of the last such revocations
 	sending          bool     // a request is under way, or sendOpen is running
 	waiters          []waiter // woken by the next answer
+
+	post     post // only the goroutine that has set sending uses it
+	onAnswer func(answered bool)
+}
+
+// post is a request with revocations that is under way.
+type post struct {
+	request []byte // its memory is used again
+	last    uint64
+	sent    time.Duration
 }
 
 // waiter is a write that waits for an answer.
@@ -234,7 +234,7 @@ func (b *borrower) grant(sent uint64) Receipt {
 	if !b.mayBorrowLocked(now) {
 		return 0
 	}
-	if b.hasCopies, b.asked = true, max(b.asked, sent); len(b.open) > 0 {
+	if b.hasCopies, b.asked = true, max(b.asked, sent); b.open.count > 0 {
 		return Receipt(b.epoch << 1)
 	}
 	b.until = now + b.node.cfg.Lease
@@ -246,18 +246,20 @@ func (b *borrower) mayBorrowLocked(now time.Duration) bool {
 }
 
 // renew answers a heartbeat.
-func (b *borrower) renew() *pb.Message {
+func (b *borrower) renew() (reply []byte) {
 	b.mu.Lock()
-	reply, now := b.messageLocked(), b.node.now()
-	if reply.Renewed = b.mayBorrowLocked(now); reply.Renewed {
+	m, now := b.messageLocked(), b.node.now()
+	if m.renewed = b.mayBorrowLocked(now); m.renewed {
 		b.until = now + b.node.cfg.Lease
 	}
+	reply = m.appendTo(nil)
 	b.unlockAndPost(now) // the reply may be lost, so it answers no revocation
 	return reply
 }
 
-func (b *borrower) messageLocked() *pb.Message {
-	return &pb.Message{Kind: pb.Kind_REVOKE, Epoch: b.epoch, Revoked: slices.Clone(b.open), Last: b.issued}
+// messageLocked returns the open revocations. They must be encoded before mu is unlocked.
+func (b *borrower) messageLocked() message {
+	return message{kind: kindRevoke, epoch: b.epoch, revoked: b.open, last: b.issued}
 }
 
 // hasReturned reports whether a write is the borrower's own, and has left it no copy of the key. A
@@ -281,16 +283,15 @@ type ticket struct {
 
 // revoke revokes a copy. It reports whether the borrower may have had one. A borrower without a
 // lease gets no request: it must ask for a lease first, and learns it then.
-func (b *borrower) revoke(group string, key *pb.Key) (t ticket, revoked bool) {
+func (b *borrower) revoke(g *Group, key string, all bool) (t ticket, revoked bool) {
 	b.mu.Lock()
 	if revoked = b.hasCopies; revoked {
 		b.issued++
-		b.open = append(b.open, key)
-		if b.openBytes += keyBytes + len(key.Key); b.openBytes > maxOpenBytes {
+		if b.open.add(tagRevoked, g.hash, key, all); b.open.size() > maxOpenBytes {
 			b.beginEpochLocked()
 		}
 	}
-	b.group, t = group, ticket{borrower: b, number: b.issued, until: b.until}
+	b.group, t = g.cfg.Name, ticket{borrower: b, number: b.issued, until: b.until}
 	b.unlockAndPost(b.node.now())
 	return t, revoked
 }
@@ -298,7 +299,7 @@ func (b *borrower) revoke(group string, key *pb.Key) (t ticket, revoked bool) {
 // beginEpochLocked revokes all copies. That counts as one revocation, which replaces the open ones.
 func (b *borrower) beginEpochLocked() {
 	b.issued++
-	b.epoch, b.hasCopies, b.open, b.openBytes = b.node.epochs.Add(1), false, nil, 0
+	b.epoch, b.hasCopies, b.open = b.node.epochs.Add(1), false, keys{}
 }
 
 // unlockAndPost sends the open revocations, unless a request is under way. Those that come during
@@ -308,25 +309,29 @@ func (b *borrower) unlockAndPost(now time.Duration) {
 		b.mu.Unlock()
 		return
 	}
-	n, request, group := b.node, b.messageLocked(), b.group
+	n, group := b.node, b.group
+	b.post = post{n.encode(b.post.request[:0], b.messageLocked()), b.issued, now}
 	b.mu.Unlock()
-	last := request.Last
-	posted := b.Link.Post(group, n.encode(request), n.cfg.Lease, func(answered bool) {
-		if n.now()-now > n.cfg.Lease/2 {
-			b.bar()
-		}
-		if !answered {
-			n.cfg.Tasks.Go(b.sendOpen)
-			return
-		}
-		b.noteAnswer(last)
-		b.mu.Lock()
-		b.sending = false
-		b.unlockAndPost(n.now())
-	})
-	if !posted {
+	if !b.Link.Post(group, b.post.request, n.cfg.Lease, b.onAnswer) {
 		n.cfg.Tasks.Go(b.sendOpen)
 	}
+}
+
+// endPost takes the outcome of unlockAndPost.
+func (b *borrower) endPost(answered bool) {
+	n := b.node
+	if n.now()-b.post.sent > n.cfg.Lease/2 {
+		b.bar()
+	}
+	if !answered {
+		b.post.request = nil // Post may still be reading it
+		n.cfg.Tasks.Go(b.sendOpen)
+		return
+	}
+	b.noteAnswer(b.post.last)
+	b.mu.Lock()
+	b.sending = false
+	b.unlockAndPost(n.now())
 }
 
 // beginRequestLocked reports whether revocations must be sent. Then the caller is the sender.
@@ -341,16 +346,16 @@ func (b *borrower) beginRequestLocked(now time.Duration) bool {
 // connection that has failed or has yet to be made.
 func (b *borrower) sendOpen() {
 	n := b.node
-	for request, group := b.nextRequest(); request != nil; request, group = b.nextRequest() {
+	for request, last, group := b.nextRequest(); request != nil; request, last, group = b.nextRequest() {
 		sent := n.now()
 		ctx, cancel := context.WithTimeout(n.cfg.Context, n.cfg.Lease)
-		_, err := n.send(ctx, b.Member, group, request)
+		_, err := b.Link.Send(ctx, group, request)
 		cancel()
 		if err != nil || n.now()-sent > n.cfg.Lease/2 {
 			b.bar()
 		}
 		if err == nil {
-			b.noteAnswer(request.Last)
+			b.noteAnswer(last)
 		} else if !task.Sleep(n.cfg.Context, n.cfg.Lease/10) {
 			return
 		}
@@ -358,13 +363,13 @@ func (b *borrower) sendOpen() {
 }
 
 // nextRequest returns what sendOpen sends next. If that is nil, sendOpen must end.
-func (b *borrower) nextRequest() (request *pb.Message, group string) {
+func (b *borrower) nextRequest() (request []byte, last uint64, group string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.beginRequestLocked(b.node.now()) {
-		return nil, ""
+		return nil, 0, ""
 	}
-	return b.messageLocked(), b.group
+	return b.node.encode(nil, b.messageLocked()), b.issued, b.group
 }
 
 func (b *borrower) bar() {
@@ -383,10 +388,7 @@ func (b *borrower) noteAnswer(last uint64) {
 // unlockAndAnswer notes the answer to all revocations up to a number, and resumes their writes.
 func (b *borrower) unlockAndAnswer(last uint64) {
 	b.answered = max(b.answered, last)
-	for uint64(len(b.open)) > b.issued-b.answered {
-		b.openBytes -= keyBytes + len(b.open[0].Key)
-		b.open[0], b.open = nil, b.open[1:]
-	}
+	b.open.keepLast(b.issued - b.answered)
 	waiters := b.waiters
 	b.waiters = nil
 	b.mu.Unlock()
