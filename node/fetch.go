@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -397,7 +398,8 @@ func (g *Group) inPlace(v *peers.View, hash uint64, holders []*peers.Peer, silen
 	if silent >= len(holders) || silent > 0 && g.node.peers.IsIsolated() {
 		p.Kind = lru.Hot
 	}
-	p.Holders = peers.Without(p.Holders, holders[:min(silent, len(holders))])
+	asked := slices.Clone(holders[:min(silent, len(holders))]) // else each fetch would allocate its holders
+	p.Holders = peers.Without(p.Holders, asked)
 	return p
 }
 

@@ -69,8 +69,9 @@ func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
 // StartOrder implements transport.OrderHandler. It takes revocations and heartbeats, which never
 // wait, and most writes. Serve has the reasons to refuse a request.
 func (h *handler) StartOrder(r *transport.Request, reply transport.Replier) bool {
-	if r.Group == copies.RequestGroup {
-		reply.Reply(h.Serve(h.ctx, *r))
+	if r.Group == copies.RequestGroup && (*Node)(h).errIfClosed() == nil {
+		h.tenure.CheckPause(time.Now())
+		reply.Reply(copies.Serve(&h.lend, r))
 		return true
 	}
 	g, ok := h.groups.find(r.Group)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -53,11 +54,17 @@ func (g *Group) Remove(ctx context.Context, keys ...string) error {
 			return err
 		}
 	}
-	errs := make([]error, len(keys))
-	task.Each(len(keys), func(i int) {
-		_, errs[i] = g.write(ctx, keys[i], &transport.Change{Op: uint8(order.Remove)}, writePatience)
-	})
+	if len(keys) == 1 { // saves half of the allocations
+		return g.writeError(g.remove(ctx, keys[0]))
+	}
+	errs, all := make([]error, len(keys)), slices.Clone(keys) // so that keys does not escape
+	task.Each(len(all), func(i int) { errs[i] = g.remove(ctx, all[i]) })
 	return g.writeError(order.Merge(errs...))
+}
+
+func (g *Group) remove(ctx context.Context, key string) error {
+	_, err := g.write(ctx, key, &transport.Change{Op: uint8(order.Remove)}, writePatience)
+	return err
 }
 
 func (g *Group) write(ctx context.Context, key string, c *transport.Change, patience time.Duration) (order.Item, error) {

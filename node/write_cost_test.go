@@ -11,7 +11,7 @@ import (
 
 func TestACallForAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
-	g := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 1 << 20})[0]
+	g := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1})[0] // without copies
 	ctx, keys, value := context.Background(), ownedBy(nodes[1], "scores", 2), make([]byte, 100)
 	var last node.Item
 	for _, test := range []struct {
@@ -28,7 +28,12 @@ func TestACallForAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
 			last, err = g.Update(ctx, keys[0], node.Update{Op: node.Put, Data: value, CAS: last.CAS})
 			return err
 		}},
-		{"Get of a missing key", 14, func() error {
+		{"Get", 1, func() error {
+			_, err := g.Get(ctx, keys[0])
+			return err
+		}},
+		{"Remove", 6, func() error { return g.Remove(ctx, keys[1]) }},
+		{"Get of a missing key", 6, func() error {
 			if _, err := g.Get(ctx, keys[1]); !errors.Is(err, node.ErrNotFound) {
 				return errors.Join(errors.New("the key is not missing"), err)
 			}

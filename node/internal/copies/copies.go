@@ -285,7 +285,7 @@ func (g *Group) Return(owner order.Member, hash uint64, r *transport.Request) or
 	if !v.Lends() {
 		return nil
 	}
-	key, b := r.Key, Borrowing{asked: time.Now()}
+	key, b := r.Key, Borrowing{asked: r.At}
 	w := g.cfg.Flights.BeginWrite(hash, key, b.asked)
 	if r.Sender, r.Sent = g.cfg.Standing.ID(), w.Sent; w.Flight == nil {
 		return nil

@@ -22,7 +22,7 @@ type clock struct {
 
 func (c *clock) at(t time.Time) uint64 { return c.first + uint64(t.Sub(c.started)) }
 
-func (c *clock) now() uint64 { return c.at(time.Now()) }
+func (c *clock) now() uint64 { return c.first + uint64(time.Since(c.started)) }
 
 // maxValidity is the longest time for which a request is valid.
 const maxValidity = time.Hour

@@ -84,7 +84,7 @@ type Cluster interface {
 // concurrently.
 type Copies interface {
 	// Return drops the writer's copy of a key before r goes to the owner, and says so in r. If r
-	// then asks for a copy of the new value, the result is not nil.
+	// then asks for a copy of the new value, the result is not nil. r.At is the present time.
 	Return(owner Member, hash uint64, r *transport.Request) Borrow
 
 	// LendValue lends the value in the reply to a member, if that member wants it.

@@ -60,10 +60,12 @@ type attempt struct {
 
 // begin makes a an attempt at an owner whose clock has an offset. The caller must end it.
 func (g *Group) begin(ctx context.Context, a *attempt, owner Member, w *write, offset uint64) {
-	a.owner, a.change, a.expires = owner, *w.change, w.expiry(ctx)
+	now := time.Now()
+	a.owner, a.change, a.expires = owner, *w.change, w.expiry(ctx, now)
 	a.change.ID, a.change.Expires, a.change.Repeated = NewID(), g.cfg.Node.clock.at(a.expires)+offset, false
 	a.request = transport.Request{
 		Op: transport.Order, Group: g.cfg.Name, Key: w.key, Change: &a.change, Peer: true, Once: true, MaxReply: transport.MaxValueBytes,
+		At: now,
 	}
 	a.borrow = g.cfg.Copies.Return(owner, w.hash, &a.request)
 }
@@ -238,7 +240,7 @@ func (g *Group) exchange(ctx context.Context, w *write, a *attempt) (Item, error
 		case !c.Repeated && errors.Is(err, transport.ErrNotSent):
 			return Item{}, NoAnswer(a.owner, err)
 		}
-		c.Repeated = true
+		c.Repeated, a.request.At = true, time.Time{}
 		if task.Sleep(ctx, wait); g.hasGivenUp(ctx, w) || isGone(err, time.Now().After(a.expires), g.cfg.Cluster.IsStatic()) {
 			missed := unanswered(ctx, a.owner, err)
 			if Op(c.Op).Removes() && time.Now().Before(a.expires) {
@@ -292,12 +294,12 @@ func (a *attempt) send(ctx context.Context) (transport.Response, error) {
 }
 
 // expiry returns when a request expires that is sent now. That is before the writer gives up.
-func (w *write) expiry(ctx context.Context) time.Time {
+func (w *write) expiry(ctx context.Context, now time.Time) time.Time {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		deadline = w.until
 	}
-	return slices.MinFunc([]time.Time{time.Now().Add(w.validity), w.until, deadline}, time.Time.Compare)
+	return slices.MinFunc([]time.Time{now.Add(w.validity), w.until, deadline}, time.Time.Compare)
 }
 
 // isGone reports whether it is of no use to repeat a request that has failed with err. A member

@@ -18,7 +18,9 @@ const usualReplicas = 4
 
 // First returns the first count members in the order of the keys with hash. If the ring is empty,
 // that is this node alone.
-func (v *View) First(hash uint64, count int) []*Peer { return v.AppendFirst(nil, hash, count) }
+func (v *View) First(hash uint64, count int) []*Peer {
+	return v.AppendFirst(make([]*Peer, 0, usualReplicas), hash, count)
+}
 
 // AppendFirst appends the First to dst, so that a caller can avoid an allocation.
 func (v *View) AppendFirst(dst []*Peer, hash uint64, count int) []*Peer {

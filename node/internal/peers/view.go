@@ -119,6 +119,7 @@ func (v *View) Owner(hash uint64) *Peer {
 // leaving, then the next owners on the current ring, which owned the keys before this node joined.
 func (v *View) PreviousOwners(hash uint64) []*Peer {
 	var owners []*Peer
+	var few [MaxPreviousOwners]int
 	add := func(p *Peer) {
 		if p != nil && !v.Lacks(p) && len(owners) < MaxPreviousOwners && !slices.Contains(owners, p) {
 			owners = append(owners, p)
@@ -128,7 +129,7 @@ func (v *View) PreviousOwners(hash uint64) []*Peer {
 	// may still hold it.
 	for place := range 2 {
 		for _, ring := range v.previousRings {
-			if before := ring.Owners(nil, hash, place+1); len(before) > place {
+			if before := ring.Owners(few[:0], hash, place+1); len(before) > place {
 				add(v.Find(ring.Members()[before[place]].Name))
 			}
 		}
@@ -136,7 +137,7 @@ func (v *View) PreviousOwners(hash uint64) []*Peer {
 	for _, p := range v.Leaving() {
 		add(p)
 	}
-	for _, i := range v.Ring.Owners(nil, hash, MaxPreviousOwners) {
+	for _, i := range v.Ring.Owners(few[:0], hash, MaxPreviousOwners) {
 		add(v.owners[i])
 	}
 	return owners
