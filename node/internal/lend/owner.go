@@ -303,7 +303,8 @@ func (b *borrower) beginEpochLocked() {
 }
 
 // unlockAndPost sends the open revocations, unless a request is under way. Those that come during
-// a request share the next one. The goroutine that reads the answer resumes the writes.
+// a request share the next one: to send each at once gains nothing. The goroutine that reads the
+// answer resumes the writes.
 func (b *borrower) unlockAndPost(now time.Duration) {
 	if b.sending || !b.beginRequestLocked(now) {
 		b.mu.Unlock()

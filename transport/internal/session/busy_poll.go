@@ -9,7 +9,8 @@ import (
 const (
 	// pollFor is how long a reader polls its socket before it waits. If client and server run on
 	// one machine, most of what few callers wait for comes within this time. To wait takes as much
-	// processor time as to poll, and another 5 to 10 µs until the reader runs again.
+	// processor time as to poll, and then the reader must be woken. Without polling, the Get of a
+	// single caller takes two thirds longer.
 	// Polling for longer, with sched_yield, or while several callers wait gains next to nothing.
 	pollFor = 50 * time.Microsecond
 

@@ -19,6 +19,10 @@ const (
 	// follow.
 	flushBytes = 128 << 10
 
+	// maxDeferred is how many frames wait for a round at most. If hundreds of callers all waited
+	// for one write, the member would be idle while they run, and they while it answers.
+	maxDeferred = 64
+
 	// maxKeptBuffer is the capacity of the largest buffer that is kept for the next frames.
 	maxKeptBuffer = 256 << 10
 
@@ -33,9 +37,6 @@ var errConnEnded = errors.New("the connection has ended")
 // coalescer merges the frames that many goroutines send on one connection into few writes. A
 // goroutine that flushes writes the frames of all others too. No sender blocks on the network: if
 // the socket does not take everything at once, the coalescer's own goroutine writes the rest.
-//
-// Smaller batches gained nothing, nor did larger ones: waiting until the callers that were woken
-// together had sent again halved the writes, but not the time.
 type coalescer struct {
 	conn      net.Conn
 	rounds    *Rounds
@@ -47,11 +48,12 @@ type coalescer struct {
 	writer atomic.Int32
 	spare  []byte // a buffer for the next frames; only the goroutine that writes uses it
 
-	mu     sync.Mutex // guards the fields below
-	queued []byte     // frames to be written
-	due    bool       // a round will flush
-	closed bool
-	room   chan struct{} // closed once there is room; nil if no sender waits
+	mu       sync.Mutex // guards the fields below
+	queued   []byte     // frames to be written
+	due      bool       // a round will flush
+	deferred int        // how often a flush was left to a round since the last write
+	closed   bool
+	room     chan struct{} // closed once there is room; nil if no sender waits
 }
 
 // The states of coalescer.writer.
@@ -95,12 +97,13 @@ func (c *coalescer) flushSoon(more bool) {
 
 // unlockAndFlushSoon is flushSoon for a caller that has locked mu.
 func (c *coalescer) unlockAndFlushSoon(more bool) {
-	if len(c.queued) == 0 || len(c.queued) >= flushBytes || !more && !c.rounds.isBusy() {
+	if len(c.queued) == 0 || len(c.queued) >= flushBytes || c.deferred >= maxDeferred || !more && !c.rounds.isBusy() {
 		c.unlockAndFlush()
 		return
 	}
 	wasDue := c.due
 	c.due = true
+	c.deferred++
 	if c.mu.Unlock(); !wasDue {
 		c.rounds.add(c)
 	}
@@ -160,7 +163,7 @@ func (c *coalescer) unlockAndTake() []byte {
 	}
 	c.writer.Store(writing)
 	frames := c.queued
-	c.queued, c.spare = c.spare, nil
+	c.queued, c.spare, c.deferred = c.spare, nil, 0
 	if c.room != nil {
 		close(c.room)
 		c.room = nil

@@ -13,6 +13,10 @@ const yields = 3
 // Rounds merges the writes of the clients and servers of one process. While several calls are in
 // flight, senders only queue their frames. A round then writes each connection once, after the
 // goroutines that can run have had their turn. The zero value is ready to use.
+//
+// The two directions between a pair of members have a connection each. With 3 members, a single one
+// saved a fifth of the segments, but only a twentieth of the time. Its reader could also not wait
+// for room for a reply, because the other member's reader might be doing the same.
 type Rounds struct {
 	calls atomic.Int64 // in flight, on the sessions of all clients
 
