@@ -364,7 +364,8 @@ func (m *measurement) sources() (sum Sources) {
 // sentSegments returns how many TCP segments all processes in this network namespace have sent,
 // or 0 if the kernel does not say.
 func sentSegments() uint64 {
-	text, _ := os.ReadFile("/proc/net/snmp")
+	// /proc/net is that of the main thread, which may have been left in the namespace of a host.
+	text, _ := os.ReadFile("/proc/thread-self/net/snmp")
 	column := -1 // a line of names comes before the line of values
 	for line := range strings.Lines(string(text)) {
 		switch fields := strings.Fields(line); {
