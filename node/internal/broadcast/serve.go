@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/transport"
@@ -40,13 +41,17 @@ func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Respon
 // takeCopy stores a value that another member has sent as an entry of this member's own, unless
 // this member is leaving. It is a replica's copy of a write, or was handed over if it has no time.
 func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Response {
-	v, hash, isWrite := g.view(), g.Store.Hash(r.Key), r.Sent > 0
+	v, hash, isWrite, arrived := g.view(), g.Store.Hash(r.Key), r.Sent > 0, time.Now()
 	if !isWrite && v.Holds(hash, g.Cache.Replicas) {
 		// Until then, the owner may take writes without knowing this member. It tells the sender,
 		// which still has the entry, and so passes them on.
 		g.Log.AwaitTakeover(ctx, v.Serial, hash)
 	}
 	g.Handoff.ExpectStray(g.Cache.Store, hash)
+	if waited := time.Since(arrived); waited >= time.Millisecond {
+		rest := expiry.Sent{TTL: r.TTL, Life: r.Life}.Aged(waited)
+		r.TTL, r.Life = rest.TTL, rest.Life
+	}
 	before := g.Store.Flights.State(hash, r.Key)
 	var err error
 	store := func() { _, _, err = g.Store.Set(hash, r) }

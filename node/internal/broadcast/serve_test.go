@@ -2,6 +2,7 @@ package broadcast_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -55,4 +56,23 @@ func TestALeavingMemberTakesRemovalsButNoValues(t *testing.T) {
 			t.Error("the key is still held")
 		}
 	})
+}
+
+func TestAValueThatIsHandedOverAgesWhileItWaits(t *testing.T) {
+	for _, ttl := range []time.Duration{time.Minute, time.Second / 2} {
+		for _, fromOldMember := range []bool{false, true} {
+			asMember(t, 1, func(t *testing.T, m *member) {
+				m.Log = m.Tenure.NewGroup(tenure.GroupConfig{Name: "not open", LogBytes: tenure.LogBytes(0), Cache: m.Store.Cache})
+				r, began := m.set(peerstest.KeyOf(everyone, "a")), time.Now()
+				if r.Sent, r.TTL = 0, ttl; !fromOldMember {
+					r.Life = m.Store.Expiry.Send(m.Store.Expiry.NewLife(ttl, 0)).Life
+				}
+				m.serves(r)
+				waited := time.Since(began)
+				if e, _ := m.Store.Cache.Peek(r.Key); waited < time.Second || e.TTL > max(ttl-waited, 0)+time.Millisecond {
+					t.Errorf("%v of %v are left after %v", e.TTL, ttl, waited)
+				}
+			})
+		}
+	}
 }

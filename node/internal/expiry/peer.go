@@ -33,6 +33,19 @@ func (p *Policy) Send(l Life) Sent {
 	return s
 }
 
+// Aged returns what was sent, after it has waited for some time. At least a moment of its life is
+// left, so that it still replaces an older value.
+func (s Sent) Aged(d time.Duration) Sent {
+	if s.TTL > 0 {
+		s.TTL = max(s.TTL-d, flight.NearlyOver)
+	}
+	if l, _, ok := CutLife([]byte(s.Life)); ok {
+		l, _ = l.Aged(min(d, l.Fresh+l.afterTTL()-flight.NearlyOver))
+		s.Life = string(l.Append(nil))
+	}
+	return s
+}
+
 // Receive returns the Life of an entry of a version that another member has sent. It returns false
 // if that is unknown.
 func (p *Policy) Receive(s Sent, version uint64) (Life, bool) {
