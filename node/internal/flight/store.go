@@ -166,6 +166,7 @@ func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
 	if held, ok := t.cfg.Store.Peek(key); ok && (held.Version < version || !hlc.IsWrite(held.Version)) {
 		t.cfg.Store.Remove(key)
 	}
+	s.minVersions.keepAllUntil = time.Now().Add(MinVersionFor)
 	t.invalidateLocked(s, hash, key, version, func(uint64) {})
 	return true
 }

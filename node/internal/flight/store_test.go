@@ -114,3 +114,18 @@ func TestALoadIsStoredIfItsOwnRemovalComesBack(t *testing.T) {
 		})
 	}
 }
+
+// Members that have run apart bring such writes, while the replaced values are being handed over.
+func TestAnOldWriteFromALogIsRememberedFromWhenItCame(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		replaced, removal := g.clock.NowWrite(), g.clock.NowWrite()
+		time.Sleep(10 * flight.MinVersionFor)
+		for i := range uint64(10) { // the table of their shard must grow
+			g.Learn(hash+64*i, key, removal)
+		}
+		if g.PutIfNewer(hash, key, lru.Entry{Value: []byte("old"), Version: replaced}) {
+			t.Error("the removed value is back")
+		}
+	})
+}

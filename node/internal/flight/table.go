@@ -406,6 +406,10 @@ type minVersions struct {
 	// not tell how much.
 	places []tombstone
 	count  int // of the tombstones; at most three quarters of the places
+
+	// A write from a log may be much older than MinVersionFor, and must be remembered all the same.
+	// So no tombstone is forgotten for its age until then.
+	keepAllUntil time.Time
 }
 
 // of returns the minimum version of the keys with hash.
@@ -475,7 +479,10 @@ func (m *minVersions) put(t tombstone) {
 // to be a little late than very late. It tells store how its memory has changed.
 func (m *minVersions) rebuild(store *lru.Cache, maxBytes int64) {
 	most := mostPlaces(maxBytes)
-	forgotten := uint64(time.Now().Add(-MinVersionFor).UnixNano()) // and all versions below
+	var forgotten uint64 // and all versions below
+	if now := time.Now(); now.After(m.keepAllUntil) {
+		forgotten = uint64(now.Add(-MinVersionFor).UnixNano())
+	}
 	young := make([]uint64, 0, m.count)
 	for _, t := range m.places {
 		if t.version > forgotten {
