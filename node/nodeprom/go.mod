@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20261229053155-50ef3f8813ab
+	github.com/p2pcache/p2pcache v0.0.0-20261229055813-6d4be96c0408
 	github.com/prometheus/client_golang v1.24.1
 )
 
