@@ -37,6 +37,7 @@ var mayImport = map[string][]string{
 	"transport":         inTransport,
 	"node":              inNode,
 	"node/groupcache":   append([]string{"node/groupcache/groupcachepb"}, inNode...),
+	"node/memo":         inNode,
 	"node/objects":      inNode,
 	"node/nodeprom":     append([]string{"internal/metrics"}, inNode...),
 	"node/nodeadmin":    append([]string{"internal/metrics", "internal/pages"}, inNode...),

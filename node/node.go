@@ -80,6 +80,10 @@ type Node struct {
 	closeErr error
 }
 
+// Logger returns the node's log, for packages that build on the node. It passes everything on to
+// Config.Logger, and never waits for that.
+func (n *Node) Logger() zerolog.Logger { return n.log }
+
 // Handler returns the handler that the node serves, for a server of your own: the /_gocache/
 // protocol, and Config.Fallback for all other paths. It must get the paths as they were sent. An
 // http.ServeMux in front of it redirects requests for keys that look like a path to be cleaned.

@@ -1,0 +1,41 @@
+// Package memo caches the results of functions in a cluster, and never serves one that was computed
+// from removed data.
+//
+// Values are shared. A node decodes a value once, and gives the same one to all its callers. They
+// must not change it, nor anything that it points to.
+//
+// # The rule
+//
+// A value carries tags, and is served only while all of them are unchanged. Its key is one of its
+// tags, and so is its cache. Config.Tags adds others. If its Load gets other values with the
+// context that it was given, the value takes over their tags. So a page that was made of a list of
+// rows depends on each of these rows, and nobody lists that by hand.
+//
+// After Cache.Remove, Cache.Purge or Tags.Remove has returned nil, no Get on any member returns a
+// value that was computed from what was removed. So change the database first, and then remove.
+// The exceptions are those of node.Group.Remove, such as partitions: see docs/trust.md.
+//
+// # What it costs
+//
+// A removal is one write for each tag. A value that depended on it is loaded once, when it is next
+// asked for. A hit reads this node's copy of each tag, and decodes nothing.
+//
+// A few values cannot be replaced at their owner: stale ones, and those whose owner takes no
+// writes, or disagrees with the caller about a tag. The caller then has the value loaded for its
+// own node, which keeps it for up to 5 s.
+//
+// # Lives
+//
+// A value expires no later than those that it was made of. After that, its own StaleFor and
+// StaleIfError count. A key that a Load did not find is a dependency like any other. If a nested
+// Get has failed, and the Load returns a value all the same, that lives for a second.
+//
+// # Files
+//
+//	memo.go     Cache, and the path of a hit
+//	renew.go    how a value is checked, and replaced if it is outdated
+//	load.go     how a value is loaded, and collects its tags
+//	tags.go     Tags, which has a stamp for each tag
+//	entry.go    a value with its stamps, as the group holds it and as a node keeps it
+//	key.go      keys as text
+package memo

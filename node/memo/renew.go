@@ -1,0 +1,221 @@
+package memo
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"hash/maphash"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// A Get may return a value for one of two reasons. Either each of its stamps was current at some
+// time during the Get. Or its load has begun after the Get, which is called fresh here. The second
+// reason ends a Get whose tags change all the time.
+//
+// A Get that finds an outdated value takes these steps, until it has a value to return:
+//
+//  1. It deletes the value by its CAS number, and reads the key again. Only one caller's deletion
+//     succeeds, and all share the next load. That is fresh for this caller alone: the others may
+//     get the result of a refresh that began before the removal. They try twice.
+//  2. It reads an alias that is named after the outdated value. All callers in its place share that
+//     load.
+//  3. It reads an alias that this node has made up since its first check. That load is fresh.
+
+const (
+	maxDeletions = 2
+
+	// deletePatience limits step 1. An owner that has died takes no writes for several seconds.
+	deletePatience = time.Second
+
+	// ownFor is for how long a node keeps the value of an alias.
+	ownFor = 5 * time.Second
+)
+
+// renewal is how far a lookup has got with these steps.
+type renewal struct {
+	alias string // what is read in place of the key; empty in step 1
+	isNew bool   // the entry was just decoded
+	fresh bool
+
+	deletions int
+	deleted   uint64                // the CAS number of the last deletion
+	first     map[string]node.Value // the stamps that the first check has read
+}
+
+// renew checks the entries of some lookups, and replaces those that are outdated.
+func (c *Cache[K, V]) renew(ctx context.Context, open []*lookup[K, V]) {
+	open = c.check(ctx, open)
+	made := c.aliases.made.Load() // after the first check: see settle
+	for ; len(open) > 0; open = c.check(ctx, open) {
+		c.tags.warnOfEvictions()
+		var deleting []*lookup[K, V]
+		for _, l := range open {
+			c.decoded.drop(l.key, l.entry)
+			switch e := l.entry; {
+			case l.fresh || l.alias != "" || e.unkept && e.ownUntil.IsZero():
+				l.alias, l.fresh = aliasOf(l.name, c.aliases.after(made, l.name)), true
+			case l.deletions == maxDeletions || l.deleted == e.cas: // a stale value counts as missing
+				l.alias = aliasOf(l.name, e.cas)
+			default:
+				deleting = append(deleting, l)
+			}
+		}
+		c.delete(ctx, deleting)
+		for _, l := range open {
+			if l.entry = nil; !l.fresh { // another caller may have got a value in the meantime
+				l.entry = c.decoded.get(l.key)
+			}
+		}
+		c.read(ctx, open)
+	}
+}
+
+// delete is the first half of step 1.
+func (c *Cache[K, V]) delete(ctx context.Context, all []*lookup[K, V]) {
+	ctx, cancel := context.WithTimeout(ctx, deletePatience)
+	defer cancel()
+	updates := make([]node.KeyUpdate, len(all))
+	for i, l := range all {
+		updates[i] = node.KeyUpdate{Key: l.name, Update: node.Update{Op: node.Delete, CAS: l.entry.cas}}
+	}
+	c.group.UpdateMany(ctx, updates)
+	for i, l := range all {
+		l.fresh, l.deleted = updates[i].Err == nil, l.entry.cas
+		l.deletions++
+	}
+}
+
+// read gets the group's values for some lookups.
+func (c *Cache[K, V]) read(ctx context.Context, all []*lookup[K, V]) {
+	keys := make([]string, len(all))
+	for i, l := range all {
+		keys[i], l.isNew = cmp.Or(l.alias, l.name), false
+	}
+	if len(all) == 1 { // so that it is loaded by Load, like a key that is missing
+		item, err := c.group.GetItem(ctx, keys[0])
+		c.take(all[0], item, err)
+		return
+	}
+	items, err := c.group.GetItems(ctx, keys)
+	errs := errorsByKey(err)
+	for i, l := range all {
+		item, found := items[keys[i]]
+		if !found {
+			l.err = cmp.Or(errs[keys[i]], node.ErrNotFound)
+			continue
+		}
+		c.take(l, item, nil)
+	}
+}
+
+// errorsByKey splits the error of node.Group.GetItems.
+func errorsByKey(err error) map[string]error {
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		return nil
+	}
+	errs := make(map[string]error)
+	for _, err := range joined.Unwrap() {
+		if of, ok := err.(interface{ Key() string }); ok {
+			errs[of.Key()] = errors.Unwrap(err)
+		}
+	}
+	return errs
+}
+
+// check reads the tags of some lookups together, and returns those lookups that need another step.
+func (c *Cache[K, V]) check(ctx context.Context, all []*lookup[K, V]) (open []*lookup[K, V]) {
+	if len(all) == 0 {
+		return nil
+	}
+	var tags []string
+	for _, l := range all {
+		for i := 0; l.err == nil && i < len(l.entry.stamps); i++ {
+			tags = append(tags, l.entry.stamps[i].tag)
+		}
+	}
+	slices.Sort(tags)
+	now, err := c.tags.read(ctx, slices.Compact(tags))
+	return slices.DeleteFunc(all, func(l *lookup[K, V]) bool { return l.err != nil || c.settle(l, now, err) })
+}
+
+// settle compares the entry of a lookup with the present stamps, and reports whether the lookup has
+// ended. err is why some of these stamps are missing.
+func (c *Cache[K, V]) settle(l *lookup[K, V], now map[string]node.Value, err error) bool {
+	if l.first == nil {
+		l.first = now
+	}
+	current := true
+	for i, s := range l.entry.stamps {
+		switch is, known := now[s.tag]; {
+		case !known && !l.fresh: // the value may well be current, so it is not deleted
+			l.err = err
+			return true
+		case known && string(is.Data) == s.was:
+		case !known || !l.fresh || !bytes.Equal(is.Data, l.first[s.tag].Data):
+			current = false
+
+		// This node has read the same stamp before and after a load that has got another one. So
+		// the members disagree, and further loads would end alike. Unlike a deletion, a new alias
+		// proves without other members that its load came after the first check. So this node's
+		// stamp is as good for that value.
+		case l.alias == "":
+			return false
+		default:
+			c.warnOfDisagreement(s.tag)
+			l.entry.stamps[i].was = is.String()
+		}
+	}
+	if current && l.isNew {
+		c.keep(l)
+	}
+	return current || l.fresh
+}
+
+// keep keeps an entry that is new and current for later Gets.
+func (c *Cache[K, V]) keep(l *lookup[K, V]) {
+	switch e := l.entry; {
+	case l.alias != "" && !c.mayKeep(e.absent), l.alias == "" && e.unkept:
+		return
+	case l.alias != "":
+		e.ownUntil = time.Now().Add(shorter(e.life, ownFor))
+	}
+	c.decoded.put(l.key, l.entry)
+}
+
+func (c *Cache[K, V]) warnOfDisagreement(tag string) {
+	c.disagreement.Do(func() {
+		log := c.tags.node.Logger()
+		log.Warn().Str("group", c.group.Name()).Str("tag", tag).
+			Msg("members disagree about a tag, so this one has values loaded for itself: can all members reach each other?")
+	})
+}
+
+// aliases has the numbers of the aliases for step 3. Callers that began before a number was made
+// share it, and so the load. It is safe for concurrent use.
+type aliases struct {
+	made atomic.Uint64
+	last [64]atomic.Pointer[aliasNumber] // by the hash of the key
+}
+
+type aliasNumber struct{ made, random uint64 }
+
+var aliasSeed = maphash.MakeSeed()
+
+// after returns a number for a key that nobody has used until so many were made.
+func (a *aliases) after(made uint64, name string) uint64 {
+	last := &a.last[maphash.String(aliasSeed, name)%uint64(len(a.last))]
+	for {
+		n := last.Load()
+		if n != nil && n.made > made {
+			return n.random
+		}
+		last.CompareAndSwap(n, &aliasNumber{a.made.Add(1), rand.Uint64()})
+	}
+}
