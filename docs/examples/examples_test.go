@@ -5,12 +5,16 @@ package examples_test
 import (
 	"bufio"
 	"bytes"
+	"database/sql"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
+
+	_ "modernc.org/sqlite"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
 )
@@ -93,6 +97,32 @@ func TestTheShopIsOneCacheThatTheToolsKnow(t *testing.T) {
 	} {
 		if got := command(t, ".", append([]string{tool}, append(strings.Fields(args), "--server", "127.0.0.1:"+p[4], "--timeout", "1m")...)...); !strings.Contains(got, want) {
 			t.Errorf("p2pcache %s: %s", args, got)
+		}
+	}
+	removesTags(t, tool, db, p)
+}
+
+// removesTags changes the shop's database behind its back, and removes tags as the guide says.
+func removesTags(t *testing.T, tool, path string, ports []string) {
+	t.Helper()
+	db, err := sql.Open("sqlite", path+"?_pragma=busy_timeout(5000)")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	for i, step := range []struct{ tag, id string }{
+		{"tag category/tea", "a"}, {"key products@a", "a"}, {"cache products", "a"}, {`key lists@{Category:"tea"}`, "b"},
+	} {
+		page := []string{"curl", "--silent", "http://127.0.0.1:" + ports[0] + "/categories/tea"}
+		command(t, ".", page...)
+		name := fmt.Sprint("Name", i)
+		document := fmt.Sprintf(`{"id":%q,"name":%q,"category":"tea"}`, step.id, name)
+		if _, err := db.Exec(`INSERT OR REPLACE INTO products VALUES (?, ?)`, step.id, document); err != nil {
+			t.Fatal(err)
+		}
+		command(t, ".", tool, "rm", "memo-tags", step.tag, "--server", "127.0.0.1:"+ports[4], "--timeout", "1m")
+		if got := command(t, ".", page...); !strings.Contains(got, name) {
+			t.Errorf("after the removal of %q, the page lacks %s: %s", step.tag, name, got)
 		}
 	}
 }

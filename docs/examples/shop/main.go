@@ -1,5 +1,6 @@
-// Command shop serves product pages from a SQLite database. Its replicas share one cache: they read
-// each product once, and show a change as soon as it is made. Start three:
+// Command shop serves the pages of products and categories from a SQLite database. Its replicas
+// share the caches in shop.go: they read each product once, and show a change as soon as it is
+// made. Start three:
 //
 //	go run ./shop
 //	go run ./shop -web :8081 -staff 127.0.0.1:9081 -gossip 127.0.0.1:7947 -join 127.0.0.1:7946
@@ -7,8 +8,9 @@
 //
 // Add a product at one of them, look at it at another, and see what the replicas do:
 //
-//	curl -X PUT -d '{"name":"Cup","cents":300}' http://127.0.0.1:9080/products/cup
+//	curl -X PUT -d '{"name":"Cup","category":"tea","cents":300}' http://127.0.0.1:9080/products/cup
 //	curl http://127.0.0.1:8081/products/cup
+//	curl http://127.0.0.1:8082/categories/tea
 //	p2pcache stats --server 127.0.0.1:9080
 package main
 

@@ -1,96 +1,112 @@
 package main
 
 import (
-	"encoding/json"
+	"context"
 	"errors"
 	"html/template"
-	"log/slog"
-	"net/http"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/nodeadmin"
+	"github.com/p2pcache/p2pcache/node/memo"
 )
 
-// product is a document of the catalog.
-type product struct {
-	Name     string   `json:"name"`
-	Cents    int      `json:"cents"`
-	GoesWith []string `json:"goes_with"` // IDs of other products
-}
-
-// shop shows products from the cache, and changes them in the database.
+// shop caches products, the lists that are made of them, and the pages that are made of both.
 type shop struct {
 	catalog  catalog
-	products node.Typed[product]
+	tags     *memo.Tags
+	products *memo.Cache[string, product]
+	lists    *memo.Cache[listing, []product]
+	pages    *memo.Cache[address, string]
 }
 
-func newShop(n *node.Node, db catalog) (shop, error) {
-	group, err := n.NewGroup("products", node.GroupConfig{MaxBytes: 64 << 20, TTL: time.Hour, NegativeTTL: time.Second, LoadMany: db.loadMany})
-	return shop{db, node.NewTyped(group, node.JSON[product]())}, err
+// address names the page of a product, or else that of a listing.
+type address struct {
+	Product string
+	Listing listing
 }
 
-func (s shop) forCustomers() http.Handler {
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /products/{id}", s.show)
-	return mux
+func newShop(n *node.Node, db catalog) (*shop, error) {
+	tags, err := memo.NewTags(n, node.GroupConfig{MaxBytes: 16 << 20, Replicas: 2})
+	if err != nil {
+		return nil, err
+	}
+	s := &shop{catalog: db, tags: tags}
+	group := node.GroupConfig{MaxBytes: 64 << 20, TTL: time.Hour, NegativeTTL: time.Minute}
+	s.products, err = memo.New(tags, "products", memo.Config[string, product]{GroupConfig: group, LoadMany: db.products})
+	if err != nil {
+		return nil, err
+	}
+	s.lists, err = memo.New(tags, "lists", memo.Config[listing, []product]{
+		GroupConfig: group,
+		Load:        s.list,
+		// A list depends on the products that it has got. The tag stands for those that it has not:
+		// any product of the category may move into it.
+		Tags: func(l listing) []string { return []string{categoryTag(l.Category)} },
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.pages, err = memo.New(tags, "pages", memo.Config[address, string]{GroupConfig: group, Load: s.page})
+	return s, err
 }
 
-func (s shop) forStaff(n *node.Node) http.Handler {
-	mux := http.NewServeMux()
-	mux.HandleFunc("PUT /products/{id}", s.change)
-	mux.Handle("/", nodeadmin.Handler(n))
-	return mux
+func categoryTag(category string) string { return "category/" + category }
+
+// update writes to the database first, and then removes the product and its categories. When it has
+// returned nil, no replica shows a list or a page that was made of the old product.
+func (s *shop) update(ctx context.Context, p product) error {
+	oldCategory, err := s.catalog.save(ctx, p)
+	// A save that fails may have been made, for example if the client has hung up. The removals go
+	// on without the client.
+	return errors.Join(err,
+		s.products.Remove(ctx, p.ID),
+		s.tags.Remove(ctx, categoryTag(oldCategory), categoryTag(p.Category)))
 }
 
-var page = template.Must(template.New("").Parse(`<!doctype html><title>{{.Name}}</title>
-<h1>{{.Name}}</h1><p>{{.Cents}} cents</p>{{range $id, $p := .Others}}
-<p>Goes with <a href="{{$id}}">{{$p.Name}}</a>, {{$p.Cents}} cents</p>{{end}}
+// list is the Load of the lists.
+func (s *shop) list(ctx context.Context, l listing) ([]product, error) {
+	ids, err := s.catalog.ids(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	return s.inOrder(ctx, ids)
+}
+
+// inOrder returns those of some products that exist, with one request to each replica.
+func (s *shop) inOrder(ctx context.Context, ids []string) ([]product, error) {
+	found, err := s.products.GetMany(ctx, ids)
+	var all []product
+	for _, id := range ids {
+		if p, ok := found[id]; ok {
+			all = append(all, p)
+		}
+	}
+	return all, err
+}
+
+var layout = template.Must(template.New("").Parse(`<!doctype html><title>{{.Name}}</title>
+<h1>{{.Name}}</h1>{{if .ID}}<p>{{.Cents}} cents. Goes with:</p>{{end}}{{range .Links}}
+<p><a href="/products/{{.ID}}">{{.Name}}</a>, {{.Cents}} cents</p>{{end}}
 `))
 
-func (s shop) show(w http.ResponseWriter, r *http.Request) {
-	p, err := s.products.Get(r.Context(), r.PathValue("id"))
-	if errors.Is(err, node.ErrNotFound) {
-		http.NotFound(w, r)
-		return
-	}
-	if err != nil {
-		fail(w, err)
-		return
-	}
-	others, err := s.products.GetMany(r.Context(), p.GoesWith) // one request to each replica
-	if err != nil {
-		slog.Warn("some products are left out of a page", "error", err)
-	}
-	_ = page.Execute(w, struct { // it fails if the customer is gone
+// page is the Load of the pages. It names no dependencies: it passes ctx to its Gets.
+func (s *shop) page(ctx context.Context, a address) (string, error) {
+	var view struct {
 		product
-		Others map[string]product
-	}{p, others})
-}
-
-// change writes to the database first, and then removes the old product from the cache. When it has
-// answered, no replica shows the old one any more.
-func (s shop) change(w http.ResponseWriter, r *http.Request) {
-	var p product
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<20)).Decode(&p); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
+		Links []product
 	}
-	document, err := json.Marshal(p)
-	if err == nil {
-		// A save that fails may have been made, for example if the client has hung up. The removal
-		// goes on without the client.
-		err = s.catalog.save(r.Context(), r.PathValue("id"), document)
-		err = errors.Join(err, s.products.Remove(r.Context(), r.PathValue("id")))
+	var err error
+	if a.Product == "" {
+		view.Name = a.Listing.Category
+		view.Links, err = s.lists.Get(ctx, a.Listing)
+	} else if view.product, err = s.products.Get(ctx, a.Product); err == nil {
+		view.Links, err = s.inOrder(ctx, view.GoesWith)
 	}
 	if err != nil {
-		fail(w, err)
-		return
+		return "", err
 	}
-	w.WriteHeader(http.StatusNoContent)
-}
-
-func fail(w http.ResponseWriter, err error) {
-	slog.Error("a request failed", "error", err)
-	http.Error(w, "please try again", http.StatusServiceUnavailable)
+	var html strings.Builder
+	err = layout.Execute(&html, view)
+	return html.String(), err
 }
