@@ -80,6 +80,7 @@ func (r *reader) text() string {
 type entry[V any] struct {
 	head
 	value V
+	err   error  // why it could not be decoded
 	name  string // the key as text
 	cas   uint64 // of the group's value
 	bytes int64

@@ -1,137 +1,100 @@
 package memo
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"math"
+	"net/url"
 	"reflect"
-	"slices"
 	"strconv"
 	"strings"
 )
 
-// A key travels to its owner as text, which operators also see:
+// A key travels to its owner as text, which operators also see. A number or a string mostly stands
+// for itself. Other keys are written like the query of a URL: ?Category=chairs&Page=2
 //
-//	42                         a number
-//	chairs                     a string; it is quoted if it is empty, or begins with " or !
-//	{Category:"chairs",Page:2} a struct
-//	[1,2]                      an array
-//
-// The fields of a struct are sorted by name, and those that are zero are left out. So a version
-// that adds a field, or moves one, encodes the old keys alike. JSON would not do: it replaces bytes
-// that are no UTF-8.
+// The fields are sorted by name, and those that are zero are left out. So a version that adds a
+// field, or moves one, encodes the old keys alike. JSON would not do: it replaces bytes that are no
+// UTF-8.
 
-// checkKeyType fails for a type whose values would not come back unchanged from their text.
-func checkKeyType(t reflect.Type) error {
-	switch zero := reflect.Zero(t); {
-	case t.Kind() == reflect.Array:
-		return checkKeyType(t.Elem())
-	case t.Kind() == reflect.Struct:
-		for f := range t.Fields() {
-			if !f.IsExported() {
-				return fmt.Errorf("the field %s of %v is not exported", f.Name, t)
-			}
-			if err := checkKeyType(f.Type); err != nil {
-				return err
-			}
-		}
-	case t.Kind() != reflect.String && t.Kind() != reflect.Bool && !zero.CanInt() && !zero.CanUint() && !zero.CanFloat():
-		return fmt.Errorf("%v is no string, number or bool, and no struct or array of these", t)
-	}
-	return nil
-}
+const queryMark = "?"
 
 var (
 	errNaN = errors.New("memo: a key must not contain NaN, which is not equal to itself")
 	errKey = errors.New("the key is of another type: give each type of key its own Version")
 )
 
-// keyText returns the text of a key whose type was checked.
-func keyText[K comparable](key K) (string, error) {
-	v := reflect.ValueOf(key)
-	switch {
-	case !v.Equal(v):
-		return "", errNaN
-	case v.Kind() == reflect.String && isBare(v.String()):
-		return v.String(), nil
+// eachScalar calls do with each string, number and bool in a key, and with the path to it. It fails
+// for a type that would not come back unchanged from its text.
+func eachScalar(v reflect.Value, path string, do func(path string, v reflect.Value)) (err error) {
+	within := func(name string) string { return strings.TrimPrefix(path+"."+name, ".") }
+	switch kind := v.Kind(); {
+	case kind == reflect.String || kind == reflect.Bool || v.CanInt() || v.CanUint() || v.CanFloat():
+		do(path, v)
+	case kind == reflect.Array:
+		for i := 0; i < v.Len() && err == nil; i++ {
+			err = eachScalar(v.Index(i), within(strconv.Itoa(i)), do)
+		}
+	case kind == reflect.Struct:
+		for f, value := range v.Fields() {
+			if !f.IsExported() {
+				return fmt.Errorf("the field %s of %v is not exported", f.Name, v.Type())
+			}
+			err = errors.Join(err, eachScalar(value, within(f.Name), do))
+		}
+	default:
+		return fmt.Errorf("%v is no string, number or bool, and no struct or array of these", v.Type())
 	}
-	return string(appendKey(nil, v)), nil
+	return err
 }
 
-func isBare(text string) bool { return text != "" && text[0] != '"' && text[0] != aliasMark[0] }
+// keyText returns the text of a key.
+func keyText[K comparable](key K) (string, error) {
+	v, query := reflect.ValueOf(&key).Elem(), url.Values{}
+	err := eachScalar(v, "", func(path string, v reflect.Value) {
+		if path == "" || !v.IsZero() {
+			query.Set(path, scalarText(v))
+		}
+	})
+	switch text := query.Get(""); {
+	case err != nil:
+		return "", err
+	case !v.Equal(v):
+		return "", errNaN
+	case text != "" && !strings.ContainsAny(text[:1], queryMark+aliasMark):
+		return text, nil
+	}
+	return queryMark + query.Encode(), nil
+}
 
-func appendKey(b []byte, v reflect.Value) []byte {
+// scalarText does not use package fmt, which would call the String method of a type.
+func scalarText(v reflect.Value) string {
 	switch {
 	case v.CanInt():
-		return strconv.AppendInt(b, v.Int(), 10)
+		return strconv.FormatInt(v.Int(), 10)
 	case v.CanUint():
-		return strconv.AppendUint(b, v.Uint(), 10)
+		return strconv.FormatUint(v.Uint(), 10)
+	case v.CanFloat() && v.IsZero(): // also -0, which equals 0
+		return "0"
 	case v.CanFloat():
-		return strconv.AppendFloat(b, cmp.Or(v.Float(), math.Abs(v.Float())), 'g', -1, v.Type().Bits()) // -0 equals 0
+		return strconv.FormatFloat(v.Float(), 'g', -1, v.Type().Bits())
 	case v.Kind() == reflect.Bool:
-		return strconv.AppendBool(b, v.Bool())
-	case v.Kind() == reflect.String:
-		return strconv.AppendQuote(b, v.String())
+		return strconv.FormatBool(v.Bool())
 	}
-	var parts []string
-	if v.Kind() == reflect.Array {
-		for i := range v.Len() {
-			parts = append(parts, string(appendKey(nil, v.Index(i))))
-		}
-		return fmt.Appendf(b, "[%s]", strings.Join(parts, ","))
-	}
-	for f, value := range v.Fields() {
-		if !value.Equal(reflect.Zero(f.Type)) {
-			parts = append(parts, string(appendKey([]byte(f.Name+":"), value)))
-		}
-	}
-	slices.Sort(parts)
-	return fmt.Appendf(b, "{%s}", strings.Join(parts, ","))
+	return v.String()
 }
 
 // parseKey is the inverse of keyText. It refuses all other texts for a key, because no removal
-// would reach their values.
+// would reach their values. That check also finds the errors that it ignores before.
 func parseKey[K comparable](text string) (key K, err error) {
-	if v := reflect.ValueOf(&key).Elem(); v.Kind() == reflect.String && isBare(text) {
-		v.SetString(text)
-	} else {
-		cutKey(text, v)
+	query := url.Values{"": {text}}
+	if rest, ok := strings.CutPrefix(text, queryMark); ok {
+		query, _ = url.ParseQuery(rest)
 	}
+	_ = eachScalar(reflect.ValueOf(&key).Elem(), "", func(path string, v reflect.Value) { setScalar(v, query.Get(path)) })
 	if again, err := keyText(key); err != nil || again != text {
 		return key, errKey
 	}
 	return key, nil
-}
-
-// cutKey sets v to the key at the start of a text, and returns the rest. It reports no errors,
-// because parseKey finds them.
-func cutKey(text string, v reflect.Value) (rest string) {
-	switch v.Kind() {
-	case reflect.String:
-		quoted, _ := strconv.QuotedPrefix(text)
-		s, _ := strconv.Unquote(quoted)
-		v.SetString(s)
-		return text[len(quoted):]
-	case reflect.Array:
-		text = strings.TrimPrefix(text, "[")
-		for i := range v.Len() {
-			text = cutKey(strings.TrimPrefix(text, ","), v.Index(i))
-		}
-		return strings.TrimPrefix(text, "]")
-	case reflect.Struct:
-		for text = strings.TrimPrefix(text, "{"); text != "" && text[0] != '}'; {
-			var name string
-			name, text, _ = strings.Cut(strings.TrimPrefix(text, ","), ":")
-			if f, ok := v.Type().FieldByName(name); ok {
-				text = cutKey(text, v.FieldByIndex(f.Index))
-			}
-		}
-		return strings.TrimPrefix(text, "}")
-	}
-	end := strings.IndexAny(text+",", ",]}")
-	setScalar(v, text[:end])
-	return text[end:]
 }
 
 func setScalar(v reflect.Value, text string) {
@@ -145,8 +108,10 @@ func setScalar(v reflect.Value, text string) {
 	case v.CanFloat():
 		n, _ := strconv.ParseFloat(text, v.Type().Bits())
 		v.SetFloat(n)
-	default:
+	case v.Kind() == reflect.Bool:
 		v.SetBool(text == "true")
+	default:
+		v.SetString(text)
 	}
 }
 

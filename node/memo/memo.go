@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -24,8 +23,8 @@ var ErrTooManyTags = errors.New("memo: too many tags")
 // Config says how the values of a Cache are computed, and for how long they are kept.
 type Config[K comparable, V any] struct {
 	// GroupConfig has no Load, LoadMany or Gateway. Its OriginLag is at most that of the tags,
-	// which counts in its place. Besides MaxBytes of encoded values, a node keeps decoded ones whose
-	// encodings take up to MaxBytes too.
+	// which counts in its place. Besides MaxBytes of encoded values, a node keeps decoded ones
+	// whose encodings take up to MaxBytes too.
 	node.GroupConfig
 
 	// Load computes a value, or returns node.ErrNotFound. It runs on the key's owner, so the result
@@ -108,7 +107,7 @@ func (cfg Config[K, V]) validate(tags *Tags, name string) error {
 	case cfg.OriginLag > tags.lag:
 		return fmt.Errorf("OriginLag is %v, but %v for the tags, which get the removals: set it there", cfg.OriginLag, tags.lag)
 	}
-	if err := checkKeyType(reflect.TypeFor[K]()); err != nil {
+	if _, err := keyText(*new(K)); err != nil {
 		return fmt.Errorf("keys of this type cannot travel to their owners: %w", err)
 	}
 	return node.CheckGroup(name, cfg.GroupConfig)
@@ -210,23 +209,28 @@ func (c *Cache[K, V]) take(l *lookup[K, V], item node.Item, err error) {
 	case e != nil && e.cas == item.CAS:
 		l.life = item.TTL
 	default:
-		l.isNew, l.life = true, item.TTL
-		if l.entry, l.err = c.decode(l.name, item); l.err == nil && l.entry.unkept {
+		if l.entry, l.isNew, l.life = c.decode(l.name, item), true, item.TTL; l.entry.unkept {
 			l.life = l.entry.life
 		}
 	}
 }
 
-func (c *Cache[K, V]) decode(name string, item node.Item) (*entry[V], error) {
+// decode returns an entry even for a value that it cannot decode, so that a removal replaces it. A
+// value without stamps is outdated at once.
+func (c *Cache[K, V]) decode(name string, item node.Item) *entry[V] {
 	h, data, err := cutHead(item.Data)
-	e := &entry[V]{head: h, name: name, cas: item.CAS, bytes: int64(entryBytes + 2*len(name) + len(item.Data) + stampBytes*len(h.stamps))}
-	if err == nil && !h.absent {
+	e := &entry[V]{head: h, name: name, cas: item.CAS}
+	e.bytes = int64(entryBytes + 2*len(name) + len(item.Data) + stampBytes*len(h.stamps))
+	switch {
+	case err != nil:
+		e.stamps = []stamp{{tag: cacheTag(c.name)}}
+	case !h.absent:
 		e.value, err = c.cfg.Codec.Unmarshal(data)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("memo: cache %q: decode the value of %q: %w", c.name, name, err)
+		e.err = fmt.Errorf("memo: cache %q: decode the value of %q: %w", c.name, name, err)
 	}
-	return e, nil
+	return e
 }
 
 // isHit reports whether a lookup has found the node's last entry, and that is current.
@@ -236,6 +240,9 @@ func (c *Cache[K, V]) isHit(l *lookup[K, V]) bool {
 
 // result returns the outcome of a lookup. If a Load has made it, that depends on it now.
 func (c *Cache[K, V]) result(l *lookup[K, V], parent *dependencies) (none V, _ error) {
+	if l.err == nil {
+		l.err = l.entry.err
+	}
 	if l.err != nil {
 		parent.add(nil, time.Now(), lifeAfterError)
 		return none, l.err

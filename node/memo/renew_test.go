@@ -1,0 +1,245 @@
+package memo_test
+
+import (
+	"encoding/json"
+	"errors"
+	"net/netip"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
+)
+
+func TestNoPageIsOlderThanAFinishedUpdateWhileUpdatesNeverStop(t *testing.T) {
+	brief := node.GroupConfig{TTL: 30 * time.Millisecond, StaleFor: time.Second}
+	for _, cfg := range []node.GroupConfig{{}, {Replicas: 2}, {HotTTL: -1}, brief} {
+		inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
+			s := c.shop(cfg, cfg)
+			c.db.delay.Store(int64(5 * time.Millisecond))
+			c.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: time.Millisecond} })
+			var finished, gets atomic.Int64
+			var callers sync.WaitGroup
+			const updates = 100
+			for i := range 12 {
+				callers.Go(func() {
+					for least := finished.Load(); least < updates; least = finished.Load() {
+						page, err := s.pages[i%3].Get(t.Context(), span{0, 3})
+						if sum, _ := strconv.ParseInt(page, 10, 64); err != nil || sum < least+2 {
+							t.Errorf("%+v: got %q, %v after update %d", cfg, page, err, least)
+							return
+						}
+						gets.Add(1)
+						time.Sleep(time.Millisecond)
+					}
+				})
+			}
+			for n := range updates {
+				s.update(1, n+1)
+				finished.Add(1)
+				time.Sleep(time.Duration(n%20) * time.Millisecond)
+			}
+			callers.Wait()
+			if gets.Load() < updates || s.pageLoads.Load() > 3*updates {
+				t.Errorf("%+v: %d Gets have caused %d loads", cfg, gets.Load(), s.pageLoads.Load())
+			}
+		})
+	}
+}
+
+func TestARefreshThatBeganBeforeARemovalIsNotServedAfterIt(t *testing.T) {
+	inCluster(t, defaults, func(_ *testing.T, c *cluster) {
+		s := c.shop(node.GroupConfig{TTL: time.Minute, StaleFor: time.Hour}, defaults)
+		s.wantPage(span{0, 1}, "1")
+		time.Sleep(2 * time.Minute)
+		c.db.delay.Store(int64(time.Second))
+		s.wantPage(span{0, 1}, "1") // of the stale row
+		time.Sleep(time.Second / 2)
+		s.update(0, 2)
+		s.wantPage(span{0, 1}, "2")
+		time.Sleep(time.Second)
+		s.wantPage(span{0, 1}, "2")
+	})
+}
+
+func TestAStaleValueStandsInUnlessItWasRemoved(t *testing.T) {
+	for _, cfg := range []node.GroupConfig{{StaleFor: time.Hour}, {StaleIfError: time.Hour}} {
+		inCluster(t, defaults, func(t *testing.T, c *cluster) {
+			cfg.TTL, cfg.Errors = time.Minute, []error{errDown}
+			s := c.shop(cfg, cfg)
+			s.wantPage(span{0, 5}, "5")
+			c.db.isDown.Store(true)
+			time.Sleep(2 * time.Minute)
+			s.wantPage(span{0, 5}, "5")
+			s.update(3, 2)
+			for _, pages := range s.pages {
+				if page, err := pages.Get(t.Context(), span{0, 5}); !errors.Is(err, errDown) {
+					t.Errorf("got %q, %v, want the error of the database", page, err)
+				}
+			}
+			c.db.isDown.Store(false)
+			s.wantPage(span{0, 5}, "6")
+		})
+	}
+}
+
+func TestWhatALaggingOriginHasAnsweredIsGoneAfterTheLag(t *testing.T) {
+	inCluster(t, node.GroupConfig{OriginLag: time.Second}, func(t *testing.T, c *cluster) {
+		s := c.shop(node.GroupConfig{OriginLag: time.Second}, defaults)
+		s.wantPage(span{0, 2}, "2")
+		c.check(s.rows[0].Remove(t.Context(), 1))
+		s.wantPage(span{0, 2}, "2")
+		time.Sleep(time.Second)
+		c.db.rows.Store(1, 5)
+		s.wantPage(span{0, 2}, "6")
+	})
+}
+
+// peerRequests returns how many requests for the tags a node has sent.
+func (c *cluster) peerRequests(i int) (sum uint64) {
+	tags, _ := c.nodes[i].Group(memo.TagsGroup)
+	for _, r := range tags.Stats().PeerRequests {
+		sum += r.Count
+	}
+	return sum
+}
+
+func TestAColdValueFetchesItsTagsWithOneRequestToEachOwner(t *testing.T) {
+	inCluster(t, node.GroupConfig{HotTTL: -1}, func(t *testing.T, c *cluster) {
+		s := c.shop(defaults, defaults)
+		must(s.pages[0].Get(t.Context(), span{0, 50}))(t)
+		before := c.peerRequests(1)
+		must(s.pages[1].Get(t.Context(), span{0, 50}))(t)
+		if got := c.peerRequests(1) - before; got != 2 {
+			t.Errorf("%d requests, want 2", got)
+		}
+	})
+}
+
+func TestACheckThatFailsDeletesNothing(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		s := c.shop(defaults, defaults)
+		s.wantPage(span{0, 5}, "5")
+		tags, _ := c.nodes[0].Group(memo.TagsGroup)
+		c.check(tags.Close())
+		if _, err := s.pages[0].Get(t.Context(), span{0, 5}); !errors.Is(err, node.ErrClosed) {
+			t.Errorf("got %v without tags", err)
+		}
+		if pages, _ := c.nodes[0].Group("pages"); pages.Stats().Writes > 0 {
+			t.Error("the page was deleted")
+		}
+	})
+}
+
+func TestLoadsDoNotMultiplyWhileMembersDisagreeAboutATag(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		// The third node is alone with other tags, which its cache uses in place of the cluster's.
+		other := must(node.New(node.Config{Logger: c.nodes[2].Logger()}))(t)
+		defer other.Close()
+		rows := caches(c, "rows", func(int) memo.Config[int, int] { return memo.Config[int, int]{Load: c.db.row} })
+		memo.UseGroupOf(c.tags[2], must(memo.NewTags(other, defaults))(t))
+		const keys = 10
+		for range 100 {
+			for id := range 3 * keys {
+				must(rows[id%3].Get(t.Context(), id/3))(t)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		if got := c.db.queries.Load(); got > 10*keys || !c.log.has("members disagree about a tag") {
+			t.Errorf("%d loads for 3,000 Gets of %d keys, or no warning", got, keys)
+		}
+		for id := range keys {
+			c.db.rows.Store(id, 2)
+			c.check(errors.Join(rows[0].Remove(t.Context(), id), rows[2].Remove(t.Context(), id)))
+			for _, cache := range rows {
+				if got := must(cache.Get(t.Context(), id))(t); got != 2 {
+					t.Errorf("row %d is %d after its removal", id, got)
+				}
+			}
+		}
+	})
+}
+
+func TestGetsGoOnRightAfterAMemberHasDied(t *testing.T) {
+	inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
+		s := c.shop(node.GroupConfig{Replicas: 2}, node.GroupConfig{Replicas: 2})
+		for id := range 10 {
+			s.wantPage(span{id, id + 1}, "1")
+			s.update(id, 2)
+		}
+		c.net.Cut(func(from, to netip.Addr) bool { return from == addressOf(2) || to == addressOf(2) })
+		c.check(c.nodes[2].Close())
+		s.pages = s.pages[:2]
+		var callers sync.WaitGroup
+		for id := range 10 {
+			callers.Go(func() { s.wantPage(span{id, id + 1}, "2") })
+		}
+		callers.Wait()
+	})
+}
+
+func TestTagsThatDoNotFitAreLoggedAndCostAGetOneLoad(t *testing.T) {
+	inCluster(t, node.GroupConfig{MaxBytes: 4 << 10}, func(t *testing.T, c *cluster) {
+		s, key := c.shop(defaults, defaults), span{0, 200}
+		c.db.delay.Store(int64(time.Millisecond))
+		s.wantPage(key, "200")
+		if got := s.pageLoads.Swap(0); got > 10 {
+			t.Errorf("%d loads for 30 callers", got)
+		}
+		const gets = 6
+		for i := range gets {
+			must(s.pages[i%3].Get(t.Context(), key))(t)
+			time.Sleep(5 * time.Second)
+		}
+		if got := s.pageLoads.Load(); got > gets || !c.log.has("the tags do not fit") {
+			t.Errorf("%d loads for %d Gets, or no warning", got, gets)
+		}
+	})
+}
+
+func TestAHotValueIsRefreshedAhead(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		s := c.shop(node.GroupConfig{TTL: 10 * time.Second, RefreshAhead: 0.3}, defaults)
+		c.db.delay.Store(int64(100 * time.Millisecond))
+		must(s.rows[0].Get(t.Context(), 1))(t)
+		for i := range 3000 {
+			began := time.Now()
+			if must(s.rows[i%3].Get(t.Context(), 1))(t); time.Since(began) > 50*time.Millisecond {
+				t.Fatalf("Get %d has waited for a load", i)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		if got := c.db.queries.Load(); got < 3 || got > 6 {
+			t.Errorf("%d loads in three TTLs", got)
+		}
+	})
+}
+
+func TestAValueThatCannotBeDecodedIsReplaced(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		var isBroken atomic.Bool
+		codec := node.JSON[int]()
+		codec.Marshal = func(n int) ([]byte, error) {
+			if isBroken.Load() {
+				return []byte("broken"), nil
+			}
+			return json.Marshal(n)
+		}
+		rows := caches(c, "rows", func(int) memo.Config[int, int] { return memo.Config[int, int]{Load: c.db.row, Codec: codec} })
+		isBroken.Store(true)
+		if n, err := rows[0].Get(t.Context(), 1); err == nil {
+			t.Errorf("got %d from a broken value", n)
+		}
+		isBroken.Store(false)
+		c.check(rows[1].Remove(t.Context(), 1))
+		group, _ := c.nodes[0].Group("rows")
+		c.check(group.Set(t.Context(), "2", node.Value{Data: []byte("of a plain group")}))
+		if got := must(rows[0].GetMany(t.Context(), []int{1, 2}))(t); got[1] != 1 || got[2] != 1 {
+			t.Errorf("got %v", got)
+		}
+	})
+}
