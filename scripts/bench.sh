@@ -5,7 +5,7 @@ set -euo pipefail
 # go.mod asks for a patched toolchain, which arrives as a module where the installed one is older.
 export GOTOOLCHAIN=auto
 
-readonly all=(production mixed local store ring remote set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
+readonly all=(production shop mixed local store ring remote set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
 
 usage() {
   cat <<'EOF'
@@ -13,6 +13,7 @@ usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--profile] [--docs] [
 
   production five workloads of production caches, with 3 and 12 members, beside memcached, rueidis and groupcache;
              embedded, also beside rueidis-shards (a Redis server for each member) and limit (our protocol and nothing else)
+  shop       three replicas with node/memo over PostgreSQL, beside go-redis/cache and rueidis; and hits of node/memo
   mixed      gets with 0 to 50 % sets in a cluster of 6 members, beside as many memcached servers
   local      gets of what the process holds itself
   store      rates, memory and garbage collection of the bare caches
@@ -37,7 +38,7 @@ bin/benchmarks, for benchstat. Servers that are missing are installed with apt-g
 stay, the others still run, and the exit code is 1.
 
   --quick      short runs, to see that all works
-  --runs N     rounds, each with new processes (default 5; 3 for downloads, snapshot and set, 1 for production, mixed, writes and near)
+  --runs N     rounds, each with new processes (default 5; 3 for shop, downloads, snapshot and set, 1 for production, mixed, writes and near)
   --length T   how long each system is measured for a figure, in each round (default 1s; 5s for writes, 3s for near and mixed)
   --profile    leaves CPU profiles of the last round in bin/benchmarks, for "go tool pprof"
   --docs       leaves the results in docs/benchmarks, and writes the tables of docs/benchmarks.md
@@ -55,6 +56,7 @@ stay, the others still run, and the exit code is 1.
   scripts/bench.sh local getmany --ttl 1h          the values of p2pcache expire
   scripts/bench.sh writes --members 3,6 --replicated 3 --callers 64 --early 1s --later 5s --length 2s
   scripts/bench.sh near --writes 0,50 --keys 100000 --callers 4
+  scripts/bench.sh shop --writes 1 --against rueidis --rate 5000
   TRACES=DIR scripts/bench.sh --docs               with hit ratios on each *.gz in DIR
 
 production also reports segments/op, the TCP segments of the whole machine for each operation, and local-%, the share of gets
@@ -131,6 +133,10 @@ run() {
   case "$1" in
     production) # up to 48 programs run at once, so each has a small heap
       runs=${runs:-1} measure production bench.test Production -members 3,12 -heap 16 -bin "$PWD/bin"
+      ;;
+    shop) # Debian keeps initdb out of PATH
+      { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb postgresql; } &&
+        runs=${runs:-3} measure shop bench.test 'Shop|MemoHit' -heap 16
       ;;
     mixed) runs=${runs:-1} length=${length:-3s} measure mixed bench.test Mixed -members 6 -writes 0,1,10,50 -bin "$PWD/bin" ;;
     set) runs=${runs:-3} measure set bench.test RemoteSet -turns -against rueidis ;;

@@ -30,6 +30,7 @@ const appProgram = "app"
 // App sends Traffic to a cache, as the benchmark in another process tells it.
 type App struct {
 	client    client
+	replica   *replica // nil unless the App is part of a shop
 	generator atomic.Pointer[generator]
 	profile   *os.File
 }
@@ -64,6 +65,14 @@ type Tally struct {
 func (t *Tally) add(other Tally) {
 	t.Operations, t.Gets, t.Hits = t.Operations+other.Operations, t.Gets+other.Gets, t.Hits+other.Hits
 	t.Latencies = append(t.Latencies, other.Latencies...)
+}
+
+// addPercentiles adds those of the latencies to some figures, if there are any.
+func (t *Tally) addPercentiles(figures map[string]float64) {
+	if latencies := slices.Sorted(slices.Values(t.Latencies)); len(latencies) > 0 {
+		figures["p50-ns"] = float64(latencies[len(latencies)/2])
+		figures["p99-ns"] = float64(latencies[len(latencies)*99/100])
+	}
 }
 
 func serveApp() error {
@@ -249,13 +258,13 @@ func (a *App) Run(t Turn, tally *Tally) error {
 	var adding sync.Mutex // guards tally
 	for range t.Callers {
 		callers.Go(func() (err error) {
-			c := a.newCaller()
+			c := a.newRequester()
 			for err == nil && !over.Load() {
 				err = c.request()
 			}
 			adding.Lock()
 			defer adding.Unlock()
-			tally.add(c.tally)
+			tally.add(c.counts())
 			return err
 		})
 	}
@@ -274,7 +283,7 @@ func (a *App) runAtRate(t Turn, tally *Tally) error {
 	var adding sync.Mutex // guards tally
 	pause := func() time.Duration { return time.Duration(rand.ExpFloat64() / t.Rate * float64(time.Second)) }
 	for due := t.Begin.Add(pause()); due.Before(t.End); due = due.Add(pause()) {
-		c, began := a.newCaller(), due
+		c, began := a.newRequester(), due
 		if err := timer.sleepUntil(due); err != nil {
 			return err
 		}
@@ -290,7 +299,20 @@ func (a *App) runAtRate(t Turn, tally *Tally) error {
 	return requests.Wait()
 }
 
-// caller makes one request at a time.
+// requester makes one request at a time.
+type requester interface {
+	request() error
+	counts() Tally
+}
+
+func (a *App) newRequester() requester {
+	if a.replica != nil {
+		return &visitor{generator: a.generator.Load(), replica: a.replica}
+	}
+	return a.newCaller()
+}
+
+// caller makes one request of a client at a time.
 type caller struct {
 	*generator
 	client client
@@ -299,6 +321,8 @@ type caller struct {
 }
 
 func (a *App) newCaller() *caller { return &caller{generator: a.generator.Load(), client: a.client} }
+
+func (c *caller) counts() Tally { return c.tally }
 
 // value returns a new value for key i, which is valid until the next call.
 func (c *caller) value(i int) []byte {

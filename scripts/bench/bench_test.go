@@ -27,7 +27,7 @@ var (
 // others are the systems that p2pcache is compared with.
 var others = []string{
 	"groupcache", "groupcache-tuned", "rueidis", "go-redis", "memcached", "otter", "theine", "ristretto", "freecache", "bigcache",
-	redisShards, bareProtocol, frames, plainMap,
+	redisShards, bareProtocol, frames, plainMap, goRedisCache, goRedisTinyLFU,
 }
 
 func TestMain(m *testing.M) {

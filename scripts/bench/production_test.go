@@ -146,15 +146,21 @@ func compareTraffic(b *testing.B, systems []*deployment, t Traffic, rate float64
 		}
 	}
 	endProfile()
-	if rate > 0 {
-		for range turns() {
-			for _, m := range all {
-				m.tally.add(m.turn(rate))
-			}
-		}
-	}
+	measureLatencies(all, rate)
 	for _, m := range all {
 		reportFor(b, m.name, m.figures())
+	}
+}
+
+// measureLatencies gives some systems turns at a rate, unless that is 0.
+func measureLatencies(all []*measurement, rate float64) {
+	if rate <= 0 {
+		return
+	}
+	for range turns() {
+		for _, m := range all {
+			m.tally.add(m.turn(rate))
+		}
 	}
 }
 
@@ -264,7 +270,7 @@ func unusedPort(b *testing.B) string {
 }
 
 // each makes a call to all Apps at once, and waits.
-func (d *deployment) each(b *testing.B, call func(i int, app *rpc.Client) error) {
+func (d *deployment) each(b testing.TB, call func(i int, app *rpc.Client) error) {
 	var calls errgroup.Group
 	for i, app := range d.apps {
 		calls.Go(func() error { return call(i, app) })
@@ -280,7 +286,7 @@ func (d *deployment) callers() int { return max(1, *concurrencyFlag/len(d.apps))
 // measurement is one workload on one system.
 type measurement struct {
 	*deployment
-	b     *testing.B
+	b     testing.TB
 	tally Tally
 	// These are of the turns without a fixed rate.
 	took, appCPU, serverCPU time.Duration
@@ -295,10 +301,14 @@ func (d *deployment) prepare(b *testing.B, t Traffic) *measurement {
 		return app.Call("App.Fill", Share{Index: i, Of: len(d.apps), Callers: d.callers()}, nil)
 	})
 	m := &measurement{deployment: d, b: b}
+	m.warmUp()
+	return m
+}
+
+func (m *measurement) warmUp() {
 	for end := time.Now().Add(*warmUpFlag); !testing.Short() && time.Now().Before(end); {
 		m.turn(0)
 	}
-	return m
 }
 
 // profile profiles the first App if -test.cpuprofile is given. The servers are not profiled.
@@ -412,9 +422,6 @@ func (m *measurement) figures() map[string]float64 {
 	if m.gets.All > 0 {
 		figures["local-%"] = 100 * float64(m.gets.Local) / float64(m.gets.All)
 	}
-	if latencies := slices.Sorted(slices.Values(m.tally.Latencies)); len(latencies) > 0 {
-		figures["p50-ns"] = float64(latencies[len(latencies)/2])
-		figures["p99-ns"] = float64(latencies[len(latencies)*99/100])
-	}
+	m.tally.addPercentiles(figures)
 	return figures
 }

@@ -94,12 +94,15 @@ func systems(t testing.TB) []system {
 	return all
 }
 
-func stopSystems() {
-	for _, cmd := range started {
+func stopSystems() { stopSystemsAfter(0) }
+
+// stopSystemsAfter stops all processes but the first n.
+func stopSystemsAfter(n int) {
+	for _, cmd := range started[n:] {
 		cmd.Process.Kill() // it may have ended already
 		cmd.Wait()
 	}
-	started = nil
+	started = started[:n]
 }
 
 func start(cmd *exec.Cmd) error {

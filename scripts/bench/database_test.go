@@ -1,0 +1,197 @@
+package bench
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
+)
+
+// postgres is a PostgreSQL server, by the directory of its socket.
+type postgres string
+
+// startPostgres starts a server that never waits for the disk, which would hide the caches.
+func startPostgres(t testing.TB) postgres {
+	t.Helper()
+	bin := postgresPrograms(t)
+	dir, err := os.MkdirTemp("", "postgres") //nolint:usetesting // others may not enter t.TempDir
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	attributes := &syscall.SysProcAttr{Pdeathsig: syscall.SIGQUIT, Setpgid: true}
+	if os.Geteuid() == 0 { // PostgreSQL refuses to run as root
+		const nobody = 65534
+		attributes.Credential = &syscall.Credential{Uid: nobody, Gid: nobody}
+		if err := os.Chown(dir, nobody, nobody); err != nil {
+			t.Fatal(err)
+		}
+	}
+	program := func(name string, args ...string) *exec.Cmd {
+		cmd := exec.Command(filepath.Join(bin, name), append(args, "-D", filepath.Join(dir, "data"))...)
+		cmd.Dir, cmd.SysProcAttr, cmd.Stderr = dir, attributes, os.Stderr
+		return cmd
+	}
+	if err := spawner.Do(program("initdb", "--username=postgres", "--auth=trust", "--no-locale", "--no-sync").Run); err != nil {
+		t.Fatal("initdb:", err)
+	}
+	server := program("postgres", "-k", dir, "-p", "5432", "--listen_addresses=", "--max_connections=200",
+		"--fsync=off", "--synchronous_commit=off", "--log_min_messages=panic")
+	if err := spawner.Do(server.Start); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		server.Process.Signal(syscall.SIGQUIT) // unlike SIGKILL, it frees the shared memory
+		server.Wait()
+	})
+	p := postgres(dir)
+	if err := await(func() error { return p.execute("public", "SELECT 1") }); err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// postgresPrograms returns the directory of initdb. Debian has one for each version.
+func postgresPrograms(t testing.TB) string {
+	t.Helper()
+	if path, err := exec.LookPath("initdb"); err == nil {
+		if path, err = filepath.EvalSymlinks(path); err == nil {
+			return filepath.Dir(path)
+		}
+	}
+	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
+	if len(found) == 0 {
+		testenv.Missing(t, "initdb (Debian's package postgresql)")
+	}
+	return filepath.Dir(found[len(found)-1])
+}
+
+func (p postgres) address(schema string) string {
+	return fmt.Sprintf(`host='%s' port=5432 user=postgres dbname=postgres search_path='"%s"'`, p, schema)
+}
+
+func (p postgres) execute(schema, sql string) error {
+	ctx := context.Background()
+	conn, err := pgx.Connect(ctx, p.address(schema))
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	_, err = conn.Exec(ctx, sql)
+	return err
+}
+
+const shopTables = `
+CREATE SCHEMA "%[1]s";
+CREATE TABLE categories (id int PRIMARY KEY, version int NOT NULL);
+CREATE TABLE products (
+	id int PRIMARY KEY, version int NOT NULL, category int NOT NULL, cents int NOT NULL, name text NOT NULL
+) WITH (fillfactor = 70);
+INSERT INTO categories SELECT id, 0 FROM generate_series(0, %[2]d - 1) id;
+INSERT INTO products SELECT id, 0, id %% %[2]d, 999, md5(id::text) FROM generate_series(0, %[2]d * %[3]d - 1) id;
+CREATE INDEX ON products (category);
+ANALYZE categories, products`
+
+// createShop makes the tables of a shop in a schema of their own, and returns their address.
+func (p postgres) createShop(t testing.TB, schema string, categories int) string {
+	t.Helper()
+	if err := p.execute(schema, fmt.Sprintf(shopTables, schema, categories, listLength)); err != nil {
+		t.Fatal(err)
+	}
+	return p.address(schema)
+}
+
+// database has the queries of the shop. They are the same for all systems.
+type database struct {
+	pool  *pgxpool.Pool
+	reads *atomic.Uint64 // counts the queries that are no updates
+}
+
+func openDatabase(address string, reads *atomic.Uint64) (database, error) {
+	pool, err := pgxpool.New(context.Background(), address+" pool_max_conns=8")
+	return database{pool, reads}, err
+}
+
+func (db database) products(ctx context.Context, ids []int) (map[int]product, error) {
+	db.reads.Add(1)
+	const query = "SELECT id, version, category, cents, name FROM products WHERE id = ANY($1)"
+	rows, _ := db.pool.Query(ctx, query, ids) // rows has the error too
+	found := make(map[int]product, len(ids))
+	var p product
+	_, err := pgx.ForEachRow(rows, []any{&p.ID, &p.Version, &p.Category, &p.Cents, &p.Name}, func() error {
+		found[p.ID] = p
+		return nil
+	})
+	return found, err
+}
+
+// list makes the list of a category. It takes the rows from a cache.
+func (db database) list(ctx context.Context, category int, rows func(context.Context, []int) (map[int]product, error)) (list, error) {
+	db.reads.Add(1)
+	const query = "SELECT version, ARRAY(SELECT id FROM products WHERE category = $1 ORDER BY id) FROM categories WHERE id = $1"
+	l := list{Category: category}
+	var ids []int
+	if err := db.pool.QueryRow(ctx, query, category).Scan(&l.Version, &ids); err != nil {
+		return list{}, err
+	}
+	found, err := rows(ctx, ids)
+	if err != nil {
+		return list{}, err
+	}
+	for _, id := range ids {
+		p, ok := found[id]
+		if !ok {
+			return list{}, fmt.Errorf("product %d is missing", id)
+		}
+		l.Products = append(l.Products, p)
+	}
+	return l, nil
+}
+
+// Update changes the price of a product, or its category. Package rpc needs it exported.
+type Update struct {
+	Product int
+	Moves   bool
+	To      int // the category, if it moves
+}
+
+// change is what an Update has done.
+type change struct {
+	product, version int
+	from, to         int // categories
+	toVersion        int // 0 unless the product has moved
+}
+
+func (c change) categories() []int {
+	if c.from == c.to {
+		return []int{c.to}
+	}
+	return []int{c.from, c.to}
+}
+
+func (db database) update(ctx context.Context, u Update) (change, error) {
+	const (
+		reprice = "UPDATE products SET version = version + 1, cents = cents + 1 WHERE id = $1 RETURNING version, category, category"
+		move    = `
+			WITH arrival AS (UPDATE categories SET version = version + 1 WHERE id = $2 RETURNING version)
+			UPDATE products p SET version = p.version + 1, category = $2
+			FROM arrival, (SELECT category FROM products WHERE id = $1 FOR UPDATE) earlier
+			WHERE p.id = $1 RETURNING p.version, earlier.category, arrival.version`
+	)
+	c := change{product: u.Product, to: u.To}
+	if u.Moves {
+		err := db.pool.QueryRow(ctx, move, u.Product, u.To).Scan(&c.version, &c.from, &c.toVersion)
+		return c, err
+	}
+	err := db.pool.QueryRow(ctx, reprice, u.Product).Scan(&c.version, &c.from, &c.to)
+	return c, err
+}

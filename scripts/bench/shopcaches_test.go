@@ -1,0 +1,336 @@
+package bench
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"maps"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/go-redis/cache/v9"
+	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
+)
+
+// The systems that use go-redis/cache.
+const (
+	goRedisCache   = "go-redis-cache"
+	goRedisTinyLFU = "go-redis-tinylfu" // also keeps pages in each process
+)
+
+const shopTTL = time.Hour
+
+func productKey(id int) string    { return "product:" + strconv.Itoa(id) }
+func listKey(category int) string { return "list:" + strconv.Itoa(category) }
+func pageKey(category int) string { return "page:" + strconv.Itoa(category) }
+
+// keys returns all keys in Redis that a change outdates. One DEL removes them at once, so that no
+// page is made of a list that is about to go.
+func (c change) keys() []string {
+	keys := []string{productKey(c.product)}
+	for _, category := range c.categories() {
+		keys = append(keys, listKey(category), pageKey(category))
+	}
+	return keys
+}
+
+// memoShop uses package memo.
+type memoShop struct {
+	tags     *memo.Tags
+	products *memo.Cache[int, product]
+	lists    *memo.Cache[int, list]
+	pages    *memo.Cache[int, page]
+}
+
+func categoryTag(category int) string { return "category:" + strconv.Itoa(category) }
+
+// messagePack is the encoding of go-redis/cache. The others use it too.
+func messagePack[V any]() node.Codec[V] {
+	return node.Codec[V]{
+		Marshal: func(v V) ([]byte, error) { return msgpack.Marshal(v) },
+		Unmarshal: func(data []byte) (v V, err error) {
+			err = msgpack.Unmarshal(data, &v)
+			return v, err
+		},
+	}
+}
+
+func newMemoShop(n *node.Node, db database) (*memoShop, error) {
+	tags, err := memo.NewTags(n, node.GroupConfig{Replicas: 2})
+	if err != nil {
+		return nil, err
+	}
+	s, group := &memoShop{tags: tags}, node.GroupConfig{TTL: shopTTL}
+	var errs [3]error
+	s.products, errs[0] = memo.New(tags, "products", memo.Config[int, product]{
+		GroupConfig: group, Codec: messagePack[product](), LoadMany: db.products,
+	})
+	s.lists, errs[1] = memo.New(tags, "lists", memo.Config[int, list]{
+		GroupConfig: group, Codec: messagePack[list](),
+		Tags: func(category int) []string { return []string{categoryTag(category)} },
+		Load: func(ctx context.Context, category int) (list, error) {
+			return db.list(ctx, category, s.products.GetMany)
+		},
+	})
+	s.pages, errs[2] = memo.New(tags, "pages", memo.Config[int, page]{
+		GroupConfig: group, Codec: messagePack[page](),
+		Load: func(ctx context.Context, category int) (page, error) {
+			l, err := s.lists.Get(ctx, category)
+			return l.render(), err
+		},
+	})
+	return s, errors.Join(errs[:]...)
+}
+
+func (s *memoShop) page(ctx context.Context, category int) (page, error) {
+	return s.pages.Get(ctx, category)
+}
+
+func (s *memoShop) remove(ctx context.Context, c change) error {
+	var tags []string
+	for _, category := range c.categories() {
+		tags = append(tags, categoryTag(category))
+	}
+	return errors.Join(s.products.Remove(ctx, c.product), s.tags.Remove(ctx, tags...))
+}
+
+// goRedisShop uses Once of go-redis/cache. That has no calls for many keys, so those go to Redis.
+type goRedisShop struct {
+	db    database
+	redis *goredis.Client
+	cache *cache.Cache
+}
+
+func newGoRedisShop(address string, db database, local bool) *goRedisShop {
+	redis := goredis.NewClient(&goredis.Options{Addr: address, PoolSize: 64}) // see startRedis
+	options := &cache.Options{Redis: redis}
+	if local {
+		options.LocalCache = cache.NewTinyLFU(1000, time.Minute) // as in its README
+	}
+	return &goRedisShop{db, redis, cache.New(options)}
+}
+
+func (s *goRedisShop) page(ctx context.Context, category int) (page, error) {
+	var text string
+	err := s.cache.Once(&cache.Item{
+		Ctx: ctx, Key: pageKey(category), Value: &text, TTL: shopTTL,
+		Do: func(*cache.Item) (any, error) {
+			l, err := s.list(ctx, category)
+			return string(l.render()), err
+		},
+	})
+	return page(text), err
+}
+
+// list skips the local cache. An old list from there would put an old page into Redis.
+func (s *goRedisShop) list(ctx context.Context, category int) (l list, err error) {
+	err = s.cache.Once(&cache.Item{
+		Ctx: ctx, Key: listKey(category), Value: &l, TTL: shopTTL, SkipLocalCache: true,
+		Do: func(*cache.Item) (any, error) { return s.db.list(ctx, category, s.products) },
+	})
+	return l, err
+}
+
+func (s *goRedisShop) products(ctx context.Context, ids []int) (map[int]product, error) {
+	if len(ids) == 0 { // MGET needs a key
+		return map[int]product{}, nil
+	}
+	keys := make([]string, len(ids))
+	for i, id := range ids {
+		keys[i] = productKey(id)
+	}
+	values, err := s.redis.MGet(ctx, keys...).Result()
+	if err != nil {
+		return nil, err
+	}
+	found, missing := make(map[int]product, len(ids)), []int(nil)
+	for i, value := range values {
+		text, ok := value.(string)
+		if !ok {
+			missing = append(missing, ids[i])
+			continue
+		}
+		var p product
+		if err := s.cache.Unmarshal([]byte(text), &p); err != nil {
+			return nil, err
+		}
+		found[ids[i]] = p
+	}
+	if len(missing) == 0 {
+		return found, nil
+	}
+	loaded, err := s.db.products(ctx, missing)
+	for id, p := range loaded {
+		found[id] = p
+		err = errors.Join(err, s.cache.Set(&cache.Item{Ctx: ctx, Key: productKey(id), Value: p, TTL: shopTTL, SkipLocalCache: true}))
+	}
+	return found, err
+}
+
+func (s *goRedisShop) remove(ctx context.Context, c change) error {
+	keys := c.keys()
+	err := s.redis.Del(ctx, keys...).Err()
+	for _, key := range keys {
+		s.cache.DeleteFromLocalCache(key)
+	}
+	return err
+}
+
+// rueidisShop uses DoCache, and a lock in Redis for each load. The lock stands in the place of the
+// value, and the value replaces only its own lock. So a DEL keeps out the loads that began before.
+type rueidisShop struct {
+	db      database
+	redis   rueidis.Client
+	changed sync.Map // by key, a channel that is closed at its next invalidation
+}
+
+const (
+	lockPrefix = "lock:" // begins no value
+	lockTTL    = 10 * time.Second
+)
+
+var replaceLock = rueidis.NewLuaScript(`
+if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end
+redis.call('SET', KEYS[1], ARGV[2], 'EX', ARGV[3])
+return 1`)
+
+func newRueidisShop(address string, db database) (_ *rueidisShop, err error) {
+	s := &rueidisShop{db: db}
+	s.redis, err = rueidis.NewClient(rueidis.ClientOption{
+		InitAddress: []string{address},
+		// On one connection, whoever gets a lock has seen all earlier invalidations. So no load reads
+		// an old copy.
+		PipelineMultiplex: -1,
+		OnInvalidations: func(keys []rueidis.RedisMessage) {
+			for _, message := range keys {
+				key, _ := message.ToString() // keys are strings
+				if changed, ok := s.changed.LoadAndDelete(key); ok {
+					close(changed.(chan struct{}))
+				}
+			}
+		},
+	})
+	return s, err
+}
+
+func (s *rueidisShop) page(ctx context.Context, category int) (page, error) {
+	text, err := s.get(ctx, pageKey(category), func() (string, error) {
+		l, err := s.list(ctx, category)
+		return string(l.render()), err
+	})
+	return page(text), err
+}
+
+// list decodes no list that it has loaded itself.
+func (s *rueidisShop) list(ctx context.Context, category int) (l list, _ error) {
+	loaded := false
+	text, err := s.get(ctx, listKey(category), func() (_ string, err error) {
+		if l, err = s.db.list(ctx, category, s.products); err != nil {
+			return "", err
+		}
+		data, err := msgpack.Marshal(l)
+		loaded = true
+		return rueidis.BinaryString(data), err
+	})
+	if err == nil && !loaded {
+		err = msgpack.Unmarshal([]byte(text), &l)
+	}
+	return l, err
+}
+
+// get returns the value of a key. It loads a missing one, or waits for the caller who does.
+func (s *rueidisShop) get(ctx context.Context, key string, load func() (string, error)) (string, error) {
+	var changed any
+	for {
+		value, err := s.redis.DoCache(ctx, s.redis.B().Get().Key(key).Cache(), shopTTL).ToString()
+		switch {
+		case rueidis.IsRedisNil(err):
+			lock := lockPrefix + rand.Text()
+			if err = s.redis.Do(ctx, s.lock(key, lock)).Error(); rueidis.IsRedisNil(err) {
+				continue
+			} else if err != nil {
+				return "", err
+			}
+			if value, err = load(); err != nil {
+				return "", err
+			}
+			return value, s.store(ctx, key, lock, value)
+		case err != nil || !strings.HasPrefix(value, lockPrefix):
+			return value, err
+		case changed == nil: // the lock may have gone by now, so look again before waiting
+			changed, _ = s.changed.LoadOrStore(key, make(chan struct{}))
+		default:
+			select {
+			case <-changed.(chan struct{}):
+				changed = nil
+			case <-time.After(lockTTL):
+				return "", errors.New("no invalidation of " + key)
+			}
+		}
+	}
+}
+
+func (s *rueidisShop) lock(key, lock string) rueidis.Completed {
+	return s.redis.B().Set().Key(key).Value(lock).Nx().Ex(lockTTL).Build()
+}
+
+func (s *rueidisShop) store(ctx context.Context, key, lock, value string) error {
+	return replaceLock.Exec(ctx, s.redis, []string{key}, []string{lock, value, strconv.Itoa(int(shopTTL.Seconds()))}).Error()
+}
+
+func (s *rueidisShop) products(ctx context.Context, ids []int) (map[int]product, error) {
+	gets := make([]rueidis.CacheableTTL, len(ids))
+	for i, id := range ids {
+		gets[i] = rueidis.CT(s.redis.B().Get().Key(productKey(id)).Cache(), shopTTL)
+	}
+	found, missing := make(map[int]product, len(ids)), []int(nil)
+	for i, reply := range s.redis.DoMultiCache(ctx, gets...) {
+		text, err := reply.ToString()
+		if rueidis.IsRedisNil(err) || strings.HasPrefix(text, lockPrefix) {
+			missing = append(missing, ids[i])
+			continue
+		}
+		var p product
+		if err := errors.Join(err, msgpack.Unmarshal([]byte(text), &p)); err != nil {
+			return nil, err
+		}
+		found[ids[i]] = p
+	}
+	if len(missing) == 0 {
+		return found, nil
+	}
+	loaded, err := s.loadProducts(ctx, missing)
+	maps.Copy(found, loaded)
+	return found, err
+}
+
+// loadProducts waits for no lock, because two loads seldom need the same row.
+func (s *rueidisShop) loadProducts(ctx context.Context, ids []int) (map[int]product, error) {
+	lock := lockPrefix + rand.Text()
+	var locks []rueidis.Completed
+	for _, id := range ids {
+		locks = append(locks, s.lock(productKey(id), lock))
+	}
+	for _, reply := range s.redis.DoMulti(ctx, locks...) {
+		if err := except(reply.Error(), rueidis.Nil); err != nil {
+			return nil, err
+		}
+	}
+	loaded, err := s.db.products(ctx, ids)
+	for id, p := range loaded {
+		data, failed := msgpack.Marshal(p)
+		err = errors.Join(err, failed, s.store(ctx, productKey(id), lock, rueidis.BinaryString(data)))
+	}
+	return loaded, err
+}
+
+func (s *rueidisShop) remove(ctx context.Context, c change) error {
+	return s.redis.Do(ctx, s.redis.B().Del().Key(c.keys()...).Build()).Error()
+}
