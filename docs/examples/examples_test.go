@@ -111,7 +111,7 @@ func removesTags(t *testing.T, tool, path string, ports []string) {
 	}
 	defer db.Close()
 	for i, step := range []struct{ tag, id string }{
-		{"tag category/tea", "a"}, {"key products@a", "a"}, {"cache products", "a"}, {`key lists@{Category:"tea"}`, "b"},
+		{"tag category/tea", "a"}, {"key products@a", "a"}, {"cache products", "a"}, {`key lists@?Category=tea`, "b"},
 	} {
 		page := []string{"curl", "--silent", "http://127.0.0.1:" + ports[0] + "/categories/tea"}
 		command(t, ".", page...)

@@ -21,14 +21,14 @@
 // asked for. A hit reads this node's copy of each tag, and decodes nothing.
 //
 // A few values cannot be replaced at their owner: stale ones, and those whose owner takes no
-// writes, or disagrees with the caller about a tag. The caller then has the value loaded for its
-// own node, which keeps it for up to 5 s.
+// writes, or disagrees with the caller about a tag. The caller's node then loads the value for
+// itself, and keeps it for up to 5 s.
 //
 // # Lives
 //
 // A value expires no later than those that it was made of. After that, its own StaleFor and
 // StaleIfError count. A key that a Load did not find is a dependency like any other. If a nested
-// Get has failed, and the Load returns a value all the same, that lives for a second.
+// Get has failed, and the Load returns a value all the same, that is not served again.
 //
 // # Files
 //

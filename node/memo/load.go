@@ -12,13 +12,8 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-const (
-	// minLife is the life of a value that was made of an expired one. It may still be served stale.
-	minLife = time.Millisecond
-
-	// lifeAfterError limits the life of a value whose Load has ignored the error of a Get.
-	lifeAfterError = time.Second
-)
+// minLife is the life of a value that was made of an expired one. It may still be served stale.
+const minLife = time.Millisecond
 
 // shorter returns the shorter one of two lives, of which 0 is the longest.
 func shorter(a, b time.Duration) time.Duration { return min(cmp.Or(a, b), cmp.Or(b, a)) }

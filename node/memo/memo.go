@@ -244,7 +244,7 @@ func (c *Cache[K, V]) result(l *lookup[K, V], parent *dependencies) (none V, _ e
 		l.err = l.entry.err
 	}
 	if l.err != nil {
-		parent.add(nil, time.Now(), lifeAfterError)
+		parent.add([]stamp{{tag: cacheTag(c.name)}}, l.began, 0) // an error may follow from any data
 		return none, l.err
 	}
 	if parent.add(l.entry.stamps, l.began, l.life); l.entry.absent {

@@ -75,7 +75,7 @@ func TestAValueExpiresWithThoseThatItWasMadeOf(t *testing.T) {
 	})
 }
 
-func TestAValueThatIgnoresAnErrorLivesBriefly(t *testing.T) {
+func TestAValueThatIgnoresAnErrorIsNotServedAgain(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		s := c.shop(defaults, defaults)
 		lenient := caches(c, "lenient", func(i int) memo.Config[int, int] {
@@ -89,7 +89,6 @@ func TestAValueThatIgnoresAnErrorLivesBriefly(t *testing.T) {
 			if got := must(lenient[0].Get(t.Context(), 1))(t); got != want {
 				t.Errorf("got %d, want %d", got, want)
 			}
-			time.Sleep(2 * time.Second)
 		}
 	})
 }

@@ -25,7 +25,8 @@ import (
 //     get the result of a refresh that began before the removal. They try twice.
 //  2. It reads an alias that is named after the outdated value. All callers in its place share that
 //     load.
-//  3. It reads an alias that this node has made up since its first check. That load is fresh.
+//  3. It reads an alias that this node has made up since the Get began. That load is fresh. This
+//     node owns the alias, so the value gets the stamps that this node sees.
 
 const (
 	maxDeletions = 2
@@ -35,6 +36,9 @@ const (
 
 	// ownFor is for how long a node keeps the value of an alias.
 	ownFor = 5 * time.Second
+
+	// maxAliasTries is many times the members of a large cluster.
+	maxAliasTries = 2000
 )
 
 // renewal is how far a lookup has got with these steps.
@@ -50,16 +54,15 @@ type renewal struct {
 
 // renew checks the entries of some lookups, and replaces those that are outdated.
 func (c *Cache[K, V]) renew(ctx context.Context, open []*lookup[K, V]) {
-	open = c.check(ctx, open)
-	made := c.aliases.made.Load() // after the first check: see settle
-	for ; len(open) > 0; open = c.check(ctx, open) {
+	made := c.aliases.made.Load()
+	for open = c.check(ctx, open); len(open) > 0; open = c.check(ctx, open) {
 		c.tags.warnOfEvictions()
 		var deleting []*lookup[K, V]
 		for _, l := range open {
 			c.decoded.drop(l.key, l.entry)
 			switch e := l.entry; {
 			case l.fresh || l.alias != "" || e.unkept && e.ownUntil.IsZero():
-				l.alias, l.fresh = aliasOf(l.name, c.aliases.after(made, l.name)), true
+				l.alias, l.fresh = c.ownAlias(l.name, c.aliases.after(made, l.name)), true
 			case l.deletions == maxDeletions || l.deleted == e.cas: // a stale value counts as missing
 				l.alias = aliasOf(l.name, e.cas)
 			default:
@@ -152,24 +155,19 @@ func (c *Cache[K, V]) settle(l *lookup[K, V], now map[string]node.Value, err err
 		l.first = now
 	}
 	current := true
-	for i, s := range l.entry.stamps {
+	for _, s := range l.entry.stamps {
 		switch is, known := now[s.tag]; {
 		case !known && !l.fresh: // the value may well be current, so it is not deleted
 			l.err = err
 			return true
 		case known && string(is.Data) == s.was:
-		case !known || !l.fresh || !bytes.Equal(is.Data, l.first[s.tag].Data):
-			current = false
-
-		// This node has read the same stamp before and after a load that has got another one. So
-		// the members disagree, and further loads would end alike. Unlike a deletion, a new alias
-		// proves without other members that its load came after the first check. So this node's
-		// stamp is as good for that value.
-		case l.alias == "":
+		case known && l.fresh && l.alias == "" && s.was != "" && bytes.Equal(is.Data, l.first[s.tag].Data):
+			// This node has read the same stamp before and after a load that has got another one.
+			// Further loads at that member might end alike.
+			c.warnOfDisagreement(s.tag)
 			return false
 		default:
-			c.warnOfDisagreement(s.tag)
-			l.entry.stamps[i].was = is.String()
+			current = false
 		}
 	}
 	if current && l.isNew {
@@ -193,8 +191,21 @@ func (c *Cache[K, V]) warnOfDisagreement(tag string) {
 	c.disagreement.Do(func() {
 		log := c.tags.node.Logger()
 		log.Warn().Str("group", c.group.Name()).Str("tag", tag).
-			Msg("members disagree about a tag, so this one has values loaded for itself: can all members reach each other?")
+			Msg("members disagree about a tag, so this one loads values for itself: if that goes on, check that they reach each other")
 	})
+}
+
+// ownAlias returns the first alias from a number on that this node owns. If the node is off the
+// ring, it returns any.
+func (c *Cache[K, V]) ownAlias(name string, number uint64) (alias string) {
+	n, self := c.tags.node, c.tags.node.Self().Name
+	for try := range uint64(maxAliasTries) {
+		alias = aliasOf(name, number+try)
+		if owners := n.Owners(c.group.Name(), alias, 1); len(owners) == 0 || owners[0].Name == self {
+			break
+		}
+	}
+	return alias
 }
 
 // aliases has the numbers of the aliases for step 3. Callers that began before a number was made

@@ -243,3 +243,25 @@ func TestAValueThatCannotBeDecodedIsReplaced(t *testing.T) {
 		}
 	})
 }
+
+// During a removal, the owner of a tag may have the new stamp while its replica has the old one.
+func TestAValueThatWasLoadedDuringARemovalIsNotServedAfterIt(t *testing.T) {
+	inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
+		s := c.shop(defaults, defaults)
+		for id := range 120 {
+			from, to, key := id%3, (id%3+1+id/3%2)%3, span{id, id + 1}
+			s.wantPage(key, "1")
+			time.Sleep(10 * time.Millisecond) // so that the replicas have the tags
+			c.held.Store(link{addressOf(from), addressOf(to)})
+			c.db.rows.Store(id, 2)
+			var calls sync.WaitGroup
+			calls.Go(func() { s.rows[from].Remove(t.Context(), id) })
+			time.Sleep(20 * time.Millisecond)
+			calls.Go(func() { s.pages[3-from-to].Get(t.Context(), key) })
+			time.Sleep(80 * time.Millisecond)
+			c.held.Store(link{})
+			calls.Wait()
+			s.wantPage(key, "2")
+		}
+	})
+}

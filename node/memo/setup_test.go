@@ -31,6 +31,7 @@ type cluster struct {
 	tags  []*memo.Tags
 	log   logBuffer
 	db    database
+	held  atomic.Value // a link
 }
 
 func inCluster(t *testing.T, tags node.GroupConfig, test func(t *testing.T, c *cluster)) {
@@ -54,8 +55,29 @@ func (c *cluster) configure(i int, cfg *node.Config) {
 	c.check(err)
 	cfg.Listener, cfg.Listen, cfg.Gossip, cfg.Logger = listener, "", addressOf(i).String()+":7946", zerolog.New(&c.log)
 	machine.Use(cfg, machine.Machine{Gossip: host, Dial: func(ctx context.Context, _, address string) (net.Conn, error) {
-		return host.Dial(ctx, netip.MustParseAddrPort(address))
+		to := netip.MustParseAddrPort(address)
+		conn, err := host.Dial(ctx, to)
+		if err != nil {
+			return nil, err
+		}
+		return heldConn{conn, link{addressOf(i), to.Addr()}, &c.held}, nil
 	}})
+}
+
+type link struct{ from, to netip.Addr }
+
+// heldConn sends no requests while its link is held.
+type heldConn struct {
+	net.Conn
+	link link
+	held *atomic.Value
+}
+
+func (c heldConn) Write(p []byte) (int, error) {
+	for c.held.Load() == c.link {
+		time.Sleep(time.Millisecond)
+	}
+	return c.Conn.Write(p)
 }
 
 func must[T any](v T, err error) func(testing.TB) T {
