@@ -97,6 +97,9 @@ func (s *simulation) get(random *rand.Rand, at *member, k *key) {
 // may fail, but must return no old value.
 func (s *simulation) callGet(ctx context.Context, c call) error {
 	at, k := c.at, c.key
+	if k.group.layer != nil {
+		return k.group.layer.get(ctx, c)
+	}
 	g := at.last[k.group.index].Load()
 	if g == nil {
 		return node.ErrClosed
@@ -130,6 +133,10 @@ func (s *simulation) getMany(at *member, g *group) {
 // callGetMany makes a call with GetMany, for keys of one group, and judges the answer for each.
 func (s *simulation) callGetMany(ctx context.Context, c call, keys []*key) {
 	g := keys[0].group
+	if g.layer != nil {
+		g.layer.getMany(ctx, c)
+		return
+	}
 	var names []string
 	for _, k := range keys {
 		names = append(names, k.name)
@@ -300,6 +307,9 @@ func (s *simulation) purge(random *rand.Rand, g *group) {
 		states = append(states, k.next(!g.origin || random.IntN(4) == 0, false))
 	}
 	s.tell(random, g.keys, states, func(ctx context.Context, at *node.Group) error {
+		if g.layer != nil {
+			return g.layer.purge(ctx, at)
+		}
 		if g.prefix {
 			return at.RemovePrefix(ctx, "key/")
 		}

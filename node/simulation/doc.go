@@ -8,8 +8,9 @@
 // In the second part of a history, many callers write the same keys at once. The calls on each key
 // must be linearizable while all members answer. With -shared, only this part runs.
 //
-// Some histories have a third part. In one kind, members with snapshots stop and start in any order
-// (-restarts). In the other, they restart and join during an outage of the origin (-outage).
+// Each history has one of three kinds of third part. Members with snapshots stop and start in any
+// order (-restarts). Or they restart and join during an outage of the origin (-outage). Or callers
+// use nested caches of package memo (-memo).
 //
 //	go test ./node/simulation -seed 7 -histories 100
 //	scripts/simulate.sh --for 8h

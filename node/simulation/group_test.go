@@ -35,6 +35,7 @@ type group struct {
 	needs  *group      // whose keys its Loader gets: itself or an earlier one; or nil
 	keeps  bool        // its Loader calls KeepForPrevious
 	listed bool        // the origin's errors are in GroupConfig.Errors
+	layer  layer       // what callers use in place of the group; or nil
 	slots  slots
 	keys   []*key
 	mood   atomic.Int32 // of the origin
@@ -46,6 +47,18 @@ type group struct {
 	random  *rand.Rand // guarded by mu
 	loading *rand.Rand // guarded by mu; see drawBelow
 	spells  []spell    // guarded by mu; the times in which the origin was not healthy
+}
+
+// layer is what is built on a group, and has values that are made of its keys: see memo_test.go.
+// It judges its own answers. Its callers only remove.
+type layer interface {
+	fmt.Stringer
+	open(m *member, cfg node.GroupConfig) (*node.Group, error) // makes the group, too
+	close(made *node.Group)
+	get(ctx context.Context, c call) error
+	getMany(ctx context.Context, c call)
+	remove(ctx context.Context, made *node.Group, k *key) error
+	purge(ctx context.Context, made *node.Group) error
 }
 
 // The moods of an origin.
@@ -141,10 +154,21 @@ func (g *group) configOf(m *member) node.GroupConfig {
 	return cfg
 }
 
+// open makes the group on a member.
+func (g *group) open(m *member) (*node.Group, error) {
+	if g.layer != nil {
+		return g.layer.open(m, g.configOf(m))
+	}
+	return m.NewGroup(g.name, g.configOf(m))
+}
+
 func (g *group) String() string {
 	loader := fmt.Sprintf(", %d loads at once, errors listed %v", g.cfg.MaxLoads, g.listed)
 	if g.needs != nil {
 		loader += ", its Loader gets keys of " + g.needs.name
+	}
+	if g.layer != nil {
+		loader += g.layer.String()
 	}
 	return fmt.Sprintf("group %s: origin %v, for many keys %v, removal by prefix %v, it lags by %v, %d replicas, TTL %v, %s, negative TTL %v, hot TTL %v",
 		g.name, g.origin, g.many, g.prefix, g.cfg.OriginLag, g.cfg.Replicas, g.cfg.TTL, g.staleTimes(), g.cfg.NegativeTTL, g.cfg.HotTTL) + loader +

@@ -106,7 +106,7 @@ func (k *key) stateBefore(lag, now time.Duration) state {
 func (k *key) next(absent, set bool) *state {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	s := &state{number: len(k.states) + 1, absent: absent, wasSet: set, since: k.group.s.now()}
+	s := &state{number: len(k.states) + 1, absent: absent, wasSet: set && k.group.layer == nil, since: k.group.s.now()}
 	k.states = append(k.states, s)
 	return s
 }
@@ -132,6 +132,9 @@ func (k *key) confirm(s *state, by *member, began time.Duration) {
 
 // remove removes the key through a member.
 func (k *key) remove(ctx context.Context, at *node.Group) error {
+	if k.group.layer != nil {
+		return k.group.layer.remove(ctx, at, k)
+	}
 	if k.group.prefix {
 		return at.RemovePrefix(ctx, k.name) // no other key begins with it
 	}

@@ -20,6 +20,9 @@ const slack = time.Second
 // Callers that leave explain nothing. A load goes on without them, unless its slot is needed.
 func (s *simulation) judgeLoads() {
 	for _, g := range s.groups {
+		if g.layer != nil { // each of its versions loads a key
+			continue
+		}
 		for _, k := range g.keys {
 			if err := k.wrongLoad(); err != nil {
 				s.broken("%s %q %v", g.name, k.name, err)

@@ -230,7 +230,7 @@ func (s *simulation) useAlone(m *member, d time.Duration) {
 
 // makeGroup makes a group on a member. It returns false if that fails.
 func (s *simulation) makeGroup(m *member, g *group) bool {
-	made, err := m.NewGroup(g.name, g.configOf(m))
+	made, err := g.open(m)
 	if err != nil {
 		if !m.ending.Load() {
 			s.broken("%s makes a group: %v", m.name, err)
@@ -281,6 +281,9 @@ func (s *simulation) closeGroup(m *member, g *group, lasts time.Duration) {
 	defer s.begin(&trouble{what: m.name + " closes " + g.name, members: []netip.Addr{m.process.ip}})()
 	s.noteCrash(m)
 	s.without.Add(1)
+	if g.layer != nil {
+		g.layer.close(made)
+	}
 	if err := made.Close(); err != nil && !m.ending.Load() {
 		s.broken("%s closes a group: %v", m.name, err)
 	}

@@ -24,6 +24,7 @@ var (
 	onlyFirst    = flag.Bool("first", false, "run only the first part of each history")
 	onlyRestarts = flag.Bool("restarts", false, "run only the part with snapshots, and in each history")
 	onlyOutage   = flag.Bool("outage", false, "run only the part with an outage of the origin, and in each history")
+	onlyMemo     = flag.Bool("memo", false, "run only the part with nested caches, and in each history")
 )
 
 // mostSeconds is how long a history may take in real time. Most take one or two seconds, and some
@@ -71,7 +72,7 @@ func runHistory(t *testing.T, seed uint64) (took time.Duration) {
 		panic(fmt.Sprintf("the history of seed %d does not go on", seed))
 	})
 	defer stuck.Stop()
-	whole := !*onlyFirst && !*onlyShared && !*onlyRestarts && !*onlyOutage
+	whole := !*onlyFirst && !*onlyShared && !*onlyRestarts && !*onlyOutage && !*onlyMemo
 	if whole || *onlyFirst {
 		took = runPart(t, seed, (*simulation).run)
 	}
@@ -83,6 +84,9 @@ func runHistory(t *testing.T, seed uint64) (took time.Duration) {
 	}
 	if hasStaleIfError() && (whole && seed%3 == 1 || *onlyOutage) {
 		took += runPart(t, seed, (*simulation).runOutage)
+	}
+	if hasMemo && (whole && seed%3 == 2 || *onlyMemo) {
+		took += runPart(t, seed, (*simulation).runMemo)
 	}
 	return took
 }

@@ -15,6 +15,7 @@ binary=$(realpath "$2")
 tags=''
 if ! grep -qw ErrCycle "$tree"/node/*.go; then tags=release; fi
 if ! [ -d "$tree/node/internal/inspect" ]; then tags+=,noinspect; fi
+if ! [ -d "$tree/node/memo" ]; then tags+=,nomemo; fi
 
 # Go refuses to replace files of a toolchain that it downloaded. So the installed one is used, if it is
 # new enough.
