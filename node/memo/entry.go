@@ -1,7 +1,7 @@
 package memo
 
 import (
-	"encoding/binary"
+	"bytes"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -18,9 +18,9 @@ type head struct {
 	stamps []stamp
 }
 
-// The group's value is format, a byte of flags, the life, the number of stamps, each stamp's tag
-// and what that was, and then the encoded value. Numbers and lengths are varints. Snapshots and
-// other members depend on this.
+// The group's value is format, the flags, the life, the length of the stamps, each stamp's tag and
+// what that was, and then the encoded value. Numbers are varints, and each string has its length in
+// a byte before it. Snapshots and other members depend on this.
 const (
 	format     = "\x00m1"
 	flagAbsent = 1
@@ -30,50 +30,40 @@ const (
 var errFormat = errors.New("it was not loaded by package memo: does a plain group have the same name?")
 
 func (h *head) encode(value []byte) []byte {
-	flags := flagAbsent*protowire.EncodeBool(h.absent) | flagUnkept*protowire.EncodeBool(h.unkept)
-	b := binary.AppendUvarint([]byte(format), flags)
-	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(h.life)), uint64(len(h.stamps)))
+	var stamps []byte
 	for _, s := range h.stamps {
-		b = protowire.AppendString(protowire.AppendString(b, s.tag), s.was)
+		stamps = append(append(stamps, byte(len(s.tag))), s.tag...)
+		stamps = append(append(stamps, byte(len(s.was))), s.was...)
 	}
-	return append(b, value...)
+	flags := flagAbsent*protowire.EncodeBool(h.absent) | flagUnkept*protowire.EncodeBool(h.unkept)
+	b := protowire.AppendVarint(protowire.AppendVarint([]byte(format), flags), uint64(h.life))
+	return append(protowire.AppendBytes(b, stamps), value...)
 }
 
-// cutHead is the inverse of encode.
+// cutHead is the inverse of encode. All stamps lie in one string, because each hit reads them all.
 func cutHead(b []byte) (h head, value []byte, err error) {
-	if len(b) < len(format) || string(b[:len(format)]) != format {
+	b, ok := bytes.CutPrefix(b, []byte(format))
+	skip := func(n int) { b, ok = b[max(n, 0):], ok && n >= 0 }
+	flags, n := protowire.ConsumeVarint(b)
+	skip(n)
+	life, n := protowire.ConsumeVarint(b)
+	skip(n)
+	stamps, n := protowire.ConsumeString(b)
+	skip(n)
+	next := func() (text string) {
+		if ok = ok && stamps != "" && int(stamps[0]) < len(stamps); ok {
+			text, stamps = stamps[1:1+int(stamps[0])], stamps[1+int(stamps[0]):]
+		}
+		return text
+	}
+	h = head{absent: flags&flagAbsent != 0, unkept: flags&flagUnkept != 0, life: time.Duration(life)}
+	for ok && stamps != "" {
+		h.stamps = append(h.stamps, stamp{next(), next()})
+	}
+	if !ok || h.life < 0 {
 		return head{}, nil, errFormat
 	}
-	r := reader{rest: b[len(format):]}
-	flags := r.number()
-	h = head{absent: flags&flagAbsent != 0, unkept: flags&flagUnkept != 0, life: time.Duration(r.number())}
-	count := r.number()
-	h.stamps = make([]stamp, 0, min(count, MaxTags))
-	for ; count > 0 && !r.failed; count-- {
-		h.stamps = append(h.stamps, stamp{r.text(), r.text()})
-	}
-	if r.failed || h.life < 0 {
-		return head{}, nil, errFormat
-	}
-	return h, r.rest, nil
-}
-
-// reader reads the parts of a head.
-type reader struct {
-	rest   []byte
-	failed bool
-}
-
-func (r *reader) number() uint64 {
-	number, n := protowire.ConsumeVarint(r.rest)
-	r.rest, r.failed = r.rest[max(n, 0):], r.failed || n < 0
-	return number
-}
-
-func (r *reader) text() string {
-	text, n := protowire.ConsumeString(r.rest)
-	r.rest, r.failed = r.rest[max(n, 0):], r.failed || n < 0
-	return text
+	return h, b, nil
 }
 
 // entry is a decoded value. Only used changes once others may see it.

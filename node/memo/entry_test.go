@@ -7,7 +7,7 @@ import (
 )
 
 // Snapshots and members of other builds have values in this format.
-const goldenValue = "\x00m1\x02\xe8\x07\x02\x01a\x03was\x01b\x00value"
+const goldenValue = "\x00m1\x02\xe8\x07\x09\x01a\x03was\x01b\x00value"
 
 func TestAValueHasAFixedFormat(t *testing.T) {
 	h := head{unkept: true, life: 1000, stamps: []stamp{{"a", "was"}, {"b", ""}}}

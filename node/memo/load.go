@@ -118,8 +118,8 @@ func (c *Cache[K, V]) prepare(ctx context.Context, loads []*load[K]) (ready []*l
 	now, err := c.tags.read(ctx, tags)
 	for _, l := range loads {
 		for i, s := range l.stamps {
-			if l.stamps[i].was = now[s.tag].String(); l.stamps[i].was == "" {
-				l.err = cmp.Or(err, errFormat)
+			if l.stamps[i].was = now[s.tag].String(); len(l.stamps[i].was) != stampLength {
+				l.err = cmp.Or(err, fmt.Errorf("memo: the tag %q was Set: remove it", s.tag))
 			}
 		}
 		if l.err == nil {

@@ -95,6 +95,8 @@ func shortened(tag string) string {
 // stamp is what a tag was before the data of a value were read. An empty one is never current.
 type stamp struct{ tag, was string }
 
+const stampLength = 8
+
 // noWait makes a Get fail unless the node's own store answers it.
 var noWait = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
