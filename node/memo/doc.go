@@ -28,7 +28,9 @@
 //
 // A value expires no later than those that it was made of. After that, its own StaleFor and
 // StaleIfError count. A key that a Load did not find is a dependency like any other. If a nested
-// Get has failed, and the Load returns a value all the same, that is not served again.
+// Get has failed, and the Load returns a value all the same, that is not served again. An error
+// has no tags, so a Get may share that of a load from before a removal. If an outcome depends on
+// the data, such as that a user is banned, make it a value.
 //
 // # Files
 //

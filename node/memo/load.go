@@ -150,7 +150,7 @@ func (c *Cache[K, V]) compute(ctx context.Context, loads []*load[K]) {
 			l.err = nil
 		}
 		if l.err == nil || errors.Is(l.err, node.ErrNotFound) {
-			l.value, l.err = c.encode(l, d, v, found && l.err == nil)
+			l.value, l.err = c.encode(l, d, v, found)
 		}
 		if errors.Is(l.err, ErrTooManyTags) && len(loads) > 1 { // most may be those of other keys
 			again = append(again, l)
