@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -70,7 +71,7 @@ type load[K comparable] struct {
 // loadOne is the group's Load.
 func (c *Cache[K, V]) loadOne(ctx context.Context, key string) (node.Value, error) {
 	loads := []*load[K]{{asked: key}}
-	c.compute(ctx, c.prepare(ctx, loads))
+	c.load(ctx, loads)
 	return loads[0].value, loads[0].err
 }
 
@@ -80,7 +81,7 @@ func (c *Cache[K, V]) loadMany(ctx context.Context, keys []string) (map[string]n
 	for i, key := range keys {
 		loads[i] = &load[K]{asked: key}
 	}
-	c.compute(ctx, c.prepare(ctx, loads))
+	c.load(ctx, loads)
 	values, errs := make(map[string]node.Value, len(keys)), node.KeyErrors{}
 	for _, l := range loads {
 		if l.err != nil {
@@ -93,6 +94,24 @@ func (c *Cache[K, V]) loadMany(ctx context.Context, keys []string) (map[string]n
 		return values, errs
 	}
 	return values, nil
+}
+
+// load runs some loads. An error carries no stamps, so callers cannot tell that it is outdated. If
+// a load fails and its own tags have changed meanwhile, it therefore runs once more.
+func (c *Cache[K, V]) load(ctx context.Context, loads []*load[K]) {
+	loads = c.prepare(ctx, loads)
+	c.compute(ctx, loads)
+	failed := slices.DeleteFunc(loads, func(l *load[K]) bool { return l.err == nil })
+	var tags []string
+	for _, l := range failed {
+		tags = appendTags(tags, l.stamps)
+	}
+	now, err := c.tags.read(ctx, tags)
+	hasChanged := func(s stamp) bool { return s.was != now[s.tag].String() }
+	outdated := slices.DeleteFunc(failed, func(l *load[K]) bool { return !slices.ContainsFunc(l.stamps, hasChanged) })
+	if err == nil && len(outdated) > 0 {
+		c.compute(ctx, c.prepare(ctx, outdated))
+	}
 }
 
 // prepare reads the own tags of some loads, and returns those that have not failed. That must come
@@ -111,9 +130,7 @@ func (c *Cache[K, V]) prepare(ctx context.Context, loads []*load[K]) (ready []*l
 				l.stamps = append(l.stamps, stamp{tag: userTag(tag)})
 			}
 		}
-		for _, s := range l.stamps[1:] {
-			tags = append(tags, s.tag)
-		}
+		tags = appendTags(tags, l.stamps[1:])
 	}
 	now, err := c.tags.read(ctx, tags)
 	for _, l := range loads {

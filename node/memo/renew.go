@@ -134,13 +134,10 @@ func errorsByKey(err error) map[string]error {
 
 // check reads the tags of some lookups together, and returns those lookups that need another step.
 func (c *Cache[K, V]) check(ctx context.Context, all []*lookup[K, V]) (open []*lookup[K, V]) {
-	if len(all) == 0 {
-		return nil
-	}
 	var tags []string
 	for _, l := range all {
-		for i := 0; l.err == nil && i < len(l.entry.stamps); i++ {
-			tags = append(tags, l.entry.stamps[i].tag)
+		if l.err == nil {
+			tags = appendTags(tags, l.entry.stamps)
 		}
 	}
 	slices.Sort(tags)

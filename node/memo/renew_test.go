@@ -1,6 +1,7 @@
 package memo_test
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"net/netip"
@@ -263,5 +264,25 @@ func TestAValueThatWasLoadedDuringARemovalIsNotServedAfterIt(t *testing.T) {
 			calls.Wait()
 			s.wantPage(key, "2")
 		}
+	})
+}
+
+func TestALoadThatFailsAfterARemovalRunsOnceMore(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		var isAllowed atomic.Bool
+		users := caches(c, "users", func(int) memo.Config[int, bool] {
+			return memo.Config[int, bool]{Load: func(context.Context, int) (bool, error) {
+				allowed := isAllowed.Load()
+				if time.Sleep(time.Second); !allowed {
+					return false, errors.New("banned")
+				}
+				return true, nil
+			}}
+		})
+		go users[0].Get(t.Context(), 1)
+		time.Sleep(time.Second / 2)
+		isAllowed.Store(true)
+		c.check(users[1].Remove(t.Context(), 1))
+		must(users[2].Get(t.Context(), 1))(t)
 	})
 }

@@ -97,6 +97,13 @@ type stamp struct{ tag, was string }
 
 const stampLength = 8
 
+func appendTags(tags []string, stamps []stamp) []string {
+	for _, s := range stamps {
+		tags = append(tags, s.tag)
+	}
+	return tags
+}
+
 // noWait makes a Get fail unless the node's own store answers it.
 var noWait = func() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -117,6 +124,9 @@ func (t *Tags) areCurrentHere(stamps []stamp) bool {
 // read returns the present stamps of some tags, with one request to each owner. A tag is missing
 // only if there is an error.
 func (t *Tags) read(ctx context.Context, tags []string) (map[string]node.Value, error) {
+	if len(tags) == 0 {
+		return nil, nil
+	}
 	stamps, err := t.group.GetMany(ctx, tags)
 	if errs, ok := err.(interface{ Unwrap() []error }); ok { // thousands of tags may have the same
 		err = fmt.Errorf("memo: read a tag: %w", errs.Unwrap()[0])
