@@ -15,11 +15,8 @@ import (
 // judged as if the Get had returned that row, with the exceptions for the write of a key.
 //
 // There is one more. The member that computes a value may have such an excuse for an old row,
-// though the caller's member has none. That excuses the Gets which overlap the load, or begin
-// within ownFor after it.
-
-// ownFor is for how long a node may keep a value that was loaded for it alone.
-const ownFor = 5 * time.Second
+// though the caller's member has none. That excuses only the Gets that began before the load
+// ended. The value has the old stamp, so later Gets can tell.
 
 // computed is a value of any cache.
 type computed struct {
@@ -56,7 +53,7 @@ func (c *caches) judge(get call, level int, v computed, err error) ([]source, er
 	for i, from := range sources {
 		get.key = c.g.key(from.Row)
 		get.key.note(format, args...)
-		inherits := from.Excused && get.began <= v.At+ownFor+slack
+		inherits := from.Excused && get.began <= v.At
 		if wrong := c.s.wrongSource(get, from); wrong != nil && isJudged && !inherits {
 			c.s.broken("%s: %s: %v\n%s", what, from.Row, wrong, get.key.history())
 		}
