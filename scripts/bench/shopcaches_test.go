@@ -205,8 +205,8 @@ func newRueidisShop(address string, db database) (_ *rueidisShop, err error) {
 	s := &rueidisShop{db: db}
 	s.redis, err = rueidis.NewClient(rueidis.ClientOption{
 		InitAddress: []string{address},
-		// On one connection, whoever gets a lock has seen all earlier invalidations. So no load reads
-		// an old copy.
+		// With one connection, the reply to a lock follows all earlier invalidations. So no load
+		// reads an old copy.
 		PipelineMultiplex: -1,
 		OnInvalidations: func(keys []rueidis.RedisMessage) {
 			for _, message := range keys {

@@ -82,8 +82,8 @@ func (c catalog) column(ctx context.Context, query string, args ...any) ([]strin
 	return all, rows.Err()
 }
 
-// save adds or replaces a product. It returns the category that the product was in, or that of a new
-// one. It does so even with an error, because a commit that fails may have been made.
+// save adds or replaces a product. It returns the category that the product was in, or that of a
+// new one. It does so even with an error, because a commit that fails may have been made.
 func (c catalog) save(ctx context.Context, p product) (oldCategory string, err error) {
 	oldCategory = p.Category
 	document, err := json.Marshal(p)
