@@ -37,6 +37,10 @@ type Stats struct {
 	// HandOver tells of entries that are on their way to the members that own them now.
 	HandOver HandOver
 
+	// SlowWrites has the members for which writes on this node have waited long in the last
+	// minutes, sorted by name. Their number is bounded.
+	SlowWrites []SlowWrites
+
 	// Groups are sorted by name.
 	Groups []GroupStats
 }
@@ -96,6 +100,10 @@ type GroupStats struct {
 
 	// Times are those that the group has on this node now.
 	Times Times
+
+	// Snapshot says what has become of the entries that the group had on disk when the node
+	// started.
+	Snapshot SnapshotStatus
 
 	// GetSeconds has the durations of Gets by source. Only some of the local and hot hits are
 	// timed.
