@@ -33,6 +33,7 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	if n.ctx.Err() != nil {
 		return nil, fmt.Errorf("node: group %q: %w", name, ErrClosed)
 	}
+	view := n.peers.View()
 	g, err := newGroup(n, name, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("node: group %q: %w", name, err)
@@ -47,8 +48,10 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	g.members.Open()
 	g.copies.Open()
 	g.broadcast.MakeRefused()
-	g.noteView() // it may have changed before the node had the group
-	n.handoff.ViewChanged()
+	if g.members.View() != view { // it has changed, perhaps before the node had the group
+		g.noteView()
+		n.handoff.ViewChanged() // not always, because that looks at all groups
+	}
 	g.tenure.Open()
 	if n.cluster != nil {
 		n.catchUp(name, n.cluster.Epoch(name))
@@ -91,7 +94,7 @@ func (g *Group) Resize(maxBytes int64) error {
 	}
 	g.changing.Lock()
 	defer g.changing.Unlock()
-	defer g.node.handoff.Resized()
+	defer g.node.handoff.Resized(&g.handoff)
 	// These give back memory first, so that no entries are evicted for it.
 	g.tenure.ResizeLog(tenure.LogBytes(maxBytes))
 	g.rates.Resize(maxBytes)

@@ -7,6 +7,7 @@ package handoff
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -88,9 +89,10 @@ type Manager struct {
 	done     chan struct{}      // closed when run has ended
 	progress progress
 
-	groupsMu sync.Mutex   // guards groups, and writes to longest
-	groups   []*Group     // sorted by name
-	longest  atomic.Int64 // in ns: see Longest
+	groupsMu sync.Mutex               // guards groups and sorted, and writes to longest
+	groups   map[*Group]time.Duration // each with its part of longest
+	sorted   []*Group                 // by name; nil after groups has changed
+	longest  atomic.Int64             // in ns: see Longest
 
 	mu      sync.RWMutex // held while leaving is set; read-locked while a copy is stored
 	leaving atomic.Bool
@@ -98,6 +100,7 @@ type Manager struct {
 
 // Init prepares a Manager. Call it before any other method.
 func (m *Manager) Init() {
+	m.groups = make(map[*Group]time.Duration)
 	m.wake, m.hinted, m.up = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	m.strayed, m.asked = make(chan struct{}, 1), make(chan func(context.Context))
 }
@@ -116,36 +119,44 @@ func (m *Manager) Start(cfg Config) {
 
 // Add makes the Manager hand over the entries of a group, until Remove.
 func (m *Manager) Add(g *Group) {
-	defer m.Resized()
 	m.groupsMu.Lock()
 	defer m.groupsMu.Unlock()
-	m.groups = append(m.groups, g)
-	slices.SortFunc(m.groups, func(a, b *Group) int { return strings.Compare(a.Name, b.Name) })
+	m.sorted = nil
+	m.noteSizeLocked(g)
 }
 
 // Remove undoes Add.
 func (m *Manager) Remove(g *Group) {
-	defer m.Resized()
 	m.groupsMu.Lock()
 	defer m.groupsMu.Unlock()
-	m.groups = slices.DeleteFunc(m.groups, func(other *Group) bool { return other == g })
+	m.longest.Add(-int64(m.groups[g]))
+	delete(m.groups, g)
+	m.sorted = nil
 }
 
+// all returns the groups, sorted by name. The caller may change the slice.
 func (m *Manager) all() []*Group {
 	m.groupsMu.Lock()
 	defer m.groupsMu.Unlock()
-	return slices.Clone(m.groups)
+	if m.sorted == nil {
+		m.sorted = slices.SortedFunc(maps.Keys(m.groups), func(a, b *Group) int { return strings.Compare(a.Name, b.Name) })
+	}
+	return slices.Clone(m.sorted)
 }
 
 // Resized must be called after a group has changed its size.
-func (m *Manager) Resized() {
+func (m *Manager) Resized(g *Group) {
 	m.groupsMu.Lock()
 	defer m.groupsMu.Unlock()
-	var sum time.Duration
-	for _, g := range m.groups {
-		sum += TimeFor(g.MaxBytes())
+	if _, ok := m.groups[g]; ok { // it may have been removed meanwhile
+		m.noteSizeLocked(g)
 	}
-	m.longest.Store(int64(sum))
+}
+
+func (m *Manager) noteSizeLocked(g *Group) {
+	needs := TimeFor(g.MaxBytes())
+	m.longest.Add(int64(needs - m.groups[g]))
+	m.groups[g] = needs
 }
 
 // Longest returns how long a member with the same groups may need to hand over its entries.

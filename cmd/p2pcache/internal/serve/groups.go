@@ -97,10 +97,11 @@ func hasGroup(plans []config.PlannedGroup, name string) bool {
 // applyGroups removes, adds and changes groups. The plan has checked that the node accepts them. A
 // group with a change that needs a restart stays as it is altogether.
 func (s *server) applyGroups(want []config.PlannedGroup) (done, later []string) {
-	for _, name := range slices.Sorted(maps.Keys(s.groups)) { // first, because it frees memory
-		if hasGroup(want, name) {
-			continue
-		}
+	unwanted := maps.Clone(s.groups)
+	for _, plan := range want {
+		delete(unwanted, plan.Name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(unwanted)) { // first, because it frees memory
 		if err := s.groups[name].held.Close(); err != nil {
 			s.log.Warn().Err(err).Msg("a removed group still has loads")
 		}
