@@ -89,6 +89,9 @@ type Manager struct {
 	done     chan struct{}      // closed when run has ended
 	progress progress
 
+	changes atomic.Uint64 // counts the calls of ViewChanged
+	doneAt  atomic.Uint64 // changes, when run last found IsDone true
+
 	groupsMu sync.Mutex               // guards groups and sorted, and writes to longest
 	groups   map[*Group]time.Duration // each with its part of longest
 	sorted   []*Group                 // by name; nil after groups has changed
@@ -163,7 +166,10 @@ func (m *Manager) noteSizeLocked(g *Group) {
 func (m *Manager) Longest() time.Duration { return time.Duration(m.longest.Load()) }
 
 // ViewChanged must be called after each change of a view. It does not block.
-func (m *Manager) ViewChanged() { signal(m.wake) }
+func (m *Manager) ViewChanged() {
+	m.changes.Add(1)
+	signal(m.wake)
+}
 
 // PeerAnswers must be called after a peer has answered that did not answer before. It does not
 // block.
@@ -173,6 +179,10 @@ func (m *Manager) PeerAnswers() { signal(m.up) }
 func (m *Manager) IsDone() bool {
 	return !slices.ContainsFunc(m.all(), func(g *Group) bool { return g.hasMovedFrom(g.completed.Load()) })
 }
+
+// MayBeBusy is the opposite of IsDone, but does not look at each group. It is also true for a
+// moment after a change that moves no keys.
+func (m *Manager) MayBeBusy() bool { return m.doneAt.Load() != m.changes.Load() }
 
 // signal makes a channel of capacity 1 hold an element.
 func signal(c chan<- struct{}) {
@@ -186,6 +196,9 @@ func signal(c chan<- struct{}) {
 func (m *Manager) run(ctx context.Context) {
 	var replay, sweep <-chan time.Time
 	for {
+		if changes := m.changes.Load(); m.MayBeBusy() && m.IsDone() {
+			m.doneAt.Store(changes)
+		}
 		select {
 		case <-ctx.Done():
 			return

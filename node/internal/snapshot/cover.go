@@ -165,10 +165,11 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 	restores := n.restores[string(q.Group)]
 	a := &pb.Answer{
 		Restoring: slices.ContainsFunc(restores, (*restore).isUnderWay), WentOn: own.Born < stopped,
-		Moving: slices.ContainsFunc(restores, (*restore).isMoving) || !n.cfg.Handoff.IsDone(),
+		Moving: slices.ContainsFunc(restores, (*restore).isMoving) || n.cfg.Handoff.MayBeBusy(),
 	}
 	if from, _ := relevantFrom(own, q, stopped); g != nil && q.WantsWrites {
 		own.Logs = append(own.Logs, n.logSince(g, from-n.slack()))
+		sortLogs(own)
 	}
 	var covered []uint64
 	for _, p := range append([]*pb.Process{own}, before...) {
@@ -216,10 +217,10 @@ func (n *Node) report(a *pb.Answer, p *pb.Process, q *pb.Question, from int64, w
 			a.Met = append(a.Met, m)
 		}
 	}
-	for _, log := range p.Logs {
-		if !q.WantsWrites || string(log.Group) != string(q.Group) {
-			continue
-		}
+	if !q.WantsWrites {
+		return
+	}
+	for _, log := range logsOf(p, q.Group) {
 		a.Incomplete = a.Incomplete || log.CompleteAfter >= from
 		for _, w := range unpack(log) {
 			if w.At < from-n.slack() {

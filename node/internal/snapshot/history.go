@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"bytes"
 	"cmp"
 	"maps"
 	"math"
@@ -134,6 +135,21 @@ func unpack(log *pb.Log) []*pb.Write {
 	return append(packed.Writes, log.Writes...)
 }
 
+// sortLogs prepares a process for logsOf.
+func sortLogs(p *pb.Process) {
+	slices.SortStableFunc(p.Logs, func(a, b *pb.Log) int { return bytes.Compare(a.Group, b.Group) })
+}
+
+// logsOf returns the logs of a group, of which there are two if it was closed and made again.
+func logsOf(p *pb.Process, group []byte) []*pb.Log {
+	first, _ := slices.BinarySearchFunc(p.Logs, group, func(l *pb.Log, group []byte) int { return bytes.Compare(l.Group, group) })
+	end := first
+	for end < len(p.Logs) && bytes.Equal(p.Logs[end].Group, group) {
+		end++
+	}
+	return p.Logs[first:end]
+}
+
 // inherit makes this process answer for those of a snapshot.
 func (n *Node) inherit(index *pb.Index) {
 	for _, p := range index.Processes {
@@ -141,6 +157,7 @@ func (n *Node) inherit(index *pb.Index) {
 		for _, log := range p.Logs {
 			pack(log)
 		}
+		sortLogs(p)
 	}
 	n.mu.Lock()
 	n.history.before = index.Processes

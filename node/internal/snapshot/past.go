@@ -126,6 +126,9 @@ type meetings struct {
 	asks    bool             // this member or another one has a directory
 	begun   bool             // see beginPastLocked
 	open    int              // questions without an answer
+
+	// again has the IDs of the processes that are being asked, and whether to ask them once more.
+	again map[uint64]bool
 }
 
 // learn notes that the writes of a process reach this one.
@@ -202,10 +205,13 @@ func (n *Node) adopt(restored past) {
 	}
 }
 
-// meetAgainLocked has some processes hear what this one knows now.
+// meetAgainLocked has some processes hear what this one knows now. One question stands for all
+// calls during the previous one, because thousands of groups may get another origin at once.
 func (n *Node) meetAgainLocked(others []*peers.Peer) {
 	for _, p := range others {
-		if n.meetings.asks {
+		if _, isAsked := n.meetings.again[p.ID]; isAsked {
+			n.meetings.again[p.ID] = true
+		} else if n.meetings.asks {
 			n.beginMeetingLocked(p, 0)
 		}
 	}
@@ -219,9 +225,14 @@ func (n *Node) beginMeetingLocked(p *peers.Peer, strangerSince int64) {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		n.meetings.open--
+		again := n.meetings.again[p.ID]
+		if delete(n.meetings.again, p.ID); again {
+			n.beginMeetingLocked(p, 0)
+		}
 	})
 	if started {
 		n.meetings.open++
+		n.meetings.again[p.ID] = false
 	}
 }
 
@@ -257,8 +268,9 @@ func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 		return err == nil || errors.Is(err, errors.ErrUnsupported) // it is of an earlier release
 	}
 	theirs := decodePast(a.Past, now())
+	unmet := writesByGroup(a.Unmet)
 	for _, g := range n.allGroups() {
-		n.spread(g, writesOf(g, a.Unmet), p.Name)
+		n.spread(g, unmet.of(g), p.Name)
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -269,15 +281,18 @@ func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 	return true
 }
 
-// writesOf returns the writes of a group in the answer to a meeting.
-func writesOf(g *Group, unmet []*pb.Log) (writes []*pb.Write) {
-	for _, log := range unmet {
-		if len(log.Group) == 0 || string(log.Group) == g.Name {
-			writes = append(writes, log.Writes...)
-		}
+// groupWrites has writes by the names of their groups. The empty name stands for all groups.
+type groupWrites map[string][]*pb.Write
+
+func writesByGroup(logs []*pb.Log) groupWrites {
+	writes := make(groupWrites)
+	for _, log := range logs {
+		writes[string(log.Group)] = append(writes[string(log.Group)], log.Writes...)
 	}
 	return writes
 }
+
+func (w groupWrites) of(g *Group) []*pb.Write { return slices.Concat(w[""], w[g.Name]) }
 
 func (n *Node) spread(g *Group, unmet []*pb.Write, from string) {
 	var writes []tenure.Write
@@ -313,7 +328,7 @@ func (r *restore) unmetWrites(ctx context.Context, g *Group, p past) (writes []*
 		return nil, err
 	}
 	for _, a := range append(answers, n.answerMeeting(q)) {
-		writes = append(writes, writesOf(g, a.Unmet)...)
+		writes = append(writes, writesByGroup(a.Unmet).of(g)...)
 		for _, k := range a.Earlier {
 			p.learn(k.Id, decodeKnown(k, now()).born)
 		}
@@ -323,7 +338,7 @@ func (r *restore) unmetWrites(ctx context.Context, g *Group, p past) (writes []*
 
 // answerMeeting returns this process's past, and the logs that the asker's past lacks.
 func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
-	groups, theirs := n.allGroups(), decodePast(q.Meeting.Past, now())
+	theirs := decodePast(q.Meeting.Past, now())
 	own, before := n.current()
 	a := new(pb.Answer)
 	for _, p := range before {
@@ -336,7 +351,7 @@ func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
 		return a
 	}
 	if until := n.apartUntil(q.Meeting, theirs); until != 0 {
-		for _, g := range groups {
+		for _, g := range n.allGroups() {
 			own.Logs = append(own.Logs, n.logSince(g, own.Born))
 		}
 		own.Version = n.cfg.Clock.NowWrite()
@@ -385,15 +400,16 @@ func unmetLogs(p *pb.Process, group []byte, until int64) (logs []*pb.Log) {
 	if p.CompleteAfter >= p.Born {
 		return []*pb.Log{{Writes: purge}}
 	}
-	for _, log := range p.Logs {
-		switch {
-		case len(group) > 0 && string(log.Group) != string(group):
-		case log.CompleteAfter != 0:
-			logs = append(logs, &pb.Log{Group: log.Group, Writes: purge})
-		default:
-			writes := slices.DeleteFunc(unpack(log), func(w *pb.Write) bool { return w.At > until })
-			logs = append(logs, &pb.Log{Group: log.Group, Writes: writes})
+	wanted := p.Logs
+	if len(group) > 0 {
+		wanted = logsOf(p, group)
+	}
+	for _, log := range wanted {
+		writes := purge
+		if log.CompleteAfter == 0 {
+			writes = slices.DeleteFunc(unpack(log), func(w *pb.Write) bool { return w.At > until })
 		}
+		logs = append(logs, &pb.Log{Group: log.Group, Writes: writes})
 	}
 	return logs
 }
