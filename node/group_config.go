@@ -186,6 +186,10 @@ type Gateway struct {
 	// HeldAs returns the group's key that Group.Held and Node.Owners look up for a client's key.
 	HeldAs func(key string) string
 
+	// PartOf returns the client's key that one of the group's entries belongs to, and the size that
+	// the whole has at least, or 0. Node.Largest lists these. If nil, it leaves out the group.
+	PartOf func(key string, value []byte) (whole string, bytes int64)
+
 	// TTL returns the TTL that Node.GroupSettings and Group.Stats report in place of the group's
 	// own.
 	TTL func() time.Duration

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -282,15 +283,13 @@ func (n *Node) MostRequested(limit int) (keys []KeyGets, counted time.Duration) 
 
 // Largest returns the keys with the longest values that this node holds, the longest first, and no
 // more than limit. It looks at everything that the node holds, so it takes a while: some
-// milliseconds for a hundred thousand entries. It leaves out groups with a Gateway, whose parts,
-// such as chunks, would fill the list.
+// milliseconds for a hundred thousand entries. An object is listed once, with its size, however
+// few of its chunks the node holds. If the node lacks its Info, the size is the end of the last
+// chunk here.
 func (n *Node) Largest(limit int) []KeySize {
 	var keys []KeySize
 	for _, g := range n.groups.all() {
-		if g.cfg.Gateway != nil {
-			continue
-		}
-		for _, k := range g.store.Largest(limit) {
+		for _, k := range g.largest(limit) {
 			keys = append(keys, KeySize{Group: g.name, Key: k.Key, Bytes: k.Bytes})
 		}
 	}
@@ -298,6 +297,17 @@ func (n *Node) Largest(limit int) []KeySize {
 		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), strings.Compare(a.Group, b.Group), strings.Compare(a.Key, b.Key))
 	})
 	return keys[:min(len(keys), limit)]
+}
+
+func (g *Group) largest(limit int) []lru.KeySize {
+	switch w := g.cfg.Gateway; {
+	case w == nil:
+		return g.store.Largest(limit)
+	case w.PartOf == nil:
+		return nil
+	default:
+		return meter.LargestWholes(g.store.Cache, w.PartOf, limit)
+	}
 }
 
 // relaxSampling lets all groups look at more of their Gets if there were few, until the node

@@ -45,7 +45,7 @@ type HotKey struct {
 	KeyBase64 []byte `json:"key_base64,omitempty"`
 
 	Gets  uint64 `json:"gets,omitempty"`  // in Requested
-	Bytes int    `json:"bytes,omitempty"` // in Largest: the length of the value
+	Bytes int    `json:"bytes,omitempty"` // in Largest: the length of the value or object
 }
 
 func hotKey(group, key string) HotKey {

@@ -83,7 +83,7 @@ func TestAnObjectIsListedOnceUnderItsName(t *testing.T) {
 		object.Close()
 	}
 	doc := pages.OwnHot(n)()
-	if keys := doc.Requested; len(keys) != 1 || keys[0].Key != "film" || len(doc.Largest) > 0 {
-		t.Errorf("%+v; want only film, and no chunk among the largest", doc)
+	if keys := doc.Requested; len(keys) != 1 || keys[0].Key != "film" || len(doc.Largest) != 1 || doc.Largest[0].Key != "film" {
+		t.Errorf("%+v; want only film in both lists, and no chunk", doc)
 	}
 }

@@ -14,7 +14,7 @@ import (
 
 func (g *Group) gateway() *node.Gateway {
 	return &node.Gateway{
-		Get: g.getWhole, ServeHTTP: g.serveHTTP, HeldAs: heldAs, HasTTL: isInfoKey, CountsDownloads: true,
+		Get: g.getWhole, ServeHTTP: g.serveHTTP, HeldAs: heldAs, PartOf: partOf, HasTTL: isInfoKey, CountsDownloads: true,
 		Remove:       func(ctx context.Context, key string) error { return g.Remove(ctx, key) },
 		TTL:          func() time.Duration { return g.times.Load().TTL },
 		KeyWithQuery: g.keyWithQuery,
@@ -28,6 +28,23 @@ func heldAs(key string) string {
 		return key
 	}
 	return infoKey(key)
+}
+
+// partOf returns the object of a part, and the size that it has at least. An Info knows the size,
+// and a chunk only its own end.
+func partOf(key string, value []byte) (object string, bytes int64) {
+	object, c, isPart := parseKey(key)
+	switch {
+	case !isPart:
+		return "", 0
+	case !isInfoKey(key):
+		return object, c.offset + int64(c.length)
+	}
+	r, err := decodeRecord(value)
+	if err != nil {
+		return "", 0
+	}
+	return object, r.Size
 }
 
 // maxOpens is how often an object is opened for one request, while it keeps changing.

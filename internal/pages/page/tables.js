@@ -121,7 +121,7 @@ function showHot(doc) {
   });
   const requested = rows(doc.requested, k => count(k.gets / Math.max(1, doc.seconds))), largest = rows(doc.largest, k => bytes(k.bytes));
   fill('requested', requested.length ? requested : [nothing(3, 'No key was requested lately.')]);
-  fill('largest', largest.length ? largest : [nothing(3, 'The members hold no values. Objects are not listed.')]);
+  fill('largest', largest.length ? largest : [nothing(3, 'The members hold no values.')]);
 }
 
 const settingTexts = {
