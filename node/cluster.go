@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"net/url"
@@ -59,7 +58,7 @@ var ErrSeedSpeaksHTTP = membership.ErrSpeaksHTTP
 // then serves through the others and owns nothing until that member is gone.
 func (n *Node) Join(ctx context.Context, seeds ...string) error {
 	if n.cluster == nil {
-		return errors.New("node: join: this node does not gossip: set Config.Gossip")
+		return fmt.Errorf("node: join: this node does not gossip: set %s", n.cfg.nameOf("Config.Gossip"))
 	}
 	err := n.cluster.Join(cmp.Or(ctx, context.Background()), seeds...)
 	n.peers.Apply(n.cluster.Snapshot())
@@ -93,7 +92,8 @@ func CheckPeer(url string, tls bool) error {
 // member's weight is 1.
 func (n *Node) SetPeers(urls ...string) error {
 	if n.httpAddr == "" {
-		return errors.New("node: set peers: nobody can reach this node: set Config.Listen or Config.Advertise")
+		return fmt.Errorf("node: set peers: nobody can reach this node: set %s or %s",
+			n.cfg.nameOf("Config.Listen"), n.cfg.nameOf("Config.Advertise"))
 	}
 	all := map[string]membership.Member{}
 	for _, u := range urls {

@@ -17,6 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
+	"github.com/p2pcache/p2pcache/node/internal/field"
 	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -180,6 +181,11 @@ type Config struct {
 	// that their requests end before the node closes. It must return when ctx ends. It may be nil.
 	BeforeClose func(ctx context.Context)
 
+	// FieldNames are the names by which the program's users know these fields, such as "--listen"
+	// for "Listen". Errors and log lines use them. A field that is missing keeps its own name. The
+	// map must not be changed afterwards.
+	FieldNames map[string]string
+
 	machine   machine.Machine // for simulations
 	logs      *logqueue.Queue // between the node and the Logger that it was given
 	poolHosts func() []string // of the peers of package groupcache; nil if the node has no pool
@@ -215,13 +221,16 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
+// nameOf returns the name of a field in messages.
+func (c Config) nameOf(name string) string { return field.Names(c.FieldNames).Of(name) }
+
 func (c Config) validate() error {
 	var errs []error
 	if c.Listen != "" && c.Listener != nil {
 		errs = append(errs, errors.New("config: Listen and Listener are both set: give one"))
 	}
 	if c.Weight < 1 || c.Weight > MaxWeight {
-		errs = append(errs, fmt.Errorf("config: Weight is %d: want 1 to %d", c.Weight, MaxWeight))
+		errs = append(errs, fmt.Errorf("config: %s is %d: want 1 to %d", c.nameOf("Weight"), c.Weight, MaxWeight))
 	}
 	if c.TLS != nil && c.TLSFiles != (TLSFiles{}) {
 		errs = append(errs, errors.New("config: TLS and TLSFiles are both set: give one"))
@@ -230,16 +239,17 @@ func (c Config) validate() error {
 		errs = append(errs, errors.New("config: TLSFiles has no Cert to serve with"))
 	}
 	if c.RequireAuth && len(c.Secret) == 0 && c.ClientToken == "" {
-		errs = append(errs, errors.New("config: RequireAuth is set, and nobody could be let in: set Secret or ClientToken"))
+		errs = append(errs, fmt.Errorf("config: %s is set, and nobody could be let in: set %s or %s",
+			c.nameOf("RequireAuth"), c.nameOf("Secret"), c.nameOf("ClientToken")))
 	}
 	if err := checkBasePath(c.BasePath); err != nil {
-		errs = append(errs, fmt.Errorf("config: BasePath: %w", err))
+		errs = append(errs, fmt.Errorf("config: %s: %w", c.nameOf("BasePath"), err))
 	}
 	if c.SnapshotMaxAge < 0 {
-		errs = append(errs, fmt.Errorf("config: SnapshotMaxAge is %v: want a positive duration", c.SnapshotMaxAge))
+		errs = append(errs, fmt.Errorf("config: %s is %v: want a positive duration", c.nameOf("SnapshotMaxAge"), c.SnapshotMaxAge))
 	}
 	if c.DrainTimeout < 0 {
-		errs = append(errs, fmt.Errorf("config: DrainTimeout is %v: want a positive duration", c.DrainTimeout))
+		errs = append(errs, fmt.Errorf("config: %s is %v: want a positive duration", c.nameOf("DrainTimeout"), c.DrainTimeout))
 	}
 	return errors.Join(errs...)
 }
@@ -310,6 +320,7 @@ func (c Config) expectedAddress() (addr string, err error) {
 func (c Config) addresses() advertise.Config {
 	return advertise.Config{
 		Listen: c.Listen, Bound: addrOf(c.Listener), Gossip: c.Gossip, Advertise: c.Advertise, AllowForeignHTTP: c.AllowForeignHTTP,
+		Names: c.FieldNames,
 	}
 }
 
@@ -326,7 +337,8 @@ func addrOf(l net.Listener) string {
 func (c Config) requireSecret(bound string) error {
 	for _, addr := range []string{bound, c.Gossip, c.ClientListen} {
 		if len(c.Secret) == 0 && !c.Insecure && advertise.IsExposed(addr) {
-			return fmt.Errorf("%s can be reached from other machines and nothing protects it: set Config.Secret, or Config.Insecure", addr)
+			return fmt.Errorf("%s can be reached from other machines and nothing protects it: set %s, or %s",
+				addr, c.nameOf("Config.Secret"), c.nameOf("Config.Insecure"))
 		}
 	}
 	return nil

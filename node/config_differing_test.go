@@ -85,7 +85,7 @@ var mustBeEqual = map[string]struct {
 // tests.
 var notCompared = strings.Fields(`
 	Listen Listener Gossip Advertise Insecure ClientListen HoldClients HoldRequests
-	RequestContext TraceParent Fallback Logger BeforeClose
+	RequestContext TraceParent Fallback Logger BeforeClose FieldNames
 	Gateway Replicas GossipProfile`)
 
 func TestEachSettingIsKnownToDifferOrToBeEqual(t *testing.T) {

@@ -237,3 +237,23 @@ func useEveryCall(ctx context.Context, t *testing.T, o *origin, groups []*node.G
 		t.Errorf("%d loads of %d keys", loads, len(keys))
 	}
 }
+
+func TestMessagesNameFieldsAsTheProgramDoes(t *testing.T) {
+	for _, test := range []struct {
+		names                 map[string]string
+		weight, secret, bytes string
+	}{
+		{nil, "Weight is -1", "set Config.Secret, or Config.Insecure", "MaxBytes is 1:"},
+		{map[string]string{"Weight": "-w", "Secret": "-s", "MaxBytes": "size"}, "-w is -1", "set -s, or Config.Insecure", "size is 1:"},
+	} {
+		for want, err := range map[string]error{
+			test.weight: node.Config{Weight: -1, FieldNames: test.names}.Check(),
+			test.secret: node.Config{Listen: "0.0.0.0:0", FieldNames: test.names}.Check(),
+			test.bytes:  node.CheckGroup("g", node.GroupConfig{MaxBytes: 1, FieldNames: test.names}),
+		} {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("error %v, want %q", err, want)
+			}
+		}
+	}
+}

@@ -9,7 +9,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/field"
 )
 
 // GroupConfig says what a group holds, for how long, and where it comes from. The zero value is a
@@ -147,6 +149,10 @@ type GroupConfig struct {
 	// Gateway answers clients outside the cluster in place of the group. If nil, they get and write
 	// the group's own keys. Give a group a Gateway on all members or on none.
 	Gateway *Gateway
+
+	// FieldNames is Config.FieldNames for these fields, such as "size" for "MaxBytes". An error
+	// that comes from another member has the names of that member.
+	FieldNames map[string]string
 }
 
 // Times are the fields of a GroupConfig that Group.SetTimes changes. Zero means the same as there.
@@ -257,14 +263,20 @@ func (c GroupConfig) withDefaults() GroupConfig {
 	return c
 }
 
+// nameOf returns the name of a field in messages.
+func (c GroupConfig) nameOf(name string) string { return field.Names(c.FieldNames).Of(name) }
+
 func (c GroupConfig) validate() error {
 	var errs []error
 	positive := func(name string, v int64) {
 		if v <= 0 {
-			errs = append(errs, fmt.Errorf("config: %s is %d: want a positive number", name, v))
+			errs = append(errs, fmt.Errorf("config: %s is %d: want a positive number", c.nameOf(name), v))
 		}
 	}
 	positive("MaxBytes", c.MaxBytes)
+	if c.MaxBytes > 0 && c.MaxBytes < lru.MinMaxBytes && !c.IgnoreOverhead {
+		errs = append(errs, fmt.Errorf("config: %s is %d: want at least %d", c.nameOf("MaxBytes"), c.MaxBytes, lru.MinMaxBytes))
+	}
 	positive("MaxLoads", int64(c.MaxLoads))
 	positive("MaxLoadKeys", int64(c.MaxLoadKeys))
 	positive("MaxKeyBytes", int64(c.MaxKeyBytes))
@@ -274,7 +286,7 @@ func (c GroupConfig) validate() error {
 		"OriginLag": c.OriginLag, "StaleIfError": c.StaleIfError, "SoftTimeout": c.SoftTimeout, "MaxLoadTime": c.MaxLoadTime,
 	} {
 		if d < 0 {
-			errs = append(errs, fmt.Errorf("config: %s is %v: want no negative duration", name, d))
+			errs = append(errs, fmt.Errorf("config: %s is %v: want no negative duration", c.nameOf(name), d))
 		}
 	}
 	for i, err := range c.Errors {
@@ -287,16 +299,16 @@ func (c GroupConfig) validate() error {
 		errs = append(errs, errors.New("config: Gateway lacks a function: want all of them"))
 	}
 	if c.MaxKeyBytes > MaxMaxKeyBytes {
-		errs = append(errs, fmt.Errorf("config: MaxKeyBytes is %d: want at most %d", c.MaxKeyBytes, MaxMaxKeyBytes))
+		errs = append(errs, fmt.Errorf("config: %s is %d: want at most %d", c.nameOf("MaxKeyBytes"), c.MaxKeyBytes, MaxMaxKeyBytes))
 	}
 	if c.OriginLag > MaxOriginLag {
-		errs = append(errs, fmt.Errorf("config: OriginLag is %v: want at most %v", c.OriginLag, MaxOriginLag))
+		errs = append(errs, fmt.Errorf("config: %s is %v: want at most %v", c.nameOf("OriginLag"), c.OriginLag, MaxOriginLag))
 	}
 	if !(c.RefreshAhead <= maxRefreshAhead) {
-		errs = append(errs, fmt.Errorf("config: RefreshAhead is %v: want at most %v", c.RefreshAhead, maxRefreshAhead))
+		errs = append(errs, fmt.Errorf("config: %s is %v: want at most %v", c.nameOf("RefreshAhead"), c.RefreshAhead, maxRefreshAhead))
 	}
 	if c.Replicas < 1 || c.Replicas > MaxReplicas {
-		errs = append(errs, fmt.Errorf("config: Replicas is %d: want 1 to %d", c.Replicas, MaxReplicas))
+		errs = append(errs, fmt.Errorf("config: %s is %d: want 1 to %d", c.nameOf("Replicas"), c.Replicas, MaxReplicas))
 	}
 	return errors.Join(errs...)
 }

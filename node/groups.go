@@ -203,6 +203,7 @@ func (g *Group) initWrites() {
 	})
 	g.local = order.Store{
 		Cache: g.store.Cache, Flights: &g.flights, Clock: &n.clock, Expiry: &g.expiry, Sizes: &g.sizes, MaxValueBytes: g.cfg.MaxValueBytes,
+		MaxBytesName: g.cfg.nameOf("MaxBytes"),
 	}
 	if n.httpAddr != "" || n.cfg.SnapshotDir != "" {
 		g.local.Tenure = g.tenure

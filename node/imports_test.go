@@ -53,7 +53,7 @@ var mayImport = map[string][]string{
 
 // innerImports lists the packages of this module that each package in node/internal imports itself.
 var innerImports = map[string]string{
-	"advertise": "task",
+	"advertise": "field task",
 	"broadcast": "expiry flight handoff hlc lend lru order peers snapshot standing task tenure transport",
 	"copies":    "expiry flight hashring hlc lend lru order peers standing tenure transport",
 	"expiry":    "flight hlc lru",

@@ -11,14 +11,17 @@ import (
 	"net"
 	"strconv"
 	"strings"
+
+	"github.com/p2pcache/p2pcache/node/internal/field"
 )
 
-// Config has the addresses of a node. Except for Bound, the fields are those of node.Config.
+// Config has the addresses of a node. Except for the last two, the fields are those of node.Config.
 type Config struct {
 	Listen, Gossip, Advertise string
 	AllowForeignHTTP          bool
 
-	Bound string // the address of the node's listener; empty if it has none
+	Bound string      // the address of the node's listener; empty if it has none
+	Names field.Names // for messages
 }
 
 // HTTPAddr returns the host:port at which others reach the node over HTTP. It is empty if they
@@ -35,7 +38,7 @@ func HTTPAddr(cfg Config) (string, error) {
 	}
 	host, port, err := net.SplitHostPort(cfg.Bound)
 	if err != nil {
-		return "", fmt.Errorf("listener at %s: %w: set Advertise to a host:port", cfg.Bound, err)
+		return "", fmt.Errorf("listener at %s: %w: set %s to a host:port", cfg.Bound, err, cfg.Names.Of("Advertise"))
 	}
 	if host, err = advertisedHost(cfg, host); err != nil {
 		return "", err
@@ -63,7 +66,7 @@ func CheckHostPort(addr string) error {
 func advertisedHost(cfg Config, bound string) (string, error) {
 	if cfg.Advertise != "" {
 		if ip := net.ParseIP(cfg.Advertise); ip == nil || ip.IsUnspecified() {
-			return "", fmt.Errorf("config: Advertise is %q: want an IP or a host:port", cfg.Advertise)
+			return "", fmt.Errorf("config: %s is %q: want an IP or a host:port", cfg.Names.Of("Advertise"), cfg.Advertise)
 		}
 		return cfg.Advertise, nil
 	}
@@ -74,15 +77,15 @@ func advertisedHost(cfg Config, bound string) (string, error) {
 	}
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
-		return "", fmt.Errorf("find this machine's address: %w: set Advertise", err)
+		return "", fmt.Errorf("find this machine's address: %w: set %s", err, cfg.Names.Of("Advertise"))
 	}
-	return ownAddress(addrs)
+	return cfg.ownAddress(addrs)
 }
 
 // ownAddress returns the address at which others reach a machine: its only private IPv4 address or,
 // if it has none, its only other address. If there are several, it returns an error, because a
 // guess may be wrong.
-func ownAddress(addrs []net.Addr) (string, error) {
+func (c Config) ownAddress(addrs []net.Addr) (string, error) {
 	var private, others []string
 	for _, a := range addrs {
 		ipnet, ok := a.(*net.IPNet)
@@ -100,11 +103,12 @@ func ownAddress(addrs []net.Addr) (string, error) {
 	}
 	switch len(found) {
 	case 0:
-		return "", errors.New("this machine has no address that others could reach: set Advertise to the one that leads here")
+		return "", fmt.Errorf("this machine has no address that others could reach: set %s to the one that leads here", c.Names.Of("Advertise"))
 	case 1:
 		return found[0], nil
 	}
-	return "", fmt.Errorf("this machine has the addresses %s: set Advertise to the one that others reach it by", strings.Join(found, ", "))
+	return "", fmt.Errorf("this machine has the addresses %s: set %s to the one that others reach it by",
+		strings.Join(found, ", "), c.Names.Of("Advertise"))
 }
 
 // GossipIP returns the IP at which others reach the node's gossip. It is the IP of the HTTP address

@@ -59,14 +59,17 @@ func Warn(cfg Config, log zerolog.Logger) {
 
 // binding is an address that a node binds.
 type binding struct {
-	field string // the field of Config
+	field string // the field of Config, as messages name it
 	name  string // the host, if it was given by name
 	addr  string
 	ip    netip.Addr // invalid: nothing is bound, or addr is malformed and refused later
+
+	isGossip bool
 }
 
 func bindingsOf(cfg Config) (listen, gossip binding) {
-	listen, gossip = bindingOf("Listen", cfg.Bound), bindingOf("Gossip", cfg.Gossip)
+	listen, gossip = bindingOf(cfg.Names.Of("Listen"), cfg.Bound), bindingOf(cfg.Names.Of("Gossip"), cfg.Gossip)
+	gossip.isGossip = true
 	if host := Host(cfg.Listen); host != "" && net.ParseIP(host) == nil {
 		listen.name = host
 	}
@@ -91,7 +94,7 @@ func (b binding) check(advertised netip.Addr) error {
 // 0.0.0.0 does not include IPv6, except for gossip.
 func (b binding) binds(advertised netip.Addr) bool {
 	return !b.ip.IsValid() || b.ip == advertised ||
-		b.ip.IsUnspecified() && (b.ip.Is6() || advertised.Is4() || b.field == "Gossip")
+		b.ip.IsUnspecified() && (b.ip.Is6() || advertised.Is4() || b.isGossip)
 }
 
 // unreachable returns an error that says that b binds only loopback, and what to bind instead.

@@ -1,4 +1,4 @@
 package advertise
 
 // OwnAddress is ownAddress.
-var OwnAddress = ownAddress
+var OwnAddress = Config{}.ownAddress

@@ -29,6 +29,7 @@ type Store struct {
 	Tenure  *tenure.Group  // has the log; nil if nobody will ever read that
 
 	MaxValueBytes int
+	MaxBytesName  string // what messages call the size of the Cache
 }
 
 // Hash returns the hash of a key.
@@ -54,7 +55,7 @@ func (s *Store) entry(hash uint64, r *transport.Request) (e lru.Entry, _ error) 
 		return e, &Refusal{transport.BadRequest, "the life of the value is invalid or over"}
 	}
 	if !s.Cache.Fits(r.Key, e) {
-		text := fmt.Sprintf("%v: a value of %d bytes does not fit in MaxBytes, which is %d", origin.ErrTooLarge, len(r.Value), s.Cache.MaxBytes())
+		text := fmt.Sprintf("%v: a value of %d bytes does not fit in %s, which is %d", origin.ErrTooLarge, len(r.Value), s.MaxBytesName, s.Cache.MaxBytes())
 		return e, &Refusal{transport.TooLarge, text}
 	}
 	// It would push out fresh values. These are worth more, unless the origin is down.
