@@ -93,7 +93,7 @@ func Parent(ctx context.Context) string {
 }
 
 // Loader returns a loader that calls load in a span. The context that it passes to load contains
-// the span.
+// the span. The span has the status Error only if the origin has failed or was too slow.
 func (t *Tracer) Loader(group string, load node.Loader) node.Loader {
 	if t == nil {
 		return load
@@ -106,6 +106,12 @@ func (t *Tracer) Loader(group string, load node.Loader) node.Loader {
 		switch {
 		case errors.Is(err, node.ErrNotFound):
 			span.SetAttributes(attribute.Bool("p2pcache.found", false))
+		case errors.Is(err, node.ErrUnchanged): // such as a 304
+			span.SetAttributes(attribute.Bool("p2pcache.found", true), attribute.Bool("p2pcache.changed", false))
+		case errors.Is(err, objects.ErrChanged): // the group goes on with the new version
+			span.SetAttributes(attribute.Bool("p2pcache.changed", true))
+		case err != nil && errors.Is(ctx.Err(), context.Canceled): // nobody waits for it any more
+			span.SetAttributes(attribute.Bool("p2pcache.canceled", true))
 		case err != nil:
 			span.SetStatus(codes.Error, err.Error())
 		default:

@@ -4,11 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/traces"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 func start(t testing.TB) *traces.Tracer {
@@ -50,6 +55,53 @@ func TestATracedLoaderAnswersAsItDidBefore(t *testing.T) {
 	cancel() // nobody listens at the endpoint
 	if err := tracer.Close(ctx); err == nil {
 		t.Error("what could not be sent is not told")
+	}
+}
+
+func TestOnlyAFailureOfTheOriginIsAFailedSpan(t *testing.T) {
+	exports := make(chan string, 100)
+	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		exports <- string(body)
+	}))
+	defer collector.Close()
+	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	late, cancel := context.WithDeadline(t.Context(), time.Time{})
+	defer cancel()
+	for _, test := range []struct {
+		ctx    context.Context
+		err    error
+		failed int // of the three spans
+	}{
+		{t.Context(), node.ErrNotFound, 0},
+		{t.Context(), node.ErrUnchanged, 0},
+		{t.Context(), objects.ErrChanged, 0},
+		{canceled, context.Canceled, 0},
+		{late, context.DeadlineExceeded, 3},
+		{t.Context(), errors.New("origin answered 500"), 3},
+	} {
+		// Only the status of a span has the error's text.
+		tracer, err := start(t), fmt.Errorf("in the status: %w", test.err)
+		load := tracer.Loader("g", func(context.Context, string) (node.Value, error) { return node.Value{}, err })
+		cfg := tracer.Objects("g", objects.Config{
+			Stat: func(context.Context, string) (objects.Info, error) { return objects.Info{}, err },
+			Read: func(context.Context, string, string, []byte, int64) error { return err },
+		})
+		_, _ = load(test.ctx, "k")
+		_, _ = cfg.Stat(test.ctx, "k")
+		_ = cfg.Read(test.ctx, "k", "1", nil, 0)
+		if err := tracer.Close(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		sent := ""
+		for len(exports) > 0 {
+			sent += <-exports
+		}
+		if spans, failed := strings.Count(sent, "load g"), strings.Count(sent, "in the status"); spans != 3 || failed != test.failed {
+			t.Errorf("%v: %d of %d spans have failed, want %d of 3", test.err, failed, spans, test.failed)
+		}
 	}
 }
 
