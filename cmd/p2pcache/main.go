@@ -22,17 +22,19 @@ import (
 )
 
 func main() {
-	if len(os.Args) > 1 && os.Args[1] == "serve" {
-		// A supervisor may ask for a reload at once, which must not end the process. This signal
-		// needs no other answer, because serve has read no file yet.
-		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
-	}
-	os.Exit(run(os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
+	// A supervisor may ask for a reload at any moment, which must not end a node. The signal waits
+	// in the channel until the node is ready.
+	reloads := make(chan os.Signal, 1)
+	signal.Notify(reloads, syscall.SIGHUP)
+	os.Exit(run(os.Args[1:], reloads, os.Stdin, os.Stdout, os.Stderr))
 }
 
-// run executes one command line and returns the exit code of the process.
-func run(args []string, in io.Reader, out, errOut io.Writer) int {
-	root := newRootCommand(args)
+// run executes one command line and returns the exit code of the process. reloads gets SIGHUP.
+func run(args []string, reloads chan os.Signal, in io.Reader, out, errOut io.Writer) int {
+	root := newRootCommand(args, reloads)
+	if cmd, _, err := root.Find(args); err != nil || cmd.Name() != "serve" {
+		signal.Stop(reloads) // other commands end with their terminal
+	}
 	root.SetIn(in)
 	root.SetOut(out)
 	root.SetErr(errOut)

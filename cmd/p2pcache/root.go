@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -18,8 +19,8 @@ const rootHelp = `p2pcache is a read-through cache that its processes share: eac
 
 Exit codes: 0 done, 1 failed, 2 called wrongly, 4 no such key or group.`
 
-// newRootCommand returns the command that runs the command line args.
-func newRootCommand(args []string) *cobra.Command {
+// newRootCommand returns the command that runs the command line args. reloads is for serve.
+func newRootCommand(args []string, reloads <-chan os.Signal) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "p2pcache",
 		Short:         "A peer-to-peer read-through cache",
@@ -45,7 +46,7 @@ func newRootCommand(args []string) *cobra.Command {
 	root.SetGlobalNormalizationFunc(config.NormalizeFlag)
 	root.SetHelpCommand(newHelpCommand())
 	root.AddCommand(
-		newServeCommand(args),
+		newServeCommand(args, reloads),
 		newGetCommand(), newExistsCommand(), newTTLCommand(), newExpireCommand(), newPutCommand(), newRemoveCommand(), newPurgeCommand(),
 		newMembersCommand(), newGroupsCommand(), newKeysCommand(), newOwnerCommand(), newStatsCommand(), newHotCommand(), newTopCommand(),
 		newBenchCommand(), newWarmCommand(),

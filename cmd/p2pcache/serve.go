@@ -2,8 +2,6 @@ package main
 
 import (
 	"os"
-	"os/signal"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -41,7 +39,8 @@ quotes. The node has tried to join by then; if no seed answered, it serves alone
 Loads are traced by OpenTelemetry if OTEL_EXPORTER_OTLP_ENDPOINT names a collector, and an HTTP origin is told of the trace.
 
 SIGHUP makes the node read its files again: it adds and removes groups, and changes their size, times and origin, the log
-level, the secret and the certificates. What needs a restart is logged. "p2pcache help config" shows a file.
+level, the secret and the certificates. What needs a restart is logged. A file that is wrong, or that keeps none of the
+groups, changes nothing. "p2pcache help config" shows a file.
 
 SIGTERM or SIGINT makes the node drain and leave, within --drain-timeout, and exit with 0. A second one makes it leave at
 once and exit with 1, unless it comes within 100 ms, as the first sent twice.`
@@ -51,8 +50,9 @@ const serveExample = `  p2pcache serve
   p2pcache serve --listen 10.0.0.1:9999 --gossip 10.0.0.1:7946 --secret-file secret.txt \
     --group pages=1GiB,ttl=5m --origin 'http://10.0.0.9/{group}/{key}'`
 
-// newServeCommand returns "serve", for the command line args.
-func newServeCommand(args []string) *cobra.Command {
+// newServeCommand returns "serve", for the command line args. The node reads its files again for
+// each signal from reloads.
+func newServeCommand(args []string, reloads <-chan os.Signal) *cobra.Command {
 	s := config.Default()
 	flags := s.Flags()
 	cmd := &cobra.Command{
@@ -62,9 +62,6 @@ func newServeCommand(args []string) *cobra.Command {
 		Example: serveExample,
 		Args:    arguments(""),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			reloads := make(chan os.Signal, 1)
-			signal.Notify(reloads, syscall.SIGHUP) // before the files are read, so that no change is missed
-			defer signal.Stop(reloads)
 			if err := s.Fill(flags); err != nil {
 				return err
 			}

@@ -6,6 +6,9 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
+// The names of the fields of node.Config and node.GroupConfig in messages.
+var FlagOfField, OptionOfField = flagOfField, optionOfField
+
 // ParseGroup parses a value of --group.
 func ParseGroup(text string) (name string, config node.GroupConfig, err error) {
 	g, err := parseGroup(text)

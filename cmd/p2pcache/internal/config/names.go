@@ -8,6 +8,20 @@ import (
 	"github.com/spf13/pflag"
 )
 
+// flagOfField has the names by which the node's messages call the fields of node.Config.
+var flagOfField = map[string]string{
+	"Listen": "--listen", "Gossip": "--gossip", "Advertise": "--advertise", "BasePath": "--base-path",
+	"Weight": "--weight", "DrainTimeout": "--drain-timeout", "SnapshotMaxAge": "--snapshot-max-age",
+	"Secret": "--secret-file", "ClientToken": "--client-token-file", "RequireAuth": "--require-auth", "Insecure": "--insecure",
+}
+
+// optionOfField is flagOfField for node.GroupConfig.
+var optionOfField = map[string]string{
+	"MaxBytes": "the group's size", "MaxKeyBytes": "max-key", "MaxValueBytes": "max-value", "MaxLoads": "max-loads",
+	"TTL": "ttl", "Jitter": "jitter", "NegativeTTL": "negative-ttl", "StaleFor": "stale-for", "StaleIfError": "stale-if-error",
+	"LoadTimeout": "load-timeout", "SoftTimeout": "soft-timeout", "RefreshAhead": "refresh-ahead", "Replicas": "replicas",
+}
+
 // settingName returns the name of a setting that may be written in another way: Drain_Timeout is
 // drain-timeout.
 func settingName(written string) string {

@@ -145,6 +145,7 @@ func (s Settings) planGroups(log zerolog.Logger) ([]PlannedGroup, error) {
 	origins := originsOf(s, log)
 	groups := make([]PlannedGroup, len(s.groups))
 	for i, g := range s.groups {
+		g.Config.FieldNames = optionOfField
 		groups[i].groupSetting = g
 		groups[i].From, groups[i].place = s.originOf(g), s.placeOf(GroupKey)
 		errs = append(errs, origins.connect(&groups[i]))
@@ -157,6 +158,9 @@ func (s Settings) planGroups(log zerolog.Logger) ([]PlannedGroup, error) {
 	}
 	return groups, errors.Join(errs...)
 }
+
+// IsDefault reports whether nobody has given the group. One that is given has a size.
+func (g groupSetting) IsDefault() bool { return g.Config.MaxBytes == 0 }
 
 // Where returns where the group was given, for messages.
 func (g groupSetting) Where() string {
@@ -184,7 +188,7 @@ func (p Plan) NodeConfig(l net.Listener, pages http.Handler, log zerolog.Logger)
 		c.Gossip = ""
 	}
 	c.Secret, c.AcceptSecrets, c.ClientToken = p.Secrets.Current(), p.Secrets.Others(), p.Token
-	c.Fallback, c.Logger = pages, log
+	c.Fallback, c.Logger, c.FieldNames = pages, log, flagOfField
 	if traces.Wanted() {
 		c.RequestContext, c.TraceParent = traces.Continue, traces.Parent
 	}

@@ -82,12 +82,25 @@ func (s *server) makeGroup(plan config.PlannedGroup) (err error) {
 	return nil
 }
 
-// checkGroups returns an error if the node cannot do without a group that want lacks.
+// checkGroups returns an error if the node cannot do without the groups that want lacks.
 func (s *server) checkGroups(want []config.PlannedGroup) error {
 	if name := s.plan.MemcachedGroup(); s.memcached != nil && !hasGroup(want, name) {
 		return mistake.Errorf("group %s is served to memcached's clients: keep it, or restart the node", name)
 	}
+	// A file is empty or cut while it is written, and after a failed template. If it goes to all
+	// members, no replica is left.
+	if len(s.groups) > 0 && !slices.ContainsFunc(want, s.keepsGroup) {
+		return mistake.Errorf("--%s %s: every group would be removed: is the file complete? Keep one group, or restart the node",
+			config.FileFlag, s.plan.ConfigFile)
+	}
 	return nil
+}
+
+// keepsGroup reports whether plan is for a group that the node has. The default group is not the
+// one that somebody has given the same name.
+func (s *server) keepsGroup(plan config.PlannedGroup) bool {
+	g := s.groups[plan.Name]
+	return g != nil && (!plan.IsDefault() || g.plan.Load().IsDefault())
 }
 
 func hasGroup(plans []config.PlannedGroup, name string) bool {
