@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
@@ -106,7 +107,9 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 			continue
 		case p == nil:
 		case result.holding < v.ReplicasOf(p, g.Cache.Replicas):
-			version, err = g.SendOrRemove(ctx, p, applied)
+			if version, err = g.SendOrRemove(ctx, p, applied); err != nil && applied.Op == transport.Set {
+				g.Handoff.Missed(g.Cache, p, strings.Clone(applied.Key))
+			}
 		default:
 			version, err = g.sendToOther(ctx, v, p, applied)
 		}

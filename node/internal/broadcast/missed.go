@@ -69,3 +69,6 @@ func (g *Group) dropAll(goes func(key string, version uint64) bool) {
 		}
 	}
 }
+
+// Refill implements tenure.Store.
+func (g *Group) Refill(member string) { g.Handoff.Refill(g.Cache, member) }

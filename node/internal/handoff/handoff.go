@@ -264,8 +264,11 @@ func (m *Manager) Redistribute(ctx context.Context, g *Group, toAll bool) {
 		defer m.progress.end()
 		v := g.Members.View()
 		t := &transfer{
-			manager: m, group: g, change: peers.RingDiff{From: v, To: v}, toAll: toAll,
+			manager: m, group: g, change: peers.RingDiff{From: v, To: v},
 			current: func() bool { return ctx.Err() == nil }, rate: m.servingRate(), workers: servingWorkers,
+		}
+		if toAll {
+			t.refills = map[string]bool{Everyone: true}
 		}
 		g.Flights.BeginHandoff()
 		defer g.Flights.EndHandoff()

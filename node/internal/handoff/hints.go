@@ -34,10 +34,12 @@ const (
 // hints are the keys of a group that members should hold and have not taken: hinted handoff. The
 // member did not answer, was leaving, or had not made its group yet.
 type hints struct {
-	mu     sync.Mutex         // guards following
-	byPeer map[string]*missed // by the names of members
-	count  int                // of keys in byPeer
-	full   bool               // there were more than maxHints
+	mu        sync.Mutex         // guards following
+	byPeer    map[string]*missed // by the names of members
+	count     int                // of keys in byPeer
+	full      bool               // there were more than maxHints
+	refills   map[string]bool    // by the names of members: see refill.go
+	replaying bool               // some were taken, and are being sent
 }
 
 // missed are the keys of which a member has missed copies.
@@ -75,10 +77,11 @@ func (h *hints) makeDue() {
 	}
 }
 
-// take returns the hints that are due, and forgets them.
+// take begins a replay. It returns the hints that are due, and forgets them.
 func (h *hints) take() map[string]*missed {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.replaying = h.count > 0
 	due := make(map[string]*missed)
 	for name, m := range h.byPeer {
 		if !time.Now().Before(m.due) {
@@ -122,23 +125,33 @@ func (h *hints) isFull() bool {
 	return h.full
 }
 
-// state reports whether there are hints, and whether there were too many and all are done now. The
-// second is reported once.
-func (h *hints) state() (some, again bool) {
+// isDone reports whether no member is known to lack an entry.
+func (h *hints) isDone() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.count+len(h.refills) == 0 && !h.full && !h.replaying
+}
+
+// endReplay reports whether there are hints or refills, and whether there were too many hints and
+// all are done now. The second is reported once.
+func (h *hints) endReplay() (some, again bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if again = h.full && h.count == 0; again {
 		h.full = false
 	}
-	return h.count > 0, again
+	h.replaying = false
+	return h.count+len(h.refills) > 0, again
 }
 
-// hint notes that a peer should get a copy of a key, and has not taken it.
-func (m *Manager) hint(g *Group, p *peers.Peer, key string) {
+// hint notes that a peer should get a copy of a key, and has not taken it. It returns false if
+// there is no room for that.
+func (m *Manager) hint(g *Group, p *peers.Peer, key string) (noted bool) {
 	g.hints.mu.Lock()
 	defer g.hints.mu.Unlock()
-	g.hints.addLocked(p.Name, key)
+	_, noted = g.hints.addLocked(p.Name, key).keys[key]
 	signal(m.hinted)
+	return noted
 }
 
 // Misplaced has an entry sent to the key's holders that this node keeps although it is none of
@@ -168,9 +181,10 @@ func (m *Manager) replayHints(ctx context.Context) {
 				g.demote(s.key, s.entry.Version)
 			}
 		}
+		m.refill(ctx, g, pace)
 		g.Flights.EndHandoff()
 		m.logDeclined(g)
-		some, again := g.hints.state()
+		some, again := g.hints.endReplay()
 		if some {
 			signal(m.hinted)
 		}

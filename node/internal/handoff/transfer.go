@@ -21,8 +21,8 @@ type transfer struct {
 	group   *Group
 	change  peers.RingDiff
 	leaving bool
-	toAll   bool        // each entry goes to all of its holders
-	current func() bool // whether to go on
+	refills map[string]bool // if not nil, the members that get all entries that they hold
+	current func() bool     // whether to go on
 	rate    *rate.Limiter
 	workers int
 	limit   *adaptiveLimit // only if the node leaves
@@ -126,8 +126,8 @@ func (t *transfer) shouldSend(h held) bool {
 
 // receivers returns the peers that should get the keys with hash from a node that stays.
 func (t *transfer) receivers(hash uint64) []*peers.Peer {
-	if t.toAll {
-		return peers.Without(t.change.To.Holders(hash, t.group.Replicas), []*peers.Peer{nil})
+	if t.refills != nil {
+		return t.refilled(hash)
 	}
 	return t.change.NewOwners(hash, t.group.Replicas, t.group.HasOrigin)
 }

@@ -270,7 +270,11 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	p.logResult(waited, time.Since(began)-waited)
 	if v := g.Store.Members.View(); len(v.Others) > 0 {
 		hasMoreReplicas := g.Store.Replicas > int(r.section.Replicas)
-		n.cfg.Handoff.Redistribute(g.Context, g.Handoff, hasMoreReplicas || !r.hasSameMembers(v))
+		toAll := hasMoreReplicas || !r.hasSameMembers(v)
+		if n.cfg.Handoff.Redistribute(g.Context, g.Handoff, toAll); !toAll {
+			// The other holders usually restore the same entries, so no Get waits for this.
+			n.cfg.Handoff.Refill(g.Handoff, handoff.Everyone)
+		}
 	}
 	return nil
 }

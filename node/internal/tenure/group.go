@@ -38,6 +38,9 @@ type Store interface {
 	// Drop drops all values that a write with a version up to lost may have replaced. It keeps
 	// those with a version below kept, and those of keys for which written is false.
 	Drop(kept, lost uint64, written func(key string) bool)
+
+	// Refill has another member sent all entries that it should hold. It does not block.
+	Refill(member string)
 }
 
 // Group is the tenure of a member in one cache group. Its methods may be called concurrently.
@@ -46,6 +49,8 @@ type Group struct {
 	node *Node
 	hash uint64 // of the name
 	log  log
+
+	remade bool // the member has closed a group before, which may have had the same name
 
 	round   uint64       // that its keys wait for; 0 unless it orders writes; Node.mu guards it
 	running atomic.Int64 // writes that have begun, and not ended
@@ -62,7 +67,7 @@ func (n *Node) NewGroup(cfg GroupConfig) *Group {
 		return n.state.absencesAfter(born, n.now())
 	}
 	return &Group{
-		cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name),
+		cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), remade: n.hasClosed.Load(),
 		log: log{most: cfg.LogBytes, born: born, away: away},
 	}
 }
@@ -88,6 +93,7 @@ func (g *Group) Resign(ctx context.Context) {
 // Close gives up the log, which then counts as lost. The store gets no more logs of others, so it
 // must serve nothing any more.
 func (g *Group) Close() {
+	g.node.hasClosed.Store(true)
 	if lost := g.log.close(); lost.highest != 0 {
 		g.lose(lost.highest, g.log.born.Add(lost.last))
 	}

@@ -46,7 +46,8 @@ type Node struct {
 	wake    chan struct{}       // holds an element if a question may be due
 	resumed chan struct{}       // see Resumed
 
-	closed closedLogs
+	closed    closedLogs
+	hasClosed atomic.Bool // any group, even one without writes
 
 	decoding chan struct{} // holds an element while a large answer is decoded and applied
 	noting   sync.Mutex    // held while groups are told of a member's replicas; taken before mu

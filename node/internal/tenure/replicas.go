@@ -14,7 +14,17 @@ func (n *Node) tellGroups(q *pb.Message) {
 	q.GroupsAt = n.cfg.Clock.Now()
 	for g := range n.allGroups {
 		q.Groups, q.Replicas = append(q.Groups, g.hash), append(q.Replicas, byte(g.cfg.Replicas))
+		if g.remade && g.isOpening() {
+			q.Remade = append(q.Remade, g.hash)
+		}
 	}
+}
+
+// isOpening reports whether the round that the group's keys wait for is still to end.
+func (g *Group) isOpening() bool {
+	g.node.mu.Lock()
+	defer g.node.mu.Unlock()
+	return g.node.state.confirmed < g.round
 }
 
 // tellReplicas adds this member's replicas in the groups of a question to the answer.
@@ -38,6 +48,11 @@ func (n *Node) noteGroups(q *pb.Message) {
 	for _, hash := range q.Groups {
 		if g, ok := n.group(hash); ok {
 			g.cfg.OnMember(name)
+		}
+	}
+	for _, hash := range q.Remade {
+		if g, ok := n.group(hash); ok && name != "" {
+			g.cfg.Store.Refill(name)
 		}
 	}
 }

@@ -116,8 +116,11 @@ type Message struct {
 	// How many milliseconds ago the pause began from which the sender is back.
 	PausedMs uint64 `protobuf:"varint,25,opt,name=paused_ms,json=pausedMs,proto3" json:"paused_ms,omitempty"`
 	// The sender understands Log.filter, so it may get earlier_logs whose beginning is missing.
-	TakesFilters bool    `protobuf:"varint,30,opt,name=takes_filters,json=takesFilters,proto3" json:"takes_filters,omitempty"`
-	Verdict      Verdict `protobuf:"varint,13,opt,name=verdict,proto3,enum=p2pcache.tenure.Verdict" json:"verdict,omitempty"`
+	TakesFilters bool `protobuf:"varint,30,opt,name=takes_filters,json=takesFilters,proto3" json:"takes_filters,omitempty"`
+	// Those of the groups that the sender has just made, and may have closed before. It lacks their
+	// entries, even if the receiver has never noticed that it lacked the groups.
+	Remade  []uint64 `protobuf:"fixed64,31,rep,packed,name=remade,proto3" json:"remade,omitempty"`
+	Verdict Verdict  `protobuf:"varint,13,opt,name=verdict,proto3,enum=p2pcache.tenure.Verdict" json:"verdict,omitempty"`
 	// The logs have all writes that the receiver has missed, also those of other owners.
 	Witness bool `protobuf:"varint,14,opt,name=witness,proto3" json:"witness,omitempty"`
 	// Members that the receiver may not have heard of.
@@ -300,6 +303,13 @@ func (x *Message) GetTakesFilters() bool {
 		return x.TakesFilters
 	}
 	return false
+}
+
+func (x *Message) GetRemade() []uint64 {
+	if x != nil {
+		return x.Remade
+	}
+	return nil
 }
 
 func (x *Message) GetVerdict() Verdict {
@@ -665,7 +675,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xf6\x06\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x8e\a\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -687,7 +697,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\twas_alone\x18\f \x01(\bR\bwasAlone\x12\x1b\n" +
 	"\tstrays_ms\x18\x16 \x01(\x04R\bstraysMs\x12\x1b\n" +
 	"\tpaused_ms\x18\x19 \x01(\x04R\bpausedMs\x12#\n" +
-	"\rtakes_filters\x18\x1e \x01(\bR\ftakesFilters\x122\n" +
+	"\rtakes_filters\x18\x1e \x01(\bR\ftakesFilters\x12\x16\n" +
+	"\x06remade\x18\x1f \x03(\x06R\x06remade\x122\n" +
 	"\averdict\x18\r \x01(\x0e2\x18.p2pcache.tenure.VerdictR\averdict\x12\x18\n" +
 	"\awitness\x18\x0e \x01(\bR\awitness\x121\n" +
 	"\amembers\x18\x0f \x03(\v2\x17.p2pcache.tenure.MemberR\amembers\x12(\n" +

@@ -1,0 +1,88 @@
+package handoff
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"golang.org/x/time/rate"
+
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+)
+
+// A hand-over gives a member only the keys that are new to it. But a holder may lack entries
+// although the ring is the same: it has missed a write, or has closed its group and made it again.
+// If the key is known, the holder gets a hint. Otherwise it gets a refill: all entries that it
+// should hold.
+
+// Everyone is the name that stands for all members in Refill.
+const Everyone = ""
+
+// Missed notes that a holder of a key has not taken its new value.
+func (m *Manager) Missed(g *Group, p *peers.Peer, key string) {
+	if !m.hint(g, p, key) {
+		m.Refill(g, p.Name)
+	}
+}
+
+// Refill has a member sent all entries of a group that both it and this node hold.
+func (m *Manager) Refill(g *Group, member string) {
+	if g.Members.View().MostReplicas(g.Replicas) > 1 {
+		g.hints.addRefills(map[string]bool{member: true})
+		signal(m.hinted)
+	}
+}
+
+// refill sends the refills that are due. If the ring changes meanwhile, they are due again.
+func (m *Manager) refill(ctx context.Context, g *Group, pace *rate.Limiter) {
+	members := g.hints.takeRefills()
+	if len(members) == 0 {
+		return
+	}
+	m.progress.begin([]*Group{g}, false)
+	defer m.progress.end()
+	v := g.Members.View()
+	t := &transfer{
+		manager: m, group: g, change: peers.RingDiff{From: v, To: v}, refills: members,
+		current: func() bool { return ctx.Err() == nil && !g.hasMovedFrom(v) }, rate: pace, workers: servingWorkers,
+	}
+	t.run(ctx)
+	if t.runStale(ctx); t.stopped {
+		g.hints.addRefills(members)
+	}
+}
+
+// refilled returns the members of a refill that hold the keys with hash. If this node does not hold
+// them, it returns all holders, because the entry is demoted once it was sent.
+func (t *transfer) refilled(hash uint64) []*peers.Peer {
+	holders := t.change.To.Holders(hash, t.group.Replicas)
+	all := t.refills[Everyone] || !slices.Contains(holders, nil)
+	return slices.DeleteFunc(holders, func(p *peers.Peer) bool { return p == nil || !all && !t.refills[p.Name] })
+}
+
+func (h *hints) addRefills(members map[string]bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.refills == nil {
+		h.refills = make(map[string]bool)
+	}
+	maps.Copy(h.refills, members)
+}
+
+// takeRefills returns the members that need a refill, and forgets them. It returns none while there
+// are hints, because their member may not answer yet.
+func (h *hints) takeRefills() (members map[string]bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.count == 0 {
+		members, h.refills = h.refills, nil
+		h.replaying = h.replaying || len(members) > 0
+	}
+	return members
+}
+
+// IsComplete reports whether this node has sent all that other members should get of the group.
+func (g *Group) IsComplete() bool {
+	// A hand-over and a sweep add their hints before they end, so these are looked at last.
+	return !g.hasMovedFrom(g.completed.Load()) && !g.MayHaveStrays() && g.hints.isDone()
+}
