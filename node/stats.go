@@ -38,6 +38,12 @@ type Stats struct {
 	// HandOver tells of entries that are on their way to the members that own them now.
 	HandOver HandOver
 
+	// Incomplete is empty if all entries of this node are at all their holders, as far as it can
+	// tell. Otherwise it says why not, in words that follow the member's name, such as "is joining".
+	// If it is empty on all members and their RingHash is equal, the crash of one member loses no
+	// entry that has replicas. An entry that a holder has evicted is not sent to it again.
+	Incomplete string
+
 	// SlowWrites has the members for which writes on this node have waited long in the last
 	// minutes, sorted by name. Their number is bounded.
 	SlowWrites []SlowWrites

@@ -144,5 +144,6 @@ func (n *Node) Stats() Stats {
 	for _, g := range n.groups.all() {
 		s.Groups = append(s.Groups, g.Stats())
 	}
+	s.Incomplete = n.incomplete(v, &s)
 	return s
 }
