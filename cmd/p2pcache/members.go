@@ -9,33 +9,74 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/internal/pages"
 )
 
 const membersHelp = `List the members, as one node sees them. Members that it has lost within the last hour follow in a table of their own, with the
 time and the reason. A member that has left is not lost. VERSION is "-" for a member that does not answer.
 
-With --json, ring_hash is equal on nodes whose rings are equal, and lost members are in the field lost.`
+A line on standard error says whether it is safe to stop the next member. It is if all members answer, see the same ring, and have
+all their entries at all their holders. A group with replicas then survives a crash too.
+
+--wait lists the members only once that is so. It also waits for a node that is still starting. If the time of --timeout passes
+first, which is 5m unless you set it, the exit code is 1. A node that has not found the others yet sees only itself, so let a deploy
+script say with --expect how many members there must be.
+
+With --json, ring_hash is equal on nodes whose rings are equal, lost members are in the field lost, and the answer is in safety.`
+
+// membersFlags are the flags of members.
+type membersFlags struct {
+	wait   bool
+	expect int
+}
 
 func newMembersCommand() *cobra.Command {
-	cmd := newClientCommand("members", "", "List the members, as one node sees them", listMembers)
+	var f membersFlags
+	cmd := newLongClientCommand("members", "", "List the members, and say whether it is safe to stop one", f.run)
+	config.AddSwitch(cmd.Flags(), &f.wait, "wait", "wait until it is safe to stop the next member")
+	cmd.Flags().Var(config.ParsedVar(&f.expect, "", "COUNT", config.ParseCount(maxExpected)), "expect", "it is not safe with fewer members than this")
 	cmd.Use = "members"
 	cmd.Aliases = []string{"ls"}
 	cmd.SuggestFor = []string{"nodes", "peers"}
 	cmd.Long = membersHelp
-	cmd.Example = "  p2pcache members\n  p2pcache members --server 10.0.0.1:9999 --json"
+	cmd.Example = "  p2pcache members\n  p2pcache members --server 10.0.0.1:9999 --json\n  p2pcache members --wait --expect 3 --timeout 2m"
 	cmd.AddCommand(newForgetCommand())
 	return cmd
 }
 
-func listMembers(ctx context.Context, s *session) error {
+// maxExpected is the size of the largest cluster.
+const maxExpected = 16384
+
+func (f *membersFlags) run(ctx context.Context, s *session) error {
+	safety := func(ctx context.Context) *pages.Safety {
+		if doc, err := s.safety(ctx, f.expect); err == nil {
+			return &doc
+		}
+		return nil // the list is needed most if something fails
+	}
+	if f.wait {
+		limit := defaultWait
+		if s.cmd.Flags().Changed("timeout") {
+			limit = s.timeout
+		}
+		doc, err := s.awaitSafety(ctx, limit, f.expect)
+		if err != nil {
+			return fmt.Errorf("members --wait: %w", err)
+		}
+		safety = func(context.Context) *pages.Safety { return &doc }
+	}
+	return s.withTimeout(ctx, func(ctx context.Context, s *session) error { return s.listMembers(ctx, safety) })
+}
+
+func (s *session) listMembers(ctx context.Context, safety func(context.Context) *pages.Safety) error {
 	ring, err := s.ring(ctx, nil)
 	if err != nil {
 		return fmt.Errorf("members: %w", err)
 	}
 	versions := s.versions(ctx)
 	if s.json {
-		doc := membersJSON{Ring: ring}
+		doc := membersJSON{Ring: ring, Safety: safety(ctx)}
 		for _, m := range ring.Members {
 			doc.Members = append(doc.Members, versionedMember{m, versions[m.Name]})
 		}
@@ -50,7 +91,11 @@ func listMembers(ctx context.Context, s *session) error {
 	if err := s.printTable("NAME\tHTTP\tGOSSIP\tZONE\tWEIGHT\tSTATE\tVERSION", rows); err != nil {
 		return err
 	}
-	return s.printLost(ring.Lost)
+	if err := s.printLost(ring.Lost); err != nil {
+		return err
+	}
+	s.printSafety(safety(ctx))
+	return nil
 }
 
 // gossipAddr returns where a member gossips. That is only the port if the IP is that of its HTTP
@@ -88,6 +133,7 @@ type versionedMember struct {
 type membersJSON struct {
 	pages.Ring
 	Members []versionedMember `json:"members"`
+	Safety  *pages.Safety     `json:"safety,omitempty"` // absent if the node has not told
 }
 
 // versions returns the versions of the members that answer, by name. Errors are ignored, because

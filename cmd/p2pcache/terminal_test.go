@@ -43,6 +43,8 @@ func hostileNode(t *testing.T) (url string) {
 				Self: hostile, UnixMilli: asked, Members: []pages.MemberStats{{Member: member, Stats: stats, Error: hostile}},
 				Broadcasting: pages.Broadcasting{Broadcasts: true, BroadcastsFor: []string{hostile}},
 			}
+		case pages.SafePath:
+			doc = pages.Safety{Reasons: []pages.Reason{{Member: hostile, Text: hostile}}}
 		case pages.StatsPath:
 			doc = stats
 		case pages.KeyPath:
@@ -72,7 +74,7 @@ func hostileNode(t *testing.T) (url string) {
 // printingCommands are all commands that print answers of a node or their own arguments.
 var printingCommands = [][]string{
 	{"hot"}, {"config", "show"}, {"expire", hostile, hostile, "1m"}, {"exists", hostile, hostile}, {"exists", hostile, hostile, "k"}, {"ttl", hostile, hostile, "k"}, {"get", hostile, hostile, "k"},
-	{"groups"}, {"keys", "notes"}, {"members", "forget", hostile},
+	{"groups"}, {"keys", "notes"}, {"members", "forget", hostile}, {"members", "--wait", "--timeout", "50ms"},
 	{"members"}, {"owner", "notes", "k"}, {"stats"}, {"top", "--count", "1", "--interval", "1ms"}, {"version"},
 	{"get", hostile, hostile}, {"put", hostile, hostile, "v"}, {"rm", hostile, hostile}, {"purge", hostile}, {"warm", hostile, "-"},
 	{"bench", hostile, "--duration", "1ms", "--callers", "1"}, {"stats", "--group", hostile}, {"get", "notes", "k", "--timeout", hostile},

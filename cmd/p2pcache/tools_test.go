@@ -140,8 +140,9 @@ func TestMembersAndOwnersInJSON(t *testing.T) {
 	self := n.Self()
 	member := fmt.Sprintf(`{"name":"alone","http_addr":"%s","gossip_addr":"%s","zone":"z","weight":1,"draining":false}`,
 		self.HTTPAddr, self.GossipAddr)
-	want(t, p2p("", "members", "--json"), 0,
-		fmt.Sprintf(`{"self":"alone","ring_hash":%d,"members":[%s]}`+"\n", n.Stats().RingHash, strings.TrimSuffix(member, "}")+`,"version":"devel"}`))
+	const safety = `{"safe":true,"members":1,"unreplicated":["notes"]}`
+	want(t, p2p("", "members", "--json", "--wait"), 0, fmt.Sprintf(`{"self":"alone","ring_hash":%d,"members":[%s],"safety":%s}`+"\n",
+		n.Stats().RingHash, strings.TrimSuffix(member, "}")+`,"version":"devel"}`, safety))
 	want(t, p2p("", "owner", "notes", "\xff", "--json"), 0, `{"group":"notes","key_base64":"/w==","owners":[`+member+"]}\n")
 }
 

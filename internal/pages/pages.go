@@ -119,6 +119,7 @@ func (p *Pages) Show(n Node, log zerolog.Logger) {
 	s.members.Member, s.scanning = true, make(chan struct{}, 1)
 	public, operator := http.NewServeMux(), http.NewServeMux()
 	cluster := newCluster(p, s)
+	safety := &safety{pages: p, turn: make(chan struct{}, 1)}
 	s.comparer = startComparer(cluster, log)
 	log = log.Sample(&zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second})
 	p.addHealth(public, operator)
@@ -126,6 +127,8 @@ func (p *Pages) Show(n Node, log zerolog.Logger) {
 		mux.Handle("GET "+RingPath, p.guarded(serveRing(n)))
 		mux.Handle("GET "+StatsPath, p.forMembers(p.serveStats))
 		mux.Handle("GET "+ClusterPath, p.guarded(cluster.serve))
+		mux.Handle("GET "+SafePath, p.guarded(safety.serve))
+		mux.Handle("GET "+ownSafePath, p.forMembers(serveJSON(p.ownSafety)))
 		mux.Handle("GET "+heldPath, p.forMembers(serveHeld(n)))
 		mux.Handle("GET "+KeyPath, p.guarded(cluster.serveKey))
 		mux.Handle("GET "+HotPath, p.guarded(cluster.serveHot))

@@ -11,7 +11,7 @@ import (
 )
 
 // Handler returns a handler with the operator's page at /, /metrics, /healthz, /readyz, and JSON
-// under /debug/: ring, key, keys, hot, groups, stats, cluster and history. It also serves the
+// under /debug/: ring, safe, key, keys, hot, groups, stats, cluster and history. It also serves the
 // node's /_gocache/, for the page and the tools. Mount it at / of an http.ServeMux, where your own
 // patterns go before it:
 //

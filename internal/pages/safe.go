@@ -1,0 +1,143 @@
+package pages
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+const (
+	// SafePath is the path of the page with a Safety as JSON.
+	SafePath = "/debug/safe"
+
+	// ownSafePath is that of a member's ownSafety.
+	ownSafePath = "/debug/safe/own"
+)
+
+// Safety is the JSON document that says whether it is safe to stop the next member.
+type Safety struct {
+	// Safe means that all entries are at all their holders.
+	Safe bool `json:"safe"`
+
+	// Reasons says why that is not so, or not known. It is sorted by member.
+	Reasons []Reason `json:"reasons,omitempty"`
+
+	// Members is the number of members that were asked.
+	Members int `json:"members"`
+
+	// Unreplicated names the groups with one holder for each key. An orderly stop hands their
+	// entries over, but a crash loses them.
+	Unreplicated []string `json:"unreplicated,omitempty"`
+}
+
+// Reason is why a member makes it unsafe to stop another one. Text follows the member's name.
+type Reason struct {
+	Member string `json:"member"`
+	Text   string `json:"text"`
+}
+
+// ownSafety is what one member knows. Its fields are those of node.Stats.
+type ownSafety struct {
+	Name       string `json:"name"`
+	RingHash   uint64 `json:"ring_hash"`
+	Incomplete string `json:"incomplete,omitempty"`
+}
+
+func (p *Pages) ownSafety() ownSafety {
+	n := p.shown.Load().node
+	stats := n.Stats()
+	own := ownSafety{Name: n.Self().Name, RingHash: stats.RingHash, Incomplete: stats.Incomplete}
+	if state := p.state(); state != "ready" && own.Incomplete == "" {
+		own.Incomplete = "is " + state
+	}
+	return own
+}
+
+// safety finds out whether it is safe to stop a member.
+type safety struct {
+	pages *Pages
+	turn  chan struct{} // full while a request uses the following
+
+	last  Safety
+	began time.Time // when the members were first asked for last
+}
+
+// serve shares an answer only among the requests that were waiting when it was begun. An older one
+// might call a cluster safe whose member was killed a moment ago.
+func (s *safety) serve(w http.ResponseWriter, r *http.Request) {
+	arrived := time.Now()
+	select {
+	case <-r.Context().Done():
+		return
+	case s.turn <- struct{}{}:
+	}
+	if !s.began.After(arrived) {
+		// The members answer at different moments. One may give another one work after that has
+		// answered, and be done before it answers itself. The second round finds that work.
+		if s.began, s.last = time.Now(), s.askAll(); s.last.Safe {
+			s.last = s.askAll()
+		}
+	}
+	doc := s.last
+	<-s.turn
+	writeJSON(w, doc)
+}
+
+// askAll asks each member once. Others may wait for the answer, so it has no request's context.
+func (s *safety) askAll() Safety {
+	shown, own := s.pages.shown.Load(), s.pages.ownSafety()
+	members := shown.node.Members()
+	answers := make([]ownSafety, len(members))
+	errs := forEachMember(context.Background(), members, func(ctx context.Context, i int) error {
+		if members[i].Name == own.Name {
+			answers[i] = own
+			return nil
+		}
+		return shown.ask(ctx, members[i], ownSafePath, nil, &answers[i])
+	})
+	doc := Safety{Members: len(members)}
+	for i, m := range members {
+		if text := whyUnsafe(m, answers[i], errs[i], own); text != "" {
+			doc.Reasons = append(doc.Reasons, Reason{m.Name, text})
+		}
+	}
+	doc.Safe = len(doc.Reasons) == 0
+	for _, g := range shown.node.GroupSettings() {
+		if g.Replicas == 1 {
+			doc.Unreplicated = append(doc.Unreplicated, g.Name)
+		}
+	}
+	return doc
+}
+
+// whyUnsafe returns the Reason.Text for a member's answer, or "" if there is none.
+func whyUnsafe(m node.Member, answer ownSafety, err error, own ownSafety) string {
+	switch {
+	case m.Unreached:
+		return "is not on the ring, because others have not reached it"
+	case m.Draining:
+		return "is leaving"
+	case errors.Is(err, errNoPage):
+		return "cannot tell: " + err.Error()
+	case errors.Is(err, context.DeadlineExceeded):
+		return "does not answer"
+	case err != nil:
+		return "does not answer: " + rootCause(err).Error()
+	case answer.Incomplete != "":
+		return answer.Incomplete
+	case answer.RingHash != own.RingHash:
+		return "sees other members than " + own.Name
+	}
+	return ""
+}
+
+// rootCause returns the innermost error, such as "connection refused".
+func rootCause(err error) error {
+	for inner := errors.Unwrap(err); inner != nil; inner = errors.Unwrap(err) {
+		err = inner
+	}
+	return err
+}

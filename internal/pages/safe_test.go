@@ -1,0 +1,55 @@
+package pages_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+func safety(t *testing.T, p *pages.Pages) (doc pages.Safety) {
+	t.Helper()
+	read(t, p, pages.SafePath, &doc)
+	return doc
+}
+
+// blames reports whether a cluster is not safe because of a member.
+func blames(doc pages.Safety, n *node.Node, text string) bool {
+	return !doc.Safe && slices.ContainsFunc(doc.Reasons, func(r pages.Reason) bool {
+		return r.Member == n.Self().Name && strings.Contains(r.Text, text)
+	})
+}
+
+func TestItIsNotSafeFromTheMomentThatAMemberDies(t *testing.T) {
+	nodes, shows := cluster(t, pages.Config{})
+	nodetest.Group(t, nodes, "sessions", node.GroupConfig{Replicas: 2})
+	var doc pages.Safety
+	patiently(t, "it is safe", func() bool { doc = safety(t, shows[0]); return doc.Safe })
+	if doc.Members != 3 || len(doc.Reasons) > 0 || !slices.Equal(doc.Unreplicated, []string{"notes"}) {
+		t.Errorf("got %+v", doc)
+	}
+	nodes[2].Close()
+	if doc = safety(t, shows[0]); doc.Safe && doc.Members == 3 {
+		t.Errorf("right after the crash: %+v", doc)
+	}
+	patiently(t, "it is safe again", func() bool { doc = safety(t, shows[0]); return doc.Safe && doc.Members == 2 })
+}
+
+func TestItIsNotSafeWhileAnotherMemberIsNotReady(t *testing.T) {
+	nodes, shows := cluster(t, pages.Config{})
+	shows[2].SetUnready("starting")
+	patiently(t, "the member is named", func() bool { return blames(safety(t, shows[0]), nodes[2], "is starting") })
+}
+
+func TestItIsNotSafeIfAMemberCannotTell(t *testing.T) {
+	nodes, p := nodetest.Start(t, 2), pages.New(pages.Config{})
+	p.Show(nodes[0], zerolog.Nop())
+	defer p.Close()
+	p.SetReady()
+	patiently(t, "the member is named", func() bool { return blames(safety(t, p), nodes[1], "cannot tell") })
+}
