@@ -205,7 +205,7 @@ source scripts/background/steps.sh
 
 # chaos breaks a cluster.
 chaos() {
-  scripts/chaos.sh kill9 stop3 rolling-kept upgrade partition10 noudp unreachable readdress herd restart hostile strangers \
+  scripts/chaos.sh kill9 kills-in-turn stop3 rolling-kept upgrade partition10 noudp unreachable readdress herd restart hostile strangers \
     order order-replicas lock lock-replicas sessions pause-all starve sick restart-all upgrade-all outage \
     --counts --tries 3 --duration 3s --steady 2s --rounds 3 --keys 3000 --rate 200
 }

@@ -5,6 +5,7 @@
 package cluster
 
 import (
+	"context"
 	"crypto/tls"
 	"fmt"
 	"net/http"
@@ -14,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -109,6 +111,16 @@ func (c *Cluster) Close() {
 	for _, n := range c.Nodes() {
 		n.Kill()
 	}
+}
+
+// AwaitSafety runs "p2pcache members --wait" against a node, as a deploy script would.
+func (c *Cluster) AwaitSafety(ctx context.Context, n *Node, limit time.Duration) error {
+	cmd := exec.CommandContext(ctx, c.cfg.Binary, "members", "--wait",
+		"--server", n.HTTPAddr(), "--expect", fmt.Sprint(len(c.Up())), "--timeout", limit.String())
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("members --wait at %s: %w: %s", n.Name, err, out)
+	}
+	return nil
 }
 
 // command returns the command that starts a node.

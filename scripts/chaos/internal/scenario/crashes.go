@@ -39,6 +39,8 @@ func crashes() []Scenario {
 		[]Scenario{
 			{Name: "kill9", About: "kill -9 of one node: errors 0; at most 1.05 loads per key that it owned and that was requested; writes of its keys work again within 2s; rings agree within 10s", run: kill},
 			{Name: "kill9-replicas", About: "the same with replicas=2: at most 0.01 loads per key", replicas: 2, run: kill},
+			{Name: "kills-in-turn", About: "with replicas=2, each node is killed in turn during writes, with p2pcache members --wait before each kill; every other one is restarted at once, and the others after the next wait: errors 0; no value without an origin lost",
+				nodes: 4, replicas: 2, noOrigin: true, keys: 1000, size: 8 << 10, writes: 20, run: killInTurn},
 		},
 		stops(3*time.Second), stops(30*time.Second),
 		[]Scenario{
@@ -81,6 +83,35 @@ func kill(r *Run) error {
 	}
 	loads, requested := r.loads(owned)
 	r.atMost(fmt.Sprintf("loads per key of %d", requested), ratio(loads, requested), limit)
+	return nil
+}
+
+func killInTurn(r *Run) error {
+	var longest time.Duration
+	wait := func() error {
+		began := time.Now()
+		defer func() { longest = max(longest, time.Since(began)) }()
+		return r.cluster.AwaitSafety(r.ctx, r.randomNode(), stepTimeout)
+	}
+	for i, n := range r.shuffledNodes() {
+		if err := wait(); err != nil {
+			return err
+		}
+		r.fault("kill -9 %s", n.Name)
+		if n.Kill(); i%2 == 1 {
+			if err := wait(); err != nil {
+				return err
+			}
+		}
+		if err := r.start(n); err != nil {
+			return err
+		}
+	}
+	if err := r.settle(10 * time.Second); err != nil {
+		return err
+	}
+	r.note("seconds of the longest wait", longest.Seconds())
+	r.none("values lost", r.lost())
 	return nil
 }
 
