@@ -50,6 +50,8 @@ func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
 		t.Errorf("docs/operations.md does not explain %q", missing)
 	}
 	served = append(served, "p2pcache_broadcasting_for") // needs a member of an earlier release
+	// These need a snapshot.
+	served = append(served, "p2pcache_snapshot_state", "p2pcache_snapshot_waiting_for")
 	if gone := without(explained, served); len(gone) > 0 {
 		t.Errorf("docs/operations.md explains %q, and no node has it", gone)
 	}

@@ -3,6 +3,7 @@
 package metrics
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -28,7 +29,7 @@ func All() []*Desc {
 		cacheMaxBytes, evictionsTotal, membersCount, ringHash, gossipRefusedTotal, getSeconds, originLoadSeconds,
 		writesTotal, writeErrorsTotal, writeSeconds, revocationsTotal, leaseWaitsTotal,
 		pendingRemovals, abandonedRemovalsTotal, downloadBytesTotal, downloadErrorsTotal,
-		broadcasting, broadcastingFor,
+		broadcasting, broadcastingFor, entriesComplete, snapshotState, snapshotWaitingFor,
 	}
 }
 
@@ -39,6 +40,8 @@ func Report(stats node.Stats, out Sink) {
 	m.gauge(ringHash, float64(stats.RingHash))
 	m.gossip(stats.GossipRefused)
 	m.broadcasts(stats.Broadcasts, stats.BroadcastsFor)
+	m.flag(entriesComplete, stats.Incomplete == "")
+	m.snapshots(stats.Groups)
 	for _, g := range stats.Groups {
 		m.group(g)
 		m.writes(g)
@@ -56,13 +59,26 @@ func (m reporter) gossip(refused node.GossipRefused) {
 }
 
 func (m reporter) broadcasts(on bool, peers []string) {
-	if on {
-		m.gauge(broadcasting, 1)
-	} else {
-		m.gauge(broadcasting, 0)
-	}
+	m.flag(broadcasting, on)
 	for _, peer := range peers {
 		m.gauge(broadcastingFor, 1, peer)
+	}
+}
+
+// snapshots reports the members that are waited for without the group, or there would be a series
+// for each pair of a group and a member.
+func (m reporter) snapshots(groups []node.GroupStats) {
+	waiting := map[string]int{}
+	for _, g := range groups {
+		if g.Snapshot.State != "" {
+			m.gauge(snapshotState, 1, g.Name, string(g.Snapshot.State))
+		}
+		for _, peer := range valid(slices.Clone(g.Snapshot.WaitingFor)) {
+			waiting[peer]++
+		}
+	}
+	for peer, n := range waiting {
+		m.gauge(snapshotWaitingFor, float64(n), peer)
 	}
 }
 
@@ -116,6 +132,14 @@ func (m reporter) counter(d *Desc, n uint64, labels ...string) {
 }
 
 func (m reporter) gauge(d *Desc, v float64, labels ...string) { m.out.Gauge(d, v, valid(labels)...) }
+
+func (m reporter) flag(d *Desc, on bool) {
+	if on {
+		m.gauge(d, 1)
+	} else {
+		m.gauge(d, 0)
+	}
+}
 
 func (m reporter) histogram(d *Desc, h node.Histogram, labels ...string) {
 	m.out.Histogram(d, h, valid(labels)...)
@@ -184,6 +208,12 @@ var (
 		"1 if this node tells all members of each write, and lends no copies.")
 	broadcastingFor = desc("p2pcache_broadcasting_for",
 		"1 for each member of an earlier release that makes this node broadcast.", "peer")
+	entriesComplete = desc("p2pcache_entries_complete",
+		"1 if all entries of this node are at all their holders, as far as it can tell.")
+	snapshotState = desc("p2pcache_snapshot_state",
+		"1 for the state of a group's snapshot: waiting, restoring, restored or dropped.", "group", "state")
+	snapshotWaitingFor = desc("p2pcache_snapshot_waiting_for",
+		"Groups whose snapshots on this node wait for a member.", "peer")
 )
 
 func desc(name, help string, labels ...string) *Desc { return &Desc{name, help, labels} }

@@ -52,6 +52,11 @@ type Cluster struct {
 	// The cluster broadcasts if any member that answers does. The names are sorted.
 	Broadcasting
 
+	// Snapshots and SlowWrites are sums over the members that answer. Members of earlier releases
+	// say nothing of either.
+	Snapshots  []Snapshots  `json:"snapshots,omitempty"`
+	SlowWrites []SlowWrites `json:"slow_writes,omitempty"` // the latest first
+
 	// Lost is that of Ring.
 	Lost []LostMember `json:"lost,omitempty"`
 
@@ -133,6 +138,7 @@ func (c *cluster) collect() *Cluster {
 		}
 	})
 	doc.Broadcasting = broadcastingOf(doc.Members)
+	doc.Snapshots, doc.SlowWrites = SnapshotsOf(doc.Members, ""), slowWritesOf(doc.Members)
 	doc.UnixMilli = time.Now().UnixMilli()
 	return doc
 }

@@ -15,3 +15,6 @@ func NewComparison(log zerolog.Logger) func(member string, here, there GroupSett
 
 // OwnHot returns a function that returns the Hot of a node.
 var OwnHot = ownHot
+
+// SlowWritesOf adds up the slow writes of members.
+var SlowWritesOf = slowWritesOf

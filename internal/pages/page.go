@@ -16,7 +16,10 @@ import (
 var assets embed.FS
 
 // scripts are the scripts of the page, in the order in which they run.
-var scripts = [...]string{"numbers.js", "charts.js", "health.js", "ring.js", "lookup.js", "tables.js", "page.js"}
+var scripts = [...]string{
+	"numbers.js", "charts.js", "health.js", "safe.js", "snapshots.js", "ring.js", "lookup.js",
+	"tables.js", "page.js",
+}
 
 func asset(name string) string {
 	text, err := assets.ReadFile("page/" + name)

@@ -80,6 +80,10 @@ func (f fake) Stats() node.Stats {
 		Members: 2, RingHash: 1<<53 - 1,
 		GossipRefused: node.GossipRefused{Strangers: 5, Invalid: 1, NameTaken: 2, Excessive: 3},
 		Broadcasts:    true, BroadcastsFor: []string{f.peer},
+		Incomplete: "hands over entries",
+		SlowWrites: []node.SlowWrites{{
+			Member: f.peer, Count: 2, Longest: 1500 * time.Millisecond, Last: time.Now(), Reason: "it owns the key",
+		}},
 		Groups: []node.GroupStats{{
 			Name:   "scores",
 			Gets:   map[node.Source]uint64{node.SourceLocal: 5, node.SourcePeer: 3},
@@ -93,6 +97,10 @@ func (f fake) Stats() node.Stats {
 				Buckets: []node.Bucket{{UpTo: 10 * time.Microsecond, Count: 2}, {UpTo: time.Millisecond, Count: 3}},
 			}},
 			OriginLoadSeconds: node.Histogram{Count: 2, Sum: 3 * time.Second, Buckets: []node.Bucket{{UpTo: time.Second, Count: 1}}},
+
+			Snapshot: node.SnapshotStatus{
+				State: node.SnapshotWaiting, Since: time.Now().Add(-time.Hour), Entries: 40, WaitingFor: []string{f.peer},
+			},
 
 			Writes: 9, WriteErrors: 2, Revocations: 11, LeaseWaits: 3,
 			Downloads: &node.DownloadStats{Bytes: 5000, Failures: 1},

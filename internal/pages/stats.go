@@ -1,9 +1,7 @@
 package pages
 
 import (
-	"math"
 	runtimemetrics "runtime/metrics"
-	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -30,6 +28,8 @@ type Stats struct {
 	HandOver *HandOver `json:"hand_over,omitempty"` // absent if no hand-over is running
 
 	Broadcasting
+
+	SlowWrites []SlowWrites `json:"slow_writes,omitempty"` // sorted by name
 
 	Groups []GroupStats `json:"groups"` // sorted by name
 }
@@ -73,6 +73,7 @@ type GroupStats struct {
 	LeaseWaits   uint64    `json:"lease_waits"`
 
 	Downloads *Downloads `json:"downloads,omitempty"` // only in a group of objects
+	Snapshot  *Snapshot  `json:"snapshot,omitempty"`  // only in a group that had one
 }
 
 // Downloads has the fields of node.DownloadStats.
@@ -160,12 +161,13 @@ func (p *Pages) stats(n Node) Stats {
 	version, _ := Build()
 	s := Stats{
 		Name: n.Self().Name, State: p.state(), Version: version,
-		UptimeSeconds: math.Round(time.Since(p.started).Seconds()*10) / 10,
+		UptimeSeconds: secondsSince(p.started),
 		Groups:        []GroupStats{},
 	}
 	s.MemoryBytes, s.Goroutines = process()
 	now := n.Stats()
 	s.Broadcasts, s.BroadcastsFor = now.Broadcasts, now.BroadcastsFor
+	s.SlowWrites = slowWrites(now.SlowWrites)
 	if h := now.HandOver; h.Running {
 		s.HandOver = &HandOver{Leaving: h.Leaving, Entries: h.Entries, Seen: h.Seen, Given: h.Given, Bytes: h.Bytes}
 	}
@@ -185,6 +187,7 @@ func groupStats(g node.GroupStats) GroupStats {
 		GetSeconds: make(map[node.Source]Histogram, len(g.GetSeconds)), LoadSeconds: histogram(g.OriginLoadSeconds),
 		Writes: g.Writes, WriteErrors: g.WriteErrors, WriteSeconds: histogram(g.WriteSeconds),
 		Revocations: g.Revocations, LeaseWaits: g.LeaseWaits, Downloads: (*Downloads)(g.Downloads),
+		Snapshot: snapshot(g.Snapshot),
 	}
 	for source, h := range g.GetSeconds {
 		s.GetSeconds[source] = histogram(h)

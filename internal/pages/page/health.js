@@ -16,13 +16,30 @@ function problemsOf(doc, silent, now) {
   return [...lost, ...cut, ...mute, ...leaving];
 }
 
+// setItems shows about the first most of items in a list. An item is {name, text}, and may have
+// further lines in details. Lines that have not changed stay, so that they can be copied.
+function setItems(id, items, most) {
+  const more = items.length - most;
+  const shown = more > 1 ? [...items.slice(0, most), {text: `and ${more} more`}] : items;
+  const lines = shown.flatMap(item => [item, ...item.details || []]).map(p => {
+    const line = make('li', p.note ? 'note' : '', null, plain(p.text));
+    if (p.name) line.prepend(make('b', '', p.name), ' ');
+    if (p.command) line.append(make('code', '', p.command), p.after);
+    return line;
+  });
+  const list = $(id);
+  lines.forEach((line, i) => {
+    if (!list.children[i]) list.append(line);
+    else if (!list.children[i].isEqualNode(line)) list.children[i].replaceWith(line);
+  });
+  while (list.children.length > lines.length) list.lastChild.remove();
+}
+
 function setHealth(state, text, problems) {
   $('health').dataset.state = state;
   $('healthSign').setAttribute('d', signs[state]);
   if ($('healthText').textContent !== plain(text)) $('healthText').textContent = plain(text); // else it would be read aloud again
-  const most = 5, more = problems.length - most;
-  const item = p => make('li', '', null, make('b', '', p.name), (p.name ? ' ' : '') + plain(p.text));
-  $('problems').replaceChildren(...problems.slice(0, more > 1 ? most : most + 1).map(item), ...(more > 1 ? [make('li', '', `and ${more} more`)] : []));
+  setItems('problems', problems, 5);
 }
 
 // failingShare is the share of loads or writes that may fail before that is a problem.
@@ -35,7 +52,8 @@ function differenceOf(g) {
   return {state: 'warn', name: 'Group ' + g.name, text: texts.filter(Boolean).join(', and ')};
 }
 
-function showHealth(doc, silent, differing, now) {
+// showHealth shows the members in doc. cluster is the last answer with their counters, if any.
+function showHealth(doc, cluster, silent, differing, now) {
   const problems = problemsOf(doc, silent, now), {loads, errors, writes, unknown, failedDownloads} = lately();
   if (errors > failingShare * loads) problems.push({state: 'warn', name: 'The origin', text: `fails: ${percent(errors / loads)} of the loads in the last 30 s`});
   if (unknown > failingShare * writes) {
@@ -43,12 +61,16 @@ function showHealth(doc, silent, differing, now) {
     problems.push({state: 'warn', name: 'Writes', text});
   }
   if (failedDownloads) problems.push({state: 'warn', name: 'Downloads', text: "have failed in the last 30 s: the members' logs have the keys and causes"});
-  problems.push(...differing.map(differenceOf));
+  problems.push(...slowWritesProblem(cluster), ...differing.map(differenceOf));
+  const snapshots = recentSnapshots(cluster), news = snapshots.map(describeSnapshots);
+  problems.unshift(...news.filter(p => p.state !== 'good')); // first, or many lost members hide them
   const all = doc.members.length + (doc.lost || []).length;
   const serving = doc.members.filter(m => !m.draining && !silent.has(m.name)).length;
   const state = problems.some(p => p.state === 'bad') ? 'bad' : problems.length ? 'warn' : 'good';
   const text = serving < all ? `${serving} of ${all} members serve` : all === 1 ? 'The only member serves' : `All ${all} members serve`;
-  setHealth(state, text, problems);
+  const but = snapshots.some(s => s.state === 'waiting') ? ', but values wait on disk' : '';
+  // Without the counters, it is not known yet whether snapshots wait.
+  setHealth(state === 'good' && !cluster ? 'wait' : state, text + but, [...problems, ...news.filter(p => p.state === 'good')]);
   document.title = (state === 'good' ? '' : `${serving}/${all} · `) + plain(doc.self) + ' · p2pcache';
 }
 

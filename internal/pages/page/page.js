@@ -5,11 +5,13 @@
 // A node asks 128 members at most.
 const healthEvery = 1000, mostAsked = 128;
 const numbersEvery = members => Math.max(1000, Math.min(members, mostAsked) * 80);
+const safeEvery = members => Math.max(1000, Math.min(members, mostAsked) * 160);
 const hotEvery = members => 10 * numbersEvery(members);
 
 const view = {
   paused: false, self: '', skew: 0, answered: Date.now(), gone: false,
   ring: null, cluster: null, silent: new Map(), before: null, members: new Map(), groups: new Map(), elapsed: 0, differing: [],
+  safe: null,
 };
 
 // ask returns the JSON at a path of the node. It also learns how far the node's clock is ahead.
@@ -21,6 +23,7 @@ async function ask(path, timeout) {
   return reply.json();
 }
 
+const isGone = () => document.body.classList.contains('gone');
 const nodeTime = () => Date.now() + view.skew;
 
 // count tallies a cluster's counters by member and by group.
@@ -94,7 +97,8 @@ async function askHealth() {
   view.answered = Date.now();
   $('self').textContent = plain(view.self);
   document.body.classList.remove('gone');
-  showHealth(view.ring, view.silent, view.differing, nodeTime());
+  showHealth(view.ring, view.cluster, view.silent, view.differing, nodeTime());
+  showVerdict();
   showCluster();
   return healthEvery;
 }
@@ -114,8 +118,35 @@ async function askNumbers() {
   showCluster();
   showSelf(doc);
   showBroadcasts(doc);
+  showSlowWrites(doc);
+  if (view.ring && !isGone()) showHealth(view.ring, doc, view.silent, view.differing, nodeTime());
   showEvents(doc.events);
   return numbersEvery(doc.members.length) - (Date.now() - asked);
+}
+
+// membership changes whenever a member comes, goes, or begins to leave.
+const membership = () => JSON.stringify(view.ring.members.map(m => [m.name, m.draining, m.unreached]));
+
+// verdictIsCurrent reports whether the last answer of /debug/safe is about the present members, and
+// is not overdue by more than grace.
+const verdictIsCurrent = grace => view.safe?.membership === membership() &&
+  Date.now() - view.safe.at < safeEvery(view.ring.members.length) + grace;
+
+// showVerdict never leaves a yes standing that may be out of date. A no does no harm.
+function showVerdict() {
+  if (isGone()) showSafeUnknown('The node does not answer.');
+  else if (view.paused) showSafeUnknown('The page is paused.');
+  else if (!view.ring || !view.safe || view.safe.doc.safe && !verdictIsCurrent(3000)) showSafeUnknown('Waiting for an answer.');
+  else showSafe(view.safe.doc, view.ring.members.length);
+}
+
+async function askSafe() {
+  if (!view.ring) return 0;
+  if (!verdictIsCurrent(0)) {
+    view.safe = {membership: membership(), doc: await ask('/debug/safe', 10_000), at: Date.now()};
+    showVerdict();
+  }
+  return healthEvery;
 }
 
 async function askHot() {
@@ -138,13 +169,23 @@ async function repeat(what, failed) {
   setTimeout(repeat, Math.max(200, pause), what, failed);
 }
 
-const noAnswer = e => showGone(view.self, view.answered, e.message.startsWith('It answers') ? e.message + '.' : 'Trying again each second.');
+function noAnswer(e) {
+  showGone(view.self, view.answered, e.message.startsWith('It answers') ? e.message + '.' : 'Trying again each second.');
+  noVerdict();
+}
+
+function noVerdict() {
+  view.safe = null;
+  showVerdict();
+}
 
 $('pause').addEventListener('click', () => {
   view.paused = !view.paused;
   $('pause').setAttribute('aria-pressed', view.paused);
   $('pauseText').textContent = view.paused ? 'Paused' : 'Live';
+  showVerdict();
 });
+document.addEventListener('visibilitychange', showVerdict); // a hidden page asks nothing
 
 const themes = [['', 'as the system', '◐'], ['light', 'light', '☀'], ['dark', 'dark', '☾']];
 function setTheme(i) {
@@ -166,5 +207,6 @@ document.addEventListener('keydown', e => {
 showNumbers();
 repeat(askHealth, noAnswer);
 repeat(askNumbers, () => {}); // askHealth tells of it
+repeat(askSafe, noVerdict);
 repeat(askHot, () => {});
 repeat(askGroups, () => {});

@@ -1,0 +1,55 @@
+// What has become of the snapshots, and whom slow writes have waited for.
+
+// shownFor says for how many seconds the end of a snapshot stays at the top. One that was dropped
+// stays as long as a lost member.
+const shownFor = {restored: 300, dropped: 3600};
+
+const sampled = sample => listed(sample.first || [], sample.count);
+
+// restoreAdvice names the member only if that is safe to paste into a shell.
+function restoreAdvice({count, first: [name]}) {
+  const one = count === 1, argument = one && /^\w[\w.:@-]*$/.test(name) ? name : 'NAME';
+  return {
+    note: true, text: `Start ${one ? 'it' : 'them'}. If a member or its snapshot is gone for good, run `,
+    command: 'p2pcache members forget --restore ' + argument,
+    after: '. Removed or replaced values may return then.',
+  };
+}
+
+// describeSnapshots returns the item for the snapshots that are in one state.
+function describeSnapshots(s) {
+  const ago = duration(s.age_seconds), progress = `${count(s.restored)} of ${count(s.entries)} entries`;
+  const [state, what] = {
+    waiting: ['warn', s.waiting_for.count ? 'wait for ' + sampled(s.waiting_for) : 'wait on disk'],
+    dropped: ['warn', `were dropped ${ago} ago`],
+    restoring: ['good', `are being restored: ${progress}`],
+    restored: ['good', `were restored ${ago} ago: ${progress}`],
+  }[s.state];
+  const reasons = (s.reasons.first || []).slice(0, 2), more = s.reasons.count - reasons.length;
+  const why = reasons.join('; ') + (more ? `; and ${count(more)} more in p2pcache stats --json` : '');
+  const details = [
+    ...(why ? [{note: true, text: 'Why: ' + why + '.'}] : []),
+    ...(s.waiting_for.count ? [restoreAdvice(s.waiting_for)] : []),
+  ];
+  const text = `of ${sampled(s.groups)} on ${sampled(s.members)} ${what}`;
+  return {state, name: 'Snapshots', text, details};
+}
+
+const recentSnapshots = doc => (doc?.snapshots || []).filter(s => !(s.age_seconds > shownFor[s.state]));
+
+// slowWritesProblem returns an item for the top if writes were slow just now.
+function slowWritesProblem(doc) {
+  const names = (doc?.slow_writes || []).filter(w => w.age_seconds < 30).map(w => w.member);
+  const text = `have waited long for ${listed(names)} in the last 30 s`;
+  return names.length ? [{state: 'warn', name: 'Writes', text}] : [];
+}
+
+function showSlowWrites(doc) {
+  const all = doc.slow_writes || [];
+  $('slow').hidden = !all.length;
+  setItems('slowWrites', all.map(w => {
+    const often = w.count === 1 ? 'once, for' : `${count(w.count)} times, for up to`;
+    const text = `${often} ${seconds(w.longest_seconds)}, last ${duration(w.age_seconds)} ago`;
+    return {name: w.member, text: text + (w.reason ? ': ' + w.reason : '')};
+  }), 3);
+}
