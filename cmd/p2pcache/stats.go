@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"strings"
+	"time"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -20,7 +21,8 @@ import (
 const statsHelp = `Print what the members of the cluster have counted since each of them began: Gets and the part of them that needed no load,
 Gets served to peers, loads from the origin and those that failed, times of Gets, and what is held. The third table has writes,
 those with an unknown outcome, their times, revoked copies, and waits for the end of a lease. A notice says if each write goes
-to all members, and why. Lost members follow, with the time and the reason.
+to all members, and why. Then come the members that slow writes have lately waited for, and what has become of snapshots.
+Lost members follow, with the time and the reason.
 
 The download of an object is one Get. Groups of objects have a fourth table, with the bytes sent and the downloads that failed.
 
@@ -84,6 +86,10 @@ func (s *session) printStats(doc *pages.Cluster, group string) error {
 		return err
 	}
 	s.printBroadcasting(doc.Broadcasting)
+	if err := s.printSlowWrites(doc.SlowWrites); err != nil {
+		return err
+	}
+	s.printSnapshots(pages.SnapshotsOf(doc.Members, group))
 	return s.printLost(doc.Lost)
 }
 
@@ -98,6 +104,21 @@ func (s *session) printWrites(members []summary.Line) error {
 	}
 	fmt.Fprintln(s.cmd.OutOrStdout())
 	return s.printTable("MEMBER\tWRITES\tUNKNOWN\tP50\tP99\tREVOKED\tLEASE-WAITS", rows)
+}
+
+// printSlowWrites prints the members that writes of any group have lately waited for.
+func (s *session) printSlowWrites(all []pages.SlowWrites) error {
+	if len(all) == 0 {
+		return nil
+	}
+	rows := make([][]string, len(all))
+	for i, w := range all {
+		longest := time.Duration(w.LongestSeconds * float64(time.Second))
+		ago := time.Duration(w.AgeSeconds) * time.Second
+		rows[i] = []string{w.Member, number(float64(w.Count)), figure.Time(longest), ago.String(), w.Reason}
+	}
+	fmt.Fprintln(s.cmd.OutOrStdout())
+	return s.printTable("WAITED-FOR\tSLOW-WRITES\tLONGEST\tAGO\tREASON", rows)
 }
 
 // printDownloads prints what each member has counted of each group of objects, if there is one.

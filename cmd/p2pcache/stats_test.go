@@ -89,3 +89,46 @@ func TestStatsCountsTheWritesOfANode(t *testing.T) {
 		t.Errorf("exit %d, %s%s; want two writes", r.code, r.out, r.err)
 	}
 }
+
+func TestStatsTellsOfSnapshots(t *testing.T) {
+	stats := &pages.Stats{Groups: []pages.GroupStats{
+		{Name: "files", Snapshot: &pages.Snapshot{State: "dropped", AgeSeconds: 90.5, Reason: "too old"}},
+		{Name: "notes", Snapshot: &pages.Snapshot{State: "waiting", WaitingFor: []string{"d\x1b"}}},
+		{Name: "pages", Snapshot: &pages.Snapshot{State: "restoring", Entries: 1000, Restored: 4}},
+		{Name: "users", Snapshot: &pages.Snapshot{State: "restored", Entries: 3, Restored: 3}},
+	}}
+	doc := pages.Cluster{Members: []pages.MemberStats{
+		{Member: pages.Member{Name: "a"}, Stats: stats},
+		{Member: pages.Member{Name: "b"}, Stats: stats},
+	}}
+	const restored = "Snapshots of users on a and b were restored 0s ago: 6 of 6 entries.\n"
+	const want = `
+
+Snapshots of notes on a and b wait for d\x1b.
+  If a member or its snapshot will not come back, run
+  "p2pcache members forget --restore NAME". Removed or replaced values may return.
+Snapshots of files on a and b were dropped 1m30s ago.
+  too old
+Snapshots of pages on a and b are being restored: 8 of 2,000 entries.
+` + restored
+	if got := statsOf(t, doc); !strings.HasSuffix(got, want) {
+		t.Errorf("got\n%s\nwant at the end:%s", got, want)
+	}
+	if got := statsOf(t, doc, "--group", "users"); !strings.HasSuffix(got, "\n\n"+restored) {
+		t.Errorf("with --group: got\n%s", got)
+	}
+}
+
+func TestStatsNamesTheMembersThatWritesHaveWaitedFor(t *testing.T) {
+	doc := pages.Cluster{SlowWrites: []pages.SlowWrites{
+		{Member: "b", Count: 3, LongestSeconds: 1.5, AgeSeconds: 12.3, Reason: "it owns the key"},
+	}}
+	const want = `
+
+WAITED-FOR  SLOW-WRITES  LONGEST  AGO  REASON
+b           3            1.5s     12s  it owns the key
+`
+	if got := statsOf(t, doc); !strings.HasSuffix(got, want) {
+		t.Errorf("got\n%s\nwant at the end:%s", got, want)
+	}
+}
