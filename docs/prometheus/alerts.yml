@@ -36,6 +36,37 @@ groups:
           summary: A node knows fewer members than there were in the last hour
           description: Expected after scaling in. Else a member has died and not come back, or the cluster is cut in two.
 
+      - alert: P2pcacheEntriesIncomplete
+        expr: p2pcache_entries_complete{job="p2pcache"} == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Entries of {{ $labels.instance }} are not at all their holders'
+          description: Do not stop a member now, or values may be lost. Run p2pcache members, which says why.
+
+      - alert: P2pcacheSnapshotWaits
+        # Snapshots last for ten minutes by default, so there is little time.
+        expr: sum by (peer) (p2pcache_snapshot_waiting_for{job="p2pcache"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Values wait on disk for {{ $labels.peer }}'
+          description: Start that member. If it or its snapshot is gone for good, run p2pcache members forget --restore NAME before --snapshot-max-age has passed. Removed or replaced values may return then.
+
+      - alert: P2pcacheSnapshotDropped
+        # The state stays until the node stops. The alert ends an hour after the drop.
+        expr: |
+          count by (instance) (
+            p2pcache_snapshot_state{job="p2pcache", state="dropped"} unless (
+              p2pcache_snapshot_state{job="p2pcache", state="dropped"} offset 1h
+                unless on (instance) time() - process_start_time_seconds{job="p2pcache"} < 3600
+            )
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has dropped snapshots (groups: {{ $value }})'
+          description: Their values are lost, or will be loaded again. The page and p2pcache stats say why.
+
       - alert: P2pcacheOriginFails
         expr: |
           sum by (group) (rate(p2pcache_origin_errors_total{job="p2pcache"}[5m]))

@@ -88,6 +88,60 @@ tests:
               summary: c runs an earlier release, so the cluster broadcasts
               description: Upgrade that member. Until then, each write goes to all members, and no copies are lent.
   - interval: 1m
+    name: a member does not come back
+    input_series:
+      - {series: 'p2pcache_entries_complete{job="p2pcache", instance="a"}', values: '0x20 1x70'}
+      - {series: 'p2pcache_snapshot_waiting_for{job="p2pcache", instance="a", peer="d"}', values: '1x9 stale'}
+      - {series: 'p2pcache_snapshot_waiting_for{job="p2pcache", instance="b", peer="d"}', values: '1x9 stale'}
+      - {series: 'p2pcache_snapshot_state{job="p2pcache", instance="a", group="g", state="dropped"}', values: '_x10 1x80'}
+      - {series: 'process_start_time_seconds{job="p2pcache", instance="a"}', values: '0x90'}
+      # b restarts after 75 minutes, and drops its snapshot again.
+      - {series: 'p2pcache_snapshot_state{job="p2pcache", instance="b", group="g", state="dropped"}', values: '_x10 1x80'}
+      - {series: 'process_start_time_seconds{job="p2pcache", instance="b"}', values: '0x74 4500x15'}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: P2pcacheSnapshotWaits
+      - eval_time: 3m
+        alertname: P2pcacheSnapshotWaits
+        exp_alerts:
+          - exp_labels: {severity: critical, peer: d}
+            exp_annotations:
+              summary: 'Values wait on disk for d'
+              description: Start that member. If it or its snapshot is gone for good, run p2pcache members forget --restore NAME before --snapshot-max-age has passed. Removed or replaced values may return then.
+      - eval_time: 11m
+        alertname: P2pcacheSnapshotWaits
+      - eval_time: 9m
+        alertname: P2pcacheSnapshotDropped
+      - eval_time: 11m
+        alertname: P2pcacheSnapshotDropped
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: 'a has dropped snapshots (groups: 1)'
+              description: Their values are lost, or will be loaded again. The page and p2pcache stats say why.
+          - exp_labels: {severity: warning, instance: b}
+            exp_annotations:
+              summary: 'b has dropped snapshots (groups: 1)'
+              description: Their values are lost, or will be loaded again. The page and p2pcache stats say why.
+      - eval_time: 72m
+        alertname: P2pcacheSnapshotDropped
+      - eval_time: 80m
+        alertname: P2pcacheSnapshotDropped
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: b}
+            exp_annotations:
+              summary: 'b has dropped snapshots (groups: 1)'
+              description: Their values are lost, or will be loaded again. The page and p2pcache stats say why.
+      - eval_time: 14m
+        alertname: P2pcacheEntriesIncomplete
+      - eval_time: 16m
+        alertname: P2pcacheEntriesIncomplete
+        exp_alerts:
+          - exp_labels: {severity: warning, job: p2pcache, instance: a}
+            exp_annotations:
+              summary: 'Entries of a are not at all their holders'
+              description: Do not stop a member now, or values may be lost. Run p2pcache members, which says why.
+  - interval: 1m
     name: a healthy cluster raises nothing
     input_series:
       - {series: 'up{job="p2pcache", instance="a"}', values: '1x90'}
@@ -102,7 +156,12 @@ tests:
       - {series: 'p2pcache_write_errors_total{job="p2pcache", group="g", instance="a"}', values: '0x90'}
       - {series: 'p2pcache_lease_waits_total{job="p2pcache", group="g", instance="a"}', values: '0x75 3x15'} # one member died
       - {series: 'p2pcache_broadcasting{job="p2pcache", instance="a"}', values: '1x90'} # the members are set by hand
+      - {series: 'p2pcache_entries_complete{job="p2pcache", instance="a"}', values: '1x75 0x5 1x10'} # a hand-over
+      - {series: 'p2pcache_snapshot_state{job="p2pcache", instance="a", group="g", state="restored"}', values: '1x90'}
     alert_rule_test:
+      - {eval_time: 80m, alertname: P2pcacheEntriesIncomplete}
+      - {eval_time: 80m, alertname: P2pcacheSnapshotWaits}
+      - {eval_time: 80m, alertname: P2pcacheSnapshotDropped}
       - {eval_time: 80m, alertname: P2pcacheWritesFail}
       - {eval_time: 80m, alertname: P2pcacheWaitsForLeases}
       - {eval_time: 80m, alertname: P2pcacheUpgradeUnfinished}
