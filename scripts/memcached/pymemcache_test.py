@@ -1,11 +1,23 @@
-"""Checks p2pcache with pymemcache. Argument: the HOST:PORT of --memcached."""
+"""Checks p2pcache with pymemcache. Argument: the HOST:PORT of --memcached.
 
+With MEMCACHE_PASSWORD, it logs in.
+"""
+
+import os
 import sys
 import time
 
 from pymemcache.client.base import Client
 
-client = Client(sys.argv[1], default_noreply=False)
+
+def connect(**options):
+    connected = Client(sys.argv[1], default_noreply=False, **options)
+    if password := os.environ.get("MEMCACHE_PASSWORD"):
+        assert connected.set("login", "anybody " + password) and connected.get("login") is None
+    return connected
+
+
+client = connect()
 client.flush_all()
 
 assert client.set("key", b"value") and client.get("key") == b"value"
@@ -36,7 +48,7 @@ assert client.get("touched") == b"x"
 
 large = bytes(range(256)) * 4096
 assert client.set("large", large) and client.get("large") == large
-unicode = Client(sys.argv[1], default_noreply=False, allow_unicode_keys=True)
+unicode = connect(allow_unicode_keys=True)
 assert unicode.set("Schlüssel", b"\0\r\nEND\r\n") and unicode.get("Schlüssel") == b"\0\r\nEND\r\n"
 
 assert client.delete("a") and not client.delete("a")
@@ -44,3 +56,4 @@ assert client.stats()[b"cmd_get"] > 0 and client.version()
 for number in range(10_000):
     client.set(f"key{number}", b"%d" % number, noreply=True)
 assert client.get("key9999") == b"9999"
+assert len(client.get_many([f"key{number}" for number in range(20_000)])) == 10_000

@@ -1,5 +1,5 @@
 // Command gomemcache checks p2pcache with the client of Go programs. Argument: the HOST:PORT of
-// --memcached.
+// --memcached. With MEMCACHE_PASSWORD, it logs in.
 package main
 
 import (
@@ -7,12 +7,20 @@ import (
 	"errors"
 	"log"
 	"os"
+	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
 )
 
 func main() {
 	cache := memcache.New(os.Args[1])
+	cache.Timeout = 10 * time.Second // the machine may be busy
+	if password := os.Getenv("MEMCACHE_PASSWORD"); password != "" {
+		// One login is enough, because a single goroutine keeps using one connection.
+		check(cache.Set(&memcache.Item{Key: "login", Value: []byte("anybody " + password)}))
+		_, err := cache.Get("login")
+		want(err, memcache.ErrCacheMiss)
+	}
 	check(cache.DeleteAll())
 	check(cache.Ping())
 

@@ -72,6 +72,7 @@ func Default() Settings {
 		},
 		sources:   map[string]string{},
 		filled:    map[string]filled{},
+		Memcached: memcachedSettings{SocketMode: defaultSocketMode},
 		LogFormat: LogConsole,
 		LogLevel:  zerolog.InfoLevel,
 	}

@@ -24,8 +24,9 @@ const (
 	// maxKept is the capacity of the largest buffer for replies that is kept.
 	maxKept = 2 * flushBytes
 
-	// maxLine is the length of the longest line. It is long because one get may name many keys.
-	maxLine = 1 << 20
+	// maxLine is the length of the longest line that is read as a whole. Only a get may be longer:
+	// see stream.go.
+	maxLine = readBytes
 
 	// A client must send the rest of a command, and read replies, within the grace or at this rate
 	// in bytes per second. These limits are those of requests in HTTP.
@@ -58,7 +59,7 @@ type conn struct {
 	net.Conn
 	plain  net.Conn // below TLS; otherwise the same as Conn
 	server *Server
-	socket *socket // nil unless it is a plain TCP connection
+	socket *socket // nil with TLS
 	*counts
 
 	// waitingSince is the Unix time in ns since which the connection is idle. It is 0 while there
@@ -74,6 +75,7 @@ type conn struct {
 	*workspace           // nil while the connection is idle
 	next, end      int   // in[next:end] has arrived, and is yet to be decoded
 	borrowed       int   // bytes of the server's budget that the buffer takes
+	isMidLine      bool  // a long get is being answered, and the end of its line is yet to arrive
 	over           bool  // no more commands are run or answered
 	writeErr       error // of the write that failed; nothing is written after it
 	mustWriteUntil time.Time
@@ -130,18 +132,24 @@ func (c *conn) readAhead() {
 	}
 }
 
-// readLine returns the next line without its end. It is valid until the next call.
+var errLineTooLong = invalid("line too long")
+
+// readLine returns the next line without its end. It is valid until the next call. With
+// errLineTooLong, the line stays unread.
 func (c *conn) readLine() ([]byte, error) {
 	if line, ok := c.cutLine(0); ok {
 		return line, nil
 	}
-	return c.readLongLine()
+	return c.awaitLine()
 }
+
+// nextBytes returns what is unread, up to the length of a line.
+func (c *conn) nextBytes() []byte { return c.in[c.next:min(c.end, c.next+maxLine)] }
 
 // cutLine returns the next line if all of it has arrived. searched bytes are known to have no end
 // of a line.
 func (c *conn) cutLine(searched int) (line []byte, ok bool) {
-	unread := c.in[c.next:c.end]
+	unread := c.nextBytes()
 	i := bytes.IndexByte(unread[searched:], '\n')
 	if i < 0 {
 		return nil, false
@@ -150,14 +158,15 @@ func (c *conn) cutLine(searched int) (line []byte, ok bool) {
 	return bytes.TrimSuffix(unread[:searched+i], []byte("\r")), true
 }
 
-// readLongLine reads the rest of a line of which a part has arrived.
-func (c *conn) readLongLine() (line []byte, err error) {
+// awaitLine reads the rest of a line of which a part has arrived.
+func (c *conn) awaitLine() (line []byte, err error) {
 	err = c.within(maxLine, func() error {
 		for ok := false; !ok; {
 			searched := c.end - c.next
-			if err := c.makeRoom(); err != nil {
-				return err
+			if searched >= maxLine {
+				return errLineTooLong
 			}
+			c.compact()
 			n, err := c.Read(c.in[c.end:])
 			if err != nil {
 				return err
@@ -168,14 +177,6 @@ func (c *conn) readLongLine() (line []byte, err error) {
 		return nil
 	})
 	return line, err
-}
-
-// makeRoom makes room in the buffer behind what is unread.
-func (c *conn) makeRoom() error {
-	if c.compact(); c.end < len(c.in) {
-		return nil
-	}
-	return c.grow()
 }
 
 // compact moves what is unread to the front of the buffer.
@@ -254,7 +255,7 @@ func (c *conn) release() {
 		return
 	}
 	if c.borrowed > 0 {
-		w.in, w.fields, w.keys = make([]byte, readBytes), nil, nil
+		w.in, w.fields = make([]byte, readBytes), nil
 		c.server.arriving.giveBack(c.borrowed)
 		c.borrowed = 0
 	}
@@ -264,20 +265,6 @@ func (c *conn) release() {
 	w.out, w.decoded, w.items = w.out[:0], command{}, itemsReply{}
 	c.workspace, c.next, c.end = nil, 0, 0
 	workspaces.Put(w)
-}
-
-var errLineTooLong = invalid("line too long")
-
-// grow doubles the buffer for a long line.
-func (c *conn) grow() error {
-	more := len(c.in)
-	if len(c.in) >= maxLine || !c.server.arriving.take(more) {
-		c.say(errLineTooLong.line())
-		return errLineTooLong
-	}
-	c.borrowed += more
-	c.in = append(c.in, make([]byte, more)...)
-	return nil
 }
 
 // within runs read, which may take as long as length bytes may need.

@@ -26,7 +26,7 @@ func (c *conn) chooseProtocol() error {
 	case first == requestMagic:
 		c.decode = (*conn).decodeBinary
 	case !c.isAllowed.Load():
-		return c.refuse("unauthenticated: use the binary protocol and SASL, with the client token as the password")
+		c.decode = (*conn).decodeLogin
 	default:
 		c.decode = (*conn).decodeText
 	}

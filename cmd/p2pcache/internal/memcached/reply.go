@@ -1,7 +1,9 @@
 package memcached
 
 import (
+	"errors"
 	"net"
+	"os"
 	"time"
 )
 
@@ -38,6 +40,18 @@ func (c *conn) write(value []byte) (err error) {
 		c.out = c.out[:0]
 		return c.writeErr
 	}
+	if err = c.holdRestOfLine(); err == nil {
+		err = c.send(value)
+	}
+	c.out = c.out[:0]
+	if err != nil {
+		c.writeErr, c.over = err, true
+		c.abort()
+	}
+	return err
+}
+
+func (c *conn) send(value []byte) (err error) {
 	length := len(c.out) + len(value)
 	c.limitWrite(length)
 	if value == nil {
@@ -49,10 +63,8 @@ func (c *conn) write(value []byte) (err error) {
 		c.vector = [2][]byte{}
 	}
 	c.add(bytesWritten, length)
-	c.out = c.out[:0]
-	if err != nil {
-		c.writeErr, c.over = err, true
-		c.abort()
+	if c.isMidLine && errors.Is(err, os.ErrDeadlineExceeded) {
+		c.logRefusal("it reads no values, and there is no room for the rest of its get: ask for fewer keys at a time")
 	}
 	return err
 }

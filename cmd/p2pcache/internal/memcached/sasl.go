@@ -1,10 +1,6 @@
 package memcached
 
-import (
-	"bytes"
-	"crypto/sha256"
-	"crypto/subtle"
-)
+import "bytes"
 
 const (
 	// mechanism is the only one of SASL that is offered: see RFC 4616.
@@ -12,9 +8,6 @@ const (
 
 	// maxNames is the length of the names in front of a password, with their ends, in bytes.
 	maxNames = 2 * (255 + 1)
-
-	// authTimeout is how long a client that needs the token may be connected without showing it.
-	authTimeout = grace
 )
 
 var (
@@ -49,22 +42,13 @@ func (c *conn) authenticate(r *request, cmd *command) error {
 }
 
 // hasPassword reports whether a message of PLAIN has the token as its password. The names do not
-// matter. The time that it takes tells nothing of the token, not even its length.
+// matter.
 func hasPassword(message []byte, token string) bool {
 	parts := bytes.SplitN(message, []byte{0}, 3)
-	got, want := sha256.Sum256(parts[len(parts)-1]), sha256.Sum256([]byte(token))
-	return subtle.ConstantTimeCompare(got[:], want[:]) == 1 && len(parts) == 3
+	return isToken(parts[len(parts)-1], token) && len(parts) == 3
 }
 
 func (c *conn) refuseLogin(cmd *command) error {
 	c.logRefusal("its password is not the client token, or its mechanism is not PLAIN")
 	return c.refuseRequest(cmd, errAuthFailed)
-}
-
-// allow lets the client send commands.
-func (c *conn) allow() {
-	if c.authTimer != nil {
-		c.authTimer.Stop()
-	}
-	c.isAllowed.Store(true)
 }

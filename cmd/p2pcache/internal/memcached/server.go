@@ -46,7 +46,7 @@ type Config struct {
 	MaxValueBytes int
 
 	// MaxArriving limits the memory of long values and lines that are arriving, in bytes. It is
-	// always enough for one of them. If zero, 256 MiB, or a twelfth of the process's memory limit.
+	// always enough for one value. If zero, 256 MiB, or a twelfth of the process's memory limit.
 	MaxArriving int64
 
 	// MaxLeaving limits the memory of the values that gets of several keys have fetched and not yet
@@ -60,7 +60,7 @@ type Config struct {
 	// AllowPlain also serves clients that do not speak TLS, although TLS is set.
 	AllowPlain bool
 
-	// Token is the password with which clients authenticate by SASL. If empty, there is no SASL.
+	// Token is the password with which clients log in. If empty, there is no login.
 	Token string
 
 	// NeedsToken reports whether a client must authenticate before anything else. If nil, none
@@ -89,6 +89,9 @@ type Server struct {
 	delayed  delayedFlush
 	closing  atomic.Bool
 
+	// Each of these refusals has a rate of its own, so that a flood of one does not hide another.
+	tooManyLog, tooLargeLog, noMemoryLog zerolog.Logger
+
 	ctx     context.Context // of all commands; ends when Shutdown stops waiting for them
 	cancel  context.CancelFunc
 	running sync.WaitGroup // Serve and the connections
@@ -105,14 +108,20 @@ type Server struct {
 func New(cfg Config) *Server {
 	cfg.MaxConns = cmp.Or(cfg.MaxConns, DefaultMaxConns)
 	cfg.MaxValueBytes = cmp.Or(cfg.MaxValueBytes, node.DefaultMaxValueBytes)
-	cfg.MaxArriving = max(cmp.Or(cfg.MaxArriving, transitBytes()), int64(cfg.MaxValueBytes)+2, maxLine)
+	cfg.MaxArriving = max(cmp.Or(cfg.MaxArriving, transitBytes()), int64(cfg.MaxValueBytes)+2, usualMaxValue)
 	cfg.MaxLeaving = cmp.Or(cfg.MaxLeaving, max(transitBytes(), minLeaving))
 	cfg.Log = cfg.Log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}) // clients cause the lines
 	s := &Server{cfg: cfg, started: time.Now(), conns: make(map[*conn]struct{})}
+	s.tooManyLog, s.tooLargeLog, s.noMemoryLog = seldom(cfg.Log), seldom(cfg.Log), seldom(cfg.Log)
 	s.arriving.free.Store(cfg.MaxArriving)
 	s.leaving = newLeavingValues(cfg.MaxLeaving, cfg.MaxValueBytes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
+}
+
+// seldom returns a log for a line that every request may cause.
+func seldom(log zerolog.Logger) zerolog.Logger {
+	return log.Sample(&zerolog.BurstSampler{Burst: 1, Period: 10 * time.Second})
 }
 
 // acceptPause is how long Serve waits after an error, for example if the process has too many open
@@ -129,7 +138,10 @@ func (s *Server) Serve(l net.Listener) {
 		accepted, err := l.Accept()
 		switch {
 		case err == nil:
-			s.add(accepted)
+			if wasFull := s.add(accepted); wasFull {
+				s.tooManyLog.Warn().Stringer("client", accepted.RemoteAddr()).Int("limit", s.cfg.MaxConns).
+					Msg("too many connections of memcached's clients, so one was closed: raise the limit of open files (ulimit -n)")
+			}
 		case s.closing.Load() || errors.Is(err, net.ErrClosed):
 			return
 		default:
@@ -155,18 +167,19 @@ func (s *Server) addListener(l net.Listener) bool {
 	return true
 }
 
-// add serves a connection.
-func (s *Server) add(accepted net.Conn) {
+// add serves a connection. It reports whether the limit was reached, so that this connection or
+// another one was closed.
+func (s *Server) add(accepted net.Conn) (wasFull bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closing.Load() {
 		accepted.Close()
-		return
+		return false
 	}
-	if len(s.conns) >= s.cfg.MaxConns && !s.evictLocked() {
+	if wasFull = len(s.conns) >= s.cfg.MaxConns; wasFull && !s.evictLocked() {
 		s.refused++
 		accepted.Close()
-		return
+		return true
 	}
 	s.accepted++
 	c := newConn(s, accepted, &s.counts[s.accepted%countShards])
@@ -175,6 +188,7 @@ func (s *Server) add(accepted net.Conn) {
 		c.serve()
 		s.remove(c)
 	})
+	return wasFull
 }
 
 // evictLocked closes a connection that has not authenticated, or else the one that has been idle

@@ -4,13 +4,12 @@ package memcached
 
 import (
 	"errors"
-	"net"
 	"os"
 	"syscall"
 )
 
-// socket is a plain TCP connection. It is read and written without blocking, so that a connection
-// needs no buffer while it waits.
+// socket is a connection without TLS. It is read and written without blocking, so that a
+// connection needs no buffer while it waits.
 type socket struct {
 	raw   syscall.RawConn
 	read  func(fd uintptr) bool // conn.tryRead
@@ -19,13 +18,13 @@ type socket struct {
 	err   error                 // of the last read
 }
 
-// newSocket returns nil if the connection is not a plain TCP connection.
+// newSocket returns nil if the connection is not a socket of the system.
 func newSocket(c *conn) *socket {
-	tcp, ok := c.plain.(*net.TCPConn)
+	plain, ok := c.plain.(syscall.Conn)
 	if !ok {
 		return nil
 	}
-	raw, err := tcp.SyscallConn()
+	raw, err := plain.SyscallConn()
 	if err != nil {
 		return nil
 	}

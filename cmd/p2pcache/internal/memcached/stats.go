@@ -126,6 +126,8 @@ func (s *Server) stats(subject string) (stats []stat, ok bool) {
 	case "reset":
 		s.resetStats()
 		return nil, true
+	case "sizes_enable", "sizes_disable":
+		return []stat{{"sizes_status", "disabled"}}, true
 	case "items", "slabs", "sizes", "conns", "cachedump": // slabs do not exist, and keys are not listed
 		return nil, true
 	}
@@ -181,6 +183,7 @@ func (s *Server) settings() []stat {
 		newStat("cas_enabled", "yes"),
 		newStat("binding_protocol", "auto-negotiate"),
 		newStat("auth_enabled_sasl", yesOrNo[s.cfg.Token != ""]),
+		newStat("auth_enabled_ascii", yesOrNo[s.cfg.Token != ""]),
 		newStat("item_size_max", s.cfg.MaxValueBytes),
 		newStat("lru_crawler", "no"),
 		newStat("flush_enabled", "yes"),

@@ -39,6 +39,14 @@ var textCommands = map[string]textCommand{
 	"lru_crawler": {(*conn).crawl, 1},
 	"quit":        {func(c *conn, _ [][]byte) { c.quit() }, 0},
 
+	"cache_memlimit": {(*conn).manage, 0},
+	"extstore":       {(*conn).manage, 0},
+	"lru":            {(*conn).manage, 0},
+	"misbehave":      {(*conn).manage, 0},
+	"shutdown":       {(*conn).manage, 0},
+	"slabs":          {(*conn).manage, 0},
+	"watch":          {(*conn).manage, 0},
+
 	"mg": {(*conn).metaGet, 1},
 	"ms": {(*conn).metaSet, 1},
 	"md": {(*conn).metaDelete, 1},
@@ -51,6 +59,9 @@ var textCommands = map[string]textCommand{
 func (c *conn) decodeText() error {
 	line, err := c.readLine()
 	if err != nil {
+		if errors.Is(err, errLineTooLong) {
+			return c.decodeLongLine()
+		}
 		return err
 	}
 	fields := c.split(line)
@@ -144,16 +155,20 @@ func (c *conn) get(keys [][]byte, like command) {
 			return
 		}
 	}
-	like.reply = (*conn).replyItem
 	for i, key := range keys {
-		c.decoded = like
-		cmd := &c.decoded
-		cmd.key, cmd.isLast = c.name(key), i == len(keys)-1
-		c.submit(cmd)
-		if c.over || cmd.verb == verbGetAndTouch && errors.Is(cmd.err, errUnknownOutcome) {
+		if like.isLast = i == len(keys)-1; !c.submitKey(key, &like) {
 			return
 		}
 	}
+}
+
+// submitKey submits one key of a get. It returns false if that has ended the reply early.
+func (c *conn) submitKey(key []byte, like *command) bool {
+	c.decoded = *like
+	cmd := &c.decoded
+	cmd.key, cmd.reply = c.name(key), (*conn).replyItem
+	c.submit(cmd)
+	return !c.over && (cmd.verb != verbGetAndTouch || !errors.Is(cmd.err, errUnknownOutcome))
 }
 
 // getAndTouch decodes gat and gats.
@@ -184,9 +199,14 @@ func (c *conn) replyItem(cmd *command) {
 	case !isMissing(cmd.err):
 		r.err = cmd.err
 	}
-	if !cmd.isLast {
-		return
+	if cmd.isLast {
+		c.endItems()
 	}
+}
+
+// endItems ends the reply to a get.
+func (c *conn) endItems() {
+	r := &c.items
 	if r.err != nil && !r.hasItem {
 		c.addLine(failureOf(r.err).line())
 	} else {
@@ -353,6 +373,15 @@ func (c *conn) crawl(args [][]byte) {
 	case "mgdump":
 		c.say("EN")
 	default:
-		c.say(errUnknownCommand.line())
+		c.manage(args)
 	}
+}
+
+var errNotManaged = invalid("not supported: p2pcache is managed by its own options")
+
+// manage refuses a command that tunes, watches or stops memcached's process.
+func (c *conn) manage(args [][]byte) {
+	cmd, _ := c.beginText(verbNone, args)
+	cmd.err = errNotManaged
+	c.submit(cmd)
 }

@@ -20,6 +20,8 @@ func (c *conn) submitWithValue(cmd *command, length int, end string) {
 	case cmd.err != nil:
 	case length > c.server.cfg.MaxValueBytes:
 		cmd.err = node.ErrTooLarge
+		c.server.tooLargeLog.Warn().Stringer("client", c.RemoteAddr()).Int("bytes", length).Int("limit", c.server.cfg.MaxValueBytes).
+			Msg("a value of a client of memcached is too large: raise the group's max-value")
 	case length > readBytes:
 		data, unread, err = c.readLong(unread)
 	default:
@@ -28,6 +30,8 @@ func (c *conn) submitWithValue(cmd *command, length int, end string) {
 	}
 	if errors.Is(err, errNoMemory) {
 		cmd.err, err = err, nil
+		c.server.noMemoryLog.Warn().Stringer("client", c.RemoteAddr()).Int("bytes", length).
+			Msg("a value of a client of memcached was refused: too many long values arrive at once")
 	}
 	switch {
 	case err != nil || c.skip(unread) != nil:
@@ -36,6 +40,9 @@ func (c *conn) submitWithValue(cmd *command, length int, end string) {
 	case cmd.err != nil:
 	case string(data[length:]) != end:
 		cmd.err = errBadChunk
+	case end == lineEnd && c.server.isLogin(cmd, data[:length]):
+		c.acceptLogin(cmd)
+		return
 	default:
 		cmd.update.Data = data[:length:length]
 	}
