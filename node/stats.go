@@ -242,6 +242,7 @@ func (g *Group) Stats() GroupStats {
 		WriteErrors:       c.WriteErrors.Load(),
 		WriteSeconds:      histogramOf(&c.WriteSeconds),
 	}
+	s.Snapshot = g.snapshotStatus()
 	s.OriginLoads, s.Writes = s.OriginLoadSeconds.Count, s.WriteSeconds.Count
 	s.Revocations, s.LeaseWaits = g.copies.Stats()
 	s.PendingRemovals, s.AbandonedRemovals = g.removals.Stats()

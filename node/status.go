@@ -43,18 +43,27 @@ type SnapshotStatus struct {
 	Reason string
 }
 
-// SlowWrites tells of the writes on a node that have lately waited long for one member.
+func (g *Group) snapshotStatus() SnapshotStatus {
+	s := g.snapshot.Status()
+	return SnapshotStatus{
+		State: SnapshotState(s.State), Since: s.Since, Entries: s.Entries, Restored: s.Restored, WaitingFor: s.WaitingFor, Reason: s.Reason,
+	}
+}
+
+// SlowWrites tells of the writes that have waited for one member for more than about 250 ms, within
+// the last five minutes. These are the node's own writes, and those that it makes for others. So a
+// writer names the owner of the key, and the owner names the member that it has waited for in turn.
 type SlowWrites struct {
 	// Member is the name of the member that was waited for.
 	Member string
 
-	// Count is the number of such waits. Longest is how long the longest one took, and Last is when
-	// the last one ended.
+	// Count is the number of such waits. Longest is how long the longest one took, to about 100 ms.
+	// Last is when the last one ended.
 	Count   int
 	Longest time.Duration
 	Last    time.Time
 
-	// Reason says in plain words why the last write needed that member, such as "it owns the key".
-	// It is meant for people, and its words may change.
+	// Reason says in plain words why the last write needed that member, such as that it owns the
+	// key. It is meant for people, and its words may change.
 	Reason string
 }

@@ -32,6 +32,8 @@ var errUnknown = errors.New("not all writes since the stop are known")
 // RestoreWithout helps then.
 var errLost = errors.New("has started without its snapshot")
 
+var errNotJoined = errors.New("this member has not joined the others")
+
 // askAll returns the answers of all members, with this one's. It returns an error too, unless they
 // cover all processes that have run since the stop.
 func (r *restore) askAll(ctx context.Context, wantsWrites bool) ([]*pb.Answer, error) {
@@ -42,7 +44,7 @@ func (r *restore) askAll(ctx context.Context, wantsWrites bool) ([]*pb.Answer, e
 	// Right after a join, the view has no Others yet, although the member is not alone.
 	hasLogs, v := n.cfg.Tenure.AwaitLogs(ctx), n.cfg.Peers.View()
 	if !hasLogs || v.OffRing || len(v.Others) == 0 && !v.IsAlone() {
-		return nil, errors.New("this member has not joined the others")
+		return nil, errNotJoined
 	}
 	q := &pb.Question{
 		Group: r.section.Group, StoppedId: r.writer.Self.GetId(), StoppedNsAgo: int64(since(r.index.Stopped)), Static: v.Static, WantsWrites: wantsWrites,
@@ -51,7 +53,7 @@ func (r *restore) askAll(ctx context.Context, wantsWrites bool) ([]*pb.Answer, e
 	own := n.answer(q)
 	task.Each(len(v.Others), func(i int) { answers[i], errs[i] = n.ask(ctx, v.Others[i], q) })
 	answers = append(answers, own)
-	if err := errors.Join(errs...); err != nil {
+	if err := errorOf(v.Others, errs); err != nil {
 		return answers, err
 	}
 	return answers, r.checkCover(v, answers)
@@ -79,6 +81,20 @@ func (n *Node) ask(ctx context.Context, p *peers.Peer, q *pb.Question) (*pb.Answ
 		return a, fmt.Errorf("%s: %w", p.Name, err)
 	}
 	return a, nil
+}
+
+// errorOf returns a *silentError if any of some members has an error.
+func errorOf(members []*peers.Peer, errs []error) error {
+	var names []string
+	for i, err := range errs {
+		if err != nil {
+			names = append(names, members[i].Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return &silentError{errors.Join(errs...), names}
 }
 
 // checkCover returns nil if the answers cover each process that one of them names. Those that had

@@ -136,16 +136,18 @@ func (d *dir) remove(name string) {
 }
 
 // removeOthers removes the files in use, but for some. It leaves those that this package has not
-// named, such as an operator's p2pcache.snapshot.bak.
-func (d *dir) removeOthers(names []string) {
+// named, such as an operator's p2pcache.snapshot.bak. It returns how many it has found.
+func (d *dir) removeOthers(names []string) (found int) {
 	files, _ := os.ReadDir(d.path)
 	for _, f := range files {
 		rest, isPart := strings.CutPrefix(f.Name(), partPrefix)
 		isOurs := len(rest) == 16 && strings.Trim(rest, "0123456789abcdef") == "" || rest == "unfinished" // of format 1
 		if isPart && isOurs && !slices.Contains(names, f.Name()) {
 			d.remove(f.Name())
+			found++
 		}
 	}
+	return found
 }
 
 // warnIfUnwritable tells of a wrong directory while the operator can still correct it. At the stop,

@@ -32,7 +32,7 @@ type putter struct {
 	learned int64         // when written last got the member's own log
 	age     time.Duration // of the file
 
-	stored, ofOtherOrigin int64
+	ofOtherOrigin, expired, unfit int64 // entries that are left out
 }
 
 // putAll stores all entries. If the group has become smaller, it leaves out those that would cause
@@ -41,7 +41,11 @@ func (p *putter) putAll() error {
 	store, length := p.group.Store, p.section.End-p.section.Begin
 	isSmaller, room := store.MaxBytes() < cmp.Or(p.section.MaxBytes, length), float64(min(store.MaxBytes(), length))
 	return p.each(func(key string, e *entry, offset int64) bool {
-		return isSmaller && !p.hasRoomFor(key, e) || p.put(key, e, float64(offset)/room)
+		if isSmaller && !p.hasRoomFor(key, e) {
+			p.unfit++
+			return true
+		}
+		return p.put(key, e, float64(offset)/room)
 	})
 }
 
@@ -113,12 +117,16 @@ func (p *putter) relearn() {
 func (p *putter) put(key string, saved *entry, place float64) bool {
 	g, hash := p.group, p.group.Store.Space.Hash(key)
 	e, ok := p.revive(key, saved)
-	if !ok || len(key) > g.MaxKeyBytes || len(e.Value) > g.MaxValueBytes || p.written.replace(hash, key, e.Version) {
+	if !ok || p.written.replace(hash, key, e.Version) {
+		return true
+	}
+	if len(key) > g.MaxKeyBytes || len(e.Value) > g.MaxValueBytes {
+		p.unfit++
 		return true
 	}
 	return p.node.cfg.Handoff.Accept(func() {
 		if g.Store.Flights.PutIfNewer(hash, key, e) {
-			p.stored++
+			p.stored.Add(1)
 			g.markHot(key, place)
 		}
 	})
@@ -140,7 +148,10 @@ func (p *putter) revive(key string, saved *entry) (lru.Entry, bool) {
 	if isLoaded && !life.Expires {
 		life = policy.NewLife(policy.Jittered(g.TTLOf(key)), 0)
 	}
-	return e, ok && policy.Apply(life, &e)
+	if ok = ok && policy.Apply(life, &e); !ok {
+		p.expired++
+	}
+	return e, ok
 }
 
 // markHot counts uses of an entry whose place in the file is from 0 to 1. The hottest entries are

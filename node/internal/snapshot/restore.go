@@ -41,10 +41,14 @@ type restore struct {
 	allAreIn  atomic.Bool  // the members have their logs, so any key may be about to arrive
 	finished  atomic.Bool  // the entries are stored or dropped, so no snapshot needs the section
 	inPlace   atomic.Bool  // they are at their holders, too
+
+	status atomic.Pointer[Status] // without the numbers
+	stored atomic.Int64           // entries
 }
 
 func newRestore(s *source, section *pb.Section) *restore {
 	r := &restore{source: s, section: section}
+	r.show(Waiting, "")
 	r.waitUntil.Store(now() + int64(patience))
 	return r
 }
@@ -207,8 +211,10 @@ func (r *restore) run(g *Group) {
 	switch err := r.restore(ctx, g); {
 	case err == nil:
 	case errors.Is(err, errStopped) || g.Context.Err() != nil:
+		r.showStop()
 		return // an orderly stop keeps the section
 	default:
+		r.showFailure(ctx, err)
 		if r.finish(); r.section.Entries > 0 {
 			n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Int64("entries", r.section.Entries).Msg("the snapshot is not used: its values may be old")
 		}
@@ -276,12 +282,13 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 			n.cfg.Handoff.Refill(g.Handoff, handoff.Everyone)
 		}
 	}
+	p.showResult()
 	return nil
 }
 
 func (p *putter) logResult(waited, took time.Duration) {
-	log := p.node.cfg.Logger
-	log.Info().Str("group", p.group.Name).Int64("entries", p.stored).Int64("dropped", p.section.Entries-p.stored).
+	log, stored := p.node.cfg.Logger, p.stored.Load()
+	log.Info().Str("group", p.group.Name).Int64("entries", stored).Int64("dropped", p.section.Entries-stored).
 		Dur("waited_ms", waited).Dur("took_ms", took).Msg("restored the snapshot")
 	if p.ofOtherOrigin > 0 {
 		log.Warn().Str("group", p.group.Name).Int64("entries", p.ofOtherOrigin).Msg("the group has another origin now: its loaded values are not restored")
@@ -336,7 +343,8 @@ func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 			continue
 		}
 		var answers []*pb.Answer
-		switch answers, err = r.askAll(ctx, false); {
+		answers, err = r.askAll(ctx, false)
+		switch r.showAnswers(ctx, err); {
 		case r.section.Entries == 0 && (slices.ContainsFunc(answers, (*pb.Answer).GetWentOn) || time.Since(began) > patience):
 			return nil
 		case err == nil:
@@ -361,7 +369,8 @@ func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 // collectWrites gets the writes that the entries do not reflect.
 func (p *putter) collectWrites(ctx context.Context) error {
 	for pause := firstPause; ; pause = p.node.backOff(ctx, pause) {
-		if err := p.askForWrites(ctx); err == nil || errors.Is(err, errUnknown) || ctx.Err() != nil {
+		err := p.askForWrites(ctx)
+		if p.showAnswers(ctx, err); err == nil || errors.Is(err, errUnknown) || ctx.Err() != nil {
 			return err
 		}
 	}

@@ -28,6 +28,7 @@
 //	restore.go   when a group is restored, and which Gets wait for that
 //	cover.go     whose logs a restore needs
 //	put.go       which entries it stores
+//	status.go    what an operator is told of all that
 package snapshot
 
 import (
@@ -76,6 +77,7 @@ type Node struct {
 	// These are set by Open.
 	sources  []*source
 	restores map[string][]*restore // by the names of the groups
+	unused   unused
 
 	mu       sync.Mutex // guards following
 	history  history
@@ -132,7 +134,8 @@ func (n *Node) Open(name string) error {
 	if err := n.dir.lock(); err != nil {
 		return err
 	}
-	switch err := n.open(name); {
+	err := n.open(name)
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		n.cfg.Logger.Info().Str("file", n.dir.join(FileName)).Msg("there is no snapshot: starting cold")
 		n.dir.warnIfUnwritable()
@@ -144,7 +147,13 @@ func (n *Node) Open(name string) error {
 		used = append(used, s.name)
 		n.cfg.Tasks.Go(s.expire)
 	}
-	n.dir.removeOthers(used)
+	switch removed := n.dir.removeOthers(used); {
+	case err == nil || errors.Is(err, errTooOld): // the groups of the files are known
+	case !errors.Is(err, fs.ErrNotExist):
+		n.unused.whole = droppedFor(err, 0)
+	case removed > 0:
+		n.unused.whole = droppedFor(errCrashed, 0)
+	}
 	return nil
 }
 
@@ -160,7 +169,10 @@ func (n *Node) open(name string) error {
 	n.inherit(s.index) // even if the entries are too old: other members may need the logs
 	n.restores = make(map[string][]*restore)
 	if err := n.add(s, func(*pb.Section) bool { return true }); err != nil {
-		return err // the other files are older
+		for _, kept := range s.index.Kept { // they are older
+			n.unused.addKept(kept.Groups, err)
+		}
+		return err
 	}
 	if was := string(s.writer.Self.GetName()); was != name {
 		n.cfg.Logger.Warn().Str("saved_by", was).Str("dir", n.cfg.Dir).
@@ -172,6 +184,8 @@ func (n *Node) open(name string) error {
 			err = n.add(s, func(section *pb.Section) bool {
 				return slices.ContainsFunc(kept.Groups, func(group []byte) bool { return string(group) == string(section.Group) })
 			})
+		} else {
+			n.unused.addKept(kept.Groups, err)
 		}
 		if err != nil {
 			n.cfg.Logger.Warn().Err(err).Str("file", n.dir.join(string(kept.Name))).Msg("a part of the snapshot is not used")
@@ -217,12 +231,20 @@ func (n *Node) openSource(name string) (*source, error) {
 	return &source{reader: r, node: n, name: name, file: file, writer: writer}, nil
 }
 
+var errTooOld = errors.New("it is too old")
+
 // add prepares the restores of some sections of a file, unless that is too old.
 func (n *Node) add(s *source, wanted func(*pb.Section) bool) error {
 	s.index.Processes = nil // their logs may be large
 	if age := since(s.index.Saved); age > n.cfg.MaxAge {
 		s.file.Close()
-		return fmt.Errorf("it is too old: %v, and at most %v are allowed", age.Round(time.Second), n.cfg.MaxAge)
+		err := fmt.Errorf("%w: %v, and at most %v are allowed", errTooOld, age.Round(time.Second), n.cfg.MaxAge)
+		for _, section := range s.index.Sections {
+			if wanted(section) && section.Entries > 0 {
+				n.unused.add(section.Group, section.Entries, err)
+			}
+		}
+		return err
 	}
 	for _, section := range s.index.Sections {
 		if wanted(section) {
@@ -250,6 +272,7 @@ func (s *source) expire() {
 	}
 	for _, r := range s.restores {
 		if r.begun.CompareAndSwap(false, true) {
+			r.show(Dropped, errLateMade.Error())
 			r.finish()
 		}
 	}
