@@ -32,7 +32,7 @@ func (n *Node) Empty() { n.seal() }
 
 // Peek asks a member for what it holds of a key, and reports whether it holds anything.
 func (g *Group) Peek(member, key string) bool {
-	out, ok := g.loader.Find(g.ctx, g.space.Hash(key), key, lru.Owned, []*peers.Peer{g.node.peers.View().Find(member)})
+	out, ok := g.loader.Find(g.ctx, g.space.Hash(key), key, lru.Owned, []*peers.Peer{g.node.peers.View().Find(member)}, nil)
 	return ok && out.Keep != nil
 }
 

@@ -218,7 +218,7 @@ func (g *Group) initWrites() {
 	g.order.Init(order.Config{
 		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Cluster: cluster,
 		SendAll: cluster.sendAll, Copies: &g.copies, Loans: g.copies.Group, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
-		Newest: g.loader.Newest, Held: g.loader.Held, Tell: g.broadcast.Tell, WriteAtOld: g.legacy.WriteAtOld,
+		Newest: g.loader.Newest, Held: g.loader.Held, Tell: g.broadcast.Tell, WriteAtOld: g.legacy.WriteAtOld, Slow: n.slow,
 	})
 }
 
@@ -240,7 +240,7 @@ func (g *Group) initLoads() {
 	g.snapshot.SetOriginID(cfg.OriginID)
 	g.loader = load.Loader{
 		Store: &g.store, MaxLoads: cfg.MaxLoads, Made: g.made,
-		Takeover: g.tenure, Snapshot: &g.snapshot, Handoff: &n.handoff, Others: &g.broadcast, Unsure: g.unsure,
+		Takeover: g.tenure, Snapshot: &g.snapshot, Handoff: &n.handoff, Others: &g.broadcast, Unsure: g.unsure, Slow: n.slow,
 	}
 	if cfg.LoadMany != nil {
 		g.loader.MaxLoadKeys = cfg.MaxLoadKeys

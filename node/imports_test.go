@@ -54,19 +54,19 @@ var mayImport = map[string][]string{
 // innerImports lists the packages of this module that each package in node/internal imports itself.
 var innerImports = map[string]string{
 	"advertise": "field task",
-	"broadcast": "expiry flight handoff hlc lend lru order peers snapshot standing task tenure transport",
+	"broadcast": "expiry flight handoff hlc lend lru order peers slow snapshot standing task tenure transport",
 	"copies":    "expiry flight hashring hlc lend lru order peers standing tenure transport",
 	"expiry":    "flight hlc lru",
 	"flight":    "cpu hlc lru querykey standing task",
 	"handoff":   "copies deadline expiry flight hlc lru peers store task tenure transport",
 	"inspect":   "broadcast copies flight lend lru peers store tenure",
-	"legacy":    "broadcast hlc membership order peers task tenure transport",
-	"lend":      "flight lru machine standing task",
-	"load":      "expiry flight handoff hlc lru meter order origin peers snapshot store task tenure transport",
+	"legacy":    "broadcast hlc membership order peers slow task tenure transport",
+	"lend":      "flight lru machine slow standing task",
+	"load":      "expiry flight handoff hlc lru meter order origin peers slow snapshot store task tenure transport",
 	"machine":   "membership",
 	"meter":     "cpu flight lru",
 	"operator":  "access task",
-	"order":     "deadline expiry flight hlc lend lru meter origin task tenure transport workers",
+	"order":     "deadline expiry flight hlc lend lru meter origin slow task tenure transport workers",
 	"origin":    "expiry flight hashring meter task transport",
 	"peers":     "hashring hlc membership task transport",
 	"peerstest": "hashring membership peers transport",
@@ -74,7 +74,7 @@ var innerImports = map[string]string{
 	"snapshot":  "expiry flight handoff hlc lru order pb peers store task tenure transport",
 	"standing":  "membership peers",
 	"store":     "copies expiry flight hashring hlc lru peers standing task tenure",
-	"tenure":    "hashring hlc lend lru machine membership pb peers standing task",
+	"tenure":    "hashring hlc lend lru machine membership pb peers slow standing task",
 }
 
 // mustNotKnow lists prefixes of other packages that a package must not import, directly or

@@ -23,6 +23,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -63,6 +64,7 @@ type Node struct {
 
 	order     order.Node
 	broadcast broadcast.Node
+	slow      *slow.Watch
 	refused   atomic.Uint64 // a version above those of the writes for groups that the node lacked
 
 	keys  atomic.Pointer[secrets.Keyring] // of the secrets; changed while peers is locked

@@ -7,6 +7,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -57,7 +58,7 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op order.Op) (none tenu
 	if o.members.View().Term() != v.Term() {
 		err = notNow(tenure.ErrChanged.Error())
 	} else if !op.IsPlain() {
-		err = legacy.CheckUpdate(ctx, v)
+		err = o.legacy.CheckUpdate(ctx, v)
 	}
 	if err != nil {
 		r.End()
@@ -86,7 +87,9 @@ func notNow(why string) error { return &order.Refusal{Code: order.NotNow, Text: 
 func (o *owners) viewFor(ctx context.Context, hash uint64) *peers.View {
 	v := o.members.View()
 	for owner := v.Owner(hash); owner != nil; owner = v.Owner(hash) {
+		began := o.node.slow.Now()
 		o.members.Check(ctx, owner)
+		o.node.slow.Waited(owner.Name, slow.Question, began)
 		if v = o.members.View(); !v.Lacks(owner) {
 			break
 		}

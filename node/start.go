@@ -18,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -99,10 +100,11 @@ func newNode(cfg Config) (*Node, error) {
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.hosts.Lookup, n.hosts.Go = net.DefaultResolver.LookupNetIP, n.goUntilClosed
 	n.standing.Peers, n.standing.Phase = &n.peers, n.tenure.Phase()
+	n.slow = slow.New(n.log)
 	n.handoff.Init()
 	n.order.Init()
 	n.initTenure()
-	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, Standing: &n.standing}
+	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, Standing: &n.standing, Slow: n.slow}
 	n.snapshots.Init(snapshot.Config{
 		Dir: cfg.SnapshotDir, Cluster: cfg.Cluster, MaxAge: min(cfg.SnapshotMaxAge, expiry.MaxLife),
 		Context: n.ctx, Tasks: &n.tasks, Logger: n.log, Clock: &n.clock, Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff,
@@ -140,11 +142,12 @@ func timingOf(p GossipProfile) tenure.Timing {
 func (n *Node) initTenure() {
 	cfg := tenure.Config{
 		Context: n.ctx, Tasks: &n.tasks, Clock: &n.clock, Logger: n.log, Timing: timingOf(n.cfg.GossipProfile),
-		Machine: n.cfg.machine, Leases: &n.lend,
+		Machine: n.cfg.machine, Leases: &n.lend, Slow: n.slow,
 	}
 	n.tenure.Init(cfg)
 	n.lend.Init(lend.Config{
 		Context: n.ctx, Tasks: &n.tasks, Lease: tenure.LeaseOf(cfg.Timing.Term), Standing: &n.standing, Machine: n.cfg.machine,
+		Slow: n.slow,
 	})
 }
 

@@ -141,6 +141,9 @@ func (n *Node) Stats() Stats {
 		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
 		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
 	}
+	for _, waits := range n.slow.Recent() {
+		s.SlowWrites = append(s.SlowWrites, SlowWrites(waits))
+	}
 	for _, g := range n.groups.all() {
 		s.Groups = append(s.Groups, g.Stats())
 	}

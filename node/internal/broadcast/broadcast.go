@@ -19,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -32,6 +33,7 @@ type Node struct {
 	Tenure   *tenure.Node
 	Handoff  *handoff.Manager
 	Standing *standing.Node
+	Slow     *slow.Watch
 
 	// These are apart, so that many removals of single keys do not push out a purge.
 	refusedKeys, refusedPrefixes refusals
@@ -102,6 +104,7 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 	for i := 0; i < len(holders); i++ {
 		var version uint64
 		var err error
+		began := g.Slow.Now()
 		switch p := holders[i]; {
 		case p == nil && g.Handoff.IsLeaving():
 			continue
@@ -110,8 +113,10 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 			if version, err = g.SendOrRemove(ctx, p, applied); err != nil && applied.Op == transport.Set {
 				g.Handoff.Missed(g.Cache, p, strings.Clone(applied.Key))
 			}
+			g.waited(p, slow.Replica, began)
 		default:
 			version, err = g.sendToOther(ctx, v, p, applied)
+			g.waited(p, slow.Told, began)
 		}
 		result.newest = max(result.newest, version)
 		switch {
@@ -140,13 +145,13 @@ func (g *Group) othersOf(v *peers.View, hash uint64, lacking []*peers.Peer) []*p
 // tellOthers makes members forget a key, and those that failed lately too. It returns the highest
 // version in a reply.
 func (g *Group) tellOthers(ctx context.Context, v *peers.View, others []*peers.Peer, applied transport.Request) (newest uint64, err error) {
-	newest, err = sendEach(others, func(p *peers.Peer) (uint64, error) { return g.sendToOther(ctx, v, p, applied) })
+	newest, err = g.sendEach(others, slow.Told, func(p *peers.Peer) (uint64, error) { return g.sendToOther(ctx, v, p, applied) })
 	g.notifyFailed(ctx, applied)
 	late := g.audience(g.view()).Late(v)
 	if len(late) == 0 {
 		return newest, err
 	}
-	newer, missed := sendEach(late, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, removalFor(&applied)) })
+	newer, missed := g.sendEach(late, slow.Told, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, removalFor(&applied)) })
 	return max(newest, newer), order.Merge(err, missed)
 }
 
@@ -189,6 +194,7 @@ func (g *Group) notifyFailed(ctx context.Context, r transport.Request) {
 		if r.Op == transport.Set && (!p.WasMember || !v.HeldBefore(g.Store.Hash(r.Key), p.Peer, g.Cache.Replicas)) {
 			write = removalFor(&r)
 		}
+		defer g.waited(p.Peer, slow.Failed, g.Slow.Now())
 		p.Notify(ctx, func(ctx context.Context) error {
 			_, err := g.SendOrRemove(ctx, p.Peer, write)
 			return err

@@ -8,6 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -125,7 +126,7 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, e
 	v := g.view()
 	holding := g.hold(ctx, v, prefix, r.Sent)
 	r.Version = g.Store.Clock.NowWrite()
-	again, err := sendEach(v.Everyone(), func(p *peers.Peer) (uint64, error) {
+	again, err := g.sendEach(v.Everyone(), slow.RemoveAll, func(p *peers.Peer) (uint64, error) {
 		version, err := g.send(ctx, p, r)
 		if slices.Contains(holding, p) {
 			version = 0
@@ -136,17 +137,21 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, e
 	if again > 0 {
 		r.Version, rest = max(r.Version, again), g.view().Everyone()
 	}
-	_, missed := sendEach(rest, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, r) })
+	_, missed := g.sendEach(rest, slow.RemoveAll, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, r) })
 	g.notifyFailed(ctx, r)
 	return r.Version, order.Merge(err, missed)
 }
 
 // ServeHold answers a member that asks this one to hold back writes.
 func (g *Group) ServeHold(r *transport.Request) transport.Response {
-	if r.Change.CAS != g.Peers.View().Ring.Fingerprint() {
+	v, remover := g.Peers.View(), ""
+	if r.Change.CAS != v.Ring.Fingerprint() {
 		g.otherRing.Note()
 	}
-	return transport.Response{Version: g.Store.Flights.Hold(r.Key, r.Change.ID)}
+	if i := slices.IndexFunc(v.Others, func(p *peers.Peer) bool { return p.ID == r.Sender }); i >= 0 {
+		remover = v.Others[i].Name // earlier releases do not say who they are
+	}
+	return transport.Response{Version: g.Store.Flights.HoldFor(remover, r.Key, r.Change.ID)}
 }
 
 // revokeUnreached is called after a removal of many keys. If the remover has another ring, it may
@@ -166,8 +171,9 @@ func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint6
 	g.Store.Flights.Hold(prefix, id)
 	holding = make([]*peers.Peer, len(v.Others)+1) // nil is this member
 	task.Each(len(v.Others), func(i int) {
+		defer g.waited(v.Others[i], slow.RemoveAll, g.Slow.Now())
 		resp, err := v.Others[i].Do(ctx, &transport.Request{
-			Op: transport.Order, Group: g.Cache.Name, Key: prefix, Peer: true, Once: true,
+			Op: transport.Order, Group: g.Cache.Name, Key: prefix, Peer: true, Once: true, Sender: g.Standing.ID(),
 			Change: &transport.Change{Op: uint8(order.Hold), ID: id, CAS: g.Peers.View().Ring.Fingerprint()},
 		})
 		if err == nil && (resp.Code == transport.OK || resp.Code == transport.UnknownGroup) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -26,14 +27,22 @@ func removalFor(write *transport.Request) transport.Request {
 }
 
 // sendEach calls send for members at once. It returns the highest version in a reply.
-func sendEach(members []*peers.Peer, send func(*peers.Peer) (uint64, error)) (newest uint64, err error) {
+func (g *Group) sendEach(members []*peers.Peer, why slow.Reason, send func(*peers.Peer) (uint64, error)) (newest uint64, err error) {
 	versions, errs := make([]uint64, len(members)), make([]error, len(members))
 	task.Each(len(members), func(i int) {
+		defer g.waited(members[i], why, g.Slow.Now())
 		if versions[i], errs[i] = send(members[i]); errors.Is(errs[i], ErrLeft) {
 			errs[i] = nil
 		}
 	})
 	return slices.Max(append(versions, 0)), order.Merge(errs...)
+}
+
+// waited notes that a write has waited for a peer since a time, unless p is nil.
+func (g *Group) waited(p *peers.Peer, why slow.Reason, since slow.Time) {
+	if p != nil {
+		g.Slow.Waited(p.Name, why, since)
+	}
 }
 
 // SendOrRemove is send for a write of one key. If the member refuses the value of a Set, it forgets

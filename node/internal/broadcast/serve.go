@@ -9,6 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -119,7 +120,7 @@ func (g *Group) Forward(ctx context.Context, r transport.Request, version uint64
 		return version, nil
 	}
 	r.At, r.Sent, r.CachedOnly = time.Time{}, 0, false // they are about the peer's request
-	newest, err := sendEach(unknown, func(p *peers.Peer) (uint64, error) {
+	newest, err := g.sendEach(unknown, slow.Told, func(p *peers.Peer) (uint64, error) {
 		if r.Op == transport.Set && !slices.Contains(withValue, p) {
 			return g.send(ctx, p, removalFor(&r))
 		}

@@ -66,7 +66,7 @@ func Members(v *peers.View) (members []lend.Member) {
 		return nil
 	}
 	for _, p := range v.Others {
-		members = append(members, lend.Member{ID: lend.ID(p.ID), Lease: tenure.LeaseOf(p.Term), Link: link{p}})
+		members = append(members, lend.Member{ID: lend.ID(p.ID), Name: p.Name, Lease: tenure.LeaseOf(p.Term), Link: link{p}})
 	}
 	return members
 }

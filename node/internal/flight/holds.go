@@ -21,8 +21,11 @@ const MaxHold = 5 * time.Second
 
 // Hold holds back the writes of all keys that begin with a prefix, until Release is called with the
 // same arguments. It returns a version above those of all writes before.
-func (t *Table) Hold(prefix string, id uint64) uint64 {
-	t.holds.change(func(all []hold) []hold { return append(all, hold{prefix, id, time.Now().Add(MaxHold)}) })
+func (t *Table) Hold(prefix string, id uint64) uint64 { return t.HoldFor("", prefix, id) }
+
+// HoldFor is Hold for another member, whose name the writes get as Write.HeldBy.
+func (t *Table) HoldFor(member, prefix string, id uint64) uint64 {
+	t.holds.change(func(all []hold) []hold { return append(all, hold{member, prefix, id, time.Now().Add(MaxHold)}) })
 	t.eachShard(func(*shard) {}) // a write that has not seen the hold still has its shard's lock
 	return t.cfg.Clock.NowWrite()
 }
@@ -41,12 +44,10 @@ func (t *Table) Release(prefix string, id uint64) {
 }
 
 // IsHeld reports whether a removal of many keys has been announced that includes a key.
-func (t *Table) IsHeld(key string) bool {
-	_, held := t.holds.covering(key)
-	return held
-}
+func (t *Table) IsHeld(key string) bool { return t.holds.covering(key) != nil }
 
 type hold struct {
+	by     string
 	prefix string
 	id     uint64
 	until  time.Time
@@ -69,14 +70,14 @@ func (h *holds) change(edit func([]hold) []hold) {
 	h.all.Store(new(edit(current)))
 }
 
-// covering returns when a hold ends that covers a key.
-func (h *holds) covering(key string) (until time.Time, held bool) {
+// covering returns a hold that covers a key, or nil.
+func (h *holds) covering(key string) *hold {
 	if all := h.all.Load(); all != nil {
-		for _, one := range *all {
+		for i, one := range *all {
 			if strings.HasPrefix(key, one.prefix) && time.Now().Before(one.until) {
-				return one.until, true
+				return &(*all)[i]
 			}
 		}
 	}
-	return time.Time{}, false
+	return nil
 }

@@ -72,8 +72,9 @@ type Write struct {
 	Resumer   Resumer   // if it is nil, the caller waits for Resumed
 
 	// Advance sets these.
-	WaitedFor Wait  // last
-	Borrowers Slots // nil unless it has returned Lent
+	WaitedFor Wait   // last
+	HeldBy    string // the member whose hold it has met last; the caller may clear it
+	Borrowers Slots  // nil unless it has returned Lent
 
 	from        State
 	conditional bool          // the key must still have the state from
@@ -134,8 +135,9 @@ func (t *Table) Advance(w *Write) Progress {
 	case w.Action == Revoke:
 		return Done
 	}
-	if until, held := t.holds.covering(w.Key); held {
-		return s.sleepLocked(w, ForHold, until)
+	if h := t.holds.covering(w.Key); h != nil {
+		w.HeldBy = h.by
+		return s.sleepLocked(w, ForHold, h.until)
 	}
 	return t.applyLocked(s, w)
 }

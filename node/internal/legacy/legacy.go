@@ -18,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -98,13 +99,15 @@ func TellRing(ctx context.Context, v *peers.View, writes *tenure.Node, clock *hl
 
 // CheckUpdate fails if a member is of the first release, which would lose the flags of an update.
 // On a static list, only a new question tells that such a member was upgraded.
-func CheckUpdate(ctx context.Context, v *peers.View) error {
+func (g Group) CheckUpdate(ctx context.Context, v *peers.View) error {
 	if v.Lends() {
 		return nil
 	}
 	for _, p := range v.Others {
 		if v.Static && p.Speaks() == peers.FirstRelease {
+			began := g.Slow.Now()
 			_ = AskRing(ctx, v, nil, p) // without an answer, what is known stays
+			g.Slow.Waited(p.Name, slow.Question, began)
 		}
 		if p.Speaks() == peers.FirstRelease {
 			return broadcast.ErrFirstRelease(p.Name)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
@@ -22,7 +23,8 @@ type ID uint64
 
 // Member is another member.
 type Member struct {
-	ID ID
+	ID   ID
+	Name string
 
 	// Lease is that of its Config. If it is 0, it must be that of this member.
 	Lease time.Duration
@@ -49,6 +51,7 @@ type Config struct {
 	Lease    time.Duration // of those that this member grants
 	Standing *standing.Node
 	Machine  machine.Machine
+	Slow     *slow.Watch
 }
 
 // Node has the leases of a member. Call Init before any other method. The methods may be called

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -75,16 +76,19 @@ type Write struct {
 	// Writer must keep no copy of the key that it has asked for before Writer.Sent.
 	Writer Request
 
-	tickets []ticket // the revocations that it has yet to wait for
-	lapsed  bool     // it has waited for the end of a lease
+	tickets []ticket  // the revocations that it has yet to wait for
+	lapsed  bool      // it has waited for the end of a lease
+	since   slow.Time // when it began to wait for its tickets, or for a hold
 }
 
 // Advance is flight.Table.Advance, and revokes the copies of the key. That takes a lease at most.
 func (g *Group) Advance(w *Write) flight.Progress {
+	g.blameHold(w)
 	for {
 		if p := g.awaitTickets(w); p != flight.Done {
 			return p
 		}
+		w.since = g.node.cfg.Slow.Now()
 		if p := g.cfg.Keys.Advance(&w.Write); p != flight.Lent {
 			return p
 		}
@@ -101,6 +105,8 @@ func (g *Group) Await(ctx context.Context, w *Write) flight.Progress {
 		select {
 		case <-w.Resumed():
 		case <-ctx.Done():
+			g.blameHold(w)
+			g.blameBorrower(w, slow.Copy)
 			return flight.Expired
 		}
 	}
@@ -117,15 +123,37 @@ func (g *Group) awaitTickets(w *Write) flight.Progress {
 				w.lapsed = true
 				g.leaseWaits.Add(1)
 			}
+			if answered {
+				g.blameBorrower(w, slow.Copy)
+			} else {
+				g.blameBorrower(w, slow.Lease)
+			}
 			w.tickets = w.tickets[1:]
 			continue
 		}
 		t.awaited = true
-		if p := g.cfg.Keys.Sleep(&w.Write, left); p != flight.Lent {
+		p := g.cfg.Keys.Sleep(&w.Write, left)
+		if p == flight.Expired {
+			g.blameBorrower(w, slow.Copy)
+		}
+		if p != flight.Lent {
 			return p
 		}
 	}
 	return flight.Done
+}
+
+// blameBorrower ends the wait for the first ticket. That of RevokeAll is no write's.
+func (g *Group) blameBorrower(w *Write, why slow.Reason) {
+	if len(w.tickets) > 0 && w.tickets[0].awaited && w.Action != flight.Nothing {
+		g.node.cfg.Slow.Waited(w.tickets[0].borrower.Name, why, w.since)
+	}
+}
+
+// blameHold ends the wait for another member's hold.
+func (g *Group) blameHold(w *Write) {
+	g.node.cfg.Slow.Waited(w.HeldBy, slow.Remover, w.since)
+	w.HeldBy = ""
 }
 
 // RevokeIfLent revokes the copies of a key that has changed already, or that the store has lost. It

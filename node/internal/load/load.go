@@ -22,6 +22,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -44,6 +45,7 @@ type Loader struct {
 
 	Takeover *tenure.Group // says when the previous owner of a key has stopped writing it
 	Snapshot *snapshot.Group
+	Slow     *slow.Watch
 	Handoff  *handoff.Manager
 	Others   Others
 
@@ -104,14 +106,14 @@ func (l *Loader) Missing(hash uint64, key string) (flight.Answer, bool) {
 }
 
 // Find looks for a key in the store and at holders. If the key is missing, its copies must not be
-// served any more either, so Find revokes them.
-func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
-	l.Snapshot.Await(ctx, key)
+// served any more either, so Find revokes them. waits is nil unless a write waits for the key.
+func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch) (flight.Outcome, bool) {
+	l.awaitSnapshot(ctx, key, waits)
 	if v := l.Members.View(); v.Holds(hash, l.Replicas) {
 		l.Takeover.AwaitTakeover(ctx, v.Serial, hash)
 	}
 	l.Handoff.ExpectStray(l.Store, hash)
-	out, ok := l.search(ctx, hash, key, kind, holders)
+	out, ok := l.search(ctx, hash, key, kind, holders, waits)
 	if !ok {
 		l.Loans.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
 	}
@@ -121,13 +123,23 @@ func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kin
 	return out, ok
 }
 
+// awaitSnapshot waits while a key may be about to be restored.
+func (l *Loader) awaitSnapshot(ctx context.Context, key string, waits *slow.Watch) {
+	if waits != nil && l.Snapshot.IsRestoring() {
+		for _, name := range l.Snapshot.Status().WaitingFor {
+			defer waits.Waited(name, slow.Snapshot, waits.Now())
+		}
+	}
+	l.Snapshot.Await(ctx, key)
+}
+
 // maxSearches is how often a key is looked for in vain because writes keep overtaking the replies.
 const maxSearches = 8
 
 // search is Find without the waits for other members. It starts over if members have turned out to
 // lack the group: others hold the key then. Without an origin, it also does if the key was written
 // meanwhile. What peers held before the write is rejected then, but the key is not absent.
-func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
+func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch) (flight.Outcome, bool) {
 	for searches := 0; searches < maxSearches; {
 		l.AwaitLogs(ctx, key, l.logPatience(hash))
 		v, minVersion := l.Members.View(), l.Flights.MinVersion(hash, key)
@@ -143,7 +155,7 @@ func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.K
 		}
 		// The key may be at a member that only seems to be dead, because its gossip is lost.
 		if !l.HasOrigin && (l.isWarming(v) || len(v.RecentlyFailed()) > 0) {
-			if a, ok := l.peekWidely(ctx, hash, key); ok {
+			if a, ok := l.peekWidely(ctx, hash, key, waits); ok {
 				return flight.Outcome{Answer: a}, true
 			}
 		}
@@ -289,5 +301,5 @@ func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, 
 		ctx, cancel = flight.RunOf(ctx).Limit(ctx)
 		defer cancel()
 	}
-	return l.Find(ctx, hash, key, p.Kind, p.Holders)
+	return l.Find(ctx, hash, key, p.Kind, p.Holders, nil)
 }

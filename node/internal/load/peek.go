@@ -13,6 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -86,7 +87,7 @@ func (l *Loader) isWarming(v *peers.View) bool {
 // Newest returns the newest of what the members hold of a key that this node owns. It returns false
 // if the key is missing.
 func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (order.Item, bool) {
-	out, ok := l.Find(ctx, hash, key, lru.Owned, nil)
+	out, ok := l.Find(ctx, hash, key, lru.Owned, nil, l.Slow)
 	a := out.Answer
 	ok = ok && a.From != flight.FromStale
 	// The key may still be on its way from the previous owner. In a cluster that lends nothing,
@@ -98,12 +99,14 @@ func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (order.Ite
 		peeking, cancel := context.WithTimeout(ctx, lonePeekTimeout)
 		defer cancel()
 		for _, p := range l.worthAsking(v, hash, v.PreviousOwners(hash)) {
+			began := l.Slow.Now()
 			if other, held := l.peekFresh(peeking, hash, key, p); held && (!ok || replaces(&other, &a)) {
 				a, ok = other, true
 			}
+			l.Slow.Waited(p.Name, slow.OldValue, began)
 		}
 		if !ok && !l.HasOrigin {
-			a, ok = l.peekWidely(ctx, hash, key)
+			a, ok = l.peekWidely(ctx, hash, key, l.Slow)
 		}
 	}
 	return itemOf(&a), ok && !a.Absent && a.Version >= l.Flights.MinVersion(hash, key)
@@ -215,7 +218,7 @@ func nearby(v *peers.View, hash uint64) []*peers.Peer {
 // peekWidely asks all peers at once that may hold a key of a group without an origin, and returns
 // the newest value. Members that failed lately are asked too: if only gossip fails, the owner may
 // be among them.
-func (l *Loader) peekWidely(ctx context.Context, hash uint64, key string) (newest flight.Answer, found bool) {
+func (l *Loader) peekWidely(ctx context.Context, hash uint64, key string, waits *slow.Watch) (newest flight.Answer, found bool) {
 	v := l.Members.View()
 	members := l.worthAsking(v, hash, nearby(v, hash))
 	present := len(members)
@@ -226,6 +229,7 @@ func (l *Loader) peekWidely(ctx context.Context, hash uint64, key string) (newes
 	}
 	var mu sync.Mutex // guards the results
 	task.Each(len(members), func(i int) {
+		defer waits.Waited(members[i].Name, slow.OldValue, waits.Now())
 		timeout := lonePeekTimeout
 		if i >= present {
 			timeout = peers.NotifyTimeout

@@ -89,6 +89,8 @@ func (g *Group) sendBatch(ctx context.Context, b *batch, writes []write, all []O
 		w, a, call := &writes[i], &attempts[n], &calls[n]
 		if call.Sent && call.Err == nil && call.Response.Code == transport.OK && call.Response.Clock != 0 {
 			all[i].Item, all[i].Err = g.conclude(a, w, &call.Response)
+			w.blame(b.owner, all[i].Item, all[i].Err)
+			w.waited.End()
 			continue
 		}
 		if call.Sent {

@@ -22,6 +22,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/internal/workers"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -37,6 +38,7 @@ type Config struct {
 	Cluster Cluster
 	Copies  Copies
 	Loans   *lend.Group
+	Slow    *slow.Watch
 
 	// Newest returns the newest of what the members hold of a key that this member owns. It
 	// returns false if the key is missing.

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -40,11 +41,31 @@ type write struct {
 	until    time.Time     // no request is valid after this
 	validity time.Duration // of the next request
 	begun    *attempt      // that WriteAll has sent, and that must be ended first; mostly nil
+	waited   slow.Wait     // for owners
 }
 
 func (g *Group) newWrite(key string, c *transport.Change, now time.Time, patience time.Duration) write {
 	transfer := time.Duration(len(c.Data)) * validityPerByte
-	return write{hash: g.cfg.Store.Hash(key), key: key, change: c, until: now.Add(patience + transfer), validity: firstValidity + transfer}
+	return write{
+		hash: g.cfg.Store.Hash(key), key: key, change: c, until: now.Add(patience + transfer), validity: firstValidity + transfer,
+		waited: g.cfg.Slow.Begin(),
+	}
+}
+
+// blame counts the time since the last call for an owner, whose attempt has ended with err.
+func (w *write) blame(owner Member, item Item, err error) {
+	if !w.waited.Lap() {
+		return
+	}
+	refused, isRefusal := errors.AsType[*Refusal](err)
+	switch _, isSilence := errors.AsType[noAnswer](err); {
+	case isSilence || owner.LeftOut || err != nil && !isRefusal && item.Version == 0:
+		w.waited.Blame(owner.Name, slow.SilentOwner)
+	case isRefusal && refused.mayPass():
+		w.waited.Blame(owner.Name, slow.RefusingOwner)
+	default:
+		w.waited.Blame(owner.Name, slow.Owner)
+	}
 }
 
 // attempt is the requests of a write that have the same ID. They all go to one process.
@@ -89,9 +110,10 @@ func (g *Group) Write(ctx context.Context, key string, c *transport.Change, pati
 }
 
 func (g *Group) run(ctx context.Context, w *write) (Item, error) {
+	defer w.waited.End()
 	for wait := firstPause; ; wait = min(2*wait, longestPause) {
 		owner, item, err := g.askNext(ctx, w)
-		if err != nil && g.takesPlaceOf(owner, w, err) {
+		if w.blame(owner, item, err); err != nil && g.takesPlaceOf(owner, w, err) {
 			item, err = g.applyAndSpread(ctx, newJob(w.hash, w.key, w.change))
 		}
 		refused, ok := errors.AsType[*Refusal](err)
@@ -200,8 +222,13 @@ func (g *Group) meet(ctx context.Context, owner Member) (ownerState, error) {
 // NoAnswer returns the refusal of a write that has not been sent, because the owner does not
 // answer.
 func NoAnswer(owner Member, err error) error {
-	return &Refusal{NotOwner, fmt.Sprintf("%s does not answer: %v", owner.Name, err)}
+	return noAnswer{&Refusal{NotOwner, fmt.Sprintf("%s does not answer: %v", owner.Name, err)}}
 }
+
+// noAnswer is a refusal that is not the owner's own.
+type noAnswer struct{ error }
+
+func (e noAnswer) Unwrap() error { return e.error }
 
 // learn notes what a reply tells of an owner. It fails if the owner has refused the request before
 // it has read the change.
@@ -244,7 +271,7 @@ func (g *Group) exchange(ctx context.Context, w *write, a *attempt) (Item, error
 		if task.Sleep(ctx, wait); g.hasGivenUp(ctx, w) || isGone(err, time.Now().After(a.expires), g.cfg.Cluster.IsStatic()) {
 			missed := unanswered(ctx, a.owner, err)
 			if Op(c.Op).Removes() && time.Now().Before(a.expires) {
-				missed.Err = &OpenRequest{missed.Err, a}
+				missed.Err = &OpenRequest{missed.Err, a, g.cfg.Slow}
 			}
 			return Item{}, missed
 		}
@@ -255,6 +282,7 @@ func (g *Group) exchange(ctx context.Context, w *write, a *attempt) (Item, error
 type OpenRequest struct {
 	error
 	attempt *attempt
+	slow    *slow.Watch
 }
 
 // OpenRequestOf returns the OpenRequest in an error of Write, or nil.
@@ -271,6 +299,7 @@ func (r *OpenRequest) Unwrap() error { return r.error }
 func (r *OpenRequest) Settle(ctx context.Context) {
 	ctx, cancel := context.WithDeadline(ctx, r.attempt.expires)
 	defer cancel()
+	defer r.slow.Waited(r.attempt.owner.Name, slow.SilentOwner, r.slow.Now())
 	for ; !isOver(ctx); task.Sleep(ctx, longestPause) {
 		if resp, err := r.attempt.send(ctx); err == nil && resp.Clock != 0 || errors.Is(err, syscall.ECONNREFUSED) {
 			return

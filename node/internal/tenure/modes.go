@@ -200,9 +200,10 @@ func (n *Node) MustCatchUp(id ID) bool {
 	return !n.state.view.Static
 }
 
-// AwaitMembers waits until this member knows all others. It returns false if ctx ends first.
+// AwaitMembers lets a write wait until this member knows all others. It returns false if ctx ends
+// first.
 func (n *Node) AwaitMembers(ctx context.Context) bool {
-	return n.await(ctx, func(s *state) bool { return s.view.Static || n.hasLogs(s) })
+	return n.awaitForWrite(ctx, func(s *state) bool { return s.view.Static || n.hasLogs(s) }, (*state).delaysLogs)
 }
 
 // admitted returns the serial of the view if TryBegin may succeed in it, or 0. A write among

@@ -13,13 +13,14 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
 	// tickEvery is the longest time between two readings of the clock.
-	tickEvery = 100 * time.Millisecond
+	tickEvery = slow.TickEvery
 
 	// hidesAll is above all versions.
 	hidesAll = math.MaxUint64
@@ -33,7 +34,8 @@ type Config struct {
 	Logger  zerolog.Logger
 	Timing  Timing
 	Machine machine.Machine
-	Leases  *lend.Node // they end with a pause of the process
+	Leases  *lend.Node  // they end with a pause of the process
+	Slow    *slow.Watch // Run advances its clock
 }
 
 // Node runs the state machine of a member. Call Init before any other method. The methods may be
@@ -102,6 +104,7 @@ func (n *Node) Run(gossip *membership.Cluster) {
 		if n.cfg.Machine.Running != nil {
 			n.cfg.Machine.Running()
 		}
+		n.cfg.Slow.Tick()
 		due, wait := n.step(interval)
 		for _, q := range due {
 			n.cfg.Tasks.Go(func() { n.ask(q) })

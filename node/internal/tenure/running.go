@@ -98,7 +98,7 @@ func (g *Group) Begin(ctx context.Context, serial, hash uint64) (Running, error)
 		return r, nil
 	}
 	err := ErrUnconfirmed
-	g.node.await(ctx, func(s *state) bool {
+	g.node.awaitForWrite(ctx, func(s *state) bool {
 		switch {
 		case s.view.Serial != serial || g.round == 0:
 			err = ErrChanged
@@ -108,7 +108,7 @@ func (g *Group) Begin(ctx context.Context, serial, hash uint64) (Running, error)
 			return false
 		}
 		return true
-	})
+	}, func(s *state, m *member) bool { return s.delaysOrder(m, g.round, hash) })
 	return r, err
 }
 
