@@ -18,7 +18,7 @@ func TestKillsThatWaitUntilItIsSafeLoseNoReplicatedValue(t *testing.T) {
 	asked, value := nodes[0], strings.Repeat("v", 30_000) // a hand-over takes a while
 	path := func(i int) string { return fmt.Sprint("/_gocache/sessions/", i) }
 	for i := range 100 {
-		eventually(t, waitTimeout, "a value is set", func() bool { return asked.ask(http.MethodPut, path(i), value).status == http.StatusNoContent })
+		eventually(t, waitTimeout, "a value is set", func() bool { return asked.ask(http.MethodPut, path(i), value).code == http.StatusNoContent })
 	}
 	for _, victim := range nodes[2:] {
 		if r := tool(t, "members", "--wait", "--server", asked.listen); r.code != 0 || !strings.Contains(r.err, "Safe to stop a member") {
