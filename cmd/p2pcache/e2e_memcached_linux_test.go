@@ -84,12 +84,7 @@ func TestMemcachedsTextClientsLogInFromAnotherNetworkNamespace(t *testing.T) {
 
 func TestMemcachedsClientsMayUseAUnixSocket(t *testing.T) {
 	t.Parallel()
-	dir, err := os.MkdirTemp("", "socket") // the name of t.TempDir is too long
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
-	socket := filepath.Join(dir, "cache.sock")
+	socket := filepath.Join(t.TempDir(), "cache.sock")
 	args := []string{"--memcached", socket, "--group", "pages=1MiB", "--client-token-file", file(t, "token", clientToken)}
 	wantSocket := func(mode fs.FileMode, reply string) {
 		t.Helper()
