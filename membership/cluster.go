@@ -94,6 +94,7 @@ func start(cfg Config) (*Cluster, error) {
 		Filter:      filter.New(cfg.Label, &c.keys.filterKeys, cfg.MaxMembers),
 		Lag:         c.lag,
 		OnRefused:   c.noteStranger,
+		OnDrop:      c.logDroppedStream,
 		EnvelopeFor: c.envelopeFor, Admit: c.admit,
 		IsMember: c.table.isMemberAddr, CanTunnel: c.table.canTunnel,
 		OnDial: c.noteTunnelDial, OnUDPChange: c.logUDPChange,

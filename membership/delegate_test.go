@@ -201,7 +201,10 @@ func TestAnExchangeAboutAMemberWithTooFewVersionsIsIgnored(t *testing.T) {
 // Strangers that hold as many streams as are allowed must not keep members out.
 func TestAStreamBeyondTheLimitClosesTheOldest(t *testing.T) {
 	t.Parallel()
-	all := startJoined(t, "a", "b")
+	cfg, log := logged(config("a"))
+	all := []*membership.Cluster{start(t, cfg), start(t, config("b"))}
+	join(t, all[1], all[0])
+	agree(t, all...)
 	var open []net.Conn
 	for range membership.MaxIncoming + 20 {
 		conn, err := net.Dial("tcp", all[0].Self().GossipAddr)
@@ -212,6 +215,7 @@ func TestAStreamBeyondTheLimitClosesTheOldest(t *testing.T) {
 		open = append(open, conn)
 	}
 	eventually(t, "a drops streams", func() bool { return all[0].Stats().Dropped >= 20 })
+	eventually(t, "a logs that", func() bool { return log.has("too many gossip connections") })
 	c := start(t, config("c"))
 	if err := c.Join(deadline(t), all[0].Self().GossipAddr); err != nil {
 		t.Errorf("a member cannot join while strangers hold streams: %v", err)

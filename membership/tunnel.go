@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"net"
 	"net/netip"
 
 	"github.com/rs/zerolog"
@@ -53,4 +54,13 @@ func (c *Cluster) logUDPChange(to netip.AddrPort, blocked bool) {
 	const text = "UDP does not get through to other members, and gossip goes over TCP: allow UDP to the gossip ports"
 	own := c.Self().GossipAddr
 	c.log.line(zerolog.WarnLevel, text, fewLines, func(e *zerolog.Event) { e.Stringer("to", to).Str("gossip", own).Msg(text) })
+}
+
+// logDroppedStream implements gossipnet.Config.OnDrop.
+func (c *Cluster) logDroppedStream(peer net.Addr, needsFiles bool) {
+	text := "too many gossip connections, so one is closed: let only members reach the gossip port, and start fewer at once"
+	if needsFiles {
+		text = "too many gossip connections, so one is closed: raise the limit of open files (ulimit -n)"
+	}
+	c.log.line(zerolog.WarnLevel, text, fewLines, func(e *zerolog.Event) { e.Stringer("peer", peer).Msg(text) })
 }

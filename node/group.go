@@ -66,6 +66,8 @@ type Group struct {
 		view *peers.View
 	}
 
+	refusals meter.Refusals
+
 	meter meter.Group
 	rates meter.Rates
 	sizes meter.Sizes
@@ -160,11 +162,20 @@ func (g *Group) loadError(err error) error {
 }
 
 func (g *Group) checkKey(key string) error {
+	if len(key) <= g.cfg.MaxKeyBytes {
+		return nil
+	}
+	g.refusals.LongKey(key, g.cfg.MaxKeyBytes)
 	return origin.CheckSize("key", len(key), g.cfg.MaxKeyBytes)
 }
 
-func (g *Group) checkValue(v Value) error {
-	return origin.CheckSize("value", len(v.Data), g.cfg.MaxValueBytes)
+// checkWrite checks the key and the value of a write.
+func (g *Group) checkWrite(key string, data []byte) error {
+	if err := g.checkKey(key); err != nil || len(data) <= g.cfg.MaxValueBytes {
+		return err
+	}
+	g.refusals.LongValue(key, g.cfg.MaxValueBytes)
+	return origin.CheckSize("value", len(data), g.cfg.MaxValueBytes)
 }
 
 func (g *Group) loadTimeout() time.Duration { return g.expiry.Times().LoadTimeout }

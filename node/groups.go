@@ -162,6 +162,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	g.members = n.peers.NewGroup(g.ctx, name, cfg.Replicas, func() { g.noteView(); n.handoff.ViewChanged() })
 	g.lastView.view = g.members.View()
 	g.initMeters()
+	g.refusals = meter.Refusals{Group: name, Log: &n.log, Lines: &n.refusalLines}
 	g.rates = meter.Rates{Store: cache, Since: g.made}
 	g.initStore(cache)
 	g.initWrites()
@@ -184,7 +185,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, Standing: &n.standing, Clock: &n.clock,
 		Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.store.IsElsewhere,
-		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError,
+		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError, NoRoom: g.refusals.NoRoom,
 	})
 }
 
@@ -203,6 +204,7 @@ func (g *Group) initWrites() {
 	})
 	g.local = order.Store{
 		Cache: g.store.Cache, Flights: &g.flights, Clock: &n.clock, Expiry: &g.expiry, Sizes: &g.sizes, MaxValueBytes: g.cfg.MaxValueBytes,
+		Refusals:     &g.refusals,
 		MaxBytesName: g.cfg.nameOf("MaxBytes"),
 	}
 	if n.httpAddr != "" || n.cfg.SnapshotDir != "" {
@@ -235,7 +237,7 @@ func (g *Group) initLoads() {
 	n, cfg := g.node, &g.cfg
 	g.snapshot = snapshot.Group{
 		Node: &n.snapshots, Name: g.name, Context: g.ctx, Store: &g.store, Handoff: &g.handoff, Tenure: g.tenure,
-		MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes, TTLOf: g.ttlOf,
+		MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes, TTLOf: g.ttlOf, Refusals: &g.refusals,
 	}
 	g.snapshot.SetOriginID(cfg.OriginID)
 	g.loader = load.Loader{
@@ -252,7 +254,7 @@ func (g *Group) initLoads() {
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
 		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes,
 		Expiry: &g.expiry, Flights: &g.flights, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,
-		Server: n.server,
+		Server: n.server, Refusals: &g.refusals,
 	})
 	g.local.Origin = g.loader.Origin
 }

@@ -62,6 +62,8 @@ type Node struct {
 	groups    groupTable
 	topKeys   meter.TopKeys
 
+	refusalLines zerolog.BurstSampler // see meter.Refusals
+
 	order     order.Node
 	broadcast broadcast.Node
 	slow      *slow.Watch

@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
@@ -17,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/logqueue"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
@@ -102,6 +105,7 @@ func newNode(cfg Config) (*Node, error) {
 	n.standing.Peers, n.standing.Phase = &n.peers, n.tenure.Phase()
 	n.slow = slow.New(n.log)
 	n.handoff.Init()
+	n.refusalLines = zerolog.BurstSampler{Burst: meter.MaxRefusalLines, Period: time.Second}
 	n.order.Init()
 	n.initTenure()
 	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, Standing: &n.standing, Slow: n.slow}

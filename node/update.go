@@ -76,7 +76,7 @@ func (g *Group) Update(ctx context.Context, key string, u Update) (Item, error) 
 
 // changeFor checks an update of a key, and returns it with the group's TTL.
 func (u *Update) changeFor(g *Group, key string) (*transport.Change, error) {
-	switch err := cmp.Or(g.checkKey(key), g.checkValue(Value{Data: u.Data}), g.closed()); {
+	switch err := cmp.Or(g.checkWrite(key, u.Data), g.closed()); {
 	case err != nil:
 		return nil, err
 	case !order.Op(u.Op).IsUpdate():

@@ -29,7 +29,7 @@ const writePatience = 10 * time.Second
 // waits for the next one, for ten seconds at most. That includes the wait for a pending removal of
 // the key: see Remove.
 func (g *Group) Set(ctx context.Context, key string, v Value) error {
-	if err := cmp.Or(g.checkKey(key), g.checkValue(v)); err != nil {
+	if err := g.checkWrite(key, v.Data); err != nil {
 		return err
 	}
 	if v.TTL < 0 {

@@ -105,7 +105,7 @@ func NewServer(cfg ServerConfig) *Server {
 	v.Token, v.RequireAuth, v.Member = cfg.Token, cfg.RequireAuth, auth.EscapedName(cfg.Member)
 	v.Process, v.IsMemberHost, v.GuardWrites, v.Groupcached = cfg.Process, cfg.IsMemberHost, cfg.GuardWrites, cfg.GroupcacheCompat
 	ctx, end := context.WithCancel(context.Background())
-	s := &Server{cfg: cfg, end: end, service: service.New(cfg.Handler, v, cfg.RequestContext, cfg.Logger), conns: limits.NewConns(cfg.MaxConns)}
+	s := &Server{cfg: cfg, end: end, service: service.New(cfg.Handler, v, cfg.RequestContext, cfg.Logger), conns: limits.NewConns(cfg.MaxConns, service.OncePerSecond(cfg.Logger))}
 	s.sessions = session.NewServer(ctx, s.service, s.conns, cmp.Or(cfg.Rounds, new(Rounds)))
 	s.plain = plainhttp.NewServer(ctx, s.service, s.conns, plainhttp.ServerConfig{
 		Fallback: cfg.Fallback, Member: cfg.Member, BasePath: cfg.BasePath, Groupcached: cfg.GroupcacheCompat, Upgrade: s.sessions.Upgrade,

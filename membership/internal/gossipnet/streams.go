@@ -52,8 +52,9 @@ const (
 
 // streamSet holds the open streams. Create it with newStreamSet.
 type streamSet struct {
-	dropped atomic.Uint64  // streams closed because there were too many
-	limits  [numStages]int // for incoming streams in each stage
+	dropped atomic.Uint64                        // streams closed because there were too many
+	limits  [numStages]int                       // for incoming streams in each stage
+	onDrop  func(peer net.Addr, needsFiles bool) // see Config.OnDrop
 
 	mu            sync.Mutex // guards the fields below, and those of the streams
 	open          map[*stream]struct{}
@@ -171,16 +172,17 @@ func (s *streamSet) enqueueLocked(st *stream, at stage) {
 	if at == stagePassed && time.Since(oldest.stageSince) < minStay {
 		oldest = st
 	}
-	s.dropLocked(oldest)
+	s.dropLocked(oldest, s.limits[at] == maxOpenStreams())
 }
 
 // dropLocked closes a stream because there are too many. Its memory counts until its reader notices
 // and calls Close.
-func (s *streamSet) dropLocked(st *stream) {
+func (s *streamSet) dropLocked(st *stream, needsFiles bool) {
 	s.dequeueLocked(st)
 	st.isDropped = true
 	s.droppedMemory += st.memory
 	s.dropped.Add(1)
+	s.onDrop(st.RemoteAddr(), needsFiles)
 	_ = st.Conn.Close()
 }
 
@@ -249,7 +251,7 @@ func (s *streamSet) reserve(st *stream, bytes int) {
 	s.memory += bytes
 	for st.memory > ownStreamMemory && s.mustWaitLocked(st) {
 		for s.memory-s.droppedMemory > maxStreamMemory {
-			s.dropLocked(s.largestLocked())
+			s.dropLocked(s.largestLocked(), false)
 		}
 		if !st.isDropped {
 			s.released.Wait()

@@ -63,6 +63,10 @@ type Config struct {
 	Lag       *lag.Meter
 	OnRefused func(from netip.Addr, why error) // called for each packet and stream that Filter refuses
 
+	// OnDrop is called, with a lock, for each stream that is closed because there are too many.
+	// needsFiles says that the process would allow more if it could open more files.
+	OnDrop func(peer net.Addr, needsFiles bool)
+
 	// EnvelopeFor returns the envelope for a member, and false if it gets none. name may be empty.
 	EnvelopeFor func(name string, to netip.AddrPort, isStream bool) (Envelope, bool)
 
@@ -119,7 +123,7 @@ func New(sockets Sockets, bound, advertised netip.AddrPort) *Transport {
 
 // Start begins to receive.
 func (t *Transport) Start(cfg Config) {
-	t.cfg = cfg
+	t.cfg, t.streams.onDrop = cfg, cfg.OnDrop
 	t.wg.Go(t.acceptLoop)
 	t.wg.Go(t.receiveLoop)
 }

@@ -434,6 +434,9 @@ func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool
 	}
 	if e.Kind == lru.Owned && !e.Absent {
 		t.noteKnownLocked(s, hash)
+		if !t.cfg.Store.Fits(key, e) && t.cfg.NoRoom != nil { // the store still drops the older value
+			t.cfg.NoRoom(key, len(e.Value), t.cfg.Store.MaxBytes())
+		}
 	}
 	if hlc.IsWrite(e.Version) { // another member got the Set
 		s.noteWriteLocked(e.Version)

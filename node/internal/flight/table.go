@@ -144,6 +144,9 @@ type Config struct {
 	// Stored is called after the value of a load was stored.
 	Stored func(hash uint64, key string)
 
+	// NoRoom is called, with a lock, if a value is too large for a Store of a size. It may be nil.
+	NoRoom func(key string, bytes int, size int64)
+
 	// Error turns an error of the flight itself into one for those who wait for it.
 	Error func(error) error
 }

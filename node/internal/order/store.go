@@ -28,6 +28,7 @@ type Store struct {
 	Origin  *origin.Origin // nil if the group has none
 	Tenure  *tenure.Group  // has the log; nil if nobody will ever read that
 
+	Refusals      *meter.Refusals
 	MaxValueBytes int
 	MaxBytesName  string // what messages call the size of the Cache
 }
@@ -46,6 +47,7 @@ func (s *Store) Log(key string, version uint64, prefix bool) {
 // entry returns what the Cache keeps of the value of a Set. It fails with a *Refusal.
 func (s *Store) entry(hash uint64, r *transport.Request) (e lru.Entry, _ error) {
 	if err := origin.CheckSize("value", len(r.Value), s.MaxValueBytes); err != nil {
+		s.Refusals.LongValue(r.Key, s.MaxValueBytes)
 		return e, &Refusal{transport.TooLarge, err.Error()}
 	}
 	s.Sizes.Note(hash, len(r.Value))
@@ -55,6 +57,7 @@ func (s *Store) entry(hash uint64, r *transport.Request) (e lru.Entry, _ error) 
 		return e, &Refusal{transport.BadRequest, "the life of the value is invalid or over"}
 	}
 	if !s.Cache.Fits(r.Key, e) {
+		s.Refusals.NoRoom(r.Key, len(r.Value), s.Cache.MaxBytes())
 		text := fmt.Sprintf("%v: a value of %d bytes does not fit in %s, which is %d", origin.ErrTooLarge, len(r.Value), s.MaxBytesName, s.Cache.MaxBytes())
 		return e, &Refusal{transport.TooLarge, text}
 	}

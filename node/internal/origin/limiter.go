@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
 const (
@@ -31,8 +32,9 @@ const (
 // on, the origin is overloaded, and old calls are refused early. This is CoDel with adaptive LIFO
 // (Maurer, "Fail at Scale", ACM Queue 13:8).
 type limiter struct {
-	slots  int
-	expiry *expiry.Policy
+	slots    int
+	expiry   *expiry.Policy
+	refusals *meter.Refusals
 
 	mu         sync.Mutex // guards following, and the state of each Call
 	running    int        // calls that have a slot
@@ -101,6 +103,9 @@ func (l *limiter) acquire(ctx context.Context, c *Call) error {
 		return ErrOverloaded
 	}
 	if !l.awaitSlotLocked(ctx, &l.waiting, c) {
+		if !l.closed && c.run.IsWanted() {
+			l.refusals.NoSlot(l.slots)
+		}
 		return ErrOverloaded
 	}
 	l.holdLocked(c)

@@ -44,11 +44,12 @@ type Config struct {
 	LoadMany                func(ctx context.Context, keys []string) []Result // see Split
 	MaxLoads, MaxValueBytes int
 
-	Expiry  *expiry.Policy
-	Flights *flight.Table
-	Meter   *meter.Group
-	Sizes   *meter.Sizes
-	Space   hashring.Namespace
+	Expiry   *expiry.Policy
+	Flights  *flight.Table
+	Meter    *meter.Group
+	Sizes    *meter.Sizes
+	Refusals *meter.Refusals
+	Space    hashring.Namespace
 
 	// Server has the memory for values in transit. If nil, there is no limit.
 	Server *transport.Server
@@ -68,7 +69,7 @@ type Origin struct {
 // New returns an Origin.
 func New(cfg Config) *Origin {
 	turns := make(chan struct{}, min(cfg.MaxLoads, math.MaxInt32/turnsPerSlot)*turnsPerSlot)
-	o := &Origin{limiter: limiter{slots: cfg.MaxLoads, expiry: cfg.Expiry}, cfg: cfg, turns: turns}
+	o := &Origin{limiter: limiter{slots: cfg.MaxLoads, expiry: cfg.Expiry, refusals: cfg.Refusals}, cfg: cfg, turns: turns}
 	o.last.Store(&lastCall{})
 	return o
 }
@@ -194,6 +195,7 @@ func (o *Origin) answer(ctx context.Context, key string, v Value, mark expiry.Ma
 	tooLarge := CheckSize("value", len(v.Data), o.cfg.MaxValueBytes)
 	if errors.Is(cmp.Or(err, tooLarge), ErrTooLarge) {
 		a.Mark = uint64(expiry.NeverStale) // the origin has answered, so no old value may replace the error
+		o.cfg.Refusals.LongValue(key, o.cfg.MaxValueBytes)
 	}
 	switch {
 	case errors.Is(err, ErrOverloaded):

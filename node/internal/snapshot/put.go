@@ -120,7 +120,7 @@ func (p *putter) put(key string, saved *entry, place float64) bool {
 	if !ok || p.written.replace(hash, key, e.Version) {
 		return true
 	}
-	if len(key) > g.MaxKeyBytes || len(e.Value) > g.MaxValueBytes {
+	if !g.allows(key, e.Value) {
 		p.unfit++
 		return true
 	}
@@ -130,6 +130,19 @@ func (p *putter) put(key string, saved *entry, place float64) bool {
 			g.markHot(key, place)
 		}
 	})
+}
+
+// allows reports whether a saved entry is within the group's limits, and logs it if not.
+func (g *Group) allows(key string, value []byte) bool {
+	switch {
+	case len(key) > g.MaxKeyBytes:
+		g.Refusals.LongKey(key, g.MaxKeyBytes)
+	case len(value) > g.MaxValueBytes:
+		g.Refusals.LongValue(key, g.MaxValueBytes)
+	default:
+		return true
+	}
+	return false
 }
 
 // revive returns what the store keeps of a saved entry, and false if that is nothing.

@@ -47,6 +47,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/store"
@@ -100,6 +101,7 @@ type Group struct {
 	Tenure  *tenure.Group
 
 	MaxKeyBytes, MaxValueBytes int // they may be lower than when the snapshot was saved
+	Refusals                   *meter.Refusals
 
 	// TTLOf returns the TTL for a key whose loaded value has none, or 0.
 	TTLOf func(key string) time.Duration

@@ -4,6 +4,8 @@ import (
 	"container/list"
 	"net"
 	"sync"
+
+	"github.com/rs/zerolog"
 )
 
 // maxPlainConns is how many plain connections a server keeps open at most, if the process may open
@@ -16,6 +18,7 @@ const maxPlainConns = 16 << 10
 type Conns struct {
 	MaxPlain int // plain connections
 	maxTotal int // plain and upgraded connections
+	log      zerolog.Logger
 
 	mu       sync.Mutex // guards the fields below
 	upgraded int        // the number of upgraded connections
@@ -27,12 +30,12 @@ type Conns struct {
 }
 
 // NewConns returns the limits for a server with so many plain connections. If maxPlain is zero, the
-// limit depends on how many files the process may open.
-func NewConns(maxPlain int) *Conns {
+// limit depends on how many files the process may open. log must limit its rate.
+func NewConns(maxPlain int, log zerolog.Logger) *Conns {
 	if maxPlain == 0 {
 		maxPlain = defaultMaxConns()
 	}
-	return &Conns{MaxPlain: maxPlain, maxTotal: maxConnFiles()}
+	return &Conns{MaxPlain: maxPlain, maxTotal: maxConnFiles(), log: log}
 }
 
 // plainConn is a plain connection.
@@ -43,6 +46,26 @@ type plainConn struct {
 
 // Add adds a new connection. If the server is shutting down, it closes the connection.
 func (c *Conns) Add(conn net.Conn) {
+	switch closed := c.add(conn); closed {
+	case nil:
+	case conn:
+		c.LogFull("a new one is refused")
+	default:
+		c.LogFull("an idle one is closed")
+	}
+}
+
+// LogFull logs what has happened to a connection because there are too many.
+func (c *Conns) LogFull(outcome string) {
+	advice := "raise the limit of open files (ulimit -n)"
+	if c.MaxPlain < defaultMaxConns() || c.MaxPlain >= maxPlainConns { // more files would not help
+		advice = "add members, or have clients share connections"
+	}
+	c.log.Warn().Int("limit", min(c.MaxPlain, c.maxTotal)).Msgf("too many connections, so %s: %s", outcome, advice)
+}
+
+// add returns the connection that it has closed to make room, or nil.
+func (c *Conns) add(conn net.Conn) (closed net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.byConn == nil {
@@ -53,14 +76,15 @@ func (c *Conns) Add(conn net.Conn) {
 	case c.closed:
 		conn.Close()
 	case c.open.Len() > c.MaxPlain, c.open.Len()+c.upgraded > c.maxTotal:
-		c.closeIdlestLocked()
+		return c.closeIdlestLocked()
 	}
+	return nil
 }
 
 // closeIdlestLocked closes the connection that has been idle for the longest. If all others are
 // busy, that is the new one. It moves busy connections to the end, so that the next search is
 // short.
-func (c *Conns) closeIdlestLocked() {
+func (c *Conns) closeIdlestLocked() net.Conn {
 	for {
 		first := c.open.Front()
 		o := first.Value.(*plainConn)
@@ -68,7 +92,7 @@ func (c *Conns) closeIdlestLocked() {
 		if !o.busy {
 			o.busy = true
 			o.conn.Close()
-			return
+			return o.conn
 		}
 	}
 }
@@ -197,8 +221,8 @@ type pendingConn struct {
 	bytes int
 }
 
-// Add adds to the memory that a connection takes.
-func (p *Pending) Add(conn net.Conn, bytes int) {
+// Add adds to the memory that a connection takes. It reports whether it has closed any.
+func (p *Pending) Add(conn net.Conn, bytes int) (closed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at := p.byConn[conn]
@@ -215,7 +239,9 @@ func (p *Pending) Add(conn net.Conn, bytes int) {
 		oldest := p.open.Front().Value.(*pendingConn).conn
 		p.removeLocked(oldest)
 		CloseAbruptly(oldest)
+		closed = true
 	}
+	return closed
 }
 
 // Remove forgets a connection that has sent a whole request, or has ended.

@@ -86,7 +86,7 @@ func (h *headerCounter) count(conn countingConn, n int) (int, error) {
 	if h.bytes += n; h.bytes <= freeHeaderBytes {
 		return n, nil
 	}
-	h.server.pending.Add(conn, n)
+	h.server.addPending(conn, n)
 	if h.bytes <= minHeaderLimit || h.bytes <= h.server.maxHeaderBytes() {
 		return n, nil
 	}

@@ -260,7 +260,7 @@ func (s *Server) readRequestBody(from io.Reader, length int64, op wire.Op, group
 	body, err := wire.ReadBody(from, length, limit)
 	switch {
 	case errors.Is(err, wire.ErrTooLong):
-		return nil, tooLarge(op, limit)
+		return nil, s.tooLarge(op, group, limit)
 	case errors.Is(err, errUnverified), errors.Is(err, limits.ErrNoRoom):
 		return nil, wire.Refusal(wire.Overloaded, err)
 	case err != nil:
@@ -283,12 +283,16 @@ func (s *Server) bodyLimit(length int64, op wire.Op, group string) (int, *wire.R
 		limit += wire.MaxChangeHead
 	}
 	if length > int64(limit) {
-		return 0, tooLarge(op, limit)
+		return 0, s.tooLarge(op, group, limit)
 	}
 	return limit, nil
 }
 
-func tooLarge(op wire.Op, limit int) *wire.Response {
+// tooLarge refuses a body that is longer than limit.
+func (s *Server) tooLarge(op wire.Op, group string, limit int) *wire.Response {
+	if most, _ := s.Handler.MaxValueBytes(group); op != wire.GetMany {
+		s.LogLongValue(group, most)
+	}
 	return wire.Refusal(wire.TooLarge, fmt.Errorf("the %s is longer than %d bytes", bodyName(op), limit))
 }
 

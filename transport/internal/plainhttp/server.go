@@ -86,7 +86,7 @@ func (s *Server) trackConn(conn net.Conn, state http.ConnState) {
 	case http.StateNew:
 		s.serving.Add(1)
 		s.conns.Add(conn)
-		s.pending.Add(conn, limits.ConnBytes)
+		s.addPending(conn, limits.ConnBytes)
 	case http.StateActive:
 		s.conns.MarkBusy(conn)
 		s.pending.Remove(conn)
@@ -105,6 +105,13 @@ func (s *Server) trackConn(conn net.Conn, state http.ConnState) {
 		s.conns.Remove(conn)
 		s.pending.Remove(conn)
 		s.serving.Done()
+	}
+}
+
+// addPending adds to the memory of a connection that has not sent a whole request.
+func (s *Server) addPending(conn net.Conn, bytes int) {
+	if s.pending.Add(conn, bytes) {
+		s.LogPending()
 	}
 }
 

@@ -41,6 +41,8 @@ type Service struct {
 	Refused  zerolog.Logger  // for refused requests and connections
 	panicked zerolog.Logger
 	digests  digests
+
+	crowded, tooLarge zerolog.Logger // see LogPending and LogLongValue
 }
 
 // New returns a service. requestContext returns the context for a call of Handler.Serve.
@@ -50,6 +52,7 @@ func New(h wire.Handler, v *auth.Verifier, requestContext func(*http.Request) co
 	s.Many, _ = h.(wire.CachedManyHandler)
 	s.Orders, _ = h.(wire.OrderHandler)
 	s.Storing, _ = h.(wire.StoringHandler)
+	s.crowded, s.tooLarge = OncePerSecond(logger), OncePerSecond(logger)
 	s.sized, _ = h.(wire.SizedHandler)
 	s.LimitMemory(limits.TransitBytes())
 	return s
@@ -151,6 +154,21 @@ func (s *Service) Unauthorized(r *http.Request, err error) *wire.Response {
 	return wire.Refusal(wire.Unauthorized, err)
 }
 
+// LogPending logs that a connection is closed because too many have not sent their request yet.
+func (s *Service) LogPending() {
+	s.crowded.Warn().Msg("too many connections have sent no whole request, so the oldest is closed: look for clients that connect and wait")
+}
+
+// LogLongValue logs that the value of a write is refused, unread, because it has more than most
+// bytes.
+func (s *Service) LogLongValue(group string, most int) {
+	s.tooLarge.Warn().Str("group", fmt.Sprintf("%.*s", maxLoggedGroup, group)).Int("limit", most).
+		Msg("a value is too large: raise the group's max-value")
+}
+
+// maxLoggedGroup is how many characters are logged of a name that a stranger may have sent.
+const maxLoggedGroup = 255
+
 // LogSlow logs that a client is closed because it is too slow.
 func (s *Service) LogSlow(from string) {
 	s.Refused.Warn().Str("from", from).
@@ -169,4 +187,9 @@ func WithTimeLeft(ctx context.Context, left time.Duration) (context.Context, con
 // RateLimited returns logger with a limit, for lines that strangers can cause.
 func RateLimited(logger zerolog.Logger) zerolog.Logger {
 	return logger.Sample(&zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second})
+}
+
+// OncePerSecond is RateLimited for lines about a limit, which all say the same.
+func OncePerSecond(logger zerolog.Logger) zerolog.Logger {
+	return logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Second})
 }

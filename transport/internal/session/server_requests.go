@@ -96,6 +96,7 @@ func (s *serverSession) checkLength(r wire.Request, length int) *wire.Response {
 	case r.Op == wire.GetMany && length > wire.MaxKeysBytes:
 		return wire.Refusal(wire.TooLarge, fmt.Errorf("the list of keys is longer than %d bytes", wire.MaxKeysBytes))
 	case r.Op == wire.Set && length > most, r.Op.HasChange() && length > most+wire.MaxChangeHead:
+		s.server.LogLongValue(r.Group, most)
 		return wire.Refusal(wire.TooLarge, fmt.Errorf("the value is longer than %d bytes", most))
 	}
 	return nil

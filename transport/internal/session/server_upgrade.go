@@ -69,9 +69,13 @@ func (ss *Server) reserveConn(joined *serverSession) bool {
 	switch {
 	case !full && ss.conns.TryUpgrade(further):
 		return true
-	case further || !ss.closeIdlest():
+	case further: // it would only make large values faster
+		return false
+	case !ss.closeIdlest():
+		ss.conns.LogFull("a client is not upgraded from plain HTTP")
 		return false
 	}
+	ss.conns.LogFull("an idle one is closed")
 	ss.conns.ReplaceUpgraded()
 	return true
 }

@@ -21,10 +21,13 @@ func originOf(files int) int {
 	return max(4, (files-reserved)/4)
 }
 
+// MaxOperators is what Operators returns if there are plenty of files.
+const MaxOperators = 256
+
 // Operators returns how many connections the operators' address may have open at a time.
 func Operators() int { return operatorsOf(limit()) }
 
-func operatorsOf(files int) int { return min(256, max(4, files/16)) }
+func operatorsOf(files int) int { return min(MaxOperators, max(4, files/16)) }
 
 // Memcached returns how many connections memcached's clients may have open at a time.
 func Memcached() int { return memcachedOf(limit()) }

@@ -44,7 +44,7 @@ func (s *server) startAdmin() error {
 	}
 	a := &adminServer{listener: l, http: http.Server{
 		Handler: s.pages.Operator(), ReadTimeout: adminReadTimeout, MaxHeaderBytes: maxHeaderBytes(s.plan), ErrorLog: adminLog(s.log),
-		ConnState: newAdminConns(descriptors.Operators()).note,
+		ConnState: newAdminConns(descriptors.Operators(), s.log).note,
 	}}
 	a.done.Go(func() {
 		if err := a.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {

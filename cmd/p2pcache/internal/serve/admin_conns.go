@@ -5,12 +5,18 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/descriptors"
 )
 
 // adminConns limits the number of connections to the operators' address. If there are too many, it
 // closes the one that was idle for the longest time, or the new one if none is idle.
 type adminConns struct {
 	max int
+	log zerolog.Logger // must not block
 
 	// mu guards the fields below.
 	mu           sync.Mutex
@@ -19,8 +25,9 @@ type adminConns struct {
 	idleElements map[net.Conn]*list.Element // position in idle
 }
 
-func newAdminConns(most int) *adminConns {
-	return &adminConns{max: most, idleElements: make(map[net.Conn]*list.Element)}
+func newAdminConns(most int, log zerolog.Logger) *adminConns {
+	log = log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Second})
+	return &adminConns{max: most, log: log, idleElements: make(map[net.Conn]*list.Element)}
 }
 
 // note counts connections. It is the ConnState function of an http.Server.
@@ -52,4 +59,10 @@ func (c *adminConns) closeIdleLocked() {
 	conn := c.idle.Remove(c.idle.Front()).(net.Conn)
 	delete(c.idleElements, conn)
 	conn.Close()
+	advice := "raise the limit of open files (ulimit -n)"
+	if c.max >= descriptors.MaxOperators {
+		advice = "look for clients that leave them open"
+	}
+	c.log.Warn().Int("limit", c.max).Stringer("from", conn.RemoteAddr()).
+		Msg("too many connections to --admin, so one without a request is closed: " + advice)
 }

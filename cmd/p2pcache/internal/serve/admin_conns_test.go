@@ -6,8 +6,11 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/serve"
 )
@@ -20,7 +23,8 @@ func TestIdleConnectionsOfOperatorsMakeRoomForNewOnes(t *testing.T) {
 			<-release
 		}
 	}))
-	s.Config.ConnState = serve.NoteAdminConns(3)
+	var log strings.Builder
+	s.Config.ConnState = serve.NoteAdminConns(3, zerolog.New(&log))
 	s.Start()
 	defer s.Close()
 	dial := func(text string) net.Conn {
@@ -46,5 +50,9 @@ func TestIdleConnectionsOfOperatorsMakeRoomForNewOnes(t *testing.T) {
 	var status string
 	if _, err := fmt.Fscanf(first, "HTTP/1.1 %s", &status); err != nil || status != "200" {
 		t.Errorf("the busy connection got %q, %v", status, err)
+	}
+	s.Close() // nothing writes the log after that
+	if !strings.Contains(log.String(), "too many connections to --admin") || !strings.Contains(log.String(), "ulimit -n") {
+		t.Errorf("the log does not say what to raise: %s", &log)
 	}
 }

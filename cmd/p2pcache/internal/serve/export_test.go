@@ -42,4 +42,6 @@ func JoinSeeds(n *node.Node, log zerolog.Logger, seeds ...string) error {
 
 // NoteAdminConns returns the ConnState function of an operators' address with a limit for
 // connections.
-func NoteAdminConns(most int) func(net.Conn, http.ConnState) { return newAdminConns(most).note }
+func NoteAdminConns(most int, log zerolog.Logger) func(net.Conn, http.ConnState) {
+	return newAdminConns(most, log).note
+}
