@@ -1,0 +1,218 @@
+package node_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/inspect"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+// replicated is a cluster with a group whose values exist nowhere else.
+type replicated struct {
+	simulation
+	cfg      node.GroupConfig
+	dirs     map[string]string // of the snapshots, by the members' names
+	nodes    []*node.Node
+	stoppers map[*node.Node]*stopper
+	keys     []string
+}
+
+func (s simulation) replicated(members, replicas int) *replicated {
+	c := &replicated{
+		simulation: s, cfg: node.GroupConfig{Replicas: replicas}, keys: testKeys(200),
+		dirs: make(map[string]string), stoppers: make(map[*node.Node]*stopper),
+	}
+	for i := range members {
+		c.add(fmt.Sprint("m", i))
+	}
+	nodetest.WaitAgreed(s.t, c.nodes...)
+	for _, key := range c.keys {
+		mustSet(s.t, c.group(0), key, strings.Repeat("v", 4000)) // a hand-over takes a while
+	}
+	c.awaitComplete("the start")
+	return c
+}
+
+func (c *replicated) group(i int) *node.Group {
+	g, _ := c.nodes[i].Group("sessions")
+	return g
+}
+
+// add starts a member.
+func (c *replicated) add(name string) {
+	if c.dirs[name] == "" {
+		c.dirs[name] = c.t.TempDir()
+	}
+	l := stoppable(c.listen())
+	cfg := node.Config{Name: name, Gossip: "127.0.0.1:0", Listener: l, SnapshotDir: c.dirs[name]}
+	c.over(0, &cfg)
+	n, err := node.New(cfg)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(func() { l.resume(); n.Close() })
+	nodetest.Group(c.t, []*node.Node{n}, "sessions", c.cfg)
+	if len(c.nodes) > 0 {
+		_ = n.Join(c.t.Context(), c.nodes[0].Self().GossipAddr) // it goes on trying
+	}
+	c.nodes, c.stoppers[n] = append(c.nodes, n), l
+}
+
+// crash ends a member without a word, and returns its name.
+func (c *replicated) crash(i int) (name string) {
+	n := c.nodes[i]
+	c.nodes = slices.Delete(c.nodes, i, i+1)
+	n.Close()
+	return n.Self().Name
+}
+
+func (c *replicated) leave(i int) (name string) {
+	if err := c.nodes[i].Leave(c.t.Context()); err != nil {
+		c.t.Error(err)
+	}
+	return c.crash(i)
+}
+
+// incomplete returns why an operator would be told to wait, or "".
+func (c *replicated) incomplete() string {
+	for _, n := range c.nodes {
+		switch s := n.Stats(); {
+		case s.Incomplete != "":
+			return n.Self().Name + " " + s.Incomplete
+		case len(n.Members()) != len(c.nodes) || !slices.Equal(n.Members(), c.nodes[0].Members()):
+			return n.Self().Name + " sees other members"
+		}
+	}
+	return ""
+}
+
+// awaitComplete checks that each key is at all its holders as soon as the members say so.
+func (c *replicated) awaitComplete(after string) {
+	c.t.Helper()
+	began := time.Now()
+	for synctest.Wait(); c.incomplete() != ""; synctest.Wait() {
+		if time.Sleep(5 * time.Millisecond); time.Since(began) > time.Minute {
+			c.t.Fatalf("after %s, %s for ever", after, c.incomplete())
+		}
+	}
+	for _, key := range c.keys {
+		var holders []string
+		for i, n := range c.nodes {
+			if kind, _ := inspect.Of(c.group(i)).Entry(key); kind == inspect.Held {
+				holders = append(holders, n.Self().Name)
+			}
+		}
+		if len(holders) != min(c.cfg.Replicas, len(c.nodes)) {
+			c.t.Fatalf("all is said to be complete %v after %s, but only %q hold %s", time.Since(began), after, holders, key)
+		}
+	}
+}
+
+// missWrites has a member miss some writes, for too short a time to leave the ring.
+func (c *replicated) missWrites(i int) {
+	ctx, cancel := context.WithTimeout(c.t.Context(), 2*time.Second)
+	defer cancel()
+	other, silent := (i+1)%len(c.nodes), c.stoppers[c.nodes[i]]
+	silent.stop()
+	defer silent.resume()
+	for _, key := range c.keys {
+		if c.nodes[other].Owners("sessions", key, 1)[0] == c.nodes[other].Self() {
+			go c.group(other).Set(ctx, key, node.Value{Data: []byte("new")})
+		}
+	}
+	<-ctx.Done()
+}
+
+// changes are what may leave a holder without its entries. Each keeps the number of members.
+var changes = map[string]func(c *replicated, i int){
+	"a crash": func(c *replicated, i int) {
+		name := c.crash(i)
+		c.awaitComplete("the crash of " + name)
+		c.add(name + "'")
+	},
+	"a leave": func(c *replicated, i int) {
+		name := c.leave(i)
+		c.awaitComplete("the leave of " + name)
+		c.add(name + "'")
+	},
+	"a quick restart after a crash": func(c *replicated, i int) { c.add(c.crash(i)) },
+	"a restart":                     func(c *replicated, i int) { c.add(c.leave(i)) },
+	"missed writes":                 (*replicated).missWrites,
+	"a pause":                       func(c *replicated, i int) { c.wake(c.nodes[i], 3*time.Second) },
+	"a group that is made again": func(c *replicated, i int) {
+		c.group(i).Close()
+		nodetest.Group(c.t, c.nodes[i:i+1], "sessions", c.cfg)
+	},
+}
+
+func TestEntriesAreAtAllTheirHoldersOnceTheMembersSaySo(t *testing.T) {
+	for name, change := range changes {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(_ *testing.T, s simulation) {
+				c := s.replicated(4, 2)
+				change(c, 1)
+				c.awaitComplete(name)
+			})
+		})
+	}
+}
+
+func TestChangesThatEachWaitUntilEntriesAreCompleteLoseNothing(t *testing.T) {
+	skipIfShort(t)
+	simulate(t, func(_ *testing.T, s simulation) {
+		c := s.replicated(4, 2+rand.N(2))
+		for name, change := range changes { // in random order
+			change(c, rand.N(len(c.nodes)))
+			c.awaitComplete(name)
+		}
+	})
+}
+
+func TestAMemberThatHasLostItsSnapshotGetsItsReplicasBack(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := s.replicated(3, 2)
+		left := make(chan error)
+		for _, n := range c.nodes {
+			go func() { left <- n.Leave(t.Context()) }()
+		}
+		for range 3 {
+			if err := <-left; err != nil {
+				t.Error(err)
+			}
+		}
+		for range 3 {
+			c.crash(0)
+		}
+		delete(c.dirs, "m2")
+		for i := range 3 {
+			c.add(fmt.Sprint("m", i))
+		}
+		time.Sleep(5 * time.Second)
+		if got := c.nodes[0].Stats().Incomplete; !strings.Contains(got, "snapshot") {
+			t.Errorf("while the snapshot waits, m0 says %q", got)
+		}
+		for _, n := range c.nodes {
+			n.RestoreWithout("m2")
+		}
+		c.awaitComplete("the restore")
+	})
+}
+
+func TestTheOnlyHolderOfAGroupWithReplicasIsNotComplete(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := s.replicated(2, 2)
+		c.crash(1)
+		time.Sleep(time.Minute)
+		if got := c.nodes[0].Stats().Incomplete; !strings.Contains(got, `only holder of the group "sessions"`) {
+			t.Errorf("it says %q", got)
+		}
+	})
+}
