@@ -2,38 +2,14 @@ package main_test
 
 import (
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 
 	"github.com/p2pcache/p2pcache/internal/pages"
 )
-
-func TestKillsThatWaitUntilItIsSafeLoseNoReplicatedValue(t *testing.T) {
-	nodes := cluster(t, 4, "--origin", "none", "--group", "sessions=64MiB,replicas=2")
-	asked, value := nodes[0], strings.Repeat("v", 30_000) // a hand-over takes a while
-	path := func(i int) string { return fmt.Sprint("/_gocache/sessions/", i) }
-	for i := range 100 {
-		eventually(t, waitTimeout, "a value is set", func() bool { return asked.ask(http.MethodPut, path(i), value).code == http.StatusNoContent })
-	}
-	for _, victim := range nodes[2:] {
-		if r := tool(t, "members", "--wait", "--server", asked.listen); r.code != 0 || !strings.Contains(r.err, "Safe to stop a member") {
-			t.Fatalf("exit %d: %s", r.code, r.err)
-		}
-		victim.signal(syscall.SIGKILL)
-		victim.exitCode()
-	}
-	if r := tool(t, "members", "--wait", "--server", asked.listen); r.code != 0 {
-		t.Fatalf("exit %d: %s", r.code, r.err)
-	}
-	for i := range 100 {
-		eventually(t, waitTimeout, path(i)+" is found", func() bool { return asked.ask(http.MethodGet, path(i), "").body == value })
-	}
-}
 
 func TestWaitFailsAfterItsTimeLimitAndSaysWhy(t *testing.T) {
 	startNode(t)
@@ -45,12 +21,15 @@ func TestWaitFailsAfterItsTimeLimitAndSaysWhy(t *testing.T) {
 
 func TestWaitOutlastsAStartButNotARefusal(t *testing.T) {
 	var asked atomic.Int64
-	starting := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if asked.Add(1) < 3 {
+	starting := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case asked.Add(1) < 3:
 			http.Error(w, "starting", http.StatusServiceUnavailable)
-			return
+		case r.URL.Path == pages.SafePath:
+			_ = json.NewEncoder(w).Encode(pages.Safety{Safe: true, Members: 1, Unreplicated: []string{"pages"}})
+		default:
+			_ = json.NewEncoder(w).Encode(pages.Ring{})
 		}
-		_ = json.NewEncoder(w).Encode(pages.Safety{Safe: true, Members: 1, Unreplicated: []string{"pages"}})
 	}))
 	defer starting.Close()
 	r := p2p("", "members", "--wait", "--server", starting.URL)

@@ -29,6 +29,7 @@ func startNode(t testing.TB) *node.Node {
 		t.Fatal(err)
 	}
 	p.Show(n, zerolog.Nop())
+	p.SetReady()
 	t.Setenv("P2PCACHE_SERVER", n.Self().HTTPAddr)
 	t.Setenv("P2PCACHE_TIMEOUT", waitTimeout.String())
 	return n
