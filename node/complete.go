@@ -1,7 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
+	"strings"
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
@@ -23,8 +25,8 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 	}
 	for _, stats := range s.Groups {
 		if g, ok := n.groups.find(stats.Name); ok {
-			if reason := g.incomplete(stats.Snapshot.State); reason != "" {
-				return fmt.Sprintf(reason, g.name)
+			if reason := g.incomplete(stats.Snapshot); reason != "" {
+				return reason
 			}
 		}
 	}
@@ -34,20 +36,21 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 	return ""
 }
 
-// incomplete says why the group's entries may not be at all their holders, as a format for its
-// name. It returns "" if they are.
-func (g *Group) incomplete(snapshot SnapshotState) (format string) {
+// incomplete says why the group's entries may not be at all their holders. It returns "" if they
+// are.
+func (g *Group) incomplete(snapshot SnapshotStatus) string {
 	switch v := g.members.View(); {
-	case snapshot == SnapshotWaiting:
-		return "has a snapshot of the group %q that waits for other members"
-	case snapshot == SnapshotRestoring:
-		return "restores its snapshot of the group %q"
+	case snapshot.State == SnapshotWaiting:
+		whom := cmp.Or(strings.Join(snapshot.WaitingFor, ", "), "other members")
+		return strings.TrimSuffix(fmt.Sprintf("has a snapshot of the group %q that waits for %s: %s", g.name, whom, snapshot.Reason), ": ")
+	case snapshot.State == SnapshotRestoring:
+		return fmt.Sprintf("restores its snapshot of the group %q", g.name)
 	case g.cfg.Replicas > 1 && v.Ring.Len() < 2:
-		return "is the only holder of the group %q, which should have replicas"
+		return fmt.Sprintf("is the only holder of the group %q, which should have replicas", g.name)
 	case len(v.Others) > 0 && !g.tenure.IsSettled(v.Serial):
-		return "takes over keys of the group %q"
+		return fmt.Sprintf("takes over keys of the group %q", g.name)
 	case !g.handoff.IsComplete():
-		return "sends entries of the group %q to their holders"
+		return fmt.Sprintf("sends entries of the group %q to their holders", g.name)
 	}
 	return ""
 }

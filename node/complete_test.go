@@ -196,7 +196,7 @@ func TestAMemberThatHasLostItsSnapshotGetsItsReplicasBack(t *testing.T) {
 			c.add(fmt.Sprint("m", i))
 		}
 		time.Sleep(5 * time.Second)
-		if got := c.nodes[0].Stats().Incomplete; !strings.Contains(got, "snapshot") {
+		if got := c.nodes[0].Stats().Incomplete; !strings.Contains(got, "waits for m2: ") {
 			t.Errorf("while the snapshot waits, m0 says %q", got)
 		}
 		for _, n := range c.nodes {
