@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 // allocatedBy returns how many bytes f allocates, with the work that it leaves to the background.
@@ -75,4 +76,29 @@ func TestAGroupCostsTheSameHoweverManyThereAre(t *testing.T) {
 			t.Errorf("%s: %d bytes for each of 3,000 groups, but %d for each of 200", step, bytes, few[step])
 		}
 	}
+}
+
+func TestANewOriginForManyGroupsIsToldInFewMessages(t *testing.T) {
+	const count, mostBytes = 1000, 10_000 // a message about all of them allocates over 100,000
+	simulate(t, func(t *testing.T, s simulation) {
+		cfg := node.GroupConfig{MaxBytes: 1 << 20, Load: echo().load, OriginID: "old"}
+		all := s.machines(2, cfg)
+		all[1].found(testKeys(20))
+		var groups []*node.Group
+		for i := range count {
+			groups = append(groups, nodetest.Group(t, []*node.Node{all[0].Node}, strconv.Itoa(i), cfg)...)
+		}
+		time.Sleep(time.Second)
+		bytes := allocatedBy(func() {
+			for _, g := range append(groups, all[0].g) {
+				g.SetOriginID("new")
+			}
+			time.Sleep(time.Second)
+		})
+		if bytes > count*mostBytes {
+			t.Errorf("%d bytes were allocated for each group, want at most %d", bytes/count, mostBytes)
+		}
+		stopInTurn(all...)
+		all[1].wantLogged("are not saved") // it has heard of the last change too
+	})
 }
