@@ -21,7 +21,7 @@ function whatAStopCosts(doc, members) {
   if (members === 1) return 'But this is the only member: without a snapshot, its values are lost.';
   const groups = doc.unreplicated || [];
   if (!groups.length) return 'All entries are at all their holders.';
-  return `In an orderly stop. A crash would cost values of ${listed(groups)}: no replicas.`;
+  return `That holds for an orderly stop. A crash would lose values of ${listed(groups)} (no replicas).`;
 }
 
 function setSafe(state, text, items) {

@@ -10,7 +10,7 @@ const sampled = sample => listed(sample.first || [], sample.count);
 function restoreAdvice({count, first: [name]}) {
   const one = count === 1, argument = one && /^\w[\w.:@-]*$/.test(name) ? name : 'NAME';
   return {
-    note: true, text: `Start ${one ? 'it' : 'them'}. If a member or its snapshot is gone for good, run `,
+    note: true, text: `If ${one ? 'that' : 'such a'} member or its snapshot will not come back, run `,
     command: 'p2pcache members forget --restore ' + argument,
     after: '. Removed or replaced values may return then.',
   };
@@ -25,10 +25,10 @@ function describeSnapshots(s) {
     restoring: ['good', `are being restored: ${progress}`],
     restored: ['good', `were restored ${ago} ago: ${progress}`],
   }[s.state];
-  const reasons = (s.reasons.first || []).slice(0, 2), more = s.reasons.count - reasons.length;
-  const why = reasons.join('; ') + (more ? `; and ${count(more)} more in p2pcache stats --json` : '');
+  const [reason] = s.reasons.first || [];
+  const more = s.reasons.count > 1 ? ' See p2pcache stats for more.' : '';
   const details = [
-    ...(why ? [{note: true, text: 'Why: ' + why + '.'}] : []),
+    ...(reason ? [{note: true, text: `${state === 'good' ? 'Note' : 'Why'}: ${reason}.${more}`}] : []),
     ...(s.waiting_for.count ? [restoreAdvice(s.waiting_for)] : []),
   ];
   const text = `of ${sampled(s.groups)} on ${sampled(s.members)} ${what}`;
@@ -37,11 +37,13 @@ function describeSnapshots(s) {
 
 const recentSnapshots = doc => (doc?.snapshots || []).filter(s => !(s.age_seconds > shownFor[s.state]));
 
-// slowWritesProblem returns an item for the top if writes were slow just now.
+// slowWritesProblem returns an item for the top if writes were slow just now. It names only the
+// member with the most waits, because the others have often waited for that one themselves.
 function slowWritesProblem(doc) {
-  const names = (doc?.slow_writes || []).filter(w => w.age_seconds < 30).map(w => w.member);
-  const text = `have waited long for ${listed(names)} in the last 30 s`;
-  return names.length ? [{state: 'warn', name: 'Writes', text}] : [];
+  const [most, ...others] = (doc?.slow_writes || []).filter(w => w.age_seconds < 30).sort((a, b) => b.count - a.count);
+  if (!most) return [];
+  const text = `were slow in the last 30 s: they waited ${others.length ? 'mostly ' : ''}for ${most.member}`;
+  return [{state: 'warn', name: 'Writes', text}];
 }
 
 function showSlowWrites(doc) {
