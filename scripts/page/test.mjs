@@ -1,12 +1,13 @@
 // Drives the operator's page in a real browser, against a real cluster of three of which one is
-// killed and one drains.
+// killed and one drains, and against one that stops and restores its snapshots.
 //
 //   npm --prefix scripts/page ci && go build -o bin/p2pcache ./cmd/p2pcache
 //   node scripts/page/test.mjs bin/p2pcache bin/page
 //
 // The first argument is the command. The second is the directory for the screenshots.
-import {mkdirSync, readFileSync} from 'node:fs';
+import {mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
 import {createRequire} from 'node:module';
+import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import assert from 'node:assert/strict';
 import {openBrowser, patience} from './browser.mjs';
@@ -263,6 +264,124 @@ async function showsGroupsThatDiffer() {
   }
 }
 
+const says = (selector, pattern) => until((selector, source) => new RegExp(source).test(document.querySelector(selector).textContent), selector, pattern.source);
+const stateOf = selector => page.$eval(selector, e => e.dataset.state);
+
+// shootState asks axe in all looks only for the state that has all kinds of lines, to save time.
+async function shootState(name) {
+  for (const [suffix, scheme, width] of [['narrow', 'light', 320], ['dark', 'dark', 1360], ['light', 'light', 1360]]) {
+    await look(scheme, width);
+    await shoot(`${name}-${suffix}`);
+    if (suffix === 'narrow' || name === 'waiting') await noFindings(`${name}, ${suffix}`);
+  }
+  assert.equal(await page.evaluate(() => window.harmed), undefined);
+}
+
+async function visit(node) {
+  await page.goto('about:blank');
+  first = node;
+  await page.goto(`http://${node.listen}/`);
+}
+
+// neverGuessesYes takes the node's verdict away, by an error and by silence.
+async function neverGuessesYes() {
+  for (const how of ['fails', 'hangs']) {
+    await page.evaluate(how => {
+      const real = window.fetch, never = new Promise(resolve => {
+        window.stopPretending = () => { window.fetch = real; resolve(new Response('', {status: 503})); };
+      });
+      window.fetch = (path, options) => path !== '/debug/safe' ? real(path, options) : how === 'hangs' ? never : new Response('', {status: 404});
+    }, how);
+    await says('#safeText', /^Not known$/);
+    await page.evaluate(() => window.stopPretending());
+    await says('#safeText', /^Yes$/);
+  }
+  await page.click('#pause');
+  assert.equal(await text('#safeText'), 'Not known', 'paused');
+  await page.click('#pause');
+}
+
+// seesAPausedMember writes through the first node while the last one is paused.
+async function seesAPausedMember(nodes, write) {
+  nodes.at(-1).child.kill('SIGSTOP');
+  await write();
+  nodes.at(-1).child.kill('SIGCONT');
+  await says('#problems', /Writes were slow in the last 30 s: they waited (mostly )?for /);
+  await says('#slowWrites', /<b>d (once|\d+ times), for .* ago: \S/);
+  await shootState('slow-writes');
+  await healthIs('All 4 members serve');
+  await says('#safeText', /^Yes$/);
+}
+
+// showsWhatAStopDoes uses a cluster of its own, whose names look like markup.
+async function showsWhatAStopDoes() {
+  const dir = mkdtempSync(join(tmpdir(), 'page-')), nodes = [];
+  closing.push(() => { nodes.forEach(n => n.child.kill('SIGKILL')); rmSync(dir, {recursive: true, maxRetries: 5}); });
+  const start = async (name, ...args) => nodes.push(await startNode(binary, name, [
+    '--origin', 'none', '--group', 'pages=8MiB,replicas=2', '--group', '<i>notes=1MiB', '--snapshot-dir', join(dir, name.at(-1)),
+    ...(nodes.length ? ['--join', nodes[0].gossip] : []), ...args,
+  ]));
+  const stopAll = async () => {
+    nodes.forEach(n => n.child.kill('SIGTERM'));
+    await Promise.all(nodes.splice(0).map(n => n.exited));
+  };
+  const put = async path => (await fetch(`http://${nodes[0].listen}/_gocache/${path}`, {method: 'PUT', body: 'v'})).arrayBuffer();
+  const write = () => Promise.all(Array.from({length: 80}, (_, i) => put(`${i % 2 ? 'pages' : '%3Ci%3Enotes'}/${i}`)));
+
+  await start('a');
+  await visit(nodes[0]);
+  await says('#safe', /Not yet[^]*a is the only holder of the group "pages"/);
+  await shootState('not-safe');
+  for (const name of ['b', 'c', '<b>d']) await start(name);
+  await healthIs('All 4 members serve');
+  await write();
+  await says('#safe', /Yes[^]*A crash would lose values of <i>notes /);
+  await shootState('safe');
+  await neverGuessesYes();
+  await seesAPausedMember(nodes, write);
+
+  await stopAll();
+  await says('#safe', /Not known[^]*does not answer/);
+  for (const name of ['a', 'b', 'c']) await start(name);
+  await visit(nodes[0]);
+  await healthIs('All 3 members serve, but values wait on disk');
+  await says('#problems', /Snapshots of <i>notes and pages on .* wait for <b>d/);
+  assert.equal(await stateOf('#health'), 'warn');
+  assert.equal(await text('#problems code'), 'p2pcache members forget --restore NAME', 'a shell would not take the name as it is');
+  await says('#safeText', /^Not yet$/);
+  await shootState('waiting');
+
+  await start('<b>d');
+  await healthIs('All 4 members serve');
+  await says('#problems', /^Snapshots of <i>notes and pages on .* were restored \d+ s ago: [1-9]\d* of \d+ entries/);
+  await says('#safeText', /^Yes$/);
+  await shootState('restored');
+
+  await stopAll();
+  await pause(1100);
+  for (const name of ['a', 'b', 'c', '<b>d']) await start(name, '--snapshot-max-age', '1s');
+  await visit(nodes[0]);
+  await says('#problems', /Snapshots of .* were dropped \d+ s agoWhy: .*(old|age)/);
+  assert.equal(await stateOf('#health'), 'warn');
+  await shootState('dropped');
+  await forgetsOldSnapshots();
+  await page.goto('about:blank');
+  nodes.forEach(n => n.child.kill('SIGKILL'));
+}
+
+// forgetsOldSnapshots adds two hours to their age.
+async function forgetsOldSnapshots() {
+  await page.evaluate(() => {
+    const real = window.fetch;
+    window.fetch = async (path, options) => {
+      const doc = await (await real(path, options)).json();
+      for (const s of doc.snapshots || []) s.age_seconds += 7200;
+      return Response.json(doc);
+    };
+  });
+  await until(() => !document.getElementById('problems').textContent.includes('Snapshots'));
+}
+
 async function seesADeathAndALeave(nodes) {
   const [, nine, eleven] = nodes;
   eleven.child.kill('SIGKILL');
@@ -277,8 +396,10 @@ async function seesADeathAndALeave(nodes) {
   assert.equal(code, 0, nine.logs());
   await healthIs('1 of 2 members serve'); // who leaves is not lost
   await until(() => /node-9left/.test(document.getElementById('events').textContent));
+  await showsWhatAStopDoes(); // while a minute passes
+  await visit(nodes[0]);
   await pause(Math.max(0, killed + 61_000 - Date.now()));
-  await until(() => /1 min ago: /.test(document.querySelector('#members .lost').textContent));
+  await until(() => /\d min ago: /.test(document.querySelector('#members .lost')?.textContent));
   assert.deepEqual(await names(), ['node-10', 'node-11']);
 }
 
