@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -339,4 +340,54 @@ func TestARemovalWithASlowClockOutlastsASnapshot(t *testing.T) {
 		s.want(3, "kept", []string{"removed"}, "")
 		s.want(3, "kept", []string{"kept"}, "0")
 	})
+}
+
+// n0 has a value that n1 has removed. They see each other, but one of them leaves before
+// n1 has sent its log.
+func TestAMeetingThatIsCutShortLosesNoRemoval(t *testing.T) {
+	if !hasSnapshots() {
+		t.Skip("the release has no snapshots")
+	}
+	for name, leavers := range map[string][]int{"the writer leaves": {1}, "the holder leaves": {0}, "both leave": {1, 0}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &script{simulation: newSimulation(t, 1)}
+				s.groups, s.mixed, s.snapshots = nil, false, t.TempDir()
+				how := []launch{{name: "n0", ip: ipOf(0)}, {name: "n1", ip: ipOf(1)}}
+				defer s.stopAll()
+				s.add(how[0], node.GroupConfig{})
+				for _, key := range []string{"removed", "kept"} {
+					s.must(s.group(0, "kept").Set(t.Context(), key, node.Value{Data: []byte("0")}))
+				}
+				time.Sleep(time.Second)
+				s.members[0].wrong = "apart" // so it is no seed
+				s.add(how[1], node.GroupConfig{})
+				s.members[0].wrong = ""
+				s.must(s.group(1, "kept").Remove(t.Context(), "removed"))
+				time.Sleep(10 * time.Second)
+
+				s.begin(&trouble{what: "slow HTTP", link: func(p simnet.Path) simnet.Link {
+					return simnet.Link{Delay: map[uint16]time.Duration{httpPort: 50 * time.Millisecond}[p.Port]}
+				}})
+				var joins sync.WaitGroup
+				defer joins.Wait()
+				joins.Go(func() { s.join(s.members[1]) })
+				for len(s.members[0].Owners("kept", "kept", 2)) < 2 {
+					time.Sleep(time.Millisecond)
+				}
+				heal := s.begin(&trouble{what: "no HTTP", link: func(p simnet.Path) simnet.Link { return simnet.Link{Cut: p.Port == httpPort} }})
+				time.Sleep(3 * time.Second) // they leave each other out
+				for _, i := range leavers {
+					s.leave(s.members[i])
+				}
+				heal()
+				for _, i := range leavers {
+					s.add(how[i], node.GroupConfig{})
+				}
+				time.Sleep(snapshotWait)
+				s.want(2, "kept", []string{"removed"}, "")
+				s.want(2, "kept", []string{"kept"}, "0")
+			})
+		})
+	}
 }

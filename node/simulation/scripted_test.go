@@ -49,15 +49,17 @@ func playOnce(t *testing.T, size int, mixed bool, cfg node.GroupConfig, run func
 		}
 		s.want(0, "loaded", s.keys, "0")
 		s.state.Store(1)
-		defer func() {
-			s.calm()
-			for _, m := range s.running() {
-				s.stop(m)
-			}
-			s.closing.Wait()
-		}()
+		defer s.stopAll()
 		run(s)
 	})
+}
+
+func (s *script) stopAll() {
+	s.calm()
+	for _, m := range s.running() {
+		s.stop(m)
+	}
+	s.closing.Wait()
 }
 
 func (s *script) add(how launch, cfg node.GroupConfig) {

@@ -173,9 +173,7 @@ func (n *Node) Answer(question []byte) ([]byte, error) {
 }
 
 func (n *Node) answer(q *pb.Question) *pb.Answer {
-	n.mu.Lock()
-	g := n.groups[string(q.Group)]
-	n.mu.Unlock()
+	g := n.group(q.Group)
 	own, before := n.current()
 	stopped := now() - q.StoppedNsAgo
 	restores := n.restores[string(q.Group)]
@@ -260,9 +258,6 @@ func (p *putter) askForWrites(ctx context.Context) error {
 	past := p.past()
 	for _, a := range answers {
 		p.written.add(a.Writes)
-		for _, id := range a.Covered {
-			past.learn(id, now())
-		}
 	}
 	if p.written.addLater(answers); n.cfg.Peers.View().Static {
 		return nil
@@ -272,12 +267,21 @@ func (p *putter) askForWrites(ctx context.Context) error {
 		return err
 	}
 	p.written.add(unmet)
+	for _, a := range answers {
+		for _, id := range a.Covered { // not before: an answer may begin at the stop
+			past.learn(id, now())
+		}
+	}
 	n.adopt(past)
 	return nil
 }
 
-// arrivalsLocked returns the processes in a view with which this one must exchange its past. On a
-// static list, each write needs all members, so their pasts are the same.
+// arrivalsLocked returns the processes in a view with which this one must exchange its past: those
+// that are new, or have gone before they answered. On a static list, each write needs all members,
+// so their pasts are the same.
 func (n *Node) arrivalsLocked(v *peers.View) []*peers.Peer {
-	return slices.DeleteFunc(slices.Clone(v.Others), func(p *peers.Peer) bool { return v.Static || n.history.met[p.ID] != nil })
+	return slices.DeleteFunc(slices.Clone(v.Others), func(p *peers.Peer) bool {
+		met := n.history.met[p.ID]
+		return v.Static || met != nil && (met.Until == present || !n.meetings.pending[p.ID].needsAnswer)
+	})
 }

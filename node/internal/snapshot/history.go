@@ -56,6 +56,7 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 	defer n.mu.Unlock()
 	h, inView := &n.history, make(map[uint64]bool, len(v.Others))
 	h.self = &pb.Member{Id: cmp.Or(self, h.self.Id), Name: []byte(v.Me.Name), Until: present}
+	n.pastLocked() // package tenure forgets the members that have gone
 	arrived := n.arrivalsLocked(v)
 	for _, p := range v.Others {
 		if inView[p.ID] = true; h.met[p.ID].GetUntil() != present {
@@ -98,6 +99,12 @@ func (n *Node) Remove(g *Group) {
 	if n.groups[g.Name] == g { // there may be a new one of its name
 		delete(n.groups, g.Name)
 	}
+}
+
+func (n *Node) group(name []byte) *Group {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.groups[string(name)]
 }
 
 func (n *Node) allGroups() []*Group {

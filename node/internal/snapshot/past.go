@@ -20,6 +20,9 @@ import (
 //
 // Two processes that meet send each other their pasts. Each answers with the logs of its earlier
 // processes that the other one's past lacks. The receiver spreads these writes in its cluster.
+//
+// To have seen a process is not enough to know it: it may end before its log has come. Its next
+// process must send that log then.
 
 const (
 	// A past forgets the processes that it has known for longer than knownFor, and those beyond
@@ -120,16 +123,26 @@ func (s *source) past() past {
 
 // meetings is the past of all values in a process's cluster.
 type meetings struct {
-	past    past
-	own     map[uint64]int64 // since when the writes of some processes have come here, by ID
-	firstAt int64            // when this process first met another one
-	asks    bool             // this member or another one has a directory
-	begun   bool             // see beginPastLocked
-	open    int              // questions without an answer
+	past    past               // read it with pastLocked
+	own     map[uint64]int64   // since when the writes of some processes have come here, by ID
+	pending map[uint64]arrival // the processes whose earlier writes may not have come, by ID
+	firstAt int64              // when this process first met another one
+	asks    bool               // this member or another one has a directory
+	begun   bool               // see beginPastLocked
+	open    int                // questions without an answer
 
 	// again has the IDs of the processes that are being asked, and whether to ask them once more.
 	again map[uint64]bool
 }
+
+// arrival is the first meeting with a process.
+type arrival struct {
+	at          int64
+	needsAnswer bool // it may come from another cluster, whose writes only a meeting brings
+}
+
+// metAt returns when this process first met another one, or 0.
+func (m *meetings) metAt(id uint64) int64 { return cmp.Or(m.pending[id].at, m.own[id]) }
 
 // learn notes that the writes of a process reach this one.
 func (m *meetings) learn(id uint64, born int64) {
@@ -151,11 +164,30 @@ func (m *meetings) trim() {
 	maps.DeleteFunc(m.own, func(_ uint64, seen int64) bool { return seen < now()-int64(knownFor) })
 }
 
+// pastLocked returns the past of the member's values. It first adds the processes whose logs have
+// come.
+func (n *Node) pastLocked() past {
+	m := &n.meetings
+	for id, a := range m.pending {
+		switch {
+		case !a.needsAnswer && n.cfg.Tenure.HasHadLog(tenure.ID(id)):
+			if !m.past.knows(id) {
+				m.past.known[id] = known{a.at, a.at}
+			}
+			m.own[id] = a.at
+			delete(m.pending, id)
+		case n.history.met[id] == nil:
+			delete(m.pending, id)
+		}
+	}
+	return m.past
+}
+
 // pastAsOf returns the past of the member's values, with its times counted back from one.
 func (n *Node) pastAsOf(at int64) *pb.Past {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.meetings.past.encode(at)
+	return n.pastLocked().encode(at)
 }
 
 // arriveLocked notes that this process has met some others for the first time, and asks them.
@@ -169,7 +201,8 @@ func (n *Node) arriveLocked(arrived []*peers.Peer) {
 		if inCluster && !m.past.knows(p.ID) {
 			strangerSince = m.past.since
 		}
-		if m.learn(p.ID, now()); m.asks {
+		m.pending[p.ID] = arrival{cmp.Or(m.metAt(p.ID), now()), m.asks && strangerSince != 0}
+		if m.asks {
 			n.beginMeetingLocked(p, strangerSince)
 		}
 	}
@@ -199,7 +232,7 @@ func (n *Node) adopt(restored past) {
 	defer n.mu.Unlock()
 	m := &n.meetings
 	n.beginPastLocked()
-	was, wasKnown := m.past.since, len(m.past.known)
+	wasKnown, was := len(n.pastLocked().known), m.past.since
 	if m.merge(restored); m.past.since < was || len(m.past.known) < wasKnown {
 		n.meetAgainLocked(others)
 	}
@@ -219,14 +252,19 @@ func (n *Node) meetAgainLocked(others []*peers.Peer) {
 
 func (n *Node) beginMeetingLocked(p *peers.Peer, strangerSince int64) {
 	started := n.cfg.Tasks.Go(func() {
-		for pause := firstPause; !n.meet(p, strangerSince) && n.isPresent(p.ID) && n.cfg.Context.Err() == nil; {
+		met := n.meet(p, strangerSince)
+		for pause := firstPause; !met && n.isPresent(p.ID) && n.cfg.Context.Err() == nil; met = n.meet(p, strangerSince) {
 			pause = n.backOff(n.cfg.Context, pause)
 		}
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		n.meetings.open--
-		again := n.meetings.again[p.ID]
-		if delete(n.meetings.again, p.ID); again {
+		m := &n.meetings
+		if a, ok := m.pending[p.ID]; ok && met && strangerSince != 0 {
+			m.pending[p.ID] = arrival{at: a.at}
+		}
+		m.open--
+		again := m.again[p.ID]
+		if delete(m.again, p.ID); again {
 			n.beginMeetingLocked(p, 0)
 		}
 	})
@@ -258,7 +296,7 @@ func (n *Node) awaitMeetings(ctx context.Context) {
 // reports whether that is done.
 func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 	n.mu.Lock()
-	meeting := &pb.Meeting{Past: n.meetings.past.encode(now()), AskerId: n.history.self.Id, OriginChanges: n.originChangesLocked()}
+	meeting := &pb.Meeting{Past: n.pastLocked().encode(now()), AskerId: n.history.self.Id, OriginChanges: n.originChangesLocked()}
 	n.mu.Unlock()
 	if strangerSince != 0 {
 		meeting.StrangerSinceNsAgo = int64(since(strangerSince))
@@ -348,14 +386,13 @@ func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
 		}
 	}
 	if len(q.Group) > 0 {
+		if theirs.lacks(own.Self.GetId(), own.Born) {
+			a.Unmet = append(a.Unmet, n.ownLogs(q.Group, present)...)
+		}
 		return a
 	}
 	if until := n.apartUntil(q.Meeting, theirs); until != 0 {
-		for _, g := range n.allGroups() {
-			own.Logs = append(own.Logs, n.logSince(g, own.Born))
-		}
-		own.Version = n.cfg.Clock.NowWrite()
-		a.Unmet = append(a.Unmet, unmetLogs(own, nil, until)...)
+		a.Unmet = append(a.Unmet, n.ownLogs(nil, until)...)
 	}
 	others := n.cfg.Peers.View().Others
 	n.mu.Lock()
@@ -363,7 +400,7 @@ func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
 	m := &n.meetings
 	n.beginPastLocked()
 	n.learnOriginChangesLocked(q.Meeting.OriginChanges)
-	a.Past = m.past.encode(now())
+	a.Past = n.pastLocked().encode(now())
 	if m.merge(theirs); !m.asks {
 		m.asks = true
 		n.meetAgainLocked(others)
@@ -382,15 +419,32 @@ func (n *Node) apartUntil(meeting *pb.Meeting, theirs past) int64 {
 	}
 	for id := range n.history.met {
 		if k, both := theirs.known[id]; id == meeting.AskerId {
-			until = min(until, m.own[id])
+			until = min(until, m.metAt(id))
 		} else if both {
-			until = min(until, max(k.seen, m.own[id]))
+			until = min(until, max(k.seen, m.metAt(id)))
 		}
 	}
 	if m.firstAt == 0 || until <= m.firstAt {
 		return 0
 	}
 	return until
+}
+
+// ownLogs is unmetLogs for this process.
+func (n *Node) ownLogs(group []byte, until int64) []*pb.Log {
+	var open []*Group
+	if len(group) == 0 {
+		open = n.allGroups()
+	} else if g := n.group(group); g != nil {
+		open = append(open, g)
+	}
+	own, _ := n.current()
+	for _, g := range open {
+		own.Logs = append(own.Logs, n.logSince(g, own.Born))
+	}
+	sortLogs(own)
+	own.Version = n.cfg.Clock.NowWrite()
+	return unmetLogs(own, group, until)
 }
 
 // unmetLogs returns the writes of a process up to a time, for one group or for all. A purge stands

@@ -119,7 +119,9 @@ func (n *Node) Init(cfg Config) {
 	n.history = history{
 		self: &pb.Member{Id: rand.Uint64(), Until: present}, born: now(), bornVersion: cfg.Clock.Now(), met: make(map[uint64]*pb.Member),
 	}
-	n.meetings = meetings{past: newPast(now()), own: make(map[uint64]int64), again: make(map[uint64]bool), asks: cfg.Dir != ""}
+	n.meetings = meetings{
+		past: newPast(now()), own: make(map[uint64]int64), pending: make(map[uint64]arrival), again: make(map[uint64]bool), asks: cfg.Dir != "",
+	}
 }
 
 // now returns the time of day, because only that goes on between two processes.

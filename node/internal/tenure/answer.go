@@ -72,6 +72,7 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		m = &member{} // gossip alone adds members, and addresses
 	} else {
 		s.hear(m, q, now)
+		m.hadLog = m.hadLog || !m.hasLog && !s.wasAlone && m.unmetSince.IsZero()
 		s.advance(now)
 	}
 	a := s.messageFor(m)

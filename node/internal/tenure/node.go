@@ -393,6 +393,15 @@ func (n *Node) MayBeRunning() map[uint64]bool {
 	return ids
 }
 
+// HasHadLog reports whether the writes that a member has taken before it met this one have come, or
+// whether it has said that this one has missed none.
+func (n *Node) HasHadLog(id ID) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m := n.state.members[id]
+	return m != nil && m.hadLog
+}
+
 // Forget makes MayBeRunning leave out the absent members of a name.
 func (n *Node) Forget(name string) {
 	n.mu.Lock()

@@ -171,6 +171,8 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 		return
 	}
 	s.hear(m, a, now)
+	// A member that objects may not know this one, and so not what it has missed.
+	m.hadLog = m.hadLog || q.message.WasAlone || a.Verdict != pb.Verdict_OBJECTS
 	if m.seen, m.hasLog = a.Missed, false; !m.unmetSince.IsZero() {
 		m.unmetSince = q.sent
 	}
@@ -245,7 +247,7 @@ func (s *state) failed(q question, err error, now time.Time) {
 func (s *state) answeredByOld(m *member, q question, confirms bool, now time.Time) {
 	m.noteAlive(now)
 	s.gotNoLog(m)
-	m.strays.pending = false
+	m.strays.pending, m.hadLog = false, true
 	if q.message.Round == m.confirmation.number {
 		verdict := pb.Verdict_OBJECTS
 		if confirms {

@@ -84,6 +84,7 @@ type member struct {
 
 	seen   uint64 // the last missed.number of its own with which it has sent its log
 	hasLog bool   // it has said that it has a newer log for this member
+	hadLog bool   // see Node.HasHadLog
 
 	passedOn  bool // it has asked since this member began to leave: see windowToPassOn
 	logPassed bool // it has left, and this member has its log
