@@ -140,10 +140,19 @@ func (s *state) named(withView bool, now time.Time) (named []*pb.Member) {
 			named = append(named, &pb.Member{Id: uint64(m.ID), TermMs: uint32(m.Term.Milliseconds())})
 		case m.mayReturn(now):
 			ms := 1 + millis(now.Sub(m.missed.since))
-			named = append(named, &pb.Member{Id: uint64(m.ID), MissedMs: ms, Name: []byte(m.Name), Weight: uint32(m.Weight)})
+			named = append(named, &pb.Member{Id: uint64(m.ID), MissedMs: ms, AbsentMs: m.absentMs(now), Name: []byte(m.Name), Weight: uint32(m.Weight)})
 		}
 	}
 	return named
+}
+
+// absentMs dates the loss of a member's log. Without it, a member that hears of the loss would take
+// it for new, and tell those that were away only afterwards that they lack a log.
+func (m *member) absentMs(now time.Time) uint64 {
+	if m.inView() || m.logPassed {
+		return 0
+	}
+	return millis(now.Sub(m.absent))
 }
 
 // awaySince returns since when the sender of a question was away. That is now if it was not.
@@ -157,10 +166,10 @@ func awaySince(m *member, q *pb.Message, now time.Time) time.Time {
 
 // namedLogs says what has become of the logs of the members that have ended since a time. If this
 // member passes its log on, it also names all those whose logs are in it.
-func (s *state) namedLogs(since time.Time, passing bool) (named []*pb.Member) {
+func (s *state) namedLogs(since, now time.Time, passing bool) (named []*pb.Member) {
 	for _, m := range s.members {
 		if !m.inView() && m.absent.After(since) || passing && m.logPassed {
-			named = append(named, &pb.Member{Id: uint64(m.ID), LogPassed: m.logPassed, LogLost: !m.logPassed})
+			named = append(named, &pb.Member{Id: uint64(m.ID), LogPassed: m.logPassed, LogLost: !m.logPassed, AbsentMs: m.absentMs(now)})
 		}
 	}
 	return named

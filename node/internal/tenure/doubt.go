@@ -112,7 +112,7 @@ func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
 	for _, other := range a.Members {
 		id := ID(other.Id)
 		if (other.LogPassed || other.LogLost) && s.isNews(id) {
-			s.members[id] = &member{Member: Member{ID: id}, absent: now, presence: gone, leftOut: true}
+			s.members[id] = &member{Member: Member{ID: id}, absent: now.Add(-duration(other.AbsentMs)), presence: gone, leftOut: true}
 		}
 		switch m := s.members[id]; {
 		case m == nil:

@@ -442,3 +442,14 @@ func TestAJoinerThatLeftOutAMemberInItsViewIsNotExcused(t *testing.T) {
 		t.Error("it keeps a value that the joiner may have replaced")
 	}
 }
+
+// A member falls silent long before the pause. The joiner hears of it only during the pause.
+func TestAJoinerDoesNotTakeAnEarlierLossForANewOne(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	c.replace(all[2], all[:2]...)
+	c.run(time.Minute)
+	began := c.replace(all[0], all[1])
+	if joiner := c.join(all[1]); !c.comesBack(all[0], began, all[1], joiner) {
+		t.Error("it doubts its values for a member that had gone before the pause")
+	}
+}

@@ -132,7 +132,7 @@ func (s *state) describeLogs(a *pb.Message, m *member, q *pb.Message, now time.T
 		a.CompleteMs = millis(now.Sub(earlier.from))
 	}
 	if s.view.Lends {
-		a.Members = append(a.Members, s.namedLogs(awaySince(m, q, now), !earlier.from.IsZero())...)
+		a.Members = append(a.Members, s.namedLogs(awaySince(m, q, now), now, !earlier.from.IsZero())...)
 	}
 	return earlier
 }

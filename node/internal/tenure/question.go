@@ -212,7 +212,7 @@ func (s *state) hearOf(named []*pb.Member, now time.Time) {
 		}
 		m := s.add(id, now)
 		if m.Term = duration(uint64(other.TermMs)); other.MissedMs > 0 {
-			m.Name, m.Weight = string(other.Name), int(other.Weight)
+			m.Name, m.Weight, m.absent = string(other.Name), int(other.Weight), now.Add(-duration(other.AbsentMs))
 			s.gotLog(m, false)
 			s.leaveOut(m, now.Add(-duration(other.MissedMs)))
 		}

@@ -389,7 +389,10 @@ type Member struct {
 	// It has disappeared with its log while the receiver was away.
 	LogLost bool `protobuf:"varint,6,opt,name=log_lost,json=logLost,proto3" json:"log_lost,omitempty"`
 	// Its term in milliseconds, if the receiver must wait for it; 0 if that is not known.
-	TermMs        uint32 `protobuf:"varint,7,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
+	TermMs uint32 `protobuf:"varint,7,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
+	// For how many milliseconds the sender has not heard it, if missed_ms or log_lost is set. Earlier
+	// releases send 0.
+	AbsentMs      uint64 `protobuf:"varint,8,opt,name=absent_ms,json=absentMs,proto3" json:"absent_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -469,6 +472,13 @@ func (x *Member) GetLogLost() bool {
 func (x *Member) GetTermMs() uint32 {
 	if x != nil {
 		return x.TermMs
+	}
+	return 0
+}
+
+func (x *Member) GetAbsentMs() uint64 {
+	if x != nil {
+		return x.AbsentMs
 	}
 	return 0
 }
@@ -710,7 +720,7 @@ const file_tenure_proto_rawDesc = "" +
 	"\fearlier_logs\x18\x13 \x03(\v2\x14.p2pcache.tenure.LogR\vearlierLogs\x12\x18\n" +
 	"\avouches\x18\x17 \x01(\bR\avouches\x12\x1d\n" +
 	"\n" +
-	"passes_log\x18\x18 \x01(\bR\tpassesLog\"\xb4\x01\n" +
+	"passes_log\x18\x18 \x01(\bR\tpassesLog\"\xd1\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1b\n" +
 	"\tmissed_ms\x18\x02 \x01(\x04R\bmissedMs\x12\x12\n" +
@@ -719,7 +729,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\n" +
 	"log_passed\x18\x05 \x01(\bR\tlogPassed\x12\x19\n" +
 	"\blog_lost\x18\x06 \x01(\bR\alogLost\x12\x17\n" +
-	"\aterm_ms\x18\a \x01(\rR\x06termMs\"\x90\x01\n" +
+	"\aterm_ms\x18\a \x01(\rR\x06termMs\x12\x1b\n" +
+	"\tabsent_ms\x18\b \x01(\x04R\babsentMs\"\x90\x01\n" +
 	"\x03Log\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x06R\x05group\x12\x12\n" +
 	"\x04lost\x18\x02 \x01(\x06R\x04lost\x12.\n" +
