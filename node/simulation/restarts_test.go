@@ -391,3 +391,31 @@ func TestAMeetingThatIsCutShortLosesNoRemoval(t *testing.T) {
 		})
 	}
 }
+
+// The member joins only after it has made its groups, so these must not wait for the others.
+func TestAFileThatWaitsForOthersDoesNotDelayTheStart(t *testing.T) {
+	if !hasSnapshots() {
+		t.Skip("the release has no snapshots")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		s := &script{simulation: newSimulation(t, 1)}
+		s.groups, s.mixed, s.snapshots = nil, false, t.TempDir()
+		first := launch{name: "n0", ip: ipOf(0)}
+		defer s.stopAll()
+		s.add(first, node.GroupConfig{Replicas: 2})
+		s.add(launch{name: "n1", ip: ipOf(1)}, node.GroupConfig{Replicas: 2})
+		s.agree(30 * time.Second)
+		s.must(s.group(0, "kept").Set(t.Context(), "key", node.Value{Data: []byte("0")}))
+		var leaves sync.WaitGroup
+		for _, m := range s.members {
+			leaves.Go(func() { s.leave(m) })
+		}
+		leaves.Wait()
+		s.add(first, node.GroupConfig{})
+		s.leave(s.members[2])
+		began := s.now()
+		if s.add(first, node.GroupConfig{}); s.now()-began > time.Second {
+			t.Errorf("the start has taken %v", s.now()-began)
+		}
+	})
+}

@@ -179,7 +179,7 @@ func (g *Group) MayHave(key string) bool {
 }
 
 // Restore restores a group that is open, if the snapshot has it. If the member has been alone, that
-// is done when Restore returns.
+// is done when Restore returns. That needs a single file: the restores wait for each other.
 func (g *Group) Restore() {
 	rs := g.restores.Load()
 	if rs == nil {
@@ -195,7 +195,7 @@ func (g *Group) Restore() {
 		}
 		n := r.node
 		wasAlone := !slices.ContainsFunc(r.writer.Met, func(m *pb.Member) bool { return since(m.Until) < n.cfg.MaxAge })
-		if wasAlone && n.cfg.Peers.View().IsAlone() || !n.cfg.Tasks.Go(run) {
+		if len(rs.all) == 1 && wasAlone && n.cfg.Peers.View().IsAlone() || !n.cfg.Tasks.Go(run) {
 			run()
 		}
 	}
