@@ -1,11 +1,13 @@
 package node_test
 
 import (
-	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,14 +23,14 @@ type replicated struct {
 	cfg      node.GroupConfig
 	dirs     map[string]string // of the snapshots, by the members' names
 	nodes    []*node.Node
-	stoppers map[*node.Node]*stopper
+	breakers map[*node.Node]*breaker
 	keys     []string
 }
 
 func (s simulation) replicated(members, replicas int) *replicated {
 	c := &replicated{
 		simulation: s, cfg: node.GroupConfig{Replicas: replicas}, keys: testKeys(200),
-		dirs: make(map[string]string), stoppers: make(map[*node.Node]*stopper),
+		dirs: make(map[string]string), breakers: make(map[*node.Node]*breaker),
 	}
 	for i := range members {
 		c.add(fmt.Sprint("m", i))
@@ -51,19 +53,19 @@ func (c *replicated) add(name string) {
 	if c.dirs[name] == "" {
 		c.dirs[name] = c.t.TempDir()
 	}
-	l := stoppable(c.listen())
+	l := &breaker{Listener: c.listen()}
 	cfg := node.Config{Name: name, Gossip: "127.0.0.1:0", Listener: l, SnapshotDir: c.dirs[name]}
 	c.over(0, &cfg)
 	n, err := node.New(cfg)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.t.Cleanup(func() { l.resume(); n.Close() })
+	c.t.Cleanup(func() { n.Close() })
 	nodetest.Group(c.t, []*node.Node{n}, "sessions", c.cfg)
 	if len(c.nodes) > 0 {
 		_ = n.Join(c.t.Context(), c.nodes[0].Self().GossipAddr) // it goes on trying
 	}
-	c.nodes, c.stoppers[n] = append(c.nodes, n), l
+	c.nodes, c.breakers[n] = append(c.nodes, n), l
 }
 
 // crash ends a member without a word, and returns its name.
@@ -104,31 +106,59 @@ func (c *replicated) awaitComplete(after string) {
 		}
 	}
 	for _, key := range c.keys {
-		var holders []string
-		for i, n := range c.nodes {
-			if kind, _ := inspect.Of(c.group(i)).Entry(key); kind == inspect.Held {
-				holders = append(holders, n.Self().Name)
+		var values []string
+		for i := range c.nodes {
+			inside := inspect.Of(c.group(i))
+			if kind, _ := inside.Entry(key); kind == inspect.Held {
+				e, _ := inside.Store.Peek(key)
+				values = append(values, string(e.Value))
 			}
 		}
-		if len(holders) != min(c.cfg.Replicas, len(c.nodes)) {
-			c.t.Fatalf("all is said to be complete %v after %s, but only %q hold %s", time.Since(began), after, holders, key)
+		if len(values) != min(c.cfg.Replicas, len(c.nodes)) || slices.Min(values) != slices.Max(values) {
+			c.t.Fatalf("all is said to be complete %v after %s, but the holders of %s have %.8q", time.Since(began), after, key, values)
 		}
 	}
 }
 
+// breaker is a listener whose connections fail, and lose what arrives, while broken is set.
+type breaker struct {
+	net.Listener
+	broken atomic.Bool
+}
+
+func (b *breaker) Accept() (net.Conn, error) {
+	c, err := b.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return breakingConn{c, &b.broken}, nil
+}
+
+type breakingConn struct {
+	net.Conn
+	broken *atomic.Bool
+}
+
+func (c breakingConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.broken.Load() {
+		return 0, errors.New("broken")
+	}
+	return n, err
+}
+
 // missWrites has a member miss some writes, for too short a time to leave the ring.
 func (c *replicated) missWrites(i int) {
-	ctx, cancel := context.WithTimeout(c.t.Context(), 2*time.Second)
-	defer cancel()
-	other, silent := (i+1)%len(c.nodes), c.stoppers[c.nodes[i]]
-	silent.stop()
-	defer silent.resume()
+	other := (i + 1) % len(c.nodes)
+	l := c.breakers[c.nodes[i]]
+	l.broken.Store(true)
+	defer l.broken.Store(false)
 	for _, key := range c.keys {
 		if c.nodes[other].Owners("sessions", key, 1)[0] == c.nodes[other].Self() {
-			go c.group(other).Set(ctx, key, node.Value{Data: []byte("new")})
+			go c.group(other).Set(c.t.Context(), key, node.Value{Data: []byte("new")})
 		}
 	}
-	<-ctx.Done()
+	time.Sleep(time.Second)
 }
 
 // changes are what may leave a holder without its entries. Each keeps the number of members.
