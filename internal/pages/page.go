@@ -41,6 +41,7 @@ const index = `p2pcache node %s
 /debug/key?group=&key=      and who holds it
 /debug/hot                  the most requested keys, and the largest
 /debug/groups               the groups, and how they differ between members
+/debug/safe                 whether it is safe to stop the next member
 /debug/stats                what this node counts
 /debug/cluster              what all members count
 /debug/history              what they counted in the last ten minutes
