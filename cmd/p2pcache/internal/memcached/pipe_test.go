@@ -86,8 +86,13 @@ func TestPipelinedCommandsAreAnsweredWithOneWrite(t *testing.T) {
 
 func TestAClientThatDoesNotReadIsDisconnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, stop := startPiped(memcached.Config{})
-		defer stop()
+		var log strings.Builder
+		p, stop := startPiped(memcached.Config{Log: zerolog.New(zerolog.SyncWriter(&log))})
+		defer func() {
+			if stop(); !strings.Contains(log.String(), "it reads no replies") {
+				t.Errorf("the log has %q", &log)
+			}
+		}()
 		c, other := p.dial(t), p.dial(t)
 		io.WriteString(c, "mn\r\n")
 		other.wants("mn\r\n", "MN\r\n")

@@ -63,8 +63,8 @@ func (c *conn) send(value []byte) (err error) {
 		c.vector = [2][]byte{}
 	}
 	c.add(bytesWritten, length)
-	if c.isMidLine && errors.Is(err, os.ErrDeadlineExceeded) {
-		c.logRefusal("it reads no values, and there is no room for the rest of its get: ask for fewer keys at a time")
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		c.logRefusal("it reads no replies: if it first writes all its requests, ask for fewer keys at a time")
 	}
 	return err
 }
