@@ -242,7 +242,7 @@ func (n *Node) add(s *source, wanted func(*pb.Section) bool) error {
 	s.index.Processes = nil // their logs may be large
 	if age := since(s.index.Saved); age > n.cfg.MaxAge {
 		s.file.Close()
-		err := fmt.Errorf("%w: %v, and at most %v are allowed", errTooOld, age.Round(time.Second), n.cfg.MaxAge)
+		err := fmt.Errorf("%w: %v, and at most %v are allowed", errTooOld, age.Truncate(time.Second)+time.Second, n.cfg.MaxAge)
 		for _, section := range s.index.Sections {
 			if wanted(section) && section.Entries > 0 {
 				n.unused.add(section.Group, section.Entries, err)
