@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -15,6 +16,9 @@ const (
 
 	// ownSafePath is that of a member's ownSafety.
 	ownSafePath = "/debug/safe/own"
+
+	// maxUnreplicated is how many groups without replicas a member names.
+	maxUnreplicated = 100
 )
 
 // Safety is the JSON document that says whether it is safe to stop the next member.
@@ -28,7 +32,7 @@ type Safety struct {
 	// Members is the number of members that were asked.
 	Members int `json:"members"`
 
-	// Unreplicated names the groups with one holder for each key. An orderly stop hands their
+	// Unreplicated names groups that have no replicas on some member. An orderly stop hands their
 	// entries over, but a crash loses them.
 	Unreplicated []string `json:"unreplicated,omitempty"`
 }
@@ -39,11 +43,13 @@ type Reason struct {
 	Text   string `json:"text"`
 }
 
-// ownSafety is what one member knows. Its fields are those of node.Stats.
+// ownSafety is what one member knows. Its fields are those of node.Stats and Safety.
 type ownSafety struct {
 	Name       string `json:"name"`
 	RingHash   uint64 `json:"ring_hash"`
 	Incomplete string `json:"incomplete,omitempty"`
+
+	Unreplicated []string `json:"unreplicated,omitempty"`
 }
 
 func (p *Pages) ownSafety() ownSafety {
@@ -52,6 +58,11 @@ func (p *Pages) ownSafety() ownSafety {
 	own := ownSafety{Name: n.Self().Name, RingHash: stats.RingHash, Incomplete: stats.Incomplete}
 	if state := p.state(); state != "ready" && own.Incomplete == "" {
 		own.Incomplete = "is " + state
+	}
+	for _, g := range n.GroupSettings() {
+		if g.Replicas == 1 && len(own.Unreplicated) < maxUnreplicated {
+			own.Unreplicated = append(own.Unreplicated, g.Name)
+		}
 	}
 	return own
 }
@@ -100,16 +111,14 @@ func (s *safety) askAll() Safety {
 	})
 	doc := Safety{Members: len(members)}
 	for i, m := range members {
+		doc.Unreplicated = append(doc.Unreplicated, answers[i].Unreplicated...)
 		if text := whyUnsafe(m, answers[i], errs[i], own); text != "" {
 			doc.Reasons = append(doc.Reasons, Reason{m.Name, text})
 		}
 	}
 	doc.Safe = len(doc.Reasons) == 0
-	for _, g := range shown.node.GroupSettings() {
-		if g.Replicas == 1 {
-			doc.Unreplicated = append(doc.Unreplicated, g.Name)
-		}
-	}
+	slices.Sort(doc.Unreplicated)
+	doc.Unreplicated = slices.Compact(doc.Unreplicated)
 	return doc
 }
 

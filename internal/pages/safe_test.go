@@ -28,9 +28,11 @@ func blames(doc pages.Safety, n *node.Node, text string) bool {
 func TestItIsNotSafeFromTheMomentThatAMemberDies(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	nodetest.Group(t, nodes, "sessions", node.GroupConfig{Replicas: 2})
+	nodetest.Group(t, nodes[:1], "mixed", node.GroupConfig{Replicas: 2})
+	nodetest.Group(t, nodes[1:], "mixed", node.GroupConfig{})
 	var doc pages.Safety
 	patiently(t, "it is safe", func() bool { doc = safety(t, shows[0]); return doc.Safe })
-	if doc.Members != 3 || len(doc.Reasons) > 0 || !slices.Equal(doc.Unreplicated, []string{"notes"}) {
+	if doc.Members != 3 || len(doc.Reasons) > 0 || !slices.Equal(doc.Unreplicated, []string{"mixed", "notes"}) {
 		t.Errorf("got %+v", doc)
 	}
 	nodes[2].Close()
