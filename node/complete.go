@@ -22,6 +22,8 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 		return "is joining"
 	case !n.tenure.Trusts(0):
 		return "may have missed writes"
+	case len(v.Others) > 0 && !n.tenure.IsSettled(v.Serial):
+		return "waits for other members to confirm a change"
 	}
 	for _, stats := range s.Groups {
 		if g, ok := n.groups.find(stats.Name); ok {
@@ -47,8 +49,6 @@ func (g *Group) incomplete(snapshot SnapshotStatus) string {
 		return fmt.Sprintf("restores its snapshot of the group %q", g.name)
 	case g.cfg.Replicas > 1 && v.Ring.Len() < 2:
 		return fmt.Sprintf("is the only holder of the group %q, which should have replicas", g.name)
-	case len(v.Others) > 0 && !g.tenure.IsSettled(v.Serial):
-		return fmt.Sprintf("takes over keys of the group %q", g.name)
 	case !g.handoff.IsComplete():
 		return fmt.Sprintf("sends entries of the group %q to their holders", g.name)
 	}

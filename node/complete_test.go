@@ -108,6 +108,9 @@ func (c *replicated) awaitComplete(after string) {
 	for _, key := range c.keys {
 		var values []string
 		for i := range c.nodes {
+			if c.group(i) == nil {
+				continue
+			}
 			inside := inspect.Of(c.group(i))
 			if kind, _ := inside.Entry(key); kind == inspect.Held {
 				e, _ := inside.Store.Peek(key)
@@ -177,6 +180,11 @@ var changes = map[string]func(c *replicated, i int){
 	"a restart":                     func(c *replicated, i int) { c.add(c.leave(i)) },
 	"missed writes":                 (*replicated).missWrites,
 	"a pause":                       func(c *replicated, i int) { c.wake(c.nodes[i], 3*time.Second) },
+	"a group that is closed": func(c *replicated, i int) {
+		c.group(i).Close()
+		c.awaitComplete("the close")
+		nodetest.Group(c.t, c.nodes[i:i+1], "sessions", c.cfg)
+	},
 	"a group that is made again": func(c *replicated, i int) {
 		c.group(i).Close()
 		nodetest.Group(c.t, c.nodes[i:i+1], "sessions", c.cfg)
@@ -233,6 +241,43 @@ func TestAMemberThatHasLostItsSnapshotGetsItsReplicasBack(t *testing.T) {
 			n.RestoreWithout("m2")
 		}
 		c.awaitComplete("the restore")
+	})
+}
+
+func TestAMemberThatRestartsOnAStaticListGetsItsReplicasBack(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := &replicated{simulation: s, cfg: node.GroupConfig{Replicas: 2}, keys: testKeys(200)}
+		listeners := []net.Listener{s.listen(), s.listen(), s.listen()}
+		var urls []string
+		for _, l := range listeners {
+			urls = append(urls, "http://"+l.Addr().String())
+		}
+		start := func(l net.Listener) {
+			cfg := node.Config{Listener: l}
+			s.over(0, &cfg)
+			n, err := node.New(cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { n.Close() })
+			nodetest.Group(t, []*node.Node{n}, "sessions", c.cfg)
+			if err := n.SetPeers(urls...); err != nil {
+				t.Fatal(err)
+			}
+			c.nodes = append(c.nodes, n)
+		}
+		for _, l := range listeners {
+			start(l)
+		}
+		for _, key := range c.keys {
+			mustSet(t, c.group(0), key, "v")
+		}
+		for _, l := range listeners {
+			c.awaitComplete("a start")
+			c.crash(0)
+			start(s.listenAt(l.Addr().String()))
+		}
+		c.awaitComplete("the last start")
 	})
 }
 

@@ -126,6 +126,9 @@ func (g *Group) close() error {
 	n.topKeys.Forget(g.name)
 	n.handoff.Remove(&g.handoff)
 	n.groups.byName.CompareAndDelete(g.name, g) // others take over, and the name is free
+	if g.members.View().MostReplicas(g.cfg.Replicas) > 1 {
+		g.tenure.TellClosed()
+	}
 
 	if g.loader.Origin != nil {
 		g.loader.Origin.Close()

@@ -11,9 +11,9 @@ import (
 )
 
 // A hand-over gives a member only the keys that are new to it. But a holder may lack entries
-// although the ring is the same: it has missed a write, or has closed its group and made it again.
-// If the key is known, the holder gets a hint. Otherwise it gets a refill: all entries that it
-// should hold.
+// although the ring is the same: it has missed a write, has closed its group, or has restarted on a
+// static list. If the key is known, the holder gets a hint. Otherwise it gets a refill: all entries
+// that it should hold. If it still lacks the group, its first reply changes the group's ring.
 
 // Everyone is the name that stands for all members in Refill.
 const Everyone = ""

@@ -50,8 +50,6 @@ type Group struct {
 	hash uint64 // of the name
 	log  log
 
-	remade bool // the member has closed a group before, which may have had the same name
-
 	round   uint64       // that its keys wait for; 0 unless it orders writes; Node.mu guards it
 	running atomic.Int64 // writes that have begun, and not ended
 
@@ -67,7 +65,7 @@ func (n *Node) NewGroup(cfg GroupConfig) *Group {
 		return n.state.absencesAfter(born, n.now())
 	}
 	return &Group{
-		cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), remade: n.hasClosed.Load(),
+		cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name),
 		log: log{most: cfg.LogBytes, born: born, away: away},
 	}
 }
@@ -93,7 +91,6 @@ func (g *Group) Resign(ctx context.Context) {
 // Close gives up the log, which then counts as lost. The store gets no more logs of others, so it
 // must serve nothing any more.
 func (g *Group) Close() {
-	g.node.hasClosed.Store(true)
 	if lost := g.log.close(); lost.highest != 0 {
 		g.lose(lost.highest, g.log.born.Add(lost.last))
 	}

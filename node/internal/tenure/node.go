@@ -48,8 +48,7 @@ type Node struct {
 	wake    chan struct{}       // holds an element if a question may be due
 	resumed chan struct{}       // see Resumed
 
-	closed    closedLogs
-	hasClosed atomic.Bool // any group, even one without writes
+	closed closedLogs
 
 	decoding chan struct{} // holds an element while a large answer is decoded and applied
 	noting   sync.Mutex    // held while groups are told of a member's replicas; taken before mu
@@ -73,6 +72,8 @@ type Node struct {
 	doubted   uint64        // the version at which the last doubt began
 	wasBehind bool          // by the state that was last published
 	dropping  int           // how many losses are being dropped
+
+	emptied map[uint64]uint64 // the hash of a closed group's name to the round that tells of that
 }
 
 // Init prepares a Node that knows no other member.
@@ -311,6 +312,9 @@ func (n *Node) IsBehind() bool { return n.shown.Behind.Load() }
 
 // IsJoining reports whether other members may not know this one yet.
 func (n *Node) IsJoining() bool { return n.shown.Joining.Load() }
+
+// IsSettled reports whether the member waits for no other one in the View with a serial.
+func (n *Node) IsSettled(serial uint64) bool { return n.settled.Load() == serial }
 
 // Joined returns when IsJoining last became false, or zero.
 func (n *Node) Joined() time.Time { return n.joined.Time() }

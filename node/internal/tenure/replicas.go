@@ -1,6 +1,12 @@
 package tenure
 
-import "github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+)
 
 // Members may have different numbers of replicas for a group. Each holds the keys that its own
 // number says, so the owners must know that number: see peers.View.Holders.
@@ -14,17 +20,8 @@ func (n *Node) tellGroups(q *pb.Message) {
 	q.GroupsAt = n.cfg.Clock.Now()
 	for g := range n.allGroups {
 		q.Groups, q.Replicas = append(q.Groups, g.hash), append(q.Replicas, byte(g.cfg.Replicas))
-		if g.remade && g.isOpening() {
-			q.Remade = append(q.Remade, g.hash)
-		}
 	}
-}
-
-// isOpening reports whether the round that the group's keys wait for is still to end.
-func (g *Group) isOpening() bool {
-	g.node.mu.Lock()
-	defer g.node.mu.Unlock()
-	return g.node.state.confirmed < g.round
+	q.Emptied = n.emptiedGroups(q)
 }
 
 // tellReplicas adds this member's replicas in the groups of a question to the answer.
@@ -50,7 +47,7 @@ func (n *Node) noteGroups(q *pb.Message) {
 			g.cfg.OnMember(name)
 		}
 	}
-	for _, hash := range q.Remade {
+	for _, hash := range q.Emptied {
 		if g, ok := n.group(hash); ok && name != "" {
 			g.cfg.Store.Refill(name)
 		}
@@ -72,4 +69,32 @@ func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 			g.cfg.Members.NoteReplicas(message.From, int(message.Replicas[i]))
 		}
 	}
+}
+
+// TellClosed tells all members that this one has dropped the entries of a closed group. They would
+// otherwise notice that only with their next request, and never if the group is made again before.
+func (g *Group) TellClosed() {
+	n := g.node
+	n.update(func(s *state, now time.Time) {
+		if n.emptied == nil {
+			n.emptied = make(map[uint64]uint64)
+		}
+		n.emptied[g.hash] = s.addGroup(now)
+	})
+}
+
+// emptiedGroups returns the groups whose entries the receiver of a question should send again. On a
+// static list that is all of them, because nothing else shows that this process is a new one.
+func (n *Node) emptiedGroups(q *pb.Message) []uint64 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	maps.DeleteFunc(n.emptied, func(_, round uint64) bool { return n.state.confirmed >= round })
+	if q.Round == 0 {
+		return nil
+	}
+	groups := slices.Sorted(maps.Keys(n.emptied))
+	if n.state.view.Static {
+		return append(groups, q.Groups...)
+	}
+	return groups
 }

@@ -117,9 +117,8 @@ type Message struct {
 	PausedMs uint64 `protobuf:"varint,25,opt,name=paused_ms,json=pausedMs,proto3" json:"paused_ms,omitempty"`
 	// The sender understands Log.filter, so it may get earlier_logs whose beginning is missing.
 	TakesFilters bool `protobuf:"varint,30,opt,name=takes_filters,json=takesFilters,proto3" json:"takes_filters,omitempty"`
-	// Those of the groups that the sender has just made, and may have closed before. It lacks their
-	// entries, even if the receiver has never noticed that it lacked the groups.
-	Remade  []uint64 `protobuf:"fixed64,31,rep,packed,name=remade,proto3" json:"remade,omitempty"`
+	// The xxHashes of the groups whose entries the sender may have lost without a change of the ring.
+	Emptied []uint64 `protobuf:"fixed64,31,rep,packed,name=emptied,proto3" json:"emptied,omitempty"`
 	Verdict Verdict  `protobuf:"varint,13,opt,name=verdict,proto3,enum=p2pcache.tenure.Verdict" json:"verdict,omitempty"`
 	// The logs have all writes that the receiver has missed, also those of other owners.
 	Witness bool `protobuf:"varint,14,opt,name=witness,proto3" json:"witness,omitempty"`
@@ -305,9 +304,9 @@ func (x *Message) GetTakesFilters() bool {
 	return false
 }
 
-func (x *Message) GetRemade() []uint64 {
+func (x *Message) GetEmptied() []uint64 {
 	if x != nil {
-		return x.Remade
+		return x.Emptied
 	}
 	return nil
 }
@@ -685,7 +684,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x8e\a\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x90\a\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -707,8 +706,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\twas_alone\x18\f \x01(\bR\bwasAlone\x12\x1b\n" +
 	"\tstrays_ms\x18\x16 \x01(\x04R\bstraysMs\x12\x1b\n" +
 	"\tpaused_ms\x18\x19 \x01(\x04R\bpausedMs\x12#\n" +
-	"\rtakes_filters\x18\x1e \x01(\bR\ftakesFilters\x12\x16\n" +
-	"\x06remade\x18\x1f \x03(\x06R\x06remade\x122\n" +
+	"\rtakes_filters\x18\x1e \x01(\bR\ftakesFilters\x12\x18\n" +
+	"\aemptied\x18\x1f \x03(\x06R\aemptied\x122\n" +
 	"\averdict\x18\r \x01(\x0e2\x18.p2pcache.tenure.VerdictR\averdict\x12\x18\n" +
 	"\awitness\x18\x0e \x01(\bR\awitness\x121\n" +
 	"\amembers\x18\x0f \x03(\v2\x17.p2pcache.tenure.MemberR\amembers\x12(\n" +
