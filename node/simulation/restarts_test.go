@@ -419,3 +419,30 @@ func TestAFileThatWaitsForOthersDoesNotDelayTheStart(t *testing.T) {
 		}
 	})
 }
+
+// n1 learns of the Set from the log of n0. By its slow clock, that is a write after its start.
+func TestASetDoesNotReplaceItsOwnValueInASnapshot(t *testing.T) {
+	if !hasSnapshots() {
+		t.Skip("the release has no snapshots")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		s := &script{simulation: newSimulation(t, 1)}
+		s.groups, s.mixed, s.snapshots = nil, false, t.TempDir()
+		fast, slow := launch{name: "n0", ip: ipOf(0), clockError: 5 * time.Minute}, launch{name: "n1", ip: ipOf(1)}
+		defer s.stopAll()
+		for i, how := range []launch{slow, fast} {
+			s.add(how, node.GroupConfig{})
+			s.must(s.group(i, "kept").Set(t.Context(), "key", node.Value{Data: []byte(how.name)}))
+			time.Sleep(10 * time.Second)
+			s.leave(s.members[i])
+		}
+		s.add(slow, node.GroupConfig{})
+		n0 := s.start(fast)
+		time.Sleep(restoring) // they meet before the group is restored
+		s.members = append(s.members, n0)
+		_, err := n0.NewGroup("kept", node.GroupConfig{})
+		s.must(err)
+		time.Sleep(restoring)
+		s.want(3, "kept", []string{"key"}, "n0")
+	})
+}

@@ -182,6 +182,7 @@ type writes struct {
 	hash     func(key string) uint64
 	applied  map[write]uint64  // the highest versions that the entries reflect
 	keys     map[uint64]uint64 // the highest versions, by the hashes of the keys
+	later    map[uint64]uint64 // by the hashes of the keys: the only version that addLater spares
 	prefixes map[string]uint64
 	lengths  []int // of the prefixes
 }
@@ -192,7 +193,9 @@ type write struct {
 }
 
 func newWrites(applied []*pb.Write, hash func(string) uint64) *writes {
-	w := &writes{hash: hash, applied: make(map[write]uint64), keys: make(map[uint64]uint64), prefixes: make(map[string]uint64)}
+	w := &writes{
+		hash: hash, applied: make(map[write]uint64), keys: make(map[uint64]uint64), later: make(map[uint64]uint64), prefixes: make(map[string]uint64),
+	}
 	for _, one := range applied {
 		id := write{string(one.Key), one.Prefix}
 		w.applied[id] = max(w.applied[id], one.Version)
@@ -217,7 +220,7 @@ func (w *writes) add(some []*pb.Write) {
 // addLater has the writes that only processes after the stop know replace entries of any version.
 // The clock of such a process may be behind the versions in the snapshot. It may also have learned
 // an earlier write. Then that is older than the process, or one that was there at the stop knows
-// it.
+// it, or it is the write that has made the entry.
 func (w *writes) addLater(answers []*pb.Answer) {
 	type versioned struct {
 		write
@@ -235,7 +238,11 @@ func (w *writes) addLater(answers []*pb.Answer) {
 		}
 	}
 	for id, only := range onlyLater {
-		if only {
+		switch hash := w.hash(id.key); {
+		case !only:
+		case !id.prefix && w.later[hash] == 0:
+			w.later[hash] = id.version
+		default:
 			w.add([]*pb.Write{{Key: []byte(id.key), Prefix: id.prefix, Version: math.MaxUint64}})
 		}
 	}
@@ -244,6 +251,9 @@ func (w *writes) addLater(answers []*pb.Answer) {
 // replace reports whether a write may have replaced an entry. If a clock was ahead, a value that
 // was loaded before a write has a higher version than the write.
 func (w *writes) replace(hash uint64, key string, version uint64) bool {
+	if spared, ok := w.later[hash]; ok && spared != version {
+		return true
+	}
 	last := w.keys[hash]
 	for _, length := range w.lengths {
 		if length <= len(key) {
