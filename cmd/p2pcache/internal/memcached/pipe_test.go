@@ -64,7 +64,6 @@ func startPiped(cfg memcached.Config) (p *pipes, stop func()) {
 	if cfg.Cache == nil {
 		cfg.Cache = newCache()
 	}
-	cfg.Log = zerolog.Nop()
 	p = &pipes{accepted: make(chan net.Conn), closed: make(chan struct{})}
 	s := memcached.New(cfg)
 	go s.Serve(p)
