@@ -105,7 +105,7 @@ func (s *simulation) callGet(ctx context.Context, c call) error {
 		return node.ErrClosed
 	}
 	waits := watch()
-	defer k.beginWait()()
+	defer k.beginWait(ctx)()
 	c.began = s.now()
 	v, err := g.Get(ctx, k.name)
 	c.ended, c.waits, c.gaveUp = s.now(), waits(), ctx.Err() != nil
@@ -146,7 +146,7 @@ func (s *simulation) callGetMany(ctx context.Context, c call, keys []*key) {
 		return
 	}
 	for _, k := range keys {
-		defer k.beginWait()()
+		defer k.beginWait(ctx)()
 	}
 	c.began = s.now()
 	values, err := made.GetMany(ctx, names)

@@ -2,6 +2,7 @@ package simulation_test
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -117,11 +118,22 @@ func (k *key) beginRead(l *load) (end func()) {
 }
 
 // wait is the time of a Get of a key, which may still go on.
-type wait struct{ began, ended time.Duration }
+type wait struct {
+	began, ended time.Duration
+	gaveUp       bool // its load may have gone on
+}
 
-// beginWait notes that a Get of a key begins, and returns what notes its end. Only slow ones are
-// kept.
-func (k *key) beginWait() (end func()) {
+// loadEnded returns until when the load that a Get has waited for may have run. k.mu is held.
+func (k *key) loadEnded(w *wait) time.Duration {
+	if next := slices.IndexFunc(k.reads, func(r *read) bool { return r.ended >= w.ended }); w.gaveUp && next >= 0 {
+		return k.reads[next].ended
+	}
+	return w.ended
+}
+
+// beginWait notes that a Get of a key begins, and returns what notes its end. Only those are kept
+// that are slow, or give up.
+func (k *key) beginWait(ctx context.Context) (end func()) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	w := &wait{began: k.group.s.now(), ended: ongoing}
@@ -129,7 +141,7 @@ func (k *key) beginWait() (end func()) {
 	return func() {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		if w.ended = k.group.s.now(); w.ended-w.began < least(k.group.variants, softTimeoutOf) {
+		if w.ended, w.gaveUp = k.group.s.now(), ctx.Err() != nil; !w.gaveUp && w.ended-w.began < least(k.group.variants, softTimeoutOf) {
 			k.waits = slices.DeleteFunc(k.waits, func(other *wait) bool { return other == w })
 		}
 	}
@@ -200,7 +212,7 @@ func (s *simulation) mayStandIn(c call) bool {
 	g := c.key.group
 	soft, lately := least(g.variants, softTimeoutOf), c.began-failureLasts-slack
 	return c.ended-c.began >= min(soft, c.patience/2) || g.mayBeOverloaded(lately, c.ended) || s.any(c.began-s.settling, c.ended, (*trouble).delays) ||
-		slices.ContainsFunc(c.key.waits, func(w *wait) bool { return w.ended >= lately && min(w.ended, c.ended)-w.began >= soft }) ||
+		slices.ContainsFunc(c.key.waits, func(w *wait) bool { return w.ended >= lately && min(c.key.loadEnded(w), c.ended)-w.began >= soft }) ||
 		slices.ContainsFunc(c.key.reads, func(r *read) bool {
 			return r.ended >= lately && (r.ended != ongoing && r.number == 0 || min(r.ended, c.ended)-r.began >= soft)
 		})
