@@ -200,8 +200,8 @@ func TestTheClusterScriptRunsUntilCtrlC(t *testing.T) {
 }
 
 // ignoresHangup says whether the tests run under nohup. It is read before any test: signal.Ignored
-// says no once anything in this process has listened for SIGHUP, but the scripts that the tests start
-// still inherit the ignored signal.
+// says no once anything in this process has listened for SIGHUP, but the scripts that the tests
+// start still inherit the ignored signal.
 var ignoresHangup = signal.Ignored(syscall.SIGHUP)
 
 func TestTheClusterScriptOutlivesANodeAndEndsBySignals(t *testing.T) {
