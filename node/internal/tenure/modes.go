@@ -43,6 +43,15 @@ func (s *state) meet(now time.Time) {
 	s.takeOverAgain(now)
 }
 
+// emptiedByStart returns those of this member's groups whose entries the others take it to have,
+// although it may be a new process. Gossip would have told them.
+func (s *state) emptiedByStart(groups []uint64) []uint64 {
+	if s.view.Static {
+		return groups
+	}
+	return nil
+}
+
 // noteGone notes that a member cannot answer any more. Unless it has left in order, others may
 // still serve copies that it has lent. A member that is left out for its silence needs no such
 // wait.

@@ -83,8 +83,7 @@ func (g *Group) TellClosed() {
 	})
 }
 
-// emptiedGroups returns the groups whose entries the receiver of a question should send again. On a
-// static list that is all of them, because nothing else shows that this process is a new one.
+// emptiedGroups returns the groups whose entries the receiver of a question should send again.
 func (n *Node) emptiedGroups(q *pb.Message) []uint64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -92,9 +91,5 @@ func (n *Node) emptiedGroups(q *pb.Message) []uint64 {
 	if q.Round == 0 {
 		return nil
 	}
-	groups := slices.Sorted(maps.Keys(n.emptied))
-	if n.state.view.Static {
-		return append(groups, q.Groups...)
-	}
-	return groups
+	return append(slices.Sorted(maps.Keys(n.emptied)), n.state.emptiedByStart(q.Groups)...)
 }
