@@ -1,5 +1,3 @@
-// Package auth decides who may ask and who may answer: signatures, proofs, replays, tokens, and
-// whether a request comes from this machine.
 package auth
 
 import (

@@ -1,5 +1,3 @@
-// Package session carries many requests at a time over one connection, in frames. The connection is
-// upgraded from plain HTTP. Client is one side of it, and Server the other.
 package session
 
 import (

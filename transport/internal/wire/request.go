@@ -1,5 +1,3 @@
-// Package wire has the messages of the protocol, and writes and reads them as bytes: requests and
-// replies, the frames of a session, and the paths and header fields of plain HTTP.
 package wire
 
 import (

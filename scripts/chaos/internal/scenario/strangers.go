@@ -111,7 +111,7 @@ func (r *Run) checkForgedRequests(n *cluster.Node) {
 }
 
 // signedRemoval returns the header of a member's first request in a session, which removes a key.
-// The signature is described in docs/protocol.md.
+// The signature is described in transport/internal/auth/doc.go.
 func signedRemoval(session, path, secret string) http.Header {
 	key, err := hkdf.Key(sha256.New, []byte(secret), nil, "p2pcache http 1", sha256.Size)
 	if err != nil {

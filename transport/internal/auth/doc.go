@@ -1,0 +1,90 @@
+// Package auth decides who may ask and who may answer: signatures, proofs, replays, tokens, and
+// whether a request comes from this machine.
+//
+// Signatures and proofs are HMAC-SHA256. Their key is 32 bytes of HKDF-SHA256 of the secret,
+// without a salt, with the info "p2pcache http 1". The secret is a line of its file, without the
+// white space around it.
+//
+// # Signed requests
+//
+// If there is a secret, every request of a member in plain HTTP has this field:
+//
+//	Gocache-Auth: <Unix time in ms> <session> <number> <HMAC-SHA256 in hex>
+//
+// The session is any word that only this sender uses. The number counts the sender's writes from 1.
+// It is 0 for reads, including POST. The HMAC covers these parts, each followed by a line feed,
+// except the last:
+//  1. the first three parts of Gocache-Auth, with the spaces between them
+//  2. the method
+//  3. the escaped path and, if there is a query, a question mark and the query
+//  4. the values of Gocache-Hop, Gocache-Ttl, Cache-Control and Gocache-Version, each as a part of
+//     its own, and empty if the field is absent; several lines of Cache-Control are joined by
+//     commas
+//  5. only if the request has Gocache-Receiver: its value
+//  6. only if the request has Gocache-Member: "member", a space, and its value
+//  7. only if the request has Gocache-Flags: "flags", a space, and its value
+//  8. only if the request has Gocache-Sender: "sender", a space, and its value; then the same for
+//     Gocache-Wants, with "wants"
+//  9. the 32 bytes of the body's SHA-256
+//
+// A member accepts a time that differs from its own by up to five minutes. It accepts each write of
+// a session once, and no later than ten minutes after its time.
+//
+// A request with a body should have "Content-Digest: sha-256=:BASE64:", as in RFC 9530. The member
+// can then verify the signature before it reads the body. Bodies without it share 32 MiB of memory,
+// and may have to wait for 30 s before they are refused as overloaded.
+//
+// # Receivers
+//
+// A signed write names its receiver, so that nobody can replay it at another member. Each member
+// has a word for itself, which changes at each start. It sends that word in Gocache-Receiver in
+// every reply to a signed request, also to HEAD /_gocache/. A write for another receiver is
+// unauthorized, and the reply has the right word.
+//
+// So all signed writes of a sender must reach the same member. If a load balancer spreads them, the
+// sender needs frames or the token. A signed write that names no receiver is accepted, but can be
+// replayed at another member.
+//
+// # Signed replies
+//
+// The reply to a signed request is signed in Gocache-Proof, unless the request has a body without
+// Content-Digest. A sender that has the secret trusts no other reply. Before a member sends keys or
+// values in plain HTTP, it checks the proof in the reply to a signed request for /_gocache/. The
+// HMAC covers these parts, each followed by a line feed, except the last:
+//  1. "gocache reply"
+//  2. the request's Gocache-Auth
+//  3. the status in digits
+//  4. each field of the reply whose name begins with "Gocache-", except the proof, as "Name:
+//     value", sorted by bytes
+//  5. the 32 bytes of the SHA-256 of the body that was sent
+//
+// With --groupcache-compat and --peers, replies of golang/groupcache's servers to a GET are trusted
+// without a proof.
+//
+// # Proofs in frames
+//
+// The server sends its proof in Gocache-Proof, in hex, and the client sends its own as its first
+// frame. A proof covers these parts, each followed by a line feed:
+//  1. "gocache frames"
+//  2. the version, which is "1"
+//  3. "server" or "client", for the side that proves
+//  4. the value of Host
+//  5. the session: from the reply on the first connection, and from the request on further ones
+//  6. the client's nonce, which is a word of up to 128 bytes that is never used again
+//  7. the server's nonce
+//  8. only if the request has Gocache-Member: "member", a space, and its value as it was sent
+//
+// A client that names no member cannot tell if the server forwards the connection to another one.
+// The frames themselves are not signed.
+//
+// # Without a signature
+//
+// A member answers clients that have the token. It answers clients on its own machine if no proxy
+// is in between and --require-auth is not set. A member without a secret also answers all who say
+// that they are members. If it has no token either, it answers everybody. A wrong token is
+// unauthorized everywhere. An address for outside clients serves no members.
+//
+// A browser on loopback must use an address or "localhost" as the host name. Any other name could
+// belong to a web site that made it point to this machine. The member recognizes a browser by
+// Accept-Language.
+package auth
