@@ -9,8 +9,8 @@ usage: scripts/simulate.sh [--for TIME] [--histories N] [--seed N] [--release CO
        scripts/simulate.sh --replay SEED [--times N] [--release COMMIT]
 
 Each history is a cluster of real nodes on a simulated network, in simulated time, with random faults. A model checks each
-answer: see docs/trust.md. Each seed gives one history. Exit code 1 means that there are findings, 2 that the command line was
-invalid.
+answer against the promises of docs/trust.md. "go doc ./node/simulation" lists the faults, the rules and what they excuse.
+Each seed gives one history. Exit code 1 means that there are findings, 2 that the command line was invalid.
 
   --for TIME      stop after this time, such as 90s, 10m or 8h (default: 10m, unless --histories is set)
   --histories N   run this many histories
@@ -21,6 +21,17 @@ invalid.
                   run this tree's simulation with the nodes of a release: one of scripts/released.sh --commits
 
 Ctrl-C stops it and prints the findings and totals so far. All output about a seed with a finding stays in bin/simulate.
+
+Each finding is printed with the broken promise, the history of the key, the faults, and the command that replays its seed.
+CI runs 40 histories, from the seed 2100000 on. Some faults show only once in several hundred histories.
+
+Replays mostly repeat a history exactly. A few seeds differ often, so a fault may need several replays. They need the same
+code, and an installed Go of 1.26 or newer, because files of a downloaded Go cannot be changed. If a finding does not come
+again after a correction, run many other seeds too. GOGC=200 makes a search a little faster, but then findings seldom come
+again.
+
+scripts/simulate-proof.sh switches off one mechanism at a time, and runs histories until a promise is broken. It prints how
+many that took. Mechanisms that need a rarer combination of faults are covered by the tests of packages node and membership.
 EOF_USAGE
 }
 

@@ -1,17 +1,177 @@
 // Package simulation tests whole clusters with random histories. It has no code but tests.
 //
-// A seed chooses the members, the groups, what goes wrong and what the callers do. The members are
-// real nodes on a simulated network, and time is simulated too, so that a history of some minutes
-// takes about a second. A model of the promises judges every answer. It knows nothing of how a node
-// keeps them. Apart from the model, some invariants are checked inside the nodes.
-//
-// In the second part of a history, many callers write the same keys at once. The calls on each key
-// must be linearizable while all members answer. With -shared, only this part runs.
-//
-// Each history has one of three kinds of third part. Members with snapshots stop and start in any
-// order (-restarts). Or they restart and join during an outage of the origin (-outage). Or callers
-// use nested caches of package memo (-memo).
+// A history is a cluster of up to nine real nodes. Only the network, the clock and the origin are
+// simulated, so a history of some minutes takes about a second. A seed chooses the members, the
+// groups, the calls and the faults. A model checks each answer against the promises of
+// docs/trust.md. It uses only the calls, their times and the faults, and does not know how a node
+// works.
 //
 //	go test ./node/simulation -seed 7 -histories 100
+//	go test -race -run TestHistories ./node/simulation -seed 7 -histories 10
 //	scripts/simulate.sh --for 8h
+//
+// scripts/simulate.sh --help explains findings and replays.
+//
+// A history has three parts. The first has faults of all kinds. In the second, callers share keys
+// (-shared runs only this part). The third is about snapshots (-restarts), an outage of the origin
+// (-outage), or cached functions (-memo).
+//
+// # Faults
+//
+//   - Members crash or are slow. They are started twice, or used before they join.
+//   - One, several or all members pause. A clock may stand still in a pause, and a paused member
+//     may never get a request.
+//   - The network has partitions, slow links, and lost and late messages.
+//   - Clocks and addresses are wrong.
+//   - Origins are slow, fail, hang or return old values.
+//
+// Before these faults, while nothing else is wrong, a member joins that others cannot reach, and
+// sometimes one joins without UDP and leaves again. In a fifth of the histories, some members pass
+// for older ones, so that the cluster switches between lending and broadcasting. Most clusters have
+// up to four members and much trouble, because they find the most faults in the least time.
+//
+// The model excuses errors and missed deadlines of calls at a member that is itself paused or
+// slowed down. Those promises hold only for a process that runs.
+//
+// # Settings and other events
+//
+// In half of the histories, members differ, and draw new settings when they restart or make a group
+// again. These are the weight, the zone, the replicas, the size, MaxLoads and all times of a group.
+// In a sixth of the histories, the gossip profiles differ too, so that terms are 1 s and up to 3 s.
+// The model then allows what any of the settings allows, and its times follow the longest term.
+//
+// Some histories have further events, each with its own rule:
+//
+//   - In half of them, callers cancel their contexts before or during any call. A cancelled removal
+//     takes effect if its group has an origin and its member runs on.
+//   - In half, rows vanish from the origin, and nobody tells the cluster. Once a Get has not found
+//     a row, no Get returns it. A value that was Set stays until its TTL.
+//   - In a third, groups resize, and close during loads or while another member is paused. A
+//     closing group returns no old value, and no write is forgotten with its journal.
+//   - In a fifth, journals overflow while a member is away. Values may be lost, but no old one
+//     returns.
+//
+// The first two rules are checked after 20 terms without a fault. Then the key's owner leaves or
+// crashes.
+//
+// # Invariants
+//
+// The simulation also checks invariants inside the nodes, after each write and five times a second.
+// So a fault shows even if no Get meets it:
+//
+//   - While a borrower may serve a copy, its lender's directory names it.
+//   - Two members order the writes of a key only if one has left out the other.
+//   - A write would reach each member that may serve its key. A replica with the owner's ring must
+//     be known to the owner at all times, and any other entry without a lease within five terms.
+//
+// The last two do not hold for a member that is alone, or was cut off or paused in the last 20
+// terms. With scripts/simulate.sh --release, these checks run only if the release has the package
+// node/internal/inspect.
+//
+// # Loads
+//
+// Half of the Loaders get other keys, of their own group or another one, without a cycle. Half of
+// the groups with an origin run only one to four loads at once. Some calls of LoadMany return
+// values beside a KeyErrors or ErrNotFound. After the faults, these groups are purged three times,
+// and eight callers ask each at once: with a healthy origin, with a slow one and impatient callers,
+// and with one that fails in part. The model checks these rules about loads:
+//
+//   - A nested Get returns no old value, and no Get fails with ErrCycle. Without faults, nested
+//     loads end within a fifth of LoadTimeout.
+//   - Callers that leave are no reason to load a key again. A Loader's context ends early only if
+//     all slots of its member are taken.
+//   - A Get fails with ErrOverloaded only if all slots of some member were taken for 100 ms.
+//   - A key that exists is not reported absent, and a key does not fail with another key's error.
+//   - errors.Is finds the errors of GroupConfig.Errors on every member.
+//
+// # Stale values
+//
+// Groups with a TTL draw StaleFor, StaleIfError and SoftTimeout, and some Loaders call SetStale and
+// KeepForPrevious. A value may be served only within its stale times. Beyond StaleFor, a load of
+// its key must have failed or been slow within 3 s, or a fault must delay messages. A removed or
+// replaced value never stands in.
+//
+// # Shared keys
+//
+// In the second part of each history, up to five callers use the same keys at once, in groups
+// without an origin. They call every operation of Group and Update, with small values and with
+// values of 40 KiB and more. Members are up to 60 ms apart, lose segments, have wrong clocks, join,
+// leave and restart one after the other. Only some members have one of the groups, and they make it
+// late or close it. Porcupine checks that the calls on each key are linearizable, Gets included.
+// With several replicas, or in a cluster that broadcasts, a Get that overlaps writes may return
+// what the key held at any moment of these writes. A check that takes more than a million steps is
+// a finding.
+//
+// In a third of the histories, one group is full. There, any call may miss a key, and an update may
+// continue from a copy and expire with it. But no call may see an old value. Half of the histories
+// go on with all faults, and check that no Add, Append or Prepend takes effect twice.
+//
+// # Snapshots
+//
+// A third of the histories have a part in which members have snapshots. Any members stop and start,
+// in any order and up to a dozen times. Some stop right after their start, have too little time to
+// hand over, come back under a new name, or take writes while all others are down. New members
+// join. Callers go on meanwhile, and origins change, fail and hang. Some histories first stop all
+// members in turn, with a group that is 55 to 75 % full. After these orderly stops, all values
+// without an origin must be back once all members are, unless a member passes for an older one.
+// Then members also crash and lose their snapshots, with all other faults. No replaced, removed or
+// expired value may return. The model excuses only this:
+//
+//   - A write that is taken while the members that had stopped last are down counts as one in a
+//     partition. That ends 1.5 terms after all members that ran at the write are back and have met
+//     the others. It never ends if one of them crashes or loses its snapshot before.
+//   - Such a write may lose against an earlier Set, or such a Set against any earlier write, if
+//     clocks differ by more than the time between the two. Wrong clocks change the versions of
+//     writes here, but not the times in a snapshot.
+//   - Gets need not wait for the snapshot of a member that has left before the others.
+//   - Values may be lost if a member logs that it had too little time to save them. A removal may
+//     evict a value from a full member.
+//
+// # Outages
+//
+// Another third have a part in which the origin fails and hangs, while members join, restart in
+// turn and restart together. No Get of a cached key may fail, or wait for 500 ms longer than
+// SoftTimeout outside of a restart of all. Between these changes, such a key is loaded at most six
+// times in 4 s. These rules are not checked if a member passes for an older one.
+//
+// # Cached functions
+//
+// The last third have a part with three nested caches of package memo: rows, lists of rows, and
+// pages of lists. Each cache draws LoadMany, its TTL, its stale times and NegativeTTL. Members draw
+// one of two Versions whenever they make the caches. Callers use Get and GetMany at all levels.
+// They change and delete rows, and then call Remove, Purge or Tags.Remove. This part has all
+// faults, and a quarter of the time also snapshots. Each value names its version, and the states of
+// the rows that it was made of. The model checks these rules, also for nested Gets:
+//
+//   - After a removal has returned nil, no Get returns a value that was made of an older state, and
+//     none treats an added row as missing. The exceptions are those of "No old value after a write"
+//     and "Cached functions" in docs/trust.md.
+//   - A member returns only values of its own version.
+//   - Gets return by their deadline, and fail only during or shortly after a fault. The number of
+//     loads and the ages of values are not checked.
+//
+// # Extending the simulation
+//
+//   - A new kind of trouble: begin it with simulation.begin and call the function that this returns
+//     when it is over. The fields of trouble tell the model whom it concerns and whether members
+//     could reach each other. What happens to the network goes into link. Troubles of the network
+//     are in trouble_test.go, pauses and slow members in pauses_test.go, others in history_test.go.
+//   - A history that is written out goes into scripted_test.go.
+//   - A new rule: add it to model_test.go, or to loads_test.go if it is about loads. A rule may use
+//     the calls, their times and the troubles, but nothing of a node's inside. Members differ, so
+//     it reads a setting with least or most, and its times follow simulation.settling.
+//   - A new setting: draw it in settings_test.go.
+//   - A new invariant of the nodes' inside goes into inside_test.go, and a test in which it fails
+//     into inside_examples_test.go. It reads a node through node/internal/inspect, which must
+//     change nothing.
+//   - A new operation: call it in operations_test.go, give it a step in linear_test.go, and add a
+//     good and a bad history to examples_test.go. These belong to the second part of a history, in
+//     which callers share keys: see shared_test.go.
+//   - Random choices: each source of choices has a random stream of its own, simulation.random(N).
+//     Draw a new kind of choice from a new stream. A draw from an old one would change all choices
+//     after it, and old seeds would lose their meaning.
+//   - A fault that a seed has found is kept as a history in scripted_test.go, because the seed's
+//     own history changes with the code.
+//
+// findings_test.go has the shortest histories of the findings that were hard to explain.
 package simulation

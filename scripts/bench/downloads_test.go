@@ -248,6 +248,19 @@ func startNginx(b *testing.B, origin *objectOrigin) string {
 
 // TestObjects downloads an object from three processes. With -object 2048, the groups have 1 GiB
 // and 256 MiB.
+//
+// The object is cold, and has 64 MiB without -object. Each process has the GOMEMLIMIT that the
+// manual advises. The test compares checksums, and checks these cases:
+//
+//   - If 20 clients begin together, the origin sends the object once.
+//   - Members stay within their memory, also if their groups cannot hold the object.
+//   - If another member is killed during a download, the download has no error.
+//   - If the object is replaced, a client gets bytes of one version only. Its download may be cut.
+//   - A small range of an object of 10 GB loads one chunk.
+//
+// For an object of 2 GiB:
+//
+//	go -C scripts test ./bench -run TestObjects -v -object 2048
 func TestObjects(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts clusters")

@@ -26,14 +26,48 @@ import (
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/stranger"
 )
 
-const help = `Start a cluster of real processes under load, break it, and check what it promises. Without a name, all scenarios run.
-Exit code 1 means that a figure was beyond its limit.
+const help = `Start a cluster of real processes under load, break it, and check what it promises. Without a name, all scenarios run,
+which takes over twenty minutes. The same seed repeats the same faults. Exit code 1 means that a figure was beyond its
+limit, 2 that the command line was invalid. On a busy machine, use --counts and --tries 3.
 
-Each line shows how the Gets from the fault on ended. The checked figures and their limits follow after the bar.`
+It needs Linux and Go, and always removes its processes and networks. To break the network, each node gets a network
+namespace in which packets are dropped. This takes root or unprivileged user namespaces. As root on Debian,
+scripts/chaos.sh installs iproute2 and nftables if they are missing. Packet loss, reordering and corruption on the data
+path are covered only by scripts/simulate.sh.
+
+Each line shows how the Gets from the fault on ended. The checked figures and their limits follow after the bar:
+
+  - "Errors" are Gets that fail at a live node while the origin is up. Requests that a killed or stopped node was
+    answering do not count. In starve, Gets of the group without an origin may fail until 5 s after the last stop. In
+    overload, Gets may time out or be refused as overloaded.
+  - "Wrong values" are older than a write that was confirmed before the Get began, or were replaced longer ago than
+    their TTL.
+  - "Loads" are counted by the origin, for each key, from the fault on.
+  - "Lost values" are those of a group without an origin that no Get finds in the end.
+  - "Last writes lost" are keys without an origin that were written during the fault, and in the end show neither their
+    last confirmed write nor a later unconfirmed one.
+  - "Hit ratio back" is the time after the last stop, or the purge, from which on 99 % of the Gets in each second need
+    no load. "Later loads" count from 1 s after the last stop.
+  - "Writes work again" is the time from kill -9 until every other node has confirmed a write of a key that the dead
+    node owned.
+  - "Keys without a valid order" have calls that are not linearizable, as Porcupine finds. With replicas, a Get that
+    overlaps writes may return any value that the key had during them. A call without an answer, or with a server error,
+    took effect once or never. The calls around the first three violations are printed. A check that takes over a minute
+    fails.
+  - "Agreed" is how long it took until all nodes reported the same members and the same ring.
+
+scripts/chaos-proof.sh shows that the scenarios can fail: each patch in scripts/chaos/proofs switches off one mechanism,
+and the scenario that guards it must then fail.
+
+--binary FILE tests another program, if it takes the flags of p2pcache serve, prints ready on standard output when it
+serves, and answers /_gocache/GROUP/KEY, /metrics and /debug/ring.
+
+The comments in scripts/chaos/internal/scenario say how each scenario works.`
 
 const examples = `  scripts/chaos.sh --list
   scripts/chaos.sh kill9 rolling
-  scripts/chaos.sh stop30 --seed 7 --keep`
+  scripts/chaos.sh stop30 --seed 7 --keep
+  scripts/chaos.sh order lock --binary bin/released/COMMIT/p2pcache    after scripts/released.sh --all`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)

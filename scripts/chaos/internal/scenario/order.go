@@ -34,6 +34,14 @@ const (
 var delays = []time.Duration{0, 2 * time.Millisecond, 20 * time.Millisecond}
 
 // concurrentWrites returns the scenarios in which many callers write the same keys.
+//
+// In "order" and "lock", callers mix HTTP with memcached's text, meta and binary protocols, quiet
+// commands included. A binary reply with the status 0x84 (internal error) or 0x85 (busy) counts as
+// an unknown outcome.
+//
+// Like "sessions", they delay the requests between members with a TCP relay, and need no
+// privileges. They fail if a node lacks the binary protocol. They then go on with the other
+// protocols, so they also show the faults of release 2.
 func concurrentWrites() []Scenario {
 	base := Scenario{nodes: 3, noOrigin: true, noOriginIdle: true, quiet: true, relayed: true, after: 5 * time.Second}
 	order, lock := base, base

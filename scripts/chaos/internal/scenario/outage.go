@@ -40,6 +40,18 @@ const (
 )
 
 // outages returns the scenarios in which nodes restart while the origin is down.
+//
+// Four nodes with --snapshot-dir have two groups with ttl=2s, soft-timeout=300ms and
+// load-timeout=4s. One has stale-if-error=1h, the other stale-for=1h. Two nodes restart in turn
+// while the origin answers 500. Then it hangs: the other two restart, a fifth joins, and all
+// restart together. Keys are removed during each of these steps but the last.
+//
+//   - No Get of a cached key may fail, and none may take over 1 s, except during the restart of
+//     all. No removed value may be served.
+//   - A key may be loaded 1.25 times a second, twice more, and once more for each change of the
+//     ring.
+//   - All nodes must serve fresh values 7 s after the origin is back. Loads that hang then are
+//     never answered.
 func outages() []Scenario {
 	times := fmt.Sprintf(",ttl=%v,load-timeout=%v,soft-timeout=%v", outageTTL, outageLoadTimeout, outageSoftTimeout)
 	return withReplicas(Scenario{

@@ -44,6 +44,9 @@ func overloads() []Scenario {
 	}
 }
 
+// overload purges the 2,000 keys of 3 nodes with max-loads=4. They get 500 Gets a second from
+// callers that wait 1 s. The origin shares its time among all loads, serves 100 a second, and
+// finishes a load even if its client has gone.
 func overload(r *Run) error {
 	r.origin.ShareCores(overloadCores, overloadWork)
 	r.fault("purge, with max-loads=%d", r.MaxLoads)

@@ -57,6 +57,9 @@ func (r *Run) limitOrigin() {
 }
 
 // pauseAll lets the load go on during the pause, so that the nodes continue with a backlog of Gets.
+//
+// The nodes continue one after another within 500 ms. They hold 2,000 keys, which are asked for in
+// turn. The origin serves 320 loads a second.
 func pauseAll(r *Run) error {
 	pause := randomDuration(r.random, minPauseOfAll, maxPauseOfAll)
 	r.limitOrigin()
@@ -81,6 +84,8 @@ func pauseAll(r *Run) error {
 	return nil
 }
 
+// starve stops each node again and again, with the keys and the origin of pauseAll. Gets of the
+// group without an origin may fail until 5 s after the last stop.
 func starve(r *Run) error {
 	r.limitOrigin()
 	r.fault("nodes stop and continue at random for %v", starveTime)

@@ -16,6 +16,13 @@ import (
 const minRequests = 300
 
 // sessions returns the scenario in which the cluster stores the sessions of web servers.
+//
+// Twelve callers do what PHP's session handler does, in the binary protocol. A request adds a lock,
+// gets the session, sets it with its counter raised by one, and deletes the lock. Meanwhile 3 nodes
+// with replicas=2 restart in turn, with 0, 2 and 20 ms between members. Each Get must return the
+// last confirmed counter. No lock may have two holders, vanish while it is held, or stay taken
+// after its release. After a write with an unknown outcome, a session gets no more requests. In the
+// end, it must have its last confirmed counter or the unconfirmed one.
 func sessions() Scenario {
 	return Scenario{
 		Name: "sessions",

@@ -50,6 +50,8 @@ var sicknesses = []sickness{
 	{"throttled", (*Run).throttle},
 }
 
+// sick lets five healthy nodes take 400 writes a second. The sixth is stopped, killed, or runs
+// 100 ms of each second. Each case has its own p99 from before the fault.
 func sick(r *Run) error {
 	victim := r.randomNode()
 	others := slices.DeleteFunc(r.cluster.Up(), func(n *cluster.Node) bool { return n == victim })

@@ -52,6 +52,9 @@ func (r *Run) giveSnapshotDir(n *cluster.Node) error {
 	return os.RemoveAll(r.snapshotDir(n))
 }
 
+// restartAll stops all nodes together with snapshots, and starts them in random order. Each of two
+// groups, one of them without an origin, takes up to 200 writes a second. Afterwards every key is
+// read.
 func restartAll(r *Run) error {
 	nodes, before := r.shuffledNodes(), r.noOrigin.Versions()
 	r.fault("SIGTERM of all nodes")

@@ -58,6 +58,7 @@ func ForReleases(scenarios []Scenario, releases []Release) (all []Scenario) {
 	return all
 }
 
+// upgrade sends no commands of memcached's binary protocol, because earlier releases lack them.
 func upgrade(r *Run) error {
 	release := r.scenario.release
 	var excused time.Duration // only while nodes of the release run

@@ -73,6 +73,9 @@ func (r *Run) planEntries() (entries []*entry) {
 	return entries
 }
 
+// upgradeAll stops the nodes of a release together with snapshots, starts them as this tree's, and
+// then restarts them once more. After each start, all values that were loaded or Set must have
+// their flags and their expiry, and cause no load. No removed value may return.
 func upgradeAll(r *Run) error {
 	entries, nodes := r.planEntries(), r.cluster.Nodes()
 	memcached := slices.DeleteFunc(r.cluster.Targets(noOriginGroup), func(t load.Target) bool { return t.Memcached == nil })
