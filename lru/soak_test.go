@@ -16,6 +16,8 @@ var soak = flag.Duration("soak", 500*time.Millisecond, "how long TestAFullCacheS
 // Sizes, TTLs and removals are random. The live heap must stay within a twentieth above the budget
 // and must not grow. Because of the fake clock, the same number of entries expires in a round on
 // any machine.
+//
+//	go test -run StaysWithinItsBudget ./lru -args -soak 10s
 func TestAFullCacheStaysWithinItsBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const budget = 32 << 20

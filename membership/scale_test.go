@@ -35,6 +35,8 @@ const (
 
 // TestScale prints how soon clusters of some sizes agree on their members after a change, and what
 // gossip costs each member.
+//
+//	go test -run TestScale -v ./membership -args -sizes 10,100
 func TestScale(t *testing.T) {
 	t.Log("members: agreed after a join and a kill; sent idle and with churn; processor time idle")
 	for text := range strings.SplitSeq(*sizes, ",") {

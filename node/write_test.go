@@ -340,6 +340,9 @@ func allRequests(groups []*node.Group) (sum uint64) {
 
 var costSizes = flag.String("members", "3,12", "numbers of members for TestAWriteCostsTheSameInAnyCluster, with commas")
 
+// A run with 200 members takes four minutes and 9 GB:
+//
+//	go test -run WriteCostsTheSame -v ./node -args -members 200
 func TestAWriteCostsTheSameInAnyCluster(t *testing.T) {
 	for size := range strings.SplitSeq(*costSizes, ",") {
 		members, err := strconv.Atoi(size)

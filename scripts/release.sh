@@ -1,13 +1,5 @@
 #!/usr/bin/env bash
-# Builds what a release consists of, in dist/: static binaries as archives, Debian packages, what each binary was built from as a
-# CycloneDX bill of materials, and checksums of them all. Two builds of one commit are the same, byte for byte. It takes GNU tar.
-#
-#   scripts/release.sh              of the tag or commit that is checked out
-#   DIST=/tmp/dist scripts/release.sh
-#
-# "go install" and "go get" need a tag for each module. This makes them, and builds and pushes nothing:
-#
-#   scripts/release.sh --tag v0.2.0
+# Builds or tags a release. See usage below.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -15,6 +7,27 @@ export GOTOOLCHAIN=auto CGO_ENABLED=0 GOFLAGS=-mod=readonly
 readonly nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.43.4
 readonly platforms=${PLATFORMS:-linux/amd64 linux/arm64 darwin/amd64 darwin/arm64}
 readonly dist=${DIST:-dist}
+
+usage() {
+  cat <<'EOF_USAGE'
+usage: scripts/release.sh [--tag VERSION]
+
+Builds the tag or commit that is checked out: static binaries as archives, Debian packages, a CycloneDX bill of materials
+for each binary, and checksums of them all. Two builds of one commit are the same, byte for byte. It needs GNU tar.
+
+  --tag VERSION   commit that the modules require each other in this version, and make all tags; build and push nothing
+  DIST            the folder for the files (default: dist)
+  PLATFORMS       what to build for, such as "linux/amd64 darwin/arm64" (default: Linux and macOS, on amd64 and arm64)
+
+Go finds each module by a tag of its own, such as cmd/p2pcache/v0.2.0. So do not make a release with "git tag". Instead:
+
+  1. Run scripts/release.sh --tag v0.2.0.
+  2. Run the "git push" command that it prints.
+  3. Run scripts/release.sh for the archives and packages.
+  4. Add the release's commit to scripts/released.sh, and its upgrade steps to CHANGELOG.md. The API is compared with each
+     release in that script, and "scripts/chaos.sh upgrade" runs against each.
+EOF_USAGE
+}
 
 fail() {
   echo "release.sh: $*" >&2
@@ -50,6 +63,7 @@ warn_of_missing_tags() {
 
 case $#:${1:-} in
   0:) ;;
+  1:-h | 1:--help) usage && exit 0 ;;
   2:--tag)
     tag "$2"
     exit

@@ -30,7 +30,7 @@ const (
 // For a minute, the nodes share one core with goroutines that never rest. Then they have that
 // core to themselves, and must agree on a ring of all nodes. It takes two minutes:
 //
-//	cd scripts && go test ./bench -run OneCore -one-core 99 -v
+//	cd scripts && go test ./bench -run OneCore -one-core 99 -busy 20 -v
 func TestNodesRecoverOnOneCore(t *testing.T) {
 	if *oneCoreFlag == 0 {
 		t.Skip("-one-core is not given")

@@ -234,6 +234,8 @@ func TestAMemberThatLagsAsksFewAtATime(t *testing.T) {
 var sizes = flag.String("sizes", "10,100", "numbers of members for TestMessagesGrowNoFasterThanTheMembers, with commas")
 
 // TestMessagesGrowNoFasterThanTheMembers prints the questions and answers of all members together.
+//
+//	go test -run MessagesGrow -v ./node/internal/tenure -args -sizes 10,100,1000
 func TestMessagesGrowNoFasterThanTheMembers(t *testing.T) {
 	for text := range strings.SplitSeq(*sizes, ",") {
 		size, err := strconv.Atoi(text)
