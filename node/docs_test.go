@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -10,43 +9,62 @@ import (
 	"testing"
 )
 
-var goBlock = regexp.MustCompile("(?s)```go\n(.*?)```")
-
-// TestProgramsInTheDocsRun runs each Go program in the Markdown files.
-func TestProgramsInTheDocsRun(t *testing.T) {
-	skipIfShort(t)
+// manual returns the text of each page of the manual, by its path.
+func manual(t *testing.T) map[string]string {
+	t.Helper()
 	files, err := filepath.Glob("../docs/*.md")
-	if err != nil {
-		t.Fatal(err)
+	if err != nil || len(files) == 0 {
+		t.Fatalf("found no pages: %v", err)
 	}
-	programs := 0
-	for _, file := range append(files, "../README.md") {
+	pages := make(map[string]string)
+	for _, file := range append(files, "../README.md", "../CONTRIBUTING.md") {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, block := range goBlock.FindAllStringSubmatch(string(text), -1) {
-			programs++
-			runProgram(t, file, block[1])
-		}
+		pages[file] = string(text)
 	}
-	if programs == 0 {
-		t.Error("no program was found: the README shows how to embed")
+	return pages
+}
+
+func TestTheManualStaysShort(t *testing.T) {
+	const most = 150_000
+	sum := 0
+	for _, text := range manual(t) {
+		sum += len(text)
+	}
+	if sum > most {
+		t.Errorf("the manual has %d bytes, want at most %d: move details to the code", sum, most)
 	}
 }
 
-func runProgram(t *testing.T, from, program string) {
-	t.Helper()
-	main := filepath.Join(t.TempDir(), "main.go")
-	if err := os.WriteFile(main, []byte(program), 0o600); err != nil {
-		t.Fatal(err)
+var (
+	innerWord = regexp.MustCompile(`(?i)\b(strays?|terms?|tenures?|vouch\w*|peek\w*|flights?|epochs?)\b`)
+	inCode    = regexp.MustCompile("(?s)```.*?```|`[^`]*`")
+	hot       = regexp.MustCompile(`(?i)\bhot(test)?\b`)
+	commit    = regexp.MustCompile(`\b[0-9a-f]{7,8}\b`)
+)
+
+func TestOnlyThePageOnArchitectureNeedsItsGlossary(t *testing.T) {
+	for file, text := range manual(t) {
+		if words := innerWord.FindAllString(text, -1); len(words) > 0 && file != "../docs/architecture.md" {
+			t.Errorf("%s has %q", file, words)
+		}
+		if hot.MatchString(inCode.ReplaceAllString(text, "")) {
+			t.Errorf(`%s has "hot", which has two meanings: say "copy" or "most requested"`, file)
+		}
 	}
-	out, err := exec.Command("go", "run", main).CombinedOutput()
-	if err != nil {
-		t.Errorf("a program in %s: %v\n%s", from, err, out)
-	}
-	if want := "630\n"; from == "../README.md" && string(out) != want {
-		t.Errorf("the program in the README prints %q, want %q", out, want)
+}
+
+func TestTheManualNamesOnlyTheCommitThatWasMeasured(t *testing.T) {
+	link := regexp.MustCompile(`https://\S+`)
+	for file, text := range manual(t) {
+		commits := slices.DeleteFunc(commit.FindAllString(link.ReplaceAllString(text, ""), -1), func(word string) bool {
+			return !strings.ContainsAny(word, "abcdef") || !strings.ContainsAny(word, "0123456789")
+		})
+		if len(commits) > 1 || len(commits) == 1 && file != "../docs/benchmarks.md" {
+			t.Errorf("%s names %q", file, commits)
+		}
 	}
 }
 
@@ -72,7 +90,8 @@ func TestLinksInTheDocsLeadSomewhere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, file := range append(files, "../README.md", "../CONTRIBUTING.md", "../CHANGELOG.md") {
+	tables, _ := filepath.Glob("../docs/benchmarks/*.md") // the pattern is valid
+	for _, file := range slices.Concat(files, tables, []string{"../README.md", "../CONTRIBUTING.md", "../CHANGELOG.md"}) {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -161,16 +180,14 @@ func requirements(t *testing.T) string {
 	return all.String()
 }
 
-var testCommand = regexp.MustCompile("go test [^`]*-run (\\w+) [^`]*\\./([\\w/]+?)/?[ `]")
+var testCommand = regexp.MustCompile("go test [^`\n]*-run (\\w+) [^`\n]*\\./([\\w/]+?)/?[ `\n]")
 
-// TestCommandsOfContributorsRunTests checks that the tests in the commands of CONTRIBUTING.md
-// exist. go test does not fail if no test matches.
-func TestCommandsOfContributorsRunTests(t *testing.T) {
-	text, err := os.ReadFile("../CONTRIBUTING.md")
-	if err != nil {
-		t.Fatal(err)
+// go test does not fail if no test matches.
+func TestTheCommandsInTheManualRunTests(t *testing.T) {
+	var commands [][]string
+	for _, text := range manual(t) {
+		commands = append(commands, testCommand.FindAllStringSubmatch(text, -1)...)
 	}
-	commands := testCommand.FindAllStringSubmatch(string(text), -1)
 	if len(commands) == 0 {
 		t.Error("no command was found")
 	}

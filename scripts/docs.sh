@@ -11,7 +11,7 @@ usage() {
   cat <<'EOF_USAGE'
 usage: scripts/docs.sh [DOCUMENT...]
 
-Without a word: README.md, docs/protocol.md, docs/operations.md and docs/objects.md, as they are committed.
+Without a word: each page of the manual that has commands, as it is committed.
 What is not committed is not seen.
 
 In a code block, a line that begins with "$ " is a command, with the lines after it that its backslashes continue. What follows,
@@ -22,7 +22,7 @@ The commands use the ports that they name, so those must be free. Exit code 1: s
 EOF_USAGE
 }
 
-readonly ports=(7946 7947 7948 9090 9998 9999 10000 10001)
+readonly ports=(7946 7947 7948 9090 9998 9999 10000 10001 11211)
 readonly tries=3 # of a command
 readonly end_seconds=900 # for a command, which may have to build everything
 readonly go_on_seconds=1 # after which a command that has printed all goes on by itself
@@ -182,8 +182,11 @@ main() {
   trap 'stop_running; rm -rf "$work"' EXIT
   trap 'exit 2' INT TERM HUP
   git clone --quiet --no-hardlinks "$root" "$clone"
-  local file before
-  if (($# == 0)); then set -- README.md docs/protocol.md docs/operations.md docs/objects.md; fi
+  local file before pages
+  if (($# == 0)); then
+    mapfile -t pages < <(cd "$clone" && grep -lE '^(    )?\$ ' ./*.md docs/*.md)
+    set -- "${pages[@]#./}"
+  fi
   for file; do
     before=$failed
     whole "$file"

@@ -143,8 +143,8 @@ embed() {
   go -C "$dir" mod init example.com/program
   (cd "$dir" && sh -c "$get_line")
   cp "$work/readme.go" "$dir/main.go"
-  if ! printed=$(go -C "$dir" run .) || [ "$printed" != 630 ]; then
-    complain "after \"$get_line\", the README's program does not print 630"
+  if ! printed=$(go -C "$dir" run .) || [[ $printed != 630*633* ]]; then
+    complain "after \"$get_line\", the README's program does not print 630 and then 633"
   fi
 }
 

@@ -22,7 +22,10 @@
 //
 // A few values cannot be replaced at their owner: stale ones, and those whose owner takes no
 // writes, or disagrees with the caller about a tag. The caller's node then loads the value for
-// itself, and keeps it for up to 5 s.
+// itself, and keeps it for up to 5 s. So Load may run a few more times during a fault, on a static
+// list, or during an upgrade. If the tags of a value do not fit, each Get that is not concurrent
+// with another one loads it again. While a value is stale, so does each Get of one that was made
+// of it.
 //
 // # Lives
 //
@@ -31,6 +34,18 @@
 // Get has failed, and the Load returns a value all the same, that is not served again. An error
 // has no tags, so a Get may share that of a load from before a removal. If an outcome depends on
 // the data, such as that a user is banned, make it a value.
+//
+// # Tags from a shell
+//
+// "p2pcache rm" in the group of a cache does not reach the values that were made of a key. Remove
+// the key's tag from the group TagsGroup instead:
+//
+//	key names@17                    Cache.Remove
+//	key lists@?Category=tea&Page=2  the same, for a struct
+//	cache names                     Cache.Purge
+//	tag category/tea                Tags.Remove
+//
+// From 128 bytes on, such a key ends in a hash, so only a program can remove it.
 //
 // # Files
 //
