@@ -18,7 +18,7 @@ import (
 // cache without an origin: it holds what is Set until that is evicted. A duration of more than 73
 // years, such as math.MaxInt64, counts as 73 years.
 //
-// Members may differ in all fields but Gateway, as during a rolling restart. docs/operations.md
+// Members may differ in all fields but Gateway, as during a rolling restart. docs/reference.md
 // says whose setting counts then.
 type GroupConfig struct {
 	// MaxBytes is the memory in bytes that the group may use on this node, for keys, values,

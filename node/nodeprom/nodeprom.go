@@ -14,7 +14,7 @@ import (
 )
 
 // NewCollector returns a collector of the metrics p2pcache_… of n, which is usually a *node.Node.
-// docs/operations.md describes them. If several nodes use one registry, give each a label with
+// docs/reference.md describes them. If several nodes use one registry, give each a label with
 // prometheus.WrapRegistererWith.
 func NewCollector(n interface{ Stats() node.Stats }) prometheus.Collector {
 	c := collector{stats: n.Stats, descs: map[*metrics.Desc]*prometheus.Desc{}}

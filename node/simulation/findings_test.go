@@ -263,7 +263,7 @@ func TestTheModelAllowsTheValueOfAPartitionIfAllWhoKnewALaterWriteHaveCrashed(t 
 	})
 }
 
-// The writes of one key fill its part of the table of lags: see the limits in docs/operations.md.
+// The writes of one key fill its part of the table of lags: see the limits in docs/reference.md.
 func TestTheModelAllowsTwiceTheLagIfTheTableOfLagsIsFull(t *testing.T) {
 	judged(t, 2401587, 1, func(s *simulation, members []*member) {
 		k, random := s.groups[0].keys[0], s.random(2)

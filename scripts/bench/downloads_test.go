@@ -173,7 +173,7 @@ func (o *objectOrigin) verify(url string, w io.Writer) error {
 // smaller one, the program's own needs outweigh the third that the advice adds.
 const sizedGroup = 256 << 20
 
-// advisedLimit is the GOMEMLIMIT that docs/operations.md advises.
+// advisedLimit is the GOMEMLIMIT that docs/production.md advises.
 func advisedLimit(groupBytes int64) int64 { return max(groupBytes, sizedGroup) * 4 / 3 }
 
 func startObjectCluster(t testing.TB, origin *objectOrigin, groupBytes int64) *cluster {

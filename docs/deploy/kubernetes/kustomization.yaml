@@ -19,7 +19,7 @@ secretGenerator:
       - secret=secret.txt
       - client-token=client-token.txt
 generatorOptions:
-  disableNameSuffixHash: true # another secret comes in three steps, each a rolling restart: docs/operations.md
+  disableNameSuffixHash: true # another secret comes in three steps, each a rolling restart: docs/production.md
 # Snapshots keep the cache over a restart. To turn them on, uncomment these lines, and read patches/snapshots.yaml.
 # patches:
 #   - path: patches/snapshots.yaml

@@ -3,6 +3,8 @@
 package scenario_test
 
 import (
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -156,5 +158,21 @@ func TestAnUpgradeRunsForEachReleaseWithTheProtocolsThatItHas(t *testing.T) {
 		"upgrade-all 465fd8f memcached=true, herd  memcached=false"
 	if strings.Join(got, ", ") != want {
 		t.Errorf("%q, want %s", got, want)
+	}
+}
+
+func TestThePromisesNameScenariosThatThereAre(t *testing.T) {
+	promises, err := os.ReadFile("../../../../docs/trust.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	commands := regexp.MustCompile(`(?m)^ +scripts/chaos\.sh (.*)`).FindAllStringSubmatch(string(promises), -1)
+	if len(commands) == 0 {
+		t.Error("found no command")
+	}
+	for _, command := range commands {
+		if _, err := scenario.Find(strings.Fields(command[1])...); err != nil {
+			t.Error(err)
+		}
 	}
 }
