@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 )
 
 const (
@@ -20,7 +21,7 @@ var (
 	sizesFlag   = flag.String("sizes", "100B,10KiB,1MiB", "lengths of the values that other processes hold")
 	callersFlag = flag.String("callers", "1,4,16,64,256", "numbers of concurrent callers")
 	heapFlag    = flag.Uint("heap", 64, "MiB of other data in a process that gets values from another one")
-	ttlFlag     = flag.Duration("ttl", 0, "TTL of the groups of p2pcache; the other systems have none")
+	ttlFlag     = flag.Duration("ttl", time.Hour, "TTL of the groups of p2pcache, or 0; the other systems have none")
 	againstFlag = flag.String("against", "", "systems to compare p2pcache with, as in rueidis,memcached (default all)")
 )
 

@@ -208,7 +208,7 @@ func holdShop(b *testing.B, keys int) (*memoShop, *node.Group) {
 		must(err)
 	}
 	for _, key := range keyNames(0, keys) {
-		must(c.set(b.Context(), key, make([]byte, valueLength), 0))
+		must(c.set(b.Context(), key, make([]byte, valueLength), shopTTL))
 	}
 	return s, c.group
 }
