@@ -40,8 +40,10 @@ stay, the others still run, and the exit code is 1.
   --quick      short runs, to see that all works
   --runs N     rounds, each with new processes (default 5; 3 for shop, downloads, snapshot and set, 1 for production, mixed, writes and near)
   --length T   how long each system is measured for a figure, in each round (default 1s; 5s for writes, 3s for near and mixed)
+  --ttl T      of p2pcache's values in local, remote, getmany, objects and set (default 1h; 0 for none)
   --profile    leaves CPU profiles of the last round in bin/benchmarks, for "go tool pprof"
-  --docs       leaves the results in docs/benchmarks, and writes the tables of docs/benchmarks.md
+  --docs       leaves the results in docs/benchmarks, each NAME.txt with its tables in NAME.md, and fills the ratios of
+               docs/benchmarks.md. Measure these on one commit: production shop remote getmany objects set local store
 
   scripts/bench.sh --quick
   scripts/bench.sh production --workloads 29,12 --members 4 --modes embedded --delayed none --against rueidis
@@ -53,7 +55,7 @@ stay, the others still run, and the exit code is 1.
   scripts/bench.sh getmany --baseline old.test     beside a copy of bin/bench.test from before a change
   scripts/bench.sh production --modes embedded --baseline old.test
   scripts/bench.sh getmany --heap 0                clients hold no other data, instead of 64 MiB
-  scripts/bench.sh local getmany --ttl 1h          the values of p2pcache expire
+  scripts/bench.sh local getmany --ttl 0           the values of p2pcache do not expire
   scripts/bench.sh writes --members 3,6 --replicated 3 --callers 64 --early 1s --later 5s --length 2s
   scripts/bench.sh near --writes 0,50 --keys 100000 --callers 4
   scripts/bench.sh shop --writes 1 --against rueidis --rate 5000
@@ -113,13 +115,20 @@ build() {
     go test -c -o ../bin/bench.test ./bench && go test -c -o ../bin/hitratio.test ./bench/hitratio)
 }
 
+# versions prints lines of configuration in Go's benchmark format.
+versions() {
+  echo "go: $(go env GOVERSION)"
+  echo "redis: $(redis-server --version | cut -d ' ' -f 1-3)"
+  echo "memcached: $(memcached -V)"
+}
+
 # measure NAME PROGRAM BENCHMARKS [FLAG...] runs some Go benchmarks in rounds, so that what disturbs the
 # machine for a while disturbs each system.
 measure() {
   local name=$1 program=$2 benchmarks=$3 partial=bin/$1.partial.txt round runs=${runs:-5} length=${length:-1s}
   shift 3
   if [ -n "$profile" ]; then set -- "$@" -test.cpuprofile "$out/$name.pprof"; fi
-  echo "commit: $commit" >"$partial"
+  { echo "commit: $commit" && versions; } >"$partial"
   for ((round = 1; round <= runs; round++)); do
     echo "bench.sh: $name, round $round of $runs" >&2
     "bin/$program" -test.run '^$' -test.bench "^Benchmark($benchmarks)\$" -test.timeout 0 -test.benchtime "$length" ${short:+"$short"} \
@@ -176,6 +185,6 @@ build
 for name in "${chosen[@]}"; do
   if ! run "$name"; then failed+=("$name") && continue; fi
   bin/table "$out/$name.txt"
-  if [ -n "$docs" ]; then bin/table -fill docs/benchmarks.md "$out/$name.txt"; fi
+  if [ -n "$docs" ]; then bin/table -docs docs || failed+=("tables of $name"); fi
 done
 if ((${#failed[@]} > 0)); then echo "bench.sh: failed: ${failed[*]}" >&2 && exit 1; fi

@@ -1,23 +1,17 @@
 // Command table makes Markdown tables of results in Go's benchmark format, with a column for each
 // system. Beside another system's median stands how many times p2pcache's it is.
 //
-//	table FILE...                    a table for each benchmark and unit
-//	table -fill DOCUMENT FILE...     the same, written into a document between its markers
+//	table FILE...      prints a table for each benchmark and unit
+//	table -docs DIR    writes the pages that follow from the results in DIR/benchmarks/*.txt
 //
-// The tables of ring.txt go between <!-- results ring --> and <!-- end -->. A marker may choose
-// some of them, and rows of them: <!-- results ring: Ring sec/op members=10|100, Ring B/op -->. In
-// a document, a benchmark has one table for all of its units. After <!-- summary ring -->, it gets
-// a picture, which is written to images/ring.svg, and a table of ratios to the best other system.
+// With -docs, each NAME.txt gets a NAME.md, which begins with about/NAME.txt of this package. The
+// ratios go between the markers of DIR/benchmarks.md, and their picture to DIR/images.
 package main
 
 import (
-	"bytes"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -26,86 +20,26 @@ import (
 )
 
 func main() {
-	document := flag.String("fill", "", "write the tables into this `DOCUMENT`")
+	docs := flag.String("docs", "", "write the pages of the results in `DIR`/benchmarks")
 	flag.Parse()
-	if err := run(*document, flag.Args()); err != nil {
+	if err := run(*docs, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "table:", err)
 		os.Exit(1)
 	}
 }
 
-func run(document string, files []string) error {
-	var text []byte
-	if document != "" {
-		var err error
-		if text, err = os.ReadFile(document); err != nil {
-			return err
-		}
-	}
+func run(docs string, files []string) error {
 	for _, file := range files {
 		tables, err := read(file)
 		if err != nil {
 			return err
 		}
-		if document == "" {
-			for _, t := range tables {
-				fmt.Print(markdown([]*table{t}))
-			}
-			continue
-		}
-		name := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
-		var unknown error
-		text = between(text, "results "+name, func(names string) string {
-			chosen, err := choose(tables, names)
-			unknown = errors.Join(unknown, err)
-			return strings.TrimSuffix(markdown(chosen), "\n")
-		})
-		if unknown != nil {
-			return fmt.Errorf("%s: %w", document, unknown)
-		}
-		text = between(text, "ratios "+name, func(string) string { return ratios(tables) })
-		if bytes.Contains(text, []byte("<!-- summary "+name+" -->")) {
-			if text, err = summarize(text, filepath.Dir(document), name, tables); err != nil {
-				return err
-			}
-		}
+		fmt.Println(markdown(tables))
 	}
-	if document == "" {
+	if docs == "" {
 		return nil
 	}
-	return os.WriteFile(document, text, 0o644)
-}
-
-// between replaces what stands between a marker and the next end marker. content gets what the
-// marker says after a colon.
-func between(text []byte, marker string, content func(chosen string) string) []byte {
-	section := regexp.MustCompile(`(?s)(<!-- ` + regexp.QuoteMeta(marker) + `(?:: ([^\n]*))? -->\n).*?(<!-- end -->)`)
-	return section.ReplaceAllFunc(text, func(old []byte) []byte {
-		parts := section.FindSubmatch(old)
-		return slices.Concat(parts[1], []byte(content(string(parts[2]))), parts[3])
-	})
-}
-
-// choose returns the tables in a list such as "Ring sec/op, Ring B/op", and all if it is empty. A
-// name may be followed by the rows to keep, as in "Ring sec/op members=10|100".
-func choose(tables []*table, list string) ([]*table, error) {
-	if list == "" {
-		return tables, nil
-	}
-	var chosen []*table
-	for entry := range strings.SplitSeq(list, ", ") {
-		words := strings.Fields(entry)
-		i := slices.IndexFunc(tables, func(t *table) bool { return slices.Equal(words[:min(2, len(words))], []string{t.benchmark, t.unit}) })
-		if i < 0 {
-			return nil, fmt.Errorf("there is no table %q", entry)
-		}
-		t := tables[i].only(words[2:])
-		if len(t.rows) == 0 {
-			return nil, fmt.Errorf("there are no rows for %q", entry)
-		}
-		chosen = append(chosen, t)
-	}
-	return chosen, nil
+	return writeDocs(docs)
 }
 
 // baseline is the system that the others are compared with.
@@ -114,24 +48,11 @@ const baseline = "p2pcache"
 // table has the results of one benchmark in one unit.
 type table struct {
 	benchmark, unit string
-	commit          string   // that was measured; empty if the results do not say
+	commit, cpu     string   // of the measurement; empty if the results do not say
 	keys            []string // of the rows, as in size and callers
 	rows            [][]string
 	systems         []string
 	values          map[string][]float64 // of the runs, by row and system
-}
-
-// only returns the table with the rows that fit all filters, such as "members=10|100".
-func (t *table) only(filters []string) *table {
-	chosen := *t
-	for _, filter := range filters {
-		key, values, _ := strings.Cut(filter, "=")
-		column, kept := slices.Index(t.keys, key), strings.Split(values, "|")
-		chosen.rows = slices.DeleteFunc(slices.Clone(chosen.rows), func(row []string) bool {
-			return column < 0 || !slices.Contains(kept, row[column])
-		})
-	}
-	return &chosen
 }
 
 func cell(row []string, system string) string {
@@ -159,6 +80,7 @@ func read(file string) ([]*table, error) {
 				i = len(tables)
 				tables = append(tables, &table{
 					benchmark: benchmark, unit: v.Unit, commit: result.GetConfig("commit"),
+					cpu:  result.GetConfig("cpu"),
 					keys: keys, values: make(map[string][]float64),
 				})
 			}
@@ -228,75 +150,39 @@ func (t *table) text(row []string, system string) string {
 	return text
 }
 
-// markdown makes a table for each benchmark. If it has several units, a column names them.
+// markdown returns the tables, each below a heading.
 func markdown(tables []*table) string {
-	var b strings.Builder
-	for len(tables) > 0 {
-		first := tables[0]
-		end := slices.IndexFunc(tables, func(t *table) bool { return t.benchmark != first.benchmark })
-		if end < 0 {
-			end = len(tables)
-		}
-		if end == 1 {
-			write(&b, first.benchmark+", "+first.unit, first.keys, tables[:1])
-		} else {
-			write(&b, first.benchmark, append(slices.Clone(first.keys), "unit"), tables[:end])
-		}
-		tables = tables[end:]
+	var sections []string
+	for _, t := range tables {
+		sections = append(sections, fmt.Sprintf("### %s, %s\n\n%s", t.benchmark, t.unit, t.grid()))
 	}
-	return b.String()
+	return strings.Join(sections, "\n")
 }
 
-// write writes the tables of one benchmark as one, with the units of a row below each other.
-func write(b *strings.Builder, title string, keys []string, units []*table) {
-	systems := units[0].systems
-	title = "**" + title + "**"
-	if commit := units[0].commit; commit != "" {
-		title += " at commit " + commit
+func (t *table) grid() string {
+	text := header(t.keys, t.systems)
+	for _, row := range t.rows {
+		text += line(row, each(t.systems, func(system string) string { return t.text(row, system) }))
 	}
-	fmt.Fprintf(b, "%s\n\n| %s |\n|%s\n", title, strings.Join(slices.Concat(keys, systems), " | "),
-		strings.Repeat("---|", len(keys))+strings.Repeat("---:|", len(systems)))
-	for _, row := range units[0].rows {
-		for _, t := range units {
-			cells := slices.Clone(row)
-			if len(units) > 1 {
-				cells = append(cells, t.unit)
-			}
-			for _, system := range systems {
-				cells = append(cells, t.text(row, system))
-			}
-			fmt.Fprintf(b, "| %s |\n", strings.Join(cells, " | "))
-		}
-	}
-	b.WriteString("\n")
+	return text
 }
 
-// ratios is a table that has, for each benchmark, the least and the greatest ratio of its times
-// over all numbers of callers or members.
-func ratios(tables []*table) string {
-	var b strings.Builder
-	var systems []string
-	for _, t := range tables {
-		for _, system := range t.systems {
-			if system != baseline && !slices.Contains(systems, system) {
-				systems = append(systems, system)
-			}
-		}
+// header begins a table. The columns of figures are aligned to the right.
+func header(labels, figures []string) string {
+	rule := strings.Repeat("---|", len(labels)) + strings.Repeat("---:|", len(figures))
+	return line(labels, figures) + "|" + rule + "\n"
+}
+
+func line(labels, figures []string) string {
+	return "| " + strings.Join(slices.Concat(labels, figures), " | ") + " |\n"
+}
+
+func each[T any](columns []T, text func(T) string) []string {
+	cells := make([]string, len(columns))
+	for i, column := range columns {
+		cells[i] = text(column)
 	}
-	fmt.Fprintf(&b, "| | %s |\n|---|%s\n", strings.Join(systems, " | "), strings.Repeat("---:|", len(systems)))
-	for _, t := range tables {
-		if t.unit != "sec/op" {
-			continue
-		}
-		for _, rows := range t.groups() {
-			line := []string{strings.Join(append([]string{t.benchmark}, rows[0][:len(rows[0])-1]...), " ")}
-			for _, system := range systems {
-				line = append(line, t.span(rows, system))
-			}
-			fmt.Fprintf(&b, "| %s |\n", strings.Join(line, " | "))
-		}
-	}
-	return b.String()
+	return cells
 }
 
 // groups are the rows that differ in their last key alone.
@@ -312,13 +198,8 @@ func (t *table) groups() (groups [][][]string) {
 	return groups
 }
 
-func (t *table) span(rows [][]string, system string) string {
-	var all []float64
-	for _, row := range rows {
-		if ratio, ok := t.ratio(row, system); ok {
-			all = append(all, ratio)
-		}
-	}
+// span returns the range of some ratios.
+func span(all []float64) string {
 	if len(all) == 0 {
 		return "–"
 	}

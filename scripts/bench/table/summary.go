@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"html"
 	"math"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -22,17 +20,34 @@ type lead struct {
 }
 
 // yardsticks are no systems that a user could pick, so a summary leaves them out.
-var yardsticks = []string{"limit", "baseline"}
+var yardsticks = []string{"limit", "baseline", "frames", "map"}
+
+// advantage says how many times as good as a system p2pcache is.
+func (t *table) advantage(row []string, system string) (float64, bool) {
+	ratio, ok := t.ratio(row, system)
+	if strings.HasSuffix(t.unit, "/s") { // more is better
+		ratio = 1 / ratio
+	}
+	return ratio, ok
+}
+
+// advantages returns the range of p2pcache's advantage over a system in some rows.
+func (t *table) advantages(rows [][]string, system string) string {
+	var all []float64
+	for _, row := range rows {
+		if ratio, ok := t.advantage(row, system); ok {
+			all = append(all, ratio)
+		}
+	}
+	return span(all)
+}
 
 func (t *table) lead(row []string) (least lead) {
 	for _, system := range t.systems {
 		if slices.Contains(yardsticks, system) {
 			continue
 		}
-		ratio, ok := t.ratio(row, system)
-		if strings.HasSuffix(t.unit, "/s") { // more is better
-			ratio = 1 / ratio
-		}
+		ratio, ok := t.advantage(row, system)
 		if ok && (least.over == "" || ratio < least.ratio) {
 			least = lead{ratio, system}
 		}
@@ -40,47 +55,76 @@ func (t *table) lead(row []string) (least lead) {
 	return least
 }
 
-// summarize fills the summary in a document, and writes its picture below the document's directory.
-func summarize(text []byte, dir, name string, tables []*table) ([]byte, error) {
-	var columns []*table
-	for _, m := range measures {
-		i := slices.IndexFunc(tables, func(t *table) bool { return t.unit == m.unit })
-		if i < 0 {
-			return nil, fmt.Errorf("%s has no results in %s", name, m.unit)
-		}
-		columns = append(columns, tables[i])
-	}
-	image := "images/" + name + ".svg"
-	text = between(text, "summary "+name, func(string) string {
-		return fmt.Sprintf("![The ratios of the table below, as bars](%s)\n\n%s", image, leads(columns))
-	})
-	return text, os.WriteFile(filepath.Join(dir, image), []byte(picture(columns)), 0o644)
-}
-
-// leads returns a table with a column for each of the measures.
+// leads returns a table with a column for each of the measures. A cell has the range over the last
+// key, and the systems that were the best other one in that range.
 func leads(columns []*table) string {
-	var b strings.Builder
 	first := columns[0]
-	if first.commit != "" {
-		fmt.Fprintf(&b, "**%s** at commit %s\n\n", first.benchmark, first.commit)
-	}
-	titles := slices.Clone(first.keys)
+	last := len(first.keys) - 1
+	titles := slices.Clone(first.keys[:last])
 	for _, m := range measures {
 		titles = append(titles, m.title)
 	}
-	fmt.Fprintf(&b, "| %s |\n|%s\n", strings.Join(titles, " | "), strings.Repeat("---|", len(titles)))
-	for _, row := range first.rows {
-		cells := slices.Clone(row)
-		for _, t := range columns {
-			text := "–"
-			if l := t.lead(row); l.over != "" {
-				text = times(l.ratio) + " " + l.over
-			}
-			cells = append(cells, text)
-		}
-		fmt.Fprintf(&b, "| %s |\n", strings.Join(cells, " | "))
+	text := header(titles, nil)
+	for _, rows := range first.groups() {
+		text += line(rows[0][:last], each(columns, func(t *table) string { return t.leads(rows) }))
 	}
-	return b.String()
+	return text
+}
+
+func (t *table) leads(rows [][]string) string {
+	var all []float64
+	var systems []string
+	for _, row := range rows {
+		if l := t.lead(row); l.over != "" {
+			all, systems = append(all, l.ratio), append(systems, l.over)
+		}
+	}
+	slices.Sort(systems)
+	return strings.TrimSpace(span(all) + " " + strings.Join(slices.Compact(systems), ", "))
+}
+
+// rivals returns the other systems of some tables that a user could pick.
+func rivals(tables ...*table) []string {
+	var systems []string
+	for _, t := range tables {
+		for _, s := range t.systems {
+			if s != baseline && !slices.Contains(yardsticks, s) && !slices.Contains(systems, s) {
+				systems = append(systems, s)
+			}
+		}
+	}
+	return systems
+}
+
+// ratios returns a table of p2pcache's advantages. A cell has the range over the last key.
+func ratios(tables ...*table) string {
+	systems := rivals(tables...)
+	text := header([]string{"benchmark"}, systems)
+	for _, t := range tables {
+		for _, rows := range t.groups() {
+			name := strings.Join(append([]string{t.benchmark}, rows[0][:len(t.keys)-1]...), " ")
+			text += line([]string{name}, each(systems, func(s string) string { return t.advantages(rows, s) }))
+		}
+	}
+	return text
+}
+
+// shop returns a table that has the old pages of each system beside p2pcache's advantage over it.
+func shop(rates, old *table) string {
+	systems := append([]string{baseline}, rivals(rates)...)
+	text := header(append(slices.Clone(rates.keys), "figure"), systems)
+	for _, row := range rates.rows {
+		text += line(append(slices.Clone(row), "p2pcache's rate, as a ratio"), each(systems, func(s string) string {
+			return rates.advantages([][]string{row}, s)
+		}))
+		text += line(append(slices.Clone(row), "old pages in a million"), each(systems, func(s string) string {
+			if pages, ok := old.median(row, s); ok {
+				return fmt.Sprintf("%.0f", math.Ceil(pages)) // so that 0 means none
+			}
+			return "–"
+		}))
+	}
+	return text
 }
 
 // These are the picture's dimensions, in pixels.
@@ -99,7 +143,7 @@ text { font: 12px sans-serif; fill: #1f2328 } .title { font-weight: bold } .midd
 </style>
 `
 
-// picture returns an SVG with a bar for each cell of leads.
+// picture returns an SVG with a bar for each row of each column.
 func picture(columns []*table) string {
 	var b strings.Builder
 	label := func(x, y int, class, text string) {
