@@ -4,6 +4,65 @@
 // over all members, and each is loaded once. A chunk's key names the object's version. So a reader
 // never gets chunks of two versions, and a new version needs no removal.
 //
+// # Versions
+//
+// A client can ask for the current version with "Cache-Control: no-cache" or "max-age=0", or with
+// "Pragma: no-cache". The cluster then asks the origin, at most once a second for an object. If the
+// origin fails, or is silent for half of the load timeout, the client gets the cached version. An
+// object without a validator is dropped and loaded again.
+//
+// # Replies
+//
+// Replies have the origin's Content-Type, Content-Encoding, Content-Disposition, ETag,
+// Last-Modified, Cache-Control, Expires and Access-Control-Allow-Origin, and never its cookies. The
+// origin is not told a client's Origin, so it must allow a fixed site or "*" without being asked.
+// Age tells how old the Info is, from one second on.
+//
+// An object with "no-store" or "private" is loaded again for each request. If it is read whole, as
+// it is up to 8 MiB, its chunks stay in memory for up to 10 minutes, but no later request gets
+// them.
+//
+// A download counts as one Get, however many chunks it has. One that fails or is cut is counted and
+// logged.
+//
+// Each reply has "Content-Security-Policy: sandbox" and "nosniff". So a page runs no script, and
+// cannot reach the operator's page or the cache's API.
+//
+// A GET that has both Gocache-Timeout and "Accept: application/octet-stream" is not streamed. It
+// gets the bare bytes of an object of up to 8 MiB. node.Client and the commands ask so if a proxy
+// is in between.
+//
+// # Memory
+//
+// A download holds two chunks, and up to four while it waits for them. All downloads of a member
+// share half of its memory for values in transit. A chunk that several of them share counts once.
+// What downloads do depends on how much they hold:
+//
+//   - up to a third of that memory: they read ahead, and write whole chunks.
+//   - more than a third: they do not read ahead, and write through a buffer of 32 KiB each.
+//   - half: they take turns. One whose client pauses gives its chunk back, and gets it again later.
+//     No turn is longer than 2 s.
+//
+// No download is refused or closed for this memory, however many clients stall. To get a chunk
+// again can cost a request to its owner, or to the origin if it was evicted. So for hundreds of
+// slow clients, choose smaller chunks. Chunks below 32 KiB do not count.
+//
+// One download that is larger than the cluster's memory does not evict the objects that are in
+// demand.
+//
+// # Reading in Go
+//
+// An Object from Open or FS confirms nothing in advance: a read fails with ErrChanged if the origin
+// no longer has its version. Its chunks do not count as memory in transit. Config.Query is the
+// option "query", and refuses by default. With KeepQuery, Stat and Read take a key apart with
+// SplitQuery.
+//
+// node.Client.Get returns objects of up to 8 MiB, and OpenThrough reads any. A key may have zero
+// bytes, but a client that asks for the key of an Info or a chunk gets that part. A request for an
+// object with "only-if-cached" always gets the status 504.
+//
+// # Files
+//
 //	objects.go  the group
 //	parts.go    the keys of an Info and of its chunks, and the format of an Info
 //	load.go     how the owner of a part loads it

@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestTenThousandIdleConnectionsTakeNoMoreThanDocumented(t *testing.T) {
-	const documented = 8 << 10 // in docs/memcached.md, of a connection
+	const documented = 8 << 10 // in docs/reference.md, of a connection
 	conns := 10_000
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
