@@ -17,10 +17,10 @@ import (
 const benchHelp = `Measure how fast a cluster answers Gets of a group: callers ask for keys, the popular ones often, and the time of each answer
 is counted in an HDR histogram.
 
-All requests go through the node that --server names, or with --spread through all members in turn. With --fill, every key is
+All requests go through the member that --server names, or with --spread through all members in turn. With --fill, every key is
 stored first; else keys come from the group's origin, and those that there are not are counted as not found.
 
-With --rate, requests are due at fixed times and counted from then, so that a node that stalls cannot hide it. Ctrl-C ends the
+With --rate, requests are due at fixed times and counted from then, so that a member that stalls cannot hide it. Ctrl-C ends the
 run early and prints what there is.`
 
 // benchFlags are the flags of bench.

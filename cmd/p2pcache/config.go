@@ -47,7 +47,7 @@ In every value, ${NAME} stands for an environment variable, which must be set. W
 func newConfigCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "config",
-		Short:   "Check a configuration file, or show a node's settings",
+		Short:   "Check a configuration file, or show a member's settings",
 		Long:    configHelp,
 		Example: "  p2pcache config check /etc/p2pcache.yaml",
 		Args:    cobra.ArbitraryArgs,
@@ -60,7 +60,7 @@ func newConfigCommand() *cobra.Command {
 
 const configCheckHelp = `Say all that is wrong with a configuration file, with the flags and variables that serve would be given. Nothing is started.
 
-If nothing is wrong, print each setting that a node would have, and where it was given. Passwords are hidden.`
+If nothing is wrong, print each setting that a member would have, and where it was given. Passwords are hidden.`
 
 func newConfigCheckCommand() *cobra.Command {
 	s := config.Default()
@@ -135,7 +135,7 @@ func printCheck(out io.Writer, p config.Plan, err error) error {
 }
 
 func newConfigShowCommand() *cobra.Command {
-	cmd := newClientCommand("show", "", "Print the settings that a node runs with", func(ctx context.Context, s *session) error {
+	cmd := newClientCommand("show", "", "Print the settings that a member runs with", func(ctx context.Context, s *session) error {
 		var all []pages.Setting
 		if err := s.page(ctx, pages.SettingsPath, nil, &all); err != nil {
 			return fmt.Errorf("config show: %w", err)
@@ -146,7 +146,7 @@ func newConfigShowCommand() *cobra.Command {
 		return s.printTable(settingsHeader, settingRows(all))
 	})
 	cmd.Use = "show"
-	cmd.Long = "Print each setting that a running node has, and where it was given. Passwords are hidden."
+	cmd.Long = "Print each setting that a running member has, and where it was given. Passwords are hidden."
 	cmd.Example = "  p2pcache config show\n  p2pcache config show --server 10.0.0.1:9999 --json"
 	return cmd
 }

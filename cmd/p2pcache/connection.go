@@ -98,7 +98,7 @@ func defaultClientFlags() *clientFlags {
 func (c *clientFlags) flags() *pflag.FlagSet {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.SetNormalizeFunc(config.NormalizeFlag)
-	config.AddText(flags, &c.server, "server", "`HOST[:PORT]` or URL of any node of the cluster; P2PCACHE_SERVER sets it too")
+	config.AddText(flags, &c.server, "server", "`HOST[:PORT]` or URL of any member of the cluster; P2PCACHE_SERVER sets it too")
 	config.AddText(flags, &c.secretFile, "secret-file", "`FILE` with the cluster's secret; P2PCACHE_SECRET_FILE sets it too")
 	config.AddText(flags, &c.tokenFile, "token-file", "`FILE` with the token of outside clients, for those who have no secret; P2PCACHE_TOKEN_FILE sets it too")
 	config.AddTLSFlags(flags, &c.tls)

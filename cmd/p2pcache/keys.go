@@ -32,7 +32,7 @@ the output is a terminal. --json prints an object on each line, with key or key_
 Members scan their keys slowly, so that Gets come first. Each has a minute for a part of its list, or --timeout if that is longer.
 Keys that are written meanwhile may be missing. If a member does not answer, the list goes on, and the exit code is 1.
 
-The command needs the secret, or must run on the node's machine. The client token is not enough.`
+The command needs the secret, or must run on the member's machine. The client token is not enough.`
 
 const (
 	// keysBytes is the size of one page of all members together. A member's page has at least

@@ -38,7 +38,7 @@ After a stop of all members, a snapshot is restored only when all of them are ba
 lets the others restore without it. Values that were removed or replaced may return then, because only NAME may know of that. Start
 all the other members first. The exit code is then 1 if no snapshot waits for NAME, or if a member does not answer or is too old.
 
-The command needs the secret, or must run on the node's machine. The client token is not enough.`
+The command needs the secret, or must run on the member's machine. The client token is not enough.`
 
 func newForgetCommand() *cobra.Command {
 	restore := false

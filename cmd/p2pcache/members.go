@@ -13,17 +13,17 @@ import (
 	"github.com/p2pcache/p2pcache/internal/pages"
 )
 
-const membersHelp = `List the members, as one node sees them. Members that it has lost within the last hour follow in a table of their own, with the
+const membersHelp = `List the members, as one member sees them. Members that it has lost within the last hour follow in a table of their own, with the
 time and the reason. A member that has left is not lost. VERSION is "-" for a member that does not answer.
 
 A line on standard error says whether it is safe to stop the next member. It is if all members answer, see the same ring, and have
 all their entries at all their holders. A group with replicas then survives a crash too.
 
---wait lists the members only once that is so. It also waits for a node that is still starting. If the time of --timeout passes
-first, which is 5m unless you set it, the exit code is 1. A node that has not found the others yet sees only itself, so let a deploy
-script say with --expect how many members there must be.
+--wait lists the members only once that is so. It also waits for a member that is still starting. If the time of --timeout passes
+first, which is 5m unless you set it, the exit code is 1. A member that has not found the others yet sees only itself, so let a
+deploy script say with --expect how many members there must be.
 
-With --json, ring_hash is equal on nodes whose rings are equal, lost members are in the field lost, and the answer is in safety.`
+With --json, ring_hash is equal on members whose rings are equal, lost members are in the field lost, and the answer is in safety.`
 
 // membersFlags are the flags of members.
 type membersFlags struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-const removeHelp = `Remove keys, so that no node of the cluster serves their values any more. A key that is not there counts as removed.
+const removeHelp = `Remove keys, so that no member of the cluster serves their values any more. A key that is not there counts as removed.
 
 With --prefix, all keys that begin with PREFIX are removed. It must not be empty: see "p2pcache purge".
 
@@ -23,7 +23,7 @@ first such keys get a warning.`
 func newRemoveCommand() *cobra.Command {
 	var list, prefix string
 	var null bool
-	cmd := newCommandWithSession("rm", "GROUP KEY...", "Remove keys from all nodes", func(ctx context.Context, s *session) error {
+	cmd := newCommandWithSession("rm", "GROUP KEY...", "Remove keys from all members", func(ctx context.Context, s *session) error {
 		switch {
 		case prefix != "":
 			return s.withTimeout(ctx, func(ctx context.Context, s *session) error { return removePrefix(ctx, s, prefix) })
@@ -108,10 +108,10 @@ type removed struct {
 }
 
 func newPurgeCommand() *cobra.Command {
-	cmd := newClientCommand("purge", "GROUP", "Remove all keys of a group from all nodes", purge)
+	cmd := newClientCommand("purge", "GROUP", "Remove all keys of a group from all members", purge)
 	cmd.SuggestFor = []string{"flushall", "flushdb", "flush", "clear"}
 	cmd.Annotations = map[string]string{removes: "all keys"}
-	cmd.Long = "Remove all keys of a group, so that no node of the cluster serves what it held any more."
+	cmd.Long = "Remove all keys of a group, so that no member of the cluster serves what it held any more."
 	cmd.Example = "  p2pcache purge scores"
 	return cmd
 }

@@ -53,6 +53,7 @@ func newRootCommand(args []string, reloads <-chan os.Signal) *cobra.Command {
 		newConfigCommand(),
 		newVersionCommand(),
 	)
+	root.AddCommand(newHelpTopics()...)
 	completeValues(root)
 	return root
 }
@@ -98,7 +99,7 @@ func flagError(cmd *cobra.Command, err error) error {
 func newHelpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND]",
-		Short: "Explain a command",
+		Short: "Explain a command or a topic",
 		Args:  cobra.ArbitraryArgs,
 		ValidArgsFunction: func(cmd *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 			for _, c := range cmd.Root().Commands() {

@@ -10,13 +10,13 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/units"
 )
 
-const serveHelp = `Run a node. It joins the members that --join names, shares their groups, and hands over what it holds when it is stopped.
+const serveHelp = `Run a member. It joins the members that --join names, shares their groups, and hands over what it holds when it is stopped.
 
 Each flag can also be given as a variable, --log-format as P2PCACHE_LOG_FORMAT, or in the YAML file that --config names,
 as log-format; a flag wins over a variable, a variable over the file. A variable holds lists with commas, or several
 groups with semicolons; the file may hold them as YAML lists.
 
-Groups are NAME=SIZE, as in scores=64MiB: a name, and the memory that it may take on this node. Options may follow, as in
+Groups are NAME=SIZE, as in scores=64MiB: a name, and the memory that it may take on this member. Options may follow, as in
 scores=64MiB,ttl=5m,replicas=2; a rolling restart may change them:
 ` + config.GroupHelp + `
 
@@ -32,17 +32,18 @@ Origins, which --origin names:
 
 A / in a key goes to an HTTP origin as %2F. Apache answers that with 404 unless it has AllowEncodedSlashes NoDecode.
 In a configuration file, the origin's option "slashes: keep" sends it as /.
+There is no SQL origin. "p2pcache help origins" has the rules of each kind, and "p2pcache help memcached" those of --memcached.
 
-When the node serves, one line goes to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with spaces is in
-quotes. The node has tried to join by then; if no seed answered, it serves alone and goes on trying. Logs go to standard error.
+When the member serves, one line goes to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with spaces is
+in quotes. The member has tried to join by then; if no seed answered, it serves alone and goes on trying. Logs go to standard error.
 
 Loads are traced by OpenTelemetry if OTEL_EXPORTER_OTLP_ENDPOINT names a collector, and an HTTP origin is told of the trace.
 
-SIGHUP makes the node read its files again: it adds and removes groups, and changes their size, times and origin, the log
+SIGHUP makes the member read its files again: it adds and removes groups, and changes their size, times and origin, the log
 level, the secret and the certificates. What needs a restart is logged. A file that is wrong, or that keeps none of the
 groups, changes nothing. "p2pcache help config" shows a file.
 
-SIGTERM or SIGINT makes the node drain and leave, within --drain-timeout, and exit with 0. A second one makes it leave at
+SIGTERM or SIGINT makes the member drain and leave, within --drain-timeout, and exit with 0. A second one makes it leave at
 once and exit with 1, unless it comes within 100 ms, as the first sent twice.`
 
 const serveExample = `  p2pcache serve
@@ -57,7 +58,7 @@ func newServeCommand(args []string, reloads <-chan os.Signal) *cobra.Command {
 	flags := s.Flags()
 	cmd := &cobra.Command{
 		Use:     "serve",
-		Short:   "Run a node",
+		Short:   "Run a member",
 		Long:    serveHelp,
 		Example: serveExample,
 		Args:    arguments(""),

@@ -28,7 +28,7 @@ func newVersionCommand() *cobra.Command {
 		return printVersions(cmd, versions{build: thisBuild()})
 	}
 	cmd.Use = "version"
-	cmd.Long = "Print what this binary was built from. With --server, print that node's version as well."
+	cmd.Long = "Print what this binary was built from. With --server, print that member's version as well."
 	cmd.Example = "  p2pcache version\n  p2pcache version --server 10.0.0.1:9999 --json"
 	return cmd
 }

@@ -99,7 +99,7 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	AddText(flags, &s.Listen, "listen", "`HOST:PORT` to serve on; port 0 picks a free one")
 	AddText(flags, &s.Admin, "admin", "`HOST:PORT` for operators: the page, metrics and profiles are there and not on --listen (default: no profiles)")
 	AddText(flags, &s.Gossip, "gossip", "`IP:PORT` to gossip on, UDP and TCP; port 0 picks a free one; off: it finds nobody and is not found", NoGossip)
-	AddText(flags, &s.Advertise, "advertise", "`IP` that others reach this node by (default: the one it binds)")
+	AddText(flags, &s.Advertise, "advertise", "`IP` that others reach this member by (default: the one it binds)")
 	AddText(flags, &s.BasePath, "base-path", "`PATH` under which all members ask each other (default: /_gocache/, which is served in any case)")
 	flags.Var(textList{&s.Join}, "join", "gossip addresses, `HOST:PORT,...`, of any members")
 	flags.Var(textList{&s.Peers}, "peers", "all members by hand, `http://HOST:PORT,...`, instead of gossip; each is named by its address")
@@ -108,11 +108,11 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 		"how eagerly members watch each other: lan, wan or local, and changes to it, as in wan,probe-interval=2s")
 	flags.Var(ParsedVar(&s.MaxMembers, strconv.Itoa(node.MaxMembers), "N", ParseCount(node.MaxMembers)), "max-members",
 		"most members there may be; gossip that tells of more is refused")
-	AddText(flags, &s.Zone, "zone", "`ZONE`, such as a rack or data centre, that the node stands in; copies are kept in different ones")
+	AddText(flags, &s.Zone, "zone", "`ZONE`, such as a rack or data centre, that the member stands in; replicas are kept in different ones")
 	flags.Var(ParsedVar(&s.Weight, "1", "N", ParseCount(node.MaxWeight)), "weight", "share of the keys against the others'")
 	flags.Var(ParsedVar(&s.DrainTimeout, node.DefaultDrainTimeout.String(), "DURATION", ParsePositiveDuration), "drain-timeout",
 		"longest time to hand over, save and leave when told to stop")
-	AddText(flags, &s.SnapshotDir, "snapshot-dir", "`DIR` of this node alone, in which it saves what it cannot hand over, for its next start (default: none)")
+	AddText(flags, &s.SnapshotDir, "snapshot-dir", "`DIR` of this member alone, in which it saves what it cannot hand over, for its next start (default: none)")
 	flags.Var(ParsedVar(&s.SnapshotMaxAge, node.DefaultSnapshotMaxAge.String(), "DURATION", ParsePositiveDuration), "snapshot-max-age",
 		"an older snapshot is not used")
 }
