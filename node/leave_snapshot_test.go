@@ -348,7 +348,7 @@ func TestAGroupThatClosesWithoutWritesKeepsNoSnapshotFromBeingRestored(t *testin
 func TestNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
 	for says, meanwhile := range map[string]func(other *machine){
 		"m1 has started without its snapshot": func(other *machine) { other.Close(); other.start(nil) },
-		"a log has overflowed":                func(other *machine) { other.g.Remove(other.s.t.Context(), testKeys(5000)...) },
+		"a journal has overflowed":            func(other *machine) { other.g.Remove(other.s.t.Context(), testKeys(5000)...) },
 		"its group was closed": func(other *machine) {
 			other.g.Remove(other.s.t.Context(), "z")
 			other.g.Close()

@@ -101,7 +101,7 @@ func TestASnapshotShowsWhyItIsNotRestored(t *testing.T) {
 			other.wantSnapshot(node.SnapshotDropped, "the group was closed before")
 			m.start(other)
 			time.Sleep(5 * time.Second)
-			m.wantSnapshot(node.SnapshotDropped, "a log has overflowed")
+			m.wantSnapshot(node.SnapshotDropped, "a journal has overflowed")
 		},
 		"a crash": func(m, _ *machine) {
 			os.Rename(m.file(), m.file()+".0123456789abcdef")

@@ -111,7 +111,7 @@ func TestMembersThatAreOffTheRingTogetherMissEachOthersLogs(t *testing.T) {
 	playOnce(t, 5, false, node.GroupConfig{}, func(s *script) {
 		written, kept, off := s.ownedBy(0)[:1], s.ownedBy(2), []netip.Addr{ipOf(0), ipOf(1)}
 		// A log is missing in about half of the rounds. That depends on the order of the messages.
-		for round := 0; !s.timeline.has("the log of another member is missing"); round++ {
+		for round := 0; !s.timeline.has("the journal of another member is missing"); round++ {
 			if round == 30 {
 				s.t.Fatal("no member has missed a log: mayBeGone allows too much")
 			}

@@ -103,7 +103,7 @@ func (r *restore) checkCover(v *peers.View, answers []*pb.Answer) error {
 	missing := make(map[uint64]string)
 	for _, a := range answers {
 		if a.Incomplete {
-			return fmt.Errorf("%w: a log has overflowed, or its group was closed", errUnknown)
+			return fmt.Errorf("%w: a journal has overflowed, or its group was closed", errUnknown)
 		}
 		for _, m := range a.Met {
 			missing[m.Id] = string(m.Name)

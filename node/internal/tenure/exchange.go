@@ -107,11 +107,11 @@ func (n *Node) learn(logs []*pb.Log, wasAlone bool) (complete bool) {
 func (g *Group) dropLost(part *pb.Log, kept uint64) {
 	warning := g.node.cfg.Logger.Warn().Str("group", g.cfg.Name)
 	if keys := decodeFilter(part.Filter); keys != nil {
-		warning.Msg("more writes were missed than the log has room for: dropping the keys that may be among them")
+		warning.Msg("more writes were missed than the journal has room for: dropping the keys that may be among them")
 		g.cfg.Store.Drop(kept, part.Lost, keys.has)
 		return
 	}
-	warning.Msg("more writes were missed than the log has room for, or its group was closed: dropping older values")
+	warning.Msg("more writes were missed than the journal has room for, or its group was closed: dropping older values")
 	g.cfg.Store.Drop(kept, part.Lost, anyKey)
 }
 

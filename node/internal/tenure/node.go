@@ -276,7 +276,7 @@ func (n *Node) await(ctx context.Context, done func(*state) bool) bool {
 
 // drop drops the values up to a version, because a log is missing.
 func (n *Node) drop(lost loss, upTo uint64) {
-	n.cfg.Logger.Warn().Msg("the log of another member is missing: dropping the values that it may have replaced")
+	n.cfg.Logger.Warn().Msg("the journal of another member is missing: dropping the values that it may have replaced")
 	for g := range n.allGroups {
 		if lost == loseAll || g.cfg.HasOrigin {
 			g.cfg.Store.Drop(0, upTo, anyKey)
