@@ -18,4 +18,10 @@
 //
 // The members of a cluster also share epochs: named numbers that only grow. It does not matter in
 // which order, how often or how late a member receives them. See [Cluster.RaiseEpoch].
+//
+// A member measures how late answers and its own timers are. It adds a multiple of this lag to its
+// waits and to the pauses between its checks, so that a busy machine is not taken for a dead one.
+//
+// Churn limits the size of a cluster: more than five restarts a second queue up. Prefer clusters of
+// up to a thousand members. TestScale has the measured cost of gossip.
 package membership

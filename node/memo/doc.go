@@ -46,6 +46,16 @@
 //	tag category/tea                Tags.Remove
 //
 // From 128 bytes on, such a key ends in a hash, so only a program can remove it.
+// # How it works
+//
+// Each tag is a key of the group memo-tags, whose value is a random stamp. To remove a tag is to
+// remove that key, and its next Get loads a new stamp. So a removal, an eviction and a crash all
+// look alike, and an old stamp never returns.
+//
+// A load reads the stamps of its tags before it reads any data, and stores them with the value. A
+// Get compares them with the present stamps. It deletes an outdated value by its CAS number, so
+// that only one caller succeeds and all share the next load. A Get may always return the result of
+// a load that began after it. So it ends even if its tags change all the time.
 //
 // # Files
 //

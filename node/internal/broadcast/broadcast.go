@@ -6,6 +6,34 @@
 //
 // A member that misses a write gets it later, from a log: see missed.go. Package legacy has the
 // rules for clusters with members of earlier releases, or a static list.
+//
+// # Who is told
+//
+//   - The key's replicas, one after the other in the order of the ring. A member is a replica if
+//     its place in that order is within its own number of replicas.
+//   - Members that may have strays. Until its strays are gone, a member asks the holders for all
+//     their writes. So a member that joins a warm cluster tells all others, until they have handed
+//     over its keys.
+//   - Members that leave, and members that have held the key and failed lately. A member that is
+//     alone on its ring tells all that have failed, because each of them may be alone too.
+//   - The next member on the ring, if a member that is away has owned the key. Two members then
+//     have the write in their logs.
+//
+// Only these members may have an entry, so an owner that misses a key asks no others for it.
+//
+// They remember the write's version for a while, as the key's minimum version. A loaded value has
+// the version of the moment when its load began. So they can tell late arrivals from new values. If
+// one of them knows a higher version, the owner raises that of its entry and tells them again,
+// unless the key was written since.
+//
+// # Removals
+//
+// Purge and RemovePrefix first have all owners hold back the writes of their keys. The removal gets
+// a version above all that the owners have issued, and ends the holds. A purge is also gossiped, as
+// the epoch of the group, so that a member that was away makes it when it is back.
+//
+// A load may leave nothing to keep, for example if the origin no longer has the key. The owner then
+// makes all members drop the older value before any caller gets the answer: see outdated.go.
 package broadcast
 
 import (

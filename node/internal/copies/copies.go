@@ -1,5 +1,13 @@
 // Package copies keeps copies of keys that other members own. Package lend has the rules for that.
 // This package connects them to the store, to the requests of fetches, and to the network.
+//
+// A member borrows each key that it reads while it has free memory. After that, it borrows keys
+// that it has missed twice lately. It stops borrowing a key whose copies are mostly revoked unused,
+// until fetches find it unchanged. Missing keys are not lent.
+//
+// Hits of copies are sampled, and reported with the heartbeats. Otherwise an owner would evict its
+// most requested keys. A copy ends when its value is due for a refresh, so that the owner sees the
+// demand then.
 package copies
 
 import (

@@ -3,6 +3,13 @@
 // A node does so after each change of the ring, and not only when it leaves: in a group without an
 // origin, a value that only its previous owner holds would be lost with that. What a member does
 // not take is remembered as a hint, and sent again later: see hints.go.
+//
+// The most requested entries go first, and stale ones last. A member of an earlier release gets no
+// stale entry that it would serve as fresh. A full member takes stale entries only if its last load
+// has failed.
+//
+// A holder is sent all its entries if it has closed its group, has restarted on a static list, or
+// may have lost its snapshot. A member is complete while it has nothing to send.
 package handoff
 
 import (

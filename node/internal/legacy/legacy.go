@@ -3,6 +3,10 @@
 //
 // Such a cluster lends no copies. It broadcasts: each write goes to all members, also to those that
 // failed lately. A joiner stores nothing until all know it, and the others pass writes on to it.
+//
+// Members copy only keys that are asked for often, and have no lease for them. The holders get a
+// write first. So a member that has the write can fetch only from members that got it before. A
+// member that misses a write all the same gets it later, from a log: see package tenure.
 package legacy
 
 import (

@@ -20,6 +20,20 @@
 // Nothing here is unbounded. An owner that would have to remember too much revokes all copies:
 // those of a group if its directory is full, and those of a borrower that does not answer.
 //
+// # Consequences
+//
+//   - If a writer had a copy, the reply lends it the new value. So a member that alone reads and
+//     writes a key sends one request for each write.
+//   - Expiry revokes nothing. A copy ends no later than its value, because the borrower subtracts
+//     the time that the reply has taken.
+//   - A slow borrower delays the writes of its copies once. It then loses all copies of that owner,
+//     and gets none for a while.
+//   - An idle borrower has no lease, so a write sends it nothing. It gets the revocations with its
+//     next lease.
+//   - A removal of many keys revokes nothing. Each member stops serving these copies when the
+//     removal is announced. If the remover has another ring than an owner, that owner revokes all
+//     copies.
+//
 // # Files
 //
 //	owner.go      runs at the owner: it lends keys, grants leases, and revokes copies

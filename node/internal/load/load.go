@@ -7,6 +7,36 @@
 //	many.go     loads of many keys that share calls of the origin
 //	refresh.go  loads of keys that the store has
 //	reload.go   loads of keys whose values a reader cannot decode
+//
+// # Batches
+//
+// A batch must not make its keys wait for each other:
+//
+//   - A Get waits only briefly for another caller's GetMany to a peer. Then it asks the owner
+//     itself.
+//   - A Get from within a Loader is nested, and says so to the owner. It does not wait for a
+//     LoadMany that waits for a Get too, but loads its key alone. All other waits between loads are
+//     true dependencies, so a cycle among them is an error.
+//   - An owner begins loads only in the first third of a request's time. It omits the other keys,
+//     and is asked again.
+//
+// # Writes during a load
+//
+// A write detaches a load at the owner, but not the fetches that wait for it at other members. So
+// the owner starts the next load for these too, and answers with the first value that it gets. A
+// Get after a write then does not wait for a load that hangs.
+//
+// # Stale values
+//
+// Hand-overs, replicas, peeks and snapshots all carry an entry's expiry.Life. So a value can stand
+// in on whichever member holds it, and a write removes it like any other.
+//
+//   - A load stores a stale value that a peek finds. It then revalidates it, or lets it stand in.
+//   - The owner decides that a value stands in, also for the Gets of other members. A request says
+//     for how long its caller has waited, so SoftTimeout does not begin anew at a new owner.
+//   - A Get looks for its stand-in only when it stops waiting. So a member keeps an entry that has
+//     moved away while it loads the key. A member that leaves waits for such Gets, for at most half
+//     of the time that it has.
 package load
 
 import (

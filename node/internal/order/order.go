@@ -11,6 +11,13 @@
 // Only one member at a time has a write whose outcome the writer does not know. So a write that
 // succeeds is made once, and one that fails is made once or never.
 //
+// A request expires before its writer's deadline, by the owner's own clock. So a write that has run
+// out of time replaces no later one. If its context is cancelled instead, the request stays valid
+// for up to 2 s.
+//
+// A Touch gets the version right after that of its value. So it cannot replace a later write, and
+// the CAS number stays.
+//
 // The package opens no connection, and does not know the ring: see Config.
 package order
 

@@ -4,6 +4,12 @@
 //	split.go    what the error of a LoadMany means for each of its keys
 //	limiter.go  how many calls run at once, which one is next, and which ones are refused
 //	call.go     what a Loader finds in its context
+//
+// A load belongs to no caller. If nobody waits for it any more, it keeps its slot until another
+// load needs one. If it has no slot yet, it is dropped.
+//
+// The queue is served in the order of arrival, so a batch or a warm-up loses nothing. If too many
+// loads are dropped, the newest is next. If that lasts, loads that have waited long are refused.
 package origin
 
 import (

@@ -27,6 +27,8 @@ import (
 // An entry is three unsigned varints, its life, its key and its value. The numbers are the lengths
 // of these two, and the version. In format 2, the life is an expiry.Life. In format 1, it is two
 // more varints: lru.Entry.Mark, and the time until the value is stale in ns, or 0.
+// Values of format 1 get the group's present stale times, and match any origin. The directory
+// testdata has a file of each format.
 const (
 	magic         = "p2pcache snapshot\n"
 	formatVersion = 2

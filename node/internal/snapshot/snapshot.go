@@ -15,6 +15,17 @@
 // A process that none of them has met was like the other side of a partition. Its writes are
 // applied once its member is back: see past.go.
 //
+// These rules make the order of stops and starts irrelevant:
+//
+//   - A process renames its snapshot before it serves, and only an orderly stop writes a new one.
+//     So there is none after a crash. A file gets its name only when it is complete and on the
+//     disk.
+//   - A member that leaves cannot know that the others will stop too, so it hands over everything.
+//     What they evict for that goes into a file, which becomes a part of their snapshot.
+//   - A file has a hash of each group's origin. Entries move, so a member that gets another origin
+//     tells the others when that was. None of them saves what was loaded before.
+//   - Between processes that have never met, the higher version wins. So their clocks matter.
+//
 // A snapshot is one or more files, and each of them is restored by these rules.
 //
 //	snapshot.go  a process's start and end

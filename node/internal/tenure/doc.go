@@ -19,19 +19,42 @@
 // granted. A member is left out after two terms of silence, or five terms of objections. Both count
 // only while the asker runs. If the members' terms differ, the longest one counts.
 //
+// A Get that misses waits for the confirmations too, but only for members that answer, and for a
+// term at most.
+//
 // # Missed writes
+//
+// In this package, a log is the record of a member's recent writes. Messages and the manual call it
+// the journal.
 //
 // Each member logs the writes that it orders or is told of, and notes since when another member has
 // missed them. Each message says whether its receiver has missed writes. The receiver then asks,
 // and the answer has the log. So a pause or a partition costs the keys that were written meanwhile.
 // A member that leaves passes its log on, if another one is away.
 //
-// After a pause, a member serves nothing that it holds until its round has brought all logs. It
-// also begins such a round if it is told that it was replaced: its clock may have stood still.
+// After a pause, a member hides what it holds until its round has brought all logs. It still
+// answers Gets, for which a hidden entry is a miss. It also begins such a round if it is told that
+// it was replaced: its clock may have stood still.
 //
 // A member that does not answer in that round may have taken over, and taken its log away. That
 // does not matter if another member vouches that a second log has the same writes: see doubt.go.
 // Otherwise the asker doubts what it holds, and hides it. It drops it if the log will never come.
+//
+// If all members were paused together, nobody has noticed an absence, and nobody doubts. Pauses in
+// a row count as one if the member has hardly run between them, and still lacks answers.
+//
+// After a partition, both sides fetch logs. The smaller side hides what it holds until then,
+// because the larger side asks it for keys again. A member hands over nothing while it expects a
+// log, because a member that has joined meanwhile would take an old value.
+//
+// A full log keeps only hashes of its oldest keys and prefixes. While a member is away or alone,
+// the oldest hashes move into a Bloom filter, and otherwise they are lost. The asker drops the keys
+// that match. If it needs a part that is lost, it drops all older values of the group. The log of a
+// closed group counts as lost, but only for members that were away at the time of its last write.
+//
+// Some members of earlier releases have no log. If nobody vouches, a member that was paused or on
+// the smaller side of a partition drops what an origin can load again. It keeps the values of other
+// groups.
 //
 // # Files
 //

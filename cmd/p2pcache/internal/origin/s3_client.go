@@ -19,6 +19,22 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
+// The AWS SDK gives a bucket's host, the sessions of directory buckets, credentials, the signature,
+// and the correction of a wrong clock. These parts are not left to it:
+//
+//   - Retries: the options retries, retry-budget and timeout would not hold. The SDK repeats only
+//     the creation of a session, and once a request whose time S3 has refused.
+//   - Connections: the option proxy would not hold, and old or silent connections would stay.
+//     AWS_CA_BUNDLE would replace the system's certificates, and not add to them.
+//   - The path and the query: each request would get ?x-id=GetObject. Some buckets of other stores
+//     would be in the path although path-style is false.
+//   - The signed fields: Range and conditions would be signed, and proxies may change them.
+//   - The reply: a malformed field, or a checksum that a store sends with a range, could fail a
+//     load. Errors would quote the store's text, which may have secrets.
+//
+// The SDK sees the Date of a reply only after S3 has refused a signature, so a proxy with a wrong
+// clock does no harm. It does not correct the time within the session of a directory bucket.
+
 // sessionTimeout limits the creation of a session for a directory bucket, with the SDK's retries.
 const sessionTimeout = 10 * time.Second
 
