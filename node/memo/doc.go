@@ -46,6 +46,7 @@
 //	tag category/tea                Tags.Remove
 //
 // From 128 bytes on, such a key ends in a hash, so only a program can remove it.
+//
 // # How it works
 //
 // Each tag is a key of the group memo-tags, whose value is a random stamp. To remove a tag is to
