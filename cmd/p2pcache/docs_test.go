@@ -45,28 +45,39 @@ func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
 	for _, p := range append(nodes, serve(t, "--group", "files=1MiB,chunk=1KiB", "--origin", "file:.")) {
 		served = append(served, allMatches(`(?m)^# TYPE (p2pcache_\w+) `, p.ask(http.MethodGet, "/metrics", "").body)...)
 	}
-	explained := allMatches("(?m)^\\| `(p2pcache_\\w+)` \\|", readManual(t, "docs/operations.md"))
+	explained := allMatches("(?m)^\\| `(p2pcache_\\w+)` \\|", readManual(t, "docs/reference.md"))
 	if missing := without(served, explained); len(missing) > 0 {
-		t.Errorf("docs/operations.md does not explain %q", missing)
+		t.Errorf("docs/reference.md does not explain %q", missing)
 	}
 	served = append(served, "p2pcache_broadcasting_for") // needs a member of an earlier release
 	// These need a snapshot.
 	served = append(served, "p2pcache_snapshot_state", "p2pcache_snapshot_waiting_for")
 	if gone := without(explained, served); len(gone) > 0 {
-		t.Errorf("docs/operations.md explains %q, and no node has it", gone)
+		t.Errorf("docs/reference.md explains %q, and no node has it", gone)
 	}
 }
 
 func TestTheManualsNameFlagsThatThereAre(t *testing.T) {
 	t.Parallel()
 	const flag = `(?:^|[^-\w])--([a-z][a-z-]+)`
-	known := []string{"quick"} // of scripts/test.sh
+	var known []string
 	for _, command := range allMatches(`(?m)^  (\w+) +[A-Z]`, p2p("", "--help").out) {
 		known = append(known, allMatches(flag, p2p("", command, "--help").out)...)
 	}
 	known = append(known, allMatches(flag, p2p("", "members", "forget", "--help").out)...)
-	for _, name := range []string{"README.md", "docs/operations.md"} {
-		if unknown := without(allMatches(flag, readManual(t, name)), known); len(unknown) > 0 {
+	// Each manual has the flags of other programs that it may name.
+	for name, foreign := range map[string][]string{
+		"README.md":          {"quick"}, // scripts/test.sh
+		"docs/deploy.md":     nil,
+		"docs/embedding.md":  nil,
+		"docs/groupcache.md": nil,
+		"docs/memcached.md":  nil,
+		"docs/objects.md":    nil,
+		"docs/operations.md": nil,
+		"docs/production.md": nil,
+		"docs/reference.md":  nil,
+	} {
+		if unknown := without(allMatches(flag, readManual(t, name)), slices.Concat(known, foreign)); len(unknown) > 0 {
 			t.Errorf("%s names flags %q, which no command has", name, unknown)
 		}
 	}
