@@ -5,6 +5,10 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 func TestTheReferenceHasTheDefaultsOfOrigins(t *testing.T) {
@@ -14,11 +18,20 @@ func TestTheReferenceHasTheDefaultsOfOrigins(t *testing.T) {
 	}
 	web := Config{Spec: "http://127.0.0.1:1/{key}"}.withDefaults()
 	s3 := Config{Spec: "s3://bucket"}.withDefaults()
+	asked, err := New(web, zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	slashes := map[bool]string{false: EncodeSlashes, true: KeepSlashes}[asked.(service).url.keepSlashes]
+	query := map[objects.Query]string{}
+	for name, q := range queries {
+		query[q] = name
+	}
 	for _, row := range []string{
 		fmt.Sprintf("| `heuristic` | %v |", web.Heuristic),
 		fmt.Sprintf("| `not-found` | `%s` |", strings.ReplaceAll(fmt.Sprint(web.NotFound), " ", ", ")),
-		fmt.Sprintf("| `slashes` | `%s` | `%s` |", web.Slashes, s3.Slashes),
-		fmt.Sprintf("| `query` | `%s` | `%s` |", web.Query, s3.Query),
+		fmt.Sprintf("| `slashes` | `%s` |", slashes),
+		fmt.Sprintf("| `query` | `%s` | `%s` |", query[web.ObjectsQuery()], query[s3.ObjectsQuery()]),
 	} {
 		if !strings.Contains(string(text), row) {
 			t.Errorf("docs/reference.md has no row that begins with %s", row)
