@@ -6,8 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/rs/zerolog"
-
 	"github.com/p2pcache/p2pcache/node/objects"
 )
 
@@ -18,11 +16,11 @@ func TestTheReferenceHasTheDefaultsOfOrigins(t *testing.T) {
 	}
 	web := Config{Spec: "http://127.0.0.1:1/{key}"}.withDefaults()
 	s3 := Config{Spec: "s3://bucket"}.withDefaults()
-	asked, err := New(web, zerolog.Nop())
+	asked, err := newService(web, web.Spec)
 	if err != nil {
 		t.Fatal(err)
 	}
-	slashes := map[bool]string{false: EncodeSlashes, true: KeepSlashes}[asked.(service).url.keepSlashes]
+	slashes := map[bool]string{false: EncodeSlashes, true: KeepSlashes}[asked.url.keepSlashes]
 	query := map[objects.Query]string{}
 	for name, q := range queries {
 		query[q] = name
