@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -14,7 +13,6 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/units"
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/objects"
@@ -230,8 +228,17 @@ func TestTheReferenceHasTheExportedLimits(t *testing.T) {
 	} {
 		wantCell(t, rows, name, 1, value)
 	}
-	least := fmt.Sprintf("from %d KiB", lru.MinMaxBytes>>10)
-	if size := referenceRows(t, "Group options")["size"]; !slices.Contains(size, least) {
-		t.Errorf("the row of size is %q, want the bound %q", size, least)
+}
+
+func TestTheReferenceHasTheSmallestSize(t *testing.T) {
+	least, err := units.ParseSize(strings.TrimPrefix(referenceRows(t, "Group options")["size"][3], "from "))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for size, code := range map[uint64]int{least: 0, least - 1: 2} {
+		text := fmt.Sprintf("groups: {a: {size: %d}}", size)
+		if r := p2p("", "config", "check", file(t, "conf.yaml", text)); r.code != code {
+			t.Errorf("%s: exit %d, %s; want %d", text, r.code, r.err, code)
+		}
 	}
 }
