@@ -23,8 +23,9 @@
 //   - A write costs one request to the owner, and one for each replica and each copy of its key.
 //   - A member that is paused or cut off drops the keys that were written meanwhile, and keeps the
 //     others.
-//   - A member that dies costs loads of the keys that it owned, and no errors. With
-//     GroupConfig.Replicas of 2 or more, it costs no loads either.
+//   - If a member dies, Gets on the others go on, and load the keys that it owned again. With
+//     GroupConfig.Replicas of 2 or more, they need not. Without an origin and without replicas, its
+//     values are lost. Writes that needed it wait for the next owner, or fail.
 //   - A call returns by the deadline of its context. A nil context means context.Background().
 //
 // On a static list, each write goes to all members instead. A Get that overlaps a write may then

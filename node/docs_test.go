@@ -69,6 +69,7 @@ func TestTheManualNamesOnlyTheCommitThatWasMeasured(t *testing.T) {
 }
 
 var (
+	codeBlock   = regexp.MustCompile("(?s)```.*?```")
 	mdLink      = regexp.MustCompile(`\]\(([^)#:]*)(?:#([^)]*))?\)`)
 	mdHeading   = regexp.MustCompile(`(?m)^#+ (.*)$`)
 	notInAnchor = regexp.MustCompile(`[^\w\- ]`)
@@ -96,7 +97,7 @@ func TestLinksInTheDocsLeadSomewhere(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, link := range mdLink.FindAllStringSubmatch(string(text), -1) {
+		for _, link := range mdLink.FindAllStringSubmatch(codeBlock.ReplaceAllString(string(text), ""), -1) {
 			checkLink(t, file, link[1], link[2])
 		}
 	}
