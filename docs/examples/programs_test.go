@@ -13,7 +13,21 @@ var (
 	printed = regexp.MustCompile(`(?m)fmt\.Println\(.*\) +// (.*)$`)
 )
 
-// A comment behind a call of fmt.Println says what it prints.
+// imports goes before a function that the manual shows without them.
+const imports = `package service
+
+import (
+	"context"
+	"log"
+	"net/http"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodeadmin"
+)
+`
+
+// A comment behind a call of fmt.Println says what it prints. A function must only compile.
 func TestTheProgramsInTheManualPrintWhatTheySay(t *testing.T) {
 	pages, err := filepath.Glob("../*.md")
 	if err != nil {
@@ -22,6 +36,10 @@ func TestTheProgramsInTheManualPrintWhatTheySay(t *testing.T) {
 	programs := 0
 	for _, page := range append(pages, "../../README.md") {
 		for _, block := range goBlock.FindAllStringSubmatch(guide(t, strings.TrimPrefix(page, "../")), -1) {
+			if !strings.HasPrefix(block[1], "package ") {
+				command(t, ".", "go", "vet", writeSource(t, imports+block[1]))
+				continue
+			}
 			programs++
 			var want string
 			for _, line := range printed.FindAllStringSubmatch(block[1], -1) {
@@ -41,10 +59,16 @@ func TestTheProgramsInTheManualPrintWhatTheySay(t *testing.T) {
 func runProgram(t *testing.T, program string) string {
 	t.Helper()
 	dir := t.TempDir()
-	source, binary := filepath.Join(dir, "main.go"), filepath.Join(dir, "program")
-	if err := os.WriteFile(source, []byte(program), 0o600); err != nil {
+	binary := filepath.Join(dir, "program")
+	command(t, ".", "go", "build", "-o", binary, writeSource(t, program))
+	return command(t, dir, binary)
+}
+
+func writeSource(t *testing.T, code string) (path string) {
+	t.Helper()
+	path = filepath.Join(t.TempDir(), "main.go")
+	if err := os.WriteFile(path, []byte(code), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	command(t, ".", "go", "build", "-o", binary, source)
-	return command(t, dir, binary)
+	return path
 }
