@@ -178,7 +178,7 @@ read_arguments "$@"
 mkdir -p "$out"
 # The results in docs do not count as changes, because an earlier run may have written them.
 commit=$(git rev-parse --short HEAD 2>/dev/null || echo unknown)
-if [ -n "$(git status --porcelain -- . ':!docs' 2>/dev/null)" ]; then commit+=' with changes'; fi
+if [ -n "$(git status --porcelain -- . ':!docs' ':!README.md' 2>/dev/null)" ]; then commit+=' with changes'; fi
 need redis-server redis-server
 need memcached memcached
 build

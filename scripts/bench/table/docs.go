@@ -4,6 +4,7 @@ import (
 	"embed"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -16,10 +17,11 @@ import (
 //go:embed about/*.txt
 var about embed.FS
 
-// These files are in the directory of the docs.
+// These paths begin in the directory of the docs.
 const (
 	pageFile    = "benchmarks.md"
 	pictureFile = "images/production.svg"
+	readmeFile  = "../README.md"
 )
 
 // resultsPage takes the name of a benchmark, the text about it, and its tables.
@@ -68,7 +70,31 @@ func generate(dir string) (map[string]string, error) {
 	if files[pageFile], files[pictureFile], err = s.fillPage(string(page)); err != nil {
 		return nil, fmt.Errorf("%s: %w", pageFile, err)
 	}
-	return files, nil
+	readme, err := os.ReadFile(filepath.Join(dir, readmeFile))
+	if err != nil {
+		return nil, err
+	}
+	files[readmeFile], err = fill(string(readme), map[string]string{"figures": s.headlines()})
+	return files, err
+}
+
+// headlines returns the README's figures. They are those of package memo, like its example. Call it
+// after fillPage, which finds out whether tables are missing.
+func (s *selection) headlines() string {
+	hits := s.pick("shop", "MemoHit", "sec/hit")
+	rates, old := s.pick("shop", "Shop", "ops/s"), s.pick("shop", "Shop", "old-pages/million")
+	row, _ := hits.median([]string{"row"}, baseline)
+	list, _ := hits.median([]string{"list"}, baseline)
+	text := fmt.Sprintf("A hit of a row takes %.1f µs, and one of a list of 50 rows %.1f µs.\n\n", row*1e6, list*1e6)
+	text += header([]string{"three instances of a shop over PostgreSQL, with 1 % updates"}, []string{"requests a second", "old pages in a million"})
+	for _, system := range [][2]string{
+		{baseline, "p2pcache"}, {"go-redis-cache", "Redis with go-redis/cache"}, {"rueidis", "Redis with rueidis' client-side cache"},
+	} {
+		rate, _ := rates.median([]string{"1%"}, system[0])
+		pages, _ := old.median([]string{"1%"}, system[0])
+		text += line([]string{system[1]}, []string{fmt.Sprintf("%.0f,000", rate/1000), fmt.Sprintf("%.0f", math.Ceil(pages))})
+	}
+	return text
 }
 
 // selection picks the tables behind the page's ratios, and remembers them.
