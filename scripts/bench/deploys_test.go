@@ -21,7 +21,7 @@ func BenchmarkDeploys(b *testing.B) {
 	if *binFlag == "" {
 		b.Skip("-bin is not given")
 	}
-	keys, args := 10_000, []string{"--json", "--counts"}
+	keys, args := 10_000, []string{"--json", "--counts", "--read-only"} // groupcache takes no writes
 	if testing.Short() {
 		keys, args = 1000, append(args, "--duration", "5s", "--steady", "2s", "--rate", "500")
 	}

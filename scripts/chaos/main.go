@@ -132,6 +132,7 @@ func newRootCommand() *cobra.Command {
 	flags := cmd.Flags()
 	flags.BoolVar(&o.list, "list", false, "list the scenarios and what each must reach")
 	flags.StringVar(&o.Binary, "binary", "bin/p2pcache", "`FILE` of the node, or of another program with the same flags")
+	flags.BoolVar(&o.ReadOnly, "read-only", false, "that program takes no writes, so kill9 does not wait until they work again")
 	flags.IntVar(&o.Nodes, "nodes", 0, "number of nodes (default: the scenario's own)")
 	flags.DurationVar(&o.Duration, "duration", 0, "how long the load runs after the fault (default: the scenario's own)")
 	flags.DurationVar(&o.Steady, "steady", 0, "how long the load runs before the fault (default: the scenario's own)")

@@ -69,14 +69,18 @@ func kill(r *Run) error {
 	victim.Kill()
 	var writable time.Duration
 	var writes errgroup.Group
-	writes.Go(func() (err error) {
-		writable, err = r.awaitWrites(cold)
-		return err
-	})
+	if !r.ReadOnly {
+		writes.Go(func() (err error) {
+			writable, err = r.awaitWrites(cold)
+			return err
+		})
+	}
 	if err := errors.Join(r.settle(10*time.Second), writes.Wait()); err != nil {
 		return err
 	}
-	r.within("writes work again", writable, writeLimit)
+	if !r.ReadOnly {
+		r.within("writes work again", writable, writeLimit)
+	}
 	limit := 1.05
 	if r.scenario.replicas > 1 {
 		limit = 0.01

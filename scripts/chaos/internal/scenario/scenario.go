@@ -112,6 +112,7 @@ func Find(names ...string) (found []Scenario, err error) {
 // Settings are the options of the command. They are the same for all scenarios.
 type Settings struct {
 	Binary   string        // the program of the nodes
+	ReadOnly bool          // it takes no writes
 	Nodes    int           // if zero, the scenario's
 	Steady   time.Duration // how long the load runs before the fault; if zero, the scenario's
 	Duration time.Duration // how long the load runs after the fault; if zero, the scenario's
