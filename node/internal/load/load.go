@@ -33,7 +33,7 @@
 //
 //   - A load stores a stale value that a peek finds. It then revalidates it, or lets it stand in.
 //   - The owner decides that a value stands in, also for the Gets of other members. A request says
-//     for how long its caller has waited, so SoftTimeout does not begin anew at a new owner.
+//     for how long its caller has waited, so SoftTimeout does not start over at a new owner.
 //   - A Get looks for its stand-in only when it stops waiting. So a member keeps an entry that has
 //     moved away while it loads the key. A member that leaves waits for such Gets, for at most half
 //     of the time that it has.
