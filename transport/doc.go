@@ -46,15 +46,15 @@
 //     removal of these keys arrives with the hold's id in the field sent. The field cas is the
 //     fingerprint of the sender's ring.
 //   - ORDER_CONFIRM for the group %00tenure asks for a confirmation and the journals. The field
-//     data and the reply's value are a Message of tenure.proto. The key is the sender's name, and
-//     expires is its clock.
+//     data and the reply's value are a Message of package tenure. The key is the sender's name,
+//     and expires is its clock.
 //   - ORDER_CONFIRM for the group %00snapshot asks for the members and writes since a process
 //     stopped, before its snapshot is restored. The field data is a Question of snapshot.proto, of
 //     at most 1 MiB, and the reply's value is an Answer. With a Meeting, it asks for the journals
 //     of processes that the sender has never met, and tells of changed origins. If an older member
 //     replies unknown-group or bad-request, nothing is restored.
 //   - ORDER_LEND for the group %00lend carries a revocation or a lease. The field data and the
-//     reply's value are a Message of lend.proto.
+//     reply's value are a Message of package lend.
 //
 // The field expires is the owner's last clock, plus the time since that reply, plus how long the
 // request is valid, which is at most an hour. The field repeated is set if the id may have been
