@@ -12,6 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -254,6 +255,9 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, h held) sendResult {
 	life, lives := g.lifeOf(h)
 	if !lives || g.Flights.WasRemoved(h.key, h.entry.Version) { // a peer that joined later would not know
 		return needless
+	}
+	if !g.Tenure.MayGiveTo(tenure.ID(p.ID)) {
+		return postponed
 	}
 	sent := g.Expiry.Send(life)
 	resp, err := p.Offer(ctx, &transport.Request{

@@ -186,8 +186,7 @@ func (l *Loader) peekFresh(ctx context.Context, hash uint64, key string, p *peer
 // peek asks one peer for what it holds of a key. It returns false if that is nothing, or older than
 // a write.
 func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, bool) {
-	// A member that has just come back does not know yet which of its values are old.
-	if l.Members.View().IsOnRing(p) && l.Tenure.MustCatchUp(tenure.ID(p.ID)) {
+	if !l.mayTakeFrom(ctx, p) {
 		return found{}, false
 	}
 	resp, err := l.askHeld(ctx, key, p)
@@ -201,6 +200,21 @@ func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Pee
 		Data: flight.Share(resp.Value), TTL: max(life.Fresh, 0), From: flight.FromPeer,
 		Flags: life.Flags, Touched: life.Touched, Version: resp.Version,
 	}, life}, ok
+}
+
+// mayTakeFrom reports whether the entries of a peer may be stored. A member that has just come back
+// does not know yet which of its values are stale. Without an origin, it waits a moment for that:
+// nobody else may have the key.
+func (l *Loader) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
+	id := tenure.ID(p.ID)
+	if l.Members.View().IsOnRing(p) && l.Tenure.MustCatchUp(id) {
+		return false
+	}
+	var patience time.Duration
+	if !l.HasOrigin {
+		patience = l.Tenure.Term()
+	}
+	return l.Tenure.MayTakeFrom(ctx, id, patience)
 }
 
 // mayPeek reports whether a search for the keys with hash may ask a peer, in a group without an

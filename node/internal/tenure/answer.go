@@ -20,7 +20,10 @@ type missed struct {
 	number   uint64 // changes with each miss
 	since    time.Time
 	replaced bool // this member has acted as the owner of its keys
-	alone    bool // the writes are from before this member met any other one
+
+	// unmet is not 0 if this member had writes before it heard of the other one. Only that one knows
+	// which of them it needs. unmet equals number if there was no other miss.
+	unmet uint64
 
 	// sent is the first answer with the log for a number.
 	sent struct {
@@ -29,6 +32,9 @@ type missed struct {
 		inView bool // so the member is told of all later writes
 	}
 }
+
+// period is a span of time.
+type period struct{ from, until time.Time }
 
 // miss notes that a member misses the writes that are logged at a time, and maybe later ones.
 func (s *state) miss(m *member, at time.Time) {
@@ -40,20 +46,50 @@ func (s *state) miss(m *member, at time.Time) {
 }
 
 // acknowledged notes that a member has applied the log that was sent with a number.
-func (s *state) acknowledged(m *member, number uint64) {
-	switch sent := m.missed.sent; {
-	case number == 0 || number != sent.number:
-	case number == m.missed.number && m.inView() && !m.leftOut:
-		m.missed = missed{}
-	default:
-		m.missed = missed{number: s.nextNumber(), since: sent.at, replaced: m.missed.replaced && !sent.inView}
+func (s *state) acknowledged(m *member, number uint64, now time.Time) {
+	sent := m.missed.sent
+	if number == 0 || number != sent.number {
+		return
 	}
+	if m.missed.since.After(m.lastMissed.until) {
+		m.lastMissed.from = m.missed.since
+	}
+	m.lastMissed.until = now
+	if number == m.missed.number && m.inView() && !m.leftOut {
+		m.missed = missed{}
+		return
+	}
+	m.missed = missed{number: s.nextNumber(), since: sent.at, replaced: m.missed.replaced && !sent.inView}
+}
+
+// missedAround returns when the first of the absences began that had not ended at a time. A member
+// notices a partition later than its other side does, and its clock may have stood still. So an
+// inherited gap may begin earlier than its heir thinks.
+func (s *state) missedAround(at time.Time) time.Time {
+	first := at
+	for _, m := range s.members {
+		if m.missed.number != 0 {
+			first = earlier(first, m.missed.since)
+		}
+		if m.lastMissed.until.After(at) {
+			first = earlier(first, m.lastMissed.from)
+		}
+	}
+	return first
 }
 
 // window is the part of the logs that an answer has. The zero value is no part.
 type window struct {
 	from   time.Time
 	needed time.Time // the logs are incomplete if they have lost a write from this time on
+}
+
+// join returns the smallest window that includes both.
+func (w window) join(other window) window {
+	if w.from.IsZero() {
+		return other
+	}
+	return window{earlier(w.from, other.from), earlier(w.needed, other.needed)}
 }
 
 // draft is an answer that still lacks its logs.
@@ -72,10 +108,17 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		m = &member{} // gossip alone adds members, and addresses
 	} else {
 		s.hear(m, q, now)
-		m.hadLog = m.hadLog || !m.hasLog && !s.wasAlone && m.unmetSince.IsZero()
+		m.hadLog = m.hadLog || (!m.hasLog && !s.wasAlone && !s.gapOf(m.ID).isRequested())
 		s.advance(now)
 	}
+	// The asker repeats its request until it has an answer, so a join needs no acknowledgement.
+	if q.WasAlone && m.missed.unmet == m.missed.number {
+		m.missed = missed{}
+	}
 	a := s.messageFor(m)
+	if q.LacksGaps {
+		a.Gaps = s.describeGaps(now)
+	}
 	if m.inView() && !s.phase.isBehind() {
 		a.InViewMs = millis(min(now.Sub(m.arrived), now.Sub(s.doubt.wokeAt)))
 	}
@@ -116,13 +159,16 @@ func (s *state) windowFor(m *member, q *pb.Message, now time.Time) (w window) {
 	if missed.number != 0 && missed.sent.number != missed.number {
 		missed.sent.number, missed.sent.at, missed.sent.inView = missed.number, now, m.inView()
 	}
-	if missed.number != 0 && !missed.alone {
+	if missed.number != 0 && missed.unmet != missed.number {
 		w = window{missed.since.Add(-earlierTerms * s.Term), missed.since}
 	}
 	// A member that was unreached all along was sent no write, and no miss was noted for it.
 	neverTold := q.Unreached && m.ID == 0
-	if (missed.alone || q.WasAlone || neverTold) && (w.from.IsZero() || born.Before(w.from)) {
-		w = window{born, born}
+	if missed.unmet != 0 || q.WasAlone || neverTold {
+		w = w.join(window{born, born})
+	}
+	if q.Inherited {
+		w = w.join(window{s.missedAround(born).Add(-earlierTerms * s.Term), born})
 	}
 	if from := now.Add(-duration(q.StraysMs)); q.StraysMs > 0 && w.from.IsZero() {
 		w = window{from, now.Add(s.Term)} // no loss counts: that would cost all values, for a few strays

@@ -25,7 +25,18 @@
 // # Missed writes
 //
 // In this package, a log is the record of a member's recent writes. Messages and the manual call it
-// the journal.
+// the journal. A gap is the part of another process's log that the entries of a member may lack.
+//
+// The invariant is that the gaps of a member cover all its entries, whichever members have held
+// them before. If an entry is older than a write in some log, its holder has a gap that includes
+// this write, or the process with that log has noted that the holder missed it. Three rules keep it:
+//
+//   - A member has a gap for each process that it goes on without, and for each one that it has
+//     never heard of. The latter begins when its oldest entry may have been stored by any member.
+//   - An entry moves only to a member that has inherited the sender's gaps. A member that already
+//     holds entries does not inherit a gap that it has filled. The sender must fill that one first.
+//   - When two members meet, each fills its gap: it fetches the other's log, and drops the keys in
+//     it. If the log lacks a part of the gap, it drops all that this part may have replaced.
 //
 // Each member logs the writes that it orders or is told of, and notes since when another member has
 // missed them. Each message says whether its receiver has missed writes. The receiver then asks,
@@ -45,7 +56,7 @@
 //
 // After a partition, both sides fetch logs. The smaller side hides what it holds until then,
 // because the larger side asks it for keys again. A member hands over nothing while it expects a
-// log, because a member that has joined meanwhile would take an old value.
+// log.
 //
 // A full log keeps only hashes of its oldest keys and prefixes. While a member is away or alone,
 // the oldest hashes move into a Bloom filter, and otherwise they are lost. The asker drops the keys
@@ -66,6 +77,7 @@
 //	round.go     whom it waits for, and whether it may order a write
 //	question.go  the side that asks
 //	answer.go    the side that answers, and what others have missed
+//	gaps.go      what this member's entries may lack, and whom it may give them
 //	doubt.go     logs that are missing
 //	strays.go    who needs writes besides the holders of their keys
 //	modes.go     what differs if members broadcast, or are on a static list

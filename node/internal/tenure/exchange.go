@@ -52,7 +52,7 @@ func (n *Node) ask(q question) {
 	complete := true
 	if logs := append(a.Logs, a.EarlierLogs...); len(logs) > 0 {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
-		complete = n.learn(logs, q.message.WasAlone)
+		complete = n.learn(logs, q.message.WasAlone && !q.message.Inherited)
 	}
 	n.update(func(s *state, now time.Time) {
 		if s.answered(q, a, now); !complete {

@@ -88,6 +88,7 @@ func (s *State) Audience(now time.Time) *Audience {
 func (s *State) SkipRound(now time.Time) {
 	for _, m := range s.s.members {
 		m.noteAlive(now)
+		s.s.gaps[m.ID], m.isInherited = gap{since: now}, true
 		s.s.judge(m, pb.Verdict_CONFIRMS)
 	}
 	s.s.advance(now)

@@ -34,7 +34,7 @@ type absences struct{ first, latest time.Duration }
 // all others have been away from the start.
 func (s *state) absencesAfter(born, now time.Time) absences {
 	away := absences{nobody, nobody}
-	if s.wasAlone || s.any(func(m *member) bool { return m.missed.alone && !m.isGone() }) {
+	if s.wasAlone || s.any(func(m *member) bool { return m.missed.unmet != 0 && m.awaitsLogs(now) }) {
 		away = absences{}
 	}
 	for _, m := range s.members {

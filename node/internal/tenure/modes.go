@@ -33,15 +33,16 @@ func (s *state) takeOverAfter(old View, oldSum uint64, now time.Time) {
 
 // meet takes over all keys when this member sees others for the first time.
 func (s *state) meet(now time.Time) {
-	holds := s.local.holdsValues()
-	if !holds {
-		s.holdsSince = now
-	}
 	// Nobody says whether the members of a static list are there. Gets must not wait for them.
 	s.met = true
-	s.phase.join(holds && !s.view.Static)
+	s.phase.join(!s.beganEmpty && !s.view.Static)
 	s.takeOverAgain(now)
 }
+
+// checksGaps reports whether entries move only to members that have inherited their gaps. Static
+// lists may differ for ever, so a member might never fill a gap that another one has filled. And
+// nobody can ask an unreached member for its gaps.
+func (s *state) checksGaps() bool { return !s.view.Static && !s.view.Unreached }
 
 // emptiedByStart returns those of this member's groups whose entries the others take it to have,
 // although it may be a new process. Gossip would have told them.
@@ -154,7 +155,7 @@ func (s *state) mustNameLogs(now time.Time) bool {
 // mayVouch reports whether this member was there all the while that another one has missed writes,
 // and these were logged twice.
 func (s *state) mayVouch(m *member, now time.Time) bool {
-	wasThere := !m.missed.alone && s.phase == current && !s.doubt.completeSince.After(m.missed.since)
+	wasThere := m.missed.unmet == 0 && s.phase == current && !s.doubt.completeSince.After(m.missed.since)
 	return m.missed.number != 0 && wasThere && (!s.view.Lends || now.Sub(m.missed.since) < mayReturnFor)
 }
 

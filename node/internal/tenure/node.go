@@ -63,6 +63,7 @@ type Node struct {
 	settled   atomic.Uint64 // the serial of the view, if state.isSettled; else 0
 	admits    atomic.Uint64 // settled, but 0 during an event: see TryBegin
 	leftOut   atomic.Bool   // state.isLeftOut is true for some member
+	holdsBack atomic.Bool   // state.holdsBack is true for some member
 	term      atomic.Int64  // state.Term
 	lastTick  atomic.Int64  // in ns since 1970; 0: pauses do not matter
 
@@ -173,6 +174,9 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 	n.expects.Store(n.state.expectsLog(now))
 	n.audience.Store(n.state.audience(n.audience.Load(), now))
 	n.leftOut.Store(n.state.any(n.state.isLeftOut))
+	if holdsBack := n.state.any(n.state.holdsBack); n.holdsBack.Swap(holdsBack) && !holdsBack {
+		signal(n.resumed)
+	}
 	n.publishLocked()
 	if n.lastTick.Load() != 0 { // last: a goroutine that sees this time must see the new floor
 		n.lastTick.Store(now.UnixNano())
@@ -301,7 +305,8 @@ func (n *Node) SetView(v View) { n.update(func(s *state, now time.Time) { s.setV
 // Trusts reports whether the member may serve a value with a version.
 func (n *Node) Trusts(version uint64) bool { return version >= n.floor.Load() }
 
-// Resumed holds an element once the member may serve what it has hidden. It is for one receiver.
+// Resumed holds an element once the member may serve what it has hidden, or hand over what it has
+// held back. It is for one receiver.
 func (n *Node) Resumed() <-chan struct{} { return n.resumed }
 
 // Phase returns what IsBehind and IsJoining read, for the packages below this one.
@@ -419,10 +424,31 @@ func (n *Node) Forget(name string) {
 // meets for the first time then send it their logs for that much longer.
 func (n *Node) HoldsSince(ago time.Duration) {
 	n.started.Store(0)
-	n.change(func(s *state, now time.Time) {
-		if from := now.Add(-ago); from.Before(s.holdsSince) {
-			s.holdsSince = from
-		}
+	n.change(func(s *state, now time.Time) { s.holdSince(now.Add(-ago)) })
+}
+
+// MayGiveTo reports whether another member may be sent entries: it has inherited their gaps.
+func (n *Node) MayGiveTo(id ID) bool {
+	if !n.holdsBack.Load() {
+		return true
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m := n.state.members[id]
+	return !n.state.holdsBack(m) || n.state.mayGiveTo(m)
+}
+
+// MayTakeFrom reports whether the entries of another member may be stored: this one has inherited
+// their gaps. It waits for that for up to patience, or until ctx ends.
+func (n *Node) MayTakeFrom(ctx context.Context, id ID, patience time.Duration) bool {
+	if !n.holdsBack.Load() {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	return n.await(ctx, func(s *state) bool {
+		m := s.members[id]
+		return !s.holdsBack(m) || s.mayTakeFrom(m)
 	})
 }
 

@@ -56,6 +56,7 @@ type question struct {
 	to      Member
 	message *pb.Message
 	sent    time.Time
+	gap     gap // that its answer fills
 }
 
 // questions returns the questions that are due, and when the next one will be. That is zero if
@@ -77,7 +78,7 @@ func (s *state) questions(now time.Time) (due []question, next time.Time) {
 				return due, time.Time{}
 			default:
 				s.asking, m.retry.asking, m.retry.asked = s.asking+1, true, true
-				due = append(due, question{m.Member, s.questionFor(m, now), now})
+				due = append(due, question{m.Member, s.questionFor(m, now), now, s.gapOf(m.ID)})
 			}
 		}
 	}
@@ -92,6 +93,10 @@ func (s *state) needsQuestion(m *member, now time.Time) bool {
 		return true
 	case m.presence == unheard && now.Sub(m.arrived) > s.Term/4: // a joiner would have asked by now
 		return true
+	case m.presence == unheard && m.missed.unmet == m.missed.number:
+		return false
+	case s.holdsBack(m):
+		return true
 	case s.view.Unreached && !m.leftOut: // it could not fetch the log
 		return false
 	}
@@ -101,12 +106,10 @@ func (s *state) needsQuestion(m *member, now time.Time) bool {
 func (s *state) questionFor(m *member, now time.Time) *pb.Message {
 	q := s.messageFor(m)
 	q.HasKeys, q.HasReceiver, q.Unreached = s.view.Self.OnRing, m.isOnRing(), s.view.Unreached
-	q.ViewSum, q.AgeMs, q.WasAlone = s.viewSum, millis(now.Sub(s.holdsSince)), s.wasAlone
+	q.ViewSum = s.viewSum
+	s.requestGap(q, s.gapOf(m.ID), now)
 	if !s.doubt.completeSince.IsZero() {
 		q.CompleteMs = millis(now.Sub(s.doubt.completeSince))
-	}
-	if !m.unmetSince.IsZero() {
-		q.AgeMs, q.WasAlone = millis(now.Sub(m.unmetSince))+1, true
 	}
 	if s.phase.isBehind() && !s.doubt.pausedAt.IsZero() {
 		q.PausedMs = millis(now.Sub(s.doubt.pausedAt))
@@ -125,13 +128,15 @@ func (s *state) messageFor(m *member) *pb.Message {
 	return &pb.Message{
 		From: uint64(s.view.Self.ID), Missed: m.missed.number, Replaced: m.missed.replaced, Seen: m.seen,
 		HasStrays: m.strays.mine, StraysNumber: m.strays.number,
+		LacksGaps: !m.isInherited && !s.view.Static, IsNew: s.isNew(),
 	}
 }
 
 // hear notes what both a question and an answer tell of their sender.
 func (s *state) hear(m *member, message *pb.Message, now time.Time) {
 	m.noteAlive(now)
-	s.acknowledged(m, message.Seen)
+	s.acknowledged(m, message.Seen, now)
+	s.hearOfGaps(m, message, now)
 	if message.StraysNumber > m.strays.theirNumber {
 		m.strays.theirs, m.strays.theirNumber = message.HasStrays, message.StraysNumber
 	}
@@ -173,9 +178,8 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	s.hear(m, a, now)
 	// A member that objects may not know this one, and so not what it has missed.
 	m.hadLog = m.hadLog || q.message.WasAlone || a.Verdict != pb.Verdict_OBJECTS
-	if m.seen, m.hasLog = a.Missed, false; !m.unmetSince.IsZero() {
-		m.unmetSince = q.sent
-	}
+	m.seen, m.hasLog = a.Missed, false
+	s.fillGap(m, q, a.Verdict)
 	if q.message.StraysNumber == m.strays.number {
 		m.strays.pending, m.strays.since = false, time.Time{}
 	}
@@ -190,6 +194,10 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 		s.gotLog(m, true)
 	}
 	s.hearOfLogs(m, a, now)
+	s.inheritFrom(m, q, a.Gaps, now)
+	if len(a.EarlierLogs) > 0 {
+		s.passOnGaps(q.sent)
+	}
 	s.advance(now)
 }
 
@@ -197,7 +205,7 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 func (s *state) judge(m *member, verdict pb.Verdict) {
 	c := &m.confirmation
 	if c.note(verdict); !c.objects {
-		m.leftOut, m.unmetSince, c.objecting = false, time.Time{}, 0
+		m.leftOut, c.objecting = false, 0
 		s.endWait(m)
 	}
 }
@@ -248,6 +256,8 @@ func (s *state) answeredByOld(m *member, q question, confirms bool, now time.Tim
 	m.noteAlive(now)
 	s.gotNoLog(m)
 	m.strays.pending, m.hadLog = false, true
+	s.fillGap(m, q, pb.Verdict_CONFIRMS) // there is no log to wait for
+	s.inheritFrom(m, q, nil, now)
 	if q.message.Round == m.confirmation.number {
 		verdict := pb.Verdict_OBJECTS
 		if confirms {

@@ -94,9 +94,7 @@ func (s *state) leaveOut(m *member, now time.Time) {
 	s.endWait(m)
 	s.miss(m, now)
 	m.leftOut, m.missed.replaced = true, m.missed.replaced || !m.isOnRing()
-	if s.wasAlone && m.unmetSince.IsZero() {
-		m.unmetSince = s.holdsSince
-	}
+	s.openGap(m, now)
 }
 
 // tick lets time pass. Call it at least every tenth of a term.
@@ -124,6 +122,7 @@ func (s *state) tick(now time.Time) {
 		}
 	}
 	s.forget(now)
+	s.forgetGaps(now)
 	s.advance(now)
 }
 
@@ -162,12 +161,18 @@ func (s *state) isLeftOut(m *member) bool {
 	return m != nil && (m.leftOut || m.missed.replaced && !s.view.Unreached)
 }
 
-// expectsLog reports whether a member has a log for this one, or has just come and may have one.
-// Until then, this member must hand over nothing: the receiver may have joined after a write that
-// this member has missed.
+// expectsLog reports whether a member has a log for this one, or has just come and may have one, or
+// waits until this member has fetched a third one. Until then, this member hands over nothing.
 func (s *state) expectsLog(now time.Time) bool {
 	return s.any(func(m *member) bool {
-		return m.hasLog || m.presence == unheard && now.Sub(m.arrived) < silentTerms*s.Term
+		switch waited := now.Sub(m.arrived); {
+		case m.hasLog:
+			return true
+		case m.presence == unheard:
+			return waited < silentTerms*s.Term
+		default:
+			return m.presence == present && waited < objectingTerms*s.Term && !s.mayGiveTo(m)
+		}
 	})
 }
 

@@ -38,7 +38,11 @@ type state struct {
 	phase      phase
 	met        bool      // there was another member in the view
 	wasAlone   bool      // the others have never sent this member their writes
-	holdsSince time.Time // it holds no value from before
+	began      time.Time // it has stored nothing before
+	beganEmpty bool      // it held nothing when it met the first other member
+
+	gaps       map[ID]gap // has all members in the view
+	holdsSince time.Time  // no entry is from before, whichever members have held it
 
 	lentAt       time.Time // when View.Lends was last true
 	straysMarked uint64    // counts the calls of mayHaveStrays
@@ -70,12 +74,12 @@ type member struct {
 	forgotten    bool // an operator has said that it is gone, and it has not come back since
 	ofLargerSide bool // it has left the view together with most members, and has not come back since
 
-	// unmetSince is set if the member was left out while this one joined. It may not know this one,
-	// and so cannot tell which writes this one misses: all from then on.
-	unmetSince time.Time
+	isInherited bool // this member has inherited its gaps since it came into the view
+	refuses     bool // it has said that it has not inherited the gaps of this member
 
 	confirmation confirmation
 	missed       missed
+	lastMissed   period // the last misses that it has acknowledged
 	retry        retry
 	strays       strays
 	fence        fence
@@ -101,7 +105,8 @@ type fence struct {
 
 func newState(timing Timing, l local, now time.Time) *state {
 	s := &state{
-		Timing: timing, ownTerm: timing.Term, local: l, members: make(map[ID]*member), ticked: now, holdsSince: now, wasAlone: true,
+		Timing: timing, ownTerm: timing.Term, local: l, members: make(map[ID]*member), ticked: now,
+		wasAlone: true, began: now, gaps: make(map[ID]gap), holdsSince: now,
 		number: rand.Uint64N(1 << 62), // on a static list, the next process has the same ID
 		budget: rate.NewLimiter(questionsPerSecond, spareQuestions),
 	}

@@ -57,6 +57,9 @@ func (s *state) setView(v View, now time.Time) {
 	s.budget.SetBurstAt(now, spareQuestions+2*len(v.Others))
 	listed, addrs := make(map[ID]bool, len(v.Others)), make(map[string]bool, len(v.Others))
 	holds := sync.OnceValue(s.mayHoldValues)
+	if !s.met && len(v.Others) > 0 && !s.local.holdsValues() {
+		s.began, s.holdsSince, s.beganEmpty = now, now, true
+	}
 	for _, next := range v.Others {
 		s.viewSum += uint64(next.ID)
 		listed[next.ID], addrs[next.Addr] = true, true
@@ -86,7 +89,8 @@ func (s *state) mayHoldValues() bool {
 
 // arrive notes that a member is in the view, and reports whether it was not before.
 func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
-	if m = s.members[next.ID]; m == nil {
+	m, known := s.members[next.ID]
+	if !known {
 		m = s.add(next.ID, now)
 	}
 	wasOnRing := m.isOnRing()
@@ -97,9 +101,10 @@ func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
 		if m.ofLargerSide {
 			m.ofLargerSide, s.doubt.metLargerSide = false, now
 		}
-		if m.missed.number != 0 { // until now
+		if known && m.missed.number != 0 { // until now
 			s.miss(m, now)
 		}
+		s.keepGap(m)
 	}
 	if m.confirmation.departed = m.confirmation.departed && !m.OnRing; wasOnRing && !m.OnRing {
 		s.awaitDeparted(m, now)
@@ -115,8 +120,9 @@ func (s *state) add(id ID, now time.Time) *member {
 		s.await(m, now)
 		s.needLog(m, true)
 	}
-	if s.wasAlone && !s.view.Unreached && s.local.hasWritten() {
-		m.missed = missed{number: s.nextNumber(), since: s.holdsSince, alone: true}
+	if !s.view.Unreached && s.local.hasWritten() {
+		number := s.nextNumber()
+		m.missed = missed{number: number, since: now, unmet: number}
 	}
 	return m
 }
@@ -124,10 +130,15 @@ func (s *state) add(id ID, now time.Time) *member {
 // depart notes that a member is no longer in the view. off says that nobody reaches it.
 func (s *state) depart(m *member, off bool, now time.Time) {
 	m.presence, m.absent = afterDeparture[m.presence], now
+	m.isInherited, m.refuses = false, false
 	s.miss(m, now)
+	s.openGap(m, now)
 	if off || !m.OnRing { // it has left in order
 		s.noteGone(m, now)
 		s.leaveOut(m, now)
+		if !off {
+			s.endGap(m, now)
+		}
 		return
 	}
 	s.announceStrays(m, now) // it may be alive, and go on as the owner

@@ -95,6 +95,11 @@ type Message struct {
 	// groups_at, which is a version from before the sender has looked at its groups.
 	Replicas []byte `protobuf:"bytes,26,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	GroupsAt uint64 `protobuf:"fixed64,27,opt,name=groups_at,json=groupsAt,proto3" json:"groups_at,omitempty"`
+	// The sender has not inherited the receiver's gaps. Unless it is new, it takes no entries from the
+	// receiver. The answer to such a question has gaps.
+	LacksGaps bool `protobuf:"varint,32,opt,name=lacks_gaps,json=lacksGaps,proto3" json:"lacks_gaps,omitempty"`
+	// The sender is in its first round, and held nothing when that began.
+	IsNew bool `protobuf:"varint,33,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
 	// Not 0 if the sender needs a confirmation. A repeated question has the same number.
 	Round uint64 `protobuf:"fixed64,5,opt,name=round,proto3" json:"round,omitempty"`
 	// The sender is on its own ring.
@@ -107,10 +112,12 @@ type Message struct {
 	Groups []uint64 `protobuf:"fixed64,9,rep,packed,name=groups,proto3" json:"groups,omitempty"`
 	// The sum of the IDs in the sender's view, its own included.
 	ViewSum uint64 `protobuf:"fixed64,10,opt,name=view_sum,json=viewSum,proto3" json:"view_sum,omitempty"`
-	// For how many milliseconds the sender may have held values.
+	// For how many milliseconds the sender's entries may lack the writes in the receiver's log.
 	AgeMs uint64 `protobuf:"varint,11,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
 	// The receiver may not have known the sender, which needs the writes of age_ms.
 	WasAlone bool `protobuf:"varint,12,opt,name=was_alone,json=wasAlone,proto3" json:"was_alone,omitempty"`
+	// Those entries may have come from another member, which age_ms is an estimate for.
+	Inherited bool `protobuf:"varint,34,opt,name=inherited,proto3" json:"inherited,omitempty"`
 	// The sender needs the writes of so many milliseconds, as far as the receiver still has them.
 	StraysMs uint64 `protobuf:"varint,22,opt,name=strays_ms,json=straysMs,proto3" json:"strays_ms,omitempty"`
 	// How many milliseconds ago the pause began from which the sender is back.
@@ -136,7 +143,9 @@ type Message struct {
 	// that have ended meanwhile. It has only the writes that it was told of.
 	Vouches bool `protobuf:"varint,23,opt,name=vouches,proto3" json:"vouches,omitempty"`
 	// The sender leaves, and earlier_logs has all that members that are away need of its log.
-	PassesLog     bool `protobuf:"varint,24,opt,name=passes_log,json=passesLog,proto3" json:"passes_log,omitempty"`
+	PassesLog bool `protobuf:"varint,24,opt,name=passes_log,json=passesLog,proto3" json:"passes_log,omitempty"`
+	// The sender's gaps, if the question had lacks_gaps. New members and earlier releases send none.
+	Gaps          *Gaps `protobuf:"bytes,35,opt,name=gaps,proto3" json:"gaps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -227,6 +236,20 @@ func (x *Message) GetGroupsAt() uint64 {
 	return 0
 }
 
+func (x *Message) GetLacksGaps() bool {
+	if x != nil {
+		return x.LacksGaps
+	}
+	return false
+}
+
+func (x *Message) GetIsNew() bool {
+	if x != nil {
+		return x.IsNew
+	}
+	return false
+}
+
 func (x *Message) GetRound() uint64 {
 	if x != nil {
 		return x.Round
@@ -279,6 +302,13 @@ func (x *Message) GetAgeMs() uint64 {
 func (x *Message) GetWasAlone() bool {
 	if x != nil {
 		return x.WasAlone
+	}
+	return false
+}
+
+func (x *Message) GetInherited() bool {
+	if x != nil {
+		return x.Inherited
 	}
 	return false
 }
@@ -374,6 +404,129 @@ func (x *Message) GetPassesLog() bool {
 	return false
 }
 
+func (x *Message) GetGaps() *Gaps {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
+}
+
+// Gaps says which logs have writes that the entries of a member may lack.
+type Gaps struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The processes whose writes they do not lack, or whose logs nobody can fetch any more.
+	Complete []uint64 `protobuf:"fixed64,1,rep,packed,name=complete,proto3" json:"complete,omitempty"`
+	Open     []*Gap   `protobuf:"bytes,2,rep,name=open,proto3" json:"open,omitempty"`
+	// Of any other process, they may lack the writes of so many milliseconds.
+	OthersMs      uint64 `protobuf:"varint,3,opt,name=others_ms,json=othersMs,proto3" json:"others_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Gaps) Reset() {
+	*x = Gaps{}
+	mi := &file_tenure_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Gaps) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Gaps) ProtoMessage() {}
+
+func (x *Gaps) ProtoReflect() protoreflect.Message {
+	mi := &file_tenure_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Gaps.ProtoReflect.Descriptor instead.
+func (*Gaps) Descriptor() ([]byte, []int) {
+	return file_tenure_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Gaps) GetComplete() []uint64 {
+	if x != nil {
+		return x.Complete
+	}
+	return nil
+}
+
+func (x *Gaps) GetOpen() []*Gap {
+	if x != nil {
+		return x.Open
+	}
+	return nil
+}
+
+func (x *Gaps) GetOthersMs() uint64 {
+	if x != nil {
+		return x.OthersMs
+	}
+	return 0
+}
+
+// Gap stands for the writes that a process has logged in the last milliseconds.
+type Gap struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Ms            uint64                 `protobuf:"varint,2,opt,name=ms,proto3" json:"ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Gap) Reset() {
+	*x = Gap{}
+	mi := &file_tenure_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Gap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Gap) ProtoMessage() {}
+
+func (x *Gap) ProtoReflect() protoreflect.Message {
+	mi := &file_tenure_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Gap.ProtoReflect.Descriptor instead.
+func (*Gap) Descriptor() ([]byte, []int) {
+	return file_tenure_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Gap) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Gap) GetMs() uint64 {
+	if x != nil {
+		return x.Ms
+	}
+	return 0
+}
+
 // Member names a member. Its address is known from gossip alone.
 type Member struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -398,7 +551,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_tenure_proto_msgTypes[1]
+	mi := &file_tenure_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -410,7 +563,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[1]
+	mi := &file_tenure_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -423,7 +576,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{1}
+	return file_tenure_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Member) GetId() uint64 {
@@ -498,7 +651,7 @@ type Log struct {
 
 func (x *Log) Reset() {
 	*x = Log{}
-	mi := &file_tenure_proto_msgTypes[2]
+	mi := &file_tenure_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -510,7 +663,7 @@ func (x *Log) String() string {
 func (*Log) ProtoMessage() {}
 
 func (x *Log) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[2]
+	mi := &file_tenure_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -523,7 +676,7 @@ func (x *Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Log.ProtoReflect.Descriptor instead.
 func (*Log) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{2}
+	return file_tenure_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Log) GetGroup() uint64 {
@@ -569,7 +722,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_tenure_proto_msgTypes[3]
+	mi := &file_tenure_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -581,7 +734,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[3]
+	mi := &file_tenure_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -594,7 +747,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{3}
+	return file_tenure_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Filter) GetHashes() []uint32 {
@@ -631,7 +784,7 @@ type Write struct {
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_tenure_proto_msgTypes[4]
+	mi := &file_tenure_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -643,7 +796,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[4]
+	mi := &file_tenure_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -656,7 +809,7 @@ func (x *Write) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Write.ProtoReflect.Descriptor instead.
 func (*Write) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{4}
+	return file_tenure_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Write) GetKey() []byte {
@@ -684,7 +837,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x90\a\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x8f\b\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -694,7 +847,10 @@ const file_tenure_proto_rawDesc = "" +
 	"has_strays\x18\x14 \x01(\bR\thasStrays\x12#\n" +
 	"\rstrays_number\x18\x15 \x01(\x06R\fstraysNumber\x12\x1a\n" +
 	"\breplicas\x18\x1a \x01(\fR\breplicas\x12\x1b\n" +
-	"\tgroups_at\x18\x1b \x01(\x06R\bgroupsAt\x12\x14\n" +
+	"\tgroups_at\x18\x1b \x01(\x06R\bgroupsAt\x12\x1d\n" +
+	"\n" +
+	"lacks_gaps\x18  \x01(\bR\tlacksGaps\x12\x15\n" +
+	"\x06is_new\x18! \x01(\bR\x05isNew\x12\x14\n" +
 	"\x05round\x18\x05 \x01(\x06R\x05round\x12\x19\n" +
 	"\bhas_keys\x18\x06 \x01(\bR\ahasKeys\x12!\n" +
 	"\fhas_receiver\x18\a \x01(\bR\vhasReceiver\x12\x1c\n" +
@@ -703,7 +859,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\bview_sum\x18\n" +
 	" \x01(\x06R\aviewSum\x12\x15\n" +
 	"\x06age_ms\x18\v \x01(\x04R\x05ageMs\x12\x1b\n" +
-	"\twas_alone\x18\f \x01(\bR\bwasAlone\x12\x1b\n" +
+	"\twas_alone\x18\f \x01(\bR\bwasAlone\x12\x1c\n" +
+	"\tinherited\x18\" \x01(\bR\tinherited\x12\x1b\n" +
 	"\tstrays_ms\x18\x16 \x01(\x04R\bstraysMs\x12\x1b\n" +
 	"\tpaused_ms\x18\x19 \x01(\x04R\bpausedMs\x12#\n" +
 	"\rtakes_filters\x18\x1e \x01(\bR\ftakesFilters\x12\x18\n" +
@@ -719,7 +876,15 @@ const file_tenure_proto_rawDesc = "" +
 	"\fearlier_logs\x18\x13 \x03(\v2\x14.p2pcache.tenure.LogR\vearlierLogs\x12\x18\n" +
 	"\avouches\x18\x17 \x01(\bR\avouches\x12\x1d\n" +
 	"\n" +
-	"passes_log\x18\x18 \x01(\bR\tpassesLog\"\xd1\x01\n" +
+	"passes_log\x18\x18 \x01(\bR\tpassesLog\x12)\n" +
+	"\x04gaps\x18# \x01(\v2\x15.p2pcache.tenure.GapsR\x04gaps\"i\n" +
+	"\x04Gaps\x12\x1a\n" +
+	"\bcomplete\x18\x01 \x03(\x06R\bcomplete\x12(\n" +
+	"\x04open\x18\x02 \x03(\v2\x14.p2pcache.tenure.GapR\x04open\x12\x1b\n" +
+	"\tothers_ms\x18\x03 \x01(\x04R\bothersMs\"%\n" +
+	"\x03Gap\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x0e\n" +
+	"\x02ms\x18\x02 \x01(\x04R\x02ms\"\xd1\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1b\n" +
 	"\tmissed_ms\x18\x02 \x01(\x04R\bmissedMs\x12\x12\n" +
@@ -761,27 +926,31 @@ func file_tenure_proto_rawDescGZIP() []byte {
 }
 
 var file_tenure_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tenure_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_tenure_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_tenure_proto_goTypes = []any{
 	(Verdict)(0),    // 0: p2pcache.tenure.Verdict
 	(*Message)(nil), // 1: p2pcache.tenure.Message
-	(*Member)(nil),  // 2: p2pcache.tenure.Member
-	(*Log)(nil),     // 3: p2pcache.tenure.Log
-	(*Filter)(nil),  // 4: p2pcache.tenure.Filter
-	(*Write)(nil),   // 5: p2pcache.tenure.Write
+	(*Gaps)(nil),    // 2: p2pcache.tenure.Gaps
+	(*Gap)(nil),     // 3: p2pcache.tenure.Gap
+	(*Member)(nil),  // 4: p2pcache.tenure.Member
+	(*Log)(nil),     // 5: p2pcache.tenure.Log
+	(*Filter)(nil),  // 6: p2pcache.tenure.Filter
+	(*Write)(nil),   // 7: p2pcache.tenure.Write
 }
 var file_tenure_proto_depIdxs = []int32{
 	0, // 0: p2pcache.tenure.Message.verdict:type_name -> p2pcache.tenure.Verdict
-	2, // 1: p2pcache.tenure.Message.members:type_name -> p2pcache.tenure.Member
-	3, // 2: p2pcache.tenure.Message.logs:type_name -> p2pcache.tenure.Log
-	3, // 3: p2pcache.tenure.Message.earlier_logs:type_name -> p2pcache.tenure.Log
-	5, // 4: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
-	4, // 5: p2pcache.tenure.Log.filter:type_name -> p2pcache.tenure.Filter
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	4, // 1: p2pcache.tenure.Message.members:type_name -> p2pcache.tenure.Member
+	5, // 2: p2pcache.tenure.Message.logs:type_name -> p2pcache.tenure.Log
+	5, // 3: p2pcache.tenure.Message.earlier_logs:type_name -> p2pcache.tenure.Log
+	2, // 4: p2pcache.tenure.Message.gaps:type_name -> p2pcache.tenure.Gaps
+	3, // 5: p2pcache.tenure.Gaps.open:type_name -> p2pcache.tenure.Gap
+	7, // 6: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
+	6, // 7: p2pcache.tenure.Log.filter:type_name -> p2pcache.tenure.Filter
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_tenure_proto_init() }
@@ -795,7 +964,7 @@ func file_tenure_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tenure_proto_rawDesc), len(file_tenure_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   5,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
