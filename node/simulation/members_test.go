@@ -37,6 +37,7 @@ type member struct {
 	met     atomic.Int64 // when it had joined, as a Duration; 0: it has not
 	pausing atomic.Bool  // it is paused
 	ending  atomic.Bool  // it leaves, or was killed
+	killed  atomic.Bool  // it has ended without leaving
 
 	nameTaken bool // it was given the name of another member
 
@@ -199,6 +200,7 @@ func (s *simulation) start(how launch) *member {
 		}
 	}
 	s.makeFilled(m)
+	s.makeProbeGroups(m)
 	s.mu.Lock()
 	s.members = append(s.members, m)
 	s.mu.Unlock()
@@ -387,6 +389,7 @@ func (s *simulation) end(m *member) {
 
 // kill ends a member without a word.
 func (s *simulation) kill(m *member) {
+	m.killed.Store(true)
 	s.end(m)
 	s.noteCrash(m)
 	s.begin(&trouble{what: m.name + " is killed", members: []netip.Addr{m.process.ip}, ends: true})()

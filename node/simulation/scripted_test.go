@@ -54,14 +54,6 @@ func playOnce(t *testing.T, size int, mixed bool, cfg node.GroupConfig, run func
 	})
 }
 
-func (s *script) stopAll() {
-	s.calm()
-	for _, m := range s.running() {
-		s.stop(m)
-	}
-	s.closing.Wait()
-}
-
 func (s *script) add(how launch, cfg node.GroupConfig) {
 	m := s.start(how)
 	s.members = append(s.members, m)

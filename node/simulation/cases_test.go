@@ -1,0 +1,336 @@
+package simulation_test
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// This file lists the cases of the enumeration. It runs no cluster.
+//
+// The name of a case is the size of its cluster, and its steps. Members are the letters from a on,
+// and one that joins gets the next letter:
+//
+//	partition-ab  a and b are cut off from the others on their side
+//	heal          all partitions end
+//	heal-a        the pause of a ends
+//	join-a        a new member starts on the side of a
+//	leave-a       a leaves in order
+//	crash-a       a is killed
+//	pause-a       a stands still until a heal, or until the faults end
+//	restart-ab    a is killed if it runs, and starts again on the side of b
+//
+// For example, 2.partition-a.join-b has a member join b while a is cut off.
+
+const (
+	// enumeratedSteps is the length up to which all sequences of steps are cases.
+	enumeratedSteps = 3
+
+	// The sample has sampledCases cases of up to sampledSteps steps.
+	sampledCases = 200
+	sampledSteps = 7
+)
+
+// caseSizes are the numbers of members with which a case begins.
+var caseSizes = []int{2, 3}
+
+// step is an event of a case.
+type step struct {
+	kind    string
+	members string // a letter for each
+}
+
+func (s step) String() string {
+	if s.members == "" {
+		return s.kind
+	}
+	return s.kind + "-" + s.members
+}
+
+// member returns the index of the step's i-th member.
+func (s step) member(i int) int { return int(s.members[i] - 'a') }
+
+func letter(member int) string { return string(rune('a' + member)) }
+
+// smallCase is a cluster of some size, and what happens to it.
+type smallCase struct {
+	size  int
+	steps []step
+}
+
+func (c smallCase) String() string {
+	parts := []string{strconv.Itoa(c.size)}
+	for _, s := range c.steps {
+		parts = append(parts, s.String())
+	}
+	return strings.Join(parts, ".")
+}
+
+// then returns the case with one more step.
+func (c smallCase) then(s step) smallCase {
+	return smallCase{c.size, append(slices.Clip(c.steps), s)}
+}
+
+// parseCase returns the case of a name. Any valid sequence is a case, even if it is not listed.
+func parseCase(name string) (smallCase, error) {
+	parts := strings.Split(name, ".")
+	size, err := strconv.Atoi(parts[0])
+	if err != nil || size < 1 || size > mostMembers {
+		return smallCase{}, fmt.Errorf("case %q: want a number of members from 1 to %d at the start", name, mostMembers)
+	}
+	c := smallCase{size: size}
+	for _, part := range parts[1:] {
+		valid := c.layout().steps()
+		i := slices.IndexFunc(valid, func(s step) bool { return s.String() == part })
+		if i < 0 {
+			return smallCase{}, fmt.Errorf("case %q: %q cannot follow %v: want one of %v", name, part, c, valid)
+		}
+		c = c.then(valid[i])
+	}
+	if len(c.steps) == 0 {
+		return smallCase{}, errors.New("case " + strconv.Quote(name) + ": want at least one step")
+	}
+	return c, nil
+}
+
+// layout is the state of each member between two steps.
+type layout []place
+
+// place is the state of a member.
+type place struct {
+	status   status
+	side     int // members on different sides cannot reach each other
+	restarts int
+}
+
+type status int
+
+const (
+	runs status = iota
+	isPaused
+	hasEnded
+)
+
+// noSide is the side of a member that had ended before its side was split. Its address refuses the
+// connections of all others.
+const noSide = -1
+
+// layout returns the layout after the last step.
+func (c smallCase) layout() layout {
+	l := make(layout, c.size)
+	for _, s := range c.steps {
+		l = l.after(s)
+	}
+	return l
+}
+
+// after returns the layout after a valid step.
+func (l layout) after(s step) layout {
+	l = slices.Clone(l)
+	switch s.kind {
+	case "partition":
+		l.split(s)
+	case "heal":
+		l.heal(s)
+	case "join":
+		l = append(l, place{side: l[s.member(0)].side})
+	case "leave", "crash":
+		l[s.member(0)].status = hasEnded
+	case "pause":
+		l[s.member(0)].status = isPaused
+	case "restart":
+		l[s.member(0)] = place{side: l[s.member(1)].side, restarts: l[s.member(0)].restarts + 1}
+	}
+	return l
+}
+
+func (l layout) split(s step) {
+	old := l[s.member(0)].side
+	unused := 1 + slices.MaxFunc(l, func(a, b place) int { return cmp.Compare(a.side, b.side) }).side
+	for i := range l {
+		if l[i].side == old && l[i].status == hasEnded {
+			l[i].side = noSide
+		}
+	}
+	for i := range s.members {
+		l[s.member(i)].side = unused
+	}
+}
+
+func (l layout) heal(s step) {
+	if s.members != "" {
+		l[s.member(0)].status = runs
+		return
+	}
+	for i := range l {
+		l[i].side = 0
+	}
+}
+
+// sides returns the first member of each side.
+func (l layout) sides() (first []int) {
+	for i, p := range l {
+		if p.side != noSide && !slices.ContainsFunc(l[:i], func(earlier place) bool { return earlier.side == p.side }) {
+			first = append(first, i)
+		}
+	}
+	return first
+}
+
+// live returns the members that run or are paused.
+func (l layout) live() (members []int) {
+	for i, p := range l {
+		if p.status != hasEnded {
+			members = append(members, i)
+		}
+	}
+	return members
+}
+
+// steps returns all steps that are valid in a layout. The last member neither leaves nor crashes.
+func (l layout) steps() (steps []step) {
+	sides, live := l.sides(), l.live()
+	for _, first := range sides {
+		steps = append(steps, l.partitions(l[first].side)...)
+		if len(l) < mostMembers {
+			steps = append(steps, step{"join", letter(first)})
+		}
+	}
+	if len(sides) > 1 {
+		steps = append(steps, step{kind: "heal"})
+	}
+	for i, p := range l {
+		if p.status == isPaused {
+			steps = append(steps, step{"heal", letter(i)})
+		}
+		if p.status == runs && len(live) > 1 {
+			steps = append(steps, step{"leave", letter(i)})
+		}
+		if p.status != hasEnded && len(live) > 1 {
+			steps = append(steps, step{"crash", letter(i)})
+		}
+		if p.status == runs {
+			steps = append(steps, step{"pause", letter(i)})
+		}
+		for _, first := range sides {
+			steps = append(steps, step{"restart", letter(i) + letter(first)})
+		}
+	}
+	return steps
+}
+
+// partitions returns each way to split a side in two. The step names the part with its first member.
+func (l layout) partitions(side int) (steps []step) {
+	members := slices.DeleteFunc(l.live(), func(i int) bool { return l[i].side != side })
+	for set := 1; set < 1<<len(members)-1; set += 2 {
+		s := step{kind: "partition"}
+		for bit, i := range members {
+			if set&(1<<bit) != 0 {
+				s.members += letter(i)
+			}
+		}
+		steps = append(steps, s)
+	}
+	return steps
+}
+
+// shape is equal for cases that differ only in the letters of their first members.
+func (c smallCase) shape() string {
+	var shapes []string
+	for _, order := range permutations(c.size) {
+		shape, l := "", make(layout, c.size)
+		for _, s := range c.steps {
+			l = l.after(s)
+			shape += s.kind + l.describe(order)
+		}
+		shapes = append(shapes, shape)
+	}
+	return slices.Min(shapes)
+}
+
+// describe describes a layout with its first members in some order. Sides have no identity, so they
+// are numbered as they occur.
+func (l layout) describe(order []int) string {
+	reordered := slices.Clone(l)
+	for to, from := range order {
+		reordered[to] = l[from]
+	}
+	seen := []int{noSide}
+	for i, p := range reordered {
+		if !slices.Contains(seen, p.side) {
+			seen = append(seen, p.side)
+		}
+		reordered[i].side = slices.Index(seen, p.side)
+	}
+	return fmt.Sprint(reordered)
+}
+
+// permutations returns all orders of the numbers below n.
+func permutations(n int) (all [][]int) {
+	if n == 0 {
+		return [][]int{nil}
+	}
+	for _, shorter := range permutations(n - 1) {
+		for i := range n {
+			all = append(all, slices.Insert(slices.Clone(shorter), i, n-1))
+		}
+	}
+	return all
+}
+
+// enumerate returns one case of each shape that has up to so many steps, the shortest first.
+func enumerate(steps int) (cases []smallCase) {
+	var shorter []smallCase
+	for _, size := range caseSizes {
+		shorter = append(shorter, smallCase{size: size})
+	}
+	seen := make(map[string]bool)
+	for range steps {
+		var longer []smallCase
+		for _, c := range shorter {
+			for _, s := range c.layout().steps() {
+				next := c.then(s)
+				shape := next.shape()
+				if !seen[shape] {
+					seen[shape] = true
+					longer = append(longer, next)
+				}
+			}
+		}
+		cases, shorter = append(cases, longer...), longer
+	}
+	return cases
+}
+
+// sampleCases returns cases of different shapes that are too long to be enumerated.
+func sampleCases(seed uint64) (cases []smallCase) {
+	random, seen := rand.New(rand.NewPCG(seed, 2200)), make(map[string]bool)
+	for len(cases) < sampledCases {
+		c := smallCase{size: oneOf(random, caseSizes...)}
+		for range enumeratedSteps + 1 + random.IntN(sampledSteps-enumeratedSteps) {
+			c = c.then(drawStep(random, c.layout().steps()))
+		}
+		shape := c.shape()
+		if !seen[shape] {
+			seen[shape] = true
+			cases = append(cases, c)
+		}
+	}
+	return cases
+}
+
+// drawStep draws a kind first, because most valid steps are restarts.
+func drawStep(random *rand.Rand, valid []step) step {
+	var kinds []string
+	for _, s := range valid {
+		if !slices.Contains(kinds, s.kind) {
+			kinds = append(kinds, s.kind)
+		}
+	}
+	kind := oneOf(random, kinds...)
+	return oneOf(random, slices.DeleteFunc(valid, func(s step) bool { return s.kind != kind })...)
+}

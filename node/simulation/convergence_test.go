@@ -1,0 +1,360 @@
+package simulation_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// The convergence check uses many keys that are written at most once, so no later write hides a
+// missed one. It reads them when the cluster has settled, so no temporary exception applies.
+
+// The values of a probe.
+const (
+	oldValue = "old"
+	newValue = "new"
+	noValue  = ""
+)
+
+// convergence is the keys of the convergence check, and what it knows about the cluster.
+type convergence struct {
+	s       *simulation
+	groups  []*probeGroup
+	probes  []*probe // of all groups, in random order
+	rings   ringLog
+	calls   sync.WaitGroup
+	unwatch func()
+}
+
+// probeGroup is a group of the convergence check. Nothing in it expires or is evicted.
+type probeGroup struct {
+	name     string
+	replicas int
+	origin   bool
+	probes   map[string]*probe // by their keys
+}
+
+// probe is a key that has oldValue before the faults, and is written at most once.
+type probe struct {
+	group *probeGroup
+	key   string
+	next  string // its value after the write
+	isSet bool   // the write is a Set, and not a Remove
+
+	changed atomic.Bool // the origin has next
+
+	// The write sets these. Read them only after convergence.calls has been waited for.
+	by           *member // nil if there was no write
+	began, ended time.Duration
+	confirmed    bool
+}
+
+// addConvergence gives all members that start from now on the groups of the convergence check.
+func (s *simulation) addConvergence(keysPerGroup int) *convergence {
+	c, random := &convergence{s: s}, s.random(2100)
+	for _, origin := range []bool{false, true} {
+		for _, replicas := range []int{1, oneOf(random, 2, 2, 3)} {
+			g := &probeGroup{replicas: replicas, origin: origin, probes: make(map[string]*probe)}
+			g.name = fmt.Sprint("kept", replicas)
+			if origin {
+				g.name = fmt.Sprint("loaded", replicas)
+			}
+			for i := range keysPerGroup {
+				p := &probe{group: g, key: fmt.Sprint("probe/", i)}
+				p.drawWrite(random)
+				g.probes[p.key] = p
+				c.probes = append(c.probes, p)
+			}
+			c.groups = append(c.groups, g)
+		}
+	}
+	random.Shuffle(len(c.probes), func(i, j int) { c.probes[i], c.probes[j] = c.probes[j], c.probes[i] })
+	s.convergence = c
+	return c
+}
+
+func (p *probe) drawWrite(random *rand.Rand) {
+	p.isSet = random.IntN(2) == 0
+	if p.isSet || (p.group.origin && random.IntN(3) > 0) {
+		p.next = newValue
+	}
+}
+
+// makeProbeGroups makes the groups of the convergence check on a member, if the history has one.
+func (s *simulation) makeProbeGroups(m *member) {
+	if s.convergence == nil {
+		return
+	}
+	for _, g := range s.convergence.groups {
+		cfg := node.GroupConfig{Replicas: g.replicas, MaxBytes: 4 << 20}
+		if g.origin {
+			cfg.Load = g.load
+		}
+		if _, err := m.NewGroup(g.name, cfg); err != nil {
+			s.broken("%s makes a group: %v", m.name, err)
+		}
+	}
+}
+
+// load is the group's Loader.
+func (g *probeGroup) load(ctx context.Context, key string) (node.Value, error) {
+	p, value := g.probes[key], oldValue
+	if p.changed.Load() {
+		value = p.next
+	}
+	sleep(ctx, 2*time.Millisecond) // a write may overtake the load
+	if value == noValue {
+		return node.Value{}, noRow(key)
+	}
+	return node.Value{Data: []byte(value)}, nil
+}
+
+// fill stores the old values, and begins to watch the rings. Call it while nothing is wrong.
+func (c *convergence) fill() {
+	s, random := c.s, c.s.random(2101)
+	s.agree(30 * time.Second)
+	c.awaitReplicas()
+	members := s.healthy()
+	for _, p := range c.probes {
+		at := oneOf(random, members...)
+		c.calls.Go(func() {
+			if err := c.fillProbe(p, at); err != nil {
+				s.broken("%s stores the old value of %v, and nothing is wrong: %v", at.name, p, err)
+			}
+		})
+	}
+	c.calls.Wait()
+	c.awaitReplicas()
+	c.unwatch = c.watchRings()
+}
+
+func (c *convergence) fillProbe(p *probe, at *member) error {
+	if p.group.origin {
+		_, err := c.get(p, at)
+		return err
+	}
+	return p.call(c.s, at, func(ctx context.Context, g *node.Group) error {
+		return g.Set(ctx, p.key, node.Value{Data: []byte(oldValue)})
+	})
+}
+
+// awaitReplicas waits until all entries are at all their holders.
+func (c *convergence) awaitReplicas() {
+	deadline := c.s.now() + c.s.inTerms(time.Minute)
+	for _, m := range c.s.healthy() {
+		for incomplete(m.Stats()) != "" {
+			if c.s.now() > deadline {
+				c.s.broken("nothing is wrong, and %s still %s", m.name, incomplete(m.Stats()))
+				return
+			}
+			time.Sleep(ringsEvery)
+		}
+	}
+}
+
+// call calls a function with the probe's group on a member.
+func (p *probe) call(s *simulation, at *member, f func(context.Context, *node.Group) error) error {
+	g, ok := at.Group(p.group.name)
+	if !ok {
+		return node.ErrClosed
+	}
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	defer cancel()
+	return f(ctx, g)
+}
+
+// get returns the value of a probe at a member, or noValue if it is not found.
+func (c *convergence) get(p *probe, at *member) (value string, err error) {
+	err = p.call(c.s, at, func(ctx context.Context, g *node.Group) error {
+		v, err := g.Get(ctx, p.key)
+		value = v.String()
+		return err
+	})
+	if errors.Is(err, node.ErrNotFound) {
+		return noValue, nil
+	}
+	return value, err
+}
+
+// share returns the i-th of some equal shares of the probes to write. An eighth of the probes is in
+// no share, and must keep its old value.
+func (c *convergence) share(i, shares int) []*probe {
+	written := len(c.probes) * 7 / 8
+	return c.probes[i*written/shares : (i+1)*written/shares]
+}
+
+// use writes each of some probes at a random moment within a time, and returns at once. It also
+// reads probes, so that the other side of a partition loads, copies and hands off their old values.
+// The members take turns, so each side gets writes.
+func (c *convergence) use(random *rand.Rand, written []*probe, within time.Duration) {
+	for turn, p := range written {
+		writeAt := time.Duration(random.Int64N(int64(within)))
+		c.callAfter(writeAt, turn, func(at *member) { c.write(p, at) })
+
+		// A read shortly before the write is the likeliest to leave an old value behind.
+		readAt := writeAt - time.Duration(random.Float64()*float64(oneOf(random, 3*time.Millisecond, time.Second, 10*time.Second)))
+		c.callAfter(readAt, random.IntN(1000), func(at *member) { _, _ = c.get(p, at) })
+		if other := oneOf(random, c.probes...); turn%2 == 0 {
+			c.callAfter(writeAt, random.IntN(1000), func(at *member) { _, _ = c.get(other, at) })
+		}
+	}
+}
+
+// callAfter calls a function after a delay, with the member whose turn it is. A paused member has
+// no turn, because its users are paused too.
+func (c *convergence) callAfter(delay time.Duration, turn int, f func(*member)) {
+	c.calls.Add(1)
+	time.AfterFunc(delay, func() {
+		defer c.calls.Done()
+		members := slices.DeleteFunc(c.s.usable(), func(m *member) bool { return m.pausing.Load() })
+		if len(members) > 0 && !c.s.t.Failed() {
+			f(members[turn%len(members)])
+		}
+	})
+}
+
+// write changes a probe at the origin, and tells the cluster through a member.
+func (c *convergence) write(p *probe, at *member) {
+	c.noteRings()
+	p.changed.Store(true)
+	p.by, p.began = at, c.s.now()
+	err := p.call(c.s, at, func(ctx context.Context, g *node.Group) error {
+		if p.isSet {
+			return g.Set(ctx, p.key, node.Value{Data: []byte(p.next)})
+		}
+		return g.Remove(ctx, p.key)
+	})
+	p.ended, p.confirmed = c.s.now(), err == nil && !at.ending.Load()
+	c.noteRings()
+}
+
+// check lets the cluster settle, and reports the stale and lost values that nothing excuses. Call
+// it after the faults have ended.
+func (c *convergence) check() {
+	c.settle()
+	if c.s.t.Failed() {
+		return
+	}
+	result, findings := c.judgeAll()
+	c.s.t.Log(result)
+	convergenceTotals.add(result)
+	if len(findings) > 0 {
+		const shown = 8
+		c.s.broken("after the cluster has settled, %d of %d keys are wrong:\n%s", len(findings), len(c.probes),
+			strings.Join(findings[:min(shown, len(findings))], "\n"))
+	}
+}
+
+// settle waits until the temporary exceptions of docs/trust.md have ended.
+func (c *convergence) settle() {
+	c.calls.Wait()
+	c.s.agree(2 * time.Minute)
+	time.Sleep(c.s.notice + time.Second)
+	c.s.agree(2 * time.Minute)
+	c.unwatch()
+}
+
+// judgeAll reads each probe on each member. It returns a finding for each probe that is wrong.
+func (c *convergence) judgeAll() (result convergenceResult, findings []string) {
+	members, past := c.s.healthy(), c.evidence()
+	for _, p := range c.probes {
+		result.keys++
+		if p.by != nil && !p.confirmed {
+			result.unconfirmed++
+		}
+		mayBeStale, mayBeLost := past.excusesStale(p), past.excusesLoss(p)
+		if mayBeStale {
+			result.mayBeStale++
+		}
+		if mayBeLost {
+			result.mayBeLost++
+		}
+		worst, answers := c.readEverywhere(p, members)
+		switch {
+		case worst == probeCurrent:
+		case worst == probeStale && mayBeStale:
+			result.stale++
+		case worst == probeLost && mayBeLost:
+			result.lost++
+		default:
+			findings = append(findings, fmt.Sprintf("%v is %v: %s\n%s", p, worst, answers, past.describe(p)))
+		}
+	}
+	return result, findings
+}
+
+// verdict says how wrong an answer is. A higher one is worse.
+type verdict int
+
+const (
+	probeCurrent verdict = iota
+	probeLost
+	probeStale
+	probeUnreadable
+)
+
+func (v verdict) String() string { return [...]string{"current", "lost", "stale", "unreadable"}[v] }
+
+// readEverywhere returns the worst verdict of a probe's answers, and a list of these.
+func (c *convergence) readEverywhere(p *probe, members []*member) (worst verdict, answers string) {
+	var all []string
+	for _, m := range members {
+		value, err := c.get(p, m)
+		if err != nil {
+			value = err.Error()
+		}
+		worst = max(worst, p.judge(value))
+		all = append(all, fmt.Sprintf("%s returns %s", m.name, cmp.Or(value, "no value")))
+	}
+	return worst, strings.Join(all, ", ")
+}
+
+// judge judges a value of the probe. A write that was not confirmed may have taken effect or not.
+func (p *probe) judge(value string) verdict {
+	switch {
+	case value == oldValue && p.confirmed:
+		return probeStale
+	case value == oldValue, value == p.next && p.by != nil:
+		return probeCurrent
+	case value == noValue && !p.group.origin:
+		return probeLost
+	default:
+		return probeUnreadable
+	}
+}
+
+func (p *probe) String() string { return fmt.Sprintf("%s %q", p.group.name, p.key) }
+
+// convergenceResult counts the keys of convergence checks.
+type convergenceResult struct {
+	keys                  int
+	unconfirmed           int // their writes failed
+	stale, lost           int // they were wrong, and were excused
+	mayBeStale, mayBeLost int // they had an excuse, whether they needed it or not
+}
+
+func (r convergenceResult) String() string {
+	return fmt.Sprintf("convergence: %d keys, %d unconfirmed writes; excused %d stale and %d lost values, and would have excused %d and %d",
+		r.keys, r.unconfirmed, r.stale, r.lost, r.mayBeStale, r.mayBeLost)
+}
+
+// convergenceTotals is the sum of all checks of this process. Histories run one after the other.
+var convergenceTotals convergenceResult
+
+func (r *convergenceResult) add(other convergenceResult) {
+	r.keys += other.keys
+	r.unconfirmed += other.unconfirmed
+	r.stale += other.stale
+	r.lost += other.lost
+	r.mayBeStale += other.mayBeStale
+	r.mayBeLost += other.mayBeLost
+}
