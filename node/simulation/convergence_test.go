@@ -46,6 +46,7 @@ type probeGroup struct {
 // probe is a key that has oldValue before the faults, and is written at most once.
 type probe struct {
 	group *probeGroup
+	index int // in convergence.probes
 	key   string
 	next  string // its value after the write
 	isSet bool   // the write is a Set, and not a Remove
@@ -78,6 +79,9 @@ func (s *simulation) addConvergence(keysPerGroup int) *convergence {
 		}
 	}
 	random.Shuffle(len(c.probes), func(i, j int) { c.probes[i], c.probes[j] = c.probes[j], c.probes[i] })
+	for i, p := range c.probes {
+		p.index = i
+	}
 	s.convergence = c
 	return c
 }
@@ -197,11 +201,11 @@ func (c *convergence) share(i, shares int) []*probe {
 // The members take turns, so each side gets writes.
 func (c *convergence) use(random *rand.Rand, written []*probe, within time.Duration) {
 	for turn, p := range written {
-		writeAt := time.Duration(random.Int64N(int64(within)))
+		writeAt := durationBelow(random, within)
 		c.callAfter(writeAt, turn, func(at *member) { c.write(p, at) })
 
 		// A read shortly before the write is the likeliest to leave an old value behind.
-		readAt := writeAt - time.Duration(random.Float64()*float64(oneOf(random, 3*time.Millisecond, time.Second, 10*time.Second)))
+		readAt := writeAt - durationBelow(random, oneOf(random, 3*time.Millisecond, time.Second, 10*time.Second))
 		c.callAfter(readAt, random.IntN(1000), func(at *member) { _, _ = c.get(p, at) })
 		if other := oneOf(random, c.probes...); turn%2 == 0 {
 			c.callAfter(writeAt, random.IntN(1000), func(at *member) { _, _ = c.get(other, at) })
@@ -239,19 +243,24 @@ func (c *convergence) write(p *probe, at *member) {
 
 // check lets the cluster settle, and reports the stale and lost values that nothing excuses. Call
 // it after the faults have ended.
-func (c *convergence) check() {
+func (c *convergence) check() convergenceResult {
 	c.settle()
 	if c.s.t.Failed() {
-		return
+		return convergenceResult{}
 	}
 	result, findings := c.judgeAll()
 	c.s.t.Log(result)
 	convergenceTotals.add(result)
-	if len(findings) > 0 {
-		const shown = 8
-		c.s.broken("after the cluster has settled, %d of %d keys are wrong:\n%s", len(findings), len(c.probes),
-			strings.Join(findings[:min(shown, len(findings))], "\n"))
+	if len(findings) == 0 {
+		return result
 	}
+	const shown = 6
+	var text strings.Builder
+	for _, f := range findings[:min(shown, len(findings))] {
+		fmt.Fprintf(&text, "%v is %v: %s\n%s", f.probe, f.verdict, f.answers, c.evidence().describe(f.probe))
+	}
+	c.s.broken("after the cluster has settled, %d of %d keys are wrong:\n%s", len(findings), len(c.probes), text.String())
+	return result
 }
 
 // settle waits until the temporary exceptions of docs/trust.md have ended.
@@ -263,8 +272,15 @@ func (c *convergence) settle() {
 	c.unwatch()
 }
 
-// judgeAll reads each probe on each member. It returns a finding for each probe that is wrong.
-func (c *convergence) judgeAll() (result convergenceResult, findings []string) {
+// wrongProbe is a probe with a wrong answer that nothing excuses.
+type wrongProbe struct {
+	probe   *probe
+	verdict verdict
+	answers string
+}
+
+// judgeAll reads each probe on each member.
+func (c *convergence) judgeAll() (result convergenceResult, findings []wrongProbe) {
 	members, past := c.s.healthy(), c.evidence()
 	for _, p := range c.probes {
 		result.keys++
@@ -286,7 +302,7 @@ func (c *convergence) judgeAll() (result convergenceResult, findings []string) {
 		case worst == probeLost && mayBeLost:
 			result.lost++
 		default:
-			findings = append(findings, fmt.Sprintf("%v is %v: %s\n%s", p, worst, answers, past.describe(p)))
+			findings = append(findings, wrongProbe{p, worst, answers})
 		}
 	}
 	return result, findings

@@ -66,42 +66,23 @@ func (c smallCase) seed() uint64 {
 	return uint64(hash.Sum32())
 }
 
-// caseRun is the cluster of a case.
-type caseRun struct {
-	*simulation
-	choices *rand.Rand
-	varies  bool // times, clocks and kinds of pauses are drawn
-
-	layout     layout
-	members    []*member      // the last process of each member of the layout
-	resume     map[int]func() // ends the pause of a member
-	partitions []func()       // end the partitions
+// run runs a case, and checks that the cluster converges.
+func (c smallCase) run(s *simulation) {
+	defer s.stopAll()
+	c.play(s).probes.check()
 }
 
-// run runs a case. Enumerated cases all have the same settings, so that none is left out by chance.
-func (c smallCase) run(s *simulation) {
-	r := &caseRun{
-		simulation: s, choices: s.random(2201), varies: len(c.steps) > enumeratedSteps,
-		layout: make(layout, c.size), resume: make(map[int]func()),
-	}
-	s.useDefaults()
-	s.clocks, s.mixed = s.clocks && r.varies, s.mixed && r.varies
-	probes := s.addConvergence(probesOfCase)
-	defer s.stopAll()
-	for i := range c.size {
-		r.members = append(r.members, r.startMember(i))
-	}
-	if !r.varies || r.choices.IntN(2) == 0 {
-		time.Sleep(long) // the first members do not count as just joined
-	}
-	probes.fill()
+// play takes the steps of a case, with writes after each, and ends the faults. All enumerated cases
+// have the same settings, so that none misses a fault by chance. Longer ones vary.
+func (c smallCase) play(s *simulation) *caseRun {
+	r := startCase(s, c.size, len(c.steps) > enumeratedSteps)
 	for i, step := range c.steps {
 		lasts := stepTime
 		if r.varies {
 			lasts = oneOf(r.choices, 200*time.Millisecond, 2*time.Second, 5*time.Second, stepTime, stepTime, long)
 		}
 		// A step may take seconds, so the writes begin with it.
-		probes.use(r.choices, probes.share(i, len(c.steps)), lasts)
+		r.probes.use(r.choices, r.probes.share(i, len(c.steps)), lasts)
 		over := time.After(lasts)
 		r.take(step)
 		<-over
@@ -110,7 +91,38 @@ func (c smallCase) run(s *simulation) {
 		r.endPause(i)
 	}
 	s.calm()
-	probes.check()
+	return r
+}
+
+// caseRun is the cluster of a case.
+type caseRun struct {
+	*simulation
+	probes  *convergence
+	choices *rand.Rand
+	varies  bool // times, clocks, releases and kinds of pauses are drawn
+
+	layout     layout
+	members    []*member      // the last process of each member of the layout
+	resume     map[int]func() // ends the pause of a member
+	partitions []func()       // end the partitions
+}
+
+// startCase starts a cluster in which all probes have their old values.
+func startCase(s *simulation, size int, varies bool) *caseRun {
+	s.useDefaults()
+	s.clocks, s.mixed = s.clocks && varies, s.mixed && varies
+	r := &caseRun{
+		simulation: s, probes: s.addConvergence(probesOfCase), choices: s.random(2201), varies: varies,
+		layout: make(layout, size), resume: make(map[int]func()),
+	}
+	for i := range size {
+		r.members = append(r.members, r.startMember(i))
+	}
+	if !varies || r.choices.IntN(2) == 0 {
+		time.Sleep(long) // the first members do not count as just joined
+	}
+	r.probes.fill()
+	return r
 }
 
 // take takes a step.

@@ -15,10 +15,11 @@ type evidence struct {
 	*ringLog
 	s       *simulation
 	members []*member // all that ever were
+	probes  []*probe
 }
 
 // evidence must not be called while the rings are watched.
-func (c *convergence) evidence() evidence { return evidence{&c.rings, c.s, c.s.everyone()} }
+func (c *convergence) evidence() evidence { return evidence{&c.rings, c.s, c.s.everyone(), c.probes} }
 
 // excusesStale reports whether a probe may keep its old value although its write was confirmed.
 func (e evidence) excusesStale(p *probe) bool {
@@ -70,7 +71,7 @@ func (e evidence) sureHolders(p *probe, writer *member, from, until time.Duratio
 			continue
 		}
 		rings := append(e.during(writer, from, until), e.during(m, from, until)...)
-		if holdsForAll(rings, func(r ring) bool { return slices.Contains(r.holders(p), m.name) }) {
+		if holdsForAll(rings, func(r *ring) bool { return slices.Contains(r.holders(p), m.name) }) {
 			sure = append(sure, m)
 		}
 	}
@@ -101,7 +102,7 @@ func (e evidence) heirs(m *member, p *probe) (heirs []*member) {
 		return nil
 	}
 	gone := e.goneAt(m)
-	for _, name := range spans[len(spans)-1].ring[p] {
+	for _, name := range spans[len(spans)-1].owners[p.index] {
 		if name == m.name {
 			continue
 		}
@@ -228,16 +229,7 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 
 // disappeared reports whether a member has ended without passing its journal on.
 func (e evidence) disappeared(m *member) bool {
-	spans := e.of[m]
-	if len(spans) == 0 {
-		return true
-	}
-	for p := range spans[len(spans)-1].ring {
-		if len(e.heirs(m, p)) > 0 {
-			return false
-		}
-	}
-	return true
+	return holdsForAll(e.probes, func(p *probe) bool { return len(e.heirs(m, p)) == 0 })
 }
 
 // unreachedTogether is the exception for members that are unreached at the same time.

@@ -19,36 +19,41 @@ const ringsEvery = 250 * time.Millisecond
 // ringLog is the rings that the members have had.
 type ringLog struct {
 	mu      sync.Mutex             // guards following
-	byHash  map[uint64]ring        // all that were seen
+	byID    map[string]*ring       // all that were seen
 	of      map[*member][]ringSpan // in the order of time
 	met     []time.Duration        // when all members had been in touch, on one ring, for a while
 	settled []time.Duration        // when, besides, all entries were at all their holders
 }
 
-// ring has for each probe the names of all members, in the order in which they own it.
-type ring map[*probe][]string
+// ring says who owns the probes.
+type ring struct {
+	names  []string   // of its members, sorted
+	owners [][]string // for each probe, these names in the order in which they own it
+}
 
 // holders returns the names of a probe's owner and replicas.
-func (r ring) holders(p *probe) []string { return r[p][:min(p.group.replicas, len(r[p]))] }
+func (r *ring) holders(p *probe) []string {
+	return r.owners[p.index][:min(p.group.replicas, len(r.names))]
+}
 
 // ringSpan is a time in which a member had a ring. It changed between two looks, so spans overlap.
 type ringSpan struct {
-	ring
-	hash        uint64
+	*ring
 	from, until time.Duration
 }
 
-// watchRings records the rings until stop is called.
+// watchRings records the rings until stop is called. The cluster must have settled.
 func (c *convergence) watchRings() (stop func()) {
-	c.rings.byHash, c.rings.of = make(map[uint64]ring), make(map[*member][]ringSpan)
-	c.noteRings()
+	c.rings.byID, c.rings.of = make(map[string]*ring), make(map[*member][]ringSpan)
 	c.rings.met, c.rings.settled = []time.Duration{c.s.now()}, []time.Duration{c.s.now()}
+	c.noteRings()
 	tick, stopped := time.NewTicker(ringsEvery), make(chan struct{})
 	go func() {
 		for {
 			select {
 			case <-tick.C:
 				c.noteRings()
+				c.noteAgreement()
 			case <-stopped:
 				return
 			}
@@ -59,61 +64,69 @@ func (c *convergence) watchRings() (stop func()) {
 
 // noteRings records the present ring of each member.
 func (c *convergence) noteRings() {
-	s, l := c.s, &c.rings
-	now, running, healthy := s.now(), s.running(), len(s.healthy())
-	met := len(running) > 0 && !s.any(now-s.notice, now, func(t *trouble) bool { return t.apart })
-	complete := !s.any(now, now, func(t *trouble) bool { return t.ends })
-	var first uint64
-	for i, m := range running {
-		if m.pausing.Load() {
-			continue
-		}
-		stats := m.Stats()
-		c.noteRing(m, stats.RingHash)
-		if i == 0 {
-			first = stats.RingHash
-		}
-		met = met && stats.RingHash == first
-		if m.wrong == "" {
-			met = met && stats.Settled && stats.Members == healthy
-			complete = complete && incomplete(stats) == ""
-		}
-	}
+	l, now, running := &c.rings, c.s.now(), c.s.running()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if met {
-		l.met = append(l.met, now)
-	}
-	if met && complete {
-		l.settled = append(l.settled, now)
+	for _, m := range running {
+		r, spans := c.ringOfLocked(m), l.of[m]
+		if len(spans) > 0 {
+			last := &spans[len(spans)-1]
+			if last.ring == r {
+				continue
+			}
+			last.until = now
+		}
+		l.of[m] = append(spans, ringSpan{r, now - ringsEvery, ongoing})
 	}
 }
 
-func (c *convergence) noteRing(m *member, hash uint64) {
-	l, now := &c.rings, c.s.now()
+// ringOfLocked returns a member's ring. It does not ask Stats for the hash, which is slow.
+func (c *convergence) ringOfLocked(m *member) *ring {
+	owners := func(p *probe) []node.Member { return m.Owners(p.group.name, p.key, 2*mostMembers) }
+	var id []byte
+	for _, owner := range owners(c.probes[0]) {
+		id = append(id, owner.Name...)
+		id = append(id, 0, byte(owner.Weight))
+		id = append(id, owner.Zone...)
+		id = append(id, 0)
+	}
+	if r := c.rings.byID[string(id)]; r != nil {
+		return r
+	}
+	r := &ring{owners: make([][]string, len(c.probes))}
+	for _, p := range c.probes {
+		for _, owner := range owners(p) {
+			r.owners[p.index] = append(r.owners[p.index], owner.Name)
+		}
+	}
+	r.names = slices.Sorted(slices.Values(r.owners[0]))
+	c.rings.byID[string(id)] = r
+	return r
+}
+
+// noteAgreement records whether all members have met, and whether the cluster has settled.
+func (c *convergence) noteAgreement() {
+	s, l, now := c.s, &c.rings, c.s.now()
+	running, healthy := s.running(), s.healthy()
+	if len(healthy) == 0 || s.any(now-s.notice, now, func(t *trouble) bool { return t.apart }) {
+		return
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if spans := l.of[m]; len(spans) > 0 {
-		last := &spans[len(spans)-1]
-		if last.hash == hash {
+	names := slices.Sorted(slices.Values(namesOf(healthy)))
+	for _, m := range running {
+		// Members that have found each other need a moment to exchange their journals.
+		rings := l.during(m, now-s.inTerms(time.Second), now)
+		if len(rings) != 1 || !slices.Equal(rings[0].names, names) {
 			return
 		}
-		last.until = now
 	}
-	if l.byHash[hash] == nil {
-		l.byHash[hash] = c.ringOf(m)
+	l.met = append(l.met, now)
+	changed := s.any(l.settled[len(l.settled)-1], now, func(t *trouble) bool { return t.ends || t.link != nil || t.apart })
+	stayed := !changed && now-l.settled[len(l.settled)-1] <= ringsEvery
+	if stayed || holdsForAll(healthy, func(m *member) bool { return incomplete(m.Stats()) == "" }) {
+		l.settled = append(l.settled, now)
 	}
-	l.of[m] = append(l.of[m], ringSpan{l.byHash[hash], hash, now - ringsEvery, ongoing})
-}
-
-func (c *convergence) ringOf(m *member) ring {
-	r := make(ring, len(c.probes))
-	for _, p := range c.probes {
-		for _, owner := range m.Owners(p.group.name, p.key, 2*mostMembers) {
-			r[p] = append(r[p], owner.Name)
-		}
-	}
-	return r
 }
 
 // incomplete says why a member's entries may not be at all their holders, as `members --wait` does.
@@ -130,7 +143,7 @@ func incomplete(stats node.Stats) string {
 }
 
 // during returns the rings that a member may have had at any moment of a time.
-func (l *ringLog) during(m *member, from, until time.Duration) (rings []ring) {
+func (l *ringLog) during(m *member, from, until time.Duration) (rings []*ring) {
 	if from > m.endedAt() {
 		return nil
 	}
@@ -146,7 +159,7 @@ func (l *ringLog) during(m *member, from, until time.Duration) (rings []ring) {
 // of a time.
 func (l *ringLog) mayHold(m *member, p *probe, from, until time.Duration) bool {
 	name := strings.TrimSuffix(m.name, "'") // see startTwice
-	return slices.ContainsFunc(l.during(m, from, until), func(r ring) bool { return slices.Contains(r.holders(p), name) })
+	return slices.ContainsFunc(l.during(m, from, until), func(r *ring) bool { return slices.Contains(r.holders(p), name) })
 }
 
 // endedAt is when a member began to leave, or was killed. It is ongoing if the member runs.

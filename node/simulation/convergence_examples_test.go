@@ -1,0 +1,107 @@
+package simulation_test
+
+import (
+	"context"
+	"testing"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// These tests damage all keys of a cluster that has settled. The convergence check must report
+// each, except those for which an exception has its evidence.
+
+// damaged is a case, and the probes that the check must excuse after it.
+type damaged struct {
+	name    string
+	excused func(*caseRun, *probe) bool // nil: none
+}
+
+func TestAStaleValueIsExcusedOnlyIfItsHoldersCrashedInThePartition(t *testing.T) {
+	throughB := func(_ *caseRun, p *probe) bool { return p.by.name == "b" }
+	for _, d := range []damaged{
+		{"2.partition-a", nil},
+		{"2.partition-a.crash-b", throughB},
+		{"2.partition-a.leave-b", throughB}, // it has nobody to pass its journal to
+		{"3.partition-a.leave-b", nil},
+		{"2.partition-a.heal.crash-b", nil},
+		{"3.crash-a", nil},
+		{"3.pause-a.crash-b", nil},
+	} {
+		t.Run(d.name, func(t *testing.T) {
+			d.check(t, probeStale, func(p *probe) bool { return p.confirmed && hadNoticed(p) }, setTo(oldValue))
+		})
+	}
+}
+
+// hadNoticed reports whether the members had noticed the first step of a case before a write. Until
+// then, a write on one side of a partition may still have an owner on the other one.
+func hadNoticed(p *probe) bool { return p.began > p.by.from+long+notice }
+
+func TestALostValueIsExcusedOnlyIfAllItsHoldersCrashed(t *testing.T) {
+	onlyAtA := func(r *caseRun, p *probe) bool {
+		return p.group.replicas == 1 && r.probes.rings.of[r.members[0]][0].holders(p)[0] == "a"
+	}
+	for _, d := range []damaged{
+		{"3.partition-a", nil},
+		{"3.pause-a", nil},
+		{"3.leave-a.leave-b", nil},
+		{"3.crash-a", onlyAtA},
+		{"3.partition-ab.heal.crash-a", onlyAtA},
+	} {
+		t.Run(d.name, func(t *testing.T) {
+			d.check(t, probeLost, func(p *probe) bool { return p.by == nil && !p.group.origin }, removeProbe)
+		})
+	}
+}
+
+func TestAValueThatNobodyWroteIsNeverExcused(t *testing.T) {
+	damaged{name: "2.partition-a.crash-b"}.check(t, probeUnreadable, func(*probe) bool { return true }, setTo("other"))
+}
+
+// damage changes a key behind the back of the convergence check.
+type damage func(ctx context.Context, g *node.Group, key string) error
+
+func setTo(value string) damage {
+	return func(ctx context.Context, g *node.Group, key string) error {
+		return g.Set(ctx, key, node.Value{Data: []byte(value)})
+	}
+}
+
+func removeProbe(ctx context.Context, g *node.Group, key string) error { return g.Remove(ctx, key) }
+
+// check plays the case, damages some probes, and compares the findings with those that are due.
+func (d damaged) check(t *testing.T, want verdict, chosen func(*probe) bool, apply damage) {
+	t.Helper()
+	c := mustParseCase(t, d.name)
+	runPart(t, c.seed(), func(s *simulation) {
+		defer s.stopAll()
+		r := c.play(s)
+		r.probes.settle()
+		due := make([]verdict, len(r.probes.probes))
+		for _, p := range r.probes.probes {
+			if !chosen(p) {
+				continue
+			}
+			err := p.call(s, s.running()[0], func(ctx context.Context, g *node.Group) error { return apply(ctx, g, p.key) })
+			if err != nil {
+				s.t.Fatal(err)
+			}
+			if d.excused == nil || !d.excused(r, p) {
+				due[p.index] = want
+			}
+		}
+		_, findings := r.probes.judgeAll()
+		found := make([]verdict, len(due))
+		for _, f := range findings {
+			found[f.probe.index] = f.verdict
+		}
+		for _, p := range r.probes.probes {
+			if found[p.index] != due[p.index] {
+				s.t.Errorf("%v is reported as %v, want %v\n%s", p, found[p.index], due[p.index], r.probes.evidence().describe(p))
+			}
+		}
+		if len(findings) == 0 {
+			s.t.Error("the check has not failed")
+		}
+	})
+}
