@@ -29,11 +29,11 @@ trap 'rm -rf "$work"' EXIT
 # a finding.
 search() {
   local began found=0
-  scripts/simulate/build.sh "$1" "$work/test" || exit 1
+  scripts/simulate/build.sh "$1" "$work/test" >/dev/null || exit 1
   began=$SECONDS
   # Exit code 255 makes xargs stop.
   # shellcheck disable=SC2016 # the inner shell expands it
-  seq "$histories" | xargs -P "$(nproc)" -n 1 sh -c 'scripts/simulate/history.sh "$@" || exit 255' sh "$work/test" "$work" \
+  seq "$histories" | xargs -P "$(nproc)" -n 1 sh -c 'scripts/simulate/history.sh "$@" || exit 255' sh "$work/test" "$work" seed \
     >"$work/ran" 2>"$work/findings" || found=1
   result="$(wc -l <"$work/ran") histories, $((SECONDS - began)) s"
   if [ "$found" = 0 ]; then return 1; fi

@@ -1,35 +1,56 @@
 #!/usr/bin/env bash
-# Runs the history of one seed. It has a process of its own, because what a process did before changes
-# the order in which goroutines run.
+# Runs one history. It has a process of its own, because what a process did before changes the order
+# in which goroutines run.
 #
-#   scripts/simulate/history.sh BINARY DIR SEED
+#   scripts/simulate/history.sh BINARY DIR seed SEED
+#   scripts/simulate/history.sh BINARY DIR case NAME
 #
-# Prints the seed, the simulated seconds, and 1 if there is a finding, else 0. All output about a
-# finding is kept in DIR/SEED.txt, and its first line goes to stderr. A crash or a hang is a finding,
-# too. The exit code is 1 if there is a finding.
+# Prints one line:
+#
+#   NAME FINDINGS SECONDS HASH STALE GETS LOST GETS RELOAD GETS
+#
+# FINDINGS is 0 or 1, and is also the exit code. A crash or a hang is a finding, too. SECONDS is the
+# simulated time. HASH covers the traces of all parts, and is "none" if they are missing or one is
+# empty. The three pairs say at how many Gets the model would have excused an outcome.
+# All output about a finding is kept in DIR/NAME.txt, and its first line goes to stderr.
 set -euo pipefail
-binary=$1 dir=$2 seed=$3
+binary=$1 dir=$2 kind=$3 name=$4
 
 readonly limit=180 # seconds of real time; most histories take two, and some ten
 
-# SIGQUIT makes a Go program print its goroutines. Without --foreground, a signal to the process group
-# of xargs would not reach the history.
+case $kind in
+  seed) flags=(-test.run '^TestHistories$' -seed "$name" -histories 1) ;;
+  case) flags=(-test.run '^TestEnumeration$' -case "$name") ;;
+esac
+
+# A search and a replay must run the same history, so the caller's environment has no say. The
+# garbage collector would reorder goroutines, and GOMEMLIMIT also sets a budget of the nodes.
+export GOMAXPROCS=1 GOGC=off GOMEMLIMIT=off GODEBUG=asyncpreemptoff=1
+
+# SIGQUIT makes a Go program print its goroutines. Without --foreground, a signal to the process
+# group of xargs would not reach the history.
 status=0
-output=$(GODEBUG=asyncpreemptoff=1 GOMAXPROCS=1 GOGC=${GOGC:-off} timeout --foreground --signal=QUIT --kill-after=5 "$limit" \
-  "$binary" -test.run '^TestHistories$' -test.v -seed "$seed" -histories 1 2>&1) || status=$?
-if [ "$status" = 143 ]; then exit; fi # SIGTERM: the user stopped it
+output=$(timeout --foreground --signal=QUIT --kill-after=5 "$limit" \
+  "$binary" "${flags[@]}" -test.v -trace 2>&1) || status=$?
+if [ "$status" = 143 ]; then exit; fi # SIGTERM: the run was stopped
 
 simulated=$(sed -n 's/^histories: 1, simulated seconds: \([0-9]*\),.*/\1/p' <<<"$output")
-if [ "$status" = 0 ] && [ -n "$simulated" ]; then
-  echo "$seed $simulated 0"
-  exit
+excused=$(sed -n 's/^excused: stale \(.*\) lost \(.*\) reload \(.*\)/\1 \2 \3/p' <<<"$output")
+traces=$(sed -n '/^trace: /p' <<<"$output")
+hash=none
+if [[ -n $traces && $traces != *' 0 events'* ]]; then
+  hash=$(sha256sum <<<"$traces" | cut -c 1-16)
 fi
 
-printf '%s\n' "$output" >"$dir/$seed.txt"
-# What members know and how many calls there were may come before the finding.
-first=$(awk '/^ +[a-z_]+_test\.go:[0-9]+: |^panic: |^fatal error: / && !/ knows | Gets, / { sub(/^ +/, ""); print; exit }' "$dir/$seed.txt")
-first=${first:-the process ended with exit code $status}
-if [ "$status" = 124 ]; then first="no end after $limit s"; fi
-echo "simulate: seed $seed: $first" >&2
-echo "$seed ${simulated:-0} 1"
-exit 1
+findings=0
+if [[ $status != 0 || -z $simulated ]]; then
+  findings=1
+  printf '%s\n' "$output" >"$dir/$name.txt"
+  # What members know and how many calls there were may come before the finding.
+  first=$(awk '/^ +[a-z_]+_test\.go:[0-9]+: |^panic: |^fatal error: / && !/ knows | Gets, / {
+    sub(/^ +/, ""); print; exit }' "$dir/$name.txt")
+  if [ "$status" = 124 ]; then first="no end after $limit s"; fi
+  echo "simulate: $kind $name: ${first:-the process ended with exit code $status and no result}" >&2
+fi
+echo "$name $findings ${simulated:-0} $hash ${excused:-0 0 0 0 0 0}"
+exit "$findings"
