@@ -102,6 +102,7 @@ func TestAnInvalidCommandLineIsRefused(t *testing.T) {
 		"--fast":                     "unknown flag",
 		"--case":                     "want the name of a case",
 		"--case ../x":                "want the name of a case",
+		"--case nonsense":            "no such step",
 		"--enumerate --every 0":      "want a number from 1 on",
 		"--every 2":                  "needs --enumerate",
 		"--times 2":                  "needs --replay",
