@@ -46,9 +46,9 @@ findings=0
 if [[ $status != 0 || -z $simulated ]]; then
   findings=1
   printf '%s\n' "$output" >"$dir/$name.txt"
-  # What members know and how many calls there were may come before the finding.
-  first=$(awk '/^ +[a-z_]+_test\.go:[0-9]+: |^panic: |^fatal error: / && !/ knows | Gets, / {
-    sub(/^ +/, ""); print; exit }' "$dir/$name.txt")
+  # Log lines about members, calls and the convergence check may come before the finding.
+  first=$(awk '/ knows | Gets, |: convergence: / { next }
+    /^ +[a-z_]+_test\.go:[0-9]+: |^panic: |^fatal error: / { sub(/^ +/, ""); print; exit }' "$dir/$name.txt")
   if [ "$status" = 124 ]; then first="no end after $limit s"; fi
   echo "simulate: $kind $name: ${first:-the process ended with exit code $status and no result}" >&2
 fi
