@@ -17,9 +17,10 @@ const (
 
 // missed says which writes another member has missed. The zero value means none.
 type missed struct {
-	number   uint64 // changes with each miss
-	since    time.Time
-	replaced bool // this member has acted as the owner of its keys
+	number   uint64    // changes with each miss
+	began    time.Time // of the first miss
+	since    time.Time // of the first miss that it has not acknowledged
+	replaced bool      // this member has acted as the owner of its keys
 
 	// unmet is not 0 if this member had writes before it heard of the other one. Only that one knows
 	// which of them it needs. unmet equals number if there was no other miss.
@@ -39,10 +40,18 @@ type period struct{ from, until time.Time }
 // miss notes that a member misses the writes that are logged at a time, and maybe later ones.
 func (s *state) miss(m *member, at time.Time) {
 	if m.missed.number == 0 {
-		m.missed.since = at
+		m.missed.began, m.missed.since = at, at
 		m.retry.pause = 0
 	}
 	m.missed.number = s.nextNumber()
+	m.missed.began, m.missed.since = earlier(m.missed.began, at), earlier(m.missed.since, at)
+}
+
+// noteSent notes that a message has the log for the misses so far.
+func (m *member) noteSent(now time.Time) {
+	if missed := &m.missed; missed.number != 0 && missed.sent.number != missed.number {
+		missed.sent.number, missed.sent.at, missed.sent.inView = missed.number, now, m.inView()
+	}
 }
 
 // acknowledged notes that a member has applied the log that was sent with a number.
@@ -51,15 +60,14 @@ func (s *state) acknowledged(m *member, number uint64, now time.Time) {
 	if number == 0 || number != sent.number {
 		return
 	}
-	if m.missed.since.After(m.lastMissed.until) {
-		m.lastMissed.from = m.missed.since
-	}
-	m.lastMissed.until = now
 	if number == m.missed.number && m.inView() && !m.leftOut {
-		m.missed = missed{}
+		m.lastMissed, m.missed = period{m.missed.began, now}, missed{}
 		return
 	}
-	m.missed = missed{number: s.nextNumber(), since: sent.at, replaced: m.missed.replaced && !sent.inView}
+	m.missed = missed{
+		number: s.nextNumber(), began: m.missed.began, since: sent.at,
+		replaced: m.missed.replaced && !sent.inView,
+	}
 }
 
 // missedAround returns when the first of the absences began that had not ended at a time. A member
@@ -69,7 +77,7 @@ func (s *state) missedAround(at time.Time) time.Time {
 	first := at
 	for _, m := range s.members {
 		if m.missed.number != 0 {
-			first = earlier(first, m.missed.since)
+			first = earlier(first, m.missed.began)
 		}
 		if m.lastMissed.until.After(at) {
 			first = earlier(first, m.lastMissed.from)
@@ -103,10 +111,14 @@ type draft struct {
 
 // answer answers a question.
 func (s *state) answer(q *pb.Message, now time.Time) draft {
-	m := s.members[ID(q.From)]
-	if m == nil {
+	m, known := s.members[ID(q.From)]
+	if !known {
 		m = &member{} // gossip alone adds members, and addresses
-	} else {
+	}
+	if q.PushesLog { // the caller has applied it
+		m.seen, m.hasLog = q.Missed, false
+	}
+	if known {
 		s.hear(m, q, now)
 		m.hadLog = m.hadLog || (!m.hasLog && !s.wasAlone && !s.gapOf(m.ID).isRequested())
 		s.advance(now)
@@ -156,9 +168,7 @@ func (m *member) mayReturn(now time.Time) bool {
 // windowFor returns the writes that the sender of a question may have missed.
 func (s *state) windowFor(m *member, q *pb.Message, now time.Time) (w window) {
 	born, missed := now.Add(-duration(q.AgeMs)), &m.missed
-	if missed.number != 0 && missed.sent.number != missed.number {
-		missed.sent.number, missed.sent.at, missed.sent.inView = missed.number, now, m.inView()
-	}
+	m.noteSent(now)
 	if missed.number != 0 && missed.unmet != missed.number {
 		w = window{missed.since.Add(-earlierTerms * s.Term), missed.since}
 	}
@@ -174,6 +184,19 @@ func (s *state) windowFor(m *member, q *pb.Message, now time.Time) (w window) {
 		w = window{from, now.Add(s.Term)} // no loss counts: that would cost all values, for a few strays
 	}
 	return w
+}
+
+// windowToPush returns the writes that a question must have. Nobody can fetch the log of an
+// unreached member, which has ordered writes if it has served alone.
+func (s *state) windowToPush(m *member, now time.Time) window {
+	if !s.view.Unreached || m.missed.number == 0 {
+		return window{}
+	}
+	m.noteSent(now)
+	if m.missed.unmet != 0 {
+		return window{s.started, s.started}
+	}
+	return window{m.missed.since.Add(-earlierTerms * s.Term), m.missed.since}
 }
 
 // named returns the members that an answer names. Those in the view are left out of the answer if

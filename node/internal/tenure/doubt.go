@@ -121,7 +121,7 @@ func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
 				s.gotLog(m, false)
 			}
 		case other.LogLost && !m.inView() && m.leftOut && d.suspects[id] == noSuspect:
-			s.needLog(m, true)
+			s.needLog(m, !m.hadAnswered)
 		}
 	}
 }
@@ -193,9 +193,14 @@ func (s *state) checkDoubt(now time.Time) {
 		m := s.members[id]
 		return d.suspects[id] != oldRelease && (m == nil || m.isGone() || now.Sub(d.since) > doubtFor)
 	}
+	// Members that have left in order have passed their logs on, maybe to one that this member has
+	// yet to meet.
+	mayMeetHeir := now.Sub(d.since) < objectingTerms*s.Term && !s.any(func(m *member) bool { return m.inView() && m.hadAnswered && !m.isGone() })
 	lost := noLoss
 	switch {
 	case d.mayLackAll():
+	case mayMeetHeir:
+		return
 	case !d.mayLack(isGone):
 		lost = loseAll
 	case slices.ContainsFunc(slices.Collect(maps.Keys(d.suspects)), func(id ID) bool { return d.suspects[id] != oldRelease && !isGone(id) }):

@@ -20,6 +20,9 @@ const (
 	maxLogBytes    = 32 << 20
 	maxFilterBytes = 16 << 20
 
+	// maxPushedBytes bounds each of the two in a question.
+	maxPushedBytes = MaxQuestionBytes / 4
+
 	// Answers above smallAnswerBytes are decoded one at a time. A decoded log takes five times its
 	// size, and all members send theirs at once.
 	smallAnswerBytes = 64 << 10
@@ -33,6 +36,10 @@ const (
 func (n *Node) ask(q question) {
 	q.message.TakesFilters = true
 	n.tellGroups(q.message)
+	if !q.pushed.from.IsZero() {
+		q.message.PushesLog = true
+		q.message.Logs, _ = n.readLogs(q.pushed, nil, &room{maxPushedBytes, maxPushedBytes})
+	}
 	answer, err := n.exchange(q)
 	if len(answer) > smallAnswerBytes {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
@@ -145,6 +152,9 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 	// These come first: writes that begin in the new epoch must know them.
 	if n.noteReplicas(q, q.Groups); q.Round != 0 {
 		n.noteGroups(q)
+	}
+	if q.PushesLog {
+		n.learn(q.Logs, false)
 	}
 	var a draft
 	n.update(func(s *state, now time.Time) { a = s.answer(q, now) })

@@ -135,7 +135,7 @@ func (s *state) needLog(m *member, isNew bool) {
 // become of others. It returns the writes that this member passes on.
 func (s *state) describeLogs(a *pb.Message, m *member, q *pb.Message, now time.Time) window {
 	a.Vouches = s.mayVouch(m, now)
-	a.Witness = a.Vouches && !s.view.Lends && s.lentAt.Before(m.missed.since)
+	a.Witness = a.Vouches && !s.view.Lends && s.lentAt.Before(m.missed.began)
 	earlier, complete := s.windowToPassOn(q, now)
 	m.passedOn, a.PassesLog = !s.view.Self.OnRing, !s.view.Self.OnRing && s.view.Lends && !s.view.Unreached
 	if complete {
@@ -155,8 +155,8 @@ func (s *state) mustNameLogs(now time.Time) bool {
 // mayVouch reports whether this member was there all the while that another one has missed writes,
 // and these were logged twice.
 func (s *state) mayVouch(m *member, now time.Time) bool {
-	wasThere := m.missed.unmet == 0 && s.phase == current && !s.doubt.completeSince.After(m.missed.since)
-	return m.missed.number != 0 && wasThere && (!s.view.Lends || now.Sub(m.missed.since) < mayReturnFor)
+	wasThere := m.missed.unmet == 0 && s.phase == current && !s.doubt.completeSince.After(m.missed.began)
+	return m.missed.number != 0 && wasThere && (!s.view.Lends || now.Sub(m.missed.began) < mayReturnFor)
 }
 
 // windowToPassOn returns the writes that a leaving member passes on, for members that are away.

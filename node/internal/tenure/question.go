@@ -56,7 +56,8 @@ type question struct {
 	to      Member
 	message *pb.Message
 	sent    time.Time
-	gap     gap // that its answer fills
+	gap     gap    // that its answer fills
+	pushed  window // the part of the logs that the message still lacks
 }
 
 // questions returns the questions that are due, and when the next one will be. That is zero if
@@ -78,7 +79,10 @@ func (s *state) questions(now time.Time) (due []question, next time.Time) {
 				return due, time.Time{}
 			default:
 				s.asking, m.retry.asking, m.retry.asked = s.asking+1, true, true
-				due = append(due, question{m.Member, s.questionFor(m, now), now, s.gapOf(m.ID)})
+				due = append(due, question{
+					to: m.Member, message: s.questionFor(m, now), sent: now,
+					gap: s.gapOf(m.ID), pushed: s.windowToPush(m, now),
+				})
 			}
 		}
 	}
@@ -97,8 +101,6 @@ func (s *state) needsQuestion(m *member, now time.Time) bool {
 		return false
 	case s.holdsBack(m):
 		return true
-	case s.view.Unreached && !m.leftOut: // it could not fetch the log
-		return false
 	}
 	return m.missed.number != 0 && (m.inView() || !m.isGone() && now.Sub(m.absent) < askAbsentFor)
 }
@@ -150,11 +152,26 @@ func (s *state) hear(m *member, message *pb.Message, now time.Time) {
 	case !message.Replaced:
 	case s.phase.isBehind():
 		s.doubt.replaced = true
-	case !m.leftOut: // else there was a partition, and both know it
+	case !s.knowsOfPartition(m):
 		s.beginAbsence(now, now)
 		s.doubt.replaced = true
 		s.takeOverAgain(now)
 	}
+}
+
+// knowsOfPartition reports whether this member has itself gone on without one that says that it has
+// replaced it. That is also so for a member that has joined the other side meanwhile, unless a pause
+// of this member still lacks its proof.
+func (s *state) knowsOfPartition(m *member) bool {
+	if m.leftOut {
+		return true
+	}
+	if m.hadAnswered || len(s.doubt.suspects) > 0 {
+		return false
+	}
+	return s.any(func(other *member) bool {
+		return other.wasCutOff && (other.leftOut || m.arrived.Sub(other.arrived) < togetherTerms*s.Term)
+	})
 }
 
 func (m *member) noteAlive(now time.Time) {
@@ -178,7 +195,7 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	s.hear(m, a, now)
 	// A member that objects may not know this one, and so not what it has missed.
 	m.hadLog = m.hadLog || q.message.WasAlone || a.Verdict != pb.Verdict_OBJECTS
-	m.seen, m.hasLog = a.Missed, false
+	m.seen, m.hasLog, m.hadAnswered = a.Missed, false, true
 	s.fillGap(m, q, a.Verdict)
 	if q.message.StraysNumber == m.strays.number {
 		m.strays.pending, m.strays.since = false, time.Time{}

@@ -38,6 +38,7 @@ type state struct {
 	phase      phase
 	met        bool      // there was another member in the view
 	wasAlone   bool      // the others have never sent this member their writes
+	started    time.Time // its log has no earlier write
 	began      time.Time // it has stored nothing before
 	beganEmpty bool      // it held nothing when it met the first other member
 
@@ -74,6 +75,8 @@ type member struct {
 	forgotten    bool // an operator has said that it is gone, and it has not come back since
 	ofLargerSide bool // it has left the view together with most members, and has not come back since
 
+	hadAnswered bool // ever
+	wasCutOff   bool // when it last left the view, it did so without a word
 	isInherited bool // this member has inherited its gaps since it came into the view
 	refuses     bool // it has said that it has not inherited the gaps of this member
 
@@ -106,7 +109,7 @@ type fence struct {
 func newState(timing Timing, l local, now time.Time) *state {
 	s := &state{
 		Timing: timing, ownTerm: timing.Term, local: l, members: make(map[ID]*member), ticked: now,
-		wasAlone: true, began: now, gaps: make(map[ID]gap), holdsSince: now,
+		wasAlone: true, started: now, began: now, gaps: make(map[ID]gap), holdsSince: now,
 		number: rand.Uint64N(1 << 62), // on a static list, the next process has the same ID
 		budget: rate.NewLimiter(questionsPerSecond, spareQuestions),
 	}

@@ -126,7 +126,9 @@ type Message struct {
 	TakesFilters bool `protobuf:"varint,30,opt,name=takes_filters,json=takesFilters,proto3" json:"takes_filters,omitempty"`
 	// The xxHashes of the groups whose entries the sender may have lost without a change of the ring.
 	Emptied []uint64 `protobuf:"fixed64,31,rep,packed,name=emptied,proto3" json:"emptied,omitempty"`
-	Verdict Verdict  `protobuf:"varint,13,opt,name=verdict,proto3,enum=p2pcache.tenure.Verdict" json:"verdict,omitempty"`
+	// The sender is unreached, so logs has the writes that the receiver has missed.
+	PushesLog bool    `protobuf:"varint,36,opt,name=pushes_log,json=pushesLog,proto3" json:"pushes_log,omitempty"`
+	Verdict   Verdict `protobuf:"varint,13,opt,name=verdict,proto3,enum=p2pcache.tenure.Verdict" json:"verdict,omitempty"`
 	// The logs have all writes that the receiver has missed, also those of other owners.
 	Witness bool `protobuf:"varint,14,opt,name=witness,proto3" json:"witness,omitempty"`
 	// Members that the receiver may not have heard of.
@@ -339,6 +341,13 @@ func (x *Message) GetEmptied() []uint64 {
 		return x.Emptied
 	}
 	return nil
+}
+
+func (x *Message) GetPushesLog() bool {
+	if x != nil {
+		return x.PushesLog
+	}
+	return false
 }
 
 func (x *Message) GetVerdict() Verdict {
@@ -837,7 +846,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x8f\b\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xae\b\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -864,7 +873,9 @@ const file_tenure_proto_rawDesc = "" +
 	"\tstrays_ms\x18\x16 \x01(\x04R\bstraysMs\x12\x1b\n" +
 	"\tpaused_ms\x18\x19 \x01(\x04R\bpausedMs\x12#\n" +
 	"\rtakes_filters\x18\x1e \x01(\bR\ftakesFilters\x12\x18\n" +
-	"\aemptied\x18\x1f \x03(\x06R\aemptied\x122\n" +
+	"\aemptied\x18\x1f \x03(\x06R\aemptied\x12\x1d\n" +
+	"\n" +
+	"pushes_log\x18$ \x01(\bR\tpushesLog\x122\n" +
 	"\averdict\x18\r \x01(\x0e2\x18.p2pcache.tenure.VerdictR\averdict\x12\x18\n" +
 	"\awitness\x18\x0e \x01(\bR\awitness\x121\n" +
 	"\amembers\x18\x0f \x03(\v2\x17.p2pcache.tenure.MemberR\amembers\x12(\n" +
