@@ -120,6 +120,7 @@ func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
 			if m.logPassed = m.logPassed || a.PassesLog; a.Vouches {
 				s.gotLog(m, false)
 			}
+		case m.hadAnswered && m.isGone() && m.absent.Before(d.absentFrom): // the sender has noticed late
 		case other.LogLost && !m.inView() && m.leftOut && d.suspects[id] == noSuspect:
 			s.needLog(m, !m.hadAnswered)
 		}
@@ -183,6 +184,13 @@ func (s *state) endAbsence(now time.Time) bool {
 	return true
 }
 
+// awaitsSuccessor reports whether a member that doubts has reached no other one yet. Those that are
+// gone may have left in order, and passed their logs to a member that it is about to meet.
+func (s *state) awaitsSuccessor(now time.Time) bool {
+	isReached := func(m *member) bool { return m.presence == present && m.hadAnswered }
+	return now.Sub(s.doubt.since) < objectingTerms*s.Term && !s.any(isReached)
+}
+
 // checkDoubt ends the doubt if all logs have come, or if one of them will never come.
 func (s *state) checkDoubt(now time.Time) {
 	d := &s.doubt
@@ -193,13 +201,10 @@ func (s *state) checkDoubt(now time.Time) {
 		m := s.members[id]
 		return d.suspects[id] != oldRelease && (m == nil || m.isGone() || now.Sub(d.since) > doubtFor)
 	}
-	// Members that have left in order have passed their logs on, maybe to one that this member has
-	// yet to meet.
-	mayMeetHeir := now.Sub(d.since) < objectingTerms*s.Term && !s.any(func(m *member) bool { return m.inView() && m.hadAnswered && !m.isGone() })
 	lost := noLoss
 	switch {
 	case d.mayLackAll():
-	case mayMeetHeir:
+	case s.awaitsSuccessor(now):
 		return
 	case !d.mayLack(isGone):
 		lost = loseAll

@@ -132,10 +132,13 @@ func doubting(t *testing.T, fault func(*member)) (*cluster, []*member) {
 }
 
 func TestValuesAreDroppedIfTheirLastOwnerIsGoneWithItsLog(t *testing.T) {
-	_, all := doubting(t, func(m *member) { m.dead = true })
-	if all[0].Loss() != tenure.LoseAll {
-		t.Errorf("the loss is %v", all[0].Loss())
-	}
+	c, all := doubting(t, func(m *member) { m.dead = true })
+	c.until("it drops them", 6*term, func() bool {
+		if all[0].Loss() == tenure.NoLoss && !all[0].Doubts() {
+			t.Fatal("it serves them")
+		}
+		return all[0].Loss() == tenure.LoseAll
+	})
 }
 
 // Each pause is too short for a write to succeed without the member.
@@ -164,6 +167,7 @@ func TestShortPausesCountTogetherOnlyIfTheMemberHasHardlyRunBetweenThem(t *testi
 			}
 			all[1].dead, all[0].SuspectedAt = true, c.now
 			c.until("the round is over", term, isCurrent(all[0]))
+			c.run(6 * term)
 			if loses := all[0].Loss() == tenure.LoseAll; loses != tt.loses {
 				t.Errorf("it drops its values: %v, want %v", loses, tt.loses)
 			}
@@ -451,5 +455,57 @@ func TestAJoinerDoesNotTakeAnEarlierLossForANewOne(t *testing.T) {
 	began := c.replace(all[0], all[1])
 	if joiner := c.join(all[1]); !c.comesBack(all[0], began, all[1], joiner) {
 		t.Error("it doubts its values for a member that had gone before the pause")
+	}
+}
+
+// The joiner objects until gossip has told it of the member, which acknowledges its log meanwhile.
+func TestAJoinerDoesNotVouchAfterItsLogWasAcknowledged(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began := c.replace(all[0], all[1])
+	joiner := c.join(all[1])
+	c.crash(all[1], joiner)
+	c.under = nil
+	c.wake(all[0], began)
+	c.show([]*member{joiner}, all[0])
+	c.run(term)
+	c.show([]*member{all[0]}, joiner)
+	c.until("it drops its values", 3*term, func() bool { return all[0].Loss() == tenure.LoseAll })
+}
+
+func TestAMemberWaitsToMeetTheSuccessorOfThoseThatHaveLeft(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began := c.replace(all[0], all[1])
+	joiner := c.join(all[1])
+	c.leave(all[1], joiner)
+	c.under, joiner.deafTo[all[0].ID] = nil, true
+	c.wake(all[0], began)
+	all[0].SuspectedAt = c.now
+	if c.run(2 * term); !all[0].Doubts() {
+		t.Error("it does not hide its values")
+	}
+	c.heal(all[0], joiner)
+	if all[0].Doubts() || all[0].Loss() != tenure.NoLoss {
+		t.Errorf("it doubts: %v; loss: %v", all[0].Doubts(), all[0].Loss())
+	}
+}
+
+// Two members wake together. The one that was paused longer notices a crash only now.
+func TestACrashBeforeAPauseCostsNothingThoughAnotherMemberReportsItLate(t *testing.T) {
+	c, all := newLendingCluster(t, 4)
+	first := c.replace(all[0], all[1:]...)
+	c.crash(all[3], all[1:3]...)
+	second := c.replace(all[1], all[2])
+	c.under = nil
+	c.wake(all[0], first)
+	c.show(all[:3], all[0])
+	all[2].stopped = true
+	c.wake(all[1], second)
+	c.show(all[:3], all[1])
+	all[1].SuspectedAt = c.now
+	c.run(term)
+	all[2].stopped = false
+	c.show(all[:3], all[2])
+	if c.run(6 * term); all[1].Doubts() || all[1].Loss() != tenure.NoLoss {
+		t.Errorf("it doubts: %v; loss: %v", all[1].Doubts(), all[1].Loss())
 	}
 }

@@ -36,10 +36,7 @@ const (
 func (n *Node) ask(q question) {
 	q.message.TakesFilters = true
 	n.tellGroups(q.message)
-	if !q.pushed.from.IsZero() {
-		q.message.PushesLog = true
-		q.message.Logs, _ = n.readLogs(q.pushed, nil, &room{maxPushedBytes, maxPushedBytes})
-	}
+	q.message.Logs, _ = n.readLogs(q.pushed, nil, &room{maxPushedBytes, maxPushedBytes})
 	answer, err := n.exchange(q)
 	if len(answer) > smallAnswerBytes {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })

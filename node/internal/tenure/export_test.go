@@ -23,6 +23,9 @@ type Question struct{ q question }
 
 func (q Question) To() ID { return q.q.to.ID }
 
+// Pushed returns from when on the question would have the logs of its sender.
+func (q Question) Pushed() time.Time { return q.q.pushed.from }
+
 // Answer is an answer. Its logs would have the writes from From on.
 type Answer struct {
 	a    *pb.Message
@@ -71,6 +74,12 @@ func (s *State) AwaitsLargerSide(now time.Time) bool { return s.s.awaitsLargerSi
 func (s *State) MayLoad(round, hash uint64) bool { return s.s.mayLoad(round, hash) }
 func (s *State) HasPassedOn(now time.Time) bool  { return s.s.hasPassedOn(now) }
 
+func (s *State) MayGiveTo(id ID) bool   { return s.s.mayGiveTo(s.s.members[id]) }
+func (s *State) MayTakeFrom(id ID) bool { return s.s.mayTakeFrom(s.s.members[id]) }
+func (s *State) Gaps() int              { return len(s.s.gaps) }
+
+const MaxAbsent = maxAbsent
+
 func (s *State) AnnounceStrays(id ID, now time.Time) { s.s.announceStrays(s.s.members[id], now) }
 
 // LookForStrays begins a sweep. foundNone ends it.
@@ -88,7 +97,8 @@ func (s *State) Audience(now time.Time) *Audience {
 func (s *State) SkipRound(now time.Time) {
 	for _, m := range s.s.members {
 		m.noteAlive(now)
-		s.s.gaps[m.ID], m.isInherited = gap{since: now}, true
+		s.s.gaps[m.ID] = gap{since: now}
+		m.isInherited, m.hadAnswered = true, true
 		s.s.judge(m, pb.Verdict_CONFIRMS)
 	}
 	s.s.advance(now)

@@ -32,7 +32,7 @@ const (
 	maxAskingLate = 2
 
 	// The pause after a question doubles from firstPause. It is a quarter of a term at most while
-	// keys wait for the answer, and idleTerms otherwise.
+	// keys or entries wait for the answer, and idleTerms otherwise.
 	firstPause = 4 * time.Millisecond
 	idleTerms  = 5
 
@@ -79,10 +79,7 @@ func (s *state) questions(now time.Time) (due []question, next time.Time) {
 				return due, time.Time{}
 			default:
 				s.asking, m.retry.asking, m.retry.asked = s.asking+1, true, true
-				due = append(due, question{
-					to: m.Member, message: s.questionFor(m, now), sent: now,
-					gap: s.gapOf(m.ID), pushed: s.windowToPush(m, now),
-				})
+				due = append(due, s.newQuestion(m, now))
 			}
 		}
 	}
@@ -103,6 +100,13 @@ func (s *state) needsQuestion(m *member, now time.Time) bool {
 		return true
 	}
 	return m.missed.number != 0 && (m.inView() || !m.isGone() && now.Sub(m.absent) < askAbsentFor)
+}
+
+func (s *state) newQuestion(m *member, now time.Time) question {
+	q := question{to: m.Member, message: s.questionFor(m, now), sent: now, gap: s.gapOf(m.ID)}
+	q.pushed = s.windowToPush(m, now)
+	q.message.PushesLog = !q.pushed.from.IsZero()
+	return q
 }
 
 func (s *state) questionFor(m *member, now time.Time) *pb.Message {
@@ -272,7 +276,7 @@ func (s *state) failed(q question, err error, now time.Time) {
 func (s *state) answeredByOld(m *member, q question, confirms bool, now time.Time) {
 	m.noteAlive(now)
 	s.gotNoLog(m)
-	m.strays.pending, m.hadLog = false, true
+	m.strays.pending, m.hadLog, m.hadAnswered = false, true, true
 	s.fillGap(m, q, pb.Verdict_CONFIRMS) // there is no log to wait for
 	s.inheritFrom(m, q, nil, now)
 	if q.message.Round == m.confirmation.number {
@@ -296,7 +300,7 @@ func (s *state) endQuestion(q question, failed bool, now time.Time) *member {
 		return nil
 	}
 	longest := idleTerms * s.Term
-	if m.confirmation.isAwaited() {
+	if m.confirmation.isAwaited() || (s.holdsBack(m) && !failed) {
 		longest = s.Term / 4
 	}
 	r := &m.retry

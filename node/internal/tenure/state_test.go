@@ -131,9 +131,7 @@ func (c *cluster) deliver(e *exchange) bool {
 		e.from.Failed(e.question, e.err, c.now)
 		return true
 	case e.answered:
-		if from := e.answer.From; !from.IsZero() && (e.from.logs[to.ID].IsZero() || from.Before(e.from.logs[to.ID])) {
-			e.from.logs[to.ID] = e.answer.From
-		}
+		e.from.gotLog(to, e.answer.From)
 		e.from.Answered(e.question, e.answer, c.now)
 		return true
 	case to.dead:
@@ -144,9 +142,17 @@ func (c *cluster) deliver(e *exchange) bool {
 		e.answered, e.err = true, &tenure.OldError{Confirms: true}
 	case !to.stopped:
 		c.messages++
+		to.gotLog(e.from, e.question.Pushed())
 		e.answered, e.answer = true, to.Answer(e.question, c.now)
 	}
 	return false
+}
+
+// gotLog notes that a message had the log of another member from a time on, unless that is zero.
+func (m *member) gotLog(of *member, from time.Time) {
+	if had := m.logs[of.ID]; !from.IsZero() && (had.IsZero() || from.Before(had)) {
+		m.logs[of.ID] = from
+	}
 }
 
 func (c *cluster) run(d time.Duration) {

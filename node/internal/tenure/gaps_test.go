@@ -1,0 +1,220 @@
+package tenure_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+// split cuts two sides off from each other, and waits until each has left out the other.
+func (c *cluster) split(one, other []*member) (began time.Time) {
+	began = c.now
+	for _, a := range one {
+		for _, b := range other {
+			a.deafTo[b.ID], b.deafTo[a.ID] = true, true
+		}
+	}
+	c.run(term)
+	c.show(one, one...)
+	c.show(other, other...)
+	c.run(3 * term)
+	return began
+}
+
+// reconnect lets all members reach each other. Gossip has yet to tell them.
+func (c *cluster) reconnect() {
+	for _, m := range c.members {
+		clear(m.deafTo)
+	}
+}
+
+// heal has some members meet, and gives them time to fetch all logs.
+func (c *cluster) heal(members ...*member) {
+	c.reconnect()
+	c.show(members, members...)
+	c.run(6 * term)
+}
+
+// wantLog fails unless a member has got the log of another one from a time on.
+func (c *cluster) wantLog(m, of *member, from time.Time) {
+	c.t.Helper()
+	got, ok := m.logs[of.ID]
+	if !ok {
+		c.t.Errorf("%s has not got the log of %s", m.Name, of.Name)
+	} else if got.After(from) {
+		c.t.Errorf("the log of %s that %s has got begins %v too late", of.Name, m.Name, got.Sub(from))
+	}
+}
+
+// replaceByJoiner has a member join another one, which crashes once it has handed over its entries.
+func (c *cluster) replaceByJoiner(m *member) *member {
+	c.t.Helper()
+	c.run(time.Minute)
+	joiner := c.join(m)
+	c.crash(m, joiner)
+	return joiner
+}
+
+func TestAGapOutlivesTheMembersThatHaveHeldAnEntry(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began := c.split(all[:1], all[1:])
+	all[0].Wrote = true
+	last := c.replaceByJoiner(c.replaceByJoiner(all[1]))
+	c.heal(all[0], last)
+	c.wantLog(last, all[0], began)
+	if last.logs[all[0].ID].Before(began.Add(-5 * term)) {
+		t.Error("it has fetched writes that its entries have not missed")
+	}
+}
+
+func TestMembersExchangeLogsThoughNeitherHasHeardOfTheOther(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	c.split(all[:1], all[1:])
+	writer := c.replaceByJoiner(all[0])
+	wroteAt := c.now
+	writer.Wrote = true
+	holder := c.replaceByJoiner(all[1])
+	c.heal(writer, holder)
+	c.wantLog(holder, writer, wroteAt)
+}
+
+// The member's clock stands still, so it dates the partition too late.
+func TestAnInheritedGapBeginsWhenItsWriterHasNotedIt(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began := c.replace(all[1], all[0])
+	all[0].Wrote = true
+	c.run(time.Minute)
+	all[1].stopped, c.under = false, nil
+	c.split(all[:1], all[1:])
+	joiner := c.join(all[1])
+	c.heal(all[0], all[1], joiner)
+	c.wantLog(joiner, all[0], began)
+}
+
+func TestEntriesDoNotMoveToAMemberThatHasALogWhichTheirHolderLacks(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	holder, receiver, writer := all[0], all[1], all[2]
+	c.split(all[:1], all[1:])
+	receiver.deafTo[holder.ID], holder.deafTo[receiver.ID] = false, false
+	c.show(all[:2], holder)
+	c.show(all, receiver)
+	c.never("entries may move", 10*term, func() bool {
+		return holder.MayGiveTo(receiver.ID) || receiver.MayTakeFrom(holder.ID)
+	})
+	c.heal(holder, receiver, writer)
+	if !holder.MayGiveTo(receiver.ID) || !receiver.MayTakeFrom(holder.ID) {
+		t.Error("entries may not move, although all logs have come")
+	}
+	c.messages = 0
+	if c.run(time.Minute); c.messages > 0 {
+		t.Errorf("afterwards, there are %d messages", c.messages)
+	}
+}
+
+func TestAMemberThatHoldsEntriesInheritsAGapThatItHasToo(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	first, second, writer := all[0], all[1], all[2]
+	began := c.split(all[:1], all[1:])
+	c.run(time.Minute)
+	c.split(all[1:2], all[2:])
+	first.deafTo[second.ID], second.deafTo[first.ID] = false, false
+	c.show(all[:2], first, second)
+	c.until("entries may move", 6*term, func() bool { return first.MayGiveTo(second.ID) })
+	c.crash(first, second)
+	c.heal(second, writer)
+	c.wantLog(second, writer, began)
+}
+
+// The joiner has seeds on both sides, which have not met yet.
+func TestAJoinerFetchesALogAgainForTheGapsThatItInherits(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began := c.split(all[:1], all[1:])
+	c.run(time.Minute)
+	joiner := c.start()
+	c.show(c.members, joiner)
+	c.show([]*member{joiner}, all...)
+	c.until("it has joined", term, orders(joiner, 0))
+	c.wantLog(joiner, all[0], began)
+	c.wantLog(joiner, all[1], began)
+}
+
+func TestAnOrderlyJoinFetchesNoEarlierWrites(t *testing.T) {
+	c, all := newLendingCluster(t, 5)
+	for _, m := range all {
+		m.Wrote = true
+	}
+	c.run(time.Hour / 10)
+	c.leave(all[4], all[:4]...)
+	began := c.now
+	c.messages = 0
+	joiner := c.join(all[:4]...)
+	for _, m := range all[:4] {
+		if !m.MayGiveTo(joiner.ID) || !joiner.MayGiveTo(m.ID) {
+			t.Errorf("entries may not move between %s and the joiner", m.Name)
+		}
+		if joiner.logs[m.ID].Before(began) || !m.logs[joiner.ID].IsZero() {
+			t.Errorf("%s and the joiner have exchanged writes from before the join", m.Name)
+		}
+	}
+	if c.run(time.Minute); c.messages != 2*4 {
+		t.Errorf("there are %d messages, want a question and an answer for each member", c.messages)
+	}
+}
+
+func TestAnUnreachedMemberPushesWhatItHasWrittenAlone(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began, alone := c.now, c.start()
+	alone.Holds, alone.Wrote = true, true
+	c.run(time.Minute)
+	alone.OnRing = false
+	others := []tenure.Member{all[0].Member, all[1].Member}
+	alone.SetView(tenure.View{Self: alone.Member, Others: others, Unreached: true, Lends: true}, c.now)
+	c.run(6 * term)
+	for _, m := range all {
+		c.wantLog(m, alone, began)
+	}
+	c.messages = 0
+	if c.run(time.Minute); c.messages > 0 {
+		t.Errorf("afterwards, there are %d messages", c.messages)
+	}
+}
+
+func TestGapsAreBounded(t *testing.T) {
+	c, all := newLendingCluster(t, 1)
+	for i := range 2 * tenure.MaxAbsent {
+		other := all[0].Member
+		other.ID, other.Addr = tenure.ID(100+i), "the same for all"
+		c.now = c.now.Add(time.Millisecond)
+		all[0].SetView(tenure.View{Self: all[0].Member, Others: []tenure.Member{other}}, c.now)
+	}
+	c.show(nil, all[0])
+	if all[0].Step(c.now); all[0].Gaps() != tenure.MaxAbsent {
+		t.Errorf("it has %d gaps, want %d", all[0].Gaps(), tenure.MaxAbsent)
+	}
+	if all[0].Step(c.now.Add(25 * time.Hour)); all[0].Gaps() != 0 {
+		t.Errorf("after a day, it has %d gaps", all[0].Gaps())
+	}
+}
+
+func TestAPartitionWithAJoinAndACrashIsNoPause(t *testing.T) {
+	for _, joinerComesFirst := range []bool{true, false} {
+		c, all := newLendingCluster(t, 3)
+		c.split(all[:1], all[1:])
+		c.crash(all[2], all[1])
+		running := []*member{all[0], all[1], c.join(all[1])}
+		c.reconnect()
+		first := slices.Delete(slices.Clone(running), 1, 2)
+		if !joinerComesFirst {
+			first = running[:2]
+		}
+		c.show(running, running[1:]...)
+		c.show(first, all[0])
+		c.run(term)
+		c.show(running, all[0])
+		c.never("it hides or drops its values", 10*term, func() bool {
+			return all[0].IsBehind() || all[0].Loss() != tenure.NoLoss
+		})
+	}
+}
