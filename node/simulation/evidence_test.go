@@ -214,7 +214,8 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 		switch {
 		case other == m, other.from > until, other.endedAt() < since:
 		case other.endedAt() >= until:
-			if other.wrong == "" && other.from < since && e.wereApart(m, other, away, until) {
+			ran := other.wrong == "" && other.from < since && !e.wasPaused(other, away, until)
+			if ran && e.wereApart(m, other, away, until) {
 				witnesses++
 			}
 		case !e.disappeared(other):
@@ -225,6 +226,10 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 		}
 	}
 	return disappeared >= 2 || (disappeared == 1 && witnesses == 0)
+}
+
+func (e evidence) wasPaused(m *member, from, until time.Duration) bool {
+	return e.s.any(from, until, func(t *trouble) bool { return t.pauses() && t.concerns(m.process.ip) })
 }
 
 // disappeared reports whether a member has ended without passing its journal on.
