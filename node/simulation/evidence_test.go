@@ -10,6 +10,9 @@ import (
 // This file has the exceptions of docs/trust.md that outlast the faults. Each needs its evidence
 // for the key in question: a fault of other members, or at another time, excuses nothing.
 
+// justJoined is for how long the previous owners of a new member's keys keep their entries.
+const justJoined = 30 * time.Second
+
 // evidence is what has happened to a cluster that has settled.
 type evidence struct {
 	*ringLog
@@ -214,17 +217,22 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 		switch {
 		case other == m, other.from > until, other.endedAt() < since:
 		case other.endedAt() >= until:
-			if other.wrong == "" && other.from < since && e.wereApart(m, other, away, until) {
+			ran := other.wrong == "" && other.from < since && !e.wasPaused(other, away, until)
+			if ran && e.wereApart(m, other, away, until) {
 				witnesses++
 			}
 		case !e.disappeared(other):
-		case other.from > since-e.s.notice:
+		case other.from > since-justJoined-e.s.notice:
 			return true
 		default:
 			disappeared++
 		}
 	}
 	return disappeared >= 2 || (disappeared == 1 && witnesses == 0)
+}
+
+func (e evidence) wasPaused(m *member, from, until time.Duration) bool {
+	return e.s.any(from, until, func(t *trouble) bool { return t.pauses() && t.concerns(m.process.ip) })
 }
 
 // disappeared reports whether a member has ended without passing its journal on.
