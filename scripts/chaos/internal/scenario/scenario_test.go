@@ -150,12 +150,14 @@ func TestAnUpgradeRunsForEachReleaseWithTheProtocolsThatItHas(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	releases := []scenario.Release{{Commit: "dce5e7b4b4"}, {Commit: "1f4231c813"}, {Commit: "465fd8f488"}, {Commit: "21ef5e2d12"}}
 	var got []string
-	for _, s := range scenario.ForReleases(chosen, []scenario.Release{{Commit: "dce5e7b4b4"}, {Commit: "1f4231c813"}, {Commit: "465fd8f488"}}) {
+	for _, s := range scenario.ForReleases(chosen, releases) {
 		got = append(got, s.Protocols())
 	}
 	want := "upgrade dce5e7b memcached=false, upgrade 1f4231c memcached=true, upgrade 465fd8f memcached=true, " +
-		"upgrade-all 465fd8f memcached=true, herd  memcached=false"
+		"upgrade 21ef5e2 memcached=true, upgrade-all 465fd8f memcached=true, upgrade-all 21ef5e2 memcached=true, " +
+		"herd  memcached=false"
 	if strings.Join(got, ", ") != want {
 		t.Errorf("%q, want %s", got, want)
 	}

@@ -40,8 +40,7 @@ const (
 	refusedPause     = 5 * time.Millisecond
 	maxLogLines      = 50 // a second
 
-	// signers is more than the number of sessions whose counters a node of the last release
-	// remembers.
+	// signers is more than the number of sessions whose counters a node remembers.
 	signers       = 70000
 	signersAtOnce = 32
 )
