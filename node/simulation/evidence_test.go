@@ -10,9 +10,6 @@ import (
 // This file has the exceptions of docs/trust.md that outlast the faults. Each needs its evidence
 // for the key in question: a fault of other members, or at another time, excuses nothing.
 
-// justJoined is for how long the previous owners of a new member's keys keep their entries.
-const justJoined = 30 * time.Second
-
 // evidence is what has happened to a cluster that has settled.
 type evidence struct {
 	*ringLog
@@ -222,7 +219,7 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 				witnesses++
 			}
 		case !e.disappeared(other):
-		case other.from > since-justJoined-e.s.notice:
+		case other.from > since-e.s.notice:
 			return true
 		default:
 			disappeared++
