@@ -197,6 +197,7 @@ func (g *Group) initWrites() {
 		Replicas: g.cfg.Replicas, Members: g.members,
 		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
 	})
+	g.tenure.NoteView(g.lastView.view)
 	g.copies.Init(&n.lend, copies.Config{
 		Name: g.name, Space: g.space, Store: g.store.Cache, Flights: &g.flights, Members: g.members, Tenure: g.tenure,
 		Clock: &n.clock, Standing: &n.standing, IsHidden: g.store.IsHidden,

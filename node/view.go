@@ -66,6 +66,7 @@ func (g *Group) noteView() {
 	if v.Ring == last.Ring && v.Lends() == last.Lends() {
 		return
 	}
+	g.tenure.NoteView(v)
 	g.store.MarkStrays()
 	gained := peers.Difference(v.Ring.Members(), last.Ring.Members())
 	if len(gained) > 0 || !v.IsOnRing(nil) {

@@ -16,8 +16,8 @@ import (
 // if a member vouches that no other one is. If all members are told of all writes, any number may
 // be missing: a member that vouches is a witness then.
 //
-// That does not cover a member that has joined meanwhile, or just before. Its keys do not go back
-// to the absent member, so it alone logs them.
+// That does not cover a member that has joined meanwhile. Its keys do not go back to the absent
+// member, so it alone logs them. Nor does it cover the strays that the absent member had.
 
 const (
 	// longPauses times Timing.Pause is the shortest pause in which a write can succeed without
@@ -35,12 +35,16 @@ const (
 type loss uint8
 
 const (
-	noLoss loss = iota
+	noLoss loss = 0
 
 	// loseLoaded: the values that an origin can load again. Members of earlier releases have no
 	// log, so each pause would lose all other values.
-	loseLoaded
-	loseAll
+	loseLoaded loss = 1
+
+	// loseStrays: the values of the keys that it did not hold when its absence began.
+	loseStrays loss = 2
+
+	loseAll = loseLoaded | loseStrays
 )
 
 // suspect is the kind of a member whose log is missing.
@@ -51,6 +55,7 @@ const (
 	loggedTwice
 	oldRelease // it has no log
 	newcomer   // no other log has its writes
+	strayOwner // it owns strays of this member, whose writes no other log has
 )
 
 // doubt is what a member knows about the logs for its last absence.
@@ -78,7 +83,8 @@ func (s *state) beginAbsence(from, now time.Time) {
 	d := &s.doubt
 	// If this member is told of an absence, that may be a pause of which it had no proof.
 	unproven := from.Equal(now) && len(d.suspects) > 0
-	if goesOn := s.phase.isBehind() || s.phase == doubting || unproven; d.witnessed || !goesOn {
+	goesOn := s.phase.isBehind() || s.phase == doubting || unproven
+	if d.witnessed || !goesOn {
 		d.suspects, d.pausedAt, d.replaced, d.witnessed = nil, time.Time{}, false, false
 	}
 	d.vouched, d.absentFrom = false, from
@@ -90,8 +96,14 @@ func (s *state) beginAbsence(from, now time.Time) {
 	}
 	s.phase.fallBehind()
 	for _, m := range s.members {
-		if !m.leftOut {
-			s.needLog(m, m.inView() && m.strays.mine)
+		switch {
+		case m.leftOut:
+		case !m.inView() || !m.strays.mine:
+			s.needLog(m, loggedTwice)
+		case goesOn: // the ring may have changed since the absence began
+			s.needLog(m, newcomer)
+		default:
+			s.needLog(m, strayOwner)
 		}
 	}
 }
@@ -121,8 +133,11 @@ func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
 				s.gotLog(m, false)
 			}
 		case m.hadAnswered && m.isGone() && m.absent.Before(d.absentFrom): // the sender has noticed late
-		case other.LogLost && !m.inView() && m.leftOut && d.suspects[id] == noSuspect:
-			s.needLog(m, !m.hadAnswered)
+		case !other.LogLost || m.inView() || !m.leftOut || d.suspects[id] != noSuspect:
+		case m.hadAnswered:
+			s.needLog(m, loggedTwice)
+		default:
+			s.needLog(m, newcomer)
 		}
 	}
 }
@@ -135,7 +150,7 @@ func (d *doubt) mayLack(lacks func(ID) bool) bool {
 		if !lacks(id) {
 			continue
 		}
-		if count++; kind == newcomer {
+		if count++; kind == newcomer || kind == strayOwner {
 			return false
 		}
 	}
@@ -143,6 +158,14 @@ func (d *doubt) mayLack(lacks func(ID) bool) bool {
 }
 
 func (d *doubt) mayLackAll() bool { return d.mayLack(func(ID) bool { return true }) }
+
+// lossWithoutLogs returns what this member must drop if the logs of its suspects never come.
+func (d *doubt) lossWithoutLogs() loss {
+	if d.vouched && slices.Equal(slices.Collect(maps.Values(d.suspects)), []suspect{strayOwner}) {
+		return loseStrays
+	}
+	return loseAll
+}
 
 // wasNeverDead reports whether no member can have taken this one for dead during its pause. That is
 // so if another member has had it in its view for so long: gossip would have told that one.
@@ -161,7 +184,7 @@ func (s *state) gotNoLog(m *member) {
 		d.suspects[m.ID] = oldRelease
 	}
 	if d.outnumbered && m.inView() || s.wasAlone && s.phase.isBehind() {
-		d.loss, d.outnumbered = max(d.loss, loseLoaded), false
+		d.loss, d.outnumbered = d.loss|loseLoaded, false
 	}
 }
 
@@ -207,14 +230,14 @@ func (s *state) checkDoubt(now time.Time) {
 	case s.awaitsSuccessor(now):
 		return
 	case !d.mayLack(isGone):
-		lost = loseAll
+		lost = d.lossWithoutLogs()
 	case slices.ContainsFunc(slices.Collect(maps.Keys(d.suspects)), func(id ID) bool { return d.suspects[id] != oldRelease && !isGone(id) }):
 		return // a silent member may still answer
 	default:
 		lost = loseLoaded
 	}
 	if d.suspects, d.since = nil, (time.Time{}); lost != noLoss {
-		d.loss, d.completeSince = max(d.loss, lost), now
+		d.loss, d.completeSince = d.loss|lost, now
 	}
 	s.phase.catchUp(d)
 }

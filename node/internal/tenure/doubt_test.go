@@ -408,6 +408,9 @@ func TestStraysDoNotSurviveTheOnlyLogOfTheirKeys(t *testing.T) {
 	if c.crash(joiner, all[1:]...); c.comesBack(all[0], began, all[1:]...) {
 		t.Error("it keeps a stray that the joiner may have replaced, and owns the key again")
 	}
+	if all[0].Loss() != tenure.LoseStrays {
+		t.Errorf("the loss is %v, want only the strays", all[0].Loss())
+	}
 }
 
 func TestNobodyVouchesForATimeWithoutSecondLogs(t *testing.T) {

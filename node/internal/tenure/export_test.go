@@ -39,6 +39,7 @@ func (a Answer) Vouches() bool { return a.a.Vouches }
 const (
 	NoLoss     = noLoss
 	LoseLoaded = loseLoaded
+	LoseStrays = loseStrays
 	LoseAll    = loseAll
 )
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
@@ -54,6 +55,9 @@ type Group struct {
 	running atomic.Int64 // writes that have begun, and not ended
 
 	opened, resigned atomic.Bool
+
+	view          atomic.Pointer[peers.View] // see NoteView
+	beforeAbsence atomic.Pointer[peers.View] // view, when the member last began to hide its values
 }
 
 // NewGroup returns a group that orders no write until Open is called.
@@ -100,6 +104,18 @@ func (g *Group) Close() {
 // lose notes that the log of the closed group has lost writes.
 func (g *Group) lose(highest uint64, last time.Time) {
 	g.node.closed.add(g.hash, closedLog{g.cfg.Name, last, highest})
+}
+
+// NoteView must be called with the group's first view, and after each change of its ring.
+func (g *Group) NoteView(v *peers.View) {
+	g.node.CheckPause(time.Now()) // first: the change may be from after a pause
+	g.view.Store(v)
+}
+
+// wasStray reports whether the member did not hold a key when its last absence began.
+func (g *Group) wasStray(key string) bool {
+	v := g.beforeAbsence.Load()
+	return v == nil || !v.Holds(hashring.Hash(g.cfg.Name, key), g.cfg.Replicas)
 }
 
 // Log logs a write that the member has applied.

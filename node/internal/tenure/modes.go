@@ -119,13 +119,14 @@ func (s *state) mayHaveStrays(m *member) {
 	}
 }
 
-// needLog notes that the log of a member is needed, if this member is back from an absence. isNew
-// says that this member may still hold keys that it has lost to that one.
-func (s *state) needLog(m *member, isNew bool) {
+// needLog notes that the log of a member is needed, if this member is back from an absence. Where
+// members broadcast, each write is logged twice.
+func (s *state) needLog(m *member, kind suspect) {
 	switch suspects := s.doubt.suspects; {
 	case !s.phase.isBehind() || suspects == nil || suspects[m.ID] == newcomer:
-	case isNew && s.view.Lends:
-		suspects[m.ID] = newcomer
+	case suspects[m.ID] == strayOwner && kind == loggedTwice:
+	case s.view.Lends:
+		suspects[m.ID] = kind
 	default:
 		suspects[m.ID] = loggedTwice
 	}

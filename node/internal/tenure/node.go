@@ -208,6 +208,11 @@ func (n *Node) publishLocked() {
 	if n.wasBehind && !s.phase.isBehind() || d.loss != noLoss {
 		n.doubted = n.cfg.Clock.Now()
 	}
+	if !n.wasBehind && s.phase.isBehind() && d.since.IsZero() {
+		for g := range n.allGroups {
+			g.beforeAbsence.Store(g.view.Load())
+		}
+	}
 	n.wasBehind = s.phase.isBehind()
 	awaitsLogs := s.phase.isBehind() || s.awaitsLargerSide(n.now())
 	if lost, upTo := d.loss, n.doubted; lost != noLoss {
@@ -282,7 +287,10 @@ func (n *Node) await(ctx context.Context, done func(*state) bool) bool {
 func (n *Node) drop(lost loss, upTo uint64) {
 	n.cfg.Logger.Warn().Msg("the journal of another member is missing: dropping the values that it may have replaced")
 	for g := range n.allGroups {
-		if lost == loseAll || g.cfg.HasOrigin {
+		switch {
+		case lost == loseStrays:
+			g.cfg.Store.Drop(0, upTo, g.wasStray)
+		case lost == loseAll || g.cfg.HasOrigin:
 			g.cfg.Store.Drop(0, upTo, anyKey)
 		}
 	}

@@ -118,7 +118,7 @@ func (s *state) add(id ID, now time.Time) *member {
 	s.members[id] = m
 	if s.confirmed < s.round {
 		s.await(m, now)
-		s.needLog(m, true)
+		s.needLog(m, newcomer)
 	}
 	// An unreached member cannot ask for how long another one needs its log: see windowToPush.
 	if (!s.view.Unreached || s.isMeeting()) && s.local.hasWritten() {
