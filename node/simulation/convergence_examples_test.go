@@ -2,7 +2,9 @@ package simulation_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -14,20 +16,34 @@ import (
 type damaged struct {
 	name    string
 	excused func(*caseRun, *probe) bool // nil: none
+	ahead   time.Duration               // the check takes the clock of a for so much ahead
 }
 
 func TestAStaleValueIsExcusedOnlyIfItsHoldersCrashedInThePartition(t *testing.T) {
 	throughB := func(_ *caseRun, p *probe) bool { return p.by.name == "b" }
 	for _, d := range []damaged{
-		{"2.partition-a", nil},
-		{"2.partition-a.crash-b", throughB},
-		{"2.partition-a.leave-b", throughB}, // it has nobody to pass its journal to
-		{"3.partition-a.leave-b", nil},
-		{"2.partition-a.heal.crash-b", nil},
-		{"3.crash-a", nil},
-		{"3.pause-a.crash-b", nil},
+		{name: "2.partition-a"},
+		{name: "2.partition-a.crash-b", excused: throughB},
+		{name: "2.partition-a.leave-b", excused: throughB}, // it has nobody to pass its journal to
+		{name: "3.partition-a.leave-b"},
+		{name: "2.partition-a.heal.crash-b"},
+		{name: "3.crash-a"},
+		{name: "3.pause-a.crash-b"},
 	} {
 		t.Run(d.name, func(t *testing.T) {
+			d.check(t, probeStale, func(p *probe) bool { return p.confirmed && hadNoticed(p) }, setTo(oldValue))
+		})
+	}
+}
+
+func TestClocksExcuseOnlyASetThatIsWithinTheirDifference(t *testing.T) {
+	setThroughB := func(_ *caseRun, p *probe) bool { return p.by.name == "b" && !p.group.origin }
+	for _, d := range []damaged{
+		{name: "2.partition-a", ahead: time.Minute, excused: setThroughB},
+		{name: "2.partition-a", ahead: time.Second},
+		{name: "2.join-a", ahead: time.Minute},
+	} {
+		t.Run(fmt.Sprint(d.name, "/", d.ahead), func(t *testing.T) {
 			d.check(t, probeStale, func(p *probe) bool { return p.confirmed && hadNoticed(p) }, setTo(oldValue))
 		})
 	}
@@ -42,11 +58,11 @@ func TestALostValueIsExcusedOnlyIfAllItsHoldersCrashed(t *testing.T) {
 		return p.group.replicas == 1 && r.probes.rings.of[r.members[0]][0].holders(p)[0] == "a"
 	}
 	for _, d := range []damaged{
-		{"3.partition-a", nil},
-		{"3.pause-a", nil},
-		{"3.leave-a.leave-b", nil},
-		{"3.crash-a", onlyAtA},
-		{"3.partition-ab.heal.crash-a", onlyAtA},
+		{name: "3.partition-a"},
+		{name: "3.pause-a"},
+		{name: "3.leave-a.leave-b"},
+		{name: "3.crash-a", excused: onlyAtA},
+		{name: "3.partition-ab.heal.crash-a", excused: onlyAtA},
 	} {
 		t.Run(d.name, func(t *testing.T) {
 			d.check(t, probeLost, func(p *probe) bool { return p.by == nil && !p.group.origin }, removeProbe)
@@ -77,6 +93,7 @@ func (d damaged) check(t *testing.T, want verdict, chosen func(*probe) bool, app
 		defer s.stopAll()
 		r := c.play(s)
 		r.probes.settle()
+		r.members[0].process.clockError = d.ahead
 		due := make([]verdict, len(r.probes.probes))
 		for _, p := range r.probes.probes {
 			if !chosen(p) {

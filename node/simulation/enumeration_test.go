@@ -34,6 +34,8 @@ var usualCases = []string{
 	"3.partition-a.leave-b.join-b",
 	"3.pause-a.crash-b.heal-a",
 	"3.partition-ab.partition-a.restart-ac",
+	"2.pause-b.leave-a.join-a.restart-aa",
+	"2.partition-a.restart-aa.join-a.leave-a.restart-aa.join-b.join-b",
 }
 
 // TestEnumeration runs small cases, and ends each with the convergence check: see cases_test.go.

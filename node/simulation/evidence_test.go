@@ -10,6 +10,9 @@ import (
 // This file has the exceptions of docs/trust.md that outlast the faults. Each needs its evidence
 // for the key in question: a fault of other members, or at another time, excuses nothing.
 
+// justJoined is for how long a new member's keys may still have entries at their previous holders.
+const justJoined = 15 * time.Second
+
 // evidence is what has happened to a cluster that has settled.
 type evidence struct {
 	*ringLog
@@ -23,7 +26,10 @@ func (c *convergence) evidence() evidence { return evidence{&c.rings, c.s, c.s.e
 
 // excusesStale reports whether a probe may keep its old value although its write was confirmed.
 func (e evidence) excusesStale(p *probe) bool {
-	return p.confirmed && (e.tookName(p) || e.diedInPartition(p))
+	if !p.confirmed {
+		return false
+	}
+	return e.tookName(p) || (e.wasOnOneSide(p) && (e.holdersDied(p) || e.clockWasBehind(p)))
 }
 
 // tookName is the exception for a process that is started with the name of a live member.
@@ -32,24 +38,63 @@ func (e evidence) tookName(p *probe) bool {
 	return p.by.nameTaken && (joined == 0 || p.began < joined+e.s.yielding)
 }
 
-// diedInPartition is the exception for a write on one side of a partition, whose owner and replicas
-// on that side crash before the sides meet.
-func (e evidence) diedInPartition(p *probe) bool {
-	split, met := lastBefore(e.met, p.began), firstAfter(e.met, p.ended)
-	if p.by.wrong == "" && !e.s.any(split, p.ended, partitions) {
+// wasOnOneSide reports whether a probe was written between a partition and the meeting of its sides.
+func (e evidence) wasOnOneSide(p *probe) bool {
+	if p.by.wrong != "" && e.mayHold(p.by, p, p.began, p.ended) {
+		return true // an unreached member holds keys only while it serves alone
+	}
+	return e.s.any(lastBefore(e.met, p.began), p.ended, partitions)
+}
+
+// clockWasBehind is the exception for two writes within the difference of their clocks. The first
+// one is the Set of the old value, so it does not apply to a loaded value.
+func (e evidence) clockWasBehind(p *probe) bool {
+	if p.group.origin {
 		return false
 	}
-	died := func(m *member) bool { return e.diedWith(m, p, met) }
-	if sure := e.sureHolders(p, p.by, p.began, p.ended); len(sure) > 0 {
-		return holdsForAll(sure, died)
+	filled := e.settled[0]
+	holders, _ := e.holdersOfWrite(p)
+	for _, fast := range e.members {
+		for _, slow := range holders {
+			if fast.from <= filled && p.began-filled < fast.process.clockError-slow.process.clockError {
+				return true
+			}
+		}
 	}
-	// The rings changed during the write, so any of these members may have been the only holder.
-	return slices.ContainsFunc(e.members, func(m *member) bool { return e.mayHold(m, p, p.began, p.ended) && died(m) })
+	return false
+}
+
+// holdersDied is the exception for a write whose owner and replicas on the writer's side crash
+// before the sides meet.
+func (e evidence) holdersDied(p *probe) bool {
+	met := firstAfter(e.met, p.ended)
+	died := func(m *member) bool { return e.diedWith(m, p, met) }
+	holders, sure := e.holdersOfWrite(p)
+	if sure {
+		return holdsForAll(holders, died)
+	}
+	return slices.ContainsFunc(holders, died)
+}
+
+// holdersOfWrite returns the owner and the replicas on the writer's side. If the rings changed
+// during the write, these are not sure: any one of them may have been the only holder.
+func (e evidence) holdersOfWrite(p *probe) (holders []*member, sure bool) {
+	holders = e.sureHolders(p, p.by, p.began, p.ended)
+	if len(holders) > 0 {
+		return holders, true
+	}
+	for _, m := range e.members {
+		isOnRing := func(r *ring) bool { return slices.Contains(r.names, m.name) }
+		if e.mayHold(m, p, p.began, p.ended) && slices.ContainsFunc(e.during(p.by, p.began, p.ended), isOnRing) {
+			holders = append(holders, m)
+		}
+	}
+	return holders, false
 }
 
 // partitions reports whether a trouble makes sides. A paused member is one only if it gets no
-// packets.
-func partitions(t *trouble) bool { return t.apart && (!t.pauses() || t.pause.deaf) }
+// packets, or if its clock stands still.
+func partitions(t *trouble) bool { return t.apart && (!t.pauses() || t.pause.deaf || t.pause.frozen) }
 
 // separates reports whether two members may not reach each other in a trouble.
 func separates(t *trouble, a, b *member) bool {
@@ -85,13 +130,26 @@ func (e evidence) hadJoined(m *member, at time.Duration) bool {
 }
 
 // diedWith reports whether a member's knowledge of a probe has ended before a time. A member that
-// leaves in order passes it on to the next holders.
+// leaves in order passes it on to the next holders, if it knows that another side exists.
 func (e evidence) diedWith(m *member, p *probe, before time.Duration) bool {
 	if m.endedAt() >= before {
 		return false
 	}
+	if !e.knowsEarlierMember(m, lastBefore(e.met, p.began)) {
+		return true
+	}
 	heirs := e.heirs(m, p)
 	return holdsForAll(heirs[:min(p.group.replicas, len(heirs))], func(heir *member) bool { return e.diedWith(heir, p, before) })
+}
+
+// knowsEarlierMember reports whether a member ran at a time, or has met one that did.
+func (e evidence) knowsEarlierMember(m *member, at time.Duration) bool {
+	return slices.ContainsFunc(e.members, func(earlier *member) bool {
+		hasMet := func(span ringSpan) bool {
+			return span.from+ringsEvery < earlier.endedAt() && slices.Contains(span.names, earlier.name)
+		}
+		return earlier.from <= at && (earlier == m || slices.ContainsFunc(e.of[m], hasMet))
+	})
 }
 
 // heirs returns the other members on the ring of a member that has ended, in the order in which
@@ -119,12 +177,11 @@ func (e evidence) heirs(m *member, p *probe) (heirs []*member) {
 // goneAt is when a member that has ended had finished leaving.
 func (e evidence) goneAt(m *member) time.Duration {
 	gone := m.endedAt()
-	e.s.any(gone, gone, func(t *trouble) bool {
+	for _, t := range e.troublesDuring(gone, gone) {
 		if t.ends && t.concerns(m.process.ip) {
 			gone = max(gone, t.until)
 		}
-		return false
-	})
+	}
 	return gone
 }
 
@@ -182,50 +239,56 @@ func (e evidence) lostHolders(p *probe, from time.Duration, holders int) bool {
 
 // nextSettled returns the first moment at which the cluster had settled after the next trouble.
 func (e evidence) nextSettled(from time.Duration) time.Duration {
-	next := ongoing
-	e.s.any(from, ongoing, func(t *trouble) bool {
-		next = min(next, max(t.from, from))
-		return false
-	})
-	if next == ongoing {
+	later := e.troublesDuring(from, ongoing) // in the order of their beginnings
+	if len(later) == 0 {
 		return ongoing
 	}
-	return firstAfter(e.settled, next)
+	return firstAfter(e.settled, max(later[0].from, from))
 }
 
 // lostJournal is the exception for a member that was away while two members disappeared, or one
 // that had just joined, or the only one that ran all that time.
 func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
-	away := ongoing
-	e.s.any(from, until, func(t *trouble) bool {
-		if slices.ContainsFunc(e.members, func(other *member) bool { return other.from <= t.until && separates(t, m, other) }) &&
-			(!t.pauses() || t.concerns(m.process.ip)) {
-			away = min(away, t.from)
-		}
-		return false
-	})
+	away := e.awaySince(m, from, until)
 	if away == ongoing {
 		return false
 	}
 	// A member that has ended shortly before seems to have disappeared during the absence.
 	since := lastBefore(e.met, away)
-	disappeared, witnesses := 0, 0
-	for _, other := range e.members {
-		switch {
-		case other == m, other.from > until, other.endedAt() < since:
-		case other.endedAt() >= until:
-			ran := other.wrong == "" && other.from < since && !e.wasPaused(other, away, until)
-			if ran && e.wereApart(m, other, away, until) {
-				witnesses++
-			}
-		case !e.disappeared(other):
-		case other.from > since-e.s.notice:
-			return true
-		default:
-			disappeared++
+	gone := slices.DeleteFunc(slices.Clone(e.members), func(other *member) bool {
+		return other == m || other.endedAt() < since || other.endedAt() >= until || !e.disappeared(other)
+	})
+	if len(gone) != 1 {
+		return len(gone) > 1
+	}
+	isWitness := func(w *member) bool {
+		ran := w.wrong == "" && w.from < since && w.endedAt() >= until
+		return ran && !e.wasPaused(w, away, until) && !e.wereApart(w, gone[0], away, max(away, gone[0].endedAt()))
+	}
+	return gone[0].from > since-justJoined || !slices.ContainsFunc(e.members, isWitness)
+}
+
+// awaySince returns when a member was first paused, or cut off from another one, within a time. It
+// returns ongoing if it never was.
+func (e evidence) awaySince(m *member, from, until time.Duration) time.Duration {
+	away := ongoing
+	for _, t := range e.troublesDuring(from, until) {
+		isAway := t.concerns(m.process.ip)
+		if !t.pauses() {
+			isAway = slices.ContainsFunc(e.members, func(other *member) bool { return other.from <= t.until && separates(t, m, other) })
+		}
+		if t.apart && isAway {
+			away = min(away, t.from)
 		}
 	}
-	return disappeared >= 2 || (disappeared == 1 && witnesses == 0)
+	return away
+}
+
+// troublesDuring returns the troubles that went on at any moment of a time.
+func (e evidence) troublesDuring(from, until time.Duration) []*trouble {
+	e.s.mu.Lock()
+	defer e.s.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(e.s.troubles), func(t *trouble) bool { return !t.during(from, until) })
 }
 
 func (e evidence) wasPaused(m *member, from, until time.Duration) bool {
