@@ -12,7 +12,8 @@ Installs and embeds the commit that is checked out, as people do, but from a loc
   - a module does not build with the versions that its go.mod requires, or the tests in a clone run with other versions
   - a clone does not build without the repository's address
   - the README's "go install" line, or its "go get" line and its program, do not work with the versions of Go that it names
-  - a package cannot be imported, or an upgrade from a release takes more than "go mod tidy"
+  - a package cannot be imported, or an upgrade from a release takes more than "go mod tidy" and the changelog's "go get" line
+  - a library module of release 4 or later does not build with today's version of a module that it requires
   - the command cannot be installed from the tags that scripts/release.sh makes
 
   --update           let all modules require the commit that is checked out. Commit what this changes.
@@ -172,6 +173,46 @@ upgrade() {
   go -C "$dir" build -o /dev/null . || complain "a program that embeds commit $1 cannot be upgraded"
 }
 
+# upgrade_nodeadmin COMMIT checks the changelog's "go get" line for a program of release 2 or 3 that imports nodeadmin.
+# shellcheck disable=SC2016 # the backquotes are Markdown
+upgrade_nodeadmin() {
+  local dir=$work/nodeadmin-$1 used=("$module/node" "$module/node/nodeadmin") line
+  line=$(sed -n '/^### From release 3/,/^### /p' CHANGELOG.md | grep -oE '`go get [^`]*`' | tr -d '`') || true
+  program "$dir" "${used[@]}"
+  go -C "$dir" get "${used[@]/%/@$1}"
+  go -C "$dir" mod tidy
+  (cd "$dir" && sh -c "${line//@latest/@main}") # once there are tags, @latest is not this commit
+  go -C "$dir" mod tidy
+  go -C "$dir" build -o /dev/null . || complain "the changelog does not upgrade a program with nodeadmin of commit $1"
+}
+
+# libraries COMMIT prints the paths of the nested modules that a release has, without the command.
+libraries() {
+  local dir
+  for dir in "${nested[@]}"; do
+    if [[ $dir != cmd/* && -n $(git ls-tree "$1" -- "$dir/go.mod") ]]; then echo "$module/$dir"; fi
+  done
+}
+
+# build_released COMMIT upgrades the modules of a release one at a time, beginning with the root. After each step, all packages
+# of the modules that are still the release's must build. "go get" upgrades what a module requires, but not what requires it.
+build_released() {
+  local dir=$work/released-$1 upgraded=$module old
+  mapfile -t old < <(libraries "$1")
+  mkdir "$dir"
+  go -C "$dir" mod init example.com/program
+  go -C "$dir" get "${old[@]/%/@$1}"
+  while [ "${#old[@]}" -gt 0 ]; do
+    go -C "$dir" get "$upgraded@main"
+    if ! go -C "$dir" build -mod=mod "${old[@]/%//...}"; then
+      complain "the modules of commit $1 do not build with today's $upgraded: see CONTRIBUTING.md"
+      return
+    fi
+    upgraded=${old[0]}
+    old=("${old[@]:1}")
+  done
+}
+
 # install runs the README's "go install" line.
 install() {
   if (cd "$work" && sh -c "$install_line"); then
@@ -256,7 +297,7 @@ finish() {
 check() {
   local commits commit
   read_readme
-  commits=$(scripts/released.sh --commits)
+  mapfile -t commits < <(scripts/released.sh --commits)
   say "each module builds with what it requires"
   build_alone
   say "the tests run with these versions"
@@ -274,7 +315,10 @@ check() {
   say "each package can be imported"
   import_all
   say "a program of each release can be upgraded"
-  for commit in $commits; do upgrade "$commit"; done
+  for commit in "${commits[@]}"; do upgrade "$commit"; done
+  for commit in "${commits[@]:1:2}"; do upgrade_nodeadmin "$commit"; done # releases 2 and 3
+  say "the modules of release 4 and later build with today's"
+  for commit in "${commits[@]:3}"; do build_released "$commit"; done
   say "the command can be installed from the tags of a release"
   release
   return "$failed"

@@ -1,5 +1,7 @@
 // Package pages serves the pages of a node for operators and monitoring: health, metrics, the ring,
 // and a web page that shows the cluster.
+//
+// Released versions of the module nodeadmin import this package, so it is API: only add to it.
 package pages
 
 import (

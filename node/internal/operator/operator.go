@@ -1,4 +1,9 @@
 // Package operator is what the pages for operators need of a node, and other programs do not.
+//
+// This package is API, although it is internal. Released versions of the module nodeadmin import
+// it, and a program may build them with any later version of this module. So only add to it. That
+// also holds for the types of Node's fields, such as the method Go of [task.Group].
+// scripts/modules.sh checks this.
 package operator
 
 import (
