@@ -33,8 +33,8 @@ var savedKeys = map[string][]string{
 	"full":   testKeys(30),
 }
 
-// removedAfterAStop are in the snapshot of the member that stops first. Only the journals in the
-// other snapshots say that they were removed.
+// removedAfterAStop are removed after the first member has stopped, so its snapshot still has
+// values of these keys. Only the journals in the other snapshots say that they were removed.
 var removedAfterAStop = []string{
 	"removed:1", "removed:2", "removed:3", "removed:4", "removed:5", "removed:6",
 	"prefix:1", "prefix:2", "prefix:3", "prefix:4", "prefix:5", "prefix:6",
@@ -139,7 +139,7 @@ func (s simulation) startSavedCluster(dir string, load node.Loader) (all []*mach
 	}
 	var nodes []*node.Node
 	for _, name := range []string{"m0", "m1", "m2"} {
-		m := &machine{s: s, name: name, dir: filepath.Join(dir, name)}
+		m := &machine{s: s, name: name, dir: filepath.Join(dir, name), group: node.GroupConfig{Replicas: 2}}
 		m.start(nil)
 		for group, cfg := range groups {
 			nodetest.Group(s.t, []*node.Node{m.Node}, group, cfg)
