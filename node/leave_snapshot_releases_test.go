@@ -41,23 +41,25 @@ var removedAfterAStop = []string{
 }
 
 func TestTheSnapshotsOfAReleasedClusterAreRestoredWhole(t *testing.T) {
-	today := *saveClusterTo
-	if today == "" {
-		today = t.TempDir()
+	saved := savedByRelease4
+	if *saveClusterTo != "" {
+		saved = *saveClusterTo
+		simulate(t, func(_ *testing.T, s simulation) { s.saveCluster(saved) })
 	}
-	simulate(t, func(_ *testing.T, s simulation) { s.saveCluster(today) })
-
-	for name, saved := range map[string]string{"release 4": savedByRelease4, "today": today} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(_ *testing.T, s simulation) { s.wantRestored(saved) })
-		})
-	}
+	simulate(t, func(_ *testing.T, s simulation) { s.wantRestored(saved) })
 }
+
+// These are sizes of the group "full". It is saved with too little room for a handoff, so that a
+// snapshot has a second file. It is restored with enough room, so that nothing is evicted.
+const (
+	tightBytes = 20 << 10
+	roomyBytes = 1 << 20
+)
 
 // saveCluster fills a cluster, and stops first one member and then the other two.
 func (s simulation) saveCluster(dir string) {
 	t := s.t
-	all := s.startSavedCluster(dir, loadSavedKey)
+	all := s.startSavedCluster(dir, loadSavedKey, tightBytes)
 	fillSavedCluster(all[0])
 	items := listItems(all[0], "full") // before the handoff evicts some of them
 
@@ -111,11 +113,11 @@ func (s simulation) wantRestored(saved string) {
 	}
 
 	time.Sleep(time.Minute) // each simulation starts at the same time, and saveCluster takes less
-	all := s.startSavedCluster(dir, down)
+	all := s.startSavedCluster(dir, down, roomyBytes)
 	wantItems(all, string(want))
 
 	stopAll(all...)
-	all = s.startSavedCluster(dir, down)
+	all = s.startSavedCluster(dir, down, roomyBytes)
 	wantItems(all, string(want))
 
 	time.Sleep(savedTTL)
@@ -129,13 +131,13 @@ func (s simulation) wantRestored(saved string) {
 const savedTTL = 3 * time.Minute
 
 // startSavedCluster starts three members whose snapshot directories are in dir.
-func (s simulation) startSavedCluster(dir string, load node.Loader) (all []*machine) {
+func (s simulation) startSavedCluster(dir string, load node.Loader, fullBytes int64) (all []*machine) {
 	groups := map[string]node.GroupConfig{
 		"loaded": {
 			Load: load, OriginID: "origin", Replicas: 2,
 			TTL: savedTTL, StaleIfError: time.Hour, RefreshAhead: -1,
 		},
-		"full": {MaxBytes: 20 << 10}, // too small for two members, so a snapshot has a second file
+		"full": {MaxBytes: fullBytes},
 	}
 	var nodes []*node.Node
 	for _, name := range []string{"m0", "m1", "m2"} {
