@@ -113,7 +113,7 @@ func TestMembersThatAreOffTheRingTogetherMissEachOthersLogs(t *testing.T) {
 		// A log is missing in about half of the rounds. That depends on the order of the messages.
 		for round := 0; !s.timeline.has("the journal of another member is missing"); round++ {
 			if round == 30 {
-				s.t.Fatal("no member has missed a log: mayBeGone allows too much")
+				s.t.Fatal("no member has missed a log: whyGone allows too much")
 			}
 			heal := s.begin(&trouble{what: "no HTTP", link: func(p simnet.Path) simnet.Link {
 				return simnet.Link{Cut: p.Port == httpPort && slices.Contains(off, p.From) != slices.Contains(off, p.To)}
@@ -224,13 +224,14 @@ func (s *simulation) writeThrough(m *member, k *key, remove bool) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
 	defer cancel()
 	w := &write{began: s.now(), patience: patience}
+	start := k.routeOf(m, w.began)
 	if remove {
 		w.err = g.Remove(ctx, k.name)
 	} else {
 		w.err = g.Set(ctx, k.name, k.value(next.number))
 	}
 	w.ended = s.now()
-	k.tell(next, m, w, w.err == nil)
+	k.tell(next, m, w, start, w.err == nil)
 }
 
 // Only the owner knows the removal, and it crashes before the partition ends. The value of the

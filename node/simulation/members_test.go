@@ -45,6 +45,7 @@ type member struct {
 	saved  atomic.Bool   // it has stopped in order, and its snapshot is not lost
 	closed chan struct{} // is closed when its node is, which unlocks the directory
 
+	observed  observedRing
 	closeOnce sync.Once
 }
 
@@ -225,7 +226,7 @@ func (s *simulation) start(how launch) *member {
 
 // useAlone has a member used for a while before it joins the others. It misses what they write.
 func (s *simulation) useAlone(m *member, d time.Duration) {
-	defer s.begin(&trouble{what: m.name + " is used before it joins", members: []netip.Addr{m.process.ip}, apart: true, alone: true})()
+	defer s.begin(&trouble{what: m.name + " is used before it joins", members: []netip.Addr{m.process.ip}, apart: true, total: true, alone: true})()
 	m.used.Store(true)
 	time.Sleep(d)
 }
@@ -433,6 +434,7 @@ func (m *member) close() {
 
 // noteCrash notes that what a member held may be gone.
 func (s *simulation) noteCrash(m *member) {
+	s.observeRings() // it may have taken over keys since the last observation
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.crashes = append(s.crashes, s.now())

@@ -35,7 +35,7 @@ func (s *simulation) pause(m *member, p pause) {
 	if m.pausing.Swap(true) {
 		return
 	}
-	t := &trouble{what: m.name + " " + p.String(), members: []netip.Addr{m.process.ip}, apart: true, pause: &p}
+	t := &trouble{what: m.name + " " + p.String(), members: []netip.Addr{m.process.ip}, apart: true, total: true, pause: &p}
 	onRing := slices.DeleteFunc(m.Members(), func(other node.Member) bool { return other.Draining })
 	t.unknown = slices.DeleteFunc(s.running(), func(other *member) bool {
 		return slices.ContainsFunc(onRing, func(known node.Member) bool { return known.Name == other.name })

@@ -106,6 +106,7 @@ type read struct {
 func (k *key) beginRead(l *load) (end func()) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	l.kept = k.keptLoad(l.at)
 	r := &read{began: l.began, ended: ongoing}
 	k.reads = append(k.reads, r)
 	return func() {

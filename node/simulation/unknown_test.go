@@ -114,17 +114,20 @@ func runsOn(processes []*member, from, until time.Duration) bool {
 // state. The earlier one is the Set of the state with a number, or any if nothing was found. k.mu
 // is held.
 func (s *simulation) clocksMayReverse(k *key, st *state, number int) bool {
-	var slowest, fastest time.Duration
-	for i, m := range s.everyone() {
-		if i == 0 {
-			slowest, fastest = m.process.clockError, m.process.clockError
-		}
-		slowest, fastest = min(slowest, m.process.clockError), max(fastest, m.process.clockError)
-	}
+	slowest, fastest := s.clockErrors()
 	return slices.ContainsFunc(k.states[:st.number-1], func(earlier *state) bool {
 		return (number == 0 || number == earlier.number && earlier.wasSet) &&
 			slices.ContainsFunc(earlier.tries, func(t try) bool { return st.told-t.ended < fastest-slowest })
 	})
+}
+
+// clockErrors returns the errors of the slowest and the fastest clock of all members.
+func (s *simulation) clockErrors() (slowest, fastest time.Duration) {
+	var errs []time.Duration
+	for _, m := range s.everyone() {
+		errs = append(errs, m.process.clockError)
+	}
+	return slices.Min(errs), slices.Max(errs)
 }
 
 // ended is when a member began to leave, or was killed. It is ongoing while the member runs.

@@ -61,6 +61,7 @@ func (s *simulation) judgeVanished(c call, oldest *state) error {
 	}
 	if !s.mixed { // in a cluster that broadcasts, copies may stay until they expire
 		gone.by, gone.told, gone.acked = c.at, gone.since, c.ended
+		gone.route = unknownRoute(c.at)
 	}
 	return nil
 }
