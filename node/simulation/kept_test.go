@@ -27,9 +27,9 @@ func (k *key) keeps(m *member, stored time.Duration) bool {
 	}
 	meets, apartSince := s.meetsOthers(m, stored, cuts)
 	if k.group.overflowed.Load() || s.lostMember(apartSince, s.now()) {
-		// A journal may be lost. On a bad link, a member may need one without any cut.
-		badLink := s.any(stored-s.notice, s.now(), func(t *trouble) bool { return t.link != nil && !t.apart })
-		return !meets && !badLink
+		// A journal may be lost. A member that has missed a request needs one without any cut.
+		lossy := s.any(stored-s.notice, s.now(), func(t *trouble) bool { return t.lossy })
+		return !meets && !lossy
 	}
 	return !meets || s.isOnLargerSide(m, stored, cuts)
 }
