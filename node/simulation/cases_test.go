@@ -223,7 +223,7 @@ func (l layout) steps() (steps []step) {
 	return steps
 }
 
-// partitions returns each way to split a side in two. The step names the part with its first member.
+// partitions returns each way to split a side in two. A step names the first member's part.
 func (l layout) partitions(side int) (steps []step) {
 	members := slices.DeleteFunc(l.live(), func(i int) bool { return l[i].side != side })
 	for set := 1; set < 1<<len(members)-1; set += 2 {

@@ -58,7 +58,7 @@ func TestEnumeration(t *testing.T) {
 		}
 		total.run(t, "case="+name, func(t *testing.T) time.Duration { return runPart(t, c.seed(), c.run) })
 	}
-	total.print()
+	total.report()
 }
 
 // seed decides all that the steps of a case leave open.

@@ -38,7 +38,7 @@ func (e evidence) tookName(p *probe) bool {
 	return p.by.nameTaken && (joined == 0 || p.began < joined+e.s.yielding)
 }
 
-// wasOnOneSide reports whether a probe was written between a partition and the meeting of its sides.
+// wasOnOneSide reports whether a probe was written in a partition, before the sides met.
 func (e evidence) wasOnOneSide(p *probe) bool {
 	if p.by.wrong != "" && e.mayHold(p.by, p, p.began, p.ended) {
 		return true // an unreached member holds keys only while it serves alone
