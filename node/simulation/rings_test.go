@@ -48,7 +48,8 @@ func (c *convergence) watchRings() (stop func()) {
 	c.rings.met, c.rings.settled = []time.Duration{c.s.now()}, []time.Duration{c.s.now()}
 	c.noteRings()
 	tick, stopped := time.NewTicker(ringsEvery), make(chan struct{})
-	go func() {
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
 		for {
 			select {
 			case <-tick.C:
@@ -58,8 +59,12 @@ func (c *convergence) watchRings() (stop func()) {
 				return
 			}
 		}
-	}()
-	return func() { tick.Stop(); close(stopped) }
+	})
+	return func() {
+		tick.Stop()
+		close(stopped)
+		watcher.Wait()
+	}
 }
 
 // noteRings records the present ring of each member.
