@@ -341,7 +341,9 @@ step scripts
 shellcheck scripts/*.sh scripts/*/*.sh .ci/run
 if [ "$(uname)" = Linux ]; then begin chaos; fi
 step "simulated clusters"
-GOGC=400 scripts/simulate.sh --histories 40 --seed 2100000
+scripts/simulate.sh --histories 40 --seed 2100000
+scripts/simulate.sh --enumerate --every 13
+scripts/simulate.sh --check-replay
 step vulnerabilities
 vulnerabilities work
 GOWORK=off vulnerabilities ./... # the root module alone, with the versions that an embedder gets

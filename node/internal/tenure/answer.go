@@ -193,10 +193,16 @@ func (s *state) windowToPush(m *member, now time.Time) window {
 		return window{}
 	}
 	m.noteSent(now)
-	if m.missed.unmet != 0 {
+	switch {
+	case m.missed.unmet == 0:
+		return window{m.missed.since.Add(-earlierTerms * s.Term), m.missed.since}
+	case s.wasAlone && s.phase.isJoining():
 		return window{s.started, s.started}
+	default:
+		// It may have inherited a gap, but has probably just joined. Lost records would cost it all
+		// that was handed over to it, so they do not count.
+		return window{s.started, now.Add(s.Term)}
 	}
-	return window{m.missed.since.Add(-earlierTerms * s.Term), m.missed.since}
 }
 
 // named returns the members that an answer names. Those in the view are left out of the answer if

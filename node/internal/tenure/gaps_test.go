@@ -169,10 +169,11 @@ func TestAnUnreachedMemberPushesWhatItHasWrittenAlone(t *testing.T) {
 	alone.Holds, alone.Wrote = true, true
 	c.run(time.Minute)
 	alone.OnRing = false
-	others := []tenure.Member{all[0].Member, all[1].Member}
-	alone.SetView(tenure.View{Self: alone.Member, Others: others, Unreached: true, Lends: true}, c.now)
-	c.run(6 * term)
-	for _, m := range all {
+	view := tenure.View{Self: alone.Member, Unreached: true, Lends: true}
+	for _, m := range all { // the second one may have got entries from the first
+		view.Others = append(view.Others, m.Member)
+		alone.SetView(view, c.now)
+		c.run(6 * term)
 		c.wantLog(m, alone, began)
 	}
 	c.messages = 0

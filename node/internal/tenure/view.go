@@ -120,16 +120,12 @@ func (s *state) add(id ID, now time.Time) *member {
 		s.await(m, now)
 		s.needLog(m, newcomer)
 	}
-	// An unreached member cannot ask for how long another one needs its log: see windowToPush.
-	if (!s.view.Unreached || s.isMeeting()) && s.local.hasWritten() {
+	if s.local.hasWritten() {
 		number := s.nextNumber()
 		m.missed = missed{number: number, began: now, since: now, unmet: number}
 	}
 	return m
 }
-
-// isMeeting reports whether this member is in its first round, or about to begin that.
-func (s *state) isMeeting() bool { return !s.met || (s.wasAlone && s.phase.isJoining()) }
 
 // depart notes that a member is no longer in the view. off says that nobody reaches it.
 func (s *state) depart(m *member, off bool, now time.Time) {
