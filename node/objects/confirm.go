@@ -97,7 +97,7 @@ func (g *Group) openConfirmed(ctx context.Context, key string) (*Object, error) 
 	}
 	if failure == nil && bytes.HasSuffix(p.Data, []byte{answered}) {
 		current, failure := g.Open(ctx, key)
-		if o == nil || failure == nil || errors.Is(failure, node.ErrNotFound) {
+		if o == nil || isAnswer(failure) {
 			if o != nil {
 				o.Close()
 			}
@@ -106,6 +106,11 @@ func (g *Group) openConfirmed(ctx context.Context, key string) (*Object, error) 
 	}
 	d.noteUnconfirmed()
 	return o, err
+}
+
+// isAnswer reports whether the result of a load is the origin's answer, as opposed to an outage.
+func isAnswer(err error) bool {
+	return err == nil || errors.Is(err, node.ErrNotFound) || errors.Is(err, ErrRefused)
 }
 
 // confirmEvery limits how often clients can have the origin asked about one object.
@@ -144,10 +149,10 @@ func (g *Group) loadConfirmation(ctx context.Context, key string) (v node.Value,
 func (g *Group) confirm(ctx context.Context, key string) bool {
 	s := g.newStat(key)
 	cached, err := g.Parts().Get(ctx, infoKey(key))
-	if err != nil && !errors.Is(err, node.ErrNotFound) {
+	if !isAnswer(err) {
 		return false
 	}
-	s.previous, _ = decodeRecord(cached.Data) // nil if the object was missing
+	s.previous, _ = decodeRecord(cached.Data) // nil if the object was missing or refused
 	s.confirming = true
 	changed := true
 	switch err := s.call(ctx); {
@@ -155,7 +160,8 @@ func (g *Group) confirm(ctx context.Context, key string) bool {
 		changed = s.previous == nil || !s.made.hasContentOf(s.previous) || !s.made.ModTime.Equal(s.previous.ModTime)
 	case isMissing(err):
 		changed = s.previous != nil
-	case !errors.Is(err, ErrChanged):
+	case errors.Is(err, ErrChanged), errors.Is(err, ErrRefused):
+	default:
 		return false
 	}
 	return !changed || g.Parts().Remove(ctx, infoKey(key)) == nil

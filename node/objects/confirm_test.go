@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
@@ -125,6 +126,45 @@ func TestIfTheOriginFailsAConfirmationTheClientGetsTheCachedVersionAndIsTold(t *
 		got := ask(t, n, http.MethodGet, "a", "Cache-Control", "no-cache")
 		if status := got.Header.Get("Cache-Status"); !bytes.Equal(got.body, data) || status != `p2pcache; fwd=request; detail="unconfirmed"` {
 			t.Errorf("%s: status %d and %q", name, got.StatusCode, status)
+		}
+	}
+}
+
+func TestARefusalDropsTheCachedObject(t *testing.T) {
+	var b bucket
+	var refuses atomic.Bool
+	refusal := fmt.Errorf("403: %w", objects.ErrRefused)
+	nodes := nodetest.Start(t, 3)
+	cfg := b.config()
+	cfg.TTL, cfg.StaleIfError = time.Hour, time.Hour
+	cfg.Stat = func(ctx context.Context, key string) (objects.Info, error) {
+		if key == "expired" {
+			objects.SetTTL(ctx, time.Nanosecond)
+		}
+		if refuses.Load() {
+			return objects.Info{}, refusal
+		}
+		return b.stat(ctx, key)
+	}
+	cfg.Read = func(ctx context.Context, key, version string, p []byte, offset int64) error {
+		if refuses.Load() {
+			return refusal
+		}
+		return b.read(ctx, key, version, p, offset)
+	}
+	groupOn(t, cfg, nodes...)
+	for i, c := range []struct{ key, field, value string }{
+		{"a", "Cache-Control", "no-cache"}, {"b", "Cache-Control", "no-cache"}, {"c", "Pragma", "no-cache"},
+		{"expired", "Range", "bytes=0-9"}, {"lacking", "Range", "bytes=2000-"},
+	} {
+		refuses.Store(false)
+		b.put(c.key, "1", content(1, 3*chunk))
+		ask(t, nodes[0], http.MethodGet, c.key, "Range", "bytes=0-9")
+		refuses.Store(true)
+		first := ask(t, nodes[i%3], http.MethodGet, c.key, "Range", "bytes=0-9", c.field, c.value)
+		next := ask(t, nodes[0], http.MethodGet, c.key, "Range", "bytes=0-9")
+		if first.StatusCode != http.StatusBadGateway || next.StatusCode != http.StatusBadGateway {
+			t.Errorf("%+v: status %d, and then %d; want 502", c, first.StatusCode, next.StatusCode)
 		}
 	}
 }

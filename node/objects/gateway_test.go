@@ -57,6 +57,24 @@ func TestRepliesHaveTheOriginsFieldsButNoCookieAndNoRights(t *testing.T) {
 	}
 }
 
+func TestRepliesHaveTheFieldsThatBrowsersAndCachesNeed(t *testing.T) {
+	const date, expires = "Wed, 04 Mar 2099 05:06:07 GMT", "Wed, 04 Mar 2099 05:07:07 GMT" // the origin's clock is ahead
+	var b bucket
+	n := nodetest.Start(t, 1)[0]
+	groupOn(t, b.config(), n)
+	b.put("a", "1", content(1, chunk), "Etag", "unquoted", "Date", date, "Expires", expires, "Age", "7",
+		"Access-Control-Expose-Headers", "Content-Range")
+	got := ask(t, n, http.MethodGet, "a")
+	for name, want := range map[string]string{"Date": date, "Expires": expires, "Access-Control-Expose-Headers": "Content-Range"} {
+		if value := got.Header.Get(name); value != want {
+			t.Errorf("%s: %q, want %q", name, value, want)
+		}
+	}
+	if again := ask(t, n, http.MethodGet, "a", "If-None-Match", got.Header.Get("Etag")); again.StatusCode != http.StatusNotModified {
+		t.Errorf("the ETag %s gets the status %d, want 304", got.Header.Get("Etag"), again.StatusCode)
+	}
+}
+
 func TestRangesHeadAndConditionsLoadOnlyWhatTheyNeed(t *testing.T) {
 	var b bucket
 	n := nodetest.Start(t, 1)[0]

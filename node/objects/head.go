@@ -60,16 +60,29 @@ func (s *stat) keepFirst(ctx context.Context) {
 	if s.first == nil || int64(len(s.first)) != min(r.Size, r.chunkBytes) || r.mark.is(notKept) {
 		return
 	}
-	self := g.node.Self().Name
-	for range 20 * len(g.node.Members()) { // a node that is leaving owns no key
-		c := chunk{0, len(s.first), source{fromStat.unique(), r.Version}}
-		key := c.key(s.key)
-		if owners := g.node.Owners(g.Parts().Name(), key, 1); len(owners) > 0 && owners[0].Name != self {
-			continue
-		}
-		if _, err := g.Parts().Get(context.WithValue(ctx, firstChunkKey{g, s.key, c}, s.first), key); err == nil {
-			r.firstMark, r.head = c.mark, nil
-		}
+	c := chunk{length: len(s.first)}
+	key, isLocal := g.localKey(func() string {
+		c.source = source{fromStat.unique(), r.Version}
+		return c.key(s.key)
+	})
+	if !isLocal {
 		return
 	}
+	if _, err := g.Parts().Get(context.WithValue(ctx, firstChunkKey{g, s.key, c}, s.first), key); err == nil {
+		r.firstMark, r.head = c.mark, nil
+	}
+}
+
+// localKey calls random until that returns a key which this node owns, and returns the last key. It
+// gives up after some attempts, because a node that is leaving owns no key.
+func (g *Group) localKey(random func() string) (key string, isLocal bool) {
+	self := g.node.Self().Name
+	for range 20 * max(1, len(g.node.Members())) {
+		key = random()
+		owners := g.node.Owners(g.Parts().Name(), key, 1)
+		if len(owners) == 0 || owners[0].Name == self {
+			return key, true
+		}
+	}
+	return key, false
 }

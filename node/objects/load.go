@@ -21,6 +21,9 @@ func (g *Group) load(ctx context.Context, key string) (node.Value, error) {
 	if object, ok := strings.CutSuffix(key, confirmationSuffix); ok {
 		return g.loadConfirmation(ctx, object)
 	}
+	if object, ok := parseOwnInfoKey(key); ok {
+		return g.loadOwnInfo(ctx, object, key)
+	}
 	switch object, c, ok := parseKey(key); {
 	case !ok:
 		return node.Value{}, errNoRecord
@@ -62,23 +65,33 @@ func (s *stat) call(ctx context.Context) (err error) {
 	return err
 }
 
-func (g *Group) loadInfo(ctx context.Context, key string) (v node.Value, err error) {
+func (g *Group) loadInfo(ctx context.Context, key string) (node.Value, error) {
 	s := g.newStat(key)
 	if old, ok := node.Previous(ctx); ok {
 		s.previous, _ = decodeRecord(old.Data) // nil if it is none
 	}
+	v, err := s.load(ctx)
+	if err == nil && v.TTL >= 0 {
+		node.KeepForPrevious(ctx)
+	}
+	return v, err
+}
+
+// load calls Stat, and returns the record of its Info.
+func (s *stat) load(ctx context.Context) (v node.Value, err error) {
 	r := &s.made
 	switch err = s.call(ctx); {
 	case isMissing(err):
 		return node.Value{TTL: r.life}, node.ErrNotFound
+	case errors.Is(err, ErrRefused):
+		node.SetStale(ctx, node.Stale{})
+		return v, err
 	case err != nil:
 		return v, err
 	case r.Size < int64(len(r.head)) || len(r.Version) > MaxVersionBytes:
 		return v, fmt.Errorf("the object's size is %d, and its version has %d bytes", r.Size, len(r.Version))
 	}
-	if r.life = cmp.Or(r.life, g.times.Load().TTL); r.life >= 0 {
-		node.KeepForPrevious(ctx)
-	}
+	r.life = cmp.Or(r.life, s.group.times.Load().TTL)
 	s.chooseChunks()
 	s.keepFirst(ctx)
 	r.renewed = s.previous != nil
@@ -131,6 +144,9 @@ func (g *Group) loadChunk(ctx context.Context, key string, c chunk) (v node.Valu
 	if errors.Is(err, ErrChanged) || isMissing(err) {
 		g.forget(ctx, key, c.source)
 		return node.Value{}, ErrChanged
+	}
+	if errors.Is(err, ErrRefused) {
+		g.forget(ctx, key, c.source)
 	}
 	if c.mark.is(notKept) {
 		v.TTL = -1

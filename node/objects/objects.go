@@ -8,19 +8,21 @@
 //
 // A client can ask for the current version with "Cache-Control: no-cache" or "max-age=0", or with
 // "Pragma: no-cache". The cluster then asks the origin, at most once a second for an object. If the
-// origin fails, or is silent for half of the load timeout, the client gets the cached version. An
-// object without a validator is dropped and loaded again.
+// origin fails, or is silent for half of the load timeout, the client gets the cached version. If
+// the origin refuses the object, the client gets an error: see ErrRefused. An object without a
+// validator is dropped and loaded again.
 //
 // # Replies
 //
 // Replies have the origin's Content-Type, Content-Encoding, Content-Disposition, ETag,
-// Last-Modified, Cache-Control, Expires and Access-Control-Allow-Origin, and never its cookies. The
-// origin is not told a client's Origin, so it must allow a fixed site or "*" without being asked.
-// Age tells how old the Info is, from one second on.
+// Last-Modified, Cache-Control, Expires, Access-Control-Allow-Origin and
+// Access-Control-Expose-Headers, and never its cookies. The origin is not told a client's Origin,
+// so it must allow a fixed site or "*" without being asked. Age tells how old the Info is, from one
+// second on.
 //
-// An object with "no-store" or "private" is loaded again for each request. If it is read whole, as
-// it is up to 8 MiB, its chunks stay in memory for up to 10 minutes, but no later request gets
-// them.
+// An object with "no-store" or "private" is loaded again for each request, also for concurrent
+// ones: see SetPrivate. If it is read whole, as it is up to 8 MiB, its chunks stay in memory for up
+// to 10 minutes, but no other request gets them.
 //
 // A download counts as one Get, however many chunks it has. One that fails or is cut is counted and
 // logged.
@@ -69,6 +71,7 @@
 //	head.go     the first bytes, which come with the Info
 //	deliver.go  objects that the origin sends only whole; turn.go has their order
 //	confirm.go  when a reply needs the origin's word that its version is current
+//	private.go  Infos that readers must not share
 //	object.go   the reader
 //	memory.go   how downloads share the memory for values in transit
 //	gateway.go  what clients outside the cluster get; reply.go has the HTTP reply
@@ -84,6 +87,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -123,7 +127,7 @@ type Config struct {
 
 	// Stat returns the Info of an object's current version. It returns node.ErrNotFound or
 	// fs.ErrNotExist, possibly wrapped, if there is no such object. With ctx, it may call Previous,
-	// SetTTL, HeadBytes, SetHead, Deliver and node.SetStale.
+	// SetTTL, SetPrivate, HeadBytes, SetHead, Deliver and node.SetStale.
 	Stat func(ctx context.Context, key string) (Info, error)
 
 	// Read fills p with the bytes of a version, from an offset on. It returns ErrChanged, possibly
@@ -140,6 +144,10 @@ const (
 
 // ErrChanged means that the origin no longer has the version of an Object. The next Open sees that.
 var ErrChanged = errors.New("the object has changed")
+
+// ErrRefused means that the origin works, and denies access to an object. Stat and Read return it,
+// possibly wrapped. Unlike other errors, it drops the cached Info, so no stale one is served.
+var ErrRefused = errors.New("the origin refuses the object")
 
 func (c Config) withDefaults() Config {
 	c.ChunkBytes = cmp.Or(c.ChunkBytes, DefaultChunkBytes)
@@ -196,7 +204,7 @@ func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 	parts.Load, parts.Gateway, parts.TTL = g.load, g.gateway(), 0
 	parts.MaxKeyBytes = min(cfg.MaxKeyBytes+maxSuffix, node.MaxMaxKeyBytes)
 	parts.MaxValueBytes = MaxChunkBytes
-	parts.Errors = append(slices.Clone(cfg.Errors), ErrChanged, ErrDoesNotFit)
+	parts.Errors = append(slices.Clone(cfg.Errors), ErrChanged, ErrDoesNotFit, ErrRefused)
 	if g.parts, err = n.NewGroup(name, parts); err != nil {
 		return nil, err
 	}
@@ -253,6 +261,9 @@ func (g *Group) getPart(ctx context.Context, key string) (node.Value, error) {
 	patience := max(g.loadTimeout(), g.cfg.MaxLoadTime)
 	for began := time.Now(); ; {
 		v, err := g.getNoted(ctx, key)
+		if object, isInfo := strings.CutSuffix(key, infoSuffix); isInfo && err == nil {
+			v, err = g.unshare(ctx, object, v)
+		}
 		switch {
 		case errors.Is(err, ErrDoesNotFit): // clients are not told the text of an origin's error
 			return v, fmt.Errorf("%w: %w", node.ErrTooLarge, ErrDoesNotFit)

@@ -17,6 +17,8 @@ import (
 //	KEY \0 ,info                       the Info
 //	KEY \0 OFFSET,LENGTH,MARK,VERSION  a chunk; its owner needs nothing else to load it
 //	KEY \0 ,confirmed                  the time of the last confirmation for a client
+//	KEY \0 ,own,RANDOM                 the Info of one reader, if the object is private
+//	\0 ,claim,TICKET                   held by the reader that uses a private Info
 //	\0 ,turn                           held by the member that delivers a large object
 //
 // A client that asks for the key of an Info or a chunk gets that part: see OpenThrough. So no
@@ -32,6 +34,8 @@ const infoSuffix = "\x00,info"
 
 const (
 	confirmationSuffix = "\x00,confirmed"
+	ownInfoInfix       = "\x00,own,"
+	claimPrefix        = "\x00,claim,"
 	turnKey            = "\x00,turn"
 )
 
@@ -105,6 +109,7 @@ type record struct {
 	head       []byte // the first bytes, which no chunk has
 	renewed    bool   // it has replaced an Info that had expired
 	firstMark  mark   // replaces mark for the first chunk, unless it is empty
+	ticket     string // empty unless the Info is private: see SetPrivate
 }
 
 func (r *record) source() source {
@@ -161,14 +166,22 @@ func (r *record) encode() ([]byte, error) {
 			text(value)
 		}
 	}
-	switch number(0); {
+	number(0) // ends the header fields
+
+	// The remaining fields are written only up to the last one that is set.
+	hasTicket := r.ticket != ""
+	hasFirstMark := r.firstMark != "" || hasTicket
+	switch {
 	case r.renewed:
 		number(1)
-	case r.firstMark != "":
+	case hasFirstMark:
 		number(0)
 	}
-	if r.firstMark != "" {
+	if hasFirstMark {
 		text(string(r.firstMark))
+	}
+	if hasTicket {
+		text(r.ticket)
 	}
 	return b, err
 }
@@ -191,9 +204,11 @@ func decodeRecord(data []byte) (*record, error) {
 		r.Header[name] = append(r.Header[name], string(d.text()))
 	}
 	r.renewed = len(d.rest) > 0 && d.number() == 1
-	if len(d.rest) > 0 && len(r.head) == 0 {
-		r.firstMark = mark(d.text())
+	firstMark := mark(d.optionalText())
+	if len(r.head) == 0 {
+		r.firstMark = firstMark
 	}
+	r.ticket = string(d.optionalText())
 	if err != nil || d.failed || r.Size < int64(len(r.head)) || r.chunkBytes <= 0 || r.chunkBytes > MaxChunkBytes {
 		return nil, errNoRecord
 	}
@@ -221,4 +236,12 @@ func (d *decoder) text() (b []byte) {
 		b, d.rest = d.rest[:n], d.rest[n:]
 	}
 	return b
+}
+
+// optionalText is text for a field before which a record may end.
+func (d *decoder) optionalText() []byte {
+	if len(d.rest) == 0 {
+		return nil
+	}
+	return d.text()
 }

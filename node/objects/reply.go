@@ -19,7 +19,7 @@ import (
 // the cache alone.
 var passedOn = []string{
 	"Content-Type", "Content-Encoding", "Content-Disposition", "Etag", "Last-Modified", "Cache-Control", "Expires", "Age",
-	"Access-Control-Allow-Origin",
+	"Access-Control-Allow-Origin", "Access-Control-Expose-Headers",
 }
 
 func (o *Object) header() http.Header {
@@ -39,7 +39,26 @@ func (o *Object) header() http.Header {
 			h[name] = values
 		}
 	}
+	if tag := h.Get("Etag"); tag != "" {
+		h.Set("Etag", quoteETag(tag))
+	}
+	// Expires is a time on the origin's clock, so it gives a lifetime only with the origin's Date.
+	if date := given.Get("Date"); date != "" && h.Get("Expires") != "" {
+		h.Set("Date", date)
+	}
 	return h
+}
+
+// quoteETag adds the quotes that some origins omit. Without them, the ETag would match no
+// If-None-Match or If-Range.
+func quoteETag(tag string) string {
+	if strings.Contains(tag, `"`) {
+		return tag
+	}
+	if opaque, isWeak := strings.CutPrefix(tag, "W/"); isWeak {
+		return `W/"` + opaque + `"`
+	}
+	return `"` + tag + `"`
 }
 
 // addAge adds the time that an object has spent in this cache. Otherwise the next cache would keep
@@ -51,7 +70,8 @@ func addAge(h http.Header, here time.Duration) {
 		return
 	}
 	h.Set("Age", strconv.FormatInt(int64(age/time.Second), 10))
-	if h.Get("Expires") != "" { // the next cache takes the Age off the time from Date to Expires
+	// The next cache takes the Age off the time from Date to Expires.
+	if h.Get("Expires") != "" && h.Get("Date") == "" {
 		h.Set("Date", time.Now().Add(-age).UTC().Format(http.TimeFormat))
 	}
 }
