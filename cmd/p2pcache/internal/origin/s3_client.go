@@ -91,6 +91,22 @@ type s3Call struct {
 	skewed bool    // S3 may have refused the time of a request
 	reply  s3Reply // to the last request; without a Response if there was none
 	err    error   // of the connection
+	sdkErr error   // of GetObject
+}
+
+// refusal reports whether S3 may have refused the credentials of the call, and with which error
+// code. For a directory bucket, it does so when the SDK creates a session.
+func (c *s3Call) refusal() (code string, ok bool) {
+	if c.reply.Response != nil {
+		status := c.reply.StatusCode
+		return c.reply.code, status == http.StatusBadRequest || status == http.StatusUnauthorized || status == http.StatusForbidden
+	}
+	for _, code := range invalidCredentialsCodes { // the SDK keeps only the text of that error
+		if c.sdkErr != nil && strings.Contains(c.sdkErr.Error(), "api error "+code+":") {
+			return code, true
+		}
+	}
+	return "", false
 }
 
 // options makes the SDK's client use the call.

@@ -1,6 +1,7 @@
 package origin_test
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -13,6 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/s3test"
 	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 func withoutKeys(t *testing.T) {
@@ -69,9 +71,102 @@ func TestNewKeysInAFileAreUsedAfterS3RefusesTheOldOnes(t *testing.T) {
 			t.Fatal(err)
 		}
 		origin.AgeCredentials(from)
-		wantFailure(t, load, "k", code)
 		wantData(t, load, "k", "")
 	}
+}
+
+// tokenBucket starts a bucket that accepts the session token in valid, and calls refused for each
+// other one. The credentials file has the token "1".
+func tokenBucket(t *testing.T, valid *atomic.Int64, refused func()) {
+	t.Helper()
+	s3test.Setenv(t, service(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("X-Amz-Security-Token") != fmt.Sprint(valid.Load()) {
+			refused()
+			s3test.WriteError(w, http.StatusBadRequest, "ExpiredToken")
+			return
+		}
+		if r.URL.Path == "/b/large" {
+			tagged(oldContent)(w, r)
+			return
+		}
+		io.WriteString(w, "value")
+	}).URL)
+	withoutKeys(t)
+	awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", tokenProfile+"1")
+	valid.Store(1)
+}
+
+const tokenProfile = "[default]\naws_access_key_id=id\naws_secret_access_key=s\naws_session_token="
+
+func writeCredentials(t *testing.T, text string) {
+	if err := os.WriteFile(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), []byte(text), 0o600); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestARequestWithAnExpiredTokenIsRepeatedEvenWithoutRetries(t *testing.T) {
+	var valid atomic.Int64
+	tokenBucket(t, &valid, func() {})
+	load := configured(t, origin.Config{Spec: "s3://b", Retries: -1})
+	wantData(t, load, "k", "value")
+	valid.Store(2)
+	writeCredentials(t, tokenProfile+"2")
+	wantData(t, load, "k", "value")
+}
+
+func TestADownloadWaitsForATokenThatIsRenewedLate(t *testing.T) {
+	var valid, refusals atomic.Int64
+	tokenBucket(t, &valid, func() {
+		if refusals.Add(1) == 2 {
+			writeCredentials(t, tokenProfile+"2")
+		}
+	})
+	g := objectsOf(t, origin.Config{Spec: "s3://b"})
+	o, err := g.Open(t.Context(), "large")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer o.Close()
+	valid.Store(2)
+	if _, err := o.ReadAt(make([]byte, 1), 5*chunkBytes); err != nil {
+		t.Errorf("after %d refusals: %v", refusals.Load(), err)
+	}
+}
+
+func TestAFileThatIsBeingWrittenCostsNoCredentials(t *testing.T) {
+	var valid atomic.Int64
+	tokenBucket(t, &valid, func() {})
+	from, load := originOf(t, origin.Config{Spec: "s3://b"})
+	wantData(t, load, "k", "value")
+	for _, text := range []string{"", "[default]\naws_access_key_id=id"} {
+		writeCredentials(t, text)
+		valid.Store(0)
+		origin.AgeCredentials(from)
+		if _, err := load(t.Context(), "k"); err == nil || errors.Is(err, objects.ErrRefused) {
+			t.Errorf("an expired token gives %v, want an outage", err)
+		}
+		valid.Store(1)
+		wantData(t, load, "k", "value")
+	}
+}
+
+func TestASessionIsCreatedAgainWithFreshCredentials(t *testing.T) {
+	s3test.Setenv(t, service(t, func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case !r.URL.Query().Has("session"):
+			io.WriteString(w, "value")
+		case r.Header.Get("X-Amz-Security-Token") != "2":
+			writeCredentials(t, tokenProfile+"2")
+			s3test.WriteError(w, http.StatusBadRequest, "ExpiredToken")
+		default:
+			fmt.Fprintf(w, `<CreateSessionResult><Credentials><AccessKeyId>i</AccessKeyId><SecretAccessKey>s</SecretAccessKey>
+				<SessionToken>t</SessionToken><Expiration>%s</Expiration></Credentials></CreateSessionResult>`,
+				time.Now().Add(time.Hour).UTC().Format(time.RFC3339))
+		}
+	}).URL)
+	withoutKeys(t)
+	awsFile(t, "AWS_SHARED_CREDENTIALS_FILE", tokenProfile+"1")
+	wantData(t, configured(t, origin.Config{Spec: "s3://" + directoryBucket}), "k", "value")
 }
 
 func TestCredentialsAreDroppedOnlyIfS3CallsThemInvalid(t *testing.T) {
@@ -86,7 +181,7 @@ func TestCredentialsAreDroppedOnlyIfS3CallsThemInvalid(t *testing.T) {
 		fmt.Fprintf(w, `{"AccessKeyId": "id%d", "SecretAccessKey": "s", "Token": "t", "Expiration": %q}`,
 			issued.Add(1), time.Now().Add(6*time.Hour).Format(time.RFC3339))
 	}).URL)
-	for code, want := range map[string]int64{"AccessDenied": 1, "KeyTooLongError": 1, "SignatureDoesNotMatch": 1, "ExpiredToken": 2} {
+	for code, want := range map[string]int64{"AccessDenied": 1, "KeyTooLongError": 1, "SignatureDoesNotMatch": 1, "ExpiredToken": 3} {
 		issued.Store(0)
 		from, load := originOf(t, origin.Config{Spec: "s3://b"})
 		wantData(t, load, "k", "")

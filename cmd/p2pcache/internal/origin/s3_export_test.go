@@ -56,7 +56,16 @@ func (t *Throttle) Wait() time.Duration { return t.t.wait() }
 func (t *Throttle) Note(status int, sent time.Time) { t.t.note(status, sent) }
 
 // AgeCredentials makes an S3 origin's source of credentials old enough to be chosen again.
-func AgeCredentials(from Origin) {
-	t := from.(loggingOrigin).Origin.(service).client.Transport.(*s3Transport)
-	t.credentials.source.Load().chosen = time.Now().Add(-minSourceAge)
+func AgeCredentials(from Origin) { ageCredentials(from.(loggingOrigin).Origin.(service)) }
+
+// AgeCredentialsOfObjects is AgeCredentials for a group of objects.
+func AgeCredentialsOfObjects(from Objects) {
+	ageCredentials(from.(loggingObjects).from.(httpObjects).service)
+}
+
+func ageCredentials(s service) {
+	t := s.client.Transport.(*s3Transport)
+	if source := t.credentials.source.Load(); source != nil {
+		t.credentials.source.CompareAndSwap(source, &credentialSource{provider: source.provider, chosen: time.Now().Add(-minSourceAge)})
+	}
 }

@@ -19,6 +19,10 @@ import (
 // caller may not list the bucket. A proxy may answer without a code.
 var missingKeyCodes = []string{"NoSuchKey", "NotFound", "AccessDenied", ""}
 
+// maxRenewals is how often a request is repeated with other credentials. The first ones that it
+// gets may be from an earlier renewal, and have expired too.
+const maxRenewals = 2
+
 // s3Error is an error of s3Transport that is not caused by the connection to S3. The request is
 // repeated only if it wraps a busyError.
 type s3Error struct{ error }
@@ -60,18 +64,35 @@ func (t *s3Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, s3Error{fmt.Errorf("no credentials for S3: %w", err)}
 	}
-	call := s3Call{transport: t, request: r, credentials: credentials}
-	object := &s3.GetObjectInput{Bucket: &t.bucket, Key: new(strings.TrimPrefix(r.URL.Path, t.root))}
-	_, err = t.client.GetObject(untraced{ctx}, object, call.options)
+	call := t.getObject(r, credentials)
+	for range maxRenewals {
+		code, isRefused := call.refusal()
+		if !isRefused {
+			break
+		}
+		fresh, ok := t.credentials.renew(untraced{ctx}, call.credentials, code)
+		if !ok {
+			break
+		}
+		call = t.getObject(r, fresh)
+	}
 	switch {
 	case call.err != nil:
 		return nil, call.err
 	case call.reply.Response == nil:
-		return nil, s3Error{fmt.Errorf("signing the request: %w", err)}
+		return nil, s3Error{fmt.Errorf("signing the request: %w", call.sdkErr)}
 	case call.reply.failed():
-		return t.failure(call.reply, credentials)
+		return t.failure(call.reply, call.credentials)
 	}
 	return call.reply.Response, nil // for the SDK, a 304 is an error
+}
+
+// getObject signs and sends a request, and returns the call that has ended.
+func (t *s3Transport) getObject(r *http.Request, credentials aws.Credentials) *s3Call {
+	call := &s3Call{transport: t, request: r, credentials: credentials}
+	object := &s3.GetObjectInput{Bucket: &t.bucket, Key: new(strings.TrimPrefix(r.URL.Path, t.root))}
+	_, call.sdkErr = t.client.GetObject(untraced{r.Context()}, object, call.options)
+	return call
 }
 
 // Do sends the SDK's own requests, which create the sessions of a directory bucket.
@@ -79,9 +100,6 @@ func (t *s3Transport) Do(r *http.Request) (*http.Response, error) {
 	reply, err := t.send(r)
 	if err != nil || !reply.failed() {
 		return reply.Response, err
-	}
-	if slices.Contains(invalidCredentialsCodes, reply.code) {
-		t.credentials.reset()
 	}
 	return reply.forSDK(true), nil
 }
@@ -110,14 +128,13 @@ func (t *s3Transport) send(r *http.Request) (reply s3Reply, err error) {
 func (t *s3Transport) failure(reply s3Reply, used aws.Credentials) (*http.Response, error) {
 	status, code, region := reply.StatusCode, reply.code, reply.region
 	reply.Status = fmt.Sprintf("%d %s", status, cmp.Or(code, http.StatusText(status)))
-	if status == http.StatusBadRequest || status == http.StatusForbidden {
-		t.credentials.refused(used, code)
-	}
 	if status == http.StatusForbidden && !used.HasKeys() {
 		reply.Status += " to a request without credentials"
 	}
 	answered := fmt.Errorf("origin answered %s", reply.Status)
 	switch {
+	case slices.Contains(expiredCodes, code):
+		return nil, s3Error{fmt.Errorf("%w: %w", answered, errExpired)}
 	case status == http.StatusInternalServerError: // S3 documents it as temporary
 		return nil, s3Error{busyError{answered}}
 	case status <= http.StatusBadRequest && region != "" && region != t.region:
