@@ -161,9 +161,14 @@ func responseTo(err error, expose bool) transport.Response {
 	_, unreachable := errors.AsType[*UnreachableError](err)
 	switch {
 	case ofOrigin:
-		code, text = transport.Origin, "the origin failed"
-		if expose {
+		code = transport.Origin
+		switch {
+		case expose:
 			text = failed.Err.Error()
+		case errors.Is(err, ErrTooLarge): // only if it is in GroupConfig.Errors: see opaque
+			text = "the origin's value is too large: it is over the group's max-value"
+		default:
+			text = "the origin failed"
 		}
 		if errors.Is(err, context.DeadlineExceeded) {
 			code = transport.Timeout

@@ -55,7 +55,7 @@ func (l loggingOrigin) logFor(group string) failureLog {
 	return func(ctx context.Context, key string, err error) error {
 		if failed(ctx, err) {
 			key, _ = objects.SplitQuery(key) // the query may be a signature
-			log.Warn().Str("group", group).Str("key", key[:min(len(key), maxLoggedKey)]).Err(err).Msg("the origin failed")
+			log.Warn().Str("group", group).Str("key", key[:min(len(key), maxLoggedKey)]).Err(err).Msg(failureMessage(err))
 		}
 		return err
 	}
@@ -84,4 +84,11 @@ func failed(ctx context.Context, err error) bool {
 	}
 	isAnswer := errors.Is(err, node.ErrNotFound) || errors.Is(err, node.ErrUnchanged) || errors.Is(err, objects.ErrChanged)
 	return err != nil && !isAnswer && !errors.Is(ctx.Err(), context.Canceled)
+}
+
+func failureMessage(err error) string {
+	if errors.Is(err, node.ErrTooLarge) || errors.Is(err, objects.ErrDoesNotFit) {
+		return "the origin's value is too large"
+	}
+	return "the origin failed"
 }
