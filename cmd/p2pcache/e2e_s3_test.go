@@ -78,3 +78,22 @@ func TestConfigCheckReadsTheOptionsNotFoundAndSlashes(t *testing.T) {
 		}
 	}
 }
+
+func TestConfigCheckReadsTheOptionRedirectHosts(t *testing.T) {
+	const web = "url: 'http://127.0.0.1/{key}', "
+	for options, want := range map[string]string{
+		web + "redirect-hosts: cdn.test":                                "",
+		web + "redirect-hosts: ['*.cdn.test', 'http://127.0.0.1:9000']": "",
+		web + "redirect-hosts: []":                                      "want hosts, such as",
+		web + "redirect-hosts: {cdn.test: true}":                        "want hosts, such as",
+		web + "redirect-hosts: ['*']":                                   `redirect-hosts has "*"`,
+		web + "redirect-hosts: [cdn.test/path]":                         `redirect-hosts has "cdn.test/path"`,
+		web + "redirect-hosts: ['cdn.test:99999']":                      `redirect-hosts has "cdn.test:99999"`,
+		"url: 'file:.', redirect-hosts: cdn.test":                       "only for HTTP origins",
+	} {
+		path := file(t, "p2pcache.yaml", "groups: {g: {size: 1MiB, origin: {"+options+"}}}")
+		if r := p2p("", "config", "check", path); (r.code == 0) != (want == "") || !strings.Contains(r.err, want) {
+			t.Errorf("%s: exit %d with %q, want %q", options, r.code, r.err, want)
+		}
+	}
+}

@@ -26,7 +26,8 @@ const (
 )
 
 // originOptions lists the keys of an origin's mapping, for messages.
-const originOptions = "url, headers, timeout, retries, retry-budget, revalidate, heuristic, proxy, not-found, slashes, query, endpoint, region, path-style"
+const originOptions = "url, headers, timeout, retries, retry-budget, revalidate, heuristic, proxy, redirect-hosts, not-found, slashes, query, " +
+	"endpoint, region, path-style"
 
 // fillGroups reads groups, which maps names to mappings of options. If a flag or a variable gives
 // groups, they replace all of these.
@@ -246,6 +247,8 @@ func (r *fileReader) origin(e entry) (c origin.Config) {
 			c.Endpoint, _ = r.scalar(option)
 		case key == "headers":
 			c.Headers = r.headers(option)
+		case key == "redirect-hosts":
+			c.RedirectHosts = r.hosts(option)
 		case key == "not-found":
 			c.NotFound = r.statuses(option)
 		case !slices.Contains(splitList(originOptions), key):
@@ -273,25 +276,45 @@ func (r *fileReader) headers(e entry) map[string]string {
 	return headers
 }
 
-// statuses reads a list of HTTP statuses, or a single one.
-func (r *fileReader) statuses(e entry) (statuses []int) {
-	const maxStatuses = 100 // there are no more client errors, and aliases may repeat a list
-	errWant := errors.New("want statuses, such as [403, 404]")
+// list reads a list of texts, or a single one, with their variables filled in. It returns nil if it
+// has failed.
+func (r *fileReader) list(e entry, errWant error) (texts []string) {
+	const maxItems = 100 // aliases may repeat a list
 	items := []*yaml.Node{e.value}
 	if value := resolveAlias(e.value); value.Kind == yaml.SequenceNode {
 		items = value.Content
 	}
-	if len(items) == 0 || len(items) > maxStatuses {
+	if len(items) == 0 || len(items) > maxItems {
 		r.fail(e, errWant)
 		return nil
 	}
 	for _, item := range items {
 		v, err := expand(resolveAlias(item).Value)
+		if err == nil && v.text == "" {
+			err = errWant
+		}
 		if err != nil {
 			r.fail(e, err)
 			return nil
 		}
-		status, err := strconv.Atoi(v.text)
+		r.read += len(v.text)
+		texts = append(texts, v.text)
+	}
+	return texts
+}
+
+// hosts reads a list of hosts, or a single one. The origin checks their form.
+func (r *fileReader) hosts(e entry) []string {
+	hosts := r.list(e, errors.New("want hosts, such as [cdn.example.com, '*.example.net']"))
+	r.record(e, "["+strings.Join(hosts, ", ")+"]")
+	return hosts
+}
+
+// statuses reads a list of HTTP statuses, or a single one.
+func (r *fileReader) statuses(e entry) (statuses []int) {
+	errWant := errors.New("want statuses, such as [403, 404]")
+	for _, text := range r.list(e, errWant) {
+		status, err := strconv.Atoi(text)
 		if err != nil {
 			r.fail(e, errWant)
 			return nil

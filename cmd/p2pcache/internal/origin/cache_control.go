@@ -45,23 +45,28 @@ func (d directives) forbidStoring() bool {
 	return d.hasAny("private") || d.hasAny("no-store") && !d.hasAny("must-understand")
 }
 
-// forbidStale reports whether the reply must never be used after it has expired.
-func (d directives) forbidStale() bool {
-	return d.hasAny("must-revalidate", "proxy-revalidate", "s-maxage")
-}
-
 // asGroup is a time of a node.Stale that stands for the group's setting.
 const asGroup time.Duration = -1
 
-// stale returns for how long the reply may be used after it has expired.
+// groupStale are the stale times of a reply that neither allows nor forbids any.
+var groupStale = node.Stale{WhileRefreshed: asGroup, IfError: asGroup}
+
+// stale returns for how long the reply may be used after its lifetime.
 func (d directives) stale() node.Stale {
 	return node.Stale{WhileRefreshed: d.staleTime("stale-while-revalidate"), IfError: d.staleTime("stale-if-error")}
 }
 
-// staleTime returns the argument of a directive, or asGroup if there is no valid one.
+// staleTime returns the time that a directive of RFC 5861 allows. s-maxage rules out the group's
+// time (RFC 9111, section 5.2.2.10), but not one that the origin gives explicitly, as with CDNs.
 func (d directives) staleTime(name string) time.Duration {
-	if n, ok := seconds(d[name]); ok {
+	n, isExplicit := seconds(d[name])
+	switch {
+	case d.hasAny("must-revalidate", "proxy-revalidate"):
+		return 0
+	case isExplicit:
 		return time.Duration(n) * time.Second
+	case d.hasAny("s-maxage"):
+		return 0
 	}
 	return asGroup
 }

@@ -69,6 +69,10 @@ type Config struct {
 	// one.
 	Proxy string
 
+	// RedirectHosts are the hosts to which redirects may lead, besides that of the origin. Each has
+	// the form [SCHEME://][*.]HOST[:PORT]. They never get the origin's credentials or Headers.
+	RedirectHosts []string
+
 	// NotFound are the statuses that mean that a key does not exist. If empty, 404 and 410.
 	NotFound []int
 
@@ -138,6 +142,8 @@ func (c Config) validate() error {
 		return fmt.Errorf("slashes is %q: want %s or %s", c.Slashes, KeepSlashes, EncodeSlashes)
 	case !c.isS3() && (c.Endpoint != "" || c.Region != "" || c.PathStyle != nil):
 		return errors.New("endpoint, region and path-style are only for s3://BUCKET/PREFIX: take them out")
+	case !c.isHTTP() && len(c.RedirectHosts) > 0:
+		return errors.New("redirect-hosts is only for HTTP origins, because no other one follows redirects: take it out")
 	}
 	for _, status := range c.NotFound {
 		if status/100 != 4 || slices.Contains(neverNotFound, status) {

@@ -57,7 +57,11 @@ func Decode(encoding, accepted, body string) (string, error) {
 }
 
 // CheckRedirect is checkRedirect for a redirect from one URL to another.
-func CheckRedirect(from, to string) error {
+func CheckRedirect(from, to string, listed ...string) error {
+	hosts, err := parseRedirectHosts(listed)
+	if err != nil {
+		return err
+	}
 	first, err := http.NewRequest(http.MethodGet, from, nil)
 	if err != nil {
 		return err
@@ -66,7 +70,7 @@ func CheckRedirect(from, to string) error {
 	if err != nil {
 		return err
 	}
-	return checkRedirect(next, []*http.Request{first})
+	return hosts.checkRedirect(next, []*http.Request{first})
 }
 
 // ParseDate is parseDate.

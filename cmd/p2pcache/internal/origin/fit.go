@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
@@ -73,8 +74,13 @@ func checkConfirmation(req *http.Request, reply *http.Response) error {
 	return nil
 }
 
+// encodingSuffix matches what Apache, Jetty and Caddy add to the ETag of a reply that they compress.
+var encodingSuffix = regexp.MustCompile(`--?(gzip|br|deflate|zstd)$`)
+
 // bare returns a validator without what servers add to an ETag in one reply, and omit in another.
-func bare(validator string) string { return strings.Trim(strings.TrimPrefix(validator, "W/"), `"`) }
+func bare(validator string) string {
+	return encodingSuffix.ReplaceAllString(strings.Trim(strings.TrimPrefix(validator, "W/"), `"`), "")
+}
 
 // partOf returns the part that a 200 or 206 claims to have. It is empty if the claim is impossible.
 // The status decides nothing if there is a Content-Range: some stores answer a range with 200.

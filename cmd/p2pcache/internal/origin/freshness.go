@@ -3,10 +3,13 @@ package origin
 import (
 	"math"
 	"net/http"
+	"net/mail"
 	"strings"
 	"time"
 
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/p2pcache/p2pcache/node"
 )
 
 // freshness is how long a reply may still be used, by the rules of RFC 9111 for shared caches. The
@@ -37,11 +40,10 @@ func newExchange(h http.Header, asked, read time.Time) exchange {
 // freshness returns how long the reply may still be used. heuristic is the part of a value's age
 // for which it counts as fresh if the reply does not tell. 0 means that no such guess is made.
 func (e exchange) freshness(heuristic float64) freshness {
-	d := e.control
-	if d.forbidStoring() || d.hasAny("no-cache") || httpguts.HeaderValuesContainsToken(e.header["Vary"], "*") {
+	if e.control.forbidStoring() || e.forbidReuse() {
 		return doNotKeep
 	}
-	life, ok := e.lifetime(d)
+	life, ok := e.lifetime("s-maxage", "max-age")
 	if !ok {
 		life, ok = e.guessedLifetime(heuristic)
 	}
@@ -51,11 +53,35 @@ func (e exchange) freshness(heuristic float64) freshness {
 	return freshness(max(0, life-e.age()))
 }
 
-// lifetime returns the lifetime that the reply gives itself, and false if there is none. One that
-// cannot be read is 0, as RFC 9111, section 4.2.1, advises.
-func (e exchange) lifetime(d directives) (time.Duration, bool) {
-	for _, limits := range []string{"s-maxage", "max-age"} {
-		if limit, ok := d[limits]; ok {
+// forbidReuse reports whether no cache may use the reply again without asking the origin.
+func (e exchange) forbidReuse() bool {
+	return e.control.hasAny("no-cache") || httpguts.HeaderValuesContainsToken(e.header["Vary"], "*")
+}
+
+// stale returns for how long the reply may be used after its freshness. The times of RFC 5861 count
+// from the end of its lifetime, which may have been before it arrived.
+func (e exchange) stale() node.Stale {
+	s := e.control.stale()
+	life, ok := e.lifetime("s-maxage", "max-age")
+	if !ok {
+		return s
+	}
+	overdue := max(0, e.age()-life)
+	remaining := func(allowed time.Duration) time.Duration {
+		if allowed == asGroup {
+			return asGroup
+		}
+		return max(0, allowed-overdue)
+	}
+	return node.Stale{WhileRefreshed: remaining(s.WhileRefreshed), IfError: remaining(s.IfError)}
+}
+
+// lifetime returns the lifetime that the reply gives itself, and false if there is none. The first
+// of the named directives counts, and else Expires. A lifetime that cannot be read is 0, as RFC
+// 9111, section 4.2.1, advises.
+func (e exchange) lifetime(names ...string) (time.Duration, bool) {
+	for _, name := range names {
+		if limit, ok := e.control[name]; ok {
 			n, _ := seconds(limit)
 			return time.Duration(n) * time.Second, true
 		}
@@ -73,12 +99,23 @@ func (e exchange) lifetime(d directives) (time.Duration, bool) {
 
 // guessedLifetime returns a part of the time since the value was last changed.
 func (e exchange) guessedLifetime(part float64) (time.Duration, bool) {
-	changed, ok := parseDate(e.header.Get("Last-Modified"), e.read)
+	changed, ok := e.lastModified()
 	if part == 0 || !ok {
 		return 0, false
 	}
 	age := max(0, e.date().Sub(changed))
 	return time.Duration(min(part*float64(age), float64(maxHeuristic))), true
+}
+
+// lastModified returns when the value was last changed. It also accepts the dates of e-mail, such
+// as those that end with UTC or +0000, because a change must not go unnoticed for its spelling.
+func (e exchange) lastModified() (time.Time, bool) {
+	text := e.header.Get("Last-Modified")
+	if changed, ok := parseDate(text, e.read); ok {
+		return changed, true
+	}
+	changed, err := mail.ParseDate(text)
+	return changed.UTC(), err == nil
 }
 
 // date returns when the reply was made. Without a valid Date, that is when it arrived.

@@ -181,7 +181,12 @@ func TestAReplySaysForHowLongItMayBeStale(t *testing.T) {
 		{"max-age=1, must-revalidate", time.Hour, 200, "2"},
 		{"max-age=1, proxy-revalidate", time.Hour, 200, "2"},
 		{"s-maxage=1", time.Hour, 200, "2"},
-		{"s-maxage=1, stale-while-revalidate=60", time.Hour, 200, "2"},
+		{"s-maxage=1, stale-while-revalidate=60", 0, 200, "1"},
+		{"s-maxage=1, stale-while-revalidate=60, proxy-revalidate", time.Hour, 200, "2"},
+		{"s-maxage=1, stale-if-error=60", time.Hour, 200, "2"},
+		{"s-maxage=1, stale-if-error=60", 0, 500, "1"},
+		{"max-age=0, stale-while-revalidate=1", 0, 200, "2"}, // the Age has used that time up
+		{"max-age=0, stale-if-error=1", 0, 500, fails},
 		{"max-age=1, stale-while-revalidate=60", 0, 200, "1"},
 		{"max-age=1, stale-while-revalidate=0", time.Hour, 200, "2"},
 		{"max-age=1, stale-while-revalidate=soon", time.Hour, 200, "1"},
@@ -245,6 +250,7 @@ func TestAReplyOverridesTheGroupsStaleIfErrorOnlyIfItSaysSo(t *testing.T) {
 		{"k", "no-store", 500, false},
 		{"moved", "max-age=1", 500, true},
 		{"moved", "max-age=1, stale-if-error=0", 500, false},
+		{"moved", "s-maxage=1, stale-if-error=60", 500, true},
 	} {
 		var loads atomic.Int32
 		s := service(t, func(w http.ResponseWriter, r *http.Request) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/objects"
 )
 
 // maxDrained is how many bytes of a reply without a value are read.
@@ -53,8 +54,12 @@ func newService(c Config, urlTemplate string) (service, error) {
 	if err != nil {
 		return service{}, err
 	}
+	hosts, err := parseRedirectHosts(c.RedirectHosts)
+	if err != nil {
+		return service{}, err
+	}
 	connections := &transport{age: connectionAge, proxy: proxy}
-	client := &http.Client{Transport: connections, CheckRedirect: checkRedirect}
+	client := &http.Client{Transport: connections, CheckRedirect: hosts.checkRedirect}
 	return service{cfg: c, url: t, id: t.id(c.Variables), header: header, client: client, connections: connections}, nil
 }
 
@@ -157,8 +162,6 @@ func (g groupService) roundTrip(ctx context.Context, target, key string) (node.V
 	return node.Value{Data: data, TTL: g.ttl(key, data, reply, asked)}, nil
 }
 
-func wasRedirected(reply *http.Response) bool { return reply.Request.Response != nil }
-
 func (g groupService) request(ctx context.Context, target string) (*http.Request, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
@@ -197,47 +200,22 @@ func (g groupService) read(reply *http.Response) ([]byte, error) {
 // than that of the key.
 func (g groupService) ttl(key string, data []byte, reply *http.Response, asked time.Time) time.Duration {
 	e := newExchange(reply.Header, asked, time.Now())
-	f, forbidStale := g.freshness(reply, e)
 	if v, ok := e.validators(); ok && !wasRedirected(reply) {
 		g.memory.put(reply.Request.Context(), key, data, v, v.size())
 	} else {
 		g.memory.remove(key)
 	}
-	setStale(reply, e, forbidStale)
-	return f.ttl()
-}
-
-// setStale tells the node for how long the value of a reply may be served after its TTL.
-func setStale(reply *http.Response, e exchange, forbidden bool) {
-	var stale node.Stale
-	switch {
-	case forbidden:
-	case wasRedirected(reply):
-		stale = staleAfterRedirect(reply)
-	default:
-		stale = e.control.stale()
-	}
-	node.SetStale(reply.Request.Context(), stale)
-}
-
-// freshness returns how long the result of an exchange may be used, and whether it must not be used
-// after that. Of the redirects that led to it, the strictest counts.
-func (g groupService) freshness(reply *http.Response, e exchange) (f freshness, forbidStale bool) {
-	f, forbidStale = e.freshness(g.cfg.Heuristic), e.control.forbidStale()
-	for r := reply.Request.Response; r != nil; r = r.Request.Response {
-		e.header, e.control = r.Header, directivesOf(r.Header)
-		f = min(f, redirectFreshness(e, r.StatusCode))
-		forbidStale = forbidStale || e.control.forbidStale()
-	}
-	return f, forbidStale
+	c := chainOf(reply, e, g.cfg.Heuristic)
+	node.SetStale(reply.Request.Context(), c.stale())
+	return c.freshness().ttl()
 }
 
 // notFound returns for how long the node may remember that the origin has no value for a key.
 func (g groupService) notFound(key string, reply *http.Response, asked time.Time) (node.Value, error) {
 	drain(reply)
 	g.memory.remove(key)
-	f, _ := g.freshness(reply, newExchange(reply.Header, asked, time.Now()))
-	return node.Value{TTL: f.ttl()}, node.ErrNotFound
+	c := chainOf(reply, newExchange(reply.Header, asked, time.Now()), g.cfg.Heuristic)
+	return node.Value{TTL: c.freshness().ttl()}, node.ErrNotFound
 }
 
 // replyError returns the error for a reply without a result. paused means that the service has
@@ -261,6 +239,11 @@ type statusError struct {
 }
 
 func (e statusError) Unwrap() error { return e.error }
+
+// Is tells a group of objects whether the reply is a refusal, as opposed to an outage.
+func (e statusError) Is(target error) bool {
+	return target == objects.ErrRefused && !isFailure(e.status)
+}
 
 // statusOf returns the status of a statusError, and 0 for other errors.
 func statusOf(err error) int {

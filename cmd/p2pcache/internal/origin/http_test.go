@@ -130,7 +130,7 @@ func TestAnErrorHoldsNoControlCharacters(t *testing.T) {
 	for reply, want := range map[string]string{
 		"500 \x1b[2J\u009b31m\r\n":                      `origin answered 500 \x1b[2J\u009b31m`,
 		"503 \x1b[2J\r\n":                               `origin answered 503 \x1b[2J`,
-		"302 Found\r\nLocation: http://h\u009b31m/\r\n": `redirect to another host, http://h\u009b31m`,
+		"302 Found\r\nLocation: http://h\u009b31m/\r\n": `redirect to another host, http://h\u009b31m: to follow it, add it to redirect-hosts`,
 	} {
 		s := service(t, func(w http.ResponseWriter, _ *http.Request) {
 			conn, _, err := w.(http.Hijacker).Hijack()

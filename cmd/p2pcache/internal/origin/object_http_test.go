@@ -129,7 +129,7 @@ func withoutLength(content string) http.HandlerFunc {
 // kindsOfOrigins make the handler for a content. changed differs for each content.
 var kindsOfOrigins = map[string]struct {
 	serve     func(content string, changed time.Time) http.HandlerFunc
-	wasted    int64 // bytes that are sent twice: one to see the version again, or the first chunk
+	wasted    int64 // bytes that are sent twice: one for each further look at the version, or the first chunk
 	confirmed bool  // by a 304
 }{
 	"ETag":          {wasted: 1, confirmed: true, serve: func(c string, _ time.Time) http.HandlerFunc { return tagged(c) }},
@@ -176,7 +176,7 @@ var kindsOfOrigins = map[string]struct {
 	"the present as Last-Modified": {wasted: chunkBytes, serve: func(c string, _ time.Time) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) { justChanged(c)(w, r) }
 	}},
-	"a signed redirect": {wasted: 1, serve: func(c string, _ time.Time) http.HandlerFunc {
+	"a signed redirect": {wasted: 2, serve: func(c string, _ time.Time) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			if strings.HasPrefix(r.URL.Path, "/signed/") {
 				tagged(c)(w, r)
@@ -491,13 +491,15 @@ func testObjectsOfABucket(t *testing.T, server *s3test.Server) {
 
 func TestAColdSmallObjectCostsOneRequest(t *testing.T) {
 	for name, kind := range kindsOfOrigins {
-		if name == "no size in Content-Range" || name == "a signed redirect" {
+		if name == "no size in Content-Range" {
 			continue
 		}
 		var asked atomic.Int64
 		small := oldContent[:2000]
 		_, g := startStore(t, func(w http.ResponseWriter, r *http.Request) {
-			asked.Add(1)
+			if r.URL.Path == "/k" { // a redirect is a part of the request
+				asked.Add(1)
+			}
 			kind.serve(small, longAgo)(w, r)
 		})
 		if g.want("k", small); asked.Load() != 1 {

@@ -20,8 +20,12 @@ func (h httpObjects) Read(ctx context.Context, key, version string, p []byte, of
 }
 
 func (h httpObjects) read(ctx context.Context, key, version string, p []byte, offset int64) error {
+	wanted := &versionCheck{version: version}
 	for b := newBackoff(); len(p) > 0; {
-		n, err := h.readOnce(ctx, key, version, p, offset)
+		n, err := h.readOnce(ctx, key, wanted, p, offset)
+		if errors.Is(err, errDetour) {
+			continue
+		}
 		if p, offset = p[n:], offset+int64(n); n > 0 {
 			b = newBackoff()
 		}
@@ -33,10 +37,13 @@ func (h httpObjects) read(ctx context.Context, key, version string, p []byte, of
 }
 
 // readOnce reads what one reply has of p. A service may send less than that, or the whole object.
-func (h httpObjects) readOnce(ctx context.Context, key, version string, p []byte, offset int64) (n int, err error) {
+func (h httpObjects) readOnce(ctx context.Context, key string, wanted *versionCheck, p []byte, offset int64) (n int, err error) {
 	var cut error // get would ask for all of p again
 	err = h.get(ctx, key, rangeField(offset, len(p)), func(a answer) error {
-		if !a.hasVersion(version) || a.size >= 0 && a.size <= offset {
+		if err := wanted.check(a); err != nil {
+			return err
+		}
+		if a.size >= 0 && a.size <= offset {
 			return objects.ErrChanged
 		}
 		if _, cut = io.CopyN(io.Discard, a.Body, offset-a.first); cut == nil {
@@ -78,7 +85,7 @@ const (
 func (h httpObjects) mayPass(err error, failing time.Duration) bool {
 	_, paused := errors.AsType[pausedError](err)
 	status := statusOf(err)
-	if paused || retryable(err) || isBusy(status) {
+	if paused || retryable(err) || isBusy(status) || errors.Is(err, errExpired) {
 		return failing < maxFailing
 	}
 	if !isFailure(status) {

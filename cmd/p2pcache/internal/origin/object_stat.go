@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"syscall"
 	"time"
 
@@ -14,16 +15,6 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/objects"
 )
-
-// sourceField is the field of an Info that identifies the URL whose validators it has. After a
-// redirect or a change of the origin, another URL could confirm them for other content.
-const sourceField = "P2pcache-Source"
-
-// describingFields are kept with an Info.
-var describingFields = []string{
-	"Content-Type", "Content-Encoding", "Content-Disposition", "Etag", "Last-Modified", "Cache-Control", "Expires", "Age",
-	"Access-Control-Allow-Origin",
-}
 
 // errNeedsWhole means that an object must be asked for without a range.
 var errNeedsWhole = errors.New("origin sent a part that cannot be joined with others")
@@ -37,6 +28,9 @@ type httpStat struct {
 	held     validators   // of previous, if the service can confirm them
 
 	info      objects.Info
+	taken     answer // from which info was made; its body is closed
+	scope     int    // the index of the scope of its target that is part of a new version
+	isShown   bool   // a second reply has had the validator of info
 	isChunked bool   // info is of a new version, which is read in chunks
 	head      []byte // has room for its first bytes, and holds those that have arrived
 	mayFit    bool   // the object is read whole only because it has just changed
@@ -48,9 +42,7 @@ func (h httpObjects) Stat(ctx context.Context, key string) (objects.Info, error)
 	s := httpStat{httpObjects: h, key: key, source: fmt.Sprintf("%016x", xxhash.Sum64String(target))} // the URL may hold a password
 	s.previous, _ = objects.Previous(ctx)
 	if v := s.previous.Version; s.previous.Header.Get(sourceField) == s.source && v != "" && v == validatorsIn(v) {
-		for i, name := range keptFields {
-			s.held[i] = s.previous.Header.Get(name)
-		}
+		s.held = exchange{header: s.previous.Header, read: time.Now()}.keptFields()
 	}
 	err := s.run(ctx)
 	if errors.Is(err, objects.ErrDoesNotFit) && s.mayFit && sleep(ctx, minAgeOfChange) {
@@ -60,6 +52,7 @@ func (h httpObjects) Stat(ctx context.Context, key string) (objects.Info, error)
 }
 
 func (s *httpStat) run(ctx context.Context) error {
+	s.scope = 0
 	length, wanted := objects.HeadBytes(ctx)
 	if !wanted || s.previous.Version != "" && s.held == (validators{}) { // the version is likely to stay
 		length = 1
@@ -69,6 +62,9 @@ func (s *httpStat) run(ctx context.Context) error {
 	err := s.ask(ctx, conditional, length)
 	if errors.Is(err, errNotConfirmed) {
 		err = s.ask(ctx, rangeField(0, length), length)
+	}
+	if err == nil && s.isChunked && wasRedirected(s.taken.Response) && int64(len(s.head)) < s.info.Size {
+		err = s.findScope(ctx, length)
 	}
 	if err == nil && s.isChunked {
 		err = s.complete(ctx)
@@ -103,18 +99,17 @@ func (s *httpStat) ask(ctx context.Context, fields http.Header, length int) erro
 
 // take makes the Info of an answer, and reads its body.
 func (s *httpStat) take(ctx context.Context, a answer, length int) (err error) {
-	if s.isChunked = false; a.StatusCode == http.StatusNotModified {
+	s.taken, s.isShown, s.isChunked = a, false, false
+	if a.StatusCode == http.StatusNotModified {
 		return s.takeConfirmation(ctx, a)
 	}
 	s.setLife(ctx, a)
-	s.info = objects.Info{Size: a.size, Version: a.version(), Header: http.Header{}}
-	s.info.ModTime, _ = parseDate(a.Header.Get("Last-Modified"), a.read)
-	if copyFields(s.info.Header, a.Header, describingFields...); !wasRedirected(a.Response) {
-		s.info.Header.Set(sourceField, s.source)
-	}
+	s.info = s.describe(a, a.target().scopes()[s.scope])
+	scope, isConfirmed := a.confirms(s.previous)
 	isPrivate := a.control.forbidStoring()
 	switch {
-	case a.confirms(s.previous.Version) && !isPrivate:
+	case isConfirmed && !isPrivate:
+		s.info = s.describe(a, scope)
 		s.info.Size, s.info.Version = s.previous.Size, s.previous.Version
 		drainIfShort(a)
 	// What must not be stored may differ for each request.
@@ -148,13 +143,15 @@ func (s *httpStat) takeConfirmation(ctx context.Context, a answer) error {
 		return fmt.Errorf("origin answered 304: %w", errMisfit)
 	}
 	s.held.update(a.Header)
-	if was := s.previous.Header.Get("Last-Modified"); was != "" && was != a.Header.Get("Last-Modified") {
+	a.control = directivesOf(a.Header)
+	was, is := s.previous.Header.Get("Last-Modified"), a.Header.Get("Last-Modified")
+	hasOtherTime := was != "" && is != "" && was != is
+	if hasOtherTime || a.control.forbidStoring() { // what is private must not come from the cache
 		return errNotConfirmed
 	}
-	s.info, a.control = s.previous, directivesOf(a.Header)
+	s.info = s.previous
 	s.info.Header = s.previous.Header.Clone()
-	s.info.Header.Del("Age")
-	copyFields(s.info.Header, a.Header, "Cache-Control", "Expires", "Age", "Access-Control-Allow-Origin")
+	s.setPolicy(s.info.Header, a)
 	s.setLife(ctx, a)
 	return nil
 }
@@ -173,6 +170,50 @@ func (s *httpStat) takeHead(ctx context.Context, a answer, length int) error {
 	return nil
 }
 
+// findScope finds out which parts of a redirect's target are stable, and makes them part of the
+// version. Two requests that lead to different targets are no proof of a signed URL, because the
+// redirect may have moved in between. So a third one decides. length is that of ask.
+func (s *httpStat) findScope(ctx context.Context, length int) error {
+	seen := []target{s.taken.target()}
+	for len(seen) < 3 && stableScope(seen) != 0 {
+		t, err := s.probe(ctx)
+		if err != nil {
+			return err
+		}
+		seen = append(seen, t)
+	}
+	s.scope = stableScope(seen)
+	scope := seen[0].scopes()[s.scope]
+	if !slices.ContainsFunc(seen[1:], func(t target) bool { return t.scopes()[s.scope] == scope }) {
+		return s.ask(ctx, rangeField(0, length), length) // the head is that of the former target
+	}
+	s.info, s.isShown = s.describe(s.taken, scope), true
+	if pin := pinIn(s.info.Version); pin == pinIn(s.previous.Version) { // its first line may differ
+		s.info.Version = s.previous.Version
+	}
+	return nil
+}
+
+// probe returns the target of one more request. It fails with errNeedsWhole if that has another
+// validator: see complete.
+func (s *httpStat) probe(ctx context.Context) (t target, err error) {
+	read := func(a answer) error {
+		drainIfShort(a)
+		if !wasRedirected(a.Response) || a.identity() != s.taken.identity() {
+			s.mayFit = true
+			return errNeedsWhole
+		}
+		t = a.target()
+		return nil
+	}
+	for b := newBackoff(); ; {
+		err = s.get(ctx, s.key, rangeField(0, 1), read)
+		if err == nil || !s.mayPass(err, time.Since(b.began)) || !b.wait(ctx) {
+			return t, err
+		}
+	}
+}
+
 // complete gives the group the first bytes of a new version. If the object has more chunks, a
 // second reply must show the version first. It differs if the object is made for each request, or
 // if several servers have their own ETags for it.
@@ -182,7 +223,7 @@ func (s *httpStat) complete(ctx context.Context) (err error) {
 	switch chunkBytes, _ := objects.HeadBytes(ctx); {
 	case got < len(s.head):
 		err = s.read(ctx, s.key, s.info.Version, s.head[got:], int64(got))
-	case s.info.Size > int64(chunkBytes):
+	case s.info.Size > int64(chunkBytes) && !s.isShown:
 		err = s.read(ctx, s.key, s.info.Version, make([]byte, 1), 0)
 	}
 	if errors.Is(err, objects.ErrChanged) {
@@ -197,18 +238,14 @@ func (s *httpStat) complete(ctx context.Context) (err error) {
 
 // setLife tells the group for how long it may use the Info of an answer.
 func (h httpObjects) setLife(ctx context.Context, a answer) {
-	f, forbidStale := h.freshness(a.Response, a.exchange)
+	c := chainOf(a.Response, a.exchange, h.cfg.Heuristic)
+	f := c.freshness()
 	if f == doNotKeep && !a.control.forbidStoring() { // the chunks stay valid, if the next reply has their version
-		f, forbidStale = 0, true
+		f = 0
 	}
-	setStale(a.Response, a.exchange, forbidStale)
 	objects.SetTTL(ctx, f.ttl())
-}
-
-func copyFields(to, from http.Header, names ...string) {
-	for _, name := range names {
-		if values := from[name]; len(values) > 0 {
-			to[name] = values
-		}
+	node.SetStale(ctx, c.stale())
+	if c.isPrivate() {
+		objects.SetPrivate(ctx)
 	}
 }

@@ -1,17 +1,37 @@
 package origin
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/node/objects"
 )
+
+// The version of an object from an HTTP service has up to three lines:
+//
+//	IDENTITY                          no redirect
+//	PATH-IDENTITY \n PIN              a redirect with a stable path
+//	PATH-IDENTITY \n PIN \n IDENTITY  a redirect whose path changes
+//
+// An identity covers the validator and the size. A pin covers the identity and the stable parts of
+// the redirect's target, and is the only line that this release compares. The others are for
+// earlier releases: 465fd8f4 compares the first line, and 21ef5e2d the first or the last. Both
+// write versions without a pin.
+
+// pinPrefix tells a pin from the lines that earlier releases write.
+const pinPrefix = "at "
 
 func (a answer) hasStrongETag() bool {
 	tag := a.Header.Get("Etag")
-	return tag != "" && !strings.HasPrefix(tag, "W/")
+	return bare(tag) != "" && !isWeak(tag)
 }
+
+func isWeak(tag string) bool { return strings.HasPrefix(tag, "W/") || strings.HasPrefix(tag, "w/") }
 
 // isStrong reports whether other bytes would have another validator. Only then may the parts of two
 // replies be joined (RFC 9111, section 3.4).
@@ -20,11 +40,20 @@ func (a answer) isStrong() bool {
 }
 
 // isUnsettled reports whether the validator is a time so recent that the object may change again
-// and keep it. The ETag of nginx is such a time, although it claims to be strong.
+// and keep it.
 func (a answer) isUnsettled() bool {
-	changed, _ := parseDate(a.Header.Get("Last-Modified"), a.read)
-	isTime := strings.HasPrefix(a.Header.Get("Etag"), `"`+strconv.FormatInt(changed.Unix(), 16)+"-")
-	return a.justChanged() && (!a.hasStrongETag() || isTime)
+	return a.justChanged() && (!a.hasStrongETag() || a.hasTimeAsETag())
+}
+
+// hasTimeAsETag reports whether the ETag is made of Last-Modified, although it claims to be strong.
+// nginx writes the seconds in base 16, Caddy in base 36, and others in base 10.
+func (a answer) hasTimeAsETag() bool {
+	changed, _ := a.lastModified()
+	tag := bare(a.Header.Get("Etag"))
+	words := word.FindAllString(tag, -1)
+	return slices.Contains(words, strconv.FormatInt(changed.Unix(), 16)) ||
+		slices.Contains(words, strconv.FormatInt(changed.Unix(), 10)) ||
+		strings.HasPrefix(tag, strconv.FormatInt(changed.Unix(), 36))
 }
 
 // identity returns what the validator says about the content. It is empty if there is none.
@@ -41,35 +70,116 @@ func (a answer) identityWith(suffix string) string {
 	return fmt.Sprintf("%016x-%d", xxhash.Sum64String(validators+suffix+" "+a.Header.Get("Content-Encoding")), a.size)
 }
 
-// releasedIdentity is the identity as earlier releases have it. They include the path of a
-// redirect, although a signed one differs for each request.
-func (a answer) releasedIdentity() string {
+// pathIdentity is the identity with the path of a redirect, if there was one.
+func (a answer) pathIdentity() string {
 	if !wasRedirected(a.Response) {
 		return a.identity()
 	}
 	return a.identityWith(" " + a.Request.URL.EscapedPath())
 }
 
-// version returns the Version of an Info. It is empty unless a later reply can confirm it. Members
-// of earlier releases compare only its first line.
-func (a answer) version() string {
-	switch identity := a.identity(); {
-	case identity == "" || a.isUnsettled():
-		return ""
-	case wasRedirected(a.Response):
-		return a.releasedIdentity() + "\n" + identity
-	default:
-		return identity
+// target returns where redirects have led. It is zero if there were none.
+func (a answer) target() target {
+	if !wasRedirected(a.Response) {
+		return target{}
 	}
+	return newTarget(a.Request.URL, a.date())
 }
 
-// confirms reports whether an answer has the content of an Info with a version.
-func (a answer) confirms(version string) bool {
-	last := version[strings.LastIndexByte(version, '\n')+1:]
-	return last != "" && (last == a.identity() || last == a.releasedIdentity())
+func (a answer) pin(t target) string { return pinPrefix + t.digest() + " " + a.identity() }
+
+// version returns the Version of an Info, of which a scope of the answer's target is part. It is
+// empty unless a later reply can confirm it.
+func (a answer) version(scope target) string {
+	switch {
+	case a.identity() == "" || a.isUnsettled():
+		return ""
+	case !wasRedirected(a.Response):
+		return a.identity()
+	case scope.path != "":
+		return a.pathIdentity() + "\n" + a.pin(scope)
+	}
+	return a.pathIdentity() + "\n" + a.pin(scope) + "\n" + a.identity()
 }
 
-// hasVersion is confirms, but also holds for the provisional versions of earlier releases.
-func (a answer) hasVersion(version string) bool {
-	return a.confirms(version) || a.confirms(validatorsIn(version))
+// pinIn returns the pin of a version, or "" if it has none.
+func pinIn(version string) string {
+	lines := strings.Split(version, "\n")
+	if len(lines) > 1 && strings.HasPrefix(lines[1], pinPrefix) {
+		return lines[1]
+	}
+	return ""
+}
+
+// scopeIn reports whether an answer has the content of a version, and returns the scope of its
+// target that shows this.
+func (a answer) scopeIn(version string) (scope target, ok bool) {
+	if a.identity() == "" {
+		return target{}, false
+	}
+	pin := pinIn(version)
+	if pin == "" {
+		return a.target(), validatorsIn(version) == a.pathIdentity()
+	}
+	for _, scope := range a.target().scopes() {
+		if wasRedirected(a.Response) && a.pin(scope) == pin {
+			return scope, true
+		}
+	}
+	return target{}, false
+}
+
+// hasUnpinned reports whether version is the one that release 21ef5e2d gives the answer's validator
+// after any redirect. Such a version does not tell whether the path of the redirect is stable.
+func (a answer) hasUnpinned(version string) bool {
+	_, rest, _ := strings.Cut(version, "\n")
+	return wasRedirected(a.Response) && rest != "" && rest == a.identity()
+}
+
+// confirms is scopeIn for a previous Info. It also requires that the Info's version would be given
+// today: the target must be as stable as it was, and the version must not be provisional.
+func (a answer) confirms(previous objects.Info) (scope target, ok bool) {
+	version := previous.Version
+	scope, ok = a.scopeIn(version)
+	isProvisional := version != validatorsIn(version) && pinIn(version) == "" && !a.hasUnpinned(version)
+	if !ok || isProvisional {
+		return target{}, false
+	}
+	last := previous.Header.Get(targetField)
+	wasStable, isStable := scope == a.target(), last == a.target().digest()
+	return scope, last == "" || wasStable == isStable
+}
+
+// maxDetours is how often a chunk is asked for again because a redirect has led to another target
+// with the same validator. That may be a mirror, which the service chooses at random.
+const maxDetours = 16
+
+// errDetour means that a request for a chunk should be repeated at once.
+var errDetour = errors.New("the redirect has led to another URL")
+
+// versionCheck checks the answers to the requests for one chunk.
+type versionCheck struct {
+	version  string
+	detours  int
+	lastPath string // of the last detour
+}
+
+// check returns nil if an answer has the version, and else errDetour or objects.ErrChanged.
+func (c *versionCheck) check(a answer) error {
+	if _, ok := a.scopeIn(c.version); ok {
+		return nil
+	}
+	path := a.target().path
+	isUnpinned := a.hasUnpinned(c.version)
+	isSigned := path == "" || (c.detours > 0 && path != c.lastPath)
+	if isUnpinned && isSigned {
+		return nil
+	}
+	hasValidator := isUnpinned || strings.HasSuffix(pinIn(c.version), " "+a.identity())
+	if !hasValidator || !wasRedirected(a.Response) || c.detours == maxDetours {
+		return objects.ErrChanged
+	}
+	c.detours++
+	c.lastPath = path
+	return errDetour
 }

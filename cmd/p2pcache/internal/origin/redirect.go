@@ -3,12 +3,15 @@ package origin
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
-	"github.com/p2pcache/p2pcache/node"
 )
 
 const maxRedirects = 10
@@ -17,25 +20,47 @@ const maxRedirects = 10
 // be the same.
 var errRedirect = errors.New("redirect")
 
-// checkRedirect follows redirects only to the same host. Otherwise an origin could send nodes to
-// other hosts, which may trust them.
-func checkRedirect(next *http.Request, via []*http.Request) error {
-	from, to := via[0].URL, next.URL
-	place := to.Scheme + "://" + sanitize.Line(to.Host)
-	switch {
-	case !strings.EqualFold(from.Hostname(), to.Hostname()):
-		return fmt.Errorf("%w to another host, %s", errRedirect, place)
-	case from.Scheme != to.Scheme:
-		return fmt.Errorf("%w from %s to %s: write %s in the origin's URL", errRedirect, from.Scheme, to.Scheme, place)
-	case portOf(from) != portOf(to):
-		return fmt.Errorf("%w to another port, %s", errRedirect, place)
-	case len(via) >= maxRedirects:
+// publicFields are the only fields of a request that are sent to another host. Any field of the
+// operator may be a credential, and the Referer that net/http adds has the query of the origin.
+var publicFields = []string{"Accept", "Accept-Encoding", "Range", "User-Agent"}
+
+// redirectHosts are the hosts to which redirects may lead, besides that of the origin. Without such
+// a list, an origin could send nodes to any host that trusts them.
+type redirectHosts []hostPattern
+
+// checkRedirect implements http.Client.CheckRedirect.
+func (hosts redirectHosts) checkRedirect(next *http.Request, via []*http.Request) error {
+	if len(via) > maxRedirects {
 		return fmt.Errorf("%w: over %d, one after the other", errRedirect, maxRedirects)
+	}
+	home := via[0].URL
+	isAway := func(r *http.Request) bool { return hostID(r.URL) != hostID(home) }
+	isListed := slices.ContainsFunc(hosts, func(p hostPattern) bool { return p.matches(next.URL, home.Scheme) })
+	if isAway(next) && !isListed {
+		return unlistedHostError(home, next.URL)
 	}
 	// Validators belong to the first URL. Another one may have the same for other content.
 	next.Header.Del("If-None-Match")
 	next.Header.Del("If-Modified-Since")
+
+	// A redirect back to the origin gets no credentials either, because another host has chosen it.
+	if isAway(next) || slices.ContainsFunc(via, isAway) {
+		maps.DeleteFunc(next.Header, func(name string, _ []string) bool { return !slices.Contains(publicFields, name) })
+	} else if next.URL.User == nil { // net/http keeps the password only for a relative Location
+		next.URL.User = home.User
+	}
 	return nil
+}
+
+func unlistedHostError(from, to *url.URL) error {
+	place := to.Scheme + "://" + sanitize.Line(to.Host)
+	switch {
+	case !strings.EqualFold(from.Hostname(), to.Hostname()):
+		return fmt.Errorf("%w to another host, %s: to follow it, add it to redirect-hosts", errRedirect, place)
+	case from.Scheme != to.Scheme:
+		return fmt.Errorf("%w from %s to %s: write %s in the origin's URL", errRedirect, from.Scheme, to.Scheme, place)
+	}
+	return fmt.Errorf("%w to another port, %s: to follow it, add it to redirect-hosts", errRedirect, place)
 }
 
 func portOf(u *url.URL) string {
@@ -48,25 +73,55 @@ func portOf(u *url.URL) string {
 	return "80"
 }
 
-// staleAfterRedirect returns the stale times of a reply that redirects have led to. Its own do not
-// count, because a redirect may not allow them. The group's time for errors may be longer than one
-// that is given on the way, so there is none then.
-func staleAfterRedirect(reply *http.Response) node.Stale {
-	for r := reply; r != nil; r = r.Request.Response {
-		if directivesOf(r.Header).stale().IfError != asGroup {
-			return node.Stale{WhileRefreshed: asGroup}
-		}
-	}
-	return node.Stale{WhileRefreshed: asGroup, IfError: asGroup}
+func wasRedirected(reply *http.Response) bool { return reply.Request.Response != nil }
+
+// hostPattern is an entry of Config.RedirectHosts.
+type hostPattern struct {
+	scheme     string // if empty, https or the scheme of the origin
+	subdomains bool   // it matches the names below name, and not name itself
+	name       string // in lower case
+	port       string // if empty, the default port of the scheme
 }
 
-// redirectFreshness returns how long a redirect may be followed without asking again. A temporary
-// one must say so itself. A permanent one has no limit unless it sets one.
-func redirectFreshness(e exchange, status int) freshness {
-	f := e.freshness(0)
-	permanent := status == http.StatusMovedPermanently || status == http.StatusPermanentRedirect
-	if f == unlimited && !permanent {
-		return doNotKeep
+// hostSyntax matches a hostPattern in lower case. Its groups are the fields of that type.
+var hostSyntax = regexp.MustCompile(`^(?:(https?)://)?(\*\.)?([a-z0-9_-]+(?:\.[a-z0-9_-]+)*|\[[0-9a-f:.]+\])\.?(?::([1-9][0-9]*))?/?$`)
+
+func parseRedirectHosts(entries []string) (redirectHosts, error) {
+	var hosts redirectHosts
+	for _, entry := range entries {
+		match := hostSyntax.FindStringSubmatch(strings.ToLower(strings.TrimSpace(entry)))
+		if match == nil || !isPortOrEmpty(match[4]) {
+			return nil, fmt.Errorf("redirect-hosts has %q: want a host such as cdn.example.com, *.example.com or http://10.0.0.5:9000",
+				sanitize.URL(entry))
+		}
+		hosts = append(hosts, hostPattern{scheme: match[1], subdomains: match[2] != "", name: strings.Trim(match[3], "[]"), port: match[4]})
 	}
-	return f
+	return hosts, nil
+}
+
+func isPortOrEmpty(text string) bool {
+	_, err := strconv.ParseUint(text, 10, 16)
+	return text == "" || err == nil
+}
+
+// matches reports whether an origin with a scheme may redirect to u. A redirect from https to http
+// needs a pattern that says so.
+func (p hostPattern) matches(u *url.URL, originScheme string) bool {
+	schemes := []string{p.scheme}
+	if p.scheme == "" {
+		schemes = []string{"https", originScheme}
+	}
+	port := p.port
+	if port == "" {
+		port = portOf(&url.URL{Scheme: u.Scheme})
+	}
+	if !slices.Contains(schemes, u.Scheme) || portOf(u) != port {
+		return false
+	}
+	name := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
+	if p.subdomains {
+		// The zone of an IPv6 address can be any text.
+		return strings.HasSuffix(name, "."+p.name) && !strings.Contains(name, ":")
+	}
+	return name == p.name
 }

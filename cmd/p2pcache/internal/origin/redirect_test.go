@@ -1,8 +1,13 @@
 package origin_test
 
 import (
+	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -69,13 +74,14 @@ func TestARedirectConfirmsNothing(t *testing.T) {
 }
 
 func TestARedirectErrorSaysWhatDiffers(t *testing.T) {
+	const advice = ": to follow it, add it to redirect-hosts"
 	for _, c := range []struct{ from, to, want string }{
 		{"http://a.test/k", "http://A.test:80/x", ""},
 		{"https://a.test:443/k", "https://a.test/x", ""},
 		{"http://a.test/k", "https://a.test/x", "redirect from http to https: write https://a.test in the origin's URL"},
 		{"https://a.test/k", "http://a.test/x", "redirect from https to http: write http://a.test in the origin's URL"},
-		{"http://a.test/k", "http://a.test:8080/x", "redirect to another port, http://a.test:8080"},
-		{"http://a.test/k", "https://b.test/x", "redirect to another host, https://b.test"},
+		{"http://a.test/k", "http://a.test:8080/x", "redirect to another port, http://a.test:8080" + advice},
+		{"http://a.test/k", "https://b.test/x", "redirect to another host, https://b.test" + advice},
 	} {
 		var got string
 		if err := origin.CheckRedirect(c.from, c.to); err != nil {
@@ -85,4 +91,82 @@ func TestARedirectErrorSaysWhatDiffers(t *testing.T) {
 			t.Errorf("from %s to %s: error %q, want %q", c.from, c.to, got, c.want)
 		}
 	}
+}
+
+func TestARedirectLeadsOnlyToAListedHost(t *testing.T) {
+	for _, c := range []struct {
+		scheme, listed, to string
+		want               bool
+	}{
+		{"https", "cdn.test", "https://CDN.test.:443/x", true},
+		{"http", "CDN.test", "https://cdn.test/x", true},
+		{"http", "cdn.test", "http://cdn.test/x", true},
+		{"https", "cdn.test", "http://cdn.test/x", false},
+		{"https", "http://cdn.test/", "http://cdn.test/x", true},
+		{"http", "https://cdn.test", "http://cdn.test/x", false},
+		{"https", "cdn.test", "https://cdn.test:8443/x", false},
+		{"https", "cdn.test:8443", "https://cdn.test:8443/x", true},
+		{"https", "cdn.test", "https://a.cdn.test/x", false},
+		{"https", "cdn.test", "https://cdn.test@b.test/x", false},
+		{"https", "*.cdn.test", "https://a.b.cdn.test/x", true},
+		{"https", "*.cdn.test", "https://cdn.test/x", false},
+		{"https", "*.cdn.test", "https://acdn.test/x", false},
+		{"https", "*.cdn.test", "https://[::1%25.cdn.test]/x", false},
+		{"http", "[::1]:9000", "http://[::1]:9000/x", true},
+	} {
+		if err := origin.CheckRedirect(c.scheme+"://a.test/k", c.to, c.listed); (err == nil) != c.want {
+			t.Errorf("%+v: got %v", c, err)
+		}
+	}
+}
+
+func TestCredentialsDoNotFollowARedirectToAnotherHost(t *testing.T) {
+	var home string
+	showRequest := func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, slices.Sorted(maps.Keys(r.Header))) }
+	cdn := service(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/back" {
+			http.Redirect(w, r, home+"/file", http.StatusFound)
+			return
+		}
+		showRequest(w, r)
+	}).URL
+	home = service(t, func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/file":
+			showRequest(w, r)
+		case "/near":
+			http.Redirect(w, r, home+"/file", http.StatusFound)
+		default:
+			http.Redirect(w, r, cdn+r.URL.Path, http.StatusFound)
+		}
+	}).URL
+	load := configured(t, origin.Config{
+		Spec: strings.Replace(home, "://", "://user:password@", 1) + "/{key}?token=secret", RedirectHosts: []string{cdn},
+		Headers: map[string]string{"X-Team": "secret", "Cookie": "secret"},
+	})
+	wantData(t, load, "far", "[Accept-Encoding User-Agent]")
+	wantData(t, load, "back", "[Accept-Encoding User-Agent]")
+	wantData(t, load, "near", "[Accept-Encoding Authorization Cookie Referer User-Agent X-Team]")
+}
+
+func TestTenRedirectsAreFollowed(t *testing.T) {
+	load := loader(t, service(t, func(w http.ResponseWriter, r *http.Request) {
+		if left, _ := strconv.Atoi(r.URL.Path[1:]); left > 0 {
+			http.Redirect(w, r, strconv.Itoa(left-1), http.StatusFound)
+		}
+	}).URL+"/{key}", "g")
+	wantData(t, load, "10", "")
+	wantFailure(t, load, "11", "over 10")
+}
+
+// FuzzRedirectHosts checks that an entry allows no host that it does not name.
+func FuzzRedirectHosts(f *testing.F) {
+	for _, entry := range []string{"cdn.test", "*.test", "http://[::1]:9000/", "*", "b.test@cdn.test", "cdn.test:99999"} {
+		f.Add(entry)
+	}
+	f.Fuzz(func(t *testing.T, entry string) {
+		if origin.CheckRedirect("https://a.test/k", "https://b.other/x", entry) == nil && !strings.Contains(strings.ToLower(entry), "other") {
+			t.Errorf("%q allows b.other", entry)
+		}
+	})
 }

@@ -11,6 +11,10 @@ import (
 // derive ETags from it, and the clocks of file systems lag a little (RFC 9110, section 8.8.2.2).
 const minAgeOfChange = 2 * time.Second
 
+// maxClockSkew replaces minAgeOfChange for a reply without a Date, whose age only the node's own
+// clock can tell.
+const maxClockSkew = time.Minute
+
 // validators are the fields of a reply that a later confirmation may omit. Those that were absent
 // are empty.
 type validators [len(keptFields)]string
@@ -25,19 +29,32 @@ var conditions = [...]string{"If-None-Match", "If-Modified-Since"}
 // validators returns the validators of a reply, and false if it has no reliable ones, or must not
 // be stored.
 func (e exchange) validators() (v validators, ok bool) {
-	for i, name := range keptFields {
-		v[i] = strings.Join(e.header[name], ", ")
-	}
+	v = e.keptFields()
 	exist := strings.Join(v[:len(conditions)], "") != ""
 	return v, exist && !e.justChanged() && !e.control.forbidStoring()
 }
 
-// justChanged reports whether a reply was sent so soon after a change of its value that its
-// validators may miss the next change.
+// keptFields returns the fields that are kept of a reply. It omits a Last-Modified in the future:
+// a server that compares times would confirm every version that is written before that time.
+func (e exchange) keptFields() (v validators) {
+	changed, _ := e.lastModified()
+	for i, name := range keptFields {
+		if name != "Last-Modified" || !changed.After(e.date()) {
+			v[i] = strings.Join(e.header[name], ", ")
+		}
+	}
+	return v
+}
+
+// justChanged reports whether a reply was sent so close to the time of its last change that the
+// next change may get the same time. That is not so if the time is far in the future.
 func (e exchange) justChanged() bool {
-	changed, ok := parseDate(e.header.Get("Last-Modified"), e.read)
-	sent, dated := parseDate(e.header.Get("Date"), e.read)
-	return ok && (!dated || sent.Sub(changed) < minAgeOfChange)
+	margin := minAgeOfChange
+	if _, dated := parseDate(e.header.Get("Date"), e.read); !dated {
+		margin = maxClockSkew
+	}
+	changed, ok := e.lastModified()
+	return ok && e.date().Sub(changed).Abs() < margin
 }
 
 // size returns the length of all fields.

@@ -1,0 +1,149 @@
+package origin
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// chain is a reply, followed by the redirects that have led to it. Each of them limits how its
+// result may be cached, and the strictest limit counts. Values and objects share these rules.
+type chain []hop
+
+// hop is one response of a chain.
+type hop struct {
+	exchange
+	fresh freshness
+}
+
+// chainOf returns the chain of a reply, whose exchange is e. It leaves out the permanent redirects
+// that set no limit.
+func chainOf(reply *http.Response, e exchange, heuristic float64) chain {
+	c := chain{{e, e.freshness(heuristic)}}
+	for r := reply.Request.Response; r != nil; r = r.Request.Response {
+		redirect := newExchange(r.Header, e.asked, e.read)
+		h := hop{redirect, redirect.freshness(0)}
+		isPermanent := r.StatusCode == http.StatusMovedPermanently || r.StatusCode == http.StatusPermanentRedirect
+		if h.fresh == unlimited && !isPermanent { // RFC 9110, section 15.1
+			h.fresh = doNotKeep
+		}
+		if h.fresh != unlimited || h.stale() != groupStale {
+			c = append(c, h)
+		}
+	}
+	return c
+}
+
+// freshness returns how long the result may be used.
+func (c chain) freshness() freshness {
+	f := unlimited
+	for _, h := range c {
+		f = min(f, h.fresh)
+	}
+	return f
+}
+
+// stale returns for how long the result may be used after that.
+func (c chain) stale() node.Stale {
+	if c.freshness() == doNotKeep {
+		return node.Stale{}
+	}
+	return node.Stale{
+		WhileRefreshed: c.staleTime(func(s node.Stale) time.Duration { return s.WhileRefreshed }),
+		IfError:        c.staleTime(func(s node.Stale) time.Duration { return s.IfError }),
+	}
+}
+
+// staleTime returns one field of stale. The group's time is not known here. So it applies only if
+// no response has its own, and otherwise counts as zero.
+func (c chain) staleTime(field func(node.Stale) time.Duration) time.Duration {
+	shortest, isExplicit := time.Duration(unlimited), false
+	for _, h := range c {
+		allowed := field(h.stale())
+		isExplicit = isExplicit || allowed != asGroup
+		// A response may still be fresh when the result expires.
+		stillFresh := min(time.Duration(h.fresh-c.freshness()), maxDeltaSeconds*time.Second)
+		shortest = min(shortest, stillFresh+max(0, allowed))
+	}
+	if !isExplicit {
+		return asGroup
+	}
+	return shortest
+}
+
+// isPrivate reports whether the result is meant for one client only (RFC 9111, section 4).
+func (c chain) isPrivate() bool {
+	for _, h := range c {
+		if h.control.forbidStoring() {
+			return true
+		}
+	}
+	return false
+}
+
+// restrictions are the directives that apply to a result if any response of its chain has them.
+var restrictions = []string{"private", "no-store", "no-cache", "must-revalidate", "proxy-revalidate", "no-transform"}
+
+// cacheControl returns a Cache-Control that gives clients the limits of all responses. Its times
+// count from now.
+func (c chain) cacheControl() string {
+	var parts []string
+	for _, name := range restrictions {
+		if c.hasAny(name) {
+			parts = append(parts, name)
+		}
+	}
+	shared, private := c.freshness(), c.privateFreshness()
+	switch {
+	case private == doNotKeep && !c.hasAny("no-cache"):
+		parts = append(parts, "no-cache")
+	case private == doNotKeep:
+	case private != unlimited:
+		parts = append(parts, deltaSeconds("max-age", time.Duration(private)))
+	}
+	if shared == doNotKeep || shared == unlimited {
+		return strings.Join(parts, ", ")
+	}
+	if shared != private || c.hasAny("s-maxage") {
+		parts = append(parts, deltaSeconds("s-maxage", time.Duration(shared)))
+	}
+	stale := c.stale()
+	if stale.WhileRefreshed > 0 {
+		parts = append(parts, deltaSeconds("stale-while-revalidate", stale.WhileRefreshed))
+	}
+	if stale.IfError > 0 {
+		parts = append(parts, deltaSeconds("stale-if-error", stale.IfError))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// privateFreshness is freshness for a browser. That ignores s-maxage, and may keep what is private.
+func (c chain) privateFreshness() freshness {
+	f := unlimited
+	for _, h := range c {
+		life, ok := h.lifetime("max-age")
+		if ok && !h.forbidReuse() {
+			f = min(f, freshness(max(0, life-h.age())))
+		} else {
+			f = min(f, h.fresh)
+		}
+	}
+	return f
+}
+
+// hasAny reports whether any response has one of the directives.
+func (c chain) hasAny(names ...string) bool {
+	for _, h := range c {
+		if h.control.hasAny(names...) {
+			return true
+		}
+	}
+	return false
+}
+
+func deltaSeconds(directive string, d time.Duration) string {
+	return fmt.Sprintf("%s=%d", directive, d/time.Second)
+}
