@@ -22,9 +22,11 @@ func (g *Group) gateway() *node.Gateway {
 	}
 }
 
-// heldAs returns the key of the part that stands for a client's key: see OpenThrough.
+// heldAs returns the key of the part that stands for a client's key: see OpenThrough. Node.Owners
+// also calls it for the keys of localKey, which must stay as they are.
 func heldAs(key string) string {
-	if _, _, isPart := parseKey(key); isPart {
+	_, isOwnInfo := parseOwnInfoKey(key)
+	if _, _, isPart := parseKey(key); isPart || isOwnInfo {
 		return key
 	}
 	return infoKey(key)

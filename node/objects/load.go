@@ -92,6 +92,10 @@ func (s *stat) load(ctx context.Context) (v node.Value, err error) {
 		return v, fmt.Errorf("the object's size is %d, and its version has %d bytes", r.Size, len(r.Version))
 	}
 	r.life = cmp.Or(r.life, s.group.times.Load().TTL)
+	if r.ticket != "" && r.life >= 0 { // a private Info is kept only for Previous
+		r.life = time.Nanosecond
+		node.SetStale(ctx, node.Stale{})
+	}
 	s.chooseChunks()
 	s.keepFirst(ctx)
 	r.renewed = s.previous != nil

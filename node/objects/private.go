@@ -17,8 +17,8 @@ import (
 const claimTTL = 30 * time.Second
 
 // SetPrivate restricts the Info that Stat is about to return to one reader. Stat is called again
-// for each other reader that has waited for it. ctx is that of Stat. To keep the chunks from being
-// shared too, also call SetTTL with a negative TTL.
+// for each other reader, even if that has waited for the same call. ctx is that of Stat. Readers
+// still share the chunks of a Version, unless Stat also calls SetTTL with a negative TTL.
 func SetPrivate(ctx context.Context) { statOf(ctx).made.ticket = rand.Text() }
 
 // unshare returns the Info that a reader may use, given the one that all readers have got.

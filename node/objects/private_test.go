@@ -70,3 +70,33 @@ func TestReadersOfAPrivateObjectDoNotWaitInLine(t *testing.T) {
 		}
 	})
 }
+
+// A member of an earlier release could not load it, and no other member has the previous Info.
+func TestAReadersOwnInfoIsLoadedOnItsMemberAndSharesTheChunks(t *testing.T) {
+	const readers = 12
+	var b bucket
+	var started, ended sync.WaitGroup
+	var withoutPrevious atomic.Int64
+	started.Add(readers)
+	cfg := b.config()
+	cfg.Stat = func(ctx context.Context, key string) (objects.Info, error) {
+		started.Wait()
+		if _, ok := objects.Previous(ctx); !ok {
+			withoutPrevious.Add(1)
+		}
+		objects.SetPrivate(ctx)
+		return b.stat(ctx, key)
+	}
+	groups, data := groupOn(t, cfg, nodetest.Start(t, 3)...), b.put("a", "1", content(1, 3*chunk))
+	for i := range readers {
+		ended.Go(func() {
+			started.Done()
+			wantContent(t, groups[i%3], "a", data)
+		})
+	}
+	ended.Wait()
+	if withoutPrevious.Load() != 1 {
+		t.Errorf("%d Stats had no previous Info, want 1", withoutPrevious.Load())
+	}
+	b.wantAsked(t, readers, len(data))
+}

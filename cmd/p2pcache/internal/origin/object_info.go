@@ -28,7 +28,7 @@ var (
 )
 
 // describe returns the Info of an answer, with a scope of its target as part of the version.
-func (s *httpStat) describe(a answer, scope target) objects.Info {
+func (s *httpStat) describe(a answer, scope redirectTarget) objects.Info {
 	info := objects.Info{Size: a.size, Version: a.version(scope), Header: http.Header{}}
 	copyFields(info.Header, a.Header, contentFields...)
 	s.setPolicy(info.Header, a)
@@ -40,11 +40,11 @@ func (s *httpStat) describe(a answer, scope target) objects.Info {
 
 	// Clients see one URL for all targets. So their conditions must not match another target's
 	// validators. Without a ModTime, the group compares no times.
-	if tag := a.Header.Get("Etag"); tag != "" && scope != (target{}) {
+	if tag := a.Header.Get("Etag"); tag != "" && scope != (redirectTarget{}) {
 		info.Header.Set("Etag", extendETag(tag, scope.digest()))
 	}
 	changed, _ := a.lastModified()
-	if scope == (target{}) && !changed.After(a.date()) {
+	if scope == (redirectTarget{}) && !changed.After(a.date()) {
 		info.ModTime = changed
 	}
 	return info

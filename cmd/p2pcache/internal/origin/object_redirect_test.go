@@ -1,6 +1,7 @@
 package origin_test
 
 import (
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -173,3 +174,32 @@ func TestClientsGetTheStrictestLimitsOfARedirect(t *testing.T) {
 		}
 	}
 }
+
+func TestAnInfoOfRelease4KeepsItsChunksUnlessItsRedirectHasMoved(t *testing.T) {
+	line := func(hashed string) string { return fmt.Sprintf("%016x-%d", xxhash.Sum64String(hashed), objectBytes) }
+	released := objects.Info{Size: objectBytes, Version: line(`"1" /old `) + "\n" + line(`"1" `)}
+	for name, location := range map[string]func() string{
+		"stable": inTurn("/old"), "moved": inTurn("/moved"), "signed": func() string { return "/" + rand.Text() },
+	} {
+		_, g := startStore(t, redirecting(location))
+		today := g.from
+		g.from = fixedInfo{today, released}
+		o, err := g.Open(t.Context(), "k")
+		if err != nil {
+			t.Fatal(err)
+		}
+		o.Close()
+		g.from = today
+		if version := g.want("k", oldContent).Version; (version == released.Version) == (name == "moved") {
+			t.Errorf("%s: the version is %q, after %q", name, version, released.Version)
+		}
+	}
+}
+
+// fixedInfo is an origin whose Stat always returns one Info.
+type fixedInfo struct {
+	origin.Objects
+	info objects.Info
+}
+
+func (f fixedInfo) Stat(context.Context, string) (objects.Info, error) { return f.info, nil }

@@ -174,7 +174,7 @@ func (s *httpStat) takeHead(ctx context.Context, a answer, length int) error {
 // version. Two requests that lead to different targets are no proof of a signed URL, because the
 // redirect may have moved in between. So a third one decides. length is that of ask.
 func (s *httpStat) findScope(ctx context.Context, length int) error {
-	seen := []target{s.taken.target()}
+	seen := []redirectTarget{s.taken.target()}
 	for len(seen) < 3 && stableScope(seen) != 0 {
 		t, err := s.probe(ctx)
 		if err != nil {
@@ -184,11 +184,13 @@ func (s *httpStat) findScope(ctx context.Context, length int) error {
 	}
 	s.scope = stableScope(seen)
 	scope := seen[0].scopes()[s.scope]
-	if !slices.ContainsFunc(seen[1:], func(t target) bool { return t.scopes()[s.scope] == scope }) {
+	if !slices.ContainsFunc(seen[1:], func(t redirectTarget) bool { return t.scopes()[s.scope] == scope }) {
 		return s.ask(ctx, rangeField(0, length), length) // the head is that of the former target
 	}
 	s.info, s.isShown = s.describe(s.taken, scope), true
-	if pin := pinIn(s.info.Version); pin == pinIn(s.previous.Version) { // its first line may differ
+	// The previous chunks stay valid if only the first line of the version differs.
+	hasSamePin := pinIn(s.info.Version) == pinIn(s.previous.Version)
+	if hasSamePin || (scope.path == "" && s.taken.hasUnpinned(s.previous.Version)) {
 		s.info.Version = s.previous.Version
 	}
 	return nil
@@ -196,7 +198,7 @@ func (s *httpStat) findScope(ctx context.Context, length int) error {
 
 // probe returns the target of one more request. It fails with errNeedsWhole if that has another
 // validator: see complete.
-func (s *httpStat) probe(ctx context.Context) (t target, err error) {
+func (s *httpStat) probe(ctx context.Context) (t redirectTarget, err error) {
 	read := func(a answer) error {
 		drainIfShort(a)
 		if !wasRedirected(a.Response) || a.identity() != s.taken.identity() {

@@ -12,15 +12,15 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// target is the URL to which redirects have led. A validator identifies a version of one URL only
-// (RFC 9110, section 8.8.1), so the target is part of an object's version. A signed URL changes
-// while the object stays, so the parts that change are left empty. The zero target matches all.
-type target struct{ host, path, query string }
+// redirectTarget is the URL to which redirects have led. A validator identifies a version of one
+// URL only (RFC 9110, section 8.8.1), so the target is part of an object's version. A signed URL
+// changes while the object stays, so the parts that change are left empty.
+type redirectTarget struct{ host, path, query string }
 
 // newTarget returns the target for u, without the parts that are visibly signed. Such a part often
 // changes only once a second, so consecutive requests would not show that it changes.
-func newTarget(u *url.URL, now time.Time) target {
-	t := target{hostID(u), u.EscapedPath(), u.RawQuery}
+func newTarget(u *url.URL, now time.Time) redirectTarget {
+	t := redirectTarget{hostID(u), u.EscapedPath(), u.RawQuery}
 	if hasExpiry(t.path, now) {
 		t.path = ""
 	}
@@ -32,18 +32,20 @@ func newTarget(u *url.URL, now time.Time) target {
 
 // scopes returns what may be part of a version, the most specific first: all of the target, its
 // path, or nothing.
-func (t target) scopes() [3]target { return [...]target{t, {path: t.path}, {}} }
+func (t redirectTarget) scopes() [3]redirectTarget {
+	return [...]redirectTarget{t, {path: t.path}, {}}
+}
 
 // digest identifies the target without revealing it, because it may be signed.
-func (t target) digest() string {
+func (t redirectTarget) digest() string {
 	return fmt.Sprintf("%016x", xxhash.Sum64String(t.host+" "+t.path+" "+t.query))
 }
 
 // stableScope returns the index of the first of the scopes in which two of the targets agree.
-func stableScope(seen []target) int {
-	last := len(target{}.scopes()) - 1
+func stableScope(seen []redirectTarget) int {
+	last := len(redirectTarget{}.scopes()) - 1
 	for scope := range last {
-		distinct := map[target]bool{}
+		distinct := map[redirectTarget]bool{}
 		for _, t := range seen {
 			distinct[t.scopes()[scope]] = true
 		}

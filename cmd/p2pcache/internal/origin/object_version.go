@@ -79,18 +79,18 @@ func (a answer) pathIdentity() string {
 }
 
 // target returns where redirects have led. It is zero if there were none.
-func (a answer) target() target {
+func (a answer) target() redirectTarget {
 	if !wasRedirected(a.Response) {
-		return target{}
+		return redirectTarget{}
 	}
 	return newTarget(a.Request.URL, a.date())
 }
 
-func (a answer) pin(t target) string { return pinPrefix + t.digest() + " " + a.identity() }
+func (a answer) pin(t redirectTarget) string { return pinPrefix + t.digest() + " " + a.identity() }
 
 // version returns the Version of an Info, of which a scope of the answer's target is part. It is
 // empty unless a later reply can confirm it.
-func (a answer) version(scope target) string {
+func (a answer) version(scope redirectTarget) string {
 	switch {
 	case a.identity() == "" || a.isUnsettled():
 		return ""
@@ -113,9 +113,9 @@ func pinIn(version string) string {
 
 // scopeIn reports whether an answer has the content of a version, and returns the scope of its
 // target that shows this.
-func (a answer) scopeIn(version string) (scope target, ok bool) {
+func (a answer) scopeIn(version string) (scope redirectTarget, ok bool) {
 	if a.identity() == "" {
-		return target{}, false
+		return redirectTarget{}, false
 	}
 	pin := pinIn(version)
 	if pin == "" {
@@ -126,7 +126,7 @@ func (a answer) scopeIn(version string) (scope target, ok bool) {
 			return scope, true
 		}
 	}
-	return target{}, false
+	return redirectTarget{}, false
 }
 
 // hasUnpinned reports whether version is the one that release 21ef5e2d gives the answer's validator
@@ -138,12 +138,12 @@ func (a answer) hasUnpinned(version string) bool {
 
 // confirms is scopeIn for a previous Info. It also requires that the Info's version would be given
 // today: the target must be as stable as it was, and the version must not be provisional.
-func (a answer) confirms(previous objects.Info) (scope target, ok bool) {
+func (a answer) confirms(previous objects.Info) (scope redirectTarget, ok bool) {
 	version := previous.Version
 	scope, ok = a.scopeIn(version)
 	isProvisional := version != validatorsIn(version) && pinIn(version) == "" && !a.hasUnpinned(version)
 	if !ok || isProvisional {
-		return target{}, false
+		return redirectTarget{}, false
 	}
 	last := previous.Header.Get(targetField)
 	wasStable, isStable := scope == a.target(), last == a.target().digest()
