@@ -74,7 +74,7 @@ func checkConfirmation(req *http.Request, reply *http.Response) error {
 	return nil
 }
 
-// encodingSuffix matches what Apache, Jetty and Caddy add to the ETag of a reply that they compress.
+// encodingSuffix matches what Apache, Jetty and Caddy add to the ETag of a compressed reply.
 var encodingSuffix = regexp.MustCompile(`--?(gzip|br|deflate|zstd)$`)
 
 // bare returns a validator without what servers add to an ETag in one reply, and omit in another.
