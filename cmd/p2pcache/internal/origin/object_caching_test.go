@@ -123,7 +123,7 @@ func TestConcurrentClientsDoNotShareAPrivateResponse(t *testing.T) {
 				http.Redirect(w, r, fmt.Sprint("/ticket/", issued.Add(1)), http.StatusFound)
 				return
 			}
-			ranged(r.URL.Path, longAgo, "Cache-Control", fields[1])(w, r)
+			ranged(r.URL.Path, longAgo, "Cache-Control", fields[1], "Etag", strconv.Quote(r.URL.Path))(w, r)
 		})
 		var got sync.Map
 		for range clients {
