@@ -168,8 +168,9 @@ type Config struct {
 	// cannot hand over, and the NewGroup of the next process restores it. If the node had other
 	// members, that happens once they are back, and Gets wait for it for some seconds. A value that
 	// was replaced or removed meanwhile does not return. Leave keeps what is not restored yet, and
-	// Close drops it like a crash. A snapshot that cannot be saved or used is logged, and is no
-	// error. New fails with ErrSnapshotDirInUse if another node has the directory. If empty,
+	// Close drops it like a crash. A snapshot that cannot be saved, or is corrupt or too old, is
+	// logged, and is no error. New fails if it cannot read or rename the snapshot, and leaves that
+	// as it is. It fails with ErrSnapshotDirInUse if another node has the directory. If empty,
 	// nothing is on disk.
 	SnapshotDir string
 

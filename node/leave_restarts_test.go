@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
@@ -27,9 +29,12 @@ func (m *machine) remove(keys []string) {
 	}
 }
 
+// wantFiles counts the files in the machine's directory, without the lock file.
 func (m *machine) wantFiles(want int) {
 	m.s.t.Helper()
-	if files, _ := os.ReadDir(m.dir); len(files) != want {
+	files, _ := os.ReadDir(m.dir)
+	files = slices.DeleteFunc(files, func(f os.DirEntry) bool { return f.Name() == snapshot.LockName })
+	if len(files) != want {
 		m.s.t.Errorf("%s has the files %v, want %d", m.name, files, want)
 	}
 }

@@ -193,9 +193,7 @@ func TestASnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
 			m.wantFound(keys, 0)
 			m.wantLogged(c.says)
 			m.wantSnapshot(node.SnapshotDropped, c.says)
-			if left, _ := os.ReadDir(m.dir); len(left) > 0 {
-				t.Errorf("%s: %v is left", c.says, left)
-			}
+			m.wantFiles(0)
 		})
 	}
 }

@@ -3,15 +3,18 @@ package snapshot
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
-	"time"
+	"syscall"
 
 	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
 )
 
 // A directory has a snapshot only if it has a file named FileName. A process renames that before it
@@ -26,69 +29,74 @@ const (
 	partPrefix = FileName + "."
 )
 
-// ErrInUse means that another node has locked the directory.
-var ErrInUse = errors.New("another node uses the directory for snapshots")
-
-// lockWithin is how long a node waits for the lock. The process before it may be about to end.
-const lockWithin = time.Second
-
 // dir is the directory of a member. Its methods may be called concurrently, between lock and
 // unlock. At other times they remove nothing, because the files may be another node's.
 type dir struct {
 	path   string
 	log    zerolog.Logger
 	sync   func(path string) error // syncDir, unless a test replaces it
-	handle *os.File                // holds the lock; nil if the directory cannot be opened
 	locked atomic.Bool             // also if the file system has no locks
 	warned atomic.Bool             // about sync
+
+	dirLock, fileLock *os.File // each is nil if it could not be locked
 }
 
 func (d *dir) join(name string) string { return filepath.Join(d.path, name) }
 
-// lock makes and locks the directory. The system releases the lock if the process dies.
-func (d *dir) lock() error {
-	_ = os.MkdirAll(d.path, 0o700) // see warnIfUnwritable
-	handle, err := os.Open(d.path)
-	if err != nil {
-		d.locked.Store(true)
-		return nil //nolint:nilerr // each use of a file reports the cause
-	}
-	began := time.Now()
-	for err = tryLock(handle); errors.Is(err, ErrInUse) && time.Since(began) < lockWithin; err = tryLock(handle) {
-		time.Sleep(firstPause)
-	}
-	if errors.Is(err, ErrInUse) {
-		handle.Close()
-		return fmt.Errorf("%s: %w", d.path, err)
-	}
-	if err != nil {
-		d.log.Warn().Err(err).Str("dir", d.path).Msg("cannot lock the directory for snapshots: make sure that no other node uses it")
-	}
-	d.handle = handle
-	d.locked.Store(true)
-	return nil
-}
-
-func (d *dir) unlock() {
-	if d.locked.Swap(false) && d.handle != nil {
-		d.handle.Close()
-	}
-}
-
 // newName returns a name for a file in use.
 func newName() string { return fmt.Sprintf("%s%016x", partPrefix, rand.Uint64()) }
 
-// markInUse renames the snapshot durably, and returns its new name. If it cannot, it empties the
-// file, which a later process would take for current.
-func (d *dir) markInUse() (name string, err error) {
-	if _, err := os.Lstat(d.join(FileName)); err != nil { // on a read-only disk, rename would hide this cause
+// claim marks the snapshot as in use, and returns its new name. That is empty if there is no
+// snapshot. If claim fails, all files are as they were.
+func (d *dir) claim() (name string, err error) {
+	_, err = os.Lstat(d.join(FileName))
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+		return "", nil
+	}
+	if err := d.checkReadable(); err != nil {
 		return "", err
 	}
 	name = newName()
-	if err = d.rename(FileName, name); err != nil && os.Truncate(d.join(FileName), 0) != nil {
-		err = fmt.Errorf("%w; remove the file before the next start, or removed values may return", err)
+	if err := d.rename(FileName, name); err != nil {
+		return "", err
 	}
-	return name, err
+	return name, nil
+}
+
+// checkReadable returns an error if the system refuses to read a file of the snapshot. An operator
+// can repair that, unlike wrong content or a missing part.
+func (d *dir) checkReadable() error {
+	index, err := d.probe(FileName)
+	if err != nil {
+		return err
+	}
+	for _, kept := range index.GetKept() {
+		if !isPartName(string(kept.Name)) {
+			continue
+		}
+		_, err := d.probe(string(kept.Name))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// probe returns the index of a file, or nil if its content is wrong. Errors are the system's.
+func (d *dir) probe(name string) (*pb.Index, error) {
+	file, size, err := openRegular(d.join(name))
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	r, err := newReader(file, size)
+	if err == nil {
+		return r.index, nil
+	}
+	if _, ofSystem := errors.AsType[*fs.PathError](err); ofSystem {
+		return nil, err
+	}
+	return nil, nil
 }
 
 // rename renames a file, and makes that durable if the file system can.
@@ -112,21 +120,31 @@ func syncDir(path string) error {
 	return dir.Sync()
 }
 
+// isPartName reports whether a name from an index can be that of a file in use.
+func isPartName(name string) bool {
+	return strings.HasPrefix(name, partPrefix) && filepath.Base(name) == name
+}
+
 // open opens a file in use, and returns its size. The name may be from an index.
 func (d *dir) open(name string) (*os.File, int64, error) {
-	if !strings.HasPrefix(name, partPrefix) || filepath.Base(name) != name {
+	if !isPartName(name) {
 		return nil, 0, errCorrupt
 	}
-	file, err := os.Open(d.join(name))
+	return openRegular(d.join(name))
+}
+
+// openRegular opens a regular file, and returns its size. It checks the type first, because opening
+// a named pipe would wait for a writer.
+func openRegular(path string) (*os.File, int64, error) {
+	info, err := os.Stat(path)
 	if err != nil {
 		return nil, 0, err
 	}
-	info, err := file.Stat()
-	if err != nil {
-		file.Close()
-		return nil, 0, err
+	if !info.Mode().IsRegular() {
+		return nil, 0, fmt.Errorf("%s is not a regular file", path)
 	}
-	return file, info.Size(), nil
+	file, err := os.Open(path)
+	return file, info.Size(), err
 }
 
 func (d *dir) remove(name string) {

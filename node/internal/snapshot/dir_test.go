@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"errors"
 	"os"
 	"strings"
 	"syscall"
@@ -19,7 +20,7 @@ func TestADirectoryThatCannotBeSyncedCostsOneWarning(t *testing.T) {
 	if err := d.rename(file.name, FileName); err != nil {
 		t.Fatalf("the snapshot is not saved: %v", err)
 	}
-	name, err := d.markInUse()
+	name, err := d.claim()
 	if _, missing := os.Stat(d.join(name)); err != nil || missing != nil {
 		t.Errorf("the snapshot is not used: %v, %v", err, missing)
 	}
@@ -28,7 +29,7 @@ func TestADirectoryThatCannotBeSyncedCostsOneWarning(t *testing.T) {
 	}
 }
 
-func TestASnapshotThatCannotBeMarkedAsInUseIsEmptied(t *testing.T) {
+func TestASnapshotThatCannotBeMarkedAsInUseStays(t *testing.T) {
 	// The name of the snapshot fits into a path, but the longer one of a file in use does not.
 	d := &dir{path: t.TempDir(), sync: syncDir}
 	for os.WriteFile(d.join(newName()), nil, 0o600) == nil {
@@ -40,8 +41,19 @@ func TestASnapshotThatCannotBeMarkedAsInUseIsEmptied(t *testing.T) {
 	if err := os.WriteFile(d.join(FileName), []byte("entries"), 0o600); err != nil {
 		t.Skip(err)
 	}
-	_, err := d.markInUse()
-	if left, _ := os.ReadFile(d.join(FileName)); err == nil || len(left) > 0 {
+	_, err := d.claim()
+	if left, _ := os.ReadFile(d.join(FileName)); err == nil || string(left) != "entries" {
 		t.Errorf("%v, and the file has %q", err, left)
+	}
+}
+
+// failingDisk fails each read.
+type failingDisk struct{}
+
+func (failingDisk) ReadAt([]byte, int64) (int, error) { return 0, syscall.EIO }
+
+func TestAReadErrorIsNotTakenForCorruption(t *testing.T) {
+	if _, err := newReader(failingDisk{}, 1000); !errors.Is(err, syscall.EIO) {
+		t.Errorf("got %v, want the error of the disk", err)
 	}
 }

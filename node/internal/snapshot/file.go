@@ -117,7 +117,10 @@ type reader struct {
 func newReader(file io.ReaderAt, size int64) (*reader, error) {
 	var start [firstBlock]byte
 	var footer [footerBytes]byte
-	if size < firstBlock+footerBytes || readAt(file, start[:], 0) != nil || string(start[:len(magic)]) != magic {
+	if err := readAt(file, start[:], 0); err != nil {
+		return nil, err
+	}
+	if size < firstBlock+footerBytes || string(start[:len(magic)]) != magic {
 		return nil, errCorrupt
 	}
 	format := binary.LittleEndian.Uint32(start[len(magic):])

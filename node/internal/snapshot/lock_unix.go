@@ -8,9 +8,10 @@ import (
 	"syscall"
 )
 
-// tryLock locks a directory until it is closed. Two nodes in one process exclude each other too.
-func tryLock(dir *os.File) error {
-	err := syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+// tryLock locks a file or a directory until it is closed. Two nodes in one process exclude each
+// other too.
+func tryLock(file *os.File) error {
+	err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {
 		return ErrInUse
 	}

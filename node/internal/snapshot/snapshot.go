@@ -30,6 +30,7 @@
 //
 //	snapshot.go  a process's start and end
 //	dir.go       the files of the directory, and why a crash voids them
+//	lock_dir.go  how other nodes are kept out of it
 //	file.go      the format
 //	save.go      what a member that leaves writes
 //	spill.go     what a member evicts for the entries of one that leaves
@@ -46,7 +47,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -141,7 +141,11 @@ func now() int64 { return time.Now().UnixNano() }
 func since(t int64) time.Duration { return time.Duration(now() - t) }
 
 // Open locks the directory, and marks its snapshot as in use. It must be called before the member
-// serves. It fails only with ErrInUse: all else costs a line in the log.
+// serves. A snapshot with wrong content costs a line in the log.
+//
+// Open fails with ErrInUse, or if the system refuses to read or rename the snapshot. The files then
+// stay as they are. The member must not serve, because a later process would restore them without
+// knowing its writes.
 func (n *Node) Open(name string) error {
 	if n.cfg.Dir == "" {
 		return nil
@@ -149,35 +153,44 @@ func (n *Node) Open(name string) error {
 	if err := n.dir.lock(); err != nil {
 		return err
 	}
-	err := n.open(name)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		n.cfg.Logger.Info().Str("file", n.dir.join(FileName)).Msg("there is no snapshot: starting cold")
-		n.dir.warnIfUnwritable()
-	case err != nil:
+	claimed, err := n.dir.claim()
+	if err != nil {
+		n.dir.unlock() // so that Close removes nothing
+		return fmt.Errorf("cannot open the snapshot: %w: give this user access to it and to "+
+			"its directory, or remove it to start cold", err)
+	}
+	if claimed == "" {
+		n.startCold()
+		return nil
+	}
+	err = n.open(claimed, name)
+	if err != nil {
 		n.cfg.Logger.Warn().Err(err).Str("file", n.dir.join(FileName)).Msg("the snapshot is not used: starting cold")
+	}
+	if err != nil && !errors.Is(err, errTooOld) { // the groups of an old file are known
+		n.unused.whole = droppedFor(err, 0)
 	}
 	var used []string
 	for _, s := range n.sources {
 		used = append(used, s.name)
 		n.cfg.Tasks.Go(s.expire)
 	}
-	switch removed := n.dir.removeOthers(used); {
-	case err == nil || errors.Is(err, errTooOld): // the groups of the files are known
-	case !errors.Is(err, fs.ErrNotExist):
-		n.unused.whole = droppedFor(err, 0)
-	case removed > 0:
-		n.unused.whole = droppedFor(errCrashed, 0)
-	}
+	n.dir.removeOthers(used)
 	return nil
 }
 
-func (n *Node) open(name string) error {
-	marked, err := n.dir.markInUse()
-	if err != nil {
-		return err
+// startCold is Open for a directory without a snapshot.
+func (n *Node) startCold() {
+	n.cfg.Logger.Info().Str("file", n.dir.join(FileName)).Msg("there is no snapshot: starting cold")
+	n.dir.warnIfUnwritable()
+	if n.dir.removeOthers(nil) > 0 {
+		n.unused.whole = droppedFor(errCrashed, 0)
 	}
-	s, err := n.openSource(marked)
+}
+
+// open prepares the restores of the snapshot in a file, for the member with a name.
+func (n *Node) open(file, name string) error {
+	s, err := n.openSource(file)
 	if err != nil {
 		return err
 	}
