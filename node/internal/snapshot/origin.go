@@ -19,6 +19,9 @@ func (g *Group) SetOriginID(id string) {
 	if id != "" {
 		hash = xxhash.Sum64String(id)
 	}
+	if g.origin.Load() == hash { // a program may call this for each load
+		return
+	}
 	n, others := g.Node, g.Node.cfg.Peers.View().Others
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -26,14 +26,32 @@ func (demo) ID(string) string { return "demo" }
 
 // ID implements Origin. It follows symbolic links, because a deploy may point one to other files.
 func (f files) ID(group string) string {
+	id, _ := f.resolveID(group)
+	return id
+}
+
+// resolveID is ID, and reports whether the path has led to a directory or file.
+func (f files) resolveID(group string) (id string, resolved bool) {
 	path := strings.ReplaceAll(f.dir, groupPlaceholder, group)
 	if absolute, err := filepath.Abs(path); err == nil {
 		path = absolute
 	}
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		path = target
+	target, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return "file:" + path, false
 	}
-	return "file:" + path
+	return "file:" + target, true
+}
+
+// CurrentID returns the ID that a group's origin has now, if it had firstID when it was created.
+// Only that of a directory changes, when a link moves. It is unknown while the directory is
+// missing, as when its file system is unmounted.
+func (c Config) CurrentID(group, firstID string) (id string, known bool) {
+	dir, isDirectory := strings.CutPrefix(strings.TrimSpace(c.Spec), "file:")
+	if !isDirectory {
+		return firstID, true
+	}
+	return files{dir: dir}.resolveID(group)
 }
 
 // ID implements Origin.

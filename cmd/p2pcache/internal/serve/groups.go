@@ -20,20 +20,26 @@ import (
 type group struct {
 	plan atomic.Pointer[config.PlannedGroup]
 
-	held     *node.Group // in a group of objects, its parts
+	held     atomic.Pointer[node.Group] // in a group of objects, its parts; nil until it is made
 	setTimes func(node.Times) error
 	setQuery func(objects.Query) error // nil unless it is a group of objects
 }
 
 func (g *group) load(ctx context.Context, key string) (node.Value, error) {
+	g.checkOrigin()
+	defer g.checkOrigin()
 	return g.plan.Load().Load(ctx, key)
 }
 
 func (g *group) stat(ctx context.Context, key string) (objects.Info, error) {
+	g.checkOrigin()
+	defer g.checkOrigin()
 	return g.plan.Load().Objects.Stat(ctx, key)
 }
 
 func (g *group) read(ctx context.Context, key, version string, p []byte, offset int64) error {
+	g.checkOrigin()
+	defer g.checkOrigin()
 	return g.plan.Load().Objects.Read(ctx, key, version, p, offset)
 }
 
@@ -58,7 +64,7 @@ func (s *server) makeGroups(stop <-chan os.Signal) error {
 	return nil
 }
 
-func (s *server) makeGroup(plan config.PlannedGroup) (err error) {
+func (s *server) makeGroup(plan config.PlannedGroup) error {
 	g, cfg := &group{}, plan.Config
 	g.plan.Store(&plan)
 	if plan.Load != nil {
@@ -71,12 +77,15 @@ func (s *server) makeGroup(plan config.PlannedGroup) (err error) {
 		if err != nil {
 			return err
 		}
-		g.held, g.setTimes, g.setQuery = made.Parts(), made.SetTimes, made.SetQuery
+		g.held.Store(made.Parts())
+		g.setTimes, g.setQuery = made.SetTimes, made.SetQuery
 	} else {
-		if g.held, err = s.node.NewGroup(plan.Name, cfg); err != nil {
+		made, err := s.node.NewGroup(plan.Name, cfg)
+		if err != nil {
 			return err
 		}
-		g.setTimes = g.held.SetTimes
+		g.held.Store(made)
+		g.setTimes = made.SetTimes
 	}
 	s.groups[plan.Name] = g
 	return nil
@@ -115,7 +124,7 @@ func (s *server) applyGroups(want []config.PlannedGroup) (done, later []string) 
 		delete(unwanted, plan.Name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(unwanted)) { // first, because it frees memory
-		if err := s.groups[name].held.Close(); err != nil {
+		if err := s.groups[name].held.Load().Close(); err != nil {
 			s.log.Warn().Err(err).Msg("a removed group still has loads")
 		}
 		delete(s.groups, name)
@@ -154,7 +163,7 @@ func (s *server) applyGroup(plan config.PlannedGroup) (done []string, err error)
 		return nil, errNeedsRestart
 	}
 	if size := sizeOf(plan); size != sizeOf(*was) {
-		if err := g.held.Resize(size); err != nil {
+		if err := g.held.Load().Resize(size); err != nil {
 			return done, err
 		}
 		done = append(done, "size of "+name)
@@ -172,9 +181,7 @@ func (s *server) applyGroup(plan config.PlannedGroup) (done []string, err error)
 		plan.Load, plan.Objects = was.Load, was.Objects // they keep their connections
 	}
 	g.plan.Store(&plan)
-	if moved { // afterwards, so that no value of the old origin counts as one of the new
-		g.held.SetOriginID(plan.Config.OriginID)
-	}
+	g.checkOrigin() // afterwards, so that no value of the old origin counts as one of the new
 	if g.setQuery != nil {
 		err = g.setQuery(plan.From.ObjectsQuery())
 	}

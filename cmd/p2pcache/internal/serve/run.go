@@ -92,8 +92,12 @@ var errAddressLost = errors.New("the address of this machine has changed: start 
 // reloadUntil reloads the settings for each signal from reloads, until the node has to stop. Then
 // it returns the signal, or the error that was the reason.
 func (s *server) reloadUntil(stop, reloads <-chan os.Signal) (reason string, wrong error) {
+	originChecks := time.NewTicker(originCheckInterval)
+	defer originChecks.Stop()
 	for {
 		select {
+		case <-originChecks.C:
+			s.checkOrigins()
 		case sig := <-stop:
 			return sig.String(), nil
 		case <-s.node.AddressLost():
@@ -110,6 +114,7 @@ func (s *server) leave(signals <-chan os.Signal) error {
 	s.pages.SetUnready("draining")
 	ctx, cancel := context.WithTimeout(context.Background(), s.plan.DrainTimeout)
 	defer cancel()
+	s.checkOrigins()
 	left := make(chan error, 1)
 	// This goroutine ends when ctx is done, when Close is called, or with the process.
 	go func() { left <- s.node.Leave(ctx) }()

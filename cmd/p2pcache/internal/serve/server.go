@@ -69,6 +69,8 @@ type server struct {
 
 	settings atomic.Pointer[[]pages.Setting] // as the node runs with them
 
+	checkingOrigins atomic.Bool // the goroutine of checkOrigins is running
+
 	tlsContent [sha256.Size]byte // of the TLS files when the settings were last read
 }
 
