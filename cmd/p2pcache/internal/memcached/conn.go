@@ -70,6 +70,9 @@ type conn struct {
 	isAllowed atomic.Bool // the client has shown the token, or needs none
 	authTimer *time.Timer // ends the connection unless it is allowed in time; may be nil
 
+	// token is the one with which the client has last logged in. It is nil if it needs none.
+	token atomic.Pointer[string]
+
 	decode func(*conn) error // reads and submits one command; nil until the client has sent a byte
 
 	*workspace           // nil while the connection is idle
@@ -79,6 +82,7 @@ type conn struct {
 	over           bool  // no more commands are run or answered
 	writeErr       error // of the write that failed; nothing is written after it
 	mustWriteUntil time.Time
+	early          earlyFlush
 }
 
 func newConn(s *Server, accepted net.Conn, counts *counts) *conn {

@@ -52,7 +52,7 @@ func compare(t *testing.T, sent string) {
 // converse sends what it reads to a new server, and returns all replies.
 func converse(t *testing.T, sent io.Reader) (replies string) {
 	synctest.Test(t, func(t *testing.T) {
-		p, stop := startPiped(memcached.Config{Cache: newCacheWithCASByKey(), MaxValueBytes: 1 << 16, Token: "the token"})
+		p, stop := startPiped(memcached.Config{Cache: newCacheWithCASByKey(), MaxValueBytes: 1 << 16, Tokens: []string{"the token"}})
 		defer stop()
 		c := p.dial(t)
 		go func() {

@@ -2,9 +2,8 @@ package memcached
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"crypto/subtle"
 	"errors"
+	"slices"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -51,8 +50,7 @@ func (c *conn) decodeLogin() error {
 
 // logIn reads the value of a login.
 func (c *conn) logIn(cmd *command, length int) error {
-	token := c.server.cfg.Token
-	if cmd.err != nil || length < 0 || length > maxNames+len(token) {
+	if cmd.err != nil || length < 0 || length > c.server.maxLogin() {
 		return c.refuse(notLoggedIn)
 	}
 	data, err := c.readShort(length + len(lineEnd))
@@ -60,10 +58,10 @@ func (c *conn) logIn(cmd *command, length int) error {
 		return err
 	}
 	_, password, hasUser := bytes.Cut(data[:length], []byte(" "))
-	switch {
-	case !hasUser || string(data[length:]) != lineEnd:
+	if !hasUser || string(data[length:]) != lineEnd {
 		return c.refuse(notLoggedIn)
-	case !isToken(password, token):
+	}
+	if !c.tryPassword(password) {
 		return c.refuse(wrongPassword)
 	}
 	c.decode = (*conn).decodeText
@@ -71,31 +69,29 @@ func (c *conn) logIn(cmd *command, length int) error {
 	return nil
 }
 
-// isLogin reports whether a client that is allowed already logs in. It may be local, or have taken
-// the connection from a pool. If its value were stored, other clients could read the token.
-func (s *Server) isLogin(cmd *command, value []byte) bool {
-	token := s.cfg.Token
-	if token == "" || cmd.update.Op != node.Put || cmd.update.CAS != 0 || len(value) > maxNames+len(token) {
+// logInAgain reports whether a set is the login of a client that is allowed already, and accepts it
+// if so. The client may be local, or have taken the connection from a pool. If its value were
+// stored, other clients could read the token.
+func (c *conn) logInAgain(cmd *command, value []byte) bool {
+	s := c.server
+	if !s.hasLogin() || cmd.update.Op != node.Put || cmd.update.CAS != 0 || len(value) > s.maxLogin() {
 		return false
 	}
 	_, password, _ := bytes.Cut(value, []byte(" "))
-	return len(password) == len(token) && isToken(password, token) // few values are worth a hash
+	isAsLong := func(token string) bool { return len(token) == len(password) } // few values are worth a hash
+	if !slices.ContainsFunc(*s.tokens.Load(), isAsLong) || !c.tryPassword(password) {
+		return false
+	}
+	c.acceptLogin(cmd)
+	return true
 }
 
 // acceptLogin replies as if the value had been stored.
 func (c *conn) acceptLogin(cmd *command) {
-	c.allow()
 	if c.runQueued(); !c.over {
 		cmd.reply(c, cmd)
 		c.flushIfFull()
 	}
-}
-
-// isToken reports whether a password is the token. The time that it takes tells nothing of the
-// token, not even its length.
-func isToken(password []byte, token string) bool {
-	got, want := sha256.Sum256(password), sha256.Sum256([]byte(token))
-	return subtle.ConstantTimeCompare(got[:], want[:]) == 1
 }
 
 // allow lets the client send commands.

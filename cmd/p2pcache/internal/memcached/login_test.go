@@ -16,7 +16,7 @@ func setOf(key, value string) string {
 }
 
 func TestALoginLetsAClientInAndBecomesNoItem(t *testing.T) {
-	for _, cfg := range []memcached.Config{guarded(), {Token: "the token"}} {
+	for _, cfg := range []memcached.Config{guarded(), {Tokens: []string{"the token"}}} {
 		_, addr := start(t, cfg)
 		for login, reply := range map[string]string{
 			setOf("a", "app the token"):                          "STORED\r\n",

@@ -71,16 +71,18 @@ func startPiped(cfg memcached.Config) (p *pipes, stop func()) {
 }
 
 func TestPipelinedCommandsAreAnsweredWithOneWrite(t *testing.T) {
-	p, stop := startPiped(memcached.Config{})
-	defer stop()
-	c := p.dial(t)
-	c.wants("m", "") // the server reads the first byte by itself
-	c.wants("n\r\n", "MN\r\n")
-	before := p.writes.Load()
-	c.wants("set a 0 0 1\r\nx\r\n"+strings.Repeat("get a\r\n", 1000), "STORED\r\n"+strings.Repeat("VALUE a 0 1\r\nx\r\nEND\r\n", 1000))
-	if writes := p.writes.Load() - before; writes != 1 {
-		t.Errorf("%d writes for 1,001 commands, want 1", writes)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		p, stop := startPiped(memcached.Config{})
+		defer stop()
+		c := p.dial(t)
+		c.wants("m", "") // the server reads the first byte by itself
+		c.wants("n\r\n", "MN\r\n")
+		before := p.writes.Load()
+		c.wants("set a 0 0 1\r\nx\r\n"+strings.Repeat("get a\r\n", 1000), "STORED\r\n"+strings.Repeat("VALUE a 0 1\r\nx\r\nEND\r\n", 1000))
+		if writes := p.writes.Load() - before; writes != 1 {
+			t.Errorf("%d writes for 1,001 commands, want 1", writes)
+		}
+	})
 }
 
 func TestAClientThatDoesNotReadIsDisconnected(t *testing.T) {

@@ -7,10 +7,10 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// A client may send commands without waiting for their replies. Then a run of gets, or of sets of
-// different keys, waits in a queue and goes to the owners together. Every other command waits until
-// all earlier ones have ended, so that a lock is not released before the data is stored. Replies
-// are in the order of the commands.
+// A client may send commands without waiting for their replies. Then a run of gets, or of sets or
+// deletes of different keys, waits in a queue and goes to the owners together. A run has one verb.
+// Every other command waits until all earlier ones have ended, so that a lock is not released
+// before the data is stored. Replies are in the order of the commands.
 
 // maxQueued is how many commands run together.
 const maxQueued = 256
@@ -18,7 +18,7 @@ const maxQueued = 256
 // queue has the commands that have arrived and are yet to run. All have the same verb.
 type queue struct {
 	commands []command
-	written  map[string]struct{} // the keys of sets
+	written  map[string]struct{} // the keys of sets or deletes
 	updates  []node.KeyUpdate    // memory for running them
 	bytes    int                 // of their values, which are taken from the server's budget
 }
@@ -38,9 +38,14 @@ func (c *conn) submit(cmd *command) {
 		return
 	}
 	if c.runQueued(); !c.over {
-		c.server.run(cmd)
-		c.finish(cmd)
+		c.runAlone(cmd)
 	}
+}
+
+// runAlone runs one command, and replies to it.
+func (c *conn) runAlone(cmd *command) {
+	c.awaitCache(func() { c.server.run(cmd) })
+	c.finish(cmd)
 }
 
 // fits reports whether a command may run together with those in the queue.
@@ -59,7 +64,7 @@ func (c *conn) enqueue(cmd *command) bool {
 	case cmd.err != nil || cmd.creates || cmd.recache.ttl > 0:
 		return false
 	case cmd.verb == verbGet:
-	case cmd.verb == verbStore && cmd.update.Op == node.Put && cmd.update.CAS == 0 && !cmd.expires.past:
+	case cmd.isPlainWrite():
 		if len(q.commands) == 0 && c.next == c.end || !c.server.arriving.take(len(cmd.update.Data)) {
 			return false
 		}
@@ -72,6 +77,22 @@ func (c *conn) enqueue(cmd *command) bool {
 	return true
 }
 
+// isPlainWrite reports whether a command is a set or a delete without a condition.
+func (cmd *command) isPlainWrite() bool {
+	isSet := cmd.verb == verbStore && cmd.update.Op == node.Put && !cmd.expires.past
+	return (isSet || cmd.verb == verbDelete) && cmd.update.CAS == 0
+}
+
+// plainUpdate returns the update of a plain write.
+func (cmd *command) plainUpdate() node.Update {
+	if cmd.verb == verbDelete {
+		return node.Update{Op: node.Delete}
+	}
+	update := cmd.update
+	update.TTL = cmd.expires.ttl
+	return update
+}
+
 // runQueued runs the commands in the queue, and replies to them.
 func (c *conn) runQueued() {
 	q := &c.queue
@@ -81,7 +102,7 @@ func (c *conn) runQueued() {
 	case q.commands[0].verb == verbGet:
 		c.runGets(q.commands)
 	default:
-		c.runSets(q.commands)
+		c.runWrites(q.commands)
 		c.server.arriving.giveBack(q.bytes)
 		clear(q.written)
 	}
@@ -89,17 +110,21 @@ func (c *conn) runQueued() {
 	q.commands, q.bytes = q.commands[:0], 0
 }
 
-func (c *conn) runSets(sets []command) {
+// runWrites runs plain writes together.
+func (c *conn) runWrites(writes []command) {
 	updates := c.queue.updates[:0]
-	for i := range sets {
-		sets[i].update.TTL = sets[i].expires.ttl
-		updates = append(updates, node.KeyUpdate{Key: sets[i].key, Update: sets[i].update})
+	for i := range writes {
+		updates = append(updates, node.KeyUpdate{Key: writes[i].key, Update: writes[i].plainUpdate()})
 	}
-	c.server.cfg.Cache.UpdateMany(c.server.ctx, updates)
-	for i := range sets {
-		sets[i].item, sets[i].err = forClient(updates[i].Item, updates[i].Err)
-		c.server.removeOutdated(&sets[i])
-		c.finish(&sets[i])
+	c.awaitCache(func() {
+		c.server.cfg.Cache.UpdateMany(c.server.ctx, updates)
+		for i := range writes {
+			writes[i].item, writes[i].err = forClient(updates[i].Item, updates[i].Err)
+			c.server.removeOutdated(&writes[i])
+		}
+	})
+	for i := range writes {
+		c.finish(&writes[i])
 	}
 	clear(updates)
 	c.queue.updates = updates
@@ -108,8 +133,7 @@ func (c *conn) runSets(sets []command) {
 // runGets fetches and writes the values in batches: see leavingValues.
 func (c *conn) runGets(gets []command) {
 	if len(gets) == 1 {
-		c.server.run(&gets[0])
-		c.finish(&gets[0])
+		c.runAlone(&gets[0])
 		return
 	}
 	leaving, longest := c.server.leaving, 0
@@ -134,7 +158,9 @@ func (c *conn) fetch(gets []command) (bytes, longest int) {
 		c.keys = append(c.keys, gets[i].key)
 	}
 	defer clear(c.keys)
-	items, err := c.server.cfg.Cache.GetItems(c.server.ctx, c.keys)
+	var items map[string]node.Item
+	var err error
+	c.awaitCache(func() { items, err = c.server.cfg.Cache.GetItems(c.server.ctx, c.keys) })
 	ofKeys, ofAll := splitByKey(err)
 	for i := range gets {
 		get := &gets[i]

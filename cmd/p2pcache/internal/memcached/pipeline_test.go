@@ -38,11 +38,12 @@ func (c distant) UpdateMany(ctx context.Context, updates []node.KeyUpdate) {
 	updateEach(ctx, c, updates)
 }
 
-func TestOnlyRunsOfGetsOrOfSetsOfDifferentKeysRunTogether(t *testing.T) {
-	var sets, gets, values strings.Builder
+func TestOnlyRunsOfGetsOrOfSetsOrDeletesOfDifferentKeysRunTogether(t *testing.T) {
+	var sets, gets, deletes, values strings.Builder
 	for i := range 200 {
 		fmt.Fprintf(&sets, "set k%d 0 0 3\r\n%03d\r\n", i, i)
 		fmt.Fprintf(&gets, "get k%d\r\n", i)
+		fmt.Fprintf(&deletes, "delete k%d\r\n", i)
 		fmt.Fprintf(&values, "VALUE k%d 0 3\r\n%03d\r\nEND\r\n", i, i)
 	}
 	for name, c := range map[string]struct {
@@ -55,7 +56,14 @@ func TestOnlyRunsOfGetsOrOfSetsOfDifferentKeysRunTogether(t *testing.T) {
 			"ms a 4 Oa\r\nslow\r\nms b 1 Ob\r\nx\r\nnonsense\r\n", "HD Oa\r\nHD Ob\r\nERROR\r\n", 3,
 		},
 		"a lock is released after the data is stored": {"set data 0 0 4 noreply\r\nslow\r\ndelete lock\r\n", "NOT_FOUND\r\n", 4},
-		"adds": {"add a 0 0 1\r\nx\r\nadd b 0 0 1\r\nx\r\n", "STORED\r\nSTORED\r\n", 2},
+		"sets, deletes, gets": {
+			sets.String() + deletes.String() + gets.String(),
+			strings.Repeat("STORED\r\n", 200) + strings.Repeat("DELETED\r\n", 200) + strings.Repeat("END\r\n", 200), 3,
+		},
+		"one key deleted twice":      {"set a 0 0 1\r\nx\r\ndelete a\r\ndelete a\r\n", "STORED\r\nDELETED\r\nNOT_FOUND\r\n", 3},
+		"meta deletes":               {"ms a 1 q\r\nx\r\nmd a q\r\nmd b Ob\r\nmn\r\n", "NF Ob\r\nMN\r\n", 2},
+		"a delete with a cas number": {"ms a 1\r\nx\r\nmd b\r\nmd a C99\r\nmn\r\n", "HD\r\nNF\r\nEX\r\nMN\r\n", 3},
+		"adds":                       {"add a 0 0 1\r\nx\r\nadd b 0 0 1\r\nx\r\n", "STORED\r\nSTORED\r\n", 2},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, stop := startPiped(memcached.Config{Cache: distant{newCache()}, MaxValueBytes: 100})

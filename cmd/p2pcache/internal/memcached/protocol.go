@@ -21,7 +21,7 @@ func (c *conn) chooseProtocol() error {
 		return c.startTLS()
 	case isPlain && cfg.TLS != nil && !cfg.AllowPlain:
 		return c.refuse("this port speaks TLS")
-	case !c.isAllowed.Load() && cfg.Token == "":
+	case !c.isAllowed.Load() && !c.server.hasLogin():
 		return c.refuse("only local clients are served: start the node with --client-token-file or --memcached-insecure")
 	case first == requestMagic:
 		c.decode = (*conn).decodeBinary

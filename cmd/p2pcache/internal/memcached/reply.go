@@ -36,6 +36,7 @@ func (c *conn) flushIfFull() {
 // write writes the replies, and a value behind them. If that fails, it closes the connection. The
 // client would take any further bytes for the rest of a value.
 func (c *conn) write(value []byte) (err error) {
+	c.early.due = time.Time{}
 	if c.writeErr != nil {
 		c.out = c.out[:0]
 		return c.writeErr

@@ -18,12 +18,11 @@ var (
 // authenticate answers the requests of SASL. A wrong password ends the connection, so that each
 // guess costs a new one.
 func (c *conn) authenticate(r *request, cmd *command) error {
-	token := c.server.cfg.Token
-	if token == "" { // clients take this response to mean that they need no password
+	if !c.server.hasLogin() { // clients take this response to mean that they need no password
 		return c.answerItself(r, cmd)
 	}
 	isPlain := string(r.key) == mechanism
-	if r.valueBytes > min(maxNames+len(token), readBytes) {
+	if r.valueBytes > min(c.server.maxLogin(), readBytes) {
 		return c.refuseLogin(cmd)
 	}
 	message, err := c.readInPlace(r.valueBytes)
@@ -32,8 +31,7 @@ func (c *conn) authenticate(r *request, cmd *command) error {
 		return err
 	case r.opcode == opSASLList:
 		c.respondNow(cmd, response{value: []byte(mechanism)})
-	case isPlain && hasPassword(message, token):
-		c.allow()
+	case isPlain && c.tryPassword(passwordOf(message)):
 		c.respondNow(cmd, response{value: []byte("Authenticated")})
 	default:
 		return c.refuseLogin(cmd)
@@ -41,11 +39,13 @@ func (c *conn) authenticate(r *request, cmd *command) error {
 	return nil
 }
 
-// hasPassword reports whether a message of PLAIN has the token as its password. The names do not
-// matter.
-func hasPassword(message []byte, token string) bool {
+// passwordOf returns the password in a message of PLAIN, or nil. The names do not matter.
+func passwordOf(message []byte) []byte {
 	parts := bytes.SplitN(message, []byte{0}, 3)
-	return isToken(parts[len(parts)-1], token) && len(parts) == 3
+	if len(parts) < 3 {
+		return nil
+	}
+	return parts[2]
 }
 
 func (c *conn) refuseLogin(cmd *command) error {

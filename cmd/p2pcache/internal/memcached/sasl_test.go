@@ -13,7 +13,7 @@ import (
 
 // guarded is the configuration of a server whose clients all need the token.
 func guarded() memcached.Config {
-	return memcached.Config{Cache: newCache(), Token: "the token", NeedsToken: func(net.Conn) bool { return true }}
+	return memcached.Config{Cache: newCache(), Tokens: []string{"the token"}, NeedsToken: func(net.Conn) bool { return true }}
 }
 
 func login(message string) packet { return packet{op: opSASLIn, key: "PLAIN", value: message} }

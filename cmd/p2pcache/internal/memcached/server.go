@@ -3,7 +3,8 @@
 //
 // Three codecs (text.go, meta.go and binary.go) decode what a client sends into commands
 // (command.go). A connection runs these in order, some of them together (pipeline.go), and hands
-// each outcome back to its codec for the reply.
+// each outcome back to its codec for the reply. Replies do not wait long for later commands
+// (early_flush.go).
 package memcached
 
 import (
@@ -20,6 +21,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -60,8 +62,9 @@ type Config struct {
 	// AllowPlain also serves clients that do not speak TLS, although TLS is set.
 	AllowPlain bool
 
-	// Token is the password with which clients log in. If empty, there is no login.
-	Token string
+	// Tokens are the passwords with which clients log in, until SetTokens replaces them. If empty,
+	// there is no login.
+	Tokens access.Tokens
 
 	// NeedsToken reports whether a client must authenticate before anything else. If nil, none
 	// must.
@@ -88,6 +91,7 @@ type Server struct {
 	counts   [countShards]counts
 	delayed  delayedFlush
 	closing  atomic.Bool
+	tokens   atomic.Pointer[access.Tokens]
 
 	// Each of these refusals has a rate of its own, so that a flood of one does not hide another.
 	tooManyLog, tooLargeLog, noMemoryLog zerolog.Logger
@@ -113,6 +117,7 @@ func New(cfg Config) *Server {
 	cfg.Log = cfg.Log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second}) // clients cause the lines
 	s := &Server{cfg: cfg, started: time.Now(), conns: make(map[*conn]struct{})}
 	s.tooManyLog, s.tooLargeLog, s.noMemoryLog = seldom(cfg.Log), seldom(cfg.Log), seldom(cfg.Log)
+	s.tokens.Store(&cfg.Tokens)
 	s.arriving.free.Store(cfg.MaxArriving)
 	s.leaving = newLeavingValues(cfg.MaxLeaving, cfg.MaxValueBytes)
 	s.ctx, s.cancel = context.WithCancel(context.Background())

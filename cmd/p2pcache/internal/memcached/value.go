@@ -40,8 +40,7 @@ func (c *conn) submitWithValue(cmd *command, length int, end string) {
 	case cmd.err != nil:
 	case string(data[length:]) != end:
 		cmd.err = errBadChunk
-	case end == lineEnd && c.server.isLogin(cmd, data[:length]):
-		c.acceptLogin(cmd)
+	case end == lineEnd && c.logInAgain(cmd, data[:length]):
 		return
 	default:
 		cmd.update.Data = data[:length:length]
