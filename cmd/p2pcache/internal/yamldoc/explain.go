@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-
-	"go.yaml.in/yaml/v3"
 )
 
 // causes are mistakes that cannot be seen in an editor. If one is in the text, it is the cause of
@@ -16,7 +14,6 @@ var causes = []struct {
 	says string
 }{
 	{regexp.MustCompile(`(?m)^ *\t\s*[^\s#]`), "a tab indents it: use spaces"},
-	{regexp.MustCompile(`(?m)^[^#\n]*\x{A0}`), "a no-break space is in it: type a plain one"},
 	{regexp.MustCompile("(?m)^```"), "the marks of a code block are in it: take them out"},
 }
 
@@ -26,6 +23,9 @@ func explain(err error, text []byte) error {
 		if at := c.text.FindIndex(text); at != nil {
 			return fmt.Errorf("line %d: %s", 1+bytes.Count(text[:at[0]], []byte("\n")), c.says)
 		}
+	}
+	if spaceErr := findSpace(text, 1); spaceErr != nil {
+		return spaceErr
 	}
 	cause := position.ReplaceAllString(err.Error(), "")
 	if strings.Contains(cause, "escape") {
@@ -69,4 +69,7 @@ func failingLine(text []byte) int {
 	return broken
 }
 
-func parses(lines [][]byte) bool { return yaml.Unmarshal(bytes.Join(lines, nil), &yaml.Node{}) == nil }
+func parses(lines [][]byte) bool {
+	_, err := decode(bytes.Join(lines, nil))
+	return err == nil
+}

@@ -21,18 +21,39 @@ func Parse(text []byte) (*yaml.Node, error) {
 	if err := checkCharacters(text); err != nil {
 		return nil, err
 	}
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	var doc yaml.Node
-	if err := decoder.Decode(&doc); errors.Is(err, io.EOF) {
-		return nil, nil
-	} else if err != nil {
+	docs, err := decode(text)
+	if err != nil {
 		return nil, explainVariable(explain(err, text), text)
 	}
-	if err := decoder.Decode(&yaml.Node{}); !errors.Is(err, io.EOF) {
-		return nil, errors.New("more than one document: want one")
+	if err := checkSpaces(docs, text); err != nil {
+		return nil, err
 	}
-	top := doc.Content[0]
+	switch {
+	case len(docs) == 0:
+		return nil, nil
+	case len(docs) > 1:
+		return nil, fmt.Errorf("line %d: more than one document: want one", docs[1].Line)
+	}
+	top := docs[0].Content[0]
 	return top, newMerger().visit(top)
+}
+
+// decode returns the first two documents in text. A mistake can end the first one early, and the
+// parser reports it only when it looks for the second.
+func decode(text []byte) (docs []*yaml.Node, err error) {
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	for range 2 {
+		doc := new(yaml.Node)
+		err := decoder.Decode(doc)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		docs = append(docs, doc)
+	}
+	return docs, nil
 }
 
 // bareVariable matches a line with a ${NAME} without quotes inside [ ] or { }.

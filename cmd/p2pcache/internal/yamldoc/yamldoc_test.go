@@ -40,7 +40,7 @@ func TestAMistakeHasItsLineAndWhatToDo(t *testing.T) {
 		"a: 1\nfile: \"C:\\secrets\"": "line 2: found unknown escape character: a backslash in double quotes",
 		"a: [1\n":                     "line 1: did not find expected",
 		"a: b: c\n":                   "line 1: mapping values are not allowed in this context",
-		"a: 1\n---\nb: 2\n":           "more than one document: want one",
+		"a: 1\n---\nb: 2\n":           "line 2: more than one document: want one",
 		"a: &a {<<: *a}\n":            "line 1: it is merged into itself",
 		"a: 1\nb: {<<: 5}\n":          "line 2: << wants a mapping, such as *name",
 		"groups:\n  pages:\n    size: 1\n   ttl: 5m\nx: 1\n": "line 4: did not find expected key",
@@ -50,6 +50,27 @@ func TestAMistakeHasItsLineAndWhatToDo(t *testing.T) {
 	} {
 		if _, err := yamldoc.Parse([]byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%q: error %v, want %s", text, err, want)
+		}
+	}
+}
+
+func TestAnUnusualSpaceIsNamedOnlyIfItIsTheCause(t *testing.T) {
+	for text, want := range map[string]string{
+		"a:\u00a01\n# comment\nb: 2\n":                  "line 1: a no-break space",
+		"a:\u00a01\n":                                   "line 1: a no-break space",
+		"a: 1\nb: {c:\u202f2}\n":                        "line 2: a no-break space",
+		"a:\n  -\u00a0b\n":                              "line 2: a no-break space",
+		"a: 1\nb: c\u00a0# comment\n":                   "line 2: a no-break space",
+		"a: 1\nb:\u30002\nc: 3\n":                       "line 2: the space U+3000",
+		"a: 8\u00a0MiB\nb:\n  c: 1\n\u00a0\u00a0d: 2\n": "line 4: a no-break space",
+		"  a: 1\nb: 2\n":                                "line 2: did not find expected",
+		"a: 'x\u00a0y'\nb: c: d\n":                      "line 2: mapping values are not allowed",
+		"a: 8\u00a0MiB\u00a0\n":                         "<nil>",
+		"a: 'b:\u00a0c' # d:\u00a0# e\n":                "<nil>",
+	} {
+		_, err := yamldoc.Parse([]byte(text))
+		if !strings.HasPrefix(fmt.Sprint(err), want) {
+			t.Errorf("%+q: error %v, want %s", text, err, want)
 		}
 	}
 }
