@@ -29,7 +29,7 @@ const (
 // within pollFor. The reader notices that, and then polls in one of maxPollPause waits. Only the
 // goroutine that reads may use it.
 type busyPoll struct {
-	able  bool // there is more than one processor: the sender may need the only one
+	able  bool // the process may use more than one core: the sender may need the only one
 	on    bool // the reader wants to poll
 	keys  int  // in the GetMany whose reply the reader waits for, or 0
 	skip  int  // how many waits go by without polling from now on
@@ -39,7 +39,8 @@ type busyPoll struct {
 }
 
 func newBusyPoll(on bool, received *atomic.Uint64) *busyPoll {
-	return &busyPoll{able: runtime.GOMAXPROCS(0) > 1, on: on, received: received}
+	able := runtime.GOMAXPROCS(0) > 1 && cpuQuota() > 1
+	return &busyPoll{able: able, on: on, received: received}
 }
 
 // until calls read until that returns true, and reports whether it did. It gives up after a while,

@@ -12,6 +12,7 @@ import (
 
 func TestAReaderPollsWhileThatHelps(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	session.SetCPUQuota(t, 2)
 	poll := session.NewPoll(new(atomic.Uint64), 0)
 	// polled returns in how many of 1,000 waits the reader polls, and in how many something comes
 	// with the third attempt.
@@ -41,6 +42,7 @@ func TestAReaderPollsWhileThatHelps(t *testing.T) {
 
 func TestAReaderPollsLongerForManyKeys(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	session.SetCPUQuota(t, 2)
 	synctest.Test(t, func(t *testing.T) {
 		for keys, want := range map[int]time.Duration{
 			0:    50 * time.Microsecond,
@@ -58,6 +60,7 @@ func TestAReaderPollsLongerForManyKeys(t *testing.T) {
 
 func TestAReaderGivesWayToOtherSessions(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	session.SetCPUQuota(t, 2)
 	var received atomic.Uint64
 	attempts := 0
 	if session.NewPoll(&received, 0)(func() bool { attempts++; received.Add(1); return false }) || attempts != 1 {
