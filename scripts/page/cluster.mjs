@@ -15,6 +15,14 @@ export async function startOrigin(awkward) {
   return server;
 }
 
+// startFailingOrigin answers every request with the status 500.
+export async function startFailingOrigin() {
+  const server = createServer((_, response) => response.writeHead(500).end());
+  server.listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  return server;
+}
+
 // startNode starts a process and waits until it says that it is ready.
 export async function startNode(binary, name, args) {
   const child = spawn(binary, ['serve', '--name', name, '--listen', '127.0.0.1:0', '--gossip', '127.0.0.1:0', ...args], {stdio: ['ignore', 'pipe', 'pipe']});

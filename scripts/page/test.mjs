@@ -11,7 +11,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import assert from 'node:assert/strict';
 import {openBrowser, patience} from './browser.mjs';
-import {startCallers, startNode, startOrigin} from './cluster.mjs';
+import {startCallers, startFailingOrigin, startNode, startOrigin} from './cluster.mjs';
 
 const [, , binary, screenshots] = process.argv;
 if (!screenshots) throw new Error('usage: node test.mjs BINARY SCREENSHOTS');
@@ -403,6 +403,40 @@ async function seesADeathAndALeave(nodes) {
   assert.deepEqual(await names(), ['node-10', 'node-11']);
 }
 
+// showsFailures uses a cluster of its own, whose origin fails every request.
+async function showsFailures() {
+  const origin = await startFailingOrigin(), nodes = [];
+  closing.push(() => { origin.close(); origin.closeAllConnections(); nodes.forEach(n => n.child.kill('SIGKILL')); });
+  const args = ['--group', 'pages=1MiB', '--origin', `http://127.0.0.1:${origin.address().port}/{key}`];
+  for (const name of ['a', 'b', 'c']) nodes.push(await startNode(binary, name, [...args, ...(nodes.length ? ['--join', nodes[0].gossip] : [])]));
+  await visit(nodes[0]);
+  await healthIs('All 3 members serve');
+  const stop = startCallers(nodes, 'pages');
+  closing.unshift(stop);
+  await healthIs('All 3 members serve, but loads from the origin fail');
+  await says('#problems', /The origin fails: 100 % of the loads/);
+  await shootState('origin-fails');
+  await stop();
+  await keepsTheRingWhenAnOwnerDies(nodes);
+}
+
+// keepsTheRingWhenAnOwnerDies looks up a key of the last node, and kills that node.
+async function keepsTheRingWhenAnOwnerDies(nodes) {
+  const victim = nodes.at(-1);
+  let owners = [];
+  for (let i = 0; owners[0] !== victim.name; i++) {
+    await byKeyboard('key' + i);
+    owners = await page.$$eval('#found .holder b', names => names.map(b => b.textContent));
+  }
+  await says('#ringNote', new RegExp(`^${victim.name} owns`));
+  victim.child.kill('SIGKILL');
+  await until(name => !document.getElementById('ringText').textContent.includes(` ${name} `), victim.name);
+  await shootState('owner-died');
+  assert.match(await text('#ringNote'), new RegExp(`^${owners[1]} owns`), 'the next owner is highlighted');
+  assert.ok(await page.$eval('#ring .arc.chosen', arc => arc.getBBox().width > 100), 'its parts are drawn');
+  assert.equal(await page.$$eval('#ring .pin', pins => pins.length), 1);
+}
+
 async function noticesThatTheNodeIsGone() {
   first.child.kill('SIGKILL');
   await until(() => document.getElementById('healthText').textContent === 'No answer from node-10' && document.body.classList.contains('gone'));
@@ -430,6 +464,7 @@ try {
   await noticesThatTheNodeIsGone();
   await page.goto('about:blank');
   await showsGroupsThatDiffer();
+  await showsFailures();
   assert.deepEqual(problems, [], 'what the browser complained of');
   console.log(`ok: screenshots are in ${screenshots}`);
 } finally {

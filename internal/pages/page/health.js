@@ -52,23 +52,40 @@ function differenceOf(g) {
   return {state: 'warn', name: 'Group ' + g.name, text: texts.filter(Boolean).join(', and ')};
 }
 
-// showHealth shows the members in doc. cluster is the last answer with their counters, if any.
-function showHealth(doc, cluster, silent, differing, now) {
-  const problems = problemsOf(doc, silent, now), {loads, errors, writes, unknown, failedDownloads} = lately();
-  if (errors > failingShare * loads) problems.push({state: 'warn', name: 'The origin', text: `fails: ${percent(errors / loads)} of the loads in the last 30 s`});
+// failuresOf lists the requests that have lately failed as problems. Each has a clause for the
+// headline, because members that serve may still fail every request.
+function failuresOf({loads, errors, writes, unknown, failedDownloads}) {
+  const failures = [];
+  if (errors > failingShare * loads) {
+    const text = `fails: ${percent(Math.min(1, errors / loads))} of the loads in the last 30 s`;
+    failures.push({state: 'warn', name: 'The origin', text, clause: 'loads from the origin fail'});
+  }
   if (unknown > failingShare * writes) {
     const text = `fail: ${percent(unknown / writes)} in the last 30 s have an unknown outcome`;
-    problems.push({state: 'warn', name: 'Writes', text});
+    failures.push({state: 'warn', name: 'Writes', text, clause: 'writes fail'});
   }
-  if (failedDownloads) problems.push({state: 'warn', name: 'Downloads', text: "have failed in the last 30 s: the members' logs have the keys and causes"});
-  problems.push(...slowWritesProblem(cluster), ...differing.map(differenceOf));
+  if (failedDownloads) {
+    const text = "have failed in the last 30 s: the members' logs have the keys and causes";
+    failures.push({state: 'warn', name: 'Downloads', text, clause: 'downloads fail'});
+  }
+  return failures;
+}
+
+const inWords = new Intl.ListFormat('en');
+
+// showHealth shows the members in doc. cluster is the last answer with their counters, if any.
+function showHealth(doc, cluster, silent, differing, now) {
+  const failures = failuresOf(lately());
+  const problems = [...problemsOf(doc, silent, now), ...failures, ...slowWritesProblem(cluster), ...differing.map(differenceOf)];
   const snapshots = recentSnapshots(cluster), news = snapshots.map(describeSnapshots);
   problems.unshift(...news.filter(p => p.state !== 'good')); // first, or many lost members hide them
   const all = doc.members.length + (doc.lost || []).length;
   const serving = doc.members.filter(m => !m.draining && !silent.has(m.name)).length;
   const state = problems.some(p => p.state === 'bad') ? 'bad' : problems.length ? 'warn' : 'good';
   const text = serving < all ? `${serving} of ${all} members serve` : all === 1 ? 'The only member serves' : `All ${all} members serve`;
-  const but = snapshots.some(s => s.state === 'waiting') ? ', but values wait on disk' : '';
+  const clauses = failures.map(f => f.clause);
+  if (snapshots.some(s => s.state === 'waiting')) clauses.push('values wait on disk');
+  const but = clauses.length ? ', but ' + inWords.format(clauses) : '';
   // Without the counters, it is not known yet whether snapshots wait.
   setHealth(state === 'good' && !cluster ? 'wait' : state, text + but, [...problems, ...news.filter(p => p.state === 'good')]);
   document.title = (state === 'good' ? '' : `${serving}/${all} · `) + plain(doc.self) + ' · p2pcache';

@@ -40,7 +40,7 @@ async function lookUp() {
   const reply = await fetch(`/debug/key?group=${typedGroup()}&key=${typedKey()}`, {cache: 'no-store'});
   if (!reply.ok) { found(say('bad', (await reply.text()).slice(0, 300))); return; }
   const doc = await reply.json(), list = make('dl'), [owner, ...next] = doc.owners;
-  Object.assign(ringView, {needle: doc.position, owner: owner ? owner.name : ''});
+  Object.assign(ringView, {needle: doc.position, owners: doc.owners.map(m => m.name)});
   showRing();
   fact(list, 'Owner', owner ? member(owner.name, owner.http_addr) : 'nobody');
   fact(list, 'Next owners', ...(next.length ? next.slice(0, 2).map(m => member(m.name)) : ['none: the owner is alone']));
@@ -144,4 +144,4 @@ function askRemove() {
 $('form').addEventListener('submit', e => { e.preventDefault(); disarm(); act(lookUp); });
 $('get').addEventListener('click', () => { disarm(); act(getValue); });
 $('remove').addEventListener('click', askRemove);
-$('key').addEventListener('input', () => { disarm(); Object.assign(ringView, {needle: null, owner: ''}); showRing(); });
+$('key').addEventListener('input', () => { disarm(); Object.assign(ringView, {needle: null, owners: []}); showRing(); });

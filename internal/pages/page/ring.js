@@ -1,6 +1,7 @@
 // The ring: which parts of it a member owns, and where a key lies.
 
-const ringView = {members: [], arcs: [], silent: new Map(), self: '', over: '', owner: '', needle: null};
+// owners are those of the key that was looked up: its owner, and then the members that would be next.
+const ringView = {members: [], arcs: [], silent: new Map(), self: '', over: '', owners: [], needle: null};
 
 // arc returns the path of a part of the ring between two turns, from 0 to 1 and clockwise from the
 // top.
@@ -10,12 +11,18 @@ function arc(from, to) {
   return `M${at(from, outer)}A${outer} ${outer} 0 ${large} 1 ${at(end, outer)}L${at(end, inner)}A${inner} ${inner} 0 ${large} 0 ${at(from, inner)}Z`;
 }
 
-// chosen returns the name of the member whose parts are highlighted.
-const chosen = () => ringView.over || ringView.owner || ringView.self;
+// chosen returns the member whose parts are highlighted, if any. The one under the pointer, the
+// key's owner, and even this node may own nothing by now. Without a highlight, the ring is blank.
+function chosen() {
+  const {members, over, owners, self} = ringView;
+  const owning = new Map(members.filter(m => m.share > 0).map(m => [m.name, m]));
+  const name = [...owners, self, ...owning.keys()].find(name => owning.has(name));
+  return members.find(m => m.name === over) || owning.get(name);
+}
 
 // classOf says how the parts of a member are shown: by its state, or highlighted.
-function classOf(m) {
-  if (m.name === chosen()) return 'chosen';
+function classOf(m, highlighted) {
+  if (m === highlighted) return 'chosen';
   return ringView.silent.has(m.name) ? 'warn' : '';
 }
 
@@ -23,10 +30,11 @@ function classOf(m) {
 function showRing(over = ringView.over) {
   ringView.over = over;
   const {arcs, members} = ringView, paths = {'': '', warn: '', chosen: ''}, svg = $('ring');
+  const owner = chosen();
   for (let i = 0; i < arcs.length;) {
     let j = i;
     while (j < arcs.length && arcs[j] === arcs[i]) j++;
-    if (arcs[i] >= 0) paths[classOf(members[arcs[i]])] += arc(i / arcs.length, j / arcs.length);
+    if (arcs[i] >= 0) paths[classOf(members[arcs[i]], owner)] += arc(i / arcs.length, j / arcs.length);
     i = j;
   }
   svg.querySelectorAll('path, circle').forEach(e => e.remove());
@@ -35,7 +43,6 @@ function showRing(over = ringView.over) {
     const a = (ringView.needle - 0.25) * 2 * Math.PI;
     svg.append(draw('circle', {class: 'pin', cx: 78 * Math.cos(a), cy: 78 * Math.sin(a), r: 7}));
   }
-  const owner = members.find(m => m.name === chosen());
   $('ringNote').textContent = owner ? `${plain(owner.name)} owns ${percent(owner.share)} of the keys` : '';
   $('ringText').textContent = 'The ring: ' + members.map(m => `${plain(m.name)} ${percent(m.share)}`).join(', ');
 }
