@@ -251,3 +251,57 @@ func TestTheUnitIsValidAndHardened(t *testing.T) {
 		t.Errorf("security: %v\n%s", err, out)
 	}
 }
+
+func TestTheUnitAllowsTheSocketOfTheGuide(t *testing.T) {
+	socket := regexp.MustCompile(`--memcached /run/([^/ ]+)/`).FindSubmatch(read(t, "docs/memcached.md"))
+	if socket == nil {
+		t.Fatal("the guide has no socket below /run")
+	}
+	unit := read(t, "docs/deploy/systemd/p2pcache.service")
+	for _, line := range []string{"RuntimeDirectory=" + string(socket[1]), `RestrictAddressFamilies=.*\bAF_UNIX\b.*`} {
+		if !regexp.MustCompile("(?m)^" + line + "$").Match(unit) {
+			t.Errorf("the unit lacks %s", line)
+		}
+	}
+}
+
+// isIgnoredEverywhere reports whether .dockerignore keeps out files with a name in all folders. A
+// pattern without "**/" applies only to the top one.
+func isIgnoredEverywhere(t *testing.T, name string) bool {
+	t.Helper()
+	for line := range strings.Lines(string(read(t, ".dockerignore"))) {
+		pattern, everywhere := strings.CutPrefix(strings.TrimSpace(line), "**/")
+		matches, _ := filepath.Match(pattern, name)
+		if everywhere && matches {
+			return true
+		}
+	}
+	return false
+}
+
+func TestTheImageContextHasTheRepositoryAndNoSecretOfTheGuides(t *testing.T) {
+	tracked, err := exec.Command("git", "-C", root, "ls-files").Output()
+	if err != nil {
+		t.Skipf("not in a clone: %v", err)
+	}
+	makesSecret := regexp.MustCompile(`openssl rand [^>\n]*> *([\w./-]+)`)
+	secrets := 0
+	for line := range strings.Lines(string(tracked)) {
+		file := strings.TrimSpace(line)
+		if isIgnoredEverywhere(t, filepath.Base(file)) {
+			t.Errorf("%s is ignored, so the image's version says that the tree was modified", file)
+		}
+		if !strings.HasPrefix(file, "docs/") && filepath.Ext(file) != ".md" {
+			continue
+		}
+		for _, made := range makesSecret.FindAllSubmatch(read(t, file), -1) {
+			secrets++
+			if !isIgnoredEverywhere(t, filepath.Base(string(made[1]))) {
+				t.Errorf("%s creates %s, which .dockerignore lets in", file, made[1])
+			}
+		}
+	}
+	if secrets == 0 {
+		t.Error("found no guide that creates a secret")
+	}
+}
