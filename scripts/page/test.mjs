@@ -413,7 +413,7 @@ async function showsFailures() {
   await healthIs('All 3 members serve');
   const stop = startCallers(nodes, 'pages');
   closing.unshift(stop);
-  await healthIs('All 3 members serve, but loads from the origin fail');
+  await healthIs('All 3 members serve, but the origin fails');
   await says('#problems', /The origin fails: 100 % of the loads/);
   await shootState('origin-fails');
   await stop();

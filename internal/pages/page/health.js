@@ -58,7 +58,7 @@ function failuresOf({loads, errors, writes, unknown, failedDownloads}) {
   const failures = [];
   if (errors > failingShare * loads) {
     const text = `fails: ${percent(Math.min(1, errors / loads))} of the loads in the last 30 s`;
-    failures.push({state: 'warn', name: 'The origin', text, clause: 'loads from the origin fail'});
+    failures.push({state: 'warn', name: 'The origin', text, clause: 'the origin fails'});
   }
   if (unknown > failingShare * writes) {
     const text = `fail: ${percent(unknown / writes)} in the last 30 s have an unknown outcome`;
