@@ -201,7 +201,7 @@ func TestASnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
 func TestASnapshotThatCannotBeSavedCostsALine(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{})[0]
-		os.Remove(m.dir)
+		os.RemoveAll(m.dir)
 		os.WriteFile(m.dir, nil, 0o600)
 		stopAll(m)
 		m.wantLogged("cannot save the snapshot")
