@@ -193,9 +193,7 @@ func TestASnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
 			m.wantFound(keys, 0)
 			m.wantLogged(c.says)
 			m.wantSnapshot(node.SnapshotDropped, c.says)
-			if left, _ := os.ReadDir(m.dir); len(left) > 0 {
-				t.Errorf("%s: %v is left", c.says, left)
-			}
+			m.wantFiles(0)
 		})
 	}
 }
@@ -203,7 +201,7 @@ func TestASnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
 func TestASnapshotThatCannotBeSavedCostsALine(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{})[0]
-		os.Remove(m.dir)
+		os.RemoveAll(m.dir)
 		os.WriteFile(m.dir, nil, 0o600)
 		stopAll(m)
 		m.wantLogged("cannot save the snapshot")
