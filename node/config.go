@@ -122,6 +122,10 @@ type Config struct {
 	// clients on other machines must send the token, but anybody can pose as a member.
 	ClientToken string
 
+	// AcceptClientTokens are further tokens that the node accepts, while clients change theirs: see
+	// SetClientTokens. They need a ClientToken. If empty, there are none.
+	AcceptClientTokens []string
+
 	// RequireAuth makes clients on the same machine send ClientToken, or know Secret, like those on
 	// other machines. Set it if there are users or containers on the machine that are not trusted.
 	// If false, they need neither. RequireAuth needs a Secret or a ClientToken. Without a Secret,
@@ -238,6 +242,11 @@ func (c Config) validate() error {
 	}
 	if c.TLSFiles != (TLSFiles{}) && c.TLSFiles.Cert == "" {
 		errs = append(errs, errors.New("config: TLSFiles has no Cert to serve with"))
+	}
+	if len(c.AcceptClientTokens) > 0 {
+		if err := checkTokens(c.ClientToken, c.AcceptClientTokens); err != nil {
+			errs = append(errs, fmt.Errorf("config: %s: %w", c.nameOf("ClientToken"), err))
+		}
 	}
 	if c.RequireAuth && len(c.Secret) == 0 && c.ClientToken == "" {
 		errs = append(errs, fmt.Errorf("config: %s is set, and nobody could be let in: set %s or %s",

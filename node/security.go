@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"slices"
 
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
@@ -93,6 +94,38 @@ func (n *Node) setKeys(ring secrets.Keyring) error {
 // errNoSecret says that a running node cannot start or stop to encrypt gossip: the others would not
 // understand it.
 var errNoSecret = errors.New("a running node can neither be given its first secret nor lose its last")
+
+// SetClientTokens replaces Config.ClientToken and Config.AcceptClientTokens while the node runs. To
+// change the token without a failed request, accept both on all members, give clients the new one,
+// and then remove the old one. Open connections that have shown a removed token end within 5 s.
+//
+// SetClientTokens fails if a token is empty, if there are more than MaxSecrets, or if the node was
+// started without one, and with ErrClosed if the node is closed. It changes nothing then. It is
+// safe for concurrent use.
+func (n *Node) SetClientTokens(token string, accept ...string) error {
+	err := checkTokens(token, accept)
+	switch {
+	case n.ctx.Err() != nil:
+		err = ErrClosed
+	case n.cfg.ClientToken == "":
+		err = errors.New("a running node cannot be given its first token")
+	}
+	if err != nil {
+		return fmt.Errorf("node: set client tokens: %w", err)
+	}
+	n.server.SetTokens(token, accept...)
+	return nil
+}
+
+func checkTokens(token string, accept []string) error {
+	switch {
+	case token == "" || slices.Contains(accept, ""):
+		return errors.New("a token is empty")
+	case 1+len(accept) > MaxSecrets:
+		return fmt.Errorf("%d tokens: want %d at most", 1+len(accept), MaxSecrets)
+	}
+	return nil
+}
 
 // TLS returns the configuration for a new connection to a member of the cluster. It is nil if
 // members speak plain HTTP. Call it for each connection, because it changes with the files.

@@ -125,7 +125,7 @@ func newNode(cfg Config) (*Node, error) {
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: n.cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
 		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: cfg.RequestContext, Logger: cfg.Logger,
 		Process: n.standing.ID, IsMemberHost: n.isMemberHost, GuardWrites: cfg.poolHosts != nil, Hold: cfg.HoldRequests,
-		Rounds: &n.rounds,
+		Rounds: &n.rounds, AcceptTokens: cfg.AcceptClientTokens,
 	})
 	n.keys.Load().GiveHTTP(n.server)
 	return n, nil

@@ -41,6 +41,9 @@ type ServerConfig struct {
 	// other machines must show it, but anybody can pose as a member. If empty, there is none.
 	Token string
 
+	// AcceptTokens are further tokens, which count like Token. If empty, there are none.
+	AcceptTokens []string
+
 	// RequireAuth demands the Token or a signature from clients on this machine too. If false, they
 	// need neither. With RequireAuth and no Key, only clients with the Token are served, because
 	// nobody can sign.
@@ -102,7 +105,8 @@ type Server struct {
 func NewServer(cfg ServerConfig) *Server {
 	cfg = cfg.withDefaults()
 	v := auth.NewVerifier(auth.NewKeyring(cfg.requiredKey(cfg.Key)))
-	v.Token, v.RequireAuth, v.Member = cfg.Token, cfg.RequireAuth, auth.EscapedName(cfg.Member)
+	v.SetTokens(append([]string{cfg.Token}, cfg.AcceptTokens...))
+	v.RequireAuth, v.Member = cfg.RequireAuth, auth.EscapedName(cfg.Member)
 	v.Process, v.IsMemberHost, v.GuardWrites, v.Groupcached = cfg.Process, cfg.IsMemberHost, cfg.GuardWrites, cfg.GroupcacheCompat
 	ctx, end := context.WithCancel(context.Background())
 	s := &Server{cfg: cfg, end: end, service: service.New(cfg.Handler, v, cfg.RequestContext, cfg.Logger), conns: limits.NewConns(cfg.MaxConns, service.OncePerSecond(cfg.Logger))}
@@ -174,6 +178,13 @@ func (s *Server) SetKeys(use []byte, accept ...[]byte) {
 	s.sessions.ChangeKeys()
 }
 
+// SetTokens replaces Token and AcceptTokens while requests are in flight. An upgraded connection
+// that has shown a removed token is closed within 5 s.
+func (s *Server) SetTokens(token string, accept ...string) {
+	s.service.Verifier.SetTokens(append([]string{token}, accept...))
+	s.sessions.ChangeTokens()
+}
+
 // Shutdown stops accepting connections, and waits for the requests in flight. It returns ctx's
 // error if ctx ends first.
 func (s *Server) Shutdown(ctx context.Context) error {
@@ -205,7 +216,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.plain.Ser
 // RequireAuth, r must show the Token as well. An error means that r must be refused regardless of
 // its sender: it shows a wrong token, or a browser on this machine sent it for a foreign web page.
 func (s *Server) IsLocal(r *http.Request) (bool, error) {
-	c, err := auth.Identify(r, s.cfg.Token)
+	c, err := auth.Identify(r, s.service.Verifier.Tokens())
 	return c.Local && s.service.Verifier.Admits(c), err
 }
 
@@ -213,11 +224,11 @@ func (s *Server) IsLocal(r *http.Request) (bool, error) {
 // refuse it.
 func (s *Server) CheckClient(r *http.Request) error {
 	v := s.service.Verifier
-	c, err := auth.Identify(r, v.Token)
+	c, err := auth.Identify(r, v.Tokens())
 	switch {
 	case err != nil, v.AdmitsAll(), v.Admits(c):
 		return err
-	case v.Token == "":
+	case !v.HasToken():
 		return auth.ErrUnsigned
 	}
 	return auth.ErrNoToken
@@ -227,6 +238,6 @@ func (s *Server) CheckClient(r *http.Request) error {
 // that it is one, or comes from the host of one. That proves nothing. With a Key it returns false.
 func (s *Server) MayBeMember(r *http.Request) bool {
 	v := s.service.Verifier
-	c, err := auth.Identify(r, v.Token)
+	c, err := auth.Identify(r, v.Tokens())
 	return err == nil && !v.Keyring.Current().Required() && v.MayBeMember(r, c)
 }

@@ -54,7 +54,7 @@ var badSettings = map[string]string{
 	"secret-file: DIR/commented\n":                               "line 1 is a comment",
 	"secret-file: DIR/five\n":                                    "5 lines, each a secret: want 4 at most",
 	"secret-file: DIR/nul\n":                                     "NUL bytes",
-	"client-token-file: DIR/two\n":                               "2 lines: want one token",
+	"client-token-file: DIR/five\n":                              "5 lines, each a token: want 4 at most",
 	"client-token-file: DIR/quoted\n":                            "in quotes",
 	"tls-ca: DIR/ca.pem\n":                                       "no certificate to serve with",
 	"tls-cert: DIR/cert.pem\n":                                   "give both or neither",
@@ -94,7 +94,7 @@ func filesOfSettings(t *testing.T) string {
 	certstest.NewAuthority(t).Issue(t, dir, 1)
 	certstest.NewAuthority(t).Issue(t, other, 1)
 	for name, content := range map[string]string{
-		"commented": "# a comment\n" + longSecret, "five": "1\n2\n3\n4\n5\n", "nul": "\x00\n", "two": "a\nb\n", "quoted": `"` + longSecret + `"`,
+		"commented": "# a comment\n" + longSecret, "five": "1\n2\n3\n4\n5\n", "nul": "\x00\n", "quoted": `"` + longSecret + `"`,
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
 			t.Fatal(err)

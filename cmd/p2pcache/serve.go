@@ -40,8 +40,8 @@ in quotes. The member has tried to join by then; if no seed answered, it serves 
 Loads are traced by OpenTelemetry if OTEL_EXPORTER_OTLP_ENDPOINT names a collector, and an HTTP origin is told of the trace.
 
 SIGHUP makes the member read its files again: it adds and removes groups, and changes their size, times and origin, the log
-level, the secret and the certificates. What needs a restart is logged. A file that is wrong, or that keeps none of the
-groups, changes nothing. "p2pcache help config" shows a file.
+level, the secret, the client tokens and the certificates. What needs a restart is logged. A file that is wrong, or that keeps
+none of the groups, changes nothing. "p2pcache help config" shows a file.
 
 SIGTERM or SIGINT makes the member drain and leave, within --drain-timeout, and exit with 0. A second one makes it leave at
 once and exit with 1, unless it comes within 100 ms, as the first sent twice.`

@@ -2,8 +2,6 @@ package auth
 
 import (
 	"context"
-	"crypto/sha256"
-	"crypto/subtle"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -15,26 +13,29 @@ import (
 
 // Caller is what a request shows of its sender.
 type Caller struct {
-	Local bool // a program on this machine, without a proxy in between
-	token bool // it shows the token for outside clients
+	Local bool   // a program on this machine, without a proxy in between
+	token string // the valid token that it shows, or ""
 
 	forwarded bool       // a proxy has passed the request on
 	from, to  netip.Addr // the ends of the connection
 }
 
-// Identify finds out who sent r. token is the server's token for outside clients, empty if there is
-// none. The error says why r must be refused: it shows a wrong token, or a browser on this machine
-// sent it for a foreign web page.
-func Identify(r *http.Request, token string) (Caller, error) {
+// Identify finds out who sent r. tokens are the server's tokens for outside clients. The error says
+// why r must be refused: it shows a wrong token, or a browser on this machine sent it for a foreign
+// web page.
+func Identify(r *http.Request, tokens access.Tokens) (Caller, error) {
+	c := Caller{forwarded: access.IsForwarded(r.Header)}
 	shown, ok := tokenOf(r)
-	c := Caller{forwarded: access.IsForwarded(r.Header), token: ok && isToken(shown, token)}
+	if ok {
+		c.token = tokens.Match(shown)
+	}
 	c.from, c.to = access.Ends(r)
 	onMachine := access.IsLocal(c.from, c.to)
 	c.Local = onMachine && !c.forwarded
 	switch {
-	case ok && token != "" && !c.token:
+	case ok && len(tokens) > 0 && c.token == "":
 		return Caller{}, errToken
-	case onMachine && isForeignPage(r) && !c.token:
+	case onMachine && isForeignPage(r) && c.token == "":
 		return Caller{}, errForeignPage
 	}
 	return c, nil
@@ -88,14 +89,6 @@ const (
 func tokenOf(r *http.Request) (string, bool) {
 	scheme, token, _ := strings.Cut(wire.FirstValue(r.Header, HeaderToken), " ")
 	return strings.TrimPrefix(strings.TrimLeft(token, " "), byteOrderMark), strings.EqualFold(scheme, strings.TrimSpace(Bearer))
-}
-
-// isToken reports whether shown is the token. It returns false if token is empty.
-func isToken(shown, token string) bool {
-	// The hashes have the same length, so the time of the comparison does not reveal the token's
-	// length.
-	a, b := sha256.Sum256([]byte(shown)), sha256.Sum256([]byte(token))
-	return token != "" && subtle.ConstantTimeCompare(a[:], b[:]) == 1
 }
 
 // clientsOnly is the key of a context value. It marks requests from a listener that does not serve

@@ -11,11 +11,13 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
@@ -147,9 +149,9 @@ type Verifier struct {
 	Keyring     *Keyring
 	receiver    string // this verifier's name, new with each start
 	Member      string // this server's member name, escaped as in Gocache-Member
-	Token       string // for outside clients; if empty, none
 	RequireAuth bool   // clients on this machine need a signature or the token too
 	replays     *replays
+	tokens      atomic.Pointer[access.Tokens] // for outside clients
 
 	// Process returns the ID of this run of the member. If nil, requests for any run pass.
 	Process func() uint64
@@ -163,7 +165,27 @@ type Verifier struct {
 // NewVerifier returns a Verifier with a new name. The caller may set its other exported fields
 // before the first request.
 func NewVerifier(k *Keyring) *Verifier {
-	return &Verifier{Keyring: k, receiver: rand.Text(), replays: newReplays()}
+	v := &Verifier{Keyring: k, receiver: rand.Text(), replays: newReplays()}
+	v.SetTokens(nil)
+	return v
+}
+
+// SetTokens replaces the tokens of outside clients, also while requests are in flight. It ignores
+// empty ones.
+func (v *Verifier) SetTokens(tokens access.Tokens) {
+	tokens = slices.DeleteFunc(slices.Clone(tokens), func(token string) bool { return token == "" })
+	v.tokens.Store(&tokens)
+}
+
+// Tokens returns the tokens of outside clients.
+func (v *Verifier) Tokens() access.Tokens { return *v.tokens.Load() }
+
+// HasToken reports whether there is a token for outside clients.
+func (v *Verifier) HasToken() bool { return len(v.Tokens()) > 0 }
+
+// IsRevoked reports whether a caller has shown a token that was removed since.
+func (v *Verifier) IsRevoked(c Caller) bool {
+	return c.token != "" && !slices.Contains(v.Tokens(), c.token)
 }
 
 // Check decides whether a request may go on before its body is read. It returns the signature to
@@ -171,7 +193,7 @@ func NewVerifier(k *Keyring) *Verifier {
 func (v *Verifier) Check(r *http.Request) (*Signature, error) {
 	field := wire.FirstValue(r.Header, wire.HeaderAuth)
 	peer := wire.FirstValue(r.Header, wire.HeaderPeer) != ""
-	sender, err := Identify(r, v.Token)
+	sender, err := Identify(r, v.Tokens())
 	switch {
 	case peer && IsClientsOnly(r):
 		return nil, ErrClientsOnly
@@ -199,15 +221,15 @@ func (v *Verifier) Check(r *http.Request) (*Signature, error) {
 }
 
 // Admits reports whether a client needs no signature.
-func (v *Verifier) Admits(c Caller) bool { return c.token || c.Local && !v.RequireAuth }
+func (v *Verifier) Admits(c Caller) bool { return c.token != "" || (c.Local && !v.RequireAuth) }
 
 // AdmitsAll reports whether every client is served, whatever it shows.
-func (v *Verifier) AdmitsAll() bool { return v.Token == "" && !v.Keyring.Current().Required() }
+func (v *Verifier) AdmitsAll() bool { return !v.HasToken() && !v.Keyring.Current().Required() }
 
 // checkUnsigned is Check for a server without a key.
 func (v *Verifier) checkUnsigned(r *http.Request, sender Caller) error {
 	switch {
-	case v.Token == "", v.Admits(sender), wire.FirstValue(r.Header, wire.HeaderPeer) != "":
+	case !v.HasToken(), v.Admits(sender), wire.FirstValue(r.Header, wire.HeaderPeer) != "":
 		return nil
 	case v.Groupcached && r.Method == http.MethodGet && v.MayBeMember(r, sender):
 		return nil
@@ -229,7 +251,7 @@ func (v *Verifier) isAtMemberHost(c Caller) bool {
 // checks, or nil. A Get with a version counts as a write, because it replaces the member's value.
 func (v *Verifier) CheckWriter(c Caller, op wire.Op, version uint64) error {
 	reads := (op == wire.Get || op == wire.GetMany) && version == 0
-	if reads || c.token || v.Keyring.Current().Required() || v.isAtMemberHost(c) {
+	if reads || c.token != "" || v.Keyring.Current().Required() || v.isAtMemberHost(c) {
 		return nil
 	}
 	return errNoMember

@@ -175,7 +175,7 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, op wire.Op,
 	}
 	sig, err := s.Verifier.Check(r)
 	if err == nil && s.Verifier.GuardWrites {
-		sender, _ := auth.Identify(r, s.Verifier.Token) // Check has judged the error
+		sender, _ := auth.Identify(r, s.Verifier.Tokens()) // Check has judged the error
 		err = s.Verifier.CheckWriter(sender, op, req.Version)
 	}
 	if err != nil {

@@ -178,7 +178,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serveUpgrade upgrades the connection to frames.
 func (s *Server) serveUpgrade(w http.ResponseWriter, r *http.Request) {
-	if _, err := auth.Identify(r, s.Verifier.Token); err != nil {
+	if _, err := auth.Identify(r, s.Verifier.Tokens()); err != nil {
 		s.refuseEarly(w, r, s.Unauthorized(r, err))
 		return
 	}

@@ -156,8 +156,16 @@ func (ss *Server) ChangeKeys() {
 	k := ss.Verifier.Keyring.Current()
 	for _, s := range ss.all() {
 		if !s.acceptedBy(k) {
-			s.goAway()
-			time.AfterFunc(keyChangeGrace, s.close)
+			s.dismiss()
+		}
+	}
+}
+
+// ChangeTokens is ChangeKeys for the sessions whose tokens were removed.
+func (ss *Server) ChangeTokens() {
+	for _, s := range ss.all() {
+		if ss.Verifier.IsRevoked(s.access.sender) {
+			s.dismiss()
 		}
 	}
 }

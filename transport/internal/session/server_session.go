@@ -229,7 +229,7 @@ func (s *serverSession) checkSender(in *wire.RequestFrame) error {
 	switch {
 	case !s.access.member && (in.Peer || !s.access.local) && v.Keyring.Current().Required():
 		return auth.ErrUnsigned
-	case s.key == nil && !in.Peer && !s.access.local && v.Token != "":
+	case s.key == nil && !in.Peer && !s.access.local && v.HasToken():
 		return auth.ErrNoToken
 	case !v.GuardWrites:
 		return nil
@@ -291,6 +291,12 @@ func (s *serverSession) sendSignal(k wire.Kind, number uint64) bool {
 
 // goAway asks the client to send no more requests on this session.
 func (s *serverSession) goAway() { s.out.sendSignal(wire.KindGoAway, 0) }
+
+// dismiss asks the client to go away, and ends the session after keyChangeGrace.
+func (s *serverSession) dismiss() {
+	s.goAway()
+	time.AfterFunc(keyChangeGrace, s.close)
+}
 
 // close ends the session.
 func (s *serverSession) close() {

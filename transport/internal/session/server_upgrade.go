@@ -48,7 +48,7 @@ func (ss *Server) Upgrade(w http.ResponseWriter, r *http.Request) *wire.Response
 		return nil
 	}
 	polling := newBusyPoll(true, &ss.received)
-	sender, _ := auth.Identify(r, ss.Verifier.Token) // an error leaves a sender without any right
+	sender, _ := auth.Identify(r, ss.Verifier.Tokens()) // an error leaves a sender without any right
 	c := &upgradedConn{
 		server: ss, conn: conn, polling: polling, in: wire.NewFrameReader(readerOf(conn, polling), limit, early), handshake: h,
 		sender: sender, clientsOnly: auth.IsClientsOnly(r),
@@ -127,6 +127,9 @@ func (c *upgradedConn) run(joined *serverSession) {
 			return
 		}
 		defer c.server.remove(own)
+		if c.server.Verifier.IsRevoked(c.sender) { // ChangeTokens may have missed the session
+			return
+		}
 	}
 	// Only after the session was added: a change of keys looks for sessions afterwards.
 	c.keys = c.server.Verifier.Keyring.Current()

@@ -17,7 +17,7 @@ import (
 type Plan struct {
 	Settings
 	Secrets Secrets
-	Token   string         // for outside clients; empty if they need none
+	Tokens  []string       // for outside clients; empty if they need none
 	Groups  []PlannedGroup // the groups of settings, with their loaders
 }
 
@@ -41,12 +41,12 @@ func (s Settings) Plan(log zerolog.Logger) (Plan, error) {
 	if err == nil {
 		errs = append(errs, checkAddresses(s, secrets.Current() != nil))
 	}
-	token, err := ReadToken(s.source("client-token-file"), s.clientTokenFile)
+	tokens, err := readClientTokens(s.source("client-token-file"), s.clientTokenFile)
 	errs = append(errs, s.filled["client-token-file"].used.HideError(err))
 	errs = append(errs, s.checkAuth(), s.filled["tls-key"].used.HideError(s.checkTLS()), s.checkMemcached())
 	groups, err := s.planGroups(log)
 	errs = append(errs, err)
-	p := Plan{s, secrets, token, groups}
+	p := Plan{s, secrets, tokens, groups}
 	if err := errors.Join(errs...); err != nil {
 		return p, err
 	}
@@ -187,7 +187,10 @@ func (p Plan) NodeConfig(l net.Listener, pages http.Handler, log zerolog.Logger)
 	if c.Gossip == NoGossip {
 		c.Gossip = ""
 	}
-	c.Secret, c.AcceptSecrets, c.ClientToken = p.Secrets.Current(), p.Secrets.Others(), p.Token
+	c.Secret, c.AcceptSecrets = p.Secrets.Current(), p.Secrets.Others()
+	if len(p.Tokens) > 0 {
+		c.ClientToken, c.AcceptClientTokens = p.Tokens[0], p.Tokens[1:]
+	}
 	c.Fallback, c.Logger, c.FieldNames = pages, log, flagOfField
 	if traces.Wanted() {
 		c.RequestContext, c.TraceParent = traces.Continue, traces.Parent

@@ -68,6 +68,25 @@ func ReadToken(place, path string) (string, error) {
 	return string(token.Current()), nil
 }
 
+// readClientTokens reads the tokens that a member accepts, one on each line of path. place names
+// the flag. If path is empty, there are none.
+func readClientTokens(place, path string) (tokens []string, err error) {
+	if path == "" {
+		return nil, nil
+	}
+	lines, err := readSecretFile(path)
+	if err == nil && len(lines.All) > node.MaxSecrets {
+		err = fmt.Errorf("%d lines, each a token: want %d at most", len(lines.All), node.MaxSecrets)
+	}
+	if err != nil {
+		return nil, mistake.Errorf("%s %s: %w", place, path, err)
+	}
+	for _, line := range lines.All {
+		tokens = append(tokens, string(line))
+	}
+	return tokens, nil
+}
+
 func readSecretFile(path string) (Secrets, error) {
 	file, err := os.Open(path)
 	if err != nil {

@@ -3,6 +3,7 @@ package config
 import (
 	"os"
 	"runtime"
+	"slices"
 
 	"github.com/rs/zerolog"
 )
@@ -16,7 +17,7 @@ const shortSecret = 16
 func (p Plan) WarnAboutSecrets(log zerolog.Logger) {
 	files := []struct{ what, path, text string }{
 		{"secret", p.secretFile, string(p.Secrets.Current())},
-		{"token", p.clientTokenFile, p.Token},
+		{"token", p.clientTokenFile, shortest(p.Tokens)},
 		{"private key", p.TLSFiles.Key, ""},
 	}
 	for _, f := range files {
@@ -33,6 +34,14 @@ func (p Plan) WarnAboutSecrets(log zerolog.Logger) {
 			Msg("the file has a byte order mark or is in UTF-16: members of commit dce5e7b read another " +
 				"secret from it and refuse this one; save it as plain UTF-8")
 	}
+}
+
+// shortest returns the shortest of some texts, or "" if there are none.
+func shortest(texts []string) string {
+	if len(texts) == 0 {
+		return ""
+	}
+	return slices.MinFunc(texts, func(a, b string) int { return len(a) - len(b) })
 }
 
 // isShared reports whether all users of the machine can read a file. Access for its group is

@@ -125,7 +125,7 @@ func (s *Settings) addGroupFlags(flags *pflag.FlagSet) {
 func (s *Settings) addSecurityFlags(flags *pflag.FlagSet) {
 	AddText(flags, &s.secretFile, "secret-file", "`FILE` with the secret that all members share; more lines are secrets to accept as well; SIGHUP reads it again")
 	AddText(flags, &s.ClientListen, "client-listen", "`HOST:PORT` for outside clients alone, who need no certificate there (default: on --listen)")
-	AddText(flags, &s.clientTokenFile, "client-token-file", "`FILE` with the token that clients on other machines must show, unless they have the secret")
+	AddText(flags, &s.clientTokenFile, "client-token-file", "`FILE` with the token that clients on other machines must show, unless they have the secret; further lines are accepted too")
 	AddTLSFlags(flags, &s.TLSFiles)
 	AddSwitch(flags, &s.RequireAuth, "require-auth", "ask clients and operators on this machine for the secret or the token as well")
 	AddSwitch(flags, &s.Insecure, "insecure", "serve others than this machine without a secret")

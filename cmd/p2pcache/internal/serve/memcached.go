@@ -34,10 +34,7 @@ func (s *server) startMemcached(l net.Listener) {
 	group, _ := s.node.Group(name) // the plan has checked that it exists
 	cfg := memcached.Config{
 		Cache: group, MaxConns: descriptors.Memcached(), MaxValueBytes: s.plan.GroupConfig(name).MaxValueBytes, Log: s.log,
-		NeedsToken: s.plan.MemcachedNeedsToken(),
-	}
-	if s.plan.Token != "" {
-		cfg.Tokens = []string{s.plan.Token}
+		Tokens: s.plan.Tokens, NeedsToken: s.plan.MemcachedNeedsToken(),
 	}
 	if s.node.TLS() != nil {
 		cfg.TLS = &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {

@@ -3,6 +3,7 @@ package serve
 import (
 	"bytes"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -55,8 +56,13 @@ func (s *server) apply(p config.Plan) (done, later []string) {
 	case changed:
 		done = append(done, "secret")
 	}
-	if p.Token != s.plan.Token {
-		later = append(later, "client-token")
+	switch changed, err := s.applyTokens(p.Tokens); {
+	case err != nil:
+		s.log.Error().Err(err).Msg("the client tokens stay as they were")
+		later = append(later, "client-token-file")
+	case changed:
+		p.WarnAboutSecrets(s.log)
+		done = append(done, "client-token")
 	}
 	return done, append(later, s.changedSettings(p.Settings)...)
 }
@@ -84,9 +90,27 @@ func (s *server) applySecrets(fresh config.Secrets) (changed bool, err error) {
 	return true, s.keys.Set(fresh.All...)
 }
 
+// applyTokens replaces the tokens of clients, in all protocols.
+func (s *server) applyTokens(fresh []string) (changed bool, err error) {
+	if slices.Equal(fresh, s.plan.Tokens) {
+		return false, nil
+	}
+	if len(fresh) == 0 {
+		return false, errors.New("a running node cannot lose its last token")
+	}
+	if err := s.node.SetClientTokens(fresh[0], fresh[1:]...); err != nil {
+		return false, err
+	}
+	if s.memcached != nil {
+		s.memcached.SetTokens(fresh)
+	}
+	s.plan.Tokens = fresh
+	return true, nil
+}
+
 // comparedSeparately lists settings that apply compares in another way, and those that cannot
 // change.
-var comparedSeparately = [...]string{config.GroupKey, config.OriginKey, "log-level", "secret-file", config.FileFlag}
+var comparedSeparately = [...]string{config.GroupKey, config.OriginKey, "log-level", "secret-file", "client-token-file", config.FileFlag}
 
 // changedSettings returns the names of all other settings that have changed since the start.
 func (s *server) changedSettings(fresh config.Settings) (names []string) {
