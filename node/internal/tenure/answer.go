@@ -127,6 +127,9 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 	if q.WasAlone && m.missed.unmet == m.missed.number {
 		m.missed = missed{}
 	}
+	if q.Gaps != nil && !m.isInherited {
+		m.isInherited = s.tryInherit(ID(q.From), q.Gaps, now)
+	}
 	a := s.messageFor(m)
 	if q.LacksGaps {
 		a.Gaps = s.describeGaps(now)

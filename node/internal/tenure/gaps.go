@@ -29,6 +29,8 @@ type gap struct {
 	since  time.Time // the writes from then on; for a filled gap, a time before it was filled
 	kind   gapKind
 	number uint64 // changes whenever the gap grows, so that no earlier question fills it
+
+	fetched time.Time // when this member last asked for all writes of the gap, and got them
 }
 
 type gapKind uint8
@@ -54,6 +56,13 @@ func (g gap) isOpen() bool { return g.kind != filled }
 
 // isRequested reports whether a question must ask for the writes of the gap.
 func (g gap) isRequested() bool { return g.kind == unnoted || g.kind == inherited }
+
+// lacksWrites reports whether a gap matters to those who take entries from this member. A process
+// that does not know this member leaves the gap open with each answer. But the holders of a key
+// remember its latest writes, and refuse what is older.
+func (s *state) lacksWrites(g gap) bool {
+	return g.isOpen() && g.kind != ended && s.ticked.Sub(g.fetched) > silentTerms*s.Term
+}
 
 // gapOf returns the gap for any process.
 func (s *state) gapOf(id ID) gap {
@@ -104,14 +113,18 @@ func (s *state) requestGap(q *pb.Message, g gap, now time.Time) {
 }
 
 // fillGap notes that the log in the answer to a question has been applied.
-func (s *state) fillGap(m *member, q question, verdict pb.Verdict) {
+func (s *state) fillGap(m *member, q question, a *pb.Message) {
 	g := s.gapOf(m.ID)
 	if g.number != q.gap.number {
 		return
 	}
 	// Otherwise the member may not know this one, and so cannot tell what this one misses next.
-	isKnown := verdict != pb.Verdict_OBJECTS && !q.message.Unreached
-	if !s.wasAlone && (isKnown || g.isRequested()) {
+	isKnown := a.Verdict != pb.Verdict_OBJECTS && !q.message.Unreached
+	if !isKnown && !q.message.WasAlone && a.Missed == 0 {
+		return
+	}
+	g.fetched = q.sent
+	if !s.wasAlone {
 		g.since = q.sent
 	}
 	if isKnown && m.inView() {
@@ -143,16 +156,20 @@ func (s *state) mayTakeFrom(m *member) bool { return m.isInherited || s.isNew() 
 
 // mayGiveTo reports whether another member may store the entries of this one.
 func (s *state) mayGiveTo(m *member) bool {
-	return !s.checksGaps() || (!m.refuses && !s.gapOf(m.ID).isOpen())
+	return !s.checksGaps() || (!m.refuses && !s.lacksWrites(s.gapOf(m.ID)))
 }
 
-// holdsBack reports whether entries may not move between this member and one in its view.
-func (s *state) holdsBack(m *member) bool {
-	return m != nil && m.inView() && (!s.mayTakeFrom(m) || !s.mayGiveTo(m))
+// isCatchingUp reports whether this member and one in its view have gaps to fill or to inherit.
+// Otherwise entries may move between them.
+func (s *state) isCatchingUp(m *member) bool {
+	if m == nil || !m.inView() || !s.checksGaps() {
+		return false
+	}
+	return !s.mayTakeFrom(m) || m.refuses || s.gapOf(m.ID).isOpen()
 }
 
-// describeGaps returns the gaps of this member for an answer. It returns nil if the member is new:
-// the asker inherits from the same members as this one.
+// describeGaps returns the gaps of this member for a message. It returns nil if the member is new:
+// the receiver inherits from the same members as this one.
 func (s *state) describeGaps(now time.Time) *pb.Gaps {
 	if s.isNew() {
 		return nil
@@ -161,7 +178,7 @@ func (s *state) describeGaps(now time.Time) *pb.Gaps {
 	for id, g := range s.gaps {
 		m := s.members[id]
 		switch {
-		case g.isOpen() && g.kind != ended:
+		case s.lacksWrites(g):
 			described.Open = append(described.Open, &pb.Gap{Id: uint64(id), Ms: millis(now.Sub(g.since))})
 		case m != nil && m.inView() && m.hasLog: // only that member knows since when: see missedAround
 			described.Open = append(described.Open, &pb.Gap{Id: uint64(id)})
@@ -200,20 +217,21 @@ func (t theirGaps) of(id ID) (since time.Time, isOpen bool) {
 	return since, !since.IsZero()
 }
 
-// inheritFrom inherits the gaps in an answer if it can. Then this member may take entries from the
-// sender. Earlier releases tell no gaps.
-func (s *state) inheritFrom(m *member, q question, described *pb.Gaps, now time.Time) {
-	if !q.message.LacksGaps || !m.inView() || q.sent.Before(m.arrived) {
-		return
+// inheritFromAnswer inherits the gaps that a question has asked for. Earlier releases tell none.
+func (s *state) inheritFromAnswer(m *member, q question, described *pb.Gaps, now time.Time) {
+	if q.message.LacksGaps && m.inView() && !q.sent.Before(m.arrived) {
+		m.isInherited = m.isInherited || described == nil || s.tryInherit(m.ID, described, now)
 	}
-	if described != nil {
-		theirs := decodeGaps(described, m.ID, now)
-		if !s.isNew() && s.hasFilledAny(theirs) {
-			return
-		}
-		s.inherit(theirs, now)
+}
+
+// tryInherit inherits the gaps of another member, and reports whether it could.
+func (s *state) tryInherit(from ID, described *pb.Gaps, now time.Time) bool {
+	theirs := decodeGaps(described, from, now)
+	if !s.isNew() && s.hasFilledAny(theirs) {
+		return false
 	}
-	m.isInherited = true
+	s.inherit(theirs, now)
+	return true
 }
 
 // hasFilledAny reports whether the other member has a gap for this one, or one that this member has

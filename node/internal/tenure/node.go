@@ -63,7 +63,7 @@ type Node struct {
 	settled   atomic.Uint64 // the serial of the view, if state.isSettled; else 0
 	admits    atomic.Uint64 // settled, but 0 during an event: see TryBegin
 	leftOut   atomic.Bool   // state.isLeftOut is true for some member
-	holdsBack atomic.Bool   // state.holdsBack is true for some member
+	catchesUp atomic.Bool   // state.isCatchingUp is true for some member
 	term      atomic.Int64  // state.Term
 	lastTick  atomic.Int64  // in ns since 1970; 0: pauses do not matter
 
@@ -174,7 +174,8 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 	n.expects.Store(n.state.expectsLog(now))
 	n.audience.Store(n.state.audience(n.audience.Load(), now))
 	n.leftOut.Store(n.state.any(n.state.isLeftOut))
-	if holdsBack := n.state.any(n.state.holdsBack); n.holdsBack.Swap(holdsBack) && !holdsBack {
+	catchesUp := n.state.any(n.state.isCatchingUp)
+	if n.catchesUp.Swap(catchesUp) && !catchesUp {
 		signal(n.resumed)
 	}
 	n.publishLocked()
@@ -437,26 +438,26 @@ func (n *Node) HoldsSince(ago time.Duration) {
 
 // MayGiveTo reports whether another member may be sent entries: it has inherited their gaps.
 func (n *Node) MayGiveTo(id ID) bool {
-	if !n.holdsBack.Load() {
+	if !n.catchesUp.Load() {
 		return true
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	m := n.state.members[id]
-	return !n.state.holdsBack(m) || n.state.mayGiveTo(m)
+	return !n.state.isCatchingUp(m) || n.state.mayGiveTo(m)
 }
 
 // MayTakeFrom reports whether the entries of another member may be stored: this one has inherited
 // their gaps. It waits for that for up to patience, or until ctx ends.
 func (n *Node) MayTakeFrom(ctx context.Context, id ID, patience time.Duration) bool {
-	if !n.holdsBack.Load() {
+	if !n.catchesUp.Load() {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	return n.await(ctx, func(s *state) bool {
 		m := s.members[id]
-		return !s.holdsBack(m) || s.mayTakeFrom(m)
+		return !s.isCatchingUp(m) || s.mayTakeFrom(m)
 	})
 }
 

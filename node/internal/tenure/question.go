@@ -96,7 +96,7 @@ func (s *state) needsQuestion(m *member, now time.Time) bool {
 		return true
 	case m.presence == unheard && m.missed.unmet == m.missed.number:
 		return false
-	case s.holdsBack(m):
+	case s.isCatchingUp(m):
 		return true
 	}
 	return m.missed.number != 0 && (m.inView() || !m.isGone() && now.Sub(m.absent) < askAbsentFor)
@@ -114,6 +114,9 @@ func (s *state) questionFor(m *member, now time.Time) *pb.Message {
 	q.HasKeys, q.HasReceiver, q.Unreached = s.view.Self.OnRing, m.isOnRing(), s.view.Unreached
 	q.ViewSum = s.viewSum
 	s.requestGap(q, s.gapOf(m.ID), now)
+	if m.refuses { // it does not ask for them if this member is not in its view
+		q.Gaps = s.describeGaps(now)
+	}
 	if !s.doubt.completeSince.IsZero() {
 		q.CompleteMs = millis(now.Sub(s.doubt.completeSince))
 	}
@@ -134,7 +137,7 @@ func (s *state) messageFor(m *member) *pb.Message {
 	return &pb.Message{
 		From: uint64(s.view.Self.ID), Missed: m.missed.number, Replaced: m.missed.replaced, Seen: m.seen,
 		HasStrays: m.strays.mine, StraysNumber: m.strays.number,
-		LacksGaps: !m.isInherited && !s.view.Static, IsNew: s.isNew(),
+		LacksGaps: !m.isInherited && s.checksGaps(), IsNew: s.isNew(),
 	}
 }
 
@@ -200,7 +203,7 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	// A member that objects may not know this one, and so not what it has missed.
 	m.hadLog = m.hadLog || q.message.WasAlone || a.Verdict != pb.Verdict_OBJECTS
 	m.seen, m.hasLog, m.hadAnswered = a.Missed, false, true
-	s.fillGap(m, q, a.Verdict)
+	s.fillGap(m, q, a)
 	if q.message.StraysNumber == m.strays.number {
 		m.strays.pending, m.strays.since = false, time.Time{}
 	}
@@ -215,7 +218,7 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 		s.gotLog(m, true)
 	}
 	s.hearOfLogs(m, a, now)
-	s.inheritFrom(m, q, a.Gaps, now)
+	s.inheritFromAnswer(m, q, a.Gaps, now)
 	if len(a.EarlierLogs) > 0 {
 		s.passOnGaps(q.sent)
 	}
@@ -277,8 +280,8 @@ func (s *state) answeredByOld(m *member, q question, confirms bool, now time.Tim
 	m.noteAlive(now)
 	s.gotNoLog(m)
 	m.strays.pending, m.hadLog, m.hadAnswered = false, true, true
-	s.fillGap(m, q, pb.Verdict_CONFIRMS) // there is no log to wait for
-	s.inheritFrom(m, q, nil, now)
+	s.fillGap(m, q, &pb.Message{Verdict: pb.Verdict_CONFIRMS}) // there is no log to wait for
+	s.inheritFromAnswer(m, q, nil, now)
 	if q.message.Round == m.confirmation.number {
 		verdict := pb.Verdict_OBJECTS
 		if confirms {
@@ -300,7 +303,7 @@ func (s *state) endQuestion(q question, failed bool, now time.Time) *member {
 		return nil
 	}
 	longest := idleTerms * s.Term
-	if m.confirmation.isAwaited() || (s.holdsBack(m) && !failed) {
+	if m.confirmation.isAwaited() || (s.isCatchingUp(m) && !failed) {
 		longest = s.Term / 4
 	}
 	r := &m.retry

@@ -96,6 +96,7 @@ func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
 	wasOnRing := m.isOnRing()
 	if m.Member, arrived = next, !m.inView(); arrived {
 		m.presence, m.arrived, m.forgotten = unheard, now, false
+		m.isInherited, m.refuses = false, false
 		m.retry.due, m.retry.pause, m.retry.failed = now, 0, false
 		m.confirmation.silent, m.confirmation.objecting = 0, 0
 		if m.ofLargerSide {
@@ -130,7 +131,7 @@ func (s *state) add(id ID, now time.Time) *member {
 // depart notes that a member is no longer in the view. off says that nobody reaches it.
 func (s *state) depart(m *member, off bool, now time.Time) {
 	m.presence, m.absent = afterDeparture[m.presence], now
-	m.isInherited, m.refuses = false, false
+	m.isInherited = false
 	m.wasCutOff = !off && m.OnRing
 	s.miss(m, now)
 	s.openGap(m, now)

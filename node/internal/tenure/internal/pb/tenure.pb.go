@@ -96,8 +96,10 @@ type Message struct {
 	Replicas []byte `protobuf:"bytes,26,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	GroupsAt uint64 `protobuf:"fixed64,27,opt,name=groups_at,json=groupsAt,proto3" json:"groups_at,omitempty"`
 	// The sender has not inherited the receiver's gaps. Unless it is new, it takes no entries from the
-	// receiver. The answer to such a question has gaps.
+	// receiver.
 	LacksGaps bool `protobuf:"varint,32,opt,name=lacks_gaps,json=lacksGaps,proto3" json:"lacks_gaps,omitempty"`
+	// The sender's gaps, if the receiver lacks them. New members and earlier releases send none.
+	Gaps *Gaps `protobuf:"bytes,35,opt,name=gaps,proto3" json:"gaps,omitempty"`
 	// The sender is in its first round, and held nothing when that began.
 	IsNew bool `protobuf:"varint,33,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
 	// Not 0 if the sender needs a confirmation. A repeated question has the same number.
@@ -145,9 +147,7 @@ type Message struct {
 	// that have ended meanwhile. It has only the writes that it was told of.
 	Vouches bool `protobuf:"varint,23,opt,name=vouches,proto3" json:"vouches,omitempty"`
 	// The sender leaves, and earlier_logs has all that members that are away need of its log.
-	PassesLog bool `protobuf:"varint,24,opt,name=passes_log,json=passesLog,proto3" json:"passes_log,omitempty"`
-	// The sender's gaps, if the question had lacks_gaps. New members and earlier releases send none.
-	Gaps          *Gaps `protobuf:"bytes,35,opt,name=gaps,proto3" json:"gaps,omitempty"`
+	PassesLog     bool `protobuf:"varint,24,opt,name=passes_log,json=passesLog,proto3" json:"passes_log,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -243,6 +243,13 @@ func (x *Message) GetLacksGaps() bool {
 		return x.LacksGaps
 	}
 	return false
+}
+
+func (x *Message) GetGaps() *Gaps {
+	if x != nil {
+		return x.Gaps
+	}
+	return nil
 }
 
 func (x *Message) GetIsNew() bool {
@@ -411,13 +418,6 @@ func (x *Message) GetPassesLog() bool {
 		return x.PassesLog
 	}
 	return false
-}
-
-func (x *Message) GetGaps() *Gaps {
-	if x != nil {
-		return x.Gaps
-	}
-	return nil
 }
 
 // Gaps says which logs have writes that the entries of a member may lack.
@@ -858,7 +858,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\breplicas\x18\x1a \x01(\fR\breplicas\x12\x1b\n" +
 	"\tgroups_at\x18\x1b \x01(\x06R\bgroupsAt\x12\x1d\n" +
 	"\n" +
-	"lacks_gaps\x18  \x01(\bR\tlacksGaps\x12\x15\n" +
+	"lacks_gaps\x18  \x01(\bR\tlacksGaps\x12)\n" +
+	"\x04gaps\x18# \x01(\v2\x15.p2pcache.tenure.GapsR\x04gaps\x12\x15\n" +
 	"\x06is_new\x18! \x01(\bR\x05isNew\x12\x14\n" +
 	"\x05round\x18\x05 \x01(\x06R\x05round\x12\x19\n" +
 	"\bhas_keys\x18\x06 \x01(\bR\ahasKeys\x12!\n" +
@@ -887,8 +888,7 @@ const file_tenure_proto_rawDesc = "" +
 	"\fearlier_logs\x18\x13 \x03(\v2\x14.p2pcache.tenure.LogR\vearlierLogs\x12\x18\n" +
 	"\avouches\x18\x17 \x01(\bR\avouches\x12\x1d\n" +
 	"\n" +
-	"passes_log\x18\x18 \x01(\bR\tpassesLog\x12)\n" +
-	"\x04gaps\x18# \x01(\v2\x15.p2pcache.tenure.GapsR\x04gaps\"i\n" +
+	"passes_log\x18\x18 \x01(\bR\tpassesLog\"i\n" +
 	"\x04Gaps\x12\x1a\n" +
 	"\bcomplete\x18\x01 \x03(\x06R\bcomplete\x12(\n" +
 	"\x04open\x18\x02 \x03(\v2\x14.p2pcache.tenure.GapR\x04open\x12\x1b\n" +
@@ -949,11 +949,11 @@ var file_tenure_proto_goTypes = []any{
 	(*Write)(nil),   // 7: p2pcache.tenure.Write
 }
 var file_tenure_proto_depIdxs = []int32{
-	0, // 0: p2pcache.tenure.Message.verdict:type_name -> p2pcache.tenure.Verdict
-	4, // 1: p2pcache.tenure.Message.members:type_name -> p2pcache.tenure.Member
-	5, // 2: p2pcache.tenure.Message.logs:type_name -> p2pcache.tenure.Log
-	5, // 3: p2pcache.tenure.Message.earlier_logs:type_name -> p2pcache.tenure.Log
-	2, // 4: p2pcache.tenure.Message.gaps:type_name -> p2pcache.tenure.Gaps
+	2, // 0: p2pcache.tenure.Message.gaps:type_name -> p2pcache.tenure.Gaps
+	0, // 1: p2pcache.tenure.Message.verdict:type_name -> p2pcache.tenure.Verdict
+	4, // 2: p2pcache.tenure.Message.members:type_name -> p2pcache.tenure.Member
+	5, // 3: p2pcache.tenure.Message.logs:type_name -> p2pcache.tenure.Log
+	5, // 4: p2pcache.tenure.Message.earlier_logs:type_name -> p2pcache.tenure.Log
 	3, // 5: p2pcache.tenure.Gaps.open:type_name -> p2pcache.tenure.Gap
 	7, // 6: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
 	6, // 7: p2pcache.tenure.Log.filter:type_name -> p2pcache.tenure.Filter
