@@ -249,7 +249,8 @@ func (e evidence) nextSettled(from time.Duration) time.Duration {
 // lostJournal is the exception for a member that was away while two members disappeared, or one
 // that had just joined, or the only one that ran all that time.
 func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
-	away := e.awaySince(m, from, until)
+	// A member finds out only after its return, so it also drops what was written since then.
+	away := e.awaySince(m, lastBefore(e.settled, from+1), until)
 	if away == ongoing {
 		return false
 	}
