@@ -222,7 +222,7 @@ func (s *state) checkDoubt(now time.Time) {
 	}
 	isGone := func(id ID) bool {
 		m := s.members[id]
-		return d.suspects[id] != oldRelease && (m == nil || m.isGone() || now.Sub(d.since) > doubtFor)
+		return d.suspects[id] != oldRelease && (m == nil || s.hasEnded(m) || now.Sub(d.since) > doubtFor)
 	}
 	lost := noLoss
 	switch {

@@ -512,3 +512,16 @@ func TestACrashBeforeAPauseCostsNothingThoughAnotherMemberReportsItLate(t *testi
 		t.Errorf("it doubts: %v; loss: %v", all[1].Doubts(), all[1].Loss())
 	}
 }
+
+func TestValuesAreOnlyHiddenWhileTheirLastOwnerIsUnreached(t *testing.T) {
+	c, all := doubting(t, func(m *member) { m.stopped = true })
+	all[0].SetView(tenure.View{Self: all[0].Member, Off: []tenure.ID{all[1].ID}}, c.now)
+	c.never("it serves or drops what it holds", time.Minute, func() bool {
+		return !all[0].Doubts() || all[0].Loss() != tenure.NoLoss
+	})
+	all[1].stopped = false
+	c.heal(all...)
+	if all[0].Doubts() || all[0].Loss() != tenure.NoLoss {
+		t.Errorf("it doubts: %v; loss: %v", all[0].Doubts(), all[0].Loss())
+	}
+}

@@ -71,7 +71,7 @@ type Node struct {
 	state     *state
 	changed   chan struct{} // closed when the state changes; nil if nobody waits for that
 	doubted   uint64        // the version at which the last doubt began
-	wasBehind bool          // by the state that was last published
+	lastPhase phase         // of the state that was last published
 	dropping  int           // how many losses are being dropped
 
 	emptied map[uint64]uint64 // the hash of a closed group's name to the round that tells of that
@@ -206,15 +206,17 @@ func (n *Node) CheckPause(now time.Time) {
 // publishLocked shows the state to other goroutines, and begins to drop what is lost.
 func (n *Node) publishLocked() {
 	s, d := n.state, &n.state.doubt
-	if n.wasBehind && !s.phase.isBehind() || d.loss != noLoss {
+	// What a member stores while it doubts is newer than its absence, so a loss spares it.
+	caughtUp := n.lastPhase.isBehind() && !s.phase.isBehind()
+	if caughtUp || (d.loss != noLoss && n.lastPhase != doubting) {
 		n.doubted = n.cfg.Clock.Now()
 	}
-	if !n.wasBehind && s.phase.isBehind() && d.since.IsZero() {
+	if !n.lastPhase.isBehind() && s.phase.isBehind() && d.since.IsZero() {
 		for g := range n.allGroups {
 			g.beforeAbsence.Store(g.view.Load())
 		}
 	}
-	n.wasBehind = s.phase.isBehind()
+	n.lastPhase = s.phase
 	awaitsLogs := s.phase.isBehind() || s.awaitsLargerSide(n.now())
 	if lost, upTo := d.loss, n.doubted; lost != noLoss {
 		d.loss = noLoss

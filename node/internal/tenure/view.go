@@ -148,6 +148,13 @@ func (s *state) depart(m *member, off bool, now time.Time) {
 	s.noteDeparture(now)
 }
 
+// hasEnded is isGone without the members that are only unreached, and may come back.
+func (s *state) hasEnded(m *member) bool {
+	hasItsAddress := func(other Member) bool { return other.Addr == m.Addr }
+	isUnreached := slices.Contains(s.view.Off, m.ID) && !slices.ContainsFunc(s.view.Others, hasItsAddress)
+	return m.isGone() && !isUnreached
+}
+
 func (m *member) isOnRing() bool { return m.inView() && m.OnRing }
 
 // forget forgets members that are gone for long, and the oldest of too many absent ones.
