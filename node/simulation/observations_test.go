@@ -147,7 +147,8 @@ func (s *simulation) observeHealing() {
 }
 
 // isOverAndSeen reports whether a cut is over, and its members know if they were away. A member
-// sees that at once by its clock or its join, and otherwise by the messages that were held up.
+// sees that at once by its join, and otherwise by its clock or by the messages that were held up.
+// After a pause, its first requests may still fail, because its connections have timed out.
 func (s *simulation) isOverAndSeen(t *trouble) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,9 +159,9 @@ func (s *simulation) isOverAndSeen(t *trouble) bool {
 	switch {
 	case p.frozen && p.deaf:
 		return false
-	case p.frozen, p.deaf, t.slow, t.mutual:
+	case t.pauses(), t.slow, t.mutual:
 		return t.until < s.now()-s.inTerms(meeting)
-	case t.pauses(), t.alone:
+	case t.alone:
 		return t.until < s.now()
 	default:
 		return false

@@ -196,6 +196,23 @@ func TestAnOwnerThatHidesAValueAsksItsReplica(t *testing.T) {
 	})
 }
 
+// The member doubts its older values while the other one is silent, and drops them when that dies.
+func TestALostJournalSparesWhatWasSetAfterThePause(t *testing.T) {
+	playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+		own := s.ownedBy(0)
+		s.pause(s.members[0], pause{lasts: 10 * time.Second})
+		time.Sleep(9 * time.Second)
+		s.pause(s.members[1], pause{lasts: long})
+		time.Sleep(10 * time.Second)
+		s.must(s.group(0, "kept").Set(s.t.Context(), own[0], node.Value{Data: []byte("set")}))
+		time.Sleep(time.Second)
+		s.kill(s.members[1])
+		time.Sleep(6 * time.Minute)
+		s.want(0, "kept", own[:1], "set")
+		s.want(0, "kept", own[1:], "")
+	})
+}
+
 func TestAPauseOfAllCostsNoLoad(t *testing.T) {
 	play(t, 5, node.GroupConfig{}, func(s *script) {
 		for i, m := range s.members {
