@@ -525,3 +525,15 @@ func TestValuesAreOnlyHiddenWhileTheirLastOwnerIsUnreached(t *testing.T) {
 		t.Errorf("it doubts: %v; loss: %v", all[0].Doubts(), all[0].Loss())
 	}
 }
+
+func TestALogThatWasPassedOnCountsThoughItsKeeperWasPausedToo(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	first := c.replace(all[0], all[1:]...)
+	c.leave(all[1], all[2])
+	second := c.now
+	c.now = c.now.Add(10 * term)
+	c.wake(all[2], second)
+	if !c.comesBack(all[0], first, all[2]) {
+		t.Error("it drops its values, although no log is missing")
+	}
+}

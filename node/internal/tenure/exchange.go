@@ -175,7 +175,7 @@ func (n *Node) addLogs(a *draft, q *pb.Message) {
 	left := room{maxLogBytes, maxFilterBytes}
 	var gap bool
 	if a.Logs, gap = n.readLogs(a.logs, q.Groups, &left); gap {
-		a.Vouches, a.Witness = false, false
+		a.Vouches, a.Witness, a.HasPassedLogs = false, false, false
 	}
 	a.EarlierLogs, gap = n.readLogs(a.earlierLogs, q.Groups, &left)
 	isLost := func(part *pb.Log) bool { return part.Lost != 0 && (part.Filter == nil || !q.TakesFilters) }

@@ -135,7 +135,7 @@ func (s *state) needLog(m *member, kind suspect) {
 // describeLogs adds to an answer how far the asker can rely on this member's log, and what has
 // become of others. It returns the writes that this member passes on.
 func (s *state) describeLogs(a *pb.Message, m *member, q *pb.Message, now time.Time) window {
-	a.Vouches = s.mayVouch(m, now)
+	a.Vouches, a.HasPassedLogs = s.mayVouch(m, now), s.coversAbsence(m, now)
 	a.Witness = a.Vouches && !s.view.Lends && s.lentAt.Before(m.missed.began)
 	earlier, complete := s.windowToPassOn(q, now)
 	m.passedOn, a.PassesLog = !s.view.Self.OnRing, !s.view.Self.OnRing && s.view.Lends && !s.view.Unreached
@@ -156,7 +156,12 @@ func (s *state) mustNameLogs(now time.Time) bool {
 // mayVouch reports whether this member was there all the while that another one has missed writes,
 // and these were logged twice.
 func (s *state) mayVouch(m *member, now time.Time) bool {
-	wasThere := m.missed.unmet == 0 && s.phase == current && !s.doubt.completeSince.After(m.missed.began)
+	return s.phase == current && s.coversAbsence(m, now)
+}
+
+// coversAbsence reports whether this member's log goes back to the first miss of another one.
+func (s *state) coversAbsence(m *member, now time.Time) bool {
+	wasThere := m.missed.unmet == 0 && !s.phase.isJoining() && !s.doubt.completeSince.After(m.missed.began)
 	return m.missed.number != 0 && wasThere && (!s.view.Lends || now.Sub(m.missed.began) < mayReturnFor)
 }
 

@@ -146,6 +146,9 @@ type Message struct {
 	// The sender has been a member all the while that the receiver has missed writes, and names those
 	// that have ended meanwhile. It has only the writes that it was told of.
 	Vouches bool `protobuf:"varint,23,opt,name=vouches,proto3" json:"vouches,omitempty"`
+	// The logs have those of the members with log_passed. Unlike vouches, this also holds if the sender
+	// has been absent itself.
+	HasPassedLogs bool `protobuf:"varint,37,opt,name=has_passed_logs,json=hasPassedLogs,proto3" json:"has_passed_logs,omitempty"`
 	// The sender leaves, and earlier_logs has all that members that are away need of its log.
 	PassesLog     bool `protobuf:"varint,24,opt,name=passes_log,json=passesLog,proto3" json:"passes_log,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -409,6 +412,13 @@ func (x *Message) GetEarlierLogs() []*Log {
 func (x *Message) GetVouches() bool {
 	if x != nil {
 		return x.Vouches
+	}
+	return false
+}
+
+func (x *Message) GetHasPassedLogs() bool {
+	if x != nil {
+		return x.HasPassedLogs
 	}
 	return false
 }
@@ -846,7 +856,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xae\b\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xd6\b\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -886,7 +896,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\vcomplete_ms\x18\x12 \x01(\x04R\n" +
 	"completeMs\x127\n" +
 	"\fearlier_logs\x18\x13 \x03(\v2\x14.p2pcache.tenure.LogR\vearlierLogs\x12\x18\n" +
-	"\avouches\x18\x17 \x01(\bR\avouches\x12\x1d\n" +
+	"\avouches\x18\x17 \x01(\bR\avouches\x12&\n" +
+	"\x0fhas_passed_logs\x18% \x01(\bR\rhasPassedLogs\x12\x1d\n" +
 	"\n" +
 	"passes_log\x18\x18 \x01(\bR\tpassesLog\"i\n" +
 	"\x04Gaps\x12\x1a\n" +
