@@ -43,7 +43,7 @@ func (e evidence) wasOnOneSide(p *probe) bool {
 	if p.by.wrong != "" && e.mayHold(p.by, p, p.began, p.ended) {
 		return true // an unreached member holds keys only while it serves alone
 	}
-	return e.s.any(lastBefore(e.met, p.began), p.ended, partitions)
+	return e.s.isAlone(p.by, p.began) || e.s.any(lastBefore(e.met, p.began), p.ended, partitions)
 }
 
 // clockWasBehind is the exception for two writes within the difference of their clocks. The first

@@ -40,8 +40,8 @@ type group struct {
 	keys   []*key
 	mood   atomic.Int32 // of the origin
 
-	variants   variants    // cfg, and what members may have instead
-	overflowed atomic.Bool // logs may have forgotten writes
+	variants   variants     // cfg, and what members may have instead
+	overflowed atomic.Int64 // until when the logs were last filled, as a Duration; 0: never
 
 	mu      sync.Mutex
 	random  *rand.Rand // guarded by mu

@@ -26,7 +26,7 @@ func (k *key) keeps(m *member, stored time.Duration) bool {
 		return false
 	}
 	meets, apartSince := s.meetsOthers(m, stored, cuts)
-	if k.group.overflowed.Load() || s.lostMember(apartSince, s.now()) {
+	if k.group.overflowedSince(apartSince) || s.lostMember(apartSince, s.now()) {
 		// A journal may be lost. A member that has missed a request needs one without any cut.
 		lossy := s.any(stored-s.notice, s.now(), func(t *trouble) bool { return t.lossy })
 		return !meets && !lossy
@@ -93,7 +93,7 @@ func (s *simulation) whyGone(st *state, c call) excuse {
 		when(s.holdersMayHaveCrashed(g, st), "crashes"),
 		when(s.any(unsettled, c.ended, func(t *trouble) bool { return t.apart && !t.pauses() }), "partition"),
 		when(s.wasApart(unsettled, c.ended), "pause"),
-		when(g.overflowed.Load() && s.troubled(s.unsettledSince(st.told), c.ended), "journal overflow"),
+		when(g.overflowedSince(0) && s.troubled(s.unsettledSince(st.told), c.ended), "journal overflow"),
 		when(s.any(st.told, c.ended, func(t *trouble) bool { return t.offRing && len(t.members) > 1 }), "off the ring together"),
 	)
 	return when(why != none && !s.isAtHand(st, c), why)

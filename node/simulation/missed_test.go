@@ -62,7 +62,7 @@ func (s *simulation) whyUnknown(st *state, c call, found int) excuse {
 	}
 	cuts := s.openCuts(st.told, st.acked)
 	switch {
-	case len(cuts.all) == 0, s.sidesHaveMet(st, c):
+	case len(cuts.all) == 0, s.sidesHaveMet(st, c), !adrift && s.hasMetOwner(st, c):
 		return none
 	case !adrift && s.minorityIsBack(st, c, recent):
 		return when(!s.isRemembered(c.key.group, st, recent), "partition, no witness left")
@@ -161,6 +161,17 @@ func (s *simulation) sidesHaveMet(st *state, c call) bool {
 	return !s.wasApart(since, c.ended) && !s.disagreed(since, c.ended) && !s.lostMember(st.told-s.notice, c.ended)
 }
 
+// hasMetOwner reports whether the member of a Get has met the owner that has ordered a write, and
+// that one has owned the key ever since. So it knows the write, whatever is wrong elsewhere.
+func (s *simulation) hasMetOwner(st *state, c call) bool {
+	k, owner, met := c.key, st.route.owner, c.began-s.inTerms(meeting)
+	if owner == nil || k.ownedSince(owner) > st.told || k.routeOf(c.at, met).owner != owner {
+		return false
+	}
+	isLossy := s.any(met-s.notice, c.ended, func(t *trouble) bool { return t.lossy })
+	return !isLossy && !s.isAlone(c.at, met) && owner.observed.hasHad(c.at, met)
+}
+
 // minorityIsBack reports whether a write was made on the larger side, and the smaller one was back
 // long before a Get.
 func (s *simulation) minorityIsBack(st *state, c call, cuts cuts) bool {
@@ -210,6 +221,9 @@ func (s *simulation) isRemembered(g *group, st *state, c cuts) bool {
 func (s *simulation) diedWithHolders(st *state, c call, number int) bool {
 	cuts := s.cuts(st.told-s.notice, st.acked)
 	if number == 0 || len(cuts.members) == 0 || s.onlyPaused(st, c) {
+		return false
+	}
+	if owner := st.route.owner; owner != nil && !owner.ending.Load() && owner.knowsSince(c.key.group) < st.told {
 		return false
 	}
 	across := func(m *member, began, ended time.Duration) bool {

@@ -106,6 +106,12 @@ func (s *simulation) overflowLogs(ctx context.Context, random *rand.Rand) {
 	}
 }
 
+// overflowedSince reports whether the group's logs may have forgotten writes from a time on.
+func (g *group) overflowedSince(from time.Duration) bool {
+	until := time.Duration(g.overflowed.Load())
+	return until > 0 && until >= from
+}
+
 // overflow removes long keys that nobody uses, until the logs of so many members are full.
 func (s *simulation) overflow(at *member, g *group, members int) {
 	made := at.groups[g.index].Load()
@@ -116,7 +122,8 @@ func (s *simulation) overflow(at *member, g *group, members int) {
 	for i := range keys {
 		keys[i] = fmt.Sprintf("other/%d/%s", i, strings.Repeat(".", 4000))
 	}
-	g.overflowed.Store(true)
+	g.overflowed.Store(int64(s.now() + patience))
+	defer func() { g.overflowed.Store(int64(s.now())) }()
 	s.timeline.add(s, "%s fills the logs of %s", at.name, g.name)
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
 	defer cancel()
