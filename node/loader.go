@@ -117,9 +117,10 @@ type Stale struct {
 // SetStale replaces the group's StaleFor and StaleIfError for the value that a Loader is about to
 // return. So SetStale(ctx, Stale{}) keeps the value from being served after its TTL. If the Loader
 // returns an error instead, the call is about the previous value. If IfError is zero, or stands for
-// a StaleIfError of zero, that value is not served instead of the error, and is dropped if it has
-// expired. With both times negative, it is as if there was no call. ctx is that of the Loader. For
-// a LoadMany, the call is about all values.
+// a StaleIfError of zero, that value is not served instead of the error, and is dropped unless it
+// is fresh or served while it is refreshed. Stale{} drops it in the latter case too. With both
+// times negative, it is as if there was no call. ctx is that of the Loader. For a LoadMany, the
+// call is about all values.
 func SetStale(ctx context.Context, s Stale) {
 	origin.CallOf(ctx).SetStale(expiry.NewMark(s.WhileRefreshed, s.IfError))
 }

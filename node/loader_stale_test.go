@@ -124,3 +124,47 @@ func TestAnExpiredValueReplacesTheErrorOfARefresh(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyARefusalOnRefreshDropsAStaleValue(t *testing.T) {
+	for name, c := range map[string]struct {
+		onError *node.Stale
+		dropped bool
+	}{
+		"an ordinary error":        {nil, false},
+		"the times of the group":   {&node.Stale{WhileRefreshed: -1, IfError: -1}, false},
+		"only no stale-if-error":   {&node.Stale{WhileRefreshed: -1}, false},
+		"only a WhileRefreshed":    {&node.Stale{WhileRefreshed: time.Hour}, false},
+		"only a time for an error": {&node.Stale{IfError: time.Hour}, false},
+		"a refusal":                {&node.Stale{}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var loads atomic.Int64
+				failed := errors.New("forbidden")
+				load := func(ctx context.Context, _ string) (node.Value, error) {
+					node.KeepForPrevious(ctx)
+					if loads.Add(1) == 1 {
+						return node.Value{Data: []byte("old")}, nil
+					}
+					if c.onError != nil {
+						node.SetStale(ctx, *c.onError)
+					}
+					return node.Value{}, failed
+				}
+				g := single(t, node.GroupConfig{TTL: time.Minute, StaleFor: time.Hour, Load: load})
+				mustGet(t, g, "k", "old")
+				time.Sleep(2 * time.Minute)
+				mustGet(t, g, "k", "old") // starts the refresh
+				synctest.Wait()
+				if !c.dropped {
+					mustGet(t, g, "k", "old")
+					return
+				}
+				v, err := g.Get(t.Context(), "k")
+				if !errors.Is(err, failed) {
+					t.Errorf("got %q, %v; want the Loader's error", v.Data, err)
+				}
+			})
+		})
+	}
+}

@@ -282,10 +282,14 @@ func (l *Loader) HasStandIn(key string) bool {
 	return ok
 }
 
-// refusesStandIn reports whether the store keeps a value only to stand in, and a failed load has
-// forbidden that. The origin has then answered, so the value must not return at the next failure.
+// refusesStandIn reports whether the store has an expired value, and a failed load has forbidden
+// all use of it. The origin has then answered, so the value must not return at the next failure.
+// A load that forbids only stale-if-error does not end stale-while-revalidate.
 func (l *Loader) refusesStandIn(key string, failed expiry.Mark) bool {
-	_, isServed := l.Lookup(key)
+	held, isServed := l.Lookup(key)
+	if held.From == flight.FromStale && failed&^expiry.ForPrevious == expiry.NeverStale {
+		isServed = false
+	}
 	_, isAllowed := l.InsteadOfError(key, failed)
 	return !isServed && !isAllowed && l.HasStandIn(key)
 }
