@@ -373,7 +373,7 @@ func (g *Group) takeReply(hash uint64, resp *transport.Response, out *flight.Out
 
 // readAnswer fills in a zero answer with that in a member's reply.
 func readAnswer(resp *transport.Response, a *flight.Answer) {
-	a.Data, a.NoStore = flight.Share(resp.Value), resp.NoStore
+	a.Data, a.NoStore, a.Private = flight.Share(resp.Value), resp.NoStore, resp.Private
 	a.TTL, a.From, a.Flags, a.Touched, a.Version = resp.TTL, peerSource(resp), resp.Flags, resp.Touched, resp.Version
 }
 

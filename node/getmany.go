@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -146,14 +147,19 @@ func (l *multiGet) run(ctx context.Context) {
 // it waits for other keys, it gets that key once more: see flight.Table.DoInline. again says that a
 // write may have missed all.
 func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
-	var outdated []int
+	var outdated, private []int
 	for n, other := range l.joined {
 		if other == nil {
 			continue
 		}
 		i := l.remote[n].result
 		r := &l.results[i]
-		if r.Answer, r.Err = l.group.flights.Wait(ctx, other, l.now); r.Err == nil && l.mode&flight.Again == 0 && (again || !r.Covers(l.now)) {
+		r.Answer, r.Err = l.group.flights.Wait(ctx, other, l.now)
+		if r.Private {
+			private = append(private, i)
+			continue
+		}
+		if r.Err == nil && l.mode&flight.Again == 0 && (again || !r.Covers(l.now)) {
 			outdated = append(outdated, i)
 			continue
 		}
@@ -163,6 +169,24 @@ func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 	if len(outdated) > 0 {
 		l.getAgain(ctx, outdated)
 	}
+	if len(private) > 0 {
+		l.fetchUnshared(ctx, private)
+	}
+}
+
+// fetchUnshared replaces some results, which are private to the callers that began their flights.
+func (l *multiGet) fetchUnshared(ctx context.Context, results []int) {
+	g := l.group
+	task.EachUpTo(g.loadsAtOnce(), len(results), func(n int) {
+		r, key := &l.results[results[n]], l.keys[results[n]]
+		if !l.room.Enter() {
+			*r = flight.Outcome{Err: errOmitted}
+			return
+		}
+		defer func() { l.room.Leave(len(r.Data)) }()
+		r.Answer, r.Err = g.flights.FetchUnshared(ctx, l.since, g.space.Hash(key), key)
+		g.meter.Miss(r.From, key, time.Since(l.now))
+	})
 }
 
 // getAgain gets the keys of some results once more, all together: one by one, they could take

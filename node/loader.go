@@ -31,8 +31,8 @@ import (
 // take longer, see Progress.
 //
 // A Loader is called concurrently. While a call for a key runs, the node calls it again for the
-// same key only if the key was written meanwhile, if its time is up, or if a Loader
-// Gets a key of a LoadMany that waits for a Get itself.
+// same key only if the key was written meanwhile, if its time is up, if a Loader Gets a key of a
+// LoadMany that waits for a Get itself, or after SetPrivate.
 //
 // The values of ctx are those of the context of the Get that caused the load or the refresh, such
 // as its trace. If that Get came as a request from another process, they are those that
@@ -124,6 +124,16 @@ type Stale struct {
 func SetStale(ctx context.Context, s Stale) {
 	origin.CallOf(ctx).SetStale(expiry.NewMark(s.WhileRefreshed, s.IfError))
 }
+
+// SetPrivate restricts the value that a Loader is about to return to the Get that began the load.
+// The value is not kept, whatever its TTL. Each other Get that has waited for the load, on any
+// member, then loads the key for itself. These loads run in parallel, within MaxLoads. A Get on
+// another member than the key's owner has one LoadTimeout for the wait at the owner and its own
+// load. Members of earlier releases may still share the value among their own callers.
+//
+// ctx is that of the Loader. For a LoadMany, the call is about all values. It has no effect on an
+// error or a missing key, nor on another Loader that Gets the value.
+func SetPrivate(ctx context.Context) { origin.CallOf(ctx).SetPrivate() }
 
 // forOrigin is the Loader as package origin calls it.
 func (load Loader) forOrigin(ctx context.Context, key string) (origin.Value, error) {

@@ -366,6 +366,6 @@ func response(a flight.Answer, err error, expose bool) transport.Response {
 	hit := a.From != flight.FromPeer && a.From != flight.FromPeerLoad && a.From != flight.FromOrigin
 	return transport.Response{
 		Value: a.Data, TTL: a.TTL, Flags: a.Flags, Touched: a.Touched, Version: a.Version, Hit: hit, Source: string(sources[a.From]),
-		NoStore: a.NoStore,
+		NoStore: a.NoStore, Private: a.Private,
 	}
 }

@@ -31,6 +31,9 @@
 //   - Its load has not begun within two thirds of the load timeout.
 //   - Only some values are there after nine tenths of the request's time.
 //
+// If a reply has the field private, or in plain HTTP the directive private, give its value to one
+// caller only. Send a request for each other caller that has waited. Older members ignore this.
+//
 // Only members get the text of an origin's error. If a group has no origin, a member's not-found to
 // other members has the text "no origin". Members do not trust a reply that has an unexpected
 // status and no Gocache-Error.

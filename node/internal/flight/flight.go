@@ -136,7 +136,12 @@ func (t *Table) DoInline(ctx context.Context, since, now time.Time, hash uint64,
 	// A write may have missed the flight that was joined: see Do and Answer.Covers. The next one
 	// begins after this caller has arrived.
 	if other != nil {
-		if *a, err = t.Wait(ctx, other, now); err != nil || !again && a.Covers(now) {
+		*a, err = t.Wait(ctx, other, now)
+		if a.Private {
+			*a, err = t.FetchUnshared(ctx, since, hash, key)
+			return err
+		}
+		if err != nil || !again && a.Covers(now) {
 			return err
 		}
 		if other.joined.Before(since) { // the next flight is for all who have waited
@@ -148,6 +153,9 @@ func (t *Table) DoInline(ctx context.Context, since, now time.Time, hash uint64,
 	}
 	if other != nil {
 		*a, err = t.Wait(ctx, other, now)
+		if a.Private {
+			*a, err = t.FetchUnshared(ctx, since, hash, key)
+		}
 		return err
 	}
 	ran := false
@@ -216,6 +224,14 @@ func (t *Table) StampAt(now time.Time) Stamp {
 
 // beginLocked makes f the flight for its key, which has none. The caller has to run it.
 func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
+	t.stampLocked(s, f, at)
+	if s.underway[f.kind].add(f); f.kind == fetch {
+		s.fetching.Add(1)
+	}
+}
+
+// stampLocked notes the state of the node and the key in a flight that begins.
+func (t *Table) stampLocked(s *shard, f *Flight, at Stamp) {
 	f.version, f.unstorable = at.version, at.unstorable
 	if t.cfg.OriginLag > 0 {
 		now := time.Now()
@@ -224,9 +240,6 @@ func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 		} else if f.kind == load && t.cfg.IsElsewhere(f.hash) {
 			f.lagsUntil = new(now.Add(t.cfg.OriginLag))
 		}
-	}
-	if s.underway[f.kind].add(f); f.kind == fetch {
-		s.fetching.Add(1)
 	}
 }
 
@@ -370,7 +383,8 @@ func (f *Flight) isDone() bool {
 }
 
 // Wait waits for the outcome of a fetch that the caller has joined at a time, or for the end of
-// ctx. If a batch takes too long, Wait returns an answer that covers no caller.
+// ctx. If a batch takes too long, Wait returns an answer that covers no caller. If the answer is
+// private, the caller must discard it and call FetchUnshared.
 func (t *Table) Wait(ctx context.Context, f *Flight, joined time.Time) (Answer, error) {
 	var impatient <-chan time.Time
 	if f.mode&InBatch != 0 && !f.isDone() {

@@ -29,11 +29,13 @@ func (c Caller) Do(ctx context.Context, hash uint64, key string, load Load) (Ans
 	return c.do(ctx, hash, key, load, c.awaitLoad)
 }
 
-func (t *Table) do(ctx context.Context, hash uint64, key string, load Load, await func(context.Context, loadWait) (Answer, error)) (Answer, error) {
-	again := t.cfg.Standing.MayMissWrites()
+func (c *Caller) do(ctx context.Context, hash uint64, key string, load Load, await func(context.Context, loadWait) (Answer, error)) (Answer, error) {
+	again := c.cfg.Standing.MayMissWrites()
 	for ctx.Err() == nil {
-		w := t.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
+		w := c.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
 		switch a, err := await(ctx, w); {
+		case errors.Is(err, errPrivate) && ctx.Err() == nil:
+			return c.loadUnshared(ctx, Key{hash, key}, load)
 		case errors.Is(err, ErrAlone):
 		case err == nil && again && w.joined:
 			again = false
@@ -134,6 +136,9 @@ func (c *Caller) awaitLoad(ctx context.Context, w loadWait) (a Answer, err error
 		a, err = c.awaitDropped(ctx, w)
 	default:
 		a, err = c.awaitJoined(ctx, w)
+	}
+	if a.Private && w.joined {
+		return Answer{From: FromOrigin}, errPrivate
 	}
 	if err != nil {
 		if old, ok := c.insteadOf(ctx, w.Flight, err); ok {

@@ -18,6 +18,7 @@
 //	table.go      the types, and the shards with their hash tables of flights
 //	tombstones.go the version of the last write of each key, in bounded memory
 //	standin.go    expired values in place of failed or late loads, and the pause after a failure
+//	private.go    flights that nobody can join, for answers that must not be shared
 //	reload.go     the results of loading keys again
 //	filter.go     sets of keys in a fixed amount of memory
 //	many.go       the flights of a GetMany
@@ -53,6 +54,7 @@ type Answer struct {
 	Absent  bool          // the origin does not have the key, or nobody has Set it
 	Expired bool          // it may only be served if the key cannot be loaded
 	NoStore bool          // the origin forbids to keep it
+	Private bool          // it is only for the caller that began its flight: see private.go
 	From    Source
 	Flags   uint32 // of a value that was written: see FlagsOf
 	Touched uint32 // see transport.Response

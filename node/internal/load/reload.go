@@ -120,7 +120,7 @@ func (l *Loader) reload(byName map[string]Unusable) flight.LoadMany {
 					out.Keep, out.Drop = nil, false
 				}
 			}
-			out.Reloaded = !errors.Is(err, flight.ErrAlone) && ctx.Err() == nil
+			out.Reloaded = !errors.Is(err, flight.ErrAlone) && ctx.Err() == nil && !a.Private
 			end(i, out)
 		}
 		if len(keys) > 1 {

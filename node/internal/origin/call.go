@@ -21,6 +21,7 @@ type Call struct {
 	run      *flight.Run
 	previous *Previous     // or nil
 	mark     atomic.Uint64 // an expiry.Mark
+	private  atomic.Bool
 
 	server *transport.Server
 	memory atomic.Pointer[transport.LoadMemory] // nil until Reserve is called
@@ -64,6 +65,19 @@ func (c *Call) KeepForPrevious() {
 	if c != nil {
 		c.mark.Or(uint64(expiry.ForPrevious))
 	}
+}
+
+// SetPrivate restricts the value to one caller.
+func (c *Call) SetPrivate() {
+	if c != nil {
+		c.private.Store(true)
+	}
+}
+
+// settings are what a Loader has set with its context.
+type settings struct {
+	mark    expiry.Mark
+	private bool
 }
 
 // minReserved is the length in bytes from which a value counts as memory in transit.

@@ -135,7 +135,7 @@ type Previous struct {
 // again.
 func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (flight.Answer, error) {
 	var v Value
-	mark, err := o.call(ctx, previous, func(ctx context.Context) (err error) {
+	set, err := o.call(ctx, previous, func(ctx context.Context) (err error) {
 		v, err = o.cfg.Load(ctx, key)
 		return err
 	})
@@ -145,14 +145,14 @@ func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (flig
 		}
 		v.Data, err = previous.Data, nil
 	}
-	return o.answer(ctx, key, v, mark, err)
+	return o.answer(ctx, key, v, set, err)
 }
 
 // LoadMany calls the Loader for many keys once, and then each with the answer for each key. The
 // error for a key may be flight.ErrAlone.
 func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a flight.Answer, err error)) {
 	var results []Result
-	mark, refused := o.call(ctx, nil, func(ctx context.Context) error {
+	set, refused := o.call(ctx, nil, func(ctx context.Context) error {
 		results = o.cfg.LoadMany(ctx, keys)
 		return firstFailure(results)
 	})
@@ -165,17 +165,17 @@ func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a
 			each(i, flight.Answer{From: flight.FromOrigin}, flight.ErrAlone)
 			continue
 		}
-		a, err := o.answer(ctx, key, r.Value, mark, r.Err)
+		a, err := o.answer(ctx, key, r.Value, set, r.Err)
 		each(i, a, err)
 	}
 }
 
 // call runs load, which calls a Loader, once it has a slot for that. It counts the call even if the
 // Loader panics. It returns what the Loader has set with its context.
-func (o *Origin) call(ctx context.Context, previous *Previous, load func(context.Context) error) (_ expiry.Mark, err error) {
+func (o *Origin) call(ctx context.Context, previous *Previous, load func(context.Context) error) (_ settings, err error) {
 	c := &Call{slots: &o.limiter, run: flight.RunOf(ctx), previous: previous, server: o.cfg.Server}
 	if err := o.acquire(ctx, c); err != nil {
-		return 0, err
+		return settings{}, err
 	}
 	defer o.release(ctx, c)
 	c.run.Progress() // the origin has not been silent: it was not asked yet
@@ -192,12 +192,12 @@ func (o *Origin) call(ctx context.Context, previous *Previous, load func(context
 		}
 	}()
 	err = load(context.WithValue(ctx, callKey{}, c))
-	return expiry.Mark(c.mark.Load()), err
+	return settings{mark: expiry.Mark(c.mark.Load()), private: c.private.Load()}, err
 }
 
 // answer turns what a Loader has returned for a key into an answer.
-func (o *Origin) answer(ctx context.Context, key string, v Value, mark expiry.Mark, err error) (flight.Answer, error) {
-	a := flight.Answer{From: flight.FromOrigin, Mark: uint64(mark)}
+func (o *Origin) answer(ctx context.Context, key string, v Value, set settings, err error) (flight.Answer, error) {
+	a := flight.Answer{From: flight.FromOrigin, Mark: uint64(set.mark)}
 	tooLarge := CheckSize("value", len(v.Data), o.cfg.MaxValueBytes)
 	if errors.Is(cmp.Or(err, tooLarge), ErrTooLarge) {
 		a.Mark = uint64(expiry.NeverStale) // the origin has answered, so no old value may replace the error
@@ -218,6 +218,9 @@ func (o *Origin) answer(ctx context.Context, key string, v Value, mark expiry.Ma
 		return a, tooLarge
 	}
 	a.Data, a.TTL = flight.Share(v.Data), o.cfg.Expiry.Jittered(o.cfg.Expiry.Life(v.TTL))
+	if set.private { // it is not kept, not even for Previous
+		a.Private, a.TTL, a.Mark = true, -1, 0
+	}
 	return a, nil
 }
 

@@ -524,6 +524,7 @@ type Reply struct {
 	Digest        uint64                 `protobuf:"fixed64,17,opt,name=digest,proto3" json:"digest,omitempty"`                    // with whole: the XXH64 of the whole value
 	NoStore       bool                   `protobuf:"varint,18,opt,name=no_store,json=noStore,proto3" json:"no_store,omitempty"`    // to members only: the origin forbids to keep the value
 	Life          []byte                 `protobuf:"bytes,19,opt,name=life,proto3" json:"life,omitempty"`                          // to a GET with stale: the value's life, which replaces ttl_ms
+	Private       bool                   `protobuf:"varint,20,opt,name=private,proto3" json:"private,omitempty"`                   // to members only: the value is for one caller, so others must ask again
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -689,6 +690,13 @@ func (x *Reply) GetLife() []byte {
 		return x.Life
 	}
 	return nil
+}
+
+func (x *Reply) GetPrivate() bool {
+	if x != nil {
+		return x.Private
+	}
+	return false
 }
 
 // Request is what a frame asks.
@@ -1140,7 +1148,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\x04Keys\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\fR\x04keys\":\n" +
 	"\aReplies\x12/\n" +
-	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\xbb\x03\n" +
+	"\x05items\x18\x01 \x03(\v2\x19.p2pcache.transport.ReplyR\x05items\"\xd5\x03\n" +
 	"\x05Reply\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\fR\x04text\x12\x15\n" +
@@ -1162,7 +1170,8 @@ const file_gocache_proto_rawDesc = "" +
 	"\x05whole\x18\x10 \x01(\x04R\x05whole\x12\x16\n" +
 	"\x06digest\x18\x11 \x01(\x06R\x06digest\x12\x19\n" +
 	"\bno_store\x18\x12 \x01(\bR\anoStore\x12\x12\n" +
-	"\x04life\x18\x13 \x01(\fR\x04life\"\xb7\x04\n" +
+	"\x04life\x18\x13 \x01(\fR\x04life\x12\x18\n" +
+	"\aprivate\x18\x14 \x01(\bR\aprivate\"\xb7\x04\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\rR\x02op\x12\x14\n" +

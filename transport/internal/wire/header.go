@@ -218,8 +218,8 @@ func ParseRead(h http.Header, r *Request) (err error) {
 	return err
 }
 
-// SetReadReply sets the header fields for the Loan, Waited, Causes, Whole, Life and NoStore of the
-// reply to a member's Get.
+// SetReadReply sets the header fields for the Loan, Waited, Causes, Whole, Life, NoStore and
+// Private of the reply to a member's Get.
 func SetReadReply(h http.Header, resp *Response) {
 	SetVersion(h, HeaderLoan, resp.Loan)
 	SetVersion(h, HeaderWaited, floorMicros(resp.Waited))
@@ -236,6 +236,9 @@ func SetReadReply(h http.Header, resp *Response) {
 	if resp.NoStore {
 		h.Set("Cache-Control", "no-store")
 	}
+	if resp.Private {
+		h.Add("Cache-Control", "private")
+	}
 }
 
 // ParseReadReply parses what SetReadReply sets. What is missing is zero.
@@ -247,6 +250,7 @@ func ParseReadReply(h http.Header, resp *Response) (err error) {
 		return err
 	}
 	resp.NoStore = resp.Code == OK && HasDirective(h, "no-store") // each error has that directive
+	resp.Private = resp.Code == OK && HasDirective(h, "private")
 	resp.Life = decodeLife(FirstValue(h, HeaderLife))
 	micros, err := ParseVersion(h, HeaderWaited)
 	resp.Waited, resp.Causes = microsDuration(micros), cutCauses(FirstValue(h, HeaderCauses))

@@ -295,6 +295,7 @@ const (
 	replyDigest  = 17<<3 | fixed64
 	replyNoStore = 18<<3 | varint
 	replyLife    = 19<<3 | delimited
+	replyPrivate = 20<<3 | varint
 )
 
 // AppendReplyTo appends the frame of a reply without its value. The caller appends the value, which
@@ -343,6 +344,9 @@ func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 		}
 		if resp.NoStore {
 			b = appendWideVarint(b, replyNoStore, 1)
+		}
+		if resp.Private {
+			b = appendWideVarint(b, replyPrivate, 1)
 		}
 		return appendBytes(appendBytes(b, replySource, resp.Source), replyCauses, cutCauses(resp.Causes))
 	}
@@ -441,6 +445,8 @@ func (r *Response) set(f *field) {
 		r.whole().Digest = f.number
 	case replyNoStore:
 		r.NoStore = f.number != 0
+	case replyPrivate:
+		r.Private = f.number != 0
 	case replyLife:
 		r.Life = string(validLife(f.bytes))
 	case replyValue:

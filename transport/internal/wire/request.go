@@ -171,6 +171,10 @@ type Response struct {
 	// NoStore says that the origin forbids to keep the value.
 	NoStore bool
 
+	// Private tells a member that the value is for one of its callers only. Clients are not told,
+	// and earlier releases ignore it.
+	Private bool
+
 	// Text says what went wrong, for people. It is empty if Code is OK. More than 4 KiB are cut
 	// off.
 	Text string

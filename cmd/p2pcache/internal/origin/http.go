@@ -207,6 +207,9 @@ func (g groupService) ttl(key string, data []byte, reply *http.Response, asked t
 	}
 	c := chainOf(reply, e, g.cfg.Heuristic)
 	node.SetStale(reply.Request.Context(), c.stale())
+	if c.isPrivate() {
+		node.SetPrivate(reply.Request.Context())
+	}
 	return c.freshness().ttl()
 }
 
