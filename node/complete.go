@@ -24,6 +24,8 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 		return "may have missed writes"
 	case len(v.Others) > 0 && !n.tenure.IsSettled(v.Serial):
 		return "waits for other members to confirm a change"
+	case n.tenure.IsCatchingUp():
+		return "exchanges missed writes with other members"
 	}
 	for _, stats := range s.Groups {
 		if g, ok := n.groups.find(stats.Name); ok {

@@ -63,7 +63,10 @@ func (n *Node) leave(ctx context.Context) error {
 	n.tenure.AwaitRunning(ctx)
 	errs = append(errs, n.handOffAll(ctx, saver))
 	n.lend.Leave(ctx)
-	n.tenure.Leave(ctx)
+	if n.tenure.Leave(ctx) && saver == nil { // a snapshot has the journal
+		n.log.Warn().Msg("leaving with writes that unreachable members have missed: " +
+			"if those are still running, they keep the older values; purge the groups there")
+	}
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Leave(ctx))
 	}

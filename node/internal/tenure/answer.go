@@ -163,6 +163,14 @@ func (s *state) hasPassedOn(now time.Time) bool {
 	return !s.any(func(m *member) bool { return s.wouldMissLog(m, now) }) || !s.any(func(m *member) bool { return m.isOnRing() && !m.passedOn })
 }
 
+// losesLog reports whether a leaving member has writes that a member which is away needs, and that
+// no other one has taken over.
+func (s *state) losesLog(now time.Time) bool {
+	isNeeded := s.any(func(m *member) bool { return !m.inView() && m.awaitsLogs(now) })
+	isTaken := s.any(func(m *member) bool { return m.isOnRing() && m.passedOn })
+	return isNeeded && !isTaken && s.local.hasWritten()
+}
+
 // mayReturn reports whether a member was left out lately, and is not known to be gone.
 func (m *member) mayReturn(now time.Time) bool {
 	return m.presence == away && m.leftOut && now.Sub(m.missed.since) < mayReturnFor

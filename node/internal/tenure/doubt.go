@@ -62,6 +62,7 @@ const (
 type doubt struct {
 	suspects map[ID]suspect // whose logs are missing
 
+	began      time.Time // when it noticed the first of the absences that count together
 	pausedAt   time.Time // when a long pause began; zero if there was none
 	absentFrom time.Time // when the last absence began, however short it was
 	wokeAt     time.Time
@@ -84,6 +85,9 @@ func (s *state) beginAbsence(from, now time.Time) {
 	// If this member is told of an absence, that may be a pause of which it had no proof.
 	unproven := from.Equal(now) && len(d.suspects) > 0
 	goesOn := s.phase.isBehind() || s.phase == doubting || unproven
+	if !goesOn {
+		d.began = now
+	}
 	if d.witnessed || !goesOn {
 		d.suspects, d.pausedAt, d.replaced, d.witnessed = nil, time.Time{}, false, false
 	}
@@ -100,7 +104,7 @@ func (s *state) beginAbsence(from, now time.Time) {
 		case m.leftOut:
 		case !m.inView() || !m.strays.mine:
 			s.needLog(m, loggedTwice)
-		case goesOn: // the ring may have changed since the absence began
+		case m.arrived.After(d.began): // its keys were no strays then
 			s.needLog(m, newcomer)
 		default:
 			s.needLog(m, strayOwner)

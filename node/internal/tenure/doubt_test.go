@@ -537,3 +537,28 @@ func TestALogThatWasPassedOnCountsThoughItsKeeperWasPausedToo(t *testing.T) {
 		t.Error("it drops its values, although no log is missing")
 	}
 }
+
+func TestPausesInARowCostOnlyTheStraysOfAnOwnerThatCrashes(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	all[0].AnnounceStrays(all[2].ID, c.now)
+	began := c.replace(all[0], all[1:]...)
+	c.wake(all[0], began)
+	all[0].stopped = true
+	again := c.now
+	c.crash(all[2], all[1])
+	if c.comesBack(all[0], again, all[1]); all[0].Loss() != tenure.LoseStrays {
+		t.Errorf("the loss is %v, want only the strays", all[0].Loss())
+	}
+}
+
+func TestALogIsLostOnlyIfItsMemberLeavesASideAlone(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	all[1].Wrote, all[2].Wrote = true, true
+	c.split(all[:1], all[1:])
+	if c.leave(all[2], all[1]); all[2].LosesLog(c.now) {
+		t.Error("a log that was passed on counts as lost")
+	}
+	if c.leave(all[1]); !all[1].LosesLog(c.now) {
+		t.Error("the log of the last member does not count as lost")
+	}
+}

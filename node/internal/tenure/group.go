@@ -57,7 +57,7 @@ type Group struct {
 	opened, resigned atomic.Bool
 
 	view          atomic.Pointer[peers.View] // see NoteView
-	beforeAbsence atomic.Pointer[peers.View] // view, when the member last began to hide its values
+	beforeAbsence atomic.Pointer[peers.View] // view, when the last absence began
 }
 
 // NewGroup returns a group that orders no write until Open is called.

@@ -67,12 +67,13 @@ type Node struct {
 	term      atomic.Int64  // state.Term
 	lastTick  atomic.Int64  // in ns since 1970; 0: pauses do not matter
 
-	mu        sync.Mutex // guards following
-	state     *state
-	changed   chan struct{} // closed when the state changes; nil if nobody waits for that
-	doubted   uint64        // the version at which the last doubt began
-	lastPhase phase         // of the state that was last published
-	dropping  int           // how many losses are being dropped
+	mu          sync.Mutex // guards following
+	state       *state
+	changed     chan struct{} // closed when the state changes; nil if nobody waits for that
+	doubted     uint64        // the version at which the last doubt began
+	lastPhase   phase         // of the state that was last published
+	lastAbsence time.Time     // doubt.began of that state
+	dropping    int           // how many losses are being dropped
 
 	emptied map[uint64]uint64 // the hash of a closed group's name to the round that tells of that
 }
@@ -211,7 +212,8 @@ func (n *Node) publishLocked() {
 	if caughtUp || (d.loss != noLoss && n.lastPhase != doubting) {
 		n.doubted = n.cfg.Clock.Now()
 	}
-	if !n.lastPhase.isBehind() && s.phase.isBehind() && d.since.IsZero() {
+	if !d.began.Equal(n.lastAbsence) {
+		n.lastAbsence = d.began
 		for g := range n.allGroups {
 			g.beforeAbsence.Store(g.view.Load())
 		}
@@ -325,6 +327,9 @@ func (n *Node) Phase() *standing.Phase { return &n.shown }
 
 // IsBehind reports whether the member hides all that it holds, until others have sent their logs.
 func (n *Node) IsBehind() bool { return n.shown.Behind.Load() }
+
+// IsCatchingUp reports whether the member and another one have yet to exchange logs or gaps.
+func (n *Node) IsCatchingUp() bool { return n.catchesUp.Load() }
 
 // IsJoining reports whether other members may not know this one yet.
 func (n *Node) IsJoining() bool { return n.shown.Joining.Load() }
@@ -480,11 +485,14 @@ func (n *Node) AwaitLogs(ctx context.Context) bool { return n.await(ctx, n.hasLo
 func (n *Node) hasLogs(s *state) bool { return !n.shown.Behind.Load() && !s.phase.isJoining() }
 
 // Leave waits for a term at most until the others have got what they need of the log. Call it once
-// the member is off its own ring.
-func (n *Node) Leave(ctx context.Context) {
+// the member is off its own ring. It reports whether the log is lost for members that are away.
+func (n *Node) Leave(ctx context.Context) (losesLog bool) {
 	ctx, cancel := context.WithTimeout(ctx, n.Term())
 	defer cancel()
 	n.await(ctx, func(s *state) bool { return s.hasPassedOn(n.now()) })
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.state.losesLog(n.now())
 }
 
 // MayHandOver reports whether others may get a value with a version. Unlike Trusts, it waits for
