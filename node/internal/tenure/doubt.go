@@ -211,6 +211,14 @@ func (s *state) endAbsence(now time.Time) bool {
 	return true
 }
 
+// mayDrop reports whether this member is back from an absence, and does not know yet whether it
+// keeps its older values. A drop cannot tell those from the ones that others hand back to it.
+func (s *state) mayDrop() bool {
+	d := &s.doubt
+	isOpen := (s.phase == behind && d.replaced) || s.phase == doubting
+	return isOpen || d.loss != noLoss || s.local.isDropping()
+}
+
 // awaitsSuccessor reports whether a member that doubts has reached no other one yet. Those that are
 // gone may have left in order, and passed their logs to a member that it is about to meet.
 func (s *state) awaitsSuccessor(now time.Time) bool {

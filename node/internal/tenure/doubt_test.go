@@ -562,3 +562,17 @@ func TestALogIsLostOnlyIfItsMemberLeavesASideAlone(t *testing.T) {
 		t.Error("the log of the last member does not count as lost")
 	}
 }
+
+func TestAMemberThatMayDropItsValuesIsHandedNone(t *testing.T) {
+	c, all := newLendingCluster(t, 4)
+	began := c.replace(all[0], all[1:]...)
+	all[2].stopped, all[3].stopped = true, true
+	c.wake(all[0], began)
+	c.show(all, all[1])
+	c.until("it doubts", 3*term, all[0].Doubts)
+	gives := func() bool { return all[1].MayGiveTo(all[0].ID) }
+	c.never("it is handed entries while it doubts", 10*term, gives)
+	all[2].stopped, all[3].stopped = false, false
+	c.show(all, all...)
+	c.until("it is handed entries", 6*term, gives)
+}

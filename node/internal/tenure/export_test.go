@@ -51,6 +51,7 @@ func NewState(timing Timing, now time.Time) *State {
 
 func (s *State) holdsValues() bool    { return s.Holds }
 func (s *State) hasWritten() bool     { return s.Wrote }
+func (s *State) isDropping() bool     { return false }
 func (s *State) lags() bool           { return s.Lags }
 func (s *State) suspected() time.Time { return s.SuspectedAt }
 

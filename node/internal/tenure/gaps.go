@@ -140,7 +140,8 @@ func (s *state) isNew() bool { return s.wasAlone && s.beganEmpty }
 // no entries yet, and no writes but those that it reports as missed. So a join needs no question
 // to the joiner.
 func (s *state) hearOfGaps(m *member, message *pb.Message, now time.Time) {
-	m.refuses = message.LacksGaps && !message.IsNew
+	// A member that leaves cannot keep its entries, so it takes the risk that they are dropped.
+	m.refuses = (message.LacksGaps && !message.IsNew) || (message.MayDrop && s.view.Self.OnRing)
 	if !message.IsNew || !m.inView() {
 		return
 	}

@@ -519,6 +519,8 @@ func (n *Node) hasWritten() bool {
 	return n.anyGroup(func(g *Group) bool { return !g.log.isEmpty() }) || !n.closed.isEmpty()
 }
 
+func (n *Node) isDropping() bool { return n.dropping > 0 }
+
 func (n *Node) lags() bool { return n.gossip != nil && n.gossip.Lags() }
 
 func (n *Node) suspected() time.Time { return n.clockAt(n.gossip.Suspected()) }

@@ -137,7 +137,7 @@ func (s *state) messageFor(m *member) *pb.Message {
 	return &pb.Message{
 		From: uint64(s.view.Self.ID), Missed: m.missed.number, Replaced: m.missed.replaced, Seen: m.seen,
 		HasStrays: m.strays.mine, StraysNumber: m.strays.number,
-		LacksGaps: !m.isInherited && s.checksGaps(), IsNew: s.isNew(),
+		LacksGaps: !m.isInherited && s.checksGaps(), IsNew: s.isNew(), MayDrop: s.mayDrop(),
 	}
 }
 

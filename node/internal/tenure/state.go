@@ -59,6 +59,7 @@ type state struct {
 type local interface {
 	holdsValues() bool // or is loading some
 	hasWritten() bool
+	isDropping() bool     // a loss
 	lags() bool           // its timers or the answers of others are very late
 	suspected() time.Time // when gossip last told that another member suspects this one
 }
@@ -78,7 +79,7 @@ type member struct {
 	hadAnswered bool // ever
 	wasCutOff   bool // when it last left the view, it did so without a word
 	isInherited bool // this member has inherited its gaps since it came into the view
-	refuses     bool // it has said that it has not inherited the gaps of this member
+	refuses     bool // it has said that it takes no entries of this member yet
 
 	confirmation confirmation
 	missed       missed

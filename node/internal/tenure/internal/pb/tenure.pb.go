@@ -102,6 +102,8 @@ type Message struct {
 	Gaps *Gaps `protobuf:"bytes,35,opt,name=gaps,proto3" json:"gaps,omitempty"`
 	// The sender is in its first round, and held nothing when that began.
 	IsNew bool `protobuf:"varint,33,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
+	// The sender may yet drop its older values for a missing log, and with them what it is sent.
+	MayDrop bool `protobuf:"varint,38,opt,name=may_drop,json=mayDrop,proto3" json:"may_drop,omitempty"`
 	// Not 0 if the sender needs a confirmation. A repeated question has the same number.
 	Round uint64 `protobuf:"fixed64,5,opt,name=round,proto3" json:"round,omitempty"`
 	// The sender is on its own ring.
@@ -258,6 +260,13 @@ func (x *Message) GetGaps() *Gaps {
 func (x *Message) GetIsNew() bool {
 	if x != nil {
 		return x.IsNew
+	}
+	return false
+}
+
+func (x *Message) GetMayDrop() bool {
+	if x != nil {
+		return x.MayDrop
 	}
 	return false
 }
@@ -856,7 +865,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xd6\b\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xf1\b\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -870,7 +879,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\n" +
 	"lacks_gaps\x18  \x01(\bR\tlacksGaps\x12)\n" +
 	"\x04gaps\x18# \x01(\v2\x15.p2pcache.tenure.GapsR\x04gaps\x12\x15\n" +
-	"\x06is_new\x18! \x01(\bR\x05isNew\x12\x14\n" +
+	"\x06is_new\x18! \x01(\bR\x05isNew\x12\x19\n" +
+	"\bmay_drop\x18& \x01(\bR\amayDrop\x12\x14\n" +
 	"\x05round\x18\x05 \x01(\x06R\x05round\x12\x19\n" +
 	"\bhas_keys\x18\x06 \x01(\bR\ahasKeys\x12!\n" +
 	"\fhas_receiver\x18\a \x01(\bR\vhasReceiver\x12\x1c\n" +
