@@ -1,6 +1,7 @@
 package origin
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
@@ -17,22 +18,48 @@ type chain []hop
 type hop struct {
 	exchange
 	fresh freshness
+	group node.Times // they apply where the response sets no time
+}
+
+type timesKey struct{}
+
+// WithTimes returns the context for a load of a group with these times. After redirects, they apply
+// to each response that has none of its own. They come with the load because a reload may change
+// them and keep the origin.
+func WithTimes(ctx context.Context, times node.Times) context.Context {
+	return context.WithValue(ctx, timesKey{}, times)
 }
 
 // chainOf returns the chain of a reply, whose exchange is e. It leaves out the permanent redirects
-// that set no limit.
-func chainOf(reply *http.Response, e exchange, heuristic float64) chain {
-	c := chain{{e, e.freshness(heuristic)}}
+// that set no limit. A reply that is alone keeps an unlimited freshness, so the node applies the
+// group's TTL.
+func (s service) chainOf(reply *http.Response, e exchange) chain {
+	group, _ := reply.Request.Context().Value(timesKey{}).(node.Times)
+	ttl := unlimited
+	if group.TTL > 0 {
+		ttl = freshness(group.TTL)
+	}
+	c := chain{{e, e.freshness(s.cfg.Heuristic), group}}
 	for r := reply.Request.Response; r != nil; r = r.Request.Response {
 		redirect := newExchange(r.Header, e.asked, e.read)
-		h := hop{redirect, redirect.freshness(0)}
-		isPermanent := r.StatusCode == http.StatusMovedPermanently || r.StatusCode == http.StatusPermanentRedirect
-		if h.fresh == unlimited && !isPermanent { // RFC 9110, section 15.1
-			h.fresh = doNotKeep
+		h := hop{redirect, redirect.freshness(0), group}
+		if r.StatusCode == http.StatusMovedPermanently || r.StatusCode == http.StatusPermanentRedirect {
+			h.fresh = h.fresh.or(ttl)
+		} else { // RFC 9110, section 15.1
+			h.fresh = h.fresh.or(doNotKeep)
 		}
 		if h.fresh != unlimited || h.stale() != groupStale {
 			c = append(c, h)
 		}
+	}
+	switch {
+	case len(c) == 1:
+	case !s.isNotFound(reply.StatusCode):
+		c[0].fresh = c[0].fresh.or(ttl)
+	case group.NegativeTTL > 0:
+		c[0].fresh = c[0].fresh.or(freshness(group.NegativeTTL))
+	default:
+		c[0].fresh = c[0].fresh.or(doNotKeep)
 	}
 	return c
 }
@@ -57,16 +84,20 @@ func (c chain) stale() node.Stale {
 	}
 }
 
-// staleTime returns one field of stale. The group's time is not known here. So it applies only if
-// no response has its own, and otherwise counts as zero.
+// staleTime returns one field of stale. The group's time applies to a response without its own. If
+// no response has one, the result is asGroup, so a reload also affects what is already cached.
 func (c chain) staleTime(field func(node.Stale) time.Duration) time.Duration {
 	shortest, isExplicit := time.Duration(unlimited), false
 	for _, h := range c {
 		allowed := field(h.stale())
-		isExplicit = isExplicit || allowed != asGroup
+		if allowed == asGroup {
+			allowed = field(node.Stale{WhileRefreshed: h.group.StaleFor, IfError: h.group.StaleIfError})
+		} else {
+			isExplicit = true
+		}
 		// A response may still be fresh when the result expires.
 		stillFresh := min(time.Duration(h.fresh-c.freshness()), maxDeltaSeconds*time.Second)
-		shortest = min(shortest, stillFresh+max(0, allowed))
+		shortest = min(shortest, stillFresh+min(allowed, maxDeltaSeconds*time.Second))
 	}
 	if !isExplicit {
 		return asGroup

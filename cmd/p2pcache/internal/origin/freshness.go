@@ -23,6 +23,14 @@ const (
 	unlimited freshness = math.MaxInt64
 )
 
+// or returns f, or fallback if f sets no limit.
+func (f freshness) or(fallback freshness) freshness {
+	if f == unlimited {
+		return fallback
+	}
+	return f
+}
+
 // maxHeuristic is the longest time for which a reply without a lifetime is taken to be fresh.
 const maxHeuristic = 24 * time.Hour
 

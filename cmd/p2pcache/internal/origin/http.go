@@ -205,7 +205,7 @@ func (g groupService) ttl(key string, data []byte, reply *http.Response, asked t
 	} else {
 		g.memory.remove(key)
 	}
-	c := chainOf(reply, e, g.cfg.Heuristic)
+	c := g.chainOf(reply, e)
 	node.SetStale(reply.Request.Context(), c.stale())
 	return c.freshness().ttl()
 }
@@ -214,7 +214,7 @@ func (g groupService) ttl(key string, data []byte, reply *http.Response, asked t
 func (g groupService) notFound(key string, reply *http.Response, asked time.Time) (node.Value, error) {
 	drain(reply)
 	g.memory.remove(key)
-	c := chainOf(reply, newExchange(reply.Header, asked, time.Now()), g.cfg.Heuristic)
+	c := g.chainOf(reply, newExchange(reply.Header, asked, time.Now()))
 	return node.Value{TTL: c.freshness().ttl()}, node.ErrNotFound
 }
 

@@ -64,7 +64,7 @@ func (s *httpStat) setPolicy(h http.Header, a answer) {
 	copyFields(h, a.Header, policyFields...)
 	h.Set("Date", a.date().UTC().Format(http.TimeFormat))
 	h.Set("Age", strconv.FormatInt(int64(min(a.age()/time.Second, maxDeltaSeconds)), 10))
-	c := chainOf(a.Response, a.exchange, s.cfg.Heuristic)
+	c := s.chainOf(a.Response, a.exchange)
 	if len(c) == 1 {
 		return
 	}

@@ -190,7 +190,7 @@ func (s *httpStat) findScope(ctx context.Context, length int) error {
 	s.info, s.isShown = s.describe(s.taken, scope), true
 	// The previous chunks stay valid if only the first line of the version differs.
 	hasSamePin := pinIn(s.info.Version) == pinIn(s.previous.Version)
-	if hasSamePin || (scope.path == "" && s.taken.hasUnpinned(s.previous.Version)) {
+	if hasSamePin || (!scope.hasWholePath() && s.taken.hasUnpinned(s.previous.Version)) {
 		s.info.Version = s.previous.Version
 	}
 	return nil
@@ -240,7 +240,7 @@ func (s *httpStat) complete(ctx context.Context) (err error) {
 
 // setLife tells the group for how long it may use the Info of an answer.
 func (h httpObjects) setLife(ctx context.Context, a answer) {
-	c := chainOf(a.Response, a.exchange, h.cfg.Heuristic)
+	c := h.chainOf(a.Response, a.exchange)
 	f := c.freshness()
 	if f == doNotKeep && !a.control.forbidStoring() { // the chunks stay valid, if the next reply has their version
 		f = 0

@@ -96,7 +96,7 @@ func (a answer) version(scope redirectTarget) string {
 		return ""
 	case !wasRedirected(a.Response):
 		return a.identity()
-	case scope.path != "":
+	case scope.hasWholePath():
 		return a.pathIdentity() + "\n" + a.pin(scope)
 	}
 	return a.pathIdentity() + "\n" + a.pin(scope) + "\n" + a.identity()
@@ -171,7 +171,7 @@ func (c *versionCheck) check(a answer) error {
 	}
 	path := a.target().path
 	isUnpinned := a.hasUnpinned(c.version)
-	isSigned := path == "" || (c.detours > 0 && path != c.lastPath)
+	isSigned := !a.target().hasWholePath() || (c.detours > 0 && path != c.lastPath)
 	if isUnpinned && isSigned {
 		return nil
 	}

@@ -45,3 +45,9 @@ func JoinSeeds(n *node.Node, log zerolog.Logger, seeds ...string) error {
 func NoteAdminConns(most int, log zerolog.Logger) func(net.Conn, http.ConnState) {
 	return newAdminConns(most, log).note
 }
+
+// GroupApplier returns a function that gives a node the groups of a plan, as a reload does.
+func GroupApplier(n *node.Node) func([]config.PlannedGroup) (done, later []string) {
+	s := &server{node: n, groups: map[string]*group{}, log: zerolog.Nop()}
+	return s.applyGroups
+}

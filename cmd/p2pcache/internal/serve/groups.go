@@ -12,6 +12,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/objects"
 )
@@ -28,13 +29,15 @@ type group struct {
 func (g *group) load(ctx context.Context, key string) (node.Value, error) {
 	g.checkOrigin()
 	defer g.checkOrigin()
-	return g.plan.Load().Load(ctx, key)
+	plan := g.plan.Load()
+	return plan.Load(origin.WithTimes(ctx, plan.Config.Times()), key)
 }
 
 func (g *group) stat(ctx context.Context, key string) (objects.Info, error) {
 	g.checkOrigin()
 	defer g.checkOrigin()
-	return g.plan.Load().Objects.Stat(ctx, key)
+	plan := g.plan.Load()
+	return plan.Objects.Stat(origin.WithTimes(ctx, plan.Config.Times()), key)
 }
 
 func (g *group) read(ctx context.Context, key, version string, p []byte, offset int64) error {
