@@ -305,6 +305,10 @@ func (r *fileReader) list(e entry, errWant error) (texts []string) {
 
 // hosts reads a list of hosts, or a single one. The origin checks their form.
 func (r *fileReader) hosts(e entry) []string {
+	if value := resolveAlias(e.value); value.Kind == yaml.SequenceNode && len(value.Content) == 0 {
+		r.record(e, "[]")
+		return nil
+	}
 	hosts := r.list(e, errors.New("want hosts, such as [cdn.example.com, '*.example.net']"))
 	r.record(e, "["+strings.Join(hosts, ", ")+"]")
 	return hosts

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/textproto"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -178,6 +179,8 @@ func (c Config) header() (http.Header, error) {
 			err = errors.New("no name of a header field")
 		case !httpguts.ValidHeaderFieldValue(text):
 			err = errors.New("its value holds bytes that a header field cannot")
+		case oddSpace.MatchString(text):
+			err = oddSpaceError(text)
 		case strings.EqualFold(name, "If-None-Match"), strings.EqualFold(name, "If-Modified-Since"), strings.EqualFold(name, "Range"):
 			err = errors.New("set by p2pcache itself: take it out")
 		}
@@ -188,6 +191,20 @@ func (c Config) header() (http.Header, error) {
 		header.Set(textproto.CanonicalMIMEHeaderKey(name), text)
 	}
 	return header, errors.Join(errs...)
+}
+
+// oddSpace matches any Unicode space but the plain one, and those without a width. Text that is
+// copied from a web page often has them, and a service takes them for letters.
+var oddSpace = regexp.MustCompile(`[^\P{Zs} ]|[\x{200b}\x{feff}]`)
+
+// oddSpaceError names the first odd space in a value. It never shows the value, which may be secret.
+func oddSpaceError(value string) error {
+	switch space := []rune(oddSpace.FindString(value))[0]; space {
+	case '\u00a0', '\u2007', '\u202f':
+		return fmt.Errorf("its value has a no-break space (%U): type a plain one", space)
+	default:
+		return fmt.Errorf("its value has the space %U: type a plain one, or take it out", space)
+	}
 }
 
 // proxy returns the function that chooses the proxy of a request.
