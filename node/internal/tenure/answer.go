@@ -72,7 +72,7 @@ func (s *state) acknowledged(m *member, number uint64, now time.Time) {
 
 // missedAround returns when the first of the absences began that had not ended at a time. A member
 // notices a partition later than its other side does, and its clock may have stood still. So an
-// inherited gap may begin earlier than its heir thinks.
+// inherited gap may begin earlier than the asker says.
 func (s *state) missedAround(at time.Time) time.Time {
 	first := at
 	for _, m := range s.members {

@@ -29,10 +29,10 @@
 //
 // The invariant is that the gaps of a member cover all its entries, whichever members have held
 // them before. If an entry is older than a write in some log, its holder has a gap that includes
-// this write, or the process with that log has noted that the holder missed it. Three rules keep it:
+// this write, or the process with that log has noted the miss. Three rules keep the invariant:
 //
-//   - A member has a gap for each process that it goes on without, and for each one that it has
-//     never heard of. The latter begins when its oldest entry may have been stored by any member.
+//   - A member has a gap for each process that it has lost contact with, and for each one that it
+//     has never heard of. The latter begins when any member may have stored its oldest entry.
 //   - An entry moves only to a member that has inherited the sender's gaps. A member that already
 //     holds entries does not inherit a gap that it has filled. The sender must fill that one first.
 //   - When two members meet, each fills its gap: it fetches the other's log, and drops the keys in
@@ -84,7 +84,7 @@
 //
 // node.go and group.go run it, running.go counts the writes, and exchange.go carries its messages.
 // With the same messages, replicas.go tells which groups a member has, and which keys it holds.
-// These files have the log:
+// entries.go tells other packages when entries may move. These files have the log:
 //
 //	log.go     its records
 //	forget.go  what it keeps if it is full

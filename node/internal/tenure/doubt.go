@@ -133,7 +133,8 @@ func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
 		switch m := s.members[id]; {
 		case m == nil:
 		case other.LogPassed:
-			if m.logPassed = m.logPassed || a.PassesLog; a.Vouches || a.HasPassedLogs {
+			m.logPassed = m.logPassed || a.PassesLog
+			if a.Vouches || a.HasPassedLogs {
 				s.gotLog(m, false)
 			}
 		case m.hadAnswered && m.isGone() && m.absent.Before(d.absentFrom): // the sender has noticed late

@@ -42,7 +42,7 @@ const (
 	// noted: the process knows whether this member has missed writes.
 	noted
 
-	// unnoted: this member has run before the process knew it, so its question asks for the time.
+	// unnoted: this member has run before the process knew it, so it must ask for these writes.
 	unnoted
 
 	// inherited is unnoted for entries that may have come from another member.
@@ -88,7 +88,7 @@ func (s *state) keepGap(m *member) {
 	s.gaps[m.ID] = g
 }
 
-// openGap notes that this member goes on without another one, and so without its writes.
+// openGap notes that this member has lost contact with another one, and so misses its writes.
 func (s *state) openGap(m *member, now time.Time) {
 	g := s.gapOf(m.ID)
 	switch g.kind {

@@ -328,9 +328,6 @@ func (n *Node) Phase() *standing.Phase { return &n.shown }
 // IsBehind reports whether the member hides all that it holds, until others have sent their logs.
 func (n *Node) IsBehind() bool { return n.shown.Behind.Load() }
 
-// IsCatchingUp reports whether the member and another one have yet to exchange logs or gaps.
-func (n *Node) IsCatchingUp() bool { return n.catchesUp.Load() }
-
 // IsJoining reports whether other members may not know this one yet.
 func (n *Node) IsJoining() bool { return n.shown.Joining.Load() }
 
@@ -436,38 +433,6 @@ func (n *Node) Forget(name string) {
 	}
 }
 
-// HoldsSince must be called before the member stores values of an earlier process. Members that it
-// meets for the first time then send it their logs for that much longer.
-func (n *Node) HoldsSince(ago time.Duration) {
-	n.started.Store(0)
-	n.change(func(s *state, now time.Time) { s.holdSince(now.Add(-ago)) })
-}
-
-// MayGiveTo reports whether another member may be sent entries: it has inherited their gaps.
-func (n *Node) MayGiveTo(id ID) bool {
-	if !n.catchesUp.Load() {
-		return true
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	m := n.state.members[id]
-	return !n.state.isCatchingUp(m) || n.state.mayGiveTo(m)
-}
-
-// MayTakeFrom reports whether the entries of another member may be stored: this one has inherited
-// their gaps. It waits for that for up to patience, or until ctx ends.
-func (n *Node) MayTakeFrom(ctx context.Context, id ID, patience time.Duration) bool {
-	if !n.catchesUp.Load() {
-		return true
-	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	return n.await(ctx, func(s *state) bool {
-		m := s.members[id]
-		return !s.isCatchingUp(m) || s.mayTakeFrom(m)
-	})
-}
-
 // IsLeftOut reports whether this member has gone on without another one, which has not confirmed
 // or caught up since. What that one holds may be old, and a write that it orders may reach nobody.
 func (n *Node) IsLeftOut(id ID) bool {
@@ -493,20 +458,6 @@ func (n *Node) Leave(ctx context.Context) (losesLog bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.state.losesLog(n.now())
-}
-
-// MayHandOver reports whether others may get a value with a version. Unlike Trusts, it waits for
-// the logs, and is also true for a member that others cannot reach.
-func (n *Node) MayHandOver(ctx context.Context, version uint64) (may bool) {
-	if n.CheckPause(time.Now()); n.Trusts(version) && !n.expects.Load() {
-		return true
-	}
-	n.await(ctx, func(s *state) bool {
-		hasLogs := !s.phase.isBehind() && !n.expects.Load()
-		may = hasLogs && (version >= n.doubted || s.phase != doubting && n.dropping == 0)
-		return hasLogs
-	})
-	return may
 }
 
 // These methods implement local.
