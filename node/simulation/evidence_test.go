@@ -138,8 +138,9 @@ func (e evidence) diedWith(m *member, p *probe, before time.Duration) bool {
 	if !e.knowsEarlierMember(m, lastBefore(e.met, p.began)) {
 		return true
 	}
-	heirs := e.heirs(m, p)
-	return holdsForAll(heirs[:min(p.group.replicas, len(heirs))], func(heir *member) bool { return e.diedWith(heir, p, before) })
+	successors := e.successors(m, p)
+	holders := successors[:min(p.group.replicas, len(successors))]
+	return holdsForAll(holders, func(next *member) bool { return e.diedWith(next, p, before) })
 }
 
 // knowsEarlierMember reports whether a member ran at a time, or has met one that did.
@@ -152,9 +153,10 @@ func (e evidence) knowsEarlierMember(m *member, at time.Duration) bool {
 	})
 }
 
-// heirs returns the other members on the ring of a member that has ended, in the order in which
-// they own a probe. It returns none if the member has crashed, or could not reach the next holders.
-func (e evidence) heirs(m *member, p *probe) (heirs []*member) {
+// successors returns the other members on the ring of a member that has ended, in the order in
+// which they own a probe. It returns none if the member has crashed, or could not reach the next
+// holders.
+func (e evidence) successors(m *member, p *probe) (successors []*member) {
 	left, spans := m.endedAt(), e.of[m]
 	if m.killed.Load() || len(spans) == 0 {
 		return nil
@@ -164,14 +166,16 @@ func (e evidence) heirs(m *member, p *probe) (heirs []*member) {
 		if name == m.name {
 			continue
 		}
-		i := slices.IndexFunc(e.members, func(heir *member) bool { return heir.name == name && heir.from <= left && heir.endedAt() > gone })
+		i := slices.IndexFunc(e.members, func(next *member) bool {
+			return next.name == name && next.from <= left && next.endedAt() > gone
+		})
 		if i >= 0 && !e.wereApart(m, e.members[i], left, gone) {
-			heirs = append(heirs, e.members[i])
-		} else if len(heirs) < p.group.replicas {
+			successors = append(successors, e.members[i])
+		} else if len(successors) < p.group.replicas {
 			return nil
 		}
 	}
-	return heirs
+	return successors
 }
 
 // goneAt is when a member that has ended had finished leaving.
@@ -221,11 +225,11 @@ func (e evidence) lostHolders(p *probe, from time.Duration, holders int) bool {
 				continue
 			}
 			switch ended := m.endedAt() < until; {
-			case ended && len(e.heirs(m, p)) == 0:
+			case ended && len(e.successors(m, p)) == 0:
 				crashed++
 			case e.lostJournal(m, from, until) || e.unreachedTogether(m, from, until):
 				dropped++
-			case ended && len(e.heirs(m, p)) < p.group.replicas:
+			case ended && len(e.successors(m, p)) < p.group.replicas:
 				left++ // no member was there to take its place
 			}
 		}
@@ -298,7 +302,7 @@ func (e evidence) wasPaused(m *member, from, until time.Duration) bool {
 
 // disappeared reports whether a member has ended without passing its journal on.
 func (e evidence) disappeared(m *member) bool {
-	return holdsForAll(e.probes, func(p *probe) bool { return len(e.heirs(m, p)) == 0 })
+	return holdsForAll(e.probes, func(p *probe) bool { return len(e.successors(m, p)) == 0 })
 }
 
 // unreachedTogether is the exception for members that are unreached at the same time.

@@ -83,10 +83,10 @@ func (s *simulation) isAdrift(m *member, c call) bool {
 }
 
 // servedAlone reports whether a member that others cannot reach was a side of its own for a write
-// or a Get. Nobody can fetch its journal. If clocks differ, what it has written may be taken for
-// newer.
+// or a Get. It pushes its journal when it meets the others. If clocks differ, either of two writes
+// may be taken for newer.
 func (s *simulation) servedAlone(st *state, c call, found int) bool {
-	if s.isAdrift(st.by, c) && st.route.isolated {
+	if s.isAdrift(st.by, c) && st.route.isolated && (s.clocks || !s.hasSettledWithAll(st, c)) {
 		return true
 	}
 	if s.isAdrift(c.at, c) && c.key.routeOf(c.at, c.began).isolated {
@@ -143,7 +143,8 @@ func (s *simulation) clockBehind(st *state) time.Duration {
 // request pass for all of it.
 func (s *simulation) isSealed(from, until time.Duration) bool {
 	return !s.any(from, until, func(t *trouble) bool {
-		return (t.apart || t.delays()) && !(t.total && t.steady(from, until))
+		isTotalCut := t.total && t.steady(from, until)
+		return (t.apart || t.delays()) && !isTotalCut
 	})
 }
 
@@ -153,12 +154,19 @@ func (s *simulation) sidesHaveMet(st *state, c call) bool {
 	if s.isAlone(c.at, c.began) {
 		return false
 	}
-	if moments := s.settledWithin(st.acked, c.began); len(moments) > 0 {
-		return !s.lostMember(st.told-s.notice, moments[0].at)
+	if len(s.settledWithin(st.acked, c.began)) > 0 {
+		return s.hasSettledWithAll(st, c)
 	}
 	// A cluster that never reports that it has settled must not keep its excuse.
 	since := c.began - s.settling
 	return !s.wasApart(since, c.ended) && !s.disagreed(since, c.ended) && !s.lostMember(st.told-s.notice, c.ended)
+}
+
+// hasSettledWithAll reports whether the cluster has settled between a write and a Get, and has lost
+// no member before that.
+func (s *simulation) hasSettledWithAll(st *state, c call) bool {
+	moments := s.settledWithin(st.acked, c.began)
+	return len(moments) > 0 && !s.isAlone(c.at, c.began) && !s.lostMember(st.told-s.notice, moments[0].at)
 }
 
 // hasMetOwner reports whether the member of a Get has met the owner that has ordered a write, and
