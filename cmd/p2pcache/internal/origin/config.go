@@ -197,7 +197,7 @@ func (c Config) header() (http.Header, error) {
 // copied from a web page often has them, and a service takes them for letters.
 var oddSpace = regexp.MustCompile(`[^\P{Zs} ]|[\x{200b}\x{feff}]`)
 
-// oddSpaceError names the first odd space in a value. It never shows the value, which may be secret.
+// oddSpaceError names the first odd space in a value. It omits the value, which may be secret.
 func oddSpaceError(value string) error {
 	switch space := []rune(oddSpace.FindString(value))[0]; space {
 	case '\u00a0', '\u2007', '\u202f':
