@@ -219,3 +219,16 @@ func TestAPartitionWithAJoinAndACrashIsNoPause(t *testing.T) {
 		})
 	}
 }
+
+// The other side is quicker to take over, because it has noticed the partition earlier.
+func TestAPartitionIsNoPauseForAMemberThatHasNotTakenOverYet(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	all[0].deafTo[all[1].ID], all[1].deafTo[all[0].ID] = true, true
+	c.show(nil, all[1])
+	c.run(3 * term)
+	c.show(nil, all[0])
+	c.run(term)
+	c.reconnect()
+	c.show(all, all...)
+	c.never("it takes itself for absent", 10*term, all[0].IsBehind)
+}

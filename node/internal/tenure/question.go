@@ -166,11 +166,11 @@ func (s *state) hear(m *member, message *pb.Message, now time.Time) {
 	}
 }
 
-// knowsOfPartition reports whether this member has itself gone on without one that says that it has
-// replaced it. That is also so for a member that has joined the other side meanwhile, unless a
+// knowsOfPartition reports whether this member has itself lost contact with one that says that it
+// has replaced it. That is also so for a member that has joined the other side meanwhile, unless a
 // pause of this member still lacks its proof.
 func (s *state) knowsOfPartition(m *member) bool {
-	if m.leftOut {
+	if m.leftOut || (m.wasCutOff && s.gapOf(m.ID).isOpen()) {
 		return true
 	}
 	if m.hadAnswered || len(s.doubt.suspects) > 0 {
