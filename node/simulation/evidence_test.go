@@ -227,7 +227,7 @@ func (e evidence) lostHolders(p *probe, from time.Duration, holders int) bool {
 			switch ended := m.endedAt() < until; {
 			case ended && len(e.successors(m, p)) == 0:
 				crashed++
-			case e.lostJournal(m, from, until) || e.unreachedTogether(m, from, until):
+			case e.lostJournal(m, from, until):
 				dropped++
 			case ended && len(e.successors(m, p)) < p.group.replicas:
 				left++ // no member was there to take its place
@@ -303,11 +303,6 @@ func (e evidence) wasPaused(m *member, from, until time.Duration) bool {
 // disappeared reports whether a member has ended without passing its journal on.
 func (e evidence) disappeared(m *member) bool {
 	return holdsForAll(e.probes, func(p *probe) bool { return len(e.successors(m, p)) == 0 })
-}
-
-// unreachedTogether is the exception for members that are unreached at the same time.
-func (e evidence) unreachedTogether(m *member, from, until time.Duration) bool {
-	return e.s.any(from, until, func(t *trouble) bool { return t.offRing && t.concerns(m.process.ip) && len(t.members) > 1 })
 }
 
 // describe tells of a probe's write, and of its holders by the ring of each member.

@@ -150,6 +150,18 @@ func TestAMemberThatJoinsTheWritersSideKnowsItsWrites(t *testing.T) {
 		e.set(e.ring[1])
 		e.wantStale(joined, none)
 		heal()
+		e.wantStale(joined, none)
+		e.settle()
+		e.wantStale(joined, none)
+	})
+}
+
+func TestAJoinerMayGetAStaleValueFromItsOwnerWhileTheSidesMeet(t *testing.T) {
+	askModel(t, node.GroupConfig{}, 0, func(e *excuseExample) {
+		heal := e.cutOff(e.ring[0])
+		e.set(e.ring[1])
+		heal()
+		joined := e.start(launch{name: "n3", ip: ipOf(3)})
 		e.wantStale(joined, "partition, sides are meeting")
 		e.settle()
 		e.wantStale(joined, none)

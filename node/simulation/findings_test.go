@@ -104,17 +104,12 @@ func TestAMemberThatWasSilentIsAskedAgainBeforeItIsLeftOut(t *testing.T) {
 	})
 }
 
-// Two members go off the ring together. Each may have ordered writes that only it has logged, and
-// neither gets the other's log. So they may drop what they hold, or get back from others.
-// The keys of other members keep their values.
-func TestMembersThatAreOffTheRingTogetherMissEachOthersLogs(t *testing.T) {
+// Two members go off the ring together. Each may have ordered writes that only it has logged, so
+// each hides what it holds until the other one is back.
+func TestMembersThatAreOffTheRingTogetherWaitForEachOthersLogs(t *testing.T) {
 	playOnce(t, 5, false, node.GroupConfig{}, func(s *script) {
 		written, kept, off := s.ownedBy(0)[:1], s.ownedBy(2), []netip.Addr{ipOf(0), ipOf(1)}
-		// A log is missing in about half of the rounds. That depends on the order of the messages.
-		for round := 0; !s.timeline.has("the journal of another member is missing"); round++ {
-			if round == 30 {
-				s.t.Fatal("no member has missed a log: whyGone allows too much")
-			}
+		for round := range 5 { // the order of the messages differs
 			heal := s.begin(&trouble{what: "no HTTP", link: func(p simnet.Path) simnet.Link {
 				return simnet.Link{Cut: p.Port == httpPort && slices.Contains(off, p.From) != slices.Contains(off, p.To)}
 			}})
@@ -127,10 +122,11 @@ func TestMembersThatAreOffTheRingTogetherMissEachOthersLogs(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			heal()
 			time.Sleep(2 * time.Minute)
-			if v, err := s.group(0, "kept").Get(s.t.Context(), written[0]); v.String() != value && !errors.Is(err, node.ErrNotFound) {
-				s.t.Fatalf("Get = %q, %v; want %q or no value", v, err, value)
-			}
+			s.want(0, "kept", written, value)
 			s.want(0, "kept", kept, "0")
+		}
+		if s.timeline.has("the journal of another member is missing") {
+			s.t.Error("a member has dropped its values")
 		}
 	})
 }

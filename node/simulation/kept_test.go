@@ -82,8 +82,7 @@ func (s *simulation) isAtHand(st *state, c call) bool {
 }
 
 // whyGone returns why a value without an origin may be gone since it was set, or out of reach. A
-// member that needs a journal which has overflowed may drop any key. So may members that are off
-// the ring together. c.key.mu is held.
+// member that needs a journal which has overflowed may drop any key. c.key.mu is held.
 func (s *simulation) whyGone(st *state, c call) excuse {
 	if s.any(c.began, c.ended, func(t *trouble) bool { return t.onDisk }) {
 		return "in a snapshot"
@@ -94,7 +93,6 @@ func (s *simulation) whyGone(st *state, c call) excuse {
 		when(s.any(unsettled, c.ended, func(t *trouble) bool { return t.apart && !t.pauses() }), "partition"),
 		when(s.wasApart(unsettled, c.ended), "pause"),
 		when(g.overflowedSince(0) && s.troubled(s.unsettledSince(st.told), c.ended), "journal overflow"),
-		when(s.any(st.told, c.ended, func(t *trouble) bool { return t.offRing && len(t.members) > 1 }), "off the ring together"),
 	)
 	return when(why != none && !s.isAtHand(st, c), why)
 }
