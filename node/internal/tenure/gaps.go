@@ -187,6 +187,12 @@ func (s *state) describeGaps(now time.Time) *pb.Gaps {
 			described.Complete = append(described.Complete, uint64(id))
 		}
 	}
+	for _, m := range s.members {
+		if m.awaitsLogs(now) && m.missed.unmet != m.missed.number {
+			ms := millis(now.Sub(m.missed.since))
+			described.Missed = append(described.Missed, &pb.Gap{Id: uint64(m.ID), Ms: ms})
+		}
+	}
 	return described
 }
 
@@ -232,7 +238,20 @@ func (s *state) tryInherit(from ID, described *pb.Gaps, now time.Time) bool {
 		return false
 	}
 	s.inherit(theirs, now)
+	if s.isNew() {
+		s.inheritMissed(from, described.Missed, now)
+	}
 	return true
+}
+
+// inheritMissed inherits the gaps that members in the view have for a writer, as that one knows
+// them. A member whose clock stood still reports no gap until the writer has reached it.
+func (s *state) inheritMissed(writer ID, missed []*pb.Gap, now time.Time) {
+	for _, g := range missed {
+		if m := s.members[ID(g.Id)]; m != nil && m.inView() {
+			s.widenGap(writer, now.Add(-duration(g.Ms)), now)
+		}
+	}
 }
 
 // hasFilledAny reports whether the other member has a gap for this one, or one that this member has
@@ -265,7 +284,7 @@ func (s *state) inherit(theirs theirGaps, now time.Time) {
 
 // widenGap has the gap for a process begin at a time, unless it begins earlier.
 func (s *state) widenGap(id ID, since, now time.Time) {
-	g := s.gaps[id]
+	g := s.gapOf(id)
 	if g.kind == ended {
 		return
 	}

@@ -232,3 +232,16 @@ func TestAPartitionIsNoPauseForAMemberThatHasNotTakenOverYet(t *testing.T) {
 	c.show(all, all...)
 	c.never("it takes itself for absent", 10*term, all[0].IsBehind)
 }
+
+// The holder's clock stood still, and the writer has not reached it since.
+func TestAJoinerInheritsAGapOfWhichOnlyTheWriterKnows(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	holder, writer := all[0], all[1]
+	began := c.replace(holder, writer)
+	c.run(time.Minute)
+	holder.stopped, holder.deafTo[writer.ID], c.under = false, true, nil
+	joiner := c.start()
+	c.show(c.members, c.members...)
+	c.until("it has joined", term, orders(joiner, 0))
+	c.wantLog(joiner, writer, began)
+}

@@ -446,7 +446,9 @@ type Gaps struct {
 	Complete []uint64 `protobuf:"fixed64,1,rep,packed,name=complete,proto3" json:"complete,omitempty"`
 	Open     []*Gap   `protobuf:"bytes,2,rep,name=open,proto3" json:"open,omitempty"`
 	// Of any other process, they may lack the writes of so many milliseconds.
-	OthersMs      uint64 `protobuf:"varint,3,opt,name=others_ms,json=othersMs,proto3" json:"others_ms,omitempty"`
+	OthersMs uint64 `protobuf:"varint,3,opt,name=others_ms,json=othersMs,proto3" json:"others_ms,omitempty"`
+	// The gaps that other processes have for the sender's own log. They may not know that yet.
+	Missed        []*Gap `protobuf:"bytes,4,rep,name=missed,proto3" json:"missed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -502,7 +504,14 @@ func (x *Gaps) GetOthersMs() uint64 {
 	return 0
 }
 
-// Gap stands for the writes that a process has logged in the last milliseconds.
+func (x *Gaps) GetMissed() []*Gap {
+	if x != nil {
+		return x.Missed
+	}
+	return nil
+}
+
+// Gap stands for the writes of the last milliseconds, and names the other process.
 type Gap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -909,11 +918,12 @@ const file_tenure_proto_rawDesc = "" +
 	"\avouches\x18\x17 \x01(\bR\avouches\x12&\n" +
 	"\x0fhas_passed_logs\x18% \x01(\bR\rhasPassedLogs\x12\x1d\n" +
 	"\n" +
-	"passes_log\x18\x18 \x01(\bR\tpassesLog\"i\n" +
+	"passes_log\x18\x18 \x01(\bR\tpassesLog\"\x97\x01\n" +
 	"\x04Gaps\x12\x1a\n" +
 	"\bcomplete\x18\x01 \x03(\x06R\bcomplete\x12(\n" +
 	"\x04open\x18\x02 \x03(\v2\x14.p2pcache.tenure.GapR\x04open\x12\x1b\n" +
-	"\tothers_ms\x18\x03 \x01(\x04R\bothersMs\"%\n" +
+	"\tothers_ms\x18\x03 \x01(\x04R\bothersMs\x12,\n" +
+	"\x06missed\x18\x04 \x03(\v2\x14.p2pcache.tenure.GapR\x06missed\"%\n" +
 	"\x03Gap\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x0e\n" +
 	"\x02ms\x18\x02 \x01(\x04R\x02ms\"\xd1\x01\n" +
@@ -976,13 +986,14 @@ var file_tenure_proto_depIdxs = []int32{
 	5, // 3: p2pcache.tenure.Message.logs:type_name -> p2pcache.tenure.Log
 	5, // 4: p2pcache.tenure.Message.earlier_logs:type_name -> p2pcache.tenure.Log
 	3, // 5: p2pcache.tenure.Gaps.open:type_name -> p2pcache.tenure.Gap
-	7, // 6: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
-	6, // 7: p2pcache.tenure.Log.filter:type_name -> p2pcache.tenure.Filter
-	8, // [8:8] is the sub-list for method output_type
-	8, // [8:8] is the sub-list for method input_type
-	8, // [8:8] is the sub-list for extension type_name
-	8, // [8:8] is the sub-list for extension extendee
-	0, // [0:8] is the sub-list for field type_name
+	3, // 6: p2pcache.tenure.Gaps.missed:type_name -> p2pcache.tenure.Gap
+	7, // 7: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
+	6, // 8: p2pcache.tenure.Log.filter:type_name -> p2pcache.tenure.Filter
+	9, // [9:9] is the sub-list for method output_type
+	9, // [9:9] is the sub-list for method input_type
+	9, // [9:9] is the sub-list for extension type_name
+	9, // [9:9] is the sub-list for extension extendee
+	0, // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_tenure_proto_init() }
