@@ -71,6 +71,7 @@ type doubt struct {
 	vouched    bool
 
 	since       time.Time // when it began to hide values; zero if it hides none
+	foundGone   time.Time // when it found that a log which it cannot do without is gone
 	loss        loss      // the caller resets it
 	outnumbered bool      // most members have left the view together
 
@@ -220,11 +221,16 @@ func (s *state) mayDrop() bool {
 	return isOpen || d.loss != noLoss || s.local.isDropping()
 }
 
-// awaitsSuccessor reports whether a member that doubts has reached no other one yet. Those that are
-// gone may have left in order, and passed their logs to a member that it is about to meet.
-func (s *state) awaitsSuccessor(now time.Time) bool {
+// awaitsSuccessor reports whether a drop must wait for a moment. Members that are gone may have
+// left in order, and passed their logs to one that has yet to answer: a silent suspect, or any
+// member if this one has reached none.
+func (s *state) awaitsSuccessor(someAreSilent bool, now time.Time) bool {
+	d := &s.doubt
+	if d.foundGone.IsZero() {
+		d.foundGone = now
+	}
 	isReached := func(m *member) bool { return m.presence == present && m.hadAnswered }
-	return now.Sub(s.doubt.since) < objectingTerms*s.Term && !s.any(isReached)
+	return now.Sub(d.foundGone) < objectingTerms*s.Term && (someAreSilent || !s.any(isReached))
 }
 
 // checkDoubt ends the doubt if all logs have come, or if one of them will never come.
@@ -237,19 +243,23 @@ func (s *state) checkDoubt(now time.Time) {
 		m := s.members[id]
 		return d.suspects[id] != oldRelease && (m == nil || s.hasEnded(m) || now.Sub(d.since) > doubtFor)
 	}
+	isSilent := func(id ID) bool { return d.suspects[id] != oldRelease && !isGone(id) }
+	someAreSilent := slices.ContainsFunc(slices.Collect(maps.Keys(d.suspects)), isSilent)
 	lost := noLoss
 	switch {
 	case d.mayLackAll():
-	case s.awaitsSuccessor(now):
-		return
 	case !d.mayLack(isGone):
+		if s.awaitsSuccessor(someAreSilent, now) {
+			return
+		}
 		lost = d.lossWithoutLogs()
-	case slices.ContainsFunc(slices.Collect(maps.Keys(d.suspects)), func(id ID) bool { return d.suspects[id] != oldRelease && !isGone(id) }):
-		return // a silent member may still answer
+	case someAreSilent:
+		return // they may still answer
 	default:
 		lost = loseLoaded
 	}
-	if d.suspects, d.since = nil, (time.Time{}); lost != noLoss {
+	d.suspects, d.since, d.foundGone = nil, time.Time{}, time.Time{}
+	if lost != noLoss {
 		d.loss, d.completeSince = d.loss|lost, now
 	}
 	s.phase.catchUp(d)

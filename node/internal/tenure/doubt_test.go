@@ -576,3 +576,25 @@ func TestAMemberThatMayDropItsValuesIsHandedNone(t *testing.T) {
 	c.show(all, all...)
 	c.until("it is handed entries", 6*term, gives)
 }
+
+// When the partition heals, the refusal at one address comes before the answer from the other.
+func TestAMemberWaitsForASilentOneThatMayHaveTheLogOfOneThatIsGone(t *testing.T) {
+	c, all := newLendingCluster(t, 4)
+	all[0].AnnounceStrays(all[2].ID, c.now)
+	began := c.replace(all[0], all[1:]...)
+	c.split(all[1:2], all[2:])
+	c.leave(all[2], all[3])
+	all[2].dead = false // no refusal crosses the partition
+	all[2].deafTo[all[0].ID], all[3].deafTo[all[0].ID] = true, true
+	all[2].stopped, all[0].deafTo[all[3].ID] = true, true
+	if c.comesBack(all[0], began, all[1]) || all[0].Loss() != tenure.NoLoss {
+		t.Fatalf("it doubts: %v; loss: %v", all[0].Doubts(), all[0].Loss())
+	}
+	all[2].dead = true
+	c.show(all[:3], all[0])
+	c.run(2 * term)
+	c.heal(all[0], all[1], all[3])
+	if all[0].Doubts() || all[0].Loss() != tenure.NoLoss {
+		t.Errorf("it doubts: %v; loss: %v", all[0].Doubts(), all[0].Loss())
+	}
+}
