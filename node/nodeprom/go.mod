@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20261230012905-c729c8fa4943
+	github.com/p2pcache/p2pcache v0.0.0-20261230013513-ea95a503e8d9
 	github.com/prometheus/client_golang v1.24.1
 )
 
