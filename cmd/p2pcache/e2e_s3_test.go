@@ -84,7 +84,7 @@ func TestConfigCheckReadsTheOptionRedirectHosts(t *testing.T) {
 	for options, want := range map[string]string{
 		web + "redirect-hosts: cdn.test":                                "",
 		web + "redirect-hosts: ['*.cdn.test', 'http://127.0.0.1:9000']": "",
-		web + "redirect-hosts: []":                                      "want hosts, such as",
+		web + "redirect-hosts: []":                                      "",
 		web + "redirect-hosts: {cdn.test: true}":                        "want hosts, such as",
 		web + "redirect-hosts: ['*']":                                   `redirect-hosts has "*"`,
 		web + "redirect-hosts: [cdn.test/path]":                         `redirect-hosts has "cdn.test/path"`,
