@@ -116,7 +116,7 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		m = &member{} // gossip alone adds members, and addresses
 	}
 	if q.PushesLog { // the caller has applied it
-		m.seen, m.hasLog = q.Missed, false
+		m.noteApplied(q.Missed)
 	}
 	if known {
 		s.hear(m, q, now)

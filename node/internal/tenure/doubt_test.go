@@ -1,6 +1,7 @@
 package tenure_test
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -597,4 +598,23 @@ func TestAMemberWaitsForASilentOneThatMayHaveTheLogOfOneThatIsGone(t *testing.T)
 	if all[0].Doubts() || all[0].Loss() != tenure.NoLoss {
 		t.Errorf("it doubts: %v; loss: %v", all[0].Doubts(), all[0].Loss())
 	}
+}
+
+// A member that takes itself for absent vouches for nobody, so another one would drop its values.
+func TestAQuestionThatWasOvertakenBeginsNoAbsence(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	c.split(all[:1], all[1:])
+	c.under = slices.DeleteFunc(c.under, func(e *exchange) bool { return c.deliver(e) || c.deliver(e) })
+	c.reconnect()
+	c.show(all, all...)
+	c.step()
+	at := slices.IndexFunc(c.under, func(e *exchange) bool {
+		return e.from == all[0] && e.question.To() == all[1].ID
+	})
+	delayed := c.under[at]
+	c.under = slices.Delete(c.under, at, at+1)
+	c.run(term)
+
+	c.under = append(c.under, delayed)
+	c.never("it hides its values", term, all[1].IsBehind)
 }

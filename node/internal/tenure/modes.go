@@ -205,6 +205,16 @@ func (s *state) isLatest(message *pb.Message) bool {
 	return true
 }
 
+// hasApplied reports whether this member has applied the log for a missed.number of another one. A
+// question may arrive after a later answer, whose log covers it. On a static list, a lower number
+// may also be that of a new process.
+func (s *state) hasApplied(m *member, number uint64) bool {
+	if s.view.Static {
+		return number == m.seen
+	}
+	return number <= m.highestSeen
+}
+
 // MustCatchUp reports whether a member is left out, and must be asked nothing until it is back. On
 // a static list, no other member takes its place.
 func (n *Node) MustCatchUp(id ID) bool {

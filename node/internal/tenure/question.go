@@ -149,7 +149,7 @@ func (s *state) hear(m *member, message *pb.Message, now time.Time) {
 	if message.StraysNumber > m.strays.theirNumber {
 		m.strays.theirs, m.strays.theirNumber = message.HasStrays, message.StraysNumber
 	}
-	if message.Missed == 0 || message.Missed == m.seen {
+	if message.Missed == 0 || s.hasApplied(m, message.Missed) {
 		return
 	}
 	if !m.hasLog {
@@ -185,6 +185,12 @@ func (m *member) noteAlive(now time.Time) {
 	m.presence, m.absent, m.confirmation.silent = afterMessage[m.presence], now, 0
 }
 
+// noteApplied notes that the log which a member has sent with a missed.number has been applied.
+func (m *member) noteApplied(number uint64) {
+	m.seen, m.hasLog = number, false
+	m.highestSeen = max(m.highestSeen, number)
+}
+
 // reading notes that the answer to a question has come. To apply its log may take long, and that is
 // not the member's silence.
 func (s *state) reading(q question) {
@@ -202,7 +208,8 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	s.hear(m, a, now)
 	// A member that objects may not know this one, and so not what it has missed.
 	m.hadLog = m.hadLog || q.message.WasAlone || a.Verdict != pb.Verdict_OBJECTS
-	m.seen, m.hasLog, m.hadAnswered = a.Missed, false, true
+	m.hadAnswered = true
+	m.noteApplied(a.Missed)
 	s.fillGap(m, q, a)
 	if q.message.StraysNumber == m.strays.number {
 		m.strays.pending, m.strays.since = false, time.Time{}

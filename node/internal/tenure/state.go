@@ -90,9 +90,10 @@ type member struct {
 
 	groupsAt uint64 // the pb.Message.GroupsAt with which it has last told its replicas
 
-	seen   uint64 // the last missed.number of its own with which it has sent its log
-	hasLog bool   // it has said that it has a newer log for this member
-	hadLog bool   // see Node.HasHadLog
+	seen        uint64 // the last missed.number of its own with which it has sent its log
+	highestSeen uint64 // of all values of seen
+	hasLog      bool   // it has said that it has a newer log for this member
+	hadLog      bool   // see Node.HasHadLog
 
 	passedOn  bool // it has asked since this member began to leave: see windowToPassOn
 	logPassed bool // it has left, and this member has its log
