@@ -232,13 +232,20 @@ func (s *state) named(withView bool, now time.Time) (named []*pb.Member) {
 	return named
 }
 
-// absentMs dates the loss of a member's log. Without it, a member that hears of the loss would take
-// it for new, and tell those that were away only afterwards that they lack a log.
+// absentMs dates the end of a member. Without it, a member that hears of that would take it for
+// new, and tell those that were away only afterwards that they lack a log.
 func (m *member) absentMs(now time.Time) uint64 {
-	if m.inView() || m.logPassed {
+	if m.inView() {
 		return 0
 	}
-	return millis(now.Sub(m.absent))
+	return millis(now.Sub(m.absentSince()))
+}
+
+func (m *member) absentSince() time.Time {
+	if m.ended.IsZero() {
+		return m.absent
+	}
+	return earlier(m.ended, m.absent)
 }
 
 // awaySince returns since when the sender of a question was away. That is now if it was not.
@@ -254,7 +261,7 @@ func awaySince(m *member, q *pb.Message, now time.Time) time.Time {
 // member passes its log on, it also names all those whose logs are in it.
 func (s *state) namedLogs(since, now time.Time, passing bool) (named []*pb.Member) {
 	for _, m := range s.members {
-		if !m.inView() && m.absent.After(since) || passing && m.logPassed {
+		if (!m.inView() && m.absentSince().After(since)) || (passing && m.logPassed) {
 			named = append(named, &pb.Member{Id: uint64(m.ID), LogPassed: m.logPassed, LogLost: !m.logPassed, AbsentMs: m.absentMs(now)})
 		}
 	}

@@ -61,6 +61,7 @@ const (
 // doubt is what a member knows about the logs for its last absence.
 type doubt struct {
 	suspects map[ID]suspect // whose logs are missing
+	tooYoung map[ID]bool    // whose logs begin after the first of the absences that count together
 
 	began      time.Time // when it noticed the first of the absences that count together
 	pausedAt   time.Time // when a long pause began; zero if there was none
@@ -97,7 +98,7 @@ func (s *state) beginAbsence(from, now time.Time) {
 		d.pausedAt = from
 	}
 	if d.suspects == nil {
-		d.suspects = make(map[ID]suspect)
+		d.suspects, d.tooYoung = make(map[ID]suspect), make(map[ID]bool)
 	}
 	s.phase.fallBehind()
 	for _, m := range s.members {
@@ -121,6 +122,21 @@ func (s *state) gotLog(m *member, witness bool) {
 	}
 }
 
+// discountVouching removes from an answer what its sender cannot vouch for. The sender knows only
+// of the writes that this member has missed since their last exchange. That may be a small part of
+// the absence.
+func (d *doubt) discountVouching(from ID, a *pb.Message) {
+	if d.suspects == nil {
+		return
+	}
+	if !a.HasPassedLogs && !a.Vouches && (a.Missed != 0 || d.suspects[from] == newcomer) {
+		d.tooYoung[from] = true
+	}
+	if d.tooYoung[from] {
+		a.Vouches, a.Witness = false, false
+	}
+}
+
 // hearOfLogs notes what an answer says of the logs of members that have ended.
 func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
 	d := &s.doubt
@@ -131,13 +147,19 @@ func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
 		if (other.LogPassed || other.LogLost) && s.isNews(id) {
 			s.members[id] = &member{Member: Member{ID: id}, absent: now.Add(-duration(other.AbsentMs)), presence: gone, leftOut: true}
 		}
-		switch m := s.members[id]; {
-		case m == nil:
+		m := s.members[id]
+		if m == nil {
+			continue
+		}
+		s.dateEnd(m, other, now)
+		switch {
 		case other.LogPassed:
 			m.logPassed = m.logPassed || a.PassesLog
 			if a.Vouches || a.HasPassedLogs {
+				m.logFetched = true
 				s.gotLog(m, false)
 			}
+		case m.logFetched: // only the sender lacks it
 		case m.hadAnswered && m.isGone() && m.absent.Before(d.absentFrom): // the sender has noticed late
 		case !other.LogLost || m.inView() || !m.leftOut || d.suspects[id] != noSuspect:
 		case m.hadAnswered:
@@ -145,6 +167,17 @@ func (s *state) hearOfLogs(from *member, a *pb.Message, now time.Time) {
 		default:
 			s.needLog(m, newcomer)
 		}
+	}
+}
+
+// dateEnd takes the time at which a member has ended from one that has seen it. After an absence,
+// this member notices that late. A member that has only lost contact with it may be too early, so
+// its time counts only if this one was paused then.
+func (s *state) dateEnd(m *member, told *pb.Member, now time.Time) {
+	d, at := &s.doubt, now.Add(-duration(told.AbsentMs))
+	wasPaused := !d.pausedAt.IsZero() && at.After(d.pausedAt) && at.Before(d.wokeAt)
+	if told.AbsentMs > 0 && (told.LogPassed || (told.LogLost && wasPaused)) {
+		m.ended = at
 	}
 }
 

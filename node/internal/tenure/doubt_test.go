@@ -618,3 +618,79 @@ func TestAQuestionThatWasOvertakenBeginsNoAbsence(t *testing.T) {
 	c.under = append(c.under, delayed)
 	c.never("it hides its values", term, all[1].IsBehind)
 }
+
+// The member that was away first has not got the logs, and so calls them lost.
+func TestALogThatWasFetchedIsNotMissingThoughAnotherMemberLacksIt(t *testing.T) {
+	c, all := newLendingCluster(t, 5)
+	began := c.replace(all[0], all[1:]...)
+	second := c.replace(all[1], all[2:]...)
+	c.leave(all[3], all[2], all[4])
+	c.leave(all[4], all[2])
+	c.under = nil
+	if !c.comesBack(all[1], second, all[2]) {
+		t.Fatal("two leaves cost the values of the first member that is back")
+	}
+
+	all[1].stopped = true
+	c.wake(all[0], began)
+	c.show(all[:3], all[:3]...)
+	all[0].SuspectedAt = c.now
+	c.run(term / 2)
+	all[1].stopped = false
+	c.run(8 * term)
+	if all[0].Doubts() || all[0].Loss() != tenure.NoLoss {
+		t.Errorf("it doubts: %v; loss: %v", all[0].Doubts(), all[0].Loss())
+	}
+}
+
+// The first absence never ends, so each member that leaves passes on the logs of earlier ones.
+func TestALeaveBeforeAPauseCostsNothingThoughItsLogWasPassedOnLater(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	c.replace(all[0], all[1:]...)
+	c.leave(all[2], all[1])
+	holder := c.join(all[1])
+	first := c.join(all[1], holder)
+	second := c.join(all[1], holder, first)
+	c.run(time.Minute)
+
+	firstBegan := c.replace(first, all[1], holder, second)
+	c.leave(all[1], holder, second)
+	third := c.join(holder, second)
+	c.run(time.Minute)
+	thirdBegan := c.replace(third, holder, second)
+	c.comesBack(first, firstBegan, holder, second) // it hears of the first leave only now
+	c.show([]*member{holder, second, first}, third)
+	if !c.comesBack(third, thirdBegan, holder, second, first) {
+		t.Error("a leave costs the values of a member that has joined afterwards")
+	}
+}
+
+func TestACrashBeforeAJoinCostsTheJoinerNothingThoughAnotherMemberNoticesItLate(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	firstBegan := c.replace(all[0], all[1:]...)
+	c.crash(all[2], all[1])
+	joiner := c.join(all[1])
+	c.run(time.Minute)
+	began := c.replace(joiner, all[1])
+	c.comesBack(all[0], firstBegan, all[1])
+	c.show(all[:2], joiner)
+	if !c.comesBack(joiner, began, all[:2]...) {
+		t.Error("it does not keep its values")
+	}
+}
+
+// The member is paused again while it waits for a silent one, so both pauses count as one absence.
+func TestAJoinerThatHasSeenOnlyTheSecondOfTwoPausesDoesNotVouch(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began := c.replace(all[0], all[1])
+	joiner := c.join(all[1])
+	all[1].stopped, c.under = true, nil
+	c.wake(all[0], began)
+	c.show([]*member{all[0], joiner}, all[0], joiner)
+	c.run(term)
+
+	second := c.replace(all[0], joiner)
+	if c.comesBack(all[0], second, joiner) {
+		t.Error("it serves its values without the only log of the first pause")
+	}
+}

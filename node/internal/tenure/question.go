@@ -183,6 +183,7 @@ func (s *state) knowsOfPartition(m *member) bool {
 
 func (m *member) noteAlive(now time.Time) {
 	m.presence, m.absent, m.confirmation.silent = afterMessage[m.presence], now, 0
+	m.ended = time.Time{}
 }
 
 // noteApplied notes that the log which a member has sent with a missed.number has been applied.
@@ -217,6 +218,7 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	if since := now.Add(-duration(a.CompleteMs)); a.CompleteMs > 0 && since.Before(s.doubt.completeSince) {
 		s.doubt.completeSince = since
 	}
+	s.doubt.discountVouching(m.ID, a)
 	if q.message.Round == m.confirmation.number {
 		s.gotLog(m, a.Witness || s.wasNeverDead(duration(a.InViewMs), now))
 		s.hearOf(a.Members, now)

@@ -71,6 +71,7 @@ type member struct {
 	presence
 	arrived time.Time // when it came into the view
 	absent  time.Time // when it left the view, or was last heard outside it
+	ended   time.Time // as another member has told it, or zero: see dateEnd
 	leftOut bool      // this member has gone on without its confirmation
 
 	forgotten    bool // an operator has said that it is gone, and it has not come back since
@@ -95,8 +96,9 @@ type member struct {
 	hasLog      bool   // it has said that it has a newer log for this member
 	hadLog      bool   // see Node.HasHadLog
 
-	passedOn  bool // it has asked since this member began to leave: see windowToPassOn
-	logPassed bool // it has left, and this member has its log
+	passedOn   bool // it has asked since this member began to leave: see windowToPassOn
+	logPassed  bool // it has left, and this member has its log
+	logFetched bool // it has left, and another member has sent what this one needs of its log
 
 	barrier struct{ round, epoch uint64 } // for its last question: see epoch
 }

@@ -96,7 +96,7 @@ func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
 	wasOnRing := m.isOnRing()
 	if m.Member, arrived = next, !m.inView(); arrived {
 		m.presence, m.arrived, m.forgotten = unheard, now, false
-		m.isInherited, m.refuses = false, false
+		m.isInherited, m.refuses, m.ended = false, false, time.Time{}
 		m.retry.due, m.retry.pause, m.retry.failed = now, 0, false
 		m.confirmation.silent, m.confirmation.objecting = 0, 0
 		if m.ofLargerSide {
