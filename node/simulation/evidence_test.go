@@ -68,12 +68,22 @@ func (e evidence) clockWasBehind(p *probe) bool {
 // before the sides meet.
 func (e evidence) holdersDied(p *probe) bool {
 	met := firstAfter(e.met, p.ended)
-	died := func(m *member) bool { return e.diedWith(m, p, met) }
+	died := func(m *member) bool { return e.diedWith(m, p, met) || e.staysAlone(m) }
 	holders, sure := e.holdersOfWrite(p)
 	if sure {
 		return holdsForAll(holders, died)
 	}
 	return slices.ContainsFunc(holders, died)
+}
+
+// staysAlone reports whether an unreached member still serves alone, so that its side of a
+// partition never meets the other. Nobody can find it, and all addresses that it knew may be dead.
+func (e evidence) staysAlone(m *member) bool {
+	spans := e.of[m]
+	if m.wrong == "" || m.endedAt() != ongoing || len(spans) == 0 {
+		return false
+	}
+	return slices.Equal(spans[len(spans)-1].names, []string{m.name})
 }
 
 // holdersOfWrite returns the owner and the replicas on the writer's side. If the rings changed
