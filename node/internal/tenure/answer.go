@@ -191,8 +191,9 @@ func (s *state) windowFor(m *member, q *pb.Message, now time.Time) (w window) {
 	if q.Inherited {
 		w = w.join(window{s.missedAround(born).Add(-earlierTerms * s.Term), born})
 	}
-	if from := now.Add(-duration(q.StraysMs)); q.StraysMs > 0 && w.from.IsZero() {
-		w = window{from, now.Add(s.Term)} // no loss counts: that would cost all values, for a few strays
+	if q.StraysMs > 0 {
+		// No loss counts: that would cost all values, for a few strays.
+		w = w.join(window{now.Add(-duration(q.StraysMs)), now.Add(s.Term)})
 	}
 	return w
 }

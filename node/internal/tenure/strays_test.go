@@ -85,6 +85,18 @@ func TestAMemberThatAnnouncesAStrayGetsTheWritesSinceThen(t *testing.T) {
 	}
 }
 
+func TestTheWritesSinceAStrayAreSentTogetherWithLaterOnesThatWereMissed(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began := c.now
+	all[1].deafTo[all[0].ID] = true
+	all[0].AnnounceStrays(all[1].ID, c.now)
+	c.run(10 * term)
+	all[1].Miss(all[0].ID, c.now)
+	clear(all[1].deafTo)
+	c.run(6 * term)
+	c.wantLog(all[0], all[1], began)
+}
+
 func TestASweepClearsNoStrayThatWasAnnouncedMeanwhile(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[0].AnnounceStrays(all[1].ID, c.now)
