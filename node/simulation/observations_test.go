@@ -287,9 +287,24 @@ func (k *key) routeOf(m *member, began time.Duration) route {
 	if r.owner != nil && (cuts.separate(m, r.owner) || !m.observed.hasHad(r.owner, began)) {
 		r.owner = nil
 	}
+	if r.owner != nil && s.mayKnowPredecessor(m, r.owner, began) {
+		r.owner = nil
+	}
 	r.isolated = m.wrong != "" && (r.owner == nil || m.observed.wasIsolatedSince(began-s.notice))
 	r.split = s.isSplit(m, began, cuts)
 	return r
+}
+
+// mayKnowPredecessor reports whether a member may still take another one for the process that had
+// its name and address before, and so cannot reach it. Members does not tell the two apart. Gossip
+// does, but a member that others cannot reach gets it only when it asks.
+func (s *simulation) mayKnowPredecessor(m, other *member, at time.Duration) bool {
+	if m.wrong == "" || other.from < max(m.from, at-s.settling) {
+		return false
+	}
+	return slices.ContainsFunc(s.everyone(), func(earlier *member) bool {
+		return earlier != other && earlier.name == other.name && earlier.process.ip == other.process.ip
+	})
 }
 
 // unknownRoute is the route of a member's call that the model could not observe.
