@@ -314,3 +314,20 @@ func TestNoLoadWaitsIfAllAreToldOfAllWrites(t *testing.T) {
 		t.Error("a load waits")
 	}
 }
+
+// The new process refuses questions for the old one, which therefore only seems silent.
+func TestNobodyWaitsForACrashedProcessWhoseAddressAnotherOneHas(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	all[1].dead = true
+	all[0].Miss(all[1].ID, c.now)
+	c.run(term)
+	all[1].dead, all[1].stopped = false, true
+	c.show(nil, all[0])
+
+	next := c.start()
+	next.Addr = all[1].Addr
+	c.show([]*member{all[0], next}, all[0], next)
+	if !all[0].IsLeftOut(all[1].ID) {
+		t.Error("it still waits for the old process")
+	}
+}

@@ -74,7 +74,8 @@ func (s *state) setView(v View, now time.Time) {
 		}
 	}
 	for _, m := range s.members {
-		if m.presence == away && addrs[m.Addr] { // another process has its address
+		isExpected := m.presence == away || (m.presence == gone && !m.leftOut)
+		if isExpected && addrs[m.Addr] { // another process has its address
 			s.noteGone(m, now)
 			s.leaveOut(m, now)
 		}
