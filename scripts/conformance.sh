@@ -10,7 +10,7 @@ cases pass. The objects are cold, warm, partly cached, just published or replace
 folder, nginx, apache, rclone and seaweedfs; the default is all. It needs Linux, and uses only loopback.
 
 If an object was replaced before a download began, no client may succeed with a file that the origin
-never had. If it is replaced meanwhile, no reply may mix versions. scripts/test.sh runs the cases of
+never had. If it is replaced meanwhile, no reply may mix versions. .ci/run runs the cases of
 nginx and the folder.
 
 As root on Debian, it installs the programs that it needs. It installs rclone and SeaweedFS with
@@ -36,36 +36,18 @@ fail() { echo "conformance.sh: $*" >&2 && exit 1; }
 [ "$(uname)" = Linux ] || fail "it needs Linux"
 binary=${P2PCACHE:+$(realpath -e "$P2PCACHE")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-export GOTOOLCHAIN=auto REQUIRE_TEST_TOOLS=1 PATH=$PWD/bin/rclone/bin:$PATH:/usr/sbin
+source scripts/check/install.sh
+export REQUIRE_TEST_TOOLS=1 PATH=$PWD/bin/rclone/bin:$PATH:/usr/sbin
 readonly log=bin/conformance.txt
 
-# need COMMAND PACKAGE installs a Debian package unless its command is there.
-need() {
-  command -v "$1" >/dev/null && return
-  if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then fail "$1 is missing: install the package $2"; fi
-  packages update
-  packages install -y "$2" >/dev/null
-}
-
-packages() { DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=600 -o Acquire::Retries=3 "$@"; }
-
-# forge COMMAND PACKAGE installs a package of conda-forge into bin/PACKAGE, unless its command is there.
-forge() {
-  [ -x "bin/$2/bin/$1" ] && return
-  command -v micromamba >/dev/null || fail "$2 is missing: install it or micromamba, or name other origins"
-  micromamba create --quiet --yes --prefix "$PWD/bin/$2" --override-channels --channel conda-forge "$2" >/dev/null
-}
-
-need curl curl
-need wget wget
-need aria2c aria2
+need curl wget aria2c=aria2
 for origin; do
   case $origin in
-    nginx) need nginx nginx-light ;;
-    apache) need apache2 apache2-bin ;;
-    rclone) [[ $(rclone serve s3 --help 2>&1) == *--etag-hash* ]] || forge rclone rclone ;; # Debian 12's has no S3 server
+    nginx) need nginx=nginx-light ;;
+    apache) need apache2=apache2-bin ;;
+    rclone) [[ $(rclone serve s3 --help 2>&1) == *--etag-hash* ]] || need_forge rclone rclone ;; # Debian 12's has no S3 server
     seaweedfs)
-      [ -n "${TEST_SEAWEEDFS:-}" ] || forge weed seaweedfs
+      [ -n "${TEST_SEAWEEDFS:-}" ] || need_forge weed seaweedfs
       export TEST_SEAWEEDFS=${TEST_SEAWEEDFS:-$PWD/bin/seaweedfs/bin/weed}
       ;;
   esac
@@ -73,7 +55,7 @@ done
 
 mkdir -p bin
 status=0
-go test -v -count=1 -parallel 8 -timeout 40m -run "././${CASES:-}" ./cmd/p2pcache/internal/conformance \
+go test -v -vet=off -count=1 -parallel 8 -timeout 40m -run "././${CASES:-}" ./cmd/p2pcache/internal/conformance \
   -args -origins "$(IFS=, && echo "$*")" -binary "$binary" >"$log" 2>&1 || status=$?
 
 # The name of a case is TEST/ORIGIN/STATE/SIZE/CLIENT.

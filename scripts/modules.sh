@@ -38,7 +38,7 @@ offer() {
   git init --quiet --bare --initial-branch main "$work/repository"
   git push --quiet --tags "$work/repository" HEAD:refs/heads/main
   export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$work/repository.insteadOf" GIT_CONFIG_VALUE_0="https://$module"
-  export GONOPROXY=$module GONOSUMDB=$module GOWORK=off GOTOOLCHAIN=auto GOFLAGS=-modcacherw GOBIN=$work/bin
+  export GONOPROXY=$module GONOSUMDB=$module GOWORK=off GOTOOLCHAIN=auto GOFLAGS="${GOFLAGS:-} -modcacherw" GOBIN=$work/bin
 }
 
 # isolate TOOLCHAIN switches to that Go, and to a new module cache that is filled from the user's. Go never downloads a version
@@ -261,11 +261,13 @@ work_alone() {
 }
 
 # build_alone checks that each module builds with what its go.mod requires, and has no other
-# requirements.
+# requirements. "go list -export" compiles the packages and their tests, and links nothing.
 build_alone() {
   local dir
   for dir in . "${nested[@]}"; do
-    if ! { go -C "$dir" mod tidy -diff && go -C "$dir" vet ./...; }; then complain "$dir/go.mod has to change: see CONTRIBUTING.md"; fi
+    if ! { go -C "$dir" mod tidy -diff && go -C "$dir" list -export -test ./... >/dev/null; }; then
+      complain "$dir/go.mod has to change: see CONTRIBUTING.md"
+    fi
   done
 }
 

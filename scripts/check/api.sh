@@ -1,0 +1,62 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2154 # the variables of the files that are sourced first
+# Compares the API with that of each release. Source it after install.sh.
+
+readonly module=github.com/p2pcache/p2pcache wire=transport/internal/wire
+
+# api runs apidiff without its line about each internal package.
+api() { "$tools/apidiff" "$@" 2> >(grep -v '^Ignoring internal package' >&2); }
+
+# compatibility fails if a program that was built with the packages of any release may not build
+# with this tree. New names and new fields are allowed.
+compatibility() {
+  local releases old changes status=0
+  need_tool apidiff
+  releases=$(retry scripts/released.sh --all)
+  for old in $releases; do
+    root_changes "$old" >"$old/changes.txt"
+    wire_changes "$old" >>"$old/changes.txt"
+    nested_changes "$old" >>"$old/changes.txt"
+    if changes=$(grep . "$old/changes.txt"); then
+      printf 'incompatible with the release of commit %s:\n%s\n' "${old##*/}" "$changes" >&2
+      status=1
+    else
+      echo "nothing is incompatible with the release of commit ${old##*/}"
+    fi
+  done
+  return "$status"
+}
+
+# root_changes RELEASE prints the incompatible changes of the root module. Nobody can import what is
+# in cmd and scripts. The nested modules and the aliases of types in wire are compared separately.
+root_changes() {
+  local changes
+  # In a workspace, apidiff would take a nested module for the root.
+  (cd "$1" && GOWORK=off retry go mod download && GOWORK=off api -m -w api "$module")
+  changes=$(GOWORK=off api -m -incompatible "$1/api" "$module")
+  grep -vE ': changed from (.*) to \1$' <<<"${changes//"$module/$wire."/}" |
+    grep -vE "^- (\./|package $module/)(cmd|scripts|node/node(prom|admin))/?" || true
+}
+
+# wire_changes RELEASE prints the incompatible changes of the types that transport has as aliases.
+# apidiff does not look into a type of another package, so it compares the package wire itself.
+wire_changes() {
+  local package=transport names='[A-Za-z]+' changes
+  if [ -d "$1/$wire" ]; then # then only the names that transport had are public
+    package=$wire
+    names=$(grep -ohE '= wire\.[A-Za-z]+' "$1"/transport/*.go | cut -d. -f2 | paste -sd '|' -)
+  fi
+  (cd "$1" && api -w package.api "$module/$package")
+  changes=$(api -allow-internal -incompatible "$1/package.api" "$module/$wire")
+  grep -E "^- (\(\*)?($names)[.:)]" <<<"$changes" | grep -vE '^- [A-Za-z]+: removed$' || true
+}
+
+# nested_changes RELEASE prints the incompatible changes of the packages that are modules of their own.
+nested_changes() {
+  local package
+  for package in node/nodeprom node/nodeadmin; do
+    if ! [ -d "$1/$package" ]; then continue; fi
+    (cd "$1" && api -w package.api "$module/$package")
+    api -incompatible "$1/package.api" "$module/$package" | sed "s|^- |- ./$package.|"
+  done
+}

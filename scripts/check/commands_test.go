@@ -1,0 +1,147 @@
+//go:build unix
+
+package check_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
+)
+
+// clone has the real scripts, and a small workspace for them to test.
+type clone struct {
+	t   *testing.T
+	dir string
+}
+
+// newClone returns a clone whose full check has only the steps tests and large.
+func newClone(t *testing.T) clone {
+	t.Helper()
+	testenv.Program(t, "bash", "bash")
+	testenv.Program(t, "git", "git")
+	testenv.Program(t, "memcached", "memcached") // or the scripts would install it
+	gotestsum, err := filepath.Abs("../../bin/tools/gotestsum")
+	if _, missing := os.Stat(gotestsum); err != nil || missing != nil {
+		testenv.Missing(t, "bin/tools/gotestsum, which scripts/test.sh installs")
+	}
+
+	c := clone{t, t.TempDir()}
+	parts, _ := filepath.Glob("*.sh")
+	for _, part := range parts {
+		c.copy("scripts/check/" + part)
+	}
+	c.copy("scripts/test.sh")
+	c.copy(".ci/run")
+	c.copy("bin/tools/gotestsum")
+	c.write("scripts/check/steps.txt", "tests scripts/test.sh\nlarge many members\n")
+	c.write("go.work", "go 1.26\nuse .\n")
+	c.write("go.mod", "module github.com/p2pcache/p2pcache\ngo 1.26\n")
+	c.writeTests("lru", "", "TestSmall")
+	c.writeTests("node", "", c.listed("large")...)
+	run(t, c.dir, "git", "init", "--quiet").want(t, 0)
+	run(t, c.dir, "git", "add", "lru", "node").want(t, 0)
+	return c
+}
+
+func (c clone) copy(name string) {
+	c.t.Helper()
+	content, err := os.ReadFile(filepath.Join("../..", name))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.write(name, string(content))
+}
+
+func (c clone) write(name, content string) {
+	c.t.Helper()
+	path := filepath.Join(c.dir, name)
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		c.t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(content), 0o700); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// writeTests replaces the tests of a package with some that have the same body.
+func (c clone) writeTests(pkg, body string, names ...string) {
+	c.t.Helper()
+	source := "package p\nimport (\"os\"; \"testing\"; \"time\")\nvar _, _ = os.Stat, time.Sleep\n"
+	for _, name := range names {
+		source += fmt.Sprintf("func %s(t *testing.T) { %s }\n", name, body)
+	}
+	c.write(pkg+"/p_test.go", source)
+}
+
+// listed returns the tests in a list of gotest.sh.
+func (c clone) listed(list string) []string {
+	script := fmt.Sprintf(`source scripts/check/gotest.sh; echo "${%s[@]}"`, list)
+	return strings.Fields(run(c.t, c.dir, "bash", "-c", script).text)
+}
+
+func (c clone) run(command ...string) outcome {
+	c.t.Helper()
+	return run(c.t, c.dir, append([]string{"bash"}, command...)...)
+}
+
+func TestTheTestCommandNamesWhatItLeavesToTheFullCheck(t *testing.T) {
+	c := newClone(t)
+	c.run("scripts/test.sh").want(t, 0, "lru", "DONE 1 tests", "large many members\n")
+
+	count := 1 + len(c.listed("large"))
+	c.run(".ci/run").want(t, 0, "DONE 1 tests", fmt.Sprintf("\n%d passed, 0 failed\n", count))
+	run(t, c.dir, "cat", "bin/check/passed.txt").want(t, 0,
+		"large github.com/p2pcache/p2pcache/node TestScale\n",
+		"tests github.com/p2pcache/p2pcache/lru TestSmall\n")
+}
+
+func TestAFailingTestFailsBothCommands(t *testing.T) {
+	c := newClone(t)
+	c.writeTests("lru", `t.Error("on purpose")`, "TestSmall")
+	c.run("scripts/test.sh").want(t, 1, "TestSmall", "on purpose")
+	c.run(".ci/run").want(t, 1, "TestSmall", "on purpose")
+}
+
+func TestAFailingTestOfALaterStepFailsThatStepAndTheFullCheck(t *testing.T) {
+	c := newClone(t)
+	c.writeTests("node", `t.Error("on purpose")`, c.listed("large")...)
+	c.run(".ci/run", "large").want(t, 1, "on purpose")
+	c.run(".ci/run").want(t, 1, "on purpose", "FAILED: .ci/run large")
+}
+
+func TestAListedTestThatDoesNotExistFailsItsStep(t *testing.T) {
+	c := newClone(t)
+	large := c.listed("large")
+	c.writeTests("node", "", large[1:]...)
+	c.run(".ci/run", "large").want(t, 1, large[0]+", which does not exist")
+}
+
+// The slow package is the first one, whose result "go test" would print first.
+func TestResultsArePrintedAsTheyArriveWithProgressBetweenThem(t *testing.T) {
+	c := newClone(t)
+	c.writeTests("lru", `os.WriteFile("../done", nil, 0o600)`, "TestSmall")
+	c.writeTests("node", `
+		for _, err := os.Stat("../done"); err != nil; _, err = os.Stat("../done") {
+			time.Sleep(10 * time.Millisecond)
+		}
+		time.Sleep(6 * time.Second)`, "TestSlow")
+	c.run("scripts/test.sh").want(t, 0, "PASS  lru", "still testing node\n", "PASS  node")
+}
+
+func TestAnUnknownStepIsRefusedBeforeAnyStepRuns(t *testing.T) {
+	got := newClone(t).run(".ci/run", "large", "huge")
+	got.want(t, 2, "there is no step 'huge'")
+	got.wantNot(t, "DONE")
+}
+
+func TestTheFullCheckHasEveryStepThatCanBeNamed(t *testing.T) {
+	defined := run(t, "../..", "sh", "-c", `sed -n 's/^step_\([a-z]*\)().*/\1/p' .ci/run`)
+	listed := run(t, ".", "cut", "-d", " ", "-f", "1", "steps.txt")
+	if defined.text != listed.text || listed.text == "" {
+		t.Errorf(".ci/run defines\n%s\nand steps.txt lists\n%s", defined.text, listed.text)
+	}
+}

@@ -1,0 +1,9 @@
+// Package check tests scripts/test.sh and .ci/run, and has the parts of these scripts:
+//
+//	steps.txt   the steps of the full check, in their order
+//	install.sh  installs programs, and sets up the Go command
+//	gotest.sh   runs tests, and says which of them need a step of their own
+//	lint.sh     checks the format, and runs the linters
+//	api.sh      compares the API with that of each release
+//	queue.sh    runs steps side by side, and reports their progress
+package check

@@ -1,0 +1,116 @@
+# shellcheck shell=bash
+# shellcheck disable=SC2154 # the variables of the files that are sourced first
+# Runs tests. Source it after install.sh and queue.sh.
+#
+# Each list below belongs to the step of its name. scripts/test.sh and the step race run all tests
+# that are in no list, so a new or renamed test cannot be left out.
+
+# These repeat thousands of times, or with many members, what others do under the race detector.
+readonly large=(
+  TestAPartitionHealsWithoutASeedWhenManyHaveDied
+  TestARollingRestartThatChangesASettingKeepsThePromises
+  TestHistories
+  TestManySignersLockOutNobody
+  TestMembersFindALostOneThatCameBackAndKnowsNobody
+  TestMoreThanIsRememberedToBeRefusedIsHandedOver
+  TestNothingOldIsLeftOnceTheOriginHasCaughtUp
+  TestScale
+  TestTenThousandConnections
+  TestTheMemoryOfSessionsIsBounded
+  TestTheOldestSignaturesAreRefusedWhereTooManySign
+  TestThirtyJoinBackToBack
+  TestWhatAMemberDropsGrowsWithWhatItHasMissed
+)
+
+# These need the programs of the releases.
+readonly upgrades=(
+  TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade
+  TestOnlyATouchedValueHasAnotherCASNumberAfterARollback
+  TestValuesSurviveAnUpgradeFromEachReleaseAndBack
+)
+
+# These need other languages, or large programs.
+readonly clients=(
+  TestARealPrometheusFillsTheDashboardAndLoadsTheAlerts
+  TestHAProxySendsClientsToANodeThatIsReady
+  TestMemcachedExporterScrapesANode
+  TestMemcachedSessionsOfPHPLoseNoIncrement
+  TestMemcachedsClientsLogInWithTheToken
+  TestMemcachedsClientsWork
+  TestMemcachedsTextClientsLogInFromAnotherNetworkNamespace
+  TestMemcapablePasses
+  TestPromtoolFindsTheMetricsAndTheRulesClean
+)
+
+# scripts/conformance.sh runs these.
+readonly origins=(TestClientsGetOnlyWhatTheOriginHad)
+
+# No test of a package waits this long, however slow the machine is.
+readonly hang_limit=40m
+
+# exactly NAME... prints a pattern for the flags -run and -skip.
+exactly() {
+  local IFS='|'
+  echo "^($*)\$"
+}
+
+listed_tests=$(exactly "${large[@]}" "${upgrades[@]}" "${clients[@]}" "${origins[@]}")
+# shellcheck disable=SC2034 # for the scripts that source this file
+readonly listed_tests
+
+# slowest_first prints the packages of the workspace. At the end of a run, few tests are left, and
+# long ones would leave processors idle.
+slowest_first() {
+  local all
+  all=$(go list work)
+  grep -E '/(node|simulation|membership|cmd/p2pcache)$' <<<"$all" || true
+  grep -vE '/(node|simulation|membership|cmd/p2pcache)$' <<<"$all"
+}
+
+# gotest ARGUMENT... is "go test" that prints each package's result as it arrives, and the output of
+# failed tests at the end. The linter has vetted the code. Many tests wait for processes, so more
+# packages run at a time than there are processors.
+gotest() {
+  local events
+  need_tool gotestsum
+  events=$(mktemp "$logs/$step.json.XXXX")
+  "$tools/gotestsum" --format pkgname --format-icons text --format-hide-empty-pkg \
+    --hide-summary skipped --jsonfile "$events" -- -vet=off -p 4 -timeout "$hang_limit" "$@"
+}
+
+# gotest_list FLAG NAME... runs tests by their names. It fails if one does not exist.
+gotest_list() {
+  local flag=$1 name files='' packages
+  shift
+  for name; do
+    if ! files+=$(git grep -l "^func $name(" -- '*_test.go' ':!scripts' ':!docs')$'\n'; then
+      echo "scripts/check/gotest.sh lists $name, which does not exist" >&2
+      return 1
+    fi
+  done
+  mapfile -t packages < <(sed -n 's|\(.*\)/.*|./\1|p' <<<"$files" | sort -u)
+  gotest "$flag" -run "$(exactly "$@")" "${packages[@]}"
+}
+
+# running_packages prints the packages whose tests this step has started, and that have no result.
+running_packages() {
+  cat "$logs/$step".json.* 2>/dev/null | awk -F'"' '
+    $8 == "start" { running[$12] }
+    $8 ~ /^(pass|fail|skip)$/ && $14 != "Test" { delete running[$12] }
+    END {
+      for (package in running) {
+        sub(/.*p2pcache\/p2pcache\//, "", package)
+        names = names " " package
+      }
+      print names ? "testing" names : "downloading and compiling"
+    }'
+}
+
+# passed_tests prints the step, the package and the name of each test and subtest that has passed.
+passed_tests() {
+  awk -F'"' '$8 == "pass" && $14 == "Test" {
+    step = FILENAME
+    gsub(/.*\/|\.json.*/, "", step)
+    print step, $12, $16
+  }' "$logs"/*.json.* | sort
+}

@@ -1,0 +1,90 @@
+# shellcheck shell=bash
+# Installs what a check needs, and sets up the Go command. Source it in the root of the repository.
+
+# go.mod asks for a patched toolchain, which arrives as a module. "local" would silently stay with an
+# older one.
+export GOTOOLCHAIN=auto
+
+readonly tools=$PWD/bin/tools
+
+declare -rA tool_packages=(
+  [apidiff]=golang.org/x/exp/cmd/apidiff@v0.0.0-20260908205506-85c1c2202aba
+  [golangci-lint]=github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
+  [gotestsum]=gotest.tools/gotestsum@v1.13.0
+  [govulncheck]=golang.org/x/vuln/cmd/govulncheck@v1.8.0
+  [memcached_exporter]=github.com/prometheus/memcached_exporter/cmd/memcached_exporter@v0.18.0
+)
+
+# compile_faster saves a fifth of the compiler's CPU time, which is most of a check with empty
+# caches. It leaves out the debug information, and has the compiler collect garbage less often. An
+# exported GOGC would also reach the tests.
+compile_faster() {
+  local flags
+  flags=$(GOTOOLCHAIN=local go env GOFLAGS)
+  if [[ $flags != *-toolexec* ]]; then
+    export GOFLAGS="-gcflags=all=-dwarf=false -ldflags=-w '-toolexec=env GOGC=400' $flags"
+  fi
+}
+
+# retry COMMAND... repeats a command that fails, because the network may be the cause.
+retry() {
+  local pause
+  for pause in 2 5 15 30; do
+    "$@" && return
+    echo "trying again in $pause s: $*" >&2
+    sleep "$pause"
+  done
+  "$@"
+}
+
+# download DIR gets the toolchain, and the modules that a workspace and its tests import.
+# "go mod download" would also get many that nothing imports.
+download() { retry go -C "$1" list -deps -test work >/dev/null; }
+
+# need_tool NAME builds one of tool_packages into bin/tools. "go install" would ask the network even
+# if the tool is up to date.
+need_tool() {
+  local -r package=${tool_packages[$1]}
+  if [[ $(go version -m "$tools/$1" 2>/dev/null) != *$'\t'"${package##*@}"$'\t'* ]]; then
+    echo "building $package"
+    GOBIN=$tools retry go install "$package" 2> >(grep -v '^go: downloading' >&2)
+  fi
+}
+
+# need PROGRAM=PACKAGE... installs the Debian packages whose programs are missing. A program is a
+# command, or a pattern for an absolute path. PACKAGE alone stands for PACKAGE=PACKAGE.
+need() {
+  local pair program missing=()
+  for pair; do
+    program=${pair%=*}
+    if ! command -v "$program" >/dev/null && ! [[ $program == /* && -n $(compgen -G "$program") ]]; then
+      missing+=("${pair#*=}")
+    fi
+  done
+  if ((${#missing[@]} == 0)); then return; fi
+  if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
+    echo "programs are missing: install the Debian packages ${missing[*]}" >&2
+    return 1
+  fi
+  echo "installing ${missing[*]}"
+  retry apt_get update &&
+    retry apt_get install -y --no-install-recommends "${missing[@]}" >/dev/null
+}
+
+# apt_get asks no question, and waits while another step uses the package database.
+apt_get() {
+  DEBIAN_FRONTEND=noninteractive flock /var/lib/apt \
+    apt-get -qq -o DPkg::Lock::Timeout=600 -o Acquire::Retries=3 "$@"
+}
+
+# need_forge PROGRAM PACKAGE installs a package of conda-forge into bin/PACKAGE, unless its program
+# is there.
+need_forge() {
+  if [ -x "bin/$2/bin/$1" ]; then return; fi
+  if ! command -v micromamba >/dev/null; then
+    echo "$2 is missing, and so is micromamba, which would install it" >&2
+    return 1
+  fi
+  retry micromamba create --quiet --yes --prefix "$PWD/bin/$2" --override-channels \
+    --channel conda-forge "$2" >/dev/null
+}
