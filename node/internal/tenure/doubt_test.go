@@ -604,7 +604,9 @@ func TestAMemberWaitsForASilentOneThatMayHaveTheLogOfOneThatIsGone(t *testing.T)
 func TestAQuestionThatWasOvertakenBeginsNoAbsence(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.split(all[:1], all[1:])
-	c.under = slices.DeleteFunc(c.under, func(e *exchange) bool { return c.deliver(e) || c.deliver(e) })
+	for len(c.under) > 0 {
+		c.under = slices.DeleteFunc(c.under, c.deliver)
+	}
 	c.reconnect()
 	c.show(all, all...)
 	c.step()
