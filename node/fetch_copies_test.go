@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -457,11 +458,12 @@ func TestARemovalByPrefixRevokesTheCopiesOfAMemberThatTheRemoverDoesNotKnow(t *t
 // of the keys that their owners hold, and that varies less than a count of hits.
 func TestCopiesHardlyLowerTheHitRatioOfAFullCluster(t *testing.T) {
 	skipIfShort(t)
-	const keys, calls = 24_000, 500
+	scale := testenv.Size(4, 1)
+	keys, calls, maxBytes := scale*6000, scale*125, int64(scale*192<<10)
 	hitRatio := func(hotTTL time.Duration) (percent float64) {
 		simulate(t, func(t *testing.T, s simulation) {
 			o := &origin{answer: func(context.Context, string) (node.Value, error) { return node.Value{Data: make([]byte, 100)}, nil }}
-			groups := nodetest.Group(t, s.start(3), "scores", node.GroupConfig{Load: o.load, MaxBytes: 768 << 10, HotTTL: hotTTL})
+			groups := nodetest.Group(t, s.start(3), "scores", node.GroupConfig{Load: o.load, MaxBytes: maxBytes, HotTTL: hotTTL})
 			all, random := testKeys(keys), rand.New(rand.NewPCG(1, 2))
 			for i := range 2 * calls { // the first half fills the caches
 				var some []string
@@ -472,7 +474,7 @@ func TestCopiesHardlyLowerTheHitRatioOfAFullCluster(t *testing.T) {
 					t.Fatal(err)
 				}
 				if i >= calls {
-					percent += 100 * float64(held(groups)) / keys / calls
+					percent += 100 * float64(held(groups)) / float64(keys*calls)
 				}
 			}
 		})

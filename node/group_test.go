@@ -12,6 +12,7 @@ import (
 	"time"
 	"weak"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -316,7 +317,7 @@ func TestAGroupKeepsToMaxBytesAfterManyWrites(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			const writes = 100_000
+			writes := testenv.Size(100_000, 10_000)
 			value := node.Value{Data: make([]byte, 50)}
 			for i := range writes {
 				if err := g.Set(t.Context(), strconv.Itoa(i), value); err != nil {

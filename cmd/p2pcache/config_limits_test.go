@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // groupsFile returns the text of a file with n groups that all have these options.
@@ -19,7 +21,7 @@ func groupsFile(n int, options string) string {
 func TestAFileHasRoomForTenThousandGroups(t *testing.T) {
 	const options = "size: 1MiB, ttl: 5m, stale-for: 1h, replicas: 2, " +
 		"origin: {url: 'http://127.0.0.1:1/{group}/{key}', headers: {Authorization: Bearer token}, timeout: 2s}"
-	path := file(t, "conf.yaml", groupsFile(10_000, options))
+	path := file(t, "conf.yaml", groupsFile(testenv.Size(10_000, 100), options))
 	if r := p2p("", "config", "check", path); r.code != 0 {
 		t.Errorf("exit %d, %.500s; want that it is good", r.code, r.err)
 	}

@@ -32,11 +32,11 @@ const (
 )
 
 // binary is the path of the command, which is built once for all tests. TestMain removes it.
-var binary = sync.OnceValues(func() (string, error) { return build("p2pcache", raceEnabled) })
+var binary = sync.OnceValues(func() (string, error) { return build("p2pcache", testenv.Race) })
 
 // plainBinary is binary without the race detector, which would take several times the memory.
 var plainBinary = sync.OnceValues(func() (string, error) {
-	if !raceEnabled {
+	if !testenv.Race {
 		return binary()
 	}
 	return build("p2pcache-plain", false)

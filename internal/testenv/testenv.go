@@ -1,7 +1,8 @@
-// Package testenv skips tests that need more than Go, if the machine lacks it.
+// Package testenv fits tests to the machine and the build.
 //
-// If the environment variable REQUIRE_TEST_TOOLS is set, such tests fail instead. scripts/test.sh
-// sets it, so that the full check never passes because a program was missing.
+// It skips tests that need more than Go, if the machine lacks it. If the environment variable
+// REQUIRE_TEST_TOOLS is set, such tests fail instead. .ci/run sets it, so that the full check never
+// passes because a program was missing.
 package testenv
 
 import (

@@ -2,11 +2,13 @@ package tenure_test
 
 import (
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // Each member that holds values tells a joiner when its strays are gone.
 func TestMessagesGrowNoFasterThanTheMembersThatLend(t *testing.T) {
-	for _, size := range []int{10, 100} {
+	for _, size := range []int{10, testenv.Size(100, 20)} {
 		c, all := newLendingCluster(t, size)
 		count := func(change func()) int {
 			c.messages = 0

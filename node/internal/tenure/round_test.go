@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
@@ -125,7 +126,7 @@ func TestANewGroupDelaysNoOtherGroup(t *testing.T) {
 // Gossip tells each member of each change at a time of its own, and sometimes tells wrong things.
 // It is right again before anybody is left out.
 func TestTwoMembersNeverOrderTheSameKey(t *testing.T) {
-	for seed := range uint64(30) {
+	for seed := range uint64(testenv.Size(30, 3)) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		c, _ := newCluster(t, 3)
 		for range 3 {
@@ -205,7 +206,7 @@ func TestQuestionsBackOff(t *testing.T) {
 }
 
 func TestAMemberThatIsPausedAgainAndAgainKeepsItsBudget(t *testing.T) {
-	c, all := newCluster(t, 100)
+	c, all := newCluster(t, testenv.Size(100, 40))
 	pauseFor := func(d time.Duration) {
 		for range d / term {
 			all[0].Paused(c.now.Add(-term), c.now)

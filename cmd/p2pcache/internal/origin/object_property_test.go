@@ -18,10 +18,12 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/s3test"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/objects"
 )
 
-var histories = flag.Int("histories", 20, "number of seeds for each origin in TestEveryCompleteDownloadIsOneVersionOfOneFile")
+var histories = flag.Int("histories", testenv.Size(20, 5),
+	"number of seeds for each origin in TestEveryCompleteDownloadIsOneVersionOfOneFile")
 
 // route is how a changingOrigin leads from its one key to a file.
 type route string
