@@ -310,6 +310,7 @@ check() {
   say "$oldest_go downloads a newer Go"
   switch_go
   isolate "$needed_go"
+  GOFLAGS+=" '-gcflags=all=-N -l -dwarf=false'" # this Go compiles everything, and little of it runs
   say "$needed_go builds the README's program"
   embed
   say "$needed_go installs the command"

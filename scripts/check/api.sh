@@ -3,9 +3,10 @@
 # Compares the API with that of each release. Source it after install.sh.
 
 readonly module=github.com/p2pcache/p2pcache wire=transport/internal/wire
+readonly root_api=$PWD/bin/root.api # of this tree
 
 # api runs apidiff without its line about each internal package.
-api() { "$tools/apidiff" "$@" 2> >(grep -v '^Ignoring internal package' >&2); }
+api() { GOGC=400 "$tools/apidiff" "$@" 2> >(grep -v '^Ignoring internal package' >&2); }
 
 # compatibility fails if a program that was built with the packages of any release may not build
 # with this tree. New names and new fields are allowed.
@@ -13,6 +14,8 @@ compatibility() {
   local releases old changes status=0
   need_tool apidiff
   releases=$(retry scripts/released.sh --all)
+  # In a workspace, apidiff would take a nested module for the root.
+  GOWORK=off api -m -w "$root_api" "$module"
   for old in $releases; do
     root_changes "$old" >"$old/changes.txt"
     wire_changes "$old" >>"$old/changes.txt"
@@ -31,9 +34,8 @@ compatibility() {
 # in cmd and scripts. The nested modules and the aliases of types in wire are compared separately.
 root_changes() {
   local changes
-  # In a workspace, apidiff would take a nested module for the root.
   (cd "$1" && GOWORK=off retry go mod download && GOWORK=off api -m -w api "$module")
-  changes=$(GOWORK=off api -m -incompatible "$1/api" "$module")
+  changes=$(api -m -incompatible "$1/api" "$root_api")
   grep -vE ': changed from (.*) to \1$' <<<"${changes//"$module/$wire."/}" |
     grep -vE "^- (\./|package $module/)(cmd|scripts|node/node(prom|admin))/?" || true
 }

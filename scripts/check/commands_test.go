@@ -139,8 +139,8 @@ func TestAnUnknownStepIsRefusedBeforeAnyStepRuns(t *testing.T) {
 }
 
 func TestTheFullCheckHasEveryStepThatCanBeNamed(t *testing.T) {
-	defined := run(t, "../..", "sh", "-c", `sed -n 's/^step_\([a-z]*\)().*/\1/p' .ci/run`)
-	listed := run(t, ".", "cut", "-d", " ", "-f", "1", "steps.txt")
+	defined := run(t, "../..", "sh", "-c", `sed -n 's/^step_\([a-z]*\)().*/\1/p' .ci/run | sort`)
+	listed := run(t, ".", "sh", "-c", `cut -d ' ' -f 1 steps.txt | sort`)
 	if defined.text != listed.text || listed.text == "" {
 		t.Errorf(".ci/run defines\n%s\nand steps.txt lists\n%s", defined.text, listed.text)
 	}

@@ -15,15 +15,19 @@ declare -rA tool_packages=(
   [memcached_exporter]=github.com/prometheus/memcached_exporter/cmd/memcached_exporter@v0.18.0
 )
 
-# compile_faster saves a fifth of the compiler's CPU time, which is most of a check with empty
-# caches. It leaves out the debug information, and has the compiler collect garbage less often. An
-# exported GOGC would also reach the tests.
+# Large dependencies whose speed no test depends on. They compile twice as fast without inlining.
+readonly not_inlined=(github.com/aws github.com/moby go.opentelemetry.io google.golang.org/grpc
+  k8s.io modernc.org)
+
+# compile_faster saves CPU time of the compiler, which is half of a check with empty caches. It
+# leaves out the debug information, and has the compiler collect garbage less often. An exported
+# GOGC would also reach the tests.
 compile_faster() {
-  local flags
-  flags=$(GOTOOLCHAIN=local go env GOFLAGS)
-  if [[ $flags != *-toolexec* ]]; then
-    export GOFLAGS="-gcflags=all=-dwarf=false -ldflags=-w '-toolexec=env GOGC=400' $flags"
-  fi
+  local given path flags="-ldflags=-w '-toolexec=env GOGC=400' -gcflags=all=-dwarf=false"
+  given=$(GOTOOLCHAIN=local go env GOFLAGS)
+  if [[ $given == *-toolexec* ]]; then return; fi
+  for path in "${not_inlined[@]}"; do flags+=" '-gcflags=$path/...=-dwarf=false -l'"; done
+  export GOFLAGS="$flags $given"
 }
 
 # retry COMMAND... repeats a command that fails, because the network may be the cause.

@@ -15,10 +15,16 @@ format() {
 # lint runs vet, staticcheck and other linters on the modules of the workspace.
 lint() {
   local dir modules packages=()
-  need_tool golangci-lint
   modules=$(go list -m -f '{{.Dir}}')
   while IFS= read -r dir; do packages+=("$dir/..."); done <<<"$modules"
-  "$tools/golangci-lint" run --allow-parallel-runners "${packages[@]}"
+  golangci "${packages[@]}"
+}
+
+# golangci PACKAGE... runs the linters. They keep all dependencies in memory, and would spend much of
+# their time collecting garbage.
+golangci() {
+  need_tool golangci-lint
+  GOGC=300 GOMEMLIMIT=4GiB "$tools/golangci-lint" run --allow-parallel-runners "$@"
 }
 
 # vulnerabilities PACKAGES fails for what is found, and says so if the database cannot be asked.
