@@ -1,4 +1,4 @@
-# Run by scripts/test.sh, which pins the version.
+# Run by ".ci/run lint". scripts/check/install.sh pins the version.
 version: "2"
 
 run:

@@ -242,7 +242,7 @@ func startMemcachedExporter(t *testing.T, path string, p *process) string {
 func TestMemcachedExporterScrapesANode(t *testing.T) {
 	path, err := exec.LookPath(filepath.Join("..", "..", "bin", "tools", "memcached_exporter"))
 	if err != nil {
-		testenv.Missing(t, "bin/tools/memcached_exporter, which scripts/test.sh installs")
+		testenv.Missing(t, "bin/tools/memcached_exporter, which `.ci/run clients` installs")
 	}
 	t.Parallel()
 	p := cluster(t, 3, memcached, "--group", "pages=64MiB")[1]

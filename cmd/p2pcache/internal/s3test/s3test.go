@@ -1,7 +1,7 @@
 // Package s3test runs an S3 server on loopback for tests.
 //
 // The server is SeaweedFS if the environment variable TEST_SEAWEEDFS names its program, weed.
-// scripts/test.sh sets it. Otherwise the server is a fake in the process. Both verify signatures,
+// ".ci/run race" sets it. Otherwise the server is a fake in the process. Both verify signatures,
 // and answer ranged and conditional requests.
 package s3test
 
