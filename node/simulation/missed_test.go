@@ -252,10 +252,14 @@ func (s *simulation) diedWithHolders(st *state, c call, number int) bool {
 
 // tied reports whether two writes were made at the same moment on both sides of a partition. Then
 // nothing tells which of them was the last one. A write may have been made just before it
-// returned.
+// returned. An unreached member that serves alone is a side, too.
 func (s *simulation) tied(a, b *state) bool {
 	return b.acked > 0 && slices.ContainsFunc(a.tries, func(t try) bool {
-		return b.told-t.ended < time.Microsecond && s.cuts(t.began-s.notice, b.acked).between(t.by.process.ip, b.by.process.ip)
+		if b.told-t.ended >= time.Microsecond {
+			return false
+		}
+		oneIsAlone := t.by != b.by && (t.route.isolated || b.route.isolated)
+		return oneIsAlone || s.cuts(t.began-s.notice, b.acked).between(t.by.process.ip, b.by.process.ip)
 	})
 }
 
