@@ -696,3 +696,23 @@ func TestAJoinerThatHasSeenOnlyTheSecondOfTwoPausesDoesNotVouch(t *testing.T) {
 		t.Error("it serves its values without the only log of the first pause")
 	}
 }
+
+// Gossip may lose an unreached member as it loses any other, and that one then serves alone.
+func TestALogIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	all[1].stopped = true
+	all[0].SetView(tenure.View{Self: all[0].Member, Lends: true, Off: []tenure.ID{all[1].ID}}, c.now)
+	c.run(term)
+	c.show(nil, all[0])
+	wroteAt := c.now
+	c.run(time.Minute)
+
+	joiner := c.join(all[0])
+	c.leave(all[0], joiner)
+	last := c.join(joiner)
+	joiner.OnRing = false
+	c.show([]*member{joiner, last}, joiner, last)
+	if joiner.HasPassedOn(c.now) {
+		t.Errorf("nobody gets the writes of %v ago", c.now.Sub(wroteAt))
+	}
+}

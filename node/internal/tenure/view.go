@@ -73,6 +73,12 @@ func (s *state) setView(v View, now time.Time) {
 			s.depart(s.members[last.ID], slices.Contains(v.Off, last.ID), now)
 		}
 	}
+	for _, id := range old.Off {
+		// It may be on the other side of a partition, and will need the logs of this side.
+		if m := s.members[id]; m != nil && m.presence == gone && !slices.Contains(v.Off, id) {
+			m.presence = away
+		}
+	}
 	for _, m := range s.members {
 		isExpected := m.presence == away || (m.presence == gone && !m.leftOut)
 		if isExpected && addrs[m.Addr] { // another process has its address
