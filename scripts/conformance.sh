@@ -37,7 +37,7 @@ fail() { echo "conformance.sh: $*" >&2 && exit 1; }
 binary=${P2PCACHE:+$(realpath -e "$P2PCACHE")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source scripts/check/install.sh
-export REQUIRE_TEST_TOOLS=1 PATH=$PWD/bin/rclone/bin:$PATH:/usr/sbin
+export REQUIRE_TEST_TOOLS=1 PATH=$PWD/bin/rclone/bin:$PATH
 readonly log=bin/conformance.txt
 
 need curl wget aria2c=aria2

@@ -39,8 +39,10 @@ test_workspace() {
 }
 
 tests() {
-  if need memcached perl; then
+  if need_memcached; then
     export REQUIRE_TEST_TOOLS=1 # a test that lacks a program fails: see internal/testenv
+  elif [ -n "${REQUIRE_TEST_TOOLS:-}" ]; then
+    return 1
   else
     echo "the tests that need them are skipped"
   fi

@@ -23,7 +23,8 @@ func newClone(t *testing.T) clone {
 	t.Helper()
 	testenv.Program(t, "bash", "bash")
 	testenv.Program(t, "git", "git")
-	testenv.Program(t, "memcached", "memcached") // or the scripts would install it
+	// Otherwise the scripts would install it.
+	testenv.Program(t, "/usr/share/memcached/scripts/memcached-tool", "memcached")
 	gotestsum, err := filepath.Abs("../../bin/tools/gotestsum")
 	if _, missing := os.Stat(gotestsum); err != nil || missing != nil {
 		testenv.Missing(t, "bin/tools/gotestsum, which scripts/test.sh installs")

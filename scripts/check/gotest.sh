@@ -83,7 +83,7 @@ gotest_list() {
   local flag=$1 name files='' packages
   shift
   for name; do
-    if ! files+=$(git grep -l "^func $name(" -- '*_test.go' ':!scripts' ':!docs')$'\n'; then
+    if ! files+=$(git grep --untracked -l "^func $name(" -- '*_test.go' ':!scripts' ':!docs')$'\n'; then
       echo "scripts/check/gotest.sh lists $name, which does not exist" >&2
       return 1
     fi

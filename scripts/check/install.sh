@@ -5,15 +5,21 @@
 # older one.
 export GOTOOLCHAIN=auto
 
+export PATH=$PATH:/usr/sbin # Debian has servers there, which users other than root may run too
+
 readonly tools=$PWD/bin/tools
 
-declare -rA tool_packages=(
-  [apidiff]=golang.org/x/exp/cmd/apidiff@v0.0.0-20260908205506-85c1c2202aba
-  [golangci-lint]=github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
-  [gotestsum]=gotest.tools/gotestsum@v1.13.0
-  [govulncheck]=golang.org/x/vuln/cmd/govulncheck@v1.8.0
-  [memcached_exporter]=github.com/prometheus/memcached_exporter/cmd/memcached_exporter@v0.18.0
-)
+# tool_package NAME prints the package and the version of a Go tool. The bash of macOS has no
+# associative arrays.
+tool_package() {
+  case $1 in
+    apidiff) echo golang.org/x/exp/cmd/apidiff@v0.0.0-20260908205506-85c1c2202aba ;;
+    golangci-lint) echo github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0 ;;
+    gotestsum) echo gotest.tools/gotestsum@v1.13.0 ;;
+    govulncheck) echo golang.org/x/vuln/cmd/govulncheck@v1.8.0 ;;
+    memcached_exporter) echo github.com/prometheus/memcached_exporter/cmd/memcached_exporter@v0.18.0 ;;
+  esac
+}
 
 # Large dependencies whose speed no test depends on. They compile twice as fast without inlining.
 readonly not_inlined=(github.com/aws github.com/moby go.opentelemetry.io google.golang.org/grpc
@@ -45,10 +51,10 @@ retry() {
 # "go mod download" would also get many that nothing imports.
 download() { retry go -C "$1" list -deps -test work >/dev/null; }
 
-# need_tool NAME builds one of tool_packages into bin/tools. "go install" would ask the network even
-# if the tool is up to date.
+# need_tool NAME builds a Go tool into bin/tools. "go install" would ask the network even if the
+# tool is up to date.
 need_tool() {
-  local -r package=${tool_packages[$1]}
+  local -r package=$(tool_package "$1")
   if [[ $(go version -m "$tools/$1" 2>/dev/null) != *$'\t'"${package##*@}"$'\t'* ]]; then
     echo "building $package"
     GOBIN=$tools retry go install "$package" 2> >(grep -v '^go: downloading' >&2)
@@ -73,6 +79,15 @@ need() {
   echo "installing ${missing[*]}"
   retry apt_get update &&
     retry apt_get install -y --no-install-recommends "${missing[@]}" >/dev/null
+}
+
+# need_memcached installs the server and its script memcached-tool.
+need_memcached() { need memcached /usr/share/memcached/scripts/memcached-tool=memcached perl; }
+
+# need_c_compiler installs what the race detector links with. Go uses cgo as soon as it finds gcc,
+# and then needs the headers too.
+need_c_compiler() {
+  if [ "$(uname)" = Linux ]; then need gcc /usr/include/stdlib.h=libc6-dev; fi
 }
 
 # apt_get asks no question, and waits while another step uses the package database.

@@ -4,8 +4,8 @@
 readonly logs=$PWD/bin/check
 readonly report_every=${REPORT_EVERY:-30} # seconds; tests shorten it
 
-step=''               # the name of the step that this process belongs to
-declare -A running=() # the steps in the background, by their process groups
+step=''    # the name of the step that this process belongs to
+running=() # the steps in the background, by their process groups
 
 clock() { printf '%d:%02d' $((SECONDS / 60)) $((SECONDS % 60)); }
 
@@ -26,7 +26,7 @@ run_step() {
 }
 
 # report_progress COMMAND prints what a command prints at regular times, for as long as the script
-# runs.
+# runs. It sets the trap for EXIT.
 report_progress() {
   local due=$((SECONDS + report_every))
   while sleep 0.5 && kill -0 $$ 2>/dev/null; do
@@ -35,10 +35,13 @@ report_progress() {
       due=$((SECONDS + report_every))
     fi
   done &
+  reporter=$!
+  trap 'kill "$reporter" 2>/dev/null || true' EXIT
 }
 
 # run_queue SLOTS NAME... runs steps in their order, so many at a time. It prints the output of each
-# one when that ends. The first step that fails ends the script and all other steps.
+# one when that ends. The first step that fails ends the script and all other steps. It sets the trap
+# for EXIT.
 run_queue() {
   local slots=$1 due=$((SECONDS + report_every))
   shift
