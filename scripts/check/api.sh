@@ -53,7 +53,7 @@ wire_changes() {
   grep -E "^- (\(\*)?($names)[.:)]" <<<"$changes" | grep -vE '^- [A-Za-z]+: removed$' || true
 }
 
-# nested_changes RELEASE prints the incompatible changes of the packages that are modules of their own.
+# nested_changes RELEASE prints the incompatible changes of the nested modules.
 nested_changes() {
   local package
   for package in node/nodeprom node/nodeadmin; do

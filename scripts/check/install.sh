@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # Installs what a check needs, and sets up the Go command. Source it in the root of the repository.
 
-# go.mod asks for a patched toolchain, which arrives as a module. "local" would silently stay with an
-# older one.
+# go.mod asks for a patched toolchain, which arrives as a module. "local" would silently stay with
+# an older one.
 export GOTOOLCHAIN=auto
 
 export PATH=$PATH:/usr/sbin # Debian has servers there, which users other than root may run too

@@ -20,8 +20,8 @@ lint() {
   golangci "${packages[@]}"
 }
 
-# golangci PACKAGE... runs the linters. They keep all dependencies in memory, and would spend much of
-# their time collecting garbage.
+# golangci PACKAGE... runs the linters. They keep all dependencies in memory, and would spend much
+# of their time collecting garbage.
 golangci() {
   need_tool golangci-lint
   GOGC=300 GOMEMLIMIT=4GiB "$tools/golangci-lint" run --allow-parallel-runners "$@"

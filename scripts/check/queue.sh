@@ -40,8 +40,8 @@ report_progress() {
 }
 
 # run_queue SLOTS NAME... runs steps in their order, so many at a time. It prints the output of each
-# one when that ends. The first step that fails ends the script and all other steps. It sets the trap
-# for EXIT.
+# one when that ends. The first step that fails ends the script and all other steps. It sets the
+# trap for EXIT.
 run_queue() {
   local slots=$1 due=$((SECONDS + report_every))
   shift

@@ -704,7 +704,6 @@ func TestALogIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *testing.T) {
 	all[0].SetView(tenure.View{Self: all[0].Member, Lends: true, Off: []tenure.ID{all[1].ID}}, c.now)
 	c.run(term)
 	c.show(nil, all[0])
-	wroteAt := c.now
 	c.run(time.Minute)
 
 	joiner := c.join(all[0])
@@ -713,6 +712,6 @@ func TestALogIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *testing.T) {
 	joiner.OnRing = false
 	c.show([]*member{joiner, last}, joiner, last)
 	if joiner.HasPassedOn(c.now) {
-		t.Errorf("nobody gets the writes of %v ago", c.now.Sub(wroteAt))
+		t.Error("it would leave before anybody has its log")
 	}
 }

@@ -73,8 +73,8 @@ func (s *state) setView(v View, now time.Time) {
 			s.depart(s.members[last.ID], slices.Contains(v.Off, last.ID), now)
 		}
 	}
+	// An unreached member that disappears may only be cut off, and then needs this side's logs.
 	for _, id := range old.Off {
-		// It may be on the other side of a partition, and will need the logs of this side.
 		if m := s.members[id]; m != nil && m.presence == gone && !slices.Contains(v.Off, id) {
 			m.presence = away
 		}

@@ -579,8 +579,8 @@ type Member struct {
 	LogLost bool `protobuf:"varint,6,opt,name=log_lost,json=logLost,proto3" json:"log_lost,omitempty"`
 	// Its term in milliseconds, if the receiver must wait for it; 0 if that is not known.
 	TermMs uint32 `protobuf:"varint,7,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
-	// For how many milliseconds the sender has not heard it, if missed_ms, log_passed or log_lost is
-	// set. Earlier releases send 0.
+	// For how many milliseconds the sender has not heard it, if missed_ms, log_passed or log_lost
+	// is set. Earlier releases send 0.
 	AbsentMs      uint64 `protobuf:"varint,8,opt,name=absent_ms,json=absentMs,proto3" json:"absent_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
