@@ -1,5 +1,6 @@
 // Package caller sends commands by HTTP and by memcached's protocols, and records them in a
-// history. It has three workloads: random commands on a few keys, locks, and sessions.
+// history. It has four workloads: random commands on a few keys, locks, and sessions with and
+// without locks.
 package caller
 
 import (
@@ -40,6 +41,10 @@ type Config struct {
 	History *history.History
 	Now     func() time.Duration // the clock of the history
 	Seed    uint64
+
+	// IsUp reports whether the server with an index takes calls. Mix and SessionStore then move
+	// among those that do, as behind a load balancer. If nil, their callers keep their servers.
+	IsUp func(server int) bool
 }
 
 // command is a way to ask for an operation.
@@ -136,6 +141,22 @@ func (c *caller) moveTo(i int) {
 	c.disconnect()
 	c.at = i % len(c.cfg.Servers)
 	c.server = c.cfg.Servers[c.at]
+}
+
+// balance moves the caller to a random server that is up: now and then, and if its own is not up.
+func (c *caller) balance() {
+	if c.cfg.IsUp == nil {
+		return
+	}
+	if c.cfg.IsUp(c.at) && c.random.IntN(moveShare) != 0 {
+		return
+	}
+	for _, i := range c.random.Perm(len(c.cfg.Servers)) {
+		if c.cfg.IsUp(i) {
+			c.moveTo(i)
+			return
+		}
+	}
 }
 
 func (c *caller) canSend(cmd command) bool {

@@ -50,6 +50,7 @@ func Mix(ctx context.Context, cfg Config) {
 		callers.Go(func() {
 			defer c.close()
 			for ; ctx.Err() == nil; c.pause(ctx, mixPause) {
+				c.balance()
 				c.send(c.choose(calls.Add(1)))
 			}
 		})
