@@ -54,6 +54,9 @@ Each line shows how the Gets from the fault on ended. The checked figures and th
     overlaps writes may return any value that the key had during them. A call without an answer, or with a server error,
     took effect once or never. The calls around the first three violations are printed. A check that takes over a minute
     fails.
+  - "Sessions lost" in autoscale were missed by a Get, went back to an older value, or were replaced by an Add. If
+    timers were late and a live node was taken for dead, they and the keys without a valid order count as the machine's
+    fault: with one replica, that is like a crash.
   - "Agreed" is how long it took until all nodes reported the same members and the same ring.
 
 scripts/chaos-proof.sh shows that the scenarios can fail: each patch in scripts/chaos/proofs switches off one mechanism,

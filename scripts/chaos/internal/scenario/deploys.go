@@ -36,6 +36,7 @@ func deploys() []Scenario {
 		withReplicas(Scenario{Name: "scalein", About: "half of six nodes leave at once by SIGTERM: errors 0; at most 0.02 loads per key that moved",
 			nodes: 6, run: scaleIn}),
 		[]Scenario{
+			autoscale(),
 			{Name: "handover", About: "a node that holds nearly all of 1GiB leaves, and two others take it: errors 0; p99 at most 2 × steady meanwhile; at most 0.02 loads per key; the rate in MB/s",
 				nodes: 3, memory: "2GiB", size: handOverValue, keys: handOverBytes / handOverValue, weight: 100, steady: longSteady, run: handOver},
 		},

@@ -241,11 +241,15 @@ func (r *Run) checkOrder(calls []history.Call) error {
 		rule = history.ExceptOverlappingGets
 	}
 	verdict, err := history.Check(calls, rule, checkTimeout)
-	for _, violation := range verdict.Violations[:min(len(verdict.Violations), shownViolations)] {
-		r.timeline.Event("%s", violation)
-	}
+	r.showViolations(verdict)
 	r.none(unorderedKeys, len(verdict.Violations))
 	r.note("keys checked", float64(verdict.Keys))
 	r.note("calls", float64(len(calls)))
 	return err
+}
+
+func (r *Run) showViolations(verdict history.Verdict) {
+	for _, violation := range verdict.Violations[:min(len(verdict.Violations), shownViolations)] {
+		r.timeline.Event("%s", violation)
+	}
 }

@@ -72,6 +72,10 @@ type Result struct {
 	Late     time.Duration    `json:"late"`    // the longest delay of a timer in this process
 	Logs     string           `json:"logs"`    // directory
 	Took     time.Duration    `json:"took"`
+
+	// FalseDeaths is how often a node has taken a live one for dead. Only a scenario that has one
+	// replica and many nodes counts that.
+	FalseDeaths int `json:"false_deaths,omitempty"`
 }
 
 // Passed reports whether all figures are within their limits. With countsOnly, it ignores those
@@ -97,15 +101,25 @@ var alwaysBugs = []string{
 	wrongValues, removedServed, crashLines, unorderedKeys, twoHolders, stuckLocks, lostSessions, lostLocks,
 }
 
+// lostInCrashes are the checks that a group with one replica need not pass if a member dies.
+var lostInCrashes = []string{unorderedKeys, lostSessions}
+
 // starvedAfter is the delay of timers from which on a machine is too slow for most checks. Nodes
 // may then take each other for dead, so keys are loaded twice and Gets time out.
 const starvedAfter = 200 * time.Millisecond
 
 // Starved reports whether the checks may have failed only because the machine was too slow. Wrong
-// replies and panics are always bugs.
+// replies and panics are always bugs, except for those that a false death explains.
 func (r Result) Starved() bool {
-	bug := func(c Check) bool { return !c.OK && slices.Contains(alwaysBugs, c.Name) }
-	return r.Late > starvedAfter && r.Failure == "" && !slices.ContainsFunc(r.Checks, bug)
+	return r.Late > starvedAfter && r.Failure == "" && !slices.ContainsFunc(r.Checks, r.isBug)
+}
+
+// isBug reports whether a check has failed in a way that no slow machine explains.
+func (r Result) isBug(c Check) bool {
+	if r.FalseDeaths > 0 && slices.Contains(lostInCrashes, c.Name) {
+		return false
+	}
+	return !c.OK && slices.Contains(alwaysBugs, c.Name)
 }
 
 // Exceeds reports whether a figure whose name has this prefix is beyond its limit.

@@ -34,7 +34,9 @@ const (
 	twinGroup = "twin"
 	// noOriginGroup has none, so a value that all nodes have lost is lost.
 	noOriginGroup = "kept"
-	// noOriginKeys is the number of its keys that are only read.
+	// sessionGroup has none either. No workload purges it.
+	sessionGroup = "sessions"
+	// noOriginKeys is the number of keys of noOriginGroup that are only read.
 	noOriginKeys = 1000
 	// coldKeys is the number of keys that only the scenario itself requests.
 	coldKeys = 1000
@@ -294,6 +296,9 @@ func (r *Run) groupFlags() (flags []string, err error) {
 	if s.noOrigin {
 		text += groupLine(noOriginGroup, size+s.options, "none")
 	}
+	if s.sessions {
+		text += groupLine(sessionGroup, size+s.options, "none")
+	}
 	if s.twin != "" {
 		text += groupLine(twinGroup, size+s.twin, r.twin.origin.URL())
 	}
@@ -367,7 +372,7 @@ func (r *Run) conclude() error {
 	}
 	r.none("errors", r.result.Faulty.Errors)
 	r.none(wrongValues, r.result.Faulty.Wrong+r.result.Steady.Wrong)
-	if r.scenario.memcached && !r.scenario.quiet {
+	if r.scenario.memcached && !r.scenario.quiet && !r.scenario.noOriginIdle {
 		answered, wrong := r.noOrigin.Commands()
 		r.none(fmt.Sprintf("wrong replies to %d commands", answered), int(wrong))
 		r.never("no command was answered", answered == 0)

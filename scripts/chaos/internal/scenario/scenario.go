@@ -35,6 +35,7 @@ type Scenario struct {
 	noOriginIdle bool     // and which is under no load
 	rewritten    bool     // or under a light load of Gets, while the scenario itself writes
 	memcached    bool     // half of its load uses memcached's protocol, with all kinds of commands
+	sessions     bool     // there is a third group, which has no origin and is under no load
 	relayed      bool     // members reach each other through relays, and serve memcached's protocol
 	flags        []string // further flags of each node
 	snapshots    bool     // each node has a directory for them

@@ -103,6 +103,21 @@ func TestASlowMachineExcusesNeitherWrongValuesNorPanics(t *testing.T) {
 	}
 }
 
+func TestAFalseDeathOnASlowMachineExcusesOnlyWhatACrashLoses(t *testing.T) {
+	for name, want := range map[string]bool{
+		"sessions lost": true, "keys without a valid order": true, "wrong values": false, "panics": false,
+	} {
+		r := scenario.Result{Late: time.Second, FalseDeaths: 1, Checks: []scenario.Check{{Name: name, Got: 1}}}
+		if got := r.Starved(); got != want {
+			t.Errorf("%s beyond their limit: excused %v, want %v", name, got, want)
+		}
+		r.Late = 10 * time.Millisecond
+		if r.Starved() {
+			t.Errorf("%s beyond their limit are excused, but timers were on time", name)
+		}
+	}
+}
+
 func TestSettingsThatMakeNoSenseAreErrors(t *testing.T) {
 	good := scenario.Settings{Binary: "/proc/self/exe", Keys: 1, Rate: 1}
 	if err := good.Validate(); err != nil {

@@ -32,6 +32,8 @@ const (
 	logTimeout = 10 * time.Second
 	// ringChanged is in the line that a node logs after its ring has changed.
 	ringChanged = "ring changed"
+	// memberDied is in the line that a node logs after gossip has taken another one for dead.
+	memberDied = "member died"
 )
 
 // watchNodes records what the nodes report until the run ends.
