@@ -13,18 +13,21 @@ var (
 	printed = regexp.MustCompile(`(?m)fmt\.Println\(.*\) +// (.*)$`)
 )
 
-// imports goes before a function that the manual shows without them.
-const imports = `package service
-
+// imports goes before a function that the manual shows without them. It need not use them all.
+const imports = `
 import (
 	"context"
+	"errors"
 	"log"
 	"net/http"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodeadmin"
 )
+
+var _ = []any{errors.Join, log.Print, http.Get, memo.TagsGroup, nodeadmin.Handler}
 `
 
 // A comment behind a call of fmt.Println says what it prints. A function must only compile.
@@ -37,7 +40,7 @@ func TestTheProgramsInTheManualPrintWhatTheySay(t *testing.T) {
 	for _, page := range append(pages, "../../README.md") {
 		for _, block := range goBlock.FindAllStringSubmatch(guide(t, strings.TrimPrefix(page, "../")), -1) {
 			if !strings.HasPrefix(block[1], "package ") {
-				command(t, ".", "go", "vet", writeSource(t, imports+block[1]))
+				command(t, ".", "go", "vet", writeSource(t, "package service\n"+imports+block[1]))
 				continue
 			}
 			programs++
