@@ -199,6 +199,11 @@ func (c *Cache) evict(hotBytes, now int64, selective bool) int64 {
 			return emptied
 		}
 	}
+	if c.replicas.Load() != nil || c.queues[replicaQueue].bytes.Load() > 0 {
+		if emptied := c.evictBeforePrimaries(now, selective); emptied > 0 {
+			return emptied
+		}
+	}
 	smallBytes, mainBytes := c.queues[smallQueue].bytes.Load(), c.queues[mainQueue].bytes.Load()
 	// The active chunks, to which records are appended, take at most this much.
 	activeBytes := int64(len(c.shards)) * c.queues[smallQueue].chunkBytes.Load()
@@ -209,9 +214,9 @@ func (c *Cache) evict(hotBytes, now int64, selective bool) int64 {
 		// one of these, it would need a new chunk, and evict the next one for that.
 		minSmallBytes = 2 * activeBytes
 	}
-	order := [...]int{demotedQueue, mainQueue, smallQueue, hotQueue, protectedQueue}
+	order := [...]int{demotedQueue, mainQueue, smallQueue, replicaQueue, hotQueue, protectedQueue}
 	if smallBytes > minSmallBytes {
-		order = [...]int{demotedQueue, smallQueue, mainQueue, hotQueue, protectedQueue}
+		order = [...]int{demotedQueue, smallQueue, mainQueue, replicaQueue, hotQueue, protectedQueue}
 	}
 	for _, queue := range order {
 		if emptied := c.evictOldest(queue, now, selective); emptied > 0 {
@@ -234,9 +239,12 @@ func (c *Cache) evictOldest(queue int, now int64, selective bool) int64 {
 	}
 	sh.generation++
 	emptied := min(ch.cost(), stepBytes)
-	if queue == smallQueue {
+	switch queue {
+	case smallQueue:
 		sh.evictSmallLocked(ch, c.simulations.Best(), now, selective)
-	} else {
+	case replicaQueue:
+		sh.evictReplicasLocked(ch, c.simulations.Best(), now, selective)
+	default:
 		spares := queue == mainQueue || queue == hotQueue
 		sh.evictUnusedLocked(ch, c.simulations.Best(), now, selective && spares)
 	}

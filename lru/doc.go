@@ -53,6 +53,9 @@
 // joins the small queue when a third of the budget was stored after it. Unprotected entries count
 // with a third of their size for that.
 //
+// After [Cache.LimitReplicas], replicas have a queue of their own that works like the main queue.
+// It is evicted first as long as it has more than its share.
+//
 // # Which copies are kept
 //
 // A lost copy costs a request to the owner, and a lost owned entry costs a load. So with

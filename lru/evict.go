@@ -176,6 +176,9 @@ func (sh *shard) compactLocked(ch *chunk) {
 	if sh.lastSwept.chunk == ch {
 		sh.lastSwept.chunk = short
 	}
+	if sh.lastSorted.chunk == ch {
+		sh.lastSorted.chunk = short
+	}
 	sh.releaseChunkLocked(ch)
 }
 

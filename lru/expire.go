@@ -28,8 +28,7 @@ func (sh *shard) maintainLocked(now int64) {
 		sh.resizeGhostsLocked(sh.owned.Entries)
 		sh.resizeMissesLocked()
 		sh.resizeSimulationsLocked()
-		sh.checkedBanks++
-		sh.cache.index.shrink(sh.bank(sh.checkedBanks), periodicMinLoad)
+		sh.cache.index.shrink(sh.bank(int(sh.stores/resizeEvery)), periodicMinLoad)
 	}
 	if sh.cache.anyTTL.Load() {
 		sh.sweepLocked(1, now)
@@ -113,10 +112,13 @@ func (sh *shard) nextSweptLocked() *chunk {
 }
 
 // keepSweepPositionLocked must be called before ch leaves its log. It makes the sweep continue with
-// the chunk after ch.
+// the chunk after ch, and the pass for replicas too.
 func (sh *shard) keepSweepPositionLocked(ch *chunk) {
 	if sh.lastSwept.chunk == ch {
 		sh.lastSwept.chunk = ch.prev
+	}
+	if sh.lastSorted.chunk == ch {
+		sh.lastSorted.chunk = ch.prev
 	}
 }
 

@@ -47,7 +47,8 @@ type Cache struct {
 	payload      atomic.Int64 // bytes of keys and values; counted only with ignoreOverhead
 	reservations reservations
 
-	onEvict atomic.Pointer[func(key string, e Entry)]
+	onEvict  atomic.Pointer[func(key string, e Entry)]
+	replicas atomic.Pointer[replicaRule] // nil if no entry is a replica
 }
 
 // New returns an empty Cache, or an error that names the invalid field of config.
@@ -109,7 +110,7 @@ func (c *Cache) Set(key string, e Entry) bool { return c.set(key, &e, false) }
 // entry is not evicted before a third of MaxBytes was stored after it, whether it is used or not.
 // Each entry counts with its header and EntryOverhead. Only a Demote, a Resize that evicts, or a
 // budget that is too small for that third and the entry itself, ends the protection earlier. A hot
-// copy is not protected.
+// copy is not protected, nor is a replica of LimitReplicas.
 func (c *Cache) SetProtected(key string, e Entry) bool { return c.set(key, &e, e.Kind == Owned) }
 
 func (c *Cache) set(key string, e *Entry, protected bool) bool {
@@ -129,6 +130,13 @@ func (c *Cache) set(key string, e *Entry, protected bool) bool {
 	size := c.entryBytes(d.length, d.payload())
 	if d.kind() == Owned {
 		c.advanceProtection(size, protected)
+	}
+	if rule := c.replicas.Load(); rule != nil && d.kind() == Owned && rule.isReplica(key) {
+		if !c.replicaFits(rule, size) {
+			sh.evictAtOnce(hash, key, e, now)
+			return true
+		}
+		d.replica, d.protected = true, false
 	}
 	if c.ignoreOverhead {
 		c.evictForPayload(size, now)

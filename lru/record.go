@@ -204,6 +204,7 @@ func (ch *chunk) shortVersion(key uint32) uint64 { return uint64(int64(ch.load(k
 type draft struct {
 	flags     byte
 	protected bool // is not a part of the record
+	replica   bool // nor is this
 	length    int  // of the record
 	key       string
 	value     []byte

@@ -30,6 +30,9 @@ func (sh *shard) set(hash uint64, key string, d *draft, now int64) {
 		}
 		into = &sh.logs[protectedQueue]
 	}
+	if d.replica {
+		into = &sh.logs[replicaQueue]
+	}
 	var indexBytes int64
 	if !known {
 		indexBytes = c.index.insertBytes(hash)
@@ -95,7 +98,7 @@ func (sh *shard) placementLocked(hash uint64, kind Kind, old *match, known bool)
 		return &sh.logs[hotQueue], 0
 	}
 	if known && old.kind() == kind && old.chunk.log != &sh.logs[demotedQueue] {
-		if old.chunk.log == &sh.logs[protectedQueue] {
+		if old.chunk.log == &sh.logs[protectedQueue] || old.chunk.log == &sh.logs[replicaQueue] {
 			return &sh.logs[smallQueue], old.slot &^ addressMask
 		}
 		return old.chunk.log, old.slot &^ addressMask

@@ -23,6 +23,7 @@ const (
 	hotQueue
 	demotedQueue   // owned entries that are evicted before all others
 	protectedQueue // owned entries that are evicted after all others: see protect.go
+	replicaQueue   // owned entries that must not displace the others: see replicas.go
 	queueCount
 )
 
@@ -38,14 +39,14 @@ type shard struct {
 	evictions      uint64
 	freedBytes     int // bytes of evicted victims that no admitted entry has used yet
 
-	hot          Usage
-	expirations  uint64
-	cursor       evictionCursor
-	agedBanks    int           // how many times a bank's frequencies were halved
-	checkedBanks int           // how many times a bank's table was checked for being too large
-	lastSwept    sweepPosition // the last chunk that was checked for expired records
-	ghosts       policy.Ghosts
-	logs         [queueCount]log
+	hot         Usage
+	expirations uint64
+	cursor      evictionCursor
+	agedBanks   int           // how many times a bank's frequencies were halved
+	lastSwept   sweepPosition // the last chunk that was checked for expired records
+	lastSorted  sweepPosition // the last chunk that was checked for replicas
+	ghosts      policy.Ghosts
+	logs        [queueCount]log
 
 	reported atomic.Int64 // copy of owned.Entries that other shards read; may be outdated
 
