@@ -40,6 +40,7 @@ type Group struct {
 
 	// A Get goes through these: see get.go.
 	store   store.Store
+	zones   store.Zones
 	expiry  expiry.Policy
 	flights flight.Table
 	copies  copies.Group

@@ -179,6 +179,8 @@ func (g *Group) initStore(cache *lru.Cache) {
 		Cache: cache, Name: g.name, Space: g.space, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Clock: &n.clock,
 		Expiry: &g.expiry, Standing: &n.standing, Tenure: &n.tenure, Flights: &g.flights, Members: g.members, Loans: &g.copies,
 	}
+	g.zones = store.Zones{Store: &g.store, Context: g.ctx, Tasks: &n.tasks, Log: &n.log}
+	g.zones.NoteView(g.lastView.view)
 	g.handoff.Store = &g.store
 	g.handoff.Init()
 	g.flights.Init(flight.Config{

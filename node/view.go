@@ -68,6 +68,7 @@ func (g *Group) noteView() {
 	}
 	g.tenure.NoteView(v)
 	g.store.MarkStrays()
+	g.zones.NoteView(v)
 	gained := peers.Difference(v.Ring.Members(), last.Ring.Members())
 	if len(gained) > 0 || !v.IsOnRing(nil) {
 		// The directory does not know which keys have moved, so all copies are revoked. That counts
