@@ -105,6 +105,10 @@ type GroupStats struct {
 	// MaxBytes is the group's memory budget on this node, in bytes.
 	MaxBytes int64
 
+	// SmallZones has the zones that are too small for the group's replicas, sorted by name. A zone
+	// is added only after the ring has stayed the same for a minute.
+	SmallZones []SmallZone
+
 	// Times are those that the group has on this node now.
 	Times Times
 
@@ -121,6 +125,16 @@ type GroupStats struct {
 
 	// WriteSeconds has the durations of the Writes.
 	WriteSeconds Histogram
+}
+
+// SmallZone is a zone whose members get far more replicas than those of another zone. They evict
+// replicas while the others still have room, so a crash may lose values.
+type SmallZone struct {
+	Zone string
+
+	// Load is how many times as many entries its members should hold as those of the least loaded
+	// zone, for the same weight. It is above 1.5.
+	Load float64
 }
 
 // DownloadStats counts the Downloads of a group on one node.
@@ -243,6 +257,9 @@ func (g *Group) Stats() GroupStats {
 		WriteSeconds:      histogramOf(&c.WriteSeconds),
 	}
 	s.Snapshot = g.snapshotStatus()
+	for _, zone := range g.zones.Small() {
+		s.SmallZones = append(s.SmallZones, SmallZone(zone))
+	}
 	s.OriginLoads, s.Writes = s.OriginLoadSeconds.Count, s.WriteSeconds.Count
 	s.Revocations, s.LeaseWaits = g.copies.Stats()
 	s.PendingRemovals, s.AbandonedRemovals = g.removals.Stats()
