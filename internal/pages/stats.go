@@ -74,6 +74,8 @@ type GroupStats struct {
 
 	Downloads *Downloads `json:"downloads,omitempty"` // only in a group of objects
 	Snapshot  *Snapshot  `json:"snapshot,omitempty"`  // only in a group that had one
+
+	SmallZones []SmallZone `json:"small_zones,omitempty"` // sorted by name
 }
 
 // Downloads has the fields of node.DownloadStats.
@@ -187,7 +189,7 @@ func groupStats(g node.GroupStats) GroupStats {
 		GetSeconds: make(map[node.Source]Histogram, len(g.GetSeconds)), LoadSeconds: histogram(g.OriginLoadSeconds),
 		Writes: g.Writes, WriteErrors: g.WriteErrors, WriteSeconds: histogram(g.WriteSeconds),
 		Revocations: g.Revocations, LeaseWaits: g.LeaseWaits, Downloads: (*Downloads)(g.Downloads),
-		Snapshot: snapshot(g.Snapshot),
+		Snapshot: snapshot(g.Snapshot), SmallZones: smallZones(g.SmallZones),
 	}
 	for source, h := range g.GetSeconds {
 		s.GetSeconds[source] = histogram(h)

@@ -52,6 +52,24 @@ function differenceOf(g) {
   return {state: 'warn', name: 'Group ' + g.name, text: texts.filter(Boolean).join(', and ')};
 }
 
+// smallZonesOf lists the zones that any member finds too small for the replicas of a group.
+function smallZonesOf(cluster) {
+  const zones = new Map();
+  for (const group of (cluster?.members || []).flatMap(m => m.stats?.groups || [])) {
+    for (const {zone, load} of group.small_zones || []) {
+      const known = zones.get(zone) || {groups: new Set(), load};
+      zones.set(zone, {groups: known.groups.add(group.name), load: Math.max(known.load, load)});
+    }
+  }
+  return [...zones].map(([zone, {groups, load}]) => {
+    const names = [...groups].toSorted(byName), most = 3;
+    const more = names.length > most ? ` and ${names.length - most} more` : '';
+    const text = `is too small for the replicas of ${names.slice(0, most).join(', ')}${more}: its members get ${load} times as many entries ` +
+      'as others, and evict replicas early. Add members to it, or spread the members evenly';
+    return {state: 'warn', name: 'Zone ' + zone, text};
+  });
+}
+
 // failuresOf lists the requests that have lately failed as problems. Each has a clause for the
 // headline, because members that serve may still fail every request.
 function failuresOf({loads, errors, writes, unknown, failedDownloads}) {
@@ -76,7 +94,7 @@ const inWords = new Intl.ListFormat('en');
 // showHealth shows the members in doc. cluster is the last answer with their counters, if any.
 function showHealth(doc, cluster, silent, differing, now) {
   const failures = failuresOf(lately());
-  const problems = [...problemsOf(doc, silent, now), ...failures, ...slowWritesProblem(cluster), ...differing.map(differenceOf)];
+  const problems = [...problemsOf(doc, silent, now), ...failures, ...slowWritesProblem(cluster), ...smallZonesOf(cluster), ...differing.map(differenceOf)];
   const snapshots = recentSnapshots(cluster), news = snapshots.map(describeSnapshots);
   problems.unshift(...news.filter(p => p.state !== 'good')); // first, or many lost members hide them
   const all = doc.members.length + (doc.lost || []).length;
