@@ -191,7 +191,11 @@ func TestLoadManyGetsTheKeysOfAGetManyTogether(t *testing.T) {
 }
 
 func TestTheLimitOfTagsIsThatOfEachValue(t *testing.T) {
-	tags := alone(t)
+	inCluster(t, defaults, testTheLimitOfTags) // in real time, a busy machine would exceed LoadTimeout
+}
+
+func testTheLimitOfTags(t *testing.T, c *cluster) {
+	tags := c.tags[0]
 	tagged := must(memo.New(tags, "tagged", memo.Config[span, span]{Load: echo[span], Tags: func(key span) (tags []string) {
 		for i := key.From; i < key.To; i++ {
 			tags = append(tags, strconv.Itoa(i))
