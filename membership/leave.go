@@ -50,19 +50,33 @@ func (c *Cluster) announceLeave(ctx context.Context, left bool) error {
 	}
 	var sent <-chan struct{}
 	err := c.whileOpen(func() {
+		c.table.startLeaving()
+		self := c.Self()
+		intent := &pb.Departure{Name: []byte(self.Name), Boot: self.Boot, Left: left}
+		if ctx.Err() == nil { // else the caller may not have finished what Leave stands for
+			c.tellEach(intent)
+		}
 		if left {
 			_ = c.list.Leave(noWait) // times out: see updateMeta
 		} else {
-			c.table.startLeaving()
 			c.updateMeta()
 		}
-		self := c.Self()
-		sent = c.broadcasts.addLeaveIntent(&pb.Departure{Name: []byte(self.Name), Boot: self.Boot, Left: left})
+		sent = c.broadcasts.addLeaveIntent(intent)
 	})
 	if err != nil {
 		return err
 	}
 	return c.awaitSent(ctx, sent)
+}
+
+// tellEach sends the intent to each member. Gossip alone would take several intervals, and if most
+// members leave at once, it would mostly go to them.
+func (c *Cluster) tellEach(intent *pb.Departure) {
+	for _, m := range c.Snapshot().Members {
+		if m.Name != string(intent.Name) {
+			c.sendNews(m, &pb.News{Departures: []*pb.Departure{intent}})
+		}
+	}
 }
 
 // halfTime returns a context that ends after half of the time that ctx has left.
@@ -93,12 +107,17 @@ func (c *Cluster) updateMeta() {
 	}
 }
 
-// awaitSent waits until sent is closed, or no other member is left.
+// awaitSent waits until sent is closed, or no other member is left. The queue of memberlist may
+// overwrite a broadcast without finishing it. So awaitSent waits for no more intervals of gossip
+// than a broadcast has transmissions, although each interval has room for several.
 func (c *Cluster) awaitSent(ctx context.Context, sent <-chan struct{}) error {
 	ctx, cancel := c.untilClosed(ctx)
 	defer cancel()
 	tick := time.Tick(c.cfg.Profile.GossipInterval)
-	for len(c.Snapshot().Members) > 1 {
+	for range c.cfg.Profile.transmissions(c.table.size()) {
+		if len(c.Snapshot().Members) <= 1 {
+			return nil
+		}
 		select {
 		case <-sent:
 			return nil
@@ -121,7 +140,7 @@ func (t *table) handleLeaveIntent(name string, boot uint64, left bool) bool {
 	m, known := t.others[name]
 	if !known {
 		if last, ok := t.gone[name]; ok && last.Boot == boot { // it has just disappeared
-			last.Draining = true
+			last.Draining, last.HasLeft = true, last.HasLeft || left
 			t.gone[name] = last
 		}
 		return false
@@ -129,7 +148,7 @@ func (t *table) handleLeaveIntent(name string, boot uint64, left bool) bool {
 	if m.Boot != boot || m.Draining && !left {
 		return false
 	}
-	m.Draining = true
+	m.Draining, m.HasLeft = true, left
 	if left {
 		t.leftBoots[name] = boot
 		t.dropLocked(m)

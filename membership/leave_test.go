@@ -3,6 +3,9 @@ package membership_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -119,4 +122,52 @@ func TestCloseInterruptsADrain(t *testing.T) {
 	if err := <-done; !errors.Is(err, membership.ErrClosed) {
 		t.Errorf("Drain: %v, want ErrClosed", err)
 	}
+}
+
+// Two departures in full packets may overwrite each other in the queue of memberlist.
+func TestNoneOfManyMembersThatLeaveAtOnceHangs(t *testing.T) {
+	const size, staying = 24, 4
+	for range 3 {
+		simulate(t, 0, func(s *simulation) {
+			for i := 1; i <= size; i++ {
+				cfg := s.config(i, i)
+				cfg.Name = fmt.Sprintf("checkout-service-7d9f8b6c54-%05d", i)
+				s.startAs(i, cfg)
+				s.join(i, 1)
+			}
+			s.agree(time.Minute, s.numbers()...)
+			ctx, cancel := context.WithTimeout(s.t.Context(), 3*time.Second)
+			defer cancel()
+			var leaving sync.WaitGroup
+			for _, i := range s.numbers()[staying:] {
+				c := s.members[i]
+				leaving.Go(func() {
+					if err := errors.Join(c.Drain(ctx), c.Leave(ctx)); err != nil {
+						s.t.Errorf("%s: %v", c.Self().Name, err)
+					}
+				})
+			}
+			leaving.Wait()
+			left := s.members[1].Snapshot().Left
+			if len(left) != size-staying || slices.ContainsFunc(left, func(m membership.Member) bool { return !m.HasLeft }) {
+				s.t.Errorf("these have left: %+v", left)
+			}
+		})
+	}
+}
+
+func TestAMemberThatDiesAfterItsDrainHasNotLeft(t *testing.T) {
+	simulate(t, 0, func(s *simulation) {
+		s.listen(1)
+		s.start(2, 1)
+		s.agree(time.Minute, 1, 2)
+		if err := s.members[2].Drain(s.t.Context()); err != nil {
+			s.t.Fatal(err)
+		}
+		s.kill(2)
+		s.agree(time.Minute, 1)
+		if left := s.members[1].Snapshot().Left; len(left) != 1 || left[0].HasLeft {
+			s.t.Errorf("these have left: %+v", left)
+		}
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -125,6 +126,11 @@ func (p *Profile) numbers() map[string]*int {
 		"gossip-nodes": &p.GossipNodes, "retransmit-mult": &p.RetransmitMult,
 		"suspicion-mult": &p.SuspicionMult, "suspicion-max-mult": &p.SuspicionMaxMult,
 	}
+}
+
+// transmissions returns how often a member sends each message, in a cluster of some size.
+func (p Profile) transmissions(members int) int {
+	return p.RetransmitMult * int(math.Ceil(math.Log10(float64(members+1))))
 }
 
 func (p Profile) withDefaults() Profile {
