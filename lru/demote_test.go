@@ -1,6 +1,7 @@
 package lru_test
 
 import (
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -101,4 +102,29 @@ func TestAllYieldsDemotedEntriesLast(t *testing.T) {
 			t.Errorf("All yields %v, and %s was demoted", keys, key)
 		}
 	}
+}
+
+func TestADemotionCanBeEndedAndLeavesTheTTLAsItIs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCache(t, lru.Config{MaxBytes: 1 << 20})
+		value := make([]byte, 1000)
+		for key, ttl := range map[string]time.Duration{"demoted": 0, "restored": time.Hour} {
+			set(c, key, lru.Entry{Value: value, TTL: ttl})
+			c.SetDemoted(key, true)
+			c.SetDemoted(key, key == "demoted")
+			if got, ok := get(c, key); !ok || got.TTL != ttl {
+				t.Errorf("%s is found: %v, with a TTL of %v", key, ok, got.TTL)
+			}
+		}
+		for i := range 2000 {
+			set(c, strconv.Itoa(i), lru.Entry{Value: value})
+			get(c, "demoted")
+			get(c, "restored")
+		}
+		_, hasDemoted := get(c, "demoted")
+		_, hasRestored := get(c, "restored")
+		if hasDemoted || !hasRestored {
+			t.Errorf("a full cache has the demoted entry: %v, and the restored one: %v", hasDemoted, hasRestored)
+		}
+	})
 }

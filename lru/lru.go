@@ -176,7 +176,22 @@ func (c *Cache) Remove(key string) bool {
 // It reports whether there was an owned entry. The next Set of key ends the demotion.
 func (c *Cache) Demote(key string, ttl time.Duration) bool {
 	hash := c.index.hash(key)
-	found := c.shard(hash).demote(hash, key, ttl)
+	sh := c.shard(hash)
+	found := sh.requeue(hash, key, &sh.logs[demotedQueue], max(ttl, 0))
+	c.enforceLimits(c.now())
+	return found
+}
+
+// SetDemoted demotes the owned entry of key like Demote, or ends its demotion. Its time to live
+// stays the same. It reports whether there was an owned entry.
+func (c *Cache) SetDemoted(key string, demoted bool) bool {
+	hash := c.index.hash(key)
+	sh := c.shard(hash)
+	into := &sh.logs[smallQueue]
+	if demoted {
+		into = &sh.logs[demotedQueue]
+	}
+	found := sh.requeue(hash, key, into, sameTTL)
 	c.enforceLimits(c.now())
 	return found
 }

@@ -1,6 +1,7 @@
 package lru
 
 import (
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,8 +53,12 @@ func (sh *shard) set(hash uint64, key string, d *draft, now int64) {
 	sh.storeLocked(ch, hash, d, uses, &old, now)
 }
 
-// demote implements Cache.Demote for a key of this shard.
-func (sh *shard) demote(hash uint64, key string, ttl time.Duration) bool {
+// sameTTL tells requeue to leave the time to live as it is.
+const sameTTL = time.Duration(math.MinInt64)
+
+// requeue moves the owned entry of a key into the demoted queue, or out of it. It limits the
+// entry's time to live to ttl, and reports whether there was an entry.
+func (sh *shard) requeue(hash uint64, key string, into *log, ttl time.Duration) bool {
 	c := sh.cache
 	sh.lock()
 	defer sh.mu.Unlock()
@@ -68,19 +73,26 @@ func (sh *shard) demote(hash uint64, key string, ttl time.Duration) bool {
 		if !ok || m.expired(now) {
 			return found
 		}
-		if ttl <= 0 {
+		demoted := &sh.logs[demotedQueue]
+		switch left := time.Duration(m.expire() - now); {
+		case ttl == sameTTL && (m.chunk.log == demoted) == (into == demoted):
+			return true
+		case ttl == sameTTL && m.expire() == 0:
+		case ttl == sameTTL:
+			e.TTL = left
+		case ttl <= 0:
 			sh.removeLocked(hash, &m, now)
 			return true
-		}
-		if e.TTL = ttl; m.expire() != 0 {
-			e.TTL = min(ttl, time.Duration(m.expire()-now))
-		} else {
+		case m.expire() != 0:
+			e.TTL = min(ttl, left)
+		default:
+			e.TTL = ttl
 			c.anyTTL.Store(true)
 		}
 		var d draft
 		d.init(key, &e, now, c.versionBase)
 		generation := sh.generation
-		ch, reserved := sh.allocateLocked(&sh.logs[demotedQueue], d.length, 0, now)
+		ch, reserved := sh.allocateLocked(into, d.length, 0, now)
 		if sh.generation == generation {
 			sh.storeLocked(ch, hash, &d, 0, &m, now)
 			c.reservations.release(reserved)
