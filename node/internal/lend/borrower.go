@@ -167,8 +167,13 @@ func (g *Group) drop(from *lender, revoked groupKey) {
 }
 
 const (
-	// idleLeases is for how many leases heartbeats go on after a copy was last served.
-	idleLeases = 6
+	// A heartbeat is sent before the lease ends only if it saves more requests than it costs. Each
+	// hit earns a credit, and each heartbeat takes heartbeatCost of them. Without those, the lease
+	// ends, and the next Get waits for a heartbeat.
+	heartbeatCost = 2
+
+	// maxCredit lets heartbeats go on for six leases after the last of many hits.
+	maxCredit = 12 * heartbeatCost
 
 	// reportLeases is after how many leases hits are reported, if no heartbeat was needed.
 	reportLeases = 2
@@ -184,7 +189,7 @@ type lender struct {
 
 	// Each hit of a copy reads these. The times are Durations.
 	until    atomic.Int64 // when the lease ends; raised while mu is held
-	used     atomic.Int64 // about when a copy was last needed
+	credit   atomic.Int64 // about maxCredit at most
 	renewing atomic.Bool  // keepRenewing is running
 
 	mu      sync.Mutex // guards following; held while revocations are applied
@@ -200,32 +205,42 @@ type lender struct {
 	heartbeat chan struct{} // closed when the next one has ended; nil if nobody waits for that
 }
 
-// use reports whether the lease holds, and has it renewed for a while. Heartbeats count for a
-// group.
+// use counts a hit, and reports whether the lease holds. Heartbeats count for a group.
 func (l *lender) use(group string) bool {
-	now := l.node.now()
-	if now-time.Duration(l.used.Load()) > l.Lease/4 || !l.renewing.Load() {
-		l.used.Store(int64(now))
-		if l.renewing.CompareAndSwap(false, true) {
-			l.node.cfg.Tasks.Go(func() { l.keepRenewing(group) })
-		}
+	leased := l.isLeased()
+	if leased && l.credit.Load() < maxCredit { // so frequent hits only read
+		l.credit.Add(1)
 	}
-	return now < time.Duration(l.until.Load())
+	if !l.renewing.Load() && (!leased || l.hasCredit()) && l.renewing.CompareAndSwap(false, true) {
+		l.node.cfg.Tasks.Go(func() { l.keepRenewing(group) })
+	}
+	return leased
 }
 
-// keepRenewing sends heartbeats for as long as copies are in use.
+func (l *lender) isLeased() bool { return l.node.now() < time.Duration(l.until.Load()) }
+
+func (l *lender) hasCredit() bool { return l.credit.Load() >= heartbeatCost }
+
+// keepRenewing sends the heartbeat that is due, and further ones for as long as there is credit.
 func (l *lender) keepRenewing(group string) {
 	defer l.renewing.Store(false)
-	n := l.node
-	for n.now()-time.Duration(l.used.Load()) < idleLeases*l.Lease {
+	for {
 		request, wait := l.nextHeartbeat()
 		if request != nil {
+			// The hit of a Get that waits for this heartbeat has saved no request.
+			l.credit.Store(max(l.credit.Load()-heartbeatCost, -1))
 			wait = l.sendHeartbeat(group, request)
 		}
-		if !task.Sleep(n.cfg.Context, wait) {
+		if !task.Sleep(l.node.cfg.Context, wait) || !(l.hasCredit() || l.isAwaited()) {
 			return
 		}
 	}
+}
+
+func (l *lender) isAwaited() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.heartbeat != nil && !l.closed
 }
 
 // nextHeartbeat returns the heartbeat that is due, or else when to look again.
@@ -236,7 +251,8 @@ func (l *lender) nextHeartbeat() (request []byte, wait time.Duration) {
 	wait = time.Duration(l.until.Load()) - lease/2 - now
 	switch {
 	case l.closed:
-		return nil, idleLeases * lease
+		l.credit.Store(0)
+		return nil, lease
 	case wait > 0 && (l.hits.count == 0 || now-l.reported < reportLeases*lease):
 		return nil, wait
 	}

@@ -71,6 +71,24 @@ func TestHeartbeatsGoOnWhileCopiesAreInUse(t *testing.T) {
 	})
 }
 
+func TestRareHitsCostOneHeartbeatEachAtMost(t *testing.T) {
+	for _, pause := range []time.Duration{lease * 3 / 4, 2 * lease, 5 * lease} {
+		inPair(t, func(c *cluster, owner, b *member) {
+			const hits = 20
+			b.borrow(owner, "k")
+			for range hits {
+				time.Sleep(pause)
+				if !b.serves("k") && !b.servesSoon("k") {
+					t.Fatal("the copy is not served")
+				}
+			}
+			if got := c.requests(pb.Kind_RENEW); got > hits {
+				t.Errorf("%d heartbeats for %d hits, one in %v", got, hits, pause)
+			}
+		})
+	}
+}
+
 func TestRepliesThatRenewTheLeaseSaveHeartbeats(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		for range 40 {

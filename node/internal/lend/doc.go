@@ -28,6 +28,8 @@
 //     the time that the reply has taken.
 //   - A slow borrower delays the writes of its copies once. It then loses all copies of that owner,
 //     and gets none for a while.
+//   - A borrower renews a lease in advance only while its copies have two hits for each heartbeat.
+//     So it sends no more heartbeats than it has Gets, however many owners there are.
 //   - An idle borrower has no lease, so a write sends it nothing. It gets the revocations with its
 //     next lease.
 //   - A removal of many keys revokes nothing. Each member stops serving these copies when the

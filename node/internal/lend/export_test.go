@@ -3,7 +3,7 @@ package lend
 // Bounds that tests must reach.
 const (
 	BarredLeases = barredLeases
-	IdleLeases   = idleLeases
+	IdleLeases   = maxCredit / heartbeatCost / 2
 	ReportLeases = reportLeases
 	MaxOpenBytes = maxOpenBytes
 	MaxHitBytes  = maxHitBytes

@@ -86,6 +86,8 @@ func TestEachRenewalHasAllOpenRevocations(t *testing.T) {
 		owner.phase.Behind.Store(false)
 		c.delayKind(pb.Kind_REVOKE, lost, 0)
 		time.Sleep(3*lease/2 + moment)
+		b.serves("other") // starts a heartbeat
+		time.Sleep(moment)
 		if !b.serves("other") || b.serves("k") {
 			t.Error("the second heartbeat must renew the lease, and revoke the copy")
 		}
