@@ -67,6 +67,7 @@ var mayDiffer = map[string]edit{
 	"MaxKeyBytes":    func(_ *deploy, s *settings) { s.MaxKeyBytes = 20 },
 	"MaxValueBytes":  func(_ *deploy, s *settings) { s.MaxValueBytes = 20 },
 	"Errors":         func(_ *deploy, s *settings) { s.Errors = []error{errOfOrigin} },
+	"HandOverFirst":  func(_ *deploy, s *settings) { s.HandOverFirst = true },
 	"ExposeErrors":   func(_ *deploy, s *settings) { s.ExposeErrors = true },
 }
 

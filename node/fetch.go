@@ -79,6 +79,22 @@ func (g *Group) fetch(ctx context.Context, since, now, until time.Time, hash uin
 	g.loadHere(ctx, since, until, hash, key, g.inPlace(v, hash, holders, len(holders)), out)
 }
 
+// askNewOwner implements load.Loader.AskOwner. The store keeps nothing of the reply.
+func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (flight.Outcome, bool) {
+	for p, began := g.newOwner(hash), time.Now(); p != nil; p = g.newOwner(hash) {
+		var out flight.Outcome
+		switch g.fetchAt(ctx, began, time.Time{}, began.Add(g.flights.MaxTime()), hash, key, []*peers.Peer{p}, false, &out) {
+		case answered:
+			out.Keep, out.Until = nil, time.Time{}
+			return out, true
+		case unanswered:
+			return flight.Outcome{}, false
+		case refused:
+		}
+	}
+	return flight.Outcome{}, false
+}
+
 // wholePause is for how long a group asks for no parts after a member has ignored that. Ordinary
 // fetches are cheaper then, because callers share them and the store may keep a copy.
 const wholePause = time.Minute

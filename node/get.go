@@ -143,7 +143,7 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 
 // asOwner returns how this node loads a key that it owns.
 func (g *Group) asOwner(v *peers.View, hash uint64) load.Plan {
-	return load.Plan{Kind: lru.Owned, Holders: g.loader.PreviousOwners(v, hash)}
+	return load.Plan{Kind: lru.Owned, Holders: g.loader.PreviousOwners(v, hash), AsOwner: v.Owns(hash)}
 }
 
 // unsure implements load.Loader.Unsure.

@@ -160,17 +160,20 @@ func TestWithoutAnOriginWhatAPreviousOwnerHoldsIsFound(t *testing.T) {
 	})
 }
 
-// A member needs minutes to hand over gigabytes.
+// A member needs minutes to hand over gigabytes, and those of early releases do not say when they
+// are done.
 func TestPreviousOwnersAreAskedAsLongAsTheyMayHandOver(t *testing.T) {
 	for size, asked := range map[int64]bool{64 << 20: false, 4 << 30: true} {
 		simulate(t, func(t *testing.T, s simulation) {
-			nodes := s.start(2)
+			nodes := s.start(2, broadcasting)
 			o := echo()
 			groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, MaxBytes: size})
-			key := ownedBy(nodes[0], "scores", 1)[0]
+			key := ownedBy(nodes[1], "scores", 1)[0]
+			nodes[0].Handoff().Stop()
+			seeRing(nodes[0], nodes[0])
 			mustGet(t, groups[0], key, key)
-			seeRing(nodes[1], nodes[1])
-			pauseFor(2 * time.Minute)
+			seeAll(nodes[0])
+			pauseFor(time.Minute)
 			mustGet(t, groups[1], key, key)
 			if n := o.calls.Load(); (n == 1) != asked {
 				t.Errorf("%d loads with groups of %d bytes", n, size)

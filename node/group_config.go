@@ -106,6 +106,10 @@ type GroupConfig struct {
 	// next on the ring. If zero, 1; at most MaxReplicas.
 	Replicas int
 
+	// HandOverFirst is for values that are costly to load again. Node.Leave hands them over before
+	// those of other groups with an origin. Groups without an origin always come first.
+	HandOverFirst bool
+
 	// LoadTimeout limits the time of a load, and so of a Get. A GetMany may take longer if its
 	// loads take turns. If zero, 10 s.
 	LoadTimeout time.Duration

@@ -181,7 +181,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	}
 	g.zones = store.Zones{Store: &g.store, Context: g.ctx, Tasks: &n.tasks, Log: &n.log}
 	g.zones.NoteView(g.lastView.view)
-	g.handoff.Store = &g.store
+	g.handoff.Store, g.handoff.First = &g.store, cfg.HandOverFirst
 	g.handoff.Init()
 	g.flights.Init(flight.Config{
 		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, Standing: &n.standing, Clock: &n.clock,
@@ -246,6 +246,7 @@ func (g *Group) initLoads() {
 	g.loader = load.Loader{
 		Store: &g.store, MaxLoads: cfg.MaxLoads, Made: g.made,
 		Takeover: g.tenure, Snapshot: &g.snapshot, Handoff: &n.handoff, Others: &g.broadcast, Unsure: g.unsure, Slow: n.slow,
+		AskOwner: g.askNewOwner,
 	}
 	if cfg.LoadMany != nil {
 		g.loader.MaxLoadKeys = cfg.MaxLoadKeys

@@ -1,6 +1,8 @@
 package node_test
 
 import (
+	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -432,6 +434,44 @@ func TestAStrayGetsTheWritesOfItsKey(t *testing.T) {
 		mustGet(t, groups[0], keys[0], "v")
 		for _, key := range keys[1:] {
 			mustMiss(t, groups[0], key)
+		}
+	})
+}
+
+func TestALeaveThatIsShortOfTimeHandsOverTheMostValuableEntries(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		const few, many = 50, 3000
+		load := echo().load
+		f := newFleet(s, 2, 10*time.Millisecond, map[string]node.GroupConfig{
+			"a-rows": {Load: load}, "b-rows": {Load: load}, "c-tags": {Load: load, HandOverFirst: true}, "d-sessions": {},
+		})
+		stayer, leaver := f.pods()[0], f.pods()[1]
+		wanted := make(map[string][]string)
+		for name, count := range map[string]int{"a-rows": many, "b-rows": many, "c-tags": few, "d-sessions": few} {
+			keys := ownedBy(leaver.Node, name, count)
+			for _, key := range keys {
+				mustSet(t, leaver.group(name), key, key)
+			}
+			wanted[name] = keys[len(keys)-few:]
+		}
+		for _, name := range []string{"a-rows", "b-rows"} {
+			for _, key := range slices.Repeat(wanted[name], 3) {
+				mustGet(t, leaver.group(name), key, key)
+			}
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
+		defer cancel()
+		if err := leaver.Leave(ctx); err == nil {
+			t.Fatal("there was time for all entries")
+		}
+		for name, keys := range wanted {
+			lost := slices.DeleteFunc(keys, func(key string) bool {
+				_, ok := stayer.group(name).Held(key)
+				return ok
+			})
+			if len(lost) > 0 {
+				t.Errorf("%s: %d of the %d most valuable entries are lost", name, len(lost), few)
+			}
 		}
 	})
 }

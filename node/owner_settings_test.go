@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
@@ -78,7 +79,7 @@ func TestARollingRestartChangesTheReplicas(t *testing.T) {
 					nodes[i] = s.node(old.Self().Name)
 					groups[i] = nodetest.Group(t, nodes[i:i+1], "scores", node.GroupConfig{Replicas: change.to})[0]
 					join(t, nodes[i], nodes[(i+1)%len(nodes)])
-					time.Sleep(aWhile)
+					time.Sleep(tenure.ProbationTime + aWhile)
 					wantHeldByOwnReplicas(t, nodes, groups, keys)
 					for n, key := range keys { // the other half is never written again
 						want := "0"

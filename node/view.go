@@ -43,7 +43,7 @@ func (n *Node) tenureView(v *peers.View) tenure.View {
 	if v.Static {
 		self.ID = tenure.ID(xxhash.Sum64String(v.Me.Name))
 	}
-	view := tenure.View{Serial: v.Serial, Self: self, Unreached: v.OffRing, Static: v.Static, Lends: v.Lends()}
+	view := tenure.View{Serial: v.Serial, Self: self, Ring: v.Ring, Unreached: v.OffRing, Static: v.Static, Lends: v.Lends()}
 	for _, id := range v.Unreached {
 		view.Off = append(view.Off, tenure.ID(id))
 	}
@@ -51,7 +51,7 @@ func (n *Node) tenureView(v *peers.View) tenure.View {
 		view.Others = append(view.Others, tenure.Member{
 			ID: tenure.ID(p.ID), Name: p.Name, Addr: p.HTTPAddr, Weight: p.Weight, Term: p.Term, OnRing: v.IsOnRing(p),
 			Ask:      func(ctx context.Context, question []byte) ([]byte, error) { return n.askToConfirm(ctx, p, question) },
-			Refusing: p.Refusing,
+			Refusing: p.Refusing, HasLeft: p.HasLeft,
 		})
 	}
 	return view
@@ -66,7 +66,6 @@ func (g *Group) noteView() {
 	if v.Ring == last.Ring && v.Lends() == last.Lends() {
 		return
 	}
-	g.tenure.NoteView(v)
 	g.store.MarkStrays()
 	g.zones.NoteView(v)
 	gained := peers.Difference(v.Ring.Members(), last.Ring.Members())
@@ -83,6 +82,7 @@ func (g *Group) noteView() {
 			g.node.tenure.AnnounceStrays(tenure.ID(p.ID)) // it may have been a member before, without the group
 		}
 	}
+	g.tenure.NoteView(v)
 	g.loader.RingChanged(len(peers.Difference(last.Ring.Members(), v.Ring.Members())) > 0)
 	if g.lastView.view = v; v.Lends() {
 		g.copies.EndUnleased()
@@ -116,7 +116,16 @@ func (o *owners) IsStatic() bool { return o.node.peers.View().Static }
 
 // forPeer returns how this node loads a key that a peer has asked it for.
 func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
-	return load.Plan{Kind: lru.Owned, Holders: g.loader.HoldersElsewhere(v, hash), ForPeer: v.Lends()}
+	return load.Plan{Kind: lru.Owned, Holders: g.loader.HoldersElsewhere(v, hash), AsOwner: v.Owns(hash), ForPeer: v.Lends()}
+}
+
+// newOwner returns the member that has taken over the keys with hash by joining, or nil. It comes
+// before this node on every ring, so it never waits for this node's load of such a key.
+func (g *Group) newOwner(hash uint64) *peers.Peer {
+	if v := g.members.View(); v.Lends() && v.IsOnRing(nil) {
+		return v.Owner(hash)
+	}
+	return nil
 }
 
 // rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster

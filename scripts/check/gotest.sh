@@ -9,6 +9,7 @@
 readonly large=(
   TestAPartitionHealsWithoutASeedWhenManyHaveDied
   TestARollingRestartThatChangesASettingKeepsThePromises
+  TestClusterSizes
   TestHistories
   TestManySignersLockOutNobody
   TestMembersFindALostOneThatCameBackAndKnowsNobody
@@ -19,6 +20,7 @@ readonly large=(
   TestTheMemoryOfSessionsIsBounded
   TestTheOldestSignaturesAreRefusedWhereTooManySign
   TestThirtyJoinBackToBack
+  TestThreeMembersBecomeSixtyAndThreeAgain
   TestWhatAMemberDropsGrowsWithWhatItHasMissed
 )
 

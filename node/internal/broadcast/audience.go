@@ -60,7 +60,7 @@ type concerned struct{ *Group }
 
 func (g concerned) HasOthers(v *peers.View, hash uint64) bool {
 	return !v.Owns(hash) || g.Handoff.IsLeaving() || g.First(v, hash) > 1 ||
-		len(g.Tenure.Audience().Strays)+len(v.Leaving())+len(g.failedToTell(v, hash)) > 0
+		len(g.toldAsStrays(v, hash))+len(v.Leaving())+len(g.failedToTell(v, hash)) > 0
 }
 
 func (g concerned) First(v *peers.View, hash uint64) int {
@@ -76,7 +76,7 @@ func (g concerned) Others(v *peers.View, hash uint64) []*peers.Peer {
 		return v.Everyone()
 	}
 	others := v.First(hash, v.MostReplicas(g.Cache.Replicas)) // one that leaves took no value
-	for _, p := range append(g.withStrays(v), v.Leaving()...) {
+	for _, p := range append(g.withStrays(v, hash), v.Leaving()...) {
 		if !slices.Contains(others, p) {
 			others = append(others, p)
 		}
@@ -88,14 +88,14 @@ func (g concerned) Lasting(v *peers.View, hash uint64) []*peers.Peer { return g.
 
 func (concerned) Late(*peers.View) []*peers.Peer { return nil }
 
-// withStrays returns the members that may have strays of this member's keys.
-func (g *Group) withStrays(v *peers.View) (members []*peers.Peer) {
-	for _, name := range append(g.Log.Unaware(), g.Tenure.Audience().Strays...) {
-		if p := v.Find(name); p != nil && !v.Lacks(p) && !slices.Contains(members, p) {
-			members = append(members, p)
-		}
-	}
-	return members
+// withStrays returns the members that may have strays of the keys with hash.
+func (g *Group) withStrays(v *peers.View, hash uint64) []*peers.Peer {
+	return v.FindAll(append(g.Log.Unaware(), g.toldAsStrays(v, hash)...))
+}
+
+// toldAsStrays returns the names of those of them that know of the group.
+func (g *Group) toldAsStrays(v *peers.View, hash uint64) []string {
+	return g.Tenure.Audience().Told(hash, v.MostReplicas(g.Cache.Replicas))
 }
 
 // PassOn is that of concerned. It ignores first: a log may have brought the write, and told nobody.
@@ -108,7 +108,7 @@ func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withV
 		members = peers.Without(v.Holders(hash, g.Cache.Replicas), []*peers.Peer{nil})
 	}
 	if v.Holds(hash, v.MostReplicas(g.Cache.Replicas)) || g.Tenure.IsJoining() || len(g.Log.Unaware()) > 0 {
-		members = append(members, peers.Without(g.withStrays(v), members)...)
+		members = append(members, peers.Without(g.withStrays(v, hash), members)...)
 	}
 	return members, nil
 }

@@ -11,9 +11,9 @@
 //
 //   - The key's replicas, one after the other in the order of the ring. A member is a replica if
 //     its place in that order is within its own number of replicas.
-//   - Members that may have strays. Until its strays are gone, a member asks the holders for all
-//     their writes. So a member that joins a warm cluster tells all others, until they have handed
-//     over its keys.
+//   - Members that may have strays. Until its strays are gone, a member asks the holders for their
+//     writes. So a member that joins a warm cluster tells the former holders of each key, until
+//     they have handed it over. Those that keep a backup get the value of a Set.
 //   - Members that leave, and members that have held the key and failed lately. A member that is
 //     alone on its ring tells all that have failed, because each of them may be alone too.
 //   - The next member on the ring, if a member that is away has owned the key. Two members then
@@ -104,12 +104,14 @@ func (g *Group) Tell(ctx context.Context, applied transport.Request) (newest uin
 	}
 	v, hash := g.view(), g.Store.Hash(applied.Key)
 	kept := applied.Op != transport.Set || g.place(ctx, hash, applied.Key) == nil
+	backups := g.tellBackups(ctx, v, hash, applied)
 	holders := g.tellHolders(ctx, v, hash, applied)
-	newest, err = g.tellOthers(ctx, v, peers.Without(g.othersOf(v, hash, holders.lacking), holders.told), applied)
+	others := peers.Without(g.othersOf(v, hash, holders.lacking), append(holders.told, backups.told...))
+	newest, err = g.tellOthers(ctx, v, others, applied)
 	if !kept && holders.holding == 0 {
 		err = order.Merge(err, &order.UnreachableError{Err: errors.New("nobody keeps the key: all who held it have left")})
 	}
-	return max(newest, holders.newest), order.Merge(append(holders.errs, err)...)
+	return max(newest, holders.newest, backups.newest), order.Merge(slices.Concat(holders.errs, backups.errs, []error{err})...)
 }
 
 func (g *Group) view() *peers.View { return g.Cache.Members.View() }
@@ -121,6 +123,24 @@ type toldHolders struct {
 	holding int           // how many have the write, as holders
 	newest  uint64        // the highest version in a reply
 	errs    []error
+}
+
+// tellBackups sends a Set to the members that keep a backup of its key. They come before the
+// replicas, which pass the write on to them as a removal. Otherwise they would have no value for a
+// moment.
+func (g *Group) tellBackups(ctx context.Context, v *peers.View, hash uint64, applied transport.Request) (result toldHolders) {
+	if applied.Op != transport.Set {
+		return result
+	}
+	result.told = v.FindAll(g.Tenure.Audience().Backups(v, hash, v.MostReplicas(g.Cache.Replicas)))
+	if len(result.told) == 0 {
+		return result
+	}
+	write := applied
+	write.CachedOnly = true
+	newest, err := g.sendEach(result.told, slow.Replica, func(p *peers.Peer) (uint64, error) { return g.SendOrRemove(ctx, p, write) })
+	result.newest, result.errs = newest, []error{err}
+	return result
 }
 
 // tellHolders sends a write to the holders of its key. A member gets the value if its place is

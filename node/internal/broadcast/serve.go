@@ -22,7 +22,7 @@ func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Respon
 		r = removalFor(&r)
 	case r.Op == transport.Set && !r.CachedOnly:
 		return g.takeCopy(ctx, &r)
-	case r.Op == transport.Set && !g.view().Holds(g.Store.Hash(r.Key), g.Cache.Replicas):
+	case r.Op == transport.Set && !g.keeps(g.Store.Hash(r.Key)):
 		r = removalFor(&r)
 	}
 	_, held := g.Store.Cache.Peek(r.Key)
@@ -39,6 +39,11 @@ func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Respon
 	return Reply(version, err)
 }
 
+// keeps reports whether this member holds the keys with hash, or keeps a backup of them.
+func (g *Group) keeps(hash uint64) bool {
+	return g.view().Holds(hash, g.Cache.Replicas) || g.Cache.NeedsBackup(hash)
+}
+
 // takeCopy stores a value that another member has sent as an entry of this member's own, unless
 // this member is leaving. It is a replica's copy of a write, or was handed over if it has no time.
 func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Response {
@@ -49,6 +54,9 @@ func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Re
 		g.Log.AwaitTakeover(ctx, v.Serial, hash)
 	}
 	g.Handoff.ExpectStray(g.Cache.Store, hash)
+	if !isWrite {
+		g.Cache.AwaitHolders(ctx, hash)
+	}
 	if waited := time.Since(arrived); waited >= time.Millisecond {
 		rest := expiry.Sent{TTL: r.TTL, Life: r.Life}.Aged(waited)
 		r.TTL, r.Life = rest.TTL, rest.Life
@@ -56,7 +64,9 @@ func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Re
 	before := g.Store.Flights.State(hash, r.Key)
 	var err error
 	store := func() { _, _, err = g.Store.Set(hash, r) }
-	if !g.Handoff.Accept(func() { g.Snapshot.Receive(hash, store) }) {
+	// Once a member has drained, the next owners may have asked it for the key in vain.
+	isDrained := !isWrite && g.view().IsDraining()
+	if isDrained || !g.Handoff.Accept(func() { g.Snapshot.Receive(hash, store) }) {
 		return transport.Response{Code: transport.Unavailable, Text: "this member is leaving"}
 	}
 	if !g.view().Holds(hash, g.Cache.Replicas) {
@@ -85,7 +95,9 @@ func (g *Group) revoke(ctx context.Context, key string) error {
 func (g *Group) Apply(ctx context.Context, r *transport.Request) (version uint64, first bool, err error) {
 	switch hash := g.Store.Hash(r.Key); r.Op {
 	case transport.Set:
-		if version, first, err = g.Store.Set(hash, r); err == nil {
+		version, first, err = g.Store.Set(hash, r)
+		// The backup is noted after the Set, so the sweep at the end of the probation finds it.
+		if err == nil && (!r.CachedOnly || !g.Cache.KeepAsBackup(hash, r.Key)) {
 			err = g.place(ctx, hash, r.Key)
 		}
 	case transport.Remove:

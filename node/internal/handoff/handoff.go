@@ -33,12 +33,15 @@ import (
 // Group is the hand-overs of one cache group.
 type Group struct {
 	*store.Store
+	First bool // a leaving node hands it over before other groups with an origin
 
 	changed  time.Time    // when run last began a hand-over for a change of the ring
 	declined atomic.Int64 // entries since the last line in the log: see deliver
 
 	straysHeld atomic.Int64 // counts the callers of HoldStrays
+	hasDemoted atomic.Bool  // the store may have backups
 	hints      hints
+	swept      *tenure.Newcomers // of the last sweep; for run alone
 
 	offered task.Moment // when an entry was last checked before it was handed over
 
@@ -52,7 +55,7 @@ type Group struct {
 func (g *Group) Init() {
 	g.pending = []*peers.View{g.Members.View()}
 	g.completed.Store(g.pending[0])
-	g.changed = time.Now()
+	g.changed, g.swept = time.Now(), new(tenure.Newcomers)
 	g.hints.byPeer = make(map[string]*missed)
 }
 
@@ -248,6 +251,9 @@ func (m *Manager) handOffChange(ctx context.Context, all bool) {
 	if len(moved) == 0 {
 		return
 	}
+	for _, g := range moved {
+		g.restoreBackups()
+	}
 	m.progress.begin(moved, false)
 	defer m.progress.end()
 	pace, done := m.servingRate(), true
@@ -272,7 +278,7 @@ func (m *Manager) Redistribute(ctx context.Context, g *Group, toAll bool) {
 		v := g.Members.View()
 		t := &transfer{
 			manager: m, group: g, change: peers.RingDiff{From: v, To: v},
-			current: func() bool { return ctx.Err() == nil }, rate: m.servingRate(), workers: servingWorkers,
+			current: func() bool { return ctx.Err() == nil }, rate: m.servingRate(), workers: servingWorkers, again: true,
 		}
 		if toAll {
 			t.refills = map[string]bool{Everyone: true}
@@ -306,7 +312,7 @@ func (m *Manager) handOffGroup(ctx context.Context, g *Group, pace *rate.Limiter
 	}
 	for _, from := range g.pending {
 		if d := (peers.RingDiff{From: from, To: now}); all || d.MovesKeys() {
-			t := &transfer{manager: m, group: g, change: d, current: current, rate: pace, workers: servingWorkers}
+			t := &transfer{manager: m, group: g, change: d, current: current, rate: pace, workers: servingWorkers, again: all}
 			g.Flights.BeginHandoff()
 			t.run(ctx)
 			t.runStale(ctx)

@@ -3,6 +3,7 @@ package handoff
 import (
 	"context"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
@@ -18,8 +19,8 @@ func (m *Manager) Stop() {
 	<-m.done
 }
 
-// Leave hands over everything that this node holds to the next owners, hottest first. The stale
-// entries of all groups come last. ctx must have a deadline. Call Stop and StopAccepting before.
+// Leave hands over everything that this node holds to the next owners, in the order of urgency. The
+// stale entries of all groups come last. ctx must have a deadline. Call Stop and StopAccepting before.
 // saves says that a snapshot takes what is left. Leave also waits for Gets that need a stand-in.
 func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	m.progress.begin(m.all(), true)
@@ -27,20 +28,24 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	logged := make(chan struct{})
 	defer close(logged)
 	m.cfg.Tasks.Go(func() { m.logProgress(logged) })
-	pace, limit := m.leavingRate(ctx), newAdaptiveLimit(m.behind(ctx))
+	pace := m.leavingRate(ctx)
+	d := &departure{limit: newAdaptiveLimit(m.behind(ctx)), patience: m.cfg.Tenure.Term()}
 	var transfers []*transfer
 	for _, g := range m.all() {
-		t := &transfer{
-			manager: m, group: g, change: peers.RingDiff{From: g.completed.Load(), To: g.Members.View()}, leaving: true,
+		transfers = append(transfers, &transfer{
+			manager: m, group: g, change: peers.RingDiff{From: g.completed.Load(), To: g.Members.View()},
 			current: func() bool { return ctx.Err() == nil && (!saves || g.Members.View().Ring.Len() > 0) },
-			rate:    pace, workers: leaveWorkers, limit: limit,
-		}
-		t.run(ctx)
-		transfers = append(transfers, t)
+			rate:    pace, departure: d,
+		})
 	}
+	for level := range numUrgencies {
+		urgent := slices.DeleteFunc(slices.Clone(transfers), func(t *transfer) bool { return t.group.urgency() != level })
+		sendAll(ctx, leaveWorkers, inTurns(urgent, (*transfer).fresh))
+	}
+	sendAll(ctx, leaveWorkers, inTurns(transfers, (*transfer).leftStale))
 	stopped := false
 	for _, t := range transfers {
-		if t.runStale(ctx); saves {
+		if saves {
 			t.group.given = slices.Sorted(slices.Values(t.moved))
 		}
 		stopped = stopped || t.stopped
@@ -60,6 +65,53 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 		return fmt.Errorf("hand over: %d of %d entries are left: %w", left, s.Entries, late)
 	}
 	return nil
+}
+
+// urgency says which groups a leaving node hands over first, because its time may run out.
+type urgency int
+
+const (
+	irreplaceable urgency = iota // the group has no origin
+	costly                       // see Group.First
+	reloadable
+	numUrgencies
+)
+
+func (g *Group) urgency() urgency {
+	switch {
+	case !g.HasOrigin:
+		return irreplaceable
+	case g.First:
+		return costly
+	}
+	return reloadable
+}
+
+// inTurns returns one entry of each transfer in turn. So the hottest entries of each group come
+// before the cold ones of all others.
+func inTurns(transfers []*transfer, entriesOf func(*transfer) entries) entries {
+	return func(yield func(*transfer, held) bool) {
+		var waiting []func() (*transfer, held, bool)
+		for _, t := range transfers {
+			if t.group.Len() > 0 {
+				next, stop := iter.Pull2(entriesOf(t))
+				defer stop()
+				waiting = append(waiting, next)
+			}
+		}
+		for len(waiting) > 0 {
+			next := waiting[0]
+			waiting = waiting[1:]
+			t, h, ok := next()
+			if !ok {
+				continue
+			}
+			if !yield(t, h) {
+				return
+			}
+			waiting = append(waiting, next)
+		}
+	}
 }
 
 // awaitCallers lets the Gets that wait for loads here take their stand-ins, because the node drops
@@ -86,16 +138,20 @@ func (g *Group) WasHandedOver(key string, version uint64) bool {
 	return found
 }
 
-// lateShare is the part of the time in which everything should be handed over, even if replies are
-// slow.
-const lateShare = 0.7
+// Even if replies are slow, everything should be handed over within lateTimes as long as the rate
+// needs, and within lateShare of the time to leave. On a busy machine all replies are slow, and one
+// offer at a time would take all the time that the schedule allows.
+const (
+	lateTimes = 2
+	lateShare = 0.7
+)
 
-// behind returns a func that reports whether the hand-over is behind schedule: at its pace so far,
-// it would need more than lateShare of the time until ctx ends.
+// behind returns a func that reports whether the hand-over is behind schedule, at its pace so far.
 func (m *Manager) behind(ctx context.Context) func() bool {
 	end, _ := ctx.Deadline()
 	began := time.Now()
-	most := time.Until(end).Seconds() * lateShare
+	needed := max(leaveTime.Seconds(), m.heldBytes()/maxRate)
+	most := min(lateTimes*needed, lateShare*time.Until(end).Seconds())
 	return func() bool {
 		p := m.Progress()
 		return float64(p.Seen) < float64(p.Entries)*time.Since(began).Seconds()/most

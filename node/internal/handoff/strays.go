@@ -20,7 +20,7 @@ func (g *Group) HoldStrays() (release func()) {
 	g.straysHeld.Add(1)
 	g.MarkStrays()
 	for _, p := range g.Members.View().Others {
-		g.Tenure.AnnounceStrays(tenure.ID(p.ID))
+		g.Tenure.AnnounceMisplaced(tenure.ID(p.ID))
 	}
 	return func() { g.straysHeld.Add(-1) }
 }
@@ -33,57 +33,84 @@ func (m *Manager) ExpectStray(s *store.Store, hash uint64) {
 	s.MarkStrays()
 	for _, p := range s.Members.View().Holders(hash, s.Replicas) {
 		if p != nil {
-			s.Tenure.AnnounceStrays(tenure.ID(p.ID))
+			s.Tenure.AnnounceMisplaced(tenure.ID(p.ID))
 		}
 	}
 	signal(m.strayed)
 }
 
-// sweep looks for strays in all groups. It returns when to sweep again, or nil if there are none.
+// AwaitHolders waits for a moment until the holders of a key know what ExpectStray has announced.
+// The sender of a stray drops its own entry once this node has taken it, so they must ask here then.
+func (g *Group) AwaitHolders(ctx context.Context, hash uint64) {
+	if !g.IsElsewhere(hash) {
+		return
+	}
+	for _, p := range g.Members.View().Holders(hash, g.Replicas) {
+		if p != nil {
+			g.Tenure.AwaitHeard(ctx, tenure.ID(p.ID))
+		}
+	}
+}
+
+// sweep looks for strays in all groups. It returns when to sweep again, or nil if there are none,
+// and no backups can come either.
 func (m *Manager) sweep(ctx context.Context) (again <-chan time.Time) {
-	began, found := time.Now(), false
+	began, found := time.Now(), store.NoStrays
 	m.cfg.Tenure.CheckStrays(func() bool {
 		for _, g := range m.all() {
-			found = g.CheckStrays(func() bool { return m.sweepGroup(ctx, g) }) || found
+			found = max(found, g.CheckStrays(func() store.Strays { return m.sweepGroup(ctx, g) }))
 		}
-		return found
+		return found == store.AnyStrays
 	})
-	if !found {
+	if found == store.NoStrays && !m.cfg.Tenure.Newcomers().Any() {
 		return nil
 	}
 	return time.After(max(hintPause, sweepRest*time.Since(began)))
 }
 
-// sweepGroup reports whether a group still has strays, or may get one from a load.
-func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found bool) {
-	v := g.Members.View()
+// sweepGroup returns which strays a group still has, or may get from a load or a write.
+func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found store.Strays) {
+	v, newcomers := g.Members.View(), g.Tenure.Newcomers()
 	if g.hasMovedFrom(g.completed.Load()) || g.straysHeld.Load() > 0 {
-		return true
+		return store.AnyStrays
+	}
+	if newcomers.MayNeedBackups(g.Replicas) {
+		found = store.OnlyBackups
+	}
+	if found == g.Strays() && newcomers == g.swept {
+		return found
 	}
 	isStray := func(hash uint64) bool { return v.IsElsewhere(hash, g.Replicas) }
-	found = g.Flights.IsLoading(isStray) // first: a load that ends meanwhile is in the store then
+	if g.Flights.IsLoading(isStray) { // first: a load that ends meanwhile is in the store then
+		found = store.AnyStrays
+	}
 	for key := range g.Scan() {
 		if ctx.Err() != nil {
-			return true
+			return store.AnyStrays
 		}
-		if hash := g.Space.Hash(key); isStray(hash) && m.clearStray(g, hash, key) {
-			found = true
+		if hash := g.Space.Hash(key); isStray(hash) {
+			found = max(found, m.clearStray(g, hash, key))
 		}
 	}
+	g.swept = newcomers
 	return found
 }
 
 // clearStray drops the entry of a key that others hold, if it is of no use to them. Otherwise it
-// has the entry sent to them. It reports whether a stray is left.
-func (m *Manager) clearStray(g *Group, hash uint64, key string) (left bool) {
+// has the entry sent to them, or keeps it as a backup. It returns what is left.
+func (m *Manager) clearStray(g *Group, hash uint64, key string) (left store.Strays) {
 	e, ok := g.Peek(key)
 	if !ok || copies.IsCopy(&e) {
-		return false
+		return store.NoStrays
 	}
+	isDelivered := e.Kind == lru.Owned && !e.Absent && !g.hints.has(key) && !g.hints.isFull()
+	wasBackup := g.swept.NeedsBackup(g.Members.View(), hash, g.Replicas)
 	switch {
-	case g.IsOutlived(key, e.Version), e.Kind == lru.Owned && e.Absent:
+	case isDelivered && g.NeedsBackup(hash):
+		return store.OnlyBackups
+	case isDelivered && wasBackup, g.IsOutlived(key, e.Version), e.Kind == lru.Owned && e.Absent:
 		g.Flights.DropIf(hash, key, func(now lru.Entry) bool { return now.Version == e.Version })
-		return false
+		return store.NoStrays
 	case e.Kind == lru.Owned && !g.hints.has(key):
 		// It goes once no holder has a hint. New hints for those that have it would put that off
 		// for ever.
@@ -91,12 +118,42 @@ func (m *Manager) clearStray(g *Group, hash uint64, key string) (left bool) {
 	default: // it is on its way; or it is only for this node's callers, and expires
 		m.ExpectStray(g.Store, hash)
 	}
-	return true
+	return store.AnyStrays
 }
 
 // demote makes an entry that other members hold now the first to be evicted here, and shortens its
-// life.
+// life, unless it is a backup.
 func (g *Group) demote(key string, version uint64) {
-	most := g.LingersFor()
-	g.Flights.Demote(g.Space.Hash(key), key, version, func(e *lru.Entry) bool { return g.Expiry.Linger(e, most) })
+	hash, most := g.Space.Hash(key), g.LingersFor()
+	if !g.KeepAsBackup(hash, key) {
+		g.Flights.Demote(hash, key, version, func(e *lru.Entry) bool { return g.Expiry.Linger(e, most) })
+	}
+}
+
+// KeepAsBackup reports whether the store's entry of a key is needed as a backup. It is then the
+// first to be evicted, so that backups cost no other entries.
+func (g *Group) KeepAsBackup(hash uint64, key string) bool {
+	if !g.NeedsBackup(hash) {
+		return false
+	}
+	g.SetDemoted(key, true)
+	g.hasDemoted.Store(true)
+	if !g.IsElsewhere(hash) { // the ring has just changed, and restoreBackups may have run
+		g.SetDemoted(key, false)
+	}
+	return true
+}
+
+// restoreBackups makes ordinary entries of the backups whose keys this node holds again.
+func (g *Group) restoreBackups() {
+	if !g.hasDemoted.Swap(false) {
+		return
+	}
+	for key := range g.Scan() {
+		if g.IsElsewhere(g.Space.Hash(key)) {
+			g.hasDemoted.Store(true)
+		} else {
+			g.SetDemoted(key, false)
+		}
+	}
 }

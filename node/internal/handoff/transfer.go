@@ -2,6 +2,7 @@ package handoff
 
 import (
 	"context"
+	"iter"
 	"slices"
 	"sync"
 	"time"
@@ -21,12 +22,13 @@ type transfer struct {
 	manager *Manager
 	group   *Group
 	change  peers.RingDiff
-	leaving bool
 	refills map[string]bool // if not nil, the members that get all entries that they hold
 	current func() bool     // whether to go on
 	rate    *rate.Limiter
 	workers int
-	limit   *adaptiveLimit // only if the node leaves
+	again   bool // holders may lack entries that have no hint
+
+	departure *departure // only if the node leaves
 
 	stale   []entryID // what run has left for runStale
 	stopped bool      // current has ended the transfer before its last entry
@@ -44,6 +46,8 @@ type held struct {
 
 func (h held) size() int { return len(h.key) + len(h.entry.Value) }
 
+func (t *transfer) isLeaving() bool { return t.departure != nil }
+
 // entryID identifies an entry with its version. It takes only 8 bytes, because a transfer may
 // remember millions. Among a million entries, two have the same ID once in 30 million times.
 type entryID uint64
@@ -51,15 +55,24 @@ type entryID uint64
 func (g *Group) idOf(key string, version uint64) entryID { return entryID(g.Space.Hash(key) ^ version) }
 
 // run hands over the fresh entries that other members should get of the group.
-func (t *transfer) run(ctx context.Context) {
-	t.sendEach(ctx, func(h held) bool {
+func (t *transfer) run(ctx context.Context) { sendAll(ctx, t.workers, t.fresh()) }
+
+// runStale hands over the entries that were stale when run came to them.
+func (t *transfer) runStale(ctx context.Context) { sendAll(ctx, t.workers, t.leftStale()) }
+
+// entries are entries to be sent, each with its transfer.
+type entries = iter.Seq2[*transfer, held]
+
+// fresh returns the entries for run.
+func (t *transfer) fresh() entries {
+	return t.picked(func(h held) bool {
 		sends := !h.entry.Absent && t.shouldSend(h)
 		switch life, _ := t.group.lifeOf(h); {
 		case sends && life.IsStale():
 			t.stale = append(t.stale, t.group.idOf(h.key, h.entry.Version))
 			return false
 		case sends, h.entry.Absent:
-		case t.group.HasOrigin && !t.leaving:
+		case t.group.HasOrigin && !t.isLeaving():
 			t.markMoved(h)
 		default:
 			// Others should have the entry already. But if the ring changes fast, each of them may
@@ -72,42 +85,60 @@ func (t *transfer) run(ctx context.Context) {
 	})
 }
 
-// runStale hands over the entries that were stale when run came to them.
-func (t *transfer) runStale(ctx context.Context) {
+// leftStale returns the entries for runStale.
+func (t *transfer) leftStale() entries {
 	if len(t.stale) == 0 {
-		return
+		return func(func(*transfer, held) bool) {}
 	}
 	slices.Sort(t.stale)
-	t.sendEach(ctx, func(h held) bool {
+	return t.picked(func(h held) bool {
 		_, found := slices.BinarySearch(t.stale, t.group.idOf(h.key, h.entry.Version))
 		return found
 	})
 }
 
-// sendEach hands over the owned entries for which pick returns true, several at once.
-func (t *transfer) sendEach(ctx context.Context, pick func(held) bool) {
-	queue := make(chan held)
-	var workers sync.WaitGroup
-	for range t.workers {
-		workers.Go(func() {
-			for h := range queue {
-				t.send(ctx, h)
+// picked returns the owned entries for which pick returns true, hottest first.
+func (t *transfer) picked(pick func(held) bool) entries {
+	return func(yield func(*transfer, held) bool) {
+		for key, e := range t.group.All() {
+			h := held{key, e, time.Now()}
+			if !t.current() {
+				t.stopped = true
+				return
 			}
-		})
-	}
-	for key, e := range t.group.All() {
-		h := held{key, e, time.Now()}
-		if !t.current() {
-			t.stopped = true
-			break
-		}
-		if e.Kind == lru.Owned && pick(h) {
+			if e.Kind != lru.Owned || !pick(h) {
+				continue
+			}
 			t.manager.progress.update(func(p *progress) { p.Seen++ })
-			queue <- h
+			if !yield(t, h) {
+				return
+			}
 		}
+	}
+}
+
+// sendAll hands over entries, as many at once as there are workers.
+func sendAll(ctx context.Context, workers int, all entries) {
+	type job struct {
+		transfer *transfer
+		held     held
+	}
+	queue := make(chan job)
+	var running sync.WaitGroup
+	started := 0
+	for t, h := range all {
+		if started < workers {
+			started++
+			running.Go(func() {
+				for j := range queue {
+					j.transfer.send(ctx, j.held)
+				}
+			})
+		}
+		queue <- job{t, h}
 	}
 	close(queue)
-	workers.Wait()
+	running.Wait()
 }
 
 // shouldSend reports whether an entry must be handed over.
@@ -122,7 +153,7 @@ func (t *transfer) shouldSend(h held) bool {
 	if demoted && (between || !t.change.From.Holds(hash, g.Replicas)) {
 		return false
 	}
-	return t.leaving || len(t.receivers(hash)) > 0
+	return t.isLeaving() || len(t.receivers(hash)) > 0
 }
 
 // receivers returns the peers that should get the keys with hash from a node that stays.
@@ -130,7 +161,13 @@ func (t *transfer) receivers(hash uint64) []*peers.Peer {
 	if t.refills != nil {
 		return t.refilled(hash)
 	}
-	return t.change.NewOwners(hash, t.group.Replicas, t.group.HasOrigin)
+	g := t.group
+	receivers := t.change.NewOwners(hash, g.Replicas, g.HasOrigin)
+	wasBackup := g.Tenure.Newcomers().NeedsBackup(t.change.From, hash, g.Replicas)
+	if wasBackup && !t.again && !g.hints.isFull() { // it is not misplaced: those holders have it, or a hint
+		return slices.DeleteFunc(receivers, func(p *peers.Peer) bool { return t.change.WasOwner(p, hash, g.Replicas) })
+	}
+	return receivers
 }
 
 // send hands over an entry, and notes what has become of it.
@@ -139,7 +176,7 @@ func (t *transfer) send(ctx context.Context, h held) {
 	if waitFor(ctx, t.rate, h) {
 		result = t.offer(ctx, h)
 	}
-	if result == taken || result != postponed && !t.leaving {
+	if result == taken || result != postponed && !t.isLeaving() {
 		t.markMoved(h)
 	}
 	if result == taken {
@@ -153,16 +190,12 @@ func (t *transfer) send(ctx context.Context, h held) {
 func (t *transfer) offer(ctx context.Context, h held) sendResult {
 	current := t.group.mayOffer(ctx, h)
 	switch {
-	case !t.leaving:
+	case !t.isLeaving():
 		return t.sendToNewOwners(ctx, h, current)
 	case !current:
 		return postponed
 	}
-	t.limit.enter()
-	started := time.Now()
-	result := t.sendToSuccessors(ctx, h)
-	t.limit.leave(time.Since(started))
-	return result
+	return t.departure.place(ctx, t, h)
 }
 
 // sendToNewOwners sends an entry to the peers that hold its key since the change of the ring, and
@@ -179,39 +212,6 @@ func (t *transfer) sendToNewOwners(ctx context.Context, h held, current bool) (w
 		}
 	}
 	return worst
-}
-
-// maxSuccessors is how many more members than replicas are asked to take an entry of a leaving
-// node, because others may be leaving too.
-const maxSuccessors = 8
-
-// sendToSuccessors sends an entry of a leaving node to its next holders. The result is taken if any
-// of them took it. If a member refuses the entry because it is leaving too, the next one on the
-// ring takes its place.
-func (t *transfer) sendToSuccessors(ctx context.Context, h held) sendResult {
-	hash, replicas := t.group.Space.Hash(h.key), t.group.Replicas
-	v, have, best := t.group.Members.View(), 0, postponed
-	most := v.MostReplicas(replicas)
-	for _, p := range v.First(hash, most+maxSuccessors) {
-		if have == most || ctx.Err() != nil {
-			break
-		}
-		switch {
-		case p == nil: // the ring is empty, because all others are leaving too
-		case have >= v.ReplicasOf(p, replicas):
-			have++ // it is no holder in this place
-		case best == taken && t.change.WasOwner(p, hash, replicas):
-			have++ // it is a replica already; the first holder has got what it may have missed
-		default:
-			if result := t.group.send(ctx, p, h); result < declined {
-				have, best = have+1, min(best, result)
-			}
-		}
-	}
-	if best == postponed && ctx.Err() == nil && t.group.hasMovedFrom(v) { // they may all lack the group
-		return t.sendToSuccessors(ctx, h)
-	}
-	return best
 }
 
 // declineFor is for how long after a change of the ring entries are sent again that their holders
@@ -298,7 +298,7 @@ func (g *Group) lifeOf(h held) (expiry.Life, bool) {
 // markMoved notes an entry that other members have now, unless this node is still one of its
 // holders.
 func (t *transfer) markMoved(h held) {
-	if !t.leaving && (t.change.To.Holds(t.group.Space.Hash(h.key), t.group.Replicas) || t.group.hints.has(h.key)) {
+	if !t.isLeaving() && (t.change.To.Holds(t.group.Space.Hash(h.key), t.group.Replicas) || t.group.hints.has(h.key)) {
 		return
 	}
 	t.mu.Lock()

@@ -8,6 +8,13 @@
 //	refresh.go  loads of keys that the store has
 //	reload.go   loads of keys whose values a reader cannot decode
 //
+// # After a change of the ring
+//
+// A key is not absent, and is not loaded, while a former holder has yet to hand it over. Those have
+// said so when they confirmed the new owner: see tenure.Audience. From then on they send entries
+// only to that owner, or to a member that comes before it. So a search is complete if the owner has
+// asked them and the members that leave, has read its own store last, and still owns the key.
+//
 // # Batches
 //
 // A batch must not make its keys wait for each other:
@@ -82,6 +89,10 @@ type Loader struct {
 	// Unsure returns an error if a key that Find has not found with ctx may exist all the same.
 	Unsure func(ctx context.Context) error
 
+	// AskOwner gets a key from the member that has taken it over from this one. It returns false if
+	// none has, or that one does not answer.
+	AskOwner func(ctx context.Context, hash uint64, key string) (flight.Outcome, bool)
+
 	budget     budget
 	LostMember task.Moment // when a member last left the group's ring
 }
@@ -90,6 +101,7 @@ type Loader struct {
 type Plan struct {
 	Kind    lru.Kind      // of the entry that is kept
 	Holders []*peers.Peer // that may hold the key
+	AsOwner bool          // this node has owned the key when the Plan was made
 	ForPeer bool          // the caller answers a fetch that a write does not detach: see flight.Caller.Follow
 }
 
@@ -183,11 +195,8 @@ func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.K
 			holders = l.HoldersElsewhere(now, hash)
 			continue
 		}
-		// The key may be at a member that only seems to be dead, because its gossip is lost.
-		if !l.HasOrigin && (l.isWarming(v) || len(v.RecentlyFailed()) > 0) {
-			if a, ok := l.peekWidely(ctx, hash, key, waits); ok {
-				return flight.Outcome{Answer: a}, true
-			}
+		if out, ok := l.peekEverywhere(ctx, hash, key, kind, holders, waits); ok {
+			return out, true
 		}
 		// A peer may have handed the key over to this node, and dropped it, before it was asked.
 		if a, ok := l.Fresh(key); ok {
@@ -335,5 +344,9 @@ func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, 
 		ctx, cancel = flight.RunOf(ctx).Limit(ctx)
 		defer cancel()
 	}
-	return l.Find(ctx, hash, key, p.Kind, p.Holders, nil)
+	out, ok := l.Find(ctx, hash, key, p.Kind, p.Holders, nil)
+	if !ok && p.AsOwner { // if a member has joined meanwhile, the entry may have gone to that one
+		return l.AskOwner(ctx, hash, key)
+	}
+	return out, ok
 }

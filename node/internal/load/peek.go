@@ -63,9 +63,12 @@ func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) 
 	if len(v.Leaving())+len(v.Unreached) > 0 || l.LostMember.IsWithin(peers.WarmFor) || !l.Loans.ActsAsOwner(hash) {
 		return members
 	}
-	holders := v.Holders(hash, l.Replicas)
+	holders, audience := v.Holders(hash, l.Replicas), l.Tenure.Audience()
 	return slices.DeleteFunc(members, func(p *peers.Peer) bool {
-		return !slices.Contains(holders, p) && !l.Tenure.MayHaveStrays(tenure.ID(p.ID))
+		if slices.Contains(holders, p) {
+			return false
+		}
+		return !l.Tenure.MayHaveStrays(tenure.ID(p.ID)) || audience.RulesOut(p.Name, hash, v.MostReplicas(l.Replicas))
 	})
 }
 
@@ -106,7 +109,8 @@ func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (order.Ite
 			l.Slow.Waited(p.Name, slow.OldValue, began)
 		}
 		if !ok && !l.HasOrigin {
-			a, ok = l.peekWidely(ctx, hash, key, l.Slow)
+			out, ok = l.peekEverywhere(ctx, hash, key, lru.Owned, nil, l.Slow)
+			a = out.Answer
 		}
 	}
 	return itemOf(&a), ok && !a.Absent && a.Version >= l.Flights.MinVersion(hash, key)
@@ -141,6 +145,13 @@ type found struct {
 	life expiry.Life
 }
 
+func (f *found) isBetterThan(other *found) bool {
+	if f.life.IsStale() != other.life.IsStale() {
+		return other.life.IsStale()
+	}
+	return replaces(&f.Answer, &other.Answer)
+}
+
 // outcomeOf returns the outcome of a load that has found a fresh value.
 func (l *Loader) outcomeOf(held *found, kind lru.Kind) flight.Outcome {
 	out := l.outcome(held.Answer, nil, kind)
@@ -170,11 +181,18 @@ func (l *Loader) peekAt(ctx context.Context, hash uint64, key string, kind lru.K
 		if !held.life.IsStale() {
 			return l.outcomeOf(&held, kind), true
 		}
-		if e := (lru.Entry{Value: held.Data, Version: held.Version}); kind == lru.Owned && l.Expiry.Apply(held.life, &e) {
-			l.Flights.PutFound(hash, key, minVersion, e)
-		}
+		l.keepStale(hash, key, kind, minVersion, &held)
 	}
 	return flight.Outcome{}, false
+}
+
+// keepStale stores a stale value that a peer holds, if the key is to be owned here. minVersion is
+// the key's from before the peer was asked.
+func (l *Loader) keepStale(hash uint64, key string, kind lru.Kind, minVersion uint64, held *found) {
+	e := lru.Entry{Value: held.Data, Version: held.Version}
+	if kind == lru.Owned && l.Expiry.Apply(held.life, &e) {
+		l.Flights.PutFound(hash, key, minVersion, e)
+	}
 }
 
 // peekFresh is peek without stale values.
@@ -220,8 +238,19 @@ func (l *Loader) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
 // mayPeek reports whether a search for the keys with hash may ask a peer, in a group without an
 // origin.
 func (l *Loader) mayPeek(v *peers.View, hash uint64) bool {
-	return len(v.RecentlyFailed()) > 0 ||
+	return len(v.RecentlyFailed()) > 0 || len(l.formerHolders(v, hash)) > 0 ||
 		l.isWarming(v) && len(l.worthAsking(v, hash, append(nearby(v, hash), v.PreviousOwners(hash)...))) > 0
+}
+
+// formerHolders returns the peers that may have yet to hand over the keys with hash. Members of
+// releases that lend nothing do not say so, and PreviousOwners has to guess.
+func (l *Loader) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
+	names := l.Tenure.Audience().FormerHolders(hash, v.MostReplicas(l.Replicas))
+	for _, p := range v.Leaving() {
+		names = append(slices.Clip(names), p.Name)
+	}
+	// If another member owns the key, it was asked, or it waits for a write that this one orders.
+	return peers.Without(v.FindAll(names), []*peers.Peer{v.Owner(hash)})
 }
 
 // nearby returns the peers that are next on the ring for the keys with hash, and those that leave.
@@ -229,35 +258,75 @@ func nearby(v *peers.View, hash uint64) []*peers.Peer {
 	return peers.Without(append(v.First(hash, peers.MaxPreviousOwners+1), v.Leaving()...), []*peers.Peer{nil})
 }
 
-// peekWidely asks all peers at once that may hold a key of a group without an origin, and returns
-// the newest value. Members that failed lately are asked too: if only gossip fails, the owner may
-// be among them.
-func (l *Loader) peekWidely(ctx context.Context, hash uint64, key string, waits *slow.Watch) (newest flight.Answer, found bool) {
+// peekEverywhere asks all peers that may hold a key, after those that were the likeliest. It goes on
+// if others say meanwhile that they have got entries.
+func (l *Loader) peekEverywhere(
+	ctx context.Context, hash uint64, key string, kind lru.Kind, likeliest []*peers.Peer, waits *slow.Watch,
+) (flight.Outcome, bool) {
+	minVersion, asked := l.Flights.MinVersion(hash, key), slices.Clip(likeliest)
+	var present, failed []*peers.Peer
+	if !l.HasOrigin {
+		present, failed = l.lastResorts(hash)
+		asked = slices.Clip(present)
+	}
+	for {
+		more := peers.Without(l.formerHolders(l.Members.View(), hash), asked)
+		present, asked = append(present, more...), append(asked, more...)
+		if len(present)+len(failed) == 0 {
+			return flight.Outcome{}, false
+		}
+		held, ok := l.peekAtOnce(ctx, hash, key, present, failed, waits)
+		switch {
+		case !ok:
+		case held.life.IsStale():
+			l.keepStale(hash, key, kind, minVersion, &held)
+		case l.HasOrigin:
+			return l.outcomeOf(&held, kind), true
+		default:
+			return flight.Outcome{Answer: held.Answer}, true
+		}
+		present, failed = nil, nil
+	}
+}
+
+// lastResorts returns the peers that may hold a key of a group without an origin, whatever they have
+// said. Members that failed lately are among them: if only gossip fails, one may be the owner.
+func (l *Loader) lastResorts(hash uint64) (present, failed []*peers.Peer) {
 	v := l.Members.View()
-	members := l.worthAsking(v, hash, nearby(v, hash))
-	present := len(members)
+	if !l.isWarming(v) && len(v.RecentlyFailed()) == 0 {
+		return nil, nil
+	}
 	for _, p := range v.RecentlyFailed() {
 		if v.MayHold(hash, p, l.Replicas) || l.Tenure.MayHaveStrays(tenure.ID(p.ID)) {
-			members = append(members, p.Peer)
+			failed = append(failed, p.Peer)
 		}
 	}
+	return l.worthAsking(v, hash, nearby(v, hash)), failed
+}
+
+// peekAtOnce asks peers at the same time, and returns the newest fresh value, or else the newest
+// stale one.
+func (l *Loader) peekAtOnce(
+	ctx context.Context, hash uint64, key string, present, failed []*peers.Peer, waits *slow.Watch,
+) (best found, ok bool) {
+	members := slices.Concat(present, failed)
 	var mu sync.Mutex // guards the results
 	task.Each(len(members), func(i int) {
 		defer waits.Waited(members[i].Name, slow.OldValue, waits.Now())
-		timeout := lonePeekTimeout
-		if i >= present {
+		timeout := l.peekTimeout()
+		if i >= len(present) {
 			timeout = peers.NotifyTimeout
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		a, ok := l.peekFresh(ctx, hash, key, members[i])
+		held, isHeld := l.peek(ctx, hash, key, members[i])
 		mu.Lock()
 		defer mu.Unlock()
-		if ok && (!found || replaces(&a, &newest)) {
-			newest, found = a, true
+		if isHeld && (!ok || held.isBetterThan(&best)) {
+			best, ok = held, true
 		}
 	})
-	return newest, found
+	return best, ok
 }
 
 // askHeld asks a peer for what it holds of a key, and returns the reply as it is. Without an

@@ -38,6 +38,7 @@ type state struct {
 
 	checking [numReasons]atomic.Bool // the checks that are running
 	draining atomic.Bool             // the peer has announced that it leaves
+	left     atomic.Bool             // see HasLeft
 
 	refusing atomic.Pointer[time.Time] // since when: see Refusing
 
@@ -69,6 +70,9 @@ func processOf(m membership.Member) Process {
 
 // Boot returns what tells the peer's process from others with its name. It is 0 in a static list.
 func (p *state) Boot() uint64 { return p.boot }
+
+// HasLeft reports whether the peer has announced that it has finished leaving.
+func (p *state) HasLeft() bool { return p.left.Load() }
 
 // errNotAsked means that a peer was not asked, because it did not answer lately.
 var errNotAsked = errors.New("not asked, as it did not answer lately")

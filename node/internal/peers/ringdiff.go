@@ -31,8 +31,8 @@ func (d RingDiff) MovesKeys() bool {
 // is, every node that has a copy sends it. A node that holds a misplaced copy, because it is not
 // among the holders before or after the change, sends it to all holders.
 //
-// If the group has no origin, a node that is a holder no more sends as well, because the first one
-// may be dead although it is still on the ring. Otherwise all copies could go.
+// If the group has no origin, every node that has a copy sends it. The first holder may be dead
+// although it is still on the ring, or may never have got the entry.
 func (d RingDiff) NewOwners(hash uint64, replicas int, hasOrigin bool) []*Peer {
 	var few [2 * usualReplicas]*Peer
 	before := d.From.appendHolders(few[:0:usualReplicas], hash, replicas)
@@ -45,7 +45,7 @@ func (d RingDiff) NewOwners(hash uint64, replicas int, hasOrigin bool) []*Peer {
 			owners = append(owners, p)
 		}
 	}
-	mustSend := misplaced || !hasOrigin && !holds
+	mustSend := misplaced || !hasOrigin
 	if len(owners) > 0 && !mustSend && !d.isSender(before) {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package peers_test
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/p2pcache/p2pcache/membership"
@@ -23,6 +24,22 @@ func TestOneMemberHandsOverWhatANewOwnerGets(t *testing.T) {
 		moved := from.Owns(hash) && !d.To.Owns(hash)
 		if moved != (len(owners) == 1 && owners[0].Name == "d") && from.Owns(hash) {
 			t.Errorf("hash %x moves from this node: %v; it is sent to %d members", hash, moved, len(owners))
+		}
+	}
+}
+
+// The first holder may have been out of reach when the entry was sent to it.
+func TestWithoutAnOriginEachHolderSendsItsEntryToANewOne(t *testing.T) {
+	c := newCluster(t, "a", "b")
+	from := c.View()
+	c.members = append(c.members, membership.Member{Name: "d", HTTPAddr: "127.0.0.1:9", Weight: 1, Boot: 1})
+	c.see("a", "b", "d")
+	d := peers.RingDiff{From: from, To: c.View()}
+	for i := range uint64(1000) {
+		hash := i * (^uint64(0) / 1000)
+		isNew := slices.Contains(d.To.Holders(hash, 2), d.To.Find("d"))
+		if sends := len(d.NewOwners(hash, 2, false)) == 1; sends != isNew {
+			t.Fatalf("hash %x has a new holder: %v; it is sent: %v", hash, isNew, sends)
 		}
 	}
 }

@@ -259,6 +259,7 @@ func (s *Set) noteLeft(members []membership.Member) {
 	for _, m := range members {
 		if p := v.Find(m.Name); p != nil && p.boot == m.Boot {
 			p.draining.Store(true)
+			p.left.Store(m.HasLeft)
 		}
 	}
 }

@@ -84,6 +84,15 @@ func (v *View) Term() Term { return Term{v.Ring, v.changes} }
 // Lacks reports whether a peer is known not to have the group whose view this is.
 func (v *View) Lacks(p *Peer) bool { return p != nil && v.lacking[p.state] }
 
+// Lacking yields the names of the peers for which Lacks is true.
+func (v *View) Lacking(yield func(name string) bool) {
+	for p := range v.lacking {
+		if !yield(p.name) {
+			return
+		}
+	}
+}
+
 // HasUnknownReplicas reports whether any member may take itself for a replica of this node's keys.
 // Others may not know that a member lacks the group. Then they choose the replica by that member's
 // zone. An owner with a zone chooses no differently, but one without a zone does.
@@ -99,6 +108,9 @@ func (v *View) IsOnRing(p *Peer) bool {
 	}
 	return v.Ring.Index(p.Name) >= 0
 }
+
+// IsDraining reports whether this node has announced that it leaves.
+func (v *View) IsDraining() bool { return v.Me.Draining && !v.Me.Unreached }
 
 // Owns reports whether this node owns the keys with hash. If the ring is empty, it owns all keys.
 func (v *View) Owns(hash uint64) bool {
@@ -171,6 +183,16 @@ func (v *View) Find(name string) *Peer {
 	return v.Others[i]
 }
 
+// FindAll returns the peers with some names, as far as they have the group whose view this is.
+func (v *View) FindAll(names []string) (found []*Peer) {
+	for _, name := range names {
+		if p := v.Find(name); p != nil && !v.Lacks(p) && !slices.Contains(found, p) {
+			found = append(found, p)
+		}
+	}
+	return found
+}
+
 // has reports whether a peer of any view is a member in this one, as the same process.
 func (v *View) has(p *Peer) bool {
 	now := v.Find(p.Name)
@@ -220,7 +242,7 @@ func memberOf(m membership.Member) Member {
 }
 
 // ringOf returns the ring of the members that are not draining. It applies few changes to the old
-// ring, but builds a new one if there are many.
+// ring, but builds a new one if there are many: a change takes as long as to build 16 members.
 func ringOf(old *hashring.Ring, members []Member) *hashring.Ring {
 	var want []hashring.Member
 	for _, m := range members {
@@ -230,7 +252,7 @@ func ringOf(old *hashring.Ring, members []Member) *hashring.Ring {
 	}
 	have := old.Members()
 	gone, come := Difference(have, want), Difference(want, have)
-	if len(gone)+len(come) > len(want)/2 {
+	if len(gone)+len(come) > 1+len(want)/16 {
 		return hashring.New(want...)
 	}
 	ring := old
@@ -241,6 +263,17 @@ func ringOf(old *hashring.Ring, members []Member) *hashring.Ring {
 		ring = ring.With(m)
 	}
 	return ring
+}
+
+// PartOf returns a ring with only some of its members. Their names must be sorted.
+func PartOf(ring *hashring.Ring, names []string) *hashring.Ring {
+	var members []Member
+	for _, m := range ring.Members() {
+		if _, found := slices.BinarySearch(names, m.Name); found {
+			members = append(members, Member{Name: m.Name, Weight: m.Weight, Zone: m.Zone})
+		}
+	}
+	return ringOf(ring, members)
 }
 
 // Difference returns the members of a that are not in b.

@@ -170,38 +170,59 @@ func (s *Store) ForPeek(key string, e *lru.Entry, a *flight.Answer) (expiry.Life
 //
 // As long as there may be one, each hit must look at the ring, and other members must send their
 // writes here: see tenure.Audience. So package handoff looks for them until the last one is
-// gone.
+// gone. It keeps those that are backups: see tenure.Newcomers.
+
+// Strays says which strays a store may have.
+type Strays int32
+
+const (
+	NoStrays    Strays = iota
+	OnlyBackups        // their holders have got them
+	AnyStrays
+)
 
 // strays says whether a group may have strays.
 type strays struct {
-	some atomic.Bool // changes while mu is held
+	kind atomic.Int32 // a Strays; changes while mu is held
 
 	mu    sync.Mutex // guards marks
 	marks uint64     // counts the calls of MarkStrays
 }
 
+// Strays returns which strays the store may have.
+func (s *Store) Strays() Strays { return Strays(s.strays.kind.Load()) }
+
 // MayHaveStrays reports whether the store may have a stray.
-func (s *Store) MayHaveStrays() bool { return s.strays.some.Load() }
+func (s *Store) MayHaveStrays() bool { return s.strays.kind.Load() != 0 }
 
 // MarkStrays must be called before the store has a stray, and after each change of the ring.
 func (s *Store) MarkStrays() {
 	s.strays.mu.Lock()
 	defer s.strays.mu.Unlock()
 	s.strays.marks++
-	s.strays.some.Store(true)
+	s.strays.kind.Store(int32(AnyStrays))
 }
 
-// CheckStrays calls find, and notes the result unless strays were marked meanwhile. It reports
-// whether there may be some.
-func (s *Store) CheckStrays(find func() bool) bool {
+// CheckStrays calls find, and notes the result unless strays were marked meanwhile. It returns
+// which strays there may be.
+func (s *Store) CheckStrays(find func() Strays) Strays {
 	s.strays.mu.Lock()
-	before := s.strays.marks
+	before, found := s.strays.marks, s.Strays()
 	s.strays.mu.Unlock()
-	found := s.strays.some.Load() && find()
+	if found != NoStrays {
+		found = find()
+	}
 	s.strays.mu.Lock()
 	defer s.strays.mu.Unlock()
-	s.strays.some.Store(found || s.strays.marks != before)
-	return s.strays.some.Load()
+	if s.strays.marks == before {
+		s.strays.kind.Store(int32(found))
+	}
+	return s.Strays()
+}
+
+// NeedsBackup reports whether this node keeps a backup of the keys with hash.
+func (s *Store) NeedsBackup(hash uint64) bool {
+	return s.MayHaveStrays() && s.Tenure.Newcomers().NeedsBackup(s.Members.View(), hash, s.Replicas)
 }
 
 // IsElsewhere is that of the group's present view.

@@ -149,6 +149,9 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		a.Verdict = pb.Verdict_BUSY
 	}
 	a.Members = s.named(q.ViewSum != s.viewSum, now)
+	if q.Round != 0 {
+		a.Left = s.namedLeft()
+	}
 	earlier := s.describeLogs(a, m, q, now)
 	return draft{a, s.windowFor(m, q, now), earlier, m.barrier.epoch}
 }

@@ -16,7 +16,7 @@
 // message has one.
 //
 // Nobody waits for a member whose process is gone, but for the end of the leases that it has
-// granted. A member is left out after two terms of silence, or five terms of objections. Both count
+// granted, unless it has left in order. A member is left out after two terms of silence, or five terms of objections. Both count
 // only while the asker runs. If the members' terms differ, the longest one counts.
 //
 // A Get that misses waits for the confirmations too, but only for members that answer, and for a
@@ -79,7 +79,10 @@
 //	answer.go    the side that answers, and what others have missed
 //	gaps.go      what this member's entries may lack, and whom it may give them
 //	doubt.go     logs that are missing
-//	strays.go    who needs writes besides the holders of their keys
+//	left.go      members that have left in order
+//	strays.go    what members tell of their entries of each other's keys
+//	audience.go  who needs the writes of a key, and is asked for it, besides its holders
+//	probation.go newcomers, whose keys keep a backup
 //	modes.go     what differs if members broadcast, or are on a static list
 //
 // node.go and group.go run it, running.go counts the writes, and exchange.go carries its messages.

@@ -104,7 +104,7 @@ func (s *state) beginAbsence(from, now time.Time) {
 	for _, m := range s.members {
 		switch {
 		case m.leftOut:
-		case !m.inView() || !m.strays.mine:
+		case !m.inView() || !m.strays.mine.some:
 			s.needLog(m, loggedTwice)
 		case m.arrived.After(d.began): // its keys were no strays then
 			s.needLog(m, newcomer)

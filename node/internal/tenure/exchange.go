@@ -146,6 +146,9 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 	if q.From == 0 {
 		return nil, errors.New("the question has no sender")
 	}
+	if q.Round != 0 && q.IsNew {
+		n.awaitArrival(ctx, ID(q.From))
+	}
 	// These come first: writes that begin in the new epoch must know them.
 	if n.noteReplicas(q, q.Groups); q.Round != 0 {
 		n.noteGroups(q)

@@ -15,6 +15,7 @@ type State struct {
 	audience *Audience
 
 	Holds, Wrote, Lags bool
+	Replicates         bool
 	SuspectedAt        time.Time
 }
 
@@ -51,9 +52,12 @@ func NewState(timing Timing, now time.Time) *State {
 
 func (s *State) holdsValues() bool    { return s.Holds }
 func (s *State) hasWritten() bool     { return s.Wrote }
+func (s *State) hasReplicas() bool    { return s.Replicates }
 func (s *State) isDropping() bool     { return false }
 func (s *State) lags() bool           { return s.Lags }
 func (s *State) suspected() time.Time { return s.SuspectedAt }
+
+func (s *State) haveAllGroups() func(string) bool { return func(string) bool { return true } }
 
 func (s *State) SetView(v View, now time.Time) { s.s.setView(v, now) }
 func (s *State) Paused(from, now time.Time)    { s.s.paused(from, now) }

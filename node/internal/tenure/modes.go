@@ -57,7 +57,7 @@ func (s *state) emptiedByStart(groups []uint64) []uint64 {
 // still serve copies that it has lent. A member that is left out for its silence needs no such
 // wait.
 func (s *state) noteGone(m *member, now time.Time) {
-	if !m.isGone() && s.view.Lends && (m.OnRing || m.confirmation.isAwaited()) {
+	if !m.isGone() && s.view.Lends && s.mayHaveLoans(m) {
 		left := LeaseOf(cmp.Or(m.Term, s.ownTerm))
 		if m.Refusing != nil { // gossip takes longer than a lease to notice a crash
 			left -= m.Refusing()
@@ -65,6 +65,10 @@ func (s *state) noteGone(m *member, now time.Time) {
 		m.fence, s.claims = fence{now.Add(left), s.confirmed < s.round}, nil
 	}
 	m.presence = afterEnd[m.presence]
+}
+
+func (s *state) mayHaveLoans(m *member) bool {
+	return !s.hasLeft(m.ID) && (m.OnRing || m.confirmation.isAwaited())
 }
 
 // noteDeparture is called after a member has left the view without a word.
@@ -106,17 +110,16 @@ func (s *state) loadUnconfirmed(round, hash uint64, now time.Time) {
 	}
 	for _, m := range s.members {
 		if m.inView() && m.confirmation.isAwaited() && m.strays.since.IsZero() {
-			m.strays.number, m.strays.pending, m.strays.since = s.nextNumber(), true, now
+			m.strays.mine.number, m.strays.pending, m.strays.since = s.nextNumber(), true, now
 		}
 	}
 }
 
-// mayHaveStrays notes that this member may have strays of another one's keys from now on. That one
-// learns it with the next message, and must not order a write before.
-func (s *state) mayHaveStrays(m *member) {
-	if s.straysMarked++; !m.strays.mine && s.view.Lends {
-		m.strays.mine, m.strays.number = true, s.nextNumber()
-	}
+// markStrays notes that this member may have strays from now on, and reports whether others must
+// know that.
+func (s *state) markStrays() bool {
+	s.straysMarked++
+	return s.view.Lends
 }
 
 // needLog notes that the log of a member is needed, if this member is back from an absence. Where
@@ -224,6 +227,17 @@ func (n *Node) MustCatchUp(id ID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return !n.state.view.Static
+}
+
+// awaitArrival waits for a moment until gossip has brought a member that joins. That asks before
+// most members know it. If they all objected, it would use up its budget with asking again.
+func (n *Node) awaitArrival(ctx context.Context, id ID) {
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Term/4)
+	defer cancel()
+	n.await(ctx, func(s *state) bool {
+		m := s.members[id]
+		return s.view.Static || (m != nil && m.inView())
+	})
 }
 
 // AwaitMembers lets a write wait until this member knows all others. It returns false if ctx ends

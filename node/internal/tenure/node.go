@@ -13,6 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -59,6 +60,7 @@ type Node struct {
 	expects   atomic.Bool // see state.expectsLog
 	joined    task.Moment // when Joining last became false
 	audience  atomic.Pointer[Audience]
+	newcomers atomic.Pointer[Newcomers]
 	settledAt task.Moment   // when settled last left 0
 	settled   atomic.Uint64 // the serial of the view, if state.isSettled; else 0
 	admits    atomic.Uint64 // settled, but 0 during an event: see TryBegin
@@ -86,6 +88,7 @@ func (n *Node) Init(cfg Config) {
 	n.state = newState(cfg.Timing, n, n.now())
 	n.term.Store(int64(cfg.Timing.Term))
 	n.audience.Store(new(Audience))
+	n.newcomers.Store(new(Newcomers))
 }
 
 // Run asks other members and watches the clock, until the member is closed. gossip is nil if the
@@ -174,6 +177,7 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 	event(n.state, now)
 	n.expects.Store(n.state.expectsLog(now))
 	n.audience.Store(n.state.audience(n.audience.Load(), now))
+	n.newcomers.Store(n.state.newcomers(n.newcomers.Load()))
 	n.leftOut.Store(n.state.any(n.state.isLeftOut))
 	catchesUp := n.state.any(n.state.isCatchingUp)
 	if n.catchesUp.Swap(catchesUp) && !catchesUp {
@@ -356,51 +360,6 @@ func (n *Node) TookOver(now time.Time) time.Time {
 	return now
 }
 
-// MayHaveStrays reports whether another member may have strays of this member's keys. A member in
-// the view may not have said so yet.
-func (n *Node) MayHaveStrays(id ID) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	m := n.state.members[id]
-	return m == nil || !m.isGone() && m.strays.theirs || m.presence == unheard || m.inView() && (m.leftOut || m.missed.replaced)
-}
-
-// Audience returns who needs a write besides the holders of its key.
-func (n *Node) Audience() *Audience { return n.audience.Load() }
-
-// AnnounceStrays must be called before this member stores an entry of a key that another member
-// holds in its place.
-func (n *Node) AnnounceStrays(holder ID) {
-	n.mu.Lock()
-	m := n.state.members[holder]
-	known := m == nil || m.strays.mine
-	n.state.straysMarked++
-	n.mu.Unlock()
-	if !known {
-		n.update(func(s *state, now time.Time) { s.announceStrays(m, now) })
-	}
-}
-
-// Unheard returns for how long a member has not answered since AnnounceStrays, or 0.
-func (n *Node) Unheard(holder ID) time.Duration {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if m := n.state.members[holder]; m != nil && !m.strays.since.IsZero() {
-		return n.now().Sub(m.strays.since)
-	}
-	return 0
-}
-
-// CheckStrays calls hasStrays. If that returns false, others stop sending their writes.
-func (n *Node) CheckStrays(hasStrays func() bool) {
-	n.mu.Lock()
-	marked := n.state.straysMarked
-	n.mu.Unlock()
-	if !hasStrays() {
-		n.update(func(s *state, _ time.Time) { s.noStrays(marked) })
-	}
-}
-
 // MayBeRunning returns the IDs of the members that have left the view lately, and are not known to
 // have ended.
 func (n *Node) MayBeRunning() map[uint64]bool {
@@ -468,6 +427,24 @@ func (n *Node) holdsValues() bool {
 
 func (n *Node) hasWritten() bool {
 	return n.anyGroup(func(g *Group) bool { return !g.log.isEmpty() }) || !n.closed.isEmpty()
+}
+
+func (n *Node) hasReplicas() bool {
+	return n.anyGroup(func(g *Group) bool { return g.cfg.Replicas > 1 })
+}
+
+// haveAllGroups also looks at the last view that each group has noted, because a member may have
+// made the group since, and AnnounceStrays may be yet to come.
+func (n *Node) haveAllGroups() func(member string) bool {
+	lacking := make(map[string]bool)
+	for g := range n.allGroups {
+		for _, v := range []*peers.View{g.cfg.Members.View(), g.view.Load()} {
+			for name := range v.Lacking {
+				lacking[name] = true
+			}
+		}
+	}
+	return func(member string) bool { return !lacking[member] }
 }
 
 func (n *Node) isDropping() bool { return n.dropping > 0 }

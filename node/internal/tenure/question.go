@@ -134,11 +134,12 @@ func (s *state) questionFor(m *member, now time.Time) *pb.Message {
 
 // messageFor returns what both a question and an answer tell a member.
 func (s *state) messageFor(m *member) *pb.Message {
-	return &pb.Message{
+	message := &pb.Message{
 		From: uint64(s.view.Self.ID), Missed: m.missed.number, Replaced: m.missed.replaced, Seen: m.seen,
-		HasStrays: m.strays.mine, StraysNumber: m.strays.number,
 		LacksGaps: !m.isInherited && s.checksGaps(), IsNew: s.isNew(), MayDrop: s.mayDrop(),
 	}
+	m.strays.mine.addTo(message)
+	return message
 }
 
 // hear notes what both a question and an answer tell of their sender.
@@ -146,9 +147,7 @@ func (s *state) hear(m *member, message *pb.Message, now time.Time) {
 	m.noteAlive(now)
 	s.acknowledged(m, message.Seen, now)
 	s.hearOfGaps(m, message, now)
-	if message.StraysNumber > m.strays.theirNumber {
-		m.strays.theirs, m.strays.theirNumber = message.HasStrays, message.StraysNumber
-	}
+	m.strays.theirs.hear(message)
 	if message.Missed == 0 || s.hasApplied(m, message.Missed) {
 		return
 	}
@@ -212,13 +211,14 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	m.hadAnswered = true
 	m.noteApplied(a.Missed)
 	s.fillGap(m, q, a)
-	if q.message.StraysNumber == m.strays.number {
+	if q.message.StraysNumber == m.strays.mine.number {
 		m.strays.pending, m.strays.since = false, time.Time{}
 	}
 	if since := now.Add(-duration(a.CompleteMs)); a.CompleteMs > 0 && since.Before(s.doubt.completeSince) {
 		s.doubt.completeSince = since
 	}
 	s.doubt.discountVouching(m.ID, a)
+	s.hearOfLeft(a.Left, now)
 	if q.message.Round == m.confirmation.number {
 		s.gotLog(m, a.Witness || s.wasNeverDead(duration(a.InViewMs), now))
 		s.hearOf(a.Members, now)
@@ -249,6 +249,9 @@ func (s *state) hearOf(named []*pb.Member, now time.Time) {
 	for _, other := range named {
 		id := ID(other.Id)
 		if s.confirmed == s.round || !s.isNews(id) || other.MissedMs == 0 && (other.LogPassed || other.LogLost) {
+			continue
+		}
+		if s.hasLeft(id) {
 			continue
 		}
 		m := s.add(id, now)

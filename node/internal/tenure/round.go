@@ -123,6 +123,8 @@ func (s *state) tick(now time.Time) {
 	}
 	s.forget(now)
 	s.forgetGaps(now)
+	s.forgetLeft(now)
+	s.endProbations(now)
 	s.advance(now)
 }
 

@@ -1,6 +1,7 @@
 package tenure
 
 import (
+	"hash/maphash"
 	"math/rand/v2"
 	"time"
 
@@ -46,7 +47,11 @@ type state struct {
 	holdsSince time.Time  // no entry is from before, whichever members have held it
 
 	lentAt       time.Time // when View.Lends was last true
-	straysMarked uint64    // counts the calls of mayHaveStrays
+	straysMarked uint64    // grows whenever a running sweep may overlook a stray
+	misplaced    bool      // it may have entries of keys that it holds on no former ring
+
+	left map[ID]time.Time // when it has learned that a process has left in order
+	seed maphash.Seed     // for Audience.sum
 
 	doubt   doubt
 	asking  int            // questions without an answer
@@ -59,6 +64,8 @@ type state struct {
 type local interface {
 	holdsValues() bool // or is loading some
 	hasWritten() bool
+	hasReplicas() bool // in any group
+	haveAllGroups() func(member string) bool
 	isDropping() bool     // a loss
 	lags() bool           // its timers or the answers of others are very late
 	suspected() time.Time // when gossip last told that another member suspects this one
@@ -87,6 +94,7 @@ type member struct {
 	lastMissed   period // the last misses that it has acknowledged
 	retry        retry
 	strays       strays
+	probation    probation
 	fence        fence
 
 	groupsAt uint64 // the pb.Message.GroupsAt with which it has last told its replicas
@@ -114,6 +122,7 @@ func newState(timing Timing, l local, now time.Time) *state {
 	s := &state{
 		Timing: timing, ownTerm: timing.Term, local: l, members: make(map[ID]*member), ticked: now,
 		wasAlone: true, started: now, began: now, gaps: make(map[ID]gap), holdsSince: now,
+		left: make(map[ID]time.Time), seed: maphash.MakeSeed(),
 		number: rand.Uint64N(1 << 62), // on a static list, the next process has the same ID
 		budget: rate.NewLimiter(questionsPerSecond, spareQuestions),
 	}

@@ -20,6 +20,8 @@ const (
 
 // cluster runs state machines in steps. It has no network, no clock and no goroutine.
 type cluster struct {
+	hasRings bool // views have a Ring, so members tell their former ones
+
 	t        *testing.T
 	now      time.Time
 	members  []*member // the index is the ID less 1
@@ -99,6 +101,9 @@ func (c *cluster) show(view []*member, to ...*member) {
 		v := tenure.View{Self: m.Member, Lends: c.lends}
 		for _, other := range m.view {
 			v.Others = append(v.Others, other.Member)
+		}
+		if c.hasRings {
+			v.Ring = ringOf(slices.DeleteFunc(append(without(view, m), m), func(m *member) bool { return !m.OnRing }))
 		}
 		m.SetView(v, c.now)
 	}

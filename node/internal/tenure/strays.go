@@ -1,103 +1,233 @@
 package tenure
 
 import (
-	"sync"
+	"context"
+	"slices"
 	"time"
 
-	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
 
 // A write goes only to the holders of its key. But another member may have an entry of the key too,
-// which is called a stray: it has owned the key before, or has loaded it in place of a silent
-// owner. A stray may become the key's value again, so it must not miss a write.
+// which is called a stray: it has held the key before, or has loaded it in place of a silent owner.
+// A stray may become the key's value again, so it must not miss a write. It may also be the key's
+// only entry, so the owner must ask for it before it takes the key for absent.
 //
-// So each message says whether its sender may have strays of the receiver's keys. The receiver
-// tells such a member of all its writes, until that says that its strays are gone.
+// So each message says whether its sender may have strays of the receiver's keys. That counts until
+// the sender says that its strays are gone.
+//
+// Most strays are left by joins. Their holder then also tells its former ring, which is its ring
+// without the newcomers, and has strays only of the keys that it holds there. So a write or a miss
+// at a newcomer concerns as many former holders as the key has replicas, however many have joined.
 
 // strays is what this member and another one have told each other.
 type strays struct {
-	mine    bool   // this member may have strays of the other one's keys
-	number  uint64 // grows with each change of mine, because messages overtake each other
-	pending bool   // a question must tell the change
+	mine, theirs claim
+	pending      bool // a question must tell mine
 
 	// since is when an entry may have begun to miss writes. It is zero once the member has
 	// answered.
 	since time.Time
-
-	theirs      bool
-	theirNumber uint64
 }
 
-// announceStrays is mayHaveStrays for a member that goes on ordering writes. It is asked at once,
-// and its answer has the writes from now on.
+// claim is what one member says about its strays of another one's keys.
+type claim struct {
+	number uint64 // grows with each change, because messages overtake each other
+	some   bool
+
+	formerRing       []ID // sorted, and never changed; nil if it is not known
+	withinFormerRing bool
+	keepsBackups     bool // see probation.go
+}
+
+func (c *claim) coversAllKeys() bool { return c.some && !c.withinFormerRing }
+
+func (c *claim) addTo(message *pb.Message) {
+	message.HasStrays, message.StraysNumber = c.some, c.number
+	message.WithinFormerRing, message.KeepsBackups = c.withinFormerRing, c.keepsBackups
+	for _, id := range c.formerRing {
+		message.FormerRing = append(message.FormerRing, uint64(id))
+	}
+}
+
+// hear takes the claim in a message, unless a later one has come.
+func (c *claim) hear(message *pb.Message) {
+	if message.StraysNumber <= c.number {
+		return
+	}
+	*c = claim{number: message.StraysNumber, some: message.HasStrays}
+	for _, id := range message.FormerRing {
+		c.formerRing = append(c.formerRing, ID(id))
+	}
+	slices.Sort(c.formerRing)
+	if c.some && c.formerRing != nil {
+		c.withinFormerRing, c.keepsBackups = message.WithinFormerRing, message.KeepsBackups
+	}
+}
+
+// claimFromNewcomers notes that this member may have strays of the keys of members that have come
+// into the view. They learn it with the next message, and must not order a write before.
+func (s *state) claimFromNewcomers(newcomers []*member, now time.Time) {
+	var fresh []*member
+	for _, m := range newcomers {
+		if s.markStrays() && !m.strays.mine.some {
+			m.strays.mine = claim{number: s.nextNumber(), some: true}
+			fresh = append(fresh, m)
+		}
+	}
+	if len(fresh) == 0 {
+		return
+	}
+	ring := s.formerRing()
+	for _, m := range fresh {
+		s.beginProbation(m, now)
+		s.limitClaim(m, ring)
+	}
+}
+
+// limitClaim tells a member the former ring with the next message.
+func (s *state) limitClaim(m *member, ring []ID) {
+	m.strays.mine = claim{
+		number: s.nextNumber(), some: true, formerRing: ring,
+		withinFormerRing: ring != nil && !s.misplaced, keepsBackups: m.isOnProbation(),
+	}
+}
+
+// formerRing returns a ring on which this member holds the keys of all its entries, unless some are
+// misplaced. Fewer members on it are always safe, because each one then holds more keys.
+func (s *state) formerRing() []ID {
+	if s.view.Ring == nil || !s.view.Self.OnRing {
+		return nil
+	}
+	ring, haveAllGroups := []ID{s.view.Self.ID}, s.local.haveAllGroups()
+	for _, m := range s.members {
+		if m.isOnRing() && !m.strays.mine.some && haveAllGroups(m.Name) {
+			ring = append(ring, m.ID)
+		}
+	}
+	slices.Sort(ring)
+	return ring
+}
+
+// shrinkFormerRings takes the members that are off the ring out of the claims. This member may get
+// their keys, and keep those as backups.
+func (s *state) shrinkFormerRings(now time.Time) {
+	isOff := func(id ID) bool {
+		m := s.members[id]
+		return id != s.view.Self.ID && (m == nil || !m.isOnRing())
+	}
+	for _, m := range s.members {
+		if c := &m.strays.mine; m.inView() && slices.ContainsFunc(c.formerRing, isOff) {
+			c.formerRing = slices.DeleteFunc(slices.Clone(c.formerRing), isOff)
+			s.announceClaim(m, now)
+		}
+	}
+}
+
+// announceStrays notes that this member may have strays of any keys of another one, which goes on
+// ordering writes.
 func (s *state) announceStrays(m *member, now time.Time) {
-	was := m.strays.mine
-	if s.mayHaveStrays(m); m.strays.mine && !was {
-		m.strays.pending, m.strays.since = true, now
-		m.retry.due, m.retry.pause = now, 0
+	if c := &m.strays.mine; s.markStrays() && !c.coversAllKeys() {
+		c.some, c.withinFormerRing = true, false
+		s.announceClaim(m, now)
 	}
 }
 
-// noStrays notes that this member has no strays, unless any were marked since it began to look. It
-// keeps acting for the members outside its view, so it will have strays of their keys.
+// announceClaim has a member asked at once, because the claim covers more keys than before. Its
+// answer has the writes from now on.
+func (s *state) announceClaim(m *member, now time.Time) {
+	m.strays.mine.number, m.strays.pending = s.nextNumber(), true
+	if m.strays.since.IsZero() {
+		m.strays.since = now
+	}
+	m.retry.due, m.retry.pause = now, 0
+}
+
+// noStrays notes that this member has no strays but backups, unless any were marked since it began
+// to look. It keeps acting for the members outside its view, so it will have strays of their keys.
 func (s *state) noStrays(marked uint64) {
+	if marked != s.straysMarked {
+		return
+	}
+	s.misplaced = false
+	var limited []*member
 	for _, m := range s.members {
-		if m.strays.mine && m.inView() && marked == s.straysMarked {
-			m.strays.mine, m.strays.number, m.strays.pending = false, s.nextNumber(), true
+		switch {
+		case !m.strays.mine.some || !m.inView():
+		case !m.isOnProbation():
+			m.strays.mine, m.strays.pending = claim{number: s.nextNumber()}, true
+			m.probation = probation{}
+		case m.strays.mine.coversAllKeys():
+			limited = append(limited, m)
 		}
 	}
+	if len(limited) == 0 {
+		return
+	}
+	ring := s.formerRing()
+	for _, m := range limited {
+		s.limitClaim(m, ring)
+		m.strays.pending = true
+	}
 }
 
-// needsWrites reports whether a member must be told of all writes. One that has not answered in a
-// round has not said yet whether it has strays.
-func (s *state) needsWrites(m *member) bool {
-	return m.inView() && (m.strays.theirs || s.confirmed < s.needed && m.confirmation.lacks == agreement)
+// AnnounceStrays must be called before the keys of this member's entries move to a member that is
+// in its view already.
+func (n *Node) AnnounceStrays(holder ID) { n.announceStrays(holder, false) }
+
+// AnnounceMisplaced must be called before this member stores an entry of a key that another member
+// holds in its place.
+func (n *Node) AnnounceMisplaced(holder ID) { n.announceStrays(holder, true) }
+
+func (n *Node) announceStrays(holder ID, misplaced bool) {
+	n.mu.Lock()
+	m := n.state.members[holder]
+	known := m == nil || m.strays.mine.coversAllKeys()
+	n.state.straysMarked++
+	n.state.misplaced = n.state.misplaced || misplaced
+	n.mu.Unlock()
+	if !known {
+		n.update(func(s *state, now time.Time) { s.announceStrays(m, now) })
+	}
 }
 
-// Audience says who needs a write besides the holders of its key. It is never changed.
-type Audience struct {
-	Strays []string // the names of the members that may have strays
-
-	sum    uint64                // changes if the audience does
-	self   string                // this member's name
-	absent func() *hashring.Ring // of this member and those that may return; nil if there are none
+// Unheard returns for how long a member has not answered an announcement, or 0.
+func (n *Node) Unheard(holder ID) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if m := n.state.members[holder]; m != nil && !m.strays.since.IsZero() {
+		return n.now().Sub(m.strays.since)
+	}
+	return 0
 }
 
-// NeedsSecondLog reports whether a member that is away has owned the keys with hash. It will need
-// the log of their writes, even if their present owner dies. So a second member must log them.
-func (a *Audience) NeedsSecondLog(hash uint64) bool {
-	if a.absent == nil {
-		return false
-	}
-	ring := a.absent()
-	return ring.Owner(hash) != ring.Index(a.self)
+// AwaitHeard waits until a member has answered an announcement, or ctx ends. It waits only within
+// half a term of the announcement, so a silent member delays few callers.
+func (n *Node) AwaitHeard(ctx context.Context, holder ID) {
+	ctx, cancel := context.WithTimeout(ctx, n.Term()/2-n.Unheard(holder))
+	defer cancel()
+	n.await(ctx, func(s *state) bool {
+		m := s.members[holder]
+		return m == nil || m.strays.since.IsZero() || m.retry.failed
+	})
 }
 
-// audience returns the present Audience, which may be the last one.
-func (s *state) audience(last *Audience, now time.Time) *Audience {
-	var sum uint64
-	for _, m := range s.members {
-		if s.needsWrites(m) {
-			sum += uint64(m.ID)
-		} else if m.mayReturn(now) {
-			sum -= uint64(m.ID)
-		}
+// CheckStrays calls hasStrays, which must not count backups. If that returns false, others stop
+// sending their writes.
+func (n *Node) CheckStrays(hasStrays func() bool) {
+	n.mu.Lock()
+	marked := n.state.straysMarked
+	n.mu.Unlock()
+	if !hasStrays() {
+		n.update(func(s *state, _ time.Time) { s.noStrays(marked) })
 	}
-	if sum == last.sum {
-		return last
-	}
-	next := &Audience{sum: sum, self: s.view.Self.Name}
-	var absent []hashring.Member
-	for _, m := range s.members {
-		if s.needsWrites(m) {
-			next.Strays = append(next.Strays, m.Name)
-		} else if m.mayReturn(now) && m.Name != next.self {
-			absent = append(absent, hashring.Member{Name: m.Name, Weight: m.Weight})
-		}
-	}
-	if len(absent) > 0 {
-		absent = append(absent, hashring.Member{Name: next.self, Weight: s.view.Self.Weight})
-		next.absent = sync.OnceValue(func() *hashring.Ring { return hashring.New(absent...) })
-	}
-	return next
+}
+
+// MayHaveStrays reports whether another member may have strays of this member's keys. A member in
+// the view may not have said so yet.
+func (n *Node) MayHaveStrays(id ID) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	m := n.state.members[id]
+	return m == nil || !m.isGone() && m.strays.theirs.some || m.presence == unheard || m.inView() && (m.leftOut || m.missed.replaced)
 }

@@ -5,8 +5,9 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"sync"
 	"time"
+
+	"github.com/p2pcache/p2pcache/hashring"
 )
 
 // ID identifies a process of a member.
@@ -27,6 +28,9 @@ type Member struct {
 
 	// Refusing returns for how long its address has refused connections. It may be nil.
 	Refusing func() time.Duration
+
+	// HasLeft reports whether it has announced that it has finished leaving. It may be nil.
+	HasLeft func() bool
 }
 
 // View is what a member knows of the cluster at one moment.
@@ -35,6 +39,8 @@ type View struct {
 	Self   Member
 	Others []Member // the members that get this member's writes
 	Off    []ID     // the members that have said that nobody reaches them
+
+	Ring *hashring.Ring // of the members that are OnRing; if nil, no former ring is used
 
 	Unreached bool // this member gets no writes, because the others cannot reach it
 	Static    bool // the members were set by hand
@@ -56,15 +62,15 @@ func (s *state) setView(v View, now time.Time) {
 	s.view, s.viewSum, s.claims = v, uint64(v.Self.ID), nil
 	s.budget.SetBurstAt(now, spareQuestions+2*len(v.Others))
 	listed, addrs := make(map[ID]bool, len(v.Others)), make(map[string]bool, len(v.Others))
-	holds := sync.OnceValue(s.mayHoldValues)
+	var newcomers []*member
 	if !s.met && len(v.Others) > 0 && !s.local.holdsValues() {
 		s.began, s.holdsSince, s.beganEmpty = now, now, true
 	}
 	for _, next := range v.Others {
 		s.viewSum += uint64(next.ID)
 		listed[next.ID], addrs[next.Addr] = true, true
-		if m, arrived := s.arrive(next, now); arrived && holds() {
-			s.mayHaveStrays(m)
+		if m, arrived := s.arrive(next, now); arrived {
+			newcomers = append(newcomers, m)
 		}
 	}
 	s.chooseTerm()
@@ -87,6 +93,11 @@ func (s *state) setView(v View, now time.Time) {
 		}
 	}
 	s.takeOverAfter(old, oldSum, now)
+	s.endProbations(now)
+	s.shrinkFormerRings(now)
+	if len(newcomers) > 0 && s.mayHoldValues() {
+		s.claimFromNewcomers(newcomers, now)
+	}
 	s.advance(now)
 }
 
@@ -139,10 +150,13 @@ func (s *state) add(id ID, now time.Time) *member {
 func (s *state) depart(m *member, off bool, now time.Time) {
 	m.presence, m.absent = afterDeparture[m.presence], now
 	m.isInherited = false
-	m.wasCutOff = !off && m.OnRing
+	m.wasCutOff = !off && m.OnRing && !s.hasLeft(m.ID) && !m.saidItHasLeft()
 	s.miss(m, now)
 	s.openGap(m, now)
-	if off || !m.OnRing { // it has left in order
+	if m.saidItHasLeft() {
+		s.noteLeft(m.ID, now)
+	}
+	if !m.wasCutOff { // it has left in order
 		s.noteGone(m, now)
 		s.leaveOut(m, now)
 		if !off {
@@ -161,6 +175,8 @@ func (s *state) hasEnded(m *member) bool {
 	isUnreached := slices.Contains(s.view.Off, m.ID) && !slices.ContainsFunc(s.view.Others, hasItsAddress)
 	return m.isGone() && !isUnreached
 }
+
+func (m *member) saidItHasLeft() bool { return m.HasLeft != nil && m.HasLeft() }
 
 func (m *member) isOnRing() bool { return m.inView() && m.OnRing }
 

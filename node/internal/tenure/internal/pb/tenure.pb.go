@@ -86,10 +86,16 @@ type Message struct {
 	Replaced bool `protobuf:"varint,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
 	// The last value of missed with which the sender has got the receiver's log.
 	Seen uint64 `protobuf:"fixed64,4,opt,name=seen,proto3" json:"seen,omitempty"`
-	// The sender may hold entries of the receiver's keys, and needs all its writes. This counts
-	// unless the receiver has got a higher strays_number.
+	// The sender may hold entries of the receiver's keys, and needs their writes. This and the three
+	// fields after strays_number count unless the receiver has got a higher strays_number.
 	HasStrays    bool   `protobuf:"varint,20,opt,name=has_strays,json=hasStrays,proto3" json:"has_strays,omitempty"`
 	StraysNumber uint64 `protobuf:"fixed64,21,opt,name=strays_number,json=straysNumber,proto3" json:"strays_number,omitempty"`
+	// The members that have shared the keys before the newcomers, the sender included.
+	FormerRing []uint64 `protobuf:"fixed64,39,rep,packed,name=former_ring,json=formerRing,proto3" json:"former_ring,omitempty"`
+	// The sender has strays only of the keys that it holds on former_ring.
+	WithinFormerRing bool `protobuf:"varint,40,opt,name=within_former_ring,json=withinFormerRing,proto3" json:"within_former_ring,omitempty"`
+	// The sender wants the values of those keys, if none of their holders is on former_ring.
+	KeepsBackups bool `protobuf:"varint,41,opt,name=keeps_backups,json=keepsBackups,proto3" json:"keeps_backups,omitempty"`
 	// The sender's number of replicas in each of the question's groups, one byte for each; 0 if it
 	// lacks the group. Earlier releases do not tell. This counts unless the receiver has got a higher
 	// groups_at, which is a version from before the sender has looked at its groups.
@@ -152,7 +158,9 @@ type Message struct {
 	// has been absent itself.
 	HasPassedLogs bool `protobuf:"varint,37,opt,name=has_passed_logs,json=hasPassedLogs,proto3" json:"has_passed_logs,omitempty"`
 	// The sender leaves, and earlier_logs has all that members that are away need of its log.
-	PassesLog     bool `protobuf:"varint,24,opt,name=passes_log,json=passesLog,proto3" json:"passes_log,omitempty"`
+	PassesLog bool `protobuf:"varint,24,opt,name=passes_log,json=passesLog,proto3" json:"passes_log,omitempty"`
+	// Members that have lately left in order. They order no writes, and have revoked their copies.
+	Left          []uint64 `protobuf:"fixed64,42,rep,packed,name=left,proto3" json:"left,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -227,6 +235,27 @@ func (x *Message) GetStraysNumber() uint64 {
 		return x.StraysNumber
 	}
 	return 0
+}
+
+func (x *Message) GetFormerRing() []uint64 {
+	if x != nil {
+		return x.FormerRing
+	}
+	return nil
+}
+
+func (x *Message) GetWithinFormerRing() bool {
+	if x != nil {
+		return x.WithinFormerRing
+	}
+	return false
+}
+
+func (x *Message) GetKeepsBackups() bool {
+	if x != nil {
+		return x.KeepsBackups
+	}
+	return false
 }
 
 func (x *Message) GetReplicas() []byte {
@@ -437,6 +466,13 @@ func (x *Message) GetPassesLog() bool {
 		return x.PassesLog
 	}
 	return false
+}
+
+func (x *Message) GetLeft() []uint64 {
+	if x != nil {
+		return x.Left
+	}
+	return nil
 }
 
 // Gaps says which logs have writes that the entries of a member may lack.
@@ -874,7 +910,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xf1\b\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xf9\t\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -882,7 +918,11 @@ const file_tenure_proto_rawDesc = "" +
 	"\x04seen\x18\x04 \x01(\x06R\x04seen\x12\x1d\n" +
 	"\n" +
 	"has_strays\x18\x14 \x01(\bR\thasStrays\x12#\n" +
-	"\rstrays_number\x18\x15 \x01(\x06R\fstraysNumber\x12\x1a\n" +
+	"\rstrays_number\x18\x15 \x01(\x06R\fstraysNumber\x12\x1f\n" +
+	"\vformer_ring\x18' \x03(\x06R\n" +
+	"formerRing\x12,\n" +
+	"\x12within_former_ring\x18( \x01(\bR\x10withinFormerRing\x12#\n" +
+	"\rkeeps_backups\x18) \x01(\bR\fkeepsBackups\x12\x1a\n" +
 	"\breplicas\x18\x1a \x01(\fR\breplicas\x12\x1b\n" +
 	"\tgroups_at\x18\x1b \x01(\x06R\bgroupsAt\x12\x1d\n" +
 	"\n" +
@@ -918,7 +958,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\avouches\x18\x17 \x01(\bR\avouches\x12&\n" +
 	"\x0fhas_passed_logs\x18% \x01(\bR\rhasPassedLogs\x12\x1d\n" +
 	"\n" +
-	"passes_log\x18\x18 \x01(\bR\tpassesLog\"\x97\x01\n" +
+	"passes_log\x18\x18 \x01(\bR\tpassesLog\x12\x12\n" +
+	"\x04left\x18* \x03(\x06R\x04left\"\x97\x01\n" +
 	"\x04Gaps\x12\x1a\n" +
 	"\bcomplete\x18\x01 \x03(\x06R\bcomplete\x12(\n" +
 	"\x04open\x18\x02 \x03(\v2\x14.p2pcache.tenure.GapR\x04open\x12\x1b\n" +

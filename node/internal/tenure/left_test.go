@@ -1,0 +1,33 @@
+package tenure_test
+
+import "testing"
+
+func hasLeft() bool { return true }
+
+func TestNobodyWaitsForTheLeasesOfAMemberThatHasLeftBeforeItCouldConfirm(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	leaver, hash := all[2], c.hashOf(all[2], all[0])
+	leaver.HasLeft = hasLeft
+	c.show(all, all...)
+	leaver.dead = true
+	c.show(all[:2], all[:2]...)
+	c.until("its keys are written", 2*step, orders(all[0], hash))
+}
+
+func TestAJoinerDoesNotWaitForAMemberThatAnotherOneHasSeenLeave(t *testing.T) {
+	for _, joinerKnowsIt := range []bool{false, true} {
+		c, all := newLendingCluster(t, 3)
+		informed, late, leaver := all[0], all[1], all[2]
+		joiner := c.start()
+		c.show(c.members, late)
+		if joinerKnowsIt {
+			c.show(c.members, joiner)
+		} else {
+			c.show(without(c.members, leaver), joiner)
+		}
+		leaver.HasLeft, leaver.dead = hasLeft, true
+		c.show(all, informed)
+		c.show(without(c.members, leaver), informed)
+		c.until("it orders writes", term/4, orders(joiner, c.hashOf(joiner)))
+	}
+}

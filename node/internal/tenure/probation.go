@@ -1,0 +1,105 @@
+package tenure
+
+import (
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+)
+
+// The pods of a bad release crash soon after they have joined, and often together. Replicas would
+// not help the keys that have only such holders. So a newcomer is on probation for a while. If all
+// holders of a key are, its former holders keep their entries as backups.
+//
+// A backup is a stray, so it gets all writes, is served only if no holder answers, and becomes the
+// key's entry again if the holders are gone. Unlike other strays, it also gets the values of Sets.
+
+// ProbationTime is how long a member is on probation after it has joined.
+const ProbationTime = 30 * time.Second
+
+// probation is that of another member. The zero value means none.
+type probation struct {
+	until  time.Time
+	passed bool // it has ended, but a sweep has yet to drop the backups
+}
+
+func (m *member) isOnProbation() bool { return !m.probation.until.IsZero() && !m.probation.passed }
+
+// beginProbation is called for a member that has come into the view, and may take keys from this
+// one. For a member that has just joined itself, the others are no newcomers. An empty member keeps
+// no backups, so a cluster that starts pays nothing for them.
+func (s *state) beginProbation(m *member, now time.Time) {
+	if !s.phase.isJoining() && !m.hadAnswered && s.local.hasReplicas() && s.local.holdsValues() {
+		m.probation = probation{until: now.Add(ProbationTime)}
+	}
+}
+
+// endProbations ends those whose time is over. A sweep that runs now may have kept their backups.
+func (s *state) endProbations(now time.Time) {
+	for _, m := range s.members {
+		if m.isOnProbation() && (now.After(m.probation.until) || !m.isOnRing()) {
+			m.probation.passed = true
+			s.straysMarked++
+		}
+	}
+}
+
+// Newcomers are the members that are on probation. The value is never changed. The argument
+// replicas is that of this member.
+type Newcomers struct {
+	names []string // sorted
+	some  bool     // see Any
+
+	self   string
+	stable func() *hashring.Ring // the ring without names
+	ring   *hashring.Ring        // from which stable is made
+}
+
+// Newcomers returns the present Newcomers.
+func (n *Node) Newcomers() *Newcomers { return n.newcomers.Load() }
+
+// Any reports whether any member is on probation, or no sweep has ended since it was.
+func (c *Newcomers) Any() bool { return c.some }
+
+// MayNeedBackups reports whether all holders of a key may be on probation.
+func (c *Newcomers) MayNeedBackups(replicas int) bool {
+	return replicas > 1 && len(c.names) >= replicas
+}
+
+// NeedsBackup reports whether this member keeps a backup of the keys with hash, in a group with a
+// view.
+func (c *Newcomers) NeedsBackup(v *peers.View, hash uint64, replicas int) bool {
+	if !c.MayNeedBackups(replicas) || !v.IsElsewhere(hash, replicas) {
+		return false
+	}
+	isStable := func(p *peers.Peer) bool { return !slices.Contains(c.names, p.Name) }
+	if slices.ContainsFunc(v.Holders(hash, replicas), isStable) {
+		return false
+	}
+	ring := c.stable()
+	return slices.Contains(ring.Owners(nil, hash, replicas), ring.Index(c.self))
+}
+
+// newcomers returns the present Newcomers, which may be the last ones.
+func (s *state) newcomers(last *Newcomers) *Newcomers {
+	var names []string
+	some := false
+	for _, m := range s.members {
+		if m.isOnProbation() {
+			names = append(names, m.Name)
+		}
+		some = some || (m.inView() && !m.probation.until.IsZero())
+	}
+	slices.Sort(names)
+	if some == last.some && slices.Equal(names, last.names) && (!some || last.ring == s.view.Ring) {
+		return last
+	}
+	var stable []string
+	for _, m := range s.view.Ring.Members() {
+		if !slices.Contains(names, m.Name) {
+			stable = append(stable, m.Name)
+		}
+	}
+	return &Newcomers{names: names, some: some, self: s.view.Self.Name, stable: s.partOfRing(stable), ring: s.view.Ring}
+}
