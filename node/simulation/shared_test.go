@@ -117,8 +117,8 @@ func lostSegments(loss float64) *trouble {
 	}}
 }
 
-// playRounds plays all rounds. In most histories, the cluster changes meanwhile, by one change at a
-// time.
+// playRounds plays all rounds. In most histories, the cluster changes meanwhile, by one call of
+// changeMembers at a time.
 func (s *simulation) playRounds(calls, changes *rand.Rand) {
 	var changing atomic.Bool
 	var change sync.WaitGroup
@@ -237,6 +237,8 @@ func (s *simulation) changeMembers(random *rand.Rand) {
 	members := s.healthy()
 	m, g := members[random.IntN(len(members))], s.shared[sharedGroups-1]
 	switch n := random.IntN(8); {
+	case !s.mixed && random.IntN(3) == 0: // members of early releases do not say what they still hold
+		s.scale(random, 6)
 	case n < 4 && m.shared[g.index].Load() == nil:
 		s.makeShared(m, g)
 	case n%2 == 0 && len(members) < 5:
