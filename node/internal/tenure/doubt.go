@@ -62,6 +62,7 @@ const (
 type doubt struct {
 	suspects map[ID]suspect // whose logs are missing
 	tooYoung map[ID]bool    // whose logs begin after the first of the absences that count together
+	lastSeen map[ID]uint64  // the version at which this member has found a suspect gone
 
 	began      time.Time // when it noticed the first of the absences that count together
 	pausedAt   time.Time // when a long pause began; zero if there was none
@@ -74,6 +75,7 @@ type doubt struct {
 	since       time.Time // when it began to hide values; zero if it hides none
 	foundGone   time.Time // when it found that a log which it cannot do without is gone
 	loss        loss      // the caller resets it
+	spared      uint64    // if not 0, the loss spares the values with a higher version
 	outnumbered bool      // most members have left the view together
 
 	metLargerSide time.Time // when a member of the larger side of a partition last came back
@@ -98,7 +100,7 @@ func (s *state) beginAbsence(from, now time.Time) {
 		d.pausedAt = from
 	}
 	if d.suspects == nil {
-		d.suspects, d.tooYoung = make(map[ID]suspect), make(map[ID]bool)
+		d.suspects, d.tooYoung, d.lastSeen = make(map[ID]suspect), make(map[ID]bool), make(map[ID]uint64)
 	}
 	s.phase.fallBehind()
 	for _, m := range s.members {
@@ -206,6 +208,18 @@ func (d *doubt) lossWithoutLogs() loss {
 	return loseAll
 }
 
+// lastVersion returns the version at which all suspects were gone, or 0 if that is not known. They
+// have replaced no later value. That matters if the proof of an absence comes much later.
+func (d *doubt) lastVersion() (last uint64) {
+	for id := range d.suspects {
+		if d.lastSeen[id] == 0 {
+			return 0
+		}
+		last = max(last, d.lastSeen[id])
+	}
+	return last
+}
+
 // wasNeverDead reports whether no member can have taken this one for dead during its pause. That is
 // so if another member has had it in its view for so long: gossip would have told that one.
 func (s *state) wasNeverDead(inView time.Duration, now time.Time) bool {
@@ -223,7 +237,7 @@ func (s *state) gotNoLog(m *member) {
 		d.suspects[m.ID] = oldRelease
 	}
 	if d.outnumbered && m.inView() || s.wasAlone && s.phase.isBehind() {
-		d.loss, d.outnumbered = d.loss|loseLoaded, false
+		d.loss, d.spared, d.outnumbered = d.loss|loseLoaded, 0, false
 	}
 }
 
@@ -272,6 +286,7 @@ func (s *state) checkDoubt(now time.Time) {
 	if s.phase != doubting {
 		return
 	}
+	maps.DeleteFunc(d.lastSeen, func(id ID, _ uint64) bool { return s.members[id] != nil && !s.hasEnded(s.members[id]) })
 	isGone := func(id ID) bool {
 		m := s.members[id]
 		return d.suspects[id] != oldRelease && (m == nil || s.hasEnded(m) || now.Sub(d.since) > doubtFor)
@@ -291,9 +306,12 @@ func (s *state) checkDoubt(now time.Time) {
 	default:
 		lost = loseLoaded
 	}
-	d.suspects, d.since, d.foundGone = nil, time.Time{}, time.Time{}
 	if lost != noLoss {
+		if d.loss == noLoss {
+			d.spared = d.lastVersion()
+		}
 		d.loss, d.completeSince = d.loss|lost, now
 	}
+	d.suspects, d.since, d.foundGone = nil, time.Time{}, time.Time{}
 	s.phase.catchUp(d)
 }

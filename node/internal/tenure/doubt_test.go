@@ -243,11 +243,16 @@ func TestProofOfAnAbsenceMayComeLate(t *testing.T) {
 	c.show([]*member{all[1], joiner}, all[1], joiner)
 	c.run(term)
 	all[1].dead, c.under = true, nil
+	all[0].Version = 100
 	c.wake(all[0], began)
 	c.show(nil, all[0], joiner)
 	c.never("it drops what it holds without a proof", time.Minute, func() bool { return all[0].Loss() != tenure.NoLoss })
+	all[0].Version = 200
 	c.show([]*member{all[0], joiner}, all[0], joiner)
 	c.until("it drops what it holds", term, func() bool { return all[0].Loss() == tenure.LoseAll })
+	if got := all[0].Spared(); got != 100 {
+		t.Errorf("it spares the values after the version %d, want all since it found the other one gone", got)
+	}
 }
 
 func TestAmongMembersOfAnEarlierReleaseOnlyTheSmallerSideDrops(t *testing.T) {

@@ -16,6 +16,7 @@ type State struct {
 
 	Holds, Wrote, Lags bool
 	Replicates         bool
+	Version            uint64
 	SuspectedAt        time.Time
 }
 
@@ -53,6 +54,7 @@ func NewState(timing Timing, now time.Time) *State {
 func (s *State) holdsValues() bool    { return s.Holds }
 func (s *State) hasWritten() bool     { return s.Wrote }
 func (s *State) hasReplicas() bool    { return s.Replicates }
+func (s *State) version() uint64      { return s.Version }
 func (s *State) isDropping() bool     { return false }
 func (s *State) lags() bool           { return s.Lags }
 func (s *State) suspected() time.Time { return s.SuspectedAt }
@@ -69,6 +71,7 @@ func (s *State) IsLeftOut(id ID) bool             { return s.s.isLeftOut(s.s.mem
 func (s *State) IsBehind() bool                   { return s.s.phase.isBehind() }
 func (s *State) Doubts() bool                     { return !s.s.doubt.since.IsZero() }
 func (s *State) Loss() loss                       { return s.s.doubt.loss }
+func (s *State) Spared() uint64                   { return s.s.doubt.spared }
 func (s *State) Phase() string {
 	return [...]string{"current", "joining", "joining behind", "behind", "doubting"}[s.s.phase]
 }

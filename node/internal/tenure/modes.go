@@ -64,6 +64,9 @@ func (s *state) noteGone(m *member, now time.Time) {
 		}
 		m.fence, s.claims = fence{now.Add(left), s.confirmed < s.round}, nil
 	}
+	if !m.isGone() && s.doubt.suspects[m.ID] != noSuspect {
+		s.doubt.lastSeen[m.ID] = s.local.version()
+	}
 	m.presence = afterEnd[m.presence]
 }
 

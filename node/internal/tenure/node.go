@@ -225,7 +225,10 @@ func (n *Node) publishLocked() {
 	n.lastPhase = s.phase
 	awaitsLogs := s.phase.isBehind() || s.awaitsLargerSide(n.now())
 	if lost, upTo := d.loss, n.doubted; lost != noLoss {
-		d.loss = noLoss
+		if d.spared != 0 {
+			upTo = min(upTo, d.spared)
+		}
+		d.loss, d.spared = noLoss, 0
 		n.dropping++
 		n.cfg.Tasks.Go(func() { n.drop(lost, upTo) })
 	}
@@ -446,6 +449,8 @@ func (n *Node) haveAllGroups() func(member string) bool {
 	}
 	return func(member string) bool { return !lacking[member] }
 }
+
+func (n *Node) version() uint64 { return n.cfg.Clock.Now() }
 
 func (n *Node) isDropping() bool { return n.dropping > 0 }
 

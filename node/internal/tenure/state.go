@@ -66,6 +66,7 @@ type local interface {
 	hasWritten() bool
 	hasReplicas() bool // in any group
 	haveAllGroups() func(member string) bool
+	version() uint64      // of the moment
 	isDropping() bool     // a loss
 	lags() bool           // its timers or the answers of others are very late
 	suspected() time.Time // when gossip last told that another member suspects this one
