@@ -345,8 +345,21 @@ func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, 
 		defer cancel()
 	}
 	out, ok := l.Find(ctx, hash, key, p.Kind, p.Holders, nil)
-	if !ok && p.AsOwner { // if a member has joined meanwhile, the entry may have gone to that one
-		return l.AskOwner(ctx, hash, key)
+	if ok || !p.AsOwner {
+		return out, ok
 	}
-	return out, ok
+	return l.findAtNewOwner(ctx, hash, key, p.Kind)
+}
+
+// findAtNewOwner ends a search during which another member may have joined, and got the entry. With
+// an origin, it only peeks there: the load needs the rest of the time.
+func (l *Loader) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (flight.Outcome, bool) {
+	owner := l.Members.View().Owner(hash)
+	switch {
+	case owner == nil:
+		return flight.Outcome{}, false
+	case l.HasOrigin:
+		return l.peekAt(ctx, hash, key, kind, []*peers.Peer{owner})
+	}
+	return l.AskOwner(ctx, hash, key)
 }
