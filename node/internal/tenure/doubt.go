@@ -116,6 +116,14 @@ func (s *state) beginAbsence(from, now time.Time) {
 	}
 }
 
+// forgetPause forgets a pause for which no log is missing, before the member is behind for another
+// reason. Otherwise it would need the logs of all members that have ended since that pause.
+func (s *state) forgetPause() {
+	if d := &s.doubt; s.phase == current && len(d.suspects) == 0 {
+		d.pausedAt, d.replaced = time.Time{}, false
+	}
+}
+
 // gotLog notes that no log of a member is missing any more.
 func (s *state) gotLog(m *member, witness bool) {
 	d := &s.doubt

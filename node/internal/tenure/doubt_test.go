@@ -720,3 +720,14 @@ func TestALogIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *testing.T) {
 		t.Error("it would leave before anybody has its log")
 	}
 }
+
+func TestAMemberThatBecomesUnreachedNeedsNoLogsForAnEarlierPause(t *testing.T) {
+	c, all := newLendingCluster(t, 4)
+	c.wake(all[0], c.replace(all[0], all[1:]...))
+	c.heal(all...)
+	c.crash(all[3], all[:3]...)
+	c.crash(all[2], all[:2]...)
+	c.run(time.Minute)
+	all[0].SetView(tenure.View{Self: all[0].Member, Others: []tenure.Member{all[1].Member}, Unreached: true, Lends: true}, c.now)
+	c.never("it drops what it holds", 10*term, func() bool { return all[0].Loss() != tenure.NoLoss })
+}

@@ -24,6 +24,7 @@ func (s *state) takeOverAfter(old View, oldSum uint64, now time.Time) {
 	case !s.met && len(v.Others) > 0:
 		s.meet(now)
 	case v.Unreached != old.Unreached:
+		s.forgetPause()
 		s.phase.join(true)
 		s.takeOverAgain(now)
 	case v.Self.OnRing && !old.Self.OnRing, v.Static && s.viewSum != oldSum: // a new member may not ask
