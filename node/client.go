@@ -39,7 +39,8 @@ type ClientConfig struct {
 	// TLSFiles has a certificate, for a client that members know by that. If zero, see TLS.
 	TLSFiles TLSFiles
 
-	// Token is the Config.ClientToken of the members. If empty, none is sent.
+	// Token is the Config.ClientToken of the members. Line breaks at its end, as in a file, are
+	// ignored. If empty, none is sent.
 	Token string
 
 	// BasePath is the Config.BasePath of the members. If empty, it is /_gocache/, where members
@@ -71,7 +72,10 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("node: client: %w", err)
 	}
-	client := transport.NewClient(transport.ClientConfig{Addr: addr, TLS: tlsConfig, TLSNow: certs.Source(), Token: cfg.Token, Dial: cfg.machine.Dial, BasePath: cfg.BasePath})
+	client := transport.NewClient(transport.ClientConfig{
+		Addr: addr, TLS: tlsConfig, TLSNow: certs.Source(), Token: strings.TrimRight(cfg.Token, "\r\n"), Dial: cfg.machine.Dial,
+		BasePath: cfg.BasePath,
+	})
 	keys.GiveHTTP(client)
 	return &Client{client}, nil
 }

@@ -13,6 +13,8 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
 // shop is a fleet under traffic. Its sessions have no origin, and its rows have one.
@@ -280,5 +282,30 @@ func TestBackupsGoWithoutBeingSentAgainOnceTheNewcomersHaveRunForAWhile(t *testi
 				t.Errorf("%s still tells %v of its writes", p.Self().Name, told)
 			}
 		}
+	})
+}
+
+// The sender does not know yet of another joiner, which has taken this one's place.
+func TestAJoinerGetsTheWritesOfAnEntryThatWasSentToItByMistake(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startStoppable(2)
+		owner := nodetest.Group(t, nodes, "scores", node.GroupConfig{})[0]
+		stoppers[1].stop() // so the join does not end
+		joiner := s.node("")
+		g := nodetest.Group(t, []*node.Node{joiner}, "scores", node.GroupConfig{})[0]
+		if err := joiner.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(300 * time.Millisecond)
+		key := ownedBy(nodes[0], "scores", 1)[0]
+		s.send(joiner.Self().HTTPAddr, transport.Request{Op: transport.Set, Key: key, Version: nodes[0].Clock().NowWrite()})
+		if !joiner.IsJoining() || g.Stats().Owned.Entries != 1 {
+			t.Fatal("the member has joined already, or has not stored the entry")
+		}
+		stoppers[1].resume()
+		if err := owner.Remove(t.Context(), key); err != nil {
+			t.Fatal(err)
+		}
+		mustMiss(t, g, key)
 	})
 }

@@ -42,7 +42,7 @@ func TestTheCronJobOfTheGuideInvalidatesWhatItNames(t *testing.T) {
 
 	revision.Store(1)
 	job := snippet(t, "embedding.md", "func invalidate(")
-	runProgram(t, "package main\n"+imports+job+fmt.Sprintf(cronMain, nodes[0].Self().HTTPAddr, token))
+	runProgram(t, "package main\n"+imports+job+fmt.Sprintf(cronMain, nodes[0].Self().HTTPAddr, token+"\n")) // as in a file
 
 	want := []string{
 		"tea/42=1", "tea/43=0", "coffee/1=1", "row 42=1", "row 43=0", "red=1", "blue=1", "green=0",

@@ -104,7 +104,8 @@ func (g *Group) toldAsStrays(v *peers.View, hash uint64) []string {
 // the others have answered it, it does not know their replicas. A member that hands entries over
 // may have sent the old value to a holder that the owner does not know.
 func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
-	if held && !v.Holds(hash, g.Cache.Replicas) || g.Cache.IsHandingOver() {
+	hadStray := held && !v.Holds(hash, g.Cache.Replicas) && !g.Cache.NeedsBackup(hash)
+	if hadStray || g.Cache.IsHandingOver() {
 		members = peers.Without(v.Holders(hash, g.Cache.Replicas), []*peers.Peer{nil})
 	}
 	if v.Holds(hash, v.MostReplicas(g.Cache.Replicas)) || g.Tenure.IsJoining() || len(g.Log.Unaware()) > 0 {

@@ -27,7 +27,7 @@ func (g *Group) HoldStrays() (release func()) {
 
 // ExpectStray must be called before an entry is stored that may be a stray.
 func (m *Manager) ExpectStray(s *store.Store, hash uint64) {
-	if !s.IsElsewhere(hash) || s.Standing.StoresNothing() {
+	if !s.IsElsewhere(hash) || s.Standing.IsSealed() || s.Standing.IsOffRing() {
 		return
 	}
 	s.MarkStrays()

@@ -154,7 +154,9 @@ func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kin
 	if v := l.Members.View(); v.Holds(hash, l.Replicas) {
 		l.Takeover.AwaitTakeover(ctx, v.Serial, hash)
 	}
-	l.Handoff.ExpectStray(l.Store, hash)
+	if !l.Standing.StoresNothing() { // else the load stores nothing either
+		l.Handoff.ExpectStray(l.Store, hash)
+	}
 	out, ok := l.search(ctx, hash, key, kind, holders, waits)
 	if !ok {
 		l.Loans.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
