@@ -40,6 +40,7 @@ type member struct {
 	killed  atomic.Bool  // it has ended without leaving
 
 	nameTaken bool // it was given the name of another member
+	inWave    bool // see launch
 
 	dir    string        // the name of its directory for snapshots
 	saved  atomic.Bool   // it has stopped in order, and its snapshot is not lost
@@ -132,6 +133,7 @@ type launch struct {
 	taken      string         // the name that it has been given, if that is another member's
 	wrong      string         // what is wrong with it, if it must stay off the ring
 	without    []*sharedGroup // the groups that it does not make
+	inWave     bool           // others start with it, so it is no seed until it has joined
 }
 
 func (l launch) String() string {
@@ -164,7 +166,7 @@ func (s *simulation) start(how launch) *member {
 	defer end()
 	m := &member{
 		name: name, process: newProcess(s.net, ip, how.clockError), from: s.now(), wrong: how.wrong, nameTaken: how.taken != "",
-		dir: dir, closed: make(chan struct{}),
+		dir: dir, inWave: how.inWave, closed: make(chan struct{}),
 	}
 	_, l, err := m.process.Listen(netip.AddrPortFrom(ip, httpPort))
 	if err != nil {
@@ -300,7 +302,7 @@ func (s *simulation) closeGroup(m *member, g *group, lasts time.Duration) {
 func (s *simulation) join(m *member) {
 	var seeds []string
 	for _, other := range s.healthy() {
-		if other != m {
+		if other != m && (!other.inWave || other.met.Load() != 0) {
 			seeds = append(seeds, netip.AddrPortFrom(other.process.ip, gossipPort).String())
 		}
 	}
@@ -327,8 +329,28 @@ func (s *simulation) startTwice(m *member, ip netip.Addr, lasts time.Duration) {
 	second := s.start(launch{
 		name: m.name + "'", ip: ip, taken: m.name, alone: lasts, wrong: "with the name of " + m.name,
 	})
-	time.Sleep(lasts)
+	end := func() {}
+	if s.takesName(second, m, lasts) {
+		end = s.begin(&trouble{what: m.name + " has lost its name", members: []netip.Addr{m.process.ip}, apart: true})
+		time.Sleep(lasts)
+	}
 	s.kill(second)
+	time.AfterFunc(s.notice, end)
+}
+
+// takesName waits for a time, or until a third member has a process on its ring in place of the
+// first one with its name. That happens if the first one was taken for dead. The others then do not
+// admit it, so it is cut off from them.
+func (s *simulation) takesName(second, first *member, within time.Duration) bool {
+	isOnRing := func(known node.Member) bool { return known.HTTPAddr == second.Self().HTTPAddr && !known.Draining }
+	for end := s.now() + within; s.now() < end; time.Sleep(ringsEvery) {
+		for _, third := range s.healthy() {
+			if third != first && slices.ContainsFunc(third.Members(), isOnRing) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func (m *member) hasJoined(now time.Duration) {

@@ -33,6 +33,7 @@ func (s *simulation) joins(random *rand.Rand, count int) (changes []func()) {
 		i := firstMachine + s.scaled
 		s.scaled++
 		how := launch{name: fmt.Sprintf("n%d", i), ip: ipOf(i), clockError: s.clockError(random), without: s.leftOut(random)}
+		how.inWave = true
 		changes = append(changes, func() { s.start(how) })
 	}
 	return changes
