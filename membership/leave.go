@@ -52,10 +52,9 @@ func (c *Cluster) announceLeave(ctx context.Context, left bool) error {
 	err := c.whileOpen(func() {
 		c.table.startLeaving()
 		self := c.Self()
-		intent := &pb.Departure{Name: []byte(self.Name), Boot: self.Boot, Left: left}
-		if ctx.Err() == nil { // else the caller may not have finished what Leave stands for
-			c.tellEach(intent)
-		}
+		// If ctx has ended, the caller may not have finished its work: see Member.HasLeft.
+		intent := &pb.Departure{Name: []byte(self.Name), Boot: self.Boot, Left: left && ctx.Err() == nil}
+		c.tellEach(intent)
 		if left {
 			_ = c.list.Leave(noWait) // times out: see updateMeta
 		} else {

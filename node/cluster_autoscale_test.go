@@ -246,6 +246,28 @@ func TestPodsInACrashLoopCostNoReplicatedValue(t *testing.T) {
 	})
 }
 
+func TestMembersThatLackAGroupDoNotCountAsItsBackups(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 6, 300, 2, time.Millisecond)
+		stable := c.pods()[0].group("sessions")
+		for _, p := range c.pods()[2:] {
+			if err := p.group("sessions").Close(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, key := range c.keys {
+			mustSet(t, stable, key, "1")
+		}
+		pods := c.add(3)
+		time.Sleep(3 * time.Second)
+		c.crash(pods...)
+		c.awaitComplete()
+		for _, key := range c.keys {
+			mustGet(t, stable, key, "1")
+		}
+	})
+}
+
 // writeOrRemove removes a key if choice is 0. Otherwise it sets the key, and returns its value.
 func writeOrRemove(t *testing.T, g *node.Group, key string, choice, round int) (value string) {
 	t.Helper()

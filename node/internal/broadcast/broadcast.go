@@ -92,8 +92,8 @@ type Group struct {
 // Tell sends a Set or Remove that this member has applied to the others that need it. It returns
 // the highest version that any of them knows of the key.
 //
-// First it tells the members that may hold the key, one after the other, in the order of the ring.
-// Then it makes the others forget the key, at once. The order matters: a member that has the write
+// After the backups, it tells the members that may hold the key, in the order of the ring. Then
+// it makes the others forget the key, at once. The order matters: a member that has the write
 // fetches the key only from members that got it before.
 func (g *Group) Tell(ctx context.Context, applied transport.Request) (newest uint64, err error) {
 	applied.Sent = applied.Version   // so that the others tell of a newer write
@@ -126,8 +126,8 @@ type toldHolders struct {
 }
 
 // tellBackups sends a Set to the members that keep a backup of its key. They come before the
-// replicas, which pass the write on to them as a removal. Otherwise they would have no value for a
-// moment.
+// replicas, which pass the write on to them as a removal. Otherwise a crash of all holders could
+// find them without a value.
 func (g *Group) tellBackups(ctx context.Context, v *peers.View, hash uint64, applied transport.Request) (result toldHolders) {
 	if applied.Op != transport.Set {
 		return result

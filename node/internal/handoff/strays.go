@@ -7,6 +7,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/copies"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
@@ -89,7 +90,7 @@ func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found store.Strays)
 			return store.AnyStrays
 		}
 		if hash := g.Space.Hash(key); isStray(hash) {
-			found = max(found, m.clearStray(g, hash, key))
+			found = max(found, m.clearStray(g, v, hash, key))
 		}
 	}
 	g.swept = newcomers
@@ -98,16 +99,17 @@ func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found store.Strays)
 
 // clearStray drops the entry of a key that others hold, if it is of no use to them. Otherwise it
 // has the entry sent to them, or keeps it as a backup. It returns what is left.
-func (m *Manager) clearStray(g *Group, hash uint64, key string) (left store.Strays) {
+func (m *Manager) clearStray(g *Group, v *peers.View, hash uint64, key string) (left store.Strays) {
 	e, ok := g.Peek(key)
 	if !ok || copies.IsCopy(&e) {
 		return store.NoStrays
 	}
 	isDelivered := e.Kind == lru.Owned && !e.Absent && !g.hints.has(key) && !g.hints.isFull()
-	wasBackup := g.swept.NeedsBackup(g.Members.View(), hash, g.Replicas)
+	wasBackup := g.swept.NeedsBackup(v, hash, g.Replicas)
 	switch {
 	case isDelivered && g.NeedsBackup(hash):
 		return store.OnlyBackups
+	case g.hasMovedFrom(v): // this node may hold the key again; the next sweep will tell
 	case isDelivered && wasBackup, g.IsOutlived(key, e.Version), e.Kind == lru.Owned && e.Absent:
 		g.Flights.DropIf(hash, key, func(now lru.Entry) bool { return now.Version == e.Version })
 		return store.NoStrays
@@ -131,7 +133,7 @@ func (g *Group) demote(key string, version uint64) {
 }
 
 // KeepAsBackup reports whether the store's entry of a key is needed as a backup. It is then the
-// first to be evicted, so that backups cost no other entries.
+// first to be evicted, so that backups do not displace other entries.
 func (g *Group) KeepAsBackup(hash uint64, key string) bool {
 	if !g.NeedsBackup(hash) {
 		return false

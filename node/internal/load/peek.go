@@ -249,7 +249,7 @@ func (l *Loader) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
 	for _, p := range v.Leaving() {
 		names = append(slices.Clip(names), p.Name)
 	}
-	// If another member owns the key, it was asked, or it waits for a write that this one orders.
+	// Another owner is asked apart from these. If this member orders a write, that one waits for it.
 	return peers.Without(v.FindAll(names), []*peers.Peer{v.Owner(hash)})
 }
 
@@ -259,7 +259,7 @@ func nearby(v *peers.View, hash uint64) []*peers.Peer {
 }
 
 // peekEverywhere asks all peers that may hold a key, after those that were the likeliest. It goes on
-// if others say meanwhile that they have got entries.
+// with those that say only meanwhile that they have entries.
 func (l *Loader) peekEverywhere(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, likeliest []*peers.Peer, waits *slow.Watch,
 ) (flight.Outcome, bool) {

@@ -41,7 +41,7 @@ func (a *Audience) Told(hash uint64, replicas int) []string {
 }
 
 // FormerHolders returns the members that a miss of the keys with hash must ask. These are the Told
-// without those that are silent.
+// without those that a round awaits in vain, and that have said nothing of strays.
 func (a *Audience) FormerHolders(hash uint64, replicas int) []string {
 	return a.appendWithinRings(slices.Clip(a.answering), hash, replicas)
 }
@@ -55,7 +55,7 @@ func (a *Audience) RulesOut(name string, hash uint64, replicas int) bool {
 func (a *Audience) appendWithinRings(names []string, hash uint64, replicas int) []string {
 	for _, f := range a.former {
 		for _, name := range f.holders(hash, replicas) {
-			if f.claims[name].withinFormerRing && !slices.Contains(names, name) {
+			if f.claims[name].coversFormerKeys(replicas) && !slices.Contains(names, name) {
 				names = append(names, name)
 			}
 		}

@@ -70,8 +70,34 @@ func TestAMemberWithReplicasIsToldUntilTheJoinerHasPassedItsProbation(t *testing
 	c.run(2 * time.Second)
 	keptBackups()
 	c.run(term)
-	c.wantTold(joiner, hash, all[0])
-	all[0].LookForStrays()()
+	if told := joiner.Audience(c.now).Told(hash, 2); !slices.Contains(told, all[0].Name) {
+		t.Errorf("it tells %v in a group with replicas", told)
+	}
+	all[1].LookForStrays()()
 	c.run(term)
 	c.wantTold(joiner, hash)
+	all[0].LookForStrays()()
+	c.run(term)
+	if told := joiner.Audience(c.now).Told(hash, 2); len(told) > 0 {
+		t.Errorf("it still tells %v", told)
+	}
+}
+
+func TestAMemberThatIsSilentAtTheEndOfItsProbationStaysOnIt(t *testing.T) {
+	c, all := newWarmCluster(t, 2)
+	all[0].Replicates = true
+	joiner := c.join(all...)
+	c.run(tenure.ProbationTime - time.Second)
+	joiner.stopped = true
+	c.never("it has passed", 10*time.Second, func() bool { return !all[0].IsOnProbation(joiner.ID) })
+	joiner.stopped = false
+	c.until("it has passed", term, func() bool { return !all[0].IsOnProbation(joiner.ID) })
+}
+
+// A joiner with a zone may make a member the replica of a key whose former owner had no zone.
+func TestAFormerRingLimitsNothingIfOnlySomeMembersHaveZones(t *testing.T) {
+	c, all := newWarmCluster(t, 3)
+	all[1].zone, all[2].zone = "a", "b"
+	joiner := c.join(all...)
+	c.wantTold(joiner, c.hashOf(joiner, all[0]), all...)
 }

@@ -59,7 +59,7 @@ func (s *State) isDropping() bool     { return false }
 func (s *State) lags() bool           { return s.Lags }
 func (s *State) suspected() time.Time { return s.SuspectedAt }
 
-func (s *State) haveAllGroups() func(string) bool { return func(string) bool { return true } }
+func (s *State) lacking() []string { return nil }
 
 func (s *State) SetView(v View, now time.Time) { s.s.setView(v, now) }
 func (s *State) Paused(from, now time.Time)    { s.s.paused(from, now) }
@@ -75,6 +75,8 @@ func (s *State) Spared() uint64                   { return s.s.doubt.spared }
 func (s *State) Phase() string {
 	return [...]string{"current", "joining", "joining behind", "behind", "doubting"}[s.s.phase]
 }
+
+func (s *State) IsOnProbation(id ID) bool { return s.s.members[id].isOnProbation() }
 
 func (s *State) Members() int { return len(s.s.members) }
 

@@ -3,6 +3,7 @@ package tenure
 import (
 	"context"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,7 +14,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
-	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -436,18 +436,17 @@ func (n *Node) hasReplicas() bool {
 	return n.anyGroup(func(g *Group) bool { return g.cfg.Replicas > 1 })
 }
 
-// haveAllGroups also looks at the last view that each group has noted, because a member may have
-// made the group since, and AnnounceStrays may be yet to come.
-func (n *Node) haveAllGroups() func(member string) bool {
-	lacking := make(map[string]bool)
+// lacking also looks at the last view that each group has noted, because a member may have made the
+// group since, and AnnounceStrays may be yet to come.
+func (n *Node) lacking() (names []string) {
 	for g := range n.allGroups {
-		for _, v := range []*peers.View{g.cfg.Members.View(), g.view.Load()} {
-			for name := range v.Lacking {
-				lacking[name] = true
-			}
+		if noted := g.view.Load(); noted != nil {
+			names = slices.AppendSeq(names, noted.Lacking)
+			names = slices.AppendSeq(names, g.cfg.Members.View().Lacking)
 		}
 	}
-	return func(member string) bool { return !lacking[member] }
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func (n *Node) version() uint64 { return n.cfg.Clock.Now() }

@@ -12,10 +12,10 @@ import (
 // not help the keys that have only such holders. So a newcomer is on probation for a while. If all
 // holders of a key are, its former holders keep their entries as backups.
 //
-// A backup is a stray, so it gets all writes, is served only if no holder answers, and becomes the
-// key's entry again if the holders are gone. Unlike other strays, it also gets the values of Sets.
+// A backup is a stray: it gets all writes, an owner that misses the key asks for it, and it becomes
+// the key's entry again if the holders are gone. Unlike other strays, it gets the values of Sets.
 
-// ProbationTime is how long a member is on probation after it has joined.
+// ProbationTime is how long a member is on probation after it has joined, at least.
 const ProbationTime = 30 * time.Second
 
 // probation is that of another member. The zero value means none.
@@ -35,13 +35,30 @@ func (s *state) beginProbation(m *member, now time.Time) {
 	}
 }
 
-// endProbations ends those whose time is over. A sweep that runs now may have kept their backups.
+// endProbations ends those of the members that were heard after their time. Others may have crashed
+// before, and gossip may not have noticed yet.
 func (s *state) endProbations(now time.Time) {
 	for _, m := range s.members {
-		if m.isOnProbation() && (now.After(m.probation.until) || !m.isOnRing()) {
+		switch {
+		case !m.isOnProbation():
+		case m.absent.After(m.probation.until) || !m.isOnRing():
 			m.probation.passed = true
-			s.straysMarked++
+			s.straysMarked++ // a sweep that runs now may have kept its backups
+		case now.After(m.probation.until):
+			m.strays.pending = true
 		}
+	}
+}
+
+// watchProbations is called for each tick.
+func (s *state) watchProbations(now time.Time) {
+	if !s.any((*member).isOnProbation) {
+		return
+	}
+	s.endProbations(now)
+	was := s.lacking
+	if s.noteLacking(); !slices.Equal(was, s.lacking) {
+		s.widenClaims(now)
 	}
 }
 
@@ -51,9 +68,10 @@ type Newcomers struct {
 	names []string // sorted
 	some  bool     // see Any
 
-	self   string
-	stable func() *hashring.Ring // the ring without names
-	ring   *hashring.Ring        // from which stable is made
+	self    string
+	stable  func() *hashring.Ring // ring without names and lacking
+	ring    *hashring.Ring
+	lacking []string
 }
 
 // Newcomers returns the present Newcomers.
@@ -92,14 +110,18 @@ func (s *state) newcomers(last *Newcomers) *Newcomers {
 		some = some || (m.inView() && !m.probation.until.IsZero())
 	}
 	slices.Sort(names)
-	if some == last.some && slices.Equal(names, last.names) && (!some || last.ring == s.view.Ring) {
+	isSameRing := last.ring == s.view.Ring && slices.Equal(last.lacking, s.lacking)
+	if some == last.some && slices.Equal(names, last.names) && (!some || isSameRing) {
 		return last
 	}
 	var stable []string
 	for _, m := range s.view.Ring.Members() {
-		if !slices.Contains(names, m.Name) {
+		if !slices.Contains(names, m.Name) && !slices.Contains(s.lacking, m.Name) {
 			stable = append(stable, m.Name)
 		}
 	}
-	return &Newcomers{names: names, some: some, self: s.view.Self.Name, stable: s.partOfRing(stable), ring: s.view.Ring}
+	return &Newcomers{
+		names: names, some: some,
+		self: s.view.Self.Name, stable: s.partOfRing(stable), ring: s.view.Ring, lacking: s.lacking,
+	}
 }

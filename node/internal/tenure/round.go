@@ -124,7 +124,7 @@ func (s *state) tick(now time.Time) {
 	s.forget(now)
 	s.forgetGaps(now)
 	s.forgetLeft(now)
-	s.endProbations(now)
+	s.watchProbations(now)
 	s.advance(now)
 }
 

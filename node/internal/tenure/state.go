@@ -49,6 +49,7 @@ type state struct {
 	lentAt       time.Time // when View.Lends was last true
 	straysMarked uint64    // grows whenever a running sweep may overlook a stray
 	misplaced    bool      // it may have entries of keys that it holds on no former ring
+	lacking      []string  // see local
 
 	left map[ID]time.Time // when it has learned that a process has left in order
 	seed maphash.Seed     // for Audience.sum
@@ -64,8 +65,8 @@ type state struct {
 type local interface {
 	holdsValues() bool // or is loading some
 	hasWritten() bool
-	hasReplicas() bool // in any group
-	haveAllGroups() func(member string) bool
+	hasReplicas() bool    // in any group
+	lacking() []string    // the sorted names of the members that lack a group
 	version() uint64      // of the moment
 	isDropping() bool     // a loss
 	lags() bool           // its timers or the answers of others are very late

@@ -34,6 +34,7 @@ type cluster struct {
 type member struct {
 	*tenure.State
 	tenure.Member
+	zone string
 
 	view    []*member
 	stopped bool                    // it runs nothing, and questions wait for it
@@ -246,7 +247,7 @@ func (c *cluster) hashOf(owners ...*member) uint64 {
 func ringOf(members []*member) *hashring.Ring {
 	var on []hashring.Member
 	for _, m := range members {
-		on = append(on, hashring.Member{Name: m.Name})
+		on = append(on, hashring.Member{Name: m.Name, Zone: m.zone})
 	}
 	return hashring.New(on...)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
 
@@ -38,13 +39,21 @@ type claim struct {
 	formerRing       []ID // sorted, and never changed; nil if it is not known
 	withinFormerRing bool
 	keepsBackups     bool // see probation.go
+	onlyBackups      bool // with withinFormerRing: all else was handed over
 }
 
 func (c *claim) coversAllKeys() bool { return c.some && !c.withinFormerRing }
 
+// coversFormerKeys reports whether the claim is for just the keys that its member holds on the
+// former ring, in a group with some replicas.
+func (c claim) coversFormerKeys(replicas int) bool {
+	return c.withinFormerRing && (replicas > 1 || !c.onlyBackups)
+}
+
 func (c *claim) addTo(message *pb.Message) {
 	message.HasStrays, message.StraysNumber = c.some, c.number
 	message.WithinFormerRing, message.KeepsBackups = c.withinFormerRing, c.keepsBackups
+	message.OnlyBackups = c.onlyBackups
 	for _, id := range c.formerRing {
 		message.FormerRing = append(message.FormerRing, uint64(id))
 	}
@@ -62,6 +71,7 @@ func (c *claim) hear(message *pb.Message) {
 	slices.Sort(c.formerRing)
 	if c.some && c.formerRing != nil {
 		c.withinFormerRing, c.keepsBackups = message.WithinFormerRing, message.KeepsBackups
+		c.onlyBackups = message.OnlyBackups
 	}
 }
 
@@ -70,8 +80,9 @@ func (c *claim) hear(message *pb.Message) {
 func (s *state) claimFromNewcomers(newcomers []*member, now time.Time) {
 	var fresh []*member
 	for _, m := range newcomers {
-		if s.markStrays() && !m.strays.mine.some {
-			m.strays.mine = claim{number: s.nextNumber(), some: true}
+		hasReturned := m.strays.mine.some && (m.hadAnswered || m.wasCutOff)
+		if s.markStrays() && !hasReturned {
+			m.strays.mine.some = true
 			fresh = append(fresh, m)
 		}
 	}
@@ -94,14 +105,15 @@ func (s *state) limitClaim(m *member, ring []ID) {
 }
 
 // formerRing returns a ring on which this member holds the keys of all its entries, unless some are
-// misplaced. Fewer members on it are always safe, because each one then holds more keys.
+// misplaced. Fewer members on it are safe, because each one then holds more keys: but see
+// hasMixedZones.
 func (s *state) formerRing() []ID {
 	if s.view.Ring == nil || !s.view.Self.OnRing {
 		return nil
 	}
-	ring, haveAllGroups := []ID{s.view.Self.ID}, s.local.haveAllGroups()
+	ring := []ID{s.view.Self.ID}
 	for _, m := range s.members {
-		if m.isOnRing() && !m.strays.mine.some && haveAllGroups(m.Name) {
+		if m.isOnRing() && !m.strays.mine.some && !slices.Contains(s.lacking, m.Name) {
 			ring = append(ring, m.ID)
 		}
 	}
@@ -109,16 +121,33 @@ func (s *state) formerRing() []ID {
 	return ring
 }
 
-// shrinkFormerRings takes the members that are off the ring out of the claims. This member may get
-// their keys, and keep those as backups.
-func (s *state) shrinkFormerRings(now time.Time) {
-	isOff := func(id ID) bool {
+// hasMixedZones reports whether a member may gain keys if another one joins. The zone of a key's
+// first replica counts only if its owner has a zone.
+func hasMixedZones(ring *hashring.Ring) bool {
+	zones := make(map[string]bool)
+	for _, m := range ring.Members() {
+		zones[m.Zone] = true
+	}
+	return zones[""] && len(zones) > 2
+}
+
+// noteLacking notes which members lack a group. No event tells that.
+func (s *state) noteLacking() { s.lacking = s.local.lacking() }
+
+// widenClaims keeps the claims true after this member may have gained keys. It may keep their
+// entries as backups.
+func (s *state) widenClaims(now time.Time) {
+	isMixed := hasMixedZones(s.view.Ring)
+	s.misplaced = s.misplaced || isMixed
+	holdsLess := func(id ID) bool {
 		m := s.members[id]
-		return id != s.view.Self.ID && (m == nil || !m.isOnRing())
+		return id != s.view.Self.ID && (m == nil || !m.isOnRing() || slices.Contains(s.lacking, m.Name))
 	}
 	for _, m := range s.members {
-		if c := &m.strays.mine; m.inView() && slices.ContainsFunc(c.formerRing, isOff) {
-			c.formerRing = slices.DeleteFunc(slices.Clone(c.formerRing), isOff)
+		c := &m.strays.mine
+		if m.inView() && (slices.ContainsFunc(c.formerRing, holdsLess) || (isMixed && c.withinFormerRing)) {
+			c.formerRing = slices.DeleteFunc(slices.Clone(c.formerRing), holdsLess)
+			c.withinFormerRing = c.withinFormerRing && !isMixed
 			s.announceClaim(m, now)
 		}
 	}
@@ -128,7 +157,7 @@ func (s *state) shrinkFormerRings(now time.Time) {
 // ordering writes.
 func (s *state) announceStrays(m *member, now time.Time) {
 	if c := &m.strays.mine; s.markStrays() && !c.coversAllKeys() {
-		c.some, c.withinFormerRing = true, false
+		c.some, c.withinFormerRing, c.onlyBackups = true, false, false
 		s.announceClaim(m, now)
 	}
 }
@@ -149,7 +178,7 @@ func (s *state) noStrays(marked uint64) {
 	if marked != s.straysMarked {
 		return
 	}
-	s.misplaced = false
+	s.misplaced = hasMixedZones(s.view.Ring)
 	var limited []*member
 	for _, m := range s.members {
 		switch {
@@ -157,7 +186,7 @@ func (s *state) noStrays(marked uint64) {
 		case !m.isOnProbation():
 			m.strays.mine, m.strays.pending = claim{number: s.nextNumber()}, true
 			m.probation = probation{}
-		case m.strays.mine.coversAllKeys():
+		case !m.strays.mine.onlyBackups && !s.misplaced:
 			limited = append(limited, m)
 		}
 	}
@@ -167,7 +196,7 @@ func (s *state) noStrays(marked uint64) {
 	ring := s.formerRing()
 	for _, m := range limited {
 		s.limitClaim(m, ring)
-		m.strays.pending = true
+		m.strays.mine.onlyBackups, m.strays.pending = true, true
 	}
 }
 

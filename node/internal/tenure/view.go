@@ -94,7 +94,8 @@ func (s *state) setView(v View, now time.Time) {
 	}
 	s.takeOverAfter(old, oldSum, now)
 	s.endProbations(now)
-	s.shrinkFormerRings(now)
+	s.noteLacking()
+	s.widenClaims(now)
 	if len(newcomers) > 0 && s.mayHoldValues() {
 		s.claimFromNewcomers(newcomers, now)
 	}

@@ -86,7 +86,7 @@ type Message struct {
 	Replaced bool `protobuf:"varint,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
 	// The last value of missed with which the sender has got the receiver's log.
 	Seen uint64 `protobuf:"fixed64,4,opt,name=seen,proto3" json:"seen,omitempty"`
-	// The sender may hold entries of the receiver's keys, and needs their writes. This and the three
+	// The sender may hold entries of the receiver's keys, and needs their writes. This and the four
 	// fields after strays_number count unless the receiver has got a higher strays_number.
 	HasStrays    bool   `protobuf:"varint,20,opt,name=has_strays,json=hasStrays,proto3" json:"has_strays,omitempty"`
 	StraysNumber uint64 `protobuf:"fixed64,21,opt,name=strays_number,json=straysNumber,proto3" json:"strays_number,omitempty"`
@@ -96,6 +96,8 @@ type Message struct {
 	WithinFormerRing bool `protobuf:"varint,40,opt,name=within_former_ring,json=withinFormerRing,proto3" json:"within_former_ring,omitempty"`
 	// The sender wants the values of those keys, if none of their holders is on former_ring.
 	KeepsBackups bool `protobuf:"varint,41,opt,name=keeps_backups,json=keepsBackups,proto3" json:"keeps_backups,omitempty"`
+	// The sender has handed over all its strays, and has none in groups with one replica.
+	OnlyBackups bool `protobuf:"varint,43,opt,name=only_backups,json=onlyBackups,proto3" json:"only_backups,omitempty"`
 	// The sender's number of replicas in each of the question's groups, one byte for each; 0 if it
 	// lacks the group. Earlier releases do not tell. This counts unless the receiver has got a higher
 	// groups_at, which is a version from before the sender has looked at its groups.
@@ -254,6 +256,13 @@ func (x *Message) GetWithinFormerRing() bool {
 func (x *Message) GetKeepsBackups() bool {
 	if x != nil {
 		return x.KeepsBackups
+	}
+	return false
+}
+
+func (x *Message) GetOnlyBackups() bool {
+	if x != nil {
+		return x.OnlyBackups
 	}
 	return false
 }
@@ -910,7 +919,8 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xf9\t\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x9c\n" +
+	"\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -922,7 +932,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\vformer_ring\x18' \x03(\x06R\n" +
 	"formerRing\x12,\n" +
 	"\x12within_former_ring\x18( \x01(\bR\x10withinFormerRing\x12#\n" +
-	"\rkeeps_backups\x18) \x01(\bR\fkeepsBackups\x12\x1a\n" +
+	"\rkeeps_backups\x18) \x01(\bR\fkeepsBackups\x12!\n" +
+	"\fonly_backups\x18+ \x01(\bR\vonlyBackups\x12\x1a\n" +
 	"\breplicas\x18\x1a \x01(\fR\breplicas\x12\x1b\n" +
 	"\tgroups_at\x18\x1b \x01(\x06R\bgroupsAt\x12\x1d\n" +
 	"\n" +
