@@ -70,10 +70,18 @@ func (s *simulation) whyUnknown(st *state, c call, found int) excuse {
 		return "partition, other side"
 	}
 	// The Get is on the writer's side. A member that has seen the partition begin tells the other
-	// side that it has missed writes, before it takes a value from there. A newcomer cannot.
+	// side that it has missed writes, before it takes a value from there. A newcomer cannot, and
+	// neither can a member that has lost the write's owner too.
 	g := c.key.group
 	newcomer := adrift || max(c.at.knowsSince(g), st.by.knowsSince(g)) >= cuts.from
-	return when(newcomer && s.mayReachOtherSide(st, c, cuts), "partition, sides are meeting")
+	return when((newcomer || s.hasLostOwner(st, c)) && s.mayReachOtherSide(st, c, cuts), "partition, sides are meeting")
+}
+
+// hasLostOwner reports whether another partition keeps the member of a Get from the journal of the
+// member that has ordered a write.
+func (s *simulation) hasLostOwner(st *state, c call) bool {
+	owner := st.route.owner
+	return owner != nil && c.at != st.by && s.openCuts(c.began, c.ended).separate(c.at, owner)
 }
 
 // isAdrift reports whether others cannot reach a member, and the cluster has changed between its
