@@ -3,6 +3,7 @@ package node_test
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strconv"
 	"sync"
@@ -329,5 +330,37 @@ func TestAJoinerGetsTheWritesOfAnEntryThatWasSentToItByMistake(t *testing.T) {
 			t.Fatal(err)
 		}
 		mustMiss(t, g, key)
+	})
+}
+
+// The successor has got the new values before the journal, so none of its writes is news. The
+// journal of another group is lost.
+func TestAMemberThatIsReplacedInAPartitionPassesOnAllThatItHasLogged(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 2, 100, 1, time.Millisecond)
+		writer, cutOff := c.pods()[0], c.pods()[1]
+		ip := netip.MustParseAddrPort(cutOff.Self().GossipAddr).Addr()
+		c.withdraw([]*pod{cutOff})
+		c.net.Cut(func(from, to netip.Addr) bool { return (from == ip) != (to == ip) })
+		time.Sleep(10 * time.Second)
+		for _, key := range c.keys {
+			mustSet(t, writer.group("sessions"), key, "new")
+		}
+		mustSet(t, writer.group("rows"), "any", "new")
+		if err := writer.group("rows").Close(); err != nil {
+			t.Fatal(err)
+		}
+		successor := c.add(1)[0]
+		c.awaitComplete()
+		c.leave(writer)
+		for _, key := range c.keys {
+			successor.group("sessions").Evict(key)
+		}
+		c.net.Cut(nil)
+		c.join(cutOff)
+		c.awaitComplete()
+		for _, key := range c.keys {
+			mustMiss(t, cutOff.group("sessions"), key)
+		}
 	})
 }

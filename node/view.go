@@ -77,8 +77,9 @@ func (g *Group) noteView() {
 			running.End()
 		}
 	}
+	hasEntries := len(gained) > 0 && !g.broadcast.IsEmpty()
 	for _, m := range gained {
-		if p := v.Find(m.Name); p != nil && !g.broadcast.IsEmpty() {
+		if p := v.Find(m.Name); p != nil && hasEntries {
 			g.node.tenure.AnnounceStrays(tenure.ID(p.ID)) // it may have been a member before, without the group
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -57,6 +56,7 @@ func (n *Node) ask(q question) {
 	if logs := append(a.Logs, a.EarlierLogs...); len(logs) > 0 {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
 		complete = n.learn(logs, q.message.WasAlone && !q.message.Inherited)
+		n.keepWrites(a.EarlierLogs)
 	}
 	n.update(func(s *state, now time.Time) {
 		if s.answered(q, a, now); !complete {
@@ -137,6 +137,22 @@ func (n *Node) keepFilters(earlier []*pb.Log) {
 	}
 }
 
+// keepWrites adds the writes of logs that are passed on to this member's logs. Store.Learn leaves
+// out those that it knows, but it may know them only from the values that were handed over.
+func (n *Node) keepWrites(earlier []*pb.Log) {
+	for _, part := range earlier {
+		g, ok := n.group(part.Group)
+		if !ok {
+			continue
+		}
+		for _, w := range part.Writes {
+			if n.cfg.Clock.Observe(w.Version) {
+				g.Log(Write{string(w.Key), w.Version, w.Prefix})
+			}
+		}
+	}
+}
+
 // Answer answers the question of another member.
 func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 	q, err := parse(question)
@@ -181,9 +197,14 @@ func (n *Node) addLogs(a *draft, q *pb.Message) {
 		a.Vouches, a.Witness, a.HasPassedLogs = false, false, false
 	}
 	a.EarlierLogs, gap = n.readLogs(a.earlierLogs, q.Groups, &left)
-	isLost := func(part *pb.Log) bool { return part.Lost != 0 && (part.Filter == nil || !q.TakesFilters) }
-	if gap || slices.ContainsFunc(a.EarlierLogs, isLost) {
-		a.EarlierLogs, a.CompleteMs, a.PassesLog = nil, 0, false
+	for _, part := range a.EarlierLogs {
+		if part.Lost != 0 && (part.Filter == nil || !q.TakesFilters) {
+			part.Lost, part.Filter = 0, nil // the asker would drop its own values
+			gap = true
+		}
+	}
+	if gap { // the rest still saves those that are away from stale values
+		a.CompleteMs, a.PassesLog = 0, false
 	}
 }
 
