@@ -208,9 +208,15 @@ func (d *doubt) mayLack(lacks func(ID) bool) bool {
 
 func (d *doubt) mayLackAll() bool { return d.mayLack(func(ID) bool { return true }) }
 
-// lossWithoutLogs returns what this member must drop if the logs of its suspects never come.
-func (d *doubt) lossWithoutLogs() loss {
-	if d.vouched && slices.Equal(slices.Collect(maps.Values(d.suspects)), []suspect{strayOwner}) {
+// lossWithoutLogs returns what this member must drop for the suspects for which lacks is true.
+func (d *doubt) lossWithoutLogs(lacks func(ID) bool) loss {
+	var kinds []suspect
+	for id, kind := range d.suspects {
+		if lacks(id) {
+			kinds = append(kinds, kind)
+		}
+	}
+	if d.vouched && slices.Equal(kinds, []suspect{strayOwner}) {
 		return loseStrays
 	}
 	return loseAll
@@ -305,10 +311,13 @@ func (s *state) checkDoubt(now time.Time) {
 	switch {
 	case d.mayLackAll():
 	case !d.mayLack(isGone):
+		if someAreSilent && d.lossWithoutLogs(isGone) == loseStrays {
+			return // their logs may still save all other values
+		}
 		if s.awaitsSuccessor(someAreSilent, now) {
 			return
 		}
-		lost = d.lossWithoutLogs()
+		lost = d.lossWithoutLogs(func(ID) bool { return true })
 	case someAreSilent:
 		return // they may still answer
 	default:

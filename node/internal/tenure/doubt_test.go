@@ -731,3 +731,29 @@ func TestAMemberThatBecomesUnreachedNeedsNoLogsForAnEarlierPause(t *testing.T) {
 	all[0].SetView(tenure.View{Self: all[0].Member, Others: []tenure.Member{all[1].Member}, Unreached: true, Lends: true}, c.now)
 	c.never("it drops what it holds", 10*term, func() bool { return all[0].Loss() != tenure.NoLoss })
 }
+
+func TestASilentMemberIsAwaitedThoughTheOwnerOfStraysHasCrashed(t *testing.T) {
+	c, all := newLendingCluster(t, 4)
+	paused, witness, owner, silent := all[0], all[1], all[2], all[3]
+	paused.AnnounceStrays(owner.ID, c.now)
+	began := c.replace(paused, all[1:]...)
+	c.crash(owner, witness, silent)
+	silent.deafTo[paused.ID], paused.deafTo[silent.ID] = true, true
+	c.wake(paused, began)
+	c.show(without(all, owner), without(all, owner)...)
+	c.run(20 * term)
+	c.reconnect()
+	if c.run(6 * term); paused.Loss() != tenure.LoseStrays {
+		t.Errorf("the loss is %v, want only the strays", paused.Loss())
+	}
+}
+
+func TestAMemberOutsideTheViewOfAnotherOneAsksItRarely(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	c.show(nil, all[1])
+	c.run(10 * term)
+	c.messages = 0
+	if c.run(10 * term); c.messages > 200 {
+		t.Errorf("%d messages in 10 terms", c.messages)
+	}
+}

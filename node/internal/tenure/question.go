@@ -205,7 +205,12 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	if m == nil {
 		return
 	}
+	retry := m.retry
 	s.hear(m, a, now)
+	// Each answer to a member outside the view has a new log. That is no reason to ask at once.
+	if a.Verdict == pb.Verdict_OBJECTS && m.retry.pause == retry.pause {
+		m.retry.due = retry.due
+	}
 	// A member that objects may not know this one, and so not what it has missed.
 	m.hadLog = m.hadLog || q.message.WasAlone || a.Verdict != pb.Verdict_OBJECTS
 	m.hadAnswered = true
