@@ -3,6 +3,7 @@ package node_test
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -243,6 +244,39 @@ func TestPodsInACrashLoopCostNoReplicatedValue(t *testing.T) {
 		}
 		if loads := int(c.origin.calls.Load()); loads > len(c.keys) {
 			t.Errorf("%d rows were loaded again", loads-len(c.keys))
+		}
+	})
+}
+
+// New pods join while the crashed ones are still on the ring, and Sets go on all the time.
+func TestAFastCrashLoopCostsNoReplicatedValue(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 3, 1500, 2, time.Millisecond)
+		stable := c.pods()
+		var next atomic.Int64
+		var acknowledged sync.Map
+		stop := every(10*time.Millisecond, func() {
+			key := c.keys[int(next.Add(1))%len(c.keys)]
+			if anyOf(stable).group("sessions").Set(t.Context(), key, node.Value{Data: []byte("new")}) == nil {
+				acknowledged.Store(key, true)
+			}
+		})
+		for round := range 6 {
+			pods := c.add(2 + round%2)
+			time.Sleep(300*time.Millisecond + rand.N(2*time.Second))
+			c.crash(pods...)
+			time.Sleep(rand.N(1300 * time.Millisecond))
+			if round%3 > 0 { // as in a StatefulSet, the next ones have the same names and addresses
+				c.started -= len(pods)
+			}
+		}
+		stop()
+		c.awaitComplete()
+		for _, key := range c.keys {
+			v, err := stable[0].group("sessions").Get(t.Context(), key)
+			if _, isNew := acknowledged.Load(key); err != nil || (isNew && v.String() != "new") {
+				t.Errorf("%s is %q, %v; its Set was acknowledged: %v", key, v, err, isNew)
+			}
 		}
 	})
 }

@@ -92,8 +92,8 @@ type Group struct {
 // Tell sends a Set or Remove that this member has applied to the others that need it. It returns
 // the highest version that any of them knows of the key.
 //
-// After the backups, it tells the members that may hold the key, in the order of the ring. Then
-// it makes the others forget the key, at once. The order matters: a member that has the write
+// First it tells the members that may hold the key, in the order of the ring, and then those that
+// keep a backup. Last, it makes the others forget the key, at once. The order matters: a member that has the write
 // fetches the key only from members that got it before.
 func (g *Group) Tell(ctx context.Context, applied transport.Request) (newest uint64, err error) {
 	applied.Sent = applied.Version   // so that the others tell of a newer write
@@ -104,8 +104,8 @@ func (g *Group) Tell(ctx context.Context, applied transport.Request) (newest uin
 	}
 	v, hash := g.view(), g.Store.Hash(applied.Key)
 	kept := applied.Op != transport.Set || g.place(ctx, hash, applied.Key) == nil
-	backups := g.tellBackups(ctx, v, hash, applied)
 	holders := g.tellHolders(ctx, v, hash, applied)
+	backups := g.tellBackups(ctx, v, hash, applied)
 	others := peers.Without(g.othersOf(v, hash, holders.lacking), append(holders.told, backups.told...))
 	newest, err = g.tellOthers(ctx, v, others, applied)
 	if !kept && holders.holding == 0 {
@@ -125,9 +125,8 @@ type toldHolders struct {
 	errs    []error
 }
 
-// tellBackups sends a Set to the members that keep a backup of its key. They come before the
-// replicas, which pass the write on to them as a removal. Otherwise a crash of all holders could
-// find them without a value.
+// tellBackups sends a Set to the members that keep a backup of its key. Each holder does so before it
+// has them forget the old value. Otherwise a crash of all holders could find them without any.
 func (g *Group) tellBackups(ctx context.Context, v *peers.View, hash uint64, applied transport.Request) (result toldHolders) {
 	if applied.Op != transport.Set {
 		return result
@@ -137,7 +136,7 @@ func (g *Group) tellBackups(ctx context.Context, v *peers.View, hash uint64, app
 		return result
 	}
 	write := applied
-	write.CachedOnly = true
+	write.CachedOnly, write.At = true, time.Time{}
 	newest, err := g.sendEach(result.told, slow.Replica, func(p *peers.Peer) (uint64, error) { return g.SendOrRemove(ctx, p, write) })
 	result.newest, result.errs = newest, []error{err}
 	return result

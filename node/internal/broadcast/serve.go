@@ -76,6 +76,7 @@ func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Re
 		err = g.revoke(ctx, r.Key)
 	}
 	if err == nil && isWrite {
+		g.tellBackups(ctx, g.view(), hash, *r) // if that fails, so does the removal that follows
 		_, err = g.Forward(ctx, removalFor(r), r.Version, true, false)
 	}
 	return Reply(r.Version, err)

@@ -36,15 +36,17 @@ func (s *state) beginProbation(m *member, now time.Time) {
 }
 
 // endProbations ends those of the members that were heard after their time. Others may have crashed
-// before, and gossip may not have noticed yet.
+// before, and gossip may not have noticed yet. A member that is taken for dead by mistake is still
+// on probation when it comes back.
 func (s *state) endProbations(now time.Time) {
 	for _, m := range s.members {
 		switch {
 		case !m.isOnProbation():
+		case !now.After(m.probation.until):
 		case m.absent.After(m.probation.until) || !m.isOnRing():
 			m.probation.passed = true
 			s.straysMarked++ // a sweep that runs now may have kept its backups
-		case now.After(m.probation.until):
+		default:
 			m.strays.pending = true
 		}
 	}
@@ -104,7 +106,7 @@ func (s *state) newcomers(last *Newcomers) *Newcomers {
 	var names []string
 	some := false
 	for _, m := range s.members {
-		if m.isOnProbation() {
+		if m.isOnProbation() && m.isOnRing() {
 			names = append(names, m.Name)
 		}
 		some = some || (m.inView() && !m.probation.until.IsZero())
