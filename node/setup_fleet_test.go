@@ -32,7 +32,32 @@ type fleet struct {
 // pod is a member of a fleet.
 type pod struct {
 	*node.Node
-	calls sync.WaitGroup // of fleet.call
+	calls   sync.WaitGroup // of fleet.call
+	crashed *atomic.Bool
+}
+
+// mortalListener sends no replies once its pod has crashed. Close alone would answer the requests
+// that it interrupts.
+type mortalListener struct {
+	net.Listener
+	crashed *atomic.Bool
+}
+
+type mortalConn struct {
+	net.Conn
+	crashed *atomic.Bool
+}
+
+func (l mortalListener) Accept() (net.Conn, error) {
+	conn, err := l.Listener.Accept()
+	return mortalConn{conn, l.crashed}, err
+}
+
+func (c mortalConn) Write(b []byte) (int, error) {
+	if c.crashed.Load() {
+		return 0, net.ErrClosed
+	}
+	return c.Conn.Write(b)
 }
 
 // newFleet starts some pods. Each packet takes the time delay.
@@ -59,7 +84,8 @@ func (f *fleet) start() *pod {
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	cfg := node.Config{Name: podName(number), Listener: listener, Gossip: ip.String() + ":7946", Insecure: true}
+	crashed := new(atomic.Bool)
+	cfg := node.Config{Name: podName(number), Listener: mortalListener{listener, crashed}, Gossip: ip.String() + ":7946", Insecure: true}
 	cfg.Machine().Gossip = host
 	cfg.Machine().Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
 		conn, err := host.Dial(ctx, netip.MustParseAddrPort(addr))
@@ -79,7 +105,7 @@ func (f *fleet) start() *pod {
 			f.t.Fatal(err)
 		}
 	}
-	return &pod{Node: n}
+	return &pod{Node: n, crashed: crashed}
 }
 
 // add starts pods, and has them join at once.
@@ -119,7 +145,10 @@ func (f *fleet) leave(pods ...*pod) time.Duration {
 // crash ends pods without a handoff.
 func (f *fleet) crash(pods ...*pod) {
 	f.withdraw(pods)
-	inParallel(pods, func(p *pod) { p.Close() })
+	inParallel(pods, func(p *pod) {
+		p.crashed.Store(true)
+		p.Close()
+	})
 }
 
 // withdraw sends no more calls to pods, and waits for those that run.

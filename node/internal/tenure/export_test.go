@@ -82,6 +82,8 @@ func (s *State) Members() int { return len(s.s.members) }
 
 func (s *State) AwaitsLargerSide(now time.Time) bool { return s.s.awaitsLargerSide(now) }
 
+func (s *State) ExpectsLog(now time.Time) bool { return s.s.expectsLog(now) }
+
 func (s *State) MayLoad(round, hash uint64) bool { return s.s.mayLoad(round, hash) }
 func (s *State) LosesLog(now time.Time) bool     { return s.s.losesLog(now) }
 func (s *State) HasPassedOn(now time.Time) bool  { return s.s.hasPassedOn(now) }

@@ -31,3 +31,26 @@ func TestAJoinerDoesNotWaitForAMemberThatAnotherOneHasSeenLeave(t *testing.T) {
 		c.until("it orders writes", term/4, orders(joiner, c.hashOf(joiner)))
 	}
 }
+
+func TestALateMessageOfAMemberThatHasLeftDoesNotBringItBack(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	leaver, hash := all[1], c.hashOf(all[1], all[0])
+	leaver.HasLeft = hasLeft
+	c.show(all, all...)
+	c.show(nil, all[0])
+	leaver.AddGroup(c.now)
+	c.never("it is expected back", term, func() bool { return all[0].Audience(c.now).NeedsSecondLog(hash) })
+}
+
+func TestNoHandOverWaitsForTheLogOfAMemberWhoseAddressIsUnknown(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	stranger, joiner := all[1], c.start()
+	c.show(c.members, all...)
+	c.show(without(c.members, stranger), joiner)
+	c.run(3 * term)
+	stranger.Miss(joiner.ID, c.now)
+	c.run(term)
+	stranger.dead = true
+	c.show(without(c.members, stranger), all[0])
+	c.until("it hands over", 10*term, func() bool { return !joiner.ExpectsLog(c.now) })
+}

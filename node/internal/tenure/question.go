@@ -144,6 +144,9 @@ func (s *state) messageFor(m *member) *pb.Message {
 
 // hear notes what both a question and an answer tell of their sender.
 func (s *state) hear(m *member, message *pb.Message, now time.Time) {
+	if s.hasLeft(m.ID) && !m.inView() { // its last messages do not mean that it may return
+		return
+	}
 	m.noteAlive(now)
 	s.acknowledged(m, message.Seen, now)
 	s.hearOfGaps(m, message, now)

@@ -169,7 +169,7 @@ func (s *state) expectsLog(now time.Time) bool {
 	return s.any(func(m *member) bool {
 		switch waited := now.Sub(m.arrived); {
 		case m.hasLog:
-			return true
+			return m.Ask != nil // else it cannot be fetched until gossip brings the member
 		case m.presence == unheard:
 			return waited < silentTerms*s.Term
 		default:
