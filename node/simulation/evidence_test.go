@@ -211,7 +211,8 @@ func (e evidence) excusesLoss(p *probe) bool {
 			return true
 		}
 	}
-	return !p.confirmed && e.lostHolders(p, e.settled[0], e.holdersAt(p, e.settled[0]))
+	oldMayWin := !p.confirmed || e.excusesStale(p)
+	return oldMayWin && e.lostHolders(p, e.settled[0], e.holdersAt(p, e.settled[0]))
 }
 
 // holdersAt counts the holders of a probe at a moment at which the cluster had settled.
@@ -237,7 +238,7 @@ func (e evidence) lostHolders(p *probe, from time.Duration, holders int) bool {
 			switch ended := m.endedAt() < until; {
 			case ended && len(e.successors(m, p)) == 0:
 				crashed++
-			case e.lostJournal(m, from, until):
+			case e.lostJournal(m, from, until), ended && e.leftWithoutJournal(m):
 				dropped++
 			case ended && len(e.successors(m, p)) < p.group.replicas:
 				left++ // no member was there to take its place
@@ -281,6 +282,16 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 		return ran && !e.wasPaused(w, away, until) && !e.wereApart(w, gone[0], away, max(away, gone[0].endedAt()))
 	}
 	return gone[0].from > since-justJoined || !slices.ContainsFunc(e.members, isWitness)
+}
+
+// leftWithoutJournal reports whether a member has left while it could not reach another one, which
+// it had not reached since a pause either. It hands over no values that it hides.
+func (e evidence) leftWithoutJournal(m *member) bool {
+	left := m.endedAt()
+	return slices.ContainsFunc(e.troublesDuring(left, left), func(t *trouble) bool {
+		isCutFrom := func(other *member) bool { return other.from <= left && other.endedAt() > left && separates(t, m, other) }
+		return slices.ContainsFunc(e.members, isCutFrom) && e.wasPaused(m, t.from, left)
+	})
 }
 
 // awaySince returns when a member was first paused, or cut off from another one, within a time. It
