@@ -55,13 +55,9 @@ func (n *Node) leave(ctx context.Context) error {
 	saver := n.snapshots.BeginLeave(early)
 	n.handoff.Stop()
 	n.saveIfAlone(ctx, saver)
-	var errs []error
-	if n.cluster != nil {
-		errs = append(errs, n.cluster.Drain(ctx))
-	}
-	n.peers.DrainSelf()
+	n.drain(ctx)
 	n.tenure.AwaitRunning(ctx)
-	errs = append(errs, n.handOffAll(ctx, saver))
+	errs := []error{n.handOffAll(ctx, saver)}
 	n.lend.Leave(ctx)
 	if n.tenure.Leave(ctx) && saver == nil { // a snapshot has the journal
 		n.log.Warn().Msg("leaving with writes that unreachable members have missed: " +
@@ -90,6 +86,18 @@ func (n *Node) leave(ctx context.Context) error {
 		return nil
 	}
 	return fmt.Errorf("node: leave: %w", err)
+}
+
+// drain takes the node off the ring. The announcement goes to each member at once, and gossip
+// repeats it during the hand-over if there is no time to wait for that.
+func (n *Node) drain(ctx context.Context) {
+	if n.cluster != nil {
+		end, _ := ctx.Deadline()
+		ctx, cancel := context.WithTimeout(ctx, time.Until(end)/finalShare)
+		defer cancel()
+		_ = n.cluster.Drain(ctx) // leave reports that the node was closed, or that its time is over
+	}
+	n.peers.DrainSelf()
 }
 
 // awaitRemovals waits for the removals that are pending now, or until ctx ends.

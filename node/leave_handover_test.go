@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -473,5 +474,19 @@ func TestALeaveThatIsShortOfTimeHandsOverTheMostValuableEntries(t *testing.T) {
 				t.Errorf("%s: %d of the %d most valuable entries are lost", name, len(lost), few)
 			}
 		}
+	})
+}
+
+// On a busy machine, most replies are much slower than the fastest ones.
+func TestUnevenRepliesDoNotMakeALeaveTakeAllItsTime(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 2, 1000, 1, 0)
+		c.net.Shape(func(simnet.Path) simnet.Link {
+			return simnet.Link{Delay: anyOf([]time.Duration{0, 10 * time.Millisecond})}
+		})
+		if took := c.leave(c.pods()[1]); took > 3*time.Second {
+			t.Errorf("the leave took %v", took)
+		}
+		c.check()
 	})
 }

@@ -103,7 +103,7 @@ const (
 
 // adaptiveLimit limits how many entries a leaving node offers at once. The limit grows as long as
 // replies stay fast, and shrinks when they become slow, so that the rest of the machine is left to
-// Gets. If time runs out, it grows in any case.
+// Gets. If time runs out, it doubles with each round trip.
 type adaptiveLimit struct {
 	mu      sync.Mutex // guards following
 	free    sync.Cond  // signals on mu that an offer was answered
@@ -139,9 +139,12 @@ func (l *adaptiveLimit) leave(took time.Duration) {
 	} else {
 		l.fastest = fading
 	}
-	if took > slowOffer*l.fastest+offerSlack && !l.late() {
+	switch {
+	case l.late():
+		l.limit = min(l.limit+1, leaveWorkers)
+	case took > slowOffer*l.fastest+offerSlack:
 		l.limit = max(l.limit-0.5, 1)
-	} else {
+	default:
 		l.limit = min(l.limit+1/l.limit, leaveWorkers)
 	}
 	l.free.Broadcast()
