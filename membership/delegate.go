@@ -187,7 +187,7 @@ func nodeAddr(n *memberlist.Node) string {
 
 // LocalState returns what this member sends in a push-pull, besides the list of members.
 func (d *delegate) LocalState(joins bool) []byte {
-	state := append(d.epochs.encode(), encodeNews(&pb.News{Cluster: d.id.cluster.Load()})...)
+	state := append(d.epochs.encode(), encodeNews(&pb.News{Cluster: d.id.cluster.Load(), Departures: d.table.departures()})...)
 	if joins {
 		return append(append(state, d.ownAddr.nonceMessage()...), httpLineEnd...)
 	}

@@ -158,6 +158,20 @@ func (t *table) handleLeaveIntent(name string, boot uint64, left bool) bool {
 	return true
 }
 
+// departures returns the members that have left, and that memberlist still takes for alive. A
+// push-pull would otherwise bring them to members that have just joined.
+func (t *table) departures() (left []*pb.Departure) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for name, boot := range t.leftBoots {
+		if len(left) == maxLeft {
+			break
+		}
+		left = append(left, &pb.Departure{Name: []byte(name), Boot: boot, Left: true})
+	}
+	return left
+}
+
 // applyIntentLocked adds what m has said about leaving to the state that memberlist reports, which
 // may be older. It also reports whether m has left. A member that drains does so until it restarts.
 func (t *table) applyIntentLocked(m Member) (Member, bool) {

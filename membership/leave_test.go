@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -168,6 +170,25 @@ func TestAMemberThatDiesAfterItsDrainHasNotLeft(t *testing.T) {
 		s.agree(time.Minute, 1)
 		if left := s.members[1].Snapshot().Left; len(left) != 1 || left[0].HasLeft {
 			s.t.Errorf("these have left: %+v", left)
+		}
+	})
+}
+
+func TestAJoinerDoesNotLearnOfAMemberThatHasJustLeft(t *testing.T) {
+	simulate(t, 0, func(s *simulation) {
+		s.listen(1)
+		s.start(2, 1)
+		s.agree(time.Minute, 1, 2)
+		if err := s.members[2].Drain(s.t.Context()); err != nil {
+			s.t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		var packets atomic.Int64
+		s.net.Cut(func(from, _ netip.Addr) bool { return from == ipOf(2) && packets.Add(1) > 1 }) // memberlist hears nothing
+		s.leave(2)
+		s.start(3, 1)
+		if members := s.members[3].Snapshot().Members; slices.ContainsFunc(members, func(m membership.Member) bool { return m.Name == "m2" }) {
+			s.t.Errorf("the joiner knows %+v", members)
 		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/transport"
@@ -137,7 +138,7 @@ func (c *shop) check() {
 func scaleOutAndIn(t *testing.T, s simulation, members int) {
 	c := newShop(s, 3, 2000, 1, 5*time.Millisecond)
 	stop := c.serve(2 * time.Millisecond)
-	for range 2 {
+	for range testenv.Size(2, 1) {
 		added := c.add(members - 3)
 		c.awaitComplete()
 		if took := c.leave(added...); took > 3*time.Second {
@@ -261,7 +262,7 @@ func TestAFastCrashLoopCostsNoReplicatedValue(t *testing.T) {
 				acknowledged.Store(key, true)
 			}
 		})
-		for round := range 6 {
+		for round := range testenv.Size(6, 3) {
 			pods := c.add(2 + round%2)
 			time.Sleep(300*time.Millisecond + rand.N(2*time.Second))
 			c.crash(pods...)

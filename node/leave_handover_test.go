@@ -482,7 +482,7 @@ func TestUnevenRepliesDoNotMakeALeaveTakeAllItsTime(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 2, 1000, 1, 0)
 		c.net.Shape(func(simnet.Path) simnet.Link {
-			return simnet.Link{Delay: anyOf([]time.Duration{0, 10 * time.Millisecond})}
+			return simnet.Link{Delay: anyOf([]time.Duration{50 * time.Microsecond, 10 * time.Millisecond})}
 		})
 		if took := c.leave(c.pods()[1]); took > 3*time.Second {
 			t.Errorf("the leave took %v", took)

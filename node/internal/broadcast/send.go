@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -72,6 +73,8 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, r transport.Request) (u
 func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, r transport.Request) (uint64, error) {
 	resp, err := p.Do(ctx, &r)
 	switch {
+	case p.Draining && errors.Is(err, syscall.ECONNREFUSED): // gossip may take long to say so
+		return 0, ErrLeft
 	case err != nil && ctx.Err() == nil && g.Peers.HasLeft(ctx, p):
 		return 0, ErrLeft
 	case err != nil:
