@@ -48,7 +48,7 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 		return nil, errors.New("memo: tags have no Load, LoadMany or Gateway")
 	}
 	cfg.LoadMany, cfg.RefreshAhead = newStamps, -1 // a refresh would be a removal
-	cfg.HandOverFirst = true // a lost tag invalidates each value that depends on it
+	cfg.HandOverFirst = true                       // a lost tag invalidates each value that depends on it
 	cfg.MaxKeyBytes = max(cfg.MaxKeyBytes, maxTagBytes)
 	g, err := n.NewGroup(TagsGroup, cfg)
 	if err != nil {

@@ -289,7 +289,9 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 func (e evidence) leftWithoutJournal(m *member) bool {
 	left := m.endedAt()
 	return slices.ContainsFunc(e.troublesDuring(left, left), func(t *trouble) bool {
-		isCutFrom := func(other *member) bool { return other.from <= left && other.endedAt() > left && separates(t, m, other) }
+		isCutFrom := func(other *member) bool {
+			return other.from <= left && other.endedAt() > left && separates(t, m, other)
+		}
 		return slices.ContainsFunc(e.members, isCutFrom) && e.wasPaused(m, t.from, left)
 	})
 }

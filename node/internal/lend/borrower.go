@@ -231,7 +231,7 @@ func (l *lender) keepRenewing(group string) {
 			l.credit.Store(max(l.credit.Load()-heartbeatCost, -1))
 			wait = l.sendHeartbeat(group, request)
 		}
-		if !task.Sleep(l.node.cfg.Context, wait) || !(l.hasCredit() || l.isAwaited()) {
+		if !task.Sleep(l.node.cfg.Context, wait) || (!l.hasCredit() && !l.isAwaited()) {
 			return
 		}
 	}

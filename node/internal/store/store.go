@@ -175,6 +175,7 @@ func (s *Store) ForPeek(key string, e *lru.Entry, a *flight.Answer) (expiry.Life
 // Strays says which strays a store may have.
 type Strays int32
 
+// The values of Strays. Each includes those before it.
 const (
 	NoStrays    Strays = iota
 	OnlyBackups        // their holders have got them
