@@ -30,8 +30,8 @@ type Member struct {
 	// or because it is Unreached.
 	Draining bool
 
-	// HasLeft is set only in Snapshot.Left, if the member has announced that with Leave. Otherwise it
-	// has called Drain, and may have died afterwards.
+	// HasLeft is set only in Snapshot.Left, if the member has announced that with Leave. Otherwise
+	// it has called Drain, and may have died afterwards.
 	HasLeft bool
 
 	Reach Reach // whether other members can reach this one

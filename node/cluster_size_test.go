@@ -112,8 +112,8 @@ func (c measuredCluster) leaseMessages() float64 {
 	return 2 * float64(c.requests(reader)-before) / seconds
 }
 
-// messages returns the gossip packets, requests and replies that a member sends in a second, if each
-// one has 100 calls a second. One call in 20 is a Set.
+// messages returns the gossip packets, requests and replies that a member sends in a second, if
+// each one has 100 calls a second. One call in 20 is a Set.
 func (c measuredCluster) messages() float64 {
 	const seconds = 2
 	pods := c.pods()

@@ -93,8 +93,8 @@ type Group struct {
 // the highest version that any of them knows of the key.
 //
 // First it tells the members that may hold the key, in the order of the ring, and then those that
-// keep a backup. Last, it makes the others forget the key, at once. The order matters: a member that has the write
-// fetches the key only from members that got it before.
+// keep a backup. Last, it makes the others forget the key, at once. The order matters: a member
+// that has the write fetches the key only from members that got it before.
 func (g *Group) Tell(ctx context.Context, applied transport.Request) (newest uint64, err error) {
 	applied.Sent = applied.Version   // so that the others tell of a newer write
 	if applied.Op == transport.Set { // so that the replicas keep it for as long as this member does
@@ -125,8 +125,8 @@ type toldHolders struct {
 	errs    []error
 }
 
-// tellBackups sends a Set to the members that keep a backup of its key. Each holder does so before it
-// has them forget the old value. Otherwise a crash of all holders could find them without any.
+// tellBackups sends a Set to the members that keep a backup of its key. Each holder does so before
+// it has them forget the old value. Otherwise a crash of all holders could find them without any.
 func (g *Group) tellBackups(ctx context.Context, v *peers.View, hash uint64, applied transport.Request) (result toldHolders) {
 	if applied.Op != transport.Set {
 		return result

@@ -20,8 +20,9 @@ func (m *Manager) Stop() {
 }
 
 // Leave hands over everything that this node holds to the next owners, in the order of urgency. The
-// stale entries of all groups come last. ctx must have a deadline. Call Stop and StopAccepting before.
-// saves says that a snapshot takes what is left. Leave also waits for Gets that need a stand-in.
+// stale entries of all groups come last. ctx must have a deadline. Call Stop and StopAccepting
+// before. saves says that a snapshot takes what is left. Leave also waits for Gets that need a
+// stand-in.
 func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	m.progress.begin(m.all(), true)
 	defer m.progress.end()

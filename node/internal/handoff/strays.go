@@ -41,7 +41,8 @@ func (m *Manager) ExpectStray(s *store.Store, hash uint64) {
 }
 
 // AwaitHolders waits for a moment until the holders of a key know what ExpectStray has announced.
-// The sender of a stray drops its own entry once this node has taken it, so they must ask here then.
+// The sender of a stray drops its own entry once this node has taken it, so they must ask here
+// then.
 func (g *Group) AwaitHolders(ctx context.Context, hash uint64) {
 	if !g.IsElsewhere(hash) {
 		return

@@ -249,7 +249,8 @@ func (l *Loader) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
 	for _, p := range v.Leaving() {
 		names = append(slices.Clip(names), p.Name)
 	}
-	// Another owner is asked apart from these. If this member orders a write, that one waits for it.
+	// Another owner is asked apart from these. If this member orders a write, that one waits for
+	// it.
 	return peers.Without(v.FindAll(names), []*peers.Peer{v.Owner(hash)})
 }
 
@@ -258,8 +259,8 @@ func nearby(v *peers.View, hash uint64) []*peers.Peer {
 	return peers.Without(append(v.First(hash, peers.MaxPreviousOwners+1), v.Leaving()...), []*peers.Peer{nil})
 }
 
-// peekEverywhere asks all peers that may hold a key, after those that were the likeliest. It goes on
-// with those that say only meanwhile that they have entries.
+// peekEverywhere asks all peers that may hold a key, after those that were the likeliest. It goes
+// on with those that say only meanwhile that they have entries.
 func (l *Loader) peekEverywhere(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, likeliest []*peers.Peer, waits *slow.Watch,
 ) (flight.Outcome, bool) {
@@ -289,8 +290,8 @@ func (l *Loader) peekEverywhere(
 	}
 }
 
-// lastResorts returns the peers that may hold a key of a group without an origin, whatever they have
-// said. Members that failed lately are among them: if only gossip fails, one may be the owner.
+// lastResorts returns the peers that may hold a key of a group without an origin, whatever they
+// have said. Members that failed lately are among them: if only gossip fails, one may be the owner.
 func (l *Loader) lastResorts(hash uint64) (present, failed []*peers.Peer) {
 	v := l.Members.View()
 	if !l.isWarming(v) && len(v.RecentlyFailed()) == 0 {

@@ -27,9 +27,9 @@ func (d RingDiff) MovesKeys() bool {
 // NewOwners returns the peers to which this node must send what it holds of the keys with hash.
 // These are the members that hold them now, and did not before.
 //
-// With an origin, one node sends: the first of the previous holders that is still on the ring. If none of them
-// is, every node that has a copy sends it. A node that holds a misplaced copy, because it is not
-// among the holders before or after the change, sends it to all holders.
+// With an origin, one node sends: the first of the previous holders that is still on the ring. If
+// none of them is, every node that has a copy sends it. A node that holds a misplaced copy, because
+// it is not among the holders before or after the change, sends it to all holders.
 //
 // If the group has no origin, every node that has a copy sends it. The first holder may be dead
 // although it is still on the ring, or may never have got the entry.

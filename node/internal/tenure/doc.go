@@ -16,8 +16,9 @@
 // message has one.
 //
 // Nobody waits for a member whose process is gone, but for the end of the leases that it has
-// granted, unless it has left in order. A member is left out after two terms of silence, or five terms of objections. Both count
-// only while the asker runs. If the members' terms differ, the longest one counts.
+// granted, unless it has left in order. A member is left out after two terms of silence, or five
+// terms of objections. Both count only while the asker runs. If the members' terms differ, the
+// longest one counts.
 //
 // A Get that misses waits for the confirmations too, but only for members that answer, and for a
 // term at most.
