@@ -282,6 +282,32 @@ func TestAFastCrashLoopCostsNoReplicatedValue(t *testing.T) {
 	})
 }
 
+// A TTL grows by the time that a value is on its way, so the copy would live longer than the backup.
+func TestACopyDoesNotReplaceABackup(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 2, 100, 2, 40*time.Millisecond)
+		stable := c.pods()
+		inParallel(c.keys, func(key string) {
+			value := node.Value{Data: []byte("1"), TTL: time.Hour}
+			if err := stable[0].group("sessions").Set(t.Context(), key, value); err != nil {
+				t.Error(err)
+			}
+		})
+		pods := c.add(4)
+		c.awaitComplete()
+		for range 3 {
+			for _, p := range stable {
+				inParallel(c.keys, func(key string) { wantGet(t, p.group("sessions"), key, "1") })
+			}
+		}
+		c.crash(pods...)
+		c.awaitComplete()
+		for _, key := range c.keys {
+			wantGet(t, stable[0].group("sessions"), key, "1")
+		}
+	})
+}
+
 func TestMembersThatLackAGroupDoNotCountAsItsBackups(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 6, 300, 2, time.Millisecond)

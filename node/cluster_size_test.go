@@ -25,7 +25,7 @@ const (
 )
 
 // TestClusterSizes measures whole nodes in simulated time, with 1 ms for each packet. The page
-// docs/benchmarks/sizes.md has the results, and explains them.
+// docs/simulated/sizes.md has the results, and explains them.
 func TestClusterSizes(t *testing.T) {
 	fmt.Println("| members | groups | messages/s | lease messages/s | connections | MiB | join | leave | crash |")
 	fmt.Println("|" + strings.Repeat("---:|", 9))

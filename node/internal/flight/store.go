@@ -38,13 +38,14 @@ func (t *Table) Set(hash uint64, key string, e lru.Entry) (version uint64, first
 	return t.Invalidate(hash, key, 0, func(version uint64) { t.storeWrittenLocked(key, e, version) })
 }
 
-// replaces reports whether an entry replaces another one, which this node owns.
+// replaces reports whether an entry replaces another one, which this node owns. A copy of the same
+// value does not: it ends with its lease, and the owned entry may be the key's last backup.
 func replaces(e, held *lru.Entry) bool {
 	if e.Version != held.Version {
 		return e.Version > held.Version
 	}
 	order := bytes.Compare(e.Value, held.Value)
-	return order > 0 || order == 0 && outlives(e.TTL, held.TTL)
+	return order > 0 || order == 0 && e.Kind == lru.Owned && outlives(e.TTL, held.TTL)
 }
 
 // outlives reports whether a TTL is longer than another one, by more than what rounding adds when a
