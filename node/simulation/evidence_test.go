@@ -262,7 +262,7 @@ func (e evidence) nextSettled(from time.Duration) time.Duration {
 }
 
 // lostJournal is the exception for a member that was away while two members disappeared, or one
-// that had just joined, or the only one that ran all that time.
+// that had just joined, or one without a witness on its ring.
 func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 	// A member finds out only after its return, so it also drops what was written since then.
 	away := e.awaySince(m, lastBefore(e.settled, from+1), until)
@@ -278,10 +278,17 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 		return len(gone) > 1
 	}
 	isWitness := func(w *member) bool {
-		ran := w.wrong == "" && w.from < since && w.endedAt() >= until
+		ran := w.wrong == "" && w.from < since && w.endedAt() >= until && e.isOnLastRing(w, gone[0])
 		return ran && !e.wasPaused(w, away, until) && !e.wereApart(w, gone[0], away, max(away, gone[0].endedAt()))
 	}
 	return gone[0].from > since-justJoined || !slices.ContainsFunc(e.members, isWitness)
+}
+
+// isOnLastRing reports whether a member was on the ring of another one when that ended. If not, it
+// has no second journal of that one's writes.
+func (e evidence) isOnLastRing(m, ended *member) bool {
+	spans := e.of[ended]
+	return len(spans) == 0 || slices.Contains(spans[len(spans)-1].names, m.name)
 }
 
 // leftWithoutJournal reports whether a member has left while it could not reach another one, which
