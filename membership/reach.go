@@ -227,12 +227,14 @@ func (w *reachWatcher) confirmReach() time.Duration {
 
 // leaveRing takes this member off the ring, for longer each time.
 func (w *reachWatcher) leaveRing(result reachResult) {
+	if !w.table.leaveRing() {
+		return
+	}
 	if time.Since(w.enteredAt) > 2*maxOffRing {
 		w.timesOffRing = 0
 	}
 	w.timesOffRing++
 	w.offUntil = time.Now().Add(min(maxReachRetry<<min(w.timesOffRing-1, 10), maxOffRing))
-	w.table.leaveRing()
 	w.updateMeta()
 	w.pushPullIfNoUDP()
 	w.logUnreached(result, true)
@@ -349,13 +351,19 @@ func (t *table) enterRing() bool {
 	return true
 }
 
-func (t *table) leaveRing() {
+// leaveRing takes this member off the ring. It returns false if the member has begun to leave
+// during the check: off the ring it would hide the entries that it has yet to hand over or save.
+func (t *table) leaveRing() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.leaving {
+		return false
+	}
 	t.self.Reach, t.self.Draining = Unreached, true
 	t.ringMetAt = time.Time{} // so that isEnteringRing does not delay the next snapshot
 	t.startRoundLocked()
 	signal(t.changed)
+	return true
 }
 
 // isEnteringRing reports whether this member has just met others on the ring, and will soon be

@@ -184,6 +184,29 @@ func TestAMemberWhoseHTTPAddressFailsLeavesTheRingUntilItWorks(t *testing.T) {
 	})
 }
 
+// A member that is unreached hides its entries, so it could neither hand them over nor save them.
+func TestACheckThatFailsAfterDrainDoesNotMakeAMemberUnreached(t *testing.T) {
+	t.Parallel()
+	simulateReach(t, func(r *reaching) {
+		for i := range 4 {
+			r.start(i, 0)
+		}
+		r.ringIs(time.Second, 0, 1, 2, 3)
+		var refusals atomic.Int64
+		r.refuses(func(_ int, to netip.Addr) bool { return to == ipOf(2) && refusals.Add(1) > 0 })
+		for refusals.Load() == 0 {
+			time.Sleep(10 * time.Millisecond)
+		}
+		if err := r.members[2].Drain(r.t.Context()); err != nil {
+			r.t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if r.members[2].Self().Reach == membership.Unreached {
+			r.t.Error("the draining member is unreached")
+		}
+	})
+}
+
 func TestAMemberThatReachesNobodyHarmsNobodyElse(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
