@@ -253,16 +253,19 @@ func runHistory(t *testing.T, r route, seed uint64) (complete, cut int) {
 		d.Close()
 		clients[i] = nil
 	}
-	// A download may still join the load of a chunk that has met the last change.
+	// A download may still join the load of a chunk that has met the last change, or get an Info
+	// that was loaded just before that change.
 	current := o.settle()
 	for attempt := 1; ; attempt++ {
 		got, _, err := g.download("k")
 		if got == current {
 			break
 		}
-		if !errors.Is(err, objects.ErrChanged) || attempt > objectBytes/chunkBytes {
+		isEarlier := err == nil && len(got) == objectBytes && o.hasPublished(got)
+		if (!isEarlier && !errors.Is(err, objects.ErrChanged)) || attempt > objectBytes/chunkBytes {
 			t.Fatalf("after the last change, got %d bytes, %v; want the current version", len(got), err)
 		}
+		time.Sleep(10 * time.Millisecond)
 	}
 	return complete, cut
 }
