@@ -106,6 +106,7 @@ func (s *state) beginAbsence(from, now time.Time) {
 	for _, m := range s.members {
 		switch {
 		case m.leftOut:
+		case m.presence == gone && from.Sub(m.absent) > silentTerms*s.Term: // a round would have left it out
 		case !m.inView() || !m.strays.mine.some:
 			s.needLog(m, loggedTwice)
 		case m.arrived.After(d.began): // its keys were no strays then

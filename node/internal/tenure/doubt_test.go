@@ -721,6 +721,23 @@ func TestALogIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *testing.T) {
 	}
 }
 
+// Leaving members that confirm from outside the view are not left out, and no later round comes.
+func TestAPauseNeedsNoLogsOfMembersThatEndedLongBeforeOutsideTheView(t *testing.T) {
+	c, all := newLendingCluster(t, 4)
+	all[2].OnRing, all[3].OnRing = false, false
+	c.show(all[:2], all[:2]...)
+	c.show(all, all[2:]...)
+	c.run(3 * term)
+	for _, m := range all[2:] {
+		m.dead = true
+		all[0].Miss(m.ID, c.now)
+	}
+	c.run(10 * term)
+	if !c.comesBack(all[0], c.replace(all[0], all[1]), all[1]) {
+		t.Error("it drops its values, although no member has ended during its pause")
+	}
+}
+
 func TestAMemberThatBecomesUnreachedNeedsNoLogsForAnEarlierPause(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	c.wake(all[0], c.replace(all[0], all[1:]...))
