@@ -10,7 +10,6 @@ readonly large=(
   TestAPartitionHealsWithoutASeedWhenManyHaveDied
   TestARollingRestartThatChangesASettingKeepsThePromises
   TestClusterSizes
-  TestHistories
   TestManySignersLockOutNobody
   TestMembersFindALostOneThatCameBackAndKnowsNobody
   TestMoreThanIsRememberedToBeRefusedIsHandedOver
@@ -47,6 +46,9 @@ readonly clients=(
 # scripts/conformance.sh runs these.
 readonly origins=(TestClientsGetOnlyWhatTheOriginHad)
 
+# scripts/simulate.sh runs these with exact replay, so a commit always has the same result.
+readonly simulation=(TestHistories)
+
 # No test of a package waits this long, however slow the machine is.
 readonly hang_limit=40m
 
@@ -56,7 +58,7 @@ exactly() {
   echo "^($*)\$"
 }
 
-listed_tests=$(exactly "${large[@]}" "${upgrades[@]}" "${clients[@]}" "${origins[@]}")
+listed_tests=$(exactly "${large[@]}" "${upgrades[@]}" "${clients[@]}" "${origins[@]}" "${simulation[@]}")
 # shellcheck disable=SC2034 # for the scripts that source this file
 readonly listed_tests
 
