@@ -282,7 +282,7 @@ func TestAFastCrashLoopCostsNoReplicatedValue(t *testing.T) {
 	})
 }
 
-// A TTL grows by the time that a value is on its way, so the copy would live longer than the backup.
+// A TTL grows by a value's time in transit, so the copy would live longer than the backup.
 func TestACopyDoesNotReplaceABackup(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 2, 100, 2, 40*time.Millisecond)

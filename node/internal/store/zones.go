@@ -112,7 +112,8 @@ func smallZones(loads []hashring.ZoneLoad) (small []SmallZone) {
 func (z *Zones) report() {
 	for wait := reportAfter; task.Sleep(z.Context, wait); {
 		var news []SmallZone
-		if news, wait = z.settle(); wait > 0 {
+		news, wait = z.settle()
+		if wait > 0 {
 			continue
 		}
 		for _, s := range news {
@@ -128,7 +129,8 @@ func (z *Zones) report() {
 func (z *Zones) settle() (news []SmallZone, wait time.Duration) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	if wait = reportAfter - time.Since(z.changed); wait > 0 {
+	wait = reportAfter - time.Since(z.changed)
+	if wait > 0 {
 		return nil, wait
 	}
 	news = slices.DeleteFunc(slices.Clone(z.small), z.isReportedLocked)

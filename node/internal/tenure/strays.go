@@ -153,8 +153,8 @@ func (s *state) widenClaims(now time.Time) {
 	}
 }
 
-// announceStrays notes that this member may have strays of any keys of another one, which goes on
-// ordering writes.
+// announceStrays notes that this member may have strays of any keys of another one, which still
+// orders writes.
 func (s *state) announceStrays(m *member, now time.Time) {
 	if c := &m.strays.mine; s.markStrays() && !c.coversAllKeys() {
 		c.some, c.withinFormerRing, c.onlyBackups = true, false, false

@@ -162,7 +162,7 @@ func (s *scaling) startAdded() error {
 	return s.start(s.added...)
 }
 
-// terminateAdded goes on after an exit code other than 0, so that the run shows what that has cost.
+// terminateAdded continues after an exit code other than 0, so that the run shows its cost.
 func (s *scaling) terminateAdded() error {
 	s.fault("SIGTERM %d nodes", len(s.added))
 	began := time.Now()
