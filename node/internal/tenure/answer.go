@@ -128,9 +128,9 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		m.missed = missed{}
 	}
 	if q.Gaps != nil && !m.isInherited {
-		m.isInherited = s.tryInherit(ID(q.From), q.Gaps, now)
+		m.isInherited = s.tryInherit(ID(q.From), q, now)
 	}
-	a := s.messageFor(m)
+	a := s.messageFor(m, now)
 	if q.LacksGaps {
 		a.Gaps = s.describeGaps(now)
 	}
@@ -181,7 +181,8 @@ func (m *member) mayReturn(now time.Time) bool {
 
 // windowFor returns the writes that the sender of a question may have missed.
 func (s *state) windowFor(m *member, q *pb.Message, now time.Time) (w window) {
-	born, missed := now.Add(-duration(q.AgeMs)), &m.missed
+	measured := measuredAt(q, now)
+	born, missed := measured.Add(-duration(q.AgeMs)), &m.missed
 	m.noteSent(now)
 	if missed.number != 0 && missed.unmet != missed.number {
 		w = window{missed.since.Add(-earlierTerms * s.Term), missed.since}
@@ -196,7 +197,7 @@ func (s *state) windowFor(m *member, q *pb.Message, now time.Time) (w window) {
 	}
 	if q.StraysMs > 0 {
 		// No loss counts: that would cost all values, for a few strays.
-		w = w.join(window{now.Add(-duration(q.StraysMs)), now.Add(s.Term)})
+		w = w.join(window{measured.Add(-duration(q.StraysMs)), now.Add(s.Term)})
 	}
 	return w
 }

@@ -105,9 +105,26 @@ func (s *state) openGap(m *member, now time.Time) {
 // endGap notes that a member has left in order.
 func (s *state) endGap(m *member, now time.Time) { s.gaps[m.ID] = gap{since: now, kind: ended} }
 
+// ageMs returns the age of a gap for a message. The monotonic clock stands still while a machine
+// sleeps, so the time of day counts if it has advanced further.
+func ageMs(since, now time.Time) uint64 {
+	return millis(max(now.Sub(since), now.Round(0).Sub(since)))
+}
+
+// measuredAt returns the time from which the ages in a message count back. If both clocks of the
+// sender have stood still, its ages are too low, and its time of day is behind by as much. A
+// process that has never met the sender has no other way to tell. A clock that is merely slow
+// widens the gaps, which is safe.
+func measuredAt(message *pb.Message, now time.Time) time.Time {
+	if message.ClockMs == 0 { // an earlier release
+		return now
+	}
+	return now.Add(-duration(uint64(max(now.UnixMilli()-message.ClockMs, 0))))
+}
+
 // requestGap adds the gap for the receiver of a question to it.
 func (s *state) requestGap(q *pb.Message, g gap, now time.Time) {
-	q.AgeMs = millis(now.Sub(g.since))
+	q.AgeMs = ageMs(g.since, now)
 	q.WasAlone = s.wasAlone || g.isRequested()
 	q.Inherited = g.kind == inherited
 }
@@ -175,12 +192,12 @@ func (s *state) describeGaps(now time.Time) *pb.Gaps {
 	if s.isNew() {
 		return nil
 	}
-	described := &pb.Gaps{OthersMs: millis(now.Sub(s.holdsSince))}
+	described := &pb.Gaps{OthersMs: ageMs(s.holdsSince, now)}
 	for id, g := range s.gaps {
 		m := s.members[id]
 		switch {
 		case s.lacksWrites(g):
-			described.Open = append(described.Open, &pb.Gap{Id: uint64(id), Ms: millis(now.Sub(g.since))})
+			described.Open = append(described.Open, &pb.Gap{Id: uint64(id), Ms: ageMs(g.since, now)})
 		case m != nil && m.inView() && m.hasLog: // only that member knows since when: see missedAround
 			described.Open = append(described.Open, &pb.Gap{Id: uint64(id)})
 		default:
@@ -189,7 +206,7 @@ func (s *state) describeGaps(now time.Time) *pb.Gaps {
 	}
 	for _, m := range s.members {
 		if m.awaitsLogs(now) && m.missed.unmet != m.missed.number {
-			ms := millis(now.Sub(m.missed.since))
+			ms := ageMs(m.missed.since, now)
 			described.Missed = append(described.Missed, &pb.Gap{Id: uint64(m.ID), Ms: ms})
 		}
 	}
@@ -202,16 +219,16 @@ type theirGaps struct {
 	others time.Time        // for the processes that since lacks
 }
 
-func decodeGaps(described *pb.Gaps, sender ID, now time.Time) theirGaps {
+func decodeGaps(described *pb.Gaps, sender ID, measured time.Time) theirGaps {
 	t := theirGaps{
 		since:  map[ID]time.Time{sender: {}},
-		others: now.Add(-duration(described.OthersMs)),
+		others: measured.Add(-duration(described.OthersMs)),
 	}
 	for _, id := range described.Complete {
 		t.since[ID(id)] = time.Time{}
 	}
 	for _, g := range described.Open {
-		t.since[ID(g.Id)] = now.Add(-duration(g.Ms))
+		t.since[ID(g.Id)] = measured.Add(-duration(g.Ms))
 	}
 	return t
 }
@@ -225,31 +242,31 @@ func (t theirGaps) of(id ID) (since time.Time, isOpen bool) {
 }
 
 // inheritFromAnswer inherits the gaps that a question has asked for. Earlier releases tell none.
-func (s *state) inheritFromAnswer(m *member, q question, described *pb.Gaps, now time.Time) {
+func (s *state) inheritFromAnswer(m *member, q question, a *pb.Message, now time.Time) {
 	if q.message.LacksGaps && m.inView() && !q.sent.Before(m.arrived) {
-		m.isInherited = m.isInherited || described == nil || s.tryInherit(m.ID, described, now)
+		m.isInherited = m.isInherited || a.GetGaps() == nil || s.tryInherit(m.ID, a, now)
 	}
 }
 
-// tryInherit inherits the gaps of another member, and reports whether it could.
-func (s *state) tryInherit(from ID, described *pb.Gaps, now time.Time) bool {
-	theirs := decodeGaps(described, from, now)
+// tryInherit inherits the gaps in the message of another member, and reports whether it could.
+func (s *state) tryInherit(from ID, message *pb.Message, now time.Time) bool {
+	theirs := decodeGaps(message.Gaps, from, measuredAt(message, now))
 	if !s.isNew() && s.hasFilledAny(theirs) {
 		return false
 	}
 	s.inherit(theirs, now)
 	if s.isNew() {
-		s.inheritMissed(from, described.Missed, now)
+		s.inheritMissed(from, message, now)
 	}
 	return true
 }
 
 // inheritMissed inherits the gaps that members in the view have for a writer, as that one knows
 // them. A member whose clock stood still reports no gap until the writer has reached it.
-func (s *state) inheritMissed(writer ID, missed []*pb.Gap, now time.Time) {
-	for _, g := range missed {
+func (s *state) inheritMissed(writer ID, message *pb.Message, now time.Time) {
+	for _, g := range message.Gaps.Missed {
 		if m := s.members[ID(g.Id)]; m != nil && m.inView() {
-			s.widenGap(writer, now.Add(-duration(g.Ms)), now)
+			s.widenGap(writer, measuredAt(message, now).Add(-duration(g.Ms)), now)
 		}
 	}
 }

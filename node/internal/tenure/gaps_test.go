@@ -245,3 +245,33 @@ func TestAJoinerInheritsAGapOfWhichOnlyTheWriterKnows(t *testing.T) {
 	c.until("it has joined", term, orders(joiner, 0))
 	c.wantLog(joiner, writer, began)
 }
+
+// writeWhileClockStands stops the clock of a member for two minutes. Meanwhile, a process that has
+// never heard of it writes.
+func (c *cluster) writeWhileClockStands(m *member) (writer *member, wroteAt time.Time) {
+	m.stopped, m.stood = true, 2*time.Minute
+	c.run(time.Minute)
+	writer, wroteAt = c.start(), c.now
+	writer.Wrote = true
+	c.run(time.Minute)
+	m.stopped = false
+	return writer, wroteAt
+}
+
+func TestAGapIncludesTheTimeInWhichTheClockStoodStill(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	c.crash(all[1], all[0])
+	writer, wroteAt := c.writeWhileClockStands(all[0])
+	c.heal(all[0], writer)
+	c.wantLog(all[0], writer, wroteAt)
+}
+
+func TestAnInheritedGapIncludesTheTimeInWhichTheClockStoodStill(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	c.crash(all[1], all[0])
+	writer, wroteAt := c.writeWhileClockStands(all[0])
+	holder := c.join(all[0])
+	c.crash(all[0], holder)
+	c.heal(holder, writer)
+	c.wantLog(holder, writer, wroteAt)
+}

@@ -110,7 +110,7 @@ func (s *state) newQuestion(m *member, now time.Time) question {
 }
 
 func (s *state) questionFor(m *member, now time.Time) *pb.Message {
-	q := s.messageFor(m)
+	q := s.messageFor(m, now)
 	q.HasKeys, q.HasReceiver, q.Unreached = s.view.Self.OnRing, m.isOnRing(), s.view.Unreached
 	q.ViewSum = s.viewSum
 	s.requestGap(q, s.gapOf(m.ID), now)
@@ -124,7 +124,7 @@ func (s *state) questionFor(m *member, now time.Time) *pb.Message {
 		q.PausedMs = millis(now.Sub(s.doubt.pausedAt))
 	}
 	if !m.strays.since.IsZero() {
-		q.StraysMs = millis(now.Sub(m.strays.since) + s.Term) // with the time that the question takes
+		q.StraysMs = ageMs(m.strays.since.Add(-s.Term), now) // with the time that the question takes
 	}
 	if m.confirmation.isAwaited() || m.leftOut {
 		q.Round = m.confirmation.number
@@ -133,10 +133,11 @@ func (s *state) questionFor(m *member, now time.Time) *pb.Message {
 }
 
 // messageFor returns what both a question and an answer tell a member.
-func (s *state) messageFor(m *member) *pb.Message {
+func (s *state) messageFor(m *member, now time.Time) *pb.Message {
 	message := &pb.Message{
 		From: uint64(s.view.Self.ID), Missed: m.missed.number, Replaced: m.missed.replaced, Seen: m.seen,
 		LacksGaps: !m.isInherited && s.checksGaps(), IsNew: s.isNew(), MayDrop: s.mayDrop(),
+		ClockMs: now.UnixMilli(),
 	}
 	m.strays.mine.addTo(message)
 	return message
@@ -235,7 +236,7 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 		s.gotLog(m, true)
 	}
 	s.hearOfLogs(m, a, now)
-	s.inheritFromAnswer(m, q, a.Gaps, now)
+	s.inheritFromAnswer(m, q, a, now)
 	if len(a.EarlierLogs) > 0 {
 		s.passOnGaps(q.sent)
 	}

@@ -38,6 +38,7 @@ type member struct {
 
 	view    []*member
 	stopped bool                    // it runs nothing, and questions wait for it
+	stood   time.Duration           // for how long its clock has stood still
 	dead    bool                    // it refuses connections
 	old     bool                    // it is of an earlier release
 	deafTo  map[tenure.ID]bool      // their questions fail
@@ -106,13 +107,15 @@ func (c *cluster) show(view []*member, to ...*member) {
 		if c.hasRings {
 			v.Ring = ringOf(slices.DeleteFunc(append(without(view, m), m), func(m *member) bool { return !m.OnRing }))
 		}
-		m.SetView(v, c.now)
+		m.SetView(v, c.clockOf(m))
 	}
 }
 
 func without(all []*member, some ...*member) []*member {
 	return slices.DeleteFunc(slices.Clone(all), func(m *member) bool { return slices.Contains(some, m) })
 }
+
+func (c *cluster) clockOf(m *member) time.Time { return c.now.Add(-m.stood) }
 
 func (c *cluster) step() {
 	c.now = c.now.Add(step)
@@ -121,7 +124,7 @@ func (c *cluster) step() {
 		if m.stopped || m.dead || m.old {
 			continue
 		}
-		for _, q := range m.Step(c.now) {
+		for _, q := range m.Step(c.clockOf(m)) {
 			c.messages++
 			c.under = append(c.under, &exchange{from: m, question: q})
 		}
@@ -134,11 +137,11 @@ func (c *cluster) deliver(e *exchange) bool {
 	switch {
 	case e.answered && e.from.stopped:
 	case e.answered && e.err != nil:
-		e.from.Failed(e.question, e.err, c.now)
+		e.from.Failed(e.question, e.err, c.clockOf(e.from))
 		return true
 	case e.answered:
 		e.from.gotLog(to, e.answer.From)
-		e.from.Answered(e.question, e.answer, c.now)
+		e.from.Answered(e.question, e.answer, c.clockOf(e.from))
 		return true
 	case to.dead:
 		e.answered, e.err = true, tenure.ErrGone
@@ -149,7 +152,7 @@ func (c *cluster) deliver(e *exchange) bool {
 	case !to.stopped:
 		c.messages++
 		to.gotLog(e.from, e.question.Pushed())
-		e.answered, e.answer = true, to.Answer(e.question, c.now)
+		e.answered, e.answer = true, to.Answer(e.question, c.clockOf(to))
 	}
 	return false
 }

@@ -162,7 +162,9 @@ type Message struct {
 	// The sender leaves, and earlier_logs has all that members that are away need of its log.
 	PassesLog bool `protobuf:"varint,24,opt,name=passes_log,json=passesLog,proto3" json:"passes_log,omitempty"`
 	// Members that have lately left in order. They order no writes, and have revoked their copies.
-	Left          []uint64 `protobuf:"fixed64,42,rep,packed,name=left,proto3" json:"left,omitempty"`
+	Left []uint64 `protobuf:"fixed64,42,rep,packed,name=left,proto3" json:"left,omitempty"`
+	// The sender's time of day, in Unix milliseconds, when it has measured the ages of its gaps.
+	ClockMs       int64 `protobuf:"varint,44,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -482,6 +484,13 @@ func (x *Message) GetLeft() []uint64 {
 		return x.Left
 	}
 	return nil
+}
+
+func (x *Message) GetClockMs() int64 {
+	if x != nil {
+		return x.ClockMs
+	}
+	return 0
 }
 
 // Gaps says which logs have writes that the entries of a member may lack.
@@ -919,7 +928,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x9c\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xb7\n" +
 	"\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
@@ -970,7 +979,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\x0fhas_passed_logs\x18% \x01(\bR\rhasPassedLogs\x12\x1d\n" +
 	"\n" +
 	"passes_log\x18\x18 \x01(\bR\tpassesLog\x12\x12\n" +
-	"\x04left\x18* \x03(\x06R\x04left\"\x97\x01\n" +
+	"\x04left\x18* \x03(\x06R\x04left\x12\x19\n" +
+	"\bclock_ms\x18, \x01(\x03R\aclockMs\"\x97\x01\n" +
 	"\x04Gaps\x12\x1a\n" +
 	"\bcomplete\x18\x01 \x03(\x06R\bcomplete\x12(\n" +
 	"\x04open\x18\x02 \x03(\v2\x14.p2pcache.tenure.GapR\x04open\x12\x1b\n" +
