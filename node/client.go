@@ -13,7 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
@@ -108,7 +108,7 @@ func (c *Client) Get(ctx context.Context, group, key string) (Value, error) {
 	if err != nil {
 		return Value{}, err
 	}
-	return Value{Data: flight.Share(resp.Value), TTL: resp.TTL}, nil
+	return Value{Data: keystate.Share(resp.Value), TTL: resp.TTL}, nil
 }
 
 // GetItem returns a key's value with its flags and its CAS number. It fails like Get.
@@ -117,7 +117,7 @@ func (c *Client) GetItem(ctx context.Context, group, key string) (Item, error) {
 	if err != nil {
 		return Item{}, err
 	}
-	var a flight.Answer
+	var a keystate.Answer
 	readAnswer(&resp, &a)
 	return itemOf(a), nil
 }
@@ -132,7 +132,7 @@ func (c *Client) GetMany(ctx context.Context, group string, keys []string) (map[
 			break
 		}
 		for i, item := range resp.Items {
-			v, err := Value{Data: flight.Share(item.Value), TTL: item.TTL}, errorOf(item)
+			v, err := Value{Data: keystate.Share(item.Value), TTL: item.TTL}, errorOf(item)
 			if item.Code == transport.Omitted { // the reply had no room for it
 				v, err = c.Get(ctx, group, some[i])
 			}

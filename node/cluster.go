@@ -13,9 +13,9 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/keyscan"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 )
 
 // Member is a node of the cluster as another node sees it.
@@ -275,10 +275,10 @@ func (g *Group) HeldKeys(ctx context.Context, prefix, from string, maxBytes int)
 		}
 	}
 	live := func(key string) bool {
-		var a flight.Answer
+		var a keystate.Answer
 		g.node.tenure.CheckPause(time.Now())
 		e, ok := g.store.Peek(key + suffix)
-		return ok && !copies.IsCopy(&e) && g.store.Answer(key+suffix, &e, &a) && !a.Absent && a.From != flight.FromStale
+		return ok && !nearcache.IsCopy(&e) && g.store.Answer(key+suffix, &e, &a) && !a.Absent && a.From != keystate.FromStale
 	}
 	page, err := keyscan.Scan(cmp.Or(ctx, context.Background()), all, live, maxBytes)
 	if err = cmp.Or(g.closed(), err); err != nil {

@@ -56,8 +56,8 @@
 // Locks that are held together are taken in this order:
 //
 //  1. peers.Set.mu, Group.lastView.mu, and tenure.Node.mu.
-//  2. handoff.Manager.mu, lender.mu of package lend, or log.mu of package tenure.
-//  3. The lock of a shard of package flight, and then those in its prefix.go.
+//  2. handoff.Manager.mu, lender.mu of package nearcache, or log.mu of package tenure.
+//  3. The lock of a shard of package keystate, and then those in its prefix.go.
 //  4. The locks of package lru.
 //
 // The lock of task.Group may be taken while any other one is held. No lock is held while a Loader

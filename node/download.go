@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/querykey"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // Download is one request for something whose parts are the keys of a group, as in package objects.
@@ -18,9 +18,9 @@ type Download struct {
 	key   string
 	began time.Time
 
-	mu     sync.Mutex    // guards following
-	from   flight.Source // the farthest source of a part
-	waited time.Duration // for the first bytes
+	mu     sync.Mutex      // guards following
+	from   keystate.Source // the farthest source of a part
+	waited time.Duration   // for the first bytes
 	bytes  int64
 }
 
@@ -38,13 +38,13 @@ func NewDownload(g *Group, key string) *Download {
 }
 
 // distance orders the sources of parts. A download is a hit only if all of its parts are.
-var distance = [flight.NumSources]int{
-	flight.FromHot: 1, flight.FromPeer: 2, flight.FromStale: 3, flight.FromPeerLoad: 4, flight.FromOrigin: 5,
+var distance = [keystate.NumSources]int{
+	keystate.FromCopy: 1, keystate.FromPeer: 2, keystate.FromStale: 3, keystate.FromPeerLoad: 4, keystate.FromOrigin: 5,
 }
 
 // Get is Group.Get for one of the download's parts. With an error, only Loaded is set.
 func (d *Download) Get(ctx context.Context, key string) (Part, error) {
-	var a flight.Answer
+	var a keystate.Answer
 	err := d.group.get(ctx, key, &a)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -52,13 +52,13 @@ func (d *Download) Get(ctx context.Context, key string) (Part, error) {
 	if distance[a.From] > distance[d.from] && !wasAhead {
 		d.from = a.From
 	}
-	loaded := a.From == flight.FromOrigin || a.From == flight.FromPeerLoad
+	loaded := a.From == keystate.FromOrigin || a.From == keystate.FromPeerLoad
 	if err != nil {
 		return Part{Loaded: loaded}, err
 	}
 	return Part{
 		Value: valueOf(&a), Age: max(0, d.group.node.clock.Since(a.Version)),
-		Loaded: loaded, Stale: a.From == flight.FromStale,
+		Loaded: loaded, Stale: a.From == keystate.FromStale,
 	}, nil
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
@@ -34,7 +34,7 @@ var (
 
 	// ErrCycle means that a Loader Gets a key that needs the Loader's own key. The text of the
 	// error names the keys.
-	ErrCycle = flight.ErrCycle
+	ErrCycle = keystate.ErrCycle
 
 	// ErrTooLarge means that a key or a value is longer than its limit.
 	ErrTooLarge = origin.ErrTooLarge
@@ -105,7 +105,7 @@ var errOmitted = errors.New("the reply has no room or no time for the value: ask
 
 // flightError returns the error of a flight that failed by itself, for the callers of Get.
 func flightError(err error) error {
-	if errors.Is(err, flight.ErrClosed) {
+	if errors.Is(err, keystate.ErrClosed) {
 		return ErrClosed
 	}
 	return &OriginError{Err: err}

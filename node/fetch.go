@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -46,7 +46,7 @@ func isFinal(c transport.Code) bool {
 // This and what it calls use little stack, and pass large structs by pointer. Hundreds of callers
 // wait at a time, and the processor's cache must have room for the stacks of all. It gains nothing
 // to prefetch a caller's stack when it wakes, or to give the clock and counters lines of their own.
-func (g *Group) fetch(ctx context.Context, since, now, until time.Time, hash uint64, key string, out *flight.Outcome) {
+func (g *Group) fetch(ctx context.Context, since, now, until time.Time, hash uint64, key string, out *keystate.Outcome) {
 	if g.findCopy(ctx, key, &out.Answer) {
 		return
 	}
@@ -65,7 +65,7 @@ func (g *Group) fetch(ctx context.Context, since, now, until time.Time, hash uin
 		}
 		now = time.Time{} // from here on, the request's own time counts
 		if err := expired(ctx, until); err != nil {
-			out.From, out.Err = flight.FromPeerLoad, g.loadError(err)
+			out.From, out.Err = keystate.FromPeerLoad, g.loadError(err)
 			return
 		}
 		if later := g.members.View(); later.Lacks(p) || result == refused { // so it is no holder
@@ -80,19 +80,19 @@ func (g *Group) fetch(ctx context.Context, since, now, until time.Time, hash uin
 }
 
 // askNewOwner implements load.Loader.AskOwner. The store keeps nothing of the reply.
-func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (flight.Outcome, bool) {
+func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool) {
 	for p, began := g.newOwner(hash), time.Now(); p != nil; p = g.newOwner(hash) {
-		var out flight.Outcome
-		switch g.fetchAt(ctx, began, time.Time{}, began.Add(g.flights.MaxTime()), hash, key, []*peers.Peer{p}, false, &out) {
+		var out keystate.Outcome
+		switch g.fetchAt(ctx, began, time.Time{}, began.Add(g.keyState.MaxTime()), hash, key, []*peers.Peer{p}, false, &out) {
 		case answered:
 			out.Keep, out.Until = nil, time.Time{}
 			return out, true
 		case unanswered:
-			return flight.Outcome{}, false
+			return keystate.Outcome{}, false
 		case refused:
 		}
 	}
-	return flight.Outcome{}, false
+	return keystate.Outcome{}, false
 }
 
 // wholePause is for how long a group asks for no parts after a member has ignored that. Ordinary
@@ -109,14 +109,14 @@ func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transpo
 	}
 	r := transport.Request{
 		Op: transport.Get, Group: g.name, Key: from.Key, Peer: true, Part: from.Part, MaxReply: transport.MaxValueBytes,
-		At: now, Until: callerEnd(ctx, now.Add(g.flights.MaxTime())), Trace: g.node.traceParent(ctx),
+		At: now, Until: callerEnd(ctx, now.Add(g.keyState.MaxTime())), Trace: g.node.traceParent(ctx),
 	}
-	g.copies.Borrow(owner, false, &r)
+	g.near.Borrow(owner, false, &r)
 	var got transport.Response
-	var out flight.Outcome
+	var out keystate.Outcome
 	switch err := g.ask(ctx, owner, &r, &got); {
 	case err != nil && expired(ctx, r.Until) != nil:
-		out.From, out.Err = flight.FromPeerLoad, g.loadError(expired(ctx, r.Until))
+		out.From, out.Err = keystate.FromPeerLoad, g.loadError(expired(ctx, r.Until))
 	case err != nil || got.Lacks(r.Part) || !g.isUsable(hash, r.Key, &got):
 		return transport.Response{}, false
 	case got.Whole != nil:
@@ -137,13 +137,13 @@ func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transpo
 
 // findCopy is the first step of a fetch. Another fetch may have stored a copy a moment ago, or the
 // lease of a copy may only need to be renewed.
-func (g *Group) findCopy(ctx context.Context, key string, a *flight.Answer) bool {
-	if !g.copies.Renew(ctx, key) {
+func (g *Group) findCopy(ctx context.Context, key string, a *keystate.Answer) bool {
+	if !g.near.Renew(ctx, key) {
 		return false
 	}
 	read := time.Now()
-	if e, held := g.store.Peek(key); !held || !g.store.Answer(key, &e, a) || a.From == flight.FromStale || g.store.IsStray(key, &e) {
-		*a = flight.Answer{}
+	if e, held := g.store.Peek(key); !held || !g.store.Answer(key, &e, a) || a.From == keystate.FromStale || g.store.IsStray(key, &e) {
+		*a = keystate.Answer{}
 		return false
 	}
 	a.Until = read
@@ -193,18 +193,18 @@ const (
 // must be as new as that write, but not as new as later ones: those overlap all Gets that wait for
 // the flight. Otherwise a key that is written all the time could never be fetched.
 func (g *Group) fetchAt(
-	ctx context.Context, since, now, until time.Time, hash uint64, key string, holders []*peers.Peer, inPlace bool, out *flight.Outcome,
+	ctx context.Context, since, now, until time.Time, hash uint64, key string, holders []*peers.Peer, inPlace bool, out *keystate.Outcome,
 ) fetchResult {
 	var known uint64
 	end := callerEnd(ctx, until)
 	for range maxRefetches {
 		r := transport.Request{
 			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: transport.MaxValueBytes, At: now, Until: end,
-			Trace: g.node.traceParent(ctx), Wants: g.copies.Wants(g.members.View(), hash, key), Nested: flight.RunOf(ctx) != nil,
-			Waited: waitedAt(now, since), Hint: flight.HintOf(ctx),
+			Trace: g.node.traceParent(ctx), Wants: g.near.Wants(g.members.View(), hash, key), Nested: keystate.RunOf(ctx) != nil,
+			Waited: waitedAt(now, since), Hint: keystate.HintOf(ctx),
 		}
 		var resp transport.Response
-		b := g.copies.Borrow(holders[0], inPlace, &r)
+		b := g.near.Borrow(holders[0], inPlace, &r)
 		err := g.askHolder(ctx, hash, &r, holders, &resp)
 		if (err != nil || resp.Code != transport.OK) && g.wasCutShort(ctx, end, until, &resp) {
 			if now, end = (time.Time{}), until; ctx.Err() != nil {
@@ -216,7 +216,7 @@ func (g *Group) fetchAt(
 		case err != nil:
 			return unanswered
 		case resp.Code == transport.NotCached && r.Sender != 0:
-			if now, inPlace = (time.Time{}), true; g.awaitSameRing(ctx, until.Add(-g.flights.MaxTime()), &resp) {
+			if now, inPlace = (time.Time{}), true; g.awaitSameRing(ctx, until.Add(-g.keyState.MaxTime()), &resp) {
 				return refused
 			}
 			continue
@@ -224,16 +224,16 @@ func (g *Group) fetchAt(
 			return unanswered
 		case g.mustLoadItself(&resp):
 			out.Answer, out.Err = g.loadOnce(ctx, until, hash, key)
-			g.copies.Take(&b, key, &resp, out)
+			g.near.Take(&b, key, &resp, out)
 			return answered
 		}
-		accepted := known > 0 && resp.Version >= known && !g.flights.Lagged(hash, key, resp.Version) || g.accepts(hash, key, &resp)
+		accepted := known > 0 && resp.Version >= known && !g.keyState.Lagged(hash, key, resp.Version) || g.accepts(hash, key, &resp)
 		if !accepted {
-			now, known = time.Time{}, g.flights.MinVersion(hash, key)
+			now, known = time.Time{}, g.keyState.MinVersion(hash, key)
 		}
 		if accepted || g.hasFailed(hash, known, holders[0]) {
 			g.takeReply(hash, &resp, out)
-			g.copies.Take(&b, key, &resp, out)
+			g.near.Take(&b, key, &resp, out)
 			return answered
 		}
 		if resp.Version == 0 || resp.Version >= known || g.isLate(until) {
@@ -273,7 +273,7 @@ func (g *Group) wasCutShort(ctx context.Context, end, until time.Time, resp *tra
 		return true
 	}
 	// A request waits for memory for most of its time.
-	return resp.Code == transport.Overloaded && left < (end.Sub(until)+g.flights.MaxTime())/2
+	return resp.Code == transport.Overloaded && left < (end.Sub(until)+g.keyState.MaxTime())/2
 }
 
 // noOrigin is the text with which a member without a Loader tells another one that it lacks a key.
@@ -286,16 +286,16 @@ func (g *Group) mustLoadItself(resp *transport.Response) bool {
 
 // loadOnce loads a key for one fetch. This node does not hear of the key's writes. So it stores
 // nothing, and the flight has a name that no later fetch joins.
-func (g *Group) loadOnce(ctx context.Context, until time.Time, hash uint64, key string) (flight.Answer, error) {
+func (g *Group) loadOnce(ctx context.Context, until time.Time, hash uint64, key string) (keystate.Answer, error) {
 	ctx, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
 	name := key + "@" + strconv.FormatUint(g.node.clock.Now(), 10)
-	a, err := g.flights.Do(ctx, hash, name, func(ctx context.Context) flight.Outcome {
+	a, err := g.keyState.Do(ctx, hash, name, func(ctx context.Context) keystate.Outcome {
 		a, err := g.loader.Origin.Load(ctx, key, nil)
 		if err != nil {
-			return flight.Outcome{Answer: a, Err: err}
+			return keystate.Outcome{Answer: a, Err: err}
 		}
-		return flight.Outcome{Answer: g.expiry.Outcome(a, lru.Owned).Answer}
+		return keystate.Outcome{Answer: g.expiry.Outcome(a, lru.Owned).Answer}
 	})
 	return a, g.errorHere(ctx, err)
 }
@@ -304,7 +304,7 @@ func (g *Group) loadOnce(ctx context.Context, until time.Time, hash uint64, key 
 // owner of a key gets each write that succeeds, if only from a log. But if an owner dies while it
 // tells of a write, some members may know that write and the next owner may not.
 func (g *Group) hasFailed(hash, version uint64, p *peers.Peer) bool {
-	return g.node.clock.Since(version) > flight.MinVersionFor && g.members.View().Owner(hash) == p && !g.node.tenure.IsLeftOut(tenure.ID(p.ID))
+	return g.node.clock.Since(version) > keystate.MinVersionFor && g.members.View().Owner(hash) == p && !g.node.tenure.IsLeftOut(tenure.ID(p.ID))
 }
 
 // expired returns why a fetch that its caller runs must end, or nil: ctx has ended, or the flight's
@@ -338,7 +338,7 @@ func (g *Group) askHedged(ctx context.Context, hash uint64, from *transport.Requ
 		peek := peers.HeldRequest(r.Group, r.Key, r.MaxReply)
 		peek.Until = r.Until
 		held, err := next.Ask(ctx, peek)
-		return held, err == nil && held.Code == transport.OK && g.flights.Accepts(hash, r.Key, held.Version)
+		return held, err == nil && held.Code == transport.OK && g.keyState.Accepts(hash, r.Key, held.Version)
 	})
 	return err
 }
@@ -369,40 +369,40 @@ func (g *Group) isUsable(hash uint64, key string, resp *transport.Response) bool
 // accepts reports whether a final reply is no older than the writes that this node knows of.
 func (g *Group) accepts(hash uint64, key string, resp *transport.Response) bool {
 	hasVersion := resp.Code == transport.OK || resp.Code == transport.NotFound && resp.Version > 0
-	return !hasVersion || g.flights.Accepts(hash, key, resp.Version)
+	return !hasVersion || g.keyState.Accepts(hash, key, resp.Version)
 }
 
 // takeReply turns a final reply into an outcome.
-func (g *Group) takeReply(hash uint64, resp *transport.Response, out *flight.Outcome) {
+func (g *Group) takeReply(hash uint64, resp *transport.Response, out *keystate.Outcome) {
 	switch resp.Code {
 	case transport.OK:
 		g.sizes.Note(hash, len(resp.Value))
 		readAnswer(resp, &out.Answer)
 	case transport.NotFound:
 		g.sizes.NoteNone()
-		out.Answer = flight.Answer{Absent: true, From: peerSource(resp), Version: resp.Version}
+		out.Answer = keystate.Answer{Absent: true, From: peerSource(resp), Version: resp.Version}
 	default:
 		g.sizes.NoteNone()
-		out.Answer, out.Err = flight.Answer{From: flight.FromPeerLoad}, errorOf(*resp, g.cfg.Errors...)
+		out.Answer, out.Err = keystate.Answer{From: keystate.FromPeerLoad}, errorOf(*resp, g.cfg.Errors...)
 	}
 }
 
 // readAnswer fills in a zero answer with that in a member's reply.
-func readAnswer(resp *transport.Response, a *flight.Answer) {
-	a.Data, a.NoStore, a.Private = flight.Share(resp.Value), resp.NoStore, resp.Private
+func readAnswer(resp *transport.Response, a *keystate.Answer) {
+	a.Data, a.NoStore, a.Private = keystate.Share(resp.Value), resp.NoStore, resp.Private
 	a.TTL, a.From, a.Flags, a.Touched, a.Version = resp.TTL, peerSource(resp), resp.Flags, resp.Touched, resp.Version
 }
 
 // peerSource says whether a peer held what it has answered, loaded it, or had only a stale value.
 // Members of older releases do not tell, and count as if they had held it.
-func peerSource(resp *transport.Response) flight.Source {
+func peerSource(resp *transport.Response) keystate.Source {
 	switch resp.Source {
 	case string(SourceOrigin):
-		return flight.FromPeerLoad
+		return keystate.FromPeerLoad
 	case string(SourceStale):
-		return flight.FromStale
+		return keystate.FromStale
 	}
-	return flight.FromPeer
+	return keystate.FromPeer
 }
 
 // inPlace returns how this node loads a key because so many of its holders have not answered. If it
@@ -421,7 +421,7 @@ func (g *Group) inPlace(v *peers.View, hash uint64, holders []*peers.Peer, silen
 
 // loadHere joins the load flight for a key from within a fetch flight, because no owner answered.
 // since is when the caller began to wait.
-func (g *Group) loadHere(ctx context.Context, since, until time.Time, hash uint64, key string, p load.Plan, out *flight.Outcome) {
+func (g *Group) loadHere(ctx context.Context, since, until time.Time, hash uint64, key string, p load.Plan, out *keystate.Outcome) {
 	ctx, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
 	out.Answer, out.Err = g.loader.One(ctx, since, hash, key, p)

@@ -6,10 +6,9 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
@@ -21,7 +20,7 @@ import (
 //	  load    this node does: it asks peers that may hold the key, then the Loader: package load
 //	  fetch   a peer does: it asks the owner, else the next owner, else it loads the key: fetch.go
 //
-// Concurrent misses of a key share one load and one fetch: see package flight. GetMany does the
+// Concurrent misses of a key share one load and one fetch: see package keystate. GetMany does the
 // same for many keys at once: see getmany.go.
 
 // Get returns a key's value from this node's store, from the key's owner, or from the origin. It
@@ -32,12 +31,12 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 	var e lru.Entry
 	held := g.store.Read(key, &e)
 	if held && g.store.IsTrustedValue(&e) && g.expiry.NeedsNoRefresh(&e) {
-		if g.meter.Hit(flight.FromLocal) {
-			g.sampleHit(flight.FromLocal, key)
+		if g.meter.Hit(keystate.FromLocal) {
+			g.sampleHit(keystate.FromLocal, key)
 		}
 		return Value{Data: e.Value, TTL: g.expiry.FreshFor(&e)}, nil
 	}
-	var a flight.Answer
+	var a keystate.Answer
 	if err := g.answer(ctx, key, held, &e, &a); err != nil {
 		return Value{}, err
 	}
@@ -47,7 +46,7 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 // GetItem returns a key's value with its flags and its CAS number. It finds, loads and fails like
 // Get.
 func (g *Group) GetItem(ctx context.Context, key string) (Item, error) {
-	var a flight.Answer
+	var a keystate.Answer
 	if err := g.get(ctx, key, &a); err != nil {
 		return Item{}, err
 	}
@@ -55,14 +54,14 @@ func (g *Group) GetItem(ctx context.Context, key string) (Item, error) {
 }
 
 // get is Get for callers in this package, which need the whole answer.
-func (g *Group) get(ctx context.Context, key string, a *flight.Answer) error {
+func (g *Group) get(ctx context.Context, key string, a *keystate.Answer) error {
 	var e lru.Entry
 	held := g.store.Read(key, &e)
 	return g.answer(ctx, key, held, &e, a)
 }
 
 // answer fills in what is known of a key. If held is true, e is the store's entry for it.
-func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry, a *flight.Answer) (err error) {
+func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry, a *keystate.Answer) (err error) {
 	if err := g.checkKey(key); err != nil {
 		return err
 	}
@@ -85,7 +84,7 @@ func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry,
 
 // serveHit answers with an entry of the store, and reports whether it could. It starts a refresh if
 // one is needed.
-func (g *Group) serveHit(ctx context.Context, key string, e *lru.Entry, a *flight.Answer) bool {
+func (g *Group) serveHit(ctx context.Context, key string, e *lru.Entry, a *keystate.Answer) bool {
 	hit, refresh := g.checkHit(key, e, a)
 	if refresh {
 		g.loader.Refresh(cmp.Or(ctx, context.Background()), key)
@@ -95,20 +94,20 @@ func (g *Group) serveHit(ctx context.Context, key string, e *lru.Entry, a *fligh
 
 // checkHit is serveHit for a caller that starts the refresh. A hidden entry is a miss, and so is a
 // stray. Only the owner of a key refreshes it, or serves it stale.
-func (g *Group) checkHit(key string, e *lru.Entry, a *flight.Answer) (hit, refresh bool) {
+func (g *Group) checkHit(key string, e *lru.Entry, a *keystate.Answer) (hit, refresh bool) {
 	if hit = g.store.Answer(key, e, a) && !g.store.IsStray(key, e); !hit || !g.expiry.IsDue(a) {
 		return hit, false
 	}
 	hash := g.space.Hash(key)
 	if !g.members.View().Owns(hash) {
-		return a.From != flight.FromStale, false
+		return a.From != keystate.FromStale, false
 	}
 	return true, g.needsRefresh(hash, key, a, 0)
 }
 
 // needsRefresh reports whether a value that is due should be refreshed now. rate is 0 unless the
 // Get was counted already.
-func (g *Group) needsRefresh(hash uint64, key string, a *flight.Answer, rate float64) bool {
+func (g *Group) needsRefresh(hash uint64, key string, a *keystate.Answer, rate float64) bool {
 	return g.loader.NeedsRefresh(hash, key, a, func() float64 {
 		if rate > 0 {
 			return rate
@@ -120,10 +119,10 @@ func (g *Group) needsRefresh(hash uint64, key string, a *flight.Answer, rate flo
 // miss gets a key that the store does not answer for. If this node owns the key, it joins the key's
 // load flight, and else the fetch flight. The caller passes the current time, to save a reading of
 // the clock. since is when its call began.
-func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key string, a *flight.Answer) (err error) {
+func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key string, a *keystate.Answer) (err error) {
 	ctx = cmp.Or(ctx, context.Background())
 	if err := cmp.Or(ctx.Err(), g.closed()); err != nil {
-		*a = flight.Answer{From: flight.FromLocal}
+		*a = keystate.Answer{From: keystate.FromLocal}
 		return err
 	}
 	// A Loader may call Get. While it waits here, other loads may use its slot.
@@ -138,7 +137,7 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 		*a, err = g.loader.One(ctx, since, hash, key, g.asOwner(v, hash))
 		return err
 	}
-	return g.flights.DoInline(ctx, since, now, hash, key, a)
+	return g.keyState.DoInline(ctx, since, now, hash, key, a)
 }
 
 // asOwner returns how this node loads a key that it owns.
@@ -158,7 +157,7 @@ func (g *Group) unsure(ctx context.Context) error {
 }
 
 // countHit counts a hit, and looks at some of them more closely.
-func (g *Group) countHit(from flight.Source, key string) {
+func (g *Group) countHit(from keystate.Source, key string) {
 	if g.meter.Hit(from) {
 		g.sampleHit(from, key)
 	}
@@ -167,12 +166,12 @@ func (g *Group) countHit(from flight.Source, key string) {
 // sampleHit times a hit and counts its key, for all the hits that it stands for. It looks the key
 // up a second time and times that, because to read the clock before every hit would take longer
 // than the hit.
-func (g *Group) sampleHit(from flight.Source, key string) {
+func (g *Group) sampleHit(from keystate.Source, key string) {
 	started := time.Now()
 	e, _ := g.store.Peek(key)
 	g.meter.SampleHit(from, key, time.Since(started))
-	if copies.IsCopy(&e) {
-		g.copies.ReportHit(lend.Tag(e.Tag), key)
+	if nearcache.IsCopy(&e) {
+		g.near.ReportHit(nearcache.Tag(e.Tag), key)
 	}
 }
 

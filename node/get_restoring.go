@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // After a restart of all members, a value may be in the snapshot of one that is not back yet. If
@@ -14,7 +14,7 @@ import (
 // by then, so the Get begins again.
 
 // missDuringRestore is miss for that time.
-func (g *Group) missDuringRestore(ctx context.Context, since time.Time, key string) (a flight.Answer, err error) {
+func (g *Group) missDuringRestore(ctx context.Context, since time.Time, key string) (a keystate.Answer, err error) {
 	ctx, hash := cmp.Or(ctx, context.Background()), g.space.Hash(key)
 	again := g.snapshot.TryEarly(ctx, func(ctx context.Context) bool {
 		err = g.miss(ctx, since, since, hash, key, &a)
@@ -23,7 +23,7 @@ func (g *Group) missDuringRestore(ctx context.Context, since time.Time, key stri
 	if !again {
 		return a, err
 	}
-	a = flight.Answer{}
+	a = keystate.Answer{}
 	if e, held := g.store.Peek(key); held && g.serveHit(ctx, key, &e, &a) {
 		return a, nil
 	}

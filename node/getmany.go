@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
@@ -33,7 +33,7 @@ import (
 // long, keep its Clone.
 func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, error) {
 	found := collector[Value]{values: make(map[string]Value, len(keys))}
-	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *flight.Outcome) { found.add(keys[i], valueOf(&r.Answer), r.Err) })
+	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *keystate.Outcome) { found.add(keys[i], valueOf(&r.Answer), r.Err) })
 	return found.values, errors.Join(found.errs...)
 }
 
@@ -41,16 +41,16 @@ func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, e
 // like GetMany.
 func (g *Group) GetItems(ctx context.Context, keys []string) (map[string]Item, error) {
 	found := collector[Item]{values: make(map[string]Item, len(keys))}
-	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *flight.Outcome) { found.add(keys[i], itemOf(r.Answer), r.Err) })
+	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *keystate.Outcome) { found.add(keys[i], itemOf(r.Answer), r.Err) })
 	return found.values, errors.Join(found.errs...)
 }
 
 // getMany is get for many keys. It calls each with the result for each key, in order. The result is
 // valid until each returns.
-func (g *Group) getMany(ctx context.Context, keys []string, each func(i int, r *flight.Outcome)) {
+func (g *Group) getMany(ctx context.Context, keys []string, each func(i int, r *keystate.Outcome)) {
 	var since time.Time
 	for at := 0; at < len(keys); at += maxFlights {
-		since = g.getChunk(ctx, since, keys[at:min(at+maxFlights, len(keys))], nil, func(i int, r *flight.Outcome) { each(at+i, r) })
+		since = g.getChunk(ctx, since, keys[at:min(at+maxFlights, len(keys))], nil, func(i int, r *keystate.Outcome) { each(at+i, r) })
 	}
 }
 
@@ -63,7 +63,7 @@ const prefetchKeys = 32
 // getChunk gets up to maxFlights keys, as far as the reply has room for their values. A nil room
 // has room for all. It returns when its call began, which is the since of the next chunk. That of
 // the first one is zero.
-func (g *Group) getChunk(ctx context.Context, since time.Time, keys []string, room *meter.Room, each func(i int, r *flight.Outcome)) time.Time {
+func (g *Group) getChunk(ctx context.Context, since time.Time, keys []string, room *meter.Room, each func(i int, r *keystate.Outcome)) time.Time {
 	l := g.newMultiGet(keys)
 	defer l.release()
 	l.room, l.since = room, cmp.Or(since, l.now)
@@ -90,16 +90,16 @@ type multiGet struct {
 	now     time.Time
 	since   time.Time // when the call began, which may have more keys: SoftTimeout counts from then
 	keys    []string
-	results []flight.Outcome // one for each key
-	missing []int            // indices of the keys that the store does not answer
-	local   []int            // those of them that this node owns
-	remote  []remoteKey      // the others
-	flights []flight.Flight  // one for each remote key, unused if it joins; they never move
-	joined  []*flight.Flight // for each remote key, the flight of another caller, or nil
-	batches []batch          // requests to the owners of the flights' keys
-	running *sync.WaitGroup  // the batches that have a goroutine
-	room    *meter.Room      // in the reply to a client
-	mode    flight.Mode      // of its flights
+	results []keystate.Outcome // one for each key
+	missing []int              // indices of the keys that the store does not answer
+	local   []int              // those of them that this node owns
+	remote  []remoteKey        // the others
+	flights []keystate.Flight  // one for each remote key, unused if it joins; they never move
+	joined  []*keystate.Flight // for each remote key, the flight of another caller, or nil
+	batches []batch            // requests to the owners of the flights' keys
+	running *sync.WaitGroup    // the batches that have a goroutine
+	room    *meter.Room        // in the reply to a client
+	mode    keystate.Mode      // of its flights
 }
 
 // remoteKey is a key that a peer owns.
@@ -133,7 +133,7 @@ func (l *multiGet) run(ctx context.Context) {
 	g.node.tenure.CheckPause(l.now)
 	g.node.awaitJoined(ctx)
 	again := g.node.standing.MayMissWrites()
-	l.view, l.mode = g.members.View(), l.mode|flight.InBatch|flight.ModeOf(ctx)
+	l.view, l.mode = g.members.View(), l.mode|keystate.InBatch|keystate.ModeOf(ctx)
 	l.begin()
 	if l.splitBatches() {
 		defer g.splitting.Store(false)
@@ -144,8 +144,8 @@ func (l *multiGet) run(ctx context.Context) {
 }
 
 // awaitOthers waits for the flights of other callers. If a write may have missed one of them, or
-// it waits for other keys, it gets that key once more: see flight.Table.DoInline. again says that a
-// write may have missed all.
+// it waits for other keys, it gets that key once more: see keystate.Table.DoInline. again says that
+// a write may have missed all.
 func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 	var outdated, private []int
 	for n, other := range l.joined {
@@ -154,12 +154,12 @@ func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 		}
 		i := l.remote[n].result
 		r := &l.results[i]
-		r.Answer, r.Err = l.group.flights.Wait(ctx, other, l.now)
+		r.Answer, r.Err = l.group.keyState.Wait(ctx, other, l.now)
 		if r.Private {
 			private = append(private, i)
 			continue
 		}
-		if r.Err == nil && l.mode&flight.Again == 0 && (again || !r.Covers(l.now)) {
+		if r.Err == nil && l.mode&keystate.Again == 0 && (again || !r.Covers(l.now)) {
 			outdated = append(outdated, i)
 			continue
 		}
@@ -180,11 +180,11 @@ func (l *multiGet) fetchUnshared(ctx context.Context, results []int) {
 	task.EachUpTo(g.loadsAtOnce(), len(results), func(n int) {
 		r, key := &l.results[results[n]], l.keys[results[n]]
 		if !l.room.Enter() {
-			*r = flight.Outcome{Err: errOmitted}
+			*r = keystate.Outcome{Err: errOmitted}
 			return
 		}
 		defer func() { l.room.Leave(len(r.Data)) }()
-		r.Answer, r.Err = g.flights.FetchUnshared(ctx, l.since, g.space.Hash(key), key)
+		r.Answer, r.Err = g.keyState.FetchUnshared(ctx, l.since, g.space.Hash(key), key)
 		g.meter.Miss(r.From, key, time.Since(l.now))
 	})
 }
@@ -198,7 +198,7 @@ func (l *multiGet) getAgain(ctx context.Context, results []int) {
 	}
 	second := l.group.newMultiGet(keys)
 	defer second.release()
-	second.mode, second.room, second.since = flight.AgainAfter(second.now.Sub(l.now)), l.room, l.since
+	second.mode, second.room, second.since = keystate.AgainAfter(second.now.Sub(l.now)), l.room, l.since
 	second.run(ctx)
 	for n, i := range results {
 		l.results[i] = second.results[n]
@@ -249,9 +249,9 @@ func (l *multiGet) loadTogether(ctx context.Context) {
 }
 
 // takeRoom takes the room for a result in the reply, or omits the result if there is none.
-func (l *multiGet) takeRoom(r *flight.Outcome) {
+func (l *multiGet) takeRoom(r *keystate.Outcome) {
 	if !l.room.Take(len(r.Data)) {
-		*r = flight.Outcome{Err: errOmitted}
+		*r = keystate.Outcome{Err: errOmitted}
 	}
 }
 
@@ -291,8 +291,8 @@ func (l *multiGet) isOver(ctx context.Context) bool {
 		return false
 	}
 	for _, i := range l.missing {
-		l.results[i] = flight.Outcome{Answer: flight.Answer{From: flight.FromLocal}, Err: err}
-		l.group.meter.Miss(flight.FromLocal, l.keys[i], 0)
+		l.results[i] = keystate.Outcome{Answer: keystate.Answer{From: keystate.FromLocal}, Err: err}
+		l.group.meter.Miss(keystate.FromLocal, l.keys[i], 0)
 	}
 	return true
 }
@@ -313,7 +313,7 @@ func (l *multiGet) isFull() bool {
 func (l *multiGet) begin() {
 	l.findOwners()
 	l.joined = slices.Grow(l.joined, len(l.flights))[:len(l.flights)]
-	l.group.flights.BeginAll(l.flights, l.group.flights.StampAt(l.now), l.joined)
+	l.group.keyState.BeginAll(l.flights, l.group.keyState.StampAt(l.now), l.joined)
 	for n, key := range l.remote {
 		if l.joined[n] == nil {
 			batchTo(&l.batches, key.owner).add(&l.flights[n], key.result)
@@ -348,13 +348,13 @@ func (l *multiGet) findOwners() {
 
 // countFetched counts the keys of the batches as Gets.
 func (l *multiGet) countFetched() {
-	var sums, numbers [flight.NumSources]uint64
+	var sums, numbers [keystate.NumSources]uint64
 	for i := range l.fetched() {
 		sums[l.results[i].From]++
 	}
 	g, took := l.group, time.Since(l.now)
 	for from, n := range sums {
-		numbers[from] = g.meter.Misses(flight.Source(from), n, took)
+		numbers[from] = g.meter.Misses(keystate.Source(from), n, took)
 	}
 	for i := range l.fetched() {
 		from := l.results[i].From

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/copies"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
@@ -30,12 +30,12 @@ type batch struct {
 
 // batchItem is one key of a batch.
 type batchItem struct {
-	flight *flight.Flight // nil once it has ended
-	result int            // index of the key in the multiGet
+	flight *keystate.Flight // nil once it has ended
+	result int              // index of the key in the multiGet
 }
 
 // take removes the item's flight, and returns it. The caller must end it or pass it on.
-func (item *batchItem) take() *flight.Flight {
+func (item *batchItem) take() *keystate.Flight {
 	f := item.flight
 	item.flight = nil
 	return f
@@ -54,7 +54,7 @@ func batchTo(all *[]batch, owner *peers.Peer) *batch {
 	return &(*all)[n]
 }
 
-func (b *batch) add(f *flight.Flight, result int) {
+func (b *batch) add(f *keystate.Flight, result int) {
 	b.items = append(b.items, batchItem{f, result})
 	b.keys = append(b.keys, f.Key())
 }
@@ -133,16 +133,16 @@ func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 	defer l.abandon(left)
 	switch {
 	case b.late.Load() || ctx.Err() != nil:
-		l.getEach(ctx, left, func(_ *flight.Flight, out *flight.Outcome) {
-			out.From, out.Err = flight.FromPeerLoad, g.loadError(cmp.Or(ctx.Err(), errOwnerLate))
+		l.getEach(ctx, left, func(_ *keystate.Flight, out *keystate.Outcome) {
+			out.From, out.Err = keystate.FromPeerLoad, g.loadError(cmp.Or(ctx.Err(), errOwnerLate))
 		})
 	case b.silent.Load():
 		l.askNext(ctx, left)
 	case 1 < len(left.items) && len(left.items) < len(b.items):
 		l.runBatch(ctx, left)
 	default:
-		l.getEach(ctx, left, func(f *flight.Flight, out *flight.Outcome) {
-			g.fetch(ctx, l.since, time.Time{}, time.Now().Add(g.flights.MaxTime()), f.Hash(), f.Key(), out)
+		l.getEach(ctx, left, func(f *keystate.Flight, out *keystate.Outcome) {
+			g.fetch(ctx, l.since, time.Time{}, time.Now().Add(g.keyState.MaxTime()), f.Hash(), f.Key(), out)
 		})
 	}
 }
@@ -156,7 +156,7 @@ func (l *multiGet) askOwner(ctx context.Context, b *batch) {
 	end, limited := ctx.Deadline()
 	task.EachUpTo(l.group.requestsAtOnce(), (keys+perRequest-1)/perRequest, func(i int) {
 		now := time.Now()
-		until := now.Add(l.group.loadTimeout() + l.group.flights.MaxTime())
+		until := now.Add(l.group.loadTimeout() + l.group.keyState.MaxTime())
 		if limited && end.Before(until) {
 			until = end
 		}
@@ -220,28 +220,28 @@ func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 	g, v, tried := l.group, b.view, b.tried
 	plan := func(hash uint64) load.Plan { return g.inPlace(v, hash, g.fetchFrom(v, hash), tried) }
 	if g.cfg.LoadMany == nil {
-		l.getEach(ctx, b, func(f *flight.Flight, out *flight.Outcome) {
-			g.loadHere(ctx, l.since, time.Now().Add(g.flights.MaxTime()), f.Hash(), f.Key(), plan(f.Hash()), out)
+		l.getEach(ctx, b, func(f *keystate.Flight, out *keystate.Outcome) {
+			g.loadHere(ctx, l.since, time.Now().Add(g.keyState.MaxTime()), f.Hash(), f.Key(), plan(f.Hash()), out)
 		})
 		return
 	}
 	for i, r := range g.loader.Many(ctx, l.since, b.keys, plan) {
-		l.finish(ctx, &b.items[i], &flight.Outcome{Answer: r.Answer, Err: r.Err})
+		l.finish(ctx, &b.items[i], &keystate.Outcome{Answer: r.Answer, Err: r.Err})
 		l.takeRoom(&l.results[b.items[i].result])
 	}
 }
 
 // getEach gets the keys of a batch one by one. If the reply has no room for a key, its flight goes
 // on for other callers.
-func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*flight.Flight, *flight.Outcome)) {
+func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*keystate.Flight, *keystate.Outcome)) {
 	task.EachUpTo(l.group.loadsAtOnce(), len(b.items), func(i int) {
 		item := &b.items[i]
 		if !l.room.Enter() {
 			l.results[item.result].Err = errOmitted
-			l.group.flights.Detach(ctx, item.take())
+			l.group.keyState.Detach(ctx, item.take())
 			return
 		}
-		var out flight.Outcome
+		var out keystate.Outcome
 		get(item.flight, &out)
 		l.finish(ctx, item, &out)
 		l.room.Leave(len(out.Data))
@@ -254,14 +254,14 @@ func (l *multiGet) ask(ctx context.Context, now, until time.Time, b *batch, begi
 	items := b.items[begin:end]
 	r := transport.Request{
 		Op: transport.GetMany, Group: l.group.name, Keys: b.keys[begin:end], Peer: true, At: now, Until: until,
-		EncodedItems: true, Trace: l.group.node.traceParent(ctx), Nested: l.mode&flight.IsNested != 0,
-		Waited: waitedAt(now, l.since), Hint: flight.HintOf(ctx),
+		EncodedItems: true, Trace: l.group.node.traceParent(ctx), Nested: l.mode&keystate.IsNested != 0,
+		Waited: waitedAt(now, l.since), Hint: keystate.HintOf(ctx),
 	}
 	for _, item := range items {
-		r.Wants |= l.group.copies.Wants(l.view, item.flight.Hash(), item.flight.Key())
+		r.Wants |= l.group.near.Wants(l.view, item.flight.Hash(), item.flight.Key())
 	}
 	var resp transport.Response
-	borrowed := l.group.copies.Borrow(b.owner, b.tried > 0, &r)
+	borrowed := l.group.near.Borrow(b.owner, b.tried > 0, &r)
 	if err := l.group.ask(ctx, b.owner, &r, &resp); err != nil || !isFinal(resp.Code) {
 		return false
 	}
@@ -270,11 +270,11 @@ func (l *multiGet) ask(ctx context.Context, now, until time.Time, b *batch, begi
 
 // finishFromReply ends the flights of the items that an owner's reply answers. It returns false if
 // the reply is malformed.
-func (l *multiGet) finishFromReply(items []batchItem, borrowed *copies.Borrowing, resp *transport.Response) bool {
-	var few [128]flight.Ending
+func (l *multiGet) finishFromReply(items []batchItem, borrowed *nearcache.Borrowing, resp *transport.Response) bool {
+	var few [128]keystate.Ending
 	endings := few[:0]
 	defer func() {
-		l.group.flights.FinishAll(endings)
+		l.group.keyState.FinishAll(endings)
 		for _, e := range endings {
 			l.takeRoom(e.Outcome)
 		}
@@ -286,27 +286,27 @@ func (l *multiGet) finishFromReply(items []batchItem, borrowed *copies.Borrowing
 		}
 		peers.ObserveReply(&l.group.node.clock, &reply)
 		f, out := items[i].flight, &l.results[items[i].result]
-		*out = flight.Outcome{} // it may hold an expired entry of the store
+		*out = keystate.Outcome{} // it may hold an expired entry of the store
 		if l.group.isUsable(f.Hash(), f.Key(), &reply) {
 			l.group.takeReply(f.Hash(), &reply, out)
-			l.group.copies.Take(borrowed, f.Key(), &reply, out)
-			endings = append(endings, flight.Ending{Flight: items[i].take(), Outcome: out})
+			l.group.near.Take(borrowed, f.Key(), &reply, out)
+			endings = append(endings, keystate.Ending{Flight: items[i].take(), Outcome: out})
 		}
 	}
 	return true
 }
 
 // finish ends the flight of an item with its outcome.
-func (l *multiGet) finish(ctx context.Context, item *batchItem, out *flight.Outcome) {
+func (l *multiGet) finish(ctx context.Context, item *batchItem, out *keystate.Outcome) {
 	r := &l.results[item.result]
-	r.Err = l.group.flights.Finish(ctx, item.take(), out, &r.Answer)
+	r.Err = l.group.keyState.Finish(ctx, item.take(), out, &r.Answer)
 }
 
 // abandon ends the flights that are left, as after a panic.
 func (l *multiGet) abandon(b *batch) {
 	for i := range b.items {
 		if f := b.items[i].take(); f != nil {
-			l.group.flights.Abandon(f)
+			l.group.keyState.Abandon(f)
 		}
 	}
 }

@@ -10,22 +10,22 @@ import (
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/removal"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
-	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // Group is a named set of keys with one Loader, spread over the cluster's nodes. It is safe for
@@ -39,12 +39,12 @@ type Group struct {
 	members *peers.Group       // that have the group
 
 	// A Get goes through these: see get.go.
-	store   store.Store
-	zones   store.Zones
-	expiry  expiry.Policy
-	flights flight.Table
-	copies  copies.Group
-	loader  load.Loader
+	store    visibility.Store
+	zones    visibility.Zones
+	expiry   expiry.Policy
+	keyState keystate.Table
+	near     *nearcache.Group
+	loader   load.Loader
 
 	multiGets sync.Pool   // of *multiGet, to reuse their memory
 	splitting atomic.Bool // a GetMany is being fetched in parts: see splitBatches
@@ -111,7 +111,7 @@ func (g *Group) Close() error {
 
 func (g *Group) close() error {
 	n := g.node
-	g.copies.Close() // first: this may take a lease, and writes go on meanwhile
+	g.near.Close() // first: this may take a lease, and writes go on meanwhile
 	ctx, cancel := context.WithTimeout(n.ctx, closeGrace)
 	defer cancel()
 	g.tenure.Resign(ctx)

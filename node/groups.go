@@ -10,17 +10,17 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
-	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // NewGroup makes a group on this node. Groups with the same name on different nodes are one group.
@@ -46,7 +46,7 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	}
 	n.snapshots.Add(&g.snapshot)
 	g.members.Open()
-	g.copies.Open()
+	g.near.Open()
 	g.broadcast.MakeRefused()
 	if g.members.View() != view { // it has changed, perhaps before the node had the group
 		g.noteView()
@@ -98,8 +98,8 @@ func (g *Group) Resize(maxBytes int64) error {
 	// These give back memory first, so that no entries are evicted for it.
 	g.tenure.ResizeLog(tenure.LogBytes(maxBytes))
 	g.rates.Resize(maxBytes)
-	g.flights.Shrink(maxBytes)
-	g.copies.Shrink(maxBytes)
+	g.keyState.Shrink(maxBytes)
+	g.near.Shrink(maxBytes)
 	return g.store.Resize(maxBytes)
 }
 
@@ -116,9 +116,9 @@ func (g *Group) SetTimes(t Times) error {
 	defer g.changing.Unlock()
 	was := g.expiry.Times()
 	g.expiry.SetTimes(expiry.Times(cfg.withDefaults().Times()))
-	g.flights.SetTimeout(g.loadTimeout())
+	g.keyState.SetTimeout(g.loadTimeout())
 	if g.expiry.Times().HotTTL != was.HotTTL {
-		g.copies.DropCopies()
+		g.near.DropCopies()
 	}
 	return nil
 }
@@ -175,17 +175,17 @@ func (g *Group) initStore(cache *lru.Cache) {
 	n, cfg := g.node, &g.cfg
 	g.expiry = expiry.Policy{Clock: &n.clock, NoOrigin: cfg.Load == nil}
 	g.expiry.SetTimes(expiry.Times(cfg.Times()))
-	g.store = store.Store{
+	g.store = visibility.Store{
 		Cache: cache, Name: g.name, Space: g.space, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Clock: &n.clock,
-		Expiry: &g.expiry, Standing: &n.standing, Tenure: &n.tenure, Flights: &g.flights, Members: g.members, Loans: &g.copies,
+		Expiry: &g.expiry, Standing: &n.standing, Tenure: &n.tenure, KeyState: &g.keyState, Members: g.members,
 	}
-	g.zones = store.Zones{Store: &g.store, Context: g.ctx, Tasks: &n.tasks, Log: &n.log}
+	g.zones = visibility.Zones{Store: &g.store, Context: g.ctx, Tasks: &n.tasks, Log: &n.log}
 	g.zones.NoteView(g.lastView.view)
 	g.handoff.Store, g.handoff.First = &g.store, cfg.HandOverFirst
 	g.handoff.Init()
-	g.flights.Init(flight.Config{
+	g.keyState.Init(keystate.Config{
 		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, Standing: &n.standing, Clock: &n.clock,
-		Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Store: cache, Hash: g.space.Hash, Fetch: g.fetch,
+		Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Cache: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.store.IsElsewhere,
 		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError, NoRoom: g.refusals.NoRoom,
 	})
@@ -200,13 +200,14 @@ func (g *Group) initWrites() {
 		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
 	})
 	g.tenure.NoteView(g.lastView.view)
-	g.copies.Init(&n.lend, copies.Config{
-		Name: g.name, Space: g.space, Store: g.store.Cache, Flights: &g.flights, Members: g.members, Tenure: g.tenure,
-		Clock: &n.clock, Standing: &n.standing, IsHidden: g.store.IsHidden,
+	g.near = n.near.NewGroup(nearcache.GroupConfig{
+		Name: g.name, Cache: g.store.Cache, KeyState: &g.keyState, Members: g.members, Tenure: g.tenure,
+		Clock: &n.clock, IsHidden: g.store.IsHidden, MinDirectoryBytes: 1 << 10,
 		Replicas: g.cfg.Replicas, HasOrigin: g.cfg.Load != nil, Expiry: &g.expiry, HotQPS: meter.HotQPS,
 	})
+	g.store.Near = g.near
 	g.local = order.Store{
-		Cache: g.store.Cache, Flights: &g.flights, Clock: &n.clock, Expiry: &g.expiry, Sizes: &g.sizes, MaxValueBytes: g.cfg.MaxValueBytes,
+		Cache: g.store.Cache, KeyState: &g.keyState, Clock: &n.clock, Expiry: &g.expiry, Sizes: &g.sizes, MaxValueBytes: g.cfg.MaxValueBytes,
 		Refusals:     &g.refusals,
 		MaxBytesName: g.cfg.nameOf("MaxBytes"),
 	}
@@ -215,14 +216,14 @@ func (g *Group) initWrites() {
 	}
 	g.legacy = legacy.Group{Group: &g.broadcast}
 	g.broadcast = broadcast.Group{
-		Node: &n.broadcast, Context: g.tasksCtx, Tasks: &g.tasks, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Loans: g.copies.Group,
+		Node: &n.broadcast, Context: g.tasksCtx, Tasks: &g.tasks, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Near: g.near,
 		Snapshot: &g.snapshot, Everyone: g.legacy, RefusedUntil: n.refused.Load(),
 	}
 	g.removals.Init(&g.broadcast, &n.tasks, &n.log)
 	cluster := &owners{n, g.members, g.tenure, g.legacy}
 	g.order.Init(order.Config{
 		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Cluster: cluster,
-		SendAll: cluster.sendAll, Copies: &g.copies, Loans: g.copies.Group, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
+		SendAll: cluster.sendAll, Copies: g.near, Near: g.near, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
 		Newest: g.loader.Newest, Held: g.loader.Held, Tell: g.broadcast.Tell, WriteAtOld: g.legacy.WriteAtOld, Slow: n.slow,
 	})
 }
@@ -257,7 +258,7 @@ func (g *Group) initLoads() {
 	g.loader.Origin = origin.New(origin.Config{
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
 		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes,
-		Expiry: &g.expiry, Flights: &g.flights, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,
+		Expiry: &g.expiry, KeyState: &g.keyState, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,
 		Server: n.server, Refusals: &g.refusals,
 	})
 	g.local.Origin = g.loader.Origin

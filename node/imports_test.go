@@ -53,28 +53,27 @@ var mayImport = map[string][]string{
 
 // innerImports lists the packages of this module that each package in node/internal imports itself.
 var innerImports = map[string]string{
-	"advertise": "field task",
-	"broadcast": "expiry flight handoff hlc lend lru order peers slow snapshot standing task tenure transport",
-	"copies":    "expiry flight hashring hlc lend lru order peers standing tenure transport",
-	"expiry":    "flight hlc lru",
-	"flight":    "cpu hlc lru querykey standing task",
-	"handoff":   "copies deadline expiry flight hlc lru peers store task tenure transport",
-	"inspect":   "broadcast copies flight lend lru peers store tenure",
-	"legacy":    "broadcast hlc membership order peers slow task tenure transport",
-	"lend":      "flight lru machine slow standing task",
-	"load":      "expiry flight handoff hlc lru meter order origin peers slow snapshot store task tenure transport",
-	"machine":   "membership",
-	"meter":     "cpu flight lru querykey",
-	"operator":  "access task",
-	"order":     "deadline expiry flight hlc lend lru meter origin slow task tenure transport workers",
-	"origin":    "expiry flight hashring meter task transport",
-	"peers":     "hashring hlc membership task transport",
-	"peerstest": "hashring membership peers transport",
-	"removal":   "broadcast deadline order querykey task transport",
-	"snapshot":  "expiry flight handoff hlc lru meter order pb peers store task tenure transport",
-	"standing":  "membership peers",
-	"store":     "copies expiry flight hashring hlc lru peers standing task tenure",
-	"tenure":    "hashring hlc lend lru machine membership pb peers slow standing task",
+	"advertise":  "field task",
+	"broadcast":  "expiry handoff hlc keystate lru nearcache order peers slow snapshot standing task tenure transport",
+	"expiry":     "hlc keystate lru",
+	"handoff":    "deadline expiry hlc keystate lru nearcache peers task tenure transport visibility",
+	"inspect":    "broadcast keystate lru nearcache peers tenure visibility",
+	"keystate":   "cpu hlc lru querykey standing task",
+	"legacy":     "broadcast hlc membership order peers slow task tenure transport",
+	"load":       "expiry handoff hlc keystate lru meter order origin peers slow snapshot task tenure transport visibility",
+	"machine":    "membership",
+	"meter":      "cpu keystate lru querykey",
+	"nearcache":  "expiry hlc keystate lru machine peers slow standing task tenure transport",
+	"operator":   "access task",
+	"order":      "deadline expiry hlc keystate lru meter nearcache origin slow task tenure transport workers",
+	"origin":     "expiry hashring keystate meter task transport",
+	"peers":      "hashring hlc membership task transport",
+	"peerstest":  "hashring membership peers transport",
+	"removal":    "broadcast deadline order querykey task transport",
+	"snapshot":   "expiry handoff hlc keystate lru meter order pb peers task tenure transport visibility",
+	"standing":   "membership peers",
+	"tenure":     "hashring hlc lru machine membership pb peers slow standing task",
+	"visibility": "expiry hashring hlc keystate lru nearcache peers standing task tenure",
 }
 
 // mustNotKnow lists prefixes of other packages that a package must not import, directly or
@@ -120,7 +119,8 @@ func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
 // askForMode lists the files that ask whether the cluster lends, broadcasts or is static, or which
 // release a member runs. New code for such clusters belongs in package legacy.
 const askForMode = `
-	view.go internal/broadcast/audience.go internal/copies/copies.go internal/legacy/legacy.go
+	view.go internal/broadcast/audience.go internal/nearcache/copies.go internal/nearcache/network.go
+	internal/legacy/legacy.go
 	internal/order/writer.go internal/peers/modes.go internal/snapshot/cover.go internal/tenure/modes.go`
 
 func TestOnlyTheListedFilesAskForTheMode(t *testing.T) {

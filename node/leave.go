@@ -58,7 +58,7 @@ func (n *Node) leave(ctx context.Context) error {
 	n.drain(ctx)
 	n.tenure.AwaitRunning(ctx)
 	errs := []error{n.handOffAll(ctx, saver)}
-	n.lend.Leave(ctx)
+	n.near.Leave(ctx)
 	if n.tenure.Leave(ctx) && saver == nil { // a snapshot has the journal
 		n.log.Warn().Msg("leaving with writes that unreachable members have missed: " +
 			"if those are still running, they keep the older values; purge the groups there")

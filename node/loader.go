@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 )
 
@@ -92,16 +92,16 @@ func Reserve(ctx context.Context, bytes int) error { return origin.CallOf(ctx).R
 // The deadline of ctx is that of MaxLoadTime. But ctx ends earlier, also with DeadlineExceeded,
 // once LoadTimeout has passed since the Loader was called or has called Progress. The time in which
 // it waits in Reserve or for a Get does not count. After Group.Close, a load gets no more time.
-func Progress(ctx context.Context) { flight.RunOf(ctx).Progress() }
+func Progress(ctx context.Context) { keystate.RunOf(ctx).Progress() }
 
 // WithHint returns a context whose Gets pass a hint to the Loaders that they cause, also on other
 // members: see Hint. The program decides what a hint means. It is only advice, because Gets with
 // different hints share a load and its value, and members of earlier releases pass on none.
-func WithHint(ctx context.Context, hint uint8) context.Context { return flight.WithHint(ctx, hint) }
+func WithHint(ctx context.Context, hint uint8) context.Context { return keystate.WithHint(ctx, hint) }
 
 // Hint returns the hint of the Get that has caused a load or a refresh, or 0 if it has none. ctx is
 // that of the Loader, or is derived from it. The Loader's own Gets do not inherit the hint.
-func Hint(ctx context.Context) uint8 { return flight.RunOf(ctx).Hint() }
+func Hint(ctx context.Context) uint8 { return keystate.RunOf(ctx).Hint() }
 
 // Stale says for how long a value may be served after its TTL. Both times are cut to whole seconds.
 type Stale struct {

@@ -18,8 +18,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
@@ -55,7 +55,7 @@ type Node struct {
 	clock     hlc.Clock
 	standing  standing.Node
 	tenure    tenure.Node
-	lend      lend.Node
+	near      nearcache.Node
 	peers     peers.Set
 	handoff   handoff.Manager
 	snapshots snapshot.Node

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -43,7 +43,7 @@ func (g *Group) getDecodable(ctx context.Context, keys []string, decode func(i i
 	ctx = cmp.Or(ctx, context.Background())
 	d := decoding{group: g, keys: keys, decode: decode, versions: make([]uint64, len(keys)), errs: make([]error, len(keys))}
 	var left []int
-	g.getMany(ctx, keys, func(i int, r *flight.Outcome) { // the value may have changed since the caller tried
+	g.getMany(ctx, keys, func(i int, r *keystate.Outcome) { // the value may have changed since the caller tried
 		if d.errs[i] = r.Err; r.Err != nil {
 			return
 		}
@@ -60,7 +60,7 @@ func (g *Group) getDecodable(ctx context.Context, keys []string, decode func(i i
 }
 
 // take decodes the results for some keys, and returns the keys that need the next step.
-func (d *decoding) take(some []int, results []flight.Result) (left []int) {
+func (d *decoding) take(some []int, results []keystate.Result) (left []int) {
 	for n, i := range some {
 		switch r := &results[n]; {
 		case r.Err == nil && r.Absent && !hlc.IsWrite(d.versions[i]): // a value that was Set needs no row
@@ -90,8 +90,8 @@ func (d *decoding) unusable(some []int, asOwner bool) []load.Unusable {
 
 // askOwners asks the owners of some keys for newer values. The result is load.ErrReloaded if an
 // owner has nothing newer, or does not answer.
-func (d *decoding) askOwners(ctx context.Context, some []int) []flight.Result {
-	g, results := d.group, slices.Repeat([]flight.Result{{Err: load.ErrReloaded}}, len(some))
+func (d *decoding) askOwners(ctx context.Context, some []int) []keystate.Result {
+	g, results := d.group, slices.Repeat([]keystate.Result{{Err: load.ErrReloaded}}, len(some))
 	v, byOwner := g.members.View(), make(map[*peers.Peer][]int) // to indices of some
 	for n, u := range d.unusable(some, false) {
 		// If this node has loaded a key for itself, the owner's value could not be decoded.
@@ -116,31 +116,31 @@ func (d *decoding) askOwners(ctx context.Context, some []int) []flight.Result {
 
 // askOwner is askOwners for one owner, which is nil for this node. A request has only one version,
 // the highest of its keys.
-func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) []flight.Result {
+func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) []keystate.Result {
 	g := d.group
 	if owner == nil {
 		return g.loader.Reload(ctx, d.unusable(some, true))
 	}
 	r := transport.Request{
 		Op: transport.GetMany, Group: g.name, Peer: true, MaxReply: transport.MaxValueBytes,
-		Until: time.Now().Add(g.flights.MaxTime()), Trace: g.node.traceParent(ctx), Nested: flight.RunOf(ctx) != nil,
-		Hint: flight.HintOf(ctx),
+		Until: time.Now().Add(g.keyState.MaxTime()), Trace: g.node.traceParent(ctx), Nested: keystate.RunOf(ctx) != nil,
+		Hint: keystate.HintOf(ctx),
 	}
 	for _, i := range some {
 		r.Keys, r.Version = append(r.Keys, d.keys[i]), max(r.Version, d.versions[i])
 	}
 	resp, _ := owner.Ask(ctx, &r) // without an answer, there are no items
-	results := slices.Repeat([]flight.Result{{Err: load.ErrReloaded}}, len(some))
+	results := slices.Repeat([]keystate.Result{{Err: load.ErrReloaded}}, len(some))
 	for n := range resp.Items {
 		key, hash, version := r.Keys[n], g.space.Hash(r.Keys[n]), d.versions[some[n]]
 		peers.ObserveReply(&g.node.clock, &resp.Items[n])
 		if !g.isUsable(hash, key, &resp.Items[n]) {
 			continue
 		}
-		var out flight.Outcome
+		var out keystate.Outcome
 		if g.takeReply(hash, &resp.Items[n], &out); out.Err != nil || out.Version > version {
-			g.flights.DropIf(hash, key, func(held lru.Entry) bool { return held.Version <= version })
-			results[n] = flight.Result{Answer: out.Answer, Err: out.Err}
+			g.keyState.DropIf(hash, key, func(held lru.Entry) bool { return held.Version <= version })
+			results[n] = keystate.Result{Answer: out.Answer, Err: out.Err}
 		}
 	}
 	return results

@@ -9,12 +9,11 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/removal"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
@@ -36,8 +35,8 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 		return tenure.MaxQuestionBytes, true
 	case group == snapshot.RequestGroup:
 		return snapshot.MaxQuestionBytes, true
-	case group == copies.RequestGroup:
-		return lend.MaxMessageBytes, true
+	case group == nearcache.RequestGroup:
+		return nearcache.MaxMessageBytes, true
 	}
 	h.refused.Store(h.clock.Now())
 	return DefaultMaxValueBytes, (*Node)(h).holdsClients() // the group may be there by the time that clients are served
@@ -69,9 +68,9 @@ func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
 // StartOrder implements transport.OrderHandler. It takes revocations and heartbeats, which never
 // wait, and most writes. Serve has the reasons to refuse a request.
 func (h *handler) StartOrder(r *transport.Request, reply transport.Replier) bool {
-	if r.Group == copies.RequestGroup && (*Node)(h).errIfClosed() == nil {
+	if r.Group == nearcache.RequestGroup && (*Node)(h).errIfClosed() == nil {
 		h.tenure.CheckPause(time.Now())
-		reply.Reply(copies.Serve(&h.lend, r))
+		reply.Reply(h.near.ServeRequest(r))
 		return true
 	}
 	g, ok := h.groups.find(r.Group)
@@ -106,8 +105,8 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 		return n.confirm(ctx, &r)
 	case !ok && r.Peer && r.Group == snapshot.RequestGroup:
 		return n.answerAboutStop(&r)
-	case !ok && r.Peer && r.Group == copies.RequestGroup:
-		return copies.Serve(&n.lend, &r)
+	case !ok && r.Peer && r.Group == nearcache.RequestGroup:
+		return n.near.ServeRequest(&r)
 	case !ok:
 		if r.Peer && r.IsWrite() {
 			n.refused.Store(n.clock.Now())
@@ -115,10 +114,10 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 		return responseTo(fmt.Errorf("%w %q", ErrUnknownGroup, r.Group), r.Peer)
 	}
 	if r.Nested {
-		ctx = flight.Nested(ctx)
+		ctx = keystate.Nested(ctx)
 	}
 	if r.Hint != 0 {
-		ctx = flight.WithHint(ctx, r.Hint)
+		ctx = keystate.WithHint(ctx, r.Hint)
 	}
 	switch {
 	case g.cfg.Gateway != nil && !r.Peer && !r.CachedOnly && r.Op != transport.Purge && r.Op != transport.RemovePrefix:
@@ -257,7 +256,7 @@ func (h *handler) ServeStream(w http.ResponseWriter, r *http.Request, group, key
 	if err == nil {
 		err = g.cfg.Gateway.ServeHTTP(w, r, key)
 	}
-	return response(flight.Answer{}, err, g.cfg.ExposeErrors), true
+	return response(keystate.Answer{}, err, g.cfg.ExposeErrors), true
 }
 
 // serveGateway answers a client's request for one key of a group that has a Gateway. A GetMany is
@@ -268,11 +267,11 @@ func serveGateway(ctx context.Context, cfg *GroupConfig, r transport.Request) tr
 		return transport.Response{Items: slices.Repeat([]transport.Response{responseTo(errOmitted, false)}, len(r.Keys))}
 	case transport.Get:
 		v, err := cfg.Gateway.Get(ctx, r.Key)
-		return response(flight.Answer{Data: v.Data, TTL: v.TTL, From: flight.FromPeer}, err, cfg.ExposeErrors)
+		return response(keystate.Answer{Data: v.Data, TTL: v.TTL, From: keystate.FromPeer}, err, cfg.ExposeErrors)
 	case transport.Remove:
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writePatience) // see serveWrite
 		defer cancel()
-		return response(flight.Answer{}, cfg.Gateway.Remove(ctx, r.Key), cfg.ExposeErrors)
+		return response(keystate.Answer{}, cfg.Gateway.Remove(ctx, r.Key), cfg.ExposeErrors)
 	}
 	return transport.Response{Code: transport.Unsupported, Text: cfg.Gateway.ReadOnly}
 }
@@ -289,7 +288,7 @@ func (g *Group) getManyFor(ctx context.Context, keys []string) []transport.Respo
 		if fit := room.Fit(); fit > 0 && (known || g.cfg.LoadMany == nil) {
 			some = some[:min(fit, len(some))]
 		}
-		since = g.getChunk(ctx, since, some, room, func(i int, r *flight.Outcome) { items[at+i] = response(r.Answer, r.Err, g.cfg.ExposeErrors) })
+		since = g.getChunk(ctx, since, some, room, func(i int, r *keystate.Outcome) { items[at+i] = response(r.Answer, r.Err, g.cfg.ExposeErrors) })
 		at += len(some)
 	}
 	return items
@@ -298,7 +297,7 @@ func (g *Group) getManyFor(ctx context.Context, keys []string) []transport.Respo
 // serveClient answers a client from outside the cluster. The client gets the text of an origin's
 // error only if GroupConfig.ExposeErrors is set.
 func (g *Group) serveClient(ctx context.Context, r transport.Request) transport.Response {
-	var a flight.Answer
+	var a keystate.Answer
 	var err error
 	switch {
 	case r.Op != transport.Get:
@@ -318,7 +317,7 @@ func (g *Group) serveClient(ctx context.Context, r transport.Request) transport.
 
 // getHere loads a key on this node, even if a peer owns it. A peer that runs golang/groupcache has
 // another ring. If this node asked a member in turn, the two could wait for each other.
-func (g *Group) getHere(ctx context.Context, key string) (a flight.Answer, err error) {
+func (g *Group) getHere(ctx context.Context, key string) (a keystate.Answer, err error) {
 	if e, held := g.store.Get(key); held && g.serveHit(ctx, key, &e, &a) { // it may be stale, or due for a refresh
 		g.countHit(a.From, key)
 		return a, nil

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -21,7 +21,7 @@ const heldPatience = 400 * time.Millisecond
 // TTL.
 func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Response {
 	if r.Version > 0 { // the sender has found the key outdated: see broadcast.Group.DropOutdated
-		if e, ok := g.store.Peek(r.Key); ok && !e.Absent && !copies.IsCopy(&e) {
+		if e, ok := g.store.Peek(r.Key); ok && !e.Absent && !nearcache.IsCopy(&e) {
 			return transport.Response{}
 		}
 		return notCached()
@@ -37,7 +37,7 @@ func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Re
 		return notCached()
 	}
 	a, ok := g.store.Lookup(r.Key)
-	if !ok || a.Absent || a.From == flight.FromStale || r.Peer && g.isProvisional(r.Key, &a) {
+	if !ok || a.Absent || a.From == keystate.FromStale || r.Peer && g.isProvisional(r.Key, &a) {
 		return notCached()
 	}
 	if r.Peer {
@@ -52,7 +52,7 @@ func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Re
 // serveWithLife answers a peek that accepts a stale value with the store's entry, and reports
 // whether it could.
 func (g *Group) serveWithLife(r *transport.Request, key string, e *lru.Entry, resp *transport.Response) bool {
-	var a flight.Answer
+	var a keystate.Answer
 	life, ok := g.store.ForPeek(key, e, &a)
 	if !ok || g.isProvisional(key, &a) || r.MaxReply > 0 && len(a.Data) > r.MaxReply {
 		return false
@@ -70,6 +70,6 @@ func notCached() transport.Response {
 
 // isProvisional reports whether an answer from the store may be outdated, because the origin lags
 // behind a write. A member that peeks must not get it, as it would take it for confirmed.
-func (g *Group) isProvisional(key string, a *flight.Answer) bool {
-	return g.cfg.OriginLag > 0 && a.From == flight.FromHot && !hlc.IsWrite(a.Version) && g.flights.Lags(g.space.Hash(key), key)
+func (g *Group) isProvisional(key string, a *keystate.Answer) bool {
+	return g.cfg.OriginLag > 0 && a.From == keystate.FromCopy && !hlc.IsWrite(a.Version) && g.keyState.Lags(g.space.Hash(key), key)
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/transport"
@@ -112,14 +112,14 @@ func (g *Group) serveEntry(r *transport.Request, hash uint64, key string, e *lru
 	if r.Peer && !r.CachedOnly && r.MaxReply == 0 && e.Mark == 0 && g.store.IsTrustedValue(e) && g.expiry.NeedsNoRefresh(e) {
 		resp.Value, resp.TTL, resp.Version, resp.Hit, resp.Source = e.Value, g.expiry.FreshFor(e), e.Version, true, string(SourceLocal)
 		resp.MinuteQPS = g.rateFor(hash, r.At)
-		g.copies.LendValue(r, hash, key, resp)
+		g.near.LendValue(r, hash, key, resp)
 		return true
 	}
 	if r.Stale {
 		return g.serveWithLife(r, key, e, resp)
 	}
-	var a flight.Answer
-	if !g.store.Answer(key, e, &a) || a.Absent || r.MaxReply > 0 && len(a.Data) > r.MaxReply || a.From == flight.FromStale ||
+	var a keystate.Answer
+	if !g.store.Answer(key, e, &a) || a.Absent || r.MaxReply > 0 && len(a.Data) > r.MaxReply || a.From == keystate.FromStale ||
 		!r.Peer && g.expiry.IsDue(&a) || r.Peer && r.CachedOnly && g.isProvisional(key, &a) ||
 		(!r.Peer || r.Sender != 0) && g.store.IsStray(key, e) {
 		return false
@@ -145,7 +145,7 @@ func (g *Group) serveEntry(r *transport.Request, hash uint64, key string, e *lru
 	case !r.Peer:
 		g.countHit(a.From, key)
 	case !due:
-		g.copies.LendValue(r, hash, key, resp)
+		g.near.LendValue(r, hash, key, resp)
 	}
 	return true
 }
@@ -287,7 +287,7 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 		keys[n] = r.Keys[i]
 	}
 	for n, result := range g.loadForPeer(ctx, waitingSince(r), keys, r.Version) {
-		if errors.Is(result.Err, flight.ErrAlone) || errors.Is(result.Err, load.ErrReloaded) {
+		if errors.Is(result.Err, keystate.ErrAlone) || errors.Is(result.Err, load.ErrReloaded) {
 			alone = append(alone, cold[n])
 			continue
 		}
@@ -304,7 +304,7 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 
 // loadForPeer loads keys together. If the peer cannot decode their values up to a version, it loads
 // those again that the store has.
-func (g *Group) loadForPeer(ctx context.Context, since time.Time, keys []string, version uint64) []flight.Result {
+func (g *Group) loadForPeer(ctx context.Context, since time.Time, keys []string, version uint64) []keystate.Result {
 	v := g.members.View()
 	results := g.loader.Together(ctx, since, keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) })
 	var indices []int
@@ -326,7 +326,7 @@ func mayStoreAsOwner(r *transport.Request) bool { return r.Sender == 0 || r.Cach
 
 // replyToPeer returns the reply to a member's Get that has ended with a and err. rate is the
 // result of rateFor.
-func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, rate float64, a *flight.Answer, err error) transport.Response {
+func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, rate float64, a *keystate.Answer, err error) transport.Response {
 	lendable := !g.expiry.IsDue(a)
 	if mayStoreAsOwner(r) {
 		a.TTL, _ = g.expiry.TTLForPeer(a)
@@ -339,22 +339,22 @@ func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, rate 
 	if resp.Code == transport.NotFound && g.cfg.Load == nil {
 		resp.Text = noOrigin
 	}
-	if a.Until.After(r.At) && !r.At.IsZero() && g.copies.ActsAsOwner(hash) {
+	if a.Until.After(r.At) && !r.At.IsZero() && g.near.ActsAsOwner(hash) {
 		resp.Waited = a.Until.Sub(r.At)
 	}
-	if resp.MinuteQPS = rate; a.From == flight.FromStale {
+	if resp.MinuteQPS = rate; a.From == keystate.FromStale {
 		// A peer would keep a copy of a hot key, and is not told the source of a hit.
 		resp.MinuteQPS, resp.Hit = 0, false
 	}
 	if lendable {
-		g.copies.LendValue(r, hash, key, &resp)
+		g.near.LendValue(r, hash, key, &resp)
 	}
 	return resp
 }
 
 // response returns the reply to a request that ended with a and err. expose says whether the reply
 // has the text of an origin's error.
-func response(a flight.Answer, err error, expose bool) transport.Response {
+func response(a keystate.Answer, err error, expose bool) transport.Response {
 	if err == nil && a.Absent {
 		resp := responseTo(ErrNotFound, expose)
 		resp.Version, resp.Source = a.Version, string(sources[a.From])
@@ -363,7 +363,7 @@ func response(a flight.Answer, err error, expose bool) transport.Response {
 	if err != nil {
 		return responseTo(err, expose)
 	}
-	hit := a.From != flight.FromPeer && a.From != flight.FromPeerLoad && a.From != flight.FromOrigin
+	hit := a.From != keystate.FromPeer && a.From != keystate.FromPeerLoad && a.From != keystate.FromOrigin
 	return transport.Response{
 		Value: a.Data, TTL: a.TTL, Flags: a.Flags, Touched: a.Touched, Version: a.Version, Hit: hit, Source: string(sources[a.From]),
 		NoStore: a.NoStore, Private: a.Private,

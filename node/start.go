@@ -17,9 +17,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
@@ -146,10 +146,10 @@ func timingOf(p GossipProfile) tenure.Timing {
 func (n *Node) initTenure() {
 	cfg := tenure.Config{
 		Context: n.ctx, Tasks: &n.tasks, Clock: &n.clock, Logger: n.log, Timing: timingOf(n.cfg.GossipProfile),
-		Machine: n.cfg.machine, Leases: &n.lend, Slow: n.slow,
+		Machine: n.cfg.machine, Leases: &n.near, Slow: n.slow,
 	}
 	n.tenure.Init(cfg)
-	n.lend.Init(lend.Config{
+	n.near.Init(nearcache.Config{
 		Context: n.ctx, Tasks: &n.tasks, Lease: tenure.LeaseOf(cfg.Timing.Term), Standing: &n.standing, Machine: n.cfg.machine,
 		Slow: n.slow,
 	})

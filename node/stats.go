@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
@@ -261,7 +261,7 @@ func (g *Group) Stats() GroupStats {
 		s.SmallZones = append(s.SmallZones, SmallZone(zone))
 	}
 	s.OriginLoads, s.Writes = s.OriginLoadSeconds.Count, s.WriteSeconds.Count
-	s.Revocations, s.LeaseWaits = g.copies.Stats()
+	s.Revocations, s.LeaseWaits = g.near.Stats()
 	s.PendingRemovals, s.AbandonedRemovals = g.removals.Stats()
 	for _, r := range g.node.peers.View().Requests(g.name) {
 		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))
@@ -269,10 +269,10 @@ func (g *Group) Stats() GroupStats {
 	if d := g.downloads; d != nil {
 		c, s.Downloads = &d.Gets, &DownloadStats{Bytes: d.Bytes.Load(), Failures: d.Failures.Load()}
 	}
-	s.PeerLoads = c.Gets(flight.FromPeerLoad)
+	s.PeerLoads = c.Gets(keystate.FromPeerLoad)
 	for i, name := range sources {
-		s.Gets[name] += c.Gets(flight.Source(i))
-		if flight.Source(i) != flight.FromPeerLoad {
+		s.Gets[name] += c.Gets(keystate.Source(i))
+		if keystate.Source(i) != keystate.FromPeerLoad {
 			s.GetSeconds[name] = histogramOf(&c.GetSeconds[i])
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // Value is what a group holds for a key. The zero Value is an empty value that does not expire.
@@ -33,7 +33,7 @@ func (v Value) Clone() Value {
 func (v Value) String() string { return string(v.Data) }
 
 // valueOf returns the Value of an answer.
-func valueOf(a *flight.Answer) Value { return Value{Data: a.Data, TTL: a.TTL} }
+func valueOf(a *keystate.Answer) Value { return Value{Data: a.Data, TTL: a.TTL} }
 
 // Item is a value with its flags and its CAS number, as memcached's clients know them.
 type Item struct {
@@ -47,7 +47,7 @@ type Item struct {
 }
 
 // itemOf returns the Item of an answer.
-func itemOf(a flight.Answer) Item {
+func itemOf(a keystate.Answer) Item {
 	return Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, CAS: a.Version - uint64(a.Touched)}
 }
 
@@ -88,5 +88,5 @@ const (
 	SourceStale  Source = "stale"  // any node's store, after the value's TTL: see StaleFor and StaleIfError
 )
 
-// sources has the Source of each flight.Source.
-var sources = [flight.NumSources]Source{SourceLocal, SourceHot, SourcePeer, SourceOrigin, SourceStale, SourcePeer}
+// sources has the Source of each keystate.Source.
+var sources = [keystate.NumSources]Source{SourceLocal, SourceHot, SourcePeer, SourceOrigin, SourceStale, SourcePeer}

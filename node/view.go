@@ -8,9 +8,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -24,7 +23,7 @@ func (n *Node) onViewChange(v *peers.View) {
 	if v.Static {
 		n.standing.IgnoreGossip()
 	}
-	n.lend.SetMembers(lend.ID(n.standing.ID()), copies.Members(v))
+	n.near.SetMembers(nearcache.ID(n.standing.ID()), nearcache.Members(v))
 	for _, g := range n.groups.all() {
 		g.noteView()
 	}
@@ -72,7 +71,7 @@ func (g *Group) noteView() {
 	if len(gained) > 0 || !v.IsOnRing(nil) {
 		// The directory does not know which keys have moved, so all copies are revoked. That counts
 		// as a running write, so this node confirms no other owner before it is over.
-		running, wait := g.node.tenure.Begin(), g.copies.RevokeAll()
+		running, wait := g.node.tenure.Begin(), g.near.RevokeAll()
 		if !g.node.tasks.Go(func() { wait(); running.End() }) {
 			running.End()
 		}
@@ -86,7 +85,7 @@ func (g *Group) noteView() {
 	g.tenure.NoteView(v)
 	g.loader.RingChanged(len(peers.Difference(last.Ring.Members(), v.Ring.Members())) > 0)
 	if g.lastView.view = v; v.Lends() {
-		g.copies.EndUnleased()
+		g.near.EndUnleased()
 	}
 }
 

@@ -14,9 +14,9 @@ import (
 )
 
 // The owner of a key orders its writes: see package order. Before a write, it revokes the key's
-// copies: see package lend. Afterwards it tells the replicas: see package broadcast. Package tenure
-// makes sure that a key has one owner at a time. Package removal finishes removals whose callers
-// have left.
+// copies: see package nearcache. Afterwards it tells the replicas: see package broadcast. Package
+// tenure makes sure that a key has one owner at a time. Package removal finishes removals whose
+// callers have left.
 
 // writePatience is how long a Set or Remove waits for an owner that takes it.
 const writePatience = 10 * time.Second
@@ -139,7 +139,7 @@ func (n *Node) spreadPurge(group string, version uint64) {
 // catchUp makes the purge with the version of an epoch, unless this node has made it. A group that
 // is made later catches up by itself.
 func (n *Node) catchUp(group string, epoch uint64) {
-	if g, ok := n.groups.find(group); ok && n.clock.Observe(epoch) && epoch > g.flights.LastPurge() {
+	if g, ok := n.groups.find(group); ok && n.clock.Observe(epoch) && epoch > g.keyState.LastPurge() {
 		g.local.Purge(epoch)
 	}
 }
@@ -148,10 +148,10 @@ func (n *Node) catchUp(group string, epoch uint64) {
 // to reach this node. Even a lease may seem to hold then, if this node's clock has stood still.
 func (g *Group) wrote(hash uint64, key string, version uint64, borrowed bool) {
 	if !borrowed {
-		g.flights.DropCopy(hash, key)
+		g.keyState.DropCopy(hash, key)
 	}
 	mayHold := g.store.MayHaveStrays() || g.members.View().IsTold(hash, g.cfg.Replicas)
-	if mayHold && version > g.flights.MinVersion(hash, key) {
+	if mayHold && version > g.keyState.MinVersion(hash, key) {
 		g.local.Remove(hash, key, version)
 	}
 }

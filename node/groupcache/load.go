@@ -9,7 +9,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node"
 	message "github.com/p2pcache/p2pcache/node/groupcache/groupcachepb"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // call counts the loads on behalf of a Get. It is in their context.
@@ -51,7 +51,7 @@ func (g *Group) load(ctx context.Context, key string) (node.Value, error) {
 // dropWhenLate cancels a load that takes long, once nobody waits for it. A group has no timeout, so
 // a Getter that hangs would block its key otherwise.
 func dropWhenLate(ctx context.Context) *time.Timer {
-	run := flight.RunOf(ctx)
+	run := keystate.RunOf(ctx)
 	return time.AfterFunc(node.DefaultLoadTimeout, func() {
 		run.OnUnwanted(func() { run.Drop() })
 		run.Drop()

@@ -1,4 +1,4 @@
-//go:build !noinspect
+//go:build !noinspect && !nonearcache
 
 package simulation_test
 
@@ -12,9 +12,9 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 )
 
 // These tests damage healthy members, to show that each check of their inside can fail.
@@ -62,10 +62,10 @@ func (l *lent) checkKey() error {
 func TestACopyMustBeInTheDirectoryOfItsLender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := lendKey(t, 0)
-		returned := lend.Request{From: lend.ID(l.borrower.Process), Sent: math.MaxUint64}
-		keys := l.owner.Store.Flights
-		w := &lend.Write{Write: flight.Write{Hash: keys.Hash(lentKey), Key: lentKey, Action: flight.Revoke}, Writer: returned}
-		l.owner.Store.Loans.Await(t.Context(), w)
+		returned := nearcache.Request{From: nearcache.ID(l.borrower.Process), Sent: math.MaxUint64}
+		keys := l.owner.Store.KeyState
+		w := &nearcache.Write{Write: keystate.Write{Hash: keys.Hash(lentKey), Key: lentKey, Action: keystate.Revoke}, Writer: returned}
+		l.owner.Store.Near.Await(t.Context(), w)
 		keys.End(&w.Write)
 		wantError(t, l.checkKey(), "directory does not name it")
 		time.Sleep(notice) // the lease ends

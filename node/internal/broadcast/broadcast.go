@@ -44,7 +44,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
@@ -78,7 +78,7 @@ type Group struct {
 	Order    *order.Group
 	Log      *tenure.Group
 	Snapshot *snapshot.Group
-	Loans    *lend.Group
+	Near     *nearcache.Group
 	Everyone Audience // while the view broadcasts
 
 	// RefusedUntil is a version above those of the writes that came before the member had the

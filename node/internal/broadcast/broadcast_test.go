@@ -12,20 +12,20 @@ import (
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
-	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -92,21 +92,21 @@ func (m *member) initGroup(replicas int) {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	flights, leases := new(flight.Table), new(lend.Node)
+	flights, leases := new(keystate.Table), new(nearcache.Node)
 	m.Context, m.Tasks, m.Order = m.t.Context(), new(task.Group), new(order.Group)
-	flights.Init(flight.Config{Context: m.Context, Tasks: new(task.Group), Standing: new(standing.Node), Clock: &m.clock, Store: cache, Hash: peerstest.Space.Hash})
-	leases.Init(lend.Config{Context: m.Context, Tasks: m.Tasks, Standing: new(standing.Node)})
-	m.Loans = leases.NewGroup(lend.GroupConfig{Name: "g", Keys: flights, Store: cache})
+	flights.Init(keystate.Config{Context: m.Context, Tasks: new(task.Group), Standing: new(standing.Node), Clock: &m.clock, Cache: cache, Hash: peerstest.Space.Hash})
+	leases.Init(nearcache.Config{Context: m.Context, Tasks: m.Tasks, Standing: new(standing.Node)})
+	m.Near = leases.NewGroup(nearcache.GroupConfig{Name: "g", KeyState: flights, Cache: cache})
 	m.Log = m.Tenure.NewGroup(tenure.GroupConfig{
 		Name: "g", LogBytes: tenure.LogBytes(0), Store: &m.Group, Cache: cache, OnMember: func(string) {},
 	})
 	m.Store = &order.Store{
-		Cache: cache, Flights: flights, Clock: &m.clock, Expiry: &expiry.Policy{Clock: &m.clock}, Sizes: new(meter.Sizes), MaxValueBytes: 1 << 20,
+		Cache: cache, KeyState: flights, Clock: &m.clock, Expiry: &expiry.Policy{Clock: &m.clock}, Sizes: new(meter.Sizes), MaxValueBytes: 1 << 20,
 	}
 	m.Store.Expiry.SetTimes(expiry.Times{})
 	m.Order.Init(order.Config{Store: m.Store})
-	m.Cache = &handoff.Group{Store: &store.Store{
-		Cache: cache, Expiry: m.Store.Expiry, Name: "g", Space: peerstest.Space, Flights: flights, Replicas: replicas, HasOrigin: true,
+	m.Cache = &handoff.Group{Store: &visibility.Store{
+		Cache: cache, Expiry: m.Store.Expiry, Name: "g", Space: peerstest.Space, KeyState: flights, Replicas: replicas, HasOrigin: true,
 		Members: m.Peers.NewGroup(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, Standing: new(standing.Node),
 	}}
 	m.Everyone = legacy.Group{Group: &m.Group}

@@ -16,7 +16,7 @@ import (
 
 // IsEmpty implements tenure.Store.
 func (g *Group) IsEmpty() bool {
-	return !g.Store.Flights.IsLoading(func(uint64) bool { return true }) && g.Store.Cache.Len() == 0
+	return !g.Store.KeyState.IsLoading(func(uint64) bool { return true }) && g.Store.Cache.Len() == 0
 }
 
 // Learn implements tenure.Store.
@@ -32,21 +32,21 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 			if _, first, _ = g.Store.RemovePrefix(ctx, w.Key, w.Version); first && (oldestPrefix == 0 || w.Version < oldestPrefix) {
 				oldestPrefix = w.Version
 			}
-		case w.Version > g.Store.Flights.LastPurge():
+		case w.Version > g.Store.KeyState.LastPurge():
 			_, first = g.Store.Purge(w.Version)
 		}
 		if first {
 			g.Cache.MissedWrite.Note()
-			lent = lent || w.Prefix || g.Loans.IsLent(w.Key)
+			lent = lent || w.Prefix || g.Near.IsLent(w.Key)
 		}
 	}
 	if oldestPrefix > 0 && g.Cache.HasOrigin {
 		g.dropAll(func(key string, version uint64) bool {
-			return !hlc.IsWrite(version) && g.Store.Flights.WasRemoved(key, oldestPrefix-1)
+			return !hlc.IsWrite(version) && g.Store.KeyState.WasRemoved(key, oldestPrefix-1)
 		})
 	}
 	if lent {
-		g.Loans.RevokeAll()()
+		g.Near.RevokeAll()()
 	}
 }
 
@@ -55,17 +55,17 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 func (g *Group) Drop(kept, lost uint64, written func(key string) bool) {
 	g.Cache.MissedWrite.Note()
 	g.Dropped.Note()
-	g.Store.Flights.InvalidateAll(0, func() {}) // so that no load under way is stored
+	g.Store.KeyState.InvalidateAll(0, func() {}) // so that no load under way is stored
 	g.dropAll(func(key string, version uint64) bool {
 		return version >= kept && (version <= lost || !hlc.IsWrite(version)) && written(key)
 	})
-	g.Loans.RevokeAll()()
+	g.Near.RevokeAll()()
 }
 
 func (g *Group) dropAll(goes func(key string, version uint64) bool) {
 	for key, version := range g.Store.Cache.Scan() {
 		if goes(key, version) {
-			g.Store.Flights.DropIf(g.Store.Hash(key), key, func(held lru.Entry) bool { return goes(key, held.Version) })
+			g.Store.KeyState.DropIf(g.Store.Hash(key), key, func(held lru.Entry) bool { return goes(key, held.Version) })
 		}
 	}
 }

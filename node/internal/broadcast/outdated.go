@@ -38,11 +38,11 @@ func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loade
 		r.Version = min(r.Version, hlc.NextWrite(held))
 	}
 	if held > 0 || owns && (g.Snapshot.MayHave(key) || g.MustTell(hash) && g.mayBeElsewhere(ctx, hash, &r)) {
-		g.Store.Flights.DropOlder(hash, key, r.Version)
+		g.Store.KeyState.DropOlder(hash, key, r.Version)
 		g.Store.Log(key, r.Version, false)
 		g.tellOutdated(ctx, hash, r)
 	}
-	g.Loans.RevokeIfLent(ctx, key)
+	g.Near.RevokeIfLent(ctx, key)
 }
 
 // mayBeElsewhere reports whether another member may have a value that a removal would drop. A
@@ -63,7 +63,7 @@ func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, removal *transp
 			silent.Store(true)
 		}
 	})
-	return found.Load() || (silent.Load() || len(g.failedToTell(v, hash)) > 0) && g.Store.Flights.MayHaveHeld(hash)
+	return found.Load() || (silent.Load() || len(g.failedToTell(v, hash)) > 0) && g.Store.KeyState.MayHaveHeld(hash)
 }
 
 // tellOutdated sends a removal to all members that need it, at once. It goes on in the background

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
@@ -151,14 +151,14 @@ func (g *Group) ServeHold(r *transport.Request) transport.Response {
 	if i := slices.IndexFunc(v.Others, func(p *peers.Peer) bool { return p.ID == r.Sender }); i >= 0 {
 		remover = v.Others[i].Name // earlier releases do not say who they are
 	}
-	return transport.Response{Version: g.Store.Flights.HoldFor(remover, r.Key, r.Change.ID)}
+	return transport.Response{Version: g.Store.KeyState.HoldFor(remover, r.Key, r.Change.ID)}
 }
 
 // revokeUnreached is called after a removal of many keys. If the remover has another ring, it may
 // not know a member that has copies from this one. Then all copies are revoked.
 func (g *Group) revokeUnreached() {
-	if g.otherRing.IsWithin(flight.MaxHold) {
-		g.Loans.RevokeAll()()
+	if g.otherRing.IsWithin(keystate.MaxHold) {
+		g.Near.RevokeAll()()
 	}
 }
 
@@ -168,7 +168,7 @@ func (g *Group) revokeUnreached() {
 // A member that lacks the group counts too. If it makes the group meanwhile, it has nothing from
 // before the removal, and orders no write until that is over.
 func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
-	g.Store.Flights.Hold(prefix, id)
+	g.Store.KeyState.Hold(prefix, id)
 	holding = make([]*peers.Peer, len(v.Others)+1) // nil is this member
 	task.Each(len(v.Others), func(i int) {
 		defer g.waited(v.Others[i], slow.RemoveAll, g.Slow.Now())

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -53,7 +53,7 @@ func (l *refusals) of(group string) (writes []tenure.Write) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, r := range l.list {
-		if r.group == group && time.Since(r.at) < flight.MinVersionFor {
+		if r.group == group && time.Since(r.at) < keystate.MinVersionFor {
 			writes = append(writes, r.Write)
 		}
 	}

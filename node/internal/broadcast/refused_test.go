@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -25,7 +25,7 @@ func TestRefusedRemovalsAreBoundedInBytesAndTime(t *testing.T) {
 		if len(keys) > last || keys[len(keys)-1].Key != fmt.Sprint(last) || len(purges) != 1 {
 			t.Errorf("it has %d keys up to %q, and the purges %v", len(keys), keys[len(keys)-1].Key, purges)
 		}
-		time.Sleep(flight.MinVersionFor)
+		time.Sleep(keystate.MinVersionFor)
 		if keys, purges = n.Refused("g"); len(keys)+len(purges) > 0 {
 			t.Errorf("it still has %d keys, and the purges %v", len(keys), purges)
 		}

@@ -33,7 +33,7 @@ func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Respon
 		version, err = g.Forward(ctx, r, version, held, true)
 	case r.Sent > 0 && isOfOneKey(&r):
 		// The version may be from a member that has seen no write yet.
-		version = max(version, g.Store.Flights.MinVersion(g.Store.Hash(r.Key), r.Key))
+		version = max(version, g.Store.KeyState.MinVersion(g.Store.Hash(r.Key), r.Key))
 		version, err = g.Forward(ctx, r, version, true, false)
 	}
 	return Reply(version, err)
@@ -61,7 +61,7 @@ func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Re
 		rest := expiry.Sent{TTL: r.TTL, Life: r.Life}.Aged(waited)
 		r.TTL, r.Life = rest.TTL, rest.Life
 	}
-	before := g.Store.Flights.State(hash, r.Key)
+	before := g.Store.KeyState.State(hash, r.Key)
 	var err error
 	store := func() { _, _, err = g.Store.Set(hash, r) }
 	// Once a member has drained, the next owners may have asked it for the key in vain.
@@ -72,7 +72,7 @@ func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Re
 	if !g.view().Holds(hash, g.Cache.Replicas) {
 		g.Handoff.Misplaced(g.Cache, hash, r.Key)
 	}
-	if err == nil && g.Store.Flights.State(hash, r.Key) != before {
+	if err == nil && g.Store.KeyState.State(hash, r.Key) != before {
 		err = g.revoke(ctx, r.Key)
 	}
 	if err == nil && isWrite {
@@ -85,7 +85,7 @@ func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Re
 // revoke revokes the copies of a key that another member has written. This member may have lent the
 // key while both took themselves for its owner.
 func (g *Group) revoke(ctx context.Context, key string) error {
-	if !g.Loans.RevokeIfLent(ctx, key) {
+	if !g.Near.RevokeIfLent(ctx, key) {
 		return ctx.Err()
 	}
 	return nil
@@ -104,10 +104,10 @@ func (g *Group) Apply(ctx context.Context, r *transport.Request) (version uint64
 	case transport.Remove:
 		version, first = g.Store.Remove(hash, r.Key, r.Version)
 	case transport.RemovePrefix:
-		defer g.Store.Flights.Release(r.Key, r.Sent)
+		defer g.Store.KeyState.Release(r.Key, r.Sent)
 		version, first, err = g.Store.RemovePrefix(ctx, r.Key, r.Version)
 	case transport.Purge:
-		defer g.Store.Flights.Release("", r.Sent)
+		defer g.Store.KeyState.Release("", r.Sent)
 		version, first = g.Store.Purge(r.Version)
 	}
 	switch {

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // MaxLife bounds TTLs to 73 years, so that sums of them do not overflow.
@@ -93,26 +93,26 @@ func (p *Policy) noteLife(life time.Duration) {
 
 // Outcome decides what the store keeps of an answer. A value with a negative TTL is returned
 // but not kept.
-func (p *Policy) Outcome(a flight.Answer, kind lru.Kind) flight.Outcome {
+func (p *Policy) Outcome(a keystate.Answer, kind lru.Kind) keystate.Outcome {
 	life := a.TTL
 	if a.TTL < 0 {
-		a.TTL, a.NoStore = flight.NearlyOver, true
+		a.TTL, a.NoStore = keystate.NearlyOver, true
 	}
 	switch {
 	case kind == lru.Hot && !p.Times().KeepsCopies():
-		return flight.Outcome{Answer: a}
+		return keystate.Outcome{Answer: a}
 	case a.Absent && life > 0:
-		return flight.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: life, Kind: kind}}
+		return keystate.Outcome{Answer: a, Keep: &lru.Entry{Absent: true, TTL: life, Kind: kind}}
 	case life < 0 && !a.Absent && kind == lru.Owned && Mark(a.Mark)&ForPrevious != 0:
-		return flight.Outcome{Answer: a, Keep: &lru.Entry{Value: a.Data, TTL: previousFor, Kind: kind, Mark: uint64(NeverStale | ForPrevious)}, Drop: true}
+		return keystate.Outcome{Answer: a, Keep: &lru.Entry{Value: a.Data, TTL: previousFor, Kind: kind, Mark: uint64(NeverStale | ForPrevious)}, Drop: true}
 	case a.Absent || life < 0:
-		return flight.Outcome{Answer: a, Drop: true}
+		return keystate.Outcome{Answer: a, Drop: true}
 	}
-	keep := &lru.Entry{Value: a.Data, TTL: min(a.TTL, MaxLife), Kind: kind, Mark: flight.MarkOf(a.Flags, a.Touched)}
+	keep := &lru.Entry{Value: a.Data, TTL: min(a.TTL, MaxLife), Kind: kind, Mark: keystate.MarkOf(a.Flags, a.Touched)}
 	if kind == lru.Owned && a.TTL > 0 { // the entry outlives its value by its stale times
 		p.apply(p.NewLife(a.TTL, Mark(a.Mark)), cmp.Or(a.Mark, keep.Mark), keep)
 	}
-	return flight.Outcome{Answer: a, Keep: keep}
+	return keystate.Outcome{Answer: a, Keep: keep}
 }
 
 // NeedsNoRefresh reports whether an owned entry is certainly neither stale nor due for a refresh.
@@ -129,13 +129,13 @@ func (p *Policy) FreshFor(e *lru.Entry) time.Duration {
 // IsDue reports whether an answer from the store is due for a refresh in the background: it is
 // stale, or no more than RefreshAhead of its life is left. In the second case, it is refreshed only
 // if it is hot. A value that was written is due only if it is stale: the origin may not have it.
-func (p *Policy) IsDue(a *flight.Answer) bool {
+func (p *Policy) IsDue(a *keystate.Answer) bool {
 	return a.TTL > 0 && !a.Absent && p.staleOrNearEnd(a)
 }
 
-func (p *Policy) staleOrNearEnd(a *flight.Answer) bool {
-	if a.From != flight.FromLocal {
-		return a.From == flight.FromStale
+func (p *Policy) staleOrNearEnd(a *keystate.Answer) bool {
+	if a.From != keystate.FromLocal {
+		return a.From == keystate.FromStale
 	}
 	return !hlc.IsWrite(a.Version) && !p.isFarFromEnd(a.TTL) &&
 		float64(a.TTL) <= p.Times().RefreshAhead*float64(p.wholeLife(a))
@@ -151,23 +151,23 @@ func (p *Policy) isFarFromEnd(ttl time.Duration) bool {
 // AheadFrom returns from how many queries per second on a value is refreshed ahead. That is hot.
 // If the time for the refresh is shorter than a second, it is less in proportion, because queries
 // are counted by the second.
-func (p *Policy) AheadFrom(a *flight.Answer, hot float64) float64 {
+func (p *Policy) AheadFrom(a *keystate.Answer, hot float64) float64 {
 	end := p.Times().RefreshAhead * p.wholeLife(a).Seconds()
 	return min(hot, max(2, hot*end))
 }
 
 // wholeLife returns the TTL that a value had when it was loaded, which is when its version was
 // issued. If a clock is ahead, the result can be as little as half of that.
-func (p *Policy) wholeLife(a *flight.Answer) time.Duration {
+func (p *Policy) wholeLife(a *keystate.Answer) time.Duration {
 	return p.Clock.Since(a.Version) + a.TTL
 }
 
 // SetLife fills in what is left of the life of an owned entry that expires. An answer that is
 // Expired may only replace an error.
-func (p *Policy) SetLife(e *lru.Entry, a *flight.Answer) {
+func (p *Policy) SetLife(e *lru.Entry, a *keystate.Answer) {
 	l := p.LifeOf(e)
 	if a.TTL = l.Fresh; l.IsStale() {
 		a.Expired = l.Fresh+l.whileRefreshed() <= 0
-		a.TTL, a.From = flight.NearlyOver, flight.FromStale
+		a.TTL, a.From = keystate.NearlyOver, keystate.FromStale
 	}
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 const second = time.Second
@@ -22,7 +22,7 @@ func newPolicy() *expiry.Policy {
 
 // load returns the entry for a value that was just loaded.
 func load(p *expiry.Policy, ttl time.Duration, m expiry.Mark) lru.Entry {
-	e := *p.Outcome(flight.Answer{Data: []byte("v"), TTL: ttl, Mark: uint64(m)}, lru.Owned).Keep
+	e := *p.Outcome(keystate.Answer{Data: []byte("v"), TTL: ttl, Mark: uint64(m)}, lru.Owned).Keep
 	e.Version = p.Clock.Now()
 	return e
 }
@@ -30,14 +30,14 @@ func load(p *expiry.Policy, ttl time.Duration, m expiry.Mark) lru.Entry {
 // stateAfter waits for a time, and returns what an entry is then.
 func stateAfter(p *expiry.Policy, e lru.Entry, d time.Duration) string {
 	time.Sleep(d)
-	a := flight.Answer{Version: e.Version, Mark: e.Mark}
+	a := keystate.Answer{Version: e.Version, Mark: e.Mark}
 	if e.TTL -= d; e.TTL <= 0 {
 		return "gone"
 	}
 	switch p.SetLife(&e, &a); {
 	case a.Expired:
 		return "expired"
-	case a.From == flight.FromStale:
+	case a.From == keystate.FromStale:
 		return "stale"
 	case p.IsDue(&a) && !p.NeedsNoRefresh(&e):
 		return "due"
@@ -91,15 +91,15 @@ func TestAnEntryKeepsTheStaleForWithWhichItWasStored(t *testing.T) {
 
 func TestWhatIsKeptOfAnAnswer(t *testing.T) {
 	for want, c := range map[string]struct {
-		a    flight.Answer
+		a    keystate.Answer
 		kind lru.Kind
 	}{
-		"kept for 1m10s":   {flight.Answer{TTL: time.Minute}, lru.Owned},
-		"kept for 0s":      {flight.Answer{}, lru.Owned},
-		"kept for 5s":      {flight.Answer{TTL: 5 * second}, lru.Hot},
-		"kept for 2s":      {flight.Answer{Absent: true, TTL: 2 * second}, lru.Owned},
-		"dropped":          {flight.Answer{TTL: -1}, lru.Owned},
-		"kept for 24h0m0s": {flight.Answer{TTL: -1, Mark: uint64(expiry.ForPrevious)}, lru.Owned},
+		"kept for 1m10s":   {keystate.Answer{TTL: time.Minute}, lru.Owned},
+		"kept for 0s":      {keystate.Answer{}, lru.Owned},
+		"kept for 5s":      {keystate.Answer{TTL: 5 * second}, lru.Hot},
+		"kept for 2s":      {keystate.Answer{Absent: true, TTL: 2 * second}, lru.Owned},
+		"dropped":          {keystate.Answer{TTL: -1}, lru.Owned},
+		"kept for 24h0m0s": {keystate.Answer{TTL: -1, Mark: uint64(expiry.ForPrevious)}, lru.Owned},
 	} {
 		out, got := newPolicy().Outcome(c.a, c.kind), "dropped"
 		if out.Keep != nil {
@@ -124,10 +124,10 @@ func TestJitterTakesHalfOfATTLAtMost(t *testing.T) {
 
 func TestAPeerServesAValueNoLongerThanItsMarkAllows(t *testing.T) {
 	p := newPolicy()
-	if ttl, ok := p.TTLForPeer(&flight.Answer{TTL: 30 * second, Mark: uint64(expiry.NeverStale)}); ttl != 20*second || !ok {
+	if ttl, ok := p.TTLForPeer(&keystate.Answer{TTL: 30 * second, Mark: uint64(expiry.NeverStale)}); ttl != 20*second || !ok {
 		t.Errorf("the peer gets %v, %v", ttl, ok)
 	}
-	if _, ok := p.TTLForPeer(&flight.Answer{TTL: 9 * second, Mark: uint64(expiry.NeverStale)}); ok {
+	if _, ok := p.TTLForPeer(&keystate.Answer{TTL: 9 * second, Mark: uint64(expiry.NeverStale)}); ok {
 		t.Error("the peer would serve the value stale")
 	}
 }

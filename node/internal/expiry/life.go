@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // Life is all that an owned entry is, besides its key, its value and its version. Entries go to
@@ -43,7 +43,7 @@ func (p *Policy) LifeOf(e *lru.Entry) (l Life) {
 		l = Life{Expires: true, StaleFor: t.whileRefreshed(), StaleIfError: t.longest(), Mark: MarkOf(e)}
 		l.Fresh = e.TTL - l.afterTTL()
 	}
-	l.Flags, l.Touched = flight.FlagsOf(e)
+	l.Flags, l.Touched = keystate.FlagsOf(e)
 	return l
 }
 
@@ -52,7 +52,7 @@ func (p *Policy) LifeOf(e *lru.Entry) (l Life) {
 func (p *Policy) Apply(l Life, e *lru.Entry) bool {
 	mark := uint64(l.Mark)
 	if hlc.IsWrite(e.Version) {
-		l.Mark, mark = 0, flight.MarkOf(l.Flags, l.Touched)
+		l.Mark, mark = 0, keystate.MarkOf(l.Flags, l.Touched)
 	}
 	return p.apply(l, mark, e)
 }

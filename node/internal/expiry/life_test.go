@@ -8,7 +8,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 func policyWith(t expiry.Times) *expiry.Policy {
@@ -20,7 +20,7 @@ func policyWith(t expiry.Times) *expiry.Policy {
 func TestALifeDoesNotDependOnTheSettingsOfItsReader(t *testing.T) {
 	from := policyWith(expiry.Times{StaleFor: 1500 * time.Millisecond, StaleIfError: 30 * 24 * time.Hour})
 	to := policyWith(expiry.Times{StaleFor: time.Hour})
-	written := *from.Outcome(flight.Answer{TTL: second}, lru.Owned).Keep
+	written := *from.Outcome(keystate.Answer{TTL: second}, lru.Owned).Keep
 	written.Version, written.Mark = from.Clock.NowWrite(), 7<<32|9
 	for _, e := range []lru.Entry{
 		written, load(from, 0, 0), load(from, second, 0), load(from, second, expiry.NewMark(-1, time.Minute)),

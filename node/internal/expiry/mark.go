@@ -35,7 +35,7 @@ func secondsPlusOne(d time.Duration) uint64 {
 	return uint64(min(d/time.Second, math.MaxInt32-1)) + 1 // 31 bits
 }
 
-// MarkOf returns the mark of an entry. What was written has none: see flight.FlagsOf.
+// MarkOf returns the mark of an entry. What was written has none: see keystate.FlagsOf.
 func MarkOf(e *lru.Entry) Mark {
 	if hlc.IsWrite(e.Version) {
 		return 0

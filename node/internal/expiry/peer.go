@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // Members send each other a Life beside the TTL and the flags, which is all that older members
@@ -26,8 +26,8 @@ func (p *Policy) Send(l Life) Sent {
 		return s
 	}
 	var buf [MaxLifeBytes]byte
-	s.Life, s.TTL, s.Stale = string(l.Append(buf[:0])), flight.NearlyOver, true
-	if ttl, ok := p.TTLForPeer(&flight.Answer{TTL: l.Fresh, Mark: uint64(l.Mark)}); ok && !l.IsStale() {
+	s.Life, s.TTL, s.Stale = string(l.Append(buf[:0])), keystate.NearlyOver, true
+	if ttl, ok := p.TTLForPeer(&keystate.Answer{TTL: l.Fresh, Mark: uint64(l.Mark)}); ok && !l.IsStale() {
 		s.TTL, s.Stale = ttl, false
 	}
 	return s
@@ -37,10 +37,10 @@ func (p *Policy) Send(l Life) Sent {
 // left, so that it still replaces an older value.
 func (s Sent) Aged(d time.Duration) Sent {
 	if s.TTL > 0 {
-		s.TTL = max(s.TTL-d, flight.NearlyOver)
+		s.TTL = max(s.TTL-d, keystate.NearlyOver)
 	}
 	if l, _, ok := CutLife([]byte(s.Life)); ok {
-		l, _ = l.Aged(min(d, l.Fresh+l.afterTTL()-flight.NearlyOver))
+		l, _ = l.Aged(min(d, l.Fresh+l.afterTTL()-keystate.NearlyOver))
 		s.Life = string(l.Append(nil))
 	}
 	return s
@@ -64,13 +64,13 @@ func (p *Policy) Receive(s Sent, version uint64) (Life, bool) {
 // TTLForPeer returns the TTL with which an older member may get an answer. That member may store
 // the value as an owner, and then serves it for the group's StaleFor after the TTL. If that would
 // be too long for this value, the TTL is shorter, and if nothing is left, ok is false.
-func (p *Policy) TTLForPeer(a *flight.Answer) (ttl time.Duration, ok bool) {
+func (p *Policy) TTLForPeer(a *keystate.Answer) (ttl time.Duration, ok bool) {
 	if a.TTL == 0 || a.Mark == 0 {
 		return a.TTL, true
 	}
 	staleFor := p.Times().StaleFor
 	ttl = a.TTL - max(0, staleFor-Mark(a.Mark).whileRefreshed(staleFor))
-	return max(ttl, flight.NearlyOver), ttl > 0
+	return max(ttl, keystate.NearlyOver), ttl > 0
 }
 
 // Linger turns an entry that other members hold now into what stays of it here: a value that is

@@ -25,14 +25,14 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // Group is the hand-overs of one cache group.
 type Group struct {
-	*store.Store
+	*visibility.Store
 	First bool // a leaving node hands it over before other groups with an origin
 
 	changed  time.Time    // when run last began a hand-over for a change of the ring
@@ -283,8 +283,8 @@ func (m *Manager) Redistribute(ctx context.Context, g *Group, toAll bool) {
 		if toAll {
 			t.refills = map[string]bool{Everyone: true}
 		}
-		g.Flights.BeginHandoff()
-		defer g.Flights.EndHandoff()
+		g.KeyState.BeginHandoff()
+		defer g.KeyState.EndHandoff()
 		t.run(ctx)
 		if t.runStale(ctx); !g.hasMovedFrom(v) {
 			t.demote()
@@ -313,11 +313,11 @@ func (m *Manager) handOffGroup(ctx context.Context, g *Group, pace *rate.Limiter
 	for _, from := range g.pending {
 		if d := (peers.RingDiff{From: from, To: now}); all || d.MovesKeys() {
 			t := &transfer{manager: m, group: g, change: d, current: current, rate: pace, workers: servingWorkers, again: all}
-			g.Flights.BeginHandoff()
+			g.KeyState.BeginHandoff()
 			t.run(ctx)
 			t.runStale(ctx)
 			t.demote()
-			g.Flights.EndHandoff()
+			g.KeyState.EndHandoff()
 		}
 	}
 	ended := current()

@@ -14,15 +14,15 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
-	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -75,13 +75,13 @@ func (m *member) start(host membership.Network) {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	g.Store = &store.Store{
+	g.Store = &visibility.Store{
 		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Expiry: new(expiry.Policy),
-		Flights: new(flight.Table), Clock: new(hlc.Clock), Standing: new(standing.Node),
+		KeyState: new(keystate.Table), Clock: new(hlc.Clock), Standing: new(standing.Node),
 	}
 	g.Expiry.SetTimes(expiry.Times{HotTTL: hotTTL})
-	g.Flights.Init(flight.Config{
-		Context: ctx, Tasks: new(task.Group), Standing: new(standing.Node), Clock: g.Clock, Timeout: time.Minute, Store: cache, Hash: peerstest.Space.Hash,
+	g.KeyState.Init(keystate.Config{
+		Context: ctx, Tasks: new(task.Group), Standing: new(standing.Node), Clock: g.Clock, Timeout: time.Minute, Cache: cache, Hash: peerstest.Space.Hash,
 		Stored: func(uint64, string) {},
 	})
 	for name := range m.peers {

@@ -170,7 +170,7 @@ func (m *Manager) Misplaced(g *Group, hash uint64, key string) {
 func (m *Manager) replayHints(ctx context.Context) {
 	full, pace := false, m.servingRate()
 	for _, g := range m.all() {
-		g.Flights.BeginHandoff()
+		g.KeyState.BeginHandoff()
 		var sent []held
 		for name, missed := range g.hints.take() {
 			sent = append(sent, m.replayTo(ctx, pace, g, name, missed)...)
@@ -182,7 +182,7 @@ func (m *Manager) replayHints(ctx context.Context) {
 			}
 		}
 		m.refill(ctx, g, pace)
-		g.Flights.EndHandoff()
+		g.KeyState.EndHandoff()
 		m.logDeclined(g)
 		some, again := g.hints.endReplay()
 		if some {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/store"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // A hand-over gives a member only the keys that are new to it. But a holder may lack entries
@@ -85,5 +85,5 @@ func (h *hints) takeRefills() (members map[string]bool) {
 // IsComplete reports whether this node has sent all that other members should get of the group.
 func (g *Group) IsComplete() bool {
 	// A hand-over and a sweep add their hints before they end, so these are looked at last.
-	return !g.hasMovedFrom(g.completed.Load()) && g.Strays() != store.AnyStrays && g.hints.isDone()
+	return !g.hasMovedFrom(g.completed.Load()) && g.Strays() != visibility.AnyStrays && g.hints.isDone()
 }

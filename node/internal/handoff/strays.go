@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // sweepRest times the duration of a sweep passes before the next one, and at least hintPause.
@@ -27,7 +27,7 @@ func (g *Group) HoldStrays() (release func()) {
 }
 
 // ExpectStray must be called before an entry is stored that may be a stray.
-func (m *Manager) ExpectStray(s *store.Store, hash uint64) {
+func (m *Manager) ExpectStray(s *visibility.Store, hash uint64) {
 	if !s.IsElsewhere(hash) || s.Standing.IsSealed() || s.Standing.IsOffRing() {
 		return
 	}
@@ -57,38 +57,38 @@ func (g *Group) AwaitHolders(ctx context.Context, hash uint64) {
 // sweep looks for strays in all groups. It returns when to sweep again, or nil if there are none,
 // and no backups can come either.
 func (m *Manager) sweep(ctx context.Context) (again <-chan time.Time) {
-	began, found := time.Now(), store.NoStrays
+	began, found := time.Now(), visibility.NoStrays
 	m.cfg.Tenure.CheckStrays(func() bool {
 		for _, g := range m.all() {
-			found = max(found, g.CheckStrays(func() store.Strays { return m.sweepGroup(ctx, g) }))
+			found = max(found, g.CheckStrays(func() visibility.Strays { return m.sweepGroup(ctx, g) }))
 		}
-		return found == store.AnyStrays
+		return found == visibility.AnyStrays
 	})
-	if found == store.NoStrays && !m.cfg.Tenure.Newcomers().Any() {
+	if found == visibility.NoStrays && !m.cfg.Tenure.Newcomers().Any() {
 		return nil
 	}
 	return time.After(max(hintPause, sweepRest*time.Since(began)))
 }
 
 // sweepGroup returns which strays a group still has, or may get from a load or a write.
-func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found store.Strays) {
+func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found visibility.Strays) {
 	v, newcomers := g.Members.View(), g.Tenure.Newcomers()
 	if g.hasMovedFrom(g.completed.Load()) || g.straysHeld.Load() > 0 {
-		return store.AnyStrays
+		return visibility.AnyStrays
 	}
 	if newcomers.MayNeedBackups(g.Replicas) {
-		found = store.OnlyBackups
+		found = visibility.OnlyBackups
 	}
 	if found == g.Strays() && newcomers == g.swept {
 		return found
 	}
 	isStray := func(hash uint64) bool { return v.IsElsewhere(hash, g.Replicas) }
-	if g.Flights.IsLoading(isStray) { // first: a load that ends meanwhile is in the store then
-		found = store.AnyStrays
+	if g.KeyState.IsLoading(isStray) { // first: a load that ends meanwhile is in the store then
+		found = visibility.AnyStrays
 	}
 	for key := range g.Scan() {
 		if ctx.Err() != nil {
-			return store.AnyStrays
+			return visibility.AnyStrays
 		}
 		if hash := g.Space.Hash(key); isStray(hash) {
 			found = max(found, m.clearStray(g, v, hash, key))
@@ -100,20 +100,20 @@ func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found store.Strays)
 
 // clearStray drops the entry of a key that others hold, if it is of no use to them. Otherwise it
 // has the entry sent to them, or keeps it as a backup. It returns what is left.
-func (m *Manager) clearStray(g *Group, v *peers.View, hash uint64, key string) (left store.Strays) {
+func (m *Manager) clearStray(g *Group, v *peers.View, hash uint64, key string) (left visibility.Strays) {
 	e, ok := g.Peek(key)
-	if !ok || copies.IsCopy(&e) {
-		return store.NoStrays
+	if !ok || nearcache.IsCopy(&e) {
+		return visibility.NoStrays
 	}
 	isDelivered := e.Kind == lru.Owned && !e.Absent && !g.hints.has(key) && !g.hints.isFull()
 	wasBackup := g.swept.NeedsBackup(v, hash, g.Replicas)
 	switch {
 	case isDelivered && g.NeedsBackup(hash):
-		return store.OnlyBackups
+		return visibility.OnlyBackups
 	case g.hasMovedFrom(v): // this node may hold the key again; the next sweep will tell
 	case isDelivered && wasBackup, g.IsOutlived(key, e.Version), e.Kind == lru.Owned && e.Absent:
-		g.Flights.DropIf(hash, key, func(now lru.Entry) bool { return now.Version == e.Version })
-		return store.NoStrays
+		g.KeyState.DropIf(hash, key, func(now lru.Entry) bool { return now.Version == e.Version })
+		return visibility.NoStrays
 	case e.Kind == lru.Owned && !g.hints.has(key):
 		// It goes once no holder has a hint. New hints for those that have it would put that off
 		// for ever.
@@ -121,7 +121,7 @@ func (m *Manager) clearStray(g *Group, v *peers.View, hash uint64, key string) (
 	default: // it is on its way; or it is only for this node's callers, and expires
 		m.ExpectStray(g.Store, hash)
 	}
-	return store.AnyStrays
+	return visibility.AnyStrays
 }
 
 // demote makes an entry that other members hold now the first to be evicted here, and shortens its
@@ -129,7 +129,7 @@ func (m *Manager) clearStray(g *Group, v *peers.View, hash uint64, key string) (
 func (g *Group) demote(key string, version uint64) {
 	hash, most := g.Space.Hash(key), g.LingersFor()
 	if !g.KeepAsBackup(hash, key) {
-		g.Flights.Demote(hash, key, version, func(e *lru.Entry) bool { return g.Expiry.Linger(e, most) })
+		g.KeyState.Demote(hash, key, version, func(e *lru.Entry) bool { return g.Expiry.Linger(e, most) })
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 )
 
@@ -79,9 +79,9 @@ func TestACopyIsAStrayOnlyIfItHasNoLease(t *testing.T) {
 func TestALoadOfAnotherMembersKeyCountsAsAStray(t *testing.T) {
 	withKeyOfB(t, func(t *testing.T, m *member, key string) {
 		m.ExpectStray(m.group.Store, peerstest.Space.Hash(key))
-		go m.group.Flights.Do(t.Context(), peerstest.Space.Hash(key), key, func(context.Context) flight.Outcome {
+		go m.group.KeyState.Do(t.Context(), peerstest.Space.Hash(key), key, func(context.Context) keystate.Outcome {
 			time.Sleep(4 * time.Second)
-			return flight.Outcome{}
+			return keystate.Outcome{}
 		})
 		pass(3 * time.Second)
 		m.hasStrays(true)

@@ -253,7 +253,7 @@ const (
 // send sends an entry to a peer.
 func (g *Group) send(ctx context.Context, p *peers.Peer, h held) sendResult {
 	life, lives := g.lifeOf(h)
-	if !lives || g.Flights.WasRemoved(h.key, h.entry.Version) { // a peer that joined later would not know
+	if !lives || g.KeyState.WasRemoved(h.key, h.entry.Version) { // a peer that joined later would not know
 		return needless
 	}
 	if !g.Tenure.MayGiveTo(tenure.ID(p.ID)) {

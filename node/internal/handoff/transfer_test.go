@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -13,7 +13,7 @@ import (
 func TestAnEntryKeepsItsVersionItsFlagsAndItsExpiry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		version := m.group.Clock.NowWrite()
-		m.group.Set(peerstest.KeyOf("ab", "b"), lru.Entry{Value: []byte("v"), TTL: time.Hour, Version: version, Mark: flight.MarkOf(3, 4)})
+		m.group.Set(peerstest.KeyOf("ab", "b"), lru.Entry{Value: []byte("v"), TTL: time.Hour, Version: version, Mark: keystate.MarkOf(3, 4)})
 		pass(time.Minute)
 		m.sees("ab")
 		got := m.peers['b'].Requests()
@@ -42,7 +42,7 @@ func TestAKeyThatWasRemovedByItsPrefixIsNotHandedOver(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf("ab", "b")
 		m.loads(key)
-		m.group.Flights.InvalidatePrefix(key, m.group.Clock.NowWrite()) // the scan begins later
+		m.group.KeyState.InvalidatePrefix(key, m.group.Clock.NowWrite()) // the scan begins later
 		m.sees("ab")
 		m.hasSent('b')
 	})

@@ -7,12 +7,11 @@ package inspect
 import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // Of returns the inside of a *node.Group. Package node sets it.
@@ -21,7 +20,7 @@ var Of func(group any) Group
 // Group is a group on one member.
 type Group struct {
 	Process   uint64 // the ID of the member's process
-	Store     *store.Store
+	Store     *visibility.Store
 	Broadcast *broadcast.Group
 }
 
@@ -42,11 +41,11 @@ func (g Group) Entry(key string) (kind Entry, lender uint64) {
 	if !ok || g.Store.IsHidden(key, e.Version) {
 		return None, 0
 	}
-	if copies.IsCopy(&e) {
+	if nearcache.IsCopy(&e) {
 		return g.copyOf(key, &e)
 	}
 	switch {
-	case !g.Store.Answer(key, &e, new(flight.Answer)):
+	case !g.Store.Answer(key, &e, new(keystate.Answer)):
 		return None, 0
 	case g.view().Holds(g.hash(key), g.Store.Replicas):
 		return Held, 0
@@ -55,8 +54,8 @@ func (g Group) Entry(key string) (kind Entry, lender uint64) {
 }
 
 func (g Group) copyOf(key string, e *lru.Entry) (kind Entry, lender uint64) {
-	switch from, holds := g.Store.Loans.LeaseOf(lend.Tag(e.Tag)); {
-	case !holds || g.Broadcast.Store.Flights.IsHeld(key):
+	switch from, holds := g.Store.Near.LeaseOf(nearcache.Tag(e.Tag)); {
+	case !holds || g.Broadcast.Store.KeyState.IsHeld(key):
 		return None, 0
 	case from != 0:
 		return Leased, uint64(from)
@@ -73,7 +72,7 @@ func (g Group) Orders(key string) bool {
 
 // Revokes reports whether the member would revoke the copy of a key that another process has.
 func (g Group) Revokes(key string, borrower uint64) bool {
-	return g.Store.Loans.IsLentTo(key, lend.ID(borrower))
+	return g.Store.Near.IsLentTo(key, nearcache.ID(borrower))
 }
 
 // Tells returns the names of the members that this one would tell of a write that it orders. has

@@ -36,7 +36,7 @@ func (g Group) ServeUnordered(ctx context.Context, r transport.Request) transpor
 		return broadcast.Reply(0, ctx.Err())
 	case r.Op == transport.Set && g.Standing.IsOffRing():
 		return transport.Response{Code: transport.Unavailable, Text: "this member is not on the ring"}
-	case late && g.Store.Flights.MinVersion(hash, r.Key) >= r.Sent:
+	case late && g.Store.KeyState.MinVersion(hash, r.Key) >= r.Sent:
 		return broadcast.Reply(clock.Now(), order.ErrSuperseded)
 	case late: // this member may not know the newer write
 		r.Version = r.Sent
@@ -49,7 +49,7 @@ func (g Group) ServeUnordered(ctx context.Context, r transport.Request) transpor
 	case first:
 		version, err = g.forwardUnordered(ctx, r, version)
 	default:
-		version = max(version, g.Store.Flights.MinVersion(hash, r.Key))
+		version = max(version, g.Store.KeyState.MinVersion(hash, r.Key))
 	}
 	return broadcast.Reply(version, err)
 }

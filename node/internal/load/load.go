@@ -1,5 +1,5 @@
 // Package load gets a key that a member should hold and does not: from peers that have held it, or
-// else from the origin. Package flight makes concurrent callers share a load, and stores its
+// else from the origin. Package keystate makes concurrent callers share a load, and stores its
 // outcome.
 //
 //	load.go     one key: where to look for it, when to ask the origin, and what may stand in
@@ -55,15 +55,15 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
-	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // Others is what loads tell the other members: see package broadcast.
@@ -74,7 +74,7 @@ type Others interface {
 // Loader runs the loads of one cache group. Set the exported fields before the first use. The
 // methods may be called concurrently.
 type Loader struct {
-	*store.Store
+	*visibility.Store
 	Origin      *origin.Origin // nil if the group has none
 	MaxLoads    int
 	MaxLoadKeys int       // 0 if the origin loads one key at a time
@@ -91,7 +91,7 @@ type Loader struct {
 
 	// AskOwner gets a key from the member that has taken it over from this one. It returns false if
 	// none has, or that one does not answer.
-	AskOwner func(ctx context.Context, hash uint64, key string) (flight.Outcome, bool)
+	AskOwner func(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool)
 
 	budget     budget
 	LostMember task.Moment // when a member last left the group's ring
@@ -102,26 +102,26 @@ type Plan struct {
 	Kind    lru.Kind      // of the entry that is kept
 	Holders []*peers.Peer // that may hold the key
 	AsOwner bool          // this node has owned the key when the Plan was made
-	ForPeer bool          // the caller answers a fetch that a write does not detach: see flight.Caller.Follow
+	ForPeer bool          // the caller answers a fetch that a write does not detach: see keystate.Caller.Follow
 }
 
 // One joins or starts the load flight for a key, and waits for it or for a stand-in. since is when
 // the call began that needs the key.
-func (l *Loader) One(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (flight.Answer, error) {
+func (l *Loader) One(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (keystate.Answer, error) {
 	if a, ok := l.WithoutLoad(ctx, since, hash, key); ok {
 		return a, nil
 	}
-	load := func(ctx context.Context) flight.Outcome {
+	load := func(ctx context.Context) keystate.Outcome {
 		if out, ok := l.findUnlessPaused(ctx, hash, key, p); ok {
 			return out
 		}
 		if l.Origin == nil { // a hidden entry stays: a log may still show that it is current
 			err := l.Unsure(ctx)
-			return flight.Outcome{Answer: flight.Answer{Absent: err == nil, From: flight.FromOrigin}, Err: err}
+			return keystate.Outcome{Answer: keystate.Answer{Absent: err == nil, From: keystate.FromOrigin}, Err: err}
 		}
 		a, err := l.askOrigin(ctx, hash, key)
 		out := l.outcome(a, err, p.Kind)
-		l.dropOutdated(ctx, 0, flight.Key{Hash: hash, Name: key}, &out)
+		l.dropOutdated(ctx, 0, keystate.Key{Hash: hash, Name: key}, &out)
 		return out
 	}
 	if p.ForPeer && l.Origin != nil {
@@ -132,24 +132,24 @@ func (l *Loader) One(ctx context.Context, since time.Time, hash uint64, key stri
 
 // Missing is One for a key that is certainly missing, which needs no flight and no wait. It returns
 // false unless the group has no origin, this member owns the key, and Find would ask nobody.
-func (l *Loader) Missing(hash uint64, key string) (flight.Answer, bool) {
+func (l *Loader) Missing(hash uint64, key string) (keystate.Answer, bool) {
 	if l.HasOrigin {
-		return flight.Answer{}, false
+		return keystate.Answer{}, false
 	}
 	v, version := l.Members.View(), l.Clock.Now()
-	isSure := l.Takeover.IsSettled(v.Serial) && l.Loans.ActsAsOwner(hash) && !l.Standing.MayMissWrites() &&
+	isSure := l.Takeover.IsSettled(v.Serial) && l.Near.ActsAsOwner(hash) && !l.Standing.MayMissWrites() &&
 		!l.Snapshot.IsRestoring() && !l.mayPeek(v, hash)
 	// The store is read after that, because a peer drops an entry once it has handed it over. The
 	// view is read last, because this member does so too.
-	if !isSure || l.Has(key) || l.Loans.IsLent(key) || l.Flights.IsSealed() || l.Members.View() != v {
-		return flight.Answer{}, false
+	if !isSure || l.Has(key) || l.Near.IsLent(key) || l.KeyState.IsSealed() || l.Members.View() != v {
+		return keystate.Answer{}, false
 	}
-	return flight.Answer{Absent: true, From: flight.FromOrigin, Version: version}, true
+	return keystate.Answer{Absent: true, From: keystate.FromOrigin, Version: version}, true
 }
 
 // Find looks for a key in the store and at holders. If the key is missing, its copies must not be
 // served any more either, so Find revokes them. waits is nil unless a write waits for the key.
-func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch) (flight.Outcome, bool) {
+func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch) (keystate.Outcome, bool) {
 	l.awaitSnapshot(ctx, key, waits)
 	if v := l.Members.View(); v.Holds(hash, l.Replicas) {
 		l.Takeover.AwaitTakeover(ctx, v.Serial, hash)
@@ -159,7 +159,7 @@ func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kin
 	}
 	out, ok := l.search(ctx, hash, key, kind, holders, waits)
 	if !ok {
-		l.Loans.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
+		l.Near.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
 	}
 	if !ok && !l.HasOrigin { // no load follows that could use a stale value
 		out.Answer, ok = l.Lookup(key)
@@ -183,12 +183,12 @@ const maxSearches = 8
 // search is Find without the waits for other members. It starts over if members have turned out to
 // lack the group: others hold the key then. Without an origin, it also does if the key was written
 // meanwhile. What peers held before the write is rejected then, but the key is not absent.
-func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch) (flight.Outcome, bool) {
+func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch) (keystate.Outcome, bool) {
 	for searches := 0; searches < maxSearches; {
 		l.AwaitLogs(ctx, key, l.logPatience(hash))
-		v, minVersion := l.Members.View(), l.Flights.MinVersion(hash, key)
+		v, minVersion := l.Members.View(), l.KeyState.MinVersion(hash, key)
 		if a, ok := l.Fresh(key); ok {
-			return flight.Outcome{Answer: a}, true
+			return keystate.Outcome{Answer: a}, true
 		}
 		if out, ok := l.peekAt(ctx, hash, key, kind, holders); ok {
 			return out, true
@@ -202,15 +202,15 @@ func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.K
 		}
 		// A peer may have handed the key over to this node, and dropped it, before it was asked.
 		if a, ok := l.Fresh(key); ok {
-			return flight.Outcome{Answer: a}, true
+			return keystate.Outcome{Answer: a}, true
 		}
 		// A member that was told of a write cannot tell whether that was a Set or a Remove.
-		if l.HasOrigin || l.Flights.MinVersion(hash, key) == minVersion {
+		if l.HasOrigin || l.KeyState.MinVersion(hash, key) == minVersion {
 			break
 		}
 		searches++
 	}
-	return flight.Outcome{}, false
+	return keystate.Outcome{}, false
 }
 
 // logPatience returns how long a load waits for the logs of other members. With an origin, it keeps
@@ -227,8 +227,8 @@ func (l *Loader) logPatience(hash uint64) time.Duration {
 }
 
 // askOrigin gets a key from the origin, which may revalidate what the store has.
-func (l *Loader) askOrigin(ctx context.Context, hash uint64, key string) (flight.Answer, error) {
-	minVersion := l.Flights.MinVersion(hash, key) // first: a write may come before the value is read
+func (l *Loader) askOrigin(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
+	minVersion := l.KeyState.MinVersion(hash, key) // first: a write may come before the value is read
 	var previous *origin.Previous
 	if data, ok := l.Previous(key); ok {
 		previous = &origin.Previous{Data: data, MinVersion: minVersion}
@@ -238,29 +238,29 @@ func (l *Loader) askOrigin(ctx context.Context, hash uint64, key string) (flight
 
 // outcome decides what the store keeps of an answer. An entry of the kind lru.Hot was loaded in
 // place of its owner, so it lives briefly.
-func (l *Loader) outcome(a flight.Answer, err error, kind lru.Kind) flight.Outcome {
+func (l *Loader) outcome(a keystate.Answer, err error, kind lru.Kind) keystate.Outcome {
 	if err != nil {
-		return flight.Outcome{Answer: a, Err: err}
+		return keystate.Outcome{Answer: a, Err: err}
 	}
 	out := l.Expiry.Outcome(a, kind)
 	if kind == lru.Hot && out.Keep != nil {
-		out.Keep.TTL = flight.Shorter(out.Keep.TTL, l.InPlaceFor())
+		out.Keep.TTL = keystate.Shorter(out.Keep.TTL, l.InPlaceFor())
 	}
 	return out
 }
 
 // leavesNothing reports whether the origin has answered, and the store gets no value to serve.
-func (l *Loader) leavesNothing(key string, out *flight.Outcome) bool {
+func (l *Loader) leavesNothing(key string, out *keystate.Outcome) bool {
 	if out.Err != nil {
 		return errors.Is(out.Err, origin.ErrTooLarge) || l.refusesStandIn(key, expiry.Mark(out.Mark))
 	}
-	return out.From == flight.FromOrigin && (out.Absent || out.NoStore || out.Keep != nil && !l.Fits(key, *out.Keep))
+	return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || out.Keep != nil && !l.Fits(key, *out.Keep))
 }
 
 // dropOutdated makes all members drop a key's older value, if the outcome of its load leaves none
 // to replace that. It must be called before any caller gets the outcome. i is the key's index in
 // the Run of ctx.
-func (l *Loader) dropOutdated(ctx context.Context, i int, k flight.Key, out *flight.Outcome) {
+func (l *Loader) dropOutdated(ctx context.Context, i int, k keystate.Key, out *keystate.Outcome) {
 	if !l.leavesNothing(k.Name, out) {
 		return
 	}
@@ -272,15 +272,15 @@ func (l *Loader) dropOutdated(ctx context.Context, i int, k flight.Key, out *fli
 	if ok && !old.Absent {
 		held = old.Version
 	}
-	l.Others.DropOutdated(ctx, k.Hash, k.Name, flight.RunOf(ctx).Version(i), held)
+	l.Others.DropOutdated(ctx, k.Hash, k.Name, keystate.RunOf(ctx).Version(i), held)
 }
 
-// StandIn implements flight.StandIns. A fresh value that was written or handed over during the wait
-// stands in too.
-func (l *Loader) StandIn(key string, failed uint64) (flight.Answer, bool) {
+// StandIn implements keystate.StandIns. A fresh value that was written or handed over during the
+// wait stands in too.
+func (l *Loader) StandIn(key string, failed uint64) (keystate.Answer, bool) {
 	read := time.Now()
 	a, ok := l.Lookup(key)
-	if !ok || a.Absent || a.From == flight.FromStale {
+	if !ok || a.Absent || a.From == keystate.FromStale {
 		a, ok = l.InsteadOfError(key, expiry.Mark(failed))
 	}
 	a.Until = read
@@ -298,7 +298,7 @@ func (l *Loader) HasStandIn(key string) bool {
 // A load that forbids only stale-if-error does not end stale-while-revalidate.
 func (l *Loader) refusesStandIn(key string, failed expiry.Mark) bool {
 	held, isServed := l.Lookup(key)
-	if held.From == flight.FromStale && failed&^expiry.ForPrevious == expiry.NeverStale {
+	if held.From == keystate.FromStale && failed&^expiry.ForPrevious == expiry.NeverStale {
 		isServed = false
 	}
 	_, isAllowed := l.InsteadOfError(key, failed)
@@ -306,14 +306,14 @@ func (l *Loader) refusesStandIn(key string, failed expiry.Mark) bool {
 }
 
 // caller returns how a call that began at a time waits for loads. It waits for at most three
-// quarters of LoadTimeout, like a peer that has the same LoadTimeout: see flight.Caller.Due.
-func (l *Loader) caller(since time.Time) flight.Caller {
+// quarters of LoadTimeout, like a peer that has the same LoadTimeout: see keystate.Caller.Due.
+func (l *Loader) caller(since time.Time) keystate.Caller {
 	if l.Origin == nil {
-		return flight.Caller{Table: l.Flights}
+		return keystate.Caller{Table: l.KeyState}
 	}
 	t := l.Expiry.Times()
 	patience := min(cmp.Or(t.SoftTimeout, t.LoadTimeout/2), t.LoadTimeout/4*3)
-	return flight.Caller{Table: l.Flights, StandIns: l, Since: since, Patience: patience}
+	return keystate.Caller{Table: l.KeyState, StandIns: l, Since: since, Patience: patience}
 }
 
 // WithoutLoad returns the stand-in for a call that began at a time, if that call is to begin no
@@ -321,29 +321,29 @@ func (l *Loader) caller(since time.Time) flight.Caller {
 //
 // A load that its caller will hardly wait for needs a spare slot, like a refresh. Otherwise a large
 // GetMany, or the retries of many keys, would push other loads out of the queue.
-func (l *Loader) WithoutLoad(ctx context.Context, since time.Time, hash uint64, key string) (flight.Answer, bool) {
+func (l *Loader) WithoutLoad(ctx context.Context, since time.Time, hash uint64, key string) (keystate.Answer, bool) {
 	if l.Origin == nil || !l.HasStandIn(key) {
-		return flight.Answer{}, false
+		return keystate.Answer{}, false
 	}
-	c, failure := l.caller(since), l.Flights.Failure(hash, key)
+	c, failure := l.caller(since), l.KeyState.Failure(hash, key)
 	isLate := !time.Now().Before(c.Due(ctx))
 	if failure.Pauses() || isLate && ctx.Err() != nil || (isLate || failure != nil) && !l.Origin.HasSpareSlot() {
 		return l.StandIn(key, failure.Mark())
 	}
-	return flight.Answer{}, false
+	return keystate.Answer{}, false
 }
 
 // findUnlessPaused is the first step of a load. The last load may have failed since its caller has
 // asked WithoutLoad.
-func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, p Plan) (flight.Outcome, bool) {
-	if failure := l.Flights.Failure(hash, key); failure.Pauses() {
+func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, p Plan) (keystate.Outcome, bool) {
+	if failure := l.KeyState.Failure(hash, key); failure.Pauses() {
 		if a, ok := l.StandIn(key, failure.Mark()); ok {
-			return flight.Outcome{Answer: a}, true
+			return keystate.Outcome{Answer: a}, true
 		}
 	}
 	if l.Origin != nil { // else Find may take all of the time, and Unsure must see that
 		var cancel context.CancelFunc
-		ctx, cancel = flight.RunOf(ctx).Limit(ctx)
+		ctx, cancel = keystate.RunOf(ctx).Limit(ctx)
 		defer cancel()
 	}
 	out, ok := l.Find(ctx, hash, key, p.Kind, p.Holders, nil)
@@ -355,11 +355,11 @@ func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, 
 
 // findAtNewOwner ends a search during which another member may have joined, and got the entry. With
 // an origin, it only peeks there: the load needs the rest of the time.
-func (l *Loader) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (flight.Outcome, bool) {
+func (l *Loader) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (keystate.Outcome, bool) {
 	owner := l.Members.View().Owner(hash)
 	switch {
 	case owner == nil:
-		return flight.Outcome{}, false
+		return keystate.Outcome{}, false
 	case l.HasOrigin:
 		return l.peekAt(ctx, hash, key, kind, []*peers.Peer{owner})
 	}

@@ -14,22 +14,21 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
-	"github.com/p2pcache/p2pcache/node/internal/copies"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
-	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -50,14 +49,14 @@ func newGroup(t *testing.T) *group {
 	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
 	ctx, g, clock := t.Context(), &group{host: simnet.New(simnet.Config{}).Host(peerstest.Loopback)}, new(hlc.Clock)
 	nothing := func() {}
-	s := &store.Store{
+	s := &visibility.Store{
 		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
-		Standing: new(standing.Node), Tenure: new(tenure.Node), Flights: new(flight.Table),
+		Standing: new(standing.Node), Tenure: new(tenure.Node), KeyState: new(keystate.Table),
 	}
-	s.Loans = &copies.Group{Group: new(lend.Node).NewGroup(lend.GroupConfig{Name: "g", Keys: s.Flights, Store: cache})}
+	s.Near = new(nearcache.Node).NewGroup(nearcache.GroupConfig{Name: "g", KeyState: s.KeyState, Cache: cache})
 	s.Expiry.SetTimes(expiry.Times{TTL: time.Minute, StaleFor: time.Minute, RefreshAhead: 0.1, LoadTimeout: 10 * time.Second})
-	s.Flights.Init(flight.Config{
-		Context: ctx, Tasks: new(task.Group), Standing: new(standing.Node), Clock: clock, Store: cache,
+	s.KeyState.Init(keystate.Config{
+		Context: ctx, Tasks: new(task.Group), Standing: new(standing.Node), Clock: clock, Cache: cache,
 		Timeout: s.Expiry.Times().LoadTimeout,
 		Hash:    s.Space.Hash, Stored: func(uint64, string) {}, Error: same,
 	})
@@ -79,7 +78,7 @@ func newGroup(t *testing.T) *group {
 		Takeover: s.Tenure.NewGroup(tenure.GroupConfig{Name: "g"}),
 		Origin: origin.New(origin.Config{
 			Load: g.loadOne, LoadMany: g.loadResults, MaxLoads: 10, MaxValueBytes: 100,
-			Expiry: s.Expiry, Flights: s.Flights, Meter: new(meter.Group), Sizes: new(meter.Sizes), Space: s.Space, Error: same,
+			Expiry: s.Expiry, KeyState: s.KeyState, Meter: new(meter.Group), Sizes: new(meter.Sizes), Space: s.Space, Error: same,
 		}),
 	}
 	g.Takeover.Open()
@@ -106,7 +105,7 @@ func (g *group) loadMany(ctx context.Context, keys []string) (map[string]origin.
 		return nil, io.EOF
 	}
 	if g.nestsInVain {
-		flight.RunOf(ctx).NoteGet()
+		keystate.RunOf(ctx).NoteGet()
 		return values, nil
 	}
 	origin.CallOf(ctx).SetStale(expiry.NewMark(-1, time.Hour))
@@ -172,7 +171,7 @@ func TestANestedGetWaitsForABatchWhoseLoaderHasReturned(t *testing.T) {
 		g.Others, g.nestsInVain = slowOthers{}, true
 		go g.Many(t.Context(), time.Now(), []string{"a", "b"}, plan)
 		time.Sleep(100 * time.Millisecond)
-		a, err := g.One(flight.Nested(t.Context()), time.Now(), g.Space.Hash("a"), "a", plan(0))
+		a, err := g.One(keystate.Nested(t.Context()), time.Now(), g.Space.Hash("a"), "a", plan(0))
 		if !a.Absent || err != nil || g.calls.Load() != 1 {
 			t.Errorf("absent: %v, %v, after %d calls of the origin; want 1", a.Absent, err, g.calls.Load())
 		}

@@ -8,17 +8,17 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // finishing wraps the finish of a Run, so that dropOutdated is called for each key. The keys that
 // need it wait for other members. So they are finished together, by flush.
-func (l *Loader) finishing(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) (add func(int, flight.Outcome), flush func()) {
+func (l *Loader) finishing(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) (add func(int, keystate.Outcome), flush func()) {
 	var indices []int
-	var outcomes []flight.Outcome
-	add = func(i int, out flight.Outcome) {
+	var outcomes []keystate.Outcome
+	add = func(i int, out keystate.Outcome) {
 		if l.leavesNothing(keys[i].Name, &out) {
 			indices, outcomes = append(indices, i), append(outcomes, out)
 		} else {
@@ -26,7 +26,7 @@ func (l *Loader) finishing(ctx context.Context, keys []flight.Key, finish func(i
 		}
 	}
 	return add, func() {
-		flight.RunOf(ctx).NoteReturn()
+		keystate.RunOf(ctx).NoteReturn()
 		task.Each(len(indices), func(n int) {
 			l.dropOutdated(ctx, indices[n], keys[indices[n]], &outcomes[n])
 			finish(indices[n], outcomes[n])
@@ -42,7 +42,7 @@ func (l *Loader) Each(ctx context.Context, keys []string, indices []int, load fu
 		awaitTurn = l.Origin.Turns()
 	}
 	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(indices), func(n int) {
-		if key := keys[indices[n]]; awaitTurn != nil && !l.Flights.HasLoad(l.Space.Hash(key), key) {
+		if key := keys[indices[n]]; awaitTurn != nil && !l.KeyState.HasLoad(l.Space.Hash(key), key) {
 			defer awaitTurn()()
 		}
 		load(indices[n])
@@ -53,7 +53,7 @@ func (l *Loader) Each(ctx context.Context, keys []string, indices []int, load fu
 // leave soon. Their loads queue at once, so that the origin's queue shows overload early.
 func (l *Loader) takesTurns(ctx context.Context) bool {
 	end, limited := ctx.Deadline()
-	return !limited || flight.RunOf(ctx) != nil || time.Until(end) > l.Expiry.Times().LoadTimeout
+	return !limited || keystate.RunOf(ctx) != nil || time.Until(end) > l.Expiry.Times().LoadTimeout
 }
 
 // KeysAtOnce returns for how many keys Many starts flights at a time.
@@ -62,7 +62,7 @@ func (l *Loader) KeysAtOnce() int {
 }
 
 // Many is One for many keys. The flights that it starts share calls of the origin.
-func (l *Loader) Many(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []flight.Result {
+func (l *Loader) Many(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []keystate.Result {
 	results := l.Together(ctx, since, names, plan)
 	l.Each(ctx, names, mustBeAlone(results), func(i int) {
 		r, key := &results[i], names[i]
@@ -73,9 +73,9 @@ func (l *Loader) Many(ctx context.Context, since time.Time, names []string, plan
 }
 
 // mustBeAlone returns the indices of the keys that must be loaded by themselves.
-func mustBeAlone(results []flight.Result) (indices []int) {
+func mustBeAlone(results []keystate.Result) (indices []int) {
 	for i := range results {
-		if errors.Is(results[i].Err, flight.ErrAlone) {
+		if errors.Is(results[i].Err, keystate.ErrAlone) {
 			indices = append(indices, i)
 		}
 	}
@@ -83,8 +83,8 @@ func mustBeAlone(results []flight.Result) (indices []int) {
 }
 
 // Together is the first step of Many. A key that must be loaded by itself fails with
-// flight.ErrAlone.
-func (l *Loader) Together(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) (results []flight.Result) {
+// keystate.ErrAlone.
+func (l *Loader) Together(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) (results []keystate.Result) {
 	for some := range slices.Chunk(l.keysOf(names), l.KeysAtOnce()) {
 		results = append(results, l.together(ctx, since, some, plan)...)
 	}
@@ -92,8 +92,8 @@ func (l *Loader) Together(ctx context.Context, since time.Time, names []string, 
 }
 
 // together is Together for up to KeysAtOnce keys. It overwrites keys.
-func (l *Loader) together(ctx context.Context, since time.Time, keys []flight.Key, plan func(hash uint64) Plan) []flight.Result {
-	var results []flight.Result // nil as long as all keys need a load
+func (l *Loader) together(ctx context.Context, since time.Time, keys []keystate.Key, plan func(hash uint64) Plan) []keystate.Result {
+	var results []keystate.Result // nil as long as all keys need a load
 	var needed []bool
 	rest := keys[:0]
 	for i, k := range keys {
@@ -103,7 +103,7 @@ func (l *Loader) together(ctx context.Context, since time.Time, keys []flight.Ke
 			continue
 		}
 		if results == nil {
-			results, needed = make([]flight.Result, len(keys)), slices.Repeat([]bool{true}, len(keys))
+			results, needed = make([]keystate.Result, len(keys)), slices.Repeat([]bool{true}, len(keys))
 		}
 		results[i].Answer, needed[i] = a, false
 	}
@@ -119,17 +119,17 @@ func (l *Loader) together(ctx context.Context, since time.Time, keys []flight.Ke
 	return results
 }
 
-func (l *Loader) keysOf(names []string) []flight.Key {
-	keys := make([]flight.Key, len(names))
+func (l *Loader) keysOf(names []string) []keystate.Key {
+	keys := make([]keystate.Key, len(names))
 	for i, name := range names {
-		keys[i] = flight.Key{Hash: l.Space.Hash(name), Name: name}
+		keys[i] = keystate.Key{Hash: l.Space.Hash(name), Name: name}
 	}
 	return keys
 }
 
 // findOrLoad returns what the flights of Many run.
-func (l *Loader) findOrLoad(plan func(hash uint64) Plan) flight.LoadMany {
-	return func(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
+func (l *Loader) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
+	return func(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 		kinds, found := make([]lru.Kind, len(keys)), make([]bool, len(keys))
 		task.Each(len(keys), func(i int) {
 			p := plan(keys[i].Hash)
@@ -139,7 +139,7 @@ func (l *Loader) findOrLoad(plan func(hash uint64) Plan) flight.LoadMany {
 			}
 		})
 		add, flush := l.finishing(ctx, keys, finish)
-		l.askOriginForRest(ctx, keys, found, func(i int, a flight.Answer, err error) {
+		l.askOriginForRest(ctx, keys, found, func(i int, a keystate.Answer, err error) {
 			add(i, l.outcome(a, err, kinds[i]))
 		})
 		flush()
@@ -147,7 +147,7 @@ func (l *Loader) findOrLoad(plan func(hash uint64) Plan) flight.LoadMany {
 }
 
 // askOriginForRest gets the keys that are not done with one call, and calls each for them.
-func (l *Loader) askOriginForRest(ctx context.Context, keys []flight.Key, done []bool, each func(i int, a flight.Answer, err error)) {
+func (l *Loader) askOriginForRest(ctx context.Context, keys []keystate.Key, done []bool, each func(i int, a keystate.Answer, err error)) {
 	var rest []int
 	var names []string
 	for i, k := range keys {
@@ -156,6 +156,6 @@ func (l *Loader) askOriginForRest(ctx context.Context, keys []flight.Key, done [
 		}
 	}
 	if len(rest) > 0 {
-		l.Origin.LoadMany(ctx, names, func(n int, a flight.Answer, err error) { each(rest[n], a, err) })
+		l.Origin.LoadMany(ctx, names, func(n int, a keystate.Answer, err error) { each(rest[n], a, err) })
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
@@ -60,7 +60,7 @@ func (l *Loader) onlySavesLoads() bool {
 // An owner knows who may have one, because it tells them of its writes. But a member that leaves
 // may give its entries to any other one, which says so only later.
 func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
-	if len(v.Leaving())+len(v.Unreached) > 0 || l.LostMember.IsWithin(peers.WarmFor) || !l.Loans.ActsAsOwner(hash) {
+	if len(v.Leaving())+len(v.Unreached) > 0 || l.LostMember.IsWithin(peers.WarmFor) || !l.Near.ActsAsOwner(hash) {
 		return members
 	}
 	holders, audience := v.Holders(hash, l.Replicas), l.Tenure.Audience()
@@ -92,7 +92,7 @@ func (l *Loader) isWarming(v *peers.View) bool {
 func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (order.Item, bool) {
 	out, ok := l.Find(ctx, hash, key, lru.Owned, nil, l.Slow)
 	a := out.Answer
-	ok = ok && a.From != flight.FromStale
+	ok = ok && a.From != keystate.FromStale
 	// The key may still be on its way from the previous owner. In a cluster that lends nothing,
 	// this node may have what is left after it had handed the key over itself. That expires soon,
 	// and the update must not shorten the life of the key to that.
@@ -113,26 +113,26 @@ func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (order.Ite
 			a = out.Answer
 		}
 	}
-	return itemOf(&a), ok && !a.Absent && a.Version >= l.Flights.MinVersion(hash, key)
+	return itemOf(&a), ok && !a.Absent && a.Version >= l.KeyState.MinVersion(hash, key)
 }
 
 // Held is Newest without a wait, for a member that has begun to order a write of the key in a
 // cluster that lends. If sure is false, only Newest can tell.
 func (l *Loader) Held(hash uint64, key string) (item order.Item, found, sure bool) {
 	if a, ok := l.Fresh(key); ok {
-		found = !a.Absent && a.Version >= l.Flights.MinVersion(hash, key)
-		return itemOf(&a), found, found && l.Loans.ActsAsOwner(hash)
+		found = !a.Absent && a.Version >= l.KeyState.MinVersion(hash, key)
+		return itemOf(&a), found, found && l.Near.ActsAsOwner(hash)
 	}
 	_, sure = l.Missing(hash, key)
 	return item, false, sure
 }
 
-func itemOf(a *flight.Answer) order.Item {
+func itemOf(a *keystate.Answer) order.Item {
 	return order.Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, Version: a.Version, Touched: a.Touched}
 }
 
 // replaces reports whether an answer is newer than another one, or the same with a longer life.
-func replaces(a, other *flight.Answer) bool {
+func replaces(a, other *keystate.Answer) bool {
 	if a.Version != other.Version {
 		return a.Version > other.Version
 	}
@@ -141,7 +141,7 @@ func replaces(a, other *flight.Answer) bool {
 
 // found is what a peer holds of a key. If it is stale, the answer has no TTL.
 type found struct {
-	flight.Answer
+	keystate.Answer
 	life expiry.Life
 }
 
@@ -153,7 +153,7 @@ func (f *found) isBetterThan(other *found) bool {
 }
 
 // outcomeOf returns the outcome of a load that has found a fresh value.
-func (l *Loader) outcomeOf(held *found, kind lru.Kind) flight.Outcome {
+func (l *Loader) outcomeOf(held *found, kind lru.Kind) keystate.Outcome {
 	out := l.outcome(held.Answer, nil, kind)
 	if kind == lru.Owned {
 		out.Keep.Version = held.Version
@@ -165,13 +165,13 @@ func (l *Loader) outcomeOf(held *found, kind lru.Kind) flight.Outcome {
 // peekAt asks peers, one after the other, for a fresh value of a key. If the key is to be owned
 // here, it stores the stale values that it finds. So the load that follows may revalidate them, or
 // answer with them if it fails.
-func (l *Loader) peekAt(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (flight.Outcome, bool) {
+func (l *Loader) peekAt(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (keystate.Outcome, bool) {
 	if len(holders) == 0 {
-		return flight.Outcome{}, false
+		return keystate.Outcome{}, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.peekTimeout())
 	defer cancel()
-	minVersion, some := l.Flights.MinVersion(hash, key), false
+	minVersion, some := l.KeyState.MinVersion(hash, key), false
 	defer func() { l.budget.note(some) }()
 	for _, p := range holders {
 		held, ok := l.peek(ctx, hash, key, p)
@@ -183,7 +183,7 @@ func (l *Loader) peekAt(ctx context.Context, hash uint64, key string, kind lru.K
 		}
 		l.keepStale(hash, key, kind, minVersion, &held)
 	}
-	return flight.Outcome{}, false
+	return keystate.Outcome{}, false
 }
 
 // keepStale stores a stale value that a peer holds, if the key is to be owned here. minVersion is
@@ -191,12 +191,12 @@ func (l *Loader) peekAt(ctx context.Context, hash uint64, key string, kind lru.K
 func (l *Loader) keepStale(hash uint64, key string, kind lru.Kind, minVersion uint64, held *found) {
 	e := lru.Entry{Value: held.Data, Version: held.Version}
 	if kind == lru.Owned && l.Expiry.Apply(held.life, &e) {
-		l.Flights.PutFound(hash, key, minVersion, e)
+		l.KeyState.PutFound(hash, key, minVersion, e)
 	}
 }
 
 // peekFresh is peek without stale values.
-func (l *Loader) peekFresh(ctx context.Context, hash uint64, key string, p *peers.Peer) (flight.Answer, bool) {
+func (l *Loader) peekFresh(ctx context.Context, hash uint64, key string, p *peers.Peer) (keystate.Answer, bool) {
 	held, ok := l.peek(ctx, hash, key, p)
 	return held.Answer, ok && !held.life.IsStale()
 }
@@ -208,14 +208,14 @@ func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Pee
 		return found{}, false
 	}
 	resp, err := l.askHeld(ctx, key, p)
-	if err != nil || resp.Code != transport.OK || !l.Flights.Accepts(hash, key, resp.Version) || l.Flights.Lagged(hash, key, resp.Version) {
+	if err != nil || resp.Code != transport.OK || !l.KeyState.Accepts(hash, key, resp.Version) || l.KeyState.Lagged(hash, key, resp.Version) {
 		return found{}, false
 	}
 	// A reply with a Life may be stale, so its TTL never counts.
 	sent := expiry.Sent{TTL: resp.TTL, Flags: resp.Flags, Touched: resp.Touched, Life: resp.Life, Stale: resp.Life != ""}
 	life, ok := l.Expiry.Receive(sent, resp.Version)
-	return found{flight.Answer{
-		Data: flight.Share(resp.Value), TTL: max(life.Fresh, 0), From: flight.FromPeer,
+	return found{keystate.Answer{
+		Data: keystate.Share(resp.Value), TTL: max(life.Fresh, 0), From: keystate.FromPeer,
 		Flags: life.Flags, Touched: life.Touched, Version: resp.Version,
 	}, life}, ok
 }
@@ -263,8 +263,8 @@ func nearby(v *peers.View, hash uint64) []*peers.Peer {
 // on with those that say only meanwhile that they have entries.
 func (l *Loader) peekEverywhere(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, likeliest []*peers.Peer, waits *slow.Watch,
-) (flight.Outcome, bool) {
-	minVersion, asked := l.Flights.MinVersion(hash, key), slices.Clip(likeliest)
+) (keystate.Outcome, bool) {
+	minVersion, asked := l.KeyState.MinVersion(hash, key), slices.Clip(likeliest)
 	var present, failed []*peers.Peer
 	if !l.HasOrigin {
 		present, failed = l.lastResorts(hash)
@@ -274,7 +274,7 @@ func (l *Loader) peekEverywhere(
 		more := peers.Without(l.formerHolders(l.Members.View(), hash), asked)
 		present, asked = append(present, more...), append(asked, more...)
 		if len(present)+len(failed) == 0 {
-			return flight.Outcome{}, false
+			return keystate.Outcome{}, false
 		}
 		held, ok := l.peekAtOnce(ctx, hash, key, present, failed, waits)
 		switch {
@@ -284,7 +284,7 @@ func (l *Loader) peekEverywhere(
 		case l.HasOrigin:
 			return l.outcomeOf(&held, kind), true
 		default:
-			return flight.Outcome{Answer: held.Answer}, true
+			return keystate.Outcome{Answer: held.Answer}, true
 		}
 		present, failed = nil, nil
 	}

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
@@ -14,29 +14,29 @@ import (
 // many callers would otherwise wait when the value expires. No key should if the origin is busy, or
 // if there is none, or in the pause after a failed load. rate returns the queries per second for
 // the key.
-func (l *Loader) NeedsRefresh(hash uint64, key string, a *flight.Answer, rate func() float64) bool {
-	return l.Origin != nil && (a.From == flight.FromStale || rate() >= l.Expiry.AheadFrom(a, meter.HotQPS)) &&
-		!l.Flights.HasLoad(hash, key) && !l.Flights.Failure(hash, key).Pauses() && l.Origin.HasSpareSlot()
+func (l *Loader) NeedsRefresh(hash uint64, key string, a *keystate.Answer, rate func() float64) bool {
+	return l.Origin != nil && (a.From == keystate.FromStale || rate() >= l.Expiry.AheadFrom(a, meter.HotQPS)) &&
+		!l.KeyState.HasLoad(hash, key) && !l.KeyState.Failure(hash, key).Pauses() && l.Origin.HasSpareSlot()
 }
 
 // Refresh starts to load keys in the background, with the values of the context of a Get. They
 // share calls of the origin. The keys of different Gets do not, because the values may matter.
 func (l *Loader) Refresh(values context.Context, keys ...string) {
-	l.Flights.Start(values, l.keysOf(keys), max(l.MaxLoadKeys, 1), l.refresh)
+	l.KeyState.Start(values, l.keysOf(keys), max(l.MaxLoadKeys, 1), l.refresh)
 }
 
 // refresh is what the flights of Refresh run.
-func (l *Loader) refresh(ctx context.Context, keys []flight.Key, finish func(int, flight.Outcome)) {
+func (l *Loader) refresh(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 	done := make([]bool, len(keys))
 	for i, k := range keys {
-		if a, ok := l.Lookup(k.Name); ok && (!l.Expiry.IsDue(&a) || l.Flights.Failure(k.Hash, k.Name).Pauses()) {
+		if a, ok := l.Lookup(k.Name); ok && (!l.Expiry.IsDue(&a) || l.KeyState.Failure(k.Hash, k.Name).Pauses()) {
 			done[i] = true
-			finish(i, flight.Outcome{Answer: a})
+			finish(i, keystate.Outcome{Answer: a})
 		}
 	}
 	add, flush := l.finishing(ctx, keys, finish)
-	answer := func(i int, a flight.Answer, err error) {
-		if add(i, l.outcome(a, err, lru.Owned)); errors.Is(err, flight.ErrAlone) {
+	answer := func(i int, a keystate.Answer, err error) {
+		if add(i, l.outcome(a, err, lru.Owned)); errors.Is(err, keystate.ErrAlone) {
 			l.Refresh(ctx, keys[i].Name)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -25,8 +25,8 @@ type Unusable struct {
 
 // flightKey returns the key of the flight that loads u again. A member may not hear of the writes
 // of a foreign key. So callers share such a load only if the owner gave them the same version.
-func (l *Loader) flightKey(u Unusable) flight.Key {
-	k := flight.Key{Hash: l.Space.Hash(u.Key), Name: u.Key}
+func (l *Loader) flightKey(u Unusable) keystate.Key {
+	k := keystate.Key{Hash: l.Space.Hash(u.Key), Name: u.Key}
 	if u.Foreign {
 		k.Name = string(binary.BigEndian.AppendUint64([]byte(u.Key), u.Version))
 	}
@@ -34,11 +34,11 @@ func (l *Loader) flightKey(u Unusable) flight.Key {
 }
 
 // Reloaded returns the result of loading a key again a moment ago, or nil.
-func (l *Loader) Reloaded(u Unusable) *flight.Result {
+func (l *Loader) Reloaded(u Unusable) *keystate.Result {
 	k := l.flightKey(u)
-	switch last := l.Flights.Reloaded(k.Hash, k.Name); {
+	switch last := l.KeyState.Reloaded(k.Hash, k.Name); {
 	case last != nil && last.Err != nil:
-		return &flight.Result{Err: ErrReloaded}
+		return &keystate.Result{Err: ErrReloaded}
 	case last != nil && !l.IsHidden(u.Key, last.Version):
 		return last
 	}
@@ -49,10 +49,10 @@ func (l *Loader) Reloaded(u Unusable) *flight.Result {
 // done for a key a moment ago, it returns the result of that. If the origin fails, the entry in the
 // store stays, because others may be able to decode it. So does a value that was Set, if the origin
 // does not have its key.
-func (l *Loader) Reload(ctx context.Context, keys []Unusable) []flight.Result {
-	results, byName := make([]flight.Result, len(keys)), make(map[string]Unusable)
+func (l *Loader) Reload(ctx context.Context, keys []Unusable) []keystate.Result {
+	results, byName := make([]keystate.Result, len(keys)), make(map[string]Unusable)
 	var indices []int
-	var flights []flight.Key
+	var flights []keystate.Key
 	for i, u := range keys {
 		if last := l.Reloaded(u); last != nil {
 			results[i] = *last
@@ -66,19 +66,19 @@ func (l *Loader) Reload(ctx context.Context, keys []Unusable) []flight.Result {
 	}
 	task.Each(len(indices), func(n int) {
 		if u := keys[indices[n]]; u.Keep {
-			l.Loans.RevokeIfLent(ctx, u.Key)
+			l.Near.RevokeIfLent(ctx, u.Key)
 		}
 	})
 	return results
 }
 
 // runAll waits for the load flights of keys. Those that it starts share calls of run, if they can.
-func (l *Loader) runAll(ctx context.Context, keys []flight.Key, run flight.LoadMany) (results []flight.Result) {
+func (l *Loader) runAll(ctx context.Context, keys []keystate.Key, run keystate.LoadMany) (results []keystate.Result) {
 	if l.MaxLoadKeys == 0 {
-		results = slices.Repeat([]flight.Result{{Err: flight.ErrAlone}}, len(keys))
+		results = slices.Repeat([]keystate.Result{{Err: keystate.ErrAlone}}, len(keys))
 	} else {
 		for some := range slices.Chunk(keys, l.KeysAtOnce()) {
-			results = append(results, l.Flights.DoMany(ctx, some, l.MaxLoadKeys, run)...)
+			results = append(results, l.KeyState.DoMany(ctx, some, l.MaxLoadKeys, run)...)
 		}
 	}
 	names := make([]string, len(keys))
@@ -86,8 +86,8 @@ func (l *Loader) runAll(ctx context.Context, keys []flight.Key, run flight.LoadM
 		names[i] = k.Name
 	}
 	l.Each(ctx, names, mustBeAlone(results), func(i int) {
-		results[i].Answer, results[i].Err = l.Flights.Do(ctx, keys[i].Hash, keys[i].Name, func(ctx context.Context) (out flight.Outcome) {
-			run(ctx, keys[i:i+1], func(_ int, loaded flight.Outcome) { out = loaded })
+		results[i].Answer, results[i].Err = l.KeyState.Do(ctx, keys[i].Hash, keys[i].Name, func(ctx context.Context) (out keystate.Outcome) {
+			run(ctx, keys[i:i+1], func(_ int, loaded keystate.Outcome) { out = loaded })
 			return out
 		})
 	})
@@ -95,24 +95,24 @@ func (l *Loader) runAll(ctx context.Context, keys []flight.Key, run flight.LoadM
 }
 
 // reload returns what the flights of Reload run. byName has the keys by those of their flights.
-func (l *Loader) reload(byName map[string]Unusable) flight.LoadMany {
-	return func(ctx context.Context, flights []flight.Key, finish func(int, flight.Outcome)) {
+func (l *Loader) reload(byName map[string]Unusable) keystate.LoadMany {
+	return func(ctx context.Context, flights []keystate.Key, finish func(int, keystate.Outcome)) {
 		keys, done := slices.Clone(flights), make([]bool, len(flights))
 		for i, k := range flights {
 			u := byName[k.Name]
 			keys[i].Name = u.Key
 			if a, ok := l.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
 				done[i] = true
-				finish(i, flight.Outcome{Answer: a})
+				finish(i, keystate.Outcome{Answer: a})
 			} else if last := l.Reloaded(u); last != nil { // by a flight that just ended
 				done[i] = true
-				finish(i, flight.Outcome{Answer: last.Answer, Err: last.Err})
+				finish(i, keystate.Outcome{Answer: last.Answer, Err: last.Err})
 			}
 		}
 		add, flush := l.finishing(ctx, keys, finish)
 		defer flush()
-		answer := func(i int, a flight.Answer, err error) {
-			out, end := flight.Outcome{Answer: a, Err: err}, finish
+		answer := func(i int, a keystate.Answer, err error) {
+			out, end := keystate.Outcome{Answer: a, Err: err}, finish
 			if err == nil && (!a.Absent || !l.wasSet(keys[i].Name)) {
 				if out = l.Expiry.Outcome(a, lru.Owned); byName[flights[i].Name].Keep {
 					end = add
@@ -120,7 +120,7 @@ func (l *Loader) reload(byName map[string]Unusable) flight.LoadMany {
 					out.Keep, out.Drop = nil, false
 				}
 			}
-			out.Reloaded = !errors.Is(err, flight.ErrAlone) && ctx.Err() == nil && !a.Private
+			out.Reloaded = !errors.Is(err, keystate.ErrAlone) && ctx.Err() == nil && !a.Private
 			end(i, out)
 		}
 		if len(keys) > 1 {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // maxFailureLogs is how many failed downloads of a group are logged in a second. If an origin is
@@ -37,7 +37,7 @@ func (d *Downloads) Send(bytes int) {
 }
 
 // End counts a download, and reports whether it has failed and is to be logged.
-func (d *Downloads) End(from flight.Source, key string, waited time.Duration, failed bool) (log bool) {
+func (d *Downloads) End(from keystate.Source, key string, waited time.Duration, failed bool) (log bool) {
 	if d == nil {
 		return false
 	}

@@ -15,7 +15,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // Group has the counters of one cache group. Call Init before any other method. The methods may be
@@ -26,7 +26,7 @@ type Group struct {
 	sampling sampling // each hit reads it, so it must not share a cache line with gets
 
 	// GetSeconds has the durations of Gets by source. Those of FromPeerLoad are in FromPeer.
-	GetSeconds [flight.NumSources]Histogram
+	GetSeconds [keystate.NumSources]Histogram
 
 	LoadSeconds, WriteSeconds Histogram
 	LoadErrors, WriteErrors   atomic.Uint64
@@ -39,29 +39,29 @@ type Group struct {
 func (g *Group) Init(name string, top *TopKeys) { g.name, g.top = name, top }
 
 // Hit counts a hit. If it returns true, the caller must time the hit and call SampleHit.
-func (g *Group) Hit(from flight.Source) (sample bool) { return g.sampling.picks(g.gets.add(from, 1)) }
+func (g *Group) Hit(from keystate.Source) (sample bool) { return g.sampling.picks(g.gets.add(from, 1)) }
 
 // SampleHit counts the duration and the key of a hit, for all the hits that it stands for.
-func (g *Group) SampleHit(from flight.Source, key string, took time.Duration) {
+func (g *Group) SampleHit(from keystate.Source, key string, took time.Duration) {
 	weight := g.sampling.weight()
 	g.GetSeconds[from].observe(took, weight)
 	g.top.Add(Key{g.name, key}, weight)
 }
 
 // Miss counts a Get that the store did not answer.
-func (g *Group) Miss(from flight.Source, key string, took time.Duration) {
+func (g *Group) Miss(from keystate.Source, key string, took time.Duration) {
 	g.SampleKey(g.Misses(from, 1, took), key)
 }
 
 // Misses counts n Gets that the store did not answer, and that took the same time. It returns the
 // number of the first one. Call SampleKey for each.
-func (g *Group) Misses(from flight.Source, n uint64, took time.Duration) (first uint64) {
+func (g *Group) Misses(from keystate.Source, n uint64, took time.Duration) (first uint64) {
 	if n == 0 {
 		return 0
 	}
 	last := g.gets.add(from, n)
-	if from == flight.FromPeerLoad {
-		from = flight.FromPeer
+	if from == keystate.FromPeerLoad {
+		from = keystate.FromPeer
 	}
 	g.GetSeconds[from].observe(took, n)
 	return last - n + 1
@@ -75,13 +75,13 @@ func (g *Group) SampleKey(number uint64, key string) {
 }
 
 // Gets returns the number of Gets that were answered from a source.
-func (g *Group) Gets(from flight.Source) uint64 { return g.gets.sum(from) }
+func (g *Group) Gets(from keystate.Source) uint64 { return g.gets.sum(from) }
 
 // Serve counts Gets that were answered to peers.
-func (g *Group) Serve(gets int) { g.served.add(flight.FromPeer, uint64(gets)) }
+func (g *Group) Serve(gets int) { g.served.add(keystate.FromPeer, uint64(gets)) }
 
 // Served returns the sum of all calls of Serve.
-func (g *Group) Served() uint64 { return g.served.sum(flight.FromPeer) }
+func (g *Group) Served() uint64 { return g.served.sum(keystate.FromPeer) }
 
 // Load counts a call of the Loader.
 func (g *Group) Load(took time.Duration, failed bool) {
@@ -105,14 +105,14 @@ const stripeBits = 4
 // and goroutines on different cores mostly use different ones. The counters of a cell share its
 // cache line.
 type stripes [1 << stripeBits]struct {
-	n [flight.NumSources]atomic.Uint64
-	_ [8 - flight.NumSources]uint64 // fills the cache line
+	n [keystate.NumSources]atomic.Uint64
+	_ [8 - keystate.NumSources]uint64 // fills the cache line
 }
 
 // add counts n for a source, and returns the new count of the caller's cell.
-func (s *stripes) add(from flight.Source, n uint64) uint64 { return s[stripe()].n[from].Add(n) }
+func (s *stripes) add(from keystate.Source, n uint64) uint64 { return s[stripe()].n[from].Add(n) }
 
-func (s *stripes) sum(from flight.Source) uint64 {
+func (s *stripes) sum(from keystate.Source) uint64 {
 	var sum uint64
 	for i := range s {
 		sum += s[i].n[from].Load()

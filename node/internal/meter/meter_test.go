@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
@@ -15,33 +15,33 @@ func TestSamplesStandForAllHits(t *testing.T) {
 	g.Init("scores", &top)
 	hit := func(key string, times int) (samples int) {
 		for range times {
-			if g.Hit(flight.FromLocal) {
-				g.SampleHit(flight.FromLocal, key, time.Microsecond)
+			if g.Hit(keystate.FromLocal) {
+				g.SampleHit(keystate.FromLocal, key, time.Microsecond)
 				samples++
 			}
 		}
 		return samples
 	}
 	samples := hit("frequent", 200_000)
-	if timed, _, _ := g.GetSeconds[flight.FromLocal].Snapshot(); samples > 4000 || timed < 190_000 || timed > 210_000 {
+	if timed, _, _ := g.GetSeconds[keystate.FromLocal].Snapshot(); samples > 4000 || timed < 190_000 || timed > 210_000 {
 		t.Errorf("%d samples stand for %d of 200,000 hits", samples, timed)
 	}
 	for range 30 {
 		g.Relax()
 	}
-	if samples := hit("rare", 37); samples != 37 || g.Gets(flight.FromLocal) != 200_037 {
-		t.Errorf("%d of 37 hits are samples, and %d Gets were counted", samples, g.Gets(flight.FromLocal))
+	if samples := hit("rare", 37); samples != 37 || g.Gets(keystate.FromLocal) != 200_037 {
+		t.Errorf("%d of 37 hits are samples, and %d Gets were counted", samples, g.Gets(keystate.FromLocal))
 	}
 }
 
 func TestAPeersLoadIsTimedAsAGetFromThePeer(t *testing.T) {
 	var g meter.Group
 	g.Init("scores", new(meter.TopKeys))
-	g.Miss(flight.FromPeerLoad, "a", time.Millisecond)
-	g.Misses(flight.FromPeer, 2, time.Minute)
-	count, sum, upTo := g.GetSeconds[flight.FromPeer].Snapshot()
+	g.Miss(keystate.FromPeerLoad, "a", time.Millisecond)
+	g.Misses(keystate.FromPeer, 2, time.Minute)
+	count, sum, upTo := g.GetSeconds[keystate.FromPeer].Snapshot()
 	at := slices.Index(meter.Bounds[:], time.Millisecond)
-	if g.Gets(flight.FromPeerLoad) != 1 || count != 3 || sum != 2*time.Minute+time.Millisecond || upTo[at-1] != 0 || upTo[at] != 1 || upTo[len(upTo)-1] != 1 {
+	if g.Gets(keystate.FromPeerLoad) != 1 || count != 3 || sum != 2*time.Minute+time.Millisecond || upTo[at-1] != 0 || upTo[at] != 1 || upTo[len(upTo)-1] != 1 {
 		t.Errorf("%d Gets took %v: %v", count, sum, upTo)
 	}
 }

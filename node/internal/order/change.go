@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -31,11 +32,12 @@ const (
 const (
 	Set      Op = iota + 16 // Put without flags, which members of every release can hold
 	Remove                  // Delete that succeeds for a missing key too
-	Hold                    // no write: see flight.Table.Hold
+	Hold                    // no write: see keystate.Table.Hold
 	_                       // no release sends this number
 	AskClock                // no write: a writer needs a reading of the owner's clock
 	Confirm                 // no write: a question of package tenure
-	Lend                    // no write: a request of package lend
+
+	Lend Op = nearcache.Op // no write: a revocation or a heartbeat
 )
 
 // IsUpdate reports whether op is one of the updates.

@@ -5,7 +5,7 @@
 //	Group.Start    the owner makes most writes without a goroutine: owner.go
 //	Group.Serve    it makes any write, and keeps the first answer for each ID: answers.go
 //	  decide       it makes a new item of the old one: change.go
-//	  apply        it takes the key's turn, revokes copies, and stores the item: see flight.Write
+//   apply        it takes the key's turn, revokes copies, and stores the item: see keystate.Write
 //	  spread       it tells the members that have an entry of the key, and then answers: spread.go
 //
 // Only one member at a time has a write whose outcome the writer does not know. So a write that
@@ -28,7 +28,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/internal/workers"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -44,7 +44,7 @@ type Config struct {
 	Store   *Store
 	Cluster Cluster
 	Copies  Copies
-	Loans   *lend.Group
+	Near    *nearcache.Group
 	Slow    *slow.Watch
 
 	// Newest returns the newest of what the members hold of a key that this member owns. It
@@ -89,20 +89,12 @@ type Cluster interface {
 	IsStatic() bool
 }
 
-// Copies lets a writer exchange its copy of a key for one of the new value. Its methods are called
-// concurrently.
+// Copies lets a writer exchange its copy of a key for one of the new value. Its methods are those
+// of nearcache.Group.
 type Copies interface {
-	// Return drops the writer's copy of a key before r goes to the owner, and says so in r. If r
-	// then asks for a copy of the new value, the result is not nil. r.At is the present time.
-	Return(owner Member, hash uint64, r *transport.Request) Borrow
-
-	// LendValue lends the value in the reply to a member, if that member wants it.
+	Return(write nearcache.Writing, r *transport.Request) nearcache.Borrow
 	LendValue(r *transport.Request, hash uint64, key string, resp *transport.Response)
 }
-
-// Borrow keeps a copy of the value in the reply to a write, and reports whether it could. It must
-// be called once: with nil if there is no reply.
-type Borrow func(reply *transport.Response) bool
 
 // Member is a process of a member. In the zero Member, which is this one, Do is nil.
 type Member struct {

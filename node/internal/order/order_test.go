@@ -9,10 +9,10 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -70,12 +70,12 @@ func newMember(t *testing.T, name string) *member {
 	})
 	clock := new(hlc.Clock)
 	m.store = order.Store{
-		Cache: cache, Flights: new(flight.Table), Clock: clock, Expiry: &expiry.Policy{Clock: clock}, Sizes: new(meter.Sizes), MaxValueBytes: 4 << 20,
+		Cache: cache, KeyState: new(keystate.Table), Clock: clock, Expiry: &expiry.Policy{Clock: clock}, Sizes: new(meter.Sizes), MaxValueBytes: 4 << 20,
 	}
 	m.store.Expiry.SetTimes(expiry.Times{})
-	m.store.Flights.Init(flight.Config{Context: t.Context(), Tasks: new(task.Group), Standing: new(standing.Node), Clock: m.store.Clock, Store: cache, Hash: hash})
+	m.store.KeyState.Init(keystate.Config{Context: t.Context(), Tasks: new(task.Group), Standing: new(standing.Node), Clock: m.store.Clock, Cache: cache, Hash: hash})
 	t.Cleanup(node.Close)
-	loans := new(lend.Node).NewGroup(lend.GroupConfig{Keys: m.store.Flights})
+	loans := new(nearcache.Node).NewGroup(nearcache.GroupConfig{KeyState: m.store.KeyState})
 	m.Init(order.Config{
 		Name: "users", Context: t.Context(), Tasks: new(task.Group), Node: node, Store: &m.store, Cluster: m,
 		Newest: func(ctx context.Context, _ uint64, key string) (order.Item, bool) {
@@ -90,7 +90,7 @@ func newMember(t *testing.T, name string) *member {
 			return item, found, item.Flags != unsure
 		},
 		Tell: m.tellOthers, MustTell: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
-		Copies: m, Loans: loans, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
+		Copies: m, Near: loans, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
 		WriteAtOld: func(context.Context, order.Member, string, *transport.Change) (order.Item, error) {
 			m.set(func() { m.atOld++ })
 			return order.Item{}, nil
@@ -129,7 +129,7 @@ func (m *member) Owner(uint64) (order.Member, error) {
 	}}, nil
 }
 
-func (m *member) Return(order.Member, uint64, *transport.Request) order.Borrow {
+func (m *member) Return(nearcache.Writing, *transport.Request) nearcache.Borrow {
 	m.set(func() { m.borrows++ })
 	return func(*transport.Response) bool {
 		m.set(func() { m.borrows-- })
@@ -184,10 +184,10 @@ func (m *member) tellOthers(_ context.Context, applied transport.Request) (uint6
 
 func (m *member) item(key string) (order.Item, bool) {
 	e, ok := m.store.Cache.Get(key)
-	if !ok || m.store.Flights.IsRemoved(key, e.Version) {
+	if !ok || m.store.KeyState.IsRemoved(key, e.Version) {
 		return order.Item{}, false
 	}
-	flags, touched := flight.FlagsOf(&e)
+	flags, touched := keystate.FlagsOf(&e)
 	return order.Item{Data: e.Value, TTL: e.TTL, Version: e.Version, Flags: flags, Touched: touched}, true
 }
 

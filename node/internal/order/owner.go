@@ -7,28 +7,28 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
 // job is a write at the member that orders it.
 type job struct {
-	lend.Write
+	nearcache.Write
 	change  *transport.Change
 	remote  bool // another member has sent it
 	running tenure.Running
 }
 
 func newJob(hash uint64, key string, c *transport.Change) *job {
-	return &job{Write: lend.Write{Write: flight.Write{Hash: hash, Key: key}}, change: c}
+	return &job{Write: nearcache.Write{Write: keystate.Write{Hash: hash, Key: key}}, change: c}
 }
 
 // set makes j the job of another member's request.
 func (j *job) set(hash uint64, r *transport.Request, expires time.Time) {
 	j.Hash, j.Key, j.Expires, j.change, j.remote = hash, r.Key, expires, r.Change, true
-	j.Writer = lend.Request{From: lend.ID(r.Sender), Sent: r.Sent}
+	j.Writer = nearcache.Request{From: nearcache.ID(r.Sender), Sent: r.Sent}
 }
 
 // end ends what Cluster.Begin has begun. A second call does nothing.
@@ -46,10 +46,10 @@ var (
 
 // errExpiredAfter has the refusal of a write whose time is up, by what it has waited for.
 var errExpiredAfter = [...]*Refusal{
-	flight.ForNothing:   errExpired,
-	flight.ForTurn:      {NotNow, "earlier writes of the key take long"},
-	flight.ForBorrowers: {NotNow, "a member that has a copy of the key does not answer"},
-	flight.ForHold:      {NotNow, "a removal of many keys is under way"},
+	keystate.ForNothing:   errExpired,
+	keystate.ForTurn:      {NotNow, "earlier writes of the key take long"},
+	keystate.ForBorrowers: {NotNow, "a member that has a copy of the key does not answer"},
+	keystate.ForHold:      {NotNow, "a removal of many keys is under way"},
 }
 
 // startedJob is a job of Start.
@@ -88,7 +88,7 @@ func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
 	s.set(hash, r, expires)
 	s.running, s.Resumer = running, s
 	if readsOld(c) {
-		s.Action = flight.Read
+		s.Action = keystate.Read
 	} else {
 		s.item, _ = decide(c, Item{}, false)
 		if err := g.prepare(&s.job, &s.item); err != nil {
@@ -96,28 +96,28 @@ func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
 			return true
 		}
 	}
-	flight.Resume(s.Resume())
+	keystate.Resume(s.Resume())
 	return true
 }
 
-// Resume implements flight.Resumer. It makes the write, unless that has to wait.
-func (s *startedJob) Resume() (next *flight.Write) {
+// Resume implements keystate.Resumer. It makes the write, unless that has to wait.
+func (s *startedJob) Resume() (next *keystate.Write) {
 	defer s.endAfterPanic()
 	g := s.group
-	progress := g.cfg.Loans.Advance(&s.Write)
-	switch isRead := progress == flight.Done && s.Action == flight.Read; {
-	case progress == flight.Waits:
+	progress := g.cfg.Near.Advance(&s.Write)
+	switch isRead := progress == keystate.Done && s.Action == keystate.Read; {
+	case progress == keystate.Waits:
 		return nil
 	case isRead && s.decide():
 		return s.Resume()
-	case isRead, progress == flight.Changed:
+	case isRead, progress == keystate.Changed:
 		if !g.cfg.Node.workers.Go(s.serve) {
 			s.serve() // the node is closed, so this does not wait
 		}
 		return nil
 	}
 	err := g.settle(&s.job, progress, &s.item)
-	switch next = g.cfg.Store.Flights.Leave(&s.Write.Write); {
+	switch next = g.cfg.Store.KeyState.Leave(&s.Write.Write); {
 	case err != nil:
 		s.finish(Item{}, err)
 	case !g.cfg.MustTell(s.Hash):
@@ -160,7 +160,7 @@ func (s *startedJob) serve() {
 
 // Cancel implements transport.Canceler.
 func (s *startedJob) Cancel() {
-	s.group.cfg.Store.Flights.Cancel(&s.Write.Write)
+	s.group.cfg.Store.KeyState.Cancel(&s.Write.Write)
 	if stop := s.stop.Load(); stop != nil {
 		(*stop)()
 	}
@@ -192,7 +192,7 @@ func (s *startedJob) endAfterPanic() {
 	if cause := recover(); cause != nil {
 		s.endWith(panicked)
 		s.replier.Panicked(cause)
-		s.group.cfg.Store.Flights.End(&s.Write.Write)
+		s.group.cfg.Store.KeyState.End(&s.Write.Write)
 	}
 }
 
@@ -285,7 +285,7 @@ func (g *Group) applyAndSpread(ctx context.Context, j *job) (Item, error) {
 // A Delete of a missing key is refused, but applied as well. A load may be under way, or a replica
 // may still hold what this member has evicted.
 func (g *Group) applyInTurn(ctx context.Context, j *job) (Item, error) {
-	defer g.cfg.Store.Flights.End(&j.Write.Write)
+	defer g.cfg.Store.KeyState.End(&j.Write.Write)
 	for {
 		old, found, err := g.readOld(ctx, j)
 		if err != nil {
@@ -315,7 +315,7 @@ func (g *Group) readOld(ctx context.Context, j *job) (old Item, found bool, err 
 	if !readsOld(j.change) {
 		return old, false, nil
 	}
-	if j.Action = flight.Read; g.cfg.Loans.Await(ctx, &j.Write) != flight.Done {
+	if j.Action = keystate.Read; g.cfg.Near.Await(ctx, &j.Write) != keystate.Done {
 		return old, false, errExpiredAfter[j.WaitedFor]
 	}
 	if old, found = g.cfg.Newest(ctx, j.Hash, j.Key); isOver(ctx) {
@@ -336,7 +336,7 @@ var errChanged = errors.New("the key has changed")
 // apply stores an item and sets its version. If writes is false, it only checks that the key is
 // still as it was read.
 func (g *Group) apply(ctx context.Context, j *job, item *Item, writes bool) error {
-	if j.Action = flight.Check; writes {
+	if j.Action = keystate.Check; writes {
 		if err := g.prepare(j, item); err != nil {
 			return err
 		}
@@ -344,28 +344,28 @@ func (g *Group) apply(ctx context.Context, j *job, item *Item, writes bool) erro
 	if j.remote && isOver(ctx) {
 		return errExpired
 	}
-	return g.settle(j, g.cfg.Loans.Await(ctx, &j.Write), item)
+	return g.settle(j, g.cfg.Near.Await(ctx, &j.Write), item)
 }
 
 // prepare tells a job what the store keeps of an item.
 func (g *Group) prepare(j *job, item *Item) (err error) {
-	if j.Action, j.Version = flight.Remove, item.Version; !Op(j.change.Op).Removes() {
-		j.Action = flight.Store
+	if j.Action, j.Version = keystate.Remove, item.Version; !Op(j.change.Op).Removes() {
+		j.Action = keystate.Store
 		j.Entry, err = g.cfg.Store.entry(j.Hash, new(g.request(j, item)))
 	}
 	return err
 }
 
 // settle logs a write that was made, and gives its item the version. Otherwise it says why not.
-func (g *Group) settle(j *job, progress flight.Progress, item *Item) error {
+func (g *Group) settle(j *job, progress keystate.Progress, item *Item) error {
 	switch {
-	case progress == flight.Changed:
+	case progress == keystate.Changed:
 		return errChanged
-	case progress == flight.Expired && g.cfg.Context.Err() != nil:
+	case progress == keystate.Expired && g.cfg.Context.Err() != nil:
 		return errClosed
-	case progress == flight.Expired:
+	case progress == keystate.Expired:
 		return errExpiredAfter[j.WaitedFor]
-	case j.Action != flight.Check:
+	case j.Action != keystate.Check:
 		item.Version = j.Version
 		g.cfg.Store.Log(j.Key, j.Version, false)
 	}

@@ -77,10 +77,10 @@ func (g *Group) spread(writer context.Context, j *job, item Item) (Item, error) 
 func (g *Group) raise(ctx, writer context.Context, j *job, item Item) (raised Item, written bool) {
 	again := newJob(j.Hash, j.Key, j.change)
 	again.OutOfTurn, again.Writer = true, j.Writer
-	defer g.cfg.Store.Flights.End(&again.Write.Write)
+	defer g.cfg.Store.KeyState.End(&again.Write.Write)
 	for raised = item; ; {
 		raised.Version = 0
-		state := g.cfg.Store.Flights.State(j.Hash, j.Key)
+		state := g.cfg.Store.KeyState.State(j.Hash, j.Key)
 		if !state.IsAfter(item.Version) {
 			return Item{}, true
 		}

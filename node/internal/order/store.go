@@ -8,8 +8,8 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -20,13 +20,13 @@ import (
 // Store applies writes to what one member holds of a group. Its methods may be called concurrently.
 // Those that return a bool report whether the member sees the write for the first time.
 type Store struct {
-	Cache   *lru.Cache
-	Flights *flight.Table
-	Clock   *hlc.Clock
-	Expiry  *expiry.Policy
-	Sizes   *meter.Sizes
-	Origin  *origin.Origin // nil if the group has none
-	Tenure  *tenure.Group  // has the log; nil if nobody will ever read that
+	Cache    *lru.Cache
+	KeyState *keystate.Table
+	Clock    *hlc.Clock
+	Expiry   *expiry.Policy
+	Sizes    *meter.Sizes
+	Origin   *origin.Origin // nil if the group has none
+	Tenure   *tenure.Group  // has the log; nil if nobody will ever read that
 
 	Refusals      *meter.Refusals
 	MaxValueBytes int
@@ -34,7 +34,7 @@ type Store struct {
 }
 
 // Hash returns the hash of a key.
-func (s *Store) Hash(key string) uint64 { return s.Flights.Hash(key) }
+func (s *Store) Hash(key string) uint64 { return s.KeyState.Hash(key) }
 
 // Log logs a write that was applied for the first time. prefix says that it has removed all keys
 // that begin with key.
@@ -81,11 +81,11 @@ func (s *Store) Set(hash uint64, r *transport.Request) (version uint64, first bo
 		return 0, false, err
 	}
 	if r.Version == 0 {
-		version, first = s.Flights.Set(hash, r.Key, e)
+		version, first = s.KeyState.Set(hash, r.Key, e)
 		s.Log(r.Key, version, false)
 		return version, first, nil
 	}
-	if e.Version = r.Version; !s.Flights.PutIfNewer(hash, r.Key, e) {
+	if e.Version = r.Version; !s.KeyState.PutIfNewer(hash, r.Key, e) {
 		return 0, false, ErrSuperseded
 	}
 	if r.Sent > 0 { // else it is a copy of an earlier write
@@ -99,7 +99,7 @@ func (s *Store) Set(hash uint64, r *transport.Request) (version uint64, first bo
 // version, or a newer one if something newer was loaded. If the version is 0, this member issues
 // one.
 func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
-	issued, first := s.Flights.Invalidate(hash, key, version, func(version uint64) {
+	issued, first := s.KeyState.Invalidate(hash, key, version, func(version uint64) {
 		if held, ok := s.Cache.Peek(key); !ok || held.Version < version || held.Version == version && held.Kind == lru.Hot {
 			s.Cache.Remove(key)
 		}
@@ -110,9 +110,9 @@ func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 	return issued, first
 }
 
-// Learn applies a write from another member's log: see flight.Table.Learn.
+// Learn applies a write from another member's log: see keystate.Table.Learn.
 func (s *Store) Learn(key string, version uint64) bool {
-	first := s.Flights.Learn(s.Hash(key), key, version)
+	first := s.KeyState.Learn(s.Hash(key), key, version)
 	if first {
 		s.Log(key, version, false)
 	}
@@ -123,7 +123,7 @@ func (s *Store) Learn(key string, version uint64) bool {
 // arrive late. It returns the version of the purge, or a newer one if it knows of newer writes. If
 // the version is 0, everything goes.
 func (s *Store) Purge(version uint64) (uint64, bool) {
-	first, overtaken := s.Flights.InvalidateAll(version, s.Cache.Purge)
+	first, overtaken := s.KeyState.InvalidateAll(version, s.Cache.Purge)
 	if first {
 		s.Log("", version, true)
 	}
@@ -132,7 +132,7 @@ func (s *Store) Purge(version uint64) (uint64, bool) {
 	}
 	old := func(held lru.Entry) bool { return held.Version < version || !hlc.IsWrite(held.Version) }
 	for key := range s.Cache.All() {
-		s.Flights.DropIf(s.Hash(key), key, old)
+		s.KeyState.DropIf(s.Hash(key), key, old)
 	}
 	return s.Clock.NowWrite(), first
 }
@@ -141,7 +141,7 @@ func (s *Store) Purge(version uint64) (uint64, bool) {
 // of all entries that this member holds. It waits like AwaitRoom.
 func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64) (uint64, bool, error) {
 	for {
-		if first, ok := s.Flights.InvalidatePrefix(prefix, version); ok {
+		if first, ok := s.KeyState.InvalidatePrefix(prefix, version); ok {
 			if first {
 				s.Log(prefix, version, true)
 			}
@@ -159,9 +159,9 @@ const roomPause = 250 * time.Millisecond
 // AwaitRoom waits until the member can remember one more removal by prefix. It fails if ctx ends
 // first, or the member closes.
 func (s *Store) AwaitRoom(ctx context.Context, prefix string) error {
-	for !s.Flights.HasRoomFor(prefix) {
+	for !s.KeyState.HasRoomFor(prefix) {
 		switch task.Sleep(ctx, roomPause); {
-		case s.Flights.IsSealed():
+		case s.KeyState.IsSealed():
 			return errClosed
 		case ctx.Err() != nil:
 			return fmt.Errorf("too many prefixes were removed in the last minute: %w", ctx.Err())

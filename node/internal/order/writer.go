@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
@@ -75,8 +76,8 @@ type attempt struct {
 	change  transport.Change // of request
 	reply   transport.Response
 	expires time.Time
-	first   *transport.Call // the outcome of the first request, if WriteAll has sent that
-	borrow  Borrow          // nil unless a reply may still lend the value
+	first   *transport.Call  // the outcome of the first request, if WriteAll has sent that
+	borrow  nearcache.Borrow // nil unless a reply may still lend the value
 }
 
 // begin makes a an attempt at an owner whose clock has an offset. The caller must end it.
@@ -88,7 +89,8 @@ func (g *Group) begin(ctx context.Context, a *attempt, owner Member, w *write, o
 		Op: transport.Order, Group: g.cfg.Name, Key: w.key, Change: &a.change, Peer: true, Once: true, MaxReply: transport.MaxValueBytes,
 		At: now,
 	}
-	a.borrow = g.cfg.Copies.Return(owner, w.hash, &a.request)
+	writing := nearcache.Writing{Owner: owner.Name, OwnerBoot: owner.Boot, Hash: w.hash, LeavesData: !Op(w.change.Op).Removes()}
+	a.borrow = g.cfg.Copies.Return(writing, &a.request)
 }
 
 // end calls a.borrow, unless that was done. It reports whether this member has a copy from reply.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -18,7 +18,7 @@ import (
 // Get. Otherwise all slots could be taken by loads that wait for each other.
 type Call struct {
 	slots    *limiter
-	run      *flight.Run
+	run      *keystate.Run
 	previous *Previous     // or nil
 	mark     atomic.Uint64 // an expiry.Mark
 	private  atomic.Bool

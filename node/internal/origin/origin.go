@@ -23,7 +23,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
@@ -51,7 +51,7 @@ type Config struct {
 	MaxLoads, MaxValueBytes int
 
 	Expiry   *expiry.Policy
-	Flights  *flight.Table
+	KeyState *keystate.Table
 	Meter    *meter.Group
 	Sizes    *meter.Sizes
 	Refusals *meter.Refusals
@@ -127,20 +127,20 @@ func (o *Origin) Turns() (await func() (end func())) {
 // Previous is the last value that the Loader has returned for a key.
 type Previous struct {
 	Data       []byte
-	MinVersion uint64 // of the key, before Data were read: see flight.Table.MinVersion
+	MinVersion uint64 // of the key, before Data were read: see keystate.Table.MinVersion
 }
 
 // Load calls the Loader for a key, and resolves ErrUnchanged. previous may be nil. If the key was
 // written while the Loader ran, its answer may be about what was there before, so it is asked
 // again.
-func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (flight.Answer, error) {
+func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (keystate.Answer, error) {
 	var v Value
 	set, err := o.call(ctx, previous, func(ctx context.Context) (err error) {
 		v, err = o.cfg.Load(ctx, key)
 		return err
 	})
 	if previous != nil && errors.Is(err, ErrUnchanged) {
-		if o.cfg.Flights.MinVersion(o.cfg.Space.Hash(key), key) != previous.MinVersion {
+		if o.cfg.KeyState.MinVersion(o.cfg.Space.Hash(key), key) != previous.MinVersion {
 			return o.Load(ctx, key, nil)
 		}
 		v.Data, err = previous.Data, nil
@@ -149,8 +149,8 @@ func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (flig
 }
 
 // LoadMany calls the Loader for many keys once, and then each with the answer for each key. The
-// error for a key may be flight.ErrAlone.
-func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a flight.Answer, err error)) {
+// error for a key may be keystate.ErrAlone.
+func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a keystate.Answer, err error)) {
 	var results []Result
 	set, refused := o.call(ctx, nil, func(ctx context.Context) error {
 		results = o.cfg.LoadMany(ctx, keys)
@@ -162,7 +162,7 @@ func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a
 			r = results[i]
 		}
 		if r.Unsure {
-			each(i, flight.Answer{From: flight.FromOrigin}, flight.ErrAlone)
+			each(i, keystate.Answer{From: keystate.FromOrigin}, keystate.ErrAlone)
 			continue
 		}
 		a, err := o.answer(ctx, key, r.Value, set, r.Err)
@@ -173,14 +173,14 @@ func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a
 // call runs load, which calls a Loader, once it has a slot for that. It counts the call even if the
 // Loader panics. It returns what the Loader has set with its context.
 func (o *Origin) call(ctx context.Context, previous *Previous, load func(context.Context) error) (_ settings, err error) {
-	c := &Call{slots: &o.limiter, run: flight.RunOf(ctx), previous: previous, server: o.cfg.Server}
+	c := &Call{slots: &o.limiter, run: keystate.RunOf(ctx), previous: previous, server: o.cfg.Server}
 	if err := o.acquire(ctx, c); err != nil {
 		return settings{}, err
 	}
 	defer o.release(ctx, c)
 	c.run.Progress() // the origin has not been silent: it was not asked yet
 	started := time.Now()
-	err = flight.ErrGoexit
+	err = keystate.ErrGoexit
 	defer func() {
 		answered := err == nil || errors.Is(err, ErrNotFound) || previous != nil && errors.Is(err, ErrUnchanged)
 		failed := !answered && !c.run.IsDropped()
@@ -196,8 +196,8 @@ func (o *Origin) call(ctx context.Context, previous *Previous, load func(context
 }
 
 // answer turns what a Loader has returned for a key into an answer.
-func (o *Origin) answer(ctx context.Context, key string, v Value, set settings, err error) (flight.Answer, error) {
-	a := flight.Answer{From: flight.FromOrigin, Mark: uint64(set.mark)}
+func (o *Origin) answer(ctx context.Context, key string, v Value, set settings, err error) (keystate.Answer, error) {
+	a := keystate.Answer{From: keystate.FromOrigin, Mark: uint64(set.mark)}
 	tooLarge := CheckSize("value", len(v.Data), o.cfg.MaxValueBytes)
 	if errors.Is(cmp.Or(err, tooLarge), ErrTooLarge) {
 		a.Mark = uint64(expiry.NeverStale) // the origin has answered, so no old value may replace the error
@@ -212,12 +212,12 @@ func (o *Origin) answer(ctx context.Context, key string, v Value, set settings, 
 		return a, nil
 	case err != nil:
 		o.cfg.Sizes.NoteNone()
-		return a, o.cfg.Error(flight.RunOf(ctx).ExplainTimeout(err))
+		return a, o.cfg.Error(keystate.RunOf(ctx).ExplainTimeout(err))
 	}
 	if o.cfg.Sizes.Note(o.cfg.Space.Hash(key), len(v.Data)); tooLarge != nil {
 		return a, tooLarge
 	}
-	a.Data, a.TTL = flight.Share(v.Data), o.cfg.Expiry.Jittered(o.cfg.Expiry.Life(v.TTL))
+	a.Data, a.TTL = keystate.Share(v.Data), o.cfg.Expiry.Jittered(o.cfg.Expiry.Life(v.TTL))
 	if set.private { // it is not kept, not even for Previous
 		a.Private, a.TTL, a.Mark = true, -1, 0
 	}

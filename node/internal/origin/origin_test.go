@@ -11,8 +11,8 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 )
@@ -26,7 +26,7 @@ func newOrigin(cfg origin.Config) (*origin.Origin, *meter.Group) {
 	return origin.New(cfg), cfg.Meter
 }
 
-func describe(a flight.Answer, err error) string {
+func describe(a keystate.Answer, err error) string {
 	switch {
 	case err != nil:
 		return err.Error()
@@ -59,9 +59,9 @@ func TestWhatALoaderReturnsBecomesAnAnswer(t *testing.T) {
 
 func TestAnUnchangedValueIsKeptUnlessItsKeyWasWritten(t *testing.T) {
 	cache, _ := lru.New(lru.Config{})
-	flights, space := new(flight.Table), hashring.NewNamespace("g")
-	flights.Init(flight.Config{Context: t.Context(), Clock: new(hlc.Clock), Store: cache})
-	o, _ := newOrigin(origin.Config{Flights: flights, Space: space, Load: func(ctx context.Context, _ string) (origin.Value, error) {
+	flights, space := new(keystate.Table), hashring.NewNamespace("g")
+	flights.Init(keystate.Config{Context: t.Context(), Clock: new(hlc.Clock), Cache: cache})
+	o, _ := newOrigin(origin.Config{KeyState: flights, Space: space, Load: func(ctx context.Context, _ string) (origin.Value, error) {
 		if _, ok := origin.CallOf(ctx).Previous(); ok {
 			return origin.Value{}, origin.ErrUnchanged
 		}
@@ -81,7 +81,7 @@ func TestKeysThatLoadManyLeavesOutAreAbsent(t *testing.T) {
 		return origin.Split[keyErrors](keys, map[string]origin.Value{"b": {Data: []byte("2")}}, nil)
 	}})
 	got := make([]string, 2)
-	o.LoadMany(t.Context(), []string{"a", "b"}, func(i int, a flight.Answer, err error) { got[i] = describe(a, err) })
+	o.LoadMany(t.Context(), []string{"a", "b"}, func(i int, a keystate.Answer, err error) { got[i] = describe(a, err) })
 	if calls, _, _ := counts.LoadSeconds.Snapshot(); calls != 1 || !slices.Equal(got, []string{"absent for 1s", `"2" for 1m0s`}) {
 		t.Errorf("%d calls gave %q", calls, got)
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/flight"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
 )
 
@@ -215,7 +215,7 @@ func cutFirstLife(b []byte, version uint64) (l expiry.Life, rest []byte, ok bool
 	if ttl != 0 {
 		l = expiry.Life{Expires: true, Fresh: time.Duration(min(ttl, expiry.MaxLife)), Mark: expiry.MarkOf(&e)}
 	}
-	l.Flags, l.Touched = flight.FlagsOf(&e)
+	l.Flags, l.Touched = keystate.FlagsOf(&e)
 	return l, rest, ok
 }
 

@@ -125,7 +125,7 @@ func (p *putter) put(key string, saved *entry, place float64) bool {
 		return true
 	}
 	return p.node.cfg.Handoff.Accept(func() {
-		if g.Store.Flights.PutIfNewer(hash, key, e) {
+		if g.Store.KeyState.PutIfNewer(hash, key, e) {
 			p.stored.Add(1)
 			g.markHot(key, place)
 		}

@@ -61,9 +61,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
-	"github.com/p2pcache/p2pcache/node/internal/store"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // Config is what a Node needs of its member. The first fields are those of node.Config.
@@ -107,7 +107,7 @@ type Group struct {
 	Node    *Node
 	Name    string
 	Context context.Context // ends when the group is closed
-	Store   *store.Store
+	Store   *visibility.Store
 	Handoff *handoff.Group
 	Tenure  *tenure.Group
 

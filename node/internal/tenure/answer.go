@@ -105,8 +105,9 @@ type draft struct {
 	*pb.Message
 	logs, earlierLogs window
 
-	// If the verdict is BUSY, it becomes a confirmation once no write from before epoch is running.
-	epoch uint64
+	// If the verdict is BUSY, it becomes a confirmation once no write from before cohort is
+	// running.
+	cohort uint64
 }
 
 // answer answers a question.
@@ -144,7 +145,7 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		a.Verdict = pb.Verdict_CONFIRMS
 	default:
 		if m.barrier.round != q.Round {
-			m.barrier.round, m.barrier.epoch = q.Round, s.running.next()
+			m.barrier.round, m.barrier.cohort = q.Round, s.running.next()
 		}
 		a.Verdict = pb.Verdict_BUSY
 	}
@@ -153,7 +154,7 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		a.Left = s.namedLeft()
 	}
 	earlier := s.describeLogs(a, m, q, now)
-	return draft{a, s.windowFor(m, q, now), earlier, m.barrier.epoch}
+	return draft{a, s.windowFor(m, q, now), earlier, m.barrier.cohort}
 }
 
 // awaitsLogs reports whether a member has missed writes lately, and may still ask for them.

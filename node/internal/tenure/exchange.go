@@ -165,7 +165,7 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 	if q.Round != 0 && q.IsNew {
 		n.awaitArrival(ctx, ID(q.From))
 	}
-	// These come first: writes that begin in the new epoch must know them.
+	// These come first: writes that begin in the new cohort must know them.
 	if n.noteReplicas(q, q.Groups); q.Round != 0 {
 		n.noteGroups(q)
 	}
@@ -177,7 +177,7 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 	if a.Verdict == pb.Verdict_BUSY {
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Term/4)
 		defer cancel()
-		if n.awaitEpoch(ctx, a.epoch) {
+		if n.awaitCohort(ctx, a.cohort) {
 			a.Verdict = pb.Verdict_CONFIRMS
 		}
 	}

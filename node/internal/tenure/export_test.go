@@ -143,7 +143,7 @@ func (s *State) Step(now time.Time) (all []Question) {
 
 func (s *State) Answer(q Question, now time.Time) Answer {
 	a := s.s.answer(q.q.message, now)
-	if a.Verdict == pb.Verdict_BUSY && !s.s.running.hasBefore(a.epoch) {
+	if a.Verdict == pb.Verdict_BUSY && !s.s.running.hasBefore(a.cohort) {
 		a.Verdict = pb.Verdict_CONFIRMS
 	}
 	return Answer{a.Message, a.logs.from}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
-	"github.com/p2pcache/p2pcache/node/internal/lend"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
@@ -35,8 +34,8 @@ type Config struct {
 	Logger  zerolog.Logger
 	Timing  Timing
 	Machine machine.Machine
-	Leases  *lend.Node  // they end with a pause of the process
-	Slow    *slow.Watch // Run advances its clock
+	Leases  interface{ EndLeases() } // they end with a pause of the process
+	Slow    *slow.Watch              // Run advances its clock
 }
 
 // Node runs the state machine of a member. Call Init before any other method. The methods may be

@@ -8,56 +8,56 @@ import (
 	"time"
 )
 
-// epoch counts the running writes that began between two questions. A question begins a new epoch,
-// so that it waits only for earlier writes.
-type epoch struct {
+// cohort counts the running writes that began between two questions. A question begins a new
+// cohort, so that it waits only for earlier writes.
+type cohort struct {
 	number uint64
 	writes atomic.Int64
 }
 
-// epochs has the writes that a member has begun and not ended. Its methods need Node.mu.
-type epochs struct {
-	current atomic.Pointer[epoch]
-	earlier []*epoch // includes all that still have writes
+// cohorts has the writes that a member has begun and not ended. Its methods need Node.mu.
+type cohorts struct {
+	current atomic.Pointer[cohort]
+	earlier []*cohort // includes all that still have writes
 }
 
-// next begins an epoch, and returns its number.
-func (r *epochs) next() uint64 {
+// next begins a cohort, and returns its number.
+func (r *cohorts) next() uint64 {
 	last := r.current.Load()
-	r.current.Store(&epoch{number: last.number + 1}) // before the count is read: see TryBegin
-	r.earlier = slices.DeleteFunc(append(r.earlier, last), func(e *epoch) bool { return e.writes.Load() == 0 })
+	r.current.Store(&cohort{number: last.number + 1}) // before the count is read: see TryBegin
+	r.earlier = slices.DeleteFunc(append(r.earlier, last), func(e *cohort) bool { return e.writes.Load() == 0 })
 	return last.number + 1
 }
 
-// hasBefore reports whether a write from before the epoch with a number is running.
-func (r *epochs) hasBefore(number uint64) bool {
-	has := func(e *epoch) bool { return e.number < number && e.writes.Load() > 0 }
+// hasBefore reports whether a write from before the cohort with a number is running.
+func (r *cohorts) hasBefore(number uint64) bool {
+	has := func(e *cohort) bool { return e.number < number && e.writes.Load() > 0 }
 	return has(r.current.Load()) || slices.ContainsFunc(r.earlier, has)
 }
 
 // Running is a write that has begun. No other member is confirmed for its keys until it ends.
 type Running struct {
-	node  *Node
-	epoch *epoch
-	group *Group // nil if Resign does not wait for it
+	node   *Node
+	cohort *cohort
+	group  *Group // nil if Resign does not wait for it
 }
 
 func (n *Node) count(g *Group) Running {
 	r := Running{n, n.state.running.current.Load(), g}
-	if r.epoch.writes.Add(1); g != nil {
+	if r.cohort.writes.Add(1); g != nil {
 		g.running.Add(1)
 	}
 	return r
 }
 
-func (r Running) isOfCurrentEpoch() bool { return r.node.state.running.current.Load() == r.epoch }
+func (r Running) isOfCurrentCohort() bool { return r.node.state.running.current.Load() == r.cohort }
 
 // End ends the write. Call it once. For the zero value, it does nothing.
 func (r Running) End() {
 	if r.node == nil {
 		return
 	}
-	awaited := r.epoch.writes.Add(-1) == 0 && !r.isOfCurrentEpoch()
+	awaited := r.cohort.writes.Add(-1) == 0 && !r.isOfCurrentCohort()
 	if g := r.group; g != nil && g.running.Add(-1) == 0 && g.resigned.Load() || awaited {
 		r.node.mu.Lock()
 		defer r.node.mu.Unlock()
@@ -74,7 +74,7 @@ var (
 // TryBegin is Begin without a wait, a lock or an allocation. It returns false unless the member may
 // order the writes of all its keys, and also for the moment in which the state handles an event.
 //
-// A write counts itself, and then checks that it may run. An event, a new epoch and Resign first
+// A write counts itself, and then checks that it may run. An event, a new cohort and Resign first
 // make that check fail, and then read the count. So one side always sees the other.
 func (g *Group) TryBegin(serial uint64) (Running, bool) {
 	n := g.node
@@ -82,7 +82,7 @@ func (g *Group) TryBegin(serial uint64) (Running, bool) {
 		return Running{}, false
 	}
 	r := n.count(g)
-	if n.admits.Load() == serial && !g.resigned.Load() && r.isOfCurrentEpoch() {
+	if n.admits.Load() == serial && !g.resigned.Load() && r.isOfCurrentCohort() {
 		return r, true
 	}
 	r.End()
@@ -122,11 +122,11 @@ func (n *Node) Begin() Running {
 // AwaitRunning waits until the writes have ended that run now. It returns false if ctx ends first.
 func (n *Node) AwaitRunning(ctx context.Context) bool {
 	n.mu.Lock()
-	epoch := n.state.running.next()
+	cohort := n.state.running.next()
 	n.mu.Unlock()
-	return n.awaitEpoch(ctx, epoch)
+	return n.awaitCohort(ctx, cohort)
 }
 
-func (n *Node) awaitEpoch(ctx context.Context, epoch uint64) bool {
-	return n.await(ctx, func(s *state) bool { return !s.running.hasBefore(epoch) })
+func (n *Node) awaitCohort(ctx context.Context, cohort uint64) bool {
+	return n.await(ctx, func(s *state) bool { return !s.running.hasBefore(cohort) })
 }

@@ -58,7 +58,7 @@ type state struct {
 	asking  int            // questions without an answer
 	budget  *rate.Limiter  // of questions
 	claims  *hashring.Ring // see isContested; nil: it must be built
-	running epochs
+	running cohorts
 }
 
 // local tells the state machine about the stores and the gossip of its member.
@@ -110,7 +110,7 @@ type member struct {
 	logPassed  bool // it has left, and this member has its log
 	logFetched bool // it has left, and another member has sent what this one needs of its log
 
-	barrier struct{ round, epoch uint64 } // for its last question: see epoch
+	barrier struct{ round, cohort uint64 } // for its last question: see cohort
 }
 
 // fence is the wait for the end of the leases that a member has granted before it crashed. The zero
@@ -128,7 +128,7 @@ func newState(timing Timing, l local, now time.Time) *state {
 		number: rand.Uint64N(1 << 62), // on a static list, the next process has the same ID
 		budget: rate.NewLimiter(questionsPerSecond, spareQuestions),
 	}
-	s.running.current.Store(new(epoch))
+	s.running.current.Store(new(cohort))
 	return s
 }
 

@@ -1,0 +1,198 @@
+package keystate
+
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+)
+
+// An origin may answer from replicas that lag behind its writes. So for Config.OriginLag after a
+// write, a load may bring what the write has replaced. What such a load brings expires when that
+// time is over, and later callers do not join the load any more.
+//
+// The store keeps it as a hot copy, because it must end like one: it is not served stale, not
+// handed over, and not taken for the newest value that is known.
+
+const (
+	// The lags of a group take 1/lagsDivisor of its MaxBytes, within these limits for each shard.
+	// The first minLags do not count towards MaxBytes, or they would leave nothing of a tiny one.
+	lagsDivisor = 16
+	minLags     = 16
+	maxLags     = 4096
+
+	// lagBytes is about what one write takes in byKey.
+	lagBytes = 96
+)
+
+// lags has when the origin knows the writes that this node has heard of. It counts by this
+// machine's clock, and not by the versions of the writes, because clocks differ. The shard's lock
+// guards it.
+type lags struct {
+	byKey  map[uint64]ends // by hash
+	purges ends            // for all keys
+	count  int             // of the times in byKey
+	extra  int             // for how many times beyond minLags memory is reserved
+}
+
+// ends are the times at which the lag behind some writes ends, in ascending order. What is loaded
+// while the origin lags behind several writes may be older than the first of them.
+type ends []time.Time
+
+// after returns the ends after a time.
+func (e ends) after(now time.Time) ends {
+	for len(e) > 0 && !e[0].After(now) {
+		e = e[1:]
+	}
+	return e
+}
+
+// note notes a write of the keys with hash, and counts the memory towards the budget of store.
+func (l *lags) note(hash uint64, now, end time.Time, store *lru.Cache) {
+	if l.byKey == nil {
+		l.byKey = make(map[uint64]ends)
+	}
+	if l.count >= minLags+l.extra {
+		l.rebuild(store, store.MaxBytes(), now, end)
+	}
+	left := l.byKey[hash].after(now)
+	l.count += len(left) + 1 - len(l.byKey[hash])
+	l.byKey[hash] = append(left, end)
+}
+
+// mostLags returns how many times a shard may have within a budget.
+func mostLags(maxBytes int64) int {
+	return int(min(max(maxBytes/lagsDivisor/shards/lagBytes, minLags), maxLags))
+}
+
+// rebuild forgets the writes that the origin knows by now. If there are still too many for a
+// budget, it forgets all, and all keys count as written now. It tells store how the memory has
+// changed.
+func (l *lags) rebuild(store *lru.Cache, maxBytes int64, now, end time.Time) {
+	most := mostLags(maxBytes)
+	old := l.byKey // a map never shrinks
+	l.byKey, l.count = make(map[uint64]ends), 0
+	for hash, e := range old {
+		if e = e.after(now); len(e) > 0 {
+			l.byKey[hash] = e
+			l.count += len(e)
+		}
+	}
+	// If a nearly full table stayed, each further write would rebuild it again.
+	if l.count > most-most/8 {
+		l.purges, l.count = append(l.purges.after(now), end), 0
+		l.byKey = make(map[uint64]ends)
+	}
+	extra := min(max(2*l.count, minLags), most) - minLags
+	store.Reserve(int64(extra-l.extra) * lagBytes)
+	l.extra = extra
+}
+
+// noteLagLocked notes a write of a version that this node has just heard of, before newest, which
+// is the version of the last such write, is raised. purge says that it is one of all keys. A write
+// that comes late is not noted: the origin knows it no later than the newer one.
+func (t *Table) noteLagLocked(s *shard, hash uint64, version, newest uint64, purge bool) {
+	if t.cfg.OriginLag == 0 || version <= newest {
+		return
+	}
+	now := time.Now()
+	end := now.Add(t.cfg.OriginLag)
+	if purge {
+		s.lags.purges = append(s.lags.purges.after(now), end)
+	} else {
+		s.lags.note(hash, now, end, t.cfg.Cache)
+	}
+}
+
+// lagsUntilLocked returns when what is loaded now of a key may be outdated for too long. It is zero
+// if the origin knows all writes. Config.OriginLag must not be 0.
+func (t *Table) lagsUntilLocked(s *shard, hash uint64, key string, now time.Time) time.Time {
+	missed := ends{t.cfg.MissedUntil(now).Add(t.cfg.OriginLag)}
+	return first(now, missed, ends{t.lagsLocked(s, hash, key, now)})
+}
+
+// lagsLocked is lagsUntilLocked for the writes that this node has heard of.
+func (t *Table) lagsLocked(s *shard, hash uint64, key string, now time.Time) time.Time {
+	end := first(now, s.lags.purges, s.lags.byKey[hash])
+	t.removals.each(key, func(r prefixRemoval) { end = first(now, ends{end}, r.lags) })
+	return end
+}
+
+// first returns the first end after a time, or zero if there is none.
+func first(now time.Time, all ...ends) (end time.Time) {
+	for _, e := range all {
+		if e = e.after(now); len(e) > 0 && (end.IsZero() || e[0].Before(end)) {
+			end = e[0]
+		}
+	}
+	return end
+}
+
+// laggedLocked reports whether something of a version was loaded while the origin lagged behind the
+// last write of a key. If another member keeps such a thing for longer, the write has missed that
+// member.
+func (t *Table) laggedLocked(s *shard, hash uint64, key string, version uint64) bool {
+	return t.cfg.OriginLag > 0 && !hlc.IsWrite(version) && version < t.minVersionLocked(s, hash, key)+uint64(t.cfg.OriginLag)
+}
+
+// Lagged is laggedLocked for members that peek.
+func (t *Table) Lagged(hash uint64, key string, version uint64) bool {
+	if t.cfg.OriginLag == 0 {
+		return false
+	}
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	return t.laggedLocked(s, hash, key, version)
+}
+
+// Lags reports whether the origin may lag behind the last write of a key.
+func (t *Table) Lags(hash uint64, key string) bool {
+	if t.cfg.OriginLag == 0 {
+		return false
+	}
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	return !t.lagsUntilLocked(s, hash, key, time.Now()).IsZero()
+}
+
+// isOutdated reports whether a flight may bring something that the origin has not had for so long
+// that nobody may get it any more.
+func (f *Flight) isOutdated() bool { return f.lagsUntil != nil && !time.Now().Before(*f.lagsUntil) }
+
+// expireWithLag makes an outcome expire when the origin no longer lags behind the write before the
+// flight. What was Set, and what a load has found at another member, is not the origin's.
+// f.lagsUntil must be set.
+func (f *Flight) expireWithLag(out *Outcome) {
+	a := &out.Answer
+	if out.Err != nil || hlc.IsWrite(a.Version) || f.kind == load && a.From != FromOrigin {
+		return
+	}
+	left := time.Until(*f.lagsUntil)
+	if f.kind == load {
+		a.TTL = Shorter(a.TTL, max(left, NearlyOver))
+	}
+	if out.Keep == nil {
+		return
+	}
+	if out.Keep.Kind == lru.Owned {
+		out.Keep.Tag = 0 // else it would be taken for that of a copy on lease
+	}
+	out.Keep.Kind, out.Keep.TTL = lru.Hot, Shorter(out.Keep.TTL, left)
+	if !a.Absent {
+		out.Keep.TTL = Shorter(out.Keep.TTL, a.TTL) // without the time for which it would be served stale
+	}
+	if left <= 0 || out.Drop { // as a hot copy, it would be served
+		out.Keep = nil
+	}
+}
+
+// NearlyOver is the TTL of an answer that nobody may keep.
+const NearlyOver = time.Millisecond
+
+// Shorter returns the shorter one of a TTL, of which 0 is the longest, and a limit.
+func Shorter(ttl, limit time.Duration) time.Duration {
+	if ttl == 0 {
+		return limit
+	}
+	return min(ttl, limit)
+}

@@ -1,0 +1,179 @@
+package keystate_test
+
+import (
+	"fmt"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+)
+
+func TestARemovalByPrefixIsAWriteOfItsKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		old := g.clock.Now()
+		for _, name := range []string{"k", "kept", "other"} {
+			g.store.Set(name, lru.Entry{Value: []byte("old"), Version: old, Kind: lru.Owned})
+		}
+		runs := 0
+		go g.Do(t.Context(), hash, key, brings("loaded before", time.Second/2, &runs))
+		synctest.Wait()
+		synctest.Wait()
+		version := g.clock.NowWrite()
+		if first, ok := g.InvalidatePrefix(key, version); !first || !ok {
+			t.Fatal("the removal is not new, or has no room")
+		}
+		if !g.IsRemoved("kept", old) || g.IsRemoved("other", old) || g.IsRemoved("kept", version) {
+			t.Error("not exactly the old entries with the prefix are removed")
+		}
+		if first, _ := g.InvalidatePrefix(key, version); first {
+			t.Error("the same removal is new again")
+		}
+		time.Sleep(5 * time.Second)
+		if g.PutIfNewer(hash, "kept", lru.Entry{Value: []byte("late"), Version: old, Kind: lru.Owned}) {
+			t.Error("a late copy from before was stored")
+		}
+		for name, want := range map[string]bool{"k": false, "kept": false, "other": true} {
+			if e, held := g.store.Get(name); held != want {
+				t.Errorf("%s: %q", name, e.Value)
+			}
+		}
+		if g.MayBeRemoved(old) {
+			t.Error("hits still look for removals after the scan")
+		}
+		if !g.WasRemoved("kept", old) || g.WasRemoved("other", old) || g.WasRemoved("kept", version) {
+			t.Error("after the scan, not exactly the old entries with the prefix count as removed")
+		}
+		if g.Accepts(hash, "kept", old) || !g.Accepts(hash, "other", old) {
+			t.Error("what others hold is not judged by the removal")
+		}
+	})
+}
+
+// While a scan runs, a removal may arrive late. Its version is older than that of the first one.
+func TestALateRemovalByPrefixIsScannedForAsWell(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		for _, name := range []string{"a:1", "b:1"} {
+			g.store.Set(name, lru.Entry{Value: []byte("old"), Version: g.clock.Now()})
+		}
+		g.store.Get("a:1") // so that the scan passes it first
+		late := g.clock.NowWrite()
+		g.hashes = func() { // the scan has found b:1
+			g.hashes = nil
+			g.InvalidatePrefix("a:", late)
+		}
+		g.InvalidatePrefix("b:", g.clock.NowWrite())
+		time.Sleep(5 * time.Second)
+		for _, name := range []string{"a:1", "b:1"} {
+			if _, held := g.store.Get(name); held {
+				t.Errorf("%s is still there", name)
+			}
+		}
+	})
+}
+
+func TestManyPrefixesAreRemovedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const prefixes = 100
+		g := newGroup(t)
+		old := g.clock.Now()
+		for i := range prefixes {
+			g.store.Set(fmt.Sprint(i, ":"), lru.Entry{Version: old})
+		}
+		for i := range prefixes {
+			g.InvalidatePrefix(fmt.Sprint(i, ":"), g.clock.NowWrite())
+		}
+		for i := range prefixes {
+			if !g.IsRemoved(fmt.Sprint(i, ":"), old) {
+				t.Errorf("%d: is served until the scan", i)
+			}
+		}
+		if g.IsRemoved("other", old) {
+			t.Error("a key without such a prefix is removed as well")
+		}
+		time.Sleep(5 * time.Second)
+		if left := g.store.Len(); left > 0 || g.MayBeRemoved(old) {
+			t.Errorf("%d entries are left after the scan", left)
+		}
+	})
+}
+
+// fillWithPrefixes removes "0:", "1:" and so on, until there is no room.
+func fillWithPrefixes(t *testing.T, g *group) {
+	t.Helper()
+	const least, most = 60_000, 70_000
+	for i := range most {
+		version := g.clock.NowWrite()
+		if _, ok := g.InvalidatePrefix(fmt.Sprint(i, ":"), version); !ok {
+			if i < least {
+				t.Fatalf("no room for removal %d", i)
+			}
+			return
+		}
+	}
+	t.Fatal("there is no limit")
+}
+
+func TestRemovalsByPrefixAreForgottenAfterAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		fillWithPrefixes(t, g)
+		time.Sleep(time.Minute)
+		if _, ok := g.InvalidatePrefix("one more", g.clock.NowWrite()); !ok {
+			t.Error("there is no room after a minute")
+		}
+		if !g.Accepts(hash, "7:x", 1) {
+			t.Error("the removal is still remembered")
+		}
+	})
+}
+
+// The scan of a large store can take longer than removals are remembered.
+func TestARemovalByPrefixIsNotForgottenBeforeItsScan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		old := g.clock.Now()
+		for _, name := range []string{"0:a", "0:b"} {
+			g.store.Set(name, lru.Entry{Value: []byte("old"), Version: old})
+		}
+		resume := make(chan struct{})
+		g.hashes = func() { <-resume } // the scan has found one of them
+		fillWithPrefixes(t, g)
+		time.Sleep(time.Minute)
+		g.InvalidatePrefix("one more", g.clock.NowWrite())
+		if !g.IsRemoved("0:a", old) {
+			t.Error("a removed entry is served again")
+		}
+		close(resume)
+		time.Sleep(5 * time.Second)
+		if left := g.store.Len(); left > 0 {
+			t.Errorf("%d entries are left after the scan", left)
+		}
+		if _, ok := g.InvalidatePrefix("one more", g.clock.NowWrite()); !ok {
+			t.Error("there is no room after the scan")
+		}
+	})
+}
+
+func TestRemovedPrefixesCountTowardsTheBudgetForAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		empty := g.store.Bytes()
+		for i := range 5000 {
+			g.InvalidatePrefix(strconv.Itoa(i), g.clock.NowWrite())
+		}
+		if reserved := g.store.Bytes() - empty; reserved != g.store.MaxBytes()/8 {
+			t.Errorf("%d bytes are reserved, want an eighth of the budget", reserved)
+		}
+		time.Sleep(keystate.MinVersionFor + time.Second)
+		g.InvalidatePrefix("last", g.clock.NowWrite())
+		if reserved := g.store.Bytes() - empty; reserved > 1<<10 {
+			t.Errorf("%d bytes are still reserved", reserved)
+		}
+		time.Sleep(time.Second) // the scan ends
+	})
+}

@@ -1,0 +1,297 @@
+package keystate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Run is one call of a Load or a LoadMany, and the context of that call. The context has the values
+// of the context of the caller that began the Run, such as its trace. It ends after Config.Timeout,
+// and not with that caller's. For longer Runs, see silence.go.
+//
+// A nil *Run is always wanted. The methods may be called concurrently.
+type Run struct {
+	context.Context
+	values  context.Context
+	cancel  context.CancelFunc
+	silence *silence // nil unless the Run may take longer than Config.Timeout
+
+	began   time.Time
+	group   string
+	keys    []Key
+	flights []*Flight
+	parent  *Run                   // whose Loader has begun it, or nil
+	names   func() map[string]bool // of keys; nil if there is only one
+
+	waiters  atomic.Int64 // of all its flights; negative once it is dropped
+	kept     atomic.Bool  // one of the waiters stands for the callers that had a stand-in
+	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
+	nests    atomic.Bool  // its Loader has waited for a Get
+	returned atomic.Bool  // its Loader has returned
+
+	// nesting is closed when nests is set. It is nil if the Run was begun for one key.
+	nesting chan struct{}
+
+	mu         sync.Mutex // guards following
+	onUnwanted []func()
+	waitsFor   []*Flight // the loads on this node that its Loader waits for
+}
+
+// runKey is the key of the innermost *Run in a context.
+type runKey struct{}
+
+// RunOf returns the Run whose Loader has got a context, or nil.
+func RunOf(ctx context.Context) *Run {
+	r, _ := ctx.Value(runKey{}).(*Run)
+	return r
+}
+
+// Nested returns a context for a Get that a load on another member waits for.
+func Nested(ctx context.Context) context.Context { return context.WithValue(ctx, runKey{}, new(Run)) }
+
+// hintKey is the key of a uint8 in the context of a Get: see node.WithHint.
+type hintKey struct{}
+
+// WithHint returns a context for Gets with a hint.
+func WithHint(ctx context.Context, hint uint8) context.Context {
+	return context.WithValue(ctx, hintKey{}, hint)
+}
+
+// HintOf returns the hint of a Get with a context, or 0.
+func HintOf(ctx context.Context) uint8 {
+	hint, _ := ctx.Value(hintKey{}).(uint8)
+	return hint
+}
+
+// Hint returns the hint of the Get that has begun the Run, or 0.
+func (r *Run) Hint() uint8 {
+	if r == nil || r.values == nil {
+		return 0
+	}
+	return HintOf(r.values)
+}
+
+func (t *Table) newRun(values context.Context, now time.Time, many bool) *Run {
+	r := &Run{values: values, began: now, group: t.cfg.Name, parent: RunOf(values)}
+	if many {
+		r.nesting = make(chan struct{})
+	}
+	timeout := time.Duration(t.timeout.Load())
+	if t.cfg.MaxTime <= timeout {
+		r.Context, r.cancel = context.WithDeadline(t.cfg.Context, now.Add(timeout))
+		return r
+	}
+	r.silence = newSilence(t.cfg.Context, t.cfg.Storing, now, timeout)
+	ctx, cancel := context.WithDeadline(r.silence, now.Add(t.cfg.MaxTime))
+	r.Context, r.cancel = ctx, func() { cancel(); r.silence.stop() }
+	return r
+}
+
+// Value implements context.Context. The Run's own values come first, because package context finds
+// out through them what cancels it.
+func (r *Run) Value(key any) any {
+	switch key.(type) {
+	case runKey:
+		return r
+	case hintKey: // it is not for the Gets of the Loader
+		return nil
+	}
+	if v := r.Context.Value(key); v != nil {
+		return v
+	}
+	return r.values.Value(key)
+}
+
+// Version returns the version of what the Run loads for its key with an index.
+func (r *Run) Version(i int) uint64 { return r.flights[i].version }
+
+// timeLeft returns the time until the Run ends, if it makes no progress.
+func (r *Run) timeLeft() time.Duration {
+	end, _ := r.Deadline()
+	if r.silence != nil {
+		return min(time.Until(end), r.silence.left())
+	}
+	return time.Until(end)
+}
+
+// join counts one more caller that waits for a flight. It returns false if the Run was dropped.
+func (r *Run) join() bool {
+	for n := r.waiters.Load(); n >= 0; n = r.waiters.Load() {
+		if r.waiters.CompareAndSwap(n, n+1) {
+			return true
+		}
+	}
+	return false
+}
+
+// leave undoes join.
+func (r *Run) leave() {
+	if r.waiters.Add(-1) != 0 || r.Err() != nil {
+		return
+	}
+	r.mu.Lock()
+	notify := r.onUnwanted
+	r.mu.Unlock()
+	for _, f := range notify {
+		f()
+	}
+}
+
+// keep makes the Run wanted until it ends, or until open does. A caller that has joined calls it
+// before it leaves, if there is a stand-in. Otherwise loads that take longer than their callers
+// wait would take each other's slots, and no stale value would ever be replaced.
+func (r *Run) keep(open context.Context) {
+	if !r.kept.Swap(true) && r.join() {
+		stop := context.AfterFunc(open, r.leave)
+		context.AfterFunc(r.Context, func() { stop() })
+	}
+}
+
+// IsWanted reports whether any caller waits for the Run.
+func (r *Run) IsWanted() bool { return r == nil || r.waiters.Load() > 0 }
+
+// hasCallers is IsWanted without the waiter that keep adds.
+func (r *Run) hasCallers() bool {
+	n := r.waiters.Load()
+	return n > 1 || n == 1 && !r.kept.Load()
+}
+
+// OnUnwanted has f called each time that the last caller stops waiting. No lock is held then.
+func (r *Run) OnUnwanted(f func()) {
+	if r != nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.onUnwanted = append(r.onUnwanted, f)
+	}
+}
+
+// Drop cancels the Run unless it is wanted, and reports whether it is dropped now. If the Loader
+// returns a value all the same, that counts. Otherwise later callers begin a new Run.
+func (r *Run) Drop() bool {
+	if r != nil && r.waiters.CompareAndSwap(0, -1) {
+		r.cancel()
+	}
+	return r.IsDropped()
+}
+
+// IsDropped reports whether Drop has cancelled the Run.
+func (r *Run) IsDropped() bool { return r != nil && r.waiters.Load() < 0 }
+
+// A Loader may Get other keys. Such a Get is nested. Three rules keep it from waiting for itself:
+//
+//   - It does not wait for a LoadMany that waits for a Get too, because that may be for the sake of
+//     other keys. It loads its key by itself instead. Nor does it wait for the fetch of a caller
+//     that would wait for such a LoadMany: see Mode.
+//   - It puts no key of a LoadMany that it is part of into another batch. In a cycle, each batch
+//     would begin the next one.
+//   - All other waits are true dependencies. If they form a cycle on one node, the Get fails.
+
+// ErrCycle is the error of that name in package node.
+var ErrCycle = errors.New("a loader waits for its own key")
+
+// ErrAlone means that a key must be loaded by itself, and not with the others of a LoadMany. It is
+// the result of a caller that must not wait for that call, and may be an outcome too. Do starts
+// over then, and DoMany returns it.
+var ErrAlone = errors.New("the key must be loaded by itself")
+
+// NoteGet must be called before the Run's Loader waits for a Get.
+func (r *Run) NoteGet() {
+	if r != nil && !r.nests.Swap(true) && r.nesting != nil {
+		close(r.nesting)
+	}
+}
+
+// NoteReturn must be called if the Run's Loader has returned, and its flights do not end at once.
+// A nested Get may wait for them from then on.
+func (r *Run) NoteReturn() { r.returned.Store(true) }
+
+// isWithinBatchOf reports whether r, or a Run that has led to it, loads a key together with others.
+func (r *Run) isWithinBatchOf(group, key string) bool {
+	for ; r != nil; r = r.parent {
+		if r.names != nil && r.group == group && r.names()[key] {
+			return true
+		}
+	}
+	return false
+}
+
+func (r *Run) collectNames() map[string]bool {
+	names := make(map[string]bool, len(r.keys))
+	for _, k := range r.keys {
+		names[k.Name] = true
+	}
+	return names
+}
+
+// isNesting reports whether a load is one of a LoadMany of several keys that waits for a Get.
+func (f *Flight) isNesting() bool {
+	select {
+	case <-f.run.nesting: // the Loader runs, so no more keys are added
+		return len(f.run.keys) > 1 && !f.run.returned.Load() && !f.isDone()
+	default:
+		return false
+	}
+}
+
+// ExplainTimeout adds a possible cause to the error of a Run whose time is up. The error of a
+// nested Get may have it already. The Loader need not have wrapped the error of its context.
+func (r *Run) ExplainTimeout(err error) error {
+	const cause = "loaders on several members may wait for each other in a cycle"
+	if r == nil || !r.nests.Load() || r.timeLeft() > 0 && !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "in a cycle") {
+		return err
+	}
+	return fmt.Errorf("%w: %s", err, cause)
+}
+
+// waitFor notes that the Run's Loader waits for a flight, until stopWaiting. It fails with ErrCycle
+// if that flight waits for the Run. If two Loaders close a cycle at once, at least one finds it,
+// because each looks only after it has noted its own wait.
+func (r *Run) waitFor(f *Flight) error {
+	r.mu.Lock()
+	r.waitsFor = append(r.waitsFor, f)
+	r.mu.Unlock()
+	path := r.pathFrom(f, make(map[*Run]bool))
+	if path == nil {
+		return nil
+	}
+	var names []string
+	for _, step := range append(path, path[0]) {
+		names = append(names, fmt.Sprintf("%s %q", step.run.group, step.key))
+	}
+	slices.Reverse(names)
+	return fmt.Errorf("%w: %s", ErrCycle, strings.Join(names, " needs "))
+}
+
+// pathFrom returns the flights by which f waits for r, or nil. The flight of r comes first, and f
+// last.
+func (r *Run) pathFrom(f *Flight, seen map[*Run]bool) []*Flight {
+	switch {
+	case f.isDone() || seen[f.run]:
+		return nil
+	case f.run == r:
+		return []*Flight{f}
+	}
+	seen[f.run] = true
+	f.run.mu.Lock()
+	next := slices.Clone(f.run.waitsFor)
+	f.run.mu.Unlock()
+	for _, other := range next {
+		if path := r.pathFrom(other, seen); path != nil {
+			return append(path, f)
+		}
+	}
+	return nil
+}
+
+func (r *Run) stopWaiting(f *Flight) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	i := slices.Index(r.waitsFor, f)
+	r.waitsFor = slices.Delete(r.waitsFor, i, i+1)
+}

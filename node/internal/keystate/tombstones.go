@@ -1,0 +1,135 @@
+package keystate
+
+import (
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+)
+
+const (
+	// MinVersionFor is how long a node remembers that a key was written. If something from before
+	// the write arrives later than that, it is taken for new: an entry that is handed over, a copy
+	// for a replica, or the answer of a previous owner. Previous owners are asked for half as long:
+	// see peers.View.
+	MinVersionFor = time.Minute
+
+	// The tombstones of a group take 1/tombstonesDivisor of its MaxBytes, but at least 16 KiB and
+	// at most 8 MiB. These limits are given in places of a shard.
+	tombstonesDivisor = 32
+	minPlaces         = 16
+	maxPlaces         = 8192
+
+	firstPlaces    = 4
+	tombstoneBytes = 16
+)
+
+// A tombstone has the version of the last write of the keys with a hash. If the version is 0, its
+// place is empty.
+type tombstone struct{ hash, version uint64 }
+
+// minVersions has the minimum version of each key: that of its last write. Keys with the same hash
+// share one, which costs a load at most. The shard's lock guards it.
+type minVersions struct {
+	all uint64 // of all keys: the version of the last Purge
+
+	// places is a hash table with linear probing. A Go map would take twice the memory, and would
+	// not tell how much.
+	places []tombstone
+	count  int // of the tombstones; at most three quarters of the places
+
+	// A write from a log may be much older than MinVersionFor, and must be remembered all the same.
+	// So no tombstone is forgotten for its age until then.
+	keepAllUntil time.Time
+}
+
+// of returns the minimum version of the keys with hash.
+func (m *minVersions) of(hash uint64) uint64 {
+	if m.count == 0 {
+		return m.all
+	}
+	return max(m.all, m.place(hash).version)
+}
+
+// place returns the tombstone of a hash, or the empty place for it. The lowest bits of the hash
+// have already chosen the shard, so they are left out.
+func (m *minVersions) place(hash uint64) *tombstone {
+	i := int(hash / shards % uint64(len(m.places)))
+	for m.places[i].version != 0 && m.places[i].hash != hash {
+		if i++; i == len(m.places) {
+			i = 0
+		}
+	}
+	return &m.places[i]
+}
+
+// raiseLocked notes the version of a write, and counts the memory for it towards the store's
+// budget. The first minPlaces do not count, or they would leave nothing of a tiny budget.
+func (t *Table) raiseLocked(s *shard, hash, version uint64) {
+	m := &s.minVersions
+	if version <= m.of(hash) {
+		return
+	}
+	if m.count >= len(m.places)*3/4 {
+		m.rebuild(t.cfg.Cache, t.cfg.Cache.MaxBytes())
+	}
+	m.put(tombstone{hash, version})
+}
+
+// mostPlaces returns how many places a shard may have within a budget.
+func mostPlaces(maxBytes int64) int {
+	return int(min(max(maxBytes/tombstonesDivisor/shards/tombstoneBytes, minPlaces), maxPlaces))
+}
+
+// Shrink gives back the memory that the table may not take of a budget that the store is about to
+// get. Otherwise the store would evict entries for it.
+func (t *Table) Shrink(maxBytes int64) {
+	store, now := t.cfg.Cache, time.Now()
+	t.eachShard(func(s *shard) {
+		if len(s.minVersions.places) > mostPlaces(maxBytes) {
+			s.minVersions.rebuild(store, maxBytes)
+		}
+		if minLags+s.lags.extra > mostLags(maxBytes) {
+			s.lags.rebuild(store, maxBytes, now, now.Add(t.cfg.OriginLag))
+		}
+	})
+	t.removals.charge(store, maxBytes, now)
+}
+
+// put adds or replaces a tombstone. There must be room for it.
+func (m *minVersions) put(t tombstone) {
+	place := m.place(t.hash)
+	if place.version == 0 {
+		m.count++
+	}
+	*place = t
+}
+
+// rebuild moves the tombstones that are younger than MinVersionFor to a table that they fill by
+// half. If that would exceed a budget, it forgets the oldest ones early: a message is more likely
+// to be a little late than very late. It tells store how its memory has changed.
+func (m *minVersions) rebuild(store *lru.Cache, maxBytes int64) {
+	most := mostPlaces(maxBytes)
+	var forgotten uint64 // and all versions below
+	if now := time.Now(); now.After(m.keepAllUntil) {
+		forgotten = uint64(now.Add(-MinVersionFor).UnixNano())
+	}
+	young := make([]uint64, 0, m.count)
+	for _, t := range m.places {
+		if t.version > forgotten {
+			young = append(young, t.version)
+		}
+	}
+	if surplus := len(young) - most/2; surplus > 0 {
+		slices.Sort(young)
+		forgotten = young[surplus-1]
+	}
+	old := m.places
+	m.places, m.count = make([]tombstone, min(max(2*len(young), firstPlaces), most)), 0
+	for _, t := range old {
+		if t.version > forgotten {
+			m.put(t)
+		}
+	}
+	store.Reserve(int64(max(len(m.places), minPlaces)-max(len(old), minPlaces)) * tombstoneBytes)
+}

@@ -1,0 +1,408 @@
+package keystate
+
+import (
+	"bytes"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+)
+
+// Versions order writes and what flights bring. The owner of a key issues the version of each
+// write, and sends it to the others with that. What a load brings has a version that was issued
+// when the load began. For a while, each member remembers the version of the last write of a key.
+// That is the key's minimum version. The member accepts nothing older, be it from a flight that
+// began earlier, from an entry that another member hands over late, or from a member that the write
+// has missed.
+//
+// If a machine's clock is ahead, a value that was loaded before a write can have a newer version
+// than the write. A member that holds such a value notices it when it gets the write, and issues a
+// version above both. Then the write is sent to all members again, with that version.
+//
+// Two members can issue the same version for concurrent writes of a key. Then the greater value
+// wins, so that all members end with the same one.
+
+// IsSealed reports whether the table stores nothing any more: the node is sealed, or Config.Storing
+// has ended.
+func (t *Table) IsSealed() bool { return t.cfg.Standing.IsSealed() || t.cfg.Storing.Err() != nil }
+
+// storeWrittenLocked stores the value of a write.
+func (t *Table) storeWrittenLocked(key string, e lru.Entry, version uint64) {
+	if e.Version = version; !t.IsSealed() {
+		t.cfg.Cache.SetProtected(key, e)
+	}
+}
+
+// Set is Invalidate for a write that stores an entry, with a version that it issues.
+func (t *Table) Set(hash uint64, key string, e lru.Entry) (version uint64, first bool) {
+	return t.Invalidate(hash, key, 0, func(version uint64) { t.storeWrittenLocked(key, e, version) })
+}
+
+// replaces reports whether an entry replaces another one, which this node owns. A copy of the same
+// value does not: it ends with its lease, and the owned entry may be the key's last backup.
+func replaces(e, held *lru.Entry) bool {
+	if e.Version != held.Version {
+		return e.Version > held.Version
+	}
+	order := bytes.Compare(e.Value, held.Value)
+	return order > 0 || order == 0 && e.Kind == lru.Owned && outlives(e.TTL, held.TTL)
+}
+
+// outlives reports whether a TTL is longer than another one, by more than what rounding adds when a
+// TTL is sent. A TTL of 0 is the longest.
+func outlives(ttl, other time.Duration) bool {
+	const rounded = 10 * time.Millisecond
+	return other != 0 && (ttl == 0 || ttl-rounded > other)
+}
+
+// Accepts reports whether something of a version can be the current state of a key: it was not
+// written since.
+func (t *Table) Accepts(hash uint64, key string, version uint64) bool {
+	s := t.shard(hash)
+	if version >= s.newestWrite.Load()+uint64(t.cfg.OriginLag) {
+		return true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	minVersion := t.minVersionLocked(s, hash, key)
+	switch {
+	case version < minVersion:
+		return false
+	case !t.laggedLocked(s, hash, key, version):
+		return true
+	}
+	// A purge that comes late begins the lag of all keys. So the time since the last write of this
+	// key counts, too.
+	return t.cfg.Clock.Now() < minVersion+uint64(t.cfg.OriginLag) && !t.lagsLocked(s, hash, key, time.Now()).IsZero()
+}
+
+// MinVersion returns the version of the last write of a key that this node remembers.
+func (t *Table) MinVersion(hash uint64, key string) uint64 {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	return t.minVersionLocked(s, hash, key)
+}
+
+func (t *Table) minVersionLocked(s *shard, hash uint64, key string) uint64 {
+	return max(s.minVersions.of(hash), t.removals.versionOf(key))
+}
+
+// Invalidate makes a write of a key here. It calls write, which changes the store, with the version
+// of the write. It issues that version itself if the given one is 0, or if this node holds a value
+// that was loaded with a newer one. Flights of the key that began earlier go on for those who wait
+// for them, but nobody can join them any more, and what they bring is not stored.
+//
+// It returns the version, and whether this node hears of it for the first time. If the group was
+// purged as of a newer version, it returns a new version instead, with which the caller has to
+// write again.
+func (t *Table) Invalidate(hash uint64, key string, version uint64, write func(version uint64)) (uint64, bool) {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	return t.invalidateLocked(s, hash, key, version, write)
+}
+
+func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint64, write func(version uint64)) (uint64, bool) {
+	// What was loaded since the same write came for the first time is newer indeed.
+	if version == 0 || version != s.minVersions.of(hash) && t.holdsNewerLoadLocked(key, version) {
+		version = t.cfg.Clock.NowWrite()
+	}
+	s.underway[fetch].removeKey(hash, key)
+	if f := s.underway[load].find(hash, key); f != nil && !s.isEchoLocked(f, version) {
+		s.underway[load].remove(f)
+	}
+	s.reloads.remove(key)
+	t.noteLagLocked(s, hash, version, s.minVersions.of(hash), false)
+	first := version > s.minVersions.of(hash)
+	t.raiseLocked(s, hash, version)
+	t.noteKnownLocked(s, hash)
+	s.noteWriteLocked(version)
+	write(version)
+	if version < max(s.minVersions.all, t.removals.versionOf(key)) { // the writer has not heard of a purge yet
+		return t.cfg.Clock.NowWrite(), first
+	}
+	return version, first
+}
+
+// isEchoLocked reports whether a write is the removal that a load has sent itself: see DropOlder.
+// Members that pass it on do not know who has sent it.
+func (s *shard) isEchoLocked(f *Flight, version uint64) bool {
+	return version == hlc.PreviousWrite(f.version) && version == s.minVersions.of(f.hash)
+}
+
+// DropOlder is Invalidate for a load that has found a key's value outdated. version is below that
+// of the load, which goes on. What is newer stays.
+func (t *Table) DropOlder(hash uint64, key string, version uint64) {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	t.raiseLocked(s, hash, version)
+	s.noteWriteLocked(version)
+	if held, ok := t.cfg.Cache.Peek(key); ok && held.Version < version {
+		t.cfg.Cache.Remove(key)
+	}
+}
+
+// MayHaveHeld reports whether this node may ever have held a value of the keys with hash.
+func (t *Table) MayHaveHeld(hash uint64) bool {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	return s.known.mayHave(hash)
+}
+
+func (t *Table) noteKnownLocked(s *shard, hash uint64) {
+	if s.known == nil {
+		s.known = newFilter(t.cfg.Cache.MaxBytes())
+	}
+	s.known.add(hash)
+}
+
+// Learn is Invalidate for a write from a log, which has missed this node or has come before. It
+// reports whether the write is new. Then it keeps only a value that was Set with this version or a
+// later one.
+func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	if version <= t.minVersionLocked(s, hash, key) {
+		return false
+	}
+	if held, ok := t.cfg.Cache.Peek(key); ok && (held.Version < version || !hlc.IsWrite(held.Version)) {
+		t.cfg.Cache.Remove(key)
+	}
+	s.minVersions.keepAllUntil = time.Now().Add(MinVersionFor)
+	t.invalidateLocked(s, hash, key, version, func(uint64) {})
+	return true
+}
+
+// holdsNewerLoadLocked reports whether this node holds something that was loaded, not Set, and has
+// a newer version.
+func (t *Table) holdsNewerLoadLocked(key string, version uint64) bool {
+	held, ok := t.cfg.Cache.Peek(key)
+	return ok && held.Version > version && !hlc.IsWrite(held.Version)
+}
+
+// removeFlightsLocked removes the flights of the keys with a prefix, and all results of reloads.
+func (s *shard) removeFlightsLocked(prefix string) {
+	for k := range s.underway {
+		s.underway[k].removePrefix(prefix)
+	}
+	s.reloads = reloads{}
+}
+
+// noteWriteLocked raises newestWrite to the version of a write.
+func (s *shard) noteWriteLocked(version uint64) {
+	s.newestWrite.Store(max(s.newestWrite.Load(), version))
+}
+
+// InvalidateAll is Invalidate for all keys of the group. It reports whether this node hears of the
+// version for the first time, and whether the group has newer writes. If it has, write is not
+// called, and the caller removes only what is older. A version of 0 comes from a node that stores
+// nothing any more: then everything goes.
+func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bool) {
+	for i := range t.shards {
+		s := t.lockShard(uint64(i))
+		defer s.mu.Unlock() // after write has returned, so that no shard stores anything before
+		s.removeFlightsLocked("")
+		first = first || version > s.minVersions.all
+		highest := s.newestWrite.Load()
+		overtaken = overtaken || highest > version || highest == version && s.minVersions.all < version
+		t.noteLagLocked(s, 0, version, s.minVersions.all, true)
+		s.minVersions.all = max(s.minVersions.all, version)
+		s.noteWriteLocked(version)
+	}
+	overtaken = overtaken && version > 0
+	if !overtaken {
+		write()
+	}
+	return first, overtaken
+}
+
+// PutIfNewer stores an entry that another member sent, and reports whether the store holds it now.
+// It does not if something newer is known of the key, or if the entry is too large. The version of
+// a value that was Set is remembered as a write, even if the value is soon evicted.
+func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	if s.received != nil {
+		if _, held := t.cfg.Cache.Peek(key); held {
+			s.received.add(hash)
+		}
+	}
+	kept := !t.laggedLocked(s, hash, key, e.Version) && t.storeLocked(s, hash, key, e)
+	// If a newer load is in the way, the removal that follows is the first news of the write.
+	if hlc.IsWrite(e.Version) && !t.holdsNewerLoadLocked(key, e.Version) {
+		t.noteLagLocked(s, hash, e.Version, s.minVersions.of(hash), false)
+		t.raiseLocked(s, hash, e.Version)
+		s.noteWriteLocked(e.Version)
+		s.reloads.remove(key)
+	}
+	if !kept {
+		held, ok := t.cfg.Cache.Peek(key)
+		return ok && held.Version == e.Version // another member has sent it already
+	}
+	for k := range s.underway {
+		// If this machine's clock is ahead, a flight from before a write can have a newer version.
+		if f := s.underway[k].find(hash, key); f != nil && (f.version < e.Version || hlc.IsWrite(e.Version)) {
+			s.underway[k].remove(f)
+		}
+	}
+	return true
+}
+
+// PutFound stores an entry that the running load of its key has found at another member. Unlike
+// PutIfNewer, it lets that load go on. minVersion is what MinVersion has returned before the member
+// was asked: after a write, the entry is old whatever its version.
+func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry) {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	if f := s.underway[load].find(hash, key); f != nil && t.minVersionLocked(s, hash, key) == minVersion {
+		t.storeOutcomeLocked(s, f, &Outcome{Keep: &e})
+	}
+}
+
+// DropCopy removes the copy of a key that its owner has revoked. The fetch that is under way goes
+// on for those who wait for it, but nobody can join it any more, and what it brings is not stored.
+// DropCopy reports whether there was a copy, and whether that was ever read.
+func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
+	s := t.shard(hash)
+	if s.fetching.Load() == 0 && !t.hasCopy(key) { // in this order, because a fetch may end in between
+		return false, false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return t.dropCopyLocked(s, hash, key)
+}
+
+// hasCopy takes no lock, unlike the removal of a copy.
+func (t *Table) hasCopy(key string) bool {
+	e, ok := t.cfg.Cache.Peek(key)
+	return ok && e.Kind == lru.Hot
+}
+
+func (t *Table) dropCopyLocked(s *shard, hash uint64, key string) (held, read bool) {
+	if s.underway[fetch].removeKey(hash, key); !t.hasCopy(key) {
+		return false, false
+	}
+	return t.cfg.Cache.RemoveCopy(key)
+}
+
+// OwnWrite is a write that this node sends to the key's owner.
+type OwnWrite struct {
+	// Sent is a version. This node keeps no copy of the key that it has asked for with a lower one.
+	Sent uint64
+
+	// Flight is nil unless there was a copy. It is a fetch that the write's reply may answer. The
+	// caller must end it with EndWrite.
+	Flight *Flight
+	Read   bool // the copy was ever read
+}
+
+// BeginWrite is DropCopy before an OwnWrite. It takes all steps under one lock: a concurrent write
+// of the key with a higher version must find this one's flight.
+func (t *Table) BeginWrite(hash uint64, key string, now time.Time) OwnWrite {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	at := t.StampAt(now)
+	held, read := t.dropCopyLocked(s, hash, key)
+	if !held {
+		return OwnWrite{Sent: at.version}
+	}
+	f := &Flight{hash: hash, key: key, mode: InBatch, waiters: 1} // a write may take long
+	t.beginLocked(s, f, at)
+	return OwnWrite{at.version, f, read}
+}
+
+// EndWrite ends the flight of an OwnWrite, and reports whether the store has a copy from it. If out
+// is nil, those who wait for the flight fetch the key themselves.
+func (t *Table) EndWrite(f *Flight, out *Outcome) (stored bool) {
+	if out == nil {
+		out = &Outcome{Answer: Answer{From: FromPeerLoad, Until: time.Unix(0, 0)}}
+	}
+	return t.finish(f, out)
+}
+
+// DropIf removes the store's entry of a key if goes returns true for it.
+func (t *Table) DropIf(hash uint64, key string, goes func(held lru.Entry) bool) {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	if held, ok := t.cfg.Cache.Peek(key); ok && goes(held) {
+		t.cfg.Cache.Remove(key)
+	}
+}
+
+// LastPurge returns the version of the last purge that this node knows of; 0 if there was none.
+func (t *Table) LastPurge() uint64 {
+	s := t.lockShard(0)
+	defer s.mu.Unlock()
+	return s.minVersions.all
+}
+
+// State identifies what a node knows of a key. It changes with each write of the key, and with
+// each change of the entry that the store holds.
+type State struct {
+	held    uint64 // the version of the entry in the store; 0 if there is none
+	written uint64 // the version of the last write
+}
+
+// State returns the state of a key.
+func (t *Table) State(hash uint64, key string) State {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	return t.stateLocked(s, hash, key)
+}
+
+func (t *Table) stateLocked(s *shard, hash uint64, key string) State {
+	state := State{written: t.minVersionLocked(s, hash, key)}
+	if held, ok := t.cfg.Cache.Peek(key); ok {
+		state.held = held.Version
+	}
+	return state
+}
+
+// IsAfter reports whether the last write of the key has a version.
+func (s State) IsAfter(version uint64) bool { return s.written == version }
+
+// MarkOf returns the lru.Entry.Mark of a value that was written.
+func MarkOf(flags, touched uint32) uint64 { return uint64(touched)<<32 | uint64(flags) }
+
+// FlagsOf returns what MarkOf was given for an entry. The Mark of what was loaded means something
+// else, so both are 0 for that.
+func FlagsOf(e *lru.Entry) (flags, touched uint32) {
+	if !hlc.IsWrite(e.Version) {
+		return 0, 0
+	}
+	return uint32(e.Mark), uint32(e.Mark >> 32)
+}
+
+// BeginHandoff begins to remember which copies come. Call EndHandoff after the last Demote.
+func (t *Table) BeginHandoff() {
+	t.eachShard(func(s *shard) { s.received = newFilter(t.cfg.Cache.MaxBytes()) })
+}
+
+// EndHandoff forgets which copies have come.
+func (t *Table) EndHandoff() {
+	t.eachShard(func(s *shard) { s.received = nil })
+}
+
+// Demote makes an entry that other members hold now the first to be evicted here. linger shortens
+// its life, and returns false if none is left. Demote does nothing if a copy of the key may have
+// come since BeginHandoff. Nor does it while the key is being loaded: the entry may have to stand
+// in for that load.
+func (t *Table) Demote(hash uint64, key string, version uint64, linger func(*lru.Entry) bool) {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	held, ok := t.cfg.Cache.Peek(key)
+	if !ok || held.Version != version || held.Kind != lru.Owned || s.received.mayHave(hash) {
+		return
+	}
+	if f := s.underway[load].find(hash, key); f != nil && f.run.timeLeft() > 0 {
+		return
+	}
+	rest := held
+	if !linger(&rest) {
+		t.cfg.Cache.Remove(key)
+		return
+	}
+	if rest.Mark != held.Mark || rest.Tag != held.Tag {
+		t.cfg.Cache.Set(key, rest)
+	}
+	t.cfg.Cache.Demote(key, rest.TTL)
+}

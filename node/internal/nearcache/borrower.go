@@ -1,0 +1,393 @@
+package nearcache
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+// Loan stands for all copies that a group has from one owner. Each copy has a Tag with the number
+// of its Loan. To drop all of them, the group forgets the Loan, and the store evicts them later.
+type Loan struct {
+	number uint32
+	lender *lender // nil if the copies need no lease
+	ended  atomic.Bool
+}
+
+// loans are the loans of a group at one moment. They are never changed.
+type loans struct {
+	byNumber map[uint32]*Loan
+	byLender map[*lender]*Loan
+}
+
+var noLoans = &loans{map[uint32]*Loan{}, map[*lender]*Loan{}}
+
+func (l *loans) clone() *loans { return &loans{maps.Clone(l.byNumber), maps.Clone(l.byLender)} }
+
+// Tag is what the store keeps with a copy: the number of its Loan, and how many milliseconds its
+// value lives longer than the copy. It is never 0.
+type Tag uint64
+
+const (
+	lifeBits = 40
+	forever  = 1<<lifeBits - 1
+	maxLoan  = 1<<(64-lifeBits) - 1
+)
+
+// Tag returns the Tag of a copy with a TTL, whose value has a life left. 0 means for ever.
+func (l *Loan) Tag(ttl, life time.Duration) Tag {
+	longer := Tag(forever)
+	if life > 0 {
+		longer = Tag(min(max(life-ttl, 0).Milliseconds(), forever-1))
+	}
+	return Tag(l.number)<<lifeBits | longer
+}
+
+func (t Tag) loan() uint32 { return uint32(t >> lifeBits) }
+
+// Life returns what is left of the life of a value, if a TTL is left of its copy.
+func (t Tag) Life(ttl time.Duration) time.Duration {
+	if t&forever == forever {
+		return 0
+	}
+	return ttl + time.Duration(t&forever)*time.Millisecond
+}
+
+// From returns the Loan for copies from a member, or nil if that lends nothing. Call it before the
+// request is sent. If all copies are revoked meanwhile, the reply then gets a Loan that has ended.
+func (g *Group) From(owner ID) *Loan {
+	l := g.node.members.Load().lenders[owner]
+	if l == nil {
+		return nil
+	}
+	return g.loanOf(l)
+}
+
+// Unleased returns the Loan for copies that need no lease, because every write reaches this member.
+func (g *Group) Unleased() *Loan { return g.loanOf(nil) }
+
+// EndUnleased drops the copies that need no lease.
+func (g *Group) EndUnleased() { g.endLoan(nil) }
+
+func (g *Group) loanOf(l *lender) *Loan {
+	if loan := g.loans.Load().byLender[l]; loan != nil {
+		return loan
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	old := g.loans.Load()
+	if loan := old.byLender[l]; loan != nil || !g.open.Load() { // a group that is not open misses revocations
+		return loan
+	}
+	for taken := true; taken; taken = old.byNumber[g.lastLoan] != nil {
+		g.lastLoan = g.lastLoan%maxLoan + 1
+	}
+	loan, next := &Loan{number: g.lastLoan, lender: l}, old.clone()
+	next.byNumber[loan.number], next.byLender[l] = loan, loan
+	g.loans.Store(next)
+	return loan
+}
+
+func (g *Group) endLoan(l *lender) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	old := g.loans.Load()
+	if loan := old.byLender[l]; loan != nil {
+		loan.ended.Store(true)
+		next := old.clone()
+		delete(next.byNumber, loan.number)
+		delete(next.byLender, l)
+		g.loans.Store(next)
+	}
+}
+
+// Take notes the Receipt in the reply to a request that was sent at asked, or later. It reports
+// whether the value is lent. Until covered, the owner has changed the key only after DropCopy.
+//
+// covered is never in the future: to revoke all copies ends the Loan, and calls no DropCopy.
+func (l *Loan) Take(r Receipt, asked time.Time) (lent bool, covered time.Time) {
+	n, now := l.lender.node, time.Now()
+	lent, renewed := l.lender.take(r, n.at(asked))
+	switch {
+	case !lent || l.ended.Load():
+		return false, asked
+	case !renewed:
+		return true, asked
+	}
+	return true, asked.Add(min(now.Sub(asked), l.lender.Lease))
+}
+
+// MayServe reports whether a copy may be served. read must read the copy from the store again, and
+// return its Tag. The heartbeat that has renewed the lease may have revoked what was read before.
+func (g *Group) MayServe(t Tag, read func() Tag) bool {
+	loan := g.loans.Load().byNumber[t.loan()]
+	if loan == nil || loan.lender == nil {
+		return loan != nil
+	}
+	return loan.lender.use(g.cfg.Name) && read().loan() == t.loan() && !loan.ended.Load()
+}
+
+// AwaitLease waits for a moment if MayServe has refused a copy only because its lease had ended.
+// One heartbeat is cheaper than to fetch each value again.
+func (g *Group) AwaitLease(ctx context.Context, t Tag) {
+	if l := g.lenderOf(t); l != nil && !l.use(g.cfg.Name) {
+		l.awaitHeartbeat(ctx)
+	}
+}
+
+// ReportHit tells the owner of a key that its copy was served. Otherwise the owner would evict the
+// very keys that are used most.
+func (g *Group) ReportHit(t Tag, key string) {
+	if l := g.lenderOf(t); l != nil {
+		l.noteHit(g.hash, key)
+	}
+}
+
+func (g *Group) lenderOf(t Tag) *lender {
+	if loan := g.loans.Load().byNumber[t.loan()]; loan != nil {
+		return loan.lender
+	}
+	return nil
+}
+
+// drop applies a revocation.
+func (g *Group) drop(from *lender, revoked groupKey) {
+	if revoked.all {
+		g.endLoan(from)
+		return
+	}
+	key := string(revoked.name)
+	if held, served := g.cfg.KeyState.DropCopy(g.cfg.KeyState.Hash(key), key); held {
+		g.NoteDropped(key, served)
+	}
+}
+
+const (
+	// A heartbeat is sent before the lease ends only if it saves more requests than it costs. Each
+	// hit earns a credit, and each heartbeat takes heartbeatCost of them. Without those, the lease
+	// ends, and the next Get waits for a heartbeat.
+	heartbeatCost = 2
+
+	// maxCredit lets heartbeats go on for six leases after the last of many hits.
+	maxCredit = 12 * heartbeatCost
+
+	// reportLeases is after how many leases hits are reported, if no heartbeat was needed.
+	reportLeases = 2
+
+	// maxHitBytes bounds the hits in a heartbeat.
+	maxHitBytes = 64 << 10
+)
+
+// lender is what a borrower knows of a member that owns keys.
+type lender struct {
+	Member
+	node *Node
+
+	// Each hit of a copy reads these. The times are Durations.
+	until    atomic.Int64 // when the lease ends; raised while mu is held
+	credit   atomic.Int64 // about maxCredit at most
+	renewing atomic.Bool  // keepRenewing is running
+
+	mu         sync.Mutex // guards following; held while revocations are applied
+	closed     bool
+	generation uint64        // 0 before the first message
+	applied    uint64        // the number of the last revocation
+	resumed    time.Duration // just after the last pause; 0 if there was none
+
+	hits     keys
+	reported time.Duration
+
+	failed    bool          // the last heartbeat has not renewed the lease
+	heartbeat chan struct{} // closed when the next one has ended; nil if nobody waits for that
+}
+
+// use counts a hit, and reports whether the lease holds. Heartbeats count for a group.
+func (l *lender) use(group string) bool {
+	leased := l.isLeased()
+	if leased && l.credit.Load() < maxCredit { // so frequent hits only read
+		l.credit.Add(1)
+	}
+	if !l.renewing.Load() && (!leased || l.hasCredit()) && l.renewing.CompareAndSwap(false, true) {
+		l.node.cfg.Tasks.Go(func() { l.keepRenewing(group) })
+	}
+	return leased
+}
+
+func (l *lender) isLeased() bool { return l.node.now() < time.Duration(l.until.Load()) }
+
+func (l *lender) hasCredit() bool { return l.credit.Load() >= heartbeatCost }
+
+// keepRenewing sends the heartbeat that is due, and further ones for as long as there is credit.
+func (l *lender) keepRenewing(group string) {
+	defer l.renewing.Store(false)
+	for {
+		request, wait := l.nextHeartbeat()
+		if request != nil {
+			// The hit of a Get that waits for this heartbeat has saved no request.
+			l.credit.Store(max(l.credit.Load()-heartbeatCost, -1))
+			wait = l.sendHeartbeat(group, request)
+		}
+		if !task.Sleep(l.node.cfg.Context, wait) || (!l.hasCredit() && !l.isAwaited()) {
+			return
+		}
+	}
+}
+
+func (l *lender) isAwaited() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.heartbeat != nil && !l.closed
+}
+
+// nextHeartbeat returns the heartbeat that is due, or else when to look again.
+func (l *lender) nextHeartbeat() (request []byte, wait time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now, lease := l.node.now(), l.Lease
+	wait = time.Duration(l.until.Load()) - lease/2 - now
+	switch {
+	case l.closed:
+		l.credit.Store(0)
+		return nil, lease
+	case wait > 0 && (l.hits.count == 0 || now-l.reported < reportLeases*lease):
+		return nil, wait
+	}
+	request = l.node.encode(nil, message{kind: kindRenew, hits: l.hits})
+	l.hits, l.reported = keys{}, now
+	return request, 0
+}
+
+// sendHeartbeat returns how long to wait at least before the next one.
+func (l *lender) sendHeartbeat(group string, request []byte) time.Duration {
+	n := l.node
+	ctx, cancel := context.WithTimeout(n.cfg.Context, l.Lease)
+	defer cancel()
+	asked := n.now()
+	var reply message // if it is malformed, it stays empty, and changes nothing
+	if b, err := l.Link.Send(ctx, group, request); err == nil {
+		reply, _ = parse(b)
+		l.revoke(&reply, asked)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.heartbeat != nil {
+		close(l.heartbeat)
+		l.heartbeat = nil
+	}
+	if l.failed = !reply.renewed; l.failed {
+		return l.Lease
+	}
+	return l.Lease / 10
+}
+
+// awaitHeartbeat waits for the heartbeat that use has caused. It does not wait long, and not at all
+// if the last one has failed: the caller can still fetch the key.
+func (l *lender) awaitHeartbeat(ctx context.Context) {
+	l.mu.Lock()
+	if l.failed || l.node.now() < time.Duration(l.until.Load()) {
+		l.mu.Unlock()
+		return
+	}
+	if l.heartbeat == nil {
+		l.heartbeat = make(chan struct{})
+	}
+	ended := l.heartbeat
+	l.mu.Unlock()
+	select {
+	case <-ended:
+	case <-time.After(l.Lease / 2):
+	case <-ctx.Done():
+	}
+}
+
+// revoke drops the copies that a message revokes. If the message renews the lease, that counts from
+// when it was asked for.
+func (l *lender) revoke(m *message, asked time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.enterLocked(m.generation) {
+		return
+	}
+	number := m.last - uint64(m.revoked.count)
+	m.revoked.each(tagRevoked, func(key groupKey) {
+		number++
+		// A revocation that comes again would drop a later copy.
+		if g, ok := l.node.group(key.group); ok && number > l.applied {
+			g.drop(l, key)
+		}
+	})
+	if l.applied = max(l.applied, m.last); m.renewed && asked > 0 {
+		l.extendLocked(asked)
+	}
+}
+
+// take notes the Receipt in a reply. It reports whether the value is lent, and the lease renewed.
+func (l *lender) take(r Receipt, asked time.Duration) (lent, renewed bool) {
+	if r == 0 {
+		return false, false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	lent = l.enterLocked(r.generation())
+	return lent, lent && r.renews() && l.extendLocked(asked)
+}
+
+// extendLocked renews the lease, unless that was asked for before a pause.
+func (l *lender) extendLocked(asked time.Duration) bool {
+	if asked < l.resumed {
+		return false
+	}
+	l.failed = false
+	l.until.Store(max(l.until.Load(), int64(asked+l.Lease)))
+	return true
+}
+
+// endLease ends the lease after a pause. If the clock has stood still, it does not show how old the
+// replies are that are still unread. So they renew nothing.
+func (l *lender) endLease() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.resumed = l.node.now() + 1
+	l.until.Store(0)
+}
+
+// enterLocked reports whether a message of a generation counts. If the generation is new, all
+// copies go.
+func (l *lender) enterLocked(generation uint64) bool {
+	if l.closed || generation == 0 || generation < l.generation {
+		return false
+	}
+	if generation > l.generation && l.generation != 0 {
+		l.endLoansLocked()
+	}
+	l.generation = generation
+	return true
+}
+
+func (l *lender) endLoansLocked() (leasedUntil time.Duration) {
+	leasedUntil, l.applied = time.Duration(l.until.Swap(0)), 0
+	for g := range l.node.allGroups {
+		g.endLoan(l)
+	}
+	return leasedUntil
+}
+
+// close drops all copies, and takes no more. It returns when the lease would have ended.
+func (l *lender) close() (leasedUntil time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed = true
+	return l.endLoansLocked()
+}
+
+func (l *lender) noteHit(group uint64, key string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.hits.size()+keyBytes+len(key) <= maxHitBytes {
+		l.hits.add(tagHits, group, key, false)
+	}
+}

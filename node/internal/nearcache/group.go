@@ -1,0 +1,89 @@
+package nearcache
+
+import (
+	"hash/maphash"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+// GroupConfig is what a Group needs of a cache group.
+type GroupConfig struct {
+	Name     string
+	Cache    *lru.Cache
+	KeyState *keystate.Table // has the directory
+	Members  *peers.Group
+	Tenure   *tenure.Group
+	Clock    *hlc.Clock
+	Expiry   *expiry.Policy
+
+	IsHidden func(key string, version uint64) bool // the entry may be older than a write
+
+	Replicas  int
+	HasOrigin bool
+	HotQPS    float64 // a key is copied without a lease from this rate on
+
+	MinDirectoryBytes int64 // the directory may take this much, however small the store is
+}
+
+// Group lends and borrows the keys of one cache group. Its methods may be called concurrently.
+type Group struct {
+	cfg  GroupConfig
+	node *Node
+	hash uint64 // of the name
+	open atomic.Bool
+
+	emptying                atomic.Bool // all copies are being revoked, because the directory is full
+	revocations, leaseWaits atomic.Uint64
+
+	loans  atomic.Pointer[loans]
+	demand atomic.Pointer[demand] // nil until a copy was revoked
+	seed   maphash.Seed           // of demand
+
+	mu       sync.Mutex // held while loans is replaced; guards following
+	lastLoan uint32
+}
+
+// NewGroup returns a group that neither lends nor borrows until Open is called.
+func (n *Node) NewGroup(cfg GroupConfig) *Group {
+	g := &Group{cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), seed: maphash.MakeSeed()}
+	g.loans.Store(noLoans)
+	return g
+}
+
+// Open makes the group lend and borrow, until Close.
+func (g *Group) Open() {
+	g.node.groups.Store(g.hash, g)
+	g.open.Store(true)
+}
+
+// Close drops the group's copies, and revokes those that it has lent. That takes a lease at most.
+func (g *Group) Close() {
+	g.open.Store(false)
+	g.DropCopies()
+	g.node.groups.CompareAndDelete(g.hash, g)
+	g.RevokeAll()()
+}
+
+// DropCopies drops the group's copies, also those that fetches are about to bring.
+func (g *Group) DropCopies() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, loan := range g.loans.Swap(noLoans).byNumber {
+		loan.ended.Store(true)
+	}
+}
+
+// Stats returns how many copies this member has revoked, and how often it has waited for the end of
+// a lease.
+func (g *Group) Stats() (revocations, leaseWaits uint64) {
+	return g.revocations.Load(), g.leaseWaits.Load()
+}

@@ -1,0 +1,207 @@
+package nearcache
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+// MaxMessageBytes bounds a request.
+const MaxMessageBytes = 1 << 20
+
+// ID identifies a process of a member. It is never 0.
+type ID uint64
+
+// Member is another member.
+type Member struct {
+	ID   ID
+	Name string
+
+	// Lease is that of its Config. If it is 0, it must be that of this member.
+	Lease time.Duration
+
+	Link Link
+}
+
+// Link is the network to a member. Each request counts for a group.
+type Link interface {
+	// Send sends a request and returns the reply. It must still work after the member is gone from
+	// SetMembers.
+	Send(ctx context.Context, group string, request []byte) (reply []byte, err error)
+
+	// Post is Send without a wait, for a request whose reply is empty. It returns false if it
+	// cannot send at once. Otherwise another goroutine calls done once, which must not block. After
+	// an answer, the caller may change the request.
+	Post(group string, request []byte, timeout time.Duration, done func(answered bool)) bool
+}
+
+// Config is what a Node needs of its member.
+type Config struct {
+	Context  context.Context // ends when the member is closed
+	Tasks    *task.Group
+	Lease    time.Duration // of those that this member grants
+	Standing *standing.Node
+	Machine  machine.Machine
+	Slow     *slow.Watch
+}
+
+// Node has the leases of a member. Call Init before any other method. The methods may be called
+// concurrently.
+type Node struct {
+	cfg         Config
+	started     time.Time // all times in this package count from it
+	groups      sync.Map  // the hash of the name to *Group
+	members     atomic.Pointer[members]
+	generations atomic.Uint64 // the last one that a borrower has got
+
+	mu sync.Mutex // held while members is replaced
+}
+
+// members are the other members at one moment. They are never changed.
+type members struct {
+	self      ID
+	lenders   map[ID]*lender
+	borrowers map[ID]*borrower
+
+	// bySlot also has borrowers that are no members any more, but may still have a lease. A free
+	// slot is nil.
+	bySlot []*borrower
+}
+
+// Init prepares a Node that knows no other member.
+func (n *Node) Init(cfg Config) {
+	n.cfg, n.started = cfg, time.Now()
+	n.members.Store(new(members))
+}
+
+func (n *Node) now() time.Duration { return time.Since(n.started) - n.stood() }
+
+func (n *Node) at(t time.Time) time.Duration { return t.Sub(n.started) - n.stood() }
+
+func (n *Node) stood() time.Duration {
+	if n.cfg.Machine.Stood == nil {
+		return 0
+	}
+	return n.cfg.Machine.Stood()
+}
+
+// SetMembers says to whom this member lends, and from whom it borrows. Its copies from all others
+// are gone when SetMembers returns.
+func (n *Node) SetMembers(self ID, others []Member) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	old := n.members.Load()
+	next := &members{self: self, lenders: make(map[ID]*lender, len(others)), borrowers: make(map[ID]*borrower, len(others))}
+	for _, m := range others {
+		next.lenders[m.ID], next.borrowers[m.ID] = old.lenders[m.ID], old.borrowers[m.ID]
+	}
+	next.bySlot = slices.Clone(old.bySlot)
+	for slot, b := range next.bySlot {
+		if b != nil && next.borrowers[b.ID] != b && !b.dismiss() {
+			next.bySlot[slot] = nil
+		}
+	}
+	for id, l := range old.lenders {
+		if next.lenders[id] == nil {
+			l.close()
+		}
+	}
+	for _, m := range others {
+		if next.lenders[m.ID] == nil {
+			next.add(n, m)
+		}
+	}
+	n.members.Store(next)
+}
+
+// add adds a member. It gets the first free slot.
+func (all *members) add(n *Node, m Member) {
+	slot := slices.Index(all.bySlot, nil)
+	if slot < 0 {
+		slot, all.bySlot = len(all.bySlot), append(all.bySlot, nil)
+	}
+	m.Lease = cmp.Or(m.Lease, n.cfg.Lease)
+	b := &borrower{Member: m, node: n, slot: slot, generation: n.generations.Add(1)}
+	b.onAnswer = b.endPost // only once, because a method value allocates
+	all.lenders[m.ID], all.borrowers[m.ID] = &lender{Member: m, node: n}, b
+	all.bySlot[slot] = b
+}
+
+// EndLeases ends the leases that this member has. Call it after a pause: the monotonic clock stands
+// still while a machine sleeps.
+func (n *Node) EndLeases() {
+	for _, l := range n.members.Load().lenders {
+		l.endLease()
+	}
+}
+
+// Leave drops all copies and takes no more, so that no write waits for this member once it has
+// left.
+func (n *Node) Leave(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.Lease)
+	defer cancel()
+	var leased []*lender
+	for _, l := range n.members.Load().lenders {
+		// The lease ends later at the owner.
+		if until := l.close(); until != 0 && n.now() < until+l.Lease {
+			leased = append(leased, l)
+		}
+	}
+	task.Each(len(leased), func(i int) {
+		_, _ = leased[i].Link.Send(ctx, "", n.encode(nil, message{kind: kindReturn})) // else the lease ends by itself
+	})
+}
+
+// encode appends a request of this member to b.
+func (n *Node) encode(b []byte, request message) []byte {
+	request.from = n.members.Load().self
+	return request.appendTo(b)
+}
+
+// Serve answers the request of another member.
+func (n *Node) Serve(request []byte) (reply []byte, err error) {
+	r, err := parse(request)
+	if err != nil {
+		return nil, err
+	}
+	all := n.members.Load()
+	l, b := all.lenders[r.from], all.borrowers[r.from]
+	switch {
+	case r.kind < kindRevoke || r.kind > kindReturn:
+		return nil, errors.New("no such message")
+	case l == nil: // this member has no copies from the sender, and grants it no lease
+	case r.kind == kindRevoke:
+		l.revoke(&r, 0)
+	case r.kind == kindReturn:
+		b.release()
+	default:
+		r.hits.each(tagHits, n.countHit)
+		return b.renew(), nil
+	}
+	return nil, nil
+}
+
+func (n *Node) countHit(hit groupKey) {
+	if g, ok := n.group(hit.group); ok {
+		g.cfg.Cache.Get(string(hit.name)) // a borrower has served its copy, which counts as a use
+	}
+}
+
+func (n *Node) group(hash uint64) (*Group, bool) {
+	found, _ := n.groups.Load(hash)
+	g, ok := found.(*Group)
+	return g, ok
+}
+
+func (n *Node) allGroups(yield func(*Group) bool) {
+	n.groups.Range(func(_, g any) bool { return yield(g.(*Group)) })
+}
