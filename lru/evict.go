@@ -30,7 +30,7 @@ func (sh *shard) evictUnusedLocked(ch *chunk, best *policy.Policy, now int64, se
 // evictLocked removes a record from the index. If the record has expired, it does not count as
 // evicted.
 func (sh *shard) evictLocked(r *record, now int64) {
-	sh.cache.index.remove(r.hash, r.word)
+	sh.unlinkLocked(r.hash, r.word)
 	sh.countDroppedLocked(r.recordRef, r.off, now)
 	if r.expired(now) {
 		return

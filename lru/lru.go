@@ -9,6 +9,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/p2pcache/p2pcache/internal/changes"
 	"github.com/p2pcache/p2pcache/internal/cpu"
 	"github.com/p2pcache/p2pcache/lru/internal/policy"
 )
@@ -49,6 +50,8 @@ type Cache struct {
 
 	onEvict  atomic.Pointer[func(key string, e Entry)]
 	replicas atomic.Pointer[replicaRule] // nil if no entry is a replica
+
+	changes *changes.Table // mostly nil; set while the mutexes of all shards are held
 }
 
 // New returns an empty Cache, or an error that names the invalid field of config.

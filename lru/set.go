@@ -132,17 +132,18 @@ func (sh *shard) storeLocked(ch *chunk, hash uint64, d *draft, s slot, old *matc
 	d.appendTo(ch.data[:ch.fill])
 	ch.appendedLocked(size, d.expire)
 	sh.countAddedLocked(d)
+	sh.cache.changes.Stored(size)
 	if old.word == nil {
 		sh.cache.index.insert(hash, s)
 		return
 	}
-	old.word.Store(uint64(s))
+	sh.relinkLocked(hash, old.word, s)
 	sh.countDroppedLocked(old.recordRef, old.slot.off(), now)
 	sh.reclaimLocked(old.chunk)
 }
 
 func (sh *shard) removeLocked(hash uint64, m *match, now int64) {
-	sh.cache.index.remove(hash, m.word)
+	sh.unlinkLocked(hash, m.word)
 	sh.countDroppedLocked(m.recordRef, m.slot.off(), now)
 	sh.reclaimLocked(m.chunk)
 }

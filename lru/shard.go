@@ -88,10 +88,7 @@ func (sh *shard) bank(i int) *bank {
 func (sh *shard) purge() {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	banks := sh.cache.index.banks()
-	for i := sh.number; i < len(banks); i += len(sh.cache.shards) {
-		sh.cache.index.clear(&banks[i])
-	}
+	sh.unlinkAllLocked()
 	for queue := range sh.logs {
 		for ch := range sh.logs[queue].chunks() {
 			sh.dropChunkLocked(ch)
