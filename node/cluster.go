@@ -16,6 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keyscan"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // Member is a node of the cluster as another node sees it.
@@ -275,10 +276,12 @@ func (g *Group) HeldKeys(ctx context.Context, prefix, from string, maxBytes int)
 		}
 	}
 	live := func(key string) bool {
-		var a keystate.Answer
+		var v visibility.Verdict
 		g.node.tenure.CheckPause(time.Now())
-		e, ok := g.store.Peek(key + suffix)
-		return ok && !nearcache.IsCopy(&e) && g.store.Answer(key+suffix, &e, &a) && !a.Absent && a.From != keystate.FromStale
+		if e, ok := g.store.Peek(key + suffix); !ok || nearcache.IsCopy(&e) { // a check would renew its lease
+			return false
+		}
+		return g.store.PeekChecked(key+suffix, &v) && !v.Entry.Absent && v.From != keystate.FromStale
 	}
 	page, err := keyscan.Scan(cmp.Or(ctx, context.Background()), all, live, maxBytes)
 	if err = cmp.Or(g.closed(), err); err != nil {

@@ -2,17 +2,14 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -25,148 +22,203 @@ const fetchAttempts = 2
 // replies.
 const maxRefetches = 8
 
-// isFinal reports whether a Get ends with a reply of this code. If not, the member could not serve
-// the Get, and another one may.
-func isFinal(c transport.Code) bool {
-	switch c {
-	case transport.OK, transport.NotFound, transport.TooLarge, transport.Origin, transport.Timeout, transport.Overloaded:
-		return true
-	}
-	return false
+// fetch gets one key from other members. It is what a fetch flight runs.
+//
+// Its methods use little stack, and pass large structs by pointer. Hundreds of callers wait at a
+// time, and the CPU's cache must have room for the stacks of all.
+type fetch struct {
+	*keystate.Fetch
+	group *Group
+
+	view   *peers.View // that the holders are from
+	passed int         // how many of them have not answered
+	asked  bool        // a request was sent, so Began is no longer the present time
 }
 
-// fetch is what a fetch flight runs. It asks the key's owner. If that does not answer, it asks the
-// next owner on the ring, and finally this node loads the key itself. Any answer is final, even if
-// it is an error of the origin. A peer that failed lately is passed over without a request: see
-// breaker.
-//
-// It fills in out. now is the current time, or zero if the caller does not know it. The flight ends
-// at until. since is when the wait for the key began. SoftTimeout counts from then.
-//
-// This and what it calls use little stack, and pass large structs by pointer. Hundreds of callers
-// wait at a time, and the processor's cache must have room for the stacks of all. It gains nothing
-// to prefetch a caller's stack when it wakes, or to give the clock and counters lines of their own.
-func (g *Group) fetch(ctx context.Context, since, now, until time.Time, hash uint64, key string, out *keystate.Outcome) {
-	if g.findCopy(ctx, key, &out.Answer) {
+// fetch asks the key's owner. If that does not answer, it asks the next holder on the ring, and
+// finally this node loads the key itself. A peer that failed lately is passed over without a
+// request: see peers.Peer.Ask.
+func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
+	if g.findCopy(ctx, of.Key, &of.Answer) {
 		return
 	}
-	v := g.members.View()
-	var few [fetchAttempts]*peers.Peer
-	holders := v.AppendFirst(few[:0], hash, v.MostReplicas(g.cfg.Replicas))
-	for i := 0; i < len(holders); i++ {
-		p := holders[i]
-		if p == nil { // this node
-			g.loadHere(ctx, since, until, hash, key, g.inPlace(v, hash, holders, i), out)
-			return
-		}
-		result := g.fetchAt(ctx, since, now, until, hash, key, holders[i:], i > 0, out)
-		if result == answered {
-			return
-		}
-		now = time.Time{} // from here on, the request's own time counts
-		if err := expired(ctx, until); err != nil {
-			out.From, out.Err = keystate.FromPeerLoad, g.loadError(err)
-			return
-		}
-		if later := g.members.View(); later.Lacks(p) || result == refused { // so it is no holder
-			v, i = later, -1
-		}
-		holders = g.fetchFrom(v, hash) // only now: to find a second member takes longer than the owner
-		if g.cfg.Load != nil && g.isLate(until) {
+	f := fetch{Fetch: of, group: g, view: g.members.View()}
+	for {
+		holder, replica := f.nextHolder()
+		if holder.IsSelf() {
 			break
 		}
-	}
-	g.loadHere(ctx, since, until, hash, key, g.inPlace(v, hash, holders, len(holders)), out)
-}
-
-// askNewOwner implements load.Loader.AskOwner. The store keeps nothing of the reply.
-func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool) {
-	for p, began := g.newOwner(hash), time.Now(); p != nil; p = g.newOwner(hash) {
-		var out keystate.Outcome
-		switch g.fetchAt(ctx, began, time.Time{}, began.Add(g.keyState.MaxTime()), hash, key, []*peers.Peer{p}, false, &out) {
-		case answered:
-			out.Keep, out.Until = nil, time.Time{}
-			return out, true
-		case unanswered:
-			return keystate.Outcome{}, false
-		case refused:
+		next := f.askHolder(ctx, holder, replica)
+		if next == accept {
+			return
 		}
-	}
-	return keystate.Outcome{}, false
-}
-
-// wholePause is for how long a group asks for no parts after a member has ignored that. Ordinary
-// fetches are cheaper then, because callers share them and the store may keep a copy.
-const wholePause = time.Minute
-
-// fetchPart asks a key's owner for the part of the value that a client's request needs. It is no
-// flight, and stores nothing. It returns false if the key should be got in the usual way.
-func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transport.Response, bool) {
-	now, hash := time.Now(), g.space.Hash(from.Key)
-	owner := g.members.View().Owner(hash)
-	if owner == nil || g.sizes.IsShort(hash) || g.store.Has(from.Key) || now.UnixNano() < g.wholeUntil.Load() {
-		return transport.Response{}, false
-	}
-	r := transport.Request{
-		Op: transport.Get, Group: g.name, Key: from.Key, Peer: true, Part: from.Part, MaxReply: transport.MaxValueBytes,
-		At: now, Until: callerEnd(ctx, now.Add(g.keyState.MaxTime())), Trace: g.node.traceParent(ctx),
-	}
-	g.near.Borrow(owner, false, &r)
-	var got transport.Response
-	var out keystate.Outcome
-	switch err := g.ask(ctx, owner, &r, &got); {
-	case err != nil && expired(ctx, r.Until) != nil:
-		out.From, out.Err = keystate.FromPeerLoad, g.loadError(expired(ctx, r.Until))
-	case err != nil || got.Lacks(r.Part) || !g.isUsable(hash, r.Key, &got):
-		return transport.Response{}, false
-	case got.Whole != nil:
-		g.sizes.Note(hash, int(got.Whole.Bytes))
-		readAnswer(&got, &out.Answer)
-	default:
-		if g.takeReply(hash, &got, &out); len(got.Value) >= transport.MinCutValue {
-			g.wholeUntil.Store(now.Add(wholePause).UnixNano())
+		if err := expired(ctx, f.Deadline); err != nil {
+			f.From, f.Err = keystate.FromPeerLoad, g.loadError(err)
+			return
 		}
+		f.passOver(holder, next)
 	}
-	g.meter.Miss(out.From, r.Key, time.Since(now))
-	resp := response(out.Answer, out.Err, g.cfg.ExposeErrors)
-	if resp.Code == transport.OK {
-		resp.Whole = got.Whole
-	}
-	return resp, true
+	g.loadHere(ctx, of, g.inPlace(f.view, f.Hash, f.passed))
 }
 
 // findCopy is the first step of a fetch. Another fetch may have stored a copy a moment ago, or the
 // lease of a copy may only need to be renewed.
 func (g *Group) findCopy(ctx context.Context, key string, a *keystate.Answer) bool {
-	if !g.near.Renew(ctx, key) {
+	if !g.near.AwaitCopy(ctx, key) {
 		return false
 	}
 	read := time.Now()
-	if e, held := g.store.Peek(key); !held || !g.store.Answer(key, &e, a) || a.From == keystate.FromStale || g.store.IsStray(key, &e) {
-		*a = keystate.Answer{}
+	var v visibility.Verdict
+	if !g.store.PeekChecked(key, &v) || v.Stage == expiry.Stale || v.Stray {
 		return false
 	}
+	v.Answer(a)
 	a.Until = read
 	return true
 }
 
-// fetchFrom returns the members that a fetch asks for the keys with hash, one after the other.
-func (g *Group) fetchFrom(v *peers.View, hash uint64) []*peers.Peer {
+// nextHolder returns the member to ask, which is this one after the last holder. replica is the
+// holder after that one, if it is a peer that should have the key too.
+func (f *fetch) nextHolder() (holder, replica *peers.Peer) {
+	count := f.view.MostReplicas(f.group.cfg.Replicas)
+	if f.passed > 0 { // only now: to find a second member takes longer than the owner
+		count = max(count, fetchAttempts)
+	}
+	var few [fetchAttempts]*peers.Peer
+	holders := f.view.AppendFirst(few[:0], f.Hash, count)
+	if f.passed >= len(holders) {
+		return peers.Self(), nil
+	}
+	holders = holders[f.passed:]
+	if len(holders) > 1 && !holders[1].IsSelf() && f.group.members.View().ReplicasOf(holders[1], f.group.cfg.Replicas) > 1 {
+		return holders[0], holders[1]
+	}
+	return holders[0], nil
+}
+
+// passOver moves on from a holder that has not answered. If that has turned out to be no holder,
+// the fetch begins again on the present ring.
+func (f *fetch) passOver(holder *peers.Peer, why step) {
+	g := f.group
+	f.passed++
+	if later := g.members.View(); why == awaitRing || later.Lacks(holder) {
+		f.view, f.passed = later, 0
+	}
+	if g.cfg.Load != nil && f.isLate() {
+		f.passed = len(g.holdersToAsk(f.view, f.Hash))
+	}
+}
+
+// holdersToAsk returns the members that a fetch asks for the keys with hash, one after the other.
+func (g *Group) holdersToAsk(v *peers.View, hash uint64) []*peers.Peer {
 	return v.First(hash, max(fetchAttempts, v.MostReplicas(g.cfg.Replicas)))
 }
 
-// isLate reports whether the rest of a fetch's time is needed to load the key here.
-func (g *Group) isLate(until time.Time) bool { return time.Until(until) <= g.loadTimeout()/2 }
+// isLate reports whether the rest of the time is needed to load the key here.
+func (f *fetch) isLate() bool { return time.Until(f.Deadline) <= f.group.loadTimeout()/2 }
 
-// awaitSameRing is called after a member has refused a Get, because it does not own the key by its
-// ring. Rings agree within moments after a join or a leave. So awaitSameRing waits for a moment,
-// and returns true if the owner should be asked again. It returns false if the rings have differed
-// for long. Then the member must answer in place of the owner.
-//
-// The refusal has the code NotCached. Its Waited is how long ago the member's view has changed.
-func (g *Group) awaitSameRing(ctx context.Context, began time.Time, refusal *transport.Response) bool {
-	patience, waited := min(g.node.tenure.Term(), g.loadTimeout()/4), time.Since(began)
-	if waited > patience || min(refusal.Waited, time.Since(g.members.View().Since)) > patience {
+// visit is the requests of a fetch to one holder.
+type visit struct {
+	inPlace  bool      // the holder is to answer even if it does not own the key
+	deadline time.Time // of the next request
+
+	// minVersion is that of the write which has overtaken an earlier reply, or 0. The next reply
+	// must be as new as that write, but not as new as later ones: those overlap all Gets that wait
+	// for the flight. Otherwise a key that is written all the time could never be fetched.
+	minVersion uint64
+
+	request transport.Request
+	reply   transport.Response
+}
+
+// askHolder asks one holder until the fetch has its outcome, or must turn to another member. It
+// returns accept, tryNextHolder, or awaitRing after it has waited for that.
+func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step {
+	g := f.group
+	v := visit{inPlace: f.passed > 0, deadline: callerEnd(ctx, f.Deadline)}
+	for range maxRefetches {
+		f.prepare(ctx, &v)
+		borrowing := g.near.Borrow(holder, v.inPlace, &v.request)
+		err := f.send(ctx, holder, replica, &v)
+		var x exchange
+		f.describe(ctx, holder, &v, err, &x)
+		switch nextStep(&x) {
+		case accept:
+			g.takeReply(f.Hash, &v.reply, &f.Outcome)
+			g.near.Take(&borrowing, f.Key, &v.reply, &f.Outcome)
+			return accept
+		case loadUnstored:
+			f.Answer, f.Err = f.loadOnce(ctx)
+			g.near.Take(&borrowing, f.Key, &v.reply, &f.Outcome)
+			return accept
+		case tryNextHolder:
+			return tryNextHolder
+		case awaitRing:
+			if f.awaitSameRing(ctx, v.reply.Waited) {
+				return awaitRing
+			}
+			v.inPlace = true
+		case askAgain:
+			if x.cutShort && ctx.Err() != nil {
+				return tryNextHolder
+			}
+			v.retry(&x, f.Deadline)
+		}
+	}
+	return tryNextHolder
+}
+
+// retry changes what has made the next request necessary.
+func (v *visit) retry(x *exchange, deadline time.Time) {
+	if x.cutShort {
+		v.deadline = deadline
+	} else {
+		v.minVersion = x.minVersion
+	}
+}
+
+// prepare makes the next request of a visit.
+func (f *fetch) prepare(ctx context.Context, v *visit) {
+	g, now := f.group, f.Began
+	if f.asked {
+		now, v.reply = time.Now(), transport.Response{}
+	}
+	f.asked = true
+	v.request = transport.Request{
+		Op: transport.Get, Group: g.name, Key: f.Key, Peer: true, MaxReply: transport.MaxValueBytes,
+		At: now, Until: v.deadline, Waited: waitedAt(now, f.Since),
+		Wants: g.near.Wants(g.members.View(), f.Hash, f.Key), Version: g.outdatedVersion(ctx, f.Key),
+		Trace: g.node.traceParent(ctx), Nested: keystate.RunOf(ctx) != nil, Hint: keystate.HintOf(ctx),
+	}
+}
+
+// describe fills in what nextStep must know of the last request of a visit, which has ended with
+// err.
+func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, err error, x *exchange) {
+	g := f.group
+	x.lost, x.toOwner = err != nil, isForOwner(&v.request)
+	x.cutShort = (x.lost || v.reply.Code != transport.OK) && f.wasCutShort(ctx, v)
+	if x.lost {
+		return
+	}
+	g.describe(f.Hash, f.Key, &v.reply, x)
+	if x.outdated && v.minVersion > 0 && x.version >= v.minVersion {
+		x.outdated = g.keyState.Lagged(f.Hash, f.Key, x.version)
+	}
+	if x.outdated {
+		x.minVersion = g.keyState.MinVersion(f.Hash, f.Key)
+		x.writeFailed, x.late = g.hasFailed(f.Hash, x.minVersion, holder), f.isLate()
+	}
+}
+
+// awaitSameRing is called after a member has refused a Get, because it does not own the key by a
+// ring that it has had for some time. Rings agree within moments after a join or a leave. So
+// awaitSameRing waits for a moment, and returns true if the owner should be asked again. It returns
+// false if the rings have differed for long. Then the member must answer in place of the owner.
+func (f *fetch) awaitSameRing(ctx context.Context, ageOfItsRing time.Duration) bool {
+	g := f.group
+	patience, waited := min(g.node.tenure.Term(), g.loadTimeout()/4), time.Since(f.Began)
+	if waited > patience || min(ageOfItsRing, time.Since(g.members.View().Since)) > patience {
 		return false
 	}
 	select {
@@ -177,80 +229,23 @@ func (g *Group) awaitSameRing(ctx context.Context, began time.Time, refusal *tra
 	return true
 }
 
-// fetchResult is how the request of a fetch to one member has ended.
-type fetchResult int
-
-const (
-	answered   fetchResult = iota
-	unanswered             // the next member should be asked
-	refused                // the fetch should begin again
-)
-
-// fetchAt asks the first of some holders, and fills in out if that has answered. inPlace says that
-// the holder is to answer even if it does not own the key.
-//
-// If the reply is older than a write that this node knows of, fetchAt asks again. The next reply
-// must be as new as that write, but not as new as later ones: those overlap all Gets that wait for
-// the flight. Otherwise a key that is written all the time could never be fetched.
-func (g *Group) fetchAt(
-	ctx context.Context, since, now, until time.Time, hash uint64, key string, holders []*peers.Peer, inPlace bool, out *keystate.Outcome,
-) fetchResult {
-	var known uint64
-	end := callerEnd(ctx, until)
-	for range maxRefetches {
-		r := transport.Request{
-			Op: transport.Get, Group: g.name, Key: key, Peer: true, MaxReply: transport.MaxValueBytes, At: now, Until: end,
-			Trace: g.node.traceParent(ctx), Wants: g.near.Wants(g.members.View(), hash, key), Nested: keystate.RunOf(ctx) != nil,
-			Waited: waitedAt(now, since), Hint: keystate.HintOf(ctx),
-		}
-		var resp transport.Response
-		b := g.near.Borrow(holders[0], inPlace, &r)
-		err := g.askHolder(ctx, hash, &r, holders, &resp)
-		if (err != nil || resp.Code != transport.OK) && g.wasCutShort(ctx, end, until, &resp) {
-			if now, end = (time.Time{}), until; ctx.Err() != nil {
-				return unanswered
-			}
-			continue
-		}
-		switch {
-		case err != nil:
-			return unanswered
-		case resp.Code == transport.NotCached && r.Sender != 0:
-			if now, inPlace = (time.Time{}), true; g.awaitSameRing(ctx, until.Add(-g.keyState.MaxTime()), &resp) {
-				return refused
-			}
-			continue
-		case !isFinal(resp.Code):
-			return unanswered
-		case g.mustLoadItself(&resp):
-			out.Answer, out.Err = g.loadOnce(ctx, until, hash, key)
-			g.near.Take(&b, key, &resp, out)
-			return answered
-		}
-		accepted := known > 0 && resp.Version >= known && !g.keyState.Lagged(hash, key, resp.Version) || g.accepts(hash, key, &resp)
-		if !accepted {
-			now, known = time.Time{}, g.keyState.MinVersion(hash, key)
-		}
-		if accepted || g.hasFailed(hash, known, holders[0]) {
-			g.takeReply(hash, &resp, out)
-			g.near.Take(&b, key, &resp, out)
-			return answered
-		}
-		if resp.Version == 0 || resp.Version >= known || g.isLate(until) {
-			break
+// askNewOwner implements load.Loader.AskOwner. The store keeps nothing of the reply.
+func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool) {
+	now := time.Now()
+	f := fetch{Fetch: new(g.keyState.NewFetch(hash, key, now, now)), group: g}
+	for owner := g.newOwner(hash); owner != nil; owner = g.newOwner(hash) {
+		next := f.askHolder(ctx, owner, nil)
+		if next != awaitRing {
+			f.Keep, f.Until = nil, time.Time{}
+			return f.Outcome, next == accept
 		}
 	}
-	return unanswered
+	return keystate.Outcome{}, false
 }
 
-// waitedAt returns the Waited of a request. now is zero if the caller does not know the time. Whole
-// milliseconds are exact enough, and so most requests need no such field.
-func waitedAt(now, since time.Time) time.Duration {
-	if now.IsZero() {
-		now = time.Now()
-	}
-	return now.Sub(since).Truncate(time.Millisecond)
-}
+// waitedAt returns the Waited of a request. Whole milliseconds are exact enough, and so most
+// requests need no such field.
+func waitedAt(now, since time.Time) time.Duration { return now.Sub(since).Truncate(time.Millisecond) }
 
 // callerEnd returns when the request of a fetch ends. If the caller has less time than the fetch,
 // the owner must know that, to answer with a stand-in before.
@@ -262,42 +257,18 @@ func callerEnd(ctx context.Context, until time.Time) time.Time {
 }
 
 // wasCutShort reports whether a request may have failed only because it had less time than its
-// fetch. Others may wait for the fetch, and must not get that error.
-func (g *Group) wasCutShort(ctx context.Context, end, until time.Time, resp *transport.Response) bool {
-	left := time.Until(end)
+// fetch.
+func (f *fetch) wasCutShort(ctx context.Context, v *visit) bool {
+	left := time.Until(v.deadline)
 	switch {
-	case !end.Before(until):
+	case !v.deadline.Before(f.Deadline):
 		return false
 	case left <= 0:
 		<-ctx.Done() // its timer may fire after that of the request
 		return true
 	}
 	// A request waits for memory for most of its time.
-	return resp.Code == transport.Overloaded && left < (end.Sub(until)+g.keyState.MaxTime())/2
-}
-
-// noOrigin is the text with which a member without a Loader tells another one that it lacks a key.
-const noOrigin = "no origin"
-
-// mustLoadItself reports whether a reply leaves the load of a key to this node.
-func (g *Group) mustLoadItself(resp *transport.Response) bool {
-	return resp.Code == transport.NotFound && resp.Text == noOrigin && g.cfg.Load != nil
-}
-
-// loadOnce loads a key for one fetch. This node does not hear of the key's writes. So it stores
-// nothing, and the flight has a name that no later fetch joins.
-func (g *Group) loadOnce(ctx context.Context, until time.Time, hash uint64, key string) (keystate.Answer, error) {
-	ctx, cancel := context.WithDeadline(ctx, until)
-	defer cancel()
-	name := key + "@" + strconv.FormatUint(g.node.clock.Now(), 10)
-	a, err := g.keyState.Do(ctx, hash, name, func(ctx context.Context) keystate.Outcome {
-		a, err := g.loader.Origin.Load(ctx, key, nil)
-		if err != nil {
-			return keystate.Outcome{Answer: a, Err: err}
-		}
-		return keystate.Outcome{Answer: g.expiry.Outcome(a, lru.Owned).Answer}
-	})
-	return a, g.errorHere(ctx, err)
+	return v.reply.Code == transport.Overloaded && left < v.deadline.Sub(f.Began)/2
 }
 
 // hasFailed reports whether a write that a peer lacks has failed, so that the peer is right. The
@@ -321,18 +292,17 @@ func expired(ctx context.Context, until time.Time) error {
 
 var errOwnerLate = fmt.Errorf("%w: the origin is slow, or loaders on several members wait for each other in a cycle", context.DeadlineExceeded)
 
-// askHolder asks the first of a key's holders. If the second one is a replica, that may be asked
-// for its copy too.
-func (g *Group) askHolder(ctx context.Context, hash uint64, r *transport.Request, holders []*peers.Peer, resp *transport.Response) error {
-	if len(holders) > 1 && holders[1] != nil && g.members.View().ReplicasOf(holders[1], g.cfg.Replicas) > 1 {
-		return g.askHedged(ctx, hash, r, holders[0], holders[1], resp)
+// send sends the request of a visit. If the holder is slow, a replica is asked for its copy too.
+func (f *fetch) send(ctx context.Context, holder, replica *peers.Peer, v *visit) error {
+	if replica != nil {
+		return f.group.sendHedged(ctx, f.Hash, &v.request, holder, replica, &v.reply)
 	}
-	return g.ask(ctx, holders[0], r, resp)
+	return f.group.send(ctx, holder, &v.request, &v.reply)
 }
 
-// askHedged asks the owner, and if that is slow, the next holder for what it holds, unless that is
+// sendHedged asks the owner, and if that is slow, the next holder for what it holds, unless that is
 // out of date. It is a function of its own because its closure moves the request to the heap.
-func (g *Group) askHedged(ctx context.Context, hash uint64, from *transport.Request, owner, next *peers.Peer, resp *transport.Response) (err error) {
+func (g *Group) sendHedged(ctx context.Context, hash uint64, from *transport.Request, owner, next *peers.Peer, resp *transport.Response) (err error) {
 	r := *from
 	*resp, err = owner.AskHedged(ctx, r, func(ctx context.Context) (transport.Response, bool) {
 		peek := peers.HeldRequest(r.Group, r.Key, r.MaxReply)
@@ -343,9 +313,9 @@ func (g *Group) askHedged(ctx context.Context, hash uint64, from *transport.Requ
 	return err
 }
 
-// ask asks the owner of keys. Without an origin, it does so even if the owner did not answer
+// send asks the owner of keys. Without an origin, it does so even if the owner did not answer
 // lately: else the keys would be taken for absent, though nobody else has them.
-func (g *Group) ask(ctx context.Context, owner *peers.Peer, r *transport.Request, resp *transport.Response) error {
+func (g *Group) send(ctx context.Context, owner *peers.Peer, r *transport.Request, resp *transport.Response) error {
 	if g.cfg.Load == nil {
 		return owner.DoInto(ctx, r, resp)
 	}
@@ -358,18 +328,6 @@ func (n *Node) traceParent(ctx context.Context) string {
 		return ""
 	}
 	return n.cfg.TraceParent(ctx)
-}
-
-// isUsable reports whether a peer's reply ends a Get. It does not if the peer has no answer, or
-// only one that is older than a write that this node knows of.
-func (g *Group) isUsable(hash uint64, key string, resp *transport.Response) bool {
-	return isFinal(resp.Code) && !g.mustLoadItself(resp) && g.accepts(hash, key, resp)
-}
-
-// accepts reports whether a final reply is no older than the writes that this node knows of.
-func (g *Group) accepts(hash uint64, key string, resp *transport.Response) bool {
-	hasVersion := resp.Code == transport.OK || resp.Code == transport.NotFound && resp.Version > 0
-	return !hasVersion || g.keyState.Accepts(hash, key, resp.Version)
 }
 
 // takeReply turns a final reply into an outcome.
@@ -403,36 +361,4 @@ func peerSource(resp *transport.Response) keystate.Source {
 		return keystate.FromStale
 	}
 	return keystate.FromPeer
-}
-
-// inPlace returns how this node loads a key because so many of its holders have not answered. If it
-// is the next holder, it keeps the key as its own. Otherwise it loads the key only for its own
-// callers, and keeps the value briefly. So it does if most peers do not answer, because then it is
-// probably the one that is cut off.
-func (g *Group) inPlace(v *peers.View, hash uint64, holders []*peers.Peer, silent int) load.Plan {
-	p := g.asOwner(v, hash)
-	if silent >= len(holders) || silent > 0 && g.node.peers.IsIsolated() {
-		p.Kind = lru.Hot
-	}
-	asked := slices.Clone(holders[:min(silent, len(holders))]) // else each fetch would allocate its holders
-	p.Holders = peers.Without(p.Holders, asked)
-	return p
-}
-
-// loadHere joins the load flight for a key from within a fetch flight, because no owner answered.
-// since is when the caller began to wait.
-func (g *Group) loadHere(ctx context.Context, since, until time.Time, hash uint64, key string, p load.Plan, out *keystate.Outcome) {
-	ctx, cancel := context.WithDeadline(ctx, until)
-	defer cancel()
-	out.Answer, out.Err = g.loader.One(ctx, since, hash, key, p)
-	out.Err = g.errorHere(ctx, out.Err)
-}
-
-// errorHere returns the error of a load within a fetch. Those who wait for the fetch must not take
-// the end of ctx for that of their own context.
-func (g *Group) errorHere(ctx context.Context, err error) error {
-	if _, ofOrigin := errors.AsType[*OriginError](err); ctx.Err() != nil && errors.Is(err, ctx.Err()) && !ofOrigin {
-		return g.loadError(err)
-	}
-	return err
 }

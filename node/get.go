@@ -6,19 +6,20 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
-	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // The path of a Get:
 //
-//	Get       answers from the store, if it can
-//	miss      asks the ring who owns the key
-//	  load    this node does: it asks peers that may hold the key, then the Loader: package load
-//	  fetch   a peer does: it asks the owner, else the next owner, else it loads the key: fetch.go
+//	Get    answers from the store, if package visibility allows that
+//	miss   asks the ring who owns the key
+//	load   if this node does: asks peers that may hold the key, then the Loader: package load
+//	fetch  if a peer does: asks the owner, else the next holder, else loads the key: fetch.go
 //
 // Concurrent misses of a key share one load and one fetch: see package keystate. GetMany does the
 // same for many keys at once: see getmany.go.
@@ -28,16 +29,16 @@ import (
 // ctx if ctx ends first. A load that has begun goes on then, for later Gets. If the load fails or
 // is slow, an expired value may stand in: see GroupConfig.StaleIfError.
 func (g *Group) Get(ctx context.Context, key string) (Value, error) {
-	var e lru.Entry
-	held := g.store.Read(key, &e)
-	if held && g.store.IsTrustedValue(&e) && g.expiry.NeedsNoRefresh(&e) {
-		if g.meter.Hit(keystate.FromLocal) {
-			g.sampleHit(keystate.FromLocal, key)
+	var v visibility.Verdict
+	found := g.store.ReadChecked(key, &v)
+	if found && v.IsPlainHit() {
+		if g.meter.Hit(v.From) { // CountHit, which is too long to be inlined
+			g.store.SampleHit(v.From, key)
 		}
-		return Value{Data: e.Value, TTL: g.expiry.FreshFor(&e)}, nil
+		return Value{Data: v.Entry.Value, TTL: v.TTL}, nil
 	}
 	var a keystate.Answer
-	if err := g.answer(ctx, key, held, &e, &a); err != nil {
+	if err := g.answer(ctx, key, found, &v, &a); err != nil {
 		return Value{}, err
 	}
 	return valueOf(&a), nil
@@ -55,18 +56,18 @@ func (g *Group) GetItem(ctx context.Context, key string) (Item, error) {
 
 // get is Get for callers in this package, which need the whole answer.
 func (g *Group) get(ctx context.Context, key string, a *keystate.Answer) error {
-	var e lru.Entry
-	held := g.store.Read(key, &e)
-	return g.answer(ctx, key, held, &e, a)
+	var v visibility.Verdict
+	found := g.store.ReadChecked(key, &v)
+	return g.answer(ctx, key, found, &v, a)
 }
 
-// answer fills in what is known of a key. If held is true, e is the store's entry for it.
-func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry, a *keystate.Answer) (err error) {
+// answer fills in what is known of a key. If found is true, v is the verdict on the store's entry.
+func (g *Group) answer(ctx context.Context, key string, found bool, v *visibility.Verdict, a *keystate.Answer) (err error) {
 	if err := g.checkKey(key); err != nil {
 		return err
 	}
-	if held && g.serveHit(ctx, key, e, a) {
-		g.countHit(a.From, key)
+	if found && g.serveHit(ctx, key, v, a) {
+		g.store.CountHit(a.From, key)
 	} else {
 		started := time.Now()
 		if g.snapshot.IsAwaited() {
@@ -82,25 +83,29 @@ func (g *Group) answer(ctx context.Context, key string, held bool, e *lru.Entry,
 	return err
 }
 
-// serveHit answers with an entry of the store, and reports whether it could. It starts a refresh if
-// one is needed.
-func (g *Group) serveHit(ctx context.Context, key string, e *lru.Entry, a *keystate.Answer) bool {
-	hit, refresh := g.checkHit(key, e, a)
+// serveHit answers with a visible entry, and reports whether it could. It starts a refresh if one
+// is needed.
+func (g *Group) serveHit(ctx context.Context, key string, v *visibility.Verdict, a *keystate.Answer) bool {
+	hit, refresh := g.takeHit(key, v, a)
 	if refresh {
 		g.loader.Refresh(cmp.Or(ctx, context.Background()), key)
 	}
 	return hit
 }
 
-// checkHit is serveHit for a caller that starts the refresh. A hidden entry is a miss, and so is a
-// stray. Only the owner of a key refreshes it, or serves it stale.
-func (g *Group) checkHit(key string, e *lru.Entry, a *keystate.Answer) (hit, refresh bool) {
-	if hit = g.store.Answer(key, e, a) && !g.store.IsStray(key, e); !hit || !g.expiry.IsDue(a) {
-		return hit, false
+// takeHit is serveHit for a caller that starts the refresh. Only the owner of a key refreshes it,
+// or serves it stale.
+func (g *Group) takeHit(key string, v *visibility.Verdict, a *keystate.Answer) (hit, refresh bool) {
+	if v.Stray {
+		return false, false
+	}
+	v.Answer(a)
+	if v.Stage == expiry.Fresh {
+		return true, false
 	}
 	hash := g.space.Hash(key)
 	if !g.members.View().Owns(hash) {
-		return a.From != keystate.FromStale, false
+		return v.Stage == expiry.Due, false
 	}
 	return true, g.needsRefresh(hash, key, a, 0)
 }
@@ -137,7 +142,7 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 		*a, err = g.loader.One(ctx, since, hash, key, g.asOwner(v, hash))
 		return err
 	}
-	return g.keyState.DoInline(ctx, since, now, hash, key, a)
+	return g.keyState.Fetch(ctx, since, now, hash, key, a)
 }
 
 // asOwner returns how this node loads a key that it owns.
@@ -154,25 +159,6 @@ func (g *Group) unsure(ctx context.Context) error {
 		return g.loadError(ctx.Err())
 	}
 	return nil
-}
-
-// countHit counts a hit, and looks at some of them more closely.
-func (g *Group) countHit(from keystate.Source, key string) {
-	if g.meter.Hit(from) {
-		g.sampleHit(from, key)
-	}
-}
-
-// sampleHit times a hit and counts its key, for all the hits that it stands for. It looks the key
-// up a second time and times that, because to read the clock before every hit would take longer
-// than the hit.
-func (g *Group) sampleHit(from keystate.Source, key string) {
-	started := time.Now()
-	e, _ := g.store.Peek(key)
-	g.meter.SampleHit(from, key, time.Since(started))
-	if nearcache.IsCopy(&e) {
-		g.near.ReportHit(nearcache.Tag(e.Tag), key)
-	}
 }
 
 // Held returns what this node's own store has for a key, and false if it has nothing. It asks no

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // After a restart of all members, a value may be in the snapshot of one that is not back yet. If
@@ -24,7 +25,8 @@ func (g *Group) missDuringRestore(ctx context.Context, since time.Time, key stri
 		return a, err
 	}
 	a = keystate.Answer{}
-	if e, held := g.store.Peek(key); held && g.serveHit(ctx, key, &e, &a) {
+	var v visibility.Verdict
+	if g.store.PeekChecked(key, &v) && g.serveHit(ctx, key, &v, &a) {
 		return a, nil
 	}
 	err = g.miss(ctx, since, time.Now(), hash, key, &a)

@@ -9,13 +9,13 @@ import (
 	"sync"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -144,7 +144,7 @@ func (l *multiGet) run(ctx context.Context) {
 }
 
 // awaitOthers waits for the flights of other callers. If a write may have missed one of them, or
-// it waits for other keys, it gets that key once more: see keystate.Table.DoInline. again says that
+// it waits for other keys, it gets that key once more: see keystate.Table.Fetch. again says that
 // a write may have missed all.
 func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 	var outdated, private []int
@@ -259,22 +259,22 @@ func (l *multiGet) takeRoom(r *keystate.Outcome) {
 // one refresh for all that need it.
 func (l *multiGet) answerHits(ctx context.Context) {
 	g := l.group
-	var e lru.Entry
+	var v visibility.Verdict
 	var due []string
-	g.store.ReadManyAt(l.now, l.keys, &e, func(i int, hit bool) {
+	g.store.ReadManyChecked(l.keys, &v, func(i int, hit bool) {
 		r, key, refresh := &l.results[i], l.keys[i], false
 		if len(key) > g.cfg.MaxKeyBytes {
 			r.Err = g.checkKey(key)
 			return
 		}
 		if hit {
-			hit, refresh = g.checkHit(key, &e, &r.Answer)
+			hit, refresh = g.takeHit(key, &v, &r.Answer)
 		}
 		if !hit {
 			l.missing = append(l.missing, i)
 			return
 		}
-		g.countHit(r.From, key)
+		g.store.CountHit(r.From, key)
 		if l.room.Add(len(r.Data)); refresh {
 			due = append(due, key)
 		}
@@ -335,7 +335,7 @@ func (l *multiGet) findOwners() {
 			owners[n] = l.view.Owner(hashes[n])
 		}
 		for n, i := range some {
-			if owners[n] == nil {
+			if owners[n].IsSelf() {
 				l.local = append(l.local, i)
 				continue
 			}

@@ -18,7 +18,7 @@ import (
 // batch asks one owner for many keys. Each key has a fetch flight, which the multiGet has begun and
 // runs.
 type batch struct {
-	owner  *peers.Peer // nil: this node gets the keys in place of their owners
+	owner  *peers.Peer // if it is this member, it gets the keys in place of their owners
 	tried  int         // how many owners have not answered
 	view   *peers.View // that the owners are from, if some have not answered or lacked the group
 	parts  int         // into how many requests it is split; 0: as few as possible
@@ -133,17 +133,15 @@ func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 	defer l.abandon(left)
 	switch {
 	case b.late.Load() || ctx.Err() != nil:
-		l.getEach(ctx, left, func(_ *keystate.Flight, out *keystate.Outcome) {
-			out.From, out.Err = keystate.FromPeerLoad, g.loadError(cmp.Or(ctx.Err(), errOwnerLate))
+		l.getEach(ctx, left, func(f *keystate.Fetch) {
+			f.From, f.Err = keystate.FromPeerLoad, g.loadError(cmp.Or(ctx.Err(), errOwnerLate))
 		})
 	case b.silent.Load():
 		l.askNext(ctx, left)
 	case 1 < len(left.items) && len(left.items) < len(b.items):
 		l.runBatch(ctx, left)
 	default:
-		l.getEach(ctx, left, func(f *keystate.Flight, out *keystate.Outcome) {
-			g.fetch(ctx, l.since, time.Time{}, time.Now().Add(g.keyState.MaxTime()), f.Hash(), f.Key(), out)
-		})
+		l.getEach(ctx, left, func(f *keystate.Fetch) { g.fetch(ctx, f) })
 	}
 }
 
@@ -195,8 +193,8 @@ func (l *multiGet) askNext(ctx context.Context, b *batch) {
 	}
 	for i := range b.items {
 		f := b.items[i].take()
-		var owner *peers.Peer
-		if holders := l.group.fetchFrom(v, f.Hash()); tried < len(holders) {
+		owner := peers.Self()
+		if holders := l.group.holdersToAsk(v, f.Hash()); tried < len(holders) {
 			owner = holders[tried]
 		}
 		to := batchTo(&next, owner)
@@ -204,7 +202,7 @@ func (l *multiGet) askNext(ctx context.Context, b *batch) {
 		to.add(f, b.items[i].result)
 	}
 	task.Each(len(next), func(i int) {
-		if next[i].owner == nil {
+		if next[i].owner.IsSelf() {
 			l.loadBatch(ctx, &next[i])
 		} else {
 			l.runBatch(ctx, &next[i])
@@ -218,11 +216,9 @@ func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 	// A load may go on after l is released, because others wait for it or because its end takes a
 	// moment. So plan must use neither l nor b.
 	g, v, tried := l.group, b.view, b.tried
-	plan := func(hash uint64) load.Plan { return g.inPlace(v, hash, g.fetchFrom(v, hash), tried) }
+	plan := func(hash uint64) load.Plan { return g.inPlace(v, hash, tried) }
 	if g.cfg.LoadMany == nil {
-		l.getEach(ctx, b, func(f *keystate.Flight, out *keystate.Outcome) {
-			g.loadHere(ctx, l.since, time.Now().Add(g.keyState.MaxTime()), f.Hash(), f.Key(), plan(f.Hash()), out)
-		})
+		l.getEach(ctx, b, func(f *keystate.Fetch) { g.loadHere(ctx, f, plan(f.Hash)) })
 		return
 	}
 	for i, r := range g.loader.Many(ctx, l.since, b.keys, plan) {
@@ -233,18 +229,18 @@ func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 
 // getEach gets the keys of a batch one by one. If the reply has no room for a key, its flight goes
 // on for other callers.
-func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*keystate.Flight, *keystate.Outcome)) {
+func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*keystate.Fetch)) {
 	task.EachUpTo(l.group.loadsAtOnce(), len(b.items), func(i int) {
 		item := &b.items[i]
 		if !l.room.Enter() {
 			l.results[item.result].Err = errOmitted
-			l.group.keyState.Detach(ctx, item.take())
+			l.group.keyState.Withdraw(ctx, item.take())
 			return
 		}
-		var out keystate.Outcome
-		get(item.flight, &out)
-		l.finish(ctx, item, &out)
-		l.room.Leave(len(out.Data))
+		f := l.group.keyState.NewFetch(item.flight.Hash(), item.flight.Key(), l.since, time.Now())
+		get(&f)
+		l.finish(ctx, item, &f.Outcome)
+		l.room.Leave(len(f.Data))
 	})
 }
 
@@ -255,14 +251,15 @@ func (l *multiGet) ask(ctx context.Context, now, until time.Time, b *batch, begi
 	r := transport.Request{
 		Op: transport.GetMany, Group: l.group.name, Keys: b.keys[begin:end], Peer: true, At: now, Until: until,
 		EncodedItems: true, Trace: l.group.node.traceParent(ctx), Nested: l.mode&keystate.IsNested != 0,
-		Waited: waitedAt(now, l.since), Hint: keystate.HintOf(ctx),
+		Waited: waitedAt(now, l.since), Hint: keystate.HintOf(ctx), Version: l.group.outdatedVersion(ctx, b.keys[begin:end]...),
 	}
 	for _, item := range items {
 		r.Wants |= l.group.near.Wants(l.view, item.flight.Hash(), item.flight.Key())
 	}
 	var resp transport.Response
 	borrowed := l.group.near.Borrow(b.owner, b.tried > 0, &r)
-	if err := l.group.ask(ctx, b.owner, &r, &resp); err != nil || !isFinal(resp.Code) {
+	err := l.group.send(ctx, b.owner, &r, &resp)
+	if nextStep(&exchange{lost: err != nil, code: resp.Code}) == tryNextHolder {
 		return false
 	}
 	return resp.Code != transport.OK || l.finishFromReply(items, &borrowed, &resp)
@@ -287,7 +284,7 @@ func (l *multiGet) finishFromReply(items []batchItem, borrowed *nearcache.Borrow
 		peers.ObserveReply(&l.group.node.clock, &reply)
 		f, out := items[i].flight, &l.results[items[i].result]
 		*out = keystate.Outcome{} // it may hold an expired entry of the store
-		if l.group.isUsable(f.Hash(), f.Key(), &reply) {
+		if l.group.accepts(f.Hash(), f.Key(), &reply) {
 			l.group.takeReply(f.Hash(), &reply, out)
 			l.group.near.Take(borrowed, f.Key(), &reply, out)
 			endings = append(endings, keystate.Ending{Flight: items[i].take(), Outcome: out})

@@ -12,6 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
@@ -34,6 +35,7 @@ type Group struct {
 	name    string
 	node    *Node
 	cfg     GroupConfig // as it was made: the store has the present MaxBytes, and expiry the Times
+	options inner.Options
 	made    time.Time
 	space   hashring.Namespace // hashes the group's keys
 	members *peers.Group       // that have the group

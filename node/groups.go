@@ -11,6 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/load"
@@ -18,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
+	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -27,6 +29,10 @@ import (
 // The name has 1 to 255 bytes of UTF-8, and a node has at most one group of each name. Only members
 // that have a group own keys of it. NewGroup fails with ErrClosed if the node is closed.
 func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
+	return n.addGroup(name, cfg, inner.Options{})
+}
+
+func (n *Node) addGroup(name string, cfg GroupConfig, options inner.Options) (*Group, error) {
 	if err := checkGroupName(name); err != nil {
 		return nil, err
 	}
@@ -34,7 +40,7 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 		return nil, fmt.Errorf("node: group %q: %w", name, ErrClosed)
 	}
 	view := n.peers.View()
-	g, err := newGroup(n, name, cfg)
+	g, err := newGroup(n, name, cfg, options)
 	if err != nil {
 		return nil, fmt.Errorf("node: group %q: %w", name, err)
 	}
@@ -116,6 +122,7 @@ func (g *Group) SetTimes(t Times) error {
 	defer g.changing.Unlock()
 	was := g.expiry.Times()
 	g.expiry.SetTimes(expiry.Times(cfg.withDefaults().Times()))
+	g.store.Recheck.Announce() // values may be due sooner
 	g.keyState.SetTimeout(g.loadTimeout())
 	if g.expiry.Times().HotTTL != was.HotTTL {
 		g.near.DropCopies()
@@ -146,7 +153,7 @@ const maxGroupName = 255
 
 // newGroup connects the parts of a group. They refer to each other, so each is a field of the
 // group, and none is used before all are prepared.
-func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
+func newGroup(n *Node, name string, cfg GroupConfig, options inner.Options) (*Group, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -155,7 +162,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &Group{name: name, node: n, cfg: cfg, space: hashring.NewNamespace(name), made: time.Now()}
+	g := &Group{name: name, node: n, cfg: cfg, options: options, space: hashring.NewNamespace(name), made: time.Now()}
 	g.tasks.Parent = &n.tasks
 	g.tasksCtx, g.cancel = context.WithCancel(n.ctx)
 	g.ctx, g.stop = context.WithCancel(g.tasksCtx)
@@ -178,6 +185,10 @@ func (g *Group) initStore(cache *lru.Cache) {
 	g.store = visibility.Store{
 		Cache: cache, Name: g.name, Space: g.space, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Clock: &n.clock,
 		Expiry: &g.expiry, Standing: &n.standing, Tenure: &n.tenure, KeyState: &g.keyState, Members: g.members,
+		Started: n.started, Meter: &g.meter, Recheck: recheck.Signal{Parent: &n.recheck},
+	}
+	if g.options.Watched {
+		g.store.EnableWatches()
 	}
 	g.zones = visibility.Zones{Store: &g.store, Context: g.ctx, Tasks: &n.tasks, Log: &n.log}
 	g.zones.NoteView(g.lastView.view)
@@ -187,7 +198,8 @@ func (g *Group) initStore(cache *lru.Cache) {
 		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, Standing: &n.standing, Clock: &n.clock,
 		Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Cache: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.store.IsElsewhere,
-		Stored: n.handoff.Replicator(&g.handoff, cfg.MaxLoads), Error: flightError, NoRoom: g.refusals.NoRoom,
+		Stored: n.handoff.NewReplicator(&g.handoff, cfg.MaxLoads, cfg.MaxValueBytes).Stored, Error: flightError, NoRoom: g.refusals.NoRoom,
+		Recheck: &g.store.Recheck,
 	})
 }
 
@@ -202,7 +214,7 @@ func (g *Group) initWrites() {
 	g.tenure.NoteView(g.lastView.view)
 	g.near = n.near.NewGroup(nearcache.GroupConfig{
 		Name: g.name, Cache: g.store.Cache, KeyState: &g.keyState, Members: g.members, Tenure: g.tenure,
-		Clock: &n.clock, IsHidden: g.store.IsHidden, MinDirectoryBytes: 1 << 10,
+		Clock: &n.clock, IsHidden: g.store.IsHidden, Recheck: &g.store.Recheck, MinDirectoryBytes: 1 << 10,
 		Replicas: g.cfg.Replicas, HasOrigin: g.cfg.Load != nil, Expiry: &g.expiry, HotQPS: meter.HotQPS,
 	})
 	g.store.Near = g.near
@@ -225,7 +237,17 @@ func (g *Group) initWrites() {
 		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Cluster: cluster,
 		SendAll: cluster.sendAll, Copies: g.near, Near: g.near, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
 		Newest: g.loader.Newest, Held: g.loader.Held, Tell: g.broadcast.Tell, WriteAtOld: g.legacy.WriteAtOld, Slow: n.slow,
+		Generator: g.generator(),
 	})
+}
+
+// generator returns order.Config.Generator. A value that is stored within OriginLag of a removal
+// must expire then, and only a loaded one does.
+func (g *Group) generator() order.Generator {
+	if g.cfg.OriginLag > 0 {
+		return nil
+	}
+	return g.options.Generator
 }
 
 // ttlOf returns the TTL that a loaded value of a key gets if it comes without one.
@@ -247,7 +269,7 @@ func (g *Group) initLoads() {
 	g.loader = load.Loader{
 		Store: &g.store, MaxLoads: cfg.MaxLoads, Made: g.made,
 		Takeover: g.tenure, Snapshot: &g.snapshot, Handoff: &n.handoff, Others: &g.broadcast, Unsure: g.unsure, Slow: n.slow,
-		AskOwner: g.askNewOwner,
+		AskOwner: g.askNewOwner, SelfValidating: g.options.SelfValidating,
 	}
 	if cfg.LoadMany != nil {
 		g.loader.MaxLoadKeys = cfg.MaxLoadKeys

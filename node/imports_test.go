@@ -23,7 +23,7 @@ var (
 		"transport/internal/plainhttp", "transport/internal/service", "transport/internal/session", "transport/internal/wire",
 		"internal/access", "internal/deadline", "internal/workers",
 	}
-	inStore      = []string{"lru", "lru/internal/policy", "internal/cpu"}
+	inStore      = []string{"lru", "lru/internal/policy", "internal/changes", "internal/cpu"}
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/lag", "membership/internal/pb"}
 	inNode       = slices.Concat([]string{"node", "node/internal/", "hashring", "internal/querykey"}, inStore, inTransport, inMembership)
 )
@@ -42,6 +42,7 @@ var mayImport = map[string][]string{
 	"node/nodeprom":     append([]string{"internal/metrics"}, inNode...),
 	"node/nodeadmin":    append([]string{"internal/metrics", "internal/pages"}, inNode...),
 	"internal/access":   {},
+	"internal/changes":  {},
 	"internal/cpu":      {},
 	"internal/workers":  {},
 	"internal/deadline": {},
@@ -56,14 +57,15 @@ var innerImports = map[string]string{
 	"advertise":  "field task",
 	"broadcast":  "expiry handoff hlc keystate lru nearcache order peers slow snapshot standing task tenure transport",
 	"expiry":     "hlc keystate lru",
-	"handoff":    "deadline expiry hlc keystate lru nearcache peers task tenure transport visibility",
+	"handoff":    "deadline expiry hlc keystate lru nearcache pb peers task tenure transport visibility",
+	"inner":      "visibility",
 	"inspect":    "broadcast keystate lru nearcache peers tenure visibility",
-	"keystate":   "cpu hlc lru querykey standing task",
+	"keystate":   "cpu hlc lru querykey recheck standing task",
 	"legacy":     "broadcast hlc membership order peers slow task tenure transport",
 	"load":       "expiry handoff hlc keystate lru meter order origin peers slow snapshot task tenure transport visibility",
 	"machine":    "membership",
 	"meter":      "cpu keystate lru querykey",
-	"nearcache":  "expiry hlc keystate lru machine peers slow standing task tenure transport",
+	"nearcache":  "expiry hlc keystate lru machine peers recheck slow standing task tenure transport",
 	"operator":   "access task",
 	"order":      "deadline expiry hlc keystate lru meter nearcache origin slow task tenure transport workers",
 	"origin":     "expiry hashring keystate meter task transport",
@@ -72,8 +74,8 @@ var innerImports = map[string]string{
 	"removal":    "broadcast deadline order querykey task transport",
 	"snapshot":   "expiry handoff hlc keystate lru meter order pb peers task tenure transport visibility",
 	"standing":   "membership peers",
-	"tenure":     "hashring hlc lru machine membership pb peers slow standing task",
-	"visibility": "expiry hashring hlc keystate lru nearcache peers standing task tenure",
+	"tenure":     "hashring hlc lru machine membership pb peers recheck slow standing task",
+	"visibility": "changes expiry hashring hlc keystate lru meter nearcache peers recheck standing task tenure",
 }
 
 // mustNotKnow lists prefixes of other packages that a package must not import, directly or

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
@@ -55,8 +54,8 @@ func (g *Group) Lacks(ctx context.Context, keys []string) (lacking []string) {
 
 // holds reports whether the store has a value to serve for a key. That is no use of the entry.
 func (g *Group) holds(key string) bool {
-	e, ok := g.store.Peek(key)
-	return ok && !e.Absent && g.store.Answer(key, &e, new(keystate.Answer))
+	a, ok := g.store.Lookup(key)
+	return ok && !a.Absent
 }
 
 // askWhichHeld asks a peer about the keys with some indices, and sets held for those that it holds.

@@ -22,6 +22,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
@@ -55,6 +56,8 @@ type Node struct {
 	clock     hlc.Clock
 	standing  standing.Node
 	tenure    tenure.Node
+	started   time.Time
+	recheck   recheck.Signal // for all groups
 	near      nearcache.Node
 	peers     peers.Set
 	handoff   handoff.Manager

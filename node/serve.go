@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/load"
@@ -18,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/removal"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -113,6 +115,7 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 		}
 		return responseTo(fmt.Errorf("%w %q", ErrUnknownGroup, r.Group), r.Peer)
 	}
+	g.evictOutdated(&r)
 	if r.Nested {
 		ctx = keystate.Nested(ctx)
 	}
@@ -207,6 +210,8 @@ func (g *Group) serveOrder(ctx context.Context, r *transport.Request) transport.
 	switch op, err := order.Op(r.Change.Op), g.checkKey(r.Key); {
 	case !r.Peer:
 		return transport.Response{Code: transport.BadRequest, Text: "the operation is for members: send an update"}
+	case op == handoff.BatchOp:
+		return handoff.ServeBatch(ctx, r, (*handler)(g.node))
 	case op == order.Hold:
 		return g.broadcast.ServeHold(r)
 	case err != nil && op != order.Remove: // see isRemovalOfPeer
@@ -318,8 +323,9 @@ func (g *Group) serveClient(ctx context.Context, r transport.Request) transport.
 // getHere loads a key on this node, even if a peer owns it. A peer that runs golang/groupcache has
 // another ring. If this node asked a member in turn, the two could wait for each other.
 func (g *Group) getHere(ctx context.Context, key string) (a keystate.Answer, err error) {
-	if e, held := g.store.Get(key); held && g.serveHit(ctx, key, &e, &a) { // it may be stale, or due for a refresh
-		g.countHit(a.From, key)
+	var v visibility.Verdict
+	if g.store.ReadChecked(key, &v) && g.serveHit(ctx, key, &v, &a) { // it may be stale, or due for a refresh
+		g.store.CountHit(a.From, key)
 		return a, nil
 	}
 	started, hash := time.Now(), g.space.Hash(key)

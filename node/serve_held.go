@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -31,7 +31,9 @@ func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Re
 	}
 	if r.Stale {
 		var resp transport.Response
-		if e, ok := g.store.Peek(r.Key); ok && g.serveWithLife(&r, r.Key, &e, &resp) {
+		var v visibility.Verdict
+		g.store.PeekChecked(r.Key, &v)
+		if g.serveWithLife(&r, r.Key, &v, &resp) {
 			return resp
 		}
 		return notCached()
@@ -51,14 +53,17 @@ func (g *Group) serveHeld(ctx context.Context, r transport.Request) transport.Re
 
 // serveWithLife answers a peek that accepts a stale value with the store's entry, and reports
 // whether it could.
-func (g *Group) serveWithLife(r *transport.Request, key string, e *lru.Entry, resp *transport.Response) bool {
+func (g *Group) serveWithLife(r *transport.Request, key string, v *visibility.Verdict, resp *transport.Response) bool {
+	if !v.Visible || v.Entry.Absent || isTooLong(r, v) {
+		return false
+	}
 	var a keystate.Answer
-	life, ok := g.store.ForPeek(key, e, &a)
-	if !ok || g.isProvisional(key, &a) || r.MaxReply > 0 && len(a.Data) > r.MaxReply {
+	v.Answer(&a)
+	if g.isProvisional(key, &a) {
 		return false
 	}
 	*resp = response(a, nil, true)
-	resp.Life = g.expiry.Send(life).Life
+	resp.Life = g.expiry.Send(g.store.LifeForPeek(v)).Life
 	return true
 }
 

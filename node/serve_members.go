@@ -6,10 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -18,13 +19,14 @@ import (
 
 // ServeCached implements transport.CachedHandler. It answers a Get if the store has the answer.
 func (h *handler) ServeCached(r transport.Request) (resp transport.Response, held bool) {
-	g, ok := h.cachedGroup(&r)
+	g, ok := h.prepareStore(&r)
 	if !ok {
 		return resp, false
 	}
-	var e lru.Entry
-	if hash := g.space.Hash(r.Key); g.store.Read(r.Key, &e) {
-		held = g.serveEntry(&r, hash, r.Key, &e, &resp)
+	var v visibility.Verdict
+	g.store.ReadChecked(r.Key, &v)
+	if hash := g.space.Hash(r.Key); v.Visible {
+		held = g.serveEntry(&r, hash, r.Key, &v, &resp)
 	} else {
 		held = g.serveMissing(&r, hash, &resp)
 	}
@@ -49,16 +51,16 @@ func (g *Group) serveMissing(r *transport.Request, hash uint64, resp *transport.
 
 // ServeManyCached implements transport.CachedManyHandler. It answers the keys that the store holds.
 func (h *handler) ServeManyCached(r transport.Request, items []transport.Response, missing []int) []int {
-	g, ok := h.cachedGroup(&r)
+	g, ok := h.prepareStore(&r)
 	if !ok {
 		for i := range r.Keys {
 			missing = append(missing, i)
 		}
 		return missing
 	}
-	before, now := len(missing), time.Now() // r.At is old if earlier replies had to wait
+	before := len(missing)
 	for from := 0; from < len(r.Keys); from += prefetchKeys {
-		missing = g.serveEntries(&r, now, from, items, missing)
+		missing = g.serveEntries(&r, from, items, missing)
 	}
 	if r.Peer {
 		g.meter.Serve(len(r.Keys) - (len(missing) - before))
@@ -68,16 +70,16 @@ func (h *handler) ServeManyCached(r transport.Request, items []transport.Respons
 
 // serveEntries is ServeManyCached for up to prefetchKeys keys, the first of which has the index
 // from.
-func (g *Group) serveEntries(r *transport.Request, now time.Time, from int, items []transport.Response, missing []int) []int {
+func (g *Group) serveEntries(r *transport.Request, from int, items []transport.Response, missing []int) []int {
 	keys := r.Keys[from:min(from+prefetchKeys, len(r.Keys))]
 	var hashes [prefetchKeys]uint64
 	for i, key := range keys {
 		hashes[i] = g.space.Hash(key)
 		g.rates.Prefetch(hashes[i])
 	}
-	var e lru.Entry
-	g.store.ReadManyAt(now, keys, &e, func(i int, held bool) {
-		if !held || !g.serveEntry(r, hashes[i], keys[i], &e, &items[from+i]) {
+	var v visibility.Verdict
+	g.store.ReadManyChecked(keys, &v, func(i int, _ bool) {
+		if !v.Visible || !g.serveEntry(r, hashes[i], keys[i], &v, &items[from+i]) {
 			missing = append(missing, from+i)
 		}
 	})
@@ -94,60 +96,78 @@ func (h *handler) Stores(group, key string, value []byte) bool {
 	return ok && len(e.Value) == len(value) && &e.Value[0] == &value[0]
 }
 
-// cachedGroup returns the group of a request, and whether its store may answer the request.
-func (h *handler) cachedGroup(r *transport.Request) (*Group, bool) {
+// prepareStore returns the group of a request, and whether its store may answer the request. First
+// it evicts what the request calls outdated, and looks for a pause of the process.
+func (h *handler) prepareStore(r *transport.Request) (*Group, bool) {
 	n := (*Node)(h)
 	g, ok := n.groups.find(r.Group)
-	if !ok || r.Version > 0 || n.ctx.Err() != nil || !r.Peer && (g.cfg.Gateway != nil || n.holdsClients()) {
+	if !ok {
+		return nil, false
+	}
+	g.evictOutdated(r)
+	if r.Version > 0 || n.ctx.Err() != nil || !r.Peer && (g.cfg.Gateway != nil || n.holdsClients()) {
 		return nil, false
 	}
 	n.tenure.CheckPause(r.At)
 	return g, true
 }
 
-// serveEntry answers for a key with the store's entry, and reports whether it could. The key is
-// valid only during the call. resp must be zero.
-func (g *Group) serveEntry(r *transport.Request, hash uint64, key string, e *lru.Entry, resp *transport.Response) bool {
-	// Most Gets of members take this shortcut.
-	if r.Peer && !r.CachedOnly && r.MaxReply == 0 && e.Mark == 0 && g.store.IsTrustedValue(e) && g.expiry.NeedsNoRefresh(e) {
-		resp.Value, resp.TTL, resp.Version, resp.Hit, resp.Source = e.Value, g.expiry.FreshFor(e), e.Version, true, string(SourceLocal)
-		resp.MinuteQPS = g.rateFor(hash, r.At)
-		g.near.LendValue(r, hash, key, resp)
-		return true
-	}
-	if r.Stale {
-		return g.serveWithLife(r, key, e, resp)
-	}
-	var a keystate.Answer
-	if !g.store.Answer(key, e, &a) || a.Absent || r.MaxReply > 0 && len(a.Data) > r.MaxReply || a.From == keystate.FromStale ||
-		!r.Peer && g.expiry.IsDue(&a) || r.Peer && r.CachedOnly && g.isProvisional(key, &a) ||
-		(!r.Peer || r.Sender != 0) && g.store.IsStray(key, e) {
+// serveEntry answers for a key with a visible entry, and reports whether it could. The key is valid
+// only during the call. resp must be zero.
+func (g *Group) serveEntry(r *transport.Request, hash uint64, key string, v *visibility.Verdict, resp *transport.Response) bool {
+	e := &v.Entry
+	switch {
+	case r.Stale:
+		return g.serveWithLife(r, key, v, resp)
+	case e.Absent || v.Stage >= expiry.Stale || isTooLong(r, v):
+		return false
+	case v.Stray && (!r.Peer || isForOwner(r)): // only a member that cannot reach the owner may get it
 		return false
 	}
-	ttl := a.TTL
-	if r.Peer && a.Mark != 0 && mayStoreAsOwner(r) {
-		var may bool
-		if ttl, may = g.expiry.TTLForPeer(&a); !may && r.CachedOnly {
-			return false
-		}
-	}
-	due, rate := g.expiry.IsDue(&a), 0.0
+	ttl, rate := v.TTL, 0.0
 	if r.Peer && !r.CachedOnly {
-		// A refresh needs the request's context, which only Serve has.
-		if rate = g.rateFor(hash, r.At); due && g.needsRefresh(hash, key, &a, rate) {
+		rate = g.rateFor(hash, r.At)
+	}
+	if v.Stage == expiry.Due || r.CachedOnly || e.Mark != 0 { // few Gets are of these kinds
+		var ok bool
+		if ttl, ok = g.ttlInReply(r, hash, key, v, rate); !ok {
 			return false
 		}
+		resp.Flags, resp.Touched = keystate.FlagsOf(e)
 	}
-	resp.Value, resp.TTL, resp.Flags, resp.Touched, resp.Version = a.Data, ttl, a.Flags, a.Touched, a.Version
-	resp.Hit, resp.Source, resp.MinuteQPS = true, string(sources[a.From]), rate
+	resp.Value, resp.TTL, resp.Version = e.Value, ttl, e.Version
+	resp.Hit, resp.Source, resp.MinuteQPS = true, string(sources[v.From]), rate
 	switch {
 	case r.CachedOnly:
 	case !r.Peer:
-		g.countHit(a.From, key)
-	case !due:
+		g.store.CountHit(v.From, key)
+	case v.Stage == expiry.Fresh:
 		g.near.LendValue(r, hash, key, resp)
 	}
 	return true
+}
+
+func isTooLong(r *transport.Request, v *visibility.Verdict) bool {
+	return r.MaxReply > 0 && len(v.Entry.Value) > r.MaxReply
+}
+
+// ttlInReply returns the TTL with which serveEntry may answer, or false if Serve must answer. Only
+// that has the request's context, which a refresh needs.
+func (g *Group) ttlInReply(r *transport.Request, hash uint64, key string, v *visibility.Verdict, rate float64) (time.Duration, bool) {
+	var a keystate.Answer
+	v.Answer(&a)
+	switch {
+	case !r.Peer:
+		return a.TTL, !a.Due
+	case r.CachedOnly && g.isProvisional(key, &a):
+		return 0, false
+	case !r.CachedOnly && a.Due && g.needsRefresh(hash, key, &a, rate):
+		return 0, false
+	case !mayStoreAsOwner(r):
+		return a.TTL, true
+	}
+	ttl, ok := g.expiry.TTLForPeer(&a)
+	return ttl, ok || !r.CachedOnly
 }
 
 // serveGet answers a member's Get. On a miss, it loads the key.
@@ -160,19 +180,20 @@ func (g *Group) serveGet(ctx context.Context, hash uint64, r transport.Request) 
 	var err error
 	switch {
 	case g.mustRefuse(&r, hash):
-		return transport.Response{Code: transport.NotCached, Text: g.node.name + " does not own the key", Waited: time.Since(g.members.View().Since)}
+		ageOfRing := time.Since(g.members.View().Since)
+		return transport.Response{Code: notOwner, Text: g.node.name + " does not own the key", Waited: ageOfRing}
 	case !ok && len(v.Others) == 0 && !g.store.Has(r.Key):
 		// The peer has met this node before this node has met any other. One of the others may hold
 		// the key.
 		return transport.Response{Code: transport.Unavailable, Text: "this member knows no other one yet"}
 	case !ok:
 		a, err = g.loader.One(ctx, waitingSince(&r), hash, r.Key, g.forPeer(g.members.View(), hash))
-	case r.Version > 0 && a.Version <= r.Version && g.cfg.Load != nil: // the peer cannot use it
+	case r.Version > 0 && a.Version <= r.Version && g.cfg.Load != nil: // the peer cannot decode it
 		newer := g.loader.Reload(ctx, []load.Unusable{{Key: r.Key, Version: r.Version, Keep: true}})[0]
 		if !errors.Is(newer.Err, load.ErrReloaded) {
 			a, err = newer.Answer, newer.Err
 		}
-	case g.expiry.IsDue(&a) && g.needsRefresh(hash, r.Key, &a, rate):
+	case a.MayNeedRefresh() && g.needsRefresh(hash, r.Key, &a, rate):
 		g.loader.Refresh(ctx, r.Key)
 	}
 	return g.replyToPeer(&r, hash, r.Key, rate, &a, err)
@@ -203,7 +224,8 @@ func (h *handler) serveMany(ctx context.Context, g *Group, r transport.Request) 
 	began := time.Now()
 	ctx, cancel := beforeDeadline(ctx, g, r.Keys)
 	defer cancel()
-	isLate := func() bool { return ctx.Err() != nil || time.Since(began) > g.loadTimeout()/3*2 }
+	timeOfRequest := 2 * g.loadTimeout()
+	isLate := func() bool { return ctx.Err() != nil || time.Since(began) > timeOfRequest/3 }
 	if r.Peer && !r.CachedOnly && g.cfg.LoadMany != nil && len(g.members.View().Others) > 0 { // see serveGet
 		var cold []int
 		cold, missing = g.sortMissing(ctx, &r, missing)
@@ -270,7 +292,7 @@ func (g *Group) sortMissing(ctx context.Context, r *transport.Request, missing [
 		case !refused && (!held || a.Version <= r.Version):
 			cold = append(cold, i)
 			continue
-		case !refused && g.expiry.IsDue(&a) && g.needsRefresh(hash, key, &a, 0):
+		case !refused && a.MayNeedRefresh() && g.needsRefresh(hash, key, &a, 0):
 			due = append(due, key)
 		}
 		others = append(others, i)
@@ -322,12 +344,12 @@ func (g *Group) loadForPeer(ctx context.Context, since time.Time, keys []string,
 
 // mayStoreAsOwner reports whether the sender of a Get may keep the value as its own, and so serve
 // it after its TTL. A member that asks the key's owner keeps a copy at most.
-func mayStoreAsOwner(r *transport.Request) bool { return r.Sender == 0 || r.CachedOnly }
+func mayStoreAsOwner(r *transport.Request) bool { return !isForOwner(r) || r.CachedOnly }
 
 // replyToPeer returns the reply to a member's Get that has ended with a and err. rate is the
 // result of rateFor.
 func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, rate float64, a *keystate.Answer, err error) transport.Response {
-	lendable := !g.expiry.IsDue(a)
+	lendable := !a.MayNeedRefresh()
 	if mayStoreAsOwner(r) {
 		a.TTL, _ = g.expiry.TTLForPeer(a)
 	}
@@ -340,7 +362,7 @@ func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, rate 
 		resp.Text = noOrigin
 	}
 	if a.Until.After(r.At) && !r.At.IsZero() && g.near.ActsAsOwner(hash) {
-		resp.Waited = a.Until.Sub(r.At)
+		resp.Waited = a.Until.Sub(r.At) // for so long after the request, the answer was current
 	}
 	if resp.MinuteQPS = rate; a.From == keystate.FromStale {
 		// A peer would keep a copy of a hot key, and is not told the source of a hit.

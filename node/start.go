@@ -94,7 +94,7 @@ func newNode(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	advertise.Warn(at, cfg.Logger)
-	n := &Node{cfg: cfg, name: cmp.Or(cfg.Name, addr, "local"), httpAddr: addr, log: cfg.Logger, addressLost: make(chan struct{})}
+	n := &Node{started: time.Now(), cfg: cfg, name: cmp.Or(cfg.Name, addr, "local"), httpAddr: addr, log: cfg.Logger, addressLost: make(chan struct{})}
 	if err := n.initSecurity(); err != nil {
 		return nil, err
 	}
@@ -146,12 +146,12 @@ func timingOf(p GossipProfile) tenure.Timing {
 func (n *Node) initTenure() {
 	cfg := tenure.Config{
 		Context: n.ctx, Tasks: &n.tasks, Clock: &n.clock, Logger: n.log, Timing: timingOf(n.cfg.GossipProfile),
-		Machine: n.cfg.machine, Leases: &n.near, Slow: n.slow,
+		Machine: n.cfg.machine, Leases: &n.near, Recheck: &n.recheck, Slow: n.slow,
 	}
 	n.tenure.Init(cfg)
 	n.near.Init(nearcache.Config{
 		Context: n.ctx, Tasks: &n.tasks, Lease: tenure.LeaseOf(cfg.Timing.Term), Standing: &n.standing, Machine: n.cfg.machine,
-		Slow: n.slow,
+		Recheck: &n.recheck, Slow: n.slow,
 	})
 }
 

@@ -103,17 +103,14 @@ type KeyUpdate struct {
 // goroutine for each. It is no transaction: each update takes effect and fails by itself, and those
 // of one key do so in any order.
 func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
-	all, started := make([]order.One, len(updates)), time.Now()
+	all := make([]order.One, len(updates))
 	for i := range updates {
 		all[i].Key = updates[i].Key
 		all[i].Change, all[i].Err = updates[i].changeFor(g, updates[i].Key)
 	}
-	g.removals.WriteAll(cmp.Or(ctx, context.Background()), all, started, g.loadTimeout())
-	took := time.Since(started)
+	g.writeAll(ctx, all, g.loadTimeout())
 	for i, one := range all {
-		if updates[i].Item, updates[i].Err = itemAfter(one.Item), g.writeError(one.Err); one.Change != nil {
-			g.countWrite(took, one.Err)
-		}
+		updates[i].Item, updates[i].Err = itemAfter(one.Item), g.writeError(one.Err)
 	}
 }
 

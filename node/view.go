@@ -62,6 +62,7 @@ func (g *Group) noteView() {
 	g.lastView.mu.Lock()
 	defer g.lastView.mu.Unlock()
 	last, v := g.lastView.view, g.members.View()
+	g.store.Recheck.Announce() // other entries may be strays, even on the same ring
 	if v.Ring == last.Ring && v.Lends() == last.Lends() {
 		return
 	}
@@ -140,7 +141,7 @@ func (g *Group) rateFor(hash uint64, at time.Time) float64 {
 // mustRefuse reports whether a Get is for the key's owner alone, and that is another member.
 func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
 	v := g.members.View()
-	return r.Sender != 0 && v.Lends() && !v.Owns(hash)
+	return isForOwner(r) && v.Lends() && !v.Owns(hash)
 }
 
 // Stats returns a snapshot of the counters of n and its groups. It is safe for concurrent use.

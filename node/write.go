@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/order"
-	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -57,9 +56,36 @@ func (g *Group) Remove(ctx context.Context, keys ...string) error {
 	if len(keys) == 1 { // saves half of the allocations
 		return g.writeError(g.remove(ctx, keys[0]))
 	}
-	errs, all := make([]error, len(keys)), slices.Clone(keys) // so that keys does not escape
-	task.Each(len(all), func(i int) { errs[i] = g.remove(ctx, all[i]) })
+	if err := g.closed(); err != nil {
+		return err
+	}
+	all, errs := make([]order.One, len(keys)), make([]error, len(keys))
+	for i, key := range keys {
+		all[i] = order.One{Key: key, Change: &transport.Change{Op: uint8(order.Remove)}}
+	}
+	for some := range slices.Chunk(all, removalsAtOnce) {
+		g.writeAll(ctx, some, writePatience)
+	}
+	for i := range all {
+		errs[i] = all[i].Err
+	}
 	return g.writeError(order.Merge(errs...))
+}
+
+// removalsAtOnce bounds the removals of one call that are under way. Each key that this node owns
+// takes a goroutine.
+const removalsAtOnce = 1024
+
+// writeAll makes many writes, and sends those for each owner together.
+func (g *Group) writeAll(ctx context.Context, all []order.One, patience time.Duration) {
+	started := time.Now()
+	g.removals.WriteAll(cmp.Or(ctx, context.Background()), all, started, patience)
+	took := time.Since(started)
+	for _, one := range all {
+		if one.Change != nil && g.downloads == nil { // else the key is that of a part
+			g.countWrite(took, one.Err)
+		}
+	}
 }
 
 func (g *Group) remove(ctx context.Context, key string) error {

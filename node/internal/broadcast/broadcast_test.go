@@ -108,6 +108,7 @@ func (m *member) initGroup(replicas int) {
 	m.Cache = &handoff.Group{Store: &visibility.Store{
 		Cache: cache, Expiry: m.Store.Expiry, Name: "g", Space: peerstest.Space, KeyState: flights, Replicas: replicas, HasOrigin: true,
 		Members: m.Peers.NewGroup(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, Standing: new(standing.Node),
+		Near: m.Near,
 	}}
 	m.Everyone = legacy.Group{Group: &m.Group}
 	m.Snapshot = &snapshot.Group{Node: new(snapshot.Node)}

@@ -1,9 +1,4 @@
-// Package expiry says how long a value lives, and what it is at a moment:
-//
-//	fresh    it is served
-//	due      it is served, and refreshed in the background if it is hot; never if it was written
-//	stale    its TTL is over; it is served, and refreshed in the background
-//	expired  it may only replace the error of a load, or be revalidated
+// Package expiry says how long a value lives, and in which Stage it is at a moment.
 //
 // The store knows one TTL for each entry. That includes the time after the value's own TTL.
 package expiry
@@ -115,59 +110,74 @@ func (p *Policy) Outcome(a keystate.Answer, kind lru.Kind) keystate.Outcome {
 	return keystate.Outcome{Answer: a, Keep: keep}
 }
 
-// NeedsNoRefresh reports whether an owned entry is certainly neither stale nor due for a refresh.
-func (p *Policy) NeedsNoRefresh(e *lru.Entry) bool {
-	return e.TTL == 0 || e.Mark == 0 && p.isFarFromEnd(p.FreshFor(e))
-}
+// Stage is a part of the life of a value.
+type Stage uint8
 
-// FreshFor returns the TTL of the value in an owned entry without a mark. It is 0 if the value does
-// not expire, or is stale.
-func (p *Policy) FreshFor(e *lru.Entry) time.Duration {
-	return max(0, e.TTL-(p.first^staleTimes(e.Tag)).longest())
-}
+// The stages, in their order.
+const (
+	Fresh   Stage = iota // it is served
+	Due                  // it is served, and refreshed in the background if it is hot
+	Stale                // its TTL is over; it is served, and refreshed in the background
+	Expired              // it may only replace the error of a load, or be revalidated
+)
 
-// IsDue reports whether an answer from the store is due for a refresh in the background: it is
-// stale, or no more than RefreshAhead of its life is left. In the second case, it is refreshed only
-// if it is hot. A value that was written is due only if it is stale: the origin may not have it.
-func (p *Policy) IsDue(a *keystate.Answer) bool {
-	return a.TTL > 0 && !a.Absent && p.staleOrNearEnd(a)
-}
-
-func (p *Policy) staleOrNearEnd(a *keystate.Answer) bool {
-	if a.From != keystate.FromLocal {
-		return a.From == keystate.FromStale
+// StageOf returns the stage of an entry that is no copy, and what is left of the TTL of its value.
+// If the entry is fresh, it stays so for at least lasts.
+//
+// A value is due once no more than RefreshAhead of its life is left. One that was written never is:
+// the origin may not have it.
+func (p *Policy) StageOf(e *lru.Entry) (_ Stage, ttl, lasts time.Duration) {
+	if e.TTL == 0 || e.Absent || e.Kind != lru.Owned {
+		return Fresh, e.TTL, OrMaxLife(e.TTL)
 	}
-	return !hlc.IsWrite(a.Version) && !p.isFarFromEnd(a.TTL) &&
-		float64(a.TTL) <= p.Times().RefreshAhead*float64(p.wholeLife(a))
+	ttl = e.TTL - p.staleTimesIn(e).longest()
+	if e.Mark != 0 || ttl <= 0 {
+		life := p.LifeOf(e)
+		if life.IsStale() {
+			return life.staleStage(), keystate.NearlyOver, 0
+		}
+		ttl = life.Fresh
+	}
+	if hlc.IsWrite(e.Version) {
+		return Fresh, ttl, ttl
+	}
+	// No entry lives for longer than p.longest. That saves most hits a reading of the clock.
+	ahead := max(p.Times().RefreshAhead, 0)
+	lasts = ttl - time.Duration(ahead*float64(p.longest.Load()))
+	if lasts <= 0 {
+		lasts = ttl - time.Duration(ahead*float64(p.wholeLife(e.Version, ttl)))
+	}
+	if lasts <= 0 {
+		return Due, ttl, 0
+	}
+	return Fresh, ttl, lasts
 }
 
-// isFarFromEnd reports whether a value with this TTL is neither stale nor due, however long its
-// whole life is: no entry lives for longer than p.longest. That saves most hits a reading of the
-// clock.
-func (p *Policy) isFarFromEnd(ttl time.Duration) bool {
-	return ttl > 0 && float64(ttl) > p.Times().RefreshAhead*float64(p.longest.Load())
+func (l Life) staleStage() Stage {
+	if l.Fresh+l.whileRefreshed() <= 0 {
+		return Expired
+	}
+	return Stale
+}
+
+// OrMaxLife returns a TTL up to MaxLife, and MaxLife for a TTL of 0.
+func OrMaxLife(ttl time.Duration) time.Duration {
+	if ttl == 0 {
+		return MaxLife
+	}
+	return min(ttl, MaxLife)
 }
 
 // AheadFrom returns from how many queries per second on a value is refreshed ahead. That is hot.
 // If the time for the refresh is shorter than a second, it is less in proportion, because queries
 // are counted by the second.
 func (p *Policy) AheadFrom(a *keystate.Answer, hot float64) float64 {
-	end := p.Times().RefreshAhead * p.wholeLife(a).Seconds()
+	end := p.Times().RefreshAhead * p.wholeLife(a.Version, a.TTL).Seconds()
 	return min(hot, max(2, hot*end))
 }
 
 // wholeLife returns the TTL that a value had when it was loaded, which is when its version was
 // issued. If a clock is ahead, the result can be as little as half of that.
-func (p *Policy) wholeLife(a *keystate.Answer) time.Duration {
-	return p.Clock.Since(a.Version) + a.TTL
-}
-
-// SetLife fills in what is left of the life of an owned entry that expires. An answer that is
-// Expired may only replace an error.
-func (p *Policy) SetLife(e *lru.Entry, a *keystate.Answer) {
-	l := p.LifeOf(e)
-	if a.TTL = l.Fresh; l.IsStale() {
-		a.Expired = l.Fresh+l.whileRefreshed() <= 0
-		a.TTL, a.From = keystate.NearlyOver, keystate.FromStale
-	}
+func (p *Policy) wholeLife(version uint64, ttl time.Duration) time.Duration {
+	return p.Clock.Since(version) + ttl
 }

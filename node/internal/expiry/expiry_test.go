@@ -30,19 +30,11 @@ func load(p *expiry.Policy, ttl time.Duration, m expiry.Mark) lru.Entry {
 // stateAfter waits for a time, and returns what an entry is then.
 func stateAfter(p *expiry.Policy, e lru.Entry, d time.Duration) string {
 	time.Sleep(d)
-	a := keystate.Answer{Version: e.Version, Mark: e.Mark}
 	if e.TTL -= d; e.TTL <= 0 {
 		return "gone"
 	}
-	switch p.SetLife(&e, &a); {
-	case a.Expired:
-		return "expired"
-	case a.From == keystate.FromStale:
-		return "stale"
-	case p.IsDue(&a) && !p.NeedsNoRefresh(&e):
-		return "due"
-	}
-	return "fresh"
+	stage, _, _ := p.StageOf(&e)
+	return [...]string{expiry.Fresh: "fresh", expiry.Due: "due", expiry.Stale: "stale", expiry.Expired: "expired"}[stage]
 }
 
 func TestAValueGoesThroughItsStates(t *testing.T) {

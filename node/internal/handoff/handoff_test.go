@@ -17,6 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
@@ -78,6 +79,7 @@ func (m *member) start(host membership.Network) {
 	g.Store = &visibility.Store{
 		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Expiry: new(expiry.Policy),
 		KeyState: new(keystate.Table), Clock: new(hlc.Clock), Standing: new(standing.Node),
+		Near: new(nearcache.Node).NewGroup(nearcache.GroupConfig{}),
 	}
 	g.Expiry.SetTimes(expiry.Times{HotTTL: hotTTL})
 	g.KeyState.Init(keystate.Config{

@@ -3,53 +3,178 @@ package handoff
 import (
 	"context"
 	"math"
+	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
 const (
-	// replicateTimeout bounds the time to copy one loaded entry to the other replicas.
+	// replicateTimeout bounds the time to copy loaded entries to the other replicas.
 	replicateTimeout = 5 * time.Second
 
-	// waitingPerCopy is how many copies may wait for each one that is being sent.
+	// waitingPerCopy is how many large entries may wait for each one that is being sent.
 	waitingPerCopy = 10
+
+	// Entries of up to smallBytes share requests. The keys of up to maxQueuedBytes of them wait for
+	// each replica.
+	smallBytes     = 8 << 10
+	maxQueuedBytes = 8 << 20
 )
 
-// Replicator returns the function to call after a load has stored a key. It copies the entry to the
-// other replicas in the background, at most so many entries at a time. If this node is leaving, it
-// copies to the next owners. If too many copies are waiting, it gives up: a copy only saves a load.
-// If the key's holders did not answer, they get the value later.
-func (m *Manager) Replicator(g *Group, most int) func(hash uint64, key string) {
-	sending, begun := semaphore.NewWeighted(int64(most)), semaphore.NewWeighted(int64(min(most, math.MaxInt32))*(1+waitingPerCopy))
-	return func(hash uint64, key string) {
-		if !m.IsLeaving() {
-			if e, ok := g.Peek(key); ok && e.Kind == lru.Owned && !g.Members.View().Holds(hash, g.Replicas) {
-				m.Misplaced(g, hash, key)
-				return
-			}
-			if g.Members.View().MostReplicas(g.Replicas) == 1 {
-				return
+// Replicator copies the entries that loads have stored to their other replicas, in the background.
+// If too many are waiting, it gives up: a copy only saves a load. It is safe for concurrent use.
+type Replicator struct {
+	manager    *Manager
+	group      *Group
+	batchBytes int
+
+	sending, begun *semaphore.Weighted // of large entries
+
+	mu     sync.Mutex             // guards queues, and their fields
+	queues map[*peers.Peer]*queue // each has a goroutine
+}
+
+// queue has the small entries that wait for the end of a request to a replica.
+type queue struct {
+	entries []queued
+	bytes   int
+}
+
+type queued struct {
+	key   string
+	bytes int // in a batch
+}
+
+// NewReplicator returns a Replicator that sends at most so many large entries at a time, for a
+// group with a limit for values.
+func (m *Manager) NewReplicator(g *Group, most, maxValueBytes int) *Replicator {
+	return &Replicator{
+		manager: m, group: g, batchBytes: min(maxBatchBytes, maxValueBytes),
+		sending: semaphore.NewWeighted(int64(most)),
+		begun:   semaphore.NewWeighted(int64(min(most, math.MaxInt32)) * (1 + waitingPerCopy)),
+	}
+}
+
+// Stored must be called after a load has stored a key. If this node is leaving, the entry goes to
+// the next owners. If the key's holders did not answer, they get it later.
+func (r *Replicator) Stored(hash uint64, key string) {
+	m, g := r.manager, r.group
+	v := g.Members.View()
+	e, ok := g.Peek(key)
+	switch size := (held{key: key, entry: e}).size(); {
+	case !ok || e.Kind != lru.Owned:
+	case m.IsLeaving():
+		r.sendAlone(hash, key)
+	case !v.Holds(hash, g.Replicas):
+		m.Misplaced(g, hash, key)
+	case v.MostReplicas(g.Replicas) == 1 || !v.Owns(hash) || e.Absent:
+	case size > smallBytes:
+		r.sendAlone(hash, key)
+	default:
+		for _, p := range v.Holders(hash, g.Replicas) {
+			if !p.IsSelf() {
+				r.enqueue(p, queued{key, size + entryBytes})
 			}
 		}
-		if !begun.TryAcquire(1) {
+	}
+}
+
+func (r *Replicator) sendAlone(hash uint64, key string) {
+	m := r.manager
+	if !r.begun.TryAcquire(1) {
+		return
+	}
+	m.cfg.Tasks.Go(func() {
+		defer r.begun.Release(1)
+		ctx, cancel := context.WithTimeout(m.cfg.Context, replicateTimeout)
+		defer cancel()
+		if r.sending.Acquire(ctx, 1) != nil {
 			return
 		}
-		m.cfg.Tasks.Go(func() {
-			defer begun.Release(1)
-			ctx, cancel := context.WithTimeout(m.cfg.Context, replicateTimeout)
-			defer cancel()
-			if sending.Acquire(ctx, 1) != nil {
-				return
-			}
-			defer sending.Release(1)
-			// A value that is never served is loaded for each Get, and would be sent each time.
-			if e, ok := g.Peek(key); ok && !g.Expiry.LifeOf(&e).IsOnlyForPrevious() && g.MayHandOver(ctx, key, e.Version) {
-				m.Replicate(ctx, g, hash, key)
-			}
-		})
+		defer r.sending.Release(1)
+		if _, ok := r.read(ctx, key); ok {
+			m.Replicate(ctx, r.group, hash, key)
+		}
+	})
+}
+
+// read returns the entry of a key if that is worth a copy. A value that is never served is loaded
+// for each Get, and would be sent each time.
+func (r *Replicator) read(ctx context.Context, key string) (held, bool) {
+	g := r.group
+	e, ok := g.Peek(key)
+	h := held{key, e, time.Now()}
+	isValue := ok && e.Kind == lru.Owned && !e.Absent
+	return h, isValue && !g.Expiry.LifeOf(&e).IsOnlyForPrevious() && g.MayHandOver(ctx, key, e.Version)
+}
+
+func (r *Replicator) enqueue(p *peers.Peer, e queued) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	q := r.queues[p]
+	if q == nil {
+		if !r.manager.cfg.Tasks.Go(func() { r.drain(p) }) {
+			return
+		}
+		if r.queues == nil {
+			r.queues = make(map[*peers.Peer]*queue)
+		}
+		q = new(queue)
+		r.queues[p] = q
+	}
+	if q.bytes < maxQueuedBytes {
+		q.entries, q.bytes = append(q.entries, e), q.bytes+e.bytes
+	}
+}
+
+// drain sends one request at a time to a replica, until nothing waits. So the entries that were
+// stored during one request share the next.
+func (r *Replicator) drain(p *peers.Peer) {
+	for batch := r.nextBatch(p); batch != nil; batch = r.nextBatch(p) {
+		r.sendQueued(p, batch)
+	}
+}
+
+// nextBatch returns nil if the queue of a peer is empty, and removes it then.
+func (r *Replicator) nextBatch(p *peers.Peer) (batch []queued) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	q := r.queues[p]
+	if len(q.entries) == 0 {
+		delete(r.queues, p)
+		return nil
+	}
+	count, bytes := 1, q.entries[0].bytes
+	for count < len(q.entries) && bytes+q.entries[count].bytes <= r.batchBytes {
+		count, bytes = count+1, bytes+q.entries[count].bytes
+	}
+	batch, q.entries, q.bytes = q.entries[:count], q.entries[count:], q.bytes-bytes
+	return batch
+}
+
+// sendQueued leaves out the keys that have moved since they were queued. A transfer has those.
+func (r *Replicator) sendQueued(p *peers.Peer, batch []queued) {
+	m, g := r.manager, r.group
+	ctx, cancel := context.WithTimeout(m.cfg.Context, replicateTimeout)
+	defer cancel()
+	isReceiver := func(holder *peers.Peer) bool { return !holder.IsSelf() && holder.ID == p.ID }
+	var all []held
+	for _, e := range batch {
+		h, ok := r.read(ctx, e.key)
+		v, hash := g.Members.View(), g.Space.Hash(e.key)
+		if ok && (v.Owns(hash) || m.IsLeaving()) && slices.ContainsFunc(v.Holders(hash, g.Replicas), isReceiver) {
+			all = append(all, h)
+		}
+	}
+	for i, result := range g.sendMany(ctx, p, all) {
+		if result == postponed {
+			m.hint(g, p, all[i].key)
+		}
 	}
 }
 

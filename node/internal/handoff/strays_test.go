@@ -8,6 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // withKeyOfB runs a test with a member that has no strays, and a key that b owns.
@@ -64,8 +65,10 @@ func TestACopyIsAStrayOnlyIfItHasNoLease(t *testing.T) {
 		withKeyOfB(t, func(t *testing.T, m *member, key string) {
 			e := lru.Entry{Value: []byte("v"), Kind: lru.Hot, Tag: tag}
 			m.stores(key, e)
-			if got := m.group.IsStray(key, &e); got != (tag == 0) {
-				t.Errorf("a copy with tag %d is a stray: %v", tag, got)
+			var v visibility.Verdict
+			m.group.PeekChecked(key, &v)
+			if v.Stray != (tag == 0) {
+				t.Errorf("a copy with tag %d is a stray: %v", tag, v.Stray)
 			}
 			if pass(3 * time.Second); !m.holds(key) {
 				t.Errorf("a copy with tag %d was dropped", tag)

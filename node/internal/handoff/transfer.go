@@ -252,32 +252,48 @@ const (
 
 // send sends an entry to a peer.
 func (g *Group) send(ctx context.Context, p *peers.Peer, h held) sendResult {
+	r, result := g.requestFor(p, h)
+	if r == nil {
+		return result
+	}
+	resp, err := p.Offer(ctx, r)
+	if err != nil {
+		return postponed
+	}
+	return g.resultOf(ctx, p, h, resp.Code)
+}
+
+// requestFor returns the Set that gives an entry to a peer, or else why none is sent.
+func (g *Group) requestFor(p *peers.Peer, h held) (*transport.Request, sendResult) {
 	life, lives := g.lifeOf(h)
 	if !lives || g.KeyState.WasRemoved(h.key, h.entry.Version) { // a peer that joined later would not know
-		return needless
+		return nil, needless
 	}
 	if !g.Tenure.MayGiveTo(tenure.ID(p.ID)) {
-		return postponed
+		return nil, postponed
 	}
 	sent := g.Expiry.Send(life)
-	resp, err := p.Offer(ctx, &transport.Request{
+	return &transport.Request{
 		Op: transport.Set, Group: g.Name, Key: h.key, Value: h.entry.Value, Version: h.entry.Version, Peer: true,
 		TTL: sent.TTL, Flags: sent.Flags, Touched: sent.Touched, Life: sent.Life, Stale: sent.Stale,
-	})
-	switch {
-	case err != nil:
-		return postponed
-	case resp.Code == transport.OK, resp.Code == transport.Superseded:
+	}, taken
+}
+
+// resultOf acts on the code with which a peer has answered the Set of an entry.
+func (g *Group) resultOf(ctx context.Context, p *peers.Peer, h held, code transport.Code) sendResult {
+	switch code {
+	case transport.OK, transport.Superseded:
 		return taken
-	case resp.Code == transport.TooLarge:
+	case transport.TooLarge:
 		g.dropOlder(ctx, p, h)
 		return declined
-	case resp.Code == transport.NotCached:
+	case transport.NotCached:
 		return unwanted
-	case resp.Code == transport.BadRequest, resp.Code == transport.Unsupported:
+	case transport.BadRequest, transport.Unsupported:
 		return declined
+	default:
+		return postponed
 	}
-	return postponed
 }
 
 // dropOlder makes a peer drop what it has from before a loaded value that is too large for it. It

@@ -7,7 +7,6 @@ package inspect
 import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
-	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -44,8 +43,8 @@ func (g Group) Entry(key string) (kind Entry, lender uint64) {
 	if nearcache.IsCopy(&e) {
 		return g.copyOf(key, &e)
 	}
-	switch {
-	case !g.Store.Answer(key, &e, new(keystate.Answer)):
+	switch _, served := g.Store.Lookup(key); {
+	case !served:
 		return None, 0
 	case g.view().Holds(g.hash(key), g.Store.Replicas):
 		return Held, 0

@@ -122,11 +122,11 @@ func (m Mode) mayJoin(other Mode) bool {
 	return (other&InBatch == 0 || m&(Again|IsNested) == 0) && m&(IsNested|waitedLong)&^other == 0
 }
 
-// DoInline is Do for a fetch flight. The caller that begins the flight runs it, because another
-// goroutine and a timer would cost as much as a request to a peer. If that caller's ctx ends while
-// others wait, the flight starts again for them. now saves a reading of the clock. since is when
-// the call began.
-func (t *Table) DoInline(ctx context.Context, since, now time.Time, hash uint64, key string, a *Answer) (err error) {
+// Fetch joins the fetch flight for a key, or begins it. The caller that begins it runs it, because
+// another goroutine and a timer would cost as much as a request to a peer. If that caller's ctx
+// ends while others wait, the flight starts again for them. now saves a reading of the clock. since
+// is when the call began.
+func (t *Table) Fetch(ctx context.Context, since, now time.Time, hash uint64, key string, a *Answer) (err error) {
 	again := t.cfg.Standing.MayMissWrites()
 	own := t.unused.Get().(*inline)
 	defer t.recycle(own)
@@ -164,18 +164,20 @@ func (t *Table) DoInline(ctx context.Context, since, now time.Time, hash uint64,
 			t.Abandon(f)
 		}
 	}()
-	t.cfg.Fetch(ctx, since, now, now.Add(t.MaxTime()), hash, key, &own.outcome)
+	own.fetch.Hash, own.fetch.Key = hash, key
+	own.fetch.Since, own.fetch.Began, own.fetch.Deadline = since, now, now.Add(t.MaxTime())
+	t.cfg.Fetch(ctx, &own.fetch)
 	ran = true
-	return t.Finish(ctx, f, &own.outcome, a)
+	return t.Finish(ctx, f, &own.fetch.Outcome, a)
 }
 
-// inline is the memory that DoInline needs.
+// inline is the memory that Table.Fetch needs.
 type inline struct {
-	flight  Flight
-	outcome Outcome
+	flight Flight
+	fetch  Fetch
 }
 
-// recycle keeps memory for the next DoInline, unless others know the flight.
+// recycle keeps memory for the next call, unless others know the flight.
 func (t *Table) recycle(own *inline) {
 	if !own.flight.IsShared() {
 		*own = inline{}
@@ -247,7 +249,7 @@ func (t *Table) stampLocked(s *shard, f *Flight, at Stamp) {
 // goes on for others that wait.
 func (t *Table) Finish(ctx context.Context, f *Flight, out *Outcome, a *Answer) error {
 	left := out.Err != nil && ctx.Err() != nil
-	if !left || !t.detach(ctx, f) {
+	if !left || !t.passOn(ctx, f) {
 		t.finish(f, out)
 	}
 	if left {
@@ -258,10 +260,10 @@ func (t *Table) Finish(ctx context.Context, f *Flight, out *Outcome, a *Answer) 
 	return out.Err
 }
 
-// Detach ends the caller's part in a flight that it has not run. The flight goes on for others that
-// wait.
-func (t *Table) Detach(ctx context.Context, f *Flight) {
-	if !t.detach(ctx, f) {
+// Withdraw ends the caller's part in a flight that it has not run. The flight continues for
+// other callers that wait.
+func (t *Table) Withdraw(ctx context.Context, f *Flight) {
+	if !t.passOn(ctx, f) {
 		t.finish(f, t.failed(f, ErrClosed)) // nobody waits, or the node is closed
 	}
 }
@@ -269,27 +271,25 @@ func (t *Table) Detach(ctx context.Context, f *Flight) {
 // Abandon ends a flight whose caller has panicked.
 func (t *Table) Abandon(f *Flight) { t.finish(f, t.failed(f, ErrGoexit)) }
 
-// detach starts a flight again, on its own goroutine, when the caller that ran it leaves. It
+// passOn starts a flight again, on its own goroutine, when the caller that ran it leaves. It
 // keeps the values of that caller's context. It returns false if nobody else waits for the flight,
 // or the node is closed.
-func (t *Table) detach(values context.Context, f *Flight) bool {
+func (t *Table) passOn(values context.Context, f *Flight) bool {
 	s := t.lockShard(f.hash)
 	defer s.mu.Unlock()
 	if f.waiters--; f.waiters == 0 {
 		s.underway[f.kind].remove(f) // so that the next caller starts a new one
 		return false
 	}
-	now := time.Now()
-	until := now.Add(t.MaxTime())
-	ctx, cancel := context.WithDeadline(context.WithoutCancel(values), until)
+	again := t.NewFetch(f.hash, f.key, f.joined, time.Now())
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(values), again.Deadline)
 	if f.cancel = cancel; f.mode&IsNested != 0 {
 		ctx = Nested(ctx) // the caller's load no longer waits for it
 	}
 	fetch := func(finish func(int, Outcome)) {
 		defer context.AfterFunc(t.cfg.Context, cancel)()
-		var out Outcome
-		t.cfg.Fetch(ctx, f.joined, now, until, f.hash, f.key, &out)
-		finish(0, out)
+		t.cfg.Fetch(ctx, &again)
+		finish(0, again.Outcome)
 	}
 	if t.cfg.Tasks.Go(func() { t.run([]*Flight{f}, fetch) }) {
 		return true

@@ -76,9 +76,7 @@ func newLagging(t *testing.T, lag time.Duration) *group {
 			return hash
 		},
 		Tasks: tasks, Logger: zerolog.New(&g.log), Standing: &standing.Node{Phase: &g.phase},
-		Fetch: func(ctx context.Context, _, _, _ time.Time, _ uint64, _ string, out *keystate.Outcome) {
-			*out = g.fetch(ctx)
-		},
+		Fetch:       func(ctx context.Context, f *keystate.Fetch) { f.Outcome = g.fetch(ctx) },
 		Storing:     storing{ctx, g},
 		MissedUntil: func(time.Time) time.Time { return time.Time{} },
 		OriginLag:   lag,
@@ -218,7 +216,7 @@ func TestAFetchGoesOnWithoutTheCallerThatBeganIt(t *testing.T) {
 				defer cancel()
 			}
 			var a keystate.Answer
-			err := g.DoInline(ctx, time.Now(), time.Now(), hash, key, &a)
+			err := g.Fetch(ctx, time.Now(), time.Now(), hash, key, &a)
 			if i == 0 && !errors.Is(err, context.DeadlineExceeded) || i > 0 && (err != nil || string(a.Data) != "v") {
 				t.Errorf("caller %d: %q, %v", i, a.Data, err)
 			}
@@ -240,7 +238,7 @@ func TestAFetchThatPanicsLeavesNobodyWaiting(t *testing.T) {
 				}
 			}()
 			time.Sleep(time.Duration(i) * timeout / 4)
-			if err := g.DoInline(t.Context(), time.Now(), time.Now(), hash, key, new(keystate.Answer)); !errors.Is(err, keystate.ErrGoexit) {
+			if err := g.Fetch(t.Context(), time.Now(), time.Now(), hash, key, new(keystate.Answer)); !errors.Is(err, keystate.ErrGoexit) {
 				t.Error(err)
 			}
 		})

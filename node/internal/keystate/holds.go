@@ -26,12 +26,14 @@ func (t *Table) Hold(prefix string, id uint64) uint64 { return t.HoldFor("", pre
 // HoldFor is Hold for another member, whose name the writes get as Write.HeldBy.
 func (t *Table) HoldFor(member, prefix string, id uint64) uint64 {
 	t.holds.change(func(all []hold) []hold { return append(all, hold{member, prefix, id, time.Now().Add(MaxHold)}) })
+	t.cfg.Recheck.Announce()
 	t.eachShard(func(*shard) {}) // a write that has not seen the hold still has its shard's lock
 	return t.cfg.Clock.NowWrite()
 }
 
 // Release ends a hold. It does nothing if there is no such hold.
 func (t *Table) Release(prefix string, id uint64) {
+	t.cfg.Recheck.Reveal()
 	t.holds.change(func(all []hold) []hold {
 		if i := slices.IndexFunc(all, func(h hold) bool { return h.id == id && h.prefix == prefix }); i >= 0 {
 			return slices.Delete(all, i, i+1)

@@ -74,8 +74,8 @@ func (f *Flight) Hash() uint64 { return f.hash }
 func (f *Flight) Key() string { return f.key }
 
 // BeginAll makes each of flights the fetch flight for its key. The caller must then run it, and end
-// it with Finish, FinishAll, Detach or Abandon. If a key has a flight already, BeginAll joins that
-// one instead. It sets joined[i] to the flight that it has joined for flights[i], or to nil.
+// it with Finish, FinishAll, Withdraw or Abandon. If a key has a flight already, BeginAll joins
+// that one instead. It sets joined[i] to the flight that it has joined for flights[i], or to nil.
 func (t *Table) BeginAll(flights []Flight, at Stamp, joined []*Flight) {
 	for from := 0; from < len(flights); from += maxSorted {
 		var sorted byShard

@@ -163,6 +163,7 @@ func (t *Table) InvalidatePrefix(prefix string, version uint64) (first, ok bool)
 	if first, ok = t.removals.add(prefix, version, time.Now(), t.cfg.OriginLag); !first {
 		return first, ok
 	}
+	t.cfg.Recheck.Announce()
 	for i := range t.shards {
 		s := t.shard(uint64(i))
 		s.removeFlightsLocked(prefix)

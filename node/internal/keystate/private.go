@@ -33,12 +33,12 @@ func (t *Table) FetchUnshared(ctx context.Context, since time.Time, hash uint64,
 	now := time.Now()
 	f := Flight{kind: fetch, hash: hash, key: key}
 	t.stampUnshared(&f, now)
-	var out Outcome
-	t.cfg.Fetch(ctx, since, now, now.Add(t.MaxTime()), hash, key, &out)
+	out := t.NewFetch(hash, key, since, now)
+	t.cfg.Fetch(ctx, &out)
 	if out.Err != nil && ctx.Err() != nil {
 		return Answer{From: FromPeerLoad}, ctx.Err()
 	}
-	f.complete(&out)
+	f.complete(&out.Outcome)
 	return out.Answer, out.Err
 }
 

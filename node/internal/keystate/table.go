@@ -7,9 +7,9 @@
 //
 // A Get that misses takes its steps in the first two of these files, and a write in the next three:
 //
-//	flight.go     how a flight begins, ends and stores what it has brought; DoInline for a fetch
+//	flight.go     how a flight begins, ends and stores its result; Table.Fetch runs a fetch
 //	load.go       Do and Follow for a load, which runs on a goroutine of its own
-//	versions.go      what a write does to the store and to flights, and which versions count
+//	versions.go   what a write does to the store and to flights, and which versions count
 //	write.go      one write at the key's owner, and how it waits without a goroutine
 //	directory.go  who has copies of which keys
 //	holds.go      removals of many keys that hold writes back
@@ -43,6 +43,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/cpu"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
@@ -52,7 +53,7 @@ type Answer struct {
 	Data    []byte
 	TTL     time.Duration // the remaining time to live; 0: it does not expire
 	Absent  bool          // the origin does not have the key, or nobody has Set it
-	Expired bool          // it may only be served if the key cannot be loaded
+	Due     bool          // it was read from the store shortly before the end of its TTL
 	NoStore bool          // the origin forbids to keep it
 	Private bool          // it is only for the caller that began its flight: see private.go
 	From    Source
@@ -65,6 +66,9 @@ type Answer struct {
 	// flight, so the answer is current for all who could join.
 	Until time.Time
 }
+
+// MayNeedRefresh reports whether an answer is stale, or soon will be.
+func (a *Answer) MayNeedRefresh() bool { return a.Due || a.From == FromStale }
 
 // Covers reports whether the answer of a fetch is current for a caller that has joined the fetch.
 // If not, a write may have returned after the owner read the key, and before that caller arrived.
@@ -103,6 +107,23 @@ type Outcome struct {
 	Reloaded bool // the key was loaded again: see Table.Reloaded
 }
 
+// Fetch is one attempt to get a key from other members.
+type Fetch struct {
+	Hash uint64
+	Key  string
+
+	Since    time.Time // when the wait for the key began; SoftTimeout counts from then
+	Began    time.Time
+	Deadline time.Time
+
+	Outcome
+}
+
+// NewFetch returns a Fetch that begins now, for a wait that began at since.
+func (t *Table) NewFetch(hash uint64, key string, since, now time.Time) Fetch {
+	return Fetch{Hash: hash, Key: key, Since: since, Began: now, Deadline: now.Add(t.MaxTime())}
+}
+
 // Result is the outcome of a Get.
 type Result struct {
 	Answer
@@ -122,6 +143,7 @@ type Config struct {
 	Tasks    *task.Group
 	Logger   zerolog.Logger
 	Standing *standing.Node
+	Recheck  *recheck.Signal // is told of holds and of removals by prefix
 	Clock    *hlc.Clock
 	Timeout  time.Duration // of a flight, until SetTimeout
 	MaxTime  time.Duration // of a flight that makes progress, if longer than Timeout
@@ -132,9 +154,8 @@ type Config struct {
 	// for those who wait for them. If it is nil, it is Context.
 	Storing context.Context
 
-	// Fetch is what fetch flights run. It fills in out, and ends at until. now is the current time,
-	// or zero if the caller does not know it. since is when the wait for the key began.
-	Fetch func(ctx context.Context, since, now, until time.Time, hash uint64, key string, out *Outcome)
+	// Fetch is what fetch flights run. It fills in the Outcome.
+	Fetch func(ctx context.Context, f *Fetch)
 
 	// OriginLag is how long the origin may lag behind its writes: see lag.go. If it is zero,
 	// MissedUntil is not called. That returns until when writes may have missed this node: now if

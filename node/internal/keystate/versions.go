@@ -258,9 +258,9 @@ func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry
 	}
 }
 
-// DropCopy removes the copy of a key that its owner has revoked. The fetch that is under way goes
-// on for those who wait for it, but nobody can join it any more, and what it brings is not stored.
-// DropCopy reports whether there was a copy, and whether that was ever read.
+// DropCopy removes the copy of a key that its owner has revoked, unless that has expired. The fetch
+// that is under way continues for its waiters, but nobody can join it any more, and its result is
+// not stored. DropCopy reports whether there was a copy, and whether that was ever read.
 func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
 	s := t.shard(hash)
 	if s.fetching.Load() == 0 && !t.hasCopy(key) { // in this order, because a fetch may end in between

@@ -86,6 +86,8 @@ type Loader struct {
 	Handoff  *handoff.Manager
 	Others   Others
 
+	SelfValidating bool // see inner.Options
+
 	// Unsure returns an error if a key that Find has not found with ctx may exist all the same.
 	Unsure func(ctx context.Context) error
 
@@ -158,7 +160,7 @@ func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kin
 		l.Handoff.ExpectStray(l.Store, hash)
 	}
 	out, ok := l.search(ctx, hash, key, kind, holders, waits)
-	if !ok {
+	if !ok && !l.SelfValidating {
 		l.Near.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
 	}
 	if !ok && !l.HasOrigin { // no load follows that could use a stale value
@@ -276,7 +278,7 @@ func (l *Loader) dropOutdated(ctx context.Context, i int, k keystate.Key, out *k
 }
 
 // StandIn implements keystate.StandIns. A fresh value that was written or handed over during the
-// wait stands in too.
+// wait is returned too.
 func (l *Loader) StandIn(key string, failed uint64) (keystate.Answer, bool) {
 	read := time.Now()
 	a, ok := l.Lookup(key)

@@ -29,7 +29,7 @@ func (l *Loader) Refresh(values context.Context, keys ...string) {
 func (l *Loader) refresh(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 	done := make([]bool, len(keys))
 	for i, k := range keys {
-		if a, ok := l.Lookup(k.Name); ok && (!l.Expiry.IsDue(&a) || l.KeyState.Failure(k.Hash, k.Name).Pauses()) {
+		if a, ok := l.Lookup(k.Name); ok && (!a.MayNeedRefresh() || l.KeyState.Failure(k.Hash, k.Name).Pauses()) {
 			done[i] = true
 			finish(i, keystate.Outcome{Answer: a})
 		}

@@ -3,6 +3,7 @@ package nearcache
 import (
 	"context"
 	"maps"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,7 @@ import (
 type Loan struct {
 	number uint32
 	lender *lender // nil if the copies need no lease
+	group  string  // that its heartbeats count for
 	ended  atomic.Bool
 }
 
@@ -86,7 +88,7 @@ func (g *Group) loanOf(l *lender) *Loan {
 	for taken := true; taken; taken = old.byNumber[g.lastLoan] != nil {
 		g.lastLoan = g.lastLoan%maxLoan + 1
 	}
-	loan, next := &Loan{number: g.lastLoan, lender: l}, old.clone()
+	loan, next := &Loan{number: g.lastLoan, lender: l, group: g.cfg.Name}, old.clone()
 	next.byNumber[loan.number], next.byLender[l] = loan, loan
 	g.loans.Store(next)
 	return loan
@@ -102,6 +104,7 @@ func (g *Group) endLoan(l *lender) {
 		delete(next.byNumber, loan.number)
 		delete(next.byLender, l)
 		g.loans.Store(next)
+		g.cfg.Recheck.Announce()
 	}
 }
 
@@ -121,22 +124,43 @@ func (l *Loan) Take(r Receipt, asked time.Time) (lent bool, covered time.Time) {
 	return true, asked.Add(min(now.Sub(asked), l.lender.Lease))
 }
 
-// MayServe reports whether a copy may be served. read must read the copy from the store again, and
-// return its Tag. The heartbeat that has renewed the lease may have revoked what was read before.
-func (g *Group) MayServe(t Tag, read func() Tag) bool {
+// LoanOf returns the Loan of a copy that may be served, or else nil. It counts a hit for the lease.
+// The lease must have held when the copy was read, so the caller must look for a Reveal since then.
+//
+// A removal of many keys revokes nothing. It reaches each member itself, and the owner may have it
+// first. So no copy is served from when the removal is announced.
+func (g *Group) LoanOf(key string, t Tag) *Loan {
 	loan := g.loans.Load().byNumber[t.loan()]
-	if loan == nil || loan.lender == nil {
-		return loan != nil
+	if loan == nil || g.cfg.KeyState.IsHeld(key) {
+		return nil
 	}
-	return loan.lender.use(g.cfg.Name) && read().loan() == t.loan() && !loan.ended.Load()
+	if loan.lender != nil && loan.lender.use(loan.group) <= 0 {
+		return nil
+	}
+	return loan
 }
 
-// AwaitLease waits for a moment if MayServe has refused a copy only because its lease had ended.
-// One heartbeat is cheaper than to fetch each value again.
-func (g *Group) AwaitLease(ctx context.Context, t Tag) {
-	if l := g.lenderOf(t); l != nil && !l.use(g.cfg.Name) {
-		l.awaitHeartbeat(ctx)
+// usesPerLease is how often in a lease a busy watch counts a hit. That earns twice what its
+// heartbeats cost.
+const usesPerLease = 4 * heartbeatCost
+
+// Use counts a hit for the lease of a Loan. It returns for how long the caller may rely on that
+// lease without another call, unless something is announced. That is not positive if it has ended.
+func (l *Loan) Use() time.Duration {
+	if l.lender == nil {
+		return math.MaxInt64
 	}
+	return min(l.lender.use(l.group), l.lender.Lease/usesPerLease)
+}
+
+// AwaitLease waits for a moment if the lease of a Loan has ended, and reports whether it had. One
+// heartbeat is cheaper than to fetch each value again.
+func (l *Loan) AwaitLease(ctx context.Context) (hadEnded bool) {
+	if l.lender == nil || l.lender.use(l.group) > 0 {
+		return false
+	}
+	l.lender.awaitHeartbeat(ctx)
+	return true
 }
 
 // ReportHit tells the owner of a key that its copy was served. Otherwise the owner would evict the
@@ -205,19 +229,23 @@ type lender struct {
 	heartbeat chan struct{} // closed when the next one has ended; nil if nobody waits for that
 }
 
-// use counts a hit, and reports whether the lease holds. Heartbeats count for a group.
-func (l *lender) use(group string) bool {
-	leased := l.isLeased()
+// use counts a hit, and returns what is left of the lease. Heartbeats count for a group.
+func (l *lender) use(group string) (left time.Duration) {
+	left = l.left()
+	leased := left > 0
 	if leased && l.credit.Load() < maxCredit { // so frequent hits only read
 		l.credit.Add(1)
 	}
 	if !l.renewing.Load() && (!leased || l.hasCredit()) && l.renewing.CompareAndSwap(false, true) {
 		l.node.cfg.Tasks.Go(func() { l.keepRenewing(group) })
 	}
-	return leased
+	return left
 }
 
-func (l *lender) isLeased() bool { return l.node.now() < time.Duration(l.until.Load()) }
+func (l *lender) left() time.Duration {
+	now := l.node.now()
+	return time.Duration(l.until.Load()) - now
+}
 
 func (l *lender) hasCredit() bool { return l.credit.Load() >= heartbeatCost }
 
@@ -270,7 +298,7 @@ func (l *lender) sendHeartbeat(group string, request []byte) time.Duration {
 	var reply message // if it is malformed, it stays empty, and changes nothing
 	if b, err := l.Link.Send(ctx, group, request); err == nil {
 		reply, _ = parse(b)
-		l.revoke(&reply, asked)
+		l.applyRevocations(&reply, asked)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -288,7 +316,7 @@ func (l *lender) sendHeartbeat(group string, request []byte) time.Duration {
 // if the last one has failed: the caller can still fetch the key.
 func (l *lender) awaitHeartbeat(ctx context.Context) {
 	l.mu.Lock()
-	if l.failed || l.node.now() < time.Duration(l.until.Load()) {
+	if l.failed || l.left() > 0 {
 		l.mu.Unlock()
 		return
 	}
@@ -304,9 +332,9 @@ func (l *lender) awaitHeartbeat(ctx context.Context) {
 	}
 }
 
-// revoke drops the copies that a message revokes. If the message renews the lease, that counts from
-// when it was asked for.
-func (l *lender) revoke(m *message, asked time.Duration) {
+// applyRevocations drops the copies that a message revokes. If the message renews the lease, that
+// counts from when it was asked for.
+func (l *lender) applyRevocations(m *message, asked time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.enterLocked(m.generation) {
@@ -342,6 +370,9 @@ func (l *lender) extendLocked(asked time.Duration) bool {
 		return false
 	}
 	l.failed = false
+	if l.left() <= 0 {
+		l.node.cfg.Recheck.Reveal() // first: a hit that sees the new lease must see this
+	}
 	l.until.Store(max(l.until.Load(), int64(asked+l.Lease)))
 	return true
 }

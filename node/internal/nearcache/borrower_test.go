@@ -85,14 +85,15 @@ func TestAReplyThatRenewsNoLeaseCoversNoLateCaller(t *testing.T) {
 	})
 }
 
-func TestACopyIsReadAgainAfterItsLeaseWasChecked(t *testing.T) {
+func TestACopyThatWasReadWithoutALeaseIsNotServedOnTheNextOne(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k", "other")
 		time.Sleep(lease)
 		owner.write("k")
+		before := b.recheck.Revealed()
 		read := b.copyOf("k")
 		b.servesSoon("other")
-		if b.MayServe(read.tag, func() nearcache.Tag { return b.copyOf("k").tag }) {
+		if b.mayServe("k", read, before) {
 			t.Error("the heartbeat that has revoked the copy lets it be served")
 		}
 	})
@@ -102,7 +103,8 @@ func TestACopyWhoseLoanEndsWhileItIsReadIsNotServed(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		tag := b.copyOf("k").tag
-		if b.MayServe(tag, func() nearcache.Tag { owner.RevokeAll()(); return tag }) {
+		owner.RevokeAll()()
+		if b.LoanOf("k", tag) != nil {
 			t.Error("the copy is served")
 		}
 	})
@@ -147,7 +149,7 @@ func TestATagTellsTheLifeOfTheValue(t *testing.T) {
 			{time.Second, 70 * year, time.Second, time.Second + (1<<40-2)*time.Millisecond},
 		} {
 			tag := b.Unleased().Tag(test.ttl, test.life)
-			if got, ok := tag.Life(test.left), b.MayServe(tag, nil); got != test.want || !ok {
+			if got, ok := tag.Life(test.left), b.LoanOf("k", tag) != nil; got != test.want || !ok {
 				t.Errorf("%+v: the life is %v; the tag has its loan: %v", test, got, ok)
 			}
 		}
@@ -159,6 +161,24 @@ func TestAHitAllocatesNothing(t *testing.T) {
 		b.borrow(owner, "k")
 		if got := testing.AllocsPerRun(100, func() { b.serves("k") }); got != 0 {
 			t.Errorf("%v allocations", got)
+		}
+	})
+}
+
+// This needs real threads. scripts/thread-proof.sh shows that it fails if steps are swapped.
+func TestARevokedCopyIsNotServedWhileItsLeaseIsRenewed(t *testing.T) {
+	inPair(t, func(_ *cluster, owner, b *member) {
+		for range 300 {
+			b.borrow(owner, "k", "other")
+			time.Sleep(2 * nearcache.IdleLeases * lease)
+			owner.write("k")
+			before := b.recheck.Revealed()
+			read := b.copyOf("k")
+			for b.recheck.Revealed() == before { // the first call has sent a heartbeat
+				if b.mayServe("k", read, before) {
+					t.Fatal("the heartbeat that has revoked the copy lets it be served")
+				}
+			}
 		}
 	})
 }

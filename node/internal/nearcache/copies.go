@@ -65,14 +65,16 @@ func (g *Group) Borrow(p *peers.Peer, inPlace bool, r *transport.Request) (b Bor
 		r.Wants, b.loan = 0, g.unleased()
 		return b
 	}
-	if b.asked = r.At; b.asked.IsZero() {
+	b.asked = r.At
+	if b.asked.IsZero() {
 		b.asked = time.Now()
 	}
 	if inPlace {
 		r.Wants = 0
 		return b
 	}
-	if r.Sender = g.node.cfg.Standing.ID(); r.Wants != 0 {
+	r.Sender = g.node.cfg.Standing.ID()
+	if r.Wants != 0 {
 		b.loan = g.From(ID(p.ID))
 	}
 	if b.loan == nil {
@@ -105,7 +107,10 @@ func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *ke
 		}
 		return
 	}
-	out.Until = b.asked.Add(resp.Waited)
+	out.Until = b.asked
+	if resp.Waited != 0 { // the sum takes 2 % of a GetMany
+		out.Until = b.asked.Add(resp.Waited)
+	}
 	if resp.Code != transport.OK {
 		return
 	}
@@ -163,29 +168,15 @@ func IsCopy(e *lru.Entry) bool { return e.Kind == lru.Hot && e.Tag != 0 }
 // LifeOf returns what is left of the life of the value in a copy.
 func LifeOf(e *lru.Entry) time.Duration { return Tag(e.Tag).Life(e.TTL) }
 
-// IsCurrent reports whether a copy may be served. It reads the copy into e again.
-//
-// A removal of many keys revokes nothing. It reaches each member itself, and the owner may have it
-// first. So no copy is served from when the removal is announced.
-func (g *Group) IsCurrent(key string, e *lru.Entry) bool {
-	return !g.cfg.KeyState.IsHeld(key) && g.MayServe(Tag(e.Tag), func() Tag {
-		var held bool
-		if *e, held = g.cfg.Cache.Peek(key); !held {
-			return 0
-		}
-		return Tag(e.Tag)
-	})
-}
-
-// Renew reports whether the store has an entry of a key. If that is a copy whose lease has ended,
-// Renew waits a moment for the next lease.
-func (g *Group) Renew(ctx context.Context, key string) bool {
+// AwaitCopy reports whether the store has an entry of a key. If that is a copy whose lease has
+// ended, it waits a moment for the next lease.
+func (g *Group) AwaitCopy(ctx context.Context, key string) bool {
 	e, held := g.cfg.Cache.Peek(key)
 	if !held || !g.cfg.Expiry.Times().KeepsCopies() {
 		return false
 	}
-	if IsCopy(&e) {
-		g.AwaitLease(ctx, Tag(e.Tag))
+	if loan := g.loans.Load().byNumber[Tag(e.Tag).loan()]; IsCopy(&e) && loan != nil {
+		loan.AwaitLease(ctx)
 	}
 	return true
 }
@@ -214,7 +205,8 @@ func (g *Group) Return(write Writing, r *transport.Request) Borrow {
 	}
 	hash, key, b := write.Hash, r.Key, Borrowing{asked: r.At}
 	w := g.cfg.KeyState.BeginWrite(hash, key, b.asked)
-	if r.Sender, r.Sent = g.node.cfg.Standing.ID(), w.Sent; w.Flight == nil {
+	r.Sender, r.Sent = g.node.cfg.Standing.ID(), w.Sent
+	if w.Flight == nil {
 		return nil
 	}
 	g.NoteDropped(key, w.Read)

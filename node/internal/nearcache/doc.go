@@ -1,4 +1,4 @@
-// Package nearcache lets members serve copies of keys that others own, and never an old one.
+// Package nearcache lets members serve copies of keys that others own, and never a stale one.
 //
 // # The rules
 //
@@ -36,13 +36,24 @@
 //     removal is announced. If the remover has another ring than an owner, that owner revokes all
 //     copies.
 //
+// # Which keys are borrowed
+//
+// A member borrows each key that it reads while it has free memory. After that, it borrows keys
+// that it has missed twice lately. It stops borrowing a key whose copies are mostly revoked unused,
+// until fetches find it unchanged. Missing keys are not lent.
+//
+// Hits of copies are sampled, and reported with the heartbeats. Otherwise an owner would evict its
+// most requested keys. A copy ends when its value is due for a refresh, so that the owner sees the
+// demand then.
+//
 // # Files
 //
+//	copies.go     asks for a copy with a fetch or a write, lends it in the reply, and stores it
 //	owner.go      runs at the owner: it lends keys, grants leases, and revokes copies
 //	borrower.go   runs at the borrower: it keeps leases, and says whether a copy may be served
 //	demand.go     says which keys are written too often to be worth a copy
 //	message.go    encodes and parses what they send each other
+//	network.go    carries that
 //
-// node.go and group.go connect them. Package keystate has the directory. This one opens no
-// connection, and does not know the ring.
+// node.go and group.go connect them. Package keystate has the directory.
 package nearcache

@@ -1,5 +1,7 @@
 package nearcache
 
+import "context"
+
 // Bounds that tests must reach.
 const (
 	BarredLeases = barredLeases
@@ -9,6 +11,13 @@ const (
 	MaxHitBytes  = maxHitBytes
 	ScoreFor     = scoreFor
 )
+
+// AwaitLease is Loan.AwaitLease for a copy.
+func (g *Group) AwaitLease(ctx context.Context, t Tag) {
+	if loan := g.loans.Load().byNumber[t.loan()]; loan != nil {
+		loan.AwaitLease(ctx)
+	}
+}
 
 // UseUpLoans has the numbers of the group's loans begin again.
 func (g *Group) UseUpLoans() { g.lastLoan = maxLoan }

@@ -12,6 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
@@ -24,6 +25,7 @@ type GroupConfig struct {
 	Tenure   *tenure.Group
 	Clock    *hlc.Clock
 	Expiry   *expiry.Policy
+	Recheck  *recheck.Signal // is told when loans end
 
 	IsHidden func(key string, version uint64) bool // the entry may be older than a write
 
@@ -80,6 +82,7 @@ func (g *Group) DropCopies() {
 	for _, loan := range g.loans.Swap(noLoans).byNumber {
 		loan.ended.Store(true)
 	}
+	g.cfg.Recheck.Announce()
 }
 
 // Stats returns how many copies this member has revoked, and how often it has waited for the end of

@@ -19,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
@@ -55,6 +56,7 @@ type member struct {
 	cluster *cluster
 	id      nearcache.ID
 	phase   standing.Phase
+	recheck recheck.Signal
 	keys    *keystate.Table // of the group that was opened last
 	store   *lru.Cache      // likewise; it counts the hits that borrowers report
 	clock   atomic.Uint64   // for nearcache.Request.Sent
@@ -102,7 +104,9 @@ func (c *cluster) start() *member {
 	}
 	tasks := new(task.Group)
 	c.t.Cleanup(func() { tasks.Close(time.Hour) })
-	m.Init(nearcache.Config{Context: c.t.Context(), Tasks: tasks, Lease: lease, Standing: &standing.Node{Phase: &m.phase}})
+	m.Init(nearcache.Config{
+		Context: c.t.Context(), Tasks: tasks, Lease: lease, Standing: &standing.Node{Phase: &m.phase}, Recheck: &m.recheck,
+	})
 	m.Group = m.open("group", directoryBytes)
 	c.members = append(c.members, m)
 	return m
@@ -303,9 +307,14 @@ func (m *member) copyOf(key string) entry {
 
 // hit returns the value of a copy, if that may be served.
 func (m *member) hit(key string) (value int, ok bool) {
+	revealed := m.recheck.Revealed()
 	e := m.copyOf(key)
-	ok = e.tag != 0 && m.MayServe(e.tag, func() nearcache.Tag { e = m.copyOf(key); return e.tag })
-	return e.value, ok
+	return e.value, m.mayServe(key, e, revealed)
+}
+
+// mayServe is what package visibility asks of a copy that was read after a count of reveals.
+func (m *member) mayServe(key string, e entry, revealed uint64) bool {
+	return m.LoanOf(key, e.tag) != nil && m.recheck.Revealed() == revealed
 }
 
 func (m *member) serves(key string) bool {

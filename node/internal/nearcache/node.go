@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -50,6 +51,7 @@ type Config struct {
 	Tasks    *task.Group
 	Lease    time.Duration // of those that this member grants
 	Standing *standing.Node
+	Recheck  *recheck.Signal // is told when leases end early, or are renewed after their end
 	Machine  machine.Machine
 	Slow     *slow.Watch
 }
@@ -142,6 +144,7 @@ func (n *Node) EndLeases() {
 	for _, l := range n.members.Load().lenders {
 		l.endLease()
 	}
+	n.cfg.Recheck.Announce()
 }
 
 // Leave drops all copies and takes no more, so that no write waits for this member once it has
@@ -180,7 +183,7 @@ func (n *Node) Serve(request []byte) (reply []byte, err error) {
 		return nil, errors.New("no such message")
 	case l == nil: // this member has no copies from the sender, and grants it no lease
 	case r.kind == kindRevoke:
-		l.revoke(&r, 0)
+		l.applyRevocations(&r, 0)
 	case r.kind == kindReturn:
 		b.release()
 	default:

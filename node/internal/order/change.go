@@ -38,6 +38,7 @@ const (
 	Confirm                 // no write: a question of package tenure
 
 	Lend Op = nearcache.Op // no write: a revocation or a heartbeat
+	_    Op = 23           // no write: handoff.BatchOp
 )
 
 // IsUpdate reports whether op is one of the updates.

@@ -5,7 +5,7 @@
 //	Group.Start    the owner makes most writes without a goroutine: owner.go
 //	Group.Serve    it makes any write, and keeps the first answer for each ID: answers.go
 //	  decide       it makes a new item of the old one: change.go
-//   apply        it takes the key's turn, revokes copies, and stores the item: see keystate.Write
+//	  apply        it takes the key's turn, revokes copies, and stores the item: keystate.Write
 //	  spread       it tells the members that have an entry of the key, and then answers: spread.go
 //
 // Only one member at a time has a write whose outcome the writer does not know. So a write that
@@ -47,6 +47,8 @@ type Config struct {
 	Near    *nearcache.Group
 	Slow    *slow.Watch
 
+	Generator Generator // mostly nil
+
 	// Newest returns the newest of what the members hold of a key that this member owns. It
 	// returns false if the key is missing.
 	Newest func(ctx context.Context, hash uint64, key string) (Item, bool)
@@ -71,6 +73,9 @@ type Config struct {
 	// WriteAtOld makes a write at an owner of an earlier release. It fails like Group.Write.
 	WriteAtOld func(ctx context.Context, owner Member, key string, c *transport.Change) (Item, error)
 }
+
+// Generator has the value that replaces a removed one: see inner.Options.
+type Generator interface{ Next() []byte }
 
 // Cluster says who orders the writes of a key. Its methods are called concurrently.
 type Cluster interface {

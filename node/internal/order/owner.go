@@ -31,6 +31,17 @@ func (j *job) set(hash uint64, r *transport.Request, expires time.Time) {
 	j.Writer = nearcache.Request{From: nearcache.ID(r.Sender), Sent: r.Sent}
 }
 
+// replaceRemoval turns a Remove into a Set of the next value, if the group has a Generator. It does
+// not for a key that the store lacks: that may never be read, and would only take room.
+func (g *Group) replaceRemoval(j *job) {
+	if g.cfg.Generator == nil || Op(j.change.Op) != Remove {
+		return
+	}
+	if _, held := g.cfg.Store.Cache.Peek(j.Key); held {
+		j.change = &transport.Change{ID: j.change.ID, Op: uint8(Set), Data: g.cfg.Generator.Next(), TTL: g.cfg.Store.Expiry.Life(0)}
+	}
+}
+
 // end ends what Cluster.Begin has begun. A second call does nothing.
 func (j *job) end() {
 	j.running.End()
@@ -86,11 +97,12 @@ func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
 	defer s.endAfterPanic()
 	replier.OnCancel(s)
 	s.set(hash, r, expires)
+	g.replaceRemoval(&s.job)
 	s.running, s.Resumer = running, s
 	if readsOld(c) {
 		s.Action = keystate.Read
 	} else {
-		s.item, _ = decide(c, Item{}, false)
+		s.item, _ = decide(s.change, Item{}, false)
 		if err := g.prepare(&s.job, &s.item); err != nil {
 			s.finish(Item{}, err)
 			return true
@@ -117,7 +129,8 @@ func (s *startedJob) Resume() (next *keystate.Write) {
 		return nil
 	}
 	err := g.settle(&s.job, progress, &s.item)
-	switch next = g.cfg.Store.KeyState.Leave(&s.Write.Write); {
+	next = g.cfg.Store.KeyState.Leave(&s.Write.Write)
+	switch {
 	case err != nil:
 		s.finish(Item{}, err)
 	case !g.cfg.MustTell(s.Hash):
@@ -172,7 +185,7 @@ func (s *startedJob) spread() {
 }
 
 func (s *startedJob) finish(item Item, err error) {
-	s.reply = Reply(s.change, item, err)
+	s.reply = Reply(s.order.Change, item, err)
 	s.endWith(s.reply)
 	s.group.complete(s.order, s.Hash, &s.reply)
 	s.replier.Reply(s.reply)
@@ -261,6 +274,7 @@ func (g *Group) order(ctx, waiting context.Context, j *job) (item Item, err erro
 	if j.running, err = g.cfg.Cluster.Begin(waiting, j.Hash, op); err != nil {
 		return Item{}, err
 	}
+	g.replaceRemoval(j)
 	return g.applyAndSpread(ctx, j)
 }
 

@@ -89,7 +89,8 @@ func (g *Group) begin(ctx context.Context, a *attempt, owner Member, w *write, o
 		Op: transport.Order, Group: g.cfg.Name, Key: w.key, Change: &a.change, Peer: true, Once: true, MaxReply: transport.MaxValueBytes,
 		At: now,
 	}
-	writing := nearcache.Writing{Owner: owner.Name, OwnerBoot: owner.Boot, Hash: w.hash, LeavesData: !Op(w.change.Op).Removes()}
+	leavesData := !Op(w.change.Op).Removes() || g.cfg.Generator != nil
+	writing := nearcache.Writing{Owner: owner.Name, OwnerBoot: owner.Boot, Hash: w.hash, LeavesData: leavesData}
 	a.borrow = g.cfg.Copies.Return(writing, &a.request)
 }
 

@@ -69,6 +69,22 @@ func (p *Peer) Offer(ctx context.Context, r *transport.Request) (transport.Respo
 	return resp, err
 }
 
+// refusesBatchesFor is how long a peer is sent no batches after it has refused one.
+const refusesBatchesFor = 10 * time.Second
+
+// OfferBatch is Ask for a request with many entries. If the peer has lately refused one, it sends
+// nothing, and answers with transport.Unsupported.
+func (p *Peer) OfferBatch(ctx context.Context, r *transport.Request) (transport.Response, error) {
+	if p.refusedBatch.IsWithin(refusesBatchesFor) || p.Speaks() != Current {
+		return transport.Response{Code: transport.Unsupported}, nil
+	}
+	resp, err := p.Ask(ctx, r)
+	if err == nil && resp.Code != transport.OK {
+		p.refusedBatch.Note()
+	}
+	return resp, err
+}
+
 // SignsReplies reports whether a member signs its replies. Only gossip can tell that it does not.
 func (s *Set) SignsReplies(member string) bool {
 	s.mu.Lock()

@@ -18,11 +18,17 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Peer is another member as a View knows it.
+// Peer is another member as a View knows it. Among the holders of a key, nil is this member.
 type Peer struct {
 	Member
 	*state
 }
+
+// Self returns what stands for this member among the holders of a key.
+func Self() *Peer { return nil }
+
+// IsSelf reports whether a holder is this member. No other method may be called on that.
+func (p *Peer) IsSelf() bool { return p == nil }
 
 // state is the connection to one process of a member, and what was learned about it. Views come and
 // go; the state stays until the process is no longer a member.
@@ -50,6 +56,7 @@ type state struct {
 
 	answered     atomic.Int32 // a Protocol: see Speaks
 	refusedStale task.Moment  // see Offer
+	refusedBatch task.Moment  // see OfferBatch
 
 	requests sync.Map                      // group name to *groupOutcomes
 	recent   atomic.Pointer[groupOutcomes] // the entry of requests that was used last

@@ -13,6 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -35,6 +36,7 @@ type Config struct {
 	Timing  Timing
 	Machine machine.Machine
 	Leases  interface{ EndLeases() } // they end with a pause of the process
+	Recheck *recheck.Signal          // is told when more values are hidden, or fewer
 	Slow    *slow.Watch              // Run advances its clock
 }
 
@@ -238,7 +240,14 @@ func (n *Node) publishLocked() {
 	case s.phase == doubting || n.dropping > 0:
 		floor = n.doubted
 	}
-	was := n.floor.Swap(floor)
+	was := n.floor.Load()
+	if floor < was {
+		n.cfg.Recheck.Reveal()
+	}
+	n.floor.Store(floor)
+	if floor > was {
+		n.cfg.Recheck.Announce()
+	}
 	n.shown.Behind.Store(awaitsLogs)
 	n.term.Store(int64(s.Term))
 	if n.shown.Joining.Load() && !s.phase.isJoining() {

@@ -13,6 +13,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -22,24 +24,30 @@ import (
 func newStore(t *testing.T) (*visibility.Store, *hlc.Clock) {
 	t.Helper()
 	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
-	clock, flights := new(hlc.Clock), new(keystate.Table)
+	s, clock, keys := &visibility.Store{Started: time.Now(), Meter: new(meter.Group)}, new(hlc.Clock), new(keystate.Table)
+	s.Meter.Init("g", new(meter.TopKeys))
 	// Without goroutines, the entries of a removed prefix stay in the cache.
 	tasks := new(task.Group)
 	tasks.Close(0)
-	flights.Init(keystate.Config{Standing: new(standing.Node), Context: t.Context(), Tasks: tasks, Clock: clock, Cache: cache, Hash: xxhash.Sum64String})
+	keys.Init(keystate.Config{
+		Recheck: &s.Recheck, Standing: new(standing.Node), Context: t.Context(), Tasks: tasks, Clock: clock,
+		Cache: cache, Hash: xxhash.Sum64String,
+	})
 	policy := &expiry.Policy{Clock: clock}
 	policy.SetTimes(expiry.Times{StaleFor: time.Minute})
-	return &visibility.Store{Cache: cache, Expiry: policy, KeyState: flights, Tenure: new(tenure.Node)}, clock
+	s.Cache, s.Expiry, s.KeyState, s.Tenure = cache, policy, keys, new(tenure.Node)
+	s.Near = new(nearcache.Node).NewGroup(nearcache.GroupConfig{Cache: cache, KeyState: keys, Recheck: &s.Recheck})
+	return s, clock
 }
 
 // uses returns for what the store offers its entry of a key.
 func uses(s *visibility.Store, key string) string {
-	e, _ := s.Get(key)
+	var v visibility.Verdict
+	s.ReadChecked(key, &v)
 	_, served := s.Lookup(key)
 	_, fresh := s.Fresh(key)
-	_, handedOver := s.ForPeek(key, &e, new(keystate.Answer))
 	_, revalidated := s.Previous(key)
-	return fmt.Sprintf("served %v, fresh %v, handed over %v, revalidated %v", served, fresh, handedOver, revalidated)
+	return fmt.Sprintf("served %v, fresh %v, handed over %v, revalidated %v", served, fresh, v.Visible, revalidated)
 }
 
 func TestAStaleValueIsServedAndHandedOver(t *testing.T) {
@@ -64,12 +72,27 @@ func TestTheEntriesOfARemovedPrefixAreHidden(t *testing.T) {
 		s.KeyState.PutIfNewer(xxhash.Sum64String(key), key, lru.Entry{Kind: lru.Owned, Version: clock.Now()})
 	}
 	s.KeyState.InvalidatePrefix("a/", clock.NowWrite())
-	e, held := s.Get("a/1")
+	_, held := s.Get("a/1")
 	_, served := s.Lookup("a/1")
-	if _, revalidated := s.Previous("a/1"); !held || served || revalidated || s.IsTrustedValue(&e) {
+	if _, revalidated := s.Previous("a/1"); !held || served || revalidated {
 		t.Errorf("held %v: %s", held, uses(s, "a/1"))
 	}
 	if got := uses(s, "b/1"); strings.Contains(got, "false") {
 		t.Errorf("another prefix: %s", got)
 	}
+}
+
+// The heartbeat or the journal that ends the hiding skips an entry that has expired meanwhile.
+func TestALongReadFindsNoEntryThatHasExpiredBeforeAReveal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := newStore(t)
+		s.Set("b", lru.Entry{Kind: lru.Hot, TTL: time.Second})
+		s.ReadManyChecked([]string{"a", "b"}, new(visibility.Verdict), func(i int, found bool) {
+			if found {
+				t.Errorf("key %d was found", i)
+			}
+			time.Sleep(time.Second)
+			s.Recheck.Reveal()
+		})
+	})
 }

@@ -45,6 +45,7 @@ const (
 	UpdateOp_ORDER_CLOCK   UpdateOp = 20 // asks for nothing but the clock in the reply
 	UpdateOp_ORDER_CONFIRM UpdateOp = 21 // data and the value in the reply are messages of tenure.proto
 	UpdateOp_ORDER_LEND    UpdateOp = 22 // the same for lend.proto
+	UpdateOp_ORDER_BATCH   UpdateOp = 23 // data is a Batch of handoff.proto
 )
 
 // Enum value maps for UpdateOp.
@@ -67,6 +68,7 @@ var (
 		20: "ORDER_CLOCK",
 		21: "ORDER_CONFIRM",
 		22: "ORDER_LEND",
+		23: "ORDER_BATCH",
 	}
 	UpdateOp_value = map[string]int32{
 		"READ":          0,
@@ -86,6 +88,7 @@ var (
 		"ORDER_CLOCK":   20,
 		"ORDER_CONFIRM": 21,
 		"ORDER_LEND":    22,
+		"ORDER_BATCH":   23,
 	}
 )
 
@@ -1217,7 +1220,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\x06Signal\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\"\x19\n" +
 	"\x05Proof\x12\x10\n" +
-	"\x03mac\x18\x01 \x01(\fR\x03mac*\xf6\x01\n" +
+	"\x03mac\x18\x01 \x01(\fR\x03mac*\x87\x02\n" +
 	"\bUpdateOp\x12\b\n" +
 	"\x04READ\x10\x00\x12\a\n" +
 	"\x03PUT\x10\x01\x12\a\n" +
@@ -1240,7 +1243,8 @@ const file_gocache_proto_rawDesc = "" +
 	"\vORDER_CLOCK\x10\x14\x12\x11\n" +
 	"\rORDER_CONFIRM\x10\x15\x12\x0e\n" +
 	"\n" +
-	"ORDER_LEND\x10\x16*t\n" +
+	"ORDER_LEND\x10\x16\x12\x0f\n" +
+	"\vORDER_BATCH\x10\x17*t\n" +
 	"\x02Op\x12\a\n" +
 	"\x03GET\x10\x00\x12\a\n" +
 	"\x03SET\x10\x01\x12\n" +

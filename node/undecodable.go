@@ -134,7 +134,7 @@ func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) 
 	for n := range resp.Items {
 		key, hash, version := r.Keys[n], g.space.Hash(r.Keys[n]), d.versions[some[n]]
 		peers.ObserveReply(&g.node.clock, &resp.Items[n])
-		if !g.isUsable(hash, key, &resp.Items[n]) {
+		if !g.accepts(hash, key, &resp.Items[n]) {
 			continue
 		}
 		var out keystate.Outcome

@@ -1,0 +1,61 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"strconv"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+)
+
+// This file has the loads of keys that a peer owns. They are the last resort of a fetch.
+
+// inPlace returns how this node loads a key because so many of its holders have not answered. If it
+// is the next holder, it keeps the key as its own. Otherwise it loads the key only for its own
+// callers, and keeps the value briefly. So it does if most peers do not answer, because then it is
+// probably the one that is cut off.
+func (g *Group) inPlace(v *peers.View, hash uint64, silent int) load.Plan {
+	p, holders := g.asOwner(v, hash), g.holdersToAsk(v, hash)
+	if silent >= len(holders) || (silent > 0 && g.node.peers.IsIsolated()) {
+		p.Kind = lru.Hot
+	}
+	p.Holders = peers.Without(p.Holders, holders[:min(silent, len(holders))])
+	return p
+}
+
+// loadHere ends a fetch with the key's load flight, because no holder has answered.
+func (g *Group) loadHere(ctx context.Context, f *keystate.Fetch, p load.Plan) {
+	ctx, cancel := context.WithDeadline(ctx, f.Deadline)
+	defer cancel()
+	a, err := g.loader.One(ctx, f.Since, f.Hash, f.Key, p)
+	f.Answer, f.Err = a, g.errorHere(ctx, err)
+}
+
+// loadOnce loads the key for this fetch alone. This node does not hear of the key's writes. So it
+// stores nothing, and the flight has a name that no later fetch joins.
+func (f *fetch) loadOnce(ctx context.Context) (keystate.Answer, error) {
+	g, key := f.group, f.Key
+	ctx, cancel := context.WithDeadline(ctx, f.Deadline)
+	defer cancel()
+	name := key + "@" + strconv.FormatUint(g.node.clock.Now(), 10)
+	a, err := g.keyState.Do(ctx, f.Hash, name, func(ctx context.Context) keystate.Outcome {
+		a, err := g.loader.Origin.Load(ctx, key, nil)
+		if err != nil {
+			return keystate.Outcome{Answer: a, Err: err}
+		}
+		return keystate.Outcome{Answer: g.expiry.Outcome(a, lru.Owned).Answer}
+	})
+	return a, g.errorHere(ctx, err)
+}
+
+// errorHere returns the error of a load within a fetch. Those who wait for the fetch must not take
+// the end of ctx for that of their own context.
+func (g *Group) errorHere(ctx context.Context, err error) error {
+	if _, ofOrigin := errors.AsType[*OriginError](err); ctx.Err() != nil && errors.Is(err, ctx.Err()) && !ofOrigin {
+		return g.loadError(err)
+	}
+	return err
+}
