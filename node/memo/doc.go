@@ -18,7 +18,9 @@
 // # What it costs
 //
 // A removal is one write for each tag. A value that depended on it is loaded once, when it is next
-// asked for. A hit reads this node's copy of each tag, and decodes nothing.
+// asked for. A hit decodes and allocates nothing, and its time does not depend on the number of
+// tags. After a write of any tag, the next hit of a value spends about a nanosecond on each of its
+// own. Both hold while this node has room for the tags, and may keep copies of them.
 //
 // A few values cannot be replaced at their owner: stale ones, and those whose owner takes no
 // writes, or disagrees with the caller about a tag. The caller's node then loads the value for
@@ -50,20 +52,23 @@
 // # How it works
 //
 // Each tag is a key of the group memo-tags, whose value is a random stamp. To remove a tag is to
-// remove that key, and its next Get loads a new stamp. So a removal, an eviction and a crash all
-// look alike, and an old stamp never returns.
+// remove that key. Its owner stores a new stamp at once, or the next Get loads one. So a removal,
+// an eviction and a crash all look alike, and an old stamp never returns.
 //
-// A load reads the stamps of its tags before it reads any data, and stores them with the value. A
-// Get compares them with the present stamps. It deletes an outdated value by its CAS number, so
-// that only one caller succeeds and all share the next load. A Get may always return the result of
-// a load that began after it. So it ends even if its tags change all the time.
+// A load reads the stamps of its tags before it reads any data, and stores them with the value. The
+// first Get on a node compares them with the present stamps, and begins to watch these. Later Gets
+// only ask the watch. A Get that finds a value outdated has the owner load a newer one, which all
+// callers share. A Get may always return the result of a load that began after it. So it ends even
+// if its tags change all the time.
 //
 // # Files
 //
-//	memo.go     Cache, and the path of a hit
-//	renew.go    how a value is checked, and replaced if it is outdated
-//	load.go     how a value is loaded, and collects its tags
-//	tags.go     Tags, which has a stamp for each tag
-//	entry.go    a value with its stamps, as the group holds it and as a node keeps it
-//	key.go      keys as text
+//	memo.go          Cache
+//	get.go           the path of a Get
+//	renew.go         how a value is checked, and replaced if it is outdated
+//	load.go          how a value is loaded
+//	dependencies.go  how a load collects the tags of its Gets
+//	tags.go          Tags, which has a stamp for each tag
+//	entry.go         a value with its stamps, as the group holds it and as a node keeps it
+//	key.go           keys as text
 package memo

@@ -2,12 +2,16 @@ package memo
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // head is what the group holds of a value besides its encoding.
@@ -30,17 +34,34 @@ const (
 var errFormat = errors.New("it was not loaded by package memo: does a plain group have the same name?")
 
 func (h *head) encode(value []byte) []byte {
-	var stamps []byte
+	length := 0
 	for _, s := range h.stamps {
-		stamps = append(append(stamps, byte(len(s.tag))), s.tag...)
-		stamps = append(append(stamps, byte(len(s.was))), s.was...)
+		length += 2 + len(s.Key) + len(s.Value)
 	}
 	flags := flagAbsent*protowire.EncodeBool(h.absent) | flagUnkept*protowire.EncodeBool(h.unkept)
-	b := protowire.AppendVarint(protowire.AppendVarint([]byte(format), flags), uint64(h.life))
-	return append(protowire.AppendBytes(b, stamps), value...)
+	b := make([]byte, 0, len(format)+3*binary.MaxVarintLen64+length+len(value))
+	b = append(b, format...)
+	b = protowire.AppendVarint(b, flags)
+	b = protowire.AppendVarint(b, uint64(h.life))
+	b = protowire.AppendVarint(b, uint64(length))
+	for _, s := range h.stamps {
+		b = appendText(b, s.Key)
+		b = appendText(b, s.Value)
+	}
+	return append(b, value...)
 }
 
-// cutHead is the inverse of encode. All stamps lie in one string, because each hit reads them all.
+func appendText(b []byte, text string) []byte { return append(append(b, byte(len(text))), text...) }
+
+// countTexts returns how many strings with a length before each begin in encoded.
+func countTexts(encoded string) (count int) {
+	for at := 0; at < len(encoded); at += 1 + int(encoded[at]) {
+		count++
+	}
+	return count
+}
+
+// cutHead is the inverse of encode. All stamps lie in one string.
 func cutHead(b []byte) (h head, value []byte, err error) {
 	b, ok := bytes.CutPrefix(b, []byte(format))
 	skip := func(n int) { b, ok = b[max(n, 0):], ok && n >= 0 }
@@ -57,8 +78,9 @@ func cutHead(b []byte) (h head, value []byte, err error) {
 		return text
 	}
 	h = head{absent: flags&flagAbsent != 0, unkept: flags&flagUnkept != 0, life: time.Duration(life)}
+	h.stamps = slices.Grow(h.stamps, countTexts(stamps)/2)
 	for ok && stamps != "" {
-		h.stamps = append(h.stamps, stamp{next(), next()})
+		h.stamps = append(h.stamps, stamp{Key: next(), Value: next()})
 	}
 	if !ok || h.life < 0 {
 		return head{}, nil, errFormat
@@ -66,7 +88,7 @@ func cutHead(b []byte) (h head, value []byte, err error) {
 	return h, b, nil
 }
 
-// entry is a decoded value. Only used changes once others may see it.
+// entry is a decoded value. Only its atomic fields change once others may see it.
 type entry[V any] struct {
 	head
 	value V
@@ -79,13 +101,17 @@ type entry[V any] struct {
 	// of the group's value until that time.
 	ownUntil time.Time
 
+	// While both watches hold, the entry is served without a lookup. Either may be nil.
+	valueWatch atomic.Pointer[visibility.VersionWatch] // the group has this value
+	tagsWatch  atomic.Pointer[visibility.Watch]        // its stamps are current
+
 	used atomic.Bool // since the last eviction
 }
 
 // An entry counts for its encoding, and for these bytes besides.
 const (
-	entryBytes = 256
-	stampBytes = 48
+	entryBytes = 640
+	stampBytes = 40
 )
 
 // decoded keeps the entries that a node has decoded. It is safe for concurrent use.

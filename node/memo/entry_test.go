@@ -10,7 +10,7 @@ import (
 const goldenValue = "\x00m1\x02\xe8\x07\x09\x01a\x03was\x01b\x00value"
 
 func TestAValueHasAFixedFormat(t *testing.T) {
-	h := head{unkept: true, life: 1000, stamps: []stamp{{"a", "was"}, {"b", ""}}}
+	h := head{unkept: true, life: 1000, stamps: []stamp{{Key: "a", Value: "was"}, {Key: "b"}}}
 	if got := h.encode([]byte("value")); string(got) != goldenValue {
 		t.Errorf("encoded as %q", got)
 	}

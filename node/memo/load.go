@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -18,44 +17,6 @@ const minLife = time.Millisecond
 
 // shorter returns the shorter one of two lives, of which 0 is the longest.
 func shorter(a, b time.Duration) time.Duration { return min(cmp.Or(a, b), cmp.Or(b, a)) }
-
-// dependencies collects what the Gets of a Load have returned. It is safe for concurrent use.
-type dependencies struct {
-	mu      sync.Mutex // guards following
-	stamps  map[string]string
-	expires time.Time // zero: never
-}
-
-type dependenciesKey struct{}
-
-// dependenciesOf returns those of the Load that has got a context, or nil.
-func dependenciesOf(ctx context.Context) *dependencies {
-	d, _ := ctx.Value(dependenciesKey{}).(*dependencies)
-	return d
-}
-
-// add adds a value whose life counts from a time. It does nothing if d is nil.
-func (d *dependencies) add(stamps []stamp, from time.Time, life time.Duration) {
-	if d == nil {
-		return
-	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, s := range stamps {
-		addStamp(d.stamps, s)
-	}
-	if end := from.Add(life); life > 0 && (d.expires.IsZero() || end.Before(d.expires)) {
-		d.expires = end
-	}
-}
-
-// addStamp notes a stamp. If its tag has changed during the load, the value is outdated already.
-func addStamp(stamps map[string]string, s stamp) {
-	if earlier, ok := stamps[s.tag]; ok && earlier != s.was {
-		s.was = ""
-	}
-	stamps[s.tag] = s.was
-}
 
 // load is the load of one of the group's keys.
 type load[K comparable] struct {
@@ -102,12 +63,15 @@ func (c *Cache[K, V]) load(ctx context.Context, loads []*load[K]) {
 	loads = c.prepare(ctx, loads)
 	c.compute(ctx, loads)
 	failed := slices.DeleteFunc(loads, func(l *load[K]) bool { return l.err == nil })
+	if len(failed) == 0 {
+		return
+	}
 	var tags []string
 	for _, l := range failed {
 		tags = appendTags(tags, l.stamps)
 	}
 	now, err := c.tags.read(ctx, tags)
-	hasChanged := func(s stamp) bool { return s.was != now[s.tag].String() }
+	hasChanged := func(s stamp) bool { return s.Value != now[s.Key].String() }
 	outdated := slices.DeleteFunc(failed, func(l *load[K]) bool { return !slices.ContainsFunc(l.stamps, hasChanged) })
 	if err == nil && len(outdated) > 0 {
 		c.compute(ctx, c.prepare(ctx, outdated))
@@ -124,10 +88,10 @@ func (c *Cache[K, V]) prepare(ctx context.Context, loads []*load[K]) (ready []*l
 		if l.key, l.err = parseKey[K](name); l.err != nil {
 			continue
 		}
-		l.stamps = []stamp{{tag: tags[0]}, {tag: keyTag(c.name, name)}}
+		l.stamps = []stamp{{Key: tags[0]}, {Key: keyTag(c.name, name)}}
 		if c.cfg.Tags != nil {
-			for _, tag := range c.cfg.Tags(l.key) {
-				l.stamps = append(l.stamps, stamp{tag: userTag(tag)})
+			for _, tag := range slices.Compact(slices.Sorted(slices.Values(c.cfg.Tags(l.key)))) {
+				l.stamps = append(l.stamps, stamp{Key: userTag(tag)})
 			}
 		}
 		tags = appendTags(tags, l.stamps[1:])
@@ -135,8 +99,8 @@ func (c *Cache[K, V]) prepare(ctx context.Context, loads []*load[K]) (ready []*l
 	now, err := c.tags.read(ctx, tags)
 	for _, l := range loads {
 		for i, s := range l.stamps {
-			if l.stamps[i].was = now[s.tag].String(); len(l.stamps[i].was) != stampLength {
-				l.err = cmp.Or(err, fmt.Errorf("memo: the tag %q was Set: remove it", s.tag))
+			if l.stamps[i].Value = now[s.Key].String(); len(l.stamps[i].Value) != stampLength {
+				l.err = cmp.Or(err, fmt.Errorf("memo: the tag %q was Set: remove it", s.Key))
 			}
 		}
 		if l.err == nil {
@@ -151,7 +115,7 @@ func (c *Cache[K, V]) compute(ctx context.Context, loads []*load[K]) {
 	if len(loads) == 0 {
 		return
 	}
-	d := &dependencies{stamps: make(map[string]string)}
+	d := new(dependencies)
 	values, err := c.call(context.WithValue(ctx, dependenciesKey{}, d), loads)
 	byKey := keyErrorsOf(err, loads)
 	var again []*load[K]
@@ -213,19 +177,11 @@ func (c *Cache[K, V]) call(ctx context.Context, loads []*load[K]) (map[K]V, erro
 // encode returns the group's value for the result of a load. A key that was not found gets a value
 // too, because the callers need its stamps.
 func (c *Cache[K, V]) encode(l *load[K], d *dependencies, v V, found bool) (node.Value, error) {
-	d.mu.Lock()
-	stamps, expires := maps.Clone(d.stamps), d.expires
-	d.mu.Unlock()
-	for _, s := range l.stamps {
-		addStamp(stamps, s)
-	}
+	stamps, expires := d.with(l.stamps)
 	if len(stamps) > MaxTags {
 		return node.Value{}, fmt.Errorf("%w: a value of %q has %d, and at most %d are allowed", ErrTooManyTags, c.name, len(stamps), MaxTags)
 	}
-	h := head{absent: !found, unkept: l.isAlias || !c.mayKeep(!found), life: c.lifeUntil(expires, found)}
-	for tag, was := range stamps {
-		h.stamps = append(h.stamps, stamp{tag, was})
-	}
+	h := head{absent: !found, unkept: l.isAlias || !c.mayKeep(!found), life: c.lifeUntil(expires, found), stamps: stamps}
 	var data []byte
 	if found {
 		var err error

@@ -7,11 +7,12 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
+	"sync/atomic"
 
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/inner"
 )
 
 // MaxTags is the most tags of a value, with those of the values that it was made of.
@@ -55,10 +56,12 @@ type Cache[K comparable, V any] struct {
 	cfg     Config[K, V]
 	tags    *Tags
 	group   *node.Group
+	inner   inner.Group
 	decoded decoded[K, V]
 	aliases aliases
 
-	disagreement rate.Sometimes // limits the warnings
+	disagreement atomic.Pointer[disagreement] // the oldest one that may still hold
+	warnings     rate.Sometimes
 }
 
 // New makes a cache on the node of some tags. Caches with the same name on different nodes are one
@@ -71,15 +74,16 @@ func New[K comparable, V any](tags *Tags, name string, cfg Config[K, V]) (*Cache
 	if err := cfg.validate(tags, name); err != nil {
 		return nil, fmt.Errorf("memo: cache %q: %w", name, err)
 	}
-	c := &Cache[K, V]{name: name, cfg: cfg, tags: tags, disagreement: rate.Sometimes{Interval: warnEvery}}
+	c := &Cache[K, V]{name: name, cfg: cfg, tags: tags, warnings: rate.Sometimes{Interval: warnEvery}}
 	c.decoded.maxBytes = cfg.MaxBytes
 	if cfg.Version != "" {
 		name += "@" + cfg.Version
 	}
-	var err error
-	if c.group, err = tags.node.NewGroup(name, c.groupConfig()); err != nil {
+	g, err := inner.NewGroup(tags.node, name, c.groupConfig(), inner.Options{Watched: true, SelfValidating: true})
+	if err != nil {
 		return nil, fmt.Errorf("memo: %w", err)
 	}
+	c.group, c.inner = g.Exported().(*node.Group), g
 	return c, nil
 }
 
@@ -122,135 +126,6 @@ func (c *Cache[K, V]) groupConfig() node.GroupConfig {
 	cfg.MaxKeyBytes = min(cfg.MaxKeyBytes+aliasBytes, node.MaxMaxKeyBytes)
 	cfg.Errors = append(slices.Clone(cfg.Errors), ErrTooManyTags)
 	return cfg
-}
-
-// Get returns the value of a key, which the caller must not change. It fails like node.Group.Get,
-// and if it cannot tell whether the value is current.
-func (c *Cache[K, V]) Get(ctx context.Context, key K) (V, error) {
-	ctx = cmp.Or(ctx, context.Background())
-	parent := dependenciesOf(ctx)
-	l := lookup[K, V]{key: key}
-	if c.begin(&l, parent != nil); l.err == nil {
-		item, err := c.group.GetItem(ctx, l.name)
-		if c.take(&l, item, err); !c.isHit(&l) {
-			slow := l // so that a hit allocates nothing
-			c.renew(ctx, []*lookup[K, V]{&slow})
-			l = slow
-		}
-	}
-	return c.result(&l, parent)
-}
-
-// GetMany is Get for many keys, with one request to each owner. It returns the values that were
-// found, and the joined errors of the keys that failed. A key that is not found is no error.
-func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
-	ctx = cmp.Or(ctx, context.Background())
-	parent := dependenciesOf(ctx)
-	all, valid := make([]lookup[K, V], len(keys)), make([]*lookup[K, V], 0, len(keys))
-	for i, key := range keys {
-		l := &all[i]
-		l.key = key
-		if c.begin(l, parent != nil); l.err == nil {
-			valid = append(valid, l)
-		}
-	}
-	c.read(ctx, valid)
-	c.renew(ctx, slices.DeleteFunc(valid, c.isHit))
-	values, errs := make(map[K]V, len(keys)), []error(nil)
-	for i := range all {
-		if v, err := c.result(&all[i], parent); err == nil {
-			values[keys[i]] = v
-		} else if !errors.Is(err, node.ErrNotFound) {
-			errs = append(errs, fmt.Errorf("key %q: %w", all[i].name, err))
-		}
-	}
-	return values, errors.Join(errs...)
-}
-
-// lookup is the Get of one key.
-type lookup[K comparable, V any] struct {
-	key   K
-	name  string    // the key as text
-	began time.Time // zero unless the Get is nested
-
-	entry *entry[V]     // the node's last one, and then what was read
-	life  time.Duration // of entry, from began on at least; 0: it does not expire
-	err   error
-
-	renewal
-}
-
-func (c *Cache[K, V]) begin(l *lookup[K, V], nested bool) {
-	if nested {
-		l.began = time.Now()
-	}
-	if l.entry = c.decoded.get(l.key); l.entry != nil {
-		l.name = l.entry.name
-	} else {
-		l.name, l.err = c.nameOf(l.key)
-	}
-}
-
-func (c *Cache[K, V]) nameOf(key K) (string, error) {
-	name, err := keyText(key)
-	if most := min(c.cfg.MaxKeyBytes, node.MaxMaxKeyBytes-aliasBytes); len(name) > most {
-		return "", fmt.Errorf("%w: a key of %d bytes, at most %d are allowed", node.ErrTooLarge, len(name), most)
-	}
-	return name, err
-}
-
-// take sets the entry for what the group has answered. It decodes only a value that is new here.
-func (c *Cache[K, V]) take(l *lookup[K, V], item node.Item, err error) {
-	switch e := l.entry; {
-	case err != nil:
-		l.err = err
-	case e != nil && !e.ownUntil.IsZero() && time.Now().Before(e.ownUntil):
-		l.life = max(time.Until(e.ownUntil), minLife)
-	case e != nil && e.cas == item.CAS:
-		l.life = item.TTL
-	default:
-		if l.entry, l.isNew, l.life = c.decode(l.name, item), true, item.TTL; l.entry.unkept {
-			l.life = l.entry.life
-		}
-	}
-}
-
-// decode returns an entry even for a value that it cannot decode, so that a removal replaces it. A
-// value without stamps is outdated at once.
-func (c *Cache[K, V]) decode(name string, item node.Item) *entry[V] {
-	h, data, err := cutHead(item.Data)
-	e := &entry[V]{head: h, name: name, cas: item.CAS}
-	e.bytes = int64(entryBytes + 2*len(name) + len(item.Data) + stampBytes*len(h.stamps))
-	switch {
-	case err != nil:
-		e.stamps = []stamp{{tag: cacheTag(c.name)}}
-	case !h.absent:
-		e.value, err = c.cfg.Codec.Unmarshal(data)
-	}
-	if err != nil {
-		e.err = fmt.Errorf("memo: cache %q: decode the value of %q: %w", c.name, name, err)
-	}
-	return e
-}
-
-// isHit reports whether a lookup has found the node's last entry, and that is current.
-func (c *Cache[K, V]) isHit(l *lookup[K, V]) bool {
-	return l.err == nil && !l.isNew && c.tags.areCurrentHere(l.entry.stamps)
-}
-
-// result returns the outcome of a lookup. If a Load has made it, that depends on it now.
-func (c *Cache[K, V]) result(l *lookup[K, V], parent *dependencies) (none V, _ error) {
-	if l.err == nil {
-		l.err = l.entry.err
-	}
-	if l.err != nil {
-		parent.add([]stamp{{tag: cacheTag(c.name)}}, l.began, 0) // an error may follow from any data
-		return none, l.err
-	}
-	if parent.add(l.entry.stamps, l.began, l.life); l.entry.absent {
-		return none, node.ErrNotFound
-	}
-	return l.entry.value, nil
 }
 
 // Remove removes the values of some keys, and all values that were made of them. It waits and fails

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // A Get may return a value for one of two reasons. Either each of its stamps was current at some
@@ -20,19 +21,25 @@ import (
 //
 // A Get that finds an outdated value takes these steps, until it has a value to return:
 //
-//  1. It deletes the value by its CAS number, and reads the key again. Only one caller's deletion
+//  1. It asks the owner for a newer value, which is one request and no write. The answer is never
+//     fresh. It tries twice, because the owner may learn of a removal a moment after the caller.
+//  2. It deletes the value by its CAS number, and reads the key again. Only one caller's deletion
 //     succeeds, and all share the next load. That is fresh for this caller alone: the others may
 //     get the result of a refresh that began before the removal. They try twice.
-//  2. It reads an alias that is named after the outdated value. All callers in its place share that
+//  3. It reads an alias that is named after the outdated value. All callers in its place share that
 //     load.
-//  3. It reads an alias that this node has made up since the Get began. That load is fresh. This
+//  4. It reads an alias that this node has made up since the Get began. That load is fresh. This
 //     node owns the alias, so the value gets the stamps that this node sees.
 
 const (
+	maxRequests  = 2
 	maxDeletions = 2
 
-	// deletePatience limits step 1. An owner that has died takes no writes for several seconds.
+	// deletePatience limits step 2. An owner that has died takes no writes for several seconds.
 	deletePatience = time.Second
+
+	// longestRemoval is longer than members disagree about a tag that is being removed.
+	longestRemoval = time.Second
 
 	// ownFor is for how long a node keeps the value of an alias.
 	ownFor = 5 * time.Second
@@ -43,10 +50,14 @@ const (
 
 // renewal is how far a lookup has got with these steps.
 type renewal struct {
-	alias string // what is read in place of the key; empty in step 1
+	alias string // what is read in place of the key; empty in steps 1 and 2
 	isNew bool   // the entry was just decoded
 	fresh bool
 
+	lastWatch   *visibility.Watch // on the tags of the key's last entry that had one
+	unconfirmed []stamp           // those of the entry that this node could not confirm by itself
+
+	requests  int // how often it has taken step 1
 	deletions int
 	deleted   uint64                // the CAS number of the last deletion
 	first     map[string]node.Value // the stamps that the first check has read
@@ -58,11 +69,15 @@ func (c *Cache[K, V]) renew(ctx context.Context, open []*lookup[K, V]) {
 	for open = c.check(ctx, open); len(open) > 0; open = c.check(ctx, open) {
 		c.tags.warnOfEvictions()
 		var deleting []*lookup[K, V]
+		outdated := make(map[string]uint64)
 		for _, l := range open {
 			c.decoded.drop(l.key, l.entry)
 			switch e := l.entry; {
 			case l.fresh || l.alias != "" || e.unkept && e.ownUntil.IsZero():
 				l.alias, l.fresh = c.ownAlias(l.name, c.aliases.after(made, l.name)), true
+			case c.mayAskForNewer(l):
+				outdated[l.name] = e.cas
+				l.requests++
 			case l.deletions == maxDeletions || l.deleted == e.cas: // a stale value counts as missing
 				l.alias = aliasOf(l.name, e.cas)
 			default:
@@ -75,12 +90,22 @@ func (c *Cache[K, V]) renew(ctx context.Context, open []*lookup[K, V]) {
 				l.entry = c.decoded.get(l.key)
 			}
 		}
-		c.read(ctx, open)
+		c.read(c.inner.WantNewer(ctx, outdated), open)
 	}
 }
 
-// delete is the first half of step 1.
+// mayAskForNewer reports whether the next step of a lookup is the first. If tags are evicted, a new
+// value may have lost one already, and only a fresh load ends the Get.
+func (c *Cache[K, V]) mayAskForNewer(l *lookup[K, V]) bool {
+	isFutile := l.isNew && c.tags.mayEvict()
+	return l.requests < maxRequests && l.deletions == 0 && l.entry.ownUntil.IsZero() && !isFutile
+}
+
+// delete is the first half of step 2.
 func (c *Cache[K, V]) delete(ctx context.Context, all []*lookup[K, V]) {
+	if len(all) == 0 {
+		return
+	}
 	ctx, cancel := context.WithTimeout(ctx, deletePatience)
 	defer cancel()
 	updates := make([]node.KeyUpdate, len(all))
@@ -137,12 +162,28 @@ func (c *Cache[K, V]) check(ctx context.Context, all []*lookup[K, V]) (open []*l
 	var tags []string
 	for _, l := range all {
 		if l.err == nil {
-			tags = appendTags(tags, l.entry.stamps)
+			l.unconfirmed = c.confirm(l)
+			tags = appendTags(tags, l.unconfirmed)
 		}
 	}
 	slices.Sort(tags)
 	now, err := c.tags.read(ctx, slices.Compact(tags))
 	return slices.DeleteFunc(all, func(l *lookup[K, V]) bool { return l.err != nil || c.settle(l, now, err) })
+}
+
+// confirm returns the stamps of a lookup's entry that this node cannot confirm by itself. If there
+// are none, it watches them for the next hit.
+func (c *Cache[K, V]) confirm(l *lookup[K, V]) (unconfirmed []stamp) {
+	store, own := c.tags.store, l.entry.tagsWatch.Load()
+	if own.Holds(store.Now()) {
+		return nil
+	}
+	l.lastWatch = cmp.Or(own, l.lastWatch)
+	watch, unconfirmed := store.Watch(l.entry.stamps, l.lastWatch)
+	if watch != nil {
+		l.entry.tagsWatch.Store(watch)
+	}
+	return unconfirmed
 }
 
 // settle compares the entry of a lookup with the present stamps, and reports whether the lookup has
@@ -152,16 +193,16 @@ func (c *Cache[K, V]) settle(l *lookup[K, V], now map[string]node.Value, err err
 		l.first = now
 	}
 	current := true
-	for _, s := range l.entry.stamps {
-		switch is, known := now[s.tag]; {
+	for _, s := range l.unconfirmed {
+		switch is, known := now[s.Key]; {
 		case !known && !l.fresh: // the value may well be current, so it is not deleted
 			l.err = err
 			return true
-		case known && string(is.Data) == s.was:
-		case known && l.fresh && l.alias == "" && s.was != "" && bytes.Equal(is.Data, l.first[s.tag].Data):
+		case known && string(is.Data) == s.Value:
+		case known && l.fresh && l.alias == "" && s.Value != "" && bytes.Equal(is.Data, l.first[s.Key].Data):
 			// This node has read the same stamp before and after a load that has got another one.
 			// Further loads at that member might end alike.
-			c.warnOfDisagreement(s.tag)
+			c.noteDisagreement(stamp{Key: s.Key, Value: is.String()})
 			return false
 		default:
 			current = false
@@ -169,6 +210,9 @@ func (c *Cache[K, V]) settle(l *lookup[K, V], now map[string]node.Value, err err
 	}
 	if current && l.isNew {
 		c.keep(l)
+	}
+	if current && l.alias == "" {
+		c.watchValue(l.entry)
 	}
 	return current || l.fresh
 }
@@ -184,12 +228,26 @@ func (c *Cache[K, V]) keep(l *lookup[K, V]) {
 	c.decoded.put(l.key, l.entry)
 }
 
-func (c *Cache[K, V]) warnOfDisagreement(tag string) {
-	c.disagreement.Do(func() {
-		log := c.tags.node.Logger()
-		log.Warn().Str("group", c.group.Name()).Str("tag", tag).
-			Msg("members disagree about a tag, so this one loads values for itself: if that goes on, check that they reach each other")
-	})
+// disagreement is a stamp that this node has, and that another member's load has not seen.
+type disagreement struct {
+	stamp
+	since time.Time
+}
+
+// noteDisagreement warns if members keep disagreeing about a stamp. They do so for a moment during
+// each removal, until its owner has told the replicas.
+func (c *Cache[K, V]) noteDisagreement(own stamp) {
+	first := c.disagreement.Load()
+	switch {
+	case first == nil || !c.tags.hasHere(first.stamp):
+		c.disagreement.Store(&disagreement{own, time.Now()})
+	case time.Since(first.since) > longestRemoval:
+		c.warnings.Do(func() {
+			log := c.tags.node.Logger()
+			log.Warn().Str("group", c.group.Name()).Str("tag", first.Key).
+				Msg("members disagree about a tag, so this one loads values for itself: check that they reach each other")
+		})
+	}
 }
 
 // ownAlias returns the first alias from a number on that this node owns. If the node is off the
@@ -205,7 +263,7 @@ func (c *Cache[K, V]) ownAlias(name string, number uint64) (alias string) {
 	return alias
 }
 
-// aliases has the numbers of the aliases for step 3. Callers that began before a number was made
+// aliases has the numbers of the aliases for step 4. Callers that began before a number was made
 // share it, and so the load. It is safe for concurrent use.
 type aliases struct {
 	made atomic.Uint64

@@ -150,8 +150,16 @@ func TestLoadsDoNotMultiplyWhileMembersDisagreeAboutATag(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		if got := c.db.queries.Load(); got > 10*keys || !c.log.has("members disagree about a tag") {
-			t.Errorf("%d loads for 3,000 Gets of %d keys, or no warning", got, keys)
+		const warning = "members disagree about a tag"
+		if got := c.db.queries.Load(); got > 10*keys || c.log.has(warning) {
+			t.Errorf("%d loads for 3,000 Gets of %d keys, or a warning that a slow removal could cause", got, keys)
+		}
+		time.Sleep(6 * time.Second) // the node loads its own values again
+		for id := range keys {
+			must(rows[2].Get(t.Context(), id))(t)
+		}
+		if !c.log.has(warning) {
+			t.Error("there is no warning")
 		}
 		for id := range keys {
 			c.db.rows.Store(id, 2)

@@ -14,6 +14,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/inner"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // TagsGroup is the name of the group that holds the tags.
@@ -27,6 +29,7 @@ const TagsGroup = "memo-tags"
 type Tags struct {
 	node  *node.Node
 	group *node.Group
+	store *visibility.Store
 	lag   time.Duration
 
 	evictionCheck rate.Sometimes
@@ -50,17 +53,30 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	cfg.LoadMany, cfg.RefreshAhead = newStamps, -1 // a refresh would be a removal
 	cfg.HandOverFirst = true                       // a lost tag invalidates each value that depends on it
 	cfg.MaxKeyBytes = max(cfg.MaxKeyBytes, maxTagBytes)
-	g, err := n.NewGroup(TagsGroup, cfg)
+	g, err := inner.NewGroup(n, TagsGroup, cfg, inner.Options{Watched: true, Generator: stampGenerator{}})
 	if err != nil {
 		return nil, fmt.Errorf("memo: %w", err)
 	}
-	return &Tags{node: n, group: g, lag: cfg.OriginLag, evictionCheck: rate.Sometimes{Interval: warnEvery}}, nil
+	if cfg.TTL > 0 {
+		log := n.Logger()
+		log.Warn().Str("group", TagsGroup).Dur("ttl_ms", cfg.TTL).
+			Msg("the tags have a TTL, and a value is loaded again whenever one of its tags expires: set the TTL on the caches instead")
+	}
+	return &Tags{
+		node: n, group: g.Exported().(*node.Group), store: g.Store(), lag: cfg.OriginLag,
+		evictionCheck: rate.Sometimes{Interval: warnEvery},
+	}, nil
 }
+
+// stampGenerator implements inner.Generator.
+type stampGenerator struct{}
+
+func (stampGenerator) Next() []byte { return binary.LittleEndian.AppendUint64(nil, rand.Uint64()) }
 
 func newStamps(_ context.Context, tags []string) (map[string]node.Value, error) {
 	stamps := make(map[string]node.Value, len(tags))
 	for _, tag := range tags {
-		stamps[tag] = node.Value{Data: binary.LittleEndian.AppendUint64(nil, rand.Uint64())}
+		stamps[tag] = node.Value{Data: stampGenerator{}.Next()}
 	}
 	return stamps, nil
 }
@@ -93,33 +109,17 @@ func shortened(tag string) string {
 	return tag[:maxTagBytes-2*len(sum)] + hex.EncodeToString(sum[:])
 }
 
-// stamp is what a tag was before the data of a value were read. An empty one is never current.
-type stamp struct{ tag, was string }
+// stamp has the key of a tag, and the value that it had before some data were read. An empty value
+// is never current.
+type stamp = visibility.KeyValue
 
 const stampLength = 8
 
 func appendTags(tags []string, stamps []stamp) []string {
 	for _, s := range stamps {
-		tags = append(tags, s.tag)
+		tags = append(tags, s.Key)
 	}
 	return tags
-}
-
-// noWait makes a Get fail unless the node's own store answers it.
-var noWait = func() context.Context {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	return ctx
-}()
-
-// areCurrentHere reports whether this node can tell by itself that some stamps are current.
-func (t *Tags) areCurrentHere(stamps []stamp) bool {
-	for i := range stamps {
-		if now, err := t.group.Get(noWait, stamps[i].tag); err != nil || string(now.Data) != stamps[i].was {
-			return false
-		}
-	}
-	return true
 }
 
 // read returns the present stamps of some tags, with one request to each owner. A tag is missing
@@ -134,6 +134,15 @@ func (t *Tags) read(ctx context.Context, tags []string) (map[string]node.Value, 
 	}
 	return stamps, err
 }
+
+// hasHere reports whether this node's store has a stamp.
+func (t *Tags) hasHere(s stamp) bool {
+	a, ok := t.store.Lookup(s.Key)
+	return ok && string(a.Data) == s.Value
+}
+
+// mayEvict reports whether this node's store is so full that it may evict tags.
+func (t *Tags) mayEvict() bool { return t.store.Bytes() > t.store.MaxBytes()/2 }
 
 // warnOfEvictions is called when a value is outdated, because that may be the reason.
 func (t *Tags) warnOfEvictions() {
