@@ -70,6 +70,8 @@ func (s *simulation) use(ctx context.Context, random *rand.Rand) {
 			s.write(random, k)
 		case n == 8:
 			s.purge(random, g)
+		case n == 9 && g.layer == nil:
+			s.removeMany(random, g)
 		case n < 20:
 			s.getMany(at, g)
 		default:
@@ -296,6 +298,25 @@ func (s *simulation) getAround(gets *sync.WaitGroup, random *rand.Rand, k *key) 
 			}
 		})
 	}
+}
+
+// removeMany gives about half of a group's keys a new state, and removes them with one call.
+func (s *simulation) removeMany(random *rand.Rand, g *group) {
+	var keys []*key
+	var names []string
+	var states []*state
+	for i, k := range g.keys {
+		if i > 0 && random.IntN(2) == 0 {
+			continue
+		}
+		k.writing <- struct{}{}
+		defer func() { <-k.writing }()
+		keys, names = append(keys, k), append(names, k.name)
+		states = append(states, k.next(!g.origin || random.IntN(4) == 0, false))
+	}
+	s.tell(random, keys, states, func(ctx context.Context, at *node.Group) error {
+		return at.Remove(ctx, names...)
+	})
 }
 
 // purge gives all keys of a group a new state, and has the cluster forget the old ones.

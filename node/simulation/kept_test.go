@@ -88,11 +88,12 @@ func (s *simulation) whyGone(st *state, c call) excuse {
 		return "in a snapshot"
 	}
 	g, unsettled := c.key.group, s.unsettledSince(c.began)
+	overflowed := g.overflowedSince(s.lastSettledBefore(st.told)) // nobody needs an older journal
 	why := cmp.Or(
 		when(s.holdersMayHaveCrashed(g, st), "crashes"),
 		when(s.any(unsettled, c.ended, func(t *trouble) bool { return t.apart && !t.pauses() }), "partition"),
 		when(s.wasApart(unsettled, c.ended), "pause"),
-		when(g.overflowedSince(0) && s.troubled(s.unsettledSince(st.told), c.ended), "journal overflow"),
+		when(overflowed && s.troubled(s.unsettledSince(st.told), c.ended), "journal overflow"),
 	)
 	return when(why != none && !s.isAtHand(st, c), why)
 }

@@ -225,6 +225,15 @@ func (s *simulation) settledWithin(from, until time.Duration) []settledMoment {
 	return moments[first:]
 }
 
+// lastSettledBefore returns the last settled moment before a time, or 0.
+func (s *simulation) lastSettledBefore(at time.Duration) time.Duration {
+	moments := s.settledWithin(0, at)
+	if len(moments) == 0 {
+		return 0
+	}
+	return moments[len(moments)-1].at
+}
+
 // unsettledSince returns the earliest time whose faults may still be felt at a moment.
 func (s *simulation) unsettledSince(at time.Duration) time.Duration {
 	moments := s.settledWithin(at-s.settling, at)
