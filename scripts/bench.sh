@@ -145,7 +145,7 @@ run() {
       ;;
     shop) # Debian keeps initdb out of PATH
       { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb postgresql; } &&
-        runs=${runs:-3} measure shop bench.test 'Shop|MemoHit' -heap 16
+        runs=${runs:-3} measure shop bench.test 'Shop|DelayedShop|MemoHit' -heap 16
       ;;
     mixed) runs=${runs:-1} length=${length:-3s} measure mixed bench.test Mixed -members 6 -writes 0,1,10,50 -bin "$PWD/bin" ;;
     set) runs=${runs:-3} measure set bench.test RemoteSet -turns -against rueidis ;;

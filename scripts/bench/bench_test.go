@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/p2pcache/p2pcache/scripts/bench/caches"
 )
 
 const (
@@ -21,14 +23,14 @@ var (
 	sizesFlag   = flag.String("sizes", "100B,10KiB,1MiB", "lengths of the values that other processes hold")
 	callersFlag = flag.String("callers", "1,4,16,64,256", "numbers of concurrent callers")
 	heapFlag    = flag.Uint("heap", 64, "MiB of other data in a process that gets values from another one")
-	ttlFlag     = flag.Duration("ttl", time.Hour, "TTL of the groups of p2pcache, or 0; the other systems have none")
+	ttlFlag     = flag.Duration("ttl", time.Hour, "TTL of the groups of p2pcache, or 0; the other systems have none, except otter-ttl")
 	againstFlag = flag.String("against", "", "systems to compare p2pcache with, as in rueidis,memcached (default all)")
 )
 
 // others are the systems that p2pcache is compared with.
 var others = []string{
 	"groupcache", "groupcache-tuned", "rueidis", "go-redis", "memcached", "otter", "theine", "ristretto", "freecache", "bigcache",
-	redisShards, bareProtocol, frames, plainMap, goRedisCache, goRedisTinyLFU,
+	redisShards, bareProtocol, frames, plainMap, goRedisCache, goRedisTinyLFU, memoByTags, caches.OtterTTL,
 }
 
 func TestMain(m *testing.M) {

@@ -136,7 +136,7 @@ func startAlone(b *testing.B, flag string) (address string, pid int) {
 	return address, startMember(b, "--gossip", "off", flag, address).pid
 }
 
-func freeAddress(b *testing.B) string {
+func freeAddress(b testing.TB) string {
 	b.Helper()
 	port, err := freePort()
 	if err != nil {

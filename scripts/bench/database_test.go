@@ -16,11 +16,12 @@ import (
 	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
-// postgres is a PostgreSQL server, by the directory of its socket.
+// postgres is a PostgreSQL server, by the directory of its socket or by its IP.
 type postgres string
 
 // startPostgres starts a server that never waits for the disk, which would hide the caches.
-func startPostgres(t testing.TB) postgres {
+// It also listens at an IP on a network of hosts, unless that is empty.
+func startPostgres(t testing.TB, ip string) postgres {
 	t.Helper()
 	bin := postgresPrograms(t)
 	dir, err := os.MkdirTemp("", "postgres") //nolint:usetesting // others may not enter t.TempDir
@@ -44,7 +45,11 @@ func startPostgres(t testing.TB) postgres {
 	if err := spawner.Do(program("initdb", "--username=postgres", "--auth=trust", "--no-locale", "--no-sync").Run); err != nil {
 		t.Fatal("initdb:", err)
 	}
-	server := program("postgres", "-k", dir, "-p", "5432", "--listen_addresses=", "--max_connections=200",
+	rules := "local all all trust\nhost all all samenet trust\n"
+	if err := os.WriteFile(filepath.Join(dir, "data", "pg_hba.conf"), []byte(rules), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	server := program("postgres", "-k", dir, "-p", "5432", "--listen_addresses="+ip, "--max_connections=200",
 		"--fsync=off", "--synchronous_commit=off", "--log_min_messages=panic")
 	if err := spawner.Do(server.Start); err != nil {
 		t.Fatal(err)

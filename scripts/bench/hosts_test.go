@@ -56,7 +56,7 @@ func newNetwork(b *testing.B, roundTrip time.Duration) (*network, error) {
 }
 
 // onNewHost calls start with the IP of a new host. The processes that it starts run there.
-func (n *network) onNewHost(b *testing.B, start func(ip string)) {
+func (n *network) onNewHost(b testing.TB, start func(ip string)) {
 	if n == nil {
 		start("127.0.0.1")
 		return
@@ -71,7 +71,7 @@ func (n *network) onNewHost(b *testing.B, start func(ip string)) {
 }
 
 // addHost returns a Spawner whose thread is in a new namespace.
-func (n *network) addHost(b *testing.B) (host procs.Spawner, ip string, err error) {
+func (n *network) addHost(b testing.TB) (host procs.Spawner, ip string, err error) {
 	n.hosts++
 	host, ip = procs.NewSpawner(), fmt.Sprint("10.0.0.", n.hosts)
 	b.Cleanup(host.Close)

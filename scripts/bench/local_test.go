@@ -42,6 +42,10 @@ func BenchmarkGet(b *testing.B) {
 			measureHits(b, kind.Name, sequence, func() func(string) bool { return holdInCache(b, kind, keys).holds })
 		}
 	}
+	if *ttlFlag > 0 {
+		kind := caches.OtterWithTTL(*ttlFlag)
+		measureHits(b, kind.Name, sequence, func() func(string) bool { return holdInCache(b, kind, keys).holds })
+	}
 	measureHits(b, plainMap, sequence, func() func(string) bool { return holdInMap(keys) })
 }
 

@@ -260,7 +260,7 @@ func (d *deployment) startServer(b *testing.B, ip string, s *Setup) {
 // usedPorts may look free, because their servers do not listen yet.
 var usedPorts = map[string]bool{}
 
-func unusedPort(b *testing.B) string {
+func unusedPort(b testing.TB) string {
 	for {
 		if _, port, _ := strings.Cut(freeAddress(b), ":"); !usedPorts[port] {
 			usedPorts[port] = true

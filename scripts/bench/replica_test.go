@@ -68,7 +68,7 @@ type replica struct {
 
 // ShopSetup says what the replicas of a shop share.
 type ShopSetup struct {
-	System          string
+	System, IP      string
 	Database, Redis string // addresses
 	Ledger          string // a file
 }
@@ -76,6 +76,11 @@ type ShopSetup struct {
 // OpenShop is Open for an App that is a replica of a shop. The keys of its Traffic are categories,
 // a Get asks for a page, and a Set updates a product.
 func (a *App) OpenShop(s ShopSetup, address *string) (err error) {
+	if s.Redis != "" {
+		if err := await(Setup{Servers: []string{s.Redis}}.checkServers); err != nil {
+			return err
+		}
+	}
 	r := &replica{}
 	if r.ledger, err = mapLedger(s.Ledger); err != nil {
 		return err
@@ -84,9 +89,9 @@ func (a *App) OpenShop(s ShopSetup, address *string) (err error) {
 		return err
 	}
 	switch a.replica = r; s.System {
-	case p2pcache:
-		if err = a.Open(Setup{Client: p2pcache, IP: "127.0.0.1"}, address); err == nil {
-			r.cache, err = newMemoShop(a.client.(*nodeClient).node, r.db)
+	case p2pcache, memoByTags:
+		if err = a.Open(Setup{Client: p2pcache, IP: s.IP}, address); err == nil {
+			r.cache, err = newMemoShop(a.client.(*nodeClient).node, r.db, s.System)
 		}
 	case "rueidis":
 		r.cache, err = newRueidisShop(s.Redis, r.db)
@@ -101,6 +106,21 @@ func (a *App) GetPages(_ struct{}, _ *struct{}) error {
 	for category := range a.generator.Load().Keys {
 		if err := a.replica.get(category); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// PeerRequests counts the requests that the replica's node has sent for all groups. It is 0 if
+// there is no node.
+func (a *App) PeerRequests(_ struct{}, count *uint64) error {
+	c, ok := a.client.(*nodeClient)
+	if !ok {
+		return nil
+	}
+	for _, g := range c.node.Stats().Groups {
+		for _, r := range g.PeerRequests {
+			*count += r.Count
 		}
 	}
 	return nil

@@ -1,16 +1,15 @@
 package bench
 
 import (
-	"context"
 	"fmt"
+	"net"
 	"net/rpc"
+	"os"
+	"os/exec"
 	"path/filepath"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
-	"github.com/p2pcache/p2pcache/node"
 )
 
 const (
@@ -18,11 +17,46 @@ const (
 	shortCategories = 8
 )
 
-var shopSystems = []string{p2pcache, goRedisCache, goRedisTinyLFU, "rueidis"}
+var shopSystems = []string{p2pcache, memoByTags, goRedisCache, goRedisTinyLFU, "rueidis"}
 
 // BenchmarkShop has three replicas serve pages that are made of lists of rows from PostgreSQL.
-func BenchmarkShop(b *testing.B) {
-	server, categories := startPostgres(b), shopCategories
+func BenchmarkShop(b *testing.B) { runShops(b, nil) }
+
+// BenchmarkDelayedShop is BenchmarkShop with a host for each replica, each Redis server and
+// PostgreSQL, and a delay between any two.
+func BenchmarkDelayedShop(b *testing.B) {
+	if *rttFlag == 0 {
+		b.SkipNow()
+	}
+	hosts, err := newNetwork(b, *rttFlag)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "bench: skipping the delay between hosts, which needs root and ip:", err)
+		b.SkipNow()
+	}
+	runShops(b, hosts)
+}
+
+// site is where shops run.
+type site struct {
+	hosts *network // nil: loopback
+
+	// The benchmark reaches PostgreSQL at its socket. The replicas may have to use its IP.
+	socket, database postgres
+}
+
+func newSite(t testing.TB, hosts *network) site {
+	s := site{hosts: hosts}
+	if hosts == nil {
+		s.socket = startPostgres(t, "")
+		s.database = s.socket
+		return s
+	}
+	hosts.onNewHost(t, func(ip string) { s.socket, s.database = startPostgres(t, ip), postgres(ip) })
+	return s
+}
+
+func runShops(b *testing.B, hosts *network) {
+	site, categories := newSite(b, hosts), shopCategories
 	defer stopSystems()
 	if testing.Short() {
 		categories = shortCategories
@@ -30,7 +64,7 @@ func BenchmarkShop(b *testing.B) {
 	var all []*shop
 	for _, name := range shopSystems {
 		if takesPart(name) {
-			all = append(all, deployShop(b, name, server, categories))
+			all = append(all, deployShop(b, name, site, categories))
 		}
 	}
 	for _, updates := range countsOf(b, "writes", *writesFlag, 0) {
@@ -44,11 +78,13 @@ func BenchmarkShop(b *testing.B) {
 // compareShops measures some shops in turns: as fast as they can, then at a rate.
 func compareShops(b *testing.B, shops []*shop, updates int) {
 	all := make([]*measurement, len(shops))
-	reads, old := make([]uint64, len(shops)), make([]uint64, len(shops))
+	before := make([]shopCounts, len(shops))
 	for i, s := range shops {
 		all[i] = s.prepare(b, updates)
 		all[i].warmUp()
-		reads[i], old[i] = s.ledger.reads.Load(), s.ledger.oldPages.Load()
+	}
+	for i, s := range shops {
+		before[i] = s.counts(b)
 	}
 	endProfile := all[0].profile()
 	for range turns() {
@@ -59,11 +95,14 @@ func compareShops(b *testing.B, shops []*shop, updates int) {
 	endProfile()
 	figures := make([]map[string]float64, len(shops))
 	for i, s := range shops {
-		requests := float64(all[i].tally.Operations)
+		requests, after := float64(all[i].tally.Operations), s.counts(b)
 		figures[i] = map[string]float64{
 			"ops/s":             requests / all[i].took.Seconds(),
-			"queries/1000":      1e3 * float64(s.ledger.reads.Load()-reads[i]) / requests,
-			"old-pages/million": 1e6 * float64(s.ledger.oldPages.Load()-old[i]) / requests,
+			"queries/1000":      1e3 * float64(after.reads-before[i].reads) / requests,
+			"old-pages/million": 1e6 * float64(after.oldPages-before[i].oldPages) / requests,
+		}
+		if made := after.updates - before[i].updates; made > 0 && usesMemo(s.name) {
+			figures[i]["peer-requests/update"] = float64(after.peerRequests-before[i].peerRequests) / float64(made)
 		}
 	}
 	measureLatencies(all, *rateFlag)
@@ -81,27 +120,56 @@ type shop struct {
 	ledger     *ledger
 }
 
-func deployShop(t testing.TB, name string, server postgres, categories int) *shop {
-	s := &shop{deployment: &deployment{name: name}, categories: categories}
-	setup := ShopSetup{System: name, Database: server.createShop(t, name, categories), Ledger: filepath.Join(t.TempDir(), "ledger")}
-	var err error
-	if s.ledger, err = mapLedger(setup.Ledger); err == nil && name != p2pcache {
-		setup.Redis, _, err = startRedisServer()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	for range shopReplicas {
-		c, err := startSelf(appProgram, "")
-		if err != nil {
+// shopCounts says what has happened in a shop so far.
+type shopCounts struct{ reads, oldPages, updates, peerRequests uint64 }
+
+func (s *shop) counts(t testing.TB) shopCounts {
+	c := shopCounts{reads: s.ledger.reads.Load(), oldPages: s.ledger.oldPages.Load(), updates: uint64(s.ledger.finished.Load())}
+	for _, app := range s.apps {
+		var sent uint64
+		if err := app.Call("App.PeerRequests", struct{}{}, &sent); err != nil {
 			t.Fatal(err)
 		}
-		s.apps = append(s.apps, rpc.NewClient(c))
+		c.peerRequests += sent
+	}
+	return c
+}
+
+func deployShop(t testing.TB, name string, at site, categories int) *shop {
+	s := &shop{deployment: &deployment{name: name}, categories: categories}
+	at.socket.createShop(t, name, categories)
+	setup := ShopSetup{System: name, Database: at.database.address(name), Ledger: filepath.Join(t.TempDir(), "ledger")}
+	var err error
+	if s.ledger, err = mapLedger(setup.Ledger); err != nil {
+		t.Fatal(err)
+	}
+	if !usesMemo(name) {
+		at.hosts.onNewHost(t, func(ip string) { setup.Redis = startRedisAt(t, ip) })
 	}
 	addresses := make([]string, shopReplicas)
-	s.each(t, func(i int, app *rpc.Client) error { return app.Call("App.OpenShop", setup, &addresses[i]) })
+	for i := range shopReplicas {
+		at.hosts.onNewHost(t, func(ip string) {
+			c, err := startSelf(appProgram, "")
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.apps, setup.IP = append(s.apps, rpc.NewClient(c)), ip
+			if err := s.apps[i].Call("App.OpenShop", setup, &addresses[i]); err != nil {
+				t.Fatal(err)
+			}
+		})
+	}
 	s.each(t, func(_ int, app *rpc.Client) error { return app.Call("App.Join", addresses, nil) })
 	return s
+}
+
+// startRedisAt returns the address of a server that may not listen yet.
+func startRedisAt(t testing.TB, ip string) string {
+	port := unusedPort(t)
+	if err := start(exec.Command("redis-server", append(redisArgs(ip, port), "--protected-mode", "no")...)); err != nil {
+		t.Fatal(err)
+	}
+	return net.JoinHostPort(ip, port)
 }
 
 // prepare sets the percentage of updates, and has each replica get all pages.
@@ -118,18 +186,18 @@ func (s *shop) getPages(t testing.TB) {
 
 // checkPromise fails if p2pcache has ever served an old page. The others promise nothing.
 func (s *shop) checkPromise(t testing.TB) {
-	if old := s.ledger.oldPages.Load(); s.name == p2pcache && old > 0 {
+	if old := s.ledger.oldPages.Load(); usesMemo(s.name) && old > 0 {
 		t.Fatalf("%s has served %d old pages", s.name, old)
 	}
 }
 
 func TestTheShopCountsOldPagesOfOtherReplicas(t *testing.T) {
 	testenv.Program(t, "redis-server", "redis-server")
-	server := startPostgres(t)
+	site := newSite(t, nil)
 	for _, name := range shopSystems {
 		t.Run(name, func(t *testing.T) {
 			defer stopSystemsAfter(len(started))
-			s := deployShop(t, name, server, shortCategories)
+			s := deployShop(t, name, site, shortCategories)
 			m := s.prepare(t, 10)
 			for _, u := range []Update{{Product: 0}, {Product: 1, Moves: true, To: 2}} {
 				if err := s.apps[0].Call("App.Update", u, nil); err != nil {
@@ -149,66 +217,4 @@ func TestTheShopCountsOldPagesOfOtherReplicas(t *testing.T) {
 			s.checkPromise(t)
 		})
 	}
-}
-
-// BenchmarkMemoHit gets the shop's rows and lists from a node that holds them all, in turns with
-// hits of a plain group.
-func BenchmarkMemoHit(b *testing.B) {
-	ctx, keys := context.Background(), keyNames(0, shopCategories*listLength)
-	s, group := holdShop(b, len(keys))
-	hits := []struct {
-		of   string
-		keys int
-		get  func(i int) error
-		load *load
-	}{
-		{of: "group", keys: len(keys), get: func(i int) error { _, err := group.Get(ctx, keys[i]); return err }},
-		{of: "row", keys: len(keys), get: func(i int) error { _, err := s.products.Get(ctx, i); return err }},
-		{of: "list", keys: shopCategories, get: func(i int) error { _, err := s.lists.Get(ctx, i); return err }},
-	}
-	for i, h := range hits {
-		g, sequence := newGenerator(Traffic{Keys: h.keys, Alpha: 1}), make([]int, drawn)
-		for n := range sequence {
-			sequence[n] = g.draw()
-		}
-		hits[i].load = newLoad(b, 1, func(int) func() error {
-			at := &cursor{}
-			return func() error { return h.get(sequence[at.next()&(drawn-1)]) }
-		})
-		hits[i].load.warmUp()
-	}
-	for range turns() {
-		for _, h := range hits {
-			h.load.run()
-		}
-	}
-	for _, h := range hits {
-		figures := map[string]float64{"ns/hit": float64(time.Second) / h.load.rate(), "group-hits": hits[0].load.rate() / h.load.rate()}
-		b.Run("of="+h.of, func(b *testing.B) { reportFor(b, p2pcache, figures) })
-	}
-}
-
-// holdShop returns the caches of a node that has all lists, and a group of it that has some keys.
-func holdShop(b *testing.B, keys int) (*memoShop, *node.Group) {
-	must := func(err error) {
-		if b.Helper(); err != nil {
-			b.Fatal(err)
-		}
-	}
-	db, err := openDatabase(startPostgres(b).createShop(b, p2pcache, shopCategories), new(atomic.Uint64))
-	must(err)
-	defer db.pool.Close() // so that a miss fails the benchmark
-	c, err := newNodeClient(Setup{IP: "127.0.0.1"})
-	must(err)
-	b.Cleanup(func() { c.node.Close() })
-	s, err := newMemoShop(c.node, db)
-	must(err)
-	for category := range shopCategories {
-		_, err := s.lists.Get(b.Context(), category)
-		must(err)
-	}
-	for _, key := range keyNames(0, keys) {
-		must(c.set(b.Context(), key, make([]byte, valueLength), shopTTL))
-	}
-	return s, c.group
 }

@@ -25,6 +25,12 @@ const (
 	goRedisTinyLFU = "go-redis-tinylfu" // also keeps pages in each process
 )
 
+// memoByTags is the shop with package memo, whose updates remove the tags of all their categories.
+// A shop that sorts or filters its lists by price must do so.
+const memoByTags = "p2pcache-by-tags"
+
+func usesMemo(system string) bool { return system == p2pcache || system == memoByTags }
+
 const shopTTL = time.Hour
 
 func productKey(id int) string    { return "product:" + strconv.Itoa(id) }
@@ -43,6 +49,7 @@ func (c change) keys() []string {
 
 // memoShop uses package memo.
 type memoShop struct {
+	system   string
 	tags     *memo.Tags
 	products *memo.Cache[int, product]
 	lists    *memo.Cache[int, list]
@@ -62,12 +69,12 @@ func messagePack[V any]() node.Codec[V] {
 	}
 }
 
-func newMemoShop(n *node.Node, db database) (*memoShop, error) {
+func newMemoShop(n *node.Node, db database, system string) (*memoShop, error) {
 	tags, err := memo.NewTags(n, node.GroupConfig{Replicas: 2})
 	if err != nil {
 		return nil, err
 	}
-	s, group := &memoShop{tags: tags}, node.GroupConfig{TTL: shopTTL}
+	s, group := &memoShop{system: system, tags: tags}, node.GroupConfig{TTL: shopTTL}
 	var errs [3]error
 	s.products, errs[0] = memo.New(tags, "products", memo.Config[int, product]{
 		GroupConfig: group, Codec: messagePack[product](), LoadMany: db.products,
@@ -93,9 +100,18 @@ func (s *memoShop) page(ctx context.Context, category int) (page, error) {
 	return s.pages.Get(ctx, category)
 }
 
+// remove needs a category's tag only if the product has arrived there. A list that has the product
+// depends on its row.
 func (s *memoShop) remove(ctx context.Context, c change) error {
+	var categories []int
+	switch {
+	case s.system == memoByTags:
+		categories = c.categories()
+	case c.toVersion > 0:
+		categories = []int{c.to}
+	}
 	var tags []string
-	for _, category := range c.categories() {
+	for _, category := range categories {
 		tags = append(tags, categoryTag(category))
 	}
 	return errors.Join(s.products.Remove(ctx, c.product), s.tags.Remove(ctx, tags...))
