@@ -18,7 +18,7 @@ func (i innerGroup) WantNewer(ctx context.Context, versions map[string]uint64) c
 	for key, version := range versions {
 		i.group.evictUpTo(key, version)
 	}
-	return context.WithValue(ctx, outdatedKey{i.group}, versions)
+	return context.WithValue(ctx, outdatedKey(i), versions)
 }
 
 // outdatedVersion returns the transport.Request.Version for a Get of some keys. It is 0 unless

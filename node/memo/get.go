@@ -62,9 +62,10 @@ func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
 	}
 	var open []*lookup[K, V]
 	for i := range all {
-		l, isHit := &all[i], false
-		if l.life, isHit = l.entry.hit(now); isHit {
-			l.name = l.entry.name
+		l := &all[i]
+		life, isHit := l.entry.hit(now)
+		if isHit {
+			l.name, l.life = l.entry.name, life
 		} else if c.begin(l) {
 			open = append(open, l)
 		}

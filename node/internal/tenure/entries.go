@@ -38,8 +38,7 @@ func (n *Node) MayGiveTo(id ID) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	m := n.state.members[id]
-	return !n.state.isCatchingUp(m) || n.state.mayGiveTo(m)
+	return n.state.mayGiveTo(n.state.members[id])
 }
 
 // MayTakeFrom reports whether the entries of another member may be stored: this one has inherited

@@ -135,8 +135,8 @@ func (s *state) fillGap(m *member, q question, a *pb.Message) {
 	if g.number != q.gap.number {
 		return
 	}
-	// Otherwise the member may not know this one, and so cannot tell what this one misses next.
-	isKnown := a.Verdict != pb.Verdict_OBJECTS && !q.message.Unreached
+	// Otherwise the member may not know this one, and so cannot tell what this one has missed.
+	isKnown := a.Verdict != pb.Verdict_OBJECTS
 	if !isKnown && !q.message.WasAlone && a.Missed == 0 {
 		return
 	}
@@ -144,7 +144,7 @@ func (s *state) fillGap(m *member, q question, a *pb.Message) {
 	if !s.wasAlone {
 		g.since = q.sent
 	}
-	if isKnown && m.inView() {
+	if isKnown && m.inView() && !q.message.Unreached { // it can tell this one of the next miss
 		g.kind = filled
 	}
 	s.gaps[m.ID] = g
@@ -173,15 +173,26 @@ func (s *state) hearOfGaps(m *member, message *pb.Message, now time.Time) {
 func (s *state) mayTakeFrom(m *member) bool { return m.isInherited || s.isNew() || !s.checksGaps() }
 
 // mayGiveTo reports whether another member may store the entries of this one.
+//
+// Nobody inherits the gaps of an unreached member. So it first fetches the logs of the receiver,
+// and of all other members that answer.
 func (s *state) mayGiveTo(m *member) bool {
-	return !s.checksGaps() || (!m.refuses && !s.lacksWrites(s.gapOf(m.ID)))
+	if s.view.Unreached {
+		return !s.any(func(other *member) bool {
+			return s.isCatchingUp(other) && (other == m || !other.retry.failed)
+		})
+	}
+	return !s.isCatchingUp(m) || (!m.refuses && !s.lacksWrites(s.gapOf(m.ID)))
 }
 
 // isCatchingUp reports whether this member and one in its view have gaps to fill or to inherit.
 // Otherwise entries may move between them.
 func (s *state) isCatchingUp(m *member) bool {
-	if m == nil || !m.inView() || !s.checksGaps() {
+	switch {
+	case m == nil || !m.inView() || s.view.Static:
 		return false
+	case s.view.Unreached: // its gaps stay open, but matter only while it has entries
+		return m.strays.mine.some && s.lacksWrites(s.gapOf(m.ID))
 	}
 	return !s.mayTakeFrom(m) || m.refuses || s.gapOf(m.ID).isOpen()
 }

@@ -176,9 +176,30 @@ func TestAnUnreachedMemberPushesWhatItHasWrittenAlone(t *testing.T) {
 		c.run(6 * term)
 		c.wantLog(m, alone, began)
 	}
+	alone.LookForStrays()() // it has handed its entries over
+	c.run(6 * term)
 	c.messages = 0
 	if c.run(time.Minute); c.messages > 0 {
 		t.Errorf("afterwards, there are %d messages", c.messages)
+	}
+}
+
+func TestAnUnreachedMemberFetchesTheLogsBeforeItHandsOver(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	holder, receiver, writer := all[0], all[1], all[2]
+	holder.Holds = true
+	began := c.split(all[:1], all[1:])
+	holder.OnRing = false
+	others := []tenure.Member{receiver.Member, writer.Member}
+	holder.SetView(tenure.View{Self: holder.Member, Others: others, Unreached: true, Lends: true}, c.now)
+	c.never("entries may move", 5*term, func() bool { return holder.MayGiveTo(receiver.ID) })
+
+	c.reconnect()
+	c.run(6 * term)
+	c.wantLog(holder, receiver, began.Add(term))
+	c.wantLog(holder, writer, began.Add(term))
+	if !holder.MayGiveTo(receiver.ID) {
+		t.Error("entries may not move, although all logs have come")
 	}
 }
 
