@@ -206,15 +206,21 @@ func TestAStreamBeyondTheLimitClosesTheOldest(t *testing.T) {
 	join(t, all[1], all[0])
 	agree(t, all...)
 	var open []net.Conn
-	for range membership.MaxIncoming + 20 {
+	dial := func() {
 		conn, err := net.Dial("tcp", all[0].Self().GossipAddr)
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer conn.Close()
+		t.Cleanup(func() { _ = conn.Close() })
 		open = append(open, conn)
 	}
-	eventually(t, "a drops streams", func() bool { return all[0].Stats().Dropped >= 20 })
+	for range membership.MaxIncoming {
+		dial()
+	}
+	eventually(t, "a drops streams", func() bool {
+		dial() // on a slow machine, some streams have timed out instead
+		return all[0].Stats().Dropped >= 20
+	})
 	eventually(t, "a logs that", func() bool { return log.has("too many gossip connections") })
 	c := start(t, config("c"))
 	if err := c.Join(deadline(t), all[0].Self().GossipAddr); err != nil {
