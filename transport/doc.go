@@ -58,7 +58,7 @@
 //     replies unknown-group or bad-request, nothing is restored.
 //   - ORDER_LEND for the group %00lend carries a revocation or a lease. The field data and the
 //     reply's value are a Message of package nearcache.
-//   - ORDER_BATCH gives a replica many loaded entries. The field data is a Batch of handoff.proto.
+//   - ORDER_BATCH gives a replica many loaded entries. The field data is a handoff Batch.
 //     After any other code than ok, the sender makes a SET for each entry.
 //
 // The field expires is the owner's last clock, plus the time since that reply, plus how long the
