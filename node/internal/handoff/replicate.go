@@ -189,7 +189,7 @@ func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key stri
 		switch e, ok := g.Peek(key); {
 		case !ok || e.Kind != lru.Owned || e.Absent:
 			return has
-		case p == nil:
+		case p.IsSelf():
 		default:
 			result := g.send(ctx, p, held{key, e, time.Now()})
 			if has = has || result == taken || result == needless; result == postponed {
