@@ -85,8 +85,8 @@ func (s *selection) headlines() string {
 	rates, old := s.pick("shop", "Shop", "ops/s"), s.pick("shop", "Shop", "old-pages/million")
 	row, _ := hits.median([]string{"row"}, baseline)
 	list, _ := hits.median([]string{"list"}, baseline)
-	text := fmt.Sprintf("A hit of a row takes %.1f µs, and one of a list of 50 rows %.1f µs.\n\n", row*1e6, list*1e6)
-	text += header([]string{"three instances of a shop over PostgreSQL, with 1 % updates"}, []string{"requests a second", "old pages in a million"})
+	text := fmt.Sprintf("A hit of a row takes %.0f ns, and one of a list of 50 rows %.0f ns.\n\n", row*1e9, list*1e9)
+	text += header([]string{"three instances of a shop over PostgreSQL, with 1 % updates"}, []string{"requests a second", "stale reads per million"})
 	for _, system := range [][2]string{
 		{baseline, "p2pcache"}, {"go-redis-cache", "Redis with go-redis/cache"}, {"rueidis", "Redis with rueidis' client-side cache"},
 	} {
@@ -123,6 +123,8 @@ func (s *selection) fillPage(page string) (filled, svg string, err error) {
 		production = append(production, s.pick("production", "Production", m.unit))
 	}
 	rates, old := s.pick("shop", "Shop", "ops/s"), s.pick("shop", "Shop", "old-pages/million")
+	delayed := s.pick("shop", "DelayedShop", "ops/s")
+	oldIfDelayed := s.pick("shop", "DelayedShop", "old-pages/million")
 	hits := s.pick("shop", "MemoHit", "sec/hit")
 	remote := []*table{
 		s.pick("remote", "RemoteGet", "sec/op"), s.pick("getmany", "RemoteGetMany", "sec/op"),
@@ -136,6 +138,7 @@ func (s *selection) fillPage(page string) (filled, svg string, err error) {
 		"measured":   measured(s.picked),
 		"production": leads(production),
 		"shop":       shop(rates, old),
+		"delayed":    shop(delayed, oldIfDelayed),
 		"memo":       hits.grid(),
 		"remote":     ratios(remote...),
 		"local":      ratios(local...),

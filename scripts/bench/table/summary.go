@@ -109,15 +109,15 @@ func ratios(tables ...*table) string {
 	return text
 }
 
-// shop returns a table that has the old pages of each system beside p2pcache's advantage over it.
+// shop returns a table that has the stale reads of each system beside p2pcache's advantage over it.
 func shop(rates, old *table) string {
 	systems := append([]string{baseline}, rivals(rates)...)
 	text := header(append(slices.Clone(rates.keys), "figure"), systems)
 	for _, row := range rates.rows {
-		text += line(append(slices.Clone(row), "p2pcache's rate, as a ratio"), each(systems, func(s string) string {
+		text += line(append(slices.Clone(row), "p2pcache's throughput, as a ratio"), each(systems, func(s string) string {
 			return rates.advantages([][]string{row}, s)
 		}))
-		text += line(append(slices.Clone(row), "old pages in a million"), each(systems, func(s string) string {
+		text += line(append(slices.Clone(row), "stale reads per million"), each(systems, func(s string) string {
 			if pages, ok := old.median(row, s); ok {
 				return fmt.Sprintf("%.0f", math.Ceil(pages)) // so that 0 means none
 			}
