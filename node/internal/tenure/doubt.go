@@ -295,6 +295,15 @@ func (s *state) awaitsSuccessor(someAreSilent bool, now time.Time) bool {
 	return now.Sub(d.foundGone) < objectingTerms*s.Term && (someAreSilent || !s.any(isReached))
 }
 
+// awaitsVoucher reports whether a drop is needless if a silent member in the view vouches. A member
+// that is cut off may find that a process has ended before it reaches those that have seen it end.
+func (s *state) awaitsVoucher(isGone func(ID) bool, now time.Time) bool {
+	ifVouched := s.doubt
+	ifVouched.vouched = true
+	isSilent := func(m *member) bool { return m.inView() && m.leftOut && !m.isGone() }
+	return ifVouched.mayLack(isGone) && s.any(isSilent) && now.Sub(s.doubt.since) <= doubtFor
+}
+
 // checkDoubt ends the doubt if all logs have come, or if one of them will never come.
 func (s *state) checkDoubt(now time.Time) {
 	d := &s.doubt
@@ -315,7 +324,7 @@ func (s *state) checkDoubt(now time.Time) {
 		if someAreSilent && d.lossWithoutLogs(isGone) == loseStrays {
 			return // their logs may still save all other values
 		}
-		if s.awaitsSuccessor(someAreSilent, now) {
+		if s.awaitsSuccessor(someAreSilent, now) || s.awaitsVoucher(isGone, now) {
 			return
 		}
 		lost = d.lossWithoutLogs(func(ID) bool { return true })

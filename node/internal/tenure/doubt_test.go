@@ -341,6 +341,25 @@ func TestValuesAreHiddenUntilOneOfTwoSilentMembersAnswers(t *testing.T) {
 	}
 }
 
+func TestValuesAreHiddenUntilASilentMemberVouches(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	away, crashed, voucher := all[0], all[1], all[2]
+	began := c.replace(away, crashed, voucher)
+	c.crash(crashed, voucher)
+	away.deafTo[voucher.ID], voucher.deafTo[away.ID] = true, true
+	away.SuspectedAt = c.now
+	c.comesBack(away, began, voucher)
+	c.run(20 * term)
+	if !away.Doubts() {
+		t.Fatalf("it has no doubt, and the loss is %v", away.Loss())
+	}
+	c.reconnect()
+	c.run(6 * term)
+	if away.Doubts() || away.Loss() != tenure.NoLoss {
+		t.Errorf("it doubts: %v; loss: %v", away.Doubts(), away.Loss())
+	}
+}
+
 func TestTheLogsOfMembersThatLeftInOrderAreNotMissing(t *testing.T) {
 	c, all := newLendingCluster(t, 5)
 	began := c.replace(all[0], all[1:]...)
