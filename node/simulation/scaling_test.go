@@ -45,8 +45,9 @@ func (s *simulation) leaves(random *rand.Rand, count int) (changes []func()) {
 	members := s.healthy()
 	count = min(count, len(members)-2)
 	for _, g := range s.shared {
-		keeper := s.having(g)[0]
-		members = slices.DeleteFunc(members, func(m *member) bool { return m == keeper })
+		if having := s.having(g); len(having) > 0 {
+			members = slices.DeleteFunc(members, func(m *member) bool { return m == having[0] })
+		}
 	}
 	random.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 	for _, m := range members[:max(min(count, len(members)), 0)] {
