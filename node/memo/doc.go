@@ -26,8 +26,8 @@
 // writes, or disagrees with the caller about a tag. The caller's node then loads the value for
 // itself, and keeps it for up to 5 s. So Load may run a few more times during a fault, on a static
 // list, or during an upgrade. If the tags of a value do not fit, each Get that is not concurrent
-// with another one loads it again. While a value is stale, so does each Get of one that was made
-// of it.
+// with another one loads it again. A value that depends on a stale one is not kept either, so each
+// Get loads it again.
 //
 // # Lives
 //
