@@ -189,10 +189,12 @@ func (s *state) mayGiveTo(m *member) bool {
 // Otherwise entries may move between them.
 func (s *state) isCatchingUp(m *member) bool {
 	switch {
-	case m == nil || !m.inView() || s.view.Static:
+	case m == nil || !m.inView():
 		return false
 	case s.view.Unreached: // its gaps stay open, but matter only while it has entries
 		return m.strays.mine.some && s.lacksWrites(s.gapOf(m.ID))
+	case !s.checksGaps():
+		return false
 	}
 	return !s.mayTakeFrom(m) || m.refuses || s.gapOf(m.ID).isOpen()
 }
