@@ -164,7 +164,8 @@ func (m *member) awaitsLogs(now time.Time) bool {
 
 // hasPassedOn reports whether a leaving member may go: no log is needed, or all have asked for it.
 func (s *state) hasPassedOn(now time.Time) bool {
-	return !s.any(func(m *member) bool { return s.wouldMissLog(m, now) }) || !s.any(func(m *member) bool { return m.isOnRing() && !m.passedOn })
+	isNeeded := s.mustPassOnForUnreached() || s.any(func(m *member) bool { return s.wouldMissLog(m, now) })
+	return !isNeeded || !s.any(func(m *member) bool { return m.isOnRing() && !m.passedOn })
 }
 
 // losesLog reports whether a leaving member has writes that a member which is away needs, and that

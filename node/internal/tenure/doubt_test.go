@@ -740,6 +740,28 @@ func TestALogIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *testing.T) {
 	}
 }
 
+// An unreached member gets no writes, and fetches the logs of those that remain before it hands over.
+func TestALogIsPassedOnForAMemberThatIsStillUnreached(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	leaver, keeper, unreached := all[0], all[1], all[2]
+	unreached.stopped = true
+	show := func(m, other *member) {
+		view := tenure.View{Self: m.Member, Others: []tenure.Member{other.Member}, Lends: true, Off: []tenure.ID{unreached.ID}}
+		m.SetView(view, c.now)
+	}
+	show(leaver, keeper)
+	show(keeper, leaver)
+	c.run(time.Minute)
+
+	leaver.OnRing = false
+	show(leaver, keeper)
+	if leaver.HasPassedOn(c.now) {
+		t.Error("it would leave before anybody has its log")
+	}
+	show(keeper, leaver)
+	c.until("the log is passed on", term, func() bool { return leaver.HasPassedOn(c.now) })
+}
+
 // Leaving members that confirm from outside the view are not left out, and no later round comes.
 func TestAPauseNeedsNoLogsOfMembersThatEndedLongBeforeOutsideTheView(t *testing.T) {
 	c, all := newLendingCluster(t, 4)

@@ -152,7 +152,30 @@ func (s *state) describeLogs(a *pb.Message, m *member, q *pb.Message, now time.T
 	if s.view.Lends {
 		a.Members = append(a.Members, s.namedLogs(awaySince(m, q, now), now, !earlier.from.IsZero())...)
 	}
+	if !s.view.Self.OnRing && s.mustPassOnForUnreached() {
+		return earlier.join(s.windowForUnreached(now))
+	}
 	return earlier
+}
+
+// mustPassOnForUnreached reports whether a member that gets no writes may hold entries. It counts as
+// gone, but it fetches the logs of those that remain before it hands its entries over.
+func (s *state) mustPassOnForUnreached() bool {
+	return s.view.Lends && !s.view.Unreached && len(s.view.Off) > 0
+}
+
+// windowForUnreached returns the writes that the unreached members have missed. No loss counts: that
+// would cost the asker its own values.
+func (s *state) windowForUnreached(now time.Time) window {
+	since := now
+	for _, id := range s.view.Off {
+		missedSince := s.started // it may have been unreached before this member joined
+		if m := s.members[id]; m != nil && m.missed.number != 0 && m.missed.unmet == 0 {
+			missedSince = m.missed.since.Add(-earlierTerms * s.Term)
+		}
+		since = earlier(since, missedSince)
+	}
+	return window{since, now.Add(s.Term)}
 }
 
 // mustNameLogs reports whether a member may still ask what has become of the logs of others.
