@@ -115,7 +115,8 @@ func (s *simulation) isIsolated(m *member) bool {
 		return false
 	}
 	knowsOne := slices.ContainsFunc(m.Members(), func(other node.Member) bool {
-		return !other.Draining && s.healthyNamed(other.Name) != nil
+		healthy := s.healthyNamed(other.Name) // may be a successor at an address that m does not know
+		return !other.Draining && healthy != nil && healthy.Self().GossipAddr == other.GossipAddr
 	})
 	return m.nameTaken || !m.Self().Unreached || !knowsOne
 }
