@@ -61,26 +61,39 @@ func (g *Group) get(ctx context.Context, key string, a *keystate.Answer) error {
 	return g.answer(ctx, key, found, &v, a)
 }
 
-// answer fills in what is known of a key. If found is true, v is the verdict on the store's entry.
-func (g *Group) answer(ctx context.Context, key string, found bool, v *visibility.Verdict, a *keystate.Answer) (err error) {
+// answer fills in what is known of a key, and counts the Get. If found is true, v is the verdict on
+// the store's entry.
+func (g *Group) answer(ctx context.Context, key string, found bool, v *visibility.Verdict, a *keystate.Answer) error {
 	if err := g.checkKey(key); err != nil {
 		return err
 	}
 	if found && g.serveHit(ctx, key, v, a) {
 		g.store.CountHit(a.From, key)
-	} else {
-		started := time.Now()
-		if g.snapshot.IsAwaited() {
-			*a, err = g.missDuringRestore(ctx, started, key)
-		} else {
-			err = g.miss(ctx, started, started, g.space.Hash(key), key, a)
-		}
-		g.meter.Miss(a.From, key, time.Since(started))
+		return errorIfAbsent(a)
 	}
-	if err == nil && a.Absent {
-		err = ErrNotFound
-	}
+	started := time.Now()
+	err := g.answerMiss(ctx, started, key, a)
+	g.meter.Miss(a.From, key, time.Since(started))
 	return err
+}
+
+func (g *Group) answerMiss(ctx context.Context, started time.Time, key string, a *keystate.Answer) (err error) {
+	if g.snapshot.IsAwaited() {
+		*a, err = g.missDuringRestore(ctx, started, key)
+	} else {
+		err = g.miss(ctx, started, started, g.space.Hash(key), key, a)
+	}
+	if err != nil {
+		return err
+	}
+	return errorIfAbsent(a)
+}
+
+func errorIfAbsent(a *keystate.Answer) error {
+	if a.Absent {
+		return ErrNotFound
+	}
+	return nil
 }
 
 // serveHit answers with a visible entry, and reports whether it could. It starts a refresh if one

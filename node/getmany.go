@@ -48,9 +48,20 @@ func (g *Group) GetItems(ctx context.Context, keys []string) (map[string]Item, e
 // getMany is get for many keys. It calls each with the result for each key, in order. The result is
 // valid until each returns.
 func (g *Group) getMany(ctx context.Context, keys []string, each func(i int, r *keystate.Outcome)) {
-	var since time.Time
+	call := manyCall{meter: &g.meter}
+	g.getChunks(ctx, &call, keys, each)
+}
+
+// manyCall is what the chunks of one GetMany share.
+type manyCall struct {
+	since time.Time    // when it began: SoftTimeout counts from then; zero before the first chunk
+	room  *meter.Room  // in the reply to a client; if nil, there is room for all values
+	meter *meter.Group // counts the Gets
+}
+
+func (g *Group) getChunks(ctx context.Context, call *manyCall, keys []string, each func(i int, r *keystate.Outcome)) {
 	for at := 0; at < len(keys); at += maxFlights {
-		since = g.getChunk(ctx, since, keys[at:min(at+maxFlights, len(keys))], nil, func(i int, r *keystate.Outcome) { each(at+i, r) })
+		g.getChunk(ctx, call, keys[at:min(at+maxFlights, len(keys))], func(i int, r *keystate.Outcome) { each(at+i, r) })
 	}
 }
 
@@ -60,13 +71,12 @@ const maxFlights = 4 * transport.MaxKeys
 // prefetchKeys is for how many keys the processor is asked to load memory ahead of its use.
 const prefetchKeys = 32
 
-// getChunk gets up to maxFlights keys, as far as the reply has room for their values. A nil room
-// has room for all. It returns when its call began, which is the since of the next chunk. That of
-// the first one is zero.
-func (g *Group) getChunk(ctx context.Context, since time.Time, keys []string, room *meter.Room, each func(i int, r *keystate.Outcome)) time.Time {
+// getChunk gets up to maxFlights keys, as far as the reply has room for their values.
+func (g *Group) getChunk(ctx context.Context, call *manyCall, keys []string, each func(i int, r *keystate.Outcome)) {
 	l := g.newMultiGet(keys)
 	defer l.release()
-	l.room, l.since = room, cmp.Or(since, l.now)
+	call.since = cmp.Or(call.since, l.now)
+	l.manyCall = *call
 	if g.snapshot.IsAwaited() {
 		l.runDuringRestore(ctx)
 	} else {
@@ -79,16 +89,15 @@ func (g *Group) getChunk(ctx context.Context, since time.Time, keys []string, ro
 		}
 		each(i, r)
 	}
-	return l.since
 }
 
 // multiGet gets the keys of a GetMany, or some of them. It reuses the memory of earlier ones, that
 // of its flights included, so that a key costs no allocation.
 type multiGet struct {
+	manyCall
 	group   *Group
 	view    *peers.View
 	now     time.Time
-	since   time.Time // when the call began, which may have more keys: SoftTimeout counts from then
 	keys    []string
 	results []keystate.Outcome // one for each key
 	missing []int              // indices of the keys that the store does not answer
@@ -98,7 +107,6 @@ type multiGet struct {
 	joined  []*keystate.Flight // for each remote key, the flight of another caller, or nil
 	batches []batch            // requests to the owners of the flights' keys
 	running *sync.WaitGroup    // the batches that have a goroutine
-	room    *meter.Room        // in the reply to a client
 	mode    keystate.Mode      // of its flights
 }
 
@@ -164,7 +172,7 @@ func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 			continue
 		}
 		l.room.Add(len(r.Data))
-		l.group.meter.Miss(r.From, l.keys[i], time.Since(l.now))
+		l.meter.Miss(r.From, l.keys[i], time.Since(l.now))
 	}
 	if len(outdated) > 0 {
 		l.getAgain(ctx, outdated)
@@ -185,7 +193,7 @@ func (l *multiGet) fetchUnshared(ctx context.Context, results []int) {
 		}
 		defer func() { l.room.Leave(len(r.Data)) }()
 		r.Answer, r.Err = g.keyState.FetchUnshared(ctx, l.since, g.space.Hash(key), key)
-		g.meter.Miss(r.From, key, time.Since(l.now))
+		l.meter.Miss(r.From, key, time.Since(l.now))
 	})
 }
 
@@ -198,7 +206,7 @@ func (l *multiGet) getAgain(ctx context.Context, results []int) {
 	}
 	second := l.group.newMultiGet(keys)
 	defer second.release()
-	second.mode, second.room, second.since = keystate.AgainAfter(second.now.Sub(l.now)), l.room, l.since
+	second.mode, second.manyCall = keystate.AgainAfter(second.now.Sub(l.now)), l.manyCall
 	second.run(ctx)
 	for n, i := range results {
 		l.results[i] = second.results[n]
@@ -230,7 +238,7 @@ func (l *multiGet) load(ctx context.Context) {
 		if !ok {
 			r.Err = g.miss(ctx, l.since, time.Now(), hash, key, &r.Answer)
 		}
-		g.meter.Miss(r.From, key, time.Since(l.now))
+		l.meter.Miss(r.From, key, time.Since(l.now))
 	})
 }
 
@@ -241,7 +249,7 @@ func (l *multiGet) loadTogether(ctx context.Context) {
 		keys[n] = l.keys[i]
 	}
 	for n, r := range g.loader.Many(ctx, l.since, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
-		g.meter.Miss(r.From, keys[n], time.Since(l.now))
+		l.meter.Miss(r.From, keys[n], time.Since(l.now))
 		out := &l.results[l.local[n]]
 		out.Answer, out.Err = r.Answer, r.Err
 		l.takeRoom(out)
@@ -274,7 +282,9 @@ func (l *multiGet) answerHits(ctx context.Context) {
 			l.missing = append(l.missing, i)
 			return
 		}
-		g.store.CountHit(r.From, key)
+		if l.meter == &g.meter {
+			g.store.CountHit(r.From, key)
+		}
 		if l.room.Add(len(r.Data)); refresh {
 			due = append(due, key)
 		}
@@ -292,7 +302,7 @@ func (l *multiGet) isOver(ctx context.Context) bool {
 	}
 	for _, i := range l.missing {
 		l.results[i] = keystate.Outcome{Answer: keystate.Answer{From: keystate.FromLocal}, Err: err}
-		l.group.meter.Miss(keystate.FromLocal, l.keys[i], 0)
+		l.meter.Miss(keystate.FromLocal, l.keys[i], 0)
 	}
 	return true
 }
@@ -352,13 +362,13 @@ func (l *multiGet) countFetched() {
 	for i := range l.fetched() {
 		sums[l.results[i].From]++
 	}
-	g, took := l.group, time.Since(l.now)
+	took := time.Since(l.now)
 	for from, n := range sums {
-		numbers[from] = g.meter.Misses(keystate.Source(from), n, took)
+		numbers[from] = l.meter.Misses(keystate.Source(from), n, took)
 	}
 	for i := range l.fetched() {
 		from := l.results[i].From
-		g.meter.SampleKey(numbers[from], l.keys[i])
+		l.meter.SampleKey(numbers[from], l.keys[i])
 		numbers[from]++
 	}
 }

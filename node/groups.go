@@ -174,6 +174,9 @@ func newGroup(n *Node, name string, cfg GroupConfig, options inner.Options) (*Gr
 	g.initStore(cache)
 	g.initWrites()
 	g.initLoads()
+	if options.Made != nil {
+		options.Made(innerGroup{g})
+	}
 	return g, nil
 }
 
@@ -231,7 +234,7 @@ func (g *Group) initWrites() {
 		Node: &n.broadcast, Context: g.tasksCtx, Tasks: &g.tasks, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Near: g.near,
 		Snapshot: &g.snapshot, Everyone: g.legacy, RefusedUntil: n.refused.Load(),
 	}
-	g.removals.Init(&g.broadcast, &n.tasks, &n.log)
+	g.removals.Init(&g.broadcast, &n.tasks, &n.log, func(version uint64) { n.spreadPurge(g.name, version) })
 	cluster := &owners{n, g.members, g.tenure, g.legacy}
 	g.order.Init(order.Config{
 		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Cluster: cluster,
@@ -272,14 +275,14 @@ func (g *Group) initLoads() {
 		AskOwner: g.askNewOwner, SelfValidating: g.options.SelfValidating,
 	}
 	if cfg.LoadMany != nil {
-		g.loader.MaxLoadKeys = cfg.MaxLoadKeys
+		g.loader.SetMaxKeys(cfg.MaxLoadKeys)
 	}
 	if cfg.Load == nil {
 		return
 	}
 	g.loader.Origin = origin.New(origin.Config{
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
-		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes,
+		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes, ExactTTLs: g.options.ExactTTLs,
 		Expiry: &g.expiry, KeyState: &g.keyState, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,
 		Server: n.server, Refusals: &g.refusals,
 	})

@@ -1,17 +1,19 @@
 package node
 
 import (
+	"context"
+	"time"
+
 	"github.com/p2pcache/p2pcache/node/internal/inner"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 func init() {
-	inner.NewGroup = func(n any, name string, cfg any, options inner.Options) (inner.Group, error) {
-		g, err := n.(*Node).addGroup(name, cfg.(GroupConfig), options)
-		if err != nil {
-			return nil, err
-		}
-		return innerGroup{g}, nil
+	inner.NewGroup = func(n any, name string, cfg any, options inner.Options) error {
+		_, err := n.(*Node).addGroup(name, cfg.(GroupConfig), options)
+		return err
 	}
 }
 
@@ -21,3 +23,41 @@ type innerGroup struct{ group *Group }
 func (i innerGroup) Exported() any { return i.group }
 
 func (i innerGroup) Store() *visibility.Store { return &i.group.store }
+
+func (i innerGroup) Err() error { return i.group.closed() }
+
+func (i innerGroup) Read(ctx context.Context, key string, a *keystate.Answer) error {
+	g := i.group
+	if !g.options.CountsOwnGets {
+		return g.get(ctx, key, a)
+	}
+	if err := g.checkKey(key); err != nil {
+		return err
+	}
+	var v visibility.Verdict
+	if g.store.ReadChecked(key, &v) && g.serveHit(ctx, key, &v, a) {
+		return errorIfAbsent(a)
+	}
+	return g.answerMiss(ctx, time.Now(), key, a)
+}
+
+// unread takes the counts that nobody reads.
+var unread meter.Group
+
+func (i innerGroup) ReadMany(ctx context.Context, keys []string, each func(int, *keystate.Outcome)) {
+	call := manyCall{meter: &i.group.meter}
+	if i.group.options.CountsOwnGets {
+		call.meter = &unread
+	}
+	i.group.getChunks(ctx, &call, keys, each)
+}
+
+func (i innerGroup) Evict(key string, version uint64) { i.group.evictUpTo(key, version) }
+
+func (i innerGroup) LimitBatches(keys int) {
+	i.group.loader.SetMaxKeys(min(keys, i.group.cfg.MaxLoadKeys))
+}
+
+func (i innerGroup) Go(f func(context.Context)) bool {
+	return i.group.tasks.Go(func() { f(i.group.ctx) })
+}

@@ -2,8 +2,11 @@ package node
 
 import (
 	"context"
+	"maps"
+	"slices"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -19,6 +22,19 @@ func (i innerGroup) WantNewer(ctx context.Context, versions map[string]uint64) c
 		i.group.evictUpTo(key, version)
 	}
 	return context.WithValue(ctx, outdatedKey(i), versions)
+}
+
+// reloadHint marks a Get with a version whose owner keeps the old value during the load, as owners
+// of release 4 always do.
+const reloadHint = 255
+
+func (i innerGroup) Reload(ctx context.Context, versions map[string]uint64) {
+	d := decoding{group: i.group, keys: slices.Sorted(maps.Keys(versions))}
+	var all []int
+	for n, key := range d.keys {
+		all, d.versions = append(all, n), append(d.versions, versions[key])
+	}
+	d.askOwners(keystate.WithHint(ctx, reloadHint), all)
 }
 
 // outdatedVersion returns the transport.Request.Version for a Get of some keys. It is 0 unless
@@ -37,7 +53,7 @@ func (g *Group) outdatedVersion(ctx context.Context, keys ...string) (highest ui
 
 // evictOutdated evicts what a member's Get calls outdated, and makes it an ordinary Get.
 func (g *Group) evictOutdated(r *transport.Request) {
-	if r.Version == 0 || !g.options.SelfValidating || !r.Peer || r.CachedOnly {
+	if r.Version == 0 || !g.options.SelfValidating || !r.Peer || r.CachedOnly || r.Hint == reloadHint {
 		return
 	}
 	switch r.Op {

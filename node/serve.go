@@ -285,7 +285,7 @@ func serveGateway(ctx context.Context, cfg *GroupConfig, r transport.Request) tr
 // for, and omits the others. The client then asks for those one by one.
 func (g *Group) getManyFor(ctx context.Context, keys []string) []transport.Response {
 	items, room := make([]transport.Response, len(keys)), meter.NewRoom(&g.sizes, transport.MaxManyBytes)
-	var since time.Time
+	call := manyCall{room: room, meter: &g.meter}
 	for at := 0; at < len(keys); {
 		some := keys[at:]
 		// With a guess, the first keys would be loaded apart from the others.
@@ -293,7 +293,7 @@ func (g *Group) getManyFor(ctx context.Context, keys []string) []transport.Respo
 		if fit := room.Fit(); fit > 0 && (known || g.cfg.LoadMany == nil) {
 			some = some[:min(fit, len(some))]
 		}
-		since = g.getChunk(ctx, since, some, room, func(i int, r *keystate.Outcome) { items[at+i] = response(r.Answer, r.Err, g.cfg.ExposeErrors) })
+		g.getChunk(ctx, &call, some, func(i int, r *keystate.Outcome) { items[at+i] = response(r.Answer, r.Err, g.cfg.ExposeErrors) })
 		at += len(some)
 	}
 	return items
@@ -342,16 +342,21 @@ func (g *Group) serveWrite(ctx context.Context, r transport.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(g.loadTimeout(), writePatience))
 	defer cancel()
-	switch r.Op {
-	case transport.Set:
+	if r.Op == transport.Set {
 		return g.Set(ctx, r.Key, Value{Data: r.Value, TTL: r.TTL})
-	case transport.Remove:
-		return g.Remove(ctx, r.Key)
-	case transport.RemovePrefix:
-		return g.RemovePrefix(ctx, r.Key)
-	default:
-		return g.Purge(ctx)
 	}
+	if r.Op == transport.Purge {
+		r.Key = ""
+	}
+	var before error
+	isPrefix := r.Op != transport.Remove
+	if g.options.BeforeClientRemoval != nil {
+		before = g.options.BeforeClientRemoval(ctx, r.Key, isPrefix)
+	}
+	if isPrefix {
+		return cmp.Or(before, g.RemovePrefix(ctx, r.Key))
+	}
+	return cmp.Or(before, g.Remove(ctx, r.Key))
 }
 
 // serveUpdate answers a request for an update, of a client or of a member of an earlier release.

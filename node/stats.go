@@ -66,6 +66,10 @@ type GroupStats struct {
 	// the others, the peer held the key.
 	PeerLoads uint64
 
+	// Misses has the number of Gets that needed a load, by cause. It is nil unless the group is a
+	// cache of package memo.
+	Misses map[MissCause]uint64
+
 	// Downloads is nil unless the group has Gateway.CountsDownloads, as a group of objects does.
 	// Then each Download is one of the Gets, with the farthest source of its parts. Served, the
 	// loads and the entries are still those of parts.
@@ -84,7 +88,7 @@ type GroupStats struct {
 	Writes, WriteErrors uint64
 
 	// PendingRemovals is the number of removals that go on after their calls have failed: see
-	// Group.Remove. AbandonedRemovals is how many were given up, for lack of time or room, or
+	// Group.Remove. AbandonedRemovals is how many were given up, for lack of time, or
 	// because the group was closed. Their old values may be served until they expire.
 	PendingRemovals   int
 	AbandonedRemovals uint64
@@ -256,7 +260,7 @@ func (g *Group) Stats() GroupStats {
 		WriteErrors:       c.WriteErrors.Load(),
 		WriteSeconds:      histogramOf(&c.WriteSeconds),
 	}
-	s.Snapshot = g.snapshotStatus()
+	s.Snapshot, s.Misses = g.snapshotStatus(), g.misses()
 	for _, zone := range g.zones.Small() {
 		s.SmallZones = append(s.SmallZones, SmallZone(zone))
 	}

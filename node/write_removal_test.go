@@ -238,14 +238,11 @@ func TestPendingRemovalsAreBounded(t *testing.T) {
 		if err := g.Set(cancelledAfter(time.Millisecond), keys[0], node.Value{}); !errors.Is(err, context.Canceled) {
 			t.Errorf("a Set behind the removal: got %v, want the error of its context", err)
 		}
-		long, err := strings.Repeat("k", 4000), error(nil)
-		for i := 0; g.Stats().AbandonedRemovals == 0; i++ {
-			if err = g.RemovePrefix(endedContext(), fmt.Sprint(i, long)); i > 20000 {
-				t.Fatal("there is room for 80 MB of keys")
-			}
+		for i := range 20000 {
+			_ = g.RemovePrefix(endedContext(), fmt.Sprint(i, strings.Repeat("k", 4000)))
 		}
-		if !strings.Contains(err.Error(), "too many removals are pending") {
-			t.Errorf("without room: got %v", err)
+		if s := g.Stats(); s.PendingRemovals > 10000 || s.AbandonedRemovals > 0 {
+			t.Errorf("of 80 MB of keys, %d removals are pending and %d abandoned", s.PendingRemovals, s.AbandonedRemovals)
 		}
 		pauseFor(65 * time.Second)
 		if s := g.Stats(); s.PendingRemovals > 0 || s.AbandonedRemovals < 2 {
@@ -254,6 +251,27 @@ func TestPendingRemovalsAreBounded(t *testing.T) {
 		if lines := strings.Count(log.String(), "a removal is abandoned"); lines == 0 || lines > 100 {
 			t.Errorf("%d lines were logged, want a few", lines)
 		}
+	})
+}
+
+func TestRemovalsWithoutRoomAreWidenedToTheirCommonPrefix(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		keys := make([]string, 18000) // the other member's half takes 36 MB
+		for i := range keys {
+			keys[i] = fmt.Sprint("a/", i, strings.Repeat("k", 4000))
+		}
+		last := keys[len(keys)-20:]
+		groups := outdated(t, nodes, 1, append([]string{"b"}, last...)...)
+		s.delayRequestsTo(nodes[1], time.Second)
+		_ = groups[0].Remove(endedContext(), keys...)
+		s.delayRequestsTo(nodes[1], 0)
+		pauseFor(20 * time.Second)
+		wantRemovals(t, groups[0], 0, 0)
+		for _, key := range last {
+			mustGet(t, groups[1], key, "new")
+		}
+		mustGet(t, groups[1], "b", "old")
 	})
 }
 

@@ -5,6 +5,7 @@
 package metrics
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -31,7 +32,7 @@ func All() []*Desc {
 		cacheMaxBytes, evictionsTotal, membersCount, ringHash, gossipRefusedTotal, getSeconds, originLoadSeconds,
 		writesTotal, writeErrorsTotal, writeSeconds, revocationsTotal, leaseWaitsTotal,
 		pendingRemovals, abandonedRemovalsTotal, downloadBytesTotal, downloadErrorsTotal,
-		broadcasting, broadcastingFor, entriesComplete, snapshotState, snapshotWaitingFor,
+		broadcasting, broadcastingFor, entriesComplete, snapshotState, snapshotWaitingFor, memoMissesTotal,
 	}
 }
 
@@ -91,6 +92,9 @@ func (m reporter) group(g node.GroupStats) {
 	}
 	m.counter(peerGetsTotal, g.Gets[node.SourcePeer]-g.PeerLoads, g.Name, "held")
 	m.counter(peerGetsTotal, g.PeerLoads, g.Name, "loaded")
+	for _, cause := range slices.Sorted(maps.Keys(g.Misses)) {
+		m.counter(memoMissesTotal, g.Misses[cause], g.Name, string(cause))
+	}
 	if d := g.Downloads; d != nil {
 		m.counter(downloadBytesTotal, d.Bytes, g.Name)
 		m.counter(downloadErrorsTotal, d.Failures, g.Name)
@@ -162,6 +166,8 @@ var (
 		"Gets answered on this node, by where the answer came from.", "group", "source")
 	peerGetsTotal = desc("p2pcache_peer_gets_total",
 		"Gets answered by a peer, by whether it held the key or had to load it.", "group", "answer")
+	memoMissesTotal = desc("p2pcache_memo_misses_total",
+		"Gets of a memo cache on this node that needed a load, by cause.", "group", "cause")
 	downloadBytesTotal = desc("p2pcache_download_bytes_total",
 		"Bytes of objects that clients got from this node.", "group")
 	downloadErrorsTotal = desc("p2pcache_download_errors_total",

@@ -72,6 +72,8 @@ type GroupStats struct {
 	Revocations  uint64    `json:"revocations"`
 	LeaseWaits   uint64    `json:"lease_waits"`
 
+	Misses map[node.MissCause]uint64 `json:"misses,omitempty"` // only in a cache of package memo
+
 	Downloads *Downloads `json:"downloads,omitempty"` // only in a group of objects
 	Snapshot  *Snapshot  `json:"snapshot,omitempty"`  // only in a group that had one
 
@@ -189,7 +191,7 @@ func groupStats(g node.GroupStats) GroupStats {
 		GetSeconds: make(map[node.Source]Histogram, len(g.GetSeconds)), LoadSeconds: histogram(g.OriginLoadSeconds),
 		Writes: g.Writes, WriteErrors: g.WriteErrors, WriteSeconds: histogram(g.WriteSeconds),
 		Revocations: g.Revocations, LeaseWaits: g.LeaseWaits, Downloads: (*Downloads)(g.Downloads),
-		Snapshot: snapshot(g.Snapshot), SmallZones: smallZones(g.SmallZones),
+		Snapshot: snapshot(g.Snapshot), SmallZones: smallZones(g.SmallZones), Misses: g.Misses,
 	}
 	for source, h := range g.GetSeconds {
 		s.GetSeconds[source] = histogram(h)

@@ -10,7 +10,7 @@ import (
 const goldenValue = "\x00m1\x02\xe8\x07\x09\x01a\x03was\x01b\x00value"
 
 func TestAValueHasAFixedFormat(t *testing.T) {
-	h := head{unkept: true, life: 1000, stamps: []stamp{{Key: "a", Value: "was"}, {Key: "b"}}}
+	h := head{flags: unkept, life: 1000, stamps: []stamp{{Key: "a", Value: "was"}, {Key: "b"}}}
 	if got := h.encode([]byte("value")); string(got) != goldenValue {
 		t.Errorf("encoded as %q", got)
 	}
@@ -35,14 +35,14 @@ func FuzzAHeadIsRefusedOrKept(f *testing.F) {
 }
 
 func TestDecodedValuesStayWithinTheirBoundAndThoseInUseStay(t *testing.T) {
-	d := decoded[int, int]{maxBytes: 1000}
+	d := decoded[int, int]{maxBytes: func() int64 { return 1000 }}
 	d.put(-1, &entry[int]{bytes: 10})
 	for key := range 1000 {
 		d.put(key, &entry[int]{bytes: 10})
 		d.put(key, &entry[int]{bytes: 20})
 		var bytes int64
 		d.byKey.Range(func(_, e any) bool { bytes += e.(*entry[int]).bytes; return true })
-		if bytes > d.maxBytes || bytes != d.bytes.Load() || d.get(-1) == nil {
+		if bytes > 1000 || bytes != d.bytes.Load() || d.get(-1) == nil {
 			t.Fatalf("after key %d: %d bytes, counted as %d; the one in use: %v", key, bytes, d.bytes.Load(), d.get(-1))
 		}
 	}

@@ -9,21 +9,26 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // Get returns the value of a key, which the caller must not change. It fails like node.Group.Get,
 // and if it cannot tell whether the value is current.
 func (c *Cache[K, V]) Get(ctx context.Context, key K) (V, error) {
 	ctx = cmp.Or(ctx, context.Background())
+	if c.tags.bypasses(ctx) {
+		return c.getBypassing(ctx, key)
+	}
 	parent, now := dependenciesOf(ctx), c.tags.store.Now()
 	e := c.decoded.get(key)
 	life, isHit := e.hit(now)
-	if isHit && parent == nil && e.err == nil && !e.absent {
+	if isHit && parent == nil && e.err == nil && !e.is(absent) {
 		return e.value, nil
 	}
 	l := lookup[K, V]{key: key, entry: e, life: life}
 	if !isHit {
 		c.find(ctx, &l)
+		c.count(&l, now)
 	}
 	return c.result(&l, parent, now)
 }
@@ -42,8 +47,9 @@ func (c *Cache[K, V]) find(ctx context.Context, l *lookup[K, V]) {
 	if !c.begin(l) {
 		return
 	}
-	item, err := c.group.GetItem(ctx, l.name)
-	c.take(l, item, err)
+	var a keystate.Answer
+	err := c.inner.Read(ctx, l.name, &a)
+	c.take(l, &a, err)
 	if !c.isCurrent(ctx, l) {
 		slow := *l // so that a value which is due for a refresh allocates nothing either
 		c.renew(ctx, []*lookup[K, V]{&slow})
@@ -55,6 +61,9 @@ func (c *Cache[K, V]) find(ctx context.Context, l *lookup[K, V]) {
 // found, and the joined errors of the keys that failed. A key that is not found is no error.
 func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
 	ctx = cmp.Or(ctx, context.Background())
+	if c.tags.bypasses(ctx) {
+		return c.getManyBypassing(ctx, keys)
+	}
 	parent, now := dependenciesOf(ctx), c.tags.store.Now()
 	all := make([]lookup[K, V], len(keys))
 	for i, key := range keys { // a loop of its own, in which the CPU waits for many entries at once
@@ -71,7 +80,10 @@ func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
 		}
 	}
 	c.read(ctx, open)
-	c.renew(ctx, slices.DeleteFunc(open, func(l *lookup[K, V]) bool { return c.isCurrent(ctx, l) }))
+	c.renew(ctx, slices.DeleteFunc(slices.Clone(open), func(l *lookup[K, V]) bool { return c.isCurrent(ctx, l) }))
+	for _, l := range open {
+		c.count(l, now)
+	}
 	parent.expect(len(keys) + 1) // a tag for each key, and that of the cache
 	values, errs := make(map[K]V, len(keys)), []error(nil)
 	for i := range all {
@@ -93,6 +105,9 @@ type lookup[K comparable, V any] struct {
 	life  time.Duration // of entry, from the start of the Get at least; 0: it does not expire
 	err   error
 
+	from    keystate.Source // of the last read
+	outcome outcome
+
 	renewal
 }
 
@@ -101,6 +116,7 @@ type lookup[K comparable, V any] struct {
 func (c *Cache[K, V]) begin(l *lookup[K, V]) bool {
 	if l.entry != nil {
 		l.name, l.lastWatch = l.entry.name, l.entry.tagsWatch.Load()
+		l.outcome.hadEntry, l.outcome.hadUntil = true, l.entry.expires
 	} else {
 		l.name, l.err = c.nameOf(l.key)
 	}
@@ -108,7 +124,7 @@ func (c *Cache[K, V]) begin(l *lookup[K, V]) bool {
 }
 
 func (c *Cache[K, V]) nameOf(key K) (string, error) {
-	name, err := keyText(key)
+	name, err := c.keys.name(key)
 	if most := min(c.cfg.MaxKeyBytes, node.MaxMaxKeyBytes-aliasBytes); len(name) > most {
 		return "", fmt.Errorf("%w: a key of %d bytes, at most %d are allowed", node.ErrTooLarge, len(name), most)
 	}
@@ -116,42 +132,39 @@ func (c *Cache[K, V]) nameOf(key K) (string, error) {
 }
 
 // take sets the entry for what the group has answered. It decodes only a value that is new here.
-func (c *Cache[K, V]) take(l *lookup[K, V], item node.Item, err error) {
-	if err == nil && l.alias == "" && (l.entry == nil || l.entry.cas != item.CAS) {
-		if e := c.decoded.get(l.key); e != nil && e.cas == item.CAS && e.ownUntil.IsZero() {
+func (c *Cache[K, V]) take(l *lookup[K, V], a *keystate.Answer, err error) {
+	cas := a.Version - uint64(a.Touched)
+	if err == nil && l.alias == "" && (l.entry == nil || l.entry.cas != cas) {
+		if e := c.decoded.get(l.key); e != nil && e.cas == cas && e.ownUntil.IsZero() {
 			l.entry = e // another caller of the same load has decoded it
 		}
 	}
+	l.from = a.From
+	isKeyForeign := errors.Is(err, errKey) && !l.isOwn // the owner's keys have another type
 	switch e := l.entry; {
-	case err != nil:
+	case err != nil && !isKeyForeign:
 		l.err = err
 	case e != nil && !e.ownUntil.IsZero() && time.Now().Before(e.ownUntil):
-		l.life = max(time.Until(e.ownUntil), minLife)
-	case e != nil && e.cas == item.CAS:
-		l.life = item.TTL
+		l.life, l.from = max(time.Until(e.ownUntil), minLife), keystate.FromLocal
+	case isKeyForeign:
+		l.entry, l.isNew = &entry[V]{name: l.name, isForeign: true}, true
+	case e != nil && e.cas == cas:
+		l.life = a.TTL
 	default:
-		if l.entry, l.isNew, l.life = c.decode(l.name, item), true, item.TTL; l.entry.unkept {
-			l.life = l.entry.life
-		}
+		c.takeNew(l, a.Data, a.TTL)
+		l.entry.cas = cas
 	}
+	l.noteRead(c.store.Now())
 }
 
-// decode returns an entry even for a value that it cannot decode, so that a removal replaces it. A
-// value without stamps is outdated at once.
-func (c *Cache[K, V]) decode(name string, item node.Item) *entry[V] {
-	h, data, err := cutHead(item.Data)
-	e := &entry[V]{head: h, name: name, cas: item.CAS}
-	e.bytes = int64(entryBytes + 2*len(name) + len(item.Data) + stampBytes*len(h.stamps))
-	switch {
-	case err != nil:
-		e.stamps = []stamp{{Key: cacheTag(c.name)}}
-	case !h.absent:
-		e.value, err = c.cfg.Codec.Unmarshal(data)
+func (c *Cache[K, V]) takeNew(l *lookup[K, V], encoded []byte, ttl time.Duration) {
+	l.entry, l.isNew, l.life = c.decode(l.name, encoded), true, ttl
+	if l.entry.is(unkept) {
+		l.life = l.entry.life
 	}
-	if err != nil {
-		e.err = fmt.Errorf("memo: cache %q: decode the value of %q: %w", c.name, name, err)
+	if l.life > 0 {
+		l.entry.expires = c.store.Now() + l.life
 	}
-	return e
 }
 
 // isCurrent reports whether a lookup has found the node's last entry, and the watch on its tags
@@ -170,24 +183,24 @@ func (c *Cache[K, V]) isCurrent(ctx context.Context, l *lookup[K, V]) bool {
 
 // watchValue watches the group's value of an entry, if that is a plain hit on this node.
 func (c *Cache[K, V]) watchValue(e *entry[V]) {
-	store := c.inner.Store()
-	if e.ownUntil.IsZero() && !e.valueWatch.Load().Holds(store.Now()) {
-		e.valueWatch.Store(store.WatchVersion(e.name, e.cas))
+	if e.ownUntil.IsZero() && !e.valueWatch.Load().Holds(c.store.Now()) {
+		e.valueWatch.Store(c.store.WatchVersion(e.name, e.cas))
 	}
 }
 
 // result returns the outcome of a lookup. If a Load has made it, that depends on it now.
 func (c *Cache[K, V]) result(l *lookup[K, V], parent *dependencies, began time.Duration) (none V, _ error) {
-	from := c.tags.store.Started.Add(began)
 	if l.err == nil {
 		l.err = l.entry.err
 	}
 	if l.err != nil {
-		parent.add([]stamp{{Key: cacheTag(c.name)}}, from, 0) // an error may follow from any data
+		parent.addUnknown(c.name)
 		return none, l.err
 	}
-	parent.add(l.entry.stamps, from, l.life)
-	if l.entry.absent {
+	if parent != nil {
+		c.addTo(parent, l, began)
+	}
+	if l.entry.is(absent) {
 		return none, node.ErrNotFound
 	}
 	return l.entry.value, nil

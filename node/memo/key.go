@@ -1,45 +1,114 @@
 package memo
 
 import (
+	"encoding"
 	"errors"
 	"fmt"
 	"net/url"
 	"reflect"
 	"strconv"
 	"strings"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/memo/internal/introspect"
 )
 
-// A key travels to its owner as text, which operators also see. A number or a string mostly stands
-// for itself. Other keys are written like the query of a URL: ?Category=chairs&Page=2
+// A key travels to its owner as text, which is its name. A number or a string mostly stands for
+// itself. Other keys are written like the query of a URL: ?Category=chairs&Page=2
 //
 // The fields are sorted by name, and those that are zero are left out. So a version that adds a
 // field, or moves one, encodes the old keys alike. JSON would not do: it replaces bytes that are no
 // UTF-8.
+//
+// A name uses MarshalText only for a struct with unexported fields, because release 4 lists a UUID by
+// its 16 elements. A key also has a readable text, which uses MarshalText wherever it can, and has
+// times in UTC. A value has a tag for each of the two.
 
 const queryMark = "?"
 
 var (
-	errNaN = errors.New("memo: a key must not contain NaN, which is not equal to itself")
-	errKey = errors.New("the key is of another type: give each type of key its own Version")
+	errNaN     = errors.New("memo: a key must not contain NaN, which is not equal to itself")
+	errKey     = errors.New("the key is of another type: give each type of key its own Version")
+	errKeyText = errors.New("memo: UnmarshalText does not restore the key from its MarshalText")
 )
 
-// eachScalar calls do with each string, number and bool in a key, and with the path to it. It fails
-// for a type that would not come back unchanged from its text.
-func eachScalar(v reflect.Value, path string, do func(path string, v reflect.Value)) (err error) {
+// keyTexts turns keys into text and back.
+type keyTexts[K comparable] struct {
+	hasText   bool // a part of K has MarshalText
+	needsText bool // names use it too
+}
+
+func newKeyTexts[K comparable]() (t keyTexts[K], err error) {
+	zero := reflect.ValueOf(new(K)).Elem()
+	err = eachPart(zero, "", isOpaque, func(_ string, v reflect.Value) error {
+		t.needsText = t.needsText || isOpaque(v.Type())
+		return nil
+	})
+	if err != nil {
+		return t, fmt.Errorf("keys of this type cannot travel to their owners: %w", err)
+	}
+	return t, eachPart(zero, "", isMarshaler, func(_ string, v reflect.Value) error {
+		t.hasText = t.hasText || isMarshaler(v.Type())
+		return nil
+	})
+}
+
+var (
+	marshalerType   = reflect.TypeFor[encoding.TextMarshaler]()
+	unmarshalerType = reflect.TypeFor[encoding.TextUnmarshaler]()
+)
+
+// isMarshaler reports whether the readable text of a type is that of MarshalText. A struct that only
+// embeds such a type has the method too, but it would leave out the other fields.
+func isMarshaler(t reflect.Type) bool {
+	if t.PkgPath() == "" || !reflect.PointerTo(t).Implements(marshalerType) {
+		return false
+	}
+	if t.Kind() != reflect.Struct || t.NumField() == 1 || isOpaque(t) {
+		return true
+	}
+	for f := range t.Fields() {
+		if f.Anonymous && reflect.PointerTo(f.Type).Implements(marshalerType) {
+			return false
+		}
+	}
+	return true
+}
+
+// isOpaque reports whether only MarshalText and UnmarshalText can encode a type.
+func isOpaque(t reflect.Type) bool {
+	if t.Kind() != reflect.Struct {
+		return false
+	}
+	if p := reflect.PointerTo(t); !p.Implements(marshalerType) || !p.Implements(unmarshalerType) {
+		return false
+	}
+	for f := range t.Fields() {
+		if !f.IsExported() {
+			return true
+		}
+	}
+	return false
+}
+
+// eachPart calls do with each string, number and bool in an addressable key, and with the path to it.
+// A part for whose type isWhole is true is not taken apart. eachPart fails for a type that would not
+// come back unchanged from its text.
+func eachPart(v reflect.Value, path string, isWhole func(reflect.Type) bool, do func(path string, v reflect.Value) error) (err error) {
 	within := func(name string) string { return strings.TrimPrefix(path+"."+name, ".") }
 	switch kind := v.Kind(); {
-	case kind == reflect.String || kind == reflect.Bool || v.CanInt() || v.CanUint() || v.CanFloat():
-		do(path, v)
+	case kind == reflect.String || kind == reflect.Bool || v.CanInt() || v.CanUint() || v.CanFloat() || isWhole(v.Type()):
+		return do(path, v)
 	case kind == reflect.Array:
 		for i := 0; i < v.Len() && err == nil; i++ {
-			err = eachScalar(v.Index(i), within(strconv.Itoa(i)), do)
+			err = eachPart(v.Index(i), within(strconv.Itoa(i)), isWhole, do)
 		}
 	case kind == reflect.Struct:
 		for f, value := range v.Fields() {
 			if !f.IsExported() {
-				return fmt.Errorf("the field %s of %v is not exported", f.Name, v.Type())
+				return fmt.Errorf("the field %s of %v is not exported, and the type lacks MarshalText or UnmarshalText", f.Name, v.Type())
 			}
-			err = errors.Join(err, eachScalar(value, within(f.Name), do))
+			err = errors.Join(err, eachPart(value, within(f.Name), isWhole, do))
 		}
 	default:
 		return fmt.Errorf("%v is no string, number or bool, and no struct or array of these", v.Type())
@@ -47,13 +116,55 @@ func eachScalar(v reflect.Value, path string, do func(path string, v reflect.Val
 	return err
 }
 
-// keyText returns the text of a key.
-func keyText[K comparable](key K) (string, error) {
+// name returns the name of a key.
+func (t keyTexts[K]) name(key K) (string, error) {
+	name, err := textOf(key, isOpaque, marshalPart)
+	if err != nil || !t.needsText {
+		return name, err
+	}
+	// Otherwise two keys could share a name, and so a value.
+	if len(introspect.Diff(key, parseName[K](name))) > 0 {
+		return "", errKeyText
+	}
+	return name, nil
+}
+
+// readable returns the readable text of a key, and false if the type has none besides its name.
+func (t keyTexts[K]) readable(key K) (string, bool) {
+	if !t.hasText {
+		return "", false
+	}
+	text, err := textOf(key, isMarshaler, func(v reflect.Value) (string, error) {
+		if instant, ok := v.Interface().(time.Time); ok {
+			v = reflect.ValueOf(new(instant.UTC())).Elem()
+		}
+		return marshalPart(v)
+	})
+	return text, err == nil
+}
+
+func marshalPart(v reflect.Value) (string, error) {
+	text, err := v.Addr().Interface().(encoding.TextMarshaler).MarshalText()
+	if err != nil {
+		return "", fmt.Errorf("memo: encode a key: %w", err)
+	}
+	return string(text), nil
+}
+
+// textOf returns the text of a key. marshal encodes the parts for whose types isWhole is true.
+func textOf[K comparable](key K, isWhole func(reflect.Type) bool, marshal func(reflect.Value) (string, error)) (string, error) {
 	v, query := reflect.ValueOf(&key).Elem(), url.Values{}
-	err := eachScalar(v, "", func(path string, v reflect.Value) {
-		if path == "" || !v.IsZero() {
+	err := eachPart(v, "", isWhole, func(path string, v reflect.Value) error {
+		switch {
+		case path != "" && v.IsZero():
+		case isWhole(v.Type()):
+			text, err := marshal(v)
+			query.Set(path, text)
+			return err
+		default:
 			query.Set(path, scalarText(v))
 		}
+		return nil
 	})
 	switch text := query.Get(""); {
 	case err != nil:
@@ -83,18 +194,45 @@ func scalarText(v reflect.Value) string {
 	return v.String()
 }
 
-// parseKey is the inverse of keyText. It refuses all other texts for a key, because no removal
-// would reach their values. That check also finds the errors that it ignores before.
-func parseKey[K comparable](text string) (key K, err error) {
-	query := url.Values{"": {text}}
-	if rest, ok := strings.CutPrefix(text, queryMark); ok {
-		query, _ = url.ParseQuery(rest)
-	}
-	_ = eachScalar(reflect.ValueOf(&key).Elem(), "", func(path string, v reflect.Value) { setScalar(v, query.Get(path)) })
-	if again, err := keyText(key); err != nil || again != text {
+// parse is the inverse of name. It refuses all other texts for a key, because no invalidation would
+// reach their values.
+func (t keyTexts[K]) parse(name string) (K, error) {
+	key := parseName[K](name)
+	if again, err := textOf(key, isOpaque, marshalPart); err != nil || again != name {
 		return key, errKey
 	}
 	return key, nil
+}
+
+// parseName ignores errors: its callers compare the result with what it came from.
+func parseName[K comparable](name string) (key K) {
+	query := url.Values{"": {name}}
+	if rest, ok := strings.CutPrefix(name, queryMark); ok {
+		query, _ = url.ParseQuery(rest)
+	}
+	_ = eachPart(reflect.ValueOf(&key).Elem(), "", isOpaque, func(path string, v reflect.Value) error {
+		if !isOpaque(v.Type()) {
+			setScalar(v, query.Get(path))
+		} else if query.Has(path) {
+			_ = v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(query.Get(path)))
+		}
+		return nil
+	})
+	return key
+}
+
+// parseTyped returns the key that an operator means by a text, such as a UUID in upper case, or the
+// fields of a struct in another order.
+func (t keyTexts[K]) parseTyped(text string) (key K, ok bool) {
+	if u, ok := any(&key).(encoding.TextUnmarshaler); ok && isMarshaler(reflect.TypeFor[K]()) {
+		err := u.UnmarshalText([]byte(text))
+		return key, err == nil
+	}
+	if s := reflect.ValueOf(&key).Elem(); s.Kind() == reflect.String {
+		s.SetString(text)
+		return key, true
+	}
+	return parseName[K](text), strings.HasPrefix(text, queryMark)
 }
 
 func setScalar(v reflect.Value, text string) {

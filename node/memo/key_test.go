@@ -18,6 +18,13 @@ type (
 	}
 )
 
+func keyText[K comparable](key K) (string, error) {
+	texts, _ := newKeyTexts[K]()
+	return texts.name(key)
+}
+
+func parseKey[K comparable](name string) (K, error) { return keyTexts[K]{}.parse(name) }
+
 func wantText[K comparable](t *testing.T, key K, want string) {
 	t.Helper()
 	if got, err := keyText(key); got != want || err != nil {

@@ -1,46 +1,54 @@
 package memo
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// minLife is the life of a value that was made of an expired one. It may still be served stale.
-const minLife = time.Millisecond
+// Each value of a LoadMany has the stamps of all Gets of the call. If these grow with its keys, its
+// memory grows with their square. So calls with more than maxSharedStamps get small batches.
+const (
+	maxSharedStamps = 64
+	smallBatch      = 32
 
-// shorter returns the shorter one of two lives, of which 0 is the longest.
-func shorter(a, b time.Duration) time.Duration { return min(cmp.Or(a, b), cmp.Or(b, a)) }
+	// maxBatchStamps is the most stamps that the values of one call may have together. A call with
+	// more is repeated in small batches, smallBatchesAtOnce at a time.
+	maxBatchStamps     = 1 << 16
+	smallBatchesAtOnce = 8
+)
 
 // load is the load of one of the group's keys.
-type load[K comparable] struct {
+type load[K comparable, V any] struct {
 	key     K
 	asked   string // the group's key
 	isAlias bool
 	stamps  []stamp // of its own tags
+	flags   flags
 
-	value node.Value
-	err   error
+	result V
+	found  bool
+	value  node.Value // the encoded result
+	err    error
 }
 
 // loadOne is the group's Load.
 func (c *Cache[K, V]) loadOne(ctx context.Context, key string) (node.Value, error) {
-	loads := []*load[K]{{asked: key}}
+	loads := []*load[K, V]{{asked: key}}
 	c.load(ctx, loads)
 	return loads[0].value, loads[0].err
 }
 
 // loadMany is the group's LoadMany.
 func (c *Cache[K, V]) loadMany(ctx context.Context, keys []string) (map[string]node.Value, error) {
-	loads := make([]*load[K], len(keys))
+	loads := make([]*load[K, V], len(keys))
 	for i, key := range keys {
-		loads[i] = &load[K]{asked: key}
+		loads[i] = &load[K, V]{asked: key}
 	}
 	c.load(ctx, loads)
 	values, errs := make(map[string]node.Value, len(keys)), node.KeyErrors{}
@@ -59,10 +67,10 @@ func (c *Cache[K, V]) loadMany(ctx context.Context, keys []string) (map[string]n
 
 // load runs some loads. An error carries no stamps, so callers cannot tell that it is outdated. If
 // a load fails and its own tags have changed meanwhile, it therefore runs once more.
-func (c *Cache[K, V]) load(ctx context.Context, loads []*load[K]) {
+func (c *Cache[K, V]) load(ctx context.Context, loads []*load[K, V]) {
 	loads = c.prepare(ctx, loads)
 	c.compute(ctx, loads)
-	failed := slices.DeleteFunc(loads, func(l *load[K]) bool { return l.err == nil })
+	failed := slices.DeleteFunc(loads, func(l *load[K, V]) bool { return l.err == nil })
 	if len(failed) == 0 {
 		return
 	}
@@ -71,8 +79,8 @@ func (c *Cache[K, V]) load(ctx context.Context, loads []*load[K]) {
 		tags = appendTags(tags, l.stamps)
 	}
 	now, err := c.tags.read(ctx, tags)
-	hasChanged := func(s stamp) bool { return s.Value != now[s.Key].String() }
-	outdated := slices.DeleteFunc(failed, func(l *load[K]) bool { return !slices.ContainsFunc(l.stamps, hasChanged) })
+	hasChanged := func(s stamp) bool { return s.Value != now[s.Key].stamp }
+	outdated := slices.DeleteFunc(failed, func(l *load[K, V]) bool { return !slices.ContainsFunc(l.stamps, hasChanged) })
 	if err == nil && len(outdated) > 0 {
 		c.compute(ctx, c.prepare(ctx, outdated))
 	}
@@ -80,70 +88,114 @@ func (c *Cache[K, V]) load(ctx context.Context, loads []*load[K]) {
 
 // prepare reads the own tags of some loads, and returns those that have not failed. That must come
 // before the data are read: a removal that follows then changes a stamp.
-func (c *Cache[K, V]) prepare(ctx context.Context, loads []*load[K]) (ready []*load[K]) {
+func (c *Cache[K, V]) prepare(ctx context.Context, loads []*load[K, V]) (ready []*load[K, V]) {
 	tags := []string{cacheTag(c.name)}
 	for _, l := range loads {
 		var name string
 		name, l.isAlias = cutAlias(l.asked)
-		if l.key, l.err = parseKey[K](name); l.err != nil {
-			continue
+		l.key, l.err = c.keys.parse(name)
+		if l.err == nil {
+			c.setOwnTags(l, name)
+			tags = appendTags(tags, l.stamps[1:])
 		}
-		l.stamps = []stamp{{Key: tags[0]}, {Key: keyTag(c.name, name)}}
-		if c.cfg.Tags != nil {
-			for _, tag := range slices.Compact(slices.Sorted(slices.Values(c.cfg.Tags(l.key)))) {
-				l.stamps = append(l.stamps, stamp{Key: userTag(tag)})
-			}
-		}
-		tags = appendTags(tags, l.stamps[1:])
 	}
 	now, err := c.tags.read(ctx, tags)
 	for _, l := range loads {
-		for i, s := range l.stamps {
-			if l.stamps[i].Value = now[s.Key].String(); len(l.stamps[i].Value) != stampLength {
-				l.err = cmp.Or(err, fmt.Errorf("memo: the tag %q was Set: remove it", s.Key))
-			}
-		}
 		if l.err == nil {
-			ready = append(ready, l)
+			l.err = fillIn(l.stamps, now, err)
 		}
+		if l.err != nil {
+			continue
+		}
+		if !now[l.stamps[1].Key].isNew {
+			l.flags |= reloaded
+		}
+		ready = append(ready, l)
 	}
 	return ready
 }
 
-// compute calls the Config's function for some loads, and fills in their results.
-func (c *Cache[K, V]) compute(ctx context.Context, loads []*load[K]) {
+// setOwnTags gives a load empty stamps for its cache, for its key, and for Config.Tags.
+func (c *Cache[K, V]) setOwnTags(l *load[K, V], name string) {
+	l.stamps = []stamp{{Key: cacheTag(c.name)}, {Key: keyTag(c.name, name)}}
+	for _, tag := range c.appendTextTag(nil, l.key, name) {
+		l.stamps, l.flags = append(l.stamps, stamp{Key: tag}), l.flags|textTags
+	}
+	if c.cfg.Tags != nil {
+		for _, tag := range slices.Compact(slices.Sorted(slices.Values(c.cfg.Tags(l.key)))) {
+			l.stamps = append(l.stamps, stamp{Key: userTag(tag)})
+		}
+	}
+}
+
+// compute calls the Config's function for some loads, and encodes their results.
+func (c *Cache[K, V]) compute(ctx context.Context, loads []*load[K, V]) {
 	if len(loads) == 0 {
 		return
 	}
-	d := new(dependencies)
-	values, err := c.call(context.WithValue(ctx, dependenciesKey{}, d), loads)
-	byKey := keyErrorsOf(err, loads)
-	var again []*load[K]
+	d := &dependencies{tags: c.tags}
+	again := c.call(context.WithValue(ctx, dependenciesKey{}, d), loads)
+	if len(loads) > smallBatch && d.count() > maxSharedStamps {
+		c.inner.LimitBatches(smallBatch)
+		if len(loads)*d.count() > maxBatchStamps {
+			c.computeInSmallBatches(ctx, loads)
+			return
+		}
+	}
 	for _, l := range loads {
-		v, found := values[l.key]
-		switch l.err = err; {
-		case byKey != nil:
-			l.err = byKey[fmt.Sprint(l.key)]
-		case errors.Is(err, node.ErrNotFound) && !found && len(loads) > 1: // it may have stopped at another key
-			again = append(again, l)
+		if l.err != nil || slices.Contains(again, l) {
 			continue
-		case errors.Is(err, node.ErrNotFound):
-			l.err = nil
 		}
-		if l.err == nil || errors.Is(l.err, node.ErrNotFound) {
-			l.value, l.err = c.encode(l, d, v, found)
-		}
+		l.value, l.err = c.encode(l, d)
 		if errors.Is(l.err, ErrTooManyTags) && len(loads) > 1 { // most may be those of other keys
 			again = append(again, l)
 		}
 	}
+	c.reloadDue(ctx, d)
 	c.compute(ctx, again[:len(again)/2])
 	c.compute(ctx, again[len(again)/2:])
 }
 
+// computeInSmallBatches passes a panic on to its caller, which is where the group recovers from it.
+func (c *Cache[K, V]) computeInSmallBatches(ctx context.Context, loads []*load[K, V]) {
+	batches := slices.Collect(slices.Chunk(loads, smallBatch))
+	panics := make([]any, len(batches))
+	task.EachUpTo(min(c.cfg.MaxLoads, smallBatchesAtOnce), len(batches), func(i int) {
+		defer func() { panics[i] = recover() }()
+		c.compute(ctx, batches[i])
+	})
+	for _, cause := range panics {
+		if cause != nil {
+			panic(cause)
+		}
+	}
+}
+
+// call calls the Config's function once, and fills in the results of some loads. A missing key is no
+// error. It returns the loads for which LoadMany may have stopped at another missing key.
+func (c *Cache[K, V]) call(ctx context.Context, loads []*load[K, V]) (unsure []*load[K, V]) {
+	values, err := c.callFunction(ctx, loads)
+	byKey := keyErrorsOf(err, loads)
+	for _, l := range loads {
+		l.result, l.found = values[l.key]
+		l.err = err
+		if byKey != nil {
+			l.err = byKey[fmt.Sprint(l.key)]
+		}
+		if !errors.Is(l.err, node.ErrNotFound) {
+			continue
+		}
+		l.err = nil
+		if byKey == nil && !l.found && len(loads) > 1 {
+			unsure = append(unsure, l)
+		}
+	}
+	return unsure
+}
+
 // keyErrorsOf returns the node.KeyErrors in err. It returns nil if these name other keys than those
 // of the loads, because the keys that they mean would count as not found.
-func keyErrorsOf[K comparable](err error, loads []*load[K]) node.KeyErrors {
+func keyErrorsOf[K comparable, V any](err error, loads []*load[K, V]) node.KeyErrors {
 	byKey, ok := errors.AsType[node.KeyErrors](err)
 	if !ok {
 		return nil
@@ -158,8 +210,8 @@ func keyErrorsOf[K comparable](err error, loads []*load[K]) node.KeyErrors {
 	return byKey
 }
 
-// call calls Load for a single key, if there is one, and else LoadMany.
-func (c *Cache[K, V]) call(ctx context.Context, loads []*load[K]) (map[K]V, error) {
+// callFunction calls Load for a single key, if there is one, and else LoadMany.
+func (c *Cache[K, V]) callFunction(ctx context.Context, loads []*load[K, V]) (map[K]V, error) {
 	if len(loads) == 1 && c.cfg.Load != nil {
 		v, err := c.cfg.Load(ctx, loads[0].key)
 		if err != nil {
@@ -171,41 +223,64 @@ func (c *Cache[K, V]) call(ctx context.Context, loads []*load[K]) (map[K]V, erro
 	for i, l := range loads {
 		keys[i] = l.key
 	}
-	return c.cfg.LoadMany(ctx, keys)
+	values, err := c.cfg.LoadMany(ctx, keys)
+	if c.keys.needsText {
+		values = c.matchByText(values, loads)
+	}
+	return values, err
+}
+
+// matchByText returns the values under the keys of some loads. A time from a database is not == to
+// the same instant from a key.
+func (c *Cache[K, V]) matchByText(values map[K]V, loads []*load[K, V]) map[K]V {
+	byText := make(map[string]V, len(values))
+	for key, v := range values {
+		if text, ok := c.keys.readable(key); ok {
+			byText[text] = v
+		}
+	}
+	matched := make(map[K]V, len(values))
+	for _, l := range loads {
+		v, found := values[l.key]
+		if text, ok := c.keys.readable(l.key); ok && !found {
+			v, found = byText[text]
+		}
+		if found {
+			matched[l.key] = v
+		}
+	}
+	return matched
 }
 
 // encode returns the group's value for the result of a load. A key that was not found gets a value
 // too, because the callers need its stamps.
-func (c *Cache[K, V]) encode(l *load[K], d *dependencies, v V, found bool) (node.Value, error) {
-	stamps, expires := d.with(l.stamps)
-	if len(stamps) > MaxTags {
-		return node.Value{}, fmt.Errorf("%w: a value of %q has %d, and at most %d are allowed", ErrTooManyTags, c.name, len(stamps), MaxTags)
+func (c *Cache[K, V]) encode(l *load[K, V], d *dependencies) (_ node.Value, err error) {
+	h, expires := d.with(l.stamps)
+	h.flags |= l.flags
+	most := MaxTags
+	if h.is(textTags) {
+		most *= 2
 	}
-	h := head{absent: !found, unkept: l.isAlias || !c.mayKeep(!found), life: c.lifeUntil(expires, found), stamps: stamps}
+	if len(h.stamps) > most {
+		return node.Value{}, fmt.Errorf("%w: a value of %q has %d, and at most %d are allowed", ErrTooManyTags, c.name, len(h.stamps), most)
+	}
 	var data []byte
-	if found {
-		var err error
-		if data, err = c.cfg.Codec.Marshal(v); err != nil {
-			return node.Value{}, fmt.Errorf("memo: encode a value of %q: %w", c.name, err)
-		}
+	if l.found {
+		h.shape = c.shape
+		data, err = c.marshal(l.result)
+	} else {
+		h.flags |= absent
 	}
-	if h.unkept {
+	if err != nil {
+		return node.Value{}, err
+	}
+	hasOwnTTL := h.life > 0
+	h.life = c.lifeUntil(&h, expires)
+	if l.isAlias || h.is(uncached) || (h.is(absent) && !hasOwnTTL && !c.keepsAbsent()) {
+		h.flags |= unkept
 		return node.Value{Data: h.encode(data), TTL: -1}, nil
 	}
 	return node.Value{Data: h.encode(data), TTL: h.life}, nil
 }
 
-func (c *Cache[K, V]) mayKeep(absent bool) bool { return !absent || c.cfg.NegativeTTL > 0 }
-
-// lifeUntil returns the life of a value whose dependencies expire at a time. Without a NegativeTTL,
-// a missing key is not kept, but what is made of it lives as if it had been found.
-func (c *Cache[K, V]) lifeUntil(expires time.Time, found bool) time.Duration {
-	life := c.cfg.TTL
-	if !found {
-		life = cmp.Or(c.cfg.NegativeTTL, life)
-	}
-	if expires.IsZero() {
-		return life
-	}
-	return shorter(life, max(time.Until(expires), minLife))
-}
+func (c *Cache[K, V]) keepsAbsent() bool { return c.store.Expiry.Times().NegativeTTL > 0 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -13,28 +14,41 @@ import (
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
+	"github.com/p2pcache/p2pcache/node/memo/internal/introspect"
 )
 
 // MaxTags is the most tags of a value, with those of the values that it was made of.
 const MaxTags = 10_000
 
-// ErrTooManyTags means that a value has more than MaxTags. errors.Is finds it on all members.
-var ErrTooManyTags = errors.New("memo: too many tags")
+// [errors.Is] finds these errors on all members.
+var (
+	// ErrTooManyTags means that a value has more than [MaxTags] tags.
+	ErrTooManyTags = errors.New("memo: too many tags")
 
-// Config says how the values of a Cache are computed, and for how long they are kept.
+	// ErrLossyCodec means that a value would not survive its codec: see [Config.Strict].
+	ErrLossyCodec = errors.New("memo: the codec changes the value")
+)
+
+// Config says how the values of a [Cache] are computed, and for how long they are kept.
 type Config[K comparable, V any] struct {
 	// GroupConfig has no Load, LoadMany or Gateway. Its OriginLag is at most that of the tags,
-	// which counts in its place. Besides MaxBytes of encoded values, a node keeps decoded ones
-	// whose encodings take up to MaxBytes too.
+	// which counts in its place. Besides MaxBytes of encoded values, a node keeps decoded ones that
+	// take up to MaxBytes of heap.
 	node.GroupConfig
 
 	// Load computes a value, or returns node.ErrNotFound. It runs on the key's owner, so the result
-	// must depend only on the key, and not on the values of ctx. It must pass ctx to its Gets.
+	// must depend only on the key, and not on the values of ctx. If ctx may carry a transaction, call
+	// Tags.SetBypass. Load must pass ctx to its Gets.
 	Load func(ctx context.Context, key K) (V, error)
 
 	// LoadMany computes many values. Keys that are missing from the result are not found. One of
-	// Load and LoadMany is required. Each value depends on all Gets of the call. A node.KeyErrors
-	// fails single keys, which it names as fmt.Sprint does.
+	// Load and LoadMany is required. A node.KeyErrors fails single keys, which it names as fmt.Sprint
+	// does.
+	//
+	// Each value depends on all Gets of the call. So once a call has had more than 64 dependencies,
+	// later ones get at most 32 keys, and a call that was much too large is repeated in such parts.
 	LoadMany func(ctx context.Context, keys []K) (map[K]V, error)
 
 	// Tags returns what a value depends on, besides its key and the values that its Load gets: see
@@ -44,54 +58,90 @@ type Config[K comparable, V any] struct {
 	// Codec encodes the values. If zero, JSON.
 	Codec node.Codec[V]
 
-	// Version is that of K, V and Load. Change it if they change. A node serves only values of its
-	// own Version. A removal holds for all versions whose keys have the same values. The fields of
-	// a struct count by their names, and a field that is zero counts as missing.
+	// Strict fails a load with ErrLossyCodec if its value would not survive the Codec, as an
+	// unexported field or an int in an interface does not survive JSON. It decodes each value once
+	// more to check that. If false, the node logs one warning for each such field, and checks as many
+	// values as it can in a hundredth of one CPU.
+	//
+	// Nil and empty slices and maps count as equal. A type with a method Equal or Cmp is compared by
+	// that, so give one to a type whose fields need not survive.
+	Strict bool
+
+	// Size returns the heap bytes of a decoded value. If nil, they are estimated by reflection.
+	Size func(V) int64
+
+	// Version is that of Load. Change it if Load computes something else for the same key. A node
+	// serves only values of its own Version. A change of the fields or struct tags of V needs none,
+	// unless it is hidden behind an interface or in a custom encoding.
+	//
+	// An invalidation holds for all versions whose keys have the same values. The fields of a struct
+	// count by their names, and a field that is zero counts as missing.
 	Version string
 }
 
 // Cache caches the results of a function. It is safe for concurrent use.
 type Cache[K comparable, V any] struct {
-	name    string
-	cfg     Config[K, V]
-	tags    *Tags
-	group   *node.Group
-	inner   inner.Group
+	name  string
+	cfg   Config[K, V]
+	tags  *Tags
+	group *node.Group
+	inner inner.Group
+	store *visibility.Store
+
+	keys    keyTexts[K]
+	shape   uint32 // of V
+	sizer   introspect.Sizer[V]
+	checker codecChecker[V]
 	decoded decoded[K, V]
 	aliases aliases
 
-	disagreement atomic.Pointer[disagreement] // the oldest one that may still hold
-	warnings     rate.Sometimes
+	sawForeignLoad task.Moment                  // a member with another type has loaded a value
+	disagreement   atomic.Pointer[disagreement] // the oldest one that may still hold
+	warnings       rate.Sometimes
 }
 
 // New makes a cache on the node of some tags. Caches with the same name on different nodes are one
 // cache. The name has no "@". The node gets a group with that name, or with "name@Version".
 //
-// K is a string, a number or a bool, or an array of these, or a struct of these whose fields are
-// exported. Strings may have any bytes.
+// K is a string, a number, a bool, or a type with MarshalText and UnmarshalText, such as a UUID,
+// [time.Time] or [net/netip.Addr]. It may also be an array of these, or a struct of these whose
+// fields are exported. Strings may have any bytes. A time keeps its offset from UTC, but not the
+// name of its zone. Its invalidation holds for the same instant in all zones.
 func New[K comparable, V any](tags *Tags, name string, cfg Config[K, V]) (*Cache[K, V], error) {
 	cfg = cfg.withDefaults()
-	if err := cfg.validate(tags, name); err != nil {
+	keys, err := newKeyTexts[K]()
+	if err := cmp.Or(cfg.validate(tags, name), err); err != nil {
 		return nil, fmt.Errorf("memo: cache %q: %w", name, err)
 	}
-	c := &Cache[K, V]{name: name, cfg: cfg, tags: tags, warnings: rate.Sometimes{Interval: warnEvery}}
-	c.decoded.maxBytes = cfg.MaxBytes
+	c := &Cache[K, V]{
+		name: name, cfg: cfg, tags: tags, keys: keys, warnings: rate.Sometimes{Interval: warnEvery},
+		shape: introspect.Fingerprint(reflect.TypeFor[V]()), sizer: introspect.NewSizer[V](),
+	}
 	if cfg.Version != "" {
 		name += "@" + cfg.Version
 	}
-	g, err := inner.NewGroup(tags.node, name, c.groupConfig(), inner.Options{Watched: true, SelfValidating: true})
-	if err != nil {
+	options := inner.Options{
+		Made: c.attach, BeforeClientRemoval: c.removeForClient,
+		Watched: true, SelfValidating: true, ExactTTLs: true, CountsOwnGets: true,
+	}
+	if err := inner.NewGroup(tags.node, name, c.groupConfig(), options); err != nil {
 		return nil, fmt.Errorf("memo: %w", err)
 	}
-	c.group, c.inner = g.Exported().(*node.Group), g
+	tags.users.stores.Store(c.store, nil)
 	return c, nil
+}
+
+func (c *Cache[K, V]) attach(g inner.Group) {
+	c.group, c.inner, c.store = g.Exported().(*node.Group), g, g.Store()
+	c.decoded.maxBytes = c.store.MaxBytes
 }
 
 func (cfg Config[K, V]) withDefaults() Config[K, V] {
 	if cfg.Codec.Marshal == nil && cfg.Codec.Unmarshal == nil {
 		cfg.Codec = node.JSON[V]()
 	}
-	cfg.MaxBytes = cmp.Or(cfg.MaxBytes, node.DefaultMaxBytes)
+	cfg.MaxLoads = cmp.Or(cfg.MaxLoads, node.DefaultMaxLoads)
+	cfg.MaxLoadKeys = cmp.Or(cfg.MaxLoadKeys, node.DefaultMaxLoadKeys)
 	cfg.MaxKeyBytes = cmp.Or(cfg.MaxKeyBytes, node.DefaultMaxKeyBytes)
 	return cfg
 }
@@ -111,37 +161,69 @@ func (cfg Config[K, V]) validate(tags *Tags, name string) error {
 	case cfg.OriginLag > tags.lag:
 		return fmt.Errorf("OriginLag is %v, but %v for the tags, which get the removals: set it there", cfg.OriginLag, tags.lag)
 	}
-	if _, err := keyText(*new(K)); err != nil {
-		return fmt.Errorf("keys of this type cannot travel to their owners: %w", err)
-	}
 	return node.CheckGroup(name, cfg.GroupConfig)
 }
 
 func (c *Cache[K, V]) groupConfig() node.GroupConfig {
 	cfg := c.cfg.GroupConfig
-	if cfg.Load = c.loadOne; c.cfg.LoadMany != nil {
+	cfg.Load = c.loadOne
+	if c.cfg.LoadMany != nil {
 		cfg.LoadMany = c.loadMany
 	}
 	cfg.OriginLag = 0 // else the deletion of an outdated value would begin a lag
 	cfg.MaxKeyBytes = min(cfg.MaxKeyBytes+aliasBytes, node.MaxMaxKeyBytes)
-	cfg.Errors = append(slices.Clone(cfg.Errors), ErrTooManyTags)
+	cfg.Errors = append(slices.Clone(cfg.Errors), ErrTooManyTags, ErrLossyCodec, errKey)
 	return cfg
 }
 
-// Remove removes the values of some keys, and all values that were made of them. It waits and fails
-// like node.Group.Remove. So a removal goes on after ctx has ended. A key that Get would refuse
-// does not keep the others from being removed.
+// Remove invalidates the values of some keys, and all values that were made of them. Call it after
+// the change of the data is committed. It waits and fails like [node.Group.Remove], so it is retried
+// in the background after ctx has ended. A key that Get would refuse does not keep the others from
+// being removed.
+//
+// More than 50,000 keys are invalidated with one write, together with all other keys of the cache
+// whose texts have their common prefix.
 func (c *Cache[K, V]) Remove(ctx context.Context, keys ...K) error {
-	var tags []string
+	tags := make([]string, 0, len(keys))
 	var refused error
 	for _, key := range keys {
-		if name, err := c.nameOf(key); err != nil {
+		name, err := c.nameOf(key)
+		if err != nil {
 			refused = err
-		} else {
-			tags = append(tags, keyTag(c.name, name))
+			continue
+		}
+		tags = append(tags, keyTag(c.name, name))
+		if c.keys.needsText {
+			tags = c.appendTextTag(tags, key, name)
 		}
 	}
-	return cmp.Or(c.tags.group.Remove(ctx, tags...), refused)
+	return cmp.Or(c.tags.remove(ctx, tags), refused)
+}
+
+// appendTextTag appends the tag of a key's readable text, if that differs from its name.
+func (c *Cache[K, V]) appendTextTag(tags []string, key K, name string) []string {
+	if text, ok := c.keys.readable(key); ok && text != name {
+		return append(tags, keyTag(c.name, text))
+	}
+	return tags
+}
+
+// removeForClient implements inner.Options.BeforeClientRemoval. Without it, "p2pcache rm" would
+// leave the values that were made of a key.
+func (c *Cache[K, V]) removeForClient(ctx context.Context, text string, isPrefix bool) error {
+	switch {
+	case isPrefix && text == "":
+		return c.Purge(ctx)
+	case isPrefix:
+		return c.tags.removeForClient(ctx, keyTagPrefix(c.name)+text, true)
+	}
+	tags := []string{keyTag(c.name, text)}
+	if key, ok := c.keys.parseTyped(text); ok {
+		name, _ := c.keys.name(key) // the tag of an empty name is harmless
+		tags = c.appendTextTag(append(tags, keyTag(c.name, name)), key, name)
+	}
+	slices.Sort(tags)
+	return c.tags.remove(ctx, slices.Compact(tags))
 }
 
 // Purge is Remove for all keys of the cache. It is one write, and frees no memory.
@@ -153,5 +235,6 @@ func (c *Cache[K, V]) Purge(ctx context.Context) error {
 // with node.ErrClosed. Removals still hold, because other members may have the cache.
 func (c *Cache[K, V]) Close() error {
 	defer c.decoded.evict(0)
+	c.tags.users.stores.Delete(c.store)
 	return c.group.Close()
 }

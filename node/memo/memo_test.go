@@ -224,17 +224,18 @@ func errorOf[K comparable](tags *memo.Tags, name string, cfg memo.Config[K, K]) 
 func TestNewSaysWhatItRefuses(t *testing.T) {
 	tags := alone(t)
 	type ints = memo.Config[int, int]
+	type zone struct{ name string } //nolint:unused // New must refuse it
 	for want, err := range map[string]error{
-		"*int is no string":                errorOf(tags, "a", memo.Config[*int, *int]{}),
-		"interface {} is no string":        errorOf(tags, "a", memo.Config[struct{ A [1]any }, struct{ A [1]any }]{}),
-		"of time.Time is not exported":     errorOf(tags, "a", memo.Config[time.Time, time.Time]{}),
-		"want a Load":                      errorOf(tags, "no load", ints{}),
-		`without "@"`:                      errorOf(tags, "a@b", ints{}),
-		"the tags are nil":                 errorOf(nil, "a", ints{}),
-		"OriginLag is 1s, but 0s":          errorOf(tags, "a", ints{GroupConfig: node.GroupConfig{OriginLag: time.Second}}),
-		"MaxKeyBytes is -1":                errorOf(tags, "a", ints{GroupConfig: node.GroupConfig{MaxKeyBytes: -1}}),
-		"the Codec lacks":                  errorOf(tags, "a", ints{Codec: node.Codec[int]{Marshal: node.JSON[int]().Marshal}}),
-		`group "memo-tags" exists already`: errorOf(tags, memo.TagsGroup, ints{}),
+		"*int is no string":                      errorOf(tags, "a", memo.Config[*int, *int]{}),
+		"interface {} is no string":              errorOf(tags, "a", memo.Config[struct{ A [1]any }, struct{ A [1]any }]{}),
+		"name of memo_test.zone is not exported": errorOf(tags, "a", memo.Config[struct{ L [1]zone }, struct{ L [1]zone }]{}),
+		"want a Load":                            errorOf(tags, "no load", ints{}),
+		`without "@"`:                            errorOf(tags, "a@b", ints{}),
+		"the tags are nil":                       errorOf(nil, "a", ints{}),
+		"OriginLag is 1s, but 0s":                errorOf(tags, "a", ints{GroupConfig: node.GroupConfig{OriginLag: time.Second}}),
+		"MaxKeyBytes is -1":                      errorOf(tags, "a", ints{GroupConfig: node.GroupConfig{MaxKeyBytes: -1}}),
+		"the Codec lacks":                        errorOf(tags, "a", ints{Codec: node.Codec[int]{Marshal: node.JSON[int]().Marshal}}),
+		`group "memo-tags" exists already`:       errorOf(tags, memo.TagsGroup, ints{}),
 	} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)

@@ -1,10 +1,8 @@
 package memo
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"hash/maphash"
 	"math/rand/v2"
 	"slices"
@@ -12,6 +10,8 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -30,6 +30,10 @@ import (
 //     load.
 //  4. It reads an alias that this node has made up since the Get began. That load is fresh. This
 //     node owns the alias, so the value gets the stamps that this node sees.
+//
+// A value of another type is foreign. Its owner may run the other program, and would only load it
+// alike. So a Get takes step 1 once at most, and not at all soon after it has seen such a load. Then
+// it takes step 4, which leaves the group's value to the members that can use it.
 
 const (
 	maxRequests  = 2
@@ -44,6 +48,10 @@ const (
 	// ownFor is for how long a node keeps the value of an alias.
 	ownFor = 5 * time.Second
 
+	// foreignFor replaces ownFor if the group's value is foreign. For as long after a foreign load,
+	// the node expects more of them.
+	foreignFor = time.Minute
+
 	// maxAliasTries is many times the members of a large cluster.
 	maxAliasTries = 2000
 )
@@ -53,28 +61,35 @@ type renewal struct {
 	alias string // what is read in place of the key; empty in steps 1 and 2
 	isNew bool   // the entry was just decoded
 	fresh bool
+	isOwn bool // the alias is that of step 4
+
+	metForeign bool // the group's value was foreign
 
 	lastWatch   *visibility.Watch // on the tags of the key's last entry that had one
 	unconfirmed []stamp           // those of the entry that this node could not confirm by itself
 
 	requests  int // how often it has taken step 1
 	deletions int
-	deleted   uint64                // the CAS number of the last deletion
-	first     map[string]node.Value // the stamps that the first check has read
+	deleted   uint64             // the CAS number of the last deletion
+	first     map[string]reading // the stamps that the first check has read
 }
 
 // renew checks the entries of some lookups, and replaces those that are outdated.
 func (c *Cache[K, V]) renew(ctx context.Context, open []*lookup[K, V]) {
 	made := c.aliases.made.Load()
 	for open = c.check(ctx, open); len(open) > 0; open = c.check(ctx, open) {
-		c.tags.warnOfEvictions()
 		var deleting []*lookup[K, V]
 		outdated := make(map[string]uint64)
 		for _, l := range open {
 			c.decoded.drop(l.key, l.entry)
 			switch e := l.entry; {
-			case l.fresh || l.alias != "" || e.unkept && e.ownUntil.IsZero():
-				l.alias, l.fresh = c.ownAlias(l.name, c.aliases.after(made, l.name)), true
+			case e.isForeign && c.mayReplaceForeign(l):
+				outdated[l.name] = e.cas
+				l.requests = maxRequests
+			case c.needsOwnLoad(l):
+				l.alias = c.ownAlias(l.name, c.aliases.after(made, l.name))
+				l.fresh, l.isOwn = true, true
+				l.metForeign = l.metForeign || e.isForeign || e.replacesForeign
 			case c.mayAskForNewer(l):
 				outdated[l.name] = e.cas
 				l.requests++
@@ -92,6 +107,21 @@ func (c *Cache[K, V]) renew(ctx context.Context, open []*lookup[K, V]) {
 		}
 		c.read(c.inner.WantNewer(ctx, outdated), open)
 	}
+}
+
+// mayReplaceForeign reports whether the owner of a foreign value may be of this node's type.
+func (c *Cache[K, V]) mayReplaceForeign(l *lookup[K, V]) bool {
+	if l.alias != "" || l.requests == maxRequests {
+		return false
+	}
+	return c.store.Members.View().Owns(c.store.Space.Hash(l.name)) || !c.sawForeignLoad.IsWithin(foreignFor)
+}
+
+// needsOwnLoad reports whether the next step of a lookup is the last.
+func (c *Cache[K, V]) needsOwnLoad(l *lookup[K, V]) bool {
+	e := l.entry
+	isUnkept := e.is(unkept) && e.ownUntil.IsZero()
+	return l.fresh || l.alias != "" || isUnkept || e.isForeign || e.replacesForeign
 }
 
 // mayAskForNewer reports whether the next step of a lookup is the first. If tags are evicted, a new
@@ -126,49 +156,51 @@ func (c *Cache[K, V]) read(ctx context.Context, all []*lookup[K, V]) {
 		keys[i], l.isNew = cmp.Or(l.alias, l.name), false
 	}
 	if len(all) == 1 { // so that it is loaded by Load, like a key that is missing
-		item, err := c.group.GetItem(ctx, keys[0])
-		c.take(all[0], item, err)
+		var a keystate.Answer
+		err := c.inner.Read(ctx, keys[0], &a)
+		c.take(all[0], &a, err)
 		return
 	}
-	items, err := c.group.GetItems(ctx, keys)
-	errs := errorsByKey(err)
-	for i, l := range all {
-		item, found := items[keys[i]]
-		if !found {
-			l.err = cmp.Or(errs[keys[i]], node.ErrNotFound)
-			continue
-		}
-		c.take(l, item, nil)
-	}
+	c.inner.ReadMany(ctx, keys, func(i int, r *keystate.Outcome) { c.take(all[i], &r.Answer, r.Err) })
 }
 
-// errorsByKey splits the error of node.Group.GetItems.
-func errorsByKey(err error) map[string]error {
-	joined, ok := err.(interface{ Unwrap() []error })
-	if !ok {
-		return nil
+// noteForeign is called for a lookup that has read a foreign value. A node that is off the ring owns
+// no alias, so it may get one in step 4 too. It then loads the key without the group.
+func (c *Cache[K, V]) noteForeign(ctx context.Context, l *lookup[K, V]) {
+	l.outcome.rejected = meter.ChangedType
+	if isLoad(l.from) {
+		c.sawForeignLoad.Note()
 	}
-	errs := make(map[string]error)
-	for _, err := range joined.Unwrap() {
-		if of, ok := err.(interface{ Key() string }); ok {
-			errs[of.Key()] = errors.Unwrap(err)
+	if !l.isOwn {
+		return
+	}
+	if l.entry.shape != c.shape {
+		var v node.Value
+		if v, l.err = c.loadOne(ctx, l.alias); l.err != nil {
+			l.err = &node.OriginError{Err: l.err}
+			return
 		}
+		c.takeNew(l, v.Data, 0)
 	}
-	return errs
+	l.entry.isForeign = false // if it has an error, this node's codec cannot decode its own values
 }
 
 // check reads the tags of some lookups together, and returns those lookups that need another step.
 func (c *Cache[K, V]) check(ctx context.Context, all []*lookup[K, V]) (open []*lookup[K, V]) {
 	var tags []string
 	for _, l := range all {
-		if l.err == nil {
+		if l.err == nil && l.entry.isForeign {
+			c.noteForeign(ctx, l)
+		}
+		if l.err == nil && !l.entry.isForeign {
 			l.unconfirmed = c.confirm(l)
 			tags = appendTags(tags, l.unconfirmed)
 		}
 	}
 	slices.Sort(tags)
 	now, err := c.tags.read(ctx, slices.Compact(tags))
-	return slices.DeleteFunc(all, func(l *lookup[K, V]) bool { return l.err != nil || c.settle(l, now, err) })
+	hasEnded := func(l *lookup[K, V]) bool { return l.err != nil || (!l.entry.isForeign && c.settle(l, now, err)) }
+	return slices.DeleteFunc(all, hasEnded)
 }
 
 // confirm returns the stamps of a lookup's entry that this node cannot confirm by itself. If there
@@ -188,25 +220,35 @@ func (c *Cache[K, V]) confirm(l *lookup[K, V]) (unconfirmed []stamp) {
 
 // settle compares the entry of a lookup with the present stamps, and reports whether the lookup has
 // ended. err is why some of these stamps are missing.
-func (c *Cache[K, V]) settle(l *lookup[K, V], now map[string]node.Value, err error) bool {
+func (c *Cache[K, V]) settle(l *lookup[K, V], now map[string]reading, err error) bool {
 	if l.first == nil {
 		l.first = now
 	}
-	current := true
+	current, wasInvalidated := true, false
 	for _, s := range l.unconfirmed {
 		switch is, known := now[s.Key]; {
 		case !known && !l.fresh: // the value may well be current, so it is not deleted
 			l.err = err
 			return true
-		case known && string(is.Data) == s.Value:
-		case known && l.fresh && l.alias == "" && s.Value != "" && bytes.Equal(is.Data, l.first[s.Key].Data):
+		case known && is.stamp == s.Value:
+		case known && l.fresh && l.alias == "" && s.Value != "" && is.stamp == l.first[s.Key].stamp:
 			// This node has read the same stamp before and after a load that has got another one.
 			// Further loads at that member might end alike.
-			c.noteDisagreement(stamp{Key: s.Key, Value: is.String()})
+			c.noteDisagreement(stamp{Key: s.Key, Value: is.stamp})
 			return false
 		default:
 			current = false
+			wasInvalidated = wasInvalidated || s.Value == "" || is.followsInvalidation()
 		}
+	}
+	switch {
+	case wasInvalidated:
+		l.outcome.rejected = meter.Invalidation
+	case !current:
+		l.outcome.rejected = meter.LostTag
+	}
+	if !current {
+		c.tags.warnOfEvictions()
 	}
 	if current && l.isNew {
 		c.keep(l)
@@ -220,9 +262,14 @@ func (c *Cache[K, V]) settle(l *lookup[K, V], now map[string]node.Value, err err
 // keep keeps an entry that is new and current for later Gets.
 func (c *Cache[K, V]) keep(l *lookup[K, V]) {
 	switch e := l.entry; {
-	case l.alias != "" && !c.mayKeep(e.absent), l.alias == "" && e.unkept:
+	case l.alias == "" && e.is(unkept):
 		return
-	case l.alias != "":
+	case l.alias == "":
+	case e.is(uncached), e.is(absent) && !c.keepsAbsent():
+		return
+	case l.metForeign:
+		e.ownUntil, e.replacesForeign = time.Now().Add(shorter(e.life, foreignFor)), true
+	default:
 		e.ownUntil = time.Now().Add(shorter(e.life, ownFor))
 	}
 	c.decoded.put(l.key, l.entry)

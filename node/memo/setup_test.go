@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -117,12 +118,24 @@ func (b *logBuffer) Write(p []byte) (int, error) {
 	return b.buf.Write(p)
 }
 
-func (b *logBuffer) has(text string) bool {
+func (b *logBuffer) has(text string) bool { return b.count(text) > 0 }
+
+func (b *logBuffer) count(text string) int {
 	synctest.Wait()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return strings.Contains(b.buf.String(), text)
+	return strings.Count(b.buf.String(), text)
 }
+
+func sequence(first, count int) []int {
+	ids := make([]int, count)
+	for i := range ids {
+		ids[i] = first + i
+	}
+	return ids
+}
+
+func textOf(id int) string { return strconv.Itoa(id) }
 
 // database has a number for each row. Rows from missingFrom on do not exist until they are set.
 type database struct {

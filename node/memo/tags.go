@@ -1,6 +1,7 @@
 package memo
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -15,6 +16,8 @@ import (
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/removal"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -29,8 +32,13 @@ const TagsGroup = "memo-tags"
 type Tags struct {
 	node  *node.Node
 	group *node.Group
+	inner inner.Group
 	store *visibility.Store
 	lag   time.Duration
+
+	bypass atomic.Pointer[func(context.Context) bool]
+	users  users
+	sweeps sweeps
 
 	evictionCheck rate.Sometimes
 	evictions     atomic.Uint64 // at the last check
@@ -41,20 +49,23 @@ const warnEvery = 10 * time.Second
 
 // NewTags makes the tags of a node. Each member that has a Cache needs them. cfg has no Load.
 //
-// A tag that is lost counts as removed. So set cfg.Replicas to 2, and leave cfg.TTL zero. MaxBytes
-// needs room for a tag of each cached key, which takes about 100 bytes more than the key.
+// A tag that is lost counts as invalidated. So set cfg.Replicas to 2, and leave cfg.TTL zero.
+// MaxBytes needs room for a tag of each cached key, which takes about 100 bytes more than the key.
+// Tags that no cached value has are dropped once the tags take half of MaxBytes.
 //
-// If the database answers from replicas, set cfg.OriginLag. What is loaded within that time after a
-// removal then counts as removed at its end.
+// If the database answers from replicas, set cfg.OriginLag. What is loaded within that time after an
+// invalidation is then invalidated again at its end.
 func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	if cfg.Load != nil || cfg.LoadMany != nil || cfg.Gateway != nil {
 		return nil, errors.New("memo: tags have no Load, LoadMany or Gateway")
 	}
-	cfg.LoadMany, cfg.RefreshAhead = newStamps, -1 // a refresh would be a removal
-	cfg.HandOverFirst = true                       // a lost tag invalidates each value that depends on it
-	cfg.MaxKeyBytes = max(cfg.MaxKeyBytes, maxTagBytes)
-	g, err := inner.NewGroup(n, TagsGroup, cfg, inner.Options{Watched: true, Generator: stampGenerator{}})
-	if err != nil {
+	t := &Tags{node: n, lag: cfg.OriginLag, evictionCheck: rate.Sometimes{Interval: warnEvery}}
+	cfg.LoadMany = t.loadStamps
+	cfg.RefreshAhead = -1    // a refresh would be an invalidation
+	cfg.HandOverFirst = true // a lost tag invalidates each value that depends on it
+	cfg.MaxKeyBytes = max(cfg.MaxKeyBytes, maxClientTagBytes)
+	options := inner.Options{Made: t.attach, Watched: true, Generator: stampGenerator{}, BeforeClientRemoval: t.removeLongForClient}
+	if err := inner.NewGroup(n, TagsGroup, cfg, options); err != nil {
 		return nil, fmt.Errorf("memo: %w", err)
 	}
 	if cfg.TTL > 0 {
@@ -62,43 +73,104 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 		log.Warn().Str("group", TagsGroup).Dur("ttl_ms", cfg.TTL).
 			Msg("the tags have a TTL, and a value is loaded again whenever one of its tags expires: set the TTL on the caches instead")
 	}
-	return &Tags{
-		node: n, group: g.Exported().(*node.Group), store: g.Store(), lag: cfg.OriginLag,
-		evictionCheck: rate.Sometimes{Interval: warnEvery},
-	}, nil
+	return t, nil
+}
+
+func (t *Tags) attach(g inner.Group) {
+	t.group, t.inner, t.store = g.Exported().(*node.Group), g, g.Store()
+}
+
+// A stamp is random, except for this bit of its first byte. It is set if the stamp follows an
+// invalidation, and only serves the statistics.
+const afterInvalidation = 1
+
+func newStamp(bit uint64) []byte {
+	return binary.LittleEndian.AppendUint64(nil, rand.Uint64()&^afterInvalidation|bit)
 }
 
 // stampGenerator implements inner.Generator.
 type stampGenerator struct{}
 
-func (stampGenerator) Next() []byte { return binary.LittleEndian.AppendUint64(nil, rand.Uint64()) }
+func (stampGenerator) Next() []byte { return newStamp(afterInvalidation) }
 
-func newStamps(_ context.Context, tags []string) (map[string]node.Value, error) {
+// loadStamps is the group's LoadMany.
+func (t *Tags) loadStamps(_ context.Context, tags []string) (map[string]node.Value, error) {
 	stamps := make(map[string]node.Value, len(tags))
 	for _, tag := range tags {
-		stamps[tag] = node.Value{Data: stampGenerator{}.Next()}
+		switch member, isQuestion := cutUsesKey(tag); {
+		case isQuestion:
+			stamps[tag] = node.Value{Data: t.users.answer(t.store, member), TTL: -1}
+		case t.lag > 0 || t.store.KeyState.WasRemoved(tag, 0): // these removals leave no stamp
+			stamps[tag] = node.Value{Data: newStamp(afterInvalidation)}
+		default:
+			stamps[tag] = node.Value{Data: newStamp(0)}
+		}
 	}
+	t.noteNewTags(tags)
 	return stamps, nil
 }
 
-// Remove removes the values that have any of the tags in Config.Tags, and all values that were made
-// of those, in all caches. It waits and fails like node.Group.Remove. So a removal goes on after
-// ctx has ended.
+// Remove invalidates the values that have any of the tags in [Config.Tags] or from [Depend], and all
+// values that were made of those, in all caches. Call it after the change of the data is committed.
+// It waits and fails like [node.Group.Remove], so it is retried in the background after ctx has
+// ended.
+//
+// More than 50,000 tags are invalidated with one write, together with all other tags that have their
+// common prefix.
 func (t *Tags) Remove(ctx context.Context, tags ...string) error {
 	names := make([]string, len(tags))
 	for i, tag := range tags {
 		names[i] = userTag(tag)
 	}
-	return t.group.Remove(ctx, names...)
+	return t.remove(ctx, names)
+}
+
+// maxSingleRemovals bounds the writes of one call. Each costs a request to a replica, so this many
+// take a few seconds.
+const maxSingleRemovals = 50_000
+
+func (t *Tags) remove(ctx context.Context, names []string) error {
+	if len(names) <= maxSingleRemovals {
+		return t.group.Remove(ctx, names...)
+	}
+	prefix := names[0]
+	for _, name := range names {
+		prefix = removal.CommonPrefix(prefix, name)
+	}
+	return t.group.RemovePrefix(ctx, prefix)
+}
+
+// removeForClient removes a tag or a prefix that may be too long to be stored as it is.
+func (t *Tags) removeForClient(ctx context.Context, tag string, isPrefix bool) error {
+	if isPrefix {
+		return t.group.RemovePrefix(ctx, tag[:min(len(tag), keptTagBytes)])
+	}
+	return t.group.Remove(ctx, shortened(tag))
+}
+
+// removeLongForClient implements inner.Options.BeforeClientRemoval.
+func (t *Tags) removeLongForClient(ctx context.Context, tag string, isPrefix bool) error {
+	if len(tag) <= keptTagBytes || (!isPrefix && len(tag) < maxTagBytes) {
+		return nil
+	}
+	return t.removeForClient(ctx, tag, isPrefix)
 }
 
 // These return the keys of tags in their group. Members of all versions must agree on them.
 
 func userTag(tag string) string       { return shortened("tag " + tag) }
 func cacheTag(cache string) string    { return shortened("cache " + cache) }
-func keyTag(cache, key string) string { return shortened("key " + cache + "@" + key) }
+func keyTag(cache, key string) string { return shortened(keyTagPrefix(cache) + key) }
 
-const maxTagBytes = 128
+func keyTagPrefix(cache string) string { return "key " + cache + "@" }
+
+const (
+	maxTagBytes  = 128
+	keptTagBytes = maxTagBytes - 2*sha256.Size // of a tag that is shortened
+
+	// maxClientTagBytes has room for the name of a cache, and for a key of the default length.
+	maxClientTagBytes = node.DefaultMaxKeyBytes + 512
+)
 
 // shortened replaces the end of a long tag by a hash. Each value that depends on a tag contains it.
 func shortened(tag string) string {
@@ -106,7 +178,7 @@ func shortened(tag string) string {
 		return tag
 	}
 	sum := sha256.Sum256([]byte(tag))
-	return tag[:maxTagBytes-2*len(sum)] + hex.EncodeToString(sum[:])
+	return tag[:keptTagBytes] + hex.EncodeToString(sum[:])
 }
 
 // stamp has the key of a tag, and the value that it had before some data were read. An empty value
@@ -122,17 +194,45 @@ func appendTags(tags []string, stamps []stamp) []string {
 	return tags
 }
 
+// reading is the present stamp of a tag.
+type reading struct {
+	stamp string
+	isNew bool // the tag had none before this read
+}
+
+// followsInvalidation reports whether the stamp has replaced one that was removed, and not lost.
+func (r reading) followsInvalidation() bool {
+	return r.stamp == "" || r.stamp[0]&afterInvalidation != 0
+}
+
 // read returns the present stamps of some tags, with one request to each owner. A tag is missing
 // only if there is an error.
-func (t *Tags) read(ctx context.Context, tags []string) (map[string]node.Value, error) {
+func (t *Tags) read(ctx context.Context, tags []string) (now map[string]reading, err error) {
 	if len(tags) == 0 {
 		return nil, nil
 	}
-	stamps, err := t.group.GetMany(ctx, tags)
-	if errs, ok := err.(interface{ Unwrap() []error }); ok { // thousands of tags may have the same
-		err = fmt.Errorf("memo: read a tag: %w", errs.Unwrap()[0])
+	now = make(map[string]reading, len(tags))
+	t.inner.ReadMany(ctx, tags, func(i int, r *keystate.Outcome) {
+		switch {
+		case r.Err == nil:
+			now[tags[i]] = reading{string(r.Data), isLoad(r.From)}
+		case err == nil: // thousands of tags may have the same
+			err = fmt.Errorf("memo: read the tag %q: %w", tags[i], r.Err)
+		}
+	})
+	return now, err
+}
+
+// fillIn sets the values of some stamps from the results of read. If one has none, it returns why.
+func fillIn(stamps []stamp, now map[string]reading, readErr error) (err error) {
+	for i, s := range stamps {
+		if value := now[s.Key].stamp; len(value) == stampLength {
+			stamps[i].Value = value
+		} else if err == nil {
+			err = cmp.Or(readErr, fmt.Errorf("memo: the tag %q was Set: remove it", s.Key))
+		}
 	}
-	return stamps, err
+	return err
 }
 
 // hasHere reports whether this node's store has a stamp.

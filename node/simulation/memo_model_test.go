@@ -23,6 +23,7 @@ type computed struct {
 	Level   int
 	Key     string
 	Version string
+	Wider   bool          // it was loaded by a member whose values have the wider type
 	By      string        // the member that has loaded it
 	At      time.Duration // when that load ended
 	Sources []source
@@ -70,6 +71,8 @@ func (c *caches) wrong(get call, level int, v computed, err error) error {
 		return errors.New("it is another key's value")
 	case err == nil && v.Version != c.version:
 		return fmt.Errorf("the member has the version %q", c.version)
+	case err == nil && v.Wider != c.isWider:
+		return errors.New("the member's values have another type")
 	case errors.Is(err, node.ErrNotFound), errors.Is(err, node.ErrCycle):
 		return errors.New("each page exists, and no key needs itself")
 	case c.s.paused(c.at, get.began, get.ended):

@@ -42,6 +42,7 @@ type nest struct {
 	g       *group
 	configs [levels]node.GroupConfig
 	many    [levels]bool // the cache has a LoadMany
+	depends bool         // rows and lists get their tags from Depend
 	lenient bool         // a page leaves out the lists that fail
 	dice    dice
 
@@ -54,9 +55,19 @@ type caches struct {
 	*nest
 	at      *member
 	version string
+	isWider bool        // its values have another type: see memo_shapes_test.go
 	group   *node.Group // of the tags
 	tags    *memo.Tags
-	levels  [levels]*memo.Cache[string, computed]
+	levels  [levels]cache
+}
+
+// cache is a memo.Cache of either shape.
+type cache interface {
+	Get(ctx context.Context, key string) (computed, error)
+	GetMany(ctx context.Context, keys []string) (map[string]computed, error)
+	Remove(ctx context.Context, keys ...string) error
+	Purge(ctx context.Context) error
+	Close() error
 }
 
 // runMemo runs the part of a history with nested caches. It is like the first part, or like that
@@ -82,7 +93,7 @@ func (s *simulation) runMemo() {
 
 func newNest(g *group, random *rand.Rand) *nest {
 	n := &nest{s: g.s, g: g, lenient: random.IntN(3) == 0, made: make(map[*node.Group]*caches)}
-	n.dice.random = fork(random)
+	n.dice.random, n.depends = fork(random), hasShapes && random.IntN(2) == 0
 	for level := range levels {
 		cfg := node.GroupConfig{
 			Replicas: 1 + random.IntN(2), LoadTimeout: loadTimeout, MaxBytes: 1 << 20,
@@ -101,13 +112,14 @@ func (n *nest) String() (text string) {
 	for level, cfg := range n.configs {
 		text += fmt.Sprintf("\n  %s: for many keys %v, %d replicas, %s", levelNames[level], n.many[level], cfg.Replicas, timesOf(cfg))
 	}
-	return text + fmt.Sprintf("\n  pages leave out lists that fail: %v", n.lenient)
+	return text + fmt.Sprintf("\n  pages leave out lists that fail: %v, tags come from Depend: %v", n.lenient, n.depends)
 }
 
-// open makes the tags and the caches of a member, in one of two versions.
+// open makes the tags and the caches of a member, in one of two versions and of two shapes.
 func (n *nest) open(m *member, cfg node.GroupConfig) (_ *node.Group, err error) {
 	c := &caches{nest: n, at: m, version: []string{"", "2"}[n.dice.below(2)]}
-	n.s.timeline.add(n.s, "%s has the version %q", m.name, c.version)
+	c.isWider = hasShapes && n.dice.below(3) == 0
+	n.s.timeline.add(n.s, "%s has the version %q, and wider values: %v", m.name, c.version, c.isWider)
 	cfg.LoadMany = nil
 	if c.tags, err = memo.NewTags(m.Node, cfg); err != nil {
 		return nil, err
@@ -116,7 +128,7 @@ func (n *nest) open(m *member, cfg node.GroupConfig) (_ *node.Group, err error) 
 		return nil, node.ErrClosed
 	}
 	for level := range levels {
-		if c.levels[level], err = memo.New(c.tags, levelNames[level], c.config(level)); err != nil {
+		if c.levels[level], err = c.newCache(level); err != nil {
 			return nil, err
 		}
 	}
@@ -201,7 +213,7 @@ func (n *nest) purge(ctx context.Context, tags *node.Group) error {
 
 func (c *caches) config(level int) memo.Config[string, computed] {
 	cfg := memo.Config[string, computed]{GroupConfig: c.configs[level], Version: c.version}
-	if level != pageLevel {
+	if level != pageLevel && !c.depends {
 		cfg.Tags = func(name string) []string { return []string{name, "all"} }
 	}
 	load := [levels]func(context.Context, string) ([]source, error){c.loadRow, c.loadList, c.loadPage}[level]
@@ -231,11 +243,16 @@ func (c *caches) config(level int) memo.Config[string, computed] {
 }
 
 func (c *caches) valueOf(level int, name string, sources []source) computed {
-	return computed{Level: level, Key: name, Version: c.version, By: c.at.name, At: c.s.now(), Sources: sources}
+	return computed{Level: level, Key: name, Version: c.version, Wider: c.isWider, By: c.at.name, At: c.s.now(), Sources: sources}
 }
 
 // loadRows reads rows from the origin, and fails like its LoadMany.
 func (c *caches) loadRows(ctx context.Context, names []string) (map[string]computed, error) {
+	if c.depends {
+		if err := depend(ctx, append([]string{"all"}, names...)); err != nil {
+			return nil, err
+		}
+	}
 	found, err := c.g.loadMany(ctx, c.at, names)
 	values := make(map[string]computed)
 	for name, v := range found {

@@ -90,12 +90,14 @@ class Counters {
   gets = sources.map(() => 0); loads = 0; errors = 0; evictions = 0; buckets = []; held = 0; budget = 0;
   writes = 0; unknown = 0; writeBuckets = []; revocations = 0; leaseWaits = 0;
   objects = false; sent = 0; failedDownloads = 0;
+  misses = new Map(); // by cause, only in a cache of package memo
 
   static ofGroup(g) {
     const c = new Counters(), gets = g.gets || {}, loaded = g.peer_loads || 0;
     c.gets = [gets.local || 0, (gets.peer || 0) - loaded, gets.hot || 0, gets.stale || 0, loaded, gets.origin || 0];
     for (const h of Object.values(g.get_seconds || {})) addAll(c.buckets, h.buckets, 1);
     Object.assign(c, writesOf(g, g.write_seconds?.buckets));
+    c.misses = new Map(Object.entries(g.misses || {}));
     if (g.downloads) Object.assign(c, {objects: true, sent: g.downloads.bytes, failedDownloads: g.downloads.failures});
     return Object.assign(c, {loads: g.origin_loads, errors: g.origin_errors, evictions: g.evictions, held: g.owned.bytes + g.hot.bytes, budget: g.max_bytes});
   }
@@ -113,6 +115,7 @@ class Counters {
     addAll(this.writeBuckets, other.writeBuckets, 1);
     for (const field of [...tallies, 'held', 'budget']) this[field] += other[field];
     this.objects ||= other.objects;
+    for (const [cause, n] of other.misses) this.misses.set(cause, (this.misses.get(cause) || 0) + n);
     return this;
   }
 

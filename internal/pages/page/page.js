@@ -63,6 +63,7 @@ function showCluster() {
   const doc = {...view.ring, members: view.ring.members.map(m => ({...known.get(m.name), ...m}))};
   showMembers(doc, view.silent, view.members, view.elapsed, nodeTime());
   showGroups(view.groups, view.elapsed);
+  showMisses(view.groups, view.before.all);
   showDownloads(view.groups, view.elapsed, view.before.all);
   Object.assign(ringView, {self: view.self, members: view.cluster.members, arcs: view.cluster.arcs, silent: view.silent});
   showRing();

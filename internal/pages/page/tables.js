@@ -99,6 +99,21 @@ function showDownloads(counted, elapsed, all) {
   fill('downloads', rows);
 }
 
+// showMisses lists the caches of package memo with the causes of their misses, the commonest first.
+function showMisses(counted, all) {
+  const rows = [...counted].filter(([, c]) => c.misses.size).sort(([a], [b]) => byName(a, b)).map(([name]) => {
+    const row = make('tr'), total = new Counters();
+    for (const m of all.values()) if (m.groups.has(name)) total.add(m.groups.get(name));
+    const causes = [...total.misses].filter(([, n]) => n > 0).sort(([, a], [, b]) => b - a);
+    cell(row, '', named(name));
+    cell(row, 'num', count(sum([...total.misses.values()])));
+    cell(row, 'why', causes.map(([cause, n]) => `${plain(cause).replace('-', ' ')} ${count(n)}`).join(', ') || '–');
+    return row;
+  });
+  $('causes').hidden = !rows.length;
+  fill('misses', rows);
+}
+
 function nothing(columns, text) {
   const row = make('tr');
   cell(row, 'muted', text).colSpan = columns;

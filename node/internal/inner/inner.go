@@ -5,21 +5,36 @@ package inner
 import (
 	"context"
 
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // NewGroup is node.Node.NewGroup with Options. It takes a *node.Node and a node.GroupConfig.
 // Package node sets it, so that this is no part of its API.
-var NewGroup func(node any, name string, config any, options Options) (Group, error)
+var NewGroup func(node any, name string, config any, options Options) error
 
 // Options are further settings of a group. The zero value is a plain group.
 type Options struct {
+	// Made gets the group before any Loader or other function of these Options is called.
+	Made func(Group)
+
 	// Watched allows watches on the store.
 	Watched bool
 
 	// SelfValidating promises that a reader can tell from a value whether it is outdated. It allows
 	// Group.WantNewer. A load then revokes no copies of the key.
 	SelfValidating bool
+
+	// ExactTTLs leaves the group's TTL and Jitter to the Loader. A TTL of 0 never ends.
+	ExactTTLs bool
+
+	// CountsOwnGets leaves it to the caller of Group.Read and Group.ReadMany to count a Get, and the
+	// cause of a miss, in the store's Meter. One Get of that caller may take several reads.
+	CountsOwnGets bool
+
+	// BeforeClientRemoval is called when a client outside the cluster removes a key or a prefix,
+	// which is empty for a purge. The client gets its error.
+	BeforeClientRemoval func(ctx context.Context, key string, isPrefix bool) error
 
 	// Generator is for a group whose Loader makes up its values. If it is not nil, an owner that
 	// holds a key makes its removal by storing the next value. That saves its readers a load.
@@ -39,6 +54,30 @@ type Group interface {
 
 	// Store returns the group's entries. They are only for reading and for watches.
 	Store() *visibility.Store
+
+	// Err returns node.ErrClosed once the group is closed.
+	Err() error
+
+	// Read is node.Group.Get with the whole answer.
+	Read(ctx context.Context, key string, a *keystate.Answer) error
+
+	// ReadMany is Read for many keys. It calls each with the result for each key, in order. The
+	// result is valid until each returns.
+	ReadMany(ctx context.Context, keys []string, each func(i int, r *keystate.Outcome))
+
+	// Evict drops this member's entry of a key, unless that is newer than a version.
+	Evict(key string, version uint64)
+
+	// LimitBatches lowers the group's MaxLoadKeys on this member. The group must have a LoadMany.
+	LimitBatches(keys int)
+
+	// Go runs f in a goroutine that the group's Close cancels and waits for. It returns false, and
+	// runs nothing, if the group is closed.
+	Go(f func(ctx context.Context)) bool
+
+	// Reload has the owners of some keys load them again, unless they have newer values than a
+	// version for each. The old values are served meanwhile, and stay if the loads fail.
+	Reload(ctx context.Context, versions map[string]uint64)
 
 	// WantNewer evicts the values of some keys up to a version for each. Gets with the returned
 	// context have the keys' owners do so too. That is no write: a Get may still join an earlier

@@ -51,6 +51,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -75,10 +76,9 @@ type Others interface {
 // methods may be called concurrently.
 type Loader struct {
 	*visibility.Store
-	Origin      *origin.Origin // nil if the group has none
-	MaxLoads    int
-	MaxLoadKeys int       // 0 if the origin loads one key at a time
-	Made        time.Time // when the group was made
+	Origin   *origin.Origin // nil if the group has none
+	MaxLoads int
+	Made     time.Time // when the group was made
 
 	Takeover *tenure.Group // says when the previous owner of a key has stopped writing it
 	Snapshot *snapshot.Group
@@ -95,6 +95,7 @@ type Loader struct {
 	// none has, or that one does not answer.
 	AskOwner func(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool)
 
+	maxKeys    atomic.Int64 // of one call of the origin; 0 if it loads one key at a time
 	budget     budget
 	LostMember task.Moment // when a member last left the group's ring
 }

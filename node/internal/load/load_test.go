@@ -74,13 +74,14 @@ func newGroup(t *testing.T) *group {
 	t.Cleanup(g.set.Close)
 	s.Members = g.set.NewGroup(ctx, "g", 1, nothing)
 	g.Loader = load.Loader{
-		Store: s, MaxLoads: 10, MaxLoadKeys: 10, Others: g, Snapshot: new(snapshot.Group), Handoff: new(handoff.Manager),
+		Store: s, MaxLoads: 10, Others: g, Snapshot: new(snapshot.Group), Handoff: new(handoff.Manager),
 		Takeover: s.Tenure.NewGroup(tenure.GroupConfig{Name: "g"}),
 		Origin: origin.New(origin.Config{
 			Load: g.loadOne, LoadMany: g.loadResults, MaxLoads: 10, MaxValueBytes: 100,
 			Expiry: s.Expiry, KeyState: s.KeyState, Meter: new(meter.Group), Sizes: new(meter.Sizes), Space: s.Space, Error: same,
 		}),
 	}
+	g.SetMaxKeys(10)
 	g.Takeover.Open()
 	return g
 }

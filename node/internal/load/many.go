@@ -56,9 +56,15 @@ func (l *Loader) takesTurns(ctx context.Context) bool {
 	return !limited || keystate.RunOf(ctx) != nil || time.Until(end) > l.Expiry.Times().LoadTimeout
 }
 
+// SetMaxKeys sets the most keys of one call of the origin's LoadMany. It may be called at any time.
+func (l *Loader) SetMaxKeys(keys int) { l.maxKeys.Store(int64(keys)) }
+
+// MaxKeys returns what SetMaxKeys has set, or 0 if the origin loads one key at a time.
+func (l *Loader) MaxKeys() int { return int(l.maxKeys.Load()) }
+
 // KeysAtOnce returns for how many keys Many starts flights at a time.
 func (l *Loader) KeysAtOnce() int {
-	return min(l.MaxLoadKeys, math.MaxInt32/task.MaxParallel) * origin.AtOnce(l.MaxLoads)
+	return min(l.MaxKeys(), math.MaxInt32/task.MaxParallel) * origin.AtOnce(l.MaxLoads)
 }
 
 // Many is One for many keys. The flights that it starts share calls of the origin.
@@ -107,7 +113,7 @@ func (l *Loader) together(ctx context.Context, since time.Time, keys []keystate.
 		}
 		results[i].Answer, needed[i] = a, false
 	}
-	loaded := l.caller(since).DoMany(ctx, rest, l.MaxLoadKeys, l.findOrLoad(plan))
+	loaded := l.caller(since).DoMany(ctx, rest, l.MaxKeys(), l.findOrLoad(plan))
 	if results == nil {
 		return loaded
 	}

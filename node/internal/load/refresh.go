@@ -22,7 +22,7 @@ func (l *Loader) NeedsRefresh(hash uint64, key string, a *keystate.Answer, rate 
 // Refresh starts to load keys in the background, with the values of the context of a Get. They
 // share calls of the origin. The keys of different Gets do not, because the values may matter.
 func (l *Loader) Refresh(values context.Context, keys ...string) {
-	l.KeyState.Start(values, l.keysOf(keys), max(l.MaxLoadKeys, 1), l.refresh)
+	l.KeyState.Start(values, l.keysOf(keys), max(l.MaxKeys(), 1), l.refresh)
 }
 
 // refresh is what the flights of Refresh run.

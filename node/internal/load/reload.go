@@ -74,11 +74,11 @@ func (l *Loader) Reload(ctx context.Context, keys []Unusable) []keystate.Result 
 
 // runAll waits for the load flights of keys. Those that it starts share calls of run, if they can.
 func (l *Loader) runAll(ctx context.Context, keys []keystate.Key, run keystate.LoadMany) (results []keystate.Result) {
-	if l.MaxLoadKeys == 0 {
+	if l.MaxKeys() == 0 {
 		results = slices.Repeat([]keystate.Result{{Err: keystate.ErrAlone}}, len(keys))
 	} else {
 		for some := range slices.Chunk(keys, l.KeysAtOnce()) {
-			results = append(results, l.KeyState.DoMany(ctx, some, l.MaxLoadKeys, run)...)
+			results = append(results, l.KeyState.DoMany(ctx, some, l.MaxKeys(), run)...)
 		}
 	}
 	names := make([]string, len(keys))

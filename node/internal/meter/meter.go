@@ -1,6 +1,7 @@
 // Package meter counts what happens in a cache group, cheaply enough for the path of a hit:
 //
 //	meter.go      Gets, loads and writes, and which Gets are samples
+//	causes.go     why a Get has needed a load
 //	downloads.go  requests that consist of many Gets
 //	histogram.go  durations
 //	topkeys.go    the keys that are requested most
@@ -30,6 +31,8 @@ type Group struct {
 
 	LoadSeconds, WriteSeconds Histogram
 	LoadErrors, WriteErrors   atomic.Uint64
+
+	Causes [NumCauses]atomic.Uint64 // only with inner.Options.CountsOwnGets
 
 	gets   stripes // answered on this node
 	served stripes // Gets answered to peers, all under FromPeer

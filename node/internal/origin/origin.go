@@ -50,6 +50,8 @@ type Config struct {
 	LoadMany                func(ctx context.Context, keys []string) []Result // see Split
 	MaxLoads, MaxValueBytes int
 
+	ExactTTLs bool // see inner.Options
+
 	Expiry   *expiry.Policy
 	KeyState *keystate.Table
 	Meter    *meter.Group
@@ -217,7 +219,10 @@ func (o *Origin) answer(ctx context.Context, key string, v Value, set settings, 
 	if o.cfg.Sizes.Note(o.cfg.Space.Hash(key), len(v.Data)); tooLarge != nil {
 		return a, tooLarge
 	}
-	a.Data, a.TTL = keystate.Share(v.Data), o.cfg.Expiry.Jittered(o.cfg.Expiry.Life(v.TTL))
+	a.Data, a.TTL = keystate.Share(v.Data), v.TTL
+	if !o.cfg.ExactTTLs {
+		a.TTL = o.cfg.Expiry.Jittered(o.cfg.Expiry.Life(v.TTL))
+	}
 	if set.private { // it is not kept, not even for Previous
 		a.Private, a.TTL, a.Mark = true, -1, 0
 	}

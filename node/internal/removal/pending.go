@@ -27,10 +27,7 @@ const (
 	longestPause = time.Second
 )
 
-var (
-	errNoRoom = errors.New("too many removals are pending")
-	errClosed = errors.New("the group is closed")
-)
+var errClosed = errors.New("the group is closed")
 
 // target is one key, or all keys that begin with a prefix.
 type target struct {
@@ -43,6 +40,7 @@ type target struct {
 type lane struct {
 	owner    string
 	prefixes bool
+	widened  bool // see widen.go; these removals always have room
 }
 
 // removal is a pending removal. Until it has begun, the table's mutex guards its fields, and later
@@ -62,35 +60,43 @@ type removal struct {
 	until time.Time // then it is abandoned
 	after *removal  // of the same target, which had begun when this one was added; or nil
 	begun bool
-	done  chan struct{} // closed when it was made or abandoned
+	done  chan struct{} // closed when it was made, widened or abandoned
+	wider *removal      // takes its place; set before done is closed
 }
 
 func (r *removal) bytes() int { return removalBytes + len(r.key) + len(r.open)*openBytes }
 
-// add makes a removal pending. If it fails, the removal is abandoned.
-func (g *Group) add(r *removal) error {
-	r.until = time.Now().Add(Patience(g.writes.Tenure.Term()))
-	needsWorker, err := false, errClosed
-	if g.writes.Context.Err() == nil {
-		needsWorker, err = g.pending.add(r)
+// add makes a removal pending, or a wider one in its place. It returns the one that is pending. If
+// it fails, the removal is abandoned.
+func (g *Group) add(r *removal) (*removal, error) {
+	if g.writes.Context.Err() != nil {
+		g.Abandon(r.key, r.prefix, errClosed)
+		return nil, errClosed
 	}
-	if err != nil {
-		g.Abandon(r.key, r.prefix, err)
+	r.until = time.Now().Add(g.patience())
+	pending, needsWorker := g.pending.add(r)
+	if pending == nil {
+		return g.widen(r)
 	}
 	if work := func() { g.work(r.lane) }; needsWorker && !g.tasks.Go(work) {
 		work() // the node is closed, so this does not wait
 	}
-	return err
+	return pending, nil
 }
+
+func (g *Group) patience() time.Duration { return Patience(g.writes.Tenure.Term()) }
 
 // work finishes the removals of a lane until none waits.
 func (g *Group) work(l lane) {
 	for r := g.pending.next(l); r != nil; r = g.pending.next(l) {
+		isQueueLong := g.pending.timeLeft(r) < g.patience()/2
 		if r.after != nil {
 			<-r.after.done
 		}
 		g.pending.begin(r)
-		if err := g.finish(r); err != nil {
+		if isQueueLong && !l.widened {
+			r.wider, _ = g.widen(r) // it has reported a failure
+		} else if err := g.finish(r); err != nil {
 			g.Abandon(r.key, r.prefix, err)
 		}
 		g.pending.end(r)
@@ -124,10 +130,12 @@ func (g *Group) finish(r *removal) (err error) {
 // await reports whether removals have ended before ctx.
 func await(ctx context.Context, removals []*removal) bool {
 	for _, r := range removals {
-		select {
-		case <-r.done:
-		case <-ctx.Done():
-			return false
+		for ; r != nil; r = r.wider {
+			select {
+			case <-r.done:
+			case <-ctx.Done():
+				return false
+			}
 		}
 	}
 	return true
@@ -145,6 +153,7 @@ type table struct {
 	lengths map[int]int         // how many pending prefixes have each length
 	queues  map[lane]*queue
 	bytes   int
+	widest  *string // the prefix of the last widened removal; nil if nothing is pending
 }
 
 // queue has the removals of a lane that wait for a worker.
@@ -153,9 +162,10 @@ type queue struct {
 	workers int
 }
 
-// add adds a removal, or merges it into one that has not begun. If needsWorker is true, the caller
-// must call next for the removal's lane until that returns nil.
-func (t *table) add(r *removal) (needsWorker bool, err error) {
+// add adds a removal, or merges it into one that has not begun. It returns the one that is pending,
+// or nil if there is no room. If needsWorker is true, the caller must call next for the removal's
+// lane until that returns nil.
+func (t *table) add(r *removal) (pending *removal, needsWorker bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	last, bytes := t.latest[r.target], r.bytes()
@@ -163,12 +173,13 @@ func (t *table) add(r *removal) (needsWorker bool, err error) {
 	if merges {
 		bytes = len(r.open) * openBytes
 	}
-	if t.bytes+bytes > maxBytes {
-		return false, errNoRoom
+	if t.bytes+bytes > maxBytes && !r.lane.widened {
+		return nil, false
 	}
-	if t.bytes += bytes; merges {
+	t.bytes += bytes
+	if merges {
 		last.open, last.repeat, last.until = append(last.open, r.open...), last.repeat || r.repeat, r.until
-		return false, nil
+		return last, false
 	}
 	if t.count.Add(1) == 1 {
 		t.latest, t.lengths = make(map[target]*removal), make(map[int]int)
@@ -186,7 +197,7 @@ func (t *table) add(r *removal) (needsWorker bool, err error) {
 	if needsWorker = q.workers < laneWorkers; needsWorker {
 		q.workers++
 	}
-	return needsWorker, nil
+	return r, needsWorker
 }
 
 // next returns the next removal for a worker of a lane, or nil if the worker is to end.
@@ -200,6 +211,12 @@ func (t *table) next(l lane) (r *removal) {
 		delete(t.queues, l)
 	}
 	return r
+}
+
+func (t *table) timeLeft(r *removal) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return time.Until(r.until)
 }
 
 func (t *table) begin(r *removal) {
@@ -221,6 +238,7 @@ func (t *table) end(r *removal) {
 	}
 	if t.bytes -= r.bytes(); t.count.Add(-1) == 0 {
 		t.latest, t.lengths = nil, nil // a map does not shrink
+		t.widest = nil
 	}
 	close(r.done)
 }

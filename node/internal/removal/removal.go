@@ -8,7 +8,7 @@
 //     them: see tenure.Group.Missed. It keeps its version, so it removes no later write. This needs
 //     a member that the others can reach.
 //   - Otherwise it is pending. It is repeated until it was made, and later writes of its keys
-//     through this member wait for that: see pending.go.
+//     through this member wait for that: see pending.go. If too many are, see widen.go.
 //
 // In a group without an origin, a repeated removal could remove the only copy of a later value,
 // such as a lock. So nothing is pending there.
@@ -55,15 +55,16 @@ type Group struct {
 	writes    *broadcast.Group
 	tasks     *task.Group
 	log       *zerolog.Logger
+	purged    func(version uint64)
 	logLines  zerolog.BurstSampler
 	pending   table
 	abandoned atomic.Uint64
 }
 
 // Init prepares a Group. Call it before any other method. The group's Close must not wait for
-// tasks before it has ended the context of writes.
-func (g *Group) Init(writes *broadcast.Group, tasks *task.Group, log *zerolog.Logger) {
-	g.writes, g.tasks, g.log = writes, tasks, log
+// tasks before it has ended the context of writes. purged is called after each purge.
+func (g *Group) Init(writes *broadcast.Group, tasks *task.Group, log *zerolog.Logger, purged func(version uint64)) {
+	g.writes, g.tasks, g.log, g.purged = writes, tasks, log, purged
 	g.pending.queues = make(map[lane]*queue)
 	g.logLines = zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second}
 }
@@ -145,7 +146,8 @@ func (g *Group) afterWrite(ctx context.Context, key string, c *transport.Change,
 	if open := order.OpenRequestOf(err); open != nil {
 		r.open = append(r.open, func(ctx context.Context) error { open.Settle(ctx); return err })
 	}
-	return errorFor(ctx, started, err, g.add(r))
+	_, abandoned := g.add(r)
+	return errorFor(ctx, started, err, abandoned)
 }
 
 // keyPatience is how long a pending removal asks one owner that does not answer.
@@ -170,15 +172,14 @@ func (g *Group) leaveToLog(key string, item order.Item, err error) bool {
 	return ok && item.Version != 0 && len(missed.Members) > 0 && g.writes.LogRemoval(key, item.Version, missed.Members)
 }
 
-// RemoveAll makes all members forget the keys that begin with a prefix, and calls ended with the
-// version of the removal: see broadcast.Group.BeginRemoveAll. If ctx ends first, the removal goes
-// on. In a group without an origin, it does so only if it has begun.
-func (g *Group) RemoveAll(ctx context.Context, prefix string, ended func(version uint64)) error {
+// RemoveAll makes all members forget the keys that begin with a prefix. If ctx ends first, the
+// removal goes on. In a group without an origin, it does so only if it has begun.
+func (g *Group) RemoveAll(ctx context.Context, prefix string) error {
 	started, hasOrigin := time.Now(), g.writes.Cache.HasOrigin
 	var begun *broadcast.Removal
 	err := ctx.Err()
 	if err == nil || !hasOrigin || g.writes.Cache.Members.View().IsAlone() { // else it waits for a worker
-		if begun, err = g.writes.BeginRemoveAll(ctx, prefix, ended); err == nil {
+		if begun, err = g.beginRemoveAll(ctx, prefix); err == nil {
 			err = begun.Wait(ctx)
 		}
 	}
@@ -191,18 +192,33 @@ func (g *Group) RemoveAll(ctx context.Context, prefix string, ended func(version
 		g.Abandon(prefix, true, err)
 		return err
 	}
-	r := &removal{target: target{strings.Clone(prefix), true}, lane: lane{prefixes: true}, repeat: begun == nil}
+	r := g.prefixRemoval(prefix)
+	if begun != nil {
+		r.open, r.repeat = append(r.open, begun.AwaitMade), false
+	}
+	_, abandoned := g.add(r)
+	return errorFor(ctx, started, err, abandoned)
+}
+
+func (g *Group) beginRemoveAll(ctx context.Context, prefix string) (*broadcast.Removal, error) {
+	return g.writes.BeginRemoveAll(ctx, prefix, func(version uint64) {
+		if prefix == "" {
+			g.purged(version)
+		}
+	})
+}
+
+// prefixRemoval returns a removal of a prefix that has not been attempted.
+func (g *Group) prefixRemoval(prefix string) *removal {
+	r := &removal{target: target{strings.Clone(prefix), true}, lane: lane{prefixes: true}, repeat: true}
 	r.attempt = func(ctx context.Context) error {
-		begun, err := g.writes.BeginRemoveAll(ctx, r.key, ended)
+		begun, err := g.beginRemoveAll(ctx, r.key)
 		if err != nil {
 			return err
 		}
 		return begun.AwaitMade(ctx)
 	}
-	if begun != nil {
-		r.open = append(r.open, begun.AwaitMade)
-	}
-	return errorFor(ctx, started, err, g.add(r))
+	return r
 }
 
 // Abandon logs and counts a removal that this member gives up.

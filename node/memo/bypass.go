@@ -1,0 +1,120 @@
+package memo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
+)
+
+// SetBypass says which Gets on this node skip the cache. If skip returns true for its context, a Get
+// calls Load or LoadMany on the caller's goroutine, with that context. It reads, shares and stores
+// nothing. Invalidations are not affected. SetBypass may be called at any time; nil ends it.
+//
+// If your contexts can carry a database transaction, bypass the cache inside of it, and invalidate
+// after the commit. Otherwise a load may share a row that is then rolled back, and the transaction
+// may not see its own writes. A skip that always returns true turns the cache off.
+//
+// skip is called for each Get, so it must be quick. A cached Load whose own Gets bypass the cache
+// has unknown dependencies, so its value is not cached.
+func (t *Tags) SetBypass(skip func(context.Context) bool) {
+	if skip == nil {
+		t.bypass.Store(nil)
+		return
+	}
+	t.bypass.Store(&skip)
+}
+
+func (t *Tags) bypasses(ctx context.Context) bool {
+	skip := t.bypass.Load()
+	return skip != nil && (*skip)(ctx)
+}
+
+// getBypassing is Get without the cache.
+func (c *Cache[K, V]) getBypassing(ctx context.Context, key K) (V, error) {
+	l := c.bypass(ctx, []K{key})[0]
+	if l.err == nil && !l.found {
+		l.err = node.ErrNotFound
+	}
+	return l.result, l.err
+}
+
+// getManyBypassing is GetMany without the cache.
+func (c *Cache[K, V]) getManyBypassing(ctx context.Context, keys []K) (map[K]V, error) {
+	values, errs := make(map[K]V, len(keys)), []error(nil)
+	for _, l := range c.bypass(ctx, keys) {
+		if l.err != nil {
+			errs = append(errs, fmt.Errorf("key %q: %w", l.asked, l.err))
+		} else if l.found {
+			values[l.key] = l.result
+		}
+	}
+	return values, errors.Join(errs...)
+}
+
+// bypass returns a finished load for each distinct key. Its calls run one after the other, because a
+// transaction has one connection.
+func (c *Cache[K, V]) bypass(ctx context.Context, keys []K) (all []*load[K, V]) {
+	if parent := dependenciesOf(ctx); parent != nil {
+		parent.addUnknown(c.name)
+		c.warnOfNestedBypass()
+	}
+	ctx = context.WithValue(ctx, dependenciesKey{}, (*dependencies)(nil))
+	var valid []*load[K, V]
+	seen := make(map[K]bool, len(keys))
+	for _, key := range keys {
+		if seen[key] {
+			continue
+		}
+		l := &load[K, V]{key: key}
+		l.asked, l.err = c.nameOf(key)
+		if l.err == nil {
+			l.err = c.inner.Err()
+		}
+		if l.err == nil {
+			valid = append(valid, l)
+		}
+		seen[key], all = true, append(all, l)
+	}
+	most := 1
+	if c.cfg.LoadMany != nil {
+		most = c.cfg.MaxLoadKeys
+	}
+	for some := range slices.Chunk(valid, most) {
+		c.callBypassing(ctx, some)
+	}
+	return all
+}
+
+func (c *Cache[K, V]) callBypassing(ctx context.Context, loads []*load[K, V]) {
+	began := time.Now()
+	unsure := c.call(ctx, loads)
+	failed := false
+	for _, l := range loads {
+		if slices.Contains(unsure, l) {
+			continue
+		}
+		if l.err != nil {
+			failed, l.err = true, &node.OriginError{Err: l.err}
+		}
+		c.store.Meter.Miss(keystate.FromOrigin, l.asked, time.Since(began))
+		c.store.Meter.Causes[meter.Bypass].Add(1)
+	}
+	c.store.Meter.Load(time.Since(began), failed)
+	for one := range slices.Chunk(unsure, 1) {
+		c.callBypassing(ctx, one)
+	}
+}
+
+func (c *Cache[K, V]) warnOfNestedBypass() {
+	c.warnings.Do(func() {
+		log := c.tags.node.Logger()
+		log.Warn().Str("group", c.group.Name()).
+			Msg("a Get inside a Load bypasses the cache, so the value of that Load is not cached: call Get outside of the Load's transaction")
+	})
+}

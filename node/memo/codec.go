@@ -1,0 +1,131 @@
+package memo
+
+import (
+	"bytes"
+	"fmt"
+	"reflect"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/memo/internal/introspect"
+)
+
+// Without Config.Strict, the checks of a cache may take checkBurst, and 1/checkShare of the time
+// since the node has started.
+const (
+	checkBurst = 100 * time.Millisecond
+	checkShare = 100
+)
+
+// codecChecker remembers the checks of a cache. It is safe for concurrent use.
+type codecChecker[V any] struct {
+	spent  atomic.Int64 // in ns
+	warned sync.Map     // each introspect.Change.Field that was logged
+
+	// last is the value that was checked last. The Get that has caused its load may be on this node,
+	// and then need not decode it again.
+	last atomic.Pointer[checked[V]]
+}
+
+type checked[V any] struct {
+	data  []byte
+	value V
+}
+
+// marshal encodes a value, and checks that it would come back unchanged.
+func (c *Cache[K, V]) marshal(v V) ([]byte, error) {
+	data, err := c.cfg.Codec.Marshal(v)
+	if err != nil {
+		return nil, fmt.Errorf("memo: encode a value of %q: %w", c.name, err)
+	}
+	if c.cfg.Strict {
+		if changes := c.changes(v, data); len(changes) > 0 {
+			return nil, fmt.Errorf("%w: cache %q: %s", ErrLossyCodec, c.name, describe[V](changes))
+		}
+		return data, nil
+	}
+	if began := c.store.Now(); time.Duration(c.checker.spent.Load()) < checkBurst+began/checkShare {
+		c.warnOf(c.changes(v, data))
+		c.checker.spent.Add(int64(c.store.Now() - began))
+	}
+	return data, nil
+}
+
+// changes returns where the encoding of a value differs from it. The codec's error may quote the
+// value, so it is left out.
+func (c *Cache[K, V]) changes(v V, data []byte) []introspect.Change {
+	decoded, err := c.cfg.Codec.Unmarshal(data)
+	if err != nil {
+		return []introspect.Change{{Types: "it cannot be decoded"}}
+	}
+	changes := introspect.Diff(v, decoded)
+	c.checker.last.Store(&checked[V]{data, decoded})
+	return changes
+}
+
+func (c *Cache[K, V]) warnOf(changes []introspect.Change) {
+	var news []introspect.Change
+	for _, change := range changes {
+		if _, isKnown := c.checker.warned.LoadOrStore(change.Field, nil); !isKnown {
+			news = append(news, change)
+		}
+	}
+	if len(news) > 0 {
+		log := c.tags.node.Logger()
+		log.Warn().Str("group", c.group.Name()).Str("fields", describe[V](news)).
+			Msg("Get returns another value than Load, because the codec changes these fields: " +
+				"export them with concrete types, or set Config.Codec")
+	}
+}
+
+// describe returns a text such as "shop.Order.Items[].price, shop.Order.ID (int became float64)".
+func describe[V any](changes []introspect.Change) string {
+	var texts []string
+	for _, change := range changes {
+		text := reflect.TypeFor[V]().String() + change.Path
+		if change.Types != "" {
+			text += " (" + change.Types + ")"
+		}
+		texts = append(texts, text)
+	}
+	return strings.Join(texts, ", ")
+}
+
+func (c *Cache[K, V]) unmarshal(data []byte) (V, error) {
+	last := c.checker.last.Load()
+	if last != nil && bytes.Equal(last.data, data) && c.checker.last.CompareAndSwap(last, nil) {
+		return last.value, nil
+	}
+	return c.cfg.Codec.Unmarshal(data)
+}
+
+// decode returns an entry even for a value that it cannot decode, so that its stamps count. A value
+// without stamps is outdated at once.
+func (c *Cache[K, V]) decode(name string, encoded []byte) *entry[V] {
+	h, data, err := cutHead(encoded)
+	e := &entry[V]{head: h, name: name}
+	switch {
+	case err != nil:
+		e.stamps = []stamp{{Key: cacheTag(c.name)}}
+	case h.is(absent):
+	case h.shape != 0 && h.shape != c.shape:
+		e.isForeign = true
+	default:
+		e.value, err = c.unmarshal(data)
+		e.isForeign = err != nil // it may be of another codec, or lack a shape
+	}
+	if err != nil {
+		e.err = fmt.Errorf("memo: cache %q: decode the value of %q: %w", c.name, name, err)
+	}
+	e.bytes = int64(entryBytes + 2*len(name) + len(encoded) - len(data) + stampBytes*len(h.stamps))
+	switch {
+	case err != nil || e.isForeign || h.is(absent):
+	case c.cfg.Size != nil:
+		e.bytes += max(c.cfg.Size(e.value), 0)
+	default:
+		e.bytes += c.sizer.Size(&e.value)
+	}
+	return e
+}

@@ -1,0 +1,162 @@
+package introspect
+
+import (
+	"math/bits"
+	"reflect"
+)
+
+// Sizer estimates the heap memory that the values of one type point to. It is safe for concurrent
+// use.
+type Sizer[V any] struct{ plan *plan }
+
+// plan says which parts of a type may point to memory. It is nil if none does.
+type plan struct {
+	elem, key *plan
+	fields    []fieldPlan
+}
+
+type fieldPlan struct {
+	index int
+	plan  *plan
+}
+
+// NewSizer returns a Sizer for V.
+func NewSizer[V any]() Sizer[V] {
+	return Sizer[V]{planFor(reflect.TypeFor[V](), make(map[reflect.Type]*plan))}
+}
+
+func planFor(t reflect.Type, known map[reflect.Type]*plan) *plan {
+	p, ok := known[t]
+	if ok {
+		return p
+	}
+	p = new(plan)
+	known[t] = p // first: the type may be recursive
+	isFlat := false
+	switch t.Kind() {
+	case reflect.String, reflect.Interface:
+	case reflect.Pointer, reflect.Slice:
+		p.elem = planFor(t.Elem(), known)
+	case reflect.Map:
+		p.key, p.elem = planFor(t.Key(), known), planFor(t.Elem(), known)
+	case reflect.Array:
+		p.elem = planFor(t.Elem(), known)
+		isFlat = p.elem == nil
+	case reflect.Struct:
+		p.fields = fieldPlans(t, known)
+		isFlat = len(p.fields) == 0
+	default:
+		isFlat = true
+	}
+	if isFlat {
+		known[t] = nil
+	}
+	return known[t]
+}
+
+func fieldPlans(t reflect.Type, known map[reflect.Type]*plan) (plans []fieldPlan) {
+	if hasPrivateLayout(t) {
+		return nil
+	}
+	for i := range t.NumField() {
+		if p := planFor(t.Field(i).Type, known); p != nil {
+			plans = append(plans, fieldPlan{i, p})
+		}
+	}
+	return plans
+}
+
+// Size returns the bytes of a value and of all that it points to. v must not change during the call.
+func (s Sizer[V]) Size(v *V) int64 {
+	var w weigher
+	value := reflect.ValueOf(v).Elem()
+	w.add(value, s.plan)
+	return w.bytes + int64(value.Type().Size())
+}
+
+type weigher struct {
+	bytes   int64
+	visited map[visit]bool         // pointers and maps may be shared, or form a cycle
+	plans   map[reflect.Type]*plan // for the values in interfaces
+}
+
+// add adds what a value points to.
+func (w *weigher) add(v reflect.Value, p *plan) {
+	if p == nil {
+		return
+	}
+	switch v.Kind() {
+	case reflect.String:
+		w.allocate(v.Len())
+	case reflect.Struct:
+		for _, f := range p.fields {
+			w.add(v.Field(f.index), f.plan)
+		}
+	case reflect.Slice:
+		w.allocate(v.Cap() * int(v.Type().Elem().Size()))
+		w.addElements(v, p.elem)
+	case reflect.Array:
+		w.addElements(v, p.elem)
+	case reflect.Pointer:
+		if w.isFirstVisit(v) {
+			w.allocate(int(v.Type().Elem().Size()))
+			w.add(v.Elem(), p.elem)
+		}
+	case reflect.Map:
+		if w.isFirstVisit(v) {
+			w.addMap(v, p)
+		}
+	case reflect.Interface:
+		w.addBoxed(v.Elem())
+	}
+}
+
+func (w *weigher) addElements(v reflect.Value, p *plan) {
+	for i := 0; p != nil && i < v.Len(); i++ {
+		w.add(v.Index(i), p)
+	}
+}
+
+// addMap follows the layout of Go's Swiss tables: groups of eight slots with a control byte for
+// each, whose number is a power of two, and which are at most seven eighths full.
+func (w *weigher) addMap(m reflect.Value, p *plan) {
+	const header, groupSlots = 48, 8
+	slots := groupSlots
+	if m.Len() > groupSlots {
+		slots = 1 << bits.Len(uint(m.Len()*8/7))
+	}
+	w.allocate(header)
+	w.allocate(slots * int(1+m.Type().Key().Size()+m.Type().Elem().Size()))
+	for entries := m.MapRange(); (p.key != nil || p.elem != nil) && entries.Next(); {
+		w.add(entries.Key(), p.key)
+		w.add(entries.Value(), p.elem)
+	}
+}
+
+func (w *weigher) addBoxed(v reflect.Value) {
+	if !v.IsValid() {
+		return
+	}
+	if w.plans == nil {
+		w.plans = make(map[reflect.Type]*plan)
+	}
+	w.allocate(int(v.Type().Size()))
+	w.add(v, planFor(v.Type(), w.plans))
+}
+
+func (w *weigher) isFirstVisit(v reflect.Value) bool {
+	if v.IsNil() || w.visited[visitOf(v)] {
+		return false
+	}
+	if w.visited == nil {
+		w.visited = make(map[visit]bool)
+	}
+	w.visited[visitOf(v)] = true
+	return true
+}
+
+// allocate adds an object. The allocator's size classes waste a sixteenth on average.
+func (w *weigher) allocate(bytes int) {
+	const alignment = 8
+	w.bytes += int64((bytes + bytes/16 + alignment - 1) &^ (alignment - 1))
+}

@@ -1,0 +1,113 @@
+package memo_test
+
+import (
+	"context"
+	"encoding/hex"
+	"net/netip"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
+)
+
+type uuid [2]byte
+
+func (u uuid) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, u[:]), nil }
+
+func (u *uuid) UnmarshalText(text []byte) error {
+	_, err := hex.Decode(u[:], text[:min(len(text), 2*len(u))])
+	return err
+}
+
+// removal is what "p2pcache rm" gets.
+type removal struct{ group, key string }
+
+// wantRemovedBy checks that Cache.Remove and each of a client's removals invalidate a key, and what
+// is made of it.
+func wantRemovedBy[K comparable](t *testing.T, key K, removals ...removal) {
+	t.Helper()
+	n := must(node.New(node.Config{Listen: "127.0.0.1:0"}))(t)
+	defer n.Close()
+	client := must(node.NewClient(node.ClientConfig{Server: n.Self().HTTPAddr}))(t)
+	defer client.Close()
+	var version atomic.Int64
+	tags := must(memo.NewTags(n, defaults))(t)
+	rows := must(memo.New(tags, "rows", memo.Config[K, int64]{Load: func(context.Context, K) (int64, error) { return version.Load(), nil }}))(t)
+	pages := must(memo.New(tags, "pages", memo.Config[K, int64]{Load: rows.Get}))(t)
+	wantFresh := func(how any, remove func() error) {
+		t.Helper()
+		must(pages.Get(t.Context(), key))(t)
+		want := version.Add(1)
+		must(0, remove())(t)
+		if must(pages.Get(t.Context(), key))(t) != want {
+			t.Errorf("%v is stale after %v", key, how)
+		}
+	}
+	wantFresh("Remove", func() error { return rows.Remove(t.Context(), key) })
+	wantFresh("a purge", func() error { return client.RemovePrefix(t.Context(), "rows", "") })
+	for _, r := range removals {
+		wantFresh(r, func() error { return client.Remove(t.Context(), r.group, r.key) })
+	}
+}
+
+func TestAClientInvalidatesAKeyByItsText(t *testing.T) {
+	type visit struct {
+		User uuid
+		Day  time.Time
+	}
+	byTag := func(text string) removal { return removal{memo.TagsGroup, "key rows@" + text} }
+	byKey := func(text string) removal { return removal{"rows", text} }
+	day := time.Date(2024, 5, 1, 2, 0, 0, 0, time.FixedZone("CEST", 2*60*60))
+	long := strings.Repeat("k", 1000)
+
+	wantRemovedBy(t, 42, byTag("42"), byKey("42"))
+	wantRemovedBy(t, "!important", byKey("!important"))
+	wantRemovedBy(t, long, byTag(long), byKey(long))
+	wantRemovedBy(t, span{1, 2}, byTag("?From=1&To=2"), byKey("?To=2&From=1"))
+	wantRemovedBy(t, uuid{0xab, 1}, byTag("ab01"), byTag("?0=171&1=1"), byKey("AB01"))
+	wantRemovedBy(t, netip.MustParseAddr("2001:db8::7"), byTag("2001:db8::7"), byKey("2001:DB8:0::7"))
+	wantRemovedBy(t, netip.Addr{})
+	wantRemovedBy(t, time.Now())
+	wantRemovedBy(t, day, byTag("2024-05-01T00:00:00Z"), byTag("2024-05-01T02:00:00+02:00"), byKey("2024-04-30T20:00:00-04:00"))
+	wantRemovedBy(t, visit{uuid{0xab, 1}, day}, byTag("?Day=2024-05-01T00%3A00%3A00Z&User=ab01"))
+	wantRemovedBy(t, visit{User: uuid{0xab, 1}}, byTag("?User.0=171&User.1=1"), byTag("?User=ab01"))
+}
+
+func TestATimeKeepsItsOffsetAndMatchesItsInstant(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		days := caches(c, "days", func(int) memo.Config[time.Time, int] {
+			return memo.Config[time.Time, int]{LoadMany: func(_ context.Context, times []time.Time) (map[time.Time]int, error) {
+				c.db.queries.Add(1)
+				return map[time.Time]int{times[0].UTC(): times[0].Day()}, nil
+			}}
+		})
+		midnight := time.Date(2024, 5, 1, 0, 0, 0, 0, time.FixedZone("", 90*60))
+		for _, cache := range days {
+			if got := must(cache.Get(t.Context(), midnight))(t); got != 1 {
+				t.Errorf("Load has got day %d", got)
+			}
+			c.check(cache.Remove(t.Context(), midnight.UTC()))
+		}
+		if queries := c.db.queries.Load(); queries != 3 {
+			t.Errorf("there were %d queries, want one after each removal", queries)
+		}
+	})
+}
+
+func TestAKeyWhoseTextLosesAFieldIsRefused(t *testing.T) {
+	type tenantDay struct {
+		time.Time
+		tenant string
+	}
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		days := must(memo.New(c.tags[0], "days", memo.Config[tenantDay, string]{
+			Load: func(_ context.Context, key tenantDay) (string, error) { return key.tenant, nil },
+		}))(t)
+		if got, err := days.Get(t.Context(), tenantDay{time.Now(), "acme"}); err == nil {
+			t.Errorf("got %q", got)
+		}
+	})
+}
