@@ -17,6 +17,7 @@ var (
 const imports = `
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"log"
 	"net/http"
@@ -27,7 +28,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodeadmin"
 )
 
-var _ = []any{errors.Join, log.Print, http.Get, memo.TagsGroup, nodeadmin.Handler}
+var _ = []any{time.Now, node.New, errors.Join, sql.Open, log.Print, http.Get, memo.TagsGroup, nodeadmin.Handler}
 `
 
 // A comment behind a call of fmt.Println says what it prints. A function must only compile.

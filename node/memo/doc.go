@@ -1,53 +1,56 @@
 // Package memo caches the results of functions in a cluster, and never serves one that was computed
-// from removed data.
+// from invalidated data.
 //
 // Values are shared. A node decodes a value once, and gives the same one to all its callers. They
 // must not change it, nor anything that it points to.
 //
-// # The rule
+// # Invalidation
 //
 // A value carries tags, and is served only while all of them are unchanged. Its key is one of its
-// tags, and so is its cache. Config.Tags adds others. If its Load gets other values with the
-// context that it was given, the value takes over their tags. So a page that was made of a list of
-// rows depends on each of these rows, and nobody lists that by hand.
+// tags, and so is its cache. [Config.Tags] and [Depend] add others. If its Load gets other values
+// with the context that it was given, the value takes over their tags. So a page that was made of a
+// list of rows depends on each of these rows, and nobody lists that by hand.
 //
-// After Cache.Remove, Cache.Purge or Tags.Remove has returned nil, no Get on any member returns a
-// value that was computed from what was removed. So change the database first, and then remove.
-// The exceptions are those of node.Group.Remove, such as partitions: see docs/trust.md.
+// After [Cache.Remove], [Cache.Purge] or [Tags.Remove] has returned nil, no Get on any member returns
+// a value that was computed from what was removed. So commit the change first, and then invalidate.
+// Inside a transaction, bypass the cache: see [Tags.SetBypass]. The exceptions are those of
+// [node.Group.Remove], such as partitions: see docs/trust.md.
 //
 // # What it costs
 //
-// A removal is one write for each tag. A value that depended on it is loaded once, when it is next
-// asked for. A hit decodes and allocates nothing, and its time does not depend on the number of
+// An invalidation is one write for each tag. A value that depended on it is loaded once, when it is
+// next asked for. A hit decodes and allocates nothing, and its time does not depend on the number of
 // tags. After a write of any tag, the next hit of a value spends about a nanosecond on each of its
 // own. Both hold while this node has room for the tags, and may keep copies of them.
 //
 // A few values cannot be replaced at their owner: stale ones, and those whose owner takes no
 // writes, or disagrees with the caller about a tag. The caller's node then loads the value for
-// itself, and keeps it for up to 5 s. So Load may run a few more times during a fault, on a static
-// list, or during an upgrade. If the tags of a value do not fit, each Get that is not concurrent
-// with another one loads it again. A value that depends on a stale one is not kept either, so each
-// Get loads it again.
+// itself, and keeps it for up to 5 s. If the owner's values have another type, it keeps it for up to a
+// minute. So Load may run a few more times during a fault, on a static list, or during a deploy. If
+// the tags of a value do not fit, each Get that is not concurrent with another one loads it again.
+// [node.GroupStats.Misses] has the cause of each miss.
 //
-// # Lives
+// # Expiry
 //
-// A value expires no later than those that it was made of. After that, its own StaleFor and
-// StaleIfError count. A key that a Load did not find is a dependency like any other. If a nested
-// Get has failed, and the Load returns a value all the same, that is not served again. An error
-// has no tags, so a Get may share that of a load from before a removal. If an outcome depends on
-// the data, such as that a user is banned, make it a value.
+// A value expires after the cache's TTL or that of [SetTTL], and no later than those that it was made
+// of. After that, its own StaleFor and StaleIfError count. A value with a stale part is cached for up
+// to a second. A key that a Load did not find is a dependency like any other.
 //
-// # Tags from a shell
+// If a nested Get has failed, and the Load returns a value all the same, that is not cached. An error
+// has no tags, so a Get may share that of a load from before an invalidation. If an outcome depends
+// on the data, such as that a user is banned, make it a value.
 //
-// "p2pcache rm" in the group of a cache does not reach the values that were made of a key. Remove
-// the key's tag from the group TagsGroup instead:
+// # Invalidation from outside the cluster
+//
+// "p2pcache rm" and [node.Client.Remove] take these keys in the group [TagsGroup]:
 //
 //	key names@17                    Cache.Remove
+//	key days@2026-05-01T00:00:00Z   the same, for a key with MarshalText; a time is in UTC
 //	key lists@?Category=tea&Page=2  the same, for a struct
 //	cache names                     Cache.Purge
 //	tag category/tea                Tags.Remove
 //
-// From 128 bytes on, such a key ends in a hash, so only a program can remove it.
+// They also take the text after the "@" in the group of the cache itself.
 //
 // # How it works
 //
@@ -65,10 +68,16 @@
 //
 //	memo.go          Cache
 //	get.go           the path of a Get
-//	renew.go         how a value is checked, and replaced if it is outdated
+//	bypass.go        a Get that skips the cache
+//	renew.go         how a value is checked, and replaced if it is outdated or of another type
+//	stats.go         how a Get is counted
 //	load.go          how a value is loaded
-//	dependencies.go  how a load collects the tags of its Gets
-//	tags.go          Tags, which has a stamp for each tag
+//	dependencies.go  how a load collects its tags
+//	life.go          when a value expires
+//	codec.go         how a value is encoded, checked and decoded
 //	entry.go         a value with its stamps, as the group holds it and as a node keeps it
+//	decoded.go       the decoded values of a node
 //	key.go           keys as text
+//	tags.go          Tags, which has a stamp for each tag
+//	sweep.go         how unused tags are dropped
 package memo

@@ -33,12 +33,13 @@ func newShop(n *node.Node, db catalog) (*shop, error) {
 	}
 	s := &shop{catalog: db, tags: tags}
 	group := node.GroupConfig{MaxBytes: 64 << 20, TTL: time.Hour, NegativeTTL: time.Minute}
-	s.products, err = memo.New(tags, "products", memo.Config[string, product]{GroupConfig: group, LoadMany: db.products})
+	s.products, err = memo.New(tags, "products", memo.Config[string, product]{GroupConfig: group, Strict: true, LoadMany: db.products})
 	if err != nil {
 		return nil, err
 	}
 	s.lists, err = memo.New(tags, "lists", memo.Config[listing, []product]{
 		GroupConfig: group,
+		Strict:      true,
 		Load:        s.list,
 		// A list depends on the products that it has got. The tag stands for those that it has not:
 		// any product of the category may move into it.
@@ -47,7 +48,7 @@ func newShop(n *node.Node, db catalog) (*shop, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.pages, err = memo.New(tags, "pages", memo.Config[address, string]{GroupConfig: group, Load: s.page})
+	s.pages, err = memo.New(tags, "pages", memo.Config[address, string]{GroupConfig: group, Strict: true, Load: s.page})
 	return s, err
 }
 
