@@ -3,6 +3,7 @@ package limits
 import (
 	"container/list"
 	"net"
+	"net/netip"
 	"sync"
 
 	"github.com/rs/zerolog"
@@ -14,7 +15,9 @@ const maxPlainConns = 16 << 10
 
 // Conns tracks the connections to a server: plain ones, including those in a TLS handshake,
 // and upgraded ones. If there are too many, it closes the plain one that has been without a request
-// for the longest. That connection is idle, or its client is very slow.
+// for the longest. That connection is idle, or its client is very slow. A host that has most
+// connections gives up its own, so that a flood from it cannot close those of others before their
+// first request is read.
 type Conns struct {
 	MaxPlain int // plain connections
 	maxTotal int // plain and upgraded connections
@@ -26,6 +29,7 @@ type Conns struct {
 	// with busy ones among them.
 	open   list.List
 	byConn map[net.Conn]*list.Element // the elements of open
+	byHost map[netip.Addr]int         // how many of them each host has
 	closed bool
 }
 
@@ -41,7 +45,8 @@ func NewConns(maxPlain int, log zerolog.Logger) *Conns {
 // plainConn is a plain connection.
 type plainConn struct {
 	conn net.Conn
-	busy bool // it has a request, or was told to close
+	host netip.Addr // zero unless it is a TCP connection
+	busy bool       // it has a request, or was told to close
 }
 
 // Add adds a new connection. If the server is shutting down, it closes the connection.
@@ -69,31 +74,39 @@ func (c *Conns) add(conn net.Conn) (closed net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.byConn == nil {
-		c.byConn = make(map[net.Conn]*list.Element)
+		c.byConn, c.byHost = make(map[net.Conn]*list.Element), make(map[netip.Addr]int)
 	}
-	c.byConn[conn] = c.open.PushBack(&plainConn{conn: conn, busy: c.closed})
+	var host netip.Addr
+	if remote, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
+		host = remote.AddrPort().Addr()
+	}
+	c.byConn[conn] = c.open.PushBack(&plainConn{conn: conn, host: host, busy: c.closed})
+	c.byHost[host]++
 	switch {
 	case c.closed:
 		conn.Close()
 	case c.open.Len() > c.MaxPlain, c.open.Len()+c.upgraded > c.maxTotal:
-		return c.closeIdlestLocked()
+		return c.closeIdlestLocked(host)
 	}
 	return nil
 }
 
-// closeIdlestLocked closes the connection that has been idle for the longest. If all others are
-// busy, that is the new one. It moves busy connections to the end, so that the next search is
-// short.
-func (c *Conns) closeIdlestLocked() net.Conn {
-	for {
-		first := c.open.Front()
-		o := first.Value.(*plainConn)
-		c.open.MoveToBack(first)
-		if !o.busy {
-			o.busy = true
-			o.conn.Close()
-			return o.conn
+// closeIdlestLocked makes room for a new connection of a host. It closes the connection that has
+// been idle for the longest, which is the new one if all others are busy. It moves busy connections
+// to the end, so that the next search is short.
+func (c *Conns) closeIdlestLocked(host netip.Addr) net.Conn {
+	isFlooding := 2*c.byHost[host] > c.open.Len()
+	for at := c.open.Front(); ; {
+		o, next := at.Value.(*plainConn), at.Next()
+		if o.host == host || !isFlooding {
+			c.open.MoveToBack(at)
+			if !o.busy {
+				o.busy = true
+				o.conn.Close()
+				return o.conn
+			}
 		}
+		at = next
 	}
 }
 
@@ -152,8 +165,12 @@ func (c *Conns) EndUpgrade() {
 func (c *Conns) Remove(conn net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.open.Remove(c.byConn[conn])
+	host := c.open.Remove(c.byConn[conn]).(*plainConn).host
 	delete(c.byConn, conn)
+	c.byHost[host]--
+	if c.byHost[host] == 0 {
+		delete(c.byHost, host)
+	}
 }
 
 // stopper is a connection that can end after the reply that is being sent.
