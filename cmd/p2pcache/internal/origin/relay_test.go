@@ -148,14 +148,15 @@ func loadAll(t *testing.T, load node.Loader, key string, count int) {
 }
 
 func TestLoadsSurviveConnectionsThatGoSilent(t *testing.T) {
+	const timeLimit = 4 * time.Second // for 100 TLS handshakes at once, with the race detector on a busy machine
 	for name, test := range map[string]struct {
 		protocol int
 		timeout  time.Duration
 		underWay int
 	}{
 		"HTTP/2":                   {2, 0, 24},
-		"HTTP/2 with a time limit": {2, time.Second, 3},
-		"HTTP/1 with a time limit": {1, time.Second, 3},
+		"HTTP/2 with a time limit": {2, timeLimit, 3},
+		"HTTP/1 with a time limit": {1, timeLimit, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

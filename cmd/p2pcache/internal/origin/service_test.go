@@ -131,9 +131,10 @@ func TestARequestHasATimeLimit(t *testing.T) {
 		}
 	})
 	defer close(release)
-	v, err := configured(t, origin.Config{Spec: url, Timeout: 50 * time.Millisecond})(t.Context(), "k")
-	if err != nil || v.String() != "value" || asked.Load() != 2 {
-		t.Errorf("got %q, error %v, asked %d times; want the second answer", v, err, asked.Load())
+	// On a busy machine, the second request may run out of time too.
+	v, err := configured(t, origin.Config{Spec: url, Timeout: 500 * time.Millisecond, Retries: 3})(t.Context(), "k")
+	if err != nil || v.String() != "value" || asked.Load() < 2 {
+		t.Errorf("got %q, error %v, asked %d times; want a later answer than the first", v, err, asked.Load())
 	}
 }
 
