@@ -87,6 +87,7 @@ func (f fake) Stats() node.Stats {
 		Groups: []node.GroupStats{{
 			Name:   "scores",
 			Gets:   map[node.Source]uint64{node.SourceLocal: 5, node.SourcePeer: 3},
+			Misses: map[node.MissCause]uint64{node.MissFirstUse: 2, node.MissLostTag: 1},
 			Served: 4, OriginLoads: 2, OriginErrors: 1, Evictions: 6,
 			PeerRequests: []node.PeerRequests{{Peer: f.peer, Code: "ok", Count: 3}, {Peer: f.peer, Code: "unreachable", Count: 1}},
 			MaxBytes:     1000,

@@ -140,7 +140,7 @@ func (c *Cache[K, V]) take(l *lookup[K, V], a *keystate.Answer, err error) {
 		}
 	}
 	l.from = a.From
-	isKeyForeign := errors.Is(err, errKey) && !l.isOwn // the owner's keys have another type
+	isKeyForeign := errors.Is(err, errKey) // the owner's keys have another type
 	switch e := l.entry; {
 	case err != nil && !isKeyForeign:
 		l.err = err

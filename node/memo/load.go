@@ -44,6 +44,19 @@ func (c *Cache[K, V]) loadOne(ctx context.Context, key string) (node.Value, erro
 	return loads[0].value, loads[0].err
 }
 
+// loadWithoutGroup is loadOne with the time limit of the group's loads. Like them, it turns a panic
+// into an error.
+func (c *Cache[K, V]) loadWithoutGroup(ctx context.Context, key string) (_ node.Value, err error) {
+	ctx, cancel := context.WithTimeout(ctx, c.store.KeyState.MaxTime())
+	defer cancel()
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("memo: the Load of %q has panicked: %v", c.name, cause)
+		}
+	}()
+	return c.loadOne(ctx, key)
+}
+
 // loadMany is the group's LoadMany.
 func (c *Cache[K, V]) loadMany(ctx context.Context, keys []string) (map[string]node.Value, error) {
 	loads := make([]*load[K, V], len(keys))

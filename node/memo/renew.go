@@ -175,9 +175,9 @@ func (c *Cache[K, V]) noteForeign(ctx context.Context, l *lookup[K, V]) {
 		return
 	}
 	if l.entry.shape != c.shape {
-		var v node.Value
-		if v, l.err = c.loadOne(ctx, l.alias); l.err != nil {
-			l.err = &node.OriginError{Err: l.err}
+		v, err := c.loadWithoutGroup(ctx, l.alias)
+		if err != nil {
+			l.err = &node.OriginError{Err: err}
 			return
 		}
 		c.takeNew(l, v.Data, 0)

@@ -105,7 +105,7 @@ async function showsWrites() {
 }
 
 // showsWritesInTrouble adds to what the node answers: members of an earlier release, writes with an
-// unknown outcome, revocations and lease waits.
+// unknown outcome, revocations, lease waits, and the misses of a cache of package memo.
 async function showsWritesInTrouble() {
   await page.evaluate(names => {
     const real = window.fetch;
@@ -116,6 +116,7 @@ async function showsWritesInTrouble() {
       const doc = await reply.json();
       for (const g of doc.members.flatMap(m => m.stats ? m.stats.groups : [])) {
         Object.assign(g, {write_errors: g.writes, revocations: 3 * g.writes, lease_waits: g.writes});
+        g.misses = {'first-use': 1, 'lost-tag': 2, expiry: 0};
       }
       return Response.json({...doc, broadcasts: true, broadcasts_for: names});
     };
@@ -124,6 +125,8 @@ async function showsWritesInTrouble() {
   assert.ok((await text('#broadcasts')).endsWith(`need that: ${hostile}, bell\\x07\\x0a\\u202eline.`));
   await until(() => document.querySelector('#unknownNow.failing') && document.querySelector('#leaseWaitsNow.failing'));
   await until(() => /Writes fail: .* unknown outcome/.test(document.getElementById('problems').textContent));
+  await until(() => !document.getElementById('causes').hidden);
+  assert.match(await text('#misses td:last-child'), /^lost tag \d+, first use \d+$/);
   assert.equal(await page.evaluate(() => window.harmed), undefined);
   for (const width of [320, 1360]) {
     await look('light', width);

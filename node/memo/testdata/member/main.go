@@ -28,11 +28,16 @@ func must[T any](v T, err error) T {
 	return v
 }
 
+// rowID has a text form, which release 4 ignores.
+type rowID int
+
+func (id rowID) MarshalText() ([]byte, error) { return fmt.Append(nil, "row-", int(id)), nil }
+
 // readRows counts a missing file as 0.
-func readRows(_ context.Context, ids []int) (map[int]int, error) {
-	rows := make(map[int]int)
+func readRows(_ context.Context, ids []rowID) (map[rowID]int, error) {
+	rows := make(map[rowID]int)
 	for _, id := range ids {
-		text, _ := os.ReadFile(filepath.Join(os.Args[1], strconv.Itoa(id)))
+		text, _ := os.ReadFile(filepath.Join(os.Args[1], strconv.Itoa(int(id))))
 		rows[id], _ = strconv.Atoi(string(text))
 	}
 	return rows, nil
@@ -43,12 +48,12 @@ func main() {
 	n := must(node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"}))
 	defer n.Close()
 	tags := must(memo.NewTags(n, node.GroupConfig{Replicas: 2}))
-	rows := must(memo.New(tags, "rows", memo.Config[int, int]{LoadMany: readRows}))
+	rows := must(memo.New(tags, "rows", memo.Config[rowID, int]{LoadMany: readRows}))
 	sums := must(memo.New(tags, "sums", memo.Config[int, int]{
 		Load: func(ctx context.Context, count int) (sum int, _ error) {
-			ids := make([]int, count)
+			ids := make([]rowID, count)
 			for i := range ids {
-				ids[i] = i
+				ids[i] = rowID(i)
 			}
 			found, err := rows.GetMany(ctx, ids)
 			for _, row := range found {
@@ -71,7 +76,7 @@ func main() {
 		case "sum":
 			fmt.Println(must(sums.Get(ctx, number)))
 		case "remove":
-			fmt.Println(must("ok", rows.Remove(ctx, number)))
+			fmt.Println(must("ok", rows.Remove(ctx, rowID(number))))
 		case "settled":
 			for !n.Stats().Settled || n.Stats().Members != number {
 				time.Sleep(10 * time.Millisecond)
