@@ -342,21 +342,16 @@ func (g *Group) serveWrite(ctx context.Context, r transport.Request) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(g.loadTimeout(), writePatience))
 	defer cancel()
-	if r.Op == transport.Set {
+	switch r.Op {
+	case transport.Set:
 		return g.Set(ctx, r.Key, Value{Data: r.Value, TTL: r.TTL})
+	case transport.Remove:
+		return g.Remove(ctx, r.Key)
+	case transport.RemovePrefix:
+		return g.RemovePrefix(ctx, r.Key)
+	default:
+		return g.Purge(ctx)
 	}
-	if r.Op == transport.Purge {
-		r.Key = ""
-	}
-	var before error
-	isPrefix := r.Op != transport.Remove
-	if g.options.BeforeClientRemoval != nil {
-		before = g.options.BeforeClientRemoval(ctx, r.Key, isPrefix)
-	}
-	if isPrefix {
-		return cmp.Or(before, g.RemovePrefix(ctx, r.Key))
-	}
-	return cmp.Or(before, g.Remove(ctx, r.Key))
 }
 
 // serveUpdate answers a request for an update, of a client or of a member of an earlier release.

@@ -5,8 +5,8 @@ import "github.com/p2pcache/p2pcache/node/internal/meter"
 // MissCause says why a Get of a cache of package memo has needed a load, as far as that is known.
 type MissCause string
 
-// The causes of a miss. A member that has not seen the previous value cannot tell an eviction from
-// an expiry, so it reports MissExpiry if the value has a TTL.
+// The causes of a miss. If the caller's member no longer has the previous value, it tells an
+// eviction from an expiry by the age of the key's tag, and by whether the cache is full.
 const (
 	MissFirstUse     MissCause = "first-use"    // nothing is known of an earlier load of the key
 	MissExpiry       MissCause = "expiry"       // the TTL of the value, or of a part of it, has ended

@@ -45,15 +45,27 @@ func (g *Group) Set(ctx context.Context, key string, v Value) error {
 // In a group with an origin, ctx only limits how long the caller waits. After an *UnreachableError,
 // the removal goes on for up to a minute, or longer with slow gossip, also if the key's owner dies.
 // Later writes of the key through this node wait for it. A later write through another node may be
-// removed by it, so locks need a group without an origin. If too many removals are pending, all keys
-// with their common prefix are removed instead. If a removal cannot be finished, it is logged, and
-// counted in GroupStats.AbandonedRemovals.
+// removed by it, so locks need a group without an origin. If too many removals are pending, all
+// keys with their common prefix are removed instead. If a removal cannot be finished, it is logged,
+// and counted in GroupStats.AbandonedRemovals.
 func (g *Group) Remove(ctx context.Context, keys ...string) error {
 	for _, key := range keys {
 		if err := g.checkKey(key); err != nil {
 			return err
 		}
 	}
+	before := g.beforeRemoval(ctx, keys, false)
+	return cmp.Or(before, g.removeKeys(ctx, keys))
+}
+
+func (g *Group) beforeRemoval(ctx context.Context, keys []string, isPrefix bool) error {
+	if g.options.BeforeRemoval == nil {
+		return nil
+	}
+	return g.options.BeforeRemoval(ctx, slices.Clone(keys), isPrefix) // or keys would escape
+}
+
+func (g *Group) removeKeys(ctx context.Context, keys []string) error {
 	if len(keys) == 1 { // saves half of the allocations
 		return g.writeError(g.remove(ctx, keys[0]))
 	}
@@ -139,10 +151,11 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 	if err := cmp.Or(g.checkKey(prefix), g.closed()); err != nil {
 		return err
 	}
+	before := g.beforeRemoval(ctx, []string{prefix}, true)
 	started := time.Now()
 	err := g.removals.RemoveAll(cmp.Or(ctx, context.Background()), prefix)
 	g.countWrite(time.Since(started), err)
-	return g.writeError(err)
+	return cmp.Or(before, g.writeError(err))
 }
 
 // Purge makes every member forget every key of the group, like RemovePrefix for all keys.

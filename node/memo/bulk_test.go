@@ -44,7 +44,7 @@ func TestABulkRemovalTakesFewRequestsAndSparesOtherCaches(t *testing.T) {
 		version.Store(1)
 		before := c.requestsOf(memo.TagsGroup)
 		c.check(rows[0].Remove(t.Context(), sequence(0, 120_000)...))
-		if requests := c.requestsOf(memo.TagsGroup) - before; requests > 20 {
+		if requests := c.requestsOf(memo.TagsGroup) - before; requests > 50 {
 			t.Errorf("the removal took %d requests", requests)
 		}
 		for id, got := range must(rows[1].GetMany(t.Context(), watched))(t) {

@@ -3,7 +3,6 @@ package memo
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -12,9 +11,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
-// SetBypass says which Gets on this node skip the cache. If skip returns true for its context, a Get
-// calls Load or LoadMany on the caller's goroutine, with that context. It reads, shares and stores
-// nothing. Invalidations are not affected. SetBypass may be called at any time; nil ends it.
+// SetBypass says which Gets on this node skip the cache. If skip returns true for its context, a
+// Get calls Load or LoadMany on the caller's goroutine, with that context. It reads, shares and
+// stores nothing. Invalidations are not affected. SetBypass may be called at any time; nil ends it.
 //
 // If your contexts can carry a database transaction, bypass the cache inside of it, and invalidate
 // after the commit. Otherwise a load may share a row that is then rolled back, and the transaction
@@ -49,7 +48,7 @@ func (c *Cache[K, V]) getManyBypassing(ctx context.Context, keys []K) (map[K]V, 
 	values, errs := make(map[K]V, len(keys)), []error(nil)
 	for _, l := range c.bypass(ctx, keys) {
 		if l.err != nil {
-			errs = append(errs, fmt.Errorf("key %q: %w", l.asked, l.err))
+			errs = append(errs, keyError(l.key, l.asked, l.err))
 		} else if l.found {
 			values[l.key] = l.result
 		}
@@ -57,8 +56,8 @@ func (c *Cache[K, V]) getManyBypassing(ctx context.Context, keys []K) (map[K]V, 
 	return values, errors.Join(errs...)
 }
 
-// bypass returns a finished load for each distinct key. Its calls run one after the other, because a
-// transaction has one connection.
+// bypass returns a finished load for each distinct key. Its calls run one after the other, because
+// a transaction has one connection.
 func (c *Cache[K, V]) bypass(ctx context.Context, keys []K) (all []*load[K, V]) {
 	if parent := dependenciesOf(ctx); parent != nil {
 		parent.addUnknown(c.name)

@@ -24,8 +24,8 @@ type codecChecker[V any] struct {
 	spent  atomic.Int64 // in ns
 	warned sync.Map     // each introspect.Change.Field that was logged
 
-	// last is the value that was checked last. The Get that has caused its load may be on this node,
-	// and then need not decode it again.
+	// last is the value that was checked last. The Get that has caused its load may be on this
+	// node, and then need not decode it again.
 	last atomic.Pointer[checked[V]]
 }
 
@@ -109,9 +109,9 @@ func (c *Cache[K, V]) decode(name string, encoded []byte) *entry[V] {
 	switch {
 	case err != nil:
 		e.stamps = []stamp{{Key: cacheTag(c.name)}}
-	case h.is(absent):
 	case h.shape != 0 && h.shape != c.shape:
 		e.isForeign = true
+	case h.is(absent):
 	default:
 		e.value, err = c.unmarshal(data)
 		e.isForeign = err != nil // it may be of another codec, or lack a shape

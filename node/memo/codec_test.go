@@ -6,12 +6,14 @@ import (
 	"errors"
 	"runtime"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 type account struct {
@@ -99,6 +101,51 @@ func TestTwoTypesShareACacheWithoutEvictingEachOther(t *testing.T) {
 	})
 }
 
+func TestCallersOfAnotherTypeShareALoad(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		var loads atomic.Int64
+		deployed(c, 0, oldProduct{"tea"}, node.JSON[oldProduct](), &loads)
+		slow := must(memo.New(c.tags[1], "products", memo.Config[int, newProduct]{Load: func(context.Context, int) (newProduct, error) {
+			loads.Add(1)
+			time.Sleep(time.Second)
+			return newProduct{"tea", 450}, nil
+		}}))(t)
+		time.Sleep(5 * time.Second)
+		var callers sync.WaitGroup
+		for i := range 500 {
+			callers.Go(func() {
+				if got, err := slow.Get(t.Context(), i%10); got.Price != 450 || err != nil {
+					t.Errorf("got %+v, %v", got, err)
+				}
+			})
+			time.Sleep(4 * time.Millisecond)
+		}
+		if callers.Wait(); loads.Load() > 20 {
+			t.Errorf("10 products were loaded %d times", loads.Load())
+		}
+	})
+}
+
+func TestAMemberOffTheRingLoadsItsOwnType(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		var loads atomic.Int64
+		var readOld func()
+		left := make(chan struct{})
+		leaver := nodetest.Start(t, 1, func(_ int, cfg *node.Config) {
+			c.configure(len(c.nodes), cfg)
+			cfg.Name = "leaver"
+			cfg.BeforeClose = func(context.Context) { readOld(); close(left) }
+		})[0]
+		c.tags = append(c.tags, must(memo.NewTags(leaver, defaults))(t))
+		readOld, _ = deployed(c, 3, oldProduct{"tea"}, node.JSON[oldProduct](), &loads)
+		deployed(c, 0, newProduct{"tea", 450}, node.JSON[newProduct](), &loads)
+		c.check(leaver.Join(t.Context(), c.nodes[0].Self().GossipAddr))
+		time.Sleep(5 * time.Second)
+		c.check(leaver.Leave(t.Context()))
+		<-left
+	})
+}
+
 func TestValuesThatTheLastOldMemberHandsOverAreReplacedOnce(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		var loads atomic.Int64
@@ -143,12 +190,15 @@ func TestAKeyWithANewFieldNeedsNoVersion(t *testing.T) {
 		newKey struct{ Page, Size int }
 	)
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
-		must(memo.New(c.tags[0], "pages", memo.Config[oldKey, int]{Load: func(context.Context, oldKey) (int, error) { return 10, nil }}))(t)
+		old := must(memo.New(c.tags[0], "pages", memo.Config[oldKey, int]{Load: func(context.Context, oldKey) (int, error) { return 10, nil }}))(t)
 		pages := must(memo.New(c.tags[1], "pages", memo.Config[newKey, int]{Load: func(_ context.Context, k newKey) (int, error) { return k.Size, nil }}))(t)
 		time.Sleep(5 * time.Second)
 		for page := range 20 {
 			if got, err := pages.Get(t.Context(), newKey{page, 25}); got != 25 || err != nil {
 				t.Fatalf("page %d: got %d, %v", page, got, err)
+			}
+			if got, err := old.Get(t.Context(), oldKey{page}); got != 10 || err != nil {
+				t.Fatalf("page %d with the old key: got %d, %v", page, got, err)
 			}
 		}
 	})

@@ -12,8 +12,9 @@ import (
 var ErrNoLoad = errors.New("memo: the context is not that of a Load")
 
 // Depend adds tags that protect only the data that a Load reads after the call. So call it first,
-// and then query: an invalidation between an earlier query and Depend is missed. To depend on what a
-// query has returned, such as an author's id, read that id, call Depend, and then read the author.
+// and then query: an invalidation between an earlier query and Depend is missed. To depend on what
+// a query has returned, such as an author's id, read that id, call Depend, and then read the
+// author.
 //
 // The tags are those of [Tags.Remove]. ctx is that of the Load, or is derived from it; otherwise
 // Depend returns [ErrNoLoad]. In a LoadMany, all values get the tags. If Depend fails, the value is
@@ -40,9 +41,9 @@ func Depend(ctx context.Context, tags ...string) error {
 	return err
 }
 
-// SetTTL replaces the cache's TTL, or its NegativeTTL, for the value that a Load is about to return.
-// The value still expires with the values that it was made of. A ttl of 0 changes nothing, and with
-// a negative one, neither the value nor what is made of it is cached.
+// SetTTL replaces the cache's TTL, or its NegativeTTL, for the value that a Load is about to
+// return. The value still expires with the values that it was made of. A ttl of 0 changes nothing,
+// and with a negative one, neither the value nor what is made of it is cached.
 //
 // ctx is that of the Load, or is derived from it; otherwise SetTTL does nothing. In a LoadMany, the
 // call is about all values. Of several calls, the shortest ttl counts.
@@ -121,8 +122,8 @@ func (d *dependencies) add(part *head, expires time.Time) {
 	}
 }
 
-// addUnknown adds a part of a cache that may follow from any data, such as an error. Its empty stamp
-// is never current. It does nothing if d is nil.
+// addUnknown adds a part of a cache that may follow from any data, such as an error. Its empty
+// stamp is never current. It does nothing if d is nil.
 func (d *dependencies) addUnknown(cache string) {
 	if d != nil {
 		d.add(&head{flags: uncached, stamps: []stamp{{Key: cacheTag(cache)}}}, time.Time{})
@@ -143,8 +144,8 @@ func mergeStamp(first *stamp, second stamp) {
 	}
 }
 
-// with returns the head of a value with some tags of its own, which differ from each other. Its life
-// is that of SetTTL. expires is when its first part does.
+// with returns the head of a value with some tags of its own, which differ from each other. Its
+// life is that of SetTTL. expires is when its first part does.
 func (d *dependencies) with(own []stamp) (h head, expires time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -11,34 +11,34 @@
 // with the context that it was given, the value takes over their tags. So a page that was made of a
 // list of rows depends on each of these rows, and nobody lists that by hand.
 //
-// After [Cache.Remove], [Cache.Purge] or [Tags.Remove] has returned nil, no Get on any member returns
-// a value that was computed from what was removed. So commit the change first, and then invalidate.
-// Inside a transaction, bypass the cache: see [Tags.SetBypass]. The exceptions are those of
-// [node.Group.Remove], such as partitions: see docs/trust.md.
+// After [Cache.Remove], [Cache.Purge] or [Tags.Remove] has returned nil, no Get on any member
+// returns a value that was computed from what was removed. So commit the change first, and then
+// invalidate. Inside a transaction, bypass the cache: see [Tags.SetBypass]. The exceptions are
+// those of [node.Group.Remove], such as partitions: see docs/trust.md.
 //
 // # What it costs
 //
 // An invalidation is one write for each tag. A value that depended on it is loaded once, when it is
-// next asked for. A hit decodes and allocates nothing, and its time does not depend on the number of
-// tags. After a write of any tag, the next hit of a value spends about a nanosecond on each of its
-// own. Both hold while this node has room for the tags, and may keep copies of them.
+// next asked for. A hit decodes and allocates nothing, and its time does not depend on the number
+// of tags. After a write of any tag, the next hit of a value spends about a nanosecond on each of
+// its own. Both hold while this node has room for the tags, and may keep copies of them.
 //
 // A few values cannot be replaced at their owner: stale ones, and those whose owner takes no
 // writes, or disagrees with the caller about a tag. The caller's node then loads the value for
-// itself, and keeps it for up to 5 s. If the owner's values have another type, it keeps it for up to a
-// minute. So Load may run a few more times during a fault, on a static list, or during a deploy. If
-// the tags of a value do not fit, each Get that is not concurrent with another one loads it again.
-// [node.GroupStats.Misses] has the cause of each miss.
+// itself, and keeps it for up to 5 s. If the owner's values have another type, it keeps it for up
+// to a minute. So Load may run a few more times during a fault, on a static list, or during a
+// deploy. If the tags of a value do not fit, each Get that is not concurrent with another one loads
+// it again. [node.GroupStats.Misses] has the cause of each miss.
 //
 // # Expiry
 //
-// A value expires after the cache's TTL or that of [SetTTL], and no later than those that it was made
-// of. After that, its own StaleFor and StaleIfError count. A value with a stale part is cached for up
-// to a second. A key that a Load did not find is a dependency like any other.
+// A value expires after the cache's TTL or that of [SetTTL], and no later than those that it was
+// made of. After that, its own StaleFor and StaleIfError count. A value with a stale part is cached
+// for up to a second. A key that a Load did not find is a dependency like any other.
 //
-// If a nested Get has failed, and the Load returns a value all the same, that is not cached. An error
-// has no tags, so a Get may share that of a load from before an invalidation. If an outcome depends
-// on the data, such as that a user is banned, make it a value.
+// If a nested Get has failed, and the Load returns a value all the same, that is not cached. An
+// error has no tags, so a Get may share that of a load from before an invalidation. If an outcome
+// depends on the data, such as that a user is banned, make it a value.
 //
 // # Invalidation from outside the cluster
 //

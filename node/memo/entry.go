@@ -10,25 +10,26 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // head is what the group holds of a value besides its encoding.
 type head struct {
 	flags  flags
-	shape  uint32        // see introspect.Fingerprint; 0 in values of release 4 and for absent keys
+	cause  meter.Cause   // of the load, as far as its member could tell
+	shape  uint32        // see introspect.Fingerprint; 0 in values of release 4
 	life   time.Duration // when it was loaded; 0: it does not expire
 	stamps []stamp
 }
 
-type flags uint16
+type flags uint8
 
 // Release 4 knows only the first two flags.
 const (
 	absent   flags = 1 << iota // the Load has not found the key
 	unkept                     // the group does not keep the value, so its TTL means nothing
 	uncached                   // no node keeps it, nor what is made of it
-	reloaded                   // the tag of its key is older than the load
 	textTags                   // keys in it have two tags: see keyTexts
 )
 
@@ -36,10 +37,11 @@ func (h *head) is(f flags) bool { return h.flags&f != 0 }
 
 // The group's value is format, the flags, the life, the length of the stamps, each stamp's tag and
 // what that was, and then the encoded value. Numbers are varints, and each string has its length in
-// a byte before it. The shape is in the bits above the flags. Snapshots and other members depend on
-// this.
+// a byte before it. The cause and the shape are in the bits above the flags. Snapshots and other
+// members depend on this.
 const (
 	format     = "\x00m1"
+	causeShift = 8
 	shapeShift = 16
 )
 
@@ -52,7 +54,7 @@ func (h *head) encode(value []byte) []byte {
 	}
 	b := make([]byte, 0, len(format)+3*binary.MaxVarintLen64+length+len(value))
 	b = append(b, format...)
-	b = protowire.AppendVarint(b, uint64(h.shape)<<shapeShift|uint64(h.flags))
+	b = protowire.AppendVarint(b, uint64(h.shape)<<shapeShift|uint64(h.cause)<<causeShift|uint64(h.flags))
 	b = protowire.AppendVarint(b, uint64(h.life))
 	b = protowire.AppendVarint(b, uint64(length))
 	for _, s := range h.stamps {
@@ -88,7 +90,7 @@ func cutHead(b []byte) (h head, value []byte, err error) {
 		}
 		return text
 	}
-	h = head{flags: flags(bits), shape: uint32(bits >> shapeShift), life: time.Duration(life)}
+	h = head{flags: flags(bits), cause: meter.Cause(bits >> causeShift), shape: uint32(bits >> shapeShift), life: time.Duration(life)}
 	h.stamps = slices.Grow(h.stamps, countTexts(stamps)/2)
 	for ok && stamps != "" {
 		h.stamps = append(h.stamps, stamp{Key: next(), Value: next()})
@@ -114,7 +116,8 @@ type entry[V any] struct {
 	isForeign bool
 
 	// ownUntil is zero unless the value was loaded for this node alone. Then it is served in place
-	// of the group's value until that time. replacesForeign says that the group's value was foreign.
+	// of the group's value until that time. replacesForeign says that the group's value was
+	// foreign.
 	ownUntil        time.Time
 	replacesForeign bool
 

@@ -90,10 +90,18 @@ func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
 		if v, err := c.result(&all[i], parent, now); err == nil {
 			values[keys[i]] = v
 		} else if !errors.Is(err, node.ErrNotFound) {
-			errs = append(errs, fmt.Errorf("key %q: %w", all[i].name, err))
+			errs = append(errs, keyError(keys[i], all[i].name, err))
 		}
 	}
 	return values, errors.Join(errs...)
+}
+
+// keyError returns the error of one key of many. An invalid key has no name.
+func keyError[K comparable](key K, name string, err error) error {
+	if name == "" {
+		name = fmt.Sprintf("%.64s", fmt.Sprint(key))
+	}
+	return fmt.Errorf("key %q: %w", name, err)
 }
 
 // lookup is the Get of one key.
@@ -106,7 +114,7 @@ type lookup[K comparable, V any] struct {
 	err   error
 
 	from    keystate.Source // of the last read
-	outcome outcome
+	outcome outcome[V]
 
 	renewal
 }
@@ -116,7 +124,7 @@ type lookup[K comparable, V any] struct {
 func (c *Cache[K, V]) begin(l *lookup[K, V]) bool {
 	if l.entry != nil {
 		l.name, l.lastWatch = l.entry.name, l.entry.tagsWatch.Load()
-		l.outcome.hadEntry, l.outcome.hadUntil = true, l.entry.expires
+		l.outcome.last = l.entry
 	} else {
 		l.name, l.err = c.nameOf(l.key)
 	}

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/memo/internal/introspect"
@@ -20,9 +21,9 @@ import (
 // field, or moves one, encodes the old keys alike. JSON would not do: it replaces bytes that are no
 // UTF-8.
 //
-// A name uses MarshalText only for a struct with unexported fields, because release 4 lists a UUID by
-// its 16 elements. A key also has a readable text, which uses MarshalText wherever it can, and has
-// times in UTC. A value has a tag for each of the two.
+// A name uses MarshalText only for a struct with unexported fields, because release 4 lists a UUID
+// by its 16 elements. A key also has a readable text, which uses MarshalText wherever it can, and
+// has times in UTC. A value has a tag for each of the two.
 
 const queryMark = "?"
 
@@ -58,8 +59,8 @@ var (
 	unmarshalerType = reflect.TypeFor[encoding.TextUnmarshaler]()
 )
 
-// isMarshaler reports whether the readable text of a type is that of MarshalText. A struct that only
-// embeds such a type has the method too, but it would leave out the other fields.
+// isMarshaler reports whether the readable text of a type is that of MarshalText. A struct that
+// only embeds such a type has the method too, but it would leave out the other fields.
 func isMarshaler(t reflect.Type) bool {
 	if t.PkgPath() == "" || !reflect.PointerTo(t).Implements(marshalerType) {
 		return false
@@ -83,17 +84,12 @@ func isOpaque(t reflect.Type) bool {
 	if p := reflect.PointerTo(t); !p.Implements(marshalerType) || !p.Implements(unmarshalerType) {
 		return false
 	}
-	for f := range t.Fields() {
-		if !f.IsExported() {
-			return true
-		}
-	}
-	return false
+	return introspect.HasUnexportedField(t)
 }
 
-// eachPart calls do with each string, number and bool in an addressable key, and with the path to it.
-// A part for whose type isWhole is true is not taken apart. eachPart fails for a type that would not
-// come back unchanged from its text.
+// eachPart calls do with each string, number and bool in an addressable key, and with the path to
+// it. A part for whose type isWhole is true is not taken apart. eachPart fails for a type that
+// would not come back unchanged from its text.
 func eachPart(v reflect.Value, path string, isWhole func(reflect.Type) bool, do func(path string, v reflect.Value) error) (err error) {
 	within := func(name string) string { return strings.TrimPrefix(path+"."+name, ".") }
 	switch kind := v.Kind(); {
@@ -118,7 +114,7 @@ func eachPart(v reflect.Value, path string, isWhole func(reflect.Type) bool, do 
 
 // name returns the name of a key.
 func (t keyTexts[K]) name(key K) (string, error) {
-	name, err := textOf(key, isOpaque, marshalPart)
+	name, err := textOf(key, isOpaque, marshalOpaque)
 	if err != nil || !t.needsText {
 		return name, err
 	}
@@ -149,6 +145,49 @@ func marshalPart(v reflect.Value) (string, error) {
 		return "", fmt.Errorf("memo: encode a key: %w", err)
 	}
 	return string(text), nil
+}
+
+// marshalOpaque adds the zone to a time whose offset changes, as RFC 9557 does:
+// 2026-03-08T00:00:00-05:00[America/New_York]. Without it, a Load would add days of 24 hours.
+func marshalOpaque(v reflect.Value) (string, error) {
+	text, err := marshalPart(v)
+	if t, ok := v.Interface().(time.Time); ok && err == nil {
+		_, nextChange := t.ZoneBounds()
+		if name := t.Location().String(); !nextChange.IsZero() && locationNamed(name) != nil {
+			text += "[" + name + "]"
+		}
+	}
+	return text, err
+}
+
+func unmarshalOpaque(v reflect.Value, text string) {
+	t, isTime := v.Addr().Interface().(*time.Time)
+	var zone string
+	if isTime {
+		text, zone, _ = strings.Cut(strings.TrimSuffix(text, "]"), "[")
+	}
+	_ = v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(text)) // see parseName
+	if zone == "" {
+		return
+	}
+	if location := locationNamed(zone); location != nil {
+		*t = t.In(location)
+	}
+}
+
+// locations has the zones that were found by their names. time.LoadLocation reads a file.
+var locations sync.Map
+
+func locationNamed(name string) *time.Location {
+	if known, ok := locations.Load(name); ok {
+		return known.(*time.Location)
+	}
+	location, err := time.LoadLocation(name)
+	if err != nil {
+		return nil
+	}
+	locations.Store(name, location)
+	return location
 }
 
 // textOf returns the text of a key. marshal encodes the parts for whose types isWhole is true.
@@ -198,7 +237,7 @@ func scalarText(v reflect.Value) string {
 // reach their values.
 func (t keyTexts[K]) parse(name string) (K, error) {
 	key := parseName[K](name)
-	if again, err := textOf(key, isOpaque, marshalPart); err != nil || again != name {
+	if again, err := textOf(key, isOpaque, marshalOpaque); err != nil || again != name {
 		return key, errKey
 	}
 	return key, nil
@@ -214,7 +253,7 @@ func parseName[K comparable](name string) (key K) {
 		if !isOpaque(v.Type()) {
 			setScalar(v, query.Get(path))
 		} else if query.Has(path) {
-			_ = v.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(query.Get(path)))
+			unmarshalOpaque(v, query.Get(path))
 		}
 		return nil
 	})

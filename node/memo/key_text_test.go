@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	_ "time/tzdata"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -49,6 +50,8 @@ func wantRemovedBy[K comparable](t *testing.T, key K, removals ...removal) {
 	wantFresh("Remove", func() error { return rows.Remove(t.Context(), key) })
 	wantFresh("a purge", func() error { return client.RemovePrefix(t.Context(), "rows", "") })
 	for _, r := range removals {
+		group, _ := n.Group(r.group)
+		wantFresh(r, func() error { return group.Remove(t.Context(), r.key) })
 		wantFresh(r, func() error { return client.Remove(t.Context(), r.group, r.key) })
 	}
 }
@@ -66,6 +69,7 @@ func TestAClientInvalidatesAKeyByItsText(t *testing.T) {
 	wantRemovedBy(t, 42, byTag("42"), byKey("42"))
 	wantRemovedBy(t, "!important", byKey("!important"))
 	wantRemovedBy(t, long, byTag(long), byKey(long))
+	wantRemovedBy(t, long[:128-len("key rows@")], byTag(long[:128-len("key rows@")]))
 	wantRemovedBy(t, span{1, 2}, byTag("?From=1&To=2"), byKey("?To=2&From=1"))
 	wantRemovedBy(t, uuid{0xab, 1}, byTag("ab01"), byTag("?0=171&1=1"), byKey("AB01"))
 	wantRemovedBy(t, netip.MustParseAddr("2001:db8::7"), byTag("2001:db8::7"), byKey("2001:DB8:0::7"))
@@ -93,6 +97,21 @@ func TestATimeKeepsItsOffsetAndMatchesItsInstant(t *testing.T) {
 		}
 		if queries := c.db.queries.Load(); queries != 3 {
 			t.Errorf("there were %d queries, want one after each removal", queries)
+		}
+	})
+}
+
+func TestATimeKeepsItsZone(t *testing.T) {
+	newYork := must(time.LoadLocation("America/New_York"))(t)
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		for _, days := range caches(c, "days", func(int) memo.Config[time.Time, time.Duration] {
+			return memo.Config[time.Time, time.Duration]{Load: func(_ context.Context, day time.Time) (time.Duration, error) {
+				return day.AddDate(0, 0, 1).Sub(day), nil
+			}}
+		}) {
+			if got := must(days.Get(t.Context(), time.Date(2026, 3, 8, 0, 0, 0, 0, newYork)))(t); got != 23*time.Hour {
+				t.Errorf("the first day of summer time has %v", got)
+			}
 		}
 	})
 }

@@ -38,8 +38,8 @@ func (c *Cache[K, V]) ownLife(h *head) time.Duration {
 	return cmp.Or(h.life, times.TTL)
 }
 
-// lifeUntil returns the life of a value whose first part expires at a time. Jitter shortens only its
-// own life: that of the part has been jittered already.
+// lifeUntil returns the life of a value whose first part expires at a time. Jitter shortens only
+// its own life: that of the part has been jittered already.
 func (c *Cache[K, V]) lifeUntil(h *head, expires time.Time) time.Duration {
 	life := c.store.Expiry.Jittered(c.ownLife(h))
 	if expires.IsZero() {

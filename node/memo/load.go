@@ -29,6 +29,7 @@ type load[K comparable, V any] struct {
 	asked   string // the group's key
 	isAlias bool
 	stamps  []stamp // of its own tags
+	keyTag  reading
 	flags   flags
 
 	result V
@@ -117,13 +118,9 @@ func (c *Cache[K, V]) prepare(ctx context.Context, loads []*load[K, V]) (ready [
 		if l.err == nil {
 			l.err = fillIn(l.stamps, now, err)
 		}
-		if l.err != nil {
-			continue
+		if l.err == nil {
+			l.keyTag, ready = now[l.stamps[1].Key], append(ready, l)
 		}
-		if !now[l.stamps[1].Key].isNew {
-			l.flags |= reloaded
-		}
-		ready = append(ready, l)
 	}
 	return ready
 }
@@ -184,8 +181,8 @@ func (c *Cache[K, V]) computeInSmallBatches(ctx context.Context, loads []*load[K
 	}
 }
 
-// call calls the Config's function once, and fills in the results of some loads. A missing key is no
-// error. It returns the loads for which LoadMany may have stopped at another missing key.
+// call calls the Config's function once, and fills in the results of some loads. A missing key is
+// no error. It returns the loads for which LoadMany may have stopped at another missing key.
 func (c *Cache[K, V]) call(ctx context.Context, loads []*load[K, V]) (unsure []*load[K, V]) {
 	values, err := c.callFunction(ctx, loads)
 	byKey := keyErrorsOf(err, loads)
@@ -269,7 +266,7 @@ func (c *Cache[K, V]) matchByText(values map[K]V, loads []*load[K, V]) map[K]V {
 // too, because the callers need its stamps.
 func (c *Cache[K, V]) encode(l *load[K, V], d *dependencies) (_ node.Value, err error) {
 	h, expires := d.with(l.stamps)
-	h.flags |= l.flags
+	h.flags, h.shape = h.flags|l.flags, c.shape
 	most := MaxTags
 	if h.is(textTags) {
 		most *= 2
@@ -279,7 +276,6 @@ func (c *Cache[K, V]) encode(l *load[K, V], d *dependencies) (_ node.Value, err 
 	}
 	var data []byte
 	if l.found {
-		h.shape = c.shape
 		data, err = c.marshal(l.result)
 	} else {
 		h.flags |= absent
@@ -289,6 +285,7 @@ func (c *Cache[K, V]) encode(l *load[K, V], d *dependencies) (_ node.Value, err 
 	}
 	hasOwnTTL := h.life > 0
 	h.life = c.lifeUntil(&h, expires)
+	h.cause = c.guessCause(l.keyTag, h.life)
 	if l.isAlias || h.is(uncached) || (h.is(absent) && !hasOwnTTL && !c.keepsAbsent()) {
 		h.flags |= unkept
 		return node.Value{Data: h.encode(data), TTL: -1}, nil

@@ -39,13 +39,13 @@ type Config[K comparable, V any] struct {
 	node.GroupConfig
 
 	// Load computes a value, or returns node.ErrNotFound. It runs on the key's owner, so the result
-	// must depend only on the key, and not on the values of ctx. If ctx may carry a transaction, call
-	// Tags.SetBypass. Load must pass ctx to its Gets.
+	// must depend only on the key, and not on the values of ctx. If ctx may carry a transaction,
+	// call Tags.SetBypass. Load must pass ctx to its Gets.
 	Load func(ctx context.Context, key K) (V, error)
 
 	// LoadMany computes many values. Keys that are missing from the result are not found. One of
-	// Load and LoadMany is required. A node.KeyErrors fails single keys, which it names as fmt.Sprint
-	// does.
+	// Load and LoadMany is required. A node.KeyErrors fails single keys, which it names as
+	// fmt.Sprint does.
 	//
 	// Each value depends on all Gets of the call. So once a call has had more than 64 dependencies,
 	// later ones get at most 32 keys, and a call that was much too large is repeated in such parts.
@@ -60,22 +60,23 @@ type Config[K comparable, V any] struct {
 
 	// Strict fails a load with ErrLossyCodec if its value would not survive the Codec, as an
 	// unexported field or an int in an interface does not survive JSON. It decodes each value once
-	// more to check that. If false, the node logs one warning for each such field, and checks as many
-	// values as it can in a hundredth of one CPU.
+	// more to check that. If false, the node logs one warning for each such field, and checks as
+	// many values as it can in a hundredth of one CPU.
 	//
-	// Nil and empty slices and maps count as equal. A type with a method Equal or Cmp is compared by
-	// that, so give one to a type whose fields need not survive.
+	// Nil and empty slices and maps count as equal, and so do forms of a json.RawMessage that
+	// differ in white space or escapes. A struct with unexported fields is compared by its method
+	// Equal or Cmp, if it has one. So a time may lose the name of its zone.
 	Strict bool
 
 	// Size returns the heap bytes of a decoded value. If nil, they are estimated by reflection.
 	Size func(V) int64
 
 	// Version is that of Load. Change it if Load computes something else for the same key. A node
-	// serves only values of its own Version. A change of the fields or struct tags of V needs none,
-	// unless it is hidden behind an interface or in a custom encoding.
+	// serves only values of its own Version. A change of the fields or struct tags of K or V needs
+	// none, unless it is hidden behind an interface or in a custom encoding.
 	//
-	// An invalidation holds for all versions whose keys have the same values. The fields of a struct
-	// count by their names, and a field that is zero counts as missing.
+	// An invalidation holds for all versions whose keys have the same values. The fields of a
+	// struct count by their names, and a field that is zero counts as missing.
 	Version string
 }
 
@@ -89,7 +90,7 @@ type Cache[K comparable, V any] struct {
 	store *visibility.Store
 
 	keys    keyTexts[K]
-	shape   uint32 // of V
+	shape   uint32 // of K and V
 	sizer   introspect.Sizer[V]
 	checker codecChecker[V]
 	decoded decoded[K, V]
@@ -105,8 +106,8 @@ type Cache[K comparable, V any] struct {
 //
 // K is a string, a number, a bool, or a type with MarshalText and UnmarshalText, such as a UUID,
 // [time.Time] or [net/netip.Addr]. It may also be an array of these, or a struct of these whose
-// fields are exported. Strings may have any bytes. A time keeps its offset from UTC, but not the
-// name of its zone. Its invalidation holds for the same instant in all zones.
+// fields are exported. Strings may have any bytes. A time keeps its zone, and its invalidation
+// holds for the same instant in all zones.
 func New[K comparable, V any](tags *Tags, name string, cfg Config[K, V]) (*Cache[K, V], error) {
 	cfg = cfg.withDefaults()
 	keys, err := newKeyTexts[K]()
@@ -115,13 +116,13 @@ func New[K comparable, V any](tags *Tags, name string, cfg Config[K, V]) (*Cache
 	}
 	c := &Cache[K, V]{
 		name: name, cfg: cfg, tags: tags, keys: keys, warnings: rate.Sometimes{Interval: warnEvery},
-		shape: introspect.Fingerprint(reflect.TypeFor[V]()), sizer: introspect.NewSizer[V](),
+		shape: introspect.Fingerprint(reflect.TypeFor[map[K]V]()), sizer: introspect.NewSizer[V](),
 	}
 	if cfg.Version != "" {
 		name += "@" + cfg.Version
 	}
 	options := inner.Options{
-		Made: c.attach, BeforeClientRemoval: c.removeForClient,
+		Made: c.attach, BeforeRemoval: c.removeByText,
 		Watched: true, SelfValidating: true, ExactTTLs: true, CountsOwnGets: true,
 	}
 	if err := inner.NewGroup(tags.node, name, c.groupConfig(), options); err != nil {
@@ -177,12 +178,12 @@ func (c *Cache[K, V]) groupConfig() node.GroupConfig {
 }
 
 // Remove invalidates the values of some keys, and all values that were made of them. Call it after
-// the change of the data is committed. It waits and fails like [node.Group.Remove], so it is retried
-// in the background after ctx has ended. A key that Get would refuse does not keep the others from
-// being removed.
+// the change of the data is committed. It waits and fails like [node.Group.Remove], so it is
+// retried in the background after ctx has ended. A key that Get would refuse does not keep the
+// others from being removed.
 //
-// More than 50,000 keys are invalidated with one write, together with all other keys of the cache
-// whose texts have their common prefix.
+// More than 50,000 keys are invalidated by up to eight prefixes of their texts. That also
+// invalidates other keys of the cache, and may invalidate all.
 func (c *Cache[K, V]) Remove(ctx context.Context, keys ...K) error {
 	tags := make([]string, 0, len(keys))
 	var refused error
@@ -208,19 +209,23 @@ func (c *Cache[K, V]) appendTextTag(tags []string, key K, name string) []string 
 	return tags
 }
 
-// removeForClient implements inner.Options.BeforeClientRemoval. Without it, "p2pcache rm" would
-// leave the values that were made of a key.
-func (c *Cache[K, V]) removeForClient(ctx context.Context, text string, isPrefix bool) error {
+// removeByText implements inner.Options.BeforeRemoval. Without it, a removal from the group, such
+// as by "p2pcache rm", would leave the values that were made of a key.
+func (c *Cache[K, V]) removeByText(ctx context.Context, texts []string, isPrefix bool) error {
 	switch {
-	case isPrefix && text == "":
+	case isPrefix && texts[0] == "":
 		return c.Purge(ctx)
 	case isPrefix:
-		return c.tags.removeForClient(ctx, keyTagPrefix(c.name)+text, true)
+		prefix := keyTagPrefix(c.name) + texts[0]
+		return c.tags.group.RemovePrefix(ctx, prefix[:min(len(prefix), maxTagBytes)])
 	}
-	tags := []string{keyTag(c.name, text)}
-	if key, ok := c.keys.parseTyped(text); ok {
-		name, _ := c.keys.name(key) // the tag of an empty name is harmless
-		tags = c.appendTextTag(append(tags, keyTag(c.name, name)), key, name)
+	var tags []string
+	for _, text := range texts {
+		tags = append(tags, keyTag(c.name, text))
+		if key, ok := c.keys.parseTyped(text); ok {
+			name, _ := c.keys.name(key) // the tag of an empty name is harmless
+			tags = c.appendTextTag(append(tags, keyTag(c.name, name)), key, name)
+		}
 	}
 	slices.Sort(tags)
 	return c.tags.remove(ctx, slices.Compact(tags))

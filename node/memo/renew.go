@@ -32,8 +32,9 @@ import (
 //     node owns the alias, so the value gets the stamps that this node sees.
 //
 // A value of another type is foreign. Its owner may run the other program, and would only load it
-// alike. So a Get takes step 1 once at most, and not at all soon after it has seen such a load. Then
-// it takes step 4, which leaves the group's value to the members that can use it.
+// alike. So a Get takes step 1 once at most, and not at all soon after it has seen such a load.
+// Then it reads the first alias that this node owns. All callers on the node share that load, and
+// the group's value stays for the members that can use it. Step 4 follows if necessary.
 
 const (
 	maxRequests  = 2
@@ -61,7 +62,7 @@ type renewal struct {
 	alias string // what is read in place of the key; empty in steps 1 and 2
 	isNew bool   // the entry was just decoded
 	fresh bool
-	isOwn bool // the alias is that of step 4
+	isOwn bool // the alias is one that this node owns
 
 	metForeign bool // the group's value was foreign
 
@@ -86,10 +87,12 @@ func (c *Cache[K, V]) renew(ctx context.Context, open []*lookup[K, V]) {
 			case e.isForeign && c.mayReplaceForeign(l):
 				outdated[l.name] = e.cas
 				l.requests = maxRequests
-			case c.needsOwnLoad(l):
+			case (e.isForeign || e.replacesForeign) && !l.isOwn:
+				l.alias = c.ownAlias(l.name, 0)
+				l.fresh, l.isOwn, l.metForeign = false, true, true
+			case l.fresh || l.alias != "" || (e.is(unkept) && e.ownUntil.IsZero()):
 				l.alias = c.ownAlias(l.name, c.aliases.after(made, l.name))
 				l.fresh, l.isOwn = true, true
-				l.metForeign = l.metForeign || e.isForeign || e.replacesForeign
 			case c.mayAskForNewer(l):
 				outdated[l.name] = e.cas
 				l.requests++
@@ -115,13 +118,6 @@ func (c *Cache[K, V]) mayReplaceForeign(l *lookup[K, V]) bool {
 		return false
 	}
 	return c.store.Members.View().Owns(c.store.Space.Hash(l.name)) || !c.sawForeignLoad.IsWithin(foreignFor)
-}
-
-// needsOwnLoad reports whether the next step of a lookup is the last.
-func (c *Cache[K, V]) needsOwnLoad(l *lookup[K, V]) bool {
-	e := l.entry
-	isUnkept := e.is(unkept) && e.ownUntil.IsZero()
-	return l.fresh || l.alias != "" || isUnkept || e.isForeign || e.replacesForeign
 }
 
 // mayAskForNewer reports whether the next step of a lookup is the first. If tags are evicted, a new
@@ -164,8 +160,8 @@ func (c *Cache[K, V]) read(ctx context.Context, all []*lookup[K, V]) {
 	c.inner.ReadMany(ctx, keys, func(i int, r *keystate.Outcome) { c.take(all[i], &r.Answer, r.Err) })
 }
 
-// noteForeign is called for a lookup that has read a foreign value. A node that is off the ring owns
-// no alias, so it may get one in step 4 too. It then loads the key without the group.
+// noteForeign is called for a lookup that has read a foreign value. A node that is off the ring
+// owns no alias, so it may get one under an alias too. It then loads the key without the group.
 func (c *Cache[K, V]) noteForeign(ctx context.Context, l *lookup[K, V]) {
 	l.outcome.rejected = meter.ChangedType
 	if isLoad(l.from) {
@@ -238,7 +234,7 @@ func (c *Cache[K, V]) settle(l *lookup[K, V], now map[string]reading, err error)
 			return false
 		default:
 			current = false
-			wasInvalidated = wasInvalidated || s.Value == "" || is.followsInvalidation()
+			wasInvalidated = wasInvalidated || s.Value == "" || followsInvalidation(is.stamp)
 		}
 	}
 	switch {

@@ -11,9 +11,8 @@ import (
 // once: as a miss if any read has needed a load, and else by the source of the last one.
 
 // outcome is what the statistics need to know of a lookup.
-type outcome struct {
-	hadEntry bool          // the node had decoded a value of the key before the Get
-	hadUntil time.Duration // when that expires; 0: never
+type outcome[V any] struct {
+	last *entry[V] // what the node had decoded of the key before the Get, or nil
 
 	rejected meter.Cause // why the lookup has last rejected a value
 
@@ -42,13 +41,40 @@ func (l *lookup[K, V]) causeOfLoad(now time.Duration) meter.Cause {
 		return meter.ChangedType
 	case e.is(unkept):
 		return meter.Uncached
-	case o.hadEntry && (o.hadUntil == 0 || now < o.hadUntil):
-		return meter.Eviction
-	case o.hadEntry:
+	case o.last != nil && o.last.expires != 0 && now >= o.last.expires:
 		return meter.Expiry
-	case !e.is(reloaded):
+	case o.last != nil:
+		return causeOfChange(o.last.stamps, e.stamps)
+	case e.cause == meter.Unknown || e.cause >= meter.NumCauses: // it is of another release
 		return meter.FirstUse
-	case e.life == 0:
+	default:
+		return e.cause
+	}
+}
+
+// causeOfChange says why the group has lost a value that had not expired. The stamps of the next
+// value are mostly in the same order.
+func causeOfChange(before, after []stamp) meter.Cause {
+	for i := range min(len(before), len(after)) {
+		isChanged := before[i].Key == after[i].Key && before[i].Value != after[i].Value
+		if isChanged && followsInvalidation(after[i].Value) {
+			return meter.Invalidation
+		}
+	}
+	return meter.Eviction
+}
+
+// guessCause says why a key is loaded, for callers that have not seen its last value. That was
+// loaded after the key's tag was made, and has had about the same life. Jitter takes at most half
+// of it.
+func (c *Cache[K, V]) guessCause(keyTag reading, life time.Duration) meter.Cause {
+	mayHaveExpired := life > 0 && c.store.Clock.Since(keyTag.version) >= life/2
+	switch {
+	case keyTag.isNew:
+		return meter.FirstUse
+	case !mayHaveExpired && followsInvalidation(keyTag.stamp):
+		return meter.Invalidation
+	case !mayHaveExpired || c.store.IsShort():
 		return meter.Eviction
 	}
 	return meter.Expiry

@@ -72,6 +72,9 @@ func TestEachGetCountsOnceAndEachMissHasItsCause(t *testing.T) {
 				read(t.Context(), rows[0], ids)
 				c.check(rows[1].Remove(t.Context(), ids...))
 				wantCause(node.MissInvalidation, ids)
+				group, _ := c.nodes[1].Group("rows")
+				c.check(group.Purge(t.Context()))
+				wantCause(node.MissInvalidation, ids)
 				c.evict(memo.TagsGroup, "cache rows")
 				wantCause(node.MissLostTag, ids)
 				for _, id := range ids {
@@ -87,10 +90,22 @@ func TestEachGetCountsOnceAndEachMissHasItsCause(t *testing.T) {
 				for _, n := range c.statsOf("rows")[0].Gets {
 					gets += n
 				}
-				if gets != 8*keys {
-					t.Errorf("%d Gets were counted, want %d", gets, 8*keys)
+				if gets != 9*keys {
+					t.Errorf("%d Gets were counted, want %d", gets, 9*keys)
 				}
 			})
 		})
 	}
+}
+
+func TestAMemberThatHasNotSeenAValueEstimatesTheCause(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		rows := c.shop(node.GroupConfig{TTL: time.Minute}, defaults).rows
+		must(rows[0].Get(t.Context(), 1))(t)
+		c.evict("rows", "1")
+		must(rows[1].Get(t.Context(), 1))(t)
+		time.Sleep(time.Minute)
+		must(rows[2].Get(t.Context(), 1))(t)
+		c.wantMisses("rows", map[node.MissCause]uint64{node.MissFirstUse: 1, node.MissEviction: 1, node.MissExpiry: 1})
+	})
 }

@@ -22,11 +22,12 @@ import (
 // and evict the tags of values that are seldom read. So a member whose tags take half of their
 // budget asks all members which of them their values have, and drops the others.
 //
-// The question is a Get of a key that the other member owns, and that names the asker. The answer is
-// not stored. A sweep only evicts, so a wrong answer costs loads and never causes a stale read.
+// The question is a Get of a key that the other member owns, and that names the asker. The answer
+// is not stored. A sweep only evicts, so a wrong answer costs loads and never causes a stale read.
 
 const (
-	// A member looks at the size of its tags whenever it has made 1/checksPerBudget of their budget.
+	// A member looks at the size of its tags whenever it has made 1/checksPerBudget of their
+	// budget.
 	checksPerBudget = 16
 
 	// tagOverhead is about what the store takes for a tag besides its text.

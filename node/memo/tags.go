@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -53,8 +54,8 @@ const warnEvery = 10 * time.Second
 // MaxBytes needs room for a tag of each cached key, which takes about 100 bytes more than the key.
 // Tags that no cached value has are dropped once the tags take half of MaxBytes.
 //
-// If the database answers from replicas, set cfg.OriginLag. What is loaded within that time after an
-// invalidation is then invalidated again at its end.
+// If the database answers from replicas, set cfg.OriginLag. What is loaded within that time after
+// an invalidation is then invalidated again at its end.
 func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	if cfg.Load != nil || cfg.LoadMany != nil || cfg.Gateway != nil {
 		return nil, errors.New("memo: tags have no Load, LoadMany or Gateway")
@@ -64,7 +65,7 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	cfg.RefreshAhead = -1    // a refresh would be an invalidation
 	cfg.HandOverFirst = true // a lost tag invalidates each value that depends on it
 	cfg.MaxKeyBytes = max(cfg.MaxKeyBytes, maxClientTagBytes)
-	options := inner.Options{Made: t.attach, Watched: true, Generator: stampGenerator{}, BeforeClientRemoval: t.removeLongForClient}
+	options := inner.Options{Made: t.attach, Watched: true, Generator: stampGenerator{}, BeforeRemoval: t.removeShortened}
 	if err := inner.NewGroup(n, TagsGroup, cfg, options); err != nil {
 		return nil, fmt.Errorf("memo: %w", err)
 	}
@@ -110,13 +111,13 @@ func (t *Tags) loadStamps(_ context.Context, tags []string) (map[string]node.Val
 	return stamps, nil
 }
 
-// Remove invalidates the values that have any of the tags in [Config.Tags] or from [Depend], and all
-// values that were made of those, in all caches. Call it after the change of the data is committed.
-// It waits and fails like [node.Group.Remove], so it is retried in the background after ctx has
-// ended.
+// Remove invalidates the values that have any of the tags in [Config.Tags] or from [Depend], and
+// all values that were made of those, in all caches. Call it after the change of the data is
+// committed. It waits and fails like [node.Group.Remove], so it is retried in the background after
+// ctx has ended.
 //
-// More than 50,000 tags are invalidated with one write, together with all other tags that have their
-// common prefix.
+// More than 50,000 tags are invalidated by up to eight prefixes, and so with other tags that begin
+// alike.
 func (t *Tags) Remove(ctx context.Context, tags ...string) error {
 	names := make([]string, len(tags))
 	for i, tag := range tags {
@@ -125,35 +126,44 @@ func (t *Tags) Remove(ctx context.Context, tags ...string) error {
 	return t.remove(ctx, names)
 }
 
-// maxSingleRemovals bounds the writes of one call. Each costs a request to a replica, so this many
-// take a few seconds.
-const maxSingleRemovals = 50_000
+const (
+	// maxSingleRemovals bounds the writes of one call. Each costs a request to a replica, so this
+	// many take a few seconds.
+	maxSingleRemovals = 50_000
 
-func (t *Tags) remove(ctx context.Context, names []string) error {
+	// maxPrefixes bounds the writes that replace more. Each goes to all members.
+	maxPrefixes = 8
+)
+
+func (t *Tags) remove(ctx context.Context, names []string) (err error) {
 	if len(names) <= maxSingleRemovals {
 		return t.group.Remove(ctx, names...)
 	}
-	prefix := names[0]
-	for _, name := range names {
-		prefix = removal.CommonPrefix(prefix, name)
+	for _, prefix := range removal.Cover(names, maxPrefixes) {
+		err = cmp.Or(err, t.group.RemovePrefix(ctx, prefix))
 	}
-	return t.group.RemovePrefix(ctx, prefix)
+	return err
 }
 
-// removeForClient removes a tag or a prefix that may be too long to be stored as it is.
-func (t *Tags) removeForClient(ctx context.Context, tag string, isPrefix bool) error {
+// removeShortened implements inner.Options.BeforeRemoval. Operators know long tags only as they
+// were before they were shortened.
+func (t *Tags) removeShortened(ctx context.Context, tags []string, isPrefix bool) error {
 	if isPrefix {
-		return t.group.RemovePrefix(ctx, tag[:min(len(tag), keptTagBytes)])
+		if len(tags[0]) <= keptTagBytes {
+			return nil
+		}
+		return t.group.RemovePrefix(ctx, tags[0][:keptTagBytes])
 	}
-	return t.group.Remove(ctx, shortened(tag))
-}
-
-// removeLongForClient implements inner.Options.BeforeClientRemoval.
-func (t *Tags) removeLongForClient(ctx context.Context, tag string, isPrefix bool) error {
-	if len(tag) <= keptTagBytes || (!isPrefix && len(tag) < maxTagBytes) {
+	var stored []string
+	for _, tag := range tags {
+		if len(tag) >= maxTagBytes && !isShortened(tag) {
+			stored = append(stored, shortened(tag))
+		}
+	}
+	if len(stored) == 0 {
 		return nil
 	}
-	return t.removeForClient(ctx, tag, isPrefix)
+	return t.group.Remove(ctx, stored...)
 }
 
 // These return the keys of tags in their group. Members of all versions must agree on them.
@@ -181,6 +191,10 @@ func shortened(tag string) string {
 	return tag[:keptTagBytes] + hex.EncodeToString(sum[:])
 }
 
+func isShortened(tag string) bool {
+	return len(tag) == maxTagBytes && strings.Trim(tag[keptTagBytes:], "0123456789abcdef") == ""
+}
+
 // stamp has the key of a tag, and the value that it had before some data were read. An empty value
 // is never current.
 type stamp = visibility.KeyValue
@@ -196,14 +210,13 @@ func appendTags(tags []string, stamps []stamp) []string {
 
 // reading is the present stamp of a tag.
 type reading struct {
-	stamp string
-	isNew bool // the tag had none before this read
+	stamp   string
+	version uint64
+	isNew   bool // the tag had none before this read
 }
 
-// followsInvalidation reports whether the stamp has replaced one that was removed, and not lost.
-func (r reading) followsInvalidation() bool {
-	return r.stamp == "" || r.stamp[0]&afterInvalidation != 0
-}
+// followsInvalidation reports whether a stamp has replaced one that was removed, and not lost.
+func followsInvalidation(stamp string) bool { return stamp == "" || stamp[0]&afterInvalidation != 0 }
 
 // read returns the present stamps of some tags, with one request to each owner. A tag is missing
 // only if there is an error.
@@ -215,7 +228,7 @@ func (t *Tags) read(ctx context.Context, tags []string) (now map[string]reading,
 	t.inner.ReadMany(ctx, tags, func(i int, r *keystate.Outcome) {
 		switch {
 		case r.Err == nil:
-			now[tags[i]] = reading{string(r.Data), isLoad(r.From)}
+			now[tags[i]] = reading{string(r.Data), r.Version, isLoad(r.From)}
 		case err == nil: // thousands of tags may have the same
 			err = fmt.Errorf("memo: read the tag %q: %w", tags[i], r.Err)
 		}

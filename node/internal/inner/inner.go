@@ -28,13 +28,14 @@ type Options struct {
 	// ExactTTLs leaves the group's TTL and Jitter to the Loader. A TTL of 0 never ends.
 	ExactTTLs bool
 
-	// CountsOwnGets leaves it to the caller of Group.Read and Group.ReadMany to count a Get, and the
-	// cause of a miss, in the store's Meter. One Get of that caller may take several reads.
+	// CountsOwnGets leaves it to the caller of Group.Read and Group.ReadMany to count a Get, and
+	// the cause of a miss, in the store's Meter. One Get of that caller may take several reads.
 	CountsOwnGets bool
 
-	// BeforeClientRemoval is called when a client outside the cluster removes a key or a prefix,
-	// which is empty for a purge. The client gets its error.
-	BeforeClientRemoval func(ctx context.Context, key string, isPrefix bool) error
+	// BeforeRemoval is called by Remove, RemovePrefix and Purge, also for clients outside the
+	// cluster. The last two pass one prefix. The removal goes on after an error, and then returns
+	// it.
+	BeforeRemoval func(ctx context.Context, keys []string, isPrefix bool) error
 
 	// Generator is for a group whose Loader makes up its values. If it is not nil, an owner that
 	// holds a key makes its removal by storing the next value. That saves its readers a load.

@@ -55,7 +55,8 @@ func RunOf(ctx context.Context) *Run {
 // Nested returns a context for a Get that a load on another member waits for.
 func Nested(ctx context.Context) context.Context { return context.WithValue(ctx, runKey{}, new(Run)) }
 
-// Detached returns a context with the values of a Loader's, for work that its load does not wait for.
+// Detached returns a context with the values of a Loader's, for work that its load does not wait
+// for.
 func Detached(ctx context.Context) context.Context {
 	return context.WithValue(context.WithoutCancel(ctx), runKey{}, nil)
 }

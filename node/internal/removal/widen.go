@@ -1,6 +1,9 @@
 package removal
 
 import (
+	"slices"
+	"sort"
+
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/querykey"
@@ -28,14 +31,40 @@ func (t *table) widen(key string) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.widest != nil {
-		key = CommonPrefix(*t.widest, key)
+		key = commonPrefix(*t.widest, key)
 	}
 	t.widest = &key
 	return key
 }
 
-// CommonPrefix returns the longest prefix of two keys.
-func CommonPrefix(a, b string) string {
+// Cover returns up to so many prefixes that cover some keys and few others. It sorts the keys, of
+// which there must be one at least.
+func Cover(keys []string, most int) (prefixes []string) {
+	slices.Sort(keys)
+	for open := [][]string{keys}; len(open) > 0; open = open[1:] { // the short prefixes come first
+		prefix := commonPrefix(open[0][0], open[0][len(open[0])-1])
+		parts := splitAfter(open[0], len(prefix))
+		if len(parts) > 1 && len(prefixes)+len(open)-1+len(parts) <= most {
+			open = append(open, parts...)
+		} else {
+			prefixes = append(prefixes, prefix)
+		}
+	}
+	return prefixes
+}
+
+// splitAfter splits sorted keys by their byte after a common prefix. It returns nothing if that
+// prefix is one of the keys.
+func splitAfter(keys []string, prefixLength int) (parts [][]string) {
+	for len(keys) > 0 && len(keys[0]) > prefixLength {
+		next := keys[0][prefixLength]
+		end := sort.Search(len(keys), func(i int) bool { return keys[i][prefixLength] != next })
+		parts, keys = append(parts, keys[:end]), keys[end:]
+	}
+	return parts
+}
+
+func commonPrefix(a, b string) string {
 	length := 0
 	for length < min(len(a), len(b)) && a[length] == b[length] {
 		length++

@@ -740,7 +740,8 @@ func TestALogIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *testing.T) {
 	}
 }
 
-// An unreached member gets no writes, and fetches the logs of those that remain before it hands over.
+// An unreached member gets no writes, and fetches the logs of those that remain before it hands
+// over.
 func TestALogIsPassedOnForAMemberThatIsStillUnreached(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	leaver, keeper, unreached := all[0], all[1], all[2]

@@ -158,14 +158,14 @@ func (s *state) describeLogs(a *pb.Message, m *member, q *pb.Message, now time.T
 	return earlier
 }
 
-// mustPassOnForUnreached reports whether a member that gets no writes may hold entries. It counts as
-// gone, but it fetches the logs of those that remain before it hands its entries over.
+// mustPassOnForUnreached reports whether a member that gets no writes may hold entries. It counts
+// as gone, but it fetches the logs of those that remain before it hands its entries over.
 func (s *state) mustPassOnForUnreached() bool {
 	return s.view.Lends && !s.view.Unreached && len(s.view.Off) > 0
 }
 
-// windowForUnreached returns the writes that the unreached members have missed. No loss counts: that
-// would cost the asker its own values.
+// windowForUnreached returns the writes that the unreached members have missed. No loss counts:
+// that would cost the asker its own values.
 func (s *state) windowForUnreached(now time.Time) window {
 	since := now
 	for _, id := range s.view.Off {

@@ -24,7 +24,8 @@ type Change struct {
 const maxChanges = 8
 
 // Diff returns where two values differ, with one Change for each field. Nil and empty slices and
-// maps are equal. A type with a method Equal or Cmp is compared by that.
+// maps are equal. A type with a method Equal or Cmp is compared by that, unless it is a struct
+// whose fields are all exported.
 func Diff[V any](original, decoded V) []Change {
 	var d differ
 	d.compare(reflect.ValueOf(&original).Elem(), reflect.ValueOf(&decoded).Elem())
@@ -111,32 +112,14 @@ func (d *differ) compareMaps(a, b reflect.Value) {
 	if a.Len() == 0 || !d.isFirstVisit(a, b) {
 		return
 	}
-	var byEncoding map[string]reflect.Value // keys such as time.Time are equal without being ==
 	for key, original := range a.Seq2() {
-		decoded := b.MapIndex(key)
-		if !decoded.IsValid() {
-			if byEncoding == nil {
-				byEncoding = indexByEncoding(b)
-			}
-			decoded = byEncoding[encodingOf(key)]
-		}
+		decoded := b.MapIndex(key) // as the program would: a time in another location is another key
 		if !decoded.IsValid() {
 			d.note("")
 			return
 		}
 		d.compareAt(step{}, addressable(original), addressable(decoded))
 	}
-}
-
-// indexByEncoding returns the elements of a map whose keys are structs.
-func indexByEncoding(m reflect.Value) map[string]reflect.Value {
-	index := make(map[string]reflect.Value)
-	if m.Type().Key().Kind() == reflect.Struct {
-		for key, element := range m.Seq2() {
-			index[encodingOf(key)] = element
-		}
-	}
-	return index
 }
 
 // encodingOf returns a value as compact JSON, or nothing if it has no such form.
@@ -209,10 +192,13 @@ func equalByMethod(a, b reflect.Value) (equal, known bool) {
 		return false, false
 	}
 	if t == rawMessageType { // encoding/json removes white space
-		return encodingOf(a) == encodingOf(b), true
+		return (a.Len() == 0) == (b.Len() == 0) && encodingOf(a) == encodingOf(b), true
 	}
 	if reflect.PointerTo(t).Implements(messageType) {
 		return proto.Equal(a.Addr().Interface().(proto.Message), b.Addr().Interface().(proto.Message)), true
+	}
+	if t.Kind() == reflect.Struct && !HasUnexportedField(t) { // its Equal may compare only an ID
+		return false, false
 	}
 	// The names are constants, so that the linker can still drop all other methods.
 	if result, ok := callWith(a.Addr().MethodByName("Equal"), b, equalType); ok {
@@ -222,6 +208,16 @@ func equalByMethod(a, b reflect.Value) (equal, known bool) {
 		return result.Int() == 0, true
 	}
 	return false, false
+}
+
+// HasUnexportedField reports whether a struct has such a field.
+func HasUnexportedField(t reflect.Type) bool {
+	for f := range t.Fields() {
+		if !f.IsExported() {
+			return true
+		}
+	}
+	return false
 }
 
 // callWith calls a method if it takes the other value or its address, and has one result of a type.

@@ -74,6 +74,13 @@ func TestFingerprintsIgnoreNamesAndNeverChange(t *testing.T) {
 	}
 }
 
+type entity struct {
+	ID     int
+	Secret string `json:"-"`
+}
+
+func (e entity) Equal(other entity) bool { return e.ID == other.ID }
+
 func changesOf[V any](t *testing.T, v V) string {
 	t.Helper()
 	var decoded V
@@ -116,6 +123,15 @@ func TestDiffNamesWhatJSONChanges(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
+	for want, got := range map[string]string{
+		"V.Secret": changesOf(t, entity{1, "secret"}),
+		"V[]":      changesOf(t, []json.RawMessage{nil}),
+		"V":        changesOf(t, map[time.Time]int{time.Now(): 1}),
+	} {
+		if got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 	if got := changesOf(t, event{time.Now(), "lost"}); got != "V.Name" {
 		t.Errorf("a struct that embeds a time: got %q", got)
 	}
@@ -126,7 +142,7 @@ func TestDiffAcceptsWhatSurvives(t *testing.T) {
 		Created time.Time
 		Empty   []int `json:",omitempty"`
 		Raw     json.RawMessage
-		NoRaw   json.RawMessage
+		NoRaw   json.RawMessage `json:",omitempty"`
 		Big     *big.Int
 		Addr    netip.Addr
 		ByDay   map[time.Time]any
@@ -137,7 +153,7 @@ func TestDiffAcceptsWhatSurvives(t *testing.T) {
 	message, _ := structpb.NewStruct(map[string]any{"a": 1})
 	v := row{
 		time.Now(), []int{}, json.RawMessage(`{"a": "<"}`), nil, big.NewInt(0), netip.MustParseAddr("fe80::1%eth0"),
-		map[time.Time]any{time.Now(): []any{1.5, nil, "a"}}, []byte{0xff}, message, 0,
+		map[time.Time]any{time.Unix(1e9, 0).UTC(): []any{1.5, nil, "a"}}, []byte{0xff}, message, 0,
 	}
 	if got := changesOf(t, v); got != "" {
 		t.Errorf("got %s", got)

@@ -66,7 +66,8 @@ func fieldPlans(t reflect.Type, known map[reflect.Type]*plan) (plans []fieldPlan
 	return plans
 }
 
-// Size returns the bytes of a value and of all that it points to. v must not change during the call.
+// Size returns the bytes of a value and of all that it points to. v must not change during the
+// call.
 func (s Sizer[V]) Size(v *V) int64 {
 	var w weigher
 	value := reflect.ValueOf(v).Elem()
