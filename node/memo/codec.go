@@ -55,12 +55,17 @@ func (c *Cache[K, V]) marshal(v V) ([]byte, error) {
 
 // changes returns where the encoding of a value differs from it. The codec's error may quote the
 // value, so it is left out.
-func (c *Cache[K, V]) changes(v V, data []byte) []introspect.Change {
+func (c *Cache[K, V]) changes(v V, data []byte) (changes []introspect.Change) {
+	defer func() {
+		if recover() != nil { // such as in a method Equal that needs a field which was lost
+			changes = []introspect.Change{{Types: "it panics when it is decoded and compared"}}
+		}
+	}()
 	decoded, err := c.cfg.Codec.Unmarshal(data)
 	if err != nil {
 		return []introspect.Change{{Types: "it cannot be decoded"}}
 	}
-	changes := introspect.Diff(v, decoded)
+	changes = introspect.Diff(v, decoded)
 	c.checker.last.Store(&checked[V]{data, decoded})
 	return changes
 }

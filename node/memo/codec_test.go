@@ -34,6 +34,21 @@ func TestALostFieldCausesOneWarningWithoutItsValue(t *testing.T) {
 	})
 }
 
+type fragile struct{ amount *int }
+
+func (f fragile) Equal(other fragile) bool { return *f.amount == *other.amount }
+
+func TestACheckThatPanicsOnlyWarns(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		amounts := caches(c, "amounts", func(int) memo.Config[int, fragile] {
+			return memo.Config[int, fragile]{Load: func(_ context.Context, id int) (fragile, error) { return fragile{&id}, nil }}
+		})
+		if _, err := amounts[0].Get(t.Context(), 1); err != nil || !c.log.has("it panics") {
+			t.Errorf("got %v, and the log is:\n%s", err, &c.log.buf)
+		}
+	})
+}
+
 func TestALostFieldIsAnErrorOnEachMemberOfAStrictCache(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		for _, accounts := range caches(c, "accounts", func(int) memo.Config[int, account] {

@@ -33,8 +33,10 @@
 // # Expiry
 //
 // A value expires after the cache's TTL or that of [SetTTL], and no later than those that it was
-// made of. After that, its own StaleFor and StaleIfError count. A value with a stale part is cached
-// for up to a second. A key that a Load did not find is a dependency like any other.
+// made of. After that, its own StaleFor and StaleIfError count. Parts that a load has got in the
+// last third of their TTL are reloaded together, so a list is loaded a few times per TTL. A value
+// with a stale part is cached for up to a second. A key that a Load did not find is a dependency
+// like any other.
 //
 // If a nested Get has failed, and the Load returns a value all the same, that is not cached. An
 // error has no tags, so a Get may share that of a load from before an invalidation. If an outcome
@@ -50,7 +52,9 @@
 //	cache names                     Cache.Purge
 //	tag category/tea                Tags.Remove
 //
-// They also take the text after the "@" in the group of the cache itself.
+// These texts must be exact, and do not have the cache's Version. A struct has its fields that are
+// not zero, as [net/url.Values.Encode] writes them. The group of the cache itself takes the text
+// after the "@", and also other spellings of it, such as a UUID in upper case.
 //
 // # How it works
 //

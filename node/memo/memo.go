@@ -19,7 +19,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/memo/internal/introspect"
 )
 
-// MaxTags is the most tags of a value, with those of the values that it was made of.
+// MaxTags is the most tags of a value, with those of the values that it was made of. A key with
+// MarshalText may have two tags, so a value with such keys may have twice as many.
 const MaxTags = 10_000
 
 // [errors.Is] finds these errors on all members.
