@@ -122,7 +122,9 @@ func TestCallersOfAnotherTypeShareALoad(t *testing.T) {
 		deployed(c, 0, oldProduct{"tea"}, node.JSON[oldProduct](), &loads)
 		slow := must(memo.New(c.tags[1], "products", memo.Config[int, newProduct]{Load: func(context.Context, int) (newProduct, error) {
 			loads.Add(1)
-			time.Sleep(time.Second)
+			// A caller that comes between the end of the load and the storing of its value loads
+			// again. So the load ends between two callers.
+			time.Sleep(time.Second + 2*time.Millisecond)
 			return newProduct{"tea", 450}, nil
 		}}))(t)
 		time.Sleep(5 * time.Second)
