@@ -56,7 +56,10 @@ async function openPage() {
 }
 
 const pause = ms => new Promise(resolve => setTimeout(resolve, ms));
-const text = selector => page.$eval(selector, e => e.textContent);
+// withElement finds an element and calls a function in one step. page.$eval takes two, and the page
+// may replace the element between them.
+const withElement = (selector, use) => page.evaluate(`(${use})(document.querySelector(${JSON.stringify(selector)}))`);
+const text = selector => withElement(selector, e => e.textContent);
 const until = (what, ...args) => page.waitForFunction(what, {timeout: patience, polling: 100}, ...args);
 const look = (scheme, width) => Promise.all([
   page.emulateMediaFeatures([{name: 'prefers-color-scheme', value: scheme}, {name: 'prefers-reduced-motion', value: 'reduce'}]), page.setViewport({width, height: 900}),
@@ -162,7 +165,7 @@ async function looksKeysUp() {
   }
   assert.deepEqual(missing, [], `not in ${facts}`);
   assert.equal(await page.$$eval('#ring .pin', pins => pins.length), 1);
-  await page.$eval('#requested .key', key => key.click());
+  await withElement('#requested .key', key => key.click());
   await until(() => document.getElementById('key').value === document.querySelector('#requested .key').textContent && document.querySelector('#found dl'));
 }
 
@@ -170,9 +173,9 @@ async function looksKeysUp() {
 async function looksAnUnrulyKeyUp() {
   const shown = 'bell\\x07\\x0a\\u202eline';
   await until(shown => document.querySelector('#largest .key').textContent === shown, shown);
-  await page.$eval('#largest .key', key => key.click());
+  await withElement('#largest .key', key => key.click());
   await until(() => /Held by.*, 19.5 KiB/.test(document.getElementById('found').textContent));
-  await page.$eval('#encoded', box => { box.checked = false; });
+  await withElement('#encoded', box => { box.checked = false; });
 }
 
 async function getsAndRemoves() {
@@ -193,14 +196,14 @@ async function getsAndRemoves() {
 
 // asksForNoOtherKey types keys that a browser resolves as a part of the path.
 async function asksForNoOtherKey() {
-  await page.$eval('#encoded', box => { box.checked = true; });
+  await withElement('#encoded', box => { box.checked = true; });
   for (const key of ['..', '%2E', '.%2e']) {
     await byKeyboard(key);
-    await page.$eval('#get', button => button.click());
+    await withElement('#get', button => button.click());
     await until(() => document.querySelector('#found .say.bad'));
     assert.ok((await text('#found')).includes('A browser cannot ask for this key'), key);
   }
-  await page.$eval('#encoded', box => { box.checked = false; });
+  await withElement('#encoded', box => { box.checked = false; });
 }
 
 // asksBeforeItRemoves presses Remove twice, and again where more than the seconds have passed for
@@ -268,7 +271,7 @@ async function showsGroupsThatDiffer() {
 }
 
 const says = (selector, pattern) => until((selector, source) => new RegExp(source).test(document.querySelector(selector).textContent), selector, pattern.source);
-const stateOf = selector => page.$eval(selector, e => e.dataset.state);
+const stateOf = selector => withElement(selector, e => e.dataset.state);
 
 // shootState asks axe in all looks only for the state that has all kinds of lines, to save time.
 async function shootState(name) {
@@ -436,7 +439,7 @@ async function keepsTheRingWhenAnOwnerDies(nodes) {
   await until(name => !document.getElementById('ringText').textContent.includes(` ${name} `), victim.name);
   await shootState('owner-died');
   assert.match(await text('#ringNote'), new RegExp(`^${owners[1]} owns`), 'the next owner is highlighted');
-  assert.ok(await page.$eval('#ring .arc.chosen', arc => arc.getBBox().width > 100), 'its parts are drawn');
+  assert.ok(await withElement('#ring .arc.chosen', arc => arc.getBBox().width > 100), 'its parts are drawn');
   assert.equal(await page.$$eval('#ring .pin', pins => pins.length), 1);
 }
 
@@ -463,7 +466,7 @@ try {
   await byKeyboard('user:1');
   await looks();
   await seesADeathAndALeave(nodes);
-  assert.ok(await page.$eval('#differing', e => !e.checkVisibility()), 'equal groups are not listed');
+  assert.ok(await withElement('#differing', e => !e.checkVisibility()), 'equal groups are not listed');
   await noticesThatTheNodeIsGone();
   await page.goto('about:blank');
   await showsGroupsThatDiffer();
