@@ -38,7 +38,7 @@ type Tags struct {
 	lag   time.Duration
 
 	bypass atomic.Pointer[func(context.Context) bool]
-	users  users
+	users  *users // a pointer, because Tags is comparable in release 4
 	sweeps sweeps
 
 	evictionCheck rate.Sometimes
@@ -60,7 +60,7 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	if cfg.Load != nil || cfg.LoadMany != nil || cfg.Gateway != nil {
 		return nil, errors.New("memo: tags have no Load, LoadMany or Gateway")
 	}
-	t := &Tags{node: n, lag: cfg.OriginLag, evictionCheck: rate.Sometimes{Interval: warnEvery}}
+	t := &Tags{node: n, lag: cfg.OriginLag, users: new(users), evictionCheck: rate.Sometimes{Interval: warnEvery}}
 	cfg.LoadMany = t.loadStamps
 	cfg.RefreshAhead = -1    // a refresh would be an invalidation
 	cfg.HandOverFirst = true // a lost tag invalidates each value that depends on it
