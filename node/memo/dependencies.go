@@ -27,6 +27,25 @@ func Depend(ctx context.Context, tags ...string) error {
 	if d == nil {
 		return nil
 	}
+	_, err := d.depend(ctx, tags)
+	return err
+}
+
+// Stamp is [Depend] for one tag, and returns the stamp that the value gets for it. A stamp is a
+// short string of any bytes that changes with each invalidation of its tag. So a Load may reuse
+// what an earlier one has read after Stamp, if both have got the same stamp.
+//
+// Unlike Depend, it also returns [ErrNoLoad] in a Get that bypasses the cache.
+func Stamp(ctx context.Context, tag string) (string, error) {
+	d := dependenciesOf(ctx)
+	if d == nil {
+		return "", ErrNoLoad
+	}
+	stamps, err := d.depend(ctx, []string{tag})
+	return stamps[0].Value, err
+}
+
+func (d *dependencies) depend(ctx context.Context, tags []string) ([]stamp, error) {
 	stamps := make([]stamp, len(tags))
 	for i, tag := range tags {
 		stamps[i].Key = userTag(tag)
@@ -38,7 +57,7 @@ func Depend(ctx context.Context, tags ...string) error {
 		added.flags = uncached
 	}
 	d.add(&added, time.Time{})
-	return err
+	return stamps, err
 }
 
 // SetTTL replaces the cache's TTL, or its NegativeTTL, for the value that a Load is about to

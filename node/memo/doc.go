@@ -83,5 +83,6 @@
 //	decoded.go       the decoded values of a node
 //	key.go           keys as text
 //	tags.go          Tags, which has a stamp for each tag
+//	require.go       deadlines for the values that have a tag
 //	sweep.go         how unused tags are dropped
 package memo

@@ -19,10 +19,11 @@ func (c *Cache[K, V]) Get(ctx context.Context, key K) (V, error) {
 	if c.tags.bypasses(ctx) {
 		return c.getBypassing(ctx, key)
 	}
-	parent, now := dependenciesOf(ctx), c.tags.store.Now()
+	now := c.tags.store.Now()
+	by := caller{parent: dependenciesOf(ctx), began: now, passed: c.tags.deadlines.passed(now)}
 	e := c.decoded.get(key)
 	life, isHit := e.hit(now)
-	if isHit && parent == nil && e.err == nil && !e.is(absent) {
+	if isHit && by.parent == nil && len(by.passed) == 0 && e.err == nil && !e.is(absent) {
 		return e.value, nil
 	}
 	l := lookup[K, V]{key: key, entry: e, life: life}
@@ -30,7 +31,14 @@ func (c *Cache[K, V]) Get(ctx context.Context, key K) (V, error) {
 		c.find(ctx, &l)
 		c.count(&l, now)
 	}
-	return c.result(&l, parent, now)
+	return c.result(&l, &by)
+}
+
+// caller is what a Get or a GetMany notes at its start.
+type caller struct {
+	parent *dependencies // nil unless a Load has made the call
+	began  time.Duration
+	passed []tagDeadline
 }
 
 // hit reports whether an entry may be served without a lookup, and counts that as a Get of the
@@ -64,7 +72,8 @@ func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
 	if c.tags.bypasses(ctx) {
 		return c.getManyBypassing(ctx, keys)
 	}
-	parent, now := dependenciesOf(ctx), c.tags.store.Now()
+	now := c.tags.store.Now()
+	by := caller{parent: dependenciesOf(ctx), began: now, passed: c.tags.deadlines.passed(now)}
 	all := make([]lookup[K, V], len(keys))
 	for i, key := range keys { // a loop of its own, in which the CPU waits for many entries at once
 		all[i].key, all[i].entry = key, c.decoded.get(key)
@@ -84,10 +93,10 @@ func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
 	for _, l := range open {
 		c.count(l, now)
 	}
-	parent.expect(len(keys) + 1) // a tag for each key, and that of the cache
+	by.parent.expect(len(keys) + 1) // a tag for each key, and that of the cache
 	values, errs := make(map[K]V, len(keys)), []error(nil)
 	for i := range all {
-		if v, err := c.result(&all[i], parent, now); err == nil {
+		if v, err := c.result(&all[i], &by); err == nil {
 			values[keys[i]] = v
 		} else if !errors.Is(err, node.ErrNotFound) {
 			errs = append(errs, keyError(keys[i], all[i].name, err))
@@ -197,16 +206,19 @@ func (c *Cache[K, V]) watchValue(e *entry[V]) {
 }
 
 // result returns the outcome of a lookup. If a Load has made it, that depends on it now.
-func (c *Cache[K, V]) result(l *lookup[K, V], parent *dependencies, began time.Duration) (none V, _ error) {
+func (c *Cache[K, V]) result(l *lookup[K, V], by *caller) (none V, _ error) {
 	if l.err == nil {
 		l.err = l.entry.err
 	}
+	if l.err == nil && c.isBehind(l.entry, by) {
+		l.err = ErrBehind
+	}
 	if l.err != nil {
-		parent.addUnknown(c.name)
+		by.parent.addUnknown(c.name)
 		return none, l.err
 	}
-	if parent != nil {
-		c.addTo(parent, l, began)
+	if by.parent != nil {
+		c.addTo(by.parent, l, by.began)
 	}
 	if l.entry.is(absent) {
 		return none, node.ErrNotFound

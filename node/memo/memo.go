@@ -174,7 +174,7 @@ func (c *Cache[K, V]) groupConfig() node.GroupConfig {
 	}
 	cfg.OriginLag = 0 // else the deletion of an outdated value would begin a lag
 	cfg.MaxKeyBytes = min(cfg.MaxKeyBytes+aliasBytes, node.MaxMaxKeyBytes)
-	cfg.Errors = append(slices.Clone(cfg.Errors), ErrTooManyTags, ErrLossyCodec, errKey)
+	cfg.Errors = append(slices.Clone(cfg.Errors), ErrTooManyTags, ErrLossyCodec, ErrUntracked, ErrBehind, errKey)
 	return cfg
 }
 

@@ -37,9 +37,10 @@ type Tags struct {
 	store *visibility.Store
 	lag   time.Duration
 
-	bypass atomic.Pointer[func(context.Context) bool]
-	users  *users // a pointer, because Tags is comparable in release 4
-	sweeps sweeps
+	bypass    atomic.Pointer[func(context.Context) bool]
+	deadlines deadlines
+	users     *users // a pointer, because Tags is comparable in release 4
+	sweeps    sweeps
 
 	evictionCheck rate.Sometimes
 	evictions     atomic.Uint64 // at the last check
