@@ -1,0 +1,153 @@
+package pgmemo
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// A cursor says that the changes of all transactions in a snapshot have been invalidated. That
+// stays true, so it does no harm if an old cursor replaces a newer one. Members share it as JSON.
+type cursor struct {
+	Epoch    string   `json:"epoch"` // see p2pcache.epoch; empty if there is no cursor
+	Snapshot snapshot `json:"snapshot"`
+}
+
+// snapshot is a pg_snapshot: the transactions below xmax that are not open.
+type snapshot struct {
+	xmax uint64
+	open []uint64
+}
+
+// isAfter compares snapshots of one server.
+func (s snapshot) isAfter(other snapshot) bool {
+	if s.xmax != other.xmax {
+		return s.xmax > other.xmax
+	}
+	return len(s.open) < len(other.open)
+}
+
+func (s snapshot) String() string {
+	xmax := max(s.xmax, 1)
+	xmin, open := xmax, make([]string, len(s.open))
+	for i, xid := range s.open {
+		xmin, open[i] = min(xmin, xid), strconv.FormatUint(xid, 10)
+	}
+	return fmt.Sprintf("%d:%d:%s", xmin, xmax, strings.Join(open, ","))
+}
+
+// MarshalText implements encoding.TextMarshaler.
+func (s snapshot) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText accepts only what the server does, so that a damaged cursor cannot fail all polls.
+func (s *snapshot) UnmarshalText(text []byte) error {
+	invalid := fmt.Errorf("invalid snapshot %.64q", text)
+	parts := strings.Split(string(text), ":")
+	if len(parts) != 3 {
+		return invalid
+	}
+	var xids []uint64 // the open ones, and then xmax
+	var last uint64
+	for number := range strings.SplitSeq(strings.TrimPrefix(parts[2]+","+parts[1], ","), ",") {
+		xid, err := strconv.ParseUint(number, 10, 63)
+		if err != nil || xid <= last {
+			return invalid
+		}
+		xids, last = append(xids, xid), xid
+	}
+	s.xmax, s.open = last, xids[:len(xids)-1]
+	return nil
+}
+
+const (
+	cursorKey = "cursor"
+
+	// sharePatience keeps polls going while the owner of the shared cursor does not answer.
+	sharePatience = 250 * time.Millisecond
+
+	// shareEvery keeps the shared cursor ahead of pruning while no watched table changes.
+	shareEvery = 5 * time.Second
+)
+
+// cursors has this member's cursor, and the one that all members share. The shared one keeps each
+// member from repeating the invalidations of the others, and tells a new member where to begin.
+type cursors struct {
+	node  *node.Node
+	group *node.Group
+
+	own      cursor
+	shared   cursor // as it was last read
+	sharedAt time.Time
+}
+
+func newCursors(n *node.Node, group string) (*cursors, error) {
+	if _, exists := n.Group(group); exists {
+		return nil, fmt.Errorf("the node has a group %q already: close the other DB, or set Config.Name", group)
+	}
+	g, err := n.NewGroup(group, node.GroupConfig{MaxBytes: 1 << 20, Replicas: 2})
+	if err != nil {
+		return nil, err
+	}
+	return &cursors{node: n, group: g}, nil
+}
+
+func (c *cursors) close() error { return c.group.Close() }
+
+func (c *cursors) isOwner() bool {
+	owners := c.node.Owners(c.group.Name(), cursorKey, 1)
+	return len(owners) == 0 || owners[0].Name == c.node.Self().Name
+}
+
+// read returns the cursor to poll from. If the epochs differ, it is the shared one: either this
+// member's is outdated, or another member has cached what it has read elsewhere.
+func (c *cursors) read(ctx context.Context) (cursor, error) {
+	hasOwn, patience := c.own.Epoch != "", invalidationTimeout
+	if hasOwn {
+		patience = sharePatience
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	value, err := c.group.Get(ctx, cursorKey)
+	if errors.Is(err, node.ErrClosed) || (err != nil && !hasOwn && !errors.Is(err, node.ErrNotFound)) {
+		return cursor{}, fmt.Errorf("read the cursor: %w", err)
+	}
+	if err != nil || json.Unmarshal([]byte(value.String()), &c.shared) != nil {
+		c.shared = cursor{}
+		return c.own, nil
+	}
+	if c.shared.Epoch == c.own.Epoch && c.own.Snapshot.isAfter(c.shared.Snapshot) {
+		return c.own, nil
+	}
+	return c.shared, nil
+}
+
+// explainEpoch says why a cursor does not have the epoch of the database.
+func (c *cursors) explainEpoch(since, now cursor) string {
+	switch {
+	case since.Epoch == "":
+		return "no member had a cursor"
+	case c.own.Epoch == now.Epoch:
+		return "another member has a cursor of another server: all members must follow the same database"
+	}
+	return "the server was restarted or replaced, or the schema p2pcache is new"
+}
+
+// advance moves the cursors. If the shared one cannot be written, other members repeat some work.
+func (c *cursors) advance(ctx context.Context, next cursor, hasInvalidated bool) {
+	c.own = next
+	isLagging := next.Snapshot.isAfter(c.shared.Snapshot) && time.Since(c.sharedAt) >= shareEvery
+	if !hasInvalidated && !isLagging && c.shared.Epoch != "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, sharePatience)
+	defer cancel()
+	data, _ := json.Marshal(next) // it has only strings
+	_ = c.group.Set(ctx, cursorKey, node.Value{Data: data})
+	c.sharedAt = time.Now()
+}

@@ -1,0 +1,171 @@
+package analysis
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/nodetree"
+)
+
+// Refusal says why the result of a query could change unnoticed, and what to do.
+type Refusal struct {
+	Reason string
+
+	statement *statement // nil if the reason is in the query's own text
+}
+
+func (r *Refusal) Error() string { return r.Reason }
+
+// Holds reports whether the catalog still gives the same reason. Unlike [Analyze], it writes
+// nothing, so a program that keeps sending a refused query does not bloat the catalog.
+func (r *Refusal) Holds(ctx context.Context, conn *pgx.Conn) bool {
+	if r.statement == nil {
+		return true
+	}
+	_, err := r.statement.check(ctx, conn)
+	again, ok := errors.AsType[*Refusal](err)
+	return ok && again.Reason == r.Reason
+}
+
+// harmlessNodes are the kinds of nodes that read no state, apart from the relations and functions
+// that they name.
+var harmlessNodes = strings.Fields(`
+	AGGREF ALIAS ARRAYCOERCEEXPR ARRAYEXPR BOOLEANTEST BOOLEXPR CASEEXPR CASETESTEXPR CASEWHEN
+	COALESCEEXPR COERCETODOMAIN COERCEVIAIO COLLATEEXPR COMMONTABLEEXPR CONST CONVERTROWTYPEEXPR
+	CTECYCLECLAUSE CTESEARCHCLAUSE DISTINCTEXPR FIELDSELECT FROMEXPR FUNCEXPR GROUPINGFUNC
+	GROUPINGSET JOINEXPR JSONBEHAVIOR JSONCONSTRUCTOREXPR JSONEXPR JSONFORMAT JSONISPREDICATE
+	JSONRETURNING JSONTABLEPATH JSONTABLEPATHSCAN JSONTABLESIBLINGJOIN JSONVALUEEXPR MINMAXEXPR
+	NAMEDARGEXPR NULLIFEXPR NULLTEST OPEXPR PARAM QUERY RANGETBLENTRY RANGETBLFUNCTION RANGETBLREF
+	RELABELTYPE ROWCOMPAREEXPR ROWEXPR RTEPERMISSIONINFO SCALARARRAYOPEXPR SETOPERATIONSTMT
+	SORTGROUPCLAUSE SUBLINK SUBSCRIPTINGREF TABLEFUNC TARGETENTRY VAR WINDOWCLAUSE WINDOWFUNC XMLEXPR
+	CASE WHEN ARRAY ROW COALESCE MINMAX ROWCOMPARE COLLATE`) // the last line has names of version 15
+
+// dependsOnSettings matches the built-in functions that are STABLE only because of settings, such
+// as TimeZone, or because they format a value of any type.
+var dependsOnSettings = regexp.MustCompile(`^(` + strings.Join(strings.Fields(`
+	concat concat_ws format textanycat anytextcat quote_literal quote_nullable array_to_string
+	convert_from convert_to length money numeric enum_(first|last|range)
+	to_(char|date|timestamp|number) date_(trunc|part|add|subtract) extract make_timestamptz
+	date time timestamp timestamptz overlaps generate_series in_range
+	(date|timestamp|timestamptz)_(eq|ne|lt|le|gt|ge)_(date|timestamp|timestamptz)
+	timestamptz_(pl|mi)_interval interval_pl_timestamptz
+	(row_|array_)?to_jsonb? jsonb?_(agg|object_agg)(_unique)?(_strict)? jsonb?_build_(array|object)
+	jsonb?_(to|populate)_record(set)?
+	(jsonb?_)?to_tsvector (plain|phrase|websearch_)?to_tsquery ts_headline ts_match_t[qt]`), "|") + `)$`)
+
+// clockLiteral matches the literals that mean the present time if they become a date or a time.
+var clockLiteral = regexp.MustCompile(`(?i)['$][^'a-z]*(now|today|tomorrow|yesterday)\b`)
+
+const selectCommand = 1 // CMD_SELECT
+
+// refuseTables returns a reason if a table is not watched.
+func (c *catalog) refuseTables() string {
+	var problems []string
+	for _, oid := range slices.Sorted(maps.Keys(c.relations)) {
+		if problem := c.relations[oid].Problem; problem != "" {
+			problems = append(problems, problem)
+		}
+	}
+	return strings.Join(problems, "; ")
+}
+
+// refuseCode returns a reason if the result depends on more than the rows of tables.
+func (c *catalog) refuseCode(s *statement) (reason string) {
+	hasClockLiteral := clockLiteral.MatchString(s.sql)
+	for _, tree := range c.trees {
+		tree.Walk(func(n *nodetree.Node) bool {
+			if hasClockLiteral && n.Kind() == "CONST" && !n.Is("constisnull") && c.isTime(n.OID("consttype")) {
+				reason = cmp.Or(reason, "a literal such as 'now' means the present time: pass the time as an argument that is part of the key")
+			}
+			reason = cmp.Or(reason, c.refuseNode(n), c.refuseFields(n))
+			return reason == ""
+		})
+	}
+	return reason
+}
+
+func (c *catalog) refuseNode(n *nodetree.Node) string {
+	switch kind := n.Kind(); {
+	case kind == "QUERY" && n.Int("commandType") != selectCommand:
+		return "the statement writes: run it outside of a Load"
+	case kind == "ROWMARKCLAUSE":
+		return "the query locks rows: run it outside of a Load"
+	case kind == "TABLESAMPLECLAUSE":
+		return "TABLESAMPLE is random: run the query outside of a Load"
+	case kind == "SQLVALUEFUNCTION":
+		return sqlValueName(n.Int("op")) + " depends on the clock or the session: pass it as an argument that is part of the key"
+	case kind == "VAR" && n.Int("varattno") < 0:
+		return "a system column such as xmin or ctid changes without a write: leave it out"
+	case kind == "COERCEVIAIO" && c.isTime(n.OID("resulttype")):
+		return "a cast of text to a date or time accepts 'now': use to_date or to_timestamp"
+	case !slices.Contains(harmlessNodes, kind):
+		return fmt.Sprintf("the query has an expression of the unknown kind %s: rewrite it, or run it outside of a Load", kind)
+	}
+	return ""
+}
+
+// sqlValueName names a constant of PostgreSQL's enum SQLValueFunctionOp.
+func sqlValueName(op int) string {
+	names := strings.Fields(`current_date current_time current_time current_timestamp current_timestamp
+		localtime localtime localtimestamp localtimestamp current_role current_user user session_user
+		current_catalog current_schema`)
+	if op < 0 || op >= len(names) {
+		return "a function such as current_date"
+	}
+	return names[op]
+}
+
+func (c *catalog) refuseFields(n *nodetree.Node) (reason string) {
+	for field := range n.Fields() {
+		switch oid := n.OID(field); {
+		case isFunctionField(field) && oid != 0:
+			reason = cmp.Or(reason, c.functions[oid].refuse(oid))
+		case isTypeField(field) && slices.Contains(objectNameTypes, c.types[oid]):
+			reason = cmp.Or(reason, "a type such as regclass reads the catalog: use text")
+		}
+	}
+	return reason
+}
+
+// objectNameTypes are regclass and its like, without those of text search.
+var objectNameTypes = []uint32{24, 2202, 2203, 2204, 2205, 2206, 4089, 4096, 4191}
+
+// refuse does not believe that a user's function is IMMUTABLE, because that is often declared of
+// functions that read tables. Those of extensions in C are believed.
+func (f *function) refuse(oid uint32) string {
+	isBuiltIn := oid < firstUserOID
+	switch {
+	case f.Body != "": // its tree is checked
+		return ""
+	case f.Volatility == "i" && (isBuiltIn || f.IsNative):
+		return ""
+	case f.Volatility == "s" && isBuiltIn && dependsOnSettings.MatchString(f.Name):
+		return ""
+	case isBuiltIn || f.IsNative:
+		return fmt.Sprintf("the result of the function %s can change without a write: pass its value as an argument that is part of the key, or compute it in Go", f.Name)
+	}
+	return fmt.Sprintf("the function %s may read anything: give it a body with BEGIN ATOMIC or RETURN, or put its SQL into the query", f.Name)
+}
+
+func (c *catalog) isTime(oid uint32) bool { return IsTime(c.types[oid]) }
+
+// IsTime reports whether the input function of a type takes "now" or "today".
+func IsTime(oid uint32) bool {
+	switch oid {
+	case pgtype.DateOID, pgtype.TimeOID, pgtype.TimetzOID, pgtype.TimestampOID, pgtype.TimestamptzOID,
+		pgtype.DateArrayOID, pgtype.TimeArrayOID, pgtype.TimetzArrayOID, pgtype.TimestampArrayOID,
+		pgtype.TimestamptzArrayOID, pgtype.DaterangeOID, pgtype.TsrangeOID, pgtype.TstzrangeOID,
+		pgtype.DatemultirangeOID, pgtype.TsmultirangeOID, pgtype.TstzmultirangeOID:
+		return true
+	}
+	return false
+}

@@ -1,0 +1,193 @@
+package analysis
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/nodetree"
+)
+
+// The walk of a tree passes facts from each node down to its children. A fact says: a row of this
+// node can affect the result only if this column has one of these values. A null is never among
+// them. At a table, the facts about its own columns become those of its scan.
+//
+// Each fact holds for any data. So a write cannot change the result unless its old or its new row
+// fits all facts of some scan. A scan without facts is always correct, and is the default.
+
+// Constants of PostgreSQL's enums RTEKind and JoinType.
+const (
+	relationEntry = 0
+	subqueryEntry = 1
+	joinEntry     = 2
+	groupEntry    = 9
+
+	innerJoin = 0
+	leftJoin  = 1
+	rightJoin = 3
+)
+
+// scan is one use of a table.
+type scan struct {
+	relation uint32
+	allowed  map[int][]Value // by the number of a column
+}
+
+// variable is a column of an entry in the range table of a query.
+type variable struct{ depth, entry, column int }
+
+// facts are never changed once they are passed on.
+type facts map[variable][]Value
+
+// scope is where a node is.
+type scope struct {
+	queries  []*nodetree.Node // around the node, the innermost one last
+	views    []uint32         // that are being expanded
+	ownsArgs bool             // parameters are those of the statement, and not those of a function
+}
+
+func (s scope) depth() int { return len(s.queries) - 1 }
+
+type scanner struct {
+	catalog *catalog
+	scans   []scan
+}
+
+// findScans returns the scans of a statement, and of its views and functions.
+func findScans(c *catalog, tree *nodetree.Node) []scan {
+	s := &scanner{catalog: c}
+	s.expression(tree, scope{ownsArgs: true}, nil)
+	for _, oid := range slices.Sorted(maps.Keys(c.functions)) {
+		for _, tree := range c.functions[oid].trees {
+			s.expression(tree, scope{}, nil)
+		}
+	}
+	return s.scans
+}
+
+// expression walks the outermost queries in any node.
+func (s *scanner) expression(n *nodetree.Node, in scope, known facts) {
+	n.Walk(func(q *nodetree.Node) bool {
+		if q.Kind() != "QUERY" {
+			return true
+		}
+		s.query(q, in, known, nil)
+		return false
+	})
+}
+
+// query walks a query. outer is about the queries around it, and outputs is about its own columns.
+func (s *scanner) query(q *nodetree.Node, in scope, outer facts, outputs map[int][]Value) {
+	in.queries = append(slices.Clip(in.queries), q)
+	from := q.Field("jointree")
+	known := s.derive(s.pushDown(q, in, outer, outputs), in, conditionsOf(from))
+
+	byEntry := make(map[int]facts)
+	s.join(from, in, known, byEntry)
+	for i, entry := range q.Field("rtable").Children() {
+		own, isJoined := byEntry[i+1]
+		if !isJoined { // such as an operand of UNION
+			own = outer
+		}
+		s.entry(entry, i+1, in, own)
+	}
+	for field, value := range q.Fields() {
+		switch field {
+		case "jointree", "rtable":
+		case "targetList", "havingQual":
+			s.expression(value, in, known)
+		default:
+			s.expression(value, in, outer)
+		}
+	}
+}
+
+// pushDown turns facts about the columns of a query into facts about its FROM clause. That is
+// wrong if one row can affect the output that is made of another.
+func (s *scanner) pushDown(q *nodetree.Node, in scope, outer facts, outputs map[int][]Value) facts {
+	known := make(facts)
+	maps.Copy(known, outer)
+	for _, clause := range []string{"limitCount", "limitOffset", "windowClause", "setOperations", "groupingSets"} {
+		if q.Field(clause) != nil {
+			return known
+		}
+	}
+	if q.Is("hasDistinctOn") {
+		return known
+	}
+	for _, target := range q.Field("targetList").Children() {
+		values, isKnown := outputs[target.Int("resno")]
+		if v, ok := s.variable(target.Field("expr"), in); ok && isKnown && v.depth == in.depth() {
+			known.narrow(v, values)
+		}
+	}
+	return known
+}
+
+// conditionsOf returns the conditions that all rows of a join satisfy.
+func conditionsOf(join *nodetree.Node) (all []*nodetree.Node) {
+	var parts []*nodetree.Node
+	switch kind := join.Kind(); {
+	case kind == "FROMEXPR":
+		all, parts = append(all, join.Field("quals")), join.Field("fromlist").Children()
+	case kind != "JOINEXPR":
+	case join.Int("jointype") == innerJoin:
+		all, parts = append(all, join.Field("quals")), append(parts, join.Field("larg"), join.Field("rarg"))
+	case join.Int("jointype") == leftJoin:
+		parts = append(parts, join.Field("larg"))
+	case join.Int("jointype") == rightJoin:
+		parts = append(parts, join.Field("rarg"))
+	}
+	for _, part := range parts {
+		all = append(all, conditionsOf(part)...)
+	}
+	return all
+}
+
+// join notes the facts for each entry of a join. known includes its conditionsOf.
+func (s *scanner) join(n *nodetree.Node, in scope, known facts, byEntry map[int]facts) {
+	s.expression(n.Field("quals"), in, known)
+	switch n.Kind() {
+	case "RANGETBLREF":
+		byEntry[n.Int("rtindex")] = known
+	case "FROMEXPR":
+		for _, part := range n.Field("fromlist").Children() {
+			s.join(part, in, known, byEntry)
+		}
+	case "JOINEXPR":
+		// The ON clause of an outer join restricts only the side whose rows need a match.
+		for _, side := range []struct {
+			field     string
+			matchedIn int
+		}{{"larg", rightJoin}, {"rarg", leftJoin}} {
+			part := n.Field(side.field)
+			conditions := conditionsOf(part)
+			if n.Int("jointype") == side.matchedIn {
+				conditions = append(conditions, n.Field("quals"))
+			}
+			s.join(part, in, s.derive(known, in, conditions), byEntry)
+		}
+	}
+}
+
+// entry walks the entry of a range table that has an index.
+func (s *scanner) entry(entry *nodetree.Node, index int, in scope, known facts) {
+	allowed := make(map[int][]Value)
+	for v, values := range known {
+		if v.depth == in.depth() && v.entry == index {
+			allowed[v.column] = values
+		}
+	}
+	switch oid := entry.OID("relid"); {
+	case entry.Int("rtekind") == subqueryEntry:
+		s.query(entry.Field("subquery"), in, known, allowed)
+	case entry.Int("rtekind") != relationEntry:
+		s.expression(entry, in, known)
+	case s.catalog.relations[oid].view == nil:
+		s.scans = append(s.scans, scan{oid, allowed})
+	case !slices.Contains(in.views, oid): // in version 15, a view has two entries for itself
+		inView := scope{views: append(slices.Clip(in.views), oid)}
+		for _, q := range s.catalog.relations[oid].view.Children() {
+			s.query(q, inView, nil, allowed)
+		}
+	}
+}

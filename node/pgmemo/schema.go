@@ -1,0 +1,539 @@
+package pgmemo
+
+// schemaVersion is the result of p2pcache.version(). It changes if members of an earlier release
+// could not work with the schema.
+const schemaVersion = 1
+
+// Schema is the SQL that creates the schema p2pcache, which [Follow] needs. Run it with one Exec,
+// or in a migration, as the owner of the database. It is idempotent, and keeps the watches. Then
+// watch each table that cached queries read:
+//
+//	SELECT p2pcache.watch('products', 'category_id'); -- and any columns besides the primary key
+//	SELECT p2pcache.unwatch('products');
+//	SELECT * FROM p2pcache.watches;
+//
+// If the members connect as another role, grant it USAGE on the schema. Writers need no grant.
+// DROP SCHEMA p2pcache CASCADE removes everything, the triggers included.
+const Schema = schemaTables + schemaWatches + schemaPruning + schemaDefinitions + schemaPoll + schemaGrants
+
+// The advisory locks have the keys (1882353763, n). For n, 1 orders Schema, watch and unwatch. 2
+// guards the table pruning, and is only ever tried. 3 guards the tables epoch and objects, and only
+// members take it.
+
+const schemaTables = `
+DO $$ BEGIN
+  PERFORM pg_catalog.pg_advisory_xact_lock(1882353763, 1);
+  IF pg_catalog.to_regprocedure('p2pcache.version()') IS NOT NULL THEN
+    IF p2pcache.version() > 1 THEN
+      RAISE 'the schema p2pcache has version %, which is newer than this one', p2pcache.version();
+    END IF;
+    RETURN;
+  END IF;
+  IF pg_catalog.to_regnamespace('p2pcache') IS NULL THEN
+    CREATE SCHEMA p2pcache;
+  END IF;
+
+  CREATE FUNCTION p2pcache.version() RETURNS int
+  LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT 1';
+
+  -- A row for each statement that has changed a watched table. It becomes visible together with
+  -- the change. keys has "column=value" for the old and new rows, or is null for all rows.
+  -- If rel is 0, everything is invalidated, and keys has the reason.
+  CREATE UNLOGGED TABLE p2pcache.changes (
+    xid xid8 NOT NULL DEFAULT pg_catalog.pg_current_xact_id(), rel oid NOT NULL, keys text[]);
+  CREATE INDEX ON p2pcache.changes (xid);
+
+  -- One row. The changes in the snapshot pruned may be gone, and those in mark go next.
+  -- next_xid is where the deletion continues, or null if it is complete.
+  CREATE UNLOGGED TABLE p2pcache.pruning (
+    server text, pruned pg_snapshot, next_xid xid8, mark pg_snapshot, marked_at timestamptz);
+
+  -- One row. A new id tells the members that changes may have been lost.
+  CREATE UNLOGGED TABLE p2pcache.epoch (
+    server text, id uuid DEFAULT pg_catalog.gen_random_uuid());
+
+  -- The catalog objects that cached queries use: see p2pcache.definition.
+  CREATE UNLOGGED TABLE p2pcache.objects (
+    kind text, id oid, path name[], definition text, class_xmin xid, PRIMARY KEY (kind, id, path));
+
+  -- These stay empty. A member tests its analysis of queries with them.
+  CREATE UNLOGGED TABLE p2pcache.probe (id int8, name text, ref uuid);
+  CREATE VIEW p2pcache.probe_view AS SELECT name, id FROM p2pcache.probe;
+END $$;
+
+-- Changes with a restart, and if the database is copied or restored. A crash needs no such
+-- check, because it empties the unlogged tables.
+CREATE OR REPLACE FUNCTION p2pcache.server() RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()),
+    'p2pcache.epoch'::regclass::oid,
+    (SELECT oid FROM pg_database WHERE datname = current_database()));
+END $$;
+`
+
+const schemaWatches = `
+-- A table with its parent, siblings and partitions. A statement fires only the triggers of the
+-- table that it names, so each of them needs its own.
+CREATE OR REPLACE FUNCTION p2pcache.family(rel oid) RETURNS SETOF oid
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT rel UNION SELECT relid::oid FROM pg_partition_tree(pg_partition_root(rel))
+$$;
+
+-- The columns whose equal values have one text in all settings, with the kind of their type.
+CREATE OR REPLACE FUNCTION p2pcache.watchable_columns(rel oid)
+RETURNS TABLE (number int2, name text, kind text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  WITH RECURSIVE typed(attnum, attname, typid) AS (
+    SELECT attnum, attname, atttypid FROM pg_attribute
+    WHERE attrelid = rel AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v'
+    UNION ALL
+    SELECT attnum, attname, typbasetype FROM typed JOIN pg_type ON oid = typid WHERE typtype = 'd')
+  SELECT attnum, attname::text, kind FROM typed
+  JOIN (VALUES ('int2'::regtype, 'integer'), ('int4', 'integer'), ('int8', 'integer'),
+    ('text', 'text'), ('varchar', 'text'), ('uuid', 'uuid')) kinds(typid, kind) USING (typid)
+$$;
+
+-- spec is the argument of a trigger: {"columns": [...], "key": [...]}.
+CREATE OR REPLACE FUNCTION p2pcache.triggers(rel oid)
+RETURNS TABLE (part oid, name name, enabled "char", spec jsonb)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT tgrelid, tgname, tgenabled,
+    convert_from(rtrim(tgargs, decode('00', 'hex')), getdatabaseencoding())::jsonb
+  FROM p2pcache.family(rel) part JOIN pg_trigger ON tgrelid = part JOIN pg_proc p ON p.oid = tgfoid
+  WHERE pronamespace = 'p2pcache'::regnamespace
+$$;
+
+-- Why triggers cannot reveal all changes of what a query sees in a relation, or null.
+CREATE OR REPLACE FUNCTION p2pcache.obstacle(rel oid) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT min(format('%s %s', c.oid::regclass, reason))
+  FROM p2pcache.family(rel) part JOIN pg_class c ON c.oid = part, LATERAL (SELECT CASE
+    WHEN relkind = 'v' THEN 'is a view: watch its tables'
+    WHEN relkind = 'm' THEN 'is a materialized view: use a view or a table'
+    WHEN relkind NOT IN ('r', 'p') OR relpersistence = 't' OR c.oid < 16384
+      THEN 'is not an ordinary table: copy its data to one'
+    WHEN relrowsecurity AND c.oid = rel THEN 'has row security: query it outside of a Load'
+    WHEN relkind = 'r' AND NOT relispartition
+      AND EXISTS (SELECT FROM pg_inherits WHERE c.oid IN (inhrelid, inhparent))
+      THEN 'uses inheritance: use declarative partitioning'
+    WHEN EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = c.oid)
+      THEN 'is written by a subscription, which fires no statement triggers: follow the publisher'
+    END) reasons(reason)
+  WHERE reason IS NOT NULL
+$$;
+
+-- Why queries of a relation are refused, with the remedy, or null.
+CREATE OR REPLACE FUNCTION p2pcache.problem(rel oid) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT coalesce(p2pcache.obstacle(rel), CASE
+    WHEN count(*) = 0 THEN rel::regclass || ' is not watched'
+    WHEN count(*) FILTER (WHERE enabled = 'A') < 4 * (SELECT count(*) FROM p2pcache.family(rel))
+      OR count(DISTINCT spec) > 1
+      THEN rel::regclass || ' has a new partition, or a trigger that was disabled or dropped'
+    END || format(': run SELECT p2pcache.watch(%L)', rel::regclass))
+  FROM p2pcache.triggers(rel)
+$$;
+
+CREATE OR REPLACE FUNCTION p2pcache.drop_unused_functions() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE unused regprocedure;
+BEGIN
+  FOR unused IN
+    SELECT p.oid FROM pg_proc p
+    WHERE pronamespace = 'p2pcache'::regnamespace AND prorettype = 'trigger'::regtype
+      AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgfoid = p.oid)
+  LOOP
+    EXECUTE format('DROP FUNCTION %s', unused);
+  END LOOP;
+END $$;
+
+-- Creates the trigger function for a spec, and returns its name. The function must never fail a
+-- writer: if a watched column was renamed or dropped, it invalidates all rows. Only reads are in
+-- its exception block, because a write there would take a transaction id for each statement.
+-- It formats values with concat, which runs no cast that a user has defined.
+CREATE OR REPLACE FUNCTION p2pcache.create_trigger_function(spec jsonb) RETURNS text
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $create$
+DECLARE
+  fn text := 'p2pcache.note_' || left(encode(sha256(jsonb_send(spec)), 'hex'), 24);
+  keys text;
+BEGIN
+  SELECT string_agg(format('left(concat(%s), 256)', pairs), ', ') INTO keys FROM (
+    SELECT format('%L, r.%I', c || '=', c) FROM jsonb_array_elements_text(spec->'columns') c
+    UNION ALL
+    SELECT string_agg(format('%L, r.%I', c || '=', c), ', '','', ' ORDER BY i)
+    FROM jsonb_array_elements_text(spec->'key') WITH ORDINALITY k(c, i) HAVING count(*) > 1
+  ) each_key(pairs);
+
+  EXECUTE format('CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql '
+    'SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %L', fn, format($body$
+    DECLARE
+      changed text[];
+      place tid;
+    BEGIN
+      BEGIN
+        IF TG_OP = 'UPDATE' THEN
+          changed := ARRAY(SELECT ARRAY[%1$s] FROM old_rows r
+            UNION ALL SELECT ARRAY[%1$s] FROM new_rows r LIMIT 400);
+        ELSIF TG_OP = 'INSERT' THEN
+          changed := ARRAY(SELECT ARRAY[%1$s] FROM new_rows r LIMIT 400);
+        ELSIF TG_OP = 'DELETE' THEN
+          changed := ARRAY(SELECT ARRAY[%1$s] FROM old_rows r LIMIT 400);
+        END IF;
+      EXCEPTION WHEN OTHERS THEN
+        changed := NULL;
+      END;
+      IF cardinality(changed) = 0 THEN
+        RETURN NULL;
+      END IF;
+      INSERT INTO p2pcache.changes (rel, keys)
+      VALUES (coalesce(pg_partition_root(TG_RELID)::oid, TG_RELID),
+        CASE WHEN array_length(changed, 1) < 400 THEN changed END)
+      RETURNING ctid INTO place;
+      IF place::text LIKE '%%0,1)' THEN -- the first row of every tenth page
+        PERFORM p2pcache.prune(4000);
+      END IF;
+      RETURN NULL;
+    END $body$, coalesce(keys, quote_literal(''))));
+  EXECUTE format('ALTER FUNCTION %s() OWNER TO %s', fn,
+    (SELECT relowner::regrole FROM pg_class WHERE oid = 'p2pcache.changes'::regclass));
+  RETURN fn;
+END $create$;
+
+-- Watches a table, its primary key, and more columns. Columns that are watched stay so.
+-- It takes no lock on a table that is watched already as it should be.
+CREATE OR REPLACE FUNCTION p2pcache.watch(rel regclass, VARIADIC columns text[] DEFAULT '{}')
+RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  root oid := coalesce(pg_partition_root(rel), rel);
+  key text[];
+  wanted jsonb;
+  fn text;
+  col text;
+  t record;
+BEGIN
+  IF rel IS NULL THEN
+    RAISE null_value_not_allowed USING MESSAGE = 'the table to watch is null';
+  END IF;
+  PERFORM pg_advisory_xact_lock(1882353763, 1);
+  IF p2pcache.obstacle(root) IS NOT NULL THEN
+    RAISE wrong_object_type USING MESSAGE = p2pcache.obstacle(root);
+  END IF;
+  FOR col IN SELECT unnest(columns) EXCEPT SELECT name FROM p2pcache.watchable_columns(root) LOOP
+    IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = root AND attname = col) THEN
+      RAISE undefined_column USING MESSAGE = format('%s has no column %L', rel, col);
+    END IF;
+    RAISE WARNING 'queries that filter % by % depend on the whole table', rel, quote_ident(col)
+      USING DETAIL = 'Only stored integer, text and uuid columns can be watched.';
+  END LOOP;
+
+  key := ARRAY(
+    SELECT name FROM p2pcache.watchable_columns(root) JOIN pg_constraint ON number = ANY (conkey)
+    WHERE conrelid = root AND contype = 'p' ORDER BY number);
+  wanted := jsonb_build_object('key', key, 'columns', ARRAY(
+    SELECT c.name FROM p2pcache.watchable_columns(root) c
+    WHERE c.name = ANY (key || columns)
+      OR EXISTS (SELECT FROM p2pcache.triggers(root) WHERE spec->'columns' ? c.name)
+    ORDER BY number));
+
+  FOR t IN
+    SELECT part::regclass, op, transition
+    FROM p2pcache.family(root) part, (VALUES
+      ('insert', 'REFERENCING NEW TABLE new_rows'),
+      ('update', 'REFERENCING OLD TABLE old_rows NEW TABLE new_rows'),
+      ('delete', 'REFERENCING OLD TABLE old_rows'),
+      ('truncate', '')) ops(op, transition)
+    WHERE (part, 'p2pcache_' || op) NOT IN (
+      SELECT good.part, good.name FROM p2pcache.triggers(root) good
+      WHERE enabled = 'A' AND spec = wanted)
+    ORDER BY part <> root, part
+  LOOP
+    IF fn IS NULL THEN
+      fn := p2pcache.create_trigger_function(wanted);
+    END IF;
+    EXECUTE format('CREATE OR REPLACE TRIGGER %I AFTER %s ON %s %s EXECUTE FUNCTION %s(%L)',
+      'p2pcache_' || t.op, t.op, t.part, t.transition, fn, wanted);
+    EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', t.part, 'p2pcache_' || t.op);
+  END LOOP;
+  PERFORM p2pcache.drop_unused_functions();
+END $$;
+
+CREATE OR REPLACE FUNCTION p2pcache.unwatch(rel regclass) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE t record;
+BEGIN
+  PERFORM pg_advisory_xact_lock(1882353763, 1);
+  FOR t IN SELECT part::regclass, name FROM p2pcache.triggers(rel) LOOP
+    EXECUTE format('DROP TRIGGER %I ON %s', t.name, t.part);
+  END LOOP;
+  PERFORM p2pcache.drop_unused_functions();
+END $$;
+
+-- The watched tables. missing has watched columns that were renamed or dropped. Until the next
+-- watch, each write of such a table invalidates all of it.
+CREATE OR REPLACE FUNCTION p2pcache.list_watches()
+RETURNS TABLE (rel regclass, columns text[], missing text[], problem text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT root::regclass, watched,
+    ARRAY(SELECT unnest(watched) EXCEPT SELECT attname::text FROM pg_attribute WHERE attrelid = root),
+    p2pcache.problem(root)
+  FROM (
+    SELECT DISTINCT coalesce(pg_partition_root(tgrelid)::oid, tgrelid)
+    FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid WHERE pronamespace = 'p2pcache'::regnamespace
+  ) roots(root), LATERAL (SELECT ARRAY(
+    SELECT DISTINCT jsonb_array_elements_text(spec->'columns') FROM p2pcache.triggers(root))
+  ) lists(watched)
+$$;
+CREATE OR REPLACE VIEW p2pcache.watches AS SELECT * FROM p2pcache.list_watches();
+`
+
+const schemaPruning = `
+-- Deletes some old changes, and returns whether it has written anything. Changes stay for a minute,
+-- or until 20,000 newer ones exist. Writers call it too, so it never waits and never fails. It does
+-- nothing above READ COMMITTED, where it could cause serialization failures.
+CREATE OR REPLACE FUNCTION p2pcache.prune(most int) RETURNS bool
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+DECLARE state p2pcache.pruning;
+BEGIN
+  IF current_setting('transaction_isolation') <> 'read committed' THEN
+    RETURN false;
+  END IF;
+  SELECT * INTO state FROM p2pcache.pruning WHERE server = p2pcache.server();
+  IF FOUND AND state.next_xid IS NULL AND NOT p2pcache.is_pruning_due(state) THEN
+    RETURN false;
+  END IF;
+  IF NOT pg_try_advisory_xact_lock(1882353763, 2) THEN
+    RETURN false;
+  END IF;
+
+  DELETE FROM p2pcache.pruning WHERE true RETURNING * INTO state;
+  IF state.server IS DISTINCT FROM p2pcache.server() THEN
+    state := ROW(p2pcache.server(), '1:1:', NULL, pg_current_snapshot(), clock_timestamp());
+  ELSIF state.next_xid IS NULL AND p2pcache.is_pruning_due(state) THEN
+    state := ROW(state.server, state.mark, pg_snapshot_xmin(state.pruned), pg_current_snapshot(),
+      clock_timestamp());
+  END IF;
+  WITH gone AS (
+    DELETE FROM p2pcache.changes WHERE ctid = ANY (ARRAY(
+      SELECT ctid FROM p2pcache.changes
+      WHERE xid >= state.next_xid AND xid < pg_snapshot_xmax(state.pruned)
+        AND pg_visible_in_snapshot(xid, state.pruned)
+      ORDER BY xid LIMIT most))
+    RETURNING xid)
+  SELECT CASE WHEN count(*) = most THEN max(xid) END INTO state.next_xid FROM gone;
+  INSERT INTO p2pcache.pruning SELECT state.*;
+  RETURN true;
+EXCEPTION WHEN OTHERS THEN
+  RAISE WARNING 'p2pcache cannot prune its changes: %', SQLERRM;
+  RETURN false;
+END $$;
+
+CREATE OR REPLACE FUNCTION p2pcache.is_pruning_due(state p2pcache.pruning) RETURNS bool
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  IF state.marked_at < clock_timestamp() - interval '1 minute' THEN
+    RETURN EXISTS (SELECT FROM p2pcache.changes WHERE xid >= pg_snapshot_xmin(state.pruned));
+  END IF;
+  RETURN EXISTS (
+    SELECT FROM p2pcache.changes WHERE xid >= pg_snapshot_xmax(state.mark) OFFSET 20000);
+END $$;
+`
+
+// Event triggers need a superuser, and can be disabled. So DDL is found by comparing the xmin of
+// catalog rows, which also reveals a change that was undone.
+const schemaDefinitions = `
+-- A text that changes with each DDL statement that could change what a query makes of an object.
+-- That includes a new object with the same name in the search path. It takes no lock on the object.
+-- TRUNCATE and VACUUM FULL also change the xmin of a row of pg_class, so that is kept apart.
+CREATE OR REPLACE FUNCTION p2pcache.definition(
+  kind text, id oid, path name[], OUT definition text, OUT class_xmin xid)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  CASE kind
+  WHEN 'relation' THEN
+    SELECT concat_ws(' ', relname, relowner, relacl, relrowsecurity,
+      CASE WHEN relkind = 'v' THEN c.xmin END,
+      ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = id AND attnum > 0 ORDER BY attnum),
+      ARRAY(SELECT xmin FROM pg_rewrite WHERE ev_class = id AND rulename = '_RETURN'),
+      ARRAY(SELECT xmin FROM pg_trigger
+        WHERE tgrelid = id AND starts_with(tgname, 'p2pcache_') ORDER BY tgname),
+      ARRAY(SELECT xmin FROM pg_inherits WHERE inhparent = id ORDER BY inhrelid),
+      ARRAY(SELECT xmin FROM pg_inherits WHERE inhrelid = id ORDER BY inhseqno),
+      EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = id),
+      ARRAY(SELECT (o.oid, n.xmin) FROM pg_class o JOIN pg_namespace n ON n.oid = o.relnamespace
+        WHERE o.relname = c.relname AND (o.oid = id OR nspname = ANY (path)) ORDER BY o.oid)),
+      c.xmin
+    INTO definition, class_xmin FROM pg_class c WHERE c.oid = id;
+  WHEN 'function' THEN
+    definition := ARRAY(
+      SELECT (o.xmin, n.xmin) FROM pg_proc p JOIN pg_proc o ON o.proname = p.proname
+      JOIN pg_namespace n ON n.oid = o.pronamespace
+      WHERE p.oid = id AND (o.oid = id OR nspname = ANY (path)) ORDER BY o.oid);
+  WHEN 'type' THEN
+    SELECT concat_ws(' ', t.xmin,
+      ARRAY(SELECT xmin FROM pg_enum WHERE enumtypid = id ORDER BY enumsortorder),
+      ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0 ORDER BY attnum))
+    INTO definition FROM pg_type t WHERE t.oid = id;
+  WHEN 'role' THEN
+    definition := ARRAY(
+      WITH RECURSIVE held(role, since) AS (
+        SELECT id, ''
+        UNION SELECT roleid, m.xmin::text FROM held JOIN pg_auth_members m ON member = role)
+      SELECT (role, since, rolname, rolsuper, rolinherit)
+      FROM held JOIN pg_roles ON oid = role ORDER BY role, since);
+  WHEN 'operators' THEN -- all operators and casts that users have defined
+    definition := concat(
+      ARRAY(SELECT xmin FROM pg_operator WHERE oid >= 16384 ORDER BY oid),
+      ARRAY(SELECT xmin FROM pg_cast WHERE oid >= 16384 ORDER BY oid));
+  END CASE;
+END $$;
+
+-- Records the definitions of some objects, and returns whether any was not recorded yet.
+CREATE OR REPLACE FUNCTION p2pcache.register(kinds text[], ids oid[], path name[]) RETURNS bool
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$ BEGIN
+  IF NOT EXISTS (
+    SELECT kind, id, register.path FROM unnest(kinds, ids) given(kind, id)
+    EXCEPT SELECT o.kind, o.id, o.path FROM p2pcache.objects o
+  ) THEN
+    RETURN false;
+  END IF;
+  PERFORM pg_advisory_xact_lock(1882353763, 3);
+  INSERT INTO p2pcache.objects
+  SELECT kind, id, register.path, d.*
+  FROM unnest(kinds, ids) given(kind, id), p2pcache.definition(kind, id, register.path) d
+  ON CONFLICT DO NOTHING;
+  RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION p2pcache.changed_objects()
+RETURNS TABLE (kind text, id oid, is_redefined bool, class_xmin xid)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN QUERY SELECT o.kind, o.id, o.definition IS DISTINCT FROM d.definition, d.class_xmin
+  FROM p2pcache.objects o, p2pcache.definition(o.kind, o.id, o.path) d
+  WHERE o.definition IS DISTINCT FROM d.definition OR o.class_xmin <> d.class_xmin;
+END $$;
+
+-- Turns DDL into rows of p2pcache.changes, and returns whether there was any.
+CREATE OR REPLACE FUNCTION p2pcache.note_ddl() RETURNS bool
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE c record;
+BEGIN
+  IF NOT EXISTS (SELECT FROM p2pcache.changed_objects()) THEN
+    RETURN false;
+  END IF;
+  PERFORM pg_advisory_xact_lock(1882353763, 3);
+  FOR c IN SELECT * FROM p2pcache.changed_objects() ORDER BY is_redefined DESC LOOP
+    IF c.is_redefined THEN
+      DELETE FROM p2pcache.objects WHERE true;
+      INSERT INTO p2pcache.changes (rel, keys) VALUES (0, ARRAY['DDL on ' || CASE c.kind
+        WHEN 'relation' THEN 'the relation ' || c.id::regclass
+        WHEN 'function' THEN 'the function ' || c.id::regproc
+        WHEN 'type' THEN 'the type ' || c.id::regtype
+        WHEN 'role' THEN 'the role ' || c.id::regrole
+        ELSE 'an operator or a cast' END]);
+      EXIT;
+    END IF;
+    UPDATE p2pcache.objects SET class_xmin = c.class_xmin WHERE kind = c.kind AND id = c.id;
+    INSERT INTO p2pcache.changes (rel) VALUES (coalesce(pg_partition_root(c.id)::oid, c.id));
+  END LOOP;
+  RETURN true;
+END $$;
+`
+
+const schemaPoll = `
+CREATE OR REPLACE FUNCTION p2pcache.begin_epoch() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  PERFORM pg_advisory_xact_lock(1882353763, 3);
+  IF EXISTS (SELECT FROM p2pcache.epoch WHERE server = p2pcache.server()) THEN
+    RETURN;
+  END IF;
+  DELETE FROM p2pcache.epoch WHERE true;
+  DELETE FROM p2pcache.objects WHERE true;
+  INSERT INTO p2pcache.epoch (server) VALUES (p2pcache.server());
+  -- A prepared transaction survives a crash or a failover, but its rows in changes do not.
+  INSERT INTO p2pcache.changes
+  SELECT open, 0, '{"the end of a transaction that was prepared before a restart"}'
+  FROM pg_snapshot_xip(pg_current_snapshot()) open
+  WHERE open::xid IN (SELECT transaction FROM pg_prepared_xacts WHERE database = current_database());
+END $$;
+
+-- The tags of the transactions that are visible now, and were not in a snapshot. A tag is "OID" for
+-- any change of a table, "OID/*" for all its rows, or "OID/HASH" for the rows with a key. If reset
+-- is not null, it says why everything must be invalidated.
+CREATE OR REPLACE FUNCTION p2pcache.changes_since(since pg_snapshot) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  current pg_snapshot := pg_current_snapshot();
+  this_server text := p2pcache.server();
+  gone pg_snapshot := (SELECT pruned FROM p2pcache.pruning WHERE server = this_server);
+  was_open xid8[] := ARRAY(SELECT pg_snapshot_xip(since));
+  tags text[];
+  reset text;
+BEGIN
+  IF pg_snapshot_xmax(since) > pg_snapshot_xmax(current) THEN
+    reset := 'the database has gone back in time';
+  ELSIF pg_snapshot_xmax(since) < pg_snapshot_xmax(gone)
+    OR EXISTS (SELECT FROM unnest(was_open) open WHERE pg_visible_in_snapshot(open, gone)) THEN
+    reset := 'changes were pruned before a member has read them';
+  ELSIF since::text <> current::text THEN
+    WITH news AS (
+      SELECT rel, keys FROM p2pcache.changes
+      WHERE xid >= pg_snapshot_xmax(since) AND xid < pg_snapshot_xmax(current)
+      UNION ALL
+      SELECT rel, keys FROM p2pcache.changes WHERE xid = ANY (ARRAY(
+        SELECT open FROM unnest(was_open) open WHERE pg_visible_in_snapshot(open, current)))
+    ), tables AS (
+      SELECT rel, bool_or(keys IS NULL) OR sum(cardinality(keys)) > 20000 AS is_whole
+      FROM news WHERE rel <> 0 GROUP BY rel)
+    SELECT (SELECT min(keys[1]) FROM news WHERE rel = 0), ARRAY(
+      SELECT rel::text FROM tables
+      UNION SELECT rel || '/*' FROM tables WHERE is_whole
+      UNION SELECT rel || '/' ||
+        left(encode(sha256(convert_to(unnest(keys), getdatabaseencoding())), 'hex'), 16)
+      FROM news WHERE rel IN (SELECT rel FROM tables WHERE NOT is_whole))
+    INTO reset, tags;
+  END IF;
+  RETURN jsonb_build_object('snapshot', current::text, 'tags', tags, 'reset', reset,
+    'epoch', (SELECT id FROM p2pcache.epoch WHERE server = this_server));
+END $$;
+
+-- Returns changes_since. A full poll also looks for DDL, and prunes. If a poll has written
+-- anything, it returns null, because only a later transaction has a snapshot that includes that.
+CREATE OR REPLACE FUNCTION p2pcache.poll(since pg_snapshot, is_full bool) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET jit = off AS $$
+DECLARE result jsonb;
+BEGIN
+  IF is_full THEN
+    IF p2pcache.note_ddl() THEN
+      RETURN NULL;
+    END IF;
+    IF p2pcache.prune(50000) THEN
+      RETURN NULL;
+    END IF;
+  END IF;
+  result := p2pcache.changes_since(since);
+  IF result->>'epoch' IS NULL THEN
+    PERFORM p2pcache.begin_epoch();
+    RETURN NULL;
+  END IF;
+  RETURN result;
+END $$;
+`
+
+// Default privileges may have given others our tables, or have taken the functions from members.
+// USAGE on the schema decides who may call these.
+const schemaGrants = `
+DO $$
+DECLARE g record;
+BEGIN
+  FOR g IN
+    SELECT DISTINCT c.oid::pg_catalog.regclass AS rel,
+      CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::pg_catalog.regrole::text END AS grantee
+    FROM pg_catalog.pg_class c, pg_catalog.aclexplode(relacl) acl
+    WHERE relnamespace = 'p2pcache'::pg_catalog.regnamespace AND relname <> 'watches'
+      AND acl.grantee <> relowner
+  LOOP
+    EXECUTE pg_catalog.format('REVOKE ALL ON %s FROM %s CASCADE', g.rel, g.grantee);
+  END LOOP;
+  GRANT SELECT ON p2pcache.watches TO PUBLIC;
+  GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA p2pcache TO PUBLIC;
+END $$;
+`

@@ -1,0 +1,274 @@
+//go:build unix
+
+package pgmemo_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/node/pgmemo"
+)
+
+// patience is far longer than anything takes on a busy machine.
+const patience = 2 * time.Minute
+
+func must[T any](v T, err error) func(testing.TB) T {
+	return func(t testing.TB) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return v
+	}
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// within returns a context that ends with the test, or after patience.
+func within(t testing.TB) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func eventually(t testing.TB, what string, holds func() bool) {
+	t.Helper()
+	for began := time.Now(); !holds(); time.Sleep(5 * time.Millisecond) {
+		if time.Since(began) > patience {
+			t.Fatalf("it never held that %s", what)
+		}
+	}
+}
+
+// database is owned by the role app, which is no superuser.
+type database struct {
+	server *pgtest.Server
+	name   string
+}
+
+var databases atomic.Int64
+
+func startServer(t testing.TB, settings ...string) *pgtest.Server {
+	t.Helper()
+	server := pgtest.Start(t, append(settings, "max_prepared_transactions=20")...)
+	database{server, "postgres"}.execAs(t, "postgres", "CREATE ROLE app LOGIN")
+	return server
+}
+
+// newDatabase makes a database with Schema, and runs some SQL in it.
+func newDatabase(t testing.TB, server *pgtest.Server, sql string) database {
+	t.Helper()
+	d := database{server, fmt.Sprint("test", databases.Add(1))}
+	database{server, "postgres"}.execAs(t, "postgres", "CREATE DATABASE "+d.name+" OWNER app")
+	d.exec(t, pgmemo.Schema)
+	d.exec(t, sql)
+	return d
+}
+
+func (d database) address(role string) string { return d.server.Address(pgtest.Port, role, d.name) }
+
+// connect returns a connection that is closed when the test ends.
+func (d database) connect(t testing.TB, role string) *pgx.Conn {
+	t.Helper()
+	conn := must(pgx.Connect(within(t), d.address(role)))(t)
+	t.Cleanup(func() { conn.Close(context.Background()) })
+	return conn
+}
+
+func (d database) try(t testing.TB, role, sql string) error {
+	t.Helper()
+	conn := d.connect(t, role)
+	defer conn.Close(within(t))
+	_, err := conn.Exec(within(t), sql)
+	return err
+}
+
+func (d database) execAs(t testing.TB, role, sql string) {
+	t.Helper()
+	if err := d.try(t, role, sql); err != nil {
+		t.Fatalf("%.300s: %v", sql, err)
+	}
+}
+
+func (d database) exec(t testing.TB, sql string) {
+	t.Helper()
+	d.execAs(t, "app", sql)
+}
+
+// ask returns the result of a query as text.
+func (d database) ask(t testing.TB, sql string, args ...any) string {
+	t.Helper()
+	conn := d.connect(t, "app")
+	defer conn.Close(within(t))
+	return must(format(conn.Query(within(t), sql, args...)))(t)
+}
+
+// format returns rows as in "1,tea;2,coffee".
+func format(rows pgx.Rows, _ error) (string, error) {
+	lines, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (string, error) {
+		values, err := row.Values()
+		texts := make([]string, len(values))
+		for i, v := range values {
+			texts[i] = fmt.Sprint(v)
+		}
+		return strings.Join(texts, ","), err
+	})
+	return strings.Join(lines, ";"), err
+}
+
+func openPool(t testing.TB, address string, edit ...func(*pgxpool.Config)) *pgxpool.Pool {
+	t.Helper()
+	config := must(pgxpool.ParseConfig(address))(t)
+	for _, f := range edit {
+		f(config)
+	}
+	pool := must(pgxpool.NewWithConfig(context.Background(), config))(t)
+	t.Cleanup(pool.Close)
+	return pool
+}
+
+// cluster has members whose cache runs any function, by its number.
+type cluster struct {
+	database
+	members   []*member
+	functions sync.Map // by number, a *cached
+	count     atomic.Int64
+}
+
+type member struct {
+	node  *node.Node
+	tags  *memo.Tags
+	pool  *pgxpool.Pool
+	db    *pgmemo.DB
+	cache *memo.Cache[int64, string]
+}
+
+// syncOnly leaves all polls to Sync, so that tests can count loads. If the polls of two members
+// overlap, both invalidate a change.
+var syncOnly = pgmemo.Config{Poll: time.Hour, MaxLag: 3 * time.Hour}
+
+func startCluster(t testing.TB, d database, size int, cfg pgmemo.Config, edit ...func(*pgxpool.Config)) *cluster {
+	t.Helper()
+	c := &cluster{database: d}
+	nodes := nodetest.Start(t, size)
+	for _, n := range nodes {
+		c.members = append(c.members, c.newMember(t, n, edit...))
+	}
+	for _, m := range c.members {
+		m.follow(t, cfg)
+	}
+	nodetest.WaitAgreed(t, nodes...)
+	return c
+}
+
+// newMember returns one that does not follow yet.
+func (c *cluster) newMember(t testing.TB, n *node.Node, edit ...func(*pgxpool.Config)) *member {
+	t.Helper()
+	m := &member{node: n, pool: openPool(t, c.address("app"), edit...)}
+	m.tags = must(memo.NewTags(n, node.GroupConfig{Replicas: 2}))(t)
+	m.cache = c.newCache(t, m, "results", node.GroupConfig{})
+	return m
+}
+
+func (c *cluster) newCache(t testing.TB, m *member, name string, group node.GroupConfig) *memo.Cache[int64, string] {
+	t.Helper()
+	return must(memo.New(m.tags, name, memo.Config[int64, string]{
+		GroupConfig: group,
+		Load: func(ctx context.Context, number int64) (string, error) {
+			f, _ := c.functions.Load(number)
+			f.(*cached).loads.Add(1)
+			return f.(*cached).load(ctx, m)
+		},
+	}))(t)
+}
+
+func (m *member) follow(t testing.TB, cfg pgmemo.Config) {
+	t.Helper()
+	db := must(pgmemo.Follow(within(t), m.node, m.tags, m.pool, cfg))(t)
+	t.Cleanup(func() { db.Close() })
+	m.db = db
+}
+
+func (c *cluster) sync(t testing.TB) {
+	t.Helper()
+	check(t, c.members[0].db.Sync(within(t)))
+}
+
+// change commits some SQL, and calls Sync.
+func (c *cluster) change(t testing.TB, sql string) {
+	t.Helper()
+	c.exec(t, sql)
+	c.sync(t)
+}
+
+// cached is a key of the cluster's caches.
+type cached struct {
+	cluster *cluster
+	number  int64
+	load    func(context.Context, *member) (string, error)
+	loads   atomic.Int64
+}
+
+func (c *cluster) function(load func(context.Context, *member) (string, error)) *cached {
+	f := &cached{cluster: c, number: c.count.Add(1), load: load}
+	c.functions.Store(f.number, f)
+	return f
+}
+
+func (c *cluster) query(sql string, args ...any) *cached {
+	return c.function(func(ctx context.Context, m *member) (string, error) { return format(m.db.Query(ctx, sql, args...)) })
+}
+
+// is checks the value on all members.
+func (f *cached) is(t testing.TB, want string) {
+	t.Helper()
+	for i, m := range f.cluster.members {
+		if got, err := m.cache.Get(within(t), f.number); got != want || err != nil {
+			t.Fatalf("member %d got %q, %v; want %q", i, got, err, want)
+		}
+	}
+}
+
+// stays checks that all members have a value without a load.
+func (f *cached) stays(t testing.TB, want string) {
+	t.Helper()
+	before := f.loads.Load()
+	f.is(t, want)
+	if f.loads.Load() != before {
+		t.Fatalf("the value %q was loaded again", want)
+	}
+}
+
+// fails checks the error on all members, and that its text has some parts.
+func (f *cached) fails(t testing.TB, want error, parts ...string) {
+	t.Helper()
+	for i, m := range f.cluster.members {
+		got, err := m.cache.Get(within(t), f.number)
+		if !errors.Is(err, want) {
+			t.Fatalf("member %d got %q, %v; want %v", i, got, err, want)
+		}
+		for _, part := range parts {
+			if !strings.Contains(err.Error(), part) {
+				t.Fatalf("the error lacks %q: %v", part, err)
+			}
+		}
+	}
+}

@@ -1,0 +1,212 @@
+package pgmemo
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"unicode/utf8"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+)
+
+const (
+	// maxKeys is the most row tags of one read. With more, it depends on the whole table.
+	maxKeys = 1000
+
+	// maxKeyLength is where the trigger cuts "column=value", in characters.
+	maxKeyLength = 256
+)
+
+// tagNames makes the tags of one database. They must agree with p2pcache.changes_since.
+type tagNames struct{ prefix string }
+
+// all is a tag of each value. A reset invalidates it.
+func (n tagNames) all() string { return n.prefix + "all" }
+
+// anyRow is invalidated by each write of a table.
+func (n tagNames) anyRow(table uint32) string { return fmt.Sprintf("%s%d", n.prefix, table) }
+
+// allRows is invalidated by the writes that do not name their rows.
+func (n tagNames) allRows(table uint32) string { return n.anyRow(table) + "/*" }
+
+// rows is invalidated by a write of a row that has or had a key, such as "id=7".
+func (n tagNames) rows(table uint32, key string) string {
+	if len(key) > maxKeyLength {
+		runes := []rune(key)
+		key = string(runes[:min(len(runes), maxKeyLength)])
+	}
+	sum := sha256.Sum256([]byte(key))
+	return fmt.Sprintf("%s%d/%x", n.prefix, table, sum[:8])
+}
+
+func (n tagNames) prefixed(tags []string) []string {
+	for i, tag := range tags {
+		tags[i] = n.prefix + tag
+	}
+	return tags
+}
+
+// typeMaps has a *pgtype.Map, which is not safe for concurrent use.
+var typeMaps = sync.Pool{New: func() any { return pgtype.NewMap() }}
+
+// binding is a query with its arguments.
+type binding struct {
+	query *analysis.Query
+	types *pgtype.Map
+
+	// args replaces each argument that gives row tags by its text. So the server gets the value that
+	// the tags were made of, whatever codecs and mode the pool has.
+	args []any
+
+	isCoarse bool // an argument has made a read with a key depend on its whole table
+}
+
+// bind returns the tags of a query with some arguments.
+func bind(names tagNames, q *analysis.Query, args []any) (_ *binding, tags []string, _ error) {
+	if len(args) != len(q.Params) {
+		return nil, nil, fmt.Errorf("got %d arguments, want %d", len(args), len(q.Params))
+	}
+	b := &binding{query: q, args: slices.Clone(args), types: typeMaps.Get().(*pgtype.Map)}
+	defer typeMaps.Put(b.types)
+	if err := b.refuseClock(); err != nil {
+		return nil, nil, err
+	}
+	for _, read := range q.Reads {
+		keys, err := b.keys(read.Key)
+		if len(read.Key) == 0 || err != nil {
+			b.isCoarse = b.isCoarse || err != nil
+			tags = append(tags, names.anyRow(read.Root))
+			continue
+		}
+		tags = append(tags, names.allRows(read.Root))
+		for _, key := range keys {
+			tags = append(tags, names.rows(read.Root, key))
+		}
+	}
+	slices.Sort(tags)
+	return b, slices.Compact(tags), nil
+}
+
+var clockWord = regexp.MustCompile(`(?i)\b(now|today|tomorrow|yesterday)\b`)
+
+func (b *binding) refuseClock() error {
+	for i, oid := range b.query.Params {
+		if !analysis.IsTime(oid) {
+			continue
+		}
+		// An argument that only the pool's own codecs can encode is no text.
+		if text, _ := b.types.Encode(oid, pgx.TextFormatCode, b.args[i], nil); clockWord.Match(text) {
+			return fmt.Errorf("%w: $%d means the present time: pass a time that is part of the key", ErrUntracked, i+1)
+		}
+	}
+	return nil
+}
+
+// errNoKey means that the text of a key, as the trigger would write it, is in doubt.
+var errNoKey = errors.New("the arguments give no row tags")
+
+// keys returns each combination of the values of some columns, as in "tenant=1,id=7".
+func (b *binding) keys(columns []analysis.Column) ([]string, error) {
+	keys := []string{""}
+	for i, column := range columns {
+		values, err := b.values(column)
+		if err != nil || len(keys)*len(values) > maxKeys {
+			return nil, errNoKey
+		}
+		var longer []string
+		for _, key := range keys {
+			if i > 0 {
+				key += ","
+			}
+			for _, value := range values {
+				longer = append(longer, key+column.Name+"="+value)
+			}
+		}
+		keys = longer
+	}
+	if slices.ContainsFunc(keys, b.mayDifferOnServer) {
+		return nil, errNoKey
+	}
+	return keys, nil
+}
+
+// mayDifferOnServer reports whether the server may have other bytes for a text. All its encodings
+// agree on ASCII.
+func (b *binding) mayDifferOnServer(text string) bool {
+	return !b.query.IsUTF8 && strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf })
+}
+
+// values returns the values of a column as the server prints them.
+func (b *binding) values(column analysis.Column) (all []string, err error) {
+	for _, v := range column.Values {
+		texts := []string{v.Literal}
+		if v.Param > 0 {
+			if texts, err = b.argument(v.Param-1, v.IsArray); err != nil {
+				return nil, err
+			}
+		}
+		for _, text := range texts {
+			if text, err = canonical(column.Kind, text); err != nil {
+				return nil, err
+			}
+			all = append(all, text)
+		}
+	}
+	return all, nil
+}
+
+// argument returns the text of an argument, or those of its elements. A null equals nothing, so it
+// is left out.
+func (b *binding) argument(i int, isArray bool) (texts []string, _ error) {
+	encoded, err := b.types.Encode(b.query.Params[i], pgx.TextFormatCode, b.args[i], []byte{})
+	if err != nil {
+		return nil, err
+	}
+	if encoded == nil {
+		b.args[i] = nil
+		return nil, nil
+	}
+	b.args[i] = string(encoded)
+	if !isArray {
+		return []string{string(encoded)}, nil
+	}
+	var elements pgtype.FlatArray[pgtype.Text]
+	if err := b.types.Scan(pgtype.TextArrayOID, pgx.TextFormatCode, encoded, &elements); err != nil {
+		return nil, err
+	}
+	for _, e := range elements {
+		// If a program has written the array by hand, the server may trim or unescape more than pgx.
+		if e.String != strings.TrimSpace(e.String) || strings.Contains(e.String, `\`) {
+			return nil, errNoKey
+		}
+		if e.Valid {
+			texts = append(texts, e.String)
+		}
+	}
+	return texts, nil
+}
+
+func canonical(kind analysis.Kind, text string) (string, error) {
+	switch kind {
+	case analysis.Integer:
+		number, err := strconv.ParseInt(text, 10, 64)
+		return strconv.FormatInt(number, 10), err
+	case analysis.UUID:
+		var id pgtype.UUID
+		err := id.Scan(text)
+		// pgx takes any byte for a hyphen, but the server also accepts hyphens in other places.
+		if !strings.EqualFold(strings.ReplaceAll(id.String(), "-", ""), strings.ReplaceAll(text, "-", "")) {
+			err = errNoKey
+		}
+		return id.String(), err
+	}
+	return text, nil
+}
