@@ -5,8 +5,10 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
+	github.com/jackc/pgx/v5 v5.13.0
 	github.com/p2pcache/p2pcache v0.0.0
 	github.com/p2pcache/p2pcache/node/nodeadmin v0.0.0-00010101000000-000000000000
+	github.com/p2pcache/p2pcache/node/pgmemo v0.0.0-00010101000000-000000000000
 	modernc.org/sqlite v1.44.0
 )
 
@@ -22,12 +24,16 @@ require (
 	github.com/hashicorp/go-multierror v1.1.1 // indirect
 	github.com/hashicorp/go-sockaddr v1.0.7 // indirect
 	github.com/hashicorp/golang-lru v1.0.2 // indirect
+	github.com/hashicorp/golang-lru/v2 v2.0.7 // indirect
 	github.com/hashicorp/memberlist v0.7.0 // indirect
+	github.com/jackc/pgpassfile v1.0.0 // indirect
+	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
+	github.com/jackc/puddle/v2 v2.2.3 // indirect
 	github.com/mattn/go-colorable v0.1.16 // indirect
 	github.com/mattn/go-isatty v0.0.24 // indirect
 	github.com/miekg/dns v1.1.74 // indirect
 	github.com/ncruces/go-strftime v1.0.0 // indirect
-	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20261227072056-d61400c39e5c // indirect
+	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20261230184719-34edfe94e8cf // indirect
 	github.com/prometheus/procfs v0.21.1 // indirect
 	github.com/remyoudompheng/bigfft v0.0.0-20230129092748-24d4a6f8daec // indirect
 	github.com/rs/zerolog v1.35.1 // indirect
@@ -51,3 +57,5 @@ replace github.com/p2pcache/p2pcache/internal/pages => ../../internal/pages
 replace github.com/p2pcache/p2pcache/node/nodeadmin => ../../node/nodeadmin
 
 replace github.com/p2pcache/p2pcache/node/nodeprom => ../../node/nodeprom
+
+replace github.com/p2pcache/p2pcache/node/pgmemo => ../../node/pgmemo

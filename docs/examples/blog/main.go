@@ -1,0 +1,150 @@
+// Command blog serves pages from PostgreSQL through the caches in blog.go. It has no invalidation
+// code, and yet all its members show a change of the database, whoever has made it. The queries in
+// package store are as sqlc has generated them.
+//
+// This starts three members and a PostgreSQL server of their own, and prints what to try:
+//
+//	docs/examples/blog/run.sh
+//
+// With another server, run "blog -db URL -migrate" once, and then start each member with -db.
+package main
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"flag"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/pgmemo"
+)
+
+//go:embed schema.sql
+var schema string
+
+const (
+	startTimeout = time.Minute
+	stopTimeout  = 30 * time.Second
+)
+
+type options struct {
+	database                 string
+	migrate                  bool
+	web, admin, gossip, join string
+}
+
+func main() {
+	var o options
+	flag.StringVar(&o.database, "db", "", "connection string; if empty, PGHOST and the like are used")
+	flag.BoolVar(&o.migrate, "migrate", false, "create and watch the tables, and exit")
+	flag.StringVar(&o.web, "web", "127.0.0.1:8080", "address for readers")
+	flag.StringVar(&o.admin, "admin", "127.0.0.1:9080", "loopback address for writes and the status")
+	flag.StringVar(&o.gossip, "gossip", "127.0.0.1:7946", "address at which members find each other")
+	flag.StringVar(&o.join, "join", "", "gossip address of any other member")
+	flag.Parse()
+
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx, o); err != nil {
+		slog.Error("the blog has stopped", "error", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, o options) error {
+	pool, err := pgxpool.New(ctx, o.database)
+	if err != nil {
+		return err
+	}
+	defer pool.Close()
+	if o.migrate {
+		return migrate(ctx, pool)
+	}
+
+	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: o.gossip, Logger: node.Slog(log)})
+	if err != nil {
+		return err
+	}
+	defer n.Close()
+	tags, err := memo.NewTags(n, node.GroupConfig{MaxBytes: 16 << 20, Replicas: 2})
+	if err != nil {
+		return err
+	}
+
+	starting, cancel := context.WithTimeout(ctx, startTimeout)
+	defer cancel()
+	// Join comes first. A member that begins to follow alone invalidates the values of all.
+	if o.join != "" {
+		if err := n.Join(starting, o.join); err != nil {
+			return err
+		}
+	}
+	db, err := pgmemo.Follow(starting, n, tags, pool, pgmemo.Config{})
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	b, err := newBlog(tags, db)
+	if err != nil {
+		return err
+	}
+	return serve(ctx, n, b, o)
+}
+
+// migrate is idempotent. The schema of pgmemo comes first, because ours calls its function watch.
+func migrate(ctx context.Context, pool *pgxpool.Pool) error {
+	if _, err := pool.Exec(ctx, pgmemo.Schema); err != nil {
+		return err
+	}
+	_, err := pool.Exec(ctx, schema)
+	return err
+}
+
+// serve answers requests until ctx ends. Then the node hands off its values, so that the other
+// members need not load them again.
+func serve(ctx context.Context, n *node.Node, b *blog, o options) error {
+	web, err := net.Listen("tcp", o.web)
+	if err != nil {
+		return err
+	}
+	defer web.Close()
+	admin, err := net.Listen("tcp", o.admin)
+	if err != nil {
+		return err
+	}
+	defer admin.Close()
+
+	webServer := &http.Server{Handler: b.forReaders(), ReadHeaderTimeout: 5 * time.Second}
+	adminServer := &http.Server{Handler: b.forAdmins(), ReadHeaderTimeout: 5 * time.Second}
+	failed := make(chan error, 2)
+	go func() { failed <- webServer.Serve(web) }()
+	go func() { failed <- adminServer.Serve(admin) }()
+	fmt.Printf("ready web=%s admin=%s gossip=%s\n", web.Addr(), admin.Addr(), n.Self().GossipAddr)
+
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+	}
+	stopping, cancel := context.WithTimeout(context.Background(), stopTimeout)
+	defer cancel()
+	// Each of these needs the ones after it.
+	return errors.Join(
+		webServer.Shutdown(stopping),
+		adminServer.Shutdown(stopping),
+		b.db.Close(),
+		n.Leave(stopping),
+	)
+}
