@@ -6,11 +6,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
@@ -23,53 +25,8 @@ type database struct {
 func startDatabase(t *testing.T) database {
 	t.Helper()
 	testenv.Program(t, "psql", "postgresql-client")
-	bin := filepath.Dir(serverProgram(t))
-	dir, err := os.MkdirTemp("", "postgres") // others may not enter t.TempDir, and the path of a socket must be short
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	var user *syscall.SysProcAttr
-	if os.Geteuid() == 0 { // PostgreSQL refuses to run as root
-		const nobody = 65534
-		user = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
-		if err := os.Chown(dir, nobody, nobody); err != nil {
-			t.Fatal(err)
-		}
-	}
-	program := func(name string, args ...string) *exec.Cmd {
-		cmd := exec.Command(filepath.Join(bin, name), args...)
-		cmd.Dir, cmd.SysProcAttr = dir, user
-		return cmd
-	}
-	data := filepath.Join(dir, "data")
-	if out, err := program("initdb", "--pgdata", data, "--username=postgres", "--auth=trust", "--encoding=UTF8", "--no-locale", "--no-sync").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	run(t, program("postgres", "-D", data, "-k", dir, "-c", "listen_addresses="))
-	db := database{t, []string{"PGHOST=" + dir, "PGUSER=postgres"}}
-	for tries := 0; db.psql("SELECT 1").Run() != nil; tries++ {
-		if tries == 300 {
-			t.Fatal("the database does not answer")
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
-	return db
-}
-
-// serverProgram finds initdb. Debian has it in a directory for each version.
-func serverProgram(t *testing.T) string {
-	t.Helper()
-	if path, err := exec.LookPath("initdb"); err == nil {
-		if path, err = filepath.EvalSymlinks(path); err == nil {
-			return path
-		}
-	}
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
-	if len(found) == 0 {
-		testenv.Missing(t, "initdb (Debian's package postgresql)")
-	}
-	return found[len(found)-1]
+	server := pgtest.Start(t)
+	return database{t, []string{"PGHOST=" + server.Dir, "PGPORT=" + strconv.Itoa(pgtest.Port), "PGUSER=postgres"}}
 }
 
 func (db database) psql(sql string) *exec.Cmd {
