@@ -40,6 +40,7 @@ var mayImport = map[string][]string{
 	"node/memo":         append([]string{"node/memo/internal/"}, inNode...),
 	"node/objects":      inNode,
 	"node/nodeprom":     append([]string{"internal/metrics"}, inNode...),
+	"node/pgmemo":       append([]string{"node/pgmemo/internal/", "node/memo", "node/memo/internal/"}, inNode...),
 	"node/nodeadmin":    append([]string{"internal/metrics", "internal/pages"}, inNode...),
 	"internal/access":   {},
 	"internal/changes":  {},
@@ -85,6 +86,7 @@ var mustNotKnow = map[string][]string{
 	"lru":        {"github.com/hashicorp/", "google.golang.org/", "github.com/rs/"},
 	"transport":  {"github.com/hashicorp/"},
 	"node":       {"github.com/prometheus/", "github.com/spf13/"},
+	"node/memo":  {"github.com/jackc/"},
 	"membership": {"net/http.", "github.com/prometheus/"},
 }
 
@@ -139,6 +141,16 @@ func TestOnlyTheListedFilesAskForTheMode(t *testing.T) {
 	})
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// Module pgmemo is upgraded apart from the root module, and shows what others can build on memo.
+func TestPgmemoImportsOnlyExportedAPI(t *testing.T) {
+	for _, imported := range goList(t, "-f", `{{join .Imports "\n"}}`, "./pgmemo/...") {
+		inner, ours := strings.CutPrefix(imported, module)
+		if ours && strings.Contains(inner, "internal/") && !strings.HasPrefix(inner, "node/pgmemo/") {
+			t.Errorf("pgmemo imports %s", inner)
+		}
 	}
 }
 

@@ -87,9 +87,6 @@ type cursors struct {
 }
 
 func newCursors(n *node.Node, group string) (*cursors, error) {
-	if _, exists := n.Group(group); exists {
-		return nil, fmt.Errorf("the node has a group %q already: close the other DB, or set Config.Name", group)
-	}
 	g, err := n.NewGroup(group, node.GroupConfig{MaxBytes: 1 << 20, Replicas: 2})
 	if err != nil {
 		return nil, err

@@ -28,12 +28,13 @@ var (
 // Config says how closely a database is followed.
 type Config struct {
 	// Poll is the pause between the polls of one member, which the cluster chooses. It decides how
-	// soon a commit invalidates values. The other members poll every 2 s, or three times in MaxLag
-	// if that is more often. If zero, 10 ms.
+	// soon a commit invalidates values. The other members poll every 2 s. Each member polls at least
+	// three times in MaxLag. If zero, 10 ms.
 	Poll time.Duration
 
 	// MaxLag bounds the staleness of values. A member that has not caught up for so long fails Gets
-	// of values from the database with ErrBehind. It is at least three times Poll. If zero, 15 s.
+	// of values from the database with ErrBehind. It must be longer than Poll, and should be longer
+	// than the cluster needs to replace a member that has died. If zero, 15 s.
 	MaxLag time.Duration
 
 	// Name tells databases apart if a cluster follows several. It is the same on all members, and
@@ -48,11 +49,14 @@ func (cfg Config) withDefaults() Config {
 }
 
 func (cfg Config) validate() error {
-	if cfg.Poll < 0 || cfg.MaxLag < 3*cfg.Poll {
-		return fmt.Errorf("got a Poll of %v and a MaxLag of %v: want a positive Poll, and a MaxLag of at least three times that", cfg.Poll, cfg.MaxLag)
+	if cfg.Poll < 0 || cfg.MaxLag <= cfg.Poll {
+		return fmt.Errorf("got a Poll of %v and a MaxLag of %v: want a positive Poll, and a longer MaxLag", cfg.Poll, cfg.MaxLag)
 	}
 	return nil
 }
+
+// group returns the name of the group that has the shared cursor.
+func (cfg Config) group() string { return cfg.qualified("pgmemo") }
 
 // qualified appends the Name to a word, if there is one.
 func (cfg Config) qualified(word string) string {
@@ -86,6 +90,12 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("pgmemo: %w", err)
 	}
+	if _, exists := n.Group(cfg.group()); exists {
+		return nil, fmt.Errorf("pgmemo: the node has a group %q already: close the other DB, or set Config.Name", cfg.group())
+	}
+	db := &DB{pool: pool, names: tagNames{prefix: cfg.qualified("pg") + "/"}}
+	tags.Require(db.names.all(), time.Now()) // the node may have values from a snapshot or from others
+
 	var s server
 	err := pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) (err error) {
 		s, err = checkServer(ctx, conn.Conn())
@@ -94,7 +104,6 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 	if err != nil {
 		return nil, fmt.Errorf("pgmemo: %w", err)
 	}
-	db := &DB{pool: pool, names: tagNames{prefix: cfg.qualified("pg") + "/"}}
 	db.analyses = newAnalyses(pool, s, n.Logger())
 	if db.follower, err = startFollower(n, tags, pool, db.names, cfg); err != nil {
 		return nil, fmt.Errorf("pgmemo: %w", err)

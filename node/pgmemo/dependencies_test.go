@@ -31,7 +31,7 @@ CREATE TABLE lines (tenant text, id int, amount int, PRIMARY KEY (tenant, id));
 CREATE TABLE "odd ""name"" %s's" ("a b'\ %I" text PRIMARY KEY, r int);
 CREATE TABLE unwatched (id int);
 CREATE VIEW named AS SELECT p.name, p.id, c.name AS category FROM products p JOIN categories c ON c.id = p.category;
-CREATE VIEW first_products AS SELECT * FROM products ORDER BY id LIMIT 1;
+CREATE VIEW first_products AS SELECT id FROM products ORDER BY id LIMIT 1;
 INSERT INTO categories VALUES (1, 'drinks'), (2, 'food');
 INSERT INTO products (id, category, name, sku, ref, price, stock, brand) VALUES
 	(1, 1, 'tea', 'Tée', 'a0000000-0000-0000-0000-000000000001', 1.0, 5, 'Acme'),
@@ -357,5 +357,37 @@ func TestAUserFindsTheQueryThatDependsOnAWholeTable(t *testing.T) {
 	}
 	if s := db.Stats(); s.Resets != 2 || s.LastReset != "DDL on the relation public.products" {
 		t.Errorf("got %+v", s)
+	}
+}
+
+// The kinds of nodes in a parse tree differ between versions of the server.
+func TestOrdinarySQLIsNotRefused(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, startServer(t), shop)
+	db := startCluster(t, d, 1, syncOnly).members[0].db
+	expressions := []string{
+		"CASE stock WHEN 1 THEN coalesce(name, '') ELSE nullif(name, 'x') END, greatest(id, 1), name COLLATE \"C\"",
+		"(id, stock) < (1, 2), ROW(id, name), (p).name, stock IS DISTINCT FROM 1, (stock > 1) IS TRUE, ref IS NULL",
+		"(ARRAY[id])[1:1], ARRAY[id]::text[], name::code, state::text, name::state, id BETWEEN 1 AND 2, name ILIKE 'a%'",
+		"to_jsonb(p) ->> 'id', json_build_object('a', id), jsonb_path_query_first(to_jsonb(p), '$.id'), name || id",
+		"date_trunc('day', added), added::date, added + interval '1 day', added AT TIME ZONE 'UTC', extract(year FROM added)",
+		"added > date '2020-01-01', age(added, added), make_interval(days => stock), to_timestamp(name, 'YYYY')",
+		"ts_rank(to_tsvector('english', name), websearch_to_tsquery('tea')), xmlelement(name a, name), trim(name)",
+		"sum(stock) OVER (ORDER BY added RANGE '1 day' PRECEDING), lag(id) OVER (), price::money, md5(name)",
+		"(SELECT json_agg(c ORDER BY id) FILTER (WHERE id > 0) FROM categories c), id IN (SELECT id FROM lines)",
+		"(SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY id) + grouping(tenant) FROM lines GROUP BY CUBE (tenant) LIMIT 1)",
+		"(SELECT max(i) FROM unnest(ARRAY[1]) WITH ORDINALITY u(n, i), (VALUES (1), (2)) v, generate_series(1, 2))",
+		"(SELECT a FROM jsonb_to_recordset('[]') r(a int)), (SELECT a FROM xmltable('/a' PASSING '<a/>' COLUMNS a text))",
+		`(WITH RECURSIVE r(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM r WHERE n < 3)
+			SEARCH DEPTH FIRST BY n SET o CYCLE n SET c USING path SELECT max(n) FROM r)`,
+	}
+	if d.ask(t, "SELECT current_setting('server_version_num')::int >= 170000") == "true" {
+		expressions = append(expressions, "json_object('a': id), name IS JSON, json_value(to_jsonb(p), '$.id' DEFAULT 1 ON ERROR)",
+			"(SELECT json_arrayagg(a) FROM json_table('[]', '$[*]' COLUMNS (a int PATH '$')))")
+	}
+	for _, list := range expressions {
+		if _, err := db.Explain(within(t), "SELECT "+list+" FROM products p"); err != nil {
+			t.Errorf("%s: %v", list, err)
+		}
 	}
 }

@@ -73,7 +73,6 @@ func startFollower(n *node.Node, tags *memo.Tags, pool *pgxpool.Pool, names tagN
 		f.running.Wait()
 		return p.close()
 	})
-	tags.Require(names.all(), time.Now()) // the node may have values from a snapshot or from others
 	f.running.Go(f.run)
 	return f, nil
 }
@@ -125,7 +124,7 @@ func (f *follower) run() {
 	idle := min(maxIdle, f.cfg.MaxLag/3)
 	var fullAt time.Time       // when the last successful full poll began
 	var fullTook time.Duration // in the database
-	for f.pause(f.cfg.Poll, f.wake) {
+	for f.pause(min(f.cfg.Poll, f.cfg.MaxLag/3), f.wake) {
 		r, isLeader, since := f.takeRound(), f.poller.cursors.isOwner(), time.Since(fullAt)
 		isLeaderDue := isLeader && since >= max(minFullPollPause, fullPollShare*fullTook)
 		isFull := r != nil || since >= idle || isLeaderDue
@@ -138,10 +137,10 @@ func (f *follower) run() {
 			fullAt, fullTook = began, outcome.queryTime
 			f.noteCaughtUp(began)
 		}
-		f.record(outcome, err)
-		if errors.Is(err, node.ErrClosed) { // the node was closed without the DB
+		if errors.Is(err, node.ErrClosed) { // the node was closed before the DB
 			f.stop()
 		}
+		f.record(outcome, err)
 		if r != nil {
 			r.err = err
 			close(r.done)

@@ -44,7 +44,7 @@ func newPoller(n *node.Node, tags *memo.Tags, pool *pgxpool.Pool, names tagNames
 	if err != nil {
 		return nil, err
 	}
-	c, err := newCursors(n, cfg.qualified("pgmemo"))
+	c, err := newCursors(n, cfg.group())
 	if err != nil {
 		own.Close()
 		return nil, err

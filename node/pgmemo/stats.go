@@ -15,7 +15,7 @@ import (
 // member whose poll has made it, so add the counts of all members.
 type Stats struct {
 	// Lag is the time since the start of the last poll with which this member has caught up. It
-	// is an upper bound on the staleness of values, and saws up to 2 s on a healthy member.
+	// is an upper bound on the staleness of values, and reaches 2 s on a healthy member.
 	Lag time.Duration
 
 	Polls       uint64
@@ -58,9 +58,9 @@ type Dependency struct {
 }
 
 // Queries returns the queries that loads on this member have run, the most frequent one first. It
-// remembers the last 4,096.
+// remembers the last 4,096. A load runs on the owner of its key, so other members may have others.
 func (db *DB) Queries() []QueryInfo {
-	var all []QueryInfo
+	all := []QueryInfo{}
 	for _, key := range db.analyses.known.Keys() {
 		known, ok := db.analyses.known.Peek(key)
 		if !ok || known.last.Load() == nil {

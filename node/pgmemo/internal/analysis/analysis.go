@@ -105,11 +105,14 @@ func Analyze(ctx context.Context, conn *pgx.Conn, sql string) (*Query, error) {
 			return nil, err
 		}
 		c, err := s.check(ctx, conn)
+		if errors.Is(err, errDropped) {
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}
 		// DDL between the parsing and the recording of a definition would go unnoticed. So an
-		// analysis counts only if all definitions were recorded before its end, and none by itself.
+		// analysis counts only if it has no definition left to record.
 		isNew, err := c.register(ctx, conn, s)
 		if err != nil {
 			return nil, err

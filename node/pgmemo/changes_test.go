@@ -1,0 +1,208 @@
+//go:build unix
+
+package pgmemo_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo"
+)
+
+const events = `
+CREATE TABLE events (id int, kind int, size int, PRIMARY KEY (id, kind)) PARTITION BY LIST (kind);
+CREATE TABLE events_1 PARTITION OF events FOR VALUES IN (1);
+CREATE TABLE events_2 PARTITION OF events FOR VALUES IN (2);
+INSERT INTO events VALUES (1, 1, 10), (2, 2, 20);
+SELECT p2pcache.watch('events');
+`
+
+// change is some SQL that changes the result of a query.
+type change struct{ name, query, setUp, role, sql string }
+
+func (test change) run(t *testing.T, c *cluster) {
+	if test.setUp != "" {
+		c.change(t, test.setUp)
+	}
+	q, before := c.query(test.query), c.ask(t, test.query)
+	q.is(t, before)
+	q.stays(t, before)
+	c.execAs(t, test.role, test.sql)
+	c.sync(t)
+	after := c.ask(t, test.query)
+	if after == before {
+		t.Fatalf("the result is still %q", before)
+	}
+	q.is(t, after)
+	q.stays(t, after)
+}
+
+func TestEveryKindOfWriteInvalidates(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop+events), 3, syncOnly)
+	const stock, ofKind = "SELECT stock FROM products WHERE id = 1", "SELECT sum(size) FROM events_2 WHERE kind = 2"
+	for _, test := range []change{
+		{"upsert", stock, "", "app", "INSERT INTO products (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET stock = 6"},
+		{"merge", stock, "", "app", "MERGE INTO products USING (SELECT 1 AS i) s ON id = i WHEN MATCHED THEN UPDATE SET stock = 7"},
+		{"in a CTE", stock, "", "app", "WITH u AS (UPDATE products SET stock = 8 RETURNING 1) SELECT"},
+		{"through a view", stock, "CREATE VIEW p AS TABLE products", "app", "UPDATE p SET stock = 9"},
+		{"replica role", stock, "", "postgres", "SET session_replication_role = replica; UPDATE products SET stock = 10"},
+		{"many rows", "SELECT count(*) FROM products WHERE id = 5000", "", "app", "INSERT INTO products (id) SELECT generate_series(10, 5000)"},
+		{"many statements", "SELECT count(*) FROM lines WHERE id = 15000", "", "app",
+			"DO $$ BEGIN FOR i IN 1..15000 LOOP INSERT INTO lines VALUES ('c', i); END LOOP; END $$"},
+		{"cascade", stock, "", "app", "DELETE FROM categories WHERE id = 1"},
+		{"truncate", "SELECT name FROM products WHERE id = 3", "", "app", "TRUNCATE categories CASCADE"},
+		{"partition", "SELECT size FROM events WHERE id = 1", "", "app", "UPDATE events_1 SET size = 11"},
+		{"parent", ofKind, "", "app", "UPDATE events SET size = 21 WHERE id = 2"},
+		{"between partitions", ofKind, "", "app", "UPDATE events SET kind = 2"},
+	} {
+		t.Run(test.name, func(t *testing.T) { test.run(t, c) })
+	}
+}
+
+func TestTheOrderOfCommitsDoesNotMatter(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, syncOnly)
+	first, second := c.query("SELECT stock FROM products WHERE id = 1"), c.query("SELECT stock FROM products WHERE id = 2")
+	slow := c.connect(t, "app")
+	must(slow.Exec(within(t), "BEGIN; UPDATE products SET stock = 6 WHERE id = 1"))(t)
+	first.is(t, "5")
+	second.is(t, "0")
+	c.change(t, "UPDATE products SET stock = 1 WHERE id = 2")
+	first.stays(t, "5")
+	second.is(t, "1")
+	must(slow.Exec(within(t), "COMMIT"))(t)
+	c.sync(t)
+	first.is(t, "6")
+	second.stays(t, "1")
+}
+
+func TestACommitInvalidatesWithoutSync(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, pgmemo.Config{MaxLag: patience})
+	q := c.query("SELECT stock FROM products WHERE id = 1")
+	q.is(t, "5")
+	for sql, want := range map[string]string{"UPDATE products SET stock = 6": "6", "ALTER TABLE products ALTER stock TYPE int USING 7": "7"} {
+		c.exec(t, sql)
+		for _, m := range c.members {
+			eventually(t, sql+" shows", func() bool { return must(m.cache.Get(within(t), q.number))(t) == want })
+		}
+	}
+}
+
+func TestDDLOnWhatAQueryUsesInvalidates(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop+events), 3, syncOnly)
+	const stock = "SELECT stock FROM products WHERE id = 1"
+	for _, test := range []change{
+		{"rewrite", stock, "", "app", "ALTER TABLE products ALTER stock TYPE int USING stock + 1"},
+		{"new column", "SELECT * FROM categories WHERE id = 1", "", "app", "ALTER TABLE categories ADD rank int DEFAULT 1"},
+		{"view", "SELECT * FROM v", "CREATE VIEW v AS SELECT 1", "app", "CREATE OR REPLACE VIEW v AS SELECT 2"},
+		{"function", "SELECT f()", "CREATE FUNCTION f() RETURNS int RETURN 1", "app", "CREATE OR REPLACE FUNCTION f() RETURNS int RETURN 2"},
+		{"overload", "SELECT upper(name) FROM products WHERE id = 1", "", "app", "CREATE FUNCTION upper(varchar) RETURNS text RETURN 'x'"},
+		{"enum", "SELECT to_jsonb(p) FROM products p WHERE id = 1", "", "app", "ALTER TYPE state RENAME VALUE 'new' TO 'fresh'"},
+		{"triggers off and on", stock, "", "app", `ALTER TABLE products DISABLE TRIGGER p2pcache_update;
+			UPDATE products SET stock = 0; ALTER TABLE products ENABLE ALWAYS TRIGGER p2pcache_update`},
+		{"unwatch and watch", stock, "", "app", "SELECT p2pcache.unwatch('products'); UPDATE products SET stock = 1; SELECT p2pcache.watch('products')"},
+		{"swapped tables", "SELECT sum(amount) FROM lines", "CREATE TABLE next (amount int); SELECT p2pcache.watch('next')", "app",
+			"ALTER TABLE lines RENAME TO last; ALTER TABLE next RENAME TO lines"},
+		{"detach", "SELECT sum(size) FROM events", "", "app", "ALTER TABLE events DETACH PARTITION events_2"},
+		{"attach", "SELECT sum(size) FROM events", "", "app", "ALTER TABLE events ATTACH PARTITION events_2 DEFAULT"},
+		{"earlier in the search path", stock, "", "app",
+			"CREATE SCHEMA app; CREATE TABLE app.products AS SELECT 1 AS id, 99 AS stock; SELECT p2pcache.watch('app.products')"},
+	} {
+		t.Run(test.name, func(t *testing.T) { test.run(t, c) })
+	}
+}
+
+func TestOtherDDLInvalidatesNothing(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, syncOnly)
+	q := c.query("SELECT name FROM named WHERE id = 1")
+	q.is(t, "tea")
+	c.query("SELECT count(*) FROM lines").is(t, "3")
+	for _, sql := range []string{
+		"CREATE TABLE reviews (product bigint REFERENCES products); CREATE VIEW r AS TABLE reviews",
+		"SELECT p2pcache.watch('reviews')",
+		"ALTER TABLE unwatched ADD name text; DROP TABLE unwatched",
+		"CREATE SCHEMA other; CREATE TABLE other.products (id int); CREATE TEMP TABLE products (id int)",
+		"CREATE FUNCTION f() RETURNS int RETURN 1; CREATE TYPE e AS ENUM ('a')",
+		"CREATE INDEX ON products (stock)",
+		"VACUUM (FREEZE, ANALYZE)",
+		"TRUNCATE lines",
+		pgmemo.Schema,
+		"SELECT p2pcache.watch('products'), p2pcache.watch('products', 'name')",
+	} {
+		c.change(t, sql)
+		t.Logf("after %.60s", sql)
+		q.stays(t, "tea")
+	}
+	c.execAs(t, "postgres", "CREATE ROLE other; GRANT app TO other")
+	c.sync(t)
+	q.stays(t, "tea")
+}
+
+func TestATableIsRefusedOnceItsChangesCouldBeMissed(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop+events), 3, syncOnly)
+	for _, test := range []struct{ table, sql, reason string }{
+		{"events", "CREATE TABLE events_3 PARTITION OF events FOR VALUES IN (3)", "new partition"},
+		{"products", "ALTER TABLE products DISABLE TRIGGER USER; ALTER TABLE products ENABLE TRIGGER USER", "disabled"},
+		{"products", "DROP TRIGGER p2pcache_truncate ON products", "dropped"},
+		{"products", "SELECT p2pcache.unwatch('products')", "not watched"},
+	} {
+		q := c.query("SELECT count(*) > 0 FROM " + test.table)
+		q.is(t, "true")
+		c.change(t, test.sql)
+		q.fails(t, pgmemo.ErrUntracked, test.reason, "p2pcache.watch('public."+test.table+"')")
+		c.exec(t, "SELECT p2pcache.watch('"+test.table+"')")
+		q.is(t, "true")
+	}
+}
+
+func TestATableThatASubscriptionWritesIsRefused(t *testing.T) {
+	t.Parallel()
+	server := startServer(t, "wal_level=logical")
+	publisher := newDatabase(t, server, "CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t")
+	c := startCluster(t, newDatabase(t, server, "CREATE TABLE t (id int PRIMARY KEY); SELECT p2pcache.watch('t')"), 1, syncOnly)
+	q := c.query("SELECT count(*) FROM t")
+	q.is(t, "0")
+	c.execAs(t, "postgres", "CREATE SUBSCRIPTION s CONNECTION $$"+publisher.address("postgres")+"$$ PUBLICATION p WITH (create_slot = false, enabled = false)")
+	c.sync(t)
+	q.fails(t, pgmemo.ErrUntracked, "subscription")
+}
+
+func TestAValueIsNotServedOnceItsPrivilegeIsRevoked(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), "SELECT"), 1, syncOnly)
+	c.execAs(t, "postgres", "CREATE ROLE readers; CREATE TABLE t (id int); SELECT p2pcache.watch('t')")
+	q := c.query("SELECT count(*) FROM t")
+	for _, revoke := range []string{"REVOKE readers FROM app", "REVOKE SELECT ON t FROM readers"} {
+		c.execAs(t, "postgres", "GRANT SELECT ON t TO readers; GRANT readers TO app")
+		c.sync(t)
+		q.is(t, "0")
+		c.execAs(t, "postgres", revoke)
+		c.sync(t)
+		if _, err := c.members[0].cache.Get(within(t), q.number); err == nil || !strings.Contains(err.Error(), "permission denied") {
+			t.Errorf("after %s: got %v", revoke, err)
+		}
+	}
+}
+
+func TestWritesAreFollowedIfAWatchedColumnChanges(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), `CREATE TABLE t (id int PRIMARY KEY, a text, b int, n int);
+		INSERT INTO t VALUES (1, '2', 3, 0); SELECT p2pcache.watch('t', 'a', 'b')`), 1, syncOnly)
+	const write = "UPDATE t SET n = n + 1"
+	for _, test := range []change{
+		{"type", "SELECT n FROM t WHERE a = 2", "ALTER TABLE t ALTER a TYPE int USING a::int", "app", write},
+		{"swapped", "SELECT n FROM t WHERE a = 3", "ALTER TABLE t RENAME a TO c; ALTER TABLE t RENAME b TO a; ALTER TABLE t RENAME c TO b", "app", write},
+		{"renamed", "SELECT n FROM t WHERE id = 1", "ALTER TABLE t RENAME a TO c", "app", write},
+		{"dropped", "SELECT n FROM t WHERE id = 1", "ALTER TABLE t DROP b", "app", write},
+	} {
+		t.Run(test.name, func(t *testing.T) { test.run(t, c) })
+	}
+	if got := c.ask(t, "SELECT cardinality(missing) FROM p2pcache.watches"); got != "2" {
+		t.Errorf("%s columns are reported as missing, want 2", got)
+	}
+}

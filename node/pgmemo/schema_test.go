@@ -1,0 +1,234 @@
+//go:build unix
+
+package pgmemo_test
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/node/pgmemo"
+)
+
+func wantError(t testing.TB, err error, part string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), part) {
+		t.Errorf("got %v, want an error with %q", err, part)
+	}
+}
+
+func TestFollowSaysWhatAnInstallationLacks(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, startServer(t), shop)
+	n := nodetest.Start(t, 1)[0]
+	tags := must(memo.NewTags(n, node.GroupConfig{}))(t)
+	follow := func(address string, cfg pgmemo.Config) error {
+		db, err := pgmemo.Follow(within(t), n, tags, openPool(t, address), cfg)
+		if err == nil {
+			db.Close()
+		}
+		return err
+	}
+	wantError(t, follow(d.address("app"), pgmemo.Config{Poll: -1}), "positive Poll")
+	wantError(t, follow(d.address("app"), pgmemo.Config{Poll: time.Minute}), "MaxLag")
+	wantError(t, follow(database{d.server, "postgres"}.address("app"), syncOnly), "run pgmemo.Schema")
+	wantError(t, follow(database{d.server.Standby(t), d.name}.address("app"), syncOnly), "standby")
+
+	d.execAs(t, "postgres", "CREATE ROLE reader LOGIN; REVOKE TEMP ON DATABASE "+d.name+" FROM PUBLIC")
+	wantError(t, follow(d.address("reader"), syncOnly), "GRANT USAGE ON SCHEMA p2pcache TO reader")
+	d.exec(t, "GRANT USAGE ON SCHEMA p2pcache TO reader")
+	wantError(t, follow(d.address("reader"), syncOnly), "TEMPORARY")
+	d.exec(t, "GRANT TEMP ON DATABASE "+d.name+" TO reader")
+	check(t, follow(d.address("reader"), syncOnly))
+
+	d.exec(t, "CREATE OR REPLACE VIEW p2pcache.probe_view AS SELECT name, id FROM p2pcache.probe LIMIT 1")
+	wantError(t, follow(d.address("app"), syncOnly), "cannot read the server's parse trees")
+	d.exec(t, "CREATE OR REPLACE FUNCTION p2pcache.version() RETURNS int RETURN 2")
+	wantError(t, follow(d.address("app"), syncOnly), "version 2")
+	wantError(t, d.try(t, "app", pgmemo.Schema), "newer")
+}
+
+func TestMembersNeedOnlyUsageAndWritersNothing(t *testing.T) {
+	t.Parallel()
+	d := database{startServer(t), "locked"}
+	admin := database{d.server, "postgres"}
+	admin.execAs(t, "postgres", "CREATE ROLE member LOGIN; CREATE ROLE writer LOGIN")
+	admin.execAs(t, "postgres", "CREATE DATABASE locked OWNER app")
+	d.exec(t, `ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO member, writer;
+		ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM PUBLIC`)
+	d.exec(t, pgmemo.Schema+shop+"GRANT USAGE ON SCHEMA p2pcache TO member")
+	admin.execAs(t, "postgres", `ALTER ROLE member SET default_transaction_read_only = on;
+		ALTER ROLE member SET default_transaction_isolation = serializable`)
+	c := startCluster(t, d, 1, syncOnly, func(cfg *pgxpool.Config) { cfg.ConnConfig.User = "member" })
+	q := c.query(stockOfTea)
+	q.is(t, "5")
+	d.execAs(t, "writer", "SET search_path = ''; UPDATE public.products SET stock = 6")
+	c.sync(t)
+	q.is(t, "6")
+
+	for _, table := range []string{"changes", "pruning", "epoch", "objects"} {
+		wantError(t, d.try(t, "member", "SELECT FROM p2pcache."+table), "permission denied")
+	}
+	wantError(t, d.try(t, "writer", "SELECT p2pcache.poll('1:1:', false)"), "permission denied")
+	const loose = `SELECT proname FROM pg_proc WHERE pronamespace = 'p2pcache'::regnamespace
+		AND NOT coalesce('search_path=pg_catalog, pg_temp' = ANY (proconfig), false)`
+	if got := d.ask(t, loose); got != "" {
+		t.Errorf("these functions have no fixed search_path: %s", got)
+	}
+}
+
+func TestItWorksThroughPgBouncerInTransactionMode(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, startServer(t), shop)
+	d.server.StartBouncer(t, "app", "postgres")
+	c := startCluster(t, d, 3, syncOnly, func(cfg *pgxpool.Config) {
+		cfg.ConnConfig.Port, cfg.ConnConfig.DefaultQueryExecMode = pgtest.BouncerPort, pgx.QueryExecModeExec
+	})
+	for _, test := range []change{
+		{"write", stockOfTea, "", "app", "UPDATE products SET stock = 6"},
+		{"DDL", stockOfTea, "", "app", "ALTER TABLE products ALTER stock TYPE int USING 7"},
+	} {
+		t.Run(test.name, func(t *testing.T) { test.run(t, c) })
+	}
+}
+
+func TestMembersMayInstallAndWatchAtTheSameTime(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, startServer(t), "DROP SCHEMA p2pcache CASCADE; CREATE TABLE t (id int PRIMARY KEY, a int, b int)")
+	var running sync.WaitGroup
+	for _, column := range []string{"a", "b", "a", "b"} {
+		conn := d.connect(t, "app")
+		running.Go(func() {
+			for _, sql := range []string{pgmemo.Schema, "SELECT p2pcache.watch('t', '" + column + "')"} {
+				if _, err := conn.Exec(t.Context(), sql); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	running.Wait()
+	if got := d.ask(t, "SELECT rel::text, ARRAY(SELECT unnest(columns) ORDER BY 1), problem FROM p2pcache.watches"); got != "t,[a b id],<nil>" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestWatchExplainsBadArgumentsAndLeavesNothingBehind(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, startServer(t), shop+events)
+	wantError(t, d.try(t, "app", "SELECT p2pcache.watch('products', 'colour')"), "no column 'colour'")
+	wantError(t, d.try(t, "app", "SELECT p2pcache.watch('named')"), "is a view")
+	wantError(t, d.try(t, "app", "SELECT p2pcache.watch(NULL)"), "null")
+
+	const left = `SELECT count(*) FROM pg_trigger WHERE NOT tgisinternal
+		UNION ALL SELECT count(*) FROM pg_proc WHERE oid >= 16384 AND prorettype = 'trigger'::regtype`
+	d.exec(t, "SELECT p2pcache.unwatch(rel) FROM p2pcache.watches; SELECT p2pcache.unwatch('unwatched')")
+	if got := d.ask(t, left); got != "0;0" {
+		t.Errorf("unwatch has left triggers and functions: %s", got)
+	}
+	d.exec(t, "SELECT p2pcache.watch('events'); DROP SCHEMA p2pcache CASCADE; DELETE FROM events")
+	if got := d.ask(t, left); got != "0;0" {
+		t.Errorf("dropping the schema has left triggers and functions: %s", got)
+	}
+}
+
+// writeOften commits one statement at a time.
+const writeOften = "DO $$ BEGIN FOR i IN 1..%d LOOP UPDATE counters SET n = i WHERE id = i %% 100; COMMIT; END LOOP; END $$"
+
+const counters = `CREATE TABLE counters (id int PRIMARY KEY, n int);
+	INSERT INTO counters SELECT generate_series(0, 100), 0; SELECT p2pcache.watch('counters');`
+
+func TestWritersBoundTheChangesIfNoMemberPolls(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t, "synchronous_commit=off"), shop+counters), 1, syncOnly)
+	early, open := c.query(stockOfTea), c.query("SELECT count(*) FROM lines")
+	early.is(t, "5")
+	c.exec(t, "UPDATE products SET stock = 6")
+	long := c.connect(t, "app")
+	must(long.Exec(within(t), "BEGIN; DELETE FROM lines"))(t)
+
+	// The open transaction keeps old row versions, which would make updates of few rows slow.
+	c.exec(t, "DO $$ BEGIN FOR i IN 101..70000 LOOP INSERT INTO counters VALUES (i); COMMIT; END LOOP; END $$")
+	if rows := must(strconv.Atoi(c.ask(t, "SELECT count(*) FROM p2pcache.changes")))(t); rows > 45_000 {
+		t.Errorf("%d changes are left", rows)
+	}
+	c.sync(t)
+	early.is(t, "6")
+	if reason := c.members[0].db.Stats().LastReset; !strings.Contains(reason, "pruned") {
+		t.Errorf("the last reset was because %s", reason)
+	}
+
+	open.is(t, "3")
+	must(long.Exec(within(t), "COMMIT"))(t)
+	c.sync(t)
+	open.is(t, "0")
+	early.stays(t, "6")
+}
+
+func TestMembersPruneWithoutAResetAndWritersDoNotWaitForThat(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop+counters), 1, syncOnly)
+	q := c.query(stockOfTea)
+	q.is(t, "5")
+	pruner := c.connect(t, "app")
+	must(pruner.Exec(within(t), "BEGIN; UPDATE p2pcache.pruning SET marked_at = '-infinity'; SELECT p2pcache.prune(1)"))(t)
+	c.exec(t, fmt.Sprintf(writeOften, 2000))
+	c.sync(t)
+	must(pruner.Exec(within(t), "COMMIT"))(t)
+	for range 2 {
+		c.change(t, "UPDATE p2pcache.pruning SET marked_at = '-infinity'")
+	}
+	if left := c.ask(t, "SELECT count(*) FROM p2pcache.changes"); left != "0" {
+		t.Errorf("%s changes are left", left)
+	}
+	q.stays(t, "5")
+}
+
+func TestSerializableWritersOfOtherRowsDoNotConflict(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, startServer(t, "default_transaction_isolation=serializable"), counters)
+	c := startCluster(t, d, 1, syncOnly)
+	writers := []*pgx.Conn{d.connect(t, "app"), d.connect(t, "app")}
+	for i, w := range writers {
+		must(w.Exec(within(t), "BEGIN"))(t)
+		must(w.Exec(within(t), fmt.Sprintf("DO $$ BEGIN FOR i IN 1..2000 LOOP INSERT INTO counters VALUES (%d + i); END LOOP; END $$", 10000*(i+1))))(t)
+		c.sync(t)
+	}
+	if locked := d.ask(t, "SELECT DISTINCT relation::regclass::text FROM pg_locks WHERE mode = 'SIReadLock' AND relation >= 16384 AND relation::regclass::text LIKE 'p2pcache.%'"); locked != "" {
+		t.Errorf("there are predicate locks on %s", locked)
+	}
+	for _, w := range writers {
+		must(w.Exec(within(t), "COMMIT"))(t)
+	}
+}
+
+func TestOnlyOneMemberPollsOften(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop), 4, pgmemo.Config{})
+	var before []uint64
+	for _, m := range c.members {
+		before = append(before, m.db.Stats().Polls)
+	}
+	began := time.Now()
+	leader := c.members[0].node.Owners("pgmemo", "cursor", 1)[0].Name
+	for i, m := range c.members {
+		if m.node.Self().Name == leader {
+			eventually(t, "the leader polls", func() bool { return m.db.Stats().Polls > before[i]+100 })
+		}
+	}
+	for i, m := range c.members {
+		polls := m.db.Stats().Polls - before[i]
+		if most := 2 + uint64(time.Since(began)/(2*time.Second)); m.node.Self().Name != leader && polls > most {
+			t.Errorf("member %d has polled %d times, want at most %d", i, polls, most)
+		}
+	}
+}
