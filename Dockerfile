@@ -10,6 +10,7 @@ COPY cmd/p2pcache/go.mod cmd/p2pcache/go.sum cmd/p2pcache/
 COPY internal/pages/go.mod internal/pages/go.sum internal/pages/
 COPY node/nodeadmin/go.mod node/nodeadmin/go.sum node/nodeadmin/
 COPY node/nodeprom/go.mod node/nodeprom/go.sum node/nodeprom/
+COPY node/pgmemo/go.mod node/pgmemo/go.sum node/pgmemo/
 RUN go mod download
 COPY . .
 # The version that the binary tells is that of the tag or commit: .git is part of the context.

@@ -23,8 +23,10 @@ EOF_USAGE
 }
 
 readonly module=github.com/p2pcache/p2pcache
-readonly nested=(node/nodeprom internal/pages node/nodeadmin cmd/p2pcache) # each may require those before it
-readonly trial=v0.999.0                                                    # a version that no release has
+readonly trial=v0.999.0 # a version that no release has
+
+# Each may require those before it.
+readonly nested=(node/pgmemo node/nodeprom internal/pages node/nodeadmin cmd/p2pcache)
 
 say() { printf 'modules: %s\n' "$*"; }
 

@@ -7,8 +7,8 @@ usage() {
 usage: scripts/test.sh [--quick]
 
 Runs the tests of every package of the workspace, with real processes, and prints each package's
-result as it arrives. It needs Go, and memcached, which it installs as root on Debian. At the end it
-lists what it has left to the full check, .ci/run.
+result as it arrives. It needs Go. As root on Debian, it installs memcached, PostgreSQL and
+PgBouncer. At the end it lists what it has left to the full check, .ci/run.
 
   --quick   check the format, lint the workspace, and run its tests with -short. This needs only Go.
             A test is skipped if its program is missing.
@@ -39,7 +39,7 @@ test_workspace() {
 }
 
 tests() {
-  if need_memcached; then
+  if need_memcached && need_postgres; then
     export REQUIRE_TEST_TOOLS=1 # a test that lacks a program fails: see internal/testenv
   elif [ -n "${REQUIRE_TEST_TOOLS:-}" ]; then
     return 1

@@ -37,7 +37,7 @@ root_changes() {
   (cd "$1" && GOWORK=off retry go mod download && GOWORK=off api -m -w api "$module")
   changes=$(api -m -incompatible "$1/api" "$root_api")
   grep -vE ': changed from (.*) to \1$' <<<"${changes//"$module/$wire."/}" |
-    grep -vE "^- (\./|package $module/)(cmd|scripts|node/node(prom|admin))/?" || true
+    grep -vE "^- (\./|package $module/)(cmd|scripts|node/node(prom|admin)|node/pgmemo)/?" || true
 }
 
 # wire_changes RELEASE prints the incompatible changes of the types that transport has as aliases.
@@ -56,7 +56,7 @@ wire_changes() {
 # nested_changes RELEASE prints the incompatible changes of the nested modules.
 nested_changes() {
   local package
-  for package in node/nodeprom node/nodeadmin; do
+  for package in node/nodeprom node/nodeadmin node/pgmemo; do
     if ! [ -d "$1/$package" ]; then continue; fi
     (cd "$1" && api -w package.api "$module/$package")
     api -incompatible "$1/package.api" "$module/$package" | sed "s|^- |- ./$package.|"

@@ -84,6 +84,9 @@ need() {
 # need_memcached installs the server and its script memcached-tool.
 need_memcached() { need memcached /usr/share/memcached/scripts/memcached-tool=memcached perl; }
 
+# need_postgres installs the server, its client, and PgBouncer.
+need_postgres() { need '/usr/lib/postgresql/*/bin/initdb=postgresql' psql=postgresql-client pgbouncer; }
+
 # need_c_compiler installs what the race detector links with. Go uses cgo as soon as it finds gcc,
 # and then needs the headers too.
 need_c_compiler() {
@@ -96,8 +99,8 @@ apt_get() {
     apt-get -qq -o DPkg::Lock::Timeout=600 -o Acquire::Retries=3 "$@"
 }
 
-# need_forge PROGRAM PACKAGE installs a package of conda-forge into bin/PACKAGE, unless its program
-# is there.
+# need_forge PROGRAM PACKAGE [VERSION] installs a package of conda-forge into bin/PACKAGE, unless its
+# program is there.
 need_forge() {
   if [ -x "bin/$2/bin/$1" ]; then return; fi
   if ! command -v micromamba >/dev/null; then
@@ -105,5 +108,5 @@ need_forge() {
     return 1
   fi
   retry micromamba create --quiet --yes --prefix "$PWD/bin/$2" --override-channels \
-    --channel conda-forge "$2" >/dev/null
+    --channel conda-forge "$2${3:+=$3}" >/dev/null
 }
