@@ -23,12 +23,17 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodeadmin"
+	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
 var _ = []any{time.Now, node.New, errors.Join, sql.Open, log.Print, http.Get, memo.TagsGroup, nodeadmin.Handler}
+var _ = []any{context.Background, pgx.Connect, pgxpool.New, pgmemo.Follow}
 `
 
 // A comment behind a call of fmt.Println says what it prints. A function must only compile.
