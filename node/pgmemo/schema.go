@@ -327,13 +327,22 @@ EXCEPTION WHEN OTHERS THEN
   RETURN false;
 END $$;
 
+-- It counts only between the open transactions, each of which may have millions of changes.
 CREATE OR REPLACE FUNCTION p2pcache.is_pruning_due(state p2pcache.pruning) RETURNS bool
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   IF state.marked_at < clock_timestamp() - interval '1 minute' THEN
     RETURN EXISTS (SELECT FROM p2pcache.changes WHERE xid >= pg_snapshot_xmin(state.pruned));
   END IF;
   RETURN EXISTS (
-    SELECT FROM p2pcache.changes WHERE xid >= pg_snapshot_xmax(state.mark) OFFSET 20000);
+    WITH bounds(xid) AS (
+      SELECT pg_snapshot_xip(pg_current_snapshot())
+      UNION SELECT pg_snapshot_xmax(pg_current_snapshot())
+      UNION SELECT pg_current_xact_id_if_assigned()
+    ), gaps(low, high) AS (SELECT lag(xid, 1, '0') OVER (ORDER BY xid), xid FROM bounds)
+    SELECT FROM gaps, LATERAL (
+      SELECT FROM p2pcache.changes
+      WHERE xid > low AND xid < high AND xid >= pg_snapshot_xmax(state.mark) LIMIT 20001) finished
+    OFFSET 20000);
 END $$;
 `
 

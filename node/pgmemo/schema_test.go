@@ -174,6 +174,16 @@ func TestWritersBoundTheChangesIfNoMemberPolls(t *testing.T) {
 	early.stays(t, "6")
 }
 
+func TestOneLargeTransactionCausesNoReset(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop+counters), 1, syncOnly)
+	q := c.query(stockOfTea)
+	q.is(t, "5")
+	c.exec(t, "DELETE FROM lines")
+	c.change(t, "DO $$ BEGIN FOR i IN 101..24000 LOOP INSERT INTO counters VALUES (i); END LOOP; END $$")
+	q.stays(t, "5")
+}
+
 func TestMembersPruneWithoutAResetAndWritersDoNotWaitForThat(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), shop+counters), 1, syncOnly)
