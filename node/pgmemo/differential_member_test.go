@@ -1,0 +1,200 @@
+//go:build unix
+
+package pgmemo_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/rpc"
+	"os"
+	"os/exec"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/pgmemo"
+)
+
+// memberVariable makes the test binary a member. Its value is a memberSettings in JSON.
+const memberVariable = "PGMEMO_TEST_MEMBER"
+
+type memberSettings struct {
+	Cluster  string
+	Seeds    []string
+	Database string // a connection string
+}
+
+func TestMain(m *testing.M) {
+	settings, isMember := os.LookupEnv(memberVariable)
+	if !isMember {
+		os.Exit(m.Run())
+	}
+	if err := serveAsMember(settings); err != nil {
+		fmt.Fprintln(os.Stderr, "member:", err)
+		os.Exit(1)
+	}
+}
+
+func asJSON(v any) string {
+	text, _ := json.Marshal(v)
+	return string(text)
+}
+
+// pipePair is the connection between the test and a member.
+type pipePair struct {
+	io.Reader
+	io.WriteCloser
+}
+
+// serveAsMember answers calls until its input ends, so a member does not outlive the test.
+func serveAsMember(settingsJSON string) error {
+	var settings memberSettings
+	if err := json.Unmarshal([]byte(settingsJSON), &settings); err != nil {
+		return err
+	}
+	service := new(memberService)
+	if err := service.start(settings); err != nil {
+		return err
+	}
+	server := rpc.NewServer()
+	if err := server.RegisterName("Member", service); err != nil {
+		return err
+	}
+	server.ServeConn(pipePair{os.Stdin, os.Stdout})
+	return nil
+}
+
+// memberService is what runs in the process of a member.
+type memberService struct {
+	node   *node.Node
+	db     *pgmemo.DB
+	caches lookupSource
+}
+
+func (s *memberService) start(settings memberSettings) (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	s.node, err = node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Cluster: settings.Cluster})
+	if err != nil {
+		return err
+	}
+	tags, err := memo.NewTags(s.node, node.GroupConfig{Replicas: 2})
+	if err != nil {
+		return err
+	}
+	if len(settings.Seeds) > 0 {
+		if err := s.node.Join(ctx, settings.Seeds...); err != nil {
+			return err
+		}
+	}
+	pool, err := pgxpool.New(ctx, settings.Database)
+	if err != nil {
+		return err
+	}
+	if s.db, err = pgmemo.Follow(ctx, s.node, tags, pool, pgmemo.Config{}); err != nil {
+		return err
+	}
+	return s.makeCaches(tags)
+}
+
+func (s *memberService) makeCaches(tags *memo.Tags) error {
+	source := sqlSource(s.querySlowly)
+	queries, queriesErr := memo.New(tags, "queries", memo.Config[querySeeds, Answer]{Load: source.query})
+	pages, pagesErr := memo.New(tags, "pages", memo.Config[querySeeds, Answer]{Load: s.caches.composePage})
+	items, itemsErr := memo.New(tags, "items", memo.Config[int, Answer]{
+		GroupConfig: node.GroupConfig{NegativeTTL: time.Hour},
+		LoadMany:    source.items,
+	})
+	s.caches = lookupSource{query: queries.Get, items: items.GetMany, page: pages.Get}
+	return errors.Join(queriesErr, pagesErr, itemsErr)
+}
+
+// querySlowly delays some results, so that a commit and its invalidation overtake their loads.
+func (s *memberService) querySlowly(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	rows, err := s.db.Query(ctx, sql, args...)
+	if rand.N(10) == 0 {
+		time.Sleep(rand.N(30 * time.Millisecond))
+	}
+	return rows, err
+}
+
+func (s *memberService) Get(l Lookup, answer *Answer) (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	*answer, err = s.caches.answer(ctx, l)
+	return err
+}
+
+func (s *memberService) Sync(struct{}, *struct{}) error {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	return s.db.Sync(ctx)
+}
+
+// MemberStatus is how a member sees the cluster and the database.
+type MemberStatus struct {
+	GossipAddr string
+	Members    int
+	RingHash   uint64
+	IsSettled  bool
+	Following  pgmemo.Stats
+}
+
+func (s *memberService) Status(_ struct{}, status *MemberStatus) error {
+	stats := s.node.Stats()
+	*status = MemberStatus{
+		GossipAddr: s.node.Self().GossipAddr,
+		Members:    stats.Members,
+		RingHash:   stats.RingHash,
+		IsSettled:  stats.Settled,
+		Following:  s.db.Stats(),
+	}
+	return nil
+}
+
+// memberProcess is the test's handle of a member. Its calls are safe for concurrent use.
+type memberProcess struct {
+	cmd    *exec.Cmd
+	client *rpc.Client
+}
+
+// startMemberProcess returns once the member has joined and follows the database.
+func startMemberProcess(t testing.TB, settings memberSettings) *memberProcess {
+	t.Helper()
+	cmd := exec.Command(must(os.Executable())(t))
+	cmd.Env = append(os.Environ(), memberVariable+"="+asJSON(settings), "GORACE=halt_on_error=1")
+	cmd.Stderr = os.Stderr
+	pipes := pipePair{must(cmd.StdoutPipe())(t), must(cmd.StdinPipe())(t)}
+	check(t, cmd.Start())
+	p := &memberProcess{cmd: cmd, client: rpc.NewClient(pipes)}
+	t.Cleanup(p.kill)
+	p.status(t)
+	return p
+}
+
+// kill is idempotent.
+func (p *memberProcess) kill() {
+	_ = p.cmd.Process.Kill()
+	_ = p.cmd.Wait()
+}
+
+func (p *memberProcess) get(l Lookup) (answer Answer, _ error) {
+	err := p.client.Call("Member.Get", l, &answer)
+	return answer, err
+}
+
+func (p *memberProcess) sync() error { return p.client.Call("Member.Sync", struct{}{}, nil) }
+
+func (p *memberProcess) status(t testing.TB) (status MemberStatus) {
+	t.Helper()
+	check(t, p.client.Call("Member.Status", struct{}{}, &status))
+	return status
+}
