@@ -3,6 +3,7 @@
 package pgmemo_test
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
@@ -58,6 +59,44 @@ func TestEveryKindOfWriteInvalidates(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(t, c) })
 	}
+}
+
+func TestNewPartitionsAreFollowedWithoutAnotherWatch(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), events+`
+		CREATE TABLE events_3 PARTITION OF events FOR VALUES IN (3) PARTITION BY HASH (id);
+		CREATE TABLE events_3_0 PARTITION OF events_3 FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+		CREATE TABLE events_4 (LIKE events INCLUDING ALL) PARTITION BY HASH (id);
+		CREATE TABLE events_4_0 PARTITION OF events_4 FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+		SELECT p2pcache.watch('events_4', 'size');
+		ALTER TABLE events ATTACH PARTITION events_4 FOR VALUES IN (4)`), 1, syncOnly)
+	other := c.query("SELECT size FROM events WHERE id = 1")
+	other.is(t, "10")
+	const size, bulk = "SELECT sum(size) FROM events WHERE id = 5", "INSERT INTO events_3 SELECT i, 3, 1 FROM generate_series(1000, 5, -1) i"
+	for _, test := range []change{
+		{"insert", size, "", "app", "INSERT INTO events_3_0 VALUES (5, 3, 1)"},
+		{"update", size, "", "postgres", "SET session_replication_role = replica; UPDATE events_3 SET size = 2"},
+		{"key", size, "", "app", "UPDATE events_3 SET id = 6"},
+		{"attached", size, "", "app", "INSERT INTO events_4_0 VALUES (5, 4, 7)"},
+		{"delete", size, "", "app", "DELETE FROM events_4"},
+	} {
+		t.Run(test.name, func(t *testing.T) { test.run(t, c) })
+	}
+	other.stays(t, "10")
+	for _, test := range []change{
+		{"bulk", size, "DELETE FROM events_3", "app", "BEGIN; SAVEPOINT s; " + bulk + "; ROLLBACK TO s; " + bulk + "; COMMIT"},
+		{"truncate", size, "", "app", "TRUNCATE events_3_0"},
+		{"after watch", size, "SELECT p2pcache.watch('events')", "app", "INSERT INTO events_3_0 VALUES (5, 3, 1)"},
+	} {
+		t.Run(test.name, func(t *testing.T) { test.run(t, c) })
+	}
+	if rows := must(strconv.Atoi(c.ask(t, "SELECT count(*) FROM p2pcache.changes")))(t); rows > 250 {
+		t.Errorf("the writes have made %d changes", rows)
+	}
+	other.is(t, "10")
+	c.change(t, "SELECT p2pcache.watch('events')")
+	other.stays(t, "10")
+	c.exec(t, "SELECT p2pcache.unwatch('events')")
 }
 
 func TestTheOrderOfCommitsDoesNotMatter(t *testing.T) {
@@ -146,7 +185,9 @@ func TestATableIsRefusedOnceItsChangesCouldBeMissed(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), shop+events), 3, syncOnly)
 	for _, test := range []struct{ table, sql, reason string }{
-		{"events", "CREATE TABLE events_3 PARTITION OF events FOR VALUES IN (3)", "new partition"},
+		{"events", "ALTER TABLE events_2 DISABLE TRIGGER p2pcache_update", "disabled"},
+		{"events", "CREATE TABLE events_3 PARTITION OF events DEFAULT; ALTER TABLE events_3 DISABLE TRIGGER USER", "disabled"},
+		{"events", "ALTER TABLE events DISABLE TRIGGER USER; ALTER TABLE events ENABLE TRIGGER USER", "disabled"},
 		{"products", "ALTER TABLE products DISABLE TRIGGER USER; ALTER TABLE products ENABLE TRIGGER USER", "disabled"},
 		{"products", "DROP TRIGGER p2pcache_truncate ON products", "dropped"},
 		{"products", "SELECT p2pcache.unwatch('products')", "not watched"},

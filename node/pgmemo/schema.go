@@ -72,8 +72,10 @@ END $$;
 `
 
 const schemaWatches = `
--- A table with its parent, siblings and partitions. A statement fires only the triggers of the
--- table that it names, so each of them needs its own.
+-- A table with its parent, siblings and partitions. A statement fires only the statement triggers
+-- of the table that it names, so each of them gets its own. A partition that is added later has
+-- none. So a partitioned table also has a row trigger, which new partitions inherit. That is
+-- slower, so watch disables it where it has made statement triggers.
 CREATE OR REPLACE FUNCTION p2pcache.family(rel oid) RETURNS SETOF oid
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT rel UNION SELECT relid::oid FROM pg_partition_tree(pg_partition_root(rel))
@@ -93,14 +95,21 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     ('text', 'text'), ('varchar', 'text'), ('uuid', 'uuid')) kinds(typid, kind) USING (typid)
 $$;
 
--- spec is the argument of a trigger: {"columns": [...], "key": [...]}.
+-- Our triggers on a family. spec is their argument: {"columns": [...], "key": [...]}.
 CREATE OR REPLACE FUNCTION p2pcache.triggers(rel oid)
-RETURNS TABLE (part oid, name name, enabled "char", spec jsonb)
+RETURNS TABLE (part oid, name name, enabled "char", for_rows bool, is_inherited bool, spec jsonb)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT tgrelid, tgname, tgenabled,
+  SELECT tgrelid, tgname, tgenabled, tgtype & 1 = 1, tgparentid <> 0,
     convert_from(rtrim(tgargs, decode('00', 'hex')), getdatabaseencoding())::jsonb
   FROM p2pcache.family(rel) part JOIN pg_trigger ON tgrelid = part JOIN pg_proc p ON p.oid = tgfoid
   WHERE pronamespace = 'p2pcache'::regnamespace
+$$;
+
+-- The spec of a family, or null if that is not watched.
+CREATE OR REPLACE FUNCTION p2pcache.spec(rel oid) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT spec FROM p2pcache.triggers(rel) WHERE part = coalesce(pg_partition_root(rel), rel)
+  ORDER BY name LIMIT 1
 $$;
 
 -- Why triggers cannot reveal all changes of what a query sees in a relation, or null.
@@ -124,14 +133,19 @@ $$;
 
 -- Why queries of a relation are refused, with the remedy, or null.
 CREATE OR REPLACE FUNCTION p2pcache.problem(rel oid) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+  WITH good AS (
+    SELECT * FROM p2pcache.triggers(rel) WHERE enabled = 'A' AND spec = (SELECT p2pcache.spec(rel))
+  ), covered AS (SELECT part FROM good WHERE NOT for_rows GROUP BY part HAVING count(*) = 4)
   SELECT coalesce(p2pcache.obstacle(rel), CASE
-    WHEN count(*) = 0 THEN rel::regclass || ' is not watched'
-    WHEN count(*) FILTER (WHERE enabled = 'A') < 4 * (SELECT count(*) FROM p2pcache.family(rel))
-      OR count(DISTINCT spec) > 1
-      THEN rel::regclass || ' has a new partition, or a trigger that was disabled or dropped'
+    WHEN p2pcache.spec(rel) IS NULL THEN rel::regclass || ' is not watched'
+    WHEN EXISTS (
+      SELECT FROM p2pcache.family(rel) leaf JOIN pg_class c ON c.oid = leaf,
+        LATERAL (SELECT leaf UNION SELECT pg_partition_ancestors(leaf)::oid) targets(target)
+      WHERE relkind = 'r' AND leaf NOT IN (SELECT part FROM good WHERE for_rows)
+        AND target NOT IN (SELECT part FROM covered))
+      THEN rel::regclass || ' has a trigger that was disabled or dropped'
     END || format(': run SELECT p2pcache.watch(%L)', rel::regclass))
-  FROM p2pcache.triggers(rel)
 $$;
 
 CREATE OR REPLACE FUNCTION p2pcache.drop_unused_functions() RETURNS void
@@ -171,7 +185,26 @@ BEGIN
       place tid;
     BEGIN
       BEGIN
-        IF TG_OP = 'UPDATE' THEN
+        IF TG_LEVEL = 'ROW' THEN
+          DECLARE
+            counter text := 'p2pcache.rows_of_' || TG_RELID; -- in this transaction
+            earlier int := coalesce(nullif(current_setting(counter, true), ''), '0');
+            r record;
+          BEGIN
+            IF earlier > 200 THEN -- it has invalidated all rows
+              RETURN NULL;
+            END IF;
+            PERFORM set_config(counter, (earlier + 1)::text, true);
+            IF earlier < 200 AND TG_OP <> 'INSERT' THEN
+              r := OLD;
+              changed := ARRAY[ARRAY[%1$s]];
+            END IF;
+            IF earlier < 200 AND TG_OP <> 'DELETE' THEN
+              r := NEW;
+              changed := changed || ARRAY[ARRAY[%1$s]];
+            END IF;
+          END;
+        ELSIF TG_OP = 'UPDATE' THEN
           changed := ARRAY(SELECT ARRAY[%1$s] FROM old_rows r
             UNION ALL SELECT ARRAY[%1$s] FROM new_rows r LIMIT 400);
         ELSIF TG_OP = 'INSERT' THEN
@@ -198,6 +231,34 @@ BEGIN
     (SELECT relowner::regrole FROM pg_class WHERE oid = 'p2pcache.changes'::regclass));
   RETURN fn;
 END $create$;
+
+-- Gives a partitioned table the row trigger for its future partitions.
+CREATE OR REPLACE FUNCTION p2pcache.watch_new_partitions(root regclass, wanted jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  -- A table with a trigger of the same name could not be attached.
+  own name := coalesce(
+    (SELECT name FROM p2pcache.triggers(root) WHERE part = root AND for_rows LIMIT 1),
+    'p2pcache_rows_of_' || root::oid);
+  t record;
+BEGIN
+  IF EXISTS (
+    SELECT relid::oid FROM pg_partition_tree(root) WHERE NOT isleaf
+    EXCEPT SELECT part FROM p2pcache.triggers(root)
+    WHERE name = own AND enabled = 'A' AND spec = wanted
+  ) THEN
+    EXECUTE format('CREATE OR REPLACE TRIGGER %I AFTER INSERT OR UPDATE OR DELETE ON %s '
+      'FOR EACH ROW EXECUTE FUNCTION %s(%L)',
+      own, root, p2pcache.create_trigger_function(wanted), wanted);
+    EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', root, own);
+  END IF;
+  FOR t IN
+    SELECT part::regclass, name FROM p2pcache.triggers(root) JOIN pg_class c ON c.oid = part
+    WHERE for_rows AND enabled <> 'D' AND relkind = 'r'
+  LOOP
+    EXECUTE format('ALTER TABLE %s DISABLE TRIGGER %I', t.part, t.name);
+  END LOOP;
+END $$;
 
 -- Watches a table, its primary key, and more columns. Columns that are watched stay so.
 -- It takes no lock on a table that is watched already as it should be.
@@ -232,7 +293,7 @@ BEGIN
   wanted := jsonb_build_object('key', key, 'columns', ARRAY(
     SELECT c.name FROM p2pcache.watchable_columns(root) c
     WHERE c.name = ANY (key || columns)
-      OR EXISTS (SELECT FROM p2pcache.triggers(root) WHERE spec->'columns' ? c.name)
+      OR (SELECT p2pcache.spec(root)->'columns') ? c.name
     ORDER BY number));
 
   FOR t IN
@@ -254,6 +315,7 @@ BEGIN
       'p2pcache_' || t.op, t.op, t.part, t.transition, fn, wanted);
     EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', t.part, 'p2pcache_' || t.op);
   END LOOP;
+  PERFORM p2pcache.watch_new_partitions(root, wanted);
   PERFORM p2pcache.drop_unused_functions();
 END $$;
 
@@ -262,7 +324,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE t record;
 BEGIN
   PERFORM pg_advisory_xact_lock(1882353763, 1);
-  FOR t IN SELECT part::regclass, name FROM p2pcache.triggers(rel) LOOP
+  FOR t IN SELECT part::regclass, name FROM p2pcache.triggers(rel) WHERE NOT is_inherited LOOP
     EXECUTE format('DROP TRIGGER %I ON %s', t.name, t.part);
   END LOOP;
   PERFORM p2pcache.drop_unused_functions();
@@ -279,8 +341,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   FROM (
     SELECT DISTINCT coalesce(pg_partition_root(tgrelid)::oid, tgrelid)
     FROM pg_trigger JOIN pg_proc p ON p.oid = tgfoid WHERE pronamespace = 'p2pcache'::regnamespace
-  ) roots(root), LATERAL (SELECT ARRAY(
-    SELECT DISTINCT jsonb_array_elements_text(spec->'columns') FROM p2pcache.triggers(root))
+  ) roots(root), LATERAL (
+    SELECT ARRAY(SELECT jsonb_array_elements_text(p2pcache.spec(root)->'columns'))
   ) lists(watched)
 $$;
 CREATE OR REPLACE VIEW p2pcache.watches AS SELECT * FROM p2pcache.list_watches();

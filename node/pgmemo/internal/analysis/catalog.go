@@ -69,7 +69,7 @@ const catalogSQL = `SELECT jsonb_build_object(
   'view', (SELECT ev_action::text FROM pg_rewrite
     WHERE ev_class = c.oid AND rulename = '_RETURN' AND relkind = 'v'),
   'problem', CASE WHEN relkind <> 'v' THEN p2pcache.problem(c.oid) END,
-  'spec', (SELECT spec FROM p2pcache.triggers(c.oid) LIMIT 1),
+  'spec', p2pcache.spec(c.oid),
   'columns', (SELECT jsonb_object_agg(number, jsonb_build_object(
       'name', name, 'kind', kind,
       'isUnique', EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid
