@@ -40,7 +40,7 @@ INSERT INTO products (id, category, name, sku, ref, price, stock, brand) VALUES
 INSERT INTO lines VALUES ('a', 1, 10), ('a', 2, 20), ('b', 1, 30);
 INSERT INTO "odd ""name"" %s's" VALUES ('x', 1), ('y', 2);
 SELECT p2pcache.watch('categories'), p2pcache.watch('lines'), p2pcache.watch('"odd ""name"" %s''s"'),
-	p2pcache.watch('products', 'category', 'name', 'sku', 'ref', 'price', 'brand');
+	p2pcache.watch('products', 'category', 'name'), p2pcache.watch('products', 'sku', 'ref', 'price', 'brand');
 `
 
 func describe(info pgmemo.QueryInfo) string {
@@ -62,11 +62,15 @@ func TestAQueryDependsOnRowsOnlyIfNoOthersCanAffectIt(t *testing.T) {
 		"SELECT FROM products WHERE id = ANY ($1::int[]) AND stock > 0":                               "products(id)",
 		"SELECT FROM products WHERE id IN (1, $1) OR 7 = id":                                          "products(id)",
 		"SELECT FROM products WHERE sku = $1 AND category = $2":                                       "products(sku)",
-		"SELECT FROM products WHERE name = 'tea' AND category = $1":                                   "products(category)",
+		"SELECT FROM products WHERE ref = $1 AND name = 'tea'":                                        "products(ref)",
 		"SELECT FROM products WHERE name = ANY ($1::varchar[])":                                       "products(name)",
 		"SELECT FROM products WHERE ref = $1":                                                         "products(ref)",
 		"SELECT FROM lines WHERE id = $1 AND tenant = $2":                                             "lines(tenant,id)",
 		"SELECT FROM lines WHERE (tenant, id) IN (($1, $2), ($3, $4))":                                "lines(tenant,id)",
+		"SELECT FROM lines WHERE (tenant, id) IN (SELECT * FROM unnest($1::text[], $2::int[]))":       "lines(tenant,id)",
+		"SELECT FROM products WHERE id IN (SELECT unnest($1::int[]))":                                 "products(id)",
+		"SELECT FROM unnest($1::int[]) WITH ORDINALITY u(i, n) LEFT JOIN products ON id = i":          "products(id)",
+		"SELECT FROM products WHERE name = $1 AND category = $2":                                      "products(category,name)",
 		"SELECT sum(amount) FROM lines WHERE tenant = $1":                                             "lines(tenant)",
 		fmt.Sprintf(join, "") + "WHERE c.id = $1":                                                     "categories(id) products(category)",
 		fmt.Sprintf(join, "") + "WHERE p.id = $1":                                                     "categories() products(id)",
@@ -82,6 +86,10 @@ func TestAQueryDependsOnRowsOnlyIfNoOthersCanAffectIt(t *testing.T) {
 		"SELECT ARRAY(SELECT id FROM products WHERE category = c.id) FROM categories c WHERE id = $1": "categories(id) products(category)",
 
 		"SELECT FROM products WHERE id = $1 OR category = $2":                                        "products()",
+		"SELECT FROM unnest($1::int[]) WITH ORDINALITY u(i, n) JOIN products ON id = n":              "products()",
+		"SELECT FROM products WHERE id NOT IN (SELECT unnest($1::int[]))":                            "products()",
+		"SELECT FROM products WHERE id IN (SELECT unnest($1::int[]) UNION SELECT 1)":                 "products()",
+		"SELECT FROM products WHERE id IN (SELECT id FROM lines)":                                    "lines() products()",
 		"SELECT FROM products WHERE NOT id = $1":                                                     "products()",
 		"SELECT FROM products WHERE id = ALL ($1)":                                                   "products()",
 		"SELECT FROM products WHERE id <> ANY ($1)":                                                  "products()",
@@ -116,7 +124,7 @@ func TestWhatCouldChangeUnnoticedIsRefusedOnAllMembers(t *testing.T) {
 		CREATE FUNCTION hides() RETURNS int RETURN (SELECT count(*) FROM unwatched);
 		CREATE FUNCTION age_of(at timestamptz DEFAULT now()) RETURNS timestamptz RETURN at;
 		CREATE OPERATOR !!! (rightarg = int, function = lies);
-		CREATE AGGREGATE total(int) (sfunc = int4pl, stype = int);
+		CREATE AGGREGATE total(int) (sfunc = int4pl, stype = int, finalfunc = lies);
 		CREATE VIEW recent AS SELECT * FROM products WHERE added > current_date;
 		CREATE MATERIALIZED VIEW frozen AS SELECT * FROM products;
 		CREATE SEQUENCE numbers;
@@ -133,7 +141,7 @@ func TestWhatCouldChangeUnnoticedIsRefusedOnAllMembers(t *testing.T) {
 		"SELECT FROM pg_class":                             "pg_class is not an ordinary table",
 		"SELECT lies(1)":                                   "function lies",
 		"SELECT !!! 1":                                     "function lies",
-		"SELECT total(stock) FROM products":                "function total",
+		"SELECT total(stock) FROM products":                "aggregate total",
 		"SELECT age_of()":                                  "function now",
 		"SELECT FROM products WHERE added < now()":         "function now",
 		"SELECT random()":                                  "function random",
@@ -195,6 +203,10 @@ func TestAWriteInvalidatesOnlyTheQueriesOfItsRows(t *testing.T) {
 			{"SELECT count(*) FROM products WHERE category = $1", []any{1}, other, "UPDATE products SET category = 1 WHERE id = -4"},
 			{"SELECT amount FROM lines WHERE tenant = $1 AND id = $2", []any{"a", 1},
 				"UPDATE lines SET amount = amount + 1 WHERE (tenant, id) <> ('a', 1)", "UPDATE lines SET amount = 0 WHERE tenant = 'a'"},
+			{"SELECT sum(stock) FROM products WHERE name = $1 AND category = $2", []any{"tea", 1}, restock(2), restock(1)},
+			{"SELECT sum(amount) FROM lines JOIN unnest($1::text[], $2::int[]) u(tenant, id) USING (tenant, id)",
+				[]any{strings.Split("bcdefghijkl", ""), []int{1, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12}},
+				"UPDATE lines SET amount = 1 WHERE tenant = 'a' AND id = 2", "UPDATE lines SET amount = 0"},
 			{`SELECT r FROM "odd ""name"" %s's" WHERE "a b'\ %I" = $1`, []any{"x"},
 				`DELETE FROM "odd ""name"" %s's" WHERE r = 2`, `DELETE FROM "odd ""name"" %s's"`},
 
@@ -363,9 +375,10 @@ func TestAUserFindsTheQueryThatDependsOnAWholeTable(t *testing.T) {
 // The kinds of nodes in a parse tree differ between versions of the server.
 func TestOrdinarySQLIsNotRefused(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, startServer(t), shop)
+	d := newDatabase(t, startServer(t), shop+"CREATE EXTENSION citext; CREATE EXTENSION pg_trgm; CREATE EXTENSION unaccent")
 	db := startCluster(t, d, 1, syncOnly).members[0].db
 	expressions := []string{
+		"name % 'tee', unaccent(name), (SELECT max(name::citext) FROM categories)",
 		"CASE stock WHEN 1 THEN coalesce(name, '') ELSE nullif(name, 'x') END, greatest(id, 1), name COLLATE \"C\"",
 		"(id, stock) < (1, 2), ROW(id, name), (p).name, stock IS DISTINCT FROM 1, (stock > 1) IS TRUE, ref IS NULL",
 		"(ARRAY[id])[1:1], ARRAY[id]::text[], name::code, state::text, name::state, id BETWEEN 1 AND 2, name ILIKE 'a%'",

@@ -21,7 +21,9 @@ const Schema = schemaTables + schemaWatches + schemaPruning + schemaDefinitions 
 // members take it.
 
 const schemaTables = `
-DO $$ BEGIN
+DO $$
+DECLARE g record;
+BEGIN
   PERFORM pg_catalog.pg_advisory_xact_lock(1882353763, 1);
   IF pg_catalog.to_regprocedure('p2pcache.version()') IS NOT NULL THEN
     IF p2pcache.version() > 1 THEN
@@ -59,6 +61,16 @@ DO $$ BEGIN
   -- These stay empty. A member tests its analysis of queries with them.
   CREATE UNLOGGED TABLE p2pcache.probe (id int8, name text, ref uuid);
   CREATE VIEW p2pcache.probe_view AS SELECT name, id FROM p2pcache.probe;
+
+  -- Default privileges may have given these tables to others.
+  FOR g IN
+    SELECT DISTINCT c.oid::pg_catalog.regclass AS rel,
+      CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::pg_catalog.regrole::text END AS grantee
+    FROM pg_catalog.pg_class c, pg_catalog.aclexplode(relacl) acl
+    WHERE relnamespace = 'p2pcache'::pg_catalog.regnamespace AND acl.grantee <> relowner
+  LOOP
+    EXECUTE pg_catalog.format('REVOKE ALL ON %s FROM %s', g.rel, g.grantee);
+  END LOOP;
 END $$;
 
 -- Changes with a restart, and if the database is copied or restored. A crash needs no such
@@ -95,7 +107,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     ('text', 'text'), ('varchar', 'text'), ('uuid', 'uuid')) kinds(typid, kind) USING (typid)
 $$;
 
--- Our triggers on a family. spec is their argument: {"columns": [...], "key": [...]}.
+-- Our triggers on a family. spec is their argument: {"columns": [...], "keys": [[...]]}.
+-- A key has several columns. The first one is the primary key, if that has.
 CREATE OR REPLACE FUNCTION p2pcache.triggers(rel oid)
 RETURNS TABLE (part oid, name name, enabled "char", for_rows bool, is_inherited bool, spec jsonb)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -174,8 +187,9 @@ BEGIN
   SELECT string_agg(format('left(concat(%s), 256)', pairs), ', ') INTO keys FROM (
     SELECT format('%L, r.%I', c || '=', c) FROM jsonb_array_elements_text(spec->'columns') c
     UNION ALL
-    SELECT string_agg(format('%L, r.%I', c || '=', c), ', '','', ' ORDER BY i)
-    FROM jsonb_array_elements_text(spec->'key') WITH ORDINALITY k(c, i) HAVING count(*) > 1
+    SELECT (SELECT string_agg(format('%L, r.%I', c || '=', c), ', '','', ' ORDER BY i)
+      FROM jsonb_array_elements_text(key) WITH ORDINALITY k(c, i))
+    FROM jsonb_array_elements(spec->'keys') key
   ) each_key(pairs);
 
   EXECUTE format('CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql '
@@ -232,6 +246,25 @@ BEGIN
   RETURN fn;
 END $create$;
 
+-- The spec that a table has after a watch of some columns. These also form a key together.
+CREATE OR REPLACE FUNCTION p2pcache.next_spec(root oid, more text[]) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  WITH old AS (SELECT p2pcache.spec(root) AS spec), watchable AS (
+    SELECT number, name, EXISTS (
+      SELECT FROM pg_constraint WHERE conrelid = root AND contype = 'p' AND number = ANY (conkey)
+    ) AS is_primary FROM p2pcache.watchable_columns(root)
+  ), keys(key, rank) AS (
+    SELECT jsonb_agg(name ORDER BY number), 1 FROM watchable WHERE is_primary
+    UNION SELECT jsonb_agg(name ORDER BY number), 2 FROM watchable WHERE name = ANY (more)
+    UNION SELECT key, 2 FROM old, jsonb_array_elements(spec->'keys') key
+    WHERE key <@ (SELECT jsonb_agg(name) FROM watchable))
+  SELECT jsonb_build_object(
+    'columns', ARRAY(SELECT name FROM watchable, old
+      WHERE is_primary OR name = ANY (more) OR spec->'columns' ? name ORDER BY number),
+    'keys', ARRAY(SELECT key FROM keys WHERE jsonb_array_length(key) > 1
+      GROUP BY key ORDER BY min(rank), key DESC))
+$$;
+
 -- Gives a partitioned table the row trigger for its future partitions.
 CREATE OR REPLACE FUNCTION p2pcache.watch_new_partitions(root regclass, wanted jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -266,7 +299,7 @@ CREATE OR REPLACE FUNCTION p2pcache.watch(rel regclass, VARIADIC columns text[] 
 RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   root oid := coalesce(pg_partition_root(rel), rel);
-  key text[];
+  owner regrole := (SELECT relowner FROM pg_class WHERE oid = 'p2pcache.changes'::regclass);
   wanted jsonb;
   fn text;
   col text;
@@ -274,6 +307,10 @@ DECLARE
 BEGIN
   IF rel IS NULL THEN
     RAISE null_value_not_allowed USING MESSAGE = 'the table to watch is null';
+  END IF;
+  IF NOT pg_has_role(owner, 'USAGE') THEN
+    RAISE insufficient_privilege USING MESSAGE = format(
+      'only the role that has run pgmemo.Schema may watch: run GRANT %s TO %I', owner, current_user);
   END IF;
   PERFORM pg_advisory_xact_lock(1882353763, 1);
   IF p2pcache.obstacle(root) IS NOT NULL THEN
@@ -287,15 +324,7 @@ BEGIN
       USING DETAIL = 'Only stored integer, text and uuid columns can be watched.';
   END LOOP;
 
-  key := ARRAY(
-    SELECT name FROM p2pcache.watchable_columns(root) JOIN pg_constraint ON number = ANY (conkey)
-    WHERE conrelid = root AND contype = 'p' ORDER BY number);
-  wanted := jsonb_build_object('key', key, 'columns', ARRAY(
-    SELECT c.name FROM p2pcache.watchable_columns(root) c
-    WHERE c.name = ANY (key || columns)
-      OR (SELECT p2pcache.spec(root)->'columns') ? c.name
-    ORDER BY number));
-
+  wanted := p2pcache.next_spec(root, columns);
   FOR t IN
     SELECT part::regclass, op, transition
     FROM p2pcache.family(root) part, (VALUES
@@ -589,22 +618,9 @@ BEGIN
 END $$;
 `
 
-// Default privileges may have given others our tables, or have taken the functions from members.
-// USAGE on the schema decides who may call these.
+// Default privileges may have taken the functions from members. USAGE on the schema decides who may
+// call them.
 const schemaGrants = `
-DO $$
-DECLARE g record;
-BEGIN
-  FOR g IN
-    SELECT DISTINCT c.oid::pg_catalog.regclass AS rel,
-      CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::pg_catalog.regrole::text END AS grantee
-    FROM pg_catalog.pg_class c, pg_catalog.aclexplode(relacl) acl
-    WHERE relnamespace = 'p2pcache'::pg_catalog.regnamespace AND relname <> 'watches'
-      AND acl.grantee <> relowner
-  LOOP
-    EXECUTE pg_catalog.format('REVOKE ALL ON %s FROM %s CASCADE', g.rel, g.grantee);
-  END LOOP;
-  GRANT SELECT ON p2pcache.watches TO PUBLIC;
-  GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA p2pcache TO PUBLIC;
-END $$;
+GRANT SELECT ON p2pcache.watches TO PUBLIC;
+GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA p2pcache TO PUBLIC;
 `

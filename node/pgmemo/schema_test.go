@@ -79,6 +79,7 @@ func TestMembersNeedOnlyUsageAndWritersNothing(t *testing.T) {
 	for _, table := range []string{"changes", "pruning", "epoch", "objects"} {
 		wantError(t, d.try(t, "member", "SELECT FROM p2pcache."+table), "permission denied")
 	}
+	wantError(t, d.try(t, "member", "BEGIN READ WRITE; SELECT p2pcache.watch('unwatched')"), "GRANT app TO member")
 	wantError(t, d.try(t, "writer", "SELECT p2pcache.poll('1:1:', false)"), "permission denied")
 	const loose = `SELECT proname FROM pg_proc WHERE pronamespace = 'p2pcache'::regnamespace
 		AND NOT coalesce('search_path=pg_catalog, pg_temp' = ANY (proconfig), false)`

@@ -106,10 +106,11 @@ func (v *verdict) info(sql string) QueryInfo {
 func dependenciesOf(q *analysis.Query) (all []Dependency) {
 	for _, read := range q.Reads {
 		d := Dependency{Table: read.Table}
-		for _, column := range read.Key {
-			d.Columns = append(d.Columns, column.Name)
-		}
-		if len(read.Key) == 0 && read.Unwatched != "" {
+		if len(read.Keys) > 0 {
+			for _, column := range read.Keys[0] {
+				d.Columns = append(d.Columns, column.Name)
+			}
+		} else if read.Unwatched != "" {
 			d.Hint = fmt.Sprintf("SELECT p2pcache.watch(%s, %s)", literal(read.Table), literal(read.Unwatched))
 		}
 		isSame := func(other Dependency) bool {

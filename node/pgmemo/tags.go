@@ -21,6 +21,10 @@ const (
 	// maxKeys is the most row tags of one read. With more, it depends on the whole table.
 	maxKeys = 1000
 
+	// maxCombinations replaces maxKeys if two columns of a key have several values. Most of their
+	// combinations are no rows that the query means.
+	maxCombinations = 100
+
 	// maxKeyLength is where the trigger cuts "column=value", in characters.
 	maxKeyLength = 256
 )
@@ -80,9 +84,9 @@ func bind(names tagNames, q *analysis.Query, args []any) (_ *binding, tags []str
 		return nil, nil, err
 	}
 	for _, read := range q.Reads {
-		keys, err := b.keys(read.Key)
-		if len(read.Key) == 0 || err != nil {
-			b.isCoarse = b.isCoarse || err != nil
+		keys, ok := b.firstKeys(read)
+		if !ok {
+			b.isCoarse = b.isCoarse || len(read.Keys) > 0
 			tags = append(tags, names.anyRow(read.Root))
 			continue
 		}
@@ -113,12 +117,26 @@ func (b *binding) refuseClock() error {
 // errNoKey means that the text of a key, as the trigger would write it, is in doubt.
 var errNoKey = errors.New("the arguments give no row tags")
 
+// firstKeys returns the texts of the best key that the arguments allow, if there is one.
+func (b *binding) firstKeys(read analysis.Read) ([]string, bool) {
+	for _, columns := range read.Keys {
+		if keys, err := b.keys(columns); err == nil {
+			return keys, true
+		}
+	}
+	return nil, false
+}
+
 // keys returns each combination of the values of some columns, as in "tenant=1,id=7".
 func (b *binding) keys(columns []analysis.Column) ([]string, error) {
 	keys := []string{""}
 	for i, column := range columns {
 		values, err := b.values(column)
-		if err != nil || len(keys)*len(values) > maxKeys {
+		most := maxKeys
+		if len(keys) > 1 && len(values) > 1 {
+			most = maxCombinations
+		}
+		if err != nil || len(keys)*len(values) > most {
 			return nil, errNoKey
 		}
 		var longer []string
@@ -160,7 +178,8 @@ func (b *binding) values(column analysis.Column) (all []string, err error) {
 			all = append(all, text)
 		}
 	}
-	return all, nil
+	slices.Sort(all)
+	return slices.Compact(all), nil
 }
 
 // argument returns the text of an argument, or those of its elements. A null equals nothing, so it

@@ -53,11 +53,11 @@ type Read struct {
 	Table string // as in SQL
 	Root  uint32 // the OID of the table, or of the root of its partition tree
 
-	// Key has a watched column, or those of the primary key. Only rows in which each of them has
-	// one of its values can affect the result. If Key is empty, any row can.
-	Key []Column
+	// Keys are watched columns or composite keys, the one with the fewest rows first. Only rows in
+	// which each column of a key has one of its values can affect the result. Without keys, any can.
+	Keys [][]Column
 
-	// Unwatched is the best column that would give a Key if it were watched, or empty.
+	// Unwatched is the best column that would give a key if it were watched, or empty.
 	Unwatched string
 }
 
@@ -201,7 +201,7 @@ func (s *statement) describe(c *catalog) *Query {
 	return &q
 }
 
-// read chooses the key that is likely to match the fewest rows.
+// read returns the keys that some facts give.
 func (r *relation) read(allowed map[int][]Value) Read {
 	var candidates []candidate
 	for _, number := range slices.Sorted(maps.Keys(allowed)) {
@@ -213,29 +213,31 @@ func (r *relation) read(allowed map[int][]Value) Read {
 
 	read := Read{Table: r.Name, Root: r.Root}
 	watched := make(map[string]Column)
+	var single [][]Column
 	for _, c := range candidates {
 		if !slices.Contains(r.Spec.Columns, c.Name) {
 			read.Unwatched = cmp.Or(read.Unwatched, c.Name)
 			continue
 		}
 		watched[c.Name] = Column{Name: c.Name, Kind: c.Kind, Values: c.values}
-		if read.Key == nil {
-			read.Key = []Column{watched[c.Name]}
+		single = append(single, []Column{watched[c.Name]})
+	}
+	for _, names := range r.Spec.Keys {
+		var key []Column
+		for _, name := range names {
+			if c, ok := watched[name]; ok {
+				key = append(key, c)
+			}
+		}
+		if len(key) == len(names) {
+			read.Keys = append(read.Keys, key)
 		}
 	}
-	var primary []Column
-	for _, name := range r.Spec.Key {
-		if c, ok := watched[name]; ok {
-			primary = append(primary, c)
-		}
-	}
-	if len(primary) > 0 && len(primary) == len(r.Spec.Key) {
-		read.Key = primary
-	}
+	read.Keys = append(read.Keys, single...)
 	return read
 }
 
-// candidate is a column that could be the key of a Read.
+// candidate is a column that could be in a key of a Read.
 type candidate struct {
 	column
 	values []Value

@@ -36,10 +36,16 @@ type relation struct {
 	Owner   uint32
 	View    string // its tree
 	Problem string
-	Spec    struct{ Columns, Key []string } // see p2pcache.triggers
-	Columns map[int]column                  // those that can be watched, by number
+	Spec    spec
+	Columns map[int]column // those that can be watched, by number
 
 	view *nodetree.Node
+}
+
+// spec says what the triggers of a table record: see p2pcache.triggers.
+type spec struct {
+	Columns []string
+	Keys    [][]string
 }
 
 type column struct {
@@ -50,11 +56,12 @@ type column struct {
 }
 
 type function struct {
-	Name       string
-	Volatility string // "i", "s" or "v"
-	IsNative   bool   // it is a plain function in C
-	Body       string // its tree, if it has a body in standard SQL
-	Defaults   string // the tree of the defaults of its arguments
+	Name        string
+	Volatility  string // "i", "s" or "v"
+	IsAggregate bool
+	IsNative    bool   // it is in C, or is an aggregate of immutable functions in C
+	Body        string // its tree, if it has a body in standard SQL
+	Defaults    string // the tree of the defaults of its arguments
 
 	trees []*nodetree.Node // of Body and Defaults
 }
@@ -80,7 +87,11 @@ const catalogSQL = `SELECT jsonb_build_object(
   FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = ANY ($1::oid[])),
 'functions', (SELECT jsonb_object_agg(p.oid, jsonb_build_object(
   'name', proname, 'volatility', provolatile,
-  'isNative', prokind = 'f' AND lanname IN ('c', 'internal'),
+  'isAggregate', prokind = 'a',
+  'isNative', lanname IN ('c', 'internal') AND NOT EXISTS (
+    SELECT FROM pg_aggregate, pg_proc part JOIN pg_language pl ON pl.oid = part.prolang
+    WHERE aggfnoid = p.oid AND (part.provolatile <> 'i' OR pl.lanname NOT IN ('c', 'internal'))
+      AND part.oid IN (aggtransfn, aggfinalfn, aggcombinefn, aggmtransfn, aggminvtransfn, aggmfinalfn)),
   'body', CASE WHEN p.oid >= 16384 THEN prosqlbody::text END,
   'defaults', CASE WHEN p.oid >= 16384 THEN proargdefaults::text END))
   FROM pg_proc p JOIN pg_language l ON l.oid = prolang WHERE p.oid = ANY ($2::oid[])),

@@ -49,8 +49,8 @@ var harmlessNodes = strings.Fields(`
 	SORTGROUPCLAUSE SUBLINK SUBSCRIPTINGREF TABLEFUNC TARGETENTRY VAR WINDOWCLAUSE WINDOWFUNC XMLEXPR
 	CASE WHEN ARRAY ROW COALESCE MINMAX ROWCOMPARE COLLATE`) // the last line has names of version 15
 
-// dependsOnSettings matches the built-in functions that are STABLE only because of settings, such
-// as TimeZone, or because they format a value of any type.
+// dependsOnSettings matches the functions that are STABLE only because of settings, such as
+// TimeZone, or because they format a value of any type. The last ones are those of extensions.
 var dependsOnSettings = regexp.MustCompile(`^(` + strings.Join(strings.Fields(`
 	concat concat_ws format textanycat anytextcat quote_literal quote_nullable array_to_string
 	convert_from convert_to length money numeric enum_(first|last|range)
@@ -60,7 +60,8 @@ var dependsOnSettings = regexp.MustCompile(`^(` + strings.Join(strings.Fields(`
 	timestamptz_(pl|mi)_interval interval_pl_timestamptz
 	(row_|array_)?to_jsonb? jsonb?_(agg|object_agg)(_unique)?(_strict)? jsonb?_build_(array|object)
 	jsonb?_(to|populate)_record(set)?
-	(jsonb?_)?to_tsvector (plain|phrase|websearch_)?to_tsquery ts_headline ts_match_t[qt]`), "|") + `)$`)
+	(jsonb?_)?to_tsvector (plain|phrase|websearch_)?to_tsquery ts_headline ts_match_t[qt]
+	unaccent (strict_)?(word_)?similarity(_commutator)?_op`), "|") + `)$`)
 
 // clockLiteral matches the literals that mean the present time if they become a date or a time.
 var clockLiteral = regexp.MustCompile(`(?i)['$][^'a-z]*(now|today|tomorrow|yesterday)\b`)
@@ -148,8 +149,10 @@ func (f *function) refuse(oid uint32) string {
 		return ""
 	case f.Volatility == "i" && (isBuiltIn || f.IsNative):
 		return ""
-	case f.Volatility == "s" && isBuiltIn && dependsOnSettings.MatchString(f.Name):
+	case f.Volatility == "s" && (isBuiltIn || f.IsNative) && dependsOnSettings.MatchString(f.Name):
 		return ""
+	case f.IsAggregate:
+		return fmt.Sprintf("the aggregate %s may read anything: use a built-in one, or aggregate in Go", f.Name)
 	case isBuiltIn || f.IsNative:
 		return fmt.Sprintf("the result of the function %s can change without a write: pass its value as an argument that is part of the key, or compute it in Go", f.Name)
 	}

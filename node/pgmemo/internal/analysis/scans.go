@@ -41,6 +41,7 @@ type facts map[variable][]Value
 // scope is where a node is.
 type scope struct {
 	queries  []*nodetree.Node // around the node, the innermost one last
+	compared *nodetree.Node   // the subquery of the IN whose comparison the node is part of, or nil
 	views    []uint32         // that are being expanded
 	ownsArgs bool             // parameters are those of the statement, and not those of a function
 }

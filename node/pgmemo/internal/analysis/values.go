@@ -16,9 +16,16 @@ import (
 var (
 	equalityFunction = regexp.MustCompile(`^(int[248]{1,2}eq|texteq|uuid_eq)$`)
 	integerCast      = regexp.MustCompile(`^int[248]$`)
+	unnestFunction   = regexp.MustCompile(`^unnest$`)
 )
 
-const externalParam = 0 // PARAM_EXTERN
+// Constants of PostgreSQL's enums ParamKind and SubLinkType.
+const (
+	externalParam = 0
+	subqueryParam = 2
+
+	anySubquery = 2
+)
 
 // KindOf returns the kind of a type, or of its elements. It is empty for other types.
 func KindOf(oid uint32) Kind {
@@ -79,6 +86,9 @@ func (s *scanner) learn(known facts, in scope, condition *nodetree.Node) {
 		s.learnEqual(known, in, args[1], s.values(known, in, args[0]))
 	case kind == "SCALARARRAYOPEXPR" && condition.Is("useOr") && s.isEquality(condition):
 		s.learnEqual(known, in, args[0], s.elements(known, in, args[1]))
+	case kind == "SUBLINK" && condition.Int("subLinkType") == anySubquery:
+		in.compared = condition.Field("subselect")
+		s.learn(known, in, condition.Field("testexpr"))
 	}
 }
 
@@ -193,9 +203,15 @@ func item(list *nodetree.Node, number int) *nodetree.Node {
 // values returns those that an expression may have, or nil if they are unknown.
 func (s *scanner) values(known facts, in scope, expr *nodetree.Node) []Value {
 	if v, ok := s.variable(expr, in); ok {
-		return known[v]
+		if values, isKnown := known[v]; isKnown {
+			return values
+		}
+		return s.unnested(v, in)
 	}
 	expr = s.withoutCasts(expr)
+	if expr.Kind() == "PARAM" && expr.Int("paramkind") == subqueryParam {
+		return s.outputs(in, expr.Int("paramid"))
+	}
 	if number := paramOf(expr, in); number > 0 {
 		return []Value{{Param: number}}
 	}
@@ -203,6 +219,39 @@ func (s *scanner) values(known facts, in scope, expr *nodetree.Node) []Value {
 		return []Value{{Literal: text}}
 	}
 	return nil
+}
+
+// unnested returns the values of a column of unnest in a FROM clause, or nil for other columns.
+func (s *scanner) unnested(v variable, in scope) []Value {
+	in.queries = in.queries[:v.depth+1]
+	functions := item(in.queries[v.depth].Field("rtable"), v.entry).Field("functions")
+	for _, f := range functions.Children() {
+		if f.Int("funccolcount") != 1 {
+			return nil
+		}
+	}
+	return s.resultsOfUnnest(item(functions, v.column).Field("funcexpr"), in)
+}
+
+func (s *scanner) resultsOfUnnest(call *nodetree.Node, in scope) []Value {
+	if call.Kind() != "FUNCEXPR" || !s.isBuiltIn(call.OID("funcid"), unnestFunction) {
+		return nil
+	}
+	return s.elements(nil, in, item(call.Field("args"), 1))
+}
+
+// outputs returns the values of a column of the subquery of IN, if they come from no table.
+func (s *scanner) outputs(in scope, number int) []Value {
+	q := in.compared
+	if q == nil || q.Field("setOperations") != nil {
+		return nil
+	}
+	in.queries, in.compared = append(slices.Clip(in.queries), q), nil
+	expr := item(q.Field("targetList"), number).Field("expr")
+	if values := s.resultsOfUnnest(s.withoutCasts(expr), in); values != nil {
+		return values
+	}
+	return s.values(nil, in, expr)
 }
 
 // elements returns those that an array may have, or nil if they are unknown.
