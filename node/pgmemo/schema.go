@@ -89,7 +89,7 @@ const schemaWatches = `
 -- none. So a partitioned table also has a row trigger, which new partitions inherit. That is
 -- slower, so watch disables it where it has made statement triggers.
 CREATE OR REPLACE FUNCTION p2pcache.family(rel oid) RETURNS SETOF oid
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp AS $$
   SELECT rel UNION SELECT relid::oid FROM pg_partition_tree(pg_partition_root(rel))
 $$;
 
@@ -114,8 +114,8 @@ RETURNS TABLE (part oid, name name, enabled "char", for_rows bool, is_inherited 
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT tgrelid, tgname, tgenabled, tgtype & 1 = 1, tgparentid <> 0,
     convert_from(rtrim(tgargs, decode('00', 'hex')), getdatabaseencoding())::jsonb
-  FROM p2pcache.family(rel) part JOIN pg_trigger ON tgrelid = part JOIN pg_proc p ON p.oid = tgfoid
-  WHERE pronamespace = 'p2pcache'::regnamespace
+  FROM pg_trigger WHERE tgrelid = ANY (ARRAY(SELECT p2pcache.family(rel)))
+    AND (SELECT pronamespace FROM pg_proc WHERE oid = tgfoid) = 'p2pcache'::regnamespace
 $$;
 
 -- The spec of a family, or null if that is not watched.
@@ -168,7 +168,8 @@ BEGIN
   FOR unused IN
     SELECT p.oid FROM pg_proc p
     WHERE pronamespace = 'p2pcache'::regnamespace AND prorettype = 'trigger'::regtype
-      AND NOT EXISTS (SELECT FROM pg_trigger WHERE tgfoid = p.oid)
+      AND NOT EXISTS (
+        SELECT FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid = p.oid)
   LOOP
     EXECUTE format('DROP FUNCTION %s', unused);
   END LOOP;
@@ -345,7 +346,9 @@ BEGIN
     EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', t.part, 'p2pcache_' || t.op);
   END LOOP;
   PERFORM p2pcache.watch_new_partitions(root, wanted);
-  PERFORM p2pcache.drop_unused_functions();
+  IF fn IS NOT NULL THEN
+    PERFORM p2pcache.drop_unused_functions();
+  END IF;
 END $$;
 
 CREATE OR REPLACE FUNCTION p2pcache.unwatch(rel regclass) RETURNS void
