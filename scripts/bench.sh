@@ -5,7 +5,7 @@ set -euo pipefail
 # go.mod asks for a patched toolchain, which arrives as a module where the installed one is older.
 export GOTOOLCHAIN=auto
 
-readonly all=(production shop mixed local store ring remote set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
+readonly all=(production shop postgres mixed local store ring remote set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
 
 usage() {
   cat <<'EOF'
@@ -14,6 +14,7 @@ usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--profile] [--docs] [
   production five workloads of production caches, with 3 and 12 members, beside memcached, rueidis and groupcache;
              embedded, also beside rueidis-shards (a Redis server for each member) and limit (our protocol and nothing else)
   shop       three replicas with node/memo over PostgreSQL, beside go-redis/cache and rueidis; and hits of node/memo
+  postgres   node/pgmemo: the shop without Remove, the latency of invalidations, and the database's CPU time for triggers and polls
   mixed      gets with 0 to 50 % sets in a cluster of 6 members, beside as many memcached servers
   local      gets of what the process holds itself
   store      rates, memory and garbage collection of the bare caches
@@ -38,8 +39,8 @@ bin/benchmarks, for benchstat. Servers that are missing are installed with apt-g
 stay, the others still run, and the exit code is 1.
 
   --quick      short runs, to see that all works
-  --runs N     rounds, each with new processes (default 5; 3 for shop, downloads, snapshot and set, 1 for production, mixed, writes and near)
-  --length T   how long each system is measured for a figure, in each round (default 1s; 5s for writes, 3s for near and mixed)
+  --runs N     rounds, each with new processes (default 5; 3 for shop, postgres, downloads, snapshot and set, 1 for production, mixed, writes and near)
+  --length T   how long each system is measured for a figure, in each round (default 1s; 5s for writes, 3s for near, mixed and postgres)
   --ttl T      of p2pcache's values in local, remote, getmany, objects and set (default 1h; 0 for none)
   --profile    leaves CPU profiles of the last round in bin/benchmarks, for "go tool pprof"
   --docs       leaves the results in docs/benchmarks, each NAME.txt with its tables in NAME.md, and fills the ratios of
@@ -64,7 +65,7 @@ stay, the others still run, and the exit code is 1.
 production also reports segments/op, the TCP segments of the whole machine for each operation, and local-%, the share of gets
 that an embedded node answers in its own process.
 
-The systems take turns of 100 ms. So on a shared host, the ratios change much less than the times.
+The systems take turns of 100 ms, or 500 ms in postgres. So on a shared host, the ratios change much less than the times.
 Run nothing else on the machine itself.
 EOF
 }
@@ -109,6 +110,9 @@ need() {
   apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq "$2" >/dev/null
 }
 
+# Debian keeps initdb out of PATH.
+need_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb postgresql; }
+
 build() {
   go build -o bin/ ./cmd/p2pcache
   (cd scripts && go build -o ../bin/ ./chaos ./bench/groupcached ./bench/table &&
@@ -143,9 +147,10 @@ run() {
     production) # up to 48 programs run at once, so each has a small heap
       runs=${runs:-1} measure production bench.test Production -members 3,12 -heap 16 -bin "$PWD/bin"
       ;;
-    shop) # Debian keeps initdb out of PATH
-      { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb postgresql; } &&
-        runs=${runs:-3} measure shop bench.test 'Shop|DelayedShop|MemoHit' -heap 16
+    shop) need_postgres && runs=${runs:-3} measure shop bench.test 'Shop|DelayedShop|MemoHit' -heap 16 ;;
+    postgres) # pgmemo catches up between turns, so short ones would hide its lag and part of its work
+      need_postgres && runs=${runs:-3} length=${length:-3s} measure postgres bench.test \
+        'PgmemoShop|Invalidation|IdlePolling|WatchedWrite' -heap 16 -writes 0,1 -rate 0 -turn-time 500ms
       ;;
     mixed) runs=${runs:-1} length=${length:-3s} measure mixed bench.test Mixed -members 6 -writes 0,1,10,50 -bin "$PWD/bin" ;;
     set) runs=${runs:-3} measure set bench.test RemoteSet -turns -against rueidis ;;

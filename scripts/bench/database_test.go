@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
 // postgres is a PostgreSQL server, by the directory of its socket or by its IP.
@@ -80,8 +81,14 @@ func postgresPrograms(t testing.TB) string {
 	return filepath.Dir(found[len(found)-1])
 }
 
+// address leads to a schema, which is named after its system. A system with pgmemo also has its own
+// database, because it would otherwise poll the changes of the others.
 func (p postgres) address(schema string) string {
-	return fmt.Sprintf(`host='%s' port=5432 user=postgres dbname=postgres search_path='"%s"'`, p, schema)
+	dbname := "postgres"
+	if usesPgmemo(schema) {
+		dbname = schema
+	}
+	return fmt.Sprintf(`host='%s' port=5432 user=postgres dbname=%s search_path='"%s"'`, p, dbname, schema)
 }
 
 func (p postgres) execute(schema, sql string) error {
@@ -106,10 +113,17 @@ INSERT INTO products SELECT id, 0, id %% %[2]d, 999, md5(id::text) FROM generate
 CREATE INDEX ON products (category);
 ANALYZE categories, products`
 
+const shopWatches = "SELECT p2pcache.watch('products', 'category'), p2pcache.watch('categories')"
+
 // createShop makes the tables of a shop in a schema of their own, and returns their address.
 func (p postgres) createShop(t testing.TB, schema string, categories int) string {
 	t.Helper()
-	if err := p.execute(schema, fmt.Sprintf(shopTables, schema, categories, listLength)); err != nil {
+	sql := fmt.Sprintf(shopTables, schema, categories, listLength)
+	if usesPgmemo(schema) {
+		must(t, p.execute("public", fmt.Sprintf(`CREATE DATABASE "%s"`, schema)))
+		sql += ";" + pgmemo.Schema + shopWatches
+	}
+	if err := p.execute(schema, sql); err != nil {
 		t.Fatal(err)
 	}
 	return p.address(schema)
@@ -117,19 +131,26 @@ func (p postgres) createShop(t testing.TB, schema string, categories int) string
 
 // database has the queries of the shop. They are the same for all systems.
 type database struct {
-	pool  *pgxpool.Pool
-	reads *atomic.Uint64 // counts the queries that are no updates
+	pool   *pgxpool.Pool
+	reader querier        // runs the queries that are no updates
+	reads  *atomic.Uint64 // counts them
+}
+
+// querier is a pool, or a [pgmemo.DB].
+type querier interface {
+	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
+	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 }
 
 func openDatabase(address string, reads *atomic.Uint64) (database, error) {
 	pool, err := pgxpool.New(context.Background(), address+" pool_max_conns=8")
-	return database{pool, reads}, err
+	return database{pool: pool, reader: pool, reads: reads}, err
 }
 
 func (db database) products(ctx context.Context, ids []int) (map[int]product, error) {
 	db.reads.Add(1)
 	const query = "SELECT id, version, category, cents, name FROM products WHERE id = ANY($1)"
-	rows, _ := db.pool.Query(ctx, query, ids) // rows has the error too
+	rows, _ := db.reader.Query(ctx, query, ids) // rows has the error too
 	found := make(map[int]product, len(ids))
 	var p product
 	_, err := pgx.ForEachRow(rows, []any{&p.ID, &p.Version, &p.Category, &p.Cents, &p.Name}, func() error {
@@ -145,7 +166,7 @@ func (db database) list(ctx context.Context, category int, rows func(context.Con
 	const query = "SELECT version, ARRAY(SELECT id FROM products WHERE category = $1 ORDER BY id) FROM categories WHERE id = $1"
 	l := list{Category: category}
 	var ids []int
-	if err := db.pool.QueryRow(ctx, query, category).Scan(&l.Version, &ids); err != nil {
+	if err := db.reader.QueryRow(ctx, query, category).Scan(&l.Version, &ids); err != nil {
 		return list{}, err
 	}
 	found, err := rows(ctx, ids)

@@ -60,7 +60,8 @@ func mapLedger(file string) (*ledger, error) {
 	return (*ledger)(unsafe.Pointer(unsafe.SliceData(memory))), nil
 }
 
-// finish is called when the database has a change, and the cache has confirmed its removals.
+// finish is called when the database has a change, and the cache has confirmed its removals. If a
+// shop makes none, its pages are old from the commit on.
 func (l *ledger) finish(c change) {
 	finished := l.finished.Add(1)
 	l.products[c.product].raise(c.version, finished)

@@ -13,7 +13,9 @@ import (
 
 // turnTime is how long a system is measured without a break. In much shorter turns, it would spend
 // most of the time on filling the processor's caches again.
-const turnTime = 100 * time.Millisecond
+var turnTime = 100 * time.Millisecond
+
+func init() { flag.DurationVar(&turnTime, "turn-time", turnTime, "length of a turn") }
 
 // turns waits for each turn of a measurement: as many as fill -test.benchtime. So package testing
 // runs the benchmark once, and b.N means nothing.

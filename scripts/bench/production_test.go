@@ -345,11 +345,11 @@ func (m *measurement) turn(rate float64) (sum Tally) {
 // run measures one turn without a fixed rate.
 func (m *measurement) run() {
 	gets, segments := m.sources(), sentSegments()
-	apps, servers, began := m.exactCPUTime(m.appPIDs), m.exactCPUTime(m.serverPIDs), time.Now()
+	apps, servers, began := exactCPUTime(m.b, m.appPIDs), exactCPUTime(m.b, m.serverPIDs), time.Now()
 	m.tally.add(m.turn(0))
 	m.took += time.Since(began)
-	m.appCPU += m.exactCPUTime(m.appPIDs) - apps
-	m.serverCPU += m.exactCPUTime(m.serverPIDs) - servers
+	m.appCPU += exactCPUTime(m.b, m.appPIDs) - apps
+	m.serverCPU += exactCPUTime(m.b, m.serverPIDs) - servers
 	m.segments += sentSegments() - segments
 	after := m.sources()
 	m.gets.All += after.All - gets.All
@@ -392,11 +392,11 @@ func sentSegments() uint64 {
 
 // exactCPUTime reads the clocks of some processes. One of 24 processes runs for less of a turn than
 // a step of cpuTime.
-func (m *measurement) exactCPUTime(pids []int) (sum time.Duration) {
+func exactCPUTime(b testing.TB, pids []int) (sum time.Duration) {
 	for _, pid := range pids {
 		var t unix.Timespec
 		if err := unix.ClockGettime(int32(^pid<<3|2), &t); err != nil { // as clock_getcpuclockid(3)
-			m.b.Fatalf("%s: process %d: %v", m.name, pid, err)
+			b.Fatalf("process %d: %v", pid, err)
 		}
 		sum += time.Duration(t.Nano())
 	}

@@ -20,7 +20,7 @@ const (
 var shopSystems = []string{p2pcache, memoByTags, goRedisCache, goRedisTinyLFU, "rueidis"}
 
 // BenchmarkShop has three replicas serve pages that are made of lists of rows from PostgreSQL.
-func BenchmarkShop(b *testing.B) { runShops(b, nil) }
+func BenchmarkShop(b *testing.B) { runShops(b, nil, shopSystems) }
 
 // BenchmarkDelayedShop is BenchmarkShop with a host for each replica, each Redis server and
 // PostgreSQL, and a delay between any two.
@@ -33,7 +33,7 @@ func BenchmarkDelayedShop(b *testing.B) {
 		fmt.Fprintln(os.Stderr, "bench: skipping the delay between hosts, which needs root and ip:", err)
 		b.SkipNow()
 	}
-	runShops(b, hosts)
+	runShops(b, hosts, shopSystems)
 }
 
 // site is where shops run.
@@ -55,14 +55,14 @@ func newSite(t testing.TB, hosts *network) site {
 	return s
 }
 
-func runShops(b *testing.B, hosts *network) {
+func runShops(b *testing.B, hosts *network, systems []string) {
 	site, categories := newSite(b, hosts), shopCategories
 	defer stopSystems()
 	if testing.Short() {
 		categories = shortCategories
 	}
 	var all []*shop
-	for _, name := range shopSystems {
+	for _, name := range systems {
 		if takesPart(name) {
 			all = append(all, deployShop(b, name, site, categories))
 		}
@@ -101,7 +101,7 @@ func compareShops(b *testing.B, shops []*shop, updates int) {
 			"queries/1000":      1e3 * float64(after.reads-before[i].reads) / requests,
 			"old-pages/million": 1e6 * float64(after.oldPages-before[i].oldPages) / requests,
 		}
-		if made := after.updates - before[i].updates; made > 0 && usesMemo(s.name) {
+		if made := after.updates - before[i].updates; made > 0 && !usesRedis(s.name) {
 			figures[i]["peer-requests/update"] = float64(after.peerRequests-before[i].peerRequests) / float64(made)
 		}
 	}
@@ -143,7 +143,7 @@ func deployShop(t testing.TB, name string, at site, categories int) *shop {
 	if s.ledger, err = mapLedger(setup.Ledger); err != nil {
 		t.Fatal(err)
 	}
-	if !usesMemo(name) {
+	if usesRedis(name) {
 		at.hosts.onNewHost(t, func(ip string) { setup.Redis = startRedisAt(t, ip) })
 	}
 	addresses := make([]string, shopReplicas)
@@ -160,6 +160,9 @@ func deployShop(t testing.TB, name string, at site, categories int) *shop {
 		})
 	}
 	s.each(t, func(_ int, app *rpc.Client) error { return app.Call("App.Join", addresses, nil) })
+	if usesPgmemo(name) {
+		s.each(t, func(_ int, app *rpc.Client) error { return app.Call("App.Follow", struct{}{}, nil) })
+	}
 	return s
 }
 
@@ -184,9 +187,11 @@ func (s *shop) getPages(t testing.TB) {
 	s.each(t, func(_ int, app *rpc.Client) error { return app.Call("App.GetPages", struct{}{}, nil) })
 }
 
-// checkPromise fails if p2pcache has ever served an old page. The others promise nothing.
+// checkPromise fails if a shop that calls Remove or Sync has ever served an old page. The others
+// promise nothing.
 func (s *shop) checkPromise(t testing.TB) {
-	if old := s.ledger.oldPages.Load(); usesMemo(s.name) && old > 0 {
+	promises := usesMemo(s.name) || s.name == pgmemoSyncing
+	if old := s.ledger.oldPages.Load(); promises && old > 0 {
 		t.Fatalf("%s has served %d old pages", s.name, old)
 	}
 }
@@ -194,7 +199,7 @@ func (s *shop) checkPromise(t testing.TB) {
 func TestTheShopCountsOldPagesOfOtherReplicas(t *testing.T) {
 	testenv.Program(t, "redis-server", "redis-server")
 	site := newSite(t, nil)
-	for _, name := range shopSystems {
+	for _, name := range append([]string{pgmemoSyncing}, shopSystems...) {
 		t.Run(name, func(t *testing.T) {
 			defer stopSystemsAfter(len(started))
 			s := deployShop(t, name, site, shortCategories)

@@ -29,7 +29,8 @@ const (
 // A shop that sorts or filters its lists by price must do so.
 const memoByTags = "p2pcache-by-tags"
 
-func usesMemo(system string) bool { return system == p2pcache || system == memoByTags }
+func usesMemo(system string) bool  { return system == p2pcache || system == memoByTags }
+func usesRedis(system string) bool { return !usesMemo(system) && !usesPgmemo(system) }
 
 const shopTTL = time.Hour
 

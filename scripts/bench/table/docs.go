@@ -131,19 +131,52 @@ func (s *selection) fillPage(page string) (filled, svg string, err error) {
 		s.pick("objects", "ObjectStore", "sec/op"), s.pick("set", "RemoteSet", "sec/op"),
 	}
 	local := []*table{s.pick("local", "Get", "sec/op"), s.pick("store", "Store", "sec/op")}
+	ofOneRun := s.picked // the section on pgmemo is of another run, and says so
+	postgres := s.postgres()
 	if s.missing != nil {
 		return "", "", s.missing
 	}
 	filled, err = fill(page, map[string]string{
-		"measured":   measured(s.picked),
+		"measured":   measured(ofOneRun),
 		"production": leads(production),
 		"shop":       shop(rates, old),
 		"delayed":    shop(delayed, oldIfDelayed),
 		"memo":       hits.grid(),
+		"postgres":   postgres,
 		"remote":     ratios(remote...),
 		"local":      ratios(local...),
 	})
 	return filled, picture(production), err
+}
+
+// postgres returns the figures of package pgmemo, or nothing if tables are missing.
+func (s *selection) postgres() string {
+	latencies := s.pick("postgres", "Invalidation", "p99-sec")
+	writes := s.pick("postgres", "WatchedWrite", "cpu-sec/op")
+	rates := s.pick("postgres", "PgmemoShop", "ops/s")
+	old := s.pick("postgres", "PgmemoShop", "old-pages/million")
+	if s.missing != nil {
+		return ""
+	}
+
+	latency, _ := latencies.median([]string{"commit"}, baseline)
+	var costs []float64
+	for _, statement := range []string{"UPDATE", "INSERT", "DELETE"} {
+		ratio, _ := writes.ratio([]string{statement}, "unwatched")
+		costs = append(costs, 1/ratio)
+	}
+	text := fmt.Sprintf("A commit reaches all members in %.0f ms (p99). ", latency*1e3)
+	text += fmt.Sprintf("A one-row write takes %s the CPU time if its table is watched.\n\n", span(costs))
+
+	text += header([]string{"updates", "system"}, []string{"throughput against `Remove`", "stale reads per million"})
+	for _, row := range rates.rows {
+		for _, system := range rivals(rates) {
+			ratio, _ := rates.ratio(row, system)
+			pages, _ := old.median(row, system)
+			text += line([]string{row[0], system}, []string{times(ratio), fmt.Sprintf("%.0f", math.Ceil(pages))})
+		}
+	}
+	return text
 }
 
 // measured names the commit and the processor of some tables, or warns that they have several.
@@ -153,7 +186,7 @@ func measured(tables []*table) string {
 	if first.commit == "" || slices.ContainsFunc(tables, differs) {
 		return "**The figures on this page are not all of one commit and one processor.** Each file of results names its own.\n"
 	}
-	return fmt.Sprintf("All figures on this page are of commit %s. The processor was: %s.\n", first.commit, first.cpu)
+	return fmt.Sprintf("The figures on this page, except for `pgmemo`, are of commit %s. The processor was: %s.\n", first.commit, first.cpu)
 }
 
 // fill puts each section between the markers <!-- NAME --> and <!-- end -->.
