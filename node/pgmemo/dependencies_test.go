@@ -354,7 +354,11 @@ func TestAUserFindsTheQueryThatDependsOnAWholeTable(t *testing.T) {
 	c.query(byStock, 7).is(t, "bread")
 	c.query(byStock, 0).is(t, "coffee")
 	c.query(byIDs, []int{1}).is(t, "1")
-	c.query(byIDs, make([]int, 1001)).is(t, "0")
+	var many []int
+	for id := range 1001 {
+		many = append(many, id)
+	}
+	c.query(byIDs, many).is(t, "3")
 	c.query("SELECT now()").fails(t, pgmemo.ErrUntracked)
 
 	db := c.members[0].db

@@ -175,58 +175,66 @@ BEGIN
   END LOOP;
 END $$;
 
--- Creates the trigger function for a spec, and returns its name. The function must never fail a
--- writer: if a watched column was renamed or dropped, it invalidates all rows. Only reads are in
--- its exception block, because a write there would take a transaction id for each statement.
+-- The PL/pgSQL that sets the variable changed to the keys of the rows that an operation has changed.
+-- It leaves that null for all rows. op is a kind of statement, or "row".
 -- It formats values with concat, which runs no cast that a user has defined.
-CREATE OR REPLACE FUNCTION p2pcache.create_trigger_function(spec jsonb) RETURNS text
+CREATE OR REPLACE FUNCTION p2pcache.code_for_keys(spec jsonb, op text) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  WITH keys(key) AS (
+    SELECT jsonb_build_array(jsonb_array_elements(spec->'columns'))
+    UNION ALL SELECT jsonb_array_elements(spec->'keys')
+  ), texts(code) AS (
+    SELECT format('left(concat(%s), 256)', (
+      SELECT string_agg(format('%L, r.%I', CASE WHEN i > 1 THEN ',' || c ELSE c END || '=', c), ', ' ORDER BY i)
+      FROM jsonb_array_elements_text(key) WITH ORDINALITY k(c, i)))
+    FROM keys)
+  SELECT format(CASE op
+    WHEN 'insert' THEN 'changed := ARRAY(SELECT %1$s FROM new_rows r LIMIT 400);'
+    WHEN 'delete' THEN 'changed := ARRAY(SELECT %1$s FROM old_rows r LIMIT 400);'
+    WHEN 'update' THEN 'changed := ARRAY(
+          SELECT %1$s FROM old_rows r UNION ALL SELECT %1$s FROM new_rows r LIMIT 400);'
+    WHEN 'truncate' THEN 'NULL;'
+    WHEN 'row' THEN $row$DECLARE
+          counter text := 'p2pcache.rows_of_' || TG_RELID; -- in this transaction
+          earlier int := coalesce(nullif(current_setting(counter, true), ''), '0');
+          r record;
+        BEGIN
+          IF earlier > 200 THEN -- it has invalidated all rows
+            RETURN NULL;
+          END IF;
+          PERFORM set_config(counter, (earlier + 1)::text, true);
+          IF earlier < 200 AND TG_OP <> 'INSERT' THEN
+            r := OLD;
+            changed := ARRAY[%1$s];
+          END IF;
+          IF earlier < 200 AND TG_OP <> 'DELETE' THEN
+            r := NEW;
+            changed := changed || ARRAY[%1$s];
+          END IF;
+        END;$row$
+    END, format('ARRAY[%s]', coalesce(string_agg(code, ', '), quote_literal(''))))
+  FROM texts
+$$;
+
+-- Creates a trigger function, and returns its name. Each operation has its own, because PL/pgSQL
+-- prepares each condition again in each transaction.
+--
+-- The function must never fail a writer: if a watched column was renamed or dropped, it invalidates
+-- all rows. Only reads are in its exception block, because a write there would take a transaction
+-- id for each statement. The clock decides which writes prune, because random() and sequences have
+-- state that the writer could notice.
+CREATE OR REPLACE FUNCTION p2pcache.create_trigger_function(spec jsonb, op text) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $create$
 DECLARE
-  fn text := 'p2pcache.note_' || left(encode(sha256(jsonb_send(spec)), 'hex'), 24);
-  keys text;
+  fn text := format('p2pcache.note_%s_%s', op, left(encode(sha256(jsonb_send(spec)), 'hex'), 24));
 BEGIN
-  SELECT string_agg(format('left(concat(%s), 256)', pairs), ', ') INTO keys FROM (
-    SELECT format('%L, r.%I', c || '=', c) FROM jsonb_array_elements_text(spec->'columns') c
-    UNION ALL
-    SELECT (SELECT string_agg(format('%L, r.%I', c || '=', c), ', '','', ' ORDER BY i)
-      FROM jsonb_array_elements_text(key) WITH ORDINALITY k(c, i))
-    FROM jsonb_array_elements(spec->'keys') key
-  ) each_key(pairs);
-
   EXECUTE format('CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql '
     'SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS %L', fn, format($body$
     DECLARE
       changed text[];
-      place tid;
     BEGIN
       BEGIN
-        IF TG_LEVEL = 'ROW' THEN
-          DECLARE
-            counter text := 'p2pcache.rows_of_' || TG_RELID; -- in this transaction
-            earlier int := coalesce(nullif(current_setting(counter, true), ''), '0');
-            r record;
-          BEGIN
-            IF earlier > 200 THEN -- it has invalidated all rows
-              RETURN NULL;
-            END IF;
-            PERFORM set_config(counter, (earlier + 1)::text, true);
-            IF earlier < 200 AND TG_OP <> 'INSERT' THEN
-              r := OLD;
-              changed := ARRAY[ARRAY[%1$s]];
-            END IF;
-            IF earlier < 200 AND TG_OP <> 'DELETE' THEN
-              r := NEW;
-              changed := changed || ARRAY[ARRAY[%1$s]];
-            END IF;
-          END;
-        ELSIF TG_OP = 'UPDATE' THEN
-          changed := ARRAY(SELECT ARRAY[%1$s] FROM old_rows r
-            UNION ALL SELECT ARRAY[%1$s] FROM new_rows r LIMIT 400);
-        ELSIF TG_OP = 'INSERT' THEN
-          changed := ARRAY(SELECT ARRAY[%1$s] FROM new_rows r LIMIT 400);
-        ELSIF TG_OP = 'DELETE' THEN
-          changed := ARRAY(SELECT ARRAY[%1$s] FROM old_rows r LIMIT 400);
-        END IF;
+        %s
       EXCEPTION WHEN OTHERS THEN
         changed := NULL;
       END;
@@ -234,14 +242,12 @@ BEGIN
         RETURN NULL;
       END IF;
       INSERT INTO p2pcache.changes (rel, keys)
-      VALUES (coalesce(pg_partition_root(TG_RELID)::oid, TG_RELID),
-        CASE WHEN array_length(changed, 1) < 400 THEN changed END)
-      RETURNING ctid INTO place;
-      IF place::text LIKE '%%0,1)' THEN -- the first row of every tenth page
-        PERFORM p2pcache.prune(4000);
+      VALUES (TG_RELID, CASE WHEN array_length(changed, 1) < 400 THEN changed END);
+      IF date_part('microseconds', clock_timestamp())::int %% 997 = 0 THEN
+        PERFORM p2pcache.prune(5000);
       END IF;
       RETURN NULL;
-    END $body$, coalesce(keys, quote_literal(''))));
+    END $body$, p2pcache.code_for_keys(spec, op)));
   EXECUTE format('ALTER FUNCTION %s() OWNER TO %s', fn,
     (SELECT relowner::regrole FROM pg_class WHERE oid = 'p2pcache.changes'::regclass));
   RETURN fn;
@@ -283,7 +289,7 @@ BEGIN
   ) THEN
     EXECUTE format('CREATE OR REPLACE TRIGGER %I AFTER INSERT OR UPDATE OR DELETE ON %s '
       'FOR EACH ROW EXECUTE FUNCTION %s(%L)',
-      own, root, p2pcache.create_trigger_function(wanted), wanted);
+      own, root, p2pcache.create_trigger_function(wanted, 'row'), wanted);
     EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', root, own);
   END IF;
   FOR t IN
@@ -302,7 +308,7 @@ DECLARE
   root oid := coalesce(pg_partition_root(rel), rel);
   owner regrole := (SELECT relowner FROM pg_class WHERE oid = 'p2pcache.changes'::regclass);
   wanted jsonb;
-  fn text;
+  functions jsonb := '{}'; -- by operation
   col text;
   t record;
 BEGIN
@@ -338,15 +344,15 @@ BEGIN
       WHERE enabled = 'A' AND spec = wanted)
     ORDER BY part <> root, part
   LOOP
-    IF fn IS NULL THEN
-      fn := p2pcache.create_trigger_function(wanted);
+    IF NOT functions ? t.op THEN
+      functions[t.op] := to_jsonb(p2pcache.create_trigger_function(wanted, t.op));
     END IF;
     EXECUTE format('CREATE OR REPLACE TRIGGER %I AFTER %s ON %s %s EXECUTE FUNCTION %s(%L)',
-      'p2pcache_' || t.op, t.op, t.part, t.transition, fn, wanted);
+      'p2pcache_' || t.op, t.op, t.part, t.transition, functions->>t.op, wanted);
     EXECUTE format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', t.part, 'p2pcache_' || t.op);
   END LOOP;
   PERFORM p2pcache.watch_new_partitions(root, wanted);
-  IF fn IS NOT NULL THEN
+  IF functions <> '{}' THEN
     PERFORM p2pcache.drop_unused_functions();
   END IF;
 END $$;
@@ -534,7 +540,7 @@ BEGIN
       EXIT;
     END IF;
     UPDATE p2pcache.objects SET class_xmin = c.class_xmin WHERE kind = c.kind AND id = c.id;
-    INSERT INTO p2pcache.changes (rel) VALUES (coalesce(pg_partition_root(c.id)::oid, c.id));
+    INSERT INTO p2pcache.changes (rel) VALUES (c.id);
   END LOOP;
   RETURN true;
 END $$;
@@ -558,8 +564,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
 END $$;
 
 -- The tags of the transactions that are visible now, and were not in a snapshot. A tag is "OID" for
--- any change of a table, "OID/*" for all its rows, or "OID/HASH" for the rows with a key. If reset
--- is not null, it says why everything must be invalidated.
+-- any change of a table, "OID/*" for all its rows, or "OID/HASH" for the rows with a key. A
+-- partition has the OID of its root. If reset is not null, it says why all must be invalidated.
 CREATE OR REPLACE FUNCTION p2pcache.changes_since(since pg_snapshot) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -576,12 +582,14 @@ BEGIN
     OR EXISTS (SELECT FROM unnest(was_open) open WHERE pg_visible_in_snapshot(open, gone)) THEN
     reset := 'changes were pruned before a member has read them';
   ELSIF since::text <> current::text THEN
-    WITH news AS (
+    WITH written AS (
       SELECT rel, keys FROM p2pcache.changes
       WHERE xid >= pg_snapshot_xmax(since) AND xid < pg_snapshot_xmax(current)
       UNION ALL
       SELECT rel, keys FROM p2pcache.changes WHERE xid = ANY (ARRAY(
         SELECT open FROM unnest(was_open) open WHERE pg_visible_in_snapshot(open, current)))
+    ), news(rel, keys) AS (
+      SELECT coalesce(pg_partition_root(rel)::oid, rel), keys FROM written
     ), tables AS (
       SELECT rel, bool_or(keys IS NULL) OR sum(cardinality(keys)) > 20000 AS is_whole
       FROM news WHERE rel <> 0 GROUP BY rel)

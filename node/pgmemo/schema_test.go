@@ -158,8 +158,8 @@ func TestWritersBoundTheChangesIfNoMemberPolls(t *testing.T) {
 	must(long.Exec(within(t), "BEGIN; DELETE FROM lines"))(t)
 
 	// The open transaction keeps old row versions, which would make updates of few rows slow.
-	c.exec(t, "DO $$ BEGIN FOR i IN 101..70000 LOOP INSERT INTO counters VALUES (i); COMMIT; END LOOP; END $$")
-	if rows := must(strconv.Atoi(c.ask(t, "SELECT count(*) FROM p2pcache.changes")))(t); rows > 45_000 {
+	c.exec(t, "DO $$ BEGIN FOR i IN 101..90000 LOOP INSERT INTO counters VALUES (i); COMMIT; END LOOP; END $$")
+	if rows := must(strconv.Atoi(c.ask(t, "SELECT count(*) FROM p2pcache.changes")))(t); rows > 60_000 {
 		t.Errorf("%d changes are left", rows)
 	}
 	c.sync(t)
