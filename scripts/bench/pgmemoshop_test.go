@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -15,9 +16,10 @@ import (
 const (
 	pgmemoPolling = "pgmemo"
 	pgmemoSyncing = "pgmemo-sync" // calls Sync after each update
+	pgmemoByRows  = "pgmemo-rows" // loads each product with a query of its own
 )
 
-func usesPgmemo(system string) bool { return system == pgmemoPolling || system == pgmemoSyncing }
+func usesPgmemo(system string) bool { return strings.HasPrefix(system, pgmemoPolling) }
 
 // pgmemoShop has the caches of a memoShop, but names no tags and removes nothing.
 type pgmemoShop struct {
@@ -44,9 +46,13 @@ func (s *pgmemoShop) follow(ctx context.Context) (err error) {
 	s.db.reader = s.followed
 
 	group := node.GroupConfig{TTL: shopTTL}
-	products, productsErr := memo.New(s.tags, "products", memo.Config[int, product]{
-		GroupConfig: group, Codec: messagePack[product](), LoadMany: s.db.products,
-	})
+	rows := memo.Config[int, product]{GroupConfig: group, Codec: messagePack[product]()}
+	if s.system == pgmemoByRows {
+		rows.Load = s.product
+	} else {
+		rows.LoadMany = s.db.products
+	}
+	products, productsErr := memo.New(s.tags, "products", rows)
 	lists, listsErr := memo.New(s.tags, "lists", memo.Config[int, list]{
 		GroupConfig: group, Codec: messagePack[list](),
 		Load: func(ctx context.Context, category int) (list, error) {
@@ -61,6 +67,15 @@ func (s *pgmemoShop) follow(ctx context.Context) (err error) {
 		},
 	})
 	return errors.Join(productsErr, listsErr, err)
+}
+
+func (s *pgmemoShop) product(ctx context.Context, id int) (product, error) {
+	found, err := s.db.products(ctx, []int{id})
+	p, ok := found[id]
+	if err == nil && !ok {
+		err = node.ErrNotFound
+	}
+	return p, err
 }
 
 func (s *pgmemoShop) page(ctx context.Context, category int) (page, error) {
