@@ -16,9 +16,14 @@ type querySeeds struct{ Text, Args uint64 }
 func (s querySeeds) generate() (sql string, args []any) {
 	g := &queryGrammar{text: seededRand(s.Text), values: seededRand(s.Args)}
 	at := queryPlace{depth: pickFrom(g.text, 1, 1, 2, 2, 3)}
-	if oneIn(g.text, 4) {
+	switch g.text.IntN(8) {
+	case 0, 1, 2:
+		sql = g.filteredSubquery()
+	case 3:
+		sql = g.filteredTable()
+	case 4:
 		sql = g.query(at)
-	} else {
+	default:
 		sql = g.lookup(at)
 	}
 	return sql, g.args
@@ -118,6 +123,22 @@ func (g *queryGrammar) lookup(at queryPlace) string {
 	return fmt.Sprintf("SELECT %s FROM %s WHERE %s", commaList(outputs), from.sql, where)
 }
 
+// In a large query, some use of a table often depends on all its rows, and hides a wrong analysis
+// of another. So two kinds of queries are small.
+
+// filteredSubquery has an equality that may or may not hold for the rows that its subquery reads.
+func (g *queryGrammar) filteredSubquery() string {
+	table, alias := g.table(), g.alias()
+	subquery := g.projection(queryPlace{}, table)
+	where := g.equality(g.column(columnsOfAlias(alias)))
+	return fmt.Sprintf("SELECT * FROM (%s) %s WHERE %s", subquery, alias, where)
+}
+
+func (g *queryGrammar) filteredTable() string {
+	table := g.table()
+	return fmt.Sprintf("SELECT * FROM %s WHERE %s", table.sql, g.condition(queryPlace{}, table.columns))
+}
+
 // query returns a query with randomColumns.
 func (g *queryGrammar) query(at queryPlace) string {
 	switch choice := g.text.IntN(10); {
@@ -135,7 +156,13 @@ func (g *queryGrammar) query(at queryPlace) string {
 
 func (g *queryGrammar) selection(at queryPlace) string {
 	from := g.from(at)
-	source := from.sql + g.where(at, from.columns)
+	from.sql += g.where(at, from.columns)
+	return g.projection(at, from)
+}
+
+// projection selects randomColumns, mostly so that one row can affect the output of another. The
+// FROM clause may end with a WHERE clause.
+func (g *queryGrammar) projection(at queryPlace, from fromClause) string {
 	var columns columnSet
 	for _, name := range randomColumns {
 		columns = append(columns, g.output(name, from.columns))
@@ -146,23 +173,23 @@ func (g *queryGrammar) selection(at queryPlace) string {
 	// Rows that are equal in this order are the same, so it does not matter which is taken.
 	const totalOrder = "1, 2, 3, 4, 5"
 	var distinct, tail string
-	switch g.text.IntN(10) {
+	switch g.text.IntN(13) {
 	case 0:
 		distinct = "DISTINCT "
-	case 1:
+	case 1, 2:
 		first := g.column(from.columns)
 		distinct = fmt.Sprintf("DISTINCT ON (%s) ", first)
 		tail = fmt.Sprintf(" ORDER BY %s, %s", first, totalOrder)
-	case 2:
+	case 3, 4:
 		tail = " ORDER BY " + totalOrder + pickFrom(g.text, " LIMIT 1", " LIMIT 4", " OFFSET 2")
-	case 3:
+	case 5, 6:
 		*score = fmt.Sprintf(pickFrom(g.text, "count(*) OVER (PARTITION BY %s)", "rank() OVER (ORDER BY %s)"), g.column(from.columns))
-	case 4, 5:
-		return g.grouping(source, columns)
-	case 6:
+	case 7, 8, 9:
+		return g.grouping(from.sql, columns)
+	case 10:
 		*score = g.scalar(at, from.columns)
 	}
-	return fmt.Sprintf("SELECT %s%s FROM %s%s", distinct, selectList(outputs), source, tail)
+	return fmt.Sprintf("SELECT %s%s FROM %s%s", distinct, selectList(outputs), from.sql, tail)
 }
 
 // output mostly keeps the name of a column.
@@ -245,10 +272,16 @@ func (g *queryGrammar) relation(at queryPlace) fromClause {
 	case oneIn(g.text, 10):
 		sql = pickFrom(g.text, randomPartitions...)
 	default:
-		sql = pickFrom(g.text, randomTables...).name
+		return g.table()
 	}
+	return g.aliased(sql)
+}
+
+func (g *queryGrammar) table() fromClause { return g.aliased(pickFrom(g.text, randomTables...).name) }
+
+func (g *queryGrammar) aliased(relation string) fromClause {
 	alias := g.alias()
-	return fromClause{sql + " " + alias, columnsOfAlias(alias)}
+	return fromClause{relation + " " + alias, columnsOfAlias(alias)}
 }
 
 func (g *queryGrammar) joinType() string {
