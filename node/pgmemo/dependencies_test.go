@@ -90,6 +90,7 @@ func TestAQueryDependsOnRowsOnlyIfNoOthersCanAffectIt(t *testing.T) {
 		"SELECT FROM products WHERE id NOT IN (SELECT unnest($1::int[]))":                            "products()",
 		"SELECT FROM products WHERE id IN (SELECT unnest($1::int[]) UNION SELECT 1)":                 "products()",
 		"SELECT FROM products WHERE id IN (SELECT id FROM lines)":                                    "lines() products()",
+		"SELECT FROM (SELECT id FROM products OFFSET 1) p WHERE id = $1":                             "products()",
 		"SELECT FROM products WHERE NOT id = $1":                                                     "products()",
 		"SELECT FROM products WHERE id = ALL ($1)":                                                   "products()",
 		"SELECT FROM products WHERE id <> ANY ($1)":                                                  "products()",
