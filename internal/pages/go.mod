@@ -5,8 +5,8 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20261230184719-34edfe94e8cf
-	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20261230184719-34edfe94e8cf
+	github.com/p2pcache/p2pcache v0.0.0-20261230202914-4097bca1fd8b
+	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20261230202914-4097bca1fd8b
 	github.com/prometheus/client_golang v1.24.1
 	github.com/prometheus/procfs v0.21.1
 	github.com/rs/zerolog v1.35.1
