@@ -99,14 +99,19 @@ apt_get() {
     apt-get -qq -o DPkg::Lock::Timeout=600 -o Acquire::Retries=3 "$@"
 }
 
-# need_forge PROGRAM PACKAGE [VERSION] installs a package of conda-forge into bin/PACKAGE, unless its
-# program is there.
+# need_forge PROGRAM PACKAGE installs a package of conda-forge into bin/PACKAGE, unless its program
+# is there.
 need_forge() {
   if [ -x "bin/$2/bin/$1" ]; then return; fi
   if ! command -v micromamba >/dev/null; then
     echo "$2 is missing, and so is micromamba, which would install it" >&2
     return 1
   fi
-  retry micromamba create --quiet --yes --prefix "$PWD/bin/$2" --override-channels \
-    --channel conda-forge "$2${3:+=$3}" >/dev/null
+  forge_install "$PWD/bin/$2" "$2"
+}
+
+# forge_install DIR PACKAGE installs a package of conda-forge. Its programs work only in that place.
+forge_install() {
+  retry micromamba create --quiet --yes --prefix "$1" --override-channels \
+    --channel conda-forge "$2" >/dev/null
 }
