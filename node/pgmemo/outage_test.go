@@ -168,9 +168,11 @@ func TestAMemberThatFollowsBeforeItJoinsHidesNoChange(t *testing.T) {
 	late.follow(t, syncOnly)
 	check(t, late.node.Join(within(t), c.members[0].node.Self().GossipAddr))
 	c.members = append(c.members, late)
-	check(t, late.db.Sync(within(t)))
+
+	// Its reset reaches the others with its journal, as after a partition. Nobody polls again, so
+	// the values would stay stale without that.
 	for _, q := range queries {
-		q.is(t, "6")
+		q.becomes(t, q.get, "6")
 	}
 }
 
