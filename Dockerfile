@@ -1,4 +1,4 @@
-# A static binary and nothing else, run by a user without rights.
+# A minimal image: one static binary, run as an unprivileged user.
 #
 #   docker build --tag p2pcache .
 #   docker run --rm --publish 127.0.0.1:9999:9999 p2pcache serve --listen 0.0.0.0:9999 --gossip off --insecure
@@ -13,14 +13,14 @@ COPY node/nodeprom/go.mod node/nodeprom/go.sum node/nodeprom/
 COPY node/pgmemo/go.mod node/pgmemo/go.sum node/pgmemo/
 RUN go mod download
 COPY . .
-# The version that the binary tells is that of the tag or commit: .git is part of the context.
+# The build context includes .git, so the binary reports its tag or commit as its version.
 RUN CGO_ENABLED=0 go build -trimpath -ldflags "-s -w" -o /p2pcache ./cmd/p2pcache
 RUN mkdir -p /state/p2pcache
 
 FROM scratch
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /p2pcache /p2pcache
-# A new volume for snapshots at /var/lib/p2pcache takes its owner from this directory.
+# A new snapshot volume at /var/lib/p2pcache inherits its owner from this directory.
 COPY --from=build --chown=65532:65532 /state/ /var/lib/
 COPY LICENSE /
 USER 65532:65532

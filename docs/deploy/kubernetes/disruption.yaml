@@ -1,4 +1,4 @@
-# One member at a time: each hands over what it holds before the next one goes.
+# Evict one member at a time, so that each hands off its entries before the next one stops.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

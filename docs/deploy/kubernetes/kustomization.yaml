@@ -1,4 +1,4 @@
-# Three members behind one name.
+# Three members behind one Service.
 #
 #   openssl rand -base64 32 > docs/deploy/kubernetes/secret.txt
 #   openssl rand -base64 32 > docs/deploy/kubernetes/client-token.txt
@@ -19,7 +19,7 @@ secretGenerator:
       - secret=secret.txt
       - client-token=client-token.txt
 generatorOptions:
-  disableNameSuffixHash: true # another secret comes in three steps, each a rolling restart: docs/production.md
-# Snapshots keep the cache over a restart. To turn them on, uncomment these lines, and read patches/snapshots.yaml.
+  disableNameSuffixHash: true # rotating the secret takes three rolling restarts: see docs/production.md
+# Snapshots preserve the cache across restarts. To enable them, uncomment these lines, and read patches/snapshots.yaml.
 # patches:
 #   - path: patches/snapshots.yaml

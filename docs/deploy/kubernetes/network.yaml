@@ -1,4 +1,4 @@
-# Gossip is among members alone; values are for whoever in the namespace shows the client token.
+# Only members may gossip. Any pod in the namespace may reach the HTTP port, and needs the client token to read or write.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -20,7 +20,7 @@ spec:
           protocol: UDP
     - from:
         - podSelector: {}
-        - namespaceSelector: # that of Prometheus, which reads /metrics and needs no token for that
+        - namespaceSelector: # Prometheus's namespace; /metrics needs no token
             matchLabels:
               kubernetes.io/metadata.name: monitoring
       ports:

@@ -1,4 +1,4 @@
-# The seed: a name that resolves to every member, also to those that are not ready, because they become so by joining.
+# The seed: a headless Service that resolves to all members. It includes unready ones, because a member becomes ready by joining.
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,7 +16,7 @@ spec:
       port: 7946
       protocol: UDP
 ---
-# What clients ask, with the header "Authorization: Bearer TOKEN": any member that is ready answers for every key.
+# The Service for clients, which send the header "Authorization: Bearer TOKEN". Any ready member serves any key.
 apiVersion: v1
 kind: Service
 metadata:

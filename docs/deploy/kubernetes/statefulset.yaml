@@ -1,4 +1,4 @@
-# A StatefulSet, because a member that keeps its name keeps its keys when it comes back.
+# A StatefulSet, because a member with a stable name owns the same keys after a restart.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -19,7 +19,7 @@ spec:
         prometheus.io/port: "9999"
     spec:
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60 # preStop and --drain-timeout, and some
+      terminationGracePeriodSeconds: 60 # preStop plus --drain-timeout, plus a margin
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -36,14 +36,14 @@ spec:
               app.kubernetes.io/name: p2pcache
       containers:
         - name: p2pcache
-          image: p2pcache:latest # yours
+          image: p2pcache:latest # replace with your image
           args: [serve]
           env:
             - name: P2PCACHE_NAME
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
-            # --cluster, with its default. Change it only for a new cluster: members with different labels do not join.
+            # The default. Change it only for a new cluster, because members with different labels cannot join.
             - name: P2PCACHE_CLUSTER
               value: p2pcache
             - name: P2PCACHE_ADVERTISE
@@ -62,10 +62,10 @@ spec:
               value: http://origin.default.svc/{group}/{key}
             - name: P2PCACHE_SECRET_FILE
               value: /run/secrets/p2pcache/secret
-            - name: P2PCACHE_CLIENT_TOKEN_FILE # clients show it, as they do not know the secret
+            - name: P2PCACHE_CLIENT_TOKEN_FILE # clients authenticate with this token, not with the secret
               value: /run/secrets/p2pcache/client-token
-            # A service mesh's sidecar may connect from 127.0.0.1, and every client would then count as local. Probes and metrics need
-            # no token. Commands in the pod need --secret-file, which P2PCACHE_SECRET_FILE gives them.
+            # A service mesh sidecar may connect from 127.0.0.1, which would make every client look local. Probes and metrics need
+            # no token. Commands in the pod need --secret-file, which P2PCACHE_SECRET_FILE provides.
             - name: P2PCACHE_REQUIRE_AUTH
               value: "true"
             - name: P2PCACHE_DRAIN_TIMEOUT
@@ -83,7 +83,7 @@ spec:
             - name: gossip-udp
               containerPort: 7946
               protocol: UDP
-          startupProbe: # /healthz also answers while a snapshot is read, so its size does not matter here
+          startupProbe: # /healthz responds while a snapshot is loading, so large snapshots need no extra time
             httpGet:
               path: /healthz
               port: http
@@ -103,7 +103,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
           lifecycle:
-            preStop: # clients stop asking before the member drains
+            preStop: # lets traffic move to other pods before the member drains
               sleep:
                 seconds: 5
           resources:

@@ -1,12 +1,12 @@
-# A patch that turns on snapshots: see ../kustomization.yaml.
+# A patch that enables snapshots: see ../kustomization.yaml.
 #
-# A snapshot is saved within --drain-timeout, so keep terminationGracePeriodSeconds above that and preStop together. It is used only
-# if the member starts again within --snapshot-max-age (10 minutes by default).
+# A snapshot is saved within --drain-timeout, so keep terminationGracePeriodSeconds above that plus preStop. It is restored only
+# if the member restarts within --snapshot-max-age (10 minutes by default).
 #
-# If a member has lost its volume, the others restore nothing. "p2pcache members forget --restore NAME" lets them restore without a
-# member that does not come back, but removed values may return then.
+# If one member loses its volume, the others restore nothing. "p2pcache members forget --restore NAME" lets them restore without a
+# member that will not return, but invalidated values may then reappear.
 #
-# Kubernetes does not add a claim to an existing StatefulSet. Before you apply this to one, run
+# Kubernetes cannot add a volume claim to an existing StatefulSet. Before you apply this to one, run
 #   kubectl delete statefulset p2pcache --cascade=orphan
 apiVersion: apps/v1
 kind: StatefulSet
@@ -17,14 +17,14 @@ spec:
   template:
     spec:
       securityContext:
-        fsGroupChangePolicy: OnRootMismatch # otherwise each start opens the directory to the group
+        fsGroupChangePolicy: OnRootMismatch # otherwise every start makes the directory group-accessible
       containers:
         - name: p2pcache
           env:
-            - name: P2PCACHE_SNAPSHOT_DIR # the node creates it with mode 0700
+            - name: P2PCACHE_SNAPSHOT_DIR # the member creates it with mode 0700
               value: /var/lib/p2pcache/snapshots
           volumeMounts:
-            - name: snapshots # writable through fsGroup, although the root is read-only
+            - name: snapshots # writable through fsGroup, although the root file system is read-only
               mountPath: /var/lib/p2pcache
   volumeClaimTemplates:
     - metadata:
@@ -33,4 +33,4 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
-            storage: 1Gi # more than the sum of the groups' sizes
+            storage: 1Gi # at least the sum of the group sizes; the last member to stop needs more: see docs/deploy.md
