@@ -35,8 +35,35 @@ func TestThePageNamesACommitOnlyIfAllRatiosAreOfIt(t *testing.T) {
 		t.Errorf("one commit: %s", got)
 	}
 	for _, tables := range [][]*table{{first, {commit: "def", cpu: "EPYC"}}, {first, {commit: "abc", cpu: "Xeon"}}, {{}}} {
-		if got := measured(tables); !strings.Contains(got, "not all of one commit") {
+		if got := measured(tables); !strings.Contains(got, "not all from one commit") {
 			t.Errorf("with %+v: %s", tables[len(tables)-1], got)
+		}
+	}
+}
+
+func TestTheReadmeShowsThePeersThatWin(t *testing.T) {
+	tables := tablesOf(t, `BenchmarkMemoHit/of=row/peer=p2pcache-2 1 200 ns/hit
+BenchmarkShop/updates=1%/peer=p2pcache-2 1 70600 ops/s 0 old-pages/million
+BenchmarkShop/updates=1%/peer=p2pcache-by-tags-2 1 60000 ops/s 0 old-pages/million
+BenchmarkShop/updates=1%/peer=go-redis-tinylfu-2 1 107000 ops/s 655670.2 old-pages/million
+BenchmarkShop/updates=1%/peer=unlabelled-2 1 9000 ops/s 1 old-pages/million
+BenchmarkProduction/mode=protocol/workload=a/peer=p2pcache-2 1 100 ops/s
+BenchmarkProduction/mode=protocol/workload=a/peer=memcached-2 1 200 ops/s
+BenchmarkProduction/mode=embedded/workload=a/peer=p2pcache-2 1 900 ops/s
+BenchmarkProduction/mode=embedded/workload=a/peer=memcached-2 1 200 ops/s
+BenchmarkRemoteGet/size=100B/peer=p2pcache-2 1 10 ns/op
+BenchmarkRemoteGet/size=100B/peer=groupcache-tuned-2 1 40 ns/op
+`)
+	s := selection{results: map[string][]*table{"shop": tables, "production": tables, "remote": tables}}
+	got := s.headlines()
+	for _, want := range []string{
+		"200 ns for a row",
+		"| p2pcache | 71,000 | 0 |\n| Redis with go-redis/cache and its local TinyLFU | 107,000 | 655,671 |\n| unlabelled | 9,000 | 1 |\n",
+		"only 0.50× of memcached's throughput",
+		"4.0× the throughput of a tuned groupcache",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("%q is missing in\n%s", want, got)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 // measures are the columns of a summary.
 var measures = []struct{ unit, title string }{
-	{"ops/s", "operations a second"}, {"cpu-sec/op", "processor time"}, {"p99-sec", "p99 at a fixed rate"},
+	{"ops/s", "throughput"}, {"cpu-sec/op", "CPU time"}, {"p99-sec", "p99 latency at a fixed rate"},
 }
 
 // lead says how many times as good as the best other system p2pcache is.
@@ -114,7 +114,7 @@ func shop(rates, old *table) string {
 	systems := append([]string{baseline}, rivals(rates)...)
 	text := header(append(slices.Clone(rates.keys), "figure"), systems)
 	for _, row := range rates.rows {
-		text += line(append(slices.Clone(row), "p2pcache's throughput, as a ratio"), each(systems, func(s string) string {
+		text += line(append(slices.Clone(row), "p2pcache's relative throughput"), each(systems, func(s string) string {
 			return rates.advantages([][]string{row}, s)
 		}))
 		text += line(append(slices.Clone(row), "stale reads per million"), each(systems, func(s string) string {
