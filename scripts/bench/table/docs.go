@@ -100,8 +100,10 @@ func (s *selection) headlines() string {
 
 	production, remote := s.pick("production", "Production", "ops/s"), s.pick("remote", "RemoteGet", "sec/op")
 	byProtocol := slices.DeleteFunc(slices.Clone(production.rows), func(row []string) bool { return row[0] != "protocol" })
-	text += fmt.Sprintf("\nClients that use memcached's protocol get only %s of memcached's throughput,\n", production.advantages(byProtocol, "memcached"))
-	text += fmt.Sprintf("while a remote get between members has %s the throughput of a tuned groupcache.\n", remote.advantages(remote.rows, "groupcache-tuned"))
+	text += fmt.Sprintf("\nClients that use memcached's protocol get only %s of memcached's throughput,\n",
+		production.advantages(byProtocol, "memcached"))
+	text += fmt.Sprintf("while a remote get between members has %s the throughput of a tuned groupcache.\n",
+		remote.advantages(remote.rows, "groupcache-tuned"))
 	return text
 }
 
