@@ -20,41 +20,44 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// ClientConfig says which member a Client asks, and how. Server is required.
+// ClientConfig configures a [Client]. Only Server is required.
 type ClientConfig struct {
 	// Server is the host:port of any member, or its URL.
 	Server string
 
-	// Secret is the cluster's secret. If empty, requests are not signed. Members with a secret
-	// accept those only from their own machine.
+	// Secret is the cluster's secret. If empty, requests are not signed, and members with a secret
+	// accept them only from their own machine or with a Token.
 	Secret []byte
 
-	// AcceptSecrets are further secrets with which members may sign their replies, while the
-	// cluster changes its secret. If empty, there are none.
+	// AcceptSecrets are additional secrets with which members may sign their replies during a
+	// secret rotation.
 	AcceptSecrets [][]byte
 
-	// TLS is used to connect. If nil, plain HTTP, unless Server is an https URL or TLSFiles is set.
+	// TLS configures the connections. If nil, the client uses plain HTTP, unless Server is an https
+	// URL or TLSFiles is set.
 	TLS *tls.Config
 
-	// TLSFiles has a certificate, for a client that members know by that. If zero, see TLS.
+	// TLSFiles names the certificate files, for members that authenticate clients by certificate.
+	// If zero, see TLS.
 	TLSFiles TLSFiles
 
-	// Token is the Config.ClientToken of the members. Line breaks at its end, as in a file, are
-	// ignored. If empty, none is sent.
+	// Token is the members' Config.ClientToken. Trailing line breaks, as read from a file, are
+	// ignored. If empty, no token is sent.
 	Token string
 
-	// BasePath is the Config.BasePath of the members. If empty, it is /_gocache/, where members
-	// answer in any case unless they are mounted under another path.
+	// BasePath is the members' Config.BasePath. If empty, it is /_gocache/, which members always
+	// serve unless they are mounted under another path.
 	BasePath string
 
 	machine machine.Machine
 }
 
-// Client accesses a cluster from outside, through one of its members. It sends each write once. If
-// there is no reply, the write may have been made. It is safe for concurrent use.
+// Client accesses a cluster from outside, through one of its members. It owns no keys and has no
+// near cache, so every call is a network request. It does not retry writes: a write that gets no
+// reply may or may not have been applied. It is safe for concurrent use.
 type Client struct{ transport *transport.Client }
 
-// NewClient returns a Client. It connects when it is first used. Close it when it is no longer
+// NewClient returns a Client, which connects on first use. Call [Client.Close] when it is no longer
 // needed.
 func NewClient(cfg ClientConfig) (*Client, error) {
 	addr, tlsConfig, err := serverAddress(cfg)
@@ -101,8 +104,8 @@ func serverAddress(cfg ClientConfig) (string, *tls.Config, error) {
 	return u.Host, cfg.TLS, nil
 }
 
-// Get returns a key's value. It fails like Group.Get, with ErrUnknownGroup if the member does not
-// have the group, or because the member does not answer.
+// Get returns a key's value. It fails like [Group.Get], with [ErrUnknownGroup] if the member does
+// not have the group, or with a network error if the member does not respond.
 func (c *Client) Get(ctx context.Context, group, key string) (Value, error) {
 	resp, err := c.do(ctx, transport.Request{Op: transport.Get, Group: group, Key: key})
 	if err != nil {
@@ -111,7 +114,7 @@ func (c *Client) Get(ctx context.Context, group, key string) (Value, error) {
 	return Value{Data: keystate.Share(resp.Value), TTL: resp.TTL}, nil
 }
 
-// GetItem returns a key's value with its flags and its CAS number. It fails like Get.
+// GetItem is like [Client.Get], but also returns the value's flags and CAS number.
 func (c *Client) GetItem(ctx context.Context, group, key string) (Item, error) {
 	resp, err := c.do(ctx, transport.Request{Op: transport.Update, Group: group, Key: key})
 	if err != nil {
@@ -122,7 +125,7 @@ func (c *Client) GetItem(ctx context.Context, group, key string) (Item, error) {
 	return itemOf(a), nil
 }
 
-// GetMany gets many keys at once, like Group.GetMany. It sends one request for every 1,024 keys.
+// GetMany reads a batch of keys, like [Group.GetMany]. It sends one request for every 1,024 keys.
 func (c *Client) GetMany(ctx context.Context, group string, keys []string) (map[string]Value, error) {
 	all := collector[Value]{values: make(map[string]Value, len(keys))}
 	for some := range slices.Chunk(keys, transport.MaxKeys) {
@@ -142,7 +145,7 @@ func (c *Client) GetMany(ctx context.Context, group string, keys []string) (map[
 	return all.values, errors.Join(all.errs...)
 }
 
-// Set stores a value, like Group.Set.
+// Set stores a value, like [Group.Set].
 func (c *Client) Set(ctx context.Context, group, key string, v Value) error {
 	if v.TTL < 0 { // a request cannot express that
 		return fmt.Errorf("set: the TTL is %v: want no negative duration", v.TTL)
@@ -151,7 +154,7 @@ func (c *Client) Set(ctx context.Context, group, key string, v Value) error {
 	return err
 }
 
-// Update changes a key, like Group.Update.
+// Update atomically modifies a key, like [Group.Update].
 func (c *Client) Update(ctx context.Context, group, key string, u Update) (Item, error) {
 	if u.TTL < 0 { // a request cannot express that
 		return Item{}, fmt.Errorf("update: the TTL is %v: want no negative duration", u.TTL)
@@ -166,16 +169,17 @@ func (c *Client) Update(ctx context.Context, group, key string, u Update) (Item,
 	return itemAfter(item), err
 }
 
-// Remove removes a key from the cluster, like Group.Remove. But the removal only goes on after ctx
-// has ended if the request has reached the node. So after a change of the origin, pass
-// context.WithoutCancel of a request's context, with a timeout, and repeat a call that has failed.
+// Remove invalidates a key on every member, like [Group.Remove]. However, the invalidation is
+// retried in the background only if the request reached the member before ctx ended. After changing
+// the origin, detach a request's context with [context.WithoutCancel], add a timeout, and retry if
+// Remove fails.
 func (c *Client) Remove(ctx context.Context, group, key string) error {
 	_, err := c.do(ctx, transport.Request{Op: transport.Remove, Group: group, Key: key, Once: true})
 	return err
 }
 
-// RemovePrefix removes all keys that begin with a prefix from the cluster, like Group.RemovePrefix.
-// See Remove for ctx.
+// RemovePrefix invalidates all keys that begin with prefix, like [Group.RemovePrefix]. See
+// [Client.Remove] for advice on ctx.
 func (c *Client) RemovePrefix(ctx context.Context, group, prefix string) error {
 	if prefix == "" {
 		return c.Purge(ctx, group)
@@ -184,7 +188,7 @@ func (c *Client) RemovePrefix(ctx context.Context, group, prefix string) error {
 	return err
 }
 
-// Purge removes all keys of a group from the cluster, like Group.Purge. See Remove for ctx.
+// Purge invalidates all keys of a group, like [Group.Purge]. See [Client.Remove] for advice on ctx.
 func (c *Client) Purge(ctx context.Context, group string) error {
 	_, err := c.do(ctx, transport.Request{Op: transport.Purge, Group: group, Once: true})
 	return err
@@ -198,12 +202,12 @@ func (c *Client) do(ctx context.Context, r transport.Request) (transport.Respons
 	return resp, errorOf(resp)
 }
 
-// Close closes the connections.
+// Close closes the client's connections.
 func (c *Client) Close() { c.transport.Close() }
 
-// SetSecrets replaces ClientConfig.Secret and ClientConfig.AcceptSecrets, also while requests are
-// under way. It fails if a secret is empty, or if there are more than MaxSecrets, and changes
-// nothing then. It is safe for concurrent use.
+// SetSecrets replaces [ClientConfig.Secret] and [ClientConfig.AcceptSecrets]. It fails, and changes
+// nothing, if a secret is empty or there are more than [MaxSecrets]. It is safe to call while
+// requests are in progress.
 func (c *Client) SetSecrets(use []byte, accept ...[]byte) error {
 	ring, err := secrets.NewKeyring(use, accept)
 	if err == nil && len(ring) == 0 {

@@ -19,44 +19,45 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
-// Member is a node of the cluster as another node sees it.
+// Member describes a member of the cluster, as this node sees it.
 type Member struct {
 	Name       string
 	HTTPAddr   string // host:port of the /_gocache/ protocol
-	GossipAddr string // IP:port; empty if the members are set by hand
+	GossipAddr string // IP:port; empty with a static member list
 	Zone       string
 	Weight     int
 
-	// Draining means that the member is off the ring and still answers, because it is leaving or
-	// Unreached.
+	// Draining means that the member owns no keys, because it is leaving or Unreached. It still
+	// answers requests.
 	Draining bool
 
-	// Unreached means that others have not reached the member at its addresses yet, or no longer
-	// can. Such a member caches nothing.
+	// Unreached means that the other members have not yet connected to this member's advertised
+	// addresses, or can no longer connect. Such a member caches nothing.
 	Unreached bool
 }
 
-// MaxSeeds is how many seeds a node remembers at most, from all calls of Join together.
+// MaxSeeds is the maximum number of seeds that a node remembers, across all calls of [Node.Join].
 const MaxSeeds = membership.MaxSeeds
 
-// NameTakenError means that a live member of the cluster has this node's name. It says where that
-// member gossips.
+// NameTakenError reports that a live member of the cluster already has this node's name. It
+// includes that member's gossip address.
 type NameTakenError = membership.NameTakenError
 
-// ErrSeedSpeaksHTTP is wrapped by the error of Join if the port of a seed is that of an HTTP
-// server, such as the one on which a member serves.
+// ErrSeedSpeaksHTTP is wrapped by the error from [Node.Join] if a seed's port belongs to an HTTP
+// server. The usual cause is a member's Listen address in place of its Gossip address.
 var ErrSeedSpeaksHTTP = membership.ErrSpeaksHTTP
 
-// Join connects the node to a cluster through seeds. A seed is a host:port, or a name that may
-// stand for several addresses. Join returns an error if it has reached no seed when ctx ends. It
-// fails at once if a seed is malformed, or if the node does not gossip.
+// Join connects the node to a cluster through seeds, which are the gossip addresses of other
+// members. A seed is a host:port, or a DNS name that may resolve to several addresses. Join returns
+// an error if it has reached no seed by the time ctx ends. It fails immediately if a seed is
+// malformed or [Config.Gossip] is empty.
 //
-// After any other error, and after success, the node keeps trying the seeds in the background until
-// it is closed. So it finds a seed that starts later, and the parts of a cluster that was split
-// join again.
+// After success, and after any other error, the node keeps trying the seeds in the background until
+// it is closed. It therefore finds a seed that starts later, and the cluster merges again after a
+// network partition.
 //
-// If the cluster has a live member of this node's name, Join returns a *NameTakenError. The node
-// then serves through the others and owns nothing until that member is gone.
+// If a live member already has this node's name, Join returns a [*NameTakenError]. The node then
+// serves through the other members, and owns no keys until that member is gone.
 func (n *Node) Join(ctx context.Context, seeds ...string) error {
 	if n.cluster == nil {
 		return fmt.Errorf("node: join: this node does not gossip: set %s", n.cfg.nameOf("Config.Gossip"))
@@ -72,25 +73,27 @@ func (n *Node) Join(ctx context.Context, seeds ...string) error {
 	return nil
 }
 
-// CheckSeed returns what is wrong with the syntax of a seed, or nil if Join accepts it. It looks up
-// no names.
+// CheckSeed returns an error if [Node.Join] would reject the syntax of seed. It resolves no names.
 func CheckSeed(seed string) error { return membership.CheckSeed(seed) }
 
-// CheckPeer returns the error with which SetPeers would refuse a member's URL, or nil. tls says
-// whether the members use TLS, which all or none of them must do.
+// CheckPeer returns an error if [Node.SetPeers] would reject url. tls says whether the cluster uses
+// TLS, which either all members or none must do.
 func CheckPeer(url string, tls bool) error {
 	_, err := memberAt(url, tls)
 	return err
 }
 
-// SetPeers sets the members by hand, for a network that gossip cannot pass. It takes the URLs of
-// all nodes: http://host:port, or https://host:port with Config.TLS. From the first call on, gossip
-// does not change the members any more.
+// SetPeers sets a static member list, for networks that block gossip. It takes the URLs of all
+// members: http://host:port, or https://host:port with TLS. After the first call, gossip does not
+// change the membership.
 //
-// Every node must get the same URLs, because a member's name on the ring is the host:port of its
-// URL. Only a node's own URL may be left out, if its host:port is the HTTPAddr that Self returns. A
-// node also finds itself by the name of its host. To look that up takes five seconds at most. Every
-// member's weight is 1.
+// Every node must be given the same URLs, because a member's name on the ring is the host:port of
+// its URL. A node's own URL may be omitted if its host:port is the HTTPAddr that [Node.Self]
+// returns. A node also recognizes itself by host name; that lookup takes at most five seconds.
+// Every member has weight 1.
+//
+// With a static list, each write is sent to all members, and only hot keys are kept in the near
+// cache: see [GroupConfig.HotTTL].
 func (n *Node) SetPeers(urls ...string) error {
 	if n.httpAddr == "" {
 		return fmt.Errorf("node: set peers: nobody can reach this node: set %s or %s",
@@ -146,12 +149,12 @@ func (n *Node) Members() []Member {
 	return members
 }
 
-// Self returns this node as the others see it.
+// Self returns this node as the other members see it.
 func (n *Node) Self() Member { return Member(n.peers.View().Me) }
 
-// Owners returns up to count members in the order in which they own a key. The first one is the
-// owner, the second one owns the key if the first one is gone, and so on. This node need not have
-// the group. If it has, members that it knows to lack the group are left out.
+// Owners returns up to count members in the order in which they would own a key: first the owner,
+// then the member that takes over if the owner is gone, and so on. This node does not need to have
+// the group. If it does, members that are known to lack the group are omitted.
 func (n *Node) Owners(group, key string, count int) []Member {
 	v := n.peers.View()
 	if g, ok := n.groups.find(group); ok {
@@ -171,9 +174,9 @@ func (n *Node) Owners(group, key string, count int) []Member {
 	return owners
 }
 
-// Arcs returns the names of the members that own points on the ring. There are as many points as
-// points says, evenly spaced, and the first is at 0. It can be used to draw the ring, or to count
-// the members' shares. If the ring is empty, it returns nil.
+// Arcs samples the ring at the given number of evenly spaced points, starting at 0, and returns the
+// name of the member that owns each point. Use it to draw the ring, or to estimate each member's
+// share of the keys. It returns nil if the ring is empty.
 func (n *Node) Arcs(points int) []string {
 	v := n.peers.View()
 	if v.Ring.Len() == 0 || points < 1 {
@@ -187,8 +190,7 @@ func (n *Node) Arcs(points int) []string {
 	return owners
 }
 
-// Position returns the position of a key on the ring, from 0 to 1. The end of the ring, 1, is also
-// its beginning.
+// Position returns a key's position on the ring, from 0 to 1. The ring wraps around at 1.
 func (n *Node) Position(group, key string) float64 {
 	return float64(n.hashOf(group, key)) / (1 << 64)
 }
@@ -201,20 +203,19 @@ func (n *Node) hashOf(group, key string) uint64 {
 	return hashring.Hash(group, key)
 }
 
-// LostMember is a member that has disappeared without leaving.
+// LostMember is a member that failed or became unreachable without leaving gracefully.
 type LostMember struct {
 	Name  string
 	Addr  string    // its HTTPAddr
-	Since time.Time // when this node took it for dead
+	Since time.Time // when this node declared it dead
 
-	// Reason says in plain words why the member did not answer, such as "connection refused" or
-	// "no answer for 5 s".
+	// Reason is a human-readable cause, such as "connection refused" or "no answer for 5 s".
 	Reason string
 }
 
-// Lost returns the members that this node has lost within the last hour and that are not back, the
-// latest first. It remembers about a thousand. A member that has left is not lost. If the members
-// are set by hand, none of them is ever lost.
+// Lost returns the members that this node has declared dead within the last hour and that have not
+// returned, most recent first. It remembers about a thousand. Members that left gracefully are not
+// listed, nor are those of a static member list.
 func (n *Node) Lost() []LostMember {
 	var lost []LostMember
 	for _, m := range n.peers.Lost() {
@@ -223,29 +224,31 @@ func (n *Node) Lost() []LostMember {
 	return lost
 }
 
-// ForgetLost takes a member off the list that Lost returns, on this node alone. It reports whether
-// the member was listed. A member that comes back and fails again is listed again. Snapshots do not
-// wait for a member that is forgotten.
+// ForgetLost removes a member from the list that [Node.Lost] returns, on this node only, and
+// reports whether it was listed. If the member returns and fails again, it is listed again.
+// Snapshot restores do not wait for a forgotten member.
 func (n *Node) ForgetLost(name string) bool {
 	n.tenure.Forget(name)
 	return n.peers.ForgetLost(name)
 }
 
-// RestoreWithout lets this node restore its snapshot without a member that has not come back, or
-// has lost its own snapshot. It reports whether the snapshot was waiting for that member. Values
-// that the member has removed or replaced since the stop may return. Call it on all members.
+// RestoreWithout lets this node restore its snapshot without waiting for a member that has not come
+// back or has lost its own snapshot. It reports whether the restore was waiting for that member.
+// Values that the member invalidated or replaced since the shutdown may reappear. Call it on all
+// members.
 func (n *Node) RestoreWithout(name string) bool { return n.snapshots.RestoreWithout(name) }
 
-// GroupSettings are the settings of a group that members compare, for their operators.
+// GroupSettings are the settings of a group that are compared across members, so that operators can
+// find mismatches.
 type GroupSettings struct {
 	Name          string
 	TTL           time.Duration
 	Replicas      int
 	MaxValueBytes int
-	HasGateway    bool // as a group of objects has
+	HasGateway    bool // true for a group of package objects
 }
 
-// GroupSettings returns the present settings of this node's groups, sorted by name.
+// GroupSettings returns the current settings of this node's groups, sorted by name.
 func (n *Node) GroupSettings() []GroupSettings {
 	groups := n.groups.all()
 	all := make([]GroupSettings, len(groups))
@@ -255,13 +258,14 @@ func (n *Node) GroupSettings() []GroupSettings {
 	return all
 }
 
-// HeldKeys returns a page of the sorted keys for which this node holds a fresh value. The keys
-// begin with prefix, are not less than from, and take about maxBytes. next is the from of the next
-// page, or empty after the last. A page before the last may have no keys.
+// HeldKeys returns one page of the keys for which this node holds a fresh value, in sorted order
+// and excluding near-cache copies. The keys begin with prefix, are not less than from, and total
+// about maxBytes. Pass next as from to get the following page; next is empty after the last page.
+// Earlier pages may be empty.
 //
-// Each call scans all entries of the group, with a quarter of a core. That counts as no use of
-// them. If the group has a Gateway, the keys are those of its clients. They are found only if
-// HeldAs appends a fixed suffix.
+// Each call scans all entries of the group, using at most a quarter of a CPU core. The scan does
+// not count as an access for eviction. If the group has a [Gateway], the keys are those that its
+// clients use, and they are found only if [Gateway.HeldAs] appends a fixed suffix.
 func (g *Group) HeldKeys(ctx context.Context, prefix, from string, maxBytes int) (keys []string, next string, err error) {
 	suffix := ""
 	if g.cfg.Gateway != nil {

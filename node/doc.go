@@ -1,65 +1,153 @@
-// Package node is a peer-to-peer read-through cache to embed in a program.
+// Package node is a distributed read-through cache that runs inside your Go processes, with no
+// cache server and no coordinator.
 //
-// A Node is one member of a cluster. A Group is a named set of keys with a Loader, which gets a
-// key's value from the origin, such as a database:
+// The processes, called members, discover each other by SWIM gossip, and use consistent hashing to
+// give each key one owner. On a miss, the owner loads the key from the origin, such as a database.
+// Concurrent callers on all members share that load (singleflight), which prevents cache stampedes.
+// Other members keep the keys that they read in a coherent near cache: most reads never leave the
+// process, and a write revokes the near-cache copies before it returns.
+//
+// # Choosing a package
+//
+// This package provides the cluster member, [Node], and a cache of byte slices, [Group]. Most
+// programs create a Node here, and cache through one of the packages that build on it:
+//
+//   - [github.com/p2pcache/p2pcache/node/memo] caches typed functions, such as SQL queries.
+//     Invalidating a row also invalidates the lists and pages that were computed from it. Start
+//     here if you cache a database.
+//   - [github.com/p2pcache/p2pcache/node/pgmemo] invalidates memo's caches when PostgreSQL commits
+//     a change, so you write no invalidation code.
+//   - [github.com/p2pcache/p2pcache/node/objects] caches files and other large values in chunks.
+//   - [github.com/p2pcache/p2pcache/node/groupcache] has the API of golang/groupcache, for
+//     migrating by a change of import path.
+//
+// For testing and operations:
+//
+//   - [github.com/p2pcache/p2pcache/node/nodetest] starts a cluster inside a test.
+//   - [github.com/p2pcache/p2pcache/node/nodeadmin] serves the admin dashboard, health checks and
+//     metrics.
+//   - [github.com/p2pcache/p2pcache/node/nodeprom] adds the metrics to your Prometheus registry.
+//
+// # Starting a node and joining a cluster
+//
+// Each process creates a node with [New], creates its groups, and calls [Node.Join] with the gossip
+// addresses of a few other members (error handling is omitted):
 //
 //	n, err := node.New(node.Config{
-//		Listen: "10.0.0.1:9999", Gossip: "10.0.0.1:7946", Secret: secret,
+//		Listen: "10.0.0.1:9999", // requests from other members
+//		Gossip: "10.0.0.1:7946", // membership, over UDP and TCP
+//		Secret: secret,          // the same on all members
 //	})
-//	users, err := n.NewGroup("users", node.GroupConfig{MaxBytes: 1 << 30, Load: loadUser})
-//	err = n.Join(ctx, "10.0.0.2:7946")
-//	user, err := users.Get(ctx, "42")
+//	users, err := n.NewGroup("users", node.GroupConfig{
+//		MaxBytes: 1 << 30,
+//		TTL:      time.Hour,
+//		Load:     loadUser,
+//	})
+//	err = n.Join(ctx, "10.0.0.2:7946", "10.0.0.3:7946")
 //
-// # What holds
+// Give Join a context with a timeout. If no other member is up yet, the node serves on its own and
+// keeps trying in the background. Groups with the same name on different members form one cache.
 //
-//   - Each key has one owner, which all members compute from the same consistent-hash ring. The
-//     owner loads the key once, however many callers on however many members ask for it.
-//   - The owner takes the writes of a key in one order. A write that returns nil has taken effect
-//     once, and one that fails once or never.
-//   - While all members answer, all calls on a key are linearizable, Gets from copies included.
-//     With GroupConfig.Replicas above 1, a Get that overlaps a write may return either value.
-//   - Once Set, Remove or Purge has returned nil, no Get that begins later returns an older value,
-//     on any member that can reach the key's owner.
-//   - A write costs one request to the owner, and one for each replica and each copy of its key.
-//   - A member that is paused or cut off drops the keys that were written meanwhile, and keeps the
-//     others.
-//   - If a member dies, Gets on the others go on, and load the keys that it owned again. With
-//     GroupConfig.Replicas of 2 or more, they need not. Without an origin and without replicas, its
-//     values are lost. Writes that needed it wait for the next owner, or fail.
-//   - A call returns by the deadline of its context. A nil context means context.Background().
+// The zero [Config] is a standalone node that opens no port. Where gossip is blocked,
+// [Node.SetPeers] sets a static member list. A process can also use the cache without being a
+// member, through a [Client].
 //
-// On a static list, each write goes to all members instead. A Get that overlaps a write may then
-// return either value. That is also so during an upgrade from a release without copies on lease.
-// CHANGELOG.md names the releases by their commits, and says what else differs then.
+// # Reading
 //
-// # How a Get works
+// A group's [Loader] reads one key from the origin, or returns [ErrNotFound]:
 //
-// Group.Get looks in the group's store, which holds the keys that this node owns, and copies of
-// keys of others. If the key is not there, and this node owns it, the Get joins the key's load:
-// there is one at a time. The load asks members that may still hold the key after a change of the
-// ring, and then the Loader. If another member owns the key, the Get joins the key's fetch: it asks
-// the owner; if that does not answer, the next owner; and if that does not answer either, it loads
-// the key here.
+//	func loadUser(ctx context.Context, id string) (node.Value, error) {
+//		var name []byte
+//		err := db.QueryRowContext(ctx, "SELECT name FROM users WHERE id = $1", id).Scan(&name)
+//		if errors.Is(err, sql.ErrNoRows) {
+//			err = node.ErrNotFound
+//		}
+//		return node.Value{Data: name}, err
+//	}
 //
-// A Get of another member is answered from the store or by a load, and never forwarded. So
-// members whose rings differ for a moment cannot wait for each other.
+// [Group.Get] returns the value from local memory if it can, and otherwise asks the key's owner,
+// which calls the Loader on a miss. If the owner does not respond, Get asks the next member on the
+// ring, and finally loads the key itself.
 //
-// # Why a copy is never old
+//	v, err := users.Get(ctx, "42") // v.Data is shared: do not modify it
 //
-// The owner notes who has a copy, and revokes it before the key changes. A copy is served only
-// while its member has a lease from the owner, which usually lasts half a second. So a member that
-// does not answer a revocation delays the write until its lease has ended, and serves the copy no
-// longer. A writer drops its own copy before it sends the write.
+// [Group.GetMany] reads a batch of keys, and [GroupConfig.LoadMany] lets each owner load its share
+// in one query. [GroupConfig.MaxLoads] limits the concurrency that the origin sees, and sheds
+// excess load. [Typed] encodes and decodes values for you.
 //
-// # Locks
+// Calls return by the deadline of their context. A nil context means [context.Background].
 //
-// Locks that are held together are taken in this order:
+// # Invalidation and writes
 //
-//  1. peers.Set.mu, Group.lastView.mu, and tenure.Node.mu.
-//  2. handoff.Manager.mu, lender.mu of package nearcache, or log.mu of package tenure.
-//  3. The lock of a shard of package keystate, and then those in its prefix.go.
-//  4. The locks of package lru.
+// After you commit a change to the origin, invalidate the key with [Group.Remove], on any member:
 //
-// The lock of task.Group may be taken while any other one is held. No lock is held while a Loader
-// runs or a peer is asked.
+//	_, err = db.ExecContext(ctx, "UPDATE users SET name = $1 WHERE id = $2", "Ada", "42")
+//	err = users.Remove(ctx, "42")
+//
+// Once Remove has returned nil, no member serves the previous value, even if a load of it was in
+// progress. A failed invalidation is retried in the background. [Group.RemovePrefix] and
+// [Group.Purge] invalidate many keys at once.
+//
+// [Group.Set] stores a value directly. [Group.Update] provides memcached's atomic operations, such
+// as add, compare-and-swap and increment. Neither writes to the origin. A group without a Loader
+// holds only what is written to it. A write costs one request to the key's owner, plus one for each
+// replica and each near-cache copy of the key.
+//
+// # Expiry and stale serving
+//
+// By default, a value stays cached until it is invalidated or evicted. These settings change that:
+//
+//   - [GroupConfig.TTL] is the default time to live. A Loader can set [Value.TTL] for each value.
+//   - [GroupConfig.Jitter] spreads out the expiry of values that were loaded together.
+//   - [GroupConfig.RefreshAhead] reloads hot keys shortly before they expire, and is on by default.
+//   - [GroupConfig.NegativeTTL] caches "not found" results.
+//   - [GroupConfig.StaleFor] serves an expired value while it is reloaded (stale-while-revalidate).
+//   - [GroupConfig.StaleIfError] serves an expired value if the origin fails or is slow
+//     (stale-if-error).
+//
+// An invalidated value is never served stale.
+//
+// # Consistency
+//
+// The owner of a key serializes its writes. A write that returns nil was applied exactly once, and
+// a failed write at most once, except that a retried invalidation may be applied repeatedly. Once
+// a write has returned nil, no later Get returns an older value on any member that can reach the
+// key's owner.
+//
+// While all members are responsive, the calls on a key are linearizable, including reads from the
+// near cache. However, Gets that overlap a write may see the old and the new value in any order if
+// the origin has changed, or if [GroupConfig.Replicas] is above 1. The same applies with a static
+// member list, and during an upgrade from release 1 or 2 (see the [changelog]), where each write is
+// sent to all members.
+//
+// A member serves near-cache copies only while it holds a lease from their owner, which lasts half
+// a second with the default gossip profile. If a member does not acknowledge a revocation, the
+// write waits for its lease to expire.
+//
+// # Failures
+//
+// If a member crashes, Gets on the others continue, and reload its keys from the origin. With
+// Replicas of 2 or more, a replica serves them instead. Values that have neither an origin nor a
+// replica are lost. Writes that needed the member wait for the next owner, or fail with an
+// [*UnreachableError].
+//
+// There is no consensus protocol. In a network partition, both sides keep serving reads and
+// accepting writes (split brain), so reads can be stale until it heals. A member that was
+// partitioned or paused then drops the keys that were written in the meantime, and normally keeps
+// the rest. The [guarantees] page lists each guarantee with its exceptions.
+//
+// # Shutdown
+//
+// Call [Node.Leave] before the process exits. It hands off the node's entries to their next owners,
+// so a rolling deploy does not empty the cache:
+//
+//	<-ctx.Done() // for example, from signal.NotifyContext
+//	err = n.Leave(context.Background()) // limited by Config.DrainTimeout
+//
+// Use [Config.BeforeClose] to drain your own servers while the cache still works, and
+// [Config.SnapshotDir] to keep entries across a restart of the whole cluster. [Node.Close] stops
+// the node immediately, which the other members treat as a crash.
+//
+// [changelog]: https://github.com/p2pcache/p2pcache/blob/HEAD/CHANGELOG.md
+// [guarantees]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/trust.md
 package node

@@ -11,8 +11,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
-// Download is one request for something whose parts are the keys of a group, as in package objects.
-// It counts as one Get if the group has Gateway.CountsDownloads. It is safe for concurrent use.
+// Download tracks one request for a large value whose parts are keys of a group. Package
+// [github.com/p2pcache/p2pcache/node/objects] uses it; most programs do not need it. If the group
+// has [Gateway.CountsDownloads], a Download counts as one Get. It is safe for concurrent use.
 type Download struct {
 	group *Group
 	key   string
@@ -24,15 +25,15 @@ type Download struct {
 	bytes  int64
 }
 
-// Part is a value that a Download has got.
+// Part is a value returned by [Download.Get].
 type Part struct {
 	Value
-	Loaded bool          // no member held it
-	Stale  bool          // its TTL is over
-	Age    time.Duration // since it was loaded or written, as far as the members' clocks agree
+	Loaded bool          // it was not cached on any member
+	Stale  bool          // it has expired
+	Age    time.Duration // since it was loaded or written, subject to clock skew
 }
 
-// NewDownload begins a download. key is its name in the log and in Node.MostRequested.
+// NewDownload starts a download. key identifies it in the log and in [Node.MostRequested].
 func NewDownload(g *Group, key string) *Download {
 	return &Download{group: g, key: querykey.Path(key), began: time.Now()}
 }
@@ -42,7 +43,7 @@ var distance = [keystate.NumSources]int{
 	keystate.FromCopy: 1, keystate.FromPeer: 2, keystate.FromStale: 3, keystate.FromPeerLoad: 4, keystate.FromOrigin: 5,
 }
 
-// Get is Group.Get for one of the download's parts. With an error, only Loaded is set.
+// Get is like [Group.Get] for one of the download's parts. On error, only Loaded is set.
 func (d *Download) Get(ctx context.Context, key string) (Part, error) {
 	var a keystate.Answer
 	err := d.group.get(ctx, key, &a)
@@ -62,7 +63,7 @@ func (d *Download) Get(ctx context.Context, key string) (Part, error) {
 	}, nil
 }
 
-// Sent counts bytes that the client has got.
+// Sent records bytes that were sent to the client.
 func (d *Download) Sent(bytes int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -76,8 +77,8 @@ func (d *Download) Sent(bytes int) {
 // maxLoggedKey is how many characters of a download's key are logged.
 const maxLoggedKey = 200
 
-// End counts the download as a Get that has lasted until its first bytes. Call it at most once. If
-// failure is not nil, End counts that too, and logs it at a limited rate.
+// End records the download as a Get whose latency is the time to its first byte. Call it at most
+// once. If failure is not nil, End also counts the failure and logs it, subject to a rate limit.
 func (d *Download) End(failure error) {
 	d.mu.Lock()
 	from, waited, bytes := d.from, d.waited, d.bytes

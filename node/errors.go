@@ -15,79 +15,85 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// These errors are returned by Get, Set, Remove and Purge, possibly wrapped. errors.Is and
-// errors.As find them, and the error types of this package, on every node, no matter on which node
-// the error occurred. The Loader's own errors are found only on the node that called the Loader,
-// unless they are in GroupConfig.Errors. Other nodes get their text. If the Loader's error wraps
-// ErrNotFound or ErrOverloaded, callers on all nodes get only that.
+// These errors are returned, possibly wrapped, by Get, Set, Remove and Purge. [errors.Is] and
+// [errors.As] match them, and this package's error types, regardless of the member on which the
+// error occurred.
+//
+// A Loader's own errors match only on the member that ran the Loader, unless they are listed in
+// [GroupConfig.Errors]; other members receive just their text. If a Loader's error wraps
+// ErrNotFound or ErrOverloaded, callers on all members receive only that error.
 var (
-	// ErrNotFound means that the origin does not have the key, or that it was not Set in a group
-	// without an origin.
+	// ErrNotFound means that the origin does not have the key or, in a group without an origin,
+	// that the key is not in the cache.
 	ErrNotFound = origin.ErrNotFound
 
 	// ErrClosed means that the node or the group was closed.
 	ErrClosed = errors.New("node closed")
 
-	// ErrOverloaded means that the origin is asked for more than it serves: see
-	// GroupConfig.MaxLoads. Try again later.
+	// ErrOverloaded means that a load was shed to protect the origin: see GroupConfig.MaxLoads. Try
+	// again later.
 	ErrOverloaded = origin.ErrOverloaded
 
-	// ErrCycle means that a Loader Gets a key that needs the Loader's own key. The text of the
-	// error names the keys.
+	// ErrCycle means that a Loader called Get for a key that depends on the key being loaded. The
+	// error's text names the keys.
 	ErrCycle = keystate.ErrCycle
 
 	// ErrTooLarge means that a key or a value is longer than its limit.
 	ErrTooLarge = origin.ErrTooLarge
 )
 
-// These errors are returned by Update, possibly wrapped, on every node and by a Client.
+// These errors are returned, possibly wrapped, by [Group.Update] and [Client.Update].
 var (
-	// ErrExists means that an Add found the key.
+	// ErrExists means that an Add failed because the key exists.
 	ErrExists = errors.New("the key exists")
 
-	// ErrConflict means that the key has another CAS number than the update needs.
+	// ErrConflict means that a compare-and-swap failed: the key's CAS number is not Update.CAS.
 	ErrConflict = errors.New("the key was written since it was read")
 
-	// ErrNotNumber means that the value of the key is no number that can be incremented.
+	// ErrNotNumber means that an Increment or Decrement found a value that is not an unsigned
+	// 64-bit decimal number.
 	ErrNotNumber = errors.New("the value is not a number")
 )
 
-// ErrSnapshotDirInUse means that another node, in this process or another one, uses
-// Config.SnapshotDir. New returns it, wrapped.
+// ErrSnapshotDirInUse is wrapped by the error from [New] if another node, in this or another
+// process, is using [Config.SnapshotDir].
 var ErrSnapshotDirInUse = snapshot.ErrInUse
 
-// ErrUnknownGroup means that the member that was asked has no group of that name. The methods of a
-// Client may return it. A Get of a Group does not: the node loads what its peers do not serve.
+// ErrUnknownGroup is returned by a [Client] if its member has no group of that name. [Group.Get]
+// never returns it: if no other member serves the group, the node loads the key itself.
 var ErrUnknownGroup = errors.New("unknown group")
 
-// ErrUnchanged is returned by a Loader, possibly wrapped, if the origin still has the value that
-// Previous returns. The group keeps that value for the TTL that the Loader returns with the error.
-// If Previous has returned false, the load fails.
+// ErrUnchanged is returned by a [Loader], possibly wrapped, if the origin still has the value that
+// [Previous] returned. The group then keeps that value for the TTL that the Loader returns with the
+// error. If Previous returned false, the load fails.
 var ErrUnchanged = origin.ErrUnchanged
 
-// OriginError means that the origin failed: the Loader returned an error, panicked, or took longer
-// than GroupConfig.LoadTimeout. In the last case, it wraps context.DeadlineExceeded.
+// OriginError reports a failed load: the [Loader] returned an error, panicked, or exceeded
+// [GroupConfig.LoadTimeout]. After a timeout, it wraps [context.DeadlineExceeded].
 type OriginError struct {
-	// Err is the Loader's error. On other nodes than the one that called the Loader, it is an error
-	// with the same text, which wraps those of GroupConfig.Errors that the Loader's has wrapped.
+	// Err is the Loader's error. On members other than the one that ran the Loader, it is an error
+	// with the same text, which wraps only the matching errors of GroupConfig.Errors.
 	Err error
 }
 
-// Error returns the text of Err after "origin: ".
+// Error returns the text of Err, prefixed with "origin: ".
 func (e *OriginError) Error() string { return fmt.Sprintf("origin: %v", e.Err) }
 
 // Unwrap returns Err.
 func (e *OriginError) Unwrap() error { return e.Err }
 
-// UnreachableError means that the outcome of a write is unknown, because a member did not answer.
+// UnreachableError reports that the outcome of a write is unknown, because a member did not
+// respond.
 //
-// If that was the key's owner, the write was made once or never. Otherwise it was made, but a
-// member that holds the key could not be reached, such as a replica. That one may serve the old
-// value until it hears from the owner again. To be sure that the old value is gone, repeat the
-// call. In a group with an origin, a removal goes on by itself: see Group.Remove.
+// If that member is the key's owner, the write was applied at most once. Otherwise the write was
+// applied, but did not reach a member that holds the key, such as a replica. That member may serve
+// the stale value until it hears from the owner again. To be sure that the stale value is gone,
+// retry the call. In a group with an origin, a failed invalidation is retried automatically: see
+// [Group.Remove].
 type UnreachableError struct {
-	// Members are the names of the members that did not answer, sorted. It may be empty, as if no
-	// member could take the write. A Client finds the names only in the text.
+	// Members are the sorted names of the members that did not respond. It may be empty, for
+	// example if no member could accept the write. In an error from a Client, the names appear only
+	// in the text.
 	Members []string
 
 	// Err is the first failure.

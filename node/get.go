@@ -24,10 +24,14 @@ import (
 // Concurrent misses of a key share one load and one fetch: see package keystate. GetMany does the
 // same for many keys at once: see getmany.go.
 
-// Get returns a key's value from this node's store, from the key's owner, or from the origin. It
-// fails with ErrNotFound, ErrTooLarge, ErrOverloaded, ErrClosed, an *OriginError, or the error of
-// ctx if ctx ends first. A load that has begun goes on then, for later Gets. If the load fails or
-// is slow, an expired value may stand in: see GroupConfig.StaleIfError.
+// Get returns a key's value: from local memory if possible, and otherwise from the key's owner,
+// which loads it from the origin on a miss. Concurrent Gets of a key share one load across the
+// cluster (singleflight). The caller must not modify the returned Data.
+//
+// Get fails with [ErrNotFound], [ErrTooLarge], [ErrOverloaded], [ErrClosed] or an [*OriginError].
+// If ctx ends first, Get returns its error, and a load that has started continues for the benefit
+// of later Gets. If the load fails or is slow, Get may return an expired value instead: see
+// [GroupConfig.StaleIfError].
 func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 	var v visibility.Verdict
 	found := g.store.ReadChecked(key, &v)
@@ -44,8 +48,7 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 	return valueOf(&a), nil
 }
 
-// GetItem returns a key's value with its flags and its CAS number. It finds, loads and fails like
-// Get.
+// GetItem is like [Group.Get], but also returns the value's flags and CAS number.
 func (g *Group) GetItem(ctx context.Context, key string) (Item, error) {
 	var a keystate.Answer
 	if err := g.get(ctx, key, &a); err != nil {
@@ -174,8 +177,8 @@ func (g *Group) unsure(ctx context.Context) error {
 	return nil
 }
 
-// Held returns what this node's own store has for a key, and false if it has nothing. It asks no
-// other member, and counts as no Get.
+// Held describes this node's local entry for a key, and returns false if there is none. It contacts
+// no other member, and does not count as a Get.
 func (g *Group) Held(key string) (Held, bool) {
 	if g.cfg.Gateway != nil {
 		key = g.cfg.Gateway.HeldAs(key)
@@ -187,10 +190,10 @@ func (g *Group) Held(key string) (Held, bool) {
 	return Held{From: sources[a.From], Absent: a.Absent, Bytes: len(a.Data), TTL: a.TTL}, true
 }
 
-// Held is what one node's store has for a key.
+// Held describes a node's local entry for a key. See [Group.Held].
 type Held struct {
 	From   Source        // SourceLocal, SourceHot or SourceStale
-	Absent bool          // the store remembers that the origin does not have the key
+	Absent bool          // a negative entry: the origin does not have the key
 	Bytes  int           // the length of the value
 	TTL    time.Duration // the remaining time to live; 0: it does not expire
 }

@@ -19,26 +19,25 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// GetMany gets many keys at once, with one request to each of their owners for every 1,024 keys. It
-// returns the values that were found, by key, and the joined errors of the keys that failed. Each
-// of these has a method Key() string. A key that is not found is missing from the map, and is no
-// error. For ctx and errors, see Get.
+// GetMany reads a batch of keys, with one request to each owner for every 1,024 keys. It returns
+// the values that were found, and the joined errors of the keys that failed. Each of those errors
+// has a method Key() string. A key that is not found is omitted from the map, and is not an error.
+// For ctx and the possible errors, see [Group.Get].
 //
-// If an owner's values are expected to take several MiB, it may get up to four requests at once
-// instead, unless the group has a LoadMany. GetMany starts no more loads at a time than each owner
-// runs. Each load has its own LoadTimeout, so only ctx limits the time of all. SoftTimeout counts
-// once for all keys.
+// If an owner's values are expected to total several MiB, its request may be split into up to four
+// concurrent ones, unless the group has a LoadMany. GetMany starts no more concurrent loads than
+// each owner allows. Each load has its own LoadTimeout, so only ctx limits the total time.
+// SoftTimeout applies once to the whole call.
 //
-// Values that came in one reply share its memory, which is up to 16 MiB. To keep one of them for
-// long, keep its Clone.
+// Values from the same reply share a buffer of up to 16 MiB. Use [Value.Clone] to retain one of
+// them for long.
 func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, error) {
 	found := collector[Value]{values: make(map[string]Value, len(keys))}
 	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *keystate.Outcome) { found.add(keys[i], valueOf(&r.Answer), r.Err) })
 	return found.values, errors.Join(found.errs...)
 }
 
-// GetItems returns many keys' values with their flags and CAS numbers. It finds, loads and fails
-// like GetMany.
+// GetItems is like [Group.GetMany], but also returns each value's flags and CAS number.
 func (g *Group) GetItems(ctx context.Context, keys []string) (map[string]Item, error) {
 	found := collector[Item]{values: make(map[string]Item, len(keys))}
 	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *keystate.Outcome) { found.add(keys[i], itemOf(r.Answer), r.Err) })

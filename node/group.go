@@ -29,8 +29,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
-// Group is a named set of keys with one Loader, spread over the cluster's nodes. It is safe for
-// concurrent use.
+// Group is a named cache, whose keys are distributed over the members that have created a group of
+// that name. Create one with [Node.NewGroup]. It is safe for concurrent use.
 type Group struct {
 	name    string
 	node    *Node
@@ -98,14 +98,15 @@ func init() {
 // Name returns the group's name.
 func (g *Group) Name() string { return g.name }
 
-// Close frees the group's memory and its name on this node. Once the group's running writes have
-// ended, its methods fail with ErrClosed, and the next members that have the group own its keys.
-// Nothing is handed over to them. A member that is away drops its older values of the group when it
-// is back, if this node has taken writes meanwhile. Pending removals are abandoned: see Remove.
+// Close removes the group from this node, and frees its memory and its name. Once the writes in
+// progress have finished, its methods fail with [ErrClosed], and its keys move to the next members
+// that have the group. Entries are not handed off. If this node accepted writes while another
+// member was unreachable, that member drops its older values of the group when it returns. Pending
+// invalidations are abandoned: see [Group.Remove].
 //
-// Close then waits for the loads that callers wait for, and cancels the others. The error says how
-// many loads ignore the end of their context. Close may be called more than once, and concurrently,
-// but not by a Loader of the group.
+// Close then waits for the loads that still have callers, and cancels the others. The error reports
+// how many loads ignored the cancellation of their context. Close may be called repeatedly and
+// concurrently, but not from the group's Loader.
 func (g *Group) Close() error {
 	g.closing.Do(func() { g.closeErr = g.close() })
 	return g.closeErr

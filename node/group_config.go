@@ -14,165 +14,172 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/field"
 )
 
-// GroupConfig says what a group holds, for how long, and where it comes from. The zero value is a
-// cache without an origin: it holds what is Set until that is evicted. A duration of more than 73
-// years, such as math.MaxInt64, counts as 73 years.
+// GroupConfig configures a [Group]: its size, its origin and the expiry of its values. The zero
+// value is a cache without an origin, which keeps the values that are Set until they are evicted.
+// Durations above 73 years, such as math.MaxInt64, count as 73 years.
 //
-// Members may differ in all fields but Gateway, as during a rolling restart. docs/reference.md
-// says whose setting counts then.
+// Members may differ in every field except Gateway, for example during a rolling restart. The
+// reference says whose setting applies then:
+// https://github.com/p2pcache/p2pcache/blob/HEAD/docs/reference.md.
 type GroupConfig struct {
-	// MaxBytes is the memory in bytes that the group may use on this node, for keys, values,
-	// overhead and hot copies. If zero, 64 MiB. Group.Resize changes it.
+	// MaxBytes is the group's memory limit on this node. It covers keys, values, overhead and the
+	// near cache. If zero, 64 MiB. Group.Resize changes it at run time.
 	MaxBytes int64
 
 	// IgnoreOverhead counts only keys and values against MaxBytes, as golang/groupcache does. The
-	// group then takes more memory than MaxBytes, and one value may take all of it. If false, a
-	// value may take half.
+	// group then uses more memory than MaxBytes, and a single value may fill it. If false, a value
+	// may take at most half of MaxBytes.
 	IgnoreOverhead bool
 
-	// Load reads a key's value from the origin. If Load and LoadMany are nil, there is no origin,
-	// and a key that was not Set is not found.
+	// Load reads a key's value from the origin. If Load and LoadMany are both nil, the group has no
+	// origin, and only keys that were written to it are found.
 	Load Loader
 
-	// LoadMany reads the values of many keys from the origin. Keys that the origin does not have
-	// are missing from its result. Each owner calls it once for all keys that one GetMany needs
-	// from the origin. If only LoadMany is set, a Get calls it with one key. If only Load is set, a
-	// GetMany calls that for each key. The keys of a GetMany that must be refreshed share a call
-	// too. What is said of a Loader holds for LoadMany as well, and one call counts as one load.
+	// LoadMany reads a batch of keys from the origin, and omits those that the origin does not have
+	// from its result. Each owner calls it once for all the keys that one GetMany needs to load.
+	// The keys of a GetMany that need a refresh share a call too. If only LoadMany is set, Get
+	// calls it with one key. If only Load is set, GetMany calls Load for each key. The rules for a
+	// Loader also apply to LoadMany, and one call counts as one load.
 	//
-	// An error fails all keys of the call, unless it is a KeyErrors or wraps ErrNotFound. Then the
-	// values beside it count. If more keys are missing than the error wraps ErrNotFound times, they
-	// are loaded again one by one, because LoadMany may have stopped at the first.
+	// An error fails all keys of the call, unless it is a KeyErrors or wraps ErrNotFound. In those
+	// cases the values returned with it are used. If more keys are missing than the number of times
+	// that the error wraps ErrNotFound, they are reloaded one by one, because LoadMany may have
+	// stopped at the first missing key.
 	LoadMany func(ctx context.Context, keys []string) (map[string]Value, error)
 
-	// MaxLoadKeys is the most keys of one call of LoadMany. If there are more, it is called several
-	// times at once. If zero, 1,000.
+	// MaxLoadKeys is the maximum number of keys in one call of LoadMany. Larger batches are split
+	// into concurrent calls. If zero, 1,000.
 	MaxLoadKeys int
 
-	// TTL is the time to live of a value that comes without one. If zero, such values do not
-	// expire.
+	// TTL is the default time to live, for values that are loaded or Set without one. If zero, such
+	// values do not expire.
 	TTL time.Duration
 
-	// Jitter is the most by which the TTL of a loaded value is shortened at random, so that values
-	// that were loaded together do not expire together. It never takes more than half of a TTL. If
+	// Jitter shortens the TTL of each loaded value by a random amount up to this duration, so that
+	// values loaded together do not expire together. It never takes more than half of a TTL. If
 	// zero, TTLs are exact.
 	Jitter time.Duration
 
-	// NegativeTTL is how long the group remembers that the origin does not have a key. If zero, the
-	// origin is asked every time.
+	// NegativeTTL enables negative caching: it is how long the group remembers that the origin does
+	// not have a key. If zero, every Get of a missing key queries the origin.
 	NegativeTTL time.Duration
 
-	// StaleFor is how long a value is still served after it has expired, while it is refreshed in
-	// the background. If the origin fails meanwhile, it is asked again once a second. If zero, a
-	// Get of an expired value waits for its load.
+	// StaleFor is the stale-while-revalidate window: for this long after a value expires, Gets
+	// return it immediately while it is refreshed in the background. A failed refresh is retried at
+	// most once a second. If zero, a Get of an expired value waits for the load.
 	StaleFor time.Duration
 
-	// StaleIfError is for how long after its TTL a value stands in if its load fails or takes longer
-	// than SoftTimeout. After a failure, the key is not loaded for a second, and Gets return the
-	// value at once. ErrNotFound is no failure, and a value that was removed never stands in.
-	// SetStale and OriginLag override it. If zero, a Get fails if its load does.
+	// StaleIfError is the stale-if-error window: for this long after a value expires, Gets return
+	// it if its load fails or takes longer than SoftTimeout. After a failure, the key is not loaded
+	// again for a second, and Gets return the stale value immediately. ErrNotFound does not count
+	// as a failure, and an invalidated value is never served stale. SetStale and OriginLag override
+	// StaleIfError. If zero, a Get fails if its load fails.
 	StaleIfError time.Duration
 
-	// SoftTimeout is how long a Get waits for the load if a value may stand in. It then returns that
-	// value, and the load goes on. Later Gets do not wait for that load. A Get waits for at most
-	// three quarters of LoadTimeout, and of the time that its context has. If zero, half of
-	// LoadTimeout.
+	// SoftTimeout is how long a Get waits for a load when StaleIfError allows a stale value. The
+	// Get then returns the stale value while the load continues, and later Gets do not wait for
+	// that load. The wait is limited to three quarters of LoadTimeout, and to three quarters of the
+	// time until the deadline of the Get's context. If zero, half of LoadTimeout.
 	SoftTimeout time.Duration
 
-	// OriginID tells origins apart, such as the address of a database without its password. A
-	// snapshot restores no value that was loaded with another OriginID. Only a hash of it is saved.
-	// If empty, it matches any. Group.SetOriginID changes it.
+	// OriginID identifies the origin, for example by a database address without its password.
+	// Values that were loaded under a different OriginID are not restored from a snapshot. Only a
+	// hash of the ID is saved. An empty OriginID matches any other. Group.SetOriginID changes it at
+	// run time.
 	OriginID string
 
-	// OriginLag is how far the origin's read replicas may lag behind its writes, at most
-	// MaxOriginLag. What a load brings within that time after a Set, Remove or Purge may be
-	// outdated. So it expires at the end of that time, and is not served stale. If the members'
-	// clocks differ, some keys are loaded once or twice more after a write. If zero, a load finds
-	// every write that was made before it.
+	// OriginLag is the maximum replication lag of the origin's read replicas, up to MaxOriginLag. A
+	// value that is loaded within this time after a Set, Remove or Purge may be outdated, so it
+	// expires at the end of that time and is not served stale. With clock skew between members,
+	// some keys are loaded once or twice more after a write. If zero, a load is assumed to see
+	// every earlier write.
 	OriginLag time.Duration
 
-	// RefreshAhead is the last part of a TTL, as a share of it, in which a hot value is refreshed
-	// in the background. So nobody has to wait when the value expires. If zero, 0.1; if negative,
-	// values are not refreshed ahead; at most 0.5. Values that were Set or updated never are.
+	// RefreshAhead is the final fraction of a TTL in which a hot key is reloaded in the background,
+	// so that no caller has to wait when it expires. If zero, 0.1; at most 0.5. A negative value
+	// disables refresh-ahead. Values written by Set or Update are never refreshed ahead.
 	RefreshAhead float64
 
-	// HotTTL limits the life of the copies that a node keeps of keys that its peers own. If
-	// negative, no copies are kept. If zero, a copy lives as long as its value, because a write
-	// revokes it. On a static list, and beside members of earlier releases, only keys that are
-	// asked for ten times a second are copied, and zero means DefaultHotTTL.
+	// HotTTL limits the lifetime of near-cache copies, which a node keeps of keys that other
+	// members own. If zero, a copy lives as long as its value, because a write revokes it. A
+	// negative value disables the near cache.
+	//
+	// With a static member list, or while the cluster has members of release 1 or 2, only hot keys
+	// (ten Gets a second) are copied, and zero means DefaultHotTTL.
 	HotTTL time.Duration
 
-	// Replicas is the number of members that hold each key: its owner, and the members that come
-	// next on the ring. If zero, 1; at most MaxReplicas.
+	// Replicas is the number of members that store each key, including its owner. The others are
+	// the next members on the ring. If zero, 1; at most MaxReplicas.
 	Replicas int
 
-	// HandOverFirst is for values that are costly to load again. Node.Leave hands them over before
-	// those of other groups with an origin. Groups without an origin always come first.
+	// HandOverFirst makes Node.Leave hand off this group before other groups with an origin. Set it
+	// for values that are expensive to reload. Groups without an origin always go first.
 	HandOverFirst bool
 
-	// LoadTimeout limits the time of a load, and so of a Get. A GetMany may take longer if its
-	// loads take turns. If zero, 10 s.
+	// LoadTimeout limits the duration of a load, and therefore of a Get. A GetMany may take longer
+	// if its loads have to queue. If zero, 10 s.
 	LoadTimeout time.Duration
 
-	// MaxLoadTime is how long a load may take if it makes progress, and so how long Gets wait for
-	// it. LoadTimeout then limits only the Loader's silence: see Progress. All else that depends on
-	// LoadTimeout stays as it is, such as the wait for a slot. A Get waits for another member for at
-	// most an hour. If zero, or less than LoadTimeout, that limits the whole load.
+	// MaxLoadTime allows long loads, as long as the Loader keeps calling Progress. It limits their
+	// total duration, and so how long Gets wait for them, while LoadTimeout becomes an idle
+	// timeout. Other limits that derive from LoadTimeout, such as the wait in the load queue, are
+	// unchanged. A Get waits at most an hour for another member. If MaxLoadTime is zero or less
+	// than LoadTimeout, LoadTimeout limits the whole load.
 	MaxLoadTime time.Duration
 
-	// MaxLoads is how many loads run at once on this node. A load whose Loader waits for a Get does
-	// not count. Set it to what the origin answers in good time, divided by the number of members.
-	// If zero, 256.
+	// MaxLoads limits the group's concurrent loads on this node. Set it to the origin's sustainable
+	// concurrency divided by the number of members. A load does not count while its Loader waits
+	// for a Get. If zero, 256.
 	//
-	// Ten times as many loads may wait for their turn, while callers wait for them. Beyond that, a
-	// Get that must load fails with ErrOverloaded. So does one that has waited for nine tenths of
-	// LoadTimeout. If callers keep giving up in the queue, the newest load is next, and those that
-	// have waited for 100 ms fail. If loads time out as well, fewer run, down to 16. Refreshes
-	// never wait, and give their slots to other loads.
+	// Up to ten times as many loads may queue for a slot, as long as callers are waiting for them.
+	// Beyond that, the node sheds load: a Get that needs a load fails with ErrOverloaded. So does a
+	// Get that has queued for 90% of LoadTimeout. If callers keep giving up in the queue, it
+	// switches to newest first, and loads that have queued for 100 ms fail. If running loads time
+	// out as well, concurrency is reduced, to no less than 16. Background refreshes never queue,
+	// and yield their slots to other loads.
 	MaxLoads int
 
-	// MaxKeyBytes is the length of the longest key, in bytes. If zero, 4 KiB; at most
-	// MaxMaxKeyBytes.
+	// MaxKeyBytes is the maximum length of a key. If zero, 4 KiB; at most MaxMaxKeyBytes.
 	MaxKeyBytes int
 
-	// MaxValueBytes is the length of the longest value, in bytes. If zero, 64 MiB. If a value is
-	// within this limit but too large for MaxBytes, a Get returns it without keeping it, and a Set
-	// fails. A Get returns a longer value if the key's owner allows that.
+	// MaxValueBytes is the maximum length of a value. If zero, 64 MiB. If a value is within this
+	// limit but too large for MaxBytes, Get returns it without caching it, and Set fails. For a
+	// Get, the limit of the key's owner applies.
 	MaxValueBytes int
 
-	// Errors are errors of the Loader that errors.Is finds on every member, and not only on the one
-	// that called the Loader. Members know them by their texts, which must differ. One load can
-	// pass on eight of them. If nil, other members get only the text of the Loader's error.
+	// Errors lists sentinel errors of the Loader that errors.Is should match on every member, not
+	// only on the one that ran the Loader. Members identify them by their texts, which must be
+	// distinct. One load can propagate up to eight of them. If nil, other members receive only the
+	// text of the Loader's error.
 	Errors []error
 
-	// ExposeErrors also sends the text of the Loader's errors to clients outside the cluster, and
-	// not only to members. Such a text may be confidential. If false, clients learn only that the
-	// origin failed.
+	// ExposeErrors sends the text of Loader errors to external clients as well as to members. That
+	// text may be confidential, so by default clients learn only that the origin failed.
 	ExposeErrors bool
 
-	// Gateway answers clients outside the cluster in place of the group. If nil, they get and write
-	// the group's own keys. Give a group a Gateway on all members or on none.
+	// Gateway handles requests from external clients in place of the group. If nil, clients read
+	// and write the group's keys directly. Set it on all members or on none.
 	Gateway *Gateway
 
-	// FieldNames is Config.FieldNames for these fields, such as "size" for "MaxBytes". An error
-	// that comes from another member has the names of that member.
+	// FieldNames is like Config.FieldNames for these fields, mapping for example "MaxBytes" to
+	// "size". An error from another member uses that member's names.
 	FieldNames map[string]string
 }
 
-// Times are the fields of a GroupConfig that Group.SetTimes changes. Zero means the same as there.
-// To change some of them, begin with those in Group.Stats.
+// Times holds the fields of [GroupConfig] that [Group.SetTimes] can change at run time. Zero values
+// mean the same as in GroupConfig. To change only some fields, start from [GroupStats.Times].
 type Times struct {
 	TTL, Jitter, NegativeTTL, StaleFor, HotTTL, LoadTimeout time.Duration
 	RefreshAhead                                            float64
 	StaleIfError, SoftTimeout                               time.Duration
 }
 
-// Times returns the fields of c that Group.SetTimes changes.
+// Times returns the fields of c that [Group.SetTimes] can change.
 func (c GroupConfig) Times() Times {
 	return Times{c.TTL, c.Jitter, c.NegativeTTL, c.StaleFor, c.HotTTL, c.LoadTimeout, c.RefreshAhead, c.StaleIfError, c.SoftTimeout}
 }
 
-// WithTimes returns c with other Times.
+// WithTimes returns a copy of c with the fields of t.
 func (c GroupConfig) WithTimes(t Times) GroupConfig {
 	c.TTL, c.Jitter, c.NegativeTTL, c.StaleFor = t.TTL, t.Jitter, t.NegativeTTL, t.StaleFor
 	c.HotTTL, c.LoadTimeout, c.RefreshAhead = t.HotTTL, t.LoadTimeout, t.RefreshAhead
@@ -180,48 +187,50 @@ func (c GroupConfig) WithTimes(t Times) GroupConfig {
 	return c
 }
 
-// Gateway is what clients outside the cluster see of a group whose keys are parts of something
-// larger, as in package objects. All functions but HasTTL and KeyWithQuery must be set. They are
-// called concurrently.
+// Gateway presents a group to external clients when the group's keys are parts of larger values.
+// Package [github.com/p2pcache/p2pcache/node/objects] uses it for chunked objects; most programs do
+// not need it. Get, Remove, ServeHTTP, HeldAs and TTL are required. All functions are called
+// concurrently.
 type Gateway struct {
-	// Get and Remove answer a client's request. Its removals by prefix and its purges go to the
-	// group.
+	// Get and Remove handle a client's request for one key. Invalidations by prefix and purges go
+	// directly to the group.
 	Get    func(ctx context.Context, key string) (Value, error)
 	Remove func(ctx context.Context, key string) error
 
-	// ServeHTTP answers a GET or HEAD in plain HTTP, of a client that is allowed to read. If it
-	// returns an error, it must have written nothing. Requests whose replies are signed go to Get.
+	// ServeHTTP handles a plain HTTP GET or HEAD from an authorized client. If it returns an error,
+	// it must not have written anything. Requests that need a signed reply go to Get instead.
 	ServeHTTP func(w http.ResponseWriter, r *http.Request, key string) error
 
-	// HeldAs returns the group's key that Group.Held and Node.Owners look up for a client's key.
+	// HeldAs maps a client's key to the group's key that Group.Held and Node.Owners look up.
 	HeldAs func(key string) string
 
-	// PartOf returns the client's key that one of the group's entries belongs to, and the size that
-	// the whole has at least, or 0. Node.Largest lists these. If nil, it leaves out the group.
+	// PartOf returns the client's key that one of the group's entries belongs to, and a lower bound
+	// on the size of the whole value, or 0. Node.Largest lists these keys. If PartOf is nil,
+	// Node.Largest skips the group.
 	PartOf func(key string, value []byte) (whole string, bytes int64)
 
 	// TTL returns the TTL that Node.GroupSettings and Group.Stats report in place of the group's
 	// own.
 	TTL func() time.Duration
 
-	// HasTTL reports whether that TTL applies to one of the group's keys. If a snapshot has a value
-	// of such a key without an expiry, the value gets it. HasTTL may be nil.
+	// HasTTL reports whether that TTL applies to one of the group's keys. If so, a value that is
+	// restored from a snapshot without an expiry gets that TTL. HasTTL may be nil.
 	HasTTL func(key string) bool
 
 	// CountsDownloads makes Group.Stats and Node.MostRequested count each Download as one Get, and
 	// leave out the Gets of the group's own keys.
 	CountsDownloads bool
 
-	// KeyWithQuery returns the key for a URL with a query, which is encoded and may be empty. The
-	// other functions get that key. An error is the reason for the status 400. If KeyWithQuery is
-	// nil, all queries are refused.
+	// KeyWithQuery returns the key for a URL path and its encoded query, which may be empty. The
+	// other functions receive that key. An error is sent to the client with status 400. If
+	// KeyWithQuery is nil, all queries are refused.
 	KeyWithQuery func(path, query string) (string, error)
 
-	// ReadOnly is the reason with which a client's Set or Update is refused.
+	// ReadOnly is the message with which a client's Set or Update is refused.
 	ReadOnly string
 }
 
-// Defaults of GroupConfig.
+// Default values for [GroupConfig].
 const (
 	DefaultMaxBytes      = 64 << 20
 	DefaultRefreshAhead  = 0.1
@@ -233,7 +242,7 @@ const (
 	DefaultMaxValueBytes = 64 << 20
 )
 
-// Limits of GroupConfig.
+// Limits for [GroupConfig].
 const (
 	// MaxReplicas is the largest GroupConfig.Replicas.
 	MaxReplicas = 16
@@ -241,8 +250,8 @@ const (
 	// MaxOriginLag is the largest GroupConfig.OriginLag.
 	MaxOriginLag = time.Minute
 
-	// MaxMaxKeyBytes is the largest GroupConfig.MaxKeyBytes. A key has to fit into the header of a
-	// request, where one byte of it may take three.
+	// MaxMaxKeyBytes is the largest GroupConfig.MaxKeyBytes. A key must fit in a request header,
+	// where escaping can triple its length.
 	MaxMaxKeyBytes = 256 << 10
 )
 

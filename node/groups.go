@@ -25,9 +25,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
-// NewGroup makes a group on this node. Groups with the same name on different nodes are one group.
-// The name has 1 to 255 bytes of UTF-8, and a node has at most one group of each name. Only members
-// that have a group own keys of it. NewGroup fails with ErrClosed if the node is closed.
+// NewGroup creates a group on this node. Groups with the same name on different members form one
+// distributed cache, and only members that have the group own its keys. The name must be 1 to 255
+// bytes of UTF-8, and unique on this node. NewGroup fails with [ErrClosed] if the node is closed.
 func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	return n.addGroup(name, cfg, inner.Options{})
 }
@@ -69,8 +69,8 @@ func (n *Node) addGroup(name string, cfg GroupConfig, options inner.Options) (*G
 // Group returns the group of that name on this node, and false if there is none.
 func (n *Node) Group(name string) (*Group, bool) { return n.groups.find(name) }
 
-// CheckGroup returns the error with which NewGroup would refuse a name and a configuration. It
-// makes no group.
+// CheckGroup returns an error if [Node.NewGroup] would reject the name or the configuration. It
+// does not create a group.
 func CheckGroup(name string, cfg GroupConfig) error {
 	if err := checkGroupName(name); err != nil {
 		return err
@@ -86,10 +86,10 @@ func CheckGroup(name string, cfg GroupConfig) error {
 	return nil
 }
 
-// Resize changes the group's MaxBytes on this node. If the entries do not fit, it evicts the least
-// useful ones before it returns. Hits go on meanwhile. Loads and writes may wait, as
-// lru.Cache.Resize says. It fails, and changes nothing, if maxBytes is 0 or NewGroup would refuse
-// it, and with ErrClosed.
+// Resize changes the group's MaxBytes on this node. If the entries no longer fit, it evicts the
+// least useful ones before it returns. Cache hits are served during the resize, but loads and
+// writes may block: see [lru.Cache.Resize]. Resize fails, and changes nothing, if maxBytes is 0 or
+// invalid for [Node.NewGroup], or with [ErrClosed].
 func (g *Group) Resize(maxBytes int64) error {
 	cfg := g.cfg
 	if cfg.MaxBytes = maxBytes; maxBytes == 0 { // CheckGroup would take it for the default
@@ -109,10 +109,10 @@ func (g *Group) Resize(maxBytes int64) error {
 	return g.store.Resize(maxBytes)
 }
 
-// SetTimes replaces the group's Times on this node. Entries that it holds keep their remaining
-// life, also the part in which they are stale. Calls that are under way keep their timeout. If
-// HotTTL changes, the copies of other members' keys are dropped. SetTimes fails, and changes
-// nothing, if NewGroup would refuse the times, and with ErrClosed.
+// SetTimes replaces the group's TTLs and timeouts on this node. Cached entries keep their remaining
+// TTL and stale windows, and calls in progress keep their timeout. Changing HotTTL clears the near
+// cache. SetTimes fails, and changes nothing, if t is invalid for [Node.NewGroup], or with
+// [ErrClosed].
 func (g *Group) SetTimes(t Times) error {
 	cfg := g.cfg.WithTimes(t)
 	if err := cmp.Or(g.closed(), CheckGroup(g.name, cfg)); err != nil {
@@ -130,8 +130,8 @@ func (g *Group) SetTimes(t Times) error {
 	return nil
 }
 
-// SetOriginID changes the group's OriginID on this node. Call it once the Loader reads the new
-// origin. The values that were loaded before are still served, but no snapshot has them.
+// SetOriginID changes [GroupConfig.OriginID] on this node. Call it once the Loader reads from the
+// new origin. Values that were loaded earlier are still served, but are left out of snapshots.
 func (g *Group) SetOriginID(id string) { g.snapshot.SetOriginID(id) }
 
 // storeConfig returns the settings of the cache that holds a group's entries.

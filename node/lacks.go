@@ -20,13 +20,14 @@ const lacksTimeout = time.Second
 // would send the values. They refuse this version, because it is of a time to come.
 const whichHeld = math.MaxUint64
 
-// Lacks returns those of some keys for which a Get would probably have to ask the origin, because
-// neither this node nor the key's owner has a value to serve. They keep their order.
+// Lacks returns the keys for which a Get would probably query the origin, because neither this node
+// nor the key's owner has a value to serve. It preserves their order.
 //
-// Lacks loads nothing, transfers no values, and counts neither as a Get nor as a use of the
-// entries. It asks all owners at once, with one request for up to 1,024 keys. The keys of an owner
-// that does not answer within a second, or before ctx ends, count as lacking. An owner of an
-// earlier release is asked for each key, takes that for a use, and may send the value.
+// Lacks loads nothing and transfers no values, and counts neither as a Get nor as an access for
+// eviction. It queries all owners concurrently, with one request for every 1,024 keys. If an owner
+// does not respond within a second or before ctx ends, its keys are reported as lacking. An owner
+// that runs an older release is queried key by key, counts that as an access, and may send the
+// value.
 func (g *Group) Lacks(ctx context.Context, keys []string) (lacking []string) {
 	v, held := g.members.View(), make([]bool, len(keys))
 	byOwner := make(map[*peers.Peer][]int)

@@ -19,14 +19,14 @@ const finalShare = 10
 // node then still hears which members die, and saves no value that is to be removed.
 const removalShare = 3
 
-// Leave takes the node out of the cluster so that the others hardly notice. The node announces that
-// it leaves, hands over its entries to their next owners, leaves, waits for requests to end, and
-// closes. With Config.SnapshotDir, it saves the entries that no member has taken. It waits for
-// pending removals, at the beginning and at the end: see Group.Remove.
+// Leave shuts the node down gracefully. The node announces its departure, hands off its entries to
+// their next owners, leaves the cluster, waits for open requests, and closes. With
+// [Config.SnapshotDir], it saves the entries that no member accepted. It waits for pending
+// invalidations both before the handoff and before it closes: see [Group.Remove].
 //
-// Config.DrainTimeout and ctx bound all of this together. If the time runs out, the rest is left
-// undone, and Leave returns an error. The node is closed in any case. Further calls wait for the
-// first one until their own ctx ends.
+// [Config.DrainTimeout] and ctx limit the total time. If that runs out, Leave skips the remaining
+// work and returns an error. The node is closed either way. Additional calls wait for the first
+// one, or until their own ctx ends.
 func (n *Node) Leave(ctx context.Context) error {
 	ctx, first := cmp.Or(ctx, context.Background()), false
 	n.leaving.Do(func() { first, n.left = true, make(chan struct{}) })

@@ -32,11 +32,21 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
+// Lock order. Locks that are held together are taken in this order:
+//
+//  1. peers.Set.mu, then Group.lastView.mu, then tenure.Node.mu.
+//  2. handoff.Manager.mu, lender.mu of package nearcache, or log.mu of package tenure.
+//  3. The lock of a shard of package keystate, and then prefixRemovals.mu.
+//  4. The locks of package lru.
+//
+// Group.changing and tenure.Node.noting are taken before any of these. The lock of task.Group may
+// be taken while any other one is held. No lock is held while a Loader runs or a peer is asked.
+
 // closeGrace is how long Close waits for Loaders that ignore the end of their context.
 const closeGrace = 5 * time.Second
 
-// Node is one member of the cluster. Through it, a process uses the cluster's groups. It is safe
-// for concurrent use.
+// Node is this process's member of a cluster. Create one with [New], add caches to it with
+// [Node.NewGroup], and stop it with [Node.Leave] or [Node.Close]. It is safe for concurrent use.
 type Node struct {
 	cfg      Config
 	name     string
@@ -87,22 +97,24 @@ type Node struct {
 	closeErr error
 }
 
-// Logger returns the node's log, for packages that build on the node. It passes everything on to
-// Config.Logger, and never waits for that.
+// Logger returns the node's logger, for packages that build on the node. It forwards to
+// [Config.Logger] without blocking.
 func (n *Node) Logger() zerolog.Logger { return n.log }
 
-// Handler returns the handler that the node serves, for a server of your own: the /_gocache/
-// protocol, and Config.Fallback for all other paths. It must get the paths as they were sent. An
-// http.ServeMux in front of it redirects requests for keys that look like a path to be cleaned.
+// Handler returns the node's HTTP handler, for mounting in your own server. It serves the
+// /_gocache/ protocol, and passes all other paths to [Config.Fallback]. It must receive paths
+// unmodified: an [http.ServeMux] in front of it redirects requests for keys that look like unclean
+// paths, such as "a//b".
 func (n *Node) Handler() http.Handler { return n.server }
 
-// Close stops the node at once, without telling the others, and waits for its goroutines. Gets that
-// are waiting fail with ErrClosed, and pending removals are abandoned. The error says how many
-// loads ignore the end of their context. Close may be called more than once, and concurrently, but
-// not by a Loader or a handler of the node.
+// Close stops the node immediately and waits for its goroutines. It does not notify the other
+// members, which see a crash; use [Node.Leave] for a graceful shutdown. Waiting Gets fail with
+// [ErrClosed], and pending invalidations are abandoned. The error reports how many loads ignored
+// the cancellation of their context. Close may be called repeatedly and concurrently, but not from
+// a Loader or one of the node's handlers.
 //
-// A goroutine of the gossip library may end up to eight probe intervals later. A test that looks
-// for leaks, or uses testing/synctest, must let that time pass.
+// A goroutine of the gossip library may outlive Close by up to eight probe intervals. Tests that
+// check for goroutine leaks, or use [testing/synctest], must let that time pass.
 func (n *Node) Close() error {
 	n.closing.Do(func() { n.closeErr = n.close() })
 	return n.closeErr

@@ -16,17 +16,17 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// MaxSecrets is the largest number of secrets that a node accepts at the same time, with the one in
+// MaxSecrets is the maximum number of secrets that a node accepts at once, including the one in
 // use.
 const MaxSecrets = secrets.Max
 
-// ParseSecrets returns the secrets in the text of a file, as the command reads --secret-file. There
-// is one on each line, and the white space around it is removed. The text may be UTF-16 or have
-// byte order marks.
+// ParseSecrets parses the contents of a secret file, in the format of the p2pcache command's
+// --secret-file: one secret per line, with surrounding white space ignored. The text may be UTF-16
+// or have byte order marks.
 //
-// ParseSecrets fails if there is no secret. It also fails for content that is probably not meant as
-// part of a secret: NUL bytes, comments, quotes around a secret, and NAME=secret. The error never
-// contains a secret.
+// ParseSecrets fails if there is no secret. It also rejects content that is probably not meant to
+// be part of a secret: NUL bytes, comments, quotes around a secret, and NAME=secret. The error
+// never contains a secret.
 func ParseSecrets(text []byte) ([][]byte, error) { return secrets.Parse(text) }
 
 // initSecurity derives the keys, and reads the files for TLS.
@@ -47,17 +47,16 @@ func (n *Node) initSecurity() error {
 	return err
 }
 
-// SetSecrets replaces Config.Secret and Config.AcceptSecrets while the node runs. With it, a
-// cluster changes its secret in three steps, and no request fails. Finish each step on every member
-// before you begin the next one:
+// SetSecrets replaces [Config.Secret] and [Config.AcceptSecrets] at run time. It lets a cluster
+// rotate its secret in three steps, without a failed request. Finish each step on every member
+// before you begin the next:
 //
 //  1. Keep using the old secret, and accept the new one too.
 //  2. Use the new secret, and accept the old one too.
 //  3. Use the new secret alone.
 //
-// SetSecrets fails if a secret is empty, if there are more than MaxSecrets, or if the node was
-// started without one, and with ErrClosed if the node is closed. It changes nothing then. It is
-// safe for concurrent use.
+// SetSecrets fails, and changes nothing, if a secret is empty, if there are more than [MaxSecrets],
+// if the node was started without a secret, or with [ErrClosed]. It is safe for concurrent use.
 func (n *Node) SetSecrets(use []byte, accept ...[]byte) error {
 	ring, err := secrets.NewKeyring(use, accept)
 	if err == nil {
@@ -95,13 +94,14 @@ func (n *Node) setKeys(ring secrets.Keyring) error {
 // understand it.
 var errNoSecret = errors.New("a running node can neither be given its first secret nor lose its last")
 
-// SetClientTokens replaces Config.ClientToken and Config.AcceptClientTokens while the node runs. To
-// change the token without a failed request, accept both on all members, give clients the new one,
-// and then remove the old one. Open connections that have shown a removed token end within 5 s.
+// SetClientTokens replaces [Config.ClientToken] and [Config.AcceptClientTokens] at run time. To
+// rotate the token without a failed request, accept both tokens on all members, give clients the
+// new one, and then remove the old one. Open connections that authenticated with a removed token
+// are closed within 5 s.
 //
-// SetClientTokens fails if a token is empty, if there are more than MaxSecrets, or if the node was
-// started without one, and with ErrClosed if the node is closed. It changes nothing then. It is
-// safe for concurrent use.
+// SetClientTokens fails, and changes nothing, if a token is empty, if there are more than
+// [MaxSecrets], if the node was started without a token, or with [ErrClosed]. It is safe for
+// concurrent use.
 func (n *Node) SetClientTokens(token string, accept ...string) error {
 	err := checkTokens(token, accept)
 	switch {
@@ -127,8 +127,9 @@ func checkTokens(token string, accept []string) error {
 	return nil
 }
 
-// TLS returns the configuration for a new connection to a member of the cluster. It is nil if
-// members speak plain HTTP. Call it for each connection, because it changes with the files.
+// TLS returns the TLS configuration for a new connection to a member, or nil if the cluster uses
+// plain HTTP. Call it for each connection, because the result changes when the certificate files
+// are reloaded.
 func (n *Node) TLS() *tls.Config {
 	if n.certs != nil {
 		return n.certs.Now()
@@ -136,9 +137,9 @@ func (n *Node) TLS() *tls.Config {
 	return n.cfg.TLS
 }
 
-// ReloadTLS reads the files of Config.TLSFiles now, instead of when the next connection is made. If
-// their content is invalid, it returns an error, and the old content stays in use. If TLSFiles is
-// not set, it does nothing. It is safe for concurrent use.
+// ReloadTLS rereads [Config.TLSFiles] immediately, instead of at the next connection. If the files
+// are invalid, it returns an error, and their previous content stays in use. It does nothing if
+// TLSFiles is not set. It is safe for concurrent use.
 func (n *Node) ReloadTLS() error {
 	if n.certs == nil {
 		return nil
@@ -164,24 +165,24 @@ func (n *Node) clientTLS() *tls.Config {
 }
 
 // SignsReplies reports whether a member signs its replies, which proves that it knows the cluster's
-// secret. All members do except those of commit dce5e7b. A member that is set by hand counts as
-// one that does, because nothing else is known of it. So does an unknown name.
+// secret. All members do, except those of release 1. It returns true for an unknown name, and for
+// members of a static list, whose release is unknown.
 func (n *Node) SignsReplies(member string) bool { return n.peers.SignsReplies(member) }
 
-// IsLocal reports whether a program on this machine sent r, without a proxy in between. If
-// Config.RequireAuth is set, r must also have Config.ClientToken. IsLocal returns an error if r
-// must be refused in any case: it has a wrong token, or a browser on this machine sent it for a web
-// site. Handlers in Config.Fallback can use IsLocal to protect private pages.
+// IsLocal reports whether r was sent by a program on this machine, and not through a proxy. If
+// [Config.RequireAuth] is set, r must also carry [Config.ClientToken]. IsLocal returns an error if
+// r must be refused regardless: it has a wrong token, or a local browser sent it on behalf of a web
+// site. Handlers in [Config.Fallback] can use IsLocal to protect private pages.
 func (n *Node) IsLocal(r *http.Request) (bool, error) { return n.server.IsLocal(r) }
 
-// CheckClient returns nil if the node serves the client that sent r without a signature, and
-// otherwise the reason to refuse it. Handlers in Config.Fallback can use it to ask for
-// Config.ClientToken.
+// CheckClient returns nil if the node would serve the sender of r without a signature, and
+// otherwise the reason for refusing it. Handlers in [Config.Fallback] can use it to require
+// [Config.ClientToken].
 func (n *Node) CheckClient(r *http.Request) error { return n.server.CheckClient(r) }
 
-// MayBeMember reports whether a node without a Config.Secret takes the sender of r for a member: it
-// says that it is one, or comes from the host of one. That proves nothing. With a Secret, it
-// returns false.
+// MayBeMember reports whether a node without a [Config.Secret] treats the sender of r as a member,
+// because it claims to be one or connects from a member's host. This is not authentication. With a
+// Secret, MayBeMember returns false.
 func (n *Node) MayBeMember(r *http.Request) bool { return n.server.MayBeMember(r) }
 
 // isMemberHost reports whether a connection comes from the host of another member, or of a peer of

@@ -14,38 +14,39 @@ import (
 
 // Stats is a snapshot of a node's counters and state.
 type Stats struct {
-	// Members is the number of members that this node knows, including itself, and without those
-	// that others cannot reach.
+	// Members is the number of reachable members that this node knows, including itself.
 	Members int
 
-	// Settled is true once all members have acknowledged this node, which takes a moment after
-	// Join. Before that, the node may not store what it loads.
+	// Settled is true once all members have acknowledged this node, shortly after Join. Until then,
+	// the node might not cache what it loads.
 	Settled bool
 
-	// RingHash is equal on nodes whose rings are equal. It has at most 53 bits, so that a float64
-	// can hold it.
+	// RingHash is a fingerprint of the ring: members that agree on the ring have the same one. It
+	// has at most 53 bits, so it fits in a float64.
 	RingHash uint64
 
-	// Broadcasts is true if this node tells all members of each write, and lends no copies.
-	// BroadcastsFor names the members of earlier releases that are the reason. It is empty if the
-	// members are set by hand, and for 30 s after the last such member has gone.
+	// Broadcasts is true if this node sends each write to all members, instead of revoking
+	// near-cache copies under leases. BroadcastsFor names the members of older releases that make
+	// this necessary. It is empty with a static member list, and during the 30 s for which
+	// broadcasting continues after the last such member has gone.
 	Broadcasts    bool
 	BroadcastsFor []string
 
-	// GossipRefused counts the gossip that this node refused.
+	// GossipRefused counts the gossip messages that this node has refused.
 	GossipRefused GossipRefused
 
-	// HandOver tells of entries that are on their way to the members that own them now.
+	// HandOver is the progress of the current or last handoff.
 	HandOver HandOver
 
-	// Incomplete is empty if all entries of this node are at all their holders, as far as it can
-	// tell. Otherwise it says why not, in words that follow the member's name, such as "is joining".
-	// If it is empty on all members and their RingHash is equal, the crash of one member loses no
-	// entry that has replicas. An entry that a holder has evicted is not sent to it again.
+	// Incomplete is empty if, as far as this node can tell, all its entries have reached their
+	// owners and replicas. Otherwise it gives the reason, as a phrase that follows the member's
+	// name, such as "is joining". If it is empty on all members and they have the same RingHash,
+	// the crash of one member loses no replicated entry. An entry that an owner or replica has
+	// evicted is not sent to it again.
 	Incomplete string
 
-	// SlowWrites has the members for which writes on this node have waited long in the last
-	// minutes, sorted by name. Their number is bounded.
+	// SlowWrites lists the members that have delayed writes on this node in the last five minutes,
+	// sorted by name. The length of the list is bounded.
 	SlowWrites []SlowWrites
 
 	// Groups are sorted by name.
@@ -53,134 +54,133 @@ type Stats struct {
 }
 
 // GroupStats is a snapshot of a group's counters on one node. They start at zero when the group is
-// made.
+// created.
 type GroupStats struct {
 	Name string
 
-	// Gets has the number of Gets on this node by source, including those that failed. Gets that
-	// peers sent are not included: the peers count them. A stale value counts as SourceStale, also
-	// if it came from a peer.
+	// Gets counts the Gets on this node by source, including failed ones. Requests from other
+	// members are counted by those members. A stale value counts as SourceStale, even if it came
+	// from another member.
 	Gets map[Source]uint64
 
-	// PeerLoads is how many of the Gets from SourcePeer needed a load by the peer, or failed. For
-	// the others, the peer held the key.
+	// PeerLoads is how many of the Gets from SourcePeer needed a load on the other member, or
+	// failed. The rest were hits on that member.
 	PeerLoads uint64
 
-	// Misses has the number of Gets that needed a load, by cause. It is nil unless the group is a
-	// cache of package memo.
+	// Misses counts the Gets that needed a load, by cause. It is nil unless the group is a cache of
+	// package memo.
 	Misses map[MissCause]uint64
 
-	// Downloads is nil unless the group has Gateway.CountsDownloads, as a group of objects does.
-	// Then each Download is one of the Gets, with the farthest source of its parts. Served, the
-	// loads and the entries are still those of parts.
+	// Downloads is nil unless the group has Gateway.CountsDownloads, as groups of package objects
+	// do. Each Download then counts as one Get, with the most distant source of any of its parts.
+	// Served and the counts of loads and entries still refer to parts.
 	Downloads *DownloadStats
 
-	// Served is the number of Gets that this node answered to peers.
+	// Served is the number of Gets that this node answered for other members.
 	Served uint64
 
-	// OriginLoads is the number of calls of Load and LoadMany, and OriginErrors how many of them
-	// failed. A key that the origin does not have is no failure. A failure counts even if a stale
-	// value has stood in.
+	// OriginLoads is the number of calls of Load and LoadMany, and OriginErrors is how many of them
+	// failed. ErrNotFound is not a failure. A failure counts even if a stale value was served in
+	// its place.
 	OriginLoads, OriginErrors uint64
 
-	// Writes is the number of Sets, Updates and removals that were called on this node, one for
-	// each key or prefix. WriteErrors is how many of them have an unknown outcome.
+	// Writes is the number of Sets, Updates and invalidations that were called on this node, one
+	// for each key or prefix. WriteErrors is how many of them had an unknown outcome.
 	Writes, WriteErrors uint64
 
-	// PendingRemovals is the number of removals that go on after their calls have failed: see
-	// Group.Remove. AbandonedRemovals is how many were given up, for lack of time, or
-	// because the group was closed. Their old values may be served until they expire.
+	// PendingRemovals is the number of failed invalidations that are being retried in the
+	// background: see Group.Remove. AbandonedRemovals is how many were given up, because they timed
+	// out or the group was closed. Their stale values may be served until they expire.
 	PendingRemovals   int
 	AbandonedRemovals uint64
 
-	// Revocations is the number of copies that this node has revoked, as the owner of their keys.
-	// LeaseWaits is how often it has waited for the end of a lease, because a member did not
-	// answer.
+	// Revocations is the number of near-cache copies that this node has revoked as their keys'
+	// owner. LeaseWaits is how often it had to wait for the lease of an unresponsive member to
+	// expire.
 	Revocations, LeaseWaits uint64
 
-	// PeerRequests has the requests to peers that are members now, by peer and outcome.
+	// PeerRequests counts the requests to current members, by member and outcome.
 	PeerRequests []PeerRequests
 
-	// Owned and Hot say how much the store holds of each kind. Evictions is the number of entries
-	// that it dropped for lack of space.
+	// Owned is the size of the entries that this node holds as owner or replica, and Hot is the
+	// size of its near cache. Evictions is the number of entries evicted for lack of memory.
 	Owned, Hot Holding
 	Evictions  uint64
 
 	// MaxBytes is the group's memory budget on this node, in bytes.
 	MaxBytes int64
 
-	// SmallZones has the zones that are too small for the group's replicas, sorted by name. A zone
-	// is added only after the ring has stayed the same for a minute.
+	// SmallZones lists the zones that are too small for the group's replicas, sorted by name. A
+	// zone is listed only after the ring has been stable for a minute.
 	SmallZones []SmallZone
 
-	// Times are those that the group has on this node now.
+	// Times are the group's current TTLs and timeouts on this node.
 	Times Times
 
-	// Snapshot says what has become of the entries that the group had on disk when the node
-	// started.
+	// Snapshot is the status of the group's restore from disk.
 	Snapshot SnapshotStatus
 
-	// GetSeconds has the durations of Gets by source. Only some of the local and hot hits are
-	// timed.
+	// GetSeconds has the latency of Gets by source. Hits from SourceLocal and SourceHot are
+	// sampled.
 	GetSeconds map[Source]Histogram
 
-	// OriginLoadSeconds has the durations of the Loader's calls.
+	// OriginLoadSeconds has the latency of the Loader's calls.
 	OriginLoadSeconds Histogram
 
-	// WriteSeconds has the durations of the Writes.
+	// WriteSeconds has the latency of the Writes.
 	WriteSeconds Histogram
 }
 
-// SmallZone is a zone whose members get far more replicas than those of another zone. They evict
-// replicas while the others still have room, so a crash may lose values.
+// SmallZone is a zone whose members are assigned far more replicas than those of another zone. They
+// evict replicas while other members still have free memory, so a crash may lose values.
 type SmallZone struct {
 	Zone string
 
-	// Load is how many times as many entries its members should hold as those of the least loaded
-	// zone, for the same weight. It is above 1.5.
+	// Load is the ratio of the entries assigned to this zone's members to those assigned in the
+	// least loaded zone, per unit of weight. It is above 1.5.
 	Load float64
 }
 
 // DownloadStats counts the Downloads of a group on one node.
 type DownloadStats struct {
-	Bytes    uint64 // that clients have got
-	Failures uint64 // downloads that have failed, before or after their first bytes
+	Bytes    uint64 // bytes sent to clients
+	Failures uint64 // downloads that failed, before or after their first byte
 }
 
-// GossipRefused counts the gossip that a node has refused since it started. It is zero on a node
-// that does not gossip.
+// GossipRefused counts the gossip messages that a node has refused since it started. It is zero on
+// a node that does not gossip.
 type GossipRefused struct {
-	Strangers uint64 // packets and streams of another cluster or secret, or malformed
-	Invalid   uint64 // announcements of impossible members, and impossible news
+	Strangers uint64 // packets and streams with another cluster label or secret, or malformed
+	Invalid   uint64 // member announcements and other messages with invalid content
 	NameTaken uint64 // announcements of a name that another live member has
-	Excessive uint64 // packets that are too large, and streams above the limit
+	Excessive uint64 // oversized packets, and streams above the limit
 }
 
-// HandOver says how far a node has come with handing over entries to the members that own them now.
-// A node does so after a change of the ring, and when it leaves. When it is done, this is about the
-// last hand-over. The zero value means that there was none.
+// HandOver is the progress of a handoff, in which a node transfers entries to their new owners. A
+// node hands off entries when the ring changes (rebalancing), and when it leaves. If no handoff is
+// running, HandOver describes the last one. The zero value means that there has been none.
 type HandOver struct {
-	// Running means that entries are being handed over. Leaving means that the node leaves, or has
+	// Running means that a handoff is in progress. Leaving means that the node is leaving or has
 	// left.
 	Running, Leaving bool
 
-	// Entries is how many entries the node held at the beginning. Seen is how many of them it has
-	// looked at.
+	// Entries is how many entries the node held at the start, and Seen is how many of them it has
+	// examined.
 	Entries, Seen int64
 
-	// Given is how many entries were handed over. Refused is how many were not taken by all members
-	// that should have them; those members are offered them again, unless an entry is stale and
-	// they are full or of an older release. The others stay where they are.
+	// Given is how many entries were handed off. Refused is how many were not accepted by every
+	// member that should hold them. Those are offered again, unless the entry is stale and the
+	// member is full or runs an older release. The remaining entries stay where they are.
 	Given, Refused int64
 
-	// Bytes is the size of the keys and values that were handed over.
+	// Bytes is the total size of the keys and values that were handed off.
 	Bytes int64
 
-	// Took is the time since the beginning, or, when the hand-over is done, the time that it took.
+	// Took is the time elapsed so far or, once the handoff has finished, its duration.
 	Took time.Duration
 }
 
-// Holding is how much a store holds of one kind of entries.
+// Holding is the number and the total size of a set of entries.
 type Holding struct {
 	Entries int
 	Bytes   int64 // including keys and overhead
@@ -208,7 +208,7 @@ func histogramOf(h *meter.Histogram) Histogram {
 	return Histogram{Count: count, Sum: sum, Buckets: buckets}
 }
 
-// PeerRequests is the number of requests to one peer with the same outcome.
+// PeerRequests is the number of requests to one member with the same outcome.
 type PeerRequests struct {
 	Peer  string // the member's name
 	Code  string // such as "ok" or "not-found"; "no-reply" if there was no reply
@@ -242,7 +242,7 @@ func (g *Group) initMeters() {
 	g.meter.Init(g.name, top)
 }
 
-// Stats returns a snapshot of the counters of g on this node.
+// Stats returns a snapshot of the group's counters on this node.
 func (g *Group) Stats() GroupStats {
 	c, held := &g.meter, g.store.Stats()
 	s := GroupStats{
@@ -283,24 +283,24 @@ func (g *Group) Stats() GroupStats {
 	return s
 }
 
-// KeyGets is how often a key was requested.
+// KeyGets is a key with its number of Gets. See [Node.MostRequested].
 type KeyGets struct {
 	Group, Key string
 	Gets       uint64
 }
 
-// KeySize is how long the value of a key is.
+// KeySize is a key with the length of its value. See [Node.Largest].
 type KeySize struct {
 	Group, Key string
 	Bytes      int
 }
 
-// MostRequested returns the keys with the most Gets on this node within the last minutes, the first
-// one with the most, and no more than limit. It also returns for how long they were counted, which
-// is up to ten minutes. Gets that peers sent are not included: the peers count them.
+// MostRequested returns up to limit hot keys: those with the most recent Gets on this node, in
+// descending order. It also returns the period that the counts cover, which is up to ten minutes.
+// Requests from other members are counted by those members.
 //
-// The numbers are estimates: if a group has more than some hundred Gets in a second, only some of
-// them are looked at.
+// The counts are estimates, because Gets are sampled once a group has more than a few hundred per
+// second.
 func (n *Node) MostRequested(limit int) (keys []KeyGets, counted time.Duration) {
 	top, counted := n.topKeys.Top(limit)
 	for _, k := range top {
@@ -309,11 +309,12 @@ func (n *Node) MostRequested(limit int) (keys []KeyGets, counted time.Duration) 
 	return keys, counted
 }
 
-// Largest returns the keys with the longest values that this node holds, the longest first, and no
-// more than limit. It looks at everything that the node holds, so it takes a while: some
-// milliseconds for a hundred thousand entries. An object is listed once, with its size, however
-// few of its chunks the node holds. If the node lacks its Info, the size is the end of the last
-// chunk here.
+// Largest returns up to limit keys with the largest values on this node, in descending order. It
+// scans all entries, which takes a few milliseconds per hundred thousand.
+//
+// An object of package [github.com/p2pcache/p2pcache/node/objects] is listed once, with its full
+// size, however few of its chunks the node holds. If the node lacks the object's Info, the size is
+// the end offset of the last chunk that it holds.
 func (n *Node) Largest(limit int) []KeySize {
 	var keys []KeySize
 	for _, g := range n.groups.all() {

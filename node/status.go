@@ -2,44 +2,44 @@ package node
 
 import "time"
 
-// SnapshotState says what has become of the entries that a group had in its node's snapshot. It is
-// empty if the group had none.
+// SnapshotState is the stage that the restore of a group's snapshot has reached. It is empty if the
+// group had no snapshot.
 type SnapshotState string
 
-// A snapshot waits, and is then either restored or dropped.
+// A snapshot first waits, and is then either restored or dropped.
 const (
-	// SnapshotWaiting means that the entries stay on disk until members have said what was written
-	// since they were saved.
+	// SnapshotWaiting means that the entries stay on disk until the other members have reported
+	// which keys were written since the snapshot was saved.
 	SnapshotWaiting SnapshotState = "waiting"
 
-	// SnapshotRestoring means that the entries are being read, or are on their way to the members
-	// that hold their keys now.
+	// SnapshotRestoring means that the entries are being read, or handed off to their current
+	// owners and replicas.
 	SnapshotRestoring SnapshotState = "restoring"
 
 	// SnapshotRestored means that the entries which were still current are back in the cluster.
 	SnapshotRestored SnapshotState = "restored"
 
-	// SnapshotDropped means that the entries were given up.
+	// SnapshotDropped means that the entries were discarded.
 	SnapshotDropped SnapshotState = "dropped"
 )
 
-// SnapshotStatus says how far a node has come with the snapshot of a group. The zero value means
-// that the group had none.
+// SnapshotStatus is the progress of restoring a group's snapshot on one node. The zero value means
+// that the group had no snapshot.
 type SnapshotStatus struct {
 	State SnapshotState
 
-	// Since is when the snapshot got this state.
+	// Since is when the snapshot entered this state.
 	Since time.Time
 
-	// Entries is how many entries the files have, or zero if they could not be read. Restored is
-	// how many of them were stored so far.
+	// Entries is the number of entries in the snapshot, or zero if it could not be read. Restored
+	// is how many of them have been restored so far.
 	Entries, Restored int64
 
-	// WaitingFor has the sorted names of the members for which the snapshot waits.
+	// WaitingFor has the sorted names of the members that the restore is waiting for.
 	WaitingFor []string
 
-	// Reason says in plain words why the snapshot was dropped, why some entries were left out, or
-	// why waiting alone will not help. It is meant for people, and its words may change.
+	// Reason explains why the snapshot was dropped, why some entries were skipped, or why the
+	// restore needs intervention. It is human-readable text that may change between releases.
 	Reason string
 }
 
@@ -50,20 +50,21 @@ func (g *Group) snapshotStatus() SnapshotStatus {
 	}
 }
 
-// SlowWrites tells of the writes that have waited for one member for more than about 250 ms, within
-// the last five minutes. These are the node's own writes, and those that it makes for others. So a
-// writer names the owner of the key, and the owner names the member that it has waited for in turn.
+// SlowWrites summarizes the writes that waited more than about 250 ms for one member in the last
+// five minutes. It covers the node's own writes and those that it applies for other members. To
+// find the cause, follow the chain: the writer names the key's owner, and the owner names the
+// member that it waited for.
 type SlowWrites struct {
-	// Member is the name of the member that was waited for.
+	// Member is the name of the member that caused the waits.
 	Member string
 
-	// Count is the number of such waits. Longest is how long the longest one took, to about 100 ms.
-	// Last is when the last one ended.
+	// Count is the number of such waits. Longest is the duration of the longest, to within about
+	// 100 ms. Last is when the most recent one ended.
 	Count   int
 	Longest time.Duration
 	Last    time.Time
 
-	// Reason says in plain words why the last write needed that member, such as that it owns the
-	// key. It is meant for people, and its words may change.
+	// Reason explains why the last write needed that member, for example because it owns the key.
+	// It is human-readable text that may change between releases.
 	Reason string
 }

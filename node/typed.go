@@ -9,29 +9,30 @@ import (
 	"time"
 )
 
-// Typed reads and writes a Group's values as values of type T. It has no state of its own. It is
-// safe for concurrent use if its Codec is.
+// Typed wraps a [Group] to read and write values of type T. It has no state of its own, and is safe
+// for concurrent use if its [Codec] is. It decodes the value on every Get. For typed keys, cached
+// decoding and dependency tracking, use package [github.com/p2pcache/p2pcache/node/memo].
 type Typed[T any] struct {
 	Group *Group
 	Codec Codec[T]
 }
 
-// NewTyped returns a Typed for a group.
+// NewTyped returns a [Typed] for an existing group.
 func NewTyped[T any](g *Group, codec Codec[T]) Typed[T] { return Typed[T]{Group: g, Codec: codec} }
 
-// TypedOrigin reads values of type T from an origin: one by one, many at once, or both. If both
-// functions are nil, there is no origin.
+// TypedOrigin loads values of type T from an origin, singly, in batches, or both. If both functions
+// are nil, there is no origin.
 type TypedOrigin[T any] struct {
-	// Load is GroupConfig.Load. life is the value's TTL; 0 means the group's.
+	// Load is like GroupConfig.Load. life is the value's TTL; 0 means the group's TTL.
 	Load func(ctx context.Context, key string) (v T, life time.Duration, err error)
 
-	// LoadMany is GroupConfig.LoadMany. life is the TTL of each of the values; 0 means the group's.
-	// A value that cannot be encoded fails only its key.
+	// LoadMany is like GroupConfig.LoadMany. life is the TTL of each value; 0 means the group's
+	// TTL. A value that cannot be encoded fails only its own key.
 	LoadMany func(ctx context.Context, keys []string) (found map[string]T, life time.Duration, err error)
 }
 
-// NewTypedGroup makes a group on a node, as Node.NewGroup does, whose values have type T. They come
-// from origin, and cfg.Load and cfg.LoadMany must be nil.
+// NewTypedGroup is like [Node.NewGroup] for values of type T, which are loaded from origin.
+// cfg.Load and cfg.LoadMany must be nil.
 func NewTypedGroup[T any](n *Node, name string, cfg GroupConfig, codec Codec[T], origin TypedOrigin[T]) (Typed[T], error) {
 	if cfg.Load != nil || cfg.LoadMany != nil {
 		return Typed[T]{}, fmt.Errorf("node: group %q: a typed group has its loaders in a TypedOrigin, not in its GroupConfig", name)
@@ -46,12 +47,13 @@ func NewTypedGroup[T any](n *Node, name string, cfg GroupConfig, codec Codec[T],
 	return NewTyped(g, codec), err
 }
 
-// Get is Group.Get. If a value cannot be decoded, it is loaded again from the origin: first by the
-// key's owner, and then, if that value cannot be decoded either, by this node for itself. The owner
-// may run another release with another codec. Each of them uses its result for a second, or until
-// the key is written, if it has room for that. The origin's value also replaces one that was Set.
-// Get fails if the origin's value cannot be decoded, or if a value was Set and no origin has its
-// key.
+// Get is like [Group.Get], and decodes the value.
+//
+// A cached value that cannot be decoded is reloaded from the origin, even if it was Set. The key's
+// owner reloads it first. If that result cannot be decoded either, for example because the owner
+// runs a build with a different codec, this node loads the value for itself. Each of them reuses
+// its result for a second or until the key is written, memory permitting. Get fails if the origin's
+// value cannot be decoded, or if the undecodable value was Set and no origin has its key.
 func (t Typed[T]) Get(ctx context.Context, key string) (T, error) {
 	v, err := t.Group.Get(ctx, key)
 	if err != nil {
@@ -84,8 +86,9 @@ func (t Typed[T]) decode(key string, v Value) (T, error) {
 	return decoded, nil
 }
 
-// GetMany is Group.GetMany. Values that cannot be decoded are loaded again, as in Get. They
-// share calls of LoadMany. If that fails, the error is among those that GetMany returns.
+// GetMany is like [Group.GetMany], and decodes the values. Values that cannot be decoded are
+// reloaded as in [Typed.Get], in shared calls of LoadMany. Errors from the reload are joined into
+// the returned error.
 func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, error) {
 	values, err := t.Group.GetMany(ctx, keys)
 	all := collector[T]{values: make(map[string]T, len(values))}
@@ -112,7 +115,7 @@ func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, err
 	return all.values, errors.Join(all.errs...)
 }
 
-// Set is Group.Set. life is the value's TTL; 0 means the group's.
+// Set encodes v and stores it with [Group.Set]. life is the value's TTL; 0 means the group's TTL.
 func (t Typed[T]) Set(ctx context.Context, key string, v T, life time.Duration) error {
 	data, err := t.Codec.Marshal(v)
 	if err != nil {
@@ -121,13 +124,13 @@ func (t Typed[T]) Set(ctx context.Context, key string, v T, life time.Duration) 
 	return t.Group.Set(ctx, key, Value{Data: data, TTL: life})
 }
 
-// Remove is Group.Remove.
+// Remove invalidates the keys with [Group.Remove].
 func (t Typed[T]) Remove(ctx context.Context, keys ...string) error {
 	return t.Group.Remove(ctx, keys...)
 }
 
-// TypedLoader returns a Loader that calls load and encodes its result. life is the value's TTL; 0
-// means the group's.
+// TypedLoader returns a [Loader] that calls load and encodes its result. life is the value's TTL; 0
+// means the group's TTL.
 func TypedLoader[T any](codec Codec[T], load func(ctx context.Context, key string) (v T, life time.Duration, err error)) Loader {
 	return func(ctx context.Context, key string) (Value, error) {
 		v, life, err := load(ctx, key)
@@ -162,14 +165,15 @@ func typedLoadMany[T any](codec Codec[T], load func(context.Context, []string) (
 	}
 }
 
-// Codec turns values of type T into bytes and back. Both functions are required, and are called
-// concurrently.
+// Codec encodes and decodes values of type T. Both functions are required, and are called
+// concurrently. See [JSON], and package [github.com/p2pcache/p2pcache/node/protocodec] for
+// protobuf.
 type Codec[T any] struct {
 	Marshal   func(T) ([]byte, error)
-	Unmarshal func([]byte) (T, error) // must not change or keep its argument
+	Unmarshal func([]byte) (T, error) // must not modify or retain its argument
 }
 
-// JSON returns a Codec that uses encoding/json.
+// JSON returns a [Codec] that uses [encoding/json].
 func JSON[T any]() Codec[T] {
 	return Codec[T]{
 		Marshal: func(v T) ([]byte, error) { return json.Marshal(v) },

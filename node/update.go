@@ -10,35 +10,37 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// UpdateOp is what an Update does.
+// UpdateOp is the operation of an [Update].
 type UpdateOp uint8
 
-// The operations. Except for Put and Add, they fail with ErrNotFound if the key is missing.
+// The operations of an [Update]. If the key is missing, they fail with [ErrNotFound], except for
+// Put, Add, and Increment or Decrement with Create. With a CAS number, all of them require the key
+// to exist.
 const (
-	Put       UpdateOp = iota + 1 // stores the Data
-	Add                           // stores the Data, and fails with ErrExists if the key is not missing
-	Replace                       // stores the Data
-	Append                        // puts the Data behind those that are there
-	Prepend                       // puts the Data before those that are there
-	Increment                     // adds Delta to a number; after the largest one comes 0
-	Decrement                     // subtracts Delta from a number, but stops at 0
+	Put       UpdateOp = iota + 1 // stores Data
+	Add                           // stores Data; fails with ErrExists if the key exists
+	Replace                       // stores Data only if the key exists
+	Append                        // appends Data to the value
+	Prepend                       // prepends Data to the value
+	Increment                     // adds Delta to a number, wrapping around on overflow
+	Decrement                     // subtracts Delta from a number, stopping at 0
 	Touch                         // changes the TTL, and keeps the CAS number
-	Delete                        // makes every member forget the key
+	Delete                        // deletes the key on every member
 )
 
-// Update is a change of one key that depends on what the cache holds of it. Numbers are those of
-// memcached: unsigned, with 64 bits, stored as decimal text.
+// Update describes an atomic operation on one key, for [Group.Update]. As in memcached, counters
+// are unsigned 64-bit integers stored as decimal text.
 type Update struct {
 	Op    UpdateOp
-	Data  []byte        // of Put, Add, Replace, Append and Prepend
-	Flags uint32        // of Put, Add and Replace
-	TTL   time.Duration // of Put, Add, Replace and Touch, and of a number that is created; 0: the group's
+	Data  []byte        // for Put, Add, Replace, Append and Prepend
+	Flags uint32        // for Put, Add and Replace
+	TTL   time.Duration // for Put, Add, Replace, Touch and a new counter; 0: the group's TTL
 
-	// CAS is the Item.CAS that the key must have. If it has another one, the update fails with
-	// ErrConflict. If zero, any will do.
+	// CAS makes the update a compare-and-swap: it fails with ErrConflict unless the key's Item.CAS
+	// has this value. If zero, there is no comparison.
 	CAS uint64
 
-	Delta   uint64 // of Increment and Decrement
+	Delta   uint64 // for Increment and Decrement
 	Create  bool   // Increment and Decrement store Initial if the key is missing
 	Initial uint64
 }
@@ -50,21 +52,23 @@ func (u *Update) change() *transport.Change {
 	}
 }
 
-// Update changes a key, depending on what the cache holds of it, and returns the Item as it is
-// then. After a Delete, that is empty. Update never asks the origin: a key that no member holds is
-// missing. For up to GroupConfig.LoadTimeout, it waits for an owner that takes the update.
+// Update atomically modifies a key, and returns the resulting [Item], which is empty after a
+// Delete. It operates on the cached value and never queries the origin, so a key that no member
+// holds is missing. It waits up to [GroupConfig.LoadTimeout] for an owner to accept the update.
 //
-// The key's owner takes its updates in one order with its other writes. After Update has returned
-// nil, no member serves what the key was before, as after Set. A member that has just become the
-// owner waits until the one before has ended its writes. That one may also be dead, or cut off from
-// the others. Then an Add may succeed twice, and a counter may lose increments.
+// The key's owner serializes updates with the key's other writes. Once Update has returned nil, no
+// member serves the previous value, as after [Group.Set]. When ownership changes, the new owner
+// waits for the previous one to finish its writes. If the previous owner has crashed or is
+// partitioned, an Add may succeed twice, and a counter may lose increments.
 //
-// Update fails with ErrExists, ErrConflict, ErrNotNumber, ErrNotFound, ErrTooLarge or ErrClosed. It
-// fails with errors.ErrUnsupported as long as the cluster has members of commit dce5e7b, which
-// would lose the flags. An *UnreachableError means that not every member got the update, or that
-// the owner has not told the outcome. In the first case, the update was made, and the Item is
-// returned with the error. In the second case, the Item is empty, and the update was made once or
-// never. In a group with an origin, a Delete without a CAS number goes on then, like Remove.
+// Update fails with [ErrExists], [ErrConflict], [ErrNotNumber], [ErrNotFound], [ErrTooLarge] or
+// [ErrClosed]. While the cluster has members of release 1, which would lose the flags, it fails
+// with [errors.ErrUnsupported].
+//
+// An [*UnreachableError] has one of two meanings. If the update was applied but did not reach every
+// member, the Item is returned with the error. If the owner did not report the outcome, the Item is
+// empty, and the update was applied at most once. In a group with an origin, a Delete without a CAS
+// number is then retried in the background, like [Group.Remove].
 func (g *Group) Update(ctx context.Context, key string, u Update) (Item, error) {
 	c, err := u.changeFor(g, key)
 	if err != nil {
@@ -89,19 +93,19 @@ func (u *Update) changeFor(g *Group, key string) (*transport.Change, error) {
 	return c, nil
 }
 
-// KeyUpdate is one update of UpdateMany, and its outcome.
+// KeyUpdate is one update for [Group.UpdateMany], with its result.
 type KeyUpdate struct {
 	Key string
 	Update
 
-	// UpdateMany sets these to what Update returns.
+	// UpdateMany sets Item and Err to what Group.Update would return.
 	Item Item
 	Err  error
 }
 
-// UpdateMany makes many updates at a time, and returns when all have ended. It is faster than a
-// goroutine for each. It is no transaction: each update takes effect and fails by itself, and those
-// of one key do so in any order.
+// UpdateMany applies a batch of updates, and returns when all have finished. It is faster than
+// calling [Group.Update] from one goroutine per key. It is not a transaction: each update succeeds
+// or fails independently, and updates of the same key are applied in any order.
 func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
 	all := make([]order.One, len(updates))
 	for i := range updates {

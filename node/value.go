@@ -9,14 +9,15 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
-// Value is what a group holds for a key. The zero Value is an empty value that does not expire.
+// Value is a cached value with its time to live. The zero Value is empty and does not expire.
 type Value struct {
-	// Data is shared with the cache and with other callers. Do not change it after you have got it
-	// from a group, or returned it from a Loader. Appending is safe, because it copies. The Data of
-	// a value that was found is never nil, even if it is empty. It may keep a larger piece of
-	// memory in use, so keep a Clone if you keep it for long.
+	// Data is shared with the cache and with other callers. Do not modify it after receiving it
+	// from a group or returning it from a Loader. Appending is safe, because it copies. The Data of
+	// a value that was found is never nil, even if it is empty. It may pin a larger buffer, so use
+	// Clone if you retain it for long.
 	//
-	// A Set that has returned, with or without an error, does not read the Data any more.
+	// Once Set has returned, with or without an error, the caller may reuse the Data that it
+	// passed.
 	Data []byte
 
 	// TTL is the remaining time to live. 0 means that the value does not expire. In Set and from a
@@ -24,7 +25,7 @@ type Value struct {
 	TTL time.Duration
 }
 
-// Clone returns a Value with a copy of the Data, which the caller may change and keep.
+// Clone returns a Value with a copy of the Data, which the caller may modify and retain.
 func (v Value) Clone() Value {
 	return Value{Data: bytes.Clone(v.Data), TTL: v.TTL}
 }
@@ -35,14 +36,14 @@ func (v Value) String() string { return string(v.Data) }
 // valueOf returns the Value of an answer.
 func valueOf(a *keystate.Answer) Value { return Value{Data: a.Data, TTL: a.TTL} }
 
-// Item is a value with its flags and its CAS number, as memcached's clients know them.
+// Item is a value with memcached-style flags and a CAS (compare-and-swap) number.
 type Item struct {
 	Data  []byte        // see Value.Data
-	Flags uint32        // of an Update; 0 for a value that was Set or loaded
-	TTL   time.Duration // what is left of its life; 0: it does not expire
+	Flags uint32        // set by an Update; 0 for a value that was Set or loaded
+	TTL   time.Duration // the remaining time to live; 0: it does not expire
 
-	// CAS changes with each write of the key, except a Touch. It is never 0, and the same on all
-	// members.
+	// CAS changes with each write of the key, except Touch. It is never 0, and is the same on all
+	// members. Pass it as Update.CAS to compare and swap.
 	CAS uint64
 }
 
@@ -76,16 +77,16 @@ func (e *keyError) Error() string { return fmt.Sprintf("key %q: %v", e.key, e.er
 func (e *keyError) Unwrap() error { return e.err }
 func (e *keyError) Key() string   { return e.key }
 
-// Source says where the answer to a Get came from.
+// Source says where the result of a Get came from.
 type Source string
 
-// The sources of an answer.
+// The sources of a Get's result.
 const (
-	SourceLocal  Source = "local"  // this node's store, as the key's owner
-	SourceHot    Source = "hot"    // this node's copy of a hot key that a peer owns
-	SourcePeer   Source = "peer"   // another node
+	SourceLocal  Source = "local"  // this node's memory, as the key's owner
+	SourceHot    Source = "hot"    // this node's near cache
+	SourcePeer   Source = "peer"   // another member
 	SourceOrigin Source = "origin" // the Loader, called by this node
-	SourceStale  Source = "stale"  // any node's store, after the value's TTL: see StaleFor and StaleIfError
+	SourceStale  Source = "stale"  // an expired value from any member: see StaleFor, StaleIfError
 )
 
 // sources has the Source of each keystate.Source.

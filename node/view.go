@@ -144,7 +144,8 @@ func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
 	return isForOwner(r) && v.Lends() && !v.Owns(hash)
 }
 
-// Stats returns a snapshot of the counters of n and its groups. It is safe for concurrent use.
+// Stats returns a snapshot of the counters of the node and its groups. It is safe for concurrent
+// use.
 func (n *Node) Stats() Stats {
 	v := n.peers.View()
 	s := Stats{

@@ -20,13 +20,14 @@ import (
 // writePatience is how long a Set or Remove waits for an owner that takes it.
 const writePatience = 10 * time.Second
 
-// Set stores a value at the key's owner and the owner's replicas. Every other member forgets what
-// it holds of the key. If v.TTL is 0, the value gets the group's TTL; a negative one is an error.
+// Set stores a value on the key's owner and replicas, and invalidates the key on every other
+// member. It does not write to the origin. If v.TTL is 0, the group's TTL applies; a negative TTL
+// is an error.
 //
-// The owner takes the writes of a key in one order. If Set returns nil, it has taken effect once.
-// After an *UnreachableError, it has taken effect once or never. If the owner does not answer, Set
-// waits for the next one, for ten seconds at most. That includes the wait for a pending removal of
-// the key: see Remove.
+// The owner serializes the writes of a key. If Set returns nil, it was applied exactly once. After
+// an [*UnreachableError], it was applied at most once. If the owner does not respond, Set waits up
+// to ten seconds for the next owner. That time includes any wait for a pending invalidation of the
+// key: see [Group.Remove].
 func (g *Group) Set(ctx context.Context, key string, v Value) error {
 	if err := g.checkWrite(key, v.Data); err != nil {
 		return err
@@ -38,16 +39,20 @@ func (g *Group) Set(ctx context.Context, key string, v Value) error {
 	return g.writeError(err)
 }
 
-// Remove makes every member forget the keys. A Get that begins after Remove has returned nil
-// returns neither a value from before the call, nor one from a load that began before it. Each key
-// is a write of its own, which waits and fails like Set.
+// Remove invalidates the keys on every member or, in a group without an origin, deletes them. Call
+// it after the change to the origin has been committed. A Get that starts after Remove has returned
+// nil returns neither a value cached before the call, nor the result of a load that started before
+// it. Each key is a separate write, which waits and fails like [Group.Set].
 //
-// In a group with an origin, ctx only limits how long the caller waits. After an *UnreachableError,
-// the removal goes on for up to a minute, or longer with slow gossip, also if the key's owner dies.
-// Later writes of the key through this node wait for it. A later write through another node may be
-// removed by it, so locks need a group without an origin. If too many removals are pending, all
-// keys with their common prefix are removed instead. If a removal cannot be finished, it is logged,
-// and counted in GroupStats.AbandonedRemovals.
+// In a group with an origin, ctx limits only how long the caller waits. After an
+// [*UnreachableError], the invalidation is pending: it is retried in the background for up to a
+// minute, or longer with a slow gossip profile, even if the key's owner crashes. Later writes of
+// the key through this node wait for it. A retry may delete a later write made through another
+// member, so keep locks in a group without an origin.
+//
+// If too many invalidations are pending, all keys with their common prefix are invalidated instead.
+// An invalidation that cannot be completed is logged, and counted in
+// [GroupStats.AbandonedRemovals].
 func (g *Group) Remove(ctx context.Context, keys ...string) error {
 	for _, key := range keys {
 		if err := g.checkKey(key); err != nil {
@@ -136,17 +141,17 @@ func (g *Group) writeError(err error) error {
 	return err
 }
 
-// RemovePrefix makes every member forget all keys that begin with a prefix. It is as final as
-// Remove, and takes effect once for each key. Writes of these keys wait meanwhile. An
-// *UnreachableError names the members that the removal did not reach. In a group with an
-// origin, it goes on after ctx has ended, like Remove.
+// RemovePrefix invalidates all keys that begin with prefix, on every member. It gives the same
+// guarantee as [Group.Remove], and takes effect once for each key. Writes of those keys wait until
+// it finishes. An [*UnreachableError] names the members that it did not reach. In a group with an
+// origin, it continues in the background after ctx ends, like Remove.
 //
-// Members remember each prefix for a minute, and have room for about 60,000 short ones. Beyond
-// that, RemovePrefix waits for room.
+// Members remember each prefix for a minute, and have capacity for about 60,000 short ones. Beyond
+// that, RemovePrefix blocks until there is capacity.
 //
-// A member of commit dce5e7b cannot remove a prefix. If the group has an origin, that member
-// forgets all its keys instead. Otherwise it keeps them, and RemovePrefix fails with
-// errors.ErrUnsupported.
+// A member of release 1 cannot invalidate by prefix. If the group has an origin, that member drops
+// all its keys instead. Otherwise it keeps them, and RemovePrefix fails with
+// [errors.ErrUnsupported].
 func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 	if err := cmp.Or(g.checkKey(prefix), g.closed()); err != nil {
 		return err
@@ -158,7 +163,8 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 	return cmp.Or(before, g.writeError(err))
 }
 
-// Purge makes every member forget every key of the group, like RemovePrefix for all keys.
+// Purge invalidates all keys of the group on every member. It is [Group.RemovePrefix] with an empty
+// prefix.
 func (g *Group) Purge(ctx context.Context) error { return g.RemovePrefix(ctx, "") }
 
 // spreadPurge gossips the version of a purge, as the group's epoch. So a member that the purge did
