@@ -6,6 +6,7 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 )
 
+// If the owner of a key leaves, the next member in the key's preference list takes over.
 func Example() {
 	ring := hashring.New(
 		hashring.Member{Name: "berlin"},
@@ -33,4 +34,22 @@ func ExampleNamespace() {
 	// Output:
 	// true
 	// false
+}
+
+// A new member takes over about a third of the keys. None move between the other two.
+func ExampleRing_With() {
+	before := hashring.New(hashring.Member{Name: "berlin"}, hashring.Member{Name: "lisbon"})
+	after := before.With(hashring.Member{Name: "oslo"})
+
+	movedTo := make(map[string]int)
+	for i := range 3000 {
+		hash := hashring.Hash("scores", fmt.Sprint(i))
+		oldOwner := before.Members()[before.Owner(hash)].Name
+		newOwner := after.Members()[after.Owner(hash)].Name
+		if newOwner != oldOwner {
+			movedTo[newOwner]++
+		}
+	}
+	fmt.Println(movedTo)
+	// Output: map[oslo:947]
 }

@@ -2,8 +2,8 @@ package hashring
 
 import "github.com/cespare/xxhash/v2"
 
-// Namespace hashes the keys of one group. Make one with NewNamespace. It holds the hash of the
-// group's name, so a lookup only has to hash the key. It is safe for concurrent use.
+// Namespace hashes the keys of one group. It stores the hash of the group's name, so each lookup
+// only has to hash the key. Create one with [NewNamespace]. It is safe for concurrent use.
 type Namespace struct{ seed uint64 }
 
 // NewNamespace returns the namespace of the group called name.
@@ -12,11 +12,12 @@ func NewNamespace(name string) Namespace {
 	return Namespace{seed: mix(xxhash.Sum64String(name) + increment)}
 }
 
-// Hash returns the hash of key in the namespace. It allocates nothing.
+// Hash returns the hash of key in the namespace. It does not allocate.
 //
-// The hash is the key's xxhash64, combined with that of the group and mixed again. So a key has
-// unrelated positions in different groups. ("ab", "c") and ("a", "bc") have different hashes, and
-// so do ("a", "b") and ("b", "a"). All 64 bits are equally good. A ring reads the upper 32.
+// The result is the key's xxhash64, mixed with that of the group's name, so the same key has
+// unrelated positions in different groups. The group and key ("ab", "c") hash differently from
+// ("a", "bc"), as do ("a", "b") and ("b", "a"). All 64 bits are uniformly distributed; a [Ring]
+// uses the upper 32.
 func (n Namespace) Hash(key string) uint64 {
 	return mix(xxhash.Sum64String(key) ^ n.seed)
 }

@@ -7,23 +7,23 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// MaxWeight is the greatest weight of a member. Each unit of weight takes 20 to 40 KiB in every
-// process of the cluster, so a weight that was received from the network must have a limit.
+// MaxWeight is the maximum weight of a member. Each unit of weight costs 20 to 40 KiB in every
+// process of the cluster, so weights that arrive over the network must be bounded.
 const MaxWeight = 100
 
 // Member is a member of a ring.
 type Member struct {
-	// Name identifies the member and determines its points on the circle. Any string is valid,
-	// including the empty one.
+	// Name identifies the member and determines the positions of its virtual nodes. Any string is
+	// valid, including the empty one.
 	Name string
 
 	// Weight is the member's share of the keys, relative to the other members. Zero and negative
 	// values mean 1, and values above MaxWeight mean MaxWeight.
 	Weight int
 
-	// Zone is the failure domain of the member, such as a rack or a data centre. If empty, the zone
-	// is unknown. Zones do not affect which member owns a hash, only which one comes second: see
-	// Ring.Owners.
+	// Zone is the member's failure domain, such as a rack or an availability zone. Empty means
+	// unknown. Zones do not affect which member owns a hash, only which one holds the first
+	// replica: see Ring.Owners.
 	Zone string
 }
 

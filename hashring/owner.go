@@ -2,8 +2,8 @@ package hashring
 
 import "slices"
 
-// Owner returns the index in Members of the member that owns hash, or -1 if the ring is empty. It
-// reads the upper 32 bits of hash and allocates nothing.
+// Owner returns the index in [Ring.Members] of the member that owns hash, or -1 if the ring is
+// empty. It uses the upper 32 bits of hash, and does not allocate.
 func (r *Ring) Owner(hash uint64) int {
 	if r.Len() == 0 {
 		return -1
@@ -11,22 +11,22 @@ func (r *Ring) Owner(hash uint64) int {
 	return r.ownerAt(r.circle.find(hash))
 }
 
-// Owners appends the indexes in Members of the first n owners of hash to dst, and returns the
-// extended slice. If there are fewer members, it appends all. The first owner is the same as Owner
-// returns. The others follow in the order of their points on the circle. So each of them owns the
-// hash if those before it are gone.
+// Owners appends the preference list of hash to dst, and returns the extended slice. The list has
+// the indexes in [Ring.Members] of the first n distinct members on the ring, or of all members if
+// there are fewer. The first is the [Ring.Owner]. The others follow in ring order, so each takes
+// over the hash if those before it leave.
 //
-// Zones may change the second owner. If the zone of the first owner is known, the second is the
-// next member in another known zone, if there is one. The others keep their order. A copy on the
-// first two owners then survives the loss of one zone. Members that agree on the ring still agree
-// on whom to ask if the owner does not answer.
+// Zones can change the second entry. If the owner's zone is known, the second entry is the next
+// member in a different known zone, if there is one, and the rest keep their order. Data on the
+// first two members thus survives the loss of a zone. Processes with the same ring still agree on
+// which member to ask if the owner is unresponsive.
 //
-// If the owner leaves the ring, the next member on the circle takes over, and this may not be the
-// second owner. But then it is in the same zone as the former owner. So the new ring gives it the
-// same second owner, and it finds the missing values there.
+// If the owner leaves, the next member on the ring takes over. If that is not the second entry and
+// its zone is known, it is in the former owner's zone. It therefore gets the same second entry in
+// the new ring, and can fetch the missing values from there.
 //
-// Owners is meant for small n: its time grows with n × n, and also if weights or the sizes of zones
-// differ much. It allocates only if dst is too short.
+// Owners is meant for small n: its cost is quadratic in n, and grows if weights or zone sizes are
+// very uneven. It allocates only if dst has too little capacity.
 func (r *Ring) Owners(dst []int, hash uint64, n int) []int {
 	n = min(n, r.Len())
 	if n <= 0 {

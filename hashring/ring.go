@@ -2,8 +2,8 @@ package hashring
 
 import "slices"
 
-// Ring is an immutable set of members that tells which hashes each of them owns. It is safe for
-// concurrent use. A nil *Ring and the zero Ring are the empty ring.
+// Ring is an immutable consistent hash ring, which maps hashes to members. It is safe for
+// concurrent use. A nil *Ring and the zero Ring are both empty rings.
 type Ring struct {
 	members []Member // sorted by name, with clamped weights
 	circle  circle
@@ -22,8 +22,8 @@ type Ring struct {
 // unused marks an ID that no member has.
 const unused = -1
 
-// New returns the ring with the given members, in any order. If a name is repeated, the last member
-// with that name counts.
+// New returns a ring with the given members, whose order does not matter. If a name is repeated,
+// the last member with that name wins.
 func New(members ...Member) *Ring {
 	r := &Ring{members: sortedMembers(members)}
 	r.multiZone = spansZones(r.members)
@@ -41,13 +41,13 @@ func New(members ...Member) *Ring {
 	return r
 }
 
-// With returns the ring that also has m. It replaces a member with the same name. If r already has
-// m, With returns r itself.
+// With returns a ring with m added, replacing any member of the same name. If r already contains m,
+// With returns r itself.
 //
-// With copies the parts of the circle in which m has points, and shares the others with r. It
-// copies at most about 1 KiB for each of the m.Weight × 1024 points. For a member of weight 1 among
-// 1,000, that takes half a millisecond. Whenever the ring has doubled, With rebuilds the whole
-// circle, which takes as long as New.
+// The new ring shares memory with r. With copies at most about 1 KiB for each of m's virtual nodes,
+// of which there are m.Weight × 1024. Adding a member of weight 1 to a ring of 1,000 takes half a
+// millisecond. Each time the ring has doubled in size, With rebuilds it, which takes as long as
+// [New].
 func (r *Ring) With(m Member) *Ring {
 	m = m.clamped()
 	i := r.Index(m.Name)
@@ -88,8 +88,8 @@ func (r *Ring) inserted(m Member) *Ring {
 	}
 }
 
-// Without returns the ring without the member called name. If there is none, it returns r itself.
-// It takes as long as With.
+// Without returns a ring without the named member, or r itself if there is no such member. It costs
+// as much as [Ring.With].
 func (r *Ring) Without(name string) *Ring {
 	i := r.Index(name)
 	if i < 0 {
@@ -133,7 +133,7 @@ func (r *Ring) Members() []Member {
 	return slices.Clip(r.members)
 }
 
-// Index returns the index in Members of the member called name, or -1.
+// Index returns the index in [Ring.Members] of the named member, or -1 if there is none.
 func (r *Ring) Index(name string) int {
 	if r == nil {
 		return -1
@@ -145,9 +145,10 @@ func (r *Ring) Index(name string) int {
 	return i
 }
 
-// Fingerprint returns a number that identifies the members with their weights and zones. Equal
-// rings have equal fingerprints. Different rings have different ones, except with a probability of
-// 1 in 2^53. The number is below 2^53, so a float64 holds it exactly. It is 0 for the empty ring.
+// Fingerprint returns a hash of the members with their weights and zones, for comparing rings
+// between processes. Equal rings have equal fingerprints, and different rings collide with a
+// probability of 1 in 2^53. The result is below 2^53, so a float64 holds it exactly. It is 0 for
+// the empty ring.
 func (r *Ring) Fingerprint() uint64 {
 	if r == nil {
 		return 0

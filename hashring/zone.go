@@ -5,21 +5,22 @@ import (
 	"slices"
 )
 
-// ZoneLoad says how many hashes the members of a zone hold, compared to those that they own.
+// ZoneLoad describes how much data the members of a zone store, including replicas, relative to the
+// data that they own.
 type ZoneLoad struct {
 	Zone string
 
-	// Load is for how many hashes the members are among the first n owners, for each hash that they
-	// own. It is n if the zones are even. The only member of one zone, next to eight of another
-	// zone, has a load of 9.
+	// Load is the number of hashes for which the zone's members are among the first n owners,
+	// divided by the number of hashes that they own. It is n if the zones are balanced. With one
+	// member in one zone and eight in another, the single member has a load of 9.
 	Load float64
 }
 
-// ZoneLoads returns the load of each known zone if hashes are held by their first n [Ring.Owners].
-// The result is sorted by zone. It is nil if zones do not affect those owners.
+// ZoneLoads returns the load of each known zone, sorted by zone, if every hash is stored on its
+// first n [Ring.Owners]. It returns nil if zones do not affect those owners.
 //
-// The loads are expected values. They depend on zones and weights, and not on names. For n above 2,
-// they are estimates. The time grows with n times the number of members.
+// The loads are expected values, which depend on zones and weights but not on names. For n above 2,
+// they are estimates. The cost is proportional to n times the number of members.
 func (r *Ring) ZoneLoads(n int) []ZoneLoad {
 	if r.Len() == 0 || !r.multiZone || n < 2 {
 		return nil

@@ -14,12 +14,12 @@ const (
 	minRecentMisses = 16
 )
 
-// WantsCopy reports whether a hot copy of key would be worth keeping. That is true of every key
-// while there is room for copies. After that, it is true of a key that was asked for a short while
-// ago too: see the package comment.
+// WantsCopy reports whether a hot copy of key is worth storing. While there is free memory for
+// copies, it returns true for every key. After that, it returns true only for a key that has also
+// missed recently: the cache remembers about as many missed keys as it holds copies.
 //
-// Call it once after each miss, before the key is fetched from its owner. It allocates nothing and
-// takes no lock.
+// Call it once after each miss, before fetching the key from its owner. It does not allocate or
+// lock.
 func (c *Cache) WantsCopy(key string) bool {
 	if c.hasRoom() {
 		return true
@@ -44,8 +44,8 @@ func (c *Cache) hasRoom() bool {
 	return true
 }
 
-// IsShort reports whether the owned entries do not fit: the cache is full, and hot copies have
-// little more than the share that they keep. It takes no lock.
+// IsShort reports whether the cache is too small for its owned entries: it is full, and hot copies
+// take at most twice [Config.HotShare]. It does not lock.
 func (c *Cache) IsShort() bool {
 	return c.full.Load() && c.hotBytes() <= 2*c.maxHotBytes.Load() && c.bytes() > c.evictAbove.Load()-c.maxBytes.Load()/roomDivisor
 }
@@ -60,8 +60,8 @@ func (c *Cache) copyFits(key string, e *Entry) bool {
 	return size <= c.maxHotBytes.Load() || size <= c.evictAbove.Load()-c.bytes()+c.queues[hotQueue].bytes.Load()
 }
 
-// RemoveCopy removes the entry of key if it is a hot copy. removed reports whether there was one
-// that had not expired. used reports whether the copy was read since its last Set, by any caller.
+// RemoveCopy removes the entry for key if it is a hot copy. removed reports whether an unexpired
+// copy existed, and used whether any caller has read it since its last Set.
 func (c *Cache) RemoveCopy(key string) (removed, used bool) {
 	hash := c.index.hash(key)
 	sh := c.shard(hash)

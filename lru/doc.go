@@ -1,13 +1,43 @@
-// Package lru is a concurrent in-memory cache with a budget in bytes, expiry, and resistance to
-// scans and loops.
+// Package lru is a concurrent in-process cache of byte slices, with a memory limit, per-entry TTLs
+// and scan-resistant eviction. It is the local store of a p2pcache member, and can be used on its
+// own.
 //
-// A [Cache] holds two kinds of entries within one budget. Owned entries belong to the user of the
-// cache. Hot copies are copies of entries that another member owns. They take at most a fixed share
-// of the budget, or with [Config.HotFillsFree] all that owned entries leave. The cache itself does
-// not know about members. [Cache.Reserve] counts memory outside the cache towards the budget.
-// [Cache.Resize] changes the budget.
+// Create a [Cache] with [New], and use [Cache.Set], [Cache.Get] and [Cache.Remove]:
 //
-// # How it works
+//	cache, err := lru.New(lru.Config{MaxBytes: 64 << 20})
+//	…
+//	cache.Set("Tom", lru.Entry{Value: []byte("630"), TTL: time.Minute})
+//	e, ok := cache.Get("Tom")
+//
+// Reads are lock-free and zero-copy, so the returned value is shared and must not be modified.
+// Entries are packed into large pointer-free chunks, so millions of them add little work for the
+// garbage collector.
+//
+// # Memory limit
+//
+// [Config.MaxBytes], the budget, covers keys, values and the cache's own overhead. [Cache.Resize]
+// changes it at run time, and [Cache.Reserve] charges memory outside the cache to it.
+//
+// # Eviction
+//
+// Despite the package's name, eviction is not plain LRU. The cache simulates several policies on a
+// sample of the keys, and uses the one with the best recent hit ratio: S3-FIFO, two approximations
+// of LRU, and a frequency-based policy for loops that are larger than the cache. There is nothing
+// to tune.
+//
+// [Cache.SetProtected] delays the eviction of an entry, and [Cache.Demote] and
+// [Cache.LimitReplicas] select entries to evict first.
+//
+// # Owned entries and hot copies
+//
+// For use in a distributed cache, each entry has a [Kind]. [Owned] entries, the default, are those
+// that this process is responsible for. [Hot] entries, or hot copies, form a near cache of entries
+// that other members own. They are limited to [Config.HotShare] of the budget, or with
+// [Config.HotFillsFree] may also use whatever the owned entries leave free. [Cache.WantsCopy] is
+// their admission policy. The package itself knows nothing about members.
+package lru
+
+// Implementation notes
 //
 // An entry is stored as a record. Records are appended to logs, which consist of chunks. A written
 // record is never overwritten, so [Cache.Get] returns a slice of the chunk without copying. Once
@@ -17,13 +47,15 @@
 //
 // The index holds one word for each record: where it lies, and how often it was used recently, up
 // to three times. Get reads the index without a lock, and writes to it only to count a use.
+// Read is faster than Get, because Get copies the Entry right after its fields were written, and
+// the CPU must finish those writes first.
 //
 // A large cache is split into shards by the hashes of keys, and a shard is changed under its mutex.
 // All shards share one budget. Their logs of the same kind form one queue, and eviction begins with
 // the oldest chunk of all shards. The cache copies the records of that chunk that are worth keeping
 // to a newer chunk, and then drops it. A chunk with many dead records is compacted earlier.
 //
-// # What is evicted
+// What is evicted
 //
 // A new entry joins a small queue. When it reaches the end of that queue, it moves to the main
 // queue or is evicted. An evicted entry leaves a ghost, which is a few bits of its hash. The
@@ -56,7 +88,7 @@
 // After [Cache.LimitReplicas], replicas have a queue of their own that works like the main queue.
 // It is evicted first as long as it has more than its share.
 //
-// # Which copies are kept
+// Which copies are kept
 //
 // A lost copy costs a request to the owner, and a lost owned entry costs a load. So with
 // [Config.HotFillsFree], a full cache evicts copies before any owned entry, until they are within
@@ -66,4 +98,3 @@
 // which copies to ask for. While there is room, it wants all. A full cache remembers about as many
 // missed keys as it holds copies, and wants a key that is missed again before it is forgotten. So
 // how often a key must be read depends on the memory and on the other keys, and not on a rate.
-package lru

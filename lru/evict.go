@@ -44,9 +44,9 @@ func (sh *shard) evictLocked(r *record, now int64) {
 	}
 }
 
-// OnEvict has the cache call evicted with each entry that it evicts to make room, until OnEvict is
-// called again. evicted may be nil. It is called concurrently and with a lock, so it must be quick
-// and must not call the cache. It must not change the entry's Value.
+// OnEvict sets a callback for each entry that is evicted to free memory. It replaces the previous
+// callback, and nil removes it. The callback runs concurrently and under a lock, so it must be fast
+// and must not call the cache. It must not modify the entry's Value.
 func (c *Cache) OnEvict(evicted func(key string, e Entry)) {
 	if evicted == nil {
 		c.onEvict.Store(nil)

@@ -9,26 +9,27 @@ import (
 	"github.com/p2pcache/p2pcache/lru/internal/policy"
 )
 
-// Get returns the entry of key and whether there is one. The TTL of the entry is its remaining time
-// to live. Get allocates nothing, copies no value and waits for no lock.
+// Get returns the entry for key, and whether it was found. The entry's TTL is its remaining time to
+// live. Get does not allocate, copy the value, or wait for a lock.
 //
-// It counts the first uses of an entry in the index, and later uses write nothing. Keys in the
-// sample of the eviction simulations are an exception: their Gets do write, and take two or three
-// times as long. The sample has about a thousand keys, which may be all keys of a small cache.
+// Only the first few reads of an entry write to shared memory, so hot keys cause no contention. The
+// exception is the sample of about a thousand keys that selects the eviction policy, which may
+// include all keys of a small cache. Every Get of those keys writes, and takes two to three times
+// as long.
 //
-// Value is a slice of a larger chunk and keeps the whole chunk in memory. Copy it if you keep it
+// Value is a slice of a larger chunk, and keeps the whole chunk in memory. Copy it if you retain it
 // for long.
 func (c *Cache) Get(key string) (e Entry, ok bool) {
 	ok = c.Read(key, &e)
 	return e, ok
 }
 
-// Read is like Get, but fills in an Entry of the caller. It is faster: Get copies the Entry right
-// after its fields were written, and the processor must finish the writes first. If Read returns
-// false, the content of e is undefined.
+// Read is like [Cache.Get], but fills in the caller's Entry, which is faster than returning one. If
+// Read returns false, the content of e is undefined.
 func (c *Cache) Read(key string, e *Entry) bool { return c.read(c.index.hash(key), key, e, 0) }
 
-// Peek is like Get, but does not count as a use of the entry.
+// Peek is like [Cache.Get], but does not count as a use of the entry, so it does not affect
+// eviction.
 func (c *Cache) Peek(key string) (e Entry, ok bool) {
 	word, _, r := c.index.search(c.index.hash(key), key)
 	ok = word != nil && c.decode(&e, r)
@@ -97,15 +98,16 @@ func (c *Cache) read(hash uint64, key string, e *Entry, now int64) bool {
 	return true
 }
 
-// ReadMany reads the keys in order. For each, it fills in e like Read, and calls each with the
-// key's index and whether there is an entry. It is faster than a Read of each key, because it waits
-// for the memory of many keys at once. No lock is held while each runs, so it may call any method.
+// ReadMany reads a batch of keys in order. For each key, it fills in e like [Cache.Read], and calls
+// each with the key's index and whether it was found. It is faster than separate Reads, because it
+// prefetches the memory for many keys at once. No lock is held while each runs, so it may call any
+// method.
 func (c *Cache) ReadMany(keys []string, e *Entry, each func(i int, ok bool)) {
 	c.readMany(0, keys, e, each)
 }
 
-// ReadManyAt is ReadMany for a caller that has just read the time. It saves a reading of the clock
-// for each entry with a TTL. So it may find entries that have expired since now.
+// ReadManyAt is like [Cache.ReadMany], but checks expiry against now instead of reading the clock
+// for each entry with a TTL. It may therefore return entries that have expired since now.
 func (c *Cache) ReadManyAt(now time.Time, keys []string, e *Entry, each func(i int, ok bool)) {
 	c.readMany(max(0, int64(now.Sub(c.epoch))), keys, e, each)
 }
@@ -120,8 +122,9 @@ func (c *Cache) readMany(now int64, keys []string, e *Entry, each func(i int, ok
 	}
 }
 
-// Prefetch starts to load what Read needs for many keys into the processor's cache. Without it,
-// each Read waits for memory in turn. ReadMany does both, and hashes each key only once.
+// Prefetch starts loading the memory that [Cache.Read] needs for the keys into the CPU cache, so
+// that later Reads do not stall one after another. [Cache.ReadMany] both prefetches and reads, and
+// hashes each key only once.
 func (c *Cache) Prefetch(keys []string) {
 	var hashes [prefetchKeys]uint64
 	for some := range slices.Chunk(keys, prefetchKeys) {
@@ -179,15 +182,15 @@ func (c *Cache) decode(e *Entry, r recordRef) bool {
 // ranks is the number of ranks that rankLocked may return.
 const ranks = 2 * (policy.MaxUses + 1)
 
-// All returns an iterator over the entries, the most used first. Only recent uses count, up to
-// three. Among entries with the same number of uses, those that have reached the main queue come
+// All returns an iterator over the entries, most frequently used first. Only recent uses count, up
+// to three. Among entries with equal counts, those that the eviction policy has promoted come
 // first. Iterating does not count as a use.
 //
-// All first collects the hashes of all keys, which takes 8 bytes for each. Then it looks up each
-// key when its turn comes. No lock is held while the loop body runs, so it may call any method. No
-// key comes twice. An entry that stays in the cache does come, with its value at that moment. An
-// entry that is removed, evicted or expires before its turn does not come. An entry that is added
-// during the loop may come.
+// All first collects the hashes of all keys, at 8 bytes each, and then looks up each key when it is
+// reached. No lock is held while the loop body runs, so it may call any method. No key is yielded
+// twice. An entry that stays in the cache is always yielded, with its value at that moment. An
+// entry that is removed, is evicted or expires before it is reached is skipped. An entry that is
+// added during the loop may or may not be yielded.
 func (c *Cache) All() iter.Seq2[string, Entry] {
 	return func(yield func(string, Entry) bool) {
 		byRank := c.hashesByRank()

@@ -11,9 +11,9 @@ type KeySize struct {
 	Bytes int
 }
 
-// Largest returns the keys with the longest values, the longest first, and no more than limit. It
-// looks at every entry, which takes some milliseconds for a hundred thousand of them, and locks one
-// shard at a time. It does not count as a use.
+// Largest returns up to limit keys with the largest values, largest first. It scans all entries,
+// which takes a few milliseconds per 100,000, and blocks writes to one part of the cache at a time.
+// It does not count as a use.
 func (c *Cache) Largest(limit int) []KeySize {
 	if limit < 1 {
 		return nil

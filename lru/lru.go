@@ -14,11 +14,11 @@ import (
 	"github.com/p2pcache/p2pcache/lru/internal/policy"
 )
 
-// A Cache maps keys to entries within a budget of bytes. Make one with New. All methods are safe
-// for concurrent use. A Cache starts no goroutine, so it needs no Close.
+// A Cache maps keys to entries within a memory limit. Create one with [New]. It is safe for
+// concurrent use, and starts no goroutines, so it does not need to be closed.
 //
-// Time is read from the monotonic clock, so a change of the machine's clock does not affect expiry.
-// No method returns an expired entry. Later calls of Set, Stats and Len free its memory.
+// Expiry uses the monotonic clock, so changes of the system time do not affect it. Reads never
+// return an expired entry. Its memory is freed by later calls of Set, Stats and Len.
 type Cache struct {
 	epoch       time.Time // zero of the clock that records use
 	versionBase uint64    // versions are stored relative to it
@@ -101,19 +101,21 @@ func (c *Cache) nowIfAnyTTL(ttl time.Duration) int64 {
 	return c.now()
 }
 
-// Set stores e under key, replaces the previous entry, and reports whether it stored e. It refuses
-// an entry that has already expired, that would take more than MaxEntryShare of the budget, or that
-// is hot and larger than the memory that hot copies may take. If it refuses, it evicts nothing but
-// still removes the previous entry of key, which is out of date.
+// Set stores e under key, replacing any previous entry, and reports whether e was accepted. It
+// rejects an entry that has already expired, that would take more than [MaxEntryShare] of the
+// budget, or that is a hot copy and exceeds the memory available to copies. A rejected Set evicts
+// nothing, but still removes the previous entry for key, which is now stale.
 //
 // Set copies key and e.Value.
 func (c *Cache) Set(key string, e Entry) bool { return c.set(key, &e, false) }
 
-// SetProtected is Set for an entry that cannot be loaded again, such as a session or a lock. The
-// entry is not evicted before a third of MaxBytes was stored after it, whether it is used or not.
-// Each entry counts with its header and EntryOverhead. Only a Demote, a Resize that evicts, or a
-// budget that is too small for that third and the entry itself, ends the protection earlier. A hot
-// copy is not protected, nor is a replica of LimitReplicas.
+// SetProtected is like [Cache.Set] for an entry that cannot be reloaded, such as a session or a
+// lock. Whether it is read or not, the entry is not evicted until a third of MaxBytes has been
+// stored after it, counting each entry with its header and [EntryOverhead].
+//
+// The protection ends early only through [Cache.Demote], a [Cache.Resize] that evicts, or a budget
+// that is too small for that third plus the entry itself. Hot copies and replicas (see
+// [Cache.LimitReplicas]) are never protected.
 func (c *Cache) SetProtected(key string, e Entry) bool { return c.set(key, &e, e.Kind == Owned) }
 
 func (c *Cache) set(key string, e *Entry, protected bool) bool {
@@ -149,16 +151,16 @@ func (c *Cache) set(key string, e *Entry, protected bool) bool {
 	return true
 }
 
-// Fits reports whether e is small enough to be stored under key. It does not depend on what the
-// cache holds, because Set evicts as much as needed. With Config.HotFillsFree, Set also refuses a
-// hot copy that is larger than HotShare and than the memory that owned entries leave.
+// Fits reports whether e is small enough to be stored under key. The result does not depend on the
+// cache's contents, because Set evicts as much as it needs. With [Config.HotFillsFree], Set can
+// still reject a hot copy that exceeds both HotShare and the memory that owned entries leave free.
 func (c *Cache) Fits(key string, e Entry) bool { return c.fits(key, &e) }
 
 func (c *Cache) fits(key string, e *Entry) bool {
 	return int64(e.payload(key)) <= c.maxEntryBytes[e.Kind&flagHot].Load()
 }
 
-// Remove removes the entry of key and reports whether there was one. After it has returned, no Get
+// Remove removes the entry for key, and reports whether there was one. After it returns, no Get
 // finds an entry that was stored before the call.
 func (c *Cache) Remove(key string) bool {
 	hash := c.index.hash(key)
@@ -174,9 +176,9 @@ func (c *Cache) Remove(key string) bool {
 	return !m.expired(now)
 }
 
-// Demote marks the owned entry of key to be evicted before all others, however often it is used,
-// and limits its remaining time to live to ttl. If ttl is 0 or negative, Demote removes the entry.
-// It reports whether there was an owned entry. The next Set of key ends the demotion.
+// Demote marks the owned entry for key to be evicted before all others, however often it is used,
+// and caps its remaining TTL at ttl. If ttl is 0 or negative, Demote removes the entry. It reports
+// whether there was an owned entry. The next Set of key clears the mark.
 func (c *Cache) Demote(key string, ttl time.Duration) bool {
 	hash := c.index.hash(key)
 	sh := c.shard(hash)
@@ -185,8 +187,8 @@ func (c *Cache) Demote(key string, ttl time.Duration) bool {
 	return found
 }
 
-// SetDemoted demotes the owned entry of key like Demote, or ends its demotion. Its time to live
-// stays the same. It reports whether there was an owned entry.
+// SetDemoted sets or clears the mark of [Cache.Demote] without changing the entry's TTL. It reports
+// whether there was an owned entry for key.
 func (c *Cache) SetDemoted(key string, demoted bool) bool {
 	hash := c.index.hash(key)
 	sh := c.shard(hash)
@@ -208,12 +210,12 @@ func (c *Cache) Purge() {
 	c.full.Store(false)
 }
 
-// Reserve counts bytes towards MaxBytes that the user keeps outside the cache, and evicts to make
-// room for them. A negative number gives bytes back. Purge does not. With Config.IgnoreOverhead,
-// Reserve does nothing.
+// Reserve charges memory that the caller holds outside the cache to the budget, and evicts entries
+// to compensate. A negative number releases memory; Purge does not release it. With
+// [Config.IgnoreOverhead], Reserve does nothing.
 //
-// Reserve never refuses, so the user must keep the sum well below MaxBytes. It calls no code of the
-// user, who may therefore hold any lock.
+// Reserve never fails, so the caller must keep the total well below MaxBytes. It calls none of the
+// caller's code, so the caller may hold any lock.
 func (c *Cache) Reserve(bytes int64) {
 	if c.ignoreOverhead {
 		return
@@ -239,41 +241,41 @@ const (
 	DefaultHotShare = 1.0 / 8
 
 	// DefaultKeptHotShare replaces DefaultHotShare if Config.HotFillsFree is set. If all keys are
-	// equally popular, this share of the owned entries is 0.4 percentage points of the hit ratio.
+	// equally popular, taking this share from the owned entries costs 0.4 percentage points of hit
+	// ratio.
 	DefaultKeptHotShare = 1.0 / 256
 
 	// MaxEntryShare is the largest share of the budget that one entry may take. Set refuses larger
 	// entries, because they would evict most of the cache.
 	MaxEntryShare = 1.0 / 2
 
-	// EntryOverhead is how many bytes an entry takes in addition to its record, for its slot in the
-	// index and its ghosts. The record consists of a header of 3 to 41 bytes, the key and the
-	// value.
+	// EntryOverhead is the number of bytes that an entry takes for indexing and eviction, in
+	// addition to its key, its value and a header of 3 to 41 bytes.
 	EntryOverhead = 18
 )
 
-// Config holds the settings of a Cache. The zero value of each field is a good default.
+// Config configures a [Cache]. The zero value of each field is a reasonable default.
 type Config struct {
-	// MaxBytes is the budget in bytes for all memory that grows with the content of the cache:
-	// keys, values, headers, the index, ghosts of evicted entries, and unused space. Memory that
-	// the garbage collector has not freed yet is not counted. If zero, DefaultMaxBytes. It must be
-	// at least MinMaxBytes.
+	// MaxBytes is the budget: the limit for all memory that grows with the cache's contents,
+	// including keys, values, headers, the index, eviction metadata and fragmentation. Memory that
+	// is waiting for garbage collection is not counted. If zero, DefaultMaxBytes. It must be at
+	// least MinMaxBytes.
 	MaxBytes int64
 
-	// HotShare is the share of MaxBytes, above 0 and at most 1, that entries of kind Hot may take.
-	// An owned entry evicts hot copies only if no unprotected owned entry is left. If zero,
+	// HotShare is the fraction of MaxBytes, above 0 and at most 1, that hot copies may take. Within
+	// that share, an owned entry evicts copies only if no unprotected owned entry is left. If zero,
 	// DefaultHotShare, or DefaultKeptHotShare with HotFillsFree.
 	HotShare float64
 
-	// HotFillsFree lets hot copies take all memory that owned entries do not need, and be as large
-	// as owned entries. If memory is short, copies are evicted first. Only the most useful ones
-	// stay, within HotShare. It cannot be combined with IgnoreOverhead.
+	// HotFillsFree lets hot copies use all memory that owned entries do not need, and be as large
+	// as owned entries. Under memory pressure, copies are evicted first, until only the most useful
+	// ones remain within HotShare. It cannot be combined with IgnoreOverhead.
 	HotFillsFree bool
 
-	// IgnoreOverhead counts only keys and values against MaxBytes, as golang/groupcache does. So do
-	// Stats and Bytes. The cache then takes more memory than MaxBytes. An owned entry may take the
-	// whole budget, and MaxBytes may be as small as 1. The share of hot copies still includes their
-	// overhead.
+	// IgnoreOverhead counts only keys and values against MaxBytes and in Stats and Bytes, as
+	// golang/groupcache does. The cache then uses more memory than MaxBytes. One owned entry may
+	// take the whole budget, and MaxBytes may be as small as 1. The share of hot copies still
+	// includes their overhead.
 	IgnoreOverhead bool
 }
 
@@ -312,9 +314,9 @@ func (c Config) validate() error {
 type Kind uint8
 
 const (
-	// Owned is the kind of an entry that the user of the cache owns.
+	// Owned marks an entry that this process is responsible for. It is the default.
 	Owned Kind = iota
-	// Hot is the kind of a copy of an entry that another member owns.
+	// Hot marks a near-cache copy of an entry that another member owns.
 	Hot
 )
 
@@ -342,16 +344,17 @@ type Entry struct {
 	// Kind is Owned or Hot.
 	Kind Kind
 
-	// Absent says that the key is known not to exist. Set ignores the Value of such an entry.
+	// Absent records that the key is known not to exist (negative caching). Set ignores the Value
+	// of such an entry.
 	Absent bool
 
-	// Version is chosen by the user of the cache. The cache stores it and does not interpret it.
+	// Version is caller-defined. The cache stores it without interpreting it.
 	Version uint64
 
-	// Mark is for the user of the cache, too. It takes memory only if it is not 0.
+	// Mark is caller-defined. It takes memory only if it is not 0.
 	Mark uint64
 
-	// Tag is for the user of the cache, too. It takes memory only if it is not 0.
+	// Tag is caller-defined. It takes memory only if it is not 0.
 	Tag uint64
 }
 

@@ -20,18 +20,19 @@ type replicaRule struct {
 	isReplica func(key string) bool
 }
 
-// LimitReplicas marks some owned entries as replicas, which must not displace the other ones. A
-// full cache evicts replicas first, unless these are left with less than share of the memory for
-// owned entries. share is between 0 and 1. Either sort may take all memory that the other leaves.
+// LimitReplicas classifies some owned entries as replicas, and keeps them from displacing the
+// others. A full cache evicts replicas first, as long as they take more than share of the memory
+// for owned entries. share is between 0 and 1. Either class may use all memory that the other
+// leaves free.
 //
-// Replicas are evicted in the order in which they were stored, and used ones stay for another
-// round. SetProtected does not protect them. A replica that is larger than both share and the
-// memory that the other entries leave is evicted at once.
+// Replicas are evicted in insertion order, and those that were read get a second chance.
+// [Cache.SetProtected] does not protect them. A replica that exceeds both share and the memory left
+// by other entries is evicted immediately.
 //
-// The call replaces the previous one, also for the entries that the cache holds, and takes no time.
-// If isReplica is nil, no entry is a replica, as in a new cache. isReplica is called concurrently
-// and with a lock, so it must be quick and must not call the cache. It must not keep the key, and
-// must always give the same answer for it.
+// Each call replaces the previous rule, also for existing entries, and returns immediately. If
+// isReplica is nil, no entry is a replica, which is the default. isReplica runs concurrently and
+// under a lock, so it must be fast and must not call the cache. It must not retain the key, and
+// must always return the same result for it.
 func (c *Cache) LimitReplicas(share float64, isReplica func(key string) bool) {
 	if isReplica == nil {
 		c.replicas.Store(nil)

@@ -6,12 +6,12 @@ import "github.com/p2pcache/p2pcache/lru/internal/policy"
 // stops all stores, and a smaller difference costs next to nothing.
 const regroupFactor = 4
 
-// Resize changes the budget. It fails, and changes nothing, if New would refuse maxBytes. If the
-// entries do not fit, it evicts the least useful ones before it returns.
+// Resize changes the budget. If [New] would reject maxBytes, it returns an error and changes
+// nothing. If the entries do not fit, it evicts the least useful ones before it returns.
 //
-// Reads never wait for it. If the budget has changed by a factor of four, stores wait while the
-// index is rebuilt. The number of shards stays. So a cache that was made with less than 16 MiB
-// allows fewer concurrent stores than one that was made with its new size.
+// Resize never blocks reads. If the budget has changed by a factor of four, writes wait while the
+// index is rebuilt. The number of shards is fixed by New, so a cache that was created with less
+// than 16 MiB allows fewer concurrent writes than one created at the new size.
 func (c *Cache) Resize(maxBytes int64) error {
 	config := Config{MaxBytes: maxBytes, HotShare: c.hotShare, IgnoreOverhead: c.ignoreOverhead}
 	if err := config.validate(); err != nil {

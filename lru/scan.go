@@ -5,12 +5,13 @@ import (
 	"unsafe"
 )
 
-// Scan returns an iterator over the keys and versions of all entries, in no order. Use it to find a
-// few among millions of entries: it allocates nothing, and takes about an eighth of All's time.
+// Scan returns an iterator over the keys and versions of all entries, in no particular order. Use
+// it to find a few entries among millions: it does not allocate, and is about eight times as fast
+// as [Cache.All].
 //
-// A key keeps a large chunk in memory: clone it if you keep it for long. No lock is held while the
-// loop body runs, so it may call any method. An entry that stays in the cache does come. It may
-// come twice, and expired entries may come too.
+// Each key keeps a large chunk in memory, so clone it if you retain it for long. No lock is held
+// while the loop body runs, so it may call any method. An entry that stays in the cache is yielded
+// at least once. Duplicates and expired entries may be yielded too.
 func (c *Cache) Scan() iter.Seq2[string, uint64] {
 	return func(yield func(string, uint64) bool) {
 		visit := func(r recordRef) bool {

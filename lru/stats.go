@@ -1,6 +1,6 @@
 package lru
 
-// Stats holds the size of a Cache and counts of the entries that it lost.
+// Stats holds the size of a [Cache], and its eviction and expiration counters.
 type Stats struct {
 	Owned Usage // entries of kind Owned
 	Hot   Usage // entries of kind Hot
@@ -41,8 +41,8 @@ func (sh *shard) usageLocked(kind Kind) *Usage {
 	return &sh.owned
 }
 
-// Stats returns the present size and the counters. Expired entries are removed first. A call that
-// runs at the same time may be included in some fields and not in others.
+// Stats removes expired entries, and returns the current size and counters. The result is not an
+// atomic snapshot: a concurrent call may be reflected in only some fields.
 func (c *Cache) Stats() (s Stats) {
 	for i := range c.shards {
 		c.shards[i].addTo(&s)
@@ -65,7 +65,6 @@ func (c *Cache) Len() int {
 	return s.Owned.Entries + s.Hot.Entries
 }
 
-// Bytes returns how many bytes of the budget are in use. That includes entries, dead records among
-// them, unused space, the index, ghosts, simulations and the bytes of Reserve. With
-// Config.IgnoreOverhead, it is only keys and values.
+// Bytes returns how much of the budget is in use, including all overhead, fragmentation and memory
+// charged by [Cache.Reserve]. With [Config.IgnoreOverhead], it counts only keys and values.
 func (c *Cache) Bytes() int64 { return c.bytes() }

@@ -17,7 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
 )
 
-// ErrClosed is returned by calls on a Cluster that was closed, before the call or during it.
+// ErrClosed is returned by calls on a [Cluster] that was closed before or during the call.
 var ErrClosed = errors.New("membership: closed")
 
 // How a Cluster works:
@@ -43,8 +43,8 @@ var ErrClosed = errors.New("membership: closed")
 // other mutexes are leaves: while one is held, no other lock is taken, nothing is sent and no
 // callback is called.
 
-// Cluster is this member's view of the cluster, and its part in it. Start returns one. Its methods
-// may be called concurrently.
+// Cluster is the local member of a cluster, together with its view of the other members. Create one
+// with [Start]. It is safe for concurrent use.
 type Cluster struct {
 	*state
 	keys        *keyring
@@ -69,9 +69,9 @@ type Cluster struct {
 	closed    bool
 }
 
-// Start binds cfg.Bind and returns a cluster that consists of this member alone. Call Join to find
-// others, and Close or Leave to stop. The error names the invalid field of cfg, or says that the
-// address is in use.
+// Start binds cfg.Bind, and returns a cluster that contains only this member. Call [Cluster.Join]
+// to find the others, and [Cluster.Leave] or [Cluster.Close] to stop. Start fails if a field of cfg
+// is invalid, which the error names, or if the address is in use.
 func Start(cfg Config) (*Cluster, error) {
 	c, err := start(cfg.withDefaults())
 	if err != nil {
@@ -155,12 +155,13 @@ func newBootID() uint64 {
 	return us/1000<<20 | us%1000<<10 | rand.Uint64()>>54
 }
 
-// Close stops at once and tells nobody, so the others take this member for dead after a second or
-// two. It waits for its goroutines and all callbacks, and closes all sockets. Further calls do
-// nothing. It waits for a Logger that blocks for a second only. Use Leave for an orderly exit.
+// Close stops the member immediately without notifying the others, which detect it as failed,
+// within a second or two with the [LAN] profile. Use [Cluster.Leave] for a graceful shutdown. Close
+// waits for its goroutines and all callbacks, but at most a second for a blocked Logger, and closes
+// all sockets. Further calls do nothing.
 //
-// memberlist does not wait for its own goroutines. Those of a probe end up to eight times
-// Profile.ProbeInterval later. A test that uses testing/synctest must let that time pass.
+// Probe goroutines of memberlist can outlive Close by up to eight times [Profile.ProbeInterval]. A
+// test that uses [testing/synctest] must let that much time pass.
 func (c *Cluster) Close() error {
 	c.closeOnce.Do(func() {
 		c.lifecycle.Lock()
@@ -217,7 +218,8 @@ func (m chanMutex) Unlock() { <-m }
 // Snapshot returns the newest snapshot. After Close, it returns the last one.
 func (c *Cluster) Snapshot() Snapshot { return *c.snapshot.Load() }
 
-// Self returns this member. If Config.Bind has port 0, it has the port that was picked.
+// Self returns the local member. If [Config.Bind] has port 0, the result has the port that was
+// chosen.
 func (c *Cluster) Self() Member {
 	c.table.mu.Lock()
 	defer c.table.mu.Unlock()
@@ -233,21 +235,21 @@ func (c *Cluster) isOwnAddr(addr netip.AddrPort) bool {
 	return addr.Port() == t.Bound().Port() && t.Bound().Addr().IsUnspecified() && isLocalIP(addr.Addr())
 }
 
-// IsAlone reports whether no other member is on the ring, as far as c knows. A snapshot may show
-// that a moment later.
+// IsAlone reports whether c knows of no other member on the ring. Snapshots may reflect this a
+// moment later.
 func (c *Cluster) IsAlone() bool {
 	c.table.mu.Lock()
 	defer c.table.mu.Unlock()
 	return c.table.othersOnRing == 0
 }
 
-// Stats counts what a Cluster has refused since it started.
+// Stats counts the messages that a [Cluster] has rejected since it started.
 type Stats struct {
 	// Refused counts announcements of members with an invalid name, address, metadata or protocol
 	// version, and other invalid messages of members.
 	Refused uint64
 
-	// Conflicts counts announcements of a name that a member at another address has.
+	// Conflicts counts announcements of a name that belongs to a member at another address.
 	Conflicts uint64
 
 	// Strangers counts packets and streams that no member of this cluster would send, such as those

@@ -17,7 +17,7 @@ const (
 	// DefaultLabel is the default of Config.Label.
 	DefaultLabel = "p2pcache"
 
-	// DefaultPort is the gossip port of a seed without a port.
+	// DefaultPort is the gossip port that is assumed for a seed without a port.
 	DefaultPort = 7946
 
 	// DefaultWeight is the default of Config.Weight.
@@ -30,7 +30,7 @@ const (
 	maxMaxMembers = 1 << 14
 )
 
-// Config describes a member and how it gossips.
+// Config configures the local member and its gossip. Name, HTTPAddr and Bind are required.
 type Config struct {
 	// Name identifies this member. It must be unique in the cluster, and stay the same when the
 	// member restarts. Required. At most 255 bytes of UTF-8 without control characters.
@@ -48,16 +48,16 @@ type Config struct {
 	// DefaultWeight.
 	Weight int
 
-	// AuthVersion tells the others how this member authenticates itself over HTTP. This package
-	// only passes it on. Members of the first release have 0.
+	// AuthVersion tells the others how this member authenticates over HTTP. This package only
+	// distributes it. Members of release 1 report 0.
 	AuthVersion uint32
 
-	// Protocol is the version of the protocol between members that this member speaks. This package
-	// only passes it on. It is 0 in releases that do not tell.
+	// Protocol is the version of the member-to-member protocol that this member speaks. This
+	// package only distributes it. Releases without the field report 0.
 	Protocol uint32
 
-	// Term tells the others for how long they must wait for this member if it is silent, up to 49
-	// days. This package only passes it on. It is 0 in releases that do not tell.
+	// Term tells the others how long they must wait for this member if it becomes unresponsive, up
+	// to 49 days. This package only distributes it. Releases without the field report 0.
 	Term time.Duration
 
 	// Bind is the IP:port to gossip on, over UDP and TCP. Required. The IP must be a literal.
@@ -87,42 +87,43 @@ type Config struct {
 	// value of LAN.
 	Profile Profile
 
-	// MaxMembers limits the number of members, this one included. Further ones are refused. This
-	// bounds the memory that strangers or a faulty member can fill, and that a push-pull takes:
-	// about 1 KiB for each member. If zero, DefaultMaxMembers.
+	// MaxMembers limits the number of members, including this one; further members are rejected. It
+	// bounds the memory that an attacker or a faulty member can consume, and the size of a full
+	// state sync, at about 1 KiB per member. If zero, DefaultMaxMembers.
 	MaxMembers int
 
 	// Network is the network to gossip over. If nil, an IPNetwork.
 	Network Network
 
-	// Connect connects to the HTTP address of another member, and returns nil if that member
-	// answered there. If it is set, this member joins the ring only once others have connected to
-	// it, and leaves the ring when they no longer can: see Reach. Until then, it is Draining.
-	// Connect is called concurrently, with a deadline, and must not call Close or Leave.
+	// Connect is a reachability check: it connects to another member's HTTP address, and returns
+	// nil if that member answered. If it is set, this member enters the ring only after others have
+	// connected to it, and leaves the ring when they cannot: see Reach. While it is off the ring,
+	// it is Draining. Connect is called concurrently, with a deadline, and must not call Close or
+	// Leave.
 	//
-	// If nil, the member is on the ring from the start. It does not ask others to connect to it,
-	// and they do not ask it.
+	// If nil, the member is on the ring from the start, and neither requests nor performs such
+	// checks.
 	Connect func(ctx context.Context, m Member) error
 
-	// OnSnapshot is called with each new snapshot, starting with the one of this member alone.
-	// Calls come from one goroutine, one at a time, and none begins after Close has returned. A
-	// slow call does not delay gossip, but the next call gets the newest snapshot and skips those
-	// in between. It must not call Close or Leave, which wait for it. May be nil.
+	// OnSnapshot is called with each new snapshot, starting with the one that contains only this
+	// member. Calls come from one goroutine, one at a time, and none begins after Close has
+	// returned. A slow call does not delay gossip, but the next call gets the newest snapshot and
+	// skips those in between. It must not call Close or Leave, which wait for it. May be nil.
 	OnSnapshot func(Snapshot)
 
-	// OnSettled is called shortly before Standing.Settled becomes true, with the Standing to come.
-	// A new round of acknowledgements may start before that; then Settled stays false, and
-	// OnSettled is called again later with larger Times. To find out, compare Times with that of
-	// Cluster.Standing. It must be quick, and must not call Close or Leave. May be nil.
+	// OnSettled is called shortly before Standing.Settled becomes true, with the upcoming Standing.
+	// If a new round of acknowledgements starts in between, Settled stays false, and OnSettled is
+	// called again later with a larger Times. To detect that, compare Times with the result of
+	// Cluster.Standing. It must be fast, and must not call Close or Leave. May be nil.
 	OnSettled func(Standing)
 
-	// OnEpoch is called when an epoch has grown, by a RaiseEpoch on this member or another. It gets
-	// the current value, so it may skip values in between. Calls come from one goroutine, one at a
-	// time. It must not call Close or Leave. May be nil.
+	// OnEpoch is called when RaiseEpoch on any member has increased an epoch. It gets the current
+	// value, so it may skip values in between. Calls come from one goroutine, one at a time. It
+	// must not call Close or Leave. May be nil.
 	OnEpoch func(name string, epoch uint64)
 
-	// Logger gets log lines about members and refused gossip. If it blocks, lines are dropped and
-	// counted, and gossip goes on. If zero, nothing is logged.
+	// Logger receives log lines about members and rejected gossip. If it blocks, lines are dropped
+	// and counted, and gossip is not delayed. If zero, nothing is logged.
 	Logger zerolog.Logger
 }
 
@@ -143,7 +144,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Check returns the error that Start would return for an invalid c. It opens no port.
+// Check validates c without opening a port. It returns the error that [Start] would return for an
+// invalid field.
 func (c Config) Check() error {
 	if _, err := c.withDefaults().validate(); err != nil {
 		return fmt.Errorf("membership: %w", err)

@@ -1,27 +1,51 @@
-// Package membership keeps the list of a cluster's members and publishes it as ordered snapshots.
+// Package membership provides cluster membership and failure detection with the SWIM gossip
+// protocol, on top of hashicorp/memberlist, and publishes the member list as ordered snapshots.
+// There is no leader and no consensus: the members' views are eventually consistent.
 //
-// Every member runs a [Cluster]. [Start] starts it, and [Cluster.Join] finds the other members
-// through seeds. They detect failures and spread changes by gossip, with the SWIM protocol as
-// hashicorp/memberlist implements it. A Cluster publishes a new [Snapshot] when a member joins,
-// changes, drains, leaves or fails. The snapshots of all members become equal in the end. There is
-// no leader.
+// Package [github.com/p2pcache/p2pcache/node] runs it for you. To use it directly, call [Start] on
+// every member, and [Cluster.Join] with the gossip addresses of a few other members, the seeds:
 //
-// A member is identified by its name. If it restarts under its name, it is the same member with a
-// new boot ID, even at another address. If two live members use one name, the other members keep
-// the one that they knew first. The second one learns that from [Cluster.Join] and from [Snapshot],
-// and must act as if it owned no keys.
+//	c, err := membership.Start(membership.Config{
+//		Name: "b", Bind: "10.0.0.2:7946", HTTPAddr: "10.0.0.2:9999", Key: key,
+//		OnSnapshot: func(s membership.Snapshot) { log.Println(len(s.Members), "members") },
+//	})
+//	…
+//	err = c.Join(ctx, "10.0.0.1:7946")
 //
-// memberlist forgets dead members, so it does not heal a partition. A Cluster therefore keeps
-// contacting its seeds, and members that have failed, until it is closed. Clusters merge only
-// through a seed, or if they were one before. A member of another cluster that gets the address of
-// a failed member ignores what is sent there, even with the same label, key and name.
+// A [Cluster] publishes a new [Snapshot] whenever a member joins, changes, drains, leaves or fails.
+// Receive it in [Config.OnSnapshot], or poll [Cluster.Snapshot]. Call [Cluster.Leave] for a
+// graceful shutdown; [Cluster.Close] looks like a crash to the others.
 //
-// The members of a cluster also share epochs: named numbers that only grow. It does not matter in
-// which order, how often or how late a member receives them. See [Cluster.RaiseEpoch].
+// # Identity
 //
-// A member measures how late answers and its own timers are. It adds a multiple of this lag to its
-// waits and to the pauses between its checks, so that a busy machine is not taken for a dead one.
+// A member is identified by its name. After a restart under the same name, even at another address,
+// it is the same member with a new boot ID. If two live members use one name, the others keep the
+// one that they knew first. The second learns of the conflict from [Cluster.Join] and
+// [Snapshot.NameTaken], and must act as if it owned no keys.
 //
-// Churn limits the size of a cluster: more than five restarts a second queue up. Prefer clusters of
-// up to a thousand members. TestScale has the measured cost of gossip.
+// # Failure detection
+//
+// A [Profile] trades detection time against traffic. Each member also measures the delay of
+// responses and of its own timers, and extends its timeouts and check intervals by a multiple of
+// that lag, so that an overloaded machine is not declared dead.
+//
+// # Network partitions
+//
+// Partitions heal automatically: unlike plain memberlist, which forgets dead members, a Cluster
+// keeps contacting its seeds and failed members until it is closed. Two clusters merge only through
+// a seed, or if they were one cluster before. If a member of another cluster reuses the address of
+// a failed member, it ignores messages meant for that member, even if it has the same label, key
+// and name.
+//
+// # Shared counters
+//
+// Members also share named counters that only increase, called epochs. They converge regardless of
+// reordered, duplicated or delayed messages. See [Cluster.RaiseEpoch].
+//
+// # Cluster size
+//
+// Prefer clusters of up to a thousand members. The limit comes from churn: beyond five restarts a
+// second, updates queue up.
 package membership
+
+// TestScale has the measured cost of gossip.

@@ -17,12 +17,12 @@ const (
 	maxEpochNameBytes = 255
 )
 
-// RaiseEpoch raises the epoch called name to the given value on all members. If it is that high
-// already, nothing happens; an epoch never falls. Gossip usually takes less than a second. A member
-// that is away gets the value when it is back.
+// RaiseEpoch raises the named epoch, a cluster-wide counter, to the given value. An epoch never
+// decreases, so a lower or equal value has no effect. The new value usually reaches all members in
+// less than a second, and an unreachable member gets it when it reconnects.
 //
-// Errors are ErrClosed, that the name is longer than 255 bytes, that epoch is 0, and that the
-// cluster has 4,096 epochs with other names already.
+// RaiseEpoch fails if c is closed ([ErrClosed]), if name is longer than 255 bytes, if epoch is 0,
+// or if the cluster already has 4,096 other epochs.
 func (c *Cluster) RaiseEpoch(name string, epoch uint64) error {
 	var err error
 	if closed := c.whileOpen(func() { err = c.epochs.raise(name, epoch) }); closed != nil {
@@ -31,8 +31,8 @@ func (c *Cluster) RaiseEpoch(name string, epoch uint64) error {
 	return callError(fmt.Sprintf("raise epoch %q", name), err)
 }
 
-// Epoch returns the value of the epoch called name that this member has heard of. It is 0 if there
-// is none.
+// Epoch returns the highest value of the named epoch that this member has seen, or 0 if it has seen
+// none.
 func (c *Cluster) Epoch(name string) uint64 {
 	c.epochs.mu.Lock()
 	defer c.epochs.mu.Unlock()

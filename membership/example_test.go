@@ -7,6 +7,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 )
 
+// A member joins a cluster through a seed, and leaves it gracefully.
 func Example() {
 	seed, err := membership.Start(membership.Config{Name: "a", Bind: "127.0.0.1:0", HTTPAddr: "127.0.0.1:9999"})
 	if err != nil {

@@ -27,19 +27,20 @@ const (
 	maxConflictWait = 200 * time.Millisecond
 )
 
-// Join contacts the seeds and returns nil as soon as a member has answered. The snapshot then
-// contains the members that it knew, unless ctx has ended meanwhile. Usually they have also
-// acknowledged c, for which Join waits up to a second: see Standing.
+// Join contacts the seeds, and returns nil as soon as one member has answered. The snapshot then
+// contains the members that this one knew, unless ctx expired in the meantime. Join also waits up
+// to a second for them to acknowledge c, which usually suffices: see [Standing].
 //
-// A seed is a host:port or IP:port. Without a port, it has DefaultPort. DNS names are resolved at
-// each attempt, and all of their addresses are tried.
+// A seed is a host:port or IP:port; the port defaults to [DefaultPort]. DNS names are resolved on
+// each attempt, and all of their addresses are tried. Seeds that refer to this member are ignored,
+// and if there are no others, Join returns nil.
 //
-// Even if Join fails, c remembers the seeds, and contacts those that are not members again and
-// again until Close. But if a seed cannot be parsed, Join returns an error and remembers none of
-// them. Seeds that stand for this member are ignored. If there are no others, Join returns nil.
+// Even if Join fails, c remembers the seeds, and keeps retrying those that are not members until it
+// is closed. The exception is a seed that cannot be parsed: Join then returns an error and
+// remembers none of them.
 //
-// Other errors are ErrClosed, the error of ctx, the reason why no seed was reached, such as
-// ErrSpeaksHTTP, and a *NameTakenError if another live member has this member's name. Join also
+// Other errors are [ErrClosed], ctx's error, the reason why no seed was reached, such as
+// [ErrSpeaksHTTP], and a [*NameTakenError] if another live member has this member's name. Join also
 // fails if the only other member has the address that this one advertises.
 func (c *Cluster) Join(ctx context.Context, seeds ...string) error {
 	return callError("join", c.join(ctx, seeds))
@@ -228,7 +229,8 @@ func firstSuccess(ctx context.Context, results <-chan error, n int) error {
 	return first
 }
 
-// ErrSpeaksHTTP is wrapped by the error of Join if an HTTP server listens at the address of a seed.
+// ErrSpeaksHTTP is wrapped in the error from [Cluster.Join] if a seed's address belongs to an HTTP
+// server instead of a gossip port.
 var ErrSpeaksHTTP = gossipnet.ErrSpeaksHTTP
 
 // errHungUp says that a server has closed a stream without an answer, as members do if they refuse

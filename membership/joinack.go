@@ -9,41 +9,41 @@ import (
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
 )
 
-// Standing says how far the other members have acknowledged this one.
+// Standing describes whether the other members have acknowledged this one.
 type Standing struct {
-	// Times is the number of the current round of acknowledgements. It grows with each round.
+	// Times is the number of the current round of acknowledgements. It increases with each round.
 	Times uint64
 
-	// Opened is when the current round started. It is zero if this member was always alone.
+	// Opened is when the current round started. It is zero if this member has always been alone.
 	Opened time.Time
 
 	// Known is set once another member knows this one.
 	Known bool
 
-	// Settled is set once all other members on the ring have acknowledged this one. In a cluster of
-	// more than 64, as many random ones are enough, because the rest hear of it at about the same
-	// time. It is also set if there are no others.
+	// Settled is set once all other members on the ring have acknowledged this one, or if there are
+	// no others. In a larger cluster, 64 random members suffice, because the rest learn of this one
+	// at about the same time.
 	//
-	// While it is not set, others may leave this member out when they send something to all
-	// members, even if this one knows all of them.
+	// Until it is set, other members may omit this one from their broadcasts, even if it already
+	// knows all of them.
 	Settled bool
 
-	// Since is set only for OnSettled. The others have known this member without a break at least
-	// since then. It is zero if there was nobody to ask.
+	// Since is set only in calls of OnSettled. The others have known this member continuously since
+	// at least that time. It is zero if there were no others to ask.
 	Since time.Time
 }
 
-// Standing returns how far the others have acknowledged this member. A member acknowledges another
-// one once its OnSnapshot has returned for a snapshot that contains it. That takes a moment after
-// Join. It takes longer after a restart at another address, because the others ignore the new run
-// until they notice that the old one is dead. Members that do not answer within half a minute are
-// not waited for.
+// Standing reports whether the others have acknowledged this member. A member acknowledges another
+// once its [Config.OnSnapshot] has returned for a snapshot that contains it, which is normally just
+// after Join. It takes longer after a restart at another address, because the others ignore the new
+// process until they detect that the old one is dead. Members that do not answer within 30 s are
+// skipped.
 func (c *Cluster) Standing() Standing { return *c.table.standing.Load() }
 
-// IsSettled returns Standing().Settled, and is faster.
+// IsSettled is a faster equivalent of c.Standing().Settled.
 func (c *Cluster) IsSettled() bool { return c.table.standing.Load().Settled }
 
-// Settled returns a channel that is closed once Standing.Settled is set. A new round that starts
+// Settled returns a channel that is closed once [Standing.Settled] is set. A round that starts
 // after that has a new channel.
 func (c *Cluster) Settled() <-chan struct{} {
 	c.table.mu.Lock()
@@ -51,10 +51,10 @@ func (c *Cluster) Settled() <-chan struct{} {
 	return c.table.acks.settled
 }
 
-// Ask starts a new round of acknowledgements and returns its number. Call it when the others may
-// have declared this member dead. When the round settles, OnSettled is called with the same Times,
-// and with the time since which the others have known this member without a break. Without other
-// members, that happens at once.
+// Ask starts a new round of acknowledgements, and returns its number. Call it when the others may
+// have declared this member dead. When the round settles, [Config.OnSettled] is called with that
+// number as Times, and with the time since which the others have known this member continuously. If
+// there are no other members, the round settles immediately.
 func (c *Cluster) Ask() (times uint64) {
 	t := c.table
 	t.mu.Lock()
@@ -63,7 +63,8 @@ func (c *Cluster) Ask() (times uint64) {
 	return t.acks.Times
 }
 
-// Patience returns how long a member can be silent, at least, before others take it for dead.
+// Patience returns the minimum time that a member must be unresponsive before the others declare it
+// dead.
 func (c *Cluster) Patience() time.Duration {
 	return time.Duration(c.cfg.Profile.SuspicionMult) * c.cfg.Profile.ProbeInterval
 }

@@ -15,17 +15,18 @@ import (
 // maxKeys limits the keys in use at a time, because a packet is tried with each key until one fits.
 const maxKeys = 8
 
-// AddKey makes c accept gossip that is encrypted with key, besides what it accepts already. The key
-// must have 16, 24 or 32 bytes.
+// AddKey adds a key with which c accepts encrypted gossip. The key must be 16, 24 or 32 bytes long.
 //
-// To change the key of a running cluster, call AddKey on all members, then UseKey on all members,
-// and then RemoveKey with the old key. Finish each step on all members before the next.
+// To rotate the key of a running cluster, call AddKey on all members, then [Cluster.UseKey] on all
+// members, and then [Cluster.RemoveKey] with the old key. Finish each step on all members before
+// starting the next.
 //
-// Errors are ErrClosed, that the key has a wrong length, that there are too many keys, and that c
-// was started without a key.
+// AddKey fails if c is closed ([ErrClosed]), if the key has the wrong length, if c already has
+// eight keys, or if c was started without a key.
 func (c *Cluster) AddKey(key []byte) error { return c.changeKeys("add key", key, (*keyring).addLocked) }
 
-// UseKey makes c encrypt with key, which must have been added. c still accepts the key used before.
+// UseKey makes c encrypt with key, which must have been added with [Cluster.AddKey]. c still
+// accepts the previous key.
 func (c *Cluster) UseKey(key []byte) error { return c.changeKeys("use key", key, (*keyring).useLocked) }
 
 // RemoveKey makes c refuse gossip that is encrypted with key. It must not be the key in use.

@@ -18,18 +18,19 @@ const (
 	updateAttempts = 5
 )
 
-// Drain tells the others that this member is about to leave, so that they take it off the ring. It
-// returns once the message was sent often enough to reach them, or at once if there are no others.
-// Errors are ErrClosed and that of ctx. In the latter case, the message still spreads while c is
-// open.
+// Drain announces that this member is about to leave, so that the others take it off the ring. It
+// returns once the announcement has been gossiped often enough to reach them, or immediately if
+// there are no others. It fails with [ErrClosed] or ctx's error. After a context error, the
+// announcement keeps spreading while c is open.
 func (c *Cluster) Drain(ctx context.Context) error {
 	return callError("drain", c.announceLeave(ctx, false))
 }
 
-// Leave leaves the cluster in an orderly way, so that the others notice at once. It calls Drain,
-// unless that was done before, waits until the others have been told, and then closes c like Close.
-// If ctx ends before that, it returns its error, but has closed c all the same. If c was closed
-// before, it returns ErrClosed. Without other members, it does not wait.
+// Leave leaves the cluster gracefully, so that the others notice immediately. It calls
+// [Cluster.Drain] if that has not been done, waits until the others have been notified, and then
+// closes c like [Cluster.Close]. If there are no other members, it does not wait. If ctx is done
+// first, Leave still closes c, and returns ctx's error. If c is already closed, it returns
+// [ErrClosed].
 func (c *Cluster) Leave(ctx context.Context) error {
 	defer c.Close() // always nil
 	if !c.table.isLeaving() {

@@ -24,30 +24,30 @@ type Member struct {
 	GossipAddr string // IP:port of the member's gossip
 	Zone       string // failure domain; may be empty
 	Weight     int    // share of the ring relative to other members, 1 to 100
-	Boot       uint64 // boot ID; it grows when the member starts, and when it enters the ring
+	Boot       uint64 // boot ID; increases when the member starts or enters the ring
 
 	// Draining is set if the member is off the ring but still answers, because it is about to leave
 	// or because it is Unreached.
 	Draining bool
 
-	// HasLeft is set only in Snapshot.Left, if the member has announced that with Leave. Otherwise
-	// it has called Drain, and may have died afterwards.
+	// HasLeft is set only in Snapshot.Left, for a member that called Leave. A member that is listed
+	// there without it called Drain, and may have crashed afterwards.
 	HasLeft bool
 
 	Reach Reach // whether other members can reach this one
 
-	// AuthVersion is that of the member's Config.
+	// AuthVersion is the member's Config.AuthVersion.
 	AuthVersion uint32
 
-	// Protocol is the version of the protocol between members that the member speaks. It is 0 in
-	// releases that do not tell.
+	// Protocol is the member's Config.Protocol. Releases without the field report 0.
 	Protocol uint32
 
-	// Term is that of the member's Config, in whole milliseconds.
+	// Term is the member's Config.Term, in whole milliseconds.
 	Term time.Duration
 
-	// Process identifies this run of the member, from Start to Close. Another cluster may have a
-	// member with the same name and address, but not with this ID. It is 0 in earlier releases.
+	// Process identifies one run of the member, from Start to Close. A member of another cluster
+	// may have the same name and address, but not the same Process. Releases without the field
+	// report 0.
 	Process uint64
 }
 
@@ -57,7 +57,7 @@ func (m Member) addr() netip.AddrPort {
 	return addr
 }
 
-// Snapshot is the membership at one moment. It is shared, so it must not be modified.
+// Snapshot is the member list at one point in time. It is shared, and must not be modified.
 type Snapshot struct {
 	// Version is 1 for the first snapshot of a Cluster, and grows by one with each snapshot.
 	Version uint64
@@ -66,9 +66,8 @@ type Snapshot struct {
 	// NameTaken is set.
 	Members []Member
 
-	// Left lists the members that left most recently, up to 256, oldest first. OnSnapshot may skip
-	// versions. With this list, its receiver can still tell a member that left from one that
-	// failed.
+	// Left lists up to 256 members that left most recently, oldest first. It lets OnSnapshot
+	// distinguish a graceful shutdown from a failure, even if it has skipped versions.
 	Left []Member
 
 	// NameTaken is set if another live member had this member's name first. Members then holds that
@@ -76,8 +75,8 @@ type Snapshot struct {
 	// keys. It gets the name once the other member is gone.
 	NameTaken bool
 
-	// TimesJoined grows when this member meets others that were on the ring before it, or will be.
-	// Until then, they told it of no writes.
+	// TimesJoined increases when this member meets others that were on the ring before it, or will
+	// be. It has missed any writes that they made before the meeting.
 	TimesJoined uint64
 }
 

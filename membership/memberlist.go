@@ -125,12 +125,12 @@ type gossipLog struct {
 	suspected atomic.Pointer[time.Time]
 }
 
-// Lags reports whether this member's timers, or the answers of others, are so late that members may
-// be taken for dead just for that reason. Work that can wait should wait then.
+// Lags reports whether this member's timers or its peers' responses are so delayed that healthy
+// members could be declared dead. Callers should postpone background work while it returns true.
 func (c *Cluster) Lags() bool { return c.lag.IsHigh() }
 
-// Suspected returns when this member last heard that another one suspected it, or took it for dead.
-// It is zero if that has never happened.
+// Suspected returns when this member last learned that another one suspected it or declared it
+// dead. It returns the zero time if that has never happened.
 func (c *Cluster) Suspected() time.Time {
 	if at := c.gossipLog.suspected.Load(); at != nil {
 		return *at

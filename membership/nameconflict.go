@@ -15,8 +15,8 @@ import (
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
 )
 
-// NameTakenError is returned by Join if another live member of the cluster has this member's name.
-// Snapshot.NameTaken describes the consequences.
+// NameTakenError is returned by [Cluster.Join] if another live member has this member's name.
+// [Snapshot.NameTaken] describes the consequences.
 type NameTakenError struct {
 	Name   string
 	Holder string // IP:port of the other member's gossip

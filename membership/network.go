@@ -11,8 +11,8 @@ import (
 	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
 )
 
-// Network is what members gossip over. IPNetwork is the real one; package simnet has one in memory,
-// and one that loses packets.
+// Network is the transport for gossip. [IPNetwork] is the default. For tests, package
+// [github.com/p2pcache/p2pcache/membership/simnet] provides an in-memory network and a lossy one.
 type Network interface {
 	// Listen receives packets and streams at one address. If addr has port 0, it picks a free one.
 	// The listener's Addr must be a *net.TCPAddr with the address in use.
@@ -22,14 +22,14 @@ type Network interface {
 	Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error)
 }
 
-// PacketConn sends and receives packets. A *net.UDPConn is one.
+// PacketConn sends and receives packets. [*net.UDPConn] implements it.
 type PacketConn interface {
 	ReadFromUDPAddrPort(b []byte) (n int, from netip.AddrPort, err error)
 	WriteToUDPAddrPort(b []byte, to netip.AddrPort) (int, error)
 	io.Closer
 }
 
-// IPNetwork is a Network that sends packets over UDP and streams over TCP.
+// IPNetwork is a [Network] that uses UDP for packets and TCP for streams.
 type IPNetwork struct{}
 
 const (

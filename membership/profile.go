@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// Profile sets how often members probe each other and gossip. Shorter intervals find failures
-// sooner and cost more traffic. Members may have different Profiles: the quickest one finds a
-// failure first. Fields that are zero have the value of LAN. A GossipInterval or PushPullInterval
-// above a year counts as a year.
+// Profile sets the timing of failure detection and gossip. Shorter intervals detect failures
+// sooner, and cost more traffic. Members may use different profiles, in which case the fastest one
+// detects a failure first. Zero fields take their value from [LAN]. A GossipInterval or
+// PushPullInterval above a year is capped at a year.
 type Profile struct {
 	// ProbeInterval is how often a member probes another one. It takes a few intervals to find a
 	// failure. ProbeInterval * SuspicionMult must be 20 days or less.
@@ -43,10 +43,10 @@ type Profile struct {
 	SuspicionMaxMult int
 }
 
-// LAN returns the Profile for machines in one data centre. With 20 members, the last one notices a
-// killed member after 1.5 s and a new one after 0.1 s. That costs each member 1.2 kB/s and 0.3 % of
-// a core. RetransmitMult must not be lower: with 2, 11 of 40 joins took over 2 s, and one took
-// 34 s.
+// LAN returns the [Profile] for members in one data center. With 20 members, all of them detect a
+// crash within 1.5 s and a new member within 0.1 s, at a cost of 1.2 kB/s and 0.3 % of a CPU core
+// per member. Do not lower its RetransmitMult: with 2, about a quarter of joins take over 2 s, and
+// some take half a minute.
 func LAN() Profile {
 	return Profile{
 		ProbeInterval: 250 * time.Millisecond, ProbeTimeout: 100 * time.Millisecond,
@@ -56,8 +56,8 @@ func LAN() Profile {
 	}
 }
 
-// WAN returns the Profile for members that are up to about 300 ms apart, or whose network loses
-// many packets.
+// WAN returns the [Profile] for members that are up to about 300 ms apart, or on a network with
+// high packet loss.
 func WAN() Profile {
 	return Profile{
 		ProbeInterval: 1500 * time.Millisecond, ProbeTimeout: 700 * time.Millisecond,
@@ -77,10 +77,10 @@ func Local() Profile {
 	}
 }
 
-// ParseProfile parses lan, wan or local, which may be followed by fields to change, as in
-// "wan,probe-interval=2s,gossip-nodes=5". The fields are those of Profile: probe-interval,
-// probe-timeout, gossip-interval, gossip-nodes, push-pull-interval, retransmit-mult, suspicion-mult
-// and suspicion-max-mult.
+// ParseProfile parses "lan", "wan" or "local", optionally followed by overrides, as in
+// "wan,probe-interval=2s,gossip-nodes=5". The overrides correspond to the fields of [Profile]:
+// probe-interval, probe-timeout, gossip-interval, gossip-nodes, push-pull-interval,
+// retransmit-mult, suspicion-mult and suspicion-max-mult.
 func ParseProfile(text string) (Profile, error) {
 	fields := strings.Split(text, ",")
 	p, ok := map[string]Profile{"lan": LAN(), "wan": WAN(), "local": Local()}[fields[0]]

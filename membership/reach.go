@@ -10,24 +10,24 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Reach says whether other members can reach a member at the addresses that it advertises. Only
-// members that can be reached are on the ring. Otherwise the others would lose the keys that it
-// owns, and wait for it with each write.
+// Reach says whether other members can connect to a member at its advertised addresses. Only
+// reachable members are on the ring. Otherwise the keys of an unreachable member would be
+// unavailable, and every write would wait for it.
 //
-// A member asks others to connect to it, and publishes the result in its metadata. All members
-// build their rings from these metadata alone, so the rings agree.
+// Each member asks others to connect to it, and publishes the result by gossip. All members build
+// their rings from these published results alone, so the rings agree.
 type Reach uint8
 
 const (
-	// ReachUnchecked means that the member does not ask others, for example because its release is
-	// too old. It counts as reached.
+	// ReachUnchecked means that the member does not request checks, for example because it runs an
+	// older release. It counts as reachable.
 	ReachUnchecked Reach = iota
 
 	// Reached means that at least half of the members asked have reached this one.
 	Reached
 
-	// Unreached means that they have not reached it yet, or no longer can. The member is off the
-	// ring.
+	// Unreached means that they have not reached it yet, or cannot reach it any more. The member is
+	// off the ring.
 	Unreached
 )
 
@@ -275,9 +275,8 @@ func (w *reachWatcher) logUnreached(result reachResult, proven bool) {
 	})
 }
 
-// Connected tells c that another member has connected to this one's HTTP address, as Config.Connect
-// does. If others cannot reach this member all the same, c can then log which of its addresses is
-// wrong.
+// Connected tells c that another member's [Config.Connect] has reached this member's HTTP address.
+// If this member is still unreachable, c uses that to log which of its addresses is wrong.
 func (c *Cluster) Connected() { c.reports.connectedAt.Store(time.Now().UnixNano()) }
 
 // reachState returns this member. exempt is set if it need not be reached, because it is leaving or

@@ -21,7 +21,7 @@ type seed struct {
 
 func (s seed) String() string { return net.JoinHostPort(s.host, strconv.Itoa(int(s.port))) }
 
-// CheckSeed returns an error if Join would not accept text as a seed. It does not look up names.
+// CheckSeed returns an error if [Cluster.Join] would reject text as a seed. It does no DNS lookup.
 func CheckSeed(text string) error {
 	if _, err := parseSeed(text); err != nil {
 		return fmt.Errorf("membership: %w", err)

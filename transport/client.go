@@ -19,41 +19,43 @@ import (
 type ClientConfig struct {
 	Addr string      // host:port
 	TLS  *tls.Config // if nil, plain HTTP, unless TLSNow is set
-	// Key signs requests, and both sides prove that they know it. If empty, neither happens.
+	// Key is the shared secret that signs requests and authenticates both sides. If empty, requests
+	// are not signed and the server is not authenticated.
 	Key []byte
 
-	// TLSNow returns the TLS configuration for a new connection, so that certificates can change.
-	// If nil, TLS is used.
+	// TLSNow returns the TLS configuration for each new connection, which allows certificate
+	// rotation. If nil, the field TLS applies.
 	TLSNow func() *tls.Config
 
-	// Member is the name of the member at Addr. If it is set, the Client refuses any other member
-	// that answers there. It also refuses members of the first release, which do not know the
-	// field. If empty, any member may answer.
+	// Member is the expected name of the member at Addr. If it is set, the Client rejects any other
+	// member, including members of release 1, which do not report their name. If empty, any member
+	// may answer.
 	Member string
 
-	// Process is the ID of the member's run. If it is set, a server with another
-	// ServerConfig.Process refuses the requests. If zero, any run may answer.
+	// Process is the expected ID of the member's process. If it is set, a server with a different
+	// ServerConfig.Process rejects the requests. If zero, any process may answer.
 	Process uint64
 
-	// Unsigned accepts plain HTTP replies without a signature although there is a Key. Members of
-	// the first release do not sign replies. If false, the Client accepts nothing from a server
-	// that does not know the Key.
+	// Unsigned accepts unsigned plain HTTP responses even if Key is set, because members of release
+	// 1 do not sign them. If false, the Client accepts nothing from a server that does not know the
+	// Key.
 	Unsigned bool
 
-	// Token is the bearer token of an outside client. If empty, none is sent.
+	// Token is the bearer token of a client outside the cluster. If empty, none is sent.
 	Token string
 
 	// Dial opens a connection to a host:port. If nil, TCP is used.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
-	// Plain sends every request in plain HTTP. If false, members that speak frames get frames.
+	// Plain sends every request as plain HTTP. If false, the Client uses frames if the server
+	// supports them.
 	Plain bool
 
 	// BasePath is the path under which the member is served. If empty, it is Prefix.
 	BasePath string
 
-	// MayUsePrefix makes the Client try Prefix if the member speaks no frames under BasePath. If
-	// false, it uses BasePath alone.
+	// MayUsePrefix makes the Client fall back to Prefix if the member does not support frames under
+	// BasePath. If false, only BasePath is used.
 	MayUsePrefix bool
 
 	// GroupcacheCompat accepts replies to a Get from golang/groupcache's servers. Those servers do
@@ -65,12 +67,12 @@ type ClientConfig struct {
 	Rounds *Rounds
 }
 
-// Rounds lets the requests and replies of one process share their writes, while several calls are
-// in flight. The zero value is ready to use.
+// Rounds coalesces the socket writes of a process's clients and server while several calls are in
+// flight. The zero value is ready to use.
 type Rounds = session.Rounds
 
-// Client sends requests to one member, and keeps its connections open until they have been idle for
-// minutes: see Request.Rare. It is safe for concurrent use.
+// Client sends requests to one member. It keeps its connections open until they have been idle for
+// a few minutes; see the field Rare of [Request]. It is safe for concurrent use.
 type Client struct {
 	endpoint *endpoint.Endpoint
 	sessions *session.Client // nil if all requests go in plain HTTP
@@ -78,7 +80,7 @@ type Client struct {
 	end      context.CancelCauseFunc
 }
 
-// NewClient returns a Client. It connects with the first request.
+// NewClient returns a [Client], which connects on its first request.
 func NewClient(cfg ClientConfig) *Client {
 	if cfg.TLSNow == nil && cfg.TLS != nil {
 		cfg.TLSNow = func() *tls.Config { return cfg.TLS }
@@ -95,8 +97,9 @@ func NewClient(cfg ClientConfig) *Client {
 	return c
 }
 
-// SetKeys replaces the keys while requests are in flight. Requests are signed with use, and the
-// member may prove that it knows use or one of accept. If use is empty, requests are not signed.
+// SetKeys rotates the keys, and may be called while requests are in flight. Requests are signed
+// with use, and the server may authenticate with use or any key in accept. If use is empty,
+// requests are not signed.
 func (c *Client) SetKeys(use []byte, accept ...[]byte) {
 	c.endpoint.Keys.Set(use, accept)
 	if c.sessions != nil {
@@ -104,7 +107,7 @@ func (c *Client) SetKeys(use []byte, accept ...[]byte) {
 	}
 }
 
-// Close ends the connections and all requests in flight. It may be called more than once.
+// Close closes the connections, and aborts all requests in flight. It may be called more than once.
 func (c *Client) Close() {
 	end := func() { c.end(ErrClosed) }
 	if c.sessions == nil {
@@ -114,22 +117,22 @@ func (c *Client) Close() {
 	c.sessions.Close(end)
 }
 
-// Do sends r and returns the reply.
+// Do sends r, and returns the response.
 //
-// An error means that no reply came. It is the cause of ctx's end, ErrClosed, or a network error. A
-// write may then have been carried out. Without r.Once, it may even be carried out twice. After Do
-// has returned, with or without an error, it does not read r's Value or Change any more.
+// An error means that no response arrived. It is ctx's cause, [ErrClosed], or a network error. A
+// write may still have been applied, and unless r.Once is set, it may even be applied twice. Do
+// does not read r's Value or Change after it returns, with or without an error.
 //
-// Do returns at most a quarter of a second after ctx's deadline or r.Until, even if ctx has no
-// timer. If the member gives no sign of life, Do fails within two seconds, and further calls fail
-// at once for one more second. If the member is only slow, Do waits for as long as ctx allows.
+// Do returns at most 250 ms after ctx's deadline or r.Until, even if ctx has no timer. If the
+// member is unresponsive, Do fails within two seconds, and further calls fail immediately for one
+// more second. If the member is merely slow, Do waits as long as ctx allows.
 func (c *Client) Do(ctx context.Context, r Request) (resp Response, err error) {
 	err = c.Exchange(ctx, &r, &resp)
 	return resp, err
 }
 
-// Exchange is Do for callers with memory for the reply. It copies neither the request nor the
-// reply, which is faster. If it fails, it may have changed resp.
+// Exchange is like [Client.Do], but stores the response in resp. It is faster, because it copies
+// neither the request nor the response. If it fails, resp may have been modified.
 func (c *Client) Exchange(ctx context.Context, r *Request, resp *Response) error {
 	if !r.Op.IsKnown() {
 		return fmt.Errorf("transport: %w: %d", wire.ErrNoOp, r.Op)
@@ -142,21 +145,21 @@ func (c *Client) Exchange(ctx context.Context, r *Request, resp *Response) error
 	return c.doPlain(ctx, r, resp)
 }
 
-// ExchangeAll sends many requests together, and waits for all replies. That costs less than a
-// goroutine for each. It sends each request once at most. It leaves out large ones, and all while
-// there is no connection for frames.
+// ExchangeAll sends a batch of requests and waits for all responses, which is cheaper than a
+// goroutine for each. It sends each request at most once. It skips large requests, and skips all of
+// them if no connection with frames is open.
 func (c *Client) ExchangeAll(ctx context.Context, calls []Call) {
 	if c.sessions != nil {
 		c.sessions.DoAll(ctx, calls)
 	}
 }
 
-// Post sends r, and takes no goroutine to wait for the reply. It never blocks: it returns false,
-// and sends nothing, if r is large, or there is no connection for frames that has room.
+// Post sends r asynchronously, without a goroutine that waits for the response. It never blocks: if
+// r is large, or no connection with frames has capacity, it sends nothing and returns false.
 //
-// Otherwise receive gets the outcome once, as from Do, but r is never repeated. It is called by the
-// goroutine that reads or closes the connection, so it must wait for nothing but mutexes. Post does
-// not read r after it has returned.
+// Otherwise receive is called once with the result, as from [Client.Do], but r is never retried.
+// receive runs on the goroutine that reads or closes the connection, so it must not block on
+// anything but mutexes. Post does not read r after it returns.
 func (c *Client) Post(r *Request, receive func(Response, error)) bool {
 	return c.sessions != nil && c.sessions.Post(r, receive)
 }

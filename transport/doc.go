@@ -1,166 +1,44 @@
-// Package transport sends a request to a peer and returns its reply, over HTTP under /_gocache/.
+// Package transport is the RPC layer of p2pcache: the client and server for the HTTP-based protocol
+// under /_gocache/.
 //
-// A Server turns HTTP requests into Requests for a Handler, and its Responses into replies. A
-// Client does the reverse. If the peer reports an error, the Response has a Code, which is the same
-// on both sides. A Client returns a Go error only if no reply came.
+// Most programs do not use it directly. Use package [github.com/p2pcache/p2pcache/node] to run a
+// member, and [github.com/p2pcache/p2pcache/node.Client] to call a cluster from outside. This
+// package only sends a request to a given address: it knows nothing about membership or key
+// ownership.
 //
-// Any byte string is a key. It is percent-encoded in the path.
+// # Servers and clients
 //
-// The package does not know who owns a key or who is a member.
+// A [Server] decodes each request into a [Request], passes it to a [Handler], and encodes the
+// returned [Response]. Create one with [NewServer], and either call [Server.Start] with a listener
+// or mount it as an [net/http.Handler]. A Handler has two methods:
 //
-// docs/protocol.md describes the protocol for clients. The rest of this comment describes the
-// messages that only members send, and docs/architecture.md has the rules behind them. The comments
-// of internal/wire, internal/session and internal/auth describe header fields, frames and
-// signatures.
+//	Serve(ctx context.Context, r Request) Response
+//	MaxValueBytes(group string) (int, bool)
 //
-// # Versions
+// It can implement optional interfaces, such as [CachedHandler] and [StreamHandler], for fast paths
+// and streaming.
 //
-// A version is a number of 64 bits. It is the time of a write, or of the beginning of a load, in
-// nanoseconds since 1970. It is above all versions that its issuer has heard of. A version that is
-// more than a day ahead of the clock is refused.
+// A [Client] talks to one server. Create one with [NewClient], and send requests with [Client.Do].
+// If the server supports it, the client upgrades its HTTP connection to a binary protocol that
+// multiplexes requests, called frames. Keys can be any byte strings; in plain HTTP, they are
+// percent-encoded in the path.
 //
-// The owner of a key sends each write, with its version, to the members that need it. If a reply
-// has a newer version, the owner sends the write again with a higher one.
+// # Errors
 //
-// # Reads
+// An error that the server reports, such as a missing key, arrives as the [Code] of a Response, and
+// is the same on both sides. A Client returns a Go error only if it received no response.
 //
-// To find out which member answers at an address, a member sends a GET for the group %00member,
-// with Gocache-Hop and only-if-cached. The value in the reply is the member's name.
+// # Authentication
 //
-// In the reply to a member's POST, an item is also omitted in these cases:
-//   - Its load has not begun within two thirds of the load timeout.
-//   - Only some values are there after nine tenths of the request's time.
+// Members share a [ServerConfig.Key], with which they sign requests and authenticate each other.
+// Clients outside the cluster can send a bearer [ServerConfig.Token] instead. Neither encrypts the
+// traffic; set [ServerConfig.TLS] and [ClientConfig.TLS] for that.
 //
-// If a reply has the field private, or in plain HTTP the directive private, give its value to one
-// caller only. Send a request for each other caller that has waited. Older members ignore this.
+// The [protocol specification] describes the protocol for clients in other languages.
 //
-// Only members get the text of an origin's error. If a group has no origin, a member's not-found to
-// other members has the text "no origin". Members do not trust a reply that has an unexpected
-// status and no Gocache-Error.
-//
-// # Orders
-//
-// A member sends each write of a key to the key's owner, as the operation ORDER. In plain HTTP, an
-// order is a PATCH with the message Update as application/x-gocache-order. The reply is a 200 with
-// the message Reply in the same type, whatever its code. The field op says what is asked for:
-//   - The operations of updates, ORDER_SET and ORDER_REMOVE ask for a write.
-//   - ORDER_CLOCK asks for nothing but the field clock, which each reply to a write has as well.
-//   - ORDER_HOLD holds back the writes of keys with a prefix. The hold ends after 5 s, or when the
-//     removal of these keys arrives with the hold's id in the field sent. The field cas is the
-//     fingerprint of the sender's ring.
-//   - ORDER_CONFIRM for the group %00tenure asks for a confirmation and the journals. The field
-//     data and the reply's value are a Message of package tenure. The key is the sender's name,
-//     and expires is its clock.
-//   - ORDER_CONFIRM for the group %00snapshot asks for the members and writes since a process
-//     stopped, before its snapshot is restored. The field data is a Question of snapshot.proto, of
-//     at most 1 MiB, and the reply's value is an Answer. With a Meeting, it asks for the journals
-//     of processes that the sender has never met, and tells of changed origins. If an older member
-//     replies unknown-group or bad-request, nothing is restored.
-//   - ORDER_LEND for the group %00lend carries a revocation or a lease. The field data and the
-//     reply's value are a Message of package nearcache.
-//   - ORDER_BATCH gives a replica many loaded entries. The field data is a handoff Batch.
-//     After any other code than ok, the sender makes a SET for each entry.
-//
-// The field expires is the owner's last clock, plus the time since that reply, plus how long the
-// request is valid, which is at most an hour. The field repeated is set if the id may have been
-// sent before.
-//
-// After these three codes, the write was not made, and the sender asks again with a new id:
-//   - unavailable: the owner cannot order writes at the moment.
-//   - superseded: the receiver does not own the key.
-//   - timeout: the request has expired.
-//
-// The text of unreachable is the cause, and then the name of each member that did not answer, on a
-// line of its own. If the reply has a version, the write was made.
-//
-// # Copies
-//
-// Members whose gossip has protocol 1 lend each other values. A GET with Gocache-Sender and
-// Gocache-Wants asks for a loan, and a reply with Gocache-Loan grants it. In a POST, each item has
-// a loan of its own. ORDER_LEND has three kinds:
-//   - REVOKE comes from the owner. The borrower drops these copies, keeps fetches that are under
-//     way from storing them, and then replies.
-//   - RENEW comes from a borrower. The reply has all unanswered revocations, which the borrower
-//     applies first. If the reply has the field renewed, the lease counts from the request.
-//   - RETURN comes from a borrower that leaves. It will serve no copy again.
-//
-// An order with Gocache-Sender says that the writer keeps no copy of the key that it has asked for
-// with a lower Gocache-Sent. The owner sends the writer no revocation if all loans to it were asked
-// for with lower ones. So a member that sends such orders must send Gocache-Sent with each
-// Gocache-Wants. An order with Gocache-Wants asks for a loan of the new value, which the field loan
-// in the reply grants.
-//
-// A lease is for the process in Gocache-Sender, or in the field from of a RENEW. It lasts half of
-// the term_ms in the owner's gossip.
-//
-// An owner has an epoch for each borrower. A higher epoch revokes all copies, and a message with a
-// lower one does not count.
-//
-// # Parts of objects
-//
-// A POST, frames, and a GET with both Gocache-Timeout and "Accept: application/octet-stream" return
-// objects of up to 8 MiB, and too-large for others. Larger objects are read in parts. Members ask
-// each other for these keys, in which \0 is a zero byte:
-//   - KEY\0,info is the object's Info.
-//   - KEY\0OFFSET,LENGTH,MARK,VERSION is a chunk.
-//   - KEY\0,confirmed is the time at which the origin was last asked for a client's no-cache.
-//   - \0,turn is a lock for reading a large object whole.
-//
-// If the group keeps queries, the KEY of a URL with a query is PATH\0,query?QUERY. A DELETE removes
-// an object with its chunks. node/objects/parts.go defines these keys and the format of an Info.
-//
-// # Clients of groupcache
-//
-// Clients of golang/groupcache send no Accept, and encode a space as a plus. A member with
-// --groupcache-compat replies to them with GetResponse, and reads a plus as a space. It answers
-// such a request itself and asks no other member, because two rings may name each other's members
-// as the owner of a key.
-//
-// # Older members
-//
-// Members of all releases work in one cluster. Their replies, or their metadata in gossip
-// (meta.proto), tell what they lack. Each release also lacks what the later ones lack.
-//   - Release 3 lacks lives, which internal/wire describes. It replies bad-request to a stale
-//     value.
-//   - Release 2 lacks copies on lease, confirmations, journals, orders, and envelopes in gossip.
-//     Its metadata has protocol 0 and process 0, and it replies bad-request to an order.
-//   - Release 1 lacks updates, removal by prefix, signed replies, Gocache-Member, and checks of
-//     reachability. Its metadata has auth_version 0, and it replies unknown-group to a GET for the
-//     group %00ring.
-//
-// A member without lives serves a value for its own stale-for after the TTL. If the value's Loader
-// allows less, shorten the TTL by the difference. If nothing is left, send the value as a stale
-// one. Give no stale-if-error to a loaded value that comes without a life, because its origin may
-// have forbidden that.
-//
-// If a member has no copies on lease, send each write to all members, until 30 s after the last
-// such member has gone. Do the same on a static list, which has no metadata. Send these members no
-// Gocache-Sender or Gocache-Wants: they ignore them in frames, and take the signature for wrong in
-// plain HTTP. Give a reply of not-cached no version.
-//
-// If a member has no confirmations, ask for its ring instead: send a GET for the group %00ring,
-// with Gocache-Hop. The value is the ring's fingerprint, in hex. Equal fingerprints count as a
-// confirmation. These members ask in the same way. Release 1 tells no ring, and counts as
-// confirming once gossip has settled.
-//
-// If a member has no orders:
-//   - If it owns the key, send it the write as a client would. It tells all others.
-//   - It sends its own writes to the key's first holder without a version, and to all others with
-//     the version in the reply. Gocache-Sent is the time at which it sent the write. If the write
-//     arrives late and the key was written since, reply superseded.
-//   - It sends its updates to the key's owner as a PATCH with Gocache-Hop.
-//   - It holds no writes back. So send a removal of many keys to all members a second time, with
-//     the highest version in the replies.
-//
-// A member without envelopes refuses gossip that has one (see membership/internal/gossipnet). Send
-// no envelope to anybody while it is alive, and accept its gossip without one.
-//
-// If a member runs release 1:
-//   - Reply unsupported to all updates, because it would lose the flags.
-//   - It refuses the removal of a prefix with a 400. If the group has an origin, send it a purge
-//     instead. Otherwise it keeps its keys, and the removal fails as unsupported.
-//   - Send it no Gocache-Member. Do not ask it to check whether a member can be reached: that
-//     member counts as reached.
-//   - It proves nothing in plain HTTP. Trust its replies only if its encrypted gossip has
-//     auth_version 0, so never on a static list.
+// [protocol specification]: https://github.com/p2pcache/p2pcache/blob/main/docs/protocol.md
 package transport
+
+// The comment of package internal/wire describes the messages that only members send, and how
+// members of older releases are treated. Those of internal/session and internal/auth describe
+// frames and signatures.

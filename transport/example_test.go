@@ -20,7 +20,7 @@ func (scores) Serve(_ context.Context, r transport.Request) transport.Response {
 	return transport.Response{Value: []byte("630")}
 }
 
-// A Client sends requests to a Server whose address it knows.
+// A missing key is reported as a Code in the Response, not as a Go error.
 func Example() {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

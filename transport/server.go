@@ -26,22 +26,25 @@ type ServerConfig struct {
 	// Fallback serves all other paths. If nil, they get a 404.
 	Fallback http.Handler
 
-	// Hold makes requests for the Handler wait until it is closed. Shutdown and Close refuse those
-	// that still wait. The Fallback and listeners of StartClients do not wait. If nil, none does.
+	// Hold delays requests for the Handler until the channel is closed. Shutdown and Close reject
+	// those that are still waiting. Requests for the Fallback, and on listeners from StartClients,
+	// are not delayed. If nil, no request is.
 	Hold <-chan struct{}
 
 	// Member is the member's name. Cache-Status shows it, and requests for another member are
 	// refused. If empty, it is "p2pcache".
 	Member string
 
-	// Key is what members sign requests with. If empty, requests need no signature.
+	// Key is the shared secret with which members sign requests. If empty, requests need no
+	// signature.
 	Key []byte
 
-	// Token is what outside clients may show instead of a signature. Without a Key, clients on
-	// other machines must show it, but anybody can pose as a member. If empty, there is none.
+	// Token is a bearer token that clients outside the cluster may send instead of a signature.
+	// Without a Key, clients on other machines must send it, but anyone can impersonate a member.
+	// If empty, there is no token.
 	Token string
 
-	// AcceptTokens are further tokens, which count like Token. If empty, there are none.
+	// AcceptTokens are additional tokens that are accepted like Token, for rotation. May be empty.
 	AcceptTokens []string
 
 	// RequireAuth demands the Token or a signature from clients on this machine too. If false, they
@@ -49,16 +52,17 @@ type ServerConfig struct {
 	// nobody can sign.
 	RequireAuth bool
 
-	// Process returns the ID of this run of the member. A request for another run is refused: it
-	// may come from another cluster whose member had this name and address. If nil, none is.
+	// Process returns the ID of this member's process. Requests for another process are rejected,
+	// because they may come from another cluster that had a member with this name and address. If
+	// nil, there is no such check.
 	Process func() uint64
 
 	// IsMemberHost reports whether a connection between two addresses comes from a member's host.
 	// It is called concurrently, and only if there is no Key. If nil, no connection does.
 	IsMemberHost func(from, to netip.Addr) bool
 
-	// GuardWrites makes a server without a Key take writes only from clients with the Token, and
-	// from members' hosts without a proxy in between. If false, all who may read may write.
+	// GuardWrites makes a server without a Key accept writes only from clients with the Token, and
+	// from members' hosts without a proxy in between. If false, anyone who may read may also write.
 	GuardWrites bool
 
 	// TLS is the configuration for Start. If nil, it serves plain HTTP.
@@ -70,20 +74,20 @@ type ServerConfig struct {
 	// context is used.
 	RequestContext func(*http.Request) context.Context
 
-	// BasePath is a path under which requests are served like those under Prefix. If empty, there
-	// is none.
+	// BasePath is an additional path under which requests are served like those under Prefix. May
+	// be empty.
 	BasePath string
 
 	// GroupcacheCompat serves clients of golang/groupcache: it replies in protobuf if there is no
 	// Accept header, and reads a plus in a path as a space.
 	GroupcacheCompat bool
 
-	// MaxConns limits the plain connections, and also the sessions over upgraded ones. If zero, it
-	// is 16,384, or three eighths of the files that the process may open if that is less. All
-	// connections together take at most half of those files.
+	// MaxConns limits the number of plain HTTP connections, and separately the number of
+	// connections with frames. If zero, it is 16,384, or three eighths of the process's file
+	// descriptor limit if that is less. All connections together use at most half of that limit.
 	MaxConns int
 
-	// Rounds is that of the process's clients. If nil, the Server has its own.
+	// Rounds is shared with the process's clients. If nil, the Server has its own.
 	Rounds *Rounds
 
 	// Logger receives panics, refused requests, and errors of connections, at most 10 of each a
@@ -101,7 +105,7 @@ type Server struct {
 	end      context.CancelFunc // of all requests
 }
 
-// NewServer returns a Server that does not listen yet. Close must be called in the end.
+// NewServer returns a [Server] that is not listening yet. The caller must close it.
 func NewServer(cfg ServerConfig) *Server {
 	cfg = cfg.withDefaults()
 	v := auth.NewVerifier(auth.NewKeyring(cfg.requiredKey(cfg.Key)))
@@ -140,46 +144,50 @@ func (c *ServerConfig) requiredKey(key []byte) []byte {
 	return key
 }
 
-// Start accepts connections from l until Shutdown or Close, and closes l then. It returns at once.
-// If accepting fails earlier, the error is logged.
+// Start serves connections from l in the background until Shutdown or Close, which close l. If
+// accepting fails before that, the error is logged.
 func (s *Server) Start(l net.Listener) { s.plain.Start(l, s.cfg.TLS, false) }
 
-// StartClients is Start for a listener that serves outside clients only. cfg is its TLS
-// configuration. If nil, it serves plain HTTP.
+// StartClients is like [Server.Start] for a listener that serves only clients outside the cluster.
+// cfg is its TLS configuration. If nil, it serves plain HTTP.
 func (s *Server) StartClients(l net.Listener, cfg *tls.Config) { s.plain.Start(l, cfg, true) }
 
-// LoadMemory is the memory of a value that is being read from an origin. Reserve waits until it
-// holds a number of bytes in all, and fails if three quarters of its context's time pass first.
-// Release returns the memory, and must be called in the end.
+// LoadMemory accounts for the memory of a value that is being read from an origin. Its method
+// Reserve waits until the given total number of bytes is reserved, and fails once three quarters of
+// the time to its context's deadline have passed. Release frees the reservation, and must always be
+// called.
 type LoadMemory = limits.Load
 
-// NewLoadMemory returns memory that counts towards the Server's limit for values in transit. It
-// holds nothing yet.
+// NewLoadMemory returns an empty reservation that counts towards the Server's memory limit for
+// values in transit.
 func (s *Server) NewLoadMemory() *LoadMemory { return s.service.Transit.NewLoad() }
 
-// ChunkMemory is the memory of a value that a StreamHandler holds for a download. It counts towards
-// the Server's limit for values in transit. A nil ChunkMemory counts nothing, and never waits.
+// ChunkMemory accounts for the memory of a value that a [StreamHandler] holds for a download. It
+// counts towards the Server's memory limit for values in transit. A nil ChunkMemory counts nothing,
+// and never waits.
 //
-// Call Reserve, or TryReserve for a value that is read ahead. Then get the value, call Fill, and in
-// the end Release. Pass the value to a Write only if MayBlock allows it, or else copy small pieces.
-// Ask IsWanted several times a second. If it is, drop the value and call Release.
+// Call Reserve, or TryReserve for read-ahead. Then fetch the value, call Fill, and finally call
+// Release. Pass the value itself to a Write only if MayBlock allows it; otherwise copy it in small
+// pieces. Poll IsWanted several times a second, and if it returns true, drop the value and call
+// Release.
 type ChunkMemory = limits.Chunk
 
-// NewChunkMemory returns memory for the value of a key. It holds nothing yet. It is nil if the
-// value is short or ctx is not that of a request to ServeStream.
+// NewChunkMemory returns an empty reservation for the value of a key. It returns nil if the value
+// is small, or if ctx does not come from a call of ServeStream.
 func NewChunkMemory(ctx context.Context, key string, bytes int) *ChunkMemory {
 	return limits.NewChunk(ctx, key, bytes)
 }
 
-// SetKeys replaces the keys while requests are in flight. Requests may then be signed with use or
-// one of accept. If use is empty, requests need no signature, unless RequireAuth is set.
+// SetKeys rotates the keys, and may be called while requests are in flight. Requests may then be
+// signed with use or any key in accept. If use is empty, requests need no signature, unless
+// RequireAuth is set.
 func (s *Server) SetKeys(use []byte, accept ...[]byte) {
 	s.service.Verifier.Keyring.Set(s.cfg.requiredKey(use), accept)
 	s.sessions.ChangeKeys()
 }
 
-// SetTokens replaces Token and AcceptTokens while requests are in flight. An upgraded connection
-// that has shown a removed token is closed within 5 s.
+// SetTokens replaces Token and AcceptTokens, and may be called while requests are in flight. A
+// connection with frames that authenticated with a removed token is closed within 5 s.
 func (s *Server) SetTokens(token string, accept ...string) {
 	s.service.Verifier.SetTokens(append([]string{token}, accept...))
 	s.sessions.ChangeTokens()
@@ -196,8 +204,9 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	return s.sessions.Wait(ctx)
 }
 
-// Close ends all connections at once, and waits for the Handler's calls on them, whose contexts end
-// as well. Upgraded connections are the Server's own, even if another http.Server accepted them.
+// Close immediately closes all connections, cancels the contexts of the Handler's calls on them,
+// and waits for those calls. That includes connections with frames that another [http.Server]
+// accepted.
 func (s *Server) Close() error {
 	// The Handler's context must be ended here. net/http does not notice the end of a connection if
 	// bytes of a further request have arrived.
@@ -207,14 +216,15 @@ func (s *Server) Close() error {
 	return err
 }
 
-// ServeHTTP serves paths under Prefix with the Handler, and others with the Fallback. It takes
-// paths as they were sent. Another http.Server may call it, but Close neither ends such calls nor
+// ServeHTTP serves paths under [Prefix] with the Handler, and other paths with the Fallback. It
+// does not clean paths. Another [http.Server] may call it, but Close neither cancels such calls nor
 // waits for them.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.plain.ServeHTTP(w, r) }
 
-// IsLocal reports whether a program on this machine sent r, without a proxy in between. With
-// RequireAuth, r must show the Token as well. An error means that r must be refused regardless of
-// its sender: it shows a wrong token, or a browser on this machine sent it for a foreign web page.
+// IsLocal reports whether r comes directly from a program on this machine, without a proxy in
+// between. With RequireAuth, r must also carry the Token. An error means that r must be rejected
+// whoever sent it: it has a wrong token, or it is a cross-site request from a browser on this
+// machine.
 func (s *Server) IsLocal(r *http.Request) (bool, error) {
 	c, err := auth.Identify(r, s.service.Verifier.Tokens())
 	return c.Local && s.service.Verifier.Admits(c), err
@@ -234,8 +244,9 @@ func (s *Server) CheckClient(r *http.Request) error {
 	return auth.ErrNoToken
 }
 
-// MayBeMember reports whether a server without a Key takes the sender of r for a member: it says
-// that it is one, or comes from the host of one. That proves nothing. With a Key it returns false.
+// MayBeMember reports whether a server without a Key treats the sender of r as a member, because it
+// claims to be one or connects from a member's host. This is not authentication. With a Key,
+// MayBeMember returns false.
 func (s *Server) MayBeMember(r *http.Request) bool {
 	v := s.service.Verifier
 	c, err := auth.Identify(r, v.Tokens())

@@ -10,12 +10,12 @@ import (
 // Prefix is the path prefix of the protocol.
 const Prefix = wire.Prefix
 
-// MinCutValue is the length in bytes from which a Server sends a member only the Part of a value
-// that it has asked for.
+// MinCutValue is the minimum size in bytes of a value for which a [Server] sends a member only the
+// requested [Part]. Smaller values are sent whole.
 const MinCutValue = wire.MinLargeValue
 
-// MaxValueBytes is the length of the longest value that any member may hold. Members ask each other
-// with it as Request.MaxReply, because their own limits may differ.
+// MaxValueBytes is the size of the largest value that any member may store. Members use it as the
+// MaxReply of their requests to each other, because their own limits may differ.
 const MaxValueBytes = min(math.MaxInt32, math.MaxInt/2) // sums with it must not overflow
 
 // Limits of a GetMany.
@@ -37,16 +37,16 @@ type (
 	// Whole describes the value of which a Response has only a Part.
 	Whole = wire.Whole
 
-	// Call is one of several requests that are sent together, and its outcome.
+	// Call is one request of a batch for [Client.ExchangeAll], with its result.
 	Call = wire.Call
 
-	// Change is what an Update or an Order does.
+	// Change describes the modification that an Update or an Order makes.
 	Change = wire.Change
 
 	// Op is the operation that a Request asks for.
 	Op = wire.Op
 
-	// Code says how a request ended.
+	// Code is the status of a Response.
 	Code = wire.Code
 )
 
@@ -54,13 +54,13 @@ type (
 const (
 	Get     = wire.Get     // read the value of a key
 	Set     = wire.Set     // store a value under a key
-	Remove  = wire.Remove  // forget a key
-	Purge   = wire.Purge   // forget all keys of a group
+	Remove  = wire.Remove  // invalidate or delete a key
+	Purge   = wire.Purge   // remove all keys of a group
 	GetMany = wire.GetMany // read the values of many keys of a group
 
-	RemovePrefix = wire.RemovePrefix // forget all keys of a group that begin with Key
-	Update       = wire.Update       // change a key, depending on what the cache holds of it
-	Order        = wire.Order        // a member asks another one to order a write, or to help with that
+	RemovePrefix = wire.RemovePrefix // remove all keys of a group that begin with Key
+	Update       = wire.Update       // atomically modify a key, as memcached's commands do
+	Order        = wire.Order        // between members: have a key's owner sequence a write, or coordinate one
 )
 
 // The codes. Their numbers, names and HTTP statuses are part of the protocol.
@@ -75,15 +75,15 @@ const (
 	Unauthorized = wire.Unauthorized // the signature is missing or wrong
 	Origin       = wire.Origin       // the origin failed
 	Timeout      = wire.Timeout      // the origin took too long, or the request's own deadline passed
-	Overloaded   = wire.Overloaded   // too many loads wait already: try again later, but not at another member
-	Unreachable  = wire.Unreachable  // the write was carried out here, but not every member could be told
+	Overloaded   = wire.Overloaded   // too many loads are queued: retry later, but not at another member
+	Unreachable  = wire.Unreachable  // the write was applied here, but did not reach every member
 	Unavailable  = wire.Unavailable  // the member is closing
 	Internal     = wire.Internal     // a bug
-	Omitted      = wire.Omitted      // an item of GetMany: the reply has no room for its value
-	Exists       = wire.Exists       // an Update needs the key to be missing, and it is not
-	Conflict     = wire.Conflict     // the key was written since the sender of an Update has read it
-	NotNumber    = wire.NotNumber    // an Update needs a number, and the value is none
-	Unsupported  = wire.Unsupported  // an Update needs what another member does not know
+	Omitted      = wire.Omitted      // an item of GetMany whose value did not fit into the response
+	Exists       = wire.Exists       // an Update requires the key to be absent, but it exists
+	Conflict     = wire.Conflict     // the key was written after the sender of an Update read it
+	NotNumber    = wire.NotNumber    // an Update requires a numeric value
+	Unsupported  = wire.Unsupported  // an Update requires a feature that another member lacks
 )
 
 type (
@@ -105,15 +105,15 @@ type (
 	// Replier answers one Order of an OrderHandler.
 	Replier = wire.Replier
 
-	// Canceler is the Handler's side of an Order that has not been answered: see [Replier].
+	// Canceler lets a Handler learn that a pending Order was canceled: see [Replier].
 	Canceler = wire.Canceler
 
-	// QuickHandler is a Handler that mostly answers some Orders of members without waiting.
+	// QuickHandler is a Handler that can answer some Orders of members without waiting.
 	//
 	// Deprecated: A Server ignores it. Use OrderHandler.
 	QuickHandler = wire.QuickHandler
 
-	// SizedHandler is a Handler that knows roughly how long its values are.
+	// SizedHandler is a Handler that can estimate the size of its values.
 	SizedHandler = wire.SizedHandler
 
 	// StreamHandler is a Handler that writes some replies in plain HTTP itself.
@@ -126,17 +126,19 @@ type (
 	KeyLimiter = wire.KeyLimiter
 )
 
-// ErrClosed is what Do returns after the Client was closed.
+// ErrClosed is returned by [Client.Do] after the Client was closed.
 var ErrClosed = endpoint.ErrClosed
 
-// ErrNotSent is wrapped by an error of Do if a request with Once cannot have reached the member.
+// ErrNotSent is wrapped in the error from [Client.Do] if a request with Once set cannot have
+// reached the member.
 var ErrNotSent = wire.ErrNotSent
 
 // Codes returns every code, in order.
 func Codes() []Code { return wire.Codes() }
 
-// AppendEscaped appends s to dst, percent-encoded as the path of a request has it.
+// AppendEscaped appends s to dst, percent-encoded as in the path of a request.
 func AppendEscaped(dst []byte, s string) []byte { return wire.AppendEscaped(dst, s) }
 
-// ErrQuery is the reason with which a query after a key is refused: see QueryHandler.
+// ErrQuery is the reason for rejecting a URL that has a query string after the key: see
+// [QueryHandler].
 var ErrQuery = wire.ErrQuery

@@ -1,4 +1,11 @@
-// Package simnet provides networks for tests of members: one in memory, and one that loses packets.
+// Package simnet provides simulated networks for testing package [membership] under latency, packet
+// loss and network partitions.
+//
+// [New] creates an in-memory [Network]. Give each member its own [Network.Host] as
+// [membership.Config.Network], and then inject faults with [Network.Cut] or [Network.Shape]. The
+// network opens no sockets, so it also works with [testing/synctest].
+//
+// [Lossy] adds packet loss to any other network, such as a real [membership.IPNetwork].
 package simnet
 
 import (
@@ -16,7 +23,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 )
 
-// Network connects any number of hosts in one process. Its methods may be called concurrently.
+// Network is an in-memory network that connects any number of hosts. It is safe for concurrent use.
 type Network struct {
 	config  Config
 	traffic struct{ packets, packetBytes, streams, streamBytes atomic.Int64 }
@@ -27,9 +34,9 @@ type Network struct {
 	shape func(Path) Link
 }
 
-// Config sets the quality of a network. The zero value is a perfect one.
+// Config sets the latency and packet loss of a [Network]. The zero value has neither.
 type Config struct {
-	Delay time.Duration // of each packet, and of opening a stream
+	Delay time.Duration // latency of each packet, and of opening a stream
 	Loss  float64       // share of packets that are lost, 0 to 1
 }
 
@@ -38,36 +45,36 @@ func New(c Config) *Network {
 	return &Network{config: c, ports: make(map[netip.AddrPort]*port)}
 }
 
-// Host returns the network as the host with that IP sees it.
+// Host returns the network interface of the host with the given IP address.
 func (n *Network) Host(ip netip.Addr) membership.Network { return host{n, ip} }
 
-// Cut drops everything between two hosts for which cut returns true. With nil, all paths work
-// again.
+// Cut partitions the network: it blocks all traffic from one host to another if cut returns true
+// for them. Cut(nil) heals the partition.
 func (n *Network) Cut(cut func(from, to netip.Addr) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cut = cut
 }
 
-// Shape sets the quality of each path, instead of Config. With nil, Config applies again. The
-// network calls shape for each packet, from any goroutine.
+// Shape sets the latency and packet loss per path, overriding the [Config]. Shape(nil) restores the
+// Config. shape is called for each packet, from any goroutine.
 func (n *Network) Shape(shape func(Path) Link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.shape = shape
 }
 
-// Path is the way from one host to another, for packets or for the streams of one port.
+// Path is a one-way route between two hosts, either for packets or for the streams of one port.
 type Path struct {
 	From, To netip.Addr
 	Port     uint16 // for streams, the port of the host that listens; 0 for packets
 }
 
-// Link is the quality of a Path.
+// Link describes the conditions on a [Path].
 type Link struct {
-	Cut   bool          // nothing gets through; data of streams arrives when the path works again
-	Loss  float64       // share of packets that are lost, 0 to 1; streams send them again
-	Delay time.Duration // of each packet, and of the data of streams
+	Cut   bool          // blocks the path; stream data is delivered once it is restored
+	Loss  float64       // fraction of packets that are lost, 0 to 1; streams retransmit them
+	Delay time.Duration // latency of packets and of stream data
 }
 
 // link returns the quality of a path.
@@ -257,8 +264,8 @@ func (p *port) Accept() (net.Conn, error) {
 
 func (p *port) Addr() net.Addr { return net.TCPAddrFromAddrPort(p.addr) }
 
-// Lossy returns a network like n that loses some of the packets sent. loss is their share, from 0
-// to 1. Streams are not affected.
+// Lossy wraps n in a network that drops the fraction loss, from 0 to 1, of the packets that it
+// sends. Streams are not affected.
 func Lossy(n membership.Network, loss float64) membership.Network { return lossy{n, loss} }
 
 type lossy struct {

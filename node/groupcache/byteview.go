@@ -6,8 +6,8 @@ import (
 	"io"
 )
 
-// ByteView is an immutable value. It is used as a value type, like a time.Time. The zero ByteView
-// is empty.
+// ByteView is an immutable view of a cached value. Pass it by value, like a [time.Time]. The zero
+// ByteView is empty.
 type ByteView struct {
 	b []byte // shared with the cache
 }
@@ -24,28 +24,28 @@ func (v ByteView) String() string { return string(v.b) }
 // At returns the byte at index i.
 func (v ByteView) At(i int) byte { return v.b[i] }
 
-// Slice returns the view of the bytes between two indices.
+// Slice returns a view of the bytes in [from, to).
 func (v ByteView) Slice(from, to int) ByteView { return ByteView{v.b[from:to]} }
 
-// SliceFrom returns the view of the bytes from an index on.
+// SliceFrom returns a view of the bytes from index from to the end.
 func (v ByteView) SliceFrom(from int) ByteView { return ByteView{v.b[from:]} }
 
-// Copy copies the bytes to dest, as far as they fit, and returns how many it has copied.
+// Copy copies as many bytes as fit into dest, and returns the number copied.
 func (v ByteView) Copy(dest []byte) int { return copy(dest, v.b) }
 
 // Equal reports whether two views have the same bytes.
 func (v ByteView) Equal(b2 ByteView) bool { return bytes.Equal(v.b, b2.b) }
 
-// EqualString reports whether the bytes are those of s.
+// EqualString reports whether the view has the same bytes as s.
 func (v ByteView) EqualString(s string) bool { return string(v.b) == s }
 
-// EqualBytes reports whether the bytes are those of b2.
+// EqualBytes reports whether the view has the same bytes as b2.
 func (v ByteView) EqualBytes(b2 []byte) bool { return bytes.Equal(v.b, b2) }
 
 // Reader returns a reader of the bytes.
 func (v ByteView) Reader() io.ReadSeeker { return bytes.NewReader(v.b) }
 
-// ReadAt implements io.ReaderAt.
+// ReadAt implements [io.ReaderAt].
 func (v ByteView) ReadAt(p []byte, off int64) (n int, err error) {
 	if off < 0 {
 		return 0, errors.New("groupcache: read at a negative offset")
@@ -53,7 +53,7 @@ func (v ByteView) ReadAt(p []byte, off int64) (n int, err error) {
 	return bytes.NewReader(v.b).ReadAt(p, off)
 }
 
-// WriteTo implements io.WriterTo.
+// WriteTo implements [io.WriterTo].
 func (v ByteView) WriteTo(w io.Writer) (n int64, err error) {
 	written, err := w.Write(v.b)
 	if err == nil && written < len(v.b) {

@@ -1,43 +1,57 @@
-// Package groupcache has the API of github.com/golang/groupcache, on top of a node of this project.
-// A program that uses groupcache changes the import, and nothing else:
+// Package groupcache is a drop-in replacement for github.com/golang/groupcache that runs on a
+// p2pcache [node.Node]. To migrate, change the import path:
 //
 //	import "github.com/p2pcache/p2pcache/node/groupcache"
 //
-// The documentation of golang/groupcache holds here as well. Processes with either package serve
-// each other, so they can be replaced one by one.
+// Use it as you use the original. Create a [Group] with [NewGroup] and a [Getter] that loads
+// values, connect the processes with [NewHTTPPool] and [HTTPPool.Set], and read with [Group.Get].
+// Processes with either package can serve each other, so you can migrate with a rolling deploy.
 //
-// # What differs
+// For TTLs, writes and typed values, use package [node] or [github.com/p2pcache/p2pcache/node/memo]
+// instead. The [migration guide] maps the APIs.
 //
-//   - Groups that were used before there was a pool ask its peers as well, and load again what they
-//     held before.
-//   - While a peer is down, the next one loads its keys once for all processes.
-//   - A Get ends when its context does. The Getter's context has the values of the caller's, but
-//     not its type or its end, because other callers may wait for the same load. It is never nil.
-//     It ends if all callers have left, and the load has taken ten seconds.
-//   - A Getter that panics fails the Get with an error.
-//   - The hot cache has copies of what is asked for often, and not of one value in ten.
-//   - A full group evicts by recency and frequency, and copies take at most an eighth of it.
-//   - Keys have up to 256 KiB, and values up to 1 GiB.
-//   - The ring is this project's, and needs neither Replicas nor HashFn of HTTPPoolOptions.
-//   - Stats counts what peers have asked for within a second.
-//   - The first load and pools start goroutines, which last as long as the process.
-//   - Mounting the pool that NewHTTPPool has registered does not panic.
+// # Differences from golang/groupcache
 //
-// # How peers are asked
+//   - A group that was used before the pool was created also uses the pool's peers, and reloads
+//     what it had cached.
+//   - While a peer is down, the next peer on the ring loads its keys, once for all processes.
+//   - A Get returns when its context is done. Because other callers may share the load, the
+//     Getter's context has the values of the caller's context, but not its concrete type, deadline
+//     or cancellation. It is never nil. It is canceled once the load has run for ten seconds and no
+//     caller is waiting.
+//   - If a Getter panics, the Get returns an error.
+//   - The hot cache keeps frequently requested keys, instead of a random tenth of the fetched
+//     values. With plain HTTP (see below) or a custom [PeerPicker], it still keeps a random tenth.
+//   - Eviction considers both recency and frequency. The hot cache takes at most an eighth of a
+//     full group.
+//   - Keys are limited to 256 KiB, and values to 1 GiB.
+//   - Keys are placed by p2pcache's consistent hash, so [HTTPPoolOptions.Replicas] and
+//     [HTTPPoolOptions.HashFn] are ignored.
+//   - Requests from peers can take up to a second to appear in [Stats].
+//   - The first load and the pool start goroutines that run until the process exits.
+//   - Mounting the pool again after NewHTTPPool has registered it does not panic.
 //
-// The processes of a pool are members of a cluster, which HTTPPool.Node gives access to. They ask
-// each other over a protocol that is faster than groupcache's, at the same address and path.
+// # Peer protocol
 //
-// Programs may depend on plain HTTP requests. So the pool sends such requests, in groupcache's
-// protocol, if HTTPPool.Transport or HTTPPool.Context is set, if the URLs are https without a TLS
-// configuration in HTTPPoolOptions.Node, or if the process is not one of the peers itself.
+// The processes of a pool are the members of a p2pcache cluster, which you can reach through
+// [HTTPPool.Node]. They use a faster protocol than groupcache's, at the same address and path.
 //
-// # Who may write
+// Some programs depend on plain HTTP requests, so the pool falls back to groupcache's protocol if:
 //
-// Everybody who reaches the pool may read, as with golang/groupcache. Nodes also write to each
-// other, to remove keys and to hand over values. Without a Secret in HTTPPoolOptions.Node, the pool
-// takes a write only with the ClientToken, or from the address of a peer and not through a proxy.
-// So other programs on a peer's machine can write, and so can a proxy there that adds no field such
-// as X-Forwarded-For. Set a Secret if there are such programs, or if the peers connect from other
-// addresses than those in their URLs.
+//   - [HTTPPool.Transport] or [HTTPPool.Context] is set;
+//   - the peer URLs use https, and [HTTPPoolOptions.Node] has no TLS configuration; or
+//   - the process is not in its own list of peers.
+//
+// # Access control
+//
+// As with golang/groupcache, anyone who can reach the pool can read from it. Peers also write to
+// each other, to invalidate keys and to hand off values. Without a Secret in
+// [HTTPPoolOptions.Node], the pool accepts a write only if it carries the ClientToken, or comes
+// from a peer's address and not through a proxy.
+//
+// Other programs on a peer's machine can therefore write, and so can a proxy on that machine that
+// adds no header such as X-Forwarded-For. Set a Secret if that is a concern, or if peers connect
+// from addresses other than those in their URLs.
+//
+// [migration guide]: https://github.com/p2pcache/p2pcache/blob/main/docs/groupcache.md
 package groupcache

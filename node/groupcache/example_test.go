@@ -50,7 +50,7 @@ func Example() {
 	// members: 1
 }
 
-// A pool can find its peers by gossip, instead of a list that HTTPPool.Set gets.
+// A pool can discover its peers by gossip, instead of getting a list from HTTPPool.Set.
 func ExampleHTTPPool_Node() {
 	pool := groupcache.NewHTTPPoolOpts("http://127.0.0.1:8000", &groupcache.HTTPPoolOptions{
 		Node: node.Config{Gossip: "127.0.0.1:7946"}, // with a Secret, unless it is on loopback

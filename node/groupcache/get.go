@@ -8,8 +8,9 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// Get passes the value of a key to dest. It returns the Getter's own error, an error of dest, or
-// that of ctx if ctx ends first.
+// Get stores the value of a key in dest. It takes the value from local memory, from the peer that
+// owns the key, or from the [Getter]. It returns the Getter's error unwrapped, an error from dest,
+// or ctx's error if ctx is done first.
 func (g *Group) Get(ctx context.Context, key string, dest Sink) error {
 	g.Stats.Gets.Add(1)
 	if dest == nil {

@@ -13,21 +13,21 @@ import (
 
 // A Getter loads the value of a key.
 type Getter interface {
-	// Get passes the value of a key to dest. The value of a key must never change: it is kept until
-	// it is evicted.
+	// Get loads the value of a key into dest. The value of a key must never change, because it
+	// stays cached until it is evicted.
 	Get(ctx context.Context, key string, dest Sink) error
 }
 
-// A GetterFunc is a Getter that is a function.
+// GetterFunc adapts a function to the [Getter] interface.
 type GetterFunc func(ctx context.Context, key string, dest Sink) error
 
-// Get implements Getter.
+// Get implements [Getter].
 func (f GetterFunc) Get(ctx context.Context, key string, dest Sink) error { return f(ctx, key, dest) }
 
-// Group is a named set of keys with one Getter, spread over the processes of a pool. It is safe for
-// concurrent use.
+// Group is a cache namespace with one [Getter], distributed over the processes of a pool. It is
+// safe for concurrent use.
 type Group struct {
-	// Stats counts what the group has done.
+	// Stats holds the group's counters.
 	Stats Stats // first, so that it is aligned on 32-bit processors
 
 	name       string
@@ -50,11 +50,13 @@ type Group struct {
 	forPeers call         // loads for peers that are not in Stats.Loads yet
 }
 
-// NewGroup makes a group. It keeps up to cacheBytes of keys and values, or none if that is 0 or
-// negative. Copies from peers of a program's own PeerPicker may take an eighth more. NewGroup
-// panics if there is a group of that name, or if getter is nil.
+// NewGroup creates a group that caches up to cacheBytes of keys and values in this process. If
+// cacheBytes is 0 or negative, nothing is cached. Values fetched over plain HTTP or through a
+// custom [PeerPicker] may take an additional eighth. NewGroup panics if the name is already in use,
+// or if getter is nil.
 //
-// Concurrent Gets of a key share one call of the Getter, in all processes of a pool.
+// Concurrent Gets of a key share one call of the Getter (singleflight), across all processes of the
+// pool.
 func NewGroup(name string, cacheBytes int64, getter Getter) *Group {
 	if getter == nil {
 		panic("groupcache: the Getter of group " + name + " is nil")

@@ -6,35 +6,35 @@ import (
 	message "github.com/p2pcache/p2pcache/node/groupcache/groupcachepb"
 )
 
-// Context is context.Context, for programs that were written for early versions of groupcache.
+// Context is an alias of [context.Context], for programs written for early versions of groupcache.
 type Context = context.Context
 
-// ProtoGetter is a peer that can be asked for a value.
+// ProtoGetter is the interface for fetching a value from a peer.
 type ProtoGetter interface {
-	// Get gets the value of a group's key from the peer.
+	// Get fetches the value of the group and key that in names, and stores it in out.
 	Get(ctx context.Context, in *message.GetRequest, out *message.GetResponse) error
 }
 
-// PeerPicker knows which peer owns a key.
+// PeerPicker locates the peer that owns a key.
 type PeerPicker interface {
-	// PickPeer returns the peer that owns a key. It returns false if this process does.
+	// PickPeer returns the peer that owns a key, or false if this process owns it.
 	PickPeer(key string) (peer ProtoGetter, ok bool)
 }
 
-// NoPeers is a PeerPicker of a process without peers.
+// NoPeers is a [PeerPicker] that never picks a peer.
 type NoPeers struct{}
 
-// PickPeer implements PeerPicker.
+// PickPeer implements [PeerPicker].
 func (NoPeers) PickPeer(key string) (peer ProtoGetter, ok bool) { return nil, false }
 
-// RegisterPeerPicker registers the function that returns the PeerPicker of all groups. It is called
-// once for each group. A program may register one function, here or with
-// RegisterPerGroupPeerPicker. A second one panics. NewHTTPPool registers one.
+// RegisterPeerPicker registers a function that returns the [PeerPicker]. It is called once per
+// group. A program can register only one such function, whether here, with
+// [RegisterPerGroupPeerPicker] or by creating an [HTTPPool]. A second registration panics.
 func RegisterPeerPicker(fn func() PeerPicker) {
 	RegisterPerGroupPeerPicker(func(string) PeerPicker { return fn() })
 }
 
-// RegisterPerGroupPeerPicker is RegisterPeerPicker for a function that gets the name of the group.
+// RegisterPerGroupPeerPicker is like [RegisterPeerPicker], but passes the group's name to fn.
 func RegisterPerGroupPeerPicker(fn func(groupName string) PeerPicker) {
 	if !newPicker.CompareAndSwap(nil, &fn) {
 		panic("groupcache: a second PeerPicker is registered, or a second pool made")

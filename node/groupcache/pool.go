@@ -19,14 +19,15 @@ import (
 
 const defaultBasePath = "/_groupcache/"
 
-// HTTPPool is the set of processes that share the groups. Each has its own HTTPPool, which serves
-// the others and finds the owner of a key. It lasts as long as the process.
+// HTTPPool connects this process to its peers: it serves their requests, and locates the owner of
+// each key. A process has at most one HTTPPool, which runs until the process exits.
 type HTTPPool struct {
-	// Context returns the context for a request of a peer. If nil, it is the request's own.
+	// Context returns the context in which a peer's request is served. If nil, the request's own
+	// context is used.
 	Context func(*http.Request) context.Context
 
-	// Transport returns what sends a request to a peer. If nil, it is http.DefaultTransport. Set it
-	// before the peers.
+	// Transport returns the RoundTripper for requests to peers. If nil, http.DefaultTransport is
+	// used. Assign it before calling Set.
 	Transport func(context.Context) http.RoundTripper
 
 	opts HTTPPoolOptions
@@ -38,26 +39,27 @@ type HTTPPool struct {
 	nodeAsks atomic.Bool // the node can ask the peers, so that no httpPeer has to
 }
 
-// HTTPPoolOptions are the settings of a pool.
+// HTTPPoolOptions configures an [HTTPPool].
 type HTTPPoolOptions struct {
-	// BasePath is the path at which all peers are served. If empty, it is /_groupcache/.
+	// BasePath is the URL path that all peers serve. If empty, /_groupcache/.
 	BasePath string
 
-	// Replicas and HashFn have no effect: the ring of this project needs neither.
+	// Replicas and HashFn are ignored, because p2pcache uses its own consistent hash.
 	Replicas int
 	HashFn   func(data []byte) uint32
 
-	// Node configures the node of the pool, and is new in this package. With Gossip and a Secret,
-	// the processes can find each other without a list, by Join of HTTPPool.Node. With a Secret,
-	// all requests must be signed, which neither golang/groupcache nor HTTPPool.Transport can do.
-	// If zero, the node does not gossip, and HTTPPool.Set tells it its peers.
+	// Node configures the pool's node; golang/groupcache has no such field. If zero, the node does
+	// not gossip, and gets its peers from HTTPPool.Set. With Gossip and a Secret, processes can
+	// discover each other instead: call Join on the result of HTTPPool.Node. With a Secret, all
+	// requests must be signed, which neither golang/groupcache nor HTTPPool.Transport can do.
 	Node node.Config
 }
 
-// NewHTTPPool makes the pool of this process, and serves it with http.DefaultServeMux. self is the
-// URL at which the peers reach this process, such as http://10.0.0.1:8000. A second pool panics.
+// NewHTTPPool creates this process's pool, and registers it with [http.DefaultServeMux]. self is
+// the base URL at which peers reach this process, such as "http://10.0.0.1:8000". Creating a second
+// pool panics.
 //
-// The program may also mount the pool itself, at /_groupcache/ or for all paths.
+// The program may also mount the pool itself, at /_groupcache/ or at /.
 func NewHTTPPool(self string) *HTTPPool {
 	p := NewHTTPPoolOpts(self, nil)
 	// These patterns are more specific than what a program would register for the pool. So
@@ -70,8 +72,8 @@ func NewHTTPPool(self string) *HTTPPool {
 	return p
 }
 
-// NewHTTPPoolOpts is NewHTTPPool with options, or nil for none. The program has to serve the pool.
-// NewHTTPPoolOpts panics if the options cannot work.
+// NewHTTPPoolOpts is like [NewHTTPPool] with options, which may be nil, but does not register the
+// pool: the program must mount it on an HTTP server. It panics if the options are invalid.
 func NewHTTPPoolOpts(self string, o *HTTPPoolOptions) *HTTPPool {
 	p := &HTTPPool{}
 	if o != nil {
@@ -113,11 +115,12 @@ func (p *HTTPPool) requestContext(r *http.Request) context.Context {
 	return context.WithValue(p.Context(r), callKey{}, r.Context().Value(callKey{}))
 }
 
-// Node returns the pool's node, which is a member of the cluster of all peers.
+// Node returns the pool's node, which is this process's member of the cluster.
 func (p *HTTPPool) Node() *node.Node { return p.node }
 
-// Set sets the URLs of all peers. Every process must have the same list, with its own URL as it was
-// given to NewHTTPPool. A process whose URL is not in the list only asks the others.
+// Set replaces the list of peer URLs. All processes must use the same list, in which each one's URL
+// is spelled as it was passed to [NewHTTPPool]. A process that is not in the list owns no keys, and
+// fetches from the others.
 func (p *HTTPPool) Set(peers ...string) {
 	p.setting.Lock()
 	defer p.setting.Unlock()
@@ -131,8 +134,8 @@ func (p *HTTPPool) Set(peers ...string) {
 	p.nodeAsks.Store(len(members) > 0 && err == nil)
 }
 
-// PickPeer implements PeerPicker. The owner of a key is another one in each group, so a group may
-// ask another peer.
+// PickPeer implements [PeerPicker]. Ownership also depends on the group's name, so a [Group] may
+// pick a different peer for the same key.
 func (p *HTTPPool) PickPeer(key string) (ProtoGetter, bool) { return p.pickPeer("", key) }
 
 // owns reports whether this process owns a key.
@@ -141,8 +144,8 @@ func (p *HTTPPool) owns(group, key string) bool {
 	return len(owners) == 0 || owners[0].Name == p.node.Self().Name
 }
 
-// ServeHTTP implements http.Handler. It answers peers from memory or with the Getter, and asks
-// none. Without a secret, it takes writes only from the addresses of the peers.
+// ServeHTTP implements [http.Handler]. It answers peers from memory or by calling the [Getter], and
+// never forwards a request. The package documentation says who may write.
 func (p *HTTPPool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path, ok := strings.CutPrefix(r.URL.EscapedPath(), p.opts.BasePath)
 	if !ok || !isGet(r) {

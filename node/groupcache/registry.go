@@ -19,23 +19,23 @@ var (
 	pool   *HTTPPool // nil if there is none
 )
 
-// GetGroup returns the group of that name, or nil if there is none.
+// GetGroup returns the group with the given name, or nil if there is none.
 func GetGroup(name string) *Group {
 	mu.RLock()
 	defer mu.RUnlock()
 	return groups[name]
 }
 
-// RegisterNewGroupHook registers a function that is called with each new group. A second one
-// panics.
+// RegisterNewGroupHook registers a function that is called with each new group. A second
+// registration panics.
 func RegisterNewGroupHook(fn func(*Group)) {
 	if !groupHook.CompareAndSwap(nil, &fn) {
 		panic("groupcache: a second hook for new groups is registered")
 	}
 }
 
-// RegisterServerStart registers a function that is called before the first group is made. A second
-// one panics.
+// RegisterServerStart registers a function that is called before the first group is created. A
+// second registration panics.
 func RegisterServerStart(fn func()) {
 	if !startHook.CompareAndSwap(nil, &fn) {
 		panic("groupcache: a second hook for the first group is registered")

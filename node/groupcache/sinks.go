@@ -8,7 +8,8 @@ import (
 	"google.golang.org/protobuf/protoadapt"
 )
 
-// A Sink receives a value: from a Getter, which calls one of the methods, or from Group.Get.
+// A Sink receives a value. A [Getter] calls one of its methods to deliver the loaded value, and a
+// caller of [Group.Get] passes a Sink to receive the result.
 type Sink interface {
 	// SetString sets the value to s.
 	SetString(s string) error
@@ -46,7 +47,7 @@ func (s sink) SetProto(m protoadapt.MessageV1) error {
 
 func (s sink) setView(v ByteView) error { return s(v) }
 
-// StringSink returns a Sink that sets a string.
+// StringSink returns a [Sink] that stores the value in *sp.
 func StringSink(sp *string) Sink {
 	return sink(func(v ByteView) error {
 		*sp = v.String()
@@ -54,7 +55,8 @@ func StringSink(sp *string) Sink {
 	})
 }
 
-// ByteViewSink returns a Sink that sets a ByteView, without a copy. It panics if dst is nil.
+// ByteViewSink returns a [Sink] that stores the value in *dst without copying it. It panics if dst
+// is nil.
 func ByteViewSink(dst *ByteView) Sink {
 	if dst == nil {
 		panic("groupcache: ByteViewSink of a nil *ByteView")
@@ -65,12 +67,13 @@ func ByteViewSink(dst *ByteView) Sink {
 	})
 }
 
-// ProtoSink returns a Sink that decodes a message into m.
+// ProtoSink returns a [Sink] that decodes the value into the protobuf message m.
 func ProtoSink(m protoadapt.MessageV1) Sink {
 	return sink(func(v ByteView) error { return proto.Unmarshal(v.b, protoadapt.MessageV2Of(m)) })
 }
 
-// AllocatingByteSliceSink returns a Sink that sets a byte slice to a copy, which the caller owns.
+// AllocatingByteSliceSink returns a [Sink] that stores a newly allocated copy of the value in *dst.
+// The caller owns the copy.
 func AllocatingByteSliceSink(dst *[]byte) Sink {
 	return sink(func(v ByteView) error {
 		if dst == nil {
@@ -81,8 +84,8 @@ func AllocatingByteSliceSink(dst *[]byte) Sink {
 	})
 }
 
-// TruncatingByteSliceSink returns a Sink that fills a byte slice. What does not fit is left out. If
-// the value is shorter, so is the slice then.
+// TruncatingByteSliceSink returns a [Sink] that copies up to len(*dst) bytes into *dst, and drops
+// the rest. If the value is shorter, *dst is shortened to its length.
 func TruncatingByteSliceSink(dst *[]byte) Sink {
 	return sink(func(v ByteView) error {
 		if dst == nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// AtomicInt is an int64 that is changed and read atomically.
+// AtomicInt is an int64 that is accessed atomically.
 type AtomicInt int64
 
 // Add adds n.
@@ -19,27 +19,27 @@ func (i *AtomicInt) Get() int64 { return atomic.LoadInt64((*int64)(i)) }
 // String returns the number in decimal.
 func (i *AtomicInt) String() string { return strconv.FormatInt(i.Get(), 10) }
 
-// Stats counts what a group has done in this process.
+// Stats holds the counters of a group in this process.
 type Stats struct {
-	Gets           AtomicInt // including those of peers
+	Gets           AtomicInt // all Gets, including those from peers
 	CacheHits      AtomicInt // answered from this process's memory
 	PeerLoads      AtomicInt // answered by a peer
-	PeerErrors     AtomicInt // not answered by the peer that was asked, or with an error
-	Loads          AtomicInt // Gets without CacheHits
-	LoadsDeduped   AtomicInt // Loads without those that waited for another one's load
-	LocalLoads     AtomicInt // calls of the Getter that brought a value
+	PeerErrors     AtomicInt // requests to a peer that failed or got no answer
+	Loads          AtomicInt // Gets minus CacheHits
+	LoadsDeduped   AtomicInt // Loads that remain after singleflight
+	LocalLoads     AtomicInt // calls of the Getter that succeeded
 	LocalLoadErrs  AtomicInt // calls of the Getter that failed
-	ServerRequests AtomicInt // Gets of peers
+	ServerRequests AtomicInt // Gets received from peers
 }
 
-// CacheType is one of a group's caches.
+// CacheType selects one of a group's two caches.
 type CacheType int
 
 const (
 	// MainCache holds the keys that this process owns.
 	MainCache CacheType = iota + 1
 
-	// HotCache holds copies of keys that peers own, and that are asked for often.
+	// HotCache is the near cache: it holds copies of hot keys that peers own.
 	HotCache
 )
 
@@ -47,12 +47,13 @@ const (
 type CacheStats struct {
 	Bytes     int64 // of keys and values
 	Items     int64
-	Gets      int64 // lookups; a Get that finds nothing looks twice, like groupcache's
+	Gets      int64 // lookups; as in golang/groupcache, a miss looks twice
 	Hits      int64
-	Evictions int64 // of a pool's peers, both caches' are the MainCache's
+	Evictions int64 // in a pool, MainCache counts the evictions of both caches
 }
 
-// CacheStats returns a snapshot of one of the group's caches. It also brings Stats up to date.
+// CacheStats returns a snapshot of one of the group's caches. It also brings [Group.Stats] up to
+// date.
 func (g *Group) CacheStats(which CacheType) CacheStats {
 	g.countServed()
 	if !g.keeps || which != MainCache && which != HotCache {

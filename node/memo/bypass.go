@@ -11,16 +11,18 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
-// SetBypass says which Gets on this node skip the cache. If skip returns true for its context, a
-// Get calls Load or LoadMany on the caller's goroutine, with that context. It reads, shares and
-// stores nothing. Invalidations are not affected. SetBypass may be called at any time; nil ends it.
+// SetBypass sets the function that decides which Gets on this member bypass the cache. If skip
+// returns true for the context of a Get, the Get calls Load or LoadMany directly, on the caller's
+// goroutine and with that context. It neither reads nor fills the cache, and shares its load with
+// no other caller. Invalidations are not affected. SetBypass may be called at any time, and nil
+// turns bypassing off.
 //
-// If your contexts can carry a database transaction, bypass the cache inside of it, and invalidate
-// after the commit. Otherwise a load may share a row that is then rolled back, and the transaction
-// may not see its own writes. A skip that always returns true turns the cache off.
+// If your contexts can carry a database transaction, bypass the cache inside the transaction, and
+// invalidate after the commit. Otherwise a row that is later rolled back could be cached, and the
+// transaction might not see its own writes. To disable the cache, always return true.
 //
-// skip is called for each Get, so it must be quick. A cached Load whose own Gets bypass the cache
-// has unknown dependencies, so its value is not cached.
+// skip is called on every Get, so it must be fast. If a nested Get inside a loader bypasses the
+// cache, the loader's dependencies are unknown, and its value is not cached.
 func (t *Tags) SetBypass(skip func(context.Context) bool) {
 	if skip == nil {
 		t.bypass.Store(nil)

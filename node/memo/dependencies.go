@@ -8,17 +8,20 @@ import (
 	"time"
 )
 
-// ErrNoLoad means that a context is not that of a [Config.Load] or [Config.LoadMany].
+// ErrNoLoad is returned by [Depend] and [Stamp] if their context does not come from a call of
+// [Config.Load] or [Config.LoadMany].
 var ErrNoLoad = errors.New("memo: the context is not that of a Load")
 
-// Depend adds tags that protect only the data that a Load reads after the call. So call it first,
-// and then query: an invalidation between an earlier query and Depend is missed. To depend on what
-// a query has returned, such as an author's id, read that id, call Depend, and then read the
-// author.
+// Depend adds tags to the value that is being loaded, so that [Tags.Remove] of any of them
+// invalidates it. Use it for tags that cannot be derived from the key in [Config.Tags].
 //
-// The tags are those of [Tags.Remove]. ctx is that of the Load, or is derived from it; otherwise
-// Depend returns [ErrNoLoad]. In a LoadMany, all values get the tags. If Depend fails, the value is
-// not cached. In a Get that bypasses the cache, it does nothing.
+// Call Depend before the query. A tag covers only data that is read after the call, so an
+// invalidation between an earlier query and Depend is missed. If the tag comes from a query result,
+// such as an author's ID, read the ID, call Depend, and then read the author.
+//
+// ctx must be the loader's context or derived from it; otherwise Depend returns [ErrNoLoad]. In
+// LoadMany, the tags apply to all values of the batch. If Depend fails, the value is not cached. In
+// a Get that bypasses the cache, Depend does nothing.
 func Depend(ctx context.Context, tags ...string) error {
 	d, ok := ctx.Value(dependenciesKey{}).(*dependencies)
 	if !ok {
@@ -31,11 +34,11 @@ func Depend(ctx context.Context, tags ...string) error {
 	return err
 }
 
-// Stamp is [Depend] for one tag, and returns the stamp that the value gets for it. A stamp is a
-// short string of any bytes that changes with each invalidation of its tag. So a Load may reuse
-// what an earlier one has read after Stamp, if both have got the same stamp.
+// Stamp is like [Depend] for one tag, and also returns the tag's current stamp: a short, opaque
+// binary string that changes whenever the tag is invalidated. If two loads get the same stamp, the
+// later one may reuse data that the earlier one read after its call of Stamp.
 //
-// Unlike Depend, it also returns [ErrNoLoad] in a Get that bypasses the cache.
+// Unlike Depend, Stamp returns [ErrNoLoad] in a Get that bypasses the cache.
 func Stamp(ctx context.Context, tag string) (string, error) {
 	d := dependenciesOf(ctx)
 	if d == nil {
@@ -60,12 +63,13 @@ func (d *dependencies) depend(ctx context.Context, tags []string) ([]stamp, erro
 	return stamps, err
 }
 
-// SetTTL replaces the cache's TTL, or its NegativeTTL, for the value that a Load is about to
-// return. The value still expires with the values that it was made of. A ttl of 0 changes nothing,
-// and with a negative one, neither the value nor what is made of it is cached.
+// SetTTL overrides the cache's TTL for the value that is being loaded, or its NegativeTTL if the
+// key is not found. The value still expires no later than the values that it was built from. A ttl
+// of 0 has no effect. With a negative ttl, neither the value nor any value built from it is cached.
 //
-// ctx is that of the Load, or is derived from it; otherwise SetTTL does nothing. In a LoadMany, the
-// call is about all values. Of several calls, the shortest ttl counts.
+// ctx must be the loader's context or derived from it; otherwise SetTTL does nothing. In LoadMany,
+// the ttl applies to all values of the batch. If SetTTL is called more than once, the shortest ttl
+// wins.
 func SetTTL(ctx context.Context, ttl time.Duration) {
 	d := dependenciesOf(ctx)
 	if d == nil {

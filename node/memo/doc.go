@@ -1,74 +1,124 @@
-// Package memo caches the results of functions in a cluster, and never serves one that was computed
-// from invalidated data.
+// Package memo is a typed, distributed read-through cache for the results of Go functions, with
+// tag-based invalidation and automatic dependency tracking.
 //
-// Values are shared. A node decodes a value once, and gives the same one to all its callers. They
-// must not change it, nor anything that it points to.
+// A [Cache] wraps a function that loads a value, such as a SQL query. Each key has one owner in the
+// cluster, which runs the function once however many callers ask (singleflight, or cache stampede
+// protection). Other members keep the value in a near cache, so most Gets never leave the process.
+//
+// Create one [Tags] for each [node.Node], and one Cache for each function. Do the same on every
+// member:
+//
+//	tags, err := memo.NewTags(n, node.GroupConfig{Replicas: 2})
+//	…
+//	names, err := memo.New(tags, "names", memo.Config[int, string]{
+//		GroupConfig: node.GroupConfig{TTL: time.Hour},
+//		Load: func(ctx context.Context, id int) (name string, err error) {
+//			err = db.QueryRowContext(ctx, "SELECT name FROM users WHERE id = ?", id).Scan(&name)
+//			if errors.Is(err, sql.ErrNoRows) {
+//				err = node.ErrNotFound
+//			}
+//			return name, err
+//		},
+//	})
+//
+// Read with [Cache.Get] or [Cache.GetMany]. After you commit a change to the database, invalidate
+// the key with [Cache.Remove]. With PostgreSQL, package [github.com/p2pcache/p2pcache/node/pgmemo]
+// does that for you.
+//
+// Values are shared: a member decodes a value once, and returns the same one to all its callers.
+// Never modify a value, or anything that it points to.
 //
 // # Invalidation
 //
-// A value carries tags, and is served only while all of them are unchanged. Its key is one of its
-// tags, and so is its cache. [Config.Tags] and [Depend] add others. If its Load gets other values
-// with the context that it was given, the value takes over their tags. So a page that was made of a
-// list of rows depends on each of these rows, and nobody lists that by hand.
+// Every cached value has tags, and is served only until one of them is invalidated. It has a tag
+// for:
 //
-// After [Cache.Remove], [Cache.Purge] or [Tags.Remove] has returned nil, no Get on any member
-// returns a value that was computed from what was removed. So commit the change first, and then
-// invalidate. Inside a transaction, bypass the cache: see [Tags.SetBypass]. The exceptions are
-// those of [node.Group.Remove], such as partitions: see docs/trust.md.
+//   - its key, which [Cache.Remove] invalidates;
+//   - its cache, which [Cache.Purge] invalidates;
+//   - each string that [Config.Tags] returns or that its loader passes to [Depend], which
+//     [Tags.Remove] invalidates.
 //
-// # What it costs
+// A loader can read other caches. If it passes its context to those Gets, its value inherits the
+// tags of their results, even of keys that were not found. Invalidating a row therefore invalidates
+// every list that contains the row, and every page built from such a list.
 //
-// An invalidation is one write for each tag. A value that depended on it is loaded once, when it is
-// next asked for. A hit decodes and allocates nothing, and its time does not depend on the number
-// of tags. After a write of any tag, the next hit of a value spends about a nanosecond on each of
-// its own. Both hold while this node has room for the tags, and may keep copies of them.
+// Once an invalidation has returned nil, no Get on any member returns a value that was computed
+// from the invalidated data. The exceptions, such as network partitions, are those of
+// [node.Group.Remove]: see the [consistency guarantees].
 //
-// A few values cannot be replaced at their owner: stale ones, and those whose owner takes no
-// writes, or disagrees with the caller about a tag. The caller's node then loads the value for
-// itself, and keeps it for up to 5 s. If the owner's values have another type, it keeps it for up
-// to a minute. So Load may run a few more times during a fault, on a static list, or during a
-// deploy. If the tags of a value do not fit, each Get that is not concurrent with another one loads
-// it again. [node.GroupStats.Misses] has the cause of each miss.
+// # Transactions
+//
+// Commit first, and then invalidate. Inside a transaction, bypass the cache with [Tags.SetBypass],
+// so that the transaction sees its own writes and uncommitted rows are never cached.
 //
 // # Expiry
 //
-// A value expires after the cache's TTL or that of [SetTTL], and no later than those that it was
-// made of. After that, its own StaleFor and StaleIfError count. Parts that a load has got in the
-// last third of their TTL are reloaded together, so a list is loaded a few times per TTL. A value
-// with a stale part is cached for up to a second. A key that a Load did not find is a dependency
-// like any other.
+// A value expires after its cache's TTL, or the TTL that its loader passes to [SetTTL], and no
+// later than any value that it was built from. After that, the StaleFor (stale-while-revalidate)
+// and StaleIfError (stale-if-error) of its own cache apply. A value that was built from a stale
+// value is cached for up to a second.
 //
-// If a nested Get has failed, and the Load returns a value all the same, that is not cached. An
-// error has no tags, so a Get may share that of a load from before an invalidation. If an outcome
-// depends on the data, such as that a user is banned, make it a value.
+// If a loader reads several values that are in the last third of their TTL, they are refreshed
+// together in the background. A list is thus reloaded a few times per TTL, instead of once for each
+// row that expires.
 //
-// # Invalidation from outside the cluster
+// # Errors
 //
-// "p2pcache rm" and [node.Client.Remove] take these keys in the group [TagsGroup]:
+// A loader returns [node.ErrNotFound] for a missing key. Set NegativeTTL to cache that result
+// (negative caching). Other errors are not cached. If a nested Get fails and the loader returns a
+// value anyway, that value is not cached either.
 //
-//	key names@17                    Cache.Remove
-//	key days@2026-05-01T00:00:00Z   the same, for a key with MarshalText; a time is in UTC
-//	key lists@?Category=tea&Page=2  the same, for a struct
-//	cache names                     Cache.Purge
-//	tag category/tea                Tags.Remove
+// Errors have no tags, so a Get may receive the error of a load that began before an invalidation.
+// Return an outcome that depends on the data, such as "this user is banned", as a value.
 //
-// These texts must be exact, and do not have the cache's Version. A struct has its fields that are
-// not zero, as [net/url.Values.Encode] writes them. The group of the cache itself takes the text
-// after the "@", and also other spellings of it, such as a UUID in upper case.
+// # Performance
 //
-// # How it works
+// An invalidation costs one write per tag. Each affected value is reloaded once, when it is next
+// requested.
 //
-// Each tag is a key of the group memo-tags, whose value is a random stamp. To remove a tag is to
-// remove that key. Its owner stores a new stamp at once, or the next Get loads one. So a removal,
-// an eviction and a crash all look alike, and an old stamp never returns.
+// A cache hit does no decoding or allocation, and its latency does not depend on the number of
+// tags. After any tag is invalidated, the next hit of each value spends about a nanosecond per tag
+// of that value. Both hold as long as the member has enough memory for the tags, and their near
+// cache is enabled. If a value's tags do not fit, every Get reloads it, although concurrent Gets
+// still share one load. [node.GroupStats.Misses] counts the misses by cause.
+//
+// Sometimes the owner cannot replace an outdated value: the value is being served stale, the owner
+// accepts no writes, or the owner and the caller disagree about a tag. The caller's member then
+// loads the value itself, and keeps it for up to 5 s, or for up to a minute if the owner uses
+// another Go type. Expect a few extra loads during failures and deploys, and with a static member
+// list.
+//
+// # Invalidating from outside the cluster
+//
+// Scripts and jobs invalidate with "p2pcache rm" or [node.Client.Remove], using these keys in the
+// group [TagsGroup]:
+//
+//	key names@17                    like Cache.Remove of the key 17 in the cache "names"
+//	key days@2026-05-01T00:00:00Z   the same for a key with MarshalText; times are in UTC
+//	key lists@?Category=tea&Page=2  the same for a struct key
+//	cache names                     like Cache.Purge
+//	tag category/tea                like Tags.Remove
+//
+// These keys must match exactly, and do not include [Config.Version]. A struct is written as its
+// non-zero fields, in the format of [net/url.Values.Encode]. You can also remove the text after the
+// "@" from the cache's own group, which accepts other spellings too, such as a UUID in upper case.
+//
+// [consistency guarantees]: https://github.com/p2pcache/p2pcache/blob/main/docs/trust.md
+package memo
+
+// Implementation notes
+//
+// Each tag is a key of the group memo-tags, whose value is a random stamp. Invalidating a tag
+// removes that key. Its owner stores a new stamp at once, or the next Get loads one. So an
+// invalidation, an eviction and a crash all look alike, and an old stamp never returns.
 //
 // A load reads the stamps of its tags before it reads any data, and stores them with the value. The
-// first Get on a node compares them with the present stamps, and begins to watch these. Later Gets
+// first Get on a node compares them with the current stamps, and begins to watch these. Later Gets
 // only ask the watch. A Get that finds a value outdated has the owner load a newer one, which all
-// callers share. A Get may always return the result of a load that began after it. So it ends even
-// if its tags change all the time.
+// callers share. A Get may always return the result of a load that began after it, so it terminates
+// even if its tags change all the time.
 //
-// # Files
+// Files:
 //
 //	memo.go          Cache
 //	get.go           the path of a Get
@@ -85,4 +135,3 @@
 //	tags.go          Tags, which has a stamp for each tag
 //	require.go       deadlines for the values that have a tag
 //	sweep.go         how unused tags are dropped
-package memo

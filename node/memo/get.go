@@ -12,8 +12,11 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
-// Get returns the value of a key, which the caller must not change. It fails like node.Group.Get,
-// and if it cannot tell whether the value is current.
+// Get returns the value of a key, and loads it on a cache miss. The value is shared with other
+// callers and must not be modified.
+//
+// Get returns [node.ErrNotFound] if the loader did not find the key, and otherwise fails like
+// [node.Group.Get]. It also fails if it cannot verify that the value is current.
 func (c *Cache[K, V]) Get(ctx context.Context, key K) (V, error) {
 	ctx = cmp.Or(ctx, context.Background())
 	if c.tags.bypasses(ctx) {
@@ -65,8 +68,9 @@ func (c *Cache[K, V]) find(ctx context.Context, l *lookup[K, V]) {
 	}
 }
 
-// GetMany is Get for many keys, with one request to each owner. It returns the values that were
-// found, and the joined errors of the keys that failed. A key that is not found is no error.
+// GetMany is like [Cache.Get] for a batch of keys, with one request to each owner. It returns the
+// values that were found, together with the joined errors of the keys that failed. A key that is
+// not found is left out of the map, and is not an error.
 func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
 	ctx = cmp.Or(ctx, context.Background())
 	if c.tags.bypasses(ctx) {

@@ -19,69 +19,79 @@ import (
 	"github.com/p2pcache/p2pcache/node/memo/internal/introspect"
 )
 
-// MaxTags is the most tags of a value, with those of the values that it was made of. A key with
-// MarshalText may have two tags, so a value with such keys may have twice as many.
+// MaxTags is the maximum number of tags of one value, including those that it inherits. A key with
+// MarshalText can need two tags, so the limit doubles for a value that depends on such keys.
 const MaxTags = 10_000
 
-// [errors.Is] finds these errors on all members.
+// Errors of a load. [errors.Is] matches them on every member, wherever the load ran.
 var (
-	// ErrTooManyTags means that a value has more than [MaxTags] tags.
+	// ErrTooManyTags is returned for a value with more than [MaxTags] tags.
 	ErrTooManyTags = errors.New("memo: too many tags")
 
-	// ErrLossyCodec means that a value would not survive its codec: see [Config.Strict].
+	// ErrLossyCodec is returned for a value that changes when it is encoded and decoded: see
+	// [Config.Strict].
 	ErrLossyCodec = errors.New("memo: the codec changes the value")
 )
 
-// Config says how the values of a [Cache] are computed, and for how long they are kept.
+// Config defines how a [Cache] loads its values and how long it keeps them. Load or LoadMany is
+// required.
 type Config[K comparable, V any] struct {
-	// GroupConfig has no Load, LoadMany or Gateway. Its OriginLag is at most that of the tags,
-	// which counts in its place. Besides MaxBytes of encoded values, a node keeps decoded ones that
-	// take up to MaxBytes of heap.
+	// GroupConfig sets the memory limit, TTLs, replicas and other options of the underlying group.
+	// Its Load, LoadMany and Gateway must be nil. Set OriginLag in NewTags: the value here has no
+	// effect, and must not exceed that one.
+	//
+	// A cache can use twice MaxBytes on each member: MaxBytes for encoded values, and as much heap
+	// again for decoded ones.
 	node.GroupConfig
 
-	// Load computes a value, or returns node.ErrNotFound. It runs on the key's owner, so the result
-	// must depend only on the key, and not on the values of ctx. If ctx may carry a transaction,
-	// call Tags.SetBypass. Load must pass ctx to its Gets.
+	// Load computes the value of a key, or returns node.ErrNotFound. It runs on the key's owner and
+	// all callers share its result, so the result must depend only on the key, never on values in
+	// ctx. If ctx can carry a transaction, call Tags.SetBypass. Load must pass ctx to any nested
+	// Get, which is how dependencies are tracked.
 	Load func(ctx context.Context, key K) (V, error)
 
-	// LoadMany computes many values. Keys that are missing from the result are not found. One of
-	// Load and LoadMany is required. A node.KeyErrors fails single keys, which it names as
-	// fmt.Sprint does.
+	// LoadMany computes the values of a batch of keys. A key that is missing from the result is not
+	// found. To fail individual keys, return a node.KeyErrors indexed by fmt.Sprint(key).
 	//
-	// Each value depends on all Gets of the call. So once a call has had more than 64 dependencies,
-	// later ones get at most 32 keys, and a call that was much too large is repeated in such parts.
+	// Every value in a batch depends on all nested Gets of the call. To limit that, once a call has
+	// had more than 64 dependencies, later batches have at most 32 keys, and a batch that was far
+	// too large is reloaded in batches of that size.
 	LoadMany func(ctx context.Context, keys []K) (map[K]V, error)
 
-	// Tags returns what a value depends on, besides its key and the values that its Load gets: see
-	// Tags.Remove. Tags are any strings, and are shared by all caches. If nil, there are none.
+	// Tags returns additional tags for the value of a key, which Tags.Remove invalidates. A tag is
+	// any string, and all caches share one namespace of tags. If nil, a value has only the tags of
+	// its key, its cache and its dependencies.
 	Tags func(key K) []string
 
-	// Codec encodes the values. If zero, JSON.
+	// Codec encodes and decodes the values. If zero, JSON is used.
 	Codec node.Codec[V]
 
-	// Strict fails a load with ErrLossyCodec if its value would not survive the Codec, as an
-	// unexported field or an int in an interface does not survive JSON. It decodes each value once
-	// more to check that. If false, the node logs one warning for each such field, and checks as
-	// many values as it can in a hundredth of one CPU.
+	// Strict makes a load fail with ErrLossyCodec if its value does not survive a round trip
+	// through the Codec. JSON, for example, drops unexported fields and turns an int in an
+	// interface into a float64. The check costs one extra decode per load. If false, the member
+	// checks as many values as 1 % of one CPU allows, and logs one warning per affected field.
 	//
-	// Nil and empty slices and maps count as equal, and so do forms of a json.RawMessage that
-	// differ in white space or escapes. A struct with unexported fields is compared by its method
-	// Equal or Cmp, if it has one. So a time may lose the name of its zone.
+	// The check treats nil and empty slices or maps as equal, and ignores white space and escaping
+	// in a json.RawMessage. A struct with unexported fields is compared with its Equal or Cmp
+	// method, if it has one, so a time.Time may lose the name of its zone.
 	Strict bool
 
-	// Size returns the heap bytes of a decoded value. If nil, they are estimated by reflection.
+	// Size returns the heap size of a decoded value in bytes. If nil, the size is estimated by
+	// reflection.
 	Size func(V) int64
 
-	// Version is that of Load. Change it if Load computes something else for the same key. A node
-	// serves only values of its own Version. A change of the fields or struct tags of K or V needs
-	// none, unless it is hidden behind an interface or in a custom encoding.
+	// Version identifies the behavior of Load. A member serves only values of its own Version, so
+	// change it when Load starts to compute a different result for the same key. Changes to the
+	// fields or struct tags of K or V are detected automatically, unless they are hidden behind an
+	// interface or in a custom encoding.
 	//
-	// An invalidation holds for all versions whose keys have the same values. The fields of a
-	// struct count by their names, and a field that is zero counts as missing.
+	// An invalidation applies to equal keys in all versions. Struct keys are compared by field
+	// name, and a zero field equals a missing one.
 	Version string
 }
 
-// Cache caches the results of a function. It is safe for concurrent use.
+// Cache is a distributed read-through cache of values of type V, with keys of type K. Create one
+// with [New]. It is safe for concurrent use.
 type Cache[K comparable, V any] struct {
 	name  string
 	cfg   Config[K, V]
@@ -102,13 +112,14 @@ type Cache[K comparable, V any] struct {
 	warnings       rate.Sometimes
 }
 
-// New makes a cache on the node of some tags. Caches with the same name on different nodes are one
-// cache. The name has no "@". The node gets a group with that name, or with "name@Version".
+// New creates a cache on the node that tags belongs to. Caches with the same name on different
+// members form one distributed cache. The name must not be empty or contain "@". The cache appears
+// in metrics and tools as a group called name, or "name@Version" if [Config.Version] is set.
 //
-// K is a string, a number, a bool, or a type with MarshalText and UnmarshalText, such as a UUID,
-// [time.Time] or [net/netip.Addr]. It may also be an array of these, or a struct of these whose
-// fields are exported. Strings may have any bytes. A time keeps its zone, and its invalidation
-// holds for the same instant in all zones.
+// K must be a string, a number, a bool, or a type with MarshalText and UnmarshalText, such as a
+// UUID, [time.Time] or [net/netip.Addr]. It can also be an array of these, or a struct of these
+// with only exported fields. Strings may contain any bytes. A time keeps its zone when it is passed
+// to the loader, and invalidating it invalidates the same instant in all zones.
 func New[K comparable, V any](tags *Tags, name string, cfg Config[K, V]) (*Cache[K, V], error) {
 	cfg = cfg.withDefaults()
 	keys, err := newKeyTexts[K]()
@@ -178,13 +189,15 @@ func (c *Cache[K, V]) groupConfig() node.GroupConfig {
 	return cfg
 }
 
-// Remove invalidates the values of some keys, and all values that were made of them. Call it after
-// the change of the data is committed. It waits and fails like [node.Group.Remove], so it is
-// retried in the background after ctx has ended. A key that Get would refuse does not keep the
-// others from being removed.
+// Remove invalidates the values of the keys on all members, and every value that was built from
+// them. Call it after the change to the data is committed.
 //
-// More than 50,000 keys are invalidated by up to eight prefixes of their texts. That also
-// invalidates other keys of the cache, and may invalidate all.
+// Remove waits and fails like [node.Group.Remove]: ctx limits only how long the caller waits, and
+// an unfinished invalidation is retried in the background. If a key is invalid, Remove still
+// invalidates the others, and returns an error.
+//
+// A call with more than 50,000 keys invalidates up to eight key prefixes instead. That also
+// invalidates other keys of the cache, possibly all of them.
 func (c *Cache[K, V]) Remove(ctx context.Context, keys ...K) error {
 	tags := make([]string, 0, len(keys))
 	var refused error
@@ -232,13 +245,15 @@ func (c *Cache[K, V]) removeByText(ctx context.Context, texts []string, isPrefix
 	return c.tags.remove(ctx, slices.Compact(tags))
 }
 
-// Purge is Remove for all keys of the cache. It is one write, and frees no memory.
+// Purge is like [Cache.Remove] for all keys of the cache. It costs a single write, and does not
+// free the memory of the invalidated values.
 func (c *Cache[K, V]) Purge(ctx context.Context) error {
 	return c.tags.group.Remove(ctx, cacheTag(c.name))
 }
 
-// Close frees the cache's memory and its name on this node, like node.Group.Close. Later Gets fail
-// with node.ErrClosed. Removals still hold, because other members may have the cache.
+// Close releases the cache's memory and its name on this member, like [node.Group.Close]. Later
+// Gets fail with [node.ErrClosed]. Remove and Purge keep working, because other members may still
+// have the cache.
 func (c *Cache[K, V]) Close() error {
 	defer c.decoded.evict(0)
 	c.tags.users.stores.Delete(c.store)

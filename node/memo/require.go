@@ -8,23 +8,27 @@ import (
 	"time"
 )
 
-// These errors are for packages that invalidate tags on a program's behalf, such as pgmemo.
-// [errors.Is] finds them on all members.
+// Errors for packages that invalidate automatically, such as pgmemo. [errors.Is] matches them on
+// every member.
 var (
-	// ErrUntracked means that a Load has asked for data whose changes would invalidate nothing.
+	// ErrUntracked means that a loader tried to read data whose changes would not invalidate its
+	// value.
 	ErrUntracked = errors.New("memo: changes of the data cannot be tracked")
 
-	// ErrBehind means that invalidations of a value may be overdue: see [Tags.Require].
+	// ErrBehind means that a value may be stale because invalidations are lagging: see
+	// [Tags.Require].
 	ErrBehind = errors.New("memo: the cache is behind the data")
 )
 
-// Require sets a deadline for the values that have a tag from [Config.Tags] or [Depend], or were
-// made of such values. A Get of one on this node fails with [ErrBehind] if it begins after the
-// deadline. A cache with StaleIfError serves them for that much longer. Other values are not
-// affected, except that a hit takes time for each of its tags while any deadline has passed.
+// Require bounds the staleness of values that are invalidated from a change feed, as in change data
+// capture. Each time the feed's consumer has caught up, it calls Require with a later deadline,
+// which replaces the previous one for that tag.
 //
-// Require is for a program that follows a feed of changes. Each time that it has caught up, it
-// moves the deadline. A call replaces the last one with the same tag.
+// The deadline applies to values that have the tag, from [Config.Tags] or [Depend] or by
+// inheritance. A Get of such a value on this member fails with [ErrBehind] if it begins after the
+// deadline. A cache with StaleIfError keeps serving the value for that much longer. Other values
+// are still served, but while any deadline is overdue, the latency of a hit grows with the number
+// of its tags.
 func (t *Tags) Require(tag string, deadline time.Time) {
 	t.deadlines.set(tagDeadline{key: userTag(tag), at: max(deadline.Sub(t.store.Started), 0)})
 }

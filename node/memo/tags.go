@@ -22,14 +22,12 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
-// TagsGroup is the name of the group that holds the tags.
+// TagsGroup is the name of the group that stores the tags. Clients outside the cluster invalidate
+// values by removing keys from it, as the package documentation describes.
 const TagsGroup = "memo-tags"
 
-// Tags knows which tags have changed. All caches of a node share one. It is safe for concurrent
-// use, and ends with its node.
-//
-// Its group has a random stamp for each tag. A tag that was removed, evicted or lost gets a new
-// stamp when it is next read, so an old stamp never returns.
+// Tags tracks invalidations for all caches of a node. Create one per node with [NewTags], and pass
+// it to [New]. It is safe for concurrent use, and is closed with its node.
 type Tags struct {
 	node  *node.Node
 	group *node.Group
@@ -49,14 +47,17 @@ type Tags struct {
 // warnEvery limits the lines in the log about one kind of trouble.
 const warnEvery = 10 * time.Second
 
-// NewTags makes the tags of a node. Each member that has a Cache needs them. cfg has no Load.
+// NewTags creates the [Tags] of a node. Every member that has a [Cache] must call it once. cfg
+// configures the group [TagsGroup]; its Load, LoadMany and Gateway must be nil.
 //
-// A tag that is lost counts as invalidated. So set cfg.Replicas to 2, and leave cfg.TTL zero.
-// MaxBytes needs room for a tag of each cached key, which takes about 100 bytes more than the key.
-// Tags that no cached value has are dropped once the tags take half of MaxBytes.
+// A tag that is evicted, expires or is lost in a crash counts as invalidated, which causes reloads
+// but never a stale read. To avoid the reloads, set cfg.Replicas to 2 and leave cfg.TTL zero.
+// cfg.MaxBytes must hold one tag per cached key, at about 100 bytes plus the length of the key.
+// Once the tags use half of MaxBytes, those that no cached value has are dropped.
 //
-// If the database answers from replicas, set cfg.OriginLag. What is loaded within that time after
-// an invalidation is then invalidated again at its end.
+// If loaders query read replicas of the database, set cfg.OriginLag to the maximum replication lag.
+// A value that is loaded within that time after an invalidation is invalidated again when the time
+// is up.
 func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	if cfg.Load != nil || cfg.LoadMany != nil || cfg.Gateway != nil {
 		return nil, errors.New("memo: tags have no Load, LoadMany or Gateway")
@@ -112,13 +113,15 @@ func (t *Tags) loadStamps(_ context.Context, tags []string) (map[string]node.Val
 	return stamps, nil
 }
 
-// Remove invalidates the values that have any of the tags in [Config.Tags] or from [Depend], and
-// all values that were made of those, in all caches. Call it after the change of the data is
-// committed. It waits and fails like [node.Group.Remove], so it is retried in the background after
-// ctx has ended.
+// Remove invalidates, in all caches and on all members, the values that got any of the tags from
+// [Config.Tags] or [Depend], and every value that was built from those. Call it after the change to
+// the data is committed.
 //
-// More than 50,000 tags are invalidated by up to eight prefixes, and so with other tags that begin
-// alike.
+// Remove waits and fails like [node.Group.Remove]: ctx limits only how long the caller waits, and
+// an unfinished invalidation is retried in the background.
+//
+// A call with more than 50,000 tags invalidates up to eight tag prefixes instead, which also
+// invalidates other tags with those prefixes.
 func (t *Tags) Remove(ctx context.Context, tags ...string) error {
 	names := make([]string, len(tags))
 	for i, tag := range tags {

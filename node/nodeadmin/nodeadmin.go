@@ -1,5 +1,14 @@
-// Package nodeadmin serves the pages of "p2pcache serve" in programs that embed a node. So the
-// command-line tools, such as "p2pcache stats", work with these programs, too.
+// Package nodeadmin adds the admin dashboard, Prometheus metrics and health checks of
+// "p2pcache serve" to a program that embeds a [node.Node].
+//
+// Serve [Handler] on an internal address:
+//
+//	admin := &http.Server{Addr: "127.0.0.1:9090", Handler: nodeadmin.Handler(n)}
+//	go admin.ListenAndServe()
+//
+// Command-line tools such as "p2pcache stats" then work with your program: pass that address as
+// --server. To add the metrics to your own Prometheus registry instead, use package
+// [github.com/p2pcache/p2pcache/node/nodeprom].
 package nodeadmin
 
 import (
@@ -10,24 +19,37 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/operator"
 )
 
-// Handler returns a handler with the operator's page at /, /metrics, /healthz, /readyz, and JSON
-// under /debug/: ring, safe, key, keys, hot, groups, stats, cluster and history. It also serves the
-// node's /_gocache/, for the page and the tools. Mount it at / of an http.ServeMux, where your own
-// patterns go before it:
+// Handler returns the admin handler of a node. Call it once per node. It serves:
+//
+//   - /: the dashboard.
+//   - /metrics: metrics in the Prometheus text format.
+//   - /healthz and /readyz: liveness and readiness probes. /readyz returns 503 once the node begins
+//     to leave the cluster.
+//   - /debug/: JSON endpoints, including ring, safe, key, keys, hot, groups, stats, cluster and
+//     history.
+//   - /_gocache/: the node's cache API, which the dashboard and the tools use.
+//
+// Mount it at the root of an [http.ServeMux], where your own, more specific patterns take
+// precedence:
 //
 //	mux.Handle("/", nodeadmin.Handler(n))
 //
-// If Config.Secret is set, only health and metrics are for everybody. The rest is for programs on
-// the same machine, and for those who sign requests with the secret, as the tools do with
-// --secret-file. If Config.RequireAuth is set, programs on the same machine need
-// Config.ClientToken. Without a Secret, programs on other machines need the ClientToken. Without
-// either, every client that reaches the mux can read and change what is cached.
+// The probes and the metrics are public. Access to everything else depends on the [node.Config]:
 //
-// Members ask each other for what they count. So the node then serves health and JSON on its own
-// address, too, unless Config.Fallback is set: then mount the handler there as well. The node
-// also compares its groups with those of the next member, and logs each difference once.
+//   - With a Secret, it is limited to programs on the same machine and to requests signed with the
+//     secret, which the tools send with --secret-file.
+//   - With a ClientToken and no Secret, programs on other machines need the token.
+//   - With RequireAuth, programs on the same machine need the ClientToken too.
+//   - With neither a Secret nor a ClientToken, anyone who can reach the handler can read and modify
+//     the cache.
 //
-// Once the node leaves, /readyz returns 503. Call Handler once for each node.
+// The ClientToken never grants access to /debug/keys, which lists keys, or to /debug/forget, which
+// removes a member.
+//
+// Members query each other's statistics, so after this call the node also serves the probes and the
+// JSON endpoints on its own address. If [node.Config.Fallback] is set, it does not: mount the
+// handler there as well. The node also compares its groups with those of the next member, and logs
+// each difference once.
 func Handler(n *node.Node) http.Handler {
 	inner := operator.Of(n)
 	p := pages.New(pages.Config{Keys: inner.Keys, Operator: true})

@@ -1,9 +1,13 @@
-// Package nodeprom exports the metrics of a node to Prometheus. It is a separate package so that
-// package node does not depend on the modules of Prometheus.
+// Package nodeprom exports the metrics of a [node.Node] to a Prometheus registry:
 //
-// Prometheus' client imports package expvar, which registers /debug/vars on http.DefaultServeMux.
-// That page shows the program's command line to everybody. So do not serve http.DefaultServeMux to
-// strangers if you import this package. Package nodeadmin serves the same metrics without expvar.
+//	prometheus.MustRegister(nodeprom.NewCollector(n))
+//
+// It is a separate module, so that package node does not depend on the Prometheus client.
+//
+// The Prometheus client imports [expvar], which registers /debug/vars on
+// [net/http.DefaultServeMux]. That page reveals the program's command line, so do not expose the
+// default mux to untrusted clients if you import this package. Package
+// [github.com/p2pcache/p2pcache/node/nodeadmin] serves the same metrics without expvar.
 package nodeprom
 
 import (
@@ -13,9 +17,11 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// NewCollector returns a collector of the metrics p2pcache_… of n, which is usually a *node.Node.
-// docs/reference.md describes them. If several nodes use one registry, give each a label with
-// prometheus.WrapRegistererWith.
+// NewCollector returns a collector for the p2pcache_* metrics of n, which is usually a
+// [*node.Node]. The [reference] lists the metrics. If several nodes share a registry, give each a
+// distinct label with [prometheus.WrapRegistererWith].
+//
+// [reference]: https://github.com/p2pcache/p2pcache/blob/main/docs/reference.md
 func NewCollector(n interface{ Stats() node.Stats }) prometheus.Collector {
 	c := collector{stats: n.Stats, descs: map[*metrics.Desc]*prometheus.Desc{}}
 	for _, d := range metrics.All() {

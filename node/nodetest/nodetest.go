@@ -1,4 +1,19 @@
-// Package nodetest starts clusters within the process of a test.
+// Package nodetest starts in-process clusters for tests.
+//
+// [Start] returns members that have joined each other over loopback, and closes them when the test
+// ends. [Group] creates a group on all of them:
+//
+//	func TestScores(t *testing.T) {
+//		nodes := nodetest.Start(t, 3)
+//		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: loadScore})
+//		v, err := groups[0].Get(t.Context(), "Tom")
+//		…
+//	}
+//
+// After adding or stopping a member, call [WaitAgreed] to wait for the cluster to converge.
+//
+// A test that needs only one member can call [node.New] with a zero [node.Config] instead. Such a
+// node uses no network, so it also works with [testing/synctest].
 package nodetest
 
 import (
@@ -10,9 +25,9 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// Start starts a cluster of n nodes, which gossip over loopback. It returns them once all of them
-// know all others, and closes them when the test ends. Each function in edit is called with the
-// Config of each node before the node starts.
+// Start starts a cluster of n nodes that gossip over loopback, and waits for it to converge, like
+// [WaitAgreed]. The nodes are closed when the test ends. Before a node starts, each edit function
+// is called with the node's index and its [node.Config], and may change the Config.
 func Start(t testing.TB, n int, edit ...func(i int, cfg *node.Config)) []*node.Node {
 	t.Helper()
 	if n < 1 {
@@ -46,8 +61,8 @@ func Start(t testing.TB, n int, edit ...func(i int, cfg *node.Config)) []*node.N
 	return nodes
 }
 
-// WaitAgreed waits until the nodes know each other and nobody else, have acknowledged each other,
-// and have the same ring. The test fails if that takes two minutes.
+// WaitAgreed waits until the cluster has converged: its members are exactly the given nodes, they
+// have acknowledged each other, and they have the same ring. It fails the test after two minutes.
 func WaitAgreed(t testing.TB, nodes ...*node.Node) {
 	t.Helper()
 	deadline := time.Now().Add(agreeWithin)
@@ -76,8 +91,8 @@ func agreed(nodes []*node.Node) bool {
 // agreeWithin is how long the members of a new cluster may take to know each other.
 const agreeWithin = 2 * time.Minute
 
-// Group makes the same group on each of the nodes, and returns the groups in the order of the
-// nodes.
+// Group creates the same group on each node, and returns the groups in the order of the nodes. It
+// fails the test on any error.
 func Group(t testing.TB, nodes []*node.Node, name string, cfg node.GroupConfig) []*node.Group {
 	t.Helper()
 	var groups []*node.Group

@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// ErrDoesNotFit means that an object is too large for Deliver.
+// ErrDoesNotFit means that an object is too large for [Deliver].
 var ErrDoesNotFit = errors.New("the origin sends this object only whole, and the cache has no room for it: " +
 	"let the origin answer ranges, with the length and an ETag or Last-Modified")
 
@@ -19,14 +19,16 @@ var ErrDoesNotFit = errors.New("the origin sends this object only whole, and the
 // waited for their Info know their keys.
 const keepUnwanted = 10 * time.Minute
 
-// Deliver stores all of an object, for an origin that cannot read a part. Stat calls it with its
-// ctx, after SetTTL, and returns the size that Deliver returns. expected is the size, or negative
-// if that is not known. Deliver fails if the object would take more than half of the cluster's
-// memory for the group. In a full cache, it may fail from a third on.
+// Deliver stores a whole object, for origins that do not support range reads. Call it from Stat
+// with Stat's context, after any [SetTTL], and use the returned size as [Info.Size]. expected is
+// the object's size, or negative if unknown.
 //
-// Read is never called for an object that was delivered. If one of its chunks is lost, Stat is
-// called again. Deliveries take turns, so that they do not evict each other. If Stat was called
-// only to confirm the Info that Previous returns, Deliver fails with ErrChanged.
+// Deliver fails with [ErrDoesNotFit] if the object would take more than half of the group's memory
+// across the cluster. In a full cache, it may fail for objects above a third. It fails with
+// [ErrChanged] if Stat was called only to revalidate the Info that [Previous] returns.
+//
+// Read is never called for a delivered object: if one of its chunks is lost, Stat is called again.
+// Deliveries of more than one chunk take turns, so that they do not evict each other.
 func Deliver(ctx context.Context, content io.Reader, expected int64) (size int64, err error) {
 	s := statOf(ctx)
 	if s.group == nil {

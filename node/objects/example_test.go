@@ -3,6 +3,7 @@ package objects_test
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"log"
 	"strings"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/objects"
 )
 
+// A range read loads only the chunks that it needs.
 func Example() {
 	film := strings.NewReader("the opening, the middle, and the end")
 
@@ -49,4 +51,41 @@ func Example() {
 	// Output:
 	// the origin sends 12 bytes from 12
 	// middle
+}
+
+// The file system works with any code that takes an fs.FS, such as http.FileServerFS.
+func ExampleGroup_FS() {
+	bucket := map[string]string{"css/site.css": "body { margin: 0 }"}
+
+	n, err := node.New(node.Config{})
+	if err != nil {
+		log.Panic(err)
+	}
+	defer n.Close()
+	assets, err := objects.NewGroup(n, "assets", objects.Config{
+		Stat: func(_ context.Context, key string) (objects.Info, error) {
+			content, ok := bucket[key]
+			if !ok {
+				return objects.Info{}, fs.ErrNotExist
+			}
+			return objects.Info{Size: int64(len(content)), Version: "1"}, nil
+		},
+		Read: func(_ context.Context, key, _ string, p []byte, offset int64) error {
+			fmt.Println("the origin sends", key)
+			copy(p, bucket[key][offset:])
+			return nil
+		},
+	})
+	if err != nil {
+		log.Panic(err)
+	}
+
+	for range 2 {
+		content, err := fs.ReadFile(assets.FS(), "css/site.css")
+		fmt.Println(string(content), err)
+	}
+	// Output:
+	// the origin sends css/site.css
+	// body { margin: 0 } <nil>
+	// body { margin: 0 } <nil>
 }

@@ -11,10 +11,12 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// FS returns the group as a file system, in which an object's key is its path. Files have the
-// methods of an Object, and their Sys is the Info. Objects cannot be listed, so directories are
-// empty. Besides the root, a name is a directory only if there is an index.html below it, because
-// http.FileServerFS serves that file under the directory's name. So a missing name costs two Stats.
+// FS returns the group as a file system in which an object's key is its path. Its files have the
+// methods of [Object], and the Sys method of their FileInfo returns the [Info].
+//
+// Objects cannot be listed, so directories appear empty. Apart from the root, a name is a directory
+// only if it contains an index.html, which [net/http.FileServerFS] serves under the directory's
+// name. Looking up a missing name therefore costs two calls of Stat.
 func (g *Group) FS() fs.FS { return fileSystem{g} }
 
 type fileSystem struct{ group *Group }

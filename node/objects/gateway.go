@@ -70,7 +70,8 @@ func use(ctx context.Context, open opener, key string, read func(*Object) error)
 	return &node.OriginError{Err: fmt.Errorf("%w %d times in a row", err, maxOpens)}
 }
 
-// MaxWholeBytes is the size of the largest object that node.Client.Get returns. See OpenThrough.
+// MaxWholeBytes is the size of the largest object that [node.Client.Get] returns. Use [OpenThrough]
+// for larger ones.
 const MaxWholeBytes = 8 << 20
 
 const notWhole = "the object must be read in chunks"
@@ -136,18 +137,22 @@ func (g *Group) servePart(ctx context.Context, object, key string) (node.Value, 
 	return v, err
 }
 
-// Client gets values from a cluster that it is no member of. A *node.Client is one.
+// Client reads values from outside the cluster. [*node.Client] implements it.
 type Client interface {
 	Get(ctx context.Context, group, key string) (node.Value, error)
 }
 
-// NeedsOpen reports whether a Client's Get has failed because the key is an object with more than
-// MaxWholeBytes.
+// NeedsOpen reports whether a [Client]'s Get failed because the object is larger than
+// [MaxWholeBytes], and must be read with [OpenThrough].
 func NeedsOpen(err error) bool {
 	return errors.Is(err, node.ErrTooLarge) && strings.Contains(err.Error(), notWhole)
 }
 
-// OpenThrough is Group.Open for a program that is no member. The group must be one of objects.
+// OpenThrough is like [Group.Open] for a program that is not a member of the cluster. group must
+// name an object group.
+//
+// It requests the Info and the chunks by their own keys. An object's key may contain zero bytes,
+// but if it equals such a key, clients get that Info or chunk instead.
 func OpenThrough(ctx context.Context, c Client, group, key string) (*Object, error) {
 	return open(ctx, func(ctx context.Context, key string) (node.Value, error) { return c.Get(ctx, group, key) }, key)
 }

@@ -25,17 +25,19 @@ func (g *Group) hintFor(ctx context.Context, r *http.Request) context.Context {
 	return ctx
 }
 
-// HeadBytes returns the length of a chunk, and whether the object's first chunk is wanted. ctx is
-// that of Stat. If Stat gets that chunk with the Info and calls SetHead, a small object costs one
-// request. It is not wanted for a HEAD, for a later range, or if a large object is revalidated.
+// HeadBytes returns the chunk size, and whether Stat should fetch the object's first chunk along
+// with its Info. ctx must be Stat's context. If Stat does so and calls [SetHead], a small object
+// costs only one request to the origin. wanted is false for a HEAD request, for a range beyond the
+// first chunk, and when a large object is revalidated.
 func HeadBytes(ctx context.Context) (length int, wanted bool) {
 	s := statOf(ctx)
 	isLarge := s.previous != nil && s.previous.Size > s.made.chunkBytes
 	return int(s.made.chunkBytes), s.group != nil && !s.confirming && !isLarge && node.Hint(ctx) != noFirstChunk
 }
 
-// SetHead gives the group the first bytes of an object, if Stat has got them anyway. Read is then
-// not asked for them. The group uses the first chunk if head has all of it, and else up to 64 KiB.
+// SetHead caches the first bytes of an object, if Stat has already fetched them, so that Read is
+// not called for them. If head contains the whole first chunk, that chunk is used; otherwise up to
+// 64 KiB are. ctx must be Stat's context.
 func SetHead(ctx context.Context, head []byte) {
 	s := statOf(ctx)
 	s.made.head, s.first = slices.Clone(head[:min(len(head), maxHead)]), nil

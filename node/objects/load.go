@@ -122,8 +122,9 @@ func isMissing(err error) bool {
 	return errors.Is(err, node.ErrNotFound) || errors.Is(err, fs.ErrNotExist)
 }
 
-// Previous returns the last Info of the object, if this node still has it. ctx is that of Stat. So
-// Stat can ask its origin only whether that version is current, and return the Info again.
+// Previous returns the object's previous [Info], if this member still has it. ctx must be Stat's
+// context. Stat can use it for a conditional request to the origin, and return the same Info if the
+// version has not changed.
 func Previous(ctx context.Context) (Info, bool) {
 	if old := statOf(ctx).previous; old != nil {
 		return old.Info, true
@@ -131,8 +132,9 @@ func Previous(ctx context.Context) (Info, bool) {
 	return Info{}, false
 }
 
-// SetTTL replaces the group's TTL for the Info that Stat is about to return, or its NegativeTTL if
-// there is no such object. If ttl is negative, neither the Info nor its chunks are kept.
+// SetTTL overrides the group's TTL for the [Info] that Stat is about to return, or its NegativeTTL
+// if the object does not exist. If ttl is negative, neither the Info nor its chunks are cached. ctx
+// must be Stat's context.
 func SetTTL(ctx context.Context, ttl time.Duration) { statOf(ctx).made.life = ttl }
 
 func (g *Group) loadChunk(ctx context.Context, key string, c chunk) (v node.Value, err error) {

@@ -18,13 +18,13 @@ import (
 // maxAhead is how many chunks a reader gets before it needs them.
 const maxAhead = 3
 
-// Object reads one version of an object. It is an io.ReaderAt, io.ReadSeekCloser and io.WriterTo.
-// It holds up to four chunks, and reads ahead if it is read in order. ReadAt may be called
-// concurrently, but the calls share those chunks. To read many places in small pieces at the same
-// time, open an Object for each.
+// Object reads one version of an object. It implements [io.ReaderAt], [io.ReadSeekCloser] and
+// [io.WriterTo]. It buffers up to four chunks, and reads ahead during sequential reads. ReadAt may
+// be called concurrently, but the calls share that buffer, so open one Object per reader for
+// concurrent small reads at different offsets.
 //
-// Reads fail with ErrChanged if they need a chunk of a version that the origin no longer has.
-// Otherwise they fail like node.Group.Get.
+// A read fails with [ErrChanged] if it needs a chunk of a version that the origin no longer has.
+// Other errors are those of [node.Group.Get].
 type Object struct {
 	key  string
 	get  getter
@@ -81,10 +81,11 @@ func open(ctx context.Context, get getter, key string) (*Object, error) {
 	return o, nil
 }
 
-// Info describes the version that the Object reads.
+// Info returns the metadata of the version that the Object reads.
 func (o *Object) Info() Info { return o.info }
 
-// Close frees the chunks. Reads then fail with fs.ErrClosed. It always returns nil.
+// Close releases the buffered chunks. Later reads fail with [io/fs.ErrClosed]. It always returns
+// nil.
 func (o *Object) Close() error {
 	o.mu.Lock()
 	o.cancel(fs.ErrClosed)
@@ -97,7 +98,7 @@ func (o *Object) Close() error {
 	return nil
 }
 
-// Seek implements io.Seeker.
+// Seek implements [io.Seeker].
 func (o *Object) Seek(offset int64, whence int) (int64, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -117,7 +118,7 @@ func (o *Object) advance(n int64) int64 {
 	return o.position
 }
 
-// Read implements io.Reader.
+// Read implements [io.Reader].
 func (o *Object) Read(p []byte) (int, error) {
 	n, err := o.ReadAt(p, o.advance(0))
 	if o.advance(int64(n)); n > 0 && err == io.EOF { //nolint:errorlint // an origin's failure may wrap it
@@ -126,7 +127,7 @@ func (o *Object) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// ReadAt implements io.ReaderAt.
+// ReadAt implements [io.ReaderAt].
 func (o *Object) ReadAt(p []byte, offset int64) (n int, err error) {
 	if offset < 0 {
 		return 0, fmt.Errorf("objects: read at %d: %w", offset, fs.ErrInvalid)
@@ -146,7 +147,7 @@ func (o *Object) ReadAt(p []byte, offset int64) (n int, err error) {
 	return n, err
 }
 
-// WriteTo implements io.WriterTo. It copies no chunk.
+// WriteTo implements [io.WriterTo]. It writes the chunks without copying them.
 func (o *Object) WriteTo(w io.Writer) (int64, error) {
 	to := &countingWriter{to: w, download: o.download}
 	n, err := o.writeNext(to, o.info.Size)

@@ -1,83 +1,82 @@
-// Package objects caches values of any size, such as files and the objects of a bucket.
+// Package objects is a distributed read-through cache for large objects, such as files, videos and
+// the contents of an S3 bucket.
 //
-// An object is an Info and chunks. Each of them is a key of one node.Group, so the chunks spread
-// over all members, and each is loaded once. A chunk's key names the object's version. So a reader
-// never gets chunks of two versions, and a new version needs no removal.
+// An object is split into chunks, which are spread over all members. Each chunk is loaded from the
+// origin once, on demand, so a range read fetches only the chunks that it needs, and an object can
+// be larger than one member's memory.
 //
-// # Versions
+// Create a [Group] on every member with [NewGroup], and give it two functions. [Config.Stat]
+// returns an object's metadata, the [Info], and [Config.Read] reads a byte range. There are four
+// ways to read an object:
 //
-// A client can ask for the current version with "Cache-Control: no-cache" or "max-age=0", or with
-// "Pragma: no-cache". The cluster then asks the origin, at most once a second for an object. If the
-// origin fails, or is silent for half of the load timeout, the client gets the cached version. If
-// the origin refuses the object, the client gets an error: see ErrRefused. An object without a
-// validator is dropped and loaded again.
+//   - [Group.Open] returns an [Object], which is an [io.ReaderAt] and an [io.ReadSeekCloser].
+//   - [Group.FS] presents the group as an [io/fs.FS].
+//   - HTTP clients download /_gocache/GROUP/KEY from any member, with support for range requests.
+//     [Config.Query] decides how a query string is treated; by default it is rejected.
+//   - Go programs outside the cluster use [OpenThrough], or [node.Client.Get] for objects of up to
+//     8 MiB.
 //
-// # Replies
+// The [objects guide] covers the built-in file, HTTP and S3 origins of "p2pcache serve".
 //
-// Replies have the origin's Content-Type, Content-Encoding, Content-Disposition, ETag,
-// Last-Modified, Cache-Control, Expires, Access-Control-Allow-Origin and
-// Access-Control-Expose-Headers, and never its cookies. The origin is not told a client's Origin,
-// so it must allow a fixed site or "*" without being asked. Age tells how old the Info is, from one
-// second on.
+// # Versions and revalidation
 //
-// An object with "no-store" or "private" is loaded again for each request, also for concurrent
-// ones: see SetPrivate. If it is read whole, as it is up to 8 MiB, its chunks stay in memory for up
-// to 10 minutes, but no other request gets them.
+// The Info is cached for the group's TTL. Chunks are cached under the object's [Info.Version], so a
+// reader never gets a mix of two versions, and a new version needs no invalidation. To pick up a
+// change before the TTL ends, call [Group.Remove].
 //
-// A download counts as one Get, however many chunks it has. One that fails or is cut is counted and
-// logged.
+// An Object from Open or FS does not revalidate its version in advance. A read fails with
+// [ErrChanged] if it needs an uncached chunk of a version that the origin has replaced.
 //
-// Each reply has "Content-Security-Policy: sandbox" and "nosniff". So a page runs no script, and
-// cannot reach the operator's page or the cache's API.
+// An HTTP client can force revalidation with "Cache-Control: no-cache", "Cache-Control: max-age=0"
+// or "Pragma: no-cache". The cluster then asks the origin, at most once a second per object. If the
+// origin fails, or does not respond within half of the load timeout, the client gets the cached
+// version. If the origin denies access, the client gets an error: see [ErrRefused]. An object
+// without a version is dropped and reloaded.
 //
-// A GET that has both Gocache-Timeout and "Accept: application/octet-stream" is not streamed. It
-// gets the bare bytes of an object of up to 8 MiB. node.Client and the commands ask so if a proxy
-// is in between.
+// # HTTP responses
+//
+// A response passes on these fields of [Info.Header]: Content-Type, Content-Encoding,
+// Content-Disposition, ETag, Last-Modified, Cache-Control, Expires, Access-Control-Allow-Origin and
+// Access-Control-Expose-Headers. Cookies are never passed on. Age is the age of the Info, once that
+// is a second or more. The client's Origin header is not forwarded, so for CORS the origin must
+// allow a fixed site or "*" unconditionally.
+//
+// Every response has "Content-Security-Policy: sandbox" and "X-Content-Type-Options: nosniff". A
+// cached HTML page therefore cannot run scripts, or reach the admin dashboard or the cache's API.
+//
+// For an object that must not be shared, such as one marked "no-store" or "private", Stat calls
+// [SetPrivate], and [SetTTL] with a negative TTL. The object is then loaded separately for every
+// request, even concurrent ones. If it is stored with [Deliver], as the built-in HTTP origin does
+// up to 8 MiB, its chunks stay in memory for up to 10 minutes, but no other request can read them.
+//
+// A GET with both Gocache-Timeout and "Accept: application/octet-stream" is not streamed: it
+// returns the plain bytes of an object of up to 8 MiB. [node.Client] and the command-line tools
+// send such requests when they connect through a proxy. A request for an object with
+// "only-if-cached" always gets status 504.
+//
+// In the statistics, a download counts as one Get, however many chunks it has. Failed and
+// interrupted downloads are counted and logged.
 //
 // # Memory
 //
-// A download holds two chunks, and up to four while it waits for them. All downloads of a member
-// share half of its memory for values in transit. A chunk that several of them share counts once.
-// What downloads do depends on how much they hold:
+// An HTTP download holds two chunks, and up to four while it is waiting for them. Together, the
+// downloads of a member may use half of its memory for values in transit. A chunk that several
+// downloads share counts once. Chunks below 32 KiB do not count, nor do those of an Object from
+// Open or FS. Downloads adapt to how much of that memory they use:
 //
-//   - up to a third of that memory: they read ahead, and write whole chunks.
-//   - more than a third: they do not read ahead, and write through a buffer of 32 KiB each.
-//   - half: they take turns. One whose client pauses gives its chunk back, and gets it again later.
-//     No turn is longer than 2 s.
+//   - Up to a third: they read ahead, and write whole chunks.
+//   - More than a third: they stop reading ahead, and each writes through a 32 KiB buffer.
+//   - Half: they take turns of at most 2 s. A download whose client stalls releases its chunk, and
+//     fetches it again later.
 //
-// No download is refused or closed for this memory, however many clients stall. To get a chunk
-// again can cost a request to its owner, or to the origin if it was evicted. So for hundreds of
-// slow clients, choose smaller chunks. Chunks below 32 KiB do not count.
+// No download is rejected or closed for lack of this memory, however many clients stall. But
+// fetching a chunk again can cost a request to its owner, or to the origin if it was evicted, so
+// choose a smaller [Config.ChunkBytes] if you expect hundreds of slow clients.
 //
-// One download that is larger than the cluster's memory does not evict the objects that are in
-// demand.
+// The cache is scan-resistant: one download that is larger than the cluster's memory does not evict
+// popular objects.
 //
-// # Reading in Go
-//
-// An Object from Open or FS confirms nothing in advance: a read fails with ErrChanged if the origin
-// no longer has its version. Its chunks do not count as memory in transit. Config.Query is the
-// option "query", and refuses by default. With KeepQuery, Stat and Read take a key apart with
-// SplitQuery.
-//
-// node.Client.Get returns objects of up to 8 MiB, and OpenThrough reads any. A key may have zero
-// bytes, but a client that asks for the key of an Info or a chunk gets that part. A request for an
-// object with "only-if-cached" always gets the status 504.
-//
-// # Files
-//
-//	objects.go  the group
-//	parts.go    the keys of an Info and of its chunks, and the format of an Info
-//	load.go     how the owner of a part loads it
-//	head.go     the first bytes, which come with the Info
-//	deliver.go  objects that the origin sends only whole; turn.go has their order
-//	confirm.go  when a reply needs the origin's word that its version is current
-//	private.go  Infos that readers must not share
-//	object.go   the reader
-//	memory.go   how downloads share the memory for values in transit
-//	gateway.go  what clients outside the cluster get; reply.go has the HTTP reply
-//	download.go how a request is counted, and its Cache-Status
-//	query.go    what a query in a URL does
-//	fs.go       the group as a file system
+// [objects guide]: https://github.com/p2pcache/p2pcache/blob/main/docs/objects.md
 package objects
 
 import (
@@ -97,56 +96,79 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// Info describes one version of an object.
+// An object is an Info and chunks, each of which is a key of one node.Group. A chunk's key names
+// the object's version.
+//
+// Files:
+//
+//	objects.go  the group
+//	parts.go    the keys of an Info and of its chunks, and the format of an Info
+//	load.go     how the owner of a part loads it
+//	head.go     the first bytes, which come with the Info
+//	deliver.go  objects that the origin sends only whole; turn.go has their order
+//	confirm.go  when a reply needs the origin's word that its version is current
+//	private.go  Infos that readers must not share
+//	object.go   the reader
+//	memory.go   how downloads share the memory for values in transit
+//	gateway.go  what clients outside the cluster get; reply.go has the HTTP reply
+//	download.go how a request is counted, and its Cache-Status
+//	query.go    what a query in a URL does
+//	fs.go       the group as a file system
+
+// Info is the metadata of one version of an object.
 type Info struct {
 	Size int64 // in bytes
 
-	// Version changes whenever the content does, like an ETag. It has at most MaxVersionBytes. All
-	// chunks that one Object returns are of this version. If it is empty, chunks are loaded again
-	// after each Stat.
+	// Version identifies the content, like an ETag, and must change whenever the content does. Its
+	// length is at most MaxVersionBytes. All chunks that one Object returns belong to this version.
+	// If empty, the chunks are reloaded after each Stat.
 	Version string
 
 	ModTime time.Time
-	Header  http.Header // such as Content-Type
+	Header  http.Header // HTTP response fields, such as Content-Type
 }
 
-// Config says where the objects of a group come from. Members may differ in it, but the group
-// must hold objects on all members that have it.
+// Config defines the origin and the options of a [Group]. Stat and Read are required. Members may
+// use different settings, but a group of this name must be an object group on every member that has
+// it.
 type Config struct {
-	// GroupConfig must have no Load, LoadMany or Gateway. Its TTL is that of an Info. Chunks do not
-	// expire. Each call of Stat or Read is one load. If MaxLoadTime is zero, it is an hour, so that
-	// LoadTimeout limits only the silence of a call: see node.Progress. MaxValueBytes does not
-	// limit an object.
+	// GroupConfig sets the options of the underlying group. Its Load, LoadMany and Gateway must be
+	// nil. TTL applies to the Info; chunks do not expire. Each call of Stat or Read counts as one
+	// load. MaxLoadTime defaults to an hour, so that LoadTimeout acts as an idle timeout: see
+	// node.Progress. MaxValueBytes does not limit the size of an object.
 	node.GroupConfig
 
-	// ChunkBytes is the length of a chunk. If zero, 2 MiB; at most 64 MiB.
+	// ChunkBytes is the chunk size in bytes, at most 64 MiB. If zero, 2 MiB.
 	ChunkBytes int
 
-	// Query says what a query in a client's URL does. If zero, it is refused.
+	// Query decides how a query string in a client's URL is treated. If zero, such requests are
+	// rejected.
 	Query Query
 
-	// Stat returns the Info of an object's current version. It returns node.ErrNotFound or
-	// fs.ErrNotExist, possibly wrapped, if there is no such object. With ctx, it may call Previous,
+	// Stat returns the Info of an object's current version. If the object does not exist, it
+	// returns node.ErrNotFound or fs.ErrNotExist, possibly wrapped. It may pass ctx to Previous,
 	// SetTTL, SetPrivate, HeadBytes, SetHead, Deliver and node.SetStale.
 	Stat func(ctx context.Context, key string) (Info, error)
 
-	// Read fills p with the bytes of a version, from an offset on. It returns ErrChanged, possibly
-	// wrapped, if the origin no longer has that version.
+	// Read fills p with the bytes of the given version, starting at offset. If the origin no longer
+	// has that version, it returns ErrChanged, possibly wrapped.
 	Read func(ctx context.Context, key, version string, p []byte, offset int64) error
 }
 
-// Defaults and limits of Config and Info.
+// Defaults and limits for [Config] and [Info].
 const (
 	DefaultChunkBytes = 2 << 20
 	MaxChunkBytes     = 64 << 20
 	MaxVersionBytes   = 1 << 10
 )
 
-// ErrChanged means that the origin no longer has the version of an Object. The next Open sees that.
+// ErrChanged means that the origin no longer has the version that an [Object] is reading. Open the
+// object again to get the new version.
 var ErrChanged = errors.New("the object has changed")
 
-// ErrRefused means that the origin works, and denies access to an object. Stat and Read return it,
-// possibly wrapped. Unlike other errors, it drops the cached Info, so no stale one is served.
+// ErrRefused means that the origin is available but denies access to an object, as with HTTP status
+// 403. Stat and Read return it, possibly wrapped. Unlike other errors, it drops the cached [Info],
+// so the object is not served stale.
 var ErrRefused = errors.New("the origin refuses the object")
 
 func (c Config) withDefaults() Config {
@@ -175,7 +197,8 @@ func (c Config) validate(name string) error {
 	return fmt.Errorf("objects: group %q: config: %w", name, err)
 }
 
-// Group is a named set of objects, spread over the cluster's nodes. It is safe for concurrent use.
+// Group is a named set of objects that is distributed over the members of a cluster. It is safe for
+// concurrent use.
 type Group struct {
 	cfg   Config
 	node  *node.Node
@@ -189,8 +212,8 @@ type Group struct {
 	turns  turns
 }
 
-// NewGroup makes a group of objects on a node. It fails like node.Node.NewGroup. Clients of the
-// node get the objects at the group's usual paths, and cannot write them.
+// NewGroup creates an object group on a node. It fails like [node.Node.NewGroup]. The node's
+// clients can read the objects at the group's usual paths, but cannot write them.
 func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(name); err != nil {
@@ -211,15 +234,16 @@ func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 	return g, nil
 }
 
-// Parts returns the group that holds the Infos and chunks. Use it for Stats, Purge, RemovePrefix,
-// Resize and Close. The keys of an object's parts begin with the object's key.
+// Parts returns the underlying group, which stores the Infos and chunks. Use it for Stats, Purge,
+// RemovePrefix, Resize and Close. The keys of an object's Info and chunks begin with the object's
+// key.
 func (g *Group) Parts() *node.Group {
 	<-g.made
 	return g.parts
 }
 
-// SetTimes is node.Group.SetTimes, with TTL as that of an Info. Do not call the method of Parts,
-// whose TTL would make chunks expire.
+// SetTimes is like [node.Group.SetTimes], but applies the TTL only to Infos. Do not call SetTimes
+// on [Group.Parts], because its TTL would make chunks expire.
 func (g *Group) SetTimes(t node.Times) error {
 	if t.TTL < 0 {
 		return fmt.Errorf("objects: group %q: TTL is %v: want no negative duration", g.Parts().Name(), t.TTL)
@@ -233,8 +257,9 @@ func (g *Group) SetTimes(t node.Times) error {
 	return nil
 }
 
-// Open returns the current version of an object. It calls no Read. It fails like node.Group.Get.
-// The Object's reads fail after ctx has ended. The caller must close the Object.
+// Open opens an object for reading. It uses the cached [Info] or calls Stat, but does not call
+// Read. It fails like [node.Group.Get]. Once ctx is done, reads from the Object fail. The caller
+// must close the Object.
 func (g *Group) Open(ctx context.Context, key string) (*Object, error) {
 	if err := g.checkKey(key); err != nil {
 		return nil, err
@@ -279,9 +304,9 @@ func (g *Group) loadTimeout() time.Duration {
 	return cmp.Or(g.times.Load().LoadTimeout, node.DefaultLoadTimeout)
 }
 
-// Remove makes every member forget the objects with all their chunks. An Open that begins after
-// Remove has returned nil gets nothing that was loaded before. Each key is a call of
-// node.Group.RemovePrefix, which goes to all members, and waits and fails as it says.
+// Remove invalidates the objects, including all their chunks, on every member. An Open that begins
+// after Remove has returned nil gets nothing that was loaded before. Each key costs one call of
+// [node.Group.RemovePrefix], which contacts all members and defines how Remove waits and fails.
 func (g *Group) Remove(ctx context.Context, keys ...string) error {
 	var errs []error
 	for _, key := range keys {

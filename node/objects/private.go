@@ -16,9 +16,10 @@ import (
 // claimTTL is how long a claim is kept. It must outlast the readers that have waited for the Info.
 const claimTTL = 30 * time.Second
 
-// SetPrivate restricts the Info that Stat is about to return to one reader. Stat is called again
-// for each other reader, even if that has waited for the same call. ctx is that of Stat. Readers
-// still share the chunks of a Version, unless Stat also calls SetTTL with a negative TTL.
+// SetPrivate restricts the [Info] that Stat is about to return to a single reader. Stat is called
+// again for every other reader, even one that was waiting for the same call. Readers still share
+// the chunks of a version, unless Stat also calls [SetTTL] with a negative TTL. ctx must be Stat's
+// context.
 func SetPrivate(ctx context.Context) { statOf(ctx).made.ticket = rand.Text() }
 
 // unshare returns the Info that a reader may use, given the one that all readers have got.

@@ -7,27 +7,30 @@ import (
 	"github.com/p2pcache/p2pcache/internal/querykey"
 )
 
-// Query says what a query in the URL of an object does, such as the v=4 of site.css?v=4.
+// Query is a policy for the query string in an object's URL, such as v=4 in site.css?v=4.
 type Query int
 
-// The values of Query.
+// The policies for query strings.
 const (
-	// RefuseQuery answers with the status 400. It suits an origin whose content may depend on it.
+	// RefuseQuery rejects the request with status 400. It is the safe choice if the origin's
+	// content may depend on the query.
 	RefuseQuery Query = iota
 
-	// IgnoreQuery serves the object of the path, as file servers and buckets do.
+	// IgnoreQuery ignores the query and serves the object at the path, as file servers and buckets
+	// do.
 	IgnoreQuery
 
-	// KeepQuery makes each query an object of its own. Stat and Read take its key apart with
-	// SplitQuery. The removal of a path removes the objects of all its queries.
+	// KeepQuery caches a separate object for each query. Stat and Read split their key with
+	// [SplitQuery]. Invalidating a path invalidates the objects of all its queries.
 	KeepQuery
 )
 
-// JoinQuery returns the key for a decoded path and an encoded query in a group with KeepQuery. If
-// the query is empty, that is the path.
+// JoinQuery returns the key for a decoded path and an encoded query, in a group with [KeepQuery].
+// If the query is empty, the key is the path.
 func JoinQuery(path, query string) string { return querykey.Join(path, query) }
 
-// SplitQuery is the inverse of JoinQuery. The query is the client's: it may be invalid, or secret.
+// SplitQuery is the inverse of [JoinQuery]. The query comes from the client, so it may be malformed
+// or contain secrets.
 func SplitQuery(key string) (path, query string) { return querykey.Split(key) }
 
 func (q Query) validate() error {
@@ -37,7 +40,7 @@ func (q Query) validate() error {
 	return nil
 }
 
-// SetQuery changes Config.Query.
+// SetQuery changes [Config.Query] at run time.
 func (g *Group) SetQuery(q Query) error {
 	if err := q.validate(); err != nil {
 		return fmt.Errorf("objects: group %q: %w", g.Parts().Name(), err)

@@ -1,8 +1,15 @@
-// Package pgmemo invalidates the caches of package [memo] when a PostgreSQL database changes,
-// whoever changes it. A program needs no invalidation code.
+// Package pgmemo invalidates [memo] caches automatically when a PostgreSQL database changes.
 //
-// Run [Schema] once, and watch the tables that cached queries read. Each member then calls
-// [Follow], and runs the queries of its Loads through the [DB], with the Load's context:
+// It records which rows each cached query reads. Triggers capture every commit to those rows,
+// whether it comes from your service, a migration or psql, so your program needs no invalidation
+// code. It requires pgx v5 and PostgreSQL 15 or newer, but no extension and no superuser.
+//
+// Run [Schema] once, and watch each table that cached queries read:
+//
+//	_, err := pool.Exec(ctx, pgmemo.Schema+"SELECT p2pcache.watch('users')")
+//
+// Every member then calls [Follow], after [node.Node.Join]. Its loaders run their queries through
+// the returned [DB], and pass on their context:
 //
 //	db, err := pgmemo.Follow(ctx, n, tags, pool, pgmemo.Config{})
 //	…
@@ -16,22 +23,32 @@
 //		},
 //	})
 //
-// A query that goes to the pool or to a transaction, or that has another context, is not tracked.
+// A query that runs directly on the pool, in a transaction, or with an unrelated context is not
+// tracked: changes to its rows invalidate nothing.
 //
 // # Consistency
 //
-// After [DB.Sync] has returned nil, no member serves a value that lacks a commit from before the
-// call. Without Sync, that holds after [Config.MaxLag], and usually within milliseconds. A member
-// that has not caught up for MaxLag fails Gets of such values with [ErrBehind]. The exceptions are
-// those of [node.Group.Remove], and a few in docs/trust.md.
+// A commit usually invalidates the affected values within milliseconds. To read your own writes,
+// call [DB.Sync] after the commit: once it has returned nil, every value that any member serves
+// reflects all commits from before the call.
 //
-// # Dependencies
+// Without Sync, staleness is bounded by [Config.MaxLag]. On a member that lags further behind the
+// database, Gets of tracked values fail with [ErrBehind] instead of returning stale data. The
+// exceptions are those of [node.Group.Remove], such as network partitions, and a few more in the
+// [consistency guarantees].
 //
-// A query depends on single rows of a table if it compares a watched column with parameters or
-// literals, by =, IN or = ANY. That includes what follows through joins, subqueries and views.
-// Otherwise it depends on the whole table. A query whose result could change without a write of a
-// watched table fails with [ErrUntracked]. [DB.Queries] and [DB.Explain] show the dependencies, and
-// which column to watch.
+// # Row and table dependencies
 //
-// The guide is docs/postgres.md.
+// A query depends on individual rows of a table if it compares a watched column with parameters or
+// literals, using =, IN or = ANY. Such conditions are also followed through joins, subqueries and
+// views. Otherwise the query depends on the whole table, and any write to the table invalidates it.
+// [DB.Queries] and [DB.Explain] show the dependencies, and suggest columns to watch.
+//
+// A query whose result can change without a write to a watched table, such as one that calls now(),
+// fails with [ErrUntracked].
+//
+// The [PostgreSQL guide] covers schema changes, outages, permissions and overhead.
+//
+// [consistency guarantees]: https://github.com/p2pcache/p2pcache/blob/main/docs/trust.md
+// [PostgreSQL guide]: https://github.com/p2pcache/p2pcache/blob/main/docs/postgres.md
 package pgmemo

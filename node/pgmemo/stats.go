@@ -11,54 +11,57 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
-// Stats says how one member follows the database. Each invalidation and each reset counts on the
-// member whose poll has made it, so add the counts of all members.
+// Stats describes how one member follows the database. An invalidation or a reset is counted only
+// on the member whose poll caused it, so sum the counters over all members.
 type Stats struct {
-	// Lag is the time since the start of the last poll with which this member has caught up. It
-	// is an upper bound on the staleness of values, and reaches 2 s on a healthy member.
+	// Lag is the time since the start of the last poll that brought this member fully up to date.
+	// It is an upper bound on the staleness of values, and rises to about 2 s on a healthy member.
 	Lag time.Duration
 
 	Polls       uint64
 	FailedPolls uint64
-	LastError   string // of the last poll; empty if that has succeeded
+	LastError   string // error of the last poll; empty if it succeeded
 
-	Invalidations uint64 // of tags
+	Invalidations uint64 // number of tags invalidated
 
-	// Resets counts the invalidations of all values, such as after DDL or a restart of the server.
+	// Resets counts how often all values from the database were invalidated at once, for example
+	// after DDL or a server restart.
 	Resets      uint64
-	LastReset   string // its reason
+	LastReset   string // reason for the last reset
 	LastResetAt time.Time
 }
 
-// Stats returns those of this member.
+// Stats returns the current statistics of this member.
 func (db *DB) Stats() Stats { return db.follower.readStats() }
 
-// QueryInfo says what a query depends on.
+// QueryInfo describes what a query depends on.
 type QueryInfo struct {
 	SQL          string
 	Dependencies []Dependency
-	Refused      string // the reason for ErrUntracked, with the remedy; or empty
+	Refused      string // why the query fails with ErrUntracked, and how to fix it; or empty
 
-	// Runs counts how often loads on this member have run the query. In CoarseRuns of them, the
-	// arguments made it depend on a whole table, such as an array of more than 1,000 values.
+	// Runs counts the executions of the query by loaders on this member. CoarseRuns counts those
+	// whose arguments, such as an array of more than 1,000 values, made it depend on a whole table.
 	Runs, CoarseRuns uint64
 }
 
-// Dependency is a use of a table in a query.
+// Dependency describes how a query depends on one table.
 type Dependency struct {
 	Table string
 
-	// Columns are those whose values select the rows that the query depends on. If there are none,
-	// each write of the table invalidates the query's values.
+	// Columns are the watched columns that select the rows on which the query depends. If empty,
+	// any write to the table invalidates the query's results.
 	Columns []string
 
-	// Hint is a statement after which the query would depend on rows, and not on the whole table. It
-	// is empty if it does already, or if watching a column would not help.
+	// Hint is a SQL statement that would narrow the dependency from the whole table to individual
+	// rows. It is empty if the query already depends on rows, or if watching another column would
+	// not help.
 	Hint string
 }
 
-// Queries returns the queries that loads on this member have run, the most frequent one first. It
-// remembers the last 4,096. A load runs on the owner of its key, so other members may have others.
+// Queries returns the queries that loaders have run on this member, most frequent first. It covers
+// the 4,096 most recently used ones. Loaders run on the owner of each key, so other members may
+// report other queries.
 func (db *DB) Queries() []QueryInfo {
 	all := []QueryInfo{}
 	for _, key := range db.analyses.known.Keys() {
@@ -76,8 +79,9 @@ func (db *DB) Queries() []QueryInfo {
 	return all
 }
 
-// Explain says what a query with numbered parameters would depend on, without running it. If a
-// Load could not run it, it returns [ErrUntracked]. Use it to test a program's queries.
+// Explain reports what a query would depend on, without running it. The query must use numbered
+// parameters ($1, $2, …). If a loader would not be allowed to run it, the error wraps
+// [ErrUntracked]. Use Explain in tests to check your program's queries.
 func (db *DB) Explain(ctx context.Context, sql string) (QueryInfo, error) {
 	v, err := db.analyses.analyze(ctx, sql, nil)
 	if err != nil {

@@ -1,5 +1,8 @@
-// Package protocodec encodes protobuf messages for node.Typed. It is a separate package so that
-// package node does not depend on protobuf.
+// Package protocodec provides a [node.Codec] for caching Protocol Buffers messages.
+//
+// Pass the result of [New] to [node.NewTypedGroup], or use it as the Codec of a
+// [github.com/p2pcache/p2pcache/node/memo.Config]. It is a separate package, so that the API of
+// package node has no protobuf types.
 package protocodec
 
 import (
@@ -8,7 +11,8 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// New returns a node.Codec for messages of type T, such as *pb.Score.
+// New returns a [node.Codec] that encodes messages of type T in the protobuf wire format. T is a
+// pointer to a generated message type, such as *pb.Score.
 func New[T proto.Message]() node.Codec[T] {
 	return node.Codec[T]{
 		Marshal: func(m T) ([]byte, error) { return proto.Marshal(m) },
