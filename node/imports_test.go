@@ -21,41 +21,44 @@ var (
 	inTransport = []string{
 		"transport", "transport/internal/auth", "transport/internal/endpoint", "transport/internal/limits", "transport/internal/pb",
 		"transport/internal/plainhttp", "transport/internal/service", "transport/internal/session", "transport/internal/wire",
-		"internal/access", "internal/deadline", "internal/workers",
+		"internal/access", "internal/deadline", "internal/protofield", "internal/workers",
 	}
 	inStore      = []string{"lru", "lru/internal/policy", "internal/changes", "internal/cpu"}
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/lag", "membership/internal/pb"}
-	inNode       = slices.Concat([]string{"node", "node/internal/", "hashring", "internal/querykey"}, inStore, inTransport, inMembership)
+	inNode       = slices.Concat([]string{"node", "node/internal/", "hashring", "internal/logqueue", "internal/querykey"}, inStore, inTransport, inMembership)
 )
 
 // mayImport lists the packages of this module that each package may import, directly or indirectly.
 // A name that ends with a slash stands for all packages below it.
 var mayImport = map[string][]string{
-	"hashring":          {},
-	"lru":               inStore,
-	"membership":        inMembership,
-	"transport":         inTransport,
-	"node":              inNode,
-	"node/groupcache":   append([]string{"node/groupcache/groupcachepb"}, inNode...),
-	"node/memo":         append([]string{"node/memo/internal/"}, inNode...),
-	"node/objects":      inNode,
-	"node/nodeprom":     append([]string{"internal/metrics"}, inNode...),
-	"node/pgmemo":       append([]string{"node/pgmemo/internal/", "node/memo", "node/memo/internal/"}, inNode...),
-	"node/nodeadmin":    append([]string{"internal/metrics", "internal/pages"}, inNode...),
-	"internal/access":   {},
-	"internal/changes":  {},
-	"internal/cpu":      {},
-	"internal/workers":  {},
-	"internal/deadline": {},
-	"internal/querykey": {},
-	"internal/pages":    append([]string{"internal/metrics"}, inNode...),
-	"internal/metrics":  inNode,
-	"cmd/p2pcache":      nil, // checked by TestTheCommandUsesNodeAlone
+	"hashring":            {},
+	"lru":                 inStore,
+	"membership":          inMembership,
+	"transport":           inTransport,
+	"node":                inNode,
+	"node/groupcache":     append([]string{"node/groupcache/groupcachepb"}, inNode...),
+	"node/memo":           append([]string{"node/memo/internal/"}, inNode...),
+	"node/objects":        inNode,
+	"node/nodeprom":       append([]string{"internal/metrics"}, inNode...),
+	"node/pgmemo":         append([]string{"node/pgmemo/internal/", "node/memo", "node/memo/internal/"}, inNode...),
+	"node/nodeadmin":      append([]string{"internal/metrics", "internal/pages"}, inNode...),
+	"internal/access":     {},
+	"internal/changes":    {},
+	"internal/cpu":        {},
+	"internal/workers":    {},
+	"internal/deadline":   {},
+	"internal/querykey":   {},
+	"internal/logqueue":   {},
+	"internal/protofield": {},
+	"internal/pages":      append([]string{"internal/metrics"}, inNode...),
+	"internal/metrics":    inNode,
+	"cmd/p2pcache":        nil, // checked by TestTheCommandUsesNodeAlone
 }
 
 // innerImports lists the packages of this module that each package in node/internal imports itself.
 var innerImports = map[string]string{
 	"advertise":  "field task",
+	"asynclog":   "logqueue",
 	"broadcast":  "expiry handoff hlc keystate lru nearcache order peers slow snapshot standing task tenure transport",
 	"expiry":     "hlc keystate lru",
 	"handoff":    "deadline expiry hlc keystate lru nearcache pb peers task tenure transport visibility",
@@ -66,7 +69,7 @@ var innerImports = map[string]string{
 	"load":       "expiry handoff hlc keystate lru meter order origin peers slow snapshot task tenure transport visibility",
 	"machine":    "membership",
 	"meter":      "cpu keystate lru querykey",
-	"nearcache":  "expiry hlc keystate lru machine peers recheck slow standing task tenure transport",
+	"nearcache":  "expiry hlc keystate lru machine peers protofield recheck slow standing task tenure transport",
 	"operator":   "access task",
 	"order":      "deadline expiry hlc keystate lru meter nearcache origin slow task tenure transport workers",
 	"origin":     "expiry hashring keystate meter task transport",

@@ -6,11 +6,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/p2pcache/p2pcache/internal/protofield"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 )
 
 // rebuilt returns keys that were parsed as add would have encoded them.
-func rebuilt(parsed keys, t tag) (ks keys) {
+func rebuilt(parsed keys, t protofield.Tag) (ks keys) {
 	parsed.each(t, func(k groupKey) { ks.add(t, k.group, string(k.name), k.all) })
 	return ks
 }

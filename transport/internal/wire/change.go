@@ -3,6 +3,8 @@ package wire
 import (
 	"fmt"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/protofield"
 )
 
 // Change is what an Update or an Order does. Package node explains the fields.
@@ -27,17 +29,17 @@ type Change struct {
 
 // The fields of the message Update.
 const (
-	changeOp       = 1<<3 | varint
-	changeID       = 2<<3 | fixed64
-	changeFlags    = 3<<3 | varint
-	changeTTL      = 4<<3 | varint
-	changeCAS      = 5<<3 | fixed64
-	changeDelta    = 6<<3 | varint
-	changeCreate   = 7<<3 | varint
-	changeInitial  = 8<<3 | varint
-	changeData     = 9<<3 | delimited
-	changeExpires  = 10<<3 | fixed64
-	changeRepeated = 11<<3 | varint
+	changeOp       = 1<<3 | protofield.Varint
+	changeID       = 2<<3 | protofield.Fixed64
+	changeFlags    = 3<<3 | protofield.Varint
+	changeTTL      = 4<<3 | protofield.Varint
+	changeCAS      = 5<<3 | protofield.Fixed64
+	changeDelta    = 6<<3 | protofield.Varint
+	changeCreate   = 7<<3 | protofield.Varint
+	changeInitial  = 8<<3 | protofield.Varint
+	changeData     = 9<<3 | protofield.Delimited
+	changeExpires  = 10<<3 | protofield.Fixed64
+	changeRepeated = 11<<3 | protofield.Varint
 )
 
 // MaxChangeHead is the most that the message Update takes besides its data, in bytes.
@@ -63,17 +65,17 @@ func (c *Change) append(b []byte) []byte {
 
 // appendHead appends everything before the data, which come last.
 func (c *Change) appendHead(b []byte) []byte {
-	b = appendNumber(b, changeOp, uint64(c.Op))
-	b = appendFixed(b, changeID, c.ID)
-	b = appendNumber(b, changeFlags, uint64(c.Flags))
-	b = appendNumber(b, changeTTL, uint64(max(0, CeilMillis(c.TTL))))
-	b = appendFixed(b, changeCAS, c.CAS)
-	b = appendNumber(b, changeDelta, c.Delta)
-	b = appendBool(b, changeCreate, c.Create)
-	b = appendNumber(b, changeInitial, c.Initial)
-	b = appendFixed(b, changeExpires, c.Expires)
-	b = appendBool(b, changeRepeated, c.Repeated)
-	return appendBytesHead(b, changeData, len(c.Data))
+	b = protofield.AppendNumber(b, changeOp, uint64(c.Op))
+	b = protofield.AppendFixed(b, changeID, c.ID)
+	b = protofield.AppendNumber(b, changeFlags, uint64(c.Flags))
+	b = protofield.AppendNumber(b, changeTTL, uint64(max(0, CeilMillis(c.TTL))))
+	b = protofield.AppendFixed(b, changeCAS, c.CAS)
+	b = protofield.AppendNumber(b, changeDelta, c.Delta)
+	b = protofield.AppendBool(b, changeCreate, c.Create)
+	b = protofield.AppendNumber(b, changeInitial, c.Initial)
+	b = protofield.AppendFixed(b, changeExpires, c.Expires)
+	b = protofield.AppendBool(b, changeRepeated, c.Repeated)
+	return protofield.AppendBytesHead(b, changeData, len(c.Data))
 }
 
 // ParseChange parses a message Update. The Data are part of b.
@@ -88,10 +90,10 @@ func ParseChange(b []byte) (*Change, error) {
 // Parse is ParseChange for a caller that has memory for the Change, which must be zero.
 func (c *Change) Parse(b []byte) error {
 	for len(b) > 0 {
-		var f field
-		rest, ok := f.cut(b)
+		var f protofield.Field
+		rest, ok := f.Cut(b)
 		if !ok {
-			return fmt.Errorf("the update: %w", errMalformed)
+			return fmt.Errorf("the update: %w", protofield.ErrMalformed)
 		}
 		c.set(&f)
 		b = rest
@@ -99,29 +101,29 @@ func (c *Change) Parse(b []byte) error {
 	return nil
 }
 
-func (c *Change) set(f *field) {
-	switch f.tag {
+func (c *Change) set(f *protofield.Field) {
+	switch f.Tag {
 	case changeOp:
-		c.Op = uint8(min(f.number, 255))
+		c.Op = uint8(min(f.Number, 255))
 	case changeID:
-		c.ID = f.number
+		c.ID = f.Number
 	case changeFlags:
-		c.Flags = uint32(f.number)
+		c.Flags = uint32(f.Number)
 	case changeTTL:
-		c.TTL = millisDuration(f.number)
+		c.TTL = millisDuration(f.Number)
 	case changeCAS:
-		c.CAS = f.number
+		c.CAS = f.Number
 	case changeDelta:
-		c.Delta = f.number
+		c.Delta = f.Number
 	case changeCreate:
-		c.Create = f.number != 0
+		c.Create = f.Number != 0
 	case changeInitial:
-		c.Initial = f.number
+		c.Initial = f.Number
 	case changeData:
-		c.Data = f.bytes
+		c.Data = f.Bytes
 	case changeExpires:
-		c.Expires = f.number
+		c.Expires = f.Number
 	case changeRepeated:
-		c.Repeated = f.number != 0
+		c.Repeated = f.Number != 0
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"math"
+
+	"github.com/p2pcache/p2pcache/internal/protofield"
 )
 
 // Kind says what a frame carries. Readers skip kinds that they do not know.
@@ -158,24 +160,24 @@ func unexpected(err error) error {
 }
 
 // signalNumber is the field of the message Signal.
-const signalNumber = 1<<3 | varint
+const signalNumber = 1<<3 | protofield.Varint
 
 // AppendSignal appends a frame with a message Signal. The message is empty if number is 0.
 func AppendSignal(b []byte, k Kind, number uint64) []byte {
 	start := len(b)
-	return endFrame(appendNumber(beginFrame(b, k), signalNumber, number), start, 0)
+	return endFrame(protofield.AppendNumber(beginFrame(b, k), signalNumber, number), start, 0)
 }
 
 // ParseSignal parses a message Signal.
 func ParseSignal(b []byte) (number uint64, err error) {
 	for len(b) > 0 {
-		var f field
-		rest, ok := f.cut(b)
+		var f protofield.Field
+		rest, ok := f.Cut(b)
 		if !ok {
-			return 0, errMalformed
+			return 0, protofield.ErrMalformed
 		}
-		if f.tag == signalNumber {
-			number = f.number
+		if f.Tag == signalNumber {
+			number = f.Number
 		}
 		b = rest
 	}

@@ -6,14 +6,15 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/p2pcache/p2pcache/internal/protofield"
 	"github.com/p2pcache/p2pcache/transport/internal/pb"
 )
 
 // The fields of groupcache's message GetResponse.
 const (
-	groupcacheValue  = 1<<3 | delimited
-	groupcacheQPS    = 2<<3 | fixed64
-	groupcacheExpire = 3<<3 | varint
+	groupcacheValue  = 1<<3 | protofield.Delimited
+	groupcacheQPS    = 2<<3 | protofield.Fixed64
+	groupcacheExpire = 3<<3 | protofield.Varint
 )
 
 // MarshalGet returns the reply as groupcache's message. The message has the time at which the value
@@ -35,18 +36,18 @@ func MarshalGet(resp Response, now time.Time) []byte {
 func ParseGroupcache(b []byte, now time.Time) (Response, error) {
 	resp := Response{Value: []byte{}}
 	for len(b) > 0 {
-		var f field
-		rest, ok := f.cut(b)
+		var f protofield.Field
+		rest, ok := f.Cut(b)
 		if !ok {
-			return Response{}, errMalformed
+			return Response{}, protofield.ErrMalformed
 		}
-		switch f.tag {
+		switch f.Tag {
 		case groupcacheValue:
-			resp.Value = f.bytes
+			resp.Value = f.Bytes
 		case groupcacheQPS:
-			resp.MinuteQPS = Plausible(math.Float64frombits(f.number))
+			resp.MinuteQPS = Plausible(math.Float64frombits(f.Number))
 		case groupcacheExpire:
-			resp.TTL = lifeUntil(int64(f.number), now)
+			resp.TTL = lifeUntil(int64(f.Number), now)
 		}
 		b = rest
 	}

@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/p2pcache/p2pcache/internal/protofield"
 )
 
 const (
@@ -34,7 +36,7 @@ const (
 )
 
 // listItem is the only field of the messages Keys and Replies.
-const listItem = 1<<3 | delimited
+const listItem = 1<<3 | protofield.Delimited
 
 var errTooManyKeys = fmt.Errorf("more than %d keys", MaxKeys)
 
@@ -50,7 +52,7 @@ func keysLength(keys []string) int {
 // appendKeys appends a message Keys.
 func appendKeys(b []byte, keys []string) []byte {
 	for _, key := range keys {
-		b = append(appendVarint(b, listItem, uint64(len(key))), key...)
+		b = append(protofield.AppendVarint(b, listItem, uint64(len(key))), key...)
 	}
 	return b
 }
@@ -62,16 +64,16 @@ func ParseKeys(b []byte) ([]string, error) { return AppendParsedKeys(nil, b, str
 // be more than most. The new keys are parts of all, which must be b as a string.
 func AppendParsedKeys(keys []string, b []byte, all string, most int) ([]string, error) {
 	for len(b) > 0 {
-		var f field
-		rest, ok := f.cut(b)
+		var f protofield.Field
+		rest, ok := f.Cut(b)
 		switch {
 		case !ok:
-			return nil, fmt.Errorf("the keys: %w", errMalformed)
-		case f.tag == listItem && len(keys) == most:
+			return nil, fmt.Errorf("the keys: %w", protofield.ErrMalformed)
+		case f.Tag == listItem && len(keys) == most:
 			return nil, errTooManyKeys
-		case f.tag == listItem:
+		case f.Tag == listItem:
 			end := len(all) - len(rest)
-			keys = append(keys, all[end-len(f.bytes):end])
+			keys = append(keys, all[end-len(f.Bytes):end])
 		}
 		b = rest
 	}
@@ -98,7 +100,7 @@ func AppendReplies(b []byte, items []Response, peer bool) []byte {
 func appendItemHead(b []byte, item *Response, peer bool) []byte {
 	b = append(b, byte(listItem), 0)
 	start := len(b)
-	b = appendBytesHead(appendReplyHead(b, item, peer), replyValue, len(item.Value))
+	b = protofield.AppendBytesHead(appendReplyHead(b, item, peer), replyValue, len(item.Value))
 	length := uint64(len(b) - start + len(item.Value))
 	if length < 0x80 {
 		b[start-1] = byte(length)
@@ -169,13 +171,13 @@ func ParseReplies(b []byte, want int, items []Response) ([]Response, error) {
 // that the item is malformed. The item's value shares the memory of the reply.
 func (r *Response) NextItem(item *Response) error {
 	for len(r.Value) > 0 {
-		var f field
-		rest, ok := f.cut(r.Value)
+		var f protofield.Field
+		rest, ok := f.Cut(r.Value)
 		if !ok {
-			return errMalformed
+			return protofield.ErrMalformed
 		}
-		if r.Value = rest; f.tag == listItem {
-			return item.parse(f.bytes)
+		if r.Value = rest; f.Tag == listItem {
+			return item.parse(f.Bytes)
 		}
 	}
 	return io.EOF
@@ -186,12 +188,12 @@ func (r *Response) NextItem(item *Response) error {
 func checkItemCount(b []byte, want int) error {
 	count := 0
 	for len(b) > 0 {
-		var f field
-		rest, ok := f.cut(b)
+		var f protofield.Field
+		rest, ok := f.Cut(b)
 		if !ok {
-			return errMalformed
+			return protofield.ErrMalformed
 		}
-		if b = rest; f.tag == listItem {
+		if b = rest; f.Tag == listItem {
 			count++
 		}
 	}

@@ -8,33 +8,35 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/p2pcache/p2pcache/internal/protofield"
 )
 
 // The fields of the message Request.
 const (
-	requestID         = 1<<3 | varint
-	requestOp         = 2<<3 | varint
-	requestGroup      = 3<<3 | delimited
-	requestKey        = 4<<3 | delimited
-	requestTimeout    = 5<<3 | varint
-	requestTTL        = 6<<3 | varint
-	requestPeer       = 7<<3 | varint
-	requestCachedOnly = 8<<3 | varint
-	requestVersion    = 9<<3 | fixed64
-	requestValue      = 10<<3 | delimited
-	requestTrace      = 11<<3 | delimited
-	requestSent       = 12<<3 | fixed64
-	requestFlags      = 13<<3 | varint
-	requestTouched    = 14<<3 | varint
-	requestSender     = 15<<3 | fixed64
-	requestWants      = 16<<3 | fixed64
-	requestNested     = 17<<3 | varint
-	requestPartFrom   = 18<<3 | varint
-	requestPartBytes  = 19<<3 | varint
-	requestLife       = 20<<3 | delimited
-	requestStale      = 21<<3 | varint
-	requestWaited     = 22<<3 | varint
-	requestHint       = 23<<3 | varint
+	requestID         = 1<<3 | protofield.Varint
+	requestOp         = 2<<3 | protofield.Varint
+	requestGroup      = 3<<3 | protofield.Delimited
+	requestKey        = 4<<3 | protofield.Delimited
+	requestTimeout    = 5<<3 | protofield.Varint
+	requestTTL        = 6<<3 | protofield.Varint
+	requestPeer       = 7<<3 | protofield.Varint
+	requestCachedOnly = 8<<3 | protofield.Varint
+	requestVersion    = 9<<3 | protofield.Fixed64
+	requestValue      = 10<<3 | protofield.Delimited
+	requestTrace      = 11<<3 | protofield.Delimited
+	requestSent       = 12<<3 | protofield.Fixed64
+	requestFlags      = 13<<3 | protofield.Varint
+	requestTouched    = 14<<3 | protofield.Varint
+	requestSender     = 15<<3 | protofield.Fixed64
+	requestWants      = 16<<3 | protofield.Fixed64
+	requestNested     = 17<<3 | protofield.Varint
+	requestPartFrom   = 18<<3 | protofield.Varint
+	requestPartBytes  = 19<<3 | protofield.Varint
+	requestLife       = 20<<3 | protofield.Delimited
+	requestStale      = 21<<3 | protofield.Varint
+	requestWaited     = 22<<3 | protofield.Varint
+	requestHint       = 23<<3 | protofield.Varint
 )
 
 var errLateValue = errors.New("the value of a frame is not its last field, or starts too far into it")
@@ -52,54 +54,49 @@ func cutCauses[T string | []byte](causes T) T { return causes[:min(len(causes), 
 func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value int) []byte {
 	start := len(b)
 	b = beginFrame(b, KindRequest)
-	b = appendNumber(b, requestID, id)
-	b = appendNumber(b, requestOp, frameOp(r))
-	b = appendBytes(b, requestGroup, r.Group)
-	b = appendBytes(b, requestKey, r.Key)
-	b = appendNumber(b, requestTimeout, uint64(CeilMillis(timeout)))
-	b = appendNumber(b, requestTTL, uint64(max(0, CeilMillis(r.TTL))))
-	b = appendBool(b, requestPeer, r.Peer)
-	b = appendBool(b, requestCachedOnly, r.CachedOnly)
+	b = protofield.AppendNumber(b, requestID, id)
+	b = protofield.AppendNumber(b, requestOp, frameOp(r))
+	b = protofield.AppendBytes(b, requestGroup, r.Group)
+	b = protofield.AppendBytes(b, requestKey, r.Key)
+	b = protofield.AppendNumber(b, requestTimeout, uint64(CeilMillis(timeout)))
+	b = protofield.AppendNumber(b, requestTTL, uint64(max(0, CeilMillis(r.TTL))))
+	b = protofield.AppendBool(b, requestPeer, r.Peer)
+	b = protofield.AppendBool(b, requestCachedOnly, r.CachedOnly)
 	if r.Peer {
-		b = appendFixed(b, requestVersion, r.Version)
-		b = appendFixed(b, requestSent, r.Sent)
-		b = appendNumber(b, requestFlags, uint64(r.Flags))
-		b = appendNumber(b, requestTouched, uint64(r.Touched))
-		b = appendFixed(b, requestSender, r.Sender)
-		b = appendWideFixed(b, requestWants, r.Wants)
+		b = protofield.AppendFixed(b, requestVersion, r.Version)
+		b = protofield.AppendFixed(b, requestSent, r.Sent)
+		b = protofield.AppendNumber(b, requestFlags, uint64(r.Flags))
+		b = protofield.AppendNumber(b, requestTouched, uint64(r.Touched))
+		b = protofield.AppendFixed(b, requestSender, r.Sender)
+		b = protofield.AppendWideFixed(b, requestWants, r.Wants)
 		if r.Nested {
 			b = append(protowire.AppendVarint(b, uint64(requestNested)), 1)
 		}
 		if r.Waited >= time.Microsecond {
-			b = appendWideVarint(b, requestWaited, floorMicros(r.Waited))
+			b = protofield.AppendWideVarint(b, requestWaited, floorMicros(r.Waited))
 		}
 		if r.Hint != 0 {
-			b = appendWideVarint(b, requestHint, uint64(r.Hint))
+			b = protofield.AppendWideVarint(b, requestHint, uint64(r.Hint))
 		}
 		if r.Stale && r.Op == Get {
-			b = appendWideVarint(b, requestStale, 1)
+			b = protofield.AppendWideVarint(b, requestStale, 1)
 		}
 		if r.Life != "" {
 			b = appendLife(b, requestLife, r.Life)
 		}
 		if r.Part != nil {
-			b = appendWideVarint(b, requestPartFrom, protowire.EncodeZigZag(r.Part.From))
-			b = appendWideVarint(b, requestPartBytes, uint64(r.Part.Bytes))
+			b = protofield.AppendWideVarint(b, requestPartFrom, protowire.EncodeZigZag(r.Part.From))
+			b = protofield.AppendWideVarint(b, requestPartBytes, uint64(r.Part.Bytes))
 		}
 	}
 	if r.Trace != "" {
-		b = appendBytes(b, requestTrace, ValidTrace(r.Trace))
+		b = protofield.AppendBytes(b, requestTrace, ValidTrace(r.Trace))
 	}
-	return endFrame(appendBytesHead(b, requestValue, value), start, value)
-}
-
-// appendWideVarint appends a field whose tag takes two bytes, even if its value is 0.
-func appendWideVarint(b []byte, t tag, v uint64) []byte {
-	return protowire.AppendVarint(protowire.AppendVarint(b, uint64(t)), v)
+	return endFrame(protofield.AppendBytesHead(b, requestValue, value), start, value)
 }
 
 // appendLife appends a field with a Life, whose tag takes two bytes.
-func appendLife(b []byte, t tag, life string) []byte {
+func appendLife(b []byte, t protofield.Tag, life string) []byte {
 	return protowire.AppendString(protowire.AppendVarint(b, uint64(t)), validLife(life))
 }
 
@@ -133,10 +130,10 @@ type RequestFrame struct {
 func (in *RequestFrame) Parse(b []byte) error {
 	*in = RequestFrame{}
 	for len(b) > 0 {
-		var f field
-		rest, ok := f.cut(b)
+		var f protofield.Field
+		rest, ok := f.Cut(b)
 		if !ok {
-			return errMalformed
+			return protofield.ErrMalformed
 		}
 		in.set(&f)
 		b = rest
@@ -147,56 +144,56 @@ func (in *RequestFrame) Parse(b []byte) error {
 	return nil
 }
 
-func (in *RequestFrame) set(f *field) {
-	switch f.tag {
+func (in *RequestFrame) set(f *protofield.Field) {
+	switch f.Tag {
 	case requestID:
-		in.ID = f.number
+		in.ID = f.Number
 	case requestOp:
-		in.Op = Op(min(f.number, 255))
+		in.Op = Op(min(f.Number, 255))
 	case requestGroup:
-		in.Group = f.bytes
+		in.Group = f.Bytes
 	case requestKey:
-		in.Key = f.bytes
+		in.Key = f.Bytes
 	case requestTimeout:
-		in.Timeout = millisDuration(f.number)
+		in.Timeout = millisDuration(f.Number)
 	case requestTTL:
-		in.ttl = millisDuration(f.number)
+		in.ttl = millisDuration(f.Number)
 	case requestPeer:
-		in.Peer = f.number != 0
+		in.Peer = f.Number != 0
 	case requestCachedOnly:
-		in.cachedOnly = f.number != 0
+		in.cachedOnly = f.Number != 0
 	case requestVersion:
-		in.version = f.number
+		in.version = f.Number
 	case requestSent:
-		in.Sent = f.number
+		in.Sent = f.Number
 	case requestFlags:
-		in.flags = uint32(f.number)
+		in.flags = uint32(f.Number)
 	case requestTouched:
-		in.touched = uint32(f.number)
+		in.touched = uint32(f.Number)
 	case requestSender:
-		in.Sender = f.number
+		in.Sender = f.Number
 	case requestWants:
-		in.Wants = f.number
+		in.Wants = f.Number
 	case requestNested:
-		in.nested = f.number != 0
+		in.nested = f.Number != 0
 	case requestWaited:
-		in.waited = microsDuration(f.number)
+		in.waited = microsDuration(f.Number)
 	case requestHint:
-		if f.number <= math.MaxUint8 {
-			in.hint = uint8(f.number)
+		if f.Number <= math.MaxUint8 {
+			in.hint = uint8(f.Number)
 		}
 	case requestPartFrom:
-		in.part.From = protowire.DecodeZigZag(f.number)
+		in.part.From = protowire.DecodeZigZag(f.Number)
 	case requestPartBytes:
-		in.hasPart, in.part.Bytes = true, int64(min(f.number, math.MaxInt64))
+		in.hasPart, in.part.Bytes = true, int64(min(f.Number, math.MaxInt64))
 	case requestLife:
-		in.life = f.bytes
+		in.life = f.Bytes
 	case requestStale:
-		in.stale = f.number != 0
+		in.stale = f.Number != 0
 	case requestValue:
-		in.Value = f.bytes
+		in.Value = f.Bytes
 	case requestTrace:
-		in.trace = f.bytes
+		in.trace = f.Bytes
 	}
 }
 
@@ -252,13 +249,13 @@ func SplitReply(b []byte, rest int) (head, begun []byte, length int, err error) 
 // splitValue splits a message before its value, which must be the last field. rest bytes of the
 // message have not been read yet. It returns the fields before the value, the part of the value
 // that has been read, and the value's full length.
-func splitValue(b []byte, rest int, t tag) (head, begun []byte, length int, err error) {
+func splitValue(b []byte, rest int, t protofield.Tag) (head, begun []byte, length int, err error) {
 	for at := 0; at < len(b); {
 		num, wire, n := protowire.ConsumeTag(b[at:])
 		if n < 0 {
 			break
 		}
-		if tag(num)<<3|tag(wire) == t {
+		if protofield.Tag(protowire.EncodeTag(num, wire)) == t {
 			size, m := protowire.ConsumeVarint(b[at+n:])
 			if begun = b[at+n+max(m, 0):]; m < 0 || size != uint64(len(begun)+rest) {
 				break
@@ -276,35 +273,35 @@ func splitValue(b []byte, rest int, t tag) (head, begun []byte, length int, err 
 
 // The fields of the message Reply.
 const (
-	replyCode    = 1<<3 | varint
-	replyText    = 2<<3 | delimited
-	replyTTL     = 3<<3 | varint
-	replyVersion = 4<<3 | fixed64
-	replyQPS     = 5<<3 | fixed64
-	replyHit     = 6<<3 | varint
-	replySource  = 7<<3 | delimited
-	replyValue   = 8<<3 | delimited
-	replyID      = 9<<3 | varint // in frames only
-	replyFlags   = 10<<3 | varint
-	replyTouched = 11<<3 | varint
-	replyClock   = 12<<3 | fixed64
-	replyLoan    = 13<<3 | varint
-	replyWaited  = 14<<3 | varint
-	replyCauses  = 15<<3 | delimited
-	replyWhole   = 16<<3 | varint
-	replyDigest  = 17<<3 | fixed64
-	replyNoStore = 18<<3 | varint
-	replyLife    = 19<<3 | delimited
-	replyPrivate = 20<<3 | varint
+	replyCode    = 1<<3 | protofield.Varint
+	replyText    = 2<<3 | protofield.Delimited
+	replyTTL     = 3<<3 | protofield.Varint
+	replyVersion = 4<<3 | protofield.Fixed64
+	replyQPS     = 5<<3 | protofield.Fixed64
+	replyHit     = 6<<3 | protofield.Varint
+	replySource  = 7<<3 | protofield.Delimited
+	replyValue   = 8<<3 | protofield.Delimited
+	replyID      = 9<<3 | protofield.Varint // in frames only
+	replyFlags   = 10<<3 | protofield.Varint
+	replyTouched = 11<<3 | protofield.Varint
+	replyClock   = 12<<3 | protofield.Fixed64
+	replyLoan    = 13<<3 | protofield.Varint
+	replyWaited  = 14<<3 | protofield.Varint
+	replyCauses  = 15<<3 | protofield.Delimited
+	replyWhole   = 16<<3 | protofield.Varint
+	replyDigest  = 17<<3 | protofield.Fixed64
+	replyNoStore = 18<<3 | protofield.Varint
+	replyLife    = 19<<3 | protofield.Delimited
+	replyPrivate = 20<<3 | protofield.Varint
 )
 
 // AppendReplyTo appends the frame of a reply without its value. The caller appends the value, which
 // has the given length.
 func AppendReplyTo(b []byte, id uint64, resp *Response, peer bool, value int) []byte {
 	start := len(b)
-	b = appendNumber(beginFrame(b, KindReply), replyID, id)
+	b = protofield.AppendNumber(beginFrame(b, KindReply), replyID, id)
 	b = appendReplyHead(b, resp, peer)
-	return endFrame(appendBytesHead(b, replyValue, value), start, value)
+	return endFrame(protofield.AppendBytesHead(b, replyValue, value), start, value)
 }
 
 // MaxReplyHead is the most that a message Reply takes besides its value, in bytes.
@@ -312,29 +309,29 @@ const MaxReplyHead = itemBytes
 
 // AppendReply appends a message Reply for a member.
 func AppendReply(b []byte, resp *Response) []byte {
-	return append(appendBytesHead(appendReplyHead(b, resp, true), replyValue, len(resp.Value)), resp.Value...)
+	return append(protofield.AppendBytesHead(appendReplyHead(b, resp, true), replyValue, len(resp.Value)), resp.Value...)
 }
 
 // appendReplyHead appends the fields of a message Reply except the value, which comes last. Clients
 // and members get different fields.
 func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
-	b = appendNumber(b, replyCode, uint64(resp.Code))
+	b = protofield.AppendNumber(b, replyCode, uint64(resp.Code))
 	if resp.Text != "" {
-		b = appendBytes(b, replyText, resp.Text[:min(len(resp.Text), MaxErrorText)])
+		b = protofield.AppendBytes(b, replyText, resp.Text[:min(len(resp.Text), MaxErrorText)])
 	}
 	if resp.TTL > 0 {
-		b = appendVarint(b, replyTTL, uint64(CeilMillis(resp.TTL)))
+		b = protofield.AppendVarint(b, replyTTL, uint64(CeilMillis(resp.TTL)))
 	}
-	b = appendFixed(b, replyQPS, math.Float64bits(resp.MinuteQPS))
-	b = appendNumber(b, replyFlags, uint64(resp.Flags))
+	b = protofield.AppendFixed(b, replyQPS, math.Float64bits(resp.MinuteQPS))
+	b = protofield.AppendNumber(b, replyFlags, uint64(resp.Flags))
 	if peer {
-		b = appendFixed(b, replyVersion, resp.Version)
-		b = appendNumber(b, replyTouched, uint64(resp.Touched))
-		b = appendFixed(b, replyClock, resp.Clock)
-		b = appendNumber(b, replyLoan, resp.Loan)
-		b = appendNumber(b, replyWaited, floorMicros(resp.Waited))
+		b = protofield.AppendFixed(b, replyVersion, resp.Version)
+		b = protofield.AppendNumber(b, replyTouched, uint64(resp.Touched))
+		b = protofield.AppendFixed(b, replyClock, resp.Clock)
+		b = protofield.AppendNumber(b, replyLoan, resp.Loan)
+		b = protofield.AppendNumber(b, replyWaited, floorMicros(resp.Waited))
 		if resp.Whole != nil {
-			b = appendWideFixed(appendWideVarint(b, replyWhole, uint64(resp.Whole.Bytes)), replyDigest, resp.Whole.Digest)
+			b = protofield.AppendWideFixed(protofield.AppendWideVarint(b, replyWhole, uint64(resp.Whole.Bytes)), replyDigest, resp.Whole.Digest)
 		}
 		if resp.Life != "" {
 			b = appendLife(b, replyLife, resp.Life)
@@ -343,15 +340,15 @@ func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 			return b
 		}
 		if resp.NoStore {
-			b = appendWideVarint(b, replyNoStore, 1)
+			b = protofield.AppendWideVarint(b, replyNoStore, 1)
 		}
 		if resp.Private {
-			b = appendWideVarint(b, replyPrivate, 1)
+			b = protofield.AppendWideVarint(b, replyPrivate, 1)
 		}
-		return appendBytes(appendBytes(b, replySource, resp.Source), replyCauses, cutCauses(resp.Causes))
+		return protofield.AppendBytes(protofield.AppendBytes(b, replySource, resp.Source), replyCauses, cutCauses(resp.Causes))
 	}
-	b = appendBool(b, replyHit, resp.Hit)
-	return appendBytes(b, replySource, resp.Source)
+	b = protofield.AppendBool(b, replyHit, resp.Hit)
+	return protofield.AppendBytes(b, replySource, resp.Source)
 }
 
 // parse parses a message Reply. The Response's value is part of b.
@@ -360,7 +357,7 @@ func (r *Response) parse(b []byte) error {
 	for len(b) > 0 {
 		// Most items of a GetMany have only these fields.
 		if len(b) >= 9 {
-			switch tag(b[0]) {
+			switch protofield.Tag(b[0]) {
 			case replyQPS:
 				r.MinuteQPS = Plausible(math.Float64frombits(binary.LittleEndian.Uint64(b[1:])))
 				b = b[9:]
@@ -381,10 +378,10 @@ func (r *Response) parse(b []byte) error {
 				}
 			}
 		}
-		var f field
-		rest, ok := f.cut(b)
+		var f protofield.Field
+		rest, ok := f.Cut(b)
 		if !ok {
-			return errMalformed
+			return protofield.ErrMalformed
 		}
 		r.set(&f)
 		b = rest
@@ -396,13 +393,13 @@ func (r *Response) parse(b []byte) error {
 // Response's value is part of b.
 func ParseReplyTo(b []byte) (resp Response, id uint64, err error) {
 	for len(b) > 0 {
-		var f field
-		rest, ok := f.cut(b)
+		var f protofield.Field
+		rest, ok := f.Cut(b)
 		if !ok {
-			return Response{}, 0, errMalformed
+			return Response{}, 0, protofield.ErrMalformed
 		}
-		if f.tag == replyID {
-			id = f.number
+		if f.Tag == replyID {
+			id = f.Number
 		}
 		resp.set(&f)
 		b = rest
@@ -411,46 +408,46 @@ func ParseReplyTo(b []byte) (resp Response, id uint64, err error) {
 }
 
 // set sets what one field of a message Reply says.
-func (r *Response) set(f *field) {
-	switch f.tag {
+func (r *Response) set(f *protofield.Field) {
+	switch f.Tag {
 	case replyCode:
-		r.Code = codeNumber(f.number)
+		r.Code = codeNumber(f.Number)
 	case replyText:
-		r.Text = string(f.bytes[:min(len(f.bytes), MaxErrorText)])
+		r.Text = string(f.Bytes[:min(len(f.Bytes), MaxErrorText)])
 	case replyTTL:
-		r.TTL = millisDuration(f.number)
+		r.TTL = millisDuration(f.Number)
 	case replyVersion:
-		r.Version = f.number
+		r.Version = f.Number
 	case replyQPS:
-		r.MinuteQPS = Plausible(math.Float64frombits(f.number))
+		r.MinuteQPS = Plausible(math.Float64frombits(f.Number))
 	case replyHit:
-		r.Hit = f.number != 0
+		r.Hit = f.Number != 0
 	case replySource:
-		r.Source = string(f.bytes)
+		r.Source = string(f.Bytes)
 	case replyFlags:
-		r.Flags = uint32(f.number)
+		r.Flags = uint32(f.Number)
 	case replyTouched:
-		r.Touched = uint32(f.number)
+		r.Touched = uint32(f.Number)
 	case replyClock:
-		r.Clock = f.number
+		r.Clock = f.Number
 	case replyLoan:
-		r.Loan = f.number
+		r.Loan = f.Number
 	case replyWaited:
-		r.Waited = microsDuration(f.number)
+		r.Waited = microsDuration(f.Number)
 	case replyCauses:
-		r.Causes = string(cutCauses(f.bytes))
+		r.Causes = string(cutCauses(f.Bytes))
 	case replyWhole:
-		r.whole().Bytes = int64(f.number)
+		r.whole().Bytes = int64(f.Number)
 	case replyDigest:
-		r.whole().Digest = f.number
+		r.whole().Digest = f.Number
 	case replyNoStore:
-		r.NoStore = f.number != 0
+		r.NoStore = f.Number != 0
 	case replyPrivate:
-		r.Private = f.number != 0
+		r.Private = f.Number != 0
 	case replyLife:
-		r.Life = string(validLife(f.bytes))
+		r.Life = string(validLife(f.Bytes))
 	case replyValue:
-		r.Value = f.bytes
+		r.Value = f.Bytes
 	}
 }
 

@@ -256,6 +256,22 @@ func BenchmarkReplies(b *testing.B) {
 			}
 		}
 	})
+
+	var generated pb.Replies
+	b.Run("parse/generated", func(b *testing.B) {
+		b.ReportAllocs()
+		for b.Loop() {
+			if err := proto.Unmarshal(message, &generated); err != nil {
+				b.Fatal(err)
+			}
+		}
+	})
+	b.Run("append/generated", func(b *testing.B) {
+		b.ReportAllocs()
+		for b.Loop() {
+			message, _ = proto.MarshalOptions{}.MarshalAppend(message[:0], &generated)
+		}
+	})
 }
 
 // TestFramesAreThoseOfTheProtocol compares the hand-written encoding with the generated one.

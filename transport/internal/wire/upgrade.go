@@ -3,6 +3,8 @@ package wire
 import (
 	"net/http"
 	"strings"
+
+	"github.com/p2pcache/p2pcache/internal/protofield"
 )
 
 // The header fields of an upgrade to frames, in canonical form.
@@ -19,7 +21,7 @@ const (
 const FramesVersion = "1"
 
 // proofMAC is the field of the message Proof.
-const proofMAC = 1<<3 | delimited
+const proofMAC = 1<<3 | protofield.Delimited
 
 // WantsUpgrade reports whether a client asks this server to upgrade the connection to frames. It
 // ignores an Upgrade field from an HTTP/1.0 client, and one that Connection does not name, because
@@ -44,19 +46,19 @@ func listsToken(lines []string, word string) bool {
 // AppendProof appends a frame with the client's proof.
 func AppendProof(b, proof []byte) []byte {
 	start := len(b)
-	return endFrame(appendBytes(beginFrame(b, KindProof), proofMAC, proof), start, 0)
+	return endFrame(protofield.AppendBytes(beginFrame(b, KindProof), proofMAC, proof), start, 0)
 }
 
 // ParseProof parses a message Proof.
 func ParseProof(b []byte) (proof []byte, err error) {
 	for len(b) > 0 {
-		var f field
-		rest, ok := f.cut(b)
+		var f protofield.Field
+		rest, ok := f.Cut(b)
 		if !ok {
-			return nil, errMalformed
+			return nil, protofield.ErrMalformed
 		}
-		if f.tag == proofMAC {
-			proof = f.bytes
+		if f.Tag == proofMAC {
+			proof = f.Bytes
 		}
 		b = rest
 	}
