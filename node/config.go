@@ -17,186 +17,196 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
+	"github.com/p2pcache/p2pcache/node/internal/asynclog"
 	"github.com/p2pcache/p2pcache/node/internal/field"
-	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/pool"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 )
 
-// Config configures a node: how others reach it, and whom it trusts. The zero value is a node that
-// is alone and opens no port.
+// Config configures a [Node]: its addresses, its security, and how it starts and stops. The zero
+// value is a standalone node that opens no port.
 //
-// Members must agree on Cluster, on Secret, and on whether they use TLS. A member that differs is
-// refused, and the logs say why. A rolling restart may change the other fields.
+// All members must agree on Cluster, on Secret, and on whether they use TLS. A member that differs
+// is refused, and the logs say why. The other fields can be changed by a rolling restart, except as
+// noted for BasePath.
 type Config struct {
-	// Name is the member's name on the ring, unique in the cluster. A node that restarts with the
-	// same name gets its old keys back. If empty, it is the advertised HTTP address.
+	// Name identifies the member on the hash ring, and must be unique in the cluster. A node that
+	// restarts with the same name owns the same keys. If empty, it is the advertised HTTP address.
 	Name string
 
-	// Listen is the host:port on which the node serves peers and clients. Port 0 picks a free one.
-	// If Listen is empty and Listener is nil, the node opens no port: mount Handler in a server,
-	// and set Advertise to the address of that.
+	// Listen is the host:port on which the node serves members and clients. Port 0 picks a free
+	// port. If Listen is empty and Listener is nil, the node opens no HTTP port: to be part of a
+	// cluster, mount Node.Handler in your own server and set Advertise to that server's address.
 	Listen string
 
-	// Listener is used instead of one that the node opens itself. The node closes it, unless New
-	// fails. If nil, see Listen.
+	// Listener is an open listener to use instead of Listen. The node closes it, unless New fails.
 	Listener net.Listener
 
-	// Gossip is the IP:port on which the node gossips, over UDP and TCP. Port 0 picks a free one.
-	// If empty, the node does not gossip: it is alone, or SetPeers tells it its peers.
+	// Gossip is the IP:port for the membership protocol, which uses both UDP and TCP. Port 0 picks
+	// a free port. If empty, the node does not gossip: it runs standalone, or with a static member
+	// list from Node.SetPeers.
 	Gossip string
 
-	// Advertise is the address at which others reach this node. It is an IP, or a host:port if the
-	// HTTP port is another one than Listen's, as behind a proxy. If empty, it is the IP that Listen
-	// or Gossip binds. If they bind every address, it is the private IPv4 address of this machine
-	// or, if it has none, its only other address.
+	// Advertise is the address at which other members reach this node. It is an IP, or a host:port
+	// if the HTTP port differs from Listen's, for example behind a proxy. If empty, it is the IP
+	// that Listen or Gossip binds. If they bind all interfaces, it is the machine's private IPv4
+	// address or, if it has none, its only other address.
 	Advertise string
 
-	// Zone names the failure domain of the node, such as a rack or a data centre. If empty, it has
-	// none.
+	// Zone names the node's failure domain, such as a rack or an availability zone. If the cluster
+	// spans several zones, a key's first replica is placed outside its owner's zone. If empty, the
+	// node has no zone.
 	Zone string
 
 	// Weight is the node's share of the keys, relative to the others'. If zero, 1; at most
 	// MaxWeight.
 	Weight int
 
-	// Cluster is a label that all members share. Gossip of a cluster with another label is refused.
-	// If empty, "p2pcache".
+	// Cluster is a label that all members share. Gossip with a different label is refused. If
+	// empty, "p2pcache".
 	Cluster string
 
-	// GossipProfile says how often the members check each other, and how soon they find one dead.
-	// It is GossipLAN, GossipWAN, GossipLocal or one of your own. If zero, GossipLAN; a field that
-	// is zero has the value of GossipLAN.
+	// GossipProfile sets the timing of failure detection. Use GossipLAN, GossipWAN, GossipLocal or
+	// your own values. Each field that is zero takes its value from GossipLAN.
 	GossipProfile GossipProfile
 
-	// MaxMembers limits the number of members. Gossip of further ones is refused. If zero, it is
-	// the constant MaxMembers. Raise it on all members before the cluster grows beyond it.
+	// MaxMembers limits the size of the cluster. Further members are refused. If zero, it is the
+	// constant MaxMembers. Raise it on all members before the cluster grows beyond it.
 	MaxMembers int
 
-	// AllowForeignHTTP accepts members whose HTTP address is a host name, or has another IP than
-	// their gossip address. If false, they are refused, because a forged member could direct the
-	// others' requests to any host. Set it on all members before one gets such an address.
+	// AllowForeignHTTP accepts members whose HTTP address is a host name, or has a different IP
+	// from their gossip address. By default they are refused, because a forged member could direct
+	// the cluster's requests to any host. Set it on all members before one needs it.
 	AllowForeignHTTP bool
 
-	// Secret protects the cluster. Keys that are derived from it encrypt gossip and sign requests
-	// between members. Clients must sign their requests too, unless they run on the same machine.
-	// If empty, anybody can pose as a member, and the node refuses to bind any address but loopback
-	// unless Insecure is set.
+	// Secret is the cluster's shared secret. Keys derived from it encrypt gossip and sign requests
+	// between members. Clients on other machines must sign their requests too, or send ClientToken.
+	// If empty, anybody can impersonate a member, and the node binds only loopback addresses unless
+	// Insecure is set.
 	Secret []byte
 
-	// AcceptSecrets are further secrets that the node accepts, while the cluster changes its
-	// secret: see SetSecrets. If empty, there are none.
+	// AcceptSecrets are additional secrets that the node accepts during a secret rotation. See
+	// Node.SetSecrets.
 	AcceptSecrets [][]byte
 
-	// Insecure allows a node without a Secret to bind other addresses than loopback. If false, New
-	// refuses that.
+	// Insecure allows a node without a Secret to bind non-loopback addresses, which New otherwise
+	// refuses.
 	Insecure bool
 
-	// TLS is used to serve, and to connect to peers. If nil, plain HTTP, unless TLSFiles is set.
+	// TLS is used both to serve and to connect to other members. If nil, the node uses TLSFiles or,
+	// if that is zero too, plain HTTP.
 	TLS *tls.Config
 
-	// TLSFiles has the certificates with which nodes authenticate each other. If zero, see TLS.
+	// TLSFiles names the certificate files with which members authenticate each other. Set at most
+	// one of TLS and TLSFiles.
 	TLSFiles TLSFiles
 
-	// ClientListen is a host:port on which the node serves only clients from outside the cluster,
-	// who need no certificate there. Port 0 picks a free one, which ClientAddr returns. If empty,
-	// clients are served on Listen.
+	// ClientListen is a separate host:port for external clients, who need no client certificate
+	// there. Port 0 picks a free port, which Node.ClientAddr returns. If empty, clients are served
+	// on Listen.
 	ClientListen string
 
-	// HoldClients makes requests of clients from outside the cluster wait until it is closed, or
-	// until their deadline. Close it after Join or SetPeers has returned: before that, the node
-	// takes itself for the owner of all keys. Members, Fallback and calls in this process do not
-	// wait. Leave refuses the clients that still wait. If nil, clients are served at once.
+	// HoldClients delays requests from external clients until the channel is closed or their
+	// deadline passes. Close it after Join or SetPeers has returned: until then, the node considers
+	// itself the owner of every key. Other members, Fallback and calls in this process are not
+	// delayed. Leave refuses the clients that are still waiting. If nil, clients are served
+	// immediately.
 	HoldClients <-chan struct{}
 
-	// HoldRequests makes the requests of members and clients on Listen wait until it is closed.
-	// Close it when all groups are made, and before Join: no request is then refused for a group
-	// that is yet to come. Fallback does not wait, so health checks are answered while NewGroup
-	// reads a snapshot. If nil, no request waits.
+	// HoldRequests delays requests from members and clients on Listen until the channel is closed.
+	// Close it after creating all groups and before Join, so that no request is refused for a group
+	// that does not exist yet. Fallback is not delayed, so health checks are answered while
+	// NewGroup reads a snapshot. If nil, no request is delayed.
 	HoldRequests <-chan struct{}
 
-	// ClientToken is a token that clients may send instead of a signature, as "Authorization:
-	// Bearer TOKEN". If empty, they must run on the same machine, or know Secret. Without a Secret,
-	// clients on other machines must send the token, but anybody can pose as a member.
+	// ClientToken is a bearer token that clients may send instead of signing their requests, as
+	// "Authorization: Bearer TOKEN". If empty, clients must run on the same machine or know Secret.
+	// With a token but no Secret, clients on other machines must send the token, but anybody can
+	// impersonate a member.
 	ClientToken string
 
-	// AcceptClientTokens are further tokens that the node accepts, while clients change theirs: see
-	// SetClientTokens. They need a ClientToken. If empty, there are none.
+	// AcceptClientTokens are additional tokens that the node accepts during a token rotation. They
+	// require a ClientToken. See Node.SetClientTokens.
 	AcceptClientTokens []string
 
-	// RequireAuth makes clients on the same machine send ClientToken, or know Secret, like those on
-	// other machines. Set it if there are users or containers on the machine that are not trusted.
-	// If false, they need neither. RequireAuth needs a Secret or a ClientToken. Without a Secret,
-	// the node does not answer other members.
+	// RequireAuth makes clients on the same machine authenticate like remote ones, with ClientToken
+	// or Secret. Set it if the machine has untrusted users or containers. It requires a Secret or a
+	// ClientToken. With RequireAuth and no Secret, the node does not answer other members.
 	RequireAuth bool
 
-	// GroupcacheCompat serves clients of golang/groupcache, and fetches from its servers. Requests
-	// without an Accept header are then answered in protobuf, a plus in their path means a space,
-	// and peers may reply like groupcache. If false, replies are raw bytes, a plus is a plus, and
-	// only members of this project can be peers.
+	// GroupcacheCompat lets the node serve golang/groupcache clients and fetch from groupcache
+	// servers. Requests without an Accept header are then answered in protobuf, a plus sign in
+	// their path means a space, and peers may reply as groupcache does. If false, replies are raw
+	// bytes, a plus sign is literal, and only p2pcache members can be peers.
 	GroupcacheCompat bool
 
-	// RequestContext derives the context of a request from its header, such as the trace that it is
-	// part of. A Loader that the request leads to finds the context's values. The header of another
-	// member's request has at most the field Traceparent, as returned by that member's TraceParent.
-	// If nil, requests have no values.
+	// RequestContext derives a context from an incoming request's headers, for example to continue
+	// a trace. A Loader that runs for the request sees the context's values. A request from another
+	// member has at most the header Traceparent, as returned by that member's TraceParent. If nil,
+	// request contexts have no values.
 	RequestContext func(*http.Request) context.Context
 
-	// TraceParent returns the trace that the context of a Get is part of, in the format of the
-	// field traceparent of W3C Trace Context, or "" if there is none. The node sends it to the
-	// member that it asks. If nil, no traces are sent.
+	// TraceParent returns the W3C Trace Context traceparent for the context of a Get, or "" if
+	// there is none. The node sends it with its requests to other members. If nil, traces are not
+	// propagated.
 	TraceParent func(context.Context) string
 
-	// BasePath is the path under which members ask each other, with a slash at both ends. Set it if
-	// Handler is mounted under another path than /_gocache/ on a server of your own. Such members
-	// must all have the same. A node with Listen or Listener also tries /_gocache/, so it may have
-	// another one. If empty, it is /_gocache/, which Handler serves in any case.
+	// BasePath is the URL path for requests between members, with a slash at both ends. Set it if
+	// you mount Node.Handler in your own server under a path other than /_gocache/. All members
+	// that are mounted this way must have the same BasePath. A node with Listen or Listener also
+	// tries /_gocache/, so its BasePath may differ. If empty, it is /_gocache/, which Handler
+	// always serves.
 	BasePath string
 
-	// Fallback serves the paths outside /_gocache/ on the node's listen address. If nil, they are
-	// not found, except for the pages of package nodeadmin if the program uses it.
+	// Fallback serves the paths outside /_gocache/ on the node's listen address. If nil, they
+	// return 404, except for the health and JSON endpoints that nodeadmin.Handler adds.
 	Fallback http.Handler
 
-	// Logger receives what an operator should know. The zero value discards it. The node writes to
-	// it in the background, and drops lines if 1,024 are waiting. New and Close wait up to a second
-	// for their lines.
+	// Logger receives the node's log. The zero value discards it. To use log/slog, see Slog. The
+	// node logs asynchronously, and drops lines if 1,024 are queued. New and Close wait up to a
+	// second for their lines to be written.
 	Logger zerolog.Logger
 
-	// DrainTimeout bounds the time of Leave: to hand over entries, to inform the others, and to
-	// finish open requests. If zero, 30 s.
+	// DrainTimeout limits the duration of Node.Leave: handing off entries, notifying the other
+	// members and finishing open requests. If zero, 30 s.
 	DrainTimeout time.Duration
 
-	// SnapshotDir is a directory for this node alone. If it is set, Leave saves there what it
-	// cannot hand over, and the NewGroup of the next process restores it. If the node had other
-	// members, that happens once they are back, and Gets wait for it for some seconds. A value that
-	// was replaced or removed meanwhile does not return. Leave keeps what is not restored yet, and
-	// Close drops it like a crash. A snapshot that cannot be saved, or is corrupt or too old, is
-	// logged, and is no error. New fails if it cannot read or rename the snapshot, and leaves that
-	// as it is. It fails with ErrSnapshotDirInUse if another node has the directory. If empty,
-	// nothing is on disk.
+	// SnapshotDir enables warm restarts. Node.Leave saves the entries that it cannot hand off in
+	// this directory, and NewGroup restores them in the next process. If empty, nothing is stored
+	// on disk.
+	//
+	// If the node had other members, the restore waits until they are back, and Gets wait several
+	// seconds for it. Values that were replaced or invalidated in the meantime are not restored.
+	// Leave preserves a snapshot that has not been restored yet; Close discards it, as a crash
+	// does.
+	//
+	// A snapshot that cannot be saved, is corrupt or is too old is logged, and causes no error. If
+	// New cannot read or rename the snapshot, it fails and leaves the snapshot untouched. Each node
+	// needs its own directory: New fails with ErrSnapshotDirInUse if another node is using it.
 	SnapshotDir string
 
-	// SnapshotMaxAge is the age from which on a snapshot is not used. If zero, 10 minutes.
+	// SnapshotMaxAge is the age at which a snapshot is too old to restore. If zero, 10 minutes.
 	SnapshotMaxAge time.Duration
 
-	// BeforeClose is called by Leave after the node has handed over its entries and left. Calls
-	// still work then, through the other members. Shut down the program's own servers in it, so
-	// that their requests end before the node closes. It must return when ctx ends. It may be nil.
+	// BeforeClose, if not nil, is called by Node.Leave after the node has handed off its entries
+	// and left the cluster. Cache calls still work at that point, through the other members. Shut
+	// down the program's own servers in it, so that their requests finish before the node closes.
+	// It must return when ctx ends.
 	BeforeClose func(ctx context.Context)
 
-	// FieldNames are the names by which the program's users know these fields, such as "--listen"
-	// for "Listen". Errors and log lines use them. A field that is missing keeps its own name. The
-	// map must not be changed afterwards.
+	// FieldNames maps the names of these fields to the names that your program's users know, such
+	// as "Listen" to "--listen", for use in errors and log lines. Fields that are not in the map
+	// keep their Go names. The map must not be modified afterwards.
 	FieldNames map[string]string
 
 	machine   machine.Machine // for simulations
-	logs      *logqueue.Queue // between the node and the Logger that it was given
+	logs      *asynclog.Log   // between the node and the Logger that it was given
 	poolHosts func() []string // of the peers of package groupcache; nil if the node has no pool
 }
 
-// Defaults of Config.
+// Default values for [Config].
 const (
 	DefaultCluster        = "p2pcache"
 	DefaultWeight         = 1
@@ -204,10 +214,10 @@ const (
 	DefaultSnapshotMaxAge = 10 * time.Minute
 )
 
-// MaxWeight is the largest Config.Weight.
+// MaxWeight is the largest allowed [Config.Weight].
 const MaxWeight = hashring.MaxWeight
 
-// MaxMembers is the largest Config.MaxMembers, and its default.
+// MaxMembers is the default and the largest allowed [Config.MaxMembers].
 const MaxMembers = membership.DefaultMaxMembers
 
 func (c Config) withDefaults() Config {
@@ -281,9 +291,9 @@ func init() {
 	pool.Use = func(config any, hosts func() []string) { config.(*Config).poolHosts = hosts }
 }
 
-// Check returns an error if New would refuse c. c may be meant for another machine, so Check opens
-// no port and looks up no name. It does not find ports that are in use, or problems with the IPs of
-// host names and of the machine itself.
+// Check returns an error if [New] would reject c. It opens no port and resolves no name, so it can
+// validate a configuration that is meant for another machine. It does not detect ports that are in
+// use, or problems with the IPs of host names or of the machine itself.
 func (c Config) Check() error {
 	if err := c.withDefaults().check(); err != nil {
 		return fmt.Errorf("node: %w", err)
@@ -369,37 +379,40 @@ func (c Config) membership(name, httpAddr string, keys secrets.Keyring) membersh
 	}
 }
 
-// TLSFiles names PEM files with which nodes authenticate each other. They are read again after they
-// have changed. If their new content is invalid, for example because they are just being written,
-// the old content stays in use. The zero value means no TLS.
+// TLSFiles names the PEM files with which members authenticate each other. The files are reloaded
+// when they change. If the new content is invalid, for example because it is only partly written,
+// the previous content stays in use. The zero value means no TLS.
 type TLSFiles struct {
 	// Cert is a certificate with its chain, and Key its private key. A node needs both. A client
 	// may have neither.
 	Cert, Key string
 
-	// CA has the certificate authorities that are accepted. If empty, those are the ones that this
-	// machine trusts, and clients need no certificate.
+	// CA holds the accepted certificate authorities. If empty, the system's roots are used, and
+	// clients need no certificate.
 	CA string
 }
 
-// Config reads the files, and returns a configuration for servers and clients. It is nil for the
-// zero value.
+// Config reads the files, and returns a TLS configuration for both servers and clients. It returns
+// nil for the zero value.
 func (f TLSFiles) Config() (*tls.Config, error) { return secrets.Files(f).Config() }
 
-// GossipProfile sets how often the members of a cluster check each other, and how fast they spread
-// news. If members differ, writes wait for a silent one as long as the slowest profile says.
+// GossipProfile sets how often members probe each other and how fast gossip spreads. If members
+// have different profiles, the slowest one determines how long writes wait for an unresponsive
+// member.
 type GossipProfile = membership.Profile
 
-// GossipLAN is for members in one data centre. They notice a dead member within two seconds.
+// GossipLAN returns the profile for members in one data centre, which is the default. It detects a
+// failed member within two seconds.
 func GossipLAN() GossipProfile { return membership.LAN() }
 
-// GossipWAN is for members that are up to some 300 ms apart. They notice a dead member within some
-// fifteen seconds.
+// GossipWAN returns the profile for members that are up to about 300 ms apart. It detects a failed
+// member within about fifteen seconds.
 func GossipWAN() GossipProfile { return membership.WAN() }
 
-// GossipLocal is for members on one machine. They notice a dead member within a second.
+// GossipLocal returns the profile for members on one machine. It detects a failed member within a
+// second.
 func GossipLocal() GossipProfile { return membership.Local() }
 
-// ParseGossipProfile parses the name of a profile (lan, wan or local) and, after commas, the
-// settings to change, as in "wan,probe-interval=2s,gossip-nodes=5".
+// ParseGossipProfile parses a profile name (lan, wan or local), optionally followed by
+// comma-separated overrides, as in "wan,probe-interval=2s,gossip-nodes=5".
 func ParseGossipProfile(text string) (GossipProfile, error) { return membership.ParseProfile(text) }

@@ -10,12 +10,12 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/p2pcache/p2pcache/node/internal/logqueue"
+	"github.com/p2pcache/p2pcache/node/internal/asynclog"
 )
 
-// Slog returns a logger for Config.Logger that passes everything on to l. Fields become attributes:
-// durations and times keep their types, an error is an error with the same text. Lines of a level
-// that l does not enable are not even put together. If l is nil, the logger discards everything.
+// Slog adapts a [slog.Logger] for use as [Config.Logger]. Log fields become attributes: durations
+// and times keep their types, and an error becomes an error with the same text. Lines at a level
+// that l does not enable are not formatted. If l is nil, the logger discards everything.
 func Slog(l *slog.Logger) zerolog.Logger {
 	if l == nil {
 		return zerolog.Nop()
@@ -42,7 +42,7 @@ func (w slogWriter) WriteLevel(level zerolog.Level, event []byte) (int, error) {
 		return len(event), nil
 	}
 	record := slog.NewRecord(time.Now(), slogLevel(level), "", 0)
-	err := logqueue.EachField(event, func(name string, value any) error {
+	err := asynclog.EachField(event, func(name string, value any) error {
 		switch text, _ := value.(string); name {
 		case zerolog.MessageFieldName:
 			record.Message = text

@@ -13,11 +13,11 @@ import (
 
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
+	"github.com/p2pcache/p2pcache/node/internal/asynclog"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
-	"github.com/p2pcache/p2pcache/node/internal/logqueue"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -27,10 +27,12 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// New starts a node. The node serves, and gossips if Config.Gossip is set, until Leave or Close. If
-// New fails, it leaves nothing behind, and Config.Listener as it was.
+// New starts a node. The node serves requests, and gossips if [Config.Gossip] is set, until
+// [Node.Leave] or [Node.Close]. It is a cluster of one until it joins other members or they join
+// it: see [Node.Join]. If New fails, it releases everything that it acquired, and leaves
+// [Config.Listener] open.
 func New(cfg Config) (*Node, error) {
-	cfg.logs = logqueue.New(cfg.Logger)
+	cfg.logs = asynclog.New(cfg.Logger)
 	cfg.Logger = cfg.logs.Logger()
 	defer cfg.logs.Flush()
 	n, err := start(cfg.withDefaults())
@@ -202,8 +204,8 @@ func (n *Node) listenForClients() error {
 	return nil
 }
 
-// ClientAddr returns the host:port on which the node serves only clients from outside the cluster.
-// It is empty if there is none: see Config.ClientListen.
+// ClientAddr returns the host:port that the node has bound for [Config.ClientListen], or "" if that
+// is not set.
 func (n *Node) ClientAddr() string { return addrOf(n.clients) }
 
 // gossip starts a cluster of this node alone, which Join makes larger.
@@ -230,9 +232,9 @@ func (n *Node) gossip() error {
 	return nil
 }
 
-// AddressLost returns a channel that is closed when the machine has a new IP address in place of
-// the one that the node advertises, as after sleep or in another network. The other members can no
-// longer reach the node then, and it caches nothing. Start a new one in its place.
+// AddressLost returns a channel that is closed when the machine's IP address changes from the one
+// that the node advertises, for example after sleep or a move to another network. Other members can
+// then no longer reach the node, and it caches nothing. Replace it with a new node.
 func (n *Node) AddressLost() <-chan struct{} { return n.addressLost }
 
 // watchAddress closes addressLost when the advertised address is replaced.

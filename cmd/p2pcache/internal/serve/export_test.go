@@ -23,7 +23,7 @@ func OpenLog(out io.Writer, format string) *Log {
 }
 
 // Close flushes the log.
-func (l *Log) Close() { l.queue.close() }
+func (l *Log) Close() { l.queue.flush() }
 
 // Dropped returns how many lines were dropped.
 func (l *Log) Dropped() uint64 { return l.queue.dropped.Load() }

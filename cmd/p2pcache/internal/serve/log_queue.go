@@ -3,9 +3,10 @@ package serve
 import (
 	"bytes"
 	"io"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/logqueue"
 )
 
 const (
@@ -29,107 +30,44 @@ func TryOutput(write func()) {
 		defer close(done)
 		write()
 	}()
-	awaitOutput(done)
-}
-
-// awaitOutput waits until done is closed, but at most outputWait.
-func awaitOutput(done <-chan struct{}) {
-	late := time.NewTimer(outputWait)
-	defer late.Stop()
 	select {
 	case <-done:
-	case <-late.C:
+	case <-time.After(outputWait):
 	}
 }
 
 // logQueue is a writer for log lines that never blocks, so that a stalled reader cannot stop the
-// node. It drops and counts the lines that it has no room for. It is safe for concurrent use.
+// node. It drops and counts the lines that do not fit. It is safe for concurrent use.
 type logQueue struct {
+	queue      *logqueue.Queue[[]byte]
 	out        io.Writer
 	notice     func(dropped uint64) []byte // returns the line that reports dropped lines
 	dropped    atomic.Uint64               // lines since the start
-	unreported uint64                      // dropped lines; only run may use it
-
-	mu      sync.Mutex // guards the fields below
-	changed sync.Cond  // of mu
-	next    *logBatch  // nil if no line waits
-	last    *logBatch  // the newest batch, which may be written already; nil before the first
-	closed  bool
+	unreported uint64                      // dropped lines; only writeBatch may use it
 }
 
-// logBatch is the lines that arrived while those before were written.
-type logBatch struct {
-	lines   [][]byte
-	bytes   int
-	dropped uint64        // lines that had no room
-	written chan struct{} // closed when the lines are written
-}
-
-// newLogQueue returns a queue that writes to out. The caller must call close.
+// newLogQueue returns a queue that writes to out. The caller must call flush before it exits.
 func newLogQueue(out io.Writer, notice func(dropped uint64) []byte) *logQueue {
 	q := &logQueue{out: out, notice: notice}
-	q.changed.L = &q.mu
-	go q.run() // ends after close, or with the process if out blocks
+	q.queue = logqueue.New(maxQueuedBytes, q.writeBatch)
 	return q
 }
 
 // Write implements io.Writer. Each call must have one whole line of the log.
 func (q *logQueue) Write(line []byte) (int, error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.next == nil {
-		q.next = &logBatch{written: make(chan struct{})}
-		q.last = q.next
-		q.changed.Signal()
-	}
-	if b := q.next; b.bytes < maxQueuedBytes {
-		b.lines, b.bytes = append(b.lines, bytes.Clone(line)), b.bytes+len(line)
-	} else {
-		b.dropped++
+	if !q.queue.Add(bytes.Clone(line), len(line)) {
 		q.dropped.Add(1)
 	}
 	return len(line), nil
 }
 
 // flush waits until the lines so far are written, but at most outputWait.
-func (q *logQueue) flush() {
-	q.mu.Lock()
-	last := q.last
-	q.mu.Unlock()
-	if last != nil {
-		awaitOutput(last.written)
-	}
-}
+func (q *logQueue) flush() { q.queue.Flush(outputWait) }
 
-// close flushes the queue. Later lines may be lost.
-func (q *logQueue) close() {
-	q.flush()
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.closed = true
-	q.changed.Signal()
-}
-
-func (q *logQueue) run() {
-	for b := q.take(); b != nil; b = q.take() {
-		q.writeLines(b.lines)
-		b.lines = nil // last keeps the batch
-		q.unreported += b.dropped
-		q.report()
-		close(b.written)
-	}
-}
-
-// take waits for the next batch. It returns nil if the queue is closed.
-func (q *logQueue) take() *logBatch {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for q.next == nil && !q.closed {
-		q.changed.Wait()
-	}
-	b := q.next
-	q.next = nil
-	return b
+func (q *logQueue) writeBatch(lines [][]byte, dropped int) {
+	q.writeLines(lines)
+	q.unreported += uint64(dropped)
+	q.report()
 }
 
 // writeLines writes several lines at once, so that it keeps up with many goroutines that log. Lines

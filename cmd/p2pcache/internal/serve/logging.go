@@ -29,7 +29,7 @@ type nodeLog struct {
 	queue *logQueue
 }
 
-// openLog returns a log that writes to out. The caller must close its queue.
+// openLog returns a log that writes to out. The caller must flush its queue.
 func openLog(out io.Writer, format string, level zerolog.Level, name string) *nodeLog {
 	l, color := &nodeLog{name: newMemberName(name), level: newLogLevel(level)}, wantsColor(out)
 	l.queue = newLogQueue(out, func(dropped uint64) []byte {

@@ -30,7 +30,7 @@ func Run(s config.Settings, args []string, reloads <-chan os.Signal, out, errOut
 	defer signal.Stop(signals)
 
 	logs := openLog(errOut, s.LogFormat, s.LogLevel, s.ProvisionalName())
-	defer logs.queue.close()
+	defer logs.queue.flush()
 	server, err := newServer(s, logs)
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-package logqueue_test
+package asynclog_test
 
 import (
 	"errors"
@@ -11,13 +11,13 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/p2pcache/p2pcache/node/internal/logqueue"
+	"github.com/p2pcache/p2pcache/node/internal/asynclog"
 )
 
 func TestALogThatBlocksCostsLinesAndNoTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reader, writer := io.Pipe()
-		q := logqueue.New(zerolog.New(writer))
+		q := asynclog.New(zerolog.New(writer))
 		log, began := q.Logger(), time.Now()
 		for i := range 1100 {
 			log.Info().Msgf("line %d", i)
@@ -51,7 +51,7 @@ func TestALineIsWhatTheLoggerItselfWouldWrite(t *testing.T) {
 		return written.String()
 	}
 	want := write(func(l zerolog.Logger) (zerolog.Logger, func()) { return l, func() {} })
-	got := write(func(l zerolog.Logger) (zerolog.Logger, func()) { q := logqueue.New(l); return q.Logger(), q.Flush })
+	got := write(func(l zerolog.Logger) (zerolog.Logger, func()) { q := asynclog.New(l); return q.Logger(), q.Flush })
 	if got != want {
 		t.Errorf("got  %swant %s", got, want)
 	}
