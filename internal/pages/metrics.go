@@ -1,23 +1,23 @@
 package pages
 
 import (
-	"bytes"
-	"fmt"
+	"cmp"
+	"io"
 	"maps"
 	"net/http"
 	"runtime"
 	"slices"
-	"strconv"
-	"strings"
 	"sync/atomic"
 
+	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/common/expfmt"
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/metrics"
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// This file writes Prometheus' text format without Prometheus' client. That client imports package
+// This file gathers metrics without the registry of Prometheus' client. That client imports package
 // expvar, which would publish the command line of every program that imports package nodeadmin.
 
 // metricsHandler serves the metrics of n, of the process and of the build.
@@ -39,7 +39,7 @@ func metricsHandler(n Node, log zerolog.Logger) http.Handler {
 		page.Counter(failures, float64(unread.Load()), "gathering")
 		page.Counter(failures, float64(unwritten.Load()), "encoding")
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-		if _, err := w.Write(page.text()); err != nil {
+		if err := page.writeTo(w); err != nil {
 			unwritten.Add(1)
 		}
 	})
@@ -53,78 +53,58 @@ func BuildInfo() (d *metrics.Desc, labels []string) {
 }
 
 // exposition collects metrics, by their names.
-type exposition map[string]*family
+type exposition map[string]*dto.MetricFamily
 
-// family is a metric with all of its series.
-type family struct {
-	help, kind string
-	series     map[string]*series // by their labels
-}
+// add adds a series, and returns it for the caller to set its value.
+func (e exposition) add(d *metrics.Desc, kind dto.MetricType, labels ...string) *dto.Metric {
+	series := &dto.Metric{}
+	for i, name := range d.Labels {
+		series.Label = append(series.Label, &dto.LabelPair{Name: &name, Value: new(labels[i])})
+	}
+	slices.SortFunc(series.Label, func(a, b *dto.LabelPair) int { return cmp.Compare(*a.Name, *b.Name) })
 
-// series is the lines of a metric that have the same labels.
-type series struct {
-	name   string
-	labels []string // such as group="scores", sorted
-	lines  []byte
-}
-
-var labelEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
-
-// begin adds a series without lines.
-func (e exposition) begin(d *metrics.Desc, kind string, values ...string) *series {
 	if e[d.Name] == nil {
-		e[d.Name] = &family{help: d.Help, kind: kind, series: map[string]*series{}}
+		e[d.Name] = &dto.MetricFamily{Name: &d.Name, Help: &d.Help, Type: &kind}
 	}
-	s := &series{name: d.Name}
-	for i, label := range d.Labels {
-		s.labels = append(s.labels, label+`="`+labelEscaper.Replace(values[i])+`"`)
-	}
-	slices.Sort(s.labels)
-	e[d.Name].series[strings.Join(s.labels, ",")] = s
-	return s
+	family := e[d.Name]
+	family.Metric = append(family.Metric, series)
+	return series
 }
-
-// add adds a line. suffix follows the metric's name, and further labels follow those of the series.
-func (s *series) add(suffix string, value float64, further ...string) {
-	labels := strings.Join(slices.Concat(s.labels, further), ",")
-	if labels != "" {
-		labels = "{" + labels + "}"
-	}
-	s.lines = fmt.Appendf(s.lines, "%s%s%s %s\n", s.name, suffix, labels, formatValue(value))
-}
-
-func formatValue(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) }
 
 // Counter implements metrics.Sink.
 func (e exposition) Counter(d *metrics.Desc, value float64, labels ...string) {
-	e.begin(d, "counter", labels...).add("", value)
+	e.add(d, dto.MetricType_COUNTER, labels...).Counter = &dto.Counter{Value: &value}
 }
 
 // Gauge implements metrics.Sink.
 func (e exposition) Gauge(d *metrics.Desc, value float64, labels ...string) {
-	e.begin(d, "gauge", labels...).add("", value)
+	e.add(d, dto.MetricType_GAUGE, labels...).Gauge = &dto.Gauge{Value: &value}
 }
 
 // Histogram implements metrics.Sink.
 func (e exposition) Histogram(d *metrics.Desc, h node.Histogram, labels ...string) {
-	s := e.begin(d, "histogram", labels...)
+	histogram := &dto.Histogram{SampleCount: &h.Count, SampleSum: new(h.Sum.Seconds())}
 	for _, b := range h.Buckets {
-		s.add("_bucket", float64(b.Count), `le="`+formatValue(b.UpTo.Seconds())+`"`)
+		histogram.Bucket = append(histogram.Bucket, &dto.Bucket{UpperBound: new(b.UpTo.Seconds()), CumulativeCount: &b.Count})
 	}
-	s.add("_bucket", float64(h.Count), `le="+Inf"`)
-	s.add("_sum", h.Sum.Seconds())
-	s.add("_count", float64(h.Count))
+	e.add(d, dto.MetricType_HISTOGRAM, labels...).Histogram = histogram
 }
 
-// text returns all metrics, sorted by name and labels.
-func (e exposition) text() []byte {
-	var b bytes.Buffer
+// writeTo writes all metrics in the text format, sorted by name and labels.
+func (e exposition) writeTo(w io.Writer) error {
 	for _, name := range slices.Sorted(maps.Keys(e)) {
-		f := e[name]
-		fmt.Fprintf(&b, "# HELP %s %s\n# TYPE %s %s\n", name, f.help, name, f.kind)
-		for _, labels := range slices.Sorted(maps.Keys(f.series)) {
-			b.Write(f.series[labels].lines)
+		family := e[name]
+		slices.SortFunc(family.Metric, compareLabels)
+		// Prometheus rejects a whole scrape that has a series twice. The names of two members can
+		// become equal when invalid UTF-8 in them is replaced.
+		family.Metric = slices.CompactFunc(family.Metric, func(a, b *dto.Metric) bool { return compareLabels(a, b) == 0 })
+		if _, err := expfmt.MetricFamilyToText(w, family); err != nil {
+			return err
 		}
 	}
-	return b.Bytes()
+	return nil
+}
+
+func compareLabels(a, b *dto.Metric) int {
+	return slices.CompareFunc(a.Label, b.Label, func(a, b *dto.LabelPair) int { return cmp.Compare(*a.Value, *b.Value) })
 }

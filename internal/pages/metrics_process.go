@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/procfs"
 
 	"github.com/p2pcache/p2pcache/internal/metrics"
@@ -20,11 +21,12 @@ import (
 
 // plain adds a metric without labels. By Prometheus' convention, the name tells a counter.
 func (e exposition) plain(name, help string, value float64) {
-	kind := "gauge"
+	d := &metrics.Desc{Name: name, Help: help}
 	if strings.HasSuffix(name, "_total") {
-		kind = "counter"
+		e.Counter(d, value)
+	} else {
+		e.Gauge(d, value)
 	}
-	e.begin(&metrics.Desc{Name: name, Help: help}, kind).add("", value)
 }
 
 // addRuntime adds the metrics of Go's runtime.
@@ -47,12 +49,12 @@ func (e exposition) addRuntime() {
 func (e exposition) addPauses() {
 	gc := debug.GCStats{PauseQuantiles: make([]time.Duration, 5)} // the quartiles
 	debug.ReadGCStats(&gc)
-	s := e.begin(&metrics.Desc{Name: "go_gc_duration_seconds", Help: "Time that garbage collections paused the program."}, "summary")
+	summary := &dto.Summary{SampleCount: new(uint64(gc.NumGC)), SampleSum: new(gc.PauseTotal.Seconds())}
 	for i, pause := range gc.PauseQuantiles {
-		s.add("", pause.Seconds(), `quantile="`+formatValue(float64(i)/4)+`"`)
+		summary.Quantile = append(summary.Quantile, &dto.Quantile{Quantile: new(float64(i) / 4), Value: new(pause.Seconds())})
 	}
-	s.add("_sum", gc.PauseTotal.Seconds())
-	s.add("_count", float64(gc.NumGC))
+	d := &metrics.Desc{Name: "go_gc_duration_seconds", Help: "Time that garbage collections paused the program."}
+	e.add(d, dto.MetricType_SUMMARY).Summary = summary
 }
 
 func (e exposition) addMemory() {
@@ -69,7 +71,7 @@ func (e exposition) addMemory() {
 	} {
 		e.plain("go_memstats_"+name, "A field of Go's runtime.MemStats.", float64(value))
 	}
-	e.plain("go_memstats_gc_cpu_fraction", "Share of the processor time that garbage collections took.", m.GCCPUFraction)
+	e.plain("go_memstats_gc_cpu_fraction", "Fraction of the CPU time spent in garbage collection.", m.GCCPUFraction)
 	e.plain("go_memstats_last_gc_time_seconds", "Unix time of the last garbage collection.", float64(m.LastGC)/1e9)
 }
 
@@ -89,7 +91,7 @@ func (e exposition) addProcess() error {
 	if err := errors.Join(errStarted, errFiles, errLimits); err != nil {
 		return err
 	}
-	e.plain("process_cpu_seconds_total", "Processor time that the process has used.", stat.CPUTime())
+	e.plain("process_cpu_seconds_total", "CPU time that the process has used.", stat.CPUTime())
 	e.plain("process_resident_memory_bytes", "Memory of the process that is in RAM.", float64(stat.ResidentMemory()))
 	e.plain("process_virtual_memory_bytes", "Address space of the process.", float64(stat.VirtualMemory()))
 	e.plain("process_virtual_memory_max_bytes", "Limit of the address space.", float64(limits.AddressSpace))
