@@ -17,6 +17,10 @@ import (
 type cursor struct {
 	Epoch    string   `json:"epoch"` // see p2pcache.epoch; empty if there is no cursor
 	Snapshot snapshot `json:"snapshot"`
+
+	// IsLocal says that the cursor began with a reset on a member that was alone. That member may
+	// be about to join a cluster, where the reset arrives only some time after the cursor.
+	IsLocal bool `json:"local,omitempty"`
 }
 
 // snapshot is a pg_snapshot: the transactions below xmax that are not open.
@@ -73,6 +77,10 @@ const (
 
 	// shareEvery keeps the shared cursor ahead of pruning while no watched table changes.
 	shareEvery = 5 * time.Second
+
+	// localFor is how long a member that has begun alone is expected to join a cluster. After that
+	// it is a cluster of one, which must not be reset because it grows.
+	localFor = time.Minute
 )
 
 // cursors has this member's cursor, and the one that all members share. The shared one keeps each
@@ -81,9 +89,10 @@ type cursors struct {
 	node  *node.Node
 	group *node.Group
 
-	own      cursor
-	shared   cursor // as it was last read
-	sharedAt time.Time
+	own        cursor
+	shared     cursor // as it was last read
+	sharedAt   time.Time
+	localUntil time.Time
 }
 
 func newCursors(n *node.Node, group string) (*cursors, error) {
@@ -91,7 +100,7 @@ func newCursors(n *node.Node, group string) (*cursors, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &cursors{node: n, group: g}, nil
+	return &cursors{node: n, group: g, localUntil: time.Now().Add(localFor)}, nil
 }
 
 func (c *cursors) close() error { return c.group.Close() }
@@ -99,6 +108,18 @@ func (c *cursors) close() error { return c.group.Close() }
 func (c *cursors) isOwner() bool {
 	owners := c.node.Owners(c.group.Name(), cursorKey, 1)
 	return len(owners) == 0 || owners[0].Name == c.node.Self().Name
+}
+
+// locality reports whether the cursor after since is local, and whether the reset of a local one
+// must be repeated because there are other members now. Call it before the invalidations.
+func (c *cursors) locality(since cursor) (isLocal, mustReset bool) {
+	if since.Epoch != "" && !since.IsLocal {
+		return false, false
+	}
+	if len(c.node.Members()) > 1 {
+		return false, since.IsLocal
+	}
+	return time.Now().Before(c.localUntil), false
 }
 
 // read returns the cursor to poll from. If the epochs differ, it is the shared one: either this
@@ -118,7 +139,7 @@ func (c *cursors) read(ctx context.Context) (cursor, error) {
 		c.shared = cursor{}
 		return c.own, nil
 	}
-	if c.shared.Epoch == c.own.Epoch && c.own.Snapshot.isAfter(c.shared.Snapshot) {
+	if c.shared.Epoch == c.own.Epoch && !c.shared.Snapshot.isAfter(c.own.Snapshot) {
 		return c.own, nil
 	}
 	return c.shared, nil
@@ -139,12 +160,13 @@ func (c *cursors) explainEpoch(since, now cursor) string {
 func (c *cursors) advance(ctx context.Context, next cursor, hasInvalidated bool) {
 	c.own = next
 	isLagging := next.Snapshot.isAfter(c.shared.Snapshot) && time.Since(c.sharedAt) >= shareEvery
-	if !hasInvalidated && !isLagging && c.shared.Epoch != "" {
+	isOutdated := c.shared.Epoch == "" || c.shared.IsLocal != next.IsLocal
+	if !hasInvalidated && !isLagging && !isOutdated {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, sharePatience)
 	defer cancel()
-	data, _ := json.Marshal(next) // it has only strings
+	data, _ := json.Marshal(next) // it has only strings and a bool
 	_ = c.group.Set(ctx, cursorKey, node.Value{Data: data})
 	c.sharedAt = time.Now()
 }

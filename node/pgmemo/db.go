@@ -77,7 +77,7 @@ type DB struct {
 
 // Follow follows the database of a pool until [DB.Close], and returns once it has caught up. Each
 // member calls it before its first Get. Call it after [node.Node.Join]: a member that is alone
-// cannot know how far the others are, so it invalidates all values, also theirs once they meet.
+// cannot know the position of the others, so it invalidates all values when it meets them.
 //
 // It fails if the server is a standby or is older than version 15, or if the database lacks
 // [Schema]. It opens one more connection with the pool's configuration. The node gets a small

@@ -160,7 +160,7 @@ func (f *follower) pauseAfterFailure(isLeader bool, idle time.Duration) {
 	}
 }
 
-// pause waits for some time or for a signal, and reports whether the follower goes on.
+// pause waits for some time or for a signal, and reports whether the follower is still running.
 func (f *follower) pause(d time.Duration, signal <-chan struct{}) bool {
 	select {
 	case <-f.life.Done():

@@ -84,9 +84,14 @@ func (p *poller) poll(ctx context.Context, isFull bool) (outcome, error) {
 		return o, err
 	}
 
+	isLocal, mustReset := p.cursors.locality(since)
+	n.IsLocal = isLocal
 	reset := n.Reset
-	if since.Epoch != n.Epoch {
+	switch {
+	case since.Epoch != n.Epoch:
 		reset = p.cursors.explainEpoch(since, n.cursor)
+	case mustReset:
+		reset = "a member began to follow while it was alone"
 	}
 	tags := []string{p.names.all()}
 	if reset == "" {
