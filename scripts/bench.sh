@@ -2,9 +2,6 @@
 # Measures p2pcache beside what a user would pick instead. See usage below.
 set -euo pipefail
 
-# go.mod asks for a patched toolchain, which arrives as a module where the installed one is older.
-export GOTOOLCHAIN=auto
-
 readonly all=(production shop postgres mixed local store ring remote set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
 
 usage() {
@@ -17,7 +14,7 @@ usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--profile] [--docs] [
   postgres   node/pgmemo: the shop without Remove, the latency of invalidations, and the database's CPU time for triggers and polls
   mixed      gets with 0 to 50 % sets in a cluster of 6 members, beside as many memcached servers
   local      gets of what the process holds itself
-  store      rates, memory and garbage collection of the bare caches
+  store      throughput, memory and garbage collection of the bare caches
   ring       owners of keys, and a member that joins
   remote     gets of what another process on this machine holds
   set        sets of keys that another process holds, beside rueidis
@@ -30,13 +27,13 @@ usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--profile] [--docs] [
   pipeline   2,000 sets with noreply, and 2,000 gets, on one connection to one of 3 members, beside memcached
   writes     sets of keys that nobody has read, in clusters of 3 to 24 members, beside as many memcached servers
   near       four programs that embed a node, beside four with the client-side cache of rueidis
-  costs      memory of each connection; files, memory and processor time of each member
+  costs      memory of each connection; files, memory and CPU time of each member
   hitratio   hit ratios on traces of keys
-  deploys    deaths and deploys under load, beside groupcache behind memberlist
+  deploys    crashes and deploys under load, beside groupcache behind memberlist
 
 Runs the benchmarks that are named, or all, and prints a table of medians for each. Results are in Go's benchmark format in
-bin/benchmarks, for benchstat. Servers that are missing are installed with apt-get. If a benchmark fails, its earlier results
-stay, the others still run, and the exit code is 1.
+bin/benchmarks, for benchstat. Servers that are missing are installed with apt-get, as root or with sudo.
+If a benchmark fails, its earlier results stay, the others still run, and the exit code is 1.
 
   --quick      short runs, to see that all works
   --runs N     rounds, each with new processes (default 5; 3 for shop, postgres, downloads, snapshot and set, 1 for production, mixed, writes and near)
@@ -71,6 +68,7 @@ EOF
 }
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+source scripts/check/install.sh
 out=bin/benchmarks runs='' length='' short='' profile='' docs=''
 chosen=() flags=() failed=()
 
@@ -99,19 +97,8 @@ read_arguments() {
   if ((${#chosen[@]} == 0)); then chosen=("${all[@]}"); fi
 }
 
-# need COMMAND PACKAGE installs a Debian package unless its command is there.
-need() {
-  command -v "$1" >/dev/null && return
-  if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
-    echo "bench.sh: $1 is missing: install the package $2" >&2
-    return 1
-  fi
-  # What is installed must not start a service that takes part in what is measured.
-  apt-get update -qq && RUNLEVEL=1 apt-get install -y -qq "$2" >/dev/null
-}
-
-# Debian keeps initdb out of PATH.
-need_postgres() { compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || need initdb postgresql; }
+# need_initdb installs PostgreSQL unless it is there. Debian keeps initdb out of PATH.
+need_initdb() { command -v initdb >/dev/null || need '/usr/lib/postgresql/*/bin/initdb=postgresql'; }
 
 build() {
   go build -o bin/ ./cmd/p2pcache
@@ -147,9 +134,9 @@ run() {
     production) # up to 48 programs run at once, so each has a small heap
       runs=${runs:-1} measure production bench.test Production -members 3,12 -heap 16 -bin "$PWD/bin"
       ;;
-    shop) need_postgres && runs=${runs:-3} measure shop bench.test 'Shop|DelayedShop|MemoHit' -heap 16 ;;
+    shop) need_initdb && runs=${runs:-3} measure shop bench.test 'Shop|DelayedShop|MemoHit' -heap 16 ;;
     postgres) # pgmemo catches up between turns, so short ones would hide its lag and part of its work
-      need_postgres && runs=${runs:-3} length=${length:-3s} measure postgres bench.test \
+      need_initdb && runs=${runs:-3} length=${length:-3s} measure postgres bench.test \
         'PgmemoShop|Invalidation|IdlePolling|WatchedWrite' -heap 16 -writes 0,1 -rate 0 -turn-time 500ms
       ;;
     mixed) runs=${runs:-1} length=${length:-3s} measure mixed bench.test Mixed -members 6 -writes 0,1,10,50 -bin "$PWD/bin" ;;
@@ -161,7 +148,7 @@ run() {
     getmany) measure getmany bench.test RemoteGetMany -turns ;;
     objects) measure objects bench.test ObjectStore -turns ;;
     downloads) # a turn lasts for a whole download, and three turns reach each member
-      need nginx nginx &&
+      need nginx &&
         runs=${runs:-3} length=${length:-300ms} measure downloads bench.test 'Download|ColdRange' -callers 1,4 -bin "$PWD/bin"
       ;;
     prefix) runs=1 length=1x measure prefix bench.test RemovePrefix ;;
@@ -184,8 +171,7 @@ mkdir -p "$out"
 # The results in docs do not count as changes, because an earlier run may have written them.
 commit=$(git rev-parse --short HEAD 2>/dev/null || echo unknown)
 if [ -n "$(git status --porcelain -- . ':!docs' ':!README.md' 2>/dev/null)" ]; then commit+=' with changes'; fi
-need redis-server redis-server
-need memcached memcached
+need redis-server memcached
 build
 for name in "${chosen[@]}"; do
   if ! run "$name"; then failed+=("$name") && continue; fi

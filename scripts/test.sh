@@ -7,8 +7,10 @@ usage() {
 usage: scripts/test.sh [--quick]
 
 Runs the tests of every package of the workspace, with real processes, and prints each package's
-result as it arrives. It needs Go. As root on Debian, it installs memcached, PostgreSQL and
-PgBouncer. At the end it lists what it has left to the full check, .ci/run.
+result as it arrives. It needs Go. On Debian or Ubuntu, it installs memcached, PostgreSQL and
+PgBouncer, with sudo unless it runs as root. If it cannot, it skips the tests that need them, and
+lists what to install. With REQUIRE_TEST_TOOLS=1, as in the full check, it fails instead.
+At the end it lists the steps that only the full check, .ci/run, has.
 
   --quick   check the format, lint the workspace, and run its tests with -short. This needs only Go.
             A test is skipped if its program is missing.
@@ -38,16 +40,28 @@ test_workspace() {
   gotest -skip "$listed_tests" -parallel 8 "$@" $packages
 }
 
+# report_skipped lists what the skipped tests need, and how to install it.
+report_skipped() {
+  local -r needs=$(missing_for_tests)
+  local -r packages=$(sed -n "s/.*(Debian's package \([a-z0-9.+-]*\).*/\1/p" <<<"$needs" | sort -u | xargs)
+  if [ -z "$needs" ]; then return; fi
+  heading "skipped, because this machine lacks something:"
+  echo "$needs"
+  if [ -n "$packages" ]; then
+    echo "To install the programs on Debian or Ubuntu: sudo apt-get install $packages"
+    echo "On other systems, install their packages of the same programs, and put these in PATH."
+  fi
+}
+
 tests() {
-  if need_memcached && need_postgres; then
+  if need "${memcached_programs[@]}" "${postgres_programs[@]}"; then
     export REQUIRE_TEST_TOOLS=1 # a test that lacks a program fails: see internal/testenv
   elif [ -n "${REQUIRE_TEST_TOOLS:-}" ]; then
     return 1
-  else
-    echo "the tests that need them are skipped"
   fi
   heading tests
   test_workspace
+  report_skipped
   heading "passed. The full check, .ci/run, also has these steps:"
   grep -v '^tests ' scripts/check/steps.txt
 }
@@ -59,6 +73,7 @@ quick() {
   lint
   heading "tests, with -short"
   test_workspace -short
+  report_skipped
   heading passed
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
-	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
@@ -24,7 +24,7 @@ type postgres string
 // It also listens at an IP on a network of hosts, unless that is empty.
 func startPostgres(t testing.TB, ip string) postgres {
 	t.Helper()
-	bin := postgresPrograms(t)
+	bin := pgtest.Programs(t)
 	dir, err := os.MkdirTemp("", "postgres") //nolint:usetesting // others may not enter t.TempDir
 	if err != nil {
 		t.Fatal(err)
@@ -64,21 +64,6 @@ func startPostgres(t testing.TB, ip string) postgres {
 		t.Fatal(err)
 	}
 	return p
-}
-
-// postgresPrograms returns the directory of initdb. Debian has one for each version.
-func postgresPrograms(t testing.TB) string {
-	t.Helper()
-	if path, err := exec.LookPath("initdb"); err == nil {
-		if path, err = filepath.EvalSymlinks(path); err == nil {
-			return filepath.Dir(path)
-		}
-	}
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
-	if len(found) == 0 {
-		testenv.Missing(t, "initdb (Debian's package postgresql)")
-	}
-	return filepath.Dir(found[len(found)-1])
 }
 
 // address leads to a schema, which is named after its system. A system with pgmemo also has its own

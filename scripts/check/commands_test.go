@@ -100,6 +100,43 @@ func TestTheTestCommandNamesWhatItLeavesToTheFullCheck(t *testing.T) {
 		"tests github.com/p2pcache/p2pcache/lru TestSmall\n")
 }
 
+// withoutPostgres makes the clone need a package that is missing, for a user who is not root. Only
+// a fake apt-get can run. sudo is a script with the given body. It returns the setting of PATH.
+func (c clone) withoutPostgres(sudo string) string {
+	c.t.Helper()
+	script := run(c.t, c.dir, "sed", "s|/usr/lib/postgresql/|"+c.dir+"/missing/|", "scripts/check/install.sh")
+	c.write("scripts/check/install.sh", script.text)
+	c.write("fake/id", "#!/bin/sh\necho 1000\n")
+	c.write("fake/sudo", "#!/bin/sh\n"+sudo+"\n")
+	c.write("fake/flock", "#!/bin/sh\nshift; exec \"$@\"\n")
+	c.write("fake/apt-get", "#!/bin/sh\necho \"$BY $*\" >>apt.log\n")
+	return "PATH=" + filepath.Join(c.dir, "fake") + ":" + os.Getenv("PATH")
+}
+
+func TestTheTestCommandInstallsWithSudo(t *testing.T) {
+	c := newClone(t)
+	path := c.withoutPostgres(`[ "$1" = -n ] && shift; BY=sudo exec "$@"`)
+	c.writeTests("lru", `if os.Getenv("REQUIRE_TEST_TOOLS") == "" { t.Error("tests may be skipped") }`, "TestSmall")
+	run(t, c.dir, "env", path, "REQUIRE_TEST_TOOLS=", "bash", "scripts/test.sh").want(t, 0, "installing postgresql", "DONE 1 tests")
+	run(t, c.dir, "grep", "^sudo .* install .* postgresql", "apt.log").want(t, 0)
+}
+
+func TestWithoutSudoTheTestCommandListsWhatItSkipsAndTheFullCheckFails(t *testing.T) {
+	c := newClone(t)
+	path := c.withoutPostgres("exit 1")
+	c.copy("internal/testenv/testenv.go")
+	c.write("lru/needs_test.go", `package p
+		import ("testing"; "github.com/p2pcache/p2pcache/internal/testenv")
+		func TestOne(t *testing.T) { testenv.Program(t, "no-initdb", "postgresql") }
+		func TestTwo(t *testing.T) { testenv.Program(t, "no-initdb", "postgresql") }`)
+	run(t, c.dir, "env", path, "REQUIRE_TEST_TOOLS=", "bash", "scripts/test.sh").want(t, 0,
+		"2 in lru: no-initdb (Debian's package postgresql)\n", "sudo apt-get install postgresql\n")
+
+	full := run(t, c.dir, "env", path, "bash", ".ci/run")
+	full.want(t, 1, "cannot install postgresql")
+	full.wantNot(t, "DONE")
+}
+
 func TestAFailingTestFailsBothCommands(t *testing.T) {
 	c := newClone(t)
 	c.writeTests("lru", `t.Error("on purpose")`, "TestSmall")

@@ -118,3 +118,11 @@ passed_tests() {
     print step, $12, $16
   }' "$logs"/*.json.* | sort
 }
+
+# missing_for_tests prints what the tests of this step were skipped for, with their number and
+# package. It reads the messages of internal/testenv.
+missing_for_tests() {
+  cat "$logs/$step".json.* |
+    sed -n 's|.*"Package":"github.com/p2pcache/p2pcache/\([^"]*\)".*this test needs \(.*\)\\n".*|in \1: \2|p' |
+    sort | uniq -c
+}

@@ -29,11 +29,11 @@ readonly not_inlined=(github.com/aws github.com/moby go.opentelemetry.io google.
 # leaves out the debug information, and has the compiler collect garbage less often. An exported
 # GOGC would also reach the tests.
 compile_faster() {
-  local given path flags="-ldflags=-w '-toolexec=env GOGC=400' -gcflags=all=-dwarf=false"
+  local given path faster="-ldflags=-w '-toolexec=env GOGC=400' -gcflags=all=-dwarf=false"
   given=$(GOTOOLCHAIN=local go env GOFLAGS)
   if [[ $given == *-toolexec* ]]; then return; fi
-  for path in "${not_inlined[@]}"; do flags+=" '-gcflags=$path/...=-dwarf=false -l'"; done
-  export GOFLAGS="$flags $given"
+  for path in "${not_inlined[@]}"; do faster+=" '-gcflags=$path/...=-dwarf=false -l'"; done
+  export GOFLAGS="$faster $given"
 }
 
 # retry COMMAND... repeats a command that fails, because the network may be the cause.
@@ -72,8 +72,8 @@ need() {
     fi
   done
   if ((${#missing[@]} == 0)); then return; fi
-  if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
-    echo "programs are missing: install the Debian packages ${missing[*]}" >&2
+  if ! can_install; then
+    echo "cannot install ${missing[*]}: that needs apt-get, and root or sudo" >&2
     return 1
   fi
   echo "installing ${missing[*]}"
@@ -81,11 +81,20 @@ need() {
     retry apt_get install -y --no-install-recommends "${missing[@]}" >/dev/null
 }
 
-# need_memcached installs the server and its script memcached-tool.
-need_memcached() { need memcached /usr/share/memcached/scripts/memcached-tool=memcached perl; }
+# can_install succeeds if apt_get can run. sudo asks for a password only if there is a terminal.
+can_install() {
+  if ! command -v apt-get >/dev/null; then return 1; fi
+  if [ "$(id -u)" = 0 ]; then return; fi
+  if ! command -v sudo >/dev/null; then return 1; fi
+  sudo -n true 2>/dev/null || { [ -t 0 ] && sudo -p 'sudo password of %u, to install packages: ' true; }
+}
 
-# need_postgres installs the server, its client, and PgBouncer.
-need_postgres() { need '/usr/lib/postgresql/*/bin/initdb=postgresql' psql=postgresql-client pgbouncer; }
+readonly memcached_programs=(memcached /usr/share/memcached/scripts/memcached-tool=memcached perl)
+readonly postgres_programs=('/usr/lib/postgresql/*/bin/initdb=postgresql' psql=postgresql-client pgbouncer)
+
+need_memcached() { need "${memcached_programs[@]}"; }
+
+need_postgres() { need "${postgres_programs[@]}"; }
 
 # need_c_compiler installs what the race detector links with. Go uses cgo as soon as it finds gcc,
 # and then needs the headers too.
@@ -93,9 +102,12 @@ need_c_compiler() {
   if [ "$(uname)" = Linux ]; then need gcc /usr/include/stdlib.h=libc6-dev; fi
 }
 
-# apt_get asks no question, and waits while another step uses the package database.
+# apt_get asks no question, and waits while another step uses the package database. RUNLEVEL asks
+# packages not to start their services, which would disturb benchmarks.
 apt_get() {
-  DEBIAN_FRONTEND=noninteractive flock /var/lib/apt \
+  local as_root=()
+  if [ "$(id -u)" != 0 ]; then as_root=(sudo); fi
+  "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 flock /var/lib/apt \
     apt-get -qq -o DPkg::Lock::Timeout=600 -o Acquire::Retries=3 "$@"
 }
 
