@@ -14,14 +14,14 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-const benchHelp = `Measure how fast a cluster answers Gets of a group: callers ask for keys, the popular ones often, and the time of each answer
-is counted in an HDR histogram.
+const benchHelp = `Measure the throughput and latency of Gets in a group. Concurrent callers request keys with a Zipf distribution, and latencies
+are recorded in an HDR histogram.
 
-All requests go through the member that --server names, or with --spread through all members in turn. With --fill, every key is
-stored first; else keys come from the group's origin, and those that there are not are counted as not found.
+All requests go to the member given by --server, or with --spread to all members round-robin. With --fill, every key is stored
+first. Otherwise keys are loaded from the group's origin, and missing keys are counted as not found.
 
-With --rate, requests are due at fixed times and counted from then, so that a member that stalls cannot hide it. Ctrl-C ends the
-run early and prints what there is.`
+With --rate, requests are scheduled at fixed times and latency is measured from the scheduled time, so a stalled member shows up
+in the results (no coordinated omission). Ctrl-C ends the run early and prints the results so far.`
 
 // benchFlags are the flags of bench.
 type benchFlags struct {
@@ -35,23 +35,23 @@ func newBenchCommand() *cobra.Command {
 	f := benchFlags{cfg: bench.Config{
 		Keys: bench.Keys{Prefix: "bench:", Count: 10_000, Zipf: 0.99}, Callers: 64, Duration: 10 * time.Second, ValueBytes: 100,
 	}}
-	cmd := newLongClientCommand("bench", "GROUP", "Measure how fast a cluster answers", f.run)
+	cmd := newLongClientCommand("bench", "GROUP", "Measure a cluster's throughput and latency", f.run)
 	cmd.Long = benchHelp
 	cmd.Example = "  p2pcache bench scores --fill --duration 5s\n" +
 		"  p2pcache bench pages --keys 1000000 --zipf 1.1 --callers 256 --spread --plot times.svg\n" +
 		"  p2pcache bench pages --rate 20000 --json"
 	flags := cmd.Flags()
-	flags.Var(config.ParsedVar(&f.cfg.Keys.Count, "10000", "N", config.ParseCount(bench.MaxKeys)), "keys", "how many keys there are")
-	flags.StringVar(&f.cfg.Keys.Prefix, "prefix", f.cfg.Keys.Prefix, "`TEXT` that the keys begin with; a number follows")
-	flags.Var(config.ParsedVar(&f.cfg.Keys.Zipf, "0.99", "S", config.ParseNumber(10)), "zipf", "how much more often popular keys are asked for; 0: all alike")
-	flags.Var(config.ParsedVar(&f.cfg.Callers, "64", "N", config.ParseCount(1<<16)), "callers", "how many ask at a time")
-	flags.Var(config.ParsedVar(&f.cfg.Duration, "10s", "DURATION", config.ParsePositiveDuration), "duration", "for how long")
-	flags.Var(config.ParsedVar(&f.cfg.Rate, "0", "N", config.ParseNumber(1e9)), "rate", "requests a second in all; 0: as fast as they are answered")
-	flags.Var(config.ParsedVar(&f.cfg.Writes, "0", "PART", config.ParseNumber(1)), "writes", "part of the requests that store, from 0 to 1")
-	flags.Var(config.ParsedVar(&f.cfg.ValueBytes, "100B", "SIZE", config.ParseLength), "value-size", "size of what is stored")
-	config.AddSwitch(flags, &f.fill, "fill", "store every key first")
-	config.AddSwitch(flags, &f.spread, "spread", "ask all members in turn")
-	flags.Var(config.ParsedVar(&f.plot, "", "FILE", parsePlot), "plot", "draw the times to a .svg file")
+	flags.Var(config.ParsedVar(&f.cfg.Keys.Count, "10000", "N", config.ParseCount(bench.MaxKeys)), "keys", "number of distinct keys")
+	flags.StringVar(&f.cfg.Keys.Prefix, "prefix", f.cfg.Keys.Prefix, "key prefix; each key is this `TEXT` followed by a number")
+	flags.Var(config.ParsedVar(&f.cfg.Keys.Zipf, "0.99", "S", config.ParseNumber(10)), "zipf", "Zipf exponent of key popularity; 0: uniform")
+	flags.Var(config.ParsedVar(&f.cfg.Callers, "64", "N", config.ParseCount(1<<16)), "callers", "number of concurrent callers")
+	flags.Var(config.ParsedVar(&f.cfg.Duration, "10s", "DURATION", config.ParsePositiveDuration), "duration", "length of the run")
+	flags.Var(config.ParsedVar(&f.cfg.Rate, "0", "N", config.ParseNumber(1e9)), "rate", "total requests per second; 0: unlimited")
+	flags.Var(config.ParsedVar(&f.cfg.Writes, "0", "PART", config.ParseNumber(1)), "writes", "fraction of requests that are writes, from 0 to 1")
+	flags.Var(config.ParsedVar(&f.cfg.ValueBytes, "100B", "SIZE", config.ParseLength), "value-size", "size of the values written")
+	config.AddSwitch(flags, &f.fill, "fill", "store every key before the run")
+	config.AddSwitch(flags, &f.spread, "spread", "send requests to all members round-robin")
+	flags.Var(config.ParsedVar(&f.plot, "", "FILE", parsePlot), "plot", "plot the latency distribution to this .svg file")
 	return cmd
 }
 

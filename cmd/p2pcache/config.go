@@ -37,17 +37,17 @@ const configExample = `  name: node1
     thumbnails: {size: 512MiB, origin: 'file:/srv/thumbnails'}
     sessions: {size: 256MiB, replicas: 2, origin: none}`
 
-const configHelp = `Work with the YAML file that "p2pcache serve --config" reads. Its keys are the names of serve's flags; groups and their origins
-can be written out:
+const configHelp = `Validate the YAML file that "p2pcache serve --config" reads, or show the settings of a running member. The file's keys are the
+flag names of serve. Groups and origins can also be written as mappings:
 
 ` + configExample + `
 
-In every value, ${NAME} stands for an environment variable, which must be set. Write ${$}{ for a literal ${.`
+In any value, ${NAME} expands to an environment variable. An unset variable is an error. Write ${$}{ for a literal ${.`
 
 func newConfigCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "config",
-		Short:   "Check a configuration file, or show a member's settings",
+		Short:   "Validate a configuration file, or show a member's settings",
 		Long:    configHelp,
 		Example: "  p2pcache config check /etc/p2pcache.yaml",
 		Args:    cobra.ArbitraryArgs,
@@ -58,9 +58,10 @@ func newConfigCommand() *cobra.Command {
 	return cmd
 }
 
-const configCheckHelp = `Say all that is wrong with a configuration file, with the flags and variables that serve would be given. Nothing is started.
+const configCheckHelp = `Validate a configuration file, together with the flags and environment variables that serve would get, and report all errors.
+No member is started.
 
-If nothing is wrong, print each setting that a member would have, and where it was given. Passwords are hidden.`
+If the configuration is valid, print the effective settings and the source of each. Passwords are redacted.`
 
 func newConfigCheckCommand() *cobra.Command {
 	s := config.Default()
@@ -69,7 +70,7 @@ func newConfigCheckCommand() *cobra.Command {
 	asJSON := false
 	cmd := &cobra.Command{
 		Use:     "check FILE",
-		Short:   "Say all that is wrong with a configuration file",
+		Short:   "Validate a configuration file",
 		Long:    configCheckHelp,
 		Example: "  p2pcache config check /etc/p2pcache.yaml\n  P2PCACHE_SECRET_FILE=/run/secret p2pcache config check node.yaml --json",
 		Args:    arguments("FILE"),
@@ -135,7 +136,7 @@ func printCheck(out io.Writer, p config.Plan, err error) error {
 }
 
 func newConfigShowCommand() *cobra.Command {
-	cmd := newClientCommand("show", "", "Print the settings that a member runs with", func(ctx context.Context, s *session) error {
+	cmd := newClientCommand("show", "", "Print a running member's effective settings", func(ctx context.Context, s *session) error {
 		var all []pages.Setting
 		if err := s.page(ctx, pages.SettingsPath, nil, &all); err != nil {
 			return fmt.Errorf("config show: %w", err)
@@ -146,7 +147,7 @@ func newConfigShowCommand() *cobra.Command {
 		return s.printTable(settingsHeader, settingRows(all))
 	})
 	cmd.Use = "show"
-	cmd.Long = "Print each setting that a running member has, and where it was given. Passwords are hidden."
+	cmd.Long = "Print the effective settings of a running member, and the source of each. Passwords are redacted."
 	cmd.Example = "  p2pcache config show\n  p2pcache config show --server 10.0.0.1:9999 --json"
 	return cmd
 }

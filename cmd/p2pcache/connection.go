@@ -98,11 +98,11 @@ func defaultClientFlags() *clientFlags {
 func (c *clientFlags) flags() *pflag.FlagSet {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.SetNormalizeFunc(config.NormalizeFlag)
-	config.AddText(flags, &c.server, "server", "`HOST[:PORT]` or URL of any member of the cluster; P2PCACHE_SERVER sets it too")
-	config.AddText(flags, &c.secretFile, "secret-file", "`FILE` with the cluster's secret; P2PCACHE_SECRET_FILE sets it too")
-	config.AddText(flags, &c.tokenFile, "token-file", "`FILE` with the token of outside clients, for those who have no secret; P2PCACHE_TOKEN_FILE sets it too")
+	config.AddText(flags, &c.server, "server", "`HOST[:PORT]` or URL of any cluster member [$P2PCACHE_SERVER]")
+	config.AddText(flags, &c.secretFile, "secret-file", "`FILE` with the cluster secret [$P2PCACHE_SECRET_FILE]")
+	config.AddText(flags, &c.tokenFile, "token-file", "`FILE` with the client token, for clients without the cluster secret [$P2PCACHE_TOKEN_FILE]")
 	config.AddTLSFlags(flags, &c.tls)
-	flags.Var(config.ParsedVar(&c.timeout, defaultTimeout.String(), "DURATION", config.ParsePositiveDuration), "timeout", "longest time to wait; P2PCACHE_TIMEOUT sets it too")
+	flags.Var(config.ParsedVar(&c.timeout, defaultTimeout.String(), "DURATION", config.ParsePositiveDuration), "timeout", "how long to wait for a response [$P2PCACHE_TIMEOUT]")
 	return flags
 }
 

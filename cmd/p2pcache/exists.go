@@ -16,17 +16,17 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-const existsHelp = `Tell whether the cluster holds keys. The origin is not asked, and nothing is loaded.
+const existsHelp = `Check whether keys are cached anywhere in the cluster, without loading them from the origin. An expired value does not count.
 
-For one key, print yes or no. For several, print a line for each. The exit code is 4 if one of them is not held.`
+For one key, print yes or no. For several, print one line per key. The exit code is 4 if any key is not cached.`
 
-const ttlHelp = `Tell for how long the cluster still holds keys. The origin is not asked, and nothing is loaded.
+const ttlHelp = `Print the remaining TTL of cached keys, without loading them from the origin.
 
-For one key, print its remaining life, or "forever" if it does not expire. For several, print a line for each. The exit code is
-4 if one of them is not held.`
+For one key, print its TTL, or "forever" if it does not expire. For several, print one line per key. The exit code is 4 if any key
+is not cached.`
 
 func newExistsCommand() *cobra.Command {
-	cmd := newClientCommand("exists", "GROUP KEY...", "Tell whether keys are cached", func(ctx context.Context, s *session) error {
+	cmd := newClientCommand("exists", "GROUP KEY...", "Check whether keys are cached", func(ctx context.Context, s *session) error {
 		return s.printHeld(ctx, func(h *pages.HeldBy) string { return map[bool]string{true: "yes", false: "no"}[h != nil] })
 	})
 	cmd.Long = existsHelp
@@ -35,7 +35,7 @@ func newExistsCommand() *cobra.Command {
 }
 
 func newTTLCommand() *cobra.Command {
-	cmd := newClientCommand("ttl", "GROUP KEY...", "Tell how long keys stay cached", func(ctx context.Context, s *session) error {
+	cmd := newClientCommand("ttl", "GROUP KEY...", "Print the remaining TTL of keys", func(ctx context.Context, s *session) error {
 		return s.printHeld(ctx, remainingLife)
 	})
 	cmd.Long = ttlHelp

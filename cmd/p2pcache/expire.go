@@ -16,14 +16,14 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-const expireHelp = `Change the life of cached keys: they expire after TTL, such as 30s, 10m or 1d. The values stay as they are.
+const expireHelp = `Set a new TTL, such as 30s, 10m or 1d, on cached keys. Their values do not change.
 
-The origin is not asked. A key that is not cached is named, and the exit code is then 4.`
+Nothing is loaded from the origin. Keys that are not cached are reported, and the exit code is then 4.`
 
 const expireUsage = "GROUP KEY... TTL"
 
 func newExpireCommand() *cobra.Command {
-	cmd := newClientCommand("expire", expireUsage, "Change how long keys stay cached", expire)
+	cmd := newClientCommand("expire", expireUsage, "Set the TTL of cached keys", expire)
 	cmd.SuggestFor = []string{"touch"}
 	cmd.Args = expireArguments
 	cmd.Long = expireHelp

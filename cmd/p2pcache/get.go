@@ -15,16 +15,18 @@ import (
 	"github.com/p2pcache/p2pcache/node/objects"
 )
 
-const getHelp = `Print the value of a key: its bytes and nothing else, if they go to a file or a pipe. For several keys, a line's end follows
-each value, and keys that there are not are named on standard error.
+const getHelp = `Print the value of a key, loading it from the origin on a miss. A file or a pipe gets the exact bytes, with no trailing newline.
+With several keys, a newline follows each value, and missing keys are reported on standard error. The exit code is 4 if a key does
+not exist.
 
-On a terminal, a line's end follows, and what could control the terminal is shown as redis-cli does: an escape character as \x1b, a
-byte that is not UTF-8 as \xff. To see the bytes themselves, append "| cat".
+On a terminal, a newline is added, and control characters and invalid UTF-8 are escaped as in redis-cli, such as \x1b and \xff. To
+see the raw bytes, append "| cat".
 
-With --json, a key or value that is not UTF-8 is in base64 as key_base64 or value_base64; ttl_seconds is 0 where the value
-does not expire. Where there is no such key, the exit code is 4.
+With --json, a key or value that is not UTF-8 is base64-encoded in key_base64 or value_base64. ttl_seconds is 0 if the value does
+not expire.
 
-An object of a group with chunk may have any size. Above 8MiB, it goes only to a file or a pipe, and --timeout is for each chunk.`
+In a group with the option chunk, an object can have any size. Objects over 8MiB can be written only to a file or a pipe, without
+--json, and --timeout applies to each chunk.`
 
 func newGetCommand() *cobra.Command {
 	cmd := newCommandWithSession("get", "GROUP KEY...", "Print the values of keys", get)

@@ -11,15 +11,15 @@ import (
 	"github.com/p2pcache/p2pcache/internal/pages"
 )
 
-const groupsHelp = `List the groups of all members, with the settings that should be equal everywhere.
+const groupsHelp = `List the groups of all members, with the settings that should be the same on every member.
 
-If members differ, a group has a row for each set of settings, and one for the members that lack it. DIFFERS names the settings.
-Members that do not answer, or are of an earlier release, are named on standard error.
+If members disagree, a group gets one row per combination of settings, and one row for the members that lack the group. DIFFERS
+lists the settings that differ. Members that are unresponsive or run an earlier release are reported on standard error.
 
-With --json, differs is absent for a group that all members have alike.`
+With --json, the field differs is omitted for a group that is the same on all members.`
 
 func newGroupsCommand() *cobra.Command {
-	cmd := newClientCommand("groups", "", "List the groups, and how they differ between members", listGroups)
+	cmd := newClientCommand("groups", "", "List groups and the settings that differ between members", listGroups)
 	cmd.Use = "groups"
 	cmd.Long = groupsHelp
 	cmd.Example = "  p2pcache groups\n  p2pcache groups --json | jq '.groups[] | select(.differs)'"

@@ -17,7 +17,7 @@ var (
 // nothing as a topic.
 func newHelpTopics() []*cobra.Command {
 	return []*cobra.Command{
-		{Use: "origins", Short: "How files, HTTP services and S3 are asked", Long: originsTopic},
-		{Use: "memcached", Short: "What the clients of memcached can expect", Long: memcachedTopic},
+		{Use: "origins", Short: "File, HTTP and S3 origins: caching rules, redirects and retries", Long: originsTopic},
+		{Use: "memcached", Short: "Memcached compatibility, consistency and authentication", Long: memcachedTopic},
 	}
 }

@@ -13,14 +13,14 @@ import (
 	"github.com/p2pcache/p2pcache/internal/pages"
 )
 
-const hotHelp = `Print the keys that are requested most, and those with the largest values, in all groups and on all members together.
+const hotHelp = `Print the hot keys (the most requested ones) and the keys with the largest values, across all groups and members.
 
-The numbers of Gets are estimates for the last ten minutes. With --json, keys are not shortened.
+Get counts are estimates for the last ten minutes. Long keys are truncated, except with --json.
 
-An object is listed with the Gets of its most requested part, and never among the largest.`
+An object is listed under its own key, with its full size. Each download counts as one Get.`
 
 func newHotCommand() *cobra.Command {
-	cmd := newClientCommand("hot", "", "Print the most requested and the largest keys", printHot)
+	cmd := newClientCommand("hot", "", "Print the hot keys and the largest values", printHot)
 	cmd.Use = "hot"
 	cmd.SuggestFor = []string{"hotkeys", "bigkeys"}
 	cmd.Long = hotHelp

@@ -24,15 +24,16 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-const keysHelp = `List the keys for which any member holds a fresh value, sorted and each once. For a group of objects, list the objects.
+const keysHelp = `List the keys that have an unexpired value on any member, sorted and without duplicates. In an object group, list the objects.
 
-Control characters and bytes that are not UTF-8 are printed as escapes, such as \n and \xff. -0 prints keys as they are, unless
-the output is a terminal. --json prints an object on each line, with key or key_base64.
+Control characters and invalid UTF-8 are escaped, such as \n and \xff. -0 prints keys unescaped, unless the output is a terminal.
+--json prints one JSON object per line, with key or key_base64.
 
-Members scan their keys slowly, so that Gets come first. Each has a minute for a part of its list, or --timeout if that is longer.
-Keys that are written meanwhile may be missing. If a member does not answer, the list goes on, and the exit code is 1.
+The scan is throttled so that it does not slow down Gets. Each member has one minute per page of its list, or --timeout if that is
+longer. Keys that are written during the scan may be missing. If a member does not respond, the listing continues without it, and
+the exit code is 1.
 
-The command needs the secret, or must run on the member's machine. The client token is not enough.`
+This command needs the cluster secret, unless it runs on the member's machine. The client token is not sufficient.`
 
 const (
 	// keysBytes is the size of one page of all members together. A member's page has at least
@@ -51,14 +52,14 @@ type keysFlags struct {
 
 func newKeysCommand() *cobra.Command {
 	var f keysFlags
-	cmd := newLongClientCommand("keys", "GROUP", "List the keys that the members hold", f.run)
+	cmd := newLongClientCommand("keys", "GROUP", "List the cached keys of a group", f.run)
 	cmd.SuggestFor = []string{"scan"}
 	cmd.Long = keysHelp
 	cmd.Example = "  p2pcache keys pages --prefix shop/\n" +
 		"  p2pcache keys pages | grep draft | p2pcache rm pages --file -\n" +
 		"  p2pcache keys pages -0 | p2pcache warm pages - -0 --server other:9999"
-	cmd.Flags().StringVar(&f.prefix, "prefix", "", "only keys that begin with `PREFIX`")
-	cmd.Flags().BoolVarP(&f.null, "null", "0", false, "a zero byte ends each key, and not a line's end")
+	cmd.Flags().StringVar(&f.prefix, "prefix", "", "list only keys that begin with `PREFIX`")
+	cmd.Flags().BoolVarP(&f.null, "null", "0", false, "end each key with a NUL byte instead of a newline")
 	return cmd
 }
 

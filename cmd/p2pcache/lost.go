@@ -30,25 +30,26 @@ func (s *session) printLost(lost []pages.LostMember) error {
 	return s.printTable("LOST\tHTTP\tAT\tAGO\tREASON", rows)
 }
 
-const forgetHelp = `Take a member that was replaced off the list of lost ones, on all members. If it comes back and fails again, it is listed again.
+const forgetHelp = `Remove a member that was replaced from the list of lost members, on all members. If it rejoins and fails again, it is listed again.
 
-The exit code is 1 if no member lists it, or if a member does not answer.
+The exit code is 1 if no member lists NAME as lost, or if a member does not respond.
 
-After a stop of all members, a snapshot is restored only when all of them are back with theirs. If NAME will not come back, --restore
-lets the others restore without it. Values that were removed or replaced may return then, because only NAME may know of that. Start
-all the other members first. The exit code is then 1 if no snapshot waits for NAME, or if a member does not answer or is too old.
+After a full cluster shutdown, snapshots are restored only once all members are back with their snapshots. If NAME will not come
+back, start all other members and then use --restore to let them restore without it. This can bring back values that were
+invalidated, deleted or overwritten, because NAME may be the only member that recorded the change. With --restore, the exit code is
+1 if no snapshot is waiting for NAME, or if a member does not respond or runs a release that is too old.
 
-The command needs the secret, or must run on the member's machine. The client token is not enough.`
+This command needs the cluster secret, unless it runs on the member's machine. The client token is not sufficient.`
 
 func newForgetCommand() *cobra.Command {
 	restore := false
-	cmd := newClientCommand("forget", "NAME", "Take a member off the list of lost ones", func(ctx context.Context, s *session) error {
+	cmd := newClientCommand("forget", "NAME", "Remove a member from the list of lost members", func(ctx context.Context, s *session) error {
 		if restore {
 			return restoreWithout(ctx, s)
 		}
 		return forgetMember(ctx, s)
 	})
-	config.AddSwitch(cmd.Flags(), &restore, "restore", "also restore snapshots without this member; removed values may return")
+	config.AddSwitch(cmd.Flags(), &restore, "restore", "also restore snapshots without this member; stale values may reappear")
 	cmd.Long = forgetHelp
 	cmd.Example = "  p2pcache members forget node3\n  p2pcache members forget --restore node3"
 	return cmd

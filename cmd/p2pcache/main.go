@@ -1,12 +1,17 @@
-// Command p2pcache runs a node of a peer-to-peer read-through cache, and is a client of running
-// nodes.
+// Command p2pcache runs a member of a peer-to-peer read-through cache, and is the command-line
+// client for a running cluster.
 //
-// "p2pcache serve" runs a node. "p2pcache get", "put", "rm" and "purge" read and write through any
-// node of a cluster. "p2pcache members" lists the members, and "owner" the owners of a key.
-// "p2pcache help" lists all commands.
+// "p2pcache serve" starts a member that loads cache misses from an HTTP service, S3 or files, and
+// serves HTTP and memcached clients:
 //
-// The exit code is 0 if the command succeeded, 1 if it failed, 2 if it was called wrongly, and 4 if
-// the key or group does not exist.
+//	p2pcache serve --group pages=1GiB,ttl=5m --origin 'http://10.0.0.9/{key}'
+//
+// "get", "put", "rm" and "purge" read, write and invalidate keys through any member. "members",
+// "stats", "top" and "hot" inspect the cluster. "p2pcache help" lists all commands. To cache SQL
+// queries, embed [github.com/p2pcache/p2pcache/node/memo] in a Go program instead.
+//
+// The exit code is 0 on success, 1 on failure, 2 for a usage error, and 4 if the key or group does
+// not exist.
 package main
 
 import (

@@ -13,17 +13,16 @@ import (
 	"github.com/p2pcache/p2pcache/internal/pages"
 )
 
-const membersHelp = `List the members, as one member sees them. Members that it has lost within the last hour follow in a table of their own, with the
-time and the reason. A member that has left is not lost. VERSION is "-" for a member that does not answer.
+const membersHelp = `List the cluster's members, as seen by one of them. A second table lists the members that were lost (crashed or partitioned) in
+the last hour, with the time and the reason. A member that left gracefully is not lost. VERSION is "-" for an unresponsive member.
 
-A line on standard error says whether it is safe to stop the next member. It is if all members answer, see the same ring, and have
-all their entries at all their holders. A group with replicas then survives a crash too.
+A line on standard error reports whether it is safe to stop the next member. It is safe if all members respond, agree on the ring,
+and have every entry on its owner and all its replicas (its "holders"). Groups with replicas then also survive a crash.
 
---wait lists the members only once that is so. It also waits for a member that is still starting. If the time of --timeout passes
-first, which is 5m unless you set it, the exit code is 1. A member that has not found the others yet sees only itself, so let a
-deploy script say with --expect how many members there must be.
+--wait blocks until it is safe, and also waits for a member that is still starting. It exits with 1 after --timeout, which defaults
+to 5m with --wait. A member that has not joined yet sees only itself, so deploy scripts should pass the cluster size in --expect.
 
-With --json, ring_hash is equal on members whose rings are equal, lost members are in the field lost, and the answer is in safety.`
+With --json, ring_hash is the same on members that agree on the ring, lost lists the lost members, and safety has the verdict.`
 
 // membersFlags are the flags of members.
 type membersFlags struct {
@@ -33,9 +32,9 @@ type membersFlags struct {
 
 func newMembersCommand() *cobra.Command {
 	var f membersFlags
-	cmd := newLongClientCommand("members", "", "List the members, and say whether it is safe to stop one", f.run)
+	cmd := newLongClientCommand("members", "", "List members and check whether it is safe to stop one", f.run)
 	config.AddSwitch(cmd.Flags(), &f.wait, "wait", "wait until it is safe to stop the next member")
-	cmd.Flags().Var(config.ParsedVar(&f.expect, "", "COUNT", config.ParseCount(maxExpected)), "expect", "it is not safe with fewer members than this")
+	cmd.Flags().Var(config.ParsedVar(&f.expect, "", "COUNT", config.ParseCount(maxExpected)), "expect", "minimum number of members for a stop to be safe")
 	cmd.Use = "members"
 	cmd.Aliases = []string{"ls"}
 	cmd.SuggestFor = []string{"nodes", "peers"}

@@ -15,12 +15,12 @@ import (
 
 func newOwnerCommand() *cobra.Command {
 	count := 1
-	cmd := newClientCommand("owner", "GROUP KEY", "Tell which member owns a key", func(ctx context.Context, s *session) error {
+	cmd := newClientCommand("owner", "GROUP KEY", "Show which member owns a key", func(ctx context.Context, s *session) error {
 		return s.listOwners(ctx, count)
 	})
-	cmd.Long = "Tell which member owns a key, and with -n also which are next in line, should those before them go."
+	cmd.Long = "Show which member owns a key. With -n, also list the members that are next in line, in order."
 	cmd.Example = "  p2pcache owner scores Tom\n  p2pcache owner scores Tom -n 3 --json"
-	cmd.Flags().VarP(config.ParsedVar(&count, "1", "N", config.ParseCount(math.MaxInt32)), "count", "n", "how many members to list, first the owner")
+	cmd.Flags().VarP(config.ParsedVar(&count, "1", "N", config.ParseCount(math.MaxInt32)), "count", "n", "number of members to list, starting with the owner")
 	return cmd
 }
 

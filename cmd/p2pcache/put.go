@@ -14,9 +14,9 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-const putHelp = `Store a value for a key: the VALUE given, or what standard input holds for "-", or a file's content for --file.
+const putHelp = `Store a value under a key. The value is VALUE, standard input if VALUE is "-", or the content of the file given by --file.
 
-A VALUE that begins with a minus follows "--". Without --ttl the value lives as long as the group's values do.`
+Put "--" before a VALUE that begins with a minus sign. Without --ttl, the value gets the group's default TTL.`
 
 func newPutCommand() *cobra.Command {
 	var file string
@@ -34,8 +34,8 @@ func newPutCommand() *cobra.Command {
 	cmd.Example = "  p2pcache put sessions alice '{\"admin\":true}' --ttl 10m\n" +
 		"  curl -s http://example.com | p2pcache put pages home -\n" +
 		"  p2pcache put pages logo --file logo.png"
-	cmd.Flags().StringVar(&file, "file", "", "`FILE` that holds the value")
-	cmd.Flags().Var(config.ParsedVar(&ttl, "", "DURATION", config.ParsePositiveDuration), "ttl", "the value's life (default: the group's)")
+	cmd.Flags().StringVar(&file, "file", "", "read the value from `FILE`")
+	cmd.Flags().Var(config.ParsedVar(&ttl, "", "DURATION", config.ParsePositiveDuration), "ttl", "time to live (default: the group's ttl)")
 	return cmd
 }
 

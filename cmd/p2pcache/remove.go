@@ -11,19 +11,21 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-const removeHelp = `Remove keys, so that no member of the cluster serves their values any more. A key that is not there counts as removed.
+const removeHelp = `Invalidate keys on all members, including replicas and near-cache copies. The next Get reloads the key from the origin. In a group
+without an origin, this deletes the key. A key that is not cached counts as removed.
 
-With --prefix, all keys that begin with PREFIX are removed. It must not be empty: see "p2pcache purge".
+--prefix invalidates all keys that begin with PREFIX, which must not be empty. To invalidate a whole group, use "p2pcache purge".
 
-With --file, the keys are those of FILE, or of standard input for "-", one on each line. A blank line is no key, and quotes are a
-part of one. Each key is removed as soon as it is read, so the list may go on for ever. A key that cannot be removed is named
-at once and the others go on; the exit code is then 1. Blanks around a key and bytes that are not UTF-8 are a part of it too: the
-first such keys get a warning.`
+--file reads the keys from FILE, or from standard input for "-", one per line. Each key is invalidated as soon as it is read, so
+the input can be an endless stream. If a key fails, it is reported immediately, the command continues, and the exit code is 1.
+
+Blank lines are skipped. Quotes, surrounding whitespace and invalid UTF-8 are part of the key. The first few keys with surrounding
+whitespace or invalid UTF-8 cause a warning, except with --null.`
 
 func newRemoveCommand() *cobra.Command {
 	var list, prefix string
 	var null bool
-	cmd := newCommandWithSession("rm", "GROUP KEY...", "Remove keys from all members", func(ctx context.Context, s *session) error {
+	cmd := newCommandWithSession("rm", "GROUP KEY...", "Invalidate or delete keys on all members", func(ctx context.Context, s *session) error {
 		switch {
 		case prefix != "":
 			return s.withTimeout(ctx, func(ctx context.Context, s *session) error { return removePrefix(ctx, s, prefix) })
@@ -40,9 +42,9 @@ func newRemoveCommand() *cobra.Command {
 	cmd.Example = "  p2pcache rm scores Tom Jack\n" +
 		"  p2pcache rm pages --prefix shop/shoes/\n" +
 		"  psql -Atc 'select id from users where banned' | p2pcache rm users --file -"
-	cmd.Flags().StringVar(&list, "file", "", "`FILE` that holds the keys, or - for standard input")
-	cmd.Flags().BoolVarP(&null, "null", "0", false, "in FILE, a zero byte ends each key, and not a line's end")
-	cmd.Flags().StringVar(&prefix, "prefix", "", "remove all keys that begin with `PREFIX`")
+	cmd.Flags().StringVar(&list, "file", "", "read the keys from `FILE`, or from standard input for -")
+	cmd.Flags().BoolVarP(&null, "null", "0", false, "keys in FILE end with a NUL byte instead of a newline")
+	cmd.Flags().StringVar(&prefix, "prefix", "", "invalidate all keys that begin with `PREFIX`")
 	return cmd
 }
 
@@ -108,10 +110,10 @@ type removed struct {
 }
 
 func newPurgeCommand() *cobra.Command {
-	cmd := newClientCommand("purge", "GROUP", "Remove all keys of a group from all members", purge)
+	cmd := newClientCommand("purge", "GROUP", "Invalidate or delete all keys of a group", purge)
 	cmd.SuggestFor = []string{"flushall", "flushdb", "flush", "clear"}
 	cmd.Annotations = map[string]string{removes: "all keys"}
-	cmd.Long = "Remove all keys of a group, so that no member of the cluster serves what it held any more."
+	cmd.Long = "Invalidate all keys of a group on all members. In a group without an origin, this deletes them."
 	cmd.Example = "  p2pcache purge scores"
 	return cmd
 }

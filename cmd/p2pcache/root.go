@@ -15,9 +15,10 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 )
 
-const rootHelp = `p2pcache is a read-through cache that its processes share: each key has one owner among them, which loads it once.
+const rootHelp = `p2pcache is a peer-to-peer read-through cache. Consistent hashing assigns each key to one member of the cluster, its owner, which
+loads the key from the origin once for all concurrent requests (singleflight).
 
-Exit codes: 0 done, 1 failed, 2 called wrongly, 4 no such key or group.`
+Exit codes: 0 success, 1 failure, 2 usage error, 4 key or group not found.`
 
 // newRootCommand returns the command that runs the command line args. reloads is for serve.
 func newRootCommand(args []string, reloads <-chan os.Signal) *cobra.Command {
@@ -99,7 +100,7 @@ func flagError(cmd *cobra.Command, err error) error {
 func newHelpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [COMMAND]",
-		Short: "Explain a command or a topic",
+		Short: "Show help for a command or topic",
 		Args:  cobra.ArbitraryArgs,
 		ValidArgsFunction: func(cmd *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 			for _, c := range cmd.Root().Commands() {

@@ -10,41 +10,44 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/units"
 )
 
-const serveHelp = `Run a member. It joins the members that --join names, shares their groups, and hands over what it holds when it is stopped.
+const serveHelp = `Run a cluster member. It joins the cluster through the seeds in --join, takes over its share of each group's keys, and hands off
+its entries when it shuts down.
 
-Each flag can also be given as a variable, --log-format as P2PCACHE_LOG_FORMAT, or in the YAML file that --config names,
-as log-format; a flag wins over a variable, a variable over the file. A variable holds lists with commas, or several
-groups with semicolons; the file may hold them as YAML lists.
+Every flag can also be set as an environment variable or in the YAML file given by --config: --log-format is P2PCACHE_LOG_FORMAT
+or log-format. Flags override variables, and variables override the file. In a variable, separate list items with commas, and
+groups with semicolons. The file also accepts YAML lists.
 
-Groups are NAME=SIZE, as in scores=64MiB: a name, and the memory that it may take on this member. Options may follow, as in
-scores=64MiB,ttl=5m,replicas=2; a rolling restart may change them:
+A group is a named cache with its own memory limit on this member. Define it as NAME=SIZE, such as scores=64MiB, optionally
+followed by options, as in scores=64MiB,ttl=5m,replicas=2. A rolling restart can change any option, but not add or remove chunk:
 ` + config.GroupHelp + `
 
-A group's size may be a percentage, such as 50%, of GOMEMLIMIT, the container's limit or the machine's memory, whichever is least.
-Times are in ` + units.Durations + `. Sizes are in ` + units.Sizes + `.
+SIZE can be a percentage, such as 50%, of the smallest of GOMEMLIMIT, the container's memory limit and the machine's memory.
+Durations are in ` + units.Durations + `.
+Sizes are in ` + units.Sizes + `.
 
-Origins, which --origin names:
-  demo                              three scores in the group scores; each search is logged
-  http://HOST/PATH/{group}/{key}    a GET; the reply's Cache-Control sets the value's life; 404 is not found
-  s3://BUCKET/PREFIX                an object for each key; credentials, region and endpoint as for AWS's tools
-  file:DIR or file:DIR/{group}      a file for each key
-  none                              nothing to load: the group holds what is put
+Origins, for --origin:
+  demo                              three sample scores in the group "scores"; logs each load
+  http://HOST/PATH/{group}/{key}    one GET per key; Cache-Control sets the TTL; 404 and 410 mean not found
+  s3://BUCKET/PREFIX                one object per key; credentials, region and endpoint as for the AWS tools
+  file:DIR or file:DIR/{group}      one file per key
+  none                              no origin: the group holds only what clients store
 
-A / in a key goes to an HTTP origin as %2F. Apache answers that with 404 unless it has AllowEncodedSlashes NoDecode.
-In a configuration file, the origin's option "slashes: keep" sends it as /.
-There is no SQL origin. "p2pcache help origins" has the rules of each kind, and "p2pcache help memcached" those of --memcached.
+A / in a key is sent to an HTTP origin as %2F, which Apache answers with 404 unless it has AllowEncodedSlashes NoDecode. To send
+it as /, set the origin option "slashes: keep" in the configuration file. There is no SQL origin.
+See "p2pcache help origins" for the rules of each origin, and "p2pcache help memcached" for --memcached.
 
-When the member serves, one line goes to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with spaces is
-in quotes. The member has tried to join by then; if no seed answered, it serves alone and goes on trying. Logs go to standard error.
+When the member is ready, it prints one line to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with
+spaces is quoted. If no seed has responded by then, the member serves alone and keeps trying to join. Logs go to standard error.
 
-Loads are traced by OpenTelemetry if OTEL_EXPORTER_OTLP_ENDPOINT names a collector, and an HTTP origin is told of the trace.
+If OTEL_EXPORTER_OTLP_ENDPOINT is set, loads are traced with OpenTelemetry, and the trace context is propagated to HTTP origins.
 
-SIGHUP makes the member read its files again: it adds and removes groups, and changes their size, times and origin, the log
-level, the secret, the client tokens and the certificates. What needs a restart is logged. A file that is wrong, or that keeps
-none of the groups, changes nothing. "p2pcache help config" shows a file.
+SIGHUP reloads the configuration. It adds and removes groups, and updates their size, TTLs, timeouts and origin, as well as the
+log level, the secret, the client tokens and the certificates. Changes that need a restart are logged. The whole reload is rejected
+if the file is invalid, keeps none of the existing groups, or drops the group that --memcached serves. "p2pcache help config" shows
+an example file.
 
-SIGTERM or SIGINT makes the member drain and leave, within --drain-timeout, and exit with 0. A second one makes it leave at
-once and exit with 1, unless it comes within 100 ms, as the first sent twice.`
+SIGTERM or SIGINT starts a graceful shutdown: the member hands off its entries, leaves the cluster within --drain-timeout, and
+exits with 0. A second signal makes it exit immediately with 1, unless it arrives within 100 ms and so counts as a duplicate.`
 
 const serveExample = `  p2pcache serve
   p2pcache serve --listen 127.0.0.1:9998 --gossip 127.0.0.1:7947 --join 127.0.0.1:7946
@@ -58,7 +61,7 @@ func newServeCommand(args []string, reloads <-chan os.Signal) *cobra.Command {
 	flags := s.Flags()
 	cmd := &cobra.Command{
 		Use:     "serve",
-		Short:   "Run a member",
+		Short:   "Run a cluster member",
 		Long:    serveHelp,
 		Example: serveExample,
 		Args:    arguments(""),

@@ -18,19 +18,22 @@ import (
 	"github.com/p2pcache/p2pcache/internal/pages"
 )
 
-const statsHelp = `Print what the members of the cluster have counted since each of them began: Gets and the part of them that needed no load,
-Gets served to peers, loads from the origin and those that failed, times of Gets, and what is held. The third table has writes,
-those with an unknown outcome, their times, revoked copies, and waits for the end of a lease. A notice says if each write goes
-to all members, and why. Then come the members that slow writes have lately waited for, and what has become of snapshots.
-Lost members follow, with the time and the reason.
+const statsHelp = `Print each member's counters since it started, in three tables:
 
-The download of an object is one Get. Groups of objects have a fourth table, with the bytes sent and the downloads that failed.
+  - Gets, hit ratio, Gets served to other members, origin loads and failed loads
+  - share of the keys, Get latency, entries, cache memory (HELD) and process memory
+  - writes, writes with an unknown outcome, write latency, revoked near-cache copies, and waits for a lease to expire
 
-With --json, all counters of all members and groups, histograms included, as the page at / reads them.`
+Object groups add a fourth table, with the bytes sent and the failed downloads. A download counts as one Get.
+
+Where applicable, the output then shows why writes are being broadcast to all members, which members have recently delayed writes,
+the state of snapshots, and the lost members with the time and the reason.
+
+--json prints the data behind the admin dashboard: all counters and histograms of all members and groups, even with --group.`
 
 func newStatsCommand() *cobra.Command {
 	group := ""
-	cmd := newClientCommand("stats", "", "Print what the members count", func(ctx context.Context, s *session) error {
+	cmd := newClientCommand("stats", "", "Print hit ratio, latency and memory use per member", func(ctx context.Context, s *session) error {
 		doc, err := s.cluster(ctx)
 		if err != nil {
 			return fmt.Errorf("stats: %w", err)
@@ -47,7 +50,7 @@ func newStatsCommand() *cobra.Command {
 	cmd.SuggestFor = []string{"info"}
 	cmd.Long = statsHelp
 	cmd.Example = "  p2pcache stats\n  p2pcache stats --group pages --server 10.0.0.1:9999\n  p2pcache stats --json"
-	config.AddText(cmd.Flags(), &group, "group", "only this `GROUP` (default: all together)")
+	config.AddText(cmd.Flags(), &group, "group", "show only this `GROUP` (default: the sum of all groups)")
 	return cmd
 }
 

@@ -19,10 +19,10 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-const topHelp = `Watch the cluster in the terminal: members, rates, hit ratio, errors of the origin, times and what is held, again every --interval.
+const topHelp = `Show a live view of the cluster, refreshed every --interval: members, throughput, hit ratio, origin errors, latency and memory use.
 
-Keys: q ends it, p pauses, g goes on to the next group. Where standard output is no terminal, it prints a line each interval
-instead, or with --json an object.`
+Press q to quit, p to pause, and g to switch to the next group. If standard input or output is not a terminal, top prints one line
+per interval instead. With --json, it prints one JSON object per interval.`
 
 // topFlags are the flags of top.
 type topFlags struct {
@@ -33,15 +33,15 @@ type topFlags struct {
 
 func newTopCommand() *cobra.Command {
 	f := topFlags{interval: time.Second}
-	cmd := newLongClientCommand("top", "", "Watch the cluster in the terminal", f.run)
+	cmd := newLongClientCommand("top", "", "Show live cluster statistics", f.run)
 	cmd.Use = "top"
 	cmd.SuggestFor = []string{"monitor"}
 	cmd.Long = topHelp
 	cmd.Example = "  p2pcache top\n  p2pcache top --group pages --interval 5s\n  p2pcache top --count 1 --json"
 	flags := cmd.Flags()
-	flags.Var(config.ParsedVar(&f.interval, "1s", "DURATION", config.ParsePositiveDuration), "interval", "time between two looks")
-	flags.Var(config.ParsedVar(&f.count, "", "N", config.ParseCount(1<<30)), "count", "end after so many intervals (default: when it is told to)")
-	config.AddText(flags, &f.group, "group", "only this `GROUP` (default: all together)")
+	flags.Var(config.ParsedVar(&f.interval, "1s", "DURATION", config.ParsePositiveDuration), "interval", "refresh interval")
+	flags.Var(config.ParsedVar(&f.count, "", "N", config.ParseCount(1<<30)), "count", "exit after this many intervals (default: run until interrupted)")
+	config.AddText(flags, &f.group, "group", "show only this `GROUP` (default: the sum of all groups)")
 	return cmd
 }
 

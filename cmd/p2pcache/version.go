@@ -13,7 +13,7 @@ import (
 )
 
 func newVersionCommand() *cobra.Command {
-	cmd := newClientCommand("version", "", "Print what this binary was built from", func(ctx context.Context, s *session) error {
+	cmd := newClientCommand("version", "", "Print the version and build information", func(ctx context.Context, s *session) error {
 		var node pages.Stats
 		if err := s.page(ctx, pages.StatsPath, nil, &node); err != nil {
 			return fmt.Errorf("version: %w", err)
@@ -28,7 +28,7 @@ func newVersionCommand() *cobra.Command {
 		return printVersions(cmd, versions{build: thisBuild()})
 	}
 	cmd.Use = "version"
-	cmd.Long = "Print what this binary was built from. With --server, print that member's version as well."
+	cmd.Long = "Print the version and build information of this binary. With --server, also print that member's version."
 	cmd.Example = "  p2pcache version\n  p2pcache version --server 10.0.0.1:9999 --json"
 	return cmd
 }

@@ -21,15 +21,16 @@ import (
 	"github.com/p2pcache/p2pcache/node/objects"
 )
 
-const warmHelp = `Get keys so that they are cached before somebody asks: those of FILE, or of standard input for "-", one on each line.
-A blank line is no key, and quotes are a part of one. So are blanks around a key and bytes that are not UTF-8: the first such
-keys get a warning, except with --null.
+const warmHelp = `Warm the cache by getting a list of keys from FILE, or from standard input for "-", one per line.
 
-With --resume, the file that it names remembers how far the list is done, and the same command begins there again; it is
-removed once all is done. Ctrl-C ends the run and leaves it. Without --resume, the command says how to go on.
+Blank lines are skipped. Quotes, surrounding whitespace and invalid UTF-8 are part of the key. The first few keys with surrounding
+whitespace or invalid UTF-8 cause a warning, except with --null.
 
-Keys that there are not are counted, and done. The first of them are shown in quotes, because they may show what is wrong with the
-list. Where standard error is no terminal, a line tells the progress every few seconds.`
+--resume saves the progress in a checkpoint file, so that the same command continues where it stopped. The file is kept after
+Ctrl-C, and deleted when the whole list has succeeded. Without --resume, an interrupted run prints how to continue.
+
+Keys that do not exist are counted, but are not failures. The first few are printed in quotes, which helps to spot formatting errors
+in the list. If standard error is not a terminal, a progress line is printed every few seconds.`
 
 // lineInterval is how often the progress is printed if there is no terminal for a bar.
 const lineInterval = 5 * time.Second
@@ -45,16 +46,16 @@ type warmFlags struct {
 
 func newWarmCommand() *cobra.Command {
 	f := warmFlags{cfg: keylist.Config{Callers: 16}}
-	cmd := newLongClientCommand("warm", "GROUP FILE", "Get a list of keys so that they are cached", f.run)
+	cmd := newLongClientCommand("warm", "GROUP FILE", "Preload a list of keys into the cache", f.run)
 	cmd.Use = "warm GROUP FILE|-"
 	cmd.Long = warmHelp
 	cmd.Example = "  p2pcache warm pages keys.txt --rate 500 --resume keys.state\n" +
 		"  psql -Atc 'select id from users' | p2pcache warm users -"
 	flags := cmd.Flags()
-	flags.Var(config.ParsedVar(&f.cfg.Callers, "16", "N", config.ParseCount(1<<12)), "callers", "how many ask at a time")
-	flags.Var(config.ParsedVar(&f.cfg.Rate, "0", "N", config.ParseNumber(1e9)), "rate", "keys a second; 0: as fast as they are answered")
-	flags.BoolVarP(&f.cfg.Null, "null", "0", false, "a zero byte ends each key, and not a line's end")
-	flags.StringVar(&f.resume, "resume", "", "`FILE` that remembers how far the list is done")
+	flags.Var(config.ParsedVar(&f.cfg.Callers, "16", "N", config.ParseCount(1<<12)), "callers", "number of concurrent requests")
+	flags.Var(config.ParsedVar(&f.cfg.Rate, "0", "N", config.ParseNumber(1e9)), "rate", "keys per second; 0: unlimited")
+	flags.BoolVarP(&f.cfg.Null, "null", "0", false, "keys end with a NUL byte instead of a newline")
+	flags.StringVar(&f.resume, "resume", "", "checkpoint `FILE` for resuming an interrupted run")
 	return cmd
 }
 

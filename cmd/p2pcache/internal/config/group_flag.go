@@ -27,21 +27,21 @@ type groupSetting struct {
 const groupOptions = "ttl, jitter, negative-ttl, stale-for, stale-if-error, hot-ttl, replicas, load-timeout, soft-timeout, max-loads, max-key, max-value, refresh-ahead, expose-errors, chunk"
 
 // GroupHelp explains the options.
-const GroupHelp = `  ttl             how long a value lives that brings no life of its own; 0: until it is evicted (default 0)
-  jitter          most by which a life is shortened at random, so that not all end together (default 0)
-  negative-ttl    how long it is remembered that the origin has no such key (default 0)
-  stale-for       how long an expired value is still served while it is loaded again, or the origin fails (default 0)
-  stale-if-error  how long an expired value is still served if it cannot be loaded again in time (default 0)
-  soft-timeout    how long a request that has such a value waits for the load, which then goes on (default: half of load-timeout)
-  hot-ttl         longest life of a copy of another member's key; 0: none is kept (default: that of its value; 5s with --peers)
-  refresh-ahead   last part of a popular value's life in which it is loaded again, before it expires; 0: never (default 0.1)
-  replicas        how many members hold each key (default 1)
-  load-timeout    longest that a load may take (default 10s)
-  max-loads       most loads at a time; ten times as many wait, and more are refused (default 256)
-  max-key         longest key (default 4KiB)
-  max-value       largest value (default 64MiB)
-  expose-errors   tell outside clients what the origin said when it failed (default false)
-  chunk           makes it a group of objects of any size, which are loaded in chunks of this size, such as 2MiB (default: none)`
+const GroupHelp = `  ttl             default TTL, for values that come without one; 0: keep until evicted (default 0)
+  jitter          shorten each loaded TTL by a random time up to this, so that keys do not expire together (default 0)
+  negative-ttl    how long to cache "not found" results (default 0)
+  stale-for       stale-while-revalidate: how long to serve an expired value while it is reloaded in the background (default 0)
+  stale-if-error  how long to serve an expired value if reloading it fails or exceeds soft-timeout (default 0)
+  soft-timeout    how long a Get waits before stale-if-error applies; the load continues (default: half of load-timeout)
+  hot-ttl         maximum TTL of a near-cache copy; 0: disable the near cache (default: that of its value; 5s with --peers)
+  refresh-ahead   reload a hot key in the background during this last fraction of its TTL; 0: never (default 0.1)
+  replicas        number of members that store each key, including its owner (default 1)
+  load-timeout    timeout of a load from the origin; for objects, an idle timeout (default 10s)
+  max-loads       maximum concurrent loads on this member; further loads queue, and are shed under overload (default 256)
+  max-key         maximum key length (default 4KiB)
+  max-value       maximum value size (default 64MiB)
+  expose-errors   include the origin's error messages in responses to clients (default false)
+  chunk           make this an object group: serve objects of any size, loaded in chunks of this size, such as 2MiB (default: none)`
 
 func parseGroup(text string) (groupSetting, error) {
 	name, options, ok := strings.Cut(text, "=")

@@ -45,11 +45,11 @@ func parseSocketMode(text string) (fs.FileMode, error) {
 }
 
 func (m *memcachedSettings) addFlags(flags *pflag.FlagSet) {
-	AddText(flags, &m.Addr, "memcached", "`HOST:PORT` or /PATH of a socket for memcached's clients (default: none)")
+	AddText(flags, &m.Addr, "memcached", "serve the memcached protocol on `HOST:PORT`, or on a Unix socket at /PATH (default: none)")
 	flags.Var(ParsedVar(&m.SocketMode, fmt.Sprintf("%#o", m.SocketMode), "string", parseSocketMode),
-		"memcached-socket-mode", "octal `MODE` of that socket, which says who may connect")
-	AddText(flags, &m.group, "memcached-group", "`NAME` of the group that they get (default: the only one)")
-	AddSwitch(flags, &m.insecure, "memcached-insecure", "serve memcached's clients on other machines even if they show no token")
+		"memcached-socket-mode", "octal permission `MODE` of the memcached Unix socket")
+	AddText(flags, &m.group, "memcached-group", "`NAME` of the group served to memcached clients (default: the only one)")
+	AddSwitch(flags, &m.insecure, "memcached-insecure", "serve remote memcached clients without authentication")
 }
 
 // checkMemcached refuses an address that cannot be bound, or that lets in clients whom nobody has

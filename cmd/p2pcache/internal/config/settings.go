@@ -87,57 +87,57 @@ func (s *Settings) Flags() *pflag.FlagSet {
 	s.addGroupFlags(flags)
 	s.addSecurityFlags(flags)
 	s.Memcached.addFlags(flags)
-	AddText(flags, &s.ConfigFile, FileFlag, "YAML `FILE` with the settings that no flag or variable gives")
+	AddText(flags, &s.ConfigFile, FileFlag, "YAML configuration `FILE`; flags and environment variables override it")
 	flags.Var(ParsedVar(&s.LogFormat, LogConsole, "FORMAT", oneOf(LogConsole+" "+LogJSON)), "log-format",
-		"how log lines look: console or json")
-	flags.Var(ParsedVar(&s.LogLevel, defaultLogLevel, "LEVEL", parseLevel), "log-level", "the least that is logged: "+LogLevels)
+		"log format: console or json")
+	flags.Var(ParsedVar(&s.LogLevel, defaultLogLevel, "LEVEL", parseLevel), "log-level", "minimum log level: "+LogLevels)
 	return flags
 }
 
 func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
-	AddText(flags, &s.Name, "name", "`NAME` on the ring, kept over restarts (default: the advertised address)")
-	AddText(flags, &s.Listen, "listen", "`HOST:PORT` to serve on; port 0 picks a free one")
-	AddText(flags, &s.Admin, "admin", "`HOST:PORT` for operators: the page, metrics and profiles are there and not on --listen (default: no profiles)")
-	AddText(flags, &s.Gossip, "gossip", "`IP:PORT` to gossip on, UDP and TCP; port 0 picks a free one; off: it finds nobody and is not found", NoGossip)
-	AddText(flags, &s.Advertise, "advertise", "`IP` that others reach this member by (default: the one it binds)")
-	AddText(flags, &s.BasePath, "base-path", "`PATH` under which all members ask each other (default: /_gocache/, which is served in any case)")
-	flags.Var(textList{&s.Join}, "join", "gossip addresses, `HOST:PORT,...`, of any members")
-	flags.Var(textList{&s.Peers}, "peers", "all members by hand, `http://HOST:PORT,...`, instead of gossip; each is named by its address")
-	AddText(flags, &s.Cluster, "cluster", "`LABEL` that all members share; gossip with another one is refused")
+	AddText(flags, &s.Name, "name", "unique member `NAME`; keep it across restarts to keep the same keys (default: the advertised address)")
+	AddText(flags, &s.Listen, "listen", "`HOST:PORT` for requests from members and clients; port 0 picks a free port")
+	AddText(flags, &s.Admin, "admin", "serve the admin dashboard and metrics on `HOST:PORT` instead of --listen, and add pprof profiles (default: no profiles)")
+	AddText(flags, &s.Gossip, "gossip", "`IP:PORT` for gossip, over UDP and TCP; port 0 picks a free port; off disables gossip", NoGossip)
+	AddText(flags, &s.Advertise, "advertise", "`IP`, or HOST:PORT, at which other members reach this one (default: the one it binds)")
+	AddText(flags, &s.BasePath, "base-path", "URL `PATH` for requests between members (default: /_gocache/, which is always served too)")
+	flags.Var(textList{&s.Join}, "join", "seeds: the gossip addresses, `HOST:PORT,...`, of one or more members")
+	flags.Var(textList{&s.Peers}, "peers", "static list of all members, `http://HOST:PORT,...`, instead of gossip; members are named by their addresses")
+	AddText(flags, &s.Cluster, "cluster", "cluster `LABEL`, the same on all members; gossip with a different label is rejected")
 	flags.Var(ParsedVar(&s.GossipProfile, "lan", "PROFILE", parseGossipProfile), "gossip-profile",
-		"how eagerly members watch each other: lan, wan or local, and changes to it, as in wan,probe-interval=2s")
+		"failure detection timing: lan, wan or local, with optional overrides, as in wan,probe-interval=2s")
 	flags.Var(ParsedVar(&s.MaxMembers, strconv.Itoa(node.MaxMembers), "N", ParseCount(node.MaxMembers)), "max-members",
-		"most members there may be; gossip that tells of more is refused")
-	AddText(flags, &s.Zone, "zone", "`ZONE`, such as a rack or data centre, that the member stands in; replicas are kept in different ones")
-	flags.Var(ParsedVar(&s.Weight, "1", "N", ParseCount(node.MaxWeight)), "weight", "share of the keys against the others'")
+		"maximum cluster size; further members are rejected")
+	AddText(flags, &s.Zone, "zone", "this member's `ZONE`, such as a rack or data centre; a key's first replica is placed in a different zone than its owner")
+	flags.Var(ParsedVar(&s.Weight, "1", "N", ParseCount(node.MaxWeight)), "weight", "this member's share of the keys, relative to the other members' weights")
 	flags.Var(ParsedVar(&s.DrainTimeout, node.DefaultDrainTimeout.String(), "DURATION", ParsePositiveDuration), "drain-timeout",
-		"longest time to hand over, save and leave when told to stop")
-	AddText(flags, &s.SnapshotDir, "snapshot-dir", "`DIR` of this member alone, in which it saves what it cannot hand over, for its next start (default: none)")
+		"time limit for a graceful shutdown: handoff, snapshot and leaving the cluster")
+	AddText(flags, &s.SnapshotDir, "snapshot-dir", "`DIR` in which a stopping member saves the entries that it cannot hand off; one per member (default: none)")
 	flags.Var(ParsedVar(&s.SnapshotMaxAge, node.DefaultSnapshotMaxAge.String(), "DURATION", ParsePositiveDuration), "snapshot-max-age",
-		"an older snapshot is not used")
+		"do not restore a snapshot older than this")
 }
 
 func (s *Settings) addGroupFlags(flags *pflag.FlagSet) {
-	AddText(flags, &s.origin, "origin", "where values come from, one of the origins above as `SPEC` (default: demo, or none where a group or a file is given)", originWords...)
-	flags.Var(groupsFlag{&s.groups}, "group", "a group and its memory; may be given several times")
+	AddText(flags, &s.origin, "origin", "origin `SPEC` for groups without their own; see \"p2pcache help origins\" (default: demo, or none where a group or a file is given)", originWords...)
+	flags.Var(groupsFlag{&s.groups}, "group", "define a group, its memory limit and its options; repeatable")
 }
 
 func (s *Settings) addSecurityFlags(flags *pflag.FlagSet) {
-	AddText(flags, &s.secretFile, "secret-file", "`FILE` with the secret that all members share; more lines are secrets to accept as well; SIGHUP reads it again")
-	AddText(flags, &s.ClientListen, "client-listen", "`HOST:PORT` for outside clients alone, who need no certificate there (default: on --listen)")
-	AddText(flags, &s.clientTokenFile, "client-token-file", "`FILE` with the token that clients on other machines must show, unless they have the secret; further lines are accepted too")
+	AddText(flags, &s.secretFile, "secret-file", "`FILE` with the cluster secret; secrets on further lines are also accepted, for rotation; reloaded on SIGHUP")
+	AddText(flags, &s.ClientListen, "client-listen", "separate `HOST:PORT` for clients only, which requires no client certificate (default: on --listen)")
+	AddText(flags, &s.clientTokenFile, "client-token-file", "`FILE` with the token that remote clients need unless they have the secret; tokens on further lines are also accepted")
 	AddTLSFlags(flags, &s.TLSFiles)
-	AddSwitch(flags, &s.RequireAuth, "require-auth", "ask clients and operators on this machine for the secret or the token as well")
-	AddSwitch(flags, &s.Insecure, "insecure", "serve others than this machine without a secret")
-	AddSwitch(flags, &s.AllowForeignHTTP, "allow-foreign-http", "accept members that serve on a name, or on another IP than they gossip on")
-	AddSwitch(flags, &s.GroupcacheCompat, "groupcache-compat", "answer golang/groupcache's clients as it would")
+	AddSwitch(flags, &s.RequireAuth, "require-auth", "require the secret or the token from local clients and operators too")
+	AddSwitch(flags, &s.Insecure, "insecure", "allow listening on non-loopback addresses without a secret")
+	AddSwitch(flags, &s.AllowForeignHTTP, "allow-foreign-http", "accept members whose HTTP address is a host name or differs from their gossip IP")
+	AddSwitch(flags, &s.GroupcacheCompat, "groupcache-compat", "also speak the golang/groupcache protocol")
 }
 
 // AddTLSFlags adds the TLS flags that serve and the client commands share.
 func AddTLSFlags(flags *pflag.FlagSet, f *node.TLSFiles) {
-	AddText(flags, &f.Cert, "tls-cert", "`FILE` with a certificate and its chain, in PEM; read again when it changes")
-	AddText(flags, &f.Key, "tls-key", "`FILE` with the certificate's private key")
-	AddText(flags, &f.CA, "tls-ca", "`FILE` with the authorities that the others' certificates must be of; read again when it changes (default: this machine's)")
+	AddText(flags, &f.Cert, "tls-cert", "PEM `FILE` with the TLS certificate and its chain; reloaded when it changes")
+	AddText(flags, &f.Key, "tls-key", "PEM `FILE` with the certificate's private key")
+	AddText(flags, &f.CA, "tls-ca", "PEM `FILE` with the CA certificates for verifying the other side; reloaded when it changes (default: this machine's)")
 }
 
 // AddSwitch adds a flag that may be given without a value to mean true.
