@@ -163,65 +163,65 @@ func valid(labels []string) []string {
 // The metrics. Scripts and dashboards depend on their names and labels.
 var (
 	getsTotal = desc("p2pcache_gets_total",
-		"Gets answered on this node, by where the answer came from.", "group", "source")
+		"Gets on this member, by source: local, hot (near cache), peer, origin or stale.", "group", "source")
 	peerGetsTotal = desc("p2pcache_peer_gets_total",
-		"Gets answered by a peer, by whether it held the key or had to load it.", "group", "answer")
+		"Gets answered by another member, by whether it had the key cached (held) or not (loaded).", "group", "answer")
 	memoMissesTotal = desc("p2pcache_memo_misses_total",
-		"Gets of a memo cache on this node that needed a load, by cause.", "group", "cause")
+		"Misses of a memo cache on this member, by cause.", "group", "cause")
 	downloadBytesTotal = desc("p2pcache_download_bytes_total",
-		"Bytes of objects that clients got from this node.", "group")
+		"Bytes of objects sent to clients by this member.", "group")
 	downloadErrorsTotal = desc("p2pcache_download_errors_total",
-		"Downloads of objects that failed or were cut. A missing object or a client that hangs up is no failure.", "group")
+		"Object downloads that failed or were aborted, excluding missing objects and client disconnects.", "group")
 	servedTotal = desc("p2pcache_served_total",
-		"Gets answered to peers.", "group")
+		"Gets served to other members.", "group")
 	originLoadsTotal = desc("p2pcache_origin_loads_total",
 		"Loads from the origin.", "group")
 	originErrorsTotal = desc("p2pcache_origin_errors_total",
-		"Loads that failed. A key that the origin does not have is no failure.", "group")
+		"Failed loads from the origin, excluding keys that were not found.", "group")
 	peerRequestsTotal = desc("p2pcache_peer_requests_total",
-		"Requests sent to peers, by peer and outcome.", "group", "peer", "code")
+		"Requests sent to other members, by peer and result code.", "group", "peer", "code")
 	cacheBytes = desc("p2pcache_cache_bytes",
-		"Memory that entries take, with keys and overhead.", "group", "kind")
+		"Memory used by entries, including keys and overhead, by kind: owned or hot (near cache).", "group", "kind")
 	cacheEntries = desc("p2pcache_cache_entries",
-		"Entries held.", "group", "kind")
+		"Number of cached entries, by kind: owned or hot (near cache).", "group", "kind")
 	cacheMaxBytes = desc("p2pcache_cache_max_bytes",
-		"Memory that entries may take.", "group")
+		"Memory limit of the group on this member.", "group")
 	evictionsTotal = desc("p2pcache_evictions_total",
-		"Entries dropped for want of room.", "group")
+		"Entries evicted to stay within the memory limit.", "group")
 	membersCount = desc("p2pcache_members",
-		"Members that this node knows, itself included.")
+		"Number of reachable members known to this member, including itself.")
 	ringHash = desc("p2pcache_ring_hash",
-		"Equal on nodes whose rings are equal.")
+		"Hash of this member's view of the ring. Members that agree on the ring report the same value.")
 	gossipRefusedTotal = desc("p2pcache_gossip_refused_total",
-		"Gossip that this node turned away, by why.", "reason")
+		"Gossip messages rejected by this member, by reason.", "reason")
 	getSeconds = desc("p2pcache_get_seconds",
-		"Time that Gets took, by where the answer came from. Local and hot hits are sampled.", "group", "source")
+		"Get latency, by source. Local and hot (near-cache) hits are sampled.", "group", "source")
 	originLoadSeconds = desc("p2pcache_origin_load_seconds",
-		"Time that loads from the origin took.", "group")
+		"Latency of loads from the origin.", "group")
 	writesTotal = desc("p2pcache_writes_total",
-		"Sets, updates and removals called on this node, one for each key or prefix.", "group")
+		"Sets, updates and invalidations issued on this member, counted per key or prefix.", "group")
 	writeErrorsTotal = desc("p2pcache_write_errors_total",
-		"Writes whose outcome is unknown.", "group")
+		"Failed writes that may or may not have been applied.", "group")
 	writeSeconds = desc("p2pcache_write_seconds",
-		"Time that writes took.", "group")
+		"Write latency.", "group")
 	revocationsTotal = desc("p2pcache_revocations_total",
-		"Copies that this node revoked, as the owner of their keys.", "group")
+		"Near-cache copies revoked by this member as the owner of their keys.", "group")
 	leaseWaitsTotal = desc("p2pcache_lease_waits_total",
-		"Waits for the end of a lease, because a member did not answer.", "group")
+		"Times this member waited for a near-cache lease to expire because its holder was unresponsive.", "group")
 	pendingRemovals = desc("p2pcache_pending_removals",
-		"Removals that go on after their calls have failed.", "group")
+		"Failed invalidations that are being retried in the background.", "group")
 	abandonedRemovalsTotal = desc("p2pcache_abandoned_removals_total",
-		"Removals that this node gave up. Their old values may be served until they expire.", "group")
+		"Invalidations that this member stopped retrying. Stale values may be served until they expire.", "group")
 	broadcasting = desc("p2pcache_broadcasting",
-		"1 if this node tells all members of each write, and lends no copies.")
+		"1 if this member broadcasts every write to all members and grants no near-cache leases.")
 	broadcastingFor = desc("p2pcache_broadcasting_for",
-		"1 for each member of an earlier release that makes this node broadcast.", "peer")
+		"1 for each peer whose earlier release forces this member to broadcast writes.", "peer")
 	entriesComplete = desc("p2pcache_entries_complete",
-		"1 if all entries of this node are at all their holders, as far as it can tell.")
+		"1 if, as far as this member knows, all its entries are on their owners and replicas.")
 	snapshotState = desc("p2pcache_snapshot_state",
-		"1 for the state of a group's snapshot: waiting, restoring, restored or dropped.", "group", "state")
+		"1 for the current state of the group's snapshot: waiting, restoring, restored or dropped.", "group", "state")
 	snapshotWaitingFor = desc("p2pcache_snapshot_waiting_for",
-		"Groups whose snapshots on this node wait for a member.", "peer")
+		"Number of groups whose snapshots on this member are waiting for the peer to return.", "peer")
 )
 
 func desc(name, help string, labels ...string) *Desc { return &Desc{name, help, labels} }

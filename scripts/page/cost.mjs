@@ -61,7 +61,7 @@ try {
   const idle = await share();
   const page = await browser.newPage();
   await page.goto(`http://${node.listen}/`);
-  await page.waitForFunction(want => document.getElementById('healthText').textContent === want, {}, `All ${members} members serve`);
+  await page.waitForFunction(want => document.getElementById('healthText').textContent === want, {}, `All ${members} members are up`);
   await pause(5000); // the history is asked for only once
   const busy = await share(), percent = part => (part * 100).toFixed(2) + ' % of a core';
   console.log(`with ${members} members, the page costs a node ${percent(busy - idle)}; without it, the node uses ${percent(idle)}`);

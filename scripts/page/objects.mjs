@@ -1,5 +1,5 @@
 // Checks in a real browser that an object with a script cannot reach the node that serves it, that
-// another site reads an object only if its origin allows that, and that the operator's page counts
+// another site reads an object only if its origin allows that, and that the admin dashboard counts
 // downloads and reads only the beginning of a large object.
 //
 //   npm --prefix scripts/page ci && go build -o bin/p2pcache ./cmd/p2pcache
@@ -120,7 +120,7 @@ async function countsTheDownloadsOfAnotherSite(page) {
   await page.waitForSelector('#requested button');
   assert.deepEqual(await cells('#requested button'), ['open', 'broken', 'closed']);
   assert.equal((await fetch(`http://${node.listen}/_gocache/films/broken`)).status, 502);
-  await page.waitForFunction(() => /Downloads have failed/.test(document.getElementById('problems').textContent));
+  await page.waitForFunction(() => /Downloads failed/.test(document.getElementById('problems').textContent));
   if (screenshot) await page.screenshot({path: screenshot, fullPage: true});
 }
 

@@ -1,4 +1,4 @@
-// Drives the operator's page in a real browser, against a real cluster of three of which one is
+// Drives the admin dashboard in a real browser, against a real cluster of three of which one is
 // killed and one drains, and against one that stops and restores its snapshots.
 //
 //   npm --prefix scripts/page ci && go build -o bin/p2pcache ./cmd/p2pcache
@@ -84,7 +84,7 @@ const healthIs = want => until(want => document.getElementById('healthText').tex
 const names = () => page.$$eval('#members b', all => all.map(b => b.textContent));
 
 async function showsTheCluster() {
-  await healthIs('All 3 members serve');
+  await healthIs('All 3 members are up');
   await until(() => document.querySelectorAll('#members tr').length === 3 && parseFloat(document.getElementById('gets').textContent) > 0);
   assert.deepEqual(await names(), ['node-9', 'node-10', 'node-11'], 'sorted as people do');
   const shares = await page.$$eval('#members td:nth-child(3)', cells => cells.map(c => parseFloat(c.textContent)));
@@ -125,9 +125,9 @@ async function showsWritesInTrouble() {
     };
   }, [hostile, unruly]);
   await until(() => !document.getElementById('broadcasts').hidden);
-  assert.ok((await text('#broadcasts')).endsWith(`need that: ${hostile}, bell\\x07\\x0a\\u202eline.`));
+  assert.ok((await text('#broadcasts')).endsWith(`an earlier release: ${hostile}, bell\\x07\\x0a\\u202eline.`));
   await until(() => document.querySelector('#unknownNow.failing') && document.querySelector('#leaseWaitsNow.failing'));
-  await until(() => /Writes fail: .* unknown outcome/.test(document.getElementById('problems').textContent));
+  await until(() => /Writes are failing: .* unknown outcome/.test(document.getElementById('problems').textContent));
   await until(() => !document.getElementById('causes').hidden);
   assert.match(await text('#misses td:last-child'), /^lost tag \d+, first use \d+$/);
   assert.equal(await page.evaluate(() => window.harmed), undefined);
@@ -159,7 +159,7 @@ async function looksKeysUp() {
   for (let i = 0; i < 10; i++) { // a member that takes longer than a second to answer is silent
     await byKeyboard('user:1');
     facts = await text('#found');
-    missing = ['Owner', 'Next owners', 'Held by', 'as owner'].filter(want => !facts.includes(want));
+    missing = ['Owner', 'Next owners', 'Cached on', 'owner or replica'].filter(want => !facts.includes(want));
     if (!missing.length) break;
     await pause(1000);
   }
@@ -174,7 +174,7 @@ async function looksAnUnrulyKeyUp() {
   const shown = 'bell\\x07\\x0a\\u202eline';
   await until(shown => document.querySelector('#largest .key').textContent === shown, shown);
   await withElement('#largest .key', key => key.click());
-  await until(() => /Held by.*, 19.5 KiB/.test(document.getElementById('found').textContent));
+  await until(() => /Cached on.*, 19.5 KiB/.test(document.getElementById('found').textContent));
   await withElement('#encoded', box => { box.checked = false; });
 }
 
@@ -186,11 +186,11 @@ async function getsAndRemoves() {
   await page.keyboard.press('Enter');
   await until(() => document.querySelector('#found pre'));
   assert.equal(await text('#found pre'), hostile);
-  assert.match(await text('#found'), /Came from(the|a) (own store|hot copy|peer|origin)/);
+  assert.match(await text('#found'), /Source(this member's (store|near cache)|the key's owner|the origin)/);
   await page.keyboard.press('Tab'); // Remove
   await asksBeforeItRemoves();
   await byKeyboard(hostile);
-  assert.ok((await text('#found')).includes('nobody: the next Get loads it'));
+  assert.ok((await text('#found')).includes('no member: the next Get is a miss'));
   assert.equal(await page.evaluate(() => window.harmed), undefined);
 }
 
@@ -201,7 +201,7 @@ async function asksForNoOtherKey() {
     await byKeyboard(key);
     await withElement('#get', button => button.click());
     await until(() => document.querySelector('#found .say.bad'));
-    assert.ok((await text('#found')).includes('A browser cannot ask for this key'), key);
+    assert.ok((await text('#found')).includes('A browser cannot request this key'), key);
   }
   await withElement('#encoded', box => { box.checked = false; });
 }
@@ -213,7 +213,7 @@ async function asksBeforeItRemoves() {
   let asked = false;
   for (let i = 0; i < 10 && !await removed(); i++) {
     await page.keyboard.press('Enter');
-    if (await text('#remove') === 'Really remove?') {
+    if (await text('#remove') === 'Confirm remove') {
       if (!asked) assert.equal(await removed(), false, 'removed as it asked');
       asked = true;
       await page.keyboard.press('Enter');
@@ -298,12 +298,12 @@ async function neverGuessesYes() {
       });
       window.fetch = (path, options) => path !== '/debug/safe' ? real(path, options) : how === 'hangs' ? never : new Response('', {status: 404});
     }, how);
-    await says('#safeText', /^Not known$/);
+    await says('#safeText', /^Unknown$/);
     await page.evaluate(() => window.stopPretending());
     await says('#safeText', /^Yes$/);
   }
   await page.click('#pause');
-  assert.equal(await text('#safeText'), 'Not known', 'paused');
+  assert.equal(await text('#safeText'), 'Unknown', 'paused');
   await page.click('#pause');
 }
 
@@ -315,7 +315,7 @@ async function seesAPausedMember(nodes, write) {
   await says('#problems', /Writes were slow in the last 30 s: they waited (mostly )?for /);
   await says('#slowWrites', /<b>d (once|\d+ times), for .* ago: \S/);
   await shootState('slow-writes');
-  await healthIs('All 4 members serve');
+  await healthIs('All 4 members are up');
   await says('#safeText', /^Yes$/);
 }
 
@@ -339,26 +339,26 @@ async function showsWhatAStopDoes() {
   await says('#safe', /Not yet[^]*a is the only holder of the group "pages"/);
   await shootState('not-safe');
   for (const name of ['b', 'c', '<b>d']) await start(name);
-  await healthIs('All 4 members serve');
+  await healthIs('All 4 members are up');
   await write();
-  await says('#safe', /Yes[^]*A crash would lose values of <i>notes /);
+  await says('#safe', /Yes[^]*A crash would lose entries of <i>notes /);
   await shootState('safe');
   await neverGuessesYes();
   await seesAPausedMember(nodes, write);
 
   await stopAll();
-  await says('#safe', /Not known[^]*does not answer/);
+  await says('#safe', /Unknown[^]*not responding/);
   for (const name of ['a', 'b', 'c']) await start(name);
   await visit(nodes[0]);
-  await healthIs('All 3 members serve, but values wait on disk');
-  await says('#problems', /Snapshots of <i>notes and pages on .* wait for <b>d/);
+  await healthIs('All 3 members are up, but snapshots are not restored yet');
+  await says('#problems', /Snapshots of <i>notes and pages on .* are waiting for <b>d/);
   assert.equal(await stateOf('#health'), 'warn');
   assert.equal(await text('#problems code'), 'p2pcache members forget --restore NAME', 'a shell would not take the name as it is');
   await says('#safeText', /^Not yet$/);
   await shootState('waiting');
 
   await start('<b>d');
-  await healthIs('All 4 members serve');
+  await healthIs('All 4 members are up');
   await says('#problems', /^Snapshots of <i>notes and pages on .* were restored \d+ s ago: [1-9]\d* of \d+ entries/);
   await says('#safeText', /^Yes$/);
   await shootState('restored');
@@ -367,7 +367,7 @@ async function showsWhatAStopDoes() {
   await pause(1100);
   for (const name of ['a', 'b', 'c', '<b>d']) await start(name, '--snapshot-max-age', '1s');
   await visit(nodes[0]);
-  await says('#problems', /Snapshots of .* were dropped \d+ s agoWhy: .*(old|age)/);
+  await says('#problems', /Snapshots of .* were dropped \d+ s agoReason: .*(old|age)/);
   assert.equal(await stateOf('#health'), 'warn');
   await shootState('dropped');
   await forgetsOldSnapshots();
@@ -392,7 +392,7 @@ async function seesADeathAndALeave(nodes) {
   const [, nine, eleven] = nodes;
   eleven.child.kill('SIGKILL');
   const killed = Date.now();
-  await healthIs('2 of 3 members serve');
+  await healthIs('2 of 3 members are up');
   await until(() => /node-11 lost \d+ s ago: \S+/.test(document.getElementById('problems').textContent));
   console.log(`a killed member is shown as lost after ${((Date.now() - killed) / 1000).toFixed(1)} s`);
   await until(() => /node-11lost/.test(document.getElementById('events').textContent) && document.querySelector('#getsChart .mark.lost'));
@@ -400,7 +400,7 @@ async function seesADeathAndALeave(nodes) {
   nine.child.kill('SIGTERM');
   const [code] = await nine.exited;
   assert.equal(code, 0, nine.logs());
-  await healthIs('1 of 2 members serve'); // who leaves is not lost
+  await healthIs('1 of 2 members are up'); // who leaves is not lost
   await until(() => /node-9left/.test(document.getElementById('events').textContent));
   await showsWhatAStopDoes(); // while a minute passes
   await visit(nodes[0]);
@@ -416,11 +416,11 @@ async function showsFailures() {
   const args = ['--group', 'pages=1MiB', '--origin', `http://127.0.0.1:${origin.address().port}/{key}`];
   for (const name of ['a', 'b', 'c']) nodes.push(await startNode(binary, name, [...args, ...(nodes.length ? ['--join', nodes[0].gossip] : [])]));
   await visit(nodes[0]);
-  await healthIs('All 3 members serve');
+  await healthIs('All 3 members are up');
   const stop = startCallers(nodes, 'pages');
   closing.unshift(stop);
-  await healthIs('All 3 members serve, but the origin fails');
-  await says('#problems', /The origin fails: 100 % of the loads/);
+  await healthIs('All 3 members are up, but the origin is failing');
+  await says('#problems', /The origin is failing: 100 % of loads/);
   await shootState('origin-fails');
   await stop();
   await keepsTheRingWhenAnOwnerDies(nodes);
@@ -445,7 +445,7 @@ async function keepsTheRingWhenAnOwnerDies(nodes) {
 
 async function noticesThatTheNodeIsGone() {
   first.child.kill('SIGKILL');
-  await until(() => document.getElementById('healthText').textContent === 'No answer from node-10' && document.body.classList.contains('gone'));
+  await until(() => document.getElementById('healthText').textContent === 'No response from node-10' && document.body.classList.contains('gone'));
   assert.match(await text('#problems'), /^since \d\d:\d\d:\d\d, for \d+ s/, 'since when');
   await noFindings('no answer');
   await shoot('no-answer');

@@ -187,5 +187,5 @@ function showSources(counted) {
   };
   const part = (title, hit) => make('div', '', null, make('h3', '', title, make('b', '', all ? percent(hit ? counted.hits : 1 - counted.hits) : '–')),
     make('ul', '', null, ...sources.map((s, i) => s.hit === hit ? item(s, i) : '').filter(Boolean)));
-  $('sources').replaceChildren(part('Hits', true), part('Needed a load', false));
+  $('sources').replaceChildren(part('Hit ratio', true), part('Misses', false));
 }

@@ -4,15 +4,15 @@
 const signs = {good: 'M7.5 12.5l3 3 6-7', warn: 'M12 6.5v7M12 17v.5', bad: 'M8 8l8 8M16 8l-8 8', wait: 'M8 12h8'};
 
 // reasonOf says in plain words why a member did not answer another one.
-const reasonOf = error => /deadline|timeout/i.test(error) ? 'nothing within a second' : error.split(': ').at(-1);
+const reasonOf = error => /deadline|timeout/i.test(error) ? 'timed out after 1 s' : error.split(': ').at(-1);
 
 // problemsOf lists what is wrong with members as {state, name, text}, the worst first. silent maps
 // the members that did not answer to the reason.
 function problemsOf(doc, silent, now) {
   const lost = (doc.lost || []).map(m => ({state: 'bad', name: m.name, text: `lost ${duration((now - Date.parse(m.since)) / 1000)} ago: ${m.reason}`}));
-  const cut = doc.members.filter(m => m.unreached).map(m => ({state: 'bad', name: m.name, text: 'others cannot reach it at its address: it caches nothing'}));
-  const mute = doc.members.filter(m => !m.unreached && silent.has(m.name)).map(m => ({state: 'warn', name: m.name, text: 'does not answer: ' + reasonOf(silent.get(m.name))}));
-  const leaving = doc.members.filter(m => m.draining && !m.unreached).map(m => ({state: 'warn', name: m.name, text: 'is leaving, and hands over what it holds'}));
+  const cut = doc.members.filter(m => m.unreached).map(m => ({state: 'bad', name: m.name, text: 'is unreachable at its advertised address, so it caches nothing'}));
+  const mute = doc.members.filter(m => !m.unreached && silent.has(m.name)).map(m => ({state: 'warn', name: m.name, text: 'is unresponsive: ' + reasonOf(silent.get(m.name))}));
+  const leaving = doc.members.filter(m => m.draining && !m.unreached).map(m => ({state: 'warn', name: m.name, text: 'is shutting down and handing off its entries'}));
   return [...lost, ...cut, ...mute, ...leaving];
 }
 
@@ -65,7 +65,7 @@ function smallZonesOf(cluster) {
     const names = [...groups].toSorted(byName), most = 3;
     const more = names.length > most ? ` and ${names.length - most} more` : '';
     const text = `is too small for the replicas of ${names.slice(0, most).join(', ')}${more}: its members get ${load} times as many entries ` +
-      'as others, and evict replicas early. Add members to it, or spread the members evenly';
+      'as others, and evict replicas early. Add members to it, or balance the zones';
     return {state: 'warn', name: 'Zone ' + zone, text};
   });
 }
@@ -75,16 +75,16 @@ function smallZonesOf(cluster) {
 function failuresOf({loads, errors, writes, unknown, failedDownloads}) {
   const failures = [];
   if (errors > failingShare * loads) {
-    const text = `fails: ${percent(Math.min(1, errors / loads))} of the loads in the last 30 s`;
-    failures.push({state: 'warn', name: 'The origin', text, clause: 'the origin fails'});
+    const text = `is failing: ${percent(Math.min(1, errors / loads))} of loads failed in the last 30 s`;
+    failures.push({state: 'warn', name: 'The origin', text, clause: 'the origin is failing'});
   }
   if (unknown > failingShare * writes) {
-    const text = `fail: ${percent(unknown / writes)} in the last 30 s have an unknown outcome`;
-    failures.push({state: 'warn', name: 'Writes', text, clause: 'writes fail'});
+    const text = `are failing: ${percent(unknown / writes)} had an unknown outcome in the last 30 s`;
+    failures.push({state: 'warn', name: 'Writes', text, clause: 'writes are failing'});
   }
   if (failedDownloads) {
-    const text = "have failed in the last 30 s: the members' logs have the keys and causes";
-    failures.push({state: 'warn', name: 'Downloads', text, clause: 'downloads fail'});
+    const text = "failed in the last 30 s: see the members' logs for the keys and causes";
+    failures.push({state: 'warn', name: 'Downloads', text, clause: 'downloads are failing'});
   }
   return failures;
 }
@@ -100,9 +100,9 @@ function showHealth(doc, cluster, silent, differing, now) {
   const all = doc.members.length + (doc.lost || []).length;
   const serving = doc.members.filter(m => !m.draining && !silent.has(m.name)).length;
   const state = problems.some(p => p.state === 'bad') ? 'bad' : problems.length ? 'warn' : 'good';
-  const text = serving < all ? `${serving} of ${all} members serve` : all === 1 ? 'The only member serves' : `All ${all} members serve`;
+  const text = serving < all ? `${serving} of ${all} members are up` : all === 1 ? 'The only member is up' : `All ${all} members are up`;
   const clauses = failures.map(f => f.clause);
-  if (snapshots.some(s => s.state === 'waiting')) clauses.push('values wait on disk');
+  if (snapshots.some(s => s.state === 'waiting')) clauses.push('snapshots are not restored yet');
   const but = clauses.length ? ', but ' + inWords.format(clauses) : '';
   // Without the counters, it is not known yet whether snapshots wait.
   setHealth(state === 'good' && !cluster ? 'wait' : state, text + but, [...problems, ...news.filter(p => p.state === 'good')]);
@@ -115,9 +115,9 @@ function showBroadcasts(doc) {
   const names = (doc.broadcasts_for || []).toSorted(byName), most = 5;
   const more = names.length > most ? ` and ${names.length - most} more` : '';
   const why = names.length
-    ? `Members of an earlier release need that: ${names.slice(0, most).join(', ')}${more}.`
-    : 'The members are set by hand, or one of an earlier release has just gone.';
-  const text = plain('Each write goes to all members, and no copies are lent. ' + why);
+    ? `These members run an earlier release: ${names.slice(0, most).join(', ')}${more}.`
+    : 'The cluster has a static peer list, or a member of an earlier release has just left.';
+  const text = plain('Every write is broadcast to all members, and no near-cache leases are granted. ' + why);
   $('broadcasts').hidden = !doc.broadcasts;
   if ($('broadcasts').textContent !== text) $('broadcasts').textContent = text; // keeps a selection
 }
@@ -125,7 +125,7 @@ function showBroadcasts(doc) {
 // showGone greys out the page once its node does not answer.
 function showGone(name, since, reason) {
   document.body.classList.add('gone');
-  setHealth('bad', `No answer from ${name || 'the node'}`,
-    [{name: '', text: `since ${clock(since)}, for ${duration((Date.now() - since) / 1000)}. What you see below is from then. ${reason}`}]);
+  setHealth('bad', `No response from ${name || 'this member'}`,
+    [{name: '', text: `since ${clock(since)}, for ${duration((Date.now() - since) / 1000)}. The data below is from that time. ${reason}`}]);
   document.title = '✕ ' + plain(name) + ' · p2pcache';
 }

@@ -33,8 +33,8 @@ const say = (kind, text) => make('p', 'say ' + kind, text);
 const fact = (list, name, ...values) => list.append(make('dt', '', name), make('dd', '', null, ...values));
 const member = (name, note) => make('span', 'holder', null, make('b', '', name), ...(note ? [make('span', 'muted', ' ' + note)] : []));
 
-const lifeLeft = s => s > 0 ? 'for ' + (s < 120 ? s.toFixed(1) + ' s' : duration(s)) + ' more' : 'without end';
-const heldText = {local: 'as owner', hot: 'as a hot copy', stale: 'expired, and served while it is refreshed'};
+const lifeLeft = s => s > 0 ? 'expires in ' + (s < 120 ? s.toFixed(1) + ' s' : duration(s)) : 'never expires';
+const heldText = {local: 'owner or replica', hot: 'near-cache copy', stale: 'stale'};
 
 async function lookUp() {
   const reply = await fetch(`/debug/key?group=${typedGroup()}&key=${typedKey()}`, {cache: 'no-store'});
@@ -42,11 +42,11 @@ async function lookUp() {
   const doc = await reply.json(), list = make('dl'), [owner, ...next] = doc.owners;
   Object.assign(ringView, {needle: doc.position, owners: doc.owners.map(m => m.name)});
   showRing();
-  fact(list, 'Owner', owner ? member(owner.name, owner.http_addr) : 'nobody');
-  fact(list, 'Next owners', ...(next.length ? next.slice(0, 2).map(m => member(m.name)) : ['none: the owner is alone']));
-  fact(list, 'Held by', ...(doc.held.length ? doc.held.map(h => member(h.member, h.absent ? 'knows that there is none' :
-    `${heldText[h.from] || plain(h.from)}, ${bytes(h.bytes)}, ${lifeLeft(h.ttl_seconds)}`)) : ['nobody: the next Get loads it']));
-  if (doc.silent) fact(list, 'No answer', ...doc.silent.map(name => member(name)));
+  fact(list, 'Owner', owner ? member(owner.name, owner.http_addr) : 'none');
+  fact(list, 'Next owners', ...(next.length ? next.slice(0, 2).map(m => member(m.name)) : ['none: there is no other member']));
+  fact(list, 'Cached on', ...(doc.held.length ? doc.held.map(h => member(h.member, h.absent ? 'cached as not found' :
+    `${heldText[h.from] || plain(h.from)}, ${bytes(h.bytes)}, ${lifeLeft(h.ttl_seconds)}`)) : ['no member: the next Get is a miss']));
+  if (doc.silent) fact(list, 'No response', ...doc.silent.map(name => member(name)));
   found(list);
 }
 
@@ -63,8 +63,8 @@ function lookUpKey(k) {
 }
 
 const originText = {
-  local: 'the own store of this node', hot: 'a hot copy on this node', stale: 'the own store of this node: expired, and being refreshed',
-  peer: 'a peer, which owns the key', origin: 'the origin, which this node has asked',
+  local: "this member's store", hot: "this member's near cache", stale: 'an expired entry, served stale',
+  peer: "the key's owner", origin: 'the origin, loaded by this member',
 };
 
 // beginningOf returns at least the bytes for the preview, and the length of the whole value. It
@@ -88,15 +88,15 @@ async function beginningOf(reply) {
 
 async function getValue() {
   const path = valuePath();
-  if (!path) { found(say('bad', 'A browser cannot ask for this key. Use: p2pcache get')); return; }
+  if (!path) { found(say('bad', 'A browser cannot request this key. Use: p2pcache get')); return; }
   const began = performance.now(), reply = await fetch(path, {cache: 'no-store', redirect: 'error'});
   const {data, length} = await beginningOf(reply), took = performance.now() - began;
   if (!reply.ok) { found(say('bad', `${reply.status}: ${new TextDecoder().decode(data.slice(0, 300))}`)); return; }
   const list = make('dl'), from = /;\s*detail="?([a-z]+)/.exec(reply.headers.get('Cache-Status') || '');
   // The reply for an object tells neither its source nor its life.
-  if (from) fact(list, 'Came from', originText[from[1]] || from[1], make('span', 'muted', ` in ${seconds(took / 1e3)}, as seen here`));
+  if (from) fact(list, 'Source', originText[from[1]] || from[1], make('span', 'muted', ` in ${seconds(took / 1e3)}, measured in the browser`));
   fact(list, 'Value', bytes(length));
-  if (from) fact(list, 'Kept', lifeLeft(Number(reply.headers.get('Gocache-Ttl') || 0) / 1e3));
+  if (from) fact(list, 'TTL', lifeLeft(Number(reply.headers.get('Gocache-Ttl') || 0) / 1e3));
   const shown = make('pre');
   shown.textContent = asText(data.slice(0, preview)) + (length > preview ? `\n… ${bytes(length - preview)} more` : '');
   shown.tabIndex = 0;
@@ -119,16 +119,16 @@ function asText(data) {
 
 async function removeKey() {
   const path = valuePath();
-  if (!path) { found(say('bad', 'A browser cannot ask for this key. Use: p2pcache rm')); return; }
+  if (!path) { found(say('bad', 'A browser cannot request this key. Use: p2pcache rm')); return; }
   const reply = await fetch(path, {method: 'DELETE', redirect: 'error'});
   const text = (await reply.text()).slice(0, 300);
-  found(reply.ok ? say('good', 'Removed: no member serves it any more.') : say('bad', `Not removed. ${reply.status}: ${text}`));
+  found(reply.ok ? say('good', 'Removed from all members.') : say('bad', `Remove failed. ${reply.status}: ${text}`));
 }
 
 // act runs what a button asks for, and tells of a node that does not answer.
 async function act(what) {
-  if (!$('group').value) { found(say('bad', 'This node has no group yet.')); return; }
-  try { await what(); } catch { found(say('bad', 'The node does not answer.')); }
+  if (!$('group').value) { found(say('bad', 'This member has no groups yet.')); return; }
+  try { await what(); } catch { found(say('bad', 'This member is not responding.')); }
 }
 
 // armed makes Remove ask once more, for some seconds.
@@ -136,7 +136,7 @@ let armed = 0;
 function disarm() { clearTimeout(armed); armed = 0; $('remove').textContent = 'Remove'; $('remove').classList.remove('sure'); }
 function askRemove() {
   if (armed) { disarm(); act(removeKey); return; }
-  $('remove').textContent = 'Really remove?';
+  $('remove').textContent = 'Confirm remove';
   $('remove').classList.add('sure');
   armed = setTimeout(disarm, 4000);
 }

@@ -72,8 +72,8 @@ const sum = list => list.reduce((a, b) => a + b, 0);
 // sources are where answers come from: first the hits, then what needed a load. Counters.gets is in
 // this order.
 const sources = [
-  {name: 'local', text: 'own store', hit: true}, {name: 'peer', text: 'peer had it', hit: true}, {name: 'hot', text: 'hot copy', hit: true},
-  {name: 'stale', text: 'stale', hit: true}, {name: 'loaded', text: 'peer loaded it', hit: false}, {name: 'origin', text: 'loaded here', hit: false},
+  {name: 'local', text: 'local', hit: true}, {name: 'peer', text: 'peer', hit: true}, {name: 'hot', text: 'near cache', hit: true},
+  {name: 'stale', text: 'stale', hit: true}, {name: 'loaded', text: 'loaded by peer', hit: false}, {name: 'origin', text: 'loaded locally', hit: false},
 ];
 
 // tallies are the fields of Counters that are numbers and only grow.

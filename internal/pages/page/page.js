@@ -17,7 +17,7 @@ const view = {
 // ask returns the JSON at a path of the node. It also learns how far the node's clock is ahead.
 async function ask(path, timeout) {
   const reply = await fetch(path, {cache: 'no-store', signal: AbortSignal.timeout(timeout)});
-  if (!reply.ok) throw new Error(`It answers ${reply.status}: ${(await reply.text()).slice(0, 200)}`);
+  if (!reply.ok) throw new Error(`HTTP status ${reply.status}: ${(await reply.text()).slice(0, 200)}`);
   const date = Date.parse(reply.headers.get('Date'));
   if (date && Math.abs(date - Date.now() - view.skew) > 1500) view.skew = date - Date.now();
   return reply.json();
@@ -135,9 +135,9 @@ const verdictIsCurrent = grace => view.safe?.membership === membership() &&
 
 // showVerdict never leaves a yes standing that may be out of date. A no does no harm.
 function showVerdict() {
-  if (isGone()) showSafeUnknown('The node does not answer.');
-  else if (view.paused) showSafeUnknown('The page is paused.');
-  else if (!view.ring || !view.safe || view.safe.doc.safe && !verdictIsCurrent(3000)) showSafeUnknown('Waiting for an answer.');
+  if (isGone()) showSafeUnknown('This member is not responding.');
+  else if (view.paused) showSafeUnknown('The dashboard is paused.');
+  else if (!view.ring || !view.safe || view.safe.doc.safe && !verdictIsCurrent(3000)) showSafeUnknown('Waiting for a response.');
   else showSafe(view.safe.doc, view.ring.members.length);
 }
 
@@ -171,7 +171,7 @@ async function repeat(what, failed) {
 }
 
 function noAnswer(e) {
-  showGone(view.self, view.answered, e.message.startsWith('It answers') ? e.message + '.' : 'Trying again each second.');
+  showGone(view.self, view.answered, e.message.startsWith('HTTP status') ? e.message + '.' : 'Retrying every second.');
   noVerdict();
 }
 
@@ -188,12 +188,12 @@ $('pause').addEventListener('click', () => {
 });
 document.addEventListener('visibilitychange', showVerdict); // a hidden page asks nothing
 
-const themes = [['', 'as the system', '◐'], ['light', 'light', '☀'], ['dark', 'dark', '☾']];
+const themes = [['', 'system', '◐'], ['light', 'light', '☀'], ['dark', 'dark', '☾']];
 function setTheme(i) {
   const [name, text, sign] = themes[i];
   if (name) document.documentElement.dataset.theme = name; else delete document.documentElement.dataset.theme;
   $('theme').textContent = sign;
-  $('theme').setAttribute('aria-label', 'Colours: ' + text);
+  $('theme').setAttribute('aria-label', 'Theme: ' + text);
   $('theme').dataset.index = i;
   try { localStorage.setItem('p2pcache-theme', name); } catch { /* not allowed: not remembered */ }
 }

@@ -18,10 +18,10 @@ function reasonsOf(doc) {
 
 // whatAStopCosts qualifies a yes.
 function whatAStopCosts(doc, members) {
-  if (members === 1) return 'But this is the only member: without a snapshot, its values are lost.';
+  if (members === 1) return 'But this is the only member: without a snapshot, its entries will be lost.';
   const groups = doc.unreplicated || [];
-  if (!groups.length) return 'All entries are at all their holders.';
-  return `That holds for an orderly stop. A crash would lose values of ${listed(groups)} (no replicas).`;
+  if (!groups.length) return 'All entries are fully replicated.';
+  return `With a graceful shutdown. A crash would lose entries of ${listed(groups)} (no replicas).`;
 }
 
 function setSafe(state, text, items) {
@@ -35,4 +35,4 @@ function showSafe(doc, members) {
   else setSafe('warn', 'Not yet', reasonsOf(doc));
 }
 
-const showSafeUnknown = why => setSafe('wait', 'Not known', [{text: why}]);
+const showSafeUnknown = why => setSafe('wait', 'Unknown', [{text: why}]);

@@ -12,7 +12,7 @@ function restoreAdvice({count, first: [name]}) {
   return {
     note: true, text: `If ${one ? 'that' : 'such a'} member or its snapshot will not come back, run `,
     command: 'p2pcache members forget --restore ' + argument,
-    after: '. Removed or replaced values may return then.',
+    after: '. Invalidated or overwritten values may then reappear.',
   };
 }
 
@@ -20,7 +20,7 @@ function restoreAdvice({count, first: [name]}) {
 function describeSnapshots(s) {
   const ago = duration(s.age_seconds), progress = `${count(s.restored)} of ${count(s.entries)} entries`;
   const [state, what] = {
-    waiting: ['warn', s.waiting_for.count ? 'wait for ' + sampled(s.waiting_for) : 'wait on disk'],
+    waiting: ['warn', s.waiting_for.count ? 'are waiting for ' + sampled(s.waiting_for) : 'are waiting to be restored'],
     dropped: ['warn', `were dropped ${ago} ago`],
     restoring: ['good', `are being restored: ${progress}`],
     restored: ['good', `were restored ${ago} ago: ${progress}`],
@@ -28,7 +28,7 @@ function describeSnapshots(s) {
   const [reason] = s.reasons.first || [];
   const more = s.reasons.count > 1 ? ' See p2pcache stats for more.' : '';
   const details = [
-    ...(reason ? [{note: true, text: `${state === 'good' ? 'Note' : 'Why'}: ${reason}.${more}`}] : []),
+    ...(reason ? [{note: true, text: `${state === 'good' ? 'Note' : 'Reason'}: ${reason}.${more}`}] : []),
     ...(s.waiting_for.count ? [restoreAdvice(s.waiting_for)] : []),
   ];
   const text = `of ${sampled(s.groups)} on ${sampled(s.members)} ${what}`;
@@ -51,7 +51,7 @@ function showSlowWrites(doc) {
   $('slow').hidden = !all.length;
   setItems('slowWrites', all.map(w => {
     const often = w.count === 1 ? 'once, for' : `${count(w.count)} times, for up to`;
-    const text = `${often} ${seconds(w.longest_seconds)}, last ${duration(w.age_seconds)} ago`;
+    const text = `${often} ${seconds(w.longest_seconds)}, most recently ${duration(w.age_seconds)} ago`;
     return {name: w.member, text: text + (w.reason ? ': ' + w.reason : '')};
   }), 3);
 }

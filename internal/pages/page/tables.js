@@ -19,8 +19,8 @@ function stateOf(m, silent) {
   const h = m.stats && m.stats.hand_over, far = h && h.entries ? ' ' + percent(Math.min(1, h.seen / h.entries)) : '';
   if (m.unreached) return ['bad', 'unreached'];
   if (m.draining) return ['warn', 'leaving' + far];
-  if (silent.has(m.name)) return ['warn', 'silent'];
-  return !m.stats || m.stats.state === 'ready' ? ['good', 'serves'] : ['warn', m.stats.state];
+  if (silent.has(m.name)) return ['warn', 'unresponsive'];
+  return !m.stats || m.stats.state === 'ready' ? ['good', 'serving'] : ['warn', m.stats.state];
 }
 
 const rate = (n, elapsed) => elapsed ? count(n / elapsed) : '–';
@@ -40,7 +40,7 @@ function showMembers(doc, silent, counted, elapsed, now) {
   const rows = doc.members.map(m => {
     const row = make('tr'), c = counted.get(m.name);
     const note = [m.http_addr, m.zone ? 'zone ' + m.zone : '', m.weight > 1 ? 'weight ' + m.weight : ''].filter(Boolean).join(' · ');
-    cell(row, '', named(m.name, (m.name === doc.self ? 'this node · ' : '') + note));
+    cell(row, '', named(m.name, (m.name === doc.self ? 'this member · ' : '') + note));
     cell(row, '', pill(...stateOf(m, silent)));
     cell(row, 'more', bar((m.share || 0) / most, percent(m.share || 0)));
     cell(row, 'num', c ? rate(c.total, elapsed) : '–');
@@ -135,8 +135,8 @@ function showHot(doc) {
     return row;
   });
   const requested = rows(doc.requested, k => count(k.gets / Math.max(1, doc.seconds))), largest = rows(doc.largest, k => bytes(k.bytes));
-  fill('requested', requested.length ? requested : [nothing(3, 'No key was requested lately.')]);
-  fill('largest', largest.length ? largest : [nothing(3, 'The members hold no values.')]);
+  fill('requested', requested.length ? requested : [nothing(3, 'No keys were requested recently.')]);
+  fill('largest', largest.length ? largest : [nothing(3, 'The cache is empty.')]);
 }
 
 const settingTexts = {
