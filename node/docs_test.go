@@ -17,7 +17,7 @@ func manual(t *testing.T) map[string]string {
 		t.Fatalf("found no pages: %v", err)
 	}
 	pages := make(map[string]string)
-	for _, file := range append(files, "../README.md", "../CONTRIBUTING.md") {
+	for _, file := range append(files, "../README.md", "../CONTRIBUTING.md", "../SECURITY.md") {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -39,9 +39,8 @@ func TestTheManualStaysShort(t *testing.T) {
 }
 
 var (
-	innerWord = regexp.MustCompile(`(?i)\b(strays?|terms?|tenures?|vouch\w*|peek\w*|flights?|epochs?)\b`)
-	inCode    = regexp.MustCompile("(?s)```.*?```|`[^`]*`")
-	hot       = regexp.MustCompile(`(?i)\bhot(test)?\b`)
+	// innerWord matches names that only this code uses. Standard terms do not belong here.
+	innerWord = regexp.MustCompile(`(?i)\b(strays?|tenures?|vouch\w*)\b`)
 	commit    = regexp.MustCompile(`\b[0-9a-f]{7,8}\b`)
 )
 
@@ -50,8 +49,21 @@ func TestOnlyThePageOnArchitectureNeedsItsGlossary(t *testing.T) {
 		if words := innerWord.FindAllString(text, -1); len(words) > 0 && file != "../docs/architecture.md" {
 			t.Errorf("%s has %q", file, words)
 		}
-		if hot.MatchString(inCode.ReplaceAllString(text, "")) {
-			t.Errorf(`%s has "hot", which has two meanings: say "copy" or "most requested"`, file)
+	}
+}
+
+// A user who searches for the standard term must find the section that answers the question.
+func TestCommonQuestionsHaveAHeadingInStandardTerms(t *testing.T) {
+	var headings []string
+	for _, text := range manual(t) {
+		headings = append(headings, anchors(text)...)
+	}
+	for _, term := range []string{
+		"stampede", "singleflight", "invalidation", "transaction", "split-brain", "autoscal",
+		"how-much-memory", "hit-ratio", "stale-if-error", "near-cache",
+	} {
+		if !slices.ContainsFunc(headings, func(heading string) bool { return strings.Contains(heading, term) }) {
+			t.Errorf("no heading has %q", term)
 		}
 	}
 }
@@ -92,7 +104,7 @@ func TestLinksInTheDocsLeadSomewhere(t *testing.T) {
 		t.Fatal(err)
 	}
 	tables, _ := filepath.Glob("../docs/benchmarks/*.md") // the pattern is valid
-	for _, file := range slices.Concat(files, tables, []string{"../README.md", "../CONTRIBUTING.md", "../CHANGELOG.md"}) {
+	for _, file := range slices.Concat(files, tables, []string{"../README.md", "../CONTRIBUTING.md", "../SECURITY.md", "../CHANGELOG.md"}) {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

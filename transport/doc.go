@@ -36,7 +36,7 @@
 //
 // The [protocol specification] describes the protocol for clients in other languages.
 //
-// [protocol specification]: https://github.com/p2pcache/p2pcache/blob/main/docs/protocol.md
+// [protocol specification]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/protocol.md
 package transport
 
 // The comment of package internal/wire describes the messages that only members send, and how

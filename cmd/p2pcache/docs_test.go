@@ -68,7 +68,8 @@ func TestTheManualsNameFlagsThatThereAre(t *testing.T) {
 	known = append(known, allMatches(flag, p2p("", "members", "forget", "--help").out)...)
 	// Each manual has the flags of other programs that it may name.
 	for name, foreign := range map[string][]string{
-		"README.md":          {"quick"}, // scripts/test.sh
+		"README.md":          nil,
+		"SECURITY.md":        nil,
 		"docs/deploy.md":     nil,
 		"docs/embedding.md":  nil,
 		"docs/groupcache.md": nil,

@@ -53,5 +53,5 @@
 // adds no header such as X-Forwarded-For. Set a Secret if that is a concern, or if peers connect
 // from addresses other than those in their URLs.
 //
-// [migration guide]: https://github.com/p2pcache/p2pcache/blob/main/docs/groupcache.md
+// [migration guide]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/groupcache.md
 package groupcache

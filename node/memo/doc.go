@@ -103,7 +103,7 @@
 // non-zero fields, in the format of [net/url.Values.Encode]. You can also remove the text after the
 // "@" from the cache's own group, which accepts other spellings too, such as a UUID in upper case.
 //
-// [consistency guarantees]: https://github.com/p2pcache/p2pcache/blob/main/docs/trust.md
+// [consistency guarantees]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/trust.md
 package memo
 
 // Implementation notes

@@ -21,7 +21,7 @@ import (
 // [*node.Node]. The [reference] lists the metrics. If several nodes share a registry, give each a
 // distinct label with [prometheus.WrapRegistererWith].
 //
-// [reference]: https://github.com/p2pcache/p2pcache/blob/main/docs/reference.md
+// [reference]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/reference.md
 func NewCollector(n interface{ Stats() node.Stats }) prometheus.Collector {
 	c := collector{stats: n.Stats, descs: map[*metrics.Desc]*prometheus.Desc{}}
 	for _, d := range metrics.All() {

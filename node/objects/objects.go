@@ -76,7 +76,7 @@
 // The cache is scan-resistant: one download that is larger than the cluster's memory does not evict
 // popular objects.
 //
-// [objects guide]: https://github.com/p2pcache/p2pcache/blob/main/docs/objects.md
+// [objects guide]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/objects.md
 package objects
 
 import (

@@ -49,6 +49,6 @@
 //
 // The [PostgreSQL guide] covers schema changes, outages, permissions and overhead.
 //
-// [consistency guarantees]: https://github.com/p2pcache/p2pcache/blob/main/docs/trust.md
-// [PostgreSQL guide]: https://github.com/p2pcache/p2pcache/blob/main/docs/postgres.md
+// [consistency guarantees]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/trust.md
+// [PostgreSQL guide]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/postgres.md
 package pgmemo

@@ -231,8 +231,8 @@ func (s *simulation) writeThrough(m *member, k *key, remove bool) {
 }
 
 // Only the owner knows the removal, and it crashes before the partition ends. The value of the
-// other side then returns, even at the member that has removed it: see "No old value after a
-// write" in docs/trust.md.
+// other side then returns, even at the member that has removed it: see "Split brain" in
+// docs/trust.md.
 func TestTheModelAllowsTheValueOfAPartitionIfAllWhoKnewALaterWriteHaveCrashed(t *testing.T) {
 	judged(t, 7700240, 3, func(s *simulation, members []*member) {
 		k := s.groups[1].keys[0]

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// This part of the model says when an entry may be gone or out of reach: the exceptions of "Values
-// are kept" in docs/trust.md. Faults excuse nothing while the member that has stored the entry
+// This part of the model says when an entry may be gone or out of reach: the exceptions of "Data
+// loss" in docs/trust.md. Faults excuse nothing while the member that has stored the entry
 // keeps it, and the caller reaches that member.
 
 // keeps reports whether a member must still have, and serve, what it has stored for the key at a

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// This part of the model says when a Get may miss a confirmed write: the exceptions of "No old
-// value after a write" in docs/trust.md. A write that is made during a partition is known on the
+// This part of the model says when a Get may miss a confirmed write: the exceptions of "No stale
+// reads after a write" in docs/trust.md. A write that is made during a partition is known on the
 // writer's side. It is known everywhere once the sides have met.
 //
 // The functions take the number of the state that the Get has found, or 0 if it has found none.
