@@ -91,7 +91,7 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	}
 	n.tenure.CheckPause(time.Now())
 	if !asksWhichHeld(&r) && !n.clock.Observe(r.Version) {
-		return transport.Response{Code: transport.BadRequest, Text: "the version is of a time to come: set the clocks"}
+		return transport.Response{Code: transport.BadRequest, Text: "the write's timestamp is over 24 h ahead: check for clock skew"}
 	}
 	n.clock.Observe(r.Sent) // so that the version of a write is above all that its writer knows
 	g, ok := n.groups.find(r.Group)
@@ -389,8 +389,8 @@ func (g *Group) updated(c *transport.Change, item Item, err error) transport.Res
 	return resp
 }
 
-// servePeer answers a member from this node's store, or by a load. A Get is never forwarded and
-// never waits for a fetch, so that nodes whose rings differ cannot wait for each other.
+// servePeer answers a member from this node's store, or by a load. A Get never waits for a fetch,
+// so that nodes whose rings differ cannot wait for each other.
 func (g *Group) servePeer(ctx context.Context, r transport.Request) transport.Response {
 	switch {
 	case r.Op == transport.Get:

@@ -18,7 +18,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} cannot be scraped'
-          description: The process is gone, or does not answer. The others serve its keys, so callers notice little; its memory is missing.
+          description: The process is down or unresponsive. The other members serve its keys, but the cluster has less capacity.
 
       - alert: P2pcacheRingsDiffer
         expr: count(count_values("ring", p2pcache_ring_hash{job="p2pcache"})) > 1
@@ -26,7 +26,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Members disagree about the ring
-          description: Gossip does not pass between some of them. Look at their logs for refused gossip, and whether UDP and TCP pass on the gossip port. Keys are loaded more than once meanwhile.
+          description: Gossip is blocked between some members (split brain). Check their logs for refused gossip, and the gossip port for both UDP and TCP. Meanwhile, keys are loaded more than once.
 
       - alert: P2pcacheMembersMissing
         expr: min(p2pcache_members{job="p2pcache"}) < max(max_over_time(p2pcache_members{job="p2pcache"}[1h]))
@@ -34,14 +34,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A node knows fewer members than there were in the last hour
-          description: Expected after scaling in. Else a member has died and not come back, or the cluster is cut in two.
+          description: This is expected after a scale-in. Otherwise a member has crashed and not returned, or the network is partitioned.
 
       - alert: P2pcacheEntriesIncomplete
         expr: p2pcache_entries_complete{job="p2pcache"} == 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'Entries of {{ $labels.instance }} are not at all their holders'
+          summary: 'Entries of {{ $labels.instance }} have not reached all their owners and replicas'
           description: Do not stop a member now, or values may be lost. Run p2pcache members, which says why.
 
       - alert: P2pcacheSnapshotWaits
@@ -50,8 +50,8 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: 'Values wait on disk for {{ $labels.peer }}'
-          description: Start that member. If it or its snapshot is gone for good, run p2pcache members forget --restore NAME before --snapshot-max-age has passed. Removed or replaced values may return then.
+          summary: 'Snapshots cannot be restored without {{ $labels.peer }}'
+          description: Start that member. If it or its snapshot is lost, run p2pcache members forget --restore NAME before --snapshot-max-age has passed. Invalidated or overwritten values may then reappear.
 
       - alert: P2pcacheSnapshotDropped
         # The state stays until the node stops. The alert ends an hour after the drop.
@@ -65,7 +65,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} has dropped snapshots (groups: {{ $value }})'
-          description: Their values are lost, or will be loaded again. The page and p2pcache stats say why.
+          description: Their values are lost, or will be reloaded. The admin dashboard and p2pcache stats say why.
 
       - alert: P2pcacheOriginFails
         expr: |
@@ -75,15 +75,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value | humanizePercentage }} of the loads of group {{ $labels.group }} fail'
-          description: Look at the origin. Cached values are still served. With stale-if-error, expired ones are too.
+          description: Check the origin. Cached values are still served, and so are expired ones with stale-if-error.
 
       - alert: P2pcacheOriginSlow
         expr: histogram_quantile(0.99, sum by (group, le) (rate(p2pcache_origin_load_seconds_bucket{job="p2pcache"}[5m]))) > 2
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: 'A hundredth of the loads of group {{ $labels.group }} takes over {{ $value | humanizeDuration }}'
-          description: Look at the origin. Callers wait as long, up to the group's load-timeout.
+          summary: 'The p99 load latency of group {{ $labels.group }} is {{ $value | humanizeDuration }}'
+          description: Check the origin. Callers wait as long, up to the group's load-timeout.
 
       - alert: P2pcachePeersUnreachable
         expr: |
@@ -93,7 +93,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} gets no reply from {{ $labels.peer }} for {{ $value | humanizePercentage }} of its requests'
-          description: The network between the two loses packets, or the peer is overloaded. Gets go on to the next owner.
+          description: The network between the two loses packets, or the peer is overloaded. Gets fail over to the next member on the ring.
 
       - alert: P2pcacheWritesFail
         expr: |
@@ -103,15 +103,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value | humanizePercentage }} of the writes of group {{ $labels.group }} have an unknown outcome'
-          description: Look at the lost members, and at the requests to peers without a reply. Each such write was made once or never.
+          description: Check for lost members and for unanswered requests to peers. Each such write was applied at most once.
 
       - alert: P2pcacheWaitsForLeases
         expr: sum by (group) (rate(p2pcache_lease_waits_total{job="p2pcache"}[5m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: 'Writes of group {{ $labels.group }} keep waiting for leases to end'
-          description: A member that holds copies does not answer. Look for one that is paused, short of processor time or cut off.
+          summary: 'Writes of group {{ $labels.group }} keep waiting for leases to expire'
+          description: A member with near-cache copies is unresponsive. Look for one that is paused, CPU-starved or partitioned.
 
       - alert: P2pcacheUpgradeUnfinished
         expr: count by (peer) (p2pcache_broadcasting_for{job="p2pcache"})
@@ -119,23 +119,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.peer }} runs an earlier release, so the cluster broadcasts'
-          description: Upgrade that member. Until then, each write goes to all members, and no copies are lent.
+          description: Upgrade that member. Until then, each write goes to all members, and near-cache leases are off.
 
       - alert: P2pcacheStrangers
         expr: sum by (instance) (increase(p2pcache_gossip_refused_total{job="p2pcache", reason="stranger"}[15m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} turns gossip of strangers away'
-          description: Its log names their address. A member whose secret or label differs looks like one, as does whoever tries the port.
+          summary: '{{ $labels.instance }} rejects gossip from unknown senders'
+          description: Its log names their address. The sender may be a member with another secret or cluster label, or a port scanner.
 
       - alert: P2pcacheHitRatioLow
         expr: p2pcache:hit_ratio < 0.5 and on (group) sum by (group) (rate(p2pcache_gets_total{job="p2pcache"}[5m])) > 10
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: 'Only {{ $value | humanizePercentage }} of the Gets of group {{ $labels.group }} are answered without the origin'
-          description: If entries are evicted, the group needs more memory or members. Else values live too short a time, or each key is asked for once.
+          summary: 'Only {{ $value | humanizePercentage }} of the Gets of group {{ $labels.group }} are cache hits'
+          description: If entries are evicted, the group needs more memory or members. Otherwise the TTL is too short, or each key is read only once.
 
       - alert: P2pcacheEvictsWhatIsNew
         expr: |
@@ -144,5 +144,5 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: 'Group {{ $labels.group }} drops as many entries in ten minutes as it holds'
-          description: It is too small for what is asked of it. Give it more memory, or start more members.
+          summary: 'Group {{ $labels.group }} evicts as many entries in ten minutes as it holds'
+          description: It is too small for its working set. Give it more memory, or start more members.

@@ -43,7 +43,7 @@ tests:
           - exp_labels: {severity: warning, job: p2pcache, instance: b}
             exp_annotations:
               summary: b cannot be scraped
-              description: The process is gone, or does not answer. The others serve its keys, so callers notice little; its memory is missing.
+              description: The process is down or unresponsive. The other members serve its keys, but the cluster has less capacity.
       - eval_time: 19m
         alertname: P2pcacheRingsDiffer
       - eval_time: 10m
@@ -53,8 +53,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
-              summary: b turns gossip of strangers away
-              description: Its log names their address. A member whose secret or label differs looks like one, as does whoever tries the port.
+              summary: b rejects gossip from unknown senders
+              description: Its log names their address. The sender may be a member with another secret or cluster label, or a port scanner.
   - interval: 1m
     name: writes in trouble
     input_series:
@@ -70,14 +70,14 @@ tests:
           - exp_labels: {severity: critical, group: g}
             exp_annotations:
               summary: 10% of the writes of group g have an unknown outcome
-              description: Look at the lost members, and at the requests to peers without a reply. Each such write was made once or never.
+              description: Check for lost members and for unanswered requests to peers. Each such write was applied at most once.
       - eval_time: 20m
         alertname: P2pcacheWaitsForLeases
         exp_alerts:
           - exp_labels: {severity: warning, group: g}
             exp_annotations:
-              summary: Writes of group g keep waiting for leases to end
-              description: A member that holds copies does not answer. Look for one that is paused, short of processor time or cut off.
+              summary: Writes of group g keep waiting for leases to expire
+              description: A member with near-cache copies is unresponsive. Look for one that is paused, CPU-starved or partitioned.
       - eval_time: 50m
         alertname: P2pcacheUpgradeUnfinished
       - eval_time: 65m
@@ -86,7 +86,7 @@ tests:
           - exp_labels: {severity: warning, peer: c}
             exp_annotations:
               summary: c runs an earlier release, so the cluster broadcasts
-              description: Upgrade that member. Until then, each write goes to all members, and no copies are lent.
+              description: Upgrade that member. Until then, each write goes to all members, and near-cache leases are off.
   - interval: 1m
     name: a member does not come back
     input_series:
@@ -106,8 +106,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, peer: d}
             exp_annotations:
-              summary: 'Values wait on disk for d'
-              description: Start that member. If it or its snapshot is gone for good, run p2pcache members forget --restore NAME before --snapshot-max-age has passed. Removed or replaced values may return then.
+              summary: 'Snapshots cannot be restored without d'
+              description: Start that member. If it or its snapshot is lost, run p2pcache members forget --restore NAME before --snapshot-max-age has passed. Invalidated or overwritten values may then reappear.
       - eval_time: 11m
         alertname: P2pcacheSnapshotWaits
       - eval_time: 9m
@@ -118,11 +118,11 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: 'a has dropped snapshots (groups: 1)'
-              description: Their values are lost, or will be loaded again. The page and p2pcache stats say why.
+              description: Their values are lost, or will be reloaded. The admin dashboard and p2pcache stats say why.
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
               summary: 'b has dropped snapshots (groups: 1)'
-              description: Their values are lost, or will be loaded again. The page and p2pcache stats say why.
+              description: Their values are lost, or will be reloaded. The admin dashboard and p2pcache stats say why.
       - eval_time: 72m
         alertname: P2pcacheSnapshotDropped
       - eval_time: 80m
@@ -131,7 +131,7 @@ tests:
           - exp_labels: {severity: warning, instance: b}
             exp_annotations:
               summary: 'b has dropped snapshots (groups: 1)'
-              description: Their values are lost, or will be loaded again. The page and p2pcache stats say why.
+              description: Their values are lost, or will be reloaded. The admin dashboard and p2pcache stats say why.
       - eval_time: 14m
         alertname: P2pcacheEntriesIncomplete
       - eval_time: 16m
@@ -139,7 +139,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: p2pcache, instance: a}
             exp_annotations:
-              summary: 'Entries of a are not at all their holders'
+              summary: 'Entries of a have not reached all their owners and replicas'
               description: Do not stop a member now, or values may be lost. Run p2pcache members, which says why.
   - interval: 1m
     name: a healthy cluster raises nothing
@@ -156,7 +156,7 @@ tests:
       - {series: 'p2pcache_write_errors_total{job="p2pcache", group="g", instance="a"}', values: '0x90'}
       - {series: 'p2pcache_lease_waits_total{job="p2pcache", group="g", instance="a"}', values: '0x75 3x15'} # one member died
       - {series: 'p2pcache_broadcasting{job="p2pcache", instance="a"}', values: '1x90'} # the members are set by hand
-      - {series: 'p2pcache_entries_complete{job="p2pcache", instance="a"}', values: '1x75 0x5 1x10'} # a hand-over
+      - {series: 'p2pcache_entries_complete{job="p2pcache", instance="a"}', values: '1x75 0x5 1x10'} # a handoff
       - {series: 'p2pcache_snapshot_state{job="p2pcache", instance="a", group="g", state="restored"}', values: '1x90'}
     alert_rule_test:
       - {eval_time: 80m, alertname: P2pcacheEntriesIncomplete}

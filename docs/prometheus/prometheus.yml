@@ -1,4 +1,4 @@
-# How Prometheus scrapes a cluster. With --admin, the metrics are on the operator's address.
+# How Prometheus scrapes a cluster. With --admin, the metrics are on that address.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

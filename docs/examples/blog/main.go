@@ -1,5 +1,5 @@
 // Command blog serves pages from PostgreSQL through the caches in blog.go. It has no invalidation
-// code, and yet all its members show a change of the database, whoever has made it. The queries in
+// code, and yet all its members show a change of the database, from any client. The queries in
 // package store are as sqlc has generated them.
 //
 // This starts three members and a PostgreSQL server of their own, and prints what to try:

@@ -248,7 +248,7 @@ func (n *Node) openSource(name string) (*source, error) {
 	case string(r.index.Cluster) != n.cfg.Cluster:
 		err = fmt.Errorf("it is of another cluster, %q", r.index.Cluster)
 	case since(r.index.Saved) < -maxStepBack || !n.cfg.Clock.Observe(r.index.Version):
-		err = errors.New("it is of a time to come: the clock was set back")
+		err = errors.New("its timestamp is in the future: the clock was set back")
 	}
 	if err != nil {
 		file.Close()

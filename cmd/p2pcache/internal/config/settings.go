@@ -99,7 +99,7 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	AddText(flags, &s.Listen, "listen", "`HOST:PORT` for requests from members and clients; port 0 picks a free port")
 	AddText(flags, &s.Admin, "admin", "serve the admin dashboard and metrics on `HOST:PORT` instead of --listen, and add pprof profiles (default: no profiles)")
 	AddText(flags, &s.Gossip, "gossip", "`IP:PORT` for gossip, over UDP and TCP; port 0 picks a free port; off disables gossip", NoGossip)
-	AddText(flags, &s.Advertise, "advertise", "`IP`, or HOST:PORT, at which other members reach this one (default: the one it binds)")
+	AddText(flags, &s.Advertise, "advertise", "`IP`, or HOST:PORT, at which other members reach this one (default: the bound address)")
 	AddText(flags, &s.BasePath, "base-path", "URL `PATH` for requests between members (default: /_gocache/, which is always served too)")
 	flags.Var(textList{&s.Join}, "join", "seeds: the gossip addresses, `HOST:PORT,...`, of one or more members")
 	flags.Var(textList{&s.Peers}, "peers", "static list of all members, `http://HOST:PORT,...`, instead of gossip; members are named by their addresses")
@@ -137,7 +137,7 @@ func (s *Settings) addSecurityFlags(flags *pflag.FlagSet) {
 func AddTLSFlags(flags *pflag.FlagSet, f *node.TLSFiles) {
 	AddText(flags, &f.Cert, "tls-cert", "PEM `FILE` with the TLS certificate and its chain; reloaded when it changes")
 	AddText(flags, &f.Key, "tls-key", "PEM `FILE` with the certificate's private key")
-	AddText(flags, &f.CA, "tls-ca", "PEM `FILE` with the CA certificates for verifying the other side; reloaded when it changes (default: this machine's)")
+	AddText(flags, &f.CA, "tls-ca", "PEM `FILE` with the CA certificates for verifying the other side; reloaded when it changes (default: the system's CAs)")
 }
 
 // AddSwitch adds a flag that may be given without a value to mean true.
