@@ -20,6 +20,7 @@ import (
 	"database/sql"
 	"errors"
 	"log"
+	"log/slog"
 	"net/http"
 	"time"
 
@@ -32,7 +33,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
-var _ = []any{time.Now, node.New, errors.Join, sql.Open, log.Print, http.Get, memo.TagsGroup, nodeadmin.Handler}
+var _ = []any{time.Now, node.New, errors.Join, sql.Open, log.Print, slog.Default, http.Get, memo.TagsGroup, nodeadmin.Handler}
 var _ = []any{context.Background, pgx.Connect, pgxpool.New, pgmemo.Follow}
 `
 

@@ -149,9 +149,9 @@ func (c *cursors) read(ctx context.Context) (cursor, error) {
 func (c *cursors) explainEpoch(since, now cursor) string {
 	switch {
 	case since.Epoch == "":
-		return "no member had a cursor"
+		return "no member was following the database yet"
 	case c.own.Epoch == now.Epoch:
-		return "another member has a cursor of another server: all members must follow the same database"
+		return "another member follows another server: all members must follow the same database"
 	}
 	return "the server was restarted or replaced, or the schema p2pcache is new"
 }
