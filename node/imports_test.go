@@ -158,9 +158,12 @@ func TestPgmemoImportsOnlyExportedAPI(t *testing.T) {
 }
 
 // The command can do no more than any program that embeds a node. It shares the pages for operators
-// with package nodeadmin.
+// with package nodeadmin. Package logqueue knows nothing of a node: see mayImport.
 func TestTheCommandUsesNodeAlone(t *testing.T) {
-	shared := []string{"node", "node/nodeadmin", "node/nodeprom", "node/objects", "internal/access", "internal/pages", "internal/pages/command"}
+	shared := []string{
+		"node", "node/nodeadmin", "node/nodeprom", "node/objects",
+		"internal/access", "internal/logqueue", "internal/pages", "internal/pages/command",
+	}
 	for _, line := range goList(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "../cmd/p2pcache/...") {
 		for _, imported := range strings.Fields(line)[1:] {
 			inner, ours := strings.CutPrefix(imported, module)
