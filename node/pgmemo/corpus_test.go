@@ -12,14 +12,15 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
-var corpusFlag = flag.String("corpus", "", "a directory with APP/schema.sql and APP/queries/*.sql, for TestCorpus")
+// sampleCorpus has one query of each kind.
+const sampleCorpus = "testdata/corpus"
+
+var corpusFlag = flag.String("corpus", sampleCorpus, "a directory with APP/schema.sql and APP/queries/*.sql, for TestCorpus")
 
 // TestCorpus prints how the read queries of some applications would be tracked, if all their
 // tables were watched and the hints were followed. It also prints the reason for each refusal.
 func TestCorpus(t *testing.T) {
-	if *corpusFlag == "" {
-		t.Skip("this test needs -corpus")
-	}
+	t.Parallel()
 	server, total := startServer(t), shares{}
 	for _, schema := range must(filepath.Glob(filepath.Join(*corpusFlag, "*", "schema.sql")))(t) {
 		d := newDatabase(t, server, "SELECT")
@@ -40,6 +41,9 @@ func TestCorpus(t *testing.T) {
 	t.Logf("together: %+v", total)
 	if total.Queries == 0 {
 		t.Error("the corpus has no queries")
+	}
+	if want := (shares{Queries: 4, Rows: 1, Both: 1, Tables: 1, Refused: 1}); *corpusFlag == sampleCorpus && total != want {
+		t.Errorf("want %+v", want)
 	}
 }
 

@@ -68,7 +68,7 @@ need() {
   for pair; do
     program=${pair%=*}
     if ! command -v "$program" >/dev/null && ! [[ $program == /* && -n $(compgen -G "$program") ]]; then
-      missing+=("${pair#*=}")
+      if [[ " ${missing[*]-} " != *" ${pair#*=} "* ]]; then missing+=("${pair#*=}"); fi
     fi
   done
   if ((${#missing[@]} == 0)); then return; fi

@@ -1,0 +1,1 @@
+SELECT id FROM posts WHERE author_id = $1
