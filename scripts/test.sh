@@ -42,11 +42,14 @@ test_workspace() {
 
 # report_skipped lists what the skipped tests need, and how to install it.
 report_skipped() {
-  local -r needs=$(missing_for_tests)
-  local -r packages=$(sed -n "s/.*(Debian's package \([a-z0-9.+-]*\).*/\1/p" <<<"$needs" | sort -u | xargs)
+  local needs packages
+  needs=$(missing_for_tests)
   if [ -z "$needs" ]; then return; fi
   heading "skipped, because this machine lacks something:"
   echo "$needs"
+  # A test names only the first program that it lacks.
+  packages=$(sed -n "s/.*(Debian's package \([a-z0-9.+-]*\).*/\1/p" <<<"$needs")
+  packages=$(xargs -n 1 <<<"$packages $not_installed" | sort -u | xargs)
   if [ -n "$packages" ]; then
     echo "To install the programs on Debian or Ubuntu: sudo apt-get install $packages"
     echo "On other systems, install their packages of the same programs, and put these in PATH."

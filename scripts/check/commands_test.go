@@ -127,10 +127,10 @@ func TestWithoutSudoTheTestCommandListsWhatItSkipsAndTheFullCheckFails(t *testin
 	c.copy("internal/testenv/testenv.go")
 	c.write("lru/needs_test.go", `package p
 		import ("testing"; "github.com/p2pcache/p2pcache/internal/testenv")
-		func TestOne(t *testing.T) { testenv.Program(t, "no-initdb", "postgresql") }
-		func TestTwo(t *testing.T) { testenv.Program(t, "no-initdb", "postgresql") }`)
+		func TestOne(t *testing.T) { testenv.Program(t, "no-tool", "tools") }
+		func TestTwo(t *testing.T) { testenv.Program(t, "no-tool", "tools") }`)
 	run(t, c.dir, "env", path, "REQUIRE_TEST_TOOLS=", "bash", "scripts/test.sh").want(t, 0,
-		"2 in lru: no-initdb (Debian's package postgresql)\n", "sudo apt-get install postgresql\n")
+		"2 in lru: no-tool (Debian's package tools)\n", "sudo apt-get install ", "postgresql tools\n")
 
 	full := run(t, c.dir, "env", path, "bash", ".ci/run")
 	full.want(t, 1, "cannot install postgresql")

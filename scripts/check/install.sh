@@ -61,6 +61,8 @@ need_tool() {
   fi
 }
 
+not_installed='' # the packages that need could not install
+
 # need PROGRAM=PACKAGE... installs the Debian packages whose programs are missing. A program is a
 # command, or a pattern for an absolute path. PACKAGE alone stands for PACKAGE=PACKAGE.
 need() {
@@ -73,6 +75,7 @@ need() {
   done
   if ((${#missing[@]} == 0)); then return; fi
   if ! can_install; then
+    not_installed+=" ${missing[*]}"
     echo "cannot install ${missing[*]}: that needs apt-get, and root or sudo" >&2
     return 1
   fi
