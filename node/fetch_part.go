@@ -36,7 +36,8 @@ func (g *Group) fetchPart(ctx context.Context, from *transport.Request) (transpo
 		g.sizes.Note(hash, int(got.Whole.Bytes))
 		readAnswer(&got, &out.Answer)
 	default:
-		if g.takeReply(hash, &got, &out); len(got.Value) >= transport.MinCutValue {
+		g.takeReply(hash, &got, &out)
+		if len(got.Value) >= transport.MinCutValue {
 			g.wholeUntil.Store(now.Add(wholePause).UnixNano())
 		}
 	}

@@ -139,7 +139,8 @@ func (g *Group) newMultiGet(keys []string) *multiGet {
 // this multiGet, so otherwise both could wait for each other.
 func (l *multiGet) run(ctx context.Context) {
 	g := l.group
-	if l.answerHits(ctx); len(l.missing) == 0 || l.isOver(ctx) || l.isFull() {
+	l.answerHits(ctx)
+	if len(l.missing) == 0 || l.isOver(ctx) || l.isFull() {
 		return
 	}
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
@@ -290,7 +291,8 @@ func (l *multiGet) answerHits(ctx context.Context) {
 		if l.meter == &g.meter {
 			g.store.CountHit(r.From, key)
 		}
-		if l.room.Add(len(r.Data)); refresh {
+		l.room.Add(len(r.Data))
+		if refresh {
 			due = append(due, key)
 		}
 	})

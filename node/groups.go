@@ -95,7 +95,8 @@ func CheckGroup(name string, cfg GroupConfig) error {
 // invalid for [Node.NewGroup], or with [ErrClosed].
 func (g *Group) Resize(maxBytes int64) error {
 	cfg := g.cfg
-	if cfg.MaxBytes = maxBytes; maxBytes == 0 { // CheckGroup would take it for the default
+	cfg.MaxBytes = maxBytes
+	if maxBytes == 0 { // CheckGroup would take it for the default
 		return fmt.Errorf("node: group %q: %w", g.name, cfg.validate())
 	}
 	if err := cmp.Or(g.closed(), CheckGroup(g.name, cfg)); err != nil {

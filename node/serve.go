@@ -369,7 +369,8 @@ func (g *Group) serveUpdate(ctx context.Context, r transport.Request) transport.
 	case c.ID == 0:
 		return transport.Response{Code: transport.BadRequest, Text: "the update has no id: give each update a random number that is not 0"}
 	}
-	if c.TTL = g.expiry.Life(c.TTL); r.Peer {
+	c.TTL = g.expiry.Life(c.TTL)
+	if r.Peer {
 		return g.legacy.ServeOldUpdate(ctx, &r)
 	}
 	return g.order.ServeUpdate(ctx, &r, func() transport.Response {

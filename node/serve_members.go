@@ -25,7 +25,8 @@ func (h *handler) ServeCached(r transport.Request) (resp transport.Response, hel
 	}
 	var v visibility.Verdict
 	g.store.ReadChecked(r.Key, &v)
-	if hash := g.space.Hash(r.Key); v.Visible {
+	hash := g.space.Hash(r.Key)
+	if v.Visible {
 		held = g.serveEntry(&r, hash, r.Key, &v, &resp)
 	} else {
 		held = g.serveMissing(&r, hash, &resp)
@@ -318,7 +319,8 @@ func (g *Group) serveCold(ctx context.Context, r *transport.Request, items []tra
 			continue
 		}
 		item, hash := &items[cold[n]], g.space.Hash(keys[n])
-		if rate := g.rateFor(hash, r.At); room.Take(len(result.Data)) {
+		rate := g.rateFor(hash, r.At)
+		if room.Take(len(result.Data)) {
 			*item = g.replyToPeer(r, hash, keys[n], rate, &result.Answer, result.Err)
 			item.LoadAge = g.loadAge(arrived, &result.Answer)
 		} else {
@@ -369,7 +371,8 @@ func (g *Group) replyToPeer(r *transport.Request, hash uint64, key string, rate 
 	if a.Until.After(r.At) && !r.At.IsZero() && g.near.ActsAsOwner(hash) {
 		resp.Waited = a.Until.Sub(r.At) // for so long after the request, the answer was current
 	}
-	if resp.MinuteQPS = rate; a.From == keystate.FromStale {
+	resp.MinuteQPS = rate
+	if a.From == keystate.FromStale {
 		// A peer would keep a copy of a hot key, and is not told the source of a hit.
 		resp.MinuteQPS, resp.Hit = 0, false
 	}

@@ -43,7 +43,8 @@ func (w slogWriter) WriteLevel(level zerolog.Level, event []byte) (int, error) {
 	}
 	record := slog.NewRecord(time.Now(), slogLevel(level), "", 0)
 	err := asynclog.EachField(event, func(name string, value any) error {
-		switch text, _ := value.(string); name {
+		text, _ := value.(string)
+		switch name {
 		case zerolog.MessageFieldName:
 			record.Message = text
 		case zerolog.ErrorFieldName:

@@ -349,7 +349,8 @@ func (g *Group) largest(limit int) []lru.KeySize {
 func (n *Node) relaxSampling() {
 	for task.Sleep(n.ctx, meter.RelaxEvery) {
 		for _, g := range n.groups.allWithLocal() {
-			if g.meter.Relax(); g.downloads != nil {
+			g.meter.Relax()
+			if g.downloads != nil {
 				g.downloads.Gets.Relax()
 			}
 		}

@@ -44,10 +44,12 @@ func (g *Group) getDecodable(ctx context.Context, keys []string, decode func(i i
 	d := decoding{group: g, keys: keys, decode: decode, versions: make([]uint64, len(keys)), errs: make([]error, len(keys))}
 	var left []int
 	g.getMany(ctx, keys, func(i int, r *keystate.Outcome) { // the value may have changed since the caller tried
-		if d.errs[i] = r.Err; r.Err != nil {
+		d.errs[i] = r.Err
+		if r.Err != nil {
 			return
 		}
-		if d.errs[i], d.versions[i] = decode(i, valueOf(&r.Answer)), r.Version; d.errs[i] != nil {
+		d.errs[i], d.versions[i] = decode(i, valueOf(&r.Answer)), r.Version
+		if d.errs[i] != nil {
 			left = append(left, i)
 		}
 	})
@@ -138,7 +140,8 @@ func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) 
 			continue
 		}
 		var out keystate.Outcome
-		if g.takeReply(hash, &resp.Items[n], &out); out.Err != nil || out.Version > version {
+		g.takeReply(hash, &resp.Items[n], &out)
+		if out.Err != nil || out.Version > version {
 			g.keyState.DropIf(hash, key, func(held lru.Entry) bool { return held.Version <= version })
 			results[n] = keystate.Result{Answer: out.Answer, Err: out.Err}
 		}

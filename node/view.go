@@ -90,7 +90,8 @@ func (g *Group) noteView() {
 	}
 	g.tenure.NoteView(v)
 	g.loader.RingChanged(len(peers.Difference(last.Ring.Members(), v.Ring.Members())) > 0)
-	if g.lastView.view = v; v.Lends() {
+	g.lastView.view = v
+	if v.Lends() {
 		g.near.EndUnleased()
 	}
 }

@@ -42,7 +42,8 @@ type Watcher struct {
 func Watch(addr string, list Interfaces) *Watcher {
 	advertised, _ := netip.ParseAddr(Host(addr))
 	w := &Watcher{list: list, advertised: advertised}
-	if w.last = w.candidates(); !slices.Contains(w.last, advertised) {
+	w.last = w.candidates()
+	if !slices.Contains(w.last, advertised) {
 		return nil
 	}
 	return w

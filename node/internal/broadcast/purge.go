@@ -79,7 +79,8 @@ func (r *Removal) IsMade() bool { return r.isOver() && r.made }
 
 // AwaitMade is Wait, but it returns nil if IsMade is true.
 func (r *Removal) AwaitMade(ctx context.Context) error {
-	if err := r.Wait(ctx); !r.IsMade() {
+	err := r.Wait(ctx)
+	if !r.IsMade() {
 		return err
 	}
 	return nil

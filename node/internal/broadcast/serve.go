@@ -94,7 +94,8 @@ func (g *Group) revoke(ctx context.Context, key string) error {
 // Apply makes a write on this member alone. It returns the version of the write, or a newer one,
 // and whether this member sees the write for the first time.
 func (g *Group) Apply(ctx context.Context, r *transport.Request) (version uint64, first bool, err error) {
-	switch hash := g.Store.Hash(r.Key); r.Op {
+	hash := g.Store.Hash(r.Key)
+	switch r.Op {
 	case transport.Set:
 		version, first, err = g.Store.Set(hash, r)
 		// The backup is noted after the Set, so the sweep at the end of the probation finds it.
@@ -124,7 +125,8 @@ func (g *Group) Apply(ctx context.Context, r *transport.Request) (version uint64
 // Audience.PassOn. It returns the highest of version and those in the replies.
 func (g *Group) Forward(ctx context.Context, r transport.Request, version uint64, held, first bool) (uint64, error) {
 	var unknown, withValue []*peers.Peer
-	if v := g.view(); isOfOneKey(&r) {
+	v := g.view()
+	if isOfOneKey(&r) {
 		unknown, withValue = g.audience(v).PassOn(v, g.Store.Hash(r.Key), held, first)
 	} else {
 		unknown = v.RecentJoiners()

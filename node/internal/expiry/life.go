@@ -125,7 +125,8 @@ const MaxLifeBytes = 1 + 4*binary.MaxVarintLen64 + 2*binary.MaxVarintLen32
 // Append appends the encoding of l to b. That of the zero Life is one byte.
 func (l Life) Append(b []byte) []byte {
 	head := len(b)
-	if b = append(b, 0); l.Expires {
+	b = append(b, 0)
+	if l.Expires {
 		b[head] = hasFresh
 		b = binary.AppendVarint(b, int64(l.Fresh))
 	}

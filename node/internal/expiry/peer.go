@@ -55,7 +55,8 @@ func (p *Policy) Receive(s Sent, version uint64) (Life, bool) {
 		}
 	}
 	l := p.NewLife(s.TTL, 0)
-	if l.Flags, l.Touched = s.Flags, s.Touched; !hlc.IsWrite(version) {
+	l.Flags, l.Touched = s.Flags, s.Touched
+	if !hlc.IsWrite(version) {
 		l.StaleIfError = 0 // an older member does not tell whether the origin has forbidden that
 	}
 	return l, true

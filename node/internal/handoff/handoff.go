@@ -206,7 +206,8 @@ func signal(c chan<- struct{}) {
 func (m *Manager) run(ctx context.Context) {
 	var replay, sweep <-chan time.Time
 	for {
-		if changes := m.changes.Load(); m.MayBeBusy() && m.IsDone() {
+		changes := m.changes.Load()
+		if m.MayBeBusy() && m.IsDone() {
 			m.doneAt.Store(changes)
 		}
 		select {
@@ -286,7 +287,8 @@ func (m *Manager) Redistribute(ctx context.Context, g *Group, toAll bool) {
 		g.KeyState.BeginHandoff()
 		defer g.KeyState.EndHandoff()
 		t.run(ctx)
-		if t.runStale(ctx); !g.hasMovedFrom(v) {
+		t.runStale(ctx)
+		if !g.hasMovedFrom(v) {
 			t.demote()
 		}
 	}

@@ -48,7 +48,8 @@ func (m *Manager) refill(ctx context.Context, g *Group, pace *rate.Limiter) {
 		current: func() bool { return ctx.Err() == nil && !g.hasMovedFrom(v) }, rate: pace, workers: servingWorkers,
 	}
 	t.run(ctx)
-	if t.runStale(ctx); t.stopped {
+	t.runStale(ctx)
+	if t.stopped {
 		g.hints.addRefills(members)
 	}
 }

@@ -192,7 +192,8 @@ func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key stri
 		case p.IsSelf():
 		default:
 			result := g.send(ctx, p, held{key, e, time.Now()})
-			if has = has || result == taken || result == needless; result == postponed {
+			has = has || result == taken || result == needless
+			if result == postponed {
 				m.hint(g, p, key)
 			}
 		}

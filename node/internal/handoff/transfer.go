@@ -207,7 +207,8 @@ func (t *transfer) sendToNewOwners(ctx context.Context, h held, current bool) (w
 		if current {
 			result = t.group.deliver(ctx, p, h)
 		}
-		if worst = max(worst, result); result == postponed {
+		worst = max(worst, result)
+		if result == postponed {
 			t.manager.hint(t.group, p, h.key)
 		}
 	}

@@ -43,7 +43,8 @@ func Scan(ctx context.Context, all iter.Seq2[string, bool], live func(string) bo
 			continue
 		}
 		page.Keys = append(page.Keys, strings.Clone(key)) // the key keeps the store's memory alive
-		if bytes += len(key) + keyOverhead; bytes/2 > maxBytes {
+		bytes += len(key) + keyOverhead
+		if bytes/2 > maxBytes {
 			bytes = page.trim(maxBytes)
 		}
 	}
@@ -82,7 +83,8 @@ type pacer struct {
 }
 
 func (p *pacer) step(ctx context.Context) error {
-	if p.keys++; p.keys%stepKeys != 0 {
+	p.keys++
+	if p.keys%stepKeys != 0 {
 		return nil
 	}
 	if worked := time.Since(p.began); worked >= minWork {

@@ -81,7 +81,8 @@ func (t *Table) NoteBorrower(key string, slot int) bool {
 	if p.borrowers == nil {
 		p.borrowers = make(map[uint64]uint64)
 	}
-	if p.borrowers[id+uint64(word)] |= bit; len(p.borrowers) > p.most {
+	p.borrowers[id+uint64(word)] |= bit
+	if len(p.borrowers) > p.most {
 		p.most++
 		t.growDirectory(DirectoryEntryBytes)
 	}
@@ -126,7 +127,8 @@ func (t *Table) borrowersLocked(s *shard, key string) (borrowers Slots) {
 // beginRevokingLocked reports whether the key of a write is lent. Then it is not lent again until
 // the write has ended.
 func (t *Table) beginRevokingLocked(s *shard, w *Write) bool {
-	if w.Borrowers = t.borrowersLocked(s, w.Key); w.Borrowers == nil {
+	w.Borrowers = t.borrowersLocked(s, w.Key)
+	if w.Borrowers == nil {
 		return false
 	}
 	if s.lent.revoking == nil {
@@ -147,7 +149,8 @@ func (t *Table) endRevokingLocked(s *shard, w *Write) {
 			delete(s.lent.current.borrowers, id+uint64(word))
 		}
 	}
-	if s.lent.revoking[id]--; s.lent.revoking[id] == 0 {
+	s.lent.revoking[id]--
+	if s.lent.revoking[id] == 0 {
 		delete(s.lent.revoking, id)
 	}
 }

@@ -230,7 +230,8 @@ func (t *Table) StampAt(now time.Time) Stamp {
 // beginLocked makes f the flight for its key, which has none. The caller has to run it.
 func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 	t.stampLocked(s, f, at)
-	if s.underway[f.kind].add(f); f.kind == fetch {
+	s.underway[f.kind].add(f)
+	if f.kind == fetch {
 		s.fetching.Add(1)
 	}
 }
@@ -280,13 +281,15 @@ func (t *Table) Abandon(f *Flight) { t.finish(f, t.failed(f, ErrGoexit)) }
 func (t *Table) passOn(values context.Context, f *Flight) bool {
 	s := t.lockShard(f.hash)
 	defer s.mu.Unlock()
-	if f.waiters--; f.waiters == 0 {
+	f.waiters--
+	if f.waiters == 0 {
 		s.underway[f.kind].remove(f) // so that the next caller starts a new one
 		return false
 	}
 	again := t.NewFetch(f.hash, f.key, f.joined, time.Now())
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(values), again.Deadline)
-	if f.cancel = cancel; f.mode&IsNested != 0 {
+	f.cancel = cancel
+	if f.mode&IsNested != 0 {
 		ctx = Nested(ctx) // the caller's load no longer waits for it
 	}
 	fetch := func(finish func(int, Outcome)) {
@@ -353,7 +356,8 @@ func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
 	f.ended = true
 	attached := s.underway[f.kind].remove(f)
 	if f.kind == load {
-		if out.Until = time.Unix(0, 0); attached {
+		out.Until = time.Unix(0, 0)
+		if attached {
 			out.Until = time.Now()
 		}
 	}
@@ -424,7 +428,8 @@ func (t *Table) Wait(ctx context.Context, f *Flight, joined time.Time, mode Mode
 func (t *Table) leave(f *Flight) {
 	s := t.lockShard(f.hash)
 	defer s.mu.Unlock()
-	if f.waiters--; f.waiters == 0 && !f.ended {
+	f.waiters--
+	if f.waiters == 0 && !f.ended {
 		s.underway[fetch].remove(f)
 		f.cancel()
 	}

@@ -92,7 +92,8 @@ func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool
 			f = &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, nothing)}
 			f.retries = t.failureLocked(s, k)
 			f.run, r.keys, r.flights = r, append(r.keys, k), append(r.flights, f)
-			if t.beginLocked(s, f, t.StampAt(now)); wanted {
+			t.beginLocked(s, f, t.StampAt(now))
+			if wanted {
 				r.join()
 			}
 		}
@@ -355,7 +356,8 @@ func (c Caller) follow(ctx context.Context, hash uint64, key string, load Load, 
 			}
 		})
 		a, err := c.awaitLoad(ctx, w)
-		if cancel(); !timer.Stop() {
+		cancel()
+		if !timer.Stop() {
 			if newer, ok := <-next; ok {
 				return newer, nil
 			}

@@ -122,7 +122,8 @@ func (r *prefixRemovals) pruneLocked(now time.Time) {
 			return false
 		}
 		r.bytes -= removalBytes + len(prefix)
-		if r.lengths[len(prefix)]--; r.lengths[len(prefix)] == 0 {
+		r.lengths[len(prefix)]--
+		if r.lengths[len(prefix)] == 0 {
 			delete(r.lengths, len(prefix))
 		}
 		return true
@@ -266,7 +267,8 @@ func (t *Table) scanInBackground() {
 func (t *Table) scan() bool {
 	began, examined := time.Now(), 0
 	for key, version := range t.cfg.Cache.Scan() {
-		if examined++; examined%scanBurst == 0 {
+		examined++
+		if examined%scanBurst == 0 {
 			if !task.Sleep(t.cfg.Storing, scanRest*time.Since(began)) {
 				return false
 			}

@@ -50,7 +50,8 @@ func (t *Table) Reloaded(hash uint64, key string) *Result {
 // noteReloadLocked remembers the outcome of a flight that has loaded a key again.
 func (t *Table) noteReloadLocked(s *shard, f *Flight, out *Outcome) {
 	m, key, r := &s.reloads, f.key, &Result{out.Answer, out.Err}
-	switch m.remove(key); {
+	m.remove(key)
+	switch {
 	case f.unstorable || t.cfg.Standing.StoresNothing():
 		return // no write may have reached this node
 	case m.bytes >= t.resultBytes():

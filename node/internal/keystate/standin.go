@@ -239,7 +239,8 @@ func (s *shard) pruneFailuresLocked() {
 		return
 	}
 	m.pruned = time.Now()
-	if maps.DeleteFunc(m.byHash, func(_ uint64, f *Failure) bool { return f.isOver() }); len(m.byHash) == 0 {
+	maps.DeleteFunc(m.byHash, func(_ uint64, f *Failure) bool { return f.isOver() })
+	if len(m.byHash) == 0 {
 		m.byHash = nil // a map never shrinks
 		s.hasFailures.Store(false)
 	}

@@ -386,7 +386,8 @@ func (m *flightMap) remove(f *Flight) bool {
 	for at := m.chain(f.hash); *at != nil; at = &(*at).next {
 		if *at == f {
 			*at, f.next = f.next, nil
-			if m.count--; f.kind == load && !f.ended && f.detached != nil {
+			m.count--
+			if f.kind == load && !f.ended && f.detached != nil {
 				close(f.detached)
 			}
 			return true

@@ -56,7 +56,8 @@ func (m *minVersions) of(hash uint64) uint64 {
 func (m *minVersions) place(hash uint64) *tombstone {
 	i := int(hash / shards % uint64(len(m.places)))
 	for m.places[i].version != 0 && m.places[i].hash != hash {
-		if i++; i == len(m.places) {
+		i++
+		if i == len(m.places) {
 			i = 0
 		}
 	}

@@ -28,7 +28,8 @@ func (t *Table) IsSealed() bool { return t.cfg.Standing.IsSealed() || t.cfg.Stor
 
 // storeWrittenLocked stores the value of a write.
 func (t *Table) storeWrittenLocked(key string, e lru.Entry, version uint64) {
-	if e.Version = version; !t.IsSealed() {
+	e.Version = version
+	if !t.IsSealed() {
 		t.cfg.Cache.SetProtected(key, e)
 	}
 }
@@ -278,7 +279,8 @@ func (t *Table) hasCopy(key string) bool {
 }
 
 func (t *Table) dropCopyLocked(s *shard, hash uint64, key string) (held, read bool) {
-	if s.underway[fetch].removeKey(hash, key); !t.hasCopy(key) {
+	s.underway[fetch].removeKey(hash, key)
+	if !t.hasCopy(key) {
 		return false, false
 	}
 	return t.cfg.Cache.RemoveCopy(key)

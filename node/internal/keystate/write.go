@@ -223,7 +223,8 @@ func (s *shard) leaveLineLocked(w *Write) (next *Write) {
 func (t *Table) Sleep(w *Write, most time.Duration) Progress {
 	s := t.lockShard(w.Hash)
 	defer s.mu.Unlock()
-	switch w.WaitedFor = ForBorrowers; {
+	w.WaitedFor = ForBorrowers
+	switch {
 	case w.HasExpired():
 		return Expired
 	case w.woken:
@@ -245,7 +246,8 @@ func (t *Table) Wake(w *Write) {
 }
 
 func (s *shard) sleepLocked(w *Write, what Wait, until time.Time) Progress {
-	if s.recordLocked(w); w.Resumer == nil && w.resumed == nil {
+	s.recordLocked(w)
+	if w.Resumer == nil && w.resumed == nil {
 		w.resumed = make(chan struct{}, 1)
 	}
 	if until.IsZero() || !w.Expires.IsZero() && w.Expires.Before(until) {
@@ -270,7 +272,8 @@ func (s *shard) setAlarmLocked(at time.Time) {
 	if at.IsZero() || !all.alarmAt.IsZero() && !at.Before(all.alarmAt) {
 		return
 	}
-	if all.alarmAt = at; all.alarm == nil {
+	all.alarmAt = at
+	if all.alarm == nil {
 		all.alarm = time.AfterFunc(time.Until(at), func() { s.resumeDue(ForNothing) })
 	} else {
 		all.alarm.Reset(time.Until(at))

@@ -83,7 +83,8 @@ func AskRing(ctx context.Context, v *peers.View, cluster *membership.Cluster, p 
 		p.NoteSpeaks(peers.FirstRelease)
 		return &tenure.OldError{Confirms: v.Static || cluster.IsSettled()}
 	}
-	if p.NoteSpeaks(peers.Unordered); resp.Code != transport.OK && resp.Code != transport.Unavailable {
+	p.NoteSpeaks(peers.Unordered)
+	if resp.Code != transport.OK && resp.Code != transport.Unavailable {
 		return fmt.Errorf("%s: %s", resp.Code, resp.Text)
 	}
 	return &tenure.OldError{Confirms: string(resp.Value) == fingerprintOf(v)}

@@ -140,7 +140,8 @@ func (l *Loader) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
 		task.Each(len(keys), func(i int) {
 			p := plan(keys[i].Hash)
 			out, ok := l.findUnlessPaused(ctx, keys[i].Hash, keys[i].Name, p)
-			if kinds[i], found[i] = p.Kind, ok; ok {
+			kinds[i], found[i] = p.Kind, ok
+			if ok {
 				finish(i, out)
 			}
 		})

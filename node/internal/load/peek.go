@@ -22,7 +22,8 @@ import (
 // RingChanged must be called after each change of the group's ring. lost says that a member is no
 // longer on it.
 func (l *Loader) RingChanged(lost bool) {
-	if l.budget.misses.Store(0); lost {
+	l.budget.misses.Store(0)
+	if lost {
 		l.LostMember.Note()
 	}
 }
@@ -175,7 +176,8 @@ func (l *Loader) peekAt(ctx context.Context, hash uint64, key string, kind lru.K
 	defer func() { l.budget.note(some) }()
 	for _, p := range holders {
 		held, ok := l.peek(ctx, hash, key, p)
-		if some = some || ok; !ok {
+		some = some || ok
+		if !ok {
 			continue
 		}
 		if !held.life.IsStale() {
@@ -337,7 +339,8 @@ func (l *Loader) peekAtOnce(
 // origin, even a peer that is slow to answer is asked: nobody else may have the key.
 func (l *Loader) askHeld(ctx context.Context, key string, p *peers.Peer) (transport.Response, error) {
 	r := peers.HeldRequest(l.Name, key, transport.MaxValueBytes)
-	if r.Stale = true; !l.HasOrigin {
+	r.Stale = true
+	if !l.HasOrigin {
 		return p.AskAnyway(ctx, r)
 	}
 	return p.Ask(ctx, r)

@@ -36,7 +36,8 @@ func (l *Loader) refresh(ctx context.Context, keys []keystate.Key, finish func(i
 	}
 	add, flush := l.finishing(ctx, keys, finish)
 	answer := func(i int, a keystate.Answer, err error) {
-		if add(i, l.outcome(a, err, lru.Owned)); errors.Is(err, keystate.ErrAlone) {
+		add(i, l.outcome(a, err, lru.Owned))
+		if errors.Is(err, keystate.ErrAlone) {
 			l.Refresh(ctx, keys[i].Name)
 		}
 	}

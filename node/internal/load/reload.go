@@ -119,7 +119,8 @@ func (l *Loader) reload(byName map[string]Unusable) keystate.LoadMany {
 		answer := func(i int, a keystate.Answer, err error) {
 			out, end := keystate.Outcome{Answer: a, Err: err}, finish
 			if err == nil && (!a.Absent || !l.wasSet(keys[i].Name)) {
-				if out = l.Expiry.Outcome(a, lru.Owned); byName[flights[i].Name].Keep {
+				out = l.Expiry.Outcome(a, lru.Owned)
+				if byName[flights[i].Name].Keep {
 					end = add
 				} else {
 					out.Keep, out.Drop = nil, false

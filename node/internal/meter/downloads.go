@@ -41,7 +41,8 @@ func (d *Downloads) End(from keystate.Source, key string, waited time.Duration, 
 	if d == nil {
 		return false
 	}
-	if d.Gets.Miss(from, key, waited); failed { // Miss times each one, and that is cheap enough here
+	d.Gets.Miss(from, key, waited)
+	if failed { // Miss times each one, and that is cheap enough here
 		d.Failures.Add(1)
 	}
 	return failed && d.logLines.Sample(zerolog.WarnLevel)

@@ -174,7 +174,8 @@ func (s *sampling) weight() uint64 {
 // Relax doubles the share of the Gets that are looked at, if that was few lately.
 func (g *Group) Relax() {
 	s := &g.sampling
-	if mask := s.mask.Load(); s.seen.Swap(0) < samplesAtOnce/4 {
+	mask := s.mask.Load()
+	if s.seen.Swap(0) < samplesAtOnce/4 {
 		s.mask.CompareAndSwap(mask, mask<<1)
 	}
 }

@@ -69,7 +69,8 @@ func (c *TopKeys) Top(limit int) (top []Count, counted time.Duration) {
 		}
 	}
 	slices.SortFunc(top, compare)
-	if counted = now.Sub(c.began); c.last.slots != nil {
+	counted = now.Sub(c.began)
+	if c.last.slots != nil {
 		counted += TopWindow
 	}
 	return top[:min(len(top), limit)], counted

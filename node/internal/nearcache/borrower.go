@@ -306,7 +306,8 @@ func (l *lender) sendHeartbeat(group string, request []byte) time.Duration {
 		close(l.heartbeat)
 		l.heartbeat = nil
 	}
-	if l.failed = !reply.renewed; l.failed {
+	l.failed = !reply.renewed
+	if l.failed {
 		return l.Lease
 	}
 	return l.Lease / 10
@@ -348,7 +349,8 @@ func (l *lender) applyRevocations(m *message, asked time.Duration) {
 			g.drop(l, key)
 		}
 	})
-	if l.applied = max(l.applied, m.last); m.renewed && asked > 0 {
+	l.applied = max(l.applied, m.last)
+	if m.renewed && asked > 0 {
 		l.extendLocked(asked)
 	}
 }

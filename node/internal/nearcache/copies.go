@@ -145,7 +145,8 @@ func (g *Group) leasedFor(life time.Duration, version uint64, times *expiry.Time
 	ttl = min(life, maxLife)
 	if ttl > 0 && g.cfg.HasOrigin && times.RefreshAhead > 0 && !hlc.IsWrite(version) {
 		wholeLife := g.cfg.Clock.Since(version) + ttl
-		if ttl -= time.Duration(times.RefreshAhead * float64(wholeLife)); ttl <= 0 {
+		ttl -= time.Duration(times.RefreshAhead * float64(wholeLife))
+		if ttl <= 0 {
 			return 0, false
 		}
 	}
@@ -234,7 +235,8 @@ func (g *Group) takeWritten(b Borrowing, key string, reply *transport.Response) 
 		Data: keystate.Share(bytes.Clone(reply.Value)), // the writer may reuse its own
 		TTL:  reply.TTL, Flags: reply.Flags, Touched: reply.Touched, Version: reply.Version, From: keystate.FromPeer,
 	}}
-	if g.Take(&b, key, reply, out); out.Keep == nil {
+	g.Take(&b, key, reply, out)
+	if out.Keep == nil {
 		return nil
 	}
 	return out

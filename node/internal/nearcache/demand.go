@@ -87,7 +87,8 @@ func (d *demand) note(hash uint64, now uint32, served bool) {
 	} else {
 		score = min(score+1, maxScore)
 	}
-	if d.ofKeys[hash%scores].Store(now<<8 | isKnown | score); !known {
+	d.ofKeys[hash%scores].Store(now<<8 | isKnown | score)
+	if !known {
 		d.usual.Store(now<<8 | isKnown | score)
 	}
 }

@@ -39,7 +39,8 @@ func requestWith(message []byte) transport.Request {
 
 func (l link) Send(ctx context.Context, group string, request []byte) ([]byte, error) {
 	resp, err := l.peer.Send(ctx, requestWith(request))
-	if l.peer.Count(group, &resp, err); err == nil && resp.Code != transport.OK {
+	l.peer.Count(group, &resp, err)
+	if err == nil && resp.Code != transport.OK {
 		err = fmt.Errorf("%s: %s", resp.Code, resp.Text)
 	}
 	return resp.Value, err

@@ -191,7 +191,8 @@ func (g *Group) revoke(borrowers keystate.Slots, writer Request, key string, all
 			continue
 		}
 		t, revoked := b.revoke(g, key, all)
-		if tickets = append(tickets, t); revoked {
+		tickets = append(tickets, t)
+		if revoked {
 			g.revocations.Add(1)
 		}
 	}
@@ -263,7 +264,8 @@ func (b *borrower) grant(sent uint64) Receipt {
 	if !b.mayBorrowLocked(now) {
 		return 0
 	}
-	if b.hasCopies, b.asked = true, max(b.asked, sent); b.open.count > 0 {
+	b.hasCopies, b.asked = true, max(b.asked, sent)
+	if b.open.count > 0 {
 		return Receipt(b.generation << 1)
 	}
 	b.until = now + b.node.cfg.Lease
@@ -278,7 +280,8 @@ func (b *borrower) mayBorrowLocked(now time.Duration) bool {
 func (b *borrower) renew() (reply []byte) {
 	b.mu.Lock()
 	m, now := b.messageLocked(), b.node.now()
-	if m.renewed = b.mayBorrowLocked(now); m.renewed {
+	m.renewed = b.mayBorrowLocked(now)
+	if m.renewed {
 		b.until = now + b.node.cfg.Lease
 	}
 	reply = m.appendTo(nil)
@@ -316,7 +319,8 @@ func (b *borrower) revoke(g *Group, key string, all bool) (t ticket, revoked boo
 	b.mu.Lock()
 	if revoked = b.hasCopies; revoked {
 		b.issued++
-		if b.open.add(tagRevoked, g.hash, key, all); b.open.size() > maxOpenBytes {
+		b.open.add(tagRevoked, g.hash, key, all)
+		if b.open.size() > maxOpenBytes {
 			b.beginGenerationLocked()
 		}
 	}
@@ -367,7 +371,8 @@ func (b *borrower) endPost(answered bool) {
 
 // beginRequestLocked reports whether revocations must be sent. Then the caller is the sender.
 func (b *borrower) beginRequestLocked(now time.Duration) bool {
-	if b.sending = b.answered < b.issued && now < b.until; !b.sending && now >= b.until {
+	b.sending = b.answered < b.issued && now < b.until
+	if !b.sending && now >= b.until {
 		b.waiters = nil // the lease has ended, so their alarms have rung
 	}
 	return b.sending
@@ -406,7 +411,8 @@ func (b *borrower) nextRequest() (request []byte, last uint64, group string) {
 func (b *borrower) bar() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.barredUntil = b.node.now() + barredLeases*b.node.cfg.Lease; b.hasCopies {
+	b.barredUntil = b.node.now() + barredLeases*b.node.cfg.Lease
+	if b.hasCopies {
 		b.beginGenerationLocked()
 	}
 }
@@ -442,7 +448,8 @@ func (b *borrower) release() {
 func (b *borrower) dismiss() (leased bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.dismissed = true; b.hasCopies {
+	b.dismissed = true
+	if b.hasCopies {
 		b.beginGenerationLocked()
 	}
 	return b.node.now() < b.until

@@ -144,7 +144,8 @@ func (a *answers) begin(id requestID, stamp uint64, repeated bool) (first *answe
 	defer a.mu.Unlock()
 	if first = a.byID[id]; first != nil {
 		if first.done == nil {
-			if first.done = make(chan struct{}); first.ended {
+			first.done = make(chan struct{})
+			if first.ended {
 				close(first.done)
 			}
 		}
@@ -156,7 +157,8 @@ func (a *answers) begin(id requestID, stamp uint64, repeated bool) (first *answe
 	if a.byID == nil {
 		a.byID = make(map[requestID]*answer)
 	}
-	if first, a.spare = a.spare, nil; first == nil {
+	first, a.spare = a.spare, nil
+	if first == nil {
 		first = new(answer)
 	}
 	*first, a.byID[id] = answer{stamp: stamp}, first
@@ -183,7 +185,8 @@ func (a *answers) end(id requestID, ended *answer, resp transport.Response) {
 	resp.Value = bytes.Clone(resp.Value) // it may keep a larger piece of memory in use
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if ended.resp, ended.ended = resp, true; ended.done != nil {
+	ended.resp, ended.ended = resp, true
+	if ended.done != nil {
 		close(ended.done)
 	}
 	a.complete = append(a.complete, id)
@@ -219,7 +222,8 @@ func (a *answers) forgetLocked() {
 	}
 	a.forgotten[id.slot()] = max(a.forgotten[id.slot()], oldest.stamp)
 	a.bytes -= answerBytes + len(oldest.resp.Value)
-	if delete(a.byID, id); oldest.done == nil { // else a repetition may still read it
+	delete(a.byID, id)
+	if oldest.done == nil { // else a repetition may still read it
 		a.spare = oldest
 	}
 	a.complete = a.complete[1:]

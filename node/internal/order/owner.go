@@ -150,7 +150,8 @@ func (s *startedJob) decide() bool {
 		return false
 	}
 	item, refused := decide(s.change, old, found)
-	if s.item = item; refused != nil || g.prepare(&s.job, &s.item) != nil {
+	s.item = item
+	if refused != nil || g.prepare(&s.job, &s.item) != nil {
 		return false
 	}
 	if found {
@@ -164,7 +165,8 @@ func (s *startedJob) serve() {
 	defer s.endAfterPanic()
 	ctx, cancel := deadline.With(s.group.cfg.Context, s.Expires)
 	defer cancel()
-	if s.stop.Store(&cancel); s.HasExpired() { // Cancel has come first
+	s.stop.Store(&cancel)
+	if s.HasExpired() { // Cancel has come first
 		cancel()
 	}
 	s.Resumer = nil
@@ -193,7 +195,8 @@ func (s *startedJob) finish(item Item, err error) {
 
 // endWith ends the job, and keeps its answer for a repetition. A second call does nothing.
 func (s *startedJob) endWith(resp transport.Response) {
-	if s.end(); s.answer != nil {
+	s.end()
+	if s.answer != nil {
 		s.group.cfg.Node.orders.end(requestID{s.change.ID, s.Hash}, s.answer, resp)
 		s.answer = nil
 	}
@@ -329,10 +332,12 @@ func (g *Group) readOld(ctx context.Context, j *job) (old Item, found bool, err 
 	if !readsOld(j.change) {
 		return old, false, nil
 	}
-	if j.Action = keystate.Read; g.cfg.Near.Await(ctx, &j.Write) != keystate.Done {
+	j.Action = keystate.Read
+	if g.cfg.Near.Await(ctx, &j.Write) != keystate.Done {
 		return old, false, errExpiredAfter[j.WaitedFor]
 	}
-	if old, found = g.cfg.Newest(ctx, j.Hash, j.Key); isOver(ctx) {
+	old, found = g.cfg.Newest(ctx, j.Hash, j.Key)
+	if isOver(ctx) {
 		err = errExpired // it may not have asked all who hold the key
 	}
 	return old, found, err
@@ -350,7 +355,8 @@ var errChanged = errors.New("the key has changed")
 // apply stores an item and sets its version. If writes is false, it only checks that the key is
 // still as it was read.
 func (g *Group) apply(ctx context.Context, j *job, item *Item, writes bool) error {
-	if j.Action = keystate.Check; writes {
+	j.Action = keystate.Check
+	if writes {
 		if err := g.prepare(j, item); err != nil {
 			return err
 		}
@@ -363,7 +369,8 @@ func (g *Group) apply(ctx context.Context, j *job, item *Item, writes bool) erro
 
 // prepare tells a job what the store keeps of an item.
 func (g *Group) prepare(j *job, item *Item) (err error) {
-	if j.Action, j.Version = keystate.Remove, item.Version; !Op(j.change.Op).Removes() {
+	j.Action, j.Version = keystate.Remove, item.Version
+	if !Op(j.change.Op).Removes() {
 		j.Action = keystate.Store
 		j.Entry, err = g.cfg.Store.entry(j.Hash, new(g.request(j, item)))
 	}

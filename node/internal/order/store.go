@@ -85,7 +85,8 @@ func (s *Store) Set(hash uint64, r *transport.Request) (version uint64, first bo
 		s.Log(r.Key, version, false)
 		return version, first, nil
 	}
-	if e.Version = r.Version; !s.KeyState.PutIfNewer(hash, r.Key, e) {
+	e.Version = r.Version
+	if !s.KeyState.PutIfNewer(hash, r.Key, e) {
 		return 0, false, ErrSuperseded
 	}
 	if r.Sent > 0 { // else it is a copy of an earlier write
@@ -160,7 +161,8 @@ const roomPause = 250 * time.Millisecond
 // first, or the member closes.
 func (s *Store) AwaitRoom(ctx context.Context, prefix string) error {
 	for !s.KeyState.HasRoomFor(prefix) {
-		switch task.Sleep(ctx, roomPause); {
+		task.Sleep(ctx, roomPause)
+		switch {
 		case s.KeyState.IsSealed():
 			return errClosed
 		case ctx.Err() != nil:

@@ -116,14 +116,16 @@ func (g *Group) run(ctx context.Context, w *write) (Item, error) {
 	defer w.waited.End()
 	for wait := firstPause; ; wait = min(2*wait, longestPause) {
 		owner, item, err := g.askNext(ctx, w)
-		if w.blame(owner, item, err); err != nil && g.takesPlaceOf(owner, w, err) {
+		w.blame(owner, item, err)
+		if err != nil && g.takesPlaceOf(owner, w, err) {
 			item, err = g.applyAndSpread(ctx, newJob(w.hash, w.key, w.change))
 		}
 		refused, ok := errors.AsType[*Refusal](err)
 		if !ok || !refused.mayPass() {
 			return item, err
 		}
-		if task.Sleep(ctx, wait); g.hasGivenUp(ctx, w) {
+		task.Sleep(ctx, wait)
+		if g.hasGivenUp(ctx, w) {
 			return Item{}, unanswered(ctx, owner, fmt.Errorf("nobody orders the writes of the key: %s", refused.Text))
 		}
 	}
@@ -271,7 +273,8 @@ func (g *Group) exchange(ctx context.Context, w *write, a *attempt) (Item, error
 			return Item{}, NoAnswer(a.owner, err)
 		}
 		c.Repeated, a.request.At = true, time.Time{}
-		if task.Sleep(ctx, wait); g.hasGivenUp(ctx, w) || isGone(err, time.Now().After(a.expires), g.cfg.Cluster.IsStatic()) {
+		task.Sleep(ctx, wait)
+		if g.hasGivenUp(ctx, w) || isGone(err, time.Now().After(a.expires), g.cfg.Cluster.IsStatic()) {
 			missed := unanswered(ctx, a.owner, err)
 			if Op(c.Op).Removes() && time.Now().Before(a.expires) {
 				missed.Err = &OpenRequest{missed.Err, a, g.cfg.Slow}

@@ -143,7 +143,8 @@ func (l *limiter) awaitSlotLocked(ctx context.Context, queue *list.List, c *Call
 	}
 	w := &waiter{since: time.Now(), ready: make(chan bool, 1)}
 	w.enter(queue, w)
-	if l.dispatchLocked(); w.in == nil {
+	l.dispatchLocked()
+	if w.in == nil {
 		return <-w.ready
 	}
 	c.waits = queue == &l.waiting
@@ -153,7 +154,8 @@ func (l *limiter) awaitSlotLocked(ctx context.Context, queue *list.List, c *Call
 	case <-ctx.Done():
 	}
 	l.mu.Lock()
-	if c.waits = false; w.leave() {
+	c.waits = false
+	if w.leave() {
 		l.strain.lose(l.slots)
 	}
 	if got = got || len(w.ready) > 0 && <-w.ready; got && c.run.IsDropped() {
@@ -166,7 +168,8 @@ func (l *limiter) awaitSlotLocked(ctx context.Context, queue *list.List, c *Call
 
 // holdLocked gives a call the slot that it has waited for.
 func (l *limiter) holdLocked(c *Call) {
-	if c.held = true; !c.run.IsWanted() {
+	c.held = true
+	if !c.run.IsWanted() {
 		l.markUnwantedLocked(c)
 	}
 }
@@ -216,10 +219,12 @@ func (l *limiter) suspend(c *Call) {
 }
 
 func (l *limiter) suspendLocked(c *Call) {
-	if c.gets++; !c.held {
+	c.gets++
+	if !c.held {
 		return
 	}
-	if c.unwanted.leave(); c.cancelled {
+	c.unwanted.leave()
+	if c.cancelled {
 		l.cancelling--
 	}
 	c.held, c.cancelled, l.running = false, false, l.running-1
@@ -230,7 +235,8 @@ func (l *limiter) suspendLocked(c *Call) {
 func (l *limiter) resume(ctx context.Context, c *Call) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c.gets--; c.gets > 0 || !l.awaitSlotLocked(ctx, &l.resuming, c) {
+	c.gets--
+	if c.gets > 0 || !l.awaitSlotLocked(ctx, &l.resuming, c) {
 		return
 	}
 	// Meanwhile the Loader may have begun another Get, or got its slot back.
@@ -281,10 +287,12 @@ func (l *limiter) preemptLocked() {
 			return
 		}
 		c := next.Value.(*Call)
-		if c.unwanted.leave(); !c.run.Drop() {
+		c.unwanted.leave()
+		if !c.run.Drop() {
 			continue // it has a caller again
 		}
-		if c.cancelled, l.cancelling = true, l.cancelling+1; !c.background {
+		c.cancelled, l.cancelling = true, l.cancelling+1
+		if !c.background {
 			l.strain.cancel(l.slots)
 		}
 	}
@@ -345,7 +353,8 @@ func (s *strain) mayCancel(slots int) bool {
 
 // end counts a load that the origin has answered.
 func (s *strain) end(slots int, inTime bool) {
-	if s.withheld = max(s.withheld-1, 0); inTime {
+	s.withheld = max(s.withheld-1, 0)
+	if inTime {
 		s.credit = min(s.credit+2, slots)
 	}
 }

@@ -216,7 +216,8 @@ func (o *Origin) call(ctx context.Context, previous *Previous, load func(context
 	defer func() {
 		answered := err == nil || errors.Is(err, ErrNotFound) || previous != nil && errors.Is(err, ErrUnchanged)
 		failed := !answered && !c.run.IsDropped()
-		if o.cfg.Meter.Load(time.Since(started), failed); answered || failed {
+		o.cfg.Meter.Load(time.Since(started), failed)
+		if answered || failed {
 			o.last.Store(&lastCall{time.Now(), failed})
 		}
 		if err != nil { // there is no value that the store must copy
@@ -247,7 +248,8 @@ func (o *Origin) answer(ctx context.Context, key string, v Value, set settings, 
 		o.cfg.Sizes.NoteNone()
 		return a, o.cfg.Error(keystate.RunOf(ctx).ExplainTimeout(err))
 	}
-	if o.cfg.Sizes.Note(o.cfg.Space.Hash(key), len(v.Data)); tooLarge != nil {
+	o.cfg.Sizes.Note(o.cfg.Space.Hash(key), len(v.Data))
+	if tooLarge != nil {
 		return a, tooLarge
 	}
 	a.Data, a.TTL = keystate.Share(v.Data), v.TTL

@@ -29,7 +29,8 @@ func Split[K ~map[string]error, V ~struct {
 	results, missing := make([]Result, len(keys)), 0
 	for i, key := range keys {
 		v, found := values[key]
-		switch r := &results[i]; {
+		r := &results[i]
+		switch {
 		case all.others > 0 && all.notFound == 0:
 			r.Value, r.Err = Value(v), err
 		case found || all.byKey[key] != nil:

@@ -106,7 +106,8 @@ func (g *Group) changeReplicas(id uint64, replicas int) bool {
 			return !slices.ContainsFunc(others, func(p *Peer) bool { return p.ID == id })
 		})
 	}
-	if differing[id] = replicas; replicas == g.replicas {
+	differing[id] = replicas
+	if replicas == g.replicas {
 		delete(differing, id)
 	}
 	g.differing = differing

@@ -131,10 +131,12 @@ func (s *Set) mayRunGroupcache() bool { return s.cfg.Groupcache && s.View().Stat
 
 // chooseModeLocked completes the view that replaces old.
 func (s *Set) chooseModeLocked(old, v *View) {
-	if v.broadcastUntil = old.broadcastUntil; !old.Lends() {
+	v.broadcastUntil = old.broadcastUntil
+	if !old.Lends() {
 		v.broadcastUntil = time.Now().Add(BroadcastFor)
 	}
-	if v.Static = s.static; v.Static { // such a list tells no releases, and no failures
+	v.Static = s.static
+	if v.Static { // such a list tells no releases, and no failures
 		return
 	}
 	for _, m := range s.members {

@@ -172,7 +172,8 @@ func withoutCause(ctx context.Context, err error) error {
 // many replies.
 func (p *state) note(r *transport.Request, resp *transport.Response, err error, at time.Time, replies uint64) error {
 	p.Count(r.Group, resp, err)
-	if p.noteRefusal(err); err == nil {
+	p.noteRefusal(err)
+	if err == nil {
 		if p.breaker.succeeded() {
 			p.set.onUp(p.name)
 		}
@@ -247,7 +248,8 @@ func ObserveReply(clock *hlc.Clock, resp *transport.Response) {
 
 // fails notes a request that failed because of the peer.
 func (p *state) fails(took time.Duration, err error) {
-	if s := p.set; p.breaker.failed(took) {
+	s := p.set
+	if p.breaker.failed(took) {
 		s.cfg.Logger.Warn().Str("member", p.name).Err(err).Msg("does not answer: its next owners are asked instead")
 		if s.IsIsolated() && s.isolationLogged.CompareAndSwap(false, true) {
 			s.cfg.Logger.Warn().Msg("most members do not answer: this one seems to be cut off")

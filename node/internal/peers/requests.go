@@ -63,7 +63,8 @@ func (p *state) Count(group string, resp *transport.Response, err error) {
 	if group == "" || errors.Is(err, context.Canceled) {
 		return
 	}
-	if counts := p.counts(group); err != nil {
+	counts := p.counts(group)
+	if err != nil {
 		counts[len(counts)-1].Add(1)
 	} else {
 		counts[resp.Code].Add(1)

@@ -135,7 +135,8 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 			off, v.Unreached = append(off, m), append(v.Unreached, processOf(m).ID)
 		default:
 			p := s.peerLocked(m)
-			if v.Others = append(v.Others, p); p.Draining {
+			v.Others = append(v.Others, p)
+			if p.Draining {
 				v.leaving = append(v.leaving, p)
 			}
 		}

@@ -201,16 +201,21 @@ func (t *table) add(r *removal) (pending *removal, needsWorker bool) {
 }
 
 // next returns the next removal for a worker of a lane, or nil if the worker is to end.
-func (t *table) next(l lane) (r *removal) {
+func (t *table) next(l lane) *removal {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	q := t.queues[l]
 	if len(q.waiting) > 0 {
-		r, q.waiting[0], q.waiting = q.waiting[0], nil, q.waiting[1:]
-	} else if q.workers--; q.workers == 0 {
+		r := q.waiting[0]
+		q.waiting[0] = nil
+		q.waiting = q.waiting[1:]
+		return r
+	}
+	q.workers--
+	if q.workers == 0 {
 		delete(t.queues, l)
 	}
-	return r
+	return nil
 }
 
 func (t *table) timeLeft(r *removal) time.Duration {
@@ -232,11 +237,13 @@ func (t *table) end(r *removal) {
 		delete(t.latest, r.target)
 	}
 	if r.prefix {
-		if t.lengths[len(r.key)]--; t.lengths[len(r.key)] == 0 {
+		t.lengths[len(r.key)]--
+		if t.lengths[len(r.key)] == 0 {
 			delete(t.lengths, len(r.key))
 		}
 	}
-	if t.bytes -= r.bytes(); t.count.Add(-1) == 0 {
+	t.bytes -= r.bytes()
+	if t.count.Add(-1) == 0 {
 		t.latest, t.lengths = nil, nil // a map does not shrink
 		t.widest = nil
 	}

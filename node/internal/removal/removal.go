@@ -248,7 +248,8 @@ func errorFor(ctx context.Context, started time.Time, failed, abandoned error) e
 	case !errors.Is(failed, over):
 		failed = withCause(failed, over)
 	}
-	if result.Err = fmt.Errorf("%w; the removal goes on", failed); abandoned != nil {
+	result.Err = fmt.Errorf("%w; the removal goes on", failed)
+	if abandoned != nil {
 		result.Err = fmt.Errorf("%w; the removal is abandoned: %w", failed, abandoned)
 	}
 	return &result

@@ -146,7 +146,8 @@ func (w *Watch) count(name string, why Reason, took time.Duration) (waits int) {
 	}
 	this.count, this.longest = this.count+1, max(this.longest, took)
 	m.last, m.reason = now, why
-	if m.unlogged++; now.Sub(m.logged) >= logEvery && w.lines.Sample(zerolog.WarnLevel) {
+	m.unlogged++
+	if now.Sub(m.logged) >= logEvery && w.lines.Sample(zerolog.WarnLevel) {
 		waits, m.unlogged, m.logged = m.unlogged, 0, now
 	}
 	return waits

@@ -181,7 +181,8 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 		Restoring: slices.ContainsFunc(restores, (*restore).isUnderWay), WentOn: own.Born < stopped,
 		Moving: slices.ContainsFunc(restores, (*restore).isMoving) || n.cfg.Handoff.MayBeBusy(),
 	}
-	if from, _ := relevantFrom(own, q, stopped); g != nil && q.WantsWrites {
+	from, _ := relevantFrom(own, q, stopped)
+	if g != nil && q.WantsWrites {
 		own.Logs = append(own.Logs, n.logSince(g, from-n.slack()))
 		sortLogs(own)
 	}
@@ -197,7 +198,8 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 			continue
 		}
 		n.report(a, p, q, from, wasThere)
-		if covered = append(covered, p.Self.GetId()); wasThere || !q.Static {
+		covered = append(covered, p.Self.GetId())
+		if wasThere || !q.Static {
 			a.Covered = covered
 		}
 		if wasThere && q.Static {
@@ -241,7 +243,8 @@ func (n *Node) report(a *pb.Answer, p *pb.Process, q *pb.Question, from int64, w
 				continue
 			}
 			told := &pb.Write{Key: w.Key, Version: w.Version, Prefix: w.Prefix, Learned: w.Learned}
-			if a.Writes = append(a.Writes, told); !wasThere {
+			a.Writes = append(a.Writes, told)
+			if !wasThere {
 				told.At = w.At
 			}
 		}
@@ -259,7 +262,8 @@ func (p *putter) askForWrites(ctx context.Context) error {
 	for _, a := range answers {
 		p.written.add(a.Writes)
 	}
-	if p.written.addLater(answers); n.cfg.Peers.View().Static {
+	p.written.addLater(answers)
+	if n.cfg.Peers.View().Static {
 		return nil
 	}
 	unmet, err := p.unmetWrites(ctx, p.group, past)

@@ -217,7 +217,8 @@ func (d *dir) newFile() (*syncingFile, *writer) {
 }
 
 func (f *syncingFile) Write(b []byte) (int, error) {
-	if f.unsynced += len(b); f.unsynced >= syncBytes {
+	f.unsynced += len(b)
+	if f.unsynced >= syncBytes {
 		if err := <-f.synced; err != nil {
 			f.synced <- nil
 			return 0, err

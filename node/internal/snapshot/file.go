@@ -76,7 +76,8 @@ func (w *writer) add(key string, e *entry) bool {
 	for _, n := range [...]uint64{uint64(len(key)), uint64(len(e.value)), e.version} {
 		w.block = binary.AppendUvarint(w.block, n)
 	}
-	if w.block = append(e.life.Append(w.block), key...); len(w.block)+len(e.value) < blockBytes {
+	w.block = append(e.life.Append(w.block), key...)
+	if len(w.block)+len(e.value) < blockBytes {
 		w.block = append(w.block, e.value...)
 		return false
 	}

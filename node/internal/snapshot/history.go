@@ -59,7 +59,8 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 	n.pastLocked() // package tenure forgets the members that have gone
 	arrived := n.arrivalsLocked(v)
 	for _, p := range v.Others {
-		if inView[p.ID] = true; h.met[p.ID].GetUntil() != present {
+		inView[p.ID] = true
+		if h.met[p.ID].GetUntil() != present {
 			h.met[p.ID] = &pb.Member{Id: p.ID, Name: []byte(p.Name), Until: present}
 		}
 	}
@@ -75,7 +76,8 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 		h.completeAfter = oldest.Until
 		delete(h.met, oldest.Id)
 	}
-	if n.meetings.learn(h.self.Id, h.born); len(arrived) > 0 {
+	n.meetings.learn(h.self.Id, h.born)
+	if len(arrived) > 0 {
 		n.arriveLocked(arrived)
 		for _, s := range n.spills {
 			s.stop()

@@ -233,7 +233,8 @@ func (n *Node) adopt(restored past) {
 	m := &n.meetings
 	n.beginPastLocked()
 	wasKnown, was := len(n.pastLocked().known), m.past.since
-	if m.merge(restored); m.past.since < was || len(m.past.known) < wasKnown {
+	m.merge(restored)
+	if m.past.since < was || len(m.past.known) < wasKnown {
 		n.meetAgainLocked(others)
 	}
 }
@@ -264,7 +265,8 @@ func (n *Node) beginMeetingLocked(p *peers.Peer, strangerSince int64) {
 		}
 		m.open--
 		again := m.again[p.ID]
-		if delete(m.again, p.ID); again {
+		delete(m.again, p.ID)
+		if again {
 			n.beginMeetingLocked(p, 0)
 		}
 	})
@@ -401,7 +403,8 @@ func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
 	n.beginPastLocked()
 	n.learnOriginChangesLocked(q.Meeting.OriginChanges)
 	a.Past = n.pastLocked().encode(now())
-	if m.merge(theirs); !m.asks {
+	m.merge(theirs)
+	if !m.asks {
 		m.asks = true
 		n.meetAgainLocked(others)
 	}
@@ -418,7 +421,8 @@ func (n *Node) apartUntil(meeting *pb.Meeting, theirs past) int64 {
 		return 0
 	}
 	for id := range n.history.met {
-		if k, both := theirs.known[id]; id == meeting.AskerId {
+		k, both := theirs.known[id]
+		if id == meeting.AskerId {
 			until = min(until, m.metAt(id))
 		} else if both {
 			until = min(until, max(k.seen, m.metAt(id)))

@@ -70,7 +70,8 @@ func (p *putter) putSpilled() error {
 		batch += len(key) + len(e.value) + lru.EntryOverhead
 		return p.put(key, e, 1)
 	})
-	if handOver(); err != nil {
+	handOver()
+	if err != nil {
 		return err
 	}
 	return p.each(func(key string, e *entry, offset int64) bool {
@@ -90,7 +91,8 @@ func (p *putter) each(do func(key string, e *entry, offset int64) bool) error {
 	var offset, checkAt int64
 	goesOn := true
 	err := p.entries(p.section, func(key []byte, e *entry) bool {
-		if offset += int64(len(key) + len(e.value) + 1); offset >= checkAt {
+		offset += int64(len(key) + len(e.value) + 1)
+		if offset >= checkAt {
 			checkAt, p.age = offset+checkBytes, max(since(p.index.Saved), 0)
 			p.relearn()
 		}
@@ -210,7 +212,8 @@ func (w *writes) add(some []*pb.Write) {
 		case !one.Prefix:
 			w.keys[w.hash(key)] = max(w.keys[w.hash(key)], one.Version)
 		default:
-			if w.prefixes[key] = max(w.prefixes[key], one.Version); !slices.Contains(w.lengths, len(key)) {
+			w.prefixes[key] = max(w.prefixes[key], one.Version)
+			if !slices.Contains(w.lengths, len(key)) {
 				w.lengths = append(w.lengths, len(key))
 			}
 		}

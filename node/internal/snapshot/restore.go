@@ -130,7 +130,8 @@ func (g *Group) Await(ctx context.Context, key string) {
 		return
 	}
 	hasOrigin := g.Store.HasOrigin
-	if end, limited := ctx.Deadline(); hasOrigin {
+	end, limited := ctx.Deadline()
+	if hasOrigin {
 		if !limited {
 			return
 		}
@@ -201,7 +202,8 @@ func (g *Group) Restore() {
 	for _, r := range rs.all {
 		run := func() {
 			r.run(g)
-			if r.waitUntil.Store(0); rs.running.Add(-1) == 0 {
+			r.waitUntil.Store(0)
+			if rs.running.Add(-1) == 0 {
 				g.restores.Store(nil)
 				rs.end()
 			}
@@ -227,7 +229,8 @@ func (r *restore) run(g *Group) {
 		return // an orderly stop keeps the section
 	default:
 		r.showFailure(ctx, err)
-		if r.finish(); r.section.Entries > 0 {
+		r.finish()
+		if r.section.Entries > 0 {
 			n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Int64("entries", r.section.Entries).Msg("the snapshot is not used: its values may be old")
 		}
 	}
@@ -289,7 +292,8 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	if v := g.Store.Members.View(); len(v.Others) > 0 {
 		hasMoreReplicas := g.Store.Replicas > int(r.section.Replicas)
 		toAll := hasMoreReplicas || !r.hasSameMembers(v)
-		if n.cfg.Handoff.Redistribute(g.Context, g.Handoff, toAll); !toAll {
+		n.cfg.Handoff.Redistribute(g.Context, g.Handoff, toAll)
+		if !toAll {
 			// The other holders usually restore the same entries, so no Get waits for this.
 			n.cfg.Handoff.Refill(g.Handoff, handoff.Everyone)
 		}
@@ -356,7 +360,8 @@ func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 		}
 		var answers []*pb.Answer
 		answers, err = r.askAll(ctx, false)
-		switch r.showAnswers(ctx, err); {
+		r.showAnswers(ctx, err)
+		switch {
 		case r.section.Entries == 0 && (slices.ContainsFunc(answers, (*pb.Answer).GetWentOn) || time.Since(began) > patience):
 			return nil
 		case err == nil:
@@ -366,7 +371,8 @@ func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 		case errors.Is(err, errUnknown) || ctx.Err() != nil:
 			return err
 		case errors.Is(err, errLost):
-			if r.waitUntil.Store(0); !toldLost && r.section.Entries > 0 {
+			r.waitUntil.Store(0)
+			if !toldLost && r.section.Entries > 0 {
 				told, toldLost = true, true
 				n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Int64("entries", r.section.Entries).
 					Msg("the snapshot may have old values: serving without it, unless you restore without that member")
@@ -382,7 +388,8 @@ func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 func (p *putter) collectWrites(ctx context.Context) error {
 	for pause := firstPause; ; pause = p.node.backOff(ctx, pause) {
 		err := p.askForWrites(ctx)
-		if p.showAnswers(ctx, err); err == nil || errors.Is(err, errUnknown) || ctx.Err() != nil {
+		p.showAnswers(ctx, err)
+		if err == nil || errors.Is(err, errUnknown) || ctx.Err() != nil {
 			return err
 		}
 	}

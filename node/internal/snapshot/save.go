@@ -25,7 +25,8 @@ func (n *Node) BeginLeave(ctx context.Context) *Saver {
 	n.awaitMeetings(ctx)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.saving = n.cfg.Dir != "" && !n.closed; !n.saving {
+	n.saving = n.cfg.Dir != "" && !n.closed
+	if !n.saving {
 		return nil
 	}
 	return &Saver{node: n, index: &pb.Index{Cluster: []byte(n.cfg.Cluster), Stopped: now()}}
@@ -38,7 +39,8 @@ func (s *Saver) Save(ctx context.Context) {
 		return
 	}
 	s.index.Saved = now()
-	if s.saveGroups(ctx); s.w.err != nil && s.dropSpills() {
+	s.saveGroups(ctx)
+	if s.w.err != nil && s.dropSpills() {
 		s.saveGroups(ctx)
 	}
 	s.took = since(s.index.Saved)
@@ -90,7 +92,8 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 	section.Applied = s.node.logSince(g, s.index.Stopped-2*s.node.slack()).Writes
 	for key, e := range g.Store.All() {
 		blockEnded := false
-		switch unseen--; {
+		unseen--
+		switch {
 		case !isOwnValue(&e) || g.Handoff.WasHandedOver(key, e.Version):
 		case g.mayBeOfFormerOrigin(&e):
 			outdated++
@@ -105,7 +108,8 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 			break
 		}
 	}
-	if section.End = s.w.endBlock(nil); outdated > 0 {
+	section.End = s.w.endBlock(nil)
+	if outdated > 0 {
 		s.node.cfg.Logger.Warn().Str("group", g.Name).Int("entries", outdated).Msg("a member has got another origin: values that were loaded before are not saved")
 	}
 	return section

@@ -281,7 +281,8 @@ func (n *Node) add(s *source, wanted func(*pb.Section) bool) error {
 			s.restores, n.restores[string(section.Group)] = append(s.restores, r), append(n.restores[string(section.Group)], r)
 		}
 	}
-	if s.unread.Store(int64(len(s.restores))); len(s.restores) == 0 {
+	s.unread.Store(int64(len(s.restores)))
+	if len(s.restores) == 0 {
 		s.file.Close()
 	} else {
 		n.sources = append(n.sources, s)

@@ -51,13 +51,15 @@ func (g *Group) Receive(hash uint64, store func()) {
 		return
 	}
 	e.mu.Lock()
-	if e.watchers++; e.watchers == 1 {
+	e.watchers++
+	if e.watchers == 1 {
 		g.Store.OnEvict(g.noteEvicted)
 	}
 	e.mu.Unlock()
 	store()
 	e.mu.Lock()
-	if e.watchers--; e.watchers == 0 {
+	e.watchers--
+	if e.watchers == 0 {
 		g.Store.OnEvict(nil)
 	}
 	entries := e.entries
@@ -112,7 +114,8 @@ func (n *Node) newSpill(g *Group) *spill {
 	n.spills = append(n.spills, s)
 	n.mu.Unlock()
 	n.cfg.Tasks.Go(func() {
-		if <-ctx.Done(); n.cfg.Context.Err() == nil { // else Commit may need it
+		<-ctx.Done()
+		if n.cfg.Context.Err() == nil { // else Commit may need it
 			s.discard()
 			n.mu.Lock()
 			defer n.mu.Unlock()
@@ -132,7 +135,8 @@ func (s *spill) add(entries []evictedEntry) bool {
 		return false
 	}
 	for _, e := range entries {
-		if s.section.Entries++; s.w.err == nil {
+		s.section.Entries++
+		if s.w.err == nil {
 			e.life, _ = e.life.Aged(-since(s.began))
 			s.w.add(e.key, e.entry)
 		}
@@ -145,7 +149,8 @@ func (s *spill) end(index *pb.Index) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w := s.w
-	if s.w = nil; w == nil {
+	s.w = nil
+	if w == nil {
 		return false
 	}
 	err := w.err

@@ -185,7 +185,8 @@ func (p *putter) showResult() {
 			causes = append(causes, fmt.Sprint(c.entries, " ", c.cause))
 		}
 	}
-	switch reason := "left out: " + strings.Join(causes, ", "); {
+	reason := "left out: " + strings.Join(causes, ", ")
+	switch {
 	case len(causes) == 0:
 		p.show(Restored, "")
 	case stored == 0 && p.ofOtherOrigin > 0:

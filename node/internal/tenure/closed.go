@@ -26,7 +26,8 @@ type closedLog struct {
 }
 
 func (l *closedLog) absorb(other closedLog) {
-	if l.highest = max(l.highest, other.highest); other.last.After(l.last) {
+	l.highest = max(l.highest, other.highest)
+	if other.last.After(l.last) {
 		l.last = other.last
 	}
 }
@@ -38,7 +39,8 @@ func (c *closedLogs) add(hash uint64, added closedLog) {
 		c.byHash = make(map[uint64]closedLog)
 	}
 	added.absorb(c.byHash[hash])
-	if c.byHash[hash] = added; len(c.byHash) <= maxClosed {
+	c.byHash[hash] = added
+	if len(c.byHash) <= maxClosed {
 		return
 	}
 	oldest := added

@@ -96,7 +96,8 @@ func (s *state) beginAbsence(from, now time.Time) {
 		d.suspects, d.pausedAt, d.replaced, d.witnessed = nil, time.Time{}, false, false
 	}
 	d.vouched, d.absentFrom = false, from
-	if d.wokeAt = now; d.pausedAt.IsZero() && now.Sub(from) >= longPauses*s.Pause {
+	d.wokeAt = now
+	if d.pausedAt.IsZero() && now.Sub(from) >= longPauses*s.Pause {
 		d.pausedAt = from
 	}
 	if d.suspects == nil {
@@ -128,7 +129,8 @@ func (s *state) forgetPause() {
 // gotLog notes that no log of a member is missing any more.
 func (s *state) gotLog(m *member, witness bool) {
 	d := &s.doubt
-	if delete(d.suspects, m.ID); witness {
+	delete(d.suspects, m.ID)
+	if witness {
 		d.witnessed, d.outnumbered = true, false
 	}
 }
@@ -200,7 +202,8 @@ func (d *doubt) mayLack(lacks func(ID) bool) bool {
 		if !lacks(id) {
 			continue
 		}
-		if count++; kind == newcomer || kind == strayOwner {
+		count++
+		if kind == newcomer || kind == strayOwner {
 			return false
 		}
 	}

@@ -20,7 +20,8 @@ func (n *Node) IsCatchingUp() bool { return n.catchesUp.Load() }
 // MayHandOver reports whether others may get a value with a version. Unlike Trusts, it waits for
 // the logs, and is also true for a member that others cannot reach.
 func (n *Node) MayHandOver(ctx context.Context, version uint64) (may bool) {
-	if n.CheckPause(time.Now()); n.Trusts(version) && !n.expects.Load() {
+	n.CheckPause(time.Now())
+	if n.Trusts(version) && !n.expects.Load() {
 		return true
 	}
 	n.await(ctx, func(s *state) bool {

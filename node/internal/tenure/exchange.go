@@ -60,7 +60,8 @@ func (n *Node) ask(q question) {
 		n.keepWrites(a.EarlierLogs)
 	}
 	n.update(func(s *state, now time.Time) {
-		if s.answered(q, a, now); !complete {
+		s.answered(q, a, now)
+		if !complete {
 			s.doubt.completeSince = now
 		}
 	})
@@ -130,7 +131,8 @@ func (n *Node) keepFilters(earlier []*pb.Log) {
 		if keys := decodeFilter(part.Filter); ok && keys != nil {
 			now := n.now()
 			grown, ok := g.log.addKeys(keys, part.Lost, now)
-			if g.reserve(grown); !ok {
+			g.reserve(grown)
+			if !ok {
 				g.lose(part.Lost, now)
 			}
 			part.Lost = 0
@@ -168,7 +170,8 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 	}
 	n.awaitYield(ctx)
 	// These come first: writes that begin in the new cohort must know them.
-	if n.noteReplicas(q, q.Groups); q.Round != 0 {
+	n.noteReplicas(q, q.Groups)
+	if q.Round != 0 {
 		n.noteGroups(q)
 	}
 	if q.PushesLog {

@@ -76,7 +76,8 @@ func (f *filter) join(other *filter) {
 // compress moves the hashes into the bitmap, which then has from 1 to most bytes.
 func (f *filter) compress(most int) {
 	size := 1 << (bits.Len(uint(max(most, 1))) - 1)
-	if f.fold(size); f.bitmap == nil {
+	f.fold(size)
+	if f.bitmap == nil {
 		f.bitmap = make([]byte, size)
 	}
 	for _, hash := range f.hashes {

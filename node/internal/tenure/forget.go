@@ -38,7 +38,8 @@ func (s *state) absencesAfter(born, now time.Time) absences {
 		away = absences{}
 	}
 	for _, m := range s.members {
-		switch since := m.missed.since.Sub(born); {
+		since := m.missed.since.Sub(born)
+		switch {
 		case !m.awaitsLogs(now):
 		case away.first == nobody:
 			away = absences{since, since}
@@ -54,7 +55,8 @@ func (l *log) forgetLocked(away absences) {
 	old, hashes := l.chunks[:len(l.chunks)-1], 0
 	hashed, recorded, pinned, bitmap := -1, -1, -1, -1 // the oldest chunks that each step applies to
 	for i, c := range slices.Backward(old) {
-		switch hashes += len(c.keys.hashes); {
+		hashes += len(c.keys.hashes)
+		switch {
 		case len(c.keys.hashes) > 0:
 			hashed = i
 		case len(c.keys.bitmap) > l.bitmapBytesLocked(), c.keys.bitmap != nil && (c.last < away.first || l.followsBitmapLocked(i)):
@@ -105,7 +107,8 @@ func (l *log) hashLocked(i int) {
 		c.keys.add(r)
 	}
 	c.records = nil
-	if l.bytes += c.bytes(); count == 0 { // see endChunkLocked
+	l.bytes += c.bytes()
+	if count == 0 { // see endChunkLocked
 		l.chunks = slices.Delete(l.chunks, i, i+1)
 	}
 }
@@ -117,7 +120,8 @@ func (l *log) compressLocked(i int, away absences) {
 		l.loseLocked(i + 1)
 		return
 	}
-	if l.bytes -= c.bytes(); l.followsBitmapLocked(i) {
+	l.bytes -= c.bytes()
+	if l.followsBitmapLocked(i) {
 		before := &l.chunks[i-1]
 		l.bytes -= before.bytes()
 		before.keys.join(&c.keys)

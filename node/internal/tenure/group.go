@@ -130,7 +130,8 @@ func (g *Group) Log(w Write) { g.logAt(w, g.node.now()) }
 
 func (g *Group) logAt(w Write, now time.Time) {
 	grown, ok := g.log.add(w, now)
-	if g.reserve(grown); !ok {
+	g.reserve(grown)
+	if !ok {
 		g.lose(w.Version, now)
 	}
 }

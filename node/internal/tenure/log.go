@@ -147,7 +147,8 @@ func (l *log) close() extent {
 func (l *log) resize(bytes int) (grown int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.most = bytes; len(l.chunks) > 0 && l.bytes > l.most {
+	l.most = bytes
+	if len(l.chunks) > 0 && l.bytes > l.most {
 		l.endChunkLocked() // the newest chunk and its offsets may be too large by themselves
 	}
 	return l.trimLocked()

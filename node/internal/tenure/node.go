@@ -95,7 +95,8 @@ func (n *Node) Init(cfg Config) {
 // Run asks other members and watches the clock, until the member is closed. gossip is nil if the
 // member does not gossip. Then no write succeeds without it, and pauses do not matter.
 func (n *Node) Run(gossip *membership.Cluster) {
-	if n.gossip = gossip; gossip != nil {
+	n.gossip = gossip
+	if gossip != nil {
 		n.lastTick.Store(n.now().UnixNano())
 	}
 	interval := min(n.cfg.Timing.Pause/4, tickEvery)

@@ -23,7 +23,8 @@ func (p phase) isBehind() bool  { return p == behind || p == joiningBehind }
 
 // join is for a member that the others have not sent their writes so far.
 func (p *phase) join(hides bool) {
-	if *p = joining; hides {
+	*p = joining
+	if hides {
 		*p = joiningBehind
 	}
 }
@@ -39,7 +40,8 @@ func (p *phase) fallBehind() {
 
 // catchUp is for a member that waits for no log any more. A doubt outlasts further absences.
 func (p *phase) catchUp(d *doubt) {
-	if *p = current; !d.since.IsZero() {
+	*p = current
+	if !d.since.IsZero() {
 		*p = doubting
 	}
 }
@@ -90,7 +92,8 @@ func (c *confirmation) end()                { c.lacks, c.departed = nothing, fal
 
 // note notes a verdict. The caller ends the wait if that is a confirmation.
 func (c *confirmation) note(verdict pb.Verdict) {
-	switch c.objects = verdict != pb.Verdict_CONFIRMS; {
+	c.objects = verdict != pb.Verdict_CONFIRMS
+	switch {
 	case !c.isAwaited():
 	case verdict == pb.Verdict_OBJECTS:
 		c.lacks = agreement

@@ -59,7 +59,8 @@ func (s *state) watchProbations(now time.Time) {
 	}
 	s.endProbations(now)
 	was := s.lacking
-	if s.noteLacking(); !slices.Equal(was, s.lacking) {
+	s.noteLacking()
+	if !slices.Equal(was, s.lacking) {
 		s.widenClaims(now)
 	}
 }

@@ -246,7 +246,8 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 // judge notes a member's verdict in the current round.
 func (s *state) judge(m *member, verdict pb.Verdict) {
 	c := &m.confirmation
-	if c.note(verdict); !c.objects {
+	c.note(verdict)
+	if !c.objects {
 		m.leftOut, c.objecting = false, 0
 		s.endWait(m)
 	}
@@ -264,7 +265,8 @@ func (s *state) hearOf(named []*pb.Member, now time.Time) {
 			continue
 		}
 		m := s.add(id, now)
-		if m.Term = duration(uint64(other.TermMs)); other.MissedMs > 0 {
+		m.Term = duration(uint64(other.TermMs))
+		if other.MissedMs > 0 {
 			m.Name, m.Weight, m.absent = string(other.Name), int(other.Weight), now.Add(-duration(other.AbsentMs))
 			s.gotLog(m, false)
 			s.leaveOut(m, now.Add(-duration(other.MissedMs)))
@@ -288,7 +290,8 @@ func (s *state) failed(q question, err error, now time.Time) {
 		s.answeredByOld(m, q, old.Confirms, now)
 	case errors.Is(err, ErrGone):
 		s.noteGone(m, now)
-		if m.hasLog = false; m.confirmation.isAwaited() {
+		m.hasLog = false
+		if m.confirmation.isAwaited() {
 			s.leaveOut(m, now)
 		}
 	default:

@@ -167,7 +167,8 @@ func (s *state) isLeftOut(m *member) bool {
 // waits until this member has fetched a third one. Until then, this member hands over nothing.
 func (s *state) expectsLog(now time.Time) bool {
 	return s.any(func(m *member) bool {
-		switch waited := now.Sub(m.arrived); {
+		waited := now.Sub(m.arrived)
+		switch {
 		case m.hasLog:
 			return m.Ask != nil // else it cannot be fetched until gossip brings the member
 		case m.presence == unheard:

@@ -44,7 +44,8 @@ type Running struct {
 
 func (n *Node) count(g *Group) Running {
 	r := Running{n, n.state.running.current.Load(), g}
-	if r.cohort.writes.Add(1); g != nil {
+	r.cohort.writes.Add(1)
+	if g != nil {
 		g.running.Add(1)
 	}
 	return r
@@ -78,7 +79,8 @@ var (
 // make that check fail, and then read the count. So one side always sees the other.
 func (g *Group) TryBegin(serial uint64) (Running, bool) {
 	n := g.node
-	if n.CheckPause(time.Now()); serial == 0 || !g.opened.Load() {
+	n.CheckPause(time.Now())
+	if serial == 0 || !g.opened.Load() {
 		return Running{}, false
 	}
 	r := n.count(g)

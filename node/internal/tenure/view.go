@@ -118,7 +118,8 @@ func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
 		m = s.add(next.ID, now)
 	}
 	wasOnRing := m.isOnRing()
-	if m.Member, arrived = next, !m.inView(); arrived {
+	m.Member, arrived = next, !m.inView()
+	if arrived {
 		m.presence, m.arrived, m.forgotten = unheard, now, false
 		m.isInherited, m.refuses, m.ended = false, false, time.Time{}
 		m.retry.due, m.retry.pause, m.retry.failed = now, 0, false
@@ -131,7 +132,8 @@ func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
 		}
 		s.keepGap(m)
 	}
-	if m.confirmation.departed = m.confirmation.departed && !m.OnRing; wasOnRing && !m.OnRing {
+	m.confirmation.departed = m.confirmation.departed && !m.OnRing
+	if wasOnRing && !m.OnRing {
 		s.awaitDeparted(m, now)
 	}
 	return m, arrived
