@@ -165,10 +165,10 @@ func (n *Node) Owners(group, key string, count int) []Member {
 		return owners
 	}
 	for _, p := range v.First(n.hashOf(group, key), count) {
-		if p != nil {
-			owners = append(owners, Member(p.Member))
-		} else {
+		if p.IsSelf() {
 			owners = append(owners, Member(v.Me))
+		} else {
+			owners = append(owners, Member(p.Member))
 		}
 	}
 	return owners

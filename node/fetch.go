@@ -87,7 +87,7 @@ func (f *fetch) nextHolder() (holder, replica *peers.Peer) {
 	var few [fetchAttempts]*peers.Peer
 	holders := f.view.AppendFirst(few[:0], f.Hash, count)
 	if f.passed >= len(holders) {
-		return peers.Self(), nil
+		return peers.Self, nil
 	}
 	holders = holders[f.passed:]
 	if len(holders) > 1 && !holders[1].IsSelf() && f.group.members.View().ReplicasOf(holders[1], f.group.cfg.Replicas) > 1 {
@@ -235,7 +235,7 @@ func (f *fetch) awaitSameRing(ctx context.Context, ageOfItsRing time.Duration) b
 func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool) {
 	now := time.Now()
 	f := fetch{Fetch: new(g.keyState.NewFetch(hash, key, now, now)), group: g}
-	for owner := g.newOwner(hash); owner != nil; owner = g.newOwner(hash) {
+	for owner := g.newOwner(hash); !owner.IsSelf(); owner = g.newOwner(hash) {
 		next := f.askHolder(ctx, owner, nil)
 		if next != awaitRing {
 			f.Keep, f.Until = nil, time.Time{}

@@ -193,7 +193,7 @@ func (l *multiGet) askNext(ctx context.Context, b *batch) {
 	}
 	for i := range b.items {
 		f := b.items[i].take()
-		owner := peers.Self()
+		owner := peers.Self
 		if holders := l.group.holdersToAsk(v, f.Hash()); tried < len(holders) {
 			owner = holders[tried]
 		}

@@ -33,7 +33,7 @@ func (g *Group) Lacks(ctx context.Context, keys []string) (lacking []string) {
 	byOwner := make(map[*peers.Peer][]int)
 	for i, key := range keys {
 		held[i] = g.holds(key)
-		if owner := v.Owner(g.space.Hash(key)); !held[i] && owner != nil && g.checkKey(key) == nil {
+		if owner := v.Owner(g.space.Hash(key)); !held[i] && !owner.IsSelf() && g.checkKey(key) == nil {
 			byOwner[owner] = append(byOwner[owner], i)
 		}
 	}

@@ -25,7 +25,7 @@ var errNobody = &order.UnreachableError{Err: errors.New("nobody keeps the key: a
 // Owner implements order.Cluster.
 func (o *owners) Owner(hash uint64) (order.Member, error) {
 	v := o.members.View()
-	if p := v.Owner(hash); p != nil {
+	if p := v.Owner(hash); !p.IsSelf() {
 		return order.Member{Name: p.Name, Boot: p.Boot(), Do: p.Do, LeftOut: o.node.tenure.MustCatchUp(tenure.ID(p.ID))}, nil
 	}
 	if o.node.standing.IsSealed() || v.Ring.Len() == 0 && v.Me.Draining && !v.OffRing {
@@ -55,7 +55,7 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op order.Op) (none tenu
 		return none, notNow(err.Error())
 	}
 	// A member may have said meanwhile that it has the group, and may not wait for this write.
-	if o.members.View().Term() != v.Term() {
+	if !o.members.View().HasSameOwners(v) {
 		err = notNow(tenure.ErrChanged.Error())
 	} else if !op.IsPlain() {
 		err = o.legacy.CheckUpdate(ctx, v)
@@ -73,7 +73,7 @@ func (o *owners) TryBegin(hash uint64) (r tenure.Running, ok bool) {
 	if !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.standing.IsSealed() || n.standing.IsOffRing() {
 		return r, false
 	}
-	if r, ok = o.tenure.TryBegin(v.Serial); ok && o.members.View().Term() != v.Term() { // see Begin
+	if r, ok = o.tenure.TryBegin(v.Serial); ok && !o.members.View().HasSameOwners(v) { // see Begin
 		r.End()
 		return tenure.Running{}, false
 	}
@@ -86,7 +86,7 @@ func notNow(why string) error { return &order.Refusal{Code: order.NotNow, Text: 
 // on the ring, the writer may know that they lack the group. So they are asked.
 func (o *owners) viewFor(ctx context.Context, hash uint64) *peers.View {
 	v := o.members.View()
-	for owner := v.Owner(hash); owner != nil; owner = v.Owner(hash) {
+	for owner := v.Owner(hash); !owner.IsSelf(); owner = v.Owner(hash) {
 		began := o.node.slow.Now()
 		o.members.Check(ctx, owner)
 		o.node.slow.Waited(owner.Name, slow.Question, began)

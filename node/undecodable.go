@@ -97,7 +97,7 @@ func (d *decoding) askOwners(ctx context.Context, some []int) []keystate.Result 
 	v, byOwner := g.members.View(), make(map[*peers.Peer][]int) // to indices of some
 	for n, u := range d.unusable(some, false) {
 		// If this node has loaded a key for itself, the owner's value could not be decoded.
-		if owner := v.Owner(g.space.Hash(u.Key)); owner == nil || g.loader.Reloaded(u) == nil {
+		if owner := v.Owner(g.space.Hash(u.Key)); owner.IsSelf() || g.loader.Reloaded(u) == nil {
 			byOwner[owner] = append(byOwner[owner], n)
 		}
 	}
@@ -116,11 +116,11 @@ func (d *decoding) askOwners(ctx context.Context, some []int) []keystate.Result 
 	return results
 }
 
-// askOwner is askOwners for one owner, which is nil for this node. A request has only one version,
+// askOwner is askOwners for one owner, which may be Self. A request has only one version,
 // the highest of its keys.
 func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) []keystate.Result {
 	g := d.group
-	if owner == nil {
+	if owner.IsSelf() {
 		return g.loader.Reload(ctx, d.unusable(some, true))
 	}
 	r := transport.Request{

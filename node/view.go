@@ -38,7 +38,7 @@ func (n *Node) onViewChange(v *peers.View) {
 
 // tenureView returns a view as package tenure needs it.
 func (n *Node) tenureView(v *peers.View) tenure.View {
-	self := tenure.Member{ID: tenure.ID(n.standing.ID()), Name: v.Me.Name, Weight: v.Me.Weight, OnRing: v.IsOnRing(nil)}
+	self := tenure.Member{ID: tenure.ID(n.standing.ID()), Name: v.Me.Name, Weight: v.Me.Weight, OnRing: v.IsOnRing(peers.Self)}
 	self.Entered = v.Entered
 	if v.Static {
 		self.ID = tenure.ID(xxhash.Sum64String(v.Me.Name))
@@ -74,7 +74,7 @@ func (g *Group) noteView() {
 	g.store.MarkStrays()
 	g.zones.NoteView(v)
 	gained := peers.Difference(v.Ring.Members(), last.Ring.Members())
-	if len(gained) > 0 || !v.IsOnRing(nil) {
+	if len(gained) > 0 || !v.IsOnRing(peers.Self) {
 		// The directory does not know which keys have moved, so all copies are revoked. That counts
 		// as a running write, so this node confirms no other owner before it is over.
 		running, wait := g.node.tenure.Begin(), g.near.RevokeAll()
@@ -126,13 +126,13 @@ func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
 	return load.Plan{Kind: lru.Owned, Holders: g.loader.HoldersElsewhere(v, hash), AsOwner: v.Owns(hash), ForPeer: v.Lends()}
 }
 
-// newOwner returns the member that has taken over the keys with hash by joining, or nil. It comes
+// newOwner returns the member that has taken over the keys with hash by joining, or Self. It comes
 // before this node on every ring, so it never waits for this node's load of such a key.
 func (g *Group) newOwner(hash uint64) *peers.Peer {
-	if v := g.members.View(); v.Lends() && v.IsOnRing(nil) {
+	if v := g.members.View(); v.Lends() && v.IsOnRing(peers.Self) {
 		return v.Owner(hash)
 	}
-	return nil
+	return peers.Self
 }
 
 // rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster

@@ -106,7 +106,7 @@ func (g *Group) toldAsStrays(v *peers.View, hash uint64) []string {
 func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
 	hadStray := held && !v.Holds(hash, g.Cache.Replicas) && !g.Cache.NeedsBackup(hash)
 	if hadStray || g.Cache.IsHandingOver() {
-		members = peers.Without(v.Holders(hash, g.Cache.Replicas), []*peers.Peer{nil})
+		members = peers.WithoutSelf(v.Holders(hash, g.Cache.Replicas))
 	}
 	if v.Holds(hash, v.MostReplicas(g.Cache.Replicas)) || g.Tenure.IsJoining() || len(g.Log.Unaware()) > 0 {
 		members = append(members, peers.Without(g.withStrays(v, hash), members)...)

@@ -146,16 +146,16 @@ func (g *Group) tellBackups(ctx context.Context, v *peers.View, hash uint64, app
 // within its replicas, and else forgets the key. The next member takes the place of one that does
 // not have the group.
 func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, applied transport.Request) toldHolders {
-	result := toldHolders{told: []*peers.Peer{nil}}
+	result := toldHolders{told: []*peers.Peer{peers.Self}}
 	holders := v.First(hash, g.audience(v).First(v, hash))
 	for i := 0; i < len(holders); i++ {
 		var version uint64
 		var err error
 		began := g.Slow.Now()
 		switch p := holders[i]; {
-		case p == nil && g.Handoff.IsLeaving():
+		case p.IsSelf() && g.Handoff.IsLeaving():
 			continue
-		case p == nil:
+		case p.IsSelf():
 		case result.holding < v.ReplicasOf(p, g.Cache.Replicas):
 			if version, err = g.SendOrRemove(ctx, p, applied); err != nil && applied.Op == transport.Set {
 				g.Handoff.Missed(g.Cache, p, strings.Clone(applied.Key))

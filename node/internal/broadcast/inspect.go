@@ -14,7 +14,7 @@ func (g *Group) WouldTell(hash uint64, has func(member string) bool) []string {
 	told := v.First(hash, g.audience(v).First(v, hash))
 	var lacking []*peers.Peer
 	for i := 0; i < len(told); i++ {
-		if told[i] != nil && !has(told[i].Name) {
+		if !told[i].IsSelf() && !has(told[i].Name) {
 			lacking = append(lacking, told[i])
 			told = v.First(hash, len(told)+1)
 		}
@@ -36,7 +36,7 @@ func (g *Group) WouldPassOn(key string) []string {
 
 func namesOf(members []*peers.Peer) (names []string) {
 	for _, p := range members {
-		if p != nil {
+		if !p.IsSelf() {
 			names = append(names, p.Name)
 		}
 	}

@@ -49,7 +49,7 @@ func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loade
 // silent member counts only if this one may have held the key.
 func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, removal *transport.Request) bool {
 	v := g.view()
-	members := peers.Without(g.audience(v).Lasting(v, hash), []*peers.Peer{nil})
+	members := peers.WithoutSelf(g.audience(v).Lasting(v, hash))
 	ctx, cancel := context.WithTimeout(ctx, outdatedPatience)
 	defer cancel()
 	var found, silent atomic.Bool
@@ -78,7 +78,7 @@ func (g *Group) tellOutdated(ctx context.Context, hash uint64, removal transport
 		ctx, cancel := context.WithTimeout(g.Context, order.TellTimeout)
 		defer cancel()
 		v := g.view()
-		members := peers.Without(g.audience(v).Others(v, hash), []*peers.Peer{nil})
+		members := peers.WithoutSelf(g.audience(v).Others(v, hash))
 		_, _ = g.tellOthers(ctx, v, members, removal) // a member that has missed it gets it from the log
 	}
 	if !g.Tasks.Go(tell) {

@@ -170,7 +170,7 @@ func (g *Group) revokeUnreached() {
 // before the removal, and orders no write until that is over.
 func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
 	g.Store.KeyState.Hold(prefix, id)
-	holding = make([]*peers.Peer, len(v.Others)+1) // nil is this member
+	holding = make([]*peers.Peer, len(v.Others)) // nil for those that do not
 	task.Each(len(v.Others), func(i int) {
 		defer g.waited(v.Others[i], slow.RemoveAll, g.Slow.Now())
 		resp, err := v.Others[i].Do(ctx, &transport.Request{
@@ -181,5 +181,5 @@ func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint6
 			holding[i] = v.Others[i]
 		}
 	})
-	return holding
+	return append(holding, peers.Self)
 }

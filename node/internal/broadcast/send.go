@@ -39,9 +39,9 @@ func (g *Group) sendEach(members []*peers.Peer, why slow.Reason, send func(*peer
 	return slices.Max(append(versions, 0)), order.Merge(errs...)
 }
 
-// waited notes that a write has waited for a peer since a time, unless p is nil.
+// waited notes that a write has waited for a peer since a time, unless that is Self.
 func (g *Group) waited(p *peers.Peer, why slow.Reason, since slow.Time) {
-	if p != nil {
+	if !p.IsSelf() {
 		g.Slow.Waited(p.Name, why, since)
 	}
 }
@@ -56,10 +56,10 @@ func (g *Group) SendOrRemove(ctx context.Context, p *peers.Peer, write transport
 	return version, err
 }
 
-// send makes a write at a peer, or here if p is nil. It returns the version of the write, or a
+// send makes a write at a member, which may be Self. It returns the version of the write, or a
 // newer one that the member knows. It fails with an *order.UnreachableError or an *order.Refusal.
 func (g *Group) send(ctx context.Context, p *peers.Peer, r transport.Request) (uint64, error) {
-	if p == nil {
+	if p.IsSelf() {
 		version, _, err := g.Apply(ctx, &r)
 		return version, err
 	}

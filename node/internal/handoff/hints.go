@@ -160,7 +160,7 @@ func (m *Manager) hint(g *Group, p *peers.Peer, key string) (noted bool) {
 func (m *Manager) Misplaced(g *Group, hash uint64, key string) {
 	m.ExpectStray(g.Store, hash)
 	for _, p := range g.Members.View().Holders(hash, g.Replicas) {
-		if p != nil {
+		if !p.IsSelf() {
 			m.hint(g, p, key)
 		}
 	}

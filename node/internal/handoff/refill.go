@@ -58,8 +58,8 @@ func (m *Manager) refill(ctx context.Context, g *Group, pace *rate.Limiter) {
 // them, it returns all holders, because the entry is demoted once it was sent.
 func (t *transfer) refilled(hash uint64) []*peers.Peer {
 	holders := t.change.To.Holders(hash, t.group.Replicas)
-	all := t.refills[Everyone] || !slices.Contains(holders, nil)
-	return slices.DeleteFunc(holders, func(p *peers.Peer) bool { return p == nil || !all && !t.refills[p.Name] })
+	all := t.refills[Everyone] || !slices.Contains(holders, peers.Self)
+	return slices.DeleteFunc(holders, func(p *peers.Peer) bool { return p.IsSelf() || (!all && !t.refills[p.Name]) })
 }
 
 func (h *hints) addRefills(members map[string]bool) {

@@ -33,7 +33,7 @@ func (m *Manager) ExpectStray(s *visibility.Store, hash uint64) {
 	}
 	s.MarkStrays()
 	for _, p := range s.Members.View().Holders(hash, s.Replicas) {
-		if p != nil {
+		if !p.IsSelf() {
 			s.Tenure.AnnounceMisplaced(tenure.ID(p.ID))
 		}
 	}
@@ -48,7 +48,7 @@ func (g *Group) AwaitHolders(ctx context.Context, hash uint64) {
 		return
 	}
 	for _, p := range g.Members.View().Holders(hash, g.Replicas) {
-		if p != nil {
+		if !p.IsSelf() {
 			g.Tenure.AwaitHeard(ctx, tenure.ID(p.ID))
 		}
 	}

@@ -65,7 +65,7 @@ func (t *transfer) sendToSuccessors(ctx context.Context, h held) sendResult {
 			break
 		}
 		switch {
-		case p == nil: // the ring is empty, because all others are leaving too
+		case p.IsSelf(): // the ring is empty, because all others are leaving too
 		case have >= v.ReplicasOf(p, replicas):
 			have++ // it is no holder in this place
 		case best == taken && t.change.WasOwner(p, hash, replicas):

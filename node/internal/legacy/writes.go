@@ -7,6 +7,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -64,7 +65,7 @@ func (g Group) forwardUnordered(ctx context.Context, r transport.Request, versio
 		return newest, err
 	}
 	r.Version = newest
-	_, err = g.SendOrRemove(ctx, nil, r)
+	_, err = g.SendOrRemove(ctx, peers.Self, r)
 	_, missed := g.Forward(ctx, r, newest, true, true)
 	return newest, order.Merge(err, missed)
 }

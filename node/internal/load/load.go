@@ -204,7 +204,7 @@ func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.K
 		if out, ok := l.peekAt(ctx, hash, key, kind, holders); ok {
 			return out, true
 		}
-		if now := l.Members.View(); now.Term() != v.Term() && slices.ContainsFunc(holders, now.Lacks) {
+		if now := l.Members.View(); !now.HasSameOwners(v) && slices.ContainsFunc(holders, now.Lacks) {
 			holders = l.HoldersElsewhere(now, hash)
 			continue
 		}
@@ -369,7 +369,7 @@ func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, 
 func (l *Loader) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (keystate.Outcome, bool) {
 	owner := l.Members.View().Owner(hash)
 	switch {
-	case owner == nil:
+	case owner.IsSelf():
 		return keystate.Outcome{}, false
 	case l.HasOrigin:
 		return l.peekAt(ctx, hash, key, kind, []*peers.Peer{owner})

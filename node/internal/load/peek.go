@@ -32,7 +32,7 @@ func (l *Loader) RingChanged(lost bool) {
 // node for one. If another node owns them, the rings differ, and that node is asked. This node
 // never forwards a request, so it only peeks there. Otherwise they are the previous owners.
 func (l *Loader) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
-	if owner := v.Owner(hash); owner != nil {
+	if owner := v.Owner(hash); !owner.IsSelf() {
 		return []*peers.Peer{owner}
 	}
 	return l.PreviousOwners(v, hash)
@@ -261,7 +261,7 @@ func (l *Loader) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
 
 // nearby returns the peers that are next on the ring for the keys with hash, and those that leave.
 func nearby(v *peers.View, hash uint64) []*peers.Peer {
-	return peers.Without(append(v.First(hash, peers.MaxPreviousOwners+1), v.Leaving()...), []*peers.Peer{nil})
+	return peers.WithoutSelf(append(v.First(hash, peers.MaxPreviousOwners+1), v.Leaving()...))
 }
 
 // peekEverywhere asks all peers that may hold a key, after those that were the likeliest. It goes

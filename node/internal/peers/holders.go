@@ -25,7 +25,7 @@ func (v *View) First(hash uint64, count int) []*Peer {
 // AppendFirst appends the First to dst, so that a caller can avoid an allocation.
 func (v *View) AppendFirst(dst []*Peer, hash uint64, count int) []*Peer {
 	if v.Ring.Len() == 0 {
-		return append(dst, nil)
+		return append(dst, Self)
 	}
 	var few [usualReplicas]int
 	for _, owner := range v.Ring.Owners(few[:0], hash, count) {
@@ -58,9 +58,9 @@ func (v *View) appendHolders(dst []*Peer, hash uint64, replicas int) []*Peer {
 	return dst
 }
 
-// ReplicasOf returns the number of replicas that a peer has, or this node if p is nil.
+// ReplicasOf returns the number of replicas that a member has, which may be Self.
 func (v *View) ReplicasOf(p *Peer, replicas int) int {
-	if p == nil {
+	if p.IsSelf() {
 		return replicas
 	}
 	return cmp.Or(v.differing[p.ID], replicas)

@@ -18,17 +18,18 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Peer is another member as a View knows it. Among the holders of a key, nil is this member.
+// Peer is a member as a View knows it: another one, or Self. A nil *Peer is no member.
 type Peer struct {
 	Member
 	*state
 }
 
-// Self returns what stands for this member among the holders of a key.
-func Self() *Peer { return nil }
+// Self stands for this member among the holders of a key. It has no name and no connection, so
+// only IsSelf may be called on it.
+var Self = new(Peer)
 
-// IsSelf reports whether a holder is this member. No other method may be called on that.
-func (p *Peer) IsSelf() bool { return p == nil }
+// IsSelf reports whether a holder is this member.
+func (p *Peer) IsSelf() bool { return p == Self }
 
 // state is the connection to one process of a member, and what was learned about it. Views come and
 // go; the state stays until the process is no longer a member.

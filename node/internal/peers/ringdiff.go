@@ -17,7 +17,7 @@ func (d RingDiff) MovesKeys() bool {
 	}
 	for i, p := range d.To.owners {
 		was := d.From.owners[i]
-		if p != nil && was != nil && (p.boot != was.boot || d.To.differing[p.ID] != d.From.differing[p.ID]) {
+		if !p.IsSelf() && !was.IsSelf() && (p.boot != was.boot || d.To.differing[p.ID] != d.From.differing[p.ID]) {
 			return true
 		}
 	}
@@ -37,11 +37,12 @@ func (d RingDiff) NewOwners(hash uint64, replicas int, hasOrigin bool) []*Peer {
 	var few [2 * usualReplicas]*Peer
 	before := d.From.appendHolders(few[:0:usualReplicas], hash, replicas)
 	now := d.To.appendHolders(few[usualReplicas:usualReplicas], hash, replicas)
-	held, holds := d.From.IsOnRing(nil) && slices.Contains(before, nil), slices.Contains(now, nil)
+	held := d.From.IsOnRing(Self) && slices.Contains(before, Self)
+	holds := slices.Contains(now, Self)
 	misplaced := !held && !holds
 	var owners []*Peer
 	for _, p := range now {
-		if p != nil && (misplaced || !slices.ContainsFunc(before, p.isSameAs)) {
+		if !p.IsSelf() && (misplaced || !slices.ContainsFunc(before, p.isSameAs)) {
 			owners = append(owners, p)
 		}
 	}
@@ -60,14 +61,14 @@ func (d RingDiff) WasOwner(p *Peer, hash uint64, replicas int) bool {
 
 // isSameAs reports whether a member of another view is the same process.
 func (p *Peer) isSameAs(other *Peer) bool {
-	return other != nil && other.Name == p.Name && other.boot == p.boot
+	return !other.IsSelf() && other.Name == p.Name && other.boot == p.boot
 }
 
 // isSender reports whether this node is the first of the previous holders that is still on the
 // ring, or whether none of them is.
 func (d RingDiff) isSender(before []*Peer) bool {
 	for _, was := range before {
-		if was == nil {
+		if was.IsSelf() {
 			return true
 		}
 		if i := d.To.Ring.Index(was.Name); i >= 0 && was.isSameAs(d.To.owners[i]) {

@@ -78,7 +78,7 @@ func (s *Set) Init(cfg Config) {
 	s.cfg, s.changed = cfg, make(chan struct{})
 	s.failures, s.unreached = make(map[string]failure), make(map[processKey]time.Time)
 	ring := hashring.New(hashring.Member{Name: cfg.Self.Name, Weight: cfg.Self.Weight, Zone: cfg.Self.Zone})
-	s.view.Store(&View{Me: cfg.Self, Members: []Member{cfg.Self}, Ring: ring, owners: []*Peer{nil}})
+	s.view.Store(&View{Me: cfg.Self, Members: []Member{cfg.Self}, Ring: ring, owners: []*Peer{Self}})
 }
 
 // SetCluster is called once the node gossips.

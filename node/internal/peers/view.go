@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -35,7 +36,7 @@ type Member struct {
 }
 
 // View is what a node knows of the cluster at one moment. It is immutable, and replaced as a whole.
-// In its lists of peers, this node is nil.
+// In its lists of peers, this node is Self.
 type View struct {
 	Serial uint64    // grows with each view of the Set
 	Since  time.Time // when it was made
@@ -74,18 +75,14 @@ type View struct {
 	most      int            // the highest of these among the Others
 }
 
-// Term is a time in which the owners of a group's keys stay the same. Terms can be compared. A term
-// never comes back, even if an equal ring does.
-type Term struct {
-	ring    *hashring.Ring
-	changes uint64
+// HasSameOwners reports whether all keys have had the same owners from one view to the other. It is
+// false if the ring has changed and changed back between them.
+func (v *View) HasSameOwners(other *View) bool {
+	return v.Ring == other.Ring && v.changes == other.changes
 }
 
-// Term returns the term of the view.
-func (v *View) Term() Term { return Term{v.Ring, v.changes} }
-
 // Lacks reports whether a peer is known not to have the group whose view this is.
-func (v *View) Lacks(p *Peer) bool { return p != nil && v.lacking[p.state] }
+func (v *View) Lacks(p *Peer) bool { return v.lacking[p.state] }
 
 // Lacking yields the names of the peers for which Lacks is true.
 func (v *View) Lacking(yield func(name string) bool) {
@@ -104,9 +101,9 @@ func (v *View) HasUnknownReplicas(replicas int) bool {
 		slices.ContainsFunc(v.Others, func(p *Peer) bool { return v.Lacks(p) && p.Zone != "" })
 }
 
-// IsOnRing reports whether a peer is on the ring, or this node if p is nil.
+// IsOnRing reports whether a member is on the ring. It may be Self.
 func (v *View) IsOnRing(p *Peer) bool {
-	if p == nil {
+	if p.IsSelf() {
 		return v.self >= 0
 	}
 	return v.Ring.Index(p.Name) >= 0
@@ -121,12 +118,12 @@ func (v *View) Owns(hash uint64) bool {
 	return owner == v.self || owner < 0
 }
 
-// Owner returns the peer that owns the keys with hash, or nil if this node does.
+// Owner returns the member that owns the keys with hash, which may be Self.
 func (v *View) Owner(hash uint64) *Peer {
 	if owner := v.Ring.Owner(hash); owner >= 0 && owner != v.self {
 		return v.owners[owner]
 	}
-	return nil
+	return Self
 }
 
 // PreviousOwners returns peers that may still hold the keys with hash, because the ring has changed
@@ -136,7 +133,8 @@ func (v *View) PreviousOwners(hash uint64) []*Peer {
 	var owners []*Peer
 	var few [MaxPreviousOwners]int
 	add := func(p *Peer) {
-		if p != nil && !v.Lacks(p) && len(owners) < MaxPreviousOwners && !slices.Contains(owners, p) {
+		mayHold := p != nil && !p.IsSelf() && !v.Lacks(p)
+		if mayHold && len(owners) < MaxPreviousOwners && !slices.Contains(owners, p) {
 			owners = append(owners, p)
 		}
 	}
@@ -203,7 +201,7 @@ func (v *View) has(p *Peer) bool {
 }
 
 // Everyone returns all members that may hold something, with this node.
-func (v *View) Everyone() []*Peer { return append([]*Peer{nil}, v.Others...) }
+func (v *View) Everyone() []*Peer { return append([]*Peer{Self}, v.Others...) }
 
 // Reached returns the number of members that others can reach.
 func (v *View) Reached() int {
@@ -220,7 +218,7 @@ func (v *View) Reached() int {
 func (v *View) findOwners(self string) {
 	v.owners, v.self = nil, -1
 	for i, m := range v.Ring.Members() {
-		v.owners = append(v.owners, v.Find(m.Name))
+		v.owners = append(v.owners, cmp.Or(v.Find(m.Name), Self))
 		if m.Name == self {
 			v.self = i
 		}
@@ -292,3 +290,6 @@ func Difference(a, b []hashring.Member) []hashring.Member {
 func Without(all, some []*Peer) []*Peer {
 	return slices.DeleteFunc(all, func(p *Peer) bool { return slices.Contains(some, p) })
 }
+
+// WithoutSelf removes this member from a list, in place.
+func WithoutSelf(all []*Peer) []*Peer { return slices.DeleteFunc(all, (*Peer).IsSelf) }

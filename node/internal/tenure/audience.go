@@ -71,7 +71,7 @@ func (a *Audience) Backups(v *peers.View, hash uint64, replicas int) (names []st
 	holders := v.Holders(hash, replicas)
 	for _, f := range a.former {
 		isFormer := func(p *peers.Peer) bool {
-			if p == nil {
+			if p.IsSelf() {
 				return f.ring().Index(a.self) >= 0
 			}
 			return f.ring().Index(p.Name) >= 0

@@ -96,5 +96,5 @@ func (s *Store) IsOutlived(key string, version uint64) bool {
 	}
 	hash, most := s.Space.Hash(key), s.InPlaceFor()
 	owner := s.Members.View().Owner(hash)
-	return owner != nil && s.IsElsewhere(hash) && s.Clock.Since(version) > most && s.Tenure.Unheard(tenure.ID(owner.ID)) > most
+	return !owner.IsSelf() && s.IsElsewhere(hash) && s.Clock.Since(version) > most && s.Tenure.Unheard(tenure.ID(owner.ID)) > most
 }

@@ -81,7 +81,7 @@ func (z *Zones) NoteView(v *peers.View) {
 // limitReplicas limits the Store's replicas if this member's zone gets more of them than another.
 func (z *Zones) limitReplicas(v *peers.View, loads []hashring.ZoneLoad) {
 	own := slices.IndexFunc(loads, func(l hashring.ZoneLoad) bool { return l.Zone == v.Me.Zone })
-	if own < 0 || !v.IsOnRing(nil) || loads[own].Load <= evenLoad*leastLoad(loads) {
+	if own < 0 || !v.IsOnRing(peers.Self) || loads[own].Load <= evenLoad*leastLoad(loads) {
 		z.Store.LimitReplicas(0, nil)
 		return
 	}
