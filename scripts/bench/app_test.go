@@ -33,12 +33,14 @@ type App struct {
 	client    client
 	replica   *replica // nil unless the App is part of a shop
 	generator atomic.Pointer[generator]
+	writes    atomic.Pointer[writeHistory] // nil in a shop, which has a ledger
 	profile   *os.File
 }
 
 // Setup says which cache an App uses.
 type Setup struct {
 	Client  string   // the name of a system
+	Name    string   // of an embedded node; if empty, its address
 	IP      string   // of the App's host
 	Servers []string // that the client connects to
 	Members []string // the HTTP addresses of the servers, if they are members of p2pcache
@@ -60,6 +62,7 @@ type Share struct{ Index, Of, Callers int }
 // Tally says what has happened in some turns.
 type Tally struct {
 	Operations, Gets, Hits int
+	Stale                  int // hits that returned a value older than a confirmed write
 	Updates                int // of a shop's products
 
 	// These are of the requests at a fixed rate. A shop's updates are only in the second.
@@ -68,6 +71,7 @@ type Tally struct {
 
 func (t *Tally) add(other Tally) {
 	t.Operations, t.Gets, t.Hits = t.Operations+other.Operations, t.Gets+other.Gets, t.Hits+other.Hits
+	t.Stale += other.Stale
 	t.Updates += other.Updates
 	t.Latencies = append(t.Latencies, other.Latencies...)
 	t.UpdateLatencies = append(t.UpdateLatencies, other.UpdateLatencies...)
@@ -125,7 +129,7 @@ func (a *App) Open(s Setup, address *string) error {
 		}
 		a.client, *address = limitClient{m}, m.Addr()
 	case "groupcache":
-		c, err := newGroupcacheClient(s, func(i int) []byte { return a.newCaller().value(i) })
+		c, err := newGroupcacheClient(s, func(i int) []byte { return a.newCaller().value(i, 0) })
 		if err != nil {
 			return err
 		}
@@ -205,6 +209,13 @@ func (a *App) Use(t Traffic, _ *struct{}) error {
 	return nil
 }
 
+// ShareWrites maps the writeHistory of the Traffic from a file. It must follow Use.
+func (a *App) ShareWrites(file string, _ *struct{}) error {
+	h, err := mapWriteHistory(file, a.generator.Load().Keys)
+	a.writes.Store(h)
+	return err
+}
+
 // Fill sets some keys, and fails unless it finds each of them then.
 func (a *App) Fill(s Share, _ *struct{}) error {
 	_, loads := a.client.(*groupcacheClient)
@@ -217,7 +228,7 @@ func (a *App) Fill(s Share, _ *struct{}) error {
 			c := a.newCaller()
 			for i := s.Index + n*s.Of; i < c.Keys && err == nil; i += s.Of * s.Callers {
 				if !loads {
-					err = c.client.set(context.Background(), c.keys[i], c.value(i), c.TTL)
+					err = c.set(i)
 				}
 				if err == nil {
 					err = c.find(i)
@@ -334,7 +345,7 @@ type requester interface {
 
 func (a *App) newRequester() requester {
 	if a.replica != nil {
-		return &visitor{generator: a.generator.Load(), replica: a.replica}
+		return a.replica.newVisitor(a.generator.Load())
 	}
 	return a.newCaller()
 }
@@ -343,18 +354,21 @@ func (a *App) newRequester() requester {
 type caller struct {
 	*generator
 	client client
+	writes *writeHistory
 	buffer []byte
 	tally  Tally
 }
 
-func (a *App) newCaller() *caller { return &caller{generator: a.generator.Load(), client: a.client} }
+func (a *App) newCaller() *caller {
+	return &caller{generator: a.generator.Load(), client: a.client, writes: a.writes.Load()}
+}
 
 func (c *caller) counts() Tally { return c.tally }
 
 // value returns a new value for key i, which is valid until the next call.
-func (c *caller) value(i int) []byte {
+func (c *caller) value(i int, stamp uint32) []byte {
 	c.buffer = slices.Grow(c.buffer[:0], c.ValueBytes)
-	c.buffer = append(binary.LittleEndian.AppendUint64(c.buffer, rand.Uint64()), c.body(i)...)
+	c.buffer = append(binary.LittleEndian.AppendUint64(c.buffer, uint64(stamp)), c.body(i)...)
 	return c.buffer
 }
 
@@ -369,7 +383,7 @@ func (c *caller) find(i int) error {
 // checkRemove fails if a key is still there after a delete. Such a cache would have more hits.
 func (c *caller) checkRemove(key string) error {
 	ctx := context.Background()
-	if err := errors.Join(c.client.set(ctx, key, c.value(0), c.TTL), c.client.remove(ctx, key)); err != nil {
+	if err := errors.Join(c.client.set(ctx, key, c.value(0, 0), c.TTL), c.client.remove(ctx, key)); err != nil {
 		return err
 	}
 	value, err := c.client.get(ctx, key)
@@ -381,31 +395,78 @@ func (c *caller) checkRemove(key string) error {
 
 // request makes a random request. No set follows a miss, because the weights include those sets.
 func (c *caller) request() error {
-	ctx, i := context.Background(), c.draw()
+	i := c.draw()
 	c.tally.Operations++
 	switch n := rand.IntN(c.Get + c.Set + c.Delete + c.Add + c.Swap); {
 	case n < c.Get:
-		value, err := c.client.get(ctx, c.keys[i])
-		return c.count(i, value, err)
+		return c.get(i)
 	case n < c.Get+c.Set:
-		return c.client.set(ctx, c.keys[i], c.value(i), c.TTL)
+		return c.set(i)
 	case n < c.Get+c.Set+c.Delete:
-		return c.client.remove(ctx, c.keys[i])
+		return c.remove(i)
 	case n < c.Get+c.Set+c.Delete+c.Add: // of a new key, because all others would refuse it
-		return c.client.add(ctx, c.key(1<<56|rand.Uint64N(1<<56)), c.value(i), c.TTL)
+		return c.client.add(context.Background(), c.key(1<<56|rand.Uint64N(1<<56)), c.value(i, 0), c.TTL)
 	}
-	old, err := c.client.swap(ctx, c.keys[i], c.value(i), c.TTL)
-	if old != nil {
-		c.tally.Operations++
-	}
-	return c.count(i, old, err)
+	return c.swap(i)
 }
 
-// count counts a get of key i, and verifies its value.
-func (c *caller) count(i int, value []byte, err error) error {
-	if c.tally.Gets++; err != nil || value == nil {
+func (c *caller) get(i int) error {
+	confirmed := c.writes.lastConfirmed(i)
+	value, err := c.client.get(context.Background(), c.keys[i])
+	if err != nil {
 		return err
 	}
+	return c.count(i, value, confirmed)
+}
+
+func (c *caller) set(i int) error {
+	number := c.writes.begin()
+	if err := c.client.set(context.Background(), c.keys[i], c.value(i, number), c.TTL); err != nil {
+		return err
+	}
+	c.writes.confirm(i, number)
+	return nil
+}
+
+func (c *caller) remove(i int) error {
+	number := c.writes.begin()
+	if err := c.client.remove(context.Background(), c.keys[i]); err != nil {
+		return err
+	}
+	c.writes.confirm(i, number)
+	return nil
+}
+
+func (c *caller) swap(i int) error {
+	confirmed := c.writes.lastConfirmed(i)
+	number := c.writes.begin()
+	result, err := c.client.swap(context.Background(), c.keys[i], c.value(i, number), c.TTL)
+	if err != nil {
+		return err
+	}
+	if result.swapped {
+		c.writes.confirm(i, number)
+	}
+	if result.old != nil {
+		c.tally.Operations++
+	}
+	return c.count(i, result.old, confirmed)
+}
+
+// count counts a get of key i that began after a confirmed write, and verifies its value. A miss is
+// never stale, because a cache may drop any value.
+func (c *caller) count(i int, value []byte, confirmed uint32) error {
+	c.tally.Gets++
+	if value == nil {
+		return nil
+	}
 	c.tally.Hits++
-	return c.verify(i, value)
+	if err := c.verify(i, value); err != nil {
+		return err
+	}
+	stamp := uint32(binary.LittleEndian.Uint64(value))
+	if c.writes.isStale(stamp, confirmed) {
+		c.tally.Stale++
+	}
+	return nil
 }

@@ -29,8 +29,13 @@ type client interface {
 	set(ctx context.Context, key string, value []byte, ttl time.Duration) error
 	add(ctx context.Context, key string, value []byte, ttl time.Duration) error
 	remove(ctx context.Context, key string) error
-	// swap gets a value, and replaces it unless it has changed since. It returns the old value.
-	swap(ctx context.Context, key string, value []byte, ttl time.Duration) ([]byte, error)
+	// swap gets a value, and replaces it unless it has changed since.
+	swap(ctx context.Context, key string, value []byte, ttl time.Duration) (swapResult, error)
+}
+
+type swapResult struct {
+	old     []byte // nil if the key is missing
+	swapped bool
 }
 
 // except returns nil for some errors.
@@ -49,7 +54,9 @@ type nodeClient struct {
 }
 
 func newNodeClient(s Setup) (*nodeClient, error) {
-	n, err := node.New(node.Config{Listen: s.IP + ":0", Gossip: s.IP + ":0", Secret: []byte(s.Secret), Insecure: true})
+	n, err := node.New(node.Config{
+		Name: s.Name, Listen: s.IP + ":0", Gossip: s.IP + ":0", Secret: []byte(s.Secret), Insecure: true,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -76,12 +83,12 @@ func (c *nodeClient) add(ctx context.Context, key string, value []byte, ttl time
 
 func (c *nodeClient) remove(ctx context.Context, key string) error { return c.group.Remove(ctx, key) }
 
-func (c *nodeClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) ([]byte, error) {
+func (c *nodeClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) (swapResult, error) {
 	old, err := c.group.GetItem(ctx, key)
 	if err == nil {
 		_, err = c.group.Update(ctx, key, node.Update{Op: node.Put, Data: value, TTL: ttl, CAS: old.CAS})
 	}
-	return old.Data, except(err, node.ErrNotFound, node.ErrConflict)
+	return swapResult{old.Data, err == nil}, except(err, node.ErrNotFound, node.ErrConflict)
 }
 
 // bareProtocol is the system that shows how fast embedded nodes could be: see package limit.
@@ -103,12 +110,12 @@ func (c limitClient) add(ctx context.Context, key string, value []byte, ttl time
 
 func (c limitClient) remove(ctx context.Context, key string) error { return c.set(ctx, key, nil, 0) }
 
-func (c limitClient) swap(_ context.Context, key string, value []byte, _ time.Duration) ([]byte, error) {
+func (c limitClient) swap(_ context.Context, key string, value []byte, _ time.Duration) (swapResult, error) {
 	old := c.Get(key)
 	if old != nil {
 		c.Set(key, value)
 	}
-	return old, nil
+	return swapResult{old, old != nil}, nil
 }
 
 // shardingClient speaks memcached's protocol, and picks a server by the key's hash.
@@ -138,14 +145,15 @@ func (c shardingClient) remove(_ context.Context, key string) error {
 	return except(c.Delete(key), memcache.ErrCacheMiss)
 }
 
-func (c shardingClient) swap(_ context.Context, key string, value []byte, ttl time.Duration) ([]byte, error) {
+func (c shardingClient) swap(_ context.Context, key string, value []byte, ttl time.Duration) (swapResult, error) {
 	item, err := c.Get(key)
 	if err != nil {
-		return nil, except(err, memcache.ErrCacheMiss)
+		return swapResult{}, except(err, memcache.ErrCacheMiss)
 	}
 	old := item.Value
 	item.Value, item.Expiration = value, int32(ttl.Seconds())
-	return old, except(c.CompareAndSwap(item), memcache.ErrCASConflict, memcache.ErrCacheMiss)
+	err = c.CompareAndSwap(item)
+	return swapResult{old, err == nil}, except(err, memcache.ErrCASConflict, memcache.ErrCacheMiss)
 }
 
 // redisClient is Redis behind the client-side cache of rueidis, with the default settings.
@@ -175,13 +183,14 @@ func (c redisClient) remove(ctx context.Context, key string) error {
 	return c.Do(ctx, c.B().Del().Key(key).Build()).Error()
 }
 
-func (c redisClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) ([]byte, error) {
+func (c redisClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) (swapResult, error) {
 	old, err := c.get(ctx, key)
 	if err != nil || len(old) < stampBytes {
-		return old, err
+		return swapResult{old: old}, err
 	}
 	args := []string{string(old[:stampBytes]), rueidis.BinaryString(value), strconv.Itoa(int(ttl.Seconds()))}
-	return old, swapScript.Exec(ctx, c.Client, []string{key}, args).Error()
+	swapped, err := swapScript.Exec(ctx, c.Client, []string{key}, args).AsBool()
+	return swapResult{old, swapped}, err
 }
 
 // redisShards is the system with as many Redis servers as members.
@@ -223,7 +232,7 @@ func (c shardsClient) remove(ctx context.Context, key string) error {
 	return c.shard(key).remove(ctx, key)
 }
 
-func (c shardsClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) ([]byte, error) {
+func (c shardsClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) (swapResult, error) {
 	return c.shard(key).swap(ctx, key, value, ttl)
 }
 

@@ -1,3 +1,5 @@
+//go:build !release
+
 package bench
 
 import (
@@ -162,11 +164,4 @@ func (m *hitMember) fillGroup(b *testing.B) (owned, others []string) {
 		}
 	}
 	return owned, others
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

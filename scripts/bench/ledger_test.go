@@ -1,15 +1,13 @@
+//go:build !release
+
 package bench
 
 import (
-	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"unsafe"
-
-	"golang.org/x/sys/unix"
 )
 
 // ledger knows which updates of a shop have finished. All its replicas map it from one file, so
@@ -45,20 +43,8 @@ func (u *lastUpdate) outdates(version, finished uint32) bool {
 
 // mapLedger maps a file until the process ends. It creates the file if that is missing.
 func mapLedger(file string) (*ledger, error) {
-	const size = unsafe.Sizeof(ledger{})
-	f, err := os.OpenFile(file, os.O_RDWR|os.O_CREATE, 0o600)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	if err := f.Truncate(int64(size)); err != nil {
-		return nil, err
-	}
-	memory, err := unix.Mmap(int(f.Fd()), 0, int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
-	if err != nil {
-		return nil, fmt.Errorf("map %s: %w", file, err)
-	}
-	return (*ledger)(unsafe.Pointer(unsafe.SliceData(memory))), nil
+	memory, err := mapFile(file, unsafe.Sizeof(ledger{}))
+	return (*ledger)(memory), err
 }
 
 // finish is called when the database has a change, and the cache has confirmed its removals. If a

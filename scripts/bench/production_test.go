@@ -33,6 +33,7 @@ var (
 	concurrencyFlag = flag.Int("concurrency", 48, "callers of all programs together, in production and mixed workloads")
 	warmUpFlag      = flag.Duration("warm-up", 700*time.Millisecond, "of each system, before each production or mixed workload")
 	rateFlag        = flag.Float64("rate", 2000, "requests a second of all programs together, for the p99")
+	roundFlag       = flag.Int("round", 1, "number of the round, which decides the owners of the keys in production and mixed workloads")
 )
 
 // secret is that of the embedded nodes, or empty.
@@ -42,7 +43,8 @@ func init() {
 	// This is no flag.Bool, because bench.sh passes a value as an argument of its own.
 	flag.Func("secret", "true gives the embedded nodes of production workloads a secret", func(text string) error {
 		wanted, err := strconv.ParseBool(text)
-		if secret = ""; wanted {
+		secret = ""
+		if wanted {
 			secret = rand.Text()
 		}
 		return err
@@ -105,7 +107,9 @@ func compareProduction(b *testing.B, mode string, members int, rtt time.Duration
 		for _, t := range workloads {
 			systems := all
 			if t.Name == readsOnly && takesPart("groupcache") {
-				systems = append(slices.Clone(all), deploy(b, hosts, "groupcache", mode, members, setup))
+				d := &deployment{name: "groupcache"}
+				d.deploy(b, hosts, mode, members, setup)
+				systems = append(slices.Clone(all), d)
 			}
 			b.Run("workload="+t.Name, func(b *testing.B) { compareTraffic(b, systems, t, *rateFlag) })
 		}
@@ -168,38 +172,54 @@ func measureLatencies(all []*measurement, rate float64) {
 // deployment is the processes of one system.
 type deployment struct {
 	name                string
+	baseline            string // the program of another build; empty for this one
 	onLoopback          bool
 	seed                string // the gossip address of a server of p2pcache
 	apps                []*rpc.Client
 	appPIDs, serverPIDs []int
 }
 
-func deployAll(b *testing.B, hosts *network, mode string, members int, setup Setup) (all []*deployment) {
-	names := []string{p2pcache, "memcached"}
+func deployAll(b *testing.B, hosts *network, mode string, members int, setup Setup) []*deployment {
+	systems := []*deployment{{name: p2pcache}}
+	rivals := []string{"memcached"}
 	if mode == embedded {
-		names = []string{p2pcache, baseline, "memcached", "rueidis", redisShards, bareProtocol}
+		for _, build := range baselines() {
+			systems = append(systems, &deployment{name: build.name, baseline: build.program})
+		}
+		rivals = append(rivals, "rueidis", redisShards, bareProtocol)
 	}
-	for _, name := range names {
-		if takesPart(name) || name == baseline && *baselineFlag != "" {
-			all = append(all, deploy(b, hosts, name, mode, members, setup))
+	for _, name := range rivals {
+		if takesPart(name) {
+			systems = append(systems, &deployment{name: name})
 		}
 	}
-	return all
+	for _, d := range systems {
+		d.deploy(b, hosts, mode, members, setup)
+	}
+	return systems
 }
 
-func deploy(b *testing.B, hosts *network, name, mode string, members int, setup Setup) *deployment {
-	d, program, apps := &deployment{name: name, onLoopback: hosts == nil}, os.Args[0], members
-	setup.Client = name
-	if name == baseline {
-		program, setup.Client = *baselineFlag, p2pcache
+// memberName fixes a member's place on the ring. The default name has a random port, which would
+// give two clusters of one round different owners of the hottest keys.
+func memberName(i int) string { return fmt.Sprint("member-", i) }
+
+// deploy starts the processes.
+func (d *deployment) deploy(b *testing.B, hosts *network, mode string, members int, setup Setup) {
+	d.onLoopback = hosts == nil
+	program := os.Args[0]
+	apps := members
+	setup.Client = d.name
+	if d.baseline != "" {
+		program = d.baseline
+		setup.Client = p2pcache
 	}
 	if mode == protocol {
 		setup.Client, apps = "memcached", 1
 	}
 	switch {
-	case name == "rueidis": // a single server gets the longest pipelines
+	case d.name == "rueidis": // a single server gets the longest pipelines
 		hosts.onNewHost(b, func(ip string) { d.startServer(b, ip, &setup) })
-	case name == "memcached" || name == redisShards || mode == protocol:
+	case d.name == "memcached" || d.name == redisShards || mode == protocol:
 		for range members {
 			hosts.onNewHost(b, func(ip string) { d.startServer(b, ip, &setup) })
 		}
@@ -212,24 +232,24 @@ func deploy(b *testing.B, hosts *network, name, mode string, members int, setup 
 				b.Fatal(err)
 			}
 			d.apps, d.appPIDs, setup.IP = append(d.apps, rpc.NewClient(c)), append(d.appPIDs, c.pid), ip
+			setup.Name = memberName(i)
 			if err := d.apps[i].Call("App.Open", setup, &addresses[i]); err != nil {
 				b.Fatal(err)
 			}
 		})
 	}
-	if name == baseline {
+	if d.baseline != "" {
 		d.checkBaseline(b, setup)
 	}
 	d.each(b, func(_ int, app *rpc.Client) error { return app.Call("App.Join", addresses, nil) })
-	return d
 }
 
 // checkBaseline fails if the other build ignores a part of the Setup, and so does other work.
 func (d *deployment) checkBaseline(b *testing.B, s Setup) {
-	known := Setup{MemberBytes: usualMemberBytes} // is left as it is by a build without Echo
-	_ = d.apps[0].Call("App.Echo", s, &known)
-	if known.MemberBytes != s.MemberBytes || known.Secret != s.Secret {
-		b.Fatalf("-baseline %s is too old for -secret, or for so many keys", *baselineFlag)
+	var known Setup
+	err := d.apps[0].Call("App.Echo", s, &known)
+	if err != nil || known.Name != s.Name {
+		b.Fatalf("-baseline %s was built from an older benchmark; use bench.sh --baseline release-N", d.baseline)
 	}
 }
 
@@ -240,6 +260,7 @@ func (d *deployment) startServer(b *testing.B, ip string, s *Setup) {
 	s.Servers = append(s.Servers, address)
 	if d.name == p2pcache {
 		args := []string{"--listen", ip + ":0", "--gossip", ip + ":0", "--memcached", address}
+		args = append(args, "--name", memberName(len(s.Members)))
 		args = append(args, "--insecure", "--memcached-insecure") // see nodeClient
 		if d.seed != "" {
 			args = append(args, "--join", d.seed)
@@ -298,6 +319,8 @@ type measurement struct {
 // prepare stores all keys, and warms up.
 func (d *deployment) prepare(b *testing.B, t Traffic) *measurement {
 	d.each(b, func(_ int, app *rpc.Client) error { return app.Call("App.Use", t, nil) })
+	writes := filepath.Join(b.TempDir(), "writes")
+	d.each(b, func(_ int, app *rpc.Client) error { return app.Call("App.ShareWrites", writes, nil) })
 	d.each(b, func(i int, app *rpc.Client) error {
 		return app.Call("App.Fill", Share{Index: i, Of: len(d.apps), Callers: d.callers()}, nil)
 	})
@@ -359,14 +382,14 @@ func (m *measurement) run() {
 	m.gets.Local += after.Local - gets.Local
 }
 
-// sources adds up the Sources of all Apps. It returns zero for a baseline that cannot tell them.
+// sources adds up the Sources of all Apps.
 func (m *measurement) sources() (sum Sources) {
-	if m.name != p2pcache && m.name != baseline {
+	if m.name != p2pcache && m.baseline == "" {
 		return Sources{}
 	}
 	for _, app := range m.apps {
 		var s Sources
-		if err := app.Call("App.Sources", struct{}{}, &s); err != nil && m.name != baseline {
+		if err := app.Call("App.Sources", struct{}{}, &s); err != nil {
 			m.b.Fatal(err)
 		}
 		sum.All, sum.Local = sum.All+s.All, sum.Local+s.Local
@@ -422,6 +445,7 @@ func (m *measurement) figures() map[string]float64 {
 		"cpu-ns/op": float64(m.appCPU+m.serverCPU) / operations,
 		"hits-%":    100 * float64(m.tally.Hits) / float64(m.tally.Gets),
 	}
+	figures["stale-reads/million"] = 1e6 * float64(m.tally.Stale) / float64(m.tally.Gets)
 	if len(m.serverPIDs) > 0 {
 		figures["server-cpu-ns/op"] = float64(m.serverCPU) / operations
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/p2pcache/p2pcache/hashring"
 )
 
 // Traffic describes the requests to a cache. Package rpc needs it exported.
@@ -23,6 +25,7 @@ type Traffic struct {
 	TTL                  time.Duration
 	Alpha                float64 // the exponent in Zipf's law
 	Keys                 int
+	Round                int // is part of each key, so that each round has another placement
 
 	Reads shopLayer // what a Get asks a shop for
 }
@@ -45,15 +48,17 @@ var productionTraffic = []Traffic{
 const readsOnly = "52-reads"
 
 const (
-	stampBytes = 8 // begin a value, and differ from write to write
+	stampBytes = 8 // begin a value, and hold the number of its write: see writeHistory
 
 	// These bound all values of a workload together.
 	usualDataBytes = 32 << 20
 	maxDataBytes   = 1 << 30 // if -keys is given: each system holds them in this machine's memory
 )
 
-// withKeys sets the number of keys. It is lower for large values, which take long to store.
+// withKeys sets the round, and the number of keys. That is lower for large values, which take long
+// to store.
 func (t Traffic) withKeys() Traffic {
+	t.Round = *roundFlag
 	t.Keys = max(1, min(*keysFlag, usualDataBytes/t.ValueBytes))
 	if isGiven("keys") {
 		if t.Keys = max(1, min(*keysFlag, maxDataBytes/t.ValueBytes)); t.Keys < *keysFlag {
@@ -105,7 +110,7 @@ func newGenerator(t Traffic) *generator {
 
 // key has the workload's name, because the workloads use one cluster.
 func (g *generator) key(number uint64) string {
-	key := fmt.Sprintf("%s:%x:", g.Name, number)
+	key := fmt.Sprintf("%s:%x:%d", g.Name, number, g.Round)
 	return key + strings.Repeat("k", max(0, g.KeyBytes-len(key)))
 }
 
@@ -144,5 +149,31 @@ func TestKeysAreDrawnByZipfsLaw(t *testing.T) {
 	}
 	if want := 100_000 / (1 + math.Sqrt(0.5)); math.Abs(float64(first)-want) > 1500 {
 		t.Errorf("the first key was drawn %d times, want about %.0f", first, want)
+	}
+}
+
+func TestPlacementDependsOnlyOnTheRound(t *testing.T) {
+	// placement returns the owners of the hottest keys in a new cluster.
+	placement := func(round int) string {
+		members := make([]hashring.Member, 3)
+		for i := range members {
+			c, err := newNodeClient(Setup{Name: memberName(i), IP: "127.0.0.1"})
+			must(t, err)
+			members[i].Name = c.node.Self().Name
+			must(t, c.node.Close())
+		}
+		ring := hashring.New(members...)
+		var owners []int
+		for _, key := range newGenerator(Traffic{Name: "14", Keys: 10, Round: round}).keys {
+			owners = append(owners, ring.Owner(hashring.Hash(remoteGroup, key)))
+		}
+		return fmt.Sprint(owners)
+	}
+	first := placement(1)
+	if again := placement(1); again != first {
+		t.Errorf("two clusters of one round have the placements %s and %s", first, again)
+	}
+	if placement(2) == first {
+		t.Errorf("two rounds have the placement %s", first)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -22,8 +23,23 @@ import (
 
 var (
 	turnsFlag    = flag.Bool("turns", false, "measure each system in a process of its own, in short turns")
-	baselineFlag = flag.String("baseline", "", "with -turns, and for embedded nodes: another build of this program, whose p2pcache takes part too")
+	baselineFlag = flag.String("baseline", "", "with -turns, and for embedded nodes: other builds of this program, as in a.test,b.test")
 )
+
+// baseline is another build of this program, whose p2pcache takes part too.
+type baseline struct{ name, program string }
+
+// baselines names each build after its file: bin/release-5.test is baseline-release-5.
+func baselines() (all []baseline) {
+	if *baselineFlag == "" {
+		return nil
+	}
+	for program := range strings.SplitSeq(*baselineFlag, ",") {
+		name := "baseline-" + strings.TrimSuffix(filepath.Base(program), ".test")
+		all = append(all, baseline{name, program})
+	}
+	return all
+}
 
 // systemVar names the one system that a process measures in its turns.
 const systemVar = "P2PCACHE_BENCH_SYSTEM"
@@ -77,8 +93,8 @@ func newParticipant(name, program, system string) *participant {
 // participants returns a process for each system. One that has nothing to measure ends at once.
 func participants() []*participant {
 	all := []*participant{newParticipant(p2pcache, os.Args[0], p2pcache)}
-	if *baselineFlag != "" {
-		all = append(all, newParticipant(baseline, *baselineFlag, p2pcache))
+	for _, build := range baselines() {
+		all = append(all, newParticipant(build.name, build.program, p2pcache))
 	}
 	for _, name := range against() {
 		all = append(all, newParticipant(name, os.Args[0], name))
