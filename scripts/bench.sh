@@ -2,7 +2,7 @@
 # Measures p2pcache beside what a user would pick instead. See usage below.
 set -euo pipefail
 
-readonly all=(production shop postgres pgcost helpdesk mixed local store ring remote set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
+readonly all=(production embedded shop postgres pgcost helpdesk mixed local store ring remote set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
 
 usage() {
   cat <<'EOF'
@@ -10,6 +10,7 @@ usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--only NAMES] [--prof
 
   production five workloads of production caches, with 3 and 12 members, beside memcached, rueidis and groupcache;
              embedded, also beside rueidis-shards (a Redis server for each member) and limit (our protocol and nothing else)
+  embedded   the part of production with 3 embedded members and no delay, beside rueidis, memcached and groupcache
   shop       three replicas with node/memo over PostgreSQL, beside go-redis/cache and rueidis: Shop, DelayedShop,
              SharedRows (all replicas read the same rows and lists) and MemoHit
   postgres   node/pgmemo: the shop without Remove, the latency of invalidations, and the database's CPU time for triggers and polls
@@ -41,15 +42,19 @@ bin/benchmarks, for benchstat. Servers that are missing are installed with apt-g
 If a benchmark fails, its earlier results stay, the others still run, and the exit code is 1.
 
   --quick      short runs, to see that all works
-  --runs N     rounds, each with new processes (default 5; 3 for shop, postgres, helpdesk, downloads, snapshot and set, 1 for production, mixed, writes and near).
+  --runs N     rounds, each with new processes (default 5; 3 for production, embedded, shop, postgres, helpdesk, downloads,
+               snapshot and set; 1 for mixed, writes and near). Each round of production, embedded and mixed has another placement of keys.
                The rounds of pgcost (default 3) share their processes
   --length T   how long each system is measured for a figure, in each round (default 1s; 10s for pgcost, 5s for writes, 3s for near, mixed and postgres)
   --ttl T      of p2pcache's values in local, remote, getmany, objects and set (default 1h; 0 for none)
   --only NAMES runs only these Go benchmarks, as in 'Shop|SharedRows' or PgmemoShop; not with --docs
+  --baseline B adds other builds of p2pcache to embedded members and to local, store, remote, set, getmany and objects. B is a list
+               of releases and of copies of bin/bench.test, as in release-5,old.test; not with --docs
   --profile    leaves CPU profiles of the last round in bin/benchmarks, for "go tool pprof". For one instance of each shop, there is
                also NAME.allocs.pprof; subtract the set-up with "-base NAME.allocs-base.pprof"
   --docs       leaves the results in docs/benchmarks, each NAME.txt with its tables in NAME.md, and fills the ratios of
-               docs/benchmarks.md. Measure these on one commit: production shop remote getmany objects set local store
+               docs/benchmarks.md. Measure these on one commit: production shop remote getmany objects set local store.
+               The results of embedded replace those rows of production, until production is measured again
 
   scripts/bench.sh --quick
   scripts/bench.sh production --workloads 29,12 --members 4 --modes embedded --delayed none --against rueidis
@@ -59,7 +64,7 @@ If a benchmark fails, its earlier results stay, the others still run, and the ex
   scripts/bench.sh remote --sizes 100B --callers 1,64,256 --against groupcache-tuned,rueidis
   scripts/bench.sh hitratio --trace oltp.gz --trace p3.gz --sizes 0.5%,10%
   scripts/bench.sh getmany --baseline old.test     beside a copy of bin/bench.test from before a change
-  scripts/bench.sh production --modes embedded --baseline old.test
+  scripts/bench.sh embedded --workloads 14,29 --baseline release-5,release-4
   scripts/bench.sh getmany --heap 0                clients hold no other data, instead of 64 MiB
   scripts/bench.sh local getmany --ttl 0           the values of p2pcache do not expire
   scripts/bench.sh writes --members 3,6 --replicated 3 --callers 64 --early 1s --later 5s --length 2s
@@ -71,8 +76,8 @@ If a benchmark fails, its earlier results stay, the others still run, and the ex
   scripts/bench.sh helpdesk --rate 100 --requests 10000 --runs 1
   TRACES=DIR scripts/bench.sh --docs               with hit ratios on each *.gz in DIR
 
-production also reports segments/op, the TCP segments of the whole machine for each operation, and local-%, the share of gets
-that an embedded node answers in its own process.
+production also reports segments/op, the TCP segments of the whole machine for each operation; local-%, the share of gets
+that an embedded node answers in its own process; and stale-reads/million gets. Brackets have the range over the rounds.
 
 The systems take turns of 100 ms, or 500 ms in postgres. So on a shared host, the ratios change much less than the times.
 Run nothing else on the machine itself.
@@ -82,7 +87,7 @@ EOF
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source scripts/check/install.sh
 out=bin/benchmarks runs='' length='' short='' profile='' docs='' release='' only=''
-chosen=() flags=() failed=()
+chosen=() baselines=() flags=() failed=()
 
 read_arguments() {
   while (($# > 0)); do
@@ -95,6 +100,8 @@ read_arguments() {
       --length=*) length=${1#*=} ;;
       --only) only=$2 && shift ;;
       --only=*) only=${1#*=} ;;
+      --baseline) IFS=, read -ra baselines <<<"$2" && shift ;;
+      --baseline=*) IFS=, read -ra baselines <<<"${1#*=}" ;;
       --profile) profile=1 ;;
       --docs) docs=1 out=docs/benchmarks ;;
       --*=*) flags+=("$1") ;;
@@ -108,7 +115,14 @@ read_arguments() {
     esac
     shift
   done
-  if ((${#chosen[@]} == 0)); then chosen=("${all[@]}"); fi
+  if ((${#chosen[@]} == 0)); then
+    for name in "${all[@]}"; do
+      if [ "$name" != embedded ]; then chosen+=("$name"); fi # production includes it
+    done
+  fi
+  if ((${#baselines[@]} > 0)) && [ -n "$docs" ]; then
+    echo "bench.sh: the docs show only this build, so --docs cannot be used with --baseline" >&2 && exit 2
+  fi
   if [ -n "$only" ] && [ -n "$docs" ]; then
     echo "bench.sh: --docs needs all results of a benchmark, so it cannot be used with --only" >&2 && exit 2
   fi
@@ -117,21 +131,51 @@ read_arguments() {
 # need_initdb installs PostgreSQL unless it is there. Debian keeps initdb out of PATH.
 need_initdb() { command -v initdb >/dev/null || need '/usr/lib/postgresql/*/bin/initdb=postgresql'; }
 
-# needs_programs fails if all chosen benchmarks are of the library alone. The command's dependencies
-# take minutes to compile.
-needs_programs() {
+# is_chosen NAME... succeeds if one of these benchmarks will run.
+is_chosen() {
   local name
   for name in "${chosen[@]}"; do
-    if [[ " shop postgres pgcost helpdesk " != *" $name "* ]]; then return 0; fi
+    if [[ " $* " == *" $name "* ]]; then return 0; fi
   done
   return 1
 }
 
+# build builds only what the chosen benchmarks run. The command's dependencies take minutes to compile.
 build() {
-  (cd scripts && go build -o ../bin/ ./bench/table && go test -c -o ../bin/bench.test ./bench)
-  if ! needs_programs; then return 0; fi
-  go build -o bin/ ./cmd/p2pcache
-  (cd scripts && go build -o ../bin/ ./chaos ./bench/groupcached && go test -c -o ../bin/hitratio.test ./bench/hitratio)
+  go -C scripts build -o ../bin/ ./bench/table
+  go -C scripts test -c -o ../bin/bench.test ./bench
+  if is_chosen production mixed downloads snapshot memcached pipeline writes costs deploys; then
+    go build -o bin/ ./cmd/p2pcache
+  fi
+  if is_chosen deploys; then go -C scripts build -o ../bin/ ./chaos ./bench/groupcached; fi
+  if is_chosen hitratio; then go -C scripts test -c -o ../bin/hitratio.test ./bench/hitratio; fi
+}
+
+# build_release NUMBER builds this tree's benchmarks against that release, as bin/release-NUMBER.test.
+# The release's own benchmarks would do other work.
+build_release() {
+  local -r root=$PWD workspace=$PWD/bin/release-$1.work
+  local source
+  source=$(scripts/released.sh "$1")
+  cp scripts/go.work "$workspace"
+  go work edit -dropuse . -use "$root/scripts" -replace "github.com/p2pcache/p2pcache=$(realpath "$source")" "$workspace"
+  GOWORK=$workspace go -C scripts test -c -vet=off -tags release -o "$root/bin/release-$1.test" ./bench
+}
+
+# add_baselines builds the releases among the baselines, and passes all baselines to the benchmarks.
+add_baselines() {
+  local program programs=''
+  for program in ${baselines[@]+"${baselines[@]}"}; do
+    if [[ $program =~ ^release-([0-9]+)$ ]]; then
+      build_release "${BASH_REMATCH[1]}"
+      program=bin/$program.test
+    fi
+    if ! [ -x "$program" ]; then
+      echo "bench.sh: --baseline $program is neither a program nor a release, as in release-5" >&2 && exit 2
+    fi
+    programs+=,$(realpath "$program")
+  done
+  if [ -n "$programs" ]; then flags+=(-baseline "${programs#,}"); fi
 }
 
 # build_pgmembers builds that program with this tree and with the last release, and names the release.
@@ -155,13 +199,15 @@ versions() {
 # machine for a while disturbs each system.
 measure() {
   local name=$1 program=$2 benchmarks=${only:-$3} partial=bin/$1.partial.txt round runs=${runs:-5} length=${length:-1s}
+  local placement=()
   shift 3
   if [ -n "$profile" ]; then set -- "$@" -test.cpuprofile "$out/$name.pprof"; fi
   { echo "commit: $commit" && versions; } >"$partial"
   for ((round = 1; round <= runs; round++)); do
     echo "bench.sh: $name, round $round of $runs" >&2
+    if [[ " production embedded mixed " == *" $name "* ]]; then placement=(-round "$round"); fi
     "bin/$program" -test.run '^$' -test.bench "^Benchmark($benchmarks)\$" -test.timeout 0 -test.benchtime "$length" ${short:+"$short"} \
-      "$@" ${flags[@]+"${flags[@]}"} >>"$partial" || { tail -n 20 "$partial" >&2 && return 1; }
+      ${placement[@]+"${placement[@]}"} "$@" ${flags[@]+"${flags[@]}"} >>"$partial" || { tail -n 20 "$partial" >&2 && return 1; }
   done
   mv "$partial" "$out/$name.txt"
 }
@@ -170,7 +216,11 @@ run() {
   local traces=() trace
   case "$1" in
     production) # up to 48 programs run at once, so each has a small heap
-      runs=${runs:-1} measure production bench.test Production -members 3,12 -heap 16 -bin "$PWD/bin"
+      runs=${runs:-3} measure production bench.test Production -members 3,12 -heap 16 -bin "$PWD/bin"
+      ;;
+    embedded)
+      runs=${runs:-3} measure embedded bench.test Production -modes embedded -members 3 -delayed none -heap 16 \
+        -against rueidis,memcached,groupcache
       ;;
     shop) need_initdb && runs=${runs:-3} measure shop bench.test 'Shop|DelayedShop|SharedRows|MemoHit' -heap 16 ;;
     postgres) # pgmemo catches up between turns, so short ones would hide its lag and part of its work
@@ -214,6 +264,15 @@ run() {
   esac
 }
 
+# drop_replaced NAME deletes the results in the docs that a new run of NAME replaces. So each row is
+# in one file, and each file is from one commit.
+drop_replaced() {
+  case "$1" in
+    production) rm -f "$out"/embedded.{txt,md} ;;
+    embedded) sed -i '\|^BenchmarkProduction/mode=embedded/members=3/rtt=0ms/|d' "$out/production.txt" ;;
+  esac
+}
+
 read_arguments "$@"
 mkdir -p "$out"
 # The results in docs do not count as changes, because an earlier run may have written them.
@@ -221,9 +280,13 @@ commit=$(git rev-parse --short HEAD 2>/dev/null || echo unknown)
 if [ -n "$(git status --porcelain -- . ':!docs' ':!README.md' 2>/dev/null)" ]; then commit+=' with changes'; fi
 need redis-server memcached
 build
+add_baselines
 for name in "${chosen[@]}"; do
   if ! run "$name"; then failed+=("$name") && continue; fi
   bin/table "$out/$name.txt"
-  if [ -n "$docs" ]; then bin/table -docs docs || failed+=("tables of $name"); fi
+  if [ -n "$docs" ]; then
+    drop_replaced "$name"
+    bin/table -docs docs || failed+=("tables of $name")
+  fi
 done
 if ((${#failed[@]} > 0)); then echo "bench.sh: failed: ${failed[*]}" >&2 && exit 1; fi

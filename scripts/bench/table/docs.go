@@ -195,7 +195,7 @@ func (s *selection) pick(file, benchmark, unit string) *table {
 func (s *selection) fillPage(page string) (filled, svg string, err error) {
 	var production []*table
 	for _, m := range measures {
-		production = append(production, s.pick("production", "Production", m.unit))
+		production = append(production, s.production(m.unit))
 	}
 	rates, old := s.pick("shop", "Shop", "ops/s"), s.pick("shop", "Shop", "old-pages/million")
 	delayed := s.pick("shop", "DelayedShop", "ops/s")
@@ -214,7 +214,7 @@ func (s *selection) fillPage(page string) (filled, svg string, err error) {
 	shops := againstRueidis(s.results["shop"]) + "\nAgainst the other systems:\n\n" + shop(rates, old)
 	filled, err = fill(page, map[string]string{
 		"measured":   measured(ofOneRun),
-		"production": leads(production),
+		"production": leads(production) + s.embeddedNote(),
 		"shop":       shops,
 		"delayed":    shop(delayed, oldIfDelayed),
 		"memo":       hitLatencies(hits),
@@ -223,6 +223,30 @@ func (s *selection) fillPage(page string) (filled, svg string, err error) {
 		"local":      ratios(local...),
 	})
 	return filled, picture(production), err
+}
+
+// production returns a table of the production workloads. If embedded.txt exists, it has the rows
+// of three embedded members, and bench.sh has deleted those from production.txt.
+func (s *selection) production(unit string) *table {
+	rest := s.pick("production", "Production", unit)
+	if s.results["embedded"] == nil {
+		return rest
+	}
+	embedded := s.pick("embedded", "Production", unit)
+	if s.missing != nil {
+		return nil
+	}
+	all := &table{benchmark: rest.benchmark, unit: unit, keys: rest.keys, values: make(map[string][]float64)}
+	all.addAll(embedded)
+	all.addAll(rest)
+	return all
+}
+
+func (s *selection) embeddedNote() string {
+	if s.results["embedded"] == nil {
+		return ""
+	}
+	return "\nThe first row is from [a separate run](benchmarks/embedded.md).\n"
 }
 
 // postgres returns the figures of package pgmemo, or nothing if tables are missing.

@@ -96,3 +96,16 @@ func TestAPageIsFilledBetweenItsMarkers(t *testing.T) {
 		t.Error("a section without a marker is left out without an error")
 	}
 }
+
+func TestTheSummaryIncludesASeparateRunOfEmbeddedMembers(t *testing.T) {
+	s := selection{results: map[string][]*table{
+		"production": tablesOf(t, "commit: abc\nBenchmarkProduction/members=12/peer=p2pcache-2 1 100 ops/s\n"),
+		"embedded":   tablesOf(t, "commit: def\nBenchmarkProduction/members=3/peer=p2pcache-2 1 200 ops/s\n"),
+	}}
+	if got, want := s.production("ops/s").grid(), "| 3 | 200 |\n| 12 | 100 |\n"; !strings.HasSuffix(got, want) {
+		t.Errorf("got\n%s\nwant it to end with\n%s", got, want)
+	}
+	if got := measured(s.picked); !strings.Contains(got, "not all from one commit") {
+		t.Errorf("the page says: %s", got)
+	}
+}

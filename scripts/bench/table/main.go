@@ -117,20 +117,65 @@ func (t *table) add(row []string, system string, value float64) {
 	t.values[at] = append(t.values[at], value)
 }
 
+func (t *table) addAll(other *table) {
+	for _, row := range other.rows {
+		for _, system := range other.systems {
+			for _, value := range other.values[cell(row, system)] {
+				t.add(row, system, value)
+			}
+		}
+	}
+}
+
 // median returns the median of a cell's runs; false if there was none.
 func (t *table) median(row []string, system string) (float64, bool) {
-	values := slices.Sorted(slices.Values(t.values[cell(row, system)]))
+	values := t.values[cell(row, system)]
 	if len(values) == 0 {
 		return 0, false
 	}
-	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2, true
+	return median(values), true
 }
 
-// ratio is how many times p2pcache's median a system's is; false if it says nothing.
+func median(values []float64) float64 {
+	sorted := slices.Sorted(slices.Values(values))
+	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
+}
+
+// ratio is how many times p2pcache's figure a system's is; false if it says nothing. It is the
+// median of roundRatios if there are any, and otherwise the ratio of the medians.
 func (t *table) ratio(row []string, system string) (float64, bool) {
 	ours, ok := t.median(row, baseline)
 	theirs, there := t.median(row, system)
-	return theirs / ours, ok && there && ours > 0 && system != baseline && !strings.HasSuffix(t.unit, "%")
+	if !ok || !there || ours <= 0 || system == baseline || strings.HasSuffix(t.unit, "%") {
+		return 0, false
+	}
+	if ratios := t.roundRatios(row, system); ratios != nil {
+		return median(ratios), true
+	}
+	return theirs / ours, true
+}
+
+// comparesRounds reports whether the table compares the systems round by round, and shows the
+// range. The rounds of Production differ by design, and two builds differ only a little.
+func (t *table) comparesRounds() bool {
+	return t.benchmark == "Production" || slices.ContainsFunc(t.systems, isOtherBuild)
+}
+
+// isOtherBuild reports whether a system was added by --baseline.
+func isOtherBuild(system string) bool { return strings.HasPrefix(system, "baseline") }
+
+// roundRatios returns a system's ratio to p2pcache in each round, or nil if the table does not
+// compare rounds or a round has no ratio.
+func (t *table) roundRatios(row []string, system string) (ratios []float64) {
+	ours := t.values[cell(row, baseline)]
+	theirs := t.values[cell(row, system)]
+	if !t.comparesRounds() || len(ours) != len(theirs) || slices.Contains(ours, 0) {
+		return nil
+	}
+	for round := range ours {
+		ratios = append(ratios, theirs[round]/ours[round])
+	}
+	return ratios
 }
 
 func (t *table) text(row []string, system string) string {
@@ -138,15 +183,28 @@ func (t *table) text(row []string, system string) string {
 	if !ok {
 		return "–"
 	}
+	text := t.format(value)
+	ratio, hasRatio := t.ratio(row, system)
+	if hasRatio {
+		text += " (" + times(ratio) + ")"
+	}
+	values := t.values[cell(row, system)]
+	if !t.comparesRounds() || len(values) == 1 {
+		return text
+	}
+	if ratios := t.roundRatios(row, system); hasRatio && ratios != nil {
+		return text + " [" + span(ratios) + "]"
+	}
+	return text + " [" + t.format(slices.Min(values)) + "–" + t.format(slices.Max(values)) + "]"
+}
+
+func (t *table) format(value float64) string {
 	text := fmt.Sprintf("%.3g", value)
 	class, hasExponent := benchunit.ClassOf(t.unit), strings.Contains(text, "e+")
 	if strings.HasSuffix(t.unit, "%") {
 		text = fmt.Sprintf("%.2f", value)
 	} else if class == benchunit.Binary || strings.Contains(t.unit, "sec") || hasExponent {
 		text = benchunit.Scale(value, class)
-	}
-	if ratio, ok := t.ratio(row, system); ok {
-		text += " (" + times(ratio) + ")"
 	}
 	return text
 }

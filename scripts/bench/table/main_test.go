@@ -43,3 +43,19 @@ BenchmarkPolls/members=3/round=3/peer=p2pcache-2 1 4 cpu-%
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 }
+
+func TestProductionIsComparedRoundByRound(t *testing.T) {
+	tables := tablesOf(t, `BenchmarkProduction/workload=a/peer=p2pcache-2 1 100 ops/s 0 stale-reads/million
+BenchmarkProduction/workload=a/peer=rueidis-2 1 90 ops/s 5 stale-reads/million
+BenchmarkProduction/workload=a/peer=p2pcache-2 1 200 ops/s 0 stale-reads/million
+BenchmarkProduction/workload=a/peer=rueidis-2 1 220 ops/s 7 stale-reads/million
+BenchmarkProduction/workload=a/peer=p2pcache-2 1 400 ops/s 2 stale-reads/million
+BenchmarkProduction/workload=a/peer=rueidis-2 1 320 ops/s 6 stale-reads/million
+`)
+	text := markdown(tables)
+	for _, want := range []string{"| a | 200 [100–400] | 220 (0.90×) [0.80–1.10×] |\n", "| a | 0 [0–2] | 6 [5–7] |\n"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("%q is missing in\n%s", want, text)
+		}
+	}
+}

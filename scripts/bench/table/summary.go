@@ -19,8 +19,10 @@ type lead struct {
 	over  string // empty if no other system was measured
 }
 
-// yardsticks are no systems that a user could pick, so a summary leaves them out.
-var yardsticks = []string{"limit", "baseline", "frames", "map"}
+// isYardstick reports whether a system is none that a user could pick. A summary leaves those out.
+func isYardstick(system string) bool {
+	return isOtherBuild(system) || slices.Contains([]string{"limit", "frames", "map"}, system)
+}
 
 // advantage says how many times as good as a system p2pcache is.
 func (t *table) advantage(row []string, system string) (float64, bool) {
@@ -44,7 +46,7 @@ func (t *table) advantages(rows [][]string, system string) string {
 
 func (t *table) lead(row []string) (least lead) {
 	for _, system := range t.systems {
-		if slices.Contains(yardsticks, system) {
+		if isYardstick(system) {
 			continue
 		}
 		ratio, ok := t.advantage(row, system)
@@ -88,7 +90,7 @@ func rivals(tables ...*table) []string {
 	var systems []string
 	for _, t := range tables {
 		for _, s := range t.systems {
-			if s != baseline && !slices.Contains(yardsticks, s) && !slices.Contains(systems, s) {
+			if s != baseline && !isYardstick(s) && !slices.Contains(systems, s) {
 				systems = append(systems, s)
 			}
 		}
