@@ -120,7 +120,7 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		m.noteApplied(q.Missed)
 	}
 	if known {
-		s.hear(m, q, now)
+		s.hear(m, q, q.PushesLog, now)
 		m.hadLog = m.hadLog || (!m.hasLog && !s.wasAlone && !s.gapOf(m.ID).isRequested())
 		s.advance(now)
 	}

@@ -310,6 +310,10 @@ func (s *state) awaitsVoucher(isGone func(ID) bool, now time.Time) bool {
 // checkDoubt ends the doubt if all logs have come, or if one of them will never come.
 func (s *state) checkDoubt(now time.Time) {
 	d := &s.doubt
+	// The proof of an absence may come later, when the member that vouches now no longer can.
+	if s.phase == current && d.mayLackAll() {
+		clear(d.suspects)
+	}
 	if s.phase != doubting {
 		return
 	}

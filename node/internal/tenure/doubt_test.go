@@ -816,3 +816,28 @@ func TestAMemberOutsideTheViewOfAnotherOneAsksItRarely(t *testing.T) {
 		t.Errorf("%d messages in 10 terms", c.messages)
 	}
 }
+
+// The member is paused while it is cut off, so nothing proves that its absence was noticed. That
+// proof comes from a joiner, after the only member that could vouch has done so.
+func TestMissedWritesVouchingCountsThoughTheProofOfTheAbsenceComesLater(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	away, voucher, crashed := all[0], all[1], all[2]
+	away.deafTo[voucher.ID], away.deafTo[crashed.ID], voucher.deafTo[away.ID] = true, true, true
+	began := c.replace(away, voucher, crashed)
+	c.crash(crashed, voucher)
+	joiner := c.join(voucher)
+	c.wake(away, began)
+	c.run(3 * term)
+	c.show(nil, away)
+	c.run(20 * term)
+
+	c.reconnect()
+	running := []*member{away, voucher, joiner}
+	c.show(running, voucher)
+	c.show(running[:2], away)
+	c.run(term)
+	c.heal(running...)
+	if away.Doubts() || away.Loss() != tenure.NoLoss {
+		t.Errorf("it doubts: %v; loss: %v", away.Doubts(), away.Loss())
+	}
+}

@@ -28,10 +28,15 @@ func (q Question) To() ID { return q.q.to.ID }
 // Pushed returns from when on the question would have the logs of its sender.
 func (q Question) Pushed() time.Time { return q.q.pushed.from }
 
+// PassedOn returns from when on the answer would pass the logs of its sender on.
+func (a Answer) PassedOn() time.Time { return a.passedOn }
+
 // Answer is an answer. Its logs would have the writes from From on.
 type Answer struct {
 	a    *pb.Message
 	From time.Time
+
+	passedOn time.Time
 }
 
 func (a Answer) Witness() bool { return a.a.Witness }
@@ -146,7 +151,7 @@ func (s *State) Answer(q Question, now time.Time) Answer {
 	if a.Verdict == pb.Verdict_BUSY && !s.s.running.hasBefore(a.cohort) {
 		a.Verdict = pb.Verdict_CONFIRMS
 	}
-	return Answer{a.Message, a.logs.from}
+	return Answer{a.Message, a.logs.from, a.earlierLogs.from}
 }
 
 func (s *State) Answered(q Question, a Answer, now time.Time) { s.s.answered(q.q, a.a, now) }

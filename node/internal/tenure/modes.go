@@ -203,6 +203,9 @@ func (s *state) windowToPassOn(q *pb.Message, now time.Time) (w window, complete
 	if s.view.Self.OnRing || q.CompleteMs == 0 {
 		return w, false
 	}
+	if s.view.Unreached && q.Unreached { // each would log the other's log again with every answer
+		return w, false
+	}
 	oldest := now
 	if !s.view.Lends {
 		oldest = now.Add(-duration(q.CompleteMs))

@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
 
@@ -22,6 +24,11 @@ func (*OldError) Error() string { return "the member is of an earlier release" }
 // A slow cluster must not cause more questions. A member has one open question for each other
 // member at most, pauses longer after each, and has a budget for all together.
 const (
+	// These bound the questions to one member, whatever has prompted them. An event may end the
+	// pause after a question, but nothing refills this limiter.
+	questionsPerMember = 10 // in a second
+	sparePerMember     = 64
+
 	maxAsking          = 64
 	questionsPerSecond = 50
 	spareQuestions     = 512 // and two for each member
@@ -43,12 +50,12 @@ const (
 
 // retry says when a member is asked next.
 type retry struct {
-	asked   bool // the first question needs no budget, so that a join is quick at any size
 	asking  bool // a question is open
 	reading bool // its answer has come, and the log in it is being applied
 	failed  bool // the last question got no answer
 	due     time.Time
 	pause   time.Duration
+	limiter *rate.Limiter // nil before the first question
 }
 
 // question is a message for a member.
@@ -75,10 +82,16 @@ func (s *state) questions(now time.Time) (due []question, next time.Time) {
 				if next.IsZero() || m.retry.due.Before(next) {
 					next = m.retry.due
 				}
-			case s.asking >= most || m.retry.asked && !s.budget.AllowN(now, 1):
+			case m.retry.limiter != nil && m.retry.limiter.TokensAt(now) < 1:
+			case s.asking >= most || m.retry.limiter != nil && !s.budget.AllowN(now, 1):
 				return due, time.Time{}
 			default:
-				s.asking, m.retry.asking, m.retry.asked = s.asking+1, true, true
+				if m.retry.limiter == nil { // it needs no budget, so that a join is quick at any size
+					m.retry.limiter = rate.NewLimiter(questionsPerMember, sparePerMember)
+				}
+				m.retry.limiter.AllowN(now, 1)
+				s.asking++
+				m.retry.asking = true
 				due = append(due, s.newQuestion(m, now))
 			}
 		}
@@ -143,8 +156,9 @@ func (s *state) messageFor(m *member, now time.Time) *pb.Message {
 	return message
 }
 
-// hear notes what both a question and an answer tell of their sender.
-func (s *state) hear(m *member, message *pb.Message, now time.Time) {
+// hear notes what both a question and an answer tell of their sender. hasLog says that the
+// message has the log for the misses that it reports.
+func (s *state) hear(m *member, message *pb.Message, hasLog bool, now time.Time) {
 	if s.hasLeft(m.ID) && !m.inView() { // its last messages do not mean that it may return
 		return
 	}
@@ -152,16 +166,20 @@ func (s *state) hear(m *member, message *pb.Message, now time.Time) {
 	s.acknowledged(m, message.Seen, now)
 	s.hearOfGaps(m, message, now)
 	m.strays.theirs.hear(message)
+	isRepeated := m.saidReplaced
+	m.saidReplaced = message.Replaced
 	if message.Missed == 0 || s.hasApplied(m, message.Missed) {
 		return
 	}
-	if !m.hasLog {
+	if !hasLog && !m.hasLog {
 		m.hasLog, m.retry.due = true, now
 	}
 	switch {
 	case !message.Replaced:
 	case s.phase.isBehind():
 		s.doubt.replaced = true
+	case isRepeated && s.view.Unreached && !m.inView():
+		// Two unreached members say so for as long as they are outside each other's views.
 	case !s.knowsOfPartition(m):
 		s.beginAbsence(now, now)
 		s.doubt.replaced = true
@@ -209,12 +227,7 @@ func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	if m == nil {
 		return
 	}
-	retry := m.retry
-	s.hear(m, a, now)
-	// Each answer to a member outside the view has a new log. That is no reason to ask at once.
-	if a.Verdict == pb.Verdict_OBJECTS && m.retry.pause == retry.pause {
-		m.retry.due = retry.due
-	}
+	s.hear(m, a, true, now)
 	// A member that objects may not know this one, and so not what it has missed.
 	m.hadLog = m.hadLog || q.message.WasAlone || a.Verdict != pb.Verdict_OBJECTS
 	m.hadAnswered = true

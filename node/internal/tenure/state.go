@@ -94,6 +94,8 @@ type member struct {
 	forgotten    bool // an operator has said that it is gone, and it has not come back since
 	ofLargerSide bool // it has left the view together with most members, and has not come back since
 
+	saidReplaced bool // in its last message
+
 	hadAnswered bool // ever
 	wasCutOff   bool // when it last left the view, it did so without a word
 	isInherited bool // this member has inherited its gaps since it came into the view

@@ -1,0 +1,65 @@
+package tenure_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+// becomeUnreached takes two members off the ring, and so out of each other's views.
+func (c *cluster) becomeUnreached(a, b *member) {
+	a.OnRing, b.OnRing = false, false
+	for _, pair := range [][2]*member{{a, b}, {b, a}} {
+		view := tenure.View{Self: pair[0].Member, Off: []tenure.ID{pair[1].ID}, Unreached: true, Lends: true}
+		pair[0].SetView(view, c.now)
+	}
+}
+
+// unreachedPair returns two members that were cut off from each other, and are both unreached now.
+func unreachedPair(t *testing.T) (*cluster, []*member) {
+	c, all := newLendingCluster(t, 2)
+	c.split(all[:1], all[1:])
+	c.reconnect()
+	c.becomeUnreached(all[0], all[1])
+	return c, all
+}
+
+// Each misses the other's writes all the time, so each message reports a new miss.
+func TestQuestionsBetweenTwoUnreachedMembersBackOff(t *testing.T) {
+	c, _ := unreachedPair(t)
+	c.run(20 * time.Second)
+	c.messages = 0
+	c.run(20 * time.Second)
+	if c.messages > 60 {
+		t.Errorf("%d messages in 20 s", c.messages)
+	}
+}
+
+func TestJournalIsNotPassedOnBetweenTwoUnreachedMembers(t *testing.T) {
+	c, _ := unreachedPair(t)
+	c.never("a journal is passed on", 10*term, func() bool {
+		for _, e := range c.under {
+			if !e.answer.PassedOn().IsZero() {
+				return true
+			}
+		}
+		return false
+	})
+}
+
+func TestQuestionsToOneMemberAreBoundedWhateverPromptsThem(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	questions := 0
+	for range 10_000 {
+		c.now = c.now.Add(time.Millisecond)
+		all[0].AddGroup(c.now)
+		for _, q := range all[0].Step(c.now) {
+			questions++
+			all[0].Answered(q, all[1].Answer(q, c.now), c.now)
+		}
+	}
+	if questions > 64+10*10 {
+		t.Errorf("%d questions in 10 s, want 64 and then 10 a second", questions)
+	}
+}
