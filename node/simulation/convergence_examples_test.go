@@ -3,6 +3,7 @@ package simulation_test
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -121,4 +122,37 @@ func (d damaged) check(t *testing.T, want verdict, chosen func(*probe) bool, app
 			s.t.Error("the check has not failed")
 		}
 	})
+}
+
+// The writer is unreached, and the only other member on its side orders the write while it leaves.
+func TestAStaleValueIsExcusedIfItsOwnerWasLeavingAnEmptySide(t *testing.T) {
+	const second = time.Second
+	for began, want := range map[time.Duration]bool{21 * second: true, 26 * second: false} {
+		away, leaver := &member{name: "away"}, &member{name: "leaver"}
+		writer := &member{name: "writer", wrong: "unreached"}
+		members := []*member{away, leaver, writer}
+		for i, m := range members {
+			m.process = &process{ip: ipOf(i)}
+			m.met.Store(1)
+		}
+		leaver.ending.Store(true)
+		leaver.until.Store(int64(20 * second))
+		s := &simulation{notice: notice, troubles: []*trouble{
+			{members: []netip.Addr{away.process.ip}, apart: true, from: 10 * second, until: 30 * second},
+			{members: []netip.Addr{leaver.process.ip}, ends: true, from: 20 * second, until: 25 * second},
+		}}
+		only := func(name string) []ringSpan {
+			return []ringSpan{{&ring{names: []string{name}, owners: [][]string{{name}}}, 0, ongoing}}
+		}
+		rings := &ringLog{
+			of:  map[*member][]ringSpan{away: only("away"), leaver: only("leaver"), writer: only("leaver")},
+			met: []time.Duration{5 * second, 40 * second},
+		}
+		rings.settled = rings.met
+		p := &probe{group: &probeGroup{replicas: 1, origin: true}, by: writer, confirmed: true}
+		p.began, p.ended = began, began+second
+		if got := (evidence{rings, s, members, []*probe{p}}).excusesStale(p); got != want {
+			t.Errorf("a write at %v is excused: %v, want %v", began, got, want)
+		}
+	}
 }

@@ -95,11 +95,20 @@ func (e evidence) holdersOfWrite(p *probe) (holders []*member, sure bool) {
 	}
 	for _, m := range e.members {
 		isOnRing := func(r *ring) bool { return slices.Contains(r.names, m.name) }
-		if e.mayHold(m, p, p.began, p.ended) && slices.ContainsFunc(e.during(p.by, p.began, p.ended), isOnRing) {
+		isHolder := e.mayHold(m, p, p.began, p.ended) || e.heldWhileLeaving(m, p)
+		if isHolder && slices.ContainsFunc(e.during(p.by, p.began, p.ended), isOnRing) {
 			holders = append(holders, m)
 		}
 	}
 	return holders, false
+}
+
+// heldWhileLeaving reports whether a member was leaving during a probe's write, and had held the
+// probe until it began to leave. It may still have ordered that write.
+func (e evidence) heldWhileLeaving(m *member, p *probe) bool {
+	left := m.endedAt()
+	wasLeaving := left < p.began && p.began < e.goneAt(m)
+	return wasLeaving && e.mayHold(m, p, left, left)
 }
 
 // partitions reports whether a trouble makes sides. A paused member is one only if it gets no

@@ -10,14 +10,16 @@
 #
 #   NAME FINDINGS SECONDS HASH STALE GETS LOST GETS RELOAD GETS
 #
-# FINDINGS is 0 or 1, and is also the exit code. A crash or a hang is a finding, too. SECONDS is the
-# simulated time. HASH covers the traces of all parts, and is "none" if they are missing or one is
-# empty. The three pairs say at how many Gets the model would have excused an outcome.
+# FINDINGS is 0 or 1, and is also the exit code. A crash, a hang or a lack of memory is a finding,
+# too. SECONDS is the simulated time. HASH covers the traces of all parts, and is "none" if they are
+# missing or one is empty. The three pairs say at how many Gets the model would have excused an
+# outcome.
 # All output about a finding is kept in DIR/NAME.txt, and its first line goes to stderr.
 set -euo pipefail
 binary=$1 dir=$2 kind=$3 name=$4
 
 readonly limit=180 # seconds of real time; most histories take two, and some ten
+readonly memory=4 # GiB; a history runs without garbage collection, and most need at most 1
 
 case $kind in
   seed) flags=(-test.run '^TestHistories$' -seed "$name" -histories 1) ;;
@@ -28,6 +30,9 @@ esac
 # A search and a replay must run the same history, so the caller's environment has no say. The
 # garbage collector would reorder goroutines, and GOMEMLIMIT also sets a budget of the nodes.
 export GOMAXPROCS=1 GOGC=off GOMEMLIMIT=off GODEBUG=asyncpreemptoff=1
+
+# A lower limit of the caller stays.
+ulimit -S -d $((memory << 20)) 2>/dev/null || true
 
 # SIGQUIT makes a Go program print its goroutines. Without --foreground, a signal to the process
 # group of xargs would not reach the history.
@@ -52,6 +57,9 @@ if [[ $status != 0 || -z $simulated ]]; then
   first=$(awk '/ knows | Gets, |: convergence: / { next }
     /^ +[a-z_]+_test\.go:[0-9]+: |^panic: |^fatal error: / { sub(/^ +/, ""); print; exit }' "$dir/$name.txt")
   if [ "$status" = 124 ]; then first="no end after $limit s"; fi
+  if grep -Eq '^fatal error: .*(out of memory|cannot allocate memory)' "$dir/$name.txt"; then
+    first="the history needs more than $memory GiB of memory: look for a loop that allocates"
+  fi
   echo "simulate: $kind $name: ${first:-the process ended with exit code $status and no result}" >&2
 fi
 echo "$name $findings ${simulated:-0} $hash ${excused:-0 0 0 0 0 0}"
