@@ -63,10 +63,9 @@ type Cluster struct {
 	wg        sync.WaitGroup
 	closeOnce sync.Once
 
-	// lifecycle guards closed. It is held during calls to memberlist that must not follow its
-	// Shutdown.
+	// lifecycle is held while Close cancels ctx, and during calls that must not follow that: see
+	// whileOpen.
 	lifecycle chanMutex
-	closed    bool
 }
 
 // Start binds cfg.Bind, and returns a cluster that contains only this member. Call [Cluster.Join]
@@ -165,7 +164,6 @@ func newBootID() uint64 {
 func (c *Cluster) Close() error {
 	c.closeOnce.Do(func() {
 		c.lifecycle.Lock()
-		c.closed = true
 		c.cancel()
 		c.gossipLog.silent.Store(true)
 		_ = c.list.Shutdown() // always nil
@@ -181,11 +179,16 @@ func (c *Cluster) Close() error {
 func (c *Cluster) whileOpen(f func()) error {
 	c.lifecycle.Lock()
 	defer c.lifecycle.Unlock()
-	if c.closed {
+	if c.ctx.Err() != nil {
 		return ErrClosed
 	}
 	f()
 	return nil
+}
+
+// spawn calls f in a goroutine that Close waits for. If c is closed, it returns ErrClosed instead.
+func (c *Cluster) spawn(f func()) error {
+	return c.whileOpen(func() { c.wg.Go(f) })
 }
 
 // await waits for an element of wake. It returns false if c is closed first.

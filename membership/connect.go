@@ -36,7 +36,7 @@ var errNotReceived = errors.New("packets sent there do not arrive")
 func (c *Cluster) connectLoop() {
 	for c.await(c.connectQueue.wake) {
 		for name, r, ok := c.connectQueue.next(); ok; name, r, ok = c.connectQueue.next() {
-			if c.whileOpen(func() { c.wg.Go(func() { c.connectTo(name, r) }) }) != nil {
+			if c.spawn(func() { c.connectTo(name, r) }) != nil {
 				return
 			}
 		}

@@ -66,13 +66,10 @@ func newState(cfg Config, self Member, id *identity) *state {
 	return s
 }
 
-// NodeMeta returns the metadata of this member. memberlist panics if they exceed limit; Start has
-// made sure that they do not.
-func (d *delegate) NodeMeta(limit int) []byte {
-	meta, err := encodeMeta(d.table.selfMember())
-	if err != nil || len(meta) > limit {
-		return nil
-	}
+// NodeMeta returns the metadata of this member. memberlist panics if they exceed its limit, which
+// encodeMeta enforces.
+func (d *delegate) NodeMeta(int) []byte {
+	meta, _ := encodeMeta(d.table.selfMember())
 	return meta
 }
 
@@ -104,8 +101,9 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 // memberlist does not refute the announcement.
 func (d *delegate) handleOwnName(n *memberlist.Node) error {
 	m, err := d.decodeNode(n)
-	switch self := d.table.selfMember(); {
-	case err != nil:
+	self := d.table.selfMember()
+	switch {
+	case err != nil: // memberlist refutes it
 	case m.GossipAddr != self.GossipAddr:
 		d.processes.noteClaimant(m)
 		d.table.noteClaimant(m)

@@ -192,7 +192,7 @@ func (c *Cluster) pushPull(ctx context.Context, name string, addrs ...netip.Addr
 func (c *Cluster) forEach(n int, f func(int) error) <-chan error {
 	results := make(chan error, n)
 	for i := range n {
-		if err := c.whileOpen(func() { c.wg.Go(func() { results <- f(i) }) }); err != nil {
+		if err := c.spawn(func() { results <- f(i) }); err != nil {
 			results <- err
 		}
 	}

@@ -269,7 +269,10 @@ func (a announcement) pushPullUnacked(unacked []Member, attempt int) {
 		a.pushPulling[m.Name] = true
 		results := a.pushPull(a.ctx, knownMember, m.addr())
 		// If the cluster is closed, the announcement ends soon, so the error does not matter.
-		_ = a.whileOpen(func() { a.wg.Go(func() { a.awaitPushPulls(results, 1); a.pushPulled <- m.Name }) })
+		_ = a.spawn(func() {
+			a.awaitPushPulls(results, 1)
+			a.pushPulled <- m.Name
+		})
 	}
 }
 

@@ -51,7 +51,7 @@ type Member struct {
 	Process uint64
 }
 
-// addr returns GossipAddr. It can be parsed, because each Member in a Cluster has passed validate.
+// addr returns GossipAddr. Parsing cannot fail: this package has formatted it from an AddrPort.
 func (m Member) addr() netip.AddrPort {
 	addr, _ := netip.ParseAddrPort(m.GossipAddr)
 	return addr
@@ -165,10 +165,7 @@ func (m Member) validate(allowForeign bool) error {
 	if m.Weight < 1 || m.Weight > maxWeight {
 		return fmt.Errorf("weight %d is not in 1 to %d", m.Weight, maxWeight)
 	}
-	gossip, err := netip.ParseAddrPort(m.GossipAddr)
-	if err != nil {
-		return fmt.Errorf("gossip address: %w", err)
-	}
+	gossip := m.addr()
 	if err := checkIP(gossip.Addr()); err != nil {
 		return fmt.Errorf("gossip address %s: %w", gossip, err)
 	}
@@ -223,7 +220,7 @@ func checkHostName(host string) error {
 }
 
 func notInHostName(r rune) bool {
-	letter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
+	letter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
 	digit := r >= '0' && r <= '9'
 	return !letter && !digit && !strings.ContainsRune("-._", r)
 }

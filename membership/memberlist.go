@@ -56,9 +56,8 @@ func (c *Cluster) memberlistConfig() *memberlist.Config {
 	l.Name = c.cfg.Name
 	l.Label = c.cfg.Label
 	l.Keyring = c.keys.ring
-	l.Transport = t
+	l.Transport = t // it also supplies the advertised address
 	l.BindAddr, l.BindPort = t.Bound().Addr().String(), int(t.Bound().Port())
-	l.AdvertiseAddr, l.AdvertisePort = t.Advertised().Addr().String(), int(t.Advertised().Port())
 	l.ProtocolVersion = protocolVersion
 	l.Delegate, l.Events, l.Alive, l.Conflict = d, d, d, d
 	probes := probeWatcher{l, d.lag}
@@ -101,7 +100,7 @@ func (w probeWatcher) NotifyPingComplete(_ *memberlist.Node, took time.Duration,
 	w.adaptNextProbe()
 }
 
-// onLateProbe is called when a member has not. It returns false to have it probed over TCP.
+// onLateProbe is called when a probe has timed out. It returns false to have it repeated over TCP.
 func (w probeWatcher) onLateProbe(string) (skipTCP bool) {
 	w.adaptNextProbe()
 	return false

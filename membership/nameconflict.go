@@ -29,32 +29,34 @@ func (e *NameTakenError) Error() string {
 // checkName returns a *NameTakenError if another live member has this member's name and that is
 // found out before ctx ends. By then, the snapshot shows it too.
 func (c *Cluster) checkName(ctx context.Context) error {
-	done := make(chan *NameTakenError, 1)
-	if err := c.whileOpen(func() { c.wg.Go(func() { done <- c.yieldName(false) }) }); err != nil {
+	done := make(chan error, 1)
+	if err := c.spawn(func() { done <- c.yieldName(false) }); err != nil {
 		return err
 	}
 	select {
-	case nameTaken := <-done:
-		if nameTaken == nil {
-			return nil
+	case err := <-done:
+		if err != nil {
+			_ = c.flush(ctx) // fails only if ctx has ended
 		}
-		_ = c.flush(ctx) // fails only if ctx has ended
-		return nameTaken
+		return err
 	case <-ctx.Done(): // announceLoop will find out
 		return nil
 	}
 }
 
 // yieldName gives up this member's name if the claimant is alive and started first. If insisted is
-// set, the others stick to the claimant, and it need not have started first. The result is nil if
-// this member keeps its name.
-func (c *Cluster) yieldName(insisted bool) *NameTakenError {
+// set, the others stick to the claimant, and it need not have started first. It returns a
+// *NameTakenError, or nil if this member keeps its name.
+func (c *Cluster) yieldName(insisted bool) error {
 	claimant, open, taken := c.table.nameConflict()
-	if !open || !taken && (!insisted && !c.isNewerThan(claimant) || !c.isAlive(claimant)) {
+	if !open {
 		return nil
 	}
-	err := &NameTakenError{Name: claimant.Name, Holder: claimant.GossipAddr}
 	if !taken {
+		hasPriority := insisted || c.isNewerThan(claimant)
+		if !hasPriority || !c.isAlive(claimant) {
+			return nil
+		}
 		text := "the name of this member is taken: it owns no keys until the other member with that name is gone"
 		if claimant.GossipAddr == c.Self().GossipAddr {
 			text = "others cannot reach me at " + claimant.HTTPAddr + ", where another member of the " +
@@ -66,7 +68,7 @@ func (c *Cluster) yieldName(insisted bool) *NameTakenError {
 			text: text,
 		})
 	}
-	return err
+	return &NameTakenError{Name: claimant.Name, Holder: claimant.GossipAddr}
 }
 
 // isNewerThan reports whether this member started after claimant, judged by their clocks. If both

@@ -88,7 +88,7 @@ func (n *Network) link(p Path) Link {
 	case p.Port == 0:
 		link.Loss = n.config.Loss
 	}
-	link.Cut = link.Cut || n.cut != nil && n.cut(p.From, p.To)
+	link.Cut = link.Cut || (n.cut != nil && n.cut(p.From, p.To))
 	return link
 }
 
@@ -117,14 +117,6 @@ func (n *Network) Traffic() Traffic {
 type host struct {
 	net *Network
 	ip  netip.Addr
-}
-
-func (h host) Listen(addr netip.AddrPort) (membership.PacketConn, net.Listener, error) {
-	p, err := h.net.open(addr)
-	if err != nil {
-		return nil, nil, err
-	}
-	return p, p, nil
 }
 
 func (h host) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
@@ -169,8 +161,9 @@ func (h host) handshake(ctx context.Context, addr netip.AddrPort) error {
 	}
 }
 
-// open opens a port. If addr has port 0, it picks a free one.
-func (n *Network) open(addr netip.AddrPort) (*port, error) {
+// Listen opens a port. If addr has port 0, it picks a free one.
+func (h host) Listen(addr netip.AddrPort) (membership.PacketConn, net.Listener, error) {
+	n := h.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for free := uint16(10_000); addr.Port() == 0; free++ {
@@ -179,11 +172,11 @@ func (n *Network) open(addr netip.AddrPort) (*port, error) {
 		}
 	}
 	if n.ports[addr] != nil {
-		return nil, fmt.Errorf("listen %v: %w", addr, syscall.EADDRINUSE)
+		return nil, nil, fmt.Errorf("listen %v: %w", addr, syscall.EADDRINUSE)
 	}
 	p := &port{net: n, addr: addr, packets: make(chan packet, queueLength), streams: make(chan net.Conn), closed: make(chan struct{})}
 	n.ports[addr] = p
-	return p, nil
+	return p, p, nil
 }
 
 // at returns the port with that address, or nil.

@@ -248,8 +248,7 @@ func (t *Transport) backOff(pause time.Duration) time.Duration {
 	return min(2*pause, maxErrorPause)
 }
 
-// FinalAdvertiseAddr returns the address to advertise. It ignores memberlist's configuration, which
-// has the same one.
+// FinalAdvertiseAddr returns the address to advertise. It ignores memberlist's configuration.
 func (t *Transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	return t.advertised.Addr().AsSlice(), int(t.advertised.Port()), nil
 }
