@@ -81,7 +81,7 @@ func (c *Cluster) admit(from netip.Addr, e gossipnet.Envelope) bool {
 	}
 	// A member that has met nobody may have restarted, and be about to join these very senders.
 	if c.table.hasMetOthers() {
-		c.log.event("other cluster "+from.String(), logEvent{
+		c.log.once("other cluster "+from.String(), logEvent{
 			level: zerolog.InfoLevel, addr: from.String(),
 			text: "gossip for an earlier member at this address is ignored: it comes from another cluster",
 		})

@@ -273,8 +273,6 @@ func (c *Cluster) Stats() Stats {
 // one are logged only as a number.
 func (c *Cluster) noteStranger(from netip.Addr, why error) {
 	c.strangers.Add(1)
-	e := logEvent{level: zerolog.WarnLevel, text: "stranger refused", addr: from.String(), err: why}
-	if repeated := c.log.once("stranger "+e.addr+why.Error(), e.level, e.text, e.send); repeated {
-		c.log.omit(e.level, e.text)
-	}
+	e := logEvent{level: zerolog.WarnLevel, text: "stranger refused", addr: from.String(), err: why, countRepeats: true}
+	c.log.once("stranger "+e.addr+why.Error(), e)
 }

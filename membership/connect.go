@@ -90,7 +90,7 @@ func (c *Cluster) noteConnect(m Member, addr string, err error) {
 		return
 	}
 	host, _, _ := net.SplitHostPort(addr) // decodeMember has checked it
-	c.log.event(fmt.Sprintf("out of reach %q %s", m.Name, host), logEvent{
+	c.log.once(fmt.Sprintf("out of reach %q %s", m.Name, host), logEvent{
 		level: zerolog.WarnLevel, cause: "cannot reach a member", name: m.Name, addr: m.GossipAddr, err: err,
 		text: "cannot reach a member at " + addr + ", which it advertises: if most members cannot reach it, it stays off the ring",
 	})

@@ -90,7 +90,7 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	if err != nil {
 		d.refused.Add(1)
 		name := m.Name[:min(len(m.Name), maxNameBytes)]
-		d.log.event(fmt.Sprintf("refused %q %x", name, m.Boot), logEvent{
+		d.log.once(fmt.Sprintf("refused %q %x", name, m.Boot), logEvent{
 			level: zerolog.WarnLevel, text: "member refused", name: name, addr: m.GossipAddr, err: err,
 		})
 	}
@@ -175,7 +175,7 @@ func (d *delegate) NotifyConflict(holder, claimant *memberlist.Node) {
 		d.processes.noteClaimant(m)
 	}
 	d.conflicts.Add(1)
-	d.log.event(fmt.Sprintf("conflict %q %s %s", claimant.Name, at, from), event)
+	d.log.once(fmt.Sprintf("conflict %q %s %s", claimant.Name, at, from), event)
 }
 
 func nodeAddr(n *memberlist.Node) string {
@@ -204,7 +204,7 @@ func (d *delegate) GetBroadcasts(overhead, limit int) [][]byte {
 func (d *delegate) NotifyMsg(b []byte) {
 	if err := d.handleNews(b); err != nil {
 		d.refused.Add(1)
-		d.log.event("news", logEvent{level: zerolog.WarnLevel, text: "gossip message refused", err: err})
+		d.log.once("news", logEvent{level: zerolog.WarnLevel, text: "gossip message refused", err: err})
 	}
 }
 

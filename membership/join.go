@@ -101,7 +101,7 @@ func (c *Cluster) joinSeed(ctx context.Context, s seed) error {
 	if err != nil {
 		return err
 	}
-	others, err := c.otherAddrs(ctx, c.sampleAddrs(s, addrs))
+	others, err := c.otherAddrs(ctx, s.sampleAddrs(addrs, c.log))
 	if err != nil {
 		return err
 	}

@@ -79,36 +79,39 @@ func newBoundedLog(l zerolog.Logger) *boundedLog {
 	}
 }
 
-// line logs a line, unless the cause has had most lines already. See logLine for send.
-func (l *boundedLog) line(level zerolog.Level, cause string, most int, send func(*zerolog.Event)) {
+// line logs a line, unless the cause has reached its limit in this logPeriod. See logLine for send.
+func (l *boundedLog) line(level zerolog.Level, cause string, limit int, send func(*zerolog.Event)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.lineLocked(level, cause, most, send)
+	l.lineLocked(level, cause, limit, send)
 }
 
-// once is line with fewLines for the first line with a key. If that line is omitted, the next one
-// counts as the first. once reports whether the key was logged before.
-func (l *boundedLog) once(key string, level zerolog.Level, cause string, send func(*zerolog.Event)) (repeated bool) {
+// once logs e, unless an event with that key was logged before. If the cause has had fewLines
+// already, e is omitted, and the next event with the key counts as the first.
+func (l *boundedLog) once(key string, e logEvent) {
 	hash := maphash.String(l.seed, key)
+	cause := cmp.Or(e.cause, e.text)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.loggedKeys[hash] {
-		return true
+		if e.countRepeats {
+			l.countLocked(e.level, cause).omitted++
+		}
+		return
 	}
-	if l.lineLocked(level, cause, fewLines, send) {
+	if l.lineLocked(e.level, cause, fewLines, e.send) {
 		if len(l.loggedKeys) >= maxLoggedKeys {
 			clear(l.loggedKeys)
 		}
 		l.loggedKeys[hash] = true
 	}
-	return false
 }
 
 // lineLocked passes a line to writeLoop, or omits it if too many wait. It returns false if the
-// cause has had most lines already.
-func (l *boundedLog) lineLocked(level zerolog.Level, cause string, most int, send func(*zerolog.Event)) bool {
+// cause has reached its limit.
+func (l *boundedLog) lineLocked(level zerolog.Level, cause string, limit int, send func(*zerolog.Event)) bool {
 	count := l.countLocked(level, cause)
-	if count.written >= most {
+	if count.written >= limit {
 		count.omitted++
 		return false
 	}
@@ -160,13 +163,6 @@ func (l *boundedLog) close() {
 	}
 }
 
-// omit counts a line that is not written.
-func (l *boundedLog) omit(level zerolog.Level, cause string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.countLocked(level, cause).omitted++
-}
-
 func (l *boundedLog) countLocked(level zerolog.Level, cause string) *lineCount {
 	count := l.causes[cause]
 	if count == nil {
@@ -191,15 +187,15 @@ func (l *boundedLog) logOmitted() {
 	}
 }
 
-// printable returns the first most bytes of text, without characters that a terminal would
+// printable returns up to maxBytes of text, without characters that a terminal would
 // interpret.
-func printable(text string, most int) string {
+func printable(text string, maxBytes int) string {
 	clean := strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
 			return r
 		}
 		return ' '
-	}, strings.ToValidUTF8(text[:min(len(text), most)], ""))
+	}, strings.ToValidUTF8(text[:min(len(text), maxBytes)], ""))
 	return strings.TrimSpace(clean)
 }
 
@@ -221,11 +217,9 @@ type logEvent struct {
 	addr   string // its gossip address, or the IP of a stranger
 	holder string // for a conflict: gossip address of the member that has the name
 	err    error  // reason for a refusal
-}
 
-// event logs e, unless an event with that key was logged before.
-func (l *boundedLog) event(key string, e logEvent) {
-	l.once(key, e.level, cmp.Or(e.cause, e.text), e.send)
+	fields       func(*zerolog.Event) // adds further fields; may be nil
+	countRepeats bool                 // repetitions count as omitted lines
 }
 
 func (e logEvent) send(line *zerolog.Event) {
@@ -237,6 +231,9 @@ func (e logEvent) send(line *zerolog.Event) {
 	}
 	if e.holder != "" {
 		line = line.Str("holder", e.holder)
+	}
+	if e.fields != nil {
+		e.fields(line)
 	}
 	line.Err(printableError(e.err)).Msg(e.text)
 }

@@ -63,7 +63,7 @@ func (c *Cluster) yieldName(insisted bool) error {
 				"same name answers: this member owns nothing; give it an address and a name of its own"
 		}
 		c.table.setNameTaken()
-		c.log.event("taken "+claimant.GossipAddr, logEvent{
+		c.log.once("taken "+claimant.GossipAddr, logEvent{
 			level: zerolog.ErrorLevel, name: claimant.Name, addr: c.Self().GossipAddr, holder: claimant.GossipAddr,
 			text: text,
 		})

@@ -105,13 +105,13 @@ const maxSeedAddrs = 256
 
 // sampleAddrs returns the addresses of a seed to try now. If there are more than maxSeedAddrs, it
 // returns a random sample. It logs that once for each seed.
-func (c *Cluster) sampleAddrs(s seed, addrs []netip.AddrPort) []netip.AddrPort {
+func (s seed) sampleAddrs(addrs []netip.AddrPort, log *boundedLog) []netip.AddrPort {
 	if len(addrs) <= maxSeedAddrs {
 		return addrs
 	}
-	const text = "the seed has too many addresses: each attempt tries a random sample"
-	c.log.once("seed "+s.String(), zerolog.WarnLevel, text, func(e *zerolog.Event) {
-		e.Stringer("seed", s).Int("addresses", len(addrs)).Int("tried", maxSeedAddrs).Msg(text)
+	log.once("seed "+s.String(), logEvent{
+		level: zerolog.WarnLevel, text: "the seed has too many addresses: each attempt tries a random sample",
+		fields: func(e *zerolog.Event) { e.Stringer("seed", s).Int("addresses", len(addrs)).Int("tried", maxSeedAddrs) },
 	})
 	shuffle(addrs)
 	return addrs[:maxSeedAddrs]
