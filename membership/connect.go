@@ -64,7 +64,7 @@ func (c *Cluster) connectTo(name string, r connectRequest) {
 		}
 		c.lag.Woke(due)
 		if err != nil && (time.Since(due) > stallLimit || c.lag.IsHigh()) {
-			return // this process was paused or the cluster is slow, so the failure says nothing
+			return // this process was paused or the cluster is slow, so the member may not be at fault
 		}
 		c.noteConnect(m, m.HTTPAddr, err)
 	}
@@ -193,7 +193,8 @@ func (q *connectQueue) noteFault(addr string, fails bool) bool {
 	if now.Sub(f.last) > faultExpiry {
 		f.first = now
 	}
-	if f.last = now; len(q.faults) == maxFaults {
+	f.last = now
+	if len(q.faults) == maxFaults {
 		clear(q.faults)
 	}
 	q.faults[addr] = f

@@ -103,7 +103,7 @@ func (d *delegate) handleOwnName(n *memberlist.Node) error {
 	m, err := d.decodeNode(n)
 	self := d.table.selfMember()
 	switch {
-	case err != nil: // memberlist refutes it
+	case err != nil: // an invalid announcement claims nothing
 	case m.GossipAddr != self.GossipAddr:
 		d.processes.noteClaimant(m)
 		d.table.noteClaimant(m)

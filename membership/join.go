@@ -19,10 +19,9 @@ const (
 	// maxPushPulls limits the push-pulls with other members that are under way at a time.
 	maxPushPulls = 16
 
-	// Join waits up to maxAckWait until the others have acknowledged this member. On a busy
-	// machine, that takes a while. If another member has its name, they may first have to notice
-	// that this is its previous run and dead. That takes too long, so Join waits for
-	// maxConflictWait only.
+	// Join waits up to maxAckWait until the others have acknowledged this member. If they know
+	// another member by its name, usually its previous run, they must first detect that one's
+	// failure. That takes too long, so Join then waits only for maxConflictWait.
 	maxAckWait      = time.Second
 	maxConflictWait = 200 * time.Millisecond
 )
@@ -148,8 +147,8 @@ func (c *Cluster) withoutOwnAddrs(addrs []netip.AddrPort) []netip.AddrPort {
 	})
 }
 
-// unknownAddrs returns those of addrs at which no member gossips. known reports whether there are
-// others. Neither this member nor one off the ring counts: its address may be another's.
+// unknownAddrs returns those of addrs at which no member gossips. known reports whether one
+// gossips at any. Neither this member nor one off the ring counts: its address may be another's.
 func (c *Cluster) unknownAddrs(addrs []netip.AddrPort) (unknown []netip.AddrPort, known bool) {
 	isMember := make(map[string]bool) // by address, for all addresses seen so far
 	self := c.Self().Name
@@ -183,7 +182,7 @@ func (c *Cluster) pushPull(ctx context.Context, name string, addrs ...netip.Addr
 			return context.Cause(ctx)
 		}
 		_, err := c.list.Join([]string{name + "/" + addrs[i].String()})
-		return c.explainJoinError(ctx, addrs[i], err)
+		return explainJoinError(ctx, c.cfg.Network, addrs[i], err)
 	})
 }
 
@@ -214,7 +213,8 @@ func firstSuccess(ctx context.Context, results <-chan error, n int) error {
 				first = err
 			}
 			if !errors.Is(err, errSelf) {
-				first, failed = cmp.Or(first, err), failed+1
+				first = cmp.Or(first, err)
+				failed++
 			}
 		case <-ctx.Done():
 			if cause := context.Cause(ctx); !errors.Is(first, ErrSpeaksHTTP) || errors.Is(cause, ErrClosed) {
@@ -240,7 +240,7 @@ var errHungUp = errors.New("it closed the connection")
 // explainJoinError returns an error that wraps ErrSpeaksHTTP, gossipnet.ErrOtherCluster or
 // errHungUp if that is the cause of err, and otherwise the printable text of err. It has to compare
 // texts, because memberlist does not wrap errors.
-func (c *Cluster) explainJoinError(ctx context.Context, addr netip.AddrPort, err error) error {
+func explainJoinError(ctx context.Context, network Network, addr netip.AddrPort, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -251,7 +251,7 @@ func (c *Cluster) explainJoinError(ctx context.Context, addr netip.AddrPort, err
 	hungUp := slices.ContainsFunc([]string{io.EOF.Error(), "connection reset", "broken pipe"}, func(text string) bool {
 		return strings.Contains(err.Error(), text)
 	})
-	if strings.Contains(err.Error(), ErrSpeaksHTTP.Error()) || hungUp && c.speaksHTTP(ctx, addr) {
+	if strings.Contains(err.Error(), ErrSpeaksHTTP.Error()) || (hungUp && speaksHTTP(ctx, network, addr)) {
 		return fmt.Errorf("%s: %w", addr, ErrSpeaksHTTP)
 	}
 	if strings.Contains(err.Error(), gossipnet.ErrOtherCluster.Error()) {
@@ -268,10 +268,10 @@ const httpProbeTimeout = time.Second
 
 // speaksHTTP sends an HTTP request to addr. It is for a port that hangs up on gossip. An HTTPS
 // server does that, and answers even plain HTTP; a member that refuses this one does it too.
-func (c *Cluster) speaksHTTP(ctx context.Context, addr netip.AddrPort) bool {
+func speaksHTTP(ctx context.Context, network Network, addr netip.AddrPort) bool {
 	ctx, cancel := context.WithTimeout(ctx, httpProbeTimeout)
 	defer cancel()
-	conn, err := c.cfg.Network.Dial(ctx, addr)
+	conn, err := network.Dial(ctx, addr)
 	if err != nil {
 		return false
 	}

@@ -86,8 +86,8 @@ const (
 	ackRepeatBurst = 512
 	ackRepeatRate  = 20
 
-	// maxUnackedTime is how long to ask members that do not answer. They are not dead, or they
-	// would be gone, but their release may be too old to answer.
+	// maxUnackedTime is how long to ask members that do not answer. Such members are alive:
+	// dead ones would have been removed by then.
 	maxUnackedTime = 30 * time.Second
 
 	// yieldAttempts is how many attempts without any acknowledgement make a member give up its
@@ -117,7 +117,7 @@ func (c *Cluster) announceLoop() {
 	repeats := rate.NewLimiter(ackRepeatRate, ackRepeatBurst)
 	for c.await(c.table.newRound) {
 		announcement{
-			Cluster: c, repeats: repeats, startedAt: time.Now(), asked: make(map[string]bool),
+			c: c, repeats: repeats, startedAt: time.Now(), asked: make(map[string]bool),
 			pushPulling: make(map[string]bool), pushPulled: make(chan string, maxAnnouncePushPulls),
 		}.run()
 	}
@@ -125,7 +125,7 @@ func (c *Cluster) announceLoop() {
 
 // announcement asks for acknowledgements until the round has settled.
 type announcement struct {
-	*Cluster
+	c           *Cluster
 	repeats     *rate.Limiter // the budget for requests that are sent again
 	startedAt   time.Time
 	asked       map[string]bool // members that were asked in this round, by name
@@ -134,10 +134,10 @@ type announcement struct {
 }
 
 func (a announcement) run() {
-	current := a.Standing().Times
+	current := a.c.Standing().Times
 	var due time.Time // of the next attempt, without the lag
 	for attempt, pause, wait := 0, minAckPause, minAckPause; a.awaitAcks(wait); {
-		round, unacked := a.Standing().Times, a.table.unacked()
+		round, unacked := a.c.Standing().Times, a.c.table.unacked()
 		if round != current { // a new round has started
 			current, a.startedAt, attempt, pause = round, time.Now(), 0, minAckPause
 			clear(a.asked)
@@ -145,18 +145,20 @@ func (a announcement) run() {
 		if a.isDone(unacked) && a.finish(round) {
 			return
 		}
-		if wait = a.lag.Until(due); attempt > 0 && wait > 0 {
+		wait = a.c.lag.Until(due)
+		if attempt > 0 && wait > 0 {
 			a.askNew(unacked, round)
 			continue
 		}
 		a.askAll(unacked, round, attempt)
 		a.pushPullUnacked(unacked, attempt)
 		if attempt >= quickAttempts {
-			_ = a.yieldName(attempt >= yieldAttempts && !a.Standing().Known)
+			_ = a.c.yieldName(attempt >= yieldAttempts && !a.c.Standing().Known)
 		}
 		pause = a.nextPause(pause, attempt)
 		wait = jitter(pause)
-		due, attempt = time.Now().Add(wait), attempt+1
+		due = time.Now().Add(wait)
+		attempt++
 	}
 }
 
@@ -166,7 +168,7 @@ func (a announcement) nextPause(pause time.Duration, attempt int) time.Duration 
 	case attempt < quickAttempts:
 		return min(2*pause, maxAckPause)
 	case attempt >= quickAttempts+steadyAttempts:
-		return min(pause*5/4, a.cfg.Profile.PushPullInterval)
+		return min(pause*5/4, a.c.cfg.Profile.PushPullInterval)
 	}
 	return pause
 }
@@ -176,7 +178,7 @@ func (a announcement) askNew(unacked []Member, round uint64) {
 	for _, m := range unacked {
 		if !a.asked[m.Name] {
 			a.asked[m.Name] = true
-			a.requestAck(m, round)
+			a.c.requestAck(m, round)
 		}
 	}
 }
@@ -187,10 +189,10 @@ func (a announcement) askAll(unacked []Member, round uint64, attempt int) {
 		if !a.asked[m.Name] || !a.repeats.Allow() {
 			continue
 		}
-		if attempt > quickAttempts && !a.lag.IsHigh() {
-			a.tunnelTo(m)
+		if attempt > quickAttempts && !a.c.lag.IsHigh() {
+			a.c.tunnelTo(m)
 		}
-		a.requestAck(m, round)
+		a.c.requestAck(m, round)
 	}
 	a.askNew(unacked, round)
 }
@@ -204,14 +206,14 @@ func (a announcement) awaitAcks(d time.Duration) bool {
 	timeout := time.After(d)
 	for {
 		select {
-		case <-a.ctx.Done():
+		case <-a.c.ctx.Done():
 			return false
 		case <-timeout:
 			return true
-		case <-a.table.newRound:
+		case <-a.c.table.newRound:
 			return true
-		case <-a.table.acked:
-			if len(a.table.unacked()) == 0 {
+		case <-a.c.table.acked:
+			if len(a.c.table.unacked()) == 0 {
 				return true
 			}
 		}
@@ -222,31 +224,31 @@ func (a announcement) awaitAcks(d time.Duration) bool {
 // enough. If there are no others on the ring, only an older live member with the same name is in
 // the way.
 func (a announcement) isDone(unacked []Member) bool {
-	claimant, open, taken := a.table.nameConflict()
+	claimant, open, taken := a.c.table.nameConflict()
 	switch {
-	case !taken && a.table.mayEnterRing():
+	case !taken && a.c.table.mayEnterRing():
 		return false
-	case a.IsAlone():
-		return !open || !a.isNewerThan(claimant) || !a.isAlive(claimant)
+	case a.c.IsAlone():
+		return !open || !a.c.isNewerThan(claimant) || !a.c.isAlive(claimant)
 	}
-	return len(unacked) == 0 || !taken && a.Standing().Known && time.Since(a.startedAt) >= maxUnackedTime
+	return len(unacked) == 0 || (!taken && a.c.Standing().Known && time.Since(a.startedAt) >= maxUnackedTime)
 }
 
 // finish calls OnSettled and settles the round: the name is this member's. It returns false if a
 // new round has started meanwhile.
 func (a announcement) finish(round uint64) bool {
-	if a.flush(a.ctx) != nil { // who sees the round settled must also see the others on the ring
+	if a.c.flush(a.c.ctx) != nil { // once the round is settled, the snapshot must have the others
 		return false
 	}
-	_, _, taken := a.table.nameConflict()
-	if a.cfg.OnSettled != nil {
-		a.cfg.OnSettled(Standing{Times: round, Known: true, Settled: true, Since: a.table.knownSince()})
+	_, _, taken := a.c.table.nameConflict()
+	if a.c.cfg.OnSettled != nil {
+		a.c.cfg.OnSettled(Standing{Times: round, Known: true, Settled: true, Since: a.c.table.knownSince()})
 	}
-	settled := a.table.settle(round)
+	settled := a.c.table.settle(round)
 	if taken && settled {
 		const text = "this member has its name again: the other member with that name is gone"
-		name := a.Self().Name
-		a.log.line(zerolog.InfoLevel, text, fewLines, func(e *zerolog.Event) { e.Str("member", name).Msg(text) })
+		name := a.c.cfg.Name
+		a.c.log.line(zerolog.InfoLevel, text, fewLines, func(e *zerolog.Event) { e.Str("member", name).Msg(text) })
 	}
 	return settled
 }
@@ -263,14 +265,15 @@ func (a announcement) pushPullUnacked(unacked []Member, attempt int) {
 		if a.pushPulling[m.Name] {
 			continue
 		}
-		if left--; left < 0 || len(a.pushPulling) == maxAnnouncePushPulls {
+		if left == 0 || len(a.pushPulling) == maxAnnouncePushPulls {
 			return
 		}
+		left--
 		a.pushPulling[m.Name] = true
-		results := a.pushPull(a.ctx, knownMember, m.addr())
+		results := a.c.pushPull(a.c.ctx, knownMember, m.addr())
 		// If the cluster is closed, the announcement ends soon, so the error does not matter.
-		_ = a.spawn(func() {
-			a.awaitPushPulls(results, 1)
+		_ = a.c.spawn(func() {
+			a.c.awaitPushPulls(results, 1)
 			a.pushPulled <- m.Name
 		})
 	}
@@ -278,11 +281,12 @@ func (a announcement) pushPullUnacked(unacked []Member, attempt int) {
 
 // pushPullCount returns with how many members to do a push-pull at an attempt.
 func (a announcement) pushPullCount(attempt int) int {
-	_, contested, _ := a.table.nameConflict()
-	switch isSmall := a.table.size() <= smallCluster; {
+	_, contested, _ := a.c.table.nameConflict()
+	isSmall := a.c.table.size() <= smallCluster
+	switch {
 	case isSmall && attempt < quickAttempts:
 		return pushPullsPerAttempt
-	case isSmall, contested, !a.Standing().Known, attempt%10 == 9:
+	case isSmall, contested, !a.c.Standing().Known, attempt%10 == 9:
 		return 1
 	}
 	return 0

@@ -251,7 +251,8 @@ func (a *ownAddrCheck) stateFor(m Member) int32 {
 // setState notes the result of a check. It is not called concurrently.
 func (a *ownAddrCheck) setState(state int32) {
 	first := a.checkedAt.Swap(time.Now().UnixNano()) == 0
-	if a.state.Store(state); first {
+	a.state.Store(state)
+	if first {
 		close(a.checked)
 	}
 }
@@ -283,7 +284,7 @@ func (m Member) mayHaveAddrOf(self Member) bool {
 }
 
 // ownAddrClaimants returns the members that may have this one's address, and did not answer yet.
-// Until one of them does, writes through this member pass it by.
+// Until one of them does, snapshots omit it, so writes through this member do not reach it.
 func (t *table) ownAddrClaimants() []Member {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -78,12 +78,12 @@ func (m Member) onRing() bool { return m.Reach != Unreached }
 // reachWatcher puts this member on the ring and takes it off, according to the reports of others.
 // It belongs to the goroutine of reachLoop.
 type reachWatcher struct {
-	*Cluster
+	c            *Cluster
 	repeats      *rate.Limiter // the budget for requests that are sent again
 	retryPause   time.Duration // before the next attempt to enter the ring
 	failures     int           // failed attempts to enter in a row
 	failingSince time.Time     // when the first of them failed
-	logged       bool          // "others cannot reach me", since it left the ring
+	logged       bool          // logUnreached has logged since it left the ring
 	enteredAt    time.Time
 	timesOffRing int       // recently, because others could not reach it
 	offUntil     time.Time // it must not enter the ring before that
@@ -91,7 +91,7 @@ type reachWatcher struct {
 
 // reachLoop keeps this member on the ring while others can reach it, until Close.
 func (c *Cluster) reachLoop() {
-	w := reachWatcher{Cluster: c, repeats: rate.NewLimiter(reachRepeatRate, reachRepeatBurst)}
+	w := reachWatcher{c: c, repeats: rate.NewLimiter(reachRepeatRate, reachRepeatBurst)}
 	for pause := time.Duration(0); w.sleep(pause); {
 		switch self, exempt := c.table.reachState(); {
 		case exempt:
@@ -109,28 +109,28 @@ func (c *Cluster) reachLoop() {
 func (w *reachWatcher) sleep(d time.Duration) bool {
 	began := time.Now()
 	end := began.Add(d)
-	for wait := w.lag.Until(end); wait > 0; wait = w.lag.Until(end) {
+	for wait := w.c.lag.Until(end); wait > 0; wait = w.c.lag.Until(end) {
 		due := time.Now().Add(wait)
 		select {
-		case <-w.ctx.Done():
+		case <-w.c.ctx.Done():
 			return false
 		case <-time.After(wait):
-			w.lag.Woke(due)
-		case <-w.table.memberSeen:
-			if self, _ := w.table.reachState(); self.Reach == Unreached {
+			w.c.lag.Woke(due)
+		case <-w.c.table.memberSeen:
+			if w.c.table.selfMember().Reach == Unreached {
 				w.retryPause, end = 0, began
 			}
 		}
 	}
-	return w.ctx.Err() == nil
+	return w.c.ctx.Err() == nil
 }
 
 // tryEnterRing enters the ring if enough others reach this member. It returns the pause before the
 // next attempt or check.
 func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
-	claimants := w.table.ownAddrClaimants()
+	claimants := w.c.table.ownAddrClaimants()
 	w.connectUnasked(claimants)
-	others, ring := w.table.reachCandidates()
+	others, ring := w.c.table.reachCandidates()
 	if len(others) == 0 && ring == 0 {
 		if len(claimants) > 0 {
 			return reachInterval
@@ -143,13 +143,13 @@ func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
 	others = toAsk(others, w.failures)
 	if ring == 0 {
 		w.connectUnasked(others)
-		if wait := w.table.untilOlderEntered(self, others); wait > 0 {
+		if wait := w.c.table.untilOlderEntered(self, others); wait > 0 {
 			return wait
 		}
 	}
 	result := w.checkReach(others, reachTimeout)
 	cannotTell := ring > 0 && result.asked == 0 // all on the ring are of earlier releases
-	if wait := w.table.untilDiscovered(); cannotTell && wait > 0 {
+	if wait := w.c.table.untilDiscovered(); cannotTell && wait > 0 {
 		return wait
 	}
 	if cannotTell || result.isEnough() {
@@ -161,7 +161,7 @@ func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
 	}
 	// If the others cannot send packets to this member, only a push-pull tells it who is on the
 	// ring. The next attempt uses what it has learned.
-	w.pushPull(w.ctx, knownMember, others[rand.N(len(others))].addr())
+	w.c.pushPull(w.c.ctx, knownMember, others[rand.N(len(others))].addr())
 	w.retryPause = min(max(2*w.retryPause, minReachRetry), maxReachRetry)
 	return jitter(w.retryPause)
 }
@@ -173,7 +173,8 @@ func toAsk(candidates []Member, failures int) []Member {
 
 // noteFailure counts a failed attempt to enter the ring. proven is as for logUnreached.
 func (w *reachWatcher) noteFailure(result reachResult, proven bool) {
-	if w.failures++; w.failures == 1 {
+	w.failures++
+	if w.failures == 1 {
 		w.failingSince = time.Now()
 	}
 	if time.Since(w.failingSince) >= maxUnreachedTime { // before that, the others may just be busy
@@ -182,15 +183,14 @@ func (w *reachWatcher) noteFailure(result reachResult, proven bool) {
 }
 
 func (w *reachWatcher) enterRing() {
-	if !w.table.enterRing() {
+	if !w.c.table.enterRing() {
 		return
 	}
-	w.updateMeta()
-	w.pushPullIfNoUDP()
-	w.reports.clearUnasked()
+	w.announceReach()
+	w.c.reports.clearUnasked()
 	if w.logged {
 		const text = "others reach this member again: it is on the ring"
-		w.log.line(zerolog.InfoLevel, text, fewLines, func(e *zerolog.Event) { e.Msg(text) })
+		w.c.log.line(zerolog.InfoLevel, text, fewLines, func(e *zerolog.Event) { e.Msg(text) })
 	}
 	w.failures, w.retryPause, w.logged, w.enteredAt = 0, 0, false, time.Now()
 }
@@ -201,18 +201,18 @@ func (w *reachWatcher) enterRing() {
 //
 // A check that was slow proves nothing, and more checks would only add to the load.
 func (w *reachWatcher) confirmReach() time.Duration {
-	others := w.table.candidatesOnRing()
+	others := w.c.table.candidatesOnRing()
 	if len(others) == 0 {
 		return jitter(reachInterval)
 	}
 	if result := w.checkReach(others[:1], reachTimeout/2); result.isEnough() || result.slow {
 		return jitter(reachInterval)
 	}
-	limit := max(maxUnreachedTime, 4*w.Patience())
+	limit := max(maxUnreachedTime, 4*w.c.Patience())
 	for since, failures := time.Now(), 0; ; failures++ {
-		result := w.checkReach(toAsk(w.table.candidatesOnRing(), failures), reachTimeout)
+		result := w.checkReach(toAsk(w.c.table.candidatesOnRing(), failures), reachTimeout)
 		switch took := time.Since(since); {
-		case w.ctx.Err() != nil || result.asked == 0 || result.isEnough() || result.slow:
+		case w.c.ctx.Err() != nil || result.asked == 0 || result.isEnough() || result.slow:
 			return jitter(reachInterval)
 		// Members that do not answer at all may be dead. That is noticed sooner than this limit.
 		case took >= 4*limit, took >= limit && result.cause != "":
@@ -227,7 +227,7 @@ func (w *reachWatcher) confirmReach() time.Duration {
 
 // leaveRing takes this member off the ring, for longer each time.
 func (w *reachWatcher) leaveRing(result reachResult) {
-	if !w.table.leaveRing() {
+	if !w.c.table.leaveRing() {
 		return
 	}
 	if time.Since(w.enteredAt) > 2*maxOffRing {
@@ -235,39 +235,40 @@ func (w *reachWatcher) leaveRing(result reachResult) {
 	}
 	w.timesOffRing++
 	w.offUntil = time.Now().Add(min(maxReachRetry<<min(w.timesOffRing-1, 10), maxOffRing))
-	w.updateMeta()
-	w.pushPullIfNoUDP()
+	w.announceReach()
 	w.logUnreached(result, true)
 }
 
-// pushPullIfNoUDP does push-pulls with others if UDP may be blocked. Without that, members that
-// have no tunnel yet would hear seconds later that this one has entered or left the ring.
-func (w *reachWatcher) pushPullIfNoUDP() {
-	if !w.transport.NeedsTunnels() {
+// announceReach gossips that this member has entered or left the ring. If UDP may be blocked, it
+// also does push-pulls, or members that have no tunnel yet would hear of it seconds later.
+func (w *reachWatcher) announceReach() {
+	w.c.updateMeta()
+	if !w.c.transport.NeedsTunnels() {
 		return
 	}
-	others, _ := w.table.reachCandidates()
+	others, _ := w.c.table.reachCandidates()
 	for _, m := range others {
-		w.pushPull(w.ctx, knownMember, m.addr()) // those that are not reached hear of it later
+		w.c.pushPull(w.c.ctx, knownMember, m.addr()) // those that are not reached hear of it later
 	}
 }
 
 // logUnreached logs that others cannot reach this member. It does so once, until they reach it
-// again. Without a proof or a report of a failure, the others may be at fault, and it logs nothing.
+// again. proven says that members on the ring have failed to reach it. Without that or a report of
+// a failure, the others may be at fault, and it logs nothing.
 func (w *reachWatcher) logUnreached(result reachResult, proven bool) {
-	if w.logged || !proven && result.cause == "" {
+	if w.logged || (!proven && result.cause == "") {
 		return
 	}
 	w.logged = true
-	self := w.Self()
+	self := w.c.Self()
 	addr, cause := self.HTTPAddr, result.cause
 	if cause == "" {
 		cause = "no answer arrives at the gossip address " + self.GossipAddr
 	}
-	if result.cause == "" && w.reports.isHTTPReached() {
+	if result.cause == "" && w.c.reports.isHTTPReached() {
 		addr = self.GossipAddr
 	}
-	w.log.line(zerolog.ErrorLevel, "others cannot reach me", fewLines, func(e *zerolog.Event) {
+	w.c.log.line(zerolog.ErrorLevel, "others cannot reach me", fewLines, func(e *zerolog.Event) {
 		e.Str("gossip", self.GossipAddr).
 			Int("reached_by", result.reached).Int("asked", result.asked).Str("cause", printable(cause, maxLoggedError)).
 			Msgf("others cannot reach me at %s: this member is off the ring and caches nothing until they can; "+
@@ -389,7 +390,7 @@ func (t *table) mayEnterRing() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.isOffRingLocked() ||
-		t.self.Reach == Unreached && !t.leaving && len(t.others) > 0 && time.Since(t.firstMetAt) < serveAloneAfter
+		(t.self.Reach == Unreached && !t.leaving && len(t.others) > 0 && time.Since(t.firstMetAt) < serveAloneAfter)
 }
 
 // selfInSnapshotLocked returns this member as its own snapshots show it. If it is off the ring and

@@ -38,21 +38,21 @@ const (
 // checkReach asks members to connect to this one. It returns when the result is clear, or after
 // patience, which the lag extends.
 func (w *reachWatcher) checkReach(members []Member, patience time.Duration) reachResult {
-	pause, longest, onRing := minReachPause, maxAckPause, w.Self().onRing()
+	pause, longest, onRing := minReachPause, maxAckPause, w.c.Self().onRing()
 	if onRing {
 		pause, longest = confirmPause, confirmPause
 	}
 	// The others ignore a new member until they know it, so their delay says nothing about the lag.
-	number, began := w.reports.startCheck(onRing), time.Now()
+	number, began := w.c.reports.startCheck(onRing), time.Now()
 	var result reachResult
 	for due := (time.Time{}); ; {
-		silent := w.reports.tally(members, &result)
-		result.slow = result.slow || w.lag.IsHigh()
-		left := w.lag.Until(began.Add(patience))
-		if len(silent) == 0 || result.isEnough() || left <= 0 || w.ctx.Err() != nil {
+		silent := w.c.reports.tally(members, &result)
+		result.slow = result.slow || w.c.lag.IsHigh()
+		left := w.c.lag.Until(began.Add(patience))
+		if len(silent) == 0 || result.isEnough() || left <= 0 || w.c.ctx.Err() != nil {
 			return result
 		}
-		if first := due.IsZero(); first || w.lag.Until(due) <= 0 {
+		if first := due.IsZero(); first || w.c.lag.Until(due) <= 0 {
 			shuffle(silent)
 			for _, m := range silent {
 				if first || w.repeats.Allow() {
@@ -61,7 +61,7 @@ func (w *reachWatcher) checkReach(members []Member, patience time.Duration) reac
 			}
 			due, pause = time.Now().Add(jitter(pause)), min(2*pause, longest)
 		}
-		if late := w.awaitReport(min(left, w.lag.Until(due))); late > stallLimit {
+		if late := w.awaitReport(min(left, w.c.lag.Until(due))); late > stallLimit {
 			result.slow = true
 		}
 	}
@@ -70,11 +70,11 @@ func (w *reachWatcher) checkReach(members []Member, patience time.Duration) reac
 // requestConnect asks m to connect to this member. waited is the time since the start of the check.
 // If slow is set, the silence of m does not show that packets get lost.
 func (w *reachWatcher) requestConnect(m Member, number uint64, waited time.Duration, slow bool) {
-	self := w.Self()
+	self := w.c.Self()
 	if waited >= udpTimeout && !slow {
-		w.tunnelTo(m)
+		w.c.tunnelTo(m)
 	}
-	w.sendNews(m, &pb.News{ReachRequests: []*pb.ReachRequest{{
+	w.c.sendNews(m, &pb.News{ReachRequests: []*pb.ReachRequest{{
 		Name: []byte(self.Name), Boot: self.Boot, Number: number, Unanswered: waited >= connectTimeout && !slow,
 	}}})
 }
@@ -83,11 +83,11 @@ func (w *reachWatcher) requestConnect(m Member, number uint64, waited time.Durat
 func (w *reachWatcher) awaitReport(d time.Duration) (late time.Duration) {
 	due := time.Now().Add(d)
 	select {
-	case <-w.ctx.Done():
-	case <-w.reports.wake:
+	case <-w.c.ctx.Done():
+	case <-w.c.reports.wake:
 	case <-time.After(d):
 	}
-	w.lag.Woke(due)
+	w.c.lag.Woke(due)
 	return time.Since(due)
 }
 
@@ -95,7 +95,7 @@ func (w *reachWatcher) awaitReport(d time.Duration) (late time.Duration) {
 // If the address of this member is wrong, their requests do not arrive here.
 func (w *reachWatcher) connectUnasked(others []Member) {
 	for _, m := range others {
-		w.connectQueue.add(m.Name, connectRequest{boot: m.Boot})
+		w.c.connectQueue.add(m.Name, connectRequest{boot: m.Boot})
 	}
 }
 
@@ -213,7 +213,7 @@ func (r *reachReports) add(report *pb.ReachReport) {
 	defer r.mu.Unlock()
 	into, name := r.asked, string(report.GetName())
 	switch {
-	case len(name) > maxNameBytes || report.GetNumber() != 0 && report.GetNumber() != r.number:
+	case len(name) > maxNameBytes || (report.GetNumber() != 0 && report.GetNumber() != r.number):
 		return
 	case report.GetNumber() == 0:
 		into = r.unasked
