@@ -15,7 +15,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
-	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -120,9 +120,9 @@ func (c *Client) GetItem(ctx context.Context, group, key string) (Item, error) {
 	if err != nil {
 		return Item{}, err
 	}
-	var a keystate.Answer
-	readAnswer(&resp, &a)
-	return itemOf(a), nil
+	return itemOf(keystate.Answer{
+		Data: keystate.Share(resp.Value), TTL: resp.TTL, Flags: resp.Flags, Touched: resp.Touched, Version: resp.Version,
+	}), nil
 }
 
 // GetMany reads a batch of keys, like [Group.GetMany]. It sends one request for every 1,024 keys.
@@ -135,7 +135,7 @@ func (c *Client) GetMany(ctx context.Context, group string, keys []string) (map[
 			break
 		}
 		for i, item := range resp.Items {
-			v, err := Value{Data: keystate.Share(item.Value), TTL: item.TTL}, errorOf(item)
+			v, err := Value{Data: keystate.Share(item.Value), TTL: item.TTL}, errorOf(message.FailureOf(&item))
 			if item.Code == transport.Omitted { // the reply had no room for it
 				v, err = c.Get(ctx, group, some[i])
 			}
@@ -160,13 +160,13 @@ func (c *Client) Update(ctx context.Context, group, key string, u Update) (Item,
 		return Item{}, fmt.Errorf("update: the TTL is %v: want no negative duration", u.TTL)
 	}
 	change := u.change()
-	change.ID = order.NewID()
-	resp, err := c.do(ctx, transport.Request{Op: transport.Update, Group: group, Key: key, Change: change, Once: true})
+	encoded := change.Encode(message.NewID())
+	resp, err := c.do(ctx, transport.Request{Op: transport.Update, Group: group, Key: key, Change: &encoded, Once: true})
 	if err != nil {
 		return Item{}, err
 	}
-	item, err := order.Outcome(change, &resp)
-	return itemAfter(item), err
+	result := message.DecodeResult(&change, &resp)
+	return itemAfter(result.Item), result.Err
 }
 
 // Remove invalidates a key on every member, like [Group.Remove]. However, the invalidation is
@@ -199,7 +199,7 @@ func (c *Client) do(ctx context.Context, r transport.Request) (transport.Respons
 	if err != nil {
 		return transport.Response{}, err
 	}
-	return resp, errorOf(resp)
+	return resp, errorOf(message.FailureOf(&resp))
 }
 
 // Close closes the client's connections.

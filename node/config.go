@@ -21,7 +21,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/field"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/pool"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 )
 
@@ -201,9 +200,10 @@ type Config struct {
 	// keep their Go names. The map must not be modified afterwards.
 	FieldNames map[string]string
 
-	machine   machine.Machine // for simulations
-	logs      *asynclog.Log   // between the node and the Logger that it was given
-	poolHosts func() []string // of the peers of package groupcache; nil if the node has no pool
+	logs *asynclog.Log // between the node and the Logger that it was given
+
+	withMachine
+	withPool
 }
 
 // Default values for [Config].
@@ -286,11 +286,6 @@ func checkBasePath(path string) error {
 	return nil
 }
 
-func init() {
-	machine.Use = func(config any, m machine.Machine) { config.(*Config).machine = m }
-	pool.Use = func(config any, hosts func() []string) { config.(*Config).poolHosts = hosts }
-}
-
 // Check returns an error if [New] would reject c. It opens no port and resolves no name, so it can
 // validate a configuration that is meant for another machine. It does not detect ports that are in
 // use, or problems with the IPs of host names or of the machine itself.
@@ -367,7 +362,7 @@ func (c Config) requireSecret(bound string) error {
 // membership returns the configuration for package membership.
 func (c Config) membership(name, httpAddr string, keys secrets.Keyring) membership.Config {
 	protocol := peers.Current
-	if c.machine.SeemsOld {
+	if machine.Of(&c).SeemsOld {
 		protocol = peers.Unordered
 	}
 	return membership.Config{
@@ -375,7 +370,7 @@ func (c Config) membership(name, httpAddr string, keys secrets.Keyring) membersh
 		Bind: c.Gossip, Advertise: advertise.GossipIP(c.addresses(), httpAddr),
 		Label: c.Cluster, Key: keys.Use().Gossip, Profile: c.GossipProfile,
 		MaxMembers: c.MaxMembers, AllowForeignHTTP: c.AllowForeignHTTP,
-		Logger: c.Logger, Network: c.machine.Gossip,
+		Logger: c.Logger, Network: machine.Of(&c).Gossip,
 	}
 }
 

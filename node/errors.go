@@ -9,7 +9,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/transport"
@@ -101,7 +101,7 @@ type UnreachableError struct {
 }
 
 // Error returns a text that names the members.
-func (e *UnreachableError) Error() string { return (*order.UnreachableError)(e).Error() }
+func (e *UnreachableError) Error() string { return (*message.UnreachableError)(e).Error() }
 
 // Unwrap returns Err.
 func (e *UnreachableError) Unwrap() error { return e.Err }
@@ -159,9 +159,12 @@ func idOf(err error) string {
 	return fmt.Sprintf("%0*x", idBytes, uint32(xxhash.Sum64String(err.Error())))
 }
 
-// responseTo returns the reply for an error. The text of an origin's error may hold secrets. It is
-// sent only if expose is true, as it is for peers.
-func responseTo(err error, expose bool) transport.Response {
+// responseTo returns the reply that has only the failureOf an error.
+func responseTo(err error, expose bool) transport.Response { return failureOf(err, expose).Response() }
+
+// failureOf returns an error as a reply has it. The text of an origin's error may hold secrets. It
+// is sent only if expose is true, as it is for peers.
+func failureOf(err error, expose bool) message.Failure {
 	code, text := transport.Internal, err.Error()
 	failed, ofOrigin := errors.AsType[*OriginError](err)
 	_, unreachable := errors.AsType[*UnreachableError](err)
@@ -204,13 +207,13 @@ func responseTo(err error, expose bool) transport.Response {
 	case errors.Is(err, ErrClosed), errors.Is(err, context.Canceled):
 		code = transport.Unavailable
 	}
-	return transport.Response{Code: code, Text: text}
+	return message.Failure{Code: code, Text: text}
 }
 
 // errorOf returns the error that a reply stands for. In it, errors.Is and errors.As find the same
-// exported errors as in the one that responseTo was given, and those of the known errors that
+// exported errors as in the one that failureOf was given, and those of the known errors that
 // the reply names.
-func errorOf(r transport.Response, known ...error) error {
+func errorOf(r message.Failure, known ...error) error {
 	switch r.Code {
 	case transport.OK:
 		return nil

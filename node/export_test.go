@@ -11,7 +11,7 @@ import (
 )
 
 // Machine returns the machine that nodes run on.
-func (c *Config) Machine() *machine.Machine { return &c.machine }
+func (c *Config) Machine() *machine.Machine { return machine.Of(c) }
 
 // Machine returns the machine that clients run on.
 func (c *ClientConfig) Machine() *machine.Machine { return &c.machine }

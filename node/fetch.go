@@ -7,6 +7,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -39,10 +40,11 @@ type fetch struct {
 // finally this node loads the key itself. A peer that failed lately is passed over without a
 // request: see peers.Peer.Ask.
 func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
-	if g.findCopy(ctx, of.Key, &of.Answer) {
+	f := fetch{Fetch: of, group: g}
+	if f.findCopy(ctx) {
 		return
 	}
-	f := fetch{Fetch: of, group: g, view: g.members.View()}
+	f.view = g.members.View()
 	for {
 		holder, replica := f.nextHolder()
 		if holder.IsSelf() {
@@ -63,17 +65,18 @@ func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
 
 // findCopy is the first step of a fetch. Another fetch may have stored a copy a moment ago, or the
 // lease of a copy may only need to be renewed.
-func (g *Group) findCopy(ctx context.Context, key string, a *keystate.Answer) bool {
-	if !g.near.AwaitCopy(ctx, key) {
+func (f *fetch) findCopy(ctx context.Context) bool {
+	g := f.group
+	if !g.near.AwaitCopy(ctx, f.Key) {
 		return false
 	}
 	read := time.Now()
 	var v visibility.Verdict
-	if !g.store.PeekChecked(key, &v) || v.Stage == expiry.Stale || v.Stray {
+	if !g.store.PeekChecked(f.Key, &v) || v.Stage == expiry.Stale || v.Stray {
 		return false
 	}
-	v.Answer(a)
-	a.Until = read
+	v.Answer(&f.Answer)
+	f.Until = read
 	return true
 }
 
@@ -127,8 +130,8 @@ type visit struct {
 	// for the flight. Otherwise a key that is written all the time could never be fetched.
 	minVersion uint64
 
-	request transport.Request
-	reply   transport.Response
+	request message.Get
+	reply   message.GetReply
 }
 
 // askHolder asks one holder until the fetch has its outcome, or must turn to another member. It
@@ -140,9 +143,9 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 		f.prepare(ctx, &v)
 		borrowing := g.near.Borrow(holder, v.inPlace, &v.request)
 		sent := g.instant()
-		err := f.send(ctx, holder, replica, &v)
+		f.send(ctx, holder, replica, &v)
 		var x exchange
-		f.describe(ctx, holder, &v, err, &x)
+		f.describe(ctx, holder, &v, &x)
 		switch nextStep(&x) {
 		case accept:
 			g.takeReply(f.Hash, &v.reply, &f.Outcome)
@@ -156,7 +159,7 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 		case tryNextHolder:
 			return tryNextHolder
 		case awaitRing:
-			if f.awaitSameRing(ctx, v.reply.Waited) {
+			if f.awaitSameRing(ctx, v.reply.Declined.RingAge) {
 				return awaitRing
 			}
 			v.inPlace = true
@@ -183,33 +186,51 @@ func (v *visit) retry(x *exchange, deadline time.Time) {
 func (f *fetch) prepare(ctx context.Context, v *visit) {
 	g, now := f.group, f.Began
 	if f.asked {
-		now, v.reply = time.Now(), transport.Response{}
+		now = time.Now()
 	}
 	f.asked = true
-	v.request = transport.Request{
-		Op: transport.Get, Group: g.name, Key: f.Key, Peer: true, MaxReply: transport.MaxValueBytes,
-		At: now, Until: v.deadline, Waited: waitedAt(now, f.Since),
-		Wants: g.near.Wants(g.members.View(), f.Hash, f.Key), Version: g.outdatedVersion(ctx, f.Key),
-		Trace: g.node.traceParent(ctx), Nested: keystate.RunOf(ctx) != nil, Hint: keystate.HintOf(ctx),
+	v.request = message.Get{
+		At: now, Waited: now.Sub(f.Since), NewerThan: g.outdatedVersion(ctx, f.Key),
+		Nested: keystate.RunOf(ctx) != nil, Hint: keystate.HintOf(ctx),
 	}
+	v.request.Wants = g.near.Wants(g.members.View(), f.Hash, f.Key)
 }
 
-// describe fills in what nextStep must know of the last request of a visit, which has ended with
-// err.
-func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, err error, x *exchange) {
-	g := f.group
-	x.lost, x.toOwner = err != nil, isForOwner(&v.request)
-	x.cutShort = (x.lost || v.reply.Code != transport.OK) && f.wasCutShort(ctx, v)
-	if x.lost {
+// send sends the request of a visit. If the holder is slow, a replica is asked for its value too.
+func (f *fetch) send(ctx context.Context, holder, replica *peers.Peer, v *visit) {
+	g, hash, key := f.group, f.Hash, f.Key
+	route := g.routeTo(ctx, holder, v.deadline)
+	if replica == nil {
+		v.request.Send(ctx, &route, key, &v.reply)
 		return
 	}
-	g.describe(f.Hash, f.Key, &v.reply, x)
+	isCurrent := func(version uint64) bool { return g.keyState.Accepts(hash, key, version) }
+	v.request.SendHedged(ctx, &route, key, replica, isCurrent, &v.reply)
+}
+
+// routeTo returns the route for a Get. Without an origin, even an owner that has not answered lately
+// is asked: otherwise its keys would be taken for absent, although nobody else has them.
+func (g *Group) routeTo(ctx context.Context, p *peers.Peer, deadline time.Time) message.Route {
+	route := message.Route{To: p, Group: g.name, Deadline: deadline, Insist: g.cfg.Load == nil}
+	if traceParent := g.node.cfg.TraceParent; traceParent != nil {
+		route.Trace = traceParent(ctx)
+	}
+	return route
+}
+
+// describe fills in what nextStep must know of the last request of a visit.
+func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *exchange) {
+	g := f.group
+	x.toOwner = v.request.IsForOwner()
+	x.cutShort = v.reply.Status != message.StatusFound && f.wasCutShort(ctx, v)
+	x.describe(g, f.Hash, f.Key, &v.reply)
 	if x.outdated && v.minVersion > 0 && x.version >= v.minVersion {
 		x.outdated = g.keyState.Lagged(f.Hash, f.Key, x.version)
 	}
 	if x.outdated {
 		x.minVersion = g.keyState.MinVersion(f.Hash, f.Key)
-		x.writeFailed, x.late = g.hasFailed(f.Hash, x.minVersion, holder), f.isLate()
+		x.writeFailed = f.hasFailed(x.minVersion, holder)
+		x.late = f.isLate()
 	}
 }
 
@@ -245,10 +266,6 @@ func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keyst
 	return keystate.Outcome{}, false
 }
 
-// waitedAt returns the Waited of a request. Whole milliseconds are exact enough, and so most
-// requests need no such field.
-func waitedAt(now, since time.Time) time.Duration { return now.Sub(since).Truncate(time.Millisecond) }
-
 // callerEnd returns when the request of a fetch ends. If the caller has less time than the fetch,
 // the owner must know that, to answer with a stand-in before.
 func callerEnd(ctx context.Context, until time.Time) time.Time {
@@ -270,14 +287,17 @@ func (f *fetch) wasCutShort(ctx context.Context, v *visit) bool {
 		return true
 	}
 	// A request waits for memory for most of its time.
-	return v.reply.Code == transport.Overloaded && left < v.deadline.Sub(f.Began)/2
+	isOverloaded := v.reply.Declined != nil && v.reply.Declined.Code == transport.Overloaded
+	return isOverloaded && left < v.deadline.Sub(f.Began)/2
 }
 
 // hasFailed reports whether a write that a peer lacks has failed, so that the peer is right. The
-// owner of a key gets each write that succeeds, if only from a log. But if an owner dies while it
+// owner of a key gets each write that succeeds, if only from a journal. But if an owner dies while it
 // tells of a write, some members may know that write and the next owner may not.
-func (g *Group) hasFailed(hash, version uint64, p *peers.Peer) bool {
-	return g.node.clock.Since(version) > keystate.MinVersionFor && g.members.View().Owner(hash) == p && !g.node.tenure.IsLeftOut(tenure.ID(p.ID))
+func (f *fetch) hasFailed(version uint64, p *peers.Peer) bool {
+	n := f.group.node
+	isOwner := f.group.members.View().Owner(f.Hash) == p && !n.tenure.IsLeftOut(tenure.ID(p.ID))
+	return isOwner && n.clock.Since(version) > keystate.MinVersionFor
 }
 
 // expired returns why a fetch that its caller runs must end, or nil: ctx has ended, or the flight's
@@ -294,74 +314,18 @@ func expired(ctx context.Context, until time.Time) error {
 
 var errOwnerLate = fmt.Errorf("%w: the origin is slow, or loaders on several members wait for each other in a cycle", context.DeadlineExceeded)
 
-// send sends the request of a visit. If the holder is slow, a replica is asked for its copy too.
-func (f *fetch) send(ctx context.Context, holder, replica *peers.Peer, v *visit) error {
-	if replica != nil {
-		return f.group.sendHedged(ctx, f.Hash, &v.request, holder, replica, &v.reply)
-	}
-	return f.group.send(ctx, holder, &v.request, &v.reply)
-}
-
-// sendHedged asks the owner, and if that is slow, the next holder for what it holds, unless that is
-// out of date. It is a function of its own because its closure moves the request to the heap.
-func (g *Group) sendHedged(ctx context.Context, hash uint64, from *transport.Request, owner, next *peers.Peer, resp *transport.Response) (err error) {
-	r := *from
-	*resp, err = owner.AskHedged(ctx, r, func(ctx context.Context) (transport.Response, bool) {
-		peek := peers.HeldRequest(r.Group, r.Key, r.MaxReply)
-		peek.Until = r.Until
-		held, err := next.Ask(ctx, peek)
-		isOutdated := r.Version > 0 && held.Version <= r.Version
-		return held, err == nil && held.Code == transport.OK && !isOutdated && g.keyState.Accepts(hash, r.Key, held.Version)
-	})
-	return err
-}
-
-// send asks the owner of keys. Without an origin, it does so even if the owner did not answer
-// lately: else the keys would be taken for absent, though nobody else has them.
-func (g *Group) send(ctx context.Context, owner *peers.Peer, r *transport.Request, resp *transport.Response) error {
-	if g.cfg.Load == nil {
-		return owner.DoInto(ctx, r, resp)
-	}
-	return owner.AskInto(ctx, r, resp)
-}
-
-// traceParent returns the trace that requests on behalf of ctx are part of; empty if there is none.
-func (n *Node) traceParent(ctx context.Context) string {
-	if n.cfg.TraceParent == nil {
-		return ""
-	}
-	return n.cfg.TraceParent(ctx)
-}
-
-// takeReply turns a final reply into an outcome.
-func (g *Group) takeReply(hash uint64, resp *transport.Response, out *keystate.Outcome) {
-	switch resp.Code {
-	case transport.OK:
-		g.sizes.Note(hash, len(resp.Value))
-		readAnswer(resp, &out.Answer)
-	case transport.NotFound:
+// takeReply turns a final reply into an outcome, which must be zero.
+func (g *Group) takeReply(hash uint64, reply *message.GetReply, out *keystate.Outcome) {
+	switch reply.Status {
+	case message.StatusFound:
+		g.sizes.Note(hash, len(reply.Data))
+		reply.Answer(&out.Answer)
+	case message.StatusAbsent, message.StatusNoOrigin:
 		g.sizes.NoteNone()
-		out.Answer = keystate.Answer{Absent: true, From: peerSource(resp), Version: resp.Version}
+		out.Answer = keystate.Answer{Absent: true, From: reply.From, Version: reply.Version}
 	default:
 		g.sizes.NoteNone()
-		out.Answer, out.Err = keystate.Answer{From: keystate.FromPeerLoad}, errorOf(*resp, g.cfg.Errors...)
+		out.From = keystate.FromPeerLoad
+		out.Err = errorOf(reply.Declined.Failure, g.cfg.Errors...)
 	}
-}
-
-// readAnswer fills in a zero answer with that in a member's reply.
-func readAnswer(resp *transport.Response, a *keystate.Answer) {
-	a.Data, a.NoStore, a.Private = keystate.Share(resp.Value), resp.NoStore, resp.Private
-	a.TTL, a.From, a.Flags, a.Touched, a.Version = resp.TTL, peerSource(resp), resp.Flags, resp.Touched, resp.Version
-}
-
-// peerSource says whether a peer held what it has answered, loaded it, or had only a stale value.
-// Members of older releases do not tell, and count as if they had held it.
-func peerSource(resp *transport.Response) keystate.Source {
-	switch resp.Source {
-	case string(SourceOrigin):
-		return keystate.FromPeerLoad
-	case string(SourceStale):
-		return keystate.FromStale
-	}
-	return keystate.FromPeer
 }

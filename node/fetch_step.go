@@ -1,6 +1,6 @@
 package node
 
-import "github.com/p2pcache/p2pcache/transport"
+import "github.com/p2pcache/p2pcache/node/internal/message"
 
 // step is what a fetch does after a request. Single keys, ranges and batches all get it from
 // nextStep. The last two only accept replies, and leave the other steps to a fetch of the key.
@@ -16,10 +16,8 @@ const (
 
 // exchange is all that the next step depends on.
 type exchange struct {
-	lost     bool // there is no reply
-	code     transport.Code
-	version  uint64
-	noOrigin bool // the member has said that it has no Loader
+	status  message.Status
+	version uint64
 
 	toOwner   bool // the member was to answer only as the key's owner
 	cutShort  bool // the request had less time than the fetch, and may have failed only for that
@@ -38,13 +36,11 @@ func nextStep(x *exchange) step {
 	switch {
 	case x.cutShort: // others may wait for the fetch, and must not get the caller's timeout
 		return askAgain
-	case x.lost:
-		return tryNextHolder
-	case x.code == notOwner && x.toOwner:
+	case x.status == message.StatusNotOwner && x.toOwner:
 		return awaitRing
-	case !isFinal(x.code):
+	case !x.status.IsFinal():
 		return tryNextHolder
-	case x.code == transport.NotFound && x.noOrigin && x.hasLoader:
+	case x.status == message.StatusNoOrigin && x.hasLoader:
 		return loadUnstored
 	case !x.outdated, x.writeFailed:
 		return accept
@@ -54,36 +50,19 @@ func nextStep(x *exchange) step {
 	return askAgain // a write has overtaken the reply
 }
 
-// isFinal reports whether a Get ends with a reply of this code. If not, the member could not serve
-// the Get, and another one may.
-func isFinal(c transport.Code) bool {
-	switch c {
-	case transport.OK, transport.NotFound, transport.TooLarge, transport.Origin, transport.Timeout, transport.Overloaded:
-		return true
-	}
-	return false
-}
-
-// isForOwner reports whether a Get is for the key's owner alone. nearcache.Group.Borrow makes it so
-// by naming the sender. Any other member refuses it with notOwner.
-func isForOwner(r *transport.Request) bool { return r.Sender != 0 }
-
-const notOwner = transport.NotCached
-
-// noOrigin is the text with which a member without a Loader tells another one that it lacks a key.
-const noOrigin = "no origin"
-
 // describe fills in what a reply for a key says by itself.
-func (g *Group) describe(hash uint64, key string, resp *transport.Response, x *exchange) {
-	x.code, x.version = resp.Code, resp.Version
-	x.noOrigin, x.hasLoader = resp.Text == noOrigin, g.cfg.Load != nil
-	hasVersion := resp.Code == transport.OK || (resp.Code == transport.NotFound && resp.Version > 0)
-	x.outdated = hasVersion && !g.keyState.Accepts(hash, key, resp.Version)
+func (x *exchange) describe(g *Group, hash uint64, key string, reply *message.GetReply) {
+	x.status = reply.Status
+	x.version = reply.Version
+	x.hasLoader = g.cfg.Load != nil
+	isAbsent := reply.Status == message.StatusAbsent || reply.Status == message.StatusNoOrigin
+	hasVersion := reply.Status == message.StatusFound || (isAbsent && reply.Version > 0)
+	x.outdated = hasVersion && !g.keyState.Accepts(hash, key, reply.Version)
 }
 
 // accepts reports whether the step after a reply for a key is to accept it.
-func (g *Group) accepts(hash uint64, key string, resp *transport.Response) bool {
+func (g *Group) accepts(hash uint64, key string, reply *message.GetReply) bool {
 	var x exchange
-	g.describe(hash, key, resp, &x)
+	x.describe(g, hash, key, reply)
 	return nextStep(&x) == accept
 }

@@ -3,32 +3,28 @@ package node //nolint:testpackage // the rules are a function of an unexported s
 import (
 	"testing"
 
-	"github.com/p2pcache/p2pcache/transport"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 )
 
-func TestTheNextStepOfAFetch(t *testing.T) {
+func TestFetchTakesTheNextStepThatFitsTheReply(t *testing.T) {
 	for name, test := range map[string]struct {
 		exchange
 		want step
 	}{
-		"a value":                {exchange{code: transport.OK, version: 5}, accept},
-		"a missing key":          {exchange{code: transport.NotFound, hasLoader: true}, accept},
-		"a value that is large":  {exchange{code: transport.TooLarge}, accept},
-		"an error of the origin": {exchange{code: transport.Origin}, accept},
-		"a slow origin":          {exchange{code: transport.Timeout}, accept},
-		"an overloaded origin":   {exchange{code: transport.Overloaded}, accept},
+		"a value":                {exchange{status: message.StatusFound, version: 5}, accept},
+		"a missing key":          {exchange{status: message.StatusAbsent, hasLoader: true}, accept},
+		"an error of the origin": {exchange{status: message.StatusFailed}, accept},
 
-		"no reply":                    {exchange{lost: true}, tryNextHolder},
-		"a member that is closing":    {exchange{code: transport.Unavailable}, tryNextHolder},
-		"a panic":                     {exchange{code: transport.Internal}, tryNextHolder},
-		"the caller's time is up":     {exchange{lost: true, cutShort: true}, askAgain},
-		"too little time for a queue": {exchange{code: transport.Overloaded, cutShort: true}, askAgain},
+		"no reply":                    {exchange{status: message.StatusNoReply}, tryNextHolder},
+		"a member that is closing":    {exchange{status: message.StatusDeclined}, tryNextHolder},
+		"the caller's time is up":     {exchange{status: message.StatusNoReply, cutShort: true}, askAgain},
+		"too little time for a queue": {exchange{status: message.StatusFailed, cutShort: true}, askAgain},
 
-		"another ring":              {exchange{code: transport.NotCached, toOwner: true}, awaitRing},
-		"a refusal of another kind": {exchange{code: transport.NotCached}, tryNextHolder},
+		"another ring":              {exchange{status: message.StatusNotOwner, toOwner: true}, awaitRing},
+		"a refusal of another kind": {exchange{status: message.StatusNotOwner}, tryNextHolder},
 
-		"only this member has a Loader": {exchange{code: transport.NotFound, noOrigin: true, hasLoader: true}, loadUnstored},
-		"nobody has a Loader":           {exchange{code: transport.NotFound, noOrigin: true}, accept},
+		"only this member has a Loader": {exchange{status: message.StatusNoOrigin, hasLoader: true}, loadUnstored},
+		"nobody has a Loader":           {exchange{status: message.StatusNoOrigin}, accept},
 
 		"a write has overtaken it":     {exchange{outdated: true, version: 4, minVersion: 5}, askAgain},
 		"that write has failed":        {exchange{outdated: true, version: 4, minVersion: 5, writeFailed: true}, accept},

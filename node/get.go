@@ -22,7 +22,8 @@ import (
 //	fetch  if a peer does: asks the owner, else the next holder, else loads the key: fetch.go
 //
 // Concurrent misses of a key share one load and one fetch: see package keystate. GetMany does the
-// same for many keys at once: see getmany.go.
+// same for many keys at once: see getmany.go. The table under "A miss" in docs/architecture.md has
+// each step, on both members.
 
 // Get returns a key's value: from local memory if possible, and otherwise from the key's owner,
 // which loads it from the origin on a miss. Concurrent Gets of a key share one load across the
@@ -36,9 +37,7 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 	var v visibility.Verdict
 	found := g.store.ReadChecked(key, &v)
 	if found && v.IsPlainHit() {
-		if g.meter.Hit(v.From) { // CountHit, which is too long to be inlined
-			g.store.SampleHit(v.From, key)
-		}
+		g.meter.CountHit(v.From, key)
 		return Value{Data: v.Entry.Value, TTL: v.TTL}, nil
 	}
 	var a keystate.Answer
@@ -71,12 +70,12 @@ func (g *Group) answer(ctx context.Context, key string, found bool, v *visibilit
 		return err
 	}
 	if found && g.serveHit(ctx, key, v, a) {
-		g.store.CountHit(a.From, key)
+		g.meter.CountHit(a.From, key)
 		return errorIfAbsent(a)
 	}
 	started := time.Now()
 	err := g.answerMiss(ctx, started, started, key, a)
-	g.meter.Miss(a.From, key, time.Since(started))
+	g.meter.CountMiss(a.From, key, time.Since(started))
 	return err
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"iter"
 	"slices"
 	"sync"
 	"time"
@@ -53,15 +52,15 @@ func (g *Group) getMany(ctx context.Context, keys []string, each func(i int, r *
 		}
 		return
 	}
-	call := manyCall{meter: &g.meter}
-	g.getChunks(ctx, &call, keys, each)
+	g.getChunks(ctx, &manyCall{}, keys, each)
 }
 
 // manyCall is what the chunks of one GetMany share.
 type manyCall struct {
-	since time.Time    // when it began: SoftTimeout counts from then; zero before the first chunk
-	room  *meter.Room  // in the reply to a client; if nil, there is room for all values
-	meter *meter.Group // counts the Gets
+	since time.Time   // when it began: SoftTimeout counts from then; zero before the first chunk
+	room  *meter.Room // in the reply to a client; if nil, there is room for all values
+
+	uncounted bool // the caller counts the Gets itself
 }
 
 func (g *Group) getChunks(ctx context.Context, call *manyCall, keys []string, each func(i int, r *keystate.Outcome)) {
@@ -87,6 +86,7 @@ func (g *Group) getChunk(ctx context.Context, call *manyCall, keys []string, eac
 	} else {
 		l.run(ctx)
 	}
+	l.countMisses()
 	for i := range l.results {
 		r := &l.results[i]
 		if r.Err == nil && r.Absent {
@@ -153,7 +153,6 @@ func (l *multiGet) run(ctx context.Context) {
 		defer g.splitting.Store(false)
 	}
 	l.fetchAndLoad(ctx)
-	l.countFetched()
 	l.awaitOthers(ctx, again)
 }
 
@@ -178,7 +177,6 @@ func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 			continue
 		}
 		l.room.Add(len(r.Data))
-		l.meter.Miss(r.From, l.keys[i], time.Since(l.now))
 	}
 	if len(outdated) > 0 {
 		l.getAgain(ctx, outdated)
@@ -199,20 +197,17 @@ func (l *multiGet) fetchUnshared(ctx context.Context, results []int) {
 		}
 		defer func() { l.room.Leave(len(r.Data)) }()
 		r.Answer, r.Err = g.keyState.FetchUnshared(ctx, l.since, g.space.Hash(key), key)
-		l.meter.Miss(r.From, key, time.Since(l.now))
 	})
 }
 
 // getAgain gets the keys of some results once more, all together: one by one, they could take
 // longer than the caller waits.
 func (l *multiGet) getAgain(ctx context.Context, results []int) {
-	keys := make([]string, len(results))
-	for n, i := range results {
-		keys[n] = l.keys[i]
-	}
-	second := l.group.newMultiGet(keys)
+	second := l.group.newMultiGet(pick(l.keys, results))
 	defer second.release()
-	second.mode, second.manyCall = keystate.AgainAfter(second.now.Sub(l.now)), l.manyCall
+	second.mode = keystate.AgainAfter(second.now.Sub(l.now))
+	second.manyCall = l.manyCall
+	second.uncounted = true // l counts these keys
 	second.run(ctx)
 	for n, i := range results {
 		l.results[i] = second.results[n]
@@ -244,18 +239,13 @@ func (l *multiGet) load(ctx context.Context) {
 		if !ok {
 			r.Err = g.miss(ctx, l.since, time.Now(), hash, key, &r.Answer)
 		}
-		l.meter.Miss(r.From, key, time.Since(l.now))
 	})
 }
 
 func (l *multiGet) loadTogether(ctx context.Context) {
 	g := l.group
-	keys, v := make([]string, len(l.local)), l.view // the load may go on after l is released
-	for n, i := range l.local {
-		keys[n] = l.keys[i]
-	}
+	keys, v := pick(l.keys, l.local), l.view // the load may go on after l is released
 	for n, r := range g.loader.Many(ctx, l.since, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
-		l.meter.Miss(r.From, keys[n], time.Since(l.now))
 		out := &l.results[l.local[n]]
 		out.Answer, out.Err = r.Answer, r.Err
 		l.takeRoom(out)
@@ -288,8 +278,8 @@ func (l *multiGet) answerHits(ctx context.Context) {
 			l.missing = append(l.missing, i)
 			return
 		}
-		if l.meter == &g.meter {
-			g.store.CountHit(r.From, key)
+		if !l.uncounted {
+			g.meter.CountHit(r.From, key)
 		}
 		l.room.Add(len(r.Data))
 		if refresh {
@@ -309,7 +299,6 @@ func (l *multiGet) isOver(ctx context.Context) bool {
 	}
 	for _, i := range l.missing {
 		l.results[i] = keystate.Outcome{Answer: keystate.Answer{From: keystate.FromLocal}, Err: err}
-		l.meter.Miss(keystate.FromLocal, l.keys[i], 0)
 	}
 	return true
 }
@@ -363,35 +352,25 @@ func (l *multiGet) findOwners() {
 	}
 }
 
-// countFetched counts the keys of the batches as Gets.
-func (l *multiGet) countFetched() {
-	var sums, numbers [keystate.NumSources]uint64
-	for i := range l.fetched() {
-		sums[l.results[i].From]++
+// countMisses counts the keys that the store has not answered. It leaves out those that were
+// omitted, because the client asks for them again.
+func (l *multiGet) countMisses() {
+	if l.uncounted || len(l.missing) == 0 {
+		return
 	}
-	took := time.Since(l.now)
-	for from, n := range sums {
-		numbers[from] = l.meter.Misses(keystate.Source(from), n, took)
+	if l.room != nil {
+		l.missing = slices.DeleteFunc(l.missing, func(i int) bool { return errors.Is(l.results[i].Err, errOmitted) })
 	}
-	for i := range l.fetched() {
-		from := l.results[i].From
-		l.meter.SampleKey(numbers[from], l.keys[i])
-		numbers[from]++
-	}
+	l.group.meter.CountMisses(l.keys, l.results, l.missing, time.Since(l.now))
 }
 
-// fetched yields the index of each key of the batches that was not omitted.
-func (l *multiGet) fetched() iter.Seq[int] {
-	return func(yield func(int) bool) {
-		for i := range l.batches {
-			for _, item := range l.batches[i].items {
-				err := l.results[item.result].Err
-				if (err == nil || !errors.Is(err, errOmitted)) && !yield(item.result) {
-					return
-				}
-			}
-		}
+// pick returns the keys that have some indices.
+func pick(keys []string, indices []int) []string {
+	picked := make([]string, len(indices))
+	for n, i := range indices {
+		picked[n] = keys[i]
 	}
+	return picked
 }
 
 // release keeps the memory for another multiGet. If other callers have joined flights, it leaves

@@ -9,6 +9,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -70,17 +71,18 @@ const (
 
 // partsOf returns into how many requests a batch of so many keys should be split. One goroutine
 // reads a whole reply, so large values arrive sooner in several replies.
-func (g *Group) partsOf(keys int) int {
+func (l *multiGet) partsOf(keys int) int {
+	g := l.group
 	expected, known := g.sizes.Bytes()
 	if !known || g.cfg.LoadMany != nil { // the owner would call it for each request
 		return 1
 	}
 	worthwhile := int(int64(keys) * int64(expected) / minPartBytes)
-	return max(1, min(maxParts, worthwhile, g.requestsAtOnce()))
+	return max(1, min(maxParts, worthwhile, l.requestsAtOnce()))
 }
 
 // requestsAtOnce returns how many requests an owner can load keys for without a queue.
-func (g *Group) requestsAtOnce() int { return g.cfg.MaxLoads / g.loadsAtOnce() }
+func (l *multiGet) requestsAtOnce() int { return l.group.cfg.MaxLoads / l.group.loadsAtOnce() }
 
 // splitBatches splits the batches with large values. If it returns true, clear the group's
 // splitting after they have ended.
@@ -90,7 +92,7 @@ func (g *Group) requestsAtOnce() int { return g.cfg.MaxLoads / g.loadsAtOnce() }
 func (l *multiGet) splitBatches() (split bool) {
 	for i := range l.batches {
 		b := &l.batches[i]
-		if parts := l.group.partsOf(len(b.items)); parts > 1 && (split || l.group.splitting.CompareAndSwap(false, true)) {
+		if parts := l.partsOf(len(b.items)); parts > 1 && (split || l.group.splitting.CompareAndSwap(false, true)) {
 			b.parts, split = parts, true
 		}
 	}
@@ -146,13 +148,13 @@ func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 }
 
 // askOwner sends the requests for a batch, and waits for their replies. Each has twice the time of
-// a load, because the owner's loads take turns: see serveMany. If ctx has less, so has a request.
+// a load, because the owner's loads take turns: see peerGetMany.load. If ctx has less, so has a request.
 // The owner then answers with what it has before ctx ends.
 func (l *multiGet) askOwner(ctx context.Context, b *batch) {
 	keys, parts := len(b.items), max(1, b.parts)
 	perRequest := min(transport.MaxKeys, (keys+parts-1)/parts)
 	end, limited := ctx.Deadline()
-	task.EachUpTo(l.group.requestsAtOnce(), (keys+perRequest-1)/perRequest, func(i int) {
+	task.EachUpTo(l.requestsAtOnce(), (keys+perRequest-1)/perRequest, func(i int) {
 		now := time.Now()
 		until := now.Add(l.group.loadTimeout() + l.group.keyState.MaxTime())
 		if limited && end.Before(until) {
@@ -247,48 +249,50 @@ func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*keystate.Fet
 // ask asks the owner for the items of a batch from begin to end. It returns false if another member
 // should be asked.
 func (l *multiGet) ask(ctx context.Context, now, until time.Time, b *batch, begin, end int) bool {
-	items := b.items[begin:end]
-	r := transport.Request{
-		Op: transport.GetMany, Group: l.group.name, Keys: b.keys[begin:end], Peer: true, At: now, Until: until,
-		EncodedItems: true, Trace: l.group.node.traceParent(ctx), Nested: l.mode&keystate.IsNested != 0,
-		Waited: waitedAt(now, l.since), Hint: keystate.HintOf(ctx), Version: l.group.outdatedVersion(ctx, b.keys[begin:end]...),
+	g, items, keys := l.group, b.items[begin:end], b.keys[begin:end]
+	m := message.Get{
+		At: now, Waited: now.Sub(l.since), NewerThan: g.outdatedVersion(ctx, keys...),
+		Nested: l.mode&keystate.IsNested != 0, Hint: keystate.HintOf(ctx),
 	}
 	for _, item := range items {
-		r.Wants |= l.group.near.Wants(l.view, item.flight.Hash(), item.flight.Key())
+		m.Wants |= g.near.Wants(l.view, item.flight.Hash(), item.flight.Key())
 	}
-	var resp transport.Response
-	borrowed := l.group.near.Borrow(b.owner, b.tried > 0, &r)
-	sent := l.group.instant()
-	err := l.group.send(ctx, b.owner, &r, &resp)
-	if nextStep(&exchange{lost: err != nil, code: resp.Code}) == tryNextHolder {
-		return false
+	borrowed := g.near.Borrow(b.owner, b.tried > 0, &m)
+	route := g.routeTo(ctx, b.owner, until)
+	sent := g.instant()
+	var replies message.GetReplies
+	m.SendMany(ctx, &route, keys, &replies)
+	if replies.Status != message.StatusFound {
+		return replies.Status.IsFinal() // then each key is fetched by itself
 	}
-	return resp.Code != transport.OK || l.finishFromReply(items, sent, &borrowed, &resp)
+	return l.finishFromReplies(items, sent, &borrowed, &replies)
 }
 
-// finishFromReply ends the flights of the items that an owner's reply answers. It returns false if
+// finishFromReplies ends the flights of the items that an owner has answered. It returns false if
 // the reply is malformed.
-func (l *multiGet) finishFromReply(items []batchItem, sent keystate.Instant, borrowed *nearcache.Borrowing, resp *transport.Response) bool {
+func (l *multiGet) finishFromReplies(
+	items []batchItem, sent keystate.Instant, borrowed *nearcache.Borrowing, replies *message.GetReplies,
+) bool {
+	g := l.group
 	var few [128]keystate.Ending
 	endings := few[:0]
 	defer func() {
-		l.group.keyState.FinishAll(endings)
+		g.keyState.FinishAll(endings)
 		for _, e := range endings {
 			l.takeRoom(e.Outcome)
 		}
 	}()
-	var reply transport.Response
+	var reply message.GetReply
 	for i := range items {
-		if resp.NextItem(&reply) != nil {
+		if !replies.Next(&reply) {
 			return false
 		}
-		peers.ObserveReply(&l.group.node.clock, &reply)
 		f, out := items[i].flight, &l.results[items[i].result]
 		*out = keystate.Outcome{} // it may hold an expired entry of the store
-		if l.group.accepts(f.Hash(), f.Key(), &reply) {
-			l.group.takeReply(f.Hash(), &reply, out)
+		if g.accepts(f.Hash(), f.Key(), &reply) {
+			g.takeReply(f.Hash(), &reply, out)
 			out.Began = loadBegan(sent, &reply)
-			l.group.near.Take(borrowed, f.Key(), &reply, out)
+			g.near.Take(borrowed, f.Key(), &reply, out)
 			endings = append(endings, keystate.Ending{Flight: items[i].take(), Outcome: out})
 		}
 	}
@@ -314,7 +318,5 @@ func (l *multiGet) abandon(b *batch) {
 func (b *batch) reset() {
 	clear(b.items)
 	clear(b.keys)
-	b.owner, b.view, b.tried, b.parts, b.items, b.keys = nil, nil, 0, 0, b.items[:0], b.keys[:0]
-	b.silent.Store(false)
-	b.late.Store(false)
+	*b = batch{items: b.items[:0], keys: b.keys[:0]}
 }

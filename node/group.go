@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
-	"github.com/p2pcache/p2pcache/node/internal/inspect"
+	"github.com/p2pcache/p2pcache/node/internal/invalidation"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/load"
@@ -22,7 +22,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/removal"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -61,7 +60,7 @@ type Group struct {
 	broadcast broadcast.Group
 	legacy    legacy.Group
 	handoff   handoff.Group
-	removals  removal.Group
+	retries   invalidation.Retries
 
 	snapshot snapshot.Group
 
@@ -87,13 +86,8 @@ type Group struct {
 	changing sync.Mutex // held by Resize and SetTimes, so that all parts get the same settings
 	closing  sync.Once
 	closeErr error
-}
 
-func init() {
-	inspect.Of = func(group any) inspect.Group {
-		g := group.(*Group)
-		return inspect.Group{Process: g.node.standing.ID(), Store: &g.store, Broadcast: &g.broadcast}
-	}
+	withInside
 }
 
 // Name returns the group's name.
@@ -153,7 +147,7 @@ func (g *Group) awaitLoads() error {
 	}
 	running := g.tasks.Close(g.loadTimeout() + closeGrace)
 	g.cancel()
-	g.removals.Wait(context.Background()) // they are abandoned at once
+	g.retries.Wait(context.Background()) // they are abandoned at once
 	if running > 0 {
 		return fmt.Errorf("node: close group %q: %d loads ignore the end of their context", g.name, running)
 	}

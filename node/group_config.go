@@ -164,6 +164,8 @@ type GroupConfig struct {
 	// FieldNames is like Config.FieldNames for these fields, mapping for example "MaxBytes" to
 	// "size". An error from another member uses that member's names.
 	FieldNames map[string]string
+
+	withOptions
 }
 
 // Times holds the fields of [GroupConfig] that [Group.SetTimes] can change at run time. Zero values

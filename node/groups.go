@@ -12,9 +12,11 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
+	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -29,10 +31,6 @@ import (
 // distributed cache, and only members that have the group own its keys. The name must be 1 to 255
 // bytes of UTF-8, and unique on this node. NewGroup fails with [ErrClosed] if the node is closed.
 func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
-	return n.addGroup(name, cfg, inner.Options{})
-}
-
-func (n *Node) addGroup(name string, cfg GroupConfig, options inner.Options) (*Group, error) {
 	if err := checkGroupName(name); err != nil {
 		return nil, err
 	}
@@ -40,11 +38,11 @@ func (n *Node) addGroup(name string, cfg GroupConfig, options inner.Options) (*G
 		return nil, fmt.Errorf("node: group %q: %w", name, ErrClosed)
 	}
 	view := n.peers.View()
-	g, err := newGroup(n, name, cfg, options)
+	g, err := newGroup(n, name, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("node: group %q: %w", name, err)
 	}
-	if options.Local {
+	if g.options.Local {
 		return n.addLocal(g)
 	}
 	n.handoff.Add(&g.handoff) // first: a sweep must not overlook a group that requests can find
@@ -158,6 +156,9 @@ func checkGroupName(name string) error {
 	if name == "" || len(name) > maxGroupName || !utf8.ValidString(name) {
 		return fmt.Errorf("node: group %q: want a name of 1 to %d bytes of UTF-8", name, maxGroupName)
 	}
+	if message.IsService(name) {
+		return fmt.Errorf("node: group %q: the name is reserved for requests between members", name)
+	}
 	return nil
 }
 
@@ -166,7 +167,8 @@ const maxGroupName = 255
 
 // newGroup connects the parts of a group. They refer to each other, so each is a field of the
 // group, and none is used before all are prepared.
-func newGroup(n *Node, name string, cfg GroupConfig, options inner.Options) (*Group, error) {
+func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
+	options := inner.OptionsOf(&cfg)
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -176,6 +178,7 @@ func newGroup(n *Node, name string, cfg GroupConfig, options inner.Options) (*Gr
 		return nil, err
 	}
 	g := &Group{name: name, node: n, cfg: cfg, options: options, space: hashring.NewNamespace(name), made: time.Now()}
+	g.withInside = inspect.NewHandle(g.inside)
 	g.tasks.Parent = &n.tasks
 	g.tasksCtx, g.cancel = context.WithCancel(n.ctx)
 	g.ctx, g.stop = context.WithCancel(g.tasksCtx)
@@ -248,13 +251,16 @@ func (g *Group) initWrites() {
 		Node: &n.broadcast, Context: g.tasksCtx, Tasks: &g.tasks, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Near: g.near,
 		Snapshot: &g.snapshot, Everyone: g.legacy, RefusedUntil: n.refused.Load(),
 	}
-	g.removals.Init(&g.broadcast, &n.tasks, &n.log, func(version uint64) { n.spreadPurge(g.name, version) })
-	cluster := &owners{n, g.members, g.tenure, g.legacy}
+	g.retries.Init(&g.broadcast, &n.tasks, &n.log, func(version uint64) { n.spreadPurge(g.name, version) })
+	generator := g.options.Generator
+	if g.cfg.OriginLag > 0 { // a value must expire when the lag is over, and only a loaded one does
+		generator = nil
+	}
 	g.order.Init(order.Config{
-		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Cluster: cluster,
-		SendAll: cluster.sendAll, Copies: g.near, Near: g.near, Wrote: g.wrote, MustTell: g.broadcast.MustTell,
-		Newest: g.loader.Newest, Held: g.loader.Held, Tell: g.broadcast.Tell, WriteAtOld: g.legacy.WriteAtOld, Slow: n.slow,
-		Generator: g.generator(),
+		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Slow: n.slow,
+		Cluster: &owners{n, g.members, g.tenure, g.legacy}, Copies: g.near, Near: g.near, Generator: generator,
+		Find: g.loader.Newest, FindHere: g.loader.NewestHere, Wrote: g.wrote,
+		MustPropagate: g.broadcast.MustPropagate, Propagate: g.broadcast.Propagate, WriteAtOld: g.legacy.WriteAtOld,
 	})
 }
 
@@ -264,15 +270,6 @@ func (g *Group) yield() func(parted uint64) {
 		return nil
 	}
 	return g.broadcast.Yield
-}
-
-// generator returns order.Config.Generator. A value that is stored within OriginLag of a removal
-// must expire then, and only a loaded one does.
-func (g *Group) generator() order.Generator {
-	if g.cfg.OriginLag > 0 {
-		return nil
-	}
-	return g.options.Generator
 }
 
 // ttlOf returns the TTL that a loaded value of a key gets if it comes without one.

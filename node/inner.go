@@ -6,16 +6,24 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/inner"
+	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/pool"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
-func init() {
-	inner.NewGroup = func(n any, name string, cfg any, options inner.Options) error {
-		_, err := n.(*Node).addGroup(name, cfg.(GroupConfig), options)
-		return err
-	}
+// Other packages of this module reach into a node through these embedded types. The aliases keep
+// the names of the fields unexported.
+type (
+	withMachine = machine.Setting // in Config: see machine.Use
+	withPool    = pool.Setting    // in Config: see pool.Use
+	withOptions = inner.Setting   // in GroupConfig: see inner.Use
+	withInside  = inspect.Handle  // in Group: see inspect.Of
+)
+
+func (g *Group) inside() inspect.Group {
+	return inspect.Group{Process: g.node.standing.ID(), Store: &g.store, Broadcast: &g.broadcast}
 }
 
 // innerGroup implements inner.Group.
@@ -42,14 +50,8 @@ func (i innerGroup) Read(ctx context.Context, since time.Time, key string, a *ke
 	return g.answerMiss(ctx, since, time.Now(), key, a)
 }
 
-// unread takes the counts that nobody reads.
-var unread meter.Group
-
 func (i innerGroup) ReadMany(ctx context.Context, since time.Time, keys []string, each func(int, *keystate.Outcome)) {
-	call := manyCall{since: since, meter: &i.group.meter}
-	if i.group.options.CountsOwnGets {
-		call.meter = &unread
-	}
+	call := manyCall{since: since, uncounted: i.group.options.CountsOwnGets}
 	i.group.getChunks(ctx, &call, keys, each)
 }
 

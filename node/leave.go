@@ -103,7 +103,7 @@ func (n *Node) drain(ctx context.Context) {
 // awaitRemovals waits for the removals that are pending now, or until ctx ends.
 func (n *Node) awaitRemovals(ctx context.Context) {
 	for _, g := range n.groups.all() {
-		g.removals.Wait(ctx)
+		g.retries.Wait(ctx)
 	}
 }
 

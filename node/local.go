@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // This file has the groups behind the Local caches of package memo: see inner.Options. Such a group
@@ -28,16 +26,4 @@ func (g *Group) removeLocal(ctx context.Context, keys []string, isPrefix bool) e
 		return err
 	}
 	return g.beforeRemoval(cmp.Or(ctx, context.Background()), keys, isPrefix)
-}
-
-// serveLocal answers a client's request for a local group.
-func (n *Node) serveLocal(ctx context.Context, r transport.Request) transport.Response {
-	g, ok := n.groups.findAny(r.Group)
-	switch {
-	case !ok:
-		return responseTo(ErrClosed, false)
-	case r.Op == transport.Remove || r.Op == transport.RemovePrefix || r.Op == transport.Purge:
-		return g.serveClient(ctx, r)
-	}
-	return transport.Response{Code: transport.Unsupported, Text: errLocal.Error()}
 }

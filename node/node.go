@@ -174,11 +174,6 @@ func (t *groupTable) find(name string) (*Group, bool) {
 	return g, true
 }
 
-func (t *groupTable) hasLocal(name string) bool {
-	g, ok := t.findAny(name)
-	return ok && g.options.Local
-}
-
 func (t *groupTable) findAny(name string) (*Group, bool) {
 	g, ok := t.byName.Load(name)
 	if !ok {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -33,12 +34,13 @@ func (i innerGroup) Reload(ctx context.Context, versions map[string]uint64) {
 	d := decoding{group: i.group, keys: slices.Sorted(maps.Keys(versions))}
 	var all []int
 	for n, key := range d.keys {
-		all, d.versions = append(all, n), append(d.versions, versions[key])
+		all = append(all, n)
+		d.versions = append(d.versions, versions[key])
 	}
 	d.askOwners(keystate.WithHint(ctx, reloadHint), all)
 }
 
-// outdatedVersion returns the transport.Request.Version for a Get of some keys. It is 0 unless
+// outdatedVersion returns the message.Get.NewerThan for a Get of some keys. It is 0 unless
 // WantNewer was called for them. An owner of release 4 takes it for the version of a value that
 // cannot be decoded, and loads the key again at most once a second.
 func (g *Group) outdatedVersion(ctx context.Context, keys ...string) (highest uint64) {
@@ -54,39 +56,30 @@ func (g *Group) outdatedVersion(ctx context.Context, keys ...string) (highest ui
 
 // evictOutdated evicts what a member's Get calls outdated, and makes it an ordinary Get. It returns
 // the version up to which it has evicted, or 0.
-func (g *Group) evictOutdated(r *transport.Request) (version uint64) {
-	if r.Version == 0 || !g.options.SelfValidating || !r.Peer || r.CachedOnly || r.Hint == reloadHint {
+func (p *peerGet) evictOutdated(keys ...string) (version uint64) {
+	if p.NewerThan == 0 || !p.group.options.SelfValidating || p.Hint == reloadHint {
 		return 0
 	}
-	switch r.Op {
-	case transport.Get:
-		g.evictUpTo(r.Key, r.Version)
-	case transport.GetMany:
-		for _, key := range r.Keys {
-			g.evictUpTo(key, r.Version)
-		}
-	default:
-		return 0
+	version = p.NewerThan
+	p.NewerThan = 0
+	for _, key := range keys {
+		p.group.evictUpTo(key, version)
 	}
-	version, r.Version = r.Version, 0
 	return version
 }
 
 // takeOutdated is evictOutdated for a request that may cause loads, and returns their context. They
 // must not take the outdated version from a previous owner or a replica.
-func (g *Group) takeOutdated(ctx context.Context, r *transport.Request) context.Context {
-	version := g.evictOutdated(r)
+func (p *peerGet) takeOutdated(ctx context.Context, keys []string) context.Context {
+	version := p.evictOutdated(keys...)
 	if version == 0 {
 		return ctx
 	}
-	versions := make(map[string]uint64, max(len(r.Keys), 1))
-	if r.Op == transport.Get {
-		versions[r.Key] = version
-	}
-	for _, key := range r.Keys {
+	versions := make(map[string]uint64, len(keys))
+	for _, key := range keys {
 		versions[key] = version
 	}
-	return context.WithValue(ctx, outdatedKey{g}, versions)
+	return context.WithValue(ctx, outdatedKey{p.group}, versions)
 }
 
 // evictUpTo evicts a key's entry unless it is newer than a version. Its borrowers stay in the
@@ -107,15 +100,15 @@ func (g *Group) instant() keystate.Instant {
 	return g.keyState.Now()
 }
 
-// loadAge returns the transport.Response.LoadAge for an answer to a request.
-func (g *Group) loadAge(arrived keystate.Instant, a *keystate.Answer) time.Duration {
+// loadAge returns the message.GetReply.LoadAge for an answer.
+func (p *peerGet) loadAge(arrived keystate.Instant, a *keystate.Answer) time.Duration {
 	const rateShare = 16 // clocks differ by less than 1/rateShare in their rates
 	switch {
 	case arrived == 0 || a.Began <= 0:
 		return 0
 	case a.Began > arrived:
 		return transport.MinLoadAge
-	case g.node.standing.MayMissWrites(): // its clock may have stood still during a pause
+	case p.group.node.standing.MayMissWrites(): // its clock may have stood still during a pause
 		return 0
 	}
 	age := time.Duration(arrived - a.Began)
@@ -123,9 +116,9 @@ func (g *Group) loadAge(arrived keystate.Instant, a *keystate.Answer) time.Durat
 }
 
 // loadBegan returns the keystate.Answer.Began for the reply to a request.
-func loadBegan(sent keystate.Instant, resp *transport.Response) keystate.Instant {
-	if sent == 0 || resp.LoadAge == 0 {
+func loadBegan(sent keystate.Instant, reply *message.GetReply) keystate.Instant {
+	if sent == 0 || reply.LoadAge == 0 {
 		return 0
 	}
-	return sent - keystate.Instant(resp.LoadAge-transport.MinLoadAge)
+	return sent - keystate.Instant(reply.LoadAge-transport.MinLoadAge)
 }

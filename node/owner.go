@@ -5,11 +5,11 @@ import (
 	"errors"
 
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // owners says who orders the writes of a group's keys. It implements order.Cluster.
@@ -20,33 +20,28 @@ type owners struct {
 	legacy  legacy.Group
 }
 
-var errNobody = &order.UnreachableError{Err: errors.New("nobody keeps the key: all who held it have left")}
+var errNobody = &message.UnreachableError{Err: errors.New("nobody keeps the key: all who held it have left")}
 
 // Owner implements order.Cluster.
 func (o *owners) Owner(hash uint64) (order.Member, error) {
 	v := o.members.View()
 	if p := v.Owner(hash); !p.IsSelf() {
-		return order.Member{Name: p.Name, Boot: p.Boot(), Do: p.Do, LeftOut: o.node.tenure.MustCatchUp(tenure.ID(p.ID))}, nil
+		leftOut := o.node.tenure.MustCatchUp(tenure.ID(p.ID))
+		return order.Member{Name: p.Name, Boot: p.Boot(), Link: p, LeftOut: leftOut}, nil
 	}
-	if o.node.standing.IsSealed() || v.Ring.Len() == 0 && v.Me.Draining && !v.OffRing {
+	isLastToLeave := v.Ring.Len() == 0 && v.Me.Draining && !v.OffRing
+	if o.node.standing.IsSealed() || isLastToLeave {
 		return order.Member{}, errNobody
 	}
 	return order.Member{}, nil
 }
 
-// sendAll implements order.Config.SendAll.
-func (o *owners) sendAll(ctx context.Context, owner order.Member, calls []transport.Call) {
-	if p := o.members.View().Find(owner.Name); p != nil && p.Boot() == owner.Boot {
-		p.DoAll(ctx, calls)
-	}
-}
-
 // Begin implements order.Cluster.
-func (o *owners) Begin(ctx context.Context, hash uint64, op order.Op) (none tenure.Running, _ error) {
+func (o *owners) Begin(ctx context.Context, hash uint64, op message.Op) (none tenure.Running, _ error) {
 	n, v := o.node, o.viewFor(ctx, hash)
 	switch {
 	case !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.standing.IsSealed():
-		return none, &order.Refusal{Code: order.NotOwner, Text: n.name + " does not own it"}
+		return none, &message.Refusal{Code: message.NotOwner, Text: n.name + " does not own it"}
 	case n.standing.IsOffRing():
 		return none, notNow(n.name + " is not known to the others yet")
 	}
@@ -80,7 +75,7 @@ func (o *owners) TryBegin(hash uint64) (r tenure.Running, ok bool) {
 	return r, ok
 }
 
-func notNow(why string) error { return &order.Refusal{Code: order.NotNow, Text: why} }
+func notNow(why string) error { return &message.Refusal{Code: message.NotNow, Text: why} }
 
 // viewFor returns the view for a write that was sent to this node. If others come before this node
 // on the ring, the writer may know that they lack the group. So they are asked.

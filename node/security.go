@@ -12,6 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
 	"github.com/p2pcache/p2pcache/node/internal/operator"
+	"github.com/p2pcache/p2pcache/node/internal/pool"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -195,8 +196,8 @@ func (n *Node) isMemberHost(from, to netip.Addr) bool {
 			hosts = append(hosts, advertise.Host(m.HTTPAddr), advertise.Host(m.GossipAddr))
 		}
 	}
-	if n.cfg.poolHosts != nil {
-		hosts = append(hosts, n.cfg.poolHosts()...)
+	if poolHosts := pool.Hosts(&n.cfg); poolHosts != nil {
+		hosts = append(hosts, poolHosts()...)
 	}
 	return n.hosts.Contains(hosts, from, to)
 }
@@ -228,6 +229,7 @@ func (n *Node) pageKeys() *access.Keys {
 	return nil
 }
 
+// Released versions of module nodeadmin call operator.Of, so it must stay a variable.
 func init() {
 	operator.Of = func(node any) operator.Node {
 		n := node.(*Node)

@@ -331,7 +331,7 @@ func countsAsDown(n, peer *node.Node) bool {
 func refuses(ask func(context.Context, *transport.Request) (transport.Response, error)) bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	_, err := ask(ctx, peers.HeldRequest("scores", "Tom", 0))
+	_, err := ask(ctx, peers.PeekRequest("scores", "Tom", 0))
 	return err != nil && !errors.Is(err, context.Canceled)
 }
 

@@ -18,9 +18,11 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
+	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/pool"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -101,7 +103,7 @@ func newNode(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n.shuttingDown = make(chan struct{})
-	n.clock.Error = cfg.machine.ClockError
+	n.clock.Error = machine.Of(&cfg).ClockError
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.hosts.Lookup, n.hosts.Go = net.DefaultResolver.LookupNetIP, n.goUntilClosed
 	n.standing.Peers, n.standing.Phase = &n.peers, n.tenure.Phase()
@@ -126,7 +128,7 @@ func newNode(cfg Config) (*Node, error) {
 	n.server = transport.NewServer(transport.ServerConfig{
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: n.cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
 		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: cfg.RequestContext, Logger: cfg.Logger,
-		Process: n.standing.ID, IsMemberHost: n.isMemberHost, GuardWrites: cfg.poolHosts != nil, Hold: cfg.HoldRequests,
+		Process: n.standing.ID, IsMemberHost: n.isMemberHost, GuardWrites: pool.Hosts(&n.cfg) != nil, Hold: cfg.HoldRequests,
 		Rounds: &n.rounds, AcceptTokens: cfg.AcceptClientTokens,
 	})
 	n.keys.Load().GiveHTTP(n.server)
@@ -148,11 +150,11 @@ func timingOf(p GossipProfile) tenure.Timing {
 func (n *Node) initTenure() {
 	cfg := tenure.Config{
 		Context: n.ctx, Tasks: &n.tasks, Clock: &n.clock, Logger: n.log, Timing: timingOf(n.cfg.GossipProfile),
-		Machine: n.cfg.machine, Leases: &n.near, Recheck: &n.recheck, Slow: n.slow,
+		Machine: *machine.Of(&n.cfg), Leases: &n.near, Recheck: &n.recheck, Slow: n.slow,
 	}
 	n.tenure.Init(cfg)
 	n.near.Init(nearcache.Config{
-		Context: n.ctx, Tasks: &n.tasks, Lease: tenure.LeaseOf(cfg.Timing.Term), Standing: &n.standing, Machine: n.cfg.machine,
+		Context: n.ctx, Tasks: &n.tasks, Lease: tenure.LeaseOf(cfg.Timing.Term), Standing: &n.standing, Machine: *machine.Of(&n.cfg),
 		Recheck: &n.recheck, Slow: n.slow,
 	})
 }
@@ -173,7 +175,7 @@ func (n *Node) initPeers() {
 // newClient returns a client for a member.
 func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transport.Client {
 	cfg := transport.ClientConfig{
-		Addr: m.HTTPAddr, TLS: n.cfg.TLS, TLSNow: n.certs.Source(), Dial: n.cfg.machine.Dial,
+		Addr: m.HTTPAddr, TLS: n.cfg.TLS, TLSNow: n.certs.Source(), Dial: machine.Of(&n.cfg).Dial,
 		BasePath:         n.cfg.BasePath,
 		MayUsePrefix:     n.cfg.Listener != nil, // else the member may not reach this node in turn
 		GroupcacheCompat: n.cfg.GroupcacheCompat, Member: m.Name, Process: as.Gossiped, Rounds: &n.rounds,
@@ -239,7 +241,7 @@ func (n *Node) AddressLost() <-chan struct{} { return n.addressLost }
 
 // watchAddress closes addressLost when the advertised address is replaced.
 func (n *Node) watchAddress() {
-	w := advertise.Watch(n.httpAddr, n.cfg.machine.Addrs)
+	w := advertise.Watch(n.httpAddr, machine.Of(&n.cfg).Addrs)
 	if w == nil {
 		return
 	}

@@ -239,7 +239,7 @@ func (g *Group) initMeters() {
 	if w := g.cfg.Gateway; w != nil && w.CountsDownloads {
 		g.downloads, top = meter.NewDownloads(g.name, top), nil
 	}
-	g.meter.Init(g.name, top)
+	g.meter.Init(g.name, top, g.store.SampleHit)
 }
 
 // Stats returns a snapshot of the group's counters on this node.
@@ -271,7 +271,7 @@ func (g *Group) Stats() GroupStats {
 	}
 	s.OriginLoads, s.Writes = s.OriginLoadSeconds.Count, s.WriteSeconds.Count
 	s.Revocations, s.LeaseWaits = g.near.Stats()
-	s.PendingRemovals, s.AbandonedRemovals = g.removals.Stats()
+	s.PendingRemovals, s.AbandonedRemovals = g.retries.Stats()
 	for _, r := range g.node.peers.View().Requests(g.name) {
 		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))
 	}

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -97,7 +97,8 @@ func (d *decoding) askOwners(ctx context.Context, some []int) []keystate.Result 
 	v, byOwner := g.members.View(), make(map[*peers.Peer][]int) // to indices of some
 	for n, u := range d.unusable(some, false) {
 		// If this node has loaded a key for itself, the owner's value could not be decoded.
-		if owner := v.Owner(g.space.Hash(u.Key)); owner.IsSelf() || g.loader.Reloaded(u) == nil {
+		owner := v.Owner(g.space.Hash(u.Key))
+		if owner.IsSelf() || g.loader.Reloaded(u) == nil {
 			byOwner[owner] = append(byOwner[owner], n)
 		}
 	}
@@ -123,26 +124,26 @@ func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) 
 	if owner.IsSelf() {
 		return g.loader.Reload(ctx, d.unusable(some, true))
 	}
-	r := transport.Request{
-		Op: transport.GetMany, Group: g.name, Peer: true, MaxReply: transport.MaxValueBytes,
-		Until: time.Now().Add(g.keyState.MaxTime()), Trace: g.node.traceParent(ctx), Nested: keystate.RunOf(ctx) != nil,
-		Hint: keystate.HintOf(ctx),
-	}
+	m := message.Get{Nested: keystate.RunOf(ctx) != nil, Hint: keystate.HintOf(ctx)}
 	for _, i := range some {
-		r.Keys, r.Version = append(r.Keys, d.keys[i]), max(r.Version, d.versions[i])
+		m.NewerThan = max(m.NewerThan, d.versions[i])
 	}
-	resp, _ := owner.Ask(ctx, &r) // without an answer, there are no items
+	route := g.routeTo(ctx, owner, time.Now().Add(g.keyState.MaxTime()))
+	var replies message.GetReplies
+	m.SendMany(ctx, &route, pick(d.keys, some), &replies)
+
 	results := slices.Repeat([]keystate.Result{{Err: load.ErrReloaded}}, len(some))
-	for n := range resp.Items {
-		key, hash, version := r.Keys[n], g.space.Hash(r.Keys[n]), d.versions[some[n]]
-		peers.ObserveReply(&g.node.clock, &resp.Items[n])
-		if !g.accepts(hash, key, &resp.Items[n]) {
+	var reply message.GetReply
+	for n := 0; n < len(some) && replies.Next(&reply); n++ {
+		key, version := d.keys[some[n]], d.versions[some[n]]
+		hash := g.space.Hash(key)
+		if !g.accepts(hash, key, &reply) {
 			continue
 		}
 		var out keystate.Outcome
-		g.takeReply(hash, &resp.Items[n], &out)
+		g.takeReply(hash, &reply, &out)
 		if out.Err != nil || out.Version > version {
-			g.keyState.DropIf(hash, key, func(held lru.Entry) bool { return held.Version <= version })
+			g.evictUpTo(key, version)
 			results[n] = keystate.Result{Answer: out.Answer, Err: out.Err}
 		}
 	}

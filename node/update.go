@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // UpdateOp is the operation of an [Update].
@@ -46,9 +46,9 @@ type Update struct {
 }
 
 // change returns the update as the protocol has it.
-func (u *Update) change() *transport.Change {
-	return &transport.Change{
-		Op: uint8(u.Op), Data: u.Data, Flags: u.Flags, TTL: u.TTL, CAS: u.CAS, Delta: u.Delta, Create: u.Create, Initial: u.Initial,
+func (u *Update) change() message.Change {
+	return message.Change{
+		Op: message.Op(u.Op), Data: u.Data, Flags: u.Flags, TTL: u.TTL, CAS: u.CAS, Delta: u.Delta, Create: u.Create, Initial: u.Initial,
 	}
 }
 
@@ -74,21 +74,21 @@ func (g *Group) Update(ctx context.Context, key string, u Update) (Item, error) 
 	if err != nil {
 		return Item{}, err
 	}
-	item, err := g.write(ctx, key, c, g.loadTimeout())
-	return itemAfter(item), g.writeError(err)
+	item, err := g.write(ctx, key, &c, g.loadTimeout())
+	return itemAfter(item), err
 }
 
 // changeFor checks an update of a key, and returns it with the group's TTL.
-func (u *Update) changeFor(g *Group, key string) (*transport.Change, error) {
+func (u *Update) changeFor(g *Group, key string) (c message.Change, _ error) {
 	switch err := cmp.Or(g.checkWrite(key, u.Data), g.closed()); {
 	case err != nil:
-		return nil, err
-	case !order.Op(u.Op).IsUpdate():
-		return nil, fmt.Errorf("update: no such operation: %d", u.Op)
+		return c, err
+	case !message.Op(u.Op).IsUpdate():
+		return c, fmt.Errorf("update: no such operation: %d", u.Op)
 	case u.TTL < 0:
-		return nil, fmt.Errorf("update: the TTL is %v: want no negative duration", u.TTL)
+		return c, fmt.Errorf("update: the TTL is %v: want no negative duration", u.TTL)
 	}
-	c := u.change()
+	c = u.change()
 	c.TTL = g.expiry.Life(u.TTL)
 	return c, nil
 }
@@ -107,18 +107,25 @@ type KeyUpdate struct {
 // calling [Group.Update] from one goroutine per key. It is not a transaction: each update succeeds
 // or fails independently, and updates of the same key are applied in any order.
 func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
-	all := make([]order.One, len(updates))
+	writes := make([]order.One, 0, len(updates))
+	valid := make([]*KeyUpdate, 0, len(updates)) // one for each write
 	for i := range updates {
-		all[i].Key = updates[i].Key
-		all[i].Change, all[i].Err = updates[i].changeFor(g, updates[i].Key)
+		u := &updates[i]
+		c, err := u.changeFor(g, u.Key)
+		u.Item, u.Err = Item{}, err
+		if err == nil {
+			writes = append(writes, order.One{Key: u.Key, Change: c})
+			valid = append(valid, u)
+		}
 	}
-	g.writeAll(ctx, all, g.loadTimeout())
-	for i, one := range all {
-		updates[i].Item, updates[i].Err = itemAfter(one.Item), g.writeError(one.Err)
+	g.writeAll(ctx, writes, g.loadTimeout())
+	for i, u := range valid {
+		result := &writes[i].Result
+		u.Item, u.Err = itemAfter(result.Item), g.writeError(result.Err)
 	}
 }
 
 // itemAfter returns the Item that an update has left.
-func itemAfter(made order.Item) Item {
+func itemAfter(made message.Item) Item {
 	return Item{Data: made.Data, Flags: made.Flags, TTL: made.TTL, CAS: made.CAS()}
 }

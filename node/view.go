@@ -12,7 +12,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // This file acts on the view of the cluster. It is the only one of the package that asks whether
@@ -144,10 +143,10 @@ func (g *Group) rateFor(hash uint64, at time.Time) float64 {
 	return g.rates.Observe(hash, at)
 }
 
-// mustRefuse reports whether a Get is for the key's owner alone, and that is another member.
-func (g *Group) mustRefuse(r *transport.Request, hash uint64) bool {
-	v := g.members.View()
-	return isForOwner(r) && v.Lends() && !v.Owns(hash)
+// isMisdirected reports whether a Get is for the key's owner alone, and that is another member.
+func (p *peerGet) isMisdirected(hash uint64) bool {
+	v := p.group.members.View()
+	return p.IsForOwner() && v.Lends() && !v.Owns(hash)
 }
 
 // Stats returns a snapshot of the counters of the node and its groups. It is safe for concurrent

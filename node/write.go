@@ -6,16 +6,20 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
-// The owner of a key orders its writes: see package order. Before a write, it revokes the key's
-// copies: see package nearcache. Afterwards it tells the replicas: see package broadcast. Package
-// tenure makes sure that a key has one owner at a time. Package removal finishes removals whose
-// callers have left.
+// The path of a write. The table under "A write" in docs/architecture.md has each step.
+//
+//	write               waits for pending invalidations of the key; mostly there are none
+//	order.Group.Write   sends the write to the key's owner: internal/order/writer.go
+//	order.job           the owner revokes the key's copies, stores the value, and sends it to the
+//	                    replicas: internal/order/owner.go
+//	endWrite            has a failed invalidation retried in the background, and counts the write
 
 // writePatience is how long a Set or Remove waits for an owner that takes it.
 const writePatience = 10 * time.Second
@@ -35,8 +39,9 @@ func (g *Group) Set(ctx context.Context, key string, v Value) error {
 	if v.TTL < 0 {
 		return fmt.Errorf("set: the TTL is %v: want no negative duration", v.TTL)
 	}
-	_, err := g.write(ctx, key, &transport.Change{Op: uint8(order.Set), Data: v.Data, TTL: g.expiry.Life(v.TTL)}, writePatience)
-	return g.writeError(err)
+	change := message.Change{Op: message.Set, Data: v.Data, TTL: g.expiry.Life(v.TTL)}
+	_, err := g.write(ctx, key, &change, writePatience)
+	return err
 }
 
 // Remove invalidates the keys on every member or, in a group without an origin, deletes them. Call
@@ -74,71 +79,103 @@ func (g *Group) beforeRemoval(ctx context.Context, keys []string, isPrefix bool)
 }
 
 func (g *Group) removeKeys(ctx context.Context, keys []string) error {
-	if len(keys) == 1 { // saves half of the allocations
-		return g.writeError(g.remove(ctx, keys[0]))
+	if len(keys) == 1 { // needs no goroutine
+		_, err := g.write(ctx, keys[0], &message.Change{Op: message.Remove}, writePatience)
+		return err
 	}
 	if err := g.closed(); err != nil {
 		return err
 	}
-	all, errs := make([]order.One, len(keys)), make([]error, len(keys))
-	for i, key := range keys {
-		all[i] = order.One{Key: key, Change: &transport.Change{Op: uint8(order.Remove)}}
+	var errs []error
+	for some := range slices.Chunk(keys, removalsAtOnce) {
+		writes := make([]order.One, len(some))
+		for i, key := range some {
+			writes[i] = order.One{Key: key, Change: message.Change{Op: message.Remove}}
+		}
+		g.writeAll(ctx, writes, writePatience)
+		for i := range writes {
+			errs = append(errs, writes[i].Result.Err)
+		}
 	}
-	for some := range slices.Chunk(all, removalsAtOnce) {
-		g.writeAll(ctx, some, writePatience)
-	}
-	for i := range all {
-		errs[i] = all[i].Err
-	}
-	return g.writeError(order.Merge(errs...))
+	return g.writeError(message.Merge(errs...))
 }
 
-// removalsAtOnce bounds the removals of one call that are under way. Each key that this node owns
+// removalsAtOnce bounds the writes of one Remove that are in progress. Each key that this node owns
 // takes a goroutine.
 const removalsAtOnce = 1024
 
-// writeAll makes many writes, and sends those for each owner together.
-func (g *Group) writeAll(ctx context.Context, all []order.One, patience time.Duration) {
-	started := time.Now()
-	g.removals.WriteAll(cmp.Or(ctx, context.Background()), all, started, patience)
-	took := time.Since(started)
-	for _, one := range all {
-		if one.Change != nil && g.downloads == nil { // else the key is that of a part
-			g.countWrite(took, one.Err)
-		}
-	}
-}
-
-func (g *Group) remove(ctx context.Context, key string) error {
-	_, err := g.write(ctx, key, &transport.Change{Op: uint8(order.Remove)}, writePatience)
-	return err
-}
-
-func (g *Group) write(ctx context.Context, key string, c *transport.Change, patience time.Duration) (order.Item, error) {
+// write has the owner of a key apply a change. It waits up to patience for an owner that takes it.
+func (g *Group) write(ctx context.Context, key string, c *message.Change, patience time.Duration) (message.Item, error) {
 	if err := g.closed(); err != nil {
-		return order.Item{}, err
+		return message.Item{}, err
 	}
+	ctx = cmp.Or(ctx, context.Background())
 	started := time.Now()
-	item, err := g.removals.Write(cmp.Or(ctx, context.Background()), key, c, started, patience)
+	var result message.Result
+	if g.retries.Delays(key, c.Op) {
+		result = g.writeAfterPending(ctx, key, c, started.Add(patience))
+	} else {
+		result = g.order.Write(ctx, key, c, started, patience)
+	}
+	g.endWrite(ctx, key, c, started, &result)
+	return result.Item, g.writeError(result.Err)
+}
+
+// writeAll is write for many keys, and sends those for each owner together. It leaves writeError
+// to its caller.
+func (g *Group) writeAll(ctx context.Context, writes []order.One, patience time.Duration) {
+	ctx = cmp.Or(ctx, context.Background())
+	started := time.Now()
+	ready := make([]*order.One, 0, len(writes))
+	var delayed sync.WaitGroup
+	for i := range writes {
+		w := &writes[i]
+		if !g.retries.Delays(w.Key, w.Change.Op) {
+			ready = append(ready, w)
+			continue
+		}
+		delayed.Go(func() {
+			w.Result = g.writeAfterPending(ctx, w.Key, &w.Change, started.Add(patience))
+			g.endWrite(ctx, w.Key, &w.Change, started, &w.Result)
+		})
+	}
+	g.order.WriteAll(ctx, ready, started, patience)
+	for _, w := range ready {
+		g.endWrite(ctx, w.Key, &w.Change, started, &w.Result)
+	}
+	delayed.Wait()
+}
+
+// writeAfterPending waits for the pending invalidations of a key, which would otherwise remove the
+// result of this write.
+func (g *Group) writeAfterPending(ctx context.Context, key string, c *message.Change, until time.Time) message.Result {
+	if err := g.retries.AwaitEarlier(ctx, key, c.Op, until); err != nil {
+		return message.Result{Err: err}
+	}
+	now := time.Now()
+	return g.order.Write(ctx, key, c, now, until.Sub(now))
+}
+
+// endWrite is the last step of each write of a key.
+func (g *Group) endWrite(ctx context.Context, key string, c *message.Change, started time.Time, result *message.Result) {
+	if result.Err != nil && c.IsInvalidation() {
+		result.Err = g.retries.Retry(ctx, key, started, *result)
+	}
 	if g.downloads == nil { // else the key is that of a part
-		g.countWrite(time.Since(started), err)
+		g.meter.Write(time.Since(started), message.IsUnreachable(result.Err))
 	}
-	return item, err
 }
 
-// countWrite counts a write that has ended with err.
-func (g *Group) countWrite(took time.Duration, err error) {
-	_, unknown := errors.AsType[*order.UnreachableError](err)
-	g.meter.Write(took, unknown)
-}
-
-// writeError turns an error of packages order and broadcast into one of this package.
+// writeError turns an error of package message into one of this package.
 func (g *Group) writeError(err error) error {
-	if refused, ok := errors.AsType[*order.Refusal](err); ok {
-		return errorOf(transport.Response{Code: refused.Code, Text: refused.Text})
+	if err == nil {
+		return nil
 	}
-	if missed, ok := errors.AsType[*order.UnreachableError](err); ok {
-		// ErrClosed alone would say that the write was not made.
+	if refused, ok := errors.AsType[*message.Refusal](err); ok {
+		return errorOf(message.Failure{Code: refused.Code, Text: refused.Text})
+	}
+	if missed, ok := errors.AsType[*message.UnreachableError](err); ok {
+		// ErrClosed alone would say that the write was not applied.
 		return &UnreachableError{Members: missed.Members, Err: cmp.Or(g.closed(), missed.Err)}
 	}
 	return err
@@ -164,8 +201,8 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 	}
 	before := g.beforeRemoval(ctx, []string{prefix}, true)
 	started := time.Now()
-	err := g.removals.RemoveAll(cmp.Or(ctx, context.Background()), prefix)
-	g.countWrite(time.Since(started), err)
+	err := g.retries.RemoveAll(cmp.Or(ctx, context.Background()), prefix)
+	g.meter.Write(time.Since(started), message.IsUnreachable(err))
 	return cmp.Or(before, g.writeError(err))
 }
 

@@ -103,7 +103,7 @@ func (c *Cache[K, V]) callBypassing(ctx context.Context, loads []*load[K, V]) {
 		if l.err != nil {
 			failed, l.err = true, &node.OriginError{Err: l.err}
 		}
-		c.store.Meter.Miss(keystate.FromOrigin, l.asked, time.Since(began))
+		c.store.Meter.CountMiss(keystate.FromOrigin, l.asked, time.Since(began))
 		c.store.Meter.Causes[meter.Bypass].Add(1)
 	}
 	c.store.Meter.Load(time.Since(began), failed)

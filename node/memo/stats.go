@@ -92,10 +92,10 @@ func (c *Cache[K, V]) count(l *lookup[K, V], began time.Duration) {
 	case l.name == "": // the key is invalid
 	case o.cause != meter.Unknown:
 		m.Causes[o.cause].Add(1)
-		m.Miss(o.loaded, l.name, c.store.Now()-began)
+		m.CountMiss(o.loaded, l.name, c.store.Now()-began)
 	case l.err == nil && (l.from == keystate.FromLocal || l.from == keystate.FromCopy):
-		c.store.CountHit(l.from, l.name)
+		c.store.Meter.CountHit(l.from, l.name)
 	default:
-		m.Miss(l.from, l.name, c.store.Now()-began)
+		m.CountMiss(l.from, l.name, c.store.Now()-began)
 	}
 }

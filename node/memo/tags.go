@@ -17,8 +17,8 @@ import (
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
+	"github.com/p2pcache/p2pcache/node/internal/invalidation"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/removal"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -69,7 +69,8 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	cfg.MaxKeyBytes = max(cfg.MaxKeyBytes, maxClientTagBytes)
 	options := inner.Options{Made: t.attach, Watched: true, Generator: stampGenerator{}, BeforeRemoval: t.removeShortened}
 	options.Yields = true // a stamp that was made apart would replace the cluster's
-	if err := inner.NewGroup(n, TagsGroup, cfg, options); err != nil {
+	inner.Use(&cfg, options)
+	if _, err := n.NewGroup(TagsGroup, cfg); err != nil {
 		return nil, fmt.Errorf("memo: %w", err)
 	}
 	if cfg.TTL > 0 {
@@ -144,7 +145,7 @@ func (t *Tags) remove(ctx context.Context, names []string) (err error) {
 	if len(names) <= maxSingleRemovals {
 		return t.group.Remove(ctx, names...)
 	}
-	for _, prefix := range removal.Cover(names, maxPrefixes) {
+	for _, prefix := range invalidation.Cover(names, maxPrefixes) {
 		err = cmp.Or(err, t.group.RemovePrefix(ctx, prefix))
 	}
 	return err

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // Copies on lease were revoked before a write. So the write goes only to the members that may have
@@ -49,8 +48,8 @@ func (g *Group) audience(v *peers.View) Audience {
 	return concerned{g}
 }
 
-// MustTell reports whether Tell has anything to do for a write of the keys with hash.
-func (g *Group) MustTell(hash uint64) bool {
+// MustPropagate reports whether Propagate has anything to do for a write of the keys with hash.
+func (g *Group) MustPropagate(hash uint64) bool {
 	v := g.view()
 	return !v.IsAlone() && g.audience(v).HasOthers(v, hash)
 }
@@ -118,5 +117,3 @@ func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withV
 func (g *Group) failedToTell(v *peers.View, hash uint64) []*peers.Failed {
 	return slices.DeleteFunc(v.RecentlyFailed(), func(p *peers.Failed) bool { return !v.MayHold(hash, p, g.Cache.Replicas) })
 }
-
-func isOfOneKey(r *transport.Request) bool { return r.Op == transport.Set || r.Op == transport.Remove }

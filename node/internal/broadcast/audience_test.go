@@ -18,8 +18,8 @@ func (m *member) hearsOfStrays(of rune) {
 
 func (m *member) mustTell(key string, want bool) {
 	m.t.Helper()
-	if got := m.MustTell(peerstest.Space.Hash(key)); got != want {
-		m.t.Errorf("MustTell returns %v", got)
+	if got := m.MustPropagate(peerstest.Space.Hash(key)); got != want {
+		m.t.Errorf("MustPropagate returns %v", got)
 	}
 }
 

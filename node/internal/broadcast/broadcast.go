@@ -1,6 +1,6 @@
 // Package broadcast tells other members of a write, and takes the writes that others tell.
 //
-// The owner of a key revokes its copies and applies a write first: see package order. Then Tell
+// The owner of a key revokes its copies and applies a write first: see package order. Then Propagate
 // sends the write to the members that may have an entry of the key: see audience.go. Only a removal
 // of many keys goes to all members: see purge.go.
 //
@@ -44,6 +44,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -52,7 +53,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // Node is what the groups of a member share. Its exported fields must be set.
@@ -89,29 +89,29 @@ type Group struct {
 	otherRing task.Moment // when a remover last had another ring
 }
 
-// Tell sends a Set or Remove that this member has applied to the others that need it. It returns
-// the highest version that any of them knows of the key.
+// Propagate sends a write of a key that this member has applied to the others that need it. It
+// returns the highest version that any of them knows of the key.
 //
 // First it tells the members that may hold the key, in the order of the ring, and then those that
 // keep a backup. Last, it makes the others forget the key, at once. The order matters: a member
 // that has the write fetches the key only from members that got it before.
-func (g *Group) Tell(ctx context.Context, applied transport.Request) (newest uint64, err error) {
-	applied.Sent = applied.Version   // so that the others tell of a newer write
-	if applied.Op == transport.Set { // so that the replicas keep it for as long as this member does
+func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (newest uint64, err error) {
+	applied.FromOwner = true
+	if applied.Action == message.StoreKey { // so that the replicas keep it for as long as this member does
 		life := g.Cache.Expiry.NewLife(applied.TTL, 0)
 		life.Flags, life.Touched = applied.Flags, applied.Touched
 		applied.Life = g.Cache.Expiry.Send(life).Life
 	}
 	v, hash := g.view(), g.Store.Hash(applied.Key)
-	kept := applied.Op != transport.Set || g.place(ctx, hash, applied.Key) == nil
+	kept := applied.Action != message.StoreKey || g.place(ctx, hash, applied.Key) == nil
 	holders := g.tellHolders(ctx, v, hash, applied)
 	backups := g.tellBackups(ctx, v, hash, applied)
 	others := peers.Without(g.othersOf(v, hash, holders.lacking), append(holders.told, backups.told...))
 	newest, err = g.tellOthers(ctx, v, others, applied)
 	if !kept && holders.holding == 0 {
-		err = order.Merge(err, &order.UnreachableError{Err: errors.New("nobody keeps the key: all who held it have left")})
+		err = message.Merge(err, &message.UnreachableError{Err: errors.New("nobody keeps the key: all who held it have left")})
 	}
-	return max(newest, holders.newest, backups.newest), order.Merge(slices.Concat(holders.errs, backups.errs, []error{err})...)
+	return max(newest, holders.newest, backups.newest), message.Merge(slices.Concat(holders.errs, backups.errs, []error{err})...)
 }
 
 func (g *Group) view() *peers.View { return g.Cache.Members.View() }
@@ -127,8 +127,8 @@ type toldHolders struct {
 
 // tellBackups sends a Set to the members that keep a backup of its key. Each holder does so before
 // it has them forget the old value. Otherwise a crash of all holders could find them without any.
-func (g *Group) tellBackups(ctx context.Context, v *peers.View, hash uint64, applied transport.Request) (result toldHolders) {
-	if applied.Op != transport.Set {
+func (g *Group) tellBackups(ctx context.Context, v *peers.View, hash uint64, applied message.Propagation) (result toldHolders) {
+	if applied.Action != message.StoreKey {
 		return result
 	}
 	result.told = v.FindAll(g.Tenure.Audience().Backups(v, hash, v.MostReplicas(g.Cache.Replicas)))
@@ -136,7 +136,7 @@ func (g *Group) tellBackups(ctx context.Context, v *peers.View, hash uint64, app
 		return result
 	}
 	write := applied
-	write.CachedOnly, write.At = true, time.Time{}
+	write.IfHolder = true
 	newest, err := g.sendEach(result.told, slow.Replica, func(p *peers.Peer) (uint64, error) { return g.SendOrRemove(ctx, p, write) })
 	result.newest, result.errs = newest, []error{err}
 	return result
@@ -145,7 +145,7 @@ func (g *Group) tellBackups(ctx context.Context, v *peers.View, hash uint64, app
 // tellHolders sends a write to the holders of its key. A member gets the value if its place is
 // within its replicas, and else forgets the key. The next member takes the place of one that does
 // not have the group.
-func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, applied transport.Request) toldHolders {
+func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, applied message.Propagation) toldHolders {
 	result := toldHolders{told: []*peers.Peer{peers.Self}}
 	holders := v.First(hash, g.audience(v).First(v, hash))
 	for i := 0; i < len(holders); i++ {
@@ -157,7 +157,8 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 			continue
 		case p.IsSelf():
 		case result.holding < v.ReplicasOf(p, g.Cache.Replicas):
-			if version, err = g.SendOrRemove(ctx, p, applied); err != nil && applied.Op == transport.Set {
+			version, err = g.SendOrRemove(ctx, p, applied)
+			if err != nil && applied.Action == message.StoreKey {
 				g.Handoff.Missed(g.Cache, p, strings.Clone(applied.Key))
 			}
 			g.waited(p, slow.Replica, began)
@@ -167,15 +168,17 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 		}
 		result.newest = max(result.newest, version)
 		switch {
-		case errors.Is(err, errNoGroup): // the view may not show that: it ignores replies that may be old
+		case errors.Is(err, message.ErrNoGroup): // the view may not show that: it ignores replies that may be old
 			result.lacking = append(result.lacking, holders[i])
-			holders, err = v.First(hash, len(holders)+1), nil
-		case errors.Is(err, ErrLeft):
+			holders = v.First(hash, len(holders)+1)
+			err = nil
+		case errors.Is(err, message.ErrLeft):
 			continue
 		case err == nil || version > 0: // it may have the write, and not have reached all joiners
 			result.holding++
 		}
-		result.told, result.errs = append(result.told, holders[i]), append(result.errs, err)
+		result.told = append(result.told, holders[i])
+		result.errs = append(result.errs, err)
 	}
 	return result
 }
@@ -191,15 +194,15 @@ func (g *Group) othersOf(v *peers.View, hash uint64, lacking []*peers.Peer) []*p
 
 // tellOthers makes members forget a key, and those that failed lately too. It returns the highest
 // version in a reply.
-func (g *Group) tellOthers(ctx context.Context, v *peers.View, others []*peers.Peer, applied transport.Request) (newest uint64, err error) {
+func (g *Group) tellOthers(ctx context.Context, v *peers.View, others []*peers.Peer, applied message.Propagation) (newest uint64, err error) {
 	newest, err = g.sendEach(others, slow.Told, func(p *peers.Peer) (uint64, error) { return g.sendToOther(ctx, v, p, applied) })
 	g.notifyFailed(ctx, applied)
 	late := g.audience(g.view()).Late(v)
 	if len(late) == 0 {
 		return newest, err
 	}
-	newer, missed := g.sendEach(late, slow.Told, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, removalFor(&applied)) })
-	return max(newest, newer), order.Merge(err, missed)
+	newer, missed := g.sendEach(late, slow.Told, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, applied.AsRemoval()) })
+	return max(newest, newer), message.Merge(err, missed)
 }
 
 // JoinedSince returns the members that a view does not have.
@@ -216,13 +219,13 @@ func (g *Group) JoinedSince(v *peers.View) []*peers.Peer {
 // another one has taken its place, and still answer for the key. If it only forgot the old value of
 // a group without an origin, it would tell that there is none. So it gets the new one as well, and
 // keeps it if it takes itself for a holder.
-func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, applied transport.Request) (uint64, error) {
-	if applied.Op == transport.Set && !g.Cache.HasOrigin && time.Now().Before(v.WarmUntil()) &&
-		v.HeldBefore(g.Store.Hash(applied.Key), p, g.Cache.Replicas) {
-		applied.CachedOnly = true
+func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, applied message.Propagation) (uint64, error) {
+	mayMiss := applied.Action == message.StoreKey && !g.Cache.HasOrigin && time.Now().Before(v.WarmUntil())
+	if mayMiss && v.HeldBefore(g.Store.Hash(applied.Key), p, g.Cache.Replicas) {
+		applied.IfHolder = true
 		return g.SendOrRemove(ctx, p, applied)
 	}
-	return g.send(ctx, p, removalFor(&applied))
+	return g.send(ctx, p, applied.AsRemoval())
 }
 
 // notifyFailed sends a write to the members that failed lately: see peers.Failed. A member that
@@ -230,16 +233,16 @@ func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, a
 // off, that one may still own the key, and would have no value if it only forgot the old one.
 //
 // A process that was no member gets no value. If it missed the next write, it would never know.
-func (g *Group) notifyFailed(ctx context.Context, r transport.Request) {
+func (g *Group) notifyFailed(ctx context.Context, r message.Propagation) {
 	v := g.view()
 	failed := v.RecentlyFailed()
-	if isOfOneKey(&r) {
+	if r.Action.IsOfOneKey() {
 		failed = g.failedToTell(v, g.Store.Hash(r.Key))
 	}
 	task.Each(len(failed), func(i int) {
 		p, write := failed[i], r
-		if r.Op == transport.Set && (!p.WasMember || !v.HeldBefore(g.Store.Hash(r.Key), p.Peer, g.Cache.Replicas)) {
-			write = removalFor(&r)
+		if r.Action == message.StoreKey && (!p.WasMember || !v.HeldBefore(g.Store.Hash(r.Key), p.Peer, g.Cache.Replicas)) {
+			write = r.AsRemoval()
 		}
 		defer g.waited(p.Peer, slow.Failed, g.Slow.Now())
 		p.Notify(ctx, func(ctx context.Context) error {
@@ -251,13 +254,13 @@ func (g *Group) notifyFailed(ctx context.Context, r transport.Request) {
 
 // place makes sure that a value is kept that was just Set here. If this member is leaving, it may
 // have handed over its entries already, so place sends the value to its next owners. If this member
-// does not hold the key, the value is handed over in the background. ErrLeft means that nobody
-// keeps the value.
+// does not hold the key, the value is handed over in the background. It fails if nobody keeps the
+// value.
 func (g *Group) place(ctx context.Context, hash uint64, key string) error {
 	switch v := g.view(); {
-	case g.Standing.IsSealed() || g.Handoff.IsLeaving() && len(v.Others) > 0:
+	case g.Standing.IsSealed(), g.Handoff.IsLeaving() && len(v.Others) > 0:
 		if !g.Handoff.Replicate(ctx, g.Cache, hash, key) {
-			return ErrLeft
+			return message.ErrLeft
 		}
 	case !v.Holds(hash, g.Cache.Replicas):
 		g.Handoff.Misplaced(g.Cache, hash, key)

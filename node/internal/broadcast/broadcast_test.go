@@ -16,6 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -150,31 +151,30 @@ func (m *member) seesOldMember() {
 }
 
 // set returns a Set as its owner sends it.
-func (m *member) set(key string) transport.Request {
-	version := m.clock.NowWrite()
-	return transport.Request{Op: transport.Set, Group: "g", Key: key, Value: []byte("v"), Version: version, Sent: version, Peer: true}
+func (m *member) set(key string) message.Propagation {
+	entry := message.Entry{Data: []byte("v"), Version: m.clock.NowWrite()}
+	return message.Propagation{Action: message.StoreKey, FromOwner: true, Key: key, Entry: entry}
 }
 
 // remove returns a Remove as its owner sends it.
-func (m *member) remove(key string) transport.Request {
-	r := m.set(key)
-	r.Op, r.Value = transport.Remove, nil
-	return r
+func (m *member) remove(key string) message.Propagation {
+	w := m.set(key)
+	return w.AsRemoval()
 }
 
 // tells has the member tell the others of a write.
-func (m *member) tells(r transport.Request) {
+func (m *member) tells(w message.Propagation) {
 	m.t.Helper()
-	if _, err := m.Tell(m.t.Context(), r); err != nil {
+	if _, err := m.Propagate(m.t.Context(), w); err != nil {
 		m.t.Error(err)
 	}
 }
 
 // serves has the member take another one's write.
-func (m *member) serves(r transport.Request) {
+func (m *member) serves(w message.Propagation) {
 	m.t.Helper()
-	if resp := m.Serve(m.t.Context(), r); resp.Code != transport.OK {
-		m.t.Errorf("the reply is %v: %s", resp.Code, resp.Text)
+	if ack := m.Serve(m.t.Context(), w); ack.Err != nil {
+		m.t.Error(ack.Err)
 	}
 }
 
@@ -258,7 +258,7 @@ func TestTellReturnsTheNewestVersionInAReply(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		r, newer := m.remove(peerstest.KeyOf(everyone, "ab")), m.clock.NowWrite()
 		m.peers['b'].Answers(transport.Response{Version: newer}, 0)
-		if newest, err := m.Tell(t.Context(), r); newest != newer || err != nil {
+		if newest, err := m.Propagate(t.Context(), r); newest != newer || err != nil {
 			t.Errorf("version %d, error %v; want %d", newest, err, newer)
 		}
 	})

@@ -7,7 +7,7 @@ import "github.com/p2pcache/p2pcache/node/internal/peers"
 // WouldTell returns the names of the members that Tell would send a write of the keys with hash.
 // has reports whether a member has the group: Tell would find that out.
 func (g *Group) WouldTell(hash uint64, has func(member string) bool) []string {
-	if !g.MustTell(hash) {
+	if !g.MustPropagate(hash) {
 		return nil
 	}
 	v := g.view()

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // A load may bring nothing to keep: the origin no longer has the key, or forbids to keep its value.
@@ -32,12 +32,12 @@ const outdatedPatience = 250 * time.Millisecond
 // A load in place of the owner outdates only the value that this member has. The owner may have a
 // later one that was written, and that the origin does not know.
 func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64) {
-	r := transport.Request{Op: transport.Remove, Group: g.Cache.Name, Key: key, Version: hlc.PreviousWrite(loaded), Peer: true}
+	r := message.Propagation{Action: message.RemoveKey, Key: key, Entry: message.Entry{Version: hlc.PreviousWrite(loaded)}}
 	owns := g.view().Owns(hash)
 	if !owns {
 		r.Version = min(r.Version, hlc.NextWrite(held))
 	}
-	if held > 0 || owns && (g.Snapshot.MayHave(key) || g.MustTell(hash) && g.mayBeElsewhere(ctx, hash, &r)) {
+	if held > 0 || (owns && g.mayBeElsewhere(ctx, hash, &r)) {
 		g.Store.KeyState.DropOlder(hash, key, r.Version)
 		g.Store.Log(key, r.Version, false)
 		g.tellOutdated(ctx, hash, r)
@@ -45,37 +45,42 @@ func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loade
 	g.Near.RevokeIfLent(ctx, key)
 }
 
-// mayBeElsewhere reports whether another member may have a value that a removal would drop. A
-// silent member counts only if this one may have held the key.
-func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, removal *transport.Request) bool {
+// mayBeElsewhere reports whether a snapshot or another member may have a value that a removal would
+// drop. A silent member counts only if this one may have held the key.
+func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, removal *message.Propagation) bool {
+	if g.Snapshot.MayHave(removal.Key) {
+		return true
+	}
+	if !g.MustPropagate(hash) {
+		return false
+	}
 	v := g.view()
 	members := peers.WithoutSelf(g.audience(v).Lasting(v, hash))
 	ctx, cancel := context.WithTimeout(ctx, outdatedPatience)
 	defer cancel()
 	var found, silent atomic.Bool
 	task.Each(len(members), func(i int) {
-		r := peers.HeldRequest(removal.Group, removal.Key, 0)
-		r.Version = removal.Version
-		switch resp, err := members[i].Ask(ctx, r); {
-		case err == nil && resp.Code == transport.OK:
+		has, err := message.HasValue(ctx, members[i], g.Cache.Name, removal.Key, removal.Version)
+		if has {
 			found.Store(true)
-		case err != nil || resp.Code != transport.NotCached && resp.Code != transport.UnknownGroup:
+		} else if err != nil {
 			silent.Store(true)
 		}
 	})
-	return found.Load() || (silent.Load() || len(g.failedToTell(v, hash)) > 0) && g.Store.KeyState.MayHaveHeld(hash)
+	isUnsure := silent.Load() || len(g.failedToTell(v, hash)) > 0
+	return found.Load() || (isUnsure && g.Store.KeyState.MayHaveHeld(hash))
 }
 
 // tellOutdated sends a removal to all members that need it, at once. It goes on in the background
 // if that takes long.
-func (g *Group) tellOutdated(ctx context.Context, hash uint64, removal transport.Request) {
-	if !g.MustTell(hash) {
+func (g *Group) tellOutdated(ctx context.Context, hash uint64, removal message.Propagation) {
+	if !g.MustPropagate(hash) {
 		return
 	}
 	told := make(chan struct{})
 	tell := func() {
 		defer close(told)
-		ctx, cancel := context.WithTimeout(g.Context, order.TellTimeout)
+		ctx, cancel := context.WithTimeout(g.Context, order.PropagationTimeout)
 		defer cancel()
 		v := g.view()
 		members := peers.WithoutSelf(g.audience(v).Others(v, hash))

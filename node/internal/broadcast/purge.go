@@ -2,16 +2,15 @@ package broadcast
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // Removal is a removal of many keys that has begun. It goes on whether or not a caller waits,
@@ -35,9 +34,9 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 	}
 	if !g.Tenure.AwaitMembers(ctx) {
 		if g.Context.Err() != nil {
-			return nil, &order.Refusal{Code: order.NotNow, Text: "the group is closed"}
+			return nil, &message.Refusal{Code: message.NotNow, Text: "the group is closed"}
 		}
-		return nil, &order.UnreachableError{Err: ctx.Err()}
+		return nil, &message.UnreachableError{Err: ctx.Err()}
 	}
 	// A member that joins later holds no write back. It must not become an owner before the removal
 	// is over.
@@ -47,11 +46,11 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 		version, err := g.removeAll(ctx, prefix)
 		end()
 		ended(version)
-		_, missed := errors.AsType[*order.UnreachableError](err)
-		r.err, r.made = err, err == nil || missed && g.hasReadableLog()
+		r.err = err
+		r.made = err == nil || (message.IsUnreachable(err) && g.hasReadableLog())
 	}
 	detached := func() {
-		ctx, cancel := context.WithTimeout(g.Context, order.TellTimeout)
+		ctx, cancel := context.WithTimeout(g.Context, order.PropagationTimeout)
 		defer cancel()
 		run(ctx)
 	}
@@ -61,7 +60,7 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 	return r, nil
 }
 
-// Wait returns the outcome of the removal, or an *order.UnreachableError if ctx ends first.
+// Wait returns the outcome of the removal, or a *message.UnreachableError if ctx ends first.
 func (r *Removal) Wait(ctx context.Context) error {
 	if r.isOver() {
 		return r.err
@@ -70,7 +69,7 @@ func (r *Removal) Wait(ctx context.Context) error {
 	case <-r.done:
 		return r.err
 	case <-ctx.Done():
-		return &order.UnreachableError{Err: ctx.Err()}
+		return &message.UnreachableError{Err: ctx.Err()}
 	}
 }
 
@@ -114,18 +113,18 @@ func (g *Group) hasReadableLog() bool {
 }
 
 // removeAll has all members hold back the writes of the keys, and then sends them the removal: see
-// order.Group.Hold. Its version is above all that they have issued until then.
+// message.Hold. Its version is above all that they have issued until then.
 //
 // A member of an earlier release holds nothing back, and does not tell its version before. It may
 // have entries with a higher one, and may fetch an old value from a member that does not have the
 // removal yet. So if there is such a member, all get the removal once more.
 func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, err error) {
-	r := transport.Request{Op: transport.RemovePrefix, Group: g.Cache.Name, Key: prefix, Sent: g.Store.Clock.NowWrite(), Peer: true}
+	r := message.Propagation{Action: message.RemovePrefix, Key: prefix, Hold: g.Store.Clock.NowWrite()}
 	if prefix == "" {
-		r.Op = transport.Purge
+		r.Action = message.Purge
 	}
 	v := g.view()
-	holding := g.hold(ctx, v, prefix, r.Sent)
+	holding := g.hold(ctx, v, prefix, r.Hold)
 	r.Version = g.Store.Clock.NowWrite()
 	again, err := g.sendEach(v.Everyone(), slow.RemoveAll, func(p *peers.Peer) (uint64, error) {
 		version, err := g.send(ctx, p, r)
@@ -140,19 +139,20 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, e
 	}
 	_, missed := g.sendEach(rest, slow.RemoveAll, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, r) })
 	g.notifyFailed(ctx, r)
-	return r.Version, order.Merge(err, missed)
+	return r.Version, message.Merge(err, missed)
 }
 
 // ServeHold answers a member that asks this one to hold back writes.
-func (g *Group) ServeHold(r *transport.Request) transport.Response {
-	v, remover := g.Peers.View(), ""
-	if r.Change.CAS != v.Ring.Fingerprint() {
+func (g *Group) ServeHold(m message.Hold) message.Ack {
+	v := g.Peers.View()
+	if m.Ring != v.Ring.Fingerprint() {
 		g.otherRing.Note()
 	}
-	if i := slices.IndexFunc(v.Others, func(p *peers.Peer) bool { return p.ID == r.Sender }); i >= 0 {
-		remover = v.Others[i].Name // earlier releases do not say who they are
+	var remover string
+	if i := slices.IndexFunc(v.Others, func(p *peers.Peer) bool { return p.ID == m.From }); i >= 0 {
+		remover = v.Others[i].Name
 	}
-	return transport.Response{Version: g.Store.KeyState.HoldFor(remover, r.Key, r.Change.ID)}
+	return message.Ack{Version: g.Store.KeyState.HoldFor(remover, m.Prefix, m.ID)}
 }
 
 // revokeUnreached is called after a removal of many keys. If the remover has another ring, it may
@@ -173,11 +173,8 @@ func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint6
 	holding = make([]*peers.Peer, len(v.Others)) // nil for those that do not
 	task.Each(len(v.Others), func(i int) {
 		defer g.waited(v.Others[i], slow.RemoveAll, g.Slow.Now())
-		resp, err := v.Others[i].Do(ctx, &transport.Request{
-			Op: transport.Order, Group: g.Cache.Name, Key: prefix, Peer: true, Once: true, Sender: g.Standing.ID(),
-			Change: &transport.Change{Op: uint8(order.Hold), ID: id, CAS: g.Peers.View().Ring.Fingerprint()},
-		})
-		if err == nil && (resp.Code == transport.OK || resp.Code == transport.UnknownGroup) {
+		hold := message.Hold{Prefix: prefix, ID: id, From: g.Standing.ID(), Ring: g.Peers.View().Ring.Fingerprint()}
+		if hold.Send(ctx, v.Others[i], g.Cache.Name) {
 			holding[i] = v.Others[i]
 		}
 	})

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // A member that lacks a group refuses a removal, and the remover goes on without it. But an older
@@ -60,22 +60,22 @@ func (l *refusals) of(group string) (writes []tenure.Write) {
 	return writes
 }
 
-// NoteRefused notes a request for a group that the member lacks, and reports whether it is another
-// member's removal. The caller must then look for the group again: if that was made meanwhile,
-// MakeRefused may have missed the removal.
-func (n *Node) NoteRefused(r *transport.Request) bool {
-	many := r.Op == transport.RemovePrefix || r.Op == transport.Purge
-	if !r.Peer || r.Version == 0 || !many && r.Op != transport.Remove {
+// NoteRefused notes a write for a group that the member lacks, and reports whether it is a removal.
+// The caller must then look for the group again: if that was made meanwhile, MakeRefused may have
+// missed the removal.
+func (n *Node) NoteRefused(group string, w message.Propagation) bool {
+	if w.Action == message.StoreKey {
 		return false
 	}
-	list, w := &n.refusedKeys, tenure.Write{Version: r.Version, Prefix: many}
-	if many {
+	write := tenure.Write{Version: w.Version, Prefix: !w.Action.IsOfOneKey()}
+	if w.Action != message.Purge {
+		write.Key = strings.Clone(w.Key)
+	}
+	list := &n.refusedKeys
+	if write.Prefix {
 		list = &n.refusedPrefixes
 	}
-	if r.Op != transport.Purge {
-		w.Key = strings.Clone(r.Key)
-	}
-	list.add(refusal{w, strings.Clone(r.Group), time.Now()})
+	list.add(refusal{write, strings.Clone(group), time.Now()})
 	return true
 }
 

@@ -8,18 +8,17 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/transport"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 )
 
 func TestRefusedRemovalsAreBoundedInBytesAndTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const last = broadcast.MaxRefused
 		var n broadcast.Node
-		n.NoteRefused(&transport.Request{Op: transport.Purge, Group: "g", Version: 1, Peer: true})
-		n.NoteRefused(&transport.Request{Op: transport.Purge, Group: "other", Version: 3, Peer: true})
-		n.NoteRefused(&transport.Request{Op: transport.Purge, Group: "g", Version: 5}) // of a client
+		n.NoteRefused("g", message.Propagation{Action: message.Purge})
+		n.NoteRefused("other", message.Propagation{Action: message.Purge})
 		for i := range last + 1 {
-			n.NoteRefused(&transport.Request{Op: transport.Remove, Group: "g", Key: fmt.Sprint(i), Version: 7, Peer: true})
+			n.NoteRefused("g", message.Propagation{Action: message.RemoveKey, Key: fmt.Sprint(i)})
 		}
 		keys, purges := n.Refused("g")
 		if len(keys) > last || keys[len(keys)-1].Key != fmt.Sprint(last) || len(purges) != 1 {

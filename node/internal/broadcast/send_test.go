@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -16,7 +16,7 @@ import (
 func TestAReplicaThatRefusesAValueForgetsTheOldOne(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.peers['b'].Answers(transport.Response{Code: transport.TooLarge}, 0)
-		_, _ = m.Tell(t.Context(), m.set(peerstest.KeyOf(everyone, "ab"))) // b refuses the removal too
+		_, _ = m.Propagate(t.Context(), m.set(peerstest.KeyOf(everyone, "ab"))) // b refuses the removal too
 		m.hasSent("b:set b:remove")
 	})
 }
@@ -36,8 +36,8 @@ func TestAMemberThatMissesAWriteIsNamedAndNoted(t *testing.T) {
 		m.tenures['c'].NewGroup(tenure.GroupConfig{Name: "g", Store: learner{&learned}, OnMember: func(string) {}}).Open()
 		pass(settled)
 		r := m.set(peerstest.KeyOf(everyone, "acb"))
-		_, err := m.Tell(t.Context(), r)
-		if missed, ok := errors.AsType[*order.UnreachableError](err); !ok || !slices.Equal(missed.Members, []string{"c"}) {
+		_, err := m.Propagate(t.Context(), r)
+		if missed, ok := errors.AsType[*message.UnreachableError](err); !ok || !slices.Equal(missed.Members, []string{"c"}) {
 			t.Errorf("the error is %v", err)
 		}
 		m.hasSent("b:set c:set")

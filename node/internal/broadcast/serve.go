@@ -2,41 +2,40 @@ package broadcast
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Serve answers another member's Set, Remove, RemovePrefix or Purge. It must have a version.
-func (g *Group) Serve(ctx context.Context, r transport.Request) transport.Response {
+// Serve applies a write that another member has ordered.
+func (g *Group) Serve(ctx context.Context, w message.Propagation) message.Ack {
+	hash := g.Store.Hash(w.Key)
 	switch {
-	case r.Op == transport.Set && g.Standing.IsSealed():
-		return Reply(0, ErrLeft)
-	case r.Op == transport.Set && r.Sent > 0 && r.Version < g.RefusedUntil: // a hand-over brings it, if it is current
-		r = removalFor(&r)
-	case r.Op == transport.Set && !r.CachedOnly:
-		return g.takeCopy(ctx, &r)
-	case r.Op == transport.Set && !g.keeps(g.Store.Hash(r.Key)):
-		r = removalFor(&r)
+	case w.Action != message.StoreKey:
+	case g.Standing.IsSealed():
+		return message.Ack{Err: message.ErrLeft}
+	case w.FromOwner && w.Version < g.RefusedUntil: // a handoff brings the value, if it is current
+		w = w.AsRemoval()
+	case !w.IfHolder:
+		return message.Ack{Version: w.Version, Err: g.serveAsReplica(ctx, hash, &w)}
+	case !g.keeps(hash):
+		w = w.AsRemoval()
 	}
-	_, held := g.Store.Cache.Peek(r.Key)
-	version, first, err := g.Apply(ctx, &r)
+	_, held := g.Store.Cache.Peek(w.Key)
+	version, first, err := g.Apply(ctx, &w)
 	switch {
 	case err != nil:
 	case first:
-		version, err = g.Forward(ctx, r, version, held, true)
-	case r.Sent > 0 && isOfOneKey(&r):
+		version, err = g.Forward(ctx, w, version, held, true)
+	case w.FromOwner:
 		// The version may be from a member that has seen no write yet.
-		version = max(version, g.Store.KeyState.MinVersion(g.Store.Hash(r.Key), r.Key))
-		version, err = g.Forward(ctx, r, version, true, false)
+		version = max(version, g.Store.KeyState.MinVersion(hash, w.Key))
+		version, err = g.Forward(ctx, w, version, true, false)
 	}
-	return Reply(version, err)
+	return message.Ack{Version: version, Err: err}
 }
 
 // keeps reports whether this member holds the keys with hash, or keeps a backup of them.
@@ -44,42 +43,56 @@ func (g *Group) keeps(hash uint64) bool {
 	return g.view().Holds(hash, g.Cache.Replicas) || g.Cache.NeedsBackup(hash)
 }
 
-// takeCopy stores a value that another member has sent as an entry of this member's own, unless
-// this member is leaving. It is a replica's copy of a write, or was handed over if it has no time.
-func (g *Group) takeCopy(ctx context.Context, r *transport.Request) transport.Response {
-	v, hash, isWrite, arrived := g.view(), g.Store.Hash(r.Key), r.Sent > 0, time.Now()
-	if !isWrite && v.Holds(hash, g.Cache.Replicas) {
+// serveAsReplica stores the value of a write, and passes the write on.
+func (g *Group) serveAsReplica(ctx context.Context, hash uint64, w *message.Propagation) error {
+	g.Handoff.ExpectStray(g.Cache.Store, hash)
+	if err := g.store(ctx, hash, w); err != nil {
+		return err
+	}
+	g.tellBackups(ctx, g.view(), hash, *w) // if that fails, so does the removal that follows
+	_, err := g.Forward(ctx, w.AsRemoval(), w.Version, true, false)
+	return err
+}
+
+// ServeHandoff stores an entry that another member has handed off.
+func (g *Group) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ack {
+	if g.Standing.IsSealed() {
+		return message.Ack{Err: message.ErrLeft}
+	}
+	v, hash, arrived := g.view(), g.Store.Hash(m.Key), time.Now()
+	if v.Holds(hash, g.Cache.Replicas) {
 		// Until then, the owner may take writes without knowing this member. It tells the sender,
 		// which still has the entry, and so passes them on.
 		g.Log.AwaitTakeover(ctx, v.Serial, hash)
 	}
 	g.Handoff.ExpectStray(g.Cache.Store, hash)
-	if !isWrite {
-		g.Cache.AwaitHolders(ctx, hash)
+	g.Cache.AwaitHolders(ctx, hash)
+	if g.view().IsDraining() { // the next owners may already have asked this member for the key in vain
+		return message.Ack{Err: errLeaving}
 	}
+	w := message.Propagation{Action: message.StoreKey, Key: m.Key, Entry: m.Entry}
 	if waited := time.Since(arrived); waited >= time.Millisecond {
-		rest := expiry.Sent{TTL: r.TTL, Life: r.Life}.Aged(waited)
-		r.TTL, r.Life = rest.TTL, rest.Life
+		w.Sent = w.Aged(waited)
 	}
-	before := g.Store.KeyState.State(hash, r.Key)
-	var err error
-	store := func() { _, _, err = g.Store.Set(hash, r) }
-	// Once a member has drained, the next owners may have asked it for the key in vain.
-	isDrained := !isWrite && g.view().IsDraining()
-	if isDrained || !g.Handoff.Accept(func() { g.Snapshot.Receive(hash, store) }) {
-		return transport.Response{Code: transport.Unavailable, Text: "this member is leaving"}
+	return message.Ack{Version: m.Version, Err: g.store(ctx, hash, &w)}
+}
+
+var errLeaving = &message.Refusal{Code: message.ErrLeft.Code, Text: "this member is leaving"}
+
+// store stores another member's value as an entry of this member's own, unless this one is leaving.
+func (g *Group) store(ctx context.Context, hash uint64, w *message.Propagation) (err error) {
+	before := g.Store.KeyState.State(hash, w.Key)
+	set := func() { _, _, err = g.Store.Set(hash, w) }
+	if !g.Handoff.Accept(func() { g.Snapshot.Receive(hash, set) }) {
+		return errLeaving
 	}
 	if !g.view().Holds(hash, g.Cache.Replicas) {
-		g.Handoff.Misplaced(g.Cache, hash, r.Key)
+		g.Handoff.Misplaced(g.Cache, hash, w.Key)
 	}
-	if err == nil && g.Store.KeyState.State(hash, r.Key) != before {
-		err = g.revoke(ctx, r.Key)
+	if err == nil && g.Store.KeyState.State(hash, w.Key) != before {
+		return g.revoke(ctx, w.Key)
 	}
-	if err == nil && isWrite {
-		g.tellBackups(ctx, g.view(), hash, *r) // if that fails, so does the removal that follows
-		_, err = g.Forward(ctx, removalFor(r), r.Version, true, false)
-	}
-	return Reply(r.Version, err)
+	return err
 }
 
 // revoke revokes the copies of a key that another member has written. This member may have lent the
@@ -93,27 +106,27 @@ func (g *Group) revoke(ctx context.Context, key string) error {
 
 // Apply makes a write on this member alone. It returns the version of the write, or a newer one,
 // and whether this member sees the write for the first time.
-func (g *Group) Apply(ctx context.Context, r *transport.Request) (version uint64, first bool, err error) {
+func (g *Group) Apply(ctx context.Context, r *message.Propagation) (version uint64, first bool, err error) {
 	hash := g.Store.Hash(r.Key)
-	switch r.Op {
-	case transport.Set:
+	switch r.Action {
+	case message.StoreKey:
 		version, first, err = g.Store.Set(hash, r)
 		// The backup is noted after the Set, so the sweep at the end of the probation finds it.
-		if err == nil && (!r.CachedOnly || !g.Cache.KeepAsBackup(hash, r.Key)) {
+		if err == nil && (!r.IfHolder || !g.Cache.KeepAsBackup(hash, r.Key)) {
 			err = g.place(ctx, hash, r.Key)
 		}
-	case transport.Remove:
+	case message.RemoveKey:
 		version, first = g.Store.Remove(hash, r.Key, r.Version)
-	case transport.RemovePrefix:
-		defer g.Store.KeyState.Release(r.Key, r.Sent)
+	case message.RemovePrefix:
+		defer g.Store.KeyState.Release(r.Key, r.Hold)
 		version, first, err = g.Store.RemovePrefix(ctx, r.Key, r.Version)
-	case transport.Purge:
-		defer g.Store.KeyState.Release("", r.Sent)
+	case message.Purge:
+		defer g.Store.KeyState.Release("", r.Hold)
 		version, first = g.Store.Purge(r.Version)
 	}
 	switch {
 	case err != nil:
-	case isOfOneKey(r):
+	case r.Action.IsOfOneKey():
 		err = g.revoke(ctx, r.Key)
 	default:
 		g.revokeUnreached()
@@ -123,10 +136,10 @@ func (g *Group) Apply(ctx context.Context, r *transport.Request) (version uint64
 
 // Forward sends a write that this member has applied to members that its owner may not know: see
 // Audience.PassOn. It returns the highest of version and those in the replies.
-func (g *Group) Forward(ctx context.Context, r transport.Request, version uint64, held, first bool) (uint64, error) {
+func (g *Group) Forward(ctx context.Context, r message.Propagation, version uint64, held, first bool) (uint64, error) {
 	var unknown, withValue []*peers.Peer
 	v := g.view()
-	if isOfOneKey(&r) {
+	if r.Action.IsOfOneKey() {
 		unknown, withValue = g.audience(v).PassOn(v, g.Store.Hash(r.Key), held, first)
 	} else {
 		unknown = v.RecentJoiners()
@@ -134,31 +147,12 @@ func (g *Group) Forward(ctx context.Context, r transport.Request, version uint64
 	if len(unknown) == 0 {
 		return version, nil
 	}
-	r.At, r.Sent, r.CachedOnly = time.Time{}, 0, false // they are about the peer's request
+	r.FromOwner, r.IfHolder, r.Hold = false, false, 0 // they were meant for this member
 	newest, err := g.sendEach(unknown, slow.Told, func(p *peers.Peer) (uint64, error) {
-		if r.Op == transport.Set && !slices.Contains(withValue, p) {
-			return g.send(ctx, p, removalFor(&r))
+		if r.Action == message.StoreKey && !slices.Contains(withValue, p) {
+			return g.send(ctx, p, r.AsRemoval())
 		}
 		return g.SendOrRemove(ctx, p, r)
 	})
 	return max(newest, version), err
-}
-
-// Reply returns the reply to another member's write.
-func Reply(version uint64, err error) transport.Response {
-	resp := transport.Response{Version: version}
-	var missed *order.UnreachableError
-	var refused *order.Refusal
-	switch {
-	case err == nil:
-		return resp
-	case errors.As(err, &missed):
-		resp.Code = transport.Unreachable
-	case errors.As(err, &refused):
-		resp.Code = refused.Code
-	default: // it was not made in time. Unavailable would count as success.
-		resp.Code = transport.Timeout
-	}
-	resp.Text = err.Error()
-	return resp
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -13,7 +14,7 @@ func TestAWriteThatWasPassedOnIsPassedOnOnlyTheFirstTime(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.hearsOfStrays('c')
 		r := m.remove(peerstest.KeyOf(everyone, "ba"))
-		r.Sent = 0
+		r.FromOwner = false
 		m.serves(r)
 		m.serves(r)
 		m.hasSent("c:remove")
@@ -36,7 +37,7 @@ func TestAValueForAFormerHolderIsKeptOnlyByAHolder(t *testing.T) {
 			key := peerstest.KeyOf(everyone, owner)
 			m.loads(key)
 			r := m.set(key)
-			r.CachedOnly = true
+			r.IfHolder = true
 			if m.serves(r); m.holds(key) != (owner == "a") {
 				t.Errorf("a key of %s is held: %v", owner, m.holds(key))
 			}
@@ -49,7 +50,7 @@ func TestALeavingMemberTakesRemovalsButNoValues(t *testing.T) {
 		key := peerstest.KeyOf(everyone, "ba")
 		m.loads(key)
 		m.Handoff.StopAccepting()
-		if resp := m.Serve(t.Context(), m.set(key)); resp.Code != transport.Unavailable {
+		if resp := m.Serve(t.Context(), m.set(key)).Encode(); resp.Code != transport.Unavailable {
 			t.Errorf("the reply to a Set is %v", resp.Code)
 		}
 		if m.serves(m.remove(key)); m.holds(key) {
@@ -64,10 +65,11 @@ func TestAValueThatIsHandedOverAgesWhileItWaits(t *testing.T) {
 			asMember(t, 1, func(t *testing.T, m *member) {
 				m.Log = m.Tenure.NewGroup(tenure.GroupConfig{Name: "not open", LogBytes: tenure.LogBytes(0), Cache: m.Store.Cache})
 				r, began := m.set(peerstest.KeyOf(everyone, "a")), time.Now()
-				if r.Sent, r.TTL = 0, ttl; !fromOldMember {
+				r.TTL = ttl
+				if !fromOldMember {
 					r.Life = m.Store.Expiry.Send(m.Store.Expiry.NewLife(ttl, 0)).Life
 				}
-				m.serves(r)
+				m.ServeHandoff(t.Context(), &message.Handoff{Key: r.Key, Entry: r.Entry})
 				waited := time.Since(began)
 				if e, _ := m.Store.Cache.Peek(r.Key); waited < time.Second || e.TTL > max(ttl-waited, 0)+time.Millisecond {
 					t.Errorf("%v of %v are left after %v", e.TTL, ttl, waited)

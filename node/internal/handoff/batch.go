@@ -8,14 +8,11 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
-
-// BatchOp is the transport.Change.Op of a request with many entries. Package order lists the other
-// numbers. Release 4 and earlier ones refuse it, and then get a request for each entry.
-const BatchOp = 23
 
 const (
 	// maxBatchBytes bounds a batch. So does the group's limit for values, which the receiver
@@ -32,7 +29,7 @@ func (g *Group) sendMany(ctx context.Context, p *peers.Peer, all []held) []sendR
 	var batch pb.Batch
 	var batched, single []int
 	for i, h := range all {
-		r, result := g.requestFor(p, h)
+		r, result := g.handoffOf(p, h)
 		switch {
 		case r == nil:
 			results[i] = result
@@ -41,7 +38,7 @@ func (g *Group) sendMany(ctx context.Context, p *peers.Peer, all []held) []sendR
 		default:
 			batched = append(batched, i)
 			batch.Entries = append(batch.Entries, &pb.Entry{
-				Key: []byte(r.Key), Value: r.Value, Version: r.Version, TtlNs: int64(r.TTL),
+				Key: []byte(r.Key), Value: r.Data, Version: r.Version, TtlNs: int64(r.TTL),
 				Flags: r.Flags, Touched: r.Touched, Life: []byte(r.Life),
 			})
 		}
@@ -67,36 +64,31 @@ func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, batch *pb.Batch) (
 		return nil, nil
 	}
 	data, _ := proto.Marshal(batch) // cannot fail: a Batch has no strings
-	resp, err := p.OfferBatch(ctx, &transport.Request{
-		Op: transport.Order, Group: g.Name, Peer: true, Change: &transport.Change{Op: BatchOp, Data: data},
-	})
-	if err != nil || resp.Code != transport.OK || len(resp.Value) != len(batch.Entries) {
+	codes, err = message.SendHandoffBatch(ctx, p, g.Name, data)
+	if len(codes) != len(batch.Entries) {
 		return nil, err
 	}
-	return resp.Value, nil
+	return codes, nil
 }
 
-// ServeBatch answers a request with BatchOp. It passes each entry to a handler, as a Set.
-func ServeBatch(ctx context.Context, r *transport.Request, h transport.Handler) transport.Response {
+// ServeBatch calls serve for each entry of a batch, and returns the reply.
+func ServeBatch(payload []byte, serve func(*message.Handoff) transport.Code) transport.Response {
 	var batch pb.Batch
-	if err := proto.Unmarshal(r.Change.Data, &batch); err != nil {
+	if err := proto.Unmarshal(payload, &batch); err != nil {
 		return transport.Response{Code: transport.BadRequest, Text: "malformed batch: " + err.Error()}
 	}
 	arrived, codes := time.Now(), make([]byte, len(batch.Entries))
 	for i, e := range batch.Entries {
-		if e.Version == 0 || e.TtlNs < 0 { // without a version, a Set would be a write
+		if e.Version == 0 || e.TtlNs < 0 { // without a version, the entry would count as a new write
 			codes[i] = byte(transport.BadRequest)
 			continue
 		}
-		life := expiry.Sent{TTL: time.Duration(e.TtlNs), Life: string(e.Life)}
+		sent := expiry.Sent{TTL: time.Duration(e.TtlNs), Life: string(e.Life), Flags: e.Flags, Touched: e.Touched}
 		if waited := time.Since(arrived); waited >= time.Millisecond {
-			life = life.Aged(waited)
+			sent = sent.Aged(waited)
 		}
-		resp := h.Serve(ctx, transport.Request{
-			Op: transport.Set, Group: r.Group, Key: string(e.Key), Value: e.Value, Version: e.Version, Peer: true,
-			TTL: life.TTL, Life: life.Life, Flags: e.Flags, Touched: e.Touched, At: r.At,
-		})
-		codes[i] = byte(resp.Code)
+		entry := message.Entry{Data: e.Value, Version: e.Version, Sent: sent}
+		codes[i] = byte(serve(&message.Handoff{Key: string(e.Key), Entry: entry}))
 	}
 	return transport.Response{Value: codes}
 }

@@ -1,7 +1,6 @@
 package handoff_test
 
 import (
-	"context"
 	"slices"
 	"testing"
 	"time"
@@ -10,26 +9,21 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/handoff/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// receiver records the Sets of a batch, and has a newer value of the key "old".
-type receiver struct {
-	transport.Handler
-	keys []string
-}
+// receiver records the entries of a batch, and has a newer value of the key "old".
+type receiver struct{ keys []string }
 
-func (h *receiver) Serve(_ context.Context, r transport.Request) transport.Response {
-	h.keys = append(h.keys, r.Key)
-	if r.Key == "old" {
-		return transport.Response{Code: transport.Superseded}
-	}
-	return transport.Response{}
-}
-
-func (h *receiver) serve(t *testing.T, batch []byte) transport.Response {
-	t.Helper()
-	return handoff.ServeBatch(t.Context(), &transport.Request{Change: &transport.Change{Data: batch}}, h)
+func (h *receiver) serve(batch []byte) transport.Response {
+	return handoff.ServeBatch(batch, func(m *message.Handoff) transport.Code {
+		h.keys = append(h.keys, m.Key)
+		if m.Key == "old" {
+			return transport.Superseded
+		}
+		return transport.OK
+	})
 }
 
 func TestEachEntryOfABatchHasItsOwnResult(t *testing.T) {
@@ -43,7 +37,7 @@ func TestEachEntryOfABatchHasItsOwnResult(t *testing.T) {
 		t.Fatal(err)
 	}
 	var h receiver
-	got := h.serve(t, batch).Value
+	got := h.serve(batch).Value
 	refused := byte(transport.BadRequest)
 	if want := []byte{byte(transport.Superseded), refused, refused, byte(transport.OK)}; !slices.Equal(got, want) {
 		t.Errorf("the codes are %v, want %v", got, want)
@@ -51,7 +45,7 @@ func TestEachEntryOfABatchHasItsOwnResult(t *testing.T) {
 	if want := []string{"old", "new"}; !slices.Equal(h.keys, want) {
 		t.Errorf("the handler has got %q, want %q", h.keys, want)
 	}
-	if resp := h.serve(t, batch[:len(batch)-1]); resp.Code != transport.BadRequest || len(h.keys) > 2 {
+	if resp := h.serve(batch[:len(batch)-1]); resp.Code != transport.BadRequest || len(h.keys) > 2 {
 		t.Errorf("a truncated batch gives %v, and the handler has got %q", resp.Code, h.keys)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -253,19 +254,19 @@ const (
 
 // send sends an entry to a peer.
 func (g *Group) send(ctx context.Context, p *peers.Peer, h held) sendResult {
-	r, result := g.requestFor(p, h)
+	r, result := g.handoffOf(p, h)
 	if r == nil {
 		return result
 	}
-	resp, err := p.Offer(ctx, r)
+	code, err := r.Send(ctx, p, g.Name)
 	if err != nil {
 		return postponed
 	}
-	return g.resultOf(ctx, p, h, resp.Code)
+	return g.resultOf(ctx, p, h, code)
 }
 
-// requestFor returns the Set that gives an entry to a peer, or else why none is sent.
-func (g *Group) requestFor(p *peers.Peer, h held) (*transport.Request, sendResult) {
+// handoffOf returns the request that gives an entry to a peer, or else why none is sent.
+func (g *Group) handoffOf(p *peers.Peer, h held) (*message.Handoff, sendResult) {
 	life, lives := g.lifeOf(h)
 	if !lives || g.KeyState.WasRemoved(h.key, h.entry.Version) { // a peer that joined later would not know
 		return nil, needless
@@ -273,14 +274,11 @@ func (g *Group) requestFor(p *peers.Peer, h held) (*transport.Request, sendResul
 	if !g.Tenure.MayGiveTo(tenure.ID(p.ID)) {
 		return nil, postponed
 	}
-	sent := g.Expiry.Send(life)
-	return &transport.Request{
-		Op: transport.Set, Group: g.Name, Key: h.key, Value: h.entry.Value, Version: h.entry.Version, Peer: true,
-		TTL: sent.TTL, Flags: sent.Flags, Touched: sent.Touched, Life: sent.Life, Stale: sent.Stale,
-	}, taken
+	entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: g.Expiry.Send(life)}
+	return &message.Handoff{Key: h.key, Entry: entry}, taken
 }
 
-// resultOf acts on the code with which a peer has answered the Set of an entry.
+// resultOf acts on the code with which a peer has answered the handoff of an entry.
 func (g *Group) resultOf(ctx context.Context, p *peers.Peer, h held, code transport.Code) sendResult {
 	switch code {
 	case transport.OK, transport.Superseded:
@@ -301,8 +299,9 @@ func (g *Group) resultOf(ctx context.Context, p *peers.Peer, h held, code transp
 // would serve that again if this node failed. The owner of a write has done so already.
 func (g *Group) dropOlder(ctx context.Context, p *peers.Peer, h held) {
 	if !hlc.IsWrite(h.entry.Version) {
-		r := transport.Request{Op: transport.Remove, Group: g.Name, Key: h.key, Version: hlc.PreviousWrite(h.entry.Version), Peer: true}
-		_, _ = p.Ask(ctx, &r) // like a copy that is lost, a lost removal leaves the value until it expires
+		removal := message.Propagation{Action: message.RemoveKey, Key: h.key}
+		removal.Version = hlc.PreviousWrite(h.entry.Version)
+		removal.Offer(ctx, p, g.Name) // if it is lost, the value stays until it expires
 	}
 }
 

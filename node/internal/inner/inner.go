@@ -3,6 +3,7 @@
 package inner
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -11,9 +12,19 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
-// NewGroup is node.Node.NewGroup with Options. It takes a *node.Node and a node.GroupConfig.
-// Package node sets it, so that this is no part of its API.
-var NewGroup func(node any, name string, config any, options Options) error
+// Setting is embedded in node.GroupConfig. It has no exported name, so it adds nothing to that API.
+type Setting struct{ options *Options }
+
+func (s *Setting) innerSetting() *Setting { return s }
+
+// GroupConfig is a *node.GroupConfig.
+type GroupConfig interface{ innerSetting() *Setting }
+
+// Use gives Options to the group that node.Node.NewGroup creates from a configuration.
+func Use(c GroupConfig, options Options) { c.innerSetting().options = &options }
+
+// OptionsOf returns what Use has got, or the zero Options.
+func OptionsOf(c GroupConfig) Options { return *cmp.Or(c.innerSetting().options, &Options{}) }
 
 // Options are further settings of a group. The zero value is a plain group.
 type Options struct {

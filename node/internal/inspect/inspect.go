@@ -13,8 +13,16 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
-// Of returns the inside of a *node.Group. Package node sets it.
-var Of func(group any) Group
+// Handle is embedded in node.Group. It has no exported name, so it adds nothing to that API.
+type Handle struct{ inside func() Group }
+
+// NewHandle returns the Handle of a group.
+func NewHandle(inside func() Group) Handle { return Handle{inside} }
+
+func (h *Handle) inspectHandle() *Handle { return h }
+
+// Of returns the inside of a *node.Group.
+func Of(group interface{ inspectHandle() *Handle }) Group { return group.inspectHandle().inside() }
 
 // Group is a group on one member.
 type Group struct {

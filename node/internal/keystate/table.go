@@ -105,6 +105,11 @@ const (
 	NumSources
 )
 
+var sourceNames = [NumSources]string{"local", "hot", "peer", "origin", "stale", "peer"}
+
+// String returns the name that clients and other members see.
+func (s Source) String() string { return sourceNames[s] }
+
 // Outcome is what a flight brings: an answer or an error, and what the store should do with it.
 type Outcome struct {
 	Answer

@@ -20,7 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
-	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -65,9 +65,6 @@ func (g Group) PassOn(v *peers.View, hash uint64, held, first bool) (members, wi
 // Members of earlier releases confirm nothing. They tell their ring, and order writes once all
 // members have told the same one. The first release does not even do that.
 
-// RingGroup is the group of the requests for the ring. Users cannot make it.
-const RingGroup = "\x00ring"
-
 // tellRingWithin is how long a request for the ring waits for earlier writes. Its sender waits for
 // twice as long.
 const tellRingWithin = 250 * time.Millisecond
@@ -75,7 +72,7 @@ const tellRingWithin = 250 * time.Millisecond
 // AskRing asks a member of an earlier release for its ring. It returns a *tenure.OldError if the
 // member answers. On a static list, cluster may be nil.
 func AskRing(ctx context.Context, v *peers.View, cluster *membership.Cluster, p *peers.Peer) error {
-	resp, err := p.Send(ctx, transport.Request{Op: transport.Get, Group: RingGroup, Peer: true})
+	resp, err := p.Send(ctx, transport.Request{Op: transport.Get, Group: message.RingGroup, Peer: true})
 	switch {
 	case err != nil:
 		return err
@@ -92,7 +89,7 @@ func AskRing(ctx context.Context, v *peers.View, cluster *membership.Cluster, p 
 
 func fingerprintOf(v *peers.View) string { return strconv.FormatUint(v.Ring.Fingerprint(), 16) }
 
-// TellRing answers a request for RingGroup.
+// TellRing answers AskRing.
 func TellRing(ctx context.Context, v *peers.View, writes *tenure.Node, clock *hlc.Clock) transport.Response {
 	ctx, cancel := context.WithTimeout(ctx, tellRingWithin)
 	defer cancel()
@@ -135,7 +132,7 @@ func Adapt(cfg *transport.ClientConfig, as peers.Process, static bool) {
 const staticPatience = 250 * time.Millisecond
 
 // Begin is tenure.Group.Begin, except for a Set or Remove on a static list.
-func (g Group) Begin(ctx context.Context, v *peers.View, hash uint64, op order.Op) (tenure.Running, error) {
+func (g Group) Begin(ctx context.Context, v *peers.View, hash uint64, op message.Op) (tenure.Running, error) {
 	if !v.Static || !op.IsPlain() {
 		return g.Log.Begin(ctx, v.Serial, hash)
 	}

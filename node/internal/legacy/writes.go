@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -21,107 +22,114 @@ const catchUpTime = 50 * time.Millisecond
 
 // ServeUnordered answers a write without a version, which a member of an earlier release has sent.
 // It takes such a write for any key.
-func (g Group) ServeUnordered(ctx context.Context, r transport.Request) transport.Response {
-	if r.Op == transport.Set && g.Standing.IsSealed() {
-		return broadcast.Reply(0, broadcast.ErrLeft)
+func (g Group) ServeUnordered(ctx context.Context, m message.OldWrite) message.Ack {
+	w := m.Propagation
+	if w.Action == message.StoreKey && g.Standing.IsSealed() {
+		return message.Ack{Err: message.ErrLeft}
 	}
-	clock, hash := g.Store.Clock, g.Store.Hash(r.Key)
-	if clock.IsLate(r.Sent) && g.Tenure.WasJustPaused() {
+	clock, hash := g.Store.Clock, g.Store.Hash(w.Key)
+	if clock.IsLate(m.SentAt) && g.Tenure.WasJustPaused() {
 		task.Sleep(ctx, catchUpTime) // the cancellation of the write may have arrived too, or a newer write
 	}
 	// The sender of a late write may have given up, and a newer write may have been made since. If
 	// the sender still waits, it learns the clock's version from the reply, and tries again.
-	late := clock.IsLate(r.Sent)
+	late := clock.IsLate(m.SentAt)
 	switch {
 	case ctx.Err() != nil:
-		return broadcast.Reply(0, ctx.Err())
-	case r.Op == transport.Set && g.Standing.IsOffRing():
-		return transport.Response{Code: transport.Unavailable, Text: "this member is not on the ring"}
-	case late && g.Store.KeyState.MinVersion(hash, r.Key) >= r.Sent:
-		return broadcast.Reply(clock.Now(), order.ErrSuperseded)
+		return message.Ack{Err: ctx.Err()}
+	case w.Action == message.StoreKey && g.Standing.IsOffRing():
+		return message.Ack{Err: &message.Refusal{Code: transport.Unavailable, Text: "this member is not on the ring"}}
+	case late && g.Store.KeyState.MinVersion(hash, w.Key) >= m.SentAt:
+		return message.Ack{Version: clock.Now(), Err: message.ErrSuperseded}
 	case late: // this member may not know the newer write
-		r.Version = r.Sent
+		w.Version = m.SentAt
 	}
-	version, first, err := g.Apply(ctx, &r)
+	version, first, err := g.Apply(ctx, &w)
 	switch {
-	case errors.Is(err, order.ErrSuperseded):
+	case errors.Is(err, message.ErrSuperseded):
 		version = clock.Now()
 	case err != nil:
 	case first:
-		version, err = g.forwardUnordered(ctx, r, version)
+		version, err = g.forwardUnordered(ctx, w, version)
 	default:
-		version = max(version, g.Store.KeyState.MinVersion(hash, r.Key))
+		version = max(version, g.Store.KeyState.MinVersion(hash, w.Key))
 	}
-	return broadcast.Reply(version, err)
+	return message.Ack{Version: version, Err: err}
 }
 
 // forwardUnordered is Forward for a write whose version this member has issued. The writer takes
 // the version in the reply for that of the write. So if a joiner knows a newer one, the write is
-// made again with that.
-func (g Group) forwardUnordered(ctx context.Context, r transport.Request, version uint64) (uint64, error) {
-	r.Version = version
-	newest, err := g.Forward(ctx, r, version, true, true)
-	if newest == version || r.Op != transport.Set && r.Op != transport.Remove {
+// applied again with that.
+func (g Group) forwardUnordered(ctx context.Context, w message.Propagation, version uint64) (uint64, error) {
+	w.Version = version
+	newest, err := g.Forward(ctx, w, version, true, true)
+	if newest == version || !w.Action.IsOfOneKey() {
 		return newest, err
 	}
-	r.Version = newest
-	_, err = g.SendOrRemove(ctx, peers.Self, r)
-	_, missed := g.Forward(ctx, r, newest, true, true)
-	return newest, order.Merge(err, missed)
+	w.Version = newest
+	_, err = g.SendOrRemove(ctx, peers.Self, w)
+	_, missed := g.Forward(ctx, w, newest, true, true)
+	return newest, message.Merge(err, missed)
 }
 
 // WriteAtOld sends a write to an owner of an earlier release, as a client would. The owner then
-// tells all members by itself. WriteAtOld fails like order.Group.Write.
-func (g Group) WriteAtOld(ctx context.Context, owner order.Member, key string, c *transport.Change) (order.Item, error) {
+// tells all members by itself.
+func (g Group) WriteAtOld(ctx context.Context, owner order.Member, key string, c *message.Change) message.Result {
 	r := transport.Request{Group: g.Cache.Name, Key: key, Once: true}
-	switch order.Op(c.Op) {
-	case order.Set:
+	switch c.Op {
+	case message.Set:
 		r.Op, r.Value, r.TTL = transport.Set, c.Data, c.TTL
-	case order.Remove:
+	case message.Remove:
 		r.Op = transport.Remove
 	default:
-		update := *c
-		update.ID = order.NewID()
-		r.Op, r.Change = transport.Update, &update
+		r.Op, r.Change = transport.Update, new(c.Encode(message.NewID()))
 	}
-	resp, err := owner.Do(ctx, &r)
+	var resp transport.Response
+	err := owner.Link.DoInto(ctx, &r, &resp)
 	switch {
 	case errors.Is(err, transport.ErrNotSent):
-		return order.Item{}, order.NoAnswer(owner, err)
+		err = order.NoAnswer(owner, err)
 	case err != nil:
-		return order.Item{}, &order.UnreachableError{Members: []string{owner.Name}, Err: err}
+		err = &message.UnreachableError{Members: []string{owner.Name}, Err: err}
+	default:
+		err = oldError(owner.Name, &resp)
 	}
-	return oldOutcome(owner.Name, c, &resp)
+	if err != nil {
+		return message.Result{Err: err}
+	}
+	return message.DecodeResult(c, &resp)
 }
 
-// oldOutcome returns what the reply of a member of an earlier release to a client's write means.
-func oldOutcome(member string, c *transport.Change, resp *transport.Response) (order.Item, error) {
+// oldError returns the error in the reply of an earlier release to a client's write, if its code
+// means something else there than in the reply to a message.Write.
+func oldError(member string, resp *transport.Response) error {
 	switch resp.Code {
 	case transport.BadRequest:
-		return order.Item{}, broadcast.ErrFirstRelease(member)
+		return broadcast.ErrFirstRelease(member)
 	case transport.UnknownGroup, transport.Unauthorized:
-		return order.Item{}, &order.Refusal{Code: order.NotOwner, Text: member + ": " + resp.Text}
+		return &message.Refusal{Code: message.NotOwner, Text: member + ": " + resp.Text}
 	case transport.Overloaded:
-		return order.Item{}, &order.Refusal{Code: order.NotNow, Text: member + ": " + resp.Text}
-	case transport.Unreachable, transport.Unavailable, transport.Timeout: // it may have made the write
-		return order.Item{}, &order.UnreachableError{Err: errors.New(resp.Text)}
+		return &message.Refusal{Code: message.NotNow, Text: member + ": " + resp.Text}
+	case transport.Unreachable, transport.Unavailable, transport.Timeout: // it may have applied the write
+		return &message.UnreachableError{Err: errors.New(resp.Text)}
 	}
-	return order.Outcome(c, resp)
+	return nil
 }
 
 // ServeOldUpdate answers an update that a member of an earlier release has sent to this one, as the
 // owner of its key.
 //
 // The update is never refused as late. Its sender would take a second such refusal for success.
-func (g Group) ServeOldUpdate(ctx context.Context, r *transport.Request) transport.Response {
-	resp := g.Order.ServeUpdate(ctx, r, func() transport.Response {
-		item, err := g.Order.OrderHere(ctx, r.Key, r.Change)
-		item.Version, item.Touched = item.CAS(), 0
-		return order.Reply(r.Change, item, err)
+func (g Group) ServeOldUpdate(ctx context.Context, m *message.Update) transport.Response {
+	result := g.Order.ServeUpdate(ctx, m, func() message.Result {
+		result := g.Order.OrderHere(ctx, m)
+		result.Version, result.Touched = result.CAS(), 0
+		return result
 	})
+	resp := result.Encode()
 	switch {
-	case resp.Code == order.NotOwner || resp.Code == order.Expired:
-		resp.Code = order.NotNow
+	case resp.Code == message.NotOwner || resp.Code == message.Expired:
+		resp.Code = message.NotNow
 	case resp.Code == transport.Unreachable && resp.Version == 0: // the outcome is not known
 		resp.Code = transport.Timeout
 	}

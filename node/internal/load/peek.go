@@ -11,12 +11,11 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // RingChanged must be called after each change of the group's ring. lost says that a member is no
@@ -90,7 +89,7 @@ func (l *Loader) isWarming(v *peers.View) bool {
 
 // Newest returns the newest of what the members hold of a key that this node owns. It returns false
 // if the key is missing.
-func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (order.Item, bool) {
+func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (message.Item, bool) {
 	out, ok := l.Find(ctx, hash, key, lru.Owned, nil, l.Slow)
 	a := out.Answer
 	ok = ok && a.From != keystate.FromStale
@@ -117,9 +116,9 @@ func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (order.Ite
 	return itemOf(&a), ok && !a.Absent && a.Version >= l.KeyState.MinVersion(hash, key)
 }
 
-// Held is Newest without a wait, for a member that has begun to order a write of the key in a
-// cluster that lends. If sure is false, only Newest can tell.
-func (l *Loader) Held(hash uint64, key string) (item order.Item, found, sure bool) {
+// NewestHere is Newest without a wait, for a member that has begun to order a write of the key. If
+// sure is false, only Newest can tell.
+func (l *Loader) NewestHere(hash uint64, key string) (item message.Item, found, sure bool) {
 	if a, ok := l.Fresh(key); ok {
 		found = !a.Absent && a.Version >= l.KeyState.MinVersion(hash, key)
 		return itemOf(&a), found, found && l.Near.ActsAsOwner(hash)
@@ -128,8 +127,8 @@ func (l *Loader) Held(hash uint64, key string) (item order.Item, found, sure boo
 	return item, false, sure
 }
 
-func itemOf(a *keystate.Answer) order.Item {
-	return order.Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, Version: a.Version, Touched: a.Touched}
+func itemOf(a *keystate.Answer) message.Item {
+	return message.Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, Version: a.Version, Touched: a.Touched}
 }
 
 // replaces reports whether an answer is newer than another one, or the same with a longer life.
@@ -209,19 +208,18 @@ func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Pee
 	if !l.mayTakeFrom(ctx, p) {
 		return found{}, false
 	}
-	resp, err := l.askHeld(ctx, key, p)
-	if err != nil || resp.Code != transport.OK || !l.KeyState.Accepts(hash, key, resp.Version) || l.KeyState.Lagged(hash, key, resp.Version) {
+	// Without an origin, even a slow peer is asked: nobody else may have the key.
+	e, ok := message.Peek{AcceptsStale: true, Insist: !l.HasOrigin}.Send(ctx, p, l.Name, key)
+	if !ok || !l.KeyState.Accepts(hash, key, e.Version) || l.KeyState.Lagged(hash, key, e.Version) {
 		return found{}, false
 	}
-	if l.SelfValidating && resp.Version > 0 && resp.Version <= l.Outdated(ctx, key) {
+	if l.SelfValidating && e.Version > 0 && e.Version <= l.Outdated(ctx, key) {
 		return found{}, false
 	}
-	// A reply with a Life may be stale, so its TTL never counts.
-	sent := expiry.Sent{TTL: resp.TTL, Flags: resp.Flags, Touched: resp.Touched, Life: resp.Life, Stale: resp.Life != ""}
-	life, ok := l.Expiry.Receive(sent, resp.Version)
+	life, ok := l.Expiry.Receive(e.Sent, e.Version)
 	return found{keystate.Answer{
-		Data: keystate.Share(resp.Value), TTL: max(life.Fresh, 0), From: keystate.FromPeer,
-		Flags: life.Flags, Touched: life.Touched, Version: resp.Version,
+		Data: keystate.Share(e.Data), TTL: max(life.Fresh, 0), From: keystate.FromPeer,
+		Flags: life.Flags, Touched: life.Touched, Version: e.Version,
 	}, life}, ok
 }
 
@@ -333,17 +331,6 @@ func (l *Loader) peekAtOnce(
 		}
 	})
 	return best, ok
-}
-
-// askHeld asks a peer for what it holds of a key, and returns the reply as it is. Without an
-// origin, even a peer that is slow to answer is asked: nobody else may have the key.
-func (l *Loader) askHeld(ctx context.Context, key string, p *peers.Peer) (transport.Response, error) {
-	r := peers.HeldRequest(l.Name, key, transport.MaxValueBytes)
-	r.Stale = true
-	if !l.HasOrigin {
-		return p.AskAnyway(ctx, r)
-	}
-	return p.Ask(ctx, r)
 }
 
 const (

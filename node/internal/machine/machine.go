@@ -35,5 +35,16 @@ type Machine struct {
 	SeemsOld bool
 }
 
-// Use has the node that a *node.Config describes run on m. Package node sets it.
-var Use func(config any, m Machine)
+// Setting is embedded in node.Config. It has no exported name, so it adds nothing to that API.
+type Setting struct{ used Machine }
+
+func (s *Setting) machineSetting() *Machine { return &s.used }
+
+// Config is a *node.Config.
+type Config interface{ machineSetting() *Machine }
+
+// Of returns the machine of a node.
+func Of(c Config) *Machine { return c.machineSetting() }
+
+// Use has a node run on m.
+func Use(c Config, m Machine) { *Of(c) = m }

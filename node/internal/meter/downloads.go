@@ -25,7 +25,7 @@ type Downloads struct {
 // NewDownloads returns the counters of a group, whose downloads' keys are counted in top.
 func NewDownloads(name string, top *TopKeys) *Downloads {
 	d := &Downloads{logLines: zerolog.BurstSampler{Burst: maxFailureLogs, Period: time.Second}}
-	d.Gets.Init(name, top)
+	d.Gets.Init(name, top, nil)
 	return d
 }
 
@@ -41,8 +41,8 @@ func (d *Downloads) End(from keystate.Source, key string, waited time.Duration, 
 	if d == nil {
 		return false
 	}
-	d.Gets.Miss(from, key, waited)
-	if failed { // Miss times each one, and that is cheap enough here
+	d.Gets.CountMiss(from, key, waited)
+	if failed { // CountMiss times each one, and that is cheap enough here
 		d.Failures.Add(1)
 	}
 	return failed && d.logLines.Sample(zerolog.WarnLevel)

@@ -24,6 +24,7 @@ import (
 type Group struct {
 	name     string
 	top      *TopKeys
+	lookUp   func(key string)
 	sampling sampling // each hit reads it, so it must not share a cache line with gets
 
 	// GetSeconds has the durations of Gets by source. Those of FromPeerLoad are in FromPeer.
@@ -38,30 +39,59 @@ type Group struct {
 	served stripes // Gets answered to peers, all under FromPeer
 }
 
-// Init prepares the counters of a group, whose keys are counted in top.
-func (g *Group) Init(name string, top *TopKeys) { g.name, g.top = name, top }
+// Init prepares the counters of a group, whose keys are counted in top. lookUp is called for a
+// sample of the hits, and must look the key up again: see sampleHit.
+func (g *Group) Init(name string, top *TopKeys, lookUp func(key string)) {
+	g.name = name
+	g.top = top
+	g.lookUp = lookUp
+}
 
-// Hit counts a hit. If it returns true, the caller must time the hit and call SampleHit.
-func (g *Group) Hit(from keystate.Source) (sample bool) { return g.sampling.picks(g.gets.add(from, 1)) }
+// Each Get of this member's callers is counted by exactly one of CountHit, CountMiss and
+// CountMisses. A new metric about Gets needs these, Group.Stats in package node, and its exporter.
 
-// SampleHit counts the duration and the key of a hit, for all the hits that it stands for.
-func (g *Group) SampleHit(from keystate.Source, key string, took time.Duration) {
+// CountHit counts a Get that the store has answered.
+func (g *Group) CountHit(from keystate.Source, key string) {
+	if g.sampling.picks(g.gets.add(from, 1)) {
+		g.sampleHit(from, key)
+	}
+}
+
+// sampleHit times a hit and counts its key, for all the hits that it stands for. It times a second
+// lookup, because reading the clock before every hit would take longer than the hit.
+func (g *Group) sampleHit(from keystate.Source, key string) {
+	started := time.Now()
+	g.lookUp(key)
 	weight := g.sampling.weight()
-	g.GetSeconds[from].observe(took, weight)
+	g.GetSeconds[from].observe(time.Since(started), weight)
 	g.top.Add(Key{g.name, key}, weight)
 }
 
-// Miss counts a Get that the store did not answer.
-func (g *Group) Miss(from keystate.Source, key string, took time.Duration) {
-	g.SampleKey(g.Misses(from, 1, took), key)
+// CountMiss counts a Get that the store has not answered.
+func (g *Group) CountMiss(from keystate.Source, key string, took time.Duration) {
+	g.sampleKey(g.addMisses(from, 1, took), key)
 }
 
-// Misses counts n Gets that the store did not answer, and that took the same time. It returns the
-// number of the first one. Call SampleKey for each.
-func (g *Group) Misses(from keystate.Source, n uint64, took time.Duration) (first uint64) {
-	if n == 0 {
-		return 0
+// CountMisses is CountMiss for the keys of a GetMany that have some indices.
+func (g *Group) CountMisses(keys []string, results []keystate.Outcome, indices []int, took time.Duration) {
+	var sums, numbers [keystate.NumSources]uint64
+	for _, i := range indices {
+		sums[results[i].From]++
 	}
+	for from, n := range sums {
+		if n > 0 {
+			numbers[from] = g.addMisses(keystate.Source(from), n, took)
+		}
+	}
+	for _, i := range indices {
+		from := results[i].From
+		g.sampleKey(numbers[from], keys[i])
+		numbers[from]++
+	}
+}
+
+// addMisses counts n misses that took the same time. It returns the number of the first one.
+func (g *Group) addMisses(from keystate.Source, n uint64, took time.Duration) (first uint64) {
 	last := g.gets.add(from, n)
 	if from == keystate.FromPeerLoad {
 		from = keystate.FromPeer
@@ -70,8 +100,8 @@ func (g *Group) Misses(from keystate.Source, n uint64, took time.Duration) (firs
 	return last - n + 1
 }
 
-// SampleKey counts the key of the Get with a number, if that Get is a sample.
-func (g *Group) SampleKey(number uint64, key string) {
+// sampleKey counts the key of the Get with a number, if that Get is a sample.
+func (g *Group) sampleKey(number uint64, key string) {
 	if g.sampling.picks(number) {
 		g.top.Add(Key{g.name, key}, g.sampling.weight())
 	}
@@ -80,10 +110,10 @@ func (g *Group) SampleKey(number uint64, key string) {
 // Gets returns the number of Gets that were answered from a source.
 func (g *Group) Gets(from keystate.Source) uint64 { return g.gets.sum(from) }
 
-// Serve counts Gets that were answered to peers.
-func (g *Group) Serve(gets int) { g.served.add(keystate.FromPeer, uint64(gets)) }
+// CountServed counts Gets that were answered to peers.
+func (g *Group) CountServed(gets int) { g.served.add(keystate.FromPeer, uint64(gets)) }
 
-// Served returns the sum of all calls of Serve.
+// Served returns the sum of all calls of CountServed.
 func (g *Group) Served() uint64 { return g.served.sum(keystate.FromPeer) }
 
 // Load counts a call of the Loader.

@@ -12,15 +12,14 @@ import (
 func TestSamplesStandForAllHits(t *testing.T) {
 	var g meter.Group
 	var top meter.TopKeys
-	g.Init("scores", &top)
+	var lookups int
+	g.Init("scores", &top, func(string) { lookups++ })
 	hit := func(key string, times int) (samples int) {
+		lookups = 0
 		for range times {
-			if g.Hit(keystate.FromLocal) {
-				g.SampleHit(keystate.FromLocal, key, time.Microsecond)
-				samples++
-			}
+			g.CountHit(keystate.FromLocal, key)
 		}
-		return samples
+		return lookups
 	}
 	samples := hit("frequent", 200_000)
 	if timed, _, _ := g.GetSeconds[keystate.FromLocal].Snapshot(); samples > 4000 || timed < 190_000 || timed > 210_000 {
@@ -36,9 +35,10 @@ func TestSamplesStandForAllHits(t *testing.T) {
 
 func TestAPeersLoadIsTimedAsAGetFromThePeer(t *testing.T) {
 	var g meter.Group
-	g.Init("scores", new(meter.TopKeys))
-	g.Miss(keystate.FromPeerLoad, "a", time.Millisecond)
-	g.Misses(keystate.FromPeer, 2, time.Minute)
+	g.Init("scores", new(meter.TopKeys), nil)
+	g.CountMiss(keystate.FromPeerLoad, "a", time.Millisecond)
+	fetched := keystate.Outcome{Answer: keystate.Answer{From: keystate.FromPeer}}
+	g.CountMisses([]string{"b", "c", "d"}, []keystate.Outcome{fetched, {}, fetched}, []int{0, 2}, time.Minute)
 	count, sum, upTo := g.GetSeconds[keystate.FromPeer].Snapshot()
 	at := slices.Index(meter.Bounds[:], time.Millisecond)
 	if g.Gets(keystate.FromPeerLoad) != 1 || count != 3 || sum != 2*time.Minute+time.Millisecond || upTo[at-1] != 0 || upTo[at] != 1 || upTo[len(upTo)-1] != 1 {

@@ -284,7 +284,7 @@ func (l *lender) nextHeartbeat() (request []byte, wait time.Duration) {
 	case wait > 0 && (l.hits.count == 0 || now-l.reported < reportLeases*lease):
 		return nil, wait
 	}
-	request = l.node.encode(nil, message{kind: kindRenew, hits: l.hits})
+	request = l.node.encode(nil, payload{kind: kindRenew, hits: l.hits})
 	l.hits, l.reported = keys{}, now
 	return request, 0
 }
@@ -295,7 +295,7 @@ func (l *lender) sendHeartbeat(group string, request []byte) time.Duration {
 	ctx, cancel := context.WithTimeout(n.cfg.Context, l.Lease)
 	defer cancel()
 	asked := n.now()
-	var reply message // if it is malformed, it stays empty, and changes nothing
+	var reply payload // if it is malformed, it stays empty, and changes nothing
 	if b, err := l.Link.Send(ctx, group, request); err == nil {
 		reply, _ = parse(b)
 		l.applyRevocations(&reply, asked)
@@ -335,7 +335,7 @@ func (l *lender) awaitHeartbeat(ctx context.Context) {
 
 // applyRevocations drops the copies that a message revokes. If the message renews the lease, that
 // counts from when it was asked for.
-func (l *lender) applyRevocations(m *message, asked time.Duration) {
+func (l *lender) applyRevocations(m *payload, asked time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.enterLocked(m.generation) {

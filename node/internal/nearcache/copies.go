@@ -7,17 +7,13 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // This file connects loans to the store, and to the requests and replies of fetches and writes.
-
-// wantBit returns the bit of transport.Request.Wants that stands for the keys with hash.
-func wantBit(hash uint64) uint64 { return 1 << (hash % 64) }
 
 // ActsAsOwner reports whether all writes of the keys with hash go through this member now.
 // Members of earlier releases write at any holder.
@@ -26,30 +22,34 @@ func (g *Group) ActsAsOwner(hash uint64) bool {
 	return v.Lends() && v.Owns(hash) && g.cfg.Tenure.MayLend(v.Serial, hash)
 }
 
-// LendValue lends the value in the reply to a member, if that member wants it.
-func (g *Group) LendValue(r *transport.Request, hash uint64, key string, resp *transport.Response) {
-	if r.Wants&wantBit(hash) == 0 || resp.Code != transport.OK {
-		return
+// LendValue lends a key's value of a version to a member, if that member wants it. It returns the
+// Receipt for the reply.
+func (g *Group) LendValue(b message.Borrow, hash uint64, key string, version uint64) Receipt {
+	if !b.Wants.Has(hash) {
+		return 0
 	}
-	resp.Loan = uint64(g.Lend(Request{From: ID(r.Sender), Sent: r.Sent}, key, func() bool {
+	return g.Lend(Request{From: ID(b.From), Sent: b.Asked}, key, func() bool {
 		if !g.ActsAsOwner(hash) {
 			return false
 		}
 		e, held := g.cfg.Cache.Peek(key)
-		return held && e.Kind == lru.Owned && e.Version == resp.Version && !g.cfg.IsHidden(key, e.Version)
-	}))
+		return held && e.Kind == lru.Owned && e.Version == version && !g.cfg.IsHidden(key, e.Version)
+	})
 }
 
-// maxLife bounds the TTL in a reply, so that sums do not overflow.
-const maxLife = math.MaxInt64 / 4
+// maxTTL bounds the TTL in a reply, so that sums do not overflow.
+const maxTTL = math.MaxInt64 / 4
 
 // Wants returns the bit that asks for a copy of a key, or 0 if a copy would be of no use.
-func (g *Group) Wants(v *peers.View, hash uint64, key string) uint64 {
-	if !g.cfg.Expiry.Times().KeepsCopies() || !v.Lends() || g.cfg.Replicas > 1 && v.Holds(hash, g.cfg.Replicas) ||
-		!g.cfg.Cache.WantsCopy(key) || !g.IsWorthBorrowing(key) {
+func (g *Group) Wants(v *peers.View, hash uint64, key string) message.KeyBits {
+	if !g.cfg.Expiry.Times().KeepsCopies() || !v.Lends() {
 		return 0
 	}
-	return wantBit(hash)
+	isReplica := g.cfg.Replicas > 1 && v.Holds(hash, g.cfg.Replicas)
+	if isReplica || !g.cfg.Cache.WantsCopy(key) || !g.IsWorthBorrowing(key) {
+		return 0
+	}
+	return message.BitOf(hash)
 }
 
 // Borrowing is what a fetch must know of its request when the reply comes.
@@ -58,29 +58,25 @@ type Borrowing struct {
 	loan  *Loan     // nil unless a copy is wanted
 }
 
-// Borrow prepares a request for keys that a peer owns. If inPlace is true, the owner has not
-// answered, and the peer is another member.
-func (g *Group) Borrow(p *peers.Peer, inPlace bool, r *transport.Request) (b Borrowing) {
+// Borrow completes a Get of keys that a peer owns. m must have its At and Wants. If inPlace is
+// true, the owner has not answered, and the peer is another member.
+func (g *Group) Borrow(p *peers.Peer, inPlace bool, m *message.Get) Borrowing {
+	wants := m.Wants
+	m.Borrow = message.Borrow{}
 	if !g.cfg.Members.View().Lends() {
-		r.Wants, b.loan = 0, g.unleased()
-		return b
+		return Borrowing{loan: g.unleased()}
 	}
-	b.asked = r.At
-	if b.asked.IsZero() {
-		b.asked = time.Now()
-	}
+	b := Borrowing{asked: m.At}
 	if inPlace {
-		r.Wants = 0
 		return b
 	}
-	r.Sender = g.node.cfg.Standing.ID()
-	if r.Wants != 0 {
+	m.From = g.node.cfg.Standing.ID()
+	if wants != 0 {
 		b.loan = g.From(ID(p.ID))
 	}
-	if b.loan == nil {
-		r.Wants = 0
-	} else {
-		r.Sent = g.cfg.Clock.NowAt(b.asked) // the flights have begun, so a later write detaches them
+	if b.loan != nil {
+		m.Wants = wants
+		m.Asked = g.cfg.Clock.NowAt(m.At) // the flights have begun, so a later write detaches them
 	}
 	return b
 }
@@ -98,30 +94,40 @@ func (g *Group) unleased() *Loan {
 }
 
 // Take completes the outcome of a fetch: who may share it, and whether the store keeps a copy.
-func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *keystate.Outcome) {
-	times := g.cfg.Expiry.Times()
-	isOver := resp.TTL == keystate.NearlyOver // a shorter TTL is rounded up to this on the wire
-	if b.asked.IsZero() {                     // each write reaches this member, and detaches the fetch
-		if resp.Code == transport.OK && resp.MinuteQPS >= g.cfg.HotQPS && b.loan != nil && times.KeepsCopies() && !isOver {
-			out.Keep = entryOf(resp, b.loan, keystate.Shorter(resp.TTL, times.UnleasedTTL()), resp.TTL)
-		}
+func (g *Group) Take(b *Borrowing, key string, reply *message.GetReply, out *keystate.Outcome) {
+	if b.asked.IsZero() {
+		g.takeUnleased(b.loan, reply, out)
 		return
 	}
 	out.Until = b.asked
-	if resp.Waited != 0 { // the sum takes 2 % of a GetMany
-		out.Until = b.asked.Add(resp.Waited)
+	if reply.CurrentFor != 0 { // the sum takes 2 % of a GetMany
+		out.Until = b.asked.Add(reply.CurrentFor)
 	}
-	if resp.Code != transport.OK {
+	if reply.Status == message.StatusFound {
+		g.takeLent(b, key, &reply.Item, Receipt(reply.Receipt), out)
+	}
+}
+
+// takeUnleased is Take in a cluster that lends nothing. Each write reaches this member there, and
+// detaches the fetch. Only hot keys are copied.
+func (g *Group) takeUnleased(loan *Loan, reply *message.GetReply, out *keystate.Outcome) {
+	times := g.cfg.Expiry.Times()
+	isHot := reply.Status == message.StatusFound && reply.Rate >= g.cfg.HotQPS
+	if isHot && loan != nil && times.KeepsCopies() && !isNearlyOver(&reply.Item) {
+		out.Keep = entryOf(&reply.Item, loan, keystate.Shorter(reply.TTL, times.UnleasedTTL()), reply.TTL)
+	}
+}
+
+// takeLent keeps a copy of an item if its receipt allows that. out must have its Until.
+func (g *Group) takeLent(b *Borrowing, key string, item *message.Item, receipt Receipt, out *keystate.Outcome) {
+	if receipt == 0 || b.loan == nil {
+		g.NoteUnlent(key, item.Version)
 		return
 	}
-	if resp.Loan == 0 || b.loan == nil {
-		g.NoteUnlent(key, resp.Version)
-		return
-	}
-	lent, covered := b.loan.Take(Receipt(resp.Loan), b.asked)
-	if life, lives := lifeLeft(resp.TTL, out.Until); lent && lives && !isOver {
-		if ttl, ok := g.leasedFor(life, resp.Version, times); ok {
-			out.Keep = entryOf(resp, b.loan, ttl, life)
+	lent, covered := b.loan.Take(receipt, b.asked)
+	if left, lives := ttlLeft(item.TTL, out.Until); lent && lives && !isNearlyOver(item) {
+		if ttl, ok := g.leasedFor(left, item.Version); ok {
+			out.Keep = entryOf(item, b.loan, ttl, left)
 		}
 	}
 	if covered.After(out.Until) && !g.cfg.KeyState.IsHeld(key) {
@@ -129,23 +135,27 @@ func (g *Group) Take(b *Borrowing, key string, resp *transport.Response, out *ke
 	}
 }
 
-// lifeLeft returns what is left now of a TTL that the owner has read no earlier than at read. The
+// isNearlyOver reports whether an item may have expired. A shorter TTL is rounded up on the wire.
+func isNearlyOver(item *message.Item) bool { return item.TTL == keystate.NearlyOver }
+
+// ttlLeft returns what is left now of a TTL that the owner has read no earlier than at read. The
 // reply may have waited for other keys since, and an owner revokes nothing when a value expires.
-func lifeLeft(ttl time.Duration, read time.Time) (life time.Duration, lives bool) {
+func ttlLeft(ttl time.Duration, read time.Time) (left time.Duration, lives bool) {
 	if ttl == 0 {
 		return 0, true
 	}
-	life = ttl - max(time.Since(read), 0)
-	return life, life > 0
+	left = ttl - max(time.Since(read), 0)
+	return left, left > 0
 }
 
-// leasedFor returns the TTL of a copy on lease. The copy ends when its value is due for a refresh,
-// so that the owner sees how often the key is asked for then.
-func (g *Group) leasedFor(life time.Duration, version uint64, times *expiry.Times) (ttl time.Duration, ok bool) {
-	ttl = min(life, maxLife)
+// leasedFor returns the TTL of a copy whose value has a TTL left. The copy ends when its value is
+// due for a refresh, so that the owner sees how often the key is requested then.
+func (g *Group) leasedFor(left time.Duration, version uint64) (ttl time.Duration, ok bool) {
+	times := g.cfg.Expiry.Times()
+	ttl = min(left, maxTTL)
 	if ttl > 0 && g.cfg.HasOrigin && times.RefreshAhead > 0 && !hlc.IsWrite(version) {
-		wholeLife := g.cfg.Clock.Since(version) + ttl
-		ttl -= time.Duration(times.RefreshAhead * float64(wholeLife))
+		wholeTTL := g.cfg.Clock.Since(version) + ttl
+		ttl -= time.Duration(times.RefreshAhead * float64(wholeTTL))
 		if ttl <= 0 {
 			return 0, false
 		}
@@ -156,11 +166,10 @@ func (g *Group) leasedFor(life time.Duration, version uint64, times *expiry.Time
 	return ttl, times.KeepsCopies()
 }
 
-// entryOf returns the entry for a copy of the value in a reply. The value has a life left.
-func entryOf(resp *transport.Response, loan *Loan, ttl, life time.Duration) *lru.Entry {
-	return &lru.Entry{
-		Value: resp.Value, TTL: ttl, Kind: lru.Hot, Mark: keystate.MarkOf(resp.Flags, resp.Touched), Tag: uint64(loan.Tag(ttl, life)),
-	}
+// entryOf returns the entry for a copy that lasts for ttl, of an item that has a TTL left.
+func entryOf(item *message.Item, loan *Loan, ttl, left time.Duration) *lru.Entry {
+	mark := keystate.MarkOf(item.Flags, item.Touched)
+	return &lru.Entry{Value: item.Data, TTL: ttl, Kind: lru.Hot, Mark: mark, Tag: uint64(loan.Tag(ttl, left))}
 }
 
 // IsCopy reports whether an entry of the store is a copy.
@@ -190,54 +199,60 @@ type Writing struct {
 	Owner      string
 	OwnerBoot  uint64
 	Hash       uint64
-	LeavesData bool // the key may have a value afterwards
+	Key        string
+	At         time.Time // no later than the write is sent
+	LeavesData bool      // the key may have a value afterwards
 }
 
-// Borrow keeps a copy of the value in the reply to a write, and reports whether it could. It must
-// be called once: with nil if there is no reply.
-type Borrow func(reply *transport.Response) bool
+// Reborrow is a write's request for a copy of the new value. The zero value asks for none.
+type Reborrow struct {
+	Borrowing
+	flight *keystate.Flight // Gets of the key wait for it
+}
 
-// Return drops the writer's copy of a key before r goes to the owner, and says so in r. If r then
-// asks for a copy of the new value, the result is not nil. r.At is the present time.
-func (g *Group) Return(write Writing, r *transport.Request) Borrow {
+// Return drops the writer's copy of a key before a write goes to the owner. It returns what the
+// request says about that. The caller must pass the Reborrow to EndReborrow, exactly once.
+func (g *Group) Return(write Writing) (message.Borrow, Reborrow) {
 	v := g.cfg.Members.View()
 	if !v.Lends() {
-		return nil
+		return message.Borrow{}, Reborrow{}
 	}
-	hash, key, b := write.Hash, r.Key, Borrowing{asked: r.At}
-	w := g.cfg.KeyState.BeginWrite(hash, key, b.asked)
-	r.Sender, r.Sent = g.node.cfg.Standing.ID(), w.Sent
-	if w.Flight == nil {
-		return nil
+	own := g.cfg.KeyState.BeginWrite(write.Hash, write.Key, write.At)
+	b := message.Borrow{From: g.node.cfg.Standing.ID(), Asked: own.Sent}
+	if own.Flight == nil { // this member had no copy
+		return b, Reborrow{}
 	}
-	g.NoteDropped(key, w.Read)
-	wants := g.Wants(v, hash, key)
+	g.NoteDropped(write.Key, own.Read)
+	wants := g.Wants(v, write.Hash, write.Key)
+	var loan *Loan
 	if p := v.Find(write.Owner); wants != 0 && write.LeavesData && p != nil && p.Boot() == write.OwnerBoot {
-		b.loan = g.From(ID(p.ID))
+		loan = g.From(ID(p.ID))
 	}
-	if b.loan == nil {
-		g.cfg.KeyState.EndWrite(w.Flight, nil)
-		return nil
+	if loan == nil {
+		g.cfg.KeyState.EndWrite(own.Flight, nil)
+		return b, Reborrow{}
 	}
-	r.Wants = wants
-	return func(reply *transport.Response) bool {
-		return g.cfg.KeyState.EndWrite(w.Flight, g.takeWritten(b, key, reply))
-	}
+	b.Wants = wants
+	return b, Reborrow{Borrowing{asked: write.At, loan: loan}, own.Flight}
 }
 
-// takeWritten returns the outcome of a fetch that the reply to a write stands for. It returns nil
-// unless the value is lent.
-func (g *Group) takeWritten(b Borrowing, key string, reply *transport.Response) *keystate.Outcome {
-	if reply == nil || reply.Loan == 0 {
-		return nil
+// EndReborrow keeps a copy of the value in the reply to a write, and reports whether it could.
+// reply is nil if there is none.
+func (g *Group) EndReborrow(r Reborrow, reply *message.WriteReply) (borrowed bool) {
+	if r.flight == nil {
+		return false
+	}
+	if reply == nil || reply.Receipt == 0 {
+		return g.cfg.KeyState.EndWrite(r.flight, nil)
 	}
 	out := &keystate.Outcome{Answer: keystate.Answer{
-		Data: keystate.Share(bytes.Clone(reply.Value)), // the writer may reuse its own
-		TTL:  reply.TTL, Flags: reply.Flags, Touched: reply.Touched, Version: reply.Version, From: keystate.FromPeer,
+		Data: keystate.Share(bytes.Clone(reply.Data)), // the writer may reuse its own
+		TTL:  reply.TTL, Flags: reply.Flags, Touched: reply.Touched, Version: reply.Version,
+		From: keystate.FromPeer, Until: r.asked,
 	}}
-	g.Take(&b, key, reply, out)
+	g.takeLent(&r.Borrowing, r.flight.Key(), &reply.Item, Receipt(reply.Receipt), out)
 	if out.Keep == nil {
-		return nil
+		out = nil
 	}
-	return out
+	return g.cfg.KeyState.EndWrite(r.flight, out)
 }

@@ -52,7 +52,7 @@
 //	owner.go      runs at the owner: it lends keys, grants leases, and revokes copies
 //	borrower.go   runs at the borrower: it keeps leases, and says whether a copy may be served
 //	demand.go     says which keys are written too often to be worth a copy
-//	message.go    encodes and parses what they send each other
+//	payload.go    encodes and parses what they send each other
 //	network.go    carries that
 //
 // node.go and group.go connect them. Package keystate has the directory.

@@ -160,12 +160,12 @@ func (n *Node) Leave(ctx context.Context) {
 		}
 	}
 	task.Each(len(leased), func(i int) {
-		_, _ = leased[i].Link.Send(ctx, "", n.encode(nil, message{kind: kindReturn})) // else the lease ends by itself
+		_, _ = leased[i].Link.Send(ctx, "", n.encode(nil, payload{kind: kindReturn})) // else the lease ends by itself
 	})
 }
 
 // encode appends a request of this member to b.
-func (n *Node) encode(b []byte, request message) []byte {
+func (n *Node) encode(b []byte, request payload) []byte {
 	request.from = n.members.Load().self
 	return request.appendTo(b)
 }

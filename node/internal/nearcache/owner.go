@@ -97,20 +97,31 @@ func (g *Group) Advance(w *Write) keystate.Progress {
 	}
 }
 
-// Await is Advance for a caller that waits. It returns keystate.Expired if ctx ends first.
+// Await is Advance for a caller that blocks. It returns keystate.Expired if ctx ends first.
 func (g *Group) Await(ctx context.Context, w *Write) keystate.Progress {
 	for {
 		if p := g.Advance(w); p != keystate.Waits {
 			return p
 		}
-		select {
-		case <-w.Resumed():
-		case <-ctx.Done():
-			g.blameHold(w)
-			g.blameBorrower(w, slow.Copy)
+		if !g.Wait(ctx, w) {
 			return keystate.Expired
 		}
 	}
+}
+
+// Wait blocks after Advance has returned keystate.Waits, until the write may go on. It returns
+// false if ctx has ended.
+func (g *Group) Wait(ctx context.Context, w *Write) bool {
+	select {
+	case <-w.Resumed():
+	case <-ctx.Done():
+	}
+	if ctx.Err() == nil {
+		return true
+	}
+	g.blameHold(w)
+	g.blameBorrower(w, slow.Copy)
+	return false
 }
 
 // awaitTickets returns keystate.Done if no member serves a copy that the write has revoked.
@@ -279,7 +290,7 @@ func (b *borrower) mayBorrowLocked(now time.Duration) bool {
 // renew answers a heartbeat.
 func (b *borrower) renew() (reply []byte) {
 	b.mu.Lock()
-	m, now := b.messageLocked(), b.node.now()
+	m, now := b.payloadLocked(), b.node.now()
 	m.renewed = b.mayBorrowLocked(now)
 	if m.renewed {
 		b.until = now + b.node.cfg.Lease
@@ -289,9 +300,9 @@ func (b *borrower) renew() (reply []byte) {
 	return reply
 }
 
-// messageLocked returns the open revocations. They must be encoded before mu is unlocked.
-func (b *borrower) messageLocked() message {
-	return message{kind: kindRevoke, generation: b.generation, revoked: b.open, last: b.issued}
+// payloadLocked returns the open revocations. They must be encoded before mu is unlocked.
+func (b *borrower) payloadLocked() payload {
+	return payload{kind: kindRevoke, generation: b.generation, revoked: b.open, last: b.issued}
 }
 
 // hasReturned reports whether a write is the borrower's own, and has left it no copy of the key. A
@@ -345,7 +356,7 @@ func (b *borrower) unlockAndPost(now time.Duration) {
 		return
 	}
 	n, group := b.node, b.group
-	b.post = post{n.encode(b.post.request[:0], b.messageLocked()), b.issued, now}
+	b.post = post{n.encode(b.post.request[:0], b.payloadLocked()), b.issued, now}
 	b.mu.Unlock()
 	if !b.Link.Post(group, b.post.request, n.cfg.Lease, b.onAnswer) {
 		n.cfg.Tasks.Go(b.sendOpen)
@@ -405,7 +416,7 @@ func (b *borrower) nextRequest() (request []byte, last uint64, group string) {
 	if !b.beginRequestLocked(b.node.now()) {
 		return nil, 0, ""
 	}
-	return b.node.encode(nil, b.messageLocked()), b.issued, b.group
+	return b.node.encode(nil, b.payloadLocked()), b.issued, b.group
 }
 
 func (b *borrower) bar() {

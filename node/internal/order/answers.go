@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -67,10 +68,10 @@ type requestID struct{ id, hash uint64 }
 func (r requestID) slot() uint64 { return (r.id ^ r.hash) % stampSlots }
 
 type answer struct {
-	stamp uint64
-	ended bool
-	done  chan struct{} // closed when ended is set; nil unless a repetition has come
-	resp  transport.Response
+	stamp  uint64
+	ended  bool
+	done   chan struct{} // closed when ended is set; nil unless a repetition has come
+	result message.Result
 }
 
 // overtaken has the requests whose repetition has come first, until they expire. The first request
@@ -105,36 +106,38 @@ func (a *answers) allow(bytes int64) {
 }
 
 // panicked is the answer to a request that has caused a panic.
-var panicked = transport.Response{Code: transport.Internal, Text: "internal error"}
+var panicked = message.Result{Err: &message.Refusal{Code: transport.Internal, Text: "internal error"}}
 
 // unknown is the answer if the first one is no longer known, or not yet.
-func unknown(err error) transport.Response {
-	return transport.Response{Code: transport.Unreachable, Text: err.Error()}
+func unknown(err error) message.Result {
+	return message.Result{Err: &message.UnreachableError{Err: err}}
 }
 
 // once returns what serve returns for a request. It calls serve only once for each request.
 // repeated says that the request may have been sent before. A stamp of 0 is not known.
-func (a *answers) once(ctx context.Context, id requestID, stamp uint64, repeated bool, serve func() transport.Response) transport.Response {
+func (a *answers) once(
+	ctx context.Context, id requestID, stamp uint64, repeated bool, serve func() message.Result,
+) message.Result {
 	first, known := a.begin(id, stamp, repeated)
 	switch {
 	case first == nil && repeated:
 		return unknown(errForgotten)
 	case first == nil: // its repetition was answered, so nobody waits for this reply
-		return transport.Response{Code: NotNow, Text: errForgotten.Error()}
+		return message.Result{Err: &message.Refusal{Code: message.NotNow, Text: errForgotten.Error()}}
 	case known:
 		select {
 		case <-first.done:
 			a.mu.Lock()
 			defer a.mu.Unlock()
-			return first.resp
+			return first.result
 		case <-ctx.Done():
 			return unknown(ctx.Err())
 		}
 	}
-	resp := panicked // unless serve returns
-	defer func() { a.end(id, first, resp) }()
-	resp = serve()
-	return resp
+	result := panicked // unless serve returns
+	defer func() { a.end(id, first, result) }()
+	result = serve()
+	return result
 }
 
 // begin returns the answer to a request, and whether it was begun before. It returns nil if the
@@ -177,22 +180,22 @@ func (a *answers) admitLocked(id requestID, stamp uint64, repeated bool) bool {
 }
 
 // end completes an answer. It forgets the oldest ones if they take too much memory.
-func (a *answers) end(id requestID, ended *answer, resp transport.Response) {
+func (a *answers) end(id requestID, ended *answer, result message.Result) {
 	most := int(min(max(a.allowed.Load(), minAnswerBytes), maxAnswerBytes))
-	if len(resp.Value) > most/valueShare {
-		resp = unknown(errForgotten)
+	if len(result.Data) > most/valueShare {
+		result = unknown(errForgotten)
 	}
-	resp.Value = bytes.Clone(resp.Value) // it may keep a larger piece of memory in use
+	result.Data = bytes.Clone(result.Data) // it may keep a larger piece of memory in use
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	ended.resp, ended.ended = resp, true
+	ended.result, ended.ended = result, true
 	if ended.done != nil {
 		close(ended.done)
 	}
 	a.complete = append(a.complete, id)
-	a.bytes += answerBytes + len(resp.Value)
-	if len(resp.Value) > longValue {
-		a.long, a.longBytes = append(a.long, ended), a.longBytes+len(resp.Value)
+	a.bytes += answerBytes + len(result.Data)
+	if len(result.Data) > longValue {
+		a.long, a.longBytes = append(a.long, ended), a.longBytes+len(result.Data)
 	}
 	for a.longBytes > most/2 {
 		a.forgetValueLocked()
@@ -206,22 +209,22 @@ func (a *answers) end(id requestID, ended *answer, resp transport.Response) {
 func (a *answers) forgetValueLocked() {
 	oldest := a.long[0]
 	a.long[0], a.long = nil, a.long[1:]
-	a.bytes, a.longBytes = a.bytes-len(oldest.resp.Value), a.longBytes-len(oldest.resp.Value)
-	oldest.resp = unknown(errForgotten)
+	a.bytes, a.longBytes = a.bytes-len(oldest.result.Data), a.longBytes-len(oldest.result.Data)
+	oldest.result = unknown(errForgotten)
 }
 
 // forgetLocked forgets the oldest answer.
 func (a *answers) forgetLocked() {
 	id := a.complete[0]
 	oldest := a.byID[id]
-	if len(oldest.resp.Value) > longValue {
+	if len(oldest.result.Data) > longValue {
 		a.forgetValueLocked()
 	}
 	if a.forgotten == nil {
 		a.forgotten = make([]uint64, stampSlots)
 	}
 	a.forgotten[id.slot()] = max(a.forgotten[id.slot()], oldest.stamp)
-	a.bytes -= answerBytes + len(oldest.resp.Value)
+	a.bytes -= answerBytes + len(oldest.result.Data)
 	delete(a.byID, id)
 	if oldest.done == nil { // else a repetition may still read it
 		a.spare = oldest

@@ -5,15 +5,22 @@ import (
 	"sync"
 	"time"
 
-	"github.com/p2pcache/p2pcache/transport"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 )
 
 // One is one write of WriteAll, and its outcome.
 type One struct {
 	Key    string
-	Change *transport.Change // if nil, the write is left out
-	Item   Item
-	Err    error
+	Change message.Change
+	Result message.Result
+}
+
+// manyWrites is one call of WriteAll.
+type manyWrites struct {
+	group   *Group
+	all     []*One
+	writes  []write // one for each of all
+	running sync.WaitGroup
 }
 
 // batch is the writes of a WriteAll whose first requests go to one owner together.
@@ -23,44 +30,45 @@ type batch struct {
 	indices []int
 }
 
-// WriteAll is Write for many keys at a time. Each write is one of its own, and none waits for
-// another one. Only their first requests are sent together, by one goroutine for each owner.
-func (g *Group) WriteAll(ctx context.Context, all []One, patience time.Duration) {
-	var running sync.WaitGroup
-	spawn := func(f func()) {
-		running.Add(1)
-		if run := func() { defer running.Done(); f() }; !g.cfg.Node.workers.Go(run) {
-			run()
-		}
-	}
-	writes, batches, now := make([]write, len(all)), make(map[string]*batch), time.Now()
-	finish := func(i int) { spawn(func() { all[i].Item, all[i].Err = g.run(ctx, &writes[i]) }) }
+// WriteAll is Write for many keys at a time. The writes are independent, and none waits for another
+// one. Only their first requests are sent together, by one goroutine for each owner.
+func (g *Group) WriteAll(ctx context.Context, all []*One, now time.Time, patience time.Duration) {
+	m := manyWrites{group: g, all: all, writes: make([]write, len(all))}
+	batches := make(map[string]*batch)
 	var alone []int
 	for i, one := range all {
-		if one.Change == nil {
-			continue
-		}
-		writes[i] = g.newWrite(one.Key, one.Change, now, patience)
-		if b := g.batchFor(batches, writes[i].hash); b != nil {
+		m.writes[i] = g.newWrite(one.Key, &one.Change, now, patience)
+		if b := g.batchFor(batches, m.writes[i].hash); b != nil {
 			b.indices = append(b.indices, i)
 		} else {
 			alone = append(alone, i)
 		}
 	}
 	for _, b := range batches {
-		spawn(func() { g.sendBatch(ctx, b, writes, all, finish) })
+		m.spawn(func() { m.sendBatch(ctx, b) })
 	}
 	for _, i := range alone {
-		finish(i)
+		m.spawn(func() { m.sendAlone(ctx, i) })
 	}
-	running.Wait()
+	m.running.Wait()
+}
+
+func (m *manyWrites) spawn(f func()) {
+	m.running.Add(1)
+	run := func() {
+		defer m.running.Done()
+		f()
+	}
+	if !m.group.cfg.Node.workers.Go(run) {
+		run()
+	}
 }
 
 // batchFor returns the batch for the owner of the keys with hash. It returns nil unless that is
 // another member, which can be asked at once.
 func (g *Group) batchFor(batches map[string]*batch, hash uint64) *batch {
 	owner, err := g.cfg.Cluster.Owner(hash)
-	if err != nil || owner.Do == nil || owner.LeftOut {
+	if err != nil || owner.isSelf() || owner.LeftOut {
 		return nil
 	}
 	b := batches[owner.Name]
@@ -74,30 +82,37 @@ func (g *Group) batchFor(batches map[string]*batch, hash uint64) *batch {
 	return b
 }
 
-// sendBatch sends the first requests of some writes. It calls finish for those that have not
-// succeeded with that.
-func (g *Group) sendBatch(ctx context.Context, b *batch, writes []write, all []One, finish func(i int)) {
-	attempts, calls := make([]attempt, len(b.indices)), make([]transport.Call, len(b.indices))
-	for n, i := range b.indices {
-		g.begin(ctx, &attempts[n], b.owner, &writes[i], b.offset)
-		calls[n].Request = attempts[n].request
+func (m *manyWrites) sendAlone(ctx context.Context, i int) {
+	w := &m.writes[i]
+	w.now = time.Now()
+	owner, result := w.attempt(ctx)
+	m.all[i].Result = w.retry(ctx, owner, result)
+}
+
+// sendBatch sends the first requests of some writes. Those that have not succeeded with that get a
+// goroutine each.
+func (m *manyWrites) sendBatch(ctx context.Context, b *batch) {
+	if len(b.indices) == 0 {
+		return
 	}
-	if len(calls) > 0 {
-		g.cfg.SendAll(ctx, b.owner, calls)
-	}
+	attempts := make([]attempt, len(b.indices))
+	calls := make([]message.WriteCall, len(b.indices))
 	for n, i := range b.indices {
-		w, a, call := &writes[i], &attempts[n], &calls[n]
-		if call.Sent && call.Err == nil && call.Response.Code == transport.OK && call.Response.Clock != 0 {
-			all[i].Item, all[i].Err = g.conclude(a, w, &call.Response)
-			w.blame(b.owner, all[i].Item, all[i].Err)
-			w.waited.End()
-			continue
+		m.writes[i].begin(ctx, &attempts[n], &b.owner, b.offset)
+		calls[n].Write = &attempts[n].request
+	}
+	message.SendWrites(ctx, b.owner.Link, m.group.cfg.Name, calls)
+	for n, i := range b.indices {
+		w, a, call := &m.writes[i], &attempts[n], &calls[n]
+		finish := func() { m.all[i].Result = w.retry(ctx, b.owner, w.finish(ctx, a, &call.Reply, call.Err)) }
+		switch {
+		case !call.Sent:
+			w.abandon(a)
+			m.spawn(func() { m.sendAlone(ctx, i) })
+		case call.Err == nil && call.Reply.Err == nil:
+			finish() // does not block
+		default:
+			m.spawn(finish)
 		}
-		if call.Sent {
-			w.begun, a.first = a, call
-		} else {
-			a.end(nil)
-		}
-		finish(i)
 	}
 }

@@ -1,19 +1,18 @@
-// Package order takes the writes of each key in one order. Set, Remove and Update all go this way:
+// Package order serializes the writes of each key at its owner. Set, Remove and Update share a path:
 //
-//	Group.Write    the writer asks the key's owner, which may be itself: writer.go
-//	Group.WriteAll does so for many keys, and sends their first requests together: many.go
-//	Group.Start    the owner makes most writes without a goroutine: owner.go
-//	Group.Serve    it makes any write, and keeps the first answer for each ID: answers.go
-//	  decide       it makes a new item of the old one: change.go
-//	  apply        it takes the key's turn, revokes copies, and stores the item: keystate.Write
-//	  spread       it tells the members that have an entry of the key, and then answers: spread.go
+//	writer.go   Group.Write sends the write to the key's owner, which may be this member
+//	owner.go    Group.Start or Group.Serve receives it, and a job takes it through its steps:
+//	            take the key's turn, decide the new item, revoke copies and store it, propagate it
+//	answers.go  the owner keeps its first answer for each ID, for a repeated request
+//
+// docs/architecture.md has the whole path, under "A write".
 //
 // Only one member at a time has a write whose outcome the writer does not know. So a write that
-// succeeds is made once, and one that fails is made once or never.
+// succeeds is applied exactly once, and one that fails at most once.
 //
-// A request expires before its writer's deadline, by the owner's own clock. So a write that has run
-// out of time replaces no later one. If its context is cancelled instead, the request stays valid
-// for up to 2 s.
+// A request expires before its writer's deadline, by the owner's own clock. So a write that has
+// timed out replaces no later one. If its context is cancelled instead, the request stays valid for
+// up to 2 s.
 //
 // A Touch gets the version right after that of its value. So it cannot replace a later write, and
 // the CAS number stays.
@@ -28,11 +27,11 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/internal/workers"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // Config is what a Group needs of its node.
@@ -49,29 +48,26 @@ type Config struct {
 
 	Generator Generator // mostly nil
 
-	// Newest returns the newest of what the members hold of a key that this member owns. It
-	// returns false if the key is missing.
-	Newest func(ctx context.Context, hash uint64, key string) (Item, bool)
+	// Find returns the newest item that any member has for a key that this member owns. It returns
+	// false if the key is missing.
+	Find func(ctx context.Context, hash uint64, key string) (message.Item, bool)
 
-	// Held is Newest without a wait. If sure is false, only Newest can tell.
-	Held func(hash uint64, key string) (item Item, found, sure bool)
+	// FindHere is Find without a wait. If sure is false, only Find can tell.
+	FindHere func(hash uint64, key string) (item message.Item, found, sure bool)
 
-	// Wrote is called after another member has made a write for this one. borrowed says that this
+	// Wrote is called after another member has applied a write for this one. borrowed says that this
 	// one has a copy of the new value.
 	Wrote func(hash uint64, key string, version uint64, borrowed bool)
 
-	// MustTell reports whether Tell has anything to do for the keys with hash.
-	MustTell func(hash uint64) bool
+	// MustPropagate reports whether Propagate has anything to do for the keys with hash.
+	MustPropagate func(hash uint64) bool
 
-	// Tell sends a Set or Remove that this member has applied to the others that need it. It
-	// returns the highest version that any of them knows of the key.
-	Tell func(ctx context.Context, applied transport.Request) (newest uint64, err error)
+	// Propagate sends a write that this member has applied to the others that need it. It returns
+	// the highest version that any of them knows for the key.
+	Propagate func(ctx context.Context, applied message.Propagation) (newest uint64, err error)
 
-	// SendAll sends requests to an owner together: see transport.Client.ExchangeAll.
-	SendAll func(ctx context.Context, owner Member, calls []transport.Call)
-
-	// WriteAtOld makes a write at an owner of an earlier release. It fails like Group.Write.
-	WriteAtOld func(ctx context.Context, owner Member, key string, c *transport.Change) (Item, error)
+	// WriteAtOld sends a write to an owner of an earlier release.
+	WriteAtOld func(ctx context.Context, owner Member, key string, c *message.Change) message.Result
 }
 
 // Generator has the value that replaces a removed one: see inner.Options.
@@ -83,8 +79,8 @@ type Cluster interface {
 	Owner(hash uint64) (Member, error)
 
 	// Begin returns once this member may order a write of the keys with hash, and no other member
-	// may. That lasts until the result is ended. Begin fails with a *Refusal.
-	Begin(ctx context.Context, hash uint64, op Op) (tenure.Running, error)
+	// may. That lasts until the result is ended. Begin fails with a *message.Refusal.
+	Begin(ctx context.Context, hash uint64, op message.Op) (tenure.Running, error)
 
 	// TryBegin is Begin for a caller that does not wait. It returns false if Begin might.
 	TryBegin(hash uint64) (tenure.Running, bool)
@@ -97,19 +93,22 @@ type Cluster interface {
 // Copies lets a writer exchange its copy of a key for one of the new value. Its methods are those
 // of nearcache.Group.
 type Copies interface {
-	Return(write nearcache.Writing, r *transport.Request) nearcache.Borrow
-	LendValue(r *transport.Request, hash uint64, key string, resp *transport.Response)
+	Return(write nearcache.Writing) (message.Borrow, nearcache.Reborrow)
+	EndReborrow(r nearcache.Reborrow, reply *message.WriteReply) (borrowed bool)
+	LendValue(b message.Borrow, hash uint64, key string, version uint64) nearcache.Receipt
 }
 
-// Member is a process of a member. In the zero Member, which is this one, Do is nil.
+// Member is a process of a member. The zero Member is this one.
 type Member struct {
 	Name string
 	Boot uint64 // differs for each process
-	Do   func(context.Context, *transport.Request) (transport.Response, error)
+	Link message.Link
 
 	// LeftOut says that the others have gone on without the member, and it is not back yet.
 	LeftOut bool
 }
+
+func (m *Member) isSelf() bool { return m.Link == nil }
 
 // Node is what the groups of a member share. Call Init before any other use.
 type Node struct {
@@ -117,12 +116,13 @@ type Node struct {
 	owners  knownOwners
 	orders  answers      // to members
 	updates answers      // to clients, and to members of earlier releases
-	workers workers.Pool // for WriteAll, and to tell others of the writes of Start
+	workers workers.Pool // for WriteAll, and for the writes of Start that must block
 }
 
 // Init prepares a Node.
 func (n *Node) Init() {
-	n.clock, n.workers.MaxIdle = clock{time.Now(), 1<<60 + rand.Uint64N(1<<62)}, idleWorkers
+	n.clock = clock{started: time.Now(), first: 1<<60 + rand.Uint64N(1<<62)}
+	n.workers.MaxIdle = idleWorkers
 	n.orders.clock = &n.clock
 	n.updates.allow(maxAnswerBytes)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -29,17 +30,19 @@ const (
 type member struct {
 	order.Group
 	name  string
+	node  *order.Node
 	store order.Store
 
 	mustTell func() bool // nil: always
+	lend     func()      // is called for each reply to a write that has succeeded; may be nil
 
 	mu     sync.Mutex // guards following
 	owner  *member    // of all keys
 	link   link       // to the owner
 	static bool
-	refuse error                                           // what Begin returns
-	tell   func(applied transport.Request) (newest uint64) // nil: nobody knows anything newer
-	told   []transport.Request
+	refuse error                                             // what Begin returns
+	tell   func(applied message.Propagation) (newest uint64) // nil: nobody knows anything newer
+	told   []message.Propagation
 	atOld  int // how many writes were sent as to an earlier release
 
 	borrows int // how many attempts have not ended
@@ -62,6 +65,7 @@ func newMember(t *testing.T, name string) *member {
 	}
 	m, node := &member{name: name, link: direct}, new(order.Node)
 	node.Init()
+	m.node = node
 	m.owner = m
 	t.Cleanup(func() {
 		if m.borrows != 0 {
@@ -78,22 +82,22 @@ func newMember(t *testing.T, name string) *member {
 	loans := new(nearcache.Node).NewGroup(nearcache.GroupConfig{KeyState: m.store.KeyState})
 	m.Init(order.Config{
 		Name: "users", Context: t.Context(), Tasks: new(task.Group), Node: node, Store: &m.store, Cluster: m,
-		Newest: func(ctx context.Context, _ uint64, key string) (order.Item, bool) {
+		Find: func(ctx context.Context, _ uint64, key string) (message.Item, bool) {
 			item, found := m.item(key)
 			if item.Flags == unsure {
 				task.Sleep(ctx, time.Second)
 			}
 			return item, found
 		},
-		Held: func(_ uint64, key string) (order.Item, bool, bool) {
+		FindHere: func(_ uint64, key string) (message.Item, bool, bool) {
 			item, found := m.item(key)
 			return item, found, item.Flags != unsure
 		},
-		Tell: m.tellOthers, MustTell: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
+		Propagate: m.tellOthers, MustPropagate: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
 		Copies: m, Near: loans, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
-		WriteAtOld: func(context.Context, order.Member, string, *transport.Change) (order.Item, error) {
+		WriteAtOld: func(context.Context, order.Member, string, *message.Change) message.Result {
 			m.set(func() { m.atOld++ })
-			return order.Item{}, nil
+			return message.Result{}
 		},
 	})
 	return m
@@ -104,7 +108,7 @@ func pair(t *testing.T) (writer, owner *member) {
 	t.Helper()
 	writer, owner = newMember(t, "writer"), newMember(t, "owner")
 	writer.owner = owner
-	writer.must(t, transport.Change{Op: uint8(order.Remove)})
+	writer.must(t, message.Change{Op: message.Remove})
 	return writer, owner
 }
 
@@ -122,28 +126,44 @@ func (m *member) Owner(uint64) (order.Member, error) {
 	if owner == m {
 		return order.Member{}, nil
 	}
-	return order.Member{Name: owner.name, Do: func(ctx context.Context, r *transport.Request) (transport.Response, error) {
-		sent, change := *r, *r.Change
-		sent.Change = &change
-		return link(ctx, &sent, func() transport.Response { return owner.serve(&sent) })
-	}}, nil
+	return order.Member{Name: owner.name, Link: linkTo{owner, link}}, nil
 }
 
-func (m *member) Return(nearcache.Writing, *transport.Request) nearcache.Borrow {
+// linkTo implements message.Link.
+type linkTo struct {
+	owner *member
+	carry link
+}
+
+func (l linkTo) String() string { return l.owner.name }
+
+func (l linkTo) DoInto(ctx context.Context, r *transport.Request, resp *transport.Response) (err error) {
+	sent := *r
+	sent.Change = new(*r.Change)
+	*resp, err = l.carry(ctx, &sent, func() transport.Response { return l.owner.serve(&sent) })
+	return err
+}
+
+func (linkTo) DoAll(context.Context, []transport.Call) {}
+
+func (m *member) Return(nearcache.Writing) (message.Borrow, nearcache.Reborrow) {
 	m.set(func() { m.borrows++ })
-	return func(*transport.Response) bool {
-		m.set(func() { m.borrows-- })
-		return false
-	}
+	return message.Borrow{}, nearcache.Reborrow{}
 }
 
-func (m *member) LendValue(r *transport.Request, _ uint64, _ string, _ *transport.Response) {
-	if string(r.Change.Data) == "panics in its reply" && !r.Change.Repeated {
-		panic("a bug")
-	}
+func (m *member) EndReborrow(nearcache.Reborrow, *message.WriteReply) bool {
+	m.set(func() { m.borrows-- })
+	return false
 }
 
-func (m *member) Begin(context.Context, uint64, order.Op) (_ tenure.Running, err error) {
+func (m *member) LendValue(message.Borrow, uint64, string, uint64) nearcache.Receipt {
+	if m.lend != nil {
+		m.lend()
+	}
+	return 0
+}
+
+func (m *member) Begin(context.Context, uint64, message.Op) (_ tenure.Running, err error) {
 	m.set(func() { err = m.refuse })
 	return tenure.Running{}, err
 }
@@ -165,30 +185,43 @@ const unsure = 77
 
 // serve answers a request as package transport has it answered.
 func (m *member) serve(r *transport.Request) transport.Response {
-	reply := make(replies, 1)
-	if r.At = time.Now(); m.Start(r, reply) {
-		return <-reply
+	r.Peer, r.At = true, time.Now()
+	if message.KindOf(r) == message.KindClock {
+		return transport.Response{Clock: m.node.Clock()}
 	}
-	return m.Serve(context.Background(), r)
+	var write message.Write
+	message.ReadWrite(r, &write)
+	started := make(replies, 1)
+	if m.Start(&write, started) {
+		return <-started
+	}
+	reply := m.Serve(context.Background(), &write)
+	return reply.Encode()
+}
+
+// write applies a change through the member.
+func (m *member) write(ctx context.Context, key string, c *message.Change) (message.Item, error) {
+	result := m.Write(ctx, key, c, time.Now(), patience)
+	return result.Item, result.Err
 }
 
 func (m *member) IsStatic() bool { return m.static }
 
-func (m *member) tellOthers(_ context.Context, applied transport.Request) (uint64, error) {
-	var tell func(transport.Request) uint64
+func (m *member) tellOthers(_ context.Context, applied message.Propagation) (uint64, error) {
+	var tell func(message.Propagation) uint64
 	if m.set(func() { m.told, tell = append(m.told, applied), m.tell }); tell == nil {
 		return applied.Version, nil
 	}
 	return tell(applied), nil
 }
 
-func (m *member) item(key string) (order.Item, bool) {
+func (m *member) item(key string) (message.Item, bool) {
 	e, ok := m.store.Cache.Get(key)
 	if !ok || m.store.KeyState.IsRemoved(key, e.Version) {
-		return order.Item{}, false
+		return message.Item{}, false
 	}
 	flags, touched := keystate.FlagsOf(&e)
-	return order.Item{Data: e.Value, TTL: e.TTL, Version: e.Version, Flags: flags, Touched: touched}, true
+	return message.Item{Data: e.Value, TTL: e.TTL, Version: e.Version, Flags: flags, Touched: touched}, true
 }
 
 // holds fails unless the member has a value for the key. "" stands for none.
@@ -199,24 +232,24 @@ func (m *member) holds(t *testing.T, want string) {
 	}
 }
 
-func (m *member) must(t *testing.T, c transport.Change) order.Item {
+func (m *member) must(t *testing.T, c message.Change) message.Item {
 	t.Helper()
-	item, err := m.Write(t.Context(), key, &c, patience)
+	item, err := m.write(t.Context(), key, &c)
 	if err != nil {
 		t.Error(err)
 	}
 	return item
 }
 
-func set(value string) transport.Change {
-	return transport.Change{Op: uint8(order.Set), Data: []byte(value)}
+func set(value string) message.Change {
+	return message.Change{Op: message.Set, Data: []byte(value)}
 }
 
-func increment() transport.Change {
-	return transport.Change{Op: uint8(order.Increment), Delta: 1, Create: true, Initial: 1}
+func increment() message.Change {
+	return message.Change{Op: message.Increment, Delta: 1, Create: true, Initial: 1}
 }
 
-func isUnknown(item order.Item, err error) bool {
-	_, unreachable := errors.AsType[*order.UnreachableError](err)
+func isUnknown(item message.Item, err error) bool {
+	_, unreachable := errors.AsType[*message.UnreachableError](err)
 	return unreachable && item.Version == 0
 }

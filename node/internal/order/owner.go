@@ -8,169 +8,414 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
+// At its owner, each write is a job, and job.advance takes it through its steps. Two drivers call
+// advance, and differ only in how they wait:
+//
+//   - job.run blocks its goroutine.
+//   - startedJob.Resume returns, and is called again by whatever ends the wait. Waking a goroutine
+//     would cost as much as the write. If a step must block, a worker continues with job.run.
+
+// step is what a job does next.
+type step uint8
+
+const (
+	stepRead      step = iota // take the key's turn, and read the old item; only if the change needs it
+	stepFind                  // ask other members for the old item; blocks
+	stepApply                 // take the key's turn, revoke its copies, and store the new item
+	stepPropagate             // send the write to the other members that need it; blocks
+	stepDone
+
+	// asleep is no step of a job, but a result of advance. The job waits for the key's turn, for a
+	// borrower or for a hold, and another goroutine may already be advancing it.
+	asleep
+)
+
 // job is a write at the member that orders it.
 type job struct {
 	nearcache.Write
-	change  *transport.Change
-	remote  bool // another member has sent it
-	running tenure.Running
+	group   *Group
+	change  message.Change
+	remote  bool           // another member has sent it
+	running tenure.Running // keeps this member the key's owner until the job ends
+
+	step    step
+	item    message.Item // the new item; it has a Version from stepPropagate on
+	usesOld bool         // item is derived from the old one
+	refused error        // why the change is not applied; mostly nil
 }
 
-func newJob(hash uint64, key string, c *transport.Change) *job {
-	return &job{Write: nearcache.Write{Write: keystate.Write{Hash: hash, Key: key}}, change: c}
+var (
+	errExpired   = &message.Refusal{Code: message.Expired, Text: "the request has expired"}
+	errNoWrite   = &message.Refusal{Code: transport.Unsupported, Text: "no such operation"}
+	errClosed    = &message.Refusal{Code: message.NotNow, Text: "the group is closed"}
+	errMoved     = &message.Refusal{Code: message.NotOwner, Text: "the key has got another owner"}
+	errForgotten = errors.New("it is not known any more whether the write was made")
+)
+
+// errExpiredAfter has the refusal of a write that has timed out, by what it has waited for.
+var errExpiredAfter = [...]*message.Refusal{
+	keystate.ForNothing:   errExpired,
+	keystate.ForTurn:      {Code: message.NotNow, Text: "earlier writes of the key take long"},
+	keystate.ForBorrowers: {Code: message.NotNow, Text: "a member that has a copy of the key does not answer"},
+	keystate.ForHold:      {Code: message.NotNow, Text: "a removal of many keys is under way"},
 }
 
-// set makes j the job of another member's request.
-func (j *job) set(hash uint64, r *transport.Request, expires time.Time) {
-	j.Hash, j.Key, j.Expires, j.change, j.remote = hash, r.Key, expires, r.Change, true
-	j.Writer = nearcache.Request{From: nearcache.ID(r.Sender), Sent: r.Sent}
+// init makes j the job for a change of a key.
+func (j *job) init(g *Group, hash uint64, key string, c *message.Change) {
+	j.group = g
+	j.Hash = hash
+	j.Key = key
+	j.change = *c
 }
 
-// replaceRemoval turns a Remove into a Set of the next value, if the group has a Generator. It does
-// not for a key that the store lacks: that may never be read, and would only take room.
-func (g *Group) replaceRemoval(j *job) {
-	if g.cfg.Generator == nil || Op(j.change.Op) != Remove {
+// initRemote makes j the job for another member's request.
+func (j *job) initRemote(g *Group, hash uint64, m *message.Write, expires time.Time) {
+	j.init(g, hash, m.Key, &m.Change)
+	j.remote = true
+	j.Expires = expires
+	j.Writer = nearcache.Request{From: nearcache.ID(m.From), Sent: m.Asked}
+}
+
+// begin chooses the first step of a job that this member may order.
+func (j *job) begin(running tenure.Running) {
+	j.running = running
+	j.replaceRemove()
+	if readsOld(&j.change) {
+		j.step = stepRead
+	} else {
+		j.decide(message.Item{}, false)
+	}
+}
+
+// replaceRemove turns a Remove into a Set of the next value, if the group has a Generator. It does
+// not for a key that the store lacks: that may never be read, and would only take memory.
+func (j *job) replaceRemove() {
+	cfg := &j.group.cfg
+	if cfg.Generator == nil || j.change.Op != message.Remove {
 		return
 	}
-	if _, held := g.cfg.Store.Cache.Peek(j.Key); held {
-		j.change = &transport.Change{ID: j.change.ID, Op: uint8(Set), Data: g.cfg.Generator.Next(), TTL: g.cfg.Store.Expiry.Life(0)}
+	if _, held := cfg.Store.Cache.Peek(j.Key); held {
+		j.change = message.Change{Op: message.Set, Data: cfg.Generator.Next(), TTL: cfg.Store.Expiry.Life(0)}
 	}
 }
 
-// end ends what Cluster.Begin has begun. A second call does nothing.
+// advance takes the steps that do not block, and returns the one at which it has stopped. If the
+// job has given up the key's turn, the caller must pass next to keystate.Resume.
+func (j *job) advance() (stop step, next *keystate.Write) {
+	cfg := &j.group.cfg
+	for j.step == stepRead || j.step == stepApply {
+		if j.step == stepRead {
+			j.Action = keystate.Read
+		}
+		switch progress := cfg.Near.Advance(&j.Write); {
+		case progress == keystate.Waits:
+			return asleep, nil
+		case progress == keystate.Expired:
+			j.expire()
+		case progress == keystate.Changed: // purges and writes of earlier releases take no turn
+			j.step = stepRead
+		case j.step == stepRead:
+			j.read()
+		default:
+			j.applied()
+		}
+	}
+	if j.step == stepFind {
+		return stepFind, nil
+	}
+	// Members order the propagated writes of a key by their versions, so the next write may begin.
+	return j.step, cfg.Store.KeyState.Leave(&j.Write.Write)
+}
+
+// read ends stepRead, once the job has the key's turn.
+func (j *job) read() {
+	old, found, sure := j.group.cfg.FindHere(j.Hash, j.Key)
+	if !sure {
+		j.step = stepFind
+		return
+	}
+	j.decide(old, found)
+}
+
+// find is stepFind.
+func (j *job) find(ctx context.Context) {
+	old, found := j.group.cfg.Find(ctx, j.Hash, j.Key)
+	if isOver(ctx) { // some holders of the key may not have answered
+		j.refuse(errExpired)
+		return
+	}
+	j.decide(old, found)
+}
+
+// decide derives the new item from the old one, and prepares stepApply.
+//
+// A refused change takes that step too, but only to check that the key is still as it was read. A
+// Delete of a missing key is refused and yet applied: a load may be running, or a replica may still
+// have what this member has evicted.
+func (j *job) decide(old message.Item, found bool) {
+	j.item, j.refused = decide(&j.change, old, found)
+	j.usesOld = found
+	j.step = stepApply
+	if j.refused != nil && !j.change.IsInvalidation() {
+		j.Action = keystate.Check
+	} else if err := j.prepare(); err != nil {
+		j.refuse(err)
+	}
+}
+
+// prepare tells the key's state what to do for the job's item.
+func (j *job) prepare() (err error) {
+	j.Version = j.item.Version
+	if j.change.Op.Removes() {
+		j.Action = keystate.Remove
+		return nil
+	}
+	j.Action = keystate.Store
+	value := entryOf(&j.item)
+	j.Entry, err = j.group.cfg.Store.entry(j.Hash, j.Key, &value)
+	return err
+}
+
+// applied ends stepApply.
+func (j *job) applied() {
+	g := j.group
+	if j.Action == keystate.Check {
+		if !g.owns(j.Hash) {
+			// The next owner may still lack the write that this refusal would reveal, so it must
+			// decide.
+			j.refused = errMoved
+		}
+		j.refuse(j.refused)
+		return
+	}
+	j.record()
+	if j.usesOld {
+		g.cfg.Store.Cache.Get(j.Key) // counts as a use for eviction
+	}
+	if g.cfg.MustPropagate(j.Hash) {
+		j.step = stepPropagate
+	} else {
+		j.end()
+	}
+}
+
+// record gives the item the version with which it was stored, and adds the write to the journal.
+func (j *job) record() {
+	j.item.Version = j.Version
+	j.group.cfg.Store.Log(j.Key, j.Version, false)
+}
+
+// expire ends a job that has timed out, or was cancelled.
+func (j *job) expire() {
+	if j.group.cfg.Context.Err() != nil {
+		j.refuse(errClosed)
+	} else {
+		j.refuse(errExpiredAfter[j.WaitedFor])
+	}
+}
+
+func (j *job) refuse(why error) {
+	j.refused = why
+	j.end()
+}
+
+// end lets this member confirm another owner. A second call does nothing.
 func (j *job) end() {
+	j.step = stepDone
 	j.running.End()
 	j.running = tenure.Running{}
 }
 
-var (
-	errExpired   = &Refusal{Expired, "the request has expired"}
-	errNoWrite   = &Refusal{transport.Unsupported, "no such operation"}
-	errClosed    = &Refusal{NotNow, "the group is closed"}
-	errForgotten = errors.New("it is not known any more whether the write was made")
-)
-
-// errExpiredAfter has the refusal of a write whose time is up, by what it has waited for.
-var errExpiredAfter = [...]*Refusal{
-	keystate.ForNothing:   errExpired,
-	keystate.ForTurn:      {NotNow, "earlier writes of the key take long"},
-	keystate.ForBorrowers: {NotNow, "a member that has a copy of the key does not answer"},
-	keystate.ForHold:      {NotNow, "a removal of many keys is under way"},
+// resultOf returns the outcome of the job, given that of its last step.
+func (j *job) resultOf(item message.Item, err error) message.Result {
+	if j.refused != nil {
+		return message.Result{Err: j.refused}
+	}
+	return message.Result{Item: item, Err: err}
 }
 
-// startedJob is a job of Start.
+// run takes a job to its end on the calling goroutine.
+func (j *job) run(ctx context.Context) message.Result {
+	cfg := &j.group.cfg
+	defer cfg.Store.KeyState.End(&j.Write.Write) // after a panic, later writes still get their turn
+	for {
+		stop, next := j.advance()
+		keystate.Resume(next)
+		switch stop {
+		case asleep:
+			if !cfg.Near.Wait(ctx, &j.Write) {
+				j.expire()
+			}
+		case stepFind:
+			j.find(ctx)
+		case stepPropagate:
+			return j.resultOf(j.propagateWithin(ctx))
+		default:
+			return j.resultOf(j.item, nil)
+		}
+	}
+}
+
+// order runs a job as the owner of its key. It waits up to a time to become that.
+func (g *Group) order(ctx context.Context, j *job, until time.Time) message.Result {
+	if !j.change.Op.IsUpdate() && !j.change.Op.IsPlain() {
+		return message.Result{Err: errNoWrite}
+	}
+	running, err := g.awaitOwnership(ctx, j, until)
+	if err != nil {
+		return message.Result{Err: err}
+	}
+	if (j.remote || readsOld(&j.change)) && isOver(ctx) {
+		running.End()
+		return message.Result{Err: errExpired}
+	}
+	j.begin(running)
+	return j.run(ctx)
+}
+
+func (g *Group) awaitOwnership(ctx context.Context, j *job, until time.Time) (tenure.Running, error) {
+	if running, ok := g.cfg.Cluster.TryBegin(j.Hash); ok {
+		return running, nil
+	}
+	if j.remote && isOver(ctx) {
+		return tenure.Running{}, errExpired
+	}
+	ctx, cancel := deadline.With(ctx, until)
+	defer cancel()
+	return g.cfg.Cluster.Begin(ctx, j.Hash, j.change.Op)
+}
+
+// owns reports whether this member owns the keys with hash by its present ring.
+func (g *Group) owns(hash uint64) bool {
+	owner, err := g.cfg.Cluster.Owner(hash)
+	return err == nil && owner.isSelf()
+}
+
+// Serve answers another member's Write, and blocks until it has ended.
+func (g *Group) Serve(ctx context.Context, m *message.Write) message.WriteReply {
+	hash := g.cfg.Store.Hash(m.Key)
+	expires, ok := g.cfg.Node.clock.timeOf(m.Expires, time.Now())
+	if !ok && m.Repeated { // an earlier process at this address may have applied the write
+		return g.replyTo(m, hash, unknown(errForgotten))
+	}
+	if !ok {
+		return g.replyTo(m, hash, message.Result{Err: errExpired})
+	}
+	result := g.answers().once(ctx, requestID{m.ID, hash}, m.Expires, m.Repeated, func() message.Result {
+		ctx, cancel := deadline.With(ctx, expires)
+		defer cancel()
+		return g.orderRemote(ctx, hash, m).ForReply(m.Op)
+	})
+	return g.replyTo(m, hash, result)
+}
+
+// orderRemote orders another member's write. ctx ends when the writer may have given up.
+func (g *Group) orderRemote(ctx context.Context, hash uint64, m *message.Write) message.Result {
+	expires, _ := ctx.Deadline()
+	j := new(job)
+	j.initRemote(g, hash, m, expires)
+	if expires.IsZero() {
+		expires = time.Now().Add(maxValidity)
+	}
+	return g.order(ctx, j, expires)
+}
+
+// answers returns the answers to Writes, with memory in proportion to this group.
+func (g *Group) answers() *answers {
+	all := &g.cfg.Node.orders
+	all.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
+	return all
+}
+
+// replyTo adds to an answer what differs each time that it is sent.
+func (g *Group) replyTo(m *message.Write, hash uint64, result message.Result) message.WriteReply {
+	reply := message.WriteReply{Result: result, Clock: g.cfg.Node.clock.now()}
+	if result.Err == nil {
+		reply.Receipt = uint64(g.cfg.Copies.LendValue(m.Borrow, hash, m.Key, result.Version))
+	}
+	return reply
+}
+
+// ServeUpdate answers an update of a client, or of a member of an earlier release. It calls update
+// once for each ID.
+func (g *Group) ServeUpdate(ctx context.Context, m *message.Update, update func() message.Result) message.Result {
+	id := requestID{m.ID, g.cfg.Store.Hash(m.Key)}
+	return g.cfg.Node.updates.once(ctx, id, m.Stamp, true, func() message.Result { return update().ForReply(m.Op) })
+}
+
+// OrderHere orders an update that a member of an earlier release has sent.
+func (g *Group) OrderHere(ctx context.Context, m *message.Update) message.Result {
+	return g.orderRemote(ctx, g.cfg.Store.Hash(m.Key), &message.Write{Key: m.Key, Change: m.Change})
+}
+
+// startedJob is a job without a goroutine of its own.
 type startedJob struct {
 	job
-	group   *Group
-	order   *transport.Request
+	request message.Write
 	replier transport.Replier
-	item    Item
-	answer  *answer // nil once it is complete
-	reply   transport.Response
-	stop    atomic.Pointer[context.CancelFunc] // nil unless serve has begun
+	answer  *answer                            // for a repeated request; nil once it is complete
+	stop    atomic.Pointer[context.CancelFunc] // nil unless a worker runs the job
 }
 
-// Start is Serve for transport.OrderHandler. It takes the first request for a write, if this member
-// may order it at once.
-func (g *Group) Start(r *transport.Request, replier transport.Replier) bool {
-	c, n, hash := r.Change, g.cfg.Node, g.cfg.Store.Hash(r.Key)
-	expires, ok := n.clock.timeOf(c.Expires, r.At)
-	if op := Op(c.Op); !ok || c.Repeated || !op.IsPlain() && !op.IsUpdate() {
+// Start is Serve for the goroutine that reads a connection, and never blocks. It returns false, and
+// has done nothing, if the Write is a repetition or if this member may not order it at once.
+func (g *Group) Start(m *message.Write, replier transport.Replier) bool {
+	hash := g.cfg.Store.Hash(m.Key)
+	expires, ok := g.cfg.Node.clock.timeOf(m.Expires, m.At)
+	if !ok || m.Repeated || (!m.Op.IsPlain() && !m.Op.IsUpdate()) {
 		return false
 	}
 	running, ok := g.cfg.Cluster.TryBegin(hash)
 	if !ok {
 		return false
 	}
-	n.orders.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
-	first, known := n.orders.begin(requestID{c.ID, hash}, c.Expires, false)
-	if first == nil || known { // its repetition has come first
+	first, known := g.answers().begin(requestID{m.ID, hash}, m.Expires, false)
+	if first == nil || known { // its repetition has arrived first
 		running.End()
 		return false
 	}
-	s := &startedJob{group: g, order: r, replier: replier, answer: first}
+	s := &startedJob{request: *m, replier: replier, answer: first}
+	s.initRemote(g, hash, m, expires)
+	s.Resumer = s
 	defer s.endAfterPanic()
 	replier.OnCancel(s)
-	s.set(hash, r, expires)
-	g.replaceRemoval(&s.job)
-	s.running, s.Resumer = running, s
-	if readsOld(c) {
-		s.Action = keystate.Read
-	} else {
-		s.item, _ = decide(s.change, Item{}, false)
-		if err := g.prepare(&s.job, &s.item); err != nil {
-			s.finish(Item{}, err)
-			return true
-		}
-	}
+	s.begin(running)
 	keystate.Resume(s.Resume())
 	return true
 }
 
-// Resume implements keystate.Resumer. It makes the write, unless that has to wait.
+// Resume implements keystate.Resumer.
 func (s *startedJob) Resume() (next *keystate.Write) {
 	defer s.endAfterPanic()
-	g := s.group
-	progress := g.cfg.Near.Advance(&s.Write)
-	switch isRead := progress == keystate.Done && s.Action == keystate.Read; {
-	case progress == keystate.Waits:
-		return nil
-	case isRead && s.decide():
-		return s.Resume()
-	case isRead, progress == keystate.Changed:
-		if !g.cfg.Node.workers.Go(s.serve) {
-			s.serve() // the node is closed, so this does not wait
+	stop, next := s.advance()
+	switch stop {
+	case asleep:
+	case stepDone:
+		s.reply(s.resultOf(s.item, nil))
+	default:
+		s.Resumer = nil
+		if !s.group.cfg.Node.workers.Go(s.runOnWorker) {
+			s.runOnWorker() // the node is closed, so this does not block
 		}
-		return nil
-	}
-	err := g.settle(&s.job, progress, &s.item)
-	next = g.cfg.Store.KeyState.Leave(&s.Write.Write)
-	switch {
-	case err != nil:
-		s.finish(Item{}, err)
-	case !g.cfg.MustTell(s.Hash):
-		s.finish(s.item, nil)
-	case !g.cfg.Node.workers.Go(s.spread):
-		s.spread() // the node is closed, so this does not wait
 	}
 	return next
 }
 
-// decide prepares an update that has its key's turn. It returns false if the update is refused, or
-// if other members may know the key better.
-func (s *startedJob) decide() bool {
-	g := s.group
-	old, found, sure := g.cfg.Held(s.Hash, s.Key)
-	if !sure {
-		return false
-	}
-	item, refused := decide(s.change, old, found)
-	s.item = item
-	if refused != nil || g.prepare(&s.job, &s.item) != nil {
-		return false
-	}
-	if found {
-		g.cfg.Store.Cache.Get(s.Key) // see applyInTurn
-	}
-	return true
-}
-
-// serve makes an update on a goroutine, which may wait. The update keeps its turn.
-func (s *startedJob) serve() {
+func (s *startedJob) runOnWorker() {
 	defer s.endAfterPanic()
 	ctx, cancel := deadline.With(s.group.cfg.Context, s.Expires)
 	defer cancel()
 	s.stop.Store(&cancel)
-	if s.HasExpired() { // Cancel has come first
+	if s.HasExpired() { // Cancel may have missed s.stop
 		cancel()
 	}
-	s.Resumer = nil
-	s.finish(s.group.applyAndSpread(ctx, &s.job))
+	s.reply(s.run(ctx))
 }
 
 // Cancel implements transport.Canceler.
@@ -181,223 +426,28 @@ func (s *startedJob) Cancel() {
 	}
 }
 
-func (s *startedJob) spread() {
-	defer s.endAfterPanic()
-	s.finish(s.group.spread(s.group.cfg.Context, &s.job, s.item))
+func (s *startedJob) reply(result message.Result) {
+	result = result.ForReply(s.request.Op)
+	s.keepAnswer(result)
+	reply := s.group.replyTo(&s.request, s.Hash, result)
+	s.replier.Reply(reply.Encode())
 }
 
-func (s *startedJob) finish(item Item, err error) {
-	s.reply = Reply(s.order.Change, item, err)
-	s.endWith(s.reply)
-	s.group.complete(s.order, s.Hash, &s.reply)
-	s.replier.Reply(s.reply)
-}
-
-// endWith ends the job, and keeps its answer for a repetition. A second call does nothing.
-func (s *startedJob) endWith(resp transport.Response) {
-	s.end()
+// keepAnswer keeps the job's result for a repeated request. A second call does nothing.
+func (s *startedJob) keepAnswer(result message.Result) {
 	if s.answer != nil {
-		s.group.cfg.Node.orders.end(requestID{s.change.ID, s.Hash}, s.answer, resp)
+		s.group.cfg.Node.orders.end(requestID{s.request.ID, s.Hash}, s.answer, result)
 		s.answer = nil
 	}
 }
 
-// endAfterPanic is deferred by each step. The goroutine of a step may be that of a timer or of
+// endAfterPanic is deferred wherever the job is entered. The goroutine may be that of a timer or of
 // another write, and the writes behind this one must get their turn.
 func (s *startedJob) endAfterPanic() {
 	if cause := recover(); cause != nil {
-		s.endWith(panicked)
+		s.end()
+		s.keepAnswer(panicked)
 		s.replier.Panicked(cause)
 		s.group.cfg.Store.KeyState.End(&s.Write.Write)
 	}
-}
-
-// complete adds to an answer what differs each time that it is sent.
-func (g *Group) complete(r *transport.Request, hash uint64, resp *transport.Response) {
-	resp.Clock = g.cfg.Node.clock.now()
-	g.cfg.Copies.LendValue(r, hash, r.Key, resp)
-}
-
-// Serve answers another member's Order for a write.
-func (g *Group) Serve(ctx context.Context, r *transport.Request) (resp transport.Response) {
-	c, n, hash := r.Change, g.cfg.Node, g.cfg.Store.Hash(r.Key)
-	defer g.complete(r, hash, &resp)
-	switch expires, ok := n.clock.timeOf(c.Expires, time.Now()); {
-	case Op(c.Op) == AskClock:
-		return transport.Response{}
-	case ok:
-		n.orders.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
-		return n.orders.once(ctx, requestID{c.ID, hash}, c.Expires, c.Repeated, func() transport.Response {
-			ctx, cancel := deadline.With(ctx, expires)
-			defer cancel()
-			item, err := g.orderFor(ctx, hash, r)
-			return Reply(c, item, err)
-		})
-	case c.Repeated: // an earlier process at this address may have made the write
-		return unknown(errForgotten)
-	}
-	return Reply(c, Item{}, errExpired)
-}
-
-// ServeUpdate answers a request for an update that does not expire: that of a client, or of a
-// member of an earlier release. It calls update once for each ID.
-func (g *Group) ServeUpdate(ctx context.Context, r *transport.Request, update func() transport.Response) transport.Response {
-	return g.cfg.Node.updates.once(ctx, requestID{r.Change.ID, g.cfg.Store.Hash(r.Key)}, r.Sent, true, update)
-}
-
-// OrderHere orders a change that a member of an earlier release has sent. It fails like Write.
-func (g *Group) OrderHere(ctx context.Context, key string, c *transport.Change) (Item, error) {
-	return g.orderFor(ctx, g.cfg.Store.Hash(key), &transport.Request{Key: key, Change: c})
-}
-
-// orderFor makes another member's write. ctx ends when the writer may have given up.
-func (g *Group) orderFor(ctx context.Context, hash uint64, r *transport.Request) (Item, error) {
-	expires, _ := ctx.Deadline()
-	j := new(job)
-	j.set(hash, r, expires)
-	return g.order(ctx, ctx, j)
-}
-
-// orderOwn makes a write of this member. Its patience limits only the wait for Cluster.Begin.
-func (g *Group) orderOwn(ctx context.Context, w *write) (Item, error) {
-	waiting, cancel := deadline.With(ctx, w.until)
-	defer cancel()
-	return g.order(ctx, waiting, newJob(w.hash, w.key, w.change))
-}
-
-// order makes a write as the owner of its key. It waits to become that until waiting ends.
-func (g *Group) order(ctx, waiting context.Context, j *job) (item Item, err error) {
-	op := Op(j.change.Op)
-	switch {
-	case !op.IsUpdate() && !op.IsPlain():
-		return Item{}, errNoWrite
-	case j.remote && isOver(ctx):
-		return Item{}, errExpired
-	}
-	if j.running, err = g.cfg.Cluster.Begin(waiting, j.Hash, op); err != nil {
-		return Item{}, err
-	}
-	g.replaceRemoval(j)
-	return g.applyAndSpread(ctx, j)
-}
-
-// applyAndSpread applies a write here, and then tells the other members. The key is free meanwhile:
-// members tell its writes apart by their versions.
-func (g *Group) applyAndSpread(ctx context.Context, j *job) (Item, error) {
-	item, refused := g.applyInTurn(ctx, j)
-	if item.Version == 0 {
-		j.end()
-		return Item{}, refused
-	}
-	item, err := g.spreadWithin(ctx, j, item)
-	if refused != nil {
-		return Item{}, refused
-	}
-	return item, err
-}
-
-// applyInTurn applies a write after the earlier ones of its key. If the item has no version,
-// nothing was applied.
-//
-// A Delete of a missing key is refused, but applied as well. A load may be under way, or a replica
-// may still hold what this member has evicted.
-func (g *Group) applyInTurn(ctx context.Context, j *job) (Item, error) {
-	defer g.cfg.Store.KeyState.End(&j.Write.Write)
-	for {
-		old, found, err := g.readOld(ctx, j)
-		if err != nil {
-			return Item{}, err
-		}
-		item, refused := decide(j.change, old, found)
-		writes := refused == nil || !found && Op(j.change.Op) == Delete && j.change.CAS == 0
-		switch err := g.apply(ctx, j, &item, writes); {
-		case errors.Is(err, errChanged): // copies, purges and writes of older members do not wait for their turn
-		case err != nil:
-			return Item{}, err
-		case !writes && !g.owns(j.Hash):
-			// The next owner serves each write as soon as it is told. It may still lack the write
-			// that a refusal would reveal, so it must decide.
-			return Item{}, &Refusal{NotOwner, "the key has got another owner"}
-		default:
-			if found && refused == nil {
-				g.cfg.Store.Cache.Get(j.Key) // a change that builds on the value is a use of it
-			}
-			return item, refused
-		}
-	}
-}
-
-// readOld takes the key's turn and returns its item, if the write depends on that.
-func (g *Group) readOld(ctx context.Context, j *job) (old Item, found bool, err error) {
-	if !readsOld(j.change) {
-		return old, false, nil
-	}
-	j.Action = keystate.Read
-	if g.cfg.Near.Await(ctx, &j.Write) != keystate.Done {
-		return old, false, errExpiredAfter[j.WaitedFor]
-	}
-	old, found = g.cfg.Newest(ctx, j.Hash, j.Key)
-	if isOver(ctx) {
-		err = errExpired // it may not have asked all who hold the key
-	}
-	return old, found, err
-}
-
-// owns reports whether this member owns the keys with hash by its present ring.
-func (g *Group) owns(hash uint64) bool {
-	owner, err := g.cfg.Cluster.Owner(hash)
-	return err == nil && owner.Do == nil
-}
-
-// errChanged means that a key is no longer as a write has read it.
-var errChanged = errors.New("the key has changed")
-
-// apply stores an item and sets its version. If writes is false, it only checks that the key is
-// still as it was read.
-func (g *Group) apply(ctx context.Context, j *job, item *Item, writes bool) error {
-	j.Action = keystate.Check
-	if writes {
-		if err := g.prepare(j, item); err != nil {
-			return err
-		}
-	}
-	if j.remote && isOver(ctx) {
-		return errExpired
-	}
-	return g.settle(j, g.cfg.Near.Await(ctx, &j.Write), item)
-}
-
-// prepare tells a job what the store keeps of an item.
-func (g *Group) prepare(j *job, item *Item) (err error) {
-	j.Action, j.Version = keystate.Remove, item.Version
-	if !Op(j.change.Op).Removes() {
-		j.Action = keystate.Store
-		j.Entry, err = g.cfg.Store.entry(j.Hash, new(g.request(j, item)))
-	}
-	return err
-}
-
-// settle logs a write that was made, and gives its item the version. Otherwise it says why not.
-func (g *Group) settle(j *job, progress keystate.Progress, item *Item) error {
-	switch {
-	case progress == keystate.Changed:
-		return errChanged
-	case progress == keystate.Expired && g.cfg.Context.Err() != nil:
-		return errClosed
-	case progress == keystate.Expired:
-		return errExpiredAfter[j.WaitedFor]
-	case j.Action != keystate.Check:
-		item.Version = j.Version
-		g.cfg.Store.Log(j.Key, j.Version, false)
-	}
-	return nil
-}
-
-// request returns the write that other members get for an item.
-func (g *Group) request(j *job, item *Item) transport.Request {
-	r := transport.Request{Op: transport.Remove, Group: g.cfg.Name, Key: j.Key, Version: item.Version, Peer: true}
-	if !Op(j.change.Op).Removes() {
-		r.Op, r.Value, r.TTL, r.Flags, r.Touched = transport.Set, item.Data, item.TTL, item.Flags, item.Touched
-	}
-	return r
 }

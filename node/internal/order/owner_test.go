@@ -6,11 +6,12 @@ import (
 	"runtime"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -18,7 +19,7 @@ func TestConcurrentWritesOfAKeyTakeTurnsAndDoNotWaitForEachOthersBroadcasts(t *t
 	synctest.Test(t, func(t *testing.T) {
 		const writes = 100
 		writer, owner := pair(t)
-		owner.tell = func(r transport.Request) uint64 { time.Sleep(time.Second); return r.Version }
+		owner.tell = func(r message.Propagation) uint64 { time.Sleep(time.Second); return r.Version }
 		var returned sync.Map
 		var all sync.WaitGroup
 		began := time.Now()
@@ -53,7 +54,7 @@ func TestTheAnswersForASmallGroupTakeLittleMemory(t *testing.T) {
 		}
 		before := liveHeap()
 		for range 8000 {
-			writer.must(t, transport.Change{Op: uint8(order.Remove)})
+			writer.must(t, message.Change{Op: message.Remove})
 			owner.set(func() { owner.told = nil })
 		}
 		time.Sleep(patience) // until the timers of the writes are gone
@@ -71,13 +72,13 @@ func TestATouchKeepsTheCASNumberAndGetsAHigherVersion(t *testing.T) {
 		last := first
 		for range 3 {
 			time.Sleep(time.Minute)
-			touched := writer.must(t, transport.Change{Op: uint8(order.Touch), TTL: time.Hour})
+			touched := writer.must(t, message.Change{Op: message.Touch, TTL: time.Hour})
 			if touched.CAS() != first.CAS() || touched.Version <= last.Version || touched.TTL != time.Hour {
 				t.Errorf("%+v became %+v", last, touched)
 			}
 			last = touched
 		}
-		swapped := writer.must(t, transport.Change{Op: uint8(order.Put), Data: []byte("new"), CAS: first.CAS()})
+		swapped := writer.must(t, message.Change{Op: message.Put, Data: []byte("new"), CAS: first.CAS()})
 		if owner.holds(t, "new"); swapped.CAS() <= last.Version {
 			t.Errorf("%+v became %+v", last, swapped)
 		}
@@ -87,8 +88,8 @@ func TestATouchKeepsTheCASNumberAndGetsAHigherVersion(t *testing.T) {
 func TestADeleteOfAMissingKeyIsToldToTheOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner := newMember(t, "owner")
-		_, err := owner.Write(t.Context(), key, &transport.Change{Op: uint8(order.Delete)}, patience)
-		if refused, ok := errors.AsType[*order.Refusal](err); !ok || refused.Code != transport.NotFound || len(owner.told) != 1 {
+		_, err := owner.write(t.Context(), key, &message.Change{Op: message.Delete})
+		if refused, ok := errors.AsType[*message.Refusal](err); !ok || refused.Code != transport.NotFound || len(owner.told) != 1 {
 			t.Errorf("%d writes are told, and the error is %v", len(owner.told), err)
 		}
 	})
@@ -97,11 +98,11 @@ func TestADeleteOfAMissingKeyIsToldToTheOthers(t *testing.T) {
 func TestAWriteIsToldToAllThoughItsCallerHasGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, told := newMember(t, "owner"), make(chan string)
-		owner.tell = func(r transport.Request) uint64 { time.Sleep(time.Second); told <- string(r.Value); return r.Version }
+		owner.tell = func(r message.Propagation) uint64 { time.Sleep(time.Second); told <- string(r.Data); return r.Version }
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		c := set("value")
-		if item, err := owner.Write(ctx, key, &c, patience); !errors.Is(err, context.DeadlineExceeded) || item.Version == 0 {
+		if item, err := owner.write(ctx, key, &c); !errors.Is(err, context.DeadlineExceeded) || item.Version == 0 {
 			t.Errorf("got %+v, %v", item, err)
 		}
 		copy(c.Data, "XXXXX") // the caller reuses its buffer
@@ -114,7 +115,7 @@ func TestAWriteIsToldToAllThoughItsCallerHasGivenUp(t *testing.T) {
 // Another member has loaded the key, and its clock is a minute ahead.
 func TestAVersionIsRaisedOnlyIfThatReplacesNoLaterWrite(t *testing.T) {
 	for name, test := range map[string]struct {
-		change    transport.Change
+		change    message.Change
 		meanwhile func(t *testing.T, owner *member)
 		raised    bool
 		fails     bool
@@ -123,20 +124,20 @@ func TestAVersionIsRaisedOnlyIfThatReplacesNoLaterWrite(t *testing.T) {
 		"nothing happens":     {set("v"), func(*testing.T, *member) {}, true, false, "v"},
 		"the key is written":  {set("v"), func(t *testing.T, m *member) { m.must(t, set("later")) }, false, false, "later"},
 		"the request expires": {set("v"), func(*testing.T, *member) { time.Sleep(5 * time.Second) }, false, true, "v"},
-		"it is a touch":       {transport.Change{Op: uint8(order.Touch)}, func(*testing.T, *member) {}, false, false, "old"},
+		"it is a touch":       {message.Change{Op: message.Touch}, func(*testing.T, *member) {}, false, false, "old"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				writer, owner := pair(t)
 				writer.must(t, set("old"))
 				ahead := uint64(time.Now().Add(time.Minute).UnixNano())
-				owner.tell = func(transport.Request) uint64 {
+				owner.tell = func(message.Propagation) uint64 {
 					owner.tell = nil
 					test.meanwhile(t, owner)
 					owner.store.Clock.Observe(ahead)
 					return ahead
 				}
-				item, err := writer.Write(t.Context(), key, &test.change, patience)
+				item, err := writer.write(t.Context(), key, &test.change)
 				if owner.holds(t, test.holds); item.Version > ahead != test.raised || (err != nil) != test.fails {
 					t.Errorf("got %+v, %v", item, err)
 				}
@@ -196,18 +197,19 @@ func TestWritesThatWaitTakeNoGoroutineAndKeepTheirOrder(t *testing.T) {
 		wait time.Duration
 		want transport.Code
 		held string
-	}{"released": {time.Second, transport.OK, "99"}, "expired": {3 * time.Second, order.NotNow, ""}} {
+	}{"released": {time.Second, transport.OK, "99"}, "expired": {3 * time.Second, message.NotNow, ""}} {
 		synctest.Test(t, func(t *testing.T) {
 			const writes = 100
 			owner, answers := newMember(t, "owner"), make(replies, writes)
 			owner.mustTell = func() bool { return false } // else workers answer, in any order
-			clock := owner.Serve(t.Context(), &transport.Request{Change: &transport.Change{Op: uint8(order.AskClock)}}).Clock
+			clock := owner.node.Clock()
 			owner.store.KeyState.Hold("", 1)
 			goroutines := runtime.NumGoroutine()
 			for i := range writes {
-				op := []order.Op{order.Set, order.Put}[i%2]
-				c := &transport.Change{Op: uint8(op), ID: order.NewID(), Data: []byte(strconv.Itoa(i)), Expires: clock + uint64(2*time.Second)}
-				if !owner.Start(&transport.Request{Key: key, Change: c, At: time.Now()}, answers) {
+				op := []message.Op{message.Set, message.Put}[i%2]
+				c := message.Change{Op: op, Data: []byte(strconv.Itoa(i))}
+				request := message.Write{Key: key, Change: c, At: time.Now(), ID: message.NewID(), Expires: clock + uint64(2*time.Second)}
+				if !owner.Start(&request, answers) {
 					t.Fatalf("%s: write %d needs Serve", name, i)
 				}
 			}
@@ -235,12 +237,13 @@ func TestUpdatesThatWaitBuildOnEachOtherInTheirOrder(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			owner, answers := newMember(t, "owner"), make(replies, 6)
 			owner.mustTell = func() bool { return false }
-			clock := owner.Serve(t.Context(), &transport.Request{Change: &transport.Change{Op: uint8(order.AskClock)}}).Clock
+			clock := owner.node.Clock()
 			owner.store.KeyState.Hold("", 1)
 			goroutines := runtime.NumGoroutine()
-			for i, op := range []order.Op{order.Add, order.Append, order.Add, order.Prepend, order.Add, order.Append} {
-				c := &transport.Change{Op: uint8(op), ID: order.NewID(), Data: []byte(strconv.Itoa(i)), Flags: flags, Expires: clock + uint64(time.Minute)}
-				if !owner.Start(&transport.Request{Key: key, Change: c, At: time.Now()}, answers) {
+			for i, op := range []message.Op{message.Add, message.Append, message.Add, message.Prepend, message.Add, message.Append} {
+				c := message.Change{Op: op, Data: []byte(strconv.Itoa(i)), Flags: flags}
+				request := message.Write{Key: key, Change: c, At: time.Now(), ID: message.NewID(), Expires: clock + uint64(time.Minute)}
+				if !owner.Start(&request, answers) {
 					t.Fatalf("update %d needs Serve", i)
 				}
 			}
@@ -264,7 +267,7 @@ func TestUpdatesThatWaitBuildOnEachOtherInTheirOrder(t *testing.T) {
 type open struct {
 	replies
 	transport.Canceler
-	request *transport.Request
+	request *message.Write
 }
 
 func (o *open) OnCancel(c transport.Canceler) { o.Canceler = c }
@@ -274,11 +277,11 @@ func (m *member) start(t *testing.T, value string) *open {
 	return m.startChange(t, set(value))
 }
 
-func (m *member) startChange(t *testing.T, c transport.Change) *open {
+func (m *member) startChange(t *testing.T, c message.Change) *open {
 	t.Helper()
-	clock := m.Serve(t.Context(), &transport.Request{Change: &transport.Change{Op: uint8(order.AskClock)}}).Clock
-	c.ID, c.Expires = order.NewID(), clock+uint64(time.Minute)
-	o := &open{replies: make(replies, 1), request: &transport.Request{Key: key, Change: &c, At: time.Now()}}
+	clock := m.node.Clock()
+	request := &message.Write{Key: key, Change: c, At: time.Now(), ID: message.NewID(), Expires: clock + uint64(time.Minute)}
+	o := &open{replies: make(replies, 1), request: request}
 	if !m.Start(o.request, o) {
 		t.Fatal("the write needs Serve")
 	}
@@ -292,8 +295,8 @@ func TestAWriteThatWaitsEndsWhenItIsCancelled(t *testing.T) {
 		held, kept, inLine := owner.start(t, "held"), owner.start(t, "kept"), owner.start(t, "in line")
 		for _, o := range []*open{inLine, held} {
 			o.Cancel()
-			if got := <-o.replies; got.Code != order.NotNow || time.Since(began) > 0 {
-				t.Errorf("%s: %s after %v", o.request.Change.Data, got.Code, time.Since(began))
+			if got := <-o.replies; got.Code != message.NotNow || time.Since(began) > 0 {
+				t.Errorf("%s: %s after %v", o.request.Data, got.Code, time.Since(began))
 			}
 		}
 		owner.store.KeyState.Release("", 1)
@@ -306,8 +309,8 @@ func TestAWriteThatWaitsEndsWhenItIsCancelled(t *testing.T) {
 func TestACancelledUpdateWaitsForNoOtherMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, began := newMember(t, "owner"), time.Now()
-		<-owner.startChange(t, transport.Change{Op: uint8(order.Put), Data: []byte("kept"), Flags: unsure}).replies
-		o := owner.startChange(t, transport.Change{Op: uint8(order.Append), Data: []byte("!")})
+		<-owner.startChange(t, message.Change{Op: message.Put, Data: []byte("kept"), Flags: unsure}).replies
+		o := owner.startChange(t, message.Change{Op: message.Append, Data: []byte("!")})
 		synctest.Wait()
 		o.Cancel()
 		if got := <-o.replies; got.Code == transport.OK || time.Since(began) > 0 {
@@ -320,7 +323,7 @@ func TestACancelledUpdateWaitsForNoOtherMember(t *testing.T) {
 func TestTheVersionOfACancelledWriteIsNotRaised(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, ahead := newMember(t, "owner"), uint64(time.Now().Add(time.Minute).UnixNano())
-		owner.tell = func(transport.Request) uint64 {
+		owner.tell = func(message.Propagation) uint64 {
 			time.Sleep(time.Second)
 			owner.store.Clock.Observe(ahead)
 			return ahead
@@ -345,21 +348,28 @@ func TestAPanicInAResumedWriteEndsOnlyThatWrite(t *testing.T) {
 				if item, _ := owner.item(key); string(item.Data) == "panics when it is resumed" {
 					panic("a bug")
 				}
-				return true
+				return value != "panics in its reply" // so that the replies keep their order
 			}
-			owner.tell = func(r transport.Request) uint64 {
-				if string(r.Value) == "panics when it is told" {
+			owner.tell = func(r message.Propagation) uint64 {
+				if string(r.Data) == "panics when it is told" {
 					panic("a bug")
 				}
 				return r.Version
+			}
+			var panicked atomic.Bool
+			owner.lend = func() {
+				if value == "panics in its reply" && !panicked.Swap(true) {
+					panic("a bug")
+				}
 			}
 			owner.store.KeyState.Hold("", 1) // its end resumes the writes on the goroutine of a timer
 			first, next := owner.start(t, value), owner.start(t, "next")
 			if a, b := <-first.replies, <-next.replies; a.Code != transport.Internal || b.Code != transport.OK {
 				t.Errorf("%s: %s, and %s for the next write", value, a.Code, b.Code)
 			}
-			first.request.Change.Repeated = true
-			if got := owner.Serve(t.Context(), first.request); got.Code != kept {
+			first.request.Repeated = true
+			reply := owner.Serve(t.Context(), first.request)
+			if got := reply.Encode(); got.Code != kept {
 				t.Errorf("%s: a repetition gets %s, want %s", value, got.Code, kept)
 			}
 			owner.holds(t, "next")

@@ -10,6 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -44,55 +45,69 @@ func (s *Store) Log(key string, version uint64, prefix bool) {
 	}
 }
 
-// entry returns what the Cache keeps of the value of a Set. It fails with a *Refusal.
-func (s *Store) entry(hash uint64, r *transport.Request) (e lru.Entry, _ error) {
-	if err := origin.CheckSize("value", len(r.Value), s.MaxValueBytes); err != nil {
-		s.Refusals.LongValue(r.Key, s.MaxValueBytes)
-		return e, &Refusal{transport.TooLarge, err.Error()}
+// entry returns what the Cache keeps of a value. It fails with a *message.Refusal.
+func (s *Store) entry(hash uint64, key string, value *message.Entry) (lru.Entry, error) {
+	if err := origin.CheckSize("value", len(value.Data), s.MaxValueBytes); err != nil {
+		s.Refusals.LongValue(key, s.MaxValueBytes)
+		return lru.Entry{}, &message.Refusal{Code: transport.TooLarge, Text: err.Error()}
 	}
-	s.Sizes.Note(hash, len(r.Value))
-	e = lru.Entry{Value: r.Value, Version: cmp.Or(r.Version, hlc.NextWrite(0))} // or the one that is issued
-	life, ok := s.Expiry.Receive(expiry.Sent{TTL: r.TTL, Flags: r.Flags, Touched: r.Touched, Life: r.Life, Stale: r.Stale}, e.Version)
+	s.Sizes.Note(hash, len(value.Data))
+
+	// Until a version is issued, any version of a write gives the entry the right layout.
+	e := lru.Entry{Value: value.Data, Version: cmp.Or(value.Version, hlc.NextWrite(0))}
+	life, ok := s.Expiry.Receive(value.Sent, e.Version)
 	if !ok || !s.Expiry.Apply(life, &e) {
-		return e, &Refusal{transport.BadRequest, "the life of the value is invalid or over"}
+		return e, &message.Refusal{Code: transport.BadRequest, Text: "the value has expired, or its TTL is invalid"}
 	}
-	if !s.Cache.Fits(r.Key, e) {
-		s.Refusals.NoRoom(r.Key, len(r.Value), s.Cache.MaxBytes())
-		text := fmt.Sprintf("%v: a value of %d bytes does not fit in %s, which is %d", origin.ErrTooLarge, len(r.Value), s.MaxBytesName, s.Cache.MaxBytes())
-		return e, &Refusal{transport.TooLarge, text}
+	if !s.Cache.Fits(key, e) {
+		s.Refusals.NoRoom(key, len(value.Data), s.Cache.MaxBytes())
+		text := fmt.Sprintf("%v: a value of %d bytes does not fit in %s, which is %d",
+			origin.ErrTooLarge, len(value.Data), s.MaxBytesName, s.Cache.MaxBytes())
+		return e, &message.Refusal{Code: transport.TooLarge, Text: text}
 	}
-	// It would push out fresh values. These are worth more, unless the origin is down.
+
+	// A stale value would evict fresh ones. These are worth more, unless the origin is down.
 	if life.IsStale() && s.Cache.IsShort() && !s.Origin.Fails() {
-		if _, held := s.Cache.Peek(r.Key); !held {
-			return e, &Refusal{transport.NotCached, "no room for a stale value"}
+		if _, held := s.Cache.Peek(key); !held {
+			return e, &message.Refusal{Code: transport.NotCached, Text: "no room for a stale value"}
 		}
 	}
 	return e, nil
 }
 
-// ErrSuperseded means that a member knows something as new of a key already.
-var ErrSuperseded = &Refusal{transport.Superseded, "something as new is known of the key"}
+// Put stores a value that has a version, without a record in the journal. It fails with
+// message.ErrSuperseded if the member knows something as new of the key.
+func (s *Store) Put(hash uint64, key string, value *message.Entry) error {
+	e, err := s.entry(hash, key, value)
+	if err != nil {
+		return err
+	}
+	e.Version = value.Version
+	if !s.KeyState.PutIfNewer(hash, key, e) {
+		return message.ErrSuperseded
+	}
+	return nil
+}
 
-// Set stores the value of another member's Set, and returns its version. If the Set has none, this
-// member issues one. Otherwise Set fails with ErrSuperseded if the member knows something as new.
-func (s *Store) Set(hash uint64, r *transport.Request) (version uint64, first bool, err error) {
-	e, err := s.entry(hash, r)
+// Set applies another member's write of a value, and returns its version. If the write has none,
+// this member issues one. Otherwise Set fails like Put.
+func (s *Store) Set(hash uint64, w *message.Propagation) (version uint64, first bool, err error) {
+	if w.Version != 0 {
+		if err := s.Put(hash, w.Key, &w.Entry); err != nil {
+			return 0, false, err
+		}
+		if w.FromOwner {
+			s.Log(w.Key, w.Version, false)
+		}
+		return w.Version, true, nil
+	}
+	e, err := s.entry(hash, w.Key, &w.Entry)
 	if err != nil {
 		return 0, false, err
 	}
-	if r.Version == 0 {
-		version, first = s.KeyState.Set(hash, r.Key, e)
-		s.Log(r.Key, version, false)
-		return version, first, nil
-	}
-	e.Version = r.Version
-	if !s.KeyState.PutIfNewer(hash, r.Key, e) {
-		return 0, false, ErrSuperseded
-	}
-	if r.Sent > 0 { // else it is a copy of an earlier write
-		s.Log(r.Key, r.Version, false)
-	}
-	return r.Version, true, nil
+	version, first = s.KeyState.Set(hash, w.Key, e)
+	s.Log(w.Key, version, false)
+	return version, first, nil
 }
 
 // Remove forgets a key because of a write with a version, unless this member owns a value as new. A
@@ -101,7 +116,9 @@ func (s *Store) Set(hash uint64, r *transport.Request) (version uint64, first bo
 // one.
 func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 	issued, first := s.KeyState.Invalidate(hash, key, version, func(version uint64) {
-		if held, ok := s.Cache.Peek(key); !ok || held.Version < version || held.Version == version && held.Kind == lru.Hot {
+		held, ok := s.Cache.Peek(key)
+		isConcurrentCopy := held.Version == version && held.Kind == lru.Hot
+		if !ok || held.Version < version || isConcurrentCopy {
 			s.Cache.Remove(key)
 		}
 	})

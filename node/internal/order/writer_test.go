@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -48,7 +48,7 @@ func TestARepeatedSetDoesNotReplaceALaterWriteEvenIfTheKeyHasMoved(t *testing.T)
 		writer, owner := pair(t)
 		writer.link = losing(true, io.EOF, func() {
 			owner.must(t, set("later"))
-			owner.refuse = &order.Refusal{Code: order.NotOwner}
+			owner.refuse = &message.Refusal{Code: message.NotOwner}
 		})
 		writer.must(t, set("first"))
 		owner.holds(t, "later")
@@ -59,7 +59,7 @@ func TestARequestKeepsItsRefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		next := newMember(t, "next")
-		owner.refuse = &order.Refusal{Code: order.NotOwner}
+		owner.refuse = &message.Refusal{Code: message.NotOwner}
 		var again func() transport.Response
 		writer.link = func(_ context.Context, _ *transport.Request, deliver func() transport.Response) (transport.Response, error) {
 			again, writer.owner, writer.link = deliver, next, direct
@@ -91,7 +91,7 @@ func TestAWriteGoesToTheNextOwnerOnlyIfTheFirstCannotHaveIt(t *testing.T) {
 					return transport.Response{}, test.err
 				}
 				c := increment()
-				item, err := writer.Write(t.Context(), key, &c, patience)
+				item, err := writer.write(t.Context(), key, &c)
 				if next.holds(t, test.want); isUnknown(item, err) != (test.want == "") {
 					t.Errorf("got %+v, %v", item, err)
 				}
@@ -117,7 +117,7 @@ func TestARequestThatArrivesAfterItsDeadlineIsNotApplied(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		c := set("given up")
-		if _, err := writer.Write(ctx, key, &c, patience); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := writer.write(ctx, key, &c); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v", err)
 		}
 		owner.must(t, set("later"))
@@ -145,13 +145,13 @@ func TestAWriteThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
 		other.owner = owner
 		writer.link = losing(true, io.EOF, func() {
 			for range 20_000 {
-				if _, err := other.Write(t.Context(), "other", &transport.Change{Op: uint8(order.Remove)}, patience); err != nil {
+				if _, err := other.write(t.Context(), "other", &message.Change{Op: message.Remove}); err != nil {
 					t.Fatal(err)
 				}
 			}
 		})
 		c := increment()
-		if item, err := writer.Write(t.Context(), key, &c, patience); !isUnknown(item, err) {
+		if item, err := writer.write(t.Context(), key, &c); !isUnknown(item, err) {
 			t.Errorf("got %+v, %v", item, err)
 		}
 		owner.holds(t, "1")
@@ -163,15 +163,15 @@ func TestAnotherProcessAtTheOwnersAddressDoesNotMakeARepeatedWrite(t *testing.T)
 	synctest.Test(t, func(t *testing.T) {
 		writer, _ := pair(t)
 		restarted := newMember(t, "owner")
-		writer.link = func(ctx context.Context, r *transport.Request, deliver func() transport.Response) (transport.Response, error) {
+		writer.link = func(_ context.Context, r *transport.Request, deliver func() transport.Response) (transport.Response, error) {
 			if r.Change.Repeated {
-				return restarted.Serve(ctx, r), nil
+				return restarted.serve(r), nil
 			}
 			deliver()
 			return transport.Response{}, io.EOF
 		}
 		c := increment()
-		if item, err := writer.Write(t.Context(), key, &c, patience); !isUnknown(item, err) {
+		if item, err := writer.write(t.Context(), key, &c); !isUnknown(item, err) {
 			t.Errorf("got %+v, %v", item, err)
 		}
 		restarted.holds(t, "")
@@ -181,10 +181,10 @@ func TestAnotherProcessAtTheOwnersAddressDoesNotMakeARepeatedWrite(t *testing.T)
 func TestAWriterGivesUpIfNobodyOrdersTheKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
-		owner.refuse = &order.Refusal{Code: order.NotNow, Text: "it is joining"}
+		owner.refuse = &message.Refusal{Code: message.NotNow, Text: "it is joining"}
 		c, began := set("v"), time.Now()
-		_, err := writer.Write(t.Context(), key, &c, patience)
-		missed, ok := errors.AsType[*order.UnreachableError](err)
+		_, err := writer.write(t.Context(), key, &c)
+		missed, ok := errors.AsType[*message.UnreachableError](err)
 		if took := time.Since(began); !ok || !slices.Equal(missed.Members, []string{"owner"}) || took.Round(time.Second) != patience {
 			t.Errorf("after %v: %v", took, err)
 		}
@@ -194,10 +194,10 @@ func TestAWriterGivesUpIfNobodyOrdersTheKey(t *testing.T) {
 func TestWithAStaticListTheWriterOrdersASetThatTheOwnerDoesNotTake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
-		writer.static, owner.refuse = true, &order.Refusal{Code: order.NotOwner}
+		writer.static, owner.refuse = true, &message.Refusal{Code: message.NotOwner}
 		writer.must(t, set("1"))
 		c := increment()
-		if _, err := writer.Write(t.Context(), key, &c, patience); err == nil || len(writer.told) != 1 {
+		if _, err := writer.write(t.Context(), key, &c); err == nil || len(writer.told) != 1 {
 			t.Errorf("the writer has told %d writes, and the increment returns %v", len(writer.told), err)
 		}
 		writer.holds(t, "1")
@@ -225,7 +225,7 @@ func TestAnOwnerThatDoesNotKnowOrdersGetsOneAndThenTheOldRequests(t *testing.T) 
 func flood(ctx context.Context, t *testing.T, writer *member) {
 	t.Helper()
 	for range 20_000 {
-		if _, err := writer.Write(ctx, "other", &transport.Change{Op: uint8(order.Remove)}, patience); err != nil {
+		if _, err := writer.write(ctx, "other", &message.Change{Op: message.Remove}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -238,7 +238,7 @@ func TestARepeatedWriteThatExpiresLateHoldsUpNoOtherWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 		writer.link = losing(false, io.EOF, func() {})
-		writer.must(t, transport.Change{Op: uint8(order.Set), Data: make([]byte, 4<<20)})
+		writer.must(t, message.Change{Op: message.Set, Data: make([]byte, 4<<20)})
 		began := time.Now()
 		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -249,7 +249,7 @@ func TestARepeatedWriteThatExpiresLateHoldsUpNoOtherWrite(t *testing.T) {
 		made := 0
 		for range 10 { // one may be in the slot of the large write
 			writer.link = losing(false, io.EOF, func() {})
-			if _, err := writer.Write(t.Context(), key, new(set("small")), patience); err == nil {
+			if _, err := writer.write(t.Context(), key, new(set("small"))); err == nil {
 				made++
 			}
 		}
@@ -280,10 +280,11 @@ func TestAFirstRequestThatComesLongAfterItsRepetitionIsRefused(t *testing.T) {
 func TestLongAnswersToOneClientDoNotPushOutThoseToOthers(t *testing.T) {
 	owner, made := newMember(t, "owner"), 0
 	update := func(id uint64, reply []byte) transport.Response {
-		return owner.ServeUpdate(t.Context(), &transport.Request{Key: key, Change: &transport.Change{ID: id}}, func() transport.Response {
+		result := owner.ServeUpdate(t.Context(), &message.Update{Key: key, ID: id}, func() message.Result {
 			made++
-			return transport.Response{Value: reply}
+			return message.Result{Item: message.Item{Data: reply}}
 		})
+		return result.Encode()
 	}
 	update(1, []byte("41"))
 	for id := range uint64(100) {

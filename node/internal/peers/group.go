@@ -188,5 +188,5 @@ func (g *Group) CheckLacking(ctx context.Context) {
 func (g *Group) Check(ctx context.Context, p *Peer) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeouts[isDown])
 	defer cancel()
-	_, _ = p.AskAnyway(ctx, HeldRequest(g.name, "", 0)) // without a reply, what is known stays
+	_, _ = p.AskAnyway(ctx, PeekRequest(g.name, "", 0)) // without a reply, what is known stays
 }

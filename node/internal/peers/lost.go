@@ -98,7 +98,7 @@ func (s *Set) explainLocked(p *Failed) {
 		s.cfg.Tasks.Go(func() {
 			ctx, cancel := context.WithTimeout(s.cfg.Context, NotifyTimeout)
 			defer cancel()
-			r := HeldRequest("", p.Name, 0)
+			r := PeekRequest("", p.Name, 0)
 			r.Rare = true
 			_, err := p.client.Do(ctx, *r)
 			s.noteReason(p, err)

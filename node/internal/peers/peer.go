@@ -13,7 +13,6 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/membership"
-	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -30,6 +29,9 @@ var Self = new(Peer)
 
 // IsSelf reports whether a holder is this member.
 func (p *Peer) IsSelf() bool { return p == Self }
+
+// String returns the peer's name.
+func (p *Peer) String() string { return p.Name }
 
 // state is the connection to one process of a member, and what was learned about it. Views come and
 // go; the state stays until the process is no longer a member.
@@ -178,7 +180,7 @@ func (p *state) note(r *transport.Request, resp *transport.Response, err error, 
 		if p.breaker.succeeded() {
 			p.set.onUp(p.name)
 		}
-		ObserveReply(p.set.cfg.Clock, resp)
+		p.Observe(resp)
 		if resp.Code == transport.UnknownGroup || p.lackedGroup.Load() {
 			p.set.noteGroup(p, r.Group, resp, at)
 		}
@@ -208,16 +210,16 @@ func (p *Peer) Send(ctx context.Context, r transport.Request) (transport.Respons
 	resp, err := client.Do(ctx, r)
 	err = withoutCause(ctx, err)
 	p.noteRefusal(err)
-	ObserveReply(p.set.cfg.Clock, &resp)
+	p.Observe(&resp)
 	return resp, err
 }
 
 // Post is Send without a goroutine: see transport.Client.Post. It counts the request for a group.
-func (p *Peer) Post(group string, r *transport.Request, done func(code transport.Code, err error)) bool {
+func (p *Peer) Post(group string, r *transport.Request, done func(answered bool)) bool {
 	return p.client.Post(r, func(resp transport.Response, err error) {
 		p.noteRefusal(err)
 		p.Count(group, &resp, err)
-		done(resp.Code, err)
+		done(err == nil && resp.Code == transport.OK)
 	})
 }
 
@@ -239,10 +241,10 @@ func (p *state) noteRefusal(err error) {
 	}
 }
 
-// ObserveReply has a clock observe the version of a reply. It drops a version that is too far
-// ahead. The sender of a GetMany must call it for each item.
-func ObserveReply(clock *hlc.Clock, resp *transport.Response) {
-	if !clock.Observe(resp.Version) {
+// Observe advances the clock past the version in a reply. It drops a version that is too far ahead.
+// The sender of a GetMany must call it for each item.
+func (p *state) Observe(resp *transport.Response) {
+	if !p.set.cfg.Clock.Observe(resp.Version) {
 		resp.Version = 0
 	}
 }
@@ -290,7 +292,7 @@ func (p *state) startCheck(why reason, group, key string) {
 		defer p.checking[why].Store(false)
 		ctx, cancel := context.WithTimeout(p.set.cfg.Context, checkTimeouts[why])
 		defer cancel()
-		_, err := p.Do(ctx, HeldRequest(group, key, 0))
+		_, err := p.Do(ctx, PeekRequest(group, key, 0))
 		switch {
 		case why == isDown && err != nil:
 			p.breaker.probed(!p.set.IsIsolated())
@@ -305,9 +307,9 @@ func (p *state) startCheck(why reason, group, key string) {
 	}
 }
 
-// HeldRequest returns the request for what a peer holds of a key, which the peer answers from its
+// PeekRequest returns the request for what a peer holds of a key, which the peer answers from its
 // store alone. maxReply is transport.Request.MaxReply.
-func HeldRequest(group, key string, maxReply int) *transport.Request {
+func PeekRequest(group, key string, maxReply int) *transport.Request {
 	return &transport.Request{Op: transport.Get, Group: group, Key: key, Peer: true, CachedOnly: true, MaxReply: maxReply}
 }
 

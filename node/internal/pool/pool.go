@@ -1,7 +1,18 @@
 // Package pool is what the pool of package groupcache needs of a node, and other programs do not.
 package pool
 
-// Use makes the node that a *node.Config describes that of a pool. Without a secret, such a node
-// takes writes only from its members, and from clients with the token. hosts returns the IP
-// addresses or names of the pool's peers, which count as members. Package node sets Use.
-var Use func(config any, hosts func() []string)
+// Setting is embedded in node.Config. It has no exported name, so it adds nothing to that API.
+type Setting struct{ hosts func() []string }
+
+func (s *Setting) poolSetting() *Setting { return s }
+
+// Config is a *node.Config.
+type Config interface{ poolSetting() *Setting }
+
+// Use makes a node that of a pool. Without a secret, such a node takes writes only from its
+// members, and from clients with the token. hosts returns the IP addresses or names of the pool's
+// peers, which count as members.
+func Use(c Config, hosts func() []string) { c.poolSetting().hosts = hosts }
+
+// Hosts returns the function that Use has got, or nil if the node has no pool.
+func Hosts(c Config) func() []string { return c.poolSetting().hosts }

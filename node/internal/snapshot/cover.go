@@ -11,16 +11,11 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/transport"
 )
-
-// RequestGroup is the group of the requests for Node.Answer. Users cannot make a group of this
-// name.
-const RequestGroup = "\x00snapshot"
 
 // askWithin bounds the time for an answer, which may have a long log.
 const askWithin = 10 * time.Second
@@ -64,18 +59,12 @@ func (n *Node) ask(ctx context.Context, p *peers.Peer, q *pb.Question) (*pb.Answ
 	defer cancel()
 	a := new(pb.Answer)
 	question, _ := proto.Marshal(q) // cannot fail: it has no strings
-	resp, err := p.Send(ctx, transport.Request{
-		Op: transport.Order, Group: RequestGroup, Peer: true, Rare: true, Sent: n.cfg.Clock.Now(),
-		Change: &transport.Change{Op: uint8(order.Confirm), Data: question},
-	})
-	switch {
-	case err != nil:
-	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest, resp.Code == transport.TooLarge:
+	answer, err := message.AskAboutSnapshot(ctx, p, question, n.cfg.Clock.Now())
+	if errors.Is(err, message.ErrOldRelease) {
 		return a, fmt.Errorf("%w: %s is of an earlier release", errUnknown, p.Name)
-	case resp.Code != transport.OK:
-		err = fmt.Errorf("%s: %s", resp.Code, resp.Text)
-	default:
-		err = proto.Unmarshal(resp.Value, a)
+	}
+	if err == nil {
+		err = proto.Unmarshal(answer, a)
 	}
 	if err != nil {
 		return a, fmt.Errorf("%s: %w", p.Name, err)

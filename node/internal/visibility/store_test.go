@@ -25,7 +25,7 @@ func newStore(t *testing.T) (*visibility.Store, *hlc.Clock) {
 	t.Helper()
 	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
 	s, clock, keys := &visibility.Store{Started: time.Now(), Meter: new(meter.Group)}, new(hlc.Clock), new(keystate.Table)
-	s.Meter.Init("g", new(meter.TopKeys))
+	s.Meter.Init("g", new(meter.TopKeys), s.SampleHit)
 	// Without goroutines, the entries of a removed prefix stay in the cache.
 	tasks := new(task.Group)
 	tasks.Close(0)

@@ -75,7 +75,7 @@ func (s *Store) Watch(values []KeyValue, previous *Watch) (_ *Watch, unconfirmed
 			unconfirmed = append(unconfirmed, want)
 			continue
 		}
-		s.CountHit(v.From, want.Key)
+		s.Meter.CountHit(v.From, want.Key)
 		isSettled = w.add(want.Key, &v, now) && isSettled
 	}
 	if len(unconfirmed) > 0 || !isSettled {
@@ -269,7 +269,7 @@ func (w *VersionWatch) Hit(now time.Duration) (life time.Duration, ok bool) {
 	if !w.Holds(now) {
 		return 0, false
 	}
-	w.watch.store.CountHit(w.from, w.key[0].Key)
+	w.watch.store.Meter.CountHit(w.from, w.key[0].Key)
 	if w.expires == 0 {
 		return 0, true
 	}

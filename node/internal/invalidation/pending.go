@@ -1,4 +1,4 @@
-package removal
+package invalidation
 
 import (
 	"context"
@@ -9,17 +9,18 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
-	// maxBytes bounds the pending removals of a group. Each takes removalBytes and its key, and
+	// maxBytes bounds the pending invalidations of a group. Each takes retryBytes and its key, and
 	// openBytes for each open attempt.
-	maxBytes     = 32 << 20
-	removalBytes = 320
-	openBytes    = 1024
+	maxBytes   = 32 << 20
+	retryBytes = 320
+	openBytes  = 1024
 
-	// laneWorkers is how many removals of a lane run at a time.
+	// laneWorkers is how many invalidations of a lane run at a time.
 	laneWorkers = 32
 
 	// firstPause and longestPause bound the time between two attempts. It doubles.
@@ -35,21 +36,21 @@ type target struct {
 	prefix bool
 }
 
-// lane names the removals that share workers. Each owner has its own, so that a silent member
-// delays only the removals of its keys.
+// lane names the invalidations that share workers. Each owner has its own, so that a silent member
+// delays only the invalidations of its keys.
 type lane struct {
 	owner    string
 	prefixes bool
-	widened  bool // see widen.go; these removals always have room
+	widened  bool // see widen.go; these invalidations always have room
 }
 
-// removal is a pending removal. Until it has begun, the table's mutex guards its fields, and later
-// removals of its target are merged into it.
-type removal struct {
+// retry is a pending invalidation. Until it has begun, the table's mutex guards its fields, and later
+// invalidations of its target are merged into it.
+type retry struct {
 	target
 	lane lane
 
-	// attempt makes the removal. After an *order.UnreachableError, it is called again.
+	// attempt makes the invalidation. After a *message.UnreachableError, it is called again.
 	attempt func(context.Context) error
 
 	// open has a function for each attempt of a caller that may still take effect, and so could
@@ -58,17 +59,17 @@ type removal struct {
 	repeat bool // another attempt is needed in any case
 
 	until time.Time // then it is abandoned
-	after *removal  // of the same target, which had begun when this one was added; or nil
+	after *retry    // of the same target, which had begun when this one was added; or nil
 	begun bool
 	done  chan struct{} // closed when it was made, widened or abandoned
-	wider *removal      // takes its place; set before done is closed
+	wider *retry        // takes its place; set before done is closed
 }
 
-func (r *removal) bytes() int { return removalBytes + len(r.key) + len(r.open)*openBytes }
+func (r *retry) bytes() int { return retryBytes + len(r.key) + len(r.open)*openBytes }
 
-// add makes a removal pending, or a wider one in its place. It returns the one that is pending. If
-// it fails, the removal is abandoned.
-func (g *Group) add(r *removal) (*removal, error) {
+// add makes an invalidation pending, or a wider one in its place. It returns the one that is pending. If
+// it fails, the invalidation is abandoned.
+func (g *Retries) add(r *retry) (*retry, error) {
 	if g.writes.Context.Err() != nil {
 		g.Abandon(r.key, r.prefix, errClosed)
 		return nil, errClosed
@@ -84,10 +85,10 @@ func (g *Group) add(r *removal) (*removal, error) {
 	return pending, nil
 }
 
-func (g *Group) patience() time.Duration { return Patience(g.writes.Tenure.Term()) }
+func (g *Retries) patience() time.Duration { return Patience(g.writes.Tenure.Term()) }
 
-// work finishes the removals of a lane until none waits.
-func (g *Group) work(l lane) {
+// work finishes the invalidations of a lane until none waits.
+func (g *Retries) work(l lane) {
 	for r := g.pending.next(l); r != nil; r = g.pending.next(l) {
 		isQueueLong := g.pending.timeLeft(r) < g.patience()/2
 		if r.after != nil {
@@ -103,8 +104,8 @@ func (g *Group) work(l lane) {
 	}
 }
 
-// finish makes a removal, or returns why it gives up.
-func (g *Group) finish(r *removal) (err error) {
+// finish makes an invalidation, or returns why it gives up.
+func (g *Retries) finish(r *retry) (err error) {
 	ctx, cancel := context.WithDeadline(g.writes.Context, r.until)
 	defer cancel()
 	repeat := r.repeat
@@ -116,7 +117,7 @@ func (g *Group) finish(r *removal) (err error) {
 	}
 	err = ctx.Err()
 	for pause := firstPause; ctx.Err() == nil; pause = min(2*pause, longestPause) {
-		if err = r.attempt(ctx); !isUnreachable(err) {
+		if err = r.attempt(ctx); !message.IsUnreachable(err) {
 			return err
 		}
 		task.Sleep(ctx, pause)
@@ -127,9 +128,9 @@ func (g *Group) finish(r *removal) (err error) {
 	return err
 }
 
-// await reports whether removals have ended before ctx.
-func await(ctx context.Context, removals []*removal) bool {
-	for _, r := range removals {
+// await reports whether invalidations have ended before ctx.
+func await(ctx context.Context, retries []*retry) bool {
+	for _, r := range retries {
 		for ; r != nil; r = r.wider {
 			select {
 			case <-r.done:
@@ -141,31 +142,31 @@ func await(ctx context.Context, removals []*removal) bool {
 	return true
 }
 
-// table has the pending removals of a group. Its methods may be called concurrently.
+// table has the pending invalidations of a group. Its methods may be called concurrently.
 //
 // A target has two at most: one that has begun, and one that has not. The first cannot stand for a
 // later call, because it may have been made before the origin changed again.
 type table struct {
 	count atomic.Int64 // changed while mu is held
 
-	mu      sync.Mutex          // guards following
-	latest  map[target]*removal // it ends after all earlier ones of its target
-	lengths map[int]int         // how many pending prefixes have each length
+	mu      sync.Mutex        // guards following
+	latest  map[target]*retry // it ends after all earlier ones of its target
+	lengths map[int]int       // how many pending prefixes have each length
 	queues  map[lane]*queue
 	bytes   int
-	widest  *string // the prefix of the last widened removal; nil if nothing is pending
+	widest  *string // the prefix of the last widened invalidation; nil if nothing is pending
 }
 
-// queue has the removals of a lane that wait for a worker.
+// queue has the invalidations of a lane that wait for a worker.
 type queue struct {
-	waiting []*removal
+	waiting []*retry
 	workers int
 }
 
-// add adds a removal, or merges it into one that has not begun. It returns the one that is pending,
-// or nil if there is no room. If needsWorker is true, the caller must call next for the removal's
+// add adds an invalidation, or merges it into one that has not begun. It returns the one that is pending,
+// or nil if there is no room. If needsWorker is true, the caller must call next for the invalidation's
 // lane until that returns nil.
-func (t *table) add(r *removal) (pending *removal, needsWorker bool) {
+func (t *table) add(r *retry) (pending *retry, needsWorker bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	last, bytes := t.latest[r.target], r.bytes()
@@ -182,7 +183,7 @@ func (t *table) add(r *removal) (pending *removal, needsWorker bool) {
 		return last, false
 	}
 	if t.count.Add(1) == 1 {
-		t.latest, t.lengths = make(map[target]*removal), make(map[int]int)
+		t.latest, t.lengths = make(map[target]*retry), make(map[int]int)
 	}
 	r.after, r.done, t.latest[r.target] = last, make(chan struct{}), r
 	if r.prefix {
@@ -200,8 +201,8 @@ func (t *table) add(r *removal) (pending *removal, needsWorker bool) {
 	return r, needsWorker
 }
 
-// next returns the next removal for a worker of a lane, or nil if the worker is to end.
-func (t *table) next(l lane) *removal {
+// next returns the next invalidation for a worker of a lane, or nil if the worker is to end.
+func (t *table) next(l lane) *retry {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	q := t.queues[l]
@@ -218,19 +219,19 @@ func (t *table) next(l lane) *removal {
 	return nil
 }
 
-func (t *table) timeLeft(r *removal) time.Duration {
+func (t *table) timeLeft(r *retry) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return time.Until(r.until)
 }
 
-func (t *table) begin(r *removal) {
+func (t *table) begin(r *retry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r.begun, r.after = true, nil
 }
 
-func (t *table) end(r *removal) {
+func (t *table) end(r *retry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.latest[r.target] == r {
@@ -250,8 +251,8 @@ func (t *table) end(r *removal) {
 	close(r.done)
 }
 
-// covering returns the latest removal of a key, and those of its prefixes if they are wanted.
-func (t *table) covering(key string, prefixes bool) (found []*removal) {
+// covering returns the latest invalidation of a key, and those of its prefixes if they are wanted.
+func (t *table) covering(key string, prefixes bool) (found []*retry) {
 	if t.count.Load() == 0 {
 		return nil
 	}
@@ -268,8 +269,8 @@ func (t *table) covering(key string, prefixes bool) (found []*removal) {
 	return found
 }
 
-// all returns the latest removal of each target.
-func (t *table) all() []*removal {
+// all returns the latest invalidation of each target.
+func (t *table) all() []*retry {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return slices.Collect(maps.Values(t.latest))

@@ -31,8 +31,8 @@ const (
 	tagAll   = 3<<3 | protofield.Varint
 )
 
-// message is the Message of lend.proto.
-type message struct {
+// payload is the Message of lend.proto.
+type payload struct {
 	from             ID
 	kind             kind
 	generation, last uint64
@@ -40,7 +40,7 @@ type message struct {
 	revoked, hits    keys
 }
 
-func (m *message) appendTo(b []byte) []byte {
+func (m *payload) appendTo(b []byte) []byte {
 	b = protofield.AppendFixed(b, tagFrom, uint64(m.from))
 	b = protofield.AppendNumber(b, tagKind, uint64(m.kind))
 	b = protofield.AppendNumber(b, tagGeneration, m.generation)
@@ -51,13 +51,13 @@ func (m *message) appendTo(b []byte) []byte {
 }
 
 // parse returns a message whose keys are parts of b.
-func parse(b []byte) (message, error) {
-	m := message{revoked: keys{fields: b}, hits: keys{fields: b}}
+func parse(b []byte) (payload, error) {
+	m := payload{revoked: keys{fields: b}, hits: keys{fields: b}}
 	for len(b) > 0 {
 		var f protofield.Field
 		rest, ok := f.Cut(b)
 		if !ok || !m.set(&f) {
-			return message{}, protofield.ErrMalformed
+			return payload{}, protofield.ErrMalformed
 		}
 		b = rest
 	}
@@ -65,7 +65,7 @@ func parse(b []byte) (message, error) {
 }
 
 // set stores a field, and reports whether it is well-formed.
-func (m *message) set(f *protofield.Field) (ok bool) {
+func (m *payload) set(f *protofield.Field) (ok bool) {
 	ok = true
 	switch f.Tag {
 	case tagFrom:

@@ -1,4 +1,4 @@
-package removal_test
+package invalidation_test
 
 import (
 	"fmt"
@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/p2pcache/p2pcache/node/internal/removal"
+	"github.com/p2pcache/p2pcache/node/internal/invalidation"
 )
 
 func TestOneOddKeyDoesNotWidenThePrefixOfTheOthers(t *testing.T) {
@@ -14,7 +14,7 @@ func TestOneOddKeyDoesNotWidenThePrefixOfTheOthers(t *testing.T) {
 	for id := range 1000 {
 		keys = append(keys, fmt.Sprint("product/", id))
 	}
-	if got, want := removal.Cover(keys, 8), []string{"category/tea", "product/"}; !slices.Equal(got, want) {
+	if got, want := invalidation.Cover(keys, 8), []string{"category/tea", "product/"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -24,7 +24,7 @@ func FuzzFewPrefixesCoverAllKeys(f *testing.F) {
 	f.Add("aa,ab,ba,bb,bc", uint8(4))
 	f.Fuzz(func(t *testing.T, list string, more uint8) {
 		keys, most := strings.Split(list, ","), 1+int(more)
-		prefixes := removal.Cover(keys, most)
+		prefixes := invalidation.Cover(keys, most)
 		for _, key := range keys {
 			isCovered := slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(key, prefix) })
 			if !isCovered || len(prefixes) > most {

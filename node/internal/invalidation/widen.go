@@ -1,4 +1,4 @@
-package removal
+package invalidation
 
 import (
 	"slices"
@@ -9,13 +9,13 @@ import (
 	"github.com/p2pcache/p2pcache/internal/querykey"
 )
 
-// A removal that finds no room, or has spent half of its time in a queue, is widened: it is
-// replaced by the removal of a prefix that covers it and all others that were widened. That costs
-// hits, but one write then ends any number of removals.
+// An invalidation that finds no room, or has spent half of its time in a queue, is widened: it is
+// replaced by the invalidation of a prefix that covers it and all others that were widened. That costs
+// hits, but one write then ends any number of invalidations.
 
-// widen makes a removal pending that covers r.
-func (g *Group) widen(r *removal) (*removal, error) {
-	wider := g.prefixRemoval(g.pending.widen(r.key))
+// widen makes an invalidation pending that covers r.
+func (g *Retries) widen(r *retry) (*retry, error) {
+	wider := g.retryOfPrefix(g.pending.widen(r.key))
 	wider.lane.widened = true
 	pending, err := g.add(wider)
 	if pending == wider && g.logLines.Sample(zerolog.WarnLevel) {
@@ -26,7 +26,7 @@ func (g *Group) widen(r *removal) (*removal, error) {
 }
 
 // widen returns the longest prefix of a key and of all that were widened since the table was empty.
-// It only gets shorter, so few widened removals are pending at a time.
+// It only gets shorter, so few widened invalidations are pending at a time.
 func (t *table) widen(key string) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -57,7 +57,7 @@ func TestARevocationIsEncodedAndParsedWithoutAnAllocation(t *testing.T) {
 		open.add(tagRevoked, 1, "answered", false)
 		open.add(tagRevoked, 1, "open", false)
 		open.keepLast(1)
-		request = (&message{from: 2, kind: kindRevoke, generation: 1, last: 2, revoked: open}).appendTo(request[:0])
+		request = (&payload{from: 2, kind: kindRevoke, generation: 1, last: 2, revoked: open}).appendTo(request[:0])
 		m, err := parse(request)
 		if err != nil || m.revoked.count != 1 {
 			t.Fatalf("%d revocations, %v", m.revoked.count, err)

@@ -1,0 +1,242 @@
+// Package invalidation retries the failed invalidations of a group with an origin. The caller has
+// changed the origin, so nobody else would remove the old value.
+//
+// The caller makes the first attempt itself, so a successful invalidation costs nothing here. After
+// a failure, one of two things happens:
+//
+//   - If the invalidation was applied, and has only missed some members, this member's journal
+//     brings it to them. It keeps its version, so it removes no later write. This needs a member
+//     that the others can reach.
+//   - Otherwise it is pending. It is retried until it was applied, and later writes of its keys
+//     through this member wait for that: see pending.go. If too many are pending, see widen.go.
+//
+// In a group without an origin, a retry could remove the only copy of a later value, such as a
+// lock. So nothing is pending there.
+package invalidation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/internal/deadline"
+	"github.com/p2pcache/p2pcache/internal/querykey"
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+const (
+	// silence is how long a caller must have waited before its error names a member. If its context
+	// ends sooner, the member may well be healthy.
+	silence = 500 * time.Millisecond
+
+	// maxLogLines is how many abandoned invalidations a group logs in a second.
+	maxLogLines = 10
+)
+
+var (
+	errNoOwner = errors.New("all who held the key have left")
+	errEarlier = errors.New("an earlier removal of the key is pending")
+)
+
+// Patience returns for how long an invalidation is pending at most. With slow gossip, a dead member is
+// replaced later, so the time grows with the term of package tenure.
+func Patience(term time.Duration) time.Duration { return max(time.Minute, 30*term) }
+
+// Retries has the pending invalidations of one cache group. Its methods may be called concurrently.
+type Retries struct {
+	writes    *broadcast.Group
+	tasks     *task.Group
+	log       *zerolog.Logger
+	purged    func(version uint64)
+	logLines  zerolog.BurstSampler
+	pending   table
+	abandoned atomic.Uint64
+}
+
+// Init prepares Retries. Call it before any other method. The group's Close must not wait for
+// tasks before it has ended the context of writes. purged is called after each purge.
+func (g *Retries) Init(writes *broadcast.Group, tasks *task.Group, log *zerolog.Logger, purged func(version uint64)) {
+	g.writes, g.tasks, g.log, g.purged = writes, tasks, log, purged
+	g.pending.queues = make(map[lane]*queue)
+	g.logLines = zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second}
+}
+
+// Stats returns how many invalidations are pending, and how many were abandoned.
+func (g *Retries) Stats() (pending int, abandoned uint64) {
+	return int(g.pending.count.Load()), g.abandoned.Load()
+}
+
+// Wait waits until the invalidations have ended that are pending now, or until ctx ends.
+func (g *Retries) Wait(ctx context.Context) { await(ctx, g.pending.all()) }
+
+// Delays reports whether a write of a key must wait for pending invalidations.
+func (g *Retries) Delays(key string, op message.Op) bool { return len(g.earlierThan(key, op)) > 0 }
+
+// AwaitEarlier waits for the pending invalidations that a write must follow, up to a time.
+func (g *Retries) AwaitEarlier(ctx context.Context, key string, op message.Op, until time.Time) error {
+	waiting, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
+	if !await(waiting, g.earlierThan(key, op)) {
+		return &message.UnreachableError{Err: withCause(errEarlier, ctx.Err())}
+	}
+	return nil
+}
+
+// earlierThan returns the pending invalidations that a write waits for. A Remove has the same
+// result before and after that of a prefix. It waits for that of its key, so that it adds no open
+// request.
+func (g *Retries) earlierThan(key string, op message.Op) []*retry {
+	return g.pending.covering(key, op != message.Remove)
+}
+
+// Retry takes the result of a key's invalidation that has failed, and retries it in the background
+// if that can help. It returns the error for the caller, whose call has started at a time.
+func (g *Retries) Retry(ctx context.Context, key string, started time.Time, result message.Result) error {
+	err := result.Err
+	if !g.writes.Cache.HasOrigin || !message.IsUnreachable(err) {
+		return err
+	}
+	if g.leaveToJournal(key, result) {
+		return errorFor(ctx, started, err, nil)
+	}
+	owner, ok := g.writes.Order.OwnerOf(key)
+	if !ok {
+		g.Abandon(key, false, errNoOwner)
+		return err
+	}
+	r := &retry{target: target{key: strings.Clone(key)}, lane: lane{owner: owner}, repeat: true}
+	r.attempt = func(ctx context.Context) error { return g.removeKey(ctx, r.key) }
+	if open, ok := errors.AsType[*order.OpenRequest](err); ok {
+		r.open = append(r.open, func(ctx context.Context) error {
+			open.Settle(ctx)
+			return err
+		})
+	}
+	_, abandoned := g.add(r)
+	return errorFor(ctx, started, err, abandoned)
+}
+
+// keyPatience is how long a pending invalidation asks one owner that does not answer.
+const keyPatience = 10 * time.Second
+
+// removeKey makes an attempt at a pending invalidation of one key.
+func (g *Retries) removeKey(ctx context.Context, key string) error {
+	if _, ok := g.writes.Order.OwnerOf(key); !ok {
+		return errNoOwner
+	}
+	result := g.writes.Order.Write(ctx, key, &message.Change{Op: message.Remove}, time.Now(), keyPatience)
+	if g.leaveToJournal(key, result) {
+		return nil
+	}
+	return result.Err
+}
+
+// leaveToJournal reports whether the invalidation of a key was applied, and this member's journal
+// brings it to all members that it has missed. The owner's journal has it too, but the owner may
+// die.
+func (g *Retries) leaveToJournal(key string, result message.Result) bool {
+	missed, ok := errors.AsType[*message.UnreachableError](result.Err)
+	if !ok || result.Version == 0 || len(missed.Members) == 0 {
+		return false
+	}
+	return g.writes.LogRemoval(key, result.Version, missed.Members)
+}
+
+// RemoveAll makes all members forget the keys that begin with a prefix. If ctx ends first, the
+// invalidation goes on. In a group without an origin, it does so only if it has begun.
+func (g *Retries) RemoveAll(ctx context.Context, prefix string) error {
+	started, hasOrigin := time.Now(), g.writes.Cache.HasOrigin
+	var begun *broadcast.Removal
+	err := ctx.Err()
+	if err == nil || !hasOrigin || g.writes.Cache.Members.View().IsAlone() { // else it waits for a worker
+		if begun, err = g.beginRemoveAll(ctx, prefix); err == nil {
+			err = begun.Wait(ctx)
+		}
+	}
+	switch {
+	case err == nil || !hasOrigin:
+		return err
+	case begun != nil && begun.IsMade():
+		return errorFor(ctx, started, err, nil)
+	case deadline.Err(ctx) == nil && !message.IsUnreachable(err):
+		g.Abandon(prefix, true, err)
+		return err
+	}
+	r := g.retryOfPrefix(prefix)
+	if begun != nil {
+		r.open, r.repeat = append(r.open, begun.AwaitMade), false
+	}
+	_, abandoned := g.add(r)
+	return errorFor(ctx, started, err, abandoned)
+}
+
+func (g *Retries) beginRemoveAll(ctx context.Context, prefix string) (*broadcast.Removal, error) {
+	return g.writes.BeginRemoveAll(ctx, prefix, func(version uint64) {
+		if prefix == "" {
+			g.purged(version)
+		}
+	})
+}
+
+// retryOfPrefix returns an invalidation of a prefix that has not been attempted.
+func (g *Retries) retryOfPrefix(prefix string) *retry {
+	r := &retry{target: target{strings.Clone(prefix), true}, lane: lane{prefixes: true}, repeat: true}
+	r.attempt = func(ctx context.Context) error {
+		begun, err := g.beginRemoveAll(ctx, r.key)
+		if err != nil {
+			return err
+		}
+		return begun.AwaitMade(ctx)
+	}
+	return r
+}
+
+// Abandon logs and counts an invalidation that this member gives up.
+func (g *Retries) Abandon(key string, prefix bool, why error) {
+	g.abandoned.Add(1)
+	if !g.logLines.Sample(zerolog.ErrorLevel) {
+		return
+	}
+	field := "key"
+	if prefix {
+		field = "prefix"
+	}
+	g.log.Error().Err(why).Str("group", g.writes.Cache.Name).Str(field, querykey.Path(key)).
+		Msg("a removal is abandoned: old values may be served until they expire")
+}
+
+// errorFor returns the error for the caller of an invalidation whose first attempt has failed. The
+// invalidation goes on, unless abandoned says why not.
+func errorFor(ctx context.Context, started time.Time, failed, abandoned error) error {
+	var result message.UnreachableError
+	if missed, ok := errors.AsType[*message.UnreachableError](failed); ok {
+		result.Members, failed = missed.Members, missed.Err
+	}
+	switch over := deadline.Err(ctx); {
+	case over != nil && time.Since(started) < silence:
+		result.Members, failed = nil, over
+	case !errors.Is(failed, over):
+		failed = withCause(failed, over)
+	}
+	result.Err = fmt.Errorf("%w; the removal goes on", failed)
+	if abandoned != nil {
+		result.Err = fmt.Errorf("%w; the removal is abandoned: %w", failed, abandoned)
+	}
+	return &result
+}
+
+// withCause wraps err and a cause, which may be nil.
+func withCause(err, cause error) error {
+	if cause == nil {
+		return err
+	}
+	return fmt.Errorf("%w: %w", err, cause)
+}

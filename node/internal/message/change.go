@@ -1,0 +1,181 @@
+package message
+
+import (
+	"errors"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// Op is the operation of a Change. Its numbers are part of the protocol.
+type Op uint8
+
+// The updates. Package node explains them.
+const (
+	Put Op = iota + 1
+	Add
+	Replace
+	Append
+	Prepend
+	Increment
+	Decrement
+	Touch
+	Delete
+)
+
+// Only members send these.
+const (
+	Set    Op = 16 // Put without flags, which members of every release can store
+	Remove Op = 17 // Delete that succeeds for a missing key too
+
+	// These requests are no writes, but are sent in the same field. No release sends 19.
+	opHold         Op = 18
+	opClock        Op = 20
+	opQuestion     Op = 21
+	opLease        Op = 22
+	opHandoffBatch Op = 23
+)
+
+// IsUpdate reports whether op is one of the updates.
+func (op Op) IsUpdate() bool { return op >= Put && op <= Delete }
+
+// IsPlain reports whether op is Set or Remove.
+func (op Op) IsPlain() bool { return op == Set || op == Remove }
+
+// ReplacesData reports whether the data of a Change are the key's whole new value.
+func (op Op) ReplacesData() bool { return op == Set || op == Put || op == Add || op == Replace }
+
+// Removes reports whether op leaves the key without a value.
+func (op Op) Removes() bool { return op == Remove || op == Delete }
+
+// Change is what a write does to a key. For the fields, see Update in package node.
+type Change struct {
+	Op      Op
+	Create  bool
+	Flags   uint32
+	TTL     time.Duration
+	CAS     uint64
+	Delta   uint64
+	Initial uint64
+	Data    []byte
+}
+
+// IsInvalidation reports whether a change removes its key, whatever that holds.
+func (c *Change) IsInvalidation() bool { return c.Op.Removes() && c.CAS == 0 }
+
+func readChange(c *transport.Change) Change {
+	return Change{
+		Op: Op(c.Op), Create: c.Create, Flags: c.Flags, TTL: c.TTL, CAS: c.CAS, Delta: c.Delta, Initial: c.Initial, Data: c.Data,
+	}
+}
+
+// Encode returns the change as a request with an ID has it.
+func (c *Change) Encode(id uint64) transport.Change {
+	return transport.Change{
+		ID: id, Op: uint8(c.Op), Create: c.Create, Flags: c.Flags, TTL: c.TTL, CAS: c.CAS, Delta: c.Delta, Initial: c.Initial,
+		Data: c.Data,
+	}
+}
+
+// NewID returns a random ID for a request. It is never 0.
+func NewID() uint64 { return 1 + rand.Uint64N(1<<64-1) }
+
+// Item is what a key holds. After an invalidation, it has nothing but a Version.
+type Item struct {
+	Data    []byte
+	Flags   uint32
+	Touched uint32        // by how much Touches have raised the Version
+	TTL     time.Duration // 0: it does not expire
+	Version uint64        // orders it against all other writes of the key
+}
+
+// CAS returns the version that the item had before it was touched.
+func (i *Item) CAS() uint64 { return i.Version - uint64(i.Touched) }
+
+func (i *Item) encode(resp *transport.Response) {
+	resp.Value = i.Data
+	resp.Flags = i.Flags
+	resp.Touched = i.Touched
+	resp.TTL = i.TTL
+	resp.Version = i.Version
+}
+
+func (i *Item) decode(resp *transport.Response) {
+	i.Data = resp.Value
+	i.Flags = resp.Flags
+	i.Touched = resp.Touched
+	i.TTL = resp.TTL
+	i.Version = resp.Version
+}
+
+// Result is the outcome of a Change.
+//
+//	Err                Item       the change
+//	nil                the new    was applied, and has reached all members that need it
+//	*UnreachableError  the new    was applied, but has not reached some of them
+//	*UnreachableError  zero       was applied once or never
+//	*Refusal           zero       was not applied
+type Result struct {
+	Item
+	Err error
+}
+
+// ForReply returns the result without the data that the sender of a change has anyway.
+func (r Result) ForReply(op Op) Result {
+	if op.ReplacesData() {
+		r.Data = nil
+	}
+	return r
+}
+
+// Encode returns the reply for a result of ForReply. The text for an *UnreachableError is its
+// cause, followed by the name of each member on a line of its own.
+func (r *Result) Encode() (resp transport.Response) {
+	r.Item.encode(&resp)
+	if r.Err == nil {
+		return resp
+	}
+	resp.Code, resp.Text = transport.Unreachable, r.Err.Error()
+	if missed, ok := errors.AsType[*UnreachableError](r.Err); ok {
+		cause := strings.ReplaceAll(missed.Err.Error(), "\n", " ")
+		resp.Text = strings.Join(append([]string{cause}, missed.Members...), "\n")
+	} else if refused, ok := errors.AsType[*Refusal](r.Err); ok {
+		resp.Code, resp.Text = refused.Code, refused.Text
+	}
+	return resp
+}
+
+// DecodeResult returns the Result in the reply to a change.
+func DecodeResult(c *Change, resp *transport.Response) (r Result) {
+	switch resp.Code {
+	case transport.OK:
+	case transport.Unreachable:
+		lines := strings.Split(resp.Text, "\n")
+		r.Err = &UnreachableError{Members: lines[1:], Err: errors.New(lines[0])}
+	case transport.Internal: // the member may have panicked at any point
+		return Result{Err: &UnreachableError{Err: errors.New(resp.Text)}}
+	default:
+		return Result{Err: &Refusal{Code: resp.Code, Text: resp.Text}}
+	}
+	r.Item.decode(resp)
+	if c.Op.ReplacesData() && r.Version != 0 {
+		r.Data = c.Data
+	}
+	return r
+}
+
+// Update is a Change from a client, or from a member of an earlier release. Unlike a Write, it does
+// not expire.
+type Update struct {
+	Change
+	Key   string
+	ID    uint64 // the same in each repetition
+	Stamp uint64 // when a member has first sent it, as a version; 0 from a client
+}
+
+// ReadUpdate returns the Update in a request.
+func ReadUpdate(r *transport.Request) Update {
+	return Update{Change: readChange(r.Change), Key: r.Key, ID: r.Change.ID, Stamp: r.Sent}
+}

@@ -1,0 +1,118 @@
+package message
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// Refusal says why a write was not applied.
+type Refusal struct {
+	Code transport.Code
+	Text string
+}
+
+// Error returns the Text.
+func (r *Refusal) Error() string { return r.Text }
+
+// A writer retries a Write that was refused with one of these codes.
+const (
+	NotNow   = transport.Unavailable // the owner cannot order writes at the moment
+	NotOwner = transport.Superseded  // by the member's ring, another member owns the key
+	Expired  = transport.Timeout     // the request has arrived after Write.Expires
+)
+
+// IsTemporary reports whether the same Write may succeed a moment later.
+func (r *Refusal) IsTemporary() bool {
+	return r.Code == NotNow || r.Code == NotOwner || r.Code == Expired
+}
+
+var (
+	// ErrSuperseded refuses a Propagation or a Handoff that is no newer than what the member knows.
+	ErrSuperseded = &Refusal{Code: transport.Superseded, Text: "something as new is known of the key"}
+
+	// ErrLeft means that a member has left, or takes no values any more. A member drops all its
+	// entries before the others hear that it has left, so a write need not reach it.
+	ErrLeft = &Refusal{Code: transport.Unavailable, Text: "this member has left"}
+
+	// ErrNoGroup means that a member does not have the group, and so needs no write either.
+	ErrNoGroup = fmt.Errorf("%w, or lacks the group", ErrLeft)
+
+	// ErrOldRelease means that a member runs a release that does not know the request.
+	ErrOldRelease = errors.New("the member runs an earlier release")
+)
+
+// UnreachableError says that a write has not reached some members, or that its outcome is unknown.
+// Package node exports it.
+type UnreachableError struct {
+	Members []string
+	Err     error
+}
+
+// Error returns a text that names the members.
+func (e *UnreachableError) Error() string {
+	if len(e.Members) == 0 {
+		return fmt.Sprint(e.Err)
+	}
+	return fmt.Sprintf("could not reach %s: %v", strings.Join(e.Members, ", "), e.Err)
+}
+
+// Unwrap returns Err.
+func (e *UnreachableError) Unwrap() error { return e.Err }
+
+// IsUnreachable reports whether err is an *UnreachableError.
+func IsUnreachable(err error) bool {
+	_, ok := errors.AsType[*UnreachableError](err)
+	return ok
+}
+
+// Merge merges the errors of one call into one *UnreachableError. If there is an error of another
+// kind, it returns that.
+func Merge(errs ...error) error {
+	var merged UnreachableError
+	for _, err := range errs {
+		if err == nil {
+			continue
+		}
+		missed, ok := errors.AsType[*UnreachableError](err)
+		if !ok {
+			return err
+		}
+		if len(merged.Members) == 0 && len(missed.Members) > 0 {
+			// An error without members comes from a member that has forwarded the write. Its text
+			// would name members a second time.
+			merged.Err = missed.Err
+		}
+		merged.Members = append(merged.Members, missed.Members...)
+		merged.Err = cmp.Or(merged.Err, missed.Err)
+	}
+	if merged.Err == nil {
+		return nil
+	}
+	slices.Sort(merged.Members)
+	return &UnreachableError{Members: slices.Compact(merged.Members), Err: merged.Err}
+}
+
+// Failure is an error as it is sent in a reply.
+type Failure struct {
+	Code   transport.Code
+	Text   string
+	Causes string // which of the program's own errors it wraps
+}
+
+// FailureOf returns the Failure in a reply.
+func FailureOf(resp *transport.Response) Failure {
+	return Failure{Code: resp.Code, Text: resp.Text, Causes: resp.Causes}
+}
+
+// Response returns the reply that has only the Failure.
+func (f Failure) Response() transport.Response {
+	return transport.Response{Code: f.Code, Text: f.Text, Causes: f.Causes}
+}
+
+// unexpected returns the error for a reply whose code has no meaning for its request.
+func unexpected(resp *transport.Response) error { return fmt.Errorf("%s: %s", resp.Code, resp.Text) }

@@ -1,0 +1,119 @@
+package message
+
+import (
+	"context"
+	"math"
+
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// Entry is a value as one member gives it to another one, which may store it as its own.
+type Entry struct {
+	Data    []byte
+	Version uint64
+	expiry.Sent
+}
+
+// Peek asks for the value that a member has stored for a key. It never starts a load.
+type Peek struct {
+	// AcceptsStale also asks for a value after its TTL, and for Entry.Life.
+	AcceptsStale bool
+
+	// Insist sends the Peek even if the peer has been slow lately.
+	Insist bool
+}
+
+// ReadPeek returns the Peek in a request.
+func ReadPeek(r *transport.Request) Peek { return Peek{AcceptsStale: r.Stale} }
+
+// Send returns a peer's entry of a key. It returns false if the peer has none, or does not answer.
+func (m Peek) Send(ctx context.Context, to *peers.Peer, group, key string) (Entry, bool) {
+	r := peers.PeekRequest(group, key, transport.MaxValueBytes)
+	r.Stale = m.AcceptsStale
+	ask := to.Ask
+	if m.Insist {
+		ask = to.AskAnyway
+	}
+	resp, err := ask(ctx, r)
+	if err != nil || resp.Code != transport.OK {
+		return Entry{}, false
+	}
+	// A reply with a Life may be stale, so its TTL never counts.
+	sent := expiry.Sent{TTL: resp.TTL, Flags: resp.Flags, Touched: resp.Touched, Life: resp.Life, Stale: resp.Life != ""}
+	return Entry{Data: resp.Value, Version: resp.Version, Sent: sent}, true
+}
+
+// PeekReply returns the reply to a Peek that has found an entry.
+func (e *Entry) PeekReply() transport.Response {
+	return transport.Response{
+		Value: e.Data, Version: e.Version, TTL: e.TTL, Flags: e.Flags, Touched: e.Touched, Life: e.Life,
+		Hit: true, Source: keystate.FromLocal.String(),
+	}
+}
+
+// NotHeld returns the reply to a Peek or a HasValue that has found nothing. It must have no
+// version: earlier releases take one for the promise that the key was not written since.
+func NotHeld() transport.Response {
+	return transport.Response{Code: transport.NotCached, Text: "not cached"}
+}
+
+// HasValue asks whether a peer has stored any value for a key, even a hidden or an expired one. The
+// sender has found the key's values before a version outdated. A member that has one replies with a
+// zero response.
+func HasValue(ctx context.Context, to *peers.Peer, group, key string, version uint64) (bool, error) {
+	r := peers.PeekRequest(group, key, 0)
+	r.Version = version
+	resp, err := to.Ask(ctx, r)
+	switch {
+	case err != nil:
+		return false, err
+	case resp.Code == transport.NotCached, resp.Code == transport.UnknownGroup:
+		return false, nil
+	case resp.Code != transport.OK:
+		return false, unexpected(&resp)
+	}
+	return true, nil
+}
+
+// whichHeldVersion marks the request of WhichHeld. Earlier releases would send the values. They
+// refuse this version instead, because it is too far ahead of their clocks.
+const whichHeldVersion = math.MaxUint64
+
+// WhichHeld asks for which of up to transport.MaxKeys keys a peer has a value to serve. Without an
+// answer, all results are false. An earlier release is asked for each key, and may send the value.
+func WhichHeld(ctx context.Context, to *peers.Peer, group string, keys []string) []bool {
+	held := make([]bool, len(keys))
+	resp, err := to.Ask(ctx, &transport.Request{
+		Op: transport.GetMany, Group: group, Keys: keys, Peer: true, CachedOnly: true, Version: whichHeldVersion,
+	})
+	switch {
+	case err != nil:
+	case resp.Code == transport.BadRequest:
+		task.Each(len(keys), func(i int) {
+			peek := peers.PeekRequest(group, keys[i], transport.MaxValueBytes)
+			peek.Part = &transport.Part{}
+			resp, err := to.Ask(ctx, peek)
+			held[i] = err == nil && resp.Code == transport.OK
+		})
+	default:
+		for i := range resp.Items {
+			held[i] = resp.Items[i].Code == transport.OK
+		}
+	}
+	return held
+}
+
+// WhichHeldReply returns the reply to WhichHeld.
+func WhichHeldReply(keys []string, isHeld func(key string) bool) transport.Response {
+	items := make([]transport.Response, len(keys))
+	for i, key := range keys {
+		if !isHeld(key) {
+			items[i].Code = transport.NotCached
+		}
+	}
+	return transport.Response{Items: items}
+}

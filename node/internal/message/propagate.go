@@ -1,0 +1,189 @@
+package message
+
+import (
+	"context"
+	"errors"
+
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// Action is what a Propagation does.
+type Action uint8
+
+// The actions.
+const (
+	StoreKey     = Action(transport.Set)
+	RemoveKey    = Action(transport.Remove)
+	RemovePrefix = Action(transport.RemovePrefix) // all keys that begin with Key
+	Purge        = Action(transport.Purge)        // all keys of the group
+)
+
+// IsOfOneKey reports whether the action is StoreKey or RemoveKey.
+func (a Action) IsOfOneKey() bool { return a == StoreKey || a == RemoveKey }
+
+// Propagation tells a member of a write that already has its version: see package broadcast.
+type Propagation struct {
+	Action Action
+
+	// FromOwner says that the member that has ordered the write of a key sends it, and waits to
+	// hear of a newer version. It is false if another member forwards the write.
+	FromOwner bool
+
+	// IfHolder lets the receiver remove the key instead of storing the Entry, unless it is a holder
+	// or keeps a backup.
+	IfHolder bool
+
+	Key   string
+	Entry        // only its Version, unless the Action is StoreKey
+	Hold  uint64 // the ID of the Hold that a RemovePrefix or a Purge ends
+}
+
+// AsRemoval returns the Propagation that only removes the older values of m's key.
+func (m *Propagation) AsRemoval() Propagation {
+	return Propagation{Action: RemoveKey, FromOwner: m.FromOwner, Key: m.Key, Entry: Entry{Version: m.Version}}
+}
+
+// ReadPropagation returns the Propagation in a request.
+func ReadPropagation(r *transport.Request) Propagation {
+	m := Propagation{Action: Action(r.Op), IfHolder: r.CachedOnly, Key: r.Key, Entry: readEntry(r)}
+	if m.Action.IsOfOneKey() {
+		m.FromOwner = r.Sent > 0
+	} else {
+		m.Hold = r.Sent
+	}
+	return m
+}
+
+func readEntry(r *transport.Request) Entry {
+	sent := expiry.Sent{TTL: r.TTL, Flags: r.Flags, Touched: r.Touched, Life: r.Life, Stale: r.Stale}
+	return Entry{Data: r.Value, Version: r.Version, Sent: sent}
+}
+
+func (m *Propagation) request(group string) *transport.Request {
+	r := &transport.Request{
+		Op: transport.Op(m.Action), Group: group, Key: m.Key, Peer: true, CachedOnly: m.IfHolder, Sent: m.Hold,
+		Value: m.Data, Version: m.Version, TTL: m.TTL, Flags: m.Flags, Touched: m.Touched, Life: m.Life, Stale: m.Stale,
+	}
+	if m.FromOwner {
+		r.Sent = m.Version
+	}
+	return r
+}
+
+// Send sends a Propagation, even if the peer's circuit breaker is open. It fails if there is no
+// reply.
+func (m *Propagation) Send(ctx context.Context, to *peers.Peer, group string) (Ack, error) {
+	resp, err := to.Do(ctx, m.request(group))
+	if err != nil {
+		return Ack{}, err
+	}
+	switch resp.Code {
+	case transport.OK:
+		return Ack{Version: resp.Version}, nil
+	case transport.Unreachable:
+		return Ack{Version: resp.Version, Err: &UnreachableError{Err: errors.New(resp.Text)}}, nil
+	case transport.Superseded, transport.TooLarge:
+		return Ack{Err: &Refusal{Code: resp.Code, Text: resp.Text}}, nil
+	case transport.UnknownGroup:
+		return Ack{Err: ErrNoGroup}, nil
+	case transport.Unavailable: // it may also be off the ring: then it hides its entries, and stores nothing
+		return Ack{Err: ErrLeft}, nil
+	}
+	if resp.Code == transport.BadRequest && m.Action == RemovePrefix {
+		return Ack{Err: ErrOldRelease}, nil
+	}
+	return Ack{Err: &UnreachableError{Members: []string{to.Name}, Err: unexpected(&resp)}}, nil
+}
+
+// Offer sends a Propagation unless the peer's circuit breaker is open, and ignores the outcome.
+func (m *Propagation) Offer(ctx context.Context, to *peers.Peer, group string) {
+	_, _ = to.Ask(ctx, m.request(group))
+}
+
+// Ack is the reply to a Propagation, a Handoff or a Hold.
+type Ack struct {
+	// Version is that of the write, or a newer one that the member knows for the key.
+	Version uint64
+
+	// Err is an *UnreachableError if the member has applied the write, but could not forward it.
+	Err error
+}
+
+// Encode returns the reply as it is sent.
+func (a Ack) Encode() transport.Response {
+	if a.Err == nil {
+		return transport.Response{Version: a.Version}
+	}
+	code := transport.Timeout // the sender would take Unavailable for success
+	if IsUnreachable(a.Err) {
+		code = transport.Unreachable
+	} else if refused, ok := errors.AsType[*Refusal](a.Err); ok {
+		code = refused.Code
+	}
+	return transport.Response{Code: code, Text: a.Err.Error(), Version: a.Version}
+}
+
+// OldWrite is a write without a Version, from a member of an earlier release: see package legacy.
+type OldWrite struct {
+	Propagation
+	SentAt uint64 // by the sender's clock, as a version; 0 if it is unknown
+}
+
+// ReadOldWrite returns the OldWrite in a request.
+func ReadOldWrite(r *transport.Request) OldWrite {
+	return OldWrite{Propagation: ReadPropagation(r), SentAt: r.Sent}
+}
+
+// Handoff gives an entry to a holder of its key: see package handoff. A forwarded StoreKey looks
+// the same on the wire, and is received as one.
+type Handoff struct {
+	Key string
+	Entry
+}
+
+// ReadHandoff returns the Handoff in a request.
+func ReadHandoff(r *transport.Request) Handoff { return Handoff{Key: r.Key, Entry: readEntry(r)} }
+
+// Send returns the code of the reply: see peers.Peer.Offer.
+func (m *Handoff) Send(ctx context.Context, to *peers.Peer, group string) (transport.Code, error) {
+	store := Propagation{Action: StoreKey, Key: m.Key, Entry: m.Entry}
+	resp, err := to.Offer(ctx, store.request(group))
+	return resp.Code, err
+}
+
+// SendHandoffBatch sends the Handoffs that package handoff has encoded, and returns the code for
+// each. It returns nil if the peer refuses the batch, as release 4 and earlier ones do.
+func SendHandoffBatch(ctx context.Context, to *peers.Peer, group string, batch []byte) (codes []byte, err error) {
+	resp, err := to.OfferBatch(ctx, &transport.Request{
+		Op: transport.Order, Group: group, Peer: true, Change: &transport.Change{Op: uint8(opHandoffBatch), Data: batch},
+	})
+	if err != nil || resp.Code != transport.OK {
+		return nil, err
+	}
+	return resp.Value, nil
+}
+
+// Hold asks a member to hold back the writes of the keys with a prefix, until the RemovePrefix or
+// Purge with its ID arrives. The Ack has a version above all that the member has issued.
+type Hold struct {
+	Prefix string
+	ID     uint64
+	From   uint64 // the sender's process; 0 from earlier releases
+	Ring   uint64 // the fingerprint of the sender's ring
+}
+
+// ReadHold returns the Hold in a request.
+func ReadHold(r *transport.Request) Hold {
+	return Hold{Prefix: r.Key, ID: r.Change.ID, From: r.Sender, Ring: r.Change.CAS}
+}
+
+// Send reports whether the peer holds the writes back, or lacks the group.
+func (m Hold) Send(ctx context.Context, to *peers.Peer, group string) bool {
+	resp, err := to.Do(ctx, &transport.Request{
+		Op: transport.Order, Group: group, Key: m.Prefix, Peer: true, Once: true, Sender: m.From,
+		Change: &transport.Change{Op: uint8(opHold), ID: m.ID, CAS: m.Ring},
+	})
+	return err == nil && (resp.Code == transport.OK || resp.Code == transport.UnknownGroup)
+}

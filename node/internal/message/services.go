@@ -1,0 +1,179 @@
+package message
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// A request that is about no key is addressed to a service, by a reserved group name. So a release
+// without that service answers that it has no such group. The package behind a service encodes the
+// payload.
+const (
+	identityGroup     = "\x00member"
+	ConfirmationGroup = "\x00tenure"
+	SnapshotGroup     = "\x00snapshot"
+	LeaseGroup        = "\x00lend"
+	RingGroup         = "\x00ring" // see package legacy
+)
+
+// IsService reports whether a group name is reserved.
+func IsService(group string) bool {
+	if group == "" || group[0] != 0 {
+		return false
+	}
+	switch group {
+	case identityGroup, ConfirmationGroup, SnapshotGroup, LeaseGroup, RingGroup:
+		return true
+	}
+	return false
+}
+
+func kindOfService(r *transport.Request) Kind {
+	switch {
+	case r.Group == identityGroup:
+		return KindIdentity
+	case r.Group == RingGroup:
+		return KindOldRing
+	case r.Op != transport.Order:
+		return KindUnknown
+	case r.Group == SnapshotGroup:
+		return KindSnapshot
+	case r.Group == ConfirmationGroup && Op(r.Change.Op) == opQuestion:
+		return KindConfirmation
+	case r.Group == LeaseGroup && Op(r.Change.Op) == opLease:
+		return KindLease
+	}
+	return KindUnknown
+}
+
+// Payload returns the payload of a request of KindSnapshot, KindLease or KindHandoffBatch.
+func Payload(r *transport.Request) []byte { return r.Change.Data }
+
+// Answer is the reply of a service.
+type Answer struct {
+	Data    []byte
+	Version uint64 // above all versions that the member has issued; 0 if the sender needs none
+	Clock   uint64 // see WriteReply; only in the answer to a Confirmation
+
+	// Err is not sent as BadRequest, which would say that the member runs an earlier release.
+	Err error
+}
+
+// Encode returns the reply as it is sent.
+func (a Answer) Encode() transport.Response {
+	if a.Err != nil {
+		return transport.Response{Code: transport.Unsupported, Text: a.Err.Error()}
+	}
+	return transport.Response{Value: a.Data, Version: a.Version, Clock: a.Clock}
+}
+
+// Identify returns nil if the member with a name answers at a client's address. Each side advances
+// its clock past that of the other.
+func Identify(ctx context.Context, client *transport.Client, name string, clock *hlc.Clock) error {
+	resp, err := client.Do(ctx, transport.Request{
+		Op: transport.Get, Group: identityGroup, Key: name, Peer: true, CachedOnly: true, Rare: true, Sent: clock.Now(),
+	})
+	clock.Observe(resp.Version)
+	switch {
+	case err != nil:
+		return err
+	case resp.Code == transport.UnknownGroup:
+		return errors.New("another member answers there")
+	case resp.Code != transport.OK:
+		return unexpected(&resp)
+	case string(resp.Value) != name:
+		return fmt.Errorf("the member %q answers there", resp.Value)
+	}
+	return nil
+}
+
+// IdentityReply returns the reply to Identify.
+func IdentityReply(name string, version uint64) transport.Response {
+	return transport.Response{Value: []byte(name), Version: version, Hit: true}
+}
+
+// Confirmation carries a question of package tenure.
+type Confirmation struct {
+	From    string // the sender's name
+	Data    []byte
+	Version uint64 // above all versions that the sender has issued
+	Clock   uint64 // see WriteReply
+}
+
+// ReadConfirmation returns the Confirmation in a request.
+func ReadConfirmation(r *transport.Request) Confirmation {
+	return Confirmation{From: r.Key, Data: r.Change.Data, Version: r.Sent, Clock: r.Change.Expires}
+}
+
+// Send also reaches a peer that is no longer a member. It may fail with ErrOldRelease.
+func (m Confirmation) Send(ctx context.Context, to *peers.Peer) (Answer, error) {
+	resp, err := to.Send(ctx, transport.Request{
+		Op: transport.Order, Group: ConfirmationGroup, Key: m.From, Peer: true, Rare: true, Sent: m.Version,
+		Change: &transport.Change{Op: uint8(opQuestion), Data: m.Data, Expires: m.Clock},
+	})
+	switch {
+	case err != nil:
+		return Answer{}, err
+	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest:
+		return Answer{}, ErrOldRelease
+	case resp.Code != transport.OK:
+		return Answer{}, unexpected(&resp)
+	}
+	return Answer{Data: resp.Value, Version: resp.Version, Clock: resp.Clock}, nil
+}
+
+// AskAboutSnapshot sends a question of package snapshot, and returns the answer. version is above
+// all that the sender has issued. It may fail with ErrOldRelease.
+func AskAboutSnapshot(ctx context.Context, to *peers.Peer, question []byte, version uint64) ([]byte, error) {
+	resp, err := to.Send(ctx, transport.Request{
+		Op: transport.Order, Group: SnapshotGroup, Peer: true, Rare: true, Sent: version,
+		Change: &transport.Change{Op: uint8(opQuestion), Data: question},
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest, resp.Code == transport.TooLarge:
+		return nil, ErrOldRelease
+	case resp.Code != transport.OK:
+		return nil, unexpected(&resp)
+	}
+	return resp.Value, nil
+}
+
+func leaseRequest(payload []byte) transport.Request {
+	change := &transport.Change{Op: uint8(opLease), Data: payload}
+	return transport.Request{Op: transport.Order, Group: LeaseGroup, Peer: true, Change: change}
+}
+
+// SendLease sends a revocation or a heartbeat of package nearcache, and returns the answer. The
+// request counts in the statistics of a group.
+func SendLease(ctx context.Context, to *peers.Peer, group string, payload []byte) ([]byte, error) {
+	resp, err := to.Send(ctx, leaseRequest(payload))
+	to.Count(group, &resp, err)
+	if err == nil && resp.Code != transport.OK {
+		return nil, unexpected(&resp)
+	}
+	return resp.Value, err
+}
+
+// PostLease is SendLease without a wait, for a request whose answer is empty: see peers.Peer.Post.
+func PostLease(to *peers.Peer, group string, payload []byte, timeout time.Duration, done func(answered bool)) bool {
+	r := leaseRequest(payload)
+	r.At = time.Now()
+	r.Until = r.At.Add(timeout)
+	return to.Post(group, &r, done)
+}
+
+// LeaseReply returns the reply to SendLease or PostLease.
+func LeaseReply(answer []byte, err error) transport.Response {
+	if err != nil {
+		return transport.Response{Code: transport.BadRequest, Text: err.Error()}
+	}
+	return transport.Response{Value: answer}
+}

@@ -1,0 +1,116 @@
+package order
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
+)
+
+// PropagationTimeout bounds the time to send a write to the other members. It does not depend on
+// the writer: if that gives up, some members would be left with the old value.
+const PropagationTimeout = 2 * time.Minute
+
+var errNewer = errors.New("a member knows a newer version of the key")
+
+// propagateWithin is stepPropagate. If the writer is a caller of this member, it returns when ctx
+// ends, and the propagation continues in the background.
+func (j *job) propagateWithin(ctx context.Context) (message.Item, error) {
+	item := j.item
+	if j.remote { // the answer is kept for a repeated request
+		return j.propagate(ctx, item)
+	}
+	own := item
+	own.Data = bytes.Clone(item.Data) // the caller may reuse them after its return
+	done := make(chan message.Result, 1)
+	run := func() {
+		sent, err := j.propagate(ctx, own)
+		done <- message.Result{Item: sent, Err: err}
+	}
+	if !j.group.cfg.Tasks.Go(run) {
+		run()
+	}
+	select {
+	case result := <-done:
+		item.Version = result.Version
+		return item, result.Err
+	case <-ctx.Done():
+		return item, &message.UnreachableError{Err: ctx.Err()}
+	}
+}
+
+// propagate sends a write that was applied here to the other members, and ends the job. The writer
+// may have given up once writer has ended, or the job has expired.
+//
+// If a clock is ahead, a member may have loaded the key with a higher version than the write's.
+// Others may have fetched that value since, and taken it for newer. Then propagate raises the
+// version of the item, and sends it again. It does not if the key was written since, because that
+// write does the same.
+func (j *job) propagate(writer context.Context, item message.Item) (message.Item, error) {
+	defer j.end()
+	ctx, cancel := context.WithTimeout(j.group.cfg.Context, PropagationTimeout)
+	defer cancel()
+	for {
+		newest, err := j.group.cfg.Propagate(ctx, j.propagationOf(&item))
+		if newest <= item.Version || j.change.Op == message.Touch { // a Touch must not bring an old value back
+			return item, err
+		}
+		raised, written := j.raise(ctx, writer, item)
+		switch {
+		case written:
+			return item, err
+		case raised == 0:
+			return item, message.Merge(err, &message.UnreachableError{Err: errNewer})
+		}
+		item.Version = raised
+	}
+}
+
+func (j *job) propagationOf(item *message.Item) message.Propagation {
+	if j.change.Op.Removes() {
+		return message.Propagation{Action: message.RemoveKey, Key: j.Key, Entry: message.Entry{Version: item.Version}}
+	}
+	return message.Propagation{Action: message.StoreKey, Key: j.Key, Entry: entryOf(item)}
+}
+
+func entryOf(item *message.Item) message.Entry {
+	sent := expiry.Sent{TTL: item.TTL, Flags: item.Flags, Touched: item.Touched}
+	return message.Entry{Data: item.Data, Version: item.Version, Sent: sent}
+}
+
+// raise stores an item again, and returns its new version, unless its key was written since. If the
+// writer may have given up, the higher version may be that of a later write. Then raise stores
+// nothing, and returns 0.
+func (j *job) raise(ctx, writer context.Context, item message.Item) (version uint64, written bool) {
+	cfg := &j.group.cfg
+	again := &job{item: item}
+	again.init(j.group, j.Hash, j.Key, &j.change)
+	again.item.Version = 0
+	again.OutOfTurn = true
+	again.Writer = j.Writer
+	defer cfg.Store.KeyState.End(&again.Write.Write)
+	for {
+		state := cfg.Store.KeyState.State(j.Hash, j.Key)
+		if !state.IsAfter(item.Version) {
+			return 0, true
+		}
+		again.DependOn(state)
+		if isOver(writer) || j.HasExpired() {
+			again.Action = keystate.Check
+		} else if again.prepare() != nil {
+			return 0, false
+		}
+		progress := cfg.Near.Await(ctx, &again.Write)
+		if progress == keystate.Changed {
+			continue
+		}
+		if progress == keystate.Done && again.Action != keystate.Check {
+			again.record()
+		}
+		return again.item.Version, false
+	}
+}

@@ -1,0 +1,363 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/invalidation"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/visibility"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// This file answers clients from outside the cluster. A client gets the text of an origin's error
+// only if GroupConfig.ExposeErrors is set.
+
+func (h *handler) serveClient(ctx context.Context, r *transport.Request) transport.Response {
+	if err := h.awaitServing(ctx); err != nil && !h.keepsInvalidation(r) {
+		return responseTo(err, false)
+	}
+	h.tenure.CheckPause(time.Now())
+	g, ok := h.groups.findAny(r.Group)
+	if !ok {
+		return responseTo(unknownGroup(r.Group), false)
+	}
+	return clientRequest{g, r}.serve(ctx)
+}
+
+// holdsClients reports whether requests of clients must wait: see Config.HoldClients.
+func (h *handler) holdsClients() bool {
+	if h.cfg.HoldClients == nil {
+		return false
+	}
+	select {
+	case <-h.cfg.HoldClients:
+		return false
+	default:
+		return true
+	}
+}
+
+// awaitServing returns nil as soon as the node may serve a client. Members never wait like this:
+// nodes that join each other at the same time would wait for each other.
+func (h *handler) awaitServing(ctx context.Context) error {
+	n := (*Node)(h)
+	if !h.holdsClients() {
+		return n.errIfClosed()
+	}
+	select {
+	case <-n.cfg.HoldClients:
+	case <-n.shuttingDown: // Leave would wait for this request until its time is up
+		if h.holdsClients() {
+			return ErrClosed
+		}
+	case <-n.ctx.Done():
+	case <-ctx.Done():
+	}
+	return cmp.Or(n.errIfClosed(), ctx.Err()) // a client that has given up must not have its write applied
+}
+
+// keepsInvalidation is called for a request that has ended while clients were held. If it is an
+// invalidation in a group with an origin, it waits on, and reports whether the node may serve it
+// then.
+func (h *handler) keepsInvalidation(r *transport.Request) bool {
+	if g, ok := h.groups.findAny(r.Group); !isInvalidation(r) || (ok && g.cfg.Load == nil) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(h.ctx, invalidation.Patience(h.tenure.Term()))
+	defer cancel()
+	err := h.awaitServing(ctx)
+	g, ok := h.groups.findAny(r.Group) // it may have been created meanwhile
+	if !ok || g.cfg.Load == nil {
+		return false
+	}
+	if err != nil {
+		g.retries.Abandon(r.Key, removesMany(r), fmt.Errorf("the node serves no clients: %w", err))
+	}
+	return err == nil
+}
+
+func removesMany(r *transport.Request) bool {
+	return r.Op == transport.RemovePrefix || r.Op == transport.Purge
+}
+
+func isInvalidation(r *transport.Request) bool {
+	if r.Op == transport.Update {
+		m := message.ReadUpdate(r)
+		return m.IsInvalidation()
+	}
+	return r.Op == transport.Remove || removesMany(r)
+}
+
+// findForClient returns a group, or nil. If the group is missing while clients are held, it waits,
+// because one with a Gateway may be yet to come.
+func (h *handler) findForClient(ctx context.Context, group string) (g *Group, err error) {
+	g, ok := h.groups.find(group)
+	if !ok && h.holdsClients() {
+		err = h.awaitServing(ctx)
+		g, _ = h.groups.find(group)
+	}
+	return g, err
+}
+
+// KeyWithQuery implements transport.QueryHandler.
+func (h *handler) KeyWithQuery(ctx context.Context, group, key, query string) (string, *transport.Response) {
+	g, err := h.findForClient(ctx, group)
+	if err != nil {
+		return "", new(responseTo(err, false))
+	}
+	err = transport.ErrQuery
+	if g != nil && g.cfg.Gateway != nil && g.cfg.Gateway.KeyWithQuery != nil {
+		key, err = g.cfg.Gateway.KeyWithQuery(key, query)
+	}
+	if err != nil {
+		return "", &transport.Response{Code: transport.BadRequest, Text: err.Error()}
+	}
+	return key, nil
+}
+
+// ServeStream implements transport.StreamHandler.
+func (h *handler) ServeStream(w http.ResponseWriter, r *http.Request, group, key string) (resp transport.Response, served bool) {
+	g, err := h.findForClient(r.Context(), group)
+	if err != nil {
+		return responseTo(err, false), true
+	}
+	if g == nil || g.cfg.Gateway == nil {
+		return resp, false
+	}
+	err = h.awaitServing(r.Context())
+	if err == nil {
+		err = g.cfg.Gateway.ServeHTTP(w, r, key)
+	}
+	return clientRequest{group: g}.response(keystate.Answer{}, err), true
+}
+
+// clientRequest is a client's request for a group.
+type clientRequest struct {
+	group *Group
+	*transport.Request
+}
+
+func (r clientRequest) serve(ctx context.Context) transport.Response {
+	g := r.group
+	switch {
+	case g.options.Local && (r.Op == transport.Remove || removesMany(r.Request)):
+		return r.write(ctx)
+	case g.options.Local:
+		return transport.Response{Code: transport.Unsupported, Text: errLocal.Error()}
+	case g.cfg.Gateway != nil && !r.CachedOnly && !removesMany(r.Request):
+		return r.passToGateway(ctx)
+	case r.Op == transport.GetMany && r.CachedOnly:
+		return peekEach(ctx, g, r.Keys, r.peek)
+	case r.Op == transport.GetMany:
+		return r.getMany(ctx)
+	case r.Op == transport.Order:
+		return transport.Response{Code: transport.BadRequest, Text: "the operation is for members: send an update"}
+	}
+	if err := g.checkKey(r.Key); err != nil {
+		return responseTo(err, false)
+	}
+	switch {
+	case r.Op == transport.Get && r.CachedOnly:
+		return r.peek(ctx, r.Key)
+	case r.Op == transport.Get:
+		return r.get(ctx)
+	case r.Op == transport.Update:
+		return r.update(ctx)
+	}
+	return r.write(ctx)
+}
+
+// serveCached answers a Get with a fresh value from the store, and reports whether it could.
+func (r clientRequest) serveCached(resp *transport.Response) bool {
+	g := r.group
+	if g.cfg.Gateway != nil || (*handler)(g.node).holdsClients() {
+		return false
+	}
+	var v visibility.Verdict
+	if !g.store.ReadChecked(r.Key, &v) || !v.IsPlainHit() || isTooLong(&v, r.MaxReply) {
+		return false
+	}
+	resp.Value = v.Entry.Value
+	resp.TTL = v.TTL
+	resp.Version = v.Entry.Version
+	resp.Flags, resp.Touched = keystate.FlagsOf(&v.Entry)
+	resp.Hit = true
+	resp.Source = v.From.String()
+	if !r.CachedOnly {
+		g.meter.CountHit(v.From, r.Key)
+	}
+	return true
+}
+
+// peek answers from the store alone, and never with a stale value.
+func (r clientRequest) peek(ctx context.Context, key string) transport.Response {
+	awaitHidden(ctx, r.group, key)
+	a, ok := r.group.store.Fresh(key)
+	if !ok || a.Absent {
+		return message.NotHeld()
+	}
+	return r.response(a, nil)
+}
+
+func (r clientRequest) get(ctx context.Context) transport.Response {
+	if r.Groupcache {
+		return r.response(r.getHere(ctx))
+	}
+	if r.Part != nil {
+		if resp, ok := r.fetchPart(ctx); ok {
+			return resp
+		}
+	}
+	var a keystate.Answer
+	err := r.group.get(ctx, r.Key, &a)
+	return r.response(a, err)
+}
+
+// getHere loads a key on this node, even if a peer owns it. A peer that runs golang/groupcache has
+// another ring. If this node asked a member in turn, the two could wait for each other.
+func (r clientRequest) getHere(ctx context.Context) (a keystate.Answer, err error) {
+	g, key := r.group, r.Key
+	var v visibility.Verdict
+	if g.store.ReadChecked(key, &v) && g.serveHit(ctx, key, &v, &a) { // it may be stale, or due for a refresh
+		g.meter.CountHit(a.From, key)
+		return a, nil
+	}
+	started := time.Now()
+	a, err = g.loader.One(ctx, started, g.space.Hash(key), key, load.Plan{Kind: lru.Owned})
+	g.meter.CountMiss(a.From, key, time.Since(started))
+	return a, err
+}
+
+// getMany gets no more values at a time than the reply has room for, and omits the others. The
+// client then asks for those one by one.
+func (r clientRequest) getMany(ctx context.Context) transport.Response {
+	g := r.group
+	items := make([]transport.Response, len(r.Keys))
+	call := manyCall{room: meter.NewRoom(&g.sizes, transport.MaxManyBytes)}
+	for at := 0; at < len(r.Keys); {
+		some := r.Keys[at:]
+		// If the size is only an estimate, the first keys would miss the batch of LoadMany.
+		_, known := g.sizes.Bytes()
+		if fit := call.room.Fit(); fit > 0 && (known || g.cfg.LoadMany == nil) {
+			some = some[:min(fit, len(some))]
+		}
+		g.getChunk(ctx, &call, some, func(i int, out *keystate.Outcome) { items[at+i] = r.response(out.Answer, out.Err) })
+		at += len(some)
+	}
+	return transport.Response{Items: items}
+}
+
+// write continues if the client disconnects: the client may have changed the origin, and nobody
+// else would remove the old value.
+func (r clientRequest) write(ctx context.Context) transport.Response {
+	g := r.group
+	if r.Op == transport.Set || g.cfg.Load == nil { // the other writes are retried in the background
+		ctx = context.WithoutCancel(ctx)
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(g.loadTimeout(), writePatience))
+	defer cancel()
+	var err error
+	switch r.Op {
+	case transport.Set:
+		err = g.Set(ctx, r.Key, Value{Data: r.Value, TTL: r.TTL})
+	case transport.Remove:
+		err = g.Remove(ctx, r.Key)
+	case transport.RemovePrefix:
+		err = g.RemovePrefix(ctx, r.Key)
+	default:
+		err = g.Purge(ctx)
+	}
+	return r.response(keystate.Answer{}, err)
+}
+
+// update continues if the client disconnects, so that it can ask for the answer again.
+func (r clientRequest) update(ctx context.Context) transport.Response {
+	g := r.group
+	if r.Change.Op == 0 { // a read that needs the CAS number
+		item, err := g.GetItem(ctx, r.Key)
+		result := r.resultOf(item, err)
+		return result.Encode()
+	}
+	m, invalid := readUpdate(g, r.Request)
+	if invalid != nil {
+		return *invalid
+	}
+	result := g.order.ServeUpdate(ctx, &m, func() message.Result {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.loadTimeout())
+		defer cancel()
+		item, err := g.write(ctx, m.Key, &m.Change, g.loadTimeout())
+		return r.resultOf(itemAfter(item), err)
+	})
+	return result.Encode()
+}
+
+// readUpdate returns the update in a request of a client or of an earlier release, with the group's
+// TTL. If the update is invalid, it returns the reply instead.
+func readUpdate(g *Group, r *transport.Request) (m message.Update, invalid *transport.Response) {
+	m = message.ReadUpdate(r)
+	switch {
+	case !m.Op.IsUpdate():
+		return m, &transport.Response{Code: transport.BadRequest, Text: "no such operation"}
+	case m.ID == 0:
+		text := "the update has no id: give each update a random number that is not 0"
+		return m, &transport.Response{Code: transport.BadRequest, Text: text}
+	}
+	m.TTL = g.expiry.Life(m.TTL)
+	return m, nil
+}
+
+// resultOf returns the outcome of an update as the client may see it. There is an item in spite of
+// an error if the update has only missed some members.
+func (r clientRequest) resultOf(item Item, err error) message.Result {
+	result := message.Result{Item: message.Item{Data: item.Data, Flags: item.Flags, TTL: item.TTL, Version: item.CAS}}
+	if err != nil {
+		failure := failureOf(err, r.group.cfg.ExposeErrors)
+		result.Err = &message.Refusal{Code: failure.Code, Text: failure.Text}
+	}
+	return result
+}
+
+// passToGateway answers in a group that has a Gateway. A GetMany is told to ask for each key by
+// itself.
+func (r clientRequest) passToGateway(ctx context.Context) transport.Response {
+	gateway := r.group.cfg.Gateway
+	switch r.Op {
+	case transport.GetMany:
+		return transport.Response{Items: slices.Repeat([]transport.Response{responseTo(errOmitted, false)}, len(r.Keys))}
+	case transport.Get:
+		v, err := gateway.Get(ctx, r.Key)
+		return r.response(keystate.Answer{Data: v.Data, TTL: v.TTL, From: keystate.FromPeer}, err)
+	case transport.Remove:
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writePatience) // see write
+		defer cancel()
+		return r.response(keystate.Answer{}, gateway.Remove(ctx, r.Key))
+	}
+	return transport.Response{Code: transport.Unsupported, Text: gateway.ReadOnly}
+}
+
+// response returns the reply to a request that has ended with a and err.
+func (r clientRequest) response(a keystate.Answer, err error) transport.Response {
+	if err != nil {
+		return responseTo(err, r.group.cfg.ExposeErrors)
+	}
+	if a.Absent {
+		resp := responseTo(ErrNotFound, false)
+		resp.Version = a.Version
+		resp.Source = a.From.String()
+		return resp
+	}
+	hit := a.From != keystate.FromPeer && a.From != keystate.FromPeerLoad && a.From != keystate.FromOrigin
+	return transport.Response{
+		Value: a.Data, TTL: a.TTL, Flags: a.Flags, Touched: a.Touched, Version: a.Version,
+		Hit: hit, Source: a.From.String(), NoStore: a.NoStore, Private: a.Private,
+	}
+}
