@@ -255,7 +255,7 @@ func (f *fetch) awaitSameRing(ctx context.Context, ageOfItsRing time.Duration) b
 // askNewOwner implements load.Loader.AskOwner. The store keeps nothing of the reply.
 func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool) {
 	now := time.Now()
-	f := fetch{Fetch: new(g.keyState.NewFetch(hash, key, now, now)), group: g}
+	f := fetch{Fetch: new(g.keyState.Fetches.New(hash, key, now, now)), group: g}
 	for owner := g.newOwner(hash); !owner.IsSelf(); owner = g.newOwner(hash) {
 		next := f.askHolder(ctx, owner, nil)
 		if next != awaitRing {

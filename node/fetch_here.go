@@ -41,7 +41,7 @@ func (f *fetch) loadOnce(ctx context.Context) (keystate.Answer, error) {
 	ctx, cancel := context.WithDeadline(ctx, f.Deadline)
 	defer cancel()
 	name := key + "@" + strconv.FormatUint(g.node.clock.Now(), 10)
-	a, err := g.keyState.Do(ctx, f.Hash, name, func(ctx context.Context) keystate.Outcome {
+	a, err := g.keyState.Loads.Do(ctx, f.Hash, name, func(ctx context.Context) keystate.Outcome {
 		a, err := g.loader.Origin.Load(ctx, key, nil)
 		if err != nil {
 			return keystate.Outcome{Answer: a, Err: err}

@@ -157,7 +157,7 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 		*a, err = g.loader.One(ctx, since, hash, key, g.asOwner(v, hash))
 		return err
 	}
-	return g.keyState.Fetch(ctx, since, now, hash, key, a)
+	return g.keyState.Fetches.Do(ctx, since, now, hash, key, a)
 }
 
 // asOwner returns how this node loads a key that it owns.

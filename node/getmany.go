@@ -157,7 +157,7 @@ func (l *multiGet) run(ctx context.Context) {
 }
 
 // awaitOthers waits for the flights of other callers. If a write may have missed one of them, or
-// it waits for other keys, it gets that key once more: see keystate.Table.Fetch. again says that
+// it waits for other keys, it gets that key once more: see keystate.Fetches.Do. again says that
 // a write may have missed all.
 func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 	var outdated, private []int
@@ -167,7 +167,7 @@ func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 		}
 		i := l.remote[n].result
 		r := &l.results[i]
-		r.Answer, r.Err = l.group.keyState.Wait(ctx, other, l.now, l.mode)
+		r.Answer, r.Err = l.group.keyState.Fetches.Wait(ctx, other, l.now, l.mode)
 		if r.Private {
 			private = append(private, i)
 			continue
@@ -196,7 +196,7 @@ func (l *multiGet) fetchUnshared(ctx context.Context, results []int) {
 			return
 		}
 		defer func() { l.room.Leave(len(r.Data)) }()
-		r.Answer, r.Err = g.keyState.FetchUnshared(ctx, l.since, g.space.Hash(key), key)
+		r.Answer, r.Err = g.keyState.Fetches.DoUnshared(ctx, l.since, g.space.Hash(key), key)
 	})
 }
 
@@ -319,7 +319,7 @@ func (l *multiGet) isFull() bool {
 func (l *multiGet) begin() {
 	l.findOwners()
 	l.joined = slices.Grow(l.joined, len(l.flights))[:len(l.flights)]
-	l.group.keyState.BeginAll(l.flights, l.group.keyState.StampAt(l.now), l.joined)
+	l.group.keyState.Fetches.BeginAll(l.flights, l.group.keyState.StampAt(l.now), l.joined)
 	for n, key := range l.remote {
 		if l.joined[n] == nil {
 			batchTo(&l.batches, key.owner).add(&l.flights[n], key.result)

@@ -236,10 +236,10 @@ func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*keystate.Fet
 		item := &b.items[i]
 		if !l.room.Enter() {
 			l.results[item.result].Err = errOmitted
-			l.group.keyState.Withdraw(ctx, item.take())
+			l.group.keyState.Fetches.Withdraw(ctx, item.take())
 			return
 		}
-		f := l.group.keyState.NewFetch(item.flight.Hash(), item.flight.Key(), l.since, time.Now())
+		f := l.group.keyState.Fetches.New(item.flight.Hash(), item.flight.Key(), l.since, time.Now())
 		get(&f)
 		l.finish(ctx, item, &f.Outcome)
 		l.room.Leave(len(f.Data))
@@ -277,7 +277,7 @@ func (l *multiGet) finishFromReplies(
 	var few [128]keystate.Ending
 	endings := few[:0]
 	defer func() {
-		g.keyState.FinishAll(endings)
+		g.keyState.Fetches.FinishAll(endings)
 		for _, e := range endings {
 			l.takeRoom(e.Outcome)
 		}
@@ -302,14 +302,14 @@ func (l *multiGet) finishFromReplies(
 // finish ends the flight of an item with its outcome.
 func (l *multiGet) finish(ctx context.Context, item *batchItem, out *keystate.Outcome) {
 	r := &l.results[item.result]
-	r.Err = l.group.keyState.Finish(ctx, item.take(), out, &r.Answer)
+	r.Err = l.group.keyState.Fetches.Finish(ctx, item.take(), out, &r.Answer)
 }
 
 // abandon ends the flights that are left, as after a panic.
 func (l *multiGet) abandon(b *batch) {
 	for i := range b.items {
 		if f := b.items[i].take(); f != nil {
-			l.group.keyState.Abandon(f)
+			l.group.keyState.Fetches.Abandon(f)
 		}
 	}
 }

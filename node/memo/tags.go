@@ -105,7 +105,7 @@ func (t *Tags) loadStamps(_ context.Context, tags []string) (map[string]node.Val
 		switch member, isQuestion := cutUsesKey(tag); {
 		case isQuestion:
 			stamps[tag] = node.Value{Data: t.users.answer(t.store, member), TTL: -1}
-		case t.lag > 0 || t.store.KeyState.WasRemoved(tag, 0): // these removals leave no stamp
+		case t.lag > 0 || t.store.KeyState.Prefixes.HasInvalidated(tag, 0): // these removals leave no stamp
 			stamps[tag] = node.Value{Data: newStamp(afterInvalidation)}
 		default:
 			stamps[tag] = node.Value{Data: newStamp(0)}

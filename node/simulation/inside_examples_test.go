@@ -66,7 +66,7 @@ func TestACopyMustBeInTheDirectoryOfItsLender(t *testing.T) {
 		keys := l.owner.Store.KeyState
 		w := &nearcache.Write{Write: keystate.Write{Hash: keys.Hash(lentKey), Key: lentKey, Action: keystate.Revoke}, Writer: returned}
 		l.owner.Store.Near.Await(t.Context(), w)
-		keys.End(&w.Write)
+		keys.Writes.End(&w.Write)
 		wantError(t, l.checkKey(), "directory does not name it")
 		time.Sleep(notice) // the lease ends
 		wantError(t, l.checkKey(), "")

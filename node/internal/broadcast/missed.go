@@ -16,7 +16,7 @@ import (
 
 // IsEmpty implements tenure.Store.
 func (g *Group) IsEmpty() bool {
-	return !g.Store.KeyState.IsLoading(func(uint64) bool { return true }) && g.Store.Cache.Len() == 0
+	return !g.Store.KeyState.Loads.HasAny(func(uint64) bool { return true }) && g.Store.Cache.Len() == 0
 }
 
 // Learn implements tenure.Store.
@@ -42,7 +42,7 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 	}
 	if oldestPrefix > 0 && g.Cache.HasOrigin {
 		g.dropAll(func(key string, version uint64) bool {
-			return !hlc.IsWrite(version) && g.Store.KeyState.WasRemoved(key, oldestPrefix-1)
+			return !hlc.IsWrite(version) && g.Store.KeyState.Prefixes.HasInvalidated(key, oldestPrefix-1)
 		})
 	}
 	if lent {

@@ -152,7 +152,7 @@ func (g *Group) ServeHold(m message.Hold) message.Ack {
 	if i := slices.IndexFunc(v.Others, func(p *peers.Peer) bool { return p.ID == m.From }); i >= 0 {
 		remover = v.Others[i].Name
 	}
-	return message.Ack{Version: g.Store.KeyState.HoldFor(remover, m.Prefix, m.ID)}
+	return message.Ack{Version: g.Store.KeyState.Holds.Add(remover, m.Prefix, m.ID)}
 }
 
 // revokeUnreached is called after a removal of many keys. If the remover has another ring, it may
@@ -169,7 +169,7 @@ func (g *Group) revokeUnreached() {
 // A member that lacks the group counts too. If it makes the group meanwhile, it has nothing from
 // before the removal, and orders no write until that is over.
 func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
-	g.Store.KeyState.Hold(prefix, id)
+	g.Store.KeyState.Holds.Add("", prefix, id)
 	holding = make([]*peers.Peer, len(v.Others)) // nil for those that do not
 	task.Each(len(v.Others), func(i int) {
 		defer g.waited(v.Others[i], slow.RemoveAll, g.Slow.Now())

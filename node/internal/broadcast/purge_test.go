@@ -9,8 +9,8 @@ func TestAllMembersHoldBackWritesBeforeARemovalOfManyKeys(t *testing.T) {
 		if err == nil {
 			err = r.Wait(t.Context())
 		}
-		if err != nil || m.holds("k") || m.Store.KeyState.IsHeld("k") {
-			t.Errorf("error %v; the key is held: %v, and its writes: %v", err, m.holds("k"), m.Store.KeyState.IsHeld("k"))
+		if err != nil || m.holds("k") || m.Store.KeyState.Holds.Covers("k") {
+			t.Errorf("error %v; the key is held: %v, and its writes: %v", err, m.holds("k"), m.Store.KeyState.Holds.Covers("k"))
 		}
 		m.hasSent("b:hold b:purge c:hold c:purge d:hold d:purge e:hold e:purge")
 	})

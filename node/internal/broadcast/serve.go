@@ -118,10 +118,10 @@ func (g *Group) Apply(ctx context.Context, r *message.Propagation) (version uint
 	case message.RemoveKey:
 		version, first = g.Store.Remove(hash, r.Key, r.Version)
 	case message.RemovePrefix:
-		defer g.Store.KeyState.Release(r.Key, r.Hold)
+		defer g.Store.KeyState.Holds.Release(r.Key, r.Hold)
 		version, first, err = g.Store.RemovePrefix(ctx, r.Key, r.Version)
 	case message.Purge:
-		defer g.Store.KeyState.Release("", r.Hold)
+		defer g.Store.KeyState.Holds.Release("", r.Hold)
 		version, first = g.Store.Purge(r.Version)
 	}
 	switch {

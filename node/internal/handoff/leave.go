@@ -122,7 +122,7 @@ func (m *Manager) awaitCallers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Until(end)/2)
 	defer cancel()
 	for _, g := range m.all() {
-		g.KeyState.AwaitCallers(ctx, func(key string) bool {
+		g.KeyState.Loads.AwaitCallers(ctx, func(key string) bool {
 			e, ok := g.Peek(key)
 			return ok && g.HasOrigin && g.Expiry.MayReplaceError(&e, 0)
 		})

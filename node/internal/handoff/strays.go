@@ -83,7 +83,7 @@ func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found visibility.St
 		return found
 	}
 	isStray := func(hash uint64) bool { return v.IsElsewhere(hash, g.Replicas) }
-	if g.KeyState.IsLoading(isStray) { // first: a load that ends meanwhile is in the store then
+	if g.KeyState.Loads.HasAny(isStray) { // first: a load that ends meanwhile is in the store then
 		found = visibility.AnyStrays
 	}
 	for key := range g.Scan() {

@@ -82,7 +82,7 @@ func TestACopyIsAStrayOnlyIfItHasNoLease(t *testing.T) {
 func TestALoadOfAnotherMembersKeyCountsAsAStray(t *testing.T) {
 	withKeyOfB(t, func(t *testing.T, m *member, key string) {
 		m.ExpectStray(m.group.Store, peerstest.Space.Hash(key))
-		go m.group.KeyState.Do(t.Context(), peerstest.Space.Hash(key), key, func(context.Context) keystate.Outcome {
+		go m.group.KeyState.Loads.Do(t.Context(), peerstest.Space.Hash(key), key, func(context.Context) keystate.Outcome {
 			time.Sleep(4 * time.Second)
 			return keystate.Outcome{}
 		})

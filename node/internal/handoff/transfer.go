@@ -268,7 +268,7 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, h held) sendResult {
 // handoffOf returns the request that gives an entry to a peer, or else why none is sent.
 func (g *Group) handoffOf(p *peers.Peer, h held) (*message.Handoff, sendResult) {
 	life, lives := g.lifeOf(h)
-	if !lives || g.KeyState.WasRemoved(h.key, h.entry.Version) { // a peer that joined later would not know
+	if !lives || g.KeyState.Prefixes.HasInvalidated(h.key, h.entry.Version) { // a peer that joined later would not know
 		return nil, needless
 	}
 	if !g.Tenure.MayGiveTo(tenure.ID(p.ID)) {

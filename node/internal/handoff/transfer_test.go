@@ -42,7 +42,7 @@ func TestAKeyThatWasRemovedByItsPrefixIsNotHandedOver(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf("ab", "b")
 		m.loads(key)
-		m.group.KeyState.InvalidatePrefix(key, m.group.Clock.NowWrite()) // the scan begins later
+		m.group.KeyState.Prefixes.Invalidate(key, m.group.Clock.NowWrite()) // the scan begins later
 		m.sees("ab")
 		m.hasSent('b')
 	})

@@ -62,7 +62,7 @@ func (g Group) Entry(key string) (kind Entry, lender uint64) {
 
 func (g Group) copyOf(key string, e *lru.Entry) (kind Entry, lender uint64) {
 	switch from, holds := g.Store.Near.LeaseOf(nearcache.Tag(e.Tag)); {
-	case !holds || g.Broadcast.Store.KeyState.IsHeld(key):
+	case !holds || g.Broadcast.Store.KeyState.Holds.Covers(key):
 		return None, 0
 	case from != 0:
 		return Leased, uint64(from)

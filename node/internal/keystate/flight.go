@@ -3,10 +3,96 @@ package keystate
 import (
 	"context"
 	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+)
+
+// Answer is what is known of a key, and where it came from.
+type Answer struct {
+	Data    []byte
+	TTL     time.Duration // the remaining time to live; 0: it does not expire
+	Absent  bool          // the origin does not have the key, or nobody has Set it
+	Due     bool          // it was read from the store shortly before the end of its TTL
+	NoStore bool          // the origin forbids to keep it
+	Private bool          // it is only for the caller that began its flight: see private.go
+	From    Source
+	Flags   uint32 // of a value that was written: see FlagsOf
+	Touched uint32 // see transport.Response
+	Version uint64 // orders it against writes: see versions.go
+	Mark    uint64 // lru.Entry.Mark of a value that was loaded
+
+	// Until is when the answer was last known to be current. If it is zero, each write detaches the
+	// flight, so the answer is current for all who could join.
+	Until time.Time
+
+	// Began is no later than when the Loader was called for this answer. It is 0 if that is unknown,
+	// as for a value that a member has held.
+	Began Instant
+
+	Decoded any // replaces Data in the answer of a load that never leaves the member
+}
+
+// MayNeedRefresh reports whether an answer is stale, or soon will be.
+func (a *Answer) MayNeedRefresh() bool { return a.Due || a.From == FromStale }
+
+// Covers reports whether the answer of a fetch is current for a caller that has joined the fetch.
+// If not, a write may have returned after the owner read the key, and before that caller arrived.
+func (a *Answer) Covers(arrived time.Time) bool { return a.Until.IsZero() || arrived.Before(a.Until) }
+
+// Share returns data that came from an origin or from another member, as an Answer has them. They
+// are not nil, and have no spare capacity, to which several callers would append.
+func Share(data []byte) []byte {
+	if data == nil {
+		return []byte{}
+	}
+	return slices.Clip(data)
+}
+
+// Source is where an Answer came from.
+type Source uint8
+
+// The sources of an Answer.
+const (
+	FromLocal Source = iota
+	FromCopy
+	FromPeer
+	FromOrigin
+	FromStale
+	FromPeerLoad // a peer that did not hold the key: it loaded the key, or failed to
+	NumSources
+)
+
+var sourceNames = [NumSources]string{"local", "hot", "peer", "origin", "stale", "peer"}
+
+// String returns the name that clients and other members see.
+func (s Source) String() string { return sourceNames[s] }
+
+// Outcome is what a flight brings: an answer or an error, and what the store should do with it.
+type Outcome struct {
+	Answer
+	Err  error
+	Keep *lru.Entry // to be stored; nil: nothing
+	Drop bool       // if nothing is stored, the store's entry is to be removed
+
+	Reloaded bool // the key was loaded again: see Loads.Reloaded
+}
+
+// Result is the outcome of a Get.
+type Result struct {
+	Answer
+	Err error
+}
+
+// Errors of flights. Callers get what Config.Error makes of them.
+var (
+	ErrClosed = errors.New("the node is closed")
+	ErrGoexit = errors.New("the loader called runtime.Goexit")
 )
 
 // kind tells loads from the origin and fetches from peers apart. A fetch may wait for a load, here
@@ -80,139 +166,6 @@ func (t *Table) failed(f *Flight, err error) *Outcome {
 	return &Outcome{Answer: Answer{From: f.source()}, Err: t.cfg.Error(err)}
 }
 
-// Mode says which fetches a caller may join, and whom its own fetch may keep waiting.
-type Mode uint8
-
-const (
-	// InBatch marks a fetch that ends only when the owner has many keys, or has made a write.
-	// Others wait for it only for batchPatience, because their key may be there long before.
-	InBatch Mode = 1 << iota
-
-	// Again marks a caller that has waited for a fetch in vain. It joins no batch.
-	Again
-
-	// IsNested marks a caller that a load waits for. It joins only the single fetches of its like.
-	IsNested
-
-	// waitedLong marks a caller that has waited in vain for longer than longWait. It joins only the
-	// fetches of its like, because a new one would let the owner's SoftTimeout begin anew.
-	waitedLong
-)
-
-// longWait is longer than most waits in vain, which end after batchPatience or one round trip.
-const longWait = 2 * batchPatience
-
-// AgainAfter returns the Mode of a caller that has waited in vain for so long.
-func AgainAfter(waited time.Duration) Mode {
-	if waited > longWait {
-		return Again | waitedLong
-	}
-	return Again
-}
-
-// batchPatience is longer than a batch takes whose keys the owner holds.
-const batchPatience = 25 * time.Millisecond
-
-// ModeOf returns the Mode of a Get with a context.
-func ModeOf(ctx context.Context) Mode {
-	if RunOf(ctx) != nil {
-		return IsNested
-	}
-	return 0
-}
-
-func (m Mode) mayJoin(other Mode) bool {
-	return (other&InBatch == 0 || m&(Again|IsNested) == 0) && m&(IsNested|waitedLong)&^other == 0
-}
-
-// Fetch joins the fetch flight for a key, or begins it. The caller that begins it runs it, because
-// another goroutine and a timer would cost as much as a request to a peer. If that caller's ctx
-// ends while others wait, the flight starts again for them. now saves a reading of the clock. since
-// is when the call began.
-func (t *Table) Fetch(ctx context.Context, since, now time.Time, hash uint64, key string, a *Answer) (err error) {
-	again := t.cfg.Standing.MayMissWrites()
-	own := t.unused.Get().(*inline)
-	defer t.recycle(own)
-	f := &own.flight
-	f.SetKey(hash, key, ModeOf(ctx))
-	other := t.begin(f, t.StampAt(now))
-	// A write may have missed the flight that was joined: see Do and Answer.Covers. The next one
-	// begins after this caller has arrived.
-	if other != nil {
-		*a, err = t.Wait(ctx, other, now, f.mode)
-		if a.Private {
-			*a, err = t.FetchUnshared(ctx, since, hash, key)
-			return err
-		}
-		if err != nil || !again && a.Covers(now) {
-			return err
-		}
-		if other.joined.Before(since) { // the next flight is for all who have waited
-			since = other.joined
-		}
-		now = time.Now()
-		f.mode |= AgainAfter(now.Sub(since))
-		other = t.begin(f, t.StampAt(now))
-	}
-	if other != nil {
-		*a, err = t.Wait(ctx, other, now, f.mode)
-		if a.Private {
-			*a, err = t.FetchUnshared(ctx, since, hash, key)
-		}
-		return err
-	}
-	ran := false
-	defer func() {
-		if !ran { // the fetch panicked: the panic goes on, but nobody may be left waiting
-			t.Abandon(f)
-		}
-	}()
-	own.fetch.Hash, own.fetch.Key = hash, key
-	own.fetch.Since, own.fetch.Began, own.fetch.Deadline = since, now, now.Add(t.MaxTime())
-	t.cfg.Fetch(ctx, &own.fetch)
-	ran = true
-	return t.Finish(ctx, f, &own.fetch.Outcome, a)
-}
-
-// inline is the memory that Table.Fetch needs.
-type inline struct {
-	flight Flight
-	fetch  Fetch
-}
-
-// recycle keeps memory for the next call, unless others know the flight.
-func (t *Table) recycle(own *inline) {
-	if !own.flight.IsShared() {
-		*own = inline{}
-		t.unused.Put(own)
-	}
-}
-
-// begin makes f the fetch flight for its key. If there is one already, begin leaves f as it is,
-// joins that one, and returns it.
-func (t *Table) begin(f *Flight, at Stamp) (joined *Flight) {
-	s := t.lockShard(f.hash)
-	defer s.mu.Unlock()
-	return t.joinOrBeginLocked(s, f, at)
-}
-
-func (t *Table) joinOrBeginLocked(s *shard, f *Flight, at Stamp) (joined *Flight) {
-	if other := s.underway[fetch].find(f.hash, f.key); other != nil {
-		if other.shared == nil {
-			other.shared = newShared(t.cfg.Context, nothing)
-			other.joined = time.Now()
-		}
-		if other.ctx.Err() == nil && !other.isOutdated() && f.mode.mayJoin(other.mode) {
-			other.waiters++
-			return other
-		}
-		s.underway[fetch].remove(other)
-	}
-	f.kind, f.waiters = fetch, 1
-	t.beginLocked(s, f, at)
-	return nil
-}
-
 // IsShared reports whether others have joined the flight, and may still read it after its end.
 func (f *Flight) IsShared() bool { return f.shared != nil }
 
@@ -249,59 +202,15 @@ func (t *Table) stampLocked(s *shard, f *Flight, at Stamp) {
 	}
 }
 
-// Finish ends a flight that its caller has run. If it failed because the caller's ctx has ended, it
-// goes on for others that wait.
-func (t *Table) Finish(ctx context.Context, f *Flight, out *Outcome, a *Answer) error {
-	left := out.Err != nil && ctx.Err() != nil
-	if !left || !t.passOn(ctx, f) {
-		t.finish(f, out)
-	}
-	if left {
-		*a = Answer{From: FromPeerLoad}
-		return ctx.Err()
-	}
-	*a = out.Answer
-	return out.Err
-}
+// Only the answer of a flight shows that it is private. The caller that began the flight gets that
+// answer. Each caller that joined then runs a flight of its own, which is in no flightMap. So these
+// flights run in parallel, nobody joins them, and their outcomes are not stored. A write need not
+// detach them, because they begin after their only caller has arrived.
 
-// Withdraw ends the caller's part in a flight that it has not run. The flight continues for
-// other callers that wait.
-func (t *Table) Withdraw(ctx context.Context, f *Flight) {
-	if !t.passOn(ctx, f) {
-		t.finish(f, t.failed(f, ErrClosed)) // nobody waits, or the node is closed
-	}
-}
-
-// Abandon ends a flight whose caller has panicked.
-func (t *Table) Abandon(f *Flight) { t.finish(f, t.failed(f, ErrGoexit)) }
-
-// passOn starts a flight again, on its own goroutine, when the caller that ran it leaves. It
-// keeps the values of that caller's context. It returns false if nobody else waits for the flight,
-// or the node is closed.
-func (t *Table) passOn(values context.Context, f *Flight) bool {
+func (t *Table) stampUnshared(f *Flight, now time.Time) {
 	s := t.lockShard(f.hash)
 	defer s.mu.Unlock()
-	f.waiters--
-	if f.waiters == 0 {
-		s.underway[f.kind].remove(f) // so that the next caller starts a new one
-		return false
-	}
-	again := t.NewFetch(f.hash, f.key, f.joined, time.Now())
-	ctx, cancel := context.WithDeadline(context.WithoutCancel(values), again.Deadline)
-	f.cancel = cancel
-	if f.mode&IsNested != 0 {
-		ctx = Nested(ctx) // the caller's load no longer waits for it
-	}
-	fetch := func(finish func(int, Outcome)) {
-		defer context.AfterFunc(t.cfg.Context, cancel)()
-		t.cfg.Fetch(ctx, &again)
-		finish(0, again.Outcome)
-	}
-	if t.cfg.Tasks.Go(func() { t.run([]*Flight{f}, fetch) }) {
-		return true
-	}
-	cancel()
-	return false
+	t.stampLocked(s, f, t.StampAt(now))
 }
 
 // finish ends a flight. It stores the outcome, unless the key was written since the flight began,
@@ -395,44 +304,65 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// Wait waits for the outcome of a fetch that a caller with a mode has joined at a time, or for the
-// end of ctx. If the caller should ask the owner itself, Wait returns an answer that covers no
-// caller. If the answer is private, the caller must discard it and call FetchUnshared.
-func (t *Table) Wait(ctx context.Context, f *Flight, joined time.Time, mode Mode) (Answer, error) {
-	var impatient <-chan time.Time
-	switch {
-	case f.isDone():
-	case f.mode&InBatch != 0:
-		impatient = time.After(batchPatience - time.Since(joined))
-	case t.cfg.SelfValidating && mode&Again == 0:
-		impatient = time.After(fetchPatience - time.Since(joined))
+// detach lets the next caller begin another flight. What f brings is not stored.
+func (t *Table) detach(f *Flight) {
+	s := t.lockShard(f.hash)
+	defer s.mu.Unlock()
+	s.underway[f.kind].remove(f)
+}
+
+// run runs flights that share a goroutine. load calls finish with the outcome of each. If the
+// Loader panics or calls runtime.Goexit, run ends those that are left.
+func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome))) {
+	ended := make([]bool, len(flights))
+	fail := func(err error) {
+		for i, f := range flights {
+			if !ended[i] {
+				t.finish(f, t.failed(f, err))
+			}
+		}
+	}
+	defer func() {
+		cause := recover()
+		if cause == nil {
+			fail(ErrGoexit)
+			return
+		}
+		text, stack := fmt.Sprint(cause), debug.Stack()
+		fail(fmt.Errorf("the loader panicked: %s", text))
+		t.cfg.Logger.Error().Str("group", t.cfg.Name).Str("key", querykey.Path(flights[0].key)).Str("panic", text).Bytes("stack", stack).
+			Msg("loader panicked")
+	}()
+	load(func(i int, out Outcome) {
+		ended[i] = true
+		t.finish(flights[i], &out)
+	})
+}
+
+// awaitGrace waits for a flight whose time is up. It does not wait for a Loader that ignores the
+// end of its context.
+func (t *Table) awaitGrace(ctx context.Context, f *Flight) (Answer, error) {
+	patience := abandonGrace
+	if f.run != nil && f.run.timedOut.Load() {
+		patience = 0
 	}
 	select {
 	case <-f.done:
+	case <-time.After(patience):
 	case <-ctx.Done():
-	case <-impatient:
-		if f.mode&InBatch == 0 { // the caller's next attempt would join it again
-			t.detach(f)
-		}
-	case <-f.ctx.Done():
-		return t.awaitGrace(ctx, f)
 	}
-	if f.isDone() { // even if ctx has ended too: GetMany waits for its flights one by one
+	switch {
+	case f.isDone(): // the end of a Run cancels its context
 		return f.outcome.Answer, f.outcome.Err
+	case ctx.Err() != nil:
+		return Answer{From: f.source()}, ctx.Err()
+	case f.run != nil:
+		f.run.timedOut.Store(true)
 	}
-	t.leave(f)
-	return Answer{From: FromPeerLoad, Until: time.Unix(0, 0)}, ctx.Err()
-}
-
-// leave ends a caller's wait for a fetch. The last one to leave cancels it.
-func (t *Table) leave(f *Flight) {
-	s := t.lockShard(f.hash)
-	defer s.mu.Unlock()
-	f.waiters--
-	if f.waiters == 0 && !f.ended {
-		s.underway[fetch].remove(f)
-		f.cancel()
+	if t.cfg.Context.Err() != nil {
+		return Answer{From: f.source()}, t.cfg.Error(ErrClosed)
 	}
+	return Answer{From: f.source()}, t.cfg.Error(f.run.ExplainTimeout(context.DeadlineExceeded))
 }
 
 // storeOutcomeLocked does with the store what the outcome of a flight says. It reports whether the

@@ -109,6 +109,8 @@ func together(n int, do func(i int)) {
 	all.Wait()
 }
 
+func (g *group) caller() keystate.Caller { return keystate.Caller{Loads: &g.Loads} }
+
 func (g *group) held() string {
 	e, _ := g.store.Get(key)
 	return string(e.Value)
@@ -118,7 +120,7 @@ func TestCallersShareALoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, runs := newGroup(t), 0
 		together(10, func(int) {
-			a, err := g.Do(t.Context(), hash, key, brings("v", timeout/2, &runs))
+			a, err := g.Loads.Do(t.Context(), hash, key, brings("v", timeout/2, &runs))
 			if err != nil || string(a.Data) != "v" {
 				t.Errorf("%q, %v", a.Data, err)
 			}
@@ -145,7 +147,7 @@ func TestALoadThatAWriteOvertakesIsNotStored(t *testing.T) {
 			g, runs := newGroup(t), 0
 			behind = g.clock.NowWrite()
 			time.AfterFunc(timeout/4, func() { write(g) })
-			if _, err := g.Do(t.Context(), hash, key, brings("old", timeout/2, &runs)); err != nil {
+			if _, err := g.Loads.Do(t.Context(), hash, key, brings("old", timeout/2, &runs)); err != nil {
 				t.Error(err)
 			}
 			if g.held() == "old" {
@@ -162,7 +164,7 @@ func TestWhileBehindCallersDoNotTrustALoadThatRunsAlready(t *testing.T) {
 		g.phase.Behind.Store(true)
 		together(2, func(i int) {
 			time.Sleep(time.Duration(i) * timeout / 4)
-			if _, err := g.Do(t.Context(), hash, key, brings("v", timeout/2, &runs)); err != nil {
+			if _, err := g.Loads.Do(t.Context(), hash, key, brings("v", timeout/2, &runs)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -180,7 +182,7 @@ func TestALoaderThatDoesNotReturnAnOutcomeEndsTheLoad(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newGroup(t)
-			if _, err := g.Do(t.Context(), hash, key, load); err == nil || !strings.Contains(err.Error(), want) {
+			if _, err := g.Loads.Do(t.Context(), hash, key, load); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%v, want %s", err, want)
 			}
 			time.Sleep(2 * timeout) // the slow one ends too
@@ -196,7 +198,7 @@ func TestAClosedNodeLoadsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, runs := newGroup(t), 0
 		g.stop()
-		if _, err := g.Do(t.Context(), hash, key, brings("v", 0, &runs)); !errors.Is(err, keystate.ErrClosed) || runs != 0 {
+		if _, err := g.Loads.Do(t.Context(), hash, key, brings("v", 0, &runs)); !errors.Is(err, keystate.ErrClosed) || runs != 0 {
 			t.Errorf("%d loads, %v", runs, err)
 		}
 	})
@@ -216,7 +218,7 @@ func TestAFetchGoesOnWithoutTheCallerThatBeganIt(t *testing.T) {
 				defer cancel()
 			}
 			var a keystate.Answer
-			err := g.Fetch(ctx, time.Now(), time.Now(), hash, key, &a)
+			err := g.Fetches.Do(ctx, time.Now(), time.Now(), hash, key, &a)
 			if i == 0 && !errors.Is(err, context.DeadlineExceeded) || i > 0 && (err != nil || string(a.Data) != "v") {
 				t.Errorf("caller %d: %q, %v", i, a.Data, err)
 			}
@@ -238,7 +240,7 @@ func TestAFetchThatPanicsLeavesNobodyWaiting(t *testing.T) {
 				}
 			}()
 			time.Sleep(time.Duration(i) * timeout / 4)
-			if err := g.Fetch(t.Context(), time.Now(), time.Now(), hash, key, new(keystate.Answer)); !errors.Is(err, keystate.ErrGoexit) {
+			if err := g.Fetches.Do(t.Context(), time.Now(), time.Now(), hash, key, new(keystate.Answer)); !errors.Is(err, keystate.ErrGoexit) {
 				t.Error(err)
 			}
 		})

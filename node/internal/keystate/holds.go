@@ -19,35 +19,6 @@ import (
 // two seconds.
 const MaxHold = 5 * time.Second
 
-// Hold holds back the writes of all keys that begin with a prefix, until Release is called with the
-// same arguments. It returns a version above those of all writes before.
-func (t *Table) Hold(prefix string, id uint64) uint64 { return t.HoldFor("", prefix, id) }
-
-// HoldFor is Hold for another member, whose name the writes get as Write.HeldBy.
-func (t *Table) HoldFor(member, prefix string, id uint64) uint64 {
-	t.holds.change(func(all []hold) []hold { return append(all, hold{member, prefix, id, time.Now().Add(MaxHold)}) })
-	t.cfg.Recheck.Announce()
-	t.eachShard(func(*shard) {}) // a write that has not seen the hold still has its shard's lock
-	return t.cfg.Clock.NowWrite()
-}
-
-// Release ends a hold. It does nothing if there is no such hold.
-func (t *Table) Release(prefix string, id uint64) {
-	t.cfg.Recheck.Reveal()
-	t.holds.change(func(all []hold) []hold {
-		if i := slices.IndexFunc(all, func(h hold) bool { return h.id == id && h.prefix == prefix }); i >= 0 {
-			return slices.Delete(all, i, i+1)
-		}
-		return all
-	})
-	for s := range t.usedShards {
-		s.resumeDue(ForHold)
-	}
-}
-
-// IsHeld reports whether a removal of many keys has been announced that includes a key.
-func (t *Table) IsHeld(key string) bool { return t.holds.covering(key) != nil }
-
 type hold struct {
 	by     string
 	prefix string
@@ -55,14 +26,43 @@ type hold struct {
 	until  time.Time
 }
 
-// holds are the holds of a group. The zero value has none.
-type holds struct {
+// Holds has the holds of a Table. Its methods may be called concurrently.
+type Holds struct {
+	table *Table
+
 	mu  sync.Mutex             // held while all is replaced
 	all atomic.Pointer[[]hold] // never changed
 }
 
+// Add holds back the writes of all keys with a prefix, until Release is called with the same
+// prefix and id. It returns a version above those of all earlier writes. member is the one that has
+// asked for the hold, or "" for this one. The writes get it as Write.HeldBy.
+func (h *Holds) Add(member, prefix string, id uint64) uint64 {
+	h.change(func(all []hold) []hold { return append(all, hold{member, prefix, id, time.Now().Add(MaxHold)}) })
+	h.table.cfg.Recheck.Announce()
+	h.table.eachShard(func(*shard) {}) // a write that has not seen the hold still has its shard's lock
+	return h.table.cfg.Clock.NowWrite()
+}
+
+// Release ends a hold. It does nothing if there is no such hold.
+func (h *Holds) Release(prefix string, id uint64) {
+	h.table.cfg.Recheck.Reveal()
+	h.change(func(all []hold) []hold {
+		if i := slices.IndexFunc(all, func(o hold) bool { return o.id == id && o.prefix == prefix }); i >= 0 {
+			return slices.Delete(all, i, i+1)
+		}
+		return all
+	})
+	for s := range h.table.usedShards {
+		s.resumeDue(ForHold)
+	}
+}
+
+// Covers reports whether a removal of many keys has been announced that includes a key.
+func (h *Holds) Covers(key string) bool { return h.covering(key) != nil }
+
 // change replaces the holds by what edit makes of a copy of those that have not ended.
-func (h *holds) change(edit func([]hold) []hold) {
+func (h *Holds) change(edit func([]hold) []hold) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var current []hold
@@ -73,7 +73,7 @@ func (h *holds) change(edit func([]hold) []hold) {
 }
 
 // covering returns a hold that covers a key, or nil.
-func (h *holds) covering(key string) *hold {
+func (h *Holds) covering(key string) *hold {
 	if all := h.all.Load(); all != nil {
 		for i, one := range *all {
 			if strings.HasPrefix(key, one.prefix) && time.Now().Before(one.until) {

@@ -114,7 +114,7 @@ func (t *Table) lagsUntilLocked(s *shard, hash uint64, key string, now time.Time
 // lagsLocked is lagsUntilLocked for the writes that this node has heard of.
 func (t *Table) lagsLocked(s *shard, hash uint64, key string, now time.Time) time.Time {
 	end := first(now, s.lags.purges, s.lags.byKey[hash])
-	t.removals.each(key, func(r prefixRemoval) { end = first(now, ends{end}, r.lags) })
+	t.Prefixes.each(key, func(r prefixRemoval) { end = first(now, ends{end}, r.lags) })
 	return end
 }
 

@@ -4,33 +4,49 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime"
-	"runtime/debug"
+	"slices"
+	"sync"
 	"time"
 
-	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
+// Loads runs the load flights of a Table. Its methods may be called concurrently.
+type Loads struct {
+	table  *Table
+	timers sync.Pool // of *time.Timer, all stopped
+}
+
 // Load is what a load flight runs.
 type Load func(context.Context) Outcome
+
+// Caller waits for loads, and takes a stand-in if they fail or are late.
+type Caller struct {
+	Loads    *Loads
+	StandIns StandIns      // if nil, the caller waits for the outcome
+	Since    time.Time     // when the call began
+	Patience time.Duration // for how long the call waits, and for how long a load is waited for
+
+	// MayRun lets a nested call run its own load: see mayRunInline. It must have no stand-in.
+	MayRun bool
+}
 
 // Do joins the load flight for a key, or starts it with load, and waits for its outcome or the end
 // of ctx. It starts nothing once ctx has ended.
 //
 // While writes may be missing this node, none invalidates a flight, so one that began earlier may
 // bring something older than a write. Then Do waits for it, and joins the next one.
-func (t *Table) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
-	return Caller{Table: t}.Do(ctx, hash, key, load)
+func (ls *Loads) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
+	return Caller{Loads: ls}.Do(ctx, hash, key, load)
 }
 
-// Do is Table.Do with the caller's stand-ins.
+// Do is Loads.Do with the caller's stand-ins.
 func (c Caller) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
 	return c.do(ctx, hash, key, load, c.awaitLoad)
 }
 
 func (c *Caller) do(ctx context.Context, hash uint64, key string, load Load, await func(context.Context, loadWait) (Answer, error)) (Answer, error) {
-	again := c.loadsMayMissWrites()
+	again := c.Loads.mayMissWrites()
 	for ctx.Err() == nil {
 		w := c.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
 		switch a, err := await(ctx, w); {
@@ -46,9 +62,9 @@ func (c *Caller) do(ctx context.Context, hash uint64, key string, load Load, awa
 	return Answer{From: FromOrigin}, ctx.Err()
 }
 
-// loadsMayMissWrites is false in a self-validating group, whose callers check what they get.
-func (t *Table) loadsMayMissWrites() bool {
-	return t.cfg.Standing.MayMissWrites() && !t.cfg.SelfValidating
+// mayMissWrites is false in a self-validating group, whose callers check what they get.
+func (ls *Loads) mayMissWrites() bool {
+	return ls.table.cfg.Standing.MayMissWrites() && !ls.table.cfg.SelfValidating
 }
 
 func (load Load) ofMany(ctx context.Context, _ []Key, finish func(int, Outcome)) {
@@ -70,10 +86,12 @@ type loadWait struct {
 // start begins a load flight for each key that has none, in Runs of at most so many keys. If wanted
 // is true, the caller joins all flights, and must call awaitLoad for each.
 func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool, run LoadMany) []loadWait {
-	t, waits, now := c.Table, make([]loadWait, len(keys)), time.Now()
+	t := c.Loads.table
+	waits := make([]loadWait, len(keys))
+	now := time.Now()
 	var r *Run
 	caller, deadline := RunOf(values), now.Add(t.Timeout())
-	isInline := c.MayRun && t.mayRunInline(values, caller, deadline)
+	isInline := c.MayRun && c.Loads.mayRunInline(values, caller, deadline)
 	if isInline {
 		deadline, _ = caller.Deadline()
 	}
@@ -82,12 +100,12 @@ func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool
 			continue
 		}
 		s := t.lockShard(k.Hash)
-		f := t.findLoadLocked(s, k)
+		f := c.Loads.findLocked(s, k)
 		if f != nil {
 			waits[i] = loadWait{joined: true, since: now, dropped: wanted && !f.run.join()}
 		} else {
 			if r == nil {
-				r = t.newRun(values, now, deadline, min(most, len(keys)) > 1)
+				r = c.Loads.newRun(values, now, deadline, min(most, len(keys)) > 1)
 			}
 			f = &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, nothing)}
 			f.retries = t.failureLocked(s, k)
@@ -100,28 +118,28 @@ func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool
 		s.mu.Unlock()
 		waits[i].Flight = f
 		if r != nil && len(r.keys) == most && i < len(keys)-1 {
-			t.startRun(r, run)
+			c.Loads.startRun(r, run)
 			r = nil
 		}
 	}
 	switch {
 	case r == nil:
 	case isInline:
-		t.runInline(r, run)
+		c.Loads.runInline(r, run)
 	default:
-		t.startRun(r, run)
+		c.Loads.startRun(r, run)
 	}
 	return waits
 }
 
-// findLoadLocked returns the load flight for a key, or nil if there is none that can be joined.
-func (t *Table) findLoadLocked(s *shard, k Key) *Flight {
+// findLocked returns the load flight for a key, or nil if there is none that can be joined.
+func (ls *Loads) findLocked(s *shard, k Key) *Flight {
 	f := s.underway[load].find(k.Hash, k.Name)
 	if f == nil {
 		return nil
 	}
 	if left := f.run.timeLeft(); left <= 0 { // its Loader may never return
-		t.noteFailureLocked(s, f, 0, time.Now().Add(left))
+		ls.table.noteFailureLocked(s, f, 0, time.Now().Add(left))
 	} else if !f.isOutdated() {
 		return f
 	}
@@ -129,61 +147,51 @@ func (t *Table) findLoadLocked(s *shard, k Key) *Flight {
 	return nil
 }
 
+// Has reports whether a key has a load flight.
+func (ls *Loads) Has(hash uint64, key string) bool {
+	s := ls.table.lockShard(hash)
+	defer s.mu.Unlock()
+	return ls.findLocked(s, Key{hash, key}) != nil
+}
+
+// HasAny reports whether a key is being loaded for whose hash is returns true.
+func (ls *Loads) HasAny(is func(hash uint64) bool) bool {
+	return slices.ContainsFunc(ls.all(), func(f *Flight) bool { return is(f.hash) })
+}
+
+// all returns the load flights that can be joined.
+func (ls *Loads) all() (all []*Flight) {
+	for s := range ls.table.usedShards {
+		s.mu.Lock()
+		all = slices.AppendSeq(all, s.underway[load].all)
+		s.mu.Unlock()
+	}
+	return all
+}
+
 // startRun runs the flights of a Run on a goroutine of its own.
-func (t *Table) startRun(r *Run, run LoadMany) {
+func (ls *Loads) startRun(r *Run, run LoadMany) {
 	r.seal()
 	start := func() {
-		if t.cfg.SelfValidating {
+		if ls.table.cfg.SelfValidating {
 			growStack(false)
 		}
-		t.execute(r, run)
+		ls.execute(r, run)
 	}
-	if !t.cfg.Tasks.Go(start) {
-		t.refuse(r)
-	}
-}
-
-// growStack makes the stack large enough for nested Loaders while it has few frames. Each later
-// doubling would copy and adjust all of them. use is false: the frame is reserved, but not touched.
-//
-//go:noinline
-func growStack(use bool) {
-	if use {
-		var room [24 << 10]byte
-		runtime.KeepAlive(&room)
+	if !ls.table.cfg.Tasks.Go(start) {
+		ls.refuse(r)
 	}
 }
 
-// mayRunInline reports whether a nested load with a deadline can use the goroutine of the Loader
-// whose Get has ctx. That Get must return at the parent's deadline, so the load gets that one
-// instead. It must therefore lose no more than a hundredth of its time.
-func (t *Table) mayRunInline(ctx context.Context, parent *Run, deadline time.Time) bool {
-	if parent == nil || parent.Context == nil || parent.silence != nil || ctx.Done() != parent.Done() {
-		return false
-	}
-	end, _ := parent.Deadline()
-	lost := deadline.Sub(end)
-	return lost >= 0 && lost <= t.Timeout()/100 && t.MaxTime() == t.Timeout()
-}
-
-func (t *Table) runInline(r *Run, run LoadMany) {
-	r.seal()
-	r.parent.waitForAll(r)
-	defer r.parent.stopWaitingForAll(r)
-	if !t.cfg.Tasks.Do(func() { t.execute(r, run) }) {
-		t.refuse(r)
-	}
-}
-
-func (t *Table) execute(r *Run, run LoadMany) {
+func (ls *Loads) execute(r *Run, run LoadMany) {
 	defer r.cancel()
-	t.run(r.flights, func(finish func(int, Outcome)) { run(r, r.keys, finish) })
+	ls.table.run(r.flights, func(finish func(int, Outcome)) { run(r, r.keys, finish) })
 }
 
 // refuse ends a Run that cannot start because the group is closed.
-func (t *Table) refuse(r *Run) {
+func (ls *Loads) refuse(r *Run) {
 	for _, f := range r.flights {
-		t.finish(f, t.failed(f, ErrClosed))
+		ls.table.finish(f, ls.table.failed(f, ErrClosed))
 	}
 	r.cancel()
 }
@@ -220,7 +228,7 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 				return a, nil
 			}
 			if w.isNesting() && ctx.Err() == nil {
-				c.detach(w.Flight)
+				c.Loads.table.detach(w.Flight)
 				return Answer{From: FromOrigin}, ErrAlone
 			}
 		}
@@ -239,14 +247,41 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 	case isClosed(w.outdated):
 		return Answer{From: FromOrigin}, errSuperseded
 	}
-	return c.awaitGrace(ctx, w.Flight)
+	return c.Loads.table.awaitGrace(ctx, w.Flight)
 }
 
-// detach lets the next caller begin another flight. What f brings is not stored.
-func (t *Table) detach(f *Flight) {
-	s := t.lockShard(f.hash)
-	defer s.mu.Unlock()
-	s.underway[f.kind].remove(f)
+// await waits until a load or ctx has ended, the load is superseded, or one of two other channels
+// is closed. If a stand-in is due before that, await returns it.
+func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct{}) (Answer, bool) {
+	var due <-chan time.Time
+	var timer *time.Timer
+	if c.StandIns != nil {
+		timer = c.Loads.takeTimer(time.Until(c.dueFor(ctx, w.Flight)))
+		defer c.Loads.keepTimer(timer)
+		due = timer.C
+	}
+	for {
+		select {
+		case <-w.done:
+		case <-ctx.Done():
+			// If callers leave early and their loads are dropped, none is ever known to be slow.
+			c.standIn(w)
+		case <-either:
+		case <-or:
+		case <-w.outdated:
+			if !c.Loads.mayStartOver(ctx, w) {
+				w.outdated = nil
+				continue
+			}
+		case <-due:
+			if a, ok := c.standIn(w); ok {
+				return a, true
+			}
+			timer.Reset(standInPoll)
+			continue
+		}
+		return Answer{}, false
+	}
 }
 
 // awaitDropped waits for a load that was cancelled. Its Loader may bring a value all the same, and
@@ -265,58 +300,20 @@ func (c *Caller) awaitDropped(ctx context.Context, w loadWait) (Answer, error) {
 	return Answer{From: FromOrigin}, ErrAlone
 }
 
-// run runs flights that share a goroutine. load calls finish with the outcome of each. If the
-// Loader panics or calls runtime.Goexit, run ends those that are left.
-func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome))) {
-	ended := make([]bool, len(flights))
-	fail := func(err error) {
-		for i, f := range flights {
-			if !ended[i] {
-				t.finish(f, t.failed(f, err))
-			}
-		}
-	}
-	defer func() {
-		cause := recover()
-		if cause == nil {
-			fail(ErrGoexit)
-			return
-		}
-		text, stack := fmt.Sprint(cause), debug.Stack()
-		fail(fmt.Errorf("the loader panicked: %s", text))
-		t.cfg.Logger.Error().Str("group", t.cfg.Name).Str("key", querykey.Path(flights[0].key)).Str("panic", text).Bytes("stack", stack).
-			Msg("loader panicked")
-	}()
-	load(func(i int, out Outcome) {
-		ended[i] = true
-		t.finish(flights[i], &out)
-	})
-}
+// errPrivate is the result of a caller that has joined a load with a private answer.
+var errPrivate = fmt.Errorf("%w: its value is private", ErrAlone)
 
-// awaitGrace waits for a flight whose time is up. It does not wait for a Loader that ignores the
-// end of its context.
-func (t *Table) awaitGrace(ctx context.Context, f *Flight) (Answer, error) {
-	patience := abandonGrace
-	if f.run != nil && f.run.timedOut.Load() {
-		patience = 0
-	}
-	select {
-	case <-f.done:
-	case <-time.After(patience):
-	case <-ctx.Done():
-	}
-	switch {
-	case f.isDone(): // the end of a Run cancels its context
-		return f.outcome.Answer, f.outcome.Err
-	case ctx.Err() != nil:
-		return Answer{From: f.source()}, ctx.Err()
-	case f.run != nil:
-		f.run.timedOut.Store(true)
-	}
-	if t.cfg.Context.Err() != nil {
-		return Answer{From: f.source()}, t.cfg.Error(ErrClosed)
-	}
-	return Answer{From: f.source()}, t.cfg.Error(f.run.ExplainTimeout(context.DeadlineExceeded))
+// loadUnshared runs a load for one caller, and waits for it like Do.
+func (c *Caller) loadUnshared(ctx context.Context, k Key, run Load) (Answer, error) {
+	now := time.Now()
+	r := c.Loads.newRun(ctx, now, now.Add(c.Loads.table.Timeout()), false)
+	f := &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, nothing)}
+	c.Loads.table.stampUnshared(f, now)
+	f.run = r
+	r.keys, r.flights = []Key{k}, []*Flight{f}
+	r.join()
+	c.Loads.startRun(r, run.ofMany)
+	return c.awaitLoad(ctx, loadWait{Flight: f})
 }
 
 // A write detaches a load at the owner, but not the fetches that wait for it at other members.
@@ -347,7 +344,7 @@ func (c Caller) follow(ctx context.Context, hash uint64, key string, load Load, 
 		next := make(chan Answer, 1)
 		timer := time.AfterFunc(patience, func() {
 			defer close(next)
-			if !c.awaitDetached(ctx, w.Flight) || !task.Sleep(ctx, followDelay) {
+			if !c.Loads.awaitDetached(ctx, w.Flight) || !task.Sleep(ctx, followDelay) {
 				return
 			}
 			if a, err := c.follow(ctx, hash, key, load, min(2*patience, longestFollow)); err == nil {
@@ -367,8 +364,8 @@ func (c Caller) follow(ctx context.Context, hash uint64, key string, load Load, 
 }
 
 // awaitDetached returns true once a load was detached before its end, and false if ctx ends first.
-func (t *Table) awaitDetached(ctx context.Context, f *Flight) bool {
-	s := t.lockShard(f.hash)
+func (ls *Loads) awaitDetached(ctx context.Context, f *Flight) bool {
+	s := ls.table.lockShard(f.hash)
 	ended, attached := f.ended, s.underway[load].find(f.hash, f.key) == f
 	if attached && f.detached == nil {
 		f.detached = make(chan struct{})

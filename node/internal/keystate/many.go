@@ -19,19 +19,12 @@ type Key struct {
 // outcome of each key once, as soon as that is known.
 type LoadMany func(ctx context.Context, keys []Key, finish func(i int, out Outcome))
 
-// DoMany is Do for many keys. Each call of run gets at most so many of those that have no flight
-// yet. All calls start before DoMany waits for any flight. So two callers that need each other's
-// keys do not wait for each other.
-func (t *Table) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) []Result {
-	return Caller{Table: t}.DoMany(ctx, keys, most, run)
-}
-
 // DoMany is Table.DoMany with the caller's stand-ins.
 func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) []Result {
 	if err := ctx.Err(); err != nil {
 		return slices.Repeat([]Result{{Answer{From: FromOrigin}, err}}, len(keys))
 	}
-	again, results := c.loadsMayMissWrites(), make([]Result, len(keys))
+	again, results := c.Loads.mayMissWrites(), make([]Result, len(keys))
 	var joined []int
 	var second []Key
 	for i, w := range c.start(ctx, keys, most, true, run) {
@@ -49,16 +42,9 @@ func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) 
 }
 
 // Start begins the load flights of DoMany, with the values of a context, and waits for none.
-func (t *Table) Start(values context.Context, keys []Key, most int, run LoadMany) {
-	c := Caller{Table: t}
+func (ls *Loads) Start(values context.Context, keys []Key, most int, run LoadMany) {
+	c := Caller{Loads: ls}
 	c.start(values, keys, most, false, run)
-}
-
-// HasLoad reports whether a key has a load flight.
-func (t *Table) HasLoad(hash uint64, key string) bool {
-	s := t.lockShard(hash)
-	defer s.mu.Unlock()
-	return t.findLoadLocked(s, Key{hash, key}) != nil
 }
 
 // A GetMany begins many fetch flights at once, in memory of its own, and runs them together. It
@@ -80,13 +66,13 @@ func (f *Flight) Key() string { return f.key }
 // BeginAll makes each of flights the fetch flight for its key. The caller must then run it, and end
 // it with Finish, FinishAll, Withdraw or Abandon. If a key has a flight already, BeginAll joins
 // that one instead. It sets joined[i] to the flight that it has joined for flights[i], or to nil.
-func (t *Table) BeginAll(flights []Flight, at Stamp, joined []*Flight) {
+func (fs *Fetches) BeginAll(flights []Flight, at Stamp, joined []*Flight) {
 	for from := 0; from < len(flights); from += maxSorted {
 		var sorted byShard
 		for i := range min(maxSorted, len(flights)-from) {
 			sorted.add(i, flights[from+i].hash)
 		}
-		sorted.eachLocked(t, func(s *shard, i int) { joined[from+i] = t.joinOrBeginLocked(s, &flights[from+i], at) })
+		sorted.eachLocked(fs.table, func(s *shard, i int) { joined[from+i] = fs.joinOrBeginLocked(s, &flights[from+i], at) })
 	}
 }
 
@@ -98,14 +84,14 @@ type Ending struct {
 
 // FinishAll ends fetch flights with what a peer has answered. Their outcomes are final, even if the
 // caller's context has ended.
-func (t *Table) FinishAll(all []Ending) {
+func (fs *Fetches) FinishAll(all []Ending) {
 	for some := range slices.Chunk(all, maxSorted) {
 		var sorted byShard
 		for i, e := range some {
 			e.Flight.complete(e.Outcome)
 			sorted.add(i, e.Flight.hash)
 		}
-		sorted.eachLocked(t, func(s *shard, i int) { t.endLocked(s, some[i].Flight, some[i].Outcome) })
+		sorted.eachLocked(fs.table, func(s *shard, i int) { fs.table.endLocked(s, some[i].Flight, some[i].Outcome) })
 		for _, e := range some {
 			if e.Flight.IsShared() {
 				e.Flight.publish(e.Outcome)

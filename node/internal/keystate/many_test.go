@@ -60,7 +60,7 @@ func TestCallersOfManyKeysShareTheirLoads(t *testing.T) {
 			together(2, func(i int) {
 				time.Sleep(time.Duration(i) * timeout / 4)
 				keys := [][]keystate.Key{many(0, 4), many(2, 7)}[i]
-				for n, r := range g.DoMany(t.Context(), keys, 3, names(timeout/2, made)) {
+				for n, r := range g.caller().DoMany(t.Context(), keys, 3, names(timeout/2, made)) {
 					if r.Err != nil || string(r.Data) != keys[n].Name {
 						t.Errorf("%s is %q, %v", keys[n].Name, r.Data, r.Err)
 					}
@@ -79,7 +79,7 @@ func TestAClosedNodeLoadsNoneOfManyKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, made := newGroup(t), &calls{}
 		g.stop()
-		for _, r := range g.DoMany(t.Context(), many(0, 3), 2, names(0, made)) {
+		for _, r := range g.caller().DoMany(t.Context(), many(0, 3), 2, names(0, made)) {
 			if !errors.Is(r.Err, keystate.ErrClosed) || len(made.keys) > 0 {
 				t.Errorf("%d loads, %v", len(made.keys), r.Err)
 			}
@@ -92,7 +92,7 @@ func TestTheLastOfManyKeysIsWaitedFor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.stores = func() { time.Sleep(timeout / 10) }
-		for _, r := range g.DoMany(t.Context(), many(0, 2), 2, func(_ context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
+		for _, r := range g.caller().DoMany(t.Context(), many(0, 2), 2, func(_ context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 			for i := range keys {
 				finish(i, keystate.Outcome{Keep: &lru.Entry{}})
 			}
@@ -110,7 +110,7 @@ func (g *group) beginAll(numbers []int) (own []keystate.Flight, joined []*keysta
 	for i, n := range numbers {
 		own[i].SetKey(uint64(n), strconv.Itoa(n), keystate.InBatch)
 	}
-	g.BeginAll(own, keystate.Stamp{}, joined)
+	g.Fetches.BeginAll(own, keystate.Stamp{}, joined)
 	return own, joined
 }
 
@@ -124,7 +124,7 @@ func (g *group) finishAll(own []keystate.Flight, joined []*keystate.Flight) (fin
 			all = append(all, keystate.Ending{Flight: &own[i], Outcome: out})
 		}
 	}
-	g.FinishAll(all)
+	g.Fetches.FinishAll(all)
 	return len(all)
 }
 
@@ -147,7 +147,7 @@ func TestManyKeysHaveOneFetchEach(t *testing.T) {
 				t.Fatalf("%d fetches of %d keys", n, count)
 			}
 			for i, other := range joinedSecond {
-				if a, err := g.Wait(t.Context(), other, time.Now(), 0); err != nil || string(a.Data) != second[i].Key() {
+				if a, err := g.Fetches.Wait(t.Context(), other, time.Now(), 0); err != nil || string(a.Data) != second[i].Key() {
 					t.Fatalf("key %s of %d came as %q, %v", second[i].Key(), count, a.Data, err)
 				}
 			}

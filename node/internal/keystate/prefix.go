@@ -13,7 +13,7 @@ import (
 
 // A removal by prefix is a write of all keys that begin with the prefix. The table notes its
 // version once, and not for each key. The store still holds the old entries until a scan has
-// removed them, so code that reads the store must call IsRemoved.
+// removed them, so code that reads the store must call Hides.
 
 const (
 	// maxPrefixBytes limits the memory for the prefixes that a group remembers. A further removal
@@ -38,8 +38,9 @@ type prefixRemoval struct {
 	lags    ends      // when the lag behind this removal and earlier ones ends
 }
 
-// prefixRemovals are the prefixes that were removed within the last minute, or wait for a scan.
-type prefixRemovals struct {
+// Prefixes are the prefixes that were removed within the last minute, or wait for a scan.
+type Prefixes struct {
+	table *Table
 	count atomic.Int64 // of the prefixes
 
 	// view is a copy of unscanned, or nil if that is empty. It is replaced while mu is held.
@@ -57,74 +58,74 @@ type prefixRemovals struct {
 }
 
 // each calls do with the last removal of each prefix of key.
-func (r *prefixRemovals) each(key string, do func(prefixRemoval)) {
-	if r.count.Load() == 0 {
+func (p *Prefixes) each(key string, do func(prefixRemoval)) {
+	if p.count.Load() == 0 {
 		return
 	}
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	for length := range r.lengths {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	for length := range p.lengths {
 		if length > len(key) {
 			continue
 		}
-		if found, ok := r.byPrefix[key[:length]]; ok {
+		if found, ok := p.byPrefix[key[:length]]; ok {
 			do(found)
 		}
 	}
 }
 
 // versionOf returns the version of the last removal of a prefix of key, or 0 if there was none.
-func (r *prefixRemovals) versionOf(key string) (last uint64) {
-	r.each(key, func(found prefixRemoval) { last = max(last, found.version) })
+func (p *Prefixes) versionOf(key string) (last uint64) {
+	p.each(key, func(found prefixRemoval) { last = max(last, found.version) })
 	return last
 }
 
 // add notes a removal, behind which the origin lags for a while. It reports whether the removal is
 // new to this node, and returns false if there is no room for it.
-func (r *prefixRemovals) add(prefix string, version uint64, now time.Time, lag time.Duration) (first, ok bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	before, known := r.byPrefix[prefix]
+func (p *Prefixes) add(prefix string, version uint64, now time.Time, lag time.Duration) (first, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	before, known := p.byPrefix[prefix]
 	switch {
 	case version <= before.version:
 		return false, true
-	case !known && !r.makeRoomLocked(prefix, now):
+	case !known && !p.makeRoomLocked(prefix, now):
 		return false, false
 	case !known:
-		if r.byPrefix == nil {
-			r.byPrefix, r.lengths = make(map[string]prefixRemoval), make(map[int]int)
-			r.unscanned = make(map[string]uint64)
+		if p.byPrefix == nil {
+			p.byPrefix, p.lengths = make(map[string]prefixRemoval), make(map[int]int)
+			p.unscanned = make(map[string]uint64)
 		}
-		r.lengths[len(prefix)]++
-		r.bytes += removalBytes + len(prefix)
+		p.lengths[len(prefix)]++
+		p.bytes += removalBytes + len(prefix)
 	}
-	r.byPrefix[prefix] = prefixRemoval{version, now, append(before.lags.after(now), now.Add(lag))}
-	r.count.Store(int64(len(r.byPrefix)))
-	r.noteUnscannedLocked(prefix, version)
+	p.byPrefix[prefix] = prefixRemoval{version, now, append(before.lags.after(now), now.Add(lag))}
+	p.count.Store(int64(len(p.byPrefix)))
+	p.noteUnscannedLocked(prefix, version)
 	return true, true
 }
 
 // makeRoomLocked reports whether there is room for one more prefix.
-func (r *prefixRemovals) makeRoomLocked(prefix string, now time.Time) bool {
+func (p *Prefixes) makeRoomLocked(prefix string, now time.Time) bool {
 	most := maxPrefixBytes - removalBytes - len(prefix)
-	if r.bytes > most && now.Sub(r.pruned) >= pruneEvery {
-		r.pruned = now
-		r.pruneLocked(now)
+	if p.bytes > most && now.Sub(p.pruned) >= pruneEvery {
+		p.pruned = now
+		p.pruneLocked(now)
 	}
-	return r.bytes <= most
+	return p.bytes <= most
 }
 
 // pruneLocked forgets the removals that this node heard of more than a minute ago. It keeps
-// those whose scan has not ended: without them, IsRemoved would let their entries come back.
-func (r *prefixRemovals) pruneLocked(now time.Time) {
-	maps.DeleteFunc(r.byPrefix, func(prefix string, old prefixRemoval) bool {
-		if now.Sub(old.heard) < MinVersionFor || r.unscanned[prefix] != 0 {
+// those whose scan has not ended: without them, Hides would let their entries come back.
+func (p *Prefixes) pruneLocked(now time.Time) {
+	maps.DeleteFunc(p.byPrefix, func(prefix string, old prefixRemoval) bool {
+		if now.Sub(old.heard) < MinVersionFor || p.unscanned[prefix] != 0 {
 			return false
 		}
-		r.bytes -= removalBytes + len(prefix)
-		r.lengths[len(prefix)]--
-		if r.lengths[len(prefix)] == 0 {
-			delete(r.lengths, len(prefix))
+		p.bytes -= removalBytes + len(prefix)
+		p.lengths[len(prefix)]--
+		if p.lengths[len(prefix)] == 0 {
+			delete(p.lengths, len(prefix))
 		}
 		return true
 	})
@@ -132,36 +133,36 @@ func (r *prefixRemovals) pruneLocked(now time.Time) {
 
 // charge counts the memory of the prefixes towards the budget of store. Once a minute, it first
 // forgets the old ones.
-func (r *prefixRemovals) charge(store *lru.Cache, maxBytes int64, now time.Time) {
-	r.mu.Lock()
-	if now.Sub(r.pruned) >= MinVersionFor {
-		r.pruned = now
-		r.pruneLocked(now)
+func (p *Prefixes) charge(store *lru.Cache, maxBytes int64, now time.Time) {
+	p.mu.Lock()
+	if now.Sub(p.pruned) >= MinVersionFor {
+		p.pruned = now
+		p.pruneLocked(now)
 	}
-	grown := min(int64(r.bytes), maxBytes/prefixesDivisor) - r.reserved
-	r.reserved += grown
-	r.mu.Unlock()
+	grown := min(int64(p.bytes), maxBytes/prefixesDivisor) - p.reserved
+	p.reserved += grown
+	p.mu.Unlock()
 	store.Reserve(grown)
 }
 
 // HasRoomFor reports whether InvalidatePrefix could remember a prefix now.
-func (t *Table) HasRoomFor(prefix string) bool {
-	r := &t.removals
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	_, known := r.byPrefix[prefix]
-	return known || r.makeRoomLocked(prefix, time.Now())
+func (p *Prefixes) HasRoomFor(prefix string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	_, known := p.byPrefix[prefix]
+	return known || p.makeRoomLocked(prefix, time.Now())
 }
 
-// InvalidatePrefix is Invalidate for all keys that begin with a prefix. It reports whether this
+// Invalidate is Invalidate for all keys that begin with a prefix. It reports whether this
 // node hears of the removal for the first time, and returns false if too many prefixes were removed
 // lately. Then it does nothing. The store's entries are removed in the background.
-func (t *Table) InvalidatePrefix(prefix string, version uint64) (first, ok bool) {
+func (p *Prefixes) Invalidate(prefix string, version uint64) (first, ok bool) {
+	t := p.table
 	for i := range t.shards {
 		s := t.lockShard(uint64(i))
 		defer s.mu.Unlock() // after the removal is known, so that no shard stores anything before
 	}
-	if first, ok = t.removals.add(prefix, version, time.Now(), t.cfg.OriginLag); !first {
+	if first, ok = p.add(prefix, version, time.Now(), t.cfg.OriginLag); !first {
 		return first, ok
 	}
 	t.cfg.Recheck.Announce()
@@ -170,8 +171,8 @@ func (t *Table) InvalidatePrefix(prefix string, version uint64) (first, ok bool)
 		s.removeFlightsLocked(prefix)
 		s.noteWriteLocked(version)
 	}
-	t.removals.charge(t.cfg.Cache, t.cfg.Cache.MaxBytes(), time.Now())
-	t.scanInBackground()
+	p.charge(t.cfg.Cache, t.cfg.Cache.MaxBytes(), time.Now())
+	p.scanInBackground()
 	return true, true
 }
 
@@ -185,7 +186,7 @@ const (
 	// second time with a newer version, and one scan is enough for both.
 	scanDelay = 20 * time.Millisecond
 
-	// afterScan is for how long IsRemoved still knows a removal after its scan. A Get may have read
+	// afterScan is for how long Hides still knows a removal after its scan. A Get may have read
 	// an entry just before the scan dropped it, and have waited for a processor since.
 	afterScan = 2 * time.Second
 
@@ -200,32 +201,32 @@ type unscannedView struct {
 	lengths  []int             // of the prefixes
 }
 
-func (r *prefixRemovals) noteUnscannedLocked(prefix string, version uint64) {
-	r.unscanned[prefix] = version
+func (p *Prefixes) noteUnscannedLocked(prefix string, version uint64) {
+	p.unscanned[prefix] = version
 	next := &unscannedView{newest: version}
-	if last := r.view.Load(); last != nil {
+	if last := p.view.Load(); last != nil {
 		next.newest = max(version, last.newest)
 	}
-	if len(r.unscanned) <= maxViewed {
-		next.versions = maps.Clone(r.unscanned)
-		for prefix := range r.unscanned {
+	if len(p.unscanned) <= maxViewed {
+		next.versions = maps.Clone(p.unscanned)
+		for prefix := range p.unscanned {
 			next.lengths = append(next.lengths, len(prefix))
 		}
 		slices.Sort(next.lengths)
 		next.lengths = slices.Compact(next.lengths)
 	}
-	r.view.Store(next)
+	p.view.Store(next)
 }
 
-// IsRemoved reports whether an entry of the store was removed by its prefix, and is still there
+// Hides reports whether an entry of the store was removed by its prefix, and is still there
 // because a scan has not reached it.
-func (t *Table) IsRemoved(key string, version uint64) bool {
-	s := t.removals.view.Load()
+func (p *Prefixes) Hides(key string, version uint64) bool {
+	s := p.view.Load()
 	switch {
 	case s == nil || version >= s.newest:
 		return false
 	case s.versions == nil:
-		return t.WasRemoved(key, version)
+		return p.HasInvalidated(key, version)
 	}
 	for _, length := range s.lengths {
 		if length <= len(key) && version < s.versions[key[:length]] {
@@ -235,27 +236,26 @@ func (t *Table) IsRemoved(key string, version uint64) bool {
 	return false
 }
 
-// WasRemoved is IsRemoved for an entry that was read from the store a while ago. It stays true
+// HasInvalidated is Hides for an entry that was read from the store a while ago. It stays true
 // after the scan, for as long as the removal is remembered.
-func (t *Table) WasRemoved(key string, version uint64) bool {
-	return version < t.removals.versionOf(key)
+func (p *Prefixes) HasInvalidated(key string, version uint64) bool {
+	return version < p.versionOf(key)
 }
 
-// MayBeRemoved is a quick check that is false if IsRemoved is false for all keys.
-func (t *Table) MayBeRemoved(version uint64) bool {
-	s := t.removals.view.Load()
+// MayHide is a quick check that is false if Hides is false for all keys.
+func (p *Prefixes) MayHide(version uint64) bool {
+	s := p.view.Load()
 	return s != nil && version < s.newest
 }
 
 // scanInBackground scans the store for removed entries. If a scan is running, another one follows.
-func (t *Table) scanInBackground() {
-	r := &t.removals
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.scanning {
-		r.scanning = t.cfg.Tasks.Go(func() {
-			for task.Sleep(t.cfg.Storing, scanDelay) {
-				if before := r.copyUnscanned(); !t.scan() || !task.Sleep(t.cfg.Storing, afterScan) || r.scanned(before) {
+func (p *Prefixes) scanInBackground() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.scanning {
+		p.scanning = p.table.cfg.Tasks.Go(func() {
+			for task.Sleep(p.table.cfg.Storing, scanDelay) {
+				if before := p.copyUnscanned(); !p.scan() || !task.Sleep(p.table.cfg.Storing, afterScan) || p.scanned(before) {
 					return
 				}
 			}
@@ -263,8 +263,9 @@ func (t *Table) scanInBackground() {
 	}
 }
 
-// scan removes from the store what IsRemoved. It returns false if the group is closed.
-func (t *Table) scan() bool {
+// scan removes from the store what Hides. It returns false if the group is closed.
+func (p *Prefixes) scan() bool {
+	t := p.table
 	began, examined := time.Now(), 0
 	for key, version := range t.cfg.Cache.Scan() {
 		examined++
@@ -274,29 +275,29 @@ func (t *Table) scan() bool {
 			}
 			began = time.Now()
 		}
-		if t.IsRemoved(key, version) {
-			t.DropIf(t.cfg.Hash(key), key, func(held lru.Entry) bool { return t.IsRemoved(key, held.Version) })
+		if p.Hides(key, version) {
+			t.DropIf(t.cfg.Hash(key), key, func(held lru.Entry) bool { return p.Hides(key, held.Version) })
 		}
 	}
 	return true
 }
 
-func (r *prefixRemovals) copyUnscanned() map[string]uint64 {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return maps.Clone(r.unscanned)
+func (p *Prefixes) copyUnscanned() map[string]uint64 {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return maps.Clone(p.unscanned)
 }
 
 // scanned notes that the store was scanned for some removals. It reports whether there are no
 // others.
-func (r *prefixRemovals) scanned(some map[string]uint64) (all bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	maps.DeleteFunc(r.unscanned, func(prefix string, version uint64) bool { return version == some[prefix] })
-	if len(r.unscanned) > 0 {
+func (p *Prefixes) scanned(some map[string]uint64) (all bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.unscanned, func(prefix string, version uint64) bool { return version == some[prefix] })
+	if len(p.unscanned) > 0 {
 		return false
 	}
-	r.view.Store(nil)
-	r.scanning = false
+	p.view.Store(nil)
+	p.scanning = false
 	return true
 }

@@ -19,17 +19,17 @@ func TestARemovalByPrefixIsAWriteOfItsKeys(t *testing.T) {
 			g.store.Set(name, lru.Entry{Value: []byte("old"), Version: old, Kind: lru.Owned})
 		}
 		runs := 0
-		go g.Do(t.Context(), hash, key, brings("loaded before", time.Second/2, &runs))
+		go g.Loads.Do(t.Context(), hash, key, brings("loaded before", time.Second/2, &runs))
 		synctest.Wait()
 		synctest.Wait()
 		version := g.clock.NowWrite()
-		if first, ok := g.InvalidatePrefix(key, version); !first || !ok {
+		if first, ok := g.Prefixes.Invalidate(key, version); !first || !ok {
 			t.Fatal("the removal is not new, or has no room")
 		}
-		if !g.IsRemoved("kept", old) || g.IsRemoved("other", old) || g.IsRemoved("kept", version) {
+		if !g.Prefixes.Hides("kept", old) || g.Prefixes.Hides("other", old) || g.Prefixes.Hides("kept", version) {
 			t.Error("not exactly the old entries with the prefix are removed")
 		}
-		if first, _ := g.InvalidatePrefix(key, version); first {
+		if first, _ := g.Prefixes.Invalidate(key, version); first {
 			t.Error("the same removal is new again")
 		}
 		time.Sleep(5 * time.Second)
@@ -41,10 +41,10 @@ func TestARemovalByPrefixIsAWriteOfItsKeys(t *testing.T) {
 				t.Errorf("%s: %q", name, e.Value)
 			}
 		}
-		if g.MayBeRemoved(old) {
+		if g.Prefixes.MayHide(old) {
 			t.Error("hits still look for removals after the scan")
 		}
-		if !g.WasRemoved("kept", old) || g.WasRemoved("other", old) || g.WasRemoved("kept", version) {
+		if !g.Prefixes.HasInvalidated("kept", old) || g.Prefixes.HasInvalidated("other", old) || g.Prefixes.HasInvalidated("kept", version) {
 			t.Error("after the scan, not exactly the old entries with the prefix count as removed")
 		}
 		if g.Accepts(hash, "kept", old) || !g.Accepts(hash, "other", old) {
@@ -64,9 +64,9 @@ func TestALateRemovalByPrefixIsScannedForAsWell(t *testing.T) {
 		late := g.clock.NowWrite()
 		g.hashes = func() { // the scan has found b:1
 			g.hashes = nil
-			g.InvalidatePrefix("a:", late)
+			g.Prefixes.Invalidate("a:", late)
 		}
-		g.InvalidatePrefix("b:", g.clock.NowWrite())
+		g.Prefixes.Invalidate("b:", g.clock.NowWrite())
 		time.Sleep(5 * time.Second)
 		for _, name := range []string{"a:1", "b:1"} {
 			if _, held := g.store.Get(name); held {
@@ -85,18 +85,18 @@ func TestManyPrefixesAreRemovedAtOnce(t *testing.T) {
 			g.store.Set(fmt.Sprint(i, ":"), lru.Entry{Version: old})
 		}
 		for i := range prefixes {
-			g.InvalidatePrefix(fmt.Sprint(i, ":"), g.clock.NowWrite())
+			g.Prefixes.Invalidate(fmt.Sprint(i, ":"), g.clock.NowWrite())
 		}
 		for i := range prefixes {
-			if !g.IsRemoved(fmt.Sprint(i, ":"), old) {
+			if !g.Prefixes.Hides(fmt.Sprint(i, ":"), old) {
 				t.Errorf("%d: is served until the scan", i)
 			}
 		}
-		if g.IsRemoved("other", old) {
+		if g.Prefixes.Hides("other", old) {
 			t.Error("a key without such a prefix is removed as well")
 		}
 		time.Sleep(5 * time.Second)
-		if left := g.store.Len(); left > 0 || g.MayBeRemoved(old) {
+		if left := g.store.Len(); left > 0 || g.Prefixes.MayHide(old) {
 			t.Errorf("%d entries are left after the scan", left)
 		}
 	})
@@ -108,7 +108,7 @@ func fillWithPrefixes(t *testing.T, g *group) {
 	const least, most = 60_000, 70_000
 	for i := range most {
 		version := g.clock.NowWrite()
-		if _, ok := g.InvalidatePrefix(fmt.Sprint(i, ":"), version); !ok {
+		if _, ok := g.Prefixes.Invalidate(fmt.Sprint(i, ":"), version); !ok {
 			if i < least {
 				t.Fatalf("no room for removal %d", i)
 			}
@@ -123,7 +123,7 @@ func TestRemovalsByPrefixAreForgottenAfterAMinute(t *testing.T) {
 		g := newGroup(t)
 		fillWithPrefixes(t, g)
 		time.Sleep(time.Minute)
-		if _, ok := g.InvalidatePrefix("one more", g.clock.NowWrite()); !ok {
+		if _, ok := g.Prefixes.Invalidate("one more", g.clock.NowWrite()); !ok {
 			t.Error("there is no room after a minute")
 		}
 		if !g.Accepts(hash, "7:x", 1) {
@@ -144,8 +144,8 @@ func TestARemovalByPrefixIsNotForgottenBeforeItsScan(t *testing.T) {
 		g.hashes = func() { <-resume } // the scan has found one of them
 		fillWithPrefixes(t, g)
 		time.Sleep(time.Minute)
-		g.InvalidatePrefix("one more", g.clock.NowWrite())
-		if !g.IsRemoved("0:a", old) {
+		g.Prefixes.Invalidate("one more", g.clock.NowWrite())
+		if !g.Prefixes.Hides("0:a", old) {
 			t.Error("a removed entry is served again")
 		}
 		close(resume)
@@ -153,7 +153,7 @@ func TestARemovalByPrefixIsNotForgottenBeforeItsScan(t *testing.T) {
 		if left := g.store.Len(); left > 0 {
 			t.Errorf("%d entries are left after the scan", left)
 		}
-		if _, ok := g.InvalidatePrefix("one more", g.clock.NowWrite()); !ok {
+		if _, ok := g.Prefixes.Invalidate("one more", g.clock.NowWrite()); !ok {
 			t.Error("there is no room after the scan")
 		}
 	})
@@ -164,13 +164,13 @@ func TestRemovedPrefixesCountTowardsTheBudgetForAMinute(t *testing.T) {
 		g := newGroup(t)
 		empty := g.store.Bytes()
 		for i := range 5000 {
-			g.InvalidatePrefix(strconv.Itoa(i), g.clock.NowWrite())
+			g.Prefixes.Invalidate(strconv.Itoa(i), g.clock.NowWrite())
 		}
 		if reserved := g.store.Bytes() - empty; reserved != g.store.MaxBytes()/8 {
 			t.Errorf("%d bytes are reserved, want an eighth of the budget", reserved)
 		}
 		time.Sleep(keystate.MinVersionFor + time.Second)
-		g.InvalidatePrefix("last", g.clock.NowWrite())
+		g.Prefixes.Invalidate("last", g.clock.NowWrite())
 		if reserved := g.store.Bytes() - empty; reserved > 1<<10 {
 			t.Errorf("%d bytes are still reserved", reserved)
 		}

@@ -41,8 +41,8 @@ func (m *reloads) remove(key string) {
 
 // Reloaded returns the result of loading a key again a moment ago. It is nil if that was not done,
 // if the key was written since, or if there was no room for the result.
-func (t *Table) Reloaded(hash uint64, key string) *Result {
-	s := t.lockShard(hash)
+func (ls *Loads) Reloaded(hash uint64, key string) *Result {
+	s := ls.table.lockShard(hash)
 	defer s.mu.Unlock()
 	return s.reloads.byKey[key]
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -87,7 +88,8 @@ func (r *Run) Hint() uint8 {
 }
 
 // newRun returns a Run that ends at a deadline, unless the group allows loads that make progress.
-func (t *Table) newRun(values context.Context, now, deadline time.Time, many bool) *Run {
+func (ls *Loads) newRun(values context.Context, now, deadline time.Time, many bool) *Run {
+	t := ls.table
 	r := &Run{values: values, began: now, group: t.cfg.Name, parent: RunOf(values)}
 	if many {
 		r.nesting = make(chan struct{})
@@ -101,6 +103,38 @@ func (t *Table) newRun(values context.Context, now, deadline time.Time, many boo
 	ctx, cancel := context.WithDeadline(r.silence, now.Add(t.cfg.MaxTime))
 	r.Context, r.cancel = ctx, func() { cancel(); r.silence.stop() }
 	return r
+}
+
+// growStack makes the stack large enough for nested Loaders while it has few frames. Each later
+// doubling would copy and adjust all of them. use is false: the frame is reserved, but not touched.
+//
+//go:noinline
+func growStack(use bool) {
+	if use {
+		var room [24 << 10]byte
+		runtime.KeepAlive(&room)
+	}
+}
+
+// mayRunInline reports whether a nested load with a deadline can use the goroutine of the Loader
+// whose Get has ctx. That Get must return at the parent's deadline, so the load gets that one
+// instead. It must therefore lose no more than a hundredth of its time.
+func (ls *Loads) mayRunInline(ctx context.Context, parent *Run, deadline time.Time) bool {
+	if parent == nil || parent.Context == nil || parent.silence != nil || ctx.Done() != parent.Done() {
+		return false
+	}
+	end, _ := parent.Deadline()
+	lost := deadline.Sub(end)
+	return lost >= 0 && lost <= ls.table.Timeout()/100 && ls.table.MaxTime() == ls.table.Timeout()
+}
+
+func (ls *Loads) runInline(r *Run, run LoadMany) {
+	r.seal()
+	r.parent.waitForAll(r)
+	defer r.parent.stopWaitingForAll(r)
+	if !ls.table.cfg.Tasks.Do(func() { ls.execute(r, run) }) {
+		ls.refuse(r)
+	}
 }
 
 // Value implements context.Context. The Run's own values come first, because package context finds

@@ -32,7 +32,7 @@ func TestARunIsDroppedOnlyWhileNobodyWaitsForAnyOfItsKeys(t *testing.T) {
 			time.Sleep(time.Duration(i))
 			ctx, cancel := context.WithDeadline(t.Context(), began.Add(time.Duration(i+1)*timeout/4))
 			defer cancel()
-			g.DoMany(ctx, many(i, 2), 2, load)
+			g.caller().DoMany(ctx, many(i, 2), 2, load)
 		})
 		synctest.Wait()
 		want := []string{"dropped false", "unwanted after 500ms, <nil>", "dropped true, context canceled"}
@@ -48,7 +48,7 @@ func (g *group) needing(next map[string]string, key string) keystate.Load {
 		time.Sleep(time.Millisecond)
 		if other, ok := next[key]; ok {
 			keystate.RunOf(ctx).NoteGet()
-			out.Answer, out.Err = g.Do(ctx, hash, other, g.needing(next, other))
+			out.Answer, out.Err = g.Loads.Do(ctx, hash, other, g.needing(next, other))
 		}
 		return out
 	}
@@ -59,7 +59,7 @@ func TestACycleFailsAtOnceEvenIfSeveralCallersHaveBegunIt(t *testing.T) {
 		g, began := newGroup(t), time.Now()
 		keys, next := []string{"a", "b", "c"}, map[string]string{"a": "b", "b": "c", "c": "a"}
 		together(len(keys), func(i int) {
-			_, err := g.Do(t.Context(), hash, keys[i], g.needing(next, keys[i]))
+			_, err := g.Loads.Do(t.Context(), hash, keys[i], g.needing(next, keys[i]))
 			_, path, _ := strings.Cut(fmt.Sprint(err), ":")
 			order := strings.NewReplacer(" ", "", `"`, "", "needs", "").Replace(path)
 			if !errors.Is(err, keystate.ErrCycle) || len(order) != 4 || !strings.Contains("abcabc", order) {
@@ -77,7 +77,7 @@ func TestKeysThatNeedTheSameKeyAreNoCycle(t *testing.T) {
 		g := newGroup(t)
 		keys, next := []string{"a", "b", "c"}, map[string]string{"a": "c", "b": "c", "c": "d"}
 		together(len(keys), func(i int) {
-			if _, err := g.Do(t.Context(), hash, keys[i], g.needing(next, keys[i])); err != nil {
+			if _, err := g.Loads.Do(t.Context(), hash, keys[i], g.needing(next, keys[i])); err != nil {
 				t.Errorf("%s: %v", keys[i], err)
 			}
 		})

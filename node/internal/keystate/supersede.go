@@ -40,23 +40,23 @@ func (r *Run) SetReview(review Review) { r.review.Store(&review) }
 
 // watchForOutdated returns loadWait.outdated, and has the load reviewed if that is not nil.
 func (c *Caller) watchForOutdated(w loadWait) <-chan struct{} {
-	if !c.cfg.SelfValidating || !w.joined || c.Since.Before(w.run.began) {
+	if !c.Loads.table.cfg.SelfValidating || !w.joined || c.Since.Before(w.run.began) {
 		return nil
 	}
 	if !w.run.isReviewed.Swap(true) {
-		t := c.Table
-		t.cfg.Tasks.Go(func() { t.keepReviewing(w.run) })
+		ls := c.Loads // so that c does not escape
+		ls.table.cfg.Tasks.Go(func() { ls.keepReviewing(w.run) })
 	}
-	s := c.lockShard(w.hash)
+	s := c.Loads.table.lockShard(w.hash)
 	defer s.mu.Unlock()
 	return w.supersededLocked()
 }
 
 // mayStartOver reports whether the caller of a superseded load has the time for another one. A peer
 // that has waited for long has not. It takes the outdated value, and its next request has new time.
-func (t *Table) mayStartOver(ctx context.Context, w loadWait) bool {
+func (ls *Loads) mayStartOver(ctx context.Context, w loadWait) bool {
 	end, limited := ctx.Deadline()
-	return !limited || time.Until(end) >= t.MaxTime() || time.Since(w.since) <= 2*longestReview
+	return !limited || time.Until(end) >= ls.table.MaxTime() || time.Since(w.since) <= 2*longestReview
 }
 
 func (f *Flight) supersededLocked() chan struct{} {
@@ -66,14 +66,14 @@ func (f *Flight) supersededLocked() chan struct{} {
 	return f.superseded
 }
 
-func (t *Table) keepReviewing(r *Run) {
+func (ls *Loads) keepReviewing(r *Run) {
 	for pause := firstReview; task.Sleep(r.Context, pause); pause = min(2*pause, longestReview) {
 		// r.Context lacks the Run, so the reads of the review do not count as nested Gets.
 		outdated := make(map[*Flight]bool)
 		r.findOutdated(r.Context, outdated)
 		for _, f := range r.reviewedFlights() {
 			if outdated[f] {
-				t.supersede(f)
+				ls.supersede(f)
 			}
 		}
 	}
@@ -114,8 +114,8 @@ func (r *Run) findOutdated(ctx context.Context, outdated map[*Flight]bool) {
 }
 
 // supersede detaches a load, unless an earlier one of its key is still running.
-func (t *Table) supersede(f *Flight) {
-	s := t.lockShard(f.hash)
+func (ls *Loads) supersede(f *Flight) {
+	s := ls.table.lockShard(f.hash)
 	defer s.mu.Unlock()
 	if earlier := s.superseded[f.key]; earlier != nil && earlier.run.timeLeft() > 0 {
 		return

@@ -5,35 +5,38 @@
 // For each key, one load from the origin and one fetch from a peer run at a time, however many
 // callers wait for them. What they bring is stored, unless the key was written meanwhile.
 //
-// A Get that misses takes its steps in the first two of these files, and a write in the next three:
+// A Get that misses runs through these files:
 //
-//	flight.go     how a flight begins, ends and stores its result; Table.Fetch runs a fetch
-//	load.go       Do and Follow for a load, which runs on a goroutine of its own
-//	versions.go   what a write does to the store and to flights, and which versions count
-//	write.go      one write at the key's owner, and how it waits without a goroutine
-//	directory.go  who has copies of which keys
-//	holds.go      removals of many keys that hold writes back
-//	run.go        who waits for a load, and for what its Loader waits
-//	silence.go    loads that may take long, as long as they make progress
-//	table.go      the types, and the shards with their hash tables of flights
-//	tombstones.go the version of the last write of each key, in bounded memory
-//	standin.go    expired values in place of failed or late loads, and the pause after a failure
-//	supersede.go  loads whose inputs have changed while they run
-//	instant.go    the order of events on this member, such as the start of a call and of a load
-//	private.go    flights that nobody can join, for answers that must not be shared
-//	reload.go     the results of loading keys again
-//	filter.go     sets of keys in a fixed amount of memory
-//	many.go       the flights of a GetMany
-//	prefix.go     removals by prefix, and the scan that applies them to the store
-//	lag.go        origins that lag behind their writes
+//	fetch.go       Fetches.Do joins or runs a fetch from a peer
+//	load.go        Caller.Do joins or starts a load, which runs on its own goroutine
+//	flight.go      what both share: how a flight begins, ends and stores its result
+//
+// A write runs through these:
+//
+//	write.go       Writes.Advance orders a write at the owner, and Table.Invalidate applies it
+//	copies.go      the owner's Directory of borrowers, and how a borrower drops its copy
+//
+// The other files have one subject each:
+//
+//	table.go       Config, the shards, and their hash tables of flights
+//	versions.go    which entries are current, and how those from other members are stored
+//	tombstones.go  the version of each key's last write, in bounded memory
+//	prefix.go      invalidations by prefix, and the scan that applies them to the store
+//	holds.go       writes that wait for an invalidation of many keys
+//	lag.go         origins whose replicas lag behind their writes
+//	many.go        the flights of a GetMany
+//	run.go         one call of a Loader: who waits for it, and what it waits for
+//	idle.go        the idle timeout of loads that report progress
+//	stale.go       stale values in place of failed or late loads, and the backoff after a failure
+//	supersede.go   loads whose inputs change while they run
+//	reload.go      the results of reloading values that could not be decoded
+//	filter.go      sets of keys in a fixed amount of memory
 package keystate
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"hash/maphash"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -48,105 +51,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-)
-
-// Answer is what is known of a key, and where it came from.
-type Answer struct {
-	Data    []byte
-	TTL     time.Duration // the remaining time to live; 0: it does not expire
-	Absent  bool          // the origin does not have the key, or nobody has Set it
-	Due     bool          // it was read from the store shortly before the end of its TTL
-	NoStore bool          // the origin forbids to keep it
-	Private bool          // it is only for the caller that began its flight: see private.go
-	From    Source
-	Flags   uint32 // of a value that was written: see FlagsOf
-	Touched uint32 // see transport.Response
-	Version uint64 // orders it against writes: see versions.go
-	Mark    uint64 // lru.Entry.Mark of a value that was loaded
-
-	// Until is when the answer was last known to be current. If it is zero, each write detaches the
-	// flight, so the answer is current for all who could join.
-	Until time.Time
-
-	// Began is no later than when the Loader was called for this answer. It is 0 if that is unknown,
-	// as for a value that a member has held.
-	Began Instant
-
-	Decoded any // replaces Data in the answer of a load that never leaves the member
-}
-
-// MayNeedRefresh reports whether an answer is stale, or soon will be.
-func (a *Answer) MayNeedRefresh() bool { return a.Due || a.From == FromStale }
-
-// Covers reports whether the answer of a fetch is current for a caller that has joined the fetch.
-// If not, a write may have returned after the owner read the key, and before that caller arrived.
-func (a *Answer) Covers(arrived time.Time) bool { return a.Until.IsZero() || arrived.Before(a.Until) }
-
-// Share returns data that came from an origin or from another member, as an Answer has them. They
-// are not nil, and have no spare capacity, to which several callers would append.
-func Share(data []byte) []byte {
-	if data == nil {
-		return []byte{}
-	}
-	return slices.Clip(data)
-}
-
-// Source is where an Answer came from.
-type Source uint8
-
-// The sources of an Answer.
-const (
-	FromLocal Source = iota
-	FromCopy
-	FromPeer
-	FromOrigin
-	FromStale
-	FromPeerLoad // a peer that did not hold the key: it loaded the key, or failed to
-	NumSources
-)
-
-var sourceNames = [NumSources]string{"local", "hot", "peer", "origin", "stale", "peer"}
-
-// String returns the name that clients and other members see.
-func (s Source) String() string { return sourceNames[s] }
-
-// Outcome is what a flight brings: an answer or an error, and what the store should do with it.
-type Outcome struct {
-	Answer
-	Err  error
-	Keep *lru.Entry // to be stored; nil: nothing
-	Drop bool       // if nothing is stored, the store's entry is to be removed
-
-	Reloaded bool // the key was loaded again: see Table.Reloaded
-}
-
-// Fetch is one attempt to get a key from other members.
-type Fetch struct {
-	Hash uint64
-	Key  string
-
-	Since    time.Time // when the wait for the key began; SoftTimeout counts from then
-	Began    time.Time
-	Deadline time.Time
-
-	Outcome
-}
-
-// NewFetch returns a Fetch that begins now, for a wait that began at since.
-func (t *Table) NewFetch(hash uint64, key string, since, now time.Time) Fetch {
-	return Fetch{Hash: hash, Key: key, Since: since, Began: now, Deadline: now.Add(t.MaxTime())}
-}
-
-// Result is the outcome of a Get.
-type Result struct {
-	Answer
-	Err error
-}
-
-// Errors of flights. Callers get what Config.Error makes of them.
-var (
-	ErrClosed = errors.New("the node is closed")
-	ErrGoexit = errors.New("the loader called runtime.Goexit")
 )
 
 // Config is what flights need of their node and group.
@@ -193,16 +97,18 @@ type Config struct {
 
 // Table has the state of the keys of a group. Its methods may be called concurrently.
 type Table struct {
-	cfg     Config
-	timeout atomic.Int64                  // in ns
-	shards  [shards]atomic.Pointer[shard] // nil until they are used: see shard
-	unused  sync.Pool                     // of *inline, to reuse their memory
-	timers  sync.Pool                     // of *time.Timer, all stopped
+	cfg      Config
+	timeout  atomic.Int64                  // in ns
+	shards   [shards]atomic.Pointer[shard] // nil until they are used: see shard
+	instants instants
 
-	instants  instants
-	removals  prefixRemovals // by prefix
-	holds     holds
-	directory directory
+	// These parts share the shards, so that one lock orders all that happens to a key.
+	Fetches   Fetches
+	Loads     Loads
+	Writes    Writes
+	Prefixes  Prefixes
+	Holds     Holds
+	Directory Directory
 }
 
 // Init prepares a Table. Call it before any other method.
@@ -211,9 +117,15 @@ func (t *Table) Init(cfg Config) {
 	t.instants.zero = time.Now()
 	t.SetTimeout(cfg.Timeout)
 	t.cfg.Storing = cmp.Or(cfg.Storing, cfg.Context)
-	t.directory.seed = maphash.MakeSeed()
-	t.directory.everyone.Store(new(Slots))
-	t.unused.New = func() any { return new(inline) }
+	t.Fetches.table = t
+	t.Loads.table = t
+	t.Writes.table = t
+	t.Prefixes.table = t
+	t.Holds.table = t
+	t.Directory.table = t
+	t.Directory.seed = maphash.MakeSeed()
+	t.Directory.everyone.Store(new(Slots))
+	t.Fetches.unused.New = func() any { return new(fetchMemory) }
 }
 
 // Hash returns the hash of a key.
@@ -227,6 +139,28 @@ func (t *Table) Timeout() time.Duration { return time.Duration(t.timeout.Load())
 
 // MaxTime returns how long a flight may take at most.
 func (t *Table) MaxTime() time.Duration { return max(t.Timeout(), t.cfg.MaxTime) }
+
+// Instant is a time on this member, by the clock of one Table. Unlike two readings of a coarse or
+// simulated clock, two Instants are never equal, so they tell which event came first.
+type Instant time.Duration
+
+type instants struct {
+	zero time.Time
+	last atomic.Int64
+}
+
+// Now returns an Instant that is positive, and later than all earlier ones.
+func (t *Table) Now() Instant {
+	c := &t.instants
+	elapsed := int64(time.Since(c.zero))
+	for {
+		last := c.last.Load()
+		now := max(last+1, elapsed)
+		if c.last.CompareAndSwap(last, now) {
+			return Instant(now)
+		}
+	}
+}
 
 const (
 	// shards is the number of locks that the keys are spread over. Only misses and writes take
@@ -255,7 +189,7 @@ type shard struct {
 	// until there is one.
 	superseded map[string]*Flight
 
-	writes      writes
+	writes      waitingWrites
 	lent        directoryPart
 	minVersions minVersions
 	reloads     reloads
@@ -306,21 +240,6 @@ func (t *Table) usedShards(yield func(*shard) bool) {
 			return
 		}
 	}
-}
-
-// IsLoading reports whether a key is being loaded for whose hash is returns true.
-func (t *Table) IsLoading(is func(hash uint64) bool) bool {
-	return slices.ContainsFunc(t.loads(), func(f *Flight) bool { return is(f.hash) })
-}
-
-// loads returns the load flights that can be joined.
-func (t *Table) loads() (all []*Flight) {
-	for s := range t.usedShards {
-		s.mu.Lock()
-		all = slices.AppendSeq(all, s.underway[load].all)
-		s.mu.Unlock()
-	}
-	return all
 }
 
 // flightMap holds at most one flight for each key. It is a hash table whose chains run through the

@@ -94,7 +94,7 @@ func (t *Table) Shrink(maxBytes int64) {
 			s.lags.rebuild(store, maxBytes, now, now.Add(t.cfg.OriginLag))
 		}
 	})
-	t.removals.charge(store, maxBytes, now)
+	t.Prefixes.charge(store, maxBytes, now)
 }
 
 // put adds or replaces a tombstone. There must be room for it.

@@ -26,19 +26,6 @@ import (
 // has ended.
 func (t *Table) IsSealed() bool { return t.cfg.Standing.IsSealed() || t.cfg.Storing.Err() != nil }
 
-// storeWrittenLocked stores the value of a write.
-func (t *Table) storeWrittenLocked(key string, e lru.Entry, version uint64) {
-	e.Version = version
-	if !t.IsSealed() {
-		t.cfg.Cache.SetProtected(key, e)
-	}
-}
-
-// Set is Invalidate for a write that stores an entry, with a version that it issues.
-func (t *Table) Set(hash uint64, key string, e lru.Entry) (version uint64, first bool) {
-	return t.Invalidate(hash, key, 0, func(version uint64) { t.storeWrittenLocked(key, e, version) })
-}
-
 // replaces reports whether an entry replaces another one, which this node owns. A copy of the same
 // value does not: it ends with its lease, and the owned entry may be the key's last backup.
 func replaces(e, held *lru.Entry) bool {
@@ -85,49 +72,7 @@ func (t *Table) MinVersion(hash uint64, key string) uint64 {
 }
 
 func (t *Table) minVersionLocked(s *shard, hash uint64, key string) uint64 {
-	return max(s.minVersions.of(hash), t.removals.versionOf(key))
-}
-
-// Invalidate makes a write of a key here. It calls write, which changes the store, with the version
-// of the write. It issues that version itself if the given one is 0, or if this node holds a value
-// that was loaded with a newer one. Flights of the key that began earlier go on for those who wait
-// for them, but nobody can join them any more, and what they bring is not stored.
-//
-// It returns the version, and whether this node hears of it for the first time. If the group was
-// purged as of a newer version, it returns a new version instead, with which the caller has to
-// write again.
-func (t *Table) Invalidate(hash uint64, key string, version uint64, write func(version uint64)) (uint64, bool) {
-	s := t.lockShard(hash)
-	defer s.mu.Unlock()
-	return t.invalidateLocked(s, hash, key, version, write)
-}
-
-func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint64, write func(version uint64)) (uint64, bool) {
-	// What was loaded since the same write came for the first time is newer indeed.
-	if version == 0 || version != s.minVersions.of(hash) && t.holdsNewerLoadLocked(key, version) {
-		version = t.cfg.Clock.NowWrite()
-	}
-	s.underway[fetch].removeKey(hash, key)
-	if f := s.underway[load].find(hash, key); f != nil && !s.isEchoLocked(f, version) {
-		s.underway[load].remove(f)
-	}
-	s.reloads.remove(key)
-	t.noteLagLocked(s, hash, version, s.minVersions.of(hash), false)
-	first := version > s.minVersions.of(hash)
-	t.raiseLocked(s, hash, version)
-	t.noteKnownLocked(s, hash)
-	s.noteWriteLocked(version)
-	write(version)
-	if version < max(s.minVersions.all, t.removals.versionOf(key)) { // the writer has not heard of a purge yet
-		return t.cfg.Clock.NowWrite(), first
-	}
-	return version, first
-}
-
-// isEchoLocked reports whether a write is the removal that a load has sent itself: see DropOlder.
-// Members that pass it on do not know who has sent it.
-func (s *shard) isEchoLocked(f *Flight, version uint64) bool {
-	return version == hlc.PreviousWrite(f.version) && version == s.minVersions.of(f.hash)
+	return max(s.minVersions.of(hash), t.Prefixes.versionOf(key))
 }
 
 // DropOlder is Invalidate for a load that has found a key's value outdated. version is below that
@@ -257,68 +202,6 @@ func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry
 	if f := s.underway[load].find(hash, key); f != nil && t.minVersionLocked(s, hash, key) == minVersion {
 		t.storeOutcomeLocked(s, f, &Outcome{Keep: &e})
 	}
-}
-
-// DropCopy removes the copy of a key that its owner has revoked, unless that has expired. The fetch
-// that is under way continues for its waiters, but nobody can join it any more, and its result is
-// not stored. DropCopy reports whether there was a copy, and whether that was ever read.
-func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
-	s := t.shard(hash)
-	if s.fetching.Load() == 0 && !t.hasCopy(key) { // in this order, because a fetch may end in between
-		return false, false
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return t.dropCopyLocked(s, hash, key)
-}
-
-// hasCopy takes no lock, unlike the removal of a copy.
-func (t *Table) hasCopy(key string) bool {
-	e, ok := t.cfg.Cache.Peek(key)
-	return ok && e.Kind == lru.Hot
-}
-
-func (t *Table) dropCopyLocked(s *shard, hash uint64, key string) (held, read bool) {
-	s.underway[fetch].removeKey(hash, key)
-	if !t.hasCopy(key) {
-		return false, false
-	}
-	return t.cfg.Cache.RemoveCopy(key)
-}
-
-// OwnWrite is a write that this node sends to the key's owner.
-type OwnWrite struct {
-	// Sent is a version. This node keeps no copy of the key that it has asked for with a lower one.
-	Sent uint64
-
-	// Flight is nil unless there was a copy. It is a fetch that the write's reply may answer. The
-	// caller must end it with EndWrite.
-	Flight *Flight
-	Read   bool // the copy was ever read
-}
-
-// BeginWrite is DropCopy before an OwnWrite. It takes all steps under one lock: a concurrent write
-// of the key with a higher version must find this one's flight.
-func (t *Table) BeginWrite(hash uint64, key string, now time.Time) OwnWrite {
-	s := t.lockShard(hash)
-	defer s.mu.Unlock()
-	at := t.StampAt(now)
-	held, read := t.dropCopyLocked(s, hash, key)
-	if !held {
-		return OwnWrite{Sent: at.version}
-	}
-	f := &Flight{hash: hash, key: key, mode: InBatch, waiters: 1} // a write may take long
-	t.beginLocked(s, f, at)
-	return OwnWrite{at.version, f, read}
-}
-
-// EndWrite ends the flight of an OwnWrite, and reports whether the store has a copy from it. If out
-// is nil, those who wait for the flight fetch the key themselves.
-func (t *Table) EndWrite(f *Flight, out *Outcome) (stored bool) {
-	if out == nil {
-		out = &Outcome{Answer: Answer{From: FromPeerLoad, Until: time.Unix(0, 0)}}
-	}
-	return t.finish(f, out)
 }
 
 // DropIf removes the store's entry of a key if goes returns true for it.

@@ -55,19 +55,19 @@ func TestAWriteThatWasDecidedFromAnOlderStateIsNotMade(t *testing.T) {
 		"an eviction": func(g *group) { g.store.Remove(key) },
 		"a purge":     func(g *group) { g.InvalidateAll(g.clock.NowWrite(), g.store.Purge) },
 		"another update": func(g *group) {
-			g.Advance(&keystate.Write{Hash: hash, Key: key, Action: keystate.Remove, OutOfTurn: true})
+			g.Writes.Advance(&keystate.Write{Hash: hash, Key: key, Action: keystate.Remove, OutOfTurn: true})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := newGroup(t)
 			g.PutIfNewer(hash, key, lru.Entry{Value: []byte("old"), Version: g.clock.NowWrite()})
 			w := &keystate.Write{Hash: hash, Key: key, Action: keystate.Read}
-			g.Advance(w)
-			defer g.End(w)
+			g.Writes.Advance(w)
+			defer g.Writes.End(w)
 			between(g)
 			held := g.held()
 			w.Action, w.Entry.Value = keystate.Store, []byte("updated")
-			ok := g.Advance(w) == keystate.Done
+			ok := g.Writes.Advance(w) == keystate.Done
 			if want := name == "nothing"; ok != want || (w.Version > 0) != want || (g.held() == "updated") != want {
 				t.Errorf("made: %v, with version %d", ok, w.Version)
 			}
@@ -102,7 +102,7 @@ func TestALoadIsStoredIfItsOwnRemovalComesBack(t *testing.T) {
 	for isOwn, want := range map[bool]string{true: "new", false: ""} {
 		synctest.Test(t, func(t *testing.T) {
 			g, runs := newGroup(t), 0
-			_, err := g.Do(t.Context(), hash, key, func(ctx context.Context) keystate.Outcome {
+			_, err := g.Loads.Do(t.Context(), hash, key, func(ctx context.Context) keystate.Outcome {
 				removal := hlc.PreviousWrite(keystate.RunOf(ctx).Version(0))
 				if isOwn {
 					g.DropOlder(hash, key, removal)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
 )
 
 // The owner of a key makes a write in three steps. Mostly, all of them happen under one lock:
@@ -16,6 +17,10 @@ import (
 //
 // A write that cannot go on is a record in its shard. Whatever ends the wait resumes it: the
 // earlier write, the answer to a revocation, the end of a hold, or the shard's alarm.
+
+// Writes orders the writes of the keys that this member owns. Its methods may be called
+// concurrently.
+type Writes struct{ table *Table }
 
 // Action is what a Write does.
 type Action uint8
@@ -56,7 +61,7 @@ const (
 // Resumer goes on with a Write that has no goroutine.
 type Resumer interface {
 	// Resume must wait for nothing but mutexes. It may be called too early, and then finds that the
-	// Write still has to wait. If it ends the Write, it returns the result of Table.Leave.
+	// Write still has to wait. If it ends the Write, it returns the result of Writes.Leave.
 	Resume() (next *Write)
 }
 
@@ -103,8 +108,8 @@ func Resume(w *Write) {
 	}
 }
 
-// writes are the writes of a shard that are not done. The shard's lock guards them.
-type writes struct {
+// waitingWrites are the writes of a shard that are not done. The shard's lock guards them.
+type waitingWrites struct {
 	lines  map[string][]*Write  // for each key, in the order of arrival; the first has the turn
 	asleep map[*Write]time.Time // when each is resumed at the latest; zero: never
 
@@ -113,7 +118,8 @@ type writes struct {
 }
 
 // Advance takes a Write as far as it gets without waiting.
-func (t *Table) Advance(w *Write) Progress {
+func (ws *Writes) Advance(w *Write) Progress {
+	t := ws.table
 	s := t.lockShard(w.Hash)
 	defer s.mu.Unlock()
 	w.revoked = w.Borrowers != nil
@@ -129,17 +135,17 @@ func (t *Table) Advance(w *Write) Progress {
 		s.recordLocked(w)
 		w.DependOn(t.stateLocked(s, w.Hash, w.Key))
 		return Done
-	case w.Action != Check && !w.revoked && t.beginRevokingLocked(s, w):
+	case w.Action != Check && !w.revoked && t.Directory.beginRevokingLocked(s, w):
 		s.recordLocked(w)
 		return Lent
 	case w.Action == Revoke:
 		return Done
 	}
-	if h := t.holds.covering(w.Key); h != nil {
+	if h := t.Holds.covering(w.Key); h != nil {
 		w.HeldBy = h.by
 		return s.sleepLocked(w, ForHold, h.until)
 	}
-	return t.applyLocked(s, w)
+	return ws.applyLocked(s, w)
 }
 
 // HasExpired reports whether the time of a Write is up, or it was cancelled.
@@ -148,12 +154,13 @@ func (w *Write) HasExpired() bool {
 }
 
 // Cancel makes a Write expire now. The Write may have ended.
-func (t *Table) Cancel(w *Write) {
+func (ws *Writes) Cancel(w *Write) {
 	w.cancelled.Store(true)
-	t.Wake(w)
+	ws.Wake(w)
 }
 
-func (t *Table) applyLocked(s *shard, w *Write) Progress {
+func (ws *Writes) applyLocked(s *shard, w *Write) Progress {
+	t := ws.table
 	switch {
 	case t.cfg.Storing.Err() != nil:
 		return Expired
@@ -173,20 +180,75 @@ func (t *Table) applyLocked(s *shard, w *Write) Progress {
 	return Done
 }
 
+// Invalidate makes a write of a key here. It calls write, which changes the store, with the version
+// of the write. It issues that version itself if the given one is 0, or if this node holds a value
+// that was loaded with a newer one. Flights of the key that began earlier go on for those who wait
+// for them, but nobody can join them any more, and what they bring is not stored.
+//
+// It returns the version, and whether this node hears of it for the first time. If the group was
+// purged as of a newer version, it returns a new version instead, with which the caller has to
+// write again.
+func (t *Table) Invalidate(hash uint64, key string, version uint64, write func(version uint64)) (uint64, bool) {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	return t.invalidateLocked(s, hash, key, version, write)
+}
+
+func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint64, write func(version uint64)) (uint64, bool) {
+	// What was loaded since the same write came for the first time is newer indeed.
+	if version == 0 || version != s.minVersions.of(hash) && t.holdsNewerLoadLocked(key, version) {
+		version = t.cfg.Clock.NowWrite()
+	}
+	s.underway[fetch].removeKey(hash, key)
+	if f := s.underway[load].find(hash, key); f != nil && !s.isEchoLocked(f, version) {
+		s.underway[load].remove(f)
+	}
+	s.reloads.remove(key)
+	t.noteLagLocked(s, hash, version, s.minVersions.of(hash), false)
+	first := version > s.minVersions.of(hash)
+	t.raiseLocked(s, hash, version)
+	t.noteKnownLocked(s, hash)
+	s.noteWriteLocked(version)
+	write(version)
+	if version < max(s.minVersions.all, t.Prefixes.versionOf(key)) { // the writer has not heard of a purge yet
+		return t.cfg.Clock.NowWrite(), first
+	}
+	return version, first
+}
+
+// isEchoLocked reports whether a write is the removal that a load has sent itself: see DropOlder.
+// Members that pass it on do not know who has sent it.
+func (s *shard) isEchoLocked(f *Flight, version uint64) bool {
+	return version == hlc.PreviousWrite(f.version) && version == s.minVersions.of(f.hash)
+}
+
+// storeWrittenLocked stores the value of a write.
+func (t *Table) storeWrittenLocked(key string, e lru.Entry, version uint64) {
+	e.Version = version
+	if !t.IsSealed() {
+		t.cfg.Cache.SetProtected(key, e)
+	}
+}
+
+// Set is Invalidate for a write that stores an entry, with a version that it issues.
+func (t *Table) Set(hash uint64, key string, e lru.Entry) (version uint64, first bool) {
+	return t.Invalidate(hash, key, 0, func(version uint64) { t.storeWrittenLocked(key, e, version) })
+}
+
 // End passes the turn on, and lets the key be lent again. A Write that waits for Resumed may be
 // ended at any time. A second call does nothing.
-func (t *Table) End(w *Write) { Resume(t.Leave(w)) }
+func (ws *Writes) End(w *Write) { Resume(ws.Leave(w)) }
 
 // Leave is End for a caller that first answers its write. It must then Resume the result.
-func (t *Table) Leave(w *Write) (next *Write) {
+func (ws *Writes) Leave(w *Write) (next *Write) {
 	if !w.recorded {
 		return nil
 	}
-	s := t.lockShard(w.Hash)
+	s := ws.table.lockShard(w.Hash)
 	defer s.mu.Unlock()
 	w.recorded = false
 	delete(s.writes.asleep, w)
-	t.endRevokingLocked(s, w)
+	ws.table.Directory.endRevokingLocked(s, w)
 	if next = s.leaveLineLocked(w); next == nil || !s.wakeLocked(next) {
 		return nil
 	}
@@ -220,8 +282,8 @@ func (s *shard) leaveLineLocked(w *Write) (next *Write) {
 
 // Sleep makes a Write wait for its borrowers, until Wake is called or a time is over. It returns
 // Waits, Expired, or Lent if Wake has come first.
-func (t *Table) Sleep(w *Write, most time.Duration) Progress {
-	s := t.lockShard(w.Hash)
+func (ws *Writes) Sleep(w *Write, most time.Duration) Progress {
+	s := ws.table.lockShard(w.Hash)
 	defer s.mu.Unlock()
 	w.WaitedFor = ForBorrowers
 	switch {
@@ -235,8 +297,8 @@ func (t *Table) Sleep(w *Write, most time.Duration) Progress {
 }
 
 // Wake resumes a Write, or ends its next Sleep at once. The Write may have ended.
-func (t *Table) Wake(w *Write) {
-	s := t.lockShard(w.Hash)
+func (ws *Writes) Wake(w *Write) {
+	s := ws.table.lockShard(w.Hash)
 	resume := s.wakeLocked(w)
 	w.woken = !resume
 	s.mu.Unlock()

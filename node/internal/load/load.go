@@ -320,11 +320,11 @@ func (l *Loader) refusesStandIn(key string, failed expiry.Mark) bool {
 // quarters of LoadTimeout, like a peer that has the same LoadTimeout: see keystate.Caller.Due.
 func (l *Loader) caller(since time.Time) keystate.Caller {
 	if l.Origin == nil {
-		return keystate.Caller{Table: l.KeyState}
+		return keystate.Caller{Loads: &l.KeyState.Loads}
 	}
 	t := l.Expiry.Times()
 	patience := min(cmp.Or(t.SoftTimeout, t.LoadTimeout/2), t.LoadTimeout/4*3)
-	return keystate.Caller{Table: l.KeyState, StandIns: l, Since: since, Patience: patience}
+	return keystate.Caller{Loads: &l.KeyState.Loads, StandIns: l, Since: since, Patience: patience}
 }
 
 // WithoutLoad returns the stand-in for a call that began at a time, if that call is to begin no
@@ -336,7 +336,7 @@ func (l *Loader) WithoutLoad(ctx context.Context, since time.Time, hash uint64, 
 	if l.Origin == nil || !l.HasStandIn(key) {
 		return keystate.Answer{}, false
 	}
-	c, failure := l.caller(since), l.KeyState.Failure(hash, key)
+	c, failure := l.caller(since), l.KeyState.Loads.Failure(hash, key)
 	isLate := !time.Now().Before(c.Due(ctx))
 	if failure.Pauses() || isLate && ctx.Err() != nil || (isLate || failure != nil) && !l.Origin.HasSpareSlot() {
 		return l.StandIn(key, failure.Mark())
@@ -347,7 +347,7 @@ func (l *Loader) WithoutLoad(ctx context.Context, since time.Time, hash uint64, 
 // findUnlessPaused is the first step of a load. The last load may have failed since its caller has
 // asked WithoutLoad.
 func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, p Plan) (keystate.Outcome, bool) {
-	if failure := l.KeyState.Failure(hash, key); failure.Pauses() {
+	if failure := l.KeyState.Loads.Failure(hash, key); failure.Pauses() {
 		if a, ok := l.StandIn(key, failure.Mark()); ok {
 			return keystate.Outcome{Answer: a}, true
 		}

@@ -42,7 +42,7 @@ func (l *Loader) Each(ctx context.Context, keys []string, indices []int, load fu
 		awaitTurn = l.Origin.Turns()
 	}
 	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(indices), func(n int) {
-		if key := keys[indices[n]]; awaitTurn != nil && !l.KeyState.HasLoad(l.Space.Hash(key), key) {
+		if key := keys[indices[n]]; awaitTurn != nil && !l.KeyState.Loads.Has(l.Space.Hash(key), key) {
 			defer awaitTurn()()
 		}
 		load(indices[n])

@@ -37,7 +37,9 @@ type OwnCall struct {
 func (o *Own) Get(ctx context.Context, call OwnCall, keys []string) []keystate.Result {
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	c := o.Loader.caller(call.Since)
-	c.Table, c.StandIns, c.MayRun = &o.Flights, call.StandIns, call.StandIns == nil
+	c.Loads = &o.Flights.Loads
+	c.StandIns = call.StandIns
+	c.MayRun = call.StandIns == nil
 	run := o.findOrLoad(call.Seen)
 	if len(keys) > 1 {
 		return o.Loader.runAll(ctx, c, o.Loader.keysOf(keys), run)
@@ -50,7 +52,7 @@ func (o *Own) Get(ctx context.Context, call OwnCall, keys []string) []keystate.R
 func (o *Own) Refresh(values context.Context, keys []string) {
 	if o.Loader.Origin.HasSpareSlot() {
 		run := o.findOrLoad(o.Loader.KeyState.Now())
-		o.Flights.Start(values, o.Loader.keysOf(keys), max(o.Loader.MaxKeys(), 1), run)
+		o.Flights.Loads.Start(values, o.Loader.keysOf(keys), max(o.Loader.MaxKeys(), 1), run)
 	}
 }
 

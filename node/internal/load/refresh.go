@@ -16,20 +16,20 @@ import (
 // the key.
 func (l *Loader) NeedsRefresh(hash uint64, key string, a *keystate.Answer, rate func() float64) bool {
 	return l.Origin != nil && (a.From == keystate.FromStale || rate() >= l.Expiry.AheadFrom(a, meter.HotQPS)) &&
-		!l.KeyState.HasLoad(hash, key) && !l.KeyState.Failure(hash, key).Pauses() && l.Origin.HasSpareSlot()
+		!l.KeyState.Loads.Has(hash, key) && !l.KeyState.Loads.Failure(hash, key).Pauses() && l.Origin.HasSpareSlot()
 }
 
 // Refresh starts to load keys in the background, with the values of the context of a Get. They
 // share calls of the origin. The keys of different Gets do not, because the values may matter.
 func (l *Loader) Refresh(values context.Context, keys ...string) {
-	l.KeyState.Start(values, l.keysOf(keys), max(l.MaxKeys(), 1), l.refresh)
+	l.KeyState.Loads.Start(values, l.keysOf(keys), max(l.MaxKeys(), 1), l.refresh)
 }
 
 // refresh is what the flights of Refresh run.
 func (l *Loader) refresh(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 	done := make([]bool, len(keys))
 	for i, k := range keys {
-		if a, ok := l.Lookup(k.Name); ok && (!a.MayNeedRefresh() || l.KeyState.Failure(k.Hash, k.Name).Pauses()) {
+		if a, ok := l.Lookup(k.Name); ok && (!a.MayNeedRefresh() || l.KeyState.Loads.Failure(k.Hash, k.Name).Pauses()) {
 			done[i] = true
 			finish(i, keystate.Outcome{Answer: a})
 		}

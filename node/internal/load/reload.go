@@ -36,7 +36,7 @@ func (l *Loader) flightKey(u Unusable) keystate.Key {
 // Reloaded returns the result of loading a key again a moment ago, or nil.
 func (l *Loader) Reloaded(u Unusable) *keystate.Result {
 	k := l.flightKey(u)
-	switch last := l.KeyState.Reloaded(k.Hash, k.Name); {
+	switch last := l.KeyState.Loads.Reloaded(k.Hash, k.Name); {
 	case last != nil && last.Err != nil:
 		return &keystate.Result{Err: ErrReloaded}
 	case last != nil && !l.IsHidden(u.Key, last.Version):
@@ -61,7 +61,7 @@ func (l *Loader) Reload(ctx context.Context, keys []Unusable) []keystate.Result 
 		k := l.flightKey(u)
 		indices, flights, byName[k.Name] = append(indices, i), append(flights, k), u
 	}
-	for n, r := range l.runAll(ctx, keystate.Caller{Table: l.KeyState}, flights, l.reload(byName)) {
+	for n, r := range l.runAll(ctx, keystate.Caller{Loads: &l.KeyState.Loads}, flights, l.reload(byName)) {
 		results[indices[n]] = r
 	}
 	task.Each(len(indices), func(n int) {

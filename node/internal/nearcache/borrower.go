@@ -131,7 +131,7 @@ func (l *Loan) Take(r Receipt, asked time.Time) (lent bool, covered time.Time) {
 // first. So no copy is served from when the removal is announced.
 func (g *Group) LoanOf(key string, t Tag) *Loan {
 	loan := g.loans.Load().byNumber[t.loan()]
-	if loan == nil || g.cfg.KeyState.IsHeld(key) {
+	if loan == nil || g.cfg.KeyState.Holds.Covers(key) {
 		return nil
 	}
 	if loan.lender != nil && loan.lender.use(loan.group) <= 0 {

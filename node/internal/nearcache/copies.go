@@ -130,7 +130,7 @@ func (g *Group) takeLent(b *Borrowing, key string, item *message.Item, receipt R
 			out.Keep = entryOf(item, b.loan, ttl, left)
 		}
 	}
-	if covered.After(out.Until) && !g.cfg.KeyState.IsHeld(key) {
+	if covered.After(out.Until) && !g.cfg.KeyState.Holds.Covers(key) {
 		out.Until = covered
 	}
 }

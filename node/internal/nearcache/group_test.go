@@ -261,7 +261,7 @@ func (m *member) writeFor(r nearcache.Request, key string) time.Duration {
 // revokeAnd calls change once no member serves a copy of a key any more, unless ctx ends first.
 func (m *member) revokeAnd(ctx context.Context, r nearcache.Request, key string, change func()) bool {
 	w := &nearcache.Write{Write: keystate.Write{Hash: m.keys.Hash(key), Key: key, Action: keystate.Revoke, OutOfTurn: true}, Writer: r}
-	defer m.keys.End(&w.Write)
+	defer m.keys.Writes.End(&w.Write)
 	for {
 		// The member's own lock stands in for that of the shard, under which a real write is
 		// stored.
@@ -376,7 +376,7 @@ func (m *member) askOrJoin(owner *member, key string, join bool) (f *fetch, join
 	f.flight[0].SetKey(m.keys.Hash(key), key, mode)
 	var other [1]*keystate.Flight
 	m.mu.Lock()
-	if m.keys.BeginAll(f.flight[:], m.keys.StampAt(f.asked), other[:]); other[0] != nil {
+	if m.keys.Fetches.BeginAll(f.flight[:], m.keys.StampAt(f.asked), other[:]); other[0] != nil {
 		defer m.mu.Unlock()
 		return m.fetches[key], true
 	}
@@ -410,7 +410,7 @@ func (f *fetch) store() *fetch {
 	if f.lent {
 		out.Keep = &lru.Entry{Kind: lru.Hot, Value: []byte(strconv.Itoa(f.value)), Tag: uint64(f.loan.Tag(0, 0))}
 	}
-	f.by.keys.FinishAll([]keystate.Ending{{Flight: &f.flight[0], Outcome: &out}})
+	f.by.keys.Fetches.FinishAll([]keystate.Ending{{Flight: &f.flight[0], Outcome: &out}})
 	close(f.finished)
 	return f
 }
@@ -437,8 +437,8 @@ func TestAClosedGroupHasRevokedAllAndLendsNothing(t *testing.T) {
 		b.borrow(owner, "k")
 		c.cut()
 		took := timed(owner.Close)
-		if took != lease || b.serves("k") || owner.keys.DirectoryBytes() != 0 {
-			t.Errorf("Close took %v, and leaves %d bytes, or a copy", took, owner.keys.DirectoryBytes())
+		if took != lease || b.serves("k") || owner.keys.Directory.Bytes() != 0 {
+			t.Errorf("Close took %v, and leaves %d bytes, or a copy", took, owner.keys.Directory.Bytes())
 		}
 	})
 	inPair(t, func(_ *cluster, owner, b *member) {

@@ -16,7 +16,7 @@ func (g *Group) LeaseOf(t Tag) (from ID, holds bool) {
 
 // IsLentTo reports whether the directory names a member as a borrower of a key.
 func (g *Group) IsLentTo(key string, id ID) bool {
-	for slot := range g.cfg.KeyState.Borrowers(key).All {
+	for slot := range g.cfg.KeyState.Directory.Borrowers(key).All {
 		if b := g.node.members.Load().bySlot[slot]; b != nil && b.ID == id {
 			return true
 		}

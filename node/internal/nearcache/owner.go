@@ -27,7 +27,7 @@ func (g *Group) Lend(r Request, key string, stillOwns func() bool) Receipt {
 	// The receipt comes first. A revocation of this loan then belongs to its generation or a later
 	// one.
 	receipt := b.grant(r.Sent)
-	if receipt != 0 && g.hasRoom() && g.cfg.KeyState.NoteBorrower(key, b.slot) && g.open.Load() && stillOwns() {
+	if receipt != 0 && g.hasRoom() && g.cfg.KeyState.Directory.NoteBorrower(key, b.slot) && g.open.Load() && stillOwns() {
 		return receipt
 	}
 	return 0
@@ -47,7 +47,7 @@ func (g *Group) hasRoom() bool {
 	if g.cfg.Cache.IsShort() {
 		share = shortShare
 	}
-	if g.cfg.KeyState.DirectoryBytes() < max(g.cfg.Cache.MaxBytes()/share, g.cfg.MinDirectoryBytes) {
+	if g.cfg.KeyState.Directory.Bytes() < max(g.cfg.Cache.MaxBytes()/share, g.cfg.MinDirectoryBytes) {
 		return true
 	}
 	if g.emptying.CompareAndSwap(false, true) {
@@ -62,15 +62,15 @@ func (g *Group) hasRoom() bool {
 // Shrink revokes all copies if their directory is too large for a budget that the store is about to
 // get. Otherwise the store would evict entries for it. That takes a lease at most.
 func (g *Group) Shrink(maxBytes int64) {
-	if g.cfg.KeyState.DirectoryBytes() > max(maxBytes/roomyShare, g.cfg.MinDirectoryBytes) {
+	if g.cfg.KeyState.Directory.Bytes() > max(maxBytes/roomyShare, g.cfg.MinDirectoryBytes) {
 		g.RevokeAll()()
 	}
 }
 
 // IsLent reports whether a member may have a copy of a key.
-func (g *Group) IsLent(key string) bool { return g.cfg.KeyState.Borrowers(key) != nil }
+func (g *Group) IsLent(key string) bool { return g.cfg.KeyState.Directory.Borrowers(key) != nil }
 
-// Write is a write of a key that may be lent. The caller must end it with keystate.Table.End.
+// Write is a write of a key that may be lent. The caller must end it with keystate.Writes.End.
 type Write struct {
 	keystate.Write
 
@@ -82,7 +82,7 @@ type Write struct {
 	since   slow.Time // when it began to wait for its tickets, or for a hold
 }
 
-// Advance is keystate.Table.Advance, and revokes the copies of the key. That takes a lease at most.
+// Advance is keystate.Writes.Advance, and revokes the copies of the key. That takes a lease at most.
 func (g *Group) Advance(w *Write) keystate.Progress {
 	g.blameHold(w)
 	for {
@@ -90,7 +90,7 @@ func (g *Group) Advance(w *Write) keystate.Progress {
 			return p
 		}
 		w.since = g.node.cfg.Slow.Now()
-		if p := g.cfg.KeyState.Advance(&w.Write); p != keystate.Lent {
+		if p := g.cfg.KeyState.Writes.Advance(&w.Write); p != keystate.Lent {
 			return p
 		}
 		w.tickets = g.revoke(w.Borrowers, w.Writer, w.Key, false)
@@ -144,7 +144,7 @@ func (g *Group) awaitTickets(w *Write) keystate.Progress {
 			continue
 		}
 		t.awaited = true
-		p := g.cfg.KeyState.Sleep(&w.Write, left)
+		p := g.cfg.KeyState.Writes.Sleep(&w.Write, left)
 		if p == keystate.Expired {
 			g.blameBorrower(w, slow.Copy)
 		}
@@ -175,19 +175,19 @@ func (g *Group) RevokeIfLent(ctx context.Context, key string) bool {
 		return true
 	}
 	w := &Write{Write: keystate.Write{Hash: g.cfg.KeyState.Hash(key), Key: key, Action: keystate.Revoke, OutOfTurn: true}}
-	defer g.cfg.KeyState.End(&w.Write)
+	defer g.cfg.KeyState.Writes.End(&w.Write)
 	return g.Await(ctx, w) == keystate.Done
 }
 
 // RevokeAll begins to revoke the copies of all keys. It does not block. The caller must call wait,
 // which returns once no member serves a copy from before.
 func (g *Group) RevokeAll() (wait func()) {
-	borrowers, forget := g.cfg.KeyState.Recall()
+	borrowers, forget := g.cfg.KeyState.Directory.Recall()
 	w := &Write{tickets: g.revoke(borrowers, Request{}, "", true)}
 	w.Action, w.OutOfTurn = keystate.Nothing, true
 	return func() {
 		defer forget()
-		defer g.cfg.KeyState.End(&w.Write)
+		defer g.cfg.KeyState.Writes.End(&w.Write)
 		g.Await(g.node.cfg.Context, w)
 	}
 }
@@ -441,7 +441,7 @@ func (b *borrower) unlockAndAnswer(last uint64) {
 	b.waiters = nil
 	b.mu.Unlock()
 	for _, w := range waiters {
-		w.keys.Wake(w.write)
+		w.keys.Writes.Wake(w.write)
 	}
 }
 

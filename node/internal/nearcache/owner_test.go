@@ -177,11 +177,11 @@ func TestAFullDirectoryRevokesAllAndLendsAgain(t *testing.T) {
 		for i := range room {
 			b.borrow(owner, strconv.Itoa(i))
 		}
-		if got := owner.keys.DirectoryBytes(); got != room*keystate.DirectoryEntryBytes || b.borrows(owner, "k") {
+		if got := owner.keys.Directory.Bytes(); got != room*keystate.DirectoryEntryBytes || b.borrows(owner, "k") {
 			t.Errorf("the directory has %d bytes, and must take no further key", got)
 		}
 		time.Sleep(moment)
-		if got := owner.keys.DirectoryBytes(); got != 0 || b.serves("0") {
+		if got := owner.keys.Directory.Bytes(); got != 0 || b.serves("0") {
 			t.Errorf("the directory has %d bytes, and all copies must be gone", got)
 		}
 		b.borrow(owner, "k")
@@ -194,7 +194,7 @@ func TestTheDirectoryReusesTheRoomOfRevokedKeys(t *testing.T) {
 			b.borrow(owner, "k")
 			owner.write("k")
 		}
-		if got := owner.keys.DirectoryBytes(); got != keystate.DirectoryEntryBytes {
+		if got := owner.keys.Directory.Bytes(); got != keystate.DirectoryEntryBytes {
 			t.Errorf("%d bytes are reserved, want %d", got, keystate.DirectoryEntryBytes)
 		}
 	})
@@ -212,7 +212,7 @@ func TestRevocationsOfAllThatOverlapGiveBackEachByteOnce(t *testing.T) {
 		for _, i := range []int{2, 0, 3, 1} {
 			waits[i]()
 		}
-		if got := owner.keys.DirectoryBytes(); got != 0 {
+		if got := owner.keys.Directory.Bytes(); got != 0 {
 			t.Errorf("%d bytes are reserved", got)
 		}
 	})

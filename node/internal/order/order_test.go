@@ -217,7 +217,7 @@ func (m *member) tellOthers(_ context.Context, applied message.Propagation) (uin
 
 func (m *member) item(key string) (message.Item, bool) {
 	e, ok := m.store.Cache.Get(key)
-	if !ok || m.store.KeyState.IsRemoved(key, e.Version) {
+	if !ok || m.store.KeyState.Prefixes.Hides(key, e.Version) {
 		return message.Item{}, false
 	}
 	flags, touched := keystate.FlagsOf(&e)

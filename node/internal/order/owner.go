@@ -130,7 +130,7 @@ func (j *job) advance() (stop step, next *keystate.Write) {
 		return stepFind, nil
 	}
 	// Members order the propagated writes of a key by their versions, so the next write may begin.
-	return j.step, cfg.Store.KeyState.Leave(&j.Write.Write)
+	return j.step, cfg.Store.KeyState.Writes.Leave(&j.Write.Write)
 }
 
 // read ends stepRead, once the job has the key's turn.
@@ -243,7 +243,7 @@ func (j *job) resultOf(item message.Item, err error) message.Result {
 // run takes a job to its end on the calling goroutine.
 func (j *job) run(ctx context.Context) message.Result {
 	cfg := &j.group.cfg
-	defer cfg.Store.KeyState.End(&j.Write.Write) // after a panic, later writes still get their turn
+	defer cfg.Store.KeyState.Writes.End(&j.Write.Write) // after a panic, later writes still get their turn
 	for {
 		stop, next := j.advance()
 		keystate.Resume(next)
@@ -420,7 +420,7 @@ func (s *startedJob) runOnWorker() {
 
 // Cancel implements transport.Canceler.
 func (s *startedJob) Cancel() {
-	s.group.cfg.Store.KeyState.Cancel(&s.Write.Write)
+	s.group.cfg.Store.KeyState.Writes.Cancel(&s.Write.Write)
 	if stop := s.stop.Load(); stop != nil {
 		(*stop)()
 	}
@@ -448,6 +448,6 @@ func (s *startedJob) endAfterPanic() {
 		s.end()
 		s.keepAnswer(panicked)
 		s.replier.Panicked(cause)
-		s.group.cfg.Store.KeyState.End(&s.Write.Write)
+		s.group.cfg.Store.KeyState.Writes.End(&s.Write.Write)
 	}
 }

@@ -151,11 +151,11 @@ func TestARemovalOfManyKeysComesBetweenTwoWrites(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			writer, owner := pair(t)
 			writer.must(t, set("41"))
-			version := owner.store.KeyState.Hold(prefix, 7) + 2
+			version := owner.store.KeyState.Holds.Add("", prefix, 7) + 2
 			var held sync.WaitGroup
 			held.Go(func() { writer.must(t, increment()) })
 			time.Sleep(time.Second)
-			owner.store.KeyState.Release(prefix, 8) // of another removal
+			owner.store.KeyState.Holds.Release(prefix, 8) // of another removal
 			synctest.Wait()
 			owner.holds(t, "41")
 
@@ -168,7 +168,7 @@ func TestARemovalOfManyKeysComesBetweenTwoWrites(t *testing.T) {
 				}
 			}
 			remove()
-			owner.store.KeyState.Release(prefix, 7)
+			owner.store.KeyState.Holds.Release(prefix, 7)
 			held.Wait()
 			remove() // another member forwards it
 			owner.holds(t, "1")
@@ -180,11 +180,11 @@ func TestAHoldSparesOtherKeysAndEndsIfItsRemoverDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		began := time.Now()
-		owner.store.KeyState.Hold("session/", 1)
+		owner.store.KeyState.Holds.Add("", "session/", 1)
 		if writer.must(t, increment()); time.Since(began) > 0 {
 			t.Errorf("a write of another key took %v", time.Since(began))
 		}
-		owner.store.KeyState.Hold("user/", 2)
+		owner.store.KeyState.Holds.Add("", "user/", 2)
 		if writer.must(t, increment()); time.Since(began) != 5*time.Second {
 			t.Errorf("a write that was held back took %v", time.Since(began))
 		}
@@ -203,7 +203,7 @@ func TestWritesThatWaitTakeNoGoroutineAndKeepTheirOrder(t *testing.T) {
 			owner, answers := newMember(t, "owner"), make(replies, writes)
 			owner.mustTell = func() bool { return false } // else workers answer, in any order
 			clock := owner.node.Clock()
-			owner.store.KeyState.Hold("", 1)
+			owner.store.KeyState.Holds.Add("", "", 1)
 			goroutines := runtime.NumGoroutine()
 			for i := range writes {
 				op := []message.Op{message.Set, message.Put}[i%2]
@@ -217,7 +217,7 @@ func TestWritesThatWaitTakeNoGoroutineAndKeepTheirOrder(t *testing.T) {
 				t.Errorf("%s: %d more goroutines, and %d answers", name, more, len(answers))
 			}
 			time.Sleep(test.wait)
-			owner.store.KeyState.Release("", 1)
+			owner.store.KeyState.Holds.Release("", 1)
 			var last uint64
 			for range writes {
 				got := <-answers
@@ -238,7 +238,7 @@ func TestUpdatesThatWaitBuildOnEachOtherInTheirOrder(t *testing.T) {
 			owner, answers := newMember(t, "owner"), make(replies, 6)
 			owner.mustTell = func() bool { return false }
 			clock := owner.node.Clock()
-			owner.store.KeyState.Hold("", 1)
+			owner.store.KeyState.Holds.Add("", "", 1)
 			goroutines := runtime.NumGoroutine()
 			for i, op := range []message.Op{message.Add, message.Append, message.Add, message.Prepend, message.Add, message.Append} {
 				c := message.Change{Op: op, Data: []byte(strconv.Itoa(i)), Flags: flags}
@@ -250,7 +250,7 @@ func TestUpdatesThatWaitBuildOnEachOtherInTheirOrder(t *testing.T) {
 			if more := runtime.NumGoroutine() - goroutines; more > 0 {
 				t.Errorf("%d more goroutines", more)
 			}
-			owner.store.KeyState.Release("", 1)
+			owner.store.KeyState.Holds.Release("", 1)
 			codes := make(map[transport.Code]int)
 			for range cap(answers) {
 				codes[(<-answers).Code]++
@@ -291,7 +291,7 @@ func (m *member) startChange(t *testing.T, c message.Change) *open {
 func TestAWriteThatWaitsEndsWhenItIsCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, began := newMember(t, "owner"), time.Now()
-		owner.store.KeyState.Hold("", 1)
+		owner.store.KeyState.Holds.Add("", "", 1)
 		held, kept, inLine := owner.start(t, "held"), owner.start(t, "kept"), owner.start(t, "in line")
 		for _, o := range []*open{inLine, held} {
 			o.Cancel()
@@ -299,7 +299,7 @@ func TestAWriteThatWaitsEndsWhenItIsCancelled(t *testing.T) {
 				t.Errorf("%s: %s after %v", o.request.Data, got.Code, time.Since(began))
 			}
 		}
-		owner.store.KeyState.Release("", 1)
+		owner.store.KeyState.Holds.Release("", 1)
 		<-kept.replies
 		kept.Cancel() // too late
 		owner.holds(t, "kept")
@@ -362,7 +362,7 @@ func TestAPanicInAResumedWriteEndsOnlyThatWrite(t *testing.T) {
 					panic("a bug")
 				}
 			}
-			owner.store.KeyState.Hold("", 1) // its end resumes the writes on the goroutine of a timer
+			owner.store.KeyState.Holds.Add("", "", 1) // its end resumes the writes on the goroutine of a timer
 			first, next := owner.start(t, value), owner.start(t, "next")
 			if a, b := <-first.replies, <-next.replies; a.Code != transport.Internal || b.Code != transport.OK {
 				t.Errorf("%s: %s, and %s for the next write", value, a.Code, b.Code)

@@ -92,7 +92,7 @@ func (j *job) raise(ctx, writer context.Context, item message.Item) (version uin
 	again.item.Version = 0
 	again.OutOfTurn = true
 	again.Writer = j.Writer
-	defer cfg.Store.KeyState.End(&again.Write.Write)
+	defer cfg.Store.KeyState.Writes.End(&again.Write.Write)
 	for {
 		state := cfg.Store.KeyState.State(j.Hash, j.Key)
 		if !state.IsAfter(item.Version) {

@@ -159,7 +159,7 @@ func (s *Store) Purge(version uint64) (uint64, bool) {
 // of all entries that this member holds. It waits like AwaitRoom.
 func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64) (uint64, bool, error) {
 	for {
-		if first, ok := s.KeyState.InvalidatePrefix(prefix, version); ok {
+		if first, ok := s.KeyState.Prefixes.Invalidate(prefix, version); ok {
 			if first {
 				s.Log(prefix, version, true)
 			}
@@ -177,7 +177,7 @@ const roomPause = 250 * time.Millisecond
 // AwaitRoom waits until the member can remember one more removal by prefix. It fails if ctx ends
 // first, or the member closes.
 func (s *Store) AwaitRoom(ctx context.Context, prefix string) error {
-	for !s.KeyState.HasRoomFor(prefix) {
+	for !s.KeyState.Prefixes.HasRoomFor(prefix) {
 		task.Sleep(ctx, roomPause)
 		switch {
 		case s.KeyState.IsSealed():

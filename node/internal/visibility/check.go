@@ -34,7 +34,7 @@ type Verdict struct {
 func (s *Store) check(key string, v *Verdict) bool {
 	e := &v.Entry
 	v.Visible, v.Stray, v.Loan = false, false, nil
-	if !s.Tenure.Trusts(e.Version) || (s.KeyState.MayBeRemoved(e.Version) && s.KeyState.IsRemoved(key, e.Version)) {
+	if !s.Tenure.Trusts(e.Version) || (s.KeyState.Prefixes.MayHide(e.Version) && s.KeyState.Prefixes.Hides(key, e.Version)) {
 		return false
 	}
 	if nearcache.IsCopy(e) {

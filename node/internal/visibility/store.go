@@ -81,7 +81,7 @@ func (s *Store) Fresh(key string) (keystate.Answer, bool) {
 
 // IsHidden reports whether a value that was read a while ago may be older than a write.
 func (s *Store) IsHidden(key string, version uint64) bool {
-	return !s.Tenure.Trusts(version) || s.KeyState.IsRemoved(key, version) || s.IsOutlived(key, version)
+	return !s.Tenure.Trusts(version) || s.KeyState.Prefixes.Hides(key, version) || s.IsOutlived(key, version)
 }
 
 // Has reports whether the store has something for a key, even if that is hidden.
@@ -124,7 +124,7 @@ func (s *Store) InsteadOfError(key string, failed expiry.Mark) (a keystate.Answe
 // MayHandOver reports whether an entry that was read from the store a while ago may be given to
 // others. It must still be there: a log may have removed it since.
 func (s *Store) MayHandOver(ctx context.Context, key string, version uint64) bool {
-	if !s.Tenure.MayHandOver(ctx, version) || s.Standing.IsLongOffRing() || s.KeyState.IsRemoved(key, version) {
+	if !s.Tenure.MayHandOver(ctx, version) || s.Standing.IsLongOffRing() || s.KeyState.Prefixes.Hides(key, version) {
 		return false
 	}
 	held, ok := s.Peek(key)

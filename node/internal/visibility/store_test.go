@@ -71,7 +71,7 @@ func TestTheEntriesOfARemovedPrefixAreHidden(t *testing.T) {
 	for _, key := range []string{"a/1", "b/1"} {
 		s.KeyState.PutIfNewer(xxhash.Sum64String(key), key, lru.Entry{Kind: lru.Owned, Version: clock.Now()})
 	}
-	s.KeyState.InvalidatePrefix("a/", clock.NowWrite())
+	s.KeyState.Prefixes.Invalidate("a/", clock.NowWrite())
 	_, held := s.Get("a/1")
 	_, served := s.Lookup("a/1")
 	if _, revalidated := s.Previous("a/1"); !held || served || revalidated {

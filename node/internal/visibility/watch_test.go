@@ -52,7 +52,7 @@ func TestAWatchEndsWhenAGetWouldMiss(t *testing.T) {
 		"a new value": func(s watched) { s.set("b", "new", 0) },
 		"a removal":   func(s watched) { s.Remove("b") },
 		"a purge":     func(s watched) { s.Purge() },
-		"a prefix":    func(s watched) { s.KeyState.InvalidatePrefix("b", s.clock.NowWrite()) },
+		"a prefix":    func(s watched) { s.KeyState.Prefixes.Invalidate("b", s.clock.NowWrite()) },
 		"the TTL":     func(watched) { time.Sleep(time.Hour) },
 		"a shorter TTL": func(s watched) {
 			s.set("b", "v", time.Second)

@@ -44,17 +44,6 @@ type StandIns interface {
 	StandIn(key string, failed uint64) (Answer, bool)
 }
 
-// Caller waits for loads, and takes a stand-in if they fail or are late.
-type Caller struct {
-	*Table
-	StandIns StandIns      // if nil, the caller waits for the outcome
-	Since    time.Time     // when the call began
-	Patience time.Duration // for how long the call waits, and for how long a load is waited for
-
-	// MayRun lets a nested call run its own load: see mayRunInline. It must have no stand-in.
-	MayRun bool
-}
-
 // Due returns when the caller stops waiting. It keeps the last quarter of the time of ctx, in which
 // the answer may have to reach another member.
 func (c *Caller) Due(ctx context.Context) time.Time {
@@ -78,40 +67,6 @@ func (c *Caller) dueFor(ctx context.Context, f *Flight) time.Time {
 	return due
 }
 
-// await waits until a load or ctx has ended, the load is superseded, or one of two other channels
-// is closed. If a stand-in is due before that, await returns it.
-func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct{}) (Answer, bool) {
-	var due <-chan time.Time
-	var timer *time.Timer
-	if c.StandIns != nil {
-		timer = c.takeTimer(time.Until(c.dueFor(ctx, w.Flight)))
-		defer c.keepTimer(timer)
-		due = timer.C
-	}
-	for {
-		select {
-		case <-w.done:
-		case <-ctx.Done():
-			// If callers leave early and their loads are dropped, none is ever known to be slow.
-			c.standIn(w)
-		case <-either:
-		case <-or:
-		case <-w.outdated:
-			if !c.mayStartOver(ctx, w) {
-				w.outdated = nil
-				continue
-			}
-		case <-due:
-			if a, ok := c.standIn(w); ok {
-				return a, true
-			}
-			timer.Reset(standInPoll)
-			continue
-		}
-		return Answer{}, false
-	}
-}
-
 // standIn returns the stand-in for a load that has not ended. If that is stale, the load is kept.
 func (c *Caller) standIn(w loadWait) (Answer, bool) {
 	if c.StandIns == nil || w.isDone() {
@@ -119,15 +74,15 @@ func (c *Caller) standIn(w loadWait) (Answer, bool) {
 	}
 	a, ok := c.StandIns.StandIn(w.key, w.retries.Mark())
 	if ok && a.From == FromStale && !w.dropped {
-		w.run.keep(c.cfg.Storing)
+		w.run.keep(c.Loads.table.cfg.Storing)
 	}
 	return a, ok
 }
 
 // AwaitCallers waits until nobody waits for the loads that are under way now and have a stand-in,
 // or until ctx ends. Call it before the store is emptied.
-func (t *Table) AwaitCallers(ctx context.Context, hasStandIn func(key string) bool) {
-	for loads := t.loads(); ; {
+func (ls *Loads) AwaitCallers(ctx context.Context, hasStandIn func(key string) bool) {
+	for loads := ls.all(); ; {
 		loads = slices.DeleteFunc(loads, func(f *Flight) bool { return !f.run.hasCallers() || !hasStandIn(f.key) })
 		if len(loads) == 0 || !task.Sleep(ctx, callersPoll) {
 			return
@@ -136,17 +91,17 @@ func (t *Table) AwaitCallers(ctx context.Context, hasStandIn func(key string) bo
 }
 
 // takeTimer returns a timer that runs. Timers are reused, so that a miss allocates none.
-func (t *Table) takeTimer(d time.Duration) *time.Timer {
-	if timer, ok := t.timers.Get().(*time.Timer); ok {
+func (ls *Loads) takeTimer(d time.Duration) *time.Timer {
+	if timer, ok := ls.timers.Get().(*time.Timer); ok {
 		timer.Reset(d)
 		return timer
 	}
 	return time.NewTimer(d)
 }
 
-func (t *Table) keepTimer(timer *time.Timer) {
+func (ls *Loads) keepTimer(timer *time.Timer) {
 	timer.Stop()
-	t.timers.Put(timer)
+	ls.timers.Put(timer)
 }
 
 // insteadOf returns the stand-in for a wait that has ended with an error. A caller that has left
@@ -190,14 +145,14 @@ type failures struct {
 }
 
 // Failure returns the failure of a key's last load, or nil if there was none lately.
-func (t *Table) Failure(hash uint64, key string) *Failure {
-	s := t.shard(hash)
+func (ls *Loads) Failure(hash uint64, key string) *Failure {
+	s := ls.table.shard(hash)
 	if !s.hasFailures.Load() {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return t.failureLocked(s, Key{hash, key})
+	return ls.table.failureLocked(s, Key{hash, key})
 }
 
 func (t *Table) failureLocked(s *shard, k Key) *Failure {

@@ -5,6 +5,9 @@ import (
 	"math/bits"
 	"slices"
 	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
 )
 
 // The directory has the borrowers of each key that this member owns. It may name too many, but
@@ -37,8 +40,10 @@ func (s Slots) All(yield func(slot int) bool) {
 	}
 }
 
-// directory is what the shards' parts of the directory share.
-type directory struct {
+// Directory has the borrowers of a Table's keys. Its methods may be called concurrently.
+type Directory struct {
+	table *Table
+
 	// seed is random, because chosen keys with the same hash could keep each other from being
 	// revoked.
 	seed maphash.Seed
@@ -47,7 +52,7 @@ type directory struct {
 	everyone atomic.Pointer[Slots] // all that ever have borrowed
 }
 
-func (d *directory) idOf(key string) uint64 { return maphash.String(d.seed, key) }
+func (d *Directory) idOf(key string) uint64 { return maphash.String(d.seed, key) }
 
 // directoryPart is a shard's part of the directory. The shard's lock guards it.
 type directoryPart struct {
@@ -66,12 +71,12 @@ type page struct {
 
 // NoteBorrower notes a borrower of a key. It returns false if the key must not be lent, because its
 // copies are being revoked.
-func (t *Table) NoteBorrower(key string, slot int) bool {
-	d, word, bit := &t.directory, slot/64, uint64(1)<<(slot%64)
+func (d *Directory) NoteBorrower(key string, slot int) bool {
+	word, bit := slot/64, uint64(1)<<(slot%64)
 	for all := d.everyone.Load(); word >= len(*all) || (*all)[word]&bit == 0; all = d.everyone.Load() {
 		d.everyone.CompareAndSwap(all, new(all.with(word, bit)))
 	}
-	s, id := t.shard(t.Hash(key)), d.idOf(key)
+	s, id := d.table.shard(d.table.Hash(key)), d.idOf(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.lent.revoking[id] > 0 {
@@ -84,35 +89,35 @@ func (t *Table) NoteBorrower(key string, slot int) bool {
 	p.borrowers[id+uint64(word)] |= bit
 	if len(p.borrowers) > p.most {
 		p.most++
-		t.growDirectory(DirectoryEntryBytes)
+		d.grow(DirectoryEntryBytes)
 	}
 	return true
 }
 
-// DirectoryBytes returns the memory that the directory takes. It counts towards the store's budget.
-func (t *Table) DirectoryBytes() int64 { return t.directory.bytes.Load() }
+// Bytes returns the memory that the directory takes. It counts towards the store's budget.
+func (d *Directory) Bytes() int64 { return d.bytes.Load() }
 
-func (t *Table) growDirectory(bytes int64) {
-	t.directory.bytes.Add(bytes)
-	t.cfg.Cache.Reserve(bytes)
+func (d *Directory) grow(bytes int64) {
+	d.bytes.Add(bytes)
+	d.table.cfg.Cache.Reserve(bytes)
 }
 
 // Borrowers returns the members that may have a copy of a key, or nil if there are none.
-func (t *Table) Borrowers(key string) Slots {
-	if t.DirectoryBytes() == 0 {
+func (d *Directory) Borrowers(key string) Slots {
+	if d.Bytes() == 0 {
 		return nil
 	}
-	s := t.lockShard(t.Hash(key))
+	s := d.table.lockShard(d.table.Hash(key))
 	defer s.mu.Unlock()
-	return t.borrowersLocked(s, key)
+	return d.borrowersLocked(s, key)
 }
 
-func (t *Table) borrowersLocked(s *shard, key string) (borrowers Slots) {
+func (d *Directory) borrowersLocked(s *shard, key string) (borrowers Slots) {
 	if len(s.lent.current.borrowers)+len(s.lent.recalled) == 0 {
 		return nil
 	}
-	id := t.directory.idOf(key)
-	for word := range *t.directory.everyone.Load() {
+	id := d.idOf(key)
+	for word := range *d.everyone.Load() {
 		set := s.lent.current.borrowers[id+uint64(word)]
 		for _, p := range s.lent.recalled {
 			set |= p.borrowers[id+uint64(word)]
@@ -126,24 +131,24 @@ func (t *Table) borrowersLocked(s *shard, key string) (borrowers Slots) {
 
 // beginRevokingLocked reports whether the key of a write is lent. Then it is not lent again until
 // the write has ended.
-func (t *Table) beginRevokingLocked(s *shard, w *Write) bool {
-	w.Borrowers = t.borrowersLocked(s, w.Key)
+func (d *Directory) beginRevokingLocked(s *shard, w *Write) bool {
+	w.Borrowers = d.borrowersLocked(s, w.Key)
 	if w.Borrowers == nil {
 		return false
 	}
 	if s.lent.revoking == nil {
 		s.lent.revoking = make(map[uint64]int)
 	}
-	s.lent.revoking[t.directory.idOf(w.Key)]++
+	s.lent.revoking[d.idOf(w.Key)]++
 	return true
 }
 
 // endRevokingLocked forgets the borrowers of a key. Until now, a concurrent write had to find them.
-func (t *Table) endRevokingLocked(s *shard, w *Write) {
+func (d *Directory) endRevokingLocked(s *shard, w *Write) {
 	if w.Borrowers == nil {
 		return
 	}
-	id := t.directory.idOf(w.Key)
+	id := d.idOf(w.Key)
 	if w.revoked {
 		for word := range w.Borrowers {
 			delete(s.lent.current.borrowers, id+uint64(word))
@@ -157,23 +162,85 @@ func (t *Table) endRevokingLocked(s *shard, w *Write) {
 
 // Recall begins to empty the directory, and returns all members that may have copies. The caller
 // must revoke these, and then call forget. Until then, writes still find their borrowers.
-func (t *Table) Recall() (borrowers Slots, forget func()) {
-	if t.DirectoryBytes() == 0 {
+func (d *Directory) Recall() (borrowers Slots, forget func()) {
+	if d.Bytes() == 0 {
 		return nil, func() {}
 	}
 	taken := make(map[*shard]*page)
-	t.eachShard(func(s *shard) {
+	d.table.eachShard(func(s *shard) {
 		if l := &s.lent; l.current.most > 0 {
 			taken[s] = new(l.current)
 			l.recalled, l.current = append(l.recalled, taken[s]), page{}
 		}
 	})
-	return *t.directory.everyone.Load(), func() {
-		t.eachShard(func(s *shard) {
+	return *d.everyone.Load(), func() {
+		d.table.eachShard(func(s *shard) {
 			if i := slices.Index(s.lent.recalled, taken[s]); i >= 0 {
-				t.growDirectory(-DirectoryEntryBytes * int64(taken[s].most))
+				d.grow(-DirectoryEntryBytes * int64(taken[s].most))
 				s.lent.recalled = slices.Delete(s.lent.recalled, i, i+1)
 			}
 		})
 	}
+}
+
+// DropCopy removes the copy of a key that its owner has revoked, unless that has expired. The fetch
+// that is under way continues for its waiters, but nobody can join it any more, and its result is
+// not stored. DropCopy reports whether there was a copy, and whether that was ever read.
+func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
+	s := t.shard(hash)
+	if s.fetching.Load() == 0 && !t.hasCopy(key) { // in this order, because a fetch may end in between
+		return false, false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return t.dropCopyLocked(s, hash, key)
+}
+
+// hasCopy takes no lock, unlike the removal of a copy.
+func (t *Table) hasCopy(key string) bool {
+	e, ok := t.cfg.Cache.Peek(key)
+	return ok && e.Kind == lru.Hot
+}
+
+func (t *Table) dropCopyLocked(s *shard, hash uint64, key string) (held, read bool) {
+	s.underway[fetch].removeKey(hash, key)
+	if !t.hasCopy(key) {
+		return false, false
+	}
+	return t.cfg.Cache.RemoveCopy(key)
+}
+
+// OwnWrite is a write that this node sends to the key's owner.
+type OwnWrite struct {
+	// Sent is a version. This node keeps no copy of the key that it has asked for with a lower one.
+	Sent uint64
+
+	// Flight is nil unless there was a copy. It is a fetch that the write's reply may answer. The
+	// caller must end it with EndWrite.
+	Flight *Flight
+	Read   bool // the copy was ever read
+}
+
+// BeginWrite is DropCopy before an OwnWrite. It takes all steps under one lock: a concurrent write
+// of the key with a higher version must find this one's flight.
+func (t *Table) BeginWrite(hash uint64, key string, now time.Time) OwnWrite {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	at := t.StampAt(now)
+	held, read := t.dropCopyLocked(s, hash, key)
+	if !held {
+		return OwnWrite{Sent: at.version}
+	}
+	f := &Flight{hash: hash, key: key, mode: InBatch, waiters: 1} // a write may take long
+	t.beginLocked(s, f, at)
+	return OwnWrite{at.version, f, read}
+}
+
+// EndWrite ends the flight of an OwnWrite, and reports whether the store has a copy from it. If out
+// is nil, those who wait for the flight fetch the key themselves.
+func (t *Table) EndWrite(f *Flight, out *Outcome) (stored bool) {
+	if out == nil {
+		out = &Outcome{Answer: Answer{From: FromPeerLoad, Until: time.Unix(0, 0)}}
+	}
+	return t.finish(f, out)
 }
