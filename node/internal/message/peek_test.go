@@ -1,0 +1,78 @@
+package message_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+func TestPeekRepliesSurviveTheWire(t *testing.T) {
+	wantEqual(t, "not held", message.NotHeld(), transport.Response{Code: transport.NotCached, Text: "not cached"})
+	overBoth(t, func(t *testing.T, m *member) {
+		for _, life := range []string{"", "life"} {
+			held := entry
+			held.Life = life
+			wire := transport.Response{
+				Value: data, Version: 21, TTL: time.Minute, Flags: 22, Touched: 23, Life: life, Hit: true, Source: "local",
+			}
+			wantEqual(t, "encoded", held.PeekReply(), wire)
+
+			m.replyWith(wire)
+			got, found := message.Peek{AcceptsStale: true}.Send(t.Context(), m.peer, "g", "k")
+			held.Stale = life != ""
+			wantEqual(t, "found", found, true)
+			wantEqual(t, "decoded", got, held)
+		}
+		for _, code := range errorCodes() {
+			m.failWith(code)
+			_, found := message.Peek{}.Send(t.Context(), m.peer, "g", "k")
+			wantEqual(t, code, found, false)
+		}
+	})
+}
+
+func TestHasValueFailsUnlessTheMemberKnows(t *testing.T) {
+	overBoth(t, func(t *testing.T, m *member) {
+		for _, code := range transport.Codes() {
+			m.failWith(code)
+			has, err := message.HasValue(t.Context(), m.peer, "g", "k", 7)
+			knows := code == transport.OK || code == transport.NotCached || code == transport.UnknownGroup
+			wantEqual(t, code, has, code == transport.OK)
+			wantEqual(t, code, err == nil, knows)
+		}
+	})
+}
+
+func TestWhichHeldHasAResultForEachKey(t *testing.T) {
+	wire := transport.Response{Items: []transport.Response{{Code: transport.NotCached}, {}}}
+	wantEqual(t, "encoded", message.WhichHeldReply(keys, func(key string) bool { return key == "l" }), wire)
+	overBoth(t, func(t *testing.T, m *member) {
+		m.replyWith(wire)
+		wantEqual(t, "decoded", message.WhichHeld(t.Context(), m.peer, "g", keys), []bool{false, true})
+		wantEqual(t, "without a reply", message.WhichHeld(canceled(t), m.peer, "g", keys), []bool{false, false})
+		m.failWith(transport.UnknownGroup)
+		wantEqual(t, "without the group", message.WhichHeld(t.Context(), m.peer, "g", keys), []bool{false, false})
+	})
+}
+
+func TestWhichHeldAsksAnEarlierReleaseForEachKey(t *testing.T) {
+	overBoth(t, func(t *testing.T, m *member) {
+		m.answerWith(func(r *transport.Request) transport.Response {
+			switch {
+			case r.Op == transport.GetMany:
+				return transport.Response{Code: transport.BadRequest}
+			case r.Key == "l":
+				return transport.Response{Value: data}
+			}
+			return message.NotHeld()
+		})
+		wantEqual(t, "held", message.WhichHeld(t.Context(), m.peer, "g", keys), []bool{false, true})
+		for _, r := range m.requests()[1:] {
+			wantEqual(t, "request", r, transport.Request{
+				Op: transport.Get, Group: "g", Key: r.Key, Peer: true, CachedOnly: true, Part: &transport.Part{},
+			})
+		}
+	})
+}
