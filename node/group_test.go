@@ -483,3 +483,20 @@ func mustSetTimes(t *testing.T, g *node.Group, times node.Times) {
 		t.Fatal(err)
 	}
 }
+
+func TestNewGroupRefusesTheNamesOfServices(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		n := s.start(1)[0]
+		for _, name := range []string{"\x00member", "\x00tenure", "\x00snapshot", "\x00lend", "\x00ring"} {
+			_, err := n.NewGroup(name, node.GroupConfig{})
+			for _, err := range []error{err, node.CheckGroup(name, node.GroupConfig{})} {
+				if err == nil || !strings.Contains(err.Error(), "reserved") {
+					t.Errorf("%q: got %v", name, err)
+				}
+			}
+		}
+		if _, err := n.NewGroup("\x00scores", node.GroupConfig{}); err != nil {
+			t.Errorf("another name with a zero byte: %v", err)
+		}
+	})
+}
