@@ -57,7 +57,7 @@ func direct(_ context.Context, _ *transport.Request, deliver func() transport.Re
 
 func hash(key string) uint64 { return uint64(len(key)) }
 
-func newMember(t *testing.T, name string) *member {
+func newMember(t *testing.T, name string, configure ...func(*order.Config)) *member {
 	t.Helper()
 	cache, err := lru.New(lru.Config{MaxBytes: 8 << 20})
 	if err != nil {
@@ -80,7 +80,7 @@ func newMember(t *testing.T, name string) *member {
 	m.store.KeyState.Init(keystate.Config{Context: t.Context(), Tasks: new(task.Group), Standing: new(standing.Node), Clock: m.store.Clock, Cache: cache, Hash: hash})
 	t.Cleanup(node.Close)
 	loans := new(nearcache.Node).NewGroup(nearcache.GroupConfig{KeyState: m.store.KeyState})
-	m.Init(order.Config{
+	cfg := order.Config{
 		Name: "users", Context: t.Context(), Tasks: new(task.Group), Node: node, Store: &m.store, Cluster: m,
 		Find: func(ctx context.Context, _ uint64, key string) (message.Item, bool) {
 			item, found := m.item(key)
@@ -99,7 +99,11 @@ func newMember(t *testing.T, name string) *member {
 			m.set(func() { m.atOld++ })
 			return message.Result{}
 		},
-	})
+	}
+	for _, change := range configure {
+		change(&cfg)
+	}
+	m.Init(cfg)
 	return m
 }
 

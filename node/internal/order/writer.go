@@ -12,7 +12,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -83,7 +82,7 @@ func (w *write) retry(ctx context.Context, owner Member, result message.Result) 
 		}
 		if w.takesPlaceOf(&owner, result.Err) {
 			j := w.newJob()
-			j.begin(tenure.Running{})
+			j.decide(message.Item{}, false) // not begin: only an owner may replace a Remove
 			result = j.run(ctx)
 		}
 		refused, ok := errors.AsType[*message.Refusal](result.Err)

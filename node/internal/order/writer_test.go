@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -201,6 +202,26 @@ func TestWithAStaticListTheWriterOrdersASetThatTheOwnerDoesNotTake(t *testing.T)
 			t.Errorf("the writer has told %d writes, and the increment returns %v", len(writer.told), err)
 		}
 		writer.holds(t, "1")
+	})
+}
+
+// constant is a Generator.
+type constant string
+
+func (c constant) Next() []byte { return []byte(c) }
+
+func TestOnlyAnOwnerTurnsARemoveIntoASetOfTheNextValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMember(t, "writer", func(cfg *order.Config) { cfg.Generator = constant("next") })
+		m.must(t, set("1"))
+		m.must(t, message.Change{Op: message.Remove})
+		m.holds(t, "next")
+
+		m.static = true
+		m.owner = newMember(t, "owner")
+		m.owner.refuse = &message.Refusal{Code: message.NotOwner}
+		m.must(t, message.Change{Op: message.Remove})
+		m.holds(t, "")
 	})
 }
 
