@@ -94,7 +94,7 @@ type Item struct {
 // CAS returns the version that the item had before it was touched.
 func (i *Item) CAS() uint64 { return i.Version - uint64(i.Touched) }
 
-func (i *Item) encode(resp *transport.Response) {
+func (i *Item) encodeItem(resp *transport.Response) {
 	resp.Value = i.Data
 	resp.Flags = i.Flags
 	resp.Touched = i.Touched
@@ -102,7 +102,7 @@ func (i *Item) encode(resp *transport.Response) {
 	resp.Version = i.Version
 }
 
-func (i *Item) decode(resp *transport.Response) {
+func (i *Item) decodeItem(resp *transport.Response) {
 	i.Data = resp.Value
 	i.Flags = resp.Flags
 	i.Touched = resp.Touched
@@ -133,7 +133,7 @@ func (r Result) ForReply(op Op) Result {
 // Encode returns the reply for a result of ForReply. The text for an *UnreachableError is its
 // cause, followed by the name of each member on a line of its own.
 func (r *Result) Encode() (resp transport.Response) {
-	r.Item.encode(&resp)
+	r.encodeItem(&resp)
 	if r.Err == nil {
 		return resp
 	}
@@ -159,7 +159,7 @@ func DecodeResult(c *Change, resp *transport.Response) (r Result) {
 	default:
 		return Result{Err: &Refusal{Code: resp.Code, Text: resp.Text}}
 	}
-	r.Item.decode(resp)
+	r.decodeItem(resp)
 	if c.Op.ReplacesData() && r.Version != 0 {
 		r.Data = c.Data
 	}

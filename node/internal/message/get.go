@@ -252,7 +252,7 @@ func (m *GetReply) Encode(resp *transport.Response) {
 	resp.MinuteQPS = m.Rate
 	switch m.Status {
 	case StatusFound:
-		m.Item.encode(resp)
+		m.encodeItem(resp)
 		resp.Hit = m.From == keystate.FromLocal || m.From == keystate.FromCopy
 		resp.NoStore = m.NoStore
 		resp.Private = m.Private
@@ -283,7 +283,7 @@ func (m *GetReply) decode(resp *transport.Response, err error) {
 	m.From = sourceOf(resp)
 	m.NoStore = resp.NoStore
 	m.Private = resp.Private
-	m.Item.decode(resp)
+	m.decodeItem(resp)
 	m.Receipt = resp.Loan
 	m.CurrentFor = resp.Waited
 	m.LoadAge = resp.LoadAge

@@ -37,7 +37,7 @@ func ReadWrite(r *transport.Request, m *Write) {
 
 // encode fills in a zero request. change is the memory for its Change.
 func (m *Write) encode(group string, r *transport.Request, change *transport.Change) {
-	*change = m.Change.Encode(m.ID)
+	*change = m.Change.Encode(m.ID) //nolint:staticcheck // m.Encode would read like m.encode
 	change.Expires = m.Expires
 	change.Repeated = m.Repeated
 	r.Op = transport.Order
