@@ -396,7 +396,7 @@ func TestAJoinerGetsTheWritesOfAnEntryThatWasSentToItByMistake(t *testing.T) {
 
 // The successor has got the new values before the journal, so none of its writes is news. The
 // journal of another group is lost.
-func TestAMemberThatIsReplacedInAPartitionPassesOnAllThatItHasLogged(t *testing.T) {
+func TestJournalMemberThatIsReplacedInAPartitionPassesOnAllThatItHasJournaled(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 2, 100, 1, time.Millisecond)
 		writer, cutOff := c.pods()[0], c.pods()[1]

@@ -18,7 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestANodeThatWasPausedHandsNothingOverThatWasRemovedMeanwhile(t *testing.T) {
+func TestMissedWritesNodeThatWasPausedHandsNothingOverThatWasRemovedMeanwhile(t *testing.T) {
 	for name, leaves := range map[string]bool{"to one that joins": false, "as it leaves": true} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -92,7 +92,7 @@ func startDeaf(t testing.TB, s simulation, group, seed string) (listen func()) {
 	return listen
 }
 
-func TestAWriteThatTheOwnerNeverGotDoesNotHideItsValueForEver(t *testing.T) {
+func TestMissedWritesWriteThatTheOwnerNeverGotDoesNotHideItsValueForEver(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -105,7 +105,7 @@ func TestAWriteThatTheOwnerNeverGotDoesNotHideItsValueForEver(t *testing.T) {
 	})
 }
 
-func TestAListedMemberGetsTheWritesThatItHasMissed(t *testing.T) {
+func TestMissedWritesListedMemberGetsTheWritesThatItHasMissed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
@@ -128,7 +128,7 @@ func TestAListedMemberGetsTheWritesThatItHasMissed(t *testing.T) {
 	})
 }
 
-func TestAJoinerGoesOnWithoutAMemberThatNeverHearsOfIt(t *testing.T) {
+func TestOwnershipJoinerGoesOnWithoutAMemberThatNeverHearsOfIt(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		seed := s.start(1)[0].Self().GossipAddr
 		startDeaf(t, s, "scores", seed)
@@ -142,7 +142,7 @@ func TestAJoinerGoesOnWithoutAMemberThatNeverHearsOfIt(t *testing.T) {
 	})
 }
 
-func TestAMemberThatAWriteHasMissedGetsTheLog(t *testing.T) {
+func TestMissedWritesMemberThatAWriteHasMissedGetsTheJournal(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		_, groups, key := removeAt(t, s, forgottenByAll)
 		waitFor(t, "the third one gets the write", func() bool {
@@ -180,7 +180,7 @@ func TestAClusterBroadcastsWhileItHasAMemberOfAnEarlierRelease(t *testing.T) {
 
 // Here the owner stands still, and the others go on without it. When it continues, it still takes
 // itself for the owner.
-func TestAnOwnerThatStoodStillDecidesNothingFromBefore(t *testing.T) {
+func TestOwnershipOwnerThatStoodStillDecidesNothingFromBefore(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})

@@ -149,7 +149,7 @@ func countHeld(g *node.Group, keys []string) (n int) {
 	return n
 }
 
-func TestAClosedGroupCostsAMemberItsValuesOnlyIfThatHasMissedWrites(t *testing.T) {
+func TestJournalClosedGroupCostsAMemberItsValuesOnlyIfThatHasMissedWrites(t *testing.T) {
 	for name, c := range map[string]struct{ writes, again bool }{
 		"no writes": {false, true}, "writes": {true, false}, "writes, and made again": {true, true},
 	} {
@@ -172,7 +172,7 @@ func TestAClosedGroupCostsAMemberItsValuesOnlyIfThatHasMissedWrites(t *testing.T
 	}
 }
 
-func TestAMemberThatHasMissedMoreThanALogHoldsKeepsOtherKeys(t *testing.T) {
+func TestJournalMemberThatHasMissedMoreThanAJournalHoldsKeepsOtherKeys(t *testing.T) {
 	for name, replaced := range map[string]bool{"from the same members": false, "from their successors": true} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -206,7 +206,7 @@ func TestAMemberThatHasMissedMoreThanALogHoldsKeepsOtherKeys(t *testing.T) {
 	}
 }
 
-func TestAJoinerWithAFullLogReplacesOnlyWhatItHasWritten(t *testing.T) {
+func TestJournalJoinerWithAFullJournalReplacesOnlyWhatItHasWritten(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		cfg := node.GroupConfig{MaxBytes: 1 << 20}
 		first, joiner := s.node("first"), s.node("joiner")

@@ -112,7 +112,7 @@ func (g *Group) Resize(maxBytes int64) error {
 	}
 	defer g.node.handoff.Resized(&g.handoff)
 	// These give back memory first, so that no entries are evicted for it.
-	g.tenure.ResizeLog(tenure.LogBytes(maxBytes))
+	g.tenure.ResizeJournal(tenure.JournalBytes(maxBytes))
 	g.rates.Resize(maxBytes)
 	g.keyState.Shrink(maxBytes)
 	g.near.Shrink(maxBytes)
@@ -228,7 +228,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 func (g *Group) initWrites() {
 	n := g.node
 	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
-		Name: g.name, LogBytes: tenure.LogBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Cache: g.store.Cache,
+		Name: g.name, JournalBytes: tenure.JournalBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Cache: g.store.Cache,
 		Replicas: g.cfg.Replicas, Members: g.members,
 		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
 		Yield:    g.yield(),

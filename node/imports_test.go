@@ -79,8 +79,15 @@ var innerImports = map[string]string{
 	"peerstest":    "hashring membership peers transport",
 	"snapshot":     "expiry handoff hlc keystate lru message meter pb peers task tenure visibility",
 	"standing":     "membership peers",
-	"tenure":       "hashring hlc lru machine membership pb peers recheck slow standing task",
+	"tenure":       "hashring hlc journal lru machine membership missed ownership pb peers recheck roster slow standing strays task",
 	"visibility":   "changes cpu expiry hashring hlc keystate lru meter nearcache peers recheck standing task tenure",
+
+	// The state machines of package tenure know nothing of each other.
+	"journal":   "pb",
+	"missed":    "journal pb roster",
+	"ownership": "hashring pb roster",
+	"roster":    "hashring",
+	"strays":    "hashring pb peers roster",
 }
 
 // mustNotKnow lists prefixes of other packages that a package must not import, directly or
@@ -129,7 +136,8 @@ func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
 const askForMode = `
 	view.go internal/broadcast/audience.go internal/nearcache/copies.go internal/nearcache/network.go
 	internal/legacy/legacy.go
-	internal/order/writer.go internal/peers/modes.go internal/snapshot/cover.go internal/tenure/modes.go`
+	internal/order/writer.go internal/peers/modes.go internal/snapshot/cover.go
+	internal/tenure/modes.go internal/tenure/missed/modes.go internal/tenure/strays/strays.go`
 
 func TestOnlyTheListedFilesAskForTheMode(t *testing.T) {
 	asks := regexp.MustCompile(`(?m)^[^/\n]*\.(Lends|Broadcasts|[sS]tatic|IsStatic|Old|Speaks|Protocol|FirstRelease)\b`)

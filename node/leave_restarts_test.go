@@ -39,7 +39,7 @@ func (m *machine) wantFiles(want int) {
 	}
 }
 
-func TestRemovalsOfMembersThatHaveRunApartHoldOnceTheyAreBack(t *testing.T) {
+func TestSnapshotRemovalsOfMembersThatHaveRunApartHoldOnceTheyAreBack(t *testing.T) {
 	// a has all values, and has restored them alone. b and c have run and stopped before that.
 	for name, then := range map[string]func(a, b, c, d *machine) (holder *machine){
 		"at once": func(a, _, _, _ *machine) *machine { return a },
@@ -93,7 +93,7 @@ func TestRemovalsOfMembersThatHaveRunApartHoldOnceTheyAreBack(t *testing.T) {
 	}
 }
 
-func TestValuesOfAMemberThatHasRunApartAreKeptUnlessTheyWereRemoved(t *testing.T) {
+func TestSnapshotValuesOfAMemberThatHasRunApartAreKeptUnlessTheyWereRemoved(t *testing.T) {
 	for _, first := range []int{0, 1} {
 		simulate(t, func(_ *testing.T, s simulation) {
 			all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
@@ -117,7 +117,7 @@ func TestValuesOfAMemberThatHasRunApartAreKeptUnlessTheyWereRemoved(t *testing.T
 	}
 }
 
-func TestRemovalsHoldIfTwoClustersMeetThatHaveStartedApart(t *testing.T) {
+func TestSnapshotRemovalsHoldIfTwoClustersMeetThatHaveStartedApart(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(4, node.GroupConfig{}), testKeys(100)
 		all[0].fill(keys)
@@ -135,7 +135,7 @@ func TestRemovalsHoldIfTwoClustersMeetThatHaveStartedApart(t *testing.T) {
 	})
 }
 
-func TestOlderValuesGoIfAMemberHasTakenTooManyWritesApart(t *testing.T) {
+func TestSnapshotOlderValuesGoIfAMemberHasTakenTooManyWritesApart(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20}), testKeys(5000)
 		all[0].fill(keys[:10])
@@ -155,7 +155,7 @@ func TestOlderValuesGoIfAMemberHasTakenTooManyWritesApart(t *testing.T) {
 }
 
 // The logs of the processes have overflowed. So all values would go if one counted as unmet.
-func TestDeploysCostNothingIfAMemberIsDownMeanwhile(t *testing.T) {
+func TestSnapshotDeploysCostNothingIfAMemberIsDownMeanwhile(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all, keys := s.machines(3, node.GroupConfig{MaxBytes: 256 << 10}), strings.Fields("a b c d e f g h")
 		all[0].fill(keys)
@@ -179,7 +179,7 @@ func TestDeploysCostNothingIfAMemberIsDownMeanwhile(t *testing.T) {
 }
 
 // The first process of m0 ends just before the second ones of the others, and has never met them.
-func TestAQuickRestartKeepsWhatWasSetBeforeAllWereBack(t *testing.T) {
+func TestSnapshotQuickRestartKeepsWhatWasSetBeforeAllWereBack(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(3, node.GroupConfig{}), testKeys(20)
 		all[0].remove(keys)
@@ -193,7 +193,7 @@ func TestAQuickRestartKeepsWhatWasSetBeforeAllWereBack(t *testing.T) {
 	})
 }
 
-func TestOnlyAnOrderlyStopKeepsASnapshotThatIsNotRestored(t *testing.T) {
+func TestSnapshotOnlyAnOrderlyStopKeepsASnapshotThatIsNotRestored(t *testing.T) {
 	for crashes, want := range map[bool]int{false: 94, true: 0} {
 		simulate(t, func(_ *testing.T, s simulation) {
 			all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
@@ -220,7 +220,7 @@ func TestOnlyAnOrderlyStopKeepsASnapshotThatIsNotRestored(t *testing.T) {
 	}
 }
 
-func TestAStopKeepsTheSnapshotOfAGroupThatWasNotMadeYet(t *testing.T) {
+func TestSnapshotStopKeepsTheSnapshotOfAGroupThatWasNotMadeYet(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m, keys := s.machines(1, node.GroupConfig{})[0], testKeys(10)
 		m.fill(keys)
@@ -246,7 +246,7 @@ func (m *machine) fillWith(keys []string, length int) (count func() int) {
 	}
 }
 
-func TestMembersWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
+func TestSnapshotMembersWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
 	for replicas := 1; replicas <= 2; replicas++ {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(4, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1, Replicas: replicas}), testKeys(1400/replicas)
@@ -271,7 +271,7 @@ func TestMembersWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
 	}
 }
 
-func TestMembersOfAStaticListWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
+func TestSnapshotMembersOfAStaticListWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all, keys := s.machines(3, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1}), testKeys(1000)
 		start := onStaticList(all...)
@@ -289,7 +289,7 @@ func TestMembersOfAStaticListWithFullGroupsLoseNothingIfTheyStopInTurn(t *testin
 	})
 }
 
-func TestWhatIsEvictedInARollingRestartLeavesNoFile(t *testing.T) {
+func TestSnapshotWhatIsEvictedInARollingRestartLeavesNoFile(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20})
 		all[0].fillWith(testKeys(700), 2000)
@@ -301,7 +301,7 @@ func TestWhatIsEvictedInARollingRestartLeavesNoFile(t *testing.T) {
 	})
 }
 
-func TestTwoNodesCannotUseOneDirectory(t *testing.T) {
+func TestSnapshotTwoNodesCannotUseOneDirectory(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m, keys := s.machines(1, node.GroupConfig{})[0], testKeys(10)
 		m.fill(keys)
@@ -314,7 +314,7 @@ func TestTwoNodesCannotUseOneDirectory(t *testing.T) {
 	})
 }
 
-func TestMembersWithNewNamesRestoreAndSaySo(t *testing.T) {
+func TestSnapshotMembersWithNewNamesRestoreAndSaySo(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
 		all[0].fill(keys)
@@ -326,7 +326,7 @@ func TestMembersWithNewNamesRestoreAndSaySo(t *testing.T) {
 	})
 }
 
-func TestASnapshotIsRestoredWithoutAMemberIfTheOperatorSaysSo(t *testing.T) {
+func TestSnapshotIsRestoredWithoutAMemberIfTheOperatorSaysSo(t *testing.T) {
 	for _, isBackEmpty := range []bool{false, true} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all := s.machines(3, node.GroupConfig{})
@@ -352,7 +352,7 @@ func TestASnapshotIsRestoredWithoutAMemberIfTheOperatorSaysSo(t *testing.T) {
 	}
 }
 
-func TestLoadedValuesAreRestoredOnlyForTheirOrigin(t *testing.T) {
+func TestSnapshotLoadedValuesAreRestoredOnlyForTheirOrigin(t *testing.T) {
 	for _, c := range []struct {
 		loaded, stopped, started string
 		loads                    int64
@@ -373,7 +373,7 @@ func TestLoadedValuesAreRestoredOnlyForTheirOrigin(t *testing.T) {
 	}
 }
 
-func TestValuesOfAFormerOriginAreNotSavedWhereverTheyHaveMoved(t *testing.T) {
+func TestSnapshotValuesOfAFormerOriginAreNotSavedWhereverTheyHaveMoved(t *testing.T) {
 	for name, change := range map[string]func(m, other *machine){
 		"a rolling restart": func(m, other *machine) { stopAll(m); m.start(other) },
 		"SetOriginID":       func(m, _ *machine) { m.g.SetOriginID("new") },
@@ -399,7 +399,7 @@ func TestValuesOfAFormerOriginAreNotSavedWhereverTheyHaveMoved(t *testing.T) {
 	}
 }
 
-func TestOnlyALoadedValueWithoutAnExpiryGetsThePresentTTL(t *testing.T) {
+func TestSnapshotOnlyALoadedValueWithoutAnExpiryGetsThePresentTTL(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
 			return node.Value{TTL: map[string]time.Duration{"own": time.Hour}[key]}, nil
@@ -417,7 +417,7 @@ func TestOnlyALoadedValueWithoutAnExpiryGetsThePresentTTL(t *testing.T) {
 	})
 }
 
-func TestNoGetFailsIfAllRestartWhileTheOriginIsDown(t *testing.T) {
+func TestSnapshotNoGetFailsIfAllRestartWhileTheOriginIsDown(t *testing.T) {
 	for _, hangs := range []bool{false, true} {
 		simulate(t, func(t *testing.T, s simulation) {
 			var down atomic.Bool
@@ -455,7 +455,7 @@ func TestNoGetFailsIfAllRestartWhileTheOriginIsDown(t *testing.T) {
 	}
 }
 
-func TestAGetIsNotRepeatedIfNothingWasRestored(t *testing.T) {
+func TestSnapshotGetIsNotRepeatedIfNothingWasRestored(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all := s.machines(2, node.GroupConfig{LoadTimeout: 10 * time.Second, Load: func(ctx context.Context, _ string) (node.Value, error) {
 			<-ctx.Done()
@@ -471,7 +471,7 @@ func TestAGetIsNotRepeatedIfNothingWasRestored(t *testing.T) {
 	})
 }
 
-func TestAValueThatTheOriginHasLostIsNotRestoredLater(t *testing.T) {
+func TestSnapshotValueThatTheOriginHasLostIsNotRestoredLater(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		var gone atomic.Bool
 		all := s.machines(2, node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {

@@ -125,7 +125,7 @@ func (m *machine) wantLogged(text string) {
 	}
 }
 
-func TestANodeAloneRestoresItsItemsOnce(t *testing.T) {
+func TestSnapshotNodeAloneRestoresItsItemsOnce(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{StaleFor: time.Second / 4})[0]
 		before, _ := m.g.Update(t.Context(), "item", node.Update{Op: node.Put, Data: []byte("x"), Flags: 7, TTL: time.Minute})
@@ -148,7 +148,7 @@ func TestANodeAloneRestoresItsItemsOnce(t *testing.T) {
 	})
 }
 
-func TestARemovalWhileANodeLeavesIsInItsSnapshot(t *testing.T) {
+func TestSnapshotRemovalWhileANodeLeavesIsInItsSnapshot(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{})[0]
 		m.Close()
@@ -167,7 +167,7 @@ func TestARemovalWhileANodeLeavesIsInItsSnapshot(t *testing.T) {
 	})
 }
 
-func TestASnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
+func TestSnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
 	edit := func(change func([]byte) []byte) func(*machine, *node.Config) {
 		return func(m *machine, _ *node.Config) {
 			data, _ := os.ReadFile(m.file())
@@ -198,7 +198,7 @@ func TestASnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
 	}
 }
 
-func TestASnapshotThatCannotBeSavedCostsALine(t *testing.T) {
+func TestSnapshotThatCannotBeSavedCostsALine(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{})[0]
 		os.RemoveAll(m.dir)
@@ -208,7 +208,7 @@ func TestASnapshotThatCannotBeSavedCostsALine(t *testing.T) {
 	})
 }
 
-func TestADirectoryThatCannotBeMadeShowsAtTheStart(t *testing.T) {
+func TestSnapshotDirectoryThatCannotBeMadeShowsAtTheStart(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{})[0]
 		stopAll(m)
@@ -221,7 +221,7 @@ func TestADirectoryThatCannotBeMadeShowsAtTheStart(t *testing.T) {
 	})
 }
 
-func TestASmallerGroupGetsTheHottestEntries(t *testing.T) {
+func TestSnapshotSmallerGroupGetsTheHottestEntries(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
 			return node.Value{Data: make([]byte, 1000)}, nil
@@ -240,7 +240,7 @@ func TestASmallerGroupGetsTheHottestEntries(t *testing.T) {
 	})
 }
 
-func TestMembersThatStopTogetherLoseOnlyWhatWasWrittenMeanwhile(t *testing.T) {
+func TestSnapshotMembersThatStopTogetherLoseOnlyWhatWasWrittenMeanwhile(t *testing.T) {
 	for _, replicas := range []int{1, 2} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(4, node.GroupConfig{Replicas: replicas}), testKeys(400)
@@ -272,7 +272,7 @@ func TestMembersThatStopTogetherLoseOnlyWhatWasWrittenMeanwhile(t *testing.T) {
 	}
 }
 
-func TestARestartOfAllAsksTheOriginForNothing(t *testing.T) {
+func TestSnapshotRestartOfAllAsksTheOriginForNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		o, keys := echo(), testKeys(300)
 		all := s.machines(3, node.GroupConfig{Load: o.load})
@@ -286,7 +286,7 @@ func TestARestartOfAllAsksTheOriginForNothing(t *testing.T) {
 	})
 }
 
-func TestMembersThatStopOneByOneLoseNothing(t *testing.T) {
+func TestSnapshotMembersThatStopOneByOneLoseNothing(t *testing.T) {
 	for _, replicas := range []int{1, 2} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(3, node.GroupConfig{Replicas: replicas}), testKeys(300)
@@ -307,7 +307,7 @@ func TestMembersThatStopOneByOneLoseNothing(t *testing.T) {
 	}
 }
 
-func TestWhatAMemberHasRemovedAloneBetweenTwoRestartsIsGoneOnceItIsBack(t *testing.T) {
+func TestSnapshotWhatAMemberHasRemovedAloneBetweenTwoRestartsIsGoneOnceItIsBack(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
 		all[0].fill(keys)
@@ -328,7 +328,7 @@ func TestWhatAMemberHasRemovedAloneBetweenTwoRestartsIsGoneOnceItIsBack(t *testi
 	})
 }
 
-func TestAGroupThatClosesWithoutWritesKeepsNoSnapshotFromBeingRestored(t *testing.T) {
+func TestSnapshotGroupThatClosesWithoutWritesKeepsNoSnapshotFromBeingRestored(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all := s.machines(2, node.GroupConfig{})
 		keys := ownedBy(all[0].Node, "g", 20)
@@ -343,7 +343,7 @@ func TestAGroupThatClosesWithoutWritesKeepsNoSnapshotFromBeingRestored(t *testin
 	})
 }
 
-func TestNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
+func TestSnapshotNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
 	for says, meanwhile := range map[string]func(other *machine){
 		"m1 has started without its snapshot": func(other *machine) { other.Close(); other.start(nil) },
 		"a journal has overflowed":            func(other *machine) { other.g.Remove(other.s.t.Context(), testKeys(5000)...) },
@@ -367,7 +367,7 @@ func TestNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
 	}
 }
 
-func TestASnapshotWaitsForAMemberThatComesLate(t *testing.T) {
+func TestSnapshotWaitsForAMemberThatComesLate(t *testing.T) {
 	for late, want := range map[time.Duration]int{5 * time.Minute: 99, 15 * time.Minute: 0} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
@@ -385,7 +385,7 @@ func TestASnapshotWaitsForAMemberThatComesLate(t *testing.T) {
 	}
 }
 
-func TestASnapshotWaitsForAVanishedMemberUnlessThatIsForgotten(t *testing.T) {
+func TestSnapshotWaitsForAVanishedMemberUnlessThatIsForgotten(t *testing.T) {
 	for forgets, want := range map[bool]int{false: 0, true: 100} {
 		simulate(t, func(_ *testing.T, s simulation) {
 			m, keys := s.machines(1, node.GroupConfig{})[0], testKeys(100)
@@ -422,7 +422,7 @@ func (s simulation) vanish(m *machine) string {
 	return other.name
 }
 
-func TestARollingRestartNeedsNoSnapshotAndWaitsForNone(t *testing.T) {
+func TestSnapshotRollingRestartNeedsNoSnapshotAndWaitsForNone(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
 		all[0].fill(keys)
@@ -460,7 +460,7 @@ func onStaticList(all ...*machine) (start func(i int)) {
 	return start
 }
 
-func TestMembersOfAStaticListRestoreToo(t *testing.T) {
+func TestSnapshotMembersOfAStaticListRestoreToo(t *testing.T) {
 	for crashes, want := range map[bool]int{false: 99, true: 0} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
@@ -480,7 +480,7 @@ func TestMembersOfAStaticListRestoreToo(t *testing.T) {
 	}
 }
 
-func TestASmallerGroupGetsTheHottestOfManyShortEntries(t *testing.T) {
+func TestSnapshotSmallerGroupGetsTheHottestOfManyShortEntries(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{})[0]
 		keys := make([]string, 8000)
@@ -500,7 +500,7 @@ func TestASmallerGroupGetsTheHottestOfManyShortEntries(t *testing.T) {
 	})
 }
 
-func TestARestoredValueKeepsTheStaleTimesOfItsLoader(t *testing.T) {
+func TestSnapshotRestoredValueKeepsTheStaleTimesOfItsLoader(t *testing.T) {
 	for _, staleFor := range []time.Duration{0, time.Hour} {
 		simulate(t, func(t *testing.T, s simulation) {
 			fails := false
@@ -530,7 +530,7 @@ func TestARestoredValueKeepsTheStaleTimesOfItsLoader(t *testing.T) {
 	}
 }
 
-func TestARestartOfAllWithMoreReplicasMakesThem(t *testing.T) {
+func TestSnapshotRestartOfAllWithMoreReplicasMakesThem(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
 		all[0].fill(keys)

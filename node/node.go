@@ -35,7 +35,7 @@ import (
 // Lock order. Locks that are held together are taken in this order:
 //
 //  1. peers.Set.mu, then Group.lastView.mu, then tenure.Node.mu.
-//  2. handoff.Manager.mu, lender.mu of package nearcache, or log.mu of package tenure.
+//  2. handoff.Manager.mu, lender.mu of package nearcache, or journal.Journal.mu.
 //  3. The lock of a shard of package keystate, and then prefixRemovals.mu.
 //  4. The locks of package lru.
 //

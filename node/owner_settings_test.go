@@ -157,7 +157,7 @@ func TestALeaseLastsAsLongAsItsOwnerSays(t *testing.T) {
 	})
 }
 
-func TestTheNextOwnerWaitsForTheLongerLeasesOfAMemberThatHasCrashed(t *testing.T) {
+func TestOwnershipNextOwnerWaitsForTheLongerLeasesOfAMemberThatHasCrashed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, groups, _ := s.startSlow(0, 2)
 		key := ownedInOrder(nodes, "scores")
@@ -172,7 +172,7 @@ func TestTheNextOwnerWaitsForTheLongerLeasesOfAMemberThatHasCrashed(t *testing.T
 }
 
 // A member does not notice a pause that is shorter than its own term.
-func TestASilentMemberIsWaitedForByItsOwnTerm(t *testing.T) {
+func TestOwnershipSilentMemberIsWaitedForByItsOwnTerm(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, groups, stoppers := s.startSlow(0)
 		key, began := ownedInOrder(nodes, "scores"), time.Now()

@@ -17,7 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestOnlyMembersThatHaveAGroupOwnItsKeys(t *testing.T) {
+func TestOwnershipOnlyMembersThatHaveAGroupOwnItsKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, o, keys := s.start(7), echo(), testKeys(100)
 		plain := nodetest.Group(t, nodes[:2], "sessions", node.GroupConfig{HotTTL: -1})
@@ -41,7 +41,7 @@ func TestOnlyMembersThatHaveAGroupOwnItsKeys(t *testing.T) {
 	})
 }
 
-func TestAMemberThatMakesAGroupLateTakesItsKeysOverAndLosesNone(t *testing.T) {
+func TestOwnershipMemberThatMakesAGroupLateTakesItsKeysOverAndLosesNone(t *testing.T) {
 	skipIfShort(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(8), testKeys(60)
@@ -161,7 +161,7 @@ func TestAFormerOwnerFindsWhatWasSetWhileAnotherMemberJoined(t *testing.T) {
 	})
 }
 
-func TestASetUnderARingThatIsOutOfDateWaitsForItsOwner(t *testing.T) {
+func TestOwnershipSetUnderARingThatIsOutOfDateWaitsForItsOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -176,7 +176,7 @@ func TestASetUnderARingThatIsOutOfDateWaitsForItsOwner(t *testing.T) {
 }
 
 // Here each member takes itself for the owner of all keys for a while.
-func TestOnlyOneMemberDecidesThoughTheirRingsDiffer(t *testing.T) {
+func TestOwnershipOnlyOneMemberDecidesThoughTheirRingsDiffer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -198,7 +198,7 @@ func TestOnlyOneMemberDecidesThoughTheirRingsDiffer(t *testing.T) {
 
 // Here the ring changes while the result of an increment is on its way to the next owner, which
 // holds the number from before.
-func TestANewOwnerWaitsForTheLastDecisionOfTheOldOne(t *testing.T) {
+func TestOwnershipNewOwnerWaitsForTheLastDecisionOfTheOldOne(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
@@ -226,7 +226,7 @@ func TestANewOwnerWaitsForTheLastDecisionOfTheOldOne(t *testing.T) {
 	})
 }
 
-func TestAMemberThatSeesAnotherRingDoesNotStopTheOthers(t *testing.T) {
+func TestOwnershipMemberThatSeesAnotherRingDoesNotStopTheOthers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})

@@ -80,7 +80,7 @@ const peekPatience = 400 * time.Millisecond
 // have the key.
 func awaitHidden(ctx context.Context, g *Group, key string) {
 	if g.cfg.Load == nil {
-		g.store.AwaitLogs(ctx, key, peekPatience)
+		g.store.AwaitJournals(ctx, key, peekPatience)
 	}
 }
 

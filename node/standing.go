@@ -32,7 +32,7 @@ func (n *Node) awaitJoined(ctx context.Context) {
 	case <-n.cluster.Settled():
 	case <-moment.Done():
 	}
-	n.tenure.AwaitLogs(moment)
+	n.tenure.AwaitJournals(moment)
 }
 
 // awaitRing waits until the view shows the ring that this node has met, if it has met one. Until

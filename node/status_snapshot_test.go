@@ -36,7 +36,7 @@ func (s simulation) stopped(n int) []*machine {
 	return all
 }
 
-func TestASnapshotShowsForWhomItWaits(t *testing.T) {
+func TestSnapshotShowsForWhomItWaits(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all := s.stopped(3)
 		all[0].start(nil)
@@ -60,7 +60,7 @@ func TestASnapshotShowsForWhomItWaits(t *testing.T) {
 	})
 }
 
-func TestASnapshotIsRestoringUntilItsEntriesAreAtTheirHolders(t *testing.T) {
+func TestSnapshotIsRestoringUntilItsEntriesAreAtTheirHolders(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all := s.stopped(2)
 		for _, m := range all {
@@ -82,7 +82,7 @@ func TestASnapshotIsRestoringUntilItsEntriesAreAtTheirHolders(t *testing.T) {
 	})
 }
 
-func TestASnapshotShowsWhyItIsNotRestored(t *testing.T) {
+func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
 	for name, test := range map[string]func(m, other *machine){
 		"a member is back empty, and time runs out": func(m, other *machine) {
 			os.RemoveAll(other.dir)
@@ -143,7 +143,7 @@ func TestASnapshotShowsWhyItIsNotRestored(t *testing.T) {
 	}
 }
 
-func TestASnapshotShowsWhyEntriesAreLeftOut(t *testing.T) {
+func TestSnapshotShowsWhyEntriesAreLeftOut(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{Load: echo().load, OriginID: "a"})[0]
 		restart := func(origin string) {
@@ -162,7 +162,7 @@ func TestASnapshotShowsWhyEntriesAreLeftOut(t *testing.T) {
 	})
 }
 
-func TestASnapshotWithoutEntriesIsNotShown(t *testing.T) {
+func TestSnapshotWithoutEntriesIsNotShown(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all := s.machines(2, node.GroupConfig{})
 		stopAll(all...)

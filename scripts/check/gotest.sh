@@ -22,7 +22,7 @@ readonly large=(
   TestThirtyJoinBackToBack
   TestThreeMembersBecomeSixtyAndThreeAgain
   TestUnusedTagsDoNotEvictThoseInUse
-  TestWhatAMemberDropsGrowsWithWhatItHasMissed
+  TestJournalWhatAMemberDropsGrowsWithWhatItHasMissed
 )
 
 # These need the programs of the releases.

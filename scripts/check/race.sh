@@ -50,7 +50,7 @@ readonly too_slow_for_race=(
   FuzzAnyKey
   TestACallForAPeersKeyAllocatesLittleOnBothNodes
   TestAClientGetsAllOfManyLargeValues
-  TestAClosedGroupCostsAMemberItsValuesOnlyIfThatHasMissedWrites
+  TestJournalClosedGroupCostsAMemberItsValuesOnlyIfThatHasMissedWrites
   TestACopyDoesNotReplaceABackup
   TestACopyLivesAsLongAsItsValueAndTellsItsLife
   TestAFastCrashLoopCostsNoReplicatedValue
@@ -67,7 +67,7 @@ readonly too_slow_for_race=(
   TestALostMemberIsNotConnectedToForLong
   TestAMemberInASmallZoneCostsNoValues
   TestAMemberThatDiffersInWhatMustBeEqualIsRefusedAndLogged
-  TestAMemberThatMakesAGroupLateTakesItsKeysOverAndLosesNone
+  TestOwnershipMemberThatMakesAGroupLateTakesItsKeysOverAndLosesNone
   TestANodeThatNobodyReachesHarmsNobody
   TestARollOfAllNodesOneRightAfterTheOtherLoadsHardlyAnything
   TestARollingRestartChangesTheReplicas
@@ -75,8 +75,8 @@ readonly too_slow_for_race=(
   TestAScanLeavesFewCopiesInAFullCache
   TestAScanLeavesTheHotSetOfAClusterAlone
   TestASmallZoneIsReportedOnce
-  TestASnapshotShowsWhyItIsNotRestored
-  TestASnapshotWaitsForAMemberThatComesLate
+  TestSnapshotShowsWhyItIsNotRestored
+  TestSnapshotWaitsForAMemberThatComesLate
   TestAStoppedMemberDelaysNoMissOfAKeyThatItDoesNotHold
   TestAStrangerAtADeadMembersAddressIsBelievedNothing
   TestAWriteCostsTheSameInAnyCluster
@@ -94,10 +94,10 @@ readonly too_slow_for_race=(
   TestGetManyOfTenThousandKeys
   TestGetManySplitsLargeValuesIntoSeveralRequests
   TestImportsRegisterNothingOnTheDefaultMux
-  TestMembersThatStopTogetherLoseOnlyWhatWasWrittenMeanwhile
-  TestMembersWithFullGroupsLoseNothingIfTheyStopInTurn
+  TestSnapshotMembersThatStopTogetherLoseOnlyWhatWasWrittenMeanwhile
+  TestSnapshotMembersWithFullGroupsLoseNothingIfTheyStopInTurn
   TestNoWriteWaitsForATimeoutInASurgeDeploy
-  TestOnlyAnOrderlyStopKeepsASnapshotThatIsNotRestored
+  TestSnapshotOnlyAnOrderlyStopKeepsASnapshotThatIsNotRestored
   TestPackagesImportOnlyWhatTheyMay
   TestPodsInACrashLoopCostNoReplicatedValue
   TestPreviousOwnersAreAskedAsLongAsTheyMayHandOver
@@ -131,10 +131,12 @@ readonly too_slow_for_race=(
   TestWhatToolsPrintIsASecret
 
   # node/internal/tenure
-  FuzzALogForgetsNoWrite
-  TestAClosedLogCountsAsLostEvenIfItsNameIsForgotten
+  TestJournalClosedJournalCountsAsLostEvenIfItsNameIsForgotten
   TestGapsAreBounded
   TestMessagesGrowNoFasterThanTheMembers
+
+  # node/internal/tenure/journal
+  FuzzJournalForgetsNoWrite
 
   # node/internal/visibility
   TestAWatchKeepsItsEntriesInAStoreThatEvictsMuch

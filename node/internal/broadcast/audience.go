@@ -64,7 +64,7 @@ func (g concerned) HasOthers(v *peers.View, hash uint64) bool {
 
 func (g concerned) First(v *peers.View, hash uint64) int {
 	most := v.MostReplicas(g.Cache.Replicas)
-	if most < AskedHolders && g.Tenure.Audience().NeedsSecondLog(hash) {
+	if most < AskedHolders && g.Tenure.Audience().NeedsSecondJournal(hash) {
 		return AskedHolders
 	}
 	return most

@@ -99,7 +99,7 @@ func (m *member) initGroup(replicas int) {
 	leases.Init(nearcache.Config{Context: m.Context, Tasks: m.Tasks, Standing: new(standing.Node)})
 	m.Near = leases.NewGroup(nearcache.GroupConfig{Name: "g", KeyState: flights, Cache: cache})
 	m.Log = m.Tenure.NewGroup(tenure.GroupConfig{
-		Name: "g", LogBytes: tenure.LogBytes(0), Store: &m.Group, Cache: cache, OnMember: func(string) {},
+		Name: "g", JournalBytes: tenure.JournalBytes(0), Store: &m.Group, Cache: cache, OnMember: func(string) {},
 	})
 	m.Store = &order.Store{
 		Cache: cache, KeyState: flights, Clock: &m.clock, Expiry: &expiry.Policy{Clock: &m.clock}, Sizes: new(meter.Sizes), MaxValueBytes: 1 << 20,

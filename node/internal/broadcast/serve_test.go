@@ -63,7 +63,7 @@ func TestAValueThatIsHandedOverAgesWhileItWaits(t *testing.T) {
 	for _, ttl := range []time.Duration{time.Minute, time.Second / 2} {
 		for _, fromOldMember := range []bool{false, true} {
 			asMember(t, 1, func(t *testing.T, m *member) {
-				m.Log = m.Tenure.NewGroup(tenure.GroupConfig{Name: "not open", LogBytes: tenure.LogBytes(0), Cache: m.Store.Cache})
+				m.Log = m.Tenure.NewGroup(tenure.GroupConfig{Name: "not open", JournalBytes: tenure.JournalBytes(0), Cache: m.Store.Cache})
 				r, began := m.set(peerstest.KeyOf(everyone, "a")), time.Now()
 				r.TTL = ttl
 				if !fromOldMember {

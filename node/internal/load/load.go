@@ -196,7 +196,7 @@ const maxSearches = 8
 // meanwhile. What peers held before the write is rejected then, but the key is not absent.
 func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch) (keystate.Outcome, bool) {
 	for searches := 0; searches < maxSearches; {
-		l.AwaitLogs(ctx, key, l.logPatience(hash))
+		l.AwaitJournals(ctx, key, l.logPatience(hash))
 		v, minVersion := l.Members.View(), l.KeyState.MinVersion(hash, key)
 		if a, ok := l.Fresh(key); ok {
 			return keystate.Outcome{Answer: a}, true

@@ -41,7 +41,7 @@ func (s *Store) Hash(key string) uint64 { return s.KeyState.Hash(key) }
 // that begin with key.
 func (s *Store) Log(key string, version uint64, prefix bool) {
 	if s.Tenure != nil {
-		s.Tenure.Log(tenure.Write{Key: key, Version: version, Prefix: prefix})
+		s.Tenure.Record(tenure.Write{Key: key, Version: version, Prefix: prefix})
 	}
 }
 

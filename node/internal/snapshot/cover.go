@@ -17,7 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// askWithin bounds the time for an answer, which may have a long log.
+// askWithin bounds the time for an answer, which may have a long journal.
 const askWithin = 10 * time.Second
 
 // errUnknown means that it can never be known which keys were written.
@@ -37,8 +37,9 @@ func (r *restore) askAll(ctx context.Context, wantsWrites bool) ([]*pb.Answer, e
 	defer cancel()
 	// Each member that answers must know this one already, and send it all later writes.
 	// Right after a join, the view has no Others yet, although the member is not alone.
-	hasLogs, v := n.cfg.Tenure.AwaitLogs(ctx), n.cfg.Peers.View()
-	if !hasLogs || v.OffRing || len(v.Others) == 0 && !v.IsAlone() {
+	hasJournals := n.cfg.Tenure.AwaitJournals(ctx)
+	v := n.cfg.Peers.View()
+	if !hasJournals || v.OffRing || (len(v.Others) == 0 && !v.IsAlone()) {
 		return nil, errNotJoined
 	}
 	q := &pb.Question{
@@ -110,7 +111,9 @@ func (r *restore) checkCover(v *peers.View, answers []*pb.Answer) error {
 	}
 	r.waitFor(missing)
 	for id, name := range missing {
-		if p := v.Find(name); name == v.Me.Name || p != nil && (v.Static || p.ID != id && !r.node.isPresent(id)) {
+		p := v.Find(name)
+		isAnotherProcess := p != nil && (v.Static || (p.ID != id && !r.node.isPresent(id)))
+		if name == v.Me.Name || isAnotherProcess {
 			return fmt.Errorf("%s %w", name, errLost)
 		}
 	}
@@ -125,8 +128,8 @@ func (n *Node) isPresent(id uint64) bool {
 	return slices.ContainsFunc(n.cfg.Peers.View().Others, func(p *peers.Peer) bool { return p.ID == id })
 }
 
-// waitFor notes whose processes a restore still needs, and removes those that an operator has given
-// up from them.
+// waitFor notes whose processes a restore still needs. It deletes those from missing that an
+// operator has given up.
 func (r *restore) waitFor(missing map[uint64]string) {
 	n := r.node
 	n.mu.Lock()
@@ -172,8 +175,8 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 	}
 	from, _ := relevantFrom(own, q, stopped)
 	if g != nil && q.WantsWrites {
-		own.Logs = append(own.Logs, n.logSince(g, from-n.slack()))
-		sortLogs(own)
+		own.Logs = append(own.Logs, n.journalSince(g, from-n.slack()))
+		sortJournals(own)
 	}
 	var covered []uint64
 	for _, p := range append([]*pb.Process{own}, before...) {
@@ -198,8 +201,8 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 	return a
 }
 
-// relevantFrom returns from when on the past of a process matters for a question, and whether the
-// process was there when the asker stopped. The time of day may have jumped during a restart. So
+// relevantFrom returns from when on the journal of a process matters for a question, and whether
+// the process was there when the asker stopped. The wall clock may have jumped during a restart. So
 // this relies on it only if it must, and errs towards an earlier time.
 func relevantFrom(p *pb.Process, q *pb.Question, stopped int64) (from int64, wasThere bool) {
 	i := slices.IndexFunc(p.Met, func(m *pb.Member) bool { return m.Id == q.StoppedId })
@@ -225,9 +228,9 @@ func (n *Node) report(a *pb.Answer, p *pb.Process, q *pb.Question, from int64, w
 	if !q.WantsWrites {
 		return
 	}
-	for _, log := range logsOf(p, q.Group) {
-		a.Incomplete = a.Incomplete || log.CompleteAfter >= from
-		for _, w := range unpack(log) {
+	for _, journal := range journalsOf(p, q.Group) {
+		a.Incomplete = a.Incomplete || journal.CompleteAfter >= from
+		for _, w := range unpack(journal) {
 			if w.At < from-n.slack() {
 				continue
 			}
@@ -275,6 +278,7 @@ func (p *putter) askForWrites(ctx context.Context) error {
 func (n *Node) arrivalsLocked(v *peers.View) []*peers.Peer {
 	return slices.DeleteFunc(slices.Clone(v.Others), func(p *peers.Peer) bool {
 		met := n.history.met[p.ID]
-		return v.Static || met != nil && (met.Until == present || !n.meetings.pending[p.ID].needsAnswer)
+		hasMet := met != nil && (met.Until == present || !n.meetings.pending[p.ID].needsAnswer)
+		return v.Static || hasMet
 	})
 }

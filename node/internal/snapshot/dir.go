@@ -18,9 +18,9 @@ import (
 )
 
 // A directory has a snapshot only if it has a file named FileName. A process renames that before it
-// serves, which marks it as in use. Only an orderly stop writes a new one. That has the log of the
-// process, and names the files in use that still belong to the snapshot. So after a crash, the next
-// process finds no snapshot, and removes the other files.
+// serves, which marks it as in use. Only an orderly stop writes a new one. That has the journal of
+// the process, and names the files in use that still belong to the snapshot. So after a crash, the
+// next process finds no snapshot, and removes the other files.
 const (
 	// FileName is the name of a snapshot in its directory.
 	FileName = "p2pcache.snapshot"

@@ -24,11 +24,11 @@ import (
 //	index    one more block, with the message Index
 //	footer   the offset of the index in 8 bytes
 //
-// An entry is three unsigned varints, its life, its key and its value. The numbers are the lengths
-// of these two, and the version. In format 2, the life is an expiry.Life. In format 1, it is two
-// more varints: lru.Entry.Mark, and the time until the value is stale in ns, or 0.
-// Values of format 1 get the group's present stale times, and match any origin. The directory
-// testdata has a file of each format.
+// An entry is three unsigned varints, its lifetime, its key and its value. The numbers are the
+// lengths of these two, and the version. In format 2, the lifetime is an expiry.Life. In format 1,
+// it is two more varints: lru.Entry.Mark, and the time until the value is stale in ns, or 0. Values
+// of format 1 get the group's present stale times, and match any origin. The directory testdata has
+// a file of each format.
 const (
 	magic         = "p2pcache snapshot\n"
 	formatVersion = 2
@@ -43,7 +43,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// entry is what a file has of a key. Its life is as of Index.Saved.
+// entry is what a file has of a key. Its lifetime is as of Index.Saved.
 type entry struct {
 	value   []byte
 	version uint64
@@ -208,7 +208,7 @@ func (r *reader) cutEntry(b []byte, e *entry) (key, rest []byte, ok bool) {
 	return b[:keyBytes], b[keyBytes+valueBytes:], true
 }
 
-// cutFirstLife reads a life of format 1. That lacks the stale times of the group.
+// cutFirstLife reads a lifetime of format 1. That lacks the stale times of the group.
 func cutFirstLife(b []byte, version uint64) (l expiry.Life, rest []byte, ok bool) {
 	var ttl uint64
 	e := lru.Entry{Version: version}

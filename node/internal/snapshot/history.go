@@ -23,19 +23,19 @@ const (
 	maxMet = 4096
 
 	// maxBefore is for how many earlier processes a member answers, and maxBeforeBytes bounds the
-	// logs of all but the last one.
+	// journals of all but the last one.
 	maxBefore      = 64
 	maxBeforeBytes = 32 << 20
 
-	// apartFor is for how long after it has started again a member keeps its earlier logs for those
-	// that it has not met since. That is as in package tenure.
+	// apartFor is for how long after it has started again a member keeps its earlier journals for
+	// those that it has not met since. That is as in package tenure.
 	apartFor = time.Hour
 
 	// present is the Member.Until of a member in the view.
 	present = math.MaxInt64
 )
 
-// history is what a process knows besides its logs.
+// history is what a process knows besides its journals.
 type history struct {
 	self          *pb.Member
 	born          int64
@@ -115,42 +115,43 @@ func (n *Node) allGroups() []*Group {
 	return slices.SortedFunc(maps.Values(n.groups), func(a, b *Group) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// logSince returns a group's log from a time on.
-func (n *Node) logSince(g *Group, from int64) *pb.Log {
+// journalSince returns a group's journal from a time on.
+func (n *Node) journalSince(g *Group, from int64) *pb.Log {
 	at := now()
-	log := &pb.Log{Group: []byte(g.Name)}
+	journal := &pb.Log{Group: []byte(g.Name)}
 	lostAgo, lost := g.Tenure.Recent(time.Duration(at-from), func(key []byte, version uint64, prefix bool, ago time.Duration) {
-		log.Writes = append(log.Writes, &pb.Write{Key: key, Version: version, Prefix: prefix, At: at - int64(ago), Learned: version < n.history.bornVersion})
+		journal.Writes = append(journal.Writes, &pb.Write{Key: key, Version: version, Prefix: prefix, At: at - int64(ago), Learned: version < n.history.bornVersion})
 	})
 	if lost {
-		log.CompleteAfter = at - int64(lostAgo)
+		journal.CompleteAfter = at - int64(lostAgo)
 	}
-	return log
+	return journal
 }
 
-// pack makes a log take less memory.
-func pack(log *pb.Log) *pb.Log {
-	if len(log.Writes) > 0 {
-		log.Packed, _ = proto.Marshal(&pb.Log{Writes: log.Writes}) // cannot fail: it has no strings
-		log.Writes = nil
+// pack makes a journal take less memory.
+func pack(journal *pb.Log) *pb.Log {
+	if len(journal.Writes) > 0 {
+		journal.Packed, _ = proto.Marshal(&pb.Log{Writes: journal.Writes}) // cannot fail: it has no strings
+		journal.Writes = nil
 	}
-	return log
+	return journal
 }
 
-// unpack returns a copy of the list of a log's writes.
-func unpack(log *pb.Log) []*pb.Write {
+// unpack returns a copy of the list of a journal's writes.
+func unpack(journal *pb.Log) []*pb.Write {
 	var packed pb.Log
-	_ = proto.Unmarshal(log.Packed, &packed) // it is from pack, and has had a checksum since
-	return append(packed.Writes, log.Writes...)
+	_ = proto.Unmarshal(journal.Packed, &packed) // it is from pack, and has had a checksum since
+	return append(packed.Writes, journal.Writes...)
 }
 
-// sortLogs prepares a process for logsOf.
-func sortLogs(p *pb.Process) {
+// sortJournals prepares a process for journalsOf.
+func sortJournals(p *pb.Process) {
 	slices.SortStableFunc(p.Logs, func(a, b *pb.Log) int { return bytes.Compare(a.Group, b.Group) })
 }
 
-// logsOf returns the logs of a group, of which there are two if it was closed and made again.
-func logsOf(p *pb.Process, group []byte) []*pb.Log {
+// journalsOf returns the journals of a group, of which there are two if it was closed and made
+// again.
+func journalsOf(p *pb.Process, group []byte) []*pb.Log {
 	first, _ := slices.BinarySearchFunc(p.Logs, group, func(l *pb.Log, group []byte) int { return bytes.Compare(l.Group, group) })
 	end := first
 	for end < len(p.Logs) && bytes.Equal(p.Logs[end].Group, group) {
@@ -163,10 +164,10 @@ func logsOf(p *pb.Process, group []byte) []*pb.Log {
 func (n *Node) inherit(index *pb.Index) {
 	for _, p := range index.Processes {
 		p.Version = cmp.Or(p.Version, index.Version)
-		for _, log := range p.Logs {
-			pack(log)
+		for _, journal := range p.Logs {
+			pack(journal)
 		}
-		sortLogs(p)
+		sortJournals(p)
 	}
 	n.mu.Lock()
 	n.history.before = index.Processes
@@ -185,15 +186,15 @@ func (n *Node) inherit(index *pb.Index) {
 // answersFor returns for how long a member answers for an earlier process.
 func (n *Node) answersFor() time.Duration { return max(n.cfg.MaxAge, apartFor) }
 
-// current returns this process with the logs of its closed groups, and the earlier ones. Get the
-// open groups first, or a group that closes meanwhile is missed.
+// current returns this process with the journals of its closed groups, and the earlier ones. Get
+// the open groups first, or a group that closes meanwhile is missed.
 func (n *Node) current() (own *pb.Process, before []*pb.Process) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	h := &n.history
 	own = &pb.Process{Self: h.self, Born: h.born, Met: slices.Collect(maps.Values(h.met)), CompleteAfter: h.completeAfter}
 	at := now()
-	for name, ago := range n.cfg.Tenure.ClosedLogs() {
+	for name, ago := range n.cfg.Tenure.ClosedJournals() {
 		if name == "" {
 			own.CompleteAfter = max(own.CompleteAfter, at-int64(ago))
 		} else {
@@ -209,18 +210,20 @@ func (n *Node) processes(version uint64) []*pb.Process {
 	groups := n.allGroups()
 	own, before := n.current()
 	unsure := n.cfg.Tenure.MayBeRunning()
-	own.Self, own.Version = &pb.Member{Id: own.Self.GetId(), Name: own.Self.GetName(), Until: now()}, version
+	own.Self = &pb.Member{Id: own.Self.GetId(), Name: own.Self.GetName(), Until: now()}
+	own.Version = version
 	for i, m := range own.Met {
 		if unsure[m.Id] {
 			own.Met[i] = &pb.Member{Id: m.Id, Name: m.Name, Until: present}
 		}
 	}
 	for _, g := range groups {
-		own.Logs = append(own.Logs, pack(n.logSince(g, own.Born)))
+		own.Logs = append(own.Logs, pack(n.journalSince(g, own.Born)))
 	}
 	all, room := []*pb.Process{own}, maxBeforeBytes
 	for _, p := range before {
-		if len(all) == maxBefore || since(p.Self.GetUntil()) > n.answersFor() && len(all) > 1 {
+		isTooOld := len(all) > 1 && since(p.Self.GetUntil()) > n.answersFor()
+		if len(all) == maxBefore || isTooOld {
 			break
 		}
 		all = append(all, within(p, &room))
@@ -228,14 +231,15 @@ func (n *Node) processes(version uint64) []*pb.Process {
 	return all
 }
 
-// within returns a process without the logs for which there is no room. These count as lost.
+// within returns a process without the journals for which there is no room. These count as lost.
 func within(p *pb.Process, room *int) *pb.Process {
 	short := &pb.Process{Self: p.Self, Born: p.Born, Met: p.Met, CompleteAfter: p.CompleteAfter, Version: p.Version}
-	for _, log := range p.Logs {
-		if len(log.Packed) > *room {
-			log = &pb.Log{Group: log.Group, CompleteAfter: p.Self.GetUntil()}
+	for _, journal := range p.Logs {
+		if len(journal.Packed) > *room {
+			journal = &pb.Log{Group: journal.Group, CompleteAfter: p.Self.GetUntil()}
 		}
-		short.Logs, *room = append(short.Logs, log), *room-len(log.Packed)
+		short.Logs = append(short.Logs, journal)
+		*room -= len(journal.Packed)
 	}
 	return short
 }

@@ -15,14 +15,15 @@ import (
 )
 
 // Members may start, take writes and stop while all others are down. A restore does not wait for
-// them, because nobody knows that they have run. So values have a past, which says whose writes
-// they reflect. It goes where they go: to each process that meets their member, and into snapshots.
+// them, because nobody knows that they have run. So values have a past: the set of processes whose
+// writes they reflect. It is sent to each process that meets their member, and saved in snapshots.
 //
-// Two processes that meet send each other their pasts. Each answers with the logs of its earlier
-// processes that the other one's past lacks. The receiver spreads these writes in its cluster.
+// Two processes that meet send each other their pasts. Each answers with the journals of its
+// earlier processes that the other one's past lacks. The receiver spreads these writes in its
+// cluster.
 //
-// To have seen a process is not enough to know it: it may end before its log has come. Its next
-// process must send that log then.
+// A process is not known as soon as it is in the view, because it may end before its journal has
+// come. Its next process must send that journal then.
 
 const (
 	// A past forgets the processes that it has known for longer than knownFor, and those beyond
@@ -164,13 +165,13 @@ func (m *meetings) trim() {
 	maps.DeleteFunc(m.own, func(_ uint64, seen int64) bool { return seen < now()-int64(knownFor) })
 }
 
-// pastLocked returns the past of the member's values. It first adds the processes whose logs have
-// come.
+// pastLocked returns the past of the member's values. It first adds the processes whose journals
+// have come.
 func (n *Node) pastLocked() past {
 	m := &n.meetings
 	for id, a := range m.pending {
 		switch {
-		case !a.needsAnswer && n.cfg.Tenure.HasHadLog(tenure.ID(id)):
+		case !a.needsAnswer && n.cfg.Tenure.HasHadJournal(tenure.ID(id)):
 			if !m.past.knows(id) {
 				m.past.known[id] = known{a.at, a.at}
 			}
@@ -254,8 +255,9 @@ func (n *Node) meetAgainLocked(others []*peers.Peer) {
 func (n *Node) beginMeetingLocked(p *peers.Peer, strangerSince int64) {
 	started := n.cfg.Tasks.Go(func() {
 		met := n.meet(p, strangerSince)
-		for pause := firstPause; !met && n.isPresent(p.ID) && n.cfg.Context.Err() == nil; met = n.meet(p, strangerSince) {
+		for pause := firstPause; !met && n.isPresent(p.ID) && n.cfg.Context.Err() == nil; {
 			pause = n.backOff(n.cfg.Context, pause)
+			met = n.meet(p, strangerSince)
 		}
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -277,7 +279,7 @@ func (n *Node) beginMeetingLocked(p *peers.Peer, strangerSince int64) {
 }
 
 // awaitMeetings waits for the open questions, for a term at most. Otherwise a member that leaves
-// could hand over values without their past.
+// could hand off values without their past.
 func (n *Node) awaitMeetings(ctx context.Context) {
 	end, limited := ctx.Deadline()
 	patience := n.cfg.Tenure.Term()
@@ -324,10 +326,10 @@ func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 // groupWrites has writes by the names of their groups. The empty name stands for all groups.
 type groupWrites map[string][]*pb.Write
 
-func writesByGroup(logs []*pb.Log) groupWrites {
+func writesByGroup(journals []*pb.Log) groupWrites {
 	writes := make(groupWrites)
-	for _, log := range logs {
-		writes[string(log.Group)] = append(writes[string(log.Group)], log.Writes...)
+	for _, journal := range journals {
+		writes[string(journal.Group)] = append(writes[string(journal.Group)], journal.Writes...)
 	}
 	return writes
 }
@@ -376,7 +378,7 @@ func (r *restore) unmetWrites(ctx context.Context, g *Group, p past) (writes []*
 	return writes, nil
 }
 
-// answerMeeting returns this process's past, and the logs that the asker's past lacks.
+// answerMeeting returns this process's past, and the journals that the asker's past lacks.
 func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
 	theirs := decodePast(q.Meeting.Past, now())
 	own, before := n.current()
@@ -384,17 +386,17 @@ func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
 	for _, p := range before {
 		a.Earlier = append(a.Earlier, &pb.Known{Id: p.Self.GetId(), AgeNs: int64(since(p.Born))})
 		if theirs.lacks(p.Self.GetId(), p.Born) {
-			a.Unmet = append(a.Unmet, unmetLogs(p, q.Group, present)...)
+			a.Unmet = append(a.Unmet, unmetJournals(p, q.Group, present)...)
 		}
 	}
 	if len(q.Group) > 0 {
 		if theirs.lacks(own.Self.GetId(), own.Born) {
-			a.Unmet = append(a.Unmet, n.ownLogs(q.Group, present)...)
+			a.Unmet = append(a.Unmet, n.ownJournals(q.Group, present)...)
 		}
 		return a
 	}
 	if until := n.apartUntil(q.Meeting, theirs); until != 0 {
-		a.Unmet = append(a.Unmet, n.ownLogs(nil, until)...)
+		a.Unmet = append(a.Unmet, n.ownJournals(nil, until)...)
 	}
 	others := n.cfg.Peers.View().Others
 	n.mu.Lock()
@@ -434,8 +436,8 @@ func (n *Node) apartUntil(meeting *pb.Meeting, theirs past) int64 {
 	return until
 }
 
-// ownLogs is unmetLogs for this process.
-func (n *Node) ownLogs(group []byte, until int64) []*pb.Log {
+// ownJournals is unmetJournals for this process.
+func (n *Node) ownJournals(group []byte, until int64) []*pb.Log {
 	var open []*Group
 	if len(group) == 0 {
 		open = n.allGroups()
@@ -444,30 +446,30 @@ func (n *Node) ownLogs(group []byte, until int64) []*pb.Log {
 	}
 	own, _ := n.current()
 	for _, g := range open {
-		own.Logs = append(own.Logs, n.logSince(g, own.Born))
+		own.Logs = append(own.Logs, n.journalSince(g, own.Born))
 	}
-	sortLogs(own)
+	sortJournals(own)
 	own.Version = n.cfg.Clock.NowWrite()
-	return unmetLogs(own, group, until)
+	return unmetJournals(own, group, until)
 }
 
-// unmetLogs returns the writes of a process up to a time, for one group or for all. A purge stands
-// for those that it has forgotten.
-func unmetLogs(p *pb.Process, group []byte, until int64) (logs []*pb.Log) {
+// unmetJournals returns the writes of a process up to a time, for one group or for all. A purge
+// stands for those that it has forgotten.
+func unmetJournals(p *pb.Process, group []byte, until int64) (journals []*pb.Log) {
 	purge := []*pb.Write{{Prefix: true, Version: p.Version}}
 	if p.CompleteAfter >= p.Born {
 		return []*pb.Log{{Writes: purge}}
 	}
 	wanted := p.Logs
 	if len(group) > 0 {
-		wanted = logsOf(p, group)
+		wanted = journalsOf(p, group)
 	}
-	for _, log := range wanted {
+	for _, journal := range wanted {
 		writes := purge
-		if log.CompleteAfter == 0 {
-			writes = slices.DeleteFunc(unpack(log), func(w *pb.Write) bool { return w.At > until })
+		if journal.CompleteAfter == 0 {
+			writes = slices.DeleteFunc(unpack(journal), func(w *pb.Write) bool { return w.At > until })
 		}
-		logs = append(logs, &pb.Log{Group: log.Group, Writes: writes})
+		journals = append(journals, &pb.Log{Group: journal.Group, Writes: writes})
 	}
-	return logs
+	return journals
 }

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// relearnEvery is how often a member looks at its own log while it stores entries. It forgets
-	// tombstones sooner than that log.
+	// relearnEvery is how often a member looks at its own journal while it stores entries. It
+	// forgets tombstones sooner than that journal.
 	relearnEvery = time.Second
 
 	// checkBytes is after how many bytes of entries a member reads the clock again.
@@ -29,7 +29,7 @@ type putter struct {
 	group   *Group
 	written *writes
 
-	learned int64         // when written last got the member's own log
+	learned int64         // when written last got the member's own journal
 	age     time.Duration // of the file
 
 	ofOtherOrigin, expired, unfit int64 // entries that are left out
@@ -50,11 +50,11 @@ func (p *putter) putAll() error {
 }
 
 // putSpilled stores the entries of a spill, which may be more than the group holds. Those of other
-// members come first, and are handed over whenever the store is full.
+// members come first, and are handed off whenever the store is full.
 func (p *putter) putSpilled() error {
 	h, batch := p.group.Handoff, 0
 	isOwn := func(key string) bool { return h.Members.View().Holds(h.Space.Hash(key), h.Replicas) }
-	handOver := func() {
+	handOff := func() {
 		p.node.cfg.Handoff.Redistribute(p.group.Context, h, false)
 		batch = 0
 	}
@@ -65,12 +65,12 @@ func (p *putter) putSpilled() error {
 			return true
 		}
 		if !p.hasRoomFor(key, e) && int64(batch) > h.MaxBytes()/spareShare/2 {
-			handOver()
+			handOff()
 		}
 		batch += len(key) + len(e.value) + lru.EntryOverhead
 		return p.put(key, e, 1)
 	})
-	handOver()
+	handOff()
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (p *putter) relearn() {
 	if since(p.learned) > relearnEvery {
 		from := p.learned - int64(relearnEvery)
 		p.learned = now()
-		p.written.add(p.node.logSince(p.group, from).Writes)
+		p.written.add(p.node.journalSince(p.group, from).Writes)
 	}
 }
 
@@ -163,7 +163,7 @@ func (p *putter) revive(key string, saved *entry) (lru.Entry, bool) {
 	if isLoaded && !life.Expires {
 		life = policy.NewLife(policy.Jittered(g.TTLOf(key)), 0)
 	}
-	if ok = ok && policy.Apply(life, &e); !ok {
+	if !ok || !policy.Apply(life, &e) {
 		p.expired++
 	}
 	return e, ok

@@ -21,7 +21,7 @@ const (
 	patience = 8 * time.Second
 
 	// meetWithin is how long a member waits to meet those that had left before it. It does not need
-	// their logs, unless they are back already and have taken writes.
+	// their journals, unless they are back already and have taken writes.
 	meetWithin = time.Second
 
 	// The pause before the members are asked again doubles from firstPause to longestPause.
@@ -38,7 +38,7 @@ type restore struct {
 
 	begun     atomic.Bool
 	waitUntil atomic.Int64 // of Gets; 0 after the end
-	allAreIn  atomic.Bool  // the members have their logs, so any key may be about to arrive
+	allAreIn  atomic.Bool  // the members have their journals, so any key may be about to arrive
 	finished  atomic.Bool  // the entries are stored or dropped, so no snapshot needs the section
 	inPlace   atomic.Bool  // they are at their holders, too
 
@@ -346,8 +346,8 @@ func (n *Node) backOff(ctx context.Context, d time.Duration) time.Duration {
 	return min(2*d, longestPause)
 }
 
-// awaitMembers returns nil once a member answers for each process whose log is needed. From then
-// on, Gets wait for as long as restoring may take.
+// awaitMembers returns nil once a member answers for each process whose journal is needed. From
+// then on, Gets wait for as long as restoring may take.
 func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 	n, began, told, toldLost := r.node, time.Now(), false, false
 	expects := slices.ContainsFunc(r.writer.Met, func(m *pb.Member) bool {

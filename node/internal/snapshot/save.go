@@ -32,7 +32,7 @@ func (n *Node) BeginLeave(ctx context.Context) *Saver {
 	return &Saver{node: n, index: &pb.Index{Cluster: []byte(n.cfg.Cluster), Stopped: now()}}
 }
 
-// Save writes the entries that were not handed over, the hottest of each group first. It stops at
+// Save writes the entries that were not handed off, the hottest of each group first. It stops at
 // the deadline of ctx, and gives each group its share of the time. Further calls do nothing.
 func (s *Saver) Save(ctx context.Context) {
 	if s == nil || s.index.Saved != 0 {
@@ -89,7 +89,7 @@ const minShare = 0.1
 func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 	section, unseen, outdated := g.newSection(s.w), int64(g.Store.Len()), 0
 	// First: a write that comes during the loop may have missed its entry.
-	section.Applied = s.node.logSince(g, s.index.Stopped-2*s.node.slack()).Writes
+	section.Applied = s.node.journalSince(g, s.index.Stopped-2*s.node.slack()).Writes
 	for key, e := range g.Store.All() {
 		blockEnded := false
 		unseen--
@@ -100,7 +100,7 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 		case g.Store.MaySave(ctx, key, e.Version):
 			section.Entries++
 			blockEnded = s.w.add(key, g.entryOf(&e, s.index.Saved))
-		case ctx.Err() != nil: // the logs that would show whether it is current have not come
+		case ctx.Err() != nil: // the journals that would show whether it is current have not come
 			s.left++
 		}
 		if blockEnded && (ctx.Err() != nil || s.w.err != nil) {
@@ -134,8 +134,8 @@ func (g *Group) entryOf(e *lru.Entry, saved int64) *entry {
 	return &entry{e.Value, e.Version, life}
 }
 
-// Commit adds the log, puts the file in place, and gives up the directory. The member must be
-// closed, so that the log has all of its writes. If Save was not called, there is no snapshot.
+// Commit adds the journal, puts the file in place, and gives up the directory. The member must be
+// closed, so that the journal has all of its writes. If Save was not called, there is no snapshot.
 func (s *Saver) Commit() {
 	if s == nil {
 		return
@@ -147,7 +147,7 @@ func (s *Saver) Commit() {
 	}
 	entries, err := s.commit(true)
 	if err != nil {
-		s.commitLogOnly(err)
+		s.commitJournalOnly(err)
 		return
 	}
 	n.release(s.index.Kept)
@@ -158,8 +158,9 @@ func (s *Saver) Commit() {
 	}
 }
 
-// commitLogOnly is Commit after an error. The other members need only the log for their snapshots.
-func (s *Saver) commitLogOnly(cause error) {
+// commitJournalOnly is Commit after an error. The other members need only the journal for their
+// snapshots.
+func (s *Saver) commitJournalOnly(cause error) {
 	n, says := s.node, "cannot save the entries of the snapshot: the next start will be cold"
 	s.dropSpills()
 	n.dir.removeOthers(nil)

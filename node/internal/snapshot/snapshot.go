@@ -1,16 +1,16 @@
 // Package snapshot saves what a member holds when it leaves, and restores it in the next process.
 //
 // An entry may be restored only if its key was not written since. Any process that has run since
-// may have ordered such a write. So the entries stay on disk until the member has the logs of all
-// of them:
+// may have ordered such a write. So the entries stay on disk until the member has the journals of
+// all of them:
 //
-//   - Each process remembers whom it has met. A snapshot has that list and the process's log.
+//   - Each process remembers whom it has met. A snapshot has that list and the process's journal.
 //   - The next processes of the member answer for it, from the snapshot.
 //   - A member needs an answer for each process on its own list, and for each one that those have
 //     met since. If one has crashed, nobody answers for it, and nothing is restored.
 //
 // From the answers on, writes reach the member as usual. So it stores the entries like those that
-// another member hands over.
+// another member hands off.
 //
 // A process that none of them has met was like the other side of a partition. Its writes are
 // applied once its member is back: see past.go.
@@ -20,11 +20,17 @@
 //   - A process renames its snapshot before it serves, and only an orderly stop writes a new one.
 //     So there is none after a crash. A file gets its name only when it is complete and on the
 //     disk.
-//   - A member that leaves cannot know that the others will stop too, so it hands over everything.
+//   - A member that leaves cannot know that the others will stop too, so it hands off everything.
 //     What they evict for that goes into a file, which becomes a part of their snapshot.
 //   - A file has a hash of each group's origin. Entries move, so a member that gets another origin
 //     tells the others when that was. None of them saves what was loaded before.
 //   - Between processes that have never met, the higher version wins. So their clocks matter.
+//
+// Package tenure/missed solves a similar problem, but the two share only the live journal. Its gaps
+// are between running processes, which answer for themselves and measure ages by their own clocks.
+// Here, all of them may have ended: a successor answers from a file, times must survive a restart,
+// and no missing journal can be vouched for, because nobody has run throughout. Releases also fix
+// both formats. Only the last step is shared: tenure.Group.Spread applies what past.go finds.
 //
 // A snapshot is one or more files, and each of them is restored by these rules.
 //
@@ -38,7 +44,7 @@
 //	past.go      the writes of processes that a cluster has never met
 //	origin.go    which values may be of a former origin
 //	restore.go   when a group is restored, and which Gets wait for that
-//	cover.go     whose logs a restore needs
+//	cover.go     whose journals a restore needs
 //	put.go       which entries it stores
 //	status.go    what an operator is told of all that
 package snapshot
@@ -126,8 +132,11 @@ type Group struct {
 
 // Init prepares a Node.
 func (n *Node) Init(cfg Config) {
-	n.cfg, n.dir = cfg, dir{path: cfg.Dir, log: cfg.Logger, sync: syncDir}
-	n.groups, n.outdated, n.without = make(map[string]*Group), make(map[string]uint64), make(map[string]bool)
+	n.cfg = cfg
+	n.dir = dir{path: cfg.Dir, log: cfg.Logger, sync: syncDir}
+	n.groups = make(map[string]*Group)
+	n.outdated = make(map[string]uint64)
+	n.without = make(map[string]bool)
 	n.history = history{
 		self: &pb.Member{Id: rand.Uint64(), Until: present}, born: now(), bornVersion: cfg.Clock.Now(), met: make(map[uint64]*pb.Member),
 	}
@@ -136,7 +145,7 @@ func (n *Node) Init(cfg Config) {
 	}
 }
 
-// now returns the time of day, because only that goes on between two processes.
+// now returns the wall clock, because only that goes on between two processes.
 func now() int64 { return time.Now().UnixNano() }
 
 func since(t int64) time.Duration { return time.Duration(now() - t) }
@@ -195,7 +204,7 @@ func (n *Node) open(file, name string) error {
 	if err != nil {
 		return err
 	}
-	n.inherit(s.index) // even if the entries are too old: other members may need the logs
+	n.inherit(s.index) // even if the entries are too old: other members may need the journals
 	n.restores = make(map[string][]*restore)
 	if err := n.add(s, func(*pb.Section) bool { return true }); err != nil {
 		for _, kept := range s.index.Kept { // they are older
@@ -229,7 +238,7 @@ type source struct {
 	node     *Node
 	name     string
 	file     *os.File
-	writer   *pb.Process // without its logs
+	writer   *pb.Process // without its journals
 	restores []*restore
 	unread   atomic.Int64 // restores that still need the file
 }
@@ -264,7 +273,7 @@ var errTooOld = errors.New("it is too old")
 
 // add prepares the restores of some sections of a file, unless that is too old.
 func (n *Node) add(s *source, wanted func(*pb.Section) bool) error {
-	s.index.Processes = nil // their logs may be large
+	s.index.Processes = nil // their journals may be large
 	if age := since(s.index.Saved); age > n.cfg.MaxAge {
 		s.file.Close()
 		err := fmt.Errorf("%w: %v, and at most %v are allowed", errTooOld, age.Truncate(time.Second)+time.Second, n.cfg.MaxAge)
@@ -278,7 +287,8 @@ func (n *Node) add(s *source, wanted func(*pb.Section) bool) error {
 	for _, section := range s.index.Sections {
 		if wanted(section) {
 			r := newRestore(s, section)
-			s.restores, n.restores[string(section.Group)] = append(s.restores, r), append(n.restores[string(section.Group)], r)
+			s.restores = append(s.restores, r)
+			n.restores[string(section.Group)] = append(n.restores[string(section.Group)], r)
 		}
 	}
 	s.unread.Store(int64(len(s.restores)))

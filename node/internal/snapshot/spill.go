@@ -10,7 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
 )
 
-// A member that leaves does not know whether the others will stop too. So it hands over its
+// A member that leaves does not know whether the others will stop too. So it hands off its
 // entries, even if the others must evict theirs for them. They spill what they evict into a file.
 // That is a snapshot of these entries, as of when it was begun. If a member joins, the cluster is
 // not being stopped, and the file is removed.
@@ -42,7 +42,7 @@ type spill struct {
 	section *pb.Section
 }
 
-// Receive calls store, which stores an entry with a hash that another member hands over. If that
+// Receive calls store, which stores an entry with a hash that another member hands off. If that
 // member may be leaving, it spills what the group evicts meanwhile.
 func (g *Group) Receive(hash uint64, store func()) {
 	n, e := g.Node, &g.evicted

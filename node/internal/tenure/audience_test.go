@@ -33,7 +33,7 @@ func (c *cluster) wantTold(owner *member, hash uint64, want ...*member) {
 	}
 }
 
-func TestAJoinerKnowsTheFormerOwnerBehindOtherJoiners(t *testing.T) {
+func TestStraysJoinerKnowsTheFormerOwnerBehindOtherJoiners(t *testing.T) {
 	c, all := newWarmCluster(t, 3)
 	first := c.join(all...)
 	first.Holds = true
@@ -42,7 +42,7 @@ func TestAJoinerKnowsTheFormerOwnerBehindOtherJoiners(t *testing.T) {
 	c.wantTold(second, c.hashOf(second, all[2], first), all[2])
 }
 
-func TestAMemberThatAnnouncesAStrayIsToldOfAllKeysAgain(t *testing.T) {
+func TestStraysMemberThatAnnouncesAStrayIsToldOfAllKeysAgain(t *testing.T) {
 	c, all := newWarmCluster(t, 3)
 	joiner := c.join(all...)
 	all[0].AnnounceStrays(joiner.ID, c.now)
@@ -50,7 +50,7 @@ func TestAMemberThatAnnouncesAStrayIsToldOfAllKeysAgain(t *testing.T) {
 	c.wantTold(joiner, c.hashOf(joiner, all[1]), all[0], all[1])
 }
 
-func TestAFormerRingLosesTheMembersThatLeave(t *testing.T) {
+func TestStraysFormerRingLosesTheMembersThatLeave(t *testing.T) {
 	c, all := newWarmCluster(t, 3)
 	joiner := c.join(all...)
 	hash := c.hashOf(joiner, all[1], all[0])
@@ -59,7 +59,7 @@ func TestAFormerRingLosesTheMembersThatLeave(t *testing.T) {
 	c.wantTold(joiner, hash, all[0], all[1])
 }
 
-func TestAMemberWithReplicasIsToldUntilTheJoinerHasPassedItsProbation(t *testing.T) {
+func TestStraysMemberWithReplicasIsToldUntilTheJoinerHasPassedItsProbation(t *testing.T) {
 	c, all := newWarmCluster(t, 2)
 	all[0].Replicates = true
 	joiner := c.join(all...)
@@ -83,7 +83,7 @@ func TestAMemberWithReplicasIsToldUntilTheJoinerHasPassedItsProbation(t *testing
 	}
 }
 
-func TestAMemberThatIsSilentAtTheEndOfItsProbationStaysOnIt(t *testing.T) {
+func TestStraysMemberThatIsSilentAtTheEndOfItsProbationStaysOnIt(t *testing.T) {
 	c, all := newWarmCluster(t, 2)
 	all[0].Replicates = true
 	joiner := c.join(all...)
@@ -95,7 +95,7 @@ func TestAMemberThatIsSilentAtTheEndOfItsProbationStaysOnIt(t *testing.T) {
 }
 
 // A joiner with a zone may make a member the replica of a key whose former owner had no zone.
-func TestAFormerRingLimitsNothingIfOnlySomeMembersHaveZones(t *testing.T) {
+func TestStraysFormerRingLimitsNothingIfOnlySomeMembersHaveZones(t *testing.T) {
 	c, all := newWarmCluster(t, 3)
 	all[1].zone, all[2].zone = "a", "b"
 	joiner := c.join(all...)

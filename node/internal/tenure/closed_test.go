@@ -15,24 +15,25 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
 
-func TestAClosedLogCountsAsLostEvenIfItsNameIsForgotten(t *testing.T) {
+func TestJournalClosedJournalCountsAsLostEvenIfItsNameIsForgotten(t *testing.T) {
+	const maxClosed = 4096
 	synctest.Test(t, func(t *testing.T) {
 		var n tenure.Node
 		n.Init(tenure.Config{Context: t.Context(), Clock: new(hlc.Clock), Timing: tenure.Timing{Pause: time.Second, Term: time.Second}})
 		open := func(name string) *tenure.Group {
-			g := n.NewGroup(tenure.GroupConfig{Name: name, LogBytes: tenure.LogBytes(0)})
+			g := n.NewGroup(tenure.GroupConfig{Name: name, JournalBytes: tenure.JournalBytes(0)})
 			g.Open()
 			return g
 		}
 		open("stays")
 		time.Sleep(time.Minute)
-		for i := range 2 * tenure.MaxClosed {
+		for i := range 2 * maxClosed {
 			g := open(strconv.Itoa(i))
 			g.Close()
-			g.Log(tenure.Write{Key: "late", Version: 1})
+			g.Record(tenure.Write{Key: "late", Version: 1})
 			time.Sleep(time.Millisecond)
 		}
-		if kept := len(n.ClosedLogs()); kept > tenure.MaxClosed+1 {
+		if kept := len(n.ClosedJournals()); kept > maxClosed+1 {
 			t.Errorf("it remembers %d groups", kept)
 		}
 		first, stays := xxhash.Sum64String("0"), xxhash.Sum64String("stays")
@@ -44,7 +45,7 @@ func TestAClosedLogCountsAsLostEvenIfItsNameIsForgotten(t *testing.T) {
 		}
 		for group, want := range map[uint64]bool{first: true, stays: false} {
 			if lost := slices.ContainsFunc(a.Logs, func(l *pb.Log) bool { return l.Group == group && l.Lost != 0 }); lost != want {
-				t.Errorf("a log counts as lost: %v, want %v", lost, want)
+				t.Errorf("a journal counts as lost: %v, want %v", lost, want)
 			}
 		}
 	})

@@ -1,98 +1,67 @@
-// Package tenure answers two questions for a member. May it act as the owner of a key? May it serve
-// what it holds?
+// Package tenure answers two questions for a member. May it order the writes of a key? May it serve
+// its entries? It has the lock, the timers and the messages. The rules are in its subpackages:
 //
-// # Taking over
+//	ownership  the state machine for the first question: rounds, confirmations and fences
+//	missed     the state machine for the second one: absences, gaps and vouching
+//	strays     who needs the writes of a key besides its holders
+//	roster     the other processes, and when each may be asked; shared by the three above
+//	journal    the record of a group's recent writes
 //
-// A member goes on with the keys that it has owned all along. Before it orders writes of other
-// keys, it asks for confirmations:
+// Members talk in questions and answers, which are the same message. One question carries all that
+// its sender has to say to the receiver, so a confirmation and a journal take one round trip.
 //
-//   - If a member leaves its ring, it asks that member alone.
-//   - If it joins, makes a group, or was paused, it asks every member that it has heard of. That is
-//     a round. Answers name further members.
+// Type state passes each event to the state machines, without a lock, a clock or a network:
 //
-// A member confirms if it claims none of the asker's keys, sends its writes to the asker, and has
-// finished its earlier writes and revocations. Two members that have each other on their rings
-// never claim the same key, whatever else the rings have. So rings need not be equal, and no
-// message has one.
-//
-// Nobody waits for a member whose process is gone, but for the end of the leases that it has
-// granted, unless it has left in order. A member is left out after two terms of silence, or five
-// terms of objections. Both count only while the asker runs. If the members' terms differ, the
-// longest one counts.
-//
-// A Get that misses waits for the confirmations too, but only for members that answer, and for a
-// term at most.
-//
-// # Missed writes
-//
-// In this package, a log is the record of a member's recent writes. Messages and the manual call it
-// the journal. A gap is the part of another process's log that the entries of a member may lack.
-//
-// The invariant is that the gaps of a member cover all its entries, whichever members have held
-// them before. If an entry is older than a write in some log, its holder has a gap that includes
-// this write, or the process with that log has noted the miss. Three rules keep the invariant:
-//
-//   - A member has a gap for each process that it has lost contact with, and for each one that it
-//     has never heard of. The latter begins when any member may have stored its oldest entry.
-//   - An entry moves only to a member that has inherited the sender's gaps. A member that already
-//     holds entries does not inherit a gap that it has filled. The sender must fill that one first.
-//   - When two members meet, each fills its gap: it fetches the other's log, and drops the keys in
-//     it. If the log lacks a part of the gap, it drops all that this part may have replaced.
-//
-// Each member logs the writes that it orders or is told of, and notes since when another member has
-// missed them. Each message says whether its receiver has missed writes. The receiver then asks,
-// and the answer has the log. So a pause or a partition costs the keys that were written meanwhile.
-// A member that leaves passes its log on, if another one is away.
-//
-// After a pause, a member hides what it holds until its round has brought all logs. It still
-// answers Gets, for which a hidden entry is a miss. It also begins such a round if it is told that
-// it was replaced: its clock may have stood still.
-//
-// A member that does not answer in that round may have taken over, and taken its log away. That
-// does not matter if another member vouches that a second log has the same writes: see doubt.go.
-// Otherwise the asker doubts what it holds, and hides it. It drops it if the log will never come.
-//
-// If all members were paused together, nobody has noticed an absence, and nobody doubts. Pauses in
-// a row count as one if the member has hardly run between them, and still lacks answers.
-//
-// After a partition, both sides fetch logs. The smaller side hides what it holds until then,
-// because the larger side asks it for keys again. A member hands over nothing while it expects a
-// log.
-//
-// A full log keeps only hashes of its oldest keys and prefixes. While a member is away or alone,
-// the oldest hashes move into a Bloom filter, and otherwise they are lost. The asker drops the keys
-// that match. If it needs a part that is lost, it drops all older values of the group. The log of a
-// closed group counts as lost, but only for members that were away at the time of its last write.
-//
-// Some members of earlier releases have no log. If nobody vouches, a member that was paused or on
-// the smaller side of a partition drops what an origin can load again. It keeps the values of other
-// groups.
-//
-// # Files
-//
-// The rules are a state machine without a network, a clock or a lock:
-//
-//	state.go     its data
-//	phases.go    the states of this member, of another one, and of a confirmation
+//	state.go     time passes, or the process was paused
 //	view.go      members come and go
-//	round.go     whom it waits for, and whether it may order a write
-//	question.go  the side that asks
-//	answer.go    the side that answers, and what others have missed
-//	gaps.go      what this member's entries may lack, and whom it may give them
-//	doubt.go     logs that are missing
-//	sides.go     which side gives up its made-up values when two meet
-//	left.go      members that have left in order
-//	strays.go    what members tell of their entries of each other's keys
-//	audience.go  who needs the writes of a key, and is asked for it, besides its holders
-//	probation.go newcomers, whose keys keep a backup
+//	messages.go  a question or an answer is sent, or arrives
+//	sides.go     which side drops its generated values when two meet
+//
+// Node and Group run that, and show the result to the other packages:
+//
+//	node.go      the lock and the timer; which entries are hidden, and when they are dropped
+//	local.go     what the state machines ask of the stores and of gossip
+//	exchange.go  sending and answering, with the journals
+//	report.go    the log lines for each transition
+//	group.go     a group's journal and round
+//	running.go   the start and the end of a write
+//	entries.go   when entries may move between members
+//	replicas.go  which groups each member has
 //	modes.go     what differs if members broadcast, or are on a static list
-//
-// node.go and group.go run it, running.go counts the writes, and exchange.go carries its messages.
-// With the same messages, replicas.go tells which groups a member has, and which keys it holds.
-// entries.go tells other packages when entries may move. These files have the log:
-//
-//	log.go     its records
-//	forget.go  what it keeps if it is full
-//	filter.go  the keys of the writes that it has forgotten
-//	closed.go  what remains of it after its group has closed
 package tenure
+
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/ownership"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/strays"
+)
+
+// These are the types of the subpackages that callers need, so that they import only this package.
+type (
+	// ID identifies a process of a member.
+	ID = roster.ID
+	// Member is a member in a View.
+	Member = roster.Member
+	// View is what gossip says about the cluster at one moment.
+	View = roster.View
+	// Timing has the times that depend on the gossip profile.
+	Timing = roster.Timing
+	// Write is a write without its value.
+	Write = journal.Write
+	// Audience says who may have an entry of a key besides its holders.
+	Audience = strays.Audience
+	// Newcomers are the members that are on probation.
+	Newcomers = strays.Newcomers
+)
+
+// ProbationTime is how long a member is on probation after it has joined, at least.
+const ProbationTime = strays.ProbationTime
+
+// JournalBytes returns the size of the journal for a group with a memory budget.
+func JournalBytes(maxBytes int64) int { return journal.BytesFor(maxBytes) }
+
+// LeaseOf returns for how long others may serve the copies of a member with a term.
+func LeaseOf(term time.Duration) time.Duration { return ownership.LeaseOf(term) }

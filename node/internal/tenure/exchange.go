@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
 )
 
 const (
@@ -16,27 +17,27 @@ const (
 	MaxQuestionBytes = 1 << 20
 
 	// These bound the writes and the filters in one answer.
-	maxLogBytes    = 32 << 20
-	maxFilterBytes = 16 << 20
+	maxJournalBytes = 32 << 20
+	maxFilterBytes  = 16 << 20
 
 	// maxPushedBytes bounds each of the two in a question.
 	maxPushedBytes = MaxQuestionBytes / 4
 
-	// Answers above smallAnswerBytes are decoded one at a time. A decoded log takes five times its
-	// size, and all members send theirs at once.
+	// Answers above smallAnswerBytes are decoded one at a time. A decoded journal takes five times
+	// its size, and all members send theirs at once.
 	smallAnswerBytes = 64 << 10
 
-	// askTerms bounds the time for one answer. It is long, because a large log needs time, and a
-	// question that is repeated costs a slow member more than one that is waited for.
+	// askTerms bounds the time for one answer. It is long, because a large journal needs time, and
+	// a question that is repeated costs a slow member more than one that is waited for.
 	askTerms = 10
 )
 
-// ask sends a question, and applies the logs in its answer.
+// ask sends a question, and applies the journals in its answer.
 func (n *Node) ask(q question) {
 	n.awaitYield(n.cfg.Context)
-	q.message.TakesFilters = true
-	n.tellGroups(q.message)
-	q.message.Logs, _ = n.readLogs(q.pushed, nil, &room{maxPushedBytes, maxPushedBytes})
+	q.TakesFilters = true
+	n.tellGroups(q.Message)
+	q.Logs, _ = n.readJournals(q.Pushed, nil, &journal.Room{Records: maxPushedBytes, Filters: maxPushedBytes})
 	answer, err := n.exchange(q)
 	if len(answer) > smallAnswerBytes {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
@@ -51,26 +52,31 @@ func (n *Node) ask(q question) {
 		n.update(func(s *state, now time.Time) { s.failed(q, err, now) })
 		return
 	}
-	n.noteReplicas(a, q.message.Groups)
+	n.noteReplicas(a, q.Groups)
 	n.keepFilters(a.EarlierLogs)
 	complete := true
-	if logs := append(a.Logs, a.EarlierLogs...); len(logs) > 0 {
+	if parts := append(a.Logs, a.EarlierLogs...); len(parts) > 0 {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
-		complete = n.learn(logs, q.message.WasAlone && !q.message.Inherited)
+		complete = n.learn(parts, q.WasAlone && !q.Inherited)
 		n.keepWrites(a.EarlierLogs)
 	}
 	n.update(func(s *state, now time.Time) {
 		s.answered(q, a, now)
 		if !complete {
-			s.doubt.completeSince = now
+			s.missed.GotIncomplete(now)
 		}
 	})
+}
+
+// awaitYield comes before each message, because earlier releases may send entries after any one.
+func (n *Node) awaitYield(ctx context.Context) {
+	n.await(ctx, func(s *state) bool { return s.sides.yielding == 0 })
 }
 
 func (n *Node) exchange(q question) (answer []byte, err error) {
 	ctx, cancel := context.WithTimeout(n.cfg.Context, askTerms*n.Term())
 	defer cancel()
-	question, _ := proto.Marshal(q.message) // cannot fail: a Message has no strings
+	question, _ := proto.Marshal(q.Message) // cannot fail: a Message has no strings
 	return q.to.Ask(ctx, question)
 }
 
@@ -82,14 +88,15 @@ func parse(b []byte) (*pb.Message, error) {
 	return m, nil
 }
 
-// learn applies logs, and reports whether they are complete. If the member was alone, only what it
-// got alone can be old, and not what others hand over to it.
-func (n *Node) learn(logs []*pb.Log, wasAlone bool) (complete bool) {
-	complete, kept := true, uint64(0)
+// learn applies journals, and reports whether they are complete. If the member was alone, only what
+// it got alone can be old, and not what others hand off to it.
+func (n *Node) learn(parts []*pb.Log, wasAlone bool) (complete bool) {
+	complete = true
+	var kept uint64 // entries with a lower version survive an incomplete journal
 	if wasAlone {
 		kept = n.started.Load()
 	}
-	for _, part := range logs {
+	for _, part := range parts {
 		g, ok := n.group(part.Group)
 		if !ok {
 			continue
@@ -101,7 +108,7 @@ func (n *Node) learn(logs []*pb.Log, wasAlone bool) (complete bool) {
 		writes := make([]Write, 0, len(part.Writes))
 		for _, w := range part.Writes {
 			if n.cfg.Clock.Observe(w.Version) {
-				writes = append(writes, Write{string(w.Key), w.Version, w.Prefix})
+				writes = append(writes, Write{Key: string(w.Key), Version: w.Version, Prefix: w.Prefix})
 			}
 		}
 		g.cfg.Store.Learn(n.cfg.Context, writes)
@@ -109,12 +116,12 @@ func (n *Node) learn(logs []*pb.Log, wasAlone bool) (complete bool) {
 	return complete
 }
 
-// dropLost drops the values that the missing writes of a log may have replaced.
+// dropLost drops the values that the missing writes of a journal may have replaced.
 func (g *Group) dropLost(part *pb.Log, kept uint64) {
 	warning := g.node.cfg.Logger.Warn().Str("group", g.cfg.Name)
-	if keys := decodeFilter(part.Filter); keys != nil {
+	if keys := journal.DecodeFilter(part.Filter); keys != nil {
 		warning.Msg("more writes were missed than the journal has room for: dropping the keys that may be among them")
-		g.cfg.Store.Drop(kept, part.Lost, keys.has)
+		g.cfg.Store.Drop(kept, part.Lost, keys.Has)
 		return
 	}
 	warning.Msg("more writes were missed than the journal has room for, or its group was closed: dropping older values")
@@ -123,25 +130,27 @@ func (g *Group) dropLost(part *pb.Log, kept uint64) {
 
 func anyKey(string) bool { return true }
 
-// keepFilters moves the filters of logs that are passed on into this member's logs. This member has
-// not missed their writes, so it drops nothing for them.
+// keepFilters moves the filters of journals that are passed on into this member's journals. This
+// member has not missed their writes, so it drops nothing for them.
 func (n *Node) keepFilters(earlier []*pb.Log) {
 	for _, part := range earlier {
 		g, ok := n.group(part.Group)
-		if keys := decodeFilter(part.Filter); ok && keys != nil {
-			now := n.now()
-			grown, ok := g.log.addKeys(keys, part.Lost, now)
-			g.reserve(grown)
-			if !ok {
-				g.lose(part.Lost, now)
-			}
-			part.Lost = 0
+		keys := journal.DecodeFilter(part.Filter)
+		if !ok || keys == nil {
+			continue
 		}
+		now := n.now()
+		grown, isOpen := g.journal.AddKeys(keys, part.Lost, now)
+		g.reserve(grown)
+		if !isOpen {
+			g.lose(part.Lost, now)
+		}
+		part.Lost = 0
 	}
 }
 
-// keepWrites adds the writes of logs that are passed on to this member's logs. Store.Learn leaves
-// out those that it knows, but it may know them only from the values that were handed over.
+// keepWrites adds the writes of journals that are passed on to this member's journals. Store.Learn
+// leaves out those that it knows, but it may know them only from the values that were handed off.
 func (n *Node) keepWrites(earlier []*pb.Log) {
 	for _, part := range earlier {
 		g, ok := n.group(part.Group)
@@ -150,7 +159,7 @@ func (n *Node) keepWrites(earlier []*pb.Log) {
 		}
 		for _, w := range part.Writes {
 			if n.cfg.Clock.Observe(w.Version) {
-				g.Log(Write{string(w.Key), w.Version, w.Prefix})
+				g.Record(Write{Key: string(w.Key), Version: w.Version, Prefix: w.Prefix})
 			}
 		}
 	}
@@ -187,43 +196,52 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 		}
 	}
 	n.tellReplicas(a.Message, q.Groups)
-	n.addLogs(&a, q)
+	n.addJournals(&a, q)
 	return proto.Marshal(a.Message)
 }
 
-// addLogs adds the logs to the answer to a question.
+// addJournals adds the journals to the answer to a question.
 //
-// The writes from just before an absence matter if their owner's log is missing: see earlierTerms.
-// So a member does not vouch if its filter lacks them.
-func (n *Node) addLogs(a *draft, q *pb.Message) {
-	left := room{maxLogBytes, maxFilterBytes}
-	var gap bool
-	if a.Logs, gap = n.readLogs(a.logs, q.Groups, &left); gap {
+// The writes from just before an absence matter if their owner's journal is missing. So a member
+// does not vouch if it has skipped any of them.
+func (n *Node) addJournals(a *draft, q *pb.Message) {
+	room := journal.Room{Records: maxJournalBytes, Filters: maxFilterBytes}
+	var skipped bool
+	a.Logs, skipped = n.readJournals(a.Requested, q.Groups, &room)
+	if skipped {
 		a.Vouches, a.Witness, a.HasPassedLogs = false, false, false
 	}
-	a.EarlierLogs, gap = n.readLogs(a.earlierLogs, q.Groups, &left)
+	a.EarlierLogs, skipped = n.readJournals(a.PassedOn, q.Groups, &room)
 	for _, part := range a.EarlierLogs {
 		if part.Lost != 0 && (part.Filter == nil || !q.TakesFilters) {
 			part.Lost, part.Filter = 0, nil // the asker would drop its own values
-			gap = true
+			skipped = true
 		}
 	}
-	if gap { // the rest still saves those that are away from stale values
-		a.CompleteMs, a.PassesLog = 0, false
+	if skipped { // the rest still saves absent members from stale values
+		a.CompleteMs = 0
+		a.PassesLog = false
 	}
 }
 
-// readLogs returns the logs for a member with some groups. gap says that a filter lacks writes from
-// before w.needed.
-func (n *Node) readLogs(w window, groups []uint64, left *room) (logs []*pb.Log, gap bool) {
-	if w.from.IsZero() {
+// readJournals returns the journals for a member with some groups. skipped says that a filter lacks
+// writes from before w.Needed.
+func (n *Node) readJournals(w journal.Window, groups []uint64, room *journal.Room) (parts []*pb.Log, skipped bool) {
+	if w.From.IsZero() {
 		return nil, false
 	}
 	for g := range n.allGroups {
-		if part, skipped := g.log.read(w, left); part != nil {
-			part.Group = g.hash
-			logs, gap = append(logs, part), gap || skipped && part.Filter != nil
+		part, lacksEarlier := g.journal.Read(w, room)
+		if part == nil {
+			continue
 		}
+		part.Group = g.hash
+		parts = append(parts, part)
+		skipped = skipped || (lacksEarlier && part.Filter != nil)
 	}
-	return append(logs, n.readClosed(w.needed, groups)...), gap
+	wasOpen := func(hash uint64) bool {
+		g, ok := n.group(hash)
+		return ok && g.Opened().Before(w.Needed)
+	}
+	return append(parts, n.closed.Read(w.Needed, groups, wasOpen)...), skipped
 }

@@ -1,12 +1,13 @@
 package tenure
 
 import (
-	"slices"
 	"time"
 
-	"github.com/cespare/xxhash/v2"
+	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
 // State is the state machine with its methods exported. Tests set what it asks of its member.
@@ -25,13 +26,13 @@ type Question struct{ q question }
 
 func (q Question) To() ID { return q.q.to.ID }
 
-// Pushed returns from when on the question would have the logs of its sender.
-func (q Question) Pushed() time.Time { return q.q.pushed.from }
+// Pushed returns from when on the question would have the journals of its sender.
+func (q Question) Pushed() time.Time { return q.q.Pushed.From }
 
-// PassedOn returns from when on the answer would pass the logs of its sender on.
+// PassedOn returns from when on the answer would pass the journals of its sender on.
 func (a Answer) PassedOn() time.Time { return a.passedOn }
 
-// Answer is an answer. Its logs would have the writes from From on.
+// Answer is an answer. Its journals would have the writes from From on.
 type Answer struct {
 	a    *pb.Message
 	From time.Time
@@ -44,67 +45,67 @@ func (a Answer) Vouches() bool { return a.a.Vouches }
 
 // The values of State.Loss.
 const (
-	NoLoss     = noLoss
-	LoseLoaded = loseLoaded
-	LoseStrays = loseStrays
-	LoseAll    = loseAll
+	NoLoss     = missed.Values(0)
+	LoseLoaded = missed.Loaded
+	LoseStrays = missed.Strays
+	LoseAll    = missed.All
 )
 
 func NewState(timing Timing, now time.Time) *State {
 	s := &State{audience: new(Audience)}
-	s.s = newState(timing, s, now)
+	s.s = newState(timing, fakeLocal{s}, now)
 	return s
 }
 
-func (s *State) holdsValues() bool    { return s.Holds }
-func (s *State) hasWritten() bool     { return s.Wrote }
-func (s *State) hasReplicas() bool    { return s.Replicates }
-func (s *State) version() uint64      { return s.Version }
-func (s *State) isDropping() bool     { return false }
-func (s *State) lags() bool           { return s.Lags }
-func (s *State) suspected() time.Time { return s.SuspectedAt }
+type fakeLocal struct{ *State }
 
-func (s *State) lacking() []string { return nil }
+func (s fakeLocal) HoldsValues() bool    { return s.Holds }
+func (s fakeLocal) HasWritten() bool     { return s.Wrote }
+func (s fakeLocal) HasReplicas() bool    { return s.Replicates }
+func (s fakeLocal) Version() uint64      { return s.State.Version }
+func (s fakeLocal) IsDropping() bool     { return false }
+func (s fakeLocal) Lags() bool           { return s.State.Lags }
+func (s fakeLocal) Suspected() time.Time { return s.SuspectedAt }
+
+func (s fakeLocal) Lacking() []string { return nil }
 
 func (s *State) SetView(v View, now time.Time) { s.s.setView(v, now) }
 func (s *State) Paused(from, now time.Time)    { s.s.paused(from, now) }
 func (s *State) AddGroup(now time.Time) uint64 { return s.s.addGroup(now) }
-func (s *State) Miss(id ID, now time.Time)     { s.s.miss(s.s.members[id], now) }
+func (s *State) Miss(id ID, now time.Time)     { s.s.missed.Misses.Note(id, now) }
 
-func (s *State) MayOrder(round, hash uint64) bool { return s.s.mayOrder(round, hash) }
-func (s *State) IsLeftOut(id ID) bool             { return s.s.isLeftOut(s.s.members[id]) }
-func (s *State) IsBehind() bool                   { return s.s.phase.isBehind() }
-func (s *State) Doubts() bool                     { return !s.s.doubt.since.IsZero() }
-func (s *State) Loss() loss                       { return s.s.doubt.loss }
-func (s *State) Spared() uint64                   { return s.s.doubt.spared }
-func (s *State) Phase() string {
-	return [...]string{"current", "joining", "joining behind", "behind", "doubting"}[s.s.phase]
-}
+func (s *State) MayOrder(round, hash uint64) bool { return s.s.ownership.MayOrder(round, hash) }
+func (s *State) IsLeftOut(id ID) bool             { return s.s.isLeftOut(s.s.roster.Peers[id]) }
+func (s *State) IsBehind() bool                   { return s.s.missed.State().IsBehind() }
+func (s *State) Doubts() bool                     { return s.s.missed.State() == missed.Doubting }
+func (s *State) Loss() missed.Values              { return s.s.missed.Loss().Values }
+func (s *State) Spared() uint64                   { return s.s.missed.Loss().UpTo }
+func (s *State) StateName() string                { return s.s.missed.State().String() }
 
-func (s *State) IsOnProbation(id ID) bool { return s.s.members[id].isOnProbation() }
+func (s *State) IsOnProbation(id ID) bool { return s.s.strays.IsOnProbation(id) }
 
-func (s *State) Members() int { return len(s.s.members) }
+func (s *State) Members() int { return len(s.s.roster.Peers) }
 
-func (s *State) AwaitsLargerSide(now time.Time) bool { return s.s.awaitsLargerSide(now) }
+func (s *State) AwaitsLargerSide(now time.Time) bool { return s.s.missed.AwaitsLargerSide(now) }
 
-func (s *State) ExpectsLog(now time.Time) bool { return s.s.expectsLog(now) }
+func (s *State) ExpectsJournal(now time.Time) bool { return s.s.missed.ExpectsJournal(now) }
 
 func (s *State) MayLoad(round, hash uint64) bool { return s.s.mayLoad(round, hash) }
-func (s *State) LosesLog(now time.Time) bool     { return s.s.losesLog(now) }
-func (s *State) HasPassedOn(now time.Time) bool  { return s.s.hasPassedOn(now) }
+func (s *State) LosesJournal(now time.Time) bool { return s.s.missed.LosesJournal(now) }
+func (s *State) HasPassedOn(now time.Time) bool  { return s.s.missed.HasPassedOn(now) }
 
-func (s *State) MayGiveTo(id ID) bool   { return s.s.mayGiveTo(s.s.members[id]) }
-func (s *State) MayTakeFrom(id ID) bool { return s.s.mayTakeFrom(s.s.members[id]) }
-func (s *State) Gaps() int              { return len(s.s.gaps) }
+func (s *State) MayGiveTo(id ID) bool   { return s.s.missed.Gaps.MayGiveTo(id) }
+func (s *State) MayTakeFrom(id ID) bool { return s.s.missed.Gaps.MayTakeFrom(id) }
+func (s *State) Gaps() int              { return s.s.missed.Gaps.Len() }
 
-const MaxAbsent = maxAbsent
+const MaxAbsent = roster.MaxAbsent
 
-func (s *State) AnnounceStrays(id ID, now time.Time) { s.s.announceStrays(s.s.members[id], now) }
+func (s *State) AnnounceStrays(id ID, now time.Time) { s.s.strays.Announce(id, now) }
 
 // LookForStrays begins a sweep. foundNone ends it.
 func (s *State) LookForStrays() (foundNone func()) {
-	marked := s.s.straysMarked
-	return func() { s.s.noStrays(marked) }
+	marked := s.s.strays.BeginSweep()
+	return func() { s.s.strays.FoundNone(marked) }
 }
 
 func (s *State) Audience(now time.Time) *Audience {
@@ -114,20 +115,16 @@ func (s *State) Audience(now time.Time) *Audience {
 
 // SkipRound ends a round as if all members had confirmed.
 func (s *State) SkipRound(now time.Time) {
-	for _, m := range s.s.members {
-		m.noteAlive(now)
-		s.s.gaps[m.ID] = gap{since: now}
-		m.isInherited, m.hadAnswered = true, true
-		s.s.judge(m, pb.Verdict_CONFIRMS)
+	for _, p := range s.s.roster.Peers {
+		s.s.noteAnswer(p, s.s.newQuestion(p, now), &pb.Message{Verdict: pb.Verdict_CONFIRMS}, now)
 	}
-	s.s.advance(now)
 }
 
 // Write begins a write.
 func (s *State) Write() (end func()) {
-	e := s.s.running.current.Load()
-	e.writes.Add(1)
-	return func() { e.writes.Add(-1) }
+	e := s.s.ownership.Writes.Current()
+	e.Running.Add(1)
+	return func() { e.Running.Add(-1) }
 }
 
 // SkipRound is State.SkipRound.
@@ -147,61 +144,20 @@ func (s *State) Step(now time.Time) (all []Question) {
 }
 
 func (s *State) Answer(q Question, now time.Time) Answer {
-	a := s.s.answer(q.q.message, now)
-	if a.Verdict == pb.Verdict_BUSY && !s.s.running.hasBefore(a.cohort) {
+	a := s.s.answer(q.q.Message, now)
+	if a.Verdict == pb.Verdict_BUSY && !s.s.ownership.Writes.HasBefore(a.cohort) {
 		a.Verdict = pb.Verdict_CONFIRMS
 	}
-	return Answer{a.Message, a.logs.from, a.earlierLogs.from}
+	return Answer{a.Message, a.Requested.From, a.PassedOn.From}
 }
 
 func (s *State) Answered(q Question, a Answer, now time.Time) { s.s.answered(q.q, a.a, now) }
 func (s *State) Failed(q Question, err error, now time.Time)  { s.s.failed(q.q, err, now) }
 
-// Log is a log with its methods exported.
-type Log struct {
-	l        log
-	Reserved int
+// Reporter returns a function that journals what has changed since its last call.
+func (s *State) Reporter(logger zerolog.Logger) func(now time.Time) {
+	r := newReporter(zerolog.Nop())
+	r.report(s.s, s.s.roster.Ticked)
+	r.logger = logger
+	return func(now time.Time) { r.report(s.s, now) }
 }
-
-func NewLog(most int, now time.Time) *Log {
-	return &Log{l: log{most: most, born: now, away: func() absences { return absences{nobody, nobody} }}}
-}
-
-func (l *Log) Add(w Write, now time.Time) { grown, _ := l.l.add(w, now); l.Reserved += grown }
-func (l *Log) Bytes() int                 { return l.l.bytes }
-
-func (l *Log) Resize(most int) { l.Reserved += l.l.resize(most) }
-
-// SetAway says when the first and the latest absence began.
-func (l *Log) SetAway(first, latest time.Time) {
-	l.l.away = func() absences { return absences{first.Sub(l.l.born), latest.Sub(l.l.born)} }
-}
-
-func (l *Log) Read(from, needed time.Time, bytes int) (writes []Write, lost uint64) {
-	part, _ := l.l.read(window{from, needed}, &room{bytes, bytes})
-	for _, w := range part.GetWrites() {
-		writes = append(writes, Write{string(w.Key), w.Version, w.Prefix})
-	}
-	return writes, part.GetLost()
-}
-
-// Drops returns which old values a member drops that has been away since a time.
-func (l *Log) Drops(since time.Time, bytes int) func(key string) bool {
-	part, _ := l.l.read(window{since, since}, &room{bytes, bytes})
-	var recorded filter
-	for _, w := range part.GetWrites() {
-		if sum := xxhash.Sum64(w.Key); w.Prefix {
-			recorded.hashes = append(recorded.hashes, prefixHash(sum))
-			recorded.addLength(uint32(len(w.Key)))
-		} else {
-			recorded.hashes = append(recorded.hashes, keyHash(sum))
-		}
-	}
-	slices.Sort(recorded.hashes)
-	keys := decodeFilter(part.GetFilter())
-	return func(key string) bool {
-		return recorded.has(key) || part.GetLost() != 0 && (keys == nil || keys.has(key))
-	}
-}
-
-const MaxClosed = maxClosed

@@ -30,25 +30,25 @@ func (c *cluster) reconnect() {
 	}
 }
 
-// heal has some members meet, and gives them time to fetch all logs.
+// heal has some members meet, and gives them time to fetch all journals.
 func (c *cluster) heal(members ...*member) {
 	c.reconnect()
 	c.show(members, members...)
 	c.run(6 * term)
 }
 
-// wantLog fails unless a member has got the log of another one from a time on.
-func (c *cluster) wantLog(m, of *member, from time.Time) {
+// wantJournal fails unless a member has got the journal of another one from a time on.
+func (c *cluster) wantJournal(m, of *member, from time.Time) {
 	c.t.Helper()
-	got, ok := m.logs[of.ID]
+	got, ok := m.journals[of.ID]
 	if !ok {
-		c.t.Errorf("%s has not got the log of %s", m.Name, of.Name)
+		c.t.Errorf("%s has not got the journal of %s", m.Name, of.Name)
 	} else if got.After(from) {
-		c.t.Errorf("the log of %s that %s has got begins %v too late", of.Name, m.Name, got.Sub(from))
+		c.t.Errorf("the journal of %s that %s has got begins %v too late", of.Name, m.Name, got.Sub(from))
 	}
 }
 
-// replaceByJoiner has a member join another one, which crashes once it has handed over its entries.
+// replaceByJoiner has a member join another one, which crashes once it has handed off its entries.
 func (c *cluster) replaceByJoiner(m *member) *member {
 	c.t.Helper()
 	c.run(time.Minute)
@@ -57,19 +57,19 @@ func (c *cluster) replaceByJoiner(m *member) *member {
 	return joiner
 }
 
-func TestAGapOutlivesTheMembersThatHaveHeldAnEntry(t *testing.T) {
+func TestGapOutlivesTheMembersThatHaveHeldAnEntry(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.split(all[:1], all[1:])
 	all[0].Wrote = true
 	last := c.replaceByJoiner(c.replaceByJoiner(all[1]))
 	c.heal(all[0], last)
-	c.wantLog(last, all[0], began)
-	if last.logs[all[0].ID].Before(began.Add(-5 * term)) {
+	c.wantJournal(last, all[0], began)
+	if last.journals[all[0].ID].Before(began.Add(-5 * term)) {
 		t.Error("it has fetched writes that its entries have not missed")
 	}
 }
 
-func TestMembersExchangeLogsThoughNeitherHasHeardOfTheOther(t *testing.T) {
+func TestGapMembersExchangeJournalsThoughNeitherHasHeardOfTheOther(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	c.split(all[:1], all[1:])
 	writer := c.replaceByJoiner(all[0])
@@ -77,11 +77,11 @@ func TestMembersExchangeLogsThoughNeitherHasHeardOfTheOther(t *testing.T) {
 	writer.Wrote = true
 	holder := c.replaceByJoiner(all[1])
 	c.heal(writer, holder)
-	c.wantLog(holder, writer, wroteAt)
+	c.wantJournal(holder, writer, wroteAt)
 }
 
 // The member's clock stands still, so it dates the partition too late.
-func TestAnInheritedGapBeginsWhenItsWriterHasNotedIt(t *testing.T) {
+func TestGapInheritedGapBeginsWhenItsWriterHasNotedIt(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.replace(all[1], all[0])
 	all[0].Wrote = true
@@ -90,10 +90,10 @@ func TestAnInheritedGapBeginsWhenItsWriterHasNotedIt(t *testing.T) {
 	c.split(all[:1], all[1:])
 	joiner := c.join(all[1])
 	c.heal(all[0], all[1], joiner)
-	c.wantLog(joiner, all[0], began)
+	c.wantJournal(joiner, all[0], began)
 }
 
-func TestEntriesDoNotMoveToAMemberThatHasALogWhichTheirHolderLacks(t *testing.T) {
+func TestGapEntriesDoNotMoveToAMemberThatHasAJournalWhichTheirHolderLacks(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	holder, receiver, writer := all[0], all[1], all[2]
 	c.split(all[:1], all[1:])
@@ -105,7 +105,7 @@ func TestEntriesDoNotMoveToAMemberThatHasALogWhichTheirHolderLacks(t *testing.T)
 	})
 	c.heal(holder, receiver, writer)
 	if !holder.MayGiveTo(receiver.ID) || !receiver.MayTakeFrom(holder.ID) {
-		t.Error("entries may not move, although all logs have come")
+		t.Error("entries may not move, although all journals have come")
 	}
 	c.messages = 0
 	if c.run(time.Minute); c.messages > 0 {
@@ -113,7 +113,7 @@ func TestEntriesDoNotMoveToAMemberThatHasALogWhichTheirHolderLacks(t *testing.T)
 	}
 }
 
-func TestAMemberThatHoldsEntriesInheritsAGapThatItHasToo(t *testing.T) {
+func TestGapMemberThatHoldsEntriesInheritsAGapThatItHasToo(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	first, second, writer := all[0], all[1], all[2]
 	began := c.split(all[:1], all[1:])
@@ -124,11 +124,11 @@ func TestAMemberThatHoldsEntriesInheritsAGapThatItHasToo(t *testing.T) {
 	c.until("entries may move", 6*term, func() bool { return first.MayGiveTo(second.ID) })
 	c.crash(first, second)
 	c.heal(second, writer)
-	c.wantLog(second, writer, began)
+	c.wantJournal(second, writer, began)
 }
 
 // The joiner has seeds on both sides, which have not met yet.
-func TestAJoinerFetchesALogAgainForTheGapsThatItInherits(t *testing.T) {
+func TestGapJoinerFetchesAJournalAgainForTheGapsThatItInherits(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.split(all[:1], all[1:])
 	c.run(time.Minute)
@@ -136,11 +136,11 @@ func TestAJoinerFetchesALogAgainForTheGapsThatItInherits(t *testing.T) {
 	c.show(c.members, joiner)
 	c.show([]*member{joiner}, all...)
 	c.until("it has joined", term, orders(joiner, 0))
-	c.wantLog(joiner, all[0], began)
-	c.wantLog(joiner, all[1], began)
+	c.wantJournal(joiner, all[0], began)
+	c.wantJournal(joiner, all[1], began)
 }
 
-func TestAnOrderlyJoinFetchesNoEarlierWrites(t *testing.T) {
+func TestGapOrderlyJoinFetchesNoEarlierWrites(t *testing.T) {
 	c, all := newLendingCluster(t, 5)
 	for _, m := range all {
 		m.Wrote = true
@@ -154,7 +154,7 @@ func TestAnOrderlyJoinFetchesNoEarlierWrites(t *testing.T) {
 		if !m.MayGiveTo(joiner.ID) || !joiner.MayGiveTo(m.ID) {
 			t.Errorf("entries may not move between %s and the joiner", m.Name)
 		}
-		if joiner.logs[m.ID].Before(began) || !m.logs[joiner.ID].IsZero() {
+		if joiner.journals[m.ID].Before(began) || !m.journals[joiner.ID].IsZero() {
 			t.Errorf("%s and the joiner have exchanged writes from before the join", m.Name)
 		}
 	}
@@ -163,7 +163,7 @@ func TestAnOrderlyJoinFetchesNoEarlierWrites(t *testing.T) {
 	}
 }
 
-func TestAnUnreachedMemberPushesWhatItHasWrittenAlone(t *testing.T) {
+func TestGapUnreachedMemberPushesWhatItHasWrittenAlone(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began, alone := c.now, c.start()
 	alone.Holds, alone.Wrote = true, true
@@ -174,7 +174,7 @@ func TestAnUnreachedMemberPushesWhatItHasWrittenAlone(t *testing.T) {
 		view.Others = append(view.Others, m.Member)
 		alone.SetView(view, c.now)
 		c.run(6 * term)
-		c.wantLog(m, alone, began)
+		c.wantJournal(m, alone, began)
 	}
 	alone.LookForStrays()() // it has handed its entries over
 	c.run(6 * term)
@@ -184,7 +184,7 @@ func TestAnUnreachedMemberPushesWhatItHasWrittenAlone(t *testing.T) {
 	}
 }
 
-func TestAnUnreachedMemberFetchesTheLogsBeforeItHandsOver(t *testing.T) {
+func TestGapUnreachedMemberFetchesTheJournalsBeforeItHandsOff(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	holder, receiver, writer := all[0], all[1], all[2]
 	holder.Holds = true
@@ -196,10 +196,10 @@ func TestAnUnreachedMemberFetchesTheLogsBeforeItHandsOver(t *testing.T) {
 
 	c.reconnect()
 	c.run(6 * term)
-	c.wantLog(holder, receiver, began.Add(term))
-	c.wantLog(holder, writer, began.Add(term))
+	c.wantJournal(holder, receiver, began.Add(term))
+	c.wantJournal(holder, writer, began.Add(term))
 	if !holder.MayGiveTo(receiver.ID) {
-		t.Error("entries may not move, although all logs have come")
+		t.Error("entries may not move, although all journals have come")
 	}
 }
 
@@ -220,7 +220,7 @@ func TestGapsAreBounded(t *testing.T) {
 	}
 }
 
-func TestAPartitionWithAJoinAndACrashIsNoPause(t *testing.T) {
+func TestGapPartitionWithAJoinAndACrashIsNoPause(t *testing.T) {
 	for _, joinerComesFirst := range []bool{true, false} {
 		c, all := newLendingCluster(t, 3)
 		c.split(all[:1], all[1:])
@@ -242,7 +242,7 @@ func TestAPartitionWithAJoinAndACrashIsNoPause(t *testing.T) {
 }
 
 // The other side is quicker to take over, because it has noticed the partition earlier.
-func TestAPartitionIsNoPauseForAMemberThatHasNotTakenOverYet(t *testing.T) {
+func TestGapPartitionIsNoPauseForAMemberThatHasNotTakenOverYet(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[0].deafTo[all[1].ID], all[1].deafTo[all[0].ID] = true, true
 	c.show(nil, all[1])
@@ -255,7 +255,7 @@ func TestAPartitionIsNoPauseForAMemberThatHasNotTakenOverYet(t *testing.T) {
 }
 
 // The holder's clock stood still, and the writer has not reached it since.
-func TestAJoinerInheritsAGapOfWhichOnlyTheWriterKnows(t *testing.T) {
+func TestGapJoinerInheritsAGapOfWhichOnlyTheWriterKnows(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	holder, writer := all[0], all[1]
 	began := c.replace(holder, writer)
@@ -264,7 +264,7 @@ func TestAJoinerInheritsAGapOfWhichOnlyTheWriterKnows(t *testing.T) {
 	joiner := c.start()
 	c.show(c.members, c.members...)
 	c.until("it has joined", term, orders(joiner, 0))
-	c.wantLog(joiner, writer, began)
+	c.wantJournal(joiner, writer, began)
 }
 
 // writeWhileClockStands stops the clock of a member for two minutes. Meanwhile, a process that has
@@ -279,20 +279,20 @@ func (c *cluster) writeWhileClockStands(m *member) (writer *member, wroteAt time
 	return writer, wroteAt
 }
 
-func TestAGapIncludesTheTimeInWhichTheClockStoodStill(t *testing.T) {
+func TestGapIncludesTheTimeInWhichTheClockStoodStill(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	c.crash(all[1], all[0])
 	writer, wroteAt := c.writeWhileClockStands(all[0])
 	c.heal(all[0], writer)
-	c.wantLog(all[0], writer, wroteAt)
+	c.wantJournal(all[0], writer, wroteAt)
 }
 
-func TestAnInheritedGapIncludesTheTimeInWhichTheClockStoodStill(t *testing.T) {
+func TestGapInheritedGapIncludesTheTimeInWhichTheClockStoodStill(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	c.crash(all[1], all[0])
 	writer, wroteAt := c.writeWhileClockStands(all[0])
 	holder := c.join(all[0])
 	c.crash(all[0], holder)
 	c.heal(holder, writer)
-	c.wantLog(holder, writer, wroteAt)
+	c.wantJournal(holder, writer, wroteAt)
 }

@@ -10,16 +10,17 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
 )
 
 // GroupConfig is what a Group needs of a cache group.
 type GroupConfig struct {
-	Name      string
-	LogBytes  int
-	Replicas  int
-	HasOrigin bool
-	Store     Store
-	Cache     *lru.Cache // the log counts towards its budget
+	Name         string
+	JournalBytes int
+	Replicas     int
+	HasOrigin    bool
+	Store        Store
+	Cache        *lru.Cache // the journal counts towards its budget
 
 	// OnMember is called if a member says that it has the group, before that member is confirmed.
 	OnMember func(name string)
@@ -37,23 +38,23 @@ type Store interface {
 	// IsEmpty reports whether the member holds nothing, and is loading nothing.
 	IsEmpty() bool
 
-	// Learn applies writes that may have missed the member. It logs those that are new to it.
+	// Learn applies writes that may have missed the member. It records those that are new to it.
 	Learn(ctx context.Context, writes []Write)
 
 	// Drop drops all values that a write with a version up to lost may have replaced. It keeps
 	// those with a version below kept, and those of keys for which written is false.
 	Drop(kept, lost uint64, written func(key string) bool)
 
-	// Refill has another member sent all entries that it should hold. It does not block.
+	// Refill sends another member all entries that it should hold. It does not block.
 	Refill(member string)
 }
 
 // Group is the tenure of a member in one cache group. Its methods may be called concurrently.
 type Group struct {
-	cfg  GroupConfig
-	node *Node
-	hash uint64 // of the name
-	log  log
+	cfg     GroupConfig
+	node    *Node
+	hash    uint64 // of the name
+	journal *journal.Journal
 
 	round   uint64       // that its keys wait for; 0 unless it orders writes; Node.mu guards it
 	running atomic.Int64 // writes that have begun, and not ended
@@ -67,14 +68,14 @@ type Group struct {
 // NewGroup returns a group that orders no write until Open is called.
 func (n *Node) NewGroup(cfg GroupConfig) *Group {
 	born := n.now()
-	away := func() absences {
+	away := func() journal.Absences {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		return n.state.absencesAfter(born, n.now())
+		return n.state.missed.Absences(born, n.now())
 	}
 	return &Group{
 		cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name),
-		log: log{most: cfg.LogBytes, born: born, away: away},
+		journal: journal.New(cfg.JournalBytes, born, away),
 	}
 }
 
@@ -83,13 +84,14 @@ func (g *Group) Open() {
 	g.node.groups.Store(g.hash, g)
 	g.node.update(func(s *state, now time.Time) {
 		g.round = s.addGroup(now)
-		s.canYield = s.canYield || g.cfg.Yield != nil
+		s.sides.canYield = s.sides.canYield || g.cfg.Yield != nil
 	})
-	g.node.change(func(*state, time.Time) { g.opened.Store(true) }) // only now does Node.settled count the round
+	// This is a second event, so that Node.settled includes the round before anybody sees opened.
+	g.node.change(func(*state, time.Time) { g.opened.Store(true) })
 }
 
 // Opened returns when the group was made.
-func (g *Group) Opened() time.Time { return g.log.born }
+func (g *Group) Opened() time.Time { return g.journal.Born() }
 
 // Resign refuses further writes, and waits for those of the group that run, or until ctx ends. The
 // next owners may begin as soon as the member says that it lacks the group.
@@ -99,19 +101,23 @@ func (g *Group) Resign(ctx context.Context) {
 	g.node.await(ctx, func(*state) bool { return g.running.Load() == 0 })
 }
 
-// Close gives up the log, which then counts as lost. The store gets no more logs of others, so it
-// must serve nothing any more.
+// Close gives up the journal, which then counts as lost. The store gets no more journals of others,
+// so it must serve nothing any more.
 func (g *Group) Close() {
-	if lost := g.log.close(); lost.highest != 0 {
-		g.lose(lost.highest, g.log.born.Add(lost.last))
+	if highest, last := g.journal.Close(); highest != 0 {
+		g.lose(highest, last)
 	}
-	g.node.groups.CompareAndDelete(g.hash, g) // last: an answer must find the loss in one of the two
+	g.node.groups.CompareAndDelete(g.hash, g) // last: an answer finds the loss in the group or in closed
 }
 
-// lose notes that the log of the closed group has lost writes.
+// lose notes that the journal of the closed group has lost writes.
 func (g *Group) lose(highest uint64, last time.Time) {
-	g.node.closed.add(g.hash, closedLog{g.cfg.Name, last, highest})
+	g.node.closed.Add(g.hash, g.cfg.Name, highest, last)
 }
+
+// ClosedJournals returns for each closed group how long ago its last write was recorded. The empty
+// name stands for groups whose names are forgotten.
+func (n *Node) ClosedJournals() map[string]time.Duration { return n.closed.Ages(n.now()) }
 
 // NoteView must be called with the group's first view, and after each change of its ring.
 func (g *Group) NoteView(v *peers.View) {
@@ -125,53 +131,52 @@ func (g *Group) wasStray(key string) bool {
 	return v == nil || !v.Holds(hashring.Hash(g.cfg.Name, key), g.cfg.Replicas)
 }
 
-// Log logs a write that the member has applied.
-func (g *Group) Log(w Write) { g.logAt(w, g.node.now()) }
+// Record adds a write that the member has applied to the journal.
+func (g *Group) Record(w Write) { g.recordAt(w, g.node.now()) }
 
-func (g *Group) logAt(w Write, now time.Time) {
-	grown, ok := g.log.add(w, now)
+func (g *Group) recordAt(w Write, now time.Time) {
+	grown, ok := g.journal.Add(w, now)
 	g.reserve(grown)
 	if !ok {
 		g.lose(w.Version, now)
 	}
 }
 
-// ResizeLog changes GroupConfig.LogBytes. The log forgets the oldest writes that do not fit.
-func (g *Group) ResizeLog(bytes int) { g.reserve(g.log.resize(bytes)) }
+// ResizeJournal changes GroupConfig.JournalBytes. The oldest writes that do not fit are forgotten.
+func (g *Group) ResizeJournal(bytes int) { g.reserve(g.journal.Resize(bytes)) }
 
-// reserve may evict entries, so it runs without the lock of the log.
+// reserve may evict entries, so it runs without the lock of the journal.
 func (g *Group) reserve(grown int) {
 	if grown != 0 {
 		g.cfg.Cache.Reserve(int64(grown))
 	}
 }
 
-// Recent calls each with the writes that were logged within a time, and how long ago that was. The
-// keys must not be changed. If the log has forgotten writes, it returns the age of the last one.
+// Recent calls each with the writes that were journaled within a time, and how long ago that was.
+// The keys must not be changed. If the journal has forgotten writes, it returns the age of the last
+// one.
 func (g *Group) Recent(within time.Duration, each func(key []byte, version uint64, prefix bool, ago time.Duration)) (lostAgo time.Duration, lost bool) {
 	now := g.node.now()
-	lostAt, lost := g.log.each(now.Add(-within), func(r record, at time.Time) { each(r.key(), r.version(), r.isPrefix(), now.Sub(at)) })
+	lostAt, lost := g.journal.Each(now.Add(-within), func(key []byte, version uint64, prefix bool, at time.Time) {
+		each(key, version, prefix, now.Sub(at))
+	})
 	return now.Sub(lostAt), lost
 }
 
 // Missed notes that a member was sent a write, and may not have got it.
 func (g *Group) Missed(id ID, w Write) {
 	now := g.node.now()
-	g.logAt(w, now) // again: the member may have got the log since the write began
-	g.node.update(func(s *state, _ time.Time) {
-		if m := s.members[id]; m != nil {
-			s.miss(m, now)
-		}
-	})
+	g.recordAt(w, now) // again: the member may have got the journal since the write began
+	g.node.update(func(s *state, _ time.Time) { s.missed.Misses.Note(id, now) })
 }
 
-// Spread applies writes that no other member has been sent, and has them all ask for the log.
+// Spread applies writes that no other member has been sent, and has them all ask for the journal.
 func (g *Group) Spread(ctx context.Context, writes []Write) {
 	began := g.node.now()
 	g.cfg.Store.Learn(ctx, writes)
 	g.node.update(func(s *state, _ time.Time) {
-		for _, m := range s.members {
-			s.miss(m, began)
+		for id := range s.roster.Peers {
+			s.missed.Misses.Note(id, began)
 		}
 	})
 }
@@ -185,7 +190,7 @@ func (g *Group) MayLend(serial, hash uint64) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.state.view.Serial == serial && g.round != 0 && n.state.mayOrder(g.round, hash)
+	return n.state.roster.View.Serial == serial && g.round != 0 && n.state.ownership.MayOrder(g.round, hash)
 }
 
 // IsSettled reports whether the member has taken over all its keys in the View with a serial.
@@ -202,11 +207,9 @@ func (g *Group) Unaware() (names []string) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	s := n.state
-	unasked := !g.opened.Load() || s.round < g.round
-	for _, m := range s.members {
-		if m.inView() && (unasked || s.confirmed < g.round && m.confirmation.lacks == agreement) {
-			names = append(names, m.Name)
+	for id, p := range n.state.roster.Peers {
+		if p.InView() && (!g.opened.Load() || n.state.ownership.MayBeUnaware(id, g.round)) {
+			names = append(names, p.Name)
 		}
 	}
 	return names
@@ -222,7 +225,9 @@ func (g *Group) AwaitTakeover(ctx context.Context, serial, hash uint64) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.Term())
 	defer cancel()
-	n.await(ctx, func(s *state) bool { return s.view.Serial >= serial && g.opened.Load() && s.mayLoad(g.round, hash) })
+	n.await(ctx, func(s *state) bool {
+		return s.roster.View.Serial >= serial && g.opened.Load() && s.mayLoad(g.round, hash)
+	})
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.state.loadUnconfirmed(g.round, hash, n.now())

@@ -3,7 +3,6 @@ package tenure
 import (
 	"context"
 	"math"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +16,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
 const (
@@ -40,17 +42,17 @@ type Config struct {
 	Slow    *slow.Watch              // Run advances its clock
 }
 
-// Node runs the state machine of a member. Call Init before any other method. The methods may be
+// Node runs the state machines of a member. Call Init before any other method. The methods may be
 // called concurrently.
 type Node struct {
 	cfg     Config
 	gossip  *membership.Cluster // read only by Run, and after a pause, which needs lastTick
-	started atomic.Uint64       // the version from which on the member got anything
+	started atomic.Uint64       // no entry has a lower version; 0 after a restore
 	groups  sync.Map            // the hash of the name to *Group
 	wake    chan struct{}       // holds an element if a question may be due
 	resumed chan struct{}       // see Resumed
 
-	closed closedLogs
+	closed journal.Closed
 
 	decoding chan struct{} // holds an element while a large answer is decoded and applied
 	noting   sync.Mutex    // held while groups are told of a member's replicas; taken before mu
@@ -58,7 +60,7 @@ type Node struct {
 	// These show the state to callers that must take no lock. They change while mu is held.
 	floor     atomic.Uint64 // values with a lower version are hidden
 	shown     standing.Phase
-	expects   atomic.Bool // see state.expectsLog; also true during a yield
+	expects   atomic.Bool // see missed.Machine.ExpectsJournal; also true during a yield
 	joined    task.Moment // when Joining last became false
 	audience  atomic.Pointer[Audience]
 	newcomers atomic.Pointer[Newcomers]
@@ -66,27 +68,31 @@ type Node struct {
 	settled   atomic.Uint64 // the serial of the view, if state.isSettled; else 0
 	admits    atomic.Uint64 // settled, but 0 during an event: see TryBegin
 	leftOut   atomic.Bool   // state.isLeftOut is true for some member
-	catchesUp atomic.Bool   // state.isCatchingUp is true for some member
-	term      atomic.Int64  // state.Term
+	catchesUp atomic.Bool   // missed.Gaps.IsCatchingUp is true for some member
+	term      atomic.Int64  // roster.Roster.Term
 	lastTick  atomic.Int64  // in ns since 1970; 0: pauses do not matter
 
 	mu          sync.Mutex // guards following
 	state       *state
 	changed     chan struct{} // closed when the state changes; nil if nobody waits for that
-	doubted     uint64        // the version at which the last doubt began
-	lastPhase   phase         // of the state that was last published
-	lastAbsence time.Time     // doubt.began of that state
-	dropping    int           // how many losses are being dropped
+	reporter    reporter
+	doubted     uint64       // the version at which the member last caught up; a doubt hides lower ones
+	lastState   missed.State // as last published
+	lastAbsence time.Time    // when the absence was noticed that was last published
+	dropping    int          // how many losses are being dropped
 
 	emptied map[uint64]uint64 // the hash of a closed group's name to the round that tells of that
 }
 
 // Init prepares a Node that knows no other member.
 func (n *Node) Init(cfg Config) {
-	n.cfg, n.wake, n.resumed = cfg, make(chan struct{}, 1), make(chan struct{}, 1)
+	n.cfg = cfg
+	n.wake = make(chan struct{}, 1)
+	n.resumed = make(chan struct{}, 1)
+	n.reporter = newReporter(cfg.Logger)
 	n.started.Store(cfg.Clock.Now())
 	n.decoding = make(chan struct{}, 1)
-	n.state = newState(cfg.Timing, n, n.now())
+	n.state = newState(cfg.Timing, localNode{n}, n.now())
 	n.term.Store(int64(cfg.Timing.Term))
 	n.audience.Store(new(Audience))
 	n.newcomers.Store(new(Newcomers))
@@ -126,24 +132,21 @@ func (n *Node) step(longest time.Duration) (due []question, wait time.Duration) 
 	n.change(func(s *state, now time.Time) {
 		s.tick(now)
 		var next time.Time
-		if n.gossip == nil && len(s.members) == 0 {
+		if n.gossip == nil && len(s.roster.Peers) == 0 {
 			longest = time.Hour // there is nothing to watch
 		}
-		if due, next = s.questions(now); next.IsZero() {
-			next = now.Add(longest)
+		due, next = s.questions(now)
+		if !next.IsZero() {
+			longest = min(longest, next.Sub(now))
 		}
-		wait = min(next.Sub(now), longest)
-		for _, m := range s.members {
-			if m.isFenced() {
-				wait = min(wait, m.fence.until.Sub(now))
-			}
-		}
+		wait = s.ownership.UntilFenceExpires(longest, now)
 	})
 	return due, wait
 }
 
 func (n *Node) now() time.Time { return n.clockAt(time.Now()) }
 
+// clockAt subtracts the time for which a simulation has suspended the clock of the member.
 func (n *Node) clockAt(t time.Time) time.Time {
 	if n.cfg.Machine.Stood != nil {
 		return t.Add(-n.cfg.Machine.Stood())
@@ -164,8 +167,8 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// change passes an event to the state machine. A pause comes first, so that no event from before it
-// ends the round after it.
+// change passes an event to the state machines, and publishes the result. It notes a pause first,
+// so that an answer from before the pause cannot end the round after it.
 func (n *Node) change(event func(s *state, now time.Time)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -177,22 +180,16 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 		n.cfg.Logger.Warn().Dur("for_ms", paused).Msg("the process was paused: checking for missed writes")
 	}
 	event(n.state, now)
-	n.expects.Store(n.state.expectsLog(now) || n.state.yields > 0)
-	n.audience.Store(n.state.audience(n.audience.Load(), now))
-	n.newcomers.Store(n.state.newcomers(n.newcomers.Load()))
-	n.leftOut.Store(n.state.any(n.state.isLeftOut))
-	catchesUp := n.state.any(n.state.isCatchingUp)
-	if n.catchesUp.Swap(catchesUp) && !catchesUp {
-		signal(n.resumed)
-	}
-	n.publishLocked()
+	n.reporter.report(n.state, now)
+	n.publishPeersLocked(now)
+	n.publishLocked(now)
 	if n.lastTick.Load() != 0 { // last: a goroutine that sees this time must see the new floor
 		n.lastTick.Store(now.UnixNano())
 	}
 }
 
-// pausedFor returns how long the process was paused before a time, or 0. It uses the time of day,
-// because the monotonic clock stands still while a machine sleeps.
+// pausedFor returns how long the process was paused before a time, or 0. It uses the wall clock,
+// because the monotonic clock stops while a machine sleeps.
 func (n *Node) pausedFor(now time.Time) time.Duration {
 	last := n.lastTick.Load()
 	if jumped := time.Duration(now.UnixNano() - last); last != 0 && jumped > n.cfg.Timing.Pause {
@@ -210,35 +207,29 @@ func (n *Node) CheckPause(now time.Time) {
 	}
 }
 
-// publishLocked shows the state to other goroutines, and begins to drop what is lost.
-func (n *Node) publishLocked() {
-	s, d := n.state, &n.state.doubt
-	// What a member stores while it doubts is newer than its absence, so a loss spares it.
-	caughtUp := n.lastPhase.isBehind() && !s.phase.isBehind()
-	if caughtUp || (d.loss != noLoss && n.lastPhase != doubting) {
-		n.doubted = n.cfg.Clock.Now()
+// publishPeersLocked shows other goroutines to whom writes and entries may go.
+func (n *Node) publishPeersLocked(now time.Time) {
+	s := n.state
+	n.expects.Store(s.missed.ExpectsJournal(now) || s.sides.yielding > 0)
+	n.audience.Store(s.audience(n.audience.Load(), now))
+	n.newcomers.Store(s.strays.Newcomers(n.newcomers.Load()))
+	n.leftOut.Store(roster.Any(s.roster.Peers, s.isLeftOut))
+	catchesUp := roster.Any(s.roster.Peers, func(p *roster.Peer) bool { return s.missed.Gaps.IsCatchingUp(p.ID) })
+	if n.catchesUp.Swap(catchesUp) && !catchesUp {
+		signal(n.resumed)
 	}
-	if !d.began.Equal(n.lastAbsence) {
-		n.lastAbsence = d.began
-		for g := range n.allGroups {
-			g.beforeAbsence.Store(g.view.Load())
-		}
-	}
-	n.lastPhase = s.phase
-	awaitsLogs := s.phase.isBehind() || s.awaitsLargerSide(n.now())
-	if lost, upTo := d.loss, n.doubted; lost != noLoss {
-		if d.spared != 0 {
-			upTo = min(upTo, d.spared)
-		}
-		d.loss, d.spared = noLoss, 0
-		n.dropping++
-		n.cfg.Tasks.Go(func() { n.drop(lost, upTo) })
-	}
+}
+
+// publishLocked shows other goroutines which entries are hidden, and which writes may begin.
+func (n *Node) publishLocked(now time.Time) {
+	s, present := n.state, n.state.missed.State()
+	n.applyLossLocked()
+	awaitsJournals := present.IsBehind() || s.missed.AwaitsLargerSide(now)
 	floor := uint64(0)
 	switch {
-	case awaitsLogs || s.view.Unreached:
+	case awaitsJournals || s.roster.View.Unreached:
 		floor = hidesAll
-	case s.phase == doubting || n.dropping > 0:
+	case present == missed.Doubting || n.dropping > 0:
 		floor = n.doubted
 	}
 	was := n.floor.Load()
@@ -249,12 +240,12 @@ func (n *Node) publishLocked() {
 	if floor > was {
 		n.cfg.Recheck.Announce()
 	}
-	n.shown.Behind.Store(awaitsLogs)
-	n.term.Store(int64(s.Term))
-	if n.shown.Joining.Load() && !s.phase.isJoining() {
+	n.shown.Behind.Store(awaitsJournals)
+	n.term.Store(int64(s.roster.Term))
+	if n.shown.Joining.Load() && !present.IsJoining() {
 		n.joined.Note()
 	}
-	n.shown.Joining.Store(s.phase.isJoining())
+	n.shown.Joining.Store(present.IsJoining())
 	n.publishSettledLocked()
 	if floor < was {
 		signal(n.resumed)
@@ -265,7 +256,7 @@ func (n *Node) publishLocked() {
 func (n *Node) publishSettledLocked() {
 	serial := uint64(0)
 	if n.state.isSettled() {
-		serial = n.state.view.Serial
+		serial = n.state.roster.View.Serial
 	}
 	if n.settled.Swap(serial) == 0 && serial != 0 {
 		n.settledAt.Note()
@@ -304,15 +295,43 @@ func (n *Node) await(ctx context.Context, done func(*state) bool) bool {
 	}
 }
 
-// drop drops the values up to a version, because a log is missing.
-func (n *Node) drop(lost loss, upTo uint64) {
-	n.cfg.Logger.Warn().Msg("the journal of another member is missing: dropping the values that it may have replaced")
+// applyLossLocked notes which entries are older than an absence, and begins to drop them if a
+// journal is lost. What the member stores while it doubts is newer, so a loss spares it.
+func (n *Node) applyLossLocked() {
+	m := n.state.missed
+	loss := m.Loss()
+	caughtUp := n.lastState.IsBehind() && !m.State().IsBehind()
+	if caughtUp || (loss.Values != 0 && n.lastState != missed.Doubting) {
+		n.doubted = n.cfg.Clock.Now()
+	}
+	n.lastState = m.State()
+	if _, noticed := m.Absence(); !noticed.Equal(n.lastAbsence) {
+		n.lastAbsence = noticed
+		for g := range n.allGroups {
+			g.beforeAbsence.Store(g.view.Load())
+		}
+	}
+	if loss.Values == 0 {
+		return
+	}
+	if loss.UpTo == 0 || loss.UpTo > n.doubted {
+		loss.UpTo = n.doubted
+	}
+	m.ClearLoss()
+	n.dropping++
+	n.cfg.Tasks.Go(func() { n.drop(loss) })
+}
+
+// drop drops the entries of a loss.
+func (n *Node) drop(loss missed.Loss) {
+	addNames(n.cfg.Logger.Warn(), "missing_journals", loss.Missing).Stringer("drops", loss.Values).
+		Msg("the journal of another member is missing: dropping the values that it may have replaced")
 	for g := range n.allGroups {
 		switch {
-		case lost == loseStrays:
-			g.cfg.Store.Drop(0, upTo, g.wasStray)
-		case lost == loseAll || g.cfg.HasOrigin:
-			g.cfg.Store.Drop(0, upTo, anyKey)
+		case loss.Values == missed.Strays:
+			g.cfg.Store.Drop(0, loss.UpTo, g.wasStray)
+		case loss.Values == missed.All || g.cfg.HasOrigin:
+			g.cfg.Store.Drop(0, loss.UpTo, anyKey)
 		}
 	}
 	n.update(func(*state, time.Time) { n.dropping-- })
@@ -331,22 +350,42 @@ func (n *Node) group(hash uint64) (*Group, bool) {
 // SetView must be called after each change of the cluster, once writes go to the members of v.
 func (n *Node) SetView(v View) {
 	n.update(func(s *state, now time.Time) {
-		s.setView(v, now)
-		n.beginYieldLocked(now)
+		if s.setView(v, now) && s.sides.canYield && s.local.HoldsValues() {
+			n.beginYieldLocked(now)
+		}
 	})
+}
+
+// beginYieldLocked has the groups drop what they have loaded apart: see sides.go.
+func (n *Node) beginYieldLocked(now time.Time) {
+	var parted uint64
+	if at := n.state.sides.meeting.parted; !at.IsZero() {
+		parted = n.cfg.Clock.Now() - uint64(now.Sub(at))
+	}
+	started := n.cfg.Tasks.Go(func() {
+		for g := range n.allGroups {
+			if g.cfg.Yield != nil {
+				g.cfg.Yield(parted)
+			}
+		}
+		n.update(func(s *state, _ time.Time) { s.sides.yielding-- })
+	})
+	if started {
+		n.state.sides.yielding++
+	}
 }
 
 // Trusts reports whether the member may serve a value with a version.
 func (n *Node) Trusts(version uint64) bool { return version >= n.floor.Load() }
 
-// Resumed holds an element once the member may serve what it has hidden, or hand over what it has
+// Resumed holds an element once the member may serve what it has hidden, or hand off what it has
 // held back. It is for one receiver.
 func (n *Node) Resumed() <-chan struct{} { return n.resumed }
 
 // Phase returns what IsBehind and IsJoining read, for the packages below this one.
 func (n *Node) Phase() *standing.Phase { return &n.shown }
 
-// IsBehind reports whether the member hides all that it holds, until others have sent their logs.
+// IsBehind reports whether the member hides all its entries until journals have come.
 func (n *Node) IsBehind() bool { return n.shown.Behind.Load() }
 
 // IsJoining reports whether other members may not know this one yet.
@@ -362,7 +401,7 @@ func (n *Node) Joined() time.Time { return n.joined.Time() }
 func (n *Node) WasJustPaused() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.now().Sub(n.state.doubt.wokeAt) < n.Term()
+	return n.now().Sub(n.state.missed.ReturnedAt()) < n.Term()
 }
 
 // Term returns the longest Timing.Term among the members.
@@ -382,31 +421,22 @@ func (n *Node) TookOver(now time.Time) time.Time {
 func (n *Node) MayBeRunning() map[uint64]bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	ids := make(map[uint64]bool)
-	for id, m := range n.state.members {
-		if !m.inView() && !m.forgotten && m.awaitsLogs(n.now()) {
-			ids[uint64(id)] = true
-		}
-	}
-	return ids
+	return n.state.missed.Misses.MayBeRunning(n.now())
 }
 
-// HasHadLog reports whether the writes that a member has taken before it met this one have come, or
-// whether it has said that this one has missed none.
-func (n *Node) HasHadLog(id ID) bool {
+// HasHadJournal reports whether the writes that a member has taken before it met this one have
+// come, or whether it has said that this one has missed none.
+func (n *Node) HasHadJournal(id ID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	m := n.state.members[id]
-	return m != nil && m.hadLog
+	return n.state.missed.HasHadJournal(id)
 }
 
 // Forget makes MayBeRunning leave out the absent members of a name.
 func (n *Node) Forget(name string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, m := range n.state.members {
-		m.forgotten = m.forgotten || m.Name == name && !m.inView()
-	}
+	n.state.missed.Misses.GiveUp(name)
 }
 
 // IsLeftOut reports whether this member has gone on without another one, which has not confirmed
@@ -417,65 +447,24 @@ func (n *Node) IsLeftOut(id ID) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.state.isLeftOut(n.state.members[id])
+	return n.state.isLeftOut(n.state.roster.Peers[id])
 }
 
-// AwaitLogs waits until IsBehind and IsJoining are false. It returns false if ctx ends first.
-func (n *Node) AwaitLogs(ctx context.Context) bool { return n.await(ctx, n.hasLogs) }
+// AwaitJournals waits until IsBehind and IsJoining are false. It returns false if ctx ends first.
+func (n *Node) AwaitJournals(ctx context.Context) bool { return n.await(ctx, n.hasJournals) }
 
-func (n *Node) hasLogs(s *state) bool { return !n.shown.Behind.Load() && !s.phase.isJoining() }
+func (n *Node) hasJournals(s *state) bool {
+	return !n.shown.Behind.Load() && !s.missed.State().IsJoining()
+}
 
-// Leave waits for a term at most until the others have got what they need of the log. Call it once
-// the member is off its own ring. It reports whether the log is lost for members that are away.
-func (n *Node) Leave(ctx context.Context) (losesLog bool) {
+// Leave waits for a term at most until the others have got what they need of the journal. Call it
+// once the member is off its own ring. It reports whether the journal is lost for members that are
+// away.
+func (n *Node) Leave(ctx context.Context) (losesJournal bool) {
 	ctx, cancel := context.WithTimeout(ctx, n.Term())
 	defer cancel()
-	n.await(ctx, func(s *state) bool { return s.hasPassedOn(n.now()) })
+	n.await(ctx, func(s *state) bool { return s.missed.HasPassedOn(n.now()) })
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.state.losesLog(n.now())
-}
-
-// These methods implement local.
-
-func (n *Node) holdsValues() bool {
-	return n.anyGroup(func(g *Group) bool { return !g.cfg.Store.IsEmpty() })
-}
-
-func (n *Node) hasWritten() bool {
-	return n.anyGroup(func(g *Group) bool { return !g.log.isEmpty() }) || !n.closed.isEmpty()
-}
-
-func (n *Node) hasReplicas() bool {
-	return n.anyGroup(func(g *Group) bool { return g.cfg.Replicas > 1 })
-}
-
-// lacking also looks at the last view that each group has noted, because a member may have made the
-// group since, and AnnounceStrays may be yet to come.
-func (n *Node) lacking() (names []string) {
-	for g := range n.allGroups {
-		if noted := g.view.Load(); noted != nil {
-			names = slices.AppendSeq(names, noted.Lacking)
-			names = slices.AppendSeq(names, g.cfg.Members.View().Lacking)
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
-}
-
-func (n *Node) version() uint64 { return n.cfg.Clock.Now() }
-
-func (n *Node) isDropping() bool { return n.dropping > 0 }
-
-func (n *Node) lags() bool { return n.gossip != nil && n.gossip.Lags() }
-
-func (n *Node) suspected() time.Time { return n.clockAt(n.gossip.Suspected()) }
-
-func (n *Node) anyGroup(is func(*Group) bool) bool {
-	for g := range n.allGroups {
-		if is(g) {
-			return true
-		}
-	}
-	return false
+	return n.state.missed.LosesJournal(n.now())
 }

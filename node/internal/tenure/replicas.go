@@ -19,14 +19,16 @@ import (
 func (n *Node) tellGroups(q *pb.Message) {
 	q.GroupsAt = n.cfg.Clock.Now()
 	for g := range n.allGroups {
-		q.Groups, q.Replicas = append(q.Groups, g.hash), append(q.Replicas, byte(g.cfg.Replicas))
+		q.Groups = append(q.Groups, g.hash)
+		q.Replicas = append(q.Replicas, byte(g.cfg.Replicas))
 	}
 	q.Emptied = n.emptiedGroups(q)
 }
 
 // tellReplicas adds this member's replicas in the groups of a question to the answer.
 func (n *Node) tellReplicas(a *pb.Message, groups []uint64) {
-	a.GroupsAt, a.Replicas = n.cfg.Clock.Now(), make([]byte, len(groups))
+	a.GroupsAt = n.cfg.Clock.Now()
+	a.Replicas = make([]byte, len(groups))
 	for i, hash := range groups {
 		if g, ok := n.group(hash); ok {
 			a.Replicas[i] = byte(g.cfg.Replicas)
@@ -38,7 +40,7 @@ func (n *Node) tellReplicas(a *pb.Message, groups []uint64) {
 func (n *Node) noteGroups(q *pb.Message) {
 	var name string
 	n.mu.Lock()
-	if m := n.state.members[ID(q.From)]; m != nil {
+	if m := n.state.roster.Peers[ID(q.From)]; m != nil {
 		name = m.Name
 	}
 	n.mu.Unlock()
@@ -87,7 +89,7 @@ func (g *Group) TellClosed() {
 func (n *Node) emptiedGroups(q *pb.Message) []uint64 {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	maps.DeleteFunc(n.emptied, func(_, round uint64) bool { return n.state.confirmed >= round })
+	maps.DeleteFunc(n.emptied, func(_, round uint64) bool { return n.state.ownership.HasEnded(round) })
 	if q.Round == 0 {
 		return nil
 	}

@@ -3,63 +3,39 @@ package tenure
 import (
 	"context"
 	"errors"
-	"slices"
-	"sync/atomic"
+	"iter"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/slow"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/ownership"
 )
-
-// cohort counts the running writes that began between two questions. A question begins a new
-// cohort, so that it waits only for earlier writes.
-type cohort struct {
-	number uint64
-	writes atomic.Int64
-}
-
-// cohorts has the writes that a member has begun and not ended. Its methods need Node.mu.
-type cohorts struct {
-	current atomic.Pointer[cohort]
-	earlier []*cohort // includes all that still have writes
-}
-
-// next begins a cohort, and returns its number.
-func (r *cohorts) next() uint64 {
-	last := r.current.Load()
-	r.current.Store(&cohort{number: last.number + 1}) // before the count is read: see TryBegin
-	r.earlier = slices.DeleteFunc(append(r.earlier, last), func(e *cohort) bool { return e.writes.Load() == 0 })
-	return last.number + 1
-}
-
-// hasBefore reports whether a write from before the cohort with a number is running.
-func (r *cohorts) hasBefore(number uint64) bool {
-	has := func(e *cohort) bool { return e.number < number && e.writes.Load() > 0 }
-	return has(r.current.Load()) || slices.ContainsFunc(r.earlier, has)
-}
 
 // Running is a write that has begun. No other member is confirmed for its keys until it ends.
 type Running struct {
 	node   *Node
-	cohort *cohort
+	cohort *ownership.Cohort
 	group  *Group // nil if Resign does not wait for it
 }
 
 func (n *Node) count(g *Group) Running {
-	r := Running{n, n.state.running.current.Load(), g}
-	r.cohort.writes.Add(1)
+	r := Running{n, n.state.ownership.Writes.Current(), g}
+	r.cohort.Running.Add(1)
 	if g != nil {
 		g.running.Add(1)
 	}
 	return r
 }
 
-func (r Running) isOfCurrentCohort() bool { return r.node.state.running.current.Load() == r.cohort }
+func (r Running) isOfCurrentCohort() bool { return r.node.state.ownership.Writes.Current() == r.cohort }
 
 // End ends the write. Call it once. For the zero value, it does nothing.
 func (r Running) End() {
 	if r.node == nil {
 		return
 	}
-	awaited := r.cohort.writes.Add(-1) == 0 && !r.isOfCurrentCohort()
-	if g := r.group; g != nil && g.running.Add(-1) == 0 && g.resigned.Load() || awaited {
+	endsCohort := r.cohort.Running.Add(-1) == 0 && !r.isOfCurrentCohort()
+	endsGroup := r.group != nil && r.group.running.Add(-1) == 0 && r.group.resigned.Load()
+	if endsCohort || endsGroup { // somebody may wait for that
 		r.node.mu.Lock()
 		defer r.node.mu.Unlock()
 		r.node.broadcastLocked()
@@ -102,16 +78,40 @@ func (g *Group) Begin(ctx context.Context, serial, hash uint64) (Running, error)
 	err := ErrUnconfirmed
 	g.node.awaitForWrite(ctx, func(s *state) bool {
 		switch {
-		case s.view.Serial != serial || g.round == 0:
+		case s.roster.View.Serial != serial || g.round == 0:
 			err = ErrChanged
-		case s.mayOrder(g.round, hash):
-			r, err = g.node.count(g), nil
+		case s.ownership.MayOrder(g.round, hash):
+			r = g.node.count(g)
+			err = nil
 		default:
 			return false
 		}
 		return true
-	}, func(s *state, m *member) bool { return s.delaysOrder(m, g.round, hash) })
+	}, func() iter.Seq[ownership.Delay] { return g.node.state.ownership.DelaysOf(g.round, hash) })
 	return r, err
+}
+
+var slowReasons = [...]slow.Reason{
+	ownership.AwaitingAgreement: slow.Unconfirmed,
+	ownership.AwaitingWrites:    slow.StillWriting,
+	ownership.AwaitingLeases:    slow.Lender,
+}
+
+// awaitForWrite is await for a write. It tells package slow of the peers that keep it waiting.
+func (n *Node) awaitForWrite(ctx context.Context, done func(*state) bool, delays func() iter.Seq[ownership.Delay]) bool {
+	wait := n.cfg.Slow.Begin()
+	defer wait.End()
+	return n.await(ctx, func(s *state) bool {
+		if done(s) {
+			return true
+		}
+		if wait.Lap() {
+			for d := range delays() {
+				wait.Blame(d.Peer.Label(), slowReasons[d.Wait])
+			}
+		}
+		return false
+	})
 }
 
 // Begin counts something as a running write that needs no confirmation.
@@ -124,11 +124,11 @@ func (n *Node) Begin() Running {
 // AwaitRunning waits until the writes have ended that run now. It returns false if ctx ends first.
 func (n *Node) AwaitRunning(ctx context.Context) bool {
 	n.mu.Lock()
-	cohort := n.state.running.next()
+	cohort := n.state.ownership.Writes.Next()
 	n.mu.Unlock()
 	return n.awaitCohort(ctx, cohort)
 }
 
 func (n *Node) awaitCohort(ctx context.Context, cohort uint64) bool {
-	return n.await(ctx, func(s *state) bool { return !s.running.hasBefore(cohort) })
+	return n.await(ctx, func(s *state) bool { return !s.ownership.Writes.HasBefore(cohort) })
 }

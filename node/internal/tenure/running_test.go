@@ -42,7 +42,7 @@ func (s emptyStore) IsEmpty() bool {
 	return true
 }
 
-func TestASettledMemberBeginsAWriteWithoutALockOrAnAllocation(t *testing.T) {
+func TestOwnershipSettledMemberBeginsAWriteWithoutALockOrAnAllocation(t *testing.T) {
 	n, g := settledGroup(t, emptyStore{})
 	defer n.Lock()()
 	allocs := testing.AllocsPerRun(100, func() {
@@ -57,7 +57,7 @@ func TestASettledMemberBeginsAWriteWithoutALockOrAnAllocation(t *testing.T) {
 }
 
 // With one processor, the writer is preempted at any instruction, and the whole wait runs there.
-func TestNoWaitOverlooksARunningWrite(t *testing.T) {
+func TestOwnershipNoWaitOverlooksARunningWrite(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	question, _ := proto.Marshal(&pb.Message{From: 2, Round: 1, HasKeys: true, HasReceiver: true})
 	waits := map[string]func(context.Context, *tenure.Node, *tenure.Group) bool{
@@ -107,7 +107,7 @@ func writeUntil(t *testing.T, g *tenure.Group, over *atomic.Bool) {
 }
 
 // A new view finds no running write, and so no strays. A write must not begin just after that.
-func TestNoWriteBeginsWhileTheViewChanges(t *testing.T) {
+func TestOwnershipNoWriteBeginsWhileTheViewChanges(t *testing.T) {
 	var asked func()
 	n, g := settledGroup(t, emptyStore{asked: &asked})
 	began := true

@@ -1,157 +1,128 @@
 package tenure
 
 import (
-	"hash/maphash"
-	"math/rand/v2"
 	"time"
 
-	"golang.org/x/time/rate"
-
-	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/ownership"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/strays"
 )
 
-// Timing has the times that depend on the profile of gossip.
-type Timing struct {
-	Pause time.Duration // gossip may take a member for dead that is silent for longer
-	Term  time.Duration // the unit of all waits; at least Pause
-}
-
-// LeaseOf returns for how long others may serve the copies of a member with a term after its last
-// word. It is short because writes wait for that long after the member has crashed.
-func LeaseOf(term time.Duration) time.Duration { return term / 2 }
-
-// state is the state machine of one member. Its methods take the time as an argument.
+// state connects the state machines of one member. Its methods take the time as an argument.
 type state struct {
-	Timing  // its Term is the longest one among the members: see chooseTerm
-	ownTerm time.Duration
-	view    View
-	viewSum uint64
-	members map[ID]*member
-	number  uint64    // the last one that was used for a question or a miss
-	ticked  time.Time // when tick was last called
-	local   local
+	roster    *roster.Roster
+	ownership *ownership.Machine
+	missed    *missed.Machine
+	strays    *strays.Tracker
+	sides     sides
+	local     local
 
-	round     uint64 // the last round that has begun
-	confirmed uint64 // the last round that has ended
-	needed    uint64 // no write is ordered until this round has ended
-	again     bool   // another round must follow
-
-	phase      phase
-	met        bool      // there was another member in the view
-	wasAlone   bool      // the others have never sent this member their writes
-	started    time.Time // its log has no earlier write
-	began      time.Time // it has stored nothing before
-	beganEmpty bool      // it held nothing when it met the first other member
-
-	gaps       map[ID]gap // has all members in the view
-	holdsSince time.Time  // no entry is from before, whichever members have held it
-
-	lentAt       time.Time // when View.Lends was last true
-	straysMarked uint64    // grows whenever a running sweep may overlook a stray
-	misplaced    bool      // it may have entries of keys that it holds on no former ring
-	lacking      []string  // see local
-
-	left map[ID]time.Time // when it has learned that a process has left in order
-	seed maphash.Seed     // for Audience.sum
-
-	parted     time.Time // when the first member of the last partition was cut off
-	meeting    meeting
-	hasMetSide bool // another member has been in its view
-	canYield   bool // it has had a group with a GroupConfig.Yield
-	mustYield  bool // by the last change of the view
-	yields     int  // that are under way
-
-	doubt   doubt
-	asking  int            // questions without an answer
-	budget  *rate.Limiter  // of questions
-	claims  *hashring.Ring // see isContested; nil: it must be built
-	running cohorts
+	leftOut []leftOut // since the last report
 }
 
-// local tells the state machine about the stores and the gossip of its member.
+// local is what the state machines ask of the stores and the gossip of their member.
 type local interface {
-	holdsValues() bool // or is loading some
-	hasWritten() bool
-	hasReplicas() bool    // in any group
-	lacking() []string    // the sorted names of the members that lack a group
-	version() uint64      // of the moment
-	isDropping() bool     // a loss
-	lags() bool           // its timers or the answers of others are very late
-	suspected() time.Time // when gossip last told that another member suspects this one
-}
-
-// member is what is known of another member.
-type member struct {
-	Member // nothing but the ID if it is known only from an answer
-
-	presence
-	arrived time.Time // when it came into the view
-	absent  time.Time // when it left the view, or was last heard outside it
-	ended   time.Time // as another member has told it, or zero: see dateEnd
-	parted  time.Time // state.parted when it was cut off; zero once it is back
-	leftOut bool      // this member has gone on without its confirmation
-
-	forgotten    bool // an operator has said that it is gone, and it has not come back since
-	ofLargerSide bool // it has left the view together with most members, and has not come back since
-
-	saidReplaced bool // in its last message
-
-	hadAnswered bool // ever
-	wasCutOff   bool // when it last left the view, it did so without a word
-	isInherited bool // this member has inherited its gaps since it came into the view
-	refuses     bool // it has said that it takes no entries of this member yet
-
-	confirmation confirmation
-	missed       missed
-	lastMissed   period // the last misses that it has acknowledged
-	retry        retry
-	strays       strays
-	probation    probation
-	fence        fence
-
-	groupsAt uint64 // the pb.Message.GroupsAt with which it has last told its replicas
-
-	seen        uint64 // the last missed.number of its own with which it has sent its log
-	highestSeen uint64 // of all values of seen
-	hasLog      bool   // it has said that it has a newer log for this member
-	hadLog      bool   // see Node.HasHadLog
-
-	passedOn   bool // it has asked since this member began to leave: see windowToPassOn
-	logPassed  bool // it has left, and this member has its log
-	logFetched bool // it has left, and another member has sent what this one needs of its log
-
-	barrier struct{ round, cohort uint64 } // for its last question: see cohort
-}
-
-// fence is the wait for the end of the leases that a member has granted before it crashed. The zero
-// value is no wait.
-type fence struct {
-	until   time.Time
-	inRound bool // the round waits, and not only the member's keys
+	missed.Local
+	strays.Local
+	Lags() bool // its timers or the answers of others are very late
 }
 
 func newState(timing Timing, l local, now time.Time) *state {
-	s := &state{
-		Timing: timing, ownTerm: timing.Term, local: l, members: make(map[ID]*member), ticked: now,
-		wasAlone: true, started: now, began: now, gaps: make(map[ID]gap), holdsSince: now,
-		left: make(map[ID]time.Time), seed: maphash.MakeSeed(),
-		number: rand.Uint64N(1 << 62), // on a static list, the next process has the same ID
-		budget: rate.NewLimiter(questionsPerSecond, spareQuestions),
-	}
-	s.running.current.Store(new(cohort))
+	r := roster.New(timing, now)
+	s := &state{roster: r, ownership: ownership.New(r), strays: strays.New(r, l), local: l}
+	s.missed = missed.New(r, l, s.strays.HasStraysOf, now)
+	s.sides = sides{r: r, cutOff: make(map[ID]time.Time)}
 	return s
 }
 
-// chooseTerm takes the longest term of the members that may still act. A member with a longer term
-// than this one grants longer leases, and overlooks longer pauses of its process. So it must not
-// be left out any sooner than it would leave out others.
-func (s *state) chooseTerm() {
-	s.Term = s.ownTerm
-	for _, m := range s.members {
-		if m.inView() || m.confirmation.isAwaited() {
-			s.Term = max(s.Term, m.Term)
+// advance makes the transitions that are due. It ends each event.
+//
+// The round after a join or an absence also fetches the journals. It ends only once this member has
+// caught up, so that it orders no write before.
+func (s *state) advance(now time.Time) {
+	for {
+		s.ownership.BeginNextRound(now)
+		if !s.missed.Advance(s.ownership.AllAgree(), now) || !s.ownership.EndRound() {
+			return
 		}
 	}
 }
 
-func (s *state) nextNumber() uint64 { s.number++; return s.number }
+// paused notes that the process did not run from a time until now.
+func (s *state) paused(from, now time.Time) {
+	isLong := s.missed.Paused(from, now)
+	s.roster.Ticked = now
+	s.ownership.Paused()
+	s.ownership.TakeOverAll("the process was paused", now)
+	// Peers that were left out may have come back during the pause, and have left out this member
+	// in turn. Most of them are dead, so a full wait would mostly be in vain.
+	for id, p := range s.roster.Peers {
+		if isLong && p.Ask != nil && s.missed.Misses.MayReturn(id, now) {
+			s.ownership.AwaitBriefly(id, now)
+		}
+	}
+	s.advance(now)
+}
+
+// tick lets time pass. Call it at least every quarter of a term.
+func (s *state) tick(now time.Time) {
+	ran := min(max(now.Sub(s.roster.Ticked), 0), s.roster.OwnTerm/4)
+	s.roster.Ticked = now
+	silent, objecting := s.ownership.Tick(ran, now)
+	for _, p := range silent {
+		s.giveUpOn(p, "it did not answer", now)
+	}
+	for _, p := range objecting {
+		s.giveUpOn(p, "it answered, but did not confirm", now)
+	}
+	for _, p := range s.roster.Expire(s.ownership.IsAwaited, s.missed.MustRememberGone(now), now) {
+		s.forget(p.ID)
+	}
+	s.missed.Gaps.Expire(now)
+	s.strays.Tick(now)
+	s.advance(now)
+}
+
+// addGroup returns the round that the keys of a new group wait for.
+func (s *state) addGroup(now time.Time) (round uint64) {
+	round = s.ownership.AddGroup()
+	s.advance(now)
+	return round
+}
+
+// leaveOut goes on without the confirmation of a peer, which misses writes from a time on.
+func (s *state) leaveOut(p *roster.Peer, since time.Time) {
+	s.ownership.LeaveOut(p.ID)
+	s.missed.LeftOut(p.ID, since)
+}
+
+// giveUpOn is leaveOut after a fault. It has that logged, unless the peer was left out before.
+func (s *state) giveUpOn(p *roster.Peer, why string, now time.Time) {
+	if !p.LeftOut {
+		s.leftOut = append(s.leftOut, leftOut{member: p.Label(), why: why})
+	}
+	s.leaveOut(p, now)
+}
+
+// isLeftOut is Node.IsLeftOut. Nobody can fetch the journal of a member that is unreached.
+func (s *state) isLeftOut(p *roster.Peer) bool {
+	return p != nil && (p.LeftOut || (s.missed.Misses.IsReplaced(p.ID) && !s.roster.View.Unreached))
+}
+
+// isSettled reports whether this member may order the writes of all its keys.
+func (s *state) isSettled() bool {
+	present, _ := s.ownership.State()
+	return present == ownership.Settled
+}
+
+// audience returns the present Audience, which may be the last one.
+func (s *state) audience(last *Audience, now time.Time) *Audience {
+	return s.strays.Audience(last, func(p *roster.Peer) strays.Standing {
+		if !p.InView() {
+			return strays.Standing{MayReturn: s.missed.Misses.MayReturn(p.ID, now)}
+		}
+		awaited, objects := s.ownership.DelaysAll(p.ID)
+		return strays.Standing{Awaited: awaited, Objects: objects}
+	})
+}

@@ -36,13 +36,13 @@ type member struct {
 	tenure.Member
 	zone string
 
-	view    []*member
-	stopped bool                    // it runs nothing, and questions wait for it
-	stood   time.Duration           // for how long its clock has stood still
-	dead    bool                    // it refuses connections
-	old     bool                    // it is of an earlier release
-	deafTo  map[tenure.ID]bool      // their questions fail
-	logs    map[tenure.ID]time.Time // from when on it has got the log of each member
+	view     []*member
+	stopped  bool                    // it runs nothing, and questions wait for it
+	stood    time.Duration           // for how long its clock has stood still
+	dead     bool                    // it refuses connections
+	old      bool                    // it is of an earlier release
+	deafTo   map[tenure.ID]bool      // their questions fail
+	journals map[tenure.ID]time.Time // from when on it has got the journal of each member
 }
 
 // exchange is a question that is under way, or its answer.
@@ -89,7 +89,7 @@ func (c *cluster) start() *member {
 			ID: tenure.ID(id), Name: fmt.Sprint("m", id), Addr: fmt.Sprint("host", id), Weight: 1, OnRing: true,
 			Ask: func(context.Context, []byte) ([]byte, error) { return nil, errors.ErrUnsupported },
 		},
-		deafTo: make(map[tenure.ID]bool), logs: make(map[tenure.ID]time.Time),
+		deafTo: make(map[tenure.ID]bool), journals: make(map[tenure.ID]time.Time),
 	}
 	c.members = append(c.members, m)
 	c.show(nil, m)
@@ -140,7 +140,7 @@ func (c *cluster) deliver(e *exchange) bool {
 		e.from.Failed(e.question, e.err, c.clockOf(e.from))
 		return true
 	case e.answered:
-		e.from.gotLog(to, e.answer.From)
+		e.from.gotJournal(to, e.answer.From)
 		e.from.Answered(e.question, e.answer, c.clockOf(e.from))
 		return true
 	case to.dead:
@@ -151,16 +151,17 @@ func (c *cluster) deliver(e *exchange) bool {
 		e.answered, e.err = true, &tenure.OldError{Confirms: true}
 	case !to.stopped:
 		c.messages++
-		to.gotLog(e.from, e.question.Pushed())
+		to.gotJournal(e.from, e.question.Pushed())
 		e.answered, e.answer = true, to.Answer(e.question, c.clockOf(to))
 	}
 	return false
 }
 
-// gotLog notes that a message had the log of another member from a time on, unless that is zero.
-func (m *member) gotLog(of *member, from time.Time) {
-	if had := m.logs[of.ID]; !from.IsZero() && (had.IsZero() || from.Before(had)) {
-		m.logs[of.ID] = from
+// gotJournal notes that a message had the journal of another member from a time on, unless that is
+// zero.
+func (m *member) gotJournal(of *member, from time.Time) {
+	if had := m.journals[of.ID]; !from.IsZero() && (had.IsZero() || from.Before(had)) {
+		m.journals[of.ID] = from
 	}
 }
 
@@ -225,7 +226,7 @@ func (c *cluster) leave(m *member, others ...*member) {
 	all := append(slices.Clone(others), m)
 	c.show(all, all...)
 	c.run(4 * step)
-	c.until("it has passed its log on", term, func() bool { return m.HasPassedOn(c.now) })
+	c.until("it has passed its journal on", term, func() bool { return m.HasPassedOn(c.now) })
 	m.dead = true
 	c.show(others, others...)
 }

@@ -13,7 +13,7 @@ func (c *cluster) tells(owner, m *member) func() bool {
 
 func not(is func() bool) func() bool { return func() bool { return !is() } }
 
-func TestAJoinerTellsTheMembersThatHoldValuesUntilTheirStraysAreGone(t *testing.T) {
+func TestStraysJoinerTellsTheMembersThatHoldValuesUntilTheirStraysAreGone(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[0].Holds = true
 	all[1].Write()()
@@ -31,7 +31,7 @@ func TestAJoinerTellsTheMembersThatHoldValuesUntilTheirStraysAreGone(t *testing.
 	}
 }
 
-func TestAWriteThatIsRunningMayLeaveAStray(t *testing.T) {
+func TestStraysWriteThatIsRunningMayLeaveAStray(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	end, joiner := all[0].Write(), c.start()
 	c.show(c.members, c.members...)
@@ -41,7 +41,7 @@ func TestAWriteThatIsRunningMayLeaveAStray(t *testing.T) {
 	}
 }
 
-func TestNobodyHasStraysIfAllAreToldOfAllWrites(t *testing.T) {
+func TestStraysNobodyHasStraysIfAllAreToldOfAllWrites(t *testing.T) {
 	c, all := newCluster(t, 2)
 	all[0].Holds = true
 	if got := c.join(all...).Audience(c.now).Strays; len(got) > 0 {
@@ -49,7 +49,7 @@ func TestNobodyHasStraysIfAllAreToldOfAllWrites(t *testing.T) {
 	}
 }
 
-func TestAMemberIsToldUntilItHasSaidInARoundWhetherItHasStrays(t *testing.T) {
+func TestStraysMemberIsToldUntilItHasSaidInARoundWhetherItHasStrays(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[2].stopped = true
 	c.wake(all[0], c.now.Add(-term))
@@ -60,7 +60,7 @@ func TestAMemberIsToldUntilItHasSaidInARoundWhetherItHasStrays(t *testing.T) {
 }
 
 // The member goes on as the owner of keys that the other one has taken over.
-func TestAMemberThatWasTakenForDeadTellsThoseThatActedInItsPlace(t *testing.T) {
+func TestStraysMemberThatWasTakenForDeadTellsThoseThatActedInItsPlace(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.show(without(all, all[1]), all[0])
 	c.until("it tells the member", 3*step, c.tells(all[1], all[0]))
@@ -71,7 +71,7 @@ func TestAMemberThatWasTakenForDeadTellsThoseThatActedInItsPlace(t *testing.T) {
 	c.until("it stops telling", term, not(c.tells(all[1], all[0])))
 }
 
-func TestAMemberThatAnnouncesAStrayGetsTheWritesSinceThen(t *testing.T) {
+func TestStraysMemberThatAnnouncesAStrayGetsTheWritesSinceThen(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.now
 	all[1].deafTo[all[0].ID] = true
@@ -80,12 +80,12 @@ func TestAMemberThatAnnouncesAStrayGetsTheWritesSinceThen(t *testing.T) {
 	clear(all[1].deafTo)
 	c.until("it is told of writes", 6*term, c.tells(all[1], all[0]))
 	c.run(2 * step)
-	if from, ok := all[0].logs[all[1].ID]; !ok || from.After(began) {
-		t.Errorf("it has a log from %v on, and a stray since %v", from, began)
+	if from, ok := all[0].journals[all[1].ID]; !ok || from.After(began) {
+		t.Errorf("it has a journal from %v on, and a stray since %v", from, began)
 	}
 }
 
-func TestTheWritesSinceAStrayAreSentTogetherWithLaterOnesThatWereMissed(t *testing.T) {
+func TestStraysWritesSinceAStrayAreSentTogetherWithLaterOnesThatWereMissed(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.now
 	all[1].deafTo[all[0].ID] = true
@@ -94,10 +94,10 @@ func TestTheWritesSinceAStrayAreSentTogetherWithLaterOnesThatWereMissed(t *testi
 	all[1].Miss(all[0].ID, c.now)
 	clear(all[1].deafTo)
 	c.run(6 * term)
-	c.wantLog(all[0], all[1], began)
+	c.wantJournal(all[0], all[1], began)
 }
 
-func TestASweepClearsNoStrayThatWasAnnouncedMeanwhile(t *testing.T) {
+func TestStraysSweepClearsNoStrayThatWasAnnouncedMeanwhile(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[0].AnnounceStrays(all[1].ID, c.now)
 	c.run(term)
@@ -107,7 +107,7 @@ func TestASweepClearsNoStrayThatWasAnnouncedMeanwhile(t *testing.T) {
 	c.never("it is not told of writes", term, not(c.tells(all[1], all[0])))
 }
 
-func TestAMessageThatWasOvertakenClearsNoStrays(t *testing.T) {
+func TestStraysMessageThatWasOvertakenClearsNoStrays(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[0].AnnounceStrays(all[1].ID, c.now)
 	c.run(term)
@@ -132,10 +132,10 @@ func TestStraysThatAreAnnouncedDuringAQuestionNeedAnotherOne(t *testing.T) {
 	c.until("it is told of writes", term/2, c.tells(all[1], all[0]))
 }
 
-func TestOnlyTheKeysOfAMemberThatMayReturnNeedASecondLog(t *testing.T) {
+func TestStraysOnlyTheKeysOfAMemberThatMayReturnNeedASecondJournal(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	own, gained := c.hashOf(all[1]), c.hashOf(all[0], all[1])
-	needs := func(hash uint64) bool { return all[1].Audience(c.now).NeedsSecondLog(hash) }
+	needs := func(hash uint64) bool { return all[1].Audience(c.now).NeedsSecondJournal(hash) }
 	began := c.replace(all[0], all[1:]...)
 	if !needs(gained) || needs(own) {
 		t.Errorf("gained keys need one: %v; its own keys: %v", needs(gained), needs(own))
@@ -150,16 +150,16 @@ func TestOnlyTheKeysOfAMemberThatMayReturnNeedASecondLog(t *testing.T) {
 	}
 }
 
-func TestAJoinerHearsWhoseKeysNeedASecondLog(t *testing.T) {
+func TestStraysJoinerHearsWhoseKeysNeedASecondJournal(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	c.replace(all[0], all[1])
 	joiner := c.join(all[1])
-	if !joiner.Audience(c.now).NeedsSecondLog(c.hashOf(all[0], joiner)) {
+	if !joiner.Audience(c.now).NeedsSecondJournal(c.hashOf(all[0], joiner)) {
 		t.Error("the keys of the absent member need none")
 	}
 }
 
-func TestAnAudienceIsMadeAnewOnlyIfItChanges(t *testing.T) {
+func TestStraysAudienceIsMadeAnewOnlyIfItChanges(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.replace(all[0], all[1:]...)
 	before := all[1].Audience(c.now)

@@ -1,215 +1,179 @@
 package tenure
 
 import (
-	"context"
-	"maps"
 	"math"
 	"slices"
 	"time"
 
-	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
-// ID identifies a process of a member.
-type ID uint64
-
-// Member is a member in a View.
-type Member struct {
-	ID     ID
-	Name   string
-	Addr   string
-	Weight int
-	Term   time.Duration // of its Timing; 0 if it does not tell, and must have that of this member
-	OnRing bool          // false if it is leaving
-
-	Entered time.Time // when it entered the ring, by its own clock
-
-	// Ask sends a question and returns the answer. It must still work after the member has left
-	// the View. It may fail with ErrGone or an *OldError.
-	Ask func(ctx context.Context, question []byte) (answer []byte, err error)
-
-	// Refusing returns for how long its address has refused connections. It may be nil.
-	Refusing func() time.Duration
-
-	// HasLeft reports whether it has announced that it has finished leaving. It may be nil.
-	HasLeft func() bool
-}
-
-// View is what a member knows of the cluster at one moment.
-type View struct {
-	Serial uint64 // differs for each View
-	Self   Member
-	Others []Member // the members that get this member's writes
-	Off    []ID     // the members that have said that nobody reaches them
-
-	Ring *hashring.Ring // of the members that are OnRing; if nil, no former ring is used
-
-	Unreached bool // this member gets no writes, because the others cannot reach it
-	Static    bool // the members were set by hand
-	Lends     bool // members lend copies, and a write goes only to those that need it
-	WasFirst  bool // this member has met none that was on the ring before it
-	Restoring bool // a group waits for its snapshot
-}
-
-const (
-	// maxAbsent bounds the members outside the view that are remembered.
-	maxAbsent = 1024
-
-	// goneFor is how long a member is remembered that seems to be gone. A firewall refuses
-	// connections too.
-	goneFor = 10 * time.Minute
-)
-
-// setView notes a change of the cluster.
-func (s *state) setView(v View, now time.Time) {
-	old, oldSum := s.view, s.viewSum
-	s.view, s.viewSum, s.claims = v, uint64(v.Self.ID), nil
-	s.budget.SetBurstAt(now, spareQuestions+2*len(v.Others))
-	listed, addrs := make(map[ID]bool, len(v.Others)), make(map[string]bool, len(v.Others))
-	var newcomers []*member
-	if !s.met && len(v.Others) > 0 && !s.local.holdsValues() {
-		s.began, s.holdsSince, s.beganEmpty = now, now, true
-	}
-	for _, next := range v.Others {
-		s.viewSum += uint64(next.ID)
-		listed[next.ID], addrs[next.Addr] = true, true
-		if m, arrived := s.arrive(next, now); arrived {
-			newcomers = append(newcomers, m)
+// setView notes a change of the cluster. It reports whether this member must yield: see sides.go.
+func (s *state) setView(v View, now time.Time) (mustYield bool) {
+	old, oldSum := s.roster.View, s.roster.Sum
+	s.roster.SetView(v, now)
+	s.missed.ViewChanged(old, now)
+	isFirst := s.missed.BeginFirstRound(now)
+	var arrived []*roster.Peer
+	for _, m := range v.Others {
+		if p, isNew := s.list(m, now); isNew {
+			arrived = append(arrived, p)
 		}
 	}
-	s.chooseTerm()
-	for _, last := range old.Others {
-		if !listed[last.ID] {
-			s.depart(s.members[last.ID], slices.Contains(v.Off, last.ID), now)
-		}
+	s.ownership.ViewChanged()
+	s.removeUnlisted(old, now)
+	if len(arrived) > 0 && s.tellsSidesApart() {
+		mustYield = s.sides.meet(old, arrived, isFirst, s.missed.Gaps.WasAlone(), now)
 	}
-	// An unreached member that disappears may only be cut off, and then needs this side's logs.
-	for _, id := range old.Off {
-		if m := s.members[id]; m != nil && m.presence == gone && !slices.Contains(v.Off, id) {
-			m.presence = away
-		}
-	}
-	for _, m := range s.members {
-		isExpected := m.presence == away || (m.presence == gone && !m.leftOut)
-		if isExpected && addrs[m.Addr] { // another process has its address
-			s.noteGone(m, now)
-			s.leaveOut(m, now)
-		}
-	}
-	s.mustYield = s.compareSides(old, newcomers, now)
-	s.takeOverAfter(old, oldSum, now)
-	s.endProbations(now)
-	s.noteLacking()
-	s.widenClaims(now)
-	if len(newcomers) > 0 && s.mayHoldValues() {
-		s.claimFromNewcomers(newcomers, now)
+	s.takeOverAfter(old, oldSum, isFirst, now)
+	s.strays.ViewChanged(now)
+	if len(arrived) > 0 && (s.ownership.Writes.HasBefore(math.MaxUint64) || s.local.HoldsValues()) {
+		s.strays.ClaimFrom(arrived, s.missed.State().IsJoining(), now)
 	}
 	s.advance(now)
+	return mustYield
 }
 
-func (s *state) mayHoldValues() bool {
-	return s.running.hasBefore(math.MaxUint64) || s.local.holdsValues()
+// takeOverAfter begins a round if the change from an old view needs one. isFirst says that this
+// member sees others for the first time.
+func (s *state) takeOverAfter(old View, oldSum uint64, isFirst bool, now time.Time) {
+	v := &s.roster.View
+	var why string
+	switch {
+	case isFirst:
+		why = "this member has met others"
+		s.missed.Join(why)
+	case v.Unreached && !old.Unreached:
+		why = "others cannot reach this member"
+		s.missed.ReachabilityChanged(why)
+	case old.Unreached && !v.Unreached:
+		why = "others can reach this member"
+		s.missed.ReachabilityChanged(why)
+	case v.Self.OnRing && !old.Self.OnRing:
+		why = "this member has entered the ring"
+	case s.hasNewList(oldSum):
+		why = "the member list has changed"
+	default:
+		return
+	}
+	s.ownership.TakeOverAll(why, now)
 }
 
-// arrive notes that a member is in the view, and reports whether it was not before.
-func (s *state) arrive(next Member, now time.Time) (m *member, arrived bool) {
-	m, known := s.members[next.ID]
+// list notes that a member is in the view, and reports whether it was not before.
+func (s *state) list(m Member, now time.Time) (p *roster.Peer, arrived bool) {
+	p, known := s.roster.Peers[m.ID]
 	if !known {
-		m = s.add(next.ID, now)
+		p = s.discover(m.ID, now)
 	}
-	wasOnRing := m.isOnRing()
-	m.Member, arrived = next, !m.inView()
+	wasOnRing := p.IsOnRing()
+	p.Member = m
+	arrived = !p.InView()
 	if arrived {
-		m.presence, m.arrived, m.forgotten = unheard, now, false
-		m.isInherited, m.refuses, m.ended = false, false, time.Time{}
-		m.retry.due, m.retry.pause, m.retry.failed = now, 0, false
-		m.confirmation.silent, m.confirmation.objecting = 0, 0
-		if m.ofLargerSide {
-			m.ofLargerSide, s.doubt.metLargerSide = false, now
-		}
-		if known && m.missed.number != 0 { // until now
-			s.miss(m, now)
-		}
-		s.keepGap(m)
+		p.Arrive(now)
+		s.ownership.Arrived(m.ID)
+		s.missed.Arrived(m.ID, known, now)
 	}
-	m.confirmation.departed = m.confirmation.departed && !m.OnRing
 	if wasOnRing && !m.OnRing {
-		s.awaitDeparted(m, now)
+		s.ownership.LeftRing(m.ID, now)
 	}
-	return m, arrived
+	return p, arrived
 }
 
-// add adds a member that this one has not heard of. A round that is under way needs its answer.
-func (s *state) add(id ID, now time.Time) *member {
-	m := &member{Member: Member{ID: id}, absent: now}
-	s.members[id] = m
-	if s.confirmed < s.round {
-		s.await(m, now)
-		s.needLog(m, newcomer)
+// removeUnlisted notes the peers that an old view had, and the present one lacks.
+func (s *state) removeUnlisted(old View, now time.Time) {
+	v := &s.roster.View
+	listed, addrs := make(map[ID]bool, len(v.Others)), make(map[string]bool, len(v.Others))
+	for _, m := range v.Others {
+		listed[m.ID] = true
+		addrs[m.Addr] = true
 	}
-	if s.local.hasWritten() {
-		number := s.nextNumber()
-		m.missed = missed{number: number, began: now, since: now, unmet: number}
-	}
-	return m
-}
-
-// depart notes that a member is no longer in the view. off says that nobody reaches it.
-func (s *state) depart(m *member, off bool, now time.Time) {
-	m.presence, m.absent = afterDeparture[m.presence], now
-	m.isInherited = false
-	m.wasCutOff = !off && m.OnRing && !s.hasLeft(m.ID) && !m.saidItHasLeft()
-	s.miss(m, now)
-	s.openGap(m, now)
-	if m.saidItHasLeft() {
-		s.noteLeft(m.ID, now)
-	}
-	if !m.wasCutOff { // it has left in order
-		s.noteGone(m, now)
-		s.leaveOut(m, now)
-		if !off {
-			s.endGap(m, now)
+	for _, m := range old.Others {
+		if !listed[m.ID] {
+			s.depart(s.roster.Peers[m.ID], slices.Contains(v.Off, m.ID), now)
 		}
+	}
+	// An unreached peer that disappears may only be cut off, and then needs this side's journals.
+	for _, id := range old.Off {
+		if p := s.roster.Peers[id]; p != nil && p.Presence == roster.Gone && !slices.Contains(v.Off, id) {
+			p.Presence = roster.Away
+		}
+	}
+	for _, p := range s.roster.Peers {
+		isExpected := p.Presence == roster.Away || (p.Presence == roster.Gone && !p.LeftOut)
+		if isExpected && addrs[p.Addr] {
+			s.noteGone(p, now)
+			s.giveUpOn(p, "another process has its address", now)
+		}
+	}
+}
+
+// depart notes that a peer is no longer in the view. isUnreached says that nobody reaches it.
+func (s *state) depart(p *roster.Peer, isUnreached bool, now time.Time) {
+	isCutOff := !isUnreached && p.OnRing && !s.roster.HasLeft(p.ID) && !p.SaidItHasLeft()
+	p.Depart(isCutOff, now)
+	s.missed.Departed(p.ID, now)
+	if isCutOff { // it may be alive, and go on as the owner
+		s.strays.Announce(p.ID, now)
+		s.ownership.LeftRing(p.ID, now)
+		s.missed.CutOff(now)
+		s.sides.noteCutOff(p.ID, now)
 		return
 	}
-	s.announceStrays(m, now) // it may be alive, and go on as the owner
-	s.awaitDeparted(m, now)
-	s.noteDeparture(now)
-	s.noteCutOff(m, now)
+	if p.SaidItHasLeft() {
+		s.noteLeft(p.ID, now)
+	}
+	s.noteGone(p, now)
+	s.leaveOut(p, now)
+	if !isUnreached {
+		s.missed.Gaps.End(p.ID, now)
+	}
 }
 
-// hasEnded is isGone without the members that are only unreached, and may come back.
-func (s *state) hasEnded(m *member) bool {
-	hasItsAddress := func(other Member) bool { return other.Addr == m.Addr }
-	isUnreached := slices.Contains(s.view.Off, m.ID) && !slices.ContainsFunc(s.view.Others, hasItsAddress)
-	return m.isGone() && !isUnreached
+// noteGone notes that a peer cannot answer any more.
+func (s *state) noteGone(p *roster.Peer, now time.Time) {
+	if !p.IsGone() {
+		s.fence(p.ID, now)
+		s.missed.FoundGone(p.ID)
+	}
+	p.End()
 }
 
-func (m *member) saidItHasLeft() bool { return m.HasLeft != nil && m.HasLeft() }
-
-func (m *member) isOnRing() bool { return m.inView() && m.OnRing }
-
-// forget forgets members that are gone for long, and the oldest of too many absent ones.
-func (s *state) forget(now time.Time) {
-	if len(s.members) == len(s.view.Others) {
+// noteLeft notes the graceful shutdown of a process. That has finished its writes and revoked its
+// copies, so nobody needs its confirmation or the end of its leases.
+func (s *state) noteLeft(id ID, now time.Time) {
+	p := s.roster.Peers[id]
+	if !s.roster.NoteLeft(id, now) || p == nil {
 		return
 	}
-	var absent []*member
-	named := s.mustNameLogs(now)
-	maps.DeleteFunc(s.members, func(_ ID, m *member) bool {
-		if m.inView() || m.confirmation.isAwaited() {
-			return false
-		}
-		if m.isGone() && !named && now.Sub(m.absent) > goneFor {
-			return true
-		}
-		absent = append(absent, m)
-		return false
-	})
-	if len(absent) > maxAbsent {
-		slices.SortFunc(absent, func(a, b *member) int { return b.absent.Compare(a.absent) })
-		for _, m := range absent[maxAbsent:] {
-			delete(s.members, m.ID)
-		}
+	s.ownership.Unfence(id)
+	if s.ownership.IsAwaited(id) {
+		s.noteGone(p, now)
+		s.leaveOut(p, now)
 	}
+}
+
+// discover adds a process that may be running. A round that is under way needs its answer.
+func (s *state) discover(id ID, now time.Time) *roster.Peer {
+	p := &roster.Peer{Member: Member{ID: id}, LastSeen: now}
+	s.add(p)
+	if s.ownership.InRound() {
+		s.ownership.Await(id, now)
+	}
+	s.missed.Discovered(id, s.ownership.InRound(), now)
+	return p
+}
+
+func (s *state) add(p *roster.Peer) {
+	s.roster.Peers[p.ID] = p
+	s.ownership.Add(p)
+	s.missed.Add(p)
+	s.strays.Add(p)
+}
+
+func (s *state) forget(id ID) {
+	delete(s.roster.Peers, id)
+	s.ownership.Forget(id)
+	s.missed.Forget(id)
+	s.strays.Forget(id)
+	delete(s.sides.cutOff, id)
 }

@@ -90,15 +90,15 @@ func (s *Store) Has(key string) bool {
 	return ok
 }
 
-// AwaitLogs waits for up to patience if the store's entry for a key is hidden until the other
-// members have sent their logs.
-func (s *Store) AwaitLogs(ctx context.Context, key string, patience time.Duration) {
+// AwaitJournals waits for up to patience if the store's entry for a key is hidden until the
+// other members have sent their logs.
+func (s *Store) AwaitJournals(ctx context.Context, key string, patience time.Duration) {
 	if !s.Tenure.IsBehind() || !s.Has(key) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	s.Tenure.AwaitLogs(ctx)
+	s.Tenure.AwaitJournals(ctx)
 }
 
 // Previous returns the last value that a Loader has returned for a key, even if it has expired.
@@ -124,7 +124,7 @@ func (s *Store) InsteadOfError(key string, failed expiry.Mark) (a keystate.Answe
 // MayHandOver reports whether an entry that was read from the store a while ago may be given to
 // others. It must still be there: a log may have removed it since.
 func (s *Store) MayHandOver(ctx context.Context, key string, version uint64) bool {
-	if !s.Tenure.MayHandOver(ctx, version) || s.Standing.IsLongOffRing() || s.KeyState.Prefixes.Hides(key, version) {
+	if !s.Tenure.MayHandOff(ctx, version) || s.Standing.IsLongOffRing() || s.KeyState.Prefixes.Hides(key, version) {
 		return false
 	}
 	held, ok := s.Peek(key)
@@ -133,7 +133,7 @@ func (s *Store) MayHandOver(ctx context.Context, key string, version uint64) boo
 
 // MaySave is MayHandOver for a snapshot, which has the log of the writes that come meanwhile.
 func (s *Store) MaySave(ctx context.Context, key string, version uint64) bool {
-	return s.Tenure.MayHandOver(ctx, version) && !s.Standing.IsLongOffRing() && !s.IsHidden(key, version)
+	return s.Tenure.MayHandOff(ctx, version) && !s.Standing.IsLongOffRing() && !s.IsHidden(key, version)
 }
 
 // LifeForPeek returns the Life with which a member that peeks may get a visible value, even an

@@ -1,4 +1,4 @@
-package tenure_test
+package journal_test
 
 import (
 	"slices"
@@ -7,35 +7,35 @@ import (
 	"testing"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
 )
 
 var born = time.Unix(1e9, 0)
 
 func second(i int) time.Time { return born.Add(time.Duration(i) * time.Second) }
 
-// filled returns a log with a write in each second. The version of a write is its second.
-func filled(most, writes int) *tenure.Log {
-	l := tenure.NewLog(most, born)
+// filled returns a journal with a write in each second. The version of a write is its second.
+func filled(most, writes int) *journal.Probe {
+	l := journal.NewProbe(most, born)
 	for i := 1; i <= writes; i++ {
-		l.Add(tenure.Write{Key: "key" + strconv.Itoa(i), Version: uint64(i)}, second(i))
+		l.Add(journal.Write{Key: "key" + strconv.Itoa(i), Version: uint64(i)}, second(i))
 	}
 	return l
 }
 
-func TestALogReturnsTheWritesFromATimeOn(t *testing.T) {
+func TestJournalReturnsTheWritesFromATimeOn(t *testing.T) {
 	l := filled(1<<20, 5)
-	more := []tenure.Write{{Version: 6, Prefix: true}, {Key: "\x00\xff", Version: 7, Prefix: true}, {Key: strings.Repeat("k", 70_000), Version: 8}}
+	more := []journal.Write{{Version: 6, Prefix: true}, {Key: "\x00\xff", Version: 7, Prefix: true}, {Key: strings.Repeat("k", 70_000), Version: 8}}
 	for _, w := range more {
 		l.Add(w, second(6))
 	}
 	writes, lost := l.Read(second(5), second(5), 1<<20)
-	if want := append([]tenure.Write{{Key: "key5", Version: 5}}, more...); lost != 0 || !slices.Equal(writes, want) {
+	if want := append([]journal.Write{{Key: "key5", Version: 5}}, more...); lost != 0 || !slices.Equal(writes, want) {
 		t.Errorf("got %.100v, and the lost version %d", writes, lost)
 	}
 }
 
-func TestALogTellsWhatItHasLost(t *testing.T) {
+func TestJournalTellsWhatItHasLost(t *testing.T) {
 	const most, count = 100_000, 50_000
 	l := filled(most, count)
 	if l.Bytes() > most {
@@ -52,28 +52,28 @@ func TestALogTellsWhatItHasLost(t *testing.T) {
 	}
 }
 
-func TestKeysThatAreWrittenAllTheTimeDoNotFillALog(t *testing.T) {
+func TestJournalKeysThatAreWrittenAllTheTimeDoNotFillAJournal(t *testing.T) {
 	const keys, count = 1000, 100_000
-	l := tenure.NewLog(1<<20, born)
+	l := journal.NewProbe(1<<20, born)
 	for i := range count {
-		l.Add(tenure.Write{Key: "key" + strconv.Itoa(i%keys), Version: uint64(i)}, second(i))
+		l.Add(journal.Write{Key: "key" + strconv.Itoa(i%keys), Version: uint64(i)}, second(i))
 	}
-	l.Add(tenure.Write{Key: "key0", Version: 1}, second(count)) // it arrives late
+	l.Add(journal.Write{Key: "key0", Version: 1}, second(count)) // it arrives late
 	writes, lost := l.Read(second(count-keys), born, 1<<20)
 	if len(writes) != keys || lost != 0 || writes[0].Version != count-keys {
 		t.Errorf("%d writes after the lost version %d; the first is %v", len(writes), lost, writes[0])
 	}
 }
 
-func TestALogReservesWhatItTakesBeyondTheSmallestSize(t *testing.T) {
-	smallest := tenure.LogBytes(0)
-	for _, most := range []int{smallest, tenure.LogBytes(1 << 20), tenure.LogBytes(16 << 20)} {
-		l := tenure.NewLog(most, born)
+func TestJournalReservesWhatItTakesBeyondTheSmallestSize(t *testing.T) {
+	smallest := journal.BytesFor(0)
+	for _, most := range []int{smallest, journal.BytesFor(1 << 20), journal.BytesFor(16 << 20)} {
+		l := journal.NewProbe(most, born)
 		for i := range 100_000 {
-			l.Add(tenure.Write{Key: "key" + strconv.Itoa(i), Version: uint64(i)}, second(i))
+			l.Add(journal.Write{Key: "key" + strconv.Itoa(i), Version: uint64(i)}, second(i))
 			want := max(l.Bytes()-smallest, 0)
 			if l.Bytes() > most || l.Reserved > want || l.Reserved < want-1<<10 {
-				t.Fatalf("a log of %d bytes takes %d and reserves %d", most, l.Bytes(), l.Reserved)
+				t.Fatalf("a journal of %d bytes takes %d and reserves %d", most, l.Bytes(), l.Reserved)
 			}
 		}
 	}

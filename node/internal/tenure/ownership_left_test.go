@@ -4,7 +4,7 @@ import "testing"
 
 func hasLeft() bool { return true }
 
-func TestNobodyWaitsForTheLeasesOfAMemberThatHasLeftBeforeItCouldConfirm(t *testing.T) {
+func TestOwnershipNobodyWaitsForTheLeasesOfAMemberThatHasLeftBeforeItCouldConfirm(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	leaver, hash := all[2], c.hashOf(all[2], all[0])
 	leaver.HasLeft = hasLeft
@@ -14,7 +14,7 @@ func TestNobodyWaitsForTheLeasesOfAMemberThatHasLeftBeforeItCouldConfirm(t *test
 	c.until("its keys are written", 2*step, orders(all[0], hash))
 }
 
-func TestAJoinerDoesNotWaitForAMemberThatAnotherOneHasSeenLeave(t *testing.T) {
+func TestOwnershipJoinerDoesNotWaitForAMemberThatAnotherOneHasSeenLeave(t *testing.T) {
 	for _, joinerKnowsIt := range []bool{false, true} {
 		c, all := newLendingCluster(t, 3)
 		informed, late, leaver := all[0], all[1], all[2]
@@ -32,17 +32,17 @@ func TestAJoinerDoesNotWaitForAMemberThatAnotherOneHasSeenLeave(t *testing.T) {
 	}
 }
 
-func TestALateMessageOfAMemberThatHasLeftDoesNotBringItBack(t *testing.T) {
+func TestOwnershipLateMessageOfAMemberThatHasLeftDoesNotBringItBack(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	leaver, hash := all[1], c.hashOf(all[1], all[0])
 	leaver.HasLeft = hasLeft
 	c.show(all, all...)
 	c.show(nil, all[0])
 	leaver.AddGroup(c.now)
-	c.never("it is expected back", term, func() bool { return all[0].Audience(c.now).NeedsSecondLog(hash) })
+	c.never("it is expected back", term, func() bool { return all[0].Audience(c.now).NeedsSecondJournal(hash) })
 }
 
-func TestNoHandOverWaitsForTheLogOfAMemberWhoseAddressIsUnknown(t *testing.T) {
+func TestOwnershipNoHandoffWaitsForTheJournalOfAMemberWhoseAddressIsUnknown(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	stranger, joiner := all[1], c.start()
 	c.show(c.members, all...)
@@ -52,5 +52,5 @@ func TestNoHandOverWaitsForTheLogOfAMemberWhoseAddressIsUnknown(t *testing.T) {
 	c.run(term)
 	stranger.dead = true
 	c.show(without(c.members, stranger), all[0])
-	c.until("it hands over", 10*term, func() bool { return !joiner.ExpectsLog(c.now) })
+	c.until("it hands over", 10*term, func() bool { return !joiner.ExpectsJournal(c.now) })
 }

@@ -1,4 +1,4 @@
-package tenure_test
+package journal_test
 
 import (
 	"math/rand/v2"
@@ -6,18 +6,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
 )
 
-// writer adds writes to a log, one in each second.
+// writer adds writes to a journal, one in each second.
 type writer struct {
-	*tenure.Log
+	*journal.Probe
 	now int
 }
 
 func (w *writer) write(key string, prefix bool) {
 	w.now++
-	w.Add(tenure.Write{Key: key, Version: uint64(w.now), Prefix: prefix}, second(w.now))
+	w.Add(journal.Write{Key: key, Version: uint64(w.now), Prefix: prefix}, second(w.now))
 }
 
 func (w *writer) writeMany(name string, count int) {
@@ -36,13 +36,13 @@ func dropped(drops func(string) bool, name string, count int) (n int) {
 	return n
 }
 
-func TestWhatAMemberDropsGrowsWithWhatItHasMissed(t *testing.T) {
+func TestJournalWhatAMemberDropsGrowsWithWhatItHasMissed(t *testing.T) {
 	const sessions, product = 1000, "product:0000000000:"
 	for missed, most := range map[int]int{12_000: 0, 25_000: 0, 120_000: 50, 400_000: 350, 1_200_000: 870} {
 		if testing.Short() && missed > 120_000 {
 			continue
 		}
-		w := writer{Log: tenure.NewLog(tenure.LogBytes(8<<20), born)}
+		w := writer{Probe: journal.NewProbe(journal.BytesFor(8<<20), born)}
 		w.writeMany("long ago", 300_000)
 		w.write("", true)
 		w.writeMany("session", sessions)
@@ -60,8 +60,8 @@ func TestWhatAMemberDropsGrowsWithWhatItHasMissed(t *testing.T) {
 	}
 }
 
-func TestALongAbsenceOfOneMemberCostsTheNextOneLittle(t *testing.T) {
-	w := writer{Log: tenure.NewLog(tenure.LogBytes(1<<20), born)}
+func TestJournalLongAbsenceOfOneMemberCostsTheNextOneLittle(t *testing.T) {
+	w := writer{Probe: journal.NewProbe(journal.BytesFor(1<<20), born)}
 	w.SetAway(second(1), second(1))
 	w.writeMany("before", 200_000)
 	since := second(w.now + 1)
@@ -72,8 +72,8 @@ func TestALongAbsenceOfOneMemberCostsTheNextOneLittle(t *testing.T) {
 	}
 }
 
-func TestAnAnswerWithoutRoomForTheWritesHasTheirKeys(t *testing.T) {
-	w := writer{Log: tenure.NewLog(1<<20, born)}
+func TestJournalAnswerWithoutRoomForTheWritesHasTheirKeys(t *testing.T) {
+	w := writer{Probe: journal.NewProbe(1<<20, born)}
 	w.writeMany("missed", 10_000)
 	drops := w.Drops(born, 50_000)
 	if missed, others := dropped(drops, "missed", 10_000), dropped(drops, "other", 1000); missed != 10_000 || others > 30 {
@@ -81,15 +81,15 @@ func TestAnAnswerWithoutRoomForTheWritesHasTheirKeys(t *testing.T) {
 	}
 }
 
-// Whatever a log takes for the absences, and however it is resized, a member drops each key that
-// was written or removed since it went away.
-func FuzzALogForgetsNoWrite(f *testing.F) {
+// Whatever a journal takes for the absences, and however it is resized, a member drops each key
+// that was written or removed since it went away.
+func FuzzJournalForgetsNoWrite(f *testing.F) {
 	for seed := range uint64(30) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
 		random, most := rand.New(rand.NewPCG(seed, 0)), 16<<10
-		w, keys := writer{Log: tenure.NewLog(most, born)}, []string{""}
+		w, keys := writer{Probe: journal.NewProbe(most, born)}, []string{""}
 		prefixEvery := 20 << random.IntN(10)
 		for range 10_000 {
 			switch key := strconv.Itoa(w.now) + strings.Repeat("/", random.IntN(100)); {
@@ -106,7 +106,7 @@ func FuzzALogForgetsNoWrite(f *testing.F) {
 				keys = append(keys, key)
 			}
 			if w.Bytes() > most {
-				t.Fatalf("a log of %d bytes takes %d", most, w.Bytes())
+				t.Fatalf("a journal of %d bytes takes %d", most, w.Bytes())
 			}
 		}
 		for range 5 {
@@ -121,8 +121,8 @@ func FuzzALogForgetsNoWrite(f *testing.F) {
 	})
 }
 
-func TestAForgottenPurgeDropsAllKeys(t *testing.T) {
-	w := writer{Log: tenure.NewLog(16<<10, born)}
+func TestJournalForgottenPurgeDropsAllKeys(t *testing.T) {
+	w := writer{Probe: journal.NewProbe(16<<10, born)}
 	w.SetAway(born, born)
 	w.write("", true)
 	w.writeMany("missed", 3000)

@@ -1,4 +1,4 @@
-package tenure
+package strays
 
 import (
 	"slices"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
 // The pods of a bad release crash soon after they have joined, and often together. Replicas would
@@ -24,44 +25,47 @@ type probation struct {
 	passed bool // it has ended, but a sweep has yet to drop the backups
 }
 
-func (m *member) isOnProbation() bool { return !m.probation.until.IsZero() && !m.probation.passed }
+func (p *peer) isOnProbation() bool { return !p.probation.until.IsZero() && !p.probation.passed }
+
+// IsOnProbation reports whether a peer is on probation.
+func (t *Tracker) IsOnProbation(id roster.ID) bool { return t.peers[id].isOnProbation() }
 
 // beginProbation is called for a member that has come into the view, and may take keys from this
-// one. For a member that has just joined itself, the others are no newcomers. An empty member keeps
-// no backups, so a cluster that starts pays nothing for them.
-func (s *state) beginProbation(m *member, now time.Time) {
-	if !s.phase.isJoining() && !m.hadAnswered && s.local.hasReplicas() && s.local.holdsValues() {
-		m.probation = probation{until: now.Add(ProbationTime)}
+// one. An empty member keeps no backups, so a cluster that starts pays nothing for them.
+func (t *Tracker) beginProbation(p *peer, now time.Time) {
+	if !p.HasAnswered && t.local.HasReplicas() && t.local.HoldsValues() {
+		p.probation = probation{until: now.Add(ProbationTime)}
 	}
 }
 
 // endProbations ends those of the members that were heard after their time. Others may have crashed
 // before, and gossip may not have noticed yet. A member that is taken for dead by mistake is still
 // on probation when it comes back.
-func (s *state) endProbations(now time.Time) {
-	for _, m := range s.members {
+func (t *Tracker) endProbations(now time.Time) {
+	for _, p := range t.peers {
 		switch {
-		case !m.isOnProbation():
-		case !now.After(m.probation.until):
-		case m.absent.After(m.probation.until) || !m.isOnRing():
-			m.probation.passed = true
-			s.straysMarked++ // a sweep that runs now may have kept its backups
+		case !p.isOnProbation():
+		case !now.After(p.probation.until):
+		case p.LastSeen.After(p.probation.until) || !p.IsOnRing():
+			p.probation.passed = true
+			t.marks++ // a sweep that runs now may have kept its backups
 		default:
-			m.strays.pending = true
+			p.pending = true
 		}
 	}
 }
 
-// watchProbations is called for each tick.
-func (s *state) watchProbations(now time.Time) {
-	if !s.any((*member).isOnProbation) {
+// Tick ends the probations that are over. It also looks for peers that lack a group, because no
+// event reports those.
+func (t *Tracker) Tick(now time.Time) {
+	if !roster.Any(t.peers, (*peer).isOnProbation) {
 		return
 	}
-	s.endProbations(now)
-	was := s.lacking
-	s.noteLacking()
-	if !slices.Equal(was, s.lacking) {
-		s.widenClaims(now)
+	t.endProbations(now)
+	was := t.lacking
+	t.lacking = t.local.Lacking()
+	if !slices.Equal(was, t.lacking) {
+		t.widenClaims(now)
 	}
 }
 
@@ -76,9 +80,6 @@ type Newcomers struct {
 	ring    *hashring.Ring
 	lacking []string
 }
-
-// Newcomers returns the present Newcomers.
-func (n *Node) Newcomers() *Newcomers { return n.newcomers.Load() }
 
 // Any reports whether any member is on probation, or no sweep has ended since it was.
 func (c *Newcomers) Any() bool { return c.some }
@@ -102,29 +103,29 @@ func (c *Newcomers) NeedsBackup(v *peers.View, hash uint64, replicas int) bool {
 	return slices.Contains(ring.Owners(nil, hash, replicas), ring.Index(c.self))
 }
 
-// newcomers returns the present Newcomers, which may be the last ones.
-func (s *state) newcomers(last *Newcomers) *Newcomers {
+// Newcomers returns the present Newcomers, which may be the last ones.
+func (t *Tracker) Newcomers(last *Newcomers) *Newcomers {
 	var names []string
 	some := false
-	for _, m := range s.members {
-		if m.isOnProbation() && m.isOnRing() {
-			names = append(names, m.Name)
+	for _, p := range t.peers {
+		if p.isOnProbation() && p.IsOnRing() {
+			names = append(names, p.Name)
 		}
-		some = some || (m.inView() && !m.probation.until.IsZero())
+		some = some || (p.InView() && !p.probation.until.IsZero())
 	}
 	slices.Sort(names)
-	isSameRing := last.ring == s.view.Ring && slices.Equal(last.lacking, s.lacking)
+	isSameRing := last.ring == t.r.View.Ring && slices.Equal(last.lacking, t.lacking)
 	if some == last.some && slices.Equal(names, last.names) && (!some || isSameRing) {
 		return last
 	}
 	var stable []string
-	for _, m := range s.view.Ring.Members() {
-		if !slices.Contains(names, m.Name) && !slices.Contains(s.lacking, m.Name) {
+	for _, m := range t.r.View.Ring.Members() {
+		if !slices.Contains(names, m.Name) && !slices.Contains(t.lacking, m.Name) {
 			stable = append(stable, m.Name)
 		}
 	}
 	return &Newcomers{
 		names: names, some: some,
-		self: s.view.Self.Name, stable: s.partOfRing(stable), ring: s.view.Ring, lacking: s.lacking,
+		self: t.r.View.Self.Name, stable: t.partOfRing(stable), ring: t.r.View.Ring, lacking: t.lacking,
 	}
 }

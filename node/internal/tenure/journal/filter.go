@@ -1,4 +1,4 @@
-package tenure
+package journal
 
 import (
 	"math/bits"
@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// hashBytes is the size of an element of filter.hashes.
+	// hashBytes is the size of an element of Filter.hashes.
 	hashBytes = 4
 
 	// maxLengths bounds the lengths of the prefixes in a filter. Each costs a hash for each key
@@ -18,9 +18,9 @@ const (
 	maxLengths = 64
 )
 
-// filter is a set of written keys and removed prefixes. It may seem to have other keys too, the
+// Filter is a set of written keys and invalidated prefixes. It may seem to have other keys too, the
 // more so the smaller it is made. The zero value is empty. Message Filter defines the format.
-type filter struct {
+type Filter struct {
 	hashes  []uint32
 	bitmap  []byte   // a Bloom filter with two bits for each hash; its length is 0 or a power of two
 	lengths []uint32 // of the prefixes
@@ -34,10 +34,10 @@ func bitsOf(hash uint32) [2]uint32 {
 	return [2]uint32{hash, uint32(uint64(hash) * 0x9E3779B97F4A7C15 >> 32)}
 }
 
-func (f *filter) bytes() int { return hashBytes*(cap(f.hashes)+cap(f.lengths)) + len(f.bitmap) }
+func (f *Filter) bytes() int { return hashBytes*(cap(f.hashes)+cap(f.lengths)) + len(f.bitmap) }
 
 // add adds the write of a record.
-func (f *filter) add(r record) {
+func (f *Filter) add(r record) {
 	sum := xxhash.Sum64(r.key())
 	if !r.isPrefix() {
 		f.hashes = append(f.hashes, keyHash(sum))
@@ -48,9 +48,10 @@ func (f *filter) add(r record) {
 }
 
 // addLength notes the length of a prefix. If there are too many, it adds the empty prefix instead.
-func (f *filter) addLength(length uint32) {
+func (f *Filter) addLength(length uint32) {
 	if len(f.lengths) >= maxLengths && !slices.Contains(f.lengths, length) {
-		length, f.hashes = 0, append(f.hashes, prefixHash(xxhash.Sum64(nil)))
+		length = 0
+		f.hashes = append(f.hashes, prefixHash(xxhash.Sum64(nil)))
 	}
 	if !slices.Contains(f.lengths, length) {
 		f.lengths = append(f.lengths, length)
@@ -58,7 +59,7 @@ func (f *filter) addLength(length uint32) {
 }
 
 // join adds all that another filter has. It neither changes nor keeps the memory of that one.
-func (f *filter) join(other *filter) {
+func (f *Filter) join(other *Filter) {
 	f.hashes = append(f.hashes, other.hashes...)
 	for _, length := range other.lengths {
 		f.addLength(length)
@@ -74,7 +75,7 @@ func (f *filter) join(other *filter) {
 }
 
 // compress moves the hashes into the bitmap, which then has from 1 to most bytes.
-func (f *filter) compress(most int) {
+func (f *Filter) compress(most int) {
 	size := 1 << (bits.Len(uint(max(most, 1))) - 1)
 	f.fold(size)
 	if f.bitmap == nil {
@@ -89,7 +90,7 @@ func (f *filter) compress(most int) {
 }
 
 // fold makes the bitmap no longer than size, which is a power of two.
-func (f *filter) fold(size int) {
+func (f *Filter) fold(size int) {
 	if long := f.bitmap; len(long) > size {
 		f.bitmap = make([]byte, size)
 		overlay(f.bitmap, long)
@@ -103,14 +104,14 @@ func overlay(short, long []byte) {
 	}
 }
 
-// has reports whether a key may have been written or removed. The hashes must be sorted.
-func (f *filter) has(key string) bool {
+// Has reports whether a key may have been written or invalidated. The hashes must be sorted.
+func (f *Filter) Has(key string) bool {
 	return f.hasHash(keyHash(xxhash.Sum64String(key))) || slices.ContainsFunc(f.lengths, func(length uint32) bool {
 		return uint64(length) <= uint64(len(key)) && f.hasHash(prefixHash(xxhash.Sum64String(key[:length])))
 	})
 }
 
-func (f *filter) hasHash(hash uint32) bool {
+func (f *Filter) hasHash(hash uint32) bool {
 	if _, found := slices.BinarySearch(f.hashes, hash); found || f.bitmap == nil {
 		return found
 	}
@@ -124,7 +125,7 @@ func (f *filter) hasHash(hash uint32) bool {
 
 // encode returns the filter for an answer, and takes its size from room. It takes half of that at
 // most, so that later filters have room too.
-func (f *filter) encode(room *int) *pb.Filter {
+func (f *Filter) encode(room *int) *pb.Filter {
 	if f.bytes() > *room/2 {
 		f.compress(*room / 2)
 	}
@@ -132,13 +133,13 @@ func (f *filter) encode(room *int) *pb.Filter {
 	return &pb.Filter{Hashes: f.hashes, Bitmap: f.bitmap, PrefixLengths: f.lengths}
 }
 
-// decodeFilter returns the filter of an answer, or nil if it has none that is valid.
-func decodeFilter(m *pb.Filter) *filter {
+// DecodeFilter returns the filter of an answer, or nil if it has none that is valid.
+func DecodeFilter(m *pb.Filter) *Filter {
 	if m == nil || bits.OnesCount(uint(len(m.Bitmap))) > 1 || len(m.PrefixLengths) > maxLengths+1 {
 		return nil
 	}
 	slices.Sort(m.Hashes)
-	f := &filter{hashes: m.Hashes, lengths: m.PrefixLengths}
+	f := &Filter{hashes: m.Hashes, lengths: m.PrefixLengths}
 	if len(m.Bitmap) > 0 {
 		f.bitmap = m.Bitmap
 	}

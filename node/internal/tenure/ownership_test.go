@@ -14,7 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-func TestAJoinerWaitsUntilAllHaveItOnTheirRings(t *testing.T) {
+func TestOwnershipJoinerWaitsUntilAllHaveItOnTheirRings(t *testing.T) {
 	c, all := newCluster(t, 3)
 	joiner := c.start()
 	c.show(c.members, joiner, all[0], all[1])
@@ -23,7 +23,7 @@ func TestAJoinerWaitsUntilAllHaveItOnTheirRings(t *testing.T) {
 	c.until("the joiner orders writes", term/2, orders(joiner, 0))
 }
 
-func TestAJoinerWaitsForEarlierWritesOnly(t *testing.T) {
+func TestOwnershipJoinerWaitsForEarlierWritesOnly(t *testing.T) {
 	c, all := newCluster(t, 2)
 	end, joiner := all[0].Write(), c.start()
 	c.show(c.members, c.members...)
@@ -34,7 +34,7 @@ func TestAJoinerWaitsForEarlierWritesOnly(t *testing.T) {
 }
 
 // The joiners have different seeds, and gossip has not told them of each other yet.
-func TestAnswersNameFurtherMembers(t *testing.T) {
+func TestOwnershipAnswersNameFurtherMembers(t *testing.T) {
 	c, all := newCluster(t, 2)
 	first, second := c.start(), c.start()
 	c.show(append(all, first), first)
@@ -45,7 +45,7 @@ func TestAnswersNameFurtherMembers(t *testing.T) {
 	c.until("both order writes", term/2, func() bool { return first.MayOrder(0, 0) && second.MayOrder(0, 0) })
 }
 
-func TestOnlyTheKeysOfADepartedMemberWaitForIt(t *testing.T) {
+func TestOwnershipOnlyTheKeysOfADepartedMemberWaitForIt(t *testing.T) {
 	c, all := newCluster(t, 3)
 	own, gained := c.hashOf(all[0]), c.hashOf(all[1], all[0])
 	c.show(without(all, all[1]), all[0]) // a false suspicion
@@ -57,7 +57,7 @@ func TestOnlyTheKeysOfADepartedMemberWaitForIt(t *testing.T) {
 	c.until("the keys of a member that leaves are taken over", term/2, orders(all[0], gained))
 }
 
-func TestHowLongAMemberIsWaitedFor(t *testing.T) {
+func TestOwnershipHowLongAMemberIsWaitedFor(t *testing.T) {
 	for name, test := range map[string]struct {
 		fault       func(*member)
 		least, most time.Duration
@@ -77,7 +77,7 @@ func TestHowLongAMemberIsWaitedFor(t *testing.T) {
 	}
 }
 
-func TestSilenceCountsOnlyWhileTheAskerRuns(t *testing.T) {
+func TestOwnershipSilenceCountsOnlyWhileTheAskerRuns(t *testing.T) {
 	c, all := newCluster(t, 2)
 	all[1].stopped = true
 	c.show(nil, all[0])
@@ -91,7 +91,7 @@ func TestSilenceCountsOnlyWhileTheAskerRuns(t *testing.T) {
 }
 
 // The answer is from before the pause, in which the other member has taken over.
-func TestAnAnswerCountsOnlyInItsRound(t *testing.T) {
+func TestOwnershipAnswerCountsOnlyInItsRound(t *testing.T) {
 	c, all := newCluster(t, 2)
 	all[0].AddGroup(c.now)
 	c.run(2 * step)
@@ -99,7 +99,7 @@ func TestAnAnswerCountsOnlyInItsRound(t *testing.T) {
 	c.never("both members order the writes of a key", 4*term, orders(all[0], 0))
 }
 
-func TestAMemberThatComesAndGoesDelaysNoOtherKey(t *testing.T) {
+func TestOwnershipMemberThatComesAndGoesDelaysNoOtherKey(t *testing.T) {
 	c, all := newCluster(t, 3)
 	hash, round := c.hashOf(all[0]), all[0].AddGroup(c.now)
 	for i := 0; !all[0].MayOrder(round, hash); i++ {
@@ -111,7 +111,7 @@ func TestAMemberThatComesAndGoesDelaysNoOtherKey(t *testing.T) {
 	}
 }
 
-func TestANewGroupDelaysNoOtherGroup(t *testing.T) {
+func TestOwnershipNewGroupDelaysNoOtherGroup(t *testing.T) {
 	c, all := newCluster(t, 2)
 	first := all[0].AddGroup(c.now)
 	if !all[0].MayOrder(0, 0) || all[0].MayOrder(first, 0) {
@@ -125,7 +125,7 @@ func TestANewGroupDelaysNoOtherGroup(t *testing.T) {
 
 // Gossip tells each member of each change at a time of its own, and sometimes tells wrong things.
 // It is right again before anybody is left out.
-func TestTwoMembersNeverOrderTheSameKey(t *testing.T) {
+func TestOwnershipTwoMembersNeverOrderTheSameKey(t *testing.T) {
 	for seed := range uint64(testenv.Size(30, 3)) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		c, _ := newCluster(t, 3)
@@ -162,7 +162,7 @@ func checkOwners(t *testing.T, c *cluster) {
 	}
 }
 
-func TestMembersThatAreGoneAreForgotten(t *testing.T) {
+func TestOwnershipMembersThatAreGoneAreForgotten(t *testing.T) {
 	c, all := newCluster(t, 2)
 	all[1].dead = true
 	c.show(nil, all[0])
@@ -172,7 +172,7 @@ func TestMembersThatAreGoneAreForgotten(t *testing.T) {
 	}
 }
 
-func TestNobodyWaitsForAProcessWhoseAddressAnotherOneHas(t *testing.T) {
+func TestOwnershipNobodyWaitsForAProcessWhoseAddressAnotherOneHas(t *testing.T) {
 	c, all := newCluster(t, 2)
 	all[1].stopped = true
 	c.show(nil, all[0])
@@ -184,7 +184,7 @@ func TestNobodyWaitsForAProcessWhoseAddressAnotherOneHas(t *testing.T) {
 	}
 }
 
-func TestAMemberThatNobodyReachesWaitsForNobodyToFetchItsLog(t *testing.T) {
+func TestOwnershipMemberThatNobodyReachesWaitsForNobodyToFetchItsJournal(t *testing.T) {
 	c, all := newCluster(t, 2)
 	c.replace(all[1], all[0])
 	all[1].stopped, all[0].deafTo[all[1].ID] = false, true
@@ -205,7 +205,7 @@ func TestQuestionsBackOff(t *testing.T) {
 	}
 }
 
-func TestAMemberThatIsPausedAgainAndAgainKeepsItsBudget(t *testing.T) {
+func TestQuestionsMemberThatIsPausedAgainAndAgainKeepsItsBudget(t *testing.T) {
 	c, all := newCluster(t, testenv.Size(100, 40))
 	pauseFor := func(d time.Duration) {
 		for range d / term {
@@ -220,11 +220,11 @@ func TestAMemberThatIsPausedAgainAndAgainKeepsItsBudget(t *testing.T) {
 	}
 }
 
-func TestAMemberThatLagsAsksFewAtATime(t *testing.T) {
+func TestQuestionsMemberThatLagsAsksFewAtATime(t *testing.T) {
 	c, m := newCluster(t, 40)
 	m[0].Lags = true
 	c.wake(m[0], c.now.Add(-term))
-	c.until("it has all logs", 5*term, func() bool {
+	c.until("it has all journals", 5*term, func() bool {
 		if len(c.under) > 2 {
 			t.Fatalf("%d questions are open", len(c.under))
 		}
@@ -266,7 +266,7 @@ func TestMessagesGrowNoFasterThanTheMembers(t *testing.T) {
 
 func loads(m *member, hash uint64) func() bool { return func() bool { return m.MayLoad(0, hash) } }
 
-func TestAJoinerLoadsOnceAllHaveConfirmed(t *testing.T) {
+func TestOwnershipJoinerLoadsOnceAllHaveConfirmed(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	end, joiner := all[0].Write(), c.start()
 	c.show(c.members, c.members...)
@@ -275,7 +275,7 @@ func TestAJoinerLoadsOnceAllHaveConfirmed(t *testing.T) {
 	c.until("it loads", term/2, loads(joiner, 0))
 }
 
-func TestHowLongALoadWaitsForTheLastOwner(t *testing.T) {
+func TestOwnershipHowLongALoadWaitsForTheLastOwner(t *testing.T) {
 	for name, test := range map[string]struct {
 		fault       func(owner, asker *member)
 		least, most time.Duration
@@ -301,14 +301,14 @@ func TestHowLongALoadWaitsForTheLastOwner(t *testing.T) {
 	}
 }
 
-func TestNoLoadWaitsForAMemberThatGossipTakesForDead(t *testing.T) {
+func TestOwnershipNoLoadWaitsForAMemberThatGossipTakesForDead(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].stopped = true
 	c.show(nil, all[0])
 	c.never("a load waits", 3*term, not(loads(all[0], c.hashOf(all[1]))))
 }
 
-func TestNoLoadWaitsIfAllAreToldOfAllWrites(t *testing.T) {
+func TestOwnershipNoLoadWaitsIfAllAreToldOfAllWrites(t *testing.T) {
 	c, _ := newCluster(t, 2)
 	joiner := c.start()
 	if c.show(c.members, c.members...); !joiner.MayLoad(0, 0) {
@@ -317,7 +317,7 @@ func TestNoLoadWaitsIfAllAreToldOfAllWrites(t *testing.T) {
 }
 
 // The new process refuses questions for the old one, which therefore only seems silent.
-func TestNobodyWaitsForACrashedProcessWhoseAddressAnotherOneHas(t *testing.T) {
+func TestOwnershipNobodyWaitsForACrashedProcessWhoseAddressAnotherOneHas(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].dead = true
 	all[0].Miss(all[1].ID, c.now)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestTheKeysOfAMemberThatCrashedWaitForItsLeases(t *testing.T) {
+func TestOwnershipKeysOfAMemberThatCrashedWaitForItsLeases(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	own, gained := c.hashOf(all[0]), c.hashOf(all[1], all[0])
 	all[1].dead = true
@@ -16,7 +16,7 @@ func TestTheKeysOfAMemberThatCrashedWaitForItsLeases(t *testing.T) {
 	c.until("its keys are taken over", 3*step, orders(all[0], gained))
 }
 
-func TestTheLeasesOfAMemberCountFromItsFirstRefusal(t *testing.T) {
+func TestOwnershipLeasesOfAMemberCountFromItsFirstRefusal(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].Refusing = func() time.Duration { return lease }
 	c.show(all, all[0])
@@ -25,7 +25,7 @@ func TestTheLeasesOfAMemberCountFromItsFirstRefusal(t *testing.T) {
 	c.until("its keys are taken over", 4*step, orders(all[0], c.hashOf(all[1])))
 }
 
-func TestARoundWaitsForTheLeasesOfAMemberThatCrashed(t *testing.T) {
+func TestOwnershipRoundWaitsForTheLeasesOfAMemberThatCrashed(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].dead = true
 	joiner := c.start()
@@ -35,7 +35,7 @@ func TestARoundWaitsForTheLeasesOfAMemberThatCrashed(t *testing.T) {
 	c.until("it writes them", 4*step, orders(joiner, taken))
 }
 
-func TestAProcessWhoseAddressAnotherOneHasMayHaveGrantedLeases(t *testing.T) {
+func TestOwnershipProcessWhoseAddressAnotherOneHasMayHaveGrantedLeases(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].stopped = true
 	next := c.start()
@@ -46,13 +46,13 @@ func TestAProcessWhoseAddressAnotherOneHasMayHaveGrantedLeases(t *testing.T) {
 	c.until("its keys are taken over", step, orders(all[0], gained))
 }
 
-func TestNobodyWaitsForTheLeasesOfAMemberThatLeftInOrder(t *testing.T) {
+func TestOwnershipNobodyWaitsForTheLeasesOfAMemberThatLeftInOrder(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.leave(all[1], all[0], all[2])
 	c.never("its keys wait", term, not(orders(all[0], c.hashOf(all[1], all[0]))))
 }
 
-func TestALeaverThatDiesBeforeItHasConfirmedMayHaveGrantedLeases(t *testing.T) {
+func TestOwnershipLeaverThatDiesBeforeItHasConfirmedMayHaveGrantedLeases(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].OnRing, all[1].dead = false, true
 	c.show(all, all[0])
@@ -60,7 +60,7 @@ func TestALeaverThatDiesBeforeItHasConfirmedMayHaveGrantedLeases(t *testing.T) {
 	c.never("its keys do not wait", lease-step, orders(all[0], c.hashOf(all[1])))
 }
 
-func TestTheLeasesOfASilentMemberHaveEndedWhenItIsLeftOut(t *testing.T) {
+func TestOwnershipLeasesOfASilentMemberHaveEndedWhenItIsLeftOut(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].stopped = true
 	c.show(nil, all[0])

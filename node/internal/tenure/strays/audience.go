@@ -1,13 +1,13 @@
-package tenure
+package strays
 
 import (
 	"hash/maphash"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
 // Audience says who may have an entry of a key besides its holders. It is never changed. Members
@@ -26,14 +26,11 @@ type Audience struct {
 
 // formerRing is a ring that some members have told as their former one.
 type formerRing struct {
-	ids    []ID
+	ids    []roster.ID
 	names  []string              // of those that are on this member's ring
 	ring   func() *hashring.Ring // of names
 	claims map[string]claim      // by the names of the members
 }
-
-// Audience returns the present Audience.
-func (n *Node) Audience() *Audience { return n.audience.Load() }
 
 // Told returns the members that need the writes of the keys with hash.
 func (a *Audience) Told(hash uint64, replicas int) []string {
@@ -96,9 +93,10 @@ func (f *formerRing) holders(hash uint64, replicas int) (names []string) {
 	return names
 }
 
-// NeedsSecondLog reports whether a member that is away has owned the keys with hash. It will need
-// the log of their writes, even if their present owner dies. So a second member must log them.
-func (a *Audience) NeedsSecondLog(hash uint64) bool {
+// NeedsSecondJournal reports whether a member that is away has owned the keys with hash. It will
+// need the journal of their writes, even if their present owner dies. So a second member must
+// record them.
+func (a *Audience) NeedsSecondJournal(hash uint64) bool {
 	if a.absent == nil {
 		return false
 	}
@@ -106,104 +104,104 @@ func (a *Audience) NeedsSecondLog(hash uint64) bool {
 	return ring.Owner(hash) != ring.Index(a.self)
 }
 
-// role is what the Audience has to know of a member. The zero value is nothing.
+// Standing is what the other state machines know of a peer.
+type Standing struct {
+	Awaited   bool // it is in the view, and has not said yet in a round whether it has strays
+	Objects   bool // it is Awaited, but answers
+	MayReturn bool // it is outside the view, and will need the writes of its keys
+}
+
+// role is all of a peer that the Audience depends on. The zero value means that it has no part.
 type role struct {
-	claim     uint64 // the number of its claim, if it has strays
-	onRing    bool   // only with a claim
-	awaited   bool   // it has not said yet in a round whether it has strays
-	objects   bool   // it is awaited, but answers
-	mayReturn bool
+	Standing
+	claim  uint64 // the number of its claim, if it has strays
+	onRing bool   // only with a claim
 }
 
-func (s *state) roleOf(m *member, now time.Time) (r role) {
-	if !m.inView() {
-		return role{mayReturn: m.mayReturn(now)}
+func (p *peer) role(standing Standing) role {
+	if !p.InView() || !p.theirs.some {
+		return role{Standing: standing}
 	}
-	if m.strays.theirs.some {
-		r.claim, r.onRing = m.strays.theirs.number, m.OnRing
-	}
-	r.awaited = s.confirmed < s.needed && m.confirmation.lacks == agreement
-	r.objects = r.awaited && m.confirmation.objects && !m.retry.failed
-	return r
+	return role{Standing: standing, claim: p.theirs.number, onRing: p.OnRing}
 }
 
-// audience returns the present Audience, which may be the last one.
-func (s *state) audience(last *Audience, now time.Time) *Audience {
+// Audience returns the present Audience, which may be the last one.
+func (t *Tracker) Audience(last *Audience, standingOf func(*roster.Peer) Standing) *Audience {
 	type part struct {
-		ID
+		roster.ID
 		role
 	}
 	var sum uint64
-	for _, m := range s.members {
-		if r := s.roleOf(m, now); r != (role{}) {
-			sum += maphash.Comparable(s.seed, part{m.ID, r})
+	for _, p := range t.peers {
+		if r := p.role(standingOf(p.Peer)); r != (role{}) {
+			sum += maphash.Comparable(t.seed, part{p.ID, r})
 		}
 	}
 	if sum == last.sum {
 		return last
 	}
-	next := &Audience{sum: sum, self: s.view.Self.Name}
+	next := &Audience{sum: sum, self: t.r.View.Self.Name}
 	var absent []hashring.Member
-	for _, m := range s.members {
-		r := s.roleOf(m, now)
-		hasRing := r.onRing && s.isOnOwnFormerRing(m)
+	for _, p := range t.peers {
+		r := p.role(standingOf(p.Peer))
+		hasRing := r.onRing && t.isOnOwnFormerRing(p)
 		if hasRing {
-			s.addFormerRing(next, last, m)
+			t.addFormerRing(next, last, p)
 		}
-		claimsAll := r.claim != 0 && (!hasRing || m.strays.theirs.coversAllKeys())
-		if claimsAll || r.awaited {
-			next.Strays = append(next.Strays, m.Name)
+		claimsAll := r.claim != 0 && (!hasRing || p.theirs.coversAllKeys())
+		if claimsAll || r.Awaited {
+			next.Strays = append(next.Strays, p.Name)
 		}
-		if claimsAll || r.objects {
-			next.answering = append(next.answering, m.Name)
+		if claimsAll || r.Objects {
+			next.answering = append(next.answering, p.Name)
 		}
-		if r.mayReturn && m.Name != next.self {
-			absent = append(absent, hashring.Member{Name: m.Name, Weight: m.Weight})
+		if r.MayReturn && p.Name != next.self {
+			absent = append(absent, hashring.Member{Name: p.Name, Weight: p.Weight})
 		}
 	}
 	if len(absent) > 0 {
-		absent = append(absent, hashring.Member{Name: next.self, Weight: s.view.Self.Weight})
+		absent = append(absent, hashring.Member{Name: next.self, Weight: t.r.View.Self.Weight})
 		next.absent = sync.OnceValue(func() *hashring.Ring { return hashring.New(absent...) })
 	}
 	return next
 }
 
-func (s *state) isOnOwnFormerRing(m *member) bool {
-	_, found := slices.BinarySearch(m.strays.theirs.formerRing, m.ID)
-	return found && s.view.Ring.Index(m.Name) >= 0
+func (t *Tracker) isOnOwnFormerRing(p *peer) bool {
+	_, found := slices.BinarySearch(p.theirs.formerRing, p.ID)
+	return found && t.r.View.Ring.Index(p.Name) >= 0
 }
 
 // addFormerRing adds the claim of a member to the next audience. Most members have the same former
 // ring, and that is built only once.
-func (s *state) addFormerRing(next, last *Audience, m *member) {
-	c := m.strays.theirs
+func (t *Tracker) addFormerRing(next, last *Audience, p *peer) {
+	c := p.theirs
 	i := slices.IndexFunc(next.former, func(f *formerRing) bool { return slices.Equal(f.ids, c.formerRing) })
 	if i < 0 {
 		i = len(next.former)
-		next.former = append(next.former, s.newFormerRing(c.formerRing, last))
+		next.former = append(next.former, t.newFormerRing(c.formerRing, last))
 	}
-	next.former[i].claims[m.Name] = c
+	next.former[i].claims[p.Name] = c
 }
 
-func (s *state) newFormerRing(ids []ID, last *Audience) *formerRing {
-	f := &formerRing{ids: ids, names: s.namesOnRing(ids), claims: make(map[string]claim)}
+func (t *Tracker) newFormerRing(ids []roster.ID, last *Audience) *formerRing {
+	f := &formerRing{ids: ids, names: t.namesOnRing(ids), claims: make(map[string]claim)}
 	for _, known := range last.former {
 		if slices.Equal(known.ids, ids) && slices.Equal(known.names, f.names) {
 			f.ring = known.ring
 			return f
 		}
 	}
-	f.ring = s.partOfRing(f.names)
+	f.ring = t.partOfRing(f.names)
 	return f
 }
 
 // namesOnRing returns the sorted names of those of some members that are on the ring.
-func (s *state) namesOnRing(ids []ID) (names []string) {
+func (t *Tracker) namesOnRing(ids []roster.ID) (names []string) {
 	for _, id := range ids {
-		if m := s.members[id]; m != nil && m.isOnRing() {
-			names = append(names, m.Name)
-		} else if id == s.view.Self.ID && s.view.Self.OnRing {
-			names = append(names, s.view.Self.Name)
+		if p := t.peers[id]; p != nil && p.IsOnRing() {
+			names = append(names, p.Name)
+		} else if id == t.r.View.Self.ID && t.r.View.Self.OnRing {
+			names = append(names, t.r.View.Self.Name)
 		}
 	}
 	slices.Sort(names)
@@ -212,7 +210,7 @@ func (s *state) namesOnRing(ids []ID) (names []string) {
 
 // partOfRing returns the present ring with only some members, whose names must be sorted. It is
 // built at its first use, and so without the lock.
-func (s *state) partOfRing(names []string) func() *hashring.Ring {
-	whole := s.view.Ring
+func (t *Tracker) partOfRing(names []string) func() *hashring.Ring {
+	whole := t.r.View.Ring
 	return sync.OnceValue(func() *hashring.Ring { return peers.PartOf(whole, names) })
 }

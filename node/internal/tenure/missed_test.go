@@ -8,7 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-func TestAPausedMemberServesNothingUntilItHasAllLogs(t *testing.T) {
+func TestMissedWritesPausedMemberServesNothingUntilItHasAllJournals(t *testing.T) {
 	c, all := newCluster(t, 3)
 	began := c.replace(all[0], all[1:]...)
 	c.wake(all[0], began)
@@ -17,8 +17,8 @@ func TestAPausedMemberServesNothingUntilItHasAllLogs(t *testing.T) {
 	c.show(all, all[2])
 	c.until("it serves", term/2, isCurrent(all[0]))
 	for _, m := range all[1:] {
-		if from, ok := all[0].logs[m.ID]; !ok || from.After(began) {
-			t.Errorf("the log of %s begins at %v, and the pause at %v", m.Name, from, began)
+		if from, ok := all[0].journals[m.ID]; !ok || from.After(began) {
+			t.Errorf("the journal of %s begins at %v, and the pause at %v", m.Name, from, began)
 		}
 	}
 	c.run(term)
@@ -28,19 +28,19 @@ func TestAPausedMemberServesNothingUntilItHasAllLogs(t *testing.T) {
 	}
 }
 
-func TestAPauseOfAllCostsNothingThoughAMemberDies(t *testing.T) {
+func TestMissedWritesPauseOfAllCostsNothingThoughAMemberDies(t *testing.T) {
 	c, all := newCluster(t, 3)
 	began := c.now
 	c.now, all[2].dead = c.now.Add(time.Minute), true
 	c.wake(all[0], began)
 	c.wake(all[1], began)
 	c.until("it serves", term/2, isCurrent(all[0]))
-	if all[0].Doubts() || all[0].Loss() != tenure.NoLoss || len(all[0].logs) > 0 {
-		t.Errorf("it doubts: %v; loss: %v; logs: %v", all[0].Doubts(), all[0].Loss(), all[0].logs)
+	if all[0].Doubts() || all[0].Loss() != tenure.NoLoss || len(all[0].journals) > 0 {
+		t.Errorf("it doubts: %v; loss: %v; journals: %v", all[0].Doubts(), all[0].Loss(), all[0].journals)
 	}
 }
 
-func TestAMemberWhoseClockStoodStillIsTold(t *testing.T) {
+func TestMissedWritesMemberWhoseClockStoodStillIsTold(t *testing.T) {
 	c, all := newCluster(t, 3)
 	c.replace(all[0], all[1:]...)
 	all[0].deafTo = map[tenure.ID]bool{all[1].ID: true, all[2].ID: true}
@@ -51,12 +51,12 @@ func TestAMemberWhoseClockStoodStillIsTold(t *testing.T) {
 	c.until("it hides what it holds", 3*step, all[0].IsBehind)
 	c.show(all, all[2])
 	c.until("it serves", term/2, isCurrent(all[0]))
-	if len(all[0].logs) != 2 {
-		t.Errorf("it has the logs %v", all[0].logs)
+	if len(all[0].journals) != 2 {
+		t.Errorf("it has the journals %v", all[0].journals)
 	}
 }
 
-func TestBothSidesOfAPartitionGetTheLogsAndGoOnServing(t *testing.T) {
+func TestMissedWritesBothSidesOfAPartitionGetTheJournalsAndGoOnServing(t *testing.T) {
 	c, all := newCluster(t, 2)
 	began := c.now
 	all[0].deafTo[all[1].ID], all[1].deafTo[all[0].ID] = true, true
@@ -67,22 +67,22 @@ func TestBothSidesOfAPartitionGetTheLogsAndGoOnServing(t *testing.T) {
 	c.show(all, all...)
 	c.never("a side stops serving", term, func() bool { return all[0].IsBehind() || all[1].IsBehind() })
 	for i, m := range all {
-		if from, ok := m.logs[all[1-i].ID]; !ok || from.After(began) {
-			t.Errorf("%s has a log from %v on, and the partition began at %v", m.Name, from, began)
+		if from, ok := m.journals[all[1-i].ID]; !ok || from.After(began) {
+			t.Errorf("%s has a journal from %v on, and the partition began at %v", m.Name, from, began)
 		}
 	}
 }
 
-func TestAMemberThatMissesOneWriteGetsTheLog(t *testing.T) {
+func TestMissedWritesMemberThatMissesOneWriteGetsTheJournal(t *testing.T) {
 	c, all := newCluster(t, 2)
 	all[0].Miss(all[1].ID, c.now)
 	c.never("it stops serving", term, all[1].IsBehind)
-	if _, ok := all[1].logs[all[0].ID]; !ok {
-		t.Error("it has no log")
+	if _, ok := all[1].journals[all[0].ID]; !ok {
+		t.Error("it has no journal")
 	}
 }
 
-func TestAMemberThatWasUsedAloneAndTheOthersExchangeTheirLogs(t *testing.T) {
+func TestMissedWritesMemberThatWasUsedAloneAndTheOthersExchangeTheirJournals(t *testing.T) {
 	c, all := newCluster(t, 2)
 	began, alone := c.now, c.start()
 	alone.Holds, alone.Wrote = true, true
@@ -92,28 +92,28 @@ func TestAMemberThatWasUsedAloneAndTheOthersExchangeTheirLogs(t *testing.T) {
 	}
 	c.run(term)
 	for _, m := range all {
-		if from, ok := alone.logs[m.ID]; !ok || from.After(began.Add(step)) {
-			t.Errorf("it has a log of %s from %v on, and started at %v", m.Name, from, began)
+		if from, ok := alone.journals[m.ID]; !ok || from.After(began.Add(step)) {
+			t.Errorf("it has a journal of %s from %v on, and started at %v", m.Name, from, began)
 		}
-		if _, ok := m.logs[alone.ID]; !ok {
-			t.Errorf("%s does not get its log", m.Name)
+		if _, ok := m.journals[alone.ID]; !ok {
+			t.Errorf("%s does not get its journal", m.Name)
 		}
 	}
 }
 
 // After a restart at another address, others ignore the new process until the old one is dead.
-func TestAJoinerGetsTheLogOfAMemberThatHearsOfItLate(t *testing.T) {
+func TestMissedWritesJoinerGetsTheJournalOfAMemberThatHearsOfItLate(t *testing.T) {
 	c, all := newCluster(t, 2)
 	joiner := c.start()
 	c.show(c.members, joiner, all[0])
 	c.until("it goes on without the member that does not know it", 6*term, orders(joiner, 0))
 	began := c.now
-	clear(joiner.logs)
+	clear(joiner.journals)
 	c.run(time.Minute)
 	c.show(c.members, all[1])
 	c.run(6 * term)
-	if from, ok := joiner.logs[all[1].ID]; !ok || from.After(began) {
-		t.Errorf("it has a log from %v on, and has stored values since %v", from, began)
+	if from, ok := joiner.journals[all[1].ID]; !ok || from.After(began) {
+		t.Errorf("it has a journal from %v on, and has stored values since %v", from, began)
 	}
 }
 
@@ -132,7 +132,7 @@ func doubting(t *testing.T, fault func(*member)) (*cluster, []*member) {
 	return c, all
 }
 
-func TestValuesAreDroppedIfTheirLastOwnerIsGoneWithItsLog(t *testing.T) {
+func TestMissedWritesValuesAreDroppedIfTheirLastOwnerIsGoneWithItsJournal(t *testing.T) {
 	c, all := doubting(t, func(m *member) { m.dead = true })
 	c.until("it drops them", 6*term, func() bool {
 		if all[0].Loss() == tenure.NoLoss && !all[0].Doubts() {
@@ -143,7 +143,7 @@ func TestValuesAreDroppedIfTheirLastOwnerIsGoneWithItsLog(t *testing.T) {
 }
 
 // Each pause is too short for a write to succeed without the member.
-func TestShortPausesCountTogetherOnlyIfTheMemberHasHardlyRunBetweenThem(t *testing.T) {
+func TestMissedWritesShortPausesCountTogetherOnlyIfTheMemberHasHardlyRunBetweenThem(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		runs    time.Duration
@@ -176,7 +176,7 @@ func TestShortPausesCountTogetherOnlyIfTheMemberHasHardlyRunBetweenThem(t *testi
 	}
 }
 
-func TestValuesAreHiddenUntilASilentOwnerAnswers(t *testing.T) {
+func TestMissedWritesValuesAreHiddenUntilASilentOwnerAnswers(t *testing.T) {
 	c, all := doubting(t, func(m *member) { m.stopped = true })
 	c.never("it serves or drops what it holds", time.Minute, func() bool { return !all[0].Doubts() || all[0].Loss() != tenure.NoLoss })
 	all[1].stopped = false
@@ -186,19 +186,19 @@ func TestValuesAreHiddenUntilASilentOwnerAnswers(t *testing.T) {
 	}
 }
 
-func TestValuesAreNotHiddenForEver(t *testing.T) {
+func TestMissedWritesValuesAreNotHiddenForEver(t *testing.T) {
 	c, all := doubting(t, func(m *member) { m.stopped = true })
 	c.until("it drops them", 6*time.Minute, func() bool { return all[0].Loss() == tenure.LoseAll && !all[0].Doubts() })
 }
 
-func TestAMemberOfAnEarlierReleaseCostsWhatCanBeLoaded(t *testing.T) {
+func TestMissedWritesMemberOfAnEarlierReleaseCostsWhatCanBeLoaded(t *testing.T) {
 	_, all := doubting(t, func(m *member) { m.old = true })
 	if all[0].Loss() != tenure.LoseLoaded {
 		t.Errorf("the loss is %v", all[0].Loss())
 	}
 }
 
-func TestAWitnessMakesUpForALogThatIsGone(t *testing.T) {
+func TestMissedWritesWitnessMakesUpForAJournalThatIsGone(t *testing.T) {
 	c, all := newCluster(t, 3)
 	began := c.replace(all[0], all[1:]...)
 	all[1].dead = true
@@ -211,7 +211,7 @@ func TestAWitnessMakesUpForALogThatIsGone(t *testing.T) {
 	}
 }
 
-func TestAMemberThatWasOnlySuspectedKeepsItsValuesThoughAnotherOneDies(t *testing.T) {
+func TestMissedWritesMemberThatWasOnlySuspectedKeepsItsValuesThoughAnotherOneDies(t *testing.T) {
 	c, all := newCluster(t, 3)
 	began := c.now
 	all[0].stopped, all[1].dead = true, true
@@ -224,7 +224,7 @@ func TestAMemberThatWasOnlySuspectedKeepsItsValuesThoughAnotherOneDies(t *testin
 	}
 }
 
-func TestAMemberThatJoinedDuringThePauseIsNoWitness(t *testing.T) {
+func TestMissedWritesMemberThatJoinedDuringThePauseIsNoWitness(t *testing.T) {
 	c, all := newCluster(t, 2)
 	began, joiner := c.replace(all[0], all[1]), c.start()
 	c.show([]*member{all[1], joiner}, all[1], joiner)
@@ -237,7 +237,7 @@ func TestAMemberThatJoinedDuringThePauseIsNoWitness(t *testing.T) {
 }
 
 // The paused member has no proof that it was replaced, until a new member tells it.
-func TestProofOfAnAbsenceMayComeLate(t *testing.T) {
+func TestMissedWritesProofOfAnAbsenceMayComeLate(t *testing.T) {
 	c, all := newCluster(t, 2)
 	began, joiner := c.replace(all[0], all[1]), c.start()
 	c.show([]*member{all[1], joiner}, all[1], joiner)
@@ -255,7 +255,7 @@ func TestProofOfAnAbsenceMayComeLate(t *testing.T) {
 	}
 }
 
-func TestAmongMembersOfAnEarlierReleaseOnlyTheSmallerSideDrops(t *testing.T) {
+func TestMissedWritesAmongMembersOfAnEarlierReleaseOnlyTheSmallerSideDrops(t *testing.T) {
 	for away, want := range map[int]any{1: tenure.NoLoss, 3: tenure.LoseLoaded} {
 		c, all := newCluster(t, 4)
 		for _, m := range all[1:] {
@@ -273,7 +273,7 @@ func TestAmongMembersOfAnEarlierReleaseOnlyTheSmallerSideDrops(t *testing.T) {
 	}
 }
 
-func TestTheSmallerSideOfAPartitionHidesItsValuesUntilItHasTheLogs(t *testing.T) {
+func TestMissedWritesSmallerSideOfAPartitionHidesItsValuesUntilItHasTheJournals(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	cutOff, others := all[0], all[1:]
 	for _, m := range others {
@@ -289,8 +289,8 @@ func TestTheSmallerSideOfAPartitionHidesItsValuesUntilItHasTheLogs(t *testing.T)
 	if c.show(all, all...); !hides() || others[0].AwaitsLargerSide(c.now) {
 		t.Fatalf("the smaller side hides its values: %v; the larger one: %v", hides(), others[0].AwaitsLargerSide(c.now))
 	}
-	if c.until("it has the logs", term, not(hides)); len(cutOff.logs) != len(others) || cutOff.Doubts() || cutOff.Loss() != tenure.NoLoss {
-		t.Errorf("it has %d logs, and doubts: %v; loss: %v", len(cutOff.logs), cutOff.Doubts(), cutOff.Loss())
+	if c.until("it has the journals", term, not(hides)); len(cutOff.journals) != len(others) || cutOff.Doubts() || cutOff.Loss() != tenure.NoLoss {
+		t.Errorf("it has %d journals, and doubts: %v; loss: %v", len(cutOff.journals), cutOff.Doubts(), cutOff.Loss())
 	}
 }
 
@@ -306,7 +306,7 @@ func (c *cluster) comesBack(m *member, began time.Time, others ...*member) (keep
 	return !m.Doubts() && m.Loss() == tenure.NoLoss
 }
 
-func TestOneLogMayBeMissingButNotTwo(t *testing.T) {
+func TestMissedWritesOneJournalMayBeMissingButNotTwo(t *testing.T) {
 	for crashes, want := range []bool{true, true, false} {
 		c, all := newLendingCluster(t, 5)
 		began := c.replace(all[0], all[1:]...)
@@ -319,7 +319,7 @@ func TestOneLogMayBeMissingButNotTwo(t *testing.T) {
 	}
 }
 
-func TestNoLogMayBeMissingIfNobodyVouches(t *testing.T) {
+func TestMissedWritesNoJournalMayBeMissingIfNobodyVouches(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.replace(all[0], all[1])
 	joiner := c.join(all[1])
@@ -328,7 +328,7 @@ func TestNoLogMayBeMissingIfNobodyVouches(t *testing.T) {
 	}
 }
 
-func TestValuesAreHiddenUntilOneOfTwoSilentMembersAnswers(t *testing.T) {
+func TestMissedWritesValuesAreHiddenUntilOneOfTwoSilentMembersAnswers(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	began := c.replace(all[0], all[1:]...)
 	all[1].stopped, all[2].stopped = true, true
@@ -341,7 +341,7 @@ func TestValuesAreHiddenUntilOneOfTwoSilentMembersAnswers(t *testing.T) {
 	}
 }
 
-func TestValuesAreHiddenUntilASilentMemberVouches(t *testing.T) {
+func TestMissedWritesValuesAreHiddenUntilASilentMemberVouches(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	away, crashed, voucher := all[0], all[1], all[2]
 	began := c.replace(away, crashed, voucher)
@@ -360,7 +360,7 @@ func TestValuesAreHiddenUntilASilentMemberVouches(t *testing.T) {
 	}
 }
 
-func TestTheLogsOfMembersThatLeftInOrderAreNotMissing(t *testing.T) {
+func TestMissedWritesJournalsOfMembersThatLeftInOrderAreNotMissing(t *testing.T) {
 	c, all := newLendingCluster(t, 5)
 	began := c.replace(all[0], all[1:]...)
 	c.leave(all[1], all[2:]...)
@@ -370,7 +370,7 @@ func TestTheLogsOfMembersThatLeftInOrderAreNotMissing(t *testing.T) {
 	}
 }
 
-func TestARollingRestartDuringAPauseCostsNothing(t *testing.T) {
+func TestMissedWritesRollingRestartDuringAPauseCostsNothing(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	began, running := c.replace(all[0], all[1:]...), all[1:]
 	for _, old := range all[1:] {
@@ -383,16 +383,16 @@ func TestARollingRestartDuringAPauseCostsNothing(t *testing.T) {
 	}
 }
 
-func TestTheLogOfAMemberThatJoinedAndDiedDuringThePauseIsMissing(t *testing.T) {
+func TestMissedWritesJournalOfAMemberThatJoinedAndDiedDuringThePauseIsMissing(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	began := c.replace(all[0], all[1:]...)
 	c.crash(c.join(all[1:]...), all[1:]...)
 	if c.crash(all[1], all[2]); c.comesBack(all[0], began, all[2]) {
-		t.Error("two logs are missing, and it keeps its values")
+		t.Error("two journals are missing, and it keeps its values")
 	}
 }
 
-func TestAMemberThatHasLentDuringAnAbsenceIsNoWitness(t *testing.T) {
+func TestMissedWritesMemberThatHasLentDuringAnAbsenceIsNoWitness(t *testing.T) {
 	for _, test := range []struct{ before, during, after, witness bool }{
 		{witness: true},
 		{before: true, witness: true},
@@ -415,7 +415,7 @@ func TestAMemberThatHasLentDuringAnAbsenceIsNoWitness(t *testing.T) {
 }
 
 // The joiner takes keys that the absent member has owned, and comes before it on the ring.
-func TestAJoinerThatAloneHasLoggedAKeyOfAnAbsentMemberIsNotExcused(t *testing.T) {
+func TestMissedWritesJoinerThatAloneHasJournaledAKeyOfAnAbsentMemberIsNotExcused(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	began := c.replace(all[0], all[1:]...)
 	joiner := c.join(all[1:]...)
@@ -425,7 +425,7 @@ func TestAJoinerThatAloneHasLoggedAKeyOfAnAbsentMemberIsNotExcused(t *testing.T)
 }
 
 // The member is paused before it has handed its entries to the joiner.
-func TestStraysDoNotSurviveTheOnlyLogOfTheirKeys(t *testing.T) {
+func TestMissedWritesStraysDoNotSurviveTheOnlyJournalOfTheirKeys(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[0].Holds = true
 	joiner := c.join(all...)
@@ -438,7 +438,7 @@ func TestStraysDoNotSurviveTheOnlyLogOfTheirKeys(t *testing.T) {
 	}
 }
 
-func TestNobodyVouchesForATimeWithoutSecondLogs(t *testing.T) {
+func TestMissedWritesNobodyVouchesForATimeWithoutSecondJournals(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	began := c.replace(all[0], all[1:]...)
 	c.run(61 * time.Minute)
@@ -447,7 +447,7 @@ func TestNobodyVouchesForATimeWithoutSecondLogs(t *testing.T) {
 	}
 }
 
-func TestLogsThatWereLostLongAgoAreStillMissing(t *testing.T) {
+func TestMissedWritesJournalsThatWereLostLongAgoAreStillMissing(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.replace(all[0], all[1])
 	first := c.join(all[1])
@@ -455,12 +455,12 @@ func TestLogsThatWereLostLongAgoAreStillMissing(t *testing.T) {
 	second.dead = true
 	c.crash(first, all[1])
 	if c.run(11 * time.Minute); c.comesBack(all[0], began, all[1]) {
-		t.Error("two logs are missing, and it keeps its values")
+		t.Error("two journals are missing, and it keeps its values")
 	}
 }
 
 // Gossip never takes the paused member for dead, but a joiner goes on without it.
-func TestAJoinerThatLeftOutAMemberInItsViewIsNotExcused(t *testing.T) {
+func TestMissedWritesJoinerThatLeftOutAMemberInItsViewIsNotExcused(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.now
 	all[0].stopped = true
@@ -476,7 +476,7 @@ func TestAJoinerThatLeftOutAMemberInItsViewIsNotExcused(t *testing.T) {
 }
 
 // A member falls silent long before the pause. The joiner hears of it only during the pause.
-func TestAJoinerDoesNotTakeAnEarlierLossForANewOne(t *testing.T) {
+func TestMissedWritesJoinerDoesNotTakeAnEarlierLossForANewOne(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.replace(all[2], all[:2]...)
 	c.run(time.Minute)
@@ -486,8 +486,9 @@ func TestAJoinerDoesNotTakeAnEarlierLossForANewOne(t *testing.T) {
 	}
 }
 
-// The joiner objects until gossip has told it of the member, which acknowledges its log meanwhile.
-func TestAJoinerDoesNotVouchAfterItsLogWasAcknowledged(t *testing.T) {
+// The joiner objects until gossip has told it of the member, which acknowledges its journal
+// meanwhile.
+func TestMissedWritesJoinerDoesNotVouchAfterItsJournalWasAcknowledged(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.replace(all[0], all[1])
 	joiner := c.join(all[1])
@@ -500,7 +501,7 @@ func TestAJoinerDoesNotVouchAfterItsLogWasAcknowledged(t *testing.T) {
 	c.until("it drops its values", 3*term, func() bool { return all[0].Loss() == tenure.LoseAll })
 }
 
-func TestAMemberWaitsToMeetTheSuccessorOfThoseThatHaveLeft(t *testing.T) {
+func TestMissedWritesMemberWaitsToMeetTheSuccessorOfThoseThatHaveLeft(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.replace(all[0], all[1])
 	joiner := c.join(all[1])
@@ -518,7 +519,7 @@ func TestAMemberWaitsToMeetTheSuccessorOfThoseThatHaveLeft(t *testing.T) {
 }
 
 // Two members wake together. The one that was paused longer notices a crash only now.
-func TestACrashBeforeAPauseCostsNothingThoughAnotherMemberReportsItLate(t *testing.T) {
+func TestMissedWritesCrashBeforeAPauseCostsNothingThoughAnotherMemberReportsItLate(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	first := c.replace(all[0], all[1:]...)
 	c.crash(all[3], all[1:3]...)
@@ -538,7 +539,7 @@ func TestACrashBeforeAPauseCostsNothingThoughAnotherMemberReportsItLate(t *testi
 	}
 }
 
-func TestValuesAreOnlyHiddenWhileTheirLastOwnerIsUnreached(t *testing.T) {
+func TestMissedWritesValuesAreOnlyHiddenWhileTheirLastOwnerIsUnreached(t *testing.T) {
 	c, all := doubting(t, func(m *member) { m.stopped = true })
 	all[0].SetView(tenure.View{Self: all[0].Member, Off: []tenure.ID{all[1].ID}}, c.now)
 	c.never("it serves or drops what it holds", time.Minute, func() bool {
@@ -551,7 +552,7 @@ func TestValuesAreOnlyHiddenWhileTheirLastOwnerIsUnreached(t *testing.T) {
 	}
 }
 
-func TestALogThatWasPassedOnCountsThoughItsKeeperWasPausedToo(t *testing.T) {
+func TestMissedWritesJournalThatWasPassedOnCountsThoughItsKeeperWasPausedToo(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	first := c.replace(all[0], all[1:]...)
 	c.leave(all[1], all[2])
@@ -559,11 +560,11 @@ func TestALogThatWasPassedOnCountsThoughItsKeeperWasPausedToo(t *testing.T) {
 	c.now = c.now.Add(10 * term)
 	c.wake(all[2], second)
 	if !c.comesBack(all[0], first, all[2]) {
-		t.Error("it drops its values, although no log is missing")
+		t.Error("it drops its values, although no journal is missing")
 	}
 }
 
-func TestPausesInARowCostOnlyTheStraysOfAnOwnerThatCrashes(t *testing.T) {
+func TestMissedWritesPausesInARowCostOnlyTheStraysOfAnOwnerThatCrashes(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[0].AnnounceStrays(all[2].ID, c.now)
 	began := c.replace(all[0], all[1:]...)
@@ -576,19 +577,19 @@ func TestPausesInARowCostOnlyTheStraysOfAnOwnerThatCrashes(t *testing.T) {
 	}
 }
 
-func TestALogIsLostOnlyIfItsMemberLeavesASideAlone(t *testing.T) {
+func TestMissedWritesJournalIsLostOnlyIfItsMemberLeavesASideAlone(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[1].Wrote, all[2].Wrote = true, true
 	c.split(all[:1], all[1:])
-	if c.leave(all[2], all[1]); all[2].LosesLog(c.now) {
-		t.Error("a log that was passed on counts as lost")
+	if c.leave(all[2], all[1]); all[2].LosesJournal(c.now) {
+		t.Error("a journal that was passed on counts as lost")
 	}
-	if c.leave(all[1]); !all[1].LosesLog(c.now) {
-		t.Error("the log of the last member does not count as lost")
+	if c.leave(all[1]); !all[1].LosesJournal(c.now) {
+		t.Error("the journal of the last member does not count as lost")
 	}
 }
 
-func TestAMemberThatMayDropItsValuesIsHandedNone(t *testing.T) {
+func TestMissedWritesMemberThatMayDropItsValuesIsHandedNone(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	began := c.replace(all[0], all[1:]...)
 	all[2].stopped, all[3].stopped = true, true
@@ -603,7 +604,7 @@ func TestAMemberThatMayDropItsValuesIsHandedNone(t *testing.T) {
 }
 
 // When the partition heals, the refusal at one address comes before the answer from the other.
-func TestAMemberWaitsForASilentOneThatMayHaveTheLogOfOneThatIsGone(t *testing.T) {
+func TestMissedWritesMemberWaitsForASilentOneThatMayHaveTheJournalOfOneThatIsGone(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	all[0].AnnounceStrays(all[2].ID, c.now)
 	began := c.replace(all[0], all[1:]...)
@@ -625,7 +626,7 @@ func TestAMemberWaitsForASilentOneThatMayHaveTheLogOfOneThatIsGone(t *testing.T)
 }
 
 // A member that takes itself for absent vouches for nobody, so another one would drop its values.
-func TestAQuestionThatWasOvertakenBeginsNoAbsence(t *testing.T) {
+func TestMissedWritesQuestionThatWasOvertakenBeginsNoAbsence(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.split(all[:1], all[1:])
 	for len(c.under) > 0 {
@@ -645,8 +646,8 @@ func TestAQuestionThatWasOvertakenBeginsNoAbsence(t *testing.T) {
 	c.never("it hides its values", term, all[1].IsBehind)
 }
 
-// The member that was away first has not got the logs, and so calls them lost.
-func TestALogThatWasFetchedIsNotMissingThoughAnotherMemberLacksIt(t *testing.T) {
+// The member that was away first has not got the journals, and so calls them lost.
+func TestMissedWritesJournalThatWasFetchedIsNotMissingThoughAnotherMemberLacksIt(t *testing.T) {
 	c, all := newLendingCluster(t, 5)
 	began := c.replace(all[0], all[1:]...)
 	second := c.replace(all[1], all[2:]...)
@@ -669,8 +670,8 @@ func TestALogThatWasFetchedIsNotMissingThoughAnotherMemberLacksIt(t *testing.T) 
 	}
 }
 
-// The first absence never ends, so each member that leaves passes on the logs of earlier ones.
-func TestALeaveBeforeAPauseCostsNothingThoughItsLogWasPassedOnLater(t *testing.T) {
+// The first absence never ends, so each member that leaves passes on the journals of earlier ones.
+func TestMissedWritesLeaveBeforeAPauseCostsNothingThoughItsJournalWasPassedOnLater(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.replace(all[0], all[1:]...)
 	c.leave(all[2], all[1])
@@ -691,7 +692,7 @@ func TestALeaveBeforeAPauseCostsNothingThoughItsLogWasPassedOnLater(t *testing.T
 	}
 }
 
-func TestACrashBeforeAJoinCostsTheJoinerNothingThoughAnotherMemberNoticesItLate(t *testing.T) {
+func TestMissedWritesCrashBeforeAJoinCostsTheJoinerNothingThoughAnotherMemberNoticesItLate(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	firstBegan := c.replace(all[0], all[1:]...)
 	c.crash(all[2], all[1])
@@ -706,7 +707,7 @@ func TestACrashBeforeAJoinCostsTheJoinerNothingThoughAnotherMemberNoticesItLate(
 }
 
 // The member is paused again while it waits for a silent one, so both pauses count as one absence.
-func TestAJoinerThatHasSeenOnlyTheSecondOfTwoPausesDoesNotVouch(t *testing.T) {
+func TestMissedWritesJoinerThatHasSeenOnlyTheSecondOfTwoPausesDoesNotVouch(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.replace(all[0], all[1])
 	joiner := c.join(all[1])
@@ -717,12 +718,12 @@ func TestAJoinerThatHasSeenOnlyTheSecondOfTwoPausesDoesNotVouch(t *testing.T) {
 
 	second := c.replace(all[0], joiner)
 	if c.comesBack(all[0], second, joiner) {
-		t.Error("it serves its values without the only log of the first pause")
+		t.Error("it serves its values without the only journal of the first pause")
 	}
 }
 
 // Gossip may lose an unreached member as it loses any other, and that one then serves alone.
-func TestALogIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *testing.T) {
+func TestMissedWritesJournalIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].stopped = true
 	all[0].SetView(tenure.View{Self: all[0].Member, Lends: true, Off: []tenure.ID{all[1].ID}}, c.now)
@@ -736,13 +737,13 @@ func TestALogIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *testing.T) {
 	joiner.OnRing = false
 	c.show([]*member{joiner, last}, joiner, last)
 	if joiner.HasPassedOn(c.now) {
-		t.Error("it would leave before anybody has its log")
+		t.Error("it would leave before anybody has its journal")
 	}
 }
 
-// An unreached member gets no writes, and fetches the logs of those that remain before it hands
+// An unreached member gets no writes, and fetches the journals of those that remain before it hands
 // over.
-func TestALogIsPassedOnForAMemberThatIsStillUnreached(t *testing.T) {
+func TestMissedWritesJournalIsPassedOnForAMemberThatIsStillUnreached(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	leaver, keeper, unreached := all[0], all[1], all[2]
 	unreached.stopped = true
@@ -757,14 +758,14 @@ func TestALogIsPassedOnForAMemberThatIsStillUnreached(t *testing.T) {
 	leaver.OnRing = false
 	show(leaver, keeper)
 	if leaver.HasPassedOn(c.now) {
-		t.Error("it would leave before anybody has its log")
+		t.Error("it would leave before anybody has its journal")
 	}
 	show(keeper, leaver)
-	c.until("the log is passed on", term, func() bool { return leaver.HasPassedOn(c.now) })
+	c.until("the journal is passed on", term, func() bool { return leaver.HasPassedOn(c.now) })
 }
 
 // Leaving members that confirm from outside the view are not left out, and no later round comes.
-func TestAPauseNeedsNoLogsOfMembersThatEndedLongBeforeOutsideTheView(t *testing.T) {
+func TestMissedWritesPauseNeedsNoJournalsOfMembersThatEndedLongBeforeOutsideTheView(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	all[2].OnRing, all[3].OnRing = false, false
 	c.show(all[:2], all[:2]...)
@@ -780,7 +781,7 @@ func TestAPauseNeedsNoLogsOfMembersThatEndedLongBeforeOutsideTheView(t *testing.
 	}
 }
 
-func TestAMemberThatBecomesUnreachedNeedsNoLogsForAnEarlierPause(t *testing.T) {
+func TestMissedWritesMemberThatBecomesUnreachedNeedsNoJournalsForAnEarlierPause(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	c.wake(all[0], c.replace(all[0], all[1:]...))
 	c.heal(all...)
@@ -791,7 +792,7 @@ func TestAMemberThatBecomesUnreachedNeedsNoLogsForAnEarlierPause(t *testing.T) {
 	c.never("it drops what it holds", 10*term, func() bool { return all[0].Loss() != tenure.NoLoss })
 }
 
-func TestASilentMemberIsAwaitedThoughTheOwnerOfStraysHasCrashed(t *testing.T) {
+func TestMissedWritesSilentMemberIsAwaitedThoughTheOwnerOfStraysHasCrashed(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	paused, witness, owner, silent := all[0], all[1], all[2], all[3]
 	paused.AnnounceStrays(owner.ID, c.now)
@@ -807,7 +808,7 @@ func TestASilentMemberIsAwaitedThoughTheOwnerOfStraysHasCrashed(t *testing.T) {
 	}
 }
 
-func TestAMemberOutsideTheViewOfAnotherOneAsksItRarely(t *testing.T) {
+func TestQuestionsMemberOutsideTheViewOfAnotherOneAsksItRarely(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	c.show(nil, all[1])
 	c.run(10 * term)

@@ -1,0 +1,48 @@
+package tenure
+
+import (
+	"slices"
+	"time"
+)
+
+// localNode implements local for a Node. Its methods are called with Node.mu.
+type localNode struct{ n *Node }
+
+func (l localNode) HoldsValues() bool {
+	return l.anyGroup(func(g *Group) bool { return !g.cfg.Store.IsEmpty() })
+}
+
+func (l localNode) HasWritten() bool {
+	return l.anyGroup(func(g *Group) bool { return !g.journal.IsEmpty() }) || !l.n.closed.IsEmpty()
+}
+
+func (l localNode) HasReplicas() bool {
+	return l.anyGroup(func(g *Group) bool { return g.cfg.Replicas > 1 })
+}
+
+// Lacking also looks at the last view that each group has noted, because a member may have created
+// the group since, and AnnounceStrays may be yet to come.
+func (l localNode) Lacking() (names []string) {
+	for g := range l.n.allGroups {
+		if noted := g.view.Load(); noted != nil {
+			names = slices.AppendSeq(names, noted.Lacking)
+			names = slices.AppendSeq(names, g.cfg.Members.View().Lacking)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+func (l localNode) Version() uint64      { return l.n.cfg.Clock.Now() }
+func (l localNode) IsDropping() bool     { return l.n.dropping > 0 }
+func (l localNode) Lags() bool           { return l.n.gossip != nil && l.n.gossip.Lags() }
+func (l localNode) Suspected() time.Time { return l.n.clockAt(l.n.gossip.Suspected()) }
+
+func (l localNode) anyGroup(is func(*Group) bool) bool {
+	for g := range l.n.allGroups {
+		if is(g) {
+			return true
+		}
+	}
+	return false
+}

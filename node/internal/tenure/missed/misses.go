@@ -1,0 +1,219 @@
+package missed
+
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
+)
+
+const (
+	// earlierTerms is how many terms before a peer's first miss the journal for it begins. Gossip
+	// may have told another owner earlier that the peer is dead, and that owner may be gone by now.
+	earlierTerms = 3
+
+	// mayReturnFor is how long a peer that has missed writes is expected back.
+	mayReturnFor = time.Hour
+)
+
+// Misses records what the peers have missed of this member's journal.
+type Misses struct {
+	r     *roster.Roster
+	peers peers
+}
+
+// miss says which writes a peer has missed. The zero value means none.
+type miss struct {
+	number   uint64    // grows with each missed write; the peer acknowledges a journal with it
+	began    time.Time // of the first one
+	since    time.Time // of the first one that it has not acknowledged; not before began
+	replaced bool      // this member has acted as the owner of its keys
+
+	// unmet is not 0 if this member had writes before it heard of the peer. Only the peer knows
+	// which of those it needs. It is the number that the miss had then.
+	unmet uint64
+
+	sent sent
+}
+
+// sent is the first message that had the journal for a miss number.
+type sent struct {
+	number uint64
+	at     time.Time
+	inView bool // so the peer is sent all later writes
+}
+
+// period is a span of time.
+type period struct{ from, until time.Time }
+
+// isNoted reports whether the peer has missed a write since this member heard of it.
+func (m *miss) isNoted() bool { return m.number != m.unmet }
+
+// Note notes that a process misses the writes that were journaled at a time, and maybe later ones.
+func (ms *Misses) Note(id roster.ID, at time.Time) {
+	p := ms.peers[id]
+	if p == nil {
+		return
+	}
+	if p.miss.number == 0 {
+		p.miss.began, p.miss.since = at, at
+		p.ResetBackoff()
+	}
+	p.miss.number = ms.r.NextNumber()
+	p.miss.began = earlier(p.miss.began, at)
+	p.miss.since = earlier(p.miss.since, at)
+}
+
+// noteSent notes that a message has the journal for all that the peer has missed so far.
+func (p *peer) noteSent(now time.Time) {
+	if p.miss.number != 0 && p.miss.sent.number != p.miss.number {
+		p.miss.sent = sent{number: p.miss.number, at: now, inView: p.InView()}
+	}
+}
+
+// acknowledged notes that a peer has applied the journal that was sent with a number. A peer that
+// is outside the view or left out keeps missing writes, so its miss only begins later.
+func (ms *Misses) acknowledged(p *peer, number uint64, now time.Time) {
+	last := p.miss
+	switch {
+	case number == 0 || number != last.sent.number:
+	case number == last.number && p.InView() && !p.LeftOut:
+		p.lastMiss = period{last.began, now}
+		p.miss = miss{}
+	default:
+		p.miss = miss{
+			number: ms.r.NextNumber(), began: last.began, since: last.sent.at,
+			replaced: last.replaced && !last.sent.inView,
+		}
+	}
+}
+
+// windowFor returns the writes that the sender of a question may have missed.
+func (ms *Misses) windowFor(p *peer, q *pb.Message, now time.Time) (w journal.Window) {
+	measured := q.MeasuredAt(now)
+	gapBegan := measured.Add(-pb.Duration(q.AgeMs))
+	p.noteSent(now)
+	if p.miss.isNoted() {
+		w = ms.windowSince(p.miss.since)
+	}
+	// A member that was unreached all along was sent no write, and no miss was noted for it.
+	neverTold := q.Unreached && p.ID == 0
+	if p.miss.unmet != 0 || q.WasAlone || neverTold {
+		w = w.Join(journal.Window{From: gapBegan, Needed: gapBegan})
+	}
+	if q.Inherited {
+		w = w.Join(journal.Window{From: ms.windowSince(ms.firstAround(gapBegan)).From, Needed: gapBegan})
+	}
+	if q.StraysMs > 0 { // a few strays are not worth all entries
+		w = w.Join(ms.bestEffortSince(measured.Add(-pb.Duration(q.StraysMs)), now))
+	}
+	return w
+}
+
+// windowSince returns the window for a miss that began at a time.
+func (ms *Misses) windowSince(since time.Time) journal.Window {
+	return journal.Window{From: since.Add(-earlierTerms * ms.r.Term), Needed: since}
+}
+
+// bestEffortSince returns a window in which forgotten writes cost its receiver nothing.
+func (ms *Misses) bestEffortSince(since, now time.Time) journal.Window {
+	return journal.Window{From: since, Needed: now.Add(ms.r.Term)}
+}
+
+// firstAround returns when the first of the misses began that had not ended at a time. A member may
+// notice a partition later than its other side does, and its clock may have been suspended. So an
+// inherited gap may begin earlier than the asker says.
+func (ms *Misses) firstAround(at time.Time) time.Time {
+	first := at
+	for _, p := range ms.peers {
+		if p.miss.number != 0 {
+			first = earlier(first, p.miss.began)
+		}
+		if p.lastMiss.until.After(at) {
+			first = earlier(first, p.lastMiss.from)
+		}
+	}
+	return first
+}
+
+// awaitsJournal reports whether the peer has missed writes lately, and may still ask for them.
+func (p *peer) awaitsJournal(now time.Time) bool {
+	return !p.IsGone() && p.miss.number != 0 && now.Sub(p.miss.since) < mayReturnFor
+}
+
+// mayReturn reports whether the peer was left out lately, and is not known to be gone.
+func (p *peer) mayReturn(now time.Time) bool {
+	return p.Presence == roster.Away && p.LeftOut && now.Sub(p.miss.since) < mayReturnFor
+}
+
+// MayReturn reports whether a peer was left out lately, and is not known to be gone.
+func (ms *Misses) MayReturn(id roster.ID, now time.Time) bool { return ms.peers[id].mayReturn(now) }
+
+// Describe names a peer that MayReturn in an answer, so that a joiner journals writes for it too.
+func (ms *Misses) Describe(id roster.ID, now time.Time) *pb.Member {
+	p := ms.peers[id]
+	return &pb.Member{
+		Id: uint64(id), Name: []byte(p.Name), Weight: uint32(p.Weight),
+		MissedMs: 1 + pb.Millis(now.Sub(p.miss.since)), AbsentMs: p.absentMs(now),
+	}
+}
+
+// absentMs dates the departure of the peer for an answer. Otherwise the asker would take it for
+// recent, and tell members that were away only afterwards that they lack its journal.
+func (p *peer) absentMs(now time.Time) uint64 {
+	if p.InView() {
+		return 0
+	}
+	return pb.Millis(now.Sub(p.absentSince()))
+}
+
+func (p *peer) absentSince() time.Time {
+	if p.ended.IsZero() {
+		return p.LastSeen
+	}
+	return earlier(p.ended, p.LastSeen)
+}
+
+// IsReplaced reports whether this member has acted as the owner of a peer's keys, and the peer has
+// not fetched those writes.
+func (ms *Misses) IsReplaced(id roster.ID) bool { return ms.peers[id].miss.replaced }
+
+// MayBeRunning returns the peers that have left the view lately, and are not known to have ended.
+func (ms *Misses) MayBeRunning(now time.Time) map[uint64]bool {
+	ids := make(map[uint64]bool)
+	for id, p := range ms.peers {
+		if !p.InView() && !p.givenUp && p.awaitsJournal(now) {
+			ids[uint64(id)] = true
+		}
+	}
+	return ids
+}
+
+// GiveUp makes MayBeRunning leave out the absent peers of a name.
+func (ms *Misses) GiveUp(name string) {
+	for _, p := range ms.peers {
+		if p.Name == name && !p.InView() {
+			p.givenUp = true
+		}
+	}
+}
+
+// Absences tells a journal that was created at a time which of its writes absent peers need. While
+// this member is alone, all others have been away from the start.
+func (m *Machine) Absences(born, now time.Time) journal.Absences {
+	away := journal.NoAbsences()
+	if m.Gaps.WasAlone() {
+		away.Add(0)
+	}
+	for _, p := range m.peers {
+		if !p.awaitsJournal(now) {
+			continue
+		}
+		away.Add(p.miss.since.Sub(born))
+		if p.miss.unmet != 0 {
+			away.Add(0)
+		}
+	}
+	return away
+}

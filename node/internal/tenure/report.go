@@ -1,0 +1,155 @@
+package tenure
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/rs/zerolog"
+	"golang.org/x/time/rate"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/ownership"
+)
+
+const (
+	// Each state machine logs a burst of lines, and then one in a second. The last transition is
+	// never skipped, so the log ends with the present state.
+	burstLines = 20
+
+	// A wait that goes on is logged again after firstReminder, and then at doubling intervals.
+	firstReminder = 5 * time.Second
+
+	maxNames = 10 // in one line
+)
+
+// leftOut is a peer that this member has stopped waiting for.
+type leftOut struct{ member, why string }
+
+// reporter logs what the state machines do. Node.mu guards it.
+type reporter struct {
+	logger                      zerolog.Logger
+	ownershipLines, missedLines *rate.Limiter
+
+	ownership        ownership.State     // as last logged
+	awaitsLargerSide bool                // as last logged
+	transitions      []missed.Transition // that wait for missedLines; at most burstLines
+
+	changed, remindAt time.Time // when the last transition was logged, and when the next reminder is
+}
+
+func newReporter(logger zerolog.Logger) reporter {
+	return reporter{
+		logger:         logger,
+		ownershipLines: rate.NewLimiter(1, burstLines),
+		missedLines:    rate.NewLimiter(1, burstLines),
+	}
+}
+
+// report logs what has changed since the last call.
+func (r *reporter) report(s *state, now time.Time) {
+	for _, p := range s.leftOut {
+		if r.ownershipLines.AllowN(now, 1) {
+			r.logger.Info().Str("member", p.member).Str("reason", p.why).
+				Msg("ownership: left out a member, and going on without its confirmation")
+		}
+	}
+	s.leftOut = nil
+	r.reportMissed(s, now)
+	present, why := s.ownership.State()
+	if present != r.ownership && r.ownershipLines.AllowN(now, 1) {
+		line := r.logger.Info().Stringer("from", r.ownership).Stringer("to", present).Str("reason", why)
+		addDelays(line, s, now).Msg("ownership: state changed")
+		r.ownership = present
+		r.noteChange(now)
+	}
+	isWaiting := present != ownership.Settled || s.missed.State() != missed.Current
+	if isWaiting && now.After(r.remindAt) {
+		line := r.logger.Info().Stringer("ownership", present).Stringer("missed_writes", s.missed.State())
+		addDelays(addAbsence(line, s), s, now).Dur("for_ms", now.Sub(r.changed)).Msg("still waiting for other members")
+		r.remindAt = now.Add(max(now.Sub(r.changed), firstReminder))
+	}
+}
+
+func (r *reporter) noteChange(now time.Time) {
+	r.changed = now
+	r.remindAt = now.Add(firstReminder)
+}
+
+func (r *reporter) reportMissed(s *state, now time.Time) {
+	r.transitions = append(r.transitions, s.missed.TakeTransitions()...)
+	r.transitions = r.transitions[max(len(r.transitions)-burstLines, 0):]
+	for len(r.transitions) > 0 && r.missedLines.AllowN(now, 1) {
+		t := r.transitions[0]
+		r.transitions = r.transitions[1:]
+		level := zerolog.InfoLevel
+		if t.To == missed.Doubting {
+			level = zerolog.WarnLevel
+		}
+		line := r.logger.WithLevel(level).Stringer("from", t.From).Stringer("to", t.To).
+			Str("hides", hiddenIn(t.To)).Str("reason", t.Why)
+		if t.To == s.missed.State() && t.To != missed.Current {
+			line = addDelays(addAbsence(line, s), s, now)
+		}
+		line.Msg("missed writes: state changed")
+		r.noteChange(now)
+	}
+	awaits := s.missed.AwaitsLargerSide(now)
+	if awaits == r.awaitsLargerSide || !r.missedLines.AllowN(now, 1) {
+		return
+	}
+	r.awaitsLargerSide = awaits
+	if awaits {
+		addNames(r.logger.Info(), "waiting_for", s.missed.Expected(now)).
+			Msg("missed writes: hiding all entries until the larger side of a partition has sent its journals")
+	} else {
+		r.logger.Info().Msg("missed writes: no longer waiting for the larger side of a partition")
+	}
+}
+
+// hiddenIn says which entries a member hides in a state. Node.publishLocked does the hiding.
+func hiddenIn(state missed.State) string {
+	switch {
+	case state.IsBehind():
+		return "all entries"
+	case state == missed.Doubting:
+		return "older entries"
+	}
+	return "nothing"
+}
+
+// addDelays adds the peers whose answers or leases this member waits for to a line.
+func addDelays(line *zerolog.Event, s *state, now time.Time) *zerolog.Event {
+	if !line.Enabled() {
+		return line
+	}
+	var delays []string
+	for d := range s.ownership.Delays() {
+		waited := now.Sub(d.Since).Round(time.Millisecond)
+		delays = append(delays, fmt.Sprintf("%s (%v for %v)", d.Peer.Label(), d.Wait, waited))
+	}
+	return addNames(line, "waiting_for", delays)
+}
+
+// addAbsence adds the journals that this member needs, and from when on, to a line.
+func addAbsence(line *zerolog.Event, s *state) *zerolog.Event {
+	if !line.Enabled() || s.missed.State() == missed.Current {
+		return line
+	}
+	journals := s.missed.Missing()
+	if began, _ := s.missed.Absence(); len(journals) > 0 {
+		line = line.Time("absent_since", began)
+	}
+	return addNames(line, "missing_journals", journals)
+}
+
+func addNames(line *zerolog.Event, key string, names []string) *zerolog.Event {
+	slices.Sort(names)
+	switch {
+	case len(names) == 0:
+		return line
+	case len(names) > maxNames:
+		names = append(names[:maxNames], fmt.Sprintf("and %d more", len(names)-maxNames))
+	}
+	return line.Strs(key, names)
+}
