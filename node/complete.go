@@ -10,8 +10,8 @@ import (
 
 // incomplete returns Stats.Incomplete. s has the node's other statistics for v.
 //
-// The order of the checks is that of the events: a member confirms another one before it hands over
-// its keys, and a snapshot counts as restoring until its hand-over has begun.
+// The order of the checks is that of the events: a member confirms another one before it hands off
+// its keys, and a snapshot counts as restoring until its handoff has begun.
 func (n *Node) incomplete(v *peers.View, s *Stats) string {
 	switch {
 	case n.handoff.IsLeaving() || n.ctx.Err() != nil:

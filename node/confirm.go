@@ -14,14 +14,14 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// This file connects the requests that are about no key to the node: who is at an address, and the
-// questions of package tenure.
+// This file has the requests that concern no key: the identity of the member at an address, and the
+// confirmations of package tenure.
 
 // connect connects to a member's HTTP address. It returns nil if that very member answers.
 //
-// Both sides learn the other's version of the moment. A member must know it before it is on the
-// ring. Otherwise, if its machine's clock is behind, it would issue versions for new values that
-// are older than those of earlier writes, and others would have it forget these values.
+// Each side learns the other's current version. A member must know it before it is on the ring.
+// Otherwise, if its machine's clock is behind, it would issue versions for new values that are
+// older than those of earlier writes, and the others would invalidate these values.
 func (n *Node) connect(ctx context.Context, m membership.Member) error {
 	client, done := n.peers.ClientOf(m)
 	defer done()
@@ -36,9 +36,9 @@ func (n *Node) identify() transport.Response {
 	return message.IdentityReply(n.name, n.clock.Now())
 }
 
-// askToConfirm implements tenure.Member.Ask. Each side learns the other's version of the moment, so
-// a new owner issues higher versions than the one before. It also learns the other's clock, which
-// its writes need.
+// askToConfirm implements tenure.Member.Ask. Each side learns the other's current version, so a new
+// owner issues higher versions than the previous one. It also learns the other's clock, which its
+// writes need.
 func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte) ([]byte, error) {
 	m := message.Confirmation{From: n.name, Data: question, Version: n.clock.Now(), Clock: n.order.Clock()}
 	answer, err := m.Send(ctx, p)

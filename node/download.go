@@ -49,7 +49,7 @@ func (d *Download) Get(ctx context.Context, key string) (Part, error) {
 	err := d.group.get(ctx, key, &a)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	wasAhead := d.bytes > 0 && errors.Is(err, context.Canceled) // and tells nothing of what was sent
+	wasAhead := d.bytes > 0 && errors.Is(err, context.Canceled) // a cancelled read-ahead, never sent
 	if distance[a.From] > distance[d.from] && !wasAhead {
 		d.from = a.From
 	}

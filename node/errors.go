@@ -109,7 +109,7 @@ func (e *UnreachableError) Unwrap() error { return e.Err }
 // errOmitted says that a reply has no room or no time for a value.
 var errOmitted = errors.New("the reply has no room or no time for the value: ask for this key again")
 
-// flightError returns the error of a flight that failed by itself, for the callers of Get.
+// flightError converts an error of a flight itself, such as a timeout, for the callers of Get.
 func flightError(err error) error {
 	if errors.Is(err, keystate.ErrClosed) {
 		return ErrClosed
@@ -153,8 +153,8 @@ func errorsOf(causes string, known []error) (wrapped []error) {
 
 const idBytes = 8
 
-// idOf identifies an error by its text. Its place in a list may differ between releases of a
-// program.
+// idOf identifies an error by its text, because its index in GroupConfig.Errors may differ between
+// releases of a program.
 func idOf(err error) string {
 	return fmt.Sprintf("%0*x", idBytes, uint32(xxhash.Sum64String(err.Error())))
 }
@@ -162,8 +162,8 @@ func idOf(err error) string {
 // responseTo returns the reply that has only the failureOf an error.
 func responseTo(err error, expose bool) transport.Response { return failureOf(err, expose).Response() }
 
-// failureOf returns an error as a reply has it. The text of an origin's error may hold secrets. It
-// is sent only if expose is true, as it is for peers.
+// failureOf converts an error for a reply. The text of an origin's error may hold secrets. It is
+// sent only if expose is true, as it is for peers.
 func failureOf(err error, expose bool) message.Failure {
 	code, text := transport.Internal, err.Error()
 	failed, ofOrigin := errors.AsType[*OriginError](err)

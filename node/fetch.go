@@ -19,8 +19,7 @@ import (
 // It also owns the key if the owner dies, unless zones have made it skip a member of the same zone.
 const fetchAttempts = 2
 
-// maxRefetches is how often a node asks for a key in vain because writes keep overtaking the
-// replies.
+// maxRefetches bounds the requests for a key whose writes keep overtaking the replies.
 const maxRefetches = 8
 
 // fetch gets one key from other members. It is what a fetch flight runs.
@@ -37,7 +36,7 @@ type fetch struct {
 }
 
 // fetch asks the key's owner. If that does not answer, it asks the next holder on the ring, and
-// finally this node loads the key itself. A peer that failed lately is passed over without a
+// finally this node loads the key itself. A peer whose circuit breaker is open is skipped without a
 // request: see peers.Peer.Ask.
 func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
 	f := fetch{Fetch: of, group: g}
@@ -84,7 +83,7 @@ func (f *fetch) findCopy(ctx context.Context) bool {
 // holder after that one, if it is a peer that should have the key too.
 func (f *fetch) nextHolder() (holder, replica *peers.Peer) {
 	count := f.view.MostReplicas(f.group.cfg.Replicas)
-	if f.passed > 0 { // only now: to find a second member takes longer than the owner
+	if f.passed > 0 { // not earlier: finding a second holder is slower than finding the owner
 		count = max(count, fetchAttempts)
 	}
 	var few [fetchAttempts]*peers.Peer
@@ -120,7 +119,7 @@ func (g *Group) holdersToAsk(v *peers.View, hash uint64) []*peers.Peer {
 // isLate reports whether the rest of the time is needed to load the key here.
 func (f *fetch) isLate() bool { return time.Until(f.Deadline) <= f.group.loadTimeout()/2 }
 
-// visit is the requests of a fetch to one holder.
+// visit is the state of a fetch's requests to one holder.
 type visit struct {
 	inPlace  bool      // the holder is to answer even if it does not own the key
 	deadline time.Time // of the next request
@@ -173,7 +172,7 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 	return tryNextHolder
 }
 
-// retry changes what has made the next request necessary.
+// retry updates the visit for another request, after the exchange x.
 func (v *visit) retry(x *exchange, deadline time.Time) {
 	if x.cutShort {
 		v.deadline = deadline
@@ -182,7 +181,7 @@ func (v *visit) retry(x *exchange, deadline time.Time) {
 	}
 }
 
-// prepare makes the next request of a visit.
+// prepare builds the next request of a visit.
 func (f *fetch) prepare(ctx context.Context, v *visit) {
 	g, now := f.group, f.Began
 	if f.asked {
@@ -208,8 +207,8 @@ func (f *fetch) send(ctx context.Context, holder, replica *peers.Peer, v *visit)
 	v.request.SendHedged(ctx, &route, key, replica, isCurrent, &v.reply)
 }
 
-// routeTo returns the route for a Get. Without an origin, even an owner that has not answered lately
-// is asked: otherwise its keys would be taken for absent, although nobody else has them.
+// routeTo returns the route for a Get. Without an origin, even an owner whose circuit breaker is
+// open is asked, because its keys would otherwise be reported as absent.
 func (g *Group) routeTo(ctx context.Context, p *peers.Peer, deadline time.Time) message.Route {
 	route := message.Route{To: p, Group: g.name, Deadline: deadline, Insist: g.cfg.Load == nil}
 	if traceParent := g.node.cfg.TraceParent; traceParent != nil {
@@ -234,10 +233,10 @@ func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *e
 	}
 }
 
-// awaitSameRing is called after a member has refused a Get, because it does not own the key by a
-// ring that it has had for some time. Rings agree within moments after a join or a leave. So
-// awaitSameRing waits for a moment, and returns true if the owner should be asked again. It returns
-// false if the rings have differed for long. Then the member must answer in place of the owner.
+// awaitSameRing is called after a member has refused a Get, because it does not own the key on its
+// own ring. Rings converge quickly after a join or a leave, so awaitSameRing waits briefly, and
+// returns true if the owner should be asked again. It returns false if the rings have differed for
+// long. Then the member must answer in place of the owner.
 func (f *fetch) awaitSameRing(ctx context.Context, ageOfItsRing time.Duration) bool {
 	g := f.group
 	patience, waited := min(g.node.tenure.Term(), g.loadTimeout()/4), time.Since(f.Began)
@@ -267,7 +266,7 @@ func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keyst
 }
 
 // callerEnd returns when the request of a fetch ends. If the caller has less time than the fetch,
-// the owner must know that, to answer with a stand-in before.
+// the owner must know that, to answer with a stale value in time.
 func callerEnd(ctx context.Context, until time.Time) time.Time {
 	if end, limited := ctx.Deadline(); limited && end.Before(until) && ctx.Done() != nil {
 		return end
@@ -286,14 +285,15 @@ func (f *fetch) wasCutShort(ctx context.Context, v *visit) bool {
 		<-ctx.Done() // its timer may fire after that of the request
 		return true
 	}
-	// A request waits for memory for most of its time.
+	// The owner sheds a request that has waited for memory for most of its time. With the fetch's
+	// full time, it may succeed.
 	isOverloaded := v.reply.Declined != nil && v.reply.Declined.Code == transport.Overloaded
 	return isOverloaded && left < v.deadline.Sub(f.Began)/2
 }
 
 // hasFailed reports whether a write that a peer lacks has failed, so that the peer is right. The
-// owner of a key gets each write that succeeds, if only from a journal. But if an owner dies while it
-// tells of a write, some members may know that write and the next owner may not.
+// owner of a key gets each write that succeeds, if only from a journal. But if an owner dies while
+// it propagates a write, some members may know that write and the next owner may not.
 func (f *fetch) hasFailed(version uint64, p *peers.Peer) bool {
 	n := f.group.node
 	isOwner := f.group.members.View().Owner(f.Hash) == p && !n.tenure.IsLeftOut(tenure.ID(p.ID))

@@ -13,10 +13,10 @@ import (
 
 // This file has the loads of keys that a peer owns. They are the last resort of a fetch.
 
-// inPlace returns how this node loads a key because so many of its holders have not answered. If it
-// is the next holder, it keeps the key as its own. Otherwise it loads the key only for its own
-// callers, and keeps the value briefly. So it does if most peers do not answer, because then it is
-// probably the one that is cut off.
+// inPlace returns the plan for loading a key here, after its first silent holders have not
+// answered. If this node is the next holder, it keeps the key as its own. Otherwise it loads the
+// key only for its own callers, and keeps the value briefly. It also does that if most peers do not
+// answer, because then it is probably the one that is partitioned.
 func (g *Group) inPlace(v *peers.View, hash uint64, silent int) load.Plan {
 	p, holders := g.asOwner(v, hash), g.holdersToAsk(v, hash)
 	if silent >= len(holders) || (silent > 0 && g.node.peers.IsIsolated()) {
@@ -51,8 +51,8 @@ func (f *fetch) loadOnce(ctx context.Context) (keystate.Answer, error) {
 	return a, g.errorHere(ctx, err)
 }
 
-// errorHere returns the error of a load within a fetch. Those who wait for the fetch must not take
-// the end of ctx for that of their own context.
+// errorHere returns the error of a load within a fetch. It wraps the error of ctx, so that the
+// fetch's other waiters do not mistake it for the end of their own context.
 func (g *Group) errorHere(ctx context.Context, err error) error {
 	if _, ofOrigin := errors.AsType[*OriginError](err); ctx.Err() != nil && errors.Is(err, ctx.Err()) && !ofOrigin {
 		return g.loadError(err)

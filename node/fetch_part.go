@@ -9,12 +9,13 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// wholePause is for how long a group asks for no parts after a member has ignored that. Ordinary
-// fetches are cheaper then, because callers share them and the store may keep a copy.
+// wholePause is how long a group stops requesting ranges after a member has answered with a whole
+// value. Ordinary fetches are cheaper then, because callers share them and the store may keep a
+// copy.
 const wholePause = time.Minute
 
-// fetchPart asks a key's owner for the part of the value that a client's request needs. It is no
-// flight, and stores nothing. It returns false if the key should be got in the usual way.
+// fetchPart asks a key's owner for the part of the value that a client's request needs. It bypasses
+// singleflight, and stores nothing. It returns false if an ordinary Get is needed.
 func (r clientRequest) fetchPart(ctx context.Context) (transport.Response, bool) {
 	g, now := r.group, time.Now()
 	hash := g.space.Hash(r.Key)

@@ -23,7 +23,7 @@ type exchange struct {
 	cutShort  bool // the request had less time than the fetch, and may have failed only for that
 	hasLoader bool // this member has one
 
-	// outdated says that this member knows a write that the reply lacks. The other fields count
+	// outdated says that this member knows a write that the reply lacks. The fields below are set
 	// only then.
 	outdated    bool
 	minVersion  uint64 // of that write
@@ -50,7 +50,7 @@ func nextStep(x *exchange) step {
 	return askAgain // a write has overtaken the reply
 }
 
-// describe fills in what a reply for a key says by itself.
+// describe fills in the fields that depend only on the reply and the key.
 func (x *exchange) describe(g *Group, hash uint64, key string, reply *message.GetReply) {
 	x.status = reply.Status
 	x.version = reply.Version

@@ -125,8 +125,8 @@ func (g *Group) takeHit(key string, v *visibility.Verdict, a *keystate.Answer) (
 	return true, g.needsRefresh(hash, key, a, 0)
 }
 
-// needsRefresh reports whether a value that is due should be refreshed now. rate is 0 unless the
-// Get was counted already.
+// needsRefresh reports whether a value that is due should be refreshed now. rate is the key's
+// request rate, or 0 if this Get has yet to be counted in it.
 func (g *Group) needsRefresh(hash uint64, key string, a *keystate.Answer, rate float64) bool {
 	return g.loader.NeedsRefresh(hash, key, a, func() float64 {
 		if rate > 0 {

@@ -14,7 +14,7 @@ import (
 // the origin is down, a Get must wait for that instead of failing. The key may have another owner
 // by then, so the Get begins again.
 
-// missDuringRestore is miss for that time.
+// missDuringRestore is miss while a snapshot is awaited.
 func (g *Group) missDuringRestore(ctx context.Context, since time.Time, key string) (a keystate.Answer, err error) {
 	ctx, hash := cmp.Or(ctx, context.Background()), g.space.Hash(key)
 	again := g.snapshot.TryEarly(ctx, func(ctx context.Context) bool {
@@ -33,7 +33,7 @@ func (g *Group) missDuringRestore(ctx context.Context, since time.Time, key stri
 	return a, err
 }
 
-// runDuringRestore is run for that time.
+// runDuringRestore is run while a snapshot is awaited.
 func (l *multiGet) runDuringRestore(ctx context.Context) {
 	var failed []int
 	again := l.group.snapshot.TryEarly(ctx, func(ctx context.Context) bool {

@@ -72,7 +72,7 @@ func (g *Group) getChunks(ctx context.Context, call *manyCall, keys []string, ea
 // maxFlights bounds the keys that one GetMany gets at a time.
 const maxFlights = 4 * transport.MaxKeys
 
-// prefetchKeys is for how many keys the processor is asked to load memory ahead of its use.
+// prefetchKeys is how many keys have their memory prefetched together.
 const prefetchKeys = 32
 
 // getChunk gets up to maxFlights keys, as far as the reply has room for their values.
@@ -156,9 +156,9 @@ func (l *multiGet) run(ctx context.Context) {
 	l.awaitOthers(ctx, again)
 }
 
-// awaitOthers waits for the flights of other callers. If a write may have missed one of them, or
-// it waits for other keys, it gets that key once more: see keystate.Fetches.Do. again says that
-// a write may have missed all.
+// awaitOthers waits for the flights of other callers. If one of them may have missed a write, or is
+// delayed by other keys, awaitOthers gets that key again: see keystate.Fetches.Do. again says that
+// all of them may have missed a write.
 func (l *multiGet) awaitOthers(ctx context.Context, again bool) {
 	var outdated, private []int
 	for n, other := range l.joined {
@@ -244,7 +244,7 @@ func (l *multiGet) load(ctx context.Context) {
 
 func (l *multiGet) loadTogether(ctx context.Context) {
 	g := l.group
-	keys, v := pick(l.keys, l.local), l.view // the load may go on after l is released
+	keys, v := pick(l.keys, l.local), l.view // the load may outlast the release of l
 	for n, r := range g.loader.Many(ctx, l.since, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
 		out := &l.results[l.local[n]]
 		out.Answer, out.Err = r.Answer, r.Err
@@ -328,7 +328,7 @@ func (l *multiGet) begin() {
 }
 
 // findOwners divides the missing keys into local and remote ones. It hashes several keys before it
-// finds their owners. So the processor can wait for the memory of the ring for all of them at once.
+// finds their owners. That lets the CPU overlap the cache misses of their ring lookups.
 func (l *multiGet) findOwners() {
 	var hashes [prefetchKeys]uint64
 	var owners [prefetchKeys]*peers.Peer

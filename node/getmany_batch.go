@@ -24,7 +24,7 @@ type batch struct {
 	view   *peers.View // that the owners are from, if some have not answered or lacked the group
 	parts  int         // into how many requests it is split; 0: as few as possible
 	silent atomic.Bool // the owner has not answered a request
-	late   atomic.Bool // it has not because the time was up
+	late   atomic.Bool // the cause was the request's deadline
 	items  []batchItem
 	keys   []string // of the items
 }
@@ -42,7 +42,7 @@ func (item *batchItem) take() *keystate.Flight {
 	return f
 }
 
-// batchTo returns the batch for an owner, and makes it if there is none.
+// batchTo returns the batch for an owner, and creates it if there is none.
 func batchTo(all *[]batch, owner *peers.Peer) *batch {
 	for i := range *all {
 		if (*all)[i].owner == owner {
@@ -147,9 +147,9 @@ func (l *multiGet) runBatch(ctx context.Context, b *batch) {
 	}
 }
 
-// askOwner sends the requests for a batch, and waits for their replies. Each has twice the time of
-// a load, because the owner's loads take turns: see peerGetMany.load. If ctx has less, so has a request.
-// The owner then answers with what it has before ctx ends.
+// askOwner sends the requests for a batch, and waits for their replies. Each has twice the timeout
+// of a load, because the owner's loads may queue: see peerGetMany.load. An earlier deadline of ctx
+// applies instead. The owner then answers with what it has before ctx ends.
 func (l *multiGet) askOwner(ctx context.Context, b *batch) {
 	keys, parts := len(b.items), max(1, b.parts)
 	perRequest := min(transport.MaxKeys, (keys+parts-1)/parts)
@@ -165,8 +165,8 @@ func (l *multiGet) askOwner(ctx context.Context, b *batch) {
 			b.late.CompareAndSwap(false, !time.Now().Before(until))
 		}
 	})
-	// The timer of ctx may fire after that of a request. But the flights go on for other callers
-	// only if ctx has ended.
+	// The timer of ctx may fire after that of a request. Wait for it, because the flights are
+	// restarted for other callers only if ctx has ended.
 	if limited && b.late.Load() && !time.Now().Before(end) && ctx.Done() != nil {
 		<-ctx.Done()
 	}
@@ -215,8 +215,8 @@ func (l *multiGet) askNext(ctx context.Context, b *batch) {
 // loadBatch loads the keys of a batch on this node, because their owners do not answer.
 func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 	defer l.abandon(b)
-	// A load may go on after l is released, because others wait for it or because its end takes a
-	// moment. So plan must use neither l nor b.
+	// A load may continue after l is released, because others wait for it or because its end takes
+	// a moment. So plan must use neither l nor b.
 	g, v, tried := l.group, b.view, b.tried
 	plan := func(hash uint64) load.Plan { return g.inPlace(v, hash, tried) }
 	if g.cfg.LoadMany == nil {
@@ -229,8 +229,8 @@ func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 	}
 }
 
-// getEach gets the keys of a batch one by one. If the reply has no room for a key, its flight goes
-// on for other callers.
+// getEach gets the keys of a batch one by one. If the reply has no room for a key, its flight
+// continues for other callers.
 func (l *multiGet) getEach(ctx context.Context, b *batch, get func(*keystate.Fetch)) {
 	task.EachUpTo(l.group.loadsAtOnce(), len(b.items), func(i int) {
 		item := &b.items[i]

@@ -33,7 +33,7 @@ import (
 type Group struct {
 	name    string
 	node    *Node
-	cfg     GroupConfig // as it was made: the store has the present MaxBytes, and expiry the Times
+	cfg     GroupConfig // as created; store has the current MaxBytes, and expiry the current Times
 	options inner.Options
 	made    time.Time
 	space   hashring.Namespace // hashes the group's keys
@@ -77,8 +77,8 @@ type Group struct {
 
 	downloads *meter.Downloads // nil without Gateway.CountsDownloads
 
-	// ctx ends when the group or its node closes. Loads and removals of many keys go on until its
-	// parent, tasksCtx, ends. stop ends ctx, and cancel ends both.
+	// ctx ends when the group or its node closes. Loads and invalidations of many keys continue
+	// until its parent, tasksCtx, ends. stop ends ctx, and cancel ends both.
 	ctx, tasksCtx context.Context
 	stop, cancel  context.CancelFunc
 
@@ -115,7 +115,7 @@ func (g *Group) close() error {
 		n.groups.byName.CompareAndDelete(g.name, g)
 		return g.awaitLoads()
 	}
-	g.near.Close() // first: this may take a lease, and writes go on meanwhile
+	g.near.Close() // first: this may take a lease, and writes continue meanwhile
 	ctx, cancel := context.WithTimeout(n.ctx, closeGrace)
 	defer cancel()
 	g.tenure.Resign(ctx)

@@ -56,10 +56,10 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	n.snapshots.Add(&g.snapshot)
 	g.members.Open()
 	g.near.Open()
-	g.broadcast.MakeRefused()
+	g.broadcast.ApplyRefused()
 	if g.members.View() != view { // it has changed, perhaps before the node had the group
 		g.noteView()
-		n.handoff.ViewChanged() // not always, because that looks at all groups
+		n.handoff.ViewChanged() // only then, because this scans all groups
 	}
 	g.tenure.Open()
 	if n.cluster != nil {
@@ -96,7 +96,7 @@ func CheckGroup(name string, cfg GroupConfig) error {
 func (g *Group) Resize(maxBytes int64) error {
 	cfg := g.cfg
 	cfg.MaxBytes = maxBytes
-	if maxBytes == 0 { // CheckGroup would take it for the default
+	if maxBytes == 0 { // CheckGroup would accept it as the default
 		return fmt.Errorf("node: group %q: %w", g.name, cfg.validate())
 	}
 	if err := cmp.Or(g.closed(), CheckGroup(g.name, cfg)); err != nil {
@@ -250,7 +250,8 @@ func (g *Group) initWrites() {
 	}
 	g.legacy = legacy.Group{Group: &g.broadcast}
 	g.broadcast = broadcast.Group{
-		Node: &n.broadcast, Context: g.tasksCtx, Tasks: &g.tasks, Cache: &g.handoff, Store: &g.local, Order: &g.order, Log: g.tenure, Near: g.near,
+		Node: &n.broadcast, Context: g.tasksCtx, Tasks: &g.tasks, Cache: &g.handoff, Store: &g.local, Order: &g.order,
+		GroupTenure: g.tenure, Near: g.near,
 		Snapshot: &g.snapshot, Everyone: g.legacy, RefusedUntil: n.refused.Load(),
 	}
 	g.retries.Init(&g.broadcast, &n.tasks, &n.log, func(version uint64) { n.spreadPurge(g.name, version) })
@@ -274,7 +275,7 @@ func (g *Group) yield() func(parted uint64) {
 	return g.broadcast.Yield
 }
 
-// ttlOf returns the TTL that a loaded value of a key gets if it comes without one.
+// ttlOf returns the TTL for a loaded value of a key that has none of its own.
 func (g *Group) ttlOf(key string) time.Duration {
 	if w := g.cfg.Gateway; w != nil && w.HasTTL != nil && w.HasTTL(key) {
 		return w.TTL()

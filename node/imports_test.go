@@ -135,6 +135,7 @@ func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
 // release a member runs. New code for such clusters belongs in package legacy.
 const askForMode = `
 	view.go internal/broadcast/audience.go internal/nearcache/copies.go internal/nearcache/network.go
+	internal/nearcache/owner.go internal/nearcache/write.go
 	internal/legacy/legacy.go
 	internal/order/writer.go internal/peers/modes.go internal/snapshot/cover.go
 	internal/tenure/modes.go internal/tenure/missed/modes.go internal/tenure/strays/strays.go`

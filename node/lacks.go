@@ -52,7 +52,8 @@ func (g *Group) Lacks(ctx context.Context, keys []string) (lacking []string) {
 	return lacking
 }
 
-// holds reports whether the store has a value to serve for a key. That is no use of the entry.
+// holds reports whether the store has a value to serve for a key. It does not count as an access
+// for eviction.
 func (g *Group) holds(key string) bool {
 	a, ok := g.store.Lookup(key)
 	return ok && !a.Absent

@@ -11,12 +11,13 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// One part in finalShare of the time to leave is kept for the end, when the node tells the others
-// and waits for requests, even if entries are left to be handed over.
+// 1/finalShare of the drain timeout is reserved for notifying the other members and finishing open
+// requests, even if the handoff is incomplete.
 const finalShare = 10
 
-// For one part in removalShare of the time to leave, pending removals come before all else. The
-// node then still hears which members die, and saves no value that is to be removed.
+// Leave first waits for pending invalidations, for up to 1/removalShare of the drain timeout.
+// At that stage the node still learns which members die, and it has not yet saved a value that is
+// to be invalidated.
 const removalShare = 3
 
 // Leave shuts the node down gracefully. The node announces its departure, hands off its entries to
@@ -89,18 +90,18 @@ func (n *Node) leave(ctx context.Context) error {
 }
 
 // drain takes the node off the ring. The announcement goes to each member at once, and gossip
-// repeats it during the hand-over if there is no time to wait for that.
+// repeats it during the handoff if there is no time to wait for that.
 func (n *Node) drain(ctx context.Context) {
 	if n.cluster != nil {
 		end, _ := ctx.Deadline()
 		ctx, cancel := context.WithTimeout(ctx, time.Until(end)/finalShare)
 		defer cancel()
-		_ = n.cluster.Drain(ctx) // leave reports that the node was closed, or that its time is over
+		_ = n.cluster.Drain(ctx) // leave reports that the node was closed, or has timed out
 	}
 	n.peers.DrainSelf()
 }
 
-// awaitRemovals waits for the removals that are pending now, or until ctx ends.
+// awaitRemovals waits for the invalidations that are pending now, or until ctx ends.
 func (n *Node) awaitRemovals(ctx context.Context) {
 	for _, g := range n.groups.all() {
 		g.retries.Wait(ctx)
@@ -108,7 +109,7 @@ func (n *Node) awaitRemovals(ctx context.Context) {
 }
 
 // saveIfAlone saves the entries of a node without other members. That must come before it drains:
-// if no member has ever reached it, it would count as cut off then, and hide them.
+// if no member has ever reached it, it would count as unreached then, and hide them.
 func (n *Node) saveIfAlone(ctx context.Context, saver *snapshot.Saver) {
 	if saver == nil || len(n.peers.View().Others) > 0 {
 		return
@@ -119,8 +120,8 @@ func (n *Node) saveIfAlone(ctx context.Context, saver *snapshot.Saver) {
 	saver.Save(ctx)
 }
 
-// handOffAll hands over or saves everything that this node holds, and drops it. It keeps some of
-// ctx's time for what follows. If there is a saver, that gets half of the rest at least.
+// handOffAll hands off or saves everything that this node holds, and drops it. It reserves some of
+// ctx's time for the later steps. If there is a saver, it gets at least half of the rest.
 func (n *Node) handOffAll(ctx context.Context, saver *snapshot.Saver) error {
 	n.handoff.StopAccepting()
 	ctx, cancel := withoutShare(ctx, finalShare)
@@ -140,18 +141,18 @@ func (n *Node) handOffAll(ctx context.Context, saver *snapshot.Saver) error {
 	return n.handoff.Leave(handing, saver != nil)
 }
 
-// withoutShare returns a context that ends earlier by one part in share of the time that ctx has
-// left.
+// withoutShare returns a context that ends earlier than ctx, by 1/share of its remaining time.
 func withoutShare(ctx context.Context, share time.Duration) (context.Context, context.CancelFunc) {
 	end, _ := ctx.Deadline()
 	return context.WithDeadline(ctx, end.Add(-time.Until(end)/share))
 }
 
-// findHoldersWithin bounds findNewHolders, so that a silent member leaves time to hand over.
+// findHoldersWithin bounds findNewHolders, so that an unresponsive member leaves time for the
+// handoff.
 const findHoldersWithin = time.Second
 
-// findNewHolders asks the members that lacked a group whether they have made it since. They may be
-// the only ones that can take its entries.
+// findNewHolders asks the members that lacked a group whether they have created it since. They may
+// be the only ones that can take its entries.
 func (n *Node) findNewHolders(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, findHoldersWithin)
 	defer cancel()

@@ -9,7 +9,7 @@ import (
 
 // This file has the groups behind the Local caches of package memo: see inner.Options. Such a group
 // has a name, statistics and loads, but takes no part in the cluster. So members that share a cache
-// of the same name, as during a deploy, pass this one over like any member that lacks a group.
+// of the same name, as during a deploy, skip this one like any member that lacks a group.
 
 var errLocal = errors.New("the group is a Local cache, whose values can only be invalidated from outside")
 

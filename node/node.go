@@ -36,7 +36,7 @@ import (
 //
 //  1. peers.Set.mu, then Group.lastView.mu, then tenure.Node.mu.
 //  2. handoff.Manager.mu, lender.mu of package nearcache, or journal.Journal.mu.
-//  3. The lock of a shard of package keystate, and then prefixRemovals.mu.
+//  3. The lock of a shard of package keystate, and then Prefixes.mu.
 //  4. The locks of package lru.
 //
 // Group.changing and tenure.Node.noting are taken before any of these. The lock of task.Group may

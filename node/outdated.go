@@ -16,7 +16,7 @@ import (
 // does by their stamps. That needs inner.Options.SelfValidating. In other groups, a Get with a
 // version is for a value that cannot be decoded: see undecodable.go.
 
-// outdatedKey is the context key of the versions that WantNewer has got for a group.
+// outdatedKey is the context key of the versions that were passed to a group's WantNewer.
 type outdatedKey struct{ group *Group }
 
 func (i innerGroup) WantNewer(ctx context.Context, versions map[string]uint64) context.Context {
@@ -54,8 +54,8 @@ func (g *Group) outdatedVersion(ctx context.Context, keys ...string) (highest ui
 	return highest
 }
 
-// evictOutdated evicts what a member's Get calls outdated, and makes it an ordinary Get. It returns
-// the version up to which it has evicted, or 0.
+// evictOutdated evicts the values that a member's Get reports as outdated, and makes it an ordinary
+// Get. It returns the version up to which it has evicted, or 0.
 func (p *peerGet) evictOutdated(keys ...string) (version uint64) {
 	if p.NewerThan == 0 || !p.group.options.SelfValidating || p.Hint == reloadHint {
 		return 0

@@ -44,7 +44,8 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	return h.serveGroup(ctx, g, kind, &r)
 }
 
-// admit takes the first steps for a member's request. It returns false if that must be refused.
+// admit runs the checks that all requests of members share. It returns false if the request must be
+// refused.
 func (h *handler) admit(r *transport.Request) (message.Failure, bool) {
 	if h.ctx.Err() != nil {
 		return failureOf(ErrClosed, true), false
@@ -142,7 +143,7 @@ func (h *handler) serveBatched(ctx context.Context, g *Group, m *message.Handoff
 	return g.broadcast.ServeHandoff(ctx, m).Encode().Code
 }
 
-// serveService answers a member's request that is about no group.
+// serveService answers a member's request that concerns no group.
 func (h *handler) serveService(ctx context.Context, kind message.Kind, r *transport.Request) transport.Response {
 	n := (*Node)(h)
 	switch kind {
@@ -245,7 +246,7 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 		return g.cfg.MaxValueBytes, true
 	}
 	h.refused.Store(h.clock.Now())
-	return DefaultMaxValueBytes, h.holdsClients() // the group may be there by the time that clients are served
+	return DefaultMaxValueBytes, h.holdsClients() // the group may exist by the time that clients are served
 }
 
 // MaxKeyBytes implements transport.KeyLimiter.

@@ -66,8 +66,8 @@ func (h *handler) awaitServing(ctx context.Context) error {
 }
 
 // keepsInvalidation is called for a request that has ended while clients were held. If it is an
-// invalidation in a group with an origin, it waits on, and reports whether the node may serve it
-// then.
+// invalidation in a group with an origin, keepsInvalidation continues to wait, and reports whether
+// the node may serve it then.
 func (h *handler) keepsInvalidation(r *transport.Request) bool {
 	if g, ok := h.groups.findAny(r.Group); !isInvalidation(r) || (ok && g.cfg.Load == nil) {
 		return false
@@ -98,7 +98,7 @@ func isInvalidation(r *transport.Request) bool {
 }
 
 // findForClient returns a group, or nil. If the group is missing while clients are held, it waits,
-// because one with a Gateway may be yet to come.
+// because a group with a Gateway may still be created.
 func (h *handler) findForClient(ctx context.Context, group string) (g *Group, err error) {
 	g, ok := h.groups.find(group)
 	if !ok && h.holdsClients() {
@@ -311,12 +311,12 @@ func readUpdate(g *Group, r *transport.Request) (m message.Update, invalid *tran
 		text := "the update has no id: give each update a random number that is not 0"
 		return m, &transport.Response{Code: transport.BadRequest, Text: text}
 	}
-	m.TTL = g.expiry.Life(m.TTL)
+	m.TTL = g.expiry.TTLOrDefault(m.TTL)
 	return m, nil
 }
 
-// resultOf returns the outcome of an update as the client may see it. There is an item in spite of
-// an error if the update has only missed some members.
+// resultOf returns the outcome of an update as the client may see it. It has both an item and an
+// error if the update was applied, but some members have missed it.
 func (r clientRequest) resultOf(item Item, err error) message.Result {
 	result := message.Result{Item: message.Item{Data: item.Data, Flags: item.Flags, TTL: item.TTL, Version: item.CAS}}
 	if err != nil {

@@ -95,7 +95,7 @@ func (p *peerGet) answerEntry(hash uint64, key string, v *visibility.Verdict, re
 	reply.Item = message.Item{Data: e.Value, TTL: v.TTL, Version: e.Version}
 	reply.Rate = g.rateFor(hash, p.At)
 	reply.Receipt = 0
-	if v.Stage == expiry.Due || e.Mark != 0 { // few entries are of these kinds
+	if v.Stage == expiry.Due || e.Mark != 0 { // rare, so the conversion is off the common path
 		var a keystate.Answer
 		v.Answer(&a)
 		if a.Due && g.needsRefresh(hash, key, &a, reply.Rate) { // a refresh needs the context of Serve
@@ -120,8 +120,8 @@ func (p *peerGet) ttlOf(a *keystate.Answer) time.Duration {
 	return ttl
 }
 
-// answerMissing answers for a key that is certainly missing, and reports whether it could. A member
-// that knows no other one cannot: see answer.
+// answerMissing answers for a key that is certainly missing, and reports whether it could. It
+// cannot while this member knows no other member: see answer.
 func (p *peerGet) answerMissing(hash uint64, key string, reply *message.GetReply) bool {
 	g := p.group
 	if len(key) > g.cfg.MaxKeyBytes || len(g.members.View().Others) == 0 {
@@ -141,7 +141,7 @@ func (p *peerGet) serve(ctx context.Context, key string) (resp transport.Respons
 	return resp
 }
 
-// contextForLoads returns a context that has what the sender has said about the loads of some keys.
+// contextForLoads returns a context with the sender's options for the loads of some keys.
 func (p *peerGet) contextForLoads(ctx context.Context, keys ...string) context.Context {
 	ctx = p.takeOutdated(ctx, keys)
 	if p.Nested {

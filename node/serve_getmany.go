@@ -43,9 +43,9 @@ func (p *peerGet) serveMany(ctx context.Context, keys []string) transport.Respon
 	return transport.Response{Items: items}
 }
 
-// load answers the keys that the store has not. A request has at most twice the time of a load. So
-// loads begin only in the first third of that, and each has all of its own time. The other keys are
-// omitted, and the member asks for them again.
+// load answers the keys that are not in the store. A request has at most twice the time of a load.
+// So loads begin only in the first third of that, and each has all of its own time. The other keys
+// are omitted, and the member asks for them again.
 func (m *peerGetMany) load(ctx context.Context, missing []int) {
 	g, began := m.group, time.Now()
 	ctx, cancel := beforeDeadline(ctx, g, m.keys)
@@ -64,7 +64,7 @@ func (m *peerGetMany) load(ctx context.Context, missing []int) {
 		}
 	}
 	g.loader.Each(ctx, m.keys, missing, func(i int) {
-		if isLate() && !g.loader.HasStandIn(m.keys[i]) {
+		if isLate() && !g.loader.HasStaleValue(m.keys[i]) {
 			m.omit(i)
 		} else {
 			m.loadAlone(ctx, i)
@@ -90,7 +90,7 @@ func (m *peerGetMany) loadAlone(ctx context.Context, i int) {
 
 func (m *peerGetMany) omit(i int) { m.replies[i] = message.Decline(failureOf(errOmitted, true)) }
 
-// omitInterrupted omits the keys that have failed only because the time of their request is up.
+// omitInterrupted omits the keys that have failed only because their request has timed out.
 func (m *peerGetMany) omitInterrupted(ctx context.Context) {
 	var interrupted transport.Code
 	switch cause := context.Cause(ctx); {
@@ -119,7 +119,7 @@ func beforeDeadline(ctx context.Context, g *Group, keys []string) (_ context.Con
 	keys = slices.Clone(keys) // the timer's function may outlast the request
 	hasAnswer := func(key string) bool {
 		_, ok := g.store.Lookup(key)
-		return ok || g.loader.HasStandIn(key)
+		return ok || g.loader.HasStaleValue(key)
 	}
 	ctx, omit := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(time.Until(end)/10*9, func() {

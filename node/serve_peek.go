@@ -65,15 +65,15 @@ func (p peerPeek) entryOf(key string, v *visibility.Verdict) (e message.Entry, o
 }
 
 // isProvisional reports whether an answer from the store may be outdated, because the origin lags
-// behind a write. A member that peeks must not get it, as it would take it for confirmed.
+// behind a write. A member that peeks must not get it, because it would store it with the full TTL.
 func (p peerPeek) isProvisional(key string, a *keystate.Answer) bool {
 	g := p.group
 	isLoadedCopy := a.From == keystate.FromCopy && !hlc.IsWrite(a.Version)
 	return g.cfg.OriginLag > 0 && isLoadedCopy && g.keyState.Lags(g.space.Hash(key), key)
 }
 
-// peekPatience is how long a peek waits for a hidden entry. A member that takes much longer to say
-// what it holds counts as paused.
+// peekPatience is how long a peek waits for a hidden entry. If a reply took much longer, the peer
+// would consider this member paused.
 const peekPatience = 400 * time.Millisecond
 
 // awaitHidden waits a moment for a hidden entry in a group without an origin, where nobody else may

@@ -17,9 +17,9 @@ const (
 	meetTimeout = 250 * time.Millisecond
 )
 
-// awaitJoined waits for a moment until the others know this node. It stores nothing of what it
-// begins to load before that. Usually it has just met the first other member, and the
-// acknowledgements are on their way. The moment counts from when the others were asked for them.
+// awaitJoined waits briefly until the other members know this node, because a load that begins
+// before that is not stored. Usually the node has just met its first peer, and the acknowledgements
+// are on their way. The timeouts count from when the others were asked for them.
 func (n *Node) awaitJoined(ctx context.Context) {
 	if !n.standing.IsJoining() {
 		return
@@ -52,14 +52,15 @@ func (n *Node) awaitRing(ctx context.Context, limit time.Time) {
 // Members connect to each other to find out whether they can reach the addresses that they
 // advertise: see package membership. A member that others cannot reach is off the ring, and must
 // not harm the others. It still reads and writes through the members on the ring. But it stores
-// nothing, and hides what it holds, because writes may not reach it. It hands that over, and then
-// drops it. If a group has no origin, it keeps what nobody has taken: that may be the only copy.
+// nothing, and hides what it holds, because writes may not reach it. It hands that off, and then
+// drops it. If a group has no origin, it keeps the entries that no member has accepted: that may be
+// the only copy.
 
-// dropPoll is how often a member off the ring checks whether it has handed over everything.
+// dropPoll is how often a member off the ring checks whether it has handed off everything.
 const dropPoll = 100 * time.Millisecond
 
-// dropOffRing drops what this node holds once it is handed over, unless the node is back on the
-// ring by then.
+// dropOffRing drops what this node holds once it is handed off, unless the node is back on the ring
+// by then.
 func (n *Node) dropOffRing() {
 	for began := time.Now(); !n.handoff.IsDone() && time.Since(began) < standing.DropAfter; {
 		if !task.Sleep(n.ctx, dropPoll) {

@@ -138,8 +138,8 @@ func newNode(cfg Config) (*Node, error) {
 // shortestTerm keeps a member that is merely busy from being left out.
 const shortestTerm = time.Second
 
-// timingOf returns the times that follow from a profile. The term is in whole milliseconds, as
-// gossip tells it to the others.
+// timingOf returns the times that follow from a profile. The term is in whole milliseconds, because
+// gossip sends it in that unit.
 func timingOf(p GossipProfile) tenure.Timing {
 	lan := membership.LAN()
 	patience := time.Duration(cmp.Or(p.SuspicionMult, lan.SuspicionMult)) * cmp.Or(p.ProbeInterval, lan.ProbeInterval)
@@ -210,7 +210,7 @@ func (n *Node) listenForClients() error {
 // is not set.
 func (n *Node) ClientAddr() string { return addrOf(n.clients) }
 
-// gossip starts a cluster of this node alone, which Join makes larger.
+// gossip starts the membership protocol, with this node as the only member until Join.
 func (n *Node) gossip() error {
 	if n.cfg.Gossip == "" {
 		return nil

@@ -344,7 +344,7 @@ func (g *Group) largest(limit int) []lru.KeySize {
 	}
 }
 
-// relaxSampling lets all groups look at more of their Gets if there were few, until the node
+// relaxSampling periodically raises the sampling rate of groups with few Gets, until the node
 // closes.
 func (n *Node) relaxSampling() {
 	for task.Sleep(n.ctx, meter.RelaxEvery) {

@@ -148,7 +148,7 @@ func TypedLoader[T any](codec Codec[T], load func(ctx context.Context, key strin
 // typedLoadMany is TypedLoader for many keys.
 func typedLoadMany[T any](codec Codec[T], load func(context.Context, []string) (map[string]T, time.Duration, error)) func(context.Context, []string) (map[string]Value, error) {
 	return func(ctx context.Context, keys []string) (map[string]Value, error) {
-		found, life, failed := load(ctx, keys) // the values may count all the same
+		found, life, failed := load(ctx, keys) // the values may be valid despite an error
 		values, unencoded := make(map[string]Value, len(found)), KeyErrors{}
 		for key, v := range found {
 			data, err := codec.Marshal(v)

@@ -65,7 +65,7 @@ func (g *Group) getDecodable(ctx context.Context, keys []string, decode func(i i
 func (d *decoding) take(some []int, results []keystate.Result) (left []int) {
 	for n, i := range some {
 		switch r := &results[n]; {
-		case r.Err == nil && r.Absent && !hlc.IsWrite(d.versions[i]): // a value that was Set needs no row
+		case r.Err == nil && r.Absent && !hlc.IsWrite(d.versions[i]): // a value that was Set need not be in the origin
 			d.errs[i] = ErrNotFound
 		case errors.Is(r.Err, load.ErrReloaded) || r.Err == nil && r.Absent:
 			left = append(left, i)
@@ -80,7 +80,7 @@ func (d *decoding) take(some []int, results []keystate.Result) (left []int) {
 	return left
 }
 
-// unusable returns some keys as this node loads them again: as their owner, or else for itself.
+// unusable describes some keys for a reload on this node, either as their owner or for its own use.
 func (d *decoding) unusable(some []int, asOwner bool) []load.Unusable {
 	v, keys := d.group.members.View(), make([]load.Unusable, len(some))
 	for n, i := range some {

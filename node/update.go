@@ -45,7 +45,7 @@ type Update struct {
 	Initial uint64
 }
 
-// change returns the update as the protocol has it.
+// change converts the update for package message.
 func (u *Update) change() message.Change {
 	return message.Change{
 		Op: message.Op(u.Op), Data: u.Data, Flags: u.Flags, TTL: u.TTL, CAS: u.CAS, Delta: u.Delta, Create: u.Create, Initial: u.Initial,
@@ -89,7 +89,7 @@ func (u *Update) changeFor(g *Group, key string) (c message.Change, _ error) {
 		return c, fmt.Errorf("update: the TTL is %v: want no negative duration", u.TTL)
 	}
 	c = u.change()
-	c.TTL = g.expiry.Life(u.TTL)
+	c.TTL = g.expiry.TTLOrDefault(u.TTL)
 	return c, nil
 }
 

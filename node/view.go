@@ -95,8 +95,8 @@ func (g *Group) noteView() {
 	}
 }
 
-// missedWritesUntil returns until when writes may have missed the group, of which no log tells. It
-// is zero if none has.
+// missedWritesUntil returns the last time at which the group may have missed writes that no journal
+// reports. It is zero if it never has.
 func (g *Group) missedWritesUntil(now time.Time) (until time.Time) {
 	if g.node.standing.IsJoining() {
 		return now

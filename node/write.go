@@ -15,11 +15,11 @@ import (
 
 // The path of a write. The table under "A write" in docs/architecture.md has each step.
 //
-//	write               waits for pending invalidations of the key; mostly there are none
+//	write               waits for pending invalidations of the key; usually there are none
 //	order.Group.Write   sends the write to the key's owner: internal/order/writer.go
 //	order.job           the owner revokes the key's copies, stores the value, and sends it to the
 //	                    replicas: internal/order/owner.go
-//	endWrite            has a failed invalidation retried in the background, and counts the write
+//	endWrite            queues a failed invalidation for retries, and counts the write
 
 // writePatience is how long a Set or Remove waits for an owner that takes it.
 const writePatience = 10 * time.Second
@@ -39,7 +39,7 @@ func (g *Group) Set(ctx context.Context, key string, v Value) error {
 	if v.TTL < 0 {
 		return fmt.Errorf("set: the TTL is %v: want no negative duration", v.TTL)
 	}
-	change := message.Change{Op: message.Set, Data: v.Data, TTL: g.expiry.Life(v.TTL)}
+	change := message.Change{Op: message.Set, Data: v.Data, TTL: g.expiry.TTLOrDefault(v.TTL)}
 	_, err := g.write(ctx, key, &change, writePatience)
 	return err
 }
@@ -100,8 +100,8 @@ func (g *Group) removeKeys(ctx context.Context, keys []string) error {
 	return g.writeError(message.Merge(errs...))
 }
 
-// removalsAtOnce bounds the writes of one Remove that are in progress. Each key that this node owns
-// takes a goroutine.
+// removalsAtOnce bounds the writes of one Remove that are in progress. Each key that this node
+// owns takes a goroutine.
 const removalsAtOnce = 1024
 
 // write has the owner of a key apply a change. It waits up to patience for an owner that takes it.
@@ -121,8 +121,8 @@ func (g *Group) write(ctx context.Context, key string, c *message.Change, patien
 	return result.Item, g.writeError(result.Err)
 }
 
-// writeAll is write for many keys, and sends those for each owner together. It leaves writeError
-// to its caller.
+// writeAll is write for many keys, with one batch for each owner. It leaves writeError to its
+// caller.
 func (g *Group) writeAll(ctx context.Context, writes []order.One, patience time.Duration) {
 	ctx = cmp.Or(ctx, context.Background())
 	started := time.Now()
@@ -221,16 +221,17 @@ func (n *Node) spreadPurge(group string, version uint64) {
 	}
 }
 
-// catchUp makes the purge with the version of an epoch, unless this node has made it. A group that
-// is made later catches up by itself.
+// catchUp applies the purge whose version is a gossiped epoch, unless this node has applied it. A
+// group that is created later catches up by itself.
 func (n *Node) catchUp(group string, epoch uint64) {
 	if g, ok := n.groups.find(group); ok && n.clock.Observe(epoch) && epoch > g.keyState.LastPurge() {
 		g.local.Purge(epoch)
 	}
 }
 
-// wrote forgets what a key was before this node wrote it through its owner. The owner may be unable
-// to reach this node. Even a lease may seem to hold then, if this node's clock has stood still.
+// wrote drops this node's old entry for a key that it has written through the owner. It does not
+// rely on the owner, which may be unable to reach this node. Even a lease may still seem valid
+// then, if this node's clock has stopped.
 func (g *Group) wrote(hash uint64, key string, version uint64, borrowed bool) {
 	if !borrowed {
 		g.keyState.DropCopy(hash, key)

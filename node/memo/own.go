@@ -28,7 +28,7 @@ const (
 func (c *Cache[K, V]) loadHere(ctx context.Context, by *caller, all []*lookup[K, V]) {
 	var loading []*lookup[K, V]
 	var keys []string
-	var stale *standIns[V]
+	var stale *staleValues[V]
 	seen := by.instant
 	for _, l := range all {
 		if l.source != fromHere {
@@ -37,17 +37,17 @@ func (c *Cache[K, V]) loadHere(ctx context.Context, by *caller, all []*lookup[K,
 		loading = append(loading, l)
 		keys = append(keys, l.asked)
 		seen = max(seen, l.seen)
-		if l.standIn != nil {
+		if l.staleValue != nil {
 			if stale == nil {
-				stale = &standIns[V]{store: c.store, byKey: make(map[string]*entry[V])}
+				stale = &staleValues[V]{store: c.store, byKey: make(map[string]*entry[V])}
 			}
-			stale.byKey[l.asked] = l.standIn
+			stale.byKey[l.asked] = l.staleValue
 		}
 	}
 	if len(keys) == 0 {
 		return
 	}
-	for i, r := range c.inner.LoadOwn(ctx, inner.OwnCall{Since: c.since(by), Seen: seen, StandIns: stale.orNil()}, keys) {
+	for i, r := range c.inner.LoadOwn(ctx, inner.OwnCall{Since: c.since(by), Seen: seen, StaleValues: stale.orNil()}, keys) {
 		l := loading[i]
 		l.entry, _ = r.Decoded.(*entry[V])
 		l.err, l.from, l.loadBegan = r.Err, r.From, r.Began
@@ -191,7 +191,7 @@ func (c *Cache[K, V]) serveOwn(l *lookup[K, V]) bool {
 		l.from, l.needsRefresh = keystate.FromStale, true
 	default:
 		if now < e.standsInUntil {
-			l.standIn = e
+			l.staleValue = e
 		}
 		l.entry, l.unconfirmed = nil, nil
 		return false
@@ -213,22 +213,22 @@ func (c *Cache[K, V]) refresh(values context.Context, all []*lookup[K, V]) {
 	}
 }
 
-// standIns has the expired entries that may replace the loads of one Get. Their stamps were current
+// staleValues has the expired entries that may replace the loads of one Get. Their stamps were current
 // during that Get.
-type standIns[V any] struct {
+type staleValues[V any] struct {
 	store *visibility.Store
 	byKey map[string]*entry[V]
 }
 
-func (s *standIns[V]) orNil() keystate.StandIns {
+func (s *staleValues[V]) orNil() keystate.StaleValues {
 	if s == nil {
 		return nil
 	}
 	return s
 }
 
-// StandIn implements keystate.StandIns.
-func (s *standIns[V]) StandIn(key string, failed uint64) (keystate.Answer, bool) {
+// StaleValue implements keystate.StaleValues.
+func (s *staleValues[V]) StaleValue(key string, failed uint64) (keystate.Answer, bool) {
 	e := s.byKey[key]
 	if e == nil || s.store.Now() >= e.standsInUntil || s.store.Expiry.Forbids(expiry.Mark(failed)) {
 		return keystate.Answer{}, false

@@ -159,8 +159,8 @@ func (l *lookup[K, V]) reject() {
 	if l.rejections >= maxRejections {
 		l.source = fromHere
 	}
-	if l.standIn == l.entry {
-		l.standIn = nil
+	if l.staleValue == l.entry {
+		l.staleValue = nil
 	}
 	l.seen = max(l.seen, l.entry.kept)
 	l.entry, l.unconfirmed = nil, nil

@@ -118,8 +118,8 @@ readonly too_slow_for_race=(
   TestKeysForWhichThereIsNoRoomInTheHintsAreSentLater
 
   # node/internal/keystate
-  TestARemovalByPrefixIsNotForgottenBeforeItsScan
-  TestRemovalsByPrefixAreForgottenAfterAMinute
+  TestPrefixIsNotForgottenBeforeItsScan
+  TestPrefixesAreForgottenAfterAMinute
 
   # node/internal/meter
   TestTheMostRequestedKeysAreFoundAmongMany

@@ -6,38 +6,39 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
-// Copies on lease were revoked before a write. So the write goes only to the members that may have
-// another kind of entry of its key:
+// Leased copies are revoked before a write is applied. So the write goes only to the members that
+// may have another kind of entry of its key:
 //
 //   - The key's replicas. If members have different numbers of them, the highest one counts.
 //   - Members that may have strays, and members that leave: see tenure.Audience.
-//   - Members that have held the key, and failed lately.
+//   - Recently failed members that have held the key.
 //
-// Rings may differ. So a member that gets a write passes it on, as a removal: see PassOn.
+// Rings may differ. So a member that gets a write forwards it, as an invalidation: see PassOn.
 
 // AskedHolders is how many members a fetch asks at least.
 const AskedHolders = 2
 
-// An Audience says who hears of the writes of the keys with a hash. A cluster that broadcasts has
-// the one of package legacy.
+// An Audience says which members get the writes of the keys with a hash. Package legacy implements
+// it for clusters that broadcast every write.
 type Audience interface {
-	// HasOthers reports whether any other member must be told.
+	// HasOthers reports whether any other member needs the writes.
 	HasOthers(v *peers.View, hash uint64) bool
 
 	// First returns how many members get a write in the order of the ring, the owner included.
 	First(v *peers.View, hash uint64) int
 
-	// Others returns who must forget the keys, unless it has taken the write as a holder.
+	// Others returns the members that need an invalidation, unless they have got the write as
+	// holders.
 	Others(v *peers.View, hash uint64) []*peers.Peer
 
 	// Lasting returns those of the Others whose entries do not soon expire by themselves.
 	Lasting(v *peers.View, hash uint64) []*peers.Peer
 
-	// Late returns the members that v lacks, and that must forget the keys after all others.
+	// Late returns the members that v lacks, and that need an invalidation after all others.
 	Late(v *peers.View) []*peers.Peer
 
-	// PassOn returns to whom a member passes on a write, and who may get its value. held says
-	// whether the member may have had an entry, and first whether the write was news to it.
+	// PassOn returns to whom a member forwards a write, and who may get its value. held says
+	// whether the member may have had an entry, and first whether the write was new to it.
 	PassOn(v *peers.View, hash uint64, held, first bool) (members, withValue []*peers.Peer)
 }
 
@@ -54,12 +55,12 @@ func (g *Group) MustPropagate(hash uint64) bool {
 	return !v.IsAlone() && g.audience(v).HasOthers(v, hash)
 }
 
-// concerned is the Audience among current members.
+// concerned is the Audience if all members run a release with leases.
 type concerned struct{ *Group }
 
 func (g concerned) HasOthers(v *peers.View, hash uint64) bool {
 	return !v.Owns(hash) || g.Handoff.IsLeaving() || g.First(v, hash) > 1 ||
-		len(g.toldAsStrays(v, hash))+len(v.Leaving())+len(g.failedToTell(v, hash)) > 0
+		len(g.awareWithStrays(v, hash))+len(v.Leaving())+len(g.failedHolders(v, hash)) > 0
 }
 
 func (g concerned) First(v *peers.View, hash uint64) int {
@@ -89,31 +90,33 @@ func (concerned) Late(*peers.View) []*peers.Peer { return nil }
 
 // withStrays returns the members that may have strays of the keys with hash.
 func (g *Group) withStrays(v *peers.View, hash uint64) []*peers.Peer {
-	return v.FindAll(append(g.Log.Unaware(), g.toldAsStrays(v, hash)...))
+	return v.FindAll(append(g.GroupTenure.Unaware(), g.awareWithStrays(v, hash)...))
 }
 
-// toldAsStrays returns the names of those of them that know of the group.
-func (g *Group) toldAsStrays(v *peers.View, hash uint64) []string {
+// awareWithStrays returns the names of the members with strays that know that this member has the
+// group.
+func (g *Group) awareWithStrays(v *peers.View, hash uint64) []string {
 	return g.Tenure.Audience().Told(hash, v.MostReplicas(g.Cache.Replicas))
 }
 
-// PassOn is that of concerned. It ignores first: a log may have brought the write, and told nobody.
+// PassOn implements Audience for concerned. It ignores first, because a write that has come from a
+// journal was not forwarded.
 //
-// A member that is new may have pushed a replica out, and only these two may know that. Until
-// the others have answered it, it does not know their replicas. A member that hands entries over
-// may have sent the old value to a holder that the owner does not know.
+// A new member may have displaced a replica, and these two may be the only ones that know it. Until
+// the others have answered it, it does not know their replicas. A member that hands entries off may
+// have sent the old value to a holder that the owner does not know.
 func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
 	hadStray := held && !v.Holds(hash, g.Cache.Replicas) && !g.Cache.NeedsBackup(hash)
 	if hadStray || g.Cache.IsHandingOver() {
 		members = peers.WithoutSelf(v.Holders(hash, g.Cache.Replicas))
 	}
-	if v.Holds(hash, v.MostReplicas(g.Cache.Replicas)) || g.Tenure.IsJoining() || len(g.Log.Unaware()) > 0 {
+	if v.Holds(hash, v.MostReplicas(g.Cache.Replicas)) || g.Tenure.IsJoining() || len(g.GroupTenure.Unaware()) > 0 {
 		members = append(members, peers.Without(g.withStrays(v, hash), members)...)
 	}
 	return members, nil
 }
 
-// failedToTell returns the members that failed lately, and may have an entry of the keys with hash.
-func (g *Group) failedToTell(v *peers.View, hash uint64) []*peers.Failed {
+// failedHolders returns the recently failed members that may have an entry of the keys with hash.
+func (g *Group) failedHolders(v *peers.View, hash uint64) []*peers.Failed {
 	return slices.DeleteFunc(v.RecentlyFailed(), func(p *peers.Failed) bool { return !v.MayHold(hash, p, g.Cache.Replicas) })
 }

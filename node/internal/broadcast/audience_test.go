@@ -23,7 +23,7 @@ func (m *member) mustTell(key string, want bool) {
 	}
 }
 
-func TestWithOneReplicaNobodyIsTold(t *testing.T) {
+func TestAudienceIsEmptyWithOneReplica(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "a")
 		m.mustTell(key, false)
@@ -32,7 +32,7 @@ func TestWithOneReplicaNobodyIsTold(t *testing.T) {
 	})
 }
 
-func TestOnlyTheReplicasAreTold(t *testing.T) {
+func TestAudienceHasOnlyTheReplicas(t *testing.T) {
 	asMember(t, 3, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "adb")
 		m.mustTell(key, true)
@@ -41,7 +41,7 @@ func TestOnlyTheReplicasAreTold(t *testing.T) {
 	})
 }
 
-func TestAMemberIsToldUntilItsStraysAreGone(t *testing.T) {
+func TestAudienceHasAMemberUntilItsStraysAreGone(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "a")
 		m.hearsOfStrays('c')
@@ -54,7 +54,7 @@ func TestAMemberIsToldUntilItsStraysAreGone(t *testing.T) {
 	})
 }
 
-func TestALeavingMemberIsTold(t *testing.T) {
+func TestAudienceHasALeavingMember(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "a")
 		m.peers['d'].Draining = true
@@ -65,7 +65,7 @@ func TestALeavingMemberIsTold(t *testing.T) {
 	})
 }
 
-func TestAMemberThatFailedIsToldOnlyOfItsKeysAndOnlyForAWhile(t *testing.T) {
+func TestAudienceHasAFailedMemberOnlyForItsKeysAndOnlyForAWhile(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		m.sees("abcd")
 		m.tells(m.set(peerstest.KeyOf(everyone, "a")))
@@ -80,7 +80,7 @@ func TestAMemberThatFailedIsToldOnlyOfItsKeysAndOnlyForAWhile(t *testing.T) {
 	})
 }
 
-func TestASecondMemberLogsTheKeysOfAMemberThatIsAway(t *testing.T) {
+func TestAudienceHasASecondJournalForTheKeysOfAnAbsentMember(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		m.sees("abcd")
 		pass(peers.FailedFor + settled)
@@ -91,7 +91,7 @@ func TestASecondMemberLogsTheKeysOfAMemberThatIsAway(t *testing.T) {
 	})
 }
 
-func TestAllAreToldUntilAWhileAfterTheLastOldMember(t *testing.T) {
+func TestAudienceIsEveryoneUntilAWhileAfterTheLastOldMember(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "ac")
 		m.seesOldMember()
@@ -107,7 +107,7 @@ func TestAllAreToldUntilAWhileAfterTheLastOldMember(t *testing.T) {
 	})
 }
 
-func TestAMemberThatHadAStrayPassesTheWriteOnToTheHolders(t *testing.T) {
+func TestForwardFromAMemberThatHadAStrayReachesTheHolders(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "bd")
 		m.serves(m.remove(key))
@@ -118,7 +118,7 @@ func TestAMemberThatHadAStrayPassesTheWriteOnToTheHolders(t *testing.T) {
 	})
 }
 
-func TestAReplicaPassesAWriteOnToMembersWithStrays(t *testing.T) {
+func TestForwardFromAReplicaReachesMembersWithStrays(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.hearsOfStrays('c')
 		m.serves(m.set(peerstest.KeyOf(everyone, "ba")))
@@ -128,7 +128,7 @@ func TestAReplicaPassesAWriteOnToMembersWithStrays(t *testing.T) {
 	})
 }
 
-func TestAMemberThatHandsOverPassesAWriteOnToTheHolders(t *testing.T) {
+func TestForwardDuringAHandoffReachesTheHolders(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "b")
 		m.loads(key)
@@ -147,7 +147,7 @@ func TestAMemberThatHandsOverPassesAWriteOnToTheHolders(t *testing.T) {
 	})
 }
 
-func TestInABroadcastAWriteIsPassedOnToRecentJoiners(t *testing.T) {
+func TestForwardInABroadcastReachesRecentJoiners(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "b")
 		m.peers['d'].Boot++

@@ -1,36 +1,37 @@
-// Package broadcast tells other members of a write, and takes the writes that others tell.
+// Package broadcast propagates a write to other members, and applies the writes that they
+// propagate.
 //
-// The owner of a key revokes its copies and applies a write first: see package order. Then Propagate
-// sends the write to the members that may have an entry of the key: see audience.go. Only a removal
-// of many keys goes to all members: see purge.go.
+// The owner of a key revokes its copies and applies a write first: see package order. Then
+// Propagate sends the write to the members that may have an entry of the key: see audience.go. Only
+// an invalidation of many keys goes to all members: see purge.go.
 //
-// A member that misses a write gets it later, from a log: see missed.go. Package legacy has the
+// A member that misses a write gets it later, from a journal: see missed.go. Package legacy has the
 // rules for clusters with members of earlier releases, or a static list.
 //
-// # Who is told
+// # Who gets a write
 //
 //   - The key's replicas, one after the other in the order of the ring. A member is a replica if
 //     its place in that order is within its own number of replicas.
 //   - Members that may have strays. Until its strays are gone, a member asks the holders for their
-//     writes. So a member that joins a warm cluster tells the former holders of each key, until
-//     they have handed it over. Those that keep a backup get the value of a Set.
-//   - Members that leave, and members that have held the key and failed lately. A member that is
-//     alone on its ring tells all that have failed, because each of them may be alone too.
+//     writes. So a member that joins a warm cluster sends its writes to the former holders of each
+//     key, until they have handed it off. Those that keep a backup get the value of a Set.
+//   - Leaving members, and recently failed members that have held the key. A member that is alone
+//     on its ring sends its writes to all failed members, because each of them may be alone too.
 //   - The next member on the ring, if a member that is away has owned the key. Two members then
-//     have the write in their logs.
+//     have the write in their journals.
 //
 // Only these members may have an entry, so an owner that misses a key asks no others for it.
 //
-// They remember the write's version for a while, as the key's minimum version. A loaded value has
-// the version of the moment when its load began. So they can tell late arrivals from new values. If
-// one of them knows a higher version, the owner raises that of its entry and tells them again,
-// unless the key was written since.
+// The recipients remember the write's version for a while, as the key's minimum version. A loaded
+// value has the version of the moment when its load began. So they can distinguish late arrivals
+// from new values. If one of them knows a higher version, the owner raises that of its entry and
+// propagates it again, unless the key was written since.
 //
-// # Removals
+// # Invalidating many keys
 //
-// Purge and RemovePrefix first have all owners hold back the writes of their keys. The removal gets
-// a version above all that the owners have issued, and ends the holds. A purge is also gossiped, as
-// the epoch of the group, so that a member that was away makes it when it is back.
+// Purge and RemovePrefix first have all owners hold back the writes of their keys. The invalidation
+// gets a version above all that the owners have issued, and ends the holds. A purge is also
+// gossiped, as the epoch of the group, so that an absent member applies it when it returns.
 //
 // A load may leave nothing to keep, for example if the origin no longer has the key. The owner then
 // makes all members drop the older value before any caller gets the answer: see outdated.go.
@@ -63,38 +64,38 @@ type Node struct {
 	Standing *standing.Node
 	Slow     *slow.Watch
 
-	// These are apart, so that many removals of single keys do not push out a purge.
+	// These are separate lists, so that many invalidations of single keys do not push out a purge.
 	refusedKeys, refusedPrefixes refusals
 }
 
-// Group spreads the writes of one cache group. Its exported fields must be set, and not changed
+// Group propagates the writes of one cache group. Its exported fields must be set, and not changed
 // later. Its methods may be called concurrently.
 type Group struct {
 	*Node
-	Context  context.Context // ends when the group is closed
-	Tasks    *task.Group
-	Cache    *handoff.Group // its name, settings and members
-	Store    *order.Store
-	Order    *order.Group
-	Log      *tenure.Group
-	Snapshot *snapshot.Group
-	Near     *nearcache.Group
-	Everyone Audience // while the view broadcasts
+	Context     context.Context // ends when the group is closed
+	Tasks       *task.Group
+	Cache       *handoff.Group // its name, settings and members
+	Store       *order.Store
+	Order       *order.Group
+	GroupTenure *tenure.Group // has the journal
+	Snapshot    *snapshot.Group
+	Near        *nearcache.Group
+	Everyone    Audience // while the view broadcasts
 
 	// RefusedUntil is a version above those of the writes that came before the member had the
 	// group. An earlier write may arrive after them, and nothing here shows that it was replaced.
 	RefusedUntil uint64
 
 	Dropped   task.Moment // when Drop was last called
-	otherRing task.Moment // when a remover last had another ring
+	otherRing task.Moment // when a hold last came from a member with a different ring
 }
 
 // Propagate sends a write of a key that this member has applied to the others that need it. It
 // returns the highest version that any of them knows of the key.
 //
-// First it tells the members that may hold the key, in the order of the ring, and then those that
-// keep a backup. Last, it makes the others forget the key, at once. The order matters: a member
-// that has the write fetches the key only from members that got it before.
+// It first sends the write to the key's holders, in the order of the ring, and then to the members
+// that keep a backup. Last, it invalidates the key on the others, concurrently. The order matters:
+// a member that has the write fetches the key only from members that got it earlier.
 func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (newest uint64, err error) {
 	applied.FromOwner = true
 	if applied.Action == message.StoreKey { // so that the replicas keep it for as long as this member does
@@ -102,51 +103,60 @@ func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (new
 		life.Flags, life.Touched = applied.Flags, applied.Touched
 		applied.Life = g.Cache.Expiry.Send(life).Life
 	}
-	v, hash := g.view(), g.Store.Hash(applied.Key)
+	v := g.view()
+	hash := g.Store.Hash(applied.Key)
 	kept := applied.Action != message.StoreKey || g.place(ctx, hash, applied.Key) == nil
-	holders := g.tellHolders(ctx, v, hash, applied)
-	backups := g.tellBackups(ctx, v, hash, applied)
-	others := peers.Without(g.othersOf(v, hash, holders.lacking), append(holders.told, backups.told...))
-	newest, err = g.tellOthers(ctx, v, others, applied)
+	holders := g.sendToHolders(ctx, v, hash, applied)
+	backups := g.sendToBackups(ctx, v, hash, applied)
+	others := peers.Without(g.othersOf(v, hash, holders.lacking), append(holders.sent, backups.sent...))
+	newest, err = g.sendToOthers(ctx, v, others, applied)
 	if !kept && holders.holding == 0 {
-		err = message.Merge(err, &message.UnreachableError{Err: errors.New("nobody keeps the key: all who held it have left")})
+		lost := errors.New("nobody keeps the key: all who held it have left")
+		err = message.Merge(err, &message.UnreachableError{Err: lost})
 	}
-	return max(newest, holders.newest, backups.newest), message.Merge(slices.Concat(holders.errs, backups.errs, []error{err})...)
+	errs := slices.Concat(holders.errs, backups.errs, []error{err})
+	return max(newest, holders.newest, backups.newest), message.Merge(errs...)
 }
 
 func (g *Group) view() *peers.View { return g.Cache.Members.View() }
 
-// toldHolders is the result of a write at the holders of its key.
-type toldHolders struct {
-	told    []*peers.Peer // with this member; without those that take no value, and so still need the removal
+// holdersResult is the result of a write at the holders of its key.
+type holdersResult struct {
+	sent    []*peers.Peer // includes this member, but not leaving ones, which still need the invalidation
 	lacking []*peers.Peer // those of them that do not have the group
 	holding int           // how many have the write, as holders
 	newest  uint64        // the highest version in a reply
 	errs    []error
 }
 
-// tellBackups sends a Set to the members that keep a backup of its key. Each holder does so before
-// it has them forget the old value. Otherwise a crash of all holders could find them without any.
-func (g *Group) tellBackups(ctx context.Context, v *peers.View, hash uint64, applied message.Propagation) (result toldHolders) {
+// sendToBackups sends a Set to the members that keep a backup of its key. Each holder does so
+// before it sends them the invalidation. Otherwise a crash of all holders in between would leave no
+// value at all.
+func (g *Group) sendToBackups(
+	ctx context.Context, v *peers.View, hash uint64, applied message.Propagation,
+) (result holdersResult) {
 	if applied.Action != message.StoreKey {
 		return result
 	}
-	result.told = v.FindAll(g.Tenure.Audience().Backups(v, hash, v.MostReplicas(g.Cache.Replicas)))
-	if len(result.told) == 0 {
+	result.sent = v.FindAll(g.Tenure.Audience().Backups(v, hash, v.MostReplicas(g.Cache.Replicas)))
+	if len(result.sent) == 0 {
 		return result
 	}
 	write := applied
 	write.IfHolder = true
-	newest, err := g.sendEach(result.told, slow.Replica, func(p *peers.Peer) (uint64, error) { return g.SendOrRemove(ctx, p, write) })
-	result.newest, result.errs = newest, []error{err}
+	newest, err := g.sendEach(result.sent, slow.Replica, func(p *peers.Peer) (uint64, error) {
+		return g.SendOrRemove(ctx, p, write)
+	})
+	result.newest = newest
+	result.errs = []error{err}
 	return result
 }
 
-// tellHolders sends a write to the holders of its key. A member gets the value if its place is
-// within its replicas, and else forgets the key. The next member takes the place of one that does
-// not have the group.
-func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, applied message.Propagation) toldHolders {
-	result := toldHolders{told: []*peers.Peer{peers.Self}}
+// sendToHolders sends a write to the holders of its key. A member gets the value if its position is
+// within its own number of replicas, and otherwise an invalidation. The next member takes the place
+// of one that does not have the group.
+func (g *Group) sendToHolders(ctx context.Context, v *peers.View, hash uint64, applied message.Propagation) holdersResult {
+	result := holdersResult{sent: []*peers.Peer{peers.Self}}
 	holders := v.First(hash, g.audience(v).First(v, hash))
 	for i := 0; i < len(holders); i++ {
 		var version uint64
@@ -177,14 +187,15 @@ func (g *Group) tellHolders(ctx context.Context, v *peers.View, hash uint64, app
 		case err == nil || version > 0: // it may have the write, and not have reached all joiners
 			result.holding++
 		}
-		result.told = append(result.told, holders[i])
+		result.sent = append(result.sent, holders[i])
 		result.errs = append(result.errs, err)
 	}
 	return result
 }
 
-// othersOf returns who must forget the keys with hash after their holders were told. If one of
-// these was chosen for its zone, and lacks the group, any member may have taken its place.
+// othersOf returns who needs an invalidation of the keys with hash, after their holders have got
+// the write. If a holder was chosen for its zone, and lacks the group, any member may have taken
+// its place.
 func (g *Group) othersOf(v *peers.View, hash uint64, lacking []*peers.Peer) []*peers.Peer {
 	if slices.ContainsFunc(lacking, func(p *peers.Peer) bool { return p.Zone != "" }) {
 		return v.Everyone()
@@ -192,20 +203,26 @@ func (g *Group) othersOf(v *peers.View, hash uint64, lacking []*peers.Peer) []*p
 	return g.audience(v).Others(v, hash)
 }
 
-// tellOthers makes members forget a key, and those that failed lately too. It returns the highest
-// version in a reply.
-func (g *Group) tellOthers(ctx context.Context, v *peers.View, others []*peers.Peer, applied message.Propagation) (newest uint64, err error) {
-	newest, err = g.sendEach(others, slow.Told, func(p *peers.Peer) (uint64, error) { return g.sendToOther(ctx, v, p, applied) })
+// sendToOthers invalidates a key on the given members, and on recently failed ones. It returns the
+// highest version in a reply.
+func (g *Group) sendToOthers(
+	ctx context.Context, v *peers.View, others []*peers.Peer, applied message.Propagation,
+) (newest uint64, err error) {
+	newest, err = g.sendEach(others, slow.Told, func(p *peers.Peer) (uint64, error) {
+		return g.sendToOther(ctx, v, p, applied)
+	})
 	g.notifyFailed(ctx, applied)
 	late := g.audience(g.view()).Late(v)
 	if len(late) == 0 {
 		return newest, err
 	}
-	newer, missed := g.sendEach(late, slow.Told, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, applied.AsRemoval()) })
+	newer, missed := g.sendEach(late, slow.Told, func(p *peers.Peer) (uint64, error) {
+		return g.send(ctx, p, applied.AsRemoval())
+	})
 	return max(newest, newer), message.Merge(err, missed)
 }
 
-// JoinedSince returns the members that a view does not have.
+// JoinedSince returns the members that have joined since the view v.
 func (g *Group) JoinedSince(v *peers.View) []*peers.Peer {
 	if later := g.view(); later != v {
 		return peers.Without(slices.Clone(later.Others), v.Others)
@@ -213,12 +230,12 @@ func (g *Group) JoinedSince(v *peers.View) []*peers.Peer {
 	return nil
 }
 
-// sendToOther makes a member forget a key that others hold.
+// sendToOther invalidates a key on a member that is not one of its holders.
 //
 // While the ring changes, a member that has held the key until a moment ago may not know that
-// another one has taken its place, and still answer for the key. If it only forgot the old value of
-// a group without an origin, it would tell that there is none. So it gets the new one as well, and
-// keeps it if it takes itself for a holder.
+// another one has taken its place, and still answer for the key. In a group without an origin, it
+// would report the key as absent after an invalidation. So it gets the new value, and keeps that if
+// it considers itself a holder.
 func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, applied message.Propagation) (uint64, error) {
 	mayMiss := applied.Action == message.StoreKey && !g.Cache.HasOrigin && time.Now().Before(v.WarmUntil())
 	if mayMiss && v.HeldBefore(g.Store.Hash(applied.Key), p, g.Cache.Replicas) {
@@ -228,19 +245,21 @@ func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, a
 	return g.send(ctx, p, applied.AsRemoval())
 }
 
-// notifyFailed sends a write to the members that failed lately: see peers.Failed. A member that
-// held the key before it failed gets the value of a Set too. If this member is the one that is cut
-// off, that one may still own the key, and would have no value if it only forgot the old one.
+// notifyFailed sends a write to the recently failed members: see peers.Failed. A member that held
+// the key before it failed gets the value of a Set too. If this member is the one that is cut off,
+// that one may still own the key, and would have no value if it only forgot the old one.
 //
-// A process that was no member gets no value. If it missed the next write, it would never know.
+// A process that never was a member gets no value. If it missed the next write, it would never
+// know.
 func (g *Group) notifyFailed(ctx context.Context, r message.Propagation) {
 	v := g.view()
 	failed := v.RecentlyFailed()
 	if r.Action.IsOfOneKey() {
-		failed = g.failedToTell(v, g.Store.Hash(r.Key))
+		failed = g.failedHolders(v, g.Store.Hash(r.Key))
 	}
 	task.Each(len(failed), func(i int) {
-		p, write := failed[i], r
+		p := failed[i]
+		write := r
 		if r.Action == message.StoreKey && (!p.WasMember || !v.HeldBefore(g.Store.Hash(r.Key), p.Peer, g.Cache.Replicas)) {
 			write = r.AsRemoval()
 		}
@@ -252,10 +271,10 @@ func (g *Group) notifyFailed(ctx context.Context, r message.Propagation) {
 	})
 }
 
-// place makes sure that a value is kept that was just Set here. If this member is leaving, it may
-// have handed over its entries already, so place sends the value to its next owners. If this member
-// does not hold the key, the value is handed over in the background. It fails if nobody keeps the
-// value.
+// place makes sure that some member keeps a value that was just Set here. If this member is
+// leaving, it may have handed off its entries already, so place sends the value to its next owners.
+// If this member does not hold the key, the value is handed off in the background. It fails if
+// nobody keeps the value.
 func (g *Group) place(ctx context.Context, hash uint64, key string) error {
 	switch v := g.view(); {
 	case g.Standing.IsSealed(), g.Handoff.IsLeaving() && len(v.Others) > 0:

@@ -98,7 +98,7 @@ func (m *member) initGroup(replicas int) {
 	flights.Init(keystate.Config{Context: m.Context, Tasks: new(task.Group), Standing: new(standing.Node), Clock: &m.clock, Cache: cache, Hash: peerstest.Space.Hash})
 	leases.Init(nearcache.Config{Context: m.Context, Tasks: m.Tasks, Standing: new(standing.Node)})
 	m.Near = leases.NewGroup(nearcache.GroupConfig{Name: "g", KeyState: flights, Cache: cache})
-	m.Log = m.Tenure.NewGroup(tenure.GroupConfig{
+	m.GroupTenure = m.Tenure.NewGroup(tenure.GroupConfig{
 		Name: "g", JournalBytes: tenure.JournalBytes(0), Store: &m.Group, Cache: cache, OnMember: func(string) {},
 	})
 	m.Store = &order.Store{
@@ -115,7 +115,7 @@ func (m *member) initGroup(replicas int) {
 	m.Snapshot = &snapshot.Group{Node: new(snapshot.Node)}
 	m.Cache.Init()
 	m.Cache.Members.Open()
-	m.Log.Open()
+	m.GroupTenure.Open()
 }
 
 // noteView gives all members of a view that same view.
@@ -205,7 +205,7 @@ func (m *member) hasSent(want string) {
 	}
 }
 
-func TestHoldersAreToldInTheOrderOfTheRingAndBeforeAllOthers(t *testing.T) {
+func TestPropagationReachesHoldersInTheOrderOfTheRingAndBeforeAllOthers(t *testing.T) {
 	asMember(t, 3, func(t *testing.T, m *member) {
 		const delay = 10 * time.Millisecond
 		m.seesOldMember()
@@ -222,7 +222,7 @@ func TestHoldersAreToldInTheOrderOfTheRingAndBeforeAllOthers(t *testing.T) {
 	})
 }
 
-func TestTheNextMemberTakesThePlaceOfAReplicaThatLacksTheGroup(t *testing.T) {
+func TestPropagationReplacesAReplicaThatLacksTheGroup(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.peers['b'].Answers(transport.Response{Code: transport.UnknownGroup}, 0)
 		m.tells(m.set(peerstest.KeyOf(everyone, "abc")))
@@ -231,7 +231,7 @@ func TestTheNextMemberTakesThePlaceOfAReplicaThatLacksTheGroup(t *testing.T) {
 }
 
 // Without b, the zones make d the replica. It may know that already, and serve the key.
-func TestAllAreToldIfAReplicaInAnotherZoneLacksTheGroup(t *testing.T) {
+func TestPropagationReachesAllIfAReplicaInAnotherZoneLacksTheGroup(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		for name, zone := range map[rune]string{'a': "x", 'b': "y", 'c': "x", 'd': "z"} {
 			m.peers[name].Zone = zone
@@ -245,7 +245,7 @@ func TestAllAreToldIfAReplicaInAnotherZoneLacksTheGroup(t *testing.T) {
 }
 
 // The replica tells of its other groups meanwhile, so the view ignores its reply.
-func TestTheNextMemberTakesThePlaceOfAReplicaThatHasJustMadeOtherGroups(t *testing.T) {
+func TestPropagationReplacesAReplicaThatHasJustCreatedOtherGroups(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.peers['b'].Answers(transport.Response{Code: transport.UnknownGroup}, 10*time.Millisecond)
 		time.AfterFunc(5*time.Millisecond, func() { m.Peers.NewGroup(t.Context(), "other", 1, nothing).NoteHas("b") })
@@ -254,7 +254,7 @@ func TestTheNextMemberTakesThePlaceOfAReplicaThatHasJustMadeOtherGroups(t *testi
 	})
 }
 
-func TestTellReturnsTheNewestVersionInAReply(t *testing.T) {
+func TestPropagationReturnsTheNewestVersionInAReply(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		r, newer := m.remove(peerstest.KeyOf(everyone, "ab")), m.clock.NowWrite()
 		m.peers['b'].Answers(transport.Response{Version: newer}, 0)

@@ -8,8 +8,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// The writes that have missed a member reach it later, in the logs of package tenure. The methods
-// in this file implement tenure.Store.
+// The writes that a member has missed reach it later, in the journals of package tenure. The
+// methods in this file implement tenure.Store.
 //
 // If this member's clock is ahead, a value that it loaded before such a write has a higher version
 // than the write. So a write that is new to this member drops a loaded value of any version.
@@ -29,7 +29,8 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 		case !w.Prefix:
 			first = g.Store.Learn(w.Key, w.Version)
 		case w.Key != "":
-			if _, first, _ = g.Store.RemovePrefix(ctx, w.Key, w.Version); first && (oldestPrefix == 0 || w.Version < oldestPrefix) {
+			_, first, _ = g.Store.RemovePrefix(ctx, w.Key, w.Version)
+			if first && (oldestPrefix == 0 || w.Version < oldestPrefix) {
 				oldestPrefix = w.Version
 			}
 		case w.Version > g.Store.KeyState.LastPurge():
@@ -80,10 +81,10 @@ func (g *Group) Yield(parted uint64) {
 	g.Near.RevokeAll()()
 }
 
-func (g *Group) dropAll(goes func(key string, version uint64) bool) {
+func (g *Group) dropAll(shouldDrop func(key string, version uint64) bool) {
 	for key, version := range g.Store.Cache.Scan() {
-		if goes(key, version) {
-			g.Store.KeyState.DropIf(g.Store.Hash(key), key, func(held lru.Entry) bool { return goes(key, held.Version) })
+		if shouldDrop(key, version) {
+			g.Store.KeyState.DropIf(g.Store.Hash(key), key, func(held lru.Entry) bool { return shouldDrop(key, held.Version) })
 		}
 	}
 }

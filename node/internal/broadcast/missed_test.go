@@ -6,7 +6,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-func TestAMissedWriteDropsALoadedValueOfAnyVersion(t *testing.T) {
+func TestMissedWriteDropsALoadedValueOfAnyVersion(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		missed := []tenure.Write{{Key: "k", Version: m.clock.NowWrite()}, {Key: "p", Version: m.clock.NowWrite(), Prefix: true}}
 		for _, key := range []string{"k", "p1", "other"} {

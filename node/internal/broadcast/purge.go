@@ -13,18 +13,18 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// Removal is a removal of many keys that has begun. It goes on whether or not a caller waits,
+// Invalidation is a running invalidation of many keys. It continues whether or not a caller waits,
 // because members hold back writes for it.
-type Removal struct {
-	done chan struct{}
-	err  error // set before done is closed
-	made bool  // likewise
+type Invalidation struct {
+	done    chan struct{}
+	err     error // set before done is closed
+	applied bool  // likewise
 }
 
-// BeginRemoveAll begins to make all members forget the keys that begin with a prefix, or all keys
-// if that is empty. It calls ended with the version of the removal when that is over. It fails if
-// ctx ends, or the group closes, before the removal can begin.
-func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(version uint64)) (*Removal, error) {
+// BeginRemoveAll begins to invalidate the keys with a prefix on all members, or all keys if that is
+// empty. It calls ended with the version of the invalidation when that is over. It fails if ctx
+// ends, or the group closes, before the invalidation can begin.
+func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(version uint64)) (*Invalidation, error) {
 	if prefix != "" {
 		// This comes first, so that no write is held back meanwhile. All members remember about the
 		// same prefixes.
@@ -38,16 +38,17 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 		}
 		return nil, &message.UnreachableError{Err: ctx.Err()}
 	}
-	// A member that joins later holds no write back. It must not become an owner before the removal
-	// is over.
-	r, end := &Removal{done: make(chan struct{})}, g.Tenure.Begin().End
+	// A member that joins later holds no write back. It must not become an owner before the
+	// invalidation is over.
+	r := &Invalidation{done: make(chan struct{})}
+	end := g.Tenure.Begin().End
 	run := func(ctx context.Context) {
 		defer close(r.done)
 		version, err := g.removeAll(ctx, prefix)
 		end()
 		ended(version)
 		r.err = err
-		r.made = err == nil || (message.IsUnreachable(err) && g.hasReadableLog())
+		r.applied = err == nil || (message.IsUnreachable(err) && g.hasReadableJournal())
 	}
 	detached := func() {
 		ctx, cancel := context.WithTimeout(g.Context, order.PropagationTimeout)
@@ -60,8 +61,8 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 	return r, nil
 }
 
-// Wait returns the outcome of the removal, or a *message.UnreachableError if ctx ends first.
-func (r *Removal) Wait(ctx context.Context) error {
+// Wait returns the outcome of the invalidation, or a *message.UnreachableError if ctx ends first.
+func (r *Invalidation) Wait(ctx context.Context) error {
 	if r.isOver() {
 		return r.err
 	}
@@ -73,19 +74,19 @@ func (r *Removal) Wait(ctx context.Context) error {
 	}
 }
 
-// IsMade reports whether each member has the removal, or gets it from a log.
-func (r *Removal) IsMade() bool { return r.isOver() && r.made }
+// IsApplied reports whether each member has the invalidation, or gets it from a journal.
+func (r *Invalidation) IsApplied() bool { return r.isOver() && r.applied }
 
-// AwaitMade is Wait, but it returns nil if IsMade is true.
-func (r *Removal) AwaitMade(ctx context.Context) error {
+// AwaitApplied is Wait, but it returns nil if IsApplied is true.
+func (r *Invalidation) AwaitApplied(ctx context.Context) error {
 	err := r.Wait(ctx)
-	if !r.IsMade() {
+	if !r.IsApplied() {
 		return err
 	}
 	return nil
 }
 
-func (r *Removal) isOver() bool {
+func (r *Invalidation) isOver() bool {
 	select {
 	case <-r.done:
 		return true
@@ -94,30 +95,32 @@ func (r *Removal) isOver() bool {
 	}
 }
 
-// LogRemoval has this member's log bring the removal of a key to members that its owner has missed.
-// It returns false if it does not know them all, or they cannot ask for the log.
-func (g *Group) LogRemoval(key string, version uint64, missed []string) bool {
+// RecordMissed records in this member's journal that some members have missed the invalidation of a
+// key, so that they fetch it later. It returns false if it does not know them all, or they cannot
+// fetch the journal.
+func (g *Group) RecordMissed(key string, version uint64, missed []string) bool {
 	for _, name := range missed {
 		p := g.view().Find(name)
-		if p == nil || !g.hasReadableLog() {
+		if p == nil || !g.hasReadableJournal() {
 			return false
 		}
-		g.Log.Missed(tenure.ID(p.ID), tenure.Write{Key: key, Version: version})
+		g.GroupTenure.Missed(tenure.ID(p.ID), tenure.Write{Key: key, Version: version})
 	}
 	return true
 }
 
-// hasReadableLog reports whether other members can ask this one for the writes that they missed.
-func (g *Group) hasReadableLog() bool {
+// hasReadableJournal reports whether other members can ask this one for the writes that they
+// missed.
+func (g *Group) hasReadableJournal() bool {
 	return g.Context.Err() == nil && !g.Standing.IsSealed() && !g.Standing.IsOffRing()
 }
 
-// removeAll has all members hold back the writes of the keys, and then sends them the removal: see
-// message.Hold. Its version is above all that they have issued until then.
+// removeAll has all members hold back the writes of the keys, and then sends them the invalidation:
+// see message.Hold. Its version is above all that they have issued until then.
 //
-// A member of an earlier release holds nothing back, and does not tell its version before. It may
-// have entries with a higher one, and may fetch an old value from a member that does not have the
-// removal yet. So if there is such a member, all get the removal once more.
+// A member of an earlier release holds nothing back, and does not report its version in advance. It
+// may have entries with a higher one, and may fetch an old value from a member that does not have
+// the invalidation yet. So if there is such a member, all get the invalidation once more.
 func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, err error) {
 	r := message.Propagation{Action: message.RemovePrefix, Key: prefix, Hold: g.Store.Clock.NowWrite()}
 	if prefix == "" {
@@ -135,7 +138,8 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, e
 	})
 	rest := g.JoinedSince(v)
 	if again > 0 {
-		r.Version, rest = max(r.Version, again), g.view().Everyone()
+		r.Version = max(r.Version, again)
+		rest = g.view().Everyone()
 	}
 	_, missed := g.sendEach(rest, slow.RemoveAll, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, r) })
 	g.notifyFailed(ctx, r)
@@ -148,26 +152,27 @@ func (g *Group) ServeHold(m message.Hold) message.Ack {
 	if m.Ring != v.Ring.Fingerprint() {
 		g.otherRing.Note()
 	}
-	var remover string
+	var initiator string
 	if i := slices.IndexFunc(v.Others, func(p *peers.Peer) bool { return p.ID == m.From }); i >= 0 {
-		remover = v.Others[i].Name
+		initiator = v.Others[i].Name
 	}
-	return message.Ack{Version: g.Store.KeyState.Holds.Add(remover, m.Prefix, m.ID)}
+	return message.Ack{Version: g.Store.KeyState.Holds.Add(initiator, m.Prefix, m.ID)}
 }
 
-// revokeUnreached is called after a removal of many keys. If the remover has another ring, it may
-// not know a member that has copies from this one. Then all copies are revoked.
+// revokeUnreached is called after an invalidation of many keys. If the initiating member has a
+// different ring, it may not know a member that has copies from this one. Then all copies are
+// revoked.
 func (g *Group) revokeUnreached() {
 	if g.otherRing.IsWithin(keystate.MaxHold) {
 		g.Near.RevokeAll()()
 	}
 }
 
-// hold has members hold back the writes of the keys with a prefix. It returns those that do. The
-// clock observes the version in each reply.
+// hold asks the members to hold back the writes of the keys with a prefix. It returns those that
+// do. The clock observes the version in each reply.
 //
-// A member that lacks the group counts too. If it makes the group meanwhile, it has nothing from
-// before the removal, and orders no write until that is over.
+// A member that lacks the group counts too. If it creates the group meanwhile, it has nothing from
+// before the invalidation, and orders no write until that is over.
 func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
 	g.Store.KeyState.Holds.Add("", prefix, id)
 	holding = make([]*peers.Peer, len(v.Others)) // nil for those that do not

@@ -2,7 +2,7 @@ package broadcast_test
 
 import "testing"
 
-func TestAllMembersHoldBackWritesBeforeARemovalOfManyKeys(t *testing.T) {
+func TestPurgeFirstHoldsBackWritesOnAllMembers(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		m.loads("k")
 		r, err := m.BeginRemoveAll(t.Context(), "", func(uint64) {})

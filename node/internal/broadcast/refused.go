@@ -11,9 +11,10 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// A member that lacks a group refuses a removal, and the remover goes on without it. But an older
-// entry may be on its way to that member, and arrive after it has made the group. So the member
-// keeps such removals for as long as a group would, and a new group begins by making them.
+// A member that lacks a group refuses an invalidation, and the sender continues without it. But an
+// older entry may be on its way to that member, and arrive after it has created the group. So the
+// member keeps such invalidations for as long as a group would, and a new group begins by applying
+// them.
 
 const (
 	// maxRefusedBytes bounds a list of refusals. That is room for about 2,000 short keys.
@@ -31,7 +32,7 @@ type refusal struct {
 
 func (r refusal) size() int { return refusalBytes + len(r.group) + len(r.Key) }
 
-// refusals are the latest removals for groups that the member lacks. The zero value is empty.
+// refusals are the latest invalidations for groups that the member lacks. The zero value is empty.
 type refusals struct {
 	mu    sync.Mutex // guards following
 	list  []refusal  // the oldest first
@@ -41,14 +42,16 @@ type refusals struct {
 func (l *refusals) add(r refusal) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.list, l.bytes = append(l.list, r), l.bytes+r.size()
+	l.list = append(l.list, r)
+	l.bytes = l.bytes + r.size()
 	for l.bytes > maxRefusedBytes {
 		l.bytes -= l.list[0].size()
-		l.list[0], l.list = refusal{}, l.list[1:]
+		l.list[0] = refusal{}
+		l.list = l.list[1:]
 	}
 }
 
-// of returns the removals of a group that an older entry may still follow.
+// of returns the invalidations of a group that are so recent that an older entry may still arrive.
 func (l *refusals) of(group string) (writes []tenure.Write) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -60,9 +63,9 @@ func (l *refusals) of(group string) (writes []tenure.Write) {
 	return writes
 }
 
-// NoteRefused notes a write for a group that the member lacks, and reports whether it is a removal.
-// The caller must then look for the group again: if that was made meanwhile, MakeRefused may have
-// missed the removal.
+// NoteRefused notes a write for a group that the member lacks, and reports whether it is an
+// invalidation. The caller must then look for the group again: if that was created meanwhile,
+// ApplyRefused may have missed the invalidation.
 func (n *Node) NoteRefused(group string, w message.Propagation) bool {
 	if w.Action == message.StoreKey {
 		return false
@@ -79,8 +82,8 @@ func (n *Node) NoteRefused(group string, w message.Propagation) bool {
 	return true
 }
 
-// MakeRefused makes the removals that came before the member had the group. Call it once requests
-// find the group, and before it takes over any key.
-func (g *Group) MakeRefused() {
+// ApplyRefused applies the invalidations that came before the member had the group. Call it once
+// requests find the group, and before it takes over any key.
+func (g *Group) ApplyRefused() {
 	g.Learn(g.Context, slices.Concat(g.refusedPrefixes.of(g.Cache.Name), g.refusedKeys.of(g.Cache.Name)))
 }

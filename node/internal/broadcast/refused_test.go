@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/message"
 )
 
-func TestRefusedRemovalsAreBoundedInBytesAndTime(t *testing.T) {
+func TestRefusedInvalidationsAreBoundedInBytesAndTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const last = broadcast.MaxRefused
 		var n broadcast.Node

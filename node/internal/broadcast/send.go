@@ -15,8 +15,10 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// sendEach calls send for members at once. It returns the highest version in a reply.
-func (g *Group) sendEach(members []*peers.Peer, why slow.Reason, send func(*peers.Peer) (uint64, error)) (newest uint64, err error) {
+// sendEach calls send for all members concurrently. It returns the highest version in a reply.
+func (g *Group) sendEach(
+	members []*peers.Peer, why slow.Reason, send func(*peers.Peer) (uint64, error),
+) (newest uint64, err error) {
 	versions, errs := make([]uint64, len(members)), make([]error, len(members))
 	task.Each(len(members), func(i int) {
 		defer g.waited(members[i], why, g.Slow.Now())
@@ -35,8 +37,8 @@ func (g *Group) waited(p *peers.Peer, why slow.Reason, since slow.Time) {
 	}
 }
 
-// SendOrRemove is send for a write of one key. If the member refuses the value of a Set, it forgets
-// what is older.
+// SendOrRemove is send for a write of one key. If the member refuses the value of a Set, it gets an
+// invalidation instead.
 func (g *Group) SendOrRemove(ctx context.Context, p *peers.Peer, write message.Propagation) (uint64, error) {
 	version, err := g.send(ctx, p, write)
 	_, refused := errors.AsType[*message.Refusal](err)
@@ -46,7 +48,7 @@ func (g *Group) SendOrRemove(ctx context.Context, p *peers.Peer, write message.P
 	return version, err
 }
 
-// send makes a write at a member, which may be Self. It returns the version of the write, or a
+// send applies a write at a member, which may be Self. It returns the version of the write, or a
 // newer one that the member knows. It fails with a *message.UnreachableError or *message.Refusal.
 func (g *Group) send(ctx context.Context, p *peers.Peer, r message.Propagation) (uint64, error) {
 	if p.IsSelf() {
@@ -55,7 +57,7 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, r message.Propagation) 
 	}
 	version, err := g.sendToPeer(ctx, p, r)
 	if missed, ok := errors.AsType[*message.UnreachableError](err); ok && len(missed.Members) > 0 {
-		g.Log.Missed(tenure.ID(p.ID), tenure.Write{Key: r.Key, Version: r.Version, Prefix: !r.Action.IsOfOneKey()})
+		g.GroupTenure.Missed(tenure.ID(p.ID), tenure.Write{Key: r.Key, Version: r.Version, Prefix: !r.Action.IsOfOneKey()})
 	}
 	return version, err
 }
@@ -75,7 +77,8 @@ func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, w message.Propaga
 	return ack.Version, ack.Err
 }
 
-// removePrefixAtFirstRelease makes up for a removal by prefix at a member that does not know it.
+// removePrefixAtFirstRelease sends a purge to a member of release 1, which cannot invalidate by
+// prefix.
 func (g *Group) removePrefixAtFirstRelease(ctx context.Context, p *peers.Peer, w message.Propagation) (uint64, error) {
 	if !g.Cache.HasOrigin { // a purge would lose the only copies of other keys
 		return 0, ErrFirstRelease(p.Name)

@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestAReplicaThatRefusesAValueForgetsTheOldOne(t *testing.T) {
+func TestPropagationInvalidatesAReplicaThatRefusesTheValue(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.peers['b'].Answers(transport.Response{Code: transport.TooLarge}, 0)
 		_, _ = m.Propagate(t.Context(), m.set(peerstest.KeyOf(everyone, "ab"))) // b refuses the removal too
@@ -21,7 +21,7 @@ func TestAReplicaThatRefusesAValueForgetsTheOldOne(t *testing.T) {
 	})
 }
 
-func TestAReplicaThatLeavesGetsARemovalAndCausesNoError(t *testing.T) {
+func TestPropagationInvalidatesALeavingReplicaWithoutAnError(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.peers['b'].Answers(transport.Response{Code: transport.Unavailable}, 0)
 		m.tells(m.set(peerstest.KeyOf(everyone, "ab")))
@@ -29,7 +29,7 @@ func TestAReplicaThatLeavesGetsARemovalAndCausesNoError(t *testing.T) {
 	})
 }
 
-func TestAMemberThatMissesAWriteIsNamedAndNoted(t *testing.T) {
+func TestPropagationNamesAndRecordsAMemberThatMissesTheWrite(t *testing.T) {
 	asMember(t, 3, func(t *testing.T, m *member) {
 		m.peers['c'].Answers(transport.Response{Code: transport.Internal}, 0)
 		var learned atomic.Pointer[[]tenure.Write]

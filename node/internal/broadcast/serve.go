@@ -43,13 +43,13 @@ func (g *Group) keeps(hash uint64) bool {
 	return g.view().Holds(hash, g.Cache.Replicas) || g.Cache.NeedsBackup(hash)
 }
 
-// serveAsReplica stores the value of a write, and passes the write on.
+// serveAsReplica stores the value of a write, and forwards the write.
 func (g *Group) serveAsReplica(ctx context.Context, hash uint64, w *message.Propagation) error {
 	g.Handoff.ExpectStray(g.Cache.Store, hash)
 	if err := g.store(ctx, hash, w); err != nil {
 		return err
 	}
-	g.tellBackups(ctx, g.view(), hash, *w) // if that fails, so does the removal that follows
+	g.sendToBackups(ctx, g.view(), hash, *w) // if that fails, so does the invalidation that follows
 	_, err := g.Forward(ctx, w.AsRemoval(), w.Version, true, false)
 	return err
 }
@@ -59,15 +59,17 @@ func (g *Group) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ac
 	if g.Standing.IsSealed() {
 		return message.Ack{Err: message.ErrLeft}
 	}
-	v, hash, arrived := g.view(), g.Store.Hash(m.Key), time.Now()
+	v := g.view()
+	hash := g.Store.Hash(m.Key)
+	arrived := time.Now()
 	if v.Holds(hash, g.Cache.Replicas) {
-		// Until then, the owner may take writes without knowing this member. It tells the sender,
-		// which still has the entry, and so passes them on.
-		g.Log.AwaitTakeover(ctx, v.Serial, hash)
+		// Until the takeover, the owner may apply writes without knowing this member. It propagates
+		// them to the sender, which still has the entry, and so forwards them.
+		g.GroupTenure.AwaitTakeover(ctx, v.Serial, hash)
 	}
 	g.Handoff.ExpectStray(g.Cache.Store, hash)
 	g.Cache.AwaitHolders(ctx, hash)
-	if g.view().IsDraining() { // the next owners may already have asked this member for the key in vain
+	if g.view().IsDraining() { // the next owners may already have peeked here, and found nothing
 		return message.Ack{Err: errLeaving}
 	}
 	w := message.Propagation{Action: message.StoreKey, Key: m.Key, Entry: m.Entry}
@@ -96,7 +98,7 @@ func (g *Group) store(ctx context.Context, hash uint64, w *message.Propagation) 
 }
 
 // revoke revokes the copies of a key that another member has written. This member may have lent the
-// key while both took themselves for its owner.
+// key while both considered themselves its owner.
 func (g *Group) revoke(ctx context.Context, key string) error {
 	if !g.Near.RevokeIfLent(ctx, key) {
 		return ctx.Err()
@@ -104,7 +106,7 @@ func (g *Group) revoke(ctx context.Context, key string) error {
 	return nil
 }
 
-// Apply makes a write on this member alone. It returns the version of the write, or a newer one,
+// Apply applies a write on this member alone. It returns the version of the write, or a newer one,
 // and whether this member sees the write for the first time.
 func (g *Group) Apply(ctx context.Context, r *message.Propagation) (version uint64, first bool, err error) {
 	hash := g.Store.Hash(r.Key)

@@ -10,7 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestAWriteThatWasPassedOnIsPassedOnOnlyTheFirstTime(t *testing.T) {
+func TestForwardOfAForwardedWriteHappensOnlyTheFirstTime(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.hearsOfStrays('c')
 		r := m.remove(peerstest.KeyOf(everyone, "ba"))
@@ -21,7 +21,7 @@ func TestAWriteThatWasPassedOnIsPassedOnOnlyTheFirstTime(t *testing.T) {
 	})
 }
 
-func TestARemovalIsPassedOnThoughALogHasBroughtItFirst(t *testing.T) {
+func TestForwardHappensThoughAJournalHasBroughtTheWriteFirst(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.hearsOfStrays('c')
 		r := m.remove(peerstest.KeyOf(everyone, "ba"))
@@ -31,7 +31,7 @@ func TestARemovalIsPassedOnThoughALogHasBroughtItFirst(t *testing.T) {
 	})
 }
 
-func TestAValueForAFormerHolderIsKeptOnlyByAHolder(t *testing.T) {
+func TestServeKeepsAValueForAFormerHolderOnlyOnAHolder(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		for _, owner := range []string{"a", "b"} {
 			key := peerstest.KeyOf(everyone, owner)
@@ -45,7 +45,7 @@ func TestAValueForAFormerHolderIsKeptOnlyByAHolder(t *testing.T) {
 	})
 }
 
-func TestALeavingMemberTakesRemovalsButNoValues(t *testing.T) {
+func TestServeOnALeavingMemberTakesInvalidationsButNoValues(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "ba")
 		m.loads(key)
@@ -59,11 +59,11 @@ func TestALeavingMemberTakesRemovalsButNoValues(t *testing.T) {
 	})
 }
 
-func TestAValueThatIsHandedOverAgesWhileItWaits(t *testing.T) {
+func TestHandoffValueAgesWhileItWaits(t *testing.T) {
 	for _, ttl := range []time.Duration{time.Minute, time.Second / 2} {
 		for _, fromOldMember := range []bool{false, true} {
 			asMember(t, 1, func(t *testing.T, m *member) {
-				m.Log = m.Tenure.NewGroup(tenure.GroupConfig{Name: "not open", JournalBytes: tenure.JournalBytes(0), Cache: m.Store.Cache})
+				m.GroupTenure = m.Tenure.NewGroup(tenure.GroupConfig{Name: "not open", JournalBytes: tenure.JournalBytes(0), Cache: m.Store.Cache})
 				r, began := m.set(peerstest.KeyOf(everyone, "a")), time.Now()
 				r.TTL = ttl
 				if !fromOldMember {

@@ -61,9 +61,8 @@ func (p *Policy) SetTimes(t Times) {
 	p.times.Store(&t)
 }
 
-// Life returns the TTL of a value that was loaded or Set with ttl. If ttl is 0, that is the
-// group's.
-func (p *Policy) Life(ttl time.Duration) time.Duration {
+// TTLOrDefault returns ttl, or the group's TTL if that is 0.
+func (p *Policy) TTLOrDefault(ttl time.Duration) time.Duration {
 	return cmp.Or(ttl, p.Times().TTL)
 }
 

@@ -52,7 +52,7 @@ func TestAValueGoesThroughItsStates(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPolicy()
-			if got := stateAfter(p, load(p, p.Life(0), c.mark), c.after*second); got != c.want {
+			if got := stateAfter(p, load(p, p.TTLOrDefault(0), c.mark), c.after*second); got != c.want {
 				t.Errorf("mark %x, after %d s: %s, want %s", c.mark, c.after, got, c.want)
 			}
 		})

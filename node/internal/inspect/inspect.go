@@ -74,7 +74,7 @@ func (g Group) copyOf(key string, e *lru.Entry) (kind Entry, lender uint64) {
 func (g Group) Orders(key string) bool {
 	b, v := g.Broadcast, g.view()
 	return b.Context.Err() == nil && !b.Standing.IsSealed() && !b.Standing.IsOffRing() && !b.Handoff.IsLeaving() && v.Ring.Len() > 0 &&
-		v.Owns(g.hash(key)) && b.Log.MayLend(v.Serial, g.hash(key))
+		v.Owns(g.hash(key)) && b.GroupTenure.MayLend(v.Serial, g.hash(key))
 }
 
 // Revokes reports whether the member would revoke the copy of a key that another process has.
@@ -85,7 +85,7 @@ func (g Group) Revokes(key string, borrower uint64) bool {
 // Tells returns the names of the members that this one would tell of a write that it orders. has
 // reports whether a member has the group.
 func (g Group) Tells(key string, has func(member string) bool) []string {
-	return g.Broadcast.WouldTell(g.hash(key), has)
+	return g.Broadcast.WouldPropagate(g.hash(key), has)
 }
 
 // PassesOn returns the names of the members to which this one would pass on a write of a key.

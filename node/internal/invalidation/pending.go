@@ -23,9 +23,9 @@ const (
 	// laneWorkers is how many invalidations of a lane run at a time.
 	laneWorkers = 32
 
-	// firstPause and longestPause bound the time between two attempts. It doubles.
-	firstPause   = 50 * time.Millisecond
-	longestPause = time.Second
+	// firstBackoff and longestBackoff bound the time between two attempts. It doubles.
+	firstBackoff   = 50 * time.Millisecond
+	longestBackoff = time.Second
 )
 
 var errClosed = errors.New("the group is closed")
@@ -36,39 +36,41 @@ type target struct {
 	prefix bool
 }
 
-// lane names the invalidations that share workers. Each owner has its own, so that a silent member
-// delays only the invalidations of its keys.
+// lane names the invalidations that share workers. Each owner has its own, so that an unresponsive
+// member delays only the invalidations of its keys.
 type lane struct {
 	owner    string
 	prefixes bool
 	widened  bool // see widen.go; these invalidations always have room
 }
 
-// retry is a pending invalidation. Until it has begun, the table's mutex guards its fields, and later
-// invalidations of its target are merged into it.
+// retry is a pending invalidation. Until it has begun, the table's mutex guards its fields, and
+// later invalidations of its target are merged into it.
 type retry struct {
 	target
 	lane lane
 
-	// attempt makes the invalidation. After a *message.UnreachableError, it is called again.
+	// attempt tries to apply the invalidation. After a *message.UnreachableError, it is called
+	// again.
 	attempt func(context.Context) error
 
-	// open has a function for each attempt of a caller that may still take effect, and so could
-	// remove a later write. It waits until that is over, and fails if another attempt is needed.
+	// open has a function for each earlier attempt that may still take effect, and so could remove
+	// a later write. The function waits until that is impossible, and fails if another attempt is
+	// needed.
 	open   []func(context.Context) error
 	repeat bool // another attempt is needed in any case
 
 	until time.Time // then it is abandoned
 	after *retry    // of the same target, which had begun when this one was added; or nil
 	begun bool
-	done  chan struct{} // closed when it was made, widened or abandoned
+	done  chan struct{} // closed when it was applied, widened or abandoned
 	wider *retry        // takes its place; set before done is closed
 }
 
 func (r *retry) bytes() int { return retryBytes + len(r.key) + len(r.open)*openBytes }
 
-// add makes an invalidation pending, or a wider one in its place. It returns the one that is pending. If
-// it fails, the invalidation is abandoned.
+// add makes an invalidation pending, or a wider one in its place. It returns the one that is
+// pending. If it fails, the invalidation is abandoned.
 func (g *Retries) add(r *retry) (*retry, error) {
 	if g.writes.Context.Err() != nil {
 		g.Abandon(r.key, r.prefix, errClosed)
@@ -79,7 +81,8 @@ func (g *Retries) add(r *retry) (*retry, error) {
 	if pending == nil {
 		return g.widen(r)
 	}
-	if work := func() { g.work(r.lane) }; needsWorker && !g.tasks.Go(work) {
+	work := func() { g.work(r.lane) }
+	if needsWorker && !g.tasks.Go(work) {
 		work() // the node is closed, so this does not wait
 	}
 	return pending, nil
@@ -104,7 +107,7 @@ func (g *Retries) work(l lane) {
 	}
 }
 
-// finish makes an invalidation, or returns why it gives up.
+// finish retries an invalidation until it is applied, or returns why it gives up.
 func (g *Retries) finish(r *retry) (err error) {
 	ctx, cancel := context.WithDeadline(g.writes.Context, r.until)
 	defer cancel()
@@ -116,11 +119,11 @@ func (g *Retries) finish(r *retry) (err error) {
 		return nil
 	}
 	err = ctx.Err()
-	for pause := firstPause; ctx.Err() == nil; pause = min(2*pause, longestPause) {
+	for backoff := firstBackoff; ctx.Err() == nil; backoff = min(2*backoff, longestBackoff) {
 		if err = r.attempt(ctx); !message.IsUnreachable(err) {
 			return err
 		}
-		task.Sleep(ctx, pause)
+		task.Sleep(ctx, backoff)
 	}
 	if g.writes.Context.Err() != nil {
 		return errClosed
@@ -144,8 +147,8 @@ func await(ctx context.Context, retries []*retry) bool {
 
 // table has the pending invalidations of a group. Its methods may be called concurrently.
 //
-// A target has two at most: one that has begun, and one that has not. The first cannot stand for a
-// later call, because it may have been made before the origin changed again.
+// A target has two at most: one that has begun, and one that has not. A later call cannot be merged
+// into the first, because that may have been applied before the origin changed again.
 type table struct {
 	count atomic.Int64 // changed while mu is held
 
@@ -163,13 +166,14 @@ type queue struct {
 	workers int
 }
 
-// add adds an invalidation, or merges it into one that has not begun. It returns the one that is pending,
-// or nil if there is no room. If needsWorker is true, the caller must call next for the invalidation's
-// lane until that returns nil.
+// add adds an invalidation, or merges it into one that has not begun. It returns the one that is
+// pending, or nil if there is no room. If needsWorker is true, the caller must call next for the
+// invalidation's lane until that returns nil.
 func (t *table) add(r *retry) (pending *retry, needsWorker bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	last, bytes := t.latest[r.target], r.bytes()
+	last := t.latest[r.target]
+	bytes := r.bytes()
 	merges := last != nil && !last.begun
 	if merges {
 		bytes = len(r.open) * openBytes
@@ -179,13 +183,17 @@ func (t *table) add(r *retry) (pending *retry, needsWorker bool) {
 	}
 	t.bytes += bytes
 	if merges {
-		last.open, last.repeat, last.until = append(last.open, r.open...), last.repeat || r.repeat, r.until
+		last.open = append(last.open, r.open...)
+		last.repeat = last.repeat || r.repeat
+		last.until = r.until
 		return last, false
 	}
 	if t.count.Add(1) == 1 {
 		t.latest, t.lengths = make(map[target]*retry), make(map[int]int)
 	}
-	r.after, r.done, t.latest[r.target] = last, make(chan struct{}), r
+	r.after = last
+	r.done = make(chan struct{})
+	t.latest[r.target] = r
 	if r.prefix {
 		t.lengths[len(r.key)]++
 	}
@@ -195,7 +203,8 @@ func (t *table) add(r *retry) (pending *retry, needsWorker bool) {
 		t.queues[r.lane] = q
 	}
 	q.waiting = append(q.waiting, r)
-	if needsWorker = q.workers < laneWorkers; needsWorker {
+	needsWorker = q.workers < laneWorkers
+	if needsWorker {
 		q.workers++
 	}
 	return r, needsWorker
@@ -228,7 +237,8 @@ func (t *table) timeLeft(r *retry) time.Duration {
 func (t *table) begin(r *retry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	r.begun, r.after = true, nil
+	r.begun = true
+	r.after = nil
 }
 
 func (t *table) end(r *retry) {

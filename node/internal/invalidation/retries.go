@@ -4,8 +4,8 @@
 // The caller makes the first attempt itself, so a successful invalidation costs nothing here. After
 // a failure, one of two things happens:
 //
-//   - If the invalidation was applied, and has only missed some members, this member's journal
-//     brings it to them. It keeps its version, so it removes no later write. This needs a member
+//   - If the invalidation was applied, but some members have missed it, they get it from this
+//     member's journal. It keeps its version, so it removes no later write. This needs a member
 //     that the others can reach.
 //   - Otherwise it is pending. It is retried until it was applied, and later writes of its keys
 //     through this member wait for that: see pending.go. If too many are pending, see widen.go.
@@ -33,9 +33,9 @@ import (
 )
 
 const (
-	// silence is how long a caller must have waited before its error names a member. If its context
-	// ends sooner, the member may well be healthy.
-	silence = 500 * time.Millisecond
+	// blameAfter is how long a caller must have waited before its error names a member. If its
+	// context ends sooner, the member may well be healthy.
+	blameAfter = 500 * time.Millisecond
 
 	// maxLogLines is how many abandoned invalidations a group logs in a second.
 	maxLogLines = 10
@@ -46,8 +46,8 @@ var (
 	errEarlier = errors.New("an earlier removal of the key is pending")
 )
 
-// Patience returns for how long an invalidation is pending at most. With slow gossip, a dead member is
-// replaced later, so the time grows with the term of package tenure.
+// Patience returns for how long an invalidation is pending at most. With slow gossip, a dead member
+// is replaced later, so the time grows with the term of package tenure.
 func Patience(term time.Duration) time.Duration { return max(time.Minute, 30*term) }
 
 // Retries has the pending invalidations of one cache group. Its methods may be called concurrently.
@@ -64,7 +64,10 @@ type Retries struct {
 // Init prepares Retries. Call it before any other method. The group's Close must not wait for
 // tasks before it has ended the context of writes. purged is called after each purge.
 func (g *Retries) Init(writes *broadcast.Group, tasks *task.Group, log *zerolog.Logger, purged func(version uint64)) {
-	g.writes, g.tasks, g.log, g.purged = writes, tasks, log, purged
+	g.writes = writes
+	g.tasks = tasks
+	g.log = log
+	g.purged = purged
 	g.pending.queues = make(map[lane]*queue)
 	g.logLines = zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second}
 }
@@ -74,13 +77,13 @@ func (g *Retries) Stats() (pending int, abandoned uint64) {
 	return int(g.pending.count.Load()), g.abandoned.Load()
 }
 
-// Wait waits until the invalidations have ended that are pending now, or until ctx ends.
+// Wait waits until the currently pending invalidations have ended, or until ctx ends.
 func (g *Retries) Wait(ctx context.Context) { await(ctx, g.pending.all()) }
 
 // Delays reports whether a write of a key must wait for pending invalidations.
 func (g *Retries) Delays(key string, op message.Op) bool { return len(g.earlierThan(key, op)) > 0 }
 
-// AwaitEarlier waits for the pending invalidations that a write must follow, up to a time.
+// AwaitEarlier waits for the pending invalidations that a write must follow, but not beyond until.
 func (g *Retries) AwaitEarlier(ctx context.Context, key string, op message.Op, until time.Time) error {
 	waiting, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
@@ -90,15 +93,15 @@ func (g *Retries) AwaitEarlier(ctx context.Context, key string, op message.Op, u
 	return nil
 }
 
-// earlierThan returns the pending invalidations that a write waits for. A Remove has the same
-// result before and after that of a prefix. It waits for that of its key, so that it adds no open
-// request.
+// earlierThan returns the pending invalidations that a write waits for. A Remove does not wait for
+// the invalidation of a prefix, because their order does not matter. It does wait for that of its
+// own key, so that open requests do not pile up.
 func (g *Retries) earlierThan(key string, op message.Op) []*retry {
 	return g.pending.covering(key, op != message.Remove)
 }
 
 // Retry takes the result of a key's invalidation that has failed, and retries it in the background
-// if that can help. It returns the error for the caller, whose call has started at a time.
+// if that can help. It returns the error for the caller, whose call began at started.
 func (g *Retries) Retry(ctx context.Context, key string, started time.Time, result message.Result) error {
 	err := result.Err
 	if !g.writes.Cache.HasOrigin || !message.IsUnreachable(err) {
@@ -124,7 +127,7 @@ func (g *Retries) Retry(ctx context.Context, key string, started time.Time, resu
 	return errorFor(ctx, started, err, abandoned)
 }
 
-// keyPatience is how long a pending invalidation asks one owner that does not answer.
+// keyPatience is how long one attempt waits for an unresponsive owner.
 const keyPatience = 10 * time.Second
 
 // removeKey makes an attempt at a pending invalidation of one key.
@@ -139,22 +142,23 @@ func (g *Retries) removeKey(ctx context.Context, key string) error {
 	return result.Err
 }
 
-// leaveToJournal reports whether the invalidation of a key was applied, and this member's journal
-// brings it to all members that it has missed. The owner's journal has it too, but the owner may
-// die.
+// leaveToJournal reports whether the invalidation of a key was applied, and all members that have
+// missed it will get it from this member's journal. The owner's journal has it too, but the owner
+// may die.
 func (g *Retries) leaveToJournal(key string, result message.Result) bool {
 	missed, ok := errors.AsType[*message.UnreachableError](result.Err)
 	if !ok || result.Version == 0 || len(missed.Members) == 0 {
 		return false
 	}
-	return g.writes.LogRemoval(key, result.Version, missed.Members)
+	return g.writes.RecordMissed(key, result.Version, missed.Members)
 }
 
-// RemoveAll makes all members forget the keys that begin with a prefix. If ctx ends first, the
-// invalidation goes on. In a group without an origin, it does so only if it has begun.
+// RemoveAll invalidates the keys with a prefix on all members. If ctx ends first, the invalidation
+// continues. In a group without an origin, it does so only if it has begun.
 func (g *Retries) RemoveAll(ctx context.Context, prefix string) error {
-	started, hasOrigin := time.Now(), g.writes.Cache.HasOrigin
-	var begun *broadcast.Removal
+	started := time.Now()
+	hasOrigin := g.writes.Cache.HasOrigin
+	var begun *broadcast.Invalidation
 	err := ctx.Err()
 	if err == nil || !hasOrigin || g.writes.Cache.Members.View().IsAlone() { // else it waits for a worker
 		if begun, err = g.beginRemoveAll(ctx, prefix); err == nil {
@@ -164,7 +168,7 @@ func (g *Retries) RemoveAll(ctx context.Context, prefix string) error {
 	switch {
 	case err == nil || !hasOrigin:
 		return err
-	case begun != nil && begun.IsMade():
+	case begun != nil && begun.IsApplied():
 		return errorFor(ctx, started, err, nil)
 	case deadline.Err(ctx) == nil && !message.IsUnreachable(err):
 		g.Abandon(prefix, true, err)
@@ -172,13 +176,14 @@ func (g *Retries) RemoveAll(ctx context.Context, prefix string) error {
 	}
 	r := g.retryOfPrefix(prefix)
 	if begun != nil {
-		r.open, r.repeat = append(r.open, begun.AwaitMade), false
+		r.open = append(r.open, begun.AwaitApplied)
+		r.repeat = false
 	}
 	_, abandoned := g.add(r)
 	return errorFor(ctx, started, err, abandoned)
 }
 
-func (g *Retries) beginRemoveAll(ctx context.Context, prefix string) (*broadcast.Removal, error) {
+func (g *Retries) beginRemoveAll(ctx context.Context, prefix string) (*broadcast.Invalidation, error) {
 	return g.writes.BeginRemoveAll(ctx, prefix, func(version uint64) {
 		if prefix == "" {
 			g.purged(version)
@@ -194,7 +199,7 @@ func (g *Retries) retryOfPrefix(prefix string) *retry {
 		if err != nil {
 			return err
 		}
-		return begun.AwaitMade(ctx)
+		return begun.AwaitApplied(ctx)
 	}
 	return r
 }
@@ -214,15 +219,17 @@ func (g *Retries) Abandon(key string, prefix bool, why error) {
 }
 
 // errorFor returns the error for the caller of an invalidation whose first attempt has failed. The
-// invalidation goes on, unless abandoned says why not.
+// invalidation continues, unless abandoned says why not.
 func errorFor(ctx context.Context, started time.Time, failed, abandoned error) error {
 	var result message.UnreachableError
 	if missed, ok := errors.AsType[*message.UnreachableError](failed); ok {
-		result.Members, failed = missed.Members, missed.Err
+		result.Members = missed.Members
+		failed = missed.Err
 	}
 	switch over := deadline.Err(ctx); {
-	case over != nil && time.Since(started) < silence:
-		result.Members, failed = nil, over
+	case over != nil && time.Since(started) < blameAfter:
+		result.Members = nil
+		failed = over
 	case !errors.Is(failed, over):
 		failed = withCause(failed, over)
 	}

@@ -10,8 +10,8 @@ import (
 )
 
 // An invalidation that finds no room, or has spent half of its time in a queue, is widened: it is
-// replaced by the invalidation of a prefix that covers it and all others that were widened. That costs
-// hits, but one write then ends any number of invalidations.
+// replaced by the invalidation of a prefix that covers it and all others that were widened. That
+// costs hits, but one write then ends any number of invalidations.
 
 // widen makes an invalidation pending that covers r.
 func (g *Retries) widen(r *retry) (*retry, error) {
@@ -25,8 +25,8 @@ func (g *Retries) widen(r *retry) (*retry, error) {
 	return pending, err
 }
 
-// widen returns the longest prefix of a key and of all that were widened since the table was empty.
-// It only gets shorter, so few widened invalidations are pending at a time.
+// widen returns the longest common prefix of key and all keys that were widened since the table was
+// empty. It only gets shorter, so few widened invalidations are pending at a time.
 func (t *table) widen(key string) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -37,8 +37,8 @@ func (t *table) widen(key string) string {
 	return key
 }
 
-// Cover returns up to so many prefixes that cover some keys and few others. It sorts the keys, of
-// which there must be one at least.
+// Cover returns up to most prefixes that cover the given keys, and few others. It sorts keys, which
+// must not be empty.
 func Cover(keys []string, most int) (prefixes []string) {
 	slices.Sort(keys)
 	for open := [][]string{keys}; len(open) > 0; open = open[1:] { // the short prefixes come first

@@ -9,7 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/invalidation"
 )
 
-func TestOneOddKeyDoesNotWidenThePrefixOfTheOthers(t *testing.T) {
+func TestCoverIsNotWidenedByOneOddKey(t *testing.T) {
 	keys := []string{"category/tea"}
 	for id := range 1000 {
 		keys = append(keys, fmt.Sprint("product/", id))

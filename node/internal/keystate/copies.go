@@ -10,12 +10,11 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 )
 
-// The directory has the borrowers of each key that this member owns. It may name too many, but
-// never too few. So it keeps a key that the store has evicted. Package nearcache has the rules for
-// copies.
+// The directory has the borrowers of each key that this member owns. It may list too many, but
+// never too few, so it keeps a key even after the store has evicted it. Package nearcache has the
+// rules for copies.
 
-// DirectoryEntryBytes is what a word of a key takes in the directory, with the unused room of a
-// map.
+// DirectoryEntryBytes is the memory for one word of a key's Slots, including the map's overhead.
 const DirectoryEntryBytes = 32
 
 // Slots is a set of borrowers. Each has a slot of its own, which is a bit in words of 64.
@@ -44,8 +43,8 @@ func (s Slots) All(yield func(slot int) bool) {
 type Directory struct {
 	table *Table
 
-	// seed is random, because chosen keys with the same hash could keep each other from being
-	// revoked.
+	// seed is random, because crafted keys with colliding hashes could prevent each other's
+	// revocation.
 	seed maphash.Seed
 
 	bytes    atomic.Int64
@@ -62,8 +61,8 @@ type directoryPart struct {
 }
 
 type page struct {
-	// borrowers has the words of each key's Slots that are not 0, at the key's id plus the number
-	// of the word.
+	// borrowers has the nonzero words of each key's Slots. The map key is the key's id plus the
+	// index of the word.
 	borrowers map[uint64]uint64
 
 	most int // the most words that it has had: a map does not shrink
@@ -76,7 +75,8 @@ func (d *Directory) NoteBorrower(key string, slot int) bool {
 	for all := d.everyone.Load(); word >= len(*all) || (*all)[word]&bit == 0; all = d.everyone.Load() {
 		d.everyone.CompareAndSwap(all, new(all.with(word, bit)))
 	}
-	s, id := d.table.shard(d.table.Hash(key)), d.idOf(key)
+	s := d.table.shard(d.table.Hash(key))
+	id := d.idOf(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.lent.revoking[id] > 0 {
@@ -143,7 +143,8 @@ func (d *Directory) beginRevokingLocked(s *shard, w *Write) bool {
 	return true
 }
 
-// endRevokingLocked forgets the borrowers of a key. Until now, a concurrent write had to find them.
+// endRevokingLocked forgets the borrowers of a key. They stay listed until here, because a
+// concurrent write must wait for them too.
 func (d *Directory) endRevokingLocked(s *shard, w *Write) {
 	if w.Borrowers == nil {
 		return
@@ -170,7 +171,8 @@ func (d *Directory) Recall() (borrowers Slots, forget func()) {
 	d.table.eachShard(func(s *shard) {
 		if l := &s.lent; l.current.most > 0 {
 			taken[s] = new(l.current)
-			l.recalled, l.current = append(l.recalled, taken[s]), page{}
+			l.recalled = append(l.recalled, taken[s])
+			l.current = page{}
 		}
 	})
 	return *d.everyone.Load(), func() {
@@ -196,7 +198,7 @@ func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
 	return t.dropCopyLocked(s, hash, key)
 }
 
-// hasCopy takes no lock, unlike the removal of a copy.
+// hasCopy takes no lock, unlike removing a copy.
 func (t *Table) hasCopy(key string) bool {
 	e, ok := t.cfg.Cache.Peek(key)
 	return ok && e.Kind == lru.Hot
@@ -212,7 +214,7 @@ func (t *Table) dropCopyLocked(s *shard, hash uint64, key string) (held, read bo
 
 // OwnWrite is a write that this node sends to the key's owner.
 type OwnWrite struct {
-	// Sent is a version. This node keeps no copy of the key that it has asked for with a lower one.
+	// Sent is a version. This member keeps no copy of the key that it requested with a lower one.
 	Sent uint64
 
 	// Flight is nil unless there was a copy. It is a fetch that the write's reply may answer. The
@@ -237,7 +239,7 @@ func (t *Table) BeginWrite(hash uint64, key string, now time.Time) OwnWrite {
 }
 
 // EndWrite ends the flight of an OwnWrite, and reports whether the store has a copy from it. If out
-// is nil, those who wait for the flight fetch the key themselves.
+// is nil, the flight's waiters fetch the key themselves.
 func (t *Table) EndWrite(f *Flight, out *Outcome) (stored bool) {
 	if out == nil {
 		out = &Outcome{Answer: Answer{From: FromPeerLoad, Until: time.Unix(0, 0)}}

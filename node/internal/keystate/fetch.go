@@ -31,25 +31,25 @@ func (fs *Fetches) New(hash uint64, key string, since, now time.Time) Fetch {
 
 // Do joins the fetch flight for a key, or begins it. The caller that begins it runs it, because
 // another goroutine and a timer would cost as much as a request to a peer. If that caller's ctx
-// ends while others wait, the flight starts again for them. now saves a reading of the clock. since
-// is when the call began.
+// ends while others wait, the flight starts again for them. since is when the call began, and now
+// is the current time.
 func (fs *Fetches) Do(ctx context.Context, since, now time.Time, hash uint64, key string, a *Answer) (err error) {
 	t := fs.table
-	again := t.cfg.Standing.MayMissWrites()
+	mayMissWrites := t.cfg.Standing.MayMissWrites()
 	own := fs.unused.Get().(*fetchMemory)
 	defer fs.recycle(own)
 	f := &own.flight
 	f.SetKey(hash, key, ModeOf(ctx))
 	other := fs.begin(f, t.StampAt(now))
-	// A write may have missed the flight that was joined: see Do and Answer.Covers. The next one
-	// begins after this caller has arrived.
+	// The joined flight may have missed a write: see Loads.Do and Answer.Covers. The caller then
+	// joins the next one, which begins after it has arrived.
 	if other != nil {
 		*a, err = fs.Wait(ctx, other, now, f.mode)
 		if a.Private {
 			*a, err = fs.DoUnshared(ctx, since, hash, key)
 			return err
 		}
-		if err != nil || !again && a.Covers(now) {
+		if err != nil || (!mayMissWrites && a.Covers(now)) {
 			return err
 		}
 		if other.joined.Before(since) { // the next flight is for all who have waited
@@ -68,24 +68,26 @@ func (fs *Fetches) Do(ctx context.Context, since, now time.Time, hash uint64, ke
 	}
 	ran := false
 	defer func() {
-		if !ran { // the fetch panicked: the panic goes on, but nobody may be left waiting
+		if !ran { // the fetch panicked: release the waiters before the panic continues
 			fs.Abandon(f)
 		}
 	}()
 	own.fetch.Hash, own.fetch.Key = hash, key
-	own.fetch.Since, own.fetch.Began, own.fetch.Deadline = since, now, now.Add(t.MaxTime())
+	own.fetch.Since = since
+	own.fetch.Began = now
+	own.fetch.Deadline = now.Add(t.MaxTime())
 	t.cfg.Fetch(ctx, &own.fetch)
 	ran = true
 	return fs.Finish(ctx, f, &own.fetch.Outcome, a)
 }
 
-// fetchMemory is the memory that Fetches.Do needs.
+// fetchMemory is what Fetches.Do needs for one fetch. It is pooled, so that it costs no allocation.
 type fetchMemory struct {
 	flight Flight
 	fetch  Fetch
 }
 
-// recycle keeps memory for the next call, unless others know the flight.
+// recycle keeps memory for the next call, unless other callers may still read the flight.
 func (fs *Fetches) recycle(own *fetchMemory) {
 	if !own.flight.IsShared() {
 		*own = fetchMemory{}
@@ -104,7 +106,7 @@ func (fs *Fetches) begin(f *Flight, at Stamp) (joined *Flight) {
 func (fs *Fetches) joinOrBeginLocked(s *shard, f *Flight, at Stamp) (joined *Flight) {
 	if other := s.underway[fetch].find(f.hash, f.key); other != nil {
 		if other.shared == nil {
-			other.shared = newShared(fs.table.cfg.Context, nothing)
+			other.shared = newShared(fs.table.cfg.Context, noCancel)
 			other.joined = time.Now()
 		}
 		if other.ctx.Err() == nil && !other.isOutdated() && f.mode.mayJoin(other.mode) {
@@ -113,16 +115,17 @@ func (fs *Fetches) joinOrBeginLocked(s *shard, f *Flight, at Stamp) (joined *Fli
 		}
 		s.underway[fetch].remove(other)
 	}
-	f.kind, f.waiters = fetch, 1
+	f.kind = fetch
+	f.waiters = 1
 	fs.table.beginLocked(s, f, at)
 	return nil
 }
 
 // Finish ends a flight that its caller has run. If it failed because the caller's ctx has ended, it
-// goes on for others that wait.
+// is restarted for the other waiters.
 func (fs *Fetches) Finish(ctx context.Context, f *Flight, out *Outcome, a *Answer) error {
 	left := out.Err != nil && ctx.Err() != nil
-	if !left || !fs.passOn(ctx, f) {
+	if !left || !fs.restartForOthers(ctx, f) {
 		fs.table.finish(f, out)
 	}
 	if left {
@@ -136,7 +139,7 @@ func (fs *Fetches) Finish(ctx context.Context, f *Flight, out *Outcome, a *Answe
 // Withdraw ends the caller's part in a flight that it has not run. The flight continues for
 // other callers that wait.
 func (fs *Fetches) Withdraw(ctx context.Context, f *Flight) {
-	if !fs.passOn(ctx, f) {
+	if !fs.restartForOthers(ctx, f) {
 		fs.table.finish(f, fs.table.failed(f, ErrClosed)) // nobody waits, or the node is closed
 	}
 }
@@ -144,10 +147,10 @@ func (fs *Fetches) Withdraw(ctx context.Context, f *Flight) {
 // Abandon ends a flight whose caller has panicked.
 func (fs *Fetches) Abandon(f *Flight) { fs.table.finish(f, fs.table.failed(f, ErrGoexit)) }
 
-// passOn starts a flight again, on its own goroutine, when the caller that ran it leaves. It
+// restartForOthers restarts a fetch on its own goroutine, when the caller that ran it leaves. It
 // keeps the values of that caller's context. It returns false if nobody else waits for the flight,
 // or the node is closed.
-func (fs *Fetches) passOn(values context.Context, f *Flight) bool {
+func (fs *Fetches) restartForOthers(values context.Context, f *Flight) bool {
 	t := fs.table
 	s := t.lockShard(f.hash)
 	defer s.mu.Unlock()
@@ -156,16 +159,16 @@ func (fs *Fetches) passOn(values context.Context, f *Flight) bool {
 		s.underway[f.kind].remove(f) // so that the next caller starts a new one
 		return false
 	}
-	again := fs.New(f.hash, f.key, f.joined, time.Now())
-	ctx, cancel := context.WithDeadline(context.WithoutCancel(values), again.Deadline)
+	next := fs.New(f.hash, f.key, f.joined, time.Now())
+	ctx, cancel := context.WithDeadline(context.WithoutCancel(values), next.Deadline)
 	f.cancel = cancel
 	if f.mode&IsNested != 0 {
 		ctx = Nested(ctx) // the caller's load no longer waits for it
 	}
 	fetch := func(finish func(int, Outcome)) {
 		defer context.AfterFunc(t.cfg.Context, cancel)()
-		t.cfg.Fetch(ctx, &again)
-		finish(0, again.Outcome)
+		t.cfg.Fetch(ctx, &next)
+		finish(0, next.Outcome)
 	}
 	if t.cfg.Tasks.Go(func() { t.run([]*Flight{f}, fetch) }) {
 		return true
@@ -174,9 +177,9 @@ func (fs *Fetches) passOn(values context.Context, f *Flight) bool {
 	return false
 }
 
-// Wait waits for the outcome of a fetch that a caller with a mode has joined at a time, or for the
-// end of ctx. If the caller should ask the owner itself, Wait returns an answer that covers no
-// caller. If the answer is private, the caller must discard it and call DoUnshared.
+// Wait waits for the outcome of a fetch that the caller has joined, or for the end of ctx. If the
+// caller should stop waiting and ask the owner itself, Wait returns an answer for which Covers is
+// false. If the answer is private, the caller must discard it and call DoUnshared.
 func (fs *Fetches) Wait(ctx context.Context, f *Flight, joined time.Time, mode Mode) (Answer, error) {
 	var impatient <-chan time.Time
 	switch {
@@ -229,29 +232,32 @@ func (fs *Fetches) DoUnshared(ctx context.Context, since time.Time, hash uint64,
 	return out.Answer, out.Err
 }
 
-// Mode says which fetches a caller may join, and whom its own fetch may keep waiting.
+// Mode describes the caller of a fetch. It decides which fetches that caller may join, and who may
+// join its own.
 type Mode uint8
 
 const (
-	// InBatch marks a fetch that ends only when the owner has many keys, or has made a write.
-	// Others wait for it only for batchPatience, because their key may be there long before.
+	// InBatch marks a fetch that ends only with the reply to a GetMany or to a write. Other callers
+	// wait for it only for batchPatience, because the owner may have their key much sooner.
 	InBatch Mode = 1 << iota
 
-	// Again marks a caller that has waited for a fetch in vain. It joins no batch.
+	// Again marks a caller that has already waited for a fetch without getting a usable answer. It
+	// joins no batch.
 	Again
 
-	// IsNested marks a caller that a load waits for. It joins only the single fetches of its like.
+	// IsNested marks a caller that a load waits for. It joins only single-key fetches of other
+	// nested callers.
 	IsNested
 
-	// waitedLong marks a caller that has waited in vain for longer than longWait. It joins only the
-	// fetches of its like, because a new one would let the owner's SoftTimeout begin anew.
+	// waitedLong marks an Again caller that has waited for more than longWait. It joins only
+	// fetches of other such callers, because a newer fetch would restart the owner's SoftTimeout.
 	waitedLong
 )
 
-// longWait is longer than most waits in vain, which end after batchPatience or one round trip.
+// longWait exceeds most unsuccessful waits, which end after batchPatience or one round trip.
 const longWait = 2 * batchPatience
 
-// AgainAfter returns the Mode of a caller that has waited in vain for so long.
+// AgainAfter returns the Mode of a caller that has waited this long without a usable answer.
 func AgainAfter(waited time.Duration) Mode {
 	if waited > longWait {
 		return Again | waitedLong
@@ -259,7 +265,7 @@ func AgainAfter(waited time.Duration) Mode {
 	return Again
 }
 
-// batchPatience is longer than a batch takes whose keys the owner holds.
+// batchPatience exceeds the latency of a batch whose keys are all cached at the owner.
 const batchPatience = 25 * time.Millisecond
 
 // ModeOf returns the Mode of a Get with a context.

@@ -1,7 +1,7 @@
 package keystate
 
 // filter is a set of hashes in a fixed amount of memory: a Bloom filter with one hash function. It
-// has each hash that was added, and by chance others. The shard's lock guards it.
+// has false positives, but no false negatives. The shard's lock guards it.
 type filter []uint64
 
 const (

@@ -19,20 +19,20 @@ type Answer struct {
 	TTL     time.Duration // the remaining time to live; 0: it does not expire
 	Absent  bool          // the origin does not have the key, or nobody has Set it
 	Due     bool          // it was read from the store shortly before the end of its TTL
-	NoStore bool          // the origin forbids to keep it
-	Private bool          // it is only for the caller that began its flight: see private.go
+	NoStore bool          // the origin forbids caching it
+	Private bool          // only the caller that began its flight may get it
 	From    Source
 	Flags   uint32 // of a value that was written: see FlagsOf
 	Touched uint32 // see transport.Response
 	Version uint64 // orders it against writes: see versions.go
 	Mark    uint64 // lru.Entry.Mark of a value that was loaded
 
-	// Until is when the answer was last known to be current. If it is zero, each write detaches the
-	// flight, so the answer is current for all who could join.
+	// Until is when the answer was last known to be current. It is zero if every write detaches the
+	// flight, which makes the answer current for every caller that could join.
 	Until time.Time
 
-	// Began is no later than when the Loader was called for this answer. It is 0 if that is unknown,
-	// as for a value that a member has held.
+	// Began is a lower bound on when the Loader was called for this answer. It is 0 if that is
+	// unknown, as for a cached value.
 	Began Instant
 
 	Decoded any // replaces Data in the answer of a load that never leaves the member
@@ -45,8 +45,8 @@ func (a *Answer) MayNeedRefresh() bool { return a.Due || a.From == FromStale }
 // If not, a write may have returned after the owner read the key, and before that caller arrived.
 func (a *Answer) Covers(arrived time.Time) bool { return a.Until.IsZero() || arrived.Before(a.Until) }
 
-// Share returns data that came from an origin or from another member, as an Answer has them. They
-// are not nil, and have no spare capacity, to which several callers would append.
+// Share prepares data from an origin or another member for an Answer. The result is never nil, and
+// has no spare capacity, so that callers who append to it do not overwrite each other.
 func Share(data []byte) []byte {
 	if data == nil {
 		return []byte{}
@@ -73,7 +73,7 @@ var sourceNames = [NumSources]string{"local", "hot", "peer", "origin", "stale", 
 // String returns the name that clients and other members see.
 func (s Source) String() string { return sourceNames[s] }
 
-// Outcome is what a flight brings: an answer or an error, and what the store should do with it.
+// Outcome is the result of a flight: an answer or an error, and what the store should do with it.
 type Outcome struct {
 	Answer
 	Err  error
@@ -89,15 +89,15 @@ type Result struct {
 	Err error
 }
 
-// Errors of flights. Callers get what Config.Error makes of them.
+// Errors of flights. Config.Error converts them for callers.
 var (
 	ErrClosed = errors.New("the node is closed")
 	ErrGoexit = errors.New("the loader called runtime.Goexit")
 )
 
-// kind tells loads from the origin and fetches from peers apart. A fetch may wait for a load, here
-// or on a peer. A load waits for no flight. So nodes cannot wait for each other, however much their
-// rings differ.
+// kind distinguishes loads from the origin and fetches from peers. A fetch may wait for a load,
+// here or on a peer, but a load never waits for a fetch. So members cannot deadlock, however much
+// their rings differ.
 type kind uint8
 
 const (
@@ -107,16 +107,16 @@ const (
 )
 
 // Flight is one load or fetch. The end of a caller's context ends only the caller's wait. If no
-// caller waits any more, a fetch is cancelled. A load goes on unless it is dropped: see Run.
+// caller waits any more, a fetch is cancelled. A load continues unless it is dropped: see Run.
 //
 // It fills one cache line, because a GetMany has one for each key.
 type Flight struct {
 	hash       uint64
 	key        string
 	version    uint64     // issued when it began; what it loads gets this version
-	lagsUntil  *time.Time // when it began, the origin lagged behind a write until then; mostly nil
+	lagsUntil  *time.Time // end of the origin's lag when it began; usually nil: see lag.go
 	kind       kind
-	unstorable bool // when it began, no write may have reached this node
+	unstorable bool // when it began, writes may not have been reaching this member
 	mode       Mode // of the caller that has begun a fetch
 
 	ended   bool    // it has an outcome; guarded by the shard's mu
@@ -133,7 +133,7 @@ type shared struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	run     *Run          // nil for a fetch
-	retries *Failure      // of the key's last load, if that was a moment ago
+	retries *Failure      // the recent failure of the key's last load, or nil
 	joined  time.Time     // when the first other caller joined a fetch
 	done    chan struct{} // closed when the flight has ended
 	outcome Outcome       // set before done is closed
@@ -150,8 +150,8 @@ func newShared(ctx context.Context, cancel context.CancelFunc) *shared {
 	return &shared{ctx: ctx, cancel: cancel, done: make(chan struct{})}
 }
 
-// nothing is the cancel function of flights whose context is not their own.
-func nothing() {}
+// noCancel is the cancel function of flights whose context is not their own.
+func noCancel() {}
 
 // source returns where the answers of a flight come from.
 func (f *Flight) source() Source {
@@ -161,7 +161,7 @@ func (f *Flight) source() Source {
 	return FromPeerLoad
 }
 
-// failed returns the outcome of a flight that fails by itself.
+// failed returns the outcome for an error of the flight itself, and not of its Loader or peer.
 func (t *Table) failed(f *Flight, err error) *Outcome {
 	return &Outcome{Answer: Answer{From: f.source()}, Err: t.cfg.Error(err)}
 }
@@ -202,10 +202,10 @@ func (t *Table) stampLocked(s *shard, f *Flight, at Stamp) {
 	}
 }
 
-// Only the answer of a flight shows that it is private. The caller that began the flight gets that
-// answer. Each caller that joined then runs a flight of its own, which is in no flightMap. So these
-// flights run in parallel, nobody joins them, and their outcomes are not stored. A write need not
-// detach them, because they begin after their only caller has arrived.
+// Whether an answer is private is known only when its flight ends. The caller that began the flight
+// gets that answer. Each caller that joined then runs a flight of its own, which is in no
+// flightMap. So these flights run in parallel, nobody joins them, and their outcomes are not
+// stored. A write need not detach them, because they begin after their only caller has arrived.
 
 func (t *Table) stampUnshared(f *Flight, now time.Time) {
 	s := t.lockShard(f.hash)
@@ -214,7 +214,7 @@ func (t *Table) stampUnshared(f *Flight, now time.Time) {
 }
 
 // finish ends a flight. It stores the outcome, unless the key was written since the flight began,
-// and hands it to those who wait. It reports whether it has stored it.
+// and publishes it to the waiters. It reports whether the outcome was stored.
 func (t *Table) finish(f *Flight, out *Outcome) (stored bool) {
 	f.complete(out)
 	s := t.lockShard(f.hash)
@@ -285,7 +285,7 @@ func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
 	return t.storeOutcomeLocked(s, f, out)
 }
 
-// publish hands an outcome to those who wait for the flight.
+// publish passes an outcome to the flight's waiters.
 func (f *Flight) publish(out *Outcome) {
 	f.outcome = *out
 	close(f.done)
@@ -304,7 +304,7 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// detach lets the next caller begin another flight. What f brings is not stored.
+// detach lets the next caller begin another flight. The result of f is not stored.
 func (t *Table) detach(f *Flight) {
 	s := t.lockShard(f.hash)
 	defer s.mu.Unlock()
@@ -312,7 +312,7 @@ func (t *Table) detach(f *Flight) {
 }
 
 // run runs flights that share a goroutine. load calls finish with the outcome of each. If the
-// Loader panics or calls runtime.Goexit, run ends those that are left.
+// Loader panics or calls runtime.Goexit, run fails the unfinished ones.
 func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome))) {
 	ended := make([]bool, len(flights))
 	fail := func(err error) {
@@ -328,10 +328,11 @@ func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome)
 			fail(ErrGoexit)
 			return
 		}
-		text, stack := fmt.Sprint(cause), debug.Stack()
+		text := fmt.Sprint(cause)
+		stack := debug.Stack()
 		fail(fmt.Errorf("the loader panicked: %s", text))
-		t.cfg.Logger.Error().Str("group", t.cfg.Name).Str("key", querykey.Path(flights[0].key)).Str("panic", text).Bytes("stack", stack).
-			Msg("loader panicked")
+		t.cfg.Logger.Error().Str("group", t.cfg.Name).Str("key", querykey.Path(flights[0].key)).
+			Str("panic", text).Bytes("stack", stack).Msg("loader panicked")
 	}()
 	load(func(i int, out Outcome) {
 		ended[i] = true
@@ -339,8 +340,8 @@ func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome)
 	})
 }
 
-// awaitGrace waits for a flight whose time is up. It does not wait for a Loader that ignores the
-// end of its context.
+// awaitGrace waits for abandonGrace after a flight's deadline. It does not wait for a Loader that
+// ignores the end of its context.
 func (t *Table) awaitGrace(ctx context.Context, f *Flight) (Answer, error) {
 	patience := abandonGrace
 	if f.run != nil && f.run.timedOut.Load() {
@@ -365,7 +366,7 @@ func (t *Table) awaitGrace(ctx context.Context, f *Flight) (Answer, error) {
 	return Answer{From: f.source()}, t.cfg.Error(f.run.ExplainTimeout(context.DeadlineExceeded))
 }
 
-// storeOutcomeLocked does with the store what the outcome of a flight says. It reports whether the
+// storeOutcomeLocked applies the Keep or Drop of an outcome to the store. It reports whether the
 // store holds the outcome's entry now.
 func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 	switch {
@@ -374,7 +375,7 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 	case t.IsSealed():
 		return false // the group was closed, and its store is empty
 	case f.unstorable || t.cfg.Standing.StoresNothing():
-		return false // no write may have reached this node
+		return false // writes may not be reaching this member
 	case out.Keep != nil:
 		return t.storeLocked(s, f.hash, f.key, *out.Keep)
 	}
@@ -386,9 +387,9 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 
 // storeLocked stores an entry, unless something newer is known of the key.
 //
-// Of two entries with the same version and value, the one that lives longer stays. A member that
-// hands an entry over keeps it for a short time. If the key comes back to it meanwhile, the entry
-// with the full TTL must replace that one.
+// Of two entries with the same version and value, the one with the longer TTL stays. A member that
+// hands off an entry keeps it with a short TTL. If the key comes back meanwhile, the entry with the
+// full TTL must replace that one.
 func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool {
 	if e.Version < t.minVersionLocked(s, hash, key) || t.IsSealed() {
 		return false

@@ -116,7 +116,7 @@ func (g *group) held() string {
 	return string(e.Value)
 }
 
-func TestCallersShareALoad(t *testing.T) {
+func TestLoadIsSharedByItsCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, runs := newGroup(t), 0
 		together(10, func(int) {
@@ -131,7 +131,7 @@ func TestCallersShareALoad(t *testing.T) {
 	})
 }
 
-func TestALoadThatAWriteOvertakesIsNotStored(t *testing.T) {
+func TestLoadThatAWriteOvertakesIsNotStored(t *testing.T) {
 	behind := uint64(0) // a version from before the load
 	for name, write := range map[string]func(*group){
 		"a copy whose writer has a clock that is behind": func(g *group) {
@@ -158,7 +158,7 @@ func TestALoadThatAWriteOvertakesIsNotStored(t *testing.T) {
 }
 
 // While a node is behind, a write may have missed a load that began before it.
-func TestWhileBehindCallersDoNotTrustALoadThatRunsAlready(t *testing.T) {
+func TestLoadThatRunsAlreadyIsNotTrustedWhileBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, runs := newGroup(t), 0
 		g.phase.Behind.Store(true)
@@ -174,7 +174,7 @@ func TestWhileBehindCallersDoNotTrustALoadThatRunsAlready(t *testing.T) {
 	})
 }
 
-func TestALoaderThatDoesNotReturnAnOutcomeEndsTheLoad(t *testing.T) {
+func TestLoadEndsIfItsLoaderReturnsNoOutcome(t *testing.T) {
 	for want, load := range map[string]keystate.Load{
 		"the loader panicked: no": func(context.Context) keystate.Outcome { panic("no") },
 		"deadline exceeded":       func(context.Context) keystate.Outcome { time.Sleep(2 * timeout); return keystate.Outcome{} },
@@ -194,7 +194,7 @@ func TestALoaderThatDoesNotReturnAnOutcomeEndsTheLoad(t *testing.T) {
 	}
 }
 
-func TestAClosedNodeLoadsNothing(t *testing.T) {
+func TestLoadFailsOnAClosedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, runs := newGroup(t), 0
 		g.stop()
@@ -205,7 +205,7 @@ func TestAClosedNodeLoadsNothing(t *testing.T) {
 }
 
 // The caller that began a fetch runs it. If that caller leaves, the others must not fail.
-func TestAFetchGoesOnWithoutTheCallerThatBeganIt(t *testing.T) {
+func TestFetchContinuesWithoutTheCallerThatBeganIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, runs := newGroup(t), 0
 		g.fetch = brings("v", timeout/2, &runs)
@@ -229,7 +229,7 @@ func TestAFetchGoesOnWithoutTheCallerThatBeganIt(t *testing.T) {
 	})
 }
 
-func TestAFetchThatPanicsLeavesNobodyWaiting(t *testing.T) {
+func TestFetchThatPanicsLeavesNobodyWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.fetch = func(context.Context) keystate.Outcome { time.Sleep(timeout / 2); panic("no") }

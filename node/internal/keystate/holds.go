@@ -8,15 +8,16 @@ import (
 	"time"
 )
 
-// A purge, or a removal by prefix, removes all that is older than its version. So each owner must
-// have made all writes with a lower version before it, and none with a higher one. Otherwise an
-// increment could carry an old value past the removal, or a new value could be removed.
+// A purge, or an invalidation by prefix, removes all that is older than its version. So each owner
+// must have applied all writes with a lower version before it, and none with a higher one.
+// Otherwise an increment could carry an old value past the invalidation, or a new value could be
+// removed.
 //
-// So the remover first has all members hold back the writes of its keys. Each replies with its
-// version of the moment. The removal gets a higher one, and ends the holds.
+// So the initiating member first asks all members to hold back the writes of these keys. Each
+// replies with its current version. The invalidation gets a higher one, and releases the holds.
 
-// MaxHold is how long a hold lasts if its remover dies. A silent member delays a remover for about
-// two seconds.
+// MaxHold is how long a hold lasts if its initiator dies. An unresponsive member delays the
+// initiator for about two seconds.
 const MaxHold = 5 * time.Second
 
 type hold struct {
@@ -38,7 +39,9 @@ type Holds struct {
 // prefix and id. It returns a version above those of all earlier writes. member is the one that has
 // asked for the hold, or "" for this one. The writes get it as Write.HeldBy.
 func (h *Holds) Add(member, prefix string, id uint64) uint64 {
-	h.change(func(all []hold) []hold { return append(all, hold{member, prefix, id, time.Now().Add(MaxHold)}) })
+	h.change(func(all []hold) []hold {
+		return append(all, hold{member, prefix, id, time.Now().Add(MaxHold)})
+	})
 	h.table.cfg.Recheck.Announce()
 	h.table.eachShard(func(*shard) {}) // a write that has not seen the hold still has its shard's lock
 	return h.table.cfg.Clock.NowWrite()
@@ -58,15 +61,16 @@ func (h *Holds) Release(prefix string, id uint64) {
 	}
 }
 
-// Covers reports whether a removal of many keys has been announced that includes a key.
+// Covers reports whether an invalidation of many keys has been announced that includes a key.
 func (h *Holds) Covers(key string) bool { return h.covering(key) != nil }
 
-// change replaces the holds by what edit makes of a copy of those that have not ended.
+// change replaces the holds by the result of edit, which gets a copy of the unexpired ones.
 func (h *Holds) change(edit func([]hold) []hold) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var current []hold
-	if all, now := h.all.Load(), time.Now(); all != nil {
+	now := time.Now()
+	if all := h.all.Load(); all != nil {
 		current = slices.DeleteFunc(slices.Clone(*all), func(old hold) bool { return !now.Before(old.until) })
 	}
 	h.all.Store(new(edit(current)))

@@ -7,12 +7,12 @@ import (
 	"time"
 )
 
-// If Config.MaxTime is longer than Config.Timeout, it is the deadline of a Run, and Timeout limits
-// only the Run's silence: the time in which it neither progresses nor waits for its own node.
+// If Config.MaxTime is longer than Config.Timeout, it is the deadline of a Run, and Timeout becomes
+// an idle timeout. A Run is idle while it neither reports progress nor waits for its own member.
 
-// silence is the parent of the context of such a Run. It ends with DeadlineExceeded once the Run
-// has been silent for too long.
-type silence struct {
+// idleTimeout is the parent of the context of such a Run. It ends with DeadlineExceeded once the
+// Run has been idle for too long.
+type idleTimeout struct {
 	context.Context
 	cancel  context.CancelCauseFunc
 	open    context.Context // once it has ended, the Run gets no more time
@@ -20,13 +20,13 @@ type silence struct {
 
 	mu    sync.Mutex // guards following
 	timer *time.Timer
-	end   time.Time // if the Run stays silent
+	end   time.Time // if the Run stays idle
 	waits int       // how many of its waits are under way
 }
 
-// newSilence returns a silence that begins now. The caller must call its stop.
-func newSilence(parent, open context.Context, now time.Time, timeout time.Duration) *silence {
-	s := &silence{open: open, timeout: timeout, end: now.Add(timeout)}
+// newIdleTimeout returns an idleTimeout that starts now. The caller must call its stop.
+func newIdleTimeout(parent, open context.Context, now time.Time, timeout time.Duration) *idleTimeout {
+	s := &idleTimeout{open: open, timeout: timeout, end: now.Add(timeout)}
 	s.Context, s.cancel = context.WithCancelCause(parent)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -35,22 +35,22 @@ func newSilence(parent, open context.Context, now time.Time, timeout time.Durati
 }
 
 // Err implements context.Context.
-func (s *silence) Err() error {
+func (s *idleTimeout) Err() error {
 	if errors.Is(context.Cause(s.Context), context.DeadlineExceeded) {
 		return context.DeadlineExceeded
 	}
 	return s.Context.Err()
 }
 
-// Value hides the embedded context from package context, which would end the children with the
-// error of that. It uses AfterFunc and Err instead.
-func (*silence) Value(any) any { return nil }
+// Value hides the embedded context from package context, which would otherwise cancel the children
+// with that context's error. It uses AfterFunc and Err instead.
+func (*idleTimeout) Value(any) any { return nil }
 
 // AfterFunc is context.AfterFunc for s.
-func (s *silence) AfterFunc(f func()) (stop func() bool) { return context.AfterFunc(s.Context, f) }
+func (s *idleTimeout) AfterFunc(f func()) (stop func() bool) { return context.AfterFunc(s.Context, f) }
 
-// check is called by the timer. Progress moves only end, because that is cheaper.
-func (s *silence) check() {
+// check is called by the timer. Progress only moves end, which is cheaper than resetting the timer.
+func (s *idleTimeout) check() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if left := s.leftLocked(); left <= 0 {
@@ -60,47 +60,48 @@ func (s *silence) check() {
 	}
 }
 
-func (s *silence) stop() {
+func (s *idleTimeout) stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.cancel(nil)
 	s.timer.Stop()
 }
 
-// left returns for how much longer the Run may be silent.
-func (s *silence) left() time.Duration {
+// left returns for how much longer the Run may be idle.
+func (s *idleTimeout) left() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.leftLocked()
 }
 
-func (s *silence) leftLocked() time.Duration {
+func (s *idleTimeout) leftLocked() time.Duration {
 	if s.waits > 0 {
 		s.restartLocked()
 	}
 	return time.Until(s.end)
 }
 
-func (s *silence) restartLocked() {
+func (s *idleTimeout) restartLocked() {
 	if s.Context.Err() == nil && s.open.Err() == nil {
 		s.end = time.Now().Add(s.timeout)
 	}
 }
 
-// Progress notes that the Run's Loader is getting on, so that its silence begins anew.
-func (r *Run) Progress() { r.breakSilence(0) }
+// Progress restarts the Run's idle timeout.
+func (r *Run) Progress() { r.noteActivity(0) }
 
-// BeginWait notes that the Run's Loader waits for the node until EndWait. That is no silence.
-func (r *Run) BeginWait() { r.breakSilence(1) }
+// BeginWait suspends the idle timeout until EndWait, because the Run's Loader waits for this
+// member.
+func (r *Run) BeginWait() { r.noteActivity(1) }
 
 // EndWait undoes BeginWait.
-func (r *Run) EndWait() { r.breakSilence(-1) }
+func (r *Run) EndWait() { r.noteActivity(-1) }
 
-func (r *Run) breakSilence(waits int) {
-	if r == nil || r.silence == nil {
+func (r *Run) noteActivity(waits int) {
+	if r == nil || r.idle == nil {
 		return
 	}
-	s := r.silence
+	s := r.idle
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.leftLocked() > 0 { // else the Run is about to end, and a wait within Limit may have failed
@@ -109,11 +110,11 @@ func (r *Run) breakSilence(waits int) {
 	s.waits += waits
 }
 
-// Limit returns ctx with the deadline that the Run has if it stays silent. It is for waits that
-// take a share of the time of their context, which must not be a share of Config.MaxTime.
+// Limit returns ctx with the deadline that the Run has if it stays idle. Some waits take a fraction
+// of their context's remaining time, and that must not be a fraction of Config.MaxTime.
 func (r *Run) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
-	if r == nil || r.silence == nil {
-		return ctx, nothing
+	if r == nil || r.idle == nil {
+		return ctx, noCancel
 	}
-	return context.WithTimeout(ctx, r.silence.left())
+	return context.WithTimeout(ctx, r.idle.left())
 }

@@ -8,11 +8,11 @@ import (
 )
 
 // An origin may answer from replicas that lag behind its writes. So for Config.OriginLag after a
-// write, a load may bring what the write has replaced. What such a load brings expires when that
-// time is over, and later callers do not join the load any more.
+// write, a load may return the value that the write has replaced. The result of such a load expires
+// when that time is over, and later callers do not join the load any more.
 //
 // The store keeps it as a hot copy, because it must end like one: it is not served stale, not
-// handed over, and not taken for the newest value that is known.
+// handed off, and not treated as the newest known value.
 
 const (
 	// The lags of a group take 1/lagsDivisor of its MaxBytes, within these limits for each shard.
@@ -25,9 +25,9 @@ const (
 	lagBytes = 96
 )
 
-// lags has when the origin knows the writes that this node has heard of. It counts by this
-// machine's clock, and not by the versions of the writes, because clocks differ. The shard's lock
-// guards it.
+// lags records when the origin will have caught up with each write that this member has seen. It
+// uses this machine's clock, not the versions of the writes, because of clock skew. The shard's
+// lock guards it.
 type lags struct {
 	byKey  map[uint64]ends // by hash
 	purges ends            // for all keys
@@ -35,8 +35,8 @@ type lags struct {
 	extra  int             // for how many times beyond minLags memory is reserved
 }
 
-// ends are the times at which the lag behind some writes ends, in ascending order. What is loaded
-// while the origin lags behind several writes may be older than the first of them.
+// ends are the times at which the origin catches up with some writes, in ascending order. A value
+// that is loaded while it lags behind several writes may be older than the first of them.
 type ends []time.Time
 
 // after returns the ends after a time.
@@ -47,7 +47,7 @@ func (e ends) after(now time.Time) ends {
 	return e
 }
 
-// note notes a write of the keys with hash, and counts the memory towards the budget of store.
+// note records a write of the keys with hash, and counts the memory towards the budget of store.
 func (l *lags) note(hash uint64, now, end time.Time, store *lru.Cache) {
 	if l.byKey == nil {
 		l.byKey = make(map[uint64]ends)
@@ -65,13 +65,14 @@ func mostLags(maxBytes int64) int {
 	return int(min(max(maxBytes/lagsDivisor/shards/lagBytes, minLags), maxLags))
 }
 
-// rebuild forgets the writes that the origin knows by now. If there are still too many for a
-// budget, it forgets all, and all keys count as written now. It tells store how the memory has
-// changed.
+// rebuild forgets the writes that the origin has caught up with. If there are still too many for a
+// budget, it forgets all, and all keys count as written now. It updates the memory reserved in
+// store.
 func (l *lags) rebuild(store *lru.Cache, maxBytes int64, now, end time.Time) {
 	most := mostLags(maxBytes)
 	old := l.byKey // a map never shrinks
-	l.byKey, l.count = make(map[uint64]ends), 0
+	l.byKey = make(map[uint64]ends)
+	l.count = 0
 	for hash, e := range old {
 		if e = e.after(now); len(e) > 0 {
 			l.byKey[hash] = e
@@ -80,7 +81,8 @@ func (l *lags) rebuild(store *lru.Cache, maxBytes int64, now, end time.Time) {
 	}
 	// If a nearly full table stayed, each further write would rebuild it again.
 	if l.count > most-most/8 {
-		l.purges, l.count = append(l.purges.after(now), end), 0
+		l.purges = append(l.purges.after(now), end)
+		l.count = 0
 		l.byKey = make(map[uint64]ends)
 	}
 	extra := min(max(2*l.count, minLags), most) - minLags
@@ -88,9 +90,9 @@ func (l *lags) rebuild(store *lru.Cache, maxBytes int64, now, end time.Time) {
 	l.extra = extra
 }
 
-// noteLagLocked notes a write of a version that this node has just heard of, before newest, which
-// is the version of the last such write, is raised. purge says that it is one of all keys. A write
-// that comes late is not noted: the origin knows it no later than the newer one.
+// noteLagLocked records a write that this member has just seen. newest is the version of the
+// previous write of the same keys, and purge says that these are all keys. A write that arrives
+// late is not recorded, because the origin has it no later than the newer one.
 func (t *Table) noteLagLocked(s *shard, hash uint64, version, newest uint64, purge bool) {
 	if t.cfg.OriginLag == 0 || version <= newest {
 		return
@@ -104,8 +106,8 @@ func (t *Table) noteLagLocked(s *shard, hash uint64, version, newest uint64, pur
 	}
 }
 
-// lagsUntilLocked returns when what is loaded now of a key may be outdated for too long. It is zero
-// if the origin knows all writes. Config.OriginLag must not be 0.
+// lagsUntilLocked returns when a value of the key that is loaded now must expire. It is zero if the
+// origin has caught up with all writes. Config.OriginLag must not be 0.
 func (t *Table) lagsUntilLocked(s *shard, hash uint64, key string, now time.Time) time.Time {
 	missed := ends{t.cfg.MissedUntil(now).Add(t.cfg.OriginLag)}
 	return first(now, missed, ends{t.lagsLocked(s, hash, key, now)})
@@ -114,7 +116,7 @@ func (t *Table) lagsUntilLocked(s *shard, hash uint64, key string, now time.Time
 // lagsLocked is lagsUntilLocked for the writes that this node has heard of.
 func (t *Table) lagsLocked(s *shard, hash uint64, key string, now time.Time) time.Time {
 	end := first(now, s.lags.purges, s.lags.byKey[hash])
-	t.Prefixes.each(key, func(r prefixRemoval) { end = first(now, ends{end}, r.lags) })
+	t.Prefixes.each(key, func(r prefixInvalidation) { end = first(now, ends{end}, r.lags) })
 	return end
 }
 
@@ -128,9 +130,9 @@ func first(now time.Time, all ...ends) (end time.Time) {
 	return end
 }
 
-// laggedLocked reports whether something of a version was loaded while the origin lagged behind the
-// last write of a key. If another member keeps such a thing for longer, the write has missed that
-// member.
+// laggedLocked reports whether a value with this version was loaded while the origin lagged behind
+// the key's last write. If another member keeps such a value for longer than the lag, it has missed
+// the write.
 func (t *Table) laggedLocked(s *shard, hash uint64, key string, version uint64) bool {
 	return t.cfg.OriginLag > 0 && !hlc.IsWrite(version) && version < t.minVersionLocked(s, hash, key)+uint64(t.cfg.OriginLag)
 }
@@ -155,16 +157,16 @@ func (t *Table) Lags(hash uint64, key string) bool {
 	return !t.lagsUntilLocked(s, hash, key, time.Now()).IsZero()
 }
 
-// isOutdated reports whether a flight may bring something that the origin has not had for so long
-// that nobody may get it any more.
+// isOutdated reports whether the lag in which a flight began is over. Its result may predate the
+// write, so no new caller may get it.
 func (f *Flight) isOutdated() bool { return f.lagsUntil != nil && !time.Now().Before(*f.lagsUntil) }
 
-// expireWithLag makes an outcome expire when the origin no longer lags behind the write before the
-// flight. What was Set, and what a load has found at another member, is not the origin's.
-// f.lagsUntil must be set.
+// expireWithLag makes an outcome expire when the origin has caught up with the write before the
+// flight. It skips values that were Set, and those that a load has found at another member, because
+// they are not from the origin. f.lagsUntil must be set.
 func (f *Flight) expireWithLag(out *Outcome) {
 	a := &out.Answer
-	if out.Err != nil || hlc.IsWrite(a.Version) || f.kind == load && a.From != FromOrigin {
+	if out.Err != nil || hlc.IsWrite(a.Version) || (f.kind == load && a.From != FromOrigin) {
 		return
 	}
 	left := time.Until(*f.lagsUntil)
@@ -175,9 +177,10 @@ func (f *Flight) expireWithLag(out *Outcome) {
 		return
 	}
 	if out.Keep.Kind == lru.Owned {
-		out.Keep.Tag = 0 // else it would be taken for that of a copy on lease
+		out.Keep.Tag = 0 // or it would be mistaken for the tag of a leased copy
 	}
-	out.Keep.Kind, out.Keep.TTL = lru.Hot, Shorter(out.Keep.TTL, left)
+	out.Keep.Kind = lru.Hot
+	out.Keep.TTL = Shorter(out.Keep.TTL, left)
 	if !a.Absent {
 		out.Keep.TTL = Shorter(out.Keep.TTL, a.TTL) // without the time for which it would be served stale
 	}
@@ -189,7 +192,7 @@ func (f *Flight) expireWithLag(out *Outcome) {
 // NearlyOver is the TTL of an answer that nobody may keep.
 const NearlyOver = time.Millisecond
 
-// Shorter returns the shorter one of a TTL, of which 0 is the longest, and a limit.
+// Shorter returns the smaller of ttl and limit. A ttl of 0 means no expiry.
 func Shorter(ttl, limit time.Duration) time.Duration {
 	if ttl == 0 {
 		return limit

@@ -8,7 +8,7 @@ import (
 
 // While the origin lags behind a write, members accept old values from each other. A write that
 // comes late must not begin that time again.
-func TestALateWriteDoesNotLetOldValuesIn(t *testing.T) {
+func TestLagIsNotRestartedByALateWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const lag = time.Second
 		g := newLagging(t, lag)

@@ -20,41 +20,44 @@ type Loads struct {
 // Load is what a load flight runs.
 type Load func(context.Context) Outcome
 
-// Caller waits for loads, and takes a stand-in if they fail or are late.
+// Caller is one call that waits for loads. It takes a stale value if they fail or are late.
 type Caller struct {
-	Loads    *Loads
-	StandIns StandIns      // if nil, the caller waits for the outcome
-	Since    time.Time     // when the call began
-	Patience time.Duration // for how long the call waits, and for how long a load is waited for
+	Loads       *Loads
+	StaleValues StaleValues   // if nil, the caller waits for the outcome
+	Since       time.Time     // when the call began
+	Patience    time.Duration // until a stale value is due, from Since or from the start of the load
 
-	// MayRun lets a nested call run its own load: see mayRunInline. It must have no stand-in.
+	// MayRun lets a nested call run its own load: see mayRunInline. The call must have no stale
+	// value.
 	MayRun bool
 }
 
 // Do joins the load flight for a key, or starts it with load, and waits for its outcome or the end
 // of ctx. It starts nothing once ctx has ended.
 //
-// While writes may be missing this node, none invalidates a flight, so one that began earlier may
-// bring something older than a write. Then Do waits for it, and joins the next one.
+// While this member may be missing writes, these detach no flight. So a flight that began before
+// the call may return a stale value. Do then waits for it, and joins the next one.
 func (ls *Loads) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
 	return Caller{Loads: ls}.Do(ctx, hash, key, load)
 }
 
-// Do is Loads.Do with the caller's stand-ins.
+// Do is Loads.Do, but may return a stale value if the load fails or is late.
 func (c Caller) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
 	return c.do(ctx, hash, key, load, c.awaitLoad)
 }
 
-func (c *Caller) do(ctx context.Context, hash uint64, key string, load Load, await func(context.Context, loadWait) (Answer, error)) (Answer, error) {
-	again := c.Loads.mayMissWrites()
+func (c *Caller) do(
+	ctx context.Context, hash uint64, key string, load Load, await func(context.Context, loadWait) (Answer, error),
+) (Answer, error) {
+	mayMissWrites := c.Loads.mayMissWrites()
 	for ctx.Err() == nil {
 		w := c.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
 		switch a, err := await(ctx, w); {
 		case errors.Is(err, errPrivate) && ctx.Err() == nil:
 			return c.loadUnshared(ctx, Key{hash, key}, load)
 		case errors.Is(err, ErrAlone):
-		case err == nil && again && w.joined:
-			again = false
+		case err == nil && mayMissWrites && w.joined:
+			mayMissWrites = false
 		default:
 			return a, err
 		}
@@ -83,14 +86,15 @@ type loadWait struct {
 	since    time.Time // when the caller joined
 }
 
-// start begins a load flight for each key that has none, in Runs of at most so many keys. If wanted
-// is true, the caller joins all flights, and must call awaitLoad for each.
+// start begins a load flight for each key that has none, in Runs of up to most keys. If wanted is
+// true, the caller joins all flights, and must call awaitLoad for each.
 func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool, run LoadMany) []loadWait {
 	t := c.Loads.table
 	waits := make([]loadWait, len(keys))
 	now := time.Now()
 	var r *Run
-	caller, deadline := RunOf(values), now.Add(t.Timeout())
+	caller := RunOf(values)
+	deadline := now.Add(t.Timeout())
 	isInline := c.MayRun && c.Loads.mayRunInline(values, caller, deadline)
 	if isInline {
 		deadline, _ = caller.Deadline()
@@ -107,9 +111,11 @@ func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool
 			if r == nil {
 				r = c.Loads.newRun(values, now, deadline, min(most, len(keys)) > 1)
 			}
-			f = &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, nothing)}
+			f = &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, noCancel)}
 			f.retries = t.failureLocked(s, k)
-			f.run, r.keys, r.flights = r, append(r.keys, k), append(r.flights, f)
+			f.run = r
+			r.keys = append(r.keys, k)
+			r.flights = append(r.flights, f)
 			t.beginLocked(s, f, t.StampAt(now))
 			if wanted {
 				r.join()
@@ -154,7 +160,7 @@ func (ls *Loads) Has(hash uint64, key string) bool {
 	return ls.findLocked(s, Key{hash, key}) != nil
 }
 
-// HasAny reports whether a key is being loaded for whose hash is returns true.
+// HasAny reports whether any key is being loaded whose hash satisfies is.
 func (ls *Loads) HasAny(is func(hash uint64) bool) bool {
 	return slices.ContainsFunc(ls.all(), func(f *Flight) bool { return is(f.hash) })
 }
@@ -196,7 +202,7 @@ func (ls *Loads) refuse(r *Run) {
 	r.cancel()
 }
 
-// awaitLoad waits for the outcome of a load, for a stand-in, or for the end of ctx. A nested Get
+// awaitLoad waits for the outcome of a load, for a stale value, or for the end of ctx. A nested Get
 // may fail with ErrCycle. It fails with ErrAlone if it must begin another flight.
 func (c *Caller) awaitLoad(ctx context.Context, w loadWait) (a Answer, err error) {
 	switch {
@@ -211,7 +217,7 @@ func (c *Caller) awaitLoad(ctx context.Context, w loadWait) (a Answer, err error
 		return Answer{From: FromOrigin}, errPrivate
 	}
 	if err != nil {
-		if old, ok := c.insteadOf(ctx, w.Flight, err); ok {
+		if old, ok := c.staleAfterError(ctx, w.Flight, err); ok {
 			return old, nil
 		}
 	}
@@ -250,12 +256,12 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 	return c.Loads.table.awaitGrace(ctx, w.Flight)
 }
 
-// await waits until a load or ctx has ended, the load is superseded, or one of two other channels
-// is closed. If a stand-in is due before that, await returns it.
+// await waits until the load or ctx has ended, the load is superseded, or one of the two channels
+// is closed. If a stale value is due before that, await returns it and true.
 func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct{}) (Answer, bool) {
 	var due <-chan time.Time
 	var timer *time.Timer
-	if c.StandIns != nil {
+	if c.StaleValues != nil {
 		timer = c.Loads.takeTimer(time.Until(c.dueFor(ctx, w.Flight)))
 		defer c.Loads.keepTimer(timer)
 		due = timer.C
@@ -264,8 +270,9 @@ func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct
 		select {
 		case <-w.done:
 		case <-ctx.Done():
-			// If callers leave early and their loads are dropped, none is ever known to be slow.
-			c.standIn(w)
+			// This keeps the load running. Otherwise callers that always leave early would have
+			// each load dropped, and none would run long enough for a stale value to be due.
+			c.staleValue(w)
 		case <-either:
 		case <-or:
 		case <-w.outdated:
@@ -274,18 +281,18 @@ func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct
 				continue
 			}
 		case <-due:
-			if a, ok := c.standIn(w); ok {
+			if a, ok := c.staleValue(w); ok {
 				return a, true
 			}
-			timer.Reset(standInPoll)
+			timer.Reset(stalePoll)
 			continue
 		}
 		return Answer{}, false
 	}
 }
 
-// awaitDropped waits for a load that was cancelled. Its Loader may bring a value all the same, and
-// would do so in vain again and again if each caller began another load.
+// awaitDropped waits for a load that was cancelled. Its Loader may still return a value. If each
+// caller began another load instead, these values would be wasted again and again.
 func (c *Caller) awaitDropped(ctx context.Context, w loadWait) (Answer, error) {
 	rest, cancel := context.WithTimeout(ctx, w.run.timeLeft())
 	defer cancel()
@@ -307,10 +314,11 @@ var errPrivate = fmt.Errorf("%w: its value is private", ErrAlone)
 func (c *Caller) loadUnshared(ctx context.Context, k Key, run Load) (Answer, error) {
 	now := time.Now()
 	r := c.Loads.newRun(ctx, now, now.Add(c.Loads.table.Timeout()), false)
-	f := &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, nothing)}
+	f := &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, noCancel)}
 	c.Loads.table.stampUnshared(f, now)
 	f.run = r
-	r.keys, r.flights = []Key{k}, []*Flight{f}
+	r.keys = []Key{k}
+	r.flights = []*Flight{f}
 	r.join()
 	c.Loads.startRun(r, run.ofMany)
 	return c.awaitLoad(ctx, loadWait{Flight: f})
@@ -327,13 +335,13 @@ const (
 	firstFollow   = 25 * time.Millisecond
 	longestFollow = 400 * time.Millisecond
 
-	// followDelay passes between the write and the next load. A removal of many keys is applied
-	// twice, and would detach that load too.
+	// followDelay is the wait between the write and the next load. An invalidation of many keys is
+	// applied twice, and would detach that load too.
 	followDelay = 10 * time.Millisecond
 )
 
-// Follow is Do for a caller that later callers wait for. If the load is detached, it also joins or
-// starts the next one.
+// Follow is Do for a peer's fetch, which later callers on that peer may join. If the load is
+// detached, it also joins or starts the next one.
 func (c Caller) Follow(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
 	return c.follow(ctx, hash, key, load, firstFollow)
 }
@@ -366,7 +374,8 @@ func (c Caller) follow(ctx context.Context, hash uint64, key string, load Load, 
 // awaitDetached returns true once a load was detached before its end, and false if ctx ends first.
 func (ls *Loads) awaitDetached(ctx context.Context, f *Flight) bool {
 	s := ls.table.lockShard(f.hash)
-	ended, attached := f.ended, s.underway[load].find(f.hash, f.key) == f
+	ended := f.ended
+	attached := s.underway[load].find(f.hash, f.key) == f
 	if attached && f.detached == nil {
 		f.detached = make(chan struct{})
 	}

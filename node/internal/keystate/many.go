@@ -7,7 +7,7 @@ import (
 )
 
 // Many keys can be loaded by one call of the origin. Each of them has a load flight like any other,
-// so callers join, leave and outdate them one by one. Only the Run is common to all.
+// so callers join and leave them, and writes detach them, one by one. They share only the Run.
 
 // Key is a key and its hash.
 type Key struct {
@@ -19,20 +19,24 @@ type Key struct {
 // outcome of each key once, as soon as that is known.
 type LoadMany func(ctx context.Context, keys []Key, finish func(i int, out Outcome))
 
-// DoMany is Table.DoMany with the caller's stand-ins.
+// DoMany is Do for many keys. Each call of run gets up to most of the keys that have no flight yet.
+// All calls start before DoMany waits for any flight, so two callers that need each other's keys do
+// not deadlock.
 func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) []Result {
 	if err := ctx.Err(); err != nil {
 		return slices.Repeat([]Result{{Answer{From: FromOrigin}, err}}, len(keys))
 	}
-	again, results := c.Loads.mayMissWrites(), make([]Result, len(keys))
+	mayMissWrites := c.Loads.mayMissWrites()
+	results := make([]Result, len(keys))
 	var joined []int
 	var second []Key
 	for i, w := range c.start(ctx, keys, most, true, run) {
 		r := &results[i]
 		r.Answer, r.Err = c.awaitLoad(ctx, w)
-		mayHaveMissedWrite := again && w.joined && r.Err == nil // see Do
+		mayHaveMissedWrite := mayMissWrites && w.joined && r.Err == nil // see Do
 		if mayHaveMissedWrite || errors.Is(r.Err, errSuperseded) {
-			joined, second = append(joined, i), append(second, keys[i])
+			joined = append(joined, i)
+			second = append(second, keys[i])
 		}
 	}
 	for n, w := range c.start(ctx, second, most, true, run) {
@@ -41,18 +45,19 @@ func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) 
 	return results
 }
 
-// Start begins the load flights of DoMany, with the values of a context, and waits for none.
+// Start begins load flights like Caller.DoMany, but does not wait for them. Their context has the
+// values of the given one.
 func (ls *Loads) Start(values context.Context, keys []Key, most int, run LoadMany) {
 	c := Caller{Loads: ls}
 	c.start(values, keys, most, false, run)
 }
 
 // A GetMany begins many fetch flights at once, in memory of its own, and runs them together. It
-// locks each shard once to begin them, and once for each reply. With a lock for each key, the
-// processor would wait for the memory of one key at a time.
+// locks each shard once to begin them, and once for each reply. Locking for each key would
+// serialize the cache misses of the CPU.
 //
-// With 16 shards, a GetMany takes only 2 % less time. Without flights it would take up to a tenth
-// less, but each caller would fetch the values itself.
+// Flights cost a GetMany up to a tenth of its time, but without them each caller would fetch the
+// values itself. With 16 shards instead of 64, it would be only 2 % faster.
 
 // SetKey gives a zero Flight its key, and the Mode of its caller.
 func (f *Flight) SetKey(hash uint64, key string, mode Mode) { f.hash, f.key, f.mode = hash, key, mode }
@@ -76,7 +81,7 @@ func (fs *Fetches) BeginAll(flights []Flight, at Stamp, joined []*Flight) {
 	}
 }
 
-// Ending is a fetch flight that its caller has run, and what it has brought.
+// Ending is a fetch flight that its caller has run, and its outcome.
 type Ending struct {
 	Flight  *Flight
 	Outcome *Outcome
@@ -113,7 +118,9 @@ type byShard struct {
 
 func (b *byShard) add(i int, hash uint64) {
 	first := &b.first[hash%shards]
-	b.hashes[i], b.next[i], *first = hash, *first, uint8(i+1)
+	b.hashes[i] = hash
+	b.next[i] = *first
+	*first = uint8(i + 1)
 }
 
 // eachLocked calls do with each index, while the key's shard is locked.

@@ -49,7 +49,7 @@ func names(after time.Duration, made *calls) keystate.LoadMany {
 	}
 }
 
-func TestCallersOfManyKeysShareTheirLoads(t *testing.T) {
+func TestLoadManyIsSharedByItsCallers(t *testing.T) {
 	for behind, want := range map[bool][]string{
 		false: {"abc", "d", "efg"},
 		true:  {"abc", "d", "cd", "efg"}, // a write may have missed the load of c and d
@@ -75,7 +75,7 @@ func TestCallersOfManyKeysShareTheirLoads(t *testing.T) {
 	}
 }
 
-func TestAClosedNodeLoadsNoneOfManyKeys(t *testing.T) {
+func TestLoadManyFailsOnAClosedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, made := newGroup(t), &calls{}
 		g.stop()
@@ -88,7 +88,7 @@ func TestAClosedNodeLoadsNoneOfManyKeys(t *testing.T) {
 }
 
 // On a busy machine, a while can pass between the load of the last key and the end of its flight.
-func TestTheLastOfManyKeysIsWaitedFor(t *testing.T) {
+func TestLoadManyWaitsForItsLastKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.stores = func() { time.Sleep(timeout / 10) }
@@ -137,7 +137,7 @@ func multiples(step, count int) []int {
 	return numbers
 }
 
-func TestManyKeysHaveOneFetchEach(t *testing.T) {
+func TestFetchManyHasOneFlightForEachKey(t *testing.T) {
 	for _, step := range []int{1, 1 << 10} { // the keys are in all shards, or in one
 		for _, count := range []int{0, 1, 254, 255, 256, 1000} {
 			g, numbers := newGroup(t), multiples(step, count)
@@ -158,7 +158,7 @@ func TestManyKeysHaveOneFetchEach(t *testing.T) {
 	}
 }
 
-func TestAWriteOvertakesOneOfManyFetches(t *testing.T) {
+func TestFetchManyDoesNotStoreAKeyThatAWriteOvertakes(t *testing.T) {
 	g, numbers := newGroup(t), multiples(1, 300)
 	own, joined := g.beginAll(numbers)
 	const written = 299

@@ -11,34 +11,36 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// A removal by prefix is a write of all keys that begin with the prefix. The table notes its
-// version once, and not for each key. The store still holds the old entries until a scan has
+// An invalidation by prefix is a write of all keys that begin with the prefix. The table records
+// its version once, not for each key. The store still holds the old entries until a scan has
 // removed them, so code that reads the store must call Hides.
 
 const (
-	// maxPrefixBytes limits the memory for the prefixes that a group remembers. A further removal
-	// has to wait: if an older one were forgotten, a late copy could bring its keys back.
+	// maxPrefixBytes limits the memory for the prefixes that a group remembers. A further
+	// invalidation has to wait: if an older one were forgotten, a late copy could bring its keys
+	// back.
 	maxPrefixBytes = 8 << 20
 
-	// removalBytes is what a removal takes besides its prefix.
-	removalBytes = 128
+	// invalidationBytes is what an invalidation takes besides its prefix.
+	invalidationBytes = 128
 
-	// Prefixes count towards a group's MaxBytes up to 1/prefixesDivisor of it. A small group may
-	// take more for a minute, because its removals should not wait sooner than those of others.
+	// Prefixes count towards a group's MaxBytes, up to 1/prefixesDivisor of it. A small group may
+	// use more than that for a minute, so that it accepts as many invalidations as a large one.
 	prefixesDivisor = 8
 
-	// pruneEvery is how often a full table looks for removals that it may forget.
+	// pruneEvery is how often a full table looks for invalidations that it may forget.
 	pruneEvery = time.Second
 )
 
-// prefixRemoval is the last removal of a prefix.
-type prefixRemoval struct {
+// prefixInvalidation is the last invalidation of a prefix.
+type prefixInvalidation struct {
 	version uint64
 	heard   time.Time // when this node heard of it
-	lags    ends      // when the lag behind this removal and earlier ones ends
+	lags    ends      // when the lag behind this invalidation and earlier ones ends
 }
 
-// Prefixes are the prefixes that were removed within the last minute, or wait for a scan.
+// Prefixes has the prefixes that were invalidated within the last minute, or wait for a scan. Its
+// methods may be called concurrently.
 type Prefixes struct {
 	table *Table
 	count atomic.Int64 // of the prefixes
@@ -47,7 +49,7 @@ type Prefixes struct {
 	view atomic.Pointer[unscannedView]
 
 	mu       sync.RWMutex // guards the fields below
-	byPrefix map[string]prefixRemoval
+	byPrefix map[string]prefixInvalidation
 	lengths  map[int]int // how many of the prefixes have a length
 	bytes    int         // that byPrefix takes
 	reserved int64       // how much of bytes counts towards the store's budget
@@ -57,8 +59,8 @@ type Prefixes struct {
 	scanning  bool
 }
 
-// each calls do with the last removal of each prefix of key.
-func (p *Prefixes) each(key string, do func(prefixRemoval)) {
+// each calls do with the last invalidation of each prefix of key.
+func (p *Prefixes) each(key string, do func(prefixInvalidation)) {
 	if p.count.Load() == 0 {
 		return
 	}
@@ -74,14 +76,15 @@ func (p *Prefixes) each(key string, do func(prefixRemoval)) {
 	}
 }
 
-// versionOf returns the version of the last removal of a prefix of key, or 0 if there was none.
+// versionOf returns the version of the last invalidation of a prefix of key, or 0 if there was
+// none.
 func (p *Prefixes) versionOf(key string) (last uint64) {
-	p.each(key, func(found prefixRemoval) { last = max(last, found.version) })
+	p.each(key, func(found prefixInvalidation) { last = max(last, found.version) })
 	return last
 }
 
-// add notes a removal, behind which the origin lags for a while. It reports whether the removal is
-// new to this node, and returns false if there is no room for it.
+// add records an invalidation. lag is Config.OriginLag. first reports whether it is new to this
+// member, and ok is false if there is no room for it.
 func (p *Prefixes) add(prefix string, version uint64, now time.Time, lag time.Duration) (first, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -93,13 +96,13 @@ func (p *Prefixes) add(prefix string, version uint64, now time.Time, lag time.Du
 		return false, false
 	case !known:
 		if p.byPrefix == nil {
-			p.byPrefix, p.lengths = make(map[string]prefixRemoval), make(map[int]int)
+			p.byPrefix, p.lengths = make(map[string]prefixInvalidation), make(map[int]int)
 			p.unscanned = make(map[string]uint64)
 		}
 		p.lengths[len(prefix)]++
-		p.bytes += removalBytes + len(prefix)
+		p.bytes += invalidationBytes + len(prefix)
 	}
-	p.byPrefix[prefix] = prefixRemoval{version, now, append(before.lags.after(now), now.Add(lag))}
+	p.byPrefix[prefix] = prefixInvalidation{version, now, append(before.lags.after(now), now.Add(lag))}
 	p.count.Store(int64(len(p.byPrefix)))
 	p.noteUnscannedLocked(prefix, version)
 	return true, true
@@ -107,7 +110,7 @@ func (p *Prefixes) add(prefix string, version uint64, now time.Time, lag time.Du
 
 // makeRoomLocked reports whether there is room for one more prefix.
 func (p *Prefixes) makeRoomLocked(prefix string, now time.Time) bool {
-	most := maxPrefixBytes - removalBytes - len(prefix)
+	most := maxPrefixBytes - invalidationBytes - len(prefix)
 	if p.bytes > most && now.Sub(p.pruned) >= pruneEvery {
 		p.pruned = now
 		p.pruneLocked(now)
@@ -115,14 +118,14 @@ func (p *Prefixes) makeRoomLocked(prefix string, now time.Time) bool {
 	return p.bytes <= most
 }
 
-// pruneLocked forgets the removals that this node heard of more than a minute ago. It keeps
+// pruneLocked forgets the invalidations that this node heard of more than a minute ago. It keeps
 // those whose scan has not ended: without them, Hides would let their entries come back.
 func (p *Prefixes) pruneLocked(now time.Time) {
-	maps.DeleteFunc(p.byPrefix, func(prefix string, old prefixRemoval) bool {
+	maps.DeleteFunc(p.byPrefix, func(prefix string, old prefixInvalidation) bool {
 		if now.Sub(old.heard) < MinVersionFor || p.unscanned[prefix] != 0 {
 			return false
 		}
-		p.bytes -= removalBytes + len(prefix)
+		p.bytes -= invalidationBytes + len(prefix)
 		p.lengths[len(prefix)]--
 		if p.lengths[len(prefix)] == 0 {
 			delete(p.lengths, len(prefix))
@@ -145,7 +148,7 @@ func (p *Prefixes) charge(store *lru.Cache, maxBytes int64, now time.Time) {
 	store.Reserve(grown)
 }
 
-// HasRoomFor reports whether InvalidatePrefix could remember a prefix now.
+// HasRoomFor reports whether Invalidate could remember a prefix now.
 func (p *Prefixes) HasRoomFor(prefix string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -153,14 +156,14 @@ func (p *Prefixes) HasRoomFor(prefix string) bool {
 	return known || p.makeRoomLocked(prefix, time.Now())
 }
 
-// Invalidate is Invalidate for all keys that begin with a prefix. It reports whether this
-// node hears of the removal for the first time, and returns false if too many prefixes were removed
-// lately. Then it does nothing. The store's entries are removed in the background.
+// Invalidate is Table.Invalidate for all keys with a prefix. first reports whether the invalidation
+// is new to this member. If too many prefixes were invalidated recently, ok is false and nothing
+// changes. The store's entries are removed in the background.
 func (p *Prefixes) Invalidate(prefix string, version uint64) (first, ok bool) {
 	t := p.table
 	for i := range t.shards {
 		s := t.lockShard(uint64(i))
-		defer s.mu.Unlock() // after the removal is known, so that no shard stores anything before
+		defer s.mu.Unlock() // after the invalidation is known, so that no shard stores anything before
 	}
 	if first, ok = p.add(prefix, version, time.Now(), t.cfg.OriginLag); !first {
 		return first, ok
@@ -177,24 +180,24 @@ func (p *Prefixes) Invalidate(prefix string, version uint64) (first, ok bool) {
 }
 
 const (
-	// scanBurst is how many entries a scan examines before it rests for scanRest times as long as
-	// that took. So it takes a tenth of a processor, and never for long.
+	// A scan examines scanBurst entries, and then sleeps for scanRest times as long as that took.
+	// So it uses a tenth of a CPU, in short bursts.
 	scanBurst = 256
 	scanRest  = 9
 
-	// scanDelay is how long a scan waits before it begins. Members get each removal twice, the
+	// scanDelay is how long a scan waits before it begins. Members get each invalidation twice, the
 	// second time with a newer version, and one scan is enough for both.
 	scanDelay = 20 * time.Millisecond
 
-	// afterScan is for how long Hides still knows a removal after its scan. A Get may have read
-	// an entry just before the scan dropped it, and have waited for a processor since.
+	// afterScan is for how long Hides still knows an invalidation after its scan. A Get may have
+	// read an entry just before the scan dropped it, and have been descheduled since.
 	afterScan = 2 * time.Second
 
-	// maxViewed is for how many removals hits take no lock.
+	// With up to maxViewed unscanned invalidations, hits take no lock.
 	maxViewed = 64
 )
 
-// unscannedView has the unscanned removals for hits. It is never changed.
+// unscannedView is an immutable copy of the unscanned invalidations, which hits read.
 type unscannedView struct {
 	newest   uint64            // the highest version
 	versions map[string]uint64 // by prefix; nil if there are more than maxViewed
@@ -218,8 +221,8 @@ func (p *Prefixes) noteUnscannedLocked(prefix string, version uint64) {
 	p.view.Store(next)
 }
 
-// Hides reports whether an entry of the store was removed by its prefix, and is still there
-// because a scan has not reached it.
+// Hides reports whether an entry was invalidated by its prefix, and is in the store only because
+// the scan has not reached it.
 func (p *Prefixes) Hides(key string, version uint64) bool {
 	s := p.view.Load()
 	switch {
@@ -237,7 +240,7 @@ func (p *Prefixes) Hides(key string, version uint64) bool {
 }
 
 // HasInvalidated is Hides for an entry that was read from the store a while ago. It stays true
-// after the scan, for as long as the removal is remembered.
+// after the scan, for as long as the invalidation is remembered.
 func (p *Prefixes) HasInvalidated(key string, version uint64) bool {
 	return version < p.versionOf(key)
 }
@@ -248,25 +251,31 @@ func (p *Prefixes) MayHide(version uint64) bool {
 	return s != nil && version < s.newest
 }
 
-// scanInBackground scans the store for removed entries. If a scan is running, another one follows.
+// scanInBackground scans the store for hidden entries. If a scan is running, another one follows.
 func (p *Prefixes) scanInBackground() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.scanning {
-		p.scanning = p.table.cfg.Tasks.Go(func() {
-			for task.Sleep(p.table.cfg.Storing, scanDelay) {
-				if before := p.copyUnscanned(); !p.scan() || !task.Sleep(p.table.cfg.Storing, afterScan) || p.scanned(before) {
-					return
-				}
-			}
-		})
+		p.scanning = p.table.cfg.Tasks.Go(p.keepScanning)
 	}
 }
 
-// scan removes from the store what Hides. It returns false if the group is closed.
+// keepScanning scans until no invalidation is left unscanned, or the group is closed.
+func (p *Prefixes) keepScanning() {
+	open := p.table.cfg.Storing
+	for task.Sleep(open, scanDelay) {
+		before := p.copyUnscanned()
+		if !p.scan() || !task.Sleep(open, afterScan) || p.markScanned(before) {
+			return
+		}
+	}
+}
+
+// scan removes the hidden entries from the store. It returns false if the group is closed.
 func (p *Prefixes) scan() bool {
 	t := p.table
-	began, examined := time.Now(), 0
+	began := time.Now()
+	examined := 0
 	for key, version := range t.cfg.Cache.Scan() {
 		examined++
 		if examined%scanBurst == 0 {
@@ -288,9 +297,9 @@ func (p *Prefixes) copyUnscanned() map[string]uint64 {
 	return maps.Clone(p.unscanned)
 }
 
-// scanned notes that the store was scanned for some removals. It reports whether there are no
-// others.
-func (p *Prefixes) scanned(some map[string]uint64) (all bool) {
+// markScanned notes that the store was scanned for some invalidations. It reports whether there are
+// no others.
+func (p *Prefixes) markScanned(some map[string]uint64) (all bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.unscanned, func(prefix string, version uint64) bool { return version == some[prefix] })

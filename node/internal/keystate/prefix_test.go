@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
-func TestARemovalByPrefixIsAWriteOfItsKeys(t *testing.T) {
+func TestPrefixInvalidationIsAWriteOfItsKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		old := g.clock.Now()
@@ -54,7 +54,7 @@ func TestARemovalByPrefixIsAWriteOfItsKeys(t *testing.T) {
 }
 
 // While a scan runs, a removal may arrive late. Its version is older than that of the first one.
-func TestALateRemovalByPrefixIsScannedForAsWell(t *testing.T) {
+func TestPrefixInvalidationThatArrivesLateIsScannedForToo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		for _, name := range []string{"a:1", "b:1"} {
@@ -76,7 +76,7 @@ func TestALateRemovalByPrefixIsScannedForAsWell(t *testing.T) {
 	})
 }
 
-func TestManyPrefixesAreRemovedAtOnce(t *testing.T) {
+func TestPrefixesAreInvalidatedManyAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const prefixes = 100
 		g := newGroup(t)
@@ -118,7 +118,7 @@ func fillWithPrefixes(t *testing.T, g *group) {
 	t.Fatal("there is no limit")
 }
 
-func TestRemovalsByPrefixAreForgottenAfterAMinute(t *testing.T) {
+func TestPrefixesAreForgottenAfterAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		fillWithPrefixes(t, g)
@@ -133,7 +133,7 @@ func TestRemovalsByPrefixAreForgottenAfterAMinute(t *testing.T) {
 }
 
 // The scan of a large store can take longer than removals are remembered.
-func TestARemovalByPrefixIsNotForgottenBeforeItsScan(t *testing.T) {
+func TestPrefixIsNotForgottenBeforeItsScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		old := g.clock.Now()
@@ -159,7 +159,7 @@ func TestARemovalByPrefixIsNotForgottenBeforeItsScan(t *testing.T) {
 	})
 }
 
-func TestRemovedPrefixesCountTowardsTheBudgetForAMinute(t *testing.T) {
+func TestPrefixesCountTowardsTheBudgetForAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		empty := g.store.Bytes()

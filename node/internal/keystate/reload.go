@@ -3,9 +3,8 @@ package keystate
 import "time"
 
 const (
-	// reloadPause is how long a node answers with the result of loading a key again. A write of the
-	// key ends that.
-	reloadPause = time.Second
+	// reloadTTL is how long a member reuses the result of a reload, unless the key is written.
+	reloadTTL = time.Second
 
 	// The results of a group take about 1/reloadsDivisor of its MaxBytes, but a shard may always
 	// have minReloadBytes. Further ones are not remembered, so their keys are loaded for each
@@ -17,9 +16,9 @@ const (
 	reloadBytes = 320
 )
 
-// reloads has the results of loading keys again, because a reader could not decode their values.
-// They stay for reloadPause. A write of a key removes its result, and a flight that began before
-// the write leaves none. The shard's lock guards it.
+// reloads has the results of reloading keys whose values a reader could not decode. They stay for
+// reloadTTL. A write of a key removes its result, and a flight that began before the write leaves
+// none. The shard's lock guards it.
 type reloads struct {
 	byKey map[string]*Result
 	bytes int64
@@ -39,28 +38,31 @@ func (m *reloads) remove(key string) {
 	}
 }
 
-// Reloaded returns the result of loading a key again a moment ago. It is nil if that was not done,
-// if the key was written since, or if there was no room for the result.
+// Reloaded returns the result of a key's reload within reloadTTL. It is nil if there was none, if
+// the key was written since, or if there was no room for the result.
 func (ls *Loads) Reloaded(hash uint64, key string) *Result {
 	s := ls.table.lockShard(hash)
 	defer s.mu.Unlock()
 	return s.reloads.byKey[key]
 }
 
-// noteReloadLocked remembers the outcome of a flight that has loaded a key again.
+// noteReloadLocked remembers the outcome of a reload.
 func (t *Table) noteReloadLocked(s *shard, f *Flight, out *Outcome) {
-	m, key, r := &s.reloads, f.key, &Result{out.Answer, out.Err}
+	m := &s.reloads
+	key := f.key
+	r := &Result{out.Answer, out.Err}
 	m.remove(key)
 	switch {
 	case f.unstorable || t.cfg.Standing.StoresNothing():
-		return // no write may have reached this node
+		return // writes may not be reaching this member
 	case m.bytes >= t.resultBytes():
 		return
 	case m.byKey == nil:
 		m.byKey = make(map[string]*Result)
 	}
-	m.byKey[key], m.bytes = r, m.bytes+reloadSize(key, r)
-	lasts := reloadPause
+	m.byKey[key] = r
+	m.bytes = m.bytes + reloadSize(key, r)
+	lasts := reloadTTL
 	if f.lagsUntil != nil {
 		lasts = min(lasts, time.Until(*f.lagsUntil))
 	}

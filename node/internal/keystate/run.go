@@ -14,14 +14,14 @@ import (
 
 // Run is one call of a Load or a LoadMany, and the context of that call. The context has the values
 // of the context of the caller that began the Run, such as its trace. It ends after Config.Timeout,
-// and not with that caller's. For longer Runs, see silence.go.
+// and not with that caller's. For longer Runs, see idle.go.
 //
 // A nil *Run is always wanted. The methods may be called concurrently.
 type Run struct {
 	context.Context
-	values  context.Context
-	cancel  context.CancelFunc
-	silence *silence // nil unless the Run may take longer than Config.Timeout
+	values context.Context
+	cancel context.CancelFunc
+	idle   *idleTimeout // nil unless the Run may take longer than Config.Timeout
 
 	began   time.Time
 	group   string
@@ -31,7 +31,7 @@ type Run struct {
 	names   func() map[string]bool // of keys; nil if there is only one
 
 	waiters  atomic.Int64 // of all its flights; negative once it is dropped
-	kept     atomic.Bool  // one of the waiters stands for the callers that had a stand-in
+	kept     atomic.Bool  // one waiter was added by keep
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
 	nests    atomic.Bool  // its Loader has waited for a Get
 	returned atomic.Bool  // its Loader has returned
@@ -47,10 +47,10 @@ type Run struct {
 	waitsFor   []*Flight // the loads on this node that its Loader waits for
 }
 
-// runKey is the key of the innermost *Run in a context.
+// runKey is the context key of the innermost *Run.
 type runKey struct{}
 
-// RunOf returns the Run whose Loader has got a context, or nil.
+// RunOf returns the Run that a Loader's context belongs to, or nil.
 func RunOf(ctx context.Context) *Run {
 	r, _ := ctx.Value(runKey{}).(*Run)
 	return r
@@ -99,14 +99,18 @@ func (ls *Loads) newRun(values context.Context, now, deadline time.Time, many bo
 		r.Context, r.cancel = context.WithDeadline(t.cfg.Context, deadline)
 		return r
 	}
-	r.silence = newSilence(t.cfg.Context, t.cfg.Storing, now, timeout)
-	ctx, cancel := context.WithDeadline(r.silence, now.Add(t.cfg.MaxTime))
-	r.Context, r.cancel = ctx, func() { cancel(); r.silence.stop() }
+	r.idle = newIdleTimeout(t.cfg.Context, t.cfg.Storing, now, timeout)
+	ctx, cancel := context.WithDeadline(r.idle, now.Add(t.cfg.MaxTime))
+	r.Context = ctx
+	r.cancel = func() {
+		cancel()
+		r.idle.stop()
+	}
 	return r
 }
 
-// growStack makes the stack large enough for nested Loaders while it has few frames. Each later
-// doubling would copy and adjust all of them. use is false: the frame is reserved, but not touched.
+// growStack grows the stack for nested Loaders while it still has few frames, because each later
+// doubling would copy all of them. Pass false: the frame is then reserved, but not touched.
 //
 //go:noinline
 func growStack(use bool) {
@@ -116,11 +120,11 @@ func growStack(use bool) {
 	}
 }
 
-// mayRunInline reports whether a nested load with a deadline can use the goroutine of the Loader
-// whose Get has ctx. That Get must return at the parent's deadline, so the load gets that one
-// instead. It must therefore lose no more than a hundredth of its time.
+// mayRunInline reports whether a nested load can run on the goroutine of the Loader whose Get has
+// ctx. That Get must return at the parent's deadline, so the load gets that deadline instead of its
+// own. This is allowed if it shortens the load's timeout by at most 1 %.
 func (ls *Loads) mayRunInline(ctx context.Context, parent *Run, deadline time.Time) bool {
-	if parent == nil || parent.Context == nil || parent.silence != nil || ctx.Done() != parent.Done() {
+	if parent == nil || parent.Context == nil || parent.idle != nil || ctx.Done() != parent.Done() {
 		return false
 	}
 	end, _ := parent.Deadline()
@@ -158,8 +162,8 @@ func (r *Run) Version(i int) uint64 { return r.flights[i].version }
 // timeLeft returns the time until the Run ends, if it makes no progress.
 func (r *Run) timeLeft() time.Duration {
 	end, _ := r.Deadline()
-	if r.silence != nil {
-		return min(time.Until(end), r.silence.left())
+	if r.idle != nil {
+		return min(time.Until(end), r.idle.left())
 	}
 	return time.Until(end)
 }
@@ -187,9 +191,9 @@ func (r *Run) leave() {
 	}
 }
 
-// keep makes the Run wanted until it ends, or until open does. A caller that has joined calls it
-// before it leaves, if there is a stand-in. Otherwise loads that take longer than their callers
-// wait would take each other's slots, and no stale value would ever be replaced.
+// keep makes the Run wanted until it or open ends. A waiter that has a stale value calls it before
+// it leaves. Otherwise loads that take longer than their callers wait would take each other's
+// slots, and no stale value would ever be replaced.
 func (r *Run) keep(open context.Context) {
 	if !r.kept.Swap(true) && r.join() {
 		stop := context.AfterFunc(open, r.leave)
@@ -203,7 +207,7 @@ func (r *Run) IsWanted() bool { return r == nil || r.waiters.Load() > 0 }
 // hasCallers is IsWanted without the waiter that keep adds.
 func (r *Run) hasCallers() bool {
 	n := r.waiters.Load()
-	return n > 1 || n == 1 && !r.kept.Load()
+	return n > 1 || (n == 1 && !r.kept.Load())
 }
 
 // OnUnwanted has f called each time that the last caller stops waiting. No lock is held then.
@@ -216,7 +220,7 @@ func (r *Run) OnUnwanted(f func()) {
 }
 
 // Drop cancels the Run unless it is wanted, and reports whether it is dropped now. If the Loader
-// returns a value all the same, that counts. Otherwise later callers begin a new Run.
+// still returns a value, that is used. Otherwise later callers begin a new Run.
 func (r *Run) Drop() bool {
 	if r != nil && r.waiters.CompareAndSwap(0, -1) {
 		r.cancel()
@@ -229,19 +233,19 @@ func (r *Run) IsDropped() bool { return r != nil && r.waiters.Load() < 0 }
 
 // A Loader may Get other keys. Such a Get is nested. Three rules keep it from waiting for itself:
 //
-//   - It does not wait for a LoadMany that waits for a Get too, because that may be for the sake of
-//     other keys. It loads its key by itself instead. Nor does it wait for the fetch of a caller
-//     that would wait for such a LoadMany: see Mode.
-//   - It puts no key of a LoadMany that it is part of into another batch. In a cycle, each batch
-//     would begin the next one.
+//   - It does not wait for a LoadMany that waits for a Get too, because that Get may be for another
+//     key of the batch. It loads its key by itself instead. Nor does it wait for the fetch of a
+//     caller that would wait for such a LoadMany: see Mode.
+//   - If it runs within a LoadMany, it puts no key of that batch into another batch. In a cycle,
+//     each batch would begin the next one.
 //   - All other waits are true dependencies. If they form a cycle on one node, the Get fails.
 
 // ErrCycle is the error of that name in package node.
 var ErrCycle = errors.New("a loader waits for its own key")
 
-// ErrAlone means that a key must be loaded by itself, and not with the others of a LoadMany. It is
-// the result of a caller that must not wait for that call, and may be an outcome too. Do starts
-// over then, and DoMany returns it.
+// ErrAlone means that a key must be loaded by itself, and not with the others of a LoadMany. A
+// caller gets it if it must not wait for that call, and a load may return it too. Do then starts
+// over, and DoMany returns it.
 var ErrAlone = errors.New("the key must be loaded by itself")
 
 // NoteGet must be called before the Run's Loader waits for a Get.
@@ -290,11 +294,15 @@ func (f *Flight) isNesting() bool {
 	}
 }
 
-// ExplainTimeout adds a possible cause to the error of a Run whose time is up. The error of a
+// ExplainTimeout adds a possible cause to the error of a Run that has timed out. The error of a
 // nested Get may have it already. The Loader need not have wrapped the error of its context.
 func (r *Run) ExplainTimeout(err error) error {
 	const cause = "loaders on several members may wait for each other in a cycle"
-	if r == nil || !r.nests.Load() || r.timeLeft() > 0 && !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "in a cycle") {
+	if r == nil || !r.nests.Load() {
+		return err
+	}
+	timedOut := r.timeLeft() <= 0 || errors.Is(err, context.DeadlineExceeded)
+	if !timedOut || strings.Contains(err.Error(), "in a cycle") {
 		return err
 	}
 	return fmt.Errorf("%w: %s", err, cause)

@@ -14,7 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
-func TestARunIsDroppedOnlyWhileNobodyWaitsForAnyOfItsKeys(t *testing.T) {
+func TestRunIsDroppedOnlyWhileNobodyWaitsForAnyOfItsKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, began := newGroup(t), time.Now()
 		var events []string
@@ -54,7 +54,7 @@ func (g *group) needing(next map[string]string, key string) keystate.Load {
 	}
 }
 
-func TestACycleFailsAtOnceEvenIfSeveralCallersHaveBegunIt(t *testing.T) {
+func TestCycleFailsAtOnceEvenIfSeveralCallersHaveBegunIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, began := newGroup(t), time.Now()
 		keys, next := []string{"a", "b", "c"}, map[string]string{"a": "b", "b": "c", "c": "a"}
@@ -72,7 +72,7 @@ func TestACycleFailsAtOnceEvenIfSeveralCallersHaveBegunIt(t *testing.T) {
 	})
 }
 
-func TestKeysThatNeedTheSameKeyAreNoCycle(t *testing.T) {
+func TestCycleIsNotReportedForKeysThatNeedTheSameKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		keys, next := []string{"a", "b", "c"}, map[string]string{"a": "c", "b": "c", "c": "d"}

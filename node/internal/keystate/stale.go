@@ -10,42 +10,42 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// A value that has expired may stand in for a load that fails or takes too long. Each caller looks
-// for it in the store at the moment when it stops waiting. So a value that was removed meanwhile
-// never stands in, and one that has arrived meanwhile does.
+// A stale value may be served in place of a load that fails or takes too long. Each caller looks it
+// up in the store at the moment when it stops waiting. So a value that was invalidated meanwhile is
+// never served, and one that has arrived meanwhile is.
 //
-// A failed load of a key that the store has is remembered, so that the next one can pause.
+// A failed load of a key that the store has is remembered, so that the next one can back off.
 
 const (
-	// failurePause is the time from a failed load of a key to the next one, as long as callers can
-	// be given the value in the store.
-	failurePause = time.Second
+	// failureBackoff is the time from a failed load of a key to the next one, as long as callers
+	// can be given the value in the store.
+	failureBackoff = time.Second
 
-	// A load that begins within failureLasts after a failure is a retry. It will probably fail too,
-	// so callers that have a stand-in wait for it only for retryPatience.
-	failureLasts  = 2 * failurePause
+	// A load that begins within retryWindow after a failure is a retry. It will probably fail too,
+	// so callers that have a stale value wait for it only for retryPatience.
+	retryWindow   = 2 * failureBackoff
 	retryPatience = 50 * time.Millisecond
 
-	// standInPoll is how often a caller whose time is up looks for a stand-in. A hand-over or a
-	// snapshot may bring one at any moment.
-	standInPoll = 100 * time.Millisecond
+	// stalePoll is how often a caller whose patience is over looks for a stale value. A handoff or
+	// a snapshot may bring one at any moment.
+	stalePoll = 100 * time.Millisecond
 
-	// callersPoll is how often AwaitCallers looks whether they still wait.
+	// callersPoll is how often AwaitCallers checks for waiters.
 	callersPoll = 10 * time.Millisecond
 
 	// failureBytes is about what a failure takes in its map. Failures have the budget of reloads.
 	failureBytes = 96
 )
 
-// StandIns has the values that may stand in for loads.
-type StandIns interface {
-	// StandIn returns what a caller may get in place of a key's load. failed is the Mark of the
+// StaleValues has the values that may be served in place of failed or late loads.
+type StaleValues interface {
+	// StaleValue returns what a caller may get in place of a key's load. failed is the Mark of the
 	// last load if that has failed, and else 0.
-	StandIn(key string, failed uint64) (Answer, bool)
+	StaleValue(key string, failed uint64) (Answer, bool)
 }
 
-// Due returns when the caller stops waiting. It keeps the last quarter of the time of ctx, in which
-// the answer may have to reach another member.
+// Due returns when the caller takes a stale value. It reserves the last quarter of the time of ctx,
+// in which the answer may have to reach another member.
 func (c *Caller) Due(ctx context.Context) time.Time {
 	patience := c.Patience
 	if end, limited := ctx.Deadline(); limited {
@@ -60,37 +60,39 @@ func (c *Caller) dueFor(ctx context.Context, f *Flight) time.Time {
 	if f.retries != nil {
 		patience = min(patience, retryPatience)
 	}
-	due, late := c.Due(ctx), f.run.began.Add(patience)
+	due := c.Due(ctx)
+	late := f.run.began.Add(patience)
 	if late.Before(due) {
 		return late
 	}
 	return due
 }
 
-// standIn returns the stand-in for a load that has not ended. If that is stale, the load is kept.
-func (c *Caller) standIn(w loadWait) (Answer, bool) {
-	if c.StandIns == nil || w.isDone() {
+// staleValue returns the value to serve in place of a running load. If that is indeed stale, the
+// load is kept running.
+func (c *Caller) staleValue(w loadWait) (Answer, bool) {
+	if c.StaleValues == nil || w.isDone() {
 		return Answer{}, false
 	}
-	a, ok := c.StandIns.StandIn(w.key, w.retries.Mark())
+	a, ok := c.StaleValues.StaleValue(w.key, w.retries.Mark())
 	if ok && a.From == FromStale && !w.dropped {
 		w.run.keep(c.Loads.table.cfg.Storing)
 	}
 	return a, ok
 }
 
-// AwaitCallers waits until nobody waits for the loads that are under way now and have a stand-in,
-// or until ctx ends. Call it before the store is emptied.
-func (ls *Loads) AwaitCallers(ctx context.Context, hasStandIn func(key string) bool) {
+// AwaitCallers waits until nobody waits for the loads that are under way now and have a stale
+// value, or until ctx ends. Call it before the store is emptied.
+func (ls *Loads) AwaitCallers(ctx context.Context, hasStaleValue func(key string) bool) {
 	for loads := ls.all(); ; {
-		loads = slices.DeleteFunc(loads, func(f *Flight) bool { return !f.run.hasCallers() || !hasStandIn(f.key) })
+		loads = slices.DeleteFunc(loads, func(f *Flight) bool { return !f.run.hasCallers() || !hasStaleValue(f.key) })
 		if len(loads) == 0 || !task.Sleep(ctx, callersPoll) {
 			return
 		}
 	}
 }
 
-// takeTimer returns a timer that runs. Timers are reused, so that a miss allocates none.
+// takeTimer returns a running timer. Timers are reused, so that a miss allocates none.
 func (ls *Loads) takeTimer(d time.Duration) *time.Timer {
 	if timer, ok := ls.timers.Get().(*time.Timer); ok {
 		timer.Reset(d)
@@ -104,18 +106,21 @@ func (ls *Loads) keepTimer(timer *time.Timer) {
 	ls.timers.Put(timer)
 }
 
-// insteadOf returns the stand-in for a wait that has ended with an error. A caller that has left
-// early gets none. Nor does a cycle, whose Loader would make a new value of its own old one.
-func (c *Caller) insteadOf(ctx context.Context, f *Flight, err error) (Answer, bool) {
+// staleAfterError returns the stale value for a wait that has ended with an error. A caller that
+// has left early gets none. Nor does a Get in a cycle, because its Loader would compute a new value
+// from its own stale one.
+func (c *Caller) staleAfterError(ctx context.Context, f *Flight, err error) (Answer, bool) {
 	switch {
-	case c.StandIns == nil || errors.Is(err, ErrAlone):
+	case c.StaleValues == nil || errors.Is(err, ErrAlone):
 		return Answer{}, false
 	case f.isDone() && f.outcome.Err != nil:
-		return c.StandIns.StandIn(f.key, f.outcome.Mark)
-	case errors.Is(err, ErrCycle) || ctx.Err() != nil && time.Now().Before(c.dueFor(ctx, f)):
+		return c.StaleValues.StaleValue(f.key, f.outcome.Mark)
+	case errors.Is(err, ErrCycle):
+		return Answer{}, false
+	case ctx.Err() != nil && time.Now().Before(c.dueFor(ctx, f)):
 		return Answer{}, false
 	}
-	return c.StandIns.StandIn(f.key, f.retries.Mark())
+	return c.StaleValues.StaleValue(f.key, f.retries.Mark())
 }
 
 // Failure is a failed load of a key that the store has.
@@ -125,10 +130,10 @@ type Failure struct {
 	held uint64 // the version of the store's entry; the failure does not count for another one
 }
 
-// Pauses reports whether it is too early to load the key again. f may be nil.
-func (f *Failure) Pauses() bool { return f != nil && time.Since(f.at) < failurePause }
+// IsBackingOff reports whether it is too early to load the key again. f may be nil.
+func (f *Failure) IsBackingOff() bool { return f != nil && time.Since(f.at) < failureBackoff }
 
-func (f *Failure) isOver() bool { return time.Since(f.at) >= failureLasts }
+func (f *Failure) isOver() bool { return time.Since(f.at) >= retryWindow }
 
 // Mark returns the Mark that the Loader has set, or 0 if f is nil.
 func (f *Failure) Mark() uint64 {
@@ -169,7 +174,7 @@ func (t *Table) failureLocked(s *shard, k Key) *Failure {
 }
 
 // noteFailureLocked remembers that a load has failed at a time. Without room for that, the key is
-// loaded again without a pause.
+// loaded again without a backoff.
 func (t *Table) noteFailureLocked(s *shard, f *Flight, mark uint64, at time.Time) {
 	held, ok := t.cfg.Cache.Peek(f.key)
 	if !ok || f.run.IsDropped() {
@@ -187,10 +192,11 @@ func (t *Table) noteFailureLocked(s *shard, f *Flight, mark uint64, at time.Time
 	m.byHash[f.hash] = &Failure{mark: mark, at: at, held: held.Version}
 }
 
-// pruneFailuresLocked forgets the failures that are over. It reads all, so it does that seldom.
+// pruneFailuresLocked forgets the failures that are over. It scans the whole map, so it runs at
+// most once per failureBackoff.
 func (s *shard) pruneFailuresLocked() {
 	m := &s.failures
-	if time.Since(m.pruned) < failurePause {
+	if time.Since(m.pruned) < failureBackoff {
 		return
 	}
 	m.pruned = time.Now()

@@ -19,7 +19,7 @@ import (
 // loads at a time.
 
 const (
-	// The pause before a review doubles from firstReview to longestReview. Most loads end before
+	// The interval between reviews doubles from firstReview to longestReview. Most loads end before
 	// the first one.
 	firstReview   = 25 * time.Millisecond
 	longestReview = 200 * time.Millisecond
@@ -32,13 +32,15 @@ const (
 // errSuperseded is the result of a caller that must join the key's next load.
 var errSuperseded = fmt.Errorf("%w: its inputs have changed", ErrAlone)
 
-// Review returns the keys of a Run for which something has changed that its Loader has read so far.
+// Review returns those keys of a Run whose inputs, as far as its Loader has read them, have
+// changed.
 type Review func(ctx context.Context) (outdated map[string]bool)
 
 // SetReview lets the Run's loads be superseded. Only its Loader may call it.
 func (r *Run) SetReview(review Review) { r.review.Store(&review) }
 
-// watchForOutdated returns loadWait.outdated, and has the load reviewed if that is not nil.
+// watchForOutdated returns the channel for loadWait.outdated. Unless that is nil, it starts the
+// reviews of the load.
 func (c *Caller) watchForOutdated(w loadWait) <-chan struct{} {
 	if !c.Loads.table.cfg.SelfValidating || !w.joined || c.Since.Before(w.run.began) {
 		return nil
@@ -53,7 +55,8 @@ func (c *Caller) watchForOutdated(w loadWait) <-chan struct{} {
 }
 
 // mayStartOver reports whether the caller of a superseded load has the time for another one. A peer
-// that has waited for long has not. It takes the outdated value, and its next request has new time.
+// that has already waited long does not. It takes the outdated value, and its next request has a
+// new deadline.
 func (ls *Loads) mayStartOver(ctx context.Context, w loadWait) bool {
 	end, limited := ctx.Deadline()
 	return !limited || time.Until(end) >= ls.table.MaxTime() || time.Since(w.since) <= 2*longestReview
@@ -67,7 +70,7 @@ func (f *Flight) supersededLocked() chan struct{} {
 }
 
 func (ls *Loads) keepReviewing(r *Run) {
-	for pause := firstReview; task.Sleep(r.Context, pause); pause = min(2*pause, longestReview) {
+	for interval := firstReview; task.Sleep(r.Context, interval); interval = min(2*interval, longestReview) {
 		// r.Context lacks the Run, so the reads of the review do not count as nested Gets.
 		outdated := make(map[*Flight]bool)
 		r.findOutdated(r.Context, outdated)
@@ -88,7 +91,7 @@ func (r *Run) reviewedFlights() []*Flight {
 }
 
 // findOutdated reviews a Run, unless its flights are in outdated already. All are outdated if its
-// Loader waits for an outdated load on this node. Of loads on other members, nothing is known.
+// Loader waits for an outdated load on this node. Loads on other members are not reviewed.
 func (r *Run) findOutdated(ctx context.Context, outdated map[*Flight]bool) {
 	flights := r.reviewedFlights()
 	if len(flights) == 0 {

@@ -1,9 +1,10 @@
-// Package keystate has all that a member knows of a key, besides its entry in the store: its loads
-// and fetches, which are called flights, its minimum version, its borrowers and the writes that
-// wait. One lock guards that for each shard of the keys. The package opens no connection.
+// Package keystate holds a member's state for each key, apart from the entry in the store: running
+// loads and fetches (flights), the minimum version, the borrowers, and waiting writes. The keys are
+// sharded, and one lock guards all state of a shard. The package does no I/O.
 //
-// For each key, one load from the origin and one fetch from a peer run at a time, however many
-// callers wait for them. What they bring is stored, unless the key was written meanwhile.
+// Each key has at most one current load from the origin and one fetch from a peer, which all
+// callers share (singleflight). The result is stored unless the key was written meanwhile. A write
+// detaches the key's flights: they continue for their waiters, but no new caller can join them.
 //
 // A Get that misses runs through these files:
 //
@@ -60,38 +61,39 @@ type Config struct {
 	Tasks    *task.Group
 	Logger   zerolog.Logger
 	Standing *standing.Node
-	Recheck  *recheck.Signal // is told of holds and of removals by prefix
+	Recheck  *recheck.Signal // announces holds and invalidations by prefix
 	Clock    *hlc.Clock
 	Timeout  time.Duration // of a flight, until SetTimeout
 	MaxTime  time.Duration // of a flight that makes progress, if longer than Timeout
 	Cache    *lru.Cache
 	Hash     func(key string) uint64
 
-	// SelfValidating says that no write detaches a flight whose value is outdated: see
-	// supersede.go.
+	// SelfValidating says that readers detect outdated values themselves, so no write detaches an
+	// outdated flight: see supersede.go.
 	SelfValidating bool
 
-	// Storing may end before Context. From then on nothing is stored or scanned, but flights go on
-	// for those who wait for them. If it is nil, it is Context.
+	// Storing may end before Context. From then on nothing is stored or scanned, but flights
+	// continue for their waiters. If it is nil, it is Context.
 	Storing context.Context
 
 	// Fetch is what fetch flights run. It fills in the Outcome.
 	Fetch func(ctx context.Context, f *Fetch)
 
 	// OriginLag is how long the origin may lag behind its writes: see lag.go. If it is zero,
-	// MissedUntil is not called. That returns until when writes may have missed this node: now if
-	// they still may, and zero if none has.
+	// MissedUntil is not called. MissedUntil returns the last time at which this member may have
+	// missed a write: now if it still may, and zero if it never has.
 	OriginLag   time.Duration
 	MissedUntil func(now time.Time) time.Time
-	IsElsewhere func(hash uint64) bool // others hold these keys, and do not tell their writes
+	IsElsewhere func(hash uint64) bool // these keys' writes do not reach this member
 
 	// Stored is called after the value of a load was stored.
 	Stored func(hash uint64, key string)
 
-	// NoRoom is called, with a lock, if a value is too large for a Store of a size. It may be nil.
+	// NoRoom is called, with the shard locked, if a value is too large for a store of size bytes.
+	// It may be nil.
 	NoRoom func(key string, bytes int, size int64)
 
-	// Error turns an error of the flight itself into one for those who wait for it.
+	// Error converts an error of the flight itself, such as ErrClosed, for the flight's waiters.
 	Error func(error) error
 }
 
@@ -111,7 +113,7 @@ type Table struct {
 	Directory Directory
 }
 
-// Init prepares a Table. Call it before any other method.
+// Init prepares a Table. Call it before any other method, and do not copy the Table afterwards.
 func (t *Table) Init(cfg Config) {
 	t.cfg = cfg
 	t.instants.zero = time.Now()
@@ -141,7 +143,7 @@ func (t *Table) Timeout() time.Duration { return time.Duration(t.timeout.Load())
 func (t *Table) MaxTime() time.Duration { return max(t.Timeout(), t.cfg.MaxTime) }
 
 // Instant is a time on this member, by the clock of one Table. Unlike two readings of a coarse or
-// simulated clock, two Instants are never equal, so they tell which event came first.
+// simulated clock, two Instants are never equal, so they show which event came first.
 type Instant time.Duration
 
 type instants struct {
@@ -167,8 +169,8 @@ const (
 	// them.
 	shards = 64
 
-	// abandonGrace is how long a Loader whose time is up may take to return its own error. Then its
-	// callers stop waiting.
+	// abandonGrace is how long callers wait after a load's deadline, so that the Loader can return
+	// its own error.
 	abandonGrace = 5 * time.Millisecond
 )
 
@@ -177,7 +179,7 @@ type shard struct {
 	mu sync.Mutex // guards following; also held while an entry is stored
 
 	newestWrite atomic.Uint64 // no write is newer; raised while mu is held, but read without
-	fetching    atomic.Int32  // fetches that may still store a copy, or more; changed while mu is held
+	fetching    atomic.Int32  // at least the fetches that may still store a copy; changed under mu
 	hasFailures atomic.Bool   // failures has a map; set while mu is held, but read without
 
 	// underway has the flights that can be joined, and whose outcome may be stored. A write of a
@@ -196,19 +198,18 @@ type shard struct {
 	failures    failures
 	lags        lags
 
-	// received has the keys of which copies have come back while this node hands over its own. It
-	// is nil at other times. Two members whose rings differ may give a key to each other. Then
-	// neither may drop it. A key that is in the filter by chance stays too, and is handed over
-	// again.
+	// received has the keys that other members have sent here during this member's own handoff. It
+	// is nil at other times. Two members whose rings differ may hand a key off to each other, and
+	// then neither may drop it. A false positive only keeps a key here, to be handed off again.
 	received filter
 
-	// known has the keys of which this node has ever stored a value or seen a write. It is nil
+	// known has the keys for which this member has ever stored a value or seen a write. It is nil
 	// until there is one.
 	known filter
 }
 
-// shard returns the shard of a hash. The numbers of the shards are hashes too. A shard is made when
-// it is first used, because a node may have thousands of groups with few keys.
+// shard returns the shard of a hash. A shard's index works as a hash too. Shards are allocated on
+// first use, because a node may have thousands of groups with few keys.
 func (t *Table) shard(hash uint64) *shard {
 	at := &t.shards[hash%shards]
 	if at.Load() == nil {
@@ -233,7 +234,7 @@ func (t *Table) eachShard(do func(*shard)) {
 	}
 }
 
-// usedShards yields the shards that were made.
+// usedShards yields the shards that have been allocated.
 func (t *Table) usedShards(yield func(*shard) bool) {
 	for i := range t.shards {
 		if s := t.shards[i].Load(); s != nil && !yield(s) {
@@ -242,9 +243,9 @@ func (t *Table) usedShards(yield func(*shard) bool) {
 	}
 }
 
-// flightMap holds at most one flight for each key. It is a hash table whose chains run through the
-// flights themselves. Most flights last no longer than a request, so to add and to remove one must
-// cost next to nothing. The shard's lock guards it.
+// flightMap holds at most one flight for each key. It is a hash table with intrusive chains: most
+// flights last only one request, so adding and removing one must not allocate. The shard's lock
+// guards it.
 type flightMap struct {
 	chains []*Flight // their number is a power of two
 	count  int
@@ -255,7 +256,7 @@ const (
 	firstChains = 16
 
 	// The chains are doubled if there are fewer than chainsPerFlight for each flight. So most are
-	// empty, and a lookup rarely reads a flight that is in the cache of another processor.
+	// empty, and a lookup rarely reads a flight that is in the cache of another CPU.
 	chainsPerFlight = 4
 )
 
@@ -284,7 +285,7 @@ func (m *flightMap) add(f *Flight) {
 	m.count++
 }
 
-// all yields the flights. The caller may remove the one that it has got, or link it elsewhere.
+// all yields the flights. The caller may remove or relink the current one.
 func (m *flightMap) all(yield func(*Flight) bool) {
 	for _, f := range m.chains {
 		for f != nil {
@@ -342,7 +343,7 @@ func (m *flightMap) chain(hash uint64) **Flight {
 	return &m.chains[hash/shards&uint64(len(m.chains)-1)]
 }
 
-// prefetch loads the start of a chain into the processor's cache.
+// prefetch loads the start of a chain into the CPU's cache.
 func (m *flightMap) prefetch(hash uint64) {
 	if len(m.chains) > 0 {
 		cpu.Prefetch(unsafe.Pointer(m.chain(hash)))

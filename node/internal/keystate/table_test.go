@@ -74,7 +74,7 @@ func (g *group) remembered(writes []tombstone) (n int) {
 	return n
 }
 
-func TestTheOldestTombstonesAreForgottenFirst(t *testing.T) {
+func TestTombstonesAreForgottenOldestFirst(t *testing.T) {
 	g := newGroup(t)
 	empty := g.store.Bytes()
 	writes := g.writeKeys(1, 50_000)
@@ -92,7 +92,7 @@ func TestTheOldestTombstonesAreForgottenFirst(t *testing.T) {
 	}
 }
 
-func TestOldTombstonesGiveTheirMemoryBack(t *testing.T) {
+func TestTombstonesGiveTheirMemoryBackWhenOld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		empty := g.store.Bytes()
@@ -109,7 +109,7 @@ func TestOldTombstonesGiveTheirMemoryBack(t *testing.T) {
 	})
 }
 
-func TestALateWriteDoesNotLowerATombstone(t *testing.T) {
+func TestTombstoneIsNotLoweredByALateWrite(t *testing.T) {
 	g := newGroup(t)
 	writes := g.writeKeys(1, 500)
 	for _, w := range writes {

@@ -8,14 +8,13 @@ import (
 )
 
 const (
-	// MinVersionFor is how long a node remembers that a key was written. If something from before
-	// the write arrives later than that, it is taken for new: an entry that is handed over, a copy
-	// for a replica, or the answer of a previous owner. Previous owners are asked for half as long:
-	// see peers.View.
+	// MinVersionFor is how long a node remembers that a key was written. An older value that
+	// arrives later than that is accepted as new, be it from a handoff, a propagated write or a
+	// previous owner. Previous owners are asked for half as long: see peers.View.
 	MinVersionFor = time.Minute
 
 	// The tombstones of a group take 1/tombstonesDivisor of its MaxBytes, but at least 16 KiB and
-	// at most 8 MiB. These limits are given in places of a shard.
+	// at most 8 MiB. The constants give these limits as places per shard.
 	tombstonesDivisor = 32
 	minPlaces         = 16
 	maxPlaces         = 8192
@@ -33,13 +32,13 @@ type tombstone struct{ hash, version uint64 }
 type minVersions struct {
 	all uint64 // of all keys: the version of the last Purge
 
-	// places is a hash table with linear probing. A Go map would take twice the memory, and would
-	// not tell how much.
+	// places is a hash table with linear probing. A Go map would take twice the memory, and its
+	// size could not be accounted for.
 	places []tombstone
 	count  int // of the tombstones; at most three quarters of the places
 
-	// A write from a log may be much older than MinVersionFor, and must be remembered all the same.
-	// So no tombstone is forgotten for its age until then.
+	// A write from a journal may be much older than MinVersionFor, and must be remembered all the
+	// same. So no tombstone is forgotten for its age until then.
 	keepAllUntil time.Time
 }
 
@@ -82,10 +81,11 @@ func mostPlaces(maxBytes int64) int {
 	return int(min(max(maxBytes/tombstonesDivisor/shards/tombstoneBytes, minPlaces), maxPlaces))
 }
 
-// Shrink gives back the memory that the table may not take of a budget that the store is about to
-// get. Otherwise the store would evict entries for it.
+// Shrink releases the memory that exceeds the table's share of maxBytes. Call it before the store
+// is resized to maxBytes, or the store would evict entries to make up for that memory.
 func (t *Table) Shrink(maxBytes int64) {
-	store, now := t.cfg.Cache, time.Now()
+	store := t.cfg.Cache
+	now := time.Now()
 	t.eachShard(func(s *shard) {
 		if len(s.minVersions.places) > mostPlaces(maxBytes) {
 			s.minVersions.rebuild(store, maxBytes)
@@ -106,9 +106,9 @@ func (m *minVersions) put(t tombstone) {
 	*place = t
 }
 
-// rebuild moves the tombstones that are younger than MinVersionFor to a table that they fill by
-// half. If that would exceed a budget, it forgets the oldest ones early: a message is more likely
-// to be a little late than very late. It tells store how its memory has changed.
+// rebuild moves the tombstones that are younger than MinVersionFor to a new, half-full table. If
+// that would exceed a budget, it forgets the oldest ones early: a message is more likely to be a
+// little late than very late. It updates the memory reserved in store.
 func (m *minVersions) rebuild(store *lru.Cache, maxBytes int64) {
 	most := mostPlaces(maxBytes)
 	var forgotten uint64 // and all versions below
@@ -126,7 +126,8 @@ func (m *minVersions) rebuild(store *lru.Cache, maxBytes int64) {
 		forgotten = young[surplus-1]
 	}
 	old := m.places
-	m.places, m.count = make([]tombstone, min(max(2*len(young), firstPlaces), most)), 0
+	m.places = make([]tombstone, min(max(2*len(young), firstPlaces), most))
+	m.count = 0
 	for _, t := range old {
 		if t.version > forgotten {
 			m.put(t)

@@ -8,12 +8,12 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 )
 
-// Versions order writes and what flights bring. The owner of a key issues the version of each
-// write, and sends it to the others with that. What a load brings has a version that was issued
-// when the load began. For a while, each member remembers the version of the last write of a key.
-// That is the key's minimum version. The member accepts nothing older, be it from a flight that
-// began earlier, from an entry that another member hands over late, or from a member that the write
-// has missed.
+// Versions order writes and the results of flights. The owner of a key issues the version of each
+// write, and propagates it with the write. A loaded value has a version that was issued when the
+// load began. For a while, each member remembers the version of the last write of a key. That is
+// the key's minimum version. The member accepts nothing older, be it from a flight that began
+// earlier, from an entry that another member hands off late, or from a member that the write has
+// missed.
 //
 // If a machine's clock is ahead, a value that was loaded before a write can have a newer version
 // than the write. A member that holds such a value notices it when it gets the write, and issues a
@@ -33,7 +33,7 @@ func replaces(e, held *lru.Entry) bool {
 		return e.Version > held.Version
 	}
 	order := bytes.Compare(e.Value, held.Value)
-	return order > 0 || order == 0 && e.Kind == lru.Owned && outlives(e.TTL, held.TTL)
+	return order > 0 || (order == 0 && e.Kind == lru.Owned && outlives(e.TTL, held.TTL))
 }
 
 // outlives reports whether a TTL is longer than another one, by more than what rounding adds when a
@@ -43,8 +43,8 @@ func outlives(ttl, other time.Duration) bool {
 	return other != 0 && (ttl == 0 || ttl-rounded > other)
 }
 
-// Accepts reports whether something of a version can be the current state of a key: it was not
-// written since.
+// Accepts reports whether a value with this version can be current, because the key was not written
+// since.
 func (t *Table) Accepts(hash uint64, key string, version uint64) bool {
 	s := t.shard(hash)
 	if version >= s.newestWrite.Load()+uint64(t.cfg.OriginLag) {
@@ -76,7 +76,7 @@ func (t *Table) minVersionLocked(s *shard, hash uint64, key string) uint64 {
 }
 
 // DropOlder is Invalidate for a load that has found a key's value outdated. version is below that
-// of the load, which goes on. What is newer stays.
+// of the load, so the load is not detached. A newer entry stays.
 func (t *Table) DropOlder(hash uint64, key string, version uint64) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
@@ -101,9 +101,9 @@ func (t *Table) noteKnownLocked(s *shard, hash uint64) {
 	s.known.add(hash)
 }
 
-// Learn is Invalidate for a write from a log, which has missed this node or has come before. It
-// reports whether the write is new. Then it keeps only a value that was Set with this version or a
-// later one.
+// Learn is Invalidate for a write from a journal, which this member may or may not have seen. It
+// reports whether the write is new. If so, it keeps only a value that was Set with this version or
+// a later one.
 func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
@@ -140,8 +140,8 @@ func (s *shard) noteWriteLocked(version uint64) {
 
 // InvalidateAll is Invalidate for all keys of the group. It reports whether this node hears of the
 // version for the first time, and whether the group has newer writes. If it has, write is not
-// called, and the caller removes only what is older. A version of 0 comes from a node that stores
-// nothing any more: then everything goes.
+// called, and the caller removes only what is older. With a version of 0, as on a member that
+// stores nothing any more, write is always called.
 func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bool) {
 	for i := range t.shards {
 		s := t.lockShard(uint64(i))
@@ -149,7 +149,7 @@ func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bo
 		s.removeFlightsLocked("")
 		first = first || version > s.minVersions.all
 		highest := s.newestWrite.Load()
-		overtaken = overtaken || highest > version || highest == version && s.minVersions.all < version
+		overtaken = overtaken || highest > version || (highest == version && s.minVersions.all < version)
 		t.noteLagLocked(s, 0, version, s.minVersions.all, true)
 		s.minVersions.all = max(s.minVersions.all, version)
 		s.noteWriteLocked(version)
@@ -173,7 +173,8 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 		}
 	}
 	kept := !t.laggedLocked(s, hash, key, e.Version) && t.storeLocked(s, hash, key, e)
-	// If a newer load is in the way, the removal that follows is the first news of the write.
+	// If a newer loaded value has blocked the entry, the write is not recorded. The invalidation
+	// that follows then counts as its first arrival.
 	if hlc.IsWrite(e.Version) && !t.holdsNewerLoadLocked(key, e.Version) {
 		t.noteLagLocked(s, hash, e.Version, s.minVersions.of(hash), false)
 		t.raiseLocked(s, hash, e.Version)
@@ -194,8 +195,8 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 }
 
 // PutFound stores an entry that the running load of its key has found at another member. Unlike
-// PutIfNewer, it lets that load go on. minVersion is what MinVersion has returned before the member
-// was asked: after a write, the entry is old whatever its version.
+// PutIfNewer, it does not detach that load. minVersion is what MinVersion has returned before the
+// member was asked: after a write, the entry is old whatever its version.
 func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
@@ -204,11 +205,11 @@ func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry
 	}
 }
 
-// DropIf removes the store's entry of a key if goes returns true for it.
-func (t *Table) DropIf(hash uint64, key string, goes func(held lru.Entry) bool) {
+// DropIf removes the store's entry of a key if shouldDrop returns true for it.
+func (t *Table) DropIf(hash uint64, key string, shouldDrop func(held lru.Entry) bool) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
-	if held, ok := t.cfg.Cache.Peek(key); ok && goes(held) {
+	if held, ok := t.cfg.Cache.Peek(key); ok && shouldDrop(held) {
 		t.cfg.Cache.Remove(key)
 	}
 }
@@ -242,7 +243,7 @@ func (t *Table) stateLocked(s *shard, hash uint64, key string) State {
 	return state
 }
 
-// IsAfter reports whether the last write of the key has a version.
+// IsAfter reports whether the key's last write is the one with this version.
 func (s State) IsAfter(version uint64) bool { return s.written == version }
 
 // MarkOf returns the lru.Entry.Mark of a value that was written.
@@ -257,20 +258,21 @@ func FlagsOf(e *lru.Entry) (flags, touched uint32) {
 	return uint32(e.Mark), uint32(e.Mark >> 32)
 }
 
-// BeginHandoff begins to remember which copies come. Call EndHandoff after the last Demote.
+// BeginHandoff begins to record which keys other members send here. Call EndHandoff after the last
+// Demote.
 func (t *Table) BeginHandoff() {
 	t.eachShard(func(s *shard) { s.received = newFilter(t.cfg.Cache.MaxBytes()) })
 }
 
-// EndHandoff forgets which copies have come.
+// EndHandoff forgets these keys.
 func (t *Table) EndHandoff() {
 	t.eachShard(func(s *shard) { s.received = nil })
 }
 
-// Demote makes an entry that other members hold now the first to be evicted here. linger shortens
-// its life, and returns false if none is left. Demote does nothing if a copy of the key may have
-// come since BeginHandoff. Nor does it while the key is being loaded: the entry may have to stand
-// in for that load.
+// Demote makes an entry that was handed off the first to be evicted here. linger shortens its TTL,
+// and returns false if none is left. Demote does nothing if another member may have sent the key
+// since BeginHandoff. Nor does it while the key is being loaded: the entry may be needed as a stale
+// value.
 func (t *Table) Demote(hash uint64, key string, version uint64, linger func(*lru.Entry) bool) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()

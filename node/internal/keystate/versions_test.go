@@ -14,7 +14,7 @@ import (
 
 // Members whose rings differ may give a key to each other. If both then dropped it, it would be
 // gone.
-func TestWhatComesBackDuringAHandoffIsNotDemoted(t *testing.T) {
+func TestHandoffDoesNotDemoteWhatComesBack(t *testing.T) {
 	g := newGroup(t)
 	version := g.clock.NowWrite()
 	g.PutIfNewer(hash, key, lru.Entry{Value: []byte("v"), Version: version})
@@ -32,7 +32,7 @@ func TestWhatComesBackDuringAHandoffIsNotDemoted(t *testing.T) {
 }
 
 // Two members may issue the same version for concurrent writes.
-func TestTwoValuesOfOneVersionEndAlikeInAnyOrder(t *testing.T) {
+func TestVersionWithTwoValuesEndsAlikeInAnyOrder(t *testing.T) {
 	for _, order := range [][]string{{"a", "b"}, {"b", "a"}} {
 		g := newGroup(t)
 		version := g.clock.NowWrite()
@@ -47,7 +47,7 @@ func TestTwoValuesOfOneVersionEndAlikeInAnyOrder(t *testing.T) {
 	}
 }
 
-func TestAWriteThatWasDecidedFromAnOlderStateIsNotMade(t *testing.T) {
+func TestWriteThatWasDecidedFromAnOlderStateIsNotApplied(t *testing.T) {
 	for name, between := range map[string]func(*group){
 		"nothing":     func(*group) {},
 		"a write":     func(g *group) { g.Invalidate(hash, key, 0, func(uint64) {}) },
@@ -78,7 +78,7 @@ func TestAWriteThatWasDecidedFromAnOlderStateIsNotMade(t *testing.T) {
 	}
 }
 
-func TestWhatComesDuringAHandoffTakesBoundedMemory(t *testing.T) {
+func TestHandoffRecordsWhatArrivesInBoundedMemory(t *testing.T) {
 	liveHeap := func() int64 {
 		runtime.GC()
 		var m runtime.MemStats
@@ -98,7 +98,7 @@ func TestWhatComesDuringAHandoffTakesBoundedMemory(t *testing.T) {
 	g.EndHandoff()
 }
 
-func TestALoadIsStoredIfItsOwnRemovalComesBack(t *testing.T) {
+func TestLoadIsStoredIfItsOwnInvalidationComesBack(t *testing.T) {
 	for isOwn, want := range map[bool]string{true: "new", false: ""} {
 		synctest.Test(t, func(t *testing.T) {
 			g, runs := newGroup(t), 0
@@ -118,7 +118,7 @@ func TestALoadIsStoredIfItsOwnRemovalComesBack(t *testing.T) {
 }
 
 // Members that have run apart bring such writes, while the replaced values are being handed over.
-func TestAnOldWriteFromALogIsRememberedFromWhenItCame(t *testing.T) {
+func TestTombstoneOfAnOldJournalWriteCountsFromItsArrival(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		replaced, removal := g.clock.NowWrite(), g.clock.NowWrite()

@@ -9,14 +9,15 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 )
 
-// The owner of a key makes a write in three steps. Mostly, all of them happen under one lock:
+// The owner of a key applies a write in three steps. Usually, all of them happen under one lock:
 //
 //  1. The write takes the key's turn, after the earlier writes of the key.
-//  2. If members have copies of the key, the caller revokes these: see directory.go.
-//  3. Unless a removal of many keys holds the write back, it is stored: see holds.go.
+//  2. If members have copies of the key, the caller revokes these: see copies.go.
+//  3. Unless an invalidation of many keys holds the write back, it is stored: see holds.go.
 //
-// A write that cannot go on is a record in its shard. Whatever ends the wait resumes it: the
-// earlier write, the answer to a revocation, the end of a hold, or the shard's alarm.
+// A write that must wait needs no goroutine: it is recorded in its shard. Whatever ends the wait
+// resumes it: the earlier write, the answer to a revocation, the end of a hold, or the shard's
+// alarm.
 
 // Writes orders the writes of the keys that this member owns. Its methods may be called
 // concurrently.
@@ -29,10 +30,10 @@ type Action uint8
 const (
 	Store   Action = iota // stores Write.Entry
 	Remove                // removes the key's entry
-	Read                  // takes the turn, and has the next action depend on the key's State
+	Read                  // takes the turn; the next action fails if the key's State changes
 	Check                 // changes nothing, but waits for holds, and fails if the State has changed
 	Revoke                // changes nothing, but revokes the copies
-	Nothing               // is of no key: the Write only lets its caller Sleep
+	Nothing               // has no key: the Write only lets its caller Sleep
 )
 
 // Wait is what a Write waits for.
@@ -46,19 +47,19 @@ const (
 	ForHold
 )
 
-// Progress tells how far a Write has got.
+// Progress is the result of advancing a Write.
 type Progress uint8
 
 // The results of Advance.
 const (
 	Done    Progress = iota // the action was taken
-	Changed                 // it was not, because the key has another State than was read
-	Expired                 // it was not, because its time is up, it was cancelled, or the group is closed
+	Changed                 // not taken: the key's State has changed since it was read
+	Expired                 // not taken: the Write timed out or was cancelled, or the group is closed
 	Lent                    // the caller must revoke the copies at Write.Borrowers, and call Advance again
 	Waits                   // the caller must leave the Write alone until it is resumed
 )
 
-// Resumer goes on with a Write that has no goroutine.
+// Resumer continues a Write that has no goroutine.
 type Resumer interface {
 	// Resume must wait for nothing but mutexes. It may be called too early, and then finds that the
 	// Write still has to wait. If it ends the Write, it returns the result of Writes.Leave.
@@ -77,12 +78,12 @@ type Write struct {
 	Resumer   Resumer   // if it is nil, the caller waits for Resumed
 
 	// Advance sets these.
-	WaitedFor Wait   // last
+	WaitedFor Wait   // the reason of its last wait
 	HeldBy    string // the member whose hold it has met last; the caller may clear it
 	Borrowers Slots  // nil unless it has returned Lent
 
 	from        State
-	conditional bool          // the key must still have the state from
+	conditional bool          // the key's State must still equal from
 	recorded    bool          // its shard knows it
 	revoked     bool          // no member serves a copy any more
 	resumed     chan struct{} // made by the first wait without a Resumer
@@ -91,14 +92,14 @@ type Write struct {
 	cancelled atomic.Bool
 }
 
-// Resumed returns a channel that receives a value when a Write without a Resumer may go on.
+// Resumed returns a channel that receives a value when a Write without a Resumer may continue.
 func (w *Write) Resumed() <-chan struct{} { return w.resumed }
 
-// DependOn makes a Write fail with Changed unless its key has a state.
+// DependOn makes a Write fail with Changed unless its key's State is still from.
 func (w *Write) DependOn(from State) { w.from, w.conditional = from, true }
 
-// Resume goes on with a Write that was woken, and then with those that get the turn from it. It
-// does nothing for nil.
+// Resume continues a Write that was woken, and then those that get the turn from it. It does
+// nothing for nil.
 func Resume(w *Write) {
 	for w != nil && w.Resumer != nil {
 		w = w.Resumer.Resume()
@@ -110,7 +111,7 @@ func Resume(w *Write) {
 
 // waitingWrites are the writes of a shard that are not done. The shard's lock guards them.
 type waitingWrites struct {
-	lines  map[string][]*Write  // for each key, in the order of arrival; the first has the turn
+	queues map[string][]*Write  // for each key, in the order of arrival; the first has the turn
 	asleep map[*Write]time.Time // when each is resumed at the latest; zero: never
 
 	alarm   *time.Timer
@@ -123,13 +124,13 @@ func (ws *Writes) Advance(w *Write) Progress {
 	s := t.lockShard(w.Hash)
 	defer s.mu.Unlock()
 	w.revoked = w.Borrowers != nil
-	line := s.writes.lines[w.Key]
+	queue := s.writes.queues[w.Key]
 	switch {
 	case w.HasExpired():
 		return Expired
 	case w.Action == Nothing:
 		return Done
-	case !w.OutOfTurn && len(line) > 0 && line[0] != w:
+	case !w.OutOfTurn && len(queue) > 0 && queue[0] != w:
 		return s.sleepLocked(w, ForTurn, time.Time{})
 	case w.Action == Read:
 		s.recordLocked(w)
@@ -148,9 +149,9 @@ func (ws *Writes) Advance(w *Write) Progress {
 	return ws.applyLocked(s, w)
 }
 
-// HasExpired reports whether the time of a Write is up, or it was cancelled.
+// HasExpired reports whether a Write has timed out or was cancelled.
 func (w *Write) HasExpired() bool {
-	return w.cancelled.Load() || !w.Expires.IsZero() && time.Until(w.Expires) <= 0
+	return w.cancelled.Load() || (!w.Expires.IsZero() && time.Until(w.Expires) <= 0)
 }
 
 // Cancel makes a Write expire now. The Write may have ended.
@@ -180,10 +181,10 @@ func (ws *Writes) applyLocked(s *shard, w *Write) Progress {
 	return Done
 }
 
-// Invalidate makes a write of a key here. It calls write, which changes the store, with the version
-// of the write. It issues that version itself if the given one is 0, or if this node holds a value
-// that was loaded with a newer one. Flights of the key that began earlier go on for those who wait
-// for them, but nobody can join them any more, and what they bring is not stored.
+// Invalidate applies a write of a key on this member. It calls write, which changes the store, with
+// the version of the write. It issues that version itself if the given one is 0, or if this member
+// holds a value that was loaded with a newer one. It detaches the key's flights, so their results
+// are not stored.
 //
 // It returns the version, and whether this node hears of it for the first time. If the group was
 // purged as of a newer version, it returns a new version instead, with which the caller has to
@@ -194,9 +195,11 @@ func (t *Table) Invalidate(hash uint64, key string, version uint64, write func(v
 	return t.invalidateLocked(s, hash, key, version, write)
 }
 
-func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint64, write func(version uint64)) (uint64, bool) {
-	// What was loaded since the same write came for the first time is newer indeed.
-	if version == 0 || version != s.minVersions.of(hash) && t.holdsNewerLoadLocked(key, version) {
+func (t *Table) invalidateLocked(
+	s *shard, hash uint64, key string, version uint64, write func(version uint64),
+) (uint64, bool) {
+	// If the same write arrives again, a value that was loaded in between really is newer.
+	if version == 0 || (version != s.minVersions.of(hash) && t.holdsNewerLoadLocked(key, version)) {
 		version = t.cfg.Clock.NowWrite()
 	}
 	s.underway[fetch].removeKey(hash, key)
@@ -216,8 +219,8 @@ func (t *Table) invalidateLocked(s *shard, hash uint64, key string, version uint
 	return version, first
 }
 
-// isEchoLocked reports whether a write is the removal that a load has sent itself: see DropOlder.
-// Members that pass it on do not know who has sent it.
+// isEchoLocked reports whether a write is the invalidation that a load has sent itself: see
+// DropOlder. It can come back, because members that forward it do not know its sender.
 func (s *shard) isEchoLocked(f *Flight, version uint64) bool {
 	return version == hlc.PreviousWrite(f.version) && version == s.minVersions.of(f.hash)
 }
@@ -239,7 +242,8 @@ func (t *Table) Set(hash uint64, key string, e lru.Entry) (version uint64, first
 // ended at any time. A second call does nothing.
 func (ws *Writes) End(w *Write) { Resume(ws.Leave(w)) }
 
-// Leave is End for a caller that first answers its write. It must then Resume the result.
+// Leave is End for a caller that replies to its writer before the next write runs. It must then
+// pass next to Resume.
 func (ws *Writes) Leave(w *Write) (next *Write) {
 	if !w.recorded {
 		return nil
@@ -249,38 +253,41 @@ func (ws *Writes) Leave(w *Write) (next *Write) {
 	w.recorded = false
 	delete(s.writes.asleep, w)
 	ws.table.Directory.endRevokingLocked(s, w)
-	if next = s.leaveLineLocked(w); next == nil || !s.wakeLocked(next) {
+	next = s.dequeueLocked(w)
+	if next == nil || !s.wakeLocked(next) {
 		return nil
 	}
 	return next
 }
 
 func (s *shard) recordLocked(w *Write) {
-	if s.writes.lines == nil {
-		s.writes.lines, s.writes.asleep = make(map[string][]*Write), make(map[*Write]time.Time)
+	if s.writes.queues == nil {
+		s.writes.queues, s.writes.asleep = make(map[string][]*Write), make(map[*Write]time.Time)
 	}
 	if !w.recorded && !w.OutOfTurn {
-		s.writes.lines[w.Key] = append(s.writes.lines[w.Key], w)
+		s.writes.queues[w.Key] = append(s.writes.queues[w.Key], w)
 	}
 	w.recorded = true
 }
 
-// leaveLineLocked returns the write that gets the turn, if w has had it.
-func (s *shard) leaveLineLocked(w *Write) (next *Write) {
-	line := s.writes.lines[w.Key]
-	switch i := slices.Index(line, w); {
+// dequeueLocked returns the write that gets the turn, if w had it.
+func (s *shard) dequeueLocked(w *Write) (next *Write) {
+	queue := s.writes.queues[w.Key]
+	switch i := slices.Index(queue, w); {
 	case i < 0:
-	case len(line) == 1:
-		delete(s.writes.lines, w.Key)
+	case len(queue) == 1:
+		delete(s.writes.queues, w.Key)
 	case i == 0:
-		next, line[0], s.writes.lines[w.Key] = line[1], nil, line[1:]
+		next = queue[1]
+		queue[0] = nil
+		s.writes.queues[w.Key] = queue[1:]
 	default:
-		s.writes.lines[w.Key] = slices.Delete(line, i, i+1)
+		s.writes.queues[w.Key] = slices.Delete(queue, i, i+1)
 	}
 	return next
 }
 
-// Sleep makes a Write wait for its borrowers, until Wake is called or a time is over. It returns
+// Sleep makes a Write wait for its borrowers, until Wake is called or most has passed. It returns
 // Waits, Expired, or Lent if Wake has come first.
 func (ws *Writes) Sleep(w *Write, most time.Duration) Progress {
 	s := ws.table.lockShard(w.Hash)
@@ -312,10 +319,11 @@ func (s *shard) sleepLocked(w *Write, what Wait, until time.Time) Progress {
 	if w.Resumer == nil && w.resumed == nil {
 		w.resumed = make(chan struct{}, 1)
 	}
-	if until.IsZero() || !w.Expires.IsZero() && w.Expires.Before(until) {
+	if until.IsZero() || (!w.Expires.IsZero() && w.Expires.Before(until)) {
 		until = w.Expires
 	}
-	w.WaitedFor, s.writes.asleep[w] = what, until
+	w.WaitedFor = what
+	s.writes.asleep[w] = until
 	s.setAlarmLocked(until)
 	return Waits
 }
@@ -327,11 +335,11 @@ func (s *shard) wakeLocked(w *Write) bool {
 	return was
 }
 
-// setAlarmLocked has the alarm ring no later than at a time, unless that is zero. Most writes are
-// resumed long before it rings. It is not stopped then, so it serves many of them.
+// setAlarmLocked makes the shard's timer fire no later than at, unless that is zero. Most writes
+// are resumed long before it fires. It is not stopped then, so that one timer serves many writes.
 func (s *shard) setAlarmLocked(at time.Time) {
 	all := &s.writes
-	if at.IsZero() || !all.alarmAt.IsZero() && !at.Before(all.alarmAt) {
+	if at.IsZero() || (!all.alarmAt.IsZero() && !at.Before(all.alarmAt)) {
 		return
 	}
 	all.alarmAt = at
@@ -342,13 +350,13 @@ func (s *shard) setAlarmLocked(at time.Time) {
 	}
 }
 
-// resumeDue resumes the writes whose time has come, and all that wait for a reason.
+// resumeDue resumes the writes whose time has come, and all whose WaitedFor is also.
 func (s *shard) resumeDue(also Wait) {
 	var due []*Write
 	s.mu.Lock()
 	s.writes.alarmAt = time.Time{}
 	for w, until := range s.writes.asleep {
-		if w.WaitedFor == also || !until.IsZero() && time.Until(until) <= 0 {
+		if w.WaitedFor == also || (!until.IsZero() && time.Until(until) <= 0) {
 			delete(s.writes.asleep, w)
 			due = append(due, w)
 		} else {

@@ -134,12 +134,12 @@ const staticPatience = 250 * time.Millisecond
 // Begin is tenure.Group.Begin, except for a Set or Remove on a static list.
 func (g Group) Begin(ctx context.Context, v *peers.View, hash uint64, op message.Op) (tenure.Running, error) {
 	if !v.Static || !op.IsPlain() {
-		return g.Log.Begin(ctx, v.Serial, hash)
+		return g.GroupTenure.Begin(ctx, v.Serial, hash)
 	}
-	since := slices.MaxFunc([]time.Time{v.Since, g.Log.Opened()}, time.Time.Compare)
+	since := slices.MaxFunc([]time.Time{v.Since, g.GroupTenure.Opened()}, time.Time.Compare)
 	ctx, cancel := context.WithDeadline(ctx, since.Add(staticPatience))
 	defer cancel()
-	r, err := g.Log.Begin(ctx, v.Serial, hash)
+	r, err := g.GroupTenure.Begin(ctx, v.Serial, hash)
 	if errors.Is(err, tenure.ErrUnconfirmed) {
 		return g.Tenure.Begin(), nil
 	}

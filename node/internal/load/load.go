@@ -1,20 +1,21 @@
-// Package load gets a key that a member should hold and does not: from peers that have held it, or
+// Package load gets a missing key for the member that should hold it: from its previous holders, or
 // else from the origin. Package keystate makes concurrent callers share a load, and stores its
 // outcome.
 //
-//	load.go     one key: where to look for it, when to ask the origin, and what may stand in
-//	peek.go     which peers to ask for what they hold, and whether that is worthwhile
+//	load.go     one key: where to look, when to ask the origin, and when to serve a stale value
+//	peek.go     which peers to ask for their cached value, and whether that is worthwhile
 //	many.go     loads of many keys that share calls of the origin
-//	refresh.go  loads of keys that the store has
+//	refresh.go  background loads of keys that the store has
 //	reload.go   loads of keys whose values a reader cannot decode
 //	own.go      loads whose values stay on this member, outside of the store
 //
 // # After a change of the ring
 //
-// A key is not absent, and is not loaded, while a former holder has yet to hand it over. Those have
-// said so when they confirmed the new owner: see tenure.Audience. From then on they send entries
-// only to that owner, or to a member that comes before it. So a search is complete if the owner has
-// asked them and the members that leave, has read its own store last, and still owns the key.
+// A key is neither reported as absent nor loaded while a former holder has yet to hand it off.
+// Former holders announce that when they confirm the new owner: see tenure.Audience. From then on
+// they send entries only to that owner, or to a member that precedes it on the ring. So a search is
+// complete if the owner has asked them and the leaving members, has then read its own store, and
+// still owns the key.
 //
 // # Batches
 //
@@ -36,15 +37,16 @@
 //
 // # Stale values
 //
-// Hand-overs, replicas, peeks and snapshots all carry an entry's expiry.Life. So a value can stand
-// in on whichever member holds it, and a write removes it like any other.
+// Handoffs, replicas, peeks and snapshots all carry an entry's expiry.Life. So any member that
+// holds a stale value can serve it, and a write removes it like any other.
 //
-//   - A load stores a stale value that a peek finds. It then revalidates it, or lets it stand in.
-//   - The owner decides that a value stands in, also for the Gets of other members. A request says
-//     for how long its caller has waited, so SoftTimeout does not start over at a new owner.
-//   - A Get looks for its stand-in only when it stops waiting. So a member keeps an entry that has
-//     moved away while it loads the key. A member that leaves waits for such Gets, for at most half
-//     of the time that it has.
+//   - A load stores a stale value that a peek finds. It then revalidates it, or serves it if the
+//     origin fails.
+//   - The owner decides when to serve a stale value, also for the Gets of other members. A request
+//     says for how long its caller has waited, so SoftTimeout does not start over at a new owner.
+//   - A Get looks for its stale value only when it stops waiting. So a member keeps an entry that
+//     has moved away while it loads the key. A leaving member waits for such Gets, for at most half
+//     of its remaining time.
 package load
 
 import (
@@ -68,7 +70,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
-// Others is what loads tell the other members: see package broadcast.
+// Others propagates the invalidations that loads cause: see package broadcast.
 type Others interface {
 	DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64)
 }
@@ -79,7 +81,7 @@ type Loader struct {
 	*visibility.Store
 	Origin   *origin.Origin // nil if the group has none
 	MaxLoads int
-	Made     time.Time // when the group was made
+	Made     time.Time // when the group was created
 
 	Takeover *tenure.Group // says when the previous owner of a key has stopped writing it
 	Snapshot *snapshot.Group
@@ -92,7 +94,8 @@ type Loader struct {
 	// Outdated returns the version up to which the caller with ctx cannot use a key's values, or 0.
 	Outdated func(ctx context.Context, keys ...string) uint64
 
-	// Unsure returns an error if a key that Find has not found with ctx may exist all the same.
+	// Unsure returns an error if a key may exist even though Find, called with ctx, has not found
+	// it.
 	Unsure func(ctx context.Context) error
 
 	// AskOwner gets a key from the member that has taken it over from this one. It returns false if
@@ -100,7 +103,7 @@ type Loader struct {
 	AskOwner func(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool)
 
 	maxKeys    atomic.Int64 // of one call of the origin; 0 if it loads one key at a time
-	budget     budget
+	peekBudget peekBudget
 	LostMember task.Moment // when a member last left the group's ring
 }
 
@@ -112,17 +115,17 @@ type Plan struct {
 	ForPeer bool          // the caller answers a fetch that a write does not detach: see keystate.Caller.Follow
 }
 
-// One joins or starts the load flight for a key, and waits for it or for a stand-in. since is when
-// the call began that needs the key.
+// One joins or starts the load flight for a key, and returns its result or a stale value. since is
+// when the Get began.
 func (l *Loader) One(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (keystate.Answer, error) {
 	if a, ok := l.WithoutLoad(ctx, since, hash, key); ok {
 		return a, nil
 	}
 	load := func(ctx context.Context) keystate.Outcome {
-		if out, ok := l.findUnlessPaused(ctx, hash, key, p); ok {
+		if out, ok := l.findUnlessBackingOff(ctx, hash, key, p); ok {
 			return out
 		}
-		if l.Origin == nil { // a hidden entry stays: a log may still show that it is current
+		if l.Origin == nil { // a hidden entry stays: a journal may still show that it is current
 			err := l.Unsure(ctx)
 			return keystate.Outcome{Answer: keystate.Answer{Absent: err == nil, From: keystate.FromOrigin}, Err: err}
 		}
@@ -136,22 +139,23 @@ func (l *Loader) One(ctx context.Context, since time.Time, hash uint64, key stri
 	}
 	c := l.caller(since)
 	if t := l.Expiry.Times(); l.SelfValidating && t.StaleFor == 0 && t.StaleIfError == 0 {
-		c.MayRun = !l.HasStandIn(key) // its Loader may have set stale times of its own
+		c.MayRun = !l.HasStaleValue(key) // its Loader may have set stale times of its own
 	}
 	return c.Do(ctx, hash, key, load)
 }
 
-// Missing is One for a key that is certainly missing, which needs no flight and no wait. It returns
-// false unless the group has no origin, this member owns the key, and Find would ask nobody.
+// Missing answers for a key that is certainly absent, without a flight or a wait. It returns false
+// unless the group has no origin, this member owns the key, and Find would ask no peer.
 func (l *Loader) Missing(hash uint64, key string) (keystate.Answer, bool) {
 	if l.HasOrigin {
 		return keystate.Answer{}, false
 	}
-	v, version := l.Members.View(), l.Clock.Now()
+	v := l.Members.View()
+	version := l.Clock.Now()
 	isSure := l.Takeover.IsSettled(v.Serial) && l.Near.ActsAsOwner(hash) && !l.Standing.MayMissWrites() &&
 		!l.Snapshot.IsRestoring() && !l.mayPeek(v, hash)
-	// The store is read after that, because a peer drops an entry once it has handed it over. The
-	// view is read last, because this member does so too.
+	// The store is read after these checks, because a peer drops an entry once it has handed it
+	// off. The view is read last, because this member drops entries too when the view changes.
 	if !isSure || l.Has(key) || l.Near.IsLent(key) || l.KeyState.IsSealed() || l.Members.View() != v {
 		return keystate.Answer{}, false
 	}
@@ -160,7 +164,9 @@ func (l *Loader) Missing(hash uint64, key string) (keystate.Answer, bool) {
 
 // Find looks for a key in the store and at holders. If the key is missing, its copies must not be
 // served any more either, so Find revokes them. waits is nil unless a write waits for the key.
-func (l *Loader) Find(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch) (keystate.Outcome, bool) {
+func (l *Loader) Find(
+	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
+) (keystate.Outcome, bool) {
 	l.awaitSnapshot(ctx, key, waits)
 	if v := l.Members.View(); v.Holds(hash, l.Replicas) {
 		l.Takeover.AwaitTakeover(ctx, v.Serial, hash)
@@ -188,16 +194,19 @@ func (l *Loader) awaitSnapshot(ctx context.Context, key string, waits *slow.Watc
 	l.Snapshot.Await(ctx, key)
 }
 
-// maxSearches is how often a key is looked for in vain because writes keep overtaking the replies.
+// maxSearches bounds the searches for a key whose writes keep overtaking the peers' replies.
 const maxSearches = 8
 
 // search is Find without the waits for other members. It starts over if members have turned out to
 // lack the group: others hold the key then. Without an origin, it also does if the key was written
 // meanwhile. What peers held before the write is rejected then, but the key is not absent.
-func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch) (keystate.Outcome, bool) {
+func (l *Loader) search(
+	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
+) (keystate.Outcome, bool) {
 	for searches := 0; searches < maxSearches; {
-		l.AwaitJournals(ctx, key, l.logPatience(hash))
-		v, minVersion := l.Members.View(), l.KeyState.MinVersion(hash, key)
+		l.AwaitJournals(ctx, key, l.journalPatience(hash))
+		v := l.Members.View()
+		minVersion := l.KeyState.MinVersion(hash, key)
 		if a, ok := l.Fresh(key); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
@@ -211,11 +220,11 @@ func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.K
 		if out, ok := l.peekEverywhere(ctx, hash, key, kind, holders, waits); ok {
 			return out, true
 		}
-		// A peer may have handed the key over to this node, and dropped it, before it was asked.
+		// A peer may have handed the key off to this node, and dropped it, before it was asked.
 		if a, ok := l.Fresh(key); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
-		// A member that was told of a write cannot tell whether that was a Set or a Remove.
+		// A write that arrived as an invalidation may have been a Set, so the key may exist.
 		if l.HasOrigin || l.KeyState.MinVersion(hash, key) == minVersion {
 			break
 		}
@@ -224,10 +233,10 @@ func (l *Loader) search(ctx context.Context, hash uint64, key string, kind lru.K
 	return keystate.Outcome{}, false
 }
 
-// logPatience returns how long a load waits for the logs of other members. With an origin, it keeps
-// time for the Loader. A load in place of the owner has none to spare: its caller has waited for
-// the owner already.
-func (l *Loader) logPatience(hash uint64) time.Duration {
+// journalPatience returns how long a load waits for the journals of other members. With an origin,
+// it leaves time for the Loader. A load in place of the owner has none to spare: its caller has
+// waited for the owner already.
+func (l *Loader) journalPatience(hash uint64) time.Duration {
 	switch {
 	case !l.HasOrigin:
 		return expiry.MaxLife
@@ -248,7 +257,7 @@ func (l *Loader) askOrigin(ctx context.Context, hash uint64, key string) (keysta
 }
 
 // outcome decides what the store keeps of an answer. An entry of the kind lru.Hot was loaded in
-// place of its owner, so it lives briefly.
+// place of its owner, so it gets a short TTL.
 func (l *Loader) outcome(a keystate.Answer, err error, kind lru.Kind) keystate.Outcome {
 	if err != nil {
 		return keystate.Outcome{Answer: a, Err: err}
@@ -260,12 +269,12 @@ func (l *Loader) outcome(a keystate.Answer, err error, kind lru.Kind) keystate.O
 	return out
 }
 
-// leavesNothing reports whether the origin has answered, and the store gets no value to serve.
+// leavesNothing reports whether the origin has answered, but with nothing that the store can serve.
 func (l *Loader) leavesNothing(key string, out *keystate.Outcome) bool {
 	if out.Err != nil {
-		return errors.Is(out.Err, origin.ErrTooLarge) || l.refusesStandIn(key, expiry.Mark(out.Mark))
+		return errors.Is(out.Err, origin.ErrTooLarge) || l.forbidsStaleValue(key, expiry.Mark(out.Mark))
 	}
-	return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || out.Keep != nil && !l.Fits(key, *out.Keep))
+	return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || (out.Keep != nil && !l.Fits(key, *out.Keep)))
 }
 
 // dropOutdated makes all members drop a key's older value, if the outcome of its load leaves none
@@ -286,9 +295,9 @@ func (l *Loader) dropOutdated(ctx context.Context, i int, k keystate.Key, out *k
 	l.Others.DropOutdated(ctx, k.Hash, k.Name, keystate.RunOf(ctx).Version(i), held)
 }
 
-// StandIn implements keystate.StandIns. A fresh value that was written or handed over during the
-// wait is returned too.
-func (l *Loader) StandIn(key string, failed uint64) (keystate.Answer, bool) {
+// StaleValue implements keystate.StaleValues. A fresh value that was written or handed off during
+// the wait is returned too.
+func (l *Loader) StaleValue(key string, failed uint64) (keystate.Answer, bool) {
 	read := time.Now()
 	a, ok := l.Lookup(key)
 	if !ok || a.Absent || a.From == keystate.FromStale {
@@ -298,25 +307,25 @@ func (l *Loader) StandIn(key string, failed uint64) (keystate.Answer, bool) {
 	return a, ok
 }
 
-// HasStandIn reports whether a value may stand in for a key's load.
-func (l *Loader) HasStandIn(key string) bool {
+// HasStaleValue reports whether the store has a value that may be served if a key's load fails.
+func (l *Loader) HasStaleValue(key string) bool {
 	_, ok := l.InsteadOfError(key, 0)
 	return ok
 }
 
-// refusesStandIn reports whether the store has an expired value, and a failed load has forbidden
-// all use of it. The origin has then answered, so the value must not return at the next failure.
-// A load that forbids only stale-if-error does not end stale-while-revalidate.
-func (l *Loader) refusesStandIn(key string, failed expiry.Mark) bool {
+// forbidsStaleValue reports whether the store has an expired value, and a failed load has forbidden
+// all use of it. The origin has then answered, so the value must not be served after the next
+// failure either. A load that forbids only stale-if-error does not end stale-while-revalidate.
+func (l *Loader) forbidsStaleValue(key string, failed expiry.Mark) bool {
 	held, isServed := l.Lookup(key)
 	if held.From == keystate.FromStale && failed&^expiry.ForPrevious == expiry.NeverStale {
 		isServed = false
 	}
 	_, isAllowed := l.InsteadOfError(key, failed)
-	return !isServed && !isAllowed && l.HasStandIn(key)
+	return !isServed && !isAllowed && l.HasStaleValue(key)
 }
 
-// caller returns how a call that began at a time waits for loads. It waits for at most three
+// caller returns the keystate.Caller for a call that began at since. It waits for at most three
 // quarters of LoadTimeout, like a peer that has the same LoadTimeout: see keystate.Caller.Due.
 func (l *Loader) caller(since time.Time) keystate.Caller {
 	if l.Origin == nil {
@@ -324,35 +333,37 @@ func (l *Loader) caller(since time.Time) keystate.Caller {
 	}
 	t := l.Expiry.Times()
 	patience := min(cmp.Or(t.SoftTimeout, t.LoadTimeout/2), t.LoadTimeout/4*3)
-	return keystate.Caller{Loads: &l.KeyState.Loads, StandIns: l, Since: since, Patience: patience}
+	return keystate.Caller{Loads: &l.KeyState.Loads, StaleValues: l, Since: since, Patience: patience}
 }
 
-// WithoutLoad returns the stand-in for a call that began at a time, if that call is to begin no
-// load of the key. That is so in the pause after a failure, and if the call has no time left.
+// WithoutLoad returns a stale value if a call that began at since should not start a load. That is
+// the case during the backoff after a failure, and if the call has no time left.
 //
-// A load that its caller will hardly wait for needs a spare slot, like a refresh. Otherwise a large
-// GetMany, or the retries of many keys, would push other loads out of the queue.
+// A load that its caller will not wait for, or only briefly, needs a spare slot, like a refresh.
+// Otherwise a large GetMany, or the retries of many keys, would push other loads out of the queue.
 func (l *Loader) WithoutLoad(ctx context.Context, since time.Time, hash uint64, key string) (keystate.Answer, bool) {
-	if l.Origin == nil || !l.HasStandIn(key) {
+	if l.Origin == nil || !l.HasStaleValue(key) {
 		return keystate.Answer{}, false
 	}
-	c, failure := l.caller(since), l.KeyState.Loads.Failure(hash, key)
+	c := l.caller(since)
+	failure := l.KeyState.Loads.Failure(hash, key)
 	isLate := !time.Now().Before(c.Due(ctx))
-	if failure.Pauses() || isLate && ctx.Err() != nil || (isLate || failure != nil) && !l.Origin.HasSpareSlot() {
-		return l.StandIn(key, failure.Mark())
+	needsSpareSlot := isLate || failure != nil
+	if failure.IsBackingOff() || (isLate && ctx.Err() != nil) || (needsSpareSlot && !l.Origin.HasSpareSlot()) {
+		return l.StaleValue(key, failure.Mark())
 	}
 	return keystate.Answer{}, false
 }
 
-// findUnlessPaused is the first step of a load. The last load may have failed since its caller has
-// asked WithoutLoad.
-func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, p Plan) (keystate.Outcome, bool) {
-	if failure := l.KeyState.Loads.Failure(hash, key); failure.Pauses() {
-		if a, ok := l.StandIn(key, failure.Mark()); ok {
+// findUnlessBackingOff is the first step of a load. It checks the backoff again, because the
+// previous load may have failed since the call of WithoutLoad.
+func (l *Loader) findUnlessBackingOff(ctx context.Context, hash uint64, key string, p Plan) (keystate.Outcome, bool) {
+	if failure := l.KeyState.Loads.Failure(hash, key); failure.IsBackingOff() {
+		if a, ok := l.StaleValue(key, failure.Mark()); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
 	}
-	if l.Origin != nil { // else Find may take all of the time, and Unsure must see that
+	if l.Origin != nil { // otherwise Find may use up ctx, and Unsure must see that
 		var cancel context.CancelFunc
 		ctx, cancel = keystate.RunOf(ctx).Limit(ctx)
 		defer cancel()
@@ -364,8 +375,8 @@ func (l *Loader) findUnlessPaused(ctx context.Context, hash uint64, key string, 
 	return l.findAtNewOwner(ctx, hash, key, p.Kind)
 }
 
-// findAtNewOwner ends a search during which another member may have joined, and got the entry. With
-// an origin, it only peeks there: the load needs the rest of the time.
+// findAtNewOwner is the last step of a search, during which a joining member may have taken over
+// the key and its entry. With an origin, it only peeks there: the load needs the rest of the time.
 func (l *Loader) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (keystate.Outcome, bool) {
 	owner := l.Members.View().Owner(hash)
 	switch {

@@ -127,7 +127,7 @@ func (g *group) want(t *testing.T, key, want string) {
 	}
 }
 
-func TestOnlyTheKeysThatNoPeerHoldsShareACallOfTheOrigin(t *testing.T) {
+func TestBatchHasOnlyTheKeysThatNoPeerHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		self, peer := peerstest.Listen(t, g.host, 'a'), peerstest.Listen(t, g.host, 'b')
@@ -149,7 +149,7 @@ func TestOnlyTheKeysThatNoPeerHoldsShareACallOfTheOrigin(t *testing.T) {
 	})
 }
 
-func TestAValueThatIsLoadedInPlaceOfItsOwnerLivesBriefly(t *testing.T) {
+func TestLoadInPlaceOfTheOwnerGetsAShortTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		_, err := g.One(t.Context(), time.Now(), g.Space.Hash("a"), "a", load.Plan{Kind: lru.Hot})
@@ -166,7 +166,7 @@ func (slowOthers) DropOutdated(context.Context, uint64, string, uint64, uint64) 
 	time.Sleep(time.Second)
 }
 
-func TestANestedGetWaitsForABatchWhoseLoaderHasReturned(t *testing.T) {
+func TestBatchWhoseLoaderHasReturnedIsAwaitedByANestedGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.Others, g.nestsInVain = slowOthers{}, true
@@ -179,7 +179,7 @@ func TestANestedGetWaitsForABatchWhoseLoaderHasReturned(t *testing.T) {
 	})
 }
 
-func TestAnExpiredValueReplacesTheErrorOfItsLoad(t *testing.T) {
+func TestStaleValueReplacesTheErrorOfItsLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.want(t, "a", "a1")
@@ -190,7 +190,7 @@ func TestAnExpiredValueReplacesTheErrorOfItsLoad(t *testing.T) {
 	})
 }
 
-func TestWithoutAnOriginAKeyIsAbsentOnlyIfThatIsSure(t *testing.T) {
+func TestLoadWithoutAnOriginReportsAbsenceOnlyIfThatIsSure(t *testing.T) {
 	for _, unsure := range []error{nil, io.EOF} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newGroup(t)

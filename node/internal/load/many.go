@@ -13,14 +13,17 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// finishing wraps the finish of a Run, so that dropOutdated is called for each key. The keys that
-// need it wait for other members. So they are finished together, by flush.
-func (l *Loader) finishing(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) (add func(int, keystate.Outcome), flush func()) {
+// finishing wraps the finish of a Run, so that dropOutdated is called for each key. That waits for
+// other members, so flush finishes the keys that need it concurrently.
+func (l *Loader) finishing(
+	ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome),
+) (add func(int, keystate.Outcome), flush func()) {
 	var indices []int
 	var outcomes []keystate.Outcome
 	add = func(i int, out keystate.Outcome) {
 		if l.leavesNothing(keys[i].Name, &out) {
-			indices, outcomes = append(indices, i), append(outcomes, out)
+			indices = append(indices, i)
+			outcomes = append(outcomes, out)
 		} else {
 			finish(i, out)
 		}
@@ -34,8 +37,9 @@ func (l *Loader) finishing(ctx context.Context, keys []keystate.Key, finish func
 	}
 }
 
-// Each calls load with some indices of the keys of a GetMany, not too many at a time. A key that is
-// being loaded adds nothing to the origin's queue, so it needs no turn.
+// Each calls load with each of the indices into the keys of a GetMany, with bounded concurrency. A
+// key that is already being loaded adds nothing to the origin's queue, so it does not wait for a
+// turn.
 func (l *Loader) Each(ctx context.Context, keys []string, indices []int, load func(i int)) {
 	var awaitTurn func() func()
 	if l.Origin != nil && len(indices) > 1 && l.takesTurns(ctx) {
@@ -49,8 +53,9 @@ func (l *Loader) Each(ctx context.Context, keys []string, indices []int, load fu
 	})
 }
 
-// takesTurns reports whether a GetMany is nested, or has more time than a load. Other callers may
-// leave soon. Their loads queue at once, so that the origin's queue shows overload early.
+// takesTurns reports whether a GetMany is nested, or has more time than a load. Any other caller
+// may give up soon, so its loads are queued at once, so that the origin's queue shows overload
+// early.
 func (l *Loader) takesTurns(ctx context.Context) bool {
 	end, limited := ctx.Deadline()
 	return !limited || keystate.RunOf(ctx) != nil || time.Until(end) > l.Expiry.Times().LoadTimeout
@@ -71,7 +76,8 @@ func (l *Loader) KeysAtOnce() int {
 func (l *Loader) Many(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []keystate.Result {
 	results := l.Together(ctx, since, names, plan)
 	l.Each(ctx, names, mustBeAlone(results), func(i int) {
-		r, key := &results[i], names[i]
+		r := &results[i]
+		key := names[i]
 		hash := l.Space.Hash(key)
 		r.Answer, r.Err = l.One(ctx, since, hash, key, plan(hash))
 	})
@@ -90,7 +96,10 @@ func mustBeAlone(results []keystate.Result) (indices []int) {
 
 // Together is the first step of Many. A key that must be loaded by itself fails with
 // keystate.ErrAlone.
-func (l *Loader) Together(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) (results []keystate.Result) {
+func (l *Loader) Together(
+	ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan,
+) []keystate.Result {
+	var results []keystate.Result
 	for some := range slices.Chunk(l.keysOf(names), l.KeysAtOnce()) {
 		results = append(results, l.together(ctx, since, some, plan)...)
 	}
@@ -98,7 +107,9 @@ func (l *Loader) Together(ctx context.Context, since time.Time, names []string, 
 }
 
 // together is Together for up to KeysAtOnce keys. It overwrites keys.
-func (l *Loader) together(ctx context.Context, since time.Time, keys []keystate.Key, plan func(hash uint64) Plan) []keystate.Result {
+func (l *Loader) together(
+	ctx context.Context, since time.Time, keys []keystate.Key, plan func(hash uint64) Plan,
+) []keystate.Result {
 	var results []keystate.Result // nil as long as all keys need a load
 	var needed []bool
 	rest := keys[:0]
@@ -109,9 +120,11 @@ func (l *Loader) together(ctx context.Context, since time.Time, keys []keystate.
 			continue
 		}
 		if results == nil {
-			results, needed = make([]keystate.Result, len(keys)), slices.Repeat([]bool{true}, len(keys))
+			results = make([]keystate.Result, len(keys))
+			needed = slices.Repeat([]bool{true}, len(keys))
 		}
-		results[i].Answer, needed[i] = a, false
+		results[i].Answer = a
+		needed[i] = false
 	}
 	loaded := l.caller(since).DoMany(ctx, rest, l.MaxKeys(), l.findOrLoad(plan))
 	if results == nil {
@@ -139,8 +152,9 @@ func (l *Loader) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
 		kinds, found := make([]lru.Kind, len(keys)), make([]bool, len(keys))
 		task.Each(len(keys), func(i int) {
 			p := plan(keys[i].Hash)
-			out, ok := l.findUnlessPaused(ctx, keys[i].Hash, keys[i].Name, p)
-			kinds[i], found[i] = p.Kind, ok
+			out, ok := l.findUnlessBackingOff(ctx, keys[i].Hash, keys[i].Name, p)
+			kinds[i] = p.Kind
+			found[i] = ok
 			if ok {
 				finish(i, out)
 			}
@@ -154,12 +168,15 @@ func (l *Loader) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
 }
 
 // askOriginForRest gets the keys that are not done with one call, and calls each for them.
-func (l *Loader) askOriginForRest(ctx context.Context, keys []keystate.Key, done []bool, each func(i int, a keystate.Answer, err error)) {
+func (l *Loader) askOriginForRest(
+	ctx context.Context, keys []keystate.Key, done []bool, each func(i int, a keystate.Answer, err error),
+) {
 	var rest []int
 	var names []string
 	for i, k := range keys {
 		if !done[i] {
-			rest, names = append(rest, i), append(names, k.Name)
+			rest = append(rest, i)
+			names = append(names, k.Name)
 		}
 	}
 	if len(rest) > 0 {

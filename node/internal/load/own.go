@@ -8,9 +8,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 )
 
-// Own runs the loads that a member makes for itself, bypassing the owners. They share the slots,
-// the timeouts and the statistics of the group's other loads. But no peer can join them, and the
-// store gets nothing of them. The methods may be called concurrently.
+// Own runs the loads that a member does for itself, bypassing the owners. They share the slots, the
+// timeouts and the statistics of the group's other loads. But no peer can join them, and their
+// results do not go to the store. The methods may be called concurrently.
 type Own struct {
 	Loader  *Loader
 	Flights keystate.Table
@@ -28,9 +28,9 @@ type OwnSource interface {
 
 // OwnCall is a call that needs such values.
 type OwnCall struct {
-	Since    time.Time         // when it began
-	Seen     keystate.Instant  // it knows the values of the loads that have ended until then
-	StandIns keystate.StandIns // may be nil
+	Since       time.Time            // when it began
+	Seen        keystate.Instant     // it has seen the results of the loads that ended before this
+	StaleValues keystate.StaleValues // may be nil
 }
 
 // Get joins or starts the loads of keys, and returns a result for each.
@@ -38,8 +38,8 @@ func (o *Own) Get(ctx context.Context, call OwnCall, keys []string) []keystate.R
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	c := o.Loader.caller(call.Since)
 	c.Loads = &o.Flights.Loads
-	c.StandIns = call.StandIns
-	c.MayRun = call.StandIns == nil
+	c.StaleValues = call.StaleValues
+	c.MayRun = call.StaleValues == nil
 	run := o.findOrLoad(call.Seen)
 	if len(keys) > 1 {
 		return o.Loader.runAll(ctx, c, o.Loader.keysOf(keys), run)

@@ -21,15 +21,16 @@ import (
 // RingChanged must be called after each change of the group's ring. lost says that a member is no
 // longer on it.
 func (l *Loader) RingChanged(lost bool) {
-	l.budget.misses.Store(0)
+	l.peekBudget.misses.Store(0)
 	if lost {
 		l.LostMember.Note()
 	}
 }
 
 // HoldersElsewhere returns the peers that may hold the keys with hash, for a peer that asks this
-// node for one. If another node owns them, the rings differ, and that node is asked. This node
-// never forwards a request, so it only peeks there. Otherwise they are the previous owners.
+// node for one. If another member owns them, the rings differ, and the result is that member. It is
+// only peeked at, because requests are never forwarded. Otherwise the result is the previous
+// owners.
 func (l *Loader) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
 	if owner := v.Owner(hash); !owner.IsSelf() {
 		return []*peers.Peer{owner}
@@ -39,31 +40,32 @@ func (l *Loader) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
 
 // PreviousOwners returns the peers that may hold the keys with hash from before the last changes of
 // the ring. It returns none if their entries should have arrived here by now. It also returns none
-// after many peeks in vain, if a peek would only save a load.
+// after many unsuccessful peeks, if a peek would only save a load.
 func (l *Loader) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
-	if !l.isWarming(v) || l.onlySavesLoads() && !l.budget.worthwhile() {
+	if !l.isWarming(v) || (l.onlySavesLoads() && !l.peekBudget.worthwhile()) {
 		return nil
 	}
 	return l.worthAsking(v, hash, v.PreviousOwners(hash))
 }
 
 // onlySavesLoads reports whether a Get can do without what peers hold. It cannot if the origin may
-// be down. A group with stale times must also get through the first load that fails.
+// be down, or if the group serves stale values: it needs one as soon as the first load fails.
 func (l *Loader) onlySavesLoads() bool {
 	t := l.Expiry.Times()
 	return l.HasOrigin && t.StaleFor == 0 && t.StaleIfError == 0 && l.Origin.Answers()
 }
 
-// worthAsking removes those from some members that cannot have an entry of the keys with hash. So
-// a member that is stopped delays no miss of a key that it does not hold.
+// worthAsking filters out the members that cannot have an entry for the keys with hash. So a paused
+// member does not delay the misses of keys that it does not hold.
 //
-// An owner knows who may have one, because it tells them of its writes. But a member that leaves
-// may give its entries to any other one, which says so only later.
+// An owner knows who may have one, because it propagates its writes to them. But a leaving member
+// may hand off its entries to any member, which announces that only later.
 func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
 	if len(v.Leaving())+len(v.Unreached) > 0 || l.LostMember.IsWithin(peers.WarmFor) || !l.Near.ActsAsOwner(hash) {
 		return members
 	}
-	holders, audience := v.Holders(hash, l.Replicas), l.Tenure.Audience()
+	holders := v.Holders(hash, l.Replicas)
+	audience := l.Tenure.Audience()
 	return slices.DeleteFunc(members, func(p *peers.Peer) bool {
 		if slices.Contains(holders, p) {
 			return false
@@ -74,11 +76,12 @@ func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) 
 
 // isWarming reports whether entries of the group may still be on their way to this node. That is so
 // for some time after the ring has changed, the group was made, or this node has missed writes. It
-// lasts longer if members with as much room as this one may have much to hand over.
+// is extended by the time that the handoff of a full store of this size may take.
 //
 // Without an origin, it also lasts while this node hides values, because its replicas have them.
 func (l *Loader) isWarming(v *peers.View) bool {
-	until, learned := v.WarmUntil(), l.MissedWrite.Time()
+	until := v.WarmUntil()
+	learned := l.MissedWrite.Time()
 	if until.IsZero() && learned.IsZero() {
 		return false
 	}
@@ -93,9 +96,9 @@ func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (message.I
 	out, ok := l.Find(ctx, hash, key, lru.Owned, nil, l.Slow)
 	a := out.Answer
 	ok = ok && a.From != keystate.FromStale
-	// The key may still be on its way from the previous owner. In a cluster that lends nothing,
-	// this node may have what is left after it had handed the key over itself. That expires soon,
-	// and the update must not shorten the life of the key to that.
+	// The key may still be on its way from the previous owner. In a cluster without leases, this
+	// member may still have the short-lived entry from its own earlier handoff of the key. The
+	// update must not inherit that short TTL.
 	v := l.Members.View()
 	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= l.LingersFor()
 	if l.isWarming(v) && (!ok || mayBeLeftOver) {
@@ -131,7 +134,7 @@ func itemOf(a *keystate.Answer) message.Item {
 	return message.Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, Version: a.Version, Touched: a.Touched}
 }
 
-// replaces reports whether an answer is newer than another one, or the same with a longer life.
+// replaces reports whether an answer is newer than another one, or the same with a longer TTL.
 func replaces(a, other *keystate.Answer) bool {
 	if a.Version != other.Version {
 		return a.Version > other.Version
@@ -165,14 +168,17 @@ func (l *Loader) outcomeOf(held *found, kind lru.Kind) keystate.Outcome {
 // peekAt asks peers, one after the other, for a fresh value of a key. If the key is to be owned
 // here, it stores the stale values that it finds. So the load that follows may revalidate them, or
 // answer with them if it fails.
-func (l *Loader) peekAt(ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer) (keystate.Outcome, bool) {
+func (l *Loader) peekAt(
+	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer,
+) (keystate.Outcome, bool) {
 	if len(holders) == 0 {
 		return keystate.Outcome{}, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, l.peekTimeout())
 	defer cancel()
-	minVersion, some := l.KeyState.MinVersion(hash, key), false
-	defer func() { l.budget.note(some) }()
+	minVersion := l.KeyState.MinVersion(hash, key)
+	some := false
+	defer func() { l.peekBudget.note(some) }()
 	for _, p := range holders {
 		held, ok := l.peek(ctx, hash, key, p)
 		some = some || ok
@@ -188,7 +194,7 @@ func (l *Loader) peekAt(ctx context.Context, hash uint64, key string, kind lru.K
 }
 
 // keepStale stores a stale value that a peer holds, if the key is to be owned here. minVersion is
-// the key's from before the peer was asked.
+// the key's minimum version from before the peek.
 func (l *Loader) keepStale(hash uint64, key string, kind lru.Kind, minVersion uint64, held *found) {
 	e := lru.Entry{Value: held.Data, Version: held.Version}
 	if kind == lru.Owned && l.Expiry.Apply(held.life, &e) {
@@ -202,8 +208,8 @@ func (l *Loader) peekFresh(ctx context.Context, hash uint64, key string, p *peer
 	return held.Answer, ok && !held.life.IsStale()
 }
 
-// peek asks one peer for what it holds of a key. It returns false if that is nothing, or older than
-// a write.
+// peek asks one peer for what it holds of a key. It returns false if the peer has no value, or one
+// that is older than a known write.
 func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, bool) {
 	if !l.mayTakeFrom(ctx, p) {
 		return found{}, false
@@ -241,19 +247,21 @@ func (l *Loader) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
 // mayPeek reports whether a search for the keys with hash may ask a peer, in a group without an
 // origin.
 func (l *Loader) mayPeek(v *peers.View, hash uint64) bool {
-	return len(v.RecentlyFailed()) > 0 || len(l.formerHolders(v, hash)) > 0 ||
-		l.isWarming(v) && len(l.worthAsking(v, hash, append(nearby(v, hash), v.PreviousOwners(hash)...))) > 0
+	if len(v.RecentlyFailed()) > 0 || len(l.formerHolders(v, hash)) > 0 {
+		return true
+	}
+	return l.isWarming(v) && len(l.worthAsking(v, hash, append(nearby(v, hash), v.PreviousOwners(hash)...))) > 0
 }
 
-// formerHolders returns the peers that may have yet to hand over the keys with hash. Members of
-// releases that lend nothing do not say so, and PreviousOwners has to guess.
+// formerHolders returns the peers that may have yet to hand off the keys with hash. Members of
+// releases without leases do not announce that, and PreviousOwners has to guess.
 func (l *Loader) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
 	names := l.Tenure.Audience().FormerHolders(hash, v.MostReplicas(l.Replicas))
 	for _, p := range v.Leaving() {
 		names = append(slices.Clip(names), p.Name)
 	}
-	// Another owner is asked apart from these. If this member orders a write, that one waits for
-	// it.
+	// If another member owns the keys, it is asked separately: it may be waiting for a write that
+	// this member is ordering.
 	return peers.Without(v.FindAll(names), []*peers.Peer{v.Owner(hash)})
 }
 
@@ -262,12 +270,13 @@ func nearby(v *peers.View, hash uint64) []*peers.Peer {
 	return peers.WithoutSelf(append(v.First(hash, peers.MaxPreviousOwners+1), v.Leaving()...))
 }
 
-// peekEverywhere asks all peers that may hold a key, after those that were the likeliest. It goes
-// on with those that say only meanwhile that they have entries.
+// peekEverywhere asks all peers that may hold a key, after those that were the likeliest. It
+// repeats that with peers that announce entries meanwhile.
 func (l *Loader) peekEverywhere(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, likeliest []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
-	minVersion, asked := l.KeyState.MinVersion(hash, key), slices.Clip(likeliest)
+	minVersion := l.KeyState.MinVersion(hash, key)
+	asked := slices.Clip(likeliest)
 	var present, failed []*peers.Peer
 	if !l.HasOrigin {
 		present, failed = l.lastResorts(hash)
@@ -275,7 +284,8 @@ func (l *Loader) peekEverywhere(
 	}
 	for {
 		more := peers.Without(l.formerHolders(l.Members.View(), hash), asked)
-		present, asked = append(present, more...), append(asked, more...)
+		present = append(present, more...)
+		asked = append(asked, more...)
 		if len(present)+len(failed) == 0 {
 			return keystate.Outcome{}, false
 		}
@@ -294,7 +304,8 @@ func (l *Loader) peekEverywhere(
 }
 
 // lastResorts returns the peers that may hold a key of a group without an origin, whatever they
-// have said. Members that failed lately are among them: if only gossip fails, one may be the owner.
+// have announced. Recently failed members are among them: if only gossip has failed, one may still
+// be the owner.
 func (l *Loader) lastResorts(hash uint64) (present, failed []*peers.Peer) {
 	v := l.Members.View()
 	if !l.isWarming(v) && len(v.RecentlyFailed()) == 0 {
@@ -343,8 +354,8 @@ const (
 	lonePeekTimeout = 3 * time.Second
 )
 
-// peekTimeout returns how long peers may take to say what they hold. Without an origin, a key would
-// be taken for absent if a busy peer that holds it is not waited for.
+// peekTimeout returns the timeout of a peek. It is longer without an origin, because a key would be
+// reported as absent if the peek at a busy holder timed out.
 func (l *Loader) peekTimeout() time.Duration {
 	if !l.HasOrigin {
 		return lonePeekTimeout
@@ -353,23 +364,23 @@ func (l *Loader) peekTimeout() time.Duration {
 }
 
 const (
-	// After maxPeekMisses loads in a row that peeked in vain, only one load in peekEvery still
-	// peeks.
+	// After maxPeekMisses loads in a row whose peeks found nothing, only one load in peekEvery
+	// still peeks.
 	maxPeekMisses = 64
 	peekEvery     = 16
 )
 
-// budget decides whether a load should peek. That is not worth it if most keys that are asked
-// for were never held by anyone.
-type budget struct{ misses atomic.Int64 }
+// peekBudget decides whether a load should peek. Peeks are wasted if most requested keys were never
+// cached anywhere.
+type peekBudget struct{ misses atomic.Int64 }
 
 // worthwhile reports whether the next load should peek.
-func (p *budget) worthwhile() bool {
+func (p *peekBudget) worthwhile() bool {
 	return p.misses.Load() < maxPeekMisses || rand.N(peekEvery) == 0
 }
 
 // note counts a load that has peeked.
-func (p *budget) note(found bool) {
+func (p *peekBudget) note(found bool) {
 	switch {
 	case !found:
 		p.misses.Add(1)

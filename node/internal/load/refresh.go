@@ -9,18 +9,18 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
-// NeedsRefresh reports whether a key should be loaded in the background, whose answer from the
-// store is due. A value that is not stale yet should only if the key is asked for so often that
-// many callers would otherwise wait when the value expires. No key should if the origin is busy, or
-// if there is none, or in the pause after a failed load. rate returns the queries per second for
-// the key.
+// NeedsRefresh reports whether a key whose cached answer is due should be loaded in the background.
+// A value that is not stale yet is refreshed only if the key is so hot that many callers would
+// otherwise wait when it expires. Nothing is refreshed if the origin is busy or missing, or during
+// the backoff after a failed load. rate returns the key's requests per second.
 func (l *Loader) NeedsRefresh(hash uint64, key string, a *keystate.Answer, rate func() float64) bool {
 	return l.Origin != nil && (a.From == keystate.FromStale || rate() >= l.Expiry.AheadFrom(a, meter.HotQPS)) &&
-		!l.KeyState.Loads.Has(hash, key) && !l.KeyState.Loads.Failure(hash, key).Pauses() && l.Origin.HasSpareSlot()
+		!l.KeyState.Loads.Has(hash, key) && !l.KeyState.Loads.Failure(hash, key).IsBackingOff() && l.Origin.HasSpareSlot()
 }
 
 // Refresh starts to load keys in the background, with the values of the context of a Get. They
-// share calls of the origin. The keys of different Gets do not, because the values may matter.
+// share calls of the origin. The keys of different Gets do not, because the Loader may depend on
+// the context's values.
 func (l *Loader) Refresh(values context.Context, keys ...string) {
 	l.KeyState.Loads.Start(values, l.keysOf(keys), max(l.MaxKeys(), 1), l.refresh)
 }
@@ -29,7 +29,7 @@ func (l *Loader) Refresh(values context.Context, keys ...string) {
 func (l *Loader) refresh(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 	done := make([]bool, len(keys))
 	for i, k := range keys {
-		if a, ok := l.Lookup(k.Name); ok && (!a.MayNeedRefresh() || l.KeyState.Loads.Failure(k.Hash, k.Name).Pauses()) {
+		if a, ok := l.Lookup(k.Name); ok && (!a.MayNeedRefresh() || l.KeyState.Loads.Failure(k.Hash, k.Name).IsBackingOff()) {
 			done[i] = true
 			finish(i, keystate.Outcome{Answer: a})
 		}

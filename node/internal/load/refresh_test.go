@@ -21,7 +21,7 @@ func (g *group) refresh(rate float64) string {
 	return string(a.Data)
 }
 
-func TestAValueIsRefreshedAheadOnlyIfItIsHot(t *testing.T) {
+func TestRefreshAheadIsOnlyForHotValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.want(t, "a", "a1")
@@ -32,7 +32,7 @@ func TestAValueIsRefreshedAheadOnlyIfItIsHot(t *testing.T) {
 	})
 }
 
-func TestAFailedRefreshIsRepeatedOnceASecond(t *testing.T) {
+func TestRefreshThatFailsIsRepeatedOnceASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.want(t, "a", "a1")
@@ -47,7 +47,7 @@ func TestAFailedRefreshIsRepeatedOnceASecond(t *testing.T) {
 	})
 }
 
-func TestAKeyIsReloadedOnceForAllCallersAndKeptOnlyOnRequest(t *testing.T) {
+func TestReloadRunsOnceForAllCallersAndIsKeptOnlyOnRequest(t *testing.T) {
 	for keep, stored := range map[bool]string{true: "a2", false: "a1"} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newGroup(t)

@@ -12,10 +12,10 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// ErrReloaded says that a key was loaded again a moment ago, and that this has failed.
+// ErrReloaded means that a recent reload of the key has failed.
 var ErrReloaded = errors.New("loaded again a moment ago")
 
-// Unusable is a key whose value of a version could not be decoded.
+// Unusable is a key, and the version of its value that could not be decoded.
 type Unusable struct {
 	Key     string
 	Version uint64
@@ -23,8 +23,8 @@ type Unusable struct {
 	Foreign bool // another member owns the key, and this one loads it for itself
 }
 
-// flightKey returns the key of the flight that loads u again. A member may not hear of the writes
-// of a foreign key. So callers share such a load only if the owner gave them the same version.
+// flightKey returns the key of the flight that reloads u. A member may not hear of the writes of a
+// foreign key. So callers share such a load only if the owner gave them the same version.
 func (l *Loader) flightKey(u Unusable) keystate.Key {
 	k := keystate.Key{Hash: l.Space.Hash(u.Key), Name: u.Key}
 	if u.Foreign {
@@ -33,7 +33,7 @@ func (l *Loader) flightKey(u Unusable) keystate.Key {
 	return k
 }
 
-// Reloaded returns the result of loading a key again a moment ago, or nil.
+// Reloaded returns the result of a recent reload of a key, or nil.
 func (l *Loader) Reloaded(u Unusable) *keystate.Result {
 	k := l.flightKey(u)
 	switch last := l.KeyState.Loads.Reloaded(k.Hash, k.Name); {
@@ -45,12 +45,13 @@ func (l *Loader) Reloaded(u Unusable) *keystate.Result {
 	return nil
 }
 
-// Reload loads keys again, together if the origin can, and returns a result for each. If that was
-// done for a key a moment ago, it returns the result of that. If the origin fails, the entry in the
-// store stays, because others may be able to decode it. So does a value that was Set, if the origin
-// does not have its key.
+// Reload reloads keys, in batches if the origin supports that, and returns a result for each. It
+// reuses the results of recent reloads. If the origin fails, the entry in the store stays, because
+// other readers may be able to decode it. A value that was Set also stays if the origin does not
+// have its key.
 func (l *Loader) Reload(ctx context.Context, keys []Unusable) []keystate.Result {
-	results, byName := make([]keystate.Result, len(keys)), make(map[string]Unusable)
+	results := make([]keystate.Result, len(keys))
+	byName := make(map[string]Unusable)
 	var indices []int
 	var flights []keystate.Key
 	for i, u := range keys {
@@ -59,7 +60,9 @@ func (l *Loader) Reload(ctx context.Context, keys []Unusable) []keystate.Result 
 			continue
 		}
 		k := l.flightKey(u)
-		indices, flights, byName[k.Name] = append(indices, i), append(flights, k), u
+		indices = append(indices, i)
+		flights = append(flights, k)
+		byName[k.Name] = u
 	}
 	for n, r := range l.runAll(ctx, keystate.Caller{Loads: &l.KeyState.Loads}, flights, l.reload(byName)) {
 		results[indices[n]] = r
@@ -73,7 +76,9 @@ func (l *Loader) Reload(ctx context.Context, keys []Unusable) []keystate.Result 
 }
 
 // runAll waits for the load flights of keys. Those that it starts share calls of run, if they can.
-func (l *Loader) runAll(ctx context.Context, c keystate.Caller, keys []keystate.Key, run keystate.LoadMany) (results []keystate.Result) {
+func (l *Loader) runAll(
+	ctx context.Context, c keystate.Caller, keys []keystate.Key, run keystate.LoadMany,
+) (results []keystate.Result) {
 	if l.MaxKeys() == 0 {
 		results = slices.Repeat([]keystate.Result{{Err: keystate.ErrAlone}}, len(keys))
 	} else {
@@ -99,10 +104,11 @@ func runAlone(ctx context.Context, c keystate.Caller, one []keystate.Key, run ke
 	})
 }
 
-// reload returns what the flights of Reload run. byName has the keys by those of their flights.
+// reload returns what the flights of Reload run. byName is indexed by flightKey.
 func (l *Loader) reload(byName map[string]Unusable) keystate.LoadMany {
 	return func(ctx context.Context, flights []keystate.Key, finish func(int, keystate.Outcome)) {
-		keys, done := slices.Clone(flights), make([]bool, len(flights))
+		keys := slices.Clone(flights)
+		done := make([]bool, len(flights))
 		for i, k := range flights {
 			u := byName[k.Name]
 			keys[i].Name = u.Key
@@ -117,7 +123,8 @@ func (l *Loader) reload(byName map[string]Unusable) keystate.LoadMany {
 		add, flush := l.finishing(ctx, keys, finish)
 		defer flush()
 		answer := func(i int, a keystate.Answer, err error) {
-			out, end := keystate.Outcome{Answer: a, Err: err}, finish
+			out := keystate.Outcome{Answer: a, Err: err}
+			end := finish
 			if err == nil && (!a.Absent || !l.wasSet(keys[i].Name)) {
 				out = l.Expiry.Outcome(a, lru.Owned)
 				if byName[flights[i].Name].Keep {

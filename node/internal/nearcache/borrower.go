@@ -11,16 +11,16 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// Loan stands for all copies that a group has from one owner. Each copy has a Tag with the number
+// Loan represents all copies that a group has from one owner. Each copy has a Tag with the number
 // of its Loan. To drop all of them, the group forgets the Loan, and the store evicts them later.
 type Loan struct {
 	number uint32
 	lender *lender // nil if the copies need no lease
-	group  string  // that its heartbeats count for
+	group  string  // in whose statistics its heartbeats are counted
 	ended  atomic.Bool
 }
 
-// loans are the loans of a group at one moment. They are never changed.
+// loans is an immutable snapshot of a group's loans.
 type loans struct {
 	byNumber map[uint32]*Loan
 	byLender map[*lender]*Loan
@@ -30,29 +30,30 @@ var noLoans = &loans{map[uint32]*Loan{}, map[*lender]*Loan{}}
 
 func (l *loans) clone() *loans { return &loans{maps.Clone(l.byNumber), maps.Clone(l.byLender)} }
 
-// Tag is what the store keeps with a copy: the number of its Loan, and how many milliseconds its
-// value lives longer than the copy. It is never 0.
+// Tag is what the store keeps with a copy: the number of its Loan, and by how many milliseconds the
+// value's TTL exceeds the copy's. It is never 0.
 type Tag uint64
 
 const (
-	lifeBits = 40
-	forever  = 1<<lifeBits - 1
-	maxLoan  = 1<<(64-lifeBits) - 1
+	ttlBits = 40
+	forever = 1<<ttlBits - 1
+	maxLoan = 1<<(64-ttlBits) - 1
 )
 
-// Tag returns the Tag of a copy with a TTL, whose value has a life left. 0 means for ever.
-func (l *Loan) Tag(ttl, life time.Duration) Tag {
+// Tag returns the Tag for a copy with ttl, of a value with valueTTL. A valueTTL of 0 means no
+// expiry.
+func (l *Loan) Tag(ttl, valueTTL time.Duration) Tag {
 	longer := Tag(forever)
-	if life > 0 {
-		longer = Tag(min(max(life-ttl, 0).Milliseconds(), forever-1))
+	if valueTTL > 0 {
+		longer = Tag(min(max(valueTTL-ttl, 0).Milliseconds(), forever-1))
 	}
-	return Tag(l.number)<<lifeBits | longer
+	return Tag(l.number)<<ttlBits | longer
 }
 
-func (t Tag) loan() uint32 { return uint32(t >> lifeBits) }
+func (t Tag) loan() uint32 { return uint32(t >> ttlBits) }
 
-// Life returns what is left of the life of a value, if a TTL is left of its copy.
-func (t Tag) Life(ttl time.Duration) time.Duration {
+// ValueTTL returns the remaining TTL of a value, given that of its copy.
+func (t Tag) ValueTTL(ttl time.Duration) time.Duration {
 	if t&forever == forever {
 		return 0
 	}
@@ -88,8 +89,10 @@ func (g *Group) loanOf(l *lender) *Loan {
 	for taken := true; taken; taken = old.byNumber[g.lastLoan] != nil {
 		g.lastLoan = g.lastLoan%maxLoan + 1
 	}
-	loan, next := &Loan{number: g.lastLoan, lender: l, group: g.cfg.Name}, old.clone()
-	next.byNumber[loan.number], next.byLender[l] = loan, loan
+	loan := &Loan{number: g.lastLoan, lender: l, group: g.cfg.Name}
+	next := old.clone()
+	next.byNumber[loan.number] = loan
+	next.byLender[l] = loan
 	g.loans.Store(next)
 	return loan
 }
@@ -108,12 +111,14 @@ func (g *Group) endLoan(l *lender) {
 	}
 }
 
-// Take notes the Receipt in the reply to a request that was sent at asked, or later. It reports
-// whether the value is lent. Until covered, the owner has changed the key only after DropCopy.
+// Take records the Receipt in the reply to a request that was sent at or after asked. It reports
+// whether the value is lent. Any write of the key before covered has had to call DropCopy on this
+// member first.
 //
-// covered is never in the future: to revoke all copies ends the Loan, and calls no DropCopy.
+// covered is never in the future: revoking all copies ends the Loan without a call of DropCopy.
 func (l *Loan) Take(r Receipt, asked time.Time) (lent bool, covered time.Time) {
-	n, now := l.lender.node, time.Now()
+	n := l.lender.node
+	now := time.Now()
 	lent, renewed := l.lender.take(r, n.at(asked))
 	switch {
 	case !lent || l.ended.Load():
@@ -125,10 +130,11 @@ func (l *Loan) Take(r Receipt, asked time.Time) (lent bool, covered time.Time) {
 }
 
 // LoanOf returns the Loan of a copy that may be served, or else nil. It counts a hit for the lease.
-// The lease must have held when the copy was read, so the caller must look for a Reveal since then.
+// The lease must have held when the copy was read, so the caller must check that
+// recheck.Signal.Reveal was not called since then.
 //
-// A removal of many keys revokes nothing. It reaches each member itself, and the owner may have it
-// first. So no copy is served from when the removal is announced.
+// An invalidation of many keys revokes nothing. It is sent to each member directly, and may reach
+// the owner first. So no copy is served from when the invalidation is announced.
 func (g *Group) LoanOf(key string, t Tag) *Loan {
 	loan := g.loans.Load().byNumber[t.loan()]
 	if loan == nil || g.cfg.KeyState.Holds.Covers(key) {
@@ -140,12 +146,13 @@ func (g *Group) LoanOf(key string, t Tag) *Loan {
 	return loan
 }
 
-// usesPerLease is how often in a lease a busy watch counts a hit. That earns twice what its
-// heartbeats cost.
+// usesPerLease is how often per lease a busy watch (see package visibility) counts a hit. That
+// earns twice the credit that its heartbeats cost.
 const usesPerLease = 4 * heartbeatCost
 
 // Use counts a hit for the lease of a Loan. It returns for how long the caller may rely on that
-// lease without another call, unless something is announced. That is not positive if it has ended.
+// lease without another call, unless recheck.Signal announces a change. The result is not positive
+// if the lease has expired.
 func (l *Loan) Use() time.Duration {
 	if l.lender == nil {
 		return math.MaxInt64
@@ -153,8 +160,8 @@ func (l *Loan) Use() time.Duration {
 	return min(l.lender.use(l.group), l.lender.Lease/usesPerLease)
 }
 
-// AwaitLease waits for a moment if the lease of a Loan has ended, and reports whether it had. One
-// heartbeat is cheaper than to fetch each value again.
+// AwaitLease waits briefly for a renewal if the lease of a Loan has expired, and reports whether it
+// had. One heartbeat is cheaper than fetching each value again.
 func (l *Loan) AwaitLease(ctx context.Context) (hadEnded bool) {
 	if l.lender == nil || l.lender.use(l.group) > 0 {
 		return false
@@ -166,37 +173,18 @@ func (l *Loan) AwaitLease(ctx context.Context) (hadEnded bool) {
 // ReportHit tells the owner of a key that its copy was served. Otherwise the owner would evict the
 // very keys that are used most.
 func (g *Group) ReportHit(t Tag, key string) {
-	if l := g.lenderOf(t); l != nil {
-		l.noteHit(g.hash, key)
-	}
-}
-
-func (g *Group) lenderOf(t Tag) *lender {
-	if loan := g.loans.Load().byNumber[t.loan()]; loan != nil {
-		return loan.lender
-	}
-	return nil
-}
-
-// drop applies a revocation.
-func (g *Group) drop(from *lender, revoked groupKey) {
-	if revoked.all {
-		g.endLoan(from)
-		return
-	}
-	key := string(revoked.name)
-	if held, served := g.cfg.KeyState.DropCopy(g.cfg.KeyState.Hash(key), key); held {
-		g.NoteDropped(key, served)
+	if loan := g.loans.Load().byNumber[t.loan()]; loan != nil && loan.lender != nil {
+		loan.lender.noteHit(g.hash, key)
 	}
 }
 
 const (
 	// A heartbeat is sent before the lease ends only if it saves more requests than it costs. Each
-	// hit earns a credit, and each heartbeat takes heartbeatCost of them. Without those, the lease
-	// ends, and the next Get waits for a heartbeat.
+	// hit earns a credit, and each heartbeat takes heartbeatCost of them. Without credit, the lease
+	// expires, and the next Get waits for a heartbeat.
 	heartbeatCost = 2
 
-	// maxCredit lets heartbeats go on for six leases after the last of many hits.
+	// maxCredit lets heartbeats continue for six leases after the last of many hits.
 	maxCredit = 12 * heartbeatCost
 
 	// reportLeases is after how many leases hits are reported, if no heartbeat was needed.
@@ -229,7 +217,8 @@ type lender struct {
 	heartbeat chan struct{} // closed when the next one has ended; nil if nobody waits for that
 }
 
-// use counts a hit, and returns what is left of the lease. Heartbeats count for a group.
+// use counts a hit, and returns what is left of the lease. Heartbeats are counted in the statistics
+// of group.
 func (l *lender) use(group string) (left time.Duration) {
 	left = l.left()
 	leased := left > 0
@@ -275,7 +264,8 @@ func (l *lender) isAwaited() bool {
 func (l *lender) nextHeartbeat() (request []byte, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now, lease := l.node.now(), l.Lease
+	now := l.node.now()
+	lease := l.Lease
 	wait = time.Duration(l.until.Load()) - lease/2 - now
 	switch {
 	case l.closed:
@@ -285,7 +275,8 @@ func (l *lender) nextHeartbeat() (request []byte, wait time.Duration) {
 		return nil, wait
 	}
 	request = l.node.encode(nil, payload{kind: kindRenew, hits: l.hits})
-	l.hits, l.reported = keys{}, now
+	l.hits = keys{}
+	l.reported = now
 	return request, 0
 }
 
@@ -333,28 +324,6 @@ func (l *lender) awaitHeartbeat(ctx context.Context) {
 	}
 }
 
-// applyRevocations drops the copies that a message revokes. If the message renews the lease, that
-// counts from when it was asked for.
-func (l *lender) applyRevocations(m *payload, asked time.Duration) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.enterLocked(m.generation) {
-		return
-	}
-	number := m.last - uint64(m.revoked.count)
-	m.revoked.each(tagRevoked, func(key groupKey) {
-		number++
-		// A revocation that comes again would drop a later copy.
-		if g, ok := l.node.group(key.group); ok && number > l.applied {
-			g.drop(l, key)
-		}
-	})
-	l.applied = max(l.applied, m.last)
-	if m.renewed && asked > 0 {
-		l.extendLocked(asked)
-	}
-}
-
 // take notes the Receipt in a reply. It reports whether the value is lent, and the lease renewed.
 func (l *lender) take(r Receipt, asked time.Duration) (lent, renewed bool) {
 	if r == 0 {
@@ -362,7 +331,7 @@ func (l *lender) take(r Receipt, asked time.Duration) (lent, renewed bool) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lent = l.enterLocked(r.generation())
+	lent = l.acceptGenerationLocked(r.generation())
 	return lent, lent && r.renews() && l.extendLocked(asked)
 }
 
@@ -379,8 +348,8 @@ func (l *lender) extendLocked(asked time.Duration) bool {
 	return true
 }
 
-// endLease ends the lease after a pause. If the clock has stood still, it does not show how old the
-// replies are that are still unread. So they renew nothing.
+// endLease ends the lease after a pause. If the clock has stopped, unread replies may be older than
+// they seem, so they must not renew the lease.
 func (l *lender) endLease() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -388,9 +357,9 @@ func (l *lender) endLease() {
 	l.until.Store(0)
 }
 
-// enterLocked reports whether a message of a generation counts. If the generation is new, all
-// copies go.
-func (l *lender) enterLocked(generation uint64) bool {
+// acceptGenerationLocked reports whether a message of this generation is valid. A new generation
+// drops all copies.
+func (l *lender) acceptGenerationLocked(generation uint64) bool {
 	if l.closed || generation == 0 || generation < l.generation {
 		return false
 	}
@@ -402,7 +371,8 @@ func (l *lender) enterLocked(generation uint64) bool {
 }
 
 func (l *lender) endLoansLocked() (leasedUntil time.Duration) {
-	leasedUntil, l.applied = time.Duration(l.until.Swap(0)), 0
+	leasedUntil = time.Duration(l.until.Swap(0))
+	l.applied = 0
 	for g := range l.node.allGroups {
 		g.endLoan(l)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 )
 
-func TestALeaseCountsFromWhenTheKeyWasAskedFor(t *testing.T) {
+func TestLeaseCountsFromWhenTheKeyWasAskedFor(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		c.cut()
 		f := b.ask(owner, "k").answer()
@@ -26,7 +26,7 @@ func TestALeaseCountsFromWhenTheKeyWasAskedFor(t *testing.T) {
 	})
 }
 
-func TestALeaseCountsFromWhenTheHeartbeatWasSent(t *testing.T) {
+func TestLeaseCountsFromWhenTheHeartbeatWasSent(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		time.Sleep(lease)
@@ -41,7 +41,7 @@ func TestALeaseCountsFromWhenTheHeartbeatWasSent(t *testing.T) {
 	})
 }
 
-func TestOneLeaseCoversAllCopiesOfAnOwner(t *testing.T) {
+func TestLeaseCoversAllCopiesOfAnOwner(t *testing.T) {
 	inCluster(t, 3, func(c *cluster, owner *member, others []*member) {
 		b := others[0]
 		c.cut()
@@ -54,7 +54,7 @@ func TestOneLeaseCoversAllCopiesOfAnOwner(t *testing.T) {
 	})
 }
 
-func TestHeartbeatsGoOnWhileCopiesAreInUse(t *testing.T) {
+func TestHeartbeatsContinueWhileCopiesAreInUse(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		c.delayKind(pb.Kind_RENEW, lease/10, lease/10)
 		if b.borrow(owner, "k"); !b.keepsServing("k", 20*lease) {
@@ -71,7 +71,7 @@ func TestHeartbeatsGoOnWhileCopiesAreInUse(t *testing.T) {
 	})
 }
 
-func TestRareHitsCostOneHeartbeatEachAtMost(t *testing.T) {
+func TestHeartbeatsAreAtMostOneForEachRareHit(t *testing.T) {
 	for _, pause := range []time.Duration{lease * 3 / 4, 2 * lease, 5 * lease} {
 		inPair(t, func(c *cluster, owner, b *member) {
 			const hits = 20
@@ -89,7 +89,7 @@ func TestRareHitsCostOneHeartbeatEachAtMost(t *testing.T) {
 	}
 }
 
-func TestRepliesThatRenewTheLeaseSaveHeartbeats(t *testing.T) {
+func TestHeartbeatsAreSavedByRepliesThatRenewTheLease(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		for range 40 {
 			b.borrow(owner, "k")
@@ -102,7 +102,7 @@ func TestRepliesThatRenewTheLeaseSaveHeartbeats(t *testing.T) {
 	})
 }
 
-func TestAGetWaitsForASilentOwnersHeartbeatBrieflyAndOnce(t *testing.T) {
+func TestHeartbeatToASilentOwnerDelaysAGetBrieflyAndOnce(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.cut()
@@ -121,7 +121,7 @@ func TestAGetWaitsForASilentOwnersHeartbeatBrieflyAndOnce(t *testing.T) {
 	})
 }
 
-func TestARevocationThatComesAgainDropsNoLaterCopy(t *testing.T) {
+func TestRevocationThatComesAgainDropsNoLaterCopy(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k", "other")
 		time.Sleep(lease)
@@ -135,7 +135,7 @@ func TestARevocationThatComesAgainDropsNoLaterCopy(t *testing.T) {
 	})
 }
 
-func TestAReplyFromBeforeAllCopiesWereRevokedLendsNothing(t *testing.T) {
+func TestReplyFromBeforeAllCopiesWereRevokedLendsNothing(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		late := b.ask(owner, "k").answer()
 		owner.know()
@@ -164,7 +164,7 @@ func TestHitsReachTheOwnerEvenIfNoHeartbeatIsNeeded(t *testing.T) {
 	})
 }
 
-func TestAHeartbeatHasRoomForOnlySomeHits(t *testing.T) {
+func TestHeartbeatHasRoomForOnlySomeHits(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		key := strings.Repeat("k", 1000)
 		b.borrow(owner, key)

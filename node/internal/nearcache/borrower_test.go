@@ -9,7 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 )
 
-func TestAReplyThatARevocationHasOvertakenLeavesNoCopy(t *testing.T) {
+func TestReplyThatARevocationHasOvertakenLeavesNoCopy(t *testing.T) {
 	for name, revoke := range map[string]func(owner *member){
 		"of the key":  func(owner *member) { owner.write("k") },
 		"of all keys": func(owner *member) { owner.RevokeAll()() },
@@ -26,7 +26,7 @@ func TestAReplyThatARevocationHasOvertakenLeavesNoCopy(t *testing.T) {
 	}
 }
 
-func TestALateCallerSharesAReplyThatLends(t *testing.T) {
+func TestReplyThatLendsIsSharedByALateCaller(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		f := b.ask(owner, "k").answer()
 		time.Sleep(moment)
@@ -38,7 +38,7 @@ func TestALateCallerSharesAReplyThatLends(t *testing.T) {
 }
 
 // In each case, the fetch can still be joined after a write has returned.
-func TestACallerThatComesAfterAWriteSharesNoEarlierReply(t *testing.T) {
+func TestReplyFromBeforeAWriteIsNotSharedByALaterCaller(t *testing.T) {
 	for name, meanwhile := range map[string]func(c *cluster, owner, b *member){
 		"the lease has ended":       func(c *cluster, _, _ *member) { c.cut() },
 		"all keys were revoked":     func(_ *cluster, owner, _ *member) { owner.RevokeAll()() },
@@ -68,7 +68,7 @@ func TestACallerThatComesAfterAWriteSharesNoEarlierReply(t *testing.T) {
 	}
 }
 
-func TestAReplyThatRenewsNoLeaseCoversNoLateCaller(t *testing.T) {
+func TestReplyThatRenewsNoLeaseCoversNoLateCaller(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "other")
 		time.Sleep(lease)
@@ -85,7 +85,7 @@ func TestAReplyThatRenewsNoLeaseCoversNoLateCaller(t *testing.T) {
 	})
 }
 
-func TestACopyThatWasReadWithoutALeaseIsNotServedOnTheNextOne(t *testing.T) {
+func TestCopyThatWasReadWithoutALeaseIsNotServedOnTheNextOne(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k", "other")
 		time.Sleep(lease)
@@ -99,7 +99,7 @@ func TestACopyThatWasReadWithoutALeaseIsNotServedOnTheNextOne(t *testing.T) {
 	})
 }
 
-func TestACopyWhoseLoanEndsWhileItIsReadIsNotServed(t *testing.T) {
+func TestCopyWhoseLoanEndsWhileItIsReadIsNotServed(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		tag := b.copyOf("k").tag
@@ -110,7 +110,7 @@ func TestACopyWhoseLoanEndsWhileItIsReadIsNotServed(t *testing.T) {
 	})
 }
 
-func TestUnleasedCopiesNeedNoHeartbeatAndEndTogether(t *testing.T) {
+func TestLoanWithoutALeaseNeedsNoHeartbeatAndEndsAllItsCopies(t *testing.T) {
 	inPair(t, func(c *cluster, _, b *member) {
 		b.store.Set("k", lru.Entry{Kind: lru.Hot, Tag: uint64(b.Unleased().Tag(0, 0))})
 		if !b.keepsServing("k", 3*lease) || c.requests(pb.Kind_RENEW) != 0 {
@@ -123,7 +123,7 @@ func TestUnleasedCopiesNeedNoHeartbeatAndEndTogether(t *testing.T) {
 	})
 }
 
-func TestTwoLoansNeverHaveTheSameNumber(t *testing.T) {
+func TestLoansNeverHaveTheSameNumber(t *testing.T) {
 	inCluster(t, 3, func(c *cluster, owner *member, others []*member) {
 		b := others[0]
 		c.cut()
@@ -136,7 +136,7 @@ func TestTwoLoansNeverHaveTheSameNumber(t *testing.T) {
 	})
 }
 
-func TestATagTellsTheLifeOfTheValue(t *testing.T) {
+func TestTagHasTheTTLOfTheValue(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	inPair(t, func(_ *cluster, _, b *member) {
 		for _, test := range []struct{ ttl, life, left, want time.Duration }{
@@ -149,14 +149,14 @@ func TestATagTellsTheLifeOfTheValue(t *testing.T) {
 			{time.Second, 70 * year, time.Second, time.Second + (1<<40-2)*time.Millisecond},
 		} {
 			tag := b.Unleased().Tag(test.ttl, test.life)
-			if got, ok := tag.Life(test.left), b.LoanOf("k", tag) != nil; got != test.want || !ok {
+			if got, ok := tag.ValueTTL(test.left), b.LoanOf("k", tag) != nil; got != test.want || !ok {
 				t.Errorf("%+v: the life is %v; the tag has its loan: %v", test, got, ok)
 			}
 		}
 	})
 }
 
-func TestAHitAllocatesNothing(t *testing.T) {
+func TestHitAllocatesNothing(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		if got := testing.AllocsPerRun(100, func() { b.serves("k") }); got != 0 {
@@ -166,7 +166,7 @@ func TestAHitAllocatesNothing(t *testing.T) {
 }
 
 // This needs real threads. scripts/thread-proof.sh shows that it fails if steps are swapped.
-func TestARevokedCopyIsNotServedWhileItsLeaseIsRenewed(t *testing.T) {
+func TestCopyThatWasRevokedIsNotServedWhileItsLeaseIsRenewed(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		for range 300 {
 			b.borrow(owner, "k", "other")

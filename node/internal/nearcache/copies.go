@@ -1,7 +1,6 @@
 package nearcache
 
 import (
-	"bytes"
 	"context"
 	"math"
 	"time"
@@ -13,29 +12,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
-// This file connects loans to the store, and to the requests and replies of fetches and writes.
-
-// ActsAsOwner reports whether all writes of the keys with hash go through this member now.
-// Members of earlier releases write at any holder.
-func (g *Group) ActsAsOwner(hash uint64) bool {
-	v := g.cfg.Members.View()
-	return v.Lends() && v.Owns(hash) && g.cfg.Tenure.MayLend(v.Serial, hash)
-}
-
-// LendValue lends a key's value of a version to a member, if that member wants it. It returns the
-// Receipt for the reply.
-func (g *Group) LendValue(b message.Borrow, hash uint64, key string, version uint64) Receipt {
-	if !b.Wants.Has(hash) {
-		return 0
-	}
-	return g.Lend(Request{From: ID(b.From), Sent: b.Asked}, key, func() bool {
-		if !g.ActsAsOwner(hash) {
-			return false
-		}
-		e, held := g.cfg.Cache.Peek(key)
-		return held && e.Kind == lru.Owned && e.Version == version && !g.cfg.IsHidden(key, e.Version)
-	})
-}
+// This file has the borrower's part of a fetch: it asks for a copy, and stores the one in the
+// reply.
 
 // maxTTL bounds the TTL in a reply, so that sums do not overflow.
 const maxTTL = math.MaxInt64 / 4
@@ -52,7 +30,7 @@ func (g *Group) Wants(v *peers.View, hash uint64, key string) message.KeyBits {
 	return message.BitOf(hash)
 }
 
-// Borrowing is what a fetch must know of its request when the reply comes.
+// Borrowing is the state that a fetch keeps from its request to the reply.
 type Borrowing struct {
 	asked time.Time // no later than the request was sent; zero if the cluster lends nothing
 	loan  *Loan     // nil unless a copy is wanted
@@ -87,7 +65,7 @@ func (g *Group) unleased() *Loan {
 		return nil
 	}
 	loan := g.Unleased()
-	if g.cfg.Members.View().Lends() { // it has just begun to, and may have ended the last such loan already
+	if g.cfg.Members.View().Lends() { // leases have just begun, and the view change may have missed this loan
 		g.EndUnleased()
 	}
 	return loan
@@ -100,7 +78,7 @@ func (g *Group) Take(b *Borrowing, key string, reply *message.GetReply, out *key
 		return
 	}
 	out.Until = b.asked
-	if reply.CurrentFor != 0 { // the sum takes 2 % of a GetMany
+	if reply.CurrentFor != 0 { // Add would take 2 % of a GetMany
 		out.Until = b.asked.Add(reply.CurrentFor)
 	}
 	if reply.Status == message.StatusFound {
@@ -125,7 +103,7 @@ func (g *Group) takeLent(b *Borrowing, key string, item *message.Item, receipt R
 		return
 	}
 	lent, covered := b.loan.Take(receipt, b.asked)
-	if left, lives := ttlLeft(item.TTL, out.Until); lent && lives && !isNearlyOver(item) {
+	if left, unexpired := ttlLeft(item.TTL, out.Until); lent && unexpired && !isNearlyOver(item) {
 		if ttl, ok := g.leasedFor(left, item.Version); ok {
 			out.Keep = entryOf(item, b.loan, ttl, left)
 		}
@@ -138,9 +116,9 @@ func (g *Group) takeLent(b *Borrowing, key string, item *message.Item, receipt R
 // isNearlyOver reports whether an item may have expired. A shorter TTL is rounded up on the wire.
 func isNearlyOver(item *message.Item) bool { return item.TTL == keystate.NearlyOver }
 
-// ttlLeft returns what is left now of a TTL that the owner has read no earlier than at read. The
-// reply may have waited for other keys since, and an owner revokes nothing when a value expires.
-func ttlLeft(ttl time.Duration, read time.Time) (left time.Duration, lives bool) {
+// ttlLeft returns the remainder of a TTL that the owner read at or after the time read. The reply
+// may have waited for other keys since, and an owner revokes nothing when a value expires.
+func ttlLeft(ttl time.Duration, read time.Time) (left time.Duration, unexpired bool) {
 	if ttl == 0 {
 		return 0, true
 	}
@@ -148,8 +126,8 @@ func ttlLeft(ttl time.Duration, read time.Time) (left time.Duration, lives bool)
 	return left, left > 0
 }
 
-// leasedFor returns the TTL of a copy whose value has a TTL left. The copy ends when its value is
-// due for a refresh, so that the owner sees how often the key is requested then.
+// leasedFor returns the TTL of a copy, given the remaining TTL of its value. The copy expires when
+// its value is due for a refresh, so that the owner sees how often the key is requested then.
 func (g *Group) leasedFor(left time.Duration, version uint64) (ttl time.Duration, ok bool) {
 	times := g.cfg.Expiry.Times()
 	ttl = min(left, maxTTL)
@@ -166,7 +144,8 @@ func (g *Group) leasedFor(left time.Duration, version uint64) (ttl time.Duration
 	return ttl, times.KeepsCopies()
 }
 
-// entryOf returns the entry for a copy that lasts for ttl, of an item that has a TTL left.
+// entryOf returns the store's entry for a copy. ttl is that of the copy, and left that of the
+// value.
 func entryOf(item *message.Item, loan *Loan, ttl, left time.Duration) *lru.Entry {
 	mark := keystate.MarkOf(item.Flags, item.Touched)
 	return &lru.Entry{Value: item.Data, TTL: ttl, Kind: lru.Hot, Mark: mark, Tag: uint64(loan.Tag(ttl, left))}
@@ -175,8 +154,8 @@ func entryOf(item *message.Item, loan *Loan, ttl, left time.Duration) *lru.Entry
 // IsCopy reports whether an entry of the store is a copy.
 func IsCopy(e *lru.Entry) bool { return e.Kind == lru.Hot && e.Tag != 0 }
 
-// LifeOf returns what is left of the life of the value in a copy.
-func LifeOf(e *lru.Entry) time.Duration { return Tag(e.Tag).Life(e.TTL) }
+// ValueTTL returns the remaining TTL of the value in a copy, which may exceed the copy's own.
+func ValueTTL(e *lru.Entry) time.Duration { return Tag(e.Tag).ValueTTL(e.TTL) }
 
 // AwaitCopy reports whether the store has an entry of a key. If that is a copy whose lease has
 // ended, it waits a moment for the next lease.
@@ -189,70 +168,4 @@ func (g *Group) AwaitCopy(ctx context.Context, key string) bool {
 		loan.AwaitLease(ctx)
 	}
 	return true
-}
-
-// Often the member that writes a key is the only one that reads it. So its write returns its copy,
-// and the reply lends the new value. That saves a revocation and a fetch.
-
-// Writing is a write that this member is about to send to the key's owner.
-type Writing struct {
-	Owner      string
-	OwnerBoot  uint64
-	Hash       uint64
-	Key        string
-	At         time.Time // no later than the write is sent
-	LeavesData bool      // the key may have a value afterwards
-}
-
-// Reborrow is a write's request for a copy of the new value. The zero value asks for none.
-type Reborrow struct {
-	Borrowing
-	flight *keystate.Flight // Gets of the key wait for it
-}
-
-// Return drops the writer's copy of a key before a write goes to the owner. It returns what the
-// request says about that. The caller must pass the Reborrow to EndReborrow, exactly once.
-func (g *Group) Return(write Writing) (message.Borrow, Reborrow) {
-	v := g.cfg.Members.View()
-	if !v.Lends() {
-		return message.Borrow{}, Reborrow{}
-	}
-	own := g.cfg.KeyState.BeginWrite(write.Hash, write.Key, write.At)
-	b := message.Borrow{From: g.node.cfg.Standing.ID(), Asked: own.Sent}
-	if own.Flight == nil { // this member had no copy
-		return b, Reborrow{}
-	}
-	g.NoteDropped(write.Key, own.Read)
-	wants := g.Wants(v, write.Hash, write.Key)
-	var loan *Loan
-	if p := v.Find(write.Owner); wants != 0 && write.LeavesData && p != nil && p.Boot() == write.OwnerBoot {
-		loan = g.From(ID(p.ID))
-	}
-	if loan == nil {
-		g.cfg.KeyState.EndWrite(own.Flight, nil)
-		return b, Reborrow{}
-	}
-	b.Wants = wants
-	return b, Reborrow{Borrowing{asked: write.At, loan: loan}, own.Flight}
-}
-
-// EndReborrow keeps a copy of the value in the reply to a write, and reports whether it could.
-// reply is nil if there is none.
-func (g *Group) EndReborrow(r Reborrow, reply *message.WriteReply) (borrowed bool) {
-	if r.flight == nil {
-		return false
-	}
-	if reply == nil || reply.Receipt == 0 {
-		return g.cfg.KeyState.EndWrite(r.flight, nil)
-	}
-	out := &keystate.Outcome{Answer: keystate.Answer{
-		Data: keystate.Share(bytes.Clone(reply.Data)), // the writer may reuse its own
-		TTL:  reply.TTL, Flags: reply.Flags, Touched: reply.Touched, Version: reply.Version,
-		From: keystate.FromPeer, Until: r.asked,
-	}}
-	g.takeLent(&r.Borrowing, r.flight.Key(), &reply.Item, Receipt(reply.Receipt), out)
-	if out.Keep == nil {
-		out = nil
-	}
-	return g.cfg.KeyState.EndWrite(r.flight, out)
 }

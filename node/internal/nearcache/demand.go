@@ -11,16 +11,17 @@ import (
 // key more often than it is written, most of its copies are served before they are revoked. So a
 // score goes up for each copy that was never served, and down for each other one.
 //
-// While a key is not borrowed, its fetches tell the same: a copy would have been served if the next
-// fetch brings the same version. So a key is borrowed again as soon as its writes have become rare.
+// While a key is not borrowed, its fetches give the same information: a copy would have been served
+// if the next fetch returns the same version. So a key is borrowed again as soon as its writes have
+// become rare.
 
 const (
 	// scores is how many scores a group has. Keys share them. If most keys are written more often
-	// than they are read, a key that is new therefore counts as such too.
+	// than they are read, a new key is therefore assumed to be like them.
 	scores = 512
 
-	// A key is not borrowed from the score wasteful on. A key that is read twice as often as it is
-	// written gets there less than one time in a hundred.
+	// A key is not borrowed once its score reaches wasteful. A key that is read twice as often as
+	// it is written gets there less than one time in a hundred.
 	wasteful = 8
 	maxScore = 15
 
@@ -32,8 +33,8 @@ const (
 	scoreFor = 10 * time.Second
 )
 
-// demand has the scores. Each has the second of its last change above its lowest byte. Concurrent
-// changes may overwrite each other.
+// demand has the scores. The lowest byte of each is the score, and the others are the second of its
+// last change. Concurrent changes may overwrite each other.
 type demand struct {
 	ofKeys [scores]atomic.Uint32
 
@@ -41,8 +42,8 @@ type demand struct {
 	// and the low half of the version.
 	fetched [scores]atomic.Uint64
 
-	// usual stands in for the scores that are not known. Only the first copy of each score counts
-	// for it, so that a few keys with many writes do not keep all others from being borrowed.
+	// usual is the default for unknown scores. Only the first copy of each score counts for it, so
+	// that a few keys with many writes do not keep all others from being borrowed.
 	usual atomic.Uint32
 }
 
@@ -101,7 +102,7 @@ func (d *demand) scoreOf(hash uint64, now uint32) (score uint32, known bool) {
 	return score, known
 }
 
-// isKnown tells a score of 0 from none.
+// isKnown distinguishes a score of 0 from no score.
 const isKnown = 0x80
 
 func scoreIn(slot *atomic.Uint32, now uint32) (score uint32, known bool) {

@@ -33,7 +33,7 @@ func borrowedShare(owner, b *member, reads, writes int) float64 {
 	return borrowed / fetches
 }
 
-func TestAKeyIsBorrowedIfItIsReadMoreOftenThanWritten(t *testing.T) {
+func TestDemandBorrowsAKeyThatIsReadMoreOftenThanWritten(t *testing.T) {
 	for _, test := range []struct {
 		reads, writes int
 		least, most   float64
@@ -47,7 +47,7 @@ func TestAKeyIsBorrowedIfItIsReadMoreOftenThanWritten(t *testing.T) {
 	}
 }
 
-func TestAKeyIsBorrowedAgainSoonAfterItsWritesHaveEnded(t *testing.T) {
+func TestDemandBorrowsAKeyAgainSoonAfterItsWritesHaveEnded(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		borrowedShare(owner, b, 1, 10)
 		time.Sleep(nearcache.ScoreFor + time.Second)
@@ -76,7 +76,7 @@ func newKeysBorrowed(b *member) (count int) {
 	return count
 }
 
-func TestNewKeysAreNotBorrowedSoonAfterMostCopiesWereOfNoUse(t *testing.T) {
+func TestDemandBorrowsNoNewKeysSoonAfterMostCopiesWereUnused(t *testing.T) {
 	inPair(t, func(_ *cluster, _, b *member) {
 		if dropUnused(b, 30); newKeysBorrowed(b) > 200 {
 			t.Errorf("%d of 1,000 new keys are borrowed", newKeysBorrowed(b))
@@ -84,7 +84,7 @@ func TestNewKeysAreNotBorrowedSoonAfterMostCopiesWereOfNoUse(t *testing.T) {
 	})
 }
 
-func TestAFewKeysWithManyWritesKeepNoOthersFromBeingBorrowed(t *testing.T) {
+func TestDemandIsNotSuppressedByAFewKeysWithManyWrites(t *testing.T) {
 	inPair(t, func(_ *cluster, _, b *member) {
 		for range 100 {
 			dropUnused(b, 3)
@@ -95,7 +95,7 @@ func TestAFewKeysWithManyWritesKeepNoOthersFromBeingBorrowed(t *testing.T) {
 	})
 }
 
-func TestKeysAreBorrowedAgainAsSoonAsTheirFetchesRepeat(t *testing.T) {
+func TestDemandBorrowsKeysAgainAsSoonAsTheirFetchesRepeat(t *testing.T) {
 	inPair(t, func(_ *cluster, _, b *member) {
 		dropUnused(b, 30)
 		for i := range 40 {

@@ -25,7 +25,7 @@ type GroupConfig struct {
 	Tenure   *tenure.Group
 	Clock    *hlc.Clock
 	Expiry   *expiry.Policy
-	Recheck  *recheck.Signal // is told when loans end
+	Recheck  *recheck.Signal // announces the end of loans
 
 	IsHidden func(key string, version uint64) bool // the entry may be older than a write
 
@@ -75,7 +75,7 @@ func (g *Group) Close() {
 	g.RevokeAll()()
 }
 
-// DropCopies drops the group's copies, also those that fetches are about to bring.
+// DropCopies drops the group's copies, including those of running fetches.
 func (g *Group) DropCopies() {
 	g.mu.Lock()
 	defer g.mu.Unlock()

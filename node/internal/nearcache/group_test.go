@@ -432,7 +432,7 @@ func (m *member) borrow(owner *member, keys ...string) {
 	}
 }
 
-func TestAClosedGroupHasRevokedAllAndLendsNothing(t *testing.T) {
+func TestCloseRevokesAllAndEndsLending(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.cut()
@@ -448,7 +448,7 @@ func TestAClosedGroupHasRevokedAllAndLendsNothing(t *testing.T) {
 	})
 }
 
-func TestAClosedGroupServesNoCopyAndDelaysNoWrite(t *testing.T) {
+func TestCloseLeavesNoCopyAndDelaysNoWrite(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		if b.Close(); b.serves("k") || b.From(owner.id) != nil || b.Unleased() != nil {
@@ -460,7 +460,7 @@ func TestAClosedGroupServesNoCopyAndDelaysNoWrite(t *testing.T) {
 	})
 }
 
-func TestToCloseAGroupLeavesTheNextOneOfItsName(t *testing.T) {
+func TestCloseLeavesTheNextGroupOfTheSameName(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		earlier := b.Group
 		b.Group = b.open("group", directoryBytes)

@@ -27,31 +27,19 @@ type Member struct {
 	ID   ID
 	Name string
 
-	// Lease is that of its Config. If it is 0, it must be that of this member.
+	// Lease is the member's Config.Lease. If zero, this member's is assumed.
 	Lease time.Duration
 
 	Link Link
-}
-
-// Link is the network to a member. Each request counts for a group.
-type Link interface {
-	// Send sends a request and returns the reply. It must still work after the member is gone from
-	// SetMembers.
-	Send(ctx context.Context, group string, request []byte) (reply []byte, err error)
-
-	// Post is Send without a wait, for a request whose reply is empty. It returns false if it
-	// cannot send at once. Otherwise another goroutine calls done once, which must not block. After
-	// an answer, the caller may change the request.
-	Post(group string, request []byte, timeout time.Duration, done func(answered bool)) bool
 }
 
 // Config is what a Node needs of its member.
 type Config struct {
 	Context  context.Context // ends when the member is closed
 	Tasks    *task.Group
-	Lease    time.Duration // of those that this member grants
+	Lease    time.Duration // the duration of the leases that this member grants
 	Standing *standing.Node
-	Recheck  *recheck.Signal // is told when leases end early, or are renewed after their end
+	Recheck  *recheck.Signal // announces leases that end early, or are renewed after expiry
 	Machine  machine.Machine
 	Slow     *slow.Watch
 }
@@ -63,25 +51,26 @@ type Node struct {
 	started     time.Time // all times in this package count from it
 	groups      sync.Map  // the hash of the name to *Group
 	members     atomic.Pointer[members]
-	generations atomic.Uint64 // the last one that a borrower has got
+	generations atomic.Uint64 // the last generation that was given to a borrower
 
 	mu sync.Mutex // held while members is replaced
 }
 
-// members are the other members at one moment. They are never changed.
+// members is an immutable snapshot of the other members.
 type members struct {
 	self      ID
 	lenders   map[ID]*lender
 	borrowers map[ID]*borrower
 
-	// bySlot also has borrowers that are no members any more, but may still have a lease. A free
-	// slot is nil.
+	// bySlot also has borrowers that have left the cluster, but may still have a lease. A free slot
+	// is nil.
 	bySlot []*borrower
 }
 
 // Init prepares a Node that knows no other member.
 func (n *Node) Init(cfg Config) {
-	n.cfg, n.started = cfg, time.Now()
+	n.cfg = cfg
+	n.started = time.Now()
 	n.members.Store(new(members))
 }
 
@@ -96,7 +85,7 @@ func (n *Node) stood() time.Duration {
 	return n.cfg.Machine.Stood()
 }
 
-// SetMembers says to whom this member lends, and from whom it borrows. Its copies from all others
+// SetMembers sets the members that this one lends to and borrows from. Its copies from all others
 // are gone when SetMembers returns.
 func (n *Node) SetMembers(self ID, others []Member) {
 	n.mu.Lock()
@@ -129,17 +118,19 @@ func (n *Node) SetMembers(self ID, others []Member) {
 func (all *members) add(n *Node, m Member) {
 	slot := slices.Index(all.bySlot, nil)
 	if slot < 0 {
-		slot, all.bySlot = len(all.bySlot), append(all.bySlot, nil)
+		slot = len(all.bySlot)
+		all.bySlot = append(all.bySlot, nil)
 	}
 	m.Lease = cmp.Or(m.Lease, n.cfg.Lease)
 	b := &borrower{Member: m, node: n, slot: slot, generation: n.generations.Add(1)}
 	b.onAnswer = b.endPost // only once, because a method value allocates
-	all.lenders[m.ID], all.borrowers[m.ID] = &lender{Member: m, node: n}, b
+	all.lenders[m.ID] = &lender{Member: m, node: n}
+	all.borrowers[m.ID] = b
 	all.bySlot[slot] = b
 }
 
-// EndLeases ends the leases that this member has. Call it after a pause: the monotonic clock stands
-// still while a machine sleeps.
+// EndLeases ends the leases that this member has. Call it after the process was paused: the
+// monotonic clock stops while a machine is suspended.
 func (n *Node) EndLeases() {
 	for _, l := range n.members.Load().lenders {
 		l.endLease()

@@ -19,7 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 )
 
-func TestStrangersNeitherLendNorBorrow(t *testing.T) {
+func TestMemberThatIsUnknownNeitherLendsNorBorrows(t *testing.T) {
 	inPair(t, func(c *cluster, owner, _ *member) {
 		stranger := c.start()
 		if stranger.know(owner); stranger.borrows(owner, "k") || owner.From(stranger.id) != nil {
@@ -28,7 +28,7 @@ func TestStrangersNeitherLendNorBorrow(t *testing.T) {
 	})
 }
 
-func TestTheCopiesOfAMemberThatGoesDoNotComeBackWithIt(t *testing.T) {
+func TestMemberThatComesBackDoesNotReviveTheCopiesItLent(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		if b.know(); b.serves("k") || owner.write("k") != 0 {
@@ -41,7 +41,7 @@ func TestTheCopiesOfAMemberThatGoesDoNotComeBackWithIt(t *testing.T) {
 	})
 }
 
-func TestAWriteWaitsForABorrowerThatIsNoMemberAnyMore(t *testing.T) {
+func TestRevocationWaitsForABorrowerThatIsNoLongerAMember(t *testing.T) {
 	for name, test := range map[string]struct{ delay, want time.Duration }{
 		"it answers":   {moment, moment},
 		"it is silent": {lost, lease},
@@ -61,7 +61,7 @@ func TestAWriteWaitsForABorrowerThatIsNoMemberAnyMore(t *testing.T) {
 	}
 }
 
-func TestABorrowerThatComesBackLosesItsCopies(t *testing.T) {
+func TestBorrowerThatComesBackLosesItsCopies(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		time.Sleep(lease)
@@ -75,7 +75,7 @@ func TestABorrowerThatComesBackLosesItsCopies(t *testing.T) {
 
 // The owner has two records of the borrower for a while. The earlier one must not get a generation
 // that outranks the later one.
-func TestABorrowerThatComesBackWithinItsLeaseCanBorrowAgain(t *testing.T) {
+func TestBorrowerThatComesBackWithinItsLeaseCanBorrowAgain(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		owner.know()
@@ -90,7 +90,7 @@ func TestABorrowerThatComesBackWithinItsLeaseCanBorrowAgain(t *testing.T) {
 	})
 }
 
-func TestNoWriteWaitsForAMemberThatHasLeft(t *testing.T) {
+func TestLeaveLetsNoLaterWriteWait(t *testing.T) {
 	inCluster(t, 3, func(c *cluster, owner *member, others []*member) {
 		b := others[0]
 		b.borrow(owner, "k")
@@ -104,7 +104,7 @@ func TestNoWriteWaitsForAMemberThatHasLeft(t *testing.T) {
 	})
 }
 
-func TestToLeaveEndsTheWaitOfAWrite(t *testing.T) {
+func TestLeaveEndsTheWaitOfAWrite(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.delayKind(pb.Kind_REVOKE, lost, 0)
@@ -115,7 +115,7 @@ func TestToLeaveEndsTheWaitOfAWrite(t *testing.T) {
 	})
 }
 
-func TestASilentOwnerDelaysALeaveForALease(t *testing.T) {
+func TestLeaveWaitsOneLeaseForASilentOwner(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.cut()
@@ -125,7 +125,7 @@ func TestASilentOwnerDelaysALeaveForALease(t *testing.T) {
 	})
 }
 
-func TestAPauseEndsLeasesButKeepsCopies(t *testing.T) {
+func TestPauseEndsLeasesButKeepsCopies(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		b.EndLeases()
@@ -136,7 +136,7 @@ func TestAPauseEndsLeasesButKeepsCopies(t *testing.T) {
 }
 
 // The clock has stood still, so the reply seems to be in time.
-func TestAReplyThatWasAskedForBeforeAPauseRenewsNoLease(t *testing.T) {
+func TestPauseKeepsEarlierRequestsFromRenewingTheLease(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		c.cut()
 		f := b.ask(owner, "k").answer()
@@ -188,7 +188,7 @@ func FuzzServe(f *testing.F) {
 	})
 }
 
-var histories = flag.Int64("histories", 6, "how many histories TestNoReadReturnsAnOldValue runs")
+var histories = flag.Int64("histories", 6, "how many histories TestReadNeverReturnsAStaleValue runs")
 
 // history has, for each key, the newest value that a call has returned.
 type history [6]atomic.Int64
@@ -249,7 +249,7 @@ func (m *member) disturb() {
 	}
 }
 
-func TestNoReadReturnsAnOldValue(t *testing.T) {
+func TestReadNeverReturnsAStaleValue(t *testing.T) {
 	var hits atomic.Int64
 	for range *histories {
 		inCluster(t, 4, func(c *cluster, owner *member, others []*member) {

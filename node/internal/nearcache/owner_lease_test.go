@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 )
 
-func TestAWriteWaitsForTheAnswersOfAllBorrowersAtOnce(t *testing.T) {
+func TestRevocationWaitsForAllBorrowersAtOnce(t *testing.T) {
 	inCluster(t, 4, func(c *cluster, owner *member, others []*member) {
 		for _, b := range others {
 			b.borrow(owner, "k")
@@ -26,7 +26,7 @@ func TestAWriteWaitsForTheAnswersOfAllBorrowersAtOnce(t *testing.T) {
 	})
 }
 
-func TestAWriteWaitsForASilentBorrowerUntilItsLeaseEnds(t *testing.T) {
+func TestRevocationWaitsForASilentBorrowerUntilItsLeaseEnds(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.cut()
@@ -40,7 +40,7 @@ func TestAWriteWaitsForASilentBorrowerUntilItsLeaseEnds(t *testing.T) {
 	})
 }
 
-func TestAWriteWaitsForTheLeaseOfTheLastHeartbeat(t *testing.T) {
+func TestRevocationWaitsForTheLeaseOfTheLastHeartbeat(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		b.keepsServing("k", 2*lease)
@@ -62,7 +62,7 @@ func TestHeartbeatsDoNotProlongTheWaitOfAWrite(t *testing.T) {
 	})
 }
 
-func TestAnIdleBorrowerCostsNoRequestAndLearnsOfTheWriteLater(t *testing.T) {
+func TestRevocationCostsNoRequestToAnIdleBorrowerAndReachesItLater(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k", "other")
 		time.Sleep(lease)
@@ -75,7 +75,7 @@ func TestAnIdleBorrowerCostsNoRequestAndLearnsOfTheWriteLater(t *testing.T) {
 	})
 }
 
-func TestEachRenewalHasAllOpenRevocations(t *testing.T) {
+func TestLeaseRenewalHasAllOpenRevocations(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k", "other")
 		time.Sleep(lease)
@@ -94,7 +94,7 @@ func TestEachRenewalHasAllOpenRevocations(t *testing.T) {
 	})
 }
 
-func TestAReplyRenewsNoLeaseWhileARevocationIsOpen(t *testing.T) {
+func TestReplyRenewsNoLeaseWhileARevocationIsOpen(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.cut()
@@ -106,7 +106,7 @@ func TestAReplyRenewsNoLeaseWhileARevocationIsOpen(t *testing.T) {
 	})
 }
 
-func TestRepliesRenewTheLeaseAgainOnceAHeartbeatHasRevoked(t *testing.T) {
+func TestReplyRenewsTheLeaseAgainOnceAHeartbeatHasRevoked(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k", "other")
 		time.Sleep(lease)
@@ -142,7 +142,7 @@ func TestRevocationsThatComeDuringARequestShareTheNextOne(t *testing.T) {
 	})
 }
 
-func TestTooManyOpenRevocationsRevokeAllCopies(t *testing.T) {
+func TestRevocationsBeyondTheLimitRevokeAllCopies(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		keys := make([]string, 2*nearcache.MaxMessageBytes/nearcache.MaxOpenBytes*4)
 		for i := range keys {
@@ -162,7 +162,7 @@ func TestTooManyOpenRevocationsRevokeAllCopies(t *testing.T) {
 	})
 }
 
-func TestASlowBorrowerDelaysWritesOnce(t *testing.T) {
+func TestBorrowerThatIsSlowDelaysWritesOnce(t *testing.T) {
 	for name, delay := range map[string]time.Duration{"slow": 3 * lease / 5, "silent": lost} {
 		t.Run(name, func(t *testing.T) {
 			inPair(t, func(c *cluster, owner, b *member) {
@@ -184,7 +184,7 @@ func TestASlowBorrowerDelaysWritesOnce(t *testing.T) {
 	}
 }
 
-func TestAnOwnerThatMayHaveMissedWritesGrantsNoLease(t *testing.T) {
+func TestLeaseIsNotGrantedByAnOwnerThatMayHaveMissedWrites(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		owner.phase.Behind.Store(true)

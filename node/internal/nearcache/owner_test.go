@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 )
 
-func TestAWriteCostsOneRequestForEachCopy(t *testing.T) {
+func TestRevocationCostsOneRequestForEachCopy(t *testing.T) {
 	inCluster(t, 5, func(c *cluster, owner *member, others []*member) {
 		others[0].borrow(owner, "k", "other")
 		others[1].borrow(owner, "k")
@@ -32,7 +32,7 @@ func TestAWriteCostsOneRequestForEachCopy(t *testing.T) {
 	})
 }
 
-func TestAWriterGetsNoRevocationOfTheCopyThatItHasReturned(t *testing.T) {
+func TestRevocationSkipsAWriterThatHasReturnedItsCopy(t *testing.T) {
 	inCluster(t, 3, func(c *cluster, owner *member, others []*member) {
 		writer, reader := others[0], others[1]
 		writer.borrow(owner, "k", "other")
@@ -44,7 +44,7 @@ func TestAWriterGetsNoRevocationOfTheCopyThatItHasReturned(t *testing.T) {
 	})
 }
 
-func TestACopyIsRevokedIfItsFetchHasOvertakenTheWrite(t *testing.T) {
+func TestRevocationReachesAWriterWhoseFetchHasOvertakenTheWrite(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		earlier := b.ask(owner, "other")
 		write := b.beginWrite("k")
@@ -56,7 +56,7 @@ func TestACopyIsRevokedIfItsFetchHasOvertakenTheWrite(t *testing.T) {
 	})
 }
 
-func TestAValueThatWasReplacedSinceItWasReadIsNotLent(t *testing.T) {
+func TestLendRefusesAValueThatWasReplacedSinceItWasRead(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		read := owner.value("k")
 		owner.write("k")
@@ -66,7 +66,7 @@ func TestAValueThatWasReplacedSinceItWasReadIsNotLent(t *testing.T) {
 	})
 }
 
-func TestABorrowerIsNotedBeforeTheValueIsChecked(t *testing.T) {
+func TestLendRecordsTheBorrowerBeforeItChecksTheValue(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		owner.Lend(b.request(), "k", func() bool { defer owner.write("k"); return true })
 		if c.requests(pb.Kind_REVOKE) != 1 {
@@ -75,7 +75,7 @@ func TestABorrowerIsNotedBeforeTheValueIsChecked(t *testing.T) {
 	})
 }
 
-func TestAKeyIsNotLentWhileAWriteWaits(t *testing.T) {
+func TestLendRefusesAKeyWhileAWriteWaits(t *testing.T) {
 	inCluster(t, 3, func(c *cluster, owner *member, others []*member) {
 		others[0].borrow(owner, "k")
 		c.delayKind(pb.Kind_REVOKE, 10*moment, 0)
@@ -89,7 +89,7 @@ func TestAKeyIsNotLentWhileAWriteWaits(t *testing.T) {
 	})
 }
 
-func TestConcurrentWritesAllWaitForTheBorrower(t *testing.T) {
+func TestRevocationIsAwaitedByAllConcurrentWrites(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.delayKind(pb.Kind_REVOKE, 10*moment, 0)
@@ -101,7 +101,7 @@ func TestConcurrentWritesAllWaitForTheBorrower(t *testing.T) {
 	})
 }
 
-func TestACancelledRevocationLeavesTheKeyInTheDirectory(t *testing.T) {
+func TestRevocationThatIsCancelledLeavesTheKeyInTheDirectory(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.cut()
@@ -146,7 +146,7 @@ func TestRevokeAllDropsOnlyTheCopiesOfItsGroupAndOwner(t *testing.T) {
 	})
 }
 
-func TestAWriteDuringRevokeAllWaitsForTheBorrower(t *testing.T) {
+func TestRevokeAllStillLetsAWriteWaitForTheBorrower(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.delayKind(pb.Kind_REVOKE, 10*moment, 0)
@@ -157,7 +157,7 @@ func TestAWriteDuringRevokeAllWaitsForTheBorrower(t *testing.T) {
 	})
 }
 
-func TestAKeyThatIsLentDuringRevokeAllStaysInTheDirectory(t *testing.T) {
+func TestRevokeAllKeepsAKeyThatIsLentMeanwhileInTheDirectory(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.delayKind(pb.Kind_REVOKE, 0, 10*moment)
@@ -170,7 +170,7 @@ func TestAKeyThatIsLentDuringRevokeAllStaysInTheDirectory(t *testing.T) {
 	})
 }
 
-func TestAFullDirectoryRevokesAllAndLendsAgain(t *testing.T) {
+func TestDirectoryThatIsFullRevokesAllAndLendsAgain(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		const room = 10
 		owner.Group = owner.open("group", room*keystate.DirectoryEntryBytes)
@@ -188,7 +188,7 @@ func TestAFullDirectoryRevokesAllAndLendsAgain(t *testing.T) {
 	})
 }
 
-func TestTheDirectoryReusesTheRoomOfRevokedKeys(t *testing.T) {
+func TestDirectoryReusesTheRoomOfRevokedKeys(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		for range 100 {
 			b.borrow(owner, "k")
@@ -200,7 +200,7 @@ func TestTheDirectoryReusesTheRoomOfRevokedKeys(t *testing.T) {
 	})
 }
 
-func TestRevocationsOfAllThatOverlapGiveBackEachByteOnce(t *testing.T) {
+func TestRevokeAllThatOverlapsAnotherReleasesEachByteOnce(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		c.delayKind(pb.Kind_REVOKE, moment, moment)
 		var waits []func()
@@ -218,7 +218,7 @@ func TestRevocationsOfAllThatOverlapGiveBackEachByteOnce(t *testing.T) {
 	})
 }
 
-func TestOnlyItsBorrowersHearOfAWriteInALargeCluster(t *testing.T) {
+func TestRevocationReachesOnlyTheBorrowersInALargeCluster(t *testing.T) {
 	inCluster(t, 150, func(c *cluster, owner *member, others []*member) {
 		for i, b := range others {
 			b.borrow(owner, "k", strconv.Itoa(i))

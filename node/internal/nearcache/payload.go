@@ -116,16 +116,17 @@ func parseKey(b []byte) (groupKey, bool) {
 	return k, true
 }
 
-// keys is a repeated field of a message. It stays encoded.
+// keys is a repeated field of a message, kept in its encoded form.
 type keys struct {
 	fields []byte // after parse, those of the whole message
 	count  int
 }
 
-// keyBytes is what a key counts for besides its encoding. It limits the number of short keys.
+// keyBytes is added to the size of each key, so that a limit on size also bounds the number of
+// short keys.
 const keyBytes = 80
 
-// size is what the keys count for in a bound.
+// size is the size that limits apply to.
 func (ks *keys) size() int { return len(ks.fields) + ks.count*keyBytes }
 
 // add appends a key of a group, or all of its keys.

@@ -50,7 +50,7 @@ func FuzzMessagesAreThoseOfTheGeneratedCode(f *testing.F) {
 	})
 }
 
-func TestARevocationIsEncodedAndParsedWithoutAnAllocation(t *testing.T) {
+func TestRevocationIsEncodedAndParsedWithoutAnAllocation(t *testing.T) {
 	var open keys
 	var request []byte
 	allocations := testing.AllocsPerRun(100, func() {

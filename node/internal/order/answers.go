@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// The complete answers to members may take one part in answerShare of the largest group that
-	// they were for, within these limits. Otherwise they would take several times as much memory as
-	// a small group. The answers to clients always get maxAnswerBytes: their requests have no
-	// stamp, so an update would be made again once its answer is forgotten.
+	// The complete answers to members may take 1/answerShare of the largest group that they were
+	// for, within these limits. Otherwise they would take several times as much memory as a small
+	// group. The answers to clients always get maxAnswerBytes: their requests have no stamp, so an
+	// update would be applied again once its answer is forgotten.
 	answerShare    = 16
 	minAnswerBytes = 256 << 10
 	maxAnswerBytes = 4 << 20
@@ -24,9 +24,9 @@ const (
 	// answerBytes is what an answer takes besides its value.
 	answerBytes = 256
 
-	// A value is kept with its answer if it takes at most one part in valueShare of the memory.
-	// Values above longValue bytes take at most half of the memory together, and the oldest are
-	// forgotten before their answers. Otherwise one writer's values would push out all answers.
+	// A value is kept with its answer if it takes at most 1/valueShare of the memory. Values above
+	// longValue bytes take at most half of the memory together, and the oldest are forgotten before
+	// their answers. Otherwise one writer's values would push out all answers.
 	valueShare = 16
 	longValue  = 64
 
@@ -41,14 +41,15 @@ const (
 // request, and must get the same answer. The zero value is ready to use. Its methods may be called
 // concurrently.
 //
-// A request has the same stamp each time that it is sent, and later ones mostly have higher stamps.
-// A repetition without an answer may have been answered and forgotten, unless its stamp is above
-// those of the forgotten requests in its slot. So a stamp that is far ahead affects only one slot.
+// A request has the same stamp each time that it is sent, and later requests usually have higher
+// stamps. A repetition without a stored answer may have been answered and forgotten. It is safe to
+// serve only if its stamp is above those of all forgotten requests in its slot. With many slots, a
+// stamp that is far ahead affects few requests.
 type answers struct {
-	allowed atomic.Int64 // the most bytes that allow has got
+	allowed atomic.Int64 // the largest argument of allow
 
-	// clock is that of the stamps, if they say when the requests expire. It is nil if a first
-	// request cannot be told from a repetition.
+	// clock is set if the stamps are expiry times on it. It is nil if a first request cannot be
+	// distinguished from a repetition.
 	clock *clock
 
 	mu        sync.Mutex // guards following
@@ -62,7 +63,8 @@ type answers struct {
 	spare     *answer // a forgotten one, to be used again; or nil
 }
 
-// requestID identifies a request. With the hash of its key, a client's poor IDs harm no other key.
+// requestID identifies a request. It includes the key's hash, so that a client's colliding IDs
+// affect no other key.
 type requestID struct{ id, hash uint64 }
 
 func (r requestID) slot() uint64 { return (r.id ^ r.hash) % stampSlots }
@@ -98,7 +100,7 @@ func (o *overtaken) add(id requestID, expires, now uint64) bool {
 	return true
 }
 
-// allow lets the complete answers take so many bytes, unless they may take more already.
+// allow raises the memory limit of the complete answers to bytes. It never lowers it.
 func (a *answers) allow(bytes int64) {
 	for old := a.allowed.Load(); old < bytes && !a.allowed.CompareAndSwap(old, bytes); {
 		old = a.allowed.Load()
@@ -185,7 +187,7 @@ func (a *answers) end(id requestID, ended *answer, result message.Result) {
 	if len(result.Data) > most/valueShare {
 		result = unknown(errForgotten)
 	}
-	result.Data = bytes.Clone(result.Data) // it may keep a larger piece of memory in use
+	result.Data = bytes.Clone(result.Data) // it may pin a larger buffer
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	ended.result, ended.ended = result, true

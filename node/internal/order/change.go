@@ -29,8 +29,8 @@ var (
 	errNotNumber = &message.Refusal{Code: transport.NotNumber, Text: "the value is not a number"}
 )
 
-// decide returns what a change makes of an item. found is false if there is none. If the Version of
-// the result is 0, it needs a new one.
+// decide returns the item that results from a change. found is false if there is no old item. If
+// the Version of the result is 0, it needs a new one.
 func decide(c *message.Change, old message.Item, found bool) (message.Item, error) {
 	op := c.Op
 	counts := op == message.Increment || op == message.Decrement

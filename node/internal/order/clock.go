@@ -10,9 +10,9 @@ import (
 // would replace writes that began after it had failed. So each request says when it expires.
 //
 // That time is a reading of the owner's own clock. Each reply has a reading, and the writer adds
-// the time that has passed on its side since it got that reply. The owner's clock is at least that
-// far by then. So only the rates of the clocks must agree. If a request expires too early, it is
-// refused, and the writer asks again.
+// the time that has passed on its side since it got that reply. The sum is a lower bound on the
+// owner's clock, so only the rates of the clocks must agree. If a request expires too early, it is
+// refused, and the writer retries.
 
 // clock counts nanoseconds while the process runs.
 type clock struct {
@@ -47,11 +47,11 @@ func (n *Node) NoteClock(m Member, reading uint64) {
 // nothing. Its methods may be called concurrently.
 type knownOwners struct {
 	byName sync.Map     // of *knownOwner
-	added  atomic.Int64 // counts the elements that byName has got
+	added  atomic.Int64 // counts the insertions into byName
 }
 
 type ownerState struct {
-	offset   uint64    // its clock less this member's, at least; 0: not known
+	offset   uint64    // lower bound on its clock minus this member's; 0: unknown
 	oldUntil time.Time // it counts as a member of an earlier release until then
 }
 

@@ -65,7 +65,7 @@ func (m *manyWrites) spawn(f func()) {
 }
 
 // batchFor returns the batch for the owner of the keys with hash. It returns nil unless that is
-// another member, which can be asked at once.
+// another member, whose clock is already known.
 func (g *Group) batchFor(batches map[string]*batch, hash uint64) *batch {
 	owner, err := g.cfg.Cluster.Owner(hash)
 	if err != nil || owner.isSelf() || owner.LeftOut {
@@ -89,8 +89,8 @@ func (m *manyWrites) sendAlone(ctx context.Context, i int) {
 	m.all[i].Result = w.retry(ctx, owner, result)
 }
 
-// sendBatch sends the first requests of some writes. Those that have not succeeded with that get a
-// goroutine each.
+// sendBatch sends the first requests of some writes. Each write that does not succeed with it
+// continues on its own goroutine.
 func (m *manyWrites) sendBatch(ctx context.Context, b *batch) {
 	if len(b.indices) == 0 {
 		return

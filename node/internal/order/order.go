@@ -1,4 +1,5 @@
-// Package order serializes the writes of each key at its owner. Set, Remove and Update share a path:
+// Package order serializes the writes of each key at its owner. Set, Remove and Update share a
+// path:
 //
 //	writer.go   Group.Write sends the write to the key's owner, which may be this member
 //	owner.go    Group.Start or Group.Serve receives it, and a job takes it through its steps:
@@ -7,8 +8,8 @@
 //
 // docs/architecture.md has the whole path, under "A write".
 //
-// Only one member at a time has a write whose outcome the writer does not know. So a write that
-// succeeds is applied exactly once, and one that fails at most once.
+// A writer never sends a write to another member while an earlier attempt may still be applied. So
+// a write that succeeds is applied exactly once, and one that fails at most once.
 //
 // A request expires before its writer's deadline, by the owner's own clock. So a write that has
 // timed out replaces no later one. If its context is cancelled instead, the request stays valid for
@@ -46,7 +47,7 @@ type Config struct {
 	Near    *nearcache.Group
 	Slow    *slow.Watch
 
-	Generator Generator // mostly nil
+	Generator Generator // usually nil
 
 	// Find returns the newest item that any member has for a key that this member owns. It returns
 	// false if the key is missing.
@@ -55,8 +56,8 @@ type Config struct {
 	// FindHere is Find without a wait. If sure is false, only Find can tell.
 	FindHere func(hash uint64, key string) (item message.Item, found, sure bool)
 
-	// Wrote is called after another member has applied a write for this one. borrowed says that this
-	// one has a copy of the new value.
+	// Wrote is called after another member has applied a write for this one. borrowed says that
+	// this one has a copy of the new value.
 	Wrote func(hash uint64, key string, version uint64, borrowed bool)
 
 	// MustPropagate reports whether Propagate has anything to do for the keys with hash.
@@ -70,7 +71,7 @@ type Config struct {
 	WriteAtOld func(ctx context.Context, owner Member, key string, c *message.Change) message.Result
 }
 
-// Generator has the value that replaces a removed one: see inner.Options.
+// Generator supplies the value that replaces an invalidated one: see inner.Options.
 type Generator interface{ Next() []byte }
 
 // Cluster says who orders the writes of a key. Its methods are called concurrently.
@@ -79,14 +80,14 @@ type Cluster interface {
 	Owner(hash uint64) (Member, error)
 
 	// Begin returns once this member may order a write of the keys with hash, and no other member
-	// may. That lasts until the result is ended. Begin fails with a *message.Refusal.
+	// may. That holds until End is called on the result. Begin fails with a *message.Refusal.
 	Begin(ctx context.Context, hash uint64, op message.Op) (tenure.Running, error)
 
 	// TryBegin is Begin for a caller that does not wait. It returns false if Begin might.
 	TryBegin(hash uint64) (tenure.Running, bool)
 
-	// IsStatic reports whether the members were set by hand. Then nobody replaces one that is dead,
-	// and their lists may differ for ever.
+	// IsStatic reports whether the member list is static. Then a dead member is never replaced, and
+	// the members' lists may differ permanently.
 	IsStatic() bool
 }
 
@@ -104,7 +105,7 @@ type Member struct {
 	Boot uint64 // differs for each process
 	Link message.Link
 
-	// LeftOut says that the others have gone on without the member, and it is not back yet.
+	// LeftOut says that the others stopped waiting for the member, and it has not caught up yet.
 	LeftOut bool
 }
 

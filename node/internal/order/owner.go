@@ -31,8 +31,8 @@ const (
 	stepPropagate             // send the write to the other members that need it; blocks
 	stepDone
 
-	// asleep is no step of a job, but a result of advance. The job waits for the key's turn, for a
-	// borrower or for a hold, and another goroutine may already be advancing it.
+	// asleep is not a step of a job, but a result of advance. The job waits for the key's turn, for
+	// a borrower or for a hold, and another goroutine may already be advancing it.
 	asleep
 )
 
@@ -47,7 +47,7 @@ type job struct {
 	step    step
 	item    message.Item // the new item; it has a Version from stepPropagate on
 	usesOld bool         // item is derived from the old one
-	refused error        // why the change is not applied; mostly nil
+	refused error        // why the change is not applied; usually nil
 }
 
 var (
@@ -58,7 +58,7 @@ var (
 	errForgotten = errors.New("it is not known any more whether the write was made")
 )
 
-// errExpiredAfter has the refusal of a write that has timed out, by what it has waited for.
+// errExpiredAfter has the refusal for a write that has timed out, indexed by what it waited for.
 var errExpiredAfter = [...]*message.Refusal{
 	keystate.ForNothing:   errExpired,
 	keystate.ForTurn:      {Code: message.NotNow, Text: "earlier writes of the key take long"},
@@ -101,7 +101,7 @@ func (j *job) replaceRemove() {
 		return
 	}
 	if _, held := cfg.Store.Cache.Peek(j.Key); held {
-		j.change = message.Change{Op: message.Set, Data: cfg.Generator.Next(), TTL: cfg.Store.Expiry.Life(0)}
+		j.change = message.Change{Op: message.Set, Data: cfg.Generator.Next(), TTL: cfg.Store.Expiry.TTLOrDefault(0)}
 	}
 }
 
@@ -169,7 +169,7 @@ func (j *job) decide(old message.Item, found bool) {
 	}
 }
 
-// prepare tells the key's state what to do for the job's item.
+// prepare fills in the keystate.Write for the job's item.
 func (j *job) prepare() (err error) {
 	j.Version = j.item.Version
 	if j.change.Op.Removes() {
@@ -225,7 +225,8 @@ func (j *job) refuse(why error) {
 	j.end()
 }
 
-// end lets this member confirm another owner. A second call does nothing.
+// end finishes the job, so that it no longer keeps this member from confirming another owner. A
+// second call does nothing.
 func (j *job) end() {
 	j.step = stepDone
 	j.running.End()
@@ -262,7 +263,7 @@ func (j *job) run(ctx context.Context) message.Result {
 	}
 }
 
-// order runs a job as the owner of its key. It waits up to a time to become that.
+// order runs a job as the owner of its key. It waits for the ownership, but not beyond until.
 func (g *Group) order(ctx context.Context, j *job, until time.Time) message.Result {
 	if !j.change.Op.IsUpdate() && !j.change.Op.IsPlain() {
 		return message.Result{Err: errNoWrite}
@@ -326,14 +327,15 @@ func (g *Group) orderRemote(ctx context.Context, hash uint64, m *message.Write) 
 	return g.order(ctx, j, expires)
 }
 
-// answers returns the answers to Writes, with memory in proportion to this group.
+// answers returns the member's answers to Writes, after raising their memory limit to this group's
+// share.
 func (g *Group) answers() *answers {
 	all := &g.cfg.Node.orders
 	all.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
 	return all
 }
 
-// replyTo adds to an answer what differs each time that it is sent.
+// replyTo builds the reply for a result. The clock and the receipt are new for each repetition.
 func (g *Group) replyTo(m *message.Write, hash uint64, result message.Result) message.WriteReply {
 	reply := message.WriteReply{Result: result, Clock: g.cfg.Node.clock.now()}
 	if result.Err == nil {

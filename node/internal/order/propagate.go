@@ -25,7 +25,7 @@ func (j *job) propagateWithin(ctx context.Context) (message.Item, error) {
 		return j.propagate(ctx, item)
 	}
 	own := item
-	own.Data = bytes.Clone(item.Data) // the caller may reuse them after its return
+	own.Data = bytes.Clone(item.Data) // the caller may reuse its data once its call returns
 	done := make(chan message.Result, 1)
 	run := func() {
 		sent, err := j.propagate(ctx, own)
@@ -43,8 +43,8 @@ func (j *job) propagateWithin(ctx context.Context) (message.Item, error) {
 	}
 }
 
-// propagate sends a write that was applied here to the other members, and ends the job. The writer
-// may have given up once writer has ended, or the job has expired.
+// propagate sends a write that was applied here to the other members, and ends the job. Once the
+// context writer has ended, or the job has expired, the writer may have given up.
 //
 // If a clock is ahead, a member may have loaded the key with a higher version than the write's.
 // Others may have fetched that value since, and taken it for newer. Then propagate raises the

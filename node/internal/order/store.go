@@ -27,7 +27,7 @@ type Store struct {
 	Expiry   *expiry.Policy
 	Sizes    *meter.Sizes
 	Origin   *origin.Origin // nil if the group has none
-	Tenure   *tenure.Group  // has the log; nil if nobody will ever read that
+	Tenure   *tenure.Group  // has the journal; nil if no member will ever read it
 
 	Refusals      *meter.Refusals
 	MaxValueBytes int
@@ -37,8 +37,8 @@ type Store struct {
 // Hash returns the hash of a key.
 func (s *Store) Hash(key string) uint64 { return s.KeyState.Hash(key) }
 
-// Log logs a write that was applied for the first time. prefix says that it has removed all keys
-// that begin with key.
+// Log adds a write to the journal, when it is applied for the first time. prefix says that it has
+// removed all keys that begin with key.
 func (s *Store) Log(key string, version uint64, prefix bool) {
 	if s.Tenure != nil {
 		s.Tenure.Record(tenure.Write{Key: key, Version: version, Prefix: prefix})
@@ -110,10 +110,10 @@ func (s *Store) Set(hash uint64, w *message.Propagation) (version uint64, first 
 	return version, first, nil
 }
 
-// Remove forgets a key because of a write with a version, unless this member owns a value as new. A
-// hot copy as new goes: it may be of a concurrent write with the same version. The result is the
-// version, or a newer one if something newer was loaded. If the version is 0, this member issues
-// one.
+// Remove invalidates a key as of a version, unless this member owns a value that is at least as
+// new. A copy with the same version is dropped, because it may be from a concurrent write. The
+// result is the version, or a newer one if something newer was loaded. If the version is 0, this
+// member issues one.
 func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 	issued, first := s.KeyState.Invalidate(hash, key, version, func(version uint64) {
 		held, ok := s.Cache.Peek(key)
@@ -128,7 +128,7 @@ func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 	return issued, first
 }
 
-// Learn applies a write from another member's log: see keystate.Table.Learn.
+// Learn applies a write from another member's journal: see keystate.Table.Learn.
 func (s *Store) Learn(key string, version uint64) bool {
 	first := s.KeyState.Learn(s.Hash(key), key, version)
 	if first {
@@ -137,9 +137,9 @@ func (s *Store) Learn(key string, version uint64) bool {
 	return first
 }
 
-// Purge forgets every key. It keeps values that were Set with a newer version, because a purge may
-// arrive late. It returns the version of the purge, or a newer one if it knows of newer writes. If
-// the version is 0, everything goes.
+// Purge invalidates all keys. It keeps values that were Set with a newer version, because a purge
+// may arrive late. It returns the version of the purge, or a newer one if it knows of newer writes.
+// If the version is 0, it keeps nothing.
 func (s *Store) Purge(version uint64) (uint64, bool) {
 	first, overtaken := s.KeyState.InvalidateAll(version, s.Cache.Purge)
 	if first {
@@ -155,8 +155,8 @@ func (s *Store) Purge(version uint64) (uint64, bool) {
 	return s.Clock.NowWrite(), first
 }
 
-// RemovePrefix forgets all keys that begin with a prefix. It returns a version that is above those
-// of all entries that this member holds. It waits like AwaitRoom.
+// RemovePrefix invalidates all keys that begin with a prefix. It returns a version that is above
+// those of all entries that this member holds. It waits like AwaitRoom.
 func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64) (uint64, bool, error) {
 	for {
 		if first, ok := s.KeyState.Prefixes.Invalidate(prefix, version); ok {
@@ -171,11 +171,11 @@ func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64)
 	}
 }
 
-// roomPause is how often a removal by prefix checks whether there is room for it.
+// roomPause is how often an invalidation by prefix checks whether there is room for it.
 const roomPause = 250 * time.Millisecond
 
-// AwaitRoom waits until the member can remember one more removal by prefix. It fails if ctx ends
-// first, or the member closes.
+// AwaitRoom waits until the member can remember one more invalidation by prefix. It fails if ctx
+// ends first, or the member closes.
 func (s *Store) AwaitRoom(ctx context.Context, prefix string) error {
 	for !s.KeyState.Prefixes.HasRoomFor(prefix) {
 		task.Sleep(ctx, roomPause)

@@ -20,20 +20,20 @@ const (
 	firstBackoff   = 2 * time.Millisecond
 	longestBackoff = 100 * time.Millisecond
 
-	// firstValidity is for how long a request is valid, besides the time for its value. A writer
-	// that gets no answer waits that long before it gives up, so it must be short. It doubles
-	// whenever a request has expired on its way.
+	// firstValidity is how long a request is valid, not counting the time to transfer its value. A
+	// writer that gets no answer waits that long before it gives up, so it must be short. It
+	// doubles whenever a request has expired on its way.
 	firstValidity = 2 * time.Second
 
 	// validityPerByte allows for a network that carries 1 MB a second.
 	validityPerByte = time.Microsecond
 
-	// oldFor is how long a member that has not understood a Write gets none. With a static list,
-	// nothing else tells that it was upgraded.
+	// oldFor is how long a member that has rejected a Write as unknown is treated as an earlier
+	// release. With a static list, only another try shows that it was upgraded.
 	oldFor = 10 * time.Second
 )
 
-// write is one call of Group.Write. It makes attempts until an owner answers for good.
+// write is one call of Group.Write. It makes attempts until an owner gives a final answer.
 type write struct {
 	group    *Group
 	hash     uint64
@@ -71,8 +71,8 @@ func (g *Group) newWrite(key string, c *message.Change, now time.Time, patience 
 	}
 }
 
-// retry takes the result of an attempt at an owner, and makes further ones while they are refused
-// temporarily. It ends the write.
+// retry takes the result of the first attempt, and makes further attempts as long as they are
+// refused temporarily. It ends the write.
 func (w *write) retry(ctx context.Context, owner Member, result message.Result) message.Result {
 	defer w.waited.End()
 	for backoff := firstBackoff; ; backoff = min(2*backoff, longestBackoff) {
@@ -132,8 +132,8 @@ func (w *write) newJob() *job {
 	return j
 }
 
-// clockOffset returns how far an owner's clock is ahead at least, or 0 if the owner runs an earlier
-// release. If neither is known, it asks.
+// clockOffset returns a lower bound on how far an owner's clock is ahead, or 0 if the owner runs an
+// earlier release. If neither is known, it asks.
 func (w *write) clockOffset(ctx context.Context, owner *Member) (uint64, error) {
 	g := w.group
 	if known := g.cfg.Node.owners.get(*owner); known.offset != 0 || w.now.Before(known.oldUntil) {
@@ -151,7 +151,7 @@ func (w *write) clockOffset(ctx context.Context, owner *Member) (uint64, error) 
 	return offset, nil
 }
 
-// learn notes what a reply tells of an owner, and returns the offset of its clock, or 0.
+// learn records what a reply reveals about an owner, and returns the offset of its clock, or 0.
 func (g *Group) learn(owner *Member, reply *message.WriteReply) (offset uint64) {
 	n := g.cfg.Node
 	switch {
@@ -215,7 +215,7 @@ func (w *write) finish(ctx context.Context, a *attempt, reply *message.WriteRepl
 	return reply.Result
 }
 
-// abandon ends an attempt that has brought no new value.
+// abandon ends an attempt that has returned no new value.
 func (w *write) abandon(a *attempt) { w.group.cfg.Copies.EndReborrow(a.reborrow, nil) }
 
 // repeat sends a request again that has failed with err, until the owner answers it. The owner may
@@ -245,7 +245,7 @@ func (w *write) repeat(ctx context.Context, a *attempt, reply *message.WriteRepl
 	return nil
 }
 
-// isGone reports whether it is of no use to repeat a request that has failed with err. A member
+// isGone reports whether it is pointless to repeat a request that has failed with err. A member
 // that was replaced may still be alive. It could apply the request until that has expired.
 func isGone(err error, expired, static bool) bool {
 	replaced := errors.Is(err, transport.ErrClosed) || static
@@ -261,7 +261,7 @@ func (w *write) takesPlaceOf(owner *Member, err error) bool {
 	if !ok || refused.Code != message.NotOwner || owner.isSelf() || !w.change.Op.IsPlain() || !cluster.IsStatic() {
 		return false
 	}
-	now, _ := cluster.Owner(w.hash) // another one if it has turned out to lack the group
+	now, _ := cluster.Owner(w.hash) // differs if the owner has turned out to lack the group
 	return now.Name == owner.Name
 }
 
@@ -306,7 +306,7 @@ func NoAnswer(owner Member, err error) error {
 	return noAnswer{&message.Refusal{Code: message.NotOwner, Text: text}}
 }
 
-// noAnswer is a refusal that is not the owner's own.
+// noAnswer is a refusal that the writer has created, because it could not send the request.
 type noAnswer struct{ error }
 
 func (e noAnswer) Unwrap() error { return e.error }

@@ -254,7 +254,7 @@ func (o *Origin) answer(ctx context.Context, key string, v Value, set settings, 
 	}
 	a.Data, a.TTL = keystate.Share(v.Data), v.TTL
 	if !o.cfg.ExactTTLs {
-		a.TTL = o.cfg.Expiry.Jittered(o.cfg.Expiry.Life(v.TTL))
+		a.TTL = o.cfg.Expiry.Jittered(o.cfg.Expiry.TTLOrDefault(v.TTL))
 	}
 	if set.private { // it is not kept, not even for Previous
 		a.Private, a.TTL, a.Mark = true, -1, 0

@@ -40,7 +40,7 @@ func (s *Store) check(key string, v *Verdict) bool {
 	if nearcache.IsCopy(e) {
 		v.Loan = s.Near.LoanOf(key, nearcache.Tag(e.Tag))
 		v.Visible, v.Stage, v.From = v.Loan != nil, expiry.Fresh, keystate.FromCopy
-		v.TTL, v.Lasts = nearcache.LifeOf(e), expiry.OrMaxLife(e.TTL)
+		v.TTL, v.Lasts = nearcache.ValueTTL(e), expiry.OrMaxLife(e.TTL)
 		return v.Visible
 	}
 	if s.MayHaveStrays() {

@@ -1,0 +1,392 @@
+package nearcache
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+// This file has the part of a write that concerns copies, in the order of events:
+//
+//	writer    Return drops its own copy
+//	owner     Advance revokes the other copies, and waits for the answers or the leases
+//	borrower  applyRevocations drops its copy
+//	owner     endPost takes the answer, and wakes the write
+//	writer    EndReborrow keeps a copy of the new value
+
+// Often the member that writes a key is the only one that reads it. So its write returns its copy,
+// and the reply lends the new value. That saves a revocation and a fetch.
+
+// Writing is a write that this member is about to send to the key's owner.
+type Writing struct {
+	Owner      string
+	OwnerBoot  uint64
+	Hash       uint64
+	Key        string
+	At         time.Time // no later than the write is sent
+	LeavesData bool      // the key may have a value afterwards
+}
+
+// Reborrow is a write's request for a copy of the new value. The zero value asks for none.
+type Reborrow struct {
+	Borrowing
+	flight *keystate.Flight // Gets of the key wait for it
+}
+
+// Return drops the writer's copy of a key before a write goes to the owner. It returns the fields
+// that tell the owner so. The caller must pass the Reborrow to EndReborrow, exactly once.
+func (g *Group) Return(write Writing) (message.Borrow, Reborrow) {
+	v := g.cfg.Members.View()
+	if !v.Lends() {
+		return message.Borrow{}, Reborrow{}
+	}
+	own := g.cfg.KeyState.BeginWrite(write.Hash, write.Key, write.At)
+	b := message.Borrow{From: g.node.cfg.Standing.ID(), Asked: own.Sent}
+	if own.Flight == nil { // this member had no copy
+		return b, Reborrow{}
+	}
+	g.NoteDropped(write.Key, own.Read)
+	wants := g.Wants(v, write.Hash, write.Key)
+	var loan *Loan
+	if p := v.Find(write.Owner); wants != 0 && write.LeavesData && p != nil && p.Boot() == write.OwnerBoot {
+		loan = g.From(ID(p.ID))
+	}
+	if loan == nil {
+		g.cfg.KeyState.EndWrite(own.Flight, nil)
+		return b, Reborrow{}
+	}
+	b.Wants = wants
+	return b, Reborrow{Borrowing{asked: write.At, loan: loan}, own.Flight}
+}
+
+// Write is a write of a key that may be lent. The caller must end it with keystate.Writes.End.
+type Write struct {
+	keystate.Write
+
+	// Writer has dropped its copy, and keeps none from a request that it sent before Writer.Sent.
+	Writer Request
+
+	tickets []ticket  // the revocations that it has yet to wait for
+	lapsed  bool      // it has waited for the end of a lease
+	since   slow.Time // when it began to wait for its tickets, or for a hold
+}
+
+// Advance is keystate.Writes.Advance, and revokes the copies of the key. That takes a lease at
+// most.
+func (g *Group) Advance(w *Write) keystate.Progress {
+	g.blameHold(w)
+	for {
+		if p := g.awaitTickets(w); p != keystate.Done {
+			return p
+		}
+		w.since = g.node.cfg.Slow.Now()
+		if p := g.cfg.KeyState.Writes.Advance(&w.Write); p != keystate.Lent {
+			return p
+		}
+		w.tickets = g.revoke(w.Borrowers, w.Writer, w.Key, false)
+	}
+}
+
+// Await is Advance for a caller that blocks. It returns keystate.Expired if ctx ends first.
+func (g *Group) Await(ctx context.Context, w *Write) keystate.Progress {
+	for {
+		if p := g.Advance(w); p != keystate.Waits {
+			return p
+		}
+		if !g.Wait(ctx, w) {
+			return keystate.Expired
+		}
+	}
+}
+
+// Wait blocks after Advance has returned keystate.Waits, until the write may continue. It returns
+// false if ctx has ended.
+func (g *Group) Wait(ctx context.Context, w *Write) bool {
+	select {
+	case <-w.Resumed():
+	case <-ctx.Done():
+	}
+	if ctx.Err() == nil {
+		return true
+	}
+	g.blameHold(w)
+	g.blameBorrower(w, slow.Copy)
+	return false
+}
+
+// awaitTickets returns keystate.Done if no member serves a copy that the write has revoked.
+// Otherwise the next answer, or the end of the lease, resumes the write.
+func (g *Group) awaitTickets(w *Write) keystate.Progress {
+	for len(w.tickets) > 0 {
+		t := &w.tickets[0]
+		left, answered := t.watch(waiter{g.cfg.KeyState, &w.Write})
+		if answered || left <= 0 {
+			if !answered && t.awaited && !w.lapsed {
+				w.lapsed = true
+				g.leaseWaits.Add(1)
+			}
+			if answered {
+				g.blameBorrower(w, slow.Copy)
+			} else {
+				g.blameBorrower(w, slow.Lease)
+			}
+			w.tickets = w.tickets[1:]
+			continue
+		}
+		t.awaited = true
+		p := g.cfg.KeyState.Writes.Sleep(&w.Write, left)
+		if p == keystate.Expired {
+			g.blameBorrower(w, slow.Copy)
+		}
+		if p != keystate.Lent {
+			return p
+		}
+	}
+	return keystate.Done
+}
+
+// blameBorrower attributes the wait for the first ticket to its borrower: see package slow. The
+// wait of RevokeAll delays no write, so it is not counted.
+func (g *Group) blameBorrower(w *Write, why slow.Reason) {
+	if len(w.tickets) > 0 && w.tickets[0].awaited && w.Action != keystate.Nothing {
+		g.node.cfg.Slow.Waited(w.tickets[0].borrower.Name, why, w.since)
+	}
+}
+
+// blameHold attributes the wait for a hold to the member that has asked for it.
+func (g *Group) blameHold(w *Write) {
+	g.node.cfg.Slow.Waited(w.HeldBy, slow.Remover, w.since)
+	w.HeldBy = ""
+}
+
+// revoke sends the revocation of a key, or of all, to some borrowers. It leaves out a writer that
+// has returned its copy.
+func (g *Group) revoke(borrowers keystate.Slots, writer Request, key string, all bool) (tickets []ticket) {
+	bySlot := g.node.members.Load().bySlot
+	for slot := range borrowers.All {
+		b := bySlot[slot]
+		if b == nil || b.hasReturned(writer) {
+			continue
+		}
+		t, revoked := b.revoke(g, key, all)
+		tickets = append(tickets, t)
+		if revoked {
+			g.revocations.Add(1)
+		}
+	}
+	return tickets
+}
+
+// hasReturned reports whether a write is the borrower's own, and has left it no copy of the key. A
+// request that it has sent later may have overtaken the write, and borrowed the key again.
+func (b *borrower) hasReturned(write Request) bool {
+	if write.From != b.ID {
+		return false
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.asked < write.Sent
+}
+
+// ticket identifies a revocation, so that a write can wait for it.
+type ticket struct {
+	borrower *borrower
+	number   uint64
+	until    time.Duration // the end of the last lease that was granted without it
+	awaited  bool          // a write has had to wait for it
+}
+
+// revoke revokes a copy. It reports whether the borrower may have had one. A borrower without a
+// lease gets no request: it must ask for a lease first, and gets the revocation with that.
+func (b *borrower) revoke(g *Group, key string, all bool) (t ticket, revoked bool) {
+	b.mu.Lock()
+	revoked = b.hasCopies
+	if revoked {
+		b.issued++
+		b.open.add(tagRevoked, g.hash, key, all)
+		if b.open.size() > maxOpenBytes {
+			b.beginGenerationLocked()
+		}
+	}
+	b.group = g.cfg.Name
+	t = ticket{borrower: b, number: b.issued, until: b.until}
+	b.unlockAndPost(b.node.now())
+	return t, revoked
+}
+
+// watch returns for how long the revoked copy may still be served, unless the borrower has
+// answered. If time is left, the next answer wakes the waiter.
+func (t *ticket) watch(w waiter) (left time.Duration, answered bool) {
+	b := t.borrower
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	left = t.until - b.node.now()
+	answered = b.answered >= t.number
+	if left > 0 && !answered {
+		b.waiters = append(b.waiters, w)
+	}
+	return left, answered
+}
+
+// post is a request with revocations that is under way.
+type post struct {
+	request []byte // the buffer is reused
+	last    uint64
+	sent    time.Duration
+}
+
+// waiter is a write that waits for an answer.
+type waiter struct {
+	keys  *keystate.Table
+	write *keystate.Write
+}
+
+// unlockAndPost sends the open revocations, unless a request is under way. Revocations that are
+// issued during a request are batched into the next one. The goroutine that reads the answer
+// resumes the writes.
+func (b *borrower) unlockAndPost(now time.Duration) {
+	if b.sending || !b.beginRequestLocked(now) {
+		b.mu.Unlock()
+		return
+	}
+	n := b.node
+	group := b.group
+	b.post = post{n.encode(b.post.request[:0], b.payloadLocked()), b.issued, now}
+	b.mu.Unlock()
+	if !b.Link.Post(group, b.post.request, n.cfg.Lease, b.onAnswer) {
+		n.cfg.Tasks.Go(b.sendOpen)
+	}
+}
+
+// endPost is called when the request of unlockAndPost was answered or has failed.
+func (b *borrower) endPost(answered bool) {
+	n := b.node
+	if n.now()-b.post.sent > n.cfg.Lease/2 {
+		b.bar()
+	}
+	if !answered {
+		b.post.request = nil // Post may still be reading it
+		n.cfg.Tasks.Go(b.sendOpen)
+		return
+	}
+	b.noteAnswer(b.post.last)
+	b.mu.Lock()
+	b.sending = false
+	b.unlockAndPost(n.now())
+}
+
+// beginRequestLocked reports whether revocations must be sent. Then the caller is the sender.
+func (b *borrower) beginRequestLocked(now time.Duration) bool {
+	b.sending = b.answered < b.issued && now < b.until
+	if !b.sending && now >= b.until {
+		b.waiters = nil // the lease has ended, so their timers have already woken them
+	}
+	return b.sending
+}
+
+// sendOpen sends the open revocations until all are answered, or the lease has ended. It is for a
+// connection that has failed or has yet to be made.
+func (b *borrower) sendOpen() {
+	n := b.node
+	for request, last, group := b.nextRequest(); request != nil; request, last, group = b.nextRequest() {
+		sent := n.now()
+		ctx, cancel := context.WithTimeout(n.cfg.Context, n.cfg.Lease)
+		_, err := b.Link.Send(ctx, group, request)
+		cancel()
+		if err != nil || n.now()-sent > n.cfg.Lease/2 {
+			b.bar()
+		}
+		if err == nil {
+			b.noteAnswer(last)
+		} else if !task.Sleep(n.cfg.Context, n.cfg.Lease/10) {
+			return
+		}
+	}
+}
+
+// nextRequest returns what sendOpen sends next. If that is nil, sendOpen must end.
+func (b *borrower) nextRequest() (request []byte, last uint64, group string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.beginRequestLocked(b.node.now()) {
+		return nil, 0, ""
+	}
+	return b.node.encode(nil, b.payloadLocked()), b.issued, b.group
+}
+
+func (b *borrower) noteAnswer(last uint64) {
+	b.mu.Lock()
+	b.unlockAndAnswer(last)
+}
+
+// unlockAndAnswer notes the answer to all revocations up to a number, and resumes their writes.
+func (b *borrower) unlockAndAnswer(last uint64) {
+	b.answered = max(b.answered, last)
+	b.open.keepLast(b.issued - b.answered)
+	waiters := b.waiters
+	b.waiters = nil
+	b.mu.Unlock()
+	for _, w := range waiters {
+		w.keys.Writes.Wake(w.write)
+	}
+}
+
+// applyRevocations drops the copies that a message revokes. If the message renews the lease, the
+// lease counts from asked.
+func (l *lender) applyRevocations(m *payload, asked time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.acceptGenerationLocked(m.generation) {
+		return
+	}
+	number := m.last - uint64(m.revoked.count)
+	m.revoked.each(tagRevoked, func(key groupKey) {
+		number++
+		// A revocation that comes again would drop a later copy.
+		if g, ok := l.node.group(key.group); ok && number > l.applied {
+			g.drop(l, key)
+		}
+	})
+	l.applied = max(l.applied, m.last)
+	if m.renewed && asked > 0 {
+		l.extendLocked(asked)
+	}
+}
+
+// drop applies a revocation.
+func (g *Group) drop(from *lender, revoked groupKey) {
+	if revoked.all {
+		g.endLoan(from)
+		return
+	}
+	key := string(revoked.name)
+	if held, served := g.cfg.KeyState.DropCopy(g.cfg.KeyState.Hash(key), key); held {
+		g.NoteDropped(key, served)
+	}
+}
+
+// EndReborrow keeps a copy of the value in the reply to a write, and reports whether it could.
+// reply is nil if there is none.
+func (g *Group) EndReborrow(r Reborrow, reply *message.WriteReply) (borrowed bool) {
+	if r.flight == nil {
+		return false
+	}
+	if reply == nil || reply.Receipt == 0 {
+		return g.cfg.KeyState.EndWrite(r.flight, nil)
+	}
+	out := &keystate.Outcome{Answer: keystate.Answer{
+		Data: keystate.Share(bytes.Clone(reply.Data)), // the writer may reuse its own
+		TTL:  reply.TTL, Flags: reply.Flags, Touched: reply.Touched, Version: reply.Version,
+		From: keystate.FromPeer, Until: r.asked,
+	}}
+	g.takeLent(&r.Borrowing, r.flight.Key(), &reply.Item, Receipt(reply.Receipt), out)
+	if out.Keep == nil {
+		out = nil
+	}
+	return g.cfg.KeyState.EndWrite(r.flight, out)
+}
