@@ -84,7 +84,7 @@ func (g *Group) propagateOutdated(ctx context.Context, hash uint64, invalidation
 		defer cancel()
 		v := g.view()
 		members := peers.WithoutSelf(g.audience(v).Others(v, hash))
-		_, _ = g.sendToOthers(ctx, v, members, invalidation) // a member that has missed
+		_, _ = g.sendToOthers(ctx, v, members, invalidation) // those that miss it get it from the journal
 	}
 	if !g.Tasks.Go(propagate) {
 		return
