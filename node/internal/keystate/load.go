@@ -36,7 +36,7 @@ type Caller struct {
 // of ctx. It starts nothing once ctx has ended.
 //
 // While this member may be missing writes, these detach no flight. So a flight that began before
-// the call may return a stale value. Do then waits for it, and joins the next one.
+// the call may predate a write. Do then waits for it, and joins the next one.
 func (ls *Loads) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
 	return Caller{Loads: ls}.Do(ctx, hash, key, load)
 }
