@@ -137,7 +137,8 @@ func addAbsence(line *zerolog.Event, s *state) *zerolog.Event {
 		return line
 	}
 	journals := s.missed.Missing()
-	if began, _ := s.missed.Absence(); len(journals) > 0 {
+	if len(journals) > 0 {
+		began, _ := s.missed.Absence()
 		line = line.Time("absent_since", began)
 	}
 	return addNames(line, "missing_journals", journals)

@@ -76,7 +76,8 @@ func (s *state) tick(now time.Time) {
 	for _, p := range objecting {
 		s.giveUpOn(p, "it answered, but did not confirm", now)
 	}
-	for _, p := range s.roster.Expire(s.ownership.IsAwaited, s.missed.MustRememberGone(now), now) {
+	keepsGone := s.missed.MustRememberGone(now)
+	for _, p := range s.roster.Expire(s.ownership.IsAwaited, keepsGone, now) {
 		s.forget(p.ID)
 	}
 	s.missed.Gaps.Expire(now)

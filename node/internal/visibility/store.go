@@ -91,7 +91,7 @@ func (s *Store) Has(key string) bool {
 }
 
 // AwaitJournals waits for up to patience if the store's entry for a key is hidden until the
-// other members have sent their logs.
+// other members have sent their journals.
 func (s *Store) AwaitJournals(ctx context.Context, key string, patience time.Duration) {
 	if !s.Tenure.IsBehind() || !s.Has(key) {
 		return

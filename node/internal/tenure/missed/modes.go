@@ -198,7 +198,8 @@ func (m *Machine) MustRememberGone(now time.Time) bool {
 // HasPassedOn reports whether a leaving member may stop: nobody needs its journal, or all peers on
 // the ring have taken it.
 func (m *Machine) HasPassedOn(now time.Time) bool {
-	isNeeded := m.keepsJournalForUnreached() || roster.Any(m.peers, func(p *peer) bool { return m.wouldMissJournal(p, now) })
+	wouldMiss := func(p *peer) bool { return m.wouldMissJournal(p, now) }
+	isNeeded := m.keepsJournalForUnreached() || roster.Any(m.peers, wouldMiss)
 	return !isNeeded || !roster.Any(m.peers, func(p *peer) bool { return p.IsOnRing() && !p.tookOurJournal })
 }
 

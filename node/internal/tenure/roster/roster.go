@@ -195,6 +195,9 @@ func (r *Roster) Left() (ids []uint64) {
 // are awaited.
 func (r *Roster) Expire(isAwaited func(ID) bool, keepsGone bool, now time.Time) (expired []*Peer) {
 	maps.DeleteFunc(r.left, func(_ ID, at time.Time) bool { return now.Sub(at) > leftTerms*r.Term })
+	if len(r.Peers) == len(r.View.Others) {
+		return nil
+	}
 	var absent []*Peer
 	for _, p := range r.Peers {
 		switch {
