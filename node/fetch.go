@@ -258,7 +258,8 @@ func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keyst
 	for owner := g.newOwner(hash); !owner.IsSelf(); owner = g.newOwner(hash) {
 		next := f.askHolder(ctx, owner, nil)
 		if next != awaitRing {
-			f.Keep, f.Until = nil, time.Time{}
+			f.Keep = nil
+			f.Until = time.Time{}
 			return f.Outcome, next == accept
 		}
 	}

@@ -127,7 +127,8 @@ func (g *Group) newMultiGet(keys []string) *multiGet {
 	if !ok {
 		l = &multiGet{group: g, running: new(sync.WaitGroup)}
 	}
-	l.keys, l.now = keys, time.Now()
+	l.keys = keys
+	l.now = time.Now()
 	l.results = slices.Grow(l.results, len(keys))[:len(keys)]
 	return l
 }
@@ -147,7 +148,8 @@ func (l *multiGet) run(ctx context.Context) {
 	g.node.tenure.CheckPause(l.now)
 	g.node.awaitJoined(ctx)
 	again := g.node.standing.MayMissWrites()
-	l.view, l.mode = g.members.View(), l.mode|keystate.InBatch|keystate.ModeOf(ctx)
+	l.view = g.members.View()
+	l.mode |= keystate.InBatch | keystate.ModeOf(ctx)
 	l.begin()
 	if l.splitBatches() {
 		defer g.splitting.Store(false)

@@ -183,8 +183,13 @@ func (c GroupConfig) Times() Times {
 
 // WithTimes returns a copy of c with the fields of t.
 func (c GroupConfig) WithTimes(t Times) GroupConfig {
-	c.TTL, c.Jitter, c.NegativeTTL, c.StaleFor = t.TTL, t.Jitter, t.NegativeTTL, t.StaleFor
-	c.HotTTL, c.LoadTimeout, c.RefreshAhead = t.HotTTL, t.LoadTimeout, t.RefreshAhead
+	c.TTL = t.TTL
+	c.Jitter = t.Jitter
+	c.NegativeTTL = t.NegativeTTL
+	c.StaleFor = t.StaleFor
+	c.HotTTL = t.HotTTL
+	c.LoadTimeout = t.LoadTimeout
+	c.RefreshAhead = t.RefreshAhead
 	c.StaleIfError, c.SoftTimeout = t.StaleIfError, t.SoftTimeout
 	return c
 }

@@ -184,7 +184,10 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	g.tasks.Parent = &n.tasks
 	g.tasksCtx, g.cancel = context.WithCancel(n.ctx)
 	g.ctx, g.stop = context.WithCancel(g.tasksCtx)
-	g.members = n.peers.NewGroup(g.ctx, name, cfg.Replicas, func() { g.noteView(); n.handoff.ViewChanged() })
+	g.members = n.peers.NewGroup(g.ctx, name, cfg.Replicas, func() {
+		g.noteView()
+		n.handoff.ViewChanged()
+	})
 	g.lastView.view = g.members.View()
 	g.initMeters()
 	g.refusals = meter.Refusals{Group: name, Log: &n.log, Lines: &n.refusalLines}
@@ -230,7 +233,10 @@ func (g *Group) initWrites() {
 	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
 		Name: g.name, JournalBytes: tenure.JournalBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Cache: g.store.Cache,
 		Replicas: g.cfg.Replicas, Members: g.members,
-		OnMember: func(name string) { g.members.NoteHas(name); g.noteView() },
+		OnMember: func(name string) {
+			g.members.NoteHas(name)
+			g.noteView()
+		},
 		Yield:    g.yield(),
 	})
 	g.tenure.NoteView(g.lastView.view)

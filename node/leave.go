@@ -30,7 +30,10 @@ const removalShare = 3
 // one, or until their own ctx ends.
 func (n *Node) Leave(ctx context.Context) error {
 	ctx, first := cmp.Or(ctx, context.Background()), false
-	n.leaving.Do(func() { first, n.left = true, make(chan struct{}) })
+	n.leaving.Do(func() {
+		first = true
+		n.left = make(chan struct{})
+	})
 	if first {
 		n.leaveErr = n.leave(ctx)
 		close(n.left)

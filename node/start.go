@@ -106,7 +106,8 @@ func newNode(cfg Config) (*Node, error) {
 	n.clock.Error = machine.Of(&cfg).ClockError
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.hosts.Lookup, n.hosts.Go = net.DefaultResolver.LookupNetIP, n.goUntilClosed
-	n.standing.Peers, n.standing.Phase = &n.peers, n.tenure.Phase()
+	n.standing.Peers = &n.peers
+	n.standing.Phase = n.tenure.Phase()
 	n.slow = slow.New(n.log)
 	n.handoff.Init()
 	n.refusalLines = zerolog.BurstSampler{Burst: meter.MaxRefusalLines, Period: time.Second}
@@ -218,7 +219,9 @@ func (n *Node) gossip() error {
 	keys := *n.keys.Load()
 	config := n.cfg.membership(n.name, n.httpAddr, keys)
 	config.Term = timingOf(n.cfg.GossipProfile).Term
-	config.Connect, config.OnSnapshot, config.OnEpoch = n.connect, n.peers.Apply, n.catchUp
+	config.Connect = n.connect
+	config.OnSnapshot = n.peers.Apply
+	config.OnEpoch = n.catchUp
 	cluster, err := membership.Start(config)
 	if err != nil {
 		return err

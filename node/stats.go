@@ -237,7 +237,8 @@ func shownTimes(g *Group) Times {
 func (g *Group) initMeters() {
 	top := &g.node.topKeys
 	if w := g.cfg.Gateway; w != nil && w.CountsDownloads {
-		g.downloads, top = meter.NewDownloads(g.name, top), nil
+		g.downloads = meter.NewDownloads(g.name, top)
+		top = nil
 	}
 	g.meter.Init(g.name, top, g.store.SampleHit)
 }
@@ -276,7 +277,8 @@ func (g *Group) Stats() GroupStats {
 		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))
 	}
 	if d := g.downloads; d != nil {
-		c, s.Downloads = &d.Gets, &DownloadStats{Bytes: d.Bytes.Load(), Failures: d.Failures.Load()}
+		c = &d.Gets
+		s.Downloads = &DownloadStats{Bytes: d.Bytes.Load(), Failures: d.Failures.Load()}
 	}
 	s.PeerLoads = c.Gets(keystate.FromPeerLoad)
 	for i, name := range sources {

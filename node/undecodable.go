@@ -48,7 +48,8 @@ func (g *Group) getDecodable(ctx context.Context, keys []string, decode func(i i
 		if r.Err != nil {
 			return
 		}
-		d.errs[i], d.versions[i] = decode(i, valueOf(&r.Answer)), r.Version
+		d.errs[i] = decode(i, valueOf(&r.Answer))
+		d.versions[i] = r.Version
 		if d.errs[i] != nil {
 			left = append(left, i)
 		}
@@ -67,14 +68,15 @@ func (d *decoding) take(some []int, results []keystate.Result) (left []int) {
 		switch r := &results[n]; {
 		case r.Err == nil && r.Absent && !hlc.IsWrite(d.versions[i]): // a value that was Set need not be in the origin
 			d.errs[i] = ErrNotFound
-		case errors.Is(r.Err, load.ErrReloaded) || r.Err == nil && r.Absent:
+		case errors.Is(r.Err, load.ErrReloaded), r.Err == nil && r.Absent:
 			left = append(left, i)
 		case r.Err != nil:
 			d.errs[i] = fmt.Errorf("%w; loading it again: %w", d.errs[i], r.Err)
 		case d.decode(i, valueOf(&r.Answer)) == nil:
 			d.errs[i] = nil
 		default:
-			d.versions[i], left = r.Version, append(left, i)
+			d.versions[i] = r.Version
+			left = append(left, i)
 		}
 	}
 	return left

@@ -112,7 +112,8 @@ func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
 	for i := range updates {
 		u := &updates[i]
 		c, err := u.changeFor(g, u.Key)
-		u.Item, u.Err = Item{}, err
+		u.Item = Item{}
+		u.Err = err
 		if err == nil {
 			writes = append(writes, order.One{Key: u.Key, Change: c})
 			valid = append(valid, u)

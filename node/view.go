@@ -77,7 +77,11 @@ func (g *Group) noteView() {
 		// The directory does not know which keys have moved, so all copies are revoked. That counts
 		// as a running write, so this node confirms no other owner before it is over.
 		running, wait := g.node.tenure.Begin(), g.near.RevokeAll()
-		if !g.node.tasks.Go(func() { wait(); running.End() }) {
+		revoke := func() {
+			wait()
+			running.End()
+		}
+		if !g.node.tasks.Go(revoke) {
 			running.End()
 		}
 	}

@@ -96,7 +96,8 @@ func (o *overtaken) add(id requestID, expires, now uint64) bool {
 	if o.expiries == nil {
 		o.expiries = make(map[requestID]uint64)
 	}
-	o.expiries[id], o.earliest = expires, min(o.earliest, expires)
+	o.expiries[id] = expires
+	o.earliest = min(o.earliest, expires)
 	return true
 }
 
@@ -166,7 +167,8 @@ func (a *answers) begin(id requestID, stamp uint64, repeated bool) (first *answe
 	if first == nil {
 		first = new(answer)
 	}
-	*first, a.byID[id] = answer{stamp: stamp}, first
+	*first = answer{stamp: stamp}
+	a.byID[id] = first
 	return first, false
 }
 
@@ -197,7 +199,8 @@ func (a *answers) end(id requestID, ended *answer, result message.Result) {
 	a.complete = append(a.complete, id)
 	a.bytes += answerBytes + len(result.Data)
 	if len(result.Data) > longValue {
-		a.long, a.longBytes = append(a.long, ended), a.longBytes+len(result.Data)
+		a.long = append(a.long, ended)
+		a.longBytes += len(result.Data)
 	}
 	for a.longBytes > most/2 {
 		a.forgetValueLocked()
@@ -210,8 +213,10 @@ func (a *answers) end(id requestID, ended *answer, result message.Result) {
 // forgetValueLocked forgets the oldest long value. Its request stays known.
 func (a *answers) forgetValueLocked() {
 	oldest := a.long[0]
-	a.long[0], a.long = nil, a.long[1:]
-	a.bytes, a.longBytes = a.bytes-len(oldest.result.Data), a.longBytes-len(oldest.result.Data)
+	a.long[0] = nil
+	a.long = a.long[1:]
+	a.bytes -= len(oldest.result.Data)
+	a.longBytes -= len(oldest.result.Data)
 	oldest.result = unknown(errForgotten)
 }
 
