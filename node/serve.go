@@ -214,7 +214,7 @@ func (h *handler) ServeManyCached(r transport.Request, items []transport.Respons
 	}
 	get := newPeerGet(g, &r)
 	get.evictOutdated(r.Keys...)
-	return get.lookUp(r.Keys, missing, func(i int, reply *message.GetReply) { reply.Encode(&items[i]) })
+	return get.lookUp(r.Keys, missing, func(i int, reply message.GetReply) { reply.Encode(&items[i]) })
 }
 
 // groupToRead returns the group of a request, if its store may answer now.

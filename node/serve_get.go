@@ -45,8 +45,8 @@ func (p *peerGet) serveCached(key string, maxReply int, resp *transport.Response
 }
 
 // lookUp calls found for each key that the store answers, and appends the indices of the others to
-// missing. The reply is valid until found returns.
-func (p *peerGet) lookUp(keys []string, missing []int, found func(i int, reply *message.GetReply)) []int {
+// missing.
+func (p *peerGet) lookUp(keys []string, missing []int, found func(i int, reply message.GetReply)) []int {
 	g := p.group
 	if p.NewerThan > 0 {
 		return appendIndices(missing, keys)
@@ -63,7 +63,7 @@ func (p *peerGet) lookUp(keys []string, missing []int, found func(i int, reply *
 		}
 		g.store.ReadManyChecked(some, &v, func(i int, _ bool) {
 			if v.Visible && p.answerEntry(hashes[i], some[i], &v, &reply) {
-				found(first+i, &reply)
+				found(first+i, reply)
 			} else {
 				missing = append(missing, first+i)
 			}

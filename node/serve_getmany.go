@@ -29,8 +29,8 @@ func (p *peerGet) serveMany(ctx context.Context, keys []string) transport.Respon
 		peerGet: p, keys: keys, replies: make([]message.GetReply, len(keys)),
 		room: meter.NewRoom(&p.group.sizes, transport.MaxManyBytes),
 	}
-	missing := p.lookUp(keys, nil, func(i int, reply *message.GetReply) {
-		m.replies[i] = *reply
+	missing := p.lookUp(keys, nil, func(i int, reply message.GetReply) {
+		m.replies[i] = reply
 		m.room.Add(len(reply.Data))
 	})
 	if len(missing) > 0 {

@@ -19,12 +19,12 @@ func TestACallForAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
 		most float64
 		call func() error
 	}{
-		{"Set", 6, func() error { return g.Set(ctx, keys[0], node.Value{Data: value}) }},
-		{"Put", 6, func() (err error) {
+		{"Set", 2, func() error { return g.Set(ctx, keys[0], node.Value{Data: value}) }},
+		{"Put", 2, func() (err error) {
 			last, err = g.Update(ctx, keys[0], node.Update{Op: node.Put, Data: value})
 			return err
 		}},
-		{"Put with a cas number", 9, func() (err error) {
+		{"Put with a cas number", 3, func() (err error) {
 			last, err = g.Update(ctx, keys[0], node.Update{Op: node.Put, Data: value, CAS: last.CAS})
 			return err
 		}},
@@ -32,8 +32,8 @@ func TestACallForAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
 			_, err := g.Get(ctx, keys[0])
 			return err
 		}},
-		{"Remove", 6, func() error { return g.Remove(ctx, keys[1]) }},
-		{"Get of a missing key", 6, func() error {
+		{"Remove", 3, func() error { return g.Remove(ctx, keys[1]) }},
+		{"Get of a missing key", 2, func() error {
 			if _, err := g.Get(ctx, keys[1]); !errors.Is(err, node.ErrNotFound) {
 				return errors.Join(errors.New("the key is not missing"), err)
 			}

@@ -74,7 +74,7 @@ func (g Group) forwardUnordered(ctx context.Context, w message.Propagation, vers
 
 // WriteAtOld sends a write to an owner of an earlier release, as a client would. The owner then
 // tells all members by itself.
-func (g Group) WriteAtOld(ctx context.Context, owner order.Member, key string, c *message.Change) message.Result {
+func (g Group) WriteAtOld(ctx context.Context, owner order.Member, key string, c message.Change) message.Result {
 	r := transport.Request{Group: g.Cache.Name, Key: key, Once: true}
 	switch c.Op {
 	case message.Set:
@@ -97,7 +97,7 @@ func (g Group) WriteAtOld(ctx context.Context, owner order.Member, key string, c
 	if err != nil {
 		return message.Result{Err: err}
 	}
-	return message.DecodeResult(c, &resp)
+	return message.DecodeResult(&c, &resp)
 }
 
 // oldError returns the error in the reply of an earlier release to a client's write, if its code

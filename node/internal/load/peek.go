@@ -61,7 +61,7 @@ func (l *Loader) onlySavesLoads() bool {
 // An owner knows who may have one, because it propagates its writes to them. But a leaving member
 // may hand off its entries to any member, which announces that only later.
 func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
-	if len(v.Leaving())+len(v.Unreached) > 0 || l.LostMember.IsWithin(peers.WarmFor) || !l.Near.ActsAsOwner(hash) {
+	if l.mayBeAnywhere(v) || !l.Near.ActsAsOwner(hash) {
 		return members
 	}
 	holders := v.Holders(hash, l.Replicas)
@@ -72,6 +72,11 @@ func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) 
 		}
 		return !l.Tenure.MayHaveStrays(tenure.ID(p.ID)) || audience.RulesOut(p.Name, hash, v.MostReplicas(l.Replicas))
 	})
+}
+
+// mayBeAnywhere reports whether members may have entries that they have not announced.
+func (l *Loader) mayBeAnywhere(v *peers.View) bool {
+	return len(v.Leaving())+len(v.Unreached) > 0 || l.LostMember.IsWithin(peers.WarmFor)
 }
 
 // isWarming reports whether entries of the group may still be on their way to this node. That is so
@@ -245,10 +250,14 @@ func (l *Loader) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
 }
 
 // mayPeek reports whether a search for the keys with hash may ask a peer, in a group without an
-// origin.
+// origin. This member must act as their owner in a settled view.
 func (l *Loader) mayPeek(v *peers.View, hash uint64) bool {
 	if len(v.RecentlyFailed()) > 0 || len(l.formerHolders(v, hash)) > 0 {
 		return true
+	}
+	isOnlyHolder := v.MostReplicas(l.Replicas) == 1 && !l.Tenure.AnyMayHaveStrays() && !l.mayBeAnywhere(v)
+	if isOnlyHolder { // worthAsking would rule out everyone, after several lookups on the ring
+		return false
 	}
 	return l.isWarming(v) && len(l.worthAsking(v, hash, append(nearby(v, hash), v.PreviousOwners(hash)...))) > 0
 }

@@ -371,20 +371,20 @@ func (g *Group) drop(from *lender, revoked groupKey) {
 }
 
 // EndReborrow keeps a copy of the value in the reply to a write, and reports whether it could.
-// reply is nil if there is none.
-func (g *Group) EndReborrow(r Reborrow, reply *message.WriteReply) (borrowed bool) {
+// Without a reply, the receipt is 0.
+func (g *Group) EndReborrow(r Reborrow, item message.Item, receipt Receipt) (borrowed bool) {
 	if r.flight == nil {
 		return false
 	}
-	if reply == nil || reply.Receipt == 0 {
+	if receipt == 0 {
 		return g.cfg.KeyState.EndWrite(r.flight, nil)
 	}
 	out := &keystate.Outcome{Answer: keystate.Answer{
-		Data: keystate.Share(bytes.Clone(reply.Data)), // the writer may reuse its own
-		TTL:  reply.TTL, Flags: reply.Flags, Touched: reply.Touched, Version: reply.Version,
+		Data: keystate.Share(bytes.Clone(item.Data)), // the writer may reuse its own
+		TTL:  item.TTL, Flags: item.Flags, Touched: item.Touched, Version: item.Version,
 		From: keystate.FromPeer, Until: r.asked,
 	}}
-	g.takeLent(&r.Borrowing, r.flight.Key(), &reply.Item, Receipt(reply.Receipt), out)
+	g.takeLent(&r.Borrowing, r.flight.Key(), &item, receipt, out)
 	if out.Keep == nil {
 		out = nil
 	}

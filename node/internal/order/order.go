@@ -68,7 +68,7 @@ type Config struct {
 	Propagate func(ctx context.Context, applied message.Propagation) (newest uint64, err error)
 
 	// WriteAtOld sends a write to an owner of an earlier release.
-	WriteAtOld func(ctx context.Context, owner Member, key string, c *message.Change) message.Result
+	WriteAtOld func(ctx context.Context, owner Member, key string, c message.Change) message.Result
 }
 
 // Generator supplies the value that replaces an invalidated one: see inner.Options.
@@ -95,7 +95,7 @@ type Cluster interface {
 // of nearcache.Group.
 type Copies interface {
 	Return(write nearcache.Writing) (message.Borrow, nearcache.Reborrow)
-	EndReborrow(r nearcache.Reborrow, reply *message.WriteReply) (borrowed bool)
+	EndReborrow(r nearcache.Reborrow, item message.Item, receipt nearcache.Receipt) (borrowed bool)
 	LendValue(b message.Borrow, hash uint64, key string, version uint64) nearcache.Receipt
 }
 

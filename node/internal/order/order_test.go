@@ -95,7 +95,7 @@ func newMember(t *testing.T, name string, configure ...func(*order.Config)) *mem
 		},
 		Propagate: m.tellOthers, MustPropagate: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
 		Copies: m, Near: loans, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
-		WriteAtOld: func(context.Context, order.Member, string, *message.Change) message.Result {
+		WriteAtOld: func(context.Context, order.Member, string, message.Change) message.Result {
 			m.set(func() { m.atOld++ })
 			return message.Result{}
 		},
@@ -155,7 +155,7 @@ func (m *member) Return(nearcache.Writing) (message.Borrow, nearcache.Reborrow) 
 	return message.Borrow{}, nearcache.Reborrow{}
 }
 
-func (m *member) EndReborrow(nearcache.Reborrow, *message.WriteReply) bool {
+func (m *member) EndReborrow(nearcache.Reborrow, message.Item, nearcache.Receipt) bool {
 	m.set(func() { m.borrows-- })
 	return false
 }

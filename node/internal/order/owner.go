@@ -3,6 +3,7 @@ package order
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,7 +26,8 @@ import (
 type step uint8
 
 const (
-	stepRead      step = iota // take the key's turn, and read the old item; only if the change needs it
+	stepBegin     step = iota // find out whether the change depends on the old item
+	stepRead                  // take the key's turn, and read the old item; only if the change needs it
 	stepFind                  // ask other members for the old item; blocks
 	stepApply                 // take the key's turn, revoke its copies, and store the new item
 	stepPropagate             // send the write to the other members that need it; blocks
@@ -82,9 +84,8 @@ func (j *job) initRemote(g *Group, hash uint64, m *message.Write, expires time.T
 	j.Writer = nearcache.Request{From: nearcache.ID(m.From), Sent: m.Asked}
 }
 
-// begin chooses the first step of a job that this member may order.
-func (j *job) begin(running tenure.Running) {
-	j.running = running
+// begin is stepBegin.
+func (j *job) begin() {
 	j.replaceRemove()
 	if readsOld(&j.change) {
 		j.step = stepRead
@@ -109,6 +110,9 @@ func (j *job) replaceRemove() {
 // job has given up the key's turn, the caller must pass next to keystate.Resume.
 func (j *job) advance() (stop step, next *keystate.Write) {
 	cfg := &j.group.cfg
+	if j.step == stepBegin {
+		j.begin()
+	}
 	for j.step == stepRead || j.step == stepApply {
 		if j.step == stepRead {
 			j.Action = keystate.Read
@@ -244,9 +248,16 @@ func (j *job) resultOf(item message.Item, err error) message.Result {
 // run takes a job to its end on the calling goroutine.
 func (j *job) run(ctx context.Context) message.Result {
 	cfg := &j.group.cfg
-	defer cfg.Store.KeyState.Writes.End(&j.Write.Write) // after a panic, later writes still get their turn
+	var stop step
+	defer func() { // after a panic, neither later writes nor the next owner must wait for the job
+		if stop != stepPropagate { // else propagate ends it, maybe in the background
+			j.end()
+		}
+		cfg.Store.KeyState.Writes.End(&j.Write.Write)
+	}()
 	for {
-		stop, next := j.advance()
+		var next *keystate.Write
+		stop, next = j.advance()
 		keystate.Resume(next)
 		switch stop {
 		case asleep:
@@ -276,7 +287,7 @@ func (g *Group) order(ctx context.Context, j *job, until time.Time) message.Resu
 		running.End()
 		return message.Result{Err: errExpired}
 	}
-	j.begin(running)
+	j.running = running
 	return j.run(ctx)
 }
 
@@ -382,20 +393,36 @@ func (g *Group) Start(m *message.Write, replier transport.Replier) bool {
 		running.End()
 		return false
 	}
-	s := &startedJob{request: *m, replier: replier, answer: first}
+	s := unusedJobs.Get().(*startedJob)
 	s.initRemote(g, hash, m, expires)
+	s.request = *m
+	s.replier = replier
+	s.answer = first
 	s.Resumer = s
-	defer s.endAfterPanic()
-	replier.OnCancel(s)
-	s.begin(running)
-	keystate.Resume(s.Resume())
+	s.running = running
+	stop, next := s.proceed()
+	if stop == stepDone && s.Borrowers == nil { // it has never waited, so nothing refers to it
+		*s = startedJob{}
+		unusedJobs.Put(s)
+	} else {
+		replier.OnCancel(s)
+	}
+	keystate.Resume(next)
 	return true
 }
 
+var unusedJobs = sync.Pool{New: func() any { return new(startedJob) }}
+
 // Resume implements keystate.Resumer.
 func (s *startedJob) Resume() (next *keystate.Write) {
+	_, next = s.proceed()
+	return next
+}
+
+// proceed advances the job, and then replies or passes the job to a worker, unless it is asleep.
+func (s *startedJob) proceed() (stop step, next *keystate.Write) {
 	defer s.endAfterPanic()
-	stop, next := s.advance()
+	stop, next = s.advance()
 	switch stop {
 	case asleep:
 	case stepDone:
@@ -406,7 +433,7 @@ func (s *startedJob) Resume() (next *keystate.Write) {
 			s.runOnWorker() // the node is closed, so this does not block
 		}
 	}
-	return next
+	return stop, next
 }
 
 func (s *startedJob) runOnWorker() {

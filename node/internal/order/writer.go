@@ -38,7 +38,7 @@ type write struct {
 	group    *Group
 	hash     uint64
 	key      string
-	change   *message.Change
+	change   message.Change
 	now      time.Time     // when the present attempt has begun
 	until    time.Time     // no request is valid after this
 	validity time.Duration // of the next request
@@ -66,7 +66,7 @@ func (g *Group) Write(
 func (g *Group) newWrite(key string, c *message.Change, now time.Time, patience time.Duration) write {
 	transfer := time.Duration(len(c.Data)) * validityPerByte
 	return write{
-		group: g, hash: g.cfg.Store.Hash(key), key: key, change: c,
+		group: g, hash: g.cfg.Store.Hash(key), key: key, change: *c,
 		now: now, until: now.Add(patience + transfer), validity: firstValidity + transfer, waited: g.cfg.Slow.Begin(),
 	}
 }
@@ -117,7 +117,7 @@ func (w *write) attempt(ctx context.Context) (Member, message.Result) {
 	case err != nil:
 		return owner, message.Result{Err: err}
 	case offset == 0:
-		return owner, g.cfg.WriteAtOld(ctx, owner, w.key, new(*w.change)) // a copy, or each change would escape
+		return owner, g.cfg.WriteAtOld(ctx, owner, w.key, w.change)
 	}
 	var a attempt
 	var reply message.WriteReply
@@ -128,7 +128,7 @@ func (w *write) attempt(ctx context.Context) (Member, message.Result) {
 
 func (w *write) newJob() *job {
 	j := new(job)
-	j.init(w.group, w.hash, w.key, w.change)
+	j.init(w.group, w.hash, w.key, &w.change)
 	return j
 }
 
@@ -171,7 +171,7 @@ func (w *write) begin(ctx context.Context, a *attempt, owner *Member, offset uin
 	a.owner = *owner
 	a.expires = w.expiry(ctx)
 	a.request = message.Write{
-		Change: *w.change, Key: w.key, At: w.now, ID: message.NewID(), Expires: cfg.Node.clock.at(a.expires) + offset,
+		Change: w.change, Key: w.key, At: w.now, ID: message.NewID(), Expires: cfg.Node.clock.at(a.expires) + offset,
 	}
 	a.request.Borrow, a.reborrow = cfg.Copies.Return(nearcache.Writing{
 		Owner: owner.Name, OwnerBoot: owner.Boot, Hash: w.hash, Key: w.key, At: w.now,
@@ -210,13 +210,13 @@ func (w *write) finish(ctx context.Context, a *attempt, reply *message.WriteRepl
 		}
 		return reply.Result
 	}
-	borrowed := cfg.Copies.EndReborrow(a.reborrow, reply)
+	borrowed := cfg.Copies.EndReborrow(a.reborrow, reply.Item, nearcache.Receipt(reply.Receipt))
 	cfg.Wrote(w.hash, w.key, reply.Version, borrowed)
 	return reply.Result
 }
 
 // abandon ends an attempt that has returned no new value.
-func (w *write) abandon(a *attempt) { w.group.cfg.Copies.EndReborrow(a.reborrow, nil) }
+func (w *write) abandon(a *attempt) { w.group.cfg.Copies.EndReborrow(a.reborrow, message.Item{}, 0) }
 
 // repeat sends a request again that has failed with err, until the owner answers it. The owner may
 // have applied the change, so the request goes to no other member. repeat fails with a

@@ -115,10 +115,17 @@ func (n *Node) CheckStrays(hasStrays func() bool) {
 func (n *Node) MayHaveStrays(id ID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	s, p := n.state, n.state.roster.Peers[id]
-	if p == nil || p.Presence == roster.Unheard {
+	p := n.state.roster.Peers[id]
+	return p == nil || n.state.mayHaveStrays(p)
+}
+
+// AnyMayHaveStrays reports whether MayHaveStrays is true for any known member. It takes no lock.
+func (n *Node) AnyMayHaveStrays() bool { return n.anyStrays.Load() }
+
+func (s *state) mayHaveStrays(p *roster.Peer) bool {
+	if p.Presence == roster.Unheard {
 		return true
 	}
-	wasOutOfTouch := p.InView() && (p.LeftOut || s.missed.Misses.IsReplaced(id))
-	return wasOutOfTouch || (!p.IsGone() && s.strays.HasClaimed(id))
+	wasOutOfTouch := p.InView() && (p.LeftOut || s.missed.Misses.IsReplaced(p.ID))
+	return wasOutOfTouch || (!p.IsGone() && s.strays.HasClaimed(p.ID))
 }

@@ -68,6 +68,7 @@ type Node struct {
 	settled   atomic.Uint64 // the serial of the view, if state.isSettled; else 0
 	admits    atomic.Uint64 // settled, but 0 during an event: see TryBegin
 	leftOut   atomic.Bool   // state.isLeftOut is true for some member
+	anyStrays atomic.Bool   // see AnyMayHaveStrays
 	catchesUp atomic.Bool   // missed.Gaps.IsCatchingUp is true for some member
 	term      atomic.Int64  // roster.Roster.Term
 	lastTick  atomic.Int64  // in ns since 1970; 0: pauses do not matter
@@ -214,6 +215,7 @@ func (n *Node) publishPeersLocked(now time.Time) {
 	n.audience.Store(s.audience(n.audience.Load(), now))
 	n.newcomers.Store(s.strays.Newcomers(n.newcomers.Load()))
 	n.leftOut.Store(roster.Any(s.roster.Peers, s.isLeftOut))
+	n.anyStrays.Store(roster.Any(s.roster.Peers, s.mayHaveStrays))
 	catchesUp := roster.Any(s.roster.Peers, func(p *roster.Peer) bool { return s.missed.Gaps.IsCatchingUp(p.ID) })
 	if n.catchesUp.Swap(catchesUp) && !catchesUp {
 		signal(n.resumed)

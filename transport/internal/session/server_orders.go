@@ -3,6 +3,7 @@ package session
 import (
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
@@ -14,8 +15,7 @@ import (
 
 // openOrder is a member's Order that has not been answered yet. It counts as a running request.
 type openOrder struct {
-	request wire.Request
-	change  wire.Change
+	parsed  *parsedOrder // valid until Reply
 	session *serverSession
 	id      uint64
 	bytes   int           // of its memory
@@ -26,6 +26,20 @@ type openOrder struct {
 	listed  atomic.Bool // it may be in session.orders
 }
 
+// parsedOrder is the memory for the request of an openOrder. The openOrder itself is not reused,
+// because a Handler may call Panicked after Reply.
+type parsedOrder struct {
+	request wire.Request
+	change  wire.Change
+}
+
+var parsedOrders = sync.Pool{New: func() any { return new(parsedOrder) }}
+
+func (p *parsedOrder) recycle() {
+	*p = parsedOrder{}
+	parsedOrders.Put(p)
+}
+
 // startOrder offers an Order to the Handler. If it returns false, the Order takes the usual way,
 // which also refuses it if it is invalid or the session is busy.
 func (s *serverSession) startOrder(in *wire.RequestFrame) bool {
@@ -33,17 +47,20 @@ func (s *serverSession) startOrder(in *wire.RequestFrame) bool {
 		return false
 	}
 	both := append(append(make([]byte, 0, len(in.Key)+len(in.Value)), in.Key...), in.Value...)
-	o := &openOrder{session: s, id: in.ID, bytes: len(in.Value) + limits.RequestBytes}
-	o.request = in.ToRequest(s.receivedAt, s.internGroup(in.Group), borrow(both[:len(in.Key)]))
-	o.request.Change = &o.change
-	if o.request.Trace != "" || s.checkLength(o.request, len(in.Value)) != nil || o.change.Parse(both[len(in.Key):]) != nil {
+	p := parsedOrders.Get().(*parsedOrder)
+	p.request = in.ToRequest(s.receivedAt, s.internGroup(in.Group), borrow(both[:len(in.Key)]))
+	p.request.Change = &p.change
+	if p.request.Trace != "" || s.checkLength(p.request, len(in.Value)) != nil || p.change.Parse(both[len(in.Key):]) != nil {
+		p.recycle()
 		return false
 	}
+	o := &openOrder{parsed: p, session: s, id: in.ID, bytes: len(in.Value) + limits.RequestBytes}
 	s.inFlight.Add(1)
 	s.usage.Add(o.bytes)
 	isLast := !s.in.Buffered()
 	o.flushes.Store(isLast)
-	if !s.server.StartOrder(&o.request, o) {
+	if !s.server.StartOrder(&p.request, o) {
+		p.recycle()
 		s.inFlight.Add(-1)
 		s.usage.Add(-o.bytes)
 		return false
@@ -98,6 +115,7 @@ func (o *openOrder) Reply(resp wire.Response) {
 	if o.ended.Swap(true) {
 		return
 	}
+	o.parsed.recycle()
 	if o.listed.Load() {
 		o.unlist()
 	}
