@@ -42,7 +42,8 @@ func (n *Node) initSecurity() error {
 		return err
 	}
 	n.keys.Store(&keys)
-	if n.certs, err = secrets.LoadCertificates(secrets.Files(cfg.TLSFiles), n.log); n.certs != nil {
+	n.certs, err = secrets.LoadCertificates(secrets.Files(cfg.TLSFiles), n.log)
+	if n.certs != nil {
 		cfg.TLS = n.certs.Serve(false)
 	}
 	return err

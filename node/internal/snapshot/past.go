@@ -362,7 +362,8 @@ func (r *restore) unmetWrites(ctx context.Context, g *Group, p past) (writes []*
 	q := &pb.Question{Group: r.section.Group, Meeting: &pb.Meeting{Past: p.encode(now())}}
 	answers, errs := make([]*pb.Answer, len(others)), make([]error, len(others))
 	task.Each(len(others), func(i int) {
-		if answers[i], errs[i] = n.ask(ctx, others[i], q); errors.Is(errs[i], errors.ErrUnsupported) {
+		answers[i], errs[i] = n.ask(ctx, others[i], q)
+		if errors.Is(errs[i], errors.ErrUnsupported) {
 			errs[i] = nil
 		}
 	})
