@@ -63,7 +63,7 @@ func (n *Node) ask(q question) {
 	n.update(func(s *state, now time.Time) {
 		s.answered(q, a, now)
 		if !complete {
-			s.missed.GotIncomplete(now)
+			s.missed.GotIncomplete(q.to.ID, now)
 		}
 	})
 }

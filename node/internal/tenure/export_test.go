@@ -161,3 +161,5 @@ func (s *State) Reporter(logger zerolog.Logger) func(now time.Time) {
 	r.logger = logger
 	return func(now time.Time) { r.report(s.s, now) }
 }
+
+func (s *State) GotIncomplete(from ID, now time.Time) { s.s.missed.GotIncomplete(from, now) }

@@ -842,3 +842,32 @@ func TestMissedWritesVouchingCountsThoughTheProofOfTheAbsenceComesLater(t *testi
 		t.Errorf("it doubts: %v; loss: %v", away.Doubts(), away.Loss())
 	}
 }
+
+// The absent member has closed a group, and its journal arrives before its question does.
+func TestMissedWritesIncompleteJournalKeepsNobodyFromVouchingToItsSender(t *testing.T) {
+	for sender, keeps := range []bool{true, false} {
+		c, all := newLendingCluster(t, 3)
+		away, crashed, voucher := all[0], all[1], all[2]
+		began := c.replace(away, crashed, voucher)
+		c.crash(crashed, voucher)
+		voucher.GotIncomplete(all[sender].ID, c.now)
+		if got := c.comesBack(away, began, voucher); got != keeps {
+			t.Errorf("after an incomplete journal of %s, it keeps its values: %v", all[sender].Name, got)
+		}
+	}
+}
+
+func TestMissedWritesLossSparesLaterValuesIfTheMemberWasGoneBeforeThePause(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	all[1].dead = true
+	all[0].Miss(all[1].ID, c.now)
+	c.run(4 * step)
+	all[0].Version = 100
+	all[0].SuspectedAt = c.now
+	c.wake(all[0], c.now.Add(-2*term))
+	all[0].Version = 200
+	c.until("it drops what it holds", 7*term, func() bool { return all[0].Loss() == tenure.LoseAll })
+	if got := all[0].Spared(); got != 100 {
+		t.Errorf("it spares the values after the version %d, want 100", got)
+	}
+}

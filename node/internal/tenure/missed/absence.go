@@ -129,6 +129,9 @@ func (m *Machine) beginAbsence(from, now time.Time, why string) {
 		default:
 			m.needJournal(p, strayOwner)
 		}
+		if p.IsGone() && a.goneAt[p.ID] == 0 { // it was found gone before its journal was needed
+			m.FoundGone(p.ID)
+		}
 	}
 }
 

@@ -186,9 +186,26 @@ func (m *Machine) Answered(id roster.ID, q Question, answer *pb.Message, inRound
 	}
 }
 
-// GotIncomplete notes that a journal which this member has applied had forgotten writes. Its own
-// journal lacks them too, so it cannot vouch for any earlier time.
-func (m *Machine) GotIncomplete(now time.Time) { m.completeSince = now }
+// GotIncomplete notes that the journal of a peer had forgotten writes. This member's journal lacks
+// them too, so it cannot vouch for any earlier time, except to that peer, which has had them.
+func (m *Machine) GotIncomplete(from roster.ID, now time.Time) {
+	m.incomplete = incomplete{from: from, at: now, before: m.completeFor(from)}
+	m.completeSince = now
+}
+
+// incomplete is the last incomplete journal that this member has applied.
+type incomplete struct {
+	from       roster.ID
+	at, before time.Time // Machine.completeSince after it and before it
+}
+
+// completeFor returns since when this member's journal has all writes that a peer may lack.
+func (m *Machine) completeFor(id roster.ID) time.Time {
+	if last := m.incomplete; last.from == id && last.at.Equal(m.completeSince) {
+		return last.before
+	}
+	return m.completeSince
+}
 
 // Inherit inherits the gaps that a question has asked for. It returns the peers that the present
 // round must ask again.

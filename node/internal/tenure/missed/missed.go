@@ -82,9 +82,10 @@ type Machine struct {
 	absence     absence
 	loss        Loss // since the last ClearLoss
 
-	started       time.Time // the journal has no earlier write
-	completeSince time.Time // the journal has all writes from then on; zero before the join
-	lentAt        time.Time // when the cluster last lent copies
+	started       time.Time  // the journal has no earlier write
+	completeSince time.Time  // the journal has all writes from then on; zero before the join
+	incomplete    incomplete // an exception to completeSince
+	lentAt        time.Time  // when the cluster last lent copies
 
 	metLargerSide time.Time // when a peer of the larger side of a partition last came back
 	outnumbered   bool      // most peers have left the view together, and no witness has answered

@@ -95,7 +95,7 @@ func (m *Machine) mayVouch(p *peer, now time.Time) bool {
 
 // coversMiss reports whether this member's journal goes back to the first write that a peer missed.
 func (m *Machine) coversMiss(p *peer, now time.Time) bool {
-	wasThere := p.miss.unmet == 0 && !m.state.IsJoining() && !m.completeSince.After(p.miss.began)
+	wasThere := p.miss.unmet == 0 && !m.state.IsJoining() && !m.completeFor(p.ID).After(p.miss.began)
 	hasSecondJournals := !m.r.View.Lends || now.Sub(p.miss.began) < mayReturnFor
 	return p.miss.number != 0 && wasThere && hasSecondJournals
 }
@@ -143,7 +143,7 @@ func (m *Machine) windowForAbsent(q, answer *pb.Message, now time.Time) journal.
 		return journal.Window{}
 	}
 	w := m.Misses.windowSince(since)
-	if m.mayVouch(first, now) {
+	if m.mayVouch(first, now) && !m.completeSince.After(first.miss.began) { // the asker vouches to all
 		answer.CompleteMs = pb.Millis(now.Sub(w.From))
 	}
 	return w
