@@ -26,6 +26,11 @@ const (
 // If a read has brought more than fewReplies, their callers are about to send again.
 const fewReplies = 4
 
+// With up to fewWriters calls in flight, a write does not wait for a round. In a round, the callers
+// would all wait for each other, and the owner would idle meanwhile. Gets are too short for that to
+// matter.
+const fewWriters = 4
+
 var errGoneAway = errors.New("the member is closing")
 
 // session is the client's side of a session with a member. Requests and small replies go on its
@@ -204,7 +209,11 @@ func (s *session) send(ctx context.Context, c *call, id uint64, r *wire.Request,
 		return r.NotSent(err)
 	}
 	s.appendLocked(id, r, timeout, length)
-	s.out.unlockAndFlushSoon(s.lastBatch.Load() > fewReplies)
+	if r.Op == wire.Order && s.client.rounds.calls.Load() <= fewWriters {
+		s.out.unlockAndFlush()
+	} else {
+		s.out.unlockAndFlushSoon(s.lastBatch.Load() > fewReplies)
+	}
 	return nil
 }
 
